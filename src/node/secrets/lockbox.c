@@ -1,4 +1,4 @@
-/* Seals the mesh's private keys with a ring of their own, which no API can name. */
+/* Encrypts the mesh's private keys with a dedicated key ring, which no API can address. */
 #include "node/secrets/secret_int.h"
 
 static struct ring mesh_ring(void)
@@ -19,8 +19,8 @@ bool lockbox_prepare(struct call *call, enum err *e)
     return *e == ERR_OK;
 }
 
-static enum err use_key(struct node *n, bool seals, struct span bound, struct span in,
-                        struct buf *out)
+static enum err encrypt_or_decrypt(struct node *n, bool seals, struct span bound, struct span in,
+                                   struct buf *out)
 {
     struct ring ring = mesh_ring();
     uint8_t key[CIPHER_KEY];
@@ -36,10 +36,10 @@ static enum err use_key(struct node *n, bool seals, struct span bound, struct sp
 
 enum err lockbox_seal(struct node *n, struct span bound, struct span plain, struct buf *out)
 {
-    return use_key(n, true, bound, plain, out);
+    return encrypt_or_decrypt(n, true, bound, plain, out);
 }
 
 enum err lockbox_open(struct node *n, struct span bound, struct span box, struct buf *out)
 {
-    return use_key(n, false, bound, box, out);
+    return encrypt_or_decrypt(n, false, bound, box, out);
 }

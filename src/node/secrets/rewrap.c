@@ -1,31 +1,35 @@
-/* After a rotation: what is sealed by keys of before is sealed by the newest, and then those go.
+/* Background re-encryption after a key rotation: rewraps everything that older keys protect with
+ * the newest key, then deletes the older keys.
  *
- * The leader does it, some records a second, and asks the store alone what is left: whoever leads
- * next goes on, or begins a namespace anew and passes over what is done. Only boxes of keys are
- * made anew; data stays as it was sealed. Each record is put behind a compare of itself and of the
- * keys that it now needs, so that a write in between is never lost.
+ * The leader rewraps a limited number of records per second and derives the remaining work from the
+ * store alone. A new leader therefore continues the job, at worst by restarting a namespace and
+ * skipping the finished records. Only the wrapped keys are rewritten; the data keeps its
+ * ciphertext. Each write is conditional on the record and on the keys it now depends on, so a
+ * concurrent write is never lost.
  *
- * Keys of before are taken away after a whole pass that found nothing sealed by them. Nothing can
- * be behind it: what writes a new version compares the namespace's keys (write_record), what writes
- * others has them from the record as it was. */
+ * Older keys are deleted after a full pass has found nothing that uses them. No new use can appear
+ * behind the pass: a write of a new version is conditional on the namespace's keys (write_record),
+ * and any other write keeps the wrapped keys of the record it read. */
 #include "node/secrets/secret_int.h"
 
 enum {
-    REWRAP_LOOKS = 10000,   /* records looked at in one sweep */
-    REWRAP_BYTES = 4 << 20, /* written in one sweep */
+    REWRAP_SCAN_MAX = 10000, /* records examined per tick */
+    REWRAP_BYTES = 4 << 20,  /* bytes written per tick */
 };
 
-struct pass {
+struct rewrap_pass {
     struct node *n;
-    uint8_t root_id[CIPHER_ID]; /* of the newest root key */
-    bool open;                  /* it is known */
-    int64_t left;               /* records that may be written yet */
+    uint8_t root_id[CIPHER_ID]; /* id of the newest root key */
+    bool open;                  /* true if unsealed, so that root_id is valid */
+    int64_t left;               /* records that this tick may still write */
     size_t bytes;
-    size_t stale, waiting; /* rings under another root key; these and those with keys of before */
-    struct span first;     /* one of the latter */
+    /* stale counts the rings under an older root key. waiting counts those rings plus the namespace
+     * rings that still hold older keys. */
+    size_t stale, waiting;
+    struct span first; /* first namespace that still holds older keys */
 };
 
-static bool is_stale(const struct pass *p, const struct secret_keys *keys)
+static bool is_stale(const struct rewrap_pass *p, const struct secret_keys *keys)
 {
     for (size_t i = 0; p->open && i < keys->n; i++)
         if (memcmp(keys->items[i].by, p->root_id, CIPHER_ID) != 0)
@@ -33,10 +37,12 @@ static bool is_stale(const struct pass *p, const struct secret_keys *keys)
     return false;
 }
 
-/* Calls back for every ring that may need work. None may be left out: the old root keys are
- * dropped when no ring was found under them. Transit keys need work only after a root rotation. */
-static void each_ring(struct pass *p, void (*each)(struct pass *p, const struct ring *r,
-                                                   const struct secret_keys *keys))
+/* Calls each for every ring that may need rewrapping. No ring may be skipped, because the old root
+ * keys are dropped once no ring is found under them. Transit keys need work only after a root
+ * rotation. */
+static void each_ring(struct rewrap_pass *p,
+                      void (*each)(struct rewrap_pass *p, const struct ring *r,
+                                   const struct secret_keys *keys))
 {
     static const struct {
         const char *root;
@@ -63,7 +69,7 @@ static void each_ring(struct pass *p, void (*each)(struct pass *p, const struct 
     }
 }
 
-static void count_ring(struct pass *p, const struct ring *r, const struct secret_keys *keys)
+static void count_ring(struct rewrap_pass *p, const struct ring *r, const struct secret_keys *keys)
 {
     bool stale = is_stale(p, keys), older = r->purpose == SECRET_OF_NAMESPACE && keys->n > 1;
     p->stale += stale;
@@ -72,10 +78,10 @@ static void count_ring(struct pass *p, const struct ring *r, const struct secret
         p->first = r->name;
 }
 
-static void begin(struct pass *p, struct node *n)
+static void begin_pass(struct rewrap_pass *p, struct node *n)
 {
     uint8_t root[CIPHER_KEY];
-    *p = (struct pass){ .n = n, .left = n->params.rewrap_rate };
+    *p = (struct rewrap_pass){ .n = n, .left = n->params.rewrap_rate };
     p->open = seal_root(n, NULL, root) == ERR_OK;
     if (p->open)
         cipher_id(root, p->root_id);
@@ -84,17 +90,17 @@ static void begin(struct pass *p, struct node *n)
 
 void rewrap_state(struct node *n, struct secret_answer *out)
 {
-    struct pass p;
-    begin(&p, n);
+    struct rewrap_pass p;
+    begin_pass(&p, n);
     each_ring(&p, count_ring);
     out->n_waiting = p.waiting;
     out->working_on = replica_leads_home(n) ? p.first : SPAN_NONE;
     out->rewrapped = n->metrics.secrets_rewrapped;
 }
 
-/* ---- rings, under the newest root key ---- */
+/* ---- rewrapping key rings with the newest root key ---- */
 
-static void renew_ring(struct pass *p, const struct ring *r, const struct secret_keys *keys)
+static void rewrap_ring(struct rewrap_pass *p, const struct ring *r, const struct secret_keys *keys)
 {
     struct node *n = p->n;
     struct txn t = { .arena = &n->turn };
@@ -117,11 +123,11 @@ static void renew_ring(struct pass *p, const struct ring *r, const struct secret
         n->metrics.secrets_rewrapped++;
 }
 
-/* ---- secrets, under the newest key of their namespace ---- */
+/* ---- rewrapping secrets with the newest key of their namespace ---- */
 
-/* ERR_NOT_FOUND: nothing is to be done. */
-static enum err renew_versions(struct node *n, const struct ring *ring, struct span path,
-                               struct secret *s)
+/* Rewraps the data key of each version of s. Returns ERR_NOT_FOUND if none needs it. */
+static enum err rewrap_versions(struct node *n, const struct ring *ring, struct span path,
+                                struct secret *s)
 {
     uint8_t newest[CIPHER_KEY], older[CIPHER_KEY], inner[CIPHER_KEY];
     int64_t number = 0;
@@ -146,8 +152,9 @@ static enum err renew_versions(struct node *n, const struct ring *ring, struct s
     return e == ERR_OK && !changed ? ERR_NOT_FOUND : e;
 }
 
-/* True: it was sealed by a key of before. */
-static bool renew_secret(struct pass *p, const struct ring *ring, const struct kv_version *v)
+/* Rewraps one secret. Returns true if the secret still used an older key. */
+static bool rewrap_secret(struct rewrap_pass *p, const struct ring *ring,
+                          const struct kv_version *v)
 {
     static const size_t root = sizeof(SECRET_ROOT) - 1;
     struct node *n = p->n;
@@ -157,10 +164,10 @@ static bool renew_secret(struct pass *p, const struct ring *ring, const struct k
     struct span key = kv_key(v), path = span_from(key, root + ring->name.len + 1);
     enum err e = secret_read(kv_value(v), &s);
     if (e == ERR_OK)
-        e = renew_versions(n, ring, path, &s);
+        e = rewrap_versions(n, ring, path, &s);
     if (e == ERR_NOT_FOUND)
         return false;
-    if (e != ERR_OK) { /* it cannot be read either; its key stays with it */
+    if (e != ERR_OK) { /* the secret is unreadable anyway; keep its old key */
         n->metrics.secrets_rewrap_failed++;
         return true;
     }
@@ -176,7 +183,7 @@ static bool renew_secret(struct pass *p, const struct ring *ring, const struct k
     return true;
 }
 
-static void drop_keys(struct node *n, struct span at, const struct secret_keys *keys)
+static void drop_older_keys(struct node *n, struct span at, const struct secret_keys *keys)
 {
     struct secret_keys last = { &keys->items[keys->n - 1], 1, keys->deletable, keys->settings };
     struct txn t = { .arena = &n->turn };
@@ -190,8 +197,9 @@ static void drop_keys(struct node *n, struct span at, const struct secret_keys *
              "at=%s keys=%zu", slog_quote(arena_text(&n->turn, at)), keys->n - 1);
 }
 
-/* One namespace after the other; the place in it is kept from sweep to sweep. */
-static void renew_namespace(struct pass *p, const struct ring *r, const struct secret_keys *keys)
+/* Rewraps one namespace at a time. The position within the namespace is kept between ticks. */
+static void rewrap_namespace(struct rewrap_pass *p, const struct ring *r,
+                             const struct secret_keys *keys)
 {
     struct node *n = p->n;
     struct rewrap *w = &n->state.secrets->rewrap;
@@ -212,8 +220,8 @@ static void renew_namespace(struct pass *p, const struct ring *r, const struct s
                     100, &n->turn, &page) != ERR_OK)
             return;
         for (size_t i = 0; i < page.n; i++)
-            w->found += renew_secret(p, r, page.items[i]);
-        p->left -= (int64_t)page.n / 100; /* to look costs, too */
+            w->found += rewrap_secret(p, r, page.items[i]);
+        p->left -= (int64_t)page.n / 100; /* scanning also uses up the budget */
         from = page.next;
     }
     buf_reset(&w->next);
@@ -222,13 +230,13 @@ static void renew_namespace(struct pass *p, const struct ring *r, const struct s
         return;
     }
     if (!w->found)
-        drop_keys(n, r->at, keys);
-    w->found = 0; /* once more, until nothing is found */
+        drop_older_keys(n, r->at, keys);
+    w->found = 0; /* repeat until a pass finds nothing */
 }
 
 void rewrap_sweep(struct node *n)
 {
-    struct pass p;
+    struct rewrap_pass p;
     struct secret_keys roots;
     if (!replica_leads_home(n) || !cluster_has_state(n)) {
         n->state.secrets->rewrap.waiting = 0;
@@ -237,17 +245,17 @@ void rewrap_sweep(struct node *n)
     }
     if (!seal_of(n)->n_keys)
         return;
-    begin(&p, n);
+    begin_pass(&p, n);
     each_ring(&p, count_ring);
     n->state.secrets->rewrap.waiting = p.waiting;
     if (!p.open)
         return;
     if (p.stale)
-        each_ring(&p, renew_ring);
+        each_ring(&p, rewrap_ring);
     else if (seal_keys_at(n, SPAN(SECRET_SEAL), &roots) == ERR_OK && roots.n > 1)
-        drop_keys(n, SPAN(SECRET_SEAL), &roots);
+        drop_older_keys(n, SPAN(SECRET_SEAL), &roots);
     if (p.waiting)
-        each_ring(&p, renew_namespace);
+        each_ring(&p, rewrap_namespace);
 }
 
 size_t rewrap_waiting(const struct node *n)

@@ -1,8 +1,8 @@
-/* The seal, and the keys below it. The root keys are sealed by the seal's key ("confman/seal"),
- * those of namespaces by a root key. None is kept open but the seal's. */
+/* The key hierarchy. The seal key encrypts the root keys ("confman/seal"), and a root key encrypts
+ * the keys of each namespace. Only the seal key stays in memory as plaintext. */
 #include "node/secrets/secret_int.h"
 
-/* ---- boxes ---- */
+/* ---- encrypting and decrypting ---- */
 
 const struct kv_version *seal_stored(struct node *n, struct span key)
 {
@@ -48,7 +48,7 @@ enum err seal_unbox_key(struct node *n, const uint8_t *by, struct span binding, 
     return good ? ERR_OK : ERR_CORRUPT;
 }
 
-/* ---- keys ---- */
+/* ---- looking up keys ---- */
 
 enum err seal_keys_at(struct node *n, struct span at, struct secret_keys *out)
 {
@@ -57,7 +57,7 @@ enum err seal_keys_at(struct node *n, struct span at, struct secret_keys *out)
     return v ? secret_keys_read(kv_value(v), &n->turn, out) : ERR_OK;
 }
 
-static const struct secret_key *key_number(const struct secret_keys *k, int64_t number)
+static const struct secret_key *find_key(const struct secret_keys *k, int64_t number)
 {
     for (size_t i = 0; i < k->n; i++)
         if (k->items[i].number == number)
@@ -65,17 +65,17 @@ static const struct secret_key *key_number(const struct secret_keys *k, int64_t 
     return NULL;
 }
 
-static struct span root_binding(struct node *n, int64_t number)
+static struct span root_aad(struct node *n, int64_t number)
 {
     return seal_bound(n, SECRET_OF_ROOT, SPAN_NONE, SPAN_NONE, number);
 }
 
-static enum err open_root(struct node *n, const struct secret_key *k, uint8_t root[CIPHER_KEY])
+static enum err decrypt_root(struct node *n, const struct secret_key *k, uint8_t root[CIPHER_KEY])
 {
     const struct seal *s = seal_of(n);
     for (size_t i = 0; i < s->n_keys; i++)
         if (memcmp(k->by, s->ids[i], CIPHER_ID) == 0)
-            return seal_unbox_key(n, s->keys[i], root_binding(n, k->number), k->box, root);
+            return seal_unbox_key(n, s->keys[i], root_aad(n, k->number), k->box, root);
     return ERR_SEALED;
 }
 
@@ -91,7 +91,7 @@ bool seal_is_open(struct node *n)
     return !keys.n;
 }
 
-static bool is_key(const uint8_t key[CIPHER_KEY], const uint8_t *by)
+static bool key_has_id(const uint8_t key[CIPHER_KEY], const uint8_t *by)
 {
     uint8_t id[CIPHER_ID];
     cipher_id(key, id);
@@ -105,8 +105,8 @@ enum err seal_root(struct node *n, const uint8_t *by, uint8_t root[CIPHER_KEY])
     if (e != ERR_OK || !keys.n)
         return e != ERR_OK ? e : ERR_NOT_FOUND;
     for (size_t i = keys.n; i-- > 0;) {
-        e = open_root(n, &keys.items[i], root);
-        if (e != ERR_OK || !by || is_key(root, by))
+        e = decrypt_root(n, &keys.items[i], root);
+        if (e != ERR_OK || !by || key_has_id(root, by))
             return e;
     }
     cipher_wipe(root, CIPHER_KEY);
@@ -118,7 +118,7 @@ struct ring ring_of_namespace(struct node *n, struct span name)
     return (struct ring){ secret_seal_key(name, &n->turn), SECRET_OF_NAMESPACE, name };
 }
 
-static struct span ring_bound(struct node *n, const struct ring *r, int64_t number)
+static struct span ring_aad(struct node *n, const struct ring *r, int64_t number)
 {
     return seal_bound(n, r->purpose, r->name, SPAN_NONE, number);
 }
@@ -130,21 +130,21 @@ enum err ring_key(struct node *n, const struct ring *r, int64_t *number, uint8_t
     enum err e = seal_keys_at(n, r->at, &keys);
     if (e != ERR_OK)
         return e;
-    const struct secret_key *k = *number  ? key_number(&keys, *number)
+    const struct secret_key *k = *number  ? find_key(&keys, *number)
                                  : keys.n ? &keys.items[keys.n - 1]
                                           : NULL;
-    e = seal_root(n, k ? k->by : NULL, root); /* that it is sealed counts more than what is not */
+    e = seal_root(n, k ? k->by : NULL, root); /* ERR_SEALED takes precedence over ERR_NOT_FOUND */
     if (e == ERR_OK && !k)
         e = ERR_NOT_FOUND;
     if (e == ERR_OK) {
         *number = k->number;
-        e = seal_unbox_key(n, root, ring_bound(n, r, k->number), k->box, key);
+        e = seal_unbox_key(n, root, ring_aad(n, r, k->number), k->box, key);
     }
     cipher_wipe(root, sizeof(root));
     return e;
 }
 
-/* ---- making keys ---- */
+/* ---- creating keys ---- */
 
 static void keys_put(struct node *n, struct txn *t, struct span at, const struct secret_keys *keys)
 {
@@ -154,7 +154,7 @@ static void keys_put(struct node *n, struct txn *t, struct span at, const struct
     txn_put(t, at, &b);
 }
 
-/* The keys of before, and room for more at their end. */
+/* Returns a copy of the keys in before, with spare capacity for `more` keys at the end. */
 static struct secret_keys keys_copy(struct node *n, const struct secret_keys *before, size_t more)
 {
     struct secret_keys out = { ARENA_ARRAY(&n->turn, struct secret_key, before->n + more),
@@ -171,25 +171,25 @@ static void keys_add(struct node *n, struct secret_keys *keys, const struct ring
     k->number = keys->n > 1 ? k[-1].number + 1 : 1;
     k->created_ms = loop_wall_ms(n->loop);
     cipher_id(by, k->by);
-    k->box = seal_box(n, by, ring_bound(n, r, k->number), span_of(key, CIPHER_KEY));
+    k->box = seal_box(n, by, ring_aad(n, r, k->number), span_of(key, CIPHER_KEY));
 }
 
 static const struct ring roots = { { (const uint8_t *)SECRET_SEAL, sizeof(SECRET_SEAL) - 1 },
                                    SECRET_OF_ROOT,
                                    { NULL, 0 } };
 
-/* All root keys, sealed by another key of a seal. */
-static enum err seal_again(struct node *n, struct secret_keys *keys, const uint8_t by[CIPHER_KEY])
+/* Re-encrypts all root keys with the seal key `by`. */
+static enum err rewrap_roots(struct node *n, struct secret_keys *keys, const uint8_t by[CIPHER_KEY])
 {
     uint8_t root[CIPHER_KEY];
     enum err e = ERR_OK;
     for (size_t i = 0; i < keys->n && e == ERR_OK; i++) {
         struct secret_key *k = &keys->items[i];
-        e = open_root(n, k, root);
+        e = decrypt_root(n, k, root);
         if (e != ERR_OK)
             break;
         cipher_id(by, k->by);
-        k->box = seal_box(n, by, root_binding(n, k->number), span_of(root, CIPHER_KEY));
+        k->box = seal_box(n, by, root_aad(n, k->number), span_of(root, CIPHER_KEY));
     }
     cipher_wipe(root, sizeof(root));
     return e;
@@ -204,7 +204,7 @@ enum err seal_put_roots(struct node *n, struct txn *t, const uint8_t by[CIPHER_K
         return e;
     keys = keys_copy(n, &before, 1);
     if (keys.n) {
-        e = seal_of(n)->n_keys ? seal_again(n, &keys, by) : ERR_SEALED;
+        e = seal_of(n)->n_keys ? rewrap_roots(n, &keys, by) : ERR_SEALED;
     } else {
         cipher_random(root, sizeof(root));
         keys_add(n, &keys, &roots, root, by);
@@ -223,8 +223,8 @@ void seal_commit(struct call *call, const struct txn *t, bool by_node)
     call_commit((struct call_request *)call->work, &r);
 }
 
-/* A seal that stands in the store is changed only by whoever asks for it (seal_init); that of a
- * file is the file's. */
+/* A seal that is configured in the store changes only on request (seal_init). A file seal follows
+ * the key file, so the root keys are re-encrypted here when the file has a new key. */
 bool seal_make_root(struct call *call, enum err *e)
 {
     struct node *n = call->node;
@@ -264,7 +264,7 @@ enum err seal_rotate_root(struct call *call)
     if (e == ERR_OK) {
         size_t by = 0;
         while (memcmp(s->ids[by], before.items[before.n - 1].by, CIPHER_ID) != 0)
-            by++; /* it is there: seal_root has used it */
+            by++; /* a match exists, because seal_root has just used that key */
         keys = keys_copy(n, &before, 1);
         cipher_random(root, sizeof(root));
         keys_add(n, &keys, &roots, root, s->keys[by]);
@@ -284,7 +284,7 @@ enum err ring_sealed_again(struct node *n, const struct ring *r, const struct se
     enum err e = seal_root(n, NULL, newest);
     for (size_t i = 0; i < keys.n && e == ERR_OK; i++) {
         struct secret_key *k = &keys.items[i];
-        struct span bound = ring_bound(n, r, k->number);
+        struct span bound = ring_aad(n, r, k->number);
         e = seal_root(n, k->by, root);
         if (e == ERR_OK)
             e = seal_unbox_key(n, root, bound, k->box, key);
@@ -317,7 +317,7 @@ enum err ring_add(struct call *call, const struct ring *r, bool by_node)
         cipher_random(key, sizeof(key));
         keys_add(n, &out, r, key, root);
         cipher_wipe(key, sizeof(key));
-        txn_if_same(&t, n->machine.kv, SPAN(SECRET_SEAL)); /* that root keeps its key */
+        txn_if_same(&t, n->machine.kv, SPAN(SECRET_SEAL)); /* fails if the root keys have changed */
         txn_if_same(&t, n->machine.kv, r->at);
         keys_put(n, &t, r->at, &out);
         seal_commit(call, &t, by_node);

@@ -1,15 +1,16 @@
-/* From one kind of seal to another, and its key sealed anew: each is one transaction that changes
- * what seals and all that it seals, behind compares of both; so before and after a crash in the
- * midst of it there is one seal, and it fits. */
+/* Migrates between seal types and rewraps the seal key. Each change is one conditional transaction
+ * that replaces both the seal configuration and the root keys it protects, so the two always match,
+ * even after a crash. */
 #include "node/secrets/secret_int.h"
 
-/* Asked before another server is: the transaction is judged again where it is applied. */
-static enum err may_change(struct call *call)
+/* Checks permissions early, before the external server is contacted. The transaction is authorized
+ * again when it is applied. */
+static enum err authorize_seal_change(struct call *call)
 {
     return call_authorize(call, call_key(CALL_PUT, SPAN(SECRET_SEAL_CONFIG)));
 }
 
-static enum err to_file(struct call *call, const char **detail)
+static enum err migrate_to_file(struct call *call, const char **detail)
 {
     struct node *n = call->node;
     uint8_t key[CIPHER_KEY];
@@ -38,7 +39,7 @@ enum err seal_migrate(struct call *call, const struct secret_ask *a, uint8_t mad
                       const char **detail)
 {
     if (a->to_file)
-        return to_file(call, detail);
+        return migrate_to_file(call, detail);
     enum secret_seal_type type = a->to_kms ? SECRET_SEAL_KMS : SECRET_SEAL_TRANSIT;
     unsigned level = a->to_kms ? MACHINE_LEVEL_KMS : MACHINE_LEVEL_TRANSIT;
     if (!seal_configured(&call->node->params, type)) {
@@ -47,7 +48,7 @@ enum err seal_migrate(struct call *call, const struct secret_ask *a, uint8_t mad
                               "seal-transit-token-file first";
         return ERR_SEAL_KIND;
     }
-    enum err e = may_change(call);
+    enum err e = authorize_seal_change(call);
     if (e == ERR_OK && call->node->machine.level < level)
         e = ERR_LEVEL;
     if (e != ERR_OK)
@@ -73,7 +74,7 @@ enum err seal_rewrap(struct call *call, const char **detail)
         return ERR_SEAL_KIND;
     }
     if (e == ERR_OK)
-        e = may_change(call);
+        e = authorize_seal_change(call);
     for (size_t i = 0; e == ERR_OK && i < s->n_keys; i++)
         if (memcmp(s->ids[i], config.id, CIPHER_ID) == 0)
             return transit_ask(call, config.type, s->keys[i]);
@@ -91,7 +92,8 @@ static void put_config(struct node *n, struct txn *t, const struct seal_job *j)
     txn_put(t, SPAN(SECRET_SEAL_CONFIG), &b);
 }
 
-/* The same key, or a new one with the root keys sealed by it. */
+/* Writes the seal configuration. A rewrap keeps the seal key; a migration brings a new key and also
+ * re-encrypts the root keys with it. */
 static enum err put_seal(struct call *call, const struct seal_job *j)
 {
     struct node *n = call->node;
@@ -124,7 +126,7 @@ void seal_asked(struct call *call, struct seal_job *j)
         secrets_refuse(call, e, e == ERR_TRANSIT ? j->why : NULL);
 }
 
-/* This node goes on with the new key; the others come to it by themselves. */
+/* Switches this node to the new seal key. The other members obtain the key on their own. */
 void seal_migrated(struct node *n, const struct secret_ask *a, uint8_t made[CIPHER_KEY])
 {
     seal_forget(n);

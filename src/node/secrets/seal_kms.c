@@ -1,5 +1,5 @@
-/* The seal key, wrapped by a KMS: by the operator's command, or by our own for PKCS#11. These are
- * jobs of seal_transit.c, which decides when they run and tries them again. */
+/* Wraps and unwraps the seal key with a KMS, by running the operator's command or the built-in
+ * PKCS#11 command. seal_transit.c schedules these jobs and retries them. */
 #include <stdio.h>
 #include "io/pkcs11/pkcs11.h"
 #include "io/process/process.h"
@@ -36,7 +36,8 @@ static enum err fail(struct seal_job *j, const char *verb, const char *why)
     return ERR_TRANSIT;
 }
 
-/* Replaces text by what the command prints for it, without white space at its end. */
+/* Runs the command with text as its input and replaces text with the output, minus trailing white
+ * space. */
 static enum err run_command(struct seal_job *j, const char *verb, struct buf *text)
 {
     const struct params *p = &j->node->params;
@@ -64,7 +65,7 @@ static enum err run_command(struct seal_job *j, const char *verb, struct buf *te
         out.len--;
     buf_close(text);
     *text = out;
-    /* A traced script prints the key. Any word that is long enough to be a part of it is hidden. */
+    /* A script run with tracing prints the key, so mask any token long enough to be part of it. */
     for (char *at = f.why; *at;) {
         size_t n = strspn(at, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789+/");
         if (n >= 43 || (!at[n] && strlen(f.why) > PROCESS_WHY_MAX))
@@ -103,7 +104,7 @@ static enum err wrap(struct seal_job *j, struct buf *text, struct buf *scratch)
     return ERR_OK;
 }
 
-/* A new wrapping is relied on only after it was unwrapped once. */
+/* A newly wrapped key is trusted only after it has been unwrapped successfully once. */
 void kms_run(struct job *job)
 {
     struct seal_job *j = (struct seal_job *)job;

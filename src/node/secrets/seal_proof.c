@@ -1,4 +1,5 @@
-/* The proof that two regions have the same seal key: HMAC-SHA256(key, federation id), cut short. */
+/* Computes the proof that two regions have the same seal key: a truncated HMAC-SHA256(key,
+ * federation id). */
 #include <openssl/evp.h>
 #include <openssl/hmac.h>
 #include "node/secrets/secret_int.h"
@@ -10,7 +11,7 @@ uint64_t secrets_seal_proof(struct node *n, uint64_t federation)
     uint8_t id[sizeof(federation)], mac[EVP_MAX_MD_SIZE];
     unsigned len = 0;
     uint64_t proof = 0;
-    size_t key = 0; /* the one that opens the root keys, else the newest */
+    size_t key = 0; /* index of the key that decrypts the root keys, else of the newest key */
     if (!s->n_keys || seal_keys_at(n, SPAN(SECRET_SEAL), &roots) != ERR_OK)
         return 0;
     for (size_t i = 0; roots.n && i < s->n_keys; i++)

@@ -1,6 +1,7 @@
-/* The seal's key, sealed and opened by another server's transit (link/transit): what is asked on a
- * thread of its own, when, and the token that is shown. Once the key is here, nobody is asked:
- * secrets stay open while the other server is away. */
+/* Auto-unseal: another server's transit engine (link/transit) encrypts and decrypts the seal key.
+ * This file sends the requests on a worker thread, schedules them, and manages the token. Once the
+ * node has the key it no longer depends on that server, so secrets stay available during an
+ * outage. */
 #include <stdio.h>
 #include <stdlib.h>
 #include "base/backoff.h"
@@ -11,13 +12,13 @@
 
 #define TOKEN_VARIABLE "CONFMAN_SEAL_TRANSIT_TOKEN"
 
-/* ---- on the thread ---- */
+/* ---- on the worker thread ---- */
 
 struct exchange {
     struct seal_job *j;
-    const struct params *p; /* nobody writes them any more */
+    const struct params *p; /* immutable by now, so safe to read on this thread */
     struct transit *transit;
-    struct alloc alloc; /* wipes */
+    struct alloc alloc; /* zeroes memory when it is freed */
     struct arena arena;
     struct buf url, body, answer, shown, name_space;
     char address[PARAM_TEXT_MAX];
@@ -51,13 +52,14 @@ static void close_exchange(struct exchange *x)
     cipher_wipe(x, sizeof(*x));
 }
 
-static const char *closed(struct buf *b)
+static const char *terminate_string(struct buf *b)
 {
     buf_u8(b, 0);
     return (const char *)b->data;
 }
 
-static enum err ask(struct exchange *x, enum transit_op op, struct span first, struct span second)
+static enum err send_request(struct exchange *x, enum transit_op op, struct span first,
+                             struct span second)
 {
     struct seal_job *j = x->j;
     struct fetch f = { .ca_file = x->p->seal_transit_ca_file,
@@ -73,25 +75,25 @@ static enum err ask(struct exchange *x, enum transit_op op, struct span first, s
     buf_reset(&x->shown);
     buf_reset(&x->name_space);
     transit_url(op, x->address, x->p->seal_transit_mount, x->p->seal_transit_key, &x->url);
-    f.url = closed(&x->url);
+    f.url = terminate_string(&x->url);
     if (transit_posts(op)) {
         transit_body(op, first, second, &x->body);
-        f.json = closed(&x->body);
+        f.json = terminate_string(&x->body);
     }
     if (op != TRANSIT_LOGIN) {
         buf_format(&x->shown, "X-Vault-Token: %s", x->token);
-        f.headers[f.n_headers++] = closed(&x->shown);
+        f.headers[f.n_headers++] = terminate_string(&x->shown);
     }
     if (x->p->seal_transit_namespace[0]) {
         buf_format(&x->name_space, "X-Vault-Namespace: %s", x->p->seal_transit_namespace);
-        f.headers[f.n_headers++] = closed(&x->name_space);
+        f.headers[f.n_headers++] = terminate_string(&x->name_space);
     }
     enum err e = fetch_do(&f);
     j->status = e == ERR_OK ? f.status : 0;
     snprintf(why, sizeof(why), "%.*s", FETCH_WHY_MAX, e == ERR_STOPPED ? "stopped" : f.why);
     if (e == ERR_OK)
         e = transit_read(op, f.status, buf_all(&x->answer), &x->arena, &x->a, why);
-    if (e != ERR_OK) /* whoever says our token back to us is not quoted */
+    if (e != ERR_OK) /* do not quote an error message that echoes our token */
         snprintf(j->why, sizeof(j->why), "%.200s: %.*s", x->address, TRANSIT_WHY_MAX,
                  strlen(x->token) > 7 && strstr(why, x->token) ? "it refuses, and says the token"
                                                                : why);
@@ -116,8 +118,8 @@ static bool is_approle(const struct params *p)
     return p->seal_transit_role_id[0] != 0;
 }
 
-/* The token to show: of a file, read anew each time, of the environment, or of a login. */
-static enum err come_to_token(struct exchange *x)
+/* Obtains the token from the environment, from a file (reread each time) or by an AppRole login. */
+static enum err obtain_token(struct exchange *x)
 {
     const struct params *p = x->p;
     if (!is_approle(p) && x->transit->token[0]) {
@@ -127,7 +129,7 @@ static enum err come_to_token(struct exchange *x)
     enum err e =
         read_file(x, is_approle(p) ? p->seal_transit_secret_id_file : p->seal_transit_token_file);
     if (e == ERR_OK && is_approle(p)) {
-        e = ask(x, TRANSIT_LOGIN, span_text(p->seal_transit_role_id), span_text(x->token));
+        e = send_request(x, TRANSIT_LOGIN, span_text(p->seal_transit_role_id), span_text(x->token));
         if (e == ERR_OK)
             snprintf(x->token, sizeof(x->token), "%.*s", SPAN_ARG(x->a.text));
     }
@@ -136,18 +138,19 @@ static enum err come_to_token(struct exchange *x)
 
 static enum err decrypt(struct exchange *x, uint8_t key[CIPHER_KEY])
 {
-    enum err e = ask(x, TRANSIT_DECRYPT, span_text(x->j->sealed), SPAN_NONE);
+    enum err e = send_request(x, TRANSIT_DECRYPT, span_text(x->j->sealed), SPAN_NONE);
     if (e == ERR_OK)
         memcpy(key, x->a.key, CIPHER_KEY);
     return e;
 }
 
-/* What cannot be opened again is not relied upon: policies may allow the one and not the other. */
+/* Encrypts the key and checks that it decrypts again, because a policy may allow only one of the
+ * two operations. */
 static enum err encrypt(struct exchange *x)
 {
     struct seal_job *j = x->j;
     uint8_t again[CIPHER_KEY];
-    enum err e = ask(x, TRANSIT_ENCRYPT, span_of(j->key, CIPHER_KEY), SPAN_NONE);
+    enum err e = send_request(x, TRANSIT_ENCRYPT, span_of(j->key, CIPHER_KEY), SPAN_NONE);
     if (e == ERR_OK) {
         snprintf(j->sealed, sizeof(j->sealed), "%.*s", SPAN_ARG(x->a.text));
         e = decrypt(x, again);
@@ -161,43 +164,45 @@ static enum err encrypt(struct exchange *x)
     return e;
 }
 
-static enum err renew(struct exchange *x)
+static enum err renew_token(struct exchange *x)
 {
-    enum err e = ask(x, TRANSIT_LOOKUP, SPAN_NONE, SPAN_NONE);
+    enum err e = send_request(x, TRANSIT_LOOKUP, SPAN_NONE, SPAN_NONE);
     if (e == ERR_OK && x->a.renewable && x->a.ttl_s)
-        e = ask(x, TRANSIT_RENEW, SPAN_NONE, SPAN_NONE);
+        e = send_request(x, TRANSIT_RENEW, SPAN_NONE, SPAN_NONE);
     x->j->ttl_s = x->a.ttl_s;
     x->j->renewable = x->a.renewable;
     return e;
 }
 
-/* A login's token is of no use afterwards; that it could not be ended is not worth a word. */
-static void let_go(struct exchange *x)
+/* Revokes the token of an AppRole login, which is used only once. A failure is ignored. */
+static void revoke_token(struct exchange *x)
 {
     char why[SEAL_WHY_MAX];
     struct seal_job *j = x->j;
     int status = j->status;
     memcpy(why, j->why, sizeof(why));
-    enum err unused = ask(x, TRANSIT_REVOKE, SPAN_NONE, SPAN_NONE);
+    enum err unused = send_request(x, TRANSIT_REVOKE, SPAN_NONE, SPAN_NONE);
     (void)unused;
     memcpy(j->why, why, sizeof(why));
     j->status = status;
 }
 
-static enum err ask_there(struct exchange *x)
+static enum err run_at_address(struct exchange *x)
 {
     struct seal_job *j = x->j;
-    enum err e = come_to_token(x);
+    enum err e = obtain_token(x);
     if (e != ERR_OK)
         return e;
-    e = j->task == SEAL_OPEN ? decrypt(x, j->key) : j->task == SEAL_MAKE ? encrypt(x) : renew(x);
+    e = j->task == SEAL_OPEN   ? decrypt(x, j->key)
+        : j->task == SEAL_MAKE ? encrypt(x)
+                               : renew_token(x);
     if (is_approle(x->p))
-        let_go(x);
+        revoke_token(x);
     return e;
 }
 
-/* One of its addresses after the other, as long as none has said no. */
-static void run(struct job *job)
+/* Tries the configured addresses in order, until one succeeds or definitely rejects the request. */
+static void run_job(struct job *job)
 {
     struct exchange x;
     struct seal_job *j = (struct seal_job *)job;
@@ -206,7 +211,7 @@ static void run(struct job *job)
     memcpy(list, x.p->seal_transit_address, sizeof(list));
     for (char *one; (one = strsep(&rest, ",")) != NULL;) {
         memcpy(x.address, one, strlen(one) + 1);
-        j->err = ask_there(&x);
+        j->err = run_at_address(&x);
         bool no = j->status >= 400 && j->status < 500 && j->status != 429;
         if (j->err == ERR_OK || j->err == ERR_STOPPED || j->err == ERR_BAD_REQUEST || no)
             break;
@@ -214,9 +219,9 @@ static void run(struct job *job)
     close_exchange(&x);
 }
 
-/* ---- on the loop ---- */
+/* ---- on the event loop ---- */
 
-static bool keeps_token(const struct params *p)
+static bool renews_token(const struct params *p)
 {
     return p->seal_transit_address[0] && !is_approle(p) && !p->seal_transit_disable_renewal;
 }
@@ -227,7 +232,7 @@ static void on_timer(void *context)
     seal_of(n)->look = true;
 }
 
-static void wait_until_next(struct node *n)
+static void arm_timer(struct node *n)
 {
     struct transit *t = seal_of(n)->transit;
     int64_t at = t->next_ms < t->token_ms ? t->token_ms : t->next_ms;
@@ -237,9 +242,9 @@ static void wait_until_next(struct node *n)
         loop_timer_set(n->loop, &t->timer, at);
 }
 
-/* Exponential, and each time somewhere in the later half: members that lost it together do not come
- * back together. */
-static void failed(struct node *n, const struct seal_job *j)
+/* Schedules a retry with exponential backoff. The delay is random within the upper half of the
+ * interval, so that members that failed together do not retry together. */
+static void on_failure(struct node *n, const struct seal_job *j)
 {
     struct transit *t = seal_of(n)->transit;
     int64_t half = t->delay_ms / 2;
@@ -248,7 +253,7 @@ static void failed(struct node *n, const struct seal_job *j)
     t->delay_ms = backoff_after(1, t->delay_ms, SEAL_RETRY_MAX_MS);
     bool same = strcmp(t->why, j->why) == 0;
     memcpy(t->why, j->why, sizeof(t->why));
-    if (kms_refused_pin(j)) /* a few more tries would lock the token */
+    if (kms_refused_pin(j)) /* a few more attempts would lock the PKCS#11 token */
         t->next_ms = INT64_MAX;
     slog(same ? SLOG_DEBUG : SLOG_WARN,
          j->type == SECRET_SEAL_KMS ? "the KMS that seals has failed"
@@ -261,7 +266,7 @@ static void failed(struct node *n, const struct seal_job *j)
          t->next_ms == INT64_MAX ? -1 : (long long)(t->next_ms - loop_now_ms(n->loop)));
 }
 
-static void took_token(struct node *n, const struct seal_job *j)
+static void on_token_checked(struct node *n, const struct seal_job *j)
 {
     struct transit *t = seal_of(n)->transit;
     int64_t now = loop_now_ms(n->loop);
@@ -273,24 +278,25 @@ static void took_token(struct node *n, const struct seal_job *j)
              "seconds=%lld", (long long)j->ttl_s);
 }
 
-static void opened(struct node *n, struct seal_job *j)
+static void on_key_decrypted(struct node *n, struct seal_job *j)
 {
     struct seal *s = seal_of(n);
     if (s->by_hand || seal_take_key(n, j->key) == ERR_OK || j->seen != s->seen)
         return;
     snprintf(j->why, sizeof(j->why), "what it opens is not the key of this seal");
     n->metrics.seal_transit_failures++;
-    failed(n, j);
+    on_failure(n, j);
 }
 
-/* Until it is applied, which is heard of, no other one is made. */
-static void made(struct node *n, const struct seal_job *j)
+/* Proposes the first seal. The delay keeps a second seal from being created while this write is
+ * being applied. */
+static void on_key_encrypted(struct node *n, const struct seal_job *j)
 {
     seal_of(n)->transit->next_ms = loop_now_ms(n->loop) + SEAL_RETRY_MIN_MS;
     seal_begin(n, j);
 }
 
-static void ended(struct job *job)
+static void on_job_done(struct job *job)
 {
     struct seal_job *j = (struct seal_job *)job;
     struct node *n = j->node;
@@ -302,19 +308,19 @@ static void ended(struct job *job)
     if (j == &t->asked) {
         seal_asked(j->call, j);
     } else if (j->err != ERR_OK) {
-        failed(n, j);
+        on_failure(n, j);
     } else {
         t->why[0] = 0;
         t->delay_ms = SEAL_RETRY_MIN_MS;
         if (j->task == SEAL_OPEN)
-            opened(n, j);
+            on_key_decrypted(n, j);
         else if (j->task == SEAL_TOKEN)
-            took_token(n, j);
+            on_token_checked(n, j);
         else
-            made(n, j);
+            on_key_encrypted(n, j);
     }
     cipher_wipe(j->key, sizeof(j->key));
-    wait_until_next(n);
+    arm_timer(n);
 }
 
 static const char *credentials_file(const struct params *p)
@@ -324,14 +330,15 @@ static const char *credentials_file(const struct params *p)
     return is_approle(p) ? p->seal_transit_secret_id_file : p->seal_transit_token_file;
 }
 
-static void begin(struct node *n, struct seal_job *j, enum seal_task task)
+static void start_job(struct node *n, struct seal_job *j, enum seal_task task)
 {
     struct transit *t = seal_of(n)->transit;
     CHECK(!j->busy);
     if (!t->worker)
         t->worker = thread_open(&n->alloc, n->loop, "confman-seal", THREAD_NORMAL);
     t->stamp = cipher_file_stamp(credentials_file(&n->params));
-    j->job = (struct job){ .run = j->type == SECRET_SEAL_KMS ? kms_run : run, .done = ended };
+    j->job =
+        (struct job){ .run = j->type == SECRET_SEAL_KMS ? kms_run : run_job, .done = on_job_done };
     j->node = n;
     j->task = task;
     j->busy = true;
@@ -342,8 +349,8 @@ static void begin(struct node *n, struct seal_job *j, enum seal_task task)
     thread_submit(t->worker, &j->job);
 }
 
-/* What this node would do by itself. */
-static bool wants(struct node *n, enum seal_task *task)
+/* Chooses the next background task. Returns false if none is due. */
+static bool choose_task(struct node *n, enum seal_task *task)
 {
     struct transit *t = seal_of(n)->transit;
     struct secret_seal config;
@@ -372,12 +379,12 @@ void transit_turn(struct node *n)
 {
     struct transit *t = seal_of(n)->transit;
     enum seal_task task;
-    if (t->own.busy || loop_now_ms(n->loop) < t->next_ms || !wants(n, &task))
+    if (t->own.busy || loop_now_ms(n->loop) < t->next_ms || !choose_task(n, &task))
         return;
-    begin(n, &t->own, task);
+    start_job(n, &t->own, task);
 }
 
-/* A token that came by its file is tried at once. */
+/* Retries at once if the credentials file has changed. */
 void transit_sweep(struct node *n)
 {
     struct transit *t = seal_of(n)->transit;
@@ -386,16 +393,16 @@ void transit_sweep(struct node *n)
     seal_of(n)->look = true;
     if (file[0] && !t->own.busy && t->worker && cipher_file_stamp(file) != t->stamp) {
         t->next_ms = 0;
-        t->token_ms = keeps_token(p) ? 0 : INT64_MAX;
+        t->token_ms = renews_token(p) ? 0 : INT64_MAX;
     }
 }
 
-static void gone(struct call *call)
+static void on_call_gone(struct call *call)
 {
     seal_of(call->node)->transit->asked.call = NULL;
 }
 
-static const struct work_ops seal_work = { .gone = gone };
+static const struct work_ops seal_work = { .gone = on_call_gone };
 
 enum err transit_ask(struct call *call, enum secret_seal_type type, const uint8_t key[CIPHER_KEY])
 {
@@ -407,7 +414,7 @@ enum err transit_ask(struct call *call, enum secret_seal_type type, const uint8_
     j->call = call;
     j->type = type;
     work_begin(call, &j->work, &seal_work);
-    begin(n, j, SEAL_MAKE);
+    start_job(n, j, SEAL_MAKE);
     return ERR_OK;
 }
 
@@ -427,7 +434,7 @@ int64_t seal_token_s(const struct node *n)
 
 /* ---- parameters ---- */
 
-static const char *fault_of_addresses(const char *addresses)
+static const char *validate_addresses(const char *addresses)
 {
     char list[PARAM_TEXT_MAX], *rest = list;
     int count = 0;
@@ -439,10 +446,10 @@ static const char *fault_of_addresses(const char *addresses)
     return count > SEAL_ADDRESSES_MAX ? "seal-transit-address: 8 addresses at most" : NULL;
 }
 
-static const char *fault_of(const struct params *p, bool token)
+static const char *validate_params(const struct params *p, bool token)
 {
     bool role = p->seal_transit_role_id[0], secret = p->seal_transit_secret_id_file[0];
-    const char *fault = fault_of_addresses(p->seal_transit_address);
+    const char *fault = validate_addresses(p->seal_transit_address);
     if (fault)
         return fault;
     if (!transit_key_good(span_text(p->seal_transit_key)))
@@ -461,8 +468,9 @@ static const char *fault_of(const struct params *p, bool token)
                : NULL;
 }
 
-/* It is taken out of the environment, where who looks at the process would see it. */
-static bool take_variable(struct transit *t)
+/* Reads the token from the environment and erases it there, where anyone who inspects the process
+ * could see it. Returns false if the token is malformed. */
+static bool read_env_token(struct transit *t)
 {
     char *value = getenv(TOKEN_VARIABLE);
     bool good = !value || transit_token_good(span_text(value));
@@ -488,17 +496,17 @@ bool transit_open(struct node *n)
         t = seal_of(n)->transit = cipher_pages(sizeof(*t));
         t->timer = (struct loop_timer){ .callback = on_timer, .context = n };
         t->delay_ms = SEAL_RETRY_MIN_MS;
-        t->token_ms = keeps_token(p) ? 0 : INT64_MAX;
+        t->token_ms = renews_token(p) ? 0 : INT64_MAX;
     }
     if (!t || !p->seal_transit_address[0]) {
         if (p->seal_transit_key[0] || p->seal_transit_token_file[0] || p->seal_transit_role_id[0])
             fault = "seal-transit-address is not set, but others of seal-transit are";
     } else {
         fetch_prepare();
-        if (!take_variable(t))
+        if (!read_env_token(t))
             fault = "the variable " TOKEN_VARIABLE " cannot be a token";
         else
-            fault = fault_of(p, t->token[0]);
+            fault = validate_params(p, t->token[0]);
     }
     if (fault)
         slog(SLOG_ERROR, "the transit that seals", "error=%s", slog_quote(fault));

@@ -1,20 +1,22 @@
+/* Executes requests on secrets, namespace settings and the seal, for both the REST API and the
+ * Vault API. */
 #include "node/secrets/vault_int.h"
 #include "wire/json/json.h"
 
 /* What the write under way stores: a missing key, or the change that was requested. */
 enum step { STEP_KEYS, STEP_WRITE };
 
-/* A call's. */
+/* State of one request. */
 struct secret_work {
     enum step step;
-    struct secret secret; /* spans point into the store: valid for a turn */
+    struct secret secret; /* points into the store; valid for one loop iteration */
     struct secret_settings settings;
-    int64_t mod_revision; /* of what was read; 0: nothing was there */
+    int64_t mod_revision; /* revision of the record that was read; 0 if it did not exist */
     struct secret_version added;
-    uint8_t made[CIPHER_KEY]; /* INIT, MIGRATE: the new seal's key */
+    uint8_t made[CIPHER_KEY]; /* INIT, MIGRATE: the new seal key */
 };
 
-/* ---- answers ---- */
+/* ---- responses ---- */
 
 void secrets_refuse(struct call *call, enum err e, const char *detail)
 {
@@ -32,12 +34,12 @@ void secrets_refuse(struct call *call, enum err e, const char *detail)
         call_end(call, e);
 }
 
-static void refuse(struct call *call, enum err e)
+static void fail_request(struct call *call, enum err e)
 {
     secrets_refuse(call, e, NULL);
 }
 
-static void answer(struct call *call, struct secret_answer *a)
+static void respond(struct call *call, struct secret_answer *a)
 {
     struct http_answer out = { 0 };
     a->ask = call->rest->secret;
@@ -50,19 +52,20 @@ static void answer(struct call *call, struct secret_answer *a)
     if (call->vault)
         return;
     call_answer_http(call, &out);
-    cipher_wipe((void *)(uintptr_t)out.body.data, out.body.len); /* of the turn, not the call */
+    /* The body is in the per-iteration arena, not in the call's arena. */
+    cipher_wipe((void *)(uintptr_t)out.body.data, out.body.len);
 }
 
-static void answer_status(struct call *call)
+static void respond_status(struct call *call)
 {
     struct secret_answer a;
     seal_state(call->node, &a);
-    answer(call, &a);
+    respond(call, &a);
 }
 
-/* What stands directly below the path; keys come in order, so one that has more below it comes once
- * and again at once. */
-static void answer_list(struct call *call, const struct kv_range_result *range)
+/* Lists the direct children of the path. Keys arrive sorted, so the duplicates of a child that has
+ * several descendants are adjacent. */
+static void respond_list(struct call *call, const struct kv_range_result *range)
 {
     struct node *n = call->node;
     struct secret_answer a = { .more = range->more };
@@ -77,7 +80,7 @@ static void answer_list(struct call *call, const struct kv_range_result *range)
             names[a.n_names++] = rest;
     }
     a.names = names;
-    answer(call, &a);
+    respond(call, &a);
 }
 
 /* ---- reading ---- */
@@ -98,7 +101,7 @@ enum err secrets_open_version(struct node *n, const struct secret_ask *a,
     struct buf b;
     enum err e = ring_key(n, &ring, &number, outer);
     if (e == ERR_NOT_FOUND)
-        e = ERR_CORRUPT; /* the version names a key that is not there */
+        e = ERR_CORRUPT; /* the version refers to a missing key */
     if (e == ERR_OK)
         e = seal_unbox_key(n, outer,
                            seal_bound(n, SECRET_OF_DATA_KEY, a->name_space, a->path, v->number),
@@ -122,7 +125,7 @@ static bool is_readable(struct node *n, const struct secret_version *v)
     return v && !v->destroyed && !secret_deleted(v, loop_wall_ms(n->loop));
 }
 
-static void get(struct call *call, struct secret_work *w)
+static void get_secret(struct call *call, struct secret_work *w)
 {
     struct node *n = call->node;
     const struct secret_ask *ask = call->rest->secret;
@@ -133,15 +136,15 @@ static void get(struct call *call, struct secret_work *w)
                                       : secrets_open_version(n, ask, v, &a.data);
     audit_secret(call, ask, v ? v->number : ask->version, e);
     if (e == ERR_SECRET_NOT_FOUND && v && call->rest->door == REST_VAULT) {
-        answer(call, &a); /* what is known of it, without data */
+        respond(call, &a); /* responds with the metadata only */
         return;
     }
     if (e != ERR_OK) {
-        refuse(call, e);
+        fail_request(call, e);
         return;
     }
     n->metrics.secrets_read++;
-    answer(call, &a);
+    respond(call, &a);
 }
 
 enum err secrets_lend(struct call *call, const struct secret_ask *ask, struct span *data)
@@ -170,7 +173,7 @@ enum err secrets_lend(struct call *call, const struct secret_ask *ask, struct sp
 
 /* ---- writing ---- */
 
-/* A data key of its own, sealed by the namespace's newest. */
+/* Encrypts the version with a fresh data key, which the namespace's newest key wraps. */
 enum err secrets_seal_version(struct node *n, const struct secret_ask *a, struct span data,
                               struct secret_version *v)
 {
@@ -207,8 +210,8 @@ static enum err add_version(struct node *n, const struct secret_ask *a, struct s
     return secret_add(&w->secret, &w->settings, &v);
 }
 
-/* A new version rests on the namespace's keys as they are: those of before may be taken away once
- * no secret needs them (node/secrets/rewrap.c). */
+/* Writes the secret. A new version is conditional on the namespace's keys being unchanged, because
+ * older keys are deleted once no secret needs them (node/secrets/rewrap.c). */
 static void write_record(struct call *call, struct secret_work *w)
 {
     struct node *n = call->node;
@@ -217,7 +220,7 @@ static void write_record(struct call *call, struct secret_work *w)
     w->step = STEP_WRITE;
     buf_open(&b, n->turn.alloc);
     secret_write(&w->secret, &b);
-    /* For the answer; the store's own bytes may be gone by then. */
+    /* Copy the metadata for the response; the store may have freed its bytes by then. */
     w->secret.custom = call->vault ? arena_copy(&call->arena, w->secret.custom) : SPAN_NONE;
     txn_if(&t, call->rest->request.range.key, w->mod_revision);
     if (w->added.number)
@@ -226,9 +229,9 @@ static void write_record(struct call *call, struct secret_work *w)
     seal_commit(call, &t, false);
 }
 
-/* What the patch makes of the newest version. */
-static enum err patched(struct node *n, const struct secret_ask *a, struct secret_work *w,
-                        struct span *data)
+/* Returns in *data the result of applying the merge patch to the newest version. */
+static enum err apply_patch(struct node *n, const struct secret_ask *a, struct secret_work *w,
+                            struct span *data)
 {
     struct secret_version *v = secret_find(&w->secret, 0);
     struct span before;
@@ -248,8 +251,9 @@ static enum err patched(struct node *n, const struct secret_ask *a, struct secre
     return e;
 }
 
-/* Members of an older release read no number beyond 64 bits, and stop at one in a secret. */
-static enum err readable_by_all(const struct node *n, struct span data)
+/* Rejects numbers beyond 64 bits until all members support them. A member of an older release
+ * cannot parse such a number and stops when it finds one in a secret. */
+static enum err check_compatibility(const struct node *n, struct span data)
 {
     char why[JSONR_WHY_MAX];
     json_t *value = NULL;
@@ -260,8 +264,9 @@ static enum err readable_by_all(const struct node *n, struct span data)
     return e;
 }
 
-/* Keys that are not there yet are made first, by the node; then it begins anew. */
-static void put(struct call *call, struct secret_work *w)
+/* Adds a version. If keys are missing, the node first creates them and the request then
+ * restarts. */
+static void put_secret(struct call *call, struct secret_work *w)
 {
     struct node *n = call->node;
     const struct secret_ask *a = call->rest->secret;
@@ -275,9 +280,9 @@ static void put(struct call *call, struct secret_work *w)
             return;
     }
     if (e == ERR_OK && a->verb == SECRET_PATCH)
-        e = patched(n, a, w, &data);
+        e = apply_patch(n, a, w, &data);
     if (e == ERR_OK)
-        e = readable_by_all(n, data);
+        e = check_compatibility(n, data);
     if (e == ERR_OK)
         e = add_version(n, a, data, w);
     if (data.data != a->data.data)
@@ -290,10 +295,10 @@ static void put(struct call *call, struct secret_work *w)
     if (e == ERR_OK)
         write_record(call, w);
     else
-        refuse(call, e);
+        fail_request(call, e);
 }
 
-/* What the patch makes of the secret's own metadata. */
+/* Replaces a->custom with the result of merging it into the secret's custom metadata. */
 static enum err patch_custom(struct call *call, const struct secret *s, struct secret_ask *a)
 {
     struct buf b;
@@ -307,8 +312,8 @@ static enum err patch_custom(struct call *call, const struct secret *s, struct s
     return e;
 }
 
-/* Whether what is asked leaves no newest version to those who refer to it. */
-static bool takes_newest(const struct secret *s, const struct secret_ask *a)
+/* True if the request removes the newest version, which references in configs resolve to. */
+static bool removes_newest(const struct secret *s, const struct secret_ask *a)
 {
     bool some = a->verb == SECRET_DELETE || a->verb == SECRET_DESTROY;
     bool newest = a->verb == SECRET_REMOVE || (some && !a->n_numbers);
@@ -317,28 +322,28 @@ static bool takes_newest(const struct secret *s, const struct secret_ask *a)
     return newest;
 }
 
-static bool may_go(struct call *call, const struct secret *s, const struct secret_ask *a)
+static bool check_references(struct call *call, const struct secret *s, const struct secret_ask *a)
 {
     struct http_answer out;
-    if (!takes_newest(s, a) || rest_secret_free(call->rest, &call->arena, &out))
+    if (!removes_newest(s, a) || rest_secret_free(call->rest, &call->arena, &out))
         return true;
     call->node->metrics.secrets_refused++;
     call_answer_http(call, &out);
     return false;
 }
 
-static void change(struct call *call, struct secret_work *w)
+static void change_secret(struct call *call, struct secret_work *w)
 {
     struct secret_ask now = *call->rest->secret, *a = &now;
     struct txn t = { .arena = &call->node->turn };
     enum err e = a->custom_merges && a->custom.data ? patch_custom(call, &w->secret, a) : ERR_OK;
     if (e != ERR_OK) {
-        refuse(call, e);
+        fail_request(call, e);
         return;
     }
     if (!w->mod_revision && (a->verb != SECRET_CONFIGURE || a->must_exist)) {
-        refuse(call, ERR_SECRET_NOT_FOUND);
-    } else if (!may_go(call, &w->secret, a)) {
+        fail_request(call, ERR_SECRET_NOT_FOUND);
+    } else if (!check_references(call, &w->secret, a)) {
         return;
     } else if (a->verb == SECRET_REMOVE) {
         w->step = STEP_WRITE;
@@ -353,10 +358,10 @@ static void change(struct call *call, struct secret_work *w)
 
 /* ---- namespaces ---- */
 
-static void answer_settings(struct call *call, const struct secret_work *w)
+static void respond_settings(struct call *call, const struct secret_work *w)
 {
     struct secret_answer a = { .settings = &w->settings };
-    answer(call, &a);
+    respond(call, &a);
 }
 
 static void put_settings(struct call *call, struct secret_work *w)
@@ -392,25 +397,25 @@ static void unseal(struct call *call)
     cipher_wipe((void *)(uintptr_t)a->data.data, a->data.len);
     call->node->metrics.unseal_refused += e == ERR_SHARE;
     if (e == ERR_OK)
-        answer_status(call);
+        respond_status(call);
     else
-        refuse(call, e);
+        fail_request(call, e);
 }
 
-static void seal_up(struct call *call)
+static void seal_node(struct call *call)
 {
     struct node *n = call->node;
     struct request r = { .type = REQUEST_PUT, .put = { .key = SPAN(SECRET_SEAL) } };
     enum err e = call_authorize_store(call, &r);
     if (e != ERR_OK) {
-        refuse(call, e);
+        fail_request(call, e);
         return;
     }
     seal_forget(n);
     seal_of(n)->by_hand = true;
     slog(SLOG_WARN, "this node was told to seal its secrets", "user=%s",
          slog_quote(arena_text(&n->turn, r.author)));
-    answer_status(call);
+    respond_status(call);
 }
 
 static void change_seal(struct call *call, struct secret_work *w)
@@ -437,11 +442,11 @@ static void rotate(struct call *call, struct secret_work *w)
     if (e == ERR_OK)
         e = ring_add(call, &ring, false);
     if (e != ERR_OK)
-        refuse(call, e);
+        fail_request(call, e);
 }
 
-/* Of one secret, as it was read. */
-static void begin_one(struct call *call, struct secret_work *w)
+/* Executes a request on a single secret, whose record has been read into w. */
+static void execute_on_secret(struct call *call, struct secret_work *w)
 {
     const struct secret_ask *a = call->rest->secret;
     bool gets = a->verb == SECRET_GET || a->verb == SECRET_SUBKEYS;
@@ -449,26 +454,26 @@ static void begin_one(struct call *call, struct secret_work *w)
     struct secret_answer known = { .secret = &w->secret, .version = secret_find(&w->secret, 0) };
     bool deleted = known.version && !is_readable(call->node, known.version);
     if (!w->mod_revision && (gets || a->verb == SECRET_VERSIONS || a->verb == SECRET_PATCH))
-        refuse(call, ERR_SECRET_NOT_FOUND);
+        fail_request(call, ERR_SECRET_NOT_FOUND);
     else if (gets)
-        get(call, w);
+        get_secret(call, w);
     else if (a->verb == SECRET_VERSIONS || (a->verb == SECRET_PATCH && call->vault && deleted))
-        answer(call, &known);
+        respond(call, &known);
     else if (a->verb == SECRET_PUT || a->verb == SECRET_PATCH)
-        put(call, w);
+        put_secret(call, w);
     else
-        change(call, w);
+        change_secret(call, w);
 }
 
-/* From the state as it is now: at first after the read index, then after what we wrote is
- * applied. */
-static void begin(struct call *call, struct secret_work *w)
+/* Runs the request against the current state: first after the read index arrives, and again after
+ * one of its writes is applied and more work remains. */
+static void execute_request(struct call *call, struct secret_work *w)
 {
     struct node *n = call->node;
     const struct secret_ask *a = call->rest->secret;
     enum err e = settings_of(n, a->name_space, &w->settings);
     if (e != ERR_OK) {
-        refuse(call, e);
+        fail_request(call, e);
         return;
     }
     if (a->verb == SECRET_ROTATE) {
@@ -477,9 +482,9 @@ static void begin(struct call *call, struct secret_work *w)
                a->verb == SECRET_MIGRATE || a->verb == SECRET_REWRAP) {
         change_seal(call, w);
     } else if (a->verb == SECRET_SEAL_UP) {
-        seal_up(call);
+        seal_node(call);
     } else if (a->verb == SECRET_SETTINGS_GET) {
-        answer_settings(call, w);
+        respond_settings(call, w);
     } else if (a->verb == SECRET_SETTINGS_PUT) {
         put_settings(call, w);
     } else {
@@ -489,13 +494,13 @@ static void begin(struct call *call, struct secret_work *w)
             w->secret = (struct secret){ 0 };
         e = v ? secret_read(kv_value(v), &w->secret) : ERR_OK;
         if (e == ERR_OK)
-            begin_one(call, w);
+            execute_on_secret(call, w);
         else
-            refuse(call, e);
+            fail_request(call, e);
     }
 }
 
-static void written(struct call *call, struct secret_work *w)
+static void on_written(struct call *call, struct secret_work *w)
 {
     struct node *n = call->node;
     struct secret_ask *ask = call->rest->secret;
@@ -516,7 +521,7 @@ static void written(struct call *call, struct secret_work *w)
         ask->verb == SECRET_REWRAP)
         seal_state(n, &a);
     bool init = ask->verb == SECRET_INIT;
-    answer(call, &a);
+    respond(call, &a);
     for (size_t i = 0; init && i < a.n_names; i++)
         cipher_wipe((void *)(uintptr_t)a.names[i].data, a.names[i].len);
 }
@@ -529,13 +534,13 @@ void secrets_run(struct call *call)
     if (a->verb != SECRET_GET && !call->secret)
         call->secret = ARENA_NEW(&call->arena, struct secret_work);
     if (a->verb == SECRET_STATUS)
-        answer_status(call);
+        respond_status(call);
     else if (a->verb == SECRET_UNSEAL)
         unseal(call);
     else if (a->verb != SECRET_INIT && !seal_is_open(call->node))
-        refuse(call, ERR_SEALED);
+        fail_request(call, ERR_SEALED);
     else /* A read uses the stack, because the call's arena would have to be wiped. */
-        begin(call, a->verb == SECRET_GET ? &of_read : call->secret);
+        execute_request(call, a->verb == SECRET_GET ? &of_read : call->secret);
 }
 
 void secrets_committed(struct call_request *request)
@@ -543,7 +548,7 @@ void secrets_committed(struct call_request *request)
     struct call *call = request->call;
     conn_secret(call->conn);
     if (call->secret->step == STEP_WRITE)
-        written(call, call->secret);
+        on_written(call, call->secret);
     else
         call_resume(request);
 }
@@ -563,7 +568,7 @@ static void committed(struct call_request *request, const struct reply *reply)
 
 static void refused(struct call_request *request, enum err e)
 {
-    refuse(request->call, e);
+    fail_request(request->call, e);
 }
 
 static const struct call_ops write_ops = { .run = run_write,
@@ -598,7 +603,7 @@ static void on_read(struct call *call, const struct reply *reply)
     else if (cluster_awaits_state(call->node)) /* A status is read without a state. */
         call_end(call, ERR_UNHEALTHY);
     else if (verb == SECRET_LIST) /* Names are not sealed. */
-        answer_list(call, &reply->range);
+        respond_list(call, &reply->range);
     else if (writes)
         submit_write(call);
     else

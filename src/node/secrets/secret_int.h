@@ -1,5 +1,5 @@
-/* secret_int: what the files about secrets share: this node's seal, the keys of the store, and
- * transactions that change both. */
+/* secret_int: internals of the secrets module: this node's seal, the keys in the store, and the
+ * transactions that change them. */
 #pragma once
 #include <stdatomic.h>
 #include "base/check.h"
@@ -16,26 +16,28 @@
 #include "node/replica/replica.h"
 #include "node/serve/pipeline.h"
 
-enum { SEAL_KEYS = 3 }; /* of the file, of the file before, and one of shares or another server */
+/* The current key file, the previous key file, and a key from Shamir shares or an external
+ * server. */
+enum { SEAL_KEYS = 3 };
 
-/* In pages of its own (cipher_pages). */
+/* This node's seal state. It lives in dedicated memory pages (cipher_pages). */
 struct seal {
-    size_t n_keys; /* 0: sealed */
+    size_t n_keys; /* 0 if the node is sealed */
     uint8_t keys[SEAL_KEYS][CIPHER_KEY], ids[SEAL_KEYS][CIPHER_ID];
-    uint8_t shares[SECRET_SHARES_MAX][SECRET_SHARE_BYTES]; /* that have come so far */
+    uint8_t shares[SECRET_SHARES_MAX][SECRET_SHARE_BYTES]; /* unseal shares received so far */
     size_t n_shares;
-    bool by_hand; /* somebody has sealed this node: it stays so until somebody unseals it */
-    bool look;    /* something may be to be done about the seal, though no write was applied */
-    bool sealed;  /* there are secrets, which it cannot open */
-    int64_t looked, seen;    /* revisions: of the store, and of the seal as it was then */
-    struct transit *transit; /* NULL: none is set */
+    bool by_hand;            /* sealed by an operator; stays sealed until an explicit unseal */
+    bool look;               /* the seal must be rechecked even though no write was applied */
+    bool sealed;             /* secrets exist that this node cannot decrypt */
+    int64_t looked, seen;    /* revisions of the store and of the seal at the last check */
+    struct transit *transit; /* NULL if neither a transit server nor a KMS is configured */
 };
 
-/* Where the sealing anew after a rotation stands; only the leader's counts. */
+/* Progress of the rewrap after a key rotation. It is meaningful only on the leader. */
 struct rewrap {
-    struct buf name, next; /* the namespace that is under way, and the key to go on with */
-    size_t found;          /* secrets in it, in this pass, that had to be sealed anew */
-    size_t waiting;        /* namespaces and keys of transit that are not done */
+    struct buf name, next; /* the namespace in progress, and the store key to resume at */
+    size_t found;          /* secrets of that namespace that needed rewrapping in this pass */
+    size_t waiting;        /* namespaces and transit keys still to be rewrapped */
 };
 
 struct secrets {
@@ -43,7 +45,7 @@ struct secrets {
     struct rewrap rewrap;
     struct vault_state *vault; /* NULL until the first request of a Vault client */
     struct token_counts tokens;
-    struct prng prng; /* when to try again */
+    struct prng prng; /* jitter for retries */
 };
 
 static inline struct seal *seal_of(const struct node *n)
@@ -51,9 +53,10 @@ static inline struct seal *seal_of(const struct node *n)
     return n->state.secrets->seal;
 }
 
-/* ---- seal.c: boxes and keys ---- */
+/* ---- seal.c: encryption and the key hierarchy ---- */
 
-/* Keys that stand together at a place of the store, each sealed by a root key. */
+/* A key ring: the versions of one key, stored under the store key `at`, each encrypted with a root
+ * key. */
 struct ring {
     struct span at;
     enum secret_purpose purpose;
@@ -61,133 +64,148 @@ struct ring {
 };
 struct ring ring_of_namespace(struct node *n, struct span name);
 
+/* Returns the associated data (AAD) that binds a ciphertext to its purpose and location, in the
+ * per-iteration arena. */
 struct span seal_bound(struct node *n, enum secret_purpose purpose, struct span name_space,
                        struct span path, int64_t number);
-/* The box, in the turn's arena. */
+/* Encrypts plain, with binding as associated data. The result is in the per-iteration arena. */
 struct span seal_box(struct node *n, const uint8_t *key, struct span binding, struct span plain);
-/* What is in a box: a key. ERR_CORRUPT. */
+/* Decrypts the wrapped key in box with the key `by`. Returns ERR_CORRUPT on failure. */
 enum err seal_unbox_key(struct node *n, const uint8_t *by, struct span binding, struct span box,
                         uint8_t key[CIPHER_KEY]) MUST_CHECK;
-/* The keys that stand at a place; n 0: none yet. ERR_CORRUPT, ERR_FORMAT. */
+/* Reads the key ring stored under `at`; out->n is 0 if there is none yet. Fails with ERR_CORRUPT or
+ * ERR_FORMAT. */
 enum err seal_keys_at(struct node *n, struct span at, struct secret_keys *out) MUST_CHECK;
-/* Whether this node has the key that opens the root keys; before there are any, that it has one. */
+/* True if this node has the seal key that decrypts the root keys. Before root keys exist, any seal
+ * key counts. */
 bool seal_is_open(struct node *n);
-/* The newest root key, or the one that by tells. ERR_SEALED; ERR_NOT_FOUND: there is none yet;
- * ERR_CORRUPT: there is none such. */
+/* Decrypts the root key whose id is `by`, or the newest if `by` is NULL. Returns ERR_SEALED,
+ * ERR_NOT_FOUND if no root key exists yet, or ERR_CORRUPT if none has that id. */
 enum err seal_root(struct node *n, const uint8_t *by, uint8_t root[CIPHER_KEY]) MUST_CHECK;
-/* A ring's key; *number 0: the newest, and it is told. ERR_NOT_FOUND, and as seal_root. */
+/* Decrypts version *number of a ring's key. If *number is 0, uses the newest version and sets
+ * *number. Fails with ERR_NOT_FOUND or an error of seal_root. */
 enum err ring_key(struct node *n, const struct ring *r, int64_t *number,
                   uint8_t key[CIPHER_KEY]) MUST_CHECK;
 
 const struct kv_version *seal_stored(struct node *n, struct span key);
-int64_t seal_revision_of(const struct kv_version *v); /* of its last change; 0: it is not there */
+int64_t seal_revision_of(const struct kv_version *v); /* v's mod_revision; 0 if v is NULL */
 
 /* Commits for the request that is running on the call. by_node: the caller needs no permission. */
 void seal_commit(struct call *call, const struct txn *t, bool by_node);
-/* Puts all root keys, or the first one, as sealed by this key. */
+/* Adds to t a write of all root keys, encrypted with the seal key `by`. Creates the first root key
+ * if there is none. */
 enum err seal_put_roots(struct node *n, struct txn *t, const uint8_t by[CIPHER_KEY]) MUST_CHECK;
-/* One more root key; those before stay until nothing is sealed by them (node/secrets/rewrap.c). */
+/* Adds a root key. The older root keys stay until nothing uses them (node/secrets/rewrap.c). */
 enum err seal_rotate_root(struct call *call) MUST_CHECK;
-/* The root key under the current seal, made if there is none. True: it is on its way; else *e. */
+/* Ensures that a root key exists and is encrypted with the current seal key. Returns true if it
+ * started a write for that; otherwise *e holds the result. */
 bool seal_make_root(struct call *call, enum err *e);
-/* Appends the ring with all its keys sealed by the newest root key. */
+/* Appends the encoded ring to out, with all its keys re-encrypted with the newest root key. */
 enum err ring_sealed_again(struct node *n, const struct ring *r, const struct secret_keys *before,
                            struct buf *out) MUST_CHECK;
-/* One more key for a ring. */
+/* Starts a write that adds a key to the ring. With by_node, the write does not need the caller's
+ * permissions. */
 enum err ring_add(struct call *call, const struct ring *r, bool by_node) MUST_CHECK;
 
-/* ---- unseal.c: how this node comes to the seal's key ---- */
+/* ---- unseal.c: how this node obtains the seal key ---- */
 
 void seal_forget(struct node *n);
-/* The seal as it stands in the store. ERR_NOT_FOUND: it is a file's, or there is none. */
+/* Reads the seal configuration from the store. Returns ERR_NOT_FOUND for a file seal or no seal. */
 enum err seal_config(struct node *n, struct secret_seal *out) MUST_CHECK;
-/* Appends what a sealed node waits for, one line for people; nothing when it is not sealed. */
+/* Appends a human-readable line on what a sealed node is waiting for. Appends nothing if the node
+ * is unsealed. */
 void seal_waits(struct node *n, struct buf *out);
-void seal_state(struct node *n, struct secret_answer *out); /* what SECRET_STATUS answers */
-/* ERR_SHARE: it is none, or so many gave another key; ERR_SEAL_NONE: there is no seal yet. */
+void seal_state(struct node *n, struct secret_answer *out); /* the response to SECRET_STATUS */
+/* Processes an unseal request. Returns ERR_SHARE if the share is malformed or the shares combine to
+ * a wrong key, and ERR_SEAL_NONE if there is no seal yet. */
 enum err seal_unseal(struct node *n, const struct secret_ask *a) MUST_CHECK;
-/* ERR_SEAL_THERE: there is one; renew was not said. made: to be kept for seal_made. */
+/* Starts creating a Shamir seal. Returns ERR_SEAL_THERE if a seal exists and a->renew is not set.
+ * The caller keeps the new key, `made`, for seal_made. */
 enum err seal_init(struct call *call, const struct secret_ask *a,
                    uint8_t made[CIPHER_KEY]) MUST_CHECK;
 void seal_made(struct node *n, const struct secret_ask *a, uint8_t made[CIPHER_KEY],
                struct secret_answer *out);
-/* The key, when another server has opened it. ERR_SHARE: it is not the seal's. */
+/* Installs a seal key that an external server has decrypted. Returns ERR_SHARE if the key does not
+ * match the seal. */
 enum err seal_take_key(struct node *n, const uint8_t key[CIPHER_KEY]) MUST_CHECK;
 
-/* The key of seal-key-file, and that of before. False: there is none, or it cannot be read. */
+/* Loads the key in seal-key-file and the previous key. Returns false if no file is configured or it
+ * cannot be read. */
 bool seal_take_file(struct node *n);
-void secrets_refuse(struct call *call, enum err e, const char *detail); /* secret.c */
+void secrets_refuse(struct call *call, enum err e, const char *detail); /* defined in secret.c */
 
-/* ---- seal_transit.c: what another server's transit is asked, on a thread ---- */
+/* ---- seal_transit.c: requests to an external transit server, on a worker thread ---- */
 
 enum {
-    SEAL_FETCH_MS = 5000,    /* for one request */
-    SEAL_ADDRESSES_MAX = 8,  /* of one server, asked in turn until one answers */
-    SEAL_RETRY_MIN_MS = 500, /* after a failure; twice as long after each further one */
+    SEAL_FETCH_MS = 5000,    /* timeout of one request */
+    SEAL_ADDRESSES_MAX = 8,  /* addresses of the server, tried in order until one responds */
+    SEAL_RETRY_MIN_MS = 500, /* delay after a failure; doubles with each further failure */
     SEAL_RETRY_MAX_MS = 30000,
-    SEAL_TOKEN_MIN_MS = 1000, /* between two looks at the token */
+    SEAL_TOKEN_MIN_MS = 1000, /* minimum interval between token checks */
     SEAL_TOKEN_MAX_MS = 3600 * 1000,
     SEAL_WHY_MAX = 700,
 };
 
 enum seal_task {
-    SEAL_OPEN,  /* sealed is opened: key */
-    SEAL_MAKE,  /* key is sealed, and opened again to be sure: sealed */
-    SEAL_TOKEN, /* the token is looked at, and renewed */
+    SEAL_OPEN,  /* decrypts job.sealed into job.key */
+    SEAL_MAKE,  /* encrypts job.key into job.sealed and verifies the result */
+    SEAL_TOKEN, /* looks up and renews the token */
 };
 
 struct seal_job {
     struct job job;
     struct node *node;
-    struct call *call; /* that waits for it; NULL: the node's own, or its call is gone */
-    struct work work;  /* of that call */
+    struct call *call; /* the waiting call; NULL for a background job or if the call ended */
+    struct work work;  /* entry on the call's work stack */
     enum seal_task task;
-    enum secret_seal_type type; /* who is asked: the transit, or the KMS */
+    enum secret_seal_type type; /* transit server or KMS */
     bool busy;
-    int64_t seen; /* the seal's revision when it began */
+    int64_t seen; /* revision of the seal when the job started */
     uint8_t key[CIPHER_KEY];
     char sealed[SECRET_SEALED_MAX + 1];
     enum err err;
-    int status; /* of HTTP; 0: no answer */
+    int status; /* HTTP status; 0 if there was no response */
     char why[SEAL_WHY_MAX];
-    int64_t ttl_s; /* SEAL_TOKEN; 0: it has no end */
+    int64_t ttl_s; /* SEAL_TOKEN only; 0 if the token never expires */
     bool renewable;
 };
 
-/* In pages of their own, too. */
+/* Auto-unseal state. Like struct seal, it lives in dedicated memory pages. */
 struct transit {
-    struct worker *worker; /* NULL: not started yet */
+    struct worker *worker; /* NULL until the first job */
     atomic_bool stop;
-    char token[TRANSIT_TOKEN_MAX + 1]; /* of the environment; "": of a file */
-    struct seal_job own, asked;        /* by itself; for a call */
+    char token[TRANSIT_TOKEN_MAX + 1]; /* from the environment; empty if a file is used */
+    struct seal_job own, asked;        /* the background job, and the job for a client request */
     struct loop_timer timer;
-    int64_t delay_ms, next_ms; /* when it may be asked again, by itself */
-    int64_t token_ms;          /* when the token is to be looked at; INT64_MAX: never */
-    int64_t token_ends_ms;     /* 0: not known, or never */
-    int64_t stamp;             /* of the file that was used last */
-    int status;                /* of the last answer; 0: none came */
-    char why[SEAL_WHY_MAX];    /* the last failure; "": it went well */
+    int64_t delay_ms, next_ms; /* current backoff, and earliest time of the next background job */
+    int64_t token_ms;          /* time of the next token check; INT64_MAX for never */
+    int64_t token_ends_ms;     /* token expiry; 0 if unknown or never */
+    int64_t stamp;             /* change stamp of the credentials file when it was last used */
+    int status;                /* last HTTP status; 0 if there was no response */
+    char why[SEAL_WHY_MAX];    /* last error; empty after a success */
 };
 
-/* False: the parameters do not fit together; it is logged why. */
+/* Returns false, and logs the reason, if the parameters are inconsistent. */
 bool transit_open(struct node *n);
 void transit_close(struct node *n);
 void transit_sweep(struct node *n);
-/* What is to be done by itself, if it may be now. */
+/* Starts the next background job if one is due. */
 void transit_turn(struct node *n);
-int seal_transit_status(const struct node *n); /* of its last answer; 0: none */
-int64_t seal_token_s(const struct node *n);    /* how long the token lasts yet; -1: not known */
-/* Seals key for the call, which hears of it by seal_asked. ERR_TOO_MANY_REQUESTS: another waits. */
+int seal_transit_status(const struct node *n); /* last HTTP status; 0 if none */
+int64_t seal_token_s(const struct node *n);    /* seconds until the token expires; -1 if unknown */
+/* Starts encrypting key on behalf of the call; seal_asked receives the result. Returns
+ * ERR_TOO_MANY_REQUESTS if another call is already waiting. */
 enum err transit_ask(struct call *call, enum secret_seal_type type,
                      const uint8_t key[CIPHER_KEY]) MUST_CHECK;
 
-/* seal_kms.c. struct transit serves a KMS, too. */
+/* ---- seal_kms.c: KMS jobs, which also use struct transit ---- */
 bool seal_configured(const struct params *p, enum secret_seal_type type);
-const char *kms_fault(const struct params *p); /* of the parameters; NULL: none */
+const char *kms_fault(const struct params *p); /* an error message, or NULL if valid */
 void kms_run(struct job *job);
 bool kms_refused_pin(const struct seal_job *j);
 
-/* The data of one version of the secret that a names, in the turn's arena; and its boxes. */
+/* The first function decrypts version v of the secret that a names, into the per-iteration arena.
+ * The second encrypts data into v. */
 enum err secrets_open_version(struct node *n, const struct secret_ask *a,
                               const struct secret_version *v, struct span *data) MUST_CHECK;
 enum err secrets_seal_version(struct node *n, const struct secret_ask *a, struct span data,
@@ -197,23 +215,24 @@ void secrets_run(struct call *call);
 /* Answers after that commit, or runs the request again if only a missing key was stored. */
 void secrets_committed(struct call_request *request);
 
-/* ---- seal_change.c: from one kind of seal to another ---- */
+/* ---- seal_change.c: migration between seal types ---- */
 
-/* *detail: what to set. made: to be kept for seal_migrated. */
+/* Starts a seal migration. On failure, *detail may name the parameters to set. The caller keeps the
+ * new key, `made`, for seal_migrated. */
 enum err seal_migrate(struct call *call, const struct secret_ask *a, uint8_t made[CIPHER_KEY],
                       const char **detail) MUST_CHECK;
 void seal_migrated(struct node *n, const struct secret_ask *a, uint8_t made[CIPHER_KEY]);
-/* The seal's key sealed anew by the transit's newest key. */
+/* Re-encrypts the seal key with the newest key of the transit server or KMS. */
 enum err seal_rewrap(struct call *call, const char **detail) MUST_CHECK;
-/* What the transit was asked for the call has come. */
+/* Continues the call when its transit or KMS job has finished. call is NULL if it has ended. */
 void seal_asked(struct call *call, struct seal_job *j);
-/* The first seal there is; only tried. */
+/* Proposes the cluster's first seal. This is best effort: a failure is only logged. */
 void seal_begin(struct node *n, const struct seal_job *j);
 
-/* ---- rewrap.c: what is sealed by keys of before is sealed anew ---- */
+/* ---- rewrap.c: re-encryption after a key rotation ---- */
 
 void rewrap_open(struct node *n);
 void rewrap_close(struct node *n);
 void rewrap_state(struct node *n, struct secret_answer *out);
 void rewrap_sweep(struct node *n);
-size_t rewrap_waiting(const struct node *n); /* namespaces and keys that are to be sealed anew */
+size_t rewrap_waiting(const struct node *n); /* namespaces and keys still to be rewrapped */

@@ -1,13 +1,13 @@
-/* secrets: this node's seal, secrets over REST, and the door for Vault's clients (api/vault).
+/* secrets: this node's seal, the REST API for secrets, and the Vault API (api/vault).
  *
- * The seal's keys are read at the start from files and stay in pages of their own; all others are
- * opened anew for every request from the store's boxes (a microsecond each), on the stack, and
- * wiped: so what is rotated holds at once, and nothing else is kept to be lost. A call reads the
- * secret, and, if it writes, puts the changed record behind a compare of what it has read; when
- * that fails, another was quicker, and it tries again.
+ * The seal keys are read from files at startup and stay in dedicated memory pages. Every other key
+ * is decrypted from the store for each request (about a microsecond each), held on the stack and
+ * then wiped. A rotation therefore takes effect at once, and no cached key can leak. A request that
+ * modifies a secret writes it on the condition that the record it read is unchanged, and retries
+ * after a conflict.
  *
- * Vault's clients read and write the same secrets. Their tokens and AppRoles are keys
- * (core/bearer); transit opens and seals with keys that a root key seals. */
+ * Vault clients read and write the same secrets. Their tokens and AppRoles are keys in the store
+ * (core/bearer). The transit engine uses keys that are encrypted with a root key. */
 #pragma once
 #include <stdbool.h>
 #include "base/buf.h"
@@ -23,30 +23,32 @@ struct work_ops;
 
 extern const struct part secrets_part;
 
-/* Shows other regions that this one has the same seal key, without telling it; 0: there is none. */
+/* Returns a value that proves to other regions that this region has the same seal key, without
+ * revealing the key. Returns 0 if the node has no seal key. */
 uint64_t secrets_seal_proof(struct node *n, uint64_t federation);
 
-/* The newest version for a reference in a config, in memory of the turn, which the caller wipes; as
- * the call may read it, and with a line in the audit log. ERR_SECRET_NOT_FOUND, ERR_SEALED, and
- * what the caller is refused with. */
+/* Decrypts the newest version of a secret to resolve a reference in a config. Checks the caller's
+ * read permission and writes an audit record. *data is in the per-iteration arena, and the caller
+ * must wipe it. Fails with ERR_SECRET_NOT_FOUND, ERR_SEALED or an authorization error. */
 enum err secrets_lend(struct call *call, const struct secret_ask *ask,
                       struct span *data) MUST_CHECK;
-extern const struct work_ops secrets_door; /* of calls with call->rest->secret */
+extern const struct work_ops secrets_door; /* handles calls that have call->rest->secret set */
 
-/* ---- lockbox.c: seals the private keys of the mesh's authority ---- */
+/* ---- lockbox.c: encrypts the private keys of the mesh CA ---- */
 
 /* Creates the sealing key if there is none. True: the call's running request has committed it, and
  * should call this again afterwards. Else *e: ERR_OK or ERR_SEALED. */
 bool lockbox_prepare(struct call *call, enum err *e);
-/* Both append to out. bound: what must be the same to open the box. ERR_SEALED, ERR_CORRUPT. */
+/* Both functions append to out. bound is the associated data, which must be the same for
+ * decryption. They fail with ERR_SEALED or ERR_CORRUPT. */
 enum err lockbox_seal(struct node *n, struct span bound, struct span plain,
                       struct buf *out) MUST_CHECK;
 enum err lockbox_open(struct node *n, struct span bound, struct span box,
                       struct buf *out) MUST_CHECK;
 
-/* ---- Vault's clients ---- */
+/* ---- the Vault API ---- */
 
-/* A whole request that came in at such an address. */
+/* Handles a complete request that arrived on a Vault listener. */
 void vault_open(struct call *call, const struct http_request *r);
-/* The same at the native address, where every route needs a caller who is logged in. */
+/* Handles a Vault request on the native listener, where every route requires authentication. */
 void vault_open_native(struct call *call, const struct http_request *r);

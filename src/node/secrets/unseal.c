@@ -1,6 +1,6 @@
-/* How this node comes to the seal's key, and forgets it: from a file, from shares that people bring
- * one by one, or from another server that opens it (seal_transit.c). Each member does so by
- * itself: what opens secrets never goes from one to another. */
+/* Unseals and seals this node. The seal key comes from a file, from Shamir shares that operators
+ * submit one at a time, or from an external server (seal_transit.c). Each member unseals on its
+ * own; members never send the seal key to each other. */
 #include "node/secrets/vault_int.h"
 #include "wire/json/json.h"
 
@@ -15,9 +15,9 @@ enum err seal_config(struct node *n, struct secret_seal *out)
     return v ? secret_seal_read(kv_value(v), out) : ERR_NOT_FOUND;
 }
 
-/* From now on clear texts may come through this process: what they were in is wiped when it is
- * given back, and nobody gets to see its memory. */
-static void guard_memory(struct node *n)
+/* From now on this process may handle plaintext secrets, so wipe memory when it is freed and
+ * prevent memory dumps. */
+static void protect_memory(struct node *n)
 {
     n->alloc.wipes = n->mem.pool.alloc.wipes = n->mem.json.wipes = true;
     cipher_no_dump();
@@ -27,7 +27,7 @@ static void add_key(struct node *n, const uint8_t key[CIPHER_KEY])
 {
     struct seal *s = seal_of(n);
     CHECK(s->n_keys < SEAL_KEYS);
-    guard_memory(n);
+    protect_memory(n);
     memcpy(s->keys[s->n_keys], key, CIPHER_KEY);
     cipher_id(key, s->ids[s->n_keys]);
     s->n_keys++;
@@ -73,17 +73,17 @@ void seal_forget(struct node *n)
     s->look = true;
 }
 
-/* ---- by itself ---- */
+/* ---- automatic unsealing ---- */
 
-static int64_t seen_now(struct node *n)
+static int64_t seal_revision(struct node *n)
 {
     int64_t a = seal_revision_of(seal_stored(n, SPAN(SECRET_SEAL)));
     int64_t b = seal_revision_of(seal_stored(n, SPAN(SECRET_SEAL_CONFIG)));
     return a > b ? a : b;
 }
 
-/* It is tried again, at once. */
-static void seal_look(struct node *n)
+/* Lifts a manual seal and retries unsealing at once. */
+static void retry_unseal(struct node *n)
 {
     struct seal *s = seal_of(n);
     s->by_hand = false;
@@ -94,8 +94,8 @@ static void seal_look(struct node *n)
     }
 }
 
-/* The seal is another one than this node knew: of before a restart, or somebody has changed it. */
-static void changed(struct node *n)
+/* Handles a seal that this node has not seen yet, after a restart or after the seal was changed. */
+static void on_seal_changed(struct node *n)
 {
     struct seal *s = seal_of(n);
     struct secret_seal config;
@@ -108,7 +108,7 @@ static void changed(struct node *n)
         (void)seal_take_file(n);
     }
     if (!s->by_hand)
-        seal_look(n);
+        retry_unseal(n);
     if (seal_is_open(n)) {
         const char *type = e == ERR_OK ? type_names[config.type] : "static";
         if (seal_configured(&n->params, SECRET_SEAL_KMS) && config.type != SECRET_SEAL_KMS)
@@ -129,18 +129,18 @@ static void changed(struct node *n)
     buf_close(&why);
 }
 
-/* This node comes to the seal's key, as far as it may by itself. */
-static bool turn(struct node *n)
+/* Detects changes of the seal and unseals the node if that needs no operator. */
+static bool on_iteration(struct node *n)
 {
     struct seal *s = seal_of(n);
     int64_t revision = kv_revision(n->machine.kv);
     if ((revision == s->looked && !s->look) || n->state.stopping || transfer_loading(n))
         return false;
     s->looked = revision;
-    int64_t seen = seen_now(n);
+    int64_t seen = seal_revision(n);
     if (seen != s->seen) {
         s->seen = seen;
-        changed(n);
+        on_seal_changed(n);
         s->look = true;
     }
     if (s->look)
@@ -151,7 +151,7 @@ static bool turn(struct node *n)
     return false;
 }
 
-static void sweep(struct node *n)
+static void on_tick(struct node *n)
 {
     token_counts_tick(&n->state.secrets->tokens, n->machine.kv, BEARER_TOKENS_MAX, &n->turn);
     if (seal_of(n)->transit && !n->state.stopping)
@@ -160,9 +160,9 @@ static void sweep(struct node *n)
     vault_secret_ids_sweep(n);
 }
 
-/* ---- state ---- */
+/* ---- status ---- */
 
-static void file_waits(struct node *n, struct buf *out)
+static void describe_file_wait(struct node *n, struct buf *out)
 {
     if (!seal_stored(n, SPAN(SECRET_SEAL))) {
         const struct transit *t = seal_of(n)->transit;
@@ -192,7 +192,7 @@ void seal_waits(struct node *n, struct buf *out)
     if (s->by_hand)
         buf_text(out, "somebody who unseals it again: confman seal unseal");
     else if (e == ERR_NOT_FOUND)
-        file_waits(n, out);
+        describe_file_wait(n, out);
     else if (e != ERR_OK)
         buf_format(out, "a seal that can be read: %s", err_text(e));
     else if (config.type == SECRET_SEAL_SHAMIR)
@@ -211,7 +211,7 @@ void seal_waits(struct node *n, struct buf *out)
         buf_format(out, "the transit that seals, at %s", n->params.seal_transit_address);
 }
 
-static struct span waits_text(struct node *n)
+static struct span wait_description(struct node *n)
 {
     struct buf b;
     buf_open(&b, &n->alloc);
@@ -221,7 +221,7 @@ static struct span waits_text(struct node *n)
     return out;
 }
 
-/* Not the texts of others: this page asks nobody who they are. */
+/* Omits the external server's error text, because the health endpoint is unauthenticated. */
 static void health(struct node *n, struct buf *out)
 {
     struct secret_seal config;
@@ -258,17 +258,17 @@ void seal_state(struct node *n, struct secret_answer *out)
         if (config.type == SECRET_SEAL_TRANSIT && transit_ciphertext_good(config.sealed))
             out->transit_key = transit_version(config.sealed);
     }
-    out->waits_for = waits_text(n);
+    out->waits_for = wait_description(n);
     if (seal_keys_at(n, SPAN(SECRET_SEAL), &roots) == ERR_OK)
         out->root_keys = (int64_t)roots.n;
     rewrap_state(n, out);
 }
 
-/* ---- shares ---- */
+/* ---- Shamir shares ---- */
 
-/* Whether the seal's key is one that this node has not got yet, and now has. */
-static bool take_key(struct node *n, const struct secret_seal *config,
-                     const uint8_t key[CIPHER_KEY])
+/* Installs key if it is the seal key that config describes. Returns false if it is not. */
+static bool install_key(struct node *n, const struct secret_seal *config,
+                        const uint8_t key[CIPHER_KEY])
 {
     uint8_t id[CIPHER_ID];
     cipher_id(key, id);
@@ -285,10 +285,10 @@ enum err seal_take_key(struct node *n, const uint8_t key[CIPHER_KEY])
 {
     struct secret_seal config;
     enum err e = seal_config(n, &config);
-    return e == ERR_OK && !take_key(n, &config, key) ? ERR_SHARE : e;
+    return e == ERR_OK && !install_key(n, &config, key) ? ERR_SHARE : e;
 }
 
-/* A share as hexadecimal or base64. */
+/* Decodes a share from hexadecimal or base64. */
 static bool read_share(struct node *n, struct span text, uint8_t out[SECRET_SHARE_BYTES])
 {
     struct buf b;
@@ -325,13 +325,13 @@ static enum err add_share(struct node *n, const struct secret_seal *config, stru
         return ERR_SHARE;
     for (size_t i = 0; i < s->n_shares; i++)
         if (s->shares[i][SECRET_KEY_BYTES] == share[SECRET_KEY_BYTES])
-            return ERR_OK; /* it has come before */
+            return ERR_OK; /* duplicate share */
     memcpy(s->shares[s->n_shares++], share, sizeof(share));
     cipher_wipe(share, sizeof(share));
     if (s->n_shares < (size_t)config->threshold)
         return ERR_OK;
     secret_join((const uint8_t(*)[SECRET_SHARE_BYTES])s->shares, s->n_shares, key);
-    bool good = take_key(n, config, key);
+    bool good = install_key(n, config, key);
     cipher_wipe(key, sizeof(key));
     forget_shares(s);
     return good ? ERR_OK : ERR_SHARE;
@@ -352,13 +352,13 @@ enum err seal_unseal(struct node *n, const struct secret_ask *a)
     if (e != ERR_OK || !now.sealed || (a->reset && !a->data.len))
         return e == ERR_NOT_FOUND ? ERR_SEAL_NONE : e;
     if (config.type != SECRET_SEAL_SHAMIR) {
-        seal_look(n);
+        retry_unseal(n);
         return ERR_OK;
     }
     return add_share(n, &config, a->data);
 }
 
-/* ---- a new seal ---- */
+/* ---- creating a seal ---- */
 
 static void make_shares(struct node *n, const struct secret_ask *a, const uint8_t key[CIPHER_KEY],
                         struct span *texts)
@@ -380,7 +380,7 @@ static void make_shares(struct node *n, const struct secret_ask *a, const uint8_
     cipher_wipe(out, sizeof(out));
 }
 
-/* The key waits with the call until what it seals is written. */
+/* The new key stays in the call's state until the root keys that it encrypts are written. */
 enum err seal_init(struct call *call, const struct secret_ask *a, uint8_t made[CIPHER_KEY])
 {
     struct node *n = call->node;
@@ -404,14 +404,15 @@ enum err seal_init(struct call *call, const struct secret_ask *a, uint8_t made[C
     return ERR_OK;
 }
 
-/* It is written: this node has the key, whoever asked the shares. */
+/* Runs after the new seal is written: installs the key on this node and returns the shares to the
+ * caller. */
 void seal_made(struct node *n, const struct secret_ask *a, uint8_t made[CIPHER_KEY],
                struct secret_answer *out)
 {
     struct secret_seal config;
     struct span *texts = ARENA_ARRAY(&n->turn, struct span, SECRET_SHARES_MAX);
     seal_forget(n);
-    if (seal_config(n, &config) != ERR_OK || !take_key(n, &config, made))
+    if (seal_config(n, &config) != ERR_OK || !install_key(n, &config, made))
         slog(SLOG_WARN, "another seal was made at once", "type=shamir");
     make_shares(n, a, made, texts);
     cipher_wipe(made, CIPHER_KEY);
@@ -420,7 +421,7 @@ void seal_made(struct node *n, const struct secret_ask *a, uint8_t made[CIPHER_K
     out->n_names = (size_t)a->shares;
 }
 
-/* ---- the part ---- */
+/* ---- subsystem callbacks ---- */
 
 static bool open(struct node *n)
 {
@@ -431,7 +432,7 @@ static bool open(struct node *n)
     token_counts_open(&s->tokens, &n->alloc, loop_random());
     if (n->params.vault_listen[0] || n->params.seal_transit_address[0] ||
         seal_configured(&n->params, SECRET_SEAL_KMS))
-        guard_memory(n);
+        protect_memory(n);
     return read_files(n) && transit_open(n);
 }
 
@@ -481,8 +482,8 @@ const struct part secrets_part = { .name = "secrets",
                                    .changed = count_tokens,
                                    .dropped = dropped,
                                    .step = step,
-                                   .turn = turn,
-                                   .sweep = sweep,
+                                   .turn = on_iteration,
+                                   .sweep = on_tick,
                                    .measure = measure,
                                    .health = health,
                                    .serves = "vault",

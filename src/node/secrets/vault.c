@@ -1,4 +1,4 @@
-/* The course of a request of a Vault client: see vault_int.h. */
+/* Routes a Vault API request and drives its passes. vault_int.h describes the passes. */
 #include "node/secrets/vault_int.h"
 
 static bool (*const handlers[VAULT_OPS])(struct vault_work *w) = {
@@ -7,7 +7,7 @@ static bool (*const handlers[VAULT_OPS])(struct vault_work *w) = {
 #undef VAULT
 };
 
-/* ---- for handlers ---- */
+/* ---- helpers for handlers ---- */
 
 void vault_fail(struct vault_work *w, int status, const char *text)
 {
@@ -76,7 +76,7 @@ bool vault_root_ready(struct vault_work *w)
 
 /* ---- routing ---- */
 
-static bool tell_help(struct vault_work *w)
+static bool respond_help(struct vault_work *w)
 {
     struct buf b;
     buf_open(&b, w->arena->alloc);
@@ -98,7 +98,7 @@ static bool tell_help(struct vault_work *w)
         w, json_pack("{sosn}", "help", vault_json(vault_keep(w->arena, &b)), "see_also"));
 }
 
-static bool refuse_route(struct vault_work *w, enum err e)
+static bool respond_no_route(struct vault_work *w, enum err e)
 {
     enum vault_method method = w->request.method;
     bool lists = method == VAULT_LIST, kv = w->mount.engine == VAULT_ENGINE_KV2;
@@ -106,14 +106,14 @@ static bool refuse_route(struct vault_work *w, enum err e)
         return VAULT_FAIL(w, 404, "no handler for route \"%s%s\". route entry not found.",
                           w->request.path, lists ? "/" : "");
     if (w->request.help)
-        return tell_help(w);
+        return respond_help(w);
     if (strcmp(w->request.path, "sys/health") == 0)
         w->detail = "";
     if (e == ERR_METHOD_NOT_ALLOWED && !(kv && lists))
         return vault_check(w, e);
     if (!kv)
         return VAULT_FAIL(w, 404, VAULT_ONE_ERROR("unsupported path"));
-    /* The templates of Vault's agent look for the start of this warning. */
+    /* Vault Agent's templates match on the beginning of this warning. */
     w->out.status = 404;
     vault_warn(
         w,
@@ -142,7 +142,7 @@ static enum err find_route(struct vault_work *w)
     return ERR_OK;
 }
 
-static bool serve(struct vault_work *w)
+static bool dispatch_request(struct vault_work *w)
 {
     const struct vault_route *judged = w->route;
     const char *store = w->mount.store, *why = NULL;
@@ -153,11 +153,12 @@ static bool serve(struct vault_work *w)
     bool authorizes = !w->judged || !(w->begun || w->route->access & VAULT_OPEN);
     if (authorizes && !vault_admit(w))
         return false;
-    /* Else a short session could get itself a long token, on a server without vault-listen too. */
+    /* Otherwise a short-lived session could obtain a long-lived token, even on a server without
+     * vault-listen. */
     if (e == ERR_OK && w->request.native && w->route->access & (VAULT_OPEN | VAULT_USER))
         return VAULT_FAIL(w, 404, "this route is served at the address of --vault-listen only");
     if (e != ERR_OK || w->request.help)
-        return refuse_route(w, e);
+        return respond_no_route(w, e);
     json_t *given = w->given =
         vault_own(w, vault_parameters(&w->call->http, w->request.method, w->route, w->arena, &why));
     vault_drop_path_names(given, w->route, w->mount.path, w->names.name);
@@ -218,7 +219,7 @@ static void write_answer(struct vault_work *w)
         w->out.wrap_info ? "" : vault_uuid(w, vault_hex(w, span_of(id, sizeof(id))));
     if (!w->out.mount_type)
         w->out.mount_type = w->out.wrap_info ? "" : w->mount.type;
-    /* Strangers must not be able to make the server store wrapping tokens. */
+    /* Unauthenticated callers must not be able to make the server store wrapping tokens. */
     if (!w->out.auth.len && (!w->route || w->route->access & VAULT_OPEN))
         w->request.wrap_ttl_s = 0;
     vault_answer_write(&w->out, w->arena, &w->answer);
@@ -254,7 +255,8 @@ void vault_pass(struct vault_work *w, bool (*handler)(struct vault_work *w))
         send_answer(w);
 }
 
-/* A token ends with its place in the log, so that other members know what to wait for. */
+/* Replaces the placeholder at the end of a new token with the log index of its write, so that other
+ * members know which index to wait for. */
 static void complete_token(struct vault_work *w)
 {
     const char *body = (const char *)w->answer.body.data, *at = strstr(body, w->new_token);
@@ -294,7 +296,7 @@ static void run(struct call_request *request)
         *c = (struct caller){ .ops = c->ops, .confirmed = true };
         call_identify(request);
     }
-    vault_pass(w, serve);
+    vault_pass(w, dispatch_request);
 }
 
 static const struct call_ops vault_ops = { .run = run, .committed = committed, .refused = refused };
@@ -313,7 +315,7 @@ static bool is_local(struct vault_work *w)
 static void answer_status(struct vault_work *w)
 {
     w->pipeline.context = w;
-    vault_pass(w, serve);
+    vault_pass(w, dispatch_request);
 }
 
 /* The pipeline cannot tell who holds a Vault token, so vault_judge has the call admitted. */
@@ -331,11 +333,11 @@ static void submit(struct vault_work *w, bool local)
     call_submit(w->call, &w->pipeline);
 }
 
-static void known(struct call *call)
+static void on_authenticated(struct call *call)
 {
     struct vault_work *w = call->vault;
     struct caller *c = &call->caller;
-    if (w->pipeline.call) { /* a password was compared */
+    if (w->pipeline.call) { /* resumed after a password check */
         call_resume(&w->pipeline);
         return;
     }
@@ -347,7 +349,7 @@ static void known(struct call *call)
         bool admin = auth_has_role(w->node->machine.auth, principal_name(c->who), AUTH_ROOT);
         w->origin = credential_of(call, w->caller.text, admin);
     }
-    c->err = ERR_OK; /* open routes do not mind a bad token */
+    c->err = ERR_OK; /* unauthenticated routes ignore a bad token */
     if (!c->who)
         c->said = SPAN_NONE;
     bool local = is_local(w);
@@ -358,11 +360,11 @@ static void known(struct call *call)
         submit(w, local);
 }
 
-static const struct work_ops vault_door = { .protocol = "vault",
-                                            .known = known,
-                                            .problem = vault_problem };
+static const struct work_ops vault_api_ops = { .protocol = "vault",
+                                               .known = on_authenticated,
+                                               .problem = vault_problem };
 
-static void begin(struct call *call, const struct http_request *r, bool native)
+static void begin_request(struct call *call, const struct http_request *r, bool native)
 {
     struct vault_work *w = call->vault = ARENA_NEW(&call->arena, struct vault_work);
     const char *detail = NULL;
@@ -372,8 +374,8 @@ static void begin(struct call *call, const struct http_request *r, bool native)
     w->rest.door = REST_VAULT;
     w->rest.route = -1;
     call->rest = &w->rest;
-    call->door.ops = &vault_door;
-    call->http = *r; /* its spans live as long as the call */
+    call->door.ops = &vault_api_ops;
+    call->http = *r; /* the spans in r live as long as the call */
     conn_secret(call->conn);
     enum err e = r->body.len > (size_t)call->node->params.request_bytes_max + SLACK_BYTES
                      ? ERR_BODY_TOO_LARGE
@@ -386,15 +388,15 @@ static void begin(struct call *call, const struct http_request *r, bool native)
         !span_starts(w->caller.text, SPAN(BEARER_PREFIX)))
         login_head(call, r);
     if (!login_waits(call))
-        known(call);
+        on_authenticated(call);
 }
 
 void vault_open(struct call *call, const struct http_request *r)
 {
-    begin(call, r, false);
+    begin_request(call, r, false);
 }
 
 void vault_open_native(struct call *call, const struct http_request *r)
 {
-    begin(call, r, true);
+    begin_request(call, r, true);
 }

@@ -1,8 +1,8 @@
-/* Who asks, and the one judge of what they may do.
+/* Authentication and authorization of all Vault API requests.
  *
- * A token carries names: the policies that it was given, or the roles of its user. A name brings
- * the ACL policy of that name and the key rights of the role of that name. A "deny" in the deciding
- * rule refuses; otherwise a policy or a role may allow. */
+ * A token carries a list of names: the policies it was given, or the roles of its user. Each name
+ * grants the ACL policy of that name and the key permissions of the role of that name. A "deny" in
+ * the deciding rule rejects the request; otherwise either a policy or a role can allow it. */
 #include "node/secrets/vault_int.h"
 
 static const struct auth *auth_of(const struct vault_work *w)
@@ -42,7 +42,7 @@ const char *vault_address(struct vault_work *w)
     return arena_text(w->arena, span_of(host, strcspn(host, host == from->peer ? ":" : "%]")));
 }
 
-/* There is no identity store: each alias of an auth method is an entity of its own. */
+/* There is no identity store: each alias of an auth method is a separate entity. */
 const char *vault_entity(struct vault_work *w, const struct bearer_token *t)
 {
     if (!t->alias.len)
@@ -51,9 +51,9 @@ const char *vault_entity(struct vault_work *w, const struct bearer_token *t)
                                                   arena_text(w->arena, t->alias))));
 }
 
-/* ---- who asks ---- */
+/* ---- authentication ---- */
 
-static enum err identify(struct vault_work *w)
+static enum err authenticate(struct vault_work *w)
 {
     struct request r = { .type = REQUEST_STATUS };
     struct bearer_token *t = &w->caller.token;
@@ -68,11 +68,12 @@ static enum err identify(struct vault_work *w)
             return ERR_USER_EMPTY;
         return enabled && !t->chosen && !t->user.len ? ERR_AUTH_TOKEN : ERR_OK;
     }
-    /* While auth is disabled any text will do, except to ask about that very token. */
+    /* While auth is disabled any token is accepted, except by the token endpoints, which operate on
+     * the token itself. */
     if (span_starts(text, SPAN(BEARER_PREFIX)) &&
         (enabled || w->mount.engine == VAULT_ENGINE_TOKEN))
         return ERR_AUTH_TOKEN;
-    if (w->caller.key.len) /* another request took its last use */
+    if (w->caller.key.len) /* another request consumed the token's last use */
         return ERR_AUTH_TOKEN;
     if (enabled && w->unproven != ERR_OK)
         return w->unproven;
@@ -99,7 +100,7 @@ void vault_name_caller(struct vault_work *w, const struct bearer_token *t)
     call_identify(&w->pipeline);
 }
 
-/* A refused read of a secret gets its line in the audit log. */
+/* Rejects the request. A denied read of a secret is recorded in the audit log. */
 static bool deny(struct vault_work *w, enum err e)
 {
     if (w->route && w->request.method == VAULT_GET &&
@@ -122,7 +123,7 @@ bool vault_admit(struct vault_work *w)
     if (w->used)
         return true;
     if (!(access & VAULT_LOCAL))
-        w->unproven = identify(w);
+        w->unproven = authenticate(w);
     if (access & VAULT_OPEN) {
         /* A login by password would otherwise be remembered as the meaning of this credential. */
         w->call->caller.said = SPAN_NONE;
@@ -135,7 +136,8 @@ bool vault_admit(struct vault_work *w)
         vault_name_caller(w, t);
     if (!t->uses)
         return true;
-    /* The use is written first, so that two requests cannot share the last one. */
+    /* The decremented use count is written first, so that two requests cannot share the last
+     * use. */
     struct bearer_token left = *t;
     left.expires_ms = --left.uses ? left.expires_ms : 1;
     t->uses = left.uses ? left.uses : -1;
@@ -150,7 +152,7 @@ struct templating {
     const struct bearer_token *token;
 };
 
-static const char *variable(void *context, struct span name)
+static const char *template_variable(void *context, struct span name)
 {
     struct vault_work *w = ((struct templating *)context)->w;
     const struct bearer_token *t = ((struct templating *)context)->token;
@@ -170,11 +172,11 @@ static const char *variable(void *context, struct span name)
     return vault_string(vault_parse(w, t->alias_meta), arena_text(w->arena, name));
 }
 
-static struct policy_match match(struct vault_work *w, const struct bearer_token *t,
-                                 const char *path)
+static struct policy_match match_policies(struct vault_work *w, const struct bearer_token *t,
+                                          const char *path)
 {
     struct templating context = { w, t };
-    struct policy_match m = { w->arena, span_text(path), variable, .context = &context };
+    struct policy_match m = { w->arena, span_text(path), template_variable, .context = &context };
     json_t *names = vault_policies_of(w, t);
     for (size_t i = 0; i < json_array_size(names); i++)
         policy_match(&m, vault_policy(w, vault_item(names, i)));
@@ -182,11 +184,13 @@ static struct policy_match match(struct vault_work *w, const struct bearer_token
     return m;
 }
 
-/* As in Vault: a rule for exactly "a/" decides, else one that matches "a", else "a/". */
+/* As in Vault, a rule for exactly "a/" takes precedence, then a rule that matches "a", then a rule
+ * that matches "a/". */
 static struct policy_match match_folder(struct vault_work *w, const struct bearer_token *t,
                                         const char *path)
 {
-    struct policy_match with = match(w, t, VAULT_TEXT(w, "%s/", path)), without = match(w, t, path);
+    struct policy_match with = match_policies(w, t, VAULT_TEXT(w, "%s/", path)),
+                        without = match_policies(w, t, path);
     return policy_is_exact(&with) || !without.rules ? with : without;
 }
 
@@ -202,7 +206,7 @@ const char *vault_subject(struct vault_work *w, const struct vault_mount *m,
     return r->access & VAULT_SEAL_KEY ? SECRET_SEAL : NULL;
 }
 
-/* Whether the permission covers [key, end), or with partly, any of it. */
+/* True if the permission covers all of [key, end) or, if partly is set, any of that range. */
 static bool covers(const struct auth_permission *p, struct span key, struct span end, bool partly)
 {
     bool endless = span_equal(p->range_end, SPAN("\0"));
@@ -267,12 +271,12 @@ bool vault_may_see(struct vault_work *w, const struct vault_mount *m)
     struct span prefix = span_text(vault_mount_prefix(w, m));
     if (w->unproven != ERR_OK)
         return false;
-    return vault_is_root(w, t) || match(w, t, VAULT_TEXT(w, "%s/", m->path)).below ||
+    return vault_is_root(w, t) || match_policies(w, t, VAULT_TEXT(w, "%s/", m->path)).below ||
            (m->engine == VAULT_ENGINE_CUBBYHOLE && !t->chosen) ||
            some_role_covers(w, t, prefix, kv_prefix_end(prefix, w->arena), AUTH_READ, true);
 }
 
-/* ---- the verdict ---- */
+/* ---- authorization ---- */
 
 static const unsigned capability_of[VAULT_OTHER] = {
     [VAULT_GET] = POLICY_READ,    [VAULT_LIST] = POLICY_LIST,   [VAULT_HEAD] = POLICY_READ,
@@ -284,11 +288,13 @@ static bool is_allowed(struct vault_work *w, json_t *given)
     const struct bearer_token *t = &w->caller.token;
     enum vault_method method = w->request.method;
     unsigned access = w->route->access, needed = capability_of[method];
-    struct policy_match m = (method == VAULT_LIST ? match_folder : match)(w, t, w->request.path);
+    struct policy_match m =
+        (method == VAULT_LIST ? match_folder : match_policies)(w, t, w->request.path);
     if (method == VAULT_POST && access & VAULT_CREATES && !vault_stored(w, w->key))
         needed = POLICY_CREATE;
     needed |= access & VAULT_SUDO ? POLICY_SUDO : 0;
-    /* A denied value is looked for in the canonical form too, which has no other spellings. */
+    /* Denied parameter values are also checked in canonical form, so that another spelling cannot
+     * bypass the rule. */
     w->by_policy = (m.capabilities & needed) == needed &&
                    policy_allows_wrapping(&m, w->request.wrap_ttl_s) &&
                    (method == VAULT_LIST || method == VAULT_DEL ||
@@ -347,7 +353,7 @@ static json_t *capabilities(struct vault_work *w, const struct bearer_token *t, 
     if (vault_is_root(w, t))
         return vault_split(w, AUTH_ROOT);
     path = arena_text(w->arena, span_of(path, len - folder));
-    unsigned found = (folder ? match_folder : match)(w, t, path).capabilities;
+    unsigned found = (folder ? match_folder : match_policies)(w, t, path).capabilities;
     json_t *names = vault_own(w, json_array());
     if (found != POLICY_DENY)
         found |= capabilities_of_roles(w, t, path);
@@ -357,7 +363,8 @@ static json_t *capabilities(struct vault_work *w, const struct bearer_token *t, 
     return names;
 }
 
-/* Each path is matched against every policy of the token, so their product is limited. */
+/* Each path is matched against every policy of the token, so this limits the number of paths times
+ * the size of the policies. */
 static bool capabilities_fit(struct vault_work *w, const struct bearer_token *t, size_t paths)
 {
     enum { POLICY_COST_BYTES = 4096, CAPABILITIES_BYTES_MAX = 32 << 20 };

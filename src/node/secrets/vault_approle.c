@@ -1,17 +1,17 @@
-/* AppRole: roles, their secret IDs, and the login.
+/* The AppRole auth method: roles, their secret IDs, and login.
  *
- * A role is a JSON record, and each secret ID a key of its own, named by its hash. Below level 8 a
- * role is written as struct bearer_role with its secret IDs inside. They stay in "secret_ids"
- * when the role becomes JSON. */
+ * A role is a JSON record, and each secret ID is a separate key named by its hash. Below cluster
+ * version 8, a role is stored as a struct bearer_role that embeds its secret IDs. When such a role
+ * is converted to JSON, they stay in its "secret_ids" field. */
 #include "node/secrets/vault_int.h"
 
 #define NO_ACCESSOR "failed to find accessor entry for secret_id_accessor: \"%.100s\""
 
-enum { ROLE_ID_MAX = 1024, SWEEP_KEYS = 200 };
+enum { ROLE_ID_MAX = 1024, EXPIRY_SCAN_KEYS = 200 };
 
 struct role {
     const char *name, *key;
-    json_t *record; /* NULL: there is none */
+    json_t *record; /* NULL if the role does not exist */
 };
 
 /* ---- roles in the store ---- */
@@ -38,7 +38,7 @@ static json_t *from_binary(struct vault_work *w, struct span bytes)
     return vault_own(w, out);
 }
 
-/* The role ID names its role, so that a login needs no index. */
+/* True if the role ID embeds the role's name, in which case a login needs no index entry. */
 static bool id_names_role(const char *id, const char *name)
 {
     return strcspn(id, ".") == BEARER_ROLE_RANDOM && id[BEARER_ROLE_RANDOM] &&
@@ -86,7 +86,7 @@ static bool save_binary(struct vault_work *w, const struct role *role)
     return true;
 }
 
-static struct role load(struct vault_work *w, const char *name)
+static struct role load_role(struct vault_work *w, const char *name)
 {
     struct role r = { name, VAULT_TEXT(w, "%s%s", vault_mount_prefix(w, &w->mount), name), NULL };
     const struct kv_version *v = vault_stored(w, r.key);
@@ -98,11 +98,11 @@ static struct role load(struct vault_work *w, const char *name)
 
 static bool load_named(struct vault_work *w, struct role *out)
 {
-    *out = load(w, w->names.name);
+    *out = load_role(w, w->names.name);
     return out->record || VAULT_FAIL(w, 404, "role \"%s\" does not exist", w->names.name);
 }
 
-static bool save(struct vault_work *w, const struct role *r)
+static bool save_role(struct vault_work *w, const struct role *r)
 {
     return vault_is_current(w) ? vault_save(w, r->key, r->record) : save_binary(w, r);
 }
@@ -111,7 +111,7 @@ static struct role find_by_id(struct vault_work *w, const char *id)
 {
     const struct kv_version *v = vault_stored(w, vault_key_of(w, "role-id", id));
     const char *dot = strchr(id, '.');
-    struct role r = load(w, v ? arena_text(w->arena, kv_value(v)) : dot ? dot + 1 : "");
+    struct role r = load_role(w, v ? arena_text(w->arena, kv_value(v)) : dot ? dot + 1 : "");
     if (!crypto_same(span_text(vault_string(r.record, "role_id")), span_text(id)))
         r.record = NULL;
     return r;
@@ -136,7 +136,7 @@ static json_t *id_get(struct vault_work *w, const struct role *r, const char *ha
     return has_expired(id, vault_now_ms(w)) ? NULL : id;
 }
 
-/* id NULL removes it. */
+/* Stores a secret ID, or removes it if id is NULL. */
 static bool id_put(struct vault_work *w, const struct role *r, const char *hash, json_t *id)
 {
     if (vault_is_current(w) && !vault_has(json_object_get(r->record, "secret_ids"), hash)) {
@@ -149,10 +149,10 @@ static bool id_put(struct vault_work *w, const struct role *r, const char *hash,
     json_t *ids = json_object_get(changed.record, "secret_ids");
     json_object_del(ids, hash);
     json_object_set(ids, hash, id);
-    return save(w, &changed);
+    return save_role(w, &changed);
 }
 
-/* The hashes of the role's secret IDs, by their accessors. */
+/* Returns an object that maps the accessor of each of the role's secret IDs to its hash. */
 static json_t *id_list(struct vault_work *w, const struct role *r)
 {
     json_t *hashes = vault_names(w, id_key(w, r, ""), true), *out = vault_copy(w, NULL), *id;
@@ -175,7 +175,7 @@ void vault_secret_ids_sweep(struct node *n)
     if (!replica_leads_home(n) || !cluster_has_state(n) || !kv_count(kv, root, end))
         return;
     struct buf *at = &vault_state(n)->swept;
-    if (kv_page(kv, at->len ? buf_all(at) : root, end, kv_revision(kv), SWEEP_KEYS, &n->turn,
+    if (kv_page(kv, at->len ? buf_all(at) : root, end, kv_revision(kv), EXPIRY_SCAN_KEYS, &n->turn,
                 &page) != ERR_OK)
         return;
     for (size_t i = 0; i < page.n; i++) {
@@ -204,7 +204,7 @@ static bool needs_secret_id(json_t *role)
     return json_object_get(role, "bind_secret_id") != json_false();
 }
 
-static bool change_id(struct vault_work *w, const struct role *r, const char *before)
+static bool update_role_id(struct vault_work *w, const struct role *r, const char *before)
 {
     const char *id = vault_string(r->record, "role_id");
     if (!id[0] || strlen(id) > ROLE_ID_MAX)
@@ -220,8 +220,9 @@ static bool change_id(struct vault_work *w, const struct role *r, const char *be
     return true;
 }
 
-/* At the built-in mount, root's roles without policies log in as the users of their names. */
-static bool change(struct vault_work *w, struct role r, json_t *fields)
+/* Creates or updates a role. On the built-in mount, a role that root creates without policies logs
+ * in as the user of the same name. */
+static bool update_role(struct vault_work *w, struct role r, json_t *fields)
 {
     const char *before = vault_string(r.record, "role_id");
     bool built_in = !w->mount.record || w->request.native;
@@ -240,7 +241,7 @@ static bool change(struct vault_work *w, struct role r, json_t *fields)
     json_object_update(r.record, fields);
     if (vault_is_current(w))
         vault_note_old_names(w->route->fields, w->given, r.record);
-    /* An import brings its own role ID, and a name that means nothing here. */
+    /* An imported role brings its own role ID, and its name does not refer to a local user. */
     if (json_array_size(json_object_get(r.record, "token_policies")) ||
         (w->request.native && vault_has(fields, "role_id")))
         json_object_del(r.record, "as_user");
@@ -250,12 +251,12 @@ static bool change(struct vault_work *w, struct role r, json_t *fields)
         return VAULT_BAD(w, "at least one constraint should be enabled on the role");
     if (vault_flag(fields, "local_secret_ids"))
         return VAULT_BAD(w, "local_secret_ids is not offered here: secret IDs go to all regions");
-    return vault_role_good(w, r.record) && change_id(w, &r, before) && save(w, &r);
+    return vault_role_good(w, r.record) && update_role_id(w, &r, before) && save_role(w, &r);
 }
 
 bool vault_on_approle(struct vault_work *w)
 {
-    struct role r = load(w, w->names.name);
+    struct role r = load_role(w, w->names.name);
     bool whole = w->route->op == VAULT_APPROLE;
     if (!vault_name_good(w, r.name))
         return false;
@@ -266,14 +267,15 @@ bool vault_on_approle(struct vault_work *w)
         return true;
     }
     if (w->request.method == VAULT_POST)
-        return (whole || load_named(w, &r)) && change(w, r, w->in);
+        return (whole || load_named(w, &r)) && update_role(w, r, w->in);
     if (!r.record)
         return w->request.native ? VAULT_FAIL(w, 404, "there is no AppRole of this name")
                                  : vault_absent(w);
     return vault_data(w, vault_fields_show(whole ? VAULT_APPROLE_FIELDS : "role_id:s", r.record));
 }
 
-/* role/NAME/token-ttl and the like: one field, which DELETE sets back to its default. */
+/* Handles role/NAME/token-ttl and similar paths, which address a single field. DELETE resets the
+ * field to its default. */
 bool vault_on_approle_field(struct vault_work *w)
 {
     char *field = VAULT_TEXT(w, "%s%s", strchr(w->names.word, '-') ? "" : "token_", w->names.word);
@@ -284,19 +286,19 @@ bool vault_on_approle_field(struct vault_work *w)
         return false;
     if (w->request.method == VAULT_POST)
         return json_object_size(w->in) == 1 && vault_has(w->in, field)
-                   ? change(w, r, w->in)
+                   ? update_role(w, r, w->in)
                    : VAULT_BAD(w, "this path takes %s and nothing else", field);
     bool reads = w->request.method == VAULT_GET;
     json_t *all = vault_own(w, vault_fields_show(VAULT_APPROLE_FIELDS, reads ? r.record : NULL));
     json_t *one = json_pack("{sO}", field, json_object_get(all, field));
-    if (reads && !strchr(w->names.word, '-')) /* "policies" and "period" are old names */
+    if (reads && !strchr(w->names.word, '-')) /* "policies" and "period" are legacy names */
         json_object_set(one, w->names.word, json_object_get(all, w->names.word));
-    return reads ? vault_data(w, one) : change(w, r, vault_own(w, one));
+    return reads ? vault_data(w, one) : update_role(w, r, vault_own(w, one));
 }
 
 /* ---- secret IDs ---- */
 
-/* A secret ID may be more restricted than its role, and not less. */
+/* A secret ID may be more restricted than its role, but not less. */
 static bool narrow_number(struct vault_work *w, json_t *role, const char *own, const char *of_role,
                           int64_t *out)
 {
@@ -364,7 +366,7 @@ bool vault_on_secret_id_create(struct vault_work *w)
     return id_put(w, &r, hash, id);
 }
 
-static bool tell_id(struct vault_work *w, json_t *id)
+static bool respond_secret_id(struct vault_work *w, json_t *id)
 {
     int64_t created = vault_number(id, "created_ms"), expires = vault_number(id, "expires_ms");
     json_t *out =
@@ -394,10 +396,10 @@ bool vault_on_secret_id(struct vault_work *w)
         return VAULT_FAIL(w, 500, VAULT_ONE_ERROR(NO_ACCESSOR), given);
     if (!id)
         return !by_accessor || destroys || VAULT_FAIL(w, 404, NO_ACCESSOR, given);
-    return destroys ? id_put(w, &r, hash, NULL) : tell_id(w, id);
+    return destroys ? id_put(w, &r, hash, NULL) : respond_secret_id(w, id);
 }
 
-/* ---- the login ---- */
+/* ---- login ---- */
 
 static bool refuse_login(struct vault_work *w, const char *why)
 {
@@ -405,7 +407,7 @@ static bool refuse_login(struct vault_work *w, const char *why)
     return VAULT_BAD(w, "%s", why);
 }
 
-static bool comes_from(struct vault_work *w, json_t *blocks, const char *whose)
+static bool check_source_address(struct vault_work *w, json_t *blocks, const char *whose)
 {
     return !json_array_size(blocks) ||
            bearer_networks_have(vault_join(w, blocks), span_text(vault_address(w))) ||
@@ -413,15 +415,16 @@ static bool comes_from(struct vault_work *w, json_t *blocks, const char *whose)
                w, VAULT_TEXT(w, "source address \"%s\" unauthorized %s", vault_address(w), whose));
 }
 
-struct spent {
-    struct span id; /* as it was before this use */
+struct consumed_use {
+    struct span id; /* the secret ID's record before this use */
     bool written;
 };
 
-/* A step of its own: secret IDs are shared by regions, and tokens are not. */
-static bool spend(struct vault_work *w, const struct role *r, const char *hash, json_t *id)
+/* Consumes one use of a secret ID. This is a separate write, because secret IDs are replicated
+ * between regions and tokens are not. */
+static bool consume_use(struct vault_work *w, const struct role *r, const char *hash, json_t *id)
 {
-    struct spent *s = w->state = ARENA_NEW(w->arena, struct spent);
+    struct consumed_use *s = w->state = ARENA_NEW(w->arena, struct consumed_use);
     int64_t left = vault_number(id, "secret_id_num_uses") - 1;
     s->id = vault_dump(w, id);
     id = vault_copy(w, id);
@@ -451,7 +454,7 @@ bool vault_on_approle_login(struct vault_work *w)
     const char *role_id = vault_string(w->in, "role_id"),
                *secret = vault_string(w->in, "secret_id");
     const char *hash = vault_hash(w, secret);
-    const struct spent *spent = w->state;
+    const struct consumed_use *spent = w->state;
     struct role r = find_by_id(w, role_id);
     if (!r.record)
         return refuse_login(w, role_id[0] ? "invalid role or secret ID" : "missing role_id");
@@ -460,12 +463,13 @@ bool vault_on_approle_login(struct vault_work *w)
     json_t *id = needs_secret_id(r.record) ? id_get(w, &r, hash) : NULL;
     if (needs_secret_id(r.record) && !id)
         return refuse_login(w, secret[0] ? "invalid role or secret ID" : "missing secret_id");
-    if (!comes_from(w, json_object_get(id, "cidr_list"),
-                    "through CIDR restrictions on the secret ID") ||
-        !comes_from(w, json_object_get(r.record, "secret_id_bound_cidrs"),
-                    "by CIDR restrictions on the role"))
+    if (!check_source_address(w, json_object_get(id, "cidr_list"),
+                              "through CIDR restrictions on the secret ID") ||
+        !check_source_address(w, json_object_get(r.record, "secret_id_bound_cidrs"),
+                              "by CIDR restrictions on the role"))
         return false;
     if (vault_flag(r.record, "as_user") && auth_enabled(auth) && !auth_who(auth, span_text(r.name)))
         return refuse_login(w, "there is no user of the role's name");
-    return vault_number(id, "secret_id_num_uses") ? spend(w, &r, hash, id) : log_in(w, &r, id);
+    return vault_number(id, "secret_id_num_uses") ? consume_use(w, &r, hash, id)
+                                                  : log_in(w, &r, id);
 }

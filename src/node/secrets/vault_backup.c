@@ -1,4 +1,4 @@
-/* Transit keys in clear: export, and backup and restore in Vault's own format. */
+/* Plaintext access to transit keys: export, and backup and restore in Vault's format. */
 #include "base/number.h"
 #include "node/secrets/vault_key.h"
 
@@ -16,8 +16,8 @@ static void audit(struct vault_work *w, const char *request, const struct vault_
 
 /* ---- export ---- */
 
-static const char *exported(struct vault_work *w, const struct vault_key *k,
-                            const struct secret_key *v)
+static const char *export_version(struct vault_work *w, const struct vault_key *k,
+                                  const struct secret_key *v)
 {
     struct vault_material m;
     struct buf b;
@@ -34,7 +34,7 @@ static const char *exported(struct vault_work *w, const struct vault_key *k,
     return (const char *)vault_keep(w->arena, &b).data;
 }
 
-static bool may_export(struct vault_work *w, const struct vault_key *k)
+static bool check_exportable(struct vault_work *w, const struct vault_key *k)
 {
     const char *what = w->names.word;
     enum crypto_family family = k->type->family;
@@ -53,14 +53,14 @@ bool vault_on_key_export(struct vault_work *w)
     struct vault_key k;
     if (!vault_key_load(w, w->key, &k) || !k.latest)
         return vault_absent(w);
-    if (!may_export(w, &k))
+    if (!check_exportable(w, &k))
         return false;
     json_t *keys = vault_copy(w, NULL);
     for (const struct secret_key *v = k.versions.items; v < k.versions.items + k.versions.n; v++) {
         const char *number = VAULT_TEXT(w, "%lld", (long long)v->number);
         if (v->number >= k.oldest && (!which[0] || !strcmp(which, number) ||
                                       (!strcmp(which, "latest") && v->number == k.latest)))
-            vault_set(keys, number, exported(w, &k, v));
+            vault_set(keys, number, export_version(w, &k, v));
     }
     if (!json_object_size(keys))
         return VAULT_BAD(w, "version does not exist or is below the minimum decryption version");
@@ -70,7 +70,7 @@ bool vault_on_key_export(struct vault_work *w)
 
 /* ---- backup ---- */
 
-/* Each # in the form stands for the next of the key's numbers, which JSON values cannot hold. */
+/* Each # in the template stands for the key's next big integer, which a json_t cannot hold. */
 static void write_numbers(struct vault_work *w, const struct crypto_type *type, struct span key,
                           struct buf *b)
 {
@@ -85,8 +85,8 @@ static void write_numbers(struct vault_work *w, const struct crypto_type *type, 
             vault_check(w, ERR_CORRUPT);
 }
 
-static const char *entry_of(struct vault_work *w, const struct vault_key *k,
-                            const struct secret_key *v)
+static const char *encode_version(struct vault_work *w, const struct vault_key *k,
+                                  const struct secret_key *v)
 {
     bool numbers = k->type->family >= CRYPTO_ECDSA;
     struct vault_material m;
@@ -107,14 +107,14 @@ static const char *entry_of(struct vault_work *w, const struct vault_key *k,
                                vault_flag(k->settings, "convergent_encryption") ? CONVERGENT_VERSION
                                                                                 : 0)),
         &b);
-    b.len--; /* the object goes on */
+    b.len--; /* drop the closing brace to append more fields */
     if (numbers)
         write_numbers(w, k->type, m.key, &b);
     buf_u8(&b, '}');
     return (const char *)vault_keep(w->arena, &b).data;
 }
 
-static struct span backup_of(struct vault_work *w, const struct vault_key *k)
+static struct span encode_backup(struct vault_work *w, const struct vault_key *k)
 {
     json_t *policy = vault_own(w, vault_fields_show(SHARED_SETTINGS " backup_info:o", k->settings));
     int64_t first = vault_number(k->settings, "min_available_version");
@@ -133,10 +133,11 @@ static struct span backup_of(struct vault_work *w, const struct vault_key *k)
     buf_open(&b, w->arena->alloc);
     buf_open(&archive, w->arena->alloc);
     buf_text(&b, "{\"policy\":{\"keys\":{");
-    buf_text(&archive, first ? "" : "{}"); /* the archive counts from 0 until the key is trimmed */
+    /* The archive starts at version 0 until the key is trimmed. */
+    buf_text(&archive, first ? "" : "{}");
     for (const struct secret_key *v = k->versions.items; v < k->versions.items + k->versions.n;
          v++) {
-        const char *entry = entry_of(w, k, v);
+        const char *entry = encode_version(w, k, v);
         buf_format(&archive, "%s%s", archive.len ? "," : "", entry);
         if (v->number >= k->oldest)
             buf_format(&b, "%s\"%lld\":%s", v->number > k->oldest ? "," : "", (long long)v->number,
@@ -158,7 +159,7 @@ bool vault_on_key_backup(struct vault_work *w)
     json_object_set_new(k.settings, "backup_info",
                         json_pack("{sssI}", "time", vault_time(w, vault_now_ms(w)), "version",
                                   (json_int_t)k.latest));
-    vault_data(w, json_pack("{ss}", "backup", vault_base64(w, backup_of(w, &k), false)));
+    vault_data(w, json_pack("{ss}", "backup", vault_base64(w, encode_backup(w, &k), false)));
     audit(w, "transit_backup", &k);
     return vault_key_save(w, &k);
 }

@@ -1,12 +1,13 @@
-/* What a token keeps for itself, and wrapped responses, which are kept the same way.
+/* The cubbyhole engine (private storage per token) and response wrapping, which uses the same
+ * storage.
  *
- * Both are encrypted with a key derived from the token's text. The store has only a hash of that
- * text, so nobody without the token can read them, not even root. */
+ * Entries are encrypted with a key derived from the token. The store holds only a hash of the
+ * token, so even root cannot read them without it. */
 #include "node/secrets/vault_int.h"
 
 enum { CUBBYHOLE_ENTRIES_MAX = 100 };
 
-static const char *place_of(struct vault_work *w, const struct vault_holder *h, const char *path)
+static const char *entry_key(struct vault_work *w, const struct vault_holder *h, const char *path)
 {
     return VAULT_TEXT(w, "%s%s", arena_text(w->arena, bearer_cubbyhole(h->key, w->arena)), path);
 }
@@ -49,9 +50,9 @@ static bool write_entry(struct vault_work *w, const struct vault_holder *h, cons
 {
     if (!json_object_size(w->in) || !secret_path_good(span_text(w->names.name)))
         return VAULT_BAD(w, "missing path or data fields");
-    if (!vault_stored(w, place) && vault_count(w, place_of(w, h, "")) >= CUBBYHOLE_ENTRIES_MAX)
+    if (!vault_stored(w, place) && vault_count(w, entry_key(w, h, "")) >= CUBBYHOLE_ENTRIES_MAX)
         return VAULT_BAD(w, "a cubbyhole has at most %d entries", CUBBYHOLE_ENTRIES_MAX);
-    if (!seal_stored(w->node, h->key)) /* nothing would ever remove the entry */
+    if (!seal_stored(w->node, h->key)) /* the token is gone, so the entry would never be removed */
         return vault_check(w, ERR_AUTH_TOKEN);
     txn_if_same(w->txn, w->node->machine.kv, h->key);
     vault_put(w, place, crypt_entry(w, h, place, body_of(w), true));
@@ -63,7 +64,7 @@ bool vault_on_cubbyhole(struct vault_work *w)
     const struct vault_holder *h = &w->caller;
     if (!h->key.len || h->token.batch)
         return VAULT_BAD(w, "cubbyhole operations are only supported by \"service\" type tokens");
-    const char *place = place_of(w, h, w->names.name);
+    const char *place = entry_key(w, h, w->names.name);
     if (w->request.method == VAULT_LIST)
         return vault_keys(
             w, vault_names(w, w->names.name[0] ? VAULT_TEXT(w, "%s/", place) : place, false));
@@ -76,7 +77,7 @@ bool vault_on_cubbyhole(struct vault_work *w)
     return true;
 }
 
-/* ---- wrapping ---- */
+/* ---- response wrapping ---- */
 
 static bool wrap(struct vault_work *w, struct span response, struct span path, int64_t ttl_ms)
 {
@@ -93,7 +94,7 @@ static bool wrap(struct vault_work *w, struct span response, struct span path, i
         return VAULT_FAIL(w, 413, "a response of more than 1 MiB cannot be wrapped");
     if (!vault_token_store(w, &h))
         return false;
-    const char *place = place_of(w, &h, "response");
+    const char *place = entry_key(w, &h, "response");
     vault_put(w, place, crypt_entry(w, &h, place, response, true));
     w->out.wrap_info =
         vault_own(w, json_pack("{sososIsssoss*}", "token", vault_json(h.text), "accessor",
@@ -117,7 +118,8 @@ bool vault_on_wrap(struct vault_work *w)
     return w->request.wrap_ttl_s || VAULT_BAD(w, "endpoint requires response wrapping to be used");
 }
 
-/* The response is given out only when the token's removal is applied: so only once. */
+/* The response is returned only after the token's removal is applied, so it can be unwrapped only
+ * once. */
 bool vault_on_unwrap(struct vault_work *w)
 {
     struct span text = span_text(vault_string(w->in, "token"));
@@ -129,7 +131,7 @@ bool vault_on_unwrap(struct vault_work *w)
         return vault_data(w, json_pack("{sosssI}", "creation_path", vault_json(t->path),
                                        "creation_time", vault_time(w, t->created_ms),
                                        "creation_ttl", (json_int_t)(t->ttl_ms / 1000)));
-    struct span response = read_entry(w, &h, place_of(w, &h, "response"));
+    struct span response = read_entry(w, &h, entry_key(w, &h, "response"));
     vault_token_remove(w, h.key);
     if (w->route->op == VAULT_REWRAP)
         return wrap(w, response, t->path, t->ttl_ms);

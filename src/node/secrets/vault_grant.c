@@ -1,28 +1,29 @@
-/* New tokens: those of logins, those that other tokens create, and token roles. */
+/* Issues tokens for logins and for auth/token/create, and manages token roles. */
 #include "node/secrets/vault_int.h"
 
-/* How long a token lasts that depends on a credential which older members could not check. */
+/* Maximum lifetime of a token that depends on a credential that older members cannot check. */
 enum { UNRECORDED_ORIGIN_TTL_MS = 3600 * 1000 };
 
-/* The lower of two limits, of which 0 is none. */
-static int64_t lower(int64_t a, int64_t b)
+/* Returns the lower of two limits, where 0 means unlimited. */
+static int64_t min_limit(int64_t a, int64_t b)
 {
     return a && (!b || a < b) ? a : b;
 }
 
-/* Until all members can read an origin, the token gets a fixed end instead. Those that depend on a
- * password alone, or on a parent, get their origin from the sweep after the upgrade. */
+/* Until all members can read a token's origin, the token gets a fixed expiry instead. Tokens that
+ * depend only on a password or on a parent get their origin from the periodic scan after the
+ * upgrade. */
 static void replace_origin_by_deadline(struct vault_work *w, struct bearer_token *t)
 {
     enum bearer_origin_kind kind = t->origin.kind;
     if (kind != BEARER_ORIGIN_UNKNOWN && kind != BEARER_ORIGIN_NONE &&
         kind != BEARER_ORIGIN_PASSWORD && !vault_is_root(w, &w->caller.token))
-        t->max_ms = lower(t->max_ms, t->created_ms + UNRECORDED_ORIGIN_TTL_MS);
-    t->max_ms = lower(t->max_ms, credential_end_ms(w->node, t));
+        t->max_ms = min_limit(t->max_ms, t->created_ms + UNRECORDED_ORIGIN_TTL_MS);
+    t->max_ms = min_limit(t->max_ms, credential_end_ms(w->node, t));
     t->origin = (struct bearer_origin){ .kind = BEARER_ORIGIN_UNKNOWN };
 }
 
-static bool may_be_batch(struct vault_work *w, const struct bearer_token *t)
+static bool check_batch(struct vault_work *w, const struct bearer_token *t)
 {
     if (t->uses || t->period_ms)
         return VAULT_BAD(w, "batch tokens cannot have a period or a limited number of uses");
@@ -39,26 +40,27 @@ static bool check_origin(struct vault_work *w, struct bearer_token *t)
     return true;
 }
 
-/* A token with the roles of a user is limited only by its origin and by a tuned mount. */
-static bool issue(struct vault_work *w, struct vault_holder *h, int64_t ttl_s, int64_t max_s)
+/* Computes the token's lifetime, stores the token and adds it to the response. A token with a
+ * user's roles is limited only by its origin and by a tuned mount. */
+static bool issue_token(struct vault_work *w, struct vault_holder *h, int64_t ttl_s, int64_t max_s)
 {
     struct bearer_token *t = &h->token;
     int64_t max_ms =
-        1000 * lower(max_s, t->chosen ? vault_mount_ttl_s(&w->mount, true)
-                                      : vault_number(w->mount.record, "max_lease_ttl"));
-    if (t->batch && !may_be_batch(w, t))
+        1000 * min_limit(max_s, t->chosen ? vault_mount_ttl_s(&w->mount, true)
+                                          : vault_number(w->mount.record, "max_lease_ttl"));
+    if (t->batch && !check_batch(w, t))
         return false;
     t->created_ms = vault_now_ms(w);
-    t->period_ms = t->period_ms ? lower(t->period_ms, max_ms) : 0;
-    max_ms = lower(t->period_ms ? 0 : max_ms, t->explicit_max_ms);
+    t->period_ms = t->period_ms ? min_limit(t->period_ms, max_ms) : 0;
+    max_ms = min_limit(t->period_ms ? 0 : max_ms, t->explicit_max_ms);
     t->max_ms = max_ms ? t->created_ms + max_ms : 0;
     t->ttl_ms = t->period_ms ? t->period_ms : ttl_s * 1000;
     if (!check_origin(w, t))
         return false;
-    /* A child of root that asks for no TTL lasts as long as its parent. */
+    /* A child of a root token that requests no TTL lasts as long as its parent. */
     if (t->ttl_ms || max_ms || !t->parent.len || !vault_is_root(w, t) || !vault_is_current(w)) {
         t->ttl_ms =
-            t->ttl_ms ? t->ttl_ms : lower(vault_mount_ttl_s(&w->mount, false) * 1000, max_ms);
+            t->ttl_ms ? t->ttl_ms : min_limit(vault_mount_ttl_s(&w->mount, false) * 1000, max_ms);
         vault_token_extend(w, t, 0);
         t->ttl_ms = t->expires_ms - t->created_ms;
     }
@@ -69,7 +71,8 @@ static bool issue(struct vault_work *w, struct vault_holder *h, int64_t ttl_s, i
     return true;
 }
 
-/* "service" or "batch" in the outer setting overrides the inner one; "default-..." yields to it. */
+/* An outer setting of "service" or "batch" overrides the inner setting; "default-..." yields to
+ * it. */
 static bool is_batch(const char *outer, const char *inner)
 {
     bool fixed = !strcmp(outer, "service") || !strcmp(outer, "batch");
@@ -91,7 +94,8 @@ bool vault_role_good(struct vault_work *w, json_t *role)
            VAULT_BAD(w, "auth methods cannot create root tokens");
 }
 
-static void give_policies(struct vault_work *w, const struct vault_login *l, struct bearer_token *t)
+static void assign_policies(struct vault_work *w, const struct vault_login *l,
+                            struct bearer_token *t)
 {
     json_t *policies = vault_own(w, json_array()),
            *more = json_object_get(l->role, "alias_metadata");
@@ -136,7 +140,7 @@ bool vault_login(struct vault_work *w, const struct vault_login *l)
                    .uses = vault_number(role, "token_num_uses") }
     };
     struct bearer_token *t = &h.token;
-    /* With AppRole, one program may log in for another. */
+    /* With AppRole, one application may log in on behalf of another. */
     if (t->networks.len && w->mount.engine != VAULT_ENGINE_APPROLE &&
         !bearer_networks_have(t->networks, span_text(vault_address(w))))
         return vault_check(w, ERR_USER_EMPTY);
@@ -148,16 +152,17 @@ bool vault_login(struct vault_work *w, const struct vault_login *l)
         t->display = span_text(l->display ? l->display : w->mount.type);
         t->path = span_text(VAULT_TEXT(w, "%s/login", w->mount.path));
     } else {
-        give_policies(w, l, t);
+        assign_policies(w, l, t);
     }
     if (!l->by_password)
         bind_to_mount(w, t);
     vault_name_caller(w, t);
-    w->node->metrics.logins += w->mount.engine != VAULT_ENGINE_USERPASS; /* counted by identity */
-    return issue(w, &h, vault_number(role, "token_ttl"), vault_number(role, "token_max_ttl"));
+    /* The identity module counts userpass logins. */
+    w->node->metrics.logins += w->mount.engine != VAULT_ENGINE_USERPASS;
+    return issue_token(w, &h, vault_number(role, "token_ttl"), vault_number(role, "token_max_ttl"));
 }
 
-/* ---- tokens that tokens create ---- */
+/* ---- auth/token/create ---- */
 
 bool vault_globs(json_t *patterns, const char *text)
 {
@@ -167,7 +172,7 @@ bool vault_globs(json_t *patterns, const char *text)
     return false;
 }
 
-static bool role_names(json_t *role, bool allowed, const char *policy)
+static bool role_lists_policy(json_t *role, bool allowed, const char *policy)
 {
     return vault_lists(json_object_get(role, allowed ? "allowed_policies" : "disallowed_policies"),
                        policy) ||
@@ -176,22 +181,24 @@ static bool role_names(json_t *role, bool allowed, const char *policy)
                        policy);
 }
 
-static bool role_chooses(json_t *role)
+static bool role_has_allowlist(json_t *role)
 {
     return json_array_size(json_object_get(role, "allowed_policies")) ||
            json_array_size(json_object_get(role, "allowed_policies_glob"));
 }
 
-/* Returns NULL, or why the caller cannot hand out this policy. held: the caller's own. */
-static const char *may_give(struct vault_work *w, json_t *role, json_t *held, const char *name)
+/* Returns NULL if the caller may grant the policy, or else the reason. held lists the caller's own
+ * policies. */
+static const char *check_grantable(struct vault_work *w, json_t *role, json_t *held,
+                                   const char *name)
 {
     bool is_default = strcmp(name, "default") == 0;
-    if (role_names(role, false, name))
+    if (role_lists_policy(role, false, name))
         return VAULT_TEXT(w, "token policy \"%s\" is disallowed by this role", name);
     if (strcmp(name, "root") == 0 && !vault_is_root(w, &w->caller.token))
         return "root tokens may not be created without parent token being root";
-    if (role_chooses(role))
-        return is_default || role_names(role, true, name)
+    if (role_has_allowlist(role))
+        return is_default || role_lists_policy(role, true, name)
                    ? NULL
                    : "token policies must be subset of the role's allowed policies";
     return w->sudo || vault_lists(held, name) || (is_default && !w->caller.token.chosen)
@@ -216,9 +223,9 @@ static bool choose_policies(struct vault_work *w, json_t *role, struct bearer_to
     bool no_default =
         vault_flag(w->in, "no_default_policy") || vault_flag(role, "token_no_default_policy");
     if (!json_array_size(wanted))
-        wanted = role_chooses(role) ? json_object_get(role, "allowed_policies") : held;
+        wanted = role_has_allowlist(role) ? json_object_get(role, "allowed_policies") : held;
     for (size_t i = 0; i < json_array_size(wanted); i++) {
-        const char *name = vault_item(wanted, i), *why = may_give(w, role, held, name);
+        const char *name = vault_item(wanted, i), *why = check_grantable(w, role, held, name);
         if (why)
             return VAULT_BAD(w, "%s", why);
         warn_if_unknown(w, name);
@@ -226,16 +233,17 @@ static bool choose_policies(struct vault_work *w, json_t *role, struct bearer_to
             vault_insert(names, span_text(name));
     }
     if (!parent->chosen && (wanted == held || vault_lists(names, "root")))
-        return true; /* it has the roles of its user, whatever they will be */
-    if (!no_default && !may_give(w, role, held, "default"))
+        return true; /* the token follows its user's roles, even when they change */
+    if (!no_default && !check_grantable(w, role, held, "default"))
         vault_insert(names, SPAN("default"));
     t->chosen = true;
-    t->within_user = !w->sudo && !role_chooses(role) && (!parent->chosen || parent->within_user);
+    t->within_user =
+        !w->sudo && !role_has_allowlist(role) && (!parent->chosen || parent->within_user);
     t->policies = vault_join(w, names);
     return true;
 }
 
-static bool may_create(struct vault_work *w)
+static bool check_create(struct vault_work *w)
 {
     const struct bearer_token *parent = &w->caller.token;
     const char *id = vault_string(w->in, "id"), *role = vault_string(w->in, "role_name");
@@ -259,31 +267,33 @@ static bool may_create(struct vault_work *w)
     return !json_object_size(json_object_get(w->in, "meta")) || vault_level(w);
 }
 
-static bool asks_for_orphan(struct vault_work *w, json_t *role)
+static bool wants_orphan(struct vault_work *w, json_t *role)
 {
     return w->route->op == VAULT_CREATE_ORPHAN ||
            (role ? vault_flag(role, "orphan") : vault_flag(w->in, "no_parent"));
 }
 
-/* A token ends with the credential of its creator. Only an administrator can ask for one that does
- * not: an orphan with policies of its own, or one that stands in for Vault's root token. */
+/* A token is revoked together with its creator's credential. Only an administrator can create an
+ * independent token: an orphan with its own policies, or an orphan that stands in for Vault's root
+ * token. */
 static void set_origin(struct vault_work *w, json_t *role, struct bearer_token *t)
 {
     const struct bearer_token *creator = &w->caller.token;
-    bool independent = asks_for_orphan(w, role) && vault_is_root(w, creator) &&
+    bool independent = wants_orphan(w, role) && vault_is_root(w, creator) &&
                        (t->chosen || span_equal(t->user, AUTH_ROOT));
     t->origin = client_token_origin(w->node, creator);
     if (independent || !auth_enabled(w->node->machine.auth))
         t->origin = (struct bearer_origin){ .kind = BEARER_ORIGIN_NONE };
 }
 
-/* A child is bound to what its parent is bound to. */
+/* A child token inherits its parent's user, networks and alias; an orphan inherits only the
+ * user. */
 static void inherit(struct vault_work *w, json_t *role, struct bearer_token *t)
 {
     const struct bearer_token *parent = &w->caller.token;
     t->user = parent->user;
     t->networks = vault_join(w, json_object_get(role, "token_bound_cidrs"));
-    if (asks_for_orphan(w, role))
+    if (wants_orphan(w, role))
         return;
     t->parent = w->caller.key;
     t->networks = role ? t->networks : parent->networks;
@@ -312,10 +322,11 @@ bool vault_on_token_create(struct vault_work *w)
         .batch = is_batch(vault_string(role ? role : w->mount.record, "token_type"),
                           vault_string(in, "type")),
         .meta = vault_dump(w, json_object_get(in, "meta")),
-        .period_ms = 1000 * lower(vault_number(in, "period"), vault_number(role, "token_period")),
-        .explicit_max_ms = 1000 * lower(vault_number(in, "explicit_max_ttl"),
-                                        vault_number(role, "token_explicit_max_ttl")),
-        .uses = lower(vault_number(in, "num_uses"), vault_number(role, "token_num_uses")),
+        .period_ms =
+            1000 * min_limit(vault_number(in, "period"), vault_number(role, "token_period")),
+        .explicit_max_ms = 1000 * min_limit(vault_number(in, "explicit_max_ttl"),
+                                            vault_number(role, "token_explicit_max_ttl")),
+        .uses = min_limit(vault_number(in, "num_uses"), vault_number(role, "token_num_uses")),
     };
     inherit(w, role, &h.token);
     if (client_token_generations(w->node, &h.token) > CLIENT_TOKEN_GENERATIONS_MAX)
@@ -324,10 +335,10 @@ bool vault_on_token_create(struct vault_work *w)
         vault_warn(w,
                    "A token with a custom ID is only as strong as that ID, and works at the Vault "
                    "API alone.");
-    if (!may_create(w) || !choose_policies(w, role, &h.token))
+    if (!check_create(w) || !choose_policies(w, role, &h.token))
         return false;
     set_origin(w, role, &h.token);
-    return issue(w, &h, vault_number(in, "ttl"), 0);
+    return issue_token(w, &h, vault_number(in, "ttl"), 0);
 }
 
 bool vault_on_token_role(struct vault_work *w)

@@ -1,19 +1,21 @@
-/* sys/import/MOUNT: secrets from another Vault, with their version numbers and times.
+/* sys/import/MOUNT: imports secrets from another Vault, keeping their version numbers and
+ * timestamps.
  *
- * The body is {"secrets": {PATH: metadata as Vault reads it, with "data" in each version}}. Each
- * secret is written whole, so readers see it as it was or as it will be. One that exists is
- * replaced only if it was imported and not changed here since, or with "overwrite". */
+ * The body is {"secrets": {PATH: metadata as Vault returns it, with "data" in each version}}. Each
+ * secret is written atomically. An existing secret is replaced only if it was imported and has not
+ * been changed here since, or if "overwrite" is set. */
 #include "base/number.h"
 #include "node/secrets/vault_int.h"
 
-#define IMPORTED VAULT_RECORDS "data/%s/imported/%s" /* fingerprints of what was written */
+/* Key that holds the fingerprint of an imported secret. */
+#define IMPORTED VAULT_RECORDS "data/%s/imported/%s"
 
 enum { IMPORT_SECRETS_MAX = (TXN_MAX - 2) / 2 };
 
-struct arrival {
+struct imported_secret {
     struct secret_ask ask;
     struct secret secret;
-    struct span data[SECRET_VERSIONS_MAX]; /* of its versions, in clear */
+    struct span data[SECRET_VERSIONS_MAX]; /* plaintext of each version */
 };
 
 bool vault_was_imported(struct node *n, const struct secret_ask *a)
@@ -30,9 +32,10 @@ static bool read_time(json_t *object, const char *name, int64_t *ms)
            (moment_read(span_text(vault_string(object, name)), ms) && *ms >= 0);
 }
 
-/* Vault does not give out the data of a deleted version, so it arrives as destroyed. */
+/* Vault does not return the data of a deleted version, so such a version is imported as
+ * destroyed. */
 static const char *read_version(struct vault_work *w, json_t *given, int64_t number,
-                                struct arrival *im)
+                                struct imported_secret *im)
 {
     struct secret_version *v = &im->secret.versions[im->secret.n];
     json_t *data = json_object_get(given, "data");
@@ -50,7 +53,7 @@ static const char *read_version(struct vault_work *w, json_t *given, int64_t num
                : "a time is not in the form of RFC 3339";
 }
 
-static const char *read_secret(struct vault_work *w, json_t *given, struct arrival *im)
+static const char *read_secret(struct vault_work *w, json_t *given, struct imported_secret *im)
 {
     static const char fields[] =
         "max_versions:i cas_required:b delete_version_after:d custom_metadata:o current_version:i";
@@ -77,7 +80,8 @@ static const char *read_secret(struct vault_work *w, json_t *given, struct arriv
                                                      : "only the last 100 versions can be kept";
 }
 
-/* Of a record without what a rotation of keys changes; boxes: with its ciphertexts. */
+/* Hashes a secret's record, leaving out the fields that a key rotation changes. The ciphertexts are
+ * included if boxes is set. */
 static const char *fingerprint(struct vault_work *w, const struct secret *s, bool boxes)
 {
     struct secret copy = *s;
@@ -95,7 +99,8 @@ static const char *fingerprint(struct vault_work *w, const struct secret *s, boo
     return vault_hex(w, span_of(hash, BEARER_HASH / 2));
 }
 
-static bool is_same(struct vault_work *w, const struct arrival *im, const struct secret *here)
+static bool is_same(struct vault_work *w, const struct imported_secret *im,
+                    const struct secret *here)
 {
     bool same = strcmp(fingerprint(w, here, false), fingerprint(w, &im->secret, false)) == 0;
     for (size_t i = 0; same && i < here->n; i++) {
@@ -108,7 +113,7 @@ static bool is_same(struct vault_work *w, const struct arrival *im, const struct
     return same;
 }
 
-static void write_secret(struct vault_work *w, struct arrival *im, const char *key,
+static void write_secret(struct vault_work *w, struct imported_secret *im, const char *key,
                          const char *mark)
 {
     struct buf b;
@@ -122,11 +127,12 @@ static void write_secret(struct vault_work *w, struct arrival *im, const char *k
     vault_put(w, mark, span_text(fingerprint(w, &im->secret, true)));
 }
 
-/* "created", "updated", "unchanged", or why it cannot come. */
+/* Returns "created", "updated", "unchanged", or the reason why the secret cannot be imported. */
 static const char *import_one(struct vault_work *w, const struct vault_mount *m, const char *path,
                               json_t *given)
 {
-    struct arrival im = { .ask = { .name_space = span_text(m->store), .path = span_text(path) } };
+    struct imported_secret im = { .ask = { .name_space = span_text(m->store),
+                                           .path = span_text(path) } };
     const char *key = VAULT_TEXT(w, SECRET_ROOT "%s/%s", m->store, path);
     const char *mark = VAULT_TEXT(w, IMPORTED, m->store, path), *why = read_secret(w, given, &im);
     const struct kv_version *stored = vault_stored(w, key), *marked = vault_stored(w, mark);
@@ -137,7 +143,7 @@ static const char *import_one(struct vault_work *w, const struct vault_mount *m,
     if (why || bytes > SECRET_RECORD_MAX)
         return why ? why : "its versions have more than 1 MiB together";
     bool readable = stored && secret_read(kv_value(stored), &here) == ERR_OK;
-    if (!im.secret.created_ms && im.secret.n == 1) /* KV version 1 keeps no times */
+    if (!im.secret.created_ms && im.secret.n == 1) /* KV version 1 has no timestamps */
         im.secret.created_ms = im.secret.updated_ms = im.secret.versions[0].created_ms =
             readable ? here.created_ms : vault_now_ms(w);
     if (readable && is_same(w, &im, &here))
@@ -150,7 +156,7 @@ static const char *import_one(struct vault_work *w, const struct vault_mount *m,
     return stored ? "updated" : "created";
 }
 
-static bool ready_namespace(struct vault_work *w, const struct vault_mount *m)
+static bool ensure_namespace_key(struct vault_work *w, const struct vault_mount *m)
 {
     struct ring ring = ring_of_namespace(w->node, span_text(m->store));
     if (!vault_root_ready(w))
@@ -174,13 +180,13 @@ bool vault_on_import(struct vault_work *w)
         return VAULT_BAD(w, "dry_run is true or false");
     if (vault_mount_find(w, w->names.name, &m)[0] ||
         (m.engine != VAULT_ENGINE_KV1 && m.engine != VAULT_ENGINE_KV2))
-        m.store = ""; /* a dry run has not made the mount */
+        m.store = ""; /* a dry run has not created the mount */
     if ((!m.store[0] && !dry) || json_object_size(secrets) > IMPORT_SECRETS_MAX)
         return VAULT_BAD(w, "an import takes a key-value mount and at most %d secrets",
                          IMPORT_SECRETS_MAX);
     if (!seal_is_open(w->node))
         return vault_check(w, ERR_SEALED);
-    if (!vault_level(w) || (!dry && !ready_namespace(w, &m)))
+    if (!vault_level(w) || (!dry && !ensure_namespace_key(w, &m)))
         return false;
     vault_data(w, json_object());
     json_object_foreach(secrets, path, given)

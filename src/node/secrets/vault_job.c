@@ -1,9 +1,9 @@
-/* The door's own state, and its work off the core thread. */
+/* The Vault API's per-node state and its worker threads. */
 #include "io/fetch/fetch.h"
 #include "node/secrets/vault_int.h"
 
 struct vault_job {
-    struct job job; /* first, so that it converts by a cast */
+    struct job job; /* must be first, because struct job is cast to this struct */
     struct vault_work *work;
     struct vault_state *state;
     struct vault_thread *thread;
@@ -23,7 +23,7 @@ struct vault_state *vault_state(struct node *n)
     s->policies = json_object();
     s->allowances = json_object();
     s->key_sets = json_object();
-    fetch_prepare(); /* does nothing if another part has done it */
+    fetch_prepare(); /* does nothing if another subsystem has already called it */
     buf_open(&s->swept, &n->alloc);
     return s;
 }

@@ -1,7 +1,9 @@
-/* Logins by JWT. Each mount trusts one issuer: by its keys, its key set or its discovery document.
+/* The JWT auth method. Each mount trusts one issuer, configured by public keys, a JWKS URL or a
+ * discovery document.
  *
- * Each member keeps the key set, and fetches it again when it is an hour old or a signature does
- * not verify, at most every REFETCH_MS. While the issuer is down, the keys that it has count. */
+ * Each member caches the key set. It refetches the set when it is an hour old or a signature fails
+ * to verify, but at most once per REFETCH_MS. While the issuer is down, the cached keys stay
+ * valid. */
 #include "node/secrets/vault_jwt.h"
 #include "base/number.h"
 #include "io/key/key.h"
@@ -18,7 +20,7 @@ enum {
 
 #define ALGORITHMS "RS256,RS384,RS512,PS256,PS384,PS512,ES256,ES384,ES512,EdDSA"
 
-/* ---- on threads ---- */
+/* ---- on worker threads ---- */
 
 static void run_fetch(void *arguments, struct buf *out)
 {
@@ -94,15 +96,16 @@ bool vault_signature_check(struct vault_work *w, struct vault_signature *s, json
 
 /* ---- the issuer's keys ---- */
 
-struct progress {
+struct jwt_progress {
     enum { IDLE, DISCOVERING, FETCHING, FETCHED } stage;
     struct vault_fetch fetch;
     struct vault_signature signature;
     const char *issuer, *problem;
 };
 
-/* What this member knows: "keys", "issuer", "fetched_ms", "tried_ms". */
-static json_t *known_of(struct vault_work *w, json_t *config)
+/* Returns this member's cache entry for the issuer, with the fields "keys", "issuer", "fetched_ms"
+ * and "tried_ms". */
+static json_t *issuer_cache(struct vault_work *w, json_t *config)
 {
     json_t *all = vault_state(w->node)->key_sets;
     const char *name = vault_hash(w, (const char *)vault_dump(w, config).data);
@@ -118,7 +121,7 @@ struct span vault_url_base(const char *url)
     return span_of(url, strlen(url) - (url[0] && url[strlen(url) - 1] == '/'));
 }
 
-static const char *take_key_set(struct vault_work *w, const struct progress *p, json_t *known)
+static const char *cache_key_set(struct vault_work *w, const struct jwt_progress *p, json_t *known)
 {
     struct oidc_key *keys;
     size_t n;
@@ -130,12 +133,13 @@ static const char *take_key_set(struct vault_work *w, const struct progress *p, 
     return NULL;
 }
 
-/* True when it is over; p->problem tells a failure. */
-static bool fetch_keys(struct vault_work *w, struct progress *p, json_t *config)
+/* Advances the fetch of the key set. Returns true when it has finished; p->problem is set if it
+ * failed. */
+static bool fetch_keys(struct vault_work *w, struct jwt_progress *p, json_t *config)
 {
     struct span base = vault_url_base(vault_string(config, "oidc_discovery_url"));
     const char *ca = vault_string(config, base.len ? "oidc_discovery_ca_pem" : "jwks_ca_pem");
-    json_t *known = known_of(w, config);
+    json_t *known = issuer_cache(w, config);
     struct oidc_discovery d;
     if (p->stage == FETCHED)
         return true;
@@ -150,7 +154,7 @@ static bool fetch_keys(struct vault_work *w, struct progress *p, json_t *config)
     if (p->fetch.err != ERR_OK || p->fetch.request.status != 200) {
         p->problem = vault_fetch_problem(w, &p->fetch);
     } else if (p->stage == FETCHING) {
-        p->problem = take_key_set(w, p, known);
+        p->problem = cache_key_set(w, p, known);
     } else if (oidc_discovery_read(w->job_result, w->arena, &d) != ERR_OK ||
                !span_equal(vault_url_base(p->issuer = arena_text(w->arena, d.issuer)), base)) {
         p->problem = "the discovery document does not name this URL as its issuer";
@@ -174,9 +178,10 @@ const char *vault_fetch_problem(struct vault_work *w, const struct vault_fetch *
     return why;
 }
 
-static bool check_signature(struct vault_work *w, struct progress *p, json_t *config)
+static bool check_signature(struct vault_work *w, struct jwt_progress *p, json_t *config)
 {
-    json_t *pems = json_object_get(config, "jwt_validation_pubkeys"), *known = known_of(w, config);
+    json_t *pems = json_object_get(config, "jwt_validation_pubkeys"),
+           *known = issuer_cache(w, config);
     int64_t now_ms = loop_now_ms(w->node->loop);
     bool wanted = !vault_has(known, "keys") ||
                   now_ms - vault_number(known, "fetched_ms") > KEY_SET_MS ||
@@ -217,7 +222,8 @@ bool vault_jwt_keys_good(struct vault_work *w, json_t *pems)
 
 bool vault_on_jwt_config(struct vault_work *w)
 {
-    struct progress *p = w->state = w->state ? w->state : ARENA_NEW(w->arena, struct progress);
+    struct jwt_progress *p = w->state =
+        w->state ? w->state : ARENA_NEW(w->arena, struct jwt_progress);
     const char *key = vault_key_of(w, "config", "");
     const char *shown = VAULT_TEXT(w, "%s " VAULT_JWT_CONFIG_UNSET, w->route->fields);
     json_t *pems = json_object_get(w->in, "jwt_validation_pubkeys"), *stored = vault_record(w, key);
@@ -261,7 +267,7 @@ bool vault_on_jwt_role(struct vault_work *w)
     return vault_role_good(w, role) && vault_save(w, w->key, role);
 }
 
-/* ---- claims: each check returns NULL, or why the login is refused ---- */
+/* ---- claims: each check returns NULL, or the reason to reject the login ---- */
 
 /* A name that begins with a slash is a JSON Pointer (RFC 6901). */
 static json_t *claim_of(struct vault_work *w, json_t *claims, const char *name)
@@ -281,7 +287,8 @@ static json_t *claim_of(struct vault_work *w, json_t *claims, const char *name)
     return claims;
 }
 
-/* NULL: no string, number or truth value, or one that cannot be kept. */
+/* Returns a string, number or boolean claim as text. Returns NULL for other types, and for a string
+ * that is too long or contains a NUL. */
 static const char *claim_text(struct vault_work *w, json_t *value)
 {
     const char *text = json_string_value(value);
@@ -318,7 +325,8 @@ static double leeway(json_t *role, const char *name, double usual)
     return set < 0 ? 0 : set ? (double)set : usual;
 }
 
-/* As in Vault, a missing "exp" or "nbf" follows from the other times and the role's leeway. */
+/* As in Vault, a missing "exp" or "nbf" is derived from the other timestamps and the role's
+ * leeway. */
 static const char *check_times(struct vault_work *w, json_t *role, json_t *claims)
 {
     double now = (double)vault_now_ms(w) / 1000,
@@ -337,11 +345,12 @@ static const char *check_times(struct vault_work *w, json_t *role, json_t *claim
                : NULL;
 }
 
-static const char *check_bounds(struct vault_work *w, json_t *config, json_t *role, json_t *claims)
+static const char *check_bound_claims(struct vault_work *w, json_t *config, json_t *role,
+                                      json_t *claims)
 {
     json_t *audiences = json_object_get(role, "bound_audiences"), *wanted;
     json_t *issuer = vault_is(config, "bound_issuer", "")
-                         ? json_object_get(known_of(w, config), "issuer")
+                         ? json_object_get(issuer_cache(w, config), "issuer")
                          : json_object_get(config, "bound_issuer");
     json_t *subject = json_object_get(role, "bound_subject"),
            *audience = json_object_get(claims, "aud");
@@ -363,7 +372,7 @@ static const char *check_bounds(struct vault_work *w, json_t *config, json_t *ro
     return check_times(w, role, claims);
 }
 
-static const char *name_caller(struct vault_work *w, json_t *claims, struct vault_login *l)
+static const char *map_claims(struct vault_work *w, json_t *claims, struct vault_login *l)
 {
     const char *claim = vault_string(l->role, "user_claim");
     json_t *target;
@@ -383,7 +392,7 @@ static const char *name_caller(struct vault_work *w, json_t *claims, struct vaul
     return NULL;
 }
 
-/* ---- the login ---- */
+/* ---- login ---- */
 
 bool vault_jwt_role(struct vault_work *w, const char *name, struct vault_login *l)
 {
@@ -397,7 +406,7 @@ bool vault_jwt_role(struct vault_work *w, const char *name, struct vault_login *
     return l->role || VAULT_BAD(w, "role \"%s\" could not be found", folded);
 }
 
-/* A token that is read from a file may end with a line break. */
+/* A token that was read from a file may end with a line break, which is stripped. */
 json_t *vault_jwt_split(struct vault_work *w, struct jwt_parts *out)
 {
     const char *given = vault_string(w->in, "jwt");
@@ -411,7 +420,8 @@ json_t *vault_jwt_split(struct vault_work *w, struct jwt_parts *out)
 
 bool vault_on_jwt_login(struct vault_work *w)
 {
-    struct progress *p = w->state = w->state ? w->state : ARENA_NEW(w->arena, struct progress);
+    struct jwt_progress *p = w->state =
+        w->state ? w->state : ARENA_NEW(w->arena, struct jwt_progress);
     json_t *config = vault_record(w, vault_key_of(w, "config", "")), *claims;
     json_t *algs = json_object_get(config, "jwt_supported_algs");
     const char *role = vault_string(w->in, "role"), *why;
@@ -427,8 +437,8 @@ bool vault_on_jwt_login(struct vault_work *w)
         why = "error verifying token signature";
     else if (!oidc_is_proof(parts->type) || vault_has(claims, "events"))
         why = "a token of this type proves nobody";
-    else if (!(why = check_bounds(w, config, l.role, claims)))
-        why = name_caller(w, claims, &l);
+    else if (!(why = check_bound_claims(w, config, l.role, claims)))
+        why = map_claims(w, claims, &l);
     w->node->metrics.logins_failed += why != NULL;
     return why ? VAULT_BAD(w, "error validating token: %s", why) : vault_login(w, &l);
 }

@@ -1,17 +1,17 @@
-/* Transit keys: creating, describing, configuring, rotating and counting. */
+/* Transit keys: creation, description, configuration, rotation and usage counting. */
 #include "base/number.h"
 #include "node/secrets/vault_key.h"
 
 /* NIST SP 800-38D 8.3 allows 2^32 encryptions with random nonces under one key. Regions count
- * separately, so the rotation comes well before that. */
+ * separately, so keys are rotated well before that limit. */
 #define ENCRYPTIONS_MAX (1LL << 32)
 #define ENCRYPTIONS_ROTATE (1LL << 29)
 
 enum { RESERVE_MIN = 4096, RESERVE_MAX = 1 << 20, ALLOWANCES_MAX = 65536, ROTATE_MIN_S = 3600 };
 
-/* ---- in the store ---- */
+/* ---- storage ---- */
 
-static void note_versions(struct vault_key *k)
+static void update_version_range(struct vault_key *k)
 {
     k->latest = k->versions.n ? k->versions.items[k->versions.n - 1].number : 0;
     k->oldest = vault_number(k->settings, "min_decryption_version");
@@ -31,7 +31,7 @@ bool vault_key_load(struct vault_work *w, const char *at, struct vault_key *k)
                       : vault_own(w, json_pack("{sssb}", "type", "aes256-gcm96", "deletion_allowed",
                                                k->versions.deletable));
     k->type = crypto_type(vault_string(k->settings, "type"), 0);
-    note_versions(k);
+    update_version_range(k);
     return k->type || vault_check(w, ERR_FORMAT);
 }
 
@@ -48,7 +48,7 @@ static const struct secret_key *version_of(const struct vault_key *k, int64_t nu
     return NULL;
 }
 
-static struct span binding(struct vault_work *w, const struct vault_key *k,
+static struct span key_aad(struct vault_work *w, const struct vault_key *k,
                            enum secret_purpose purpose, int64_t version)
 {
     return seal_bound(w->node, purpose, k->ring.name, SPAN_NONE, version);
@@ -66,7 +66,7 @@ const char *vault_key_material(struct vault_work *w, const struct vault_key *k, 
         return "version does not exist or cannot be found";
     enum err e = seal_root(w->node, v->by, root);
     if (e == ERR_OK)
-        e = seal_unbox_key(w->node, root, binding(w, k, SECRET_OF_TRANSIT, version), v->box, own);
+        e = seal_unbox_key(w->node, root, key_aad(w, k, SECRET_OF_TRANSIT, version), v->box, own);
     cipher_wipe(root, sizeof(root));
     out->public_key = v->public_key;
     out->bound = !v->material.len;
@@ -74,7 +74,7 @@ const char *vault_key_material(struct vault_work *w, const struct vault_key *k, 
         crypto_derive(out->key, SPAN("hmac"), own + CIPHER_KEY, VAULT_HMAC_KEY);
     } else if (e == ERR_OK) {
         buf_open(&b, w->arena->alloc);
-        bool good = cipher_open(own, binding(w, k, SECRET_OF_MATERIAL, version), v->material, &b);
+        bool good = cipher_open(own, key_aad(w, k, SECRET_OF_MATERIAL, version), v->material, &b);
         out->hmac = vault_keep(w->arena, &b);
         good = good && span_sized(&out->hmac, SIZE_MAX, &out->key);
         e = good ? ERR_OK : ERR_CORRUPT;
@@ -97,12 +97,12 @@ bool vault_key_add(struct vault_work *w, struct vault_key *k, int64_t version, i
     if (!vault_check(w, seal_root(w->node, NULL, root)))
         return false;
     cipher_id(root, v.by);
-    v.box = seal_box(w->node, root, binding(w, k, SECRET_OF_TRANSIT, version), own);
+    v.box = seal_box(w->node, root, key_aad(w, k, SECRET_OF_TRANSIT, version), own);
     cipher_wipe(root, sizeof(root));
     buf_open(&b, w->arena->alloc);
     buf_sized(&b, m->key);
     buf_span(&b, m->hmac);
-    v.material = seal_box(w->node, own.data, binding(w, k, SECRET_OF_MATERIAL, version),
+    v.material = seal_box(w->node, own.data, key_aad(w, k, SECRET_OF_MATERIAL, version),
                           vault_keep(w->arena, &b));
     if (all->n >= k->room) {
         struct secret_key *items =
@@ -110,11 +110,11 @@ bool vault_key_add(struct vault_work *w, struct vault_key *k, int64_t version, i
         all->items = all->n ? memcpy(items, all->items, all->n * sizeof(*items)) : items;
     }
     all->items[all->n++] = v;
-    note_versions(k);
+    update_version_range(k);
     return true;
 }
 
-/* Below level 8 a plain AES key is written without settings and material. */
+/* Below cluster version 8, only a plain AES key can be saved, without settings or material. */
 bool vault_key_save(struct vault_work *w, struct vault_key *k)
 {
     const char *why;
@@ -127,11 +127,11 @@ bool vault_key_save(struct vault_work *w, struct vault_key *k)
                                         k->settings, w->arena, &why)))
         return vault_level(w);
     k->versions.deletable = vault_flag(k->settings, "deletion_allowed");
-    note_versions(k);
+    update_version_range(k);
     buf_open(&b, w->arena->alloc);
     secret_keys_write(&k->versions, &b);
     struct span bytes = vault_keep(w->arena, &b);
-    vault_guard(w, SECRET_SEAL); /* the root key stays */
+    vault_guard(w, SECRET_SEAL); /* fails if the root keys have changed */
     vault_mount_guard(w, &w->mount);
     vault_put(w, k->at, bytes);
     return bytes.len <= SECRET_RECORD_MAX ||
@@ -179,7 +179,7 @@ static bool can_derive(const struct crypto_type *type)
     return type->family == CRYPTO_AEAD || type->family == CRYPTO_ED25519;
 }
 
-static bool period_good(struct vault_work *w, json_t *settings)
+static bool check_rotate_period(struct vault_work *w, json_t *settings)
 {
     int64_t period = vault_number(settings, "auto_rotate_period");
     return !period || period >= ROTATE_MIN_S ||
@@ -206,13 +206,13 @@ bool vault_key_define(struct vault_work *w, struct vault_key *k, json_t *setting
     if (k->type->family == CRYPTO_HMAC ? size < VAULT_HMAC_KEY || size > VAULT_HMAC_KEY_MAX
                                        : size != 0)
         return VAULT_BAD(w, "key_size is for keys of type hmac, which need one from 32 to 512");
-    return period_good(w, settings);
+    return check_rotate_period(w, settings);
 }
 
-/* ---- counting ----
+/* ---- usage counting ----
  *
- * A member reserves a block of encryptions in the store before it makes them, so the stored count
- * is never too low, whatever crashes. */
+ * A member reserves a block of encryptions in the store before it performs them, so the stored
+ * count is never too low, even after a crash. */
 
 static const char *count_key(struct vault_work *w, const struct vault_key *k, int64_t version)
 {
@@ -220,7 +220,7 @@ static const char *count_key(struct vault_work *w, const struct vault_key *k, in
                       (long long)version, (long long)(version_of(k, version)->created_ms / 1000));
 }
 
-static int64_t reserved(struct vault_work *w, const char *key)
+static int64_t reserved_count(struct vault_work *w, const char *key)
 {
     const struct kv_version *v = vault_stored(w, key);
     int64_t count;
@@ -244,7 +244,7 @@ bool vault_key_allow(struct vault_work *w, const struct vault_key *k, int64_t ve
         vault_set_number(allowances, r->key, left - count);
     if (left >= count)
         return true;
-    int64_t before = reserved(w, r->key);
+    int64_t before = reserved_count(w, r->key);
     r->count = before / 8 < RESERVE_MIN   ? RESERVE_MIN
                : before / 8 > RESERVE_MAX ? RESERVE_MAX
                                           : before / 8;
@@ -260,7 +260,7 @@ bool vault_key_refresh(struct vault_work *w, struct vault_key *k)
     int64_t period_s = vault_number(k->settings, "auto_rotate_period");
     int64_t age_s = (vault_now_ms(w) - version_of(k, k->latest)->created_ms) / 1000;
     if ((period_s < ROTATE_MIN_S || age_s < period_s) &&
-        reserved(w, count_key(w, k, k->latest)) < ENCRYPTIONS_ROTATE)
+        reserved_count(w, count_key(w, k, k->latest)) < ENCRYPTIONS_ROTATE)
         return true;
     if (k->versions.n < SECRET_KEYS_MAX &&
         vault_stored(w, k->at)->value_size < SECRET_RECORD_MAX - 8192)
@@ -278,13 +278,14 @@ bool vault_on_key_usage(struct vault_work *w)
     for (size_t i = 0; i < k.versions.n; i++) {
         const char *key = count_key(w, &k, k.versions.items[i].number);
         vault_set_number(counts, VAULT_TEXT(w, "%lld", (long long)k.versions.items[i].number),
-                         reserved(w, key) - vault_number(vault_state(w->node)->allowances, key));
+                         reserved_count(w, key) -
+                             vault_number(vault_state(w->node)->allowances, key));
     }
     return vault_data(w,
                       json_pack("{sosI}", "encryptions", counts, "rotates_at", ENCRYPTIONS_ROTATE));
 }
 
-/* ---- describing ---- */
+/* ---- key descriptions ---- */
 
 const char *vault_key_public(struct vault_work *w, const struct vault_key *k,
                              const struct secret_key *v)
@@ -380,7 +381,7 @@ bool vault_on_key(struct vault_work *w)
     return describe(w, &k);
 }
 
-/* The built-in mount answers 204, as Vault did before 1.14. */
+/* The built-in mount responds with 204, as Vault did before 1.14. */
 bool vault_on_key_rotate(struct vault_work *w)
 {
     struct vault_key k;
@@ -400,7 +401,7 @@ bool vault_on_key_config(struct vault_work *w)
             json_object_del(w->in, for_good[i]);
         }
     json_object_update(k.settings, w->in);
-    note_versions(&k);
+    update_version_range(&k);
     long long encrypts = vault_number(k.settings, "min_encryption_version"), decrypts = k.oldest;
     if (decrypts > k.latest || encrypts > k.latest)
         return VAULT_BAD(w, "cannot set min %s version of %lld, latest key version is %lld",
@@ -411,7 +412,7 @@ bool vault_on_key_config(struct vault_work *w)
                          "min encryption version should not be less than min decryption version");
     if (decrypts < k.versions.items[0].number)
         return VAULT_BAD(w, "min decryption version should not be less than min available version");
-    return period_good(w, k.settings) && vault_key_save(w, &k) && describe(w, &k);
+    return check_rotate_period(w, k.settings) && vault_key_save(w, &k) && describe(w, &k);
 }
 
 bool vault_on_key_trim(struct vault_work *w)

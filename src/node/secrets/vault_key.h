@@ -1,8 +1,9 @@
 /* vault_key: the keys of the transit engine.
  *
- * A key is a ring (seal.c) with settings. Each version's ring key seals that version's material.
- * Versions from before level 8 have no material: their ring key encrypts, and binds ciphertexts to
- * the key's name. All others use Vault's formats, so keys and ciphertexts can move between both. */
+ * A transit key is a key ring (seal.c) with settings. Each version's ring key encrypts that
+ * version's key material. Versions created before cluster version 8 have no material: their ring
+ * key encrypts data directly and binds the ciphertexts to the key's name. All other versions use
+ * Vault's formats, so keys and ciphertexts can move between Vault and confman. */
 #pragma once
 #include "node/secrets/vault_int.h"
 
@@ -17,35 +18,35 @@ enum { VAULT_HMAC_KEY = 32, VAULT_HMAC_KEY_MAX = 512 };
 struct vault_key {
     const char *name, *at;
     struct ring ring;
-    struct secret_keys versions; /* none: the key does not exist */
-    size_t room;                 /* for versions, once one was added */
+    struct secret_keys versions; /* empty if the key does not exist */
+    size_t room;                 /* capacity of versions.items; 0 until a version is added */
     json_t *settings;
     const struct crypto_type *type;
-    int64_t latest, oldest; /* oldest: that may be used */
+    int64_t latest, oldest; /* oldest is the lowest version that may be used */
 };
 
 struct vault_material {
     struct span key, hmac, public_key;
-    bool bound; /* from before level 8 */
+    bool bound; /* legacy version from before cluster version 8 */
 };
 
 bool vault_key_load(struct vault_work *w, const char *at, struct vault_key *out);
-/* Returns NULL, or why there is none. */
+/* Decrypts the key material of a version. Returns NULL on success, or an error message. */
 const char *vault_key_material(struct vault_work *w, const struct vault_key *k, int64_t version,
                                struct vault_material *out);
-/* As Vault shows it; of a derived key, for the request's context. */
+/* Returns the public key in Vault's format. For a derived key, it uses the request's context. */
 const char *vault_key_public(struct vault_work *w, const struct vault_key *k,
                              const struct secret_key *v);
-/* Adds a version, after vault_root_ready; vault_key_save writes it. */
+/* Adds a version in memory. Call vault_root_ready first, and vault_key_save afterwards. */
 bool vault_key_add(struct vault_work *w, struct vault_key *k, int64_t version, int64_t created_ms,
                    const struct vault_material *m);
 bool vault_key_save(struct vault_work *w, struct vault_key *k);
-/* Checks the settings of a new key, and gives them to k. */
+/* Validates the settings of a new key and assigns them to k. */
 bool vault_key_define(struct vault_work *w, struct vault_key *k, json_t *settings);
 /* Generates the next version and saves the key. */
 bool vault_key_rotate(struct vault_work *w, struct vault_key *k);
-/* Rotates first if the latest version is too old or has encrypted too much. */
+/* Rotates the key if its latest version is too old or has performed too many encryptions. */
 bool vault_key_refresh(struct vault_work *w, struct vault_key *k);
-/* Makes sure that this member may make so many encryptions; takes: and counts them. */
+/* Ensures that this member has reserved count encryptions. If takes is set, also consumes them. */
 bool vault_key_allow(struct vault_work *w, const struct vault_key *k, int64_t version,
                      int64_t count, bool takes);

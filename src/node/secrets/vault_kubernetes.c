@@ -1,5 +1,5 @@
-/* Logins by a Kubernetes service account token. The API server judges it (TokenReview), so the
- * token of a deleted pod counts no more. The reviewer's own token is kept as a transit key is. */
+/* The Kubernetes auth method. The API server validates the service account token (TokenReview), so
+ * the token of a deleted pod is rejected. The reviewer's own token is stored like a transit key. */
 #include <unistd.h>
 #include "node/secrets/vault_jwt.h"
 #include "node/secrets/vault_key.h"
@@ -69,41 +69,42 @@ bool vault_on_kubernetes_role(struct vault_work *w)
     return vault_role_good(w, role) && vault_save(w, w->key, role);
 }
 
-/* ---- the login ---- */
+/* ---- login ---- */
 
 struct review {
     struct vault_signature signature;
     struct vault_fetch fetch;
 };
 
-static bool refuse(struct vault_work *w, const char *why)
+static bool reject_login(struct vault_work *w, const char *why)
 {
     w->node->metrics.logins_failed++;
     return VAULT_FAIL(w, 403, "%s", why);
 }
 
-/* What the token says of itself; the review has to confirm it. */
+/* Checks the token's unverified claims against the role. The TokenReview must still confirm
+ * them. */
 static bool check_account(struct vault_work *w, json_t *config, json_t *claims,
                           struct vault_login *l)
 {
     struct span rest = span_text(vault_string(claims, "sub"));
     const char *issuer = vault_string(config, "issuer");
     if (!span_starts(rest, SPAN(ACCOUNT_PREFIX)) || rest.len > 400)
-        return refuse(w, "the token is not that of a service account");
+        return reject_login(w, "the token is not that of a service account");
     rest = span_from(rest, strlen(ACCOUNT_PREFIX));
     const char *space = arena_text(w->arena, bearer_next(&rest, ':')),
                *name = arena_text(w->arena, rest);
     if (!vault_globs(json_object_get(l->role, "bound_service_account_namespaces"), space))
-        return refuse(w, "namespace not authorized");
+        return reject_login(w, "namespace not authorized");
     if (!vault_globs(json_object_get(l->role, "bound_service_account_names"), name))
-        return refuse(w, "service account name not authorized");
+        return reject_login(w, "service account name not authorized");
     if (json_object_get(config, "disable_iss_validation") == json_false() &&
         !vault_is(claims, "iss", issuer[0] ? issuer : "kubernetes/serviceaccount"))
-        return refuse(w, "invalid issuer (iss) claim");
+        return reject_login(w, "invalid issuer (iss) claim");
     if (!vault_is(l->role, "audience", "") &&
         !vault_claim_matches(w, json_object_get(l->role, "audience"),
                              json_object_get(claims, "aud"), false))
-        return refuse(w, "invalid audience (aud) claim");
+        return reject_login(w, "invalid audience (aud) claim");
     vault_set(l->meta, "service_account_name", name);
     vault_set(l->meta, "service_account_namespace", space);
     vault_set(l->meta, "service_account_secret_name",
@@ -113,8 +114,10 @@ static bool check_account(struct vault_work *w, json_t *config, json_t *claims,
     return true;
 }
 
-/* The reviewer is the configured one, else this pod's service account, else the caller. */
-static bool ask(struct vault_work *w, json_t *config, json_t *role, struct vault_fetch *f)
+/* Sends the TokenReview. It authenticates with the configured reviewer token, else this pod's
+ * service account, else the caller's token. */
+static bool request_review(struct vault_work *w, json_t *config, json_t *role,
+                           struct vault_fetch *f)
 {
     const char *jwt = vault_string(w->in, "jwt"), *ca = vault_string(config, "kubernetes_ca_cert");
     json_t *spec = json_pack("{ss}", "token", jwt);
@@ -137,21 +140,21 @@ static bool ask(struct vault_work *w, json_t *config, json_t *role, struct vault
     return vault_fetch(w, f, review_url(w, config), ca);
 }
 
-static bool take_verdict(struct vault_work *w, const struct vault_fetch *f, json_t *claims,
-                         struct vault_login *l)
+static bool on_review_result(struct vault_work *w, const struct vault_fetch *f, json_t *claims,
+                             struct vault_login *l)
 {
     json_t *status = json_object_get(vault_parse(w, w->job_result), "status");
     json_t *user = json_object_get(status, "user");
     if (f->err != ERR_OK || f->request.status / 100 != 2) {
         vault_fetch_problem(w, f);
         return f->err == ERR_OK && f->request.status / 100 == 4
-                   ? refuse(w, "permission denied")
+                   ? reject_login(w, "permission denied")
                    : VAULT_FAIL(w, 503,
                                 "the Kubernetes API server does not answer: see the server's log");
     }
     if (!vault_flag(status, "authenticated") ||
         !vault_is(user, "username", vault_string(claims, "sub")))
-        return refuse(w, "permission denied");
+        return reject_login(w, "permission denied");
     vault_set(l->meta, "service_account_uid", vault_string(user, "uid"));
     if (!vault_is(l->role, "alias_name_source", "serviceaccount_name"))
         l->alias = vault_string(user, "uid");
@@ -171,10 +174,10 @@ bool vault_on_kubernetes_login(struct vault_work *w)
         !check_account(w, config, claims, &l))
         return false;
     if (r->fetch.request.url)
-        return take_verdict(w, &r->fetch, claims, &l);
+        return on_review_result(w, &r->fetch, claims, &l);
     if (json_array_size(pems) && !vault_signature_check(w, &r->signature, pems, ""))
         return false;
     if (json_array_size(pems) && !r->signature.valid)
-        return refuse(w, "permission denied");
-    return ask(w, config, l.role, &r->fetch);
+        return reject_login(w, "permission denied");
+    return request_review(w, config, l.role, &r->fetch);
 }

@@ -1,4 +1,5 @@
-/* The key-value engine, both versions: secret.c does the work. */
+/* The KV secrets engine, versions 1 and 2. It translates requests for secret.c, which executes
+ * them. */
 #include "node/secrets/vault_int.h"
 
 bool vault_delegate(struct vault_work *w, struct secret_ask *ask)
@@ -29,7 +30,8 @@ bool vault_on_kv(struct vault_work *w)
     return vault_delegate(w, a);
 }
 
-/* Version 1 tells clients when to read again: after the secret's own "ttl", or the mount's. */
+/* KV version 1 tells clients when to read again: after the secret's own "ttl" field, or else the
+ * mount's TTL. */
 static int64_t refresh_after_s(struct vault_work *w, struct span data)
 {
     const char *why;
@@ -40,7 +42,7 @@ static int64_t refresh_after_s(struct vault_work *w, struct span data)
     return own ? own : vault_mount_ttl_s(&w->mount, false);
 }
 
-static bool tell_answer(struct vault_work *w)
+static bool respond_result(struct vault_work *w)
 {
     const struct secret_answer *a = w->state;
     bool reads = a->ask->verb == SECRET_GET || a->ask->verb == SECRET_SUBKEYS;
@@ -51,7 +53,8 @@ static bool tell_answer(struct vault_work *w)
     buf_grow(&b, a->data.len + 200);
     vault_kv_data(a, w->arena, &b);
     w->out.data_text = vault_keep(w->arena, &b);
-    /* Of a deleted version the metadata is told. Only what was written comes with settings. */
+    /* A deleted version yields a 404 with its metadata. For PATCH, a->settings is set only if the
+     * write happened. */
     if (reads ? !a->data.len : a->ask->verb == SECRET_PATCH && !a->settings)
         w->out.status = 404;
     else if (reads && a->ask->unversioned)
@@ -62,11 +65,11 @@ static bool tell_answer(struct vault_work *w)
 void vault_secret_answered(struct call *call, struct secret_answer *a)
 {
     call->vault->state = a;
-    vault_pass(call->vault, tell_answer);
+    vault_pass(call->vault, respond_result);
 }
 
-/* To delete what does not exist succeeds. */
-static bool tell_missing(struct vault_work *w)
+/* Responds for a missing secret. Deleting a missing secret succeeds. */
+static bool respond_missing(struct vault_work *w)
 {
     vault_mount_find(w, w->request.path, &w->mount);
     if (!vault_mount_exists(w, &w->mount))
@@ -82,7 +85,7 @@ void vault_secret_refused(struct call *call, enum err e, const char *detail)
     if (e == ERR_SECRET_VERSION && !call->rest->secret->has_check)
         detail = "check-and-set parameter required for this call";
     if (e == ERR_SECRET_NOT_FOUND)
-        vault_pass(call->vault, tell_missing);
+        vault_pass(call->vault, respond_missing);
     else
         call_refuse_http(call, e, detail);
 }

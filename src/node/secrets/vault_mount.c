@@ -1,24 +1,25 @@
-/* Secrets engines and auth methods: which path leads to which, sys/mounts and sys/auth.
+/* The mount table of secrets engines and auth methods: path lookup, sys/mounts and sys/auth.
  *
- * A mount is the record "confman/mount/PATH/". Without one, transit/, auth/approle/ and
- * auth/userpass/ are built in, and any other first segment is the namespace of that name as KV
- * version 2. Data lies under the name of a store, so a move rewrites one record. A key below STORES
- * marks a store as taken, which hides the built-in mount of that name. */
+ * A mount is the record "confman/mount/PATH/". Without a record, transit/, auth/approle/ and
+ * auth/userpass/ are built in, and any other first path segment is a KV version 2 mount of the
+ * namespace with that name. A mount's data is kept under its storage name ("store"), so a remount
+ * rewrites only one record. A key under STORES marks a storage name as in use, which hides the
+ * built-in mount of that name. */
 #include "base/version.h"
 #include "node/secrets/vault_int.h"
 
 #define MOUNTS "confman/mount/"
 #define STORES VAULT_RECORDS "store/"
-#define TABLE_VERSION VAULT_RECORDS "mounts" /* written with each change, to serialize them */
+#define TABLE_VERSION VAULT_RECORDS "mounts" /* written by every change, to serialize changes */
 
 enum { MOUNT_PATH_MAX = 128, STORE_STEM_MAX = SECRET_NAMESPACE_MAX - 9 };
 
 static const struct kind {
     const char *type;
     enum vault_engine engine;
-    const char *path,
-        *description; /* of the built-in mount; with a description it is always listed */
-    bool fixed;       /* it cannot be enabled, moved or disabled */
+    /* Path and description of the built-in mount. A mount with a description is always listed. */
+    const char *path, *description;
+    bool fixed; /* cannot be enabled, moved or disabled */
 } kinds[] = {
     { "kv", VAULT_ENGINE_KV2, SECRET_NAMESPACE, "key/value secret storage", false },
     { "system", VAULT_ENGINE_SYS, "sys", "control, policies and status", true },
@@ -69,7 +70,7 @@ static bool store_is_taken(struct vault_work *w, const char *store)
     return vault_is_current(w) && vault_stored(w, VAULT_TEXT(w, STORES "%s", store));
 }
 
-/* ---- finding ---- */
+/* ---- lookup ---- */
 
 static void from_record(struct vault_work *w, const char *path, json_t *record,
                         struct vault_mount *m)
@@ -168,9 +169,9 @@ int64_t vault_mount_ttl_s(const struct vault_mount *m, bool max)
     return own ? own : BEARER_TTL_DEFAULT_S;
 }
 
-/* ---- describing ---- */
+/* ---- descriptions ---- */
 
-/* The mount's record, or the one that says what a built-in mount is. */
+/* Returns a copy of the mount's record, or a synthesized record for a built-in mount. */
 static json_t *record_of(struct vault_work *w, const struct vault_mount *m)
 {
     json_t *record = vault_copy(w, m->record);
@@ -222,7 +223,8 @@ static json_t *describe(struct vault_work *w, const struct vault_mount *m, bool 
     return out;
 }
 
-/* visible: only those that the caller has something to do with. */
+/* Describes all auth methods or all secrets engines. If visible is set, includes only the mounts
+ * that the caller has some permission on. */
 static json_t *describe_all(struct vault_work *w, bool auth, bool visible)
 {
     json_t *paths = vault_names(w, MOUNTS, true), *out = json_object();
@@ -259,7 +261,8 @@ bool vault_on_ui_mounts(struct vault_work *w)
                                    describe_all(w, false, true)));
 }
 
-/* `vault kv` asks this before each command. To strangers a mount looks like none. */
+/* `vault kv` sends this preflight request before each command. A caller without permissions cannot
+ * tell whether the mount exists. */
 bool vault_on_ui_mount(struct vault_work *w)
 {
     struct vault_mount m;
@@ -290,9 +293,9 @@ bool vault_on_plugins(struct vault_work *w)
     return true;
 }
 
-/* ---- changing ---- */
+/* ---- modification ---- */
 
-static void keep_namespace(struct vault_work *w, const char *name)
+static void ensure_namespace(struct vault_work *w, const char *name)
 {
     const char *key = VAULT_TEXT(w, SECRET_SETTINGS "%s", name);
     struct buf b;
@@ -303,13 +306,14 @@ static void keep_namespace(struct vault_work *w, const char *name)
     vault_put(w, key, vault_keep(w->arena, &b));
 }
 
-static bool save(struct vault_work *w, const char *path, json_t *record)
+static bool save_mount(struct vault_work *w, const char *path, json_t *record)
 {
     struct vault_mount m;
     from_record(w, path, record, &m);
     if (is_kv(&m))
-        keep_namespace(w, m.store);
-    /* To members of an older release, a plain KV mount is just a namespace. */
+        ensure_namespace(w, m.store);
+    /* Members of an older release see a plain KV mount as just a namespace, so it needs no
+     * record. */
     if (!vault_is_current(w) && w->route->op == VAULT_MOUNT && m.engine == VAULT_ENGINE_KV2 &&
         !strcmp(m.store, path) && !description_of(&m)[0] &&
         vault_asks_nothing(json_object_get(w->in, "config")))
@@ -342,7 +346,8 @@ static bool apply_tuning(struct vault_work *w, json_t *record, json_t *tuning)
            VAULT_BAD(w, "the default lease TTL is greater than the max lease TTL");
 }
 
-/* A built-in mount of this engine at the path is taken over with its data. */
+/* Checks that a mount can be created at path. A built-in mount of the same engine at that path is
+ * adopted with its data. */
 static bool path_is_free(struct vault_work *w, const char *path, enum vault_engine engine)
 {
     struct vault_mount m;
@@ -398,7 +403,7 @@ static bool enable(struct vault_work *w, const char *path)
     from_record(w, path, record, &m);
     if (!w->by_policy && !is_kv(&m))
         return vault_check(w, ERR_PERMISSION_DENIED);
-    return path_is_free(w, path, m.engine) && save(w, path, record);
+    return path_is_free(w, path, m.engine) && save_mount(w, path, record);
 }
 
 static bool disable(struct vault_work *w, const struct vault_mount *m)
@@ -461,7 +466,7 @@ bool vault_on_tune(struct vault_work *w)
     if (w->request.method == VAULT_POST && m.engine <= VAULT_ENGINE_CUBBYHOLE)
         return VAULT_BAD(w, "cannot tune \"%s/\"", path);
     if (w->request.method == VAULT_POST)
-        return apply_tuning(w, record, w->in) && save(w, path, record);
+        return apply_tuning(w, record, w->in) && save_mount(w, path, record);
     w->out.repeated = vault_data(w, config_of(&m, true));
     vault_set(w->out.data, "description", description_of(&m));
     if (json_object_size(json_object_get(record, "options")))
@@ -476,7 +481,8 @@ static const char *without_slashes(struct vault_work *w, const char *path)
     return arena_text(w->arena, s);
 }
 
-/* The move is complete when it is answered. Its mount remembers it for the status. */
+/* A remount is complete by the time of the response. The mount's record keeps the migration ID for
+ * the status endpoint. */
 bool vault_on_remount(struct vault_work *w)
 {
     const char *from = without_slashes(w, vault_string(w->in, "from"));
@@ -496,7 +502,7 @@ bool vault_on_remount(struct vault_work *w)
                                  "Roles, references and confman's own API still know these "
                                  "secrets as the namespace \"%s\".",
                                  m.store));
-    return path_is_free(w, to, VAULT_ENGINE_NONE) && save(w, to, record);
+    return path_is_free(w, to, VAULT_ENGINE_NONE) && save_mount(w, to, record);
 }
 
 bool vault_on_remount_status(struct vault_work *w)

@@ -1,11 +1,12 @@
-/* sys/policies: ACL policies and password policies, kept as they were written. */
+/* sys/policies: ACL policies and password policies, stored as their source text. */
 #include "node/secrets/vault_int.h"
 
 #define POLICIES "confman/policy/"
 #define DELETED_POLICIES VAULT_RECORDS "deleted-policy/"
 #define PASSWORD_POLICIES VAULT_RECORDS "password-policy/"
 
-/* data is NULL when there is none. "root" has no rules: only a user with that role is root. */
+/* Returns the policy's text; data is NULL if the policy does not exist. "root" has no rules,
+ * because only a user with the root role is root. */
 static struct span text_of(struct vault_work *w, const char *name)
 {
     const struct kv_version *v = vault_stored(w, VAULT_TEXT(w, POLICIES "%s", name));
@@ -21,7 +22,7 @@ json_t *vault_policy(struct vault_work *w, const char *name)
     struct span text = text_of(w, name);
     json_t *rules =
         text.data ? vault_cached(w, vault_state(w->node)->policies, text, policy_read) : NULL;
-    if (text.data && !rules) /* written by another API; it might deny something */
+    if (text.data && !rules) /* written through another API; fail, as it might contain a deny */
         vault_fail(w, 500, VAULT_TEXT(w, "the policy \"%s\" cannot be parsed", name));
     return rules;
 }
@@ -31,8 +32,8 @@ size_t vault_policy_size(struct vault_work *w, const char *name)
     return text_of(w, name).len;
 }
 
-/* Deleting a policy must only take permissions away. So its name stays reserved: tokens and auth
- * methods that still carry it do not fall back to a role of the same name. */
+/* Deleting a policy must never add permissions, so its name stays reserved. Tokens and auth methods
+ * that still list the name do not fall back to a role of the same name. */
 bool vault_name_means_role(struct vault_work *w, const char *name)
 {
     return !text_of(w, name).data && !vault_stored(w, VAULT_TEXT(w, DELETED_POLICIES "%s", name));
@@ -50,7 +51,7 @@ bool vault_on_policies(struct vault_work *w)
     return true;
 }
 
-/* The text may come in base64. */
+/* Validates and stores a policy. The text may be base64-encoded. */
 static bool write_policy(struct vault_work *w, const char *key, const char *problem,
                          json_t *(*read)(struct span text, char *why))
 {
@@ -91,7 +92,7 @@ bool vault_on_policy(struct vault_work *w)
     return true;
 }
 
-static bool generate(struct vault_work *w, struct span text)
+static bool generate_password(struct vault_work *w, struct span text)
 {
     char why[POLICY_WHY_MAX];
     uint64_t random[2 * POLICY_PASSWORD_MAX];
@@ -121,6 +122,6 @@ bool vault_on_password_policy(struct vault_work *w)
     if (!v)
         return VAULT_FAIL(w, 404, "policy does not exist");
     return w->route->op == VAULT_PASSWORD
-               ? generate(w, kv_value(v))
+               ? generate_password(w, kv_value(v))
                : vault_data(w, json_pack("{so}", "policy", vault_json(kv_value(v))));
 }

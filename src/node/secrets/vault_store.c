@@ -1,4 +1,5 @@
-/* The door's records in the key space, and the texts that go into them. */
+/* Reads and writes the Vault API's records in the key space, and provides string helpers for
+ * them. */
 #include "node/secrets/vault_int.h"
 #include "base/text.h"
 
@@ -19,7 +20,8 @@ const struct kv_version *vault_stored(struct vault_work *w, const char *key)
     return seal_stored(w->node, span_text(key));
 }
 
-/* The keys of other transit mounts lie behind those of the first, and begin with a tilde. */
+/* Returns the end of the prefix's range. The keys of additional transit mounts begin with a tilde
+ * and sort after those of the built-in mount, whose range must exclude them. */
 static struct span end_of(struct vault_work *w, const char *prefix)
 {
     return strcmp(prefix, SECRET_TRANSIT) == 0 ? SPAN(SECRET_TRANSIT "~")
@@ -96,7 +98,7 @@ json_t *vault_names(struct vault_work *w, const char *prefix, bool deep)
             key.len = slash ? (size_t)(slash - key.data) + 1 : key.len;
             vault_insert(names, span_from(key, skip));
         }
-        /* Goes on behind the last key, or behind its whole folder. */
+        /* Continue after the last key, or after its entire folder. */
         range.key =
             slash ? kv_prefix_end(key, w->arena) : span_of(arena_text(w->arena, key), key.len + 1);
     }
@@ -188,7 +190,7 @@ json_t *vault_edit(struct vault_work *w, const char *shown_fields)
     return record;
 }
 
-/* ---- texts ---- */
+/* ---- string helpers ---- */
 
 const char *vault_hex(struct vault_work *w, struct span bytes)
 {
@@ -221,7 +223,7 @@ const char *vault_base64(struct vault_work *w, struct span bytes, bool url)
     return (const char *)vault_keep(w->arena, &b).data;
 }
 
-/* The base64 program breaks its lines. */
+/* Line breaks are ignored, because the base64 command wraps its output. */
 const char *vault_unbase64(struct vault_work *w, const char *text, struct span *out)
 {
     static const char alphabet[] =

@@ -1,16 +1,17 @@
-/* sys/: the seal, the cluster and the tools. */
+/* Handlers for sys/: the seal, cluster status and tools. */
 #include "base/number.h"
 #include "base/version.h"
 #include "node/secrets/vault_int.h"
 
-/* Some clients decide by the version what they send. */
+/* Some clients choose what to send based on the server version. */
 #define VERSION "1.13.0+confman." CONFMAN_VERSION
 
 enum { RANDOM_BYTES_MAX = 128 << 10 };
 
-/* constants: the members that have their default value here, as for vault_fields_show. */
-static json_t *tell_server(struct vault_work *w, const struct secret_answer *s,
-                           const char *constants)
+/* Starts a status response. constants lists, in the format of vault_fields_show, the fields that
+ * always have their default value. */
+static json_t *respond_server_status(struct vault_work *w, const struct secret_answer *s,
+                                     const char *constants)
 {
     json_t *out = vault_fields_show(constants, NULL);
     json_object_set_new(out, "initialized", json_boolean(s->initialized));
@@ -25,7 +26,7 @@ static json_t *tell_server(struct vault_work *w, const struct secret_answer *s,
     return out;
 }
 
-/* Every member answers everything: none is a standby. */
+/* Every member serves all requests, so no member reports itself as a standby. */
 bool vault_on_health(struct vault_work *w)
 {
     struct secret_answer s;
@@ -37,7 +38,8 @@ bool vault_on_health(struct vault_work *w)
             return VAULT_BAD(w, "%s is a status from 200 to 599", name);
     }
     seal_state(w->node, &s);
-    json_t *out = tell_server(w, &s,
+    json_t *out =
+        respond_server_status(w, &s,
                               "standby:b performance_standby:b enterprise:b clock_skew_ms:i "
                               "replication_performance_mode:s=disabled echo_duration_ms:i "
                               "replication_dr_mode:s=disabled replication_primary_canary_age_ms:i");
@@ -57,7 +59,7 @@ bool vault_on_seal_status(struct vault_work *w)
     w->out.bare = true;
     if (w->route->op == VAULT_INIT_STATUS)
         return vault_data(w, json_pack("{sb}", "initialized", s.initialized));
-    json_t *out = tell_server(
+    json_t *out = respond_server_status(
         w, &s, "nonce:s build_date:s migration:b recovery_seal:b storage_type:s=confman");
     vault_set(out, "type", s.seal_type);
     vault_set_number(out, "t", s.threshold);
@@ -85,7 +87,8 @@ bool vault_on_seal(struct vault_work *w)
     return (op != VAULT_ROTATE || vault_root_ready(w)) && vault_delegate(w, a);
 }
 
-/* No root token comes with the shares: root is a user, and logs in. */
+/* Responds to a seal operation. Initialization returns no root token, because root is a user who
+ * logs in. */
 bool vault_tell_seal(struct vault_work *w, const struct secret_answer *a)
 {
     w->request.wrap_ttl_s = 0;
@@ -142,7 +145,8 @@ bool vault_on_ha_status(struct vault_work *w)
     return vault_data(w, json_pack("{so}", "nodes", nodes));
 }
 
-/* What confman has none of: lists are empty, and a change says what to use instead. */
+/* Handles Vault features that confman does not have. Lists are empty, and a write returns an error
+ * that names the alternative. */
 bool vault_on_absent(struct vault_work *w)
 {
     enum vault_op op = w->route->op;

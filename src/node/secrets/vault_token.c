@@ -1,7 +1,8 @@
-/* Tokens that exist: finding, describing, renewing and revoking them.
+/* Looks up, describes, renews and revokes existing tokens.
  *
  * An accessor is the first half of the hash in the token's key, so it needs no index. Tokens from
- * before level 8, and those whose text the caller chose, have a random one and are searched for. */
+ * before cluster version 8 and tokens with a custom ID have a random accessor, which takes a scan
+ * to find. */
 #include "node/secrets/vault_int.h"
 
 enum { ACCESSOR_DIGITS = BEARER_HASH, OLD_ACCESSOR_BYTES = BEARER_RANDOM / 3 * 4, SCAN_PAGE = 500 };
@@ -16,8 +17,9 @@ struct span vault_token_key(struct vault_work *w, struct span text)
     return bearer_token_key(hash, w->arena);
 }
 
-/* Copies the token, because the store's bytes do not outlast a write. */
-static bool load(struct vault_work *w, struct span key, struct span text, struct vault_holder *out)
+/* Loads a copy of the token, because a write may free the store's bytes. */
+static bool load_token(struct vault_work *w, struct span key, struct span text,
+                       struct vault_holder *out)
 {
     struct bearer_token t;
     if (client_token_at(w->node, key, &t) != ERR_OK)
@@ -30,10 +32,10 @@ static bool load(struct vault_work *w, struct span key, struct span text, struct
 
 bool vault_token_find(struct vault_work *w, struct span text, struct vault_holder *out)
 {
-    return load(w, vault_token_key(w, text), text, out);
+    return load_token(w, vault_token_key(w, text), text, out);
 }
 
-/* One pass of a walk over the stored tokens, which covers a page from w->scan_from on. */
+/* One pass of a scan over the stored tokens. It covers one page, starting at w->scan_from. */
 struct scan {
     struct kv_page page;
     struct span key;
@@ -64,7 +66,7 @@ static bool scan_next(struct scan *s)
     return false;
 }
 
-/* Returns false if another pass continues with the next page. */
+/* Returns true at the end of the scan. Otherwise schedules another pass for the next page. */
 static bool scan_is_complete(struct vault_work *w, const struct scan *s)
 {
     if (s->page.over)
@@ -81,7 +83,7 @@ bool vault_accessor_find(struct vault_work *w, const char *accessor, struct vaul
     struct scan s = scan_of(w, len == ACCESSOR_DIGITS ? accessor : "");
     while (scan_next(&s))
         if (span_is(s.token.accessor, accessor))
-            return load(w, s.key, SPAN_NONE, out);
+            return load_token(w, s.key, SPAN_NONE, out);
     scan_is_complete(w, &s);
     return false;
 }
@@ -108,7 +110,7 @@ bool vault_on_accessors(struct vault_work *w)
     size_t n = 0;
     for (const struct found *f = w->state; f; f = f->next, n++)
         json_array_append_new(names, json_null());
-    for (const struct found *f = w->state; f; f = f->next) /* the newest entry comes first */
+    for (const struct found *f = w->state; f; f = f->next) /* the list is in reverse order */
         json_array_set_new(names, --n, vault_json(f->accessor));
     return vault_keys(w, names);
 }
@@ -192,14 +194,14 @@ void vault_token_extend(struct vault_work *w, struct bearer_token *t, int64_t wa
                                  vault_duration_text(granted_s, true, w->arena)));
 }
 
-/* ---- describing ---- */
+/* ---- responses ---- */
 
 static int64_t left_s(struct vault_work *w, const struct bearer_token *t)
 {
     return t->expires_ms ? (t->expires_ms - vault_now_ms(w) + 500) / 1000 : 0;
 }
 
-/* The members that a login's answer and a lookup's have in common. */
+/* Writes the JSON fields that login and lookup responses have in common, and closes the object. */
 static void write_common(struct vault_work *w, struct jsonw *j, const struct bearer_token *t,
                          struct span policies, bool lookup)
 {
@@ -246,7 +248,7 @@ void vault_token_tell(struct vault_work *w, const struct vault_holder *h)
     w->wrapped_accessor = arena_text(w->arena, h->token.accessor);
 }
 
-static bool tell_lookup(struct vault_work *w, const struct vault_holder *h)
+static bool respond_lookup(struct vault_work *w, const struct vault_holder *h)
 {
     const struct bearer_token *t = &h->token;
     int64_t explicit_ms =
@@ -268,7 +270,7 @@ static bool tell_lookup(struct vault_work *w, const struct vault_holder *h)
         vault_set(own, "role", basename(arena_text(w->arena, t->role)));
     buf_open(&b, w->arena->alloc);
     jsonr_write(own, &b);
-    b.len--; /* the object goes on */
+    b.len--; /* drop the closing brace to append more fields */
     write_common(w, &(struct jsonw){ &b, true }, t, vault_dump(w, vault_policies_of(w, t)), true);
     w->out.data_text = vault_keep(w->arena, &b);
     return true;
@@ -276,8 +278,9 @@ static bool tell_lookup(struct vault_work *w, const struct vault_holder *h)
 
 /* ---- requests ---- */
 
-/* The token that the request is about, or false. Without a policy, users reach only their own. */
-static bool find_named(struct vault_work *w, struct vault_holder *h)
+/* Finds the token that the request operates on. Unless a policy allows the request, users can
+ * access only their own tokens. */
+static bool find_target_token(struct vault_work *w, struct vault_holder *h)
 {
     enum vault_op op = w->route->op;
     struct span text = span_text(vault_string(w->in, "token"));
@@ -285,8 +288,8 @@ static bool find_named(struct vault_work *w, struct vault_holder *h)
     if (op == VAULT_ACCESSOR_LOOKUP || op == VAULT_ACCESSOR_RENEW || op == VAULT_ACCESSOR_REVOKE)
         return vault_accessor_find(w, vault_string(w->in, "accessor"), h) ||
                VAULT_BAD(w, VAULT_ONE_ERROR("invalid accessor"));
-    if (op == VAULT_TOKEN_RENEW_SELF && h->key.len) /* as it is now: it will be written back */
-        return load(w, h->key, h->text, h) || vault_check(w, ERR_AUTH_TOKEN);
+    if (op == VAULT_TOKEN_RENEW_SELF && h->key.len) /* reload the token, since it is written back */
+        return load_token(w, h->key, h->text, h) || vault_check(w, ERR_AUTH_TOKEN);
     if (!text.len)
         return (op != VAULT_TOKEN_RENEW && op != VAULT_TOKEN_REVOKE && op != VAULT_REVOKE_ORPHAN) ||
                VAULT_BAD(w, "missing token ID");
@@ -298,21 +301,22 @@ static bool find_named(struct vault_work *w, struct vault_holder *h)
 bool vault_on_token_lookup(struct vault_work *w)
 {
     struct vault_holder h;
-    if (!find_named(w, &h))
+    if (!find_target_token(w, &h))
         return VAULT_FAIL(w, 403, "bad token");
     if (!h.key.len && login_is_issuers(w->node, h.text))
         h.token.expires_ms = login_end_ms(w->node, h.text);
     else if (h.key.len)
         h.token.expires_ms =
             bearer_sooner(h.token.expires_ms, credential_end_ms(w->node, &h.token));
-    return tell_lookup(w, &h);
+    return respond_lookup(w, &h);
 }
 
-/* The maximum TTL that the token's role and auth method have now; 0: neither has one. */
+/* Returns the current maximum TTL from the token's role and auth method, or 0 if neither sets
+ * one. */
 static int64_t current_max_ttl_ms(struct vault_work *w, const struct bearer_token *t)
 {
     const struct kv_version *v = t->role.len ? seal_stored(w->node, t->role) : NULL;
-    bool json = v && span_starts(kv_value(v), SPAN("{")); /* an old AppRole is binary */
+    bool json = v && span_starts(kv_value(v), SPAN("{")); /* legacy AppRoles are binary */
     json_t *role = json ? vault_record(w, arena_text(w->arena, t->role)) : NULL;
     int64_t of_role_s = vault_number(role, "token_max_ttl");
     struct vault_mount mount;
@@ -341,7 +345,7 @@ bool vault_on_token_renew(struct vault_work *w)
 {
     struct vault_holder h;
     struct bearer_token *t = &h.token;
-    if (!find_named(w, &h))
+    if (!find_target_token(w, &h))
         return VAULT_BAD(w, "token not found");
     if (t->batch)
         return VAULT_BAD(w, "batch tokens cannot be renewed");
@@ -355,7 +359,7 @@ bool vault_on_token_renew(struct vault_work *w)
     return true;
 }
 
-/* Cuts the children loose, one transaction after the other. */
+/* Turns the token's children into orphans, in as many transactions as needed. */
 static bool orphan_children(struct vault_work *w, const struct vault_holder *h)
 {
     struct scan s = scan_of(w, "");
@@ -364,9 +368,9 @@ static bool orphan_children(struct vault_work *w, const struct vault_holder *h)
             continue;
         s.token.path = bearer_path(&s.token);
         s.token.parent = SPAN_NONE;
-        if (!s.token.expires_ms) /* it had no end but its parent's */
+        if (!s.token.expires_ms) /* the child relied on its parent's expiry */
             s.token.expires_ms = vault_now_ms(w) + BEARER_TTL_DEFAULT_S * 1000LL;
-        if (!w->txn->n_ops) /* the next pass repeats what this one fails to write */
+        if (!w->txn->n_ops) /* the next pass resumes here, in case this write fails */
             w->scan_from = arena_copy(w->arena, s.key);
         vault_token_put(w, arena_copy(w->arena, s.key), &s.token);
     }
@@ -395,7 +399,7 @@ bool vault_on_token_revoke(struct vault_work *w)
     const char *how = other_credential(text);
     if (how && !vault_stored(w, arena_text(w->arena, vault_token_key(w, text))))
         return VAULT_BAD(w, "%s", how);
-    if (!find_named(w, &h))
+    if (!find_target_token(w, &h))
         return w->route->op != VAULT_REVOKE_ORPHAN || VAULT_BAD(w, "token to revoke not found");
     if (!h.key.len)
         return VAULT_BAD(w, "only tokens that begin with hvs. can be revoked");

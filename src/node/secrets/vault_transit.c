@@ -1,23 +1,23 @@
-/* What transit keys do for their users: encrypt, decrypt, sign, verify and authenticate.
+/* The operations of the transit engine: encrypt, decrypt, rewrap, sign, verify and HMAC.
  *
- * Each item of a request is prepared here with the key material that it needs. The computing uses
- * nothing else, so with key pairs it runs on a thread. */
+ * Each item of a request is first prepared with the key material that it needs. The computation
+ * uses no other state, so for asymmetric keys it runs on a worker thread. */
 #include "base/number.h"
 #include "node/secrets/vault_key.h"
 
-/* One version of the key, ready for one item. */
-struct use {
+/* One version of the key, prepared for one item. */
+struct key_use {
     int64_t version;
     struct span key, associated;
-    struct span unbound;   /* what a member from before level 8 used in place of associated */
-    struct span nonce_key; /* of convergent encryption */
+    struct span unbound;   /* associated data as used by members before cluster version 8 */
+    struct span nonce_key; /* set for convergent encryption */
 };
 
 struct item {
     const char *error, *reference;
-    struct use reads, writes; /* for what the caller brings, and for what they get */
-    struct span input;        /* the plaintext or message */
-    struct span proof;        /* the ciphertext, signature or HMAC that they bring */
+    struct key_use reads, writes; /* keys for the caller's input and for the output */
+    struct span input;            /* the plaintext or message */
+    struct span proof;            /* the ciphertext, signature or HMAC that the caller supplied */
     bool by_hmac;
 };
 
@@ -34,10 +34,10 @@ static bool is_cipher(enum vault_op op)
     return op <= VAULT_TRANSIT_DATAKEY;
 }
 
-/* ---- computing ---- */
+/* ---- computation ---- */
 
-static const char *seal_item(const struct operation *b, const struct use *u, struct span plain,
-                             struct buf *out)
+static const char *encrypt_item(const struct operation *b, const struct key_use *u,
+                                struct span plain, struct buf *out)
 {
     struct buf nonce;
     if (b->type->family == CRYPTO_RSA)
@@ -46,7 +46,8 @@ static const char *seal_item(const struct operation *b, const struct use *u, str
     buf_open(&nonce, out->alloc);
     if (u->nonce_key.len)
         crypto_hmac("SHA256", u->nonce_key, plain, &nonce);
-    /* GCM must not see one nonce with different associated data, so that goes into it too. */
+    /* GCM must never use one nonce with different associated data, so the nonce depends on that
+     * data too. */
     if (nonce.len && u->associated.len) {
         crypto_digest("SHA256", u->associated, &nonce);
         crypto_derive(u->nonce_key, buf_all(&nonce), nonce.data, CRYPTO_NONCE);
@@ -56,7 +57,7 @@ static const char *seal_item(const struct operation *b, const struct use *u, str
     return NULL;
 }
 
-static const char *open_item(const struct operation *b, const struct item *it, struct buf *out)
+static const char *decrypt_item(const struct operation *b, const struct item *it, struct buf *out)
 {
     if (b->type->family == CRYPTO_RSA)
         return crypto_rsa(b->type, it->reads.key, false, it->proof, out)
@@ -76,11 +77,11 @@ static const char *compute_item(const struct operation *b, const struct item *it
 {
     const char *error = NULL;
     if (b->op == VAULT_TRANSIT_DECRYPT)
-        return open_item(b, it, out);
-    if (b->op == VAULT_TRANSIT_REWRAP && (error = open_item(b, it, scratch)))
+        return decrypt_item(b, it, out);
+    if (b->op == VAULT_TRANSIT_REWRAP && (error = decrypt_item(b, it, scratch)))
         return error;
     if (is_cipher(b->op))
-        return seal_item(b, &it->writes, it->reads.version ? buf_all(scratch) : it->input, out);
+        return encrypt_item(b, &it->writes, it->reads.version ? buf_all(scratch) : it->input, out);
     if (b->op == VAULT_TRANSIT_SIGN)
         return crypto_sign(b->type, it->writes.key, &b->options, it->input, out)
                    ? NULL
@@ -96,7 +97,7 @@ static const char *compute_item(const struct operation *b, const struct item *it
     return NULL;
 }
 
-/* Appends each item's result behind its length. */
+/* Computes all items and appends each result to out with a length prefix. */
 static void compute(void *arguments, struct buf *out)
 {
     struct operation *b = arguments;
@@ -113,10 +114,10 @@ static void compute(void *arguments, struct buf *out)
     buf_close(&scratch);
 }
 
-/* ---- preparing: each returns NULL, or the item's error ---- */
+/* ---- preparation: each function returns NULL, or the item's error ---- */
 
 static const char *derive(struct vault_work *w, const struct vault_key *k, struct span context,
-                          struct use *u)
+                          struct key_use *u)
 {
     size_t bytes = k->type->family == CRYPTO_AEAD ? k->type->bytes : CRYPTO_SEED;
     if (!vault_flag(k->settings, "derived")) {
@@ -139,9 +140,9 @@ static const char *derive(struct vault_work *w, const struct vault_key *k, struc
     return NULL;
 }
 
-/* Releases before level 8 ignore associated data. Their ciphertexts must still open, and while one
- * of them is a member, it must be able to open ours. */
-static void bind_old_version(struct vault_work *w, const struct vault_key *k, struct use *u)
+/* Releases before cluster version 8 ignore associated data. Their ciphertexts must still decrypt,
+ * and as long as a member runs such a release, it must be able to decrypt ours. */
+static void bind_old_version(struct vault_work *w, const struct vault_key *k, struct key_use *u)
 {
     if (u->associated.len && !w->out.warnings)
         vault_warn(w, "Ciphertexts from before cluster level 8 are not bound to associated_data. "
@@ -153,7 +154,7 @@ static void bind_old_version(struct vault_work *w, const struct vault_key *k, st
 }
 
 static const char *prepare_use(struct vault_work *w, const struct vault_key *k, json_t *in,
-                               bool by_hmac, struct use *u)
+                               bool by_hmac, struct key_use *u)
 {
     struct vault_material m;
     struct span context;
@@ -169,7 +170,7 @@ static const char *prepare_use(struct vault_work *w, const struct vault_key *k, 
     return by_hmac ? NULL : derive(w, k, context, u);
 }
 
-/* "vault:v3:base64" */
+/* Parses a ciphertext, signature or HMAC of the form "vault:v3:base64". */
 static const char *prepare_proof(struct vault_work *w, const struct vault_key *k, json_t *in,
                                  struct item *it)
 {
@@ -188,7 +189,8 @@ static const char *prepare_proof(struct vault_work *w, const struct vault_key *k
         return VAULT_TEXT(w, "invalid %s: version is too new", field);
     if (it->reads.version < k->oldest)
         return "ciphertext or signature version is disallowed by policy (too old)";
-    while (text.len && memchr("\r\n", text.data[text.len - 1], 2)) /* as it comes from a file */
+    /* Strip a file's trailing newline. */
+    while (text.len && memchr("\r\n", text.data[text.len - 1], 2))
         text.len--;
     buf_open(&b, w->arena->alloc);
     bool good = base64_decode_any(text, &b);
@@ -214,8 +216,8 @@ static const char *prepare_input(struct vault_work *w, json_t *in, struct item *
     return NULL;
 }
 
-static const char *unsupported(struct vault_work *w, const struct operation *b, json_t *in,
-                               bool by_hmac)
+static const char *check_supported(struct vault_work *w, const struct operation *b, json_t *in,
+                                   bool by_hmac)
 {
     enum crypto_family family = b->type->family;
     if (is_cipher(b->op))
@@ -242,7 +244,7 @@ static const char *prepare(struct vault_work *w, const struct vault_key *k,
     it->reference = VAULT_TEXT(w, "%s", vault_string(in, "reference"));
     it->by_hmac = b->op == VAULT_TRANSIT_HMAC ||
                   (b->op == VAULT_TRANSIT_VERIFY && vault_string(in, "hmac")[0]);
-    const char *why = unsupported(w, b, in, it->by_hmac);
+    const char *why = check_supported(w, b, in, it->by_hmac);
     why = why ? why : prepare_input(w, in, it);
     if (!why && (only_reads || b->op == VAULT_TRANSIT_REWRAP))
         why = prepare_proof(w, k, in, it);
@@ -284,7 +286,7 @@ static const char *item_fields(enum vault_op op)
     return "input:s context:s key_version:i reference:s";
 }
 
-/* The request itself, or the items of batch_input. */
+/* Returns the items of batch_input, or the request itself as the only item. */
 static json_t *read_items(struct vault_work *w)
 {
     json_t *given = json_object_get(w->in, "batch_input"), *items = vault_own(w, json_array());
@@ -307,8 +309,9 @@ static json_t *read_items(struct vault_work *w)
     return w->err == ERR_OK ? items : NULL;
 }
 
-/* To encrypt with a key that does not exist creates it; a context makes it a derived one. */
-static bool ready_key(struct vault_work *w, json_t *first, struct vault_key *k)
+/* Loads the key. Encrypting with a missing key creates the key, as a derived key if the request has
+ * a context. */
+static bool load_or_create_key(struct vault_work *w, json_t *first, struct vault_key *k)
 {
     enum vault_op op = w->route->op;
     if (!vault_key_load(w, w->key, k))
@@ -325,7 +328,8 @@ static bool ready_key(struct vault_work *w, json_t *first, struct vault_key *k)
            vault_key_rotate(w, k) && vault_step(w, NULL);
 }
 
-/* Each version may cost a write and another pass over the whole batch, so they are limited. */
+/* Limits the key versions per batch, because each version may cost a write and another pass over
+ * the batch. */
 static bool versions_fit(struct vault_work *w, const struct operation *b)
 {
     enum { BATCH_VERSIONS_MAX = 16 };
@@ -345,7 +349,8 @@ static bool versions_fit(struct vault_work *w, const struct operation *b)
     return true;
 }
 
-/* First every allowance is made sure of, which may take further passes; then they are drawn on. */
+/* First reserves the encryptions of all items, which may take more passes, and then consumes
+ * them. */
 static bool count_encryptions(struct vault_work *w, const struct vault_key *k,
                               const struct operation *b)
 {
@@ -357,8 +362,8 @@ static bool count_encryptions(struct vault_work *w, const struct vault_key *k,
     return true;
 }
 
-static json_t *tell_item(struct vault_work *w, const struct operation *b, const struct item *it,
-                         struct span result)
+static json_t *item_result(struct vault_work *w, const struct operation *b, const struct item *it,
+                           struct span result)
 {
     json_t *out = json_object();
     if (it->error)
@@ -393,7 +398,7 @@ static void audit(struct vault_work *w, const struct operation *b, size_t failed
         audit_read(w->call, "transit_sign", names, values, 2, failed ? ERR_BAD_REQUEST : ERR_OK);
 }
 
-static bool tell(struct vault_work *w, const struct operation *b, struct span results)
+static bool respond_results(struct vault_work *w, const struct operation *b, struct span results)
 {
     int64_t partial = vault_number(w->in, "partial_failure_response_code");
     bool batched = vault_has(w->in, "batch_input");
@@ -402,7 +407,7 @@ static bool tell(struct vault_work *w, const struct operation *b, struct span re
     for (const struct item *it = b->items; it < b->items + b->n; it++) {
         struct span result;
         CHECK(span_sized(&results, SIZE_MAX, &result));
-        json_t *one = tell_item(w, b, it, result);
+        json_t *one = item_result(w, b, it, result);
         if (batched)
             vault_set(one, "reference", it->reference);
         json_array_append_new(all, one);
@@ -425,10 +430,11 @@ bool vault_on_transit(struct vault_work *w)
     struct vault_key k;
     struct buf results;
     if (w->state)
-        return tell(w, w->state, w->job_result);
+        return respond_results(w, w->state, w->job_result);
     struct operation *b = ARENA_NEW(w->arena, struct operation);
     json_t *items = read_items(w);
-    if (!items || !read_options(w, &b->options) || !ready_key(w, json_array_get(items, 0), &k))
+    if (!items || !read_options(w, &b->options) ||
+        !load_or_create_key(w, json_array_get(items, 0), &k))
         return false;
     b->op = w->route->op;
     b->type = k.type;
@@ -442,5 +448,5 @@ bool vault_on_transit(struct vault_work *w)
         return vault_job(w, VAULT_LANE_CRYPTO, compute, w->state = b);
     buf_open(&results, w->arena->alloc);
     compute(b, &results);
-    return tell(w, b, vault_keep(w->arena, &results));
+    return respond_results(w, b, vault_keep(w->arena, &results));
 }

@@ -1,4 +1,5 @@
-/* Logins by password: users of a userpass mount, and at auth/userpass/ those of confman too. */
+/* The userpass auth method. It serves the users of a userpass mount and, at auth/userpass/,
+ * confman's own users too. */
 #include "io/password/password.h"
 #include "node/secrets/vault_int.h"
 
@@ -48,7 +49,7 @@ bool vault_on_user(struct vault_work *w)
         return VAULT_BAD(w, "username does not exist");
     if (!password.len && (is_new || w->route->op == VAULT_USERPASS_PASSWORD))
         return VAULT_BAD(w, "missing password");
-    /* It would take that user's place at this login. */
+    /* The new user would shadow the confman user of the same name at this login path. */
     if (is_new && serves_confman_users(w) &&
         auth_who(w->node->machine.auth, span_text(w->names.name)) &&
         (!vault_is_root(w, &w->caller.token) || strcmp(w->names.name, "root") == 0))
@@ -79,7 +80,7 @@ bool vault_on_userpass_login(struct vault_work *w)
         return VAULT_BAD(w, "invalid credentials");
     if (l.user && !auth_enabled(w->node->machine.auth))
         return vault_check(w, ERR_AUTH_NOT_ENABLED);
-    if (!w->state) { /* the comparison is throttled and logged as that of any password */
+    if (!w->state) { /* the check is throttled and logged like any password check */
         const char *name = l.user ? l.user : VAULT_TEXT(w, "%s/%s", w->mount.path, folded);
         w->state = hash;
         w->waits =
