@@ -1,17 +1,19 @@
+/* Admission control: applies rate limits to requests and accounts for the memory of large
+ * responses. */
 #include "node/serve/admit.h"
 #include "base/check.h"
 #include "node/serve/long_range.h"
 #include "node/serve/serve_int.h"
 
-/* ---- rates ---- */
+/* ---- rate limits ---- */
 
-/* What a request begins at; of a transaction, each op of either branch. */
-static void add_ops(const struct kv_op *ops, size_t n, struct span *keys, size_t *n_keys)
+/* Collects the start key of each op, including those in both branches of nested transactions. */
+static void collect_op_keys(const struct kv_op *ops, size_t n, struct span *keys, size_t *n_keys)
 {
     for (size_t i = 0; i < n; i++) {
         if (ops[i].type == KV_OP_TXN) {
-            add_ops(ops[i].txn->success, ops[i].txn->n_success, keys, n_keys);
-            add_ops(ops[i].txn->failure, ops[i].txn->n_failure, keys, n_keys);
+            collect_op_keys(ops[i].txn->success, ops[i].txn->n_success, keys, n_keys);
+            collect_op_keys(ops[i].txn->failure, ops[i].txn->n_failure, keys, n_keys);
         } else if (*n_keys < 2 * KV_OPS_MAX) {
             keys[(*n_keys)++] = ops[i].type == KV_OP_PUT      ? ops[i].put.key
                                 : ops[i].type == KV_OP_DELETE ? ops[i].del.key
@@ -24,8 +26,8 @@ static size_t keys_of(const struct request *r, struct span *keys)
 {
     size_t n = 0;
     if (r->type == REQUEST_TXN) {
-        add_ops(r->txn.success, r->txn.n_success, keys, &n);
-        add_ops(r->txn.failure, r->txn.n_failure, keys, &n);
+        collect_op_keys(r->txn.success, r->txn.n_success, keys, &n);
+        collect_op_keys(r->txn.failure, r->txn.n_failure, keys, &n);
     } else if (r->type == REQUEST_RANGE) {
         keys[n++] = r->range.key;
     } else if (r->type == REQUEST_PUT) {
@@ -41,7 +43,7 @@ static size_t keys_of(const struct request *r, struct span *keys)
     return n;
 }
 
-static bool is_bounded(const struct request *r)
+static bool is_rate_limited(const struct request *r)
 {
     static const bool bounded[REQUEST_TYPE_COUNT] = {
         [REQUEST_RANGE] = true,      [REQUEST_PUT] = true,         [REQUEST_DELETE] = true,
@@ -53,15 +55,15 @@ static bool is_bounded(const struct request *r)
     return bounded[r->type];
 }
 
-/* ---- transactions that look at the same keys again and again ---- */
+/* ---- limit on the keys that a transaction scans ---- */
 
-/* A transaction is done in one piece, and with others inside it has tens of thousands of ranges.
- * It may look at the whole store twice, and at this many keys more. */
+/* A transaction runs without yielding, and nesting allows tens of thousands of ranges. It may
+ * therefore scan the whole store twice, plus this many keys. */
 enum { TXN_VISITS_MAX = 1000000 };
 
 struct visits {
     const struct kv *kv;
-    size_t deleted; /* a range at an old revision passes over such keys: a share of them each */
+    size_t deleted; /* share of the dead versions charged to each range at an old revision */
     size_t ranges, compared, read;
 };
 
@@ -71,7 +73,7 @@ static size_t visits_of(struct visits *v, struct kv_range r)
         return 0;
     bool old = r.revision > 0 && r.revision != kv_revision(v->kv);
     v->ranges++;
-    if (old && !r.page) /* it has to count them all */
+    if (old && !r.page) /* an unpaged range has to count all its keys */
         r = (struct kv_range){ .key = r.key, .range_end = r.range_end };
     r.revision = 0;
     return kv_range_cost(v->kv, &r) + (old ? v->deleted : 0);
@@ -102,7 +104,7 @@ static bool visits_too_many(const struct call *call, const struct request *r)
     size_t max = TXN_VISITS_MAX + 2 * (size_t)stats.versions;
     if (v.ranges <= 2 || v.compared + v.read <= max)
         return false;
-    return v.compared > max || !long_range_takes(call, r); /* that one reads in steps */
+    return v.compared > max || !long_range_takes(call, r); /* long_range.c reads in steps */
 }
 
 enum err admit_rate(struct call *call, struct span user, const struct span *keys, size_t n_keys)
@@ -126,7 +128,7 @@ enum err admit_keys(struct call *call, struct span user, const struct span *keys
 enum err admit_request(struct call *call, const struct request *r)
 {
     struct span keys[2 * KV_OPS_MAX];
-    if (!is_bounded(r))
+    if (!is_rate_limited(r))
         return ERR_OK;
     if (r->type == REQUEST_TXN && visits_too_many(call, r))
         return ERR_TOO_MANY_OPS;
@@ -134,10 +136,10 @@ enum err admit_request(struct call *call, const struct request *r)
     return admit_keys(call, r->author, keys, n_keys);
 }
 
-/* ---- answers ---- */
+/* ---- response memory ---- */
 
 enum {
-    PAIR_BYTES = 48, /* of one pair in an answer, beside key and value */
+    PAIR_BYTES = 48, /* encoding overhead of one key-value pair in a response */
     ESTIMATE_SHARE = 64,
     ESTIMATE_BYTES_MAX = 16 << 20,
 };
@@ -218,7 +220,8 @@ enum err admit_more(struct call *call, size_t bytes)
     return ERR_OK;
 }
 
-/* An estimate that is too high takes room from other answers, so it may use a part alone. */
+/* An overestimate takes budget from other responses, so an estimate may use only a fraction of the
+ * free budget. */
 size_t admit_room(const struct call *call)
 {
     const struct serve *s = call->node->state.serve;

@@ -1,6 +1,6 @@
-/* admit: whether a request is worked on: rates of users and prefixes (core/limit), how much waits
- * already, and the bytes of answers that are on their way. What keeps a cluster alive is never
- * refused here: renewals of leases, health, status, members, what an operator sets. */
+/* admit: admission control. It checks the rate limits of users and prefixes (core/limit), the
+ * backlog of proposals, and the memory of unsent responses. Requests that keep a cluster alive are
+ * never refused here: lease renewals, health, status, membership and operator settings. */
 #pragma once
 #include "base/err.h"
 #include "core/machine/machine.h"
@@ -10,29 +10,36 @@ struct conn;
 struct node;
 
 enum {
-    ANSWER_SMALL_BYTES = 64 << 10, /* answers up to this are not counted */
+    ANSWER_SMALL_BYTES = 64 << 10, /* responses up to this size are not counted */
 };
 
-/* ERR_RATE_LIMITED: then call->retry_ms says when it may come again. ERR_TOO_MANY_REQUESTS. */
+/* Returns ERR_RATE_LIMITED, with the delay before a retry in call->retry_ms, or
+ * ERR_TOO_MANY_REQUESTS if the node is overloaded. */
 enum err admit_request(struct call *call, const struct request *r) MUST_CHECK;
 /* The same for a request of this user about these keys. */
 enum err admit_keys(struct call *call, struct span user, const struct span *keys,
                     size_t n_keys) MUST_CHECK;
 
-/* Unsent bytes from which on a stream is sent nothing more for now: it reads on from history. One
- * that is not read holds as much, so they are few when all connections together hold much. */
+/* Returns the number of unsent bytes at which a stream is paused; it later catches up from history.
+ * Each stalled client can hold that much, so the limit drops when all connections together exceed
+ * their memory budget. */
 size_t admit_stream_bytes(const struct node *n);
 
-/* Before an answer is made into bytes; they are counted until they have left. ERR_ANSWER_TOO_LARGE,
- * ERR_ANSWERS_FULL: what was asked to be written is written all the same. */
+/* Reserves memory for a reply before it is encoded; the bytes count until they are sent. Returns
+ * ERR_ANSWER_TOO_LARGE or ERR_ANSWERS_FULL on failure. The request's write takes effect
+ * regardless. */
 enum err admit_answer(struct call *call, const struct reply *reply) MUST_CHECK;
 /* Counts a call whose answer is refused for its size, at most once. */
 void admit_count_refusal(struct call *call);
-/* So much more of an answer that is made bit by bit, or was made already. The same errors. */
+/* Reserves more bytes for a response that is built incrementally or is already encoded. Returns the
+ * same errors as admit_answer. */
 enum err admit_more(struct call *call, size_t bytes) MUST_CHECK;
-size_t admit_room(const struct call *call); /* an answer of that size would be admitted */
-/* About what these will take in an answer. */
+/* Returns a response size that is certain to be admitted now. */
+size_t admit_room(const struct call *call);
+/* These two estimate the encoded size, in bytes, of key-value pairs and of a reply. */
 size_t admit_pairs_size(const struct kv_version *const *items, size_t n, bool keys_only);
-size_t admit_size(const struct reply *reply); /* likewise */
-void admit_call_gone(struct call *call);      /* over HTTP/1.1 they wait on the connection */
-void admit_conn_sent(struct conn *c);         /* nothing waits there any more */
+size_t admit_size(const struct reply *reply);
+/* Releases a call's reserved bytes. Over HTTP/1.1 they move to the connection until it drains. */
+void admit_call_gone(struct call *call);
+/* Releases the reserved bytes of a connection that has drained. */
+void admit_conn_sent(struct conn *c);

@@ -1,5 +1,5 @@
-/* Assistants: a tool of theirs is a request of the native door; its answer goes back as the tool's
- * result. Each call leaves a line in the audit log, reads too. */
+/* The MCP endpoint for AI assistants. A tool call is translated into a REST request, whose response
+ * becomes the tool's result. Every call is audited, including reads. */
 #include "api/mcp/mcp.h"
 #include "node/serve/serve_int.h"
 
@@ -16,7 +16,7 @@ bool assistant_asks(struct call *call, const struct http_request *r, struct http
     return false;
 }
 
-static enum err outcome(int status)
+static enum err status_to_err(int status)
 {
     return status < 300 ? ERR_OK : status == 403 ? ERR_PERMISSION_DENIED : ERR_BAD_REQUEST;
 }
@@ -26,7 +26,7 @@ const struct http_answer *assistant_told(struct call *call, const struct http_an
     static const char *const names[] = { "tool" };
     struct span tool = span_text(call->mcp->tool);
     struct http_answer *out = ARENA_NEW(&call->arena, struct http_answer);
-    audit_read(call, "tool", names, &tool, 1, outcome(said->status));
+    audit_read(call, "tool", names, &tool, 1, status_to_err(said->status));
     mcp_result(call->mcp, said, &call->arena, out);
     call->mcp = NULL;
     return out;

@@ -7,16 +7,16 @@
 #include "node/serve/download.h"
 #include "node/serve/serve_int.h"
 
-enum { BACKUP_LOOK_S = 60 }; /* between two looks at the folder, and after a failure */
+enum { BACKUP_SCAN_S = 60 }; /* maximum time between folder scans; also the retry delay */
 
 struct backups {
     struct job job;
     struct node *node;
-    struct worker *worker; /* NULL: the node has ended */
+    struct worker *worker; /* NULL after the node has shut down */
     int64_t look_ms, began_ms;
     int64_t newest_s;
     bool busy, failed;
-    /* The running job's: */
+    /* Arguments and results of the running job. */
     struct backup_folder folder;
     struct storage_source source;
     int64_t now_s, found_s;
@@ -29,7 +29,7 @@ static void submit(struct backups *b, void (*run)(struct job *), void (*done)(st
     thread_submit(b->worker, &b->job);
 }
 
-static void finish(struct backups *b)
+static void finish_attempt(struct backups *b)
 {
     struct node *n = b->node;
     int64_t wait_s = n->params.backup_interval_s;
@@ -37,7 +37,7 @@ static void finish(struct backups *b)
     b->failed = b->err != ERR_OK;
     if (!b->failed)
         wait_s -= b->now_s - b->newest_s;
-    b->look_ms = b->began_ms + 1000 * (wait_s < BACKUP_LOOK_S ? wait_s : BACKUP_LOOK_S);
+    b->look_ms = b->began_ms + 1000 * (wait_s < BACKUP_SCAN_S ? wait_s : BACKUP_SCAN_S);
     n->metrics.backups_failed += b->failed;
     if (b->failed)
         slog(SLOG_ERROR, "the backup failed and will be retried; check backup-dir", "error=%s",
@@ -59,10 +59,10 @@ static void write_done(struct job *job)
         b->node->metrics.backups++;
         slog(SLOG_INFO, "wrote and verified a backup", "file=%s", slog_quote(b->folder.path));
     }
-    finish(b);
+    finish_attempt(b);
 }
 
-static void take_checkpoint(struct node *n, struct storage_source *source)
+static void on_checkpoint(struct node *n, struct storage_source *source)
 {
     struct backups *b = n->state.serve->backups;
     if (source && b->worker) {
@@ -73,28 +73,28 @@ static void take_checkpoint(struct node *n, struct storage_source *source)
     } else if (b->worker) {
         b->err = ERR_UNHEALTHY;
         snprintf(b->folder.why, sizeof(b->folder.why), "no checkpoint could be made or read");
-        finish(b);
+        finish_attempt(b);
     }
 }
 
-static void look_run(struct job *job)
+static void scan_run(struct job *job)
 {
     struct backups *b = (struct backups *)job;
     b->err = backup_folder_newest(&b->folder, b->now_s, &b->found_s);
 }
 
-static void look_done(struct job *job)
+static void scan_done(struct job *job)
 {
     struct backups *b = (struct backups *)job;
     if (b->err == ERR_OK)
         b->newest_s = b->found_s;
     if (b->err == ERR_OK && b->now_s - b->newest_s >= b->node->params.backup_interval_s)
-        download_borrow(b->node, take_checkpoint);
+        download_borrow(b->node, on_checkpoint);
     else
-        finish(b);
+        finish_attempt(b);
 }
 
-static void sweep(struct node *n)
+static void backups_tick(struct node *n)
 {
     struct backups *b = n->state.serve->backups;
     if (!b || b->busy || n->state.stopping || !replica_counts(n) ||
@@ -103,10 +103,10 @@ static void sweep(struct node *n)
     b->busy = true;
     b->began_ms = loop_now_ms(n->loop);
     b->now_s = loop_wall_ms(n->loop) / 1000;
-    submit(b, look_run, look_done);
+    submit(b, scan_run, scan_done);
 }
 
-/* ---- the alarm ---- */
+/* ---- the overdue alarm ---- */
 
 /* A new leader with an old folder is not overdue until its own attempt fails or hangs. */
 static bool is_overdue(const struct backups *b)
@@ -132,9 +132,9 @@ static void health(struct node *n, struct buf *out)
         buf_text(out, "backup: overdue; check backup-dir and this member's log\n");
 }
 
-/* ---- life ---- */
+/* ---- lifecycle ---- */
 
-static bool begin(struct node *n)
+static bool start_backups(struct node *n)
 {
     if (!n->params.backup_dir[0])
         return true;
@@ -164,9 +164,9 @@ static void close_backups(struct node *n)
 }
 
 const struct part backups_part = { .name = "backups",
-                                   .begin = begin,
+                                   .begin = start_backups,
                                    .end = end_backups,
                                    .close = close_backups,
-                                   .sweep = sweep,
+                                   .sweep = backups_tick,
                                    .measure = measure,
                                    .health = health };

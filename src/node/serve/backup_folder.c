@@ -1,3 +1,4 @@
+/* Lists, writes, verifies and prunes the backup files in one folder. */
 #include "node/serve/backup_folder.h"
 #include <stdio.h>
 #include <stdlib.h>
@@ -6,10 +7,10 @@
 #include "io/file/file.h"
 
 #define STAMP "%Y%m%dT%H%M%SZ"
-#define WHOLE ".snap"
-#define PART ".part"
+#define COMPLETE_SUFFIX ".snap"
+#define PARTIAL_SUFFIX ".part"
 
-enum { NAME_BYTES = 64, FRONT_BYTES = 25 /* "confman-CLUSTER-" */, COPY_BYTES = 256 << 10 };
+enum { NAME_BYTES = 64, PREFIX_BYTES = 25 /* "confman-CLUSTER-" */, COPY_BYTES = 256 << 10 };
 
 static void name_of(const struct backup_folder *f, int64_t at_s, const char *suffix,
                     char out[NAME_BYTES])
@@ -30,7 +31,7 @@ static void path_of(const struct backup_folder *f, int64_t at_s, const char *suf
     snprintf(out, STORAGE_PATH_MAX, "%s/%s", f->dir, name);
 }
 
-/* ---- what is there ---- */
+/* ---- existing backups ---- */
 
 struct listing {
     const struct backup_folder *folder;
@@ -40,14 +41,14 @@ struct listing {
     VEC(int64_t) times;
 };
 
-/* A file from the future is left alone: a wrong clock must neither hold up backups nor push good
- * ones out. */
-static void see(void *context, const char *name)
+/* Ignores files dated in the future: a wrong clock must neither delay backups nor evict good
+ * ones. */
+static void collect_backup_time(void *context, const char *name)
 {
     struct listing *l = context;
     struct tm tm = { 0 };
     char ours[NAME_BYTES];
-    if (strlen(name) <= FRONT_BYTES || !strptime(name + FRONT_BYTES, STAMP, &tm))
+    if (strlen(name) <= PREFIX_BYTES || !strptime(name + PREFIX_BYTES, STAMP, &tm))
         return;
     int64_t at_s = timegm(&tm);
     name_of(l->folder, at_s, l->suffix, ours);
@@ -61,14 +62,14 @@ static int newest_first(const void *a, const void *b)
     return (x < y) - (x > y);
 }
 
-/* Deletes all but the newest `keep` files of one kind. */
+/* Deletes all but the newest `keep` files with the given suffix. */
 static enum err prune(struct backup_folder *f, const char *suffix, int64_t until_s, size_t keep,
                       int64_t *newest_s)
 {
     struct listing l = { .folder = f, .suffix = suffix, .until_s = until_s };
     char path[STORAGE_PATH_MAX];
     alloc_heap(&l.alloc);
-    enum err e = file_list(f->dir, see, &l);
+    enum err e = file_list(f->dir, collect_backup_time, &l);
     if (l.times.n)
         qsort(l.times.items, l.times.n, sizeof(*l.times.items), newest_first);
     if (newest_s && e == ERR_OK)
@@ -86,10 +87,10 @@ enum err backup_folder_newest(struct backup_folder *f, int64_t now_s, int64_t *o
     if (strlen(f->dir) + NAME_BYTES >= STORAGE_PATH_MAX)
         return place_refuse(ERR_BAD_REQUEST, f->why, "backup-dir", "is too long a path");
     enum err e = file_make_dir(f->dir);
-    return e == ERR_OK ? prune(f, WHOLE, now_s, SIZE_MAX, out) : place_broken(e, f->why);
+    return e == ERR_OK ? prune(f, COMPLETE_SUFFIX, now_s, SIZE_MAX, out) : place_broken(e, f->why);
 }
 
-/* ---- one more ---- */
+/* ---- adding a backup ---- */
 
 static enum err copy(struct backup_folder *f, const struct storage_source *source, const char *path)
 {
@@ -110,7 +111,7 @@ static enum err copy(struct backup_folder *f, const struct storage_source *sourc
     return e == ERR_OK ? e : place_broken(e, f->why);
 }
 
-/* From the disk, not from its cache: see FILE_READ. */
+/* Reads the file back from the disk, bypassing the page cache; see FILE_READ. */
 static enum err verify(struct backup_folder *f, const char *path)
 {
     struct storage_load l;
@@ -128,20 +129,20 @@ enum err backup_folder_add(struct backup_folder *f, const struct storage_source 
                            int64_t now_s)
 {
     char part[STORAGE_PATH_MAX];
-    path_of(f, now_s, PART, part);
-    path_of(f, now_s, WHOLE, f->path);
-    enum err e = prune(f, PART, now_s, 0, NULL); /* left by a process that was killed */
+    path_of(f, now_s, PARTIAL_SUFFIX, part);
+    path_of(f, now_s, COMPLETE_SUFFIX, f->path);
+    enum err e = prune(f, PARTIAL_SUFFIX, now_s, 0, NULL); /* leftovers of a killed process */
     if (e == ERR_OK)
         e = copy(f, source, part);
     if (e == ERR_OK)
         e = verify(f, part);
     if (e != ERR_OK) {
         enum err left = file_remove(part);
-        (void)left; /* the next try removes it */
+        (void)left; /* the next attempt removes the file */
         return e;
     }
     e = file_rename(part, f->path);
     if (e == ERR_OK)
         e = file_sync_dir(f->dir);
-    return e == ERR_OK ? prune(f, WHOLE, now_s, f->keep, NULL) : place_broken(e, f->why);
+    return e == ERR_OK ? prune(f, COMPLETE_SUFFIX, now_s, f->keep, NULL) : place_broken(e, f->why);
 }

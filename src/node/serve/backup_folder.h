@@ -11,12 +11,14 @@ struct backup_folder {
     uint64_t cluster;
     size_t keep;
     atomic_bool cancelled;
-    char path[STORAGE_PATH_MAX]; /* of the backup written last */
-    char why[STORAGE_WHY_MAX];   /* of the last failure */
+    char path[STORAGE_PATH_MAX]; /* path of the most recently written backup */
+    char why[STORAGE_WHY_MAX];   /* message of the last failure */
 };
 
-/* Makes the folder if it is missing. *out: when the newest backup up to now_s was taken, or 0. */
+/* Creates the folder if it is missing. Sets *out to the time of the newest backup not later than
+ * now_s, or to 0 if there is none. */
 enum err backup_folder_newest(struct backup_folder *f, int64_t now_s, int64_t *out) MUST_CHECK;
-/* Copies the checkpoint, reads the copy back, and only then names it and deletes old backups. */
+/* Copies the checkpoint and verifies the copy. Only then does it give the file its final name and
+ * delete old backups. */
 enum err backup_folder_add(struct backup_folder *f, const struct storage_source *source,
                            int64_t now_s) MUST_CHECK;

@@ -1,8 +1,8 @@
-/* Calls: one request and its answer, or a stream of both, of any door.
+/* The lifecycle of a call: one request and its response, or a stream of both, in any protocol.
  *
- * A call is born with its request and dies when its answer is complete or its peer is gone, but
- * not before the proposals that it waits for have come back. Messages are decoded, asked and
- * answered at once where they can be; what goes through the log is answered by call_replied. */
+ * A call is created with its request and ends when its response is complete or its client
+ * disconnects. It is freed only after its pending proposals have returned. Messages are answered
+ * immediately where possible; writes are answered when the log has applied them. */
 #include "node/serve/serve_int.h"
 #include <stddef.h>
 #include <stdio.h>
@@ -61,8 +61,8 @@ void call_stand(struct call *call)
     call->standing_place = (uint32_t)call->node->state.serve->standing.n;
 }
 
-/* There may be as many of these as streams: the last one takes its place. */
-static void stand_no_more(struct call *call)
+/* Removes a call from the long-lived list, in constant time because that list can be very long. */
+static void unmark_long_lived(struct call *call)
 {
     struct node *n = call->node;
     struct call *last = n->state.serve->standing.items[--n->state.serve->standing.n];
@@ -72,18 +72,18 @@ static void stand_no_more(struct call *call)
     call->standing_place = 0;
 }
 
-/* Lets go of everything but the memory, which waits for the last proposal. */
+/* Releases everything except the call's memory, which stays until its last proposal returns. */
 void call_settle(struct call *call)
 {
     struct node *n = call->node;
     work_end_all(call);
     if (call->standing_place)
-        stand_no_more(call);
+        unmark_long_lived(call);
     login_gone(call);
     loop_timer_clear(n->loop, &call->deadline);
 }
 
-/* Whoever is at work with it may still look at it in this turn. */
+/* Freeing is deferred because callers may still use the call in this event loop iteration. */
 static void free_later(struct call *call)
 {
     call->next_free = call->node->state.serve->calls_gone;
@@ -119,7 +119,7 @@ size_t call_queued(const struct call *call)
     return call->stream ? net_stream_queued(call->stream) : net_queued(&call->conn->net);
 }
 
-/* ---- answers of methods ---- */
+/* ---- gRPC responses ---- */
 
 struct buf *call_message_begin(struct call *call)
 {
@@ -180,12 +180,12 @@ void call_break_off(struct call *call)
     if (call->stream)
         net_reset(call->stream);
     else
-        net_hang_up(&call->conn->net); /* without an end */
+        net_hang_up(&call->conn->net); /* closes without the final chunk */
 }
 
-/* ---- HTTP answers ---- */
+/* ---- HTTP responses ---- */
 
-/* RFC 9110 10.2.3: in whole seconds. */
+/* Retry-After is in whole seconds (RFC 9110 10.2.3). */
 static struct http_header call_retry_header(struct call *call)
 {
     char text[24];
@@ -193,16 +193,16 @@ static struct http_header call_retry_header(struct call *call)
     return (struct http_header){ SPAN("retry-after"), arena_copy(&call->arena, span_text(text)) };
 }
 
-/* For browsers: an answer is what its type says, never a script, and no page of another place may
- * load it as an image, a script or the like (Fetch, "cross-origin resource policy check"). What
- * --cors lets in asks by fetch(), which this does not touch. */
-static const struct http_header for_browsers[] = {
+/* These headers stop browsers from sniffing a response as a script, and stop other origins from
+ * embedding it as an image, script or similar (Fetch, "cross-origin resource policy check").
+ * Origins allowed by --cors use fetch(), which is not affected. */
+static const struct http_header browser_security_headers[] = {
     { { (const uint8_t *)"x-content-type-options", 22 }, { (const uint8_t *)"nosniff", 7 } },
     { { (const uint8_t *)"cross-origin-resource-policy", 28 },
       { (const uint8_t *)"same-origin", 11 } },
 };
 
-static bool says_caching(const struct http_header *own, size_t n)
+static bool has_cache_control(const struct http_header *own, size_t n)
 {
     for (size_t i = 0; i < n; i++)
         if (span_is(own[i].name, "cache-control"))
@@ -214,15 +214,15 @@ size_t call_headers(struct call *call, const struct http_header *own, size_t n,
                     struct http_header *out)
 {
     CHECK(n + 4 + REGIONAL_HEADERS_MAX + call->n_cors < CALL_HEADERS_MAX);
-    bool told = says_caching(own, n);
+    bool told = has_cache_control(own, n);
     memcpy(out, own, n * sizeof(*out));
-    memcpy(out + n, for_browsers, sizeof(for_browsers));
+    memcpy(out + n, browser_security_headers, sizeof(browser_security_headers));
     n += 2;
     if (call->n_cors)
         memcpy(out + n, call->cors, call->n_cors * sizeof(*out));
     n += call->n_cors;
     out[n++] = net_date(&call->node->state.serve->date, loop_wall_ms(call->node->loop));
-    if (!told) /* a cache has to ask, by the ETag if there is one */
+    if (!told) /* caches must revalidate, using the ETag if there is one */
         out[n++] = (struct http_header){ SPAN("cache-control"), SPAN("no-cache") };
     if (call->provisional)
         out[n++] = (struct http_header){ SPAN("x-confman-provisional"), SPAN("true") };
@@ -231,16 +231,17 @@ size_t call_headers(struct call *call, const struct http_header *own, size_t n,
     return n + call_state_headers(call, out + n);
 }
 
-static void tell_problem(struct call *call, enum err e, const char *detail, struct http_answer *out)
+static void encode_problem(struct call *call, enum err e, const char *detail,
+                           struct http_answer *out)
 {
     const struct work_ops *door = call->door.ops;
     (door && door->problem ? door->problem : http_problem)(e, detail, &call->node->turn, out);
 }
 
-/* What was read is counted before an answer is made of it, which may have become larger: NULL, or
- * why it is not given. */
-static const struct http_answer *no_room(struct call *call, const struct http_answer *a,
-                                         struct http_answer *refusal)
+/* Reserves memory if encoding made the response larger than the reply that was charged. Returns
+ * NULL on success, or the error response to send instead. */
+static const struct http_answer *reserve_or_refuse(struct call *call, const struct http_answer *a,
+                                                   struct http_answer *refusal)
 {
     size_t bytes = a->deferred ? a->deferred->bytes : a->body.len;
     if (call->gate || bytes <= call->answer_bytes + ANSWER_SMALL_BYTES)
@@ -248,7 +249,7 @@ static const struct http_answer *no_room(struct call *call, const struct http_an
     enum err e = admit_more(call, bytes - call->answer_bytes);
     if (e == ERR_OK)
         return NULL;
-    tell_problem(call, e, NULL, refusal);
+    encode_problem(call, e, NULL, refusal);
     return refusal;
 }
 
@@ -270,7 +271,7 @@ void call_answer_http(struct call *call, const struct http_answer *a)
         call_audit_refusal(call, error_of(a));
     if (call->mcp)
         a = assistant_told(call, a);
-    a = no_room(call, a, &refusal) ? &refusal : a;
+    a = reserve_or_refuse(call, a, &refusal) ? &refusal : a;
     if (call_is_own(call)) {
         call_own_answer(call, a);
         return;
@@ -303,7 +304,7 @@ void call_answer_http(struct call *call, const struct http_answer *a)
     call_gone(call);
 }
 
-/* Those that have a metric of their own. */
+/* Counts the errors that have a metric of their own. */
 void call_count_refusal(struct node *n, enum err e)
 {
     struct metrics *m = &n->metrics;
@@ -319,7 +320,7 @@ void call_refuse_http(struct call *call, enum err e, const char *detail)
     call_count_refusal(call->node, e);
     audit_denied(call, e);
     call_audit_refusal(call, e);
-    tell_problem(call, e, detail, &a);
+    encode_problem(call, e, detail, &a);
     call_answer_http(call, &a);
 }
 
@@ -353,7 +354,7 @@ void call_websocket_text(struct call *call, struct span head, struct span tail)
     net_text(&call->conn->net, head, tail);
 }
 
-/* The end of a stream of texts, by our wish. */
+/* Ends a text stream from the server side. */
 void call_end_texts(struct call *call)
 {
     struct conn *c = call->conn;
@@ -386,7 +387,7 @@ void call_end(struct call *call, enum err e)
     }
 }
 
-/* ---- answers of the core ---- */
+/* ---- replies from the state machine ---- */
 
 void call_answer_method(struct call *call, const struct reply *reply)
 {
@@ -416,7 +417,7 @@ void call_answer(struct call *call, const struct reply *reply)
         call_end(call, e);
 }
 
-static void hear(struct call *call, const struct reply *reply)
+static void deliver_reply(struct call *call, const struct reply *reply)
 {
     if (call->work == &call->door)
         call_answer(call, reply);
@@ -424,8 +425,8 @@ static void hear(struct call *call, const struct reply *reply)
         call->work->ops->replied(call, reply);
 }
 
-/* Whether anybody is there to hear what the call has waited for; else it may have to go. */
-static bool is_there(struct call *call)
+/* True if the call can still receive a result. Frees it if disconnected with nothing pending. */
+static bool is_still_open(struct call *call)
 {
     if (!call->conn && call->ticket.waiting == 0)
         free_later(call);
@@ -441,7 +442,7 @@ bool call_back(struct call *call)
 {
     CHECK(call->ticket.waiting > 0);
     call->ticket.waiting--;
-    return is_there(call);
+    return is_still_open(call);
 }
 
 void call_fail(struct call *call, enum err e)
@@ -450,14 +451,14 @@ void call_fail(struct call *call, enum err e)
     call_answer(call, &reply);
 }
 
-/* ---- compactions that are answered when their memory is free ---- */
+/* ---- physical compactions, answered once their memory is freed ---- */
 
 struct compaction {
     struct work work;
     int64_t revision;
 };
 
-static void compacted(struct call *call, const struct reply *reply)
+static void on_compacted(struct call *call, const struct reply *reply)
 {
     struct compaction *c = (struct compaction *)call->work;
     if (reply->err != ERR_OK) {
@@ -479,7 +480,7 @@ static void compaction_gone(struct call *call)
     n->state.serve->physical.n = kept;
 }
 
-static const struct work_ops compaction = { .replied = compacted, .gone = compaction_gone };
+static const struct work_ops compaction = { .replied = on_compacted, .gone = compaction_gone };
 
 void call_physical_begin(struct call *call)
 {
@@ -497,7 +498,7 @@ void call_physical_settle(struct node *n)
     }
 }
 
-/* ---- requests ---- */
+/* ---- proposals and reads ---- */
 
 bool call_lacks_leader(const struct call *call)
 {
@@ -543,27 +544,27 @@ void call_read_now(struct call *call, const struct request *r, struct span messa
         reply.look.found = reply.look.found && call->looked_ms >= 0;
         reply.look.info.remaining_ms = call->looked_ms;
     }
-    hear(call, &reply);
+    deliver_reply(call, &reply);
     arena_reset(&n->apply);
 }
 
-/* ---- what the replica answers ---- */
+/* ---- callbacks from the replica ---- */
 
 static struct call *call_of(struct ticket *t)
 {
     return (struct call *)((char *)t - offsetof(struct call, ticket));
 }
 
-static void replied(struct ticket *t, const struct reply *reply)
+static void on_replied(struct ticket *t, const struct reply *reply)
 {
     struct call *call = call_of(t);
     struct reply filled;
     bool over = !call->conn || call->ended;
     if (over && call->work->ops->late)
         call->work->ops->late(call, reply);
-    if (!is_there(call))
+    if (!is_still_open(call))
         return;
-    /* Its later writes are not checked, since this one may have revoked its own credential. */
+    /* Later writes skip the credential check, since this write may have revoked the credential. */
     call->caller.confirmed |= reply->err == ERR_OK;
     call->current |= reply->err == ERR_OK;
     if (call->reach)
@@ -571,13 +572,13 @@ static void replied(struct ticket *t, const struct reply *reply)
     else if (reply->err && call->node->parts.doors->regions->moved(call, reply->err))
         return;
     else if (login_replied(call, reply, &filled))
-        hear(call, &filled);
+        deliver_reply(call, &filled);
 }
 
-static void read_index(struct ticket *t, enum err e)
+static void on_read_index(struct ticket *t, enum err e)
 {
     struct call *call = call_of(t);
-    if (!is_there(call))
+    if (!is_still_open(call))
         return;
     if (call->abandoned_reads) {
         call->abandoned_reads--;
@@ -586,23 +587,23 @@ static void read_index(struct ticket *t, enum err e)
     enum err refusal = e == ERR_OK ? login_confirm(call) : e;
     call->current |= e == ERR_OK;
     call->caller.confirmed |= e == ERR_OK;
-    if (call->caller.login && e == ERR_OK) /* a login does not mind a bad token */
+    if (call->caller.login && e == ERR_OK) /* a login ignores an invalid token */
         login_read(call);
     else
         call->work->ops->read(call, refusal);
 }
 
-static void renewed(struct ticket *t, int64_t lease, enum err e, int64_t ttl_s)
+static void on_lease_renewed(struct ticket *t, int64_t lease, enum err e, int64_t ttl_s)
 {
     struct call *call = call_of(t);
     struct reply reply = { .type = REQUEST_LEASE_RENEW,
                            .err = e,
                            .revision = kv_revision(call->node->machine.kv),
                            .lease = { .id = lease, .ttl_s = ttl_s } };
-    if (!is_there(call))
+    if (!is_still_open(call))
         return;
     if (!call->method) {
-        hear(call, &reply);
+        deliver_reply(call, &reply);
         return;
     }
     call_answer(call, &reply);
@@ -614,11 +615,11 @@ static void renewed(struct ticket *t, int64_t lease, enum err e, int64_t ttl_s)
         call_end(call, ERR_OK);
 }
 
-static void looked(struct ticket *t, enum err e, int64_t ttl_ms)
+static void on_lease_ttl(struct ticket *t, enum err e, int64_t ttl_ms)
 {
     struct call *call = call_of(t);
     struct request r;
-    if (!is_there(call))
+    if (!is_still_open(call))
         return;
     if (e != ERR_OK && e != ERR_LEASE_NOT_FOUND) {
         call_fail(call, e);
@@ -650,22 +651,23 @@ static enum err confirm(struct ticket *t)
     return call->conn && !call->ended ? login_confirm(call) : ERR_DEADLINE;
 }
 
-static const struct ticket_ops ticket_ops = { .replied = replied,
-                                              .read = read_index,
-                                              .renewed = renewed,
-                                              .looked = looked,
+static const struct ticket_ops ticket_ops = { .replied = on_replied,
+                                              .read = on_read_index,
+                                              .renewed = on_lease_renewed,
+                                              .looked = on_lease_ttl,
                                               .note = note,
                                               .unconfirmed = unconfirmed,
                                               .confirm = confirm };
 
-/* ---- calls of methods, as gRPC or as JSON ---- */
+/* ---- method calls, over gRPC or the JSON gateway ---- */
 
-/* What there is to call is no secret: nobody is asked who they are. */
+/* Answers gRPC reflection. The method list is public, so the caller is not authenticated. */
 static void reflect(struct call *call, struct span message)
 {
     struct buf answer;
     buf_open(&answer, &call->node->alloc);
-    enum err e = call_queued(call) < OUTPUT_BYTES ? ERR_OK : ERR_OVERLOADED; /* it does not read */
+    /* The client is not reading. */
+    enum err e = call_queued(call) < OUTPUT_BYTES ? ERR_OK : ERR_OVERLOADED;
     if (e == ERR_OK)
         e = etcd_reflect(message, &call->node->turn, &answer);
     if (e == ERR_OK) {
@@ -677,7 +679,7 @@ static void reflect(struct call *call, struct span message)
     buf_close(&answer);
 }
 
-static void take_decoded(struct call *call, struct request *r, struct span message)
+static void dispatch_decoded(struct call *call, struct request *r, struct span message)
 {
     struct node *n = call->node;
     if (message.len > (size_t)n->params.request_bytes_max && r->type != REQUEST_NONE &&
@@ -715,7 +717,7 @@ void call_message(struct call *call, struct span message, struct request *decode
         return;
     }
     if (decoded)
-        take_decoded(call, decoded, message);
+        dispatch_decoded(call, decoded, message);
     else
         call_decode(call, message);
 }
@@ -725,12 +727,12 @@ void call_decode(struct call *call, struct span message)
     struct request r;
     enum err e = etcd_decode(call->method, message, &call->node->turn, &r);
     if (e == ERR_OK)
-        take_decoded(call, &r, message);
+        dispatch_decoded(call, &r, message);
     else
         call_end(call, e);
 }
 
-/* The caller waits no longer. What is in the log already goes on; nobody hears of it here. */
+/* The client's deadline has passed. A write that is already in the log still takes effect. */
 static void on_deadline(void *context)
 {
     call_end(context, ERR_DEADLINE);

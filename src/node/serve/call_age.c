@@ -1,4 +1,5 @@
-/* How old an answer may be that rests on this member's own state, and how old a caller takes it. */
+/* Read consistency of a call: reports the age of this member's state and enforces the caller's
+ * staleness limit. */
 #include <stdio.h>
 #include "api/rest/region.h"
 #include "node/serve/serve_int.h"

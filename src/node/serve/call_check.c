@@ -1,5 +1,5 @@
-/* Writes of the REST door, before they are proposed: whether what they put is what it must be; and
- * once more, when what that was judged by has changed before they were applied. */
+/* Validates REST writes before they are proposed, and retries a write if the rules that it was
+ * validated against changed before it was applied. */
 #include "base/check.h"
 #include "core/txn/txn.h"
 #include "node/serve/admit.h"
@@ -16,7 +16,7 @@ static enum err permits_user(void *context, struct span user, struct request *r)
     return call_authorize_store_user(call->node, user, r);
 }
 
-static enum err would(void *context, const struct request *r)
+static enum err dry_run(void *context, const struct request *r)
 {
     struct call *call = context;
     return pump_would(call->node, r);
@@ -34,7 +34,8 @@ static bool withholds_secret(struct call *call)
     return withholds;
 }
 
-static enum err secret(void *context, struct span name_space, struct span path, struct span *data)
+static enum err read_secret(void *context, struct span name_space, struct span path,
+                            struct span *data)
 {
     struct call *call = context;
     struct secret_ask ask = { .verb = SECRET_GET,
@@ -46,14 +47,14 @@ static enum err secret(void *context, struct span name_space, struct span path, 
     return call->node->parts.doors->secret_lend(call, &ask, data);
 }
 
-static bool provides(void *context, struct span name)
+static bool has_provider(void *context, struct span name)
 {
     const struct call *call = context;
     return call->node->parts.doors->provides(call->node, name);
 }
 
-static enum err provided(void *context, struct span name, struct span path, struct span *data,
-                         const char **why)
+static enum err read_from_provider(void *context, struct span name, struct span path,
+                                   struct span *data, const char **why)
 {
     struct call *call = context;
     if (withholds_secret(call)) {
@@ -63,13 +64,13 @@ static enum err provided(void *context, struct span name, struct span path, stru
     return call->node->parts.doors->provided(call, name, path, data, why);
 }
 
-static int64_t watchers(void *context, struct span key)
+static int64_t count_watchers(void *context, struct span key)
 {
     const struct call *call = context;
     return call->node->parts.doors->watchers(call->node, key);
 }
 
-static bool registered(void *context, const struct mesh_name *name, struct span tag)
+static bool is_registered(void *context, const struct mesh_name *name, struct span tag)
 {
     const struct call *call = context;
     return call->node->parts.doors->registered(call->node, name, tag);
@@ -79,13 +80,13 @@ void call_lend(struct call *call)
 {
     struct config_world *world = ARENA_NEW(&call->arena, struct config_world);
     *world = (struct config_world){ .permits = permits,
-                                    .would = would,
+                                    .would = dry_run,
                                     .permits_user = permits_user,
-                                    .secret = secret,
-                                    .registered = registered,
-                                    .provides = provides,
-                                    .provided = provided,
-                                    .watchers = watchers,
+                                    .secret = read_secret,
+                                    .registered = is_registered,
+                                    .provides = has_provider,
+                                    .provided = read_from_provider,
+                                    .watchers = count_watchers,
                                     .context = call };
     config_lend(call->node, world);
     call->rest->world = world;
@@ -103,7 +104,7 @@ bool call_check(struct call *call)
     struct http_answer a;
     if (!call->rest || rest_check(call->rest, n->machine.kv, &call->arena, &a))
         return true;
-    n->metrics.requests_refused += a.status >= 400; /* else it was a dry run */
+    n->metrics.requests_refused += a.status >= 400; /* a status below 400 is a dry run */
     n->metrics.checks_refused += a.status >= 400;
     call_answer_http(call, &a);
     return false;

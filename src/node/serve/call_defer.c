@@ -1,8 +1,9 @@
-/* Answers that a network thread encodes from versions of the store.
+/* Deferred responses, which a network thread encodes directly from versions in the store.
  *
- * The core frees no version while a thread may read it: before a compaction step, and before a
- * checkpoint replaces the state, it recalls what it has lent (net_recall). Until that work is done
- * it encodes answers itself, so a compaction waits for one exchange with the threads at most. */
+ * The core must not free a version while a thread may read it. Before a compaction step, and before
+ * a checkpoint replaces the state, it therefore waits for the threads to release their versions
+ * (net_recall). Until that work is done the core encodes responses itself, so a compaction waits
+ * for at most one exchange with the threads. */
 #include "node/serve/serve_int.h"
 
 struct arena *call_outbound(struct call *call)

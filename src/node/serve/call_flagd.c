@@ -1,14 +1,15 @@
-/* Calls of flagd's doors: who asks may read the flags, and the streams end in watches of them. */
+/* Calls of flagd's gRPC services. The caller needs read permission on the flags, and streams are
+ * implemented as watches on them. */
 #include "node/serve/serve_int.h"
 #include "base/check.h"
 
-static struct flagset *set_of(struct call *call)
+static struct flagset *flagset_of_call(struct call *call)
 {
     struct node *n = call->node;
     return flagsets_get(config_flags(n), n->machine.kv, call->flagd->environment);
 }
 
-/* Everything that could refuse it is asked before the stream begins. */
+/* Runs every check that could refuse the call before the stream starts. */
 static void open_stream(struct call *call)
 {
     struct flagd_call *f = call->flagd;
@@ -16,7 +17,7 @@ static void open_stream(struct call *call)
     enum err e =
         cluster_has_state(call->node) ? call_authorize_store(call, &f->request) : ERR_UNHEALTHY;
     if (e == ERR_OK && f->ask == FLAGD_SYNC)
-        e = flagset_document(set_of(call), f->hash, &document);
+        e = flagset_document(flagset_of_call(call), f->hash, &document);
     if (e != ERR_OK) {
         audit_refused(call, &f->request, e);
         call_end(call, e);
@@ -35,7 +36,7 @@ void call_flagd_message(struct call *call, struct span message)
     struct flagd_call *f = call->flagd;
     enum err e = flagd_decode(call->method, message, &call->arena, f);
     if (e == ERR_OK && cluster_has_state(call->node))
-        flagd_look(f, set_of(call), &call->arena);
+        flagd_look(f, flagset_of_call(call), &call->arena);
     if (e != ERR_OK)
         call_end(call, e);
     else if (call->method->kind == GRPC_FLAGD_STREAM)
@@ -52,8 +53,8 @@ void call_flagd_answer(struct call *call)
     if (evaluation_begin(call))
         return;
     buf_open(&out, &n->mem.pool.alloc);
-    int code =
-        flagd_answer(call->flagd, set_of(call), loop_wall_ms(n->loop), &call->arena, &out, &text);
+    int code = flagd_answer(call->flagd, flagset_of_call(call), loop_wall_ms(n->loop), &call->arena,
+                            &out, &text);
     if (code == 0) {
         buf_span(call_message_begin(call), buf_all(&out));
         call_message_end(call);
@@ -64,17 +65,17 @@ void call_flagd_answer(struct call *call)
 
 /* ---- streams ---- */
 
-/* All that is, unless it was told already. */
-static void sync(struct call *call)
+/* Sends the full flag document, unless it was already sent for this revision. */
+static void send_document(struct call *call)
 {
     struct flagd_call *f = call->flagd;
     struct span document;
     int64_t revision = kv_revision(call->node->machine.kv);
     if (f->over || f->told == revision)
         return;
-    f->over = flagset_document(set_of(call), f->hash, &document) != ERR_OK;
+    f->over = flagset_document(flagset_of_call(call), f->hash, &document) != ERR_OK;
     if (f->over)
-        return; /* whoever delivers ends it */
+        return; /* the code that delivers events ends the call */
     flagd_sync(document, call_message_begin(call));
     call_message_end(call);
     f->told = revision;
@@ -87,19 +88,19 @@ void call_flagd_ready(struct call *call)
         return;
     f->ready = true;
     if (f->ask == FLAGD_SYNC) {
-        sync(call);
+        send_document(call);
         return;
     }
     flagd_ready(call_message_begin(call));
     call_message_end(call);
-    flagd_begun(set_of(call), &call->node->turn, call_message_begin(call));
+    flagd_begun(flagset_of_call(call), &call->node->turn, call_message_begin(call));
     call_message_end(call);
 }
 
 void call_flagd_events(struct call *call, const struct watch_batch *batch)
 {
     if (call->flagd->ask == FLAGD_SYNC) {
-        sync(call);
+        send_document(call);
         return;
     }
     flagd_events(batch, &call->node->apply, call_message_begin(call));

@@ -1,24 +1,24 @@
-/* Calls that come as JSON over HTTP (etcd's gateway): their messages are turned into those of gRPC
- * and taken as such, and the answers are turned back.
+/* etcd's JSON gateway. JSON requests are converted to gRPC messages and dispatched as such, and the
+ * responses are converted back.
  *
- * A body holds any number of messages of a stream, which are taken one after the other, each when
- * the one before it is answered. A unary call and keep-alives are answered with one whole body;
- * other streams by a line for each message, as it comes. Over WebSocket each text is a message. */
+ * A request body may hold many messages of a stream; each is dispatched after the previous one is
+ * answered. Unary calls and keep-alives get a single response body. Other streams get one line per
+ * message as it is produced. Over WebSocket, each text frame is one message. */
 #include "node/serve/serve_int.h"
 #include "base/check.h"
 #include "wire/json/json.h"
 
 struct gate {
-    struct buf message; /* the newest answer, while it is made */
-    struct buf text;    /* of the answer; of the newest line */
-    struct span rest;   /* of the request's body */
+    struct buf message; /* the protobuf response being encoded */
+    struct buf text;    /* JSON of the whole response, or of the current line */
+    struct span rest;   /* unread remainder of the request body */
     size_t messages;
-    bool feeding; /* in go_on: who ends the call now leaves its answer to that */
-    bool due;     /* and has done so */
+    bool feeding; /* inside call_gate_go_on, which then sends the final response */
+    bool due;     /* the call ended while feeding, so `answer` is still unsent */
     struct http_answer answer;
 };
 
-static bool gathers(const struct call *call)
+static bool buffers_response(const struct call *call)
 {
     return !call_is_websocket(call) &&
            (!gateway_streams(call->method) || call->method->kind == GRPC_KEEP_ALIVE);
@@ -31,7 +31,7 @@ static void json_answer(struct http_answer *out, int status, struct span body)
     out->headers[1] = (struct http_header){ SPAN("cache-control"), SPAN("no-store") };
 }
 
-/* ---- answers ---- */
+/* ---- responses ---- */
 
 struct buf *call_gate_begin(struct call *call)
 {
@@ -59,11 +59,11 @@ void call_gate_end(struct call *call)
     gateway_write(call->method, buf_all(&g->message), &g->text);
     if (!call_is_websocket(call) && gateway_streams(call->method))
         buf_u8(&g->text, '\n');
-    if (!gathers(call))
+    if (!buffers_response(call))
         send_line(call);
 }
 
-/* Sent as it is made, where the protocol can: else it gathers for the end. */
+/* Streams the piece if the protocol allows it, and otherwise buffers it until the end. */
 void call_gate_part(struct call *call, enum gateway_part part)
 {
     struct gate *g = call->gate;
@@ -94,7 +94,7 @@ void call_gate_finish(struct call *call, int code, const char *text)
     }
     json_answer(&g->answer, gateway_http(code), buf_all(&g->text));
     if (code == 0 && !g->text.len)
-        g->answer.body = SPAN("\n"); /* no message came, and none is the answer */
+        g->answer.body = SPAN("\n"); /* an empty stream gets an empty line */
     call_settle(call);
     call->ended = true;
     if (g->feeding)
@@ -111,8 +111,8 @@ void call_gate_free(struct call *call)
 
 /* ---- requests ---- */
 
-/* Something is wrong with what came before a call of a method could begin. */
-static void refuse(struct call *call, enum err e, int code)
+/* Refuses a request before a method call has begun. */
+static void refuse_request(struct call *call, enum err e, int code)
 {
     struct buf b;
     struct http_answer a;
@@ -125,7 +125,7 @@ static void refuse(struct call *call, enum err e, int code)
     call_answer_http(call, &a);
 }
 
-static void take(struct call *call, struct span json)
+static void dispatch_json(struct call *call, struct span json)
 {
     struct node *n = call->node;
     char why[JSONR_WHY_MAX];
@@ -145,23 +145,25 @@ static void take(struct call *call, struct span json)
     buf_close(&message);
 }
 
-static void take_next(struct call *call)
+static void dispatch_next(struct call *call)
 {
     struct gate *g = call->gate;
     struct span json = jsonr_first(&g->rest);
     bool one = !gateway_listens(call->method);
     if (one)
-        g->rest = SPAN_NONE; /* as etcd, which looks at nothing behind it */
+        g->rest = SPAN_NONE; /* like etcd, ignores trailing data */
+    /* Only white space was left. A method with a single request treats that as an empty message. */
     if (!json.len && !one)
-        return; /* only white space was left; for one message, it is one that is empty */
+        return;
     if (++g->messages > GATE_MESSAGES_MAX)
         call_finish(call, err_grpc(ERR_BODY_TOO_LARGE), "the body has more than 1000 messages");
     else
-        take(call, json);
+        dispatch_json(call, json);
 }
 
-/* The body was read whole. Keep-alives have their answers then; watches stay, if there are any. */
-static void all_taken(struct call *call)
+/* Called when the whole body is processed. A keep-alive call is then complete; a watch call stays
+ * open if it created a watch. */
+static void on_body_done(struct call *call)
 {
     if (call->method->kind == GRPC_KEEP_ALIVE)
         call_end(call, ERR_OK);
@@ -177,16 +179,16 @@ void call_gate_go_on(struct call *call)
     g->feeding = true;
     do {
         if (!call->ended && !call->ticket.waiting)
-            take_next(call);
+            dispatch_next(call);
     } while (!call->ended && !call->ticket.waiting && g->rest.len);
     g->feeding = false;
     if (g->due)
         call_answer_http(call, &g->answer);
     else if (!call->ended && !g->rest.len && !call->ticket.waiting)
-        all_taken(call);
+        on_body_done(call);
 }
 
-static void known(struct call *call)
+static void on_authenticated(struct call *call)
 {
     if (!call_is_websocket(call)) {
         call_gate_go_on(call);
@@ -198,12 +200,12 @@ static void known(struct call *call)
     while (rest.len && !call->ended) {
         struct span json = jsonr_first(&rest);
         if (json.len)
-            take(call, json);
+            dispatch_json(call, json);
     }
     buf_close(&kept);
 }
 
-const struct work_ops call_gate_door = { .known = known,
+const struct work_ops call_gate_door = { .known = on_authenticated,
                                          .read = call_read,
                                          .replied = call_answer_method };
 
@@ -212,7 +214,7 @@ static void on_websocket_message(struct call *call, struct span text)
     if (call->ended || (!gateway_listens(call->method) && call->gate->messages++))
         return;
     if (!login_waits(call)) {
-        take(call, text);
+        dispatch_json(call, text);
     } else if (call->body.len + text.len < call->node->state.serve->body_bytes_max) {
         buf_span(&call->body, text);
         buf_u8(&call->body, '\n');
@@ -227,11 +229,11 @@ void call_open_gate(struct call *call, const struct http_request *r)
     const struct grpc_method *method = gateway_method(r->path);
     bool websocket = ws_wanted(r);
     if (!method) {
-        refuse(call, ERR_NOT_FOUND, err_grpc(ERR_NOT_FOUND));
+        refuse_request(call, ERR_NOT_FOUND, err_grpc(ERR_NOT_FOUND));
         return;
     }
     if (!websocket && !span_is(r->method, "POST")) {
-        refuse(call, ERR_METHOD_NOT_ALLOWED, err_grpc(ERR_METHOD_NOT_ALLOWED));
+        refuse_request(call, ERR_METHOD_NOT_ALLOWED, err_grpc(ERR_METHOD_NOT_ALLOWED));
         return;
     }
     if (websocket && !call_begin_websocket(call, r, &call->node->state.serve->gate_ws_limits,
@@ -242,7 +244,7 @@ void call_open_gate(struct call *call, const struct http_request *r)
     buf_open(&call->gate->message, &call->node->alloc);
     buf_open(&call->gate->text, &call->node->alloc);
     call->method = method;
-    if (!gathers(call) && !websocket && !call_can_stream(call)) {
+    if (!buffers_response(call) && !websocket && !call_can_stream(call)) {
         call_refuse_protocol(call);
         return;
     }

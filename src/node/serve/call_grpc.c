@@ -1,4 +1,4 @@
-/* Calls over HTTP/2: streams of gRPC's messages, and whole requests of the other doors. */
+/* Calls over HTTP/2: gRPC message streams, and complete requests of the other APIs. */
 #include "node/serve/serve_int.h"
 #include <stddef.h>
 #include <stdio.h>
@@ -14,8 +14,8 @@ struct net_stream *call_on_stream(struct net_conn *c)
     return call->stream = &call->own_stream;
 }
 
-/* Beyond what others may send: a file to import, as over HTTP/1.1. */
-static void take_large(struct call *call, struct span data)
+/* Buffers data beyond the normal body limit. As over HTTP/1.1, only an import may be that large. */
+static void buffer_large_body(struct call *call, struct span data)
 {
     const struct serve *s = call->node->state.serve;
     if (!span_is(call->http.path, REST_LARGE_PATH) ||
@@ -27,7 +27,7 @@ static void take_large(struct call *call, struct span data)
         buf_span(&call->body, data);
 }
 
-/* A whole request of HTTP waits for its end. */
+/* Buffers the body of a plain HTTP request until it is complete. */
 void call_on_data(struct net_stream *s, struct span data)
 {
     struct call *call = call_of(s);
@@ -36,10 +36,10 @@ void call_on_data(struct net_stream *s, struct span data)
     if (call->body.len + data.len <= call->node->state.serve->body_bytes_max)
         buf_span(&call->body, data);
     else
-        take_large(call, data);
+        buffer_large_body(call, data);
 }
 
-/* Messages wait for the caller's identity to be known, each behind its length. */
+/* While authentication is pending, messages are buffered with a length prefix. */
 void call_on_message(struct net_stream *s, struct span message, struct request *decoded)
 {
     struct call *call = call_of(s);
@@ -68,7 +68,7 @@ static void end_of_messages(struct call *call)
 {
     if (call->method->kind == GRPC_KEEP_ALIVE) {
         if (!call->ticket.waiting)
-            call_end(call, ERR_OK); /* watches go on when the peer has said all it wants (etcd) */
+            call_end(call, ERR_OK); /* As in etcd, watches continue after the client half-closes. */
     } else if (call->method->kind == GRPC_REFLECTION || call->method->kind == GRPC_DISCOVERY) {
         call_end(call, ERR_OK);
     } else if (call->method->kind != GRPC_WATCH && !call->asked) {
@@ -90,7 +90,7 @@ void call_on_end(struct net_stream *s)
     }
 }
 
-static void known(struct call *call)
+static void on_authenticated(struct call *call)
 {
     struct buf kept = call->body;
     struct span rest = buf_all(&kept), message;
@@ -103,7 +103,7 @@ static void known(struct call *call)
         end_of_messages(call);
 }
 
-const struct work_ops call_grpc_door = { .known = known,
+const struct work_ops call_grpc_door = { .known = on_authenticated,
                                          .read = call_read,
                                          .replied = call_answer_method };
 
@@ -112,7 +112,7 @@ void call_on_closed(struct net_stream *s)
     call_gone(call_of(s));
 }
 
-static void keep_http(struct call *call, const struct http_request *head)
+static void copy_http_head(struct call *call, const struct http_request *head)
 {
     size_t copied = 0;
     call->http = http_request_copy(head, &call->arena, &copied);
@@ -139,7 +139,8 @@ static void open_grpc(struct call *call, const struct http_request *head,
     if (e != ERR_OK) {
         call_end(call, e);
     } else if (call->watch) {
-        net_grpc_respond(call->stream); /* clients wait for the head before they count on it */
+        /* Clients wait for the headers before they use the stream. */
+        net_grpc_respond(call->stream);
         call->begun = true;
     }
 }
@@ -158,5 +159,5 @@ void call_on_head(struct net_stream *s, const struct net_head *head)
     if (head->grpc)
         open_grpc(call_of(s), head->http, head->method);
     else
-        keep_http(call_of(s), head->http);
+        copy_http_head(call_of(s), head->http);
 }

@@ -1,5 +1,5 @@
-/* Calls over HTTP that are not gRPC: who may call, the native door, its streams, and the small
- * answers. */
+/* Routes HTTP calls other than gRPC: origin and host checks, the REST API and its streams, and the
+ * status pages. */
 #include "api/eureka/eureka.h"
 #include "api/mcp/mcp.h"
 #include "api/rest/region.h"
@@ -13,17 +13,17 @@ static const struct http_header sse_headers[] = {
     { { (const uint8_t *)"cache-control", 13 }, { (const uint8_t *)"no-store", 8 } },
 };
 
-static const struct http_header newer_http[] = {
+static const struct http_header upgrade_http11_headers[] = {
     { { (const uint8_t *)"upgrade", 7 }, { (const uint8_t *)"HTTP/1.1", 8 } },
     { { (const uint8_t *)"connection", 10 }, { (const uint8_t *)"upgrade", 7 } },
 };
-static const struct http_header known_websocket[] = {
+static const struct http_header upgrade_websocket_headers[] = {
     { { (const uint8_t *)"upgrade", 7 }, { (const uint8_t *)"websocket", 9 } },
     { { (const uint8_t *)"connection", 10 }, { (const uint8_t *)"upgrade", 7 } },
     { { (const uint8_t *)"sec-websocket-version", 21 }, { (const uint8_t *)"13", 2 } },
 };
 
-/* 426, which says what to come back with (RFC 9110 15.5.22, RFC 6455 4.4). */
+/* Responds with 426 and the protocol to upgrade to (RFC 9110 15.5.22, RFC 6455 4.4). */
 static void refuse_protocol(struct call *call, const struct http_header *headers, size_t count,
                             const char *detail)
 {
@@ -39,7 +39,7 @@ static void refuse_protocol(struct call *call, const struct http_header *headers
 
 void call_refuse_protocol(struct call *call)
 {
-    refuse_protocol(call, newer_http, 2, "a stream needs HTTP/1.1");
+    refuse_protocol(call, upgrade_http11_headers, 2, "a stream needs HTTP/1.1");
 }
 
 bool call_begin_websocket(struct call *call, const struct http_request *r,
@@ -51,7 +51,7 @@ bool call_begin_websocket(struct call *call, const struct http_request *r,
     buf_open(&accept, &call->node->alloc);
     enum err e = call->stream ? ERR_BAD_REQUEST : ws_accept(r, protocol, &accept);
     if (e == ERR_UPGRADE_REQUIRED) {
-        refuse_protocol(call, known_websocket, 3, "the version of WebSocket here is 13");
+        refuse_protocol(call, upgrade_websocket_headers, 3, "the version of WebSocket here is 13");
     } else if (e != ERR_OK) {
         call_refuse_http(call, e, "this is not a WebSocket handshake (RFC 6455)");
     } else {
@@ -79,7 +79,7 @@ static bool begin_watch(struct call *call, const struct http_request *r)
 {
     bool push = call->rest->kind == REST_PUSH;
     if (call_is_own(call)) {
-        call->rest->form = REST_WEBSOCKET; /* each event is one object */
+        call->rest->form = REST_WEBSOCKET; /* each event is one JSON object */
         net_grpc_respond(call->stream);
         call->begun = true;
         return true;
@@ -125,8 +125,9 @@ static void begin_download(struct call *call)
     call_begin_texts(call, file_headers, 2);
 }
 
-/* False: it was answered. etcd answers OPTIONS alike on every path. */
-static bool may_call(struct call *call, const struct http_request *r)
+/* Checks the host and origin. Returns false if the call has been answered. Like etcd, answers
+ * OPTIONS the same way on every path. */
+static bool check_http_access(struct call *call, const struct http_request *r)
 {
     struct http_answer options = { .status = 200 };
     struct http_header cors[GATEWAY_CORS_HEADERS];
@@ -146,13 +147,13 @@ static bool may_call(struct call *call, const struct http_request *r)
     return false;
 }
 
-/* Before the head of a stream is sent: then it would be too late to refuse it. */
-static enum err may_stream(struct call *call)
+/* Authorizes a stream before its response headers are sent, after which it could not be refused. */
+static enum err authorize_stream(struct call *call)
 {
     struct node *n = call->node;
     struct request *r = &call->rest->request;
     if (call->rest->kind == REST_UNARY)
-        return ERR_OK; /* call_take asks */
+        return ERR_OK; /* call_take authorizes unary calls */
     enum err e = cluster_has_state(n) ? call_authorize_store(call, r) : ERR_UNHEALTHY;
     bool stands = call->rest->kind == REST_WATCH || call->rest->kind == REST_PUSH;
     return e == ERR_OK && stands ? n->parts.doors->stream_admit(call) : e;
@@ -166,8 +167,8 @@ void call_too_large(struct call *call)
         call_refuse_http(call, ERR_BODY_TOO_LARGE, call->node->state.serve->body_limit);
 }
 
-/* False: it is none of the small answers, the page or the gateway. */
-static bool open_other(struct call *call, const struct http_request *r)
+/* Serves status pages, the web UI and the JSON gateway. Returns false for any other path. */
+static bool serve_non_api_path(struct call *call, const struct http_request *r)
 {
     struct node *n = call->node;
     struct http_answer a;
@@ -191,7 +192,7 @@ static void open_api(struct call *call, const struct http_request *r)
         call_too_large(call);
         return;
     }
-    if (vault_takes(r->path)) { /* mounts, policies and AppRoles are managed here, too */
+    if (vault_takes(r->path)) { /* mounts, policies and AppRoles are also managed here */
         n->parts.doors->vault(call, r);
         return;
     }
@@ -209,7 +210,7 @@ static void open_api(struct call *call, const struct http_request *r)
         call_refuse_http(call, ERR_NOT_FOUND, "no door answers on this path");
         return;
     }
-    call->http = *r; /* its spans live as long as the call */
+    call->http = *r; /* the request's spans live as long as the call */
     login_head(call, r);
     if (!login_waits(call))
         call_rest_known(call);
@@ -225,7 +226,7 @@ void call_open_rest(struct call *call, const struct http_request *r)
         return;
     }
     if (own) {
-        if (may_call(call, r) && !call_refuse_if_loading(call, r))
+        if (check_http_access(call, r) && !call_refuse_if_loading(call, r))
             own->request(call, r);
         return;
     }
@@ -233,7 +234,7 @@ void call_open_rest(struct call *call, const struct http_request *r)
         call_refuse_http(call, ERR_NOT_FOUND, "this address answers gRPC alone");
         return;
     }
-    if (!may_call(call, r) || (!rest_takes(r->path) && open_other(call, r)))
+    if (!check_http_access(call, r) || (!rest_takes(r->path) && serve_non_api_path(call, r)))
         return;
     if (!(serves & SERVES_HTTP)) {
         call_refuse_http(call, ERR_NOT_FOUND, "this address answers /metrics and /health alone");
@@ -246,7 +247,8 @@ void call_open_rest(struct call *call, const struct http_request *r)
 static void open_watch(struct call *call)
 {
     struct node *n = call->node;
-    if (call_is_foreign(call, call->rest->token_region)) { /* the client has to read again */
+    /* The client has to read the state again. */
+    if (call_is_foreign(call, call->rest->token_region)) {
         enum rest_watch_form form =
             call_is_websocket(call) ? REST_WEBSOCKET : (enum rest_watch_form)call->rest->form;
         call_text(call, rest_watch_compacted(kv_revision(n->machine.kv), form, &n->turn));
@@ -262,7 +264,7 @@ static void open_watch(struct call *call)
     }
 }
 
-/* Most of the time nothing happens on it: what only the request needed is given back. */
+/* Starts a subscription. Subscriptions are mostly idle, so the request's memory is released. */
 static void begin_push(struct call *call)
 {
     struct conn *c = call->conn;
@@ -286,14 +288,14 @@ static void refuse_rest(struct call *call, enum err e, const char *detail)
     call_answer_http(call, &a);
 }
 
-/* ---- doors ---- */
+/* ---- the REST API ---- */
 
 static void read_again(struct call *call)
 {
     call_read(call, ERR_OK);
 }
 
-/* What is answered by looking at the state, or by what was written. */
+/* Encodes the REST response from the reply to a read or write. */
 void call_answer_rest(struct call *call, const struct reply *reply)
 {
     struct node *n = call->node;
@@ -317,7 +319,7 @@ void call_answer_rest(struct call *call, const struct reply *reply)
         return;
     }
     if (call->work != before)
-        return; /* a reference waits for an outside Vault; then the request is made again */
+        return; /* a reference waits for an external Vault; the request is rerun afterwards */
     audit_export(call, reply->err);
     call_answer_http(call, &a);
 }
@@ -326,8 +328,8 @@ const struct work_ops call_http_door = { .known = call_rest_known,
                                          .read = call_read,
                                          .replied = call_answer_rest };
 
-/* Requests that others answer. */
-static const struct work_ops *door_of(const struct doors *doors, const struct rest_call *r)
+/* Returns the handler for a REST request; other modules handle some kinds of requests. */
+static const struct work_ops *handler_of(const struct doors *doors, const struct rest_call *r)
 {
     return r->secret   ? doors->secret
            : r->audit  ? doors->audit
@@ -336,7 +338,7 @@ static const struct work_ops *door_of(const struct doors *doors, const struct re
                        : &call_http_door;
 }
 
-static enum err read_rest(struct call *call, const char **detail)
+static enum err parse_rest(struct call *call, const char **detail)
 {
     if (call->parcel && !call->rest) {
         call->rest = call->parcel->rest;
@@ -359,10 +361,10 @@ void call_rest_known(struct call *call)
         call_refuse_http(call, e, NULL);
         return;
     }
-    e = read_rest(call, &detail);
+    e = parse_rest(call, &detail);
     call->bounded = call->rest->bounded;
     call->staleness_ms = call->rest->staleness_ms;
-    call->door.ops = door_of(doors, call->rest);
+    call->door.ops = handler_of(doors, call->rest);
     if (call->rest->secret)
         conn_secret(call->conn);
     call->rest->flags = config_flags(call->node);
@@ -385,7 +387,7 @@ static void plan_rest(struct call *call)
     const char *detail;
     enum err e = rest_plan(call->rest, call->node->machine.kv, &call->arena, &detail);
     if (e == ERR_OK && !own)
-        e = may_stream(call);
+        e = authorize_stream(call);
     if (e != ERR_OK) {
         refuse_rest(call, e, detail);
     } else if (own) {

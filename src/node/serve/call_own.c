@@ -1,5 +1,5 @@
-/* What the node answers from its own knowledge: status, health, members; and changes of the latter.
- */
+/* Requests that the node answers from its own runtime state (status, health, member list), and
+ * membership changes. */
 #include <stdio.h>
 #include "base/check.h"
 #include "node/serve/serve_int.h"
@@ -10,7 +10,7 @@ static void status_of(struct node *n, struct reply *reply)
     kv_stats(n->machine.kv, &stats);
     reply->status.version = ETCD_VERSION;
     reply->status.size_bytes = (int64_t)stats.used_bytes;
-    /* What etcd calls unused is what a defragmentation gives back: here that is nothing. */
+    /* etcd reports as unused the space that defragmentation would free. Here there is none. */
     reply->status.size_in_use_bytes = reply->status.size_bytes;
     reply->status.live_bytes = (int64_t)stats.live_bytes;
     reply->status.leader = replica_leader(n);
@@ -29,8 +29,9 @@ static enum health health_of(struct node *n)
     return status_ready(n, &why) ? HEALTH_SERVING : HEALTH_NOT_SERVING;
 }
 
-/* The whole server, "", is all there is. A watch of another name is told so and stays open, for the
- * name may yet appear (the health protocol); a check ends with NOT_FOUND. */
+/* Only the empty service name, meaning the whole server, is known. As the gRPC health protocol
+ * requires, a watch on another name gets SERVICE_UNKNOWN and stays open, and a check fails with
+ * NOT_FOUND. */
 void call_answer_health(struct call *call, const struct request *r)
 {
     struct node *n = call->node;
@@ -53,18 +54,18 @@ void call_health_settle(struct node *n)
         return;
     n->state.serve->health_told = ready;
     for (size_t i = n->state.serve->standing.n; i > 0;
-         i--) { /* whoever ends here leaves the list */
+         i--) { /* backwards, because a call that ends leaves the list */
         struct call *call = n->state.serve->standing.items[i - 1];
         if (!call->watches_health)
             continue;
         if (call_queued(call) < OUTPUT_BYTES)
             call_answer(call, &reply);
         else
-            call_end(call, ERR_OVERLOADED); /* it does not listen */
+            call_end(call, ERR_OVERLOADED); /* the client is not reading */
     }
 }
 
-/* Streams that need a leader are told that there is none (etcd's "hasleader"). */
+/* Ends the streams that require a leader (etcd's "hasleader" metadata). */
 void call_no_leader(struct node *n)
 {
     for (size_t i = n->state.serve->standing.n; i > 0; i--)
@@ -79,8 +80,8 @@ void call_stop_all(struct node *n)
         call_end(n->state.serve->standing.items[n->state.serve->standing.n - 1], ERR_STOPPED);
 }
 
-/* Clients of etcd read it as a URL. One that was given without a scheme is spoken to by TLS when
- * members have certificates. */
+/* etcd clients expect a URL. An address without a scheme gets https if members use TLS, and http
+ * otherwise. */
 static struct span as_url(struct node *n, struct span given)
 {
     char text[PEER_URL_MAX + 1], url[PEER_URL_MAX + 16];
@@ -126,7 +127,6 @@ static void members_of(const struct call *call, struct reply *reply)
     reply->members.level = n->machine.level;
 }
 
-/* What the node knows itself. */
 void call_answer_own(struct call *call, const struct request *r)
 {
     struct node *n = call->node;
@@ -146,7 +146,7 @@ void call_answer_own(struct call *call, const struct request *r)
     call_answer(call, &reply);
 }
 
-/* ---- changes of the members ---- */
+/* ---- membership changes ---- */
 
 struct member_change {
     struct work work;
@@ -160,7 +160,7 @@ static void change_gone(struct call *call)
 
 static const struct work_ops change_work = { .gone = change_gone };
 
-/* All of them, and whom it was about. */
+/* Responds with all members and the ID of the member that was changed. */
 static void answer_members(struct call *call, uint64_t about)
 {
     struct node *n = call->node;
@@ -183,7 +183,7 @@ void call_count_end(struct call *call, int code)
     metric_grpc_end(&n->metrics, call->method, code, loop_now_ms(n->loop) - call->began_ms);
 }
 
-static void changed(void *context, const struct reconfigured *r)
+static void on_members_changed(void *context, const struct reconfigured *r)
 {
     struct call *call = context;
     work_end(call, call->work);
@@ -202,5 +202,5 @@ void call_change_members(struct call *call, const struct request *r)
     struct member_change *c = ARENA_NEW(&call->arena, struct member_change);
     call->proposed = true;
     work_begin(call, &c->work, &change_work);
-    c->by = reconfigure_begin(call->node, r, changed, call);
+    c->by = reconfigure_begin(call->node, r, on_members_changed, call);
 }

@@ -1,9 +1,9 @@
-/* Calls of confman's own gRPC services: REST answers them (api/own). */
+/* Calls of confman's native gRPC services, which are translated to REST requests (api/own). */
 #include "api/http/dry_run.h"
 #include "api/own/own.h"
 #include "node/serve/serve_int.h"
 
-/* Who the client is counts for rollouts: it is kept until the message comes. */
+/* Saves the client ID header until the message arrives, because rollouts depend on it. */
 void call_own_head(struct call *call, const struct http_request *head)
 {
     struct span client;
@@ -42,7 +42,7 @@ bool call_is_own(const struct call *call)
     return call->method && call->method->door == GRPC_CONFMAN;
 }
 
-/* A watch stands for long, so what a message is made of goes with the turn, not with the call. */
+/* Uses the per-iteration arena, because the call's arena would keep growing during a long watch. */
 void call_own_text(struct call *call, struct span json)
 {
     struct buf b;

@@ -1,9 +1,9 @@
-/* Connections as calls know them: where one came in, who is at its other end, and its open call.
- * The socket and its protocol are node/net's. */
+/* Client connections as calls see them: the listener, the peer's identity and the open call.
+ * node/net handles the socket and its protocol. */
 #include "node/serve/serve_int.h"
 #include "base/check.h"
 
-/* ---- life ---- */
+/* ---- lifecycle ---- */
 
 static struct conn *conn_open(const struct listener *l, int fd)
 {
@@ -37,7 +37,7 @@ void conn_adopt(struct node *n, int fd)
                                 .local = true,
                                 .serves = SERVES_GRPC | SERVES_HTTP | SERVES_SMALL };
     conn_open(&l, fd)->from.child = true;
-    parts_again(n); /* a network thread hears of it at a turn's end */
+    parts_again(n); /* the socket is handed to a network thread at the end of an iteration */
 }
 
 static void on_gone(struct net_conn *net)
@@ -58,7 +58,7 @@ static void on_gone(struct net_conn *net)
     mem_free(&n->alloc, c, sizeof(*c));
 }
 
-/* Clients may not take the descriptors that the log needs. */
+/* Limits connections so that clients cannot use up the file descriptors that the log needs. */
 void conn_limit(struct node *n)
 {
     int64_t all = tcp_descriptors_max();
@@ -72,7 +72,7 @@ void conn_limit(struct node *n)
          (long long)all);
 }
 
-/* Whoever waits in the backlog would wake us all the time. */
+/* Stops polling the listeners; otherwise clients in the backlog would wake the loop constantly. */
 static void pause_accept(struct node *n, bool pause)
 {
     if (n->state.serve->accept_paused == pause)
@@ -129,7 +129,8 @@ static void on_request(struct net_conn *net, const struct http_request *r,
     call_open_rest(c->call, r);
 }
 
-/* The peer may still want its answer, but what would stand until it leaves has to end now. */
+/* The client has half-closed. It may still want its response, but a call that only ends on
+ * disconnect must end now. */
 static void on_input_over(struct net_conn *net)
 {
     struct conn *c = conn_of(net);
@@ -169,7 +170,7 @@ const struct net_events conn_events = { .secured = on_secured,
                                         .end = call_on_end,
                                         .closed = call_on_closed };
 
-/* ---- all of them ---- */
+/* ---- all connections ---- */
 
 void conn_secret(struct conn *c)
 {

@@ -1,5 +1,5 @@
-/* A certificate of the mesh as a connection's login. The connection ends when it expires or is
- * revoked. */
+/* Authenticates a connection by a mesh certificate, and closes it when the certificate expires or
+ * is revoked. */
 #include "core/mesh/mesh.h"
 #include "node/serve/serve_int.h"
 
@@ -7,10 +7,10 @@ void listen_trust_mesh(struct node *n, struct span roots)
 {
     if (n->state.serve->tls)
         tls_context_mesh(n->state.serve->tls, roots);
-    /* Over some seconds, because each connection costs the check of a signature. */
+    /* Spreads the checks over several seconds, because each one verifies a signature. */
     int64_t at_ms = loop_wall_ms(n->loop);
     for (struct conn *c = n->state.serve->conns; c; c = c->next) {
-        c->from.mesh_changed = c->from.mesh; /* a new request does not wait for that */
+        c->from.mesh_changed = c->from.mesh; /* a new request triggers the check at once */
         if (c->from.mesh && c->mesh_until_ms > at_ms) {
             c->mesh_until_ms = at_ms;
             at_ms += 10;
@@ -19,7 +19,7 @@ void listen_trust_mesh(struct node *n, struct span roots)
     login_mesh_changed(n);
 }
 
-static bool judge(struct conn *c)
+static bool verify_mesh_certificate(struct conn *c)
 {
     buf_reset(&c->from.author);
     c->mesh_until_ms =
@@ -32,11 +32,11 @@ bool conn_certify(struct conn *c, bool mesh, struct span peer)
     struct span name;
     c->from.tls = true;
     c->from.mesh = mesh;
-    /* No other authority can name a service. */
+    /* Only the mesh CA may issue a service identity. */
     if (!mesh && span_sized(&peer, SIZE_MAX, &name) && !span_starts(name, SPAN(MESH_USER)))
         buf_span(&c->from.author, name);
     buf_span(&c->from.certificate, peer);
-    return !mesh || judge(c);
+    return !mesh || verify_mesh_certificate(c);
 }
 
 int64_t listen_certificate_end_ms(struct node *n, struct span der)
@@ -47,6 +47,7 @@ int64_t listen_certificate_end_ms(struct node *n, struct span der)
 void conn_sweep_mesh(struct node *n)
 {
     for (struct conn *c = n->state.serve->conns; c; c = c->next)
-        if (c->from.mesh && loop_wall_ms(n->loop) >= c->mesh_until_ms && !judge(c))
+        if (c->from.mesh && loop_wall_ms(n->loop) >= c->mesh_until_ms &&
+            !verify_mesh_certificate(c))
             net_drop(&c->net);
 }

@@ -1,7 +1,8 @@
-/* doors: what the rooms above serve do for its calls.
+/* doors: callbacks through which serve passes calls to higher modules.
  *
- * server/parts.c fills the one table of a process, n->parts.doors: serve names none of them. Their
- * own headers say more of each (node/rest, node/secrets, node/streams). */
+ * server/parts.c fills in the process's single table, n->parts.doors, so serve does not depend on
+ * those modules. Their own headers describe each function (node/rest, node/secrets,
+ * node/streams). */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>
@@ -20,10 +21,10 @@ struct work_ops;
 
 struct doors {
     const struct regional_hooks *regions;
-    /* Who answers a request of the native door, by the member of its struct rest_call that is set:
-     * access, change, audit, secret. */
+    /* Handlers of REST requests, chosen by the field of struct rest_call that is set: access,
+     * change, audit or secret. */
     const struct work_ops *access, *transaction, *audit, *secret;
-    void (*access_now)(struct call *call); /* of who need not be known */
+    void (*access_now)(struct call *call); /* access requests that need no authentication */
     void (*vault)(struct call *call, const struct http_request *r);
     void (*eureka)(struct call *call, const struct http_request *r);
     enum err (*secret_lend)(struct call *call, const struct secret_ask *ask, struct span *data);
@@ -36,8 +37,9 @@ struct doors {
     bool (*watch_asked)(const struct watch_stream *s);
     int64_t (*watchers)(const struct node *n, struct span key);
 
-    void (*lock)(struct call *call, const struct request *r);      /* LOCK to RESIGN */
-    void (*lock_read)(struct call *call, const struct request *r); /* LEADER and OBSERVE */
+    void (*lock)(struct call *call, const struct request *r); /* REQUEST_LOCK to REQUEST_RESIGN */
+    /* REQUEST_LEADER and REQUEST_OBSERVE. */
+    void (*lock_read)(struct call *call, const struct request *r);
 
     void (*xds)(struct call *call, struct span message);
     int64_t (*mesh_login)(struct node *n, struct span certificate, struct buf *user);

@@ -1,3 +1,5 @@
+/* Sends snapshots to clients and backups: opens a recent enough checkpoint and reads it on the
+ * checkpoint thread. */
 #include "node/serve/download.h"
 #include "node/serve/serve_int.h"
 #include <stddef.h>
@@ -8,12 +10,12 @@ struct download {
     struct job job;
     struct work work;
     struct node *node;
-    struct call *call; /* NULL: it went away */
-    download_take *take; /* instead of a call */
-    uint64_t asked;    /* applied when it was asked */
+    struct call *call;   /* NULL if the client has disconnected */
+    download_take *take; /* set instead of call for an internal consumer */
+    uint64_t asked;      /* applied index at the time of the request */
     enum { DOWN_OPENING, DOWN_CHECKPOINT, DOWN_SENDING, DOWN_ENDED } phase;
     bool busy, open;
-    bool etcd; /* wanted: etcd's database */
+    bool etcd; /* the client wants etcd's database format */
     struct storage_source source;
     uint64_t offset, len;
     uint8_t *piece;
@@ -43,8 +45,9 @@ static void close_download(struct node *n, struct download *d)
     mem_free(&n->alloc, d, sizeof(*d));
 }
 
-/* The stream ends as it should, or breaks off, so that nobody takes a part for the whole. */
-static void end(struct download *d, enum err e)
+/* Ends the stream normally or aborts it, so that the client cannot mistake a partial snapshot for a
+ * complete one. */
+static void end_download(struct download *d, enum err e)
 {
     struct call *call = d->call;
     d->phase = DOWN_ENDED;
@@ -90,14 +93,14 @@ static void open_done(struct job *job)
     if (d->open && index_of(d) >= d->asked) {
         d->phase = DOWN_SENDING;
         if (d->take)
-            end(d, ERR_OK);
+            end_download(d, ERR_OK);
         return;
     }
     close_source(d);
     if (d->err == ERR_OK || d->err == ERR_NOT_FOUND)
         d->phase = DOWN_CHECKPOINT;
     else
-        end(d, d->err);
+        end_download(d, d->err);
 }
 
 static void open_source(struct download *d)
@@ -123,7 +126,7 @@ static void checkpoint_made(struct node *n, uint64_t index, bool ok)
         if (ok)
             open_source(d);
         else
-            end(d, ERR_UNHEALTHY);
+            end_download(d, ERR_UNHEALTHY);
     }
     parts_again(n);
 }
@@ -144,7 +147,7 @@ static void piece_done(struct job *job)
     if (d->phase == DOWN_ENDED)
         return;
     if (d->err != ERR_OK) {
-        end(d, d->err);
+        end_download(d, d->err);
         return;
     }
     d->offset += d->len;
@@ -175,10 +178,10 @@ static void step_done(struct job *job)
         call_message_end(d->call);
     }
     if (d->err != ERR_OK)
-        end(d, d->err == ERR_END ? ERR_OK : d->err);
+        end_download(d, d->err == ERR_END ? ERR_OK : d->err);
 }
 
-static void send_on(struct download *d)
+static void send_next_piece(struct download *d)
 {
     if (d->busy || call_queued(d->call) >= OUTPUT_BYTES / 2)
         return;
@@ -188,7 +191,7 @@ static void send_on(struct download *d)
     }
     uint64_t left = d->source.offer.size - d->offset;
     if (left == 0) {
-        end(d, ERR_OK);
+        end_download(d, ERR_OK);
         return;
     }
     if (!d->piece)
@@ -197,9 +200,9 @@ static void send_on(struct download *d)
     submit(d, piece_run, piece_done);
 }
 
-/* ---- life ---- */
+/* ---- lifecycle ---- */
 
-static size_t exports(const struct node *n)
+static size_t count_etcd_exports(const struct node *n)
 {
     size_t count = 0;
     for (size_t i = 0; i < n->state.serve->downloads.n; i++)
@@ -207,7 +210,7 @@ static size_t exports(const struct node *n)
     return count;
 }
 
-static void gone(struct call *call)
+static void on_call_ended(struct call *call)
 {
     struct download *d = (struct download *)((char *)call->work - offsetof(struct download, work));
     d->call = NULL;
@@ -215,7 +218,7 @@ static void gone(struct call *call)
     parts_again(call->node);
 }
 
-static const struct work_ops download_work = { .gone = gone, .stateless = true };
+static const struct work_ops download_work = { .gone = on_call_ended, .stateless = true };
 
 static struct download *open_download(struct node *n)
 {
@@ -235,7 +238,7 @@ void download_borrow(struct node *n, download_take *take)
 
 bool download_begin(struct node *n, struct call *call)
 {
-    if (call->method && exports(n) >= EXPORTS_MAX)
+    if (call->method && count_etcd_exports(n) >= EXPORTS_MAX)
         return false;
     if (n->state.serve->downloads.n >= DOWNLOADS_MAX || n->machine.applied_index == 0)
         return false;
@@ -249,12 +252,12 @@ bool download_begin(struct node *n, struct call *call)
     return true;
 }
 
-static void turn(struct node *n)
+static void advance_downloads(struct node *n)
 {
     for (size_t i = n->state.serve->downloads.n; i-- > 0;) {
         struct download *d = n->state.serve->downloads.items[i];
         if (d->phase == DOWN_SENDING)
-            send_on(d);
+            send_next_piece(d);
         if (d->phase == DOWN_ENDED && !d->busy)
             close_download(n, d);
     }
@@ -273,9 +276,11 @@ static size_t count(const struct node *n)
     return n->state.serve->downloads.n;
 }
 
-const struct checkpoint_readers downloads = {
-    .turn = turn, .want = wants_checkpoint, .made = checkpoint_made, .busy = busy, .count = count
-};
+const struct checkpoint_readers downloads = { .turn = advance_downloads,
+                                              .want = wants_checkpoint,
+                                              .made = checkpoint_made,
+                                              .busy = busy,
+                                              .count = count };
 
 void download_close(struct node *n)
 {

@@ -1,6 +1,6 @@
-/* download: the file of a checkpoint that has everything this node had applied when it was asked,
- * read piece by piece as fast as the client takes it: as it is for GET /v1/snapshot, as etcd's
- * database for Maintenance.Snapshot. */
+/* download: streams a checkpoint that contains everything this node had applied at the time of the
+ * request, as fast as the client reads. GET /v1/snapshot gets the file as it is;
+ * Maintenance.Snapshot gets it converted to etcd's database format. */
 #pragma once
 #include <stdbool.h>
 #include <stddef.h>
@@ -11,17 +11,18 @@ struct checkpoint_readers;
 struct node;
 
 enum {
-    DOWNLOADS_MAX = 8,                /* at once; more are refused */
-    EXPORTS_MAX = 2,                  /* of them as etcd's database, which takes memory */
-    DOWNLOAD_PIECE_BYTES = 256 << 10, /* read at once */
-    DOWNLOAD_BLOB_BYTES = 32 << 10,   /* in one message (etcd v3rpc/maintenance.go) */
+    DOWNLOADS_MAX = 8, /* concurrent downloads; more are refused */
+    EXPORTS_MAX = 2,   /* concurrent downloads in etcd's format, which needs memory */
+    DOWNLOAD_PIECE_BYTES = 256 << 10, /* size of one disk read */
+    DOWNLOAD_BLOB_BYTES = 32 << 10,   /* size of one message (etcd v3rpc/maintenance.go) */
 };
 
-/* False: too many already, or there is no state yet. */
+/* Returns false if there are too many downloads or the node has no state yet. */
 bool download_begin(struct node *n, struct call *call);
-/* The same file for a part of the node, which then owns the source. NULL: there is none. */
+/* Opens the same checkpoint for a subsystem. The callback owns the source, which is NULL on
+ * failure. */
 struct storage_source;
 typedef void download_take(struct node *n, struct storage_source *source);
 void download_borrow(struct node *n, download_take *take);
 void download_close(struct node *n);
-extern const struct checkpoint_readers downloads; /* for the part */
+extern const struct checkpoint_readers downloads; /* registered by calls_part */

@@ -1,31 +1,34 @@
+/* Evaluates all flags of a large environment in steps, and shares the result among callers with the
+ * same context. */
 #include "node/serve/evaluation.h"
 #include "node/serve/serve_int.h"
 #include "base/check.h"
 
-/* Of one of the callers, in its arena. */
-struct evaluated {
+/* Links one caller to an evaluation. Allocated in the call's arena. */
+struct evaluation_waiter {
     struct work work;
     struct evaluation *by;
 };
 
 struct evaluation {
     struct node *node;
-    bool flagd;         /* for its ResolveAll; else for OFREP */
-    struct arena arena; /* of what is asked */
+    bool flagd;         /* true for flagd's ResolveAll, false for OFREP */
+    struct arena arena; /* holds the environment and the context */
     struct span environment, text;
-    struct fval context; /* that text */
+    struct fval context; /* parsed from text */
     int64_t now_ms, began_ms, steps;
-    uint64_t generation; /* of the flags; 0: it has not begun */
+    uint64_t generation; /* generation of the flag set; 0 before the first step */
     size_t at;
     unsigned tries;
-    bool done, over; /* over: it is more than may be told */
+    bool done, over; /* over: the result exceeds the size limit */
     struct buf body;
     VEC(struct call *) callers;
 };
 
-/* ---- who asks what ---- */
+/* ---- matching callers to evaluations ---- */
 
-static bool asked(const struct call *call, struct span *environment, const struct fval **context)
+static bool is_bulk_request(const struct call *call, struct span *environment,
+                            const struct fval **context)
 {
     if (!call->flagd)
         return call->rest && rest_values_asked(call->rest, environment, context);
@@ -34,12 +37,12 @@ static bool asked(const struct call *call, struct span *environment, const struc
     return call->flagd->ask == FLAGD_ALL;
 }
 
-static struct flagset *set_of(struct node *n, struct span environment)
+static struct flagset *flagset_of_environment(struct node *n, struct span environment)
 {
     return flagsets_get(config_flags(n), n->machine.kv, environment);
 }
 
-static void drop(struct evaluation *e)
+static void free_evaluation(struct evaluation *e)
 {
     struct node *n = e->node;
     size_t i = 0;
@@ -54,9 +57,10 @@ static void drop(struct evaluation *e)
     mem_free(&n->alloc, e, sizeof(*e));
 }
 
-/* What is done already is given out as long as it is what would be found now. */
-static bool serves(const struct evaluation *e, bool flagd, struct span environment,
-                   struct span text, uint64_t generation)
+/* True if the caller can join this evaluation. A finished one is reused only while it is
+ * current. */
+static bool can_share(const struct evaluation *e, bool flagd, struct span environment,
+                      struct span text, uint64_t generation)
 {
     bool fresh = !e->done || (e->generation == generation &&
                               loop_now_ms(e->node->loop) - e->began_ms < EVALUATING_AGE_MS);
@@ -66,8 +70,8 @@ static bool serves(const struct evaluation *e, bool flagd, struct span environme
 
 /* Returns NULL if the context, written as JSON, exceeds the limits of a context: the written form
  * can be longer than the client's, and gRPC clients do not send JSON at all. */
-static struct evaluation *open_new(struct node *n, bool flagd, struct span environment,
-                                   struct span text)
+static struct evaluation *create_evaluation(struct node *n, bool flagd, struct span environment,
+                                            struct span text)
 {
     char why[FLAG_WHY_MAX];
     struct evaluation *e = mem_zero(&n->alloc, sizeof(*e));
@@ -80,14 +84,14 @@ static struct evaluation *open_new(struct node *n, bool flagd, struct span envir
     e->text = arena_copy(&e->arena, text);
     VEC_PUSH(&n->state.serve->evaluations, &n->alloc, e);
     if (fval_read(e->text, &e->arena, &e->context, why) != ERR_OK) {
-        drop(e);
+        free_evaluation(e);
         return NULL;
     }
     n->metrics.evaluations++;
     return e;
 }
 
-static void leave(struct evaluation *e, struct call *call)
+static void remove_caller(struct evaluation *e, struct call *call)
 {
     size_t i = 0;
     work_end(call, call->work);
@@ -98,15 +102,15 @@ static void leave(struct evaluation *e, struct call *call)
         e->callers.items[i] = e->callers.items[i + 1];
 }
 
-static void gone(struct call *call)
+static void on_call_ended(struct call *call)
 {
-    struct evaluation *e = ((struct evaluated *)call->work)->by;
-    leave(e, call);
+    struct evaluation *e = ((struct evaluation_waiter *)call->work)->by;
+    remove_caller(e, call);
     if (!e->callers.n)
-        drop(e);
+        free_evaluation(e);
 }
 
-static const struct work_ops evaluation_work = { .gone = gone };
+static const struct work_ops evaluation_work = { .gone = on_call_ended };
 
 bool evaluation_begin(struct call *call)
 {
@@ -115,25 +119,25 @@ bool evaluation_begin(struct call *call)
     const struct fval *context;
     struct evaluation *e = NULL;
     struct buf text;
-    if (!asked(call, &environment, &context))
+    if (!is_bulk_request(call, &environment, &context))
         return false;
-    const struct flagset *set = set_of(n, environment);
+    const struct flagset *set = flagset_of_environment(n, environment);
     uint64_t generation = flagset_generation(set);
     if (flagset_count(set) <= EVALUATING_FLAGS)
         return false;
     buf_open(&text, &n->alloc);
     fval_write(context, &text);
     for (size_t i = 0; i < n->state.serve->evaluations.n && !e; i++)
-        if (serves(n->state.serve->evaluations.items[i], call->flagd, environment, buf_all(&text),
-                   generation))
+        if (can_share(n->state.serve->evaluations.items[i], call->flagd, environment,
+                      buf_all(&text), generation))
             e = n->state.serve->evaluations.items[i];
     if (!e)
-        e = open_new(n, call->flagd, environment, buf_all(&text));
+        e = create_evaluation(n, call->flagd, environment, buf_all(&text));
     buf_close(&text);
     if (!e)
         return false;
     VEC_PUSH(&e->callers, &n->alloc, call);
-    struct evaluated *w = ARENA_NEW(&call->arena, struct evaluated);
+    struct evaluation_waiter *w = ARENA_NEW(&call->arena, struct evaluation_waiter);
     w->by = e;
     work_begin(call, &w->work, &evaluation_work);
     n->metrics.evaluation_callers++;
@@ -143,7 +147,7 @@ bool evaluation_begin(struct call *call)
 
 /* ---- steps ---- */
 
-static void begin(struct evaluation *e, uint64_t generation)
+static void restart_evaluation(struct evaluation *e, uint64_t generation)
 {
     e->generation = generation;
     e->tries++;
@@ -155,7 +159,7 @@ static void begin(struct evaluation *e, uint64_t generation)
         rest_values_head(&e->body);
 }
 
-static void finish(struct evaluation *e, const struct flagset *set)
+static void finish_evaluation(struct evaluation *e, const struct flagset *set)
 {
     if (!e->flagd)
         rest_values_tail(e->environment, &e->body);
@@ -167,10 +171,10 @@ static void finish(struct evaluation *e, const struct flagset *set)
 static void work(struct evaluation *e)
 {
     struct node *n = e->node;
-    struct flagset *set = set_of(n, e->environment);
+    struct flagset *set = flagset_of_environment(n, e->environment);
     struct flag_context c = { .values = &e->context };
     if (e->generation != flagset_generation(set))
-        begin(e, flagset_generation(set));
+        restart_evaluation(e, flagset_generation(set));
     c.now_ms = e->now_ms;
     c.steps = &e->steps;
     size_t count = flagset_over(set) ? 0 : flagset_count(set), end = e->at + EVALUATING_STEP;
@@ -183,7 +187,7 @@ static void work(struct evaluation *e)
             rest_value(set, e->at, &c, &e->body);
     }
     if (e->at == count || e->body.len > (size_t)REST_VALUES_MAX)
-        finish(e, set);
+        finish_evaluation(e, set);
 }
 
 static void answer_flagd(struct call *call, const struct evaluation *e)
@@ -199,12 +203,12 @@ static void answer_flagd(struct call *call, const struct evaluation *e)
     call_finish(call, 0, text);
 }
 
-/* The last of them frees the evaluation. */
+/* Answers the first waiting caller, and frees the evaluation after the last. */
 static void answer_next(struct evaluation *e)
 {
     struct call *call = e->callers.items[0];
     struct http_answer a;
-    leave(e, call);
+    remove_caller(e, call);
     enum err err =
         e->over || e->body.len <= ANSWER_SMALL_BYTES ? ERR_OK : admit_more(call, e->body.len);
     if (err != ERR_OK) {
@@ -216,12 +220,12 @@ static void answer_next(struct evaluation *e)
         call_answer_http(call, &a);
     }
     if (!e->callers.n)
-        drop(e);
+        free_evaluation(e);
 }
 
 bool evaluation_turn(struct node *n)
 {
-    if (!n->state.serve->evaluations.n || transfer_loading(n)) /* there is no state to look at */
+    if (!n->state.serve->evaluations.n || transfer_loading(n)) /* there is no state to evaluate */
         return false;
     loop_spend(n->loop, EVALUATING_US);
     do {

@@ -1,10 +1,8 @@
-/* evaluation: the values of all flags of a large environment, at the doors that answer that
- * question (OFREP, flagd's ResolveAll).
+/* evaluation: bulk evaluation of all flags of a large environment (OFREP, flagd's ResolveAll).
  *
- * Those who ask with the same context are answered by one evaluation. Evaluations are worked on one
- * after the other, in steps, and their answers are given out likewise. An answer is of one state:
- * when the flags change under an evaluation, it begins anew, and after EVALUATING_TRIES goes on in
- * one step to its end. */
+ * Callers with the same context share one evaluation. Evaluations run one at a time, in steps, and
+ * their responses are also sent in steps. A response reflects a single state: if the flags change,
+ * the evaluation restarts, and after EVALUATING_TRIES attempts it runs to the end in one step. */
 #pragma once
 #include <stdbool.h>
 #include <stddef.h>
@@ -14,13 +12,14 @@ struct call;
 struct evaluation;
 
 enum {
-    EVALUATING_FLAGS = 200, /* up to so many are evaluated at once */
-    EVALUATING_STEP = 64,   /* flags between two looks at the clock */
+    EVALUATING_FLAGS = 200, /* up to this many flags are evaluated inline */
+    EVALUATING_STEP = 64,   /* flags evaluated between two clock checks */
     EVALUATING_TRIES = 3,
-    EVALUATING_US = 2000,     /* of each turn of the loop, for all of them */
-    EVALUATING_AGE_MS = 1000, /* an answer is given to no more callers after this */
+    EVALUATING_US = 2000,     /* time budget per loop iteration for all evaluations */
+    EVALUATING_AGE_MS = 1000, /* new callers do not share a result older than this */
 };
 
-/* Whether the call, which may read the flags, is to be answered so; then it will be. */
+/* Returns true if the call is a bulk evaluation that this module will answer. The call must already
+ * be authorized. */
 bool evaluation_begin(struct call *call);
-bool evaluation_turn(struct node *n); /* true: there is more to do at once */
+bool evaluation_turn(struct node *n); /* returns true if more work is ready */

@@ -1,3 +1,4 @@
+/* Streams a large REST export page by page, as fast as the client reads. */
 #include "node/serve/export_stream.h"
 #include "base/check.h"
 #include "node/serve/serve_int.h"
@@ -8,7 +9,7 @@ struct export_stream {
     struct rest_export *text;
 };
 
-static void gone(struct call *call)
+static void on_call_ended(struct call *call)
 {
     struct export_stream *x = (struct export_stream *)call->work;
     struct serve *s = call->node->state.serve;
@@ -18,7 +19,7 @@ static void gone(struct call *call)
     rest_export_close(x->text);
 }
 
-static const struct work_ops export_work = { .gone = gone };
+static const struct work_ops export_work = { .gone = on_call_ended };
 
 bool export_stream_begin(struct call *call, const struct reply *reply)
 {
@@ -49,8 +50,9 @@ bool export_stream_begin(struct call *call, const struct reply *reply)
     return true;
 }
 
-/* What cannot be written is found before anything is sent. */
-static void fail(struct export_stream *x, enum err e)
+/* Content that cannot be exported is found before anything is sent; a later error aborts the
+ * stream. */
+static void fail_export(struct export_stream *x, enum err e)
 {
     struct call *call = x->call;
     if (call->begun)
@@ -59,7 +61,7 @@ static void fail(struct export_stream *x, enum err e)
         call_refuse_http(call, e, rest_export_detail(x->text));
 }
 
-static void step(struct export_stream *x)
+static void send_next_page(struct export_stream *x)
 {
     struct call *call = x->call;
     struct node *n = call->node;
@@ -75,7 +77,7 @@ static void step(struct export_stream *x)
         call_text(call, buf_all(&b));
     buf_close(&b);
     if (e != ERR_OK)
-        fail(x, e);
+        fail_export(x, e);
     else if (over)
         call_end_texts(call);
 }
@@ -94,7 +96,7 @@ bool export_stream_turn(struct node *n)
             idle++;
             continue;
         }
-        step(x);
+        send_next_page(x);
         arena_reset(&n->apply);
         idle = 0;
         any = true;

@@ -1,7 +1,7 @@
-/* export_stream: an export that is more than one page: a file of any size, as of one revision, made
- * and sent page by page.
+/* export_stream: an export of more than one page. The file may have any size, reflects one
+ * revision, and is encoded and sent page by page.
  *
- * Like a range stream it is a key to go on from, nothing more. */
+ * Like a range stream, it keeps only the key to continue from. */
 #pragma once
 #include <stdbool.h>
 
@@ -11,11 +11,11 @@ struct reply;
 
 enum {
     EXPORT_STREAMS_MAX = 64,
-    EXPORT_QUEUE_BYTES = 512 << 10, /* made and not gone out: no more is made */
-    EXPORT_US = 500,                /* of each turn of the loop, for all of them */
+    EXPORT_QUEUE_BYTES = 512 << 10, /* encoding pauses at this many unsent bytes */
+    EXPORT_US = 500,                /* time budget per loop iteration for all exports */
 };
 
-/* reply: its first page. False: that is all, or it is no export. */
+/* `reply` holds the first page. Returns false if the call is not an export or fits in that page. */
 bool export_stream_begin(struct call *call, const struct reply *reply);
-/* Makes what there is room for; true when there is more to do at once. */
+/* Encodes pages for the streams with free queue space. Returns true if more work is ready. */
 bool export_stream_turn(struct node *n);

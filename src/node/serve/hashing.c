@@ -1,3 +1,4 @@
+/* Queues Hash and HashKV requests and computes them one at a time, in steps. */
 #include "node/serve/hashing.h"
 #include "node/serve/serve_int.h"
 
@@ -6,10 +7,10 @@ struct hashing {
     struct call *call;
     enum request_type type;
     int64_t revision;
-    struct machine_hashing *by; /* NULL: its turn has not come */
+    struct machine_hashing *by; /* NULL while the request is queued */
 };
 
-static void drop(struct hashing *h)
+static void free_hashing(struct hashing *h)
 {
     struct node *n = h->call->node;
     struct reply unused;
@@ -25,14 +26,15 @@ static void drop(struct hashing *h)
     mem_free(&n->alloc, h, sizeof(*h));
 }
 
-static void gone(struct call *call)
+static void on_call_ended(struct call *call)
 {
-    drop((struct hashing *)call->work);
+    free_hashing((struct hashing *)call->work);
 }
 
-static const struct work_ops hashing_work = { .gone = gone };
+static const struct work_ops hashing_work = { .gone = on_call_ended };
 
-/* Compaction that waits has its turn now, unless it has to wait for a checkpoint anyway. */
+/* True if a pending compaction should run first. It cannot run while a checkpoint pins the
+ * store. */
 static bool compaction_first(const struct node *n)
 {
     struct kv_stats stats;
@@ -40,7 +42,8 @@ static bool compaction_first(const struct node *n)
     return stats.pending > 0 && !stats.pinned;
 }
 
-/* A piece of the first; true when it is done or refused: then reply is its answer. */
+/* Runs one step of the first request. Returns true, with `reply` filled in, if it finished or
+ * failed. */
 static bool advance(struct node *n, struct hashing *h, struct reply *reply)
 {
     if (!h->by) {
@@ -78,7 +81,7 @@ void hashing_begin(struct call *call, const struct request *r)
         parts_again(n);
         return;
     }
-    drop(h);
+    free_hashing(h);
     call_answer(call, &reply);
 }
 
@@ -87,14 +90,14 @@ bool hashing_turn(struct node *n)
     struct reply reply;
     if (!n->state.serve->hashings.n ||
         (!n->state.serve->hashings.items[0]->by && compaction_first(n)))
-        return false; /* compaction sees to another turn */
+        return false; /* the compaction schedules another iteration */
     struct hashing *h = n->state.serve->hashings.items[0];
     loop_spend(n->loop, HASHING_US);
     while (!advance(n, h, &reply))
         if (!loop_left(n->loop))
             return true;
     struct call *call = h->call;
-    drop(h);
+    free_hashing(h);
     call_answer(call, &reply);
     arena_reset(&n->apply);
     return n->state.serve->hashings.n > 0;
@@ -104,7 +107,7 @@ void hashing_stop_all(struct node *n)
 {
     while (n->state.serve->hashings.n) {
         struct call *call = n->state.serve->hashings.items[0]->call;
-        drop(n->state.serve->hashings.items[0]);
+        free_hashing(n->state.serve->hashings.items[0]);
         call_fail(call, ERR_LEADER_FAILED);
     }
 }

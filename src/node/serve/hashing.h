@@ -1,9 +1,9 @@
-/* hashing: HashKV and Hash, which look at everything there is, a piece in each turn.
+/* hashing: HashKV and Hash, which scan the whole store, one step per event loop iteration.
  *
- * One after the other, each of the state as it is when its turn comes; writes go on meanwhile,
- * compaction of memory waits for the one at work, and goes first before the next begins. One that
- * is at work when a checkpoint is installed in place of the state ends with ERR_LEADER_FAILED: the
- * caller may ask again. */
+ * Requests run one at a time, each on the state at the moment it starts, and writes continue
+ * meanwhile. Freeing compacted memory waits for the running request and goes before the next one.
+ * If a checkpoint replaces the state, requests fail with ERR_LEADER_FAILED and the caller may
+ * retry. */
 #pragma once
 #include <stdbool.h>
 
@@ -12,13 +12,14 @@ struct call;
 struct request;
 
 enum {
-    HASHINGS_MAX = 64,   /* at work and waiting; one more is refused with ERR_TOO_MANY_REQUESTS */
-    HASHING_STEP = 1024, /* keys and versions between two looks at the clock */
-    HASHING_US = 2000,   /* of each turn of the loop */
+    HASHINGS_MAX = 64,   /* running and queued; more get ERR_TOO_MANY_REQUESTS */
+    HASHING_STEP = 1024, /* keys and versions hashed between two clock checks */
+    HASHING_US = 2000,   /* time budget per loop iteration */
 };
 
-/* Answers the call, at once when nothing is before it and there is little to hash. */
+/* Starts or queues the request. It is answered immediately if the queue is empty and the store is
+ * small. */
 void hashing_begin(struct call *call, const struct request *r);
-/* Hashes on; true when there is more to do at once. */
+/* Continues hashing. Returns true if more work is ready. */
 bool hashing_turn(struct node *n);
 void hashing_stop_all(struct node *n);

@@ -1,6 +1,5 @@
-/* The pages that tell whether this node is well, as etcd has them (its etcdhttp/health.go):
- * /health, and /livez and /readyz with their checks, each of which is a page too. The check of
- * linearizable reads is such a read: it waits for the leader's word as any reader does. */
+/* etcd's health endpoints (etcdhttp/health.go): /health, and /livez and /readyz with a subpath for
+ * each check. The linearizable_read check waits for a read index like any other read. */
 #include "base/check.h"
 #include "node/serve/serve_int.h"
 #include "wire/json/json.h"
@@ -12,11 +11,11 @@ static const char *const names[CHECKS] = { "data_corruption", "serializable_read
 
 static const struct page {
     const char *path;
-    unsigned checks; /* a bit for each */
+    unsigned checks; /* one bit per check */
 } pages[] = {
     { "/livez", 1 << SERIALIZABLE_READ },
     { "/readyz", (1 << CHECKS) - 1 },
-    { "/health", 1 << LINEARIZABLE_READ }, /* it goes through them in its own words */
+    { "/health", 1 << LINEARIZABLE_READ }, /* has its own checks and response format */
 };
 enum { LIVEZ, READYZ, HEALTH };
 
@@ -27,9 +26,9 @@ struct probe {
     bool verbose, no_nospace, no_corrupt;
 };
 
-/* ---- what is asked ---- */
+/* ---- parsing the request ---- */
 
-static enum err take_pair(void *context, struct span name, struct span value)
+static enum err parse_query_param(void *context, struct span name, struct span value)
 {
     struct probe *p = context;
     if (span_is(name, "verbose"))
@@ -46,8 +45,8 @@ static enum err take_pair(void *context, struct span name, struct span value)
     return ERR_OK;
 }
 
-/* A page, or one check below it. */
-static bool find(struct span path, struct probe *out)
+/* Matches the path of an endpoint, or of a single check below it. */
+static bool match_path(struct span path, struct probe *out)
 {
     for (size_t i = 0; i < sizeof(pages) / sizeof(pages[0]); i++) {
         struct span own = span_text(pages[i].path);
@@ -65,10 +64,10 @@ static bool find(struct span path, struct probe *out)
     return false;
 }
 
-/* ---- what is found ---- */
+/* ---- running the checks ---- */
 
-/* ERR_OK, or what is wrong; read: what became of the linearizable read. */
-static enum err check(const struct node *n, const struct probe *p, int which, enum err read)
+/* Returns the result of one check. `read` is the outcome of the linearizable read. */
+static enum err run_check(const struct node *n, const struct probe *p, int which, enum err read)
 {
     const struct member *self = cluster_member(n, n->header.member_id);
     struct request range = { .type = REQUEST_RANGE };
@@ -76,7 +75,8 @@ static enum err check(const struct node *n, const struct probe *p, int which, en
     case DATA_CORRUPTION:
         return alarm_any(&n->machine.alarms, ALARM_CORRUPT) ? ERR_CORRUPT_CLUSTER : ERR_OK;
     case SERIALIZABLE_READ:
-        /* Who loads a checkpoint cannot be read from, but is not to be killed for it. */
+        /* A member that is loading a checkpoint cannot serve reads, but must not be restarted for
+         * that. */
         if (p->page != &pages[LIVEZ] && transfer_loading(n))
             return ERR_UNHEALTHY;
         return request_barred(&n->machine.alarms, &range);
@@ -89,7 +89,7 @@ static enum err check(const struct node *n, const struct probe *p, int which, en
     }
 }
 
-static void tell(struct call *call, bool well, const char *type, struct buf *b)
+static void send_response(struct call *call, bool well, const char *type, struct buf *b)
 {
     struct http_answer a = { .status = well ? 200 : 503,
                              .body = arena_copy(&call->arena, buf_all(b)) };
@@ -100,7 +100,7 @@ static void tell(struct call *call, bool well, const char *type, struct buf *b)
     call_answer_http(call, &a);
 }
 
-static void tell_checks(struct call *call, const struct probe *p, enum err read)
+static void respond_with_checks(struct call *call, const struct probe *p, enum err read)
 {
     bool well = true;
     struct buf b;
@@ -108,7 +108,7 @@ static void tell_checks(struct call *call, const struct probe *p, enum err read)
     for (int i = 0; i < CHECKS; i++) {
         if (!(p->checks & 1u << i))
             continue;
-        enum err e = check(call->node, p, i, read);
+        enum err e = run_check(call->node, p, i, read);
         well = well && e == ERR_OK;
         if (e == ERR_OK)
             buf_format(&b, "[+]%s ok\n", names[i]);
@@ -119,11 +119,12 @@ static void tell_checks(struct call *call, const struct probe *p, enum err read)
         buf_reset(&b);
     if (well)
         buf_text(&b, "ok\n");
-    tell(call, well, "text/plain; charset=utf-8", &b);
+    send_response(call, well, "text/plain; charset=utf-8", &b);
 }
 
-/* etcd's words, where it has them. A disk or memory that is full counts as its alarm does. */
-static const char *complaint(const struct node *n, const struct probe *p, enum err read)
+/* Returns the reason for being unhealthy, in etcd's wording where it exists, or "". A full disk or
+ * store counts as the NOSPACE alarm. */
+static const char *unhealthy_reason(const struct node *n, const struct probe *p, enum err read)
 {
     const struct alarms *alarms = &n->machine.alarms;
     const char *why;
@@ -139,9 +140,9 @@ static const char *complaint(const struct node *n, const struct probe *p, enum e
     return read == ERR_OK ? "" : err_text(read);
 }
 
-static void tell_health(struct call *call, const struct probe *p, enum err read)
+static void respond_with_health(struct call *call, const struct probe *p, enum err read)
 {
-    const char *why = complaint(call->node, p, read);
+    const char *why = unhealthy_reason(call->node, p, read);
     call->node->metrics.health_good += !*why;
     call->node->metrics.health_bad += *why != 0;
     struct buf b;
@@ -152,16 +153,16 @@ static void tell_health(struct call *call, const struct probe *p, enum err read)
     jsonw_put_text(&w, "health", *why ? SPAN("false") : SPAN("true"));
     jsonw_put_string(&w, "reason", why);
     jsonw_object_end(&w);
-    tell(call, !*why, "application/json", &b);
+    send_response(call, !*why, "application/json", &b);
 }
 
 static void read(struct call *call, enum err e)
 {
     const struct probe *p = (const struct probe *)call->work;
     if (p->page == &pages[HEALTH])
-        tell_health(call, p, e);
+        respond_with_health(call, p, e);
     else
-        tell_checks(call, p, e);
+        respond_with_checks(call, p, e);
 }
 
 static const struct work_ops probe_work = { .read = read };
@@ -170,13 +171,13 @@ bool health_page(struct call *call, const struct http_request *r)
 {
     struct node *n = call->node;
     struct probe probe, *p;
-    if (!find(r->path, &probe))
+    if (!match_path(r->path, &probe))
         return false;
     if (!span_is(r->method, "GET") && !span_is(r->method, "HEAD")) {
         call_refuse_http(call, ERR_METHOD_NOT_ALLOWED, "GET, HEAD");
         return true;
     }
-    if (http_query_each(r->query, &call->arena, take_pair, &probe) != ERR_OK) {
+    if (http_query_each(r->query, &call->arena, parse_query_param, &probe) != ERR_OK) {
         call_refuse_http(call, ERR_BAD_REQUEST, "a percent escape in the query is not valid");
         return true;
     }

@@ -1,12 +1,13 @@
-/* Where clients come in: addresses, what each answers, certificates. */
+/* Client listeners: their addresses, the protocols that each serves, and their TLS
+ * configuration. */
 #include <stdio.h>
 #include "base/check.h"
 #include "node/host/certificate.h"
 #include "node/serve/serve_int.h"
 
-enum { REFUSALS_TOLD = 10 };
+enum { REFUSALS_LOGGED_MAX = 10 };
 
-static bool refuse(const char *message, const char *why)
+static bool log_failure(const char *message, const char *why)
 {
     slog(SLOG_ERROR, message, "error=%s", slog_quote(why));
     return false;
@@ -14,8 +15,8 @@ static bool refuse(const char *message, const char *why)
 
 /* ---- certificates ---- */
 
-/* What of a client's certificate its user is. */
-static bool read_name(const char *text, enum tls_name *out)
+/* Parses --client-cert-user, which selects the certificate field that names the user. */
+static bool parse_user_field(const char *text, enum tls_name *out)
 {
     static const char *const names[TLS_NAMES] = { "cn", "uri", "dns", "email" };
     enum tls_name i = TLS_NAME_CN;
@@ -30,22 +31,23 @@ bool listen_open_tls(struct node *n)
     char why[TLS_WHY_MAX];
     enum tls_name named_by;
     struct params *p = &n->params;
-    if (!read_name(p->client_cert_user, &named_by))
-        return refuse("client-cert-user", "it is cn, uri, dns or email");
+    if (!parse_user_field(p->client_cert_user, &named_by))
+        return log_failure("client-cert-user", "it is cn, uri, dns or email");
     if (p->auto_tls && !p->cert_file[0] && !p->key_file[0] &&
         !certificate_make(p, "client", p->listen, p->cert_file, p->key_file))
         return false;
     if (!p->cert_file[0] != !p->key_file[0])
-        return refuse("TLS", "cert-file and key-file go together: give both or neither");
+        return log_failure("TLS", "cert-file and key-file go together: give both or neither");
     bool asks = p->trusted_ca_file[0] || p->client_cert_auth;
     if (!p->cert_file[0])
-        return asks ? refuse("TLS", "trusted-ca-file and client-cert-auth need cert-file and "
-                                    "key-file")
+        return asks ? log_failure("TLS", "trusted-ca-file and client-cert-auth need cert-file and "
+                                         "key-file")
                     : true;
     if (!asks && (p->client_crl_file[0] || p->client_cert_allowed_cn[0] ||
                   p->client_cert_allowed_hostname[0] || named_by != TLS_NAME_CN))
-        return refuse("TLS", "client-crl-file, client-cert-allowed-... and client-cert-user need "
-                             "trusted-ca-file: clients are not asked for certificates");
+        return log_failure("TLS",
+                           "client-crl-file, client-cert-allowed-... and client-cert-user need "
+                           "trusted-ca-file: clients are not asked for certificates");
     struct tls_options o = { .cert_file = p->cert_file,
                              .key_file = p->key_file,
                              .ca_file = p->trusted_ca_file,
@@ -57,13 +59,14 @@ bool listen_open_tls(struct node *n)
                              .version_max = p->tls_max_version,
                              .ask = p->client_cert_auth,
                              .named_by = named_by };
-    return tls_context_open(&o, &n->state.serve->tls, why) == ERR_OK ? true : refuse("TLS", why);
+    return tls_context_open(&o, &n->state.serve->tls, why) == ERR_OK ? true
+                                                                     : log_failure("TLS", why);
 }
 
 void listen_refused(struct node *n, int fd, const char *why)
 {
     char from[TCP_ADDRESS_MAX];
-    if (n->state.serve->refusals_told++ >= REFUSALS_TOLD) {
+    if (n->state.serve->refusals_told++ >= REFUSALS_LOGGED_MAX) {
         n->state.serve->refusals_untold++;
         return;
     }
@@ -72,7 +75,7 @@ void listen_refused(struct node *n, int fd, const char *why)
          slog_quote(from), slog_quote(why));
 }
 
-static void tell_untold(struct node *n)
+static void log_suppressed_refusals(struct node *n)
 {
     if (n->state.serve->refusals_untold)
         slog(SLOG_WARN, "refused further clients: their TLS handshakes failed", "count=%lld",
@@ -82,14 +85,15 @@ static void tell_untold(struct node *n)
 
 void listen_sweep(struct node *n)
 {
-    tell_untold(n);
+    log_suppressed_refusals(n);
     certificate_refresh(n, n->state.serve->tls, "clients");
     peers_sweep(n);
 }
 
 /* ---- addresses ---- */
 
-static void tell_url(struct node *n, const struct tcp_address *a, const struct listener *l)
+static void advertise_default_url(struct node *n, const struct tcp_address *a,
+                                  const struct listener *l)
 {
     bool v6 = strchr(a->host, ':') != NULL;
     if (replica_client_url(n)[0] || !(l->serves & SERVES_GRPC))
@@ -103,9 +107,9 @@ static void tell_url(struct node *n, const struct tcp_address *a, const struct l
     replica_tell_client_url(n, url);
 }
 
-/* What others reach asks them who they are: by certificate or, with auth enabled, by user. *asks:
- * by user alone, so that auth must stay enabled. */
-static bool safe(const struct node *n, const char *text, bool tls, bool *asks)
+/* A non-loopback listener must authenticate clients, by certificate or through enabled auth. Sets
+ * *asks if it relies on auth alone, which must then stay enabled. */
+static bool check_public_listener(const struct node *n, const char *text, bool tls, bool *asks)
 {
     const struct params *p = &n->params;
     bool certificates = p->trusted_ca_file[0] || p->client_cert_auth;
@@ -113,17 +117,18 @@ static bool safe(const struct node *n, const char *text, bool tls, bool *asks)
     if (tls && (certificates || replica_auth_asked(n)))
         return true;
     if (!p->allow_insecure_listen)
-        return refuse("listen: not a loopback address, and nobody is asked who it is; give "
-                      "cert-file and key-file, and trusted-ca-file or, first, "
-                      "`confman auth enable` on a loopback address; or allow-insecure-listen",
-                      text);
+        return log_failure("listen: not a loopback address, and nobody is asked who it is; give "
+                           "cert-file and key-file, and trusted-ca-file or, first, "
+                           "`confman auth enable` on a loopback address; or allow-insecure-listen",
+                           text);
     slog(SLOG_WARN, "serving client traffic insecurely; this is strongly discouraged!",
          "address=%s", slog_quote(text));
     return true;
 }
 
-/* etcd has http:// and https:// on one port: the second joins the first. */
-static struct listener *join_one(struct node *n, const struct listener *l)
+/* As in etcd, http:// and https:// can share a port. Returns the existing listener to share, or
+ * NULL. */
+static struct listener *share_existing_listener(struct node *n, const struct listener *l)
 {
     const struct tcp_address *a = &l->address;
     for (size_t i = 0; i < n->state.serve->listeners.n && strcmp(a->port, "0") != 0; i++) {
@@ -143,7 +148,7 @@ static struct listener *listen_on(struct node *n, const struct listener *l)
     int fd;
     char why[TCP_WHY_MAX];
     if (tcp_listen(&l->address, &fd, why) != ERR_OK) {
-        refuse("cannot listen", why);
+        log_failure("cannot listen", why);
         return NULL;
     }
     struct listener *kept = mem_zero(&n->alloc, sizeof(*kept));
@@ -151,7 +156,7 @@ static struct listener *listen_on(struct node *n, const struct listener *l)
     kept->fd = fd;
     VEC_PUSH(&n->state.serve->listeners, &n->alloc, kept);
     loop_watch(n->loop, fd, LOOP_READ, conn_accept, kept);
-    tell_url(n, &l->address, kept);
+    advertise_default_url(n, &l->address, kept);
     return kept;
 }
 
@@ -164,7 +169,7 @@ static const char *name_of(const struct listener *l)
                                                        : "grpc+http";
 }
 
-static bool open_one(struct node *n, const char *text, unsigned serves, const struct part *own)
+static bool open_listener(struct node *n, const char *text, unsigned serves, const struct part *own)
 {
     struct listener l = { .node = n,
                           .tls = certificate_wanted(text, n->state.serve->tls != NULL),
@@ -172,17 +177,17 @@ static bool open_one(struct node *n, const char *text, unsigned serves, const st
                           .own = own };
     const struct tcp_address *a = &l.address;
     if (tcp_parse(text, &l.address, NULL) != ERR_OK)
-        return refuse("listen: not host:port", text);
+        return log_failure("listen: not host:port", text);
     l.local = !a->port[0];
     if (l.tls && !n->state.serve->tls)
-        return refuse("listen: https needs cert-file and key-file, or auto-tls", text);
+        return log_failure("listen: https needs cert-file and key-file, or auto-tls", text);
     bool near = tcp_is_loopback(a);
     if (!near && !n->state.serve->access.hosts[0])
-        n->state.serve->access.hosts = "*"; /* it has names that we cannot know */
-    if (!near && !safe(n, text, l.tls, &l.asks))
+        n->state.serve->access.hosts = "*"; /* the server's public host names are unknown */
+    if (!near && !check_public_listener(n, text, l.tls, &l.asks))
         return false;
     n->state.serve->auth_needed = n->state.serve->auth_needed || l.asks;
-    struct listener *kept = join_one(n, &l);
+    struct listener *kept = share_existing_listener(n, &l);
     if (!kept)
         kept = listen_on(n, &l);
     if (!kept)
@@ -199,7 +204,7 @@ static bool open_list(struct node *n, const char *addresses, unsigned serves,
     char list[PARAM_TEXT_MAX], *rest = list;
     snprintf(list, sizeof(list), "%s", addresses);
     for (char *one; addresses[0] && (one = strsep(&rest, ",")) != NULL;)
-        if (!open_one(n, one, serves, own))
+        if (!open_listener(n, one, serves, own))
             return false;
     return true;
 }
@@ -209,7 +214,7 @@ bool listen_open(struct node *n)
     const struct params *p = &n->params;
     unsigned all = SERVES_GRPC | SERVES_HTTP | SERVES_SMALL;
     if (strlen(p->advertise_client) > PEER_URL_MAX)
-        return refuse("advertise-client: too long", p->advertise_client);
+        return log_failure("advertise-client: too long", p->advertise_client);
     replica_tell_client_url(n, p->advertise_client);
     if (!open_list(n, p->listen, p->listen_http[0] ? SERVES_GRPC : all, NULL) ||
         !open_list(n, p->listen_http, SERVES_HTTP | SERVES_SMALL, NULL) ||

@@ -1,23 +1,25 @@
+/* Executes large ranges and read-only transactions in steps, and sends their responses in
+ * pieces. */
 #include "node/serve/long_range.h"
 #include "node/serve/serve_int.h"
 #include "base/check.h"
 
-/* One range of it. */
+/* One range of the request. */
 struct range_part {
     struct kv_ranging *work;
-    size_t measured, size;  /* pairs, and their bytes in the answer */
-    struct span head, tail; /* what stands around them there */
-    size_t made;            /* pairs that are in it */
+    size_t measured, size;  /* pairs measured so far, and their encoded size */
+    struct span head, tail; /* encoded bytes before and after the pairs */
+    size_t made;            /* pairs encoded so far */
 };
 
 struct long_range {
     struct work work;
     struct call *call;
-    struct range_part *parts; /* NULL: it has not begun */
+    struct range_part *parts; /* NULL before the read starts */
     size_t n_parts, at;
     bool txn, succeeded;
-    bool found; /* everything, and in order */
-    bool told;  /* the answer has begun */
+    bool found; /* the scan and sort are complete */
+    bool told;  /* the response has started */
     int64_t revision, since_ms;
 };
 
@@ -33,7 +35,7 @@ static void close_parts(struct long_range *x)
     x->n_parts = 0;
 }
 
-static void gone(struct call *call)
+static void on_call_ended(struct call *call)
 {
     struct long_range *x = (struct long_range *)call->work;
     struct node *n = call->node;
@@ -47,7 +49,7 @@ static void gone(struct call *call)
     mem_free(&n->alloc, x, sizeof(*x));
 }
 
-static const struct work_ops long_range_work = { .gone = gone };
+static const struct work_ops long_range_work = { .gone = on_call_ended };
 
 bool long_range_told(const struct call *call)
 {
@@ -55,14 +57,15 @@ bool long_range_told(const struct call *call)
     return call->work->ops == &long_range_work && x->told;
 }
 
-/* ---- which ---- */
+/* ---- choosing the requests to read in steps ---- */
 
 static bool is_large(const struct node *n, size_t keys)
 {
     return keys > READING_KEYS || (keys > READING_KEYS / 10 && !loop_left(n->loop));
 }
 
-/* The branch that is taken, when there is nothing in it but ranges; else NULL. */
+/* Returns the ops of the branch that the transaction takes, or NULL unless all of them are
+ * ranges. */
 static const struct kv_op *ranges_of(const struct node *n, const struct kv_txn *t, bool *succeeded,
                                      size_t *count)
 {
@@ -102,9 +105,9 @@ bool long_range_takes_answer(const struct call *call, const struct reply *reply)
            admit_size(reply) > READING_BYTES;
 }
 
-/* ---- looking ---- */
+/* ---- scanning ---- */
 
-/* None are opened when the transaction takes another branch by now, in which there is more. */
+/* Opens nothing if the transaction now takes another branch that has ops other than ranges. */
 static enum err open_parts(struct long_range *x, const struct request *r)
 {
     struct node *n = x->call->node;
@@ -133,7 +136,8 @@ static enum err open_parts(struct long_range *x, const struct request *r)
     return e;
 }
 
-/* Memory that a compaction waits to free goes first, unless something else keeps it anyway. */
+/* True if a new read must let a compaction free memory first. It need not wait if something else
+ * pins the store anyway. */
 static bool has_to_wait(const struct node *n)
 {
     struct kv_stats stats;
@@ -148,11 +152,11 @@ static bool has_to_wait(const struct node *n)
     return stats.pending > 0 && (!stats.pinned || n->state.serve->readings_open);
 }
 
-/* So much of what was found, and not yet looked at; true: there is more of it. */
+/* Measures the next batch of results. Returns true if more remain. */
 static bool measure(struct long_range *x, struct range_part *p, enum err *e)
 {
     const struct kv_range_result *r = kv_ranging_result(p->work);
-    if (p->measured > r->n) /* a limit has cut off the rest */
+    if (p->measured > r->n) /* a limit truncated the result */
         p->measured = p->size = 0;
     size_t left = r->n - p->measured;
     size_t n = left < READING_STEP_KEYS ? left : READING_STEP_KEYS;
@@ -162,8 +166,8 @@ static bool measure(struct long_range *x, struct range_part *p, enum err *e)
     return n < left;
 }
 
-/* True: there is more to look for. */
-static bool look_on(struct long_range *x, enum err *e)
+/* Runs one scan step. Returns true if the scan is not finished. */
+static bool scan_step(struct long_range *x, enum err *e)
 {
     struct range_part *p = &x->parts[x->at];
     bool more = kv_ranging_step(p->work, READING_STEP_KEYS);
@@ -172,7 +176,7 @@ static bool look_on(struct long_range *x, enum err *e)
     return x->at < x->n_parts;
 }
 
-/* ---- answering ---- */
+/* ---- responding ---- */
 
 static size_t size_of(const struct long_range *x)
 {
@@ -182,7 +186,7 @@ static size_t size_of(const struct long_range *x)
     return size;
 }
 
-/* The answer is small after all, or of a kind that is not made in parts. */
+/* Sends the response in one piece, because it turned out small or its format cannot be split. */
 static void answer_whole(struct long_range *x)
 {
     struct node *n = x->call->node;
@@ -201,14 +205,14 @@ static void answer_whole(struct long_range *x)
     call_answer(x->call, &reply);
 }
 
-static struct span kept(struct long_range *x, struct buf *b)
+static struct span move_to_arena(struct long_range *x, struct buf *b)
 {
     struct span out = arena_copy(&x->call->arena, buf_all(b));
     buf_reset(b);
     return out;
 }
 
-/* A message tells its length first. */
+/* Computes the total size first, because a gRPC message starts with its length. */
 static void begin_message(struct long_range *x)
 {
     struct call *call = x->call;
@@ -225,9 +229,9 @@ static void begin_message(struct long_range *x)
             etcd_txn_range_head(x->revision, r, p->size, &b);
         else
             etcd_range_head(&n->header, x->revision, &b);
-        p->head = kept(x, &b);
+        p->head = move_to_arena(x, &b);
         etcd_range_tail(r, &b);
-        p->tail = kept(x, &b);
+        p->tail = move_to_arena(x, &b);
         size += p->head.len + p->size + p->tail.len;
     }
     x->told = true;
@@ -275,8 +279,8 @@ static void put_pairs(struct long_range *x, struct range_part *p, const struct k
     buf_close(&b);
 }
 
-/* The next piece; the last one ends the call. */
-static void tell(struct long_range *x)
+/* Sends the next piece of the response. The last piece ends the call. */
+static void send_next_piece(struct long_range *x)
 {
     struct range_part *p = &x->parts[x->at];
     const struct kv_range_result *r = kv_ranging_result(p->work);
@@ -291,7 +295,7 @@ static void tell(struct long_range *x)
         call_end(x->call, ERR_OK);
 }
 
-static bool has_room(const struct long_range *x)
+static bool may_encode_more(const struct long_range *x)
 {
     return call_queued(x->call) < READING_QUEUE_BYTES ||
            loop_now_ms(x->call->node->loop) - x->since_ms > READING_PIN_MS;
@@ -299,7 +303,7 @@ static bool has_room(const struct long_range *x)
 
 /* ---- steps ---- */
 
-static void open(struct long_range *x)
+static void start_read(struct long_range *x)
 {
     struct call *call = x->call;
     struct node *n = call->node;
@@ -333,20 +337,20 @@ static void found(struct long_range *x)
         call_fail(call, e);
 }
 
-/* False: it waits, for its turn to begin or for room. It may be gone afterwards. */
+/* Returns false if the read is waiting to start or for queue space. May free x. */
 static bool step(struct long_range *x)
 {
     struct node *n = x->call->node;
     enum err e;
-    if (x->parts ? x->found && !has_room(x) : has_to_wait(n))
+    if (x->parts ? x->found && !may_encode_more(x) : has_to_wait(n))
         return false;
     n->metrics.reading_steps++;
     if (!x->parts) {
-        open(x);
+        start_read(x);
     } else if (x->found) {
-        tell(x);
+        send_next_piece(x);
     } else {
-        bool more = look_on(x, &e);
+        bool more = scan_step(x, &e);
         if (e != ERR_OK)
             call_fail(x->call, e);
         else if (!more)

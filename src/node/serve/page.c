@@ -1,4 +1,4 @@
-/* The web page. */
+/* Serves the embedded files of the web UI. */
 #include "node/serve/page.h"
 #include "node/serve/serve_int.h"
 #include "base/check.h"
@@ -11,20 +11,20 @@ struct page_file {
 #include "node/serve/page_files.h"
 
 #define ROOT "/ui/"
-/* Scripts, styles and requests of this server alone, nothing inline, in no frame of others; and no
- * text becomes markup by accident (Trusted Types). */
+/* Allows scripts, styles and requests from this server only, with nothing inline and no framing.
+ * Trusted Types prevent text from becoming markup by accident. */
 #define POLICY                                                                                     \
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; "                    \
     "connect-src 'self'; base-uri 'none'; form-action 'none'; "                                    \
     "frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
 
-static void add(struct http_answer *out, const char *name, const char *value)
+static void add_header(struct http_answer *out, const char *name, const char *value)
 {
     CHECK(out->header_count < sizeof(out->headers) / sizeof(out->headers[0]));
     out->headers[out->header_count++] = (struct http_header){ span_text(name), span_text(value) };
 }
 
-static const struct page_file *find(struct span name)
+static const struct page_file *find_file(struct span name)
 {
     for (size_t i = 0; i < sizeof(files) / sizeof(files[0]); i++)
         if (span_is(name, files[i].name))
@@ -32,10 +32,10 @@ static const struct page_file *find(struct span name)
     return NULL;
 }
 
-/* The index names all others below the version of them all, where they never change. So a browser
- * asks for the index alone again, and a page of one version never runs with a script of another. */
-static void give(const struct page_file *f, bool fixed, const struct http_request *r,
-                 struct http_answer *out)
+/* The index refers to all other files under a versioned path, where they are immutable. A browser
+ * thus revalidates only the index, and never mixes files of two versions. */
+static void serve_file(const struct page_file *f, bool fixed, const struct http_request *r,
+                       struct http_answer *out)
 {
     struct span have;
     bool same = http_header_find(r, "if-none-match", &have) && span_is(have, f->tag);
@@ -43,17 +43,17 @@ static void give(const struct page_file *f, bool fixed, const struct http_reques
     *out = (struct http_answer){ .status = same ? 304 : 200 };
     if (!same)
         out->body = gzip ? span_of(f->gzip, f->gzip_len) : span_of(f->plain, f->plain_len);
-    add(out, "etag", f->tag);
-    add(out, "cache-control", fixed ? "public, max-age=31536000, immutable" : "no-cache");
-    add(out, "vary", "accept-encoding");
-    add(out, "content-security-policy", POLICY);
+    add_header(out, "etag", f->tag);
+    add_header(out, "cache-control", fixed ? "public, max-age=31536000, immutable" : "no-cache");
+    add_header(out, "vary", "accept-encoding");
+    add_header(out, "content-security-policy", POLICY);
     if (same)
         return;
-    add(out, "content-type", f->type);
-    add(out, "referrer-policy", "no-referrer");
-    add(out, "cross-origin-opener-policy", "same-origin");
+    add_header(out, "content-type", f->type);
+    add_header(out, "referrer-policy", "no-referrer");
+    add_header(out, "cross-origin-opener-policy", "same-origin");
     if (gzip)
-        add(out, "content-encoding", "gzip");
+        add_header(out, "content-encoding", "gzip");
 }
 
 bool page_answer(struct node *n, const struct http_request *r, struct arena *arena,
@@ -71,15 +71,15 @@ bool page_answer(struct node *n, const struct http_request *r, struct arena *are
     bool fixed = span_starts(name, SPAN(PAGE_VERSION "/"));
     if (fixed)
         name = span_from(name, sizeof(PAGE_VERSION));
-    const struct page_file *f = find(name.len || fixed ? name : SPAN("index.html"));
+    const struct page_file *f = find_file(name.len || fixed ? name : SPAN("index.html"));
     if (bare) {
         *out = (struct http_answer){ .status = 308 };
-        add(out, "location", ROOT);
+        add_header(out, "location", ROOT);
     } else if (!f) {
         http_problem(ERR_NOT_FOUND, "the page has no such file", arena, out);
     } else {
         n->metrics.page_files++;
-        give(f, fixed, r, out);
+        serve_file(f, fixed, r, out);
     }
     return true;
 }

@@ -1,3 +1,4 @@
+/* Implements KV.RangeStream: sends a range page by page, as fast as the client reads. */
 #include "node/serve/range_stream.h"
 #include "node/serve/serve_int.h"
 #include "base/check.h"
@@ -5,15 +6,15 @@
 struct range_stream {
     struct work work;
     struct call *call;
-    struct buf key, range_end; /* what is left of it */
-    int64_t revision, newest;  /* as of which it reads; the newest at its begin, for the header */
-    int64_t sent, limit;       /* limit: INT64_MAX when there is none */
-    int64_t counted;           /* of what is left, in pieces that are not sent */
-    int64_t total;             /* -1: not known yet */
+    struct buf key, range_end; /* the range that remains to be read */
+    int64_t revision, newest; /* revision being read; store revision at the start, for the header */
+    int64_t sent, limit;      /* limit is INT64_MAX if there is none */
+    int64_t counted;          /* keys beyond the limit, counted but not sent */
+    int64_t total;            /* -1 while unknown */
     bool keys_only;
 };
 
-static void gone(struct call *call)
+static void on_call_ended(struct call *call)
 {
     struct range_stream *s = (struct range_stream *)call->work;
     struct node *n = call->node;
@@ -26,7 +27,7 @@ static void gone(struct call *call)
     mem_free(&n->alloc, s, sizeof(*s));
 }
 
-static const struct work_ops range_stream_work = { .gone = gone };
+static const struct work_ops range_stream_work = { .gone = on_call_ended };
 
 static void send_piece(struct range_stream *s, struct kv_page *page, bool last)
 {
@@ -53,8 +54,8 @@ static void send_piece(struct range_stream *s, struct kv_page *page, bool last)
         call_end(s->call, ERR_OK); /* closes the stream */
 }
 
-/* Leaves in the page what fits one piece, at least one pair. */
-static void cut(const struct range_stream *s, struct kv_page *page)
+/* Truncates the page to what fits in one message, but keeps at least one pair. */
+static void truncate_page(const struct range_stream *s, struct kv_page *page)
 {
     size_t bytes = 0, i = 0;
     for (; i < page->n; i++) {
@@ -70,8 +71,8 @@ static void cut(const struct range_stream *s, struct kv_page *page)
     page->over = false;
 }
 
-/* One piece: of pairs, or, when as many are sent as were asked for, of counting the others. */
-static void step(struct range_stream *s)
+/* Sends one page of pairs or, once the limit is reached, counts one page of the remaining keys. */
+static void process_next_page(struct range_stream *s)
 {
     struct node *n = s->call->node;
     int64_t left = s->limit - s->sent;
@@ -90,7 +91,7 @@ static void step(struct range_stream *s)
         s->counted += (int64_t)page.n;
         page.n = 0;
     } else {
-        cut(s, &page);
+        truncate_page(s, &page);
     }
     s->sent += (int64_t)page.n;
     bool last = page.over || (s->sent == s->limit && s->total >= 0);
@@ -100,12 +101,12 @@ static void step(struct range_stream *s)
         send_piece(s, &page, last);
 }
 
-/* In another order than that of keys nothing can be told before all is read. */
+/* A range that is not sorted by key must be read completely before anything is sent. */
 static void send_sorted(struct range_stream *s, const struct request *r)
 {
     struct node *n = s->call->node;
     struct reply reply;
-    struct kv_range now = r->range; /* of the past it is not known */
+    struct kv_range now = r->range; /* the cost is known only for the current revision */
     now.revision = 0;
     if (kv_range_cost(n->machine.kv, &now) > RANGE_STREAM_SORTED) {
         call_end(s->call, ERR_STREAM_SORT);
@@ -121,7 +122,7 @@ static void send_sorted(struct range_stream *s, const struct request *r)
         struct kv_page page = { .items = reply.range.items + s->sent,
                                 .n = reply.range.n - (size_t)s->sent,
                                 .over = true };
-        cut(s, &page);
+        truncate_page(s, &page);
         s->sent += (int64_t)page.n;
         last = page.over;
         send_piece(s, &page, last);
@@ -164,7 +165,7 @@ void range_stream_begin(struct call *call, const struct request *r)
         send_sorted(s, r);
         return;
     }
-    if (r->range.count_only || now) { /* the newest costs next to nothing to count */
+    if (r->range.count_only || now) { /* counting is cheap at the current revision */
         pump_read(n, &count, &n->apply, &reply);
         s->total = reply.err == ERR_OK ? reply.range.count : -1;
         if (reply.err != ERR_OK) {
@@ -173,15 +174,15 @@ void range_stream_begin(struct call *call, const struct request *r)
         }
         if (r->range.count_only) {
             struct kv_page none = { .n = 0 };
-            s->sent = s->total; /* there is no more */
+            s->sent = s->total; /* makes `more` false */
             send_piece(s, &none, true);
             return;
         }
     }
-    step(s);
+    process_next_page(s);
 }
 
-static bool has_room(const struct range_stream *s)
+static bool has_queue_space(const struct range_stream *s)
 {
     return call_queued(s->call) < RANGE_STREAM_QUEUE_BYTES;
 }
@@ -194,14 +195,14 @@ bool range_stream_turn(struct node *n)
     if (count)
         loop_spend(n->loop, RANGE_STREAM_US);
     for (size_t i = 0; i < count && (pieces == 0 || loop_left(n->loop)); i++) {
-        if (!n->state.serve->range_streams.n) /* who ends here leaves the list */
+        if (!n->state.serve->range_streams.n) /* a stream that ends leaves the list */
             break;
         struct range_stream *s =
             n->state.serve->range_streams
                 .items[n->state.serve->range_stream_at++ % n->state.serve->range_streams.n];
-        if (!has_room(s))
+        if (!has_queue_space(s))
             continue;
-        step(s);
+        process_next_page(s);
         arena_reset(&n->apply);
         pieces++;
         more = true;

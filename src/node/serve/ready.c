@@ -1,12 +1,12 @@
-/* When a node begins to serve: what is told then, to those who read the log and to systemd. */
+/* Announces that the node is ready to serve, in the log and to systemd. */
 #include "io/process/process.h"
 #include "node/serve/serve_int.h"
 
-/* Whether all members know where we are called. */
+/* True if this member's name and client URL have been replicated to the cluster. */
 static bool is_published(const struct node *n)
 {
     const struct member *m = cluster_member(n, n->header.member_id);
-    return replica_cluster(n)->foreign || /* then nobody writes it down */
+    return replica_cluster(n)->foreign || /* a newer build's member data blocks publishing */
            (m && span_is(m->info.name, n->params.name) &&
             span_is(m->info.client_url, replica_client_url(n)));
 }

@@ -1,7 +1,8 @@
-/* regional: where a call meets other regions. node/federation fills in the hooks.
+/* regional: hooks through which a call interacts with other regions. node/federation implements
+ * them.
  *
- * head, rest, message and moved are called in every cluster, because a member that is behind cannot
- * tell whether its cluster is a region. The others need a region table or call->regional. */
+ * head, rest, message and moved are called in every cluster, because a lagging member cannot know
+ * whether its cluster is a region. The other hooks need a region table or call->regional. */
 #pragma once
 #include <stdbool.h>
 #include "base/err.h"
@@ -16,46 +17,50 @@ struct request;
 
 enum { REGIONAL_HEADERS_MAX = 3 };
 
-/* The hooks that return a bool return true when they have taken the call over: it is answered,
- * forwarded, or waits. */
+/* A hook that returns a bool returns true if it has taken over the call, by answering, forwarding
+ * or suspending it. */
 struct regional_hooks {
-    /* The metadata of a gRPC call has come. */
+    /* Called when the metadata of a gRPC call arrives. */
     enum err (*head)(struct call *call, const struct http_request *head);
-    /* A REST request or a gRPC message has been parsed. go_on continues it after a wait. */
+    /* Called when a REST request or a gRPC message has been parsed. go_on resumes the call after a
+     * wait. */
     bool (*rest)(struct call *call, void (*go_on)(struct call *call));
     bool (*message)(struct call *call, struct request *r, struct span message);
-    /* A write is about to be proposed. */
+    /* Called before a write is proposed. */
     bool (*propose)(struct call *call, struct request *r);
-    /* The log has refused a write, perhaps because its home moved. */
+    /* Called when applying a write failed, possibly because its home region changed. */
     bool (*moved)(struct call *call, enum err e);
-    /* A login's own write is sent to the home. The call's ticket hears the reply later. */
+    /* Forwards a login's write to the home region. The call's ticket receives the reply later. */
     bool (*delegate)(struct call *call, const struct request *r);
-    /* A batch that deletes so many configs or flags is about to begin. */
+    /* Called before a batch that deletes `count` configs or flags. */
     bool (*deletes)(struct call *call, size_t count);
-    bool (*distrusts)(const struct node *n); /* only root may be let in */
-    /* The headers or trailers that the answer gains; how many. They include its age. */
+    bool (*distrusts)(const struct node *n); /* true if only root may be admitted */
+    /* Writes the extra response headers or trailers, including the age, and returns their
+     * number. */
     size_t (*headers)(struct call *call, struct http_header *out);
 };
 
-/* Whether a watch token that names this region (or none) comes from another one. */
+/* True if a watch token's region is set and is not this region. */
 bool call_is_foreign(const struct call *call, struct span region);
 
-/* ---- calls that come from another region instead of a socket ---- */
+/* ---- calls relayed from another region, without a socket ---- */
 
-/* This method stands for a gRPC call: the body is its message. In the answer the status is gRPC's,
- * and the body is the message, or the text of the error. */
+/* A pseudo HTTP method for a relayed gRPC call, whose message is the body. The response carries the
+ * gRPC status, and its body is the message or the error text. */
 #define RELAY_GRPC "GRPC"
-enum { RELAY_GRPC_OK = 1000 }; /* is added to that status */
+enum { RELAY_GRPC_OK = 1000 }; /* offset added to the gRPC status */
 
 struct relay {
-    /* Called once, also when the node stops. The call is gone afterwards. */
+    /* Called exactly once, even if the node stops. The call is invalid afterwards. */
     void (*answered)(struct relay *r, const struct http_answer *a);
 };
-/* A call by a user whom another region has authenticated. */
+/* Creates a call for a user whom another region has authenticated. */
 struct call *relay_open(struct node *n, struct relay *r, struct span user);
-/* Runs call->http, which must stand in the call's arena; or refuses it, unless that is ERR_OK. */
+/* Runs call->http, which must be allocated in the call's arena. Fails the call instead if `refusal`
+ * is not ERR_OK. */
 void relay_begin(struct call *call, enum err refusal);
 
-/* For the hooks: continues a gRPC message that has waited; ends a gRPC call. */
+/* For use by the hooks: call_decode resumes a suspended gRPC message, and call_finish ends a gRPC
+ * call. */
 void call_decode(struct call *call, struct span message);
 void call_finish(struct call *call, int code, const char *text);

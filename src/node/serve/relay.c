@@ -1,5 +1,5 @@
-/* Calls that another region has forwarded. Each has a connection of its own without a socket, so
- * the doors answer it like any other call. */
+/* Calls that another region has forwarded. Each gets its own connection without a socket, so the
+ * API handlers treat it like any other call. */
 #include "node/serve/serve_int.h"
 
 struct call *relay_open(struct node *n, struct relay *r, struct span user)

@@ -1,4 +1,4 @@
-/* The parts of a node that clients speak to: connections, and calls on them. */
+/* Defines the two client-facing subsystems: connections, and the calls on them. */
 #include "node/serve/serve_int.h"
 #include <stdio.h>
 #include <unistd.h>
@@ -36,7 +36,7 @@ static bool calls_step(struct node *n)
     return hashing_turn(n) || more;
 }
 
-static bool calls_turn(struct node *n)
+static bool calls_run(struct node *n)
 {
     call_health_settle(n);
     bool more = long_range_turn(n);
@@ -50,7 +50,7 @@ static void calls_dropped(struct node *n)
     call_abort_all(n);
 }
 
-static void calls_sweep(struct node *n)
+static void calls_tick(struct node *n)
 {
     if (cluster_leaderless(n))
         call_no_leader(n);
@@ -68,19 +68,19 @@ const struct part calls_part = { .name = "calls",
                                  .runs_while_loading = true,
                                  .judge = call_reauthorize_waiting,
                                  .step = calls_step,
-                                 .turn = calls_turn,
-                                 .sweep = calls_sweep,
+                                 .turn = calls_run,
+                                 .sweep = calls_tick,
                                  .stop = call_stop_all,
                                  .measure = calls_measure,
                                  .readers = &downloads };
 
-static int64_t answer_bound(const struct params *p)
+static int64_t response_memory_limit(const struct params *p)
 {
     return p->answer_bytes_max ? p->answer_bytes_max
                                : sysconf(_SC_PHYS_PAGES) / 4 * sysconf(_SC_PAGESIZE);
 }
 
-static int64_t queue_bound(const struct params *p)
+static int64_t queue_memory_limit(const struct params *p)
 {
     return p->queue_bytes_max ? p->queue_bytes_max
                               : sysconf(_SC_PHYS_PAGES) / 8 * sysconf(_SC_PAGESIZE);
@@ -90,7 +90,7 @@ static void open_limits(struct node *n)
 {
     const struct params *p = &n->params;
     struct serve *s = n->state.serve;
-    /* As large as a gRPC message may be, in base64, and what stands around it. */
+    /* Allows the largest gRPC message in base64, plus the surrounding JSON. */
     s->body_bytes_max = ((size_t)p->request_bytes_max + SLACK_BYTES) / 3 * 4 + GATE_EXTRA_BYTES;
     snprintf(s->body_limit, sizeof(s->body_limit),
              "a request may have %lld bytes (request-bytes-max, and some more), a file to import "
@@ -98,8 +98,8 @@ static void open_limits(struct node *n)
              (long long)p->request_bytes_max + SLACK_BYTES, REST_LARGE_BYTES_MAX >> 20);
     s->ws_limits.message_bytes_max = WS_MESSAGE_BYTES;
     s->gate_ws_limits.message_bytes_max = s->body_bytes_max;
-    s->answer_bytes_max = (size_t)answer_bound(p);
-    s->queue_bytes_max = (size_t)queue_bound(p);
+    s->answer_bytes_max = (size_t)response_memory_limit(p);
+    s->queue_bytes_max = (size_t)queue_memory_limit(p);
     conn_limit(n);
 }
 
@@ -166,7 +166,7 @@ static void connections_end(struct node *n)
     conn_close_all(n);
 }
 
-static bool connections_turn(struct node *n)
+static bool connections_run(struct node *n)
 {
     bool more = net_turn(n->state.serve->net);
     n->state.room = n->state.room || conn_sent(n);
@@ -179,11 +179,11 @@ static bool connections_recall(struct node *n)
     return net_recall(n->state.serve->net);
 }
 
-static void connections_sweep(struct node *n)
+static void connections_tick(struct node *n)
 {
     conn_sweep(n);
     listen_sweep(n);
-    n->state.room = true; /* memory may have come back */
+    n->state.room = true; /* memory may have been freed */
 }
 
 static void connections_measure(struct node *n, struct gauges *g)
@@ -202,8 +202,8 @@ const struct part connections_part = { .name = "connections",
                                        .end = connections_end,
                                        .close = connections_close,
                                        .runs_while_loading = true,
-                                       .turn = connections_turn,
+                                       .turn = connections_run,
                                        .recall = connections_recall,
-                                       .sweep = connections_sweep,
+                                       .sweep = connections_tick,
                                        .stop = conn_stop_all,
                                        .measure = connections_measure };

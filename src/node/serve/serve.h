@@ -1,8 +1,8 @@
-/* serve: connections of clients, and calls: one request and its answer, or a stream of both.
+/* serve: client connections and calls. A call is one request and its response, or a stream of both.
  *
- * A call is answered by works (work.h): the door that it came in by, and what rooms above serve do
- * for it (doors.h). They write answers by the functions here; who looks after the connection, how
- * an answer becomes bytes, and when a call ends is serve's own. */
+ * A call is handled by a stack of work items (work.h): the handler of its protocol, plus any that
+ * higher modules add (doors.h). They respond through the functions here. This module manages the
+ * connection, encodes responses and decides when a call ends. */
 #pragma once
 #include "base/arena.h"
 #include "base/buf.h"
@@ -30,137 +30,146 @@ struct txn;
 struct watch_batch;
 
 extern const struct part connections_part, calls_part;
-extern const struct part backups_part; /* after connections_part */
+extern const struct part backups_part; /* must be listed after connections_part */
 
 enum {
-    SLACK_BYTES = 512 << 10, /* etcd: a gRPC message may be this much over the request limit */
+    SLACK_BYTES = 512 << 10, /* as in etcd, a gRPC message may exceed the request limit by this */
 };
 
 struct call {
     struct node *node;
-    struct work door, *work; /* work: the topmost */
+    struct work door, *work; /* bottom (protocol handler) and top of the work stack */
     struct ticket ticket;
-    struct call *next_free;           /* gone in this turn */
-    struct conn *conn;                /* NULL: gone; waits only for its proposal */
-    struct origin *from;              /* of conn; likewise */
-    struct net_stream *stream;        /* own_stream; NULL over HTTP/1.1 */
-    const struct grpc_method *method; /* NULL: REST and the small HTTP answers */
-    struct flagd_call *flagd;         /* of a method of flagd's; else NULL */
-    struct gate *gate;                /* its messages come and go as JSON; NULL: they do not */
+    struct call *next_free;           /* list of the calls to free after this iteration */
+    struct conn *conn;                /* NULL after a disconnect; a proposal may be pending */
+    struct origin *from;              /* the peer of conn; NULL if conn is NULL */
+    struct net_stream *stream;        /* points to own_stream; NULL over HTTP/1.1 */
+    const struct grpc_method *method; /* NULL for REST and the status pages */
+    struct flagd_call *flagd;         /* NULL unless the method belongs to flagd */
+    struct gate *gate;                /* NULL unless the call uses the JSON gateway */
     struct net_stream own_stream;
-    struct arena arena; /* REST: request and answer */
+    struct arena arena; /* holds a REST request and its response */
     struct rest_call *rest;
-    struct net_parcel *parcel;   /* has http and rest, if a network thread has read them */
-    struct mcp_call *mcp;        /* in the arena: the answer is a tool's result. Else NULL */
-    void *protocol;              /* The state of the protocol in door.ops, in the arena. */
-    struct vault_work *vault;    /* in the arena; NULL: it came by another door */
-    struct secret_work *secret;  /* in the arena; NULL: not of secrets, or not begun */
-    struct reach *reach;         /* in the arena; NULL: it waits for no user or role */
-    struct regional *regional;   /* in the arena; NULL: regions do not concern it */
-    struct http_request http;    /* REST over HTTP/2: in the arena, body while it comes */
-    struct buf body;             /* REST: of the request; gRPC: a message that waits for its turn */
+    struct net_parcel *parcel;  /* holds http and rest if a network thread parsed them */
+    struct mcp_call *mcp;       /* in the arena; NULL unless this is an MCP tool call */
+    void *protocol;             /* The state of the protocol in door.ops, in the arena. */
+    struct vault_work *vault;   /* in the arena; NULL unless this is a Consul call */
+    struct secret_work *secret; /* in the arena; NULL until a secret operation begins */
+    struct reach *reach;        /* in the arena; NULL unless waiting for a user or role */
+    struct regional *regional;  /* in the arena; NULL unless regions are involved */
+    struct http_request http;   /* over HTTP/2, copied to the arena; its body is in `body` */
+    struct buf body;            /* the REST request body, or buffered gRPC messages */
     struct watch_stream *watch;
-    unsigned changing; /* transactions that it has made (node/rest) */
-    bool begun; /* response head is sent */
-    bool ended; /* the answer is complete */
+    unsigned changing; /* number of transactions proposed so far (node/rest) */
+    bool begun;        /* the response headers have been sent */
+    bool ended;        /* the response is complete */
     bool input_over;
     bool watches_health;
-    bool asked;                 /* a unary call has had its message */
-    bool provisional;           /* its write to the registry is not committed yet */
-    bool proposed;              /* it has submitted a write, which may still be committed */
-    bool writes;                /* It was submitted as a write, so a refusal is audited. */
-    bool audited;               /* The audit log has the outcome of its current attempt. */
-    bool admitted;              /* call_admit has counted it. */
-    bool current;               /* The state has all that was committed before it arrived. */
-    unsigned abandoned_reads;   /* Read indexes under way that nobody waits for any more. */
-    bool head_only;             /* HEAD */
-    bool answer_refused;        /* It is counted in the metric answers_refused. */
-    bool tells_age;             /* the answer rests on this member's own state */
-    uint8_t consistency;        /* gRPC: enum consistency */
-    bool bounded;               /* and may be so old at most: */
+    bool asked;               /* a request message has been received */
+    bool provisional;         /* the call's registry write is not committed yet */
+    bool proposed;            /* a write was submitted and may still be committed */
+    bool writes;              /* It was submitted as a write, so a refusal is audited. */
+    bool audited;             /* The audit log has the outcome of its current attempt. */
+    bool admitted;            /* call_admit has counted it. */
+    bool current;             /* The state has all that was committed before it arrived. */
+    unsigned abandoned_reads; /* Read indexes under way that nobody waits for any more. */
+    bool head_only;           /* the HTTP method is HEAD */
+    bool answer_refused;      /* already counted in the metric answers_refused */
+    bool tells_age;           /* the response comes from local state and reports its age */
+    uint8_t consistency;      /* enum consistency, from gRPC metadata */
+    bool bounded;             /* the caller accepts state up to staleness_ms old */
     int64_t staleness_ms;
-    uint32_t place;             /* in the node's list of all calls */
-    uint32_t standing_place;    /* in the node's list of them, from 1; 0: not there */
-    size_t answer_bytes;        /* of a large answer, until it is gone */
-    int64_t retry_ms;           /* it may be asked again after this; 0: nothing is said */
-    int64_t began_ms;           /* gRPC: for metrics */
-    struct loop_timer deadline; /* gRPC: of the caller's time-out */
-    struct http_header *cors;   /* for every answer over HTTP: in the arena */
+    uint32_t place;             /* index in the node's list of all calls */
+    uint32_t standing_place;    /* 1-based index in the list of long-lived calls; 0 if absent */
+    size_t answer_bytes;        /* bytes reserved for a large response until it is sent */
+    int64_t retry_ms;           /* delay to suggest before a retry; 0 for none */
+    int64_t began_ms;           /* start time of a gRPC call, for metrics */
+    struct loop_timer deadline; /* fires at the gRPC client's timeout */
+    struct http_header *cors;   /* in the arena; added to every HTTP response */
     size_t n_cors;
-    int64_t looked_ms; /* the leader's answer about a lease; -1: it is not there */
+    int64_t looked_ms; /* remaining lease TTL from the leader; -1 if not found */
     struct caller caller;
 };
 
-/* ---- what is asked ---- */
+/* ---- requests ---- */
 
-/* One decoded request of any door; message: its bytes, if it is gRPC's. */
+/* Authorizes and executes one decoded request of any API. `message` is its encoded form for
+ * gRPC. */
 void call_take(struct call *call, struct request *r, struct span message);
-/* A write goes on its way; the call is answered when it is applied. */
+/* Proposes a write. The call is answered when the write is applied. */
 void call_propose(struct call *call, const struct request *r);
-/* Writes as who asks, or as the node itself; the call hears of it by its reply, or is ended. */
+/* Proposes a transaction as the caller or, if by_node, as the node. The call's work receives the
+ * reply, unless an error ends the call first. */
 void call_write(struct call *call, const struct txn *t, bool by_node);
-void call_lend(struct call *call); /* fills in what its rest_call needs of the node */
-/* False: what it would write must not be, and was refused. Its request may have become another. */
+/* Gives call->rest the callbacks, limits and time that it needs from the node. */
+void call_lend(struct call *call);
+/* Validates a REST write and may rewrite its request. Returns false if the call has been answered
+ * instead (a refusal or a dry run). */
 bool call_check(struct call *call);
-/* It may stand for ever: ends when the node stops. */
+/* Marks a call that may stay open indefinitely, so that it is ended when the node stops. */
 void call_stand(struct call *call);
-/* Its memory stays until something has come that it waits for. call_back: it has; false: nobody is
- * there any more to be told. */
+/* call_hold keeps the call allocated during an asynchronous operation. call_back drops that
+ * reference and returns false if the call has ended meanwhile. */
 void call_hold(struct call *call);
 bool call_back(struct call *call);
 
-/* Of one that is bounded: whether the state here is as new as it wants. */
+/* True if this member's state is within the call's staleness limit. */
 bool call_fresh(struct call *call);
 
-/* ---- how it is answered ---- */
+/* ---- responses ---- */
 
-/* Its door answers, whatever else is at work for it. */
+/* Passes the reply to the call's protocol handler, bypassing any work stacked on top of it. */
 void call_answer(struct call *call, const struct reply *reply);
 void call_fail(struct call *call, enum err e);
-void call_end(struct call *call, enum err e); /* status and end */
-void call_finish(struct call *call, int code, const char *text); /* its gRPC status, once */
+void call_end(struct call *call, enum err e); /* ends the call with the status for e */
+/* Ends a gRPC call with this status. Must be called at most once. */
+void call_finish(struct call *call, int code, const char *text);
 void call_answer_http(struct call *call, const struct http_answer *a);
 void call_refuse_http(struct call *call, enum err e, const char *detail);
-/* gRPC: one message, written where begin says, then sent by end. */
+/* To send a gRPC message, encode it into the buffer from call_message_begin, then call
+ * call_message_end. */
 struct buf *call_message_begin(struct call *call);
 void call_message_end(struct call *call);
-/* Memory for what a deferred answer is made of, beside versions of the store; for this turn. NULL:
- * the core has to encode the answer. */
+/* Returns an arena, valid for this iteration, for a deferred response that a network thread will
+ * encode. Returns NULL if the core has to encode the response. */
 struct arena *call_outbound(struct call *call);
-void call_message_deferred(struct call *call, const struct deferred *d); /* in that memory */
-void call_text(struct call *call, struct span text); /* SSE block or WebSocket message */
+/* Sends a deferred message, which must be allocated from call_outbound. */
+void call_message_deferred(struct call *call, const struct deferred *d);
+void call_text(struct call *call, struct span text); /* sends an SSE event or WebSocket message */
 bool call_is_websocket(const struct call *call);
-void call_websocket_text(struct call *call, struct span head, struct span tail); /* one message */
-size_t call_queued(const struct call *call); /* bytes that its client has not taken */
-/* A secret comes or goes through it: at the turn's end the buffers that it shares are wiped, and
- * from now on its own when they are given back. */
+/* Sends head and tail as one WebSocket message. */
+void call_websocket_text(struct call *call, struct span head, struct span tail);
+size_t call_queued(const struct call *call); /* bytes queued but not yet sent to the client */
+/* Marks a connection as carrying secrets. Shared buffers are wiped at the end of the iteration, and
+ * from now on the connection's own buffers are wiped when freed. */
 void conn_secret(struct conn *c);
 
-/* For doors over HTTP of other rooms: what the native one does. */
+/* The REST API's work operations, exported for HTTP handlers in other modules. */
 void call_rest_known(struct call *call);
 void call_read(struct call *call, enum err e);
 void call_answer_rest(struct call *call, const struct reply *reply);
 
-/* Streams of flagd's doors: the first message, once; and changes. When there is too much to tell,
- * call->flagd->over is set, and the call has to be ended. */
+/* flagd streams: call_flagd_ready sends the first message, once, and call_flagd_events sends
+ * changes. If the flags are too large to send, call->flagd->over is set and the caller must end the
+ * call. */
 void call_flagd_ready(struct call *call);
 void call_flagd_events(struct call *call, const struct watch_batch *batch);
 
-/* ---- the node's ---- */
+/* ---- node-wide operations ---- */
 
-void ready_turn(struct node *n); /* tells, once, that we serve */
-/* Serves the socket of a child process, which acts as root; takes over the descriptor. */
+void ready_turn(struct node *n); /* logs readiness and notifies systemd */
+/* Serves the socket of a child process, which acts as root. Takes ownership of the descriptor. */
 void conn_adopt(struct node *n, int fd);
-/* The TCP sockets of the newest connections. */
+/* Visits the TCP sockets of the newest `most` connections. */
 void conn_each_socket(struct node *n, size_t most, void (*visit)(void *context, int fd),
                       void *context);
 int64_t conn_count(const struct node *n);
-bool conn_sent(const struct node *n);                      /* something, in this turn */
-void conn_close_all(struct node *n);                       /* at once */
-void listen_close(struct node *n);                         /* no more come in */
-/* When a client certificate expires; 0: --client-crl-file revokes it. */
+bool conn_sent(const struct node *n); /* true if anything was sent in this iteration */
+void conn_close_all(struct node *n);  /* closes without draining */
+void listen_close(struct node *n);    /* stops accepting connections */
+/* Returns the expiry time of a client certificate, or 0 if --client-crl-file revokes it. */
 int64_t listen_certificate_end_ms(struct node *n, struct span der);
-/* The mesh's authority has changed: TLS listeners ask for certificates of these roots (PEM), and
- * connections that showed one are judged again. */
+/* Called when the mesh CA changes. TLS listeners then request certificates issued by these roots
+ * (PEM), and connections with a mesh certificate are verified again. */
 void listen_trust_mesh(struct node *n, struct span roots);
-bool listen_has_port(const struct node *n, uint16_t port); /* some address of clients has it */
+bool listen_has_port(const struct node *n, uint16_t port); /* true if a client listener uses port */

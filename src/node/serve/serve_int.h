@@ -1,4 +1,4 @@
-/* serve_int: what the files of this room keep together. */
+/* serve_int: declarations shared by the files of node/serve. */
 #pragma once
 #include "api/flagd/flagd.h"
 #include "api/gateway/gateway.h"
@@ -25,46 +25,46 @@
 #include "node/serve/serve.h"
 
 enum {
-    WS_MESSAGE_BYTES = 4096,     /* that a REST WebSocket's peer may send; nothing is asked of it */
-    GATE_MESSAGES_MAX = 1000,    /* JSON messages in one body */
-    GATE_EXTRA_BYTES = 64 << 10, /* of JSON around the largest message's bytes */
+    WS_MESSAGE_BYTES = 4096,     /* largest message that a REST WebSocket client may send */
+    GATE_MESSAGES_MAX = 1000,    /* maximum JSON messages in one request body */
+    GATE_EXTRA_BYTES = 64 << 10, /* allowance for the JSON around the largest message */
     ACCEPT_PER_TURN = 64,
-    DESCRIPTORS_KEPT = 128, /* for files, members and what else is not a client */
+    DESCRIPTORS_KEPT = 128, /* reserved for files, peers and other non-client use */
 };
 
 struct serve {
     struct tls_context *tls;
     VEC(struct listener *) listeners;
-    int refusals_told; /* of TLS, since the last sweep */
+    int refusals_told; /* TLS failures since the last tick */
     int64_t refusals_untold;
-    bool accept_paused;              /* no descriptor is left: until the next sweep */
-    int64_t connections_max;         /* the parameter, or less when the system allows less */
+    bool accept_paused;      /* out of descriptors; accepting resumes at the next tick */
+    int64_t connections_max; /* --connections-max, capped by the descriptor limit */
     struct net *net;
-    struct conn *conns; /* all, newest first */
+    struct conn *conns; /* all connections, newest first */
     int64_t conn_count;
-    VEC(struct call *) calls; /* all that are not freed yet */
-    struct call *calls_gone; /* in this turn */
+    VEC(struct call *) calls;           /* all calls that are not freed yet */
+    struct call *calls_gone;            /* calls to free at the end of this iteration */
     VEC(struct call_request *) waiting; /* in call_wait */
     struct map retry_queues;
     VEC(struct hashing *) hashings;
     VEC(struct evaluation *) evaluations;
     VEC(struct long_range *) readings;
-    size_t readings_open; /* of them, those that have begun */
-    size_t reading_at;    /* whose turn it is */
+    size_t readings_open; /* entries of `readings` that have started */
+    size_t reading_at;    /* round-robin position in `readings` */
     VEC(struct export_stream *) exports;
-    size_t export_at; /* whose turn it is */
+    size_t export_at; /* round-robin position in `exports` */
     VEC(struct range_stream *) range_streams;
-    size_t range_stream_at;      /* whose turn it is */
+    size_t range_stream_at;      /* round-robin position in `range_streams` */
     VEC(struct call *) physical; /* compactions waiting for memory to be freed */
-    VEC(struct call *) standing; /* keep-alives and watches of health: they end when we stop */
-    bool health_told;            /* to the latter: ready or not */
+    VEC(struct call *) standing; /* keep-alives and health watches, ended at shutdown */
+    bool health_told;            /* the readiness last sent to health watchers */
     VEC(struct download *) downloads;
-    struct backups *backups;               /* NULL: backup-dir is not set */
-    size_t answer_bytes, answer_bytes_max; /* large answers on their way */
-    size_t queue_bytes_max;                /* of alloc */
-    bool auth_needed;                      /* a listener asks nobody who it is but by it */
-    size_t body_bytes_max;                 /* but for files to import */
-    char body_limit[200];                  /* in words */
+    struct backups *backups;               /* NULL if --backup-dir is not set */
+    size_t answer_bytes, answer_bytes_max; /* memory of unsent large responses, and its limit */
+    size_t queue_bytes_max;                /* limit on the memory of all connection queues */
+    bool auth_needed;                      /* a public listener relies on auth being enabled */
+    size_t body_bytes_max;                 /* request body limit, except for imports */
+    char body_limit[200];                  /* the limit as text for error messages */
     struct ws_limits ws_limits, gate_ws_limits;
     struct gateway_access access;
     /* The read whose answer is being encoded, and whether a secret was withheld from it. */
@@ -72,53 +72,55 @@ struct serve {
     bool secret_withheld;
     bool told_ready;
     struct net_date date;
-    int64_t age_ms; /* whose text age is */
+    int64_t age_ms; /* the value that `age` holds as text */
     char age[24];
-    size_t age_len; /* 0: there is none yet */
+    size_t age_len; /* 0 until `age` is first formatted */
 };
 
-/* ---- listen.c: where clients come in ---- */
+/* ---- listen.c: client listeners ---- */
 
-/* What an address answers. */
+/* The protocols that a listener serves. */
 enum {
     SERVES_GRPC = 1,
     SERVES_HTTP = 2,
-    SERVES_SMALL = 4, /* status_pages.c */
+    SERVES_SMALL = 4, /* metrics and health (status_pages.c) */
 };
 
 struct listener {
     struct node *node;
     int fd;
-    struct tcp_address address; /* as it was given */
-    bool tls, local;            /* local: a unix socket */
-    bool both;                  /* TLS and plain: the first byte tells which one a client speaks */
-    bool asks;                  /* others reach it, and nothing but auth asks them who they are */
+    struct tcp_address address; /* as configured */
+    bool tls, local;            /* local is true for a unix socket */
+    bool both;                  /* accepts TLS and plain text, told apart by the first byte */
+    bool asks;                  /* a non-loopback listener that only auth protects */
     unsigned serves;
-    const struct part *own; /* that has the address to itself; else NULL */
+    const struct part *own; /* the subsystem that owns this listener, or NULL */
 };
 
-bool listen_open_tls(struct node *n); /* false: it is logged why not; so below */
+/* This function and listen_open log the reason and return false on failure. */
+bool listen_open_tls(struct node *n);
 bool listen_open(struct node *n);
-void listen_sweep(struct node *n); /* reads certificates that have changed */
-/* Logs who could not come in by TLS, and why; some a second, of the others their number. */
+void listen_sweep(struct node *n); /* reloads certificates that have changed */
+/* Logs a failed TLS handshake. Beyond a few per second, only the count is logged. */
 void listen_refused(struct node *n, int fd, const char *why);
 
 /* ---- conn.c ---- */
 
 struct conn {
-    struct net_conn net; /* first */
+    struct net_conn net; /* must be the first field */
     struct node *node;
     struct conn *next, *prev;
     struct origin from;
-    unsigned serves;        /* SERVES_ bits of where it came in */
-    const struct part *own; /* that has this address to itself; else NULL */
-    int64_t mesh_until_ms;  /* when a mesh certificate is checked again; since 1970 */
-    struct relay *relay;    /* it has no socket: relay.c. Else NULL */
-    struct buf relayed;     /* of a relay: the message of its answer */
-    struct call *call;      /* HTTP/1.1 and WebSocket: the one that is open */
-    void (*on_text)(struct call *call, struct span text); /* of a WebSocket; NULL: ignored */
-    uint8_t client_version; /* a place in metrics.clients, from 1; 0: it has not said */
-    size_t answer_bytes;    /* HTTP/1.1: of large answers, until all is sent */
+    unsigned serves;        /* SERVES_ bits of the listener */
+    const struct part *own; /* the subsystem that owns the listener, or NULL */
+    int64_t mesh_until_ms;  /* Unix time at which the mesh certificate is verified again */
+    struct relay *relay;    /* NULL unless the connection is a relay without a socket */
+    struct buf relayed;     /* the response message of a relayed gRPC call */
+    struct call *call;      /* the open call of an HTTP/1.1 or WebSocket connection */
+    /* Handles WebSocket messages. If NULL, they are ignored. */
+    void (*on_text)(struct call *call, struct span text);
+    uint8_t client_version; /* 1-based index in metrics.clients; 0 if not reported */
+    size_t answer_bytes;    /* HTTP/1.1: bytes reserved for responses until they are sent */
 };
 
 static inline struct conn *conn_of(struct net_conn *net)
@@ -128,18 +130,18 @@ static inline struct conn *conn_of(struct net_conn *net)
 
 extern const struct net_events conn_events;
 void conn_accept(void *context, int listener, int events);
-void conn_limit(struct node *n); /* how many there may be */
+void conn_limit(struct node *n); /* computes connections_max */
 void conn_sweep(struct node *n);
-void conn_stop_all(struct node *n); /* no new requests */
+void conn_stop_all(struct node *n); /* stops accepting new requests */
 
 /* ---- conn_mesh.c ---- */
 
-/* Names the caller by what net_events.secured tells. False: it claims to be of the mesh, and its
- * certificate is not valid. */
+/* Sets the connection's user from the certificate that net_events.secured reports. Returns false if
+ * it claims to be a mesh certificate but is not valid. */
 bool conn_certify(struct conn *c, bool mesh, struct span peer);
-void conn_sweep_mesh(struct node *n); /* drops those whose certificate is no longer valid */
+void conn_sweep_mesh(struct node *n); /* drops connections with an invalid mesh certificate */
 
-/* ---- call_grpc.c: the events of streams ---- */
+/* ---- call_grpc.c: HTTP/2 stream events ---- */
 
 struct net_stream *call_on_stream(struct net_conn *c);
 void call_on_head(struct net_stream *s, const struct net_head *head);
@@ -150,18 +152,19 @@ void call_on_broken(struct net_stream *s, enum err e);
 void call_on_end(struct net_stream *s);
 void call_on_closed(struct net_stream *s);
 
-/* ---- call.c: one request and its answer, or one stream of both ---- */
+/* ---- call.c: the lifecycle of calls ---- */
 
-void call_turn(struct node *n);     /* frees those that are gone */
-void call_known(struct call *call); /* who asks is: what came meanwhile goes on */
+void call_turn(struct node *n);     /* frees the calls that ended in this iteration */
+void call_known(struct call *call); /* Resumes the input that was buffered during authentication. */
 void call_download_end(struct call *call, enum err e);
-/* It needs a leader, and there has been none for too long. */
+/* True if the call requires a leader and there has been none for too long. */
 bool call_lacks_leader(const struct call *call);
 void call_no_leader(struct node *n);
-void call_physical_settle(struct node *n); /* memory is freed */
-void call_gone(struct call *call);         /* its connection or stream is no more */
-void call_health_settle(struct node *n);   /* tells a change to those who watch it */
-void call_stop_all(struct node *n);        /* ends those that would stand for ever */
+/* Answers the physical compactions, once their memory has been freed. */
+void call_physical_settle(struct node *n);
+void call_gone(struct call *call); /* Called when the call's connection or stream has closed. */
+void call_health_settle(struct node *n); /* Sends a change of readiness to health watchers. */
+void call_stop_all(struct node *n);      /* ends all long-lived calls */
 
 /* A compaction is answered only when its memory is free. */
 void call_physical_begin(struct call *call);
@@ -186,14 +189,14 @@ void call_audit_refusal(struct call *call, enum err e);
 
 /* ---- status_pages.c: /metrics, /health/..., /version ---- */
 
-/* False: not one of its paths. */
+/* Returns false if the path is not a status page. */
 bool status_page_answer(struct node *n, const struct http_request *r, struct arena *arena,
                         struct http_answer *out);
 bool status_ready(const struct node *n, const char **why);
 
 /* ---- health.c: /health, /livez, /readyz ---- */
 
-/* False: not one of its paths. */
+/* Returns false if the path is not a health endpoint. */
 bool health_page(struct call *call, const struct http_request *r);
 
 struct call *call_new(struct conn *c);
@@ -203,39 +206,43 @@ static inline bool call_can_stream(const struct call *call)
     return call->stream || call->conn->net.can_stream;
 }
 
-/* ---- doors ---- */
+/* ---- protocol handlers ---- */
 
 extern const struct work_ops call_http_door, call_grpc_door, call_gate_door;
 void call_answer_method(struct call *call, const struct reply *reply);
-bool call_reply_deferred(struct call *call, const struct reply *reply); /* false: it is not sent */
+/* Sends the reply as a deferred message. Returns false if the caller has to encode it instead. */
+bool call_reply_deferred(struct call *call, const struct reply *reply);
 
-/* What the message that was kept in body asks, as the state and who asks are now. */
+/* Rebuilds the request of a call that has waited, using the current state and the caller's current
+ * identity. */
 enum err call_held(struct call *call, struct request *r) MUST_CHECK;
-/* Its answer is not whole, and nothing more comes of it. */
+/* Aborts an incomplete response by resetting the stream or closing the connection. */
 void call_break_off(struct call *call);
-void call_settle(struct call *call); /* lets go of everything but the memory */
+void call_settle(struct call *call); /* releases everything except the call's memory */
 void call_count_refusal(struct node *n, enum err e);
-void call_write_text(struct call *call, struct span text); /* as it is */
-void call_end_texts(struct call *call); /* the end of a stream of texts, by our wish */
-/* A whole request that is not gRPC. */
+void call_write_text(struct call *call, struct span text); /* sends the text unmodified */
+void call_end_texts(struct call *call); /* ends a text stream from the server side */
+/* Routes a complete HTTP request that is not gRPC. */
 void call_open_rest(struct call *call, const struct http_request *r);
-void call_too_large(struct call *call);      /* ends it: its body is */
-/* A call of a method begins, whatever carries it: metrics, metadata, what its kind needs. What it
- * is refused with is for the caller to tell. */
+void call_too_large(struct call *call);
+/* Starts a method call over any transport: counts it, reads its metadata and sets up its kind of
+ * stream. The caller must report a returned error to the client. */
 enum err call_begin(struct call *call, const struct http_request *head) MUST_CHECK;
-/* One request message of it. decoded: NULL, or what etcd_decode makes of it. */
+/* Handles one request message. `decoded` is the result of etcd_decode, or NULL if the message is
+ * not decoded yet. */
 void call_message(struct call *call, struct span message, struct request *decoded);
-/* An answer's own headers and those that every one over HTTP has, in room for CALL_HEADERS_MAX. */
+/* call_headers writes the response's own headers plus the common ones to `out`, which must hold
+ * CALL_HEADERS_MAX entries, and returns their number. */
 enum { CALL_HEADERS_MAX = 24 + REGIONAL_HEADERS_MAX };
 size_t call_headers(struct call *call, const struct http_header *own, size_t n,
                     struct http_header *out);
-/* The head of an answer that comes in pieces; over HTTP/1.1, call_can_stream was asked. */
+/* Sends the headers of a streamed response. The caller must have checked call_can_stream. */
 void call_begin_texts(struct call *call, const struct http_header *own, size_t n);
-/* False: it was refused. on_text may be NULL. */
+/* Returns false if the upgrade was refused. on_text may be NULL. */
 bool call_begin_websocket(struct call *call, const struct http_request *r,
                           const struct ws_limits *limits, const char *protocol,
                           void (*on_text)(struct call *call, struct span text));
-void call_refuse_protocol(struct call *call); /* 426: a stream needs HTTP/1.1 */
+void call_refuse_protocol(struct call *call); /* responds with 426: streams need HTTP/1.1 */
 
 /* ---- call_loading.c: calls while a checkpoint replaces the state ---- */
 
@@ -252,59 +259,68 @@ void relay_finish(struct call *call, int code, const char *text);
 
 /* ---- call_age.c ---- */
 
-/* The age, region and session of an answer: at most REGIONAL_HEADERS_MAX; how many. */
+/* Writes the age, region and session headers (at most REGIONAL_HEADERS_MAX) and returns their
+ * number. */
 size_t call_state_headers(struct call *call, struct http_header *out);
-/* In a region, the id of a server-sent event names the region. Sends that beginning, and returns
- * the rest of the event. */
+/* In a region, the ID of a server-sent event starts with the region's name. Sends that prefix and
+ * returns the rest of the event. */
 struct span call_event_id(struct call *call, struct span event);
-/* Takes the level and the session from a gRPC call's metadata. */
+/* Reads the consistency level and the session from a gRPC call's metadata. */
 enum err call_consistency(struct call *call, const struct http_request *head) MUST_CHECK;
-struct span call_age(struct node *n); /* in ms, as text; good until the next turn */
-/* By whose state a read is answered, when the caller bounds its age; and whether the answer tells
- * it. ERR_NO_LEADER: ours is older, and there is nobody to ask. */
+/* Returns the age of this member's state in ms, as text that is valid for this iteration. */
+struct span call_age(struct node *n);
+/* Decides from the call's consistency level and staleness limit whether a read is served locally,
+ * and whether the response reports its age. Returns ERR_NO_LEADER if the local state is too old and
+ * there is no leader. */
 enum err call_judge_age(struct call *call, struct request *r) MUST_CHECK;
 
-/* ---- call_check.c: what a write over REST must hold ---- */
+/* ---- call_validate.c: validation of REST writes ---- */
 
-/* True: the reply is not for the caller: what was judged by has changed, and it is done anew. */
+/* Retries a write whose validation rules changed before it was applied. Returns true if it handled
+ * the reply. */
 bool call_again(struct call *call, const struct reply *reply);
 
-/* ---- call_gate.c: the JSON door ---- */
+/* ---- call_gateway.c: the JSON gateway ---- */
 
 void call_open_gate(struct call *call, const struct http_request *r);
-struct buf *call_gate_begin(struct call *call); /* as call_message_begin */
-void call_gate_end(struct call *call);          /* as call_message_end */
-/* The same for a message to Range that comes in parts. */
+struct buf *call_gate_begin(struct call *call); /* like call_message_begin */
+void call_gate_end(struct call *call);          /* like call_message_end */
+/* Like call_gate_end, for one piece of a large Range response. */
 void call_gate_part(struct call *call, enum gateway_part part);
 void call_gate_finish(struct call *call, int code, const char *text);
-/* What it waited for has come: takes the next message, or ends. */
+/* Continues after a wait: dispatches the next message or ends the call. */
 void call_gate_go_on(struct call *call);
 void call_gate_free(struct call *call);
 
-/* ---- call_own_api.c ---- */
+/* ---- call_native.c ---- */
 
-bool call_is_own(const struct call *call); /* of confman's own gRPC services */
+/* True if the call belongs to confman's native gRPC services. */
+bool call_is_own(const struct call *call);
 void call_own_head(struct call *call, const struct http_request *head);
-void call_own_message(struct call *call, struct span message); /* the one of a call */
+/* Handles the call's single request message. */
+void call_own_message(struct call *call, struct span message);
 void call_own_answer(struct call *call, const struct http_answer *a);
-void call_own_text(struct call *call, struct span json); /* a message of a stream */
+void call_own_text(struct call *call, struct span json); /* sends one message of a stream */
 
 /* ---- call_flagd.c ---- */
 
-void call_flagd_message(struct call *call, struct span message); /* the one of a call */
-void call_flagd_answer(struct call *call);                       /* it may be read */
+/* Handles the call's single request message. */
+void call_flagd_message(struct call *call, struct span message);
+void call_flagd_answer(struct call *call); /* responds once the read is authorized */
 
-/* ---- call_own.c: what the node knows itself ---- */
+/* ---- call_local.c: requests answered from the node's runtime state ---- */
 
 void call_answer_own(struct call *call, const struct request *r);
 void call_answer_health(struct call *call, const struct request *r);
-void call_count_begin(struct call *call, const struct http_request *head); /* of gRPC: metrics */
+/* These two update the gRPC metrics at the start and end of a call. */
+void call_count_begin(struct call *call, const struct http_request *head);
 void call_count_end(struct call *call, int code);
 void call_change_members(struct call *call, const struct request *r);
 
-/* ---- assistant.c: the door for assistants ---- */
+/* ---- assistant.c: the MCP endpoint ---- */
 
-/* True: *ask is what the native door is asked; false: the message is answered. */
+/* Translates an MCP tool call into the REST request *ask. Returns false if the message has already
+ * been answered. */
 bool assistant_asks(struct call *call, const struct http_request *r, struct http_request *ask);
-/* The native door's answer, as the tool's result: in the call's arena. */
+/* Wraps a REST response as the tool's result, allocated in the call's arena. */
 const struct http_answer *assistant_told(struct call *call, const struct http_answer *said);

@@ -1,16 +1,17 @@
-/* The small HTTP answers: /metrics, /health/live, /health/ready, /health/leader, /version. */
+/* The status pages: /metrics, /health/live, /health/ready, /health/leader and /version. */
 #include "node/serve/serve_int.h"
 #include "base/check.h"
 #include "wire/json/json.h"
 
-enum { READY_LAG_MAX = 20000 }; /* entries committed and not applied here */
+enum { READY_LAG_MAX = 20000 }; /* entries committed but not yet applied here */
 
 static uint64_t lag(const struct node *n)
 {
     return replica_committed(n) - n->machine.applied_index;
 }
 
-/* It was added and counts for nothing yet: who then stops another member would lose the quorum. */
+/* True if this member was added but cannot vote yet. Stopping another member now could lose the
+ * quorum. */
 static bool awaits_vote(const struct node *n)
 {
     const struct member *self = cluster_member(n, n->header.member_id);
@@ -31,7 +32,7 @@ bool status_ready(const struct node *n, const char **why)
     return !**why;
 }
 
-static void plain(struct http_answer *out, int status, const char *type, struct span body)
+static void set_response(struct http_answer *out, int status, const char *type, struct span body)
 {
     *out = (struct http_answer){ .status = status, .body = body };
     out->headers[0] = (struct http_header){ SPAN("content-type"), span_text(type) };
@@ -48,13 +49,13 @@ static void metrics(struct node *n, struct arena *arena, struct http_answer *out
     bool extensive = strcmp(n->params.metrics, "extensive") == 0;
     metric_text(&n->metrics, &g, n->header.member_id, extensive, &b);
     parts_series(n, &b);
-    plain(out, 200, "text/plain; version=0.0.4; charset=utf-8", arena_take(arena, &b));
+    set_response(out, 200, "text/plain; version=0.0.4; charset=utf-8", arena_take(arena, &b));
 }
 
 static void live(struct node *n, struct arena *arena, struct http_answer *out)
 {
     (void)n, (void)arena;
-    plain(out, 200, "text/plain; charset=utf-8", SPAN("ok\n"));
+    set_response(out, 200, "text/plain; charset=utf-8", SPAN("ok\n"));
 }
 
 static void ready(struct node *n, struct arena *arena, struct http_answer *out)
@@ -68,16 +69,16 @@ static void ready(struct node *n, struct arena *arena, struct http_answer *out)
                (unsigned long long)replica_leader(n), (unsigned long long)n->header.member_id,
                replica_cluster(n)->n, peers_connections(n), (unsigned long long)lag(n));
     parts_health(n, &b);
-    plain(out, ok ? 200 : 503, "text/plain; charset=utf-8", arena_take(arena, &b));
+    set_response(out, ok ? 200 : 503, "text/plain; charset=utf-8", arena_take(arena, &b));
 }
 
-/* For a load balancer that sends writes where they need no second hop. */
+/* Lets a load balancer send writes straight to the leader. */
 static void leader(struct node *n, struct arena *arena, struct http_answer *out)
 {
     const struct member *m = cluster_member(n, replica_leader(n));
     struct buf b;
     if (replica_leads(n) && !n->state.stopping) {
-        plain(out, 200, "text/plain; charset=utf-8", SPAN("ok\n"));
+        set_response(out, 200, "text/plain; charset=utf-8", SPAN("ok\n"));
         return;
     }
     buf_open(&b, &n->alloc);
@@ -88,27 +89,24 @@ static void leader(struct node *n, struct arena *arena, struct http_answer *out)
         buf_span(&b, m->info.client_url);
     }
     buf_text(&b, "\n");
-    plain(out, 503, "text/plain; charset=utf-8", arena_take(arena, &b));
+    set_response(out, 503, "text/plain; charset=utf-8", arena_take(arena, &b));
 }
 
 static void version(struct node *n, struct arena *arena, struct http_answer *out)
 {
     (void)n, (void)arena;
-    plain(out, 200, "application/json",
-          SPAN("{\"etcdserver\":\"" ETCD_VERSION "\",\"etcdcluster\":\"" ETCD_CLUSTER_VERSION
-               ".0\","
-               "\"storage\":\"" ETCD_STORAGE_VERSION "\",\"confman\":\"" CONFMAN_VERSION "\"}"));
+    set_response(
+        out, 200, "application/json",
+        SPAN("{\"etcdserver\":\"" ETCD_VERSION "\",\"etcdcluster\":\"" ETCD_CLUSTER_VERSION ".0\","
+             "\"storage\":\"" ETCD_STORAGE_VERSION "\",\"confman\":\"" CONFMAN_VERSION "\"}"));
 }
 
 static const struct {
     const char *path;
     void (*answer)(struct node *n, struct arena *arena, struct http_answer *out);
 } table[] = {
-    { "/metrics", metrics },
-    { "/health/live", live },
-    { "/health/ready", ready },
-    { "/health/leader", leader },
-    { "/version", version },
+    { "/metrics", metrics },      { "/health/live", live }, { "/health/ready", ready },
+    { "/health/leader", leader }, { "/version", version },
 };
 
 bool status_page_answer(struct node *n, const struct http_request *r, struct arena *arena,

@@ -1,3 +1,4 @@
+/* Maintains the stack of work items of a call. */
 #include "node/serve/work.h"
 #include "base/check.h"
 #include "node/serve/serve_int.h"
@@ -24,7 +25,7 @@ void work_end_all(struct call *call)
         const struct work_ops *ops = call->work->ops;
         struct work *below = call->work->below;
         if (ops->late && call->ticket.waiting)
-            return; /* it hears of what is under way */
+            return; /* the work stays to receive the pending reply */
         if (ops->gone)
             ops->gone(call);
         call->work = below;

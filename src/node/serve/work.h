@@ -1,8 +1,9 @@
-/* work: what a call is busy with, as a table of operations.
+/* work: the operation that a call is currently waiting on, as a table of callbacks.
  *
- * The works of a call are a stack. The lowest is its door: it reads the request and makes the
- * answer. What a request needs beyond that puts a work of its own on top, which then hears what the
- * call waits for, and takes it off when the door is to answer (call_answer). */
+ * The work items of a call form a stack. The bottom one is the protocol handler, which parses the
+ * request and encodes the response. A feature that needs more steps pushes its own item, receives
+ * the results that the call waits for, and pops the item when the handler should respond
+ * (call_answer). */
 #pragma once
 #include <stdbool.h>
 #include "base/err.h"
@@ -12,29 +13,32 @@ struct call;
 struct http_answer;
 struct reply;
 
-/* While one of them runs, call->work is the work that it belongs to; but for a door, which also
- * answers when others are on top of it. An operation that is never due may be NULL. */
+/* While a callback runs, call->work is the item that it belongs to, except for the protocol
+ * handler, which also responds with other items on top. A callback that is never needed may be
+ * NULL. */
 struct work_ops {
     const char *protocol; /* Doors: the name in the audit log. */
     /* Doors that use call_accept: decodes call->http, and submits or answers it. */
     void (*decode)(struct call *call);
-    /* Doors: the caller's identity is known, or that it cannot be proven: go on with what came. */
+    /* Protocol handlers only: authentication has finished, successfully or not, so input can be
+     * processed. */
     void (*known)(struct call *call);
-    /* A read that waited for the leader's word: the state is new enough now, or e. */
+    /* The read index has been applied locally, or the wait failed with e. */
     void (*read)(struct call *call, enum err e);
-    /* What was asked of the core is done, or refused (reply->err). */
+    /* The request has been executed, or has failed with reply->err. */
     void (*replied)(struct call *call, const struct reply *reply);
-    /* The same, when the call has ended meanwhile; then gone is not called. */
+    /* Like replied, but for a call that has already ended. In that case gone is not called. */
     void (*late)(struct call *call, const struct reply *reply);
-    /* The call has ended: let go of everything that is outside its arena. */
+    /* The call has ended. Releases everything outside the call's arena. */
     void (*gone)(struct call *call);
-    /* Doors over HTTP: an error in the words of their clients. NULL: http_problem. */
+    /* HTTP handlers only: encodes an error in the API's own format. If NULL, http_problem is
+     * used. */
     void (*problem)(enum err e, const char *detail, struct arena *arena, struct http_answer *out);
-    bool endless; /* it ends when the caller leaves, and not by itself */
-    bool stateless; /* it does not read the store, so it continues while a checkpoint is loaded */
+    bool endless;   /* the work ends only when the client disconnects */
+    bool stateless; /* the work does not read the store, so it survives a checkpoint load */
 };
 
-/* The first member of what a feature keeps of a call, or in the call's arena. */
+/* Either the first field of a feature's per-call state, or allocated in the call's arena. */
 struct work {
     const struct work_ops *ops;
     struct work *below;
@@ -42,6 +46,6 @@ struct work {
 
 void work_begin(struct call *call, struct work *w, const struct work_ops *ops);
 void work_end(struct call *call, struct work *w);
-/* The call has ended: all but the door are told. */
+/* Notifies and pops all items except the protocol handler, after the call has ended. */
 void work_end_all(struct call *call);
 bool work_is_endless(const struct call *call);
