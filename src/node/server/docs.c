@@ -1,4 +1,4 @@
-/* The pages that are made from tables: docs/reference/ and docs/confman.1, by `make docs`. */
+/* Generates docs/reference/ and docs/confman.1 from the .def tables, for `make docs`. */
 #include <stdio.h>
 #include <string.h>
 #include "base/err.h"
@@ -8,7 +8,7 @@
 #include "node/node.h"
 #include "node/params/param.h"
 
-static void rest(void)
+static void print_rest(void)
 {
     printf("# REST\n\nMade from `src/api/rest/route.def` by `make docs`; how to use it: "
            "[the guide](../guide.md).\n\n| methods | path | what |\n|---|---|---|\n");
@@ -18,7 +18,7 @@ static void rest(void)
 #undef ROUTE
 }
 
-static void errors(void)
+static void print_errors(void)
 {
     printf("# Errors\n\nMade from `src/base/err.def` by `make docs`. `code` is the stable name in "
            "a REST problem; gRPC clients get the number and the text.\n\n"
@@ -27,7 +27,7 @@ static void errors(void)
         printf("| `%s` | %d | %d | %s |\n", err_code(e), err_http(e), err_grpc(e), err_text(e));
 }
 
-static void peer(void)
+static void print_peer_frames(void)
 {
     printf("# What members say to each other\n\nMade from `src/link/peer/peer.def` by `make docs`; "
            "how they say it: [formats/peer.md](../formats/peer.md).\n\n"
@@ -55,7 +55,7 @@ static void peer(void)
 #undef REFUSAL
 }
 
-static void region(void)
+static void print_region_frames(void)
 {
     printf("# What regions say to each other\n\nMade from `src/link/region/region.def` by `make "
            "docs`; how they say it: [formats/region-link.md](../formats/region-link.md).\n\n"
@@ -74,7 +74,7 @@ static void region(void)
 #undef REFUSAL
 }
 
-static void push(void)
+static void print_push_messages(void)
 {
     printf("# Messages of /v1/subscribe\n\nMade from `src/api/rest/push.def` by `make docs`; how "
            "to use them: [push.md](../push.md). Each is one JSON object with a member `type` and "
@@ -93,7 +93,7 @@ static void push(void)
 #undef TELL
 }
 
-static void man(void)
+static void print_man_page(void)
 {
     printf(".TH CONFMAN 1 \"\" \"confman " CONFMAN_VERSION "\"\n"
            ".SH NAME\nconfman \\- configuration, coordination and discovery in one server\n"
@@ -116,15 +116,11 @@ int node_docs(const char *what)
     static const struct {
         const char *name;
         void (*print)(void);
-    } pages[] = { { "parameters", param_markdown },
-                  { "metrics", metric_markdown },
-                  { "rest", rest },
-                  { "errors", errors },
-                  { "peer", peer },
-                  { "region", region },
-                  { "push", push },
-                  { "etcd-flags", etcdflag_markdown },
-                  { "man", man } };
+    } pages[] = { { "parameters", param_markdown }, { "metrics", metric_markdown },
+                  { "rest", print_rest },           { "errors", print_errors },
+                  { "peer", print_peer_frames },    { "region", print_region_frames },
+                  { "push", print_push_messages },  { "etcd-flags", etcdflag_markdown },
+                  { "man", print_man_page } };
     for (size_t i = 0; i < sizeof(pages) / sizeof(pages[0]); i++)
         if (strcmp(pages[i].name, what) == 0) {
             pages[i].print();

@@ -1,10 +1,11 @@
-/* All parts of a node, in the order in which they hear what happens; they end in the opposite one.
+/* The table of a node's subsystems, in call order. They shut down in reverse order.
  *
- * The replica is first: what a turn brought in goes to the log and the disk before anything else is
- * done. Of a change hear first those who answer about the state (flags, references, the catalog),
- * then those who judge callers, then those who tell clients of it: so nobody who was told of a
- * change gets an answer from before it. Connections are late, so that what a turn has made is sent
- * in it, and end early, so that no call is left that could need another part. */
+ * The replica comes first, so that an iteration's writes reach the log and the disk before any
+ * other work. A change goes first to the subsystems that answer queries about the state (flags,
+ * references, the catalog), then to those that authorize callers, and then to those that notify
+ * clients. A client that was notified of a change therefore never reads an older state. Connections
+ * come late, so that an iteration's output is sent in the same iteration. They shut down early, so
+ * that no call remains that could need another subsystem. */
 #include "node/server/server_int.h"
 #include "base/check.h"
 #include "io/process/process.h"
@@ -26,8 +27,8 @@
 #include "node/streams/streams.h"
 #include "node/rest/rest.h"
 
-/* What was sent makes room for watchers that are behind. */
-static bool server_turn(struct node *n)
+/* Requests another iteration if sent output has made space for lagging watchers. */
+static bool server_on_iteration(struct node *n)
 {
     if (n->machine.applied_index >= replica_ready_index(n))
         slabs_settle(&n->state.server->slabs);
@@ -48,7 +49,7 @@ static void server_measure(struct node *n, struct gauges *g)
     g->virtual_memory_bytes = (double)usage.virtual_bytes;
 }
 
-/* Freed pages go back to the system, a few at a time. */
+/* Returns freed pages to the system, a few at a time. */
 static void release_memory(void *context)
 {
     struct node *n = context;
@@ -60,7 +61,7 @@ static void release_memory(void *context)
     loop_timer_set(n->loop, &s->release_timer, loop_now_ms(n->loop) + RELEASE_MS);
 }
 
-static void server_sweep(struct node *n)
+static void server_tick(struct node *n)
 {
     pool_trim(&n->mem.pool);
     release_memory(n);
@@ -69,8 +70,8 @@ static void server_sweep(struct node *n)
 
 static const struct part server_part = { .name = "server",
                                          .runs_while_loading = true,
-                                         .turn = server_turn,
-                                         .sweep = server_sweep,
+                                         .turn = server_on_iteration,
+                                         .sweep = server_tick,
                                          .measure = server_measure };
 
 /* ---- the table ---- */
@@ -108,7 +109,7 @@ static const struct part *const parts[] = {
 };
 /* clang-format on */
 
-/* ---- what calls are answered by, above the room that has them ---- */
+/* ---- hooks through which node/serve calls the modules above it ---- */
 
 static const struct doors doors = {
     .regions = &federation_hooks,

@@ -1,4 +1,4 @@
-/* The server's life: parameters, start, the loop, a clean stop. */
+/* The server's life cycle: parameters, startup, the event loop and graceful shutdown. */
 #include "node/node.h"
 #include <signal.h>
 #include <stdio.h>
@@ -19,7 +19,7 @@
 
 /* ---- start ---- */
 
-static void open_parts(struct node *n)
+static void open_basics(struct node *n)
 {
     n->state.server = mem_zero(&n->alloc, sizeof(*n->state.server));
     metric_open(&n->metrics);
@@ -39,7 +39,8 @@ static void on_stop_timeout(void *context)
     loop_stop(n->loop);
 }
 
-/* Nobody can tell what waits for a leader that it is done. */
+/* Cuts the shutdown short if there is no leader, because the writes that wait for one cannot
+ * complete. */
 static void give_up_without_leader(struct node *n)
 {
     n->state.server->stop_sweeps_alone =
@@ -51,8 +52,8 @@ static void give_up_without_leader(struct node *n)
     loop_timer_set(n->loop, &n->state.server->stop_timer, loop_now_ms(n->loop));
 }
 
-/* Clients of HTTP/2 may go on asking until they have heard that we leave: what stands for ever of
- * that ends at the next sweep. */
+/* HTTP/2 clients can start new calls until they receive the GOAWAY, so long-lived calls are ended
+ * again on each tick. */
 void server_stop_sweep(struct node *n)
 {
     if (!n->state.stopping)
@@ -80,7 +81,7 @@ static void on_hand_over_timeout(void *context)
         begin_stop(n);
 }
 
-/* A leader first lets another take over; asked again, it stops at once. */
+/* A leader first hands leadership over. A second request stops waiting. */
 void server_stop(struct node *n)
 {
     if (n->state.stopping) {
@@ -97,24 +98,24 @@ void server_stop(struct node *n)
     begin_stop(n);
 }
 
-static void set_sweep(struct node *n)
+static void schedule_tick(struct node *n)
 {
     loop_timer_set(n->loop, &n->state.server->sweep_timer, loop_now_ms(n->loop) + SWEEP_MS);
 }
 
-static void on_sweep(void *context)
+static void on_tick(void *context)
 {
     struct node *n = context;
     parts_sweep(n);
-    set_sweep(n);
+    schedule_tick(n);
 }
 
-static bool begin(struct node *n);
+static bool start_node(struct node *n);
 
-/* A member has told who we are: now we begin as such. */
-static void joined(struct node *n)
+/* Continues the startup once a member has told this node its id. */
+static void on_joined(struct node *n)
 {
-    if (begin(n)) {
+    if (start_node(n)) {
         n->state.server->joining = false;
     } else {
         n->state.server->failed = true;
@@ -122,12 +123,12 @@ static void joined(struct node *n)
     }
 }
 
-static bool on_turn(void *context)
+static bool on_iteration(void *context)
 {
     struct node *n = context;
     if (n->state.server->joining) {
         if (replica_ask_turn(n))
-            joined(n);
+            on_joined(n);
         return !n->state.server->joining;
     }
     n->metrics.turns++;
@@ -140,7 +141,7 @@ static bool on_turn(void *context)
     return more || n->state.again;
 }
 
-static void close_parts(struct node *n)
+static void close_subsystems(struct node *n)
 {
     parts_end(n);
     parts_close(n);
@@ -151,7 +152,7 @@ static void close_parts(struct node *n)
     slabs_close(&n->state.server->slabs);
     mem_free(&n->alloc, n->state.server, sizeof(*n->state.server));
     pool_close(&n->mem.pool);
-    CHECK(n->alloc.used == 0); /* nothing is leaked */
+    CHECK(n->alloc.used == 0); /* checks for leaks */
 }
 
 static void open_allocators(struct node *n)
@@ -166,7 +167,7 @@ static void open_store(struct node *n)
 {
     slabs_open(&n->state.server->slabs);
     n->mem.store = &n->state.server->slabs.alloc;
-#ifdef __SANITIZE_ADDRESS__ /* it sees nothing inside a slab */
+#ifdef __SANITIZE_ADDRESS__ /* ASan cannot see inside a slab */
     alloc_heap(n->mem.store);
 #endif
 }
@@ -181,10 +182,10 @@ static void on_signal(void *context, int number)
         server_stop(n);
 }
 
-static bool begin(struct node *n)
+static bool start_node(struct node *n)
 {
     bool asked = n->state.server->joining;
-    slabs_hurry(&n->state.server->slabs, n->loop); /* until the log is applied */
+    slabs_hurry(&n->state.server->slabs, n->loop); /* prefaults pages until the log is applied */
     enum replica_begun begun = replica_begin(n);
     if (begun == REPLICA_REFUSED)
         return false;
@@ -196,8 +197,8 @@ static bool begin(struct node *n)
     }
     if (!parts_begin(n) || !replica_meet(n))
         return false;
-    n->state.server->sweep_timer = (struct loop_timer){ .callback = on_sweep, .context = n };
-    set_sweep(n);
+    n->state.server->sweep_timer = (struct loop_timer){ .callback = on_tick, .context = n };
+    schedule_tick(n);
     n->state.server->started_wall_ms = loop_wall_ms(n->loop);
     slog(SLOG_INFO, "confman " CONFMAN_VERSION, "member=%llx cluster=%llx data_dir=%s url=%s",
          (unsigned long long)n->header.member_id, (unsigned long long)n->header.cluster_id,
@@ -205,7 +206,7 @@ static bool begin(struct node *n)
     return true;
 }
 
-/* The others do not take this node for a member any more. */
+/* Stops the node because its peers no longer accept it as a member. */
 static void on_banned(struct node *n)
 {
     n->state.server->failed = true;
@@ -220,25 +221,25 @@ struct node *node_open(const struct params *p, uint32_t segment_bytes)
     n->mem.own = heap;
     n->params = *p;
     open_allocators(n);
-    open_parts(n);
+    open_basics(n);
     open_store(n);
     server_use_parts(n);
     if (!parts_open(n))
         return NULL;
     replica_use(n, segment_bytes, on_banned);
-    return begin(n) ? n : NULL;
+    return start_node(n) ? n : NULL;
 }
 
 bool node_serve(struct node *n)
 {
-    loop_run(n->loop, on_turn, n, n->params.spin_us);
+    loop_run(n->loop, on_iteration, n, n->params.spin_us);
     return !n->state.server->joining;
 }
 
 void node_close(struct node *n)
 {
     struct alloc heap = n->mem.own;
-    close_parts(n);
+    close_subsystems(n);
     mem_free(&heap, n, sizeof(*n));
     slog(SLOG_INFO, "stopped", "revision_kept=true");
 }
@@ -271,7 +272,7 @@ static void on_held_signal(void *context, int fd, int events)
 static int run(const struct params *p)
 {
     process_keep_memory();
-    int signals = process_held_signals_open(); /* open until the process exits */
+    int signals = process_held_signals_open(); /* stays open until the process exits */
     struct node *n = node_open(p, LOG_SEGMENT_BYTES);
     if (!n)
         return 1;

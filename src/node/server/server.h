@@ -1,13 +1,15 @@
-/* server: one node's life; the only room that knows all others. */
+/* server: starts and stops a node. This is the only module that depends on all the others. */
 #pragma once
 #include "node/host/host.h"
 
-/* ---- one node of a process; in tests there are several ---- */
+/* ---- one node; a test process may run several ---- */
 
-/* Reads the data directory and listens; a node that joins a cluster does so when a member has told
- * it who it is, while it is served. NULL: it cannot; why is in the log, and the process should end,
- * for nothing is given back. */
+/* Loads the data directory and starts listening. A joining node does that later, inside node_serve,
+ * once a member has told it its id. On failure, logs the reason and returns NULL; the process
+ * should then exit, because nothing is freed. */
 struct node *node_open(const struct params *p, uint32_t segment_bytes);
-bool node_serve(struct node *n); /* until it has stopped; false: it never began, as with NULL */
+/* Runs until the node stops. Returns false if it never finished starting; treat that like a failed
+ * node_open. */
+bool node_serve(struct node *n);
 void node_close(struct node *n);
-void server_stop(struct node *n); /* as SIGTERM does */
+void server_stop(struct node *n); /* stops gracefully, as SIGTERM does */
