@@ -1,7 +1,9 @@
-/* sink: runs the sinks of the folder --sinks, and measures all sinks of the cluster.
+/* sink: runs the sinks defined in the --sinks folder, and reports metrics for all sinks of the
+ * cluster.
  *
  * Each sink is a child process, `confman sink run`, so client libraries never load into the server.
- * Every member that has a sink's file starts one; the one that gets the lease works. */
+ * Every member that has a sink's file starts a process, and the one that gets the lease does the
+ * work. */
 #pragma once
 #include "node/host/host.h"
 

@@ -1,4 +1,4 @@
-/* Keeps one child process for each file of the folder, and logs what the children print. */
+/* Keeps one child process running for each sink file, and logs the children's output. */
 #include <stdio.h>
 #include "base/backoff.h"
 #include "core/sink/sink.h"
@@ -9,16 +9,16 @@
 #include "node/serve/serve.h"
 #include "node/sink/sink.h"
 
-enum { LINE_BYTES = 1000, RESTART_MIN_MS = 1000, RESTART_MAX_MS = 30000, END_SWEEPS = 10 };
+enum { LINE_BYTES = 1000, RESTART_MIN_MS = 1000, RESTART_MAX_MS = 30000, KILL_AFTER_TICKS = 10 };
 
 struct child {
     struct node *node;
-    char name[FEED_NAME_MAX + 1]; /* "": a free place */
+    char name[FEED_NAME_MAX + 1]; /* "" if the slot is free */
     char path[PARAM_TEXT_MAX + FEED_NAME_MAX + 8];
-    bool listed;    /* in the folder at the last look */
-    int64_t stamp;  /* of the file that it was started with */
-    int id, output; /* id 0: it does not run */
-    int ending;     /* sweeps since it was asked to end */
+    bool listed;    /* the file was present at the last scan */
+    int64_t stamp;  /* change stamp of the file when the child started */
+    int id, output; /* id is the process id; 0 if not running */
+    int ending;     /* ticks since the child was asked to stop */
     int64_t started_ms, delay_ms;
     char line[LINE_BYTES];
     size_t line_len;
@@ -26,7 +26,7 @@ struct child {
 
 struct sinks {
     struct child children[SINKS_MAX];
-    size_t ignored, ignored_before; /* files that cannot be run */
+    size_t ignored, ignored_before; /* sink files that cannot be run */
 };
 
 static void reap(struct child *c)
@@ -45,7 +45,7 @@ static void reap(struct child *c)
     c->delay_ms = backoff_next(ran_long ? 0 : c->delay_ms, RESTART_MIN_MS, RESTART_MAX_MS);
 }
 
-/* The command line begins its errors with the program's name. */
+/* Logs one line of the child's output. The CLI prefixes errors with the program name. */
 static void log_line(struct child *c)
 {
     const struct span error = SPAN("confman: ");
@@ -72,7 +72,7 @@ static void on_output(void *context, int fd, int events)
         reap(c);
 }
 
-static void start(struct child *c)
+static void start_child(struct child *c)
 {
     struct node *n = c->node;
     const char *const argv[] = { "confman",  "sink",         "run",        c->name,
@@ -92,9 +92,9 @@ static void start(struct child *c)
     loop_watch_patient(n->loop, c->output, LOOP_READ, on_output, c);
 }
 
-static void ask_to_end(struct child *c)
+static void stop_child(struct child *c)
 {
-    if (c->ending++ < END_SWEEPS)
+    if (c->ending++ < KILL_AFTER_TICKS)
         process_end(c->id);
     else
         process_kill(c->id);
@@ -137,32 +137,32 @@ static bool read_folder(struct node *n)
     return true;
 }
 
-static void tend(struct child *c)
+static void reconcile_child(struct child *c)
 {
     int64_t stamp = c->listed ? cipher_file_stamp(c->path) : 0;
     bool changed = stamp != c->stamp;
     if (c->id) {
         if (changed || c->ending)
-            ask_to_end(c);
+            stop_child(c);
     } else if (!c->listed) {
         *c = (struct child){ 0 };
     } else if (changed || loop_now_ms(c->node->loop) >= c->started_ms + c->delay_ms) {
         c->stamp = stamp;
-        start(c);
+        start_child(c);
     }
 }
 
-static void sweep(struct node *n)
+static void on_tick(struct node *n)
 {
     struct sinks *s = n->state.sinks;
     if (!s || n->state.stopping || !cluster_has_state(n) || !read_folder(n))
         return;
     for (size_t i = 0; i < SINKS_MAX; i++)
         if (s->children[i].name[0])
-            tend(&s->children[i]);
+            reconcile_child(&s->children[i]);
 }
 
-static bool open(struct node *n)
+static bool open_subsystem(struct node *n)
 {
     if (!n->params.sinks[0])
         return true;
@@ -173,8 +173,8 @@ static bool open(struct node *n)
     return false;
 }
 
-/* A sink may be killed at any moment: its target has the position. */
-static void end(struct node *n)
+/* A sink may be killed at any moment, because its position is stored in its target. */
+static void shut_down(struct node *n)
 {
     struct sinks *s = n->state.sinks;
     for (size_t i = 0; s && i < SINKS_MAX; i++)
@@ -202,5 +202,5 @@ static void measure(struct node *n, struct gauges *g)
 }
 
 const struct part sinks_part = {
-    .name = "sinks", .open = open, .end = end, .sweep = sweep, .measure = measure
+    .name = "sinks", .open = open_subsystem, .end = shut_down, .sweep = on_tick, .measure = measure
 };
