@@ -1,13 +1,14 @@
+/* Serves lagging watchers from history, within a time budget per event loop iteration. */
 #include "node/streams/catch_up.h"
 #include "node/host/host.h"
 
 enum {
-    CATCH_UP_US = 2000,  /* of a turn */
-    LOOK_PER_TURN = 256, /* at those that wait */
+    CATCH_UP_US = 2000,      /* time budget per loop iteration */
+    EXAMINED_PER_PASS = 256, /* waiting watchers examined per pass */
 };
 
-/* One of a single key reads its own past. */
-static void read_alone(struct node *n, struct catch_up *c, struct watcher *w)
+/* A single-key watcher reads its own history. */
+static void read_single_key(struct node *n, struct catch_up *c, struct watcher *w)
 {
     struct watch_batch batch;
     bool compacted;
@@ -23,14 +24,15 @@ static void read_alone(struct node *n, struct catch_up *c, struct watcher *w)
     arena_reset(&n->apply);
 }
 
-/* Those that wait and have room go on. True: there are others that may have. */
-static bool go_on(struct node *n, struct catch_up *c)
+/* Resumes the waiting watchers that have queue space. Returns true if others remain to be
+ * examined. */
+static bool resume_waiting(struct node *n, struct catch_up *c)
 {
     struct watch_stats stats;
     watch_stats(c->hub, &stats);
     if (n->state.room)
         c->idle = 0;
-    for (int i = 0; i < LOOK_PER_TURN && c->idle < (size_t)stats.waiting; i++) {
+    for (int i = 0; i < EXAMINED_PER_PASS && c->idle < (size_t)stats.waiting; i++) {
         struct watcher *w = watch_next_behind(c->hub);
         if (!w)
             return false;
@@ -40,14 +42,14 @@ static bool go_on(struct node *n, struct catch_up *c)
         c->idle = 0;
         if (watch_is_range(w))
             continue;
-        read_alone(n, c, w);
+        read_single_key(n, c, w);
         if (!loop_left(n->loop))
             return true;
     }
     return c->idle < (size_t)stats.waiting;
 }
 
-static bool read_together(struct node *n, struct catch_up *c)
+static bool read_ranges(struct node *n, struct catch_up *c)
 {
     struct watch_news news;
     if (!watch_read(c->hub, n->machine.kv, &n->apply, &news))
@@ -60,7 +62,7 @@ static bool read_together(struct node *n, struct catch_up *c)
         c->lost(n, news.compacted[i]);
     c->told(n);
     arena_reset(&n->apply);
-    c->idle = 0; /* a run may be free now */
+    c->idle = 0; /* a shared history reader may be free now */
     return true;
 }
 
@@ -71,8 +73,8 @@ bool catch_up_turn(struct node *n, struct catch_up *c)
         return false;
     loop_spend(n->loop, CATCH_UP_US);
     do {
-        more = go_on(n, c);
-        more = read_together(n, c) || more;
+        more = resume_waiting(n, c);
+        more = read_ranges(n, c) || more;
     } while (more && loop_left(n->loop));
     return more;
 }

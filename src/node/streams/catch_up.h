@@ -1,7 +1,9 @@
-/* catch_up: watchers that are behind hear of the past, for a share of each turn: those of one hub.
+/* catch_up: serves the lagging watchers of one hub from history, using a share of each loop
+ * iteration.
  *
- * Whoever has room reads on, ranges together, and each that is full waits until it has room again.
- * The callbacks may remove the watcher that they are called for, and no other. */
+ * Watchers with queue space keep reading, and range watchers share one read. A watcher with a full
+ * queue waits until it drains. A callback may remove the watcher that it is called for, but no
+ * other. */
 #pragma once
 #include <stdbool.h>
 #include <stddef.h>
@@ -11,13 +13,13 @@ struct node;
 
 struct catch_up {
     struct watch_hub *hub;
-    size_t idle; /* of those that wait, one after the other: had no room when last looked at */
-    bool (*has_room)(const struct watcher *w); /* to begin again */
+    size_t idle; /* consecutive waiting watchers found without queue space */
+    bool (*has_room)(const struct watcher *w); /* true if the watcher can resume */
     void (*tell)(struct node *n, const struct watch_batch *batch);
-    void (*level)(struct node *n, struct watcher *w); /* it has heard of everything */
-    void (*lost)(struct node *n, struct watcher *w);  /* the compaction has overtaken it */
-    void (*told)(struct node *n); /* all that a step has given; watchers may end now */
+    void (*level)(struct node *n, struct watcher *w); /* the watcher has caught up */
+    void (*lost)(struct node *n, struct watcher *w);  /* compaction has overtaken the watcher */
+    void (*told)(struct node *n); /* a step is delivered; streams may now be ended */
 };
 
-/* True: more to do at once. */
+/* Returns true if more work is ready. */
 bool catch_up_turn(struct node *n, struct catch_up *c);

@@ -1,3 +1,5 @@
+/* Implements /v1/deliveries: asks every member which revisions its clients run, and merges the
+ * pages. */
 #include "base/check.h"
 #include "node/streams/streams_int.h"
 
@@ -5,19 +7,19 @@ _Static_assert((int)DELIVERY_QUERY_BYTES == (int)PEER_QUERY_MAX, "a query fits")
 _Static_assert((int)DELIVERY_PAGE_BYTES * 2 <= (int)PEER_ANSWER_MAX, "a page fits");
 _Static_assert((int)RAFT_MEMBERS_MAX <= (int)DELIVERY_PAGES_MAX, "a page of each member");
 
-/* One request, in its call's arena. */
+/* The state of one request. Allocated in the call's arena. */
 struct gathering {
     struct call_request request;
     struct call_resource resource;
     struct call *call;
     uint64_t id;       /* 0: no member has been asked yet. */
-    size_t n, waiting; /* members, and those that have yet to answer */
+    size_t n, waiting; /* all members, and those that have not replied yet */
     struct rest_delivery_member members[RAFT_MEMBERS_MAX];
     struct delivery_page pages[RAFT_MEMBERS_MAX];
     struct loop_timer timer;
 };
 
-static void answer(struct gathering *g)
+static void respond(struct gathering *g)
 {
     struct call *call = g->call;
     struct node *n = call->node;
@@ -33,25 +35,25 @@ static void answer(struct gathering *g)
     call_answer_http(call, &a);
 }
 
-static void on_time(void *context)
+static void on_timeout(void *context)
 {
     struct gathering *g = context;
     g->call->node->metrics.deliveries_partial++;
     call_resume(&g->request);
 }
 
-static void take(struct gathering *g, size_t i, struct span bytes)
+static void store_page(struct gathering *g, size_t i, struct span bytes)
 {
     struct call *call = g->call;
     struct delivery_page *page = &g->pages[i];
     if (delivery_page_read(arena_copy(&call->arena, bytes), &call->arena, page) != ERR_OK)
-        return; /* of a build that says it otherwise: as if it had not answered */
+        return; /* an incompatible page counts as no reply */
     for (size_t k = 0; k < page->n; k++)
         page->entries[k].member = g->members[i].id;
     g->members[i].answered = true;
 }
 
-static void add(struct gathering *g, uint64_t id, struct span name, struct span own)
+static void query_member(struct gathering *g, uint64_t id, struct span name, struct span own)
 {
     struct node *n = g->call->node;
     size_t i = g->n++;
@@ -59,7 +61,7 @@ static void add(struct gathering *g, uint64_t id, struct span name, struct span 
     struct buf b;
     g->members[i] = (struct rest_delivery_member){ .id = id, .name = name };
     if (id == n->header.member_id) {
-        take(g, i, own);
+        store_page(g, i, own);
         return;
     }
     buf_open(&b, &n->alloc);
@@ -79,7 +81,7 @@ static void run(struct call_request *request)
     struct node *n = call->node;
     struct buf own;
     if (g->id) {
-        answer(g);
+        respond(g);
         return;
     }
     if (n->state.streams->gatherings.n >= DELIVERIES_ASKED_MAX) {
@@ -87,22 +89,22 @@ static void run(struct call_request *request)
         return;
     }
     g->id = ++n->state.streams->gathering_id;
-    g->timer = (struct loop_timer){ .callback = on_time, .context = g };
+    g->timer = (struct loop_timer){ .callback = on_timeout, .context = g };
     VEC_PUSH(&n->state.streams->gatherings, &n->alloc, g);
     buf_open(&own, &n->alloc);
     delivery_page_write(subscription_table(n), call->rest->deliveries, &own);
     for (size_t i = 0; i < replica_cluster(n)->n; i++) {
         const struct member *m = &replica_cluster(n)->members[i];
-        add(g, m->id, arena_copy(&call->arena, m->info.name), buf_all(&own));
+        query_member(g, m->id, arena_copy(&call->arena, m->info.name), buf_all(&own));
     }
     buf_close(&own);
     if (g->waiting)
         loop_timer_set(n->loop, &g->timer, loop_now_ms(n->loop) + DELIVERIES_WAIT_MS);
     else
-        answer(g);
+        respond(g);
 }
 
-static void gone(struct call_request *request)
+static void end_gathering(struct call_request *request)
 {
     struct gathering *g = request->context;
     struct node *n = g->call->node;
@@ -124,7 +126,7 @@ static void refused(struct call_request *request, enum err e)
 
 void deliveries_begin(struct call *call)
 {
-    static const struct call_ops ops = { .run = run, .refused = refused, .gone = gone };
+    static const struct call_ops ops = { .run = run, .refused = refused, .gone = end_gathering };
     const struct kv_range *range = &call->rest->request.range;
     struct gathering *g = ARENA_NEW(&call->arena, struct gathering);
     g->call = call;
@@ -137,7 +139,7 @@ void deliveries_begin(struct call *call)
     call_submit(call, &g->request);
 }
 
-static void asked(struct node *n, uint64_t from, const struct peer_deliveries *d)
+static void on_peer_query(struct node *n, uint64_t from, const struct peer_deliveries *d)
 {
     struct delivery_query q;
     struct buf page;
@@ -160,7 +162,7 @@ static void answered(struct node *n, uint64_t from, const struct peer_delivered 
             g = n->state.streams->gatherings.items[i];
     for (size_t i = 0; g && i < g->n; i++)
         if (g->members[i].id == from && !g->members[i].answered) {
-            take(g, i, d->page);
+            store_page(g, i, d->page);
             g->waiting--;
             break;
         }
@@ -173,7 +175,7 @@ static void answered(struct node *n, uint64_t from, const struct peer_delivered 
 void deliveries_frame(struct node *n, uint64_t from, const struct peer_frame *f)
 {
     if (f->type == PEER_DELIVERIES)
-        asked(n, from, &f->deliveries);
+        on_peer_query(n, from, &f->deliveries);
     else
         answered(n, from, &f->delivered);
 }

@@ -1,3 +1,4 @@
+/* Implements etcd's Lock and Election services on top of keys, leases and watches. */
 #include <stdio.h>
 #include "base/check.h"
 #include "node/streams/streams_int.h"
@@ -14,15 +15,16 @@ struct contender {
     struct span user; /* See stream_user. */
     enum err denied;  /* The caller has lost its credential or its permission. */
     int64_t lease;
-    int64_t create_revision; /* of the key */
-    int64_t revision;        /* to be answered; OBSERVE: of the value that was sent */
+    int64_t create_revision; /* create revision of `key` */
+    int64_t revision;        /* for the response; for OBSERVE, that of the last value sent */
     struct buf name, key, value;
-    struct watcher *mine, *other; /* other: the key before; OBSERVE: the leader's, or all */
+    /* `other` watches the preceding key; for OBSERVE, the leader's key or the whole prefix. */
+    struct watcher *mine, *other;
 };
 
 static const struct work_ops lock_work;
 
-/* ---- life ---- */
+/* ---- lifecycle ---- */
 
 void locks_open(struct node *n)
 {
@@ -66,8 +68,8 @@ static void unwatch(struct contender *l, struct watcher **w)
     *w = NULL;
 }
 
-/* Mostly the first one. */
-static void not_due(struct locks *all, struct contender *l)
+/* Removes l from the due list. The search is short, since l is usually first. */
+static void remove_from_due(struct locks *all, struct contender *l)
 {
     struct contender *before = NULL;
     for (struct contender *at = all->due; at != l; at = at->due_next)
@@ -83,7 +85,7 @@ static void close_contender(struct contender *l)
     struct node *n = l->call->node;
     struct locks *all = &n->state.streams->locks;
     if (l->due)
-        not_due(all, l);
+        remove_from_due(all, l);
     unwatch(l, &l->mine);
     unwatch(l, &l->other);
     if (l->prev)
@@ -111,10 +113,10 @@ static void set_due(struct contender *l)
     all->due_last = l;
 }
 
-/* ---- requests of our own, in the caller's name ---- */
+/* ---- internal requests, made with the caller's identity ---- */
 
-/* All keys below NAME/. */
-static void below(struct span name, struct arena *arena, struct kv_range *out)
+/* Sets `out` to the range of all keys under NAME/. */
+static void prefix_range(struct span name, struct arena *arena, struct kv_range *out)
 {
     uint8_t *from = arena_alloc(arena, name.len + 1), *to = arena_alloc(arena, name.len + 1);
     if (name.len) {
@@ -127,12 +129,12 @@ static void below(struct span name, struct arena *arena, struct kv_range *out)
     out->range_end = span_of(to, name.len + 1);
 }
 
-/* Whether the caller may see who else is there, as etcd's client has to. */
-static enum err may_look(struct call *call, struct span name, struct request *range)
+/* Checks that the caller may read the other contenders' keys, as etcd's client would have to. */
+static enum err authorize_prefix_read(struct call *call, struct span name, struct request *range)
 {
     struct node *n = call->node;
     *range = (struct request){ .type = REQUEST_RANGE };
-    below(name, &n->turn, &range->range);
+    prefix_range(name, &n->turn, &range->range);
     enum err e = call_authorize_store(call, range);
     return e == ERR_OK ? request_barred(&n->machine.alarms, range) : e;
 }
@@ -145,12 +147,12 @@ static void propose(struct contender *l, struct request *r, enum step step)
     if (e == ERR_OK)
         e = request_check(r, &call->node->turn);
     if (e == ERR_OK)
-        call_propose(call, r); /* ends the call when it is refused */
+        call_propose(call, r); /* ends the call on failure */
     else
         call_end(call, e);
 }
 
-/* A transaction on the key: when it was created at this revision (0: is not there). */
+/* A transaction conditional on the key's create revision, where 0 means that it does not exist. */
 struct key_txn {
     struct kv_compare compare;
     struct kv_op yes, no;
@@ -183,17 +185,17 @@ static struct kv_op put_op(const struct contender *l)
     };
 }
 
-/* What nobody waits for: done by the node, as far as it can be. */
-static void take_back(struct node *n, const struct request *r)
+/* Proposes a best-effort cleanup with the node's permissions, without waiting for the result. */
+static void propose_cleanup(struct node *n, const struct request *r)
 {
     struct request own = *r;
     own.author = SPAN("locking");
     own.auth_revision = REQUEST_BY_NODE;
     if (pump_propose(n, &own, NULL, 0) != ERR_OK)
-        n->metrics.locks_left++; /* the lease takes it along */
+        n->metrics.locks_left++; /* the key disappears when its lease expires */
 }
 
-/* The key, if this call has made it, or its lease with it. */
+/* Revokes the lease if this call granted it, or else deletes the key if this call created it. */
 static void release(struct contender *l)
 {
     struct node *n = l->call->node;
@@ -209,7 +211,7 @@ static void release(struct contender *l)
     } else {
         return;
     }
-    take_back(n, &r);
+    propose_cleanup(n, &r);
 }
 
 static void gone(struct call *call)
@@ -219,7 +221,7 @@ static void gone(struct call *call)
     close_contender(l);
 }
 
-static void fail(struct contender *l, enum err e)
+static void fail_contender(struct contender *l, enum err e)
 {
     struct call *call = l->call;
     release(l);
@@ -232,7 +234,7 @@ static void fail(struct contender *l, enum err e)
 static void make_key(struct contender *l)
 {
     char hex[24];
-    bool minus = l->lease < 0; /* as Go prints a signed number */
+    bool minus = l->lease < 0; /* formats the ID as Go prints a signed number */
     uint64_t size = minus ? 0 - (uint64_t)l->lease : (uint64_t)l->lease;
     snprintf(hex, sizeof(hex), "/%s%llx", minus ? "-" : "", (unsigned long long)size);
     buf_reset(&l->key);
@@ -269,7 +271,7 @@ static void unlock(struct contender *l)
     propose(l, &r, STEP_LAST);
 }
 
-static void with_lease(struct contender *l)
+static void on_lease_ready(struct contender *l)
 {
     if (l->type == REQUEST_PROCLAIM)
         put_value(l, STEP_LAST);
@@ -277,7 +279,7 @@ static void with_lease(struct contender *l)
         put_key(l);
 }
 
-static enum err may_begin(struct call *call, const struct request *r)
+static enum err admit_contender(struct call *call, const struct request *r)
 {
     struct node *n = call->node;
     struct request range;
@@ -289,13 +291,13 @@ static enum err may_begin(struct call *call, const struct request *r)
         return ERR_TOO_MANY_REQUESTS;
     }
     bool looks = r->type == REQUEST_LOCK || r->type == REQUEST_CAMPAIGN;
-    return looks ? may_look(call, r->election.name, &range) : ERR_OK;
+    return looks ? authorize_prefix_read(call, r->election.name, &range) : ERR_OK;
 }
 
 void locks_begin(struct call *call, const struct request *r)
 {
     struct request grant = { .type = REQUEST_LEASE_GRANT, .lease = { .ttl_s = LOCKS_TTL_S } };
-    enum err e = may_begin(call, r);
+    enum err e = admit_contender(call, r);
     if (e != ERR_OK) {
         struct span key = r->election.name.len ? r->election.name : r->election.key;
         audit_refused_write(call, &(struct call_resource){ .verb = CALL_PUT, .key = key }, 1, e);
@@ -310,18 +312,19 @@ void locks_begin(struct call *call, const struct request *r)
     else if (l->lease == 0)
         propose(l, &grant, STEP_GRANT);
     else
-        with_lease(l);
+        on_lease_ready(l);
 }
 
 /* ---- waiting ---- */
 
-/* The first by creation, or the last one created before a revision; NULL: there is none. */
-static const struct kv_version *find(const struct contender *l, int64_t before)
+/* Returns the oldest key or, if `before` is set, the newest key created before that revision.
+ * Returns NULL if there is none. */
+static const struct kv_version *find_contender_key(const struct contender *l, int64_t before)
 {
     struct node *n = l->call->node;
     struct kv_range r = { .limit = 1, .target = KV_BY_CREATE };
     struct kv_range_result found;
-    below(buf_all(&l->name), &n->apply, &r);
+    prefix_range(buf_all(&l->name), &n->apply, &r);
     r.order = before ? KV_ORDER_DESCEND : KV_ORDER_ASCEND;
     r.max_create = before ? before - 1 : 0;
     enum err e = kv_range(n->machine.kv, &r, &n->apply, &found);
@@ -337,7 +340,7 @@ static struct watcher *watch_keys(struct contender *l, struct span key, struct s
     return watch_add(n->state.streams->locks.hub, &spec, kv_revision(n->machine.kv));
 }
 
-static void won(struct contender *l)
+static void on_acquired(struct contender *l)
 {
     struct call *call = l->call;
     struct node *n = call->node;
@@ -352,21 +355,21 @@ static void won(struct contender *l)
     call_answer(call, &reply);
 }
 
-static void wait_on(struct contender *l)
+static void acquire_or_wait(struct contender *l)
 {
     struct node *n = l->call->node;
     const struct kv_version *own = kv_get(n->machine.kv, buf_all(&l->key), 0);
     if (l->denied != ERR_OK) {
-        fail(l, l->denied);
+        fail_contender(l, l->denied);
         return;
     }
     if (!own || kv_create_revision(own) != l->create_revision) {
-        fail(l, l->type == REQUEST_LOCK ? ERR_SESSION_EXPIRED : ERR_ELECTION_NOT_LEADER);
+        fail_contender(l, l->type == REQUEST_LOCK ? ERR_SESSION_EXPIRED : ERR_ELECTION_NOT_LEADER);
         return;
     }
-    const struct kv_version *before = find(l, l->create_revision);
+    const struct kv_version *before = find_contender_key(l, l->create_revision);
     if (!before) {
-        won(l);
+        on_acquired(l);
         return;
     }
     unwatch(l, &l->other);
@@ -377,9 +380,9 @@ static void wait_on(struct contender *l)
     call_stand(l->call);
 }
 
-/* ---- what came of a proposal ---- */
+/* ---- replies to proposals ---- */
 
-static void key_is_there(struct contender *l, const struct reply *reply)
+static void on_key_written(struct contender *l, const struct reply *reply)
 {
     const struct kv_op_result *op = reply->txn.n_ops ? &reply->txn.ops[0] : NULL;
     CHECK(op && (reply->txn.succeeded || op->type == KV_OP_RANGE));
@@ -387,11 +390,11 @@ static void key_is_there(struct contender *l, const struct reply *reply)
     l->revision = reply->revision;
     if (l->made_key) {
         l->create_revision = reply->revision;
-        wait_on(l);
+        acquire_or_wait(l);
         return;
     }
-    if (!op->range.n) { /* there and not there: the comparison was with what it is not */
-        fail(l, ERR_ELECTION_NOT_LEADER);
+    if (!op->range.n) { /* The comparison found the key, but the read did not. */
+        fail_contender(l, ERR_ELECTION_NOT_LEADER);
         return;
     }
     const struct kv_version *there = op->range.items[0];
@@ -399,45 +402,45 @@ static void key_is_there(struct contender *l, const struct reply *reply)
     if (l->type == REQUEST_CAMPAIGN && !span_equal(kv_value(there), buf_all(&l->value)))
         put_value(l, STEP_VALUE);
     else
-        wait_on(l);
+        acquire_or_wait(l);
 }
 
-static void last(struct contender *l, const struct reply *reply)
+static void on_final_reply(struct contender *l, const struct reply *reply)
 {
     struct call *call = l->call;
     struct reply own = { .type = l->type, .revision = reply->revision };
     if (l->type == REQUEST_PROCLAIM && !reply->txn.succeeded) {
-        fail(l, ERR_ELECTION_NOT_LEADER);
+        fail_contender(l, ERR_ELECTION_NOT_LEADER);
         return;
     }
     close_contender(l);
     call_answer(call, &own);
 }
 
-static void replied(struct call *call, const struct reply *reply)
+static void on_replied(struct call *call, const struct reply *reply)
 {
     struct contender *l = (struct contender *)call->work;
     if (reply->err != ERR_OK) {
-        fail(l, reply->err);
+        fail_contender(l, reply->err);
         return;
     }
     switch (l->step) {
     case STEP_GRANT:
         l->lease = reply->lease.id;
         l->made_lease = true;
-        with_lease(l);
+        on_lease_ready(l);
         return;
     case STEP_PUT:
-        key_is_there(l, reply);
+        on_key_written(l, reply);
         return;
     case STEP_VALUE:
         if (reply->txn.succeeded)
-            wait_on(l);
+            acquire_or_wait(l);
         else
-            fail(l, ERR_ELECTION_NOT_LEADER);
+            fail_contender(l, ERR_ELECTION_NOT_LEADER);
         return;
     case STEP_LAST:
-        last(l, reply);
+        on_final_reply(l, reply);
         return;
     case STEP_WAIT:
     case STEP_OBSERVE:
@@ -446,8 +449,8 @@ static void replied(struct call *call, const struct reply *reply)
     UNREACHABLE("nothing is proposed while it waits");
 }
 
-/* Nobody waits for it any more: what came of it is taken back. */
-static void late(struct call *call, const struct reply *reply)
+/* The call has ended, so whatever the proposal created is undone. */
+static void on_late_reply(struct call *call, const struct reply *reply)
 {
     struct contender *l = (struct contender *)call->work;
     if (reply->err == ERR_OK && reply->type == REQUEST_LEASE_GRANT) {
@@ -463,12 +466,12 @@ static void late(struct call *call, const struct reply *reply)
 }
 
 static const struct work_ops lock_work = {
-    .replied = replied, .late = late, .gone = gone, .endless = true
+    .replied = on_replied, .late = on_late_reply, .gone = gone, .endless = true
 };
 
-/* ---- who leads ---- */
+/* ---- reading the leader ---- */
 
-static void tell(struct contender *l, const struct kv_version *leader)
+static void send_leader(struct contender *l, const struct kv_version *leader)
 {
     struct node *n = l->call->node;
     struct reply reply = { .type = l->type, .revision = kv_revision(n->machine.kv) };
@@ -480,14 +483,15 @@ static void tell(struct contender *l, const struct kv_version *leader)
     call_answer(l->call, &reply);
 }
 
-/* Tells the newest value of who leads; what lay between while the caller did not read is left out
+/* Sends the leader's newest value. Values written while the caller was not reading are skipped
  * (etcd concurrency.Election.Observe). */
 static void observe(struct contender *l)
 {
     struct call *call = l->call;
     struct node *n = call->node;
     struct request r;
-    enum err e = l->denied != ERR_OK ? l->denied : may_look(call, buf_all(&l->name), &r);
+    enum err e =
+        l->denied != ERR_OK ? l->denied : authorize_prefix_read(call, buf_all(&l->name), &r);
     if (e != ERR_OK) {
         call_end(call, e);
         return;
@@ -499,13 +503,13 @@ static void observe(struct contender *l)
     const struct kv_version *v = l->key.len ? kv_get(n->machine.kv, buf_all(&l->key), 0) : NULL;
     bool same = v && kv_create_revision(v) == l->create_revision;
     if (!same) {
-        v = find(l, 0);
+        v = find_contender_key(l, 0);
         unwatch(l, &l->other);
         l->other = v ? watch_keys(l, kv_key(v), SPAN_NONE, false)
                      : watch_keys(l, r.range.key, r.range.range_end, false);
     }
     if (v && (!same || v->mod_revision != l->revision))
-        tell(l, v);
+        send_leader(l, v);
 }
 
 static void read_leader(struct call *call, const struct request *r)
@@ -513,7 +517,7 @@ static void read_leader(struct call *call, const struct request *r)
     struct node *n = call->node;
     struct request range;
     struct reply reply, own = { .type = r->type };
-    enum err e = may_look(call, r->election.name, &range);
+    enum err e = authorize_prefix_read(call, r->election.name, &range);
     range.range.limit = 1;
     range.range.target = KV_BY_CREATE;
     range.range.order = KV_ORDER_ASCEND;
@@ -536,7 +540,7 @@ void locks_read(struct call *call, const struct request *r)
         read_leader(call, r);
         return;
     }
-    enum err e = may_begin(call, r);
+    enum err e = admit_contender(call, r);
     if (e != ERR_OK) {
         call_end(call, e);
         return;
@@ -547,7 +551,7 @@ void locks_read(struct call *call, const struct request *r)
     observe(l);
 }
 
-/* ---- what happens ---- */
+/* ---- reacting to changes ---- */
 
 void locks_changed(struct node *n, const struct machine_done *d)
 {
@@ -573,7 +577,7 @@ void locks_reauthorize(struct node *n)
         struct kv_range all;
         if (l->step == STEP_LAST || !l->call->conn || l->call->ended || l->denied != ERR_OK)
             continue;
-        below(buf_all(&l->name), &n->apply, &all);
+        prefix_range(buf_all(&l->name), &n->apply, &all);
         l->denied =
             call_authorize_user(n, stream_user(l->call, &l->user),
                                 (struct call_resource){ CALL_READ, all.key, all.range_end });
@@ -597,12 +601,13 @@ void locks_settle(struct node *n)
     size_t count = 0;
     for (struct contender *l = all->due; l; l = l->due_next)
         count++;
-    for (; count > 0 && all->due; count--) { /* who has no room is due again, in a later turn */
+    /* An observer with a full queue is requeued for a later iteration. */
+    for (; count > 0 && all->due; count--) {
         struct contender *l = all->due;
-        not_due(all, l);
+        remove_from_due(all, l);
         if (l->step == STEP_OBSERVE)
             observe(l);
         else
-            wait_on(l);
+            acquire_or_wait(l);
     }
 }

@@ -1,12 +1,12 @@
-/* locking: Lock and Election: what etcd's client does with keys to take turns, done by the node
- * (etcd client/v3/concurrency, server/etcdserver/api/v3lock, v3election); both may be mixed.
+/* locks: etcd's Lock and Election services. The node runs the same key protocol as etcd's client
+ * (client/v3/concurrency, server/etcdserver/api/v3lock, v3election), so both can be mixed.
  *
- * Whoever wants a name puts the key NAME/LEASE, and has the name while no key below NAME/ is older.
- * A node's own state tells, however far behind it is: once my key is there, none comes that is
- * older. Everybody watches for the end of the key just before, and of the own one: a lease that
- * ends takes its key along, and then the wait has failed.
+ * A contender puts the key NAME/LEASE and holds the lock once no key under NAME/ is older. Local
+ * state suffices however stale it is, because no older key can appear once the contender's own key
+ * is visible. Each contender watches for the deletion of the preceding key and of its own; if its
+ * lease expires, its key is deleted and the wait fails.
  *
- * A caller that goes away, or whose time is up, leaves no key behind that this call has made. */
+ * A call that is canceled or times out removes any key that it created. */
 #pragma once
 #include <stdbool.h>
 #include <stddef.h>
@@ -17,29 +17,29 @@
 
 struct node;
 struct call;
-struct contender; /* one call that takes its turn, or observes who has it */
+struct contender; /* one call that waits for a lock or observes an election */
 
-enum {
-    LOCKS_TTL_S = 60
-}; /* of a lease that the caller leaves to us (etcd concurrency.NewSession) */
+enum { LOCKS_TTL_S = 60 }; /* TTL of a lease granted for the caller (etcd concurrency.NewSession) */
 
 struct locks {
     struct watch_hub *hub;
     struct contender *first;
     size_t n;
-    struct contender *due, *due_last; /* in a row: something has happened, or they had no room */
+    /* Queue of contenders to recheck, because a watched key changed or their send queue was
+     * full. */
+    struct contender *due, *due_last;
 };
 
 void locks_open(struct node *n);
 void locks_close(struct node *n);
 
-void locks_begin(struct call *call, const struct request *r); /* LOCK to RESIGN */
-/* LEADER and OBSERVE: the state is new enough to be read. */
+void locks_begin(struct call *call, const struct request *r); /* REQUEST_LOCK to REQUEST_RESIGN */
+/* Handles REQUEST_LEADER and REQUEST_OBSERVE, once the state is recent enough to read. */
 void locks_read(struct call *call, const struct request *r);
 
 void locks_changed(struct node *n, const struct machine_done *d);
 /* Ends the waits of callers who have lost their credential or their permission. */
 void locks_reauthorize(struct node *n);
-void locks_installed(struct node *n); /* the state is another one: all look again */
-/* Lets those go on that something has happened to. */
+void locks_installed(struct node *n); /* rechecks all contenders after a state replacement */
+/* Resumes the contenders on the due list. */
 void locks_settle(struct node *n);

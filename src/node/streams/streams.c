@@ -1,4 +1,5 @@
-/* The part of a node that this room is: who of it hears first, and what it counts. */
+/* Defines the streams subsystem: the order in which locks, watches and subscriptions see events,
+ * and their gauges. */
 #include "node/streams/streams_int.h"
 
 static void on_progress(void *context)
@@ -53,7 +54,7 @@ static void changed(struct node *n, const struct machine_done *d)
     }
 }
 
-static void judge(struct node *n)
+static void reauthorize(struct node *n)
 {
     watch_stream_judge(n);
     subscription_judge(n);
@@ -80,7 +81,7 @@ static bool step(struct node *n)
     return subscription_catch_up(n) || more;
 }
 
-static bool frame(struct node *n, uint64_t from, const struct peer_frame *f)
+static bool on_frame(struct node *n, uint64_t from, const struct peer_frame *f)
 {
     if (f->type != PEER_DELIVERIES && f->type != PEER_DELIVERED)
         return false;
@@ -101,7 +102,7 @@ static void measure(struct node *n, struct gauges *g)
     subscription_measure(n, g);
 }
 
-static void sweep(struct node *n)
+static void tick(struct node *n)
 {
     if (cluster_leaderless(n))
         watch_stream_no_leader(n);
@@ -114,12 +115,12 @@ const struct part streams_part = { .name = "streams",
                                    .begin = begin,
                                    .close = close,
                                    .changed = changed,
-                                   .judge = judge,
+                                   .judge = reauthorize,
                                    .dropped = stop_all,
                                    .installed = installed,
                                    .step = step,
-                                   .sweep = sweep,
-                                   .frame = frame,
+                                   .sweep = tick,
+                                   .frame = on_frame,
                                    .stop = stop_all,
                                    .measure = measure };
 

@@ -1,10 +1,10 @@
-/* streams: calls that stand and hear of changes: watches of every door, subscriptions, Lock and
- * Election; and who runs what (/v1/deliveries).
+/* streams: long-lived calls that receive changes: watches of every API, subscriptions, Lock and
+ * Election. It also reports which clients run which revision (/v1/deliveries).
  *
- * A watch stream has watchers of its own behind one call. All who subscribe to the same over
- * /v1/subscribe (docs/push.md) share a view: its keys are watched once, a change is matched and
- * turned into text once, and each subscriber costs a copy of it into its connection. Whoever has no
- * room for more, or comes back with an old revision, is served from history until it is level. */
+ * A watch stream has its own watchers. Subscribers to the same scope over /v1/subscribe
+ * (docs/push.md) share a view: its keys are watched once, each change is matched and encoded once,
+ * and a subscriber costs only a copy into its connection. A client whose queue is full, or that
+ * resumes from an old revision, is served from history until it has caught up. */
 #pragma once
 #include <stdbool.h>
 #include <stddef.h>
@@ -19,39 +19,43 @@ struct request;
 
 extern const struct part streams_part;
 
-/* ---- watch_stream.c: the watchers of one call, of any door ---- */
+/* ---- watch_stream.c: the watchers of one call, in any API ---- */
 
 struct watch_stream;
 struct watch_stream *watch_stream_open(struct call *call);
-/* e: what proving the caller has come to; a watch that is refused is told so, the others go on. */
+/* Handles a watch request. `e` is the result of authenticating the caller. A refused watch gets an
+ * error response, and the stream's other watches continue. */
 void watch_stream_request(struct watch_stream *s, const struct request *r, enum err e);
-bool watch_stream_asked(const struct watch_stream *s); /* whether any request has come */
+bool watch_stream_asked(const struct watch_stream *s); /* true once a request has arrived */
 
 /* ---- locks.c: Lock and Election ---- */
 
-void locks_begin(struct call *call, const struct request *r); /* LOCK to RESIGN */
-/* LEADER and OBSERVE: the state is new enough to be read. */
+void locks_begin(struct call *call, const struct request *r); /* REQUEST_LOCK to REQUEST_RESIGN */
+/* Handles REQUEST_LEADER and REQUEST_OBSERVE, once the state is recent enough to read. */
 void locks_read(struct call *call, const struct request *r);
 
 /* ---- subscription.c: /v1/subscribe ---- */
 
-/* Whether one more stream may begin now, of any kind. ERR_SUBSCRIBE_RATE: then call->retry_ms says
- * when: at most subscribe-rate begin in a second, and others are told different times. */
+/* Limits new streams of any kind to --subscribe-rate per second. Returns ERR_SUBSCRIBE_RATE with
+ * the delay in call->retry_ms; refused clients get staggered delays. */
 enum err subscription_admit(struct call *call) MUST_CHECK;
-/* The answer's head is sent: welcomes, and takes what the query asks. */
+/* Called after the response headers are sent. Sends the welcome message and starts the subscription
+ * that the query string requests. */
 void subscription_begin(struct call *call);
-/* A WebSocket's request is not needed any more: keeps what proves the caller, and little else. */
+/* Frees a WebSocket's request memory, keeping little more than the caller's credentials. */
 void subscription_stands(struct call *call);
-void subscription_message(struct call *call, struct span text); /* a WebSocket's */
-/* A message for a stream of server-sent events, by itself; answers it. */
+void subscription_message(struct call *call, struct span text); /* handles WebSocket input */
+/* Handles and answers a client message for an SSE stream, which arrives as a separate request. */
 void subscription_say(struct call *call);
 
-/* ---- deliveries.c: /v1/deliveries: who runs what, as all members know it ---- */
+/* ---- deliveries.c: /v1/deliveries, the revisions that the clients of all members run ---- */
 
 void deliveries_begin(struct call *call);
 
-/* ---- what others ask ---- */
+/* ---- queries for other modules ---- */
 
 struct delivery_table *subscription_table(const struct node *n); /* this member's clients */
-int64_t streams_watchers(const struct node *n, struct span key); /* of watch streams */
-bool streams_wait_for_room(const struct node *n); /* some are behind, and their connections full */
+/* Returns the number of watch-stream watchers on a key. */
+int64_t streams_watchers(const struct node *n, struct span key);
+/* True if some watchers are lagging because their connection's queue is full. */
+bool streams_wait_for_room(const struct node *n);

@@ -1,4 +1,4 @@
-/* streams_int: what the files of this room share. */
+/* streams_int: declarations shared by the files of node/streams. */
 #pragma once
 #include "api/flagd/flagd.h"
 #include "core/watch/watch.h"
@@ -17,8 +17,8 @@ struct streams {
     /* watch_stream.c */
     struct watch_hub *hub;
     struct catch_up behind;
-    struct etcd_events alike; /* of the past that is being told */
-    bool some_end;            /* when it is told */
+    struct etcd_events alike; /* shared encodings of the history being sent */
+    bool some_end;            /* some stream must end after the current delivery */
     struct watch_stream *watches;
     int64_t n_watches;
 
@@ -30,57 +30,59 @@ struct streams {
     uint64_t gathering_id;
 
     struct loop_timer progress;
-    struct prng prng; /* when clients shall come back, and where */
+    struct prng prng; /* randomizes reconnect delays and endpoints */
 };
 
 /* ---- watch_stream.c ---- */
 
-void watch_stream_open_all(struct node *n); /* the hub is there */
+void watch_stream_open_all(struct node *n); /* the hub must already exist */
 /* The user behind a stream or a wait; empty if it is anonymous or its credential was revoked. As in
  * etcd, a token may time out before the stream ends. *user keeps the name, in the call's arena. */
 struct span stream_user(struct call *call, struct span *user);
-void watch_stream_judge(struct node *n); /* auth has changed: ends what is not permitted any more */
+/* Ends the watches that are no longer permitted after an auth change. */
+void watch_stream_judge(struct node *n);
 void watch_stream_deliver(struct node *n, const struct machine_done *d);
-/* Ends streams of flags that looked through an environment whose parent has changed. */
+/* Ends the flag streams that inherit from an environment whose parent has changed. */
 void watch_stream_environments(struct node *n, const struct kv_change *changes, size_t count);
-void watch_stream_rollouts(struct node *n);  /* tells streams of flags what a rollout has changed */
-bool watch_stream_catch_up(struct node *n);  /* true: more to do at once */
-void watch_stream_progress(struct node *n);  /* the interval has passed */
-void watch_stream_no_leader(struct node *n); /* ends those that need one */
-/* Each second: those that go on from a revision that the state does not have. */
+void watch_stream_rollouts(struct node *n);  /* sends rollout changes to flag streams */
+bool watch_stream_catch_up(struct node *n);  /* returns true if more work is ready */
+void watch_stream_progress(struct node *n);  /* runs at each progress interval */
+void watch_stream_no_leader(struct node *n); /* ends the streams that require a leader */
+/* Runs each second. Ends the streams that resume from a revision that the state does not have. */
 void watch_stream_ahead(struct node *n);
-/* Whether the state has been the newest since then. */
+/* True if this member's state was confirmed current at some time after since_ms. */
 bool stream_is_older(struct node *n, int64_t since_ms);
 void watch_stream_stop_all(struct node *n); /* ends every stream */
 
 /* ---- subscription.c ---- */
 
 enum {
-    PUSH_SUBSCRIPTIONS_MAX = 256, /* of one connection */
-    PUSH_BURST_MS = 1000,         /* of subscribe-rate, that may come at once */
-    PUSH_RETRY_MAX_MS = 60000,    /* who is refused is not sent away for longer */
-    PUSH_RECONNECT_MIN_MS = 500,  /* how far apart clients are told to come back, at least */
+    PUSH_SUBSCRIPTIONS_MAX = 256, /* per connection */
+    PUSH_BURST_MS = 1000,         /* burst allowance, as a duration at --subscribe-rate */
+    PUSH_RETRY_MAX_MS = 60000,    /* longest retry delay for a refused client */
+    PUSH_RECONNECT_MIN_MS = 500,  /* minimum spread of the clients' reconnect delays */
     PUSH_ENDPOINTS_MAX = 16,
-    PUSH_SUMMARIES_MAX = 64, /* different questions of who runs what, asked every second */
+    PUSH_SUMMARIES_MAX = 64, /* distinct delivery queries, each polled every second */
 };
 
 struct peer_delivered;
 
 void subscription_open(struct node *n);
-void subscription_close(struct node *n); /* when all calls are gone */
+void subscription_close(struct node *n); /* all calls must have ended */
 void subscription_answered(struct node *n, uint64_t from, const struct peer_delivered *d);
 void subscription_deliver(struct node *n, const struct kv_change *changes, size_t count);
-bool subscription_catch_up(struct node *n);      /* true: more to do at once */
-bool subscription_waiting(const struct node *n); /* some are behind, and wait for room */
-void subscription_installed(struct node *n);     /* the store is another one */
-void subscription_judge(struct node *n); /* auth has changed: ends what is not permitted any more */
-void subscription_progress(struct node *n); /* the interval has passed */
-void subscription_stop_all(struct node *n); /* all are sent elsewhere */
+bool subscription_catch_up(struct node *n);      /* returns true if more work is ready */
+bool subscription_waiting(const struct node *n); /* true if some wait for queue space */
+void subscription_installed(struct node *n);     /* the store has been replaced */
+/* Ends the subscriptions that are no longer permitted after an auth change. */
+void subscription_judge(struct node *n);
+void subscription_progress(struct node *n); /* runs at each progress interval */
+void subscription_stop_all(struct node *n); /* redirects all clients to other members */
 void subscription_sweep(struct node *n);    /* every second */
 void subscription_measure(const struct node *n, struct gauges *g);
 
 /* ---- deliveries.c ---- */
 
-enum { DELIVERIES_WAIT_MS = 1000, DELIVERIES_ASKED_MAX = 100 /* requests under way */ };
+enum { DELIVERIES_WAIT_MS = 1000, DELIVERIES_ASKED_MAX = 100 /* concurrent requests */ };
 
 void deliveries_frame(struct node *n, uint64_t from, const struct peer_frame *f);

@@ -1,4 +1,5 @@
-/* Streams of /v1/subscribe and their subscriptions: how they begin and end, what clients say. */
+/* The streams of /v1/subscribe and their subscriptions: their lifecycle and the messages that
+ * clients send. */
 #include "base/check.h"
 #include "node/serve/serve.h"
 #include "node/streams/subscription_view.h"
@@ -61,8 +62,8 @@ void subscription_sweep(struct node *n)
 
 /* ---- pacing ---- */
 
-/* A second's worth may come at once, then one every so often; whoever comes too soon gets a place
- * in a queue that is nowhere but in their own waiting. */
+/* Allows a burst of one second's worth of streams, then a steady rate. Each refused client gets a
+ * later retry time, so the clients form a queue without any state here. */
 enum err subscription_admit(struct call *call)
 {
     struct node *n = call->node;
@@ -83,9 +84,9 @@ enum err subscription_admit(struct call *call)
     return ERR_SUBSCRIBE_RATE;
 }
 
-/* Where else to go: the other members that we reach, from a random one on. So that all who are here
- * do not come back at once, each is told another time. */
-static struct push_place elsewhere(struct node *n, struct arena *arena)
+/* Lists the other reachable members, starting at a random one, and picks a random reconnect delay
+ * so that clients do not all return at once. */
+static struct push_place reconnect_hint(struct node *n, struct arena *arena)
 {
     struct span *urls = ARENA_ARRAY(arena, struct span, PUSH_ENDPOINTS_MAX);
     struct push_place place = { .endpoints = urls };
@@ -110,7 +111,7 @@ static struct push_place elsewhere(struct node *n, struct arena *arena)
     return place;
 }
 
-/* ---- telling ---- */
+/* ---- sending ---- */
 
 bool push_has_room(const struct push_stream *s)
 {
@@ -143,8 +144,9 @@ struct buf *push_text(struct push_stream *s)
     return b;
 }
 
-/* What comes back as events asks again for what its query asked for, which has the id 0. */
-static int64_t moving(const int64_t *id, int64_t revision)
+/* Returns the revision to use as the SSE event ID. A reconnecting SSE client resumes only the
+ * subscription from its query string, which has ID 0. */
+static int64_t resume_revision(const int64_t *id, int64_t revision)
 {
     return id && *id ? 0 : revision;
 }
@@ -154,7 +156,7 @@ void push_tell_plain(struct push_stream *s, enum push_tell what, const int64_t *
 {
     struct buf *b = push_text(s);
     rest_push_tell(what, id, revision ? &revision : NULL, b);
-    push_send(s, what, moving(id, revision), buf_all(b), SPAN_NONE);
+    push_send(s, what, resume_revision(id, revision), buf_all(b), SPAN_NONE);
 }
 
 void push_refuse(struct push_stream *s, enum push_tell what, const int64_t *id, enum err e,
@@ -173,14 +175,14 @@ void push_refuse(struct push_stream *s, enum push_tell what, const int64_t *id, 
 
 /* ---- views ---- */
 
-static void watch_more(struct node *n, struct view *v, struct push_range r)
+static void add_view_watcher(struct node *n, struct view *v, struct push_range r)
 {
     struct watch_spec spec = { .key = r.key, .range_end = r.end, .id = OF_VIEW, .owner = v };
     v->watchers[v->n_watchers++] =
         watch_add(n->state.streams->subscriptions->hub, &spec, kv_revision(n->machine.kv));
 }
 
-/* One after the other, so that what they hear of one revision stands together. */
+/* Adds the view's watchers consecutively, so that their batches for one revision are adjacent. */
 void subscription_watch(struct node *n, struct view *v)
 {
     struct push_range ranges[PUSH_RANGES_MAX];
@@ -188,9 +190,9 @@ void subscription_watch(struct node *n, struct view *v)
     arena_open(&scratch, &n->alloc);
     size_t count = rest_push_ranges(v->scope, &scratch, ranges);
     for (size_t i = 0; i < count; i++)
-        watch_more(n, v, ranges[i]);
+        add_view_watcher(n, v, ranges[i]);
     if (!v->scope->own)
-        watch_more(n, v, rest_push_environments());
+        add_view_watcher(n, v, rest_push_environments());
     arena_close(&scratch);
 }
 
@@ -200,7 +202,7 @@ void subscription_unwatch(struct node *n, struct view *v)
         watch_remove(n->state.streams->subscriptions->hub, v->watchers[--v->n_watchers]);
 }
 
-static void find_levels(struct node *n, struct delivery_scope *s)
+static void resolve_inheritance(struct node *n, struct delivery_scope *s)
 {
     struct span levels[DELIVERY_LEVELS_MAX];
     struct arena scratch;
@@ -210,11 +212,13 @@ static void find_levels(struct node *n, struct delivery_scope *s)
     arena_close(&scratch);
 }
 
-/* The scope becomes the view's. */
+/* Returns the scope's view, creating it if needed. Takes over the caller's reference to the
+ * scope. */
 static struct view *view_of(struct node *n, struct delivery_scope *scope)
 {
     if (scope->owner) {
-        delivery_scope_drop(n->state.streams->subscriptions->table, scope); /* it is held already */
+        /* The view already holds a reference. */
+        delivery_scope_drop(n->state.streams->subscriptions->table, scope);
         return scope->owner;
     }
     struct view *v = mem_zero(&n->alloc, sizeof(*v));
@@ -237,7 +241,6 @@ static void view_close(struct node *n, struct view *v)
 
 /* ---- subscriptions ---- */
 
-/* It hears with the view from now on. */
 void subscription_level(struct subscription *u)
 {
     if (u->behind)
@@ -297,8 +300,8 @@ enum err subscription_permitted(struct push_stream *s, const struct delivery_sco
     return e;
 }
 
-/* Whether one more may begin; else that is told. */
-static bool is_new(struct push_stream *s, int64_t id)
+/* True if a subscription with this ID may start. Sends an error otherwise. */
+static bool admit_subscription(struct push_stream *s, int64_t id)
 {
     bool full = s->n == PUSH_SUBSCRIPTIONS_MAX;
     const struct push_topic_ops *services = s->call->node->state.streams->subscriptions->services;
@@ -311,7 +314,7 @@ static bool is_new(struct push_stream *s, int64_t id)
 
 static void hello(struct push_stream *s, const struct push_message *m);
 
-/* A client with X-Confman-Client need not say hello. */
+/* A client that sent X-Confman-Client does not need to send a hello message. */
 static void hello_by_labels(struct push_stream *s)
 {
     struct push_message m = { .client = rollout_label(s->labels, SPAN("client")),
@@ -326,7 +329,7 @@ static void subscribe(struct push_stream *s, const struct push_message *m)
 {
     struct node *n = s->call->node;
     struct subscriptions *p = n->state.streams->subscriptions;
-    if (!is_new(s, m->id))
+    if (!admit_subscription(s, m->id))
         return;
     if (m->topic == PUSH_OF_DELIVERIES) {
         summary_subscribe(s, m);
@@ -340,7 +343,7 @@ static void subscribe(struct push_stream *s, const struct push_message *m)
     struct delivery_scope *scope =
         delivery_scope(p->table, (enum delivery_kind)m->kind, m->own, m->environment, m->text);
     if (!scope->owner)
-        find_levels(n, scope);
+        resolve_inheritance(n, scope);
     enum err e = subscription_permitted(s, scope);
     if (e != ERR_OK) {
         n->metrics.watch_denied++;
@@ -364,7 +367,7 @@ static void subscribe(struct push_stream *s, const struct push_message *m)
         u->known = delivery_subscribe(p->table, s->client, u->view->scope);
     if (u->known && m->has_reads)
         delivery_reads(p->table, u->known, m->reads);
-    if (call_is_foreign(s->call, m->region)) { /* its revisions mean nothing here */
+    if (call_is_foreign(s->call, m->region)) { /* another region's revisions are meaningless here */
         push_tell_plain(s, PUSH_SUBSCRIBED, &u->id, kv_revision(n->machine.kv));
         push_tell_plain(s, PUSH_COMPACTED, &u->id, kv_revision(n->machine.kv));
         return;
@@ -378,10 +381,10 @@ static void subscribe(struct push_stream *s, const struct push_message *m)
         subscription_resume(u, m);
 }
 
-/* ---- what a client says ---- */
+/* ---- client messages ---- */
 
-/* Another connection says that it is this client: it is believed, being the newer one. */
-static void lose_name(struct push_stream *s)
+/* Another connection has claimed this client's identity, and the newer connection wins. */
+static void revoke_identity(struct push_stream *s)
 {
     s->client = NULL;
     for (struct subscription *u = s->first; u; u = u->sibling)
@@ -390,7 +393,8 @@ static void lose_name(struct push_stream *s)
                 "another connection has this client and instance now: its acknowledgements count");
 }
 
-/* Else anybody could make a rollout's canary look disconnected, or erase its error. */
+/* Only a rollout's reporters may take over a reporter's identity. Otherwise any user could make a
+ * canary look disconnected or erase its error. */
 static bool name_is_reserved(const struct push_stream *s, const struct push_message *m)
 {
     struct node *n = s->call->node;
@@ -435,7 +439,7 @@ static void hello(struct push_stream *s, const struct push_message *m)
     if (s->client && s->user.len)
         delivery_user(table, s->client, s->user);
     if (before)
-        lose_name(before);
+        revoke_identity(before);
     if (!s->client)
         push_refuse(s, PUSH_ERROR, NULL, ERR_OVERLOADED,
                     "this node keeps no more clients (deliveries-max): changes are told all the "
@@ -498,10 +502,10 @@ void push_take(struct push_stream *s, const struct push_message *m)
     UNREACHABLE("an ask");
 }
 
-static void gone(struct call *call);
-static const struct work_ops subscription_work = { .gone = gone, .endless = true };
+static void on_call_ended(struct call *call);
+static const struct work_ops subscription_work = { .gone = on_call_ended, .endless = true };
 
-/* NULL: it has not begun, or has ended. */
+/* Returns NULL if the stream has not started or has ended. */
 static struct push_stream *stream_of(struct call *call)
 {
     bool is = call->work->ops == &subscription_work;
@@ -515,7 +519,7 @@ void subscription_message(struct call *call, struct span text)
     struct push_stream *s = stream_of(call);
     struct arena scratch;
     if (!s)
-        return; /* it has ended */
+        return; /* the stream has ended */
     arena_open(&scratch, &call->node->mem.pool.alloc);
     enum err e =
         cluster_has_state(call->node) ? rest_push_read(text, &scratch, &m, &detail) : ERR_UNHEALTHY;
@@ -543,10 +547,10 @@ void subscription_begin(struct call *call)
         s->next->prev = s;
     p->streams = s;
     p->n_streams++;
-    struct push_place place = elsewhere(n, &n->turn);
+    struct push_place place = reconnect_hint(n, &n->turn);
     struct buf *b = push_text(s);
     char name[PUSH_STREAM_NAME];
-    if (!call_is_websocket(call)) { /* what an EventSource waits */
+    if (!call_is_websocket(call)) { /* SSE: also sends EventSource's reconnect delay */
         say_begin(s, name, sizeof(name));
         buf_format(b, "retry: %lld\n", (long long)place.reconnect_ms);
         call_text(call, buf_all(b));
@@ -558,7 +562,8 @@ void subscription_begin(struct call *call)
     rest_push_welcome(kv_revision(n->machine.kv), n->header.member_id, s->number ? name : NULL,
                       n->params.websocket_ping_interval_ms, missing, &place, b);
     push_send(s, PUSH_WELCOME, 0, buf_all(b), SPAN_NONE);
-    if (asked->client.len && asked->topic != PUSH_OF_DELIVERIES) /* else whom it is about */
+    /* For deliveries, `client` is a filter instead. */
+    if (asked->client.len && asked->topic != PUSH_OF_DELIVERIES)
         hello(s, asked);
     if (asked->ask == PUSH_SUBSCRIBE)
         subscribe(s, asked);
@@ -577,16 +582,16 @@ void subscription_stands(struct call *call)
         s->labels = arena_copy(&small, s->labels);
     arena_close(&call->arena);
     call->arena = small;
-    call->n_cors = 0; /* the answer's head is sent */
+    call->n_cors = 0; /* the response headers are already sent */
     call->rest = &call->node->state.streams->subscriptions->rest;
 }
 
-static void gone(struct call *call)
+static void on_call_ended(struct call *call)
 {
     struct push_stream *s = (struct push_stream *)call->work;
     struct node *n = call->node;
     struct subscriptions *p = n->state.streams->subscriptions;
-    if (s->client) /* the entry keeps its subscriptions */
+    if (s->client) /* the client's delivery entry keeps its subscriptions */
         delivery_gone(p->table, s->client, loop_wall_ms(n->loop));
     for (struct subscription *u = s->first; u; u = u->sibling)
         u->known = NULL;
@@ -609,7 +614,7 @@ void subscription_stop_all(struct node *n)
 {
     for (struct push_stream *s = n->state.streams->subscriptions->streams, *next; s; s = next) {
         next = s->next;
-        struct push_place place = elsewhere(n, &n->turn);
+        struct push_place place = reconnect_hint(n, &n->turn);
         struct buf *b = push_text(s);
         rest_push_goodbye(&place, b);
         push_send(s, PUSH_GOODBYE, 0, buf_all(b), SPAN_NONE);
@@ -617,8 +622,8 @@ void subscription_stop_all(struct node *n)
     }
 }
 
-/* Told to a stream as soon as one of its subscriptions has heard nothing since the last interval:
- * else it would go on from a revision that is compacted one day. */
+/* Sends a progress message to each stream with a subscription that was idle for the last interval.
+ * Otherwise the client's resume revision would eventually be compacted. */
 void subscription_progress(struct node *n)
 {
     struct subscriptions *p = n->state.streams->subscriptions;

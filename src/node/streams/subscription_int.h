@@ -1,12 +1,12 @@
-/* subscription_int: what the files of subscriptions share. */
+/* subscription_int: declarations shared by the subscription files. */
 #pragma once
 #include "base/map.h"
 #include "node/streams/streams_int.h"
 
-struct subscription; /* subscription.c: of configs, flags, drafts */
-struct summary;      /* subscription_sum.c: of who runs what, of all who ask the same */
+struct subscription; /* subscription.c: a subscription to configs, flags or drafts */
+struct summary;      /* subscription_summary.c: a shared summary of deliveries */
 struct summary_sub;
-struct push_feed; /* of whoever serves topic services */
+struct push_feed; /* defined by the module that serves the services topic */
 
 struct push_stream {
     struct work work;
@@ -15,43 +15,43 @@ struct push_stream {
     struct subscription *first;
     struct summary_sub *sums;
     struct push_feed *feeds;
-    size_t n;                       /* of all kinds */
-    struct delivery_client *client; /* NULL: it has no name, or another has taken it */
-    struct span user;               /* proven to ask, of the call's arena; "": nobody */
-    struct span labels;             /* for rollouts, of the call's arena; "": it has told none */
-    bool named;                     /* it has said hello, or its labels were taken for that */
-    uint64_t number;                /* of server-sent events, else 0 */
-    bool spoke;                     /* of who runs what, since the last interval of progress */
+    size_t n;                       /* number of subscriptions of all kinds */
+    struct delivery_client *client; /* NULL if unnamed, or if another stream took the name */
+    struct span user;               /* authenticated user, in the call's arena; empty if none */
+    struct span labels;             /* rollout labels, in the call's arena; empty if none */
+    bool named;                     /* a hello was received or derived from the labels */
+    uint64_t number;                /* identifies an SSE stream; 0 for a WebSocket */
+    bool spoke;                     /* a summary was sent since the last progress interval */
 };
 
-/* A topic that a room above serves; s->feeds is its own. */
+/* A topic that a higher module serves. That module owns s->feeds. */
 struct push_topic_ops {
     void (*subscribe)(struct push_stream *s, const struct push_message *m);
     bool (*has)(const struct push_stream *s, int64_t id);
-    bool (*unsubscribe)(struct push_stream *s, int64_t id); /* false: there is none */
+    bool (*unsubscribe)(struct push_stream *s, int64_t id); /* false if not found */
     void (*drop_all)(struct push_stream *s);
-    void (*judge)(struct push_stream *s); /* ends those that are not permitted any more */
+    void (*judge)(struct push_stream *s); /* ends subscriptions that are no longer permitted */
 };
 
 struct subscriptions {
     const struct push_topic_ops *services;
-    struct watch_hub *hub; /* views' watchers; those of subscriptions that are behind, id 1 */
+    struct watch_hub *hub; /* watchers of views, and of lagging subscriptions (ID 1) */
     struct catch_up catching;
-    uint64_t step; /* of telling the past */
+    uint64_t step; /* counts the catch-up steps */
     struct delivery_table *table;
     struct push_stream *streams;
     struct map by_number;
     int64_t n_streams, n_subscriptions, n_views, n_summaries;
-    int64_t progress; /* the newest revision at the last interval of it */
-    bool ahead;       /* some have seen a newer one than the state has */
+    int64_t progress; /* the store's revision at the last progress interval */
+    bool ahead;       /* some subscription has seen a revision newer than the state */
     struct summary *summaries;
-    struct rest_call rest;     /* of all WebSockets that have begun */
-    struct buf text, tail;     /* what is being told; what all of a view hear alike */
-    int64_t next_us, queue_us; /* when the next may come; when who was refused last shall */
-    struct said *said;         /* what is being said came by itself; NULL: on the stream */
+    struct rest_call rest;     /* placeholder call->rest of all established WebSockets */
+    struct buf text, tail;     /* the message being built; the body shared by a view */
+    int64_t next_us, queue_us; /* next admission time; retry time of the last refused client */
+    struct said *said;         /* set while handling a POSTed SSE message, else NULL */
 };
 
-/* What came of a message that was not said on its stream. */
+/* The outcome of a message that was POSTed for an SSE stream. */
 struct said {
     const struct push_stream *stream;
     enum err err;
@@ -61,31 +61,32 @@ struct said {
 /* ---- subscription.c ---- */
 
 bool push_has_room(const struct push_stream *s);
-/* A message in two pieces. moves_on: the revision that whoever comes back goes on behind; 0: this
- * does not tell. */
+/* Sends head and tail as one message. moves_on is the revision after which a reconnecting client
+ * resumes, or 0 if this message does not advance it. */
 void push_send(struct push_stream *s, enum push_tell what, int64_t moves_on, struct span head,
                struct span tail);
-struct buf *push_text(struct push_stream *s); /* empty, until the next one is asked for */
+/* Returns the shared message buffer, emptied. It is valid until the next call. */
+struct buf *push_text(struct push_stream *s);
 void push_tell_plain(struct push_stream *s, enum push_tell what, const int64_t *id,
                      int64_t revision);
 void push_refuse(struct push_stream *s, enum push_tell what, const int64_t *id, enum err e,
                  const char *detail);
-/* Whether who has the stream may read these. */
+/* Checks that the stream's user may read all the ranges. */
 enum err push_permits(struct push_stream *s, const struct push_range *ranges, size_t count);
 void push_take(struct push_stream *s, const struct push_message *m);
 
-/* ---- subscription_sum.c ---- */
+/* ---- subscription_summary.c ---- */
 
 void summary_subscribe(struct push_stream *s, const struct push_message *m);
 bool summary_find(const struct push_stream *s, int64_t id);
-bool summary_unsubscribe(struct push_stream *s, int64_t id); /* false: there is none */
+bool summary_unsubscribe(struct push_stream *s, int64_t id); /* false if not found */
 void summary_drop_all(struct push_stream *s);
-void summary_judge(struct push_stream *s); /* ends those that are not permitted any more */
+void summary_judge(struct push_stream *s); /* ends subscriptions that are no longer permitted */
 void summary_second(struct node *n);
 
-/* ---- subscription_say.c ---- */
+/* ---- subscription_sse.c ---- */
 
-enum { PUSH_STREAM_NAME = 33 }; /* 32 digits and a NUL */
-/* A number for it, and how it is called outside. */
+enum { PUSH_STREAM_NAME = 33 }; /* 32 hex digits and a NUL */
+/* Assigns an SSE stream its number and writes the name by which the client refers to it. */
 void say_begin(struct push_stream *s, char *name, size_t size);
 void say_end(struct push_stream *s);

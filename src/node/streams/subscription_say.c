@@ -1,10 +1,10 @@
-/* What the client of server-sent events says: each message comes as a request of its own, which
- * names the stream. */
+/* Handles client messages for SSE streams. Each message arrives as a separate request that names
+ * the stream. */
 #include <stdio.h>
 #include "base/check.h"
 #include "node/streams/subscription_int.h"
 
-/* The member that has the stream, and which one it is there. */
+/* A stream's name is the ID of its member followed by its number on that member. */
 void say_begin(struct push_stream *s, char *name, size_t size)
 {
     struct node *n = s->call->node;
@@ -22,7 +22,7 @@ void say_end(struct push_stream *s)
         map_remove(&s->call->node->state.streams->subscriptions->by_number, s->number);
 }
 
-static bool read_number(struct span digits, uint64_t *out)
+static bool parse_hex64(struct span digits, uint64_t *out)
 {
     static const char all[] = "0123456789abcdef";
     *out = 0;
@@ -35,8 +35,9 @@ static bool read_number(struct span digits, uint64_t *out)
     return digits.len == 16;
 }
 
-/* Where to say it: a stream lives with one member. */
-static enum err elsewhere(struct node *n, uint64_t member, struct arena *arena, const char **detail)
+/* A stream lives on one member, so the error names the member to send the message to. */
+static enum err wrong_member_error(struct node *n, uint64_t member, struct arena *arena,
+                                   const char **detail)
 {
     for (size_t i = 0; i < replica_cluster(n)->n; i++) {
         const struct member *m = &replica_cluster(n)->members[i];
@@ -55,18 +56,18 @@ static enum err elsewhere(struct node *n, uint64_t member, struct arena *arena, 
     return ERR_STREAM_NOT_FOUND;
 }
 
-/* Nobody but whoever has the stream. */
+/* Finds the named stream. Only the stream's own user may send messages to it. */
 static enum err find_stream(struct call *call, struct push_stream **out, const char **detail)
 {
     struct node *n = call->node;
     struct span name = call->rest->key;
     uint64_t member, number;
-    bool named = name.len == 2 * 16 && read_number(span_of(name.data, 16), &member) &&
-                 read_number(span_from(name, 16), &number);
+    bool named = name.len == 2 * 16 && parse_hex64(span_of(name.data, 16), &member) &&
+                 parse_hex64(span_from(name, 16), &number);
     if (!named)
         return ERR_STREAM_NOT_FOUND;
     if (member != n->header.member_id)
-        return elsewhere(n, member, &call->arena, detail);
+        return wrong_member_error(n, member, &call->arena, detail);
     *out = map_get(&n->state.streams->subscriptions->by_number, number);
     if (!*out)
         return ERR_STREAM_NOT_FOUND;

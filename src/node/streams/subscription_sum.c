@@ -1,9 +1,10 @@
-/* Subscriptions to who runs what: a summary of it, told when it has changed.
+/* Subscriptions to deliveries: a summary of the revisions that clients run, sent whenever it
+ * changes.
  *
- * All who ask the same share a summary. Once a second each member is asked for its own (PEER_4: a
- * page without clients, but with a mark of all that a page would tell), and what they answer in
- * that second is put together; a member that is silent is named. So nothing is kept for those who
- * look but do not run, and it costs nothing when nobody looks. */
+ * Subscribers with the same query share a summary. Once a second, each member is asked for its part
+ * (PEER_4: a page without clients, but with a hash of the full page), and the replies of that
+ * second are merged; a member that does not reply is listed as such. Observers therefore add no
+ * delivery state, and nothing runs without them. */
 #include "base/check.h"
 #include "base/hash.h"
 #include "node/streams/subscription_int.h"
@@ -11,54 +12,54 @@
 struct summary_sub {
     struct push_stream *stream;
     struct summary *of;
-    struct summary_sub *next, *sibling; /* of the summary; of the stream */
+    struct summary_sub *next, *sibling; /* next: within the summary; sibling: within the stream */
     int64_t id;
 };
 
 struct summary {
     struct summary *next;
     struct summary_sub *first;
-    struct buf query; /* as it is sent; what asks spans into it */
+    struct buf query; /* the encoded query; `asks` points into it */
     struct delivery_query asks;
-    /* of the second: */
+    /* The current polling round. */
     struct arena arena;
     uint64_t id;
     size_t n, waiting;
     struct rest_delivery_member members[RAFT_MEMBERS_MAX];
     struct delivery_page pages[RAFT_MEMBERS_MAX];
-    /* what was told: */
+    /* The summary that was last sent. */
     bool known;
     uint64_t mark;
     struct buf tail;
 };
 
-enum { SUMMARY_SINCE = 4 }; /* PEER_VERSION: DELIVERIES may ask for a summary */
+enum { SUMMARY_SINCE = 4 }; /* first PEER_VERSION that supports summary queries */
 
-/* ---- telling ---- */
+/* ---- sending ---- */
 
-static void tell(struct summary_sub *u)
+static void send_summary(struct summary_sub *u)
 {
     struct push_stream *s = u->stream;
     struct buf *b = push_text(s);
     if (!push_has_room(s))
-        return; /* the next one says more */
+        return; /* a later summary supersedes this one */
     rest_push_head(PUSH_DELIVERIES, u->id, b);
     push_send(s, PUSH_DELIVERIES, 0, buf_all(b), buf_all(&u->of->tail));
     s->spoke = true;
 }
 
-static void take(struct summary *y, size_t i, struct span bytes)
+static void store_page(struct summary *y, size_t i, struct span bytes)
 {
     struct delivery_page *page = &y->pages[i];
     if (delivery_page_read(arena_copy(&y->arena, bytes), &y->arena, page) != ERR_OK)
         return;
-    if (!page->mark) /* of a build that has none: of what it says of its first client */
+    if (!page->mark) /* older builds send no hash, so hash their page instead */
         page->mark = hash_bytes(bytes, 1);
     y->members[i].answered = true;
 }
 
-/* What has come is told, if it is news. */
-static void settle(struct node *n, struct summary *y)
+/* Merges the replies so far and sends the summary if it has changed. */
+static void merge_and_send(struct node *n, struct summary *y)
 {
     struct delivery_page page, answered[RAFT_MEMBERS_MAX];
     uint64_t mark = 1;
@@ -78,12 +79,12 @@ static void settle(struct node *n, struct summary *y)
     y->known = true;
     y->mark = mark;
     for (struct summary_sub *u = y->first; u; u = u->next)
-        tell(u);
+        send_summary(u);
 }
 
-/* ---- asking ---- */
+/* ---- polling the members ---- */
 
-static void ask_member(struct node *n, struct summary *y, const struct member *m, struct span own)
+static void poll_member(struct node *n, struct summary *y, const struct member *m, struct span own)
 {
     struct peer_frame f = { .type = PEER_DELIVERIES };
     struct delivery_query older = y->asks;
@@ -92,7 +93,7 @@ static void ask_member(struct node *n, struct summary *y, const struct member *m
     y->members[i] =
         (struct rest_delivery_member){ m->id, arena_copy(&y->arena, m->info.name), false };
     if (m->id == n->header.member_id) {
-        take(y, i, own);
+        store_page(y, i, own);
         return;
     }
     unsigned version = peers_version(n, m->id);
@@ -106,7 +107,7 @@ static void ask_member(struct node *n, struct summary *y, const struct member *m
     buf_close(&b);
 }
 
-static void ask(struct node *n, struct summary *y)
+static void poll_all_members(struct node *n, struct summary *y)
 {
     struct buf own;
     arena_reset(&y->arena);
@@ -115,18 +116,18 @@ static void ask(struct node *n, struct summary *y)
     buf_open(&own, &n->alloc);
     delivery_page_write(n->state.streams->subscriptions->table, &y->asks, &own);
     for (size_t i = 0; i < replica_cluster(n)->n; i++)
-        ask_member(n, y, &replica_cluster(n)->members[i], buf_all(&own));
+        poll_member(n, y, &replica_cluster(n)->members[i], buf_all(&own));
     buf_close(&own);
     if (!y->waiting)
-        settle(n, y);
+        merge_and_send(n, y);
 }
 
 void summary_second(struct node *n)
 {
     for (struct summary *y = n->state.streams->subscriptions->summaries; y; y = y->next) {
         if (y->waiting)
-            settle(n, y); /* without those that are silent */
-        ask(n, y);
+            merge_and_send(n, y); /* without the members that did not reply */
+        poll_all_members(n, y);
     }
 }
 
@@ -137,16 +138,16 @@ void subscription_answered(struct node *n, uint64_t from, const struct peer_deli
         y = y->next;
     for (size_t i = 0; y && i < y->n; i++)
         if (y->members[i].id == from && !y->members[i].answered) {
-            take(y, i, d->page);
+            store_page(y, i, d->page);
             if (--y->waiting == 0)
-                settle(n, y);
+                merge_and_send(n, y);
             return;
         }
 }
 
 /* ---- subscriptions ---- */
 
-/* NULL: there are too many. */
+/* Finds or creates the summary for a query. Returns NULL if there are too many. */
 static struct summary *summary_of(struct node *n, const struct push_message *m)
 {
     struct subscriptions *p = n->state.streams->subscriptions;
@@ -187,7 +188,7 @@ static void summary_close(struct node *n, struct summary *y)
     mem_free(&n->alloc, y, sizeof(*y));
 }
 
-static void drop(struct summary_sub *u)
+static void drop_subscription(struct summary_sub *u)
 {
     struct push_stream *s = u->stream;
     struct node *n = s->call->node;
@@ -238,9 +239,9 @@ void summary_subscribe(struct push_stream *s, const struct push_message *m)
     s->n++;
     push_tell_plain(s, PUSH_SUBSCRIBED, &u->id, kv_revision(n->machine.kv));
     if (y->known)
-        tell(u);
+        send_summary(u);
     else if (!y->waiting)
-        ask(n, y);
+        poll_all_members(n, y);
 }
 
 bool summary_find(const struct push_stream *s, int64_t id)
@@ -257,14 +258,14 @@ bool summary_unsubscribe(struct push_stream *s, int64_t id)
     while (u && u->id != id)
         u = u->sibling;
     if (u)
-        drop(u);
+        drop_subscription(u);
     return u != NULL;
 }
 
 void summary_drop_all(struct push_stream *s)
 {
     while (s->sums)
-        drop(s->sums);
+        drop_subscription(s->sums);
 }
 
 void summary_judge(struct push_stream *s)
@@ -276,7 +277,7 @@ void summary_judge(struct push_stream *s)
         if (e == ERR_OK)
             continue;
         s->call->node->metrics.watch_denied++;
-        drop(u);
+        drop_subscription(u);
         push_refuse(s, PUSH_DENIED, &id, e, NULL);
     }
 }

@@ -1,9 +1,9 @@
-/* What subscriptions are told: changes as they come, and from history for those that are behind. */
+/* Sends changes to subscriptions: live as they are applied, and from history to those that lag. */
 #include "base/check.h"
 #include "node/streams/subscription_view.h"
 #include "node/streams/subscription_waves.h"
 
-static void tell_changes(struct subscription *u, int64_t revision, struct span tail)
+static void send_changes(struct subscription *u, int64_t revision, struct span tail)
 {
     struct buf *b = push_text(u->stream);
     rest_push_head(PUSH_CHANGES, u->id, b);
@@ -12,17 +12,17 @@ static void tell_changes(struct subscription *u, int64_t revision, struct span t
     u->stream->call->node->metrics.push_changes++;
 }
 
-/* A change of this subscriber's values, which others of its view may not have. */
-static void tell_own(struct subscription *u, int64_t revision, struct span tail)
+/* Sends a change that is specific to this subscriber and may not apply to others in its view. */
+static void send_own_changes(struct subscription *u, int64_t revision, struct span tail)
 {
-    tell_changes(u, revision, tail);
+    send_changes(u, revision, tail);
     if (u->known)
         delivery_due(u->known, revision);
 }
 
-/* A client may come back with other labels than it has read with. So it is told anew what it gets
- * of the keys that were under way then. */
-static void tell_anew(struct subscription *u)
+/* A client may reconnect with other labels than it read with, so it is sent its values again for
+ * the keys that were being rolled out at that revision. */
+static void resend_rollout_values(struct subscription *u)
 {
     struct node *n = u->stream->call->node;
     const struct delivery_scope *s = u->view->scope;
@@ -32,12 +32,13 @@ static void tell_anew(struct subscription *u)
         w.anew = true;
         struct span text = waves_text(n, &w, s, u->stream->labels, &n->turn);
         if (text.len)
-            tell_changes(u, u->seen, text);
+            send_changes(u, u->seen, text);
     }
     u->relabeled = 0;
 }
 
-/* It has read a wave's values, but still runs those from before. */
+/* Marks a delivery as due if the client has read a wave's values but still runs the earlier
+ * ones. */
 static void note_due(struct subscription *u, int64_t runs)
 {
     struct node *n = u->stream->call->node;
@@ -49,7 +50,8 @@ static void note_due(struct subscription *u, int64_t runs)
         delivery_due(u->known, runs + 1);
 }
 
-/* What it missed is read from history: of its one range, or of one that has all of several. */
+/* Switches a subscription to reading history, with one watcher whose range covers all its
+ * ranges. */
 static void fall_behind(struct subscription *u, int64_t revision)
 {
     struct node *n = u->stream->call->node;
@@ -73,7 +75,7 @@ static void fall_behind(struct subscription *u, int64_t revision)
     parts_again(n);
 }
 
-/* What came after a revision is told first. */
+/* Resumes a subscription by first sending the changes after the client's revision. */
 void subscription_resume(struct subscription *u, const struct push_message *m)
 {
     struct node *n = u->stream->call->node;
@@ -83,13 +85,13 @@ void subscription_resume(struct subscription *u, const struct push_message *m)
     int64_t now = kv_revision(kv), revision = m->revision;
     if (u->stream->labels.len && !m->fresh && s->kind != DELIVERY_FLAGS)
         u->relabeled = revision;
-    u->seen = revision; /* what another member told may be news here */
+    u->seen = revision; /* the client may be ahead of this member */
     if (revision > now) {
         u->ahead_ms = loop_now_ms(n->loop);
         n->state.streams->subscriptions->ahead = true;
         return;
     }
-    tell_anew(u);
+    resend_rollout_values(u);
     if (m->runs)
         note_due(u, m->runs);
     if (revision == now)
@@ -109,8 +111,8 @@ void subscription_resume(struct subscription *u, const struct push_message *m)
         push_tell_plain(u->stream, PUSH_ENVIRONMENT, &u->id, now);
 }
 
-/* A client that has seen what this state does not have, though the state was the newest meanwhile:
- * it is one from before, out of a backup. */
+/* If a client has seen a revision that this member lacks although it is up to date, the cluster was
+ * restored from a backup. The client is then told to read everything again. */
 void subscription_look_ahead(struct node *n)
 {
     struct subscriptions *p = n->state.streams->subscriptions;
@@ -126,7 +128,7 @@ void subscription_look_ahead(struct node *n)
             }
             u->ahead_ms = u->seen > revision ? u->ahead_ms : 0;
             if (!u->ahead_ms)
-                tell_anew(u);
+                resend_rollout_values(u);
             some = some || u->ahead_ms;
         }
     p->ahead = some;
@@ -134,16 +136,18 @@ void subscription_look_ahead(struct node *n)
 
 /* ---- changes ---- */
 
-struct heard {
+struct view_changes {
     const struct kv_change **changes;
     size_t n;
-    bool environments; /* what some inherit has changed */
+    bool environments; /* the inheritance of some environment has changed */
 };
 
-/* What a view's watchers heard of one revision, in order, without what is about environments. */
-static struct heard hear(const struct watch_batch *batches, size_t n, struct arena *arena)
+/* Merges what a view's watchers matched in one revision, in order, leaving out changes to
+ * environments. */
+static struct view_changes collect_changes(const struct watch_batch *batches, size_t n,
+                                           struct arena *arena)
 {
-    struct heard h = { .n = 0 };
+    struct view_changes h = { .n = 0 };
     size_t total = 0;
     for (size_t i = 0; i < n; i++)
         total += batches[i].n;
@@ -164,8 +168,9 @@ static struct heard hear(const struct watch_batch *batches, size_t n, struct are
     return h;
 }
 
-/* True: it looks through other environments than before, and all were told so. */
-static bool moved(struct node *n, struct view *v, int64_t revision)
+/* Returns true, after notifying all subscribers, if the view's chain of inherited environments has
+ * changed. */
+static bool update_inheritance(struct node *n, struct view *v, int64_t revision)
 {
     struct span levels[DELIVERY_LEVELS_MAX];
     struct delivery_scope *s = v->scope;
@@ -192,7 +197,7 @@ static bool moved(struct node *n, struct view *v, int64_t revision)
         subscription_drop(u);
         push_refuse(stream, PUSH_DENIED, &id, ERR_PERMISSION_DENIED, NULL);
         if (last)
-            break; /* the view has gone with it */
+            break; /* the view was freed with its last subscription */
     }
     return true;
 }
@@ -206,7 +211,8 @@ static struct waves_step newest_step(const struct node *n)
                                 .revision = revision };
 }
 
-/* A rollout has begun while it was behind: from where it is, it reads that history too. */
+/* A rollout started while the subscription was lagging, so from its current position it also reads
+ * the history of rollouts. */
 static void read_waves_too(struct subscription *u, int64_t revision)
 {
     int64_t next = u->behind->next_revision > u->seen ? u->behind->next_revision : u->seen + 1;
@@ -214,8 +220,9 @@ static void read_waves_too(struct subscription *u, int64_t revision)
     fall_behind(u, next < revision ? next : revision);
 }
 
-/* False: no rollout matters to the view, and nobody was told anything. */
-static bool tell_each(struct node *n, struct view *v, struct heard h)
+/* Sends each subscriber its own changes. Returns false, and sends nothing, if no rollout affects
+ * the view. */
+static bool send_per_subscriber(struct node *n, struct view *v, struct view_changes h)
 {
     struct waves_step w = newest_step(n);
     v->told = w.revision;
@@ -230,7 +237,7 @@ static bool tell_each(struct node *n, struct view *v, struct heard h)
             continue;
         struct span text = waves_text(n, &w, v->scope, u->stream->labels, &n->apply);
         if (text.len && push_has_room(u->stream)) {
-            tell_own(u, w.revision, text);
+            send_own_changes(u, w.revision, text);
         } else if (text.len) {
             fall_behind(u, w.revision);
             n->metrics.push_fell_behind++;
@@ -239,13 +246,14 @@ static bool tell_each(struct node *n, struct view *v, struct heard h)
     return true;
 }
 
-static void tell_view(struct node *n, struct view *v, const struct watch_batch *batches,
-                      size_t count)
+static void send_to_view(struct node *n, struct view *v, const struct watch_batch *batches,
+                         size_t count)
 {
     struct buf *tail = &n->state.streams->subscriptions->tail;
-    struct heard h = hear(batches, count, &n->apply);
+    struct view_changes h = collect_changes(batches, count, &n->apply);
     int64_t revision = batches[0].changes[0]->now->mod_revision;
-    if ((h.environments && moved(n, v, revision)) || tell_each(n, v, h) || !h.n)
+    if ((h.environments && update_inheritance(n, v, revision)) || send_per_subscriber(n, v, h) ||
+        !h.n)
         return;
     buf_shrink(tail, KEEP_BYTES);
     if (!rest_push_changes(n->machine.kv, v->scope, h.changes, h.n, &n->apply, tail))
@@ -255,7 +263,7 @@ static void tell_view(struct node *n, struct view *v, const struct watch_batch *
         if (u->behind || u->seen >= revision)
             continue;
         if (push_has_room(u->stream)) {
-            tell_changes(u, revision, buf_all(tail));
+            send_changes(u, revision, buf_all(tail));
         } else {
             fall_behind(u, revision);
             n->metrics.push_fell_behind++;
@@ -273,7 +281,7 @@ void subscription_deliver(struct node *n, const struct kv_change *changes, size_
         CHECK(batches[i].watcher->id == OF_VIEW);
         for (end = i + 1; end < total && batches[end].watcher->owner == v; end++)
             ;
-        tell_view(n, v, &batches[i], end - i);
+        send_to_view(n, v, &batches[i], end - i);
     }
     struct waves_step w = newest_step(n);
     if (w.before == w.after)
@@ -282,12 +290,12 @@ void subscription_deliver(struct node *n, const struct kv_change *changes, size_
     for (struct push_stream *s = n->state.streams->subscriptions->streams; s; s = s->next)
         for (struct subscription *u = s->first; u; u = u->sibling)
             if (u->view->told != w.revision)
-                tell_each(n, u->view, (struct heard){ .n = 0 });
+                send_per_subscriber(n, u->view, (struct view_changes){ .n = 0 });
 }
 
 /* ---- catching up ---- */
 
-/* Where the revision ends that begins there. */
+/* Returns the index after the last change with the same revision as change `from`. */
 static size_t revision_end(const struct watch_batch *b, size_t from)
 {
     size_t end = from + 1;
@@ -296,8 +304,9 @@ static size_t revision_end(const struct watch_batch *b, size_t from)
     return end;
 }
 
-/* Made into text once for all of a view who hear the same in a step. */
-static const struct view_past *past_of(struct node *n, struct view *v, const struct watch_batch *b)
+/* Encodes a batch of history once for all subscribers of a view that get it in the same step. */
+static const struct view_past *encode_history(struct node *n, struct view *v,
+                                              const struct watch_batch *b)
 {
     struct subscriptions *p = n->state.streams->subscriptions;
     struct buf *tail = &p->tail;
@@ -319,7 +328,8 @@ static const struct view_past *past_of(struct node *n, struct view *v, const str
 }
 
 /* Each revision is compared with the one before it, so that one must not be compacted. */
-static void tell_past_waves(struct node *n, struct subscription *u, const struct watch_batch *batch)
+static void send_rollout_history(struct node *n, struct subscription *u,
+                                 const struct watch_batch *batch)
 {
     int64_t from = batch->changes[0]->now->mod_revision - 1;
     struct arena scratch;
@@ -340,20 +350,20 @@ static void tell_past_waves(struct node *n, struct subscription *u, const struct
             break;
         }
         if (text.len)
-            tell_own(u, w.revision, text);
+            send_own_changes(u, w.revision, text);
     }
     arena_close(&scratch);
 }
 
-static void tell_past(struct node *n, const struct watch_batch *batch)
+static void send_history(struct node *n, const struct watch_batch *batch)
 {
     struct subscription *u = batch->watcher->owner;
     struct delivery_scope *s = u->view->scope;
     if (u->waves) {
-        tell_past_waves(n, u, batch);
+        send_rollout_history(n, u, batch);
         return;
     }
-    const struct view_past *past = past_of(n, u->view, batch);
+    const struct view_past *past = encode_history(n, u->view, batch);
     for (size_t i = 0, end; i < batch->n; i = end) {
         int64_t revision = batch->changes[i]->now->mod_revision;
         end = revision_end(batch, i);
@@ -365,7 +375,7 @@ static void tell_past(struct node *n, const struct watch_batch *batch)
         }
         if (s->due < revision)
             s->due = revision;
-        tell_changes(u, revision, past->texts[i]);
+        send_changes(u, revision, past->texts[i]);
     }
 }
 
@@ -375,23 +385,23 @@ static void caught_up(struct node *n, struct subscription *u, enum push_tell wha
     push_tell_plain(u->stream, what, &u->id, kv_revision(n->machine.kv));
 }
 
-static void is_level(struct node *n, struct watcher *w)
+static void on_caught_up(struct node *n, struct watcher *w)
 {
     caught_up(n, w->owner, PUSH_PROGRESS);
 }
 
-static void lost(struct node *n, struct watcher *w)
+static void on_compacted(struct node *n, struct watcher *w)
 {
     n->metrics.push_compacted++;
     caught_up(n, w->owner, PUSH_COMPACTED);
 }
 
-static void told_past(struct node *n)
+static void on_step_done(struct node *n)
 {
     n->state.streams->subscriptions->step++;
 }
 
-static bool has_room_again(const struct watcher *w)
+static bool has_drained(const struct watcher *w)
 {
     const struct subscription *u = w->owner;
     const struct call *call = u->stream->call;
@@ -413,9 +423,9 @@ bool subscription_catch_up(struct node *n)
 void subscription_past_open(struct subscriptions *p)
 {
     p->catching = (struct catch_up){ .hub = p->hub,
-                                     .has_room = has_room_again,
-                                     .tell = tell_past,
-                                     .level = is_level,
-                                     .lost = lost,
-                                     .told = told_past };
+                                     .has_room = has_drained,
+                                     .tell = send_history,
+                                     .level = on_caught_up,
+                                     .lost = on_compacted,
+                                     .told = on_step_done };
 }

@@ -1,7 +1,7 @@
-/* Subscriptions while rollouts are under way: the subscribers of one scope hear different things.
+/* Subscriptions during rollouts, when subscribers of one scope get different values.
  *
- * For each revision a subscriber is told what differs between its view before and after it, live
- * and from history alike. Subscribers that are in the same rollouts share the text. */
+ * For each revision, a subscriber is sent the difference between its values before and after it,
+ * both live and from history. Subscribers in the same rollouts share the encoded text. */
 #include "node/streams/subscription_waves.h"
 #include "base/check.h"
 

@@ -1,27 +1,28 @@
-/* subscription_waves: what a revision means for each subscriber while rollouts are under way. */
+/* subscription_waves: computes what a revision changes for each subscriber during rollouts. */
 #pragma once
 #include "api/rest/rollout.h"
 #include "node/streams/subscription_int.h"
 
-/* From one revision to another, for the subscribers of one scope. */
+/* A transition from one revision to another, for the subscribers of one scope. */
 struct waves_step {
     const struct rollout_set *before, *after;
     int64_t from, revision;
-    const struct kv_change **changes; /* that the later one has made */
+    const struct kv_change **changes; /* the changes made by `revision` */
     size_t n;
     bool anew;                /* see struct push_step */
-    struct waves_text *texts; /* made so far */
+    struct waves_text *texts; /* cache of the texts encoded so far */
 };
 
 struct waves_step waves_between(const struct node *n, int64_t from, int64_t revision,
                                 struct arena *arena);
-/* On to the next revision that changed configs, flags or rollouts. */
+/* Advances to the next revision that changed configs, flags or rollouts. */
 void waves_advance(const struct node *n, struct waves_step *w, const struct kv_change **changes,
                    size_t count, struct arena *arena);
-/* False: all subscribers hear the same, as if there were no rollouts. */
+/* Returns false if no rollout affects the scope, so all its subscribers get the same changes. */
 bool waves_matter(const struct waves_step *w, const struct delivery_scope *scope);
-/* Whether rollouts may have mattered at any revision after this one. */
+/* True if rollouts may have affected the scope at any revision after this one. */
 bool waves_since(const struct node *n, const struct delivery_scope *scope, int64_t revision);
-/* What stands behind rest_push_head for a subscriber with these labels; empty: nothing. */
+/* Returns the message body that follows rest_push_head for a subscriber with these labels, or an
+ * empty span if there is nothing to send. */
 struct span waves_text(struct node *n, struct waves_step *w, const struct delivery_scope *scope,
                        struct span labels, struct arena *arena);

@@ -1,8 +1,8 @@
-/* Watch streams: many watchers behind one call, of the etcd or the REST door.
+/* Watch streams: many watchers behind one etcd, REST or flagd call.
  *
- * A stream has a bounded queue (watch-queue-bytes). When it is full its watchers fall behind:
- * they are passed over by deliveries and served from history (catching.h) when the peer has read
- * on. So a slow watcher costs its own queue and nothing else. */
+ * A stream has a limited queue (--watch-queue-bytes). When it is full, its watchers fall behind:
+ * live delivery skips them, and they are served from history (catch_up.h) once the client has read
+ * more. A slow watcher therefore costs only its own queue. */
 #include "node/streams/streams_int.h"
 #include "base/check.h"
 #include "base/map.h"
@@ -13,20 +13,22 @@ struct watch_stream {
     struct node *node;
     struct call *call;
     struct watch_stream *next, *prev;
-    struct map watchers;   /* by id; the stream itself: ended by compaction, not yet canceled */
-    struct watcher *first; /* all, through link[0], link[1] */
+    /* Keyed by watch ID. An entry that points to the stream itself is a compacted watch that the
+     * client has not canceled yet. */
+    struct map watchers;
+    struct watcher *first; /* list of all watchers, linked by link[0] and link[1] */
     int64_t next_id;
-    struct span user;     /* proven to ask, of the call's arena; "": nobody */
-    bool etcd;            /* else REST, or flagd's */
-    bool progress_wanted; /* asked by hand, not yet answered: somebody is behind */
-    bool asked;           /* for anything */
-    bool ends;            /* as soon as nobody of it can stand in a batch that is being told */
+    struct span user;     /* authenticated user, in the call's arena; empty if none */
+    bool etcd;            /* false for REST and flagd */
+    bool progress_wanted; /* a progress request is waiting for lagging watchers */
+    bool asked;           /* at least one request has arrived */
+    bool ends;            /* end the stream once the current batches are delivered */
     enum err ends_with;
-    int64_t ahead, ahead_ms; /* a newer revision than the state's that was seen; since when */
+    int64_t ahead, ahead_ms; /* a client's revision beyond the state's, and since when */
 };
 
-static void gone(struct call *call);
-static const struct work_ops watch_work = { .gone = gone, .endless = true };
+static void on_call_ended(struct call *call);
+static const struct work_ops watch_work = { .gone = on_call_ended, .endless = true };
 
 struct watch_stream *watch_stream_open(struct call *call)
 {
@@ -45,7 +47,7 @@ struct watch_stream *watch_stream_open(struct call *call)
     return s;
 }
 
-static void drop(struct watch_stream *s, struct watcher *w)
+static void remove_watcher(struct watch_stream *s, struct watcher *w)
 {
     struct watcher *before = w->link[0], *after = w->link[1];
     if (before)
@@ -58,13 +60,13 @@ static void drop(struct watch_stream *s, struct watcher *w)
     watch_remove(s->node->state.streams->hub, w);
 }
 
-static void gone(struct call *call)
+static void on_call_ended(struct call *call)
 {
     struct watch_stream *s = call->watch;
     struct node *n = s->node;
     call->watch = NULL;
     while (s->first)
-        drop(s, s->first);
+        remove_watcher(s, s->first);
     map_close(&s->watchers);
     if (s->prev)
         s->prev->next = s->next;
@@ -76,7 +78,7 @@ static void gone(struct call *call)
     mem_free(&n->alloc, s, sizeof(*s));
 }
 
-static bool has_room(const struct watch_stream *s)
+static bool has_queue_space(const struct watch_stream *s)
 {
     return call_queued(s->call) < admit_stream_bytes(s->node);
 }
@@ -93,9 +95,9 @@ static void emit_text(void *context, struct span text)
     call_text(context, text);
 }
 
-/* Of changes in order, so many that go into one message: whole revisions of some size together, or
- * one of any size. Clients take 4 MiB, unless told otherwise. */
-static size_t one_message(const struct node *n, const struct watch_batch *b, size_t from)
+/* Returns how many changes, starting at `from`, fit in one message: whole revisions up to the size
+ * limit, or a single revision of any size. Clients accept 4 MiB by default. */
+static size_t changes_per_message(const struct node *n, const struct watch_batch *b, size_t from)
 {
     size_t whole = from, i = from, bytes = 0, max = (size_t)n->params.request_bytes_max;
     if (b->changes[from]->now->mod_revision == b->changes[b->n - 1]->now->mod_revision)
@@ -118,11 +120,12 @@ static void end_later(struct watch_stream *s, enum err e)
     s->ends_with = e;
 }
 
-/* Small events are encoded once for all their watchers; copying that costs the core less than
- * handing each watcher's message to its thread. False: it is not sent. */
+/* Hands a large batch to the network thread for encoding; returns false if it was not sent. Small
+ * events are encoded once for all watchers, because copying them costs the core less than deferring
+ * each watcher's message. */
 static bool send_deferred(struct watch_stream *s, const struct watch_batch *batch, int64_t revision)
 {
-    enum { DEFER_FROM_BYTES = 1024, PAIR_BYTES = 128 /* beside the value, with a usual key */ };
+    enum { DEFER_FROM_BYTES = 1024, PAIR_BYTES = 128 /* overhead per pair, with a typical key */ };
     size_t bytes = 0;
     for (size_t i = 0; i < batch->n; i++)
         bytes += PAIR_BYTES + batch->changes[i]->now->value_size;
@@ -168,24 +171,24 @@ static void send_message(struct watch_stream *s, const struct watch_batch *batch
     }
 }
 
-/* As much as there is room for; with the rest the watcher falls behind. */
+/* Sends as many events as the queue allows. The watcher falls behind for the rest. */
 static void send_events(struct watch_stream *s, const struct watch_batch *batch,
                         struct etcd_events *alike)
 {
     struct node *n = s->node;
     for (size_t at = 0, count; at < batch->n && !s->ends; at += count) {
-        if (!has_room(s)) {
+        if (!has_queue_space(s)) {
             n->metrics.watch_fell_behind += batch->watcher->synced;
             watch_fall_behind(n->state.streams->hub, batch->watcher,
                               batch->changes[at]->now->mod_revision);
             return;
         }
-        count = one_message(n, batch, at);
+        count = changes_per_message(n, batch, at);
         send_message(s, &(struct watch_batch){ batch->watcher, batch->changes + at, count }, alike);
     }
 }
 
-static bool all_level(const struct watch_stream *s)
+static bool all_caught_up(const struct watch_stream *s)
 {
     int64_t revision = kv_revision(s->node->machine.kv);
     for (const struct watcher *w = s->first; w; w = w->link[1])
@@ -201,20 +204,21 @@ static void send_progress(struct watch_stream *s, int64_t id)
     call_message_end(s->call);
 }
 
-/* Asked by hand (RequestProgress): one answer for the whole stream, with id -1, once it is true of
- * all its watchers, in order with the events (etcd #15220; progressAll in mvcc/watchable_store.go,
- * which forgets the question instead). */
+/* Answers RequestProgress with one response for the whole stream, with ID -1, once all its watchers
+ * have caught up, in order with the events (etcd #15220). etcd's progressAll in
+ * mvcc/watchable_store.go drops the request instead. */
 static void answer_progress(struct watch_stream *s)
 {
-    if (s->progress_wanted && all_level(s)) {
+    if (s->progress_wanted && all_caught_up(s)) {
         s->progress_wanted = false;
         send_progress(s, -1);
     }
 }
 
-/* Streams of flagd's with more to tell than fits, or that the compaction has overtaken. Not before
- * all has been told: other watchers of the same stream may stand in the batches. */
-static void end_over(struct node *n)
+/* Ends the streams marked by end_later: those that were compacted, and flagd streams whose document
+ * is too large. This must wait until delivery is done, because other watchers of the same stream
+ * may be in the batches. */
+static void end_marked_streams(struct node *n)
 {
     if (!n->state.streams->some_end)
         return;
@@ -235,7 +239,7 @@ void watch_stream_deliver(struct node *n, const struct machine_done *d)
                      &batches, &n_batches);
     for (size_t i = 0; i < n_batches; i++)
         send_events(batches[i].watcher->owner, &batches[i], &alike);
-    end_over(n);
+    end_marked_streams(n);
 }
 
 static bool is_ofrep(const struct watch_stream *s)
@@ -243,8 +247,8 @@ static bool is_ofrep(const struct watch_stream *s)
     return !s->etcd && !s->call->flagd && form_of(s) == REST_REFETCH;
 }
 
-/* History does not have these changes, so they are sent even when the queue is full; there is one
- * for each wave. Other watches see stored values alone. */
+/* These changes are not in the history, so they are sent even if the queue is full; there is only
+ * one per wave. Other watches see only stored values. */
 void watch_stream_rollouts(struct node *n)
 {
     struct kv_change *changes;
@@ -265,7 +269,7 @@ void watch_stream_rollouts(struct node *n)
                 send_message(s, &b, NULL);
         }
     }
-    end_over(n);
+    end_marked_streams(n);
 }
 
 /* ---- catching up ---- */
@@ -276,30 +280,32 @@ static void end_compacted(struct node *n, struct watcher *w)
     int64_t compacted = kv_compact_revision(n->machine.kv), id = w->id;
     n->metrics.watch_compacted++;
     if (s->etcd) {
-        /* etcd leaves the revision out of this one. */
+        /* etcd omits the header revision from this response. */
         etcd_watch_canceled(&n->header, 0, id, compacted, false, "", call_message_begin(s->call));
         call_message_end(s->call);
-        drop(s, w);
-        map_set(&s->watchers, (uint64_t)id, s); /* etcd: until the client cancels it */
+        remove_watcher(s, w);
+        /* As in etcd, the ID stays in use until the client cancels it. */
+        map_set(&s->watchers, (uint64_t)id, s);
         answer_progress(s);
         return;
     }
-    drop(s, w);
+    remove_watcher(s, w);
     if (!s->ends && !s->call->flagd)
         call_text(s->call, rest_watch_compacted(compacted, form_of(s), &n->apply));
     if (!s->ends)
-        end_later(s, s->call->flagd ? ERR_COMPACTED : ERR_OK); /* it comes again */
+        end_later(s, s->call->flagd ? ERR_COMPACTED : ERR_OK); /* the client reconnects */
 }
 
-/* Half of it, so that those of a stream do not go and come for every message. */
-static bool has_room_again(const struct watcher *w)
+/* Waits until the queue is half empty, so that watchers do not pause and resume for every
+ * message. */
+static bool has_drained(const struct watcher *w)
 {
     const struct watch_stream *s = w->owner;
     return call_queued(s->call) <= admit_stream_bytes(s->node) / 2;
 }
 
-/* When a stream is full, none of it reads on in vain. */
-static void tell_past(struct node *n, const struct watch_batch *batch)
+/* Once the stream's queue is full, pauses all its watchers so that none reads history in vain. */
+static void send_history(struct node *n, const struct watch_batch *batch)
 {
     struct watch_stream *s = batch->watcher->owner;
     bool read = batch->watcher->run;
@@ -309,27 +315,27 @@ static void tell_past(struct node *n, const struct watch_batch *batch)
             watch_wait(n->state.streams->hub, w);
 }
 
-static void is_level(struct node *n, struct watcher *w)
+static void on_caught_up(struct node *n, struct watcher *w)
 {
     (void)n;
     answer_progress(w->owner);
 }
 
-static void told_past(struct node *n)
+static void on_step_done(struct node *n)
 {
     n->state.streams->alike = (struct etcd_events){ .arena = &n->apply };
-    end_over(n);
+    end_marked_streams(n);
 }
 
 void watch_stream_open_all(struct node *n)
 {
     n->state.streams->alike.arena = &n->apply;
     n->state.streams->behind = (struct catch_up){ .hub = n->state.streams->hub,
-                                                  .has_room = has_room_again,
-                                                  .tell = tell_past,
-                                                  .level = is_level,
+                                                  .has_room = has_drained,
+                                                  .tell = send_history,
+                                                  .level = on_caught_up,
                                                   .lost = end_compacted,
-                                                  .told = told_past };
+                                                  .told = on_step_done };
 }
 
 bool watch_stream_catch_up(struct node *n)
@@ -339,7 +345,7 @@ bool watch_stream_catch_up(struct node *n)
 
 /* ---- requests ---- */
 
-static void created(struct watch_stream *s, int64_t id)
+static void send_created(struct watch_stream *s, int64_t id)
 {
     struct node *n = s->node;
     int64_t revision = kv_revision(n->machine.kv);
@@ -348,15 +354,15 @@ static void created(struct watch_stream *s, int64_t id)
         call_message_end(s->call);
     } else if (s->call->flagd) {
         call_flagd_ready(s->call);
-    } else if (!s->first) { /* one stream may have several */
+    } else if (!s->first) { /* only for the stream's first watcher */
         call_text(s->call, rest_watch_ready(revision, form_of(s), &n->turn));
     }
 }
 
-static void refuse(struct watch_stream *s, const char *why)
+static void send_refusal(struct watch_stream *s, const char *why)
 {
     struct node *n = s->node;
-    CHECK(s->etcd); /* the others ask before the stream begins */
+    CHECK(s->etcd); /* other APIs are authorized before the stream starts */
     etcd_watch_canceled(&n->header, kv_revision(n->machine.kv), -1, 0, true, why,
                         call_message_begin(s->call));
     call_message_end(s->call);
@@ -368,8 +374,9 @@ static struct call_resource watched(struct span key, struct span range_end)
     return (struct call_resource){ CALL_READ, key.len ? key : SPAN("\0"), range_end };
 }
 
-/* Why it may not be; NULL: it may. etcd looks at a negative start first (v3rpc/watch.go). */
-static const char *refusal(struct watch_stream *s, const struct request *request, enum err e)
+/* Returns the reason to refuse a watch, or NULL. Like etcd, checks for a negative start revision
+ * first (v3rpc/watch.go). */
+static const char *refusal_reason(struct watch_stream *s, const struct request *request, enum err e)
 {
     const struct watch_request *r = &request->watch;
     bool taken = r->id != 0 && map_get(&s->watchers, (uint64_t)r->id);
@@ -382,14 +389,14 @@ static const char *refusal(struct watch_stream *s, const struct request *request
     return etcd_watch_denied(e);
 }
 
-static void add(struct watch_stream *s, const struct request *request, enum err e)
+static void add_watcher(struct watch_stream *s, const struct request *request, enum err e)
 {
     const struct watch_request *r = &request->watch;
     struct node *n = s->node;
     int64_t id = r->id;
-    const char *why = refusal(s, request, e);
+    const char *why = refusal_reason(s, request, e);
     if (why) {
-        refuse(s, why);
+        send_refusal(s, why);
         return;
     }
     if (request->auth_revision && !span_equal(s->user, request->author))
@@ -401,9 +408,10 @@ static void add(struct watch_stream *s, const struct request *request, enum err 
     }
     struct watch_spec spec = { r->key,    r->range_end, r->start_revision, id,          r->prev_kv,
                                r->no_put, r->no_delete, r->progress,       r->fragment, s };
-    created(s, id);
+    send_created(s, id);
+    /* The client may have missed a wave. */
     if (is_ofrep(s) && !s->first && r->start_revision > 0 &&
-        r->start_revision <= rollout_since(config_rollouts(n))) /* it may have missed a wave */
+        r->start_revision <= rollout_since(config_rollouts(n)))
         call_text(s->call,
                   rest_watch_compacted(kv_revision(n->machine.kv), REST_REFETCH, &n->turn));
     if (!s->etcd && r->start_revision > kv_revision(n->machine.kv) + 1) {
@@ -426,11 +434,11 @@ static void remove_by_id(struct watch_stream *s, int64_t id)
     struct node *n = s->node;
     struct watcher *w = map_get(&s->watchers, (uint64_t)id);
     if (!w)
-        return; /* etcd: no answer for an unknown id */
+        return; /* like etcd, sends no response for an unknown ID */
     if ((void *)w == (void *)s)
         map_remove(&s->watchers, (uint64_t)id);
     else
-        drop(s, w);
+        remove_watcher(s, w);
     etcd_watch_canceled(&n->header, kv_revision(n->machine.kv), id, 0, false, "",
                         call_message_begin(s->call));
     call_message_end(s->call);
@@ -446,7 +454,7 @@ void watch_stream_request(struct watch_stream *s, const struct request *r, enum 
 {
     s->asked = true;
     if (r->type == REQUEST_WATCH_ADD) {
-        add(s, r, e);
+        add_watcher(s, r, e);
     } else if (r->type == REQUEST_WATCH_REMOVE) {
         remove_by_id(s, r->watch_id);
     } else {
@@ -456,13 +464,13 @@ void watch_stream_request(struct watch_stream *s, const struct request *r, enum 
     }
 }
 
-/* ---- permissions that were taken ---- */
+/* ---- revoked permissions ---- */
 
 struct span stream_user(struct call *call, struct span *user)
 {
     struct request r = { .type = REQUEST_WATCH_ADD };
     if (!user->len && login_of(call, &r) == ERR_OK && r.auth_revision)
-        *user = arena_copy(&call->arena, r.author); /* auth was not enabled then */
+        *user = arena_copy(&call->arena, r.author); /* the watch started before auth was enabled */
     return login_lost(call, *user) ? SPAN_NONE : *user;
 }
 
@@ -471,7 +479,7 @@ static void end_denied(struct watch_stream *s, struct watcher *w, enum err e)
     struct node *n = s->node;
     int64_t id = w->id;
     n->metrics.watch_denied++;
-    drop(s, w);
+    remove_watcher(s, w);
     if (s->call->flagd) {
         call_end(s->call, e);
         return;
@@ -486,7 +494,7 @@ static void end_denied(struct watch_stream *s, struct watcher *w, enum err e)
     call_message_end(s->call);
 }
 
-static void judge(struct watch_stream *s)
+static void reauthorize_stream(struct watch_stream *s)
 {
     struct node *n = s->node;
     struct span user = stream_user(s->call, &s->user), key, range_end;
@@ -496,7 +504,7 @@ static void judge(struct watch_stream *s)
         enum err e = call_authorize_user(n, user, watched(key, range_end));
         if (e == ERR_OK)
             continue;
-        bool last = !s->etcd; /* the stream goes with it */
+        bool last = !s->etcd; /* a denial ends a non-etcd stream */
         end_denied(s, w, e);
         if (last)
             return;
@@ -504,7 +512,8 @@ static void judge(struct watch_stream *s)
     answer_progress(s);
 }
 
-/* All at once, before any further event: nothing is told to whom it is not meant for. */
+/* Checks all streams immediately, so that no further event reaches a user who has lost
+ * permission. */
 void watch_stream_judge(struct node *n)
 {
     if (!auth_enabled(n->machine.auth))
@@ -512,21 +521,20 @@ void watch_stream_judge(struct node *n)
     for (struct watch_stream *s = n->state.streams->watches, *next; s; s = next) {
         next = s->next;
         if (!s->call->ended)
-            judge(s);
+            reauthorize_stream(s);
     }
 }
 
-/* ---- the interval ---- */
+/* ---- periodic progress notifications ---- */
 
-/* etcd (sendLoop in v3rpc/watch.go): a watcher that asked for it and heard nothing since the last
- * interval is told how far things are, whatever others on its stream hear. Else the revision that
- * it goes on from after a break would be compacted one day. REST has one such revision for a
- * stream. */
-static void progress_of(struct watch_stream *s)
+/* As in etcd (sendLoop in v3rpc/watch.go), a watcher that requested progress and was idle for the
+ * last interval gets the current revision, regardless of other watchers on its stream. Otherwise
+ * its resume revision would eventually be compacted. REST has one resume revision per stream. */
+static void send_periodic_progress(struct watch_stream *s)
 {
     struct node *n = s->node;
     int64_t revision = kv_revision(n->machine.kv);
-    bool spoke = false, room = has_room(s);
+    bool spoke = false, room = has_queue_space(s);
     for (struct watcher *w = s->first; w; w = w->link[1]) {
         if (s->etcd && w->progress && !w->spoke && room && watch_is_level(w, revision))
             send_progress(s, w->id);
@@ -534,7 +542,7 @@ static void progress_of(struct watch_stream *s)
         w->spoke = false;
     }
     answer_progress(s);
-    if (!s->etcd && !s->call->flagd && !spoke && room && all_level(s))
+    if (!s->etcd && !s->call->flagd && !spoke && room && all_caught_up(s))
         call_text(s->call, rest_watch_progress(revision, form_of(s), &n->apply));
 }
 
@@ -542,15 +550,15 @@ void watch_stream_progress(struct node *n)
 {
     for (struct watch_stream *s = n->state.streams->watches, *next; s; s = next) {
         next = s->next;
-        progress_of(s);
+        send_periodic_progress(s);
     }
     arena_reset(&n->apply);
 }
 
-/* ---- flags that are inherited ---- */
+/* ---- inherited flags ---- */
 
-/* Whether it is a stream of flags that looks through that environment. */
-static bool looks_through(const struct watch_stream *s, struct span environment)
+/* True if this is a flag stream whose inheritance chain includes the environment. */
+static bool inherits_from(const struct watch_stream *s, struct span environment)
 {
     const struct flagd_call *f = s->call->flagd;
     const struct rest_call *rest = s->call->rest;
@@ -571,7 +579,7 @@ void watch_stream_environments(struct node *n, const struct kv_change *changes, 
         struct span environment = span_from(key, rest_push_environments().key.len);
         for (struct watch_stream *s = n->state.streams->watches, *next; s; s = next) {
             next = s->next;
-            if (!s->call->ended && looks_through(s, environment))
+            if (!s->call->ended && inherits_from(s, environment))
                 call_end(s->call, ERR_ENVIRONMENT_MOVED);
         }
     }
@@ -582,8 +590,8 @@ bool stream_is_older(struct node *n, int64_t since_ms)
     return replica_age_ms(n) < loop_now_ms(n->loop) - since_ms;
 }
 
-/* Whoever goes on from a revision that a restored state does not have would hear nothing until it
- * has as many: he reads all anew. */
+/* A client that resumes from a revision that a restored state lacks would get no events until the
+ * store reaches it. It is told to read everything again instead. */
 void watch_stream_ahead(struct node *n)
 {
     int64_t revision = kv_revision(n->machine.kv);
@@ -594,7 +602,7 @@ void watch_stream_ahead(struct node *n)
         } else if (stream_is_older(n, s->ahead_ms)) {
             n->metrics.watch_compacted++;
             call_text(s->call, rest_watch_compacted(revision, form_of(s), &n->apply));
-            call_end(s->call, ERR_OK); /* it comes again */
+            call_end(s->call, ERR_OK); /* the client reconnects */
         }
     }
     arena_reset(&n->apply);
