@@ -1,3 +1,4 @@
+/* Parses DNS queries, including EDNS options, and writes responses. */
 #include "wire/dns/dns.h"
 #include "base/check.h"
 
@@ -9,12 +10,12 @@ enum {
     RD = 0x0100,
     CD = 0x0010,
     POINTER = 0xc0,
-    RECORD_BYTES = 10,  /* type, class, TTL, length */
-    OPT_BYTES = 11,     /* without options */
-    OPTION_BYTES = 4,   /* code, length */
-    OPTION_SUBNET = 8,  /* RFC 7871 6 */
-    SUBNET_BYTES = 4,   /* family, source and scope */
-    TAKES_BYTES = 1232, /* over UDP, told in answers; a question is never as long */
+    RECORD_BYTES = 10,           /* type, class, TTL, length */
+    OPT_BYTES = 11,              /* an OPT record without options */
+    OPTION_BYTES = 4,            /* code, length */
+    OPTION_SUBNET = 8,           /* RFC 7871 6 */
+    SUBNET_BYTES = 4,            /* family, source and scope */
+    ADVERTISED_UDP_BYTES = 1232, /* UDP payload size that we advertise; no query is this long */
 };
 
 static uint16_t get16(const uint8_t *p)
@@ -34,10 +35,10 @@ static void put32(uint8_t *p, uint32_t v)
     put16(p + 2, (uint16_t)v);
 }
 
-/* ---- questions ---- */
+/* ---- queries ---- */
 
-/* Length of the name at the front of s, with the root; 0: it is none, or compressed. The question's
- * name is the message's first, so there is nothing that it could refer to. */
+/* Returns the length of the name at the start of s, including the root, or 0 if it is malformed or
+ * compressed. The question's name is the first in a message, so a pointer would have no target. */
 static size_t name_length(struct span s)
 {
     size_t at = 0;
@@ -52,7 +53,7 @@ static size_t name_length(struct span s)
     return 0;
 }
 
-/* The same for the name of a record that is only passed over. */
+/* Like name_length, but allows compression. Used for records that are only skipped. */
 static size_t skip_name(struct span s)
 {
     size_t at = 0;
@@ -69,8 +70,8 @@ static size_t skip_name(struct span s)
     return 0;
 }
 
-/* RFC 7871 7.2.1: what is wrongly formatted should be told FORMERR. No address, of any family, is a
- * client's wish that none be used (7.1.2). */
+/* A malformed subnet option gets FORMERR (RFC 7871 7.2.1). A source prefix of 0, in any family,
+ * means that the client wants no subnet to be used (7.1.2). */
 static bool subnet_is_good(struct span s)
 {
     if (s.len < SUBNET_BYTES)
@@ -104,8 +105,8 @@ static enum dns_code read_options(struct span s, struct dns_question *out)
     return DNS_OK;
 }
 
-/* RFC 6891 6.1: the owner is the root, the class what the client takes, the TTL holds the version;
- * a second one is an error. */
+/* Parses an OPT record (RFC 6891 6.1). The owner must be the root, the class is the client's UDP
+ * payload size, and the TTL holds the version. A second OPT record is an error. */
 static enum dns_code read_opt(const uint8_t *record, bool is_root, struct span data,
                               struct dns_question *out)
 {
@@ -176,7 +177,7 @@ static uint8_t lower(uint8_t c)
     return c >= 'A' && c <= 'Z' ? (uint8_t)(c | 0x20) : c;
 }
 
-/* A length is below 64, so it is no letter. */
+/* Length bytes are below 64, so converting the whole name to lower case leaves them unchanged. */
 void dns_split(struct span name, struct dns_name *out)
 {
     CHECK(name.len > 0 && name.len <= DNS_NAME_MAX);
@@ -203,9 +204,9 @@ bool dns_labels(struct span text, uint8_t *out, size_t max, size_t *len)
     return true;
 }
 
-/* ---- answers ---- */
+/* ---- responses ---- */
 
-static size_t end_bytes(const struct dns_question *q)
+static size_t opt_record_bytes(const struct dns_question *q)
 {
     if (!q->edns)
         return 0;
@@ -226,11 +227,12 @@ bool dns_subnet(const struct dns_question *q, uint8_t address[16], unsigned *fro
 void dns_begin(struct dns_answer *a, const struct dns_question *q, uint8_t *room, size_t most)
 {
     size_t name = q->name.len;
-    CHECK(most >= DNS_UDP_BYTES && DNS_HEADER_BYTES + name + 4 + end_bytes(q) <= DNS_UDP_BYTES);
+    CHECK(most >= DNS_UDP_BYTES &&
+          DNS_HEADER_BYTES + name + 4 + opt_record_bytes(q) <= DNS_UDP_BYTES);
     *a = (struct dns_answer){ .question = q,
                               .data = room,
                               .len = DNS_HEADER_BYTES,
-                              .most = most - end_bytes(q),
+                              .most = most - opt_record_bytes(q),
                               .authoritative = q->code == DNS_OK };
     if (!name)
         return;
@@ -265,8 +267,8 @@ static uint8_t *put_ref(uint8_t *p, struct dns_ref r)
     return p + 2;
 }
 
-/* The place for a record's data, or NULL: what was asked for and has no room makes the answer a cut
- * one (RFC 2181 9); what is only of help does not. */
+/* Writes a record's header and returns the space for its data, or NULL if it does not fit. That
+ * marks the response as truncated only in the answer section (RFC 2181 9). */
 static uint8_t *put_record(struct dns_answer *a, struct dns_ref owner, enum dns_type type,
                            size_t len)
 {
@@ -285,7 +287,7 @@ static uint8_t *put_record(struct dns_answer *a, struct dns_ref owner, enum dns_
     return p + RECORD_BYTES;
 }
 
-static size_t place(const struct dns_answer *a, const uint8_t *p)
+static size_t offset_of(const struct dns_answer *a, const uint8_t *p)
 {
     return (size_t)(p - a->data);
 }
@@ -297,7 +299,7 @@ size_t dns_put(struct dns_answer *a, struct dns_ref owner, enum dns_type type, s
         return 0;
     if (data.len)
         memcpy(p, data.data, data.len);
-    return place(a, p);
+    return offset_of(a, p);
 }
 
 size_t dns_put_name(struct dns_answer *a, struct dns_ref owner, enum dns_type type,
@@ -307,7 +309,7 @@ size_t dns_put_name(struct dns_answer *a, struct dns_ref owner, enum dns_type ty
     if (!p)
         return 0;
     put_ref(p, name);
-    return place(a, p);
+    return offset_of(a, p);
 }
 
 size_t dns_put_srv(struct dns_answer *a, struct dns_ref owner, struct dns_srv srv,
@@ -320,7 +322,7 @@ size_t dns_put_srv(struct dns_answer *a, struct dns_ref owner, struct dns_srv sr
     put16(p + 2, srv.weight);
     put16(p + 4, srv.port);
     memcpy(p + DNS_SRV_TARGET, target.data, target.len);
-    return place(a, p);
+    return offset_of(a, p);
 }
 
 size_t dns_put_soa(struct dns_answer *a, struct dns_ref owner, const struct dns_soa *soa)
@@ -334,7 +336,7 @@ size_t dns_put_soa(struct dns_answer *a, struct dns_ref owner, const struct dns_
     uint8_t *at = put_ref(put_ref(p, soa->server), soa->person);
     for (size_t i = 0; i < sizeof(numbers) / sizeof(numbers[0]); i++)
         put32(at + 4 * i, numbers[i]);
-    return place(a, p);
+    return offset_of(a, p);
 }
 
 size_t dns_put_text(struct dns_answer *a, struct dns_ref owner, struct span text)
@@ -349,7 +351,7 @@ size_t dns_put_text(struct dns_answer *a, struct dns_ref owner, struct span text
         at += n;
         text = span_from(text, n);
     }
-    return p ? place(a, p) : 0;
+    return p ? offset_of(a, p) : 0;
 }
 
 void dns_take_back(struct dns_answer *a, size_t len, uint16_t n)
@@ -359,24 +361,25 @@ void dns_take_back(struct dns_answer *a, size_t len, uint16_t n)
     a->counts[a->section] = (uint16_t)(a->counts[a->section] - n);
 }
 
-/* RFC 6891 6.1.3: the upper bits of the code are here; RFC 3225 3: so is the client's DO. */
+/* Writes the OPT record, which holds the upper bits of the response code (RFC 6891 6.1.3) and
+ * echoes the client's DO bit (RFC 3225 3). */
 static void put_opt(struct dns_answer *a, enum dns_code code)
 {
     const struct dns_question *q = a->question;
     uint8_t *p = a->data + a->len;
     memset(p, 0, OPT_BYTES);
     put16(p + 1, DNS_OPT);
-    put16(p + 3, TAKES_BYTES);
+    put16(p + 3, ADVERTISED_UDP_BYTES);
     p[5] = (uint8_t)(code >> 4);
     p[7] = q->dnssec ? 0x80 : 0;
-    if (q->subnet.len) { /* with scope 0 the answer is right for everybody (RFC 7871 7.2.1) */
+    if (q->subnet.len) { /* scope 0 means valid for all clients (RFC 7871 7.2.1) */
         put16(p + 9, (uint16_t)(OPTION_BYTES + q->subnet.len));
         put16(p + 11, OPTION_SUBNET);
         put16(p + 13, (uint16_t)q->subnet.len);
         memcpy(p + 15, q->subnet.data, q->subnet.len);
         p[15 + SUBNET_BYTES - 1] = a->scope;
     }
-    a->len += end_bytes(q);
+    a->len += opt_record_bytes(q);
     a->counts[DNS_ADDITIONALS]++;
 }
 

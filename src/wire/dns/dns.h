@@ -1,10 +1,10 @@
-/* dns: the server's side of DNS messages: questions read, answers written straight into the
- * caller's room. Pure, and takes no memory.
+/* dns: the server side of DNS messages. Parses queries and writes responses directly into the
+ * caller's buffer. Pure, and allocates no memory.
  *
- * Sources: RFC 1035 4.1 (messages), 6891 (EDNS), 7871 (client subnets), 2782 (SRV), 9619 (one
- * question a message). What is no question at all is dropped, so that two servers never answer each
- * other; what is a broken one is told FORMERR by a header without a question, which is never longer
- * than what came. */
+ * See RFC 1035 4.1 (messages), 6891 (EDNS), 7871 (client subnet), 2782 (SRV) and 9619 (one question
+ * per message). A message that is not a query is dropped, so that two servers never respond to each
+ * other. A malformed query gets a FORMERR response without a question section, which is never
+ * longer than the query. */
 #pragma once
 #include <stdbool.h>
 #include <stddef.h>
@@ -12,14 +12,14 @@
 #include "base/span.h"
 
 enum {
-    DNS_NAME_MAX = 255,   /* bytes of a name on the wire, with the root's */
-    DNS_LABELS_MAX = 127, /* in such a name */
+    DNS_NAME_MAX = 255,   /* bytes of a name in wire format, including the root */
+    DNS_LABELS_MAX = 127, /* labels in a name */
     DNS_LABEL_MAX = 63,
-    DNS_TEXT_MAX = 255, /* bytes of one string of a TXT record */
+    DNS_TEXT_MAX = 255, /* bytes per string of a TXT record */
     DNS_HEADER_BYTES = 12,
-    DNS_UDP_BYTES = 512, /* of an answer over UDP, unless the client offers more */
+    DNS_UDP_BYTES = 512, /* size limit of a UDP response, unless the client advertises more */
     DNS_TCP_BYTES = 65535,
-    DNS_QUESTION_AT = 12, /* where the question's name stands in each message */
+    DNS_QUESTION_AT = 12, /* offset of the question's name in a message */
 };
 
 enum dns_type {
@@ -36,7 +36,7 @@ enum dns_type {
     DNS_AXFR = 252,
     DNS_ANY = 255,
 };
-enum { DNS_IN = 1 }; /* the class; DNS_ANY is one, too */
+enum { DNS_IN = 1 }; /* the Internet class; DNS_ANY is also a valid class */
 
 enum dns_code {
     DNS_OK = 0,
@@ -48,30 +48,29 @@ enum dns_code {
     DNS_BADVERS = 16,
 };
 
-/* ---- questions ---- */
+/* ---- queries ---- */
 
 struct dns_question {
-    enum dns_code code; /* not DNS_OK: all there is to answer */
-    uint16_t id, flags; /* flags as they came */
+    enum dns_code code; /* if not DNS_OK, respond with just this code */
+    uint16_t id, flags; /* flags as received */
     uint16_t type, class;
-    struct span
-        name; /* as it came: labels, each behind its length, and the root; none: unreadable */
-    bool edns, dnssec;  /* dnssec: it would take signatures; there are none */
-    size_t offered;     /* bytes of an answer that the client takes over UDP */
-    struct span subnet; /* the client's, checked; for the answer */
+    struct span name;   /* in wire format as received; empty if unreadable */
+    bool edns, dnssec;  /* dnssec is the DO bit; we never send signatures */
+    size_t offered;     /* maximum UDP response size that the client accepts */
+    struct span subnet; /* the validated client subnet option, echoed in the response */
 };
 
-/* Reads a message; what out refers to is the message's. False: nothing is to be answered. */
+/* Parses a query; *out points into the message. Returns false if it must be dropped unanswered. */
 bool dns_read(struct span message, struct dns_question *out);
 
-/* The client's subnet, IPv4 as ::ffff:a.b.c.d; *front: the bits that this form adds. False: there
- * is none, or it has no bits. */
+/* Returns the client subnet's address, with IPv4 mapped to ::ffff:a.b.c.d. *front is the number of
+ * prefix bits that this mapping adds. Returns false if the subnet is absent or has length 0. */
 bool dns_subnet(const struct dns_question *q, uint8_t address[16], unsigned *front);
 
-/* A name in labels, in lower case. */
+/* A name split into labels and converted to lower case. */
 struct dns_name {
-    size_t n, len;              /* labels; bytes, with the root */
-    uint8_t at[DNS_LABELS_MAX]; /* where each begins in bytes, and in the name that was split */
+    size_t n, len;              /* number of labels; length in bytes, including the root */
+    uint8_t at[DNS_LABELS_MAX]; /* offset of each label, in `bytes` and in the original name */
     uint8_t bytes[DNS_NAME_MAX];
 };
 void dns_split(struct span name, struct dns_name *out);
@@ -81,65 +80,68 @@ static inline struct span dns_label(const struct dns_name *n, size_t i)
     return span_of(label + 1, label[0]);
 }
 
-/* "web.service" as labels, without the root, behind what is there; false: a label is empty or too
- * long, or there is no room. "" has no labels. */
+/* Appends a dotted name such as "web.service" in wire format, without the root. "" appends nothing.
+ * Returns false if a label is empty or too long, or if the name does not fit. */
 bool dns_labels(struct span text, uint8_t *out, size_t max, size_t *len);
 
-/* ---- answers ---- */
+/* ---- responses ---- */
 
 enum dns_section { DNS_ANSWERS, DNS_AUTHORITIES, DNS_ADDITIONALS, DNS_SECTIONS };
 
 struct dns_answer {
     const struct dns_question *question;
     uint8_t *data;
-    size_t len, most; /* most: without what dns_end writes */
+    size_t len, most; /* most is the size limit, minus the space reserved for dns_end */
     enum dns_section section;
     uint16_t counts[DNS_SECTIONS];
-    bool cut; /* something that was asked for had no room */
+    bool cut; /* truncated: an answer record did not fit */
     bool authoritative;
-    uint8_t scope;  /* bits of the client's subnet that the answer depends on */
-    uint32_t ttl_s; /* of the records that follow */
+    uint8_t scope;  /* prefix length of the client subnet that the response depends on */
+    uint32_t ttl_s; /* TTL for the records written next */
 };
 
-/* A name in an answer: labels, then what stands at rest in the message (RFC 1035 4.1.4); 0: the
- * root. */
+/* A possibly compressed name: some labels, followed by a pointer to offset `rest` in the message
+ * (RFC 1035 4.1.4), or by the root if rest is 0. */
 struct dns_ref {
     struct span labels;
     size_t rest;
 };
 #define DNS_ASKED ((struct dns_ref){ SPAN_NONE, DNS_QUESTION_AT })
-/* A name that was written at this place, with its root; beyond 16 KiB nothing can refer to it. */
+/* Refers to a name (including its root) already written at offset `at`. Pointers cannot reach
+ * beyond 16 KiB, so there the name is repeated. */
 static inline struct dns_ref dns_again(size_t at, struct span name)
 {
     bool near = at < 0x4000;
     return (struct dns_ref){ near ? SPAN_NONE : span_of(name.data, name.len - 1), near ? at : 0 };
 }
 
-/* Answers go into room, of at least DNS_UDP_BYTES; most: of the message, DNS_UDP_BYTES or more. */
+/* Starts a response in the buffer `room`. most is the size limit and is at least DNS_UDP_BYTES. */
 void dns_begin(struct dns_answer *a, const struct dns_question *q, uint8_t *room, size_t most);
-void dns_section(struct dns_answer *a, enum dns_section section); /* never back */
+/* Switches sections, in forward order only. */
+void dns_section(struct dns_answer *a, enum dns_section section);
 
-/* One record each. 0: it had no room, and nothing was written; else where its data stand. */
+/* The dns_put functions each write one record. They return the offset of its data, or 0 if it does
+ * not fit and nothing was written. */
 size_t dns_put(struct dns_answer *a, struct dns_ref owner, enum dns_type type, struct span data);
 size_t dns_put_name(struct dns_answer *a, struct dns_ref owner, enum dns_type type,
-                    struct dns_ref name); /* NS, CNAME, PTR */
+                    struct dns_ref name); /* For NS, CNAME and PTR records. */
 struct dns_srv {
     uint16_t priority, weight, port;
 };
-/* target: with the root; it is not compressed (RFC 2782). */
+/* target includes the root, and is not compressed (RFC 2782). */
 size_t dns_put_srv(struct dns_answer *a, struct dns_ref owner, struct dns_srv srv,
                    struct span target);
-enum { DNS_SRV_TARGET = 6 }; /* where the target stands in a record's data */
+enum { DNS_SRV_TARGET = 6 }; /* offset of the target in an SRV record's data */
 struct dns_soa {
     struct dns_ref server, person;
     uint32_t serial, refresh_s, retry_s, expire_s, minimum_s;
 };
 size_t dns_put_soa(struct dns_answer *a, struct dns_ref owner, const struct dns_soa *soa);
-/* One TXT record of one text, in strings of DNS_TEXT_MAX. */
+/* Writes a TXT record, splitting the text into strings of up to DNS_TEXT_MAX bytes. */
 size_t dns_put_text(struct dns_answer *a, struct dns_ref owner, struct span text);
 
-/* Takes back what was written behind this place, the last n records of the section. */
+/* Removes the last n records of the current section by truncating the message to len bytes. */
 void dns_take_back(struct dns_answer *a, size_t len, uint16_t n);
 
-/* Writes the head and what EDNS asks for; the message's length. */
+/* Writes the header and, for EDNS, the OPT record. Returns the length of the message. */
 size_t dns_end(struct dns_answer *a, enum dns_code code);

@@ -1,5 +1,5 @@
-/* Any bytes as a question: whatever is answered is a message that can be read, within its bound,
- * and a refusal is no longer than what came. The first byte chooses what is put into the answer. */
+/* Fuzzes DNS queries. Every response must be well-formed and within its size limit, and an error
+ * response must be no longer than the query. The first byte selects the records in the response. */
 #include "wire/dns/drive.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);

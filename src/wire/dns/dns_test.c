@@ -1,9 +1,10 @@
+/* Tests the parsing of DNS queries and the encoding of responses. */
 #include "base/test.h"
 #include "wire/dns/drive.h"
 
 static struct dns_text text;
 
-static const char *refused(struct span message)
+static const char *parse_outcome(struct span message)
 {
     static uint8_t room[DNS_UDP_BYTES];
     struct dns_question q;
@@ -14,13 +15,13 @@ static const char *refused(struct span message)
         return "read";
     dns_begin(&a, &q, room, sizeof(room));
     size_t len = dns_end(&a, q.code);
-    CHECK(len <= message.len); /* nobody gets more than he sent */
+    CHECK(len <= message.len); /* errors must not amplify traffic */
     return dns_show(&text, span_of(room, len));
 }
 
-static bool gives(struct span message, const char *want)
+static bool outcome_is(struct span message, const char *want)
 {
-    const char *got = refused(message);
+    const char *got = parse_outcome(message);
     if (strcmp(got, want) != 0)
         printf("got [%s], not [%s]\n", got, want);
     return strcmp(got, want) == 0;
@@ -29,7 +30,7 @@ static bool gives(struct span message, const char *want)
 #define HEAD(flags, counts) "\x12\x34" flags counts
 #define ONE "\0\1\0\0\0\0\0\0"
 #define ONE_OPT "\0\1\0\0\0\0\0\1"
-#define ASKS "\1a\0\0\1\0\1"
+#define QUESTION "\1a\0\0\1\0\1"
 #define OPT(version, data) "\0\0\x29\x10\0\0" version "\0\0" data
 
 TEST(dns_reads_questions)
@@ -44,7 +45,7 @@ TEST(dns_reads_questions)
     EXPECT(name.n == 3 && span_is(dns_label(&name, 0), "web") &&
            span_is(dns_label(&name, 1), "service") && span_is(dns_label(&name, 2), "consul"));
     m = dns_ask(room, "a", DNS_A,
-                DNS_EDNS("\0", "\x10")); /* RFC 6891 6.2.3: lower ones count as 512 */
+                DNS_EDNS("\0", "\x10")); /* RFC 6891 6.2.3: smaller sizes count as 512 */
     EXPECT(dns_read(m, &q) && q.offered == DNS_UDP_BYTES);
     m = dns_ask(room, "", DNS_NS, SPAN_NONE);
     EXPECT(dns_read(m, &q) && q.code == DNS_OK && q.name.len == 1 && !q.edns);
@@ -54,49 +55,53 @@ TEST(dns_reads_questions)
 
 TEST(dns_refuses_what_is_no_question)
 {
-    EXPECT(gives(SPAN(""), "dropped"));
-    EXPECT(gives(SPAN("\x12\x34\0\0\0\1\0\0\0\0\0"), "dropped")); /* a byte too short */
-    EXPECT(gives(SPAN(HEAD("\x81\0", ONE) ASKS), "dropped"));     /* an answer */
-    EXPECT(gives(SPAN(HEAD("\1\0", ONE) ASKS), "read"));
-    EXPECT(gives(SPAN(HEAD("\x29\0", ONE) ASKS), "4"));         /* an update */
-    EXPECT(gives(SPAN(HEAD("\1\0", "\0\0\0\0\0\0\0\0")), "1")); /* none */
-    EXPECT(gives(SPAN(HEAD("\1\0", "\0\2\0\0\0\0\0\0") ASKS ASKS), "1"));
-    EXPECT(gives(SPAN(HEAD("\1\0", "\0\1\0\1\0\0\0\0") ASKS), "1"));   /* with an answer */
-    EXPECT(gives(SPAN(HEAD("\1\0", ONE) ASKS "x"), "1"));              /* something behind */
-    EXPECT(gives(SPAN(HEAD("\1\0", ONE) "\1a\0\0\1\0"), "1"));         /* cut */
-    EXPECT(gives(SPAN(HEAD("\1\0", ONE) "\1a\xc0\x0c\0\1\0\1"), "1")); /* a loop */
-    EXPECT(gives(SPAN(HEAD("\1\0", ONE) "\x40"
-                                        "a\0\0\1\0\1"),
-                 "1"));                                          /* no kind of label */
-    EXPECT(gives(SPAN(HEAD("\1\0", ONE) "\5a\0\0\1\0\1"), "1")); /* a label over the end */
+    EXPECT(outcome_is(SPAN(""), "dropped"));
+    EXPECT(
+        outcome_is(SPAN("\x12\x34\0\0\0\1\0\0\0\0\0"), "dropped")); /* header one byte too short */
+    EXPECT(outcome_is(SPAN(HEAD("\x81\0", ONE) QUESTION), "dropped")); /* a response */
+    EXPECT(outcome_is(SPAN(HEAD("\1\0", ONE) QUESTION), "read"));
+    EXPECT(outcome_is(SPAN(HEAD("\x29\0", ONE) QUESTION), "4"));     /* UPDATE opcode */
+    EXPECT(outcome_is(SPAN(HEAD("\1\0", "\0\0\0\0\0\0\0\0")), "1")); /* no question */
+    EXPECT(outcome_is(SPAN(HEAD("\1\0", "\0\2\0\0\0\0\0\0") QUESTION QUESTION), "1"));
+    EXPECT(outcome_is(SPAN(HEAD("\1\0", "\0\1\0\1\0\0\0\0") QUESTION),
+                      "1"));                                        /* has an answer record */
+    EXPECT(outcome_is(SPAN(HEAD("\1\0", ONE) QUESTION "x"), "1"));  /* trailing byte */
+    EXPECT(outcome_is(SPAN(HEAD("\1\0", ONE) "\1a\0\0\1\0"), "1")); /* truncated */
+    EXPECT(outcome_is(SPAN(HEAD("\1\0", ONE) "\1a\xc0\x0c\0\1\0\1"), "1")); /* pointer loop */
+    EXPECT(outcome_is(SPAN(HEAD("\1\0", ONE) "\x40"
+                                             "a\0\0\1\0\1"),
+                      "1"));                                          /* reserved label type */
+    EXPECT(outcome_is(SPAN(HEAD("\1\0", ONE) "\5a\0\0\1\0\1"), "1")); /* label overruns the name */
 }
 
 TEST(dns_bounds_names)
 {
     uint8_t m[400] = { 0x12, 0x34, 1, 0, 0, 1 };
-    for (size_t labels = 126; labels <= 128; labels++) { /* of a byte: 127 are 255 bytes */
+    for (size_t labels = 126; labels <= 128; labels++) { /* 127 one-byte labels make 255 bytes */
         size_t at = DNS_HEADER_BYTES;
         for (size_t i = 0; i < labels; i++, at += 2)
             m[at] = 1, m[at + 1] = 'a';
         memcpy(m + at, "\0\0\1\0\1", 5);
-        EXPECT(gives(span_of(m, at + 5), labels <= DNS_LABELS_MAX ? "read" : "1"));
+        EXPECT(outcome_is(span_of(m, at + 5), labels <= DNS_LABELS_MAX ? "read" : "1"));
     }
 }
 
 TEST(dns_reads_edns)
 {
-    EXPECT(gives(SPAN(HEAD("\1\0", ONE_OPT) ASKS OPT("\0", "\0\0")), "read"));
-    EXPECT(gives(SPAN(HEAD("\1\0", ONE_OPT) ASKS OPT("\1", "\0\0")), "0 q a A; ad OPT 1.0 "));
-    EXPECT(gives(SPAN(HEAD("\1\0", "\0\1\0\0\0\0\0\2") ASKS OPT("\0", "\0\0") OPT("\0", "\0\0")),
-                 "1; ad OPT 0.0 "));
-    EXPECT(gives(SPAN(HEAD("\1\0", ONE_OPT) ASKS "\1x" OPT("\0", "\0\0")), "1"));
-    EXPECT(gives(SPAN(HEAD("\1\0", ONE_OPT) ASKS OPT("\0", "\0\4\0\x0a\0\1")),
-                 "1; ad OPT 0.0 ")); /* an option longer than all of them */
-    EXPECT(gives(SPAN(HEAD("\1\0", ONE_OPT) ASKS OPT("\0", "\0\1")), "1"));
-    EXPECT(gives(SPAN(HEAD("\1\0", ONE_OPT) ASKS), "1"));
-    EXPECT(gives(SPAN(HEAD("\1\0", ONE_OPT) ASKS OPT("\0", "\0\x0c\0\x0a\0\x08"
-                                                           "12345678")),
-                 "read")); /* a cookie */
+    EXPECT(outcome_is(SPAN(HEAD("\1\0", ONE_OPT) QUESTION OPT("\0", "\0\0")), "read"));
+    EXPECT(
+        outcome_is(SPAN(HEAD("\1\0", ONE_OPT) QUESTION OPT("\1", "\0\0")), "0 q a A; ad OPT 1.0 "));
+    EXPECT(outcome_is(
+        SPAN(HEAD("\1\0", "\0\1\0\0\0\0\0\2") QUESTION OPT("\0", "\0\0") OPT("\0", "\0\0")),
+        "1; ad OPT 0.0 "));
+    EXPECT(outcome_is(SPAN(HEAD("\1\0", ONE_OPT) QUESTION "\1x" OPT("\0", "\0\0")), "1"));
+    EXPECT(outcome_is(SPAN(HEAD("\1\0", ONE_OPT) QUESTION OPT("\0", "\0\4\0\x0a\0\1")),
+                      "1; ad OPT 0.0 ")); /* option overruns the record */
+    EXPECT(outcome_is(SPAN(HEAD("\1\0", ONE_OPT) QUESTION OPT("\0", "\0\1")), "1"));
+    EXPECT(outcome_is(SPAN(HEAD("\1\0", ONE_OPT) QUESTION), "1"));
+    EXPECT(outcome_is(SPAN(HEAD("\1\0", ONE_OPT) QUESTION OPT("\0", "\0\x0c\0\x0a\0\x08"
+                                                                    "12345678")),
+                      "read")); /* cookie option */
 }
 
 #define SUBNET(family, source, scope, data) "\0\x08\0\x07\0" family source scope data
@@ -109,28 +114,29 @@ TEST(dns_reads_client_subnets)
     } rows[] = {
         { SUBNET("\1", "\x18", "\0", "\x0a\1\2"), true },
         { SUBNET("\2", "\x18", "\0", "\xfd\1\2"), true },
-        { SUBNET("\1", "\x18", "\x18", "\x0a\1\2"), false }, /* a question has no scope */
+        { SUBNET("\1", "\x18", "\x18", "\x0a\1\2"), false }, /* a query must have scope 0 */
         { SUBNET("\1", "\x17", "\0", "\x0a\1\2"), true },
-        { SUBNET("\1", "\x17", "\0", "\x0a\1\3"), false }, /* bits behind the prefix */
+        { SUBNET("\1", "\x17", "\0", "\x0a\1\3"), false }, /* bits set beyond the prefix */
         { SUBNET("\1", "\x10", "\0", "\x0a\1\2"), false }, /* too many bytes */
-        { SUBNET("\1", "\x20", "\0", "\x0a\1\2"), false }, /* too few */
-        { SUBNET("\3", "\x18", "\0", "\x0a\1\2"), false }, /* of no kind */
+        { SUBNET("\1", "\x20", "\0", "\x0a\1\2"), false }, /* too few bytes */
+        { SUBNET("\3", "\x18", "\0", "\x0a\1\2"), false }, /* unknown family */
         { SUBNET("\0", "\0", "\0", "\x0a\1\2"), false },
     };
     uint8_t m[100];
-    struct span head = SPAN(HEAD("\1\0", ONE_OPT) ASKS OPT("\0", "\0\x0b"));
+    struct span head = SPAN(HEAD("\1\0", ONE_OPT) QUESTION OPT("\0", "\0\x0b"));
     memcpy(m, head.data, head.len);
     for (size_t i = 0; i < sizeof(rows) / sizeof(rows[0]); i++) {
         memcpy(m + head.len, rows[i].subnet, 11);
-        EXPECT(gives(span_of(m, head.len + 11), rows[i].good ? "read" : "1; ad OPT 0.0 "));
+        EXPECT(outcome_is(span_of(m, head.len + 11), rows[i].good ? "read" : "1; ad OPT 0.0 "));
     }
-    EXPECT(gives(SPAN(HEAD("\1\0", ONE_OPT) ASKS OPT("\0", "\0\x08\0\x08\0\4\0\0\0\0")), "read"));
-    /* a whole address, and one bit more than there is */
-    EXPECT(
-        gives(SPAN(HEAD("\1\0", ONE_OPT) ASKS OPT("\0", "\0\x0c\0\x08\0\x08\0\1\x20\0\x0a\1\2\3")),
-              "read"));
-    EXPECT(gives(
-        SPAN(HEAD("\1\0", ONE_OPT) ASKS OPT("\0", "\0\x0d\0\x08\0\x09\0\1\x21\0\x0a\1\2\3\0")),
+    EXPECT(outcome_is(SPAN(HEAD("\1\0", ONE_OPT) QUESTION OPT("\0", "\0\x08\0\x08\0\4\0\0\0\0")),
+                      "read"));
+    /* A /32 prefix is valid, and /33 is not. */
+    EXPECT(outcome_is(
+        SPAN(HEAD("\1\0", ONE_OPT) QUESTION OPT("\0", "\0\x0c\0\x08\0\x08\0\1\x20\0\x0a\1\2\3")),
+        "read"));
+    EXPECT(outcome_is(
+        SPAN(HEAD("\1\0", ONE_OPT) QUESTION OPT("\0", "\0\x0d\0\x08\0\x09\0\1\x21\0\x0a\1\2\3\0")),
         "1; ad OPT 0.0 "));
 }
 
@@ -147,7 +153,7 @@ TEST(dns_writes_each_record)
     EXPECT(dns_labels(SPAN("ns.dc1"), label, sizeof(label), &len));
     struct dns_ref server = { span_of(label, len), zone.rest };
     dns_begin(&a, &q, room, sizeof(room));
-    target.len++; /* with the root */
+    target.len++; /* include the root */
     EXPECT(dns_put(&a, DNS_ASKED, DNS_A, SPAN("\x0a\1\2\3")));
     size_t srv = dns_put_srv(&a, DNS_ASKED, (struct dns_srv){ 1, 2, 8080 }, target);
     EXPECT(dns_put_text(&a, DNS_ASKED, SPAN("k=v")) && dns_put_text(&a, DNS_ASKED, SPAN_NONE));
@@ -166,7 +172,7 @@ TEST(dns_writes_each_record)
                   "ad t.consul AAAA fd00::1; ad OPT 0.0 0008000700011800"
                   "0a0102") == 0);
     EXPECT(room[0] == 0x12 && room[1] == 0x34 && room[2] == 0x85 &&
-           room[3] == 0); /* RD comes back */
+           room[3] == 0); /* RD is echoed */
 }
 
 TEST(dns_cuts_answers_at_their_bound)
@@ -184,11 +190,11 @@ TEST(dns_cuts_answers_at_their_bound)
     size_t len = a.len;
     dns_take_back(&a, len - 16, 1);
     a.cut = false;
-    dns_section(&a, DNS_ADDITIONALS); /* what only helps may be missing */
+    dns_section(&a, DNS_ADDITIONALS); /* omitting additional records is not truncation */
     EXPECT(!dns_put_text(&a, DNS_ASKED, span_of(large, sizeof(large))) && !a.cut);
     EXPECT(dns_put(&a, DNS_ASKED, DNS_A, SPAN("\x0a\1\2\3")) && a.len == len);
     EXPECT(dns_end(&a, DNS_OK) <= DNS_UDP_BYTES && room[7] == n - 1 && room[11] == 2);
-    /* Over TCP names go on where no pointer reaches. */
+    /* Over TCP, names can be written beyond the reach of compression pointers. */
     dns_begin(&a, &q, room, sizeof(room));
     while (a.len < 0x4000)
         EXPECT(dns_put_text(&a, DNS_ASKED, span_of(large, sizeof(large))));
@@ -197,7 +203,7 @@ TEST(dns_cuts_answers_at_their_bound)
     EXPECT(strstr(dns_show(&text, span_of(room, dns_end(&a, DNS_OK))), "0 aa q a A; an a TXT"));
 }
 
-/* Texts of each length, and what fills the answer behind them to its last byte. */
+/* Writes a TXT record of each length, and then fills the rest of the response exactly. */
 TEST(dns_fills_answers_to_the_last_byte)
 {
     static uint8_t room[DNS_UDP_BYTES], large[600];
@@ -208,12 +214,13 @@ TEST(dns_fills_answers_to_the_last_byte)
     for (size_t len = 1; len <= 480; len++) {
         size_t strings = (len + DNS_TEXT_MAX - 1) / DNS_TEXT_MAX;
         dns_begin(&a, &q, room, sizeof(room));
-        size_t begin = a.len, need = 2 + 10 + len + strings; /* a pointer, RFC 1035 3.2.1, data */
+        /* Name pointer, fixed fields (RFC 1035 3.2.1), data. */
+        size_t begin = a.len, need = 2 + 10 + len + strings;
         bool fits = begin + need <= sizeof(room);
         EXPECT((dns_put_text(&a, DNS_ASKED, span_of(large, len)) != 0) == fits && a.cut == !fits);
         EXPECT(a.len == begin + (fits ? need : 0));
         size_t left = sizeof(room) - a.len;
-        if (fits && left > 13) { /* what is left, to the last byte */
+        if (fits && left > 13) { /* fill the remaining space exactly */
             EXPECT(!dns_put(&a, DNS_ASKED, DNS_A, span_of(large, left - 12 + 1)) && a.cut);
             EXPECT(dns_put(&a, DNS_ASKED, DNS_A, span_of(large, left - 12)));
             EXPECT(dns_end(&a, DNS_OK) == sizeof(room));
@@ -221,7 +228,7 @@ TEST(dns_fills_answers_to_the_last_byte)
     }
 }
 
-/* RFC 3225 3: the client's DO comes back in the answer's OPT, which is its last record. */
+/* RFC 3225 3: the client's DO bit is echoed in the OPT record, which is last in the response. */
 TEST(dns_tells_whether_dnssec_was_wanted)
 {
     static uint8_t room[DNS_UDP_BYTES];

@@ -1,4 +1,4 @@
-/* drive: for tests of dns and of what answers by it: an answer as text, and questions as bytes. */
+/* drive: helpers for tests of wire/dns and its users. They format responses and build queries. */
 #pragma once
 #include <arpa/inet.h>
 #include <stdarg.h>
@@ -29,7 +29,8 @@ static inline unsigned dns_number(struct span m, size_t at)
     return (unsigned)(m.data[at] << 8 | m.data[at + 1]);
 }
 
-/* Each pointer leads further to the front, so this ends; the place behind the name. */
+/* Formats the name at `at` and returns the offset after it. Pointers must point backwards, so the
+ * loop terminates. */
 static inline size_t dns_say_name(struct dns_text *t, struct span m, size_t at)
 {
     size_t end = 0, before = at, bytes = 0;
@@ -122,8 +123,8 @@ static inline const char *dns_type_name(unsigned type)
     return "?";
 }
 
-/* "0 aa tc q x.consul A; an x.consul A 10.0.0.1; ad ...": code, flags, question, records by their
- * section. Any message that breaks a rule ends the process. */
+/* Formats a response as "0 aa tc q x.consul A; an x.consul A 10.0.0.1; ad ...": code, flags,
+ * question, and records by section. Aborts if the message is malformed. */
 static inline const char *dns_show(struct dns_text *t, struct span m)
 {
     static const char *const sections[] = { "an", "ns", "ad" };
@@ -155,7 +156,7 @@ static inline const char *dns_show(struct dns_text *t, struct span m)
     return t->text;
 }
 
-/* A question of one name: "web.service.consul"; opt: what stands behind it, with its count. */
+/* Builds a query for a name such as "web.service.consul". opt is an additional record, or empty. */
 static inline struct span dns_ask(uint8_t room[DNS_UDP_BYTES], const char *name, unsigned type,
                                   struct span opt)
 {
