@@ -1,10 +1,12 @@
+/* Encodes and decodes the pages and cursors of the change feed that sinks read. */
 #include "wire/feed/feed.h"
 #include "base/check.h"
 #include "base/number.h"
 
 enum { TAG_END = 0, TAG_CHANGE = 1, TAG_FLAG = 2, TAG_DELETED = 4, TAG_ALL = 7 };
 enum { END_MORE = 1, END_MOVED = 2, CHANGE_BYTES_MIN = 11 };
-enum { CHANGE_FRAME_MAX = 2 + 9 * 10 }; /* all but the bytes of its texts: nine varints */
+/* Maximum size without the strings: two bytes and nine varints. */
+enum { CHANGE_FRAME_MAX = 2 + 9 * 10 };
 
 bool feed_name_good(struct span name)
 {
@@ -50,7 +52,7 @@ static uint8_t *put_sized(uint8_t *at, struct span s)
     return at + s.len;
 }
 
-/* The server does this for every write of a config and every sink, so it makes room only once. */
+/* This runs once per config write and sink, so it reserves buffer space only once. */
 void feed_write_change(const struct feed_change *c, struct buf *out)
 {
     uint8_t *at = buf_room(out, CHANGE_FRAME_MAX + c->environment.len + c->key.len + c->value.len +

@@ -5,25 +5,26 @@
 
 enum {
     SINKS_MAX = 64,
-    FEED_CHANGES_MAX = 4096, /* in one page */
+    FEED_CHANGES_MAX = 4096, /* per page */
     FEED_ENVIRONMENTS_MAX = 16,
-    FEED_NAME_MAX = 64, /* of a sink */
+    FEED_NAME_MAX = 64, /* length of a sink's name */
 };
 
-/* Below this prefix each sink has NAME/runner, on a lease, and NAME/status. */
+/* Under this prefix, each sink has the keys NAME/runner (attached to a lease) and NAME/status. */
 #define FEED_SINKS "confman/sink/"
 #define FEED_RUNNER "/runner"
 #define FEED_STATUS "/status"
 #define FEED_NAME_RULE "a sink's name has 1 to 64 letters, digits, hyphens and underscores"
 bool feed_name_good(struct span name);
 
-/* A place in the history. */
+/* A position in the change history. */
 struct feed_cursor {
     int64_t revision;
-    int64_t part;  /* so many writes of that revision are read; 0: all */
-    int64_t stamp; /* when it was written, which tells a restored store apart; 0: unknown */
+    int64_t part;  /* writes of that revision already read; 0 means all */
+    int64_t stamp; /* the revision's write time, to detect a restored store; 0 if unknown */
 };
-void feed_cursor_write(const struct feed_cursor *c, struct buf *out); /* "revision.part.stamp" */
+/* Writes "revision.part.stamp". */
+void feed_cursor_write(const struct feed_cursor *c, struct buf *out);
 bool feed_cursor_read(struct span text, struct feed_cursor *out);
 
 enum feed_type { FEED_BYTES, FEED_STRING, FEED_NUMBER, FEED_BOOLEAN, FEED_JSON, FEED_TYPES };
@@ -38,16 +39,17 @@ struct feed_change {
 struct feed_page {
     struct feed_change *changes;
     size_t n;
-    struct feed_cursor cursor; /* behind this page; of a snapshot, its revision */
-    struct span next;          /* snapshot: where the next page begins */
-    int64_t compacted;         /* the revision up to which the history is gone */
-    int64_t skipped;           /* keys whose names no config or flag can have */
-    bool more;                 /* the next page is ready */
-    bool moved;                /* the cursor passed writes other than the sinks' own status */
+    struct feed_cursor cursor; /* position after this page; for a snapshot, its revision */
+    struct span next;          /* for a snapshot, the start of the next page */
+    int64_t compacted;         /* revision up to which the history is compacted */
+    int64_t skipped;           /* keys omitted because they are not valid config or flag names */
+    bool more;                 /* the next page is available now */
+    bool moved;                /* the cursor advanced past writes other than sink status updates */
 };
 
-/* A page is its changes, then its end. */
+/* To write a page, call feed_write_change for each change and then feed_write_end. */
 void feed_write_change(const struct feed_change *c, struct buf *out);
 void feed_write_end(const struct feed_page *p, struct buf *out);
-/* Spans point into the input. False: it is not a whole page. */
+/* Decodes a page; its spans point into the input. Returns false if it is malformed or
+ * incomplete. */
 bool feed_read(struct span in, struct arena *arena, struct feed_page *out);
