@@ -1,3 +1,4 @@
+/* A recursive descent parser that converts HCL to a jansson tree. */
 #include "wire/hcl/hcl.h"
 #include <stdio.h>
 
@@ -10,7 +11,7 @@ struct reader {
 static json_t *read_value(struct reader *r, int depth);
 static json_t *read_body(struct reader *r, int depth);
 
-/* Releases what was half read. */
+/* Records the first error, frees the partial result, and returns NULL. */
 static json_t *fail(struct reader *r, json_t *partial, const char *why)
 {
     json_decref(partial);
@@ -32,7 +33,7 @@ static bool skip_past(struct reader *r, const char *end)
     return found;
 }
 
-/* The next character that is neither white space nor a comment; -1 at the end. */
+/* Skips white space and comments, and returns the next character or -1 at the end. */
 static int peek(struct reader *r)
 {
     while (r->at < r->text.len) {
@@ -52,7 +53,7 @@ static int peek(struct reader *r)
     return -1;
 }
 
-static bool take(struct reader *r, int c)
+static bool consume(struct reader *r, int c)
 {
     bool found = peek(r) == c;
     r->at += found;
@@ -70,7 +71,7 @@ static struct span read_word(struct reader *r)
     return span_of(r->text.data + start, r->at - start);
 }
 
-/* Strings, numbers and truth values are spelled as in JSON. */
+/* Strings, numbers and booleans have the same syntax as in JSON. */
 static json_t *read_literal(struct reader *r, struct span text, const char *why)
 {
     char unused[JSONR_WHY_MAX];
@@ -119,9 +120,9 @@ static json_t *read_name(struct reader *r)
 static json_t *read_list(struct reader *r, int depth)
 {
     json_t *list = json_array();
-    while (!take(r, ']')) {
+    while (!consume(r, ']')) {
         if (json_array_append_new(list, read_value(r, depth)) != 0 ||
-            (!take(r, ',') && peek(r) != ']'))
+            (!consume(r, ',') && peek(r) != ']'))
             return fail(r, list, "expected ',' or ']'");
     }
     return list;
@@ -131,16 +132,16 @@ static json_t *read_value(struct reader *r, int depth)
 {
     if (depth >= HCL_DEPTH_MAX)
         return fail(r, NULL, "nested too deeply");
-    if (take(r, '['))
+    if (consume(r, '['))
         return read_list(r, depth + 1);
-    if (take(r, '{'))
+    if (consume(r, '{'))
         return read_body(r, depth + 1);
     if (next_is(r, "<<"))
         return read_heredoc(r);
     return peek(r) == '"' ? read_string(r) : read_literal(r, read_word(r), "expected a value");
 }
 
-/* What follows the name of a block: its labels and its body. */
+/* Reads the labels and the body that follow a block's name. */
 static json_t *read_block(struct reader *r, int depth)
 {
     if (peek(r) == '{' || depth >= HCL_DEPTH_MAX)
@@ -153,7 +154,7 @@ static json_t *read_block(struct reader *r, int depth)
 
 static void read_item(struct reader *r, json_t *body, const char *name, int depth)
 {
-    bool attribute = take(r, '=');
+    bool attribute = consume(r, '=');
     json_t *value = attribute ? read_value(r, depth) : read_block(r, depth);
     json_t *before = json_object_get(body, name);
     if (!value || (before && (attribute || !json_is_array(before))))
@@ -167,13 +168,13 @@ static void read_item(struct reader *r, json_t *body, const char *name, int dept
 static json_t *read_body(struct reader *r, int depth)
 {
     json_t *body = json_object();
-    while (!r->why && !(depth ? take(r, '}') : peek(r) < 0)) {
+    while (!r->why && !(depth ? consume(r, '}') : peek(r) < 0)) {
         json_t *name = peek(r) < 0 ? fail(r, NULL, "expected '}'") : read_name(r);
         if (name)
             read_item(r, body, json_string_value(name), depth);
         json_decref(name);
         if (!r->why)
-            take(r, ',');
+            consume(r, ',');
     }
     return r->why ? fail(r, body, NULL) : body;
 }

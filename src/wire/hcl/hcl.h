@@ -1,12 +1,14 @@
-/* hcl: the part of HCL version 1 that Vault's policies are written in, read as JSON.
+/* hcl: parses the subset of HCL version 1 that Vault policies use into JSON.
  *
- * Attributes, blocks with labels, strings, heredocs, numbers, truth values, lists, objects and all
- * three kinds of comments. A text that begins with a brace is JSON. Blocks of one name become a
- * list, as in HCL's own JSON form: `path "a" { x = 1 }` is {"path": [{"a": {"x": 1}}]}. Pure. */
+ * It supports attributes, blocks with labels, strings, heredocs, numbers, booleans, lists, objects
+ * and all three kinds of comments. A text that starts with a brace is parsed as JSON. Blocks with
+ * the same name become a list, as in HCL's own JSON form: `path "a" { x = 1 }` is {"path": [{"a":
+ * {"x": 1}}]}. Pure. */
 #pragma once
 #include "wire/json/json.h"
 
 enum { HCL_DEPTH_MAX = 32, HCL_WHY_MAX = JSONR_WHY_MAX };
 
-/* An object for json_decref, or NULL: why (HCL_WHY_MAX bytes) tells the line and the reason. */
+/* Returns an object that the caller frees with json_decref. On error, returns NULL and writes the
+ * line and reason to why (HCL_WHY_MAX bytes). */
 json_t *hcl_read(struct span text, char *why);

@@ -1,4 +1,4 @@
-/* Any text is an object or is refused with a reason, and no memory is lost. */
+/* Fuzzes the HCL parser: any text yields an object or an error message, without leaking memory. */
 #include "wire/hcl/hcl.h"
 #include "base/check.h"
 
