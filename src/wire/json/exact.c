@@ -1,14 +1,15 @@
-/* Numbers that keep their digits: jansson reads 1.50 as 1.5, and nothing beyond 64 bits. What it
- * would print in other words is read as a string with a mark, and written as the number that it
- * was. A string of the user's own that begins with that character gets one more. */
+/* JSON parsing that preserves the exact text of numbers. jansson turns 1.50 into 1.5 and rejects
+ * integers beyond 64 bits. Any number that it would alter is read as a string with a marker
+ * character in front, and written back as the original number. A real string that starts with the
+ * marker gets a second marker as an escape. */
 #include <string.h>
 #include "base/check.h"
 #include "wire/json/json_int.h"
 
 enum { MARK = 1, DIGITS_SAFE = 18 };
-static const char mark[] = "\\u0001"; /* as jansson reads and jsonw_text writes it */
+static const char mark[] = "\\u0001"; /* the marker as jansson reads it and jsonw_text writes it */
 
-/* The length of the number that begins here; 0: none does. */
+/* Returns the length of the number token at the start of s, or 0 if there is none. */
 static size_t number_at(struct span s)
 {
     size_t n = 0;
@@ -19,43 +20,44 @@ static size_t number_at(struct span s)
     return n;
 }
 
-static size_t digits(struct span s, size_t i)
+static size_t skip_digits(struct span s, size_t i)
 {
     while (i < s.len && s.data[i] >= '0' && s.data[i] <= '9')
         i++;
     return i;
 }
 
-/* RFC 8259 6. What is no number stays as it is, for jansson to refuse. */
+/* Checks the grammar of RFC 8259 6. Invalid numbers are left unmarked, so that jansson rejects
+ * them. */
 static bool is_number(struct span s)
 {
     if (!s.len)
         return false;
-    size_t from = s.data[0] == '-', i = digits(s, from);
+    size_t from = s.data[0] == '-', i = skip_digits(s, from);
     bool good = i > from && (s.data[from] != '0' || i == from + 1);
     if (i < s.len && s.data[i] == '.') {
         from = i + 1;
-        i = digits(s, from);
+        i = skip_digits(s, from);
         good = good && i > from;
     }
     if (i < s.len && (s.data[i] | 0x20) == 'e') {
         from = i + 1;
         from += from < s.len && (s.data[from] == '+' || s.data[from] == '-');
-        i = digits(s, from);
+        i = skip_digits(s, from);
         good = good && i > from;
     }
     return good && i == s.len;
 }
 
-/* Whether it is printed as it stands, or is none. */
+/* True if the token needs no marker: jansson prints it unchanged, or it is not a valid number. */
 static bool is_plain(struct span number)
 {
     size_t negative = number.data[0] == '-';
-    bool whole = digits(number, negative) == number.len && number.len <= DIGITS_SAFE;
+    bool whole = skip_digits(number, negative) == number.len && number.len <= DIGITS_SAFE;
     return (whole && !span_is(number, "-0")) || !is_number(number);
 }
 
-/* The length of the string that begins here, with both its quotes. */
+/* Returns the length of the string at the start of s, including both quotes. */
 static size_t string_at(struct span s)
 {
     size_t n = 1;
@@ -92,7 +94,7 @@ static void mark_numbers(struct span json, struct buf *out)
 static void wipe(struct buf *b)
 {
     if (b->cap)
-        mem_wipe(b->data, b->cap); /* there may be a secret in it */
+        mem_wipe(b->data, b->cap); /* it may contain a secret */
     buf_close(b);
 }
 

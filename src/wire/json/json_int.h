@@ -1,11 +1,11 @@
-/* json_int: what the files of wire/json share. */
+/* json_int: declarations shared by the files of wire/json. */
 #pragma once
 #include "wire/json/json.h"
 
 struct json_room {
-    size_t bytes, values; /* a text that has more is not read */
+    size_t bytes, values; /* a text that exceeds either limit is rejected */
 };
-extern const struct json_room json_room; /* of jsonr_read */
-struct alloc *json_memory(void);         /* that jsonr_use has named */
+extern const struct json_room json_room; /* the limits of jsonr_read */
+struct alloc *json_memory(void);         /* Returns the allocator set by jsonr_use. */
 enum err json_read_within(struct span text, const struct json_room *room, json_t **out,
                           char *why) MUST_CHECK;
