@@ -1,10 +1,10 @@
-/* Whether claims are believed, and why not. */
+/* Validates the claims of an OIDC token, and explains why a token is rejected. */
 #include "base/check.h"
 #include "wire/oidc/oidc_int.h"
 
-enum { LOGOUT_AGE_S = 300 }; /* of a token that does not say when it expires */
+enum { LOGOUT_AGE_S = 300 }; /* lifetime of a logout token that has no "exp" */
 
-static bool lists(struct span list, struct span word)
+static bool list_contains(struct span list, struct span word)
 {
     while (list.len) {
         struct span one;
@@ -18,7 +18,7 @@ static bool lists(struct span list, struct span word)
     return false;
 }
 
-/* The token's tenant stands where the template says so. */
+/* Compares the issuer, substituting the token's tenant for "{tenantid}" in the expected value. */
 static bool is_issuer(const struct oidc_claims *c, struct span wanted)
 {
     static const struct span hole = { (const uint8_t *)"{tenantid}", 10 };
@@ -33,15 +33,15 @@ static bool is_issuer(const struct oidc_claims *c, struct span wanted)
            span_equal(span_from(c->issuer, front.len + c->tenant.len), back);
 }
 
-static bool is_for_us(const struct oidc_claims *c, struct span audiences)
+static bool has_our_audience(const struct oidc_claims *c, struct span audiences)
 {
     for (size_t i = 0; i < c->n_audiences; i++)
-        if (lists(audiences, c->audiences[i]))
+        if (list_contains(audiences, c->audiences[i]))
             return true;
     return false;
 }
 
-static bool user_fits(const struct oidc_claims *c)
+static bool user_is_valid(const struct oidc_claims *c)
 {
     for (size_t i = 0; i < c->user.len; i++)
         if (c->user.data[i] < 0x20 || c->user.data[i] == 0x7f)
@@ -55,7 +55,7 @@ bool oidc_is_proof(struct span type)
     char text[32] = "";
     if (type.len >= sizeof(text))
         return false;
-    for (size_t i = 0; i < type.len; i++) /* a media type: in any case of letters */
+    for (size_t i = 0; i < type.len; i++) /* media types are case-insensitive */
         text[i] =
             (char)(type.data[i] >= 'A' && type.data[i] <= 'Z' ? type.data[i] | 0x20 : type.data[i]);
     const char *name =
@@ -65,14 +65,14 @@ bool oidc_is_proof(struct span type)
     return !named || strcmp(name, access) == 0;
 }
 
-/* What is the same for every kind of token. */
-static enum oidc_fault check_all(const struct oidc_claims *c, const struct oidc_wanted *w)
+/* Runs the checks that are common to all kinds of tokens. */
+static enum oidc_fault check_common(const struct oidc_claims *c, const struct oidc_wanted *w)
 {
     if (!is_issuer(c, w->issuer) || (w->signer.len && !is_issuer(c, w->signer)))
         return OIDC_ISSUER;
-    if (w->tenants.len && !lists(w->tenants, c->tenant))
+    if (w->tenants.len && !list_contains(w->tenants, c->tenant))
         return OIDC_TENANT;
-    if (!is_for_us(c, w->audiences))
+    if (!has_our_audience(c, w->audiences))
         return OIDC_AUDIENCE;
     if (!c->has_expiry || c->expires_s <= w->now_s - OIDC_SKEW_S)
         return OIDC_EXPIRED;
@@ -83,24 +83,25 @@ static enum oidc_fault check_all(const struct oidc_claims *c, const struct oidc_
 
 enum oidc_fault oidc_check(const struct oidc_claims *c, const struct oidc_wanted *w)
 {
-    enum oidc_fault f = is_issuer(c, w->issuer) && c->event ? OIDC_KIND : check_all(c, w);
+    enum oidc_fault f = is_issuer(c, w->issuer) && c->event ? OIDC_KIND : check_common(c, w);
     if (f != OIDC_FINE)
         return f;
-    /* Of a login that we began: it is the answer to it, and made for us (Core 3.1.3.7). */
-    if (w->nonce.len &&
-        (!span_equal(c->nonce, w->nonce) || (c->party.len && !lists(w->audiences, c->party))))
+    /* For a login that we started, the token must carry our nonce and be issued to us (OIDC Core
+     * 3.1.3.7). */
+    if (w->nonce.len && (!span_equal(c->nonce, w->nonce) ||
+                         (c->party.len && !list_contains(w->audiences, c->party))))
         return OIDC_NONCE;
-    return user_fits(c) ? OIDC_FINE : OIDC_USER;
+    return user_is_valid(c) ? OIDC_FINE : OIDC_USER;
 }
 
 enum oidc_fault oidc_check_logout(const struct oidc_claims *c, const struct oidc_wanted *w)
 {
     struct oidc_claims ends = *c;
-    if (!ends.has_expiry && ends.issued_s) { /* older issuers say only when it was made */
+    if (!ends.has_expiry && ends.issued_s) { /* older issuers send only "iat" */
         ends.has_expiry = true;
         ends.expires_s = ends.issued_s + LOGOUT_AGE_S;
     }
-    enum oidc_fault f = check_all(&ends, w);
+    enum oidc_fault f = check_common(&ends, w);
     bool good = c->logout && !c->nonce.len && (c->subject.len || c->session.len);
     return f != OIDC_FINE ? f : good ? OIDC_FINE : OIDC_KIND;
 }
@@ -118,7 +119,7 @@ const char *oidc_fault_name(enum oidc_fault f)
     return names[f];
 }
 
-static void say_user(struct buf *b, const struct oidc_claims *c)
+static void explain_user(struct buf *b, const struct oidc_claims *c)
 {
     int n = oidc_at_most(c->user_claim, 100);
     const char *name = (const char *)c->user_claim.data;
@@ -131,7 +132,8 @@ static void say_user(struct buf *b, const struct oidc_claims *c)
                    OIDC_USER_MAX);
 }
 
-static void say_audience(struct buf *b, const struct oidc_claims *c, const struct oidc_wanted *w)
+static void explain_audience(struct buf *b, const struct oidc_claims *c,
+                             const struct oidc_wanted *w)
 {
     struct span first = c->n_audiences ? c->audiences[0] : SPAN_NONE;
     struct span ours = w->audiences;
@@ -142,8 +144,8 @@ static void say_audience(struct buf *b, const struct oidc_claims *c, const struc
                oidc_at_most(ours, 150), (const char *)ours.data);
 }
 
-static void say_time(struct buf *b, const struct oidc_claims *c, const struct oidc_wanted *w,
-                     bool early)
+static void explain_time(struct buf *b, const struct oidc_claims *c, const struct oidc_wanted *w,
+                         bool early)
 {
     int64_t from = c->issued_s > c->not_before_s ? c->issued_s : c->not_before_s;
     if (early)
@@ -158,8 +160,8 @@ static void say_time(struct buf *b, const struct oidc_claims *c, const struct oi
         buf_text(b, "it does not say when it expires");
 }
 
-static void say(struct buf *b, enum oidc_fault f, const struct oidc_claims *c,
-                const struct oidc_wanted *w)
+static void explain_error(struct buf *b, enum oidc_fault f, const struct oidc_claims *c,
+                          const struct oidc_wanted *w)
 {
     if (f == OIDC_ISSUER && w->signer.len && is_issuer(c, w->issuer))
         buf_text(b, "its key signs for another tenant");
@@ -171,13 +173,13 @@ static void say(struct buf *b, enum oidc_fault f, const struct oidc_claims *c,
         buf_format(b, "it is of the tenant \"%.*s\", which oidc-tenants does not list",
                    oidc_at_most(c->tenant, 100), (const char *)c->tenant.data);
     else if (f == OIDC_AUDIENCE)
-        say_audience(b, c, w);
+        explain_audience(b, c, w);
     else if (f == OIDC_EXPIRED || f == OIDC_EARLY)
-        say_time(b, c, w, f == OIDC_EARLY);
+        explain_time(b, c, w, f == OIDC_EARLY);
     else if (f == OIDC_NONCE)
         buf_text(b, "it is not the answer to this login");
     else if (f == OIDC_USER)
-        say_user(b, c);
+        explain_user(b, c);
     else
         buf_text(b, "it is of a kind that proves nobody");
 }
@@ -188,6 +190,6 @@ const char *oidc_fault_text(enum oidc_fault f, const struct oidc_claims *c,
     struct buf b;
     CHECK(f > OIDC_FINE && f <= OIDC_KIND);
     buf_open(&b, arena->alloc);
-    say(&b, f, c, w);
+    explain_error(&b, f, c, w);
     return arena_take_text(arena, &b);
 }

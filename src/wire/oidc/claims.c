@@ -1,4 +1,4 @@
-/* Rules, and what the claims of a token say. */
+/* Parses the rules that map claims to roles, and extracts the claims of an OIDC token. */
 #include "wire/oidc/oidc_int.h"
 
 enum { NAME_MAX_BYTES = 128 };
@@ -17,7 +17,7 @@ bool oidc_cut(struct span *rest, uint8_t at, bool last, struct span *front)
     return true;
 }
 
-/* The same at the first comma that is not escaped. */
+/* Like oidc_cut, at the first unescaped comma. */
 static bool cut_rule(struct span *rest, struct span *front)
 {
     for (size_t i = 0; i < rest->len; i++) {
@@ -53,8 +53,9 @@ bool oidc_rules_read(struct span text, struct oidc_rule rules[OIDC_RULES_MAX], s
 
 /* ---- claims ---- */
 
-/* Names may have dots themselves, as "https://x.example/groups": those come first. */
-static const json_t *claim(const json_t *claims, struct span name)
+/* Looks up a claim by a dotted path. A name can itself contain dots, as in
+ * "https://x.example/groups", so the literal name is tried first. */
+static const json_t *find_claim(const json_t *claims, struct span name)
 {
     char text[NAME_MAX_BYTES];
     struct span front;
@@ -70,12 +71,12 @@ static const json_t *claim(const json_t *claims, struct span name)
         text[i] = 0;
         const json_t *inner = json_object_get(claims, text);
         text[i] = '.';
-        v = json_is_object(inner) ? claim(inner, span_from(name, front.len + 1)) : NULL;
+        v = json_is_object(inner) ? find_claim(inner, span_from(name, front.len + 1)) : NULL;
     }
     return v;
 }
 
-/* Whether a rule's value, with its escaped commas, is this text. */
+/* True if a rule's value equals the text once its commas are unescaped. */
 static bool is_value(struct span text, struct span value)
 {
     size_t at = 0;
@@ -87,7 +88,7 @@ static bool is_value(struct span text, struct span value)
     return at == text.len;
 }
 
-static bool says(const json_t *v, struct span value)
+static bool claim_matches(const json_t *v, struct span value)
 {
     bool any = span_is(value, "*");
     if (json_is_string(v))
@@ -100,8 +101,9 @@ static bool says(const json_t *v, struct span value)
     return false;
 }
 
-/* A number, whole or not; false: it is there and none that fits (2^53: a double is exact). */
-static bool take_time(const json_t *claims, const char *name, int64_t *out)
+/* Reads an optional time claim, which may have a fraction. Returns false if it is present but not a
+ * number from 0 to 2^53, the range in which a double is exact. */
+static bool parse_time(const json_t *claims, const char *name, int64_t *out)
 {
     static const double most = 9007199254740992;
     const json_t *v = json_object_get(claims, name);
@@ -115,7 +117,7 @@ static bool take_time(const json_t *claims, const char *name, int64_t *out)
     return true;
 }
 
-static bool take_audiences(const json_t *v, struct arena *arena, struct oidc_claims *out)
+static bool parse_audiences(const json_t *v, struct arena *arena, struct oidc_claims *out)
 {
     size_t n = json_is_string(v) ? 1 : json_array_size(v);
     if (n > OIDC_AUDIENCES_MAX)
@@ -128,49 +130,49 @@ static bool take_audiences(const json_t *v, struct arena *arena, struct oidc_cla
     return true;
 }
 
-/* The token's claims, and behind them what userinfo adds. */
+/* The token's claims take precedence over those from the userinfo endpoint. */
 struct sources {
     const json_t *token, *info;
 };
 
-static const json_t *told(const struct sources *s, struct span name, const json_t **by)
+static const json_t *find_in_sources(const struct sources *s, struct span name, const json_t **by)
 {
-    const json_t *v = claim(s->token, name);
+    const json_t *v = find_claim(s->token, name);
     *by = v ? s->token : s->info;
-    return v || !s->info ? v : claim(s->info, name);
+    return v || !s->info ? v : find_claim(s->info, name);
 }
 
-/* Some issuers write it as a text or a number. */
-static bool is_yes(const json_t *v)
+/* Some issuers encode a boolean claim as a string or a number. */
+static bool is_true(const json_t *v)
 {
     struct span text = jsonr_span(v);
     return json_is_true(v) || json_integer_value(v) == 1 || span_is(text, "true") ||
            span_is(text, "1");
 }
 
-static void take_user(const struct sources *s, struct span name, struct arena *arena,
-                      struct oidc_claims *out)
+static void extract_user(const struct sources *s, struct span name, struct arena *arena,
+                         struct oidc_claims *out)
 {
     const json_t *by;
     out->user_claim = name;
-    out->user = arena_copy(arena, jsonr_span(told(s, name, &by)));
-    /* xms_edov: Azure AD's word for it, an optional claim. */
+    out->user = arena_copy(arena, jsonr_span(find_in_sources(s, name, &by)));
+    /* xms_edov is Azure AD's optional equivalent of email_verified. */
     out->email_unproven = span_is(name, "email") && out->user.len &&
-                          !is_yes(json_object_get(by, "email_verified")) &&
-                          !is_yes(json_object_get(by, "xms_edov"));
+                          !is_true(json_object_get(by, "email_verified")) &&
+                          !is_true(json_object_get(by, "xms_edov"));
     out->lacks = !out->user.len;
 }
 
-static void take_rules(const struct sources *s, const struct oidc_rule *rules, size_t n,
-                       struct arena *arena, struct oidc_claims *out)
+static void match_rules(const struct sources *s, const struct oidc_rule *rules, size_t n,
+                        struct arena *arena, struct oidc_claims *out)
 {
     const json_t *by;
     out->matched = ARENA_ARRAY(arena, bool, n + 1);
     out->there = ARENA_ARRAY(arena, bool, n + 1);
     for (size_t i = 0; i < n; i++) {
-        const json_t *of = told(s, rules[i].claim, &by);
+        const json_t *of = find_in_sources(s, rules[i].claim, &by);
         out->there[i] = of != NULL;
-        out->matched[i] = says(of, rules[i].value);
+        out->matched[i] = claim_matches(of, rules[i].value);
         out->lacks = out->lacks || !of;
     }
 }
@@ -196,14 +198,14 @@ enum err oidc_claims_read(struct span json, struct span info, struct span user_c
     out->has_expiry = json_object_get(v, "exp") != NULL;
     bool same = out->subject.len && span_equal(jsonr_get_text(more, "sub"), out->subject);
     struct sources s = { v, same ? more : NULL };
-    take_user(&s, user_claim, arena, out);
-    take_rules(&s, rules, n_rules, arena, out);
+    extract_user(&s, user_claim, arena, out);
+    match_rules(&s, rules, n_rules, arena, out);
     const json_t *events = json_object_get(v, "events"); /* RFC 8417 */
     out->event = events != NULL;
     out->logout = json_is_object(json_object_get(events, LOGOUT_EVENT));
-    bool ok = take_time(v, "exp", &out->expires_s) && take_time(v, "nbf", &out->not_before_s) &&
-              take_time(v, "iat", &out->issued_s) &&
-              take_audiences(json_object_get(v, "aud"), arena, out);
+    bool ok = parse_time(v, "exp", &out->expires_s) && parse_time(v, "nbf", &out->not_before_s) &&
+              parse_time(v, "iat", &out->issued_s) &&
+              parse_audiences(json_object_get(v, "aud"), arena, out);
     json_decref(v);
     json_decref(more);
     return ok ? ERR_OK : ERR_BAD_REQUEST;

@@ -1,17 +1,18 @@
-/* oidc_int: what the files of this folder share. */
+/* oidc_int: declarations shared by the files of wire/oidc. */
 #pragma once
 #include "base/buf.h"
 #include "wire/json/json.h"
 #include "wire/oidc/oidc.h"
 
-json_t *oidc_object(struct span text); /* NULL: it is no JSON object */
-/* A member that is a text, copied; none: empty. */
+json_t *oidc_object(struct span text); /* Parses a JSON object, or returns NULL. */
+/* Returns a copy of a string field, or an empty span. */
 struct span oidc_member(const json_t *object, const char *name, struct arena *arena);
 
-/* Cuts up to a byte off the front, at its first place or its last; false: it is not there. */
+/* Splits *rest at the first (or last) occurrence of a byte, and stores the part before it in
+ * *front. Returns false if the byte does not occur. */
 bool oidc_cut(struct span *rest, uint8_t at, bool last, struct span *front);
 
-static inline int oidc_at_most(struct span text, size_t max) /* for %.*s */
+static inline int oidc_at_most(struct span text, size_t max) /* a precision for %.*s */
 {
     return (int)(text.len < max ? text.len : max);
 }
