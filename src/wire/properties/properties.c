@@ -1,3 +1,4 @@
+/* Parses Java .properties files, including escapes and continuation lines. */
 #include "wire/properties/properties.h"
 #include "base/text.h"
 
@@ -14,7 +15,7 @@ static void skip(struct span *text, const char *any)
         *text = span_from(*text, 1);
 }
 
-/* A backslash at the end of a line joins the next one, without its indentation. */
+/* A backslash at the end of a line continues it on the next line, whose indentation is skipped. */
 static void join_lines(struct span *text)
 {
     while (begins_with(*text, "\\") && begins_with(span_from(*text, 1), "\r\n")) {
@@ -23,7 +24,7 @@ static void join_lines(struct span *text)
     }
 }
 
-static bool take_hex(struct span *text, uint32_t *out)
+static bool parse_hex(struct span *text, uint32_t *out)
 {
     struct span digits;
     uint64_t code = 0;
@@ -32,15 +33,15 @@ static bool take_hex(struct span *text, uint32_t *out)
     return good;
 }
 
-static bool take_unicode(struct span *text, struct buf *out)
+static bool parse_unicode_escape(struct span *text, struct buf *out)
 {
     struct span mark;
     uint32_t code, low;
-    if (!take_hex(text, &code))
+    if (!parse_hex(text, &code))
         return false;
     if (code >= 0xd800 && code < 0xe000) {
         if (code >= 0xdc00 || !span_take(text, 2, &mark) || !span_is(mark, "\\u") ||
-            !take_hex(text, &low) || low < 0xdc00 || low >= 0xe000)
+            !parse_hex(text, &low) || low < 0xdc00 || low >= 0xe000)
             return false;
         code = 0x10000 + ((code & 0x3ff) << 10 | (low & 0x3ff));
     }
@@ -48,7 +49,7 @@ static bool take_unicode(struct span *text, struct buf *out)
     return true;
 }
 
-static bool take_until(struct span *text, const char *ends, struct buf *out)
+static bool parse_until(struct span *text, const char *ends, struct buf *out)
 {
     static const uint8_t escapes[256] = { ['t'] = '\t', ['n'] = '\n', ['r'] = '\r', ['f'] = '\f' };
     uint8_t c;
@@ -60,7 +61,7 @@ static bool take_until(struct span *text, const char *ends, struct buf *out)
             break;
         else if (c != 'u')
             buf_u8(out, escapes[c] ? escapes[c] : c);
-        else if (!take_unicode(text, out))
+        else if (!parse_unicode_escape(text, out))
             return false;
     }
     return true;
@@ -73,11 +74,11 @@ enum properties_result properties_next(struct span *text, struct buf *name, stru
             *text = span_from(*text, 1);
     if (!text->len)
         return PROPERTIES_END;
-    if (!take_until(text, BLANKS "=:\r\n", name))
+    if (!parse_until(text, BLANKS "=:\r\n", name))
         return PROPERTIES_BAD_ESCAPE;
     skip(text, BLANKS);
     join_lines(text);
     *text = span_from(*text, begins_with(*text, "=:"));
     skip(text, BLANKS);
-    return take_until(text, "\r\n", value) ? PROPERTIES_PAIR : PROPERTIES_BAD_ESCAPE;
+    return parse_until(text, "\r\n", value) ? PROPERTIES_PAIR : PROPERTIES_BAD_ESCAPE;
 }

@@ -1,8 +1,8 @@
-/* properties: the files of java.util.Properties, from UTF-8. */
+/* properties: a parser for UTF-8 files in the format of java.util.Properties. */
 #pragma once
 #include "base/buf.h"
 
-/* Takes the next property off the front, and replaces the contents of name and value.
- * PROPERTIES_BAD_ESCAPE: a \u that is not four hexadecimal digits, or half a surrogate pair. */
+/* properties_next consumes the next property from *text and overwrites name and value. It returns
+ * PROPERTIES_BAD_ESCAPE for a \u without four hexadecimal digits, or for an unpaired surrogate. */
 enum properties_result { PROPERTIES_PAIR, PROPERTIES_END, PROPERTIES_BAD_ESCAPE };
 enum properties_result properties_next(struct span *text, struct buf *name, struct buf *value);

@@ -1,4 +1,4 @@
-/* Any bytes as a file: each property takes some input, and is no longer than that. */
+/* Fuzzes the parser: each property must consume input, and be no longer than what it consumed. */
 #include "base/check.h"
 #include "wire/properties/properties.h"
 
