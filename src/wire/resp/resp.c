@@ -1,3 +1,4 @@
+/* Encodes Redis commands and parses Redis replies (RESP2). */
 #include "wire/resp/resp.h"
 #include "base/number.h"
 
@@ -22,7 +23,7 @@ void resp_command(struct buf *out, const struct span *words, size_t n)
     }
 }
 
-static enum resp_result take_sized(uint8_t mark, struct span *rest, struct resp_item *out)
+static enum resp_result parse_bulk_or_array(uint8_t mark, struct span *rest, struct resp_item *out)
 {
     int64_t n;
     if (span_is(out->text, "-1")) {
@@ -58,7 +59,7 @@ enum resp_result resp_next(struct span *in, struct resp_item *out)
     struct span rest = span_from(*in, len + 1);
     *out = (struct resp_item){ .type = mark == '-' ? RESP_ERROR : RESP_TEXT,
                                .text = span_of(in->data + 1, len - 2) };
-    enum resp_result result = sized ? take_sized(mark, &rest, out) : RESP_TAKEN;
+    enum resp_result result = sized ? parse_bulk_or_array(mark, &rest, out) : RESP_TAKEN;
     if (result == RESP_TAKEN)
         *in = rest;
     return result;

@@ -1,4 +1,4 @@
-/* resp: commands and replies of Redis, protocol version 2. */
+/* resp: Redis commands and replies, in protocol version 2. */
 #pragma once
 #include "base/buf.h"
 
@@ -10,12 +10,13 @@ void resp_command(struct buf *out, const struct span *words, size_t n);
     resp_command(out, (const struct span[]){ __VA_ARGS__ },                                        \
                  sizeof((const struct span[]){ __VA_ARGS__ }) / sizeof(struct span))
 
-/* A reply is a sequence of items: an array's head, then its elements. Integers are TEXT. */
+/* A reply is a sequence of items; an array is a header item followed by its elements. Integers have
+ * the type RESP_TEXT. */
 struct resp_item {
     enum { RESP_NIL, RESP_TEXT, RESP_ERROR, RESP_ARRAY } type;
-    struct span text; /* into the input */
-    int64_t n;        /* of an array */
+    struct span text; /* points into the input */
+    int64_t n;        /* number of elements of an array */
 };
 enum resp_result { RESP_TAKEN, RESP_SHORT, RESP_MALFORMED };
-/* Takes one item off the front. The input is left as it is unless the result is RESP_TAKEN. */
+/* Consumes one item. The input is unchanged unless the result is RESP_TAKEN. */
 enum resp_result resp_next(struct span *in, struct resp_item *out);

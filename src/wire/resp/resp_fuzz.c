@@ -1,4 +1,4 @@
-/* Any bytes as replies: each item takes some input, and a refusal takes none. */
+/* Fuzzes the reply parser: each item must consume input, and a failure must consume none. */
 #include "base/check.h"
 #include "wire/resp/resp.h"
 
