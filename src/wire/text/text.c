@@ -1,3 +1,4 @@
+/* Normalizes text files: validates UTF-8, converts UTF-16, and converts line endings. */
 #include "wire/text/text.h"
 #include <stdbool.h>
 #include <string.h>
@@ -5,7 +6,7 @@
 
 /* ---- UTF-8 (RFC 3629) ---- */
 
-static enum err check(struct span s, const char **why, size_t *line)
+static enum err validate_utf8(struct span s, const char **why, size_t *line)
 {
     *line = 1;
     while (s.len) {
@@ -27,8 +28,8 @@ static bool from_utf16(struct span s, bool big, struct buf *out, size_t *line)
     uint32_t high = 0;
     *line = 1;
     for (; s.len >= 2; s = span_from(s, 2)) {
-        uint32_t unit = big ? (uint32_t)s.data[0] << 8 | s.data[1]
-                            : (uint32_t)s.data[1] << 8 | s.data[0];
+        uint32_t unit =
+            big ? (uint32_t)s.data[0] << 8 | s.data[1] : (uint32_t)s.data[1] << 8 | s.data[0];
         bool low = unit >= 0xdc00 && unit < 0xe000;
         if (low != (high != 0))
             return false;
@@ -44,10 +45,10 @@ static bool from_utf16(struct span s, bool big, struct buf *out, size_t *line)
     return !high && !s.len;
 }
 
-/* ---- lines ---- */
+/* ---- line endings ---- */
 
-/* Whether all end with \r\n, or all with \r alone. */
-static bool are_foreign(struct span s)
+/* True if every line ends with CRLF, or every line ends with a lone CR. */
+static bool needs_newline_conversion(struct span s)
 {
     size_t feeds = 0, returns = 0, pairs = 0;
     for (size_t i = 0; i < s.len; i++) {
@@ -58,7 +59,7 @@ static bool are_foreign(struct span s)
     return returns && (feeds == 0 || (feeds == pairs && returns == pairs));
 }
 
-static void feed_lines(struct span s, struct buf *out)
+static void convert_newlines(struct span s, struct buf *out)
 {
     for (size_t i = 0; i < s.len; i++) {
         bool pair = s.data[i] == '\r' && i + 1 < s.len && s.data[i + 1] == '\n';
@@ -80,11 +81,12 @@ enum err text_read(struct span in, struct buf *room, struct span *out, const cha
         }
         *out = buf_all(room);
     }
-    enum err e = check(*out, why, line);
-    if (e != ERR_OK || !are_foreign(*out))
+    enum err e = validate_utf8(*out, why, line);
+    if (e != ERR_OK || !needs_newline_conversion(*out))
         return e;
-    room->len = 0; /* perhaps over itself: what is written is never ahead of what is read */
-    feed_lines(*out, room);
+    /* May convert in place, which is safe because the output never overtakes the input. */
+    room->len = 0;
+    convert_newlines(*out, room);
     *out = buf_all(room);
     return ERR_OK;
 }

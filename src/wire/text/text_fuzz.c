@@ -1,4 +1,4 @@
-/* Any bytes: refused, or a text that reads as itself. */
+/* Fuzzes text normalization: input is either rejected, or normalizing it again changes nothing. */
 #include <stdlib.h>
 #include "wire/text/text.h"
 
@@ -17,7 +17,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     enum err e = text_read(span_of(data, size), &room, &once, &why, &line);
     if (e != ERR_OK && (!why || !line))
         abort();
-    /* One mark goes: a second one is a character. */
+    /* Only one byte order mark is removed; a second one is ordinary text. */
     if (e == ERR_OK && !span_starts(once, span_of("\xef\xbb\xbf", 3)) &&
         (text_read(once, &again, &twice, &why, &line) != ERR_OK || !span_equal(once, twice)))
         abort();
