@@ -1,49 +1,51 @@
+/* Converts XML to JSON with expat, and escapes text and names for XML output. */
 #include "wire/xml/xml.h"
 #include <expat.h>
 #include <stdio.h>
 #include "base/check.h"
 #include "wire/json/json.h"
 
-/* Of an element that is open: what has been written of it. */
-struct level {
-    size_t text; /* where its text begins in texts */
-    bool object; /* it has an attribute or an element */
+/* Output state of an open element. */
+struct open_element {
+    size_t text; /* offset of the element's text in `texts` */
+    bool object; /* it has attributes or children, so it became a JSON object */
 };
 
-struct reading {
+struct converter {
     XML_Parser parser;
     struct jsonw w;
-    struct buf texts; /* of all that are open, one behind the other */
-    struct level levels[XML_DEPTH_MAX + 1];
+    struct buf texts; /* the text of all open elements, concatenated */
+    struct open_element levels[XML_DEPTH_MAX + 1];
     size_t depth;
-    const char *why; /* NULL: nothing is wrong, or expat tells */
+    const char *why; /* our own error message; NULL if there is none or expat has the error */
 };
 
-static void stop(struct reading *r, const char *why)
+static void stop(struct converter *r, const char *why)
 {
     if (!r->why)
         r->why = why;
     XML_StopParser(r->parser, XML_FALSE);
 }
 
-static void as_object(struct reading *r, struct level *l)
+static void as_object(struct converter *r, struct open_element *l)
 {
     if (!l->object)
         jsonw_object(&r->w);
     l->object = true;
 }
 
-static void XMLCALL element_begins(void *context, const XML_Char *name, const XML_Char **attributes)
+static void XMLCALL on_element_start(void *context, const XML_Char *name,
+                                     const XML_Char **attributes)
 {
-    struct reading *r = context;
+    struct converter *r = context;
     if (r->depth == XML_DEPTH_MAX) {
         stop(r, "too many elements in one another");
         return;
     }
     as_object(r, &r->levels[r->depth]);
     jsonw_key(&r->w, span_text(name));
-    struct level *l = &r->levels[++r->depth];
-    *l = (struct level){ .text = r->texts.len };
+    struct open_element *l = &r->levels[++r->depth];
+    *l = (struct open_element){ .text = r->texts.len };
     for (; *attributes; attributes += 2) {
         char key[XML_WHY_MAX];
         if (snprintf(key, sizeof(key), "@%s", attributes[0]) >= (int)sizeof(key)) {
@@ -70,10 +72,10 @@ static struct span trimmed(struct span s)
     return s;
 }
 
-static void XMLCALL element_ends(void *context, const XML_Char *name)
+static void XMLCALL on_element_end(void *context, const XML_Char *name)
 {
-    struct reading *r = context;
-    const struct level *l = &r->levels[r->depth--];
+    struct converter *r = context;
+    const struct open_element *l = &r->levels[r->depth--];
     struct span text = trimmed(span_from(buf_all(&r->texts), l->text));
     (void)name;
     if (l->object && text.len)
@@ -85,14 +87,14 @@ static void XMLCALL element_ends(void *context, const XML_Char *name)
     r->texts.len = l->text;
 }
 
-static void XMLCALL text_comes(void *context, const XML_Char *text, int len)
+static void XMLCALL on_text(void *context, const XML_Char *text, int len)
 {
-    struct reading *r = context;
+    struct converter *r = context;
     buf_put(&r->texts, text, (size_t)len);
 }
 
-static void XMLCALL type_begins(void *context, const XML_Char *name, const XML_Char *system,
-                                const XML_Char *public, int internal)
+static void XMLCALL on_doctype(void *context, const XML_Char *name, const XML_Char *system,
+                               const XML_Char *public, int internal)
 {
     (void)name, (void)system, (void)public, (void)internal;
     stop(context, "a document type is not taken");
@@ -100,14 +102,14 @@ static void XMLCALL type_begins(void *context, const XML_Char *name, const XML_C
 
 static unsigned long current_line(XML_Parser parser)
 {
-#if XML_MAJOR_VERSION > 2 || XML_MINOR_VERSION >= 9 /* which deprecates the 32-bit function */
+#if XML_MAJOR_VERSION > 2 || XML_MINOR_VERSION >= 9 /* expat 2.9 deprecates the 32-bit function */
     return (unsigned long)XML_GetCurrentLineNumber64(parser);
 #else
     return (unsigned long)XML_GetCurrentLineNumber(parser);
 #endif
 }
 
-static enum err refuse(const struct reading *r, char *why)
+static enum err report_error(const struct converter *r, char *why)
 {
     const char *reason = r->why ? r->why : XML_ErrorString(XML_GetErrorCode(r->parser));
     snprintf(why, XML_WHY_MAX, "line %lu: %s", current_line(r->parser), reason);
@@ -116,7 +118,7 @@ static enum err refuse(const struct reading *r, char *why)
 
 enum err xml_json(struct span text, struct buf *json, char *why)
 {
-    struct reading r = { .depth = 0 };
+    struct converter r = { .depth = 0 };
     if (text.len > XML_BYTES_MAX)
         return ERR_BODY_TOO_LARGE;
     r.parser = XML_ParserCreate(NULL);
@@ -125,12 +127,12 @@ enum err xml_json(struct span text, struct buf *json, char *why)
     buf_open(&r.texts, json->alloc);
     jsonw_open(&r.w, json);
     XML_SetUserData(r.parser, &r);
-    XML_SetElementHandler(r.parser, element_begins, element_ends);
-    XML_SetCharacterDataHandler(r.parser, text_comes);
-    XML_SetStartDoctypeDeclHandler(r.parser, type_begins);
+    XML_SetElementHandler(r.parser, on_element_start, on_element_end);
+    XML_SetCharacterDataHandler(r.parser, on_text);
+    XML_SetStartDoctypeDeclHandler(r.parser, on_doctype);
     bool ok = XML_Parse(r.parser, text.data ? (const char *)text.data : "", (int)text.len, 1) ==
               XML_STATUS_OK;
-    enum err e = ok && !r.why ? ERR_OK : refuse(&r, why);
+    enum err e = ok && !r.why ? ERR_OK : report_error(&r, why);
     if (e == ERR_OK)
         jsonw_object_end(&r.w);
     buf_close(&r.texts);
@@ -140,7 +142,7 @@ enum err xml_json(struct span text, struct buf *json, char *why)
 
 /* ---- writing ---- */
 
-/* Whether XML 1.0 can hold it. */
+/* True if XML 1.0 can represent the code point. */
 static bool is_character(uint32_t c)
 {
     if (c < ' ')
@@ -148,8 +150,8 @@ static bool is_character(uint32_t c)
     return c < 0xd800 || (c > 0xdfff && c < 0xfffe) || (c > 0xffff && c < 0x110000);
 }
 
-/* Bytes of the character that begins there; 0: it is none, or it is no UTF-8. */
-static size_t character(struct span s)
+/* Returns the length of the character at the start of s, or 0 if it is invalid in UTF-8 or XML. */
+static size_t xml_char_length(struct span s)
 {
     uint32_t c;
     size_t n = utf8_decode(s, &c);
@@ -159,7 +161,7 @@ static size_t character(struct span s)
 void xml_text(struct span s, struct buf *out)
 {
     while (s.len) {
-        size_t n = character(s);
+        size_t n = xml_char_length(s);
         const char *name = s.data[0] == '&'   ? "&amp;"
                            : s.data[0] == '<' ? "&lt;"
                            : s.data[0] == '>' ? "&gt;"

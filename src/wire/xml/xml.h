@@ -1,12 +1,12 @@
-/* xml: an XML text as the JSON text that says the same, for doors whose clients send either.
+/* xml: converts XML to equivalent JSON, for APIs whose clients can send either.
  *
- * An element is a member named after it: a string if it has text alone, else an object of its
- * elements, with attributes as "@name" and its text, if there is any, as "$". White space around
- * text is dropped. That is how Netflix's Eureka says the same in both. Elements of one name beside
- * each other become repeated names, which whoever reads the JSON refuses.
+ * An element becomes a field with the same name. Its value is a string if the element has only
+ * text. Otherwise it is an object with the child elements, the attributes as "@name", and any text
+ * as "$". White space around text is dropped. This is the mapping that Netflix's Eureka uses.
+ * Sibling elements with the same name become duplicate fields, which the JSON parser rejects.
  *
- * No document type, so no entities but XML's own. Expat reads; its memory comes from the heap and
- * is gone when this returns. */
+ * DOCTYPE is rejected, so only XML's predefined entities exist. Parsing uses expat, whose heap
+ * memory is freed before returning. */
 #pragma once
 #include "base/buf.h"
 #include "base/err.h"
@@ -14,15 +14,15 @@
 
 enum {
     XML_BYTES_MAX = 2 << 20,
-    XML_DEPTH_MAX = 32, /* of elements in one another */
+    XML_DEPTH_MAX = 32, /* nesting depth of elements */
     XML_WHY_MAX = 200,
 };
 
-/* Appends to json. ERR_BAD_REQUEST: why (XML_WHY_MAX bytes) tells the line and the reason; json may
- * have got some of it. ERR_BODY_TOO_LARGE; why is left alone. */
+/* Appends the conversion to json. On ERR_BAD_REQUEST, why (XML_WHY_MAX bytes) has the line and the
+ * reason, and json may hold partial output. On ERR_BODY_TOO_LARGE, why is not set. */
 enum err xml_json(struct span text, struct buf *json, char *why) MUST_CHECK;
 
-/* Text as it stands between tags, or in an attribute: what XML cannot hold becomes U+FFFD. */
+/* Escapes text for an element or attribute. Characters that XML cannot represent become U+FFFD. */
 void xml_text(struct span s, struct buf *out);
-/* A name of an element: other characters than letters, digits, '.', '-' and '_' become '_'. */
+/* Writes an element name. Characters other than letters, digits, '.', '-' and '_' become '_'. */
 void xml_name(struct span s, struct buf *out);

@@ -1,12 +1,12 @@
-/* Any text as XML: what is taken is JSON, unless names are repeated; what is written back is XML
- * with the same text. */
+/* Fuzzes the XML converter. Accepted input must yield valid JSON, apart from duplicate names, and
+ * any input must be well-formed XML after escaping. */
 #include "base/check.h"
 #include "wire/jdoc/jdoc.h"
 #include "wire/xml/xml.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
-static void again(struct span text, struct alloc *heap)
+static void check_escaping(struct span text, struct alloc *heap)
 {
     char why[XML_WHY_MAX];
     struct buf xml, json;
@@ -39,7 +39,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     buf_open(&json, &heap);
     if (xml_json(span_of(data, size), &json, why) == ERR_OK)
         CHECK(jdoc_read(buf_all(&json), &arena, &doc, &fault) == ERR_OK || fault.name.data);
-    again(span_of(data, size), &heap);
+    check_escaping(span_of(data, size), &heap);
     buf_close(&json);
     arena_close(&arena);
     CHECK(heap.used == 0);

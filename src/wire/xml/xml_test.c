@@ -1,10 +1,11 @@
+/* Tests the conversion of XML to JSON, and XML escaping. */
 #include "base/test.h"
 #include "wire/xml/xml.h"
 
 static struct alloc heap;
 static char why[XML_WHY_MAX];
 
-/* The JSON, or why not. */
+/* Returns the converted JSON, or the error message. */
 static const char *read(const char *text)
 {
     static char out[500];
