@@ -1,4 +1,4 @@
-// Changes of any size: those that take more than one transaction are followed to their end.
+// Follows the progress of large changes, which take more than one transaction, until they finish.
 import { count } from "./dom.js";
 import { get } from "./http.js";
 
@@ -7,7 +7,8 @@ const LOOK_MS = 500;
 const pause = () => new Promise((resolve) => setTimeout(resolve, LOOK_MS));
 
 /**
- * What a request with wait=false was answered, when it is done; tell hears how far it is.
+ * Takes the response to a request with wait=false and polls its batch until it is done. Returns the
+ * final state, and reports progress through `tell`.
  * @param {any} answer
  * @param {(text: string) => void} tell
  */
@@ -27,7 +28,7 @@ export async function whole(answer, tell) {
 }
 
 /**
- * What a plan changes: "2 added, 1 changed".
+ * Summarizes a plan, as in "2 added, 1 changed".
  * @param {{added: number, changed: number, removed: number}} plan
  */
 export const kindsOf = (plan) =>

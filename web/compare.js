@@ -1,5 +1,5 @@
-// What the grids of configs and flags share: environments as columns, filters, and a search that
-// says where it has not looked.
+// The grid shared by the config and flag views: environments as columns, filters, and a search that
+// reports what it did not cover.
 import { h, button, count, icon } from "./dom.js";
 import { openDrafts } from "./drafts.js";
 import { environmentPicker, readable, shownEnvironments } from "./environments.js";
@@ -15,9 +15,9 @@ import { flatText } from "./value.js";
  * @property {() => import("./list.js").Column[]} columns
  * @property {(key: string, environment: string) => any} open
  * @property {[string, string, (key: string) => any][]} filters value, label, test
- * @property {() => any} none what to show if there is nothing at all
- * @property {(text: string) => any} [unfound] another offer after a search without result
- * @property {(keys: string[]) => any} drawn gets the keys that match, below any prefix
+ * @property {() => any} none the content to show if there are no items at all
+ * @property {(text: string) => any} [unfound] an extra action for a search without results
+ * @property {(keys: string[]) => any} drawn receives the matching keys, ignoring the prefix filter
  */
 
 export class Comparison {
@@ -74,7 +74,7 @@ export class Comparison {
     return this.drafts.get(`${environment}/${key}`) || [];
   }
   /**
-   * Signs for an open draft and unsaved text.
+   * Returns the badge for an unsaved edit or an open draft.
    * @param {string} key @param {string} environment
    */
   marks(key, environment) {
@@ -168,7 +168,7 @@ export class Comparison {
     if (view.closed) return;
     this.shown = shownEnvironments(view, this.names);
     const searched = view.get("everywhere") ? this.names : this.shown;
-    if (find && store.limit < Infinity) store.loadAll(); // a search looks at everything
+    if (find && store.limit < Infinity) store.loadAll(); // a search needs the complete list
     /** @type {any[]} */
     const sources = store.follow(searched);
     /** @type {(item: any) => boolean} */
@@ -218,7 +218,7 @@ export class Comparison {
     if (idle && searched.length < this.names.length) view.set({ everywhere: "1" });
   }
   /**
-   * Where to open a key whose name was clicked.
+   * Returns the environment in which to open a key whose name was clicked.
    * @param {string} key @param {string} usual
    */
   environmentFor(key, usual) {

@@ -1,4 +1,4 @@
-// One config in the drawer, and the form for a new one.
+// The drawer that edits one config, and the dialog that creates a config.
 import { readBy } from "./deliveries.js";
 import { h, button, clock, debounced, dialog, field, orStay, refill, since } from "./dom.js";
 import { meshFaults } from "./mesh.js";
@@ -78,7 +78,7 @@ export async function createConfig(view, store, names) {
 }
 
 /**
- * Says that somebody published while the user was typing, and shows their change.
+ * Warns that another user published while this user was editing, and shows their change.
  * @type {(before: any, now: any, discard: () => any) => HTMLElement}
  */
 export const overtaken = (before, now, discard) =>
@@ -116,7 +116,7 @@ export function configDrawer(view, grid, key, environment) {
   /** @type {import("./value.js").Editor} */
   let editor;
   /**
-   * What the edit started from.
+   * The version that the edit is based on.
    * @type {any}
    */
   let base;

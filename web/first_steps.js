@@ -1,11 +1,12 @@
-// The guide on the overview of an empty server. Each step ticks itself off.
+// The getting-started guide on the overview of an empty server. Steps are checked off
+// automatically.
 import { h, copyButton, icon, refill } from "./dom.js";
 import { health } from "./health.js";
 import { peek, who } from "./http.js";
 import { card, chip, hint, line, link, rowButton, segments, state, update } from "./parts.js";
 import { mayAll } from "./rights.js";
 
-const KEPT = "confman.guide"; // "shown" once this browser has seen the empty server
+const KEPT = "confman.guide"; // holds "shown" once this browser has seen the empty server
 const EVERY_MS = 3000;
 const STARTS = [
   ["configs", "Config", "A value that programs follow", "#/configs?do=new"],

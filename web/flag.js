@@ -1,4 +1,4 @@
-// One flag in one environment: the form, its JSON and its history, with "Try it" beside them.
+// The view of one flag in one environment: its form, JSON and history, and the "Try it" panel.
 import { overtaken } from "./config_editor.js";
 import { h, button, complain, debounced, menu, plural, refill, sentence, since } from "./dom.js";
 import { draftBanners, openDrafts } from "./drafts.js";
@@ -40,7 +40,7 @@ const TABS = [
 ];
 
 /**
- * Whether the form can show it; else it opens as JSON.
+ * True if the form can show the definition; otherwise the flag opens as JSON.
  * @type {(d: any) => boolean}
  */
 const isFormable = (d) =>
@@ -71,7 +71,7 @@ export async function flag(view) {
         .forEach((x) => x.classList.toggle("chosen", x.getAttribute("data-step") === step)),
   );
   /**
-   * What the edit started from.
+   * The version that the edit is based on.
    * @type {any}
    */
   let base;
@@ -98,7 +98,7 @@ export async function flag(view) {
     const words = now() ? describeChange(now().value, definition()).join(", ") : "";
     if (await review({ items: [item(definition())], summary: words && sentence(words) })) discard();
   }
-  // While there is an edit, the switch is part of it.
+  // With an unsaved edit, toggling the switch changes the edit instead of publishing.
   function turn() {
     if (!unsaved(id)) return switchFlag(store, name, environment);
     edited(pretty(switched(definition())));

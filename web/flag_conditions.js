@@ -1,4 +1,4 @@
-// Conditions of a rule or segment as rows joined by "and" and "or".
+// Edits the conditions of a rule or segment as rows joined by "and" and "or".
 import { h } from "./dom.js";
 import { OPERATORS, conditionOf, groupsOf } from "./flag_model.js";
 import { chip, hint, iconButton, input, line, redraw, rowButton, select } from "./parts.js";
@@ -11,8 +11,8 @@ const newRow = () => ({ attribute: "", operator: "is", value: "" });
 export const newCondition = () => conditionOf([[newRow()]]);
 
 /**
- * Puts the reason below the first control that is not filled in correctly.
- * @type {(form: HTMLElement) => boolean} whether all are
+ * Validates a form, and shows the error below the first invalid control.
+ * @type {(form: HTMLElement) => boolean} returns true if all controls are valid
  */
 export const validate = (form) => {
   form.querySelectorAll(".reason").forEach((x) => x.remove());
@@ -37,7 +37,8 @@ export const validate = (form) => {
 };
 
 /**
- * A list of texts as chips. Enter ends one; text that is still being typed counts too.
+ * An input for a list of strings, shown as chips. Enter completes a value; text that is still being
+ * typed counts too.
  * @type {(label: string, first: string[], changed: (all: string[]) => any) => HTMLElement}
  */
 export const valuesInput = (label, first, changed) => {
@@ -89,7 +90,7 @@ export const valuesInput = (label, first, changed) => {
 };
 
 /**
- * For what the form cannot show.
+ * A JSON text area for rules that the form cannot show.
  * @type {(label: string, rule: any, changed: (rule: any) => any) => HTMLElement}
  */
 export const jsonInput = (label, rule, changed) => {

@@ -1,4 +1,4 @@
-// "Who gets it": a flag's variants, schedule, prerequisites and steps as a form.
+// The "Who gets it" form, which edits a flag's variants, schedule, prerequisites and steps.
 import { h, button, dialog, field, icon, localTime } from "./dom.js";
 import { conditions, jsonInput, newCondition, valuesInput } from "./flag_conditions.js";
 import {
@@ -16,7 +16,7 @@ import {
 import { addButton, chip, cut, hint, iconButton, input, line, redraw, select } from "./parts.js";
 import { parse, same, syntaxFaults } from "./value.js";
 
-const SPLIT = "\nsplit"; // in a select of variants
+const SPLIT = "\nsplit"; // value of the "a split" option in a variant select
 
 /** @type {(sign: any, ...body: any[]) => HTMLElement} */
 const section = (sign, ...body) =>
@@ -56,7 +56,7 @@ export class FlagForm {
   variants() {
     return Object.keys(variantsOf(this.d));
   }
-  /** The variant that new steps give. */
+  /** Returns the variant that new steps serve. */
   feature() {
     const names = this.variants();
     return (
@@ -66,7 +66,7 @@ export class FlagForm {
     );
   }
   /**
-   * Sets members of the definition; undefined removes one.
+   * Sets fields of the definition; a value of undefined removes the field.
    * @param {object} members
    */
   set(members) {
@@ -76,7 +76,7 @@ export class FlagForm {
     this.changed((this.d = withPlan(this.d, this.plan)));
   }
   /**
-   * Adds a variant, or changes or removes one.
+   * Opens the dialog that adds a variant, or that changes or removes the variant `old`.
    * @param {string} [old]
    */
   async editVariant(old) {
@@ -181,7 +181,7 @@ export class FlagForm {
     );
   }
   /**
-   * Replaces prerequisite i; without a flag, removes it.
+   * Replaces prerequisite i, or removes it if no flag is given.
    * @param {number} i
    */
   require(i, flag = "", variant = "") {
@@ -223,7 +223,7 @@ export class FlagForm {
     );
   }
   /**
-   * The select of a result, and below it the shares of a split.
+   * Returns the select for a step's result and, for a split, the inputs for its percentages.
    * @param {any} result @param {(result: any) => any} assign
    */
   outcome(result, assign) {
@@ -309,7 +309,7 @@ export class FlagForm {
     return node;
   }
   /**
-   * The rest as a split between the two variants, if it is one.
+   * Returns the fallback result as a split between two variants, or null if it has another form.
    * @param {any} d
    */
   twoWays(d) {
@@ -339,7 +339,7 @@ export class FlagForm {
       const percents = split.parts.map(([name]) =>
         name === on ? Number(box.value) : 100 - Number(box.value),
       );
-      // A plain variant also reaches callers without a user ID.
+      // At 100%, use a plain variant: unlike a split, it also applies without a user ID.
       const plain = !split.by.length && !this.d.bucketing && split.parts[percents.indexOf(100)];
       this.plan.rest = !plain
         ? resplit(this.d, split, percents)

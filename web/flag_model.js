@@ -1,25 +1,26 @@
-// A flag's definition as steps, of which the first that fits decides, and back. Whatever is not
-// understood here is carried along unchanged.
+// Converts a flag's definition to and from a list of steps, in which the first match decides.
+// Anything that this module does not understand is preserved unchanged.
 import { clock, plural } from "./dom.js";
 import { same } from "./value.js";
 
 /**
  * @typedef {{when: any, then: any}} Step a JSONLogic condition, and a variant or a split
- * @typedef {{steps: Step[], rest: any}} Plan rest: for all others; null is the default variant
+ * @typedef {{steps: Step[], rest: any}} Plan rest: the result if no step matches; null means the
+ *   default variant
  * @typedef {{attribute: string, operator: string, value: any}} Row
  * @typedef {{by: any[], parts: [string, number][], total: number}} Split
  */
 
 export const USER = "targetingKey";
-const WHOLE = 10000; // the buckets of the shorthand "percentage"
+const WHOLE = 10000; // number of buckets behind the "percentage" shorthand
 
 /**
- * Also of a number that is kept as written.
+ * Converts a JSON number to a Number, even if it is stored as raw JSON text.
  * @type {(x: any) => number}
  */
 const numberOf = (x) => Number(JSON.stringify(x));
 /**
- * The arguments of a rule with this operation.
+ * Returns the rule's arguments if its operation is `name`, else null.
  * @type {(rule: any, name: string) => any[] | null}
  */
 const argumentsOf = (rule, name) =>
@@ -48,7 +49,8 @@ export const toneOf = (d, variant) => {
 };
 
 /**
- * The flag switched over. Off means the default variant, unless that would leave the feature on.
+ * Returns the definition toggled on or off. Off serves the default variant, unless that would leave
+ * the feature on; then the flag is disabled instead.
  * @type {(d: any) => any}
  */
 export const switched = (d) => {
@@ -83,8 +85,9 @@ export const percentOf = ({ parts, total }, variant) =>
   ) / 1e4;
 
 /**
- * A split with other percentages. Order and total stay, so users keep their side. Only flagd's
- * hashes want whole weights, and with them a larger total moves nobody.
+ * Returns the split with new percentages. The order and the total weight are kept, so that users
+ * keep their variant. Only flagd's hashes need integer weights, and with those a larger total does
+ * not reassign any user.
  * @type {(d: any, split: Split, percents: number[]) => any}
  */
 export const resplit = (d, { by, parts, total }, percents) => {
@@ -133,7 +136,7 @@ export const planOf = (d) => {
 };
 
 /**
- * The definition with this plan.
+ * Returns the definition with its targeting replaced by the plan.
  * @type {(d: any, plan: Plan) => any}
  */
 export const withPlan = (d, { steps, rest }) => {
@@ -165,7 +168,8 @@ export const withPlan = (d, { steps, rest }) => {
 };
 
 /**
- * The type of each operator's value, and its rule for an attribute and a value.
+ * For each operator: the type of its value, and a function that builds its rule from an attribute
+ * and a value.
  * @type {Record<string, [string, (a: any, v: any) => any]>}
  */
 export const OPERATORS = {
@@ -205,7 +209,7 @@ const fits = (type, v) =>
     : type === "none" || typeof v === (type === "segment" ? "string" : type);
 
 /**
- * A rule is a row only if the row gives exactly that rule again.
+ * Converts a rule to a row. Returns null unless the row converts back to exactly the same rule.
  * @type {(rule: any) => Row | null}
  */
 const rowOf = (rule) => {
@@ -223,7 +227,7 @@ const rowOf = (rule) => {
   return null;
 };
 /**
- * All groups must hold, and one row of each.
+ * Converts a condition to groups of rows, or null. Groups are joined by "and", their rows by "or".
  * @type {(when: any) => Row[][] | null}
  */
 export const groupsOf = (when) => {
@@ -266,7 +270,7 @@ export const describeCondition = (when) => {
 };
 
 /**
- * What those get whom no step fits.
+ * Describes the result for users whom no step matches.
  * @type {(d: any) => string}
  */
 const describeRest = (d) => {
@@ -280,7 +284,7 @@ const describeRest = (d) => {
 };
 
 /**
- * Who gets a flag, in a few words.
+ * Summarizes in a few words which users get the flag.
  * @type {(d: any) => string}
  */
 export const audienceOf = (d) => {
@@ -305,7 +309,7 @@ export const audienceOf = (d) => {
 };
 
 /**
- * What differs between two definitions.
+ * Lists the differences between two definitions.
  * @type {(a: any, b: any) => string[]}
  */
 export const describeChange = (a, b) => {
@@ -330,7 +334,7 @@ export const describeChange = (a, b) => {
 };
 
 /**
- * A whole flag as lines of text, for differences.
+ * Renders the whole flag as lines of text, for use in diffs.
  * @type {(d: any) => string}
  */
 export const flagInWords = (d) => {

@@ -1,4 +1,4 @@
-// Segments: named conditions that the flags of an environment share.
+// Manages segments, the named conditions that the flags of an environment share.
 import { h, complain, dialog, field, orStay } from "./dom.js";
 import { conditions, newCondition, validate } from "./flag_conditions.js";
 import { describeCondition } from "./flag_model.js";
@@ -8,11 +8,12 @@ import { review, withFaults } from "./publish.js";
 import { may } from "./rights.js";
 
 /**
- * The change that sets these segments; undefined deletes one.
+ * Builds the change that sets these segments; a rule of undefined deletes the segment.
  * @type {(environment: string, rules: Record<string, any>) => Promise<any>}
  */
 const segmentChange = async (environment, rules) => {
-  // Lists include inherited segments. A dry run tells the environment's own, and their version.
+  // Lists include inherited segments, so a dry run fetches the environment's own segments and their
+  // version.
   const changes = [{ kind: "flagset", environment, op: "delete" }];
   const plan = await call("POST", "/v1/txn?dry_run=draft&force=true", { changes }).catch((e) =>
     e.status === 412 ? { items: [] } : withFaults(e),
@@ -35,7 +36,7 @@ const namedBy = (rule) =>
       : Object.values(rule).flatMap(namedBy);
 
 /**
- * The changes that give an environment the segments which a copied rule needs there.
+ * Returns the changes that add the segments of a copied rule to the target environment, if missing.
  * @type {(rule: any, from: string, to: string) => Promise<any[]>}
  */
 export const missingSegments = async (rule, from, to) => {

@@ -1,4 +1,4 @@
-// "Try it": what a user would get from the flag as it stands in the editor, and why.
+// The "Try it" panel: shows what a user would get from the flag as currently edited, and why.
 import { h, debounced, field, icon, refill, sentence } from "./dom.js";
 import {
   USER,
@@ -19,11 +19,11 @@ import { parse, same, syntaxFaults } from "./value.js";
 
 const KEPT = "confman.trial";
 const PAUSE_MS = 300;
-const DETAILED_MAX = 10; // steps whose failing condition is looked for
+const DETAILED_MAX = 10; // most steps for which the failing condition is looked up
 
 /**
- * The attributes that a rule reads, also through segments and prerequisites. The value says
- * whether the attribute is compared with text.
+ * Collects the attributes that a rule reads, including through segments and prerequisites. Each
+ * maps to true if the attribute is compared with a string.
  * @type {(rule: any, lookUp: (rule: any) => any) => Map<string, boolean>}
  */
 const attributesOf = (rule, lookUp) => {
@@ -44,7 +44,8 @@ const attributesOf = (rule, lookUp) => {
 };
 
 /**
- * The same flag with a variant for each step, so that the server says which step decides.
+ * Returns a copy of the flag with one variant per step, so that the server's result identifies the
+ * matching step.
  * @type {(d: any) => any}
  */
 const probeOf = (d) => {
@@ -120,7 +121,7 @@ const explanation = (d, answer, step, user, unmet) => {
 
 /**
  * @param {string} name @param {string} environment
- * @param {(rule: any) => any} lookUp the segment or flag that a rule names
+ * @param {(rule: any) => any} lookUp returns the segment or flag that a rule refers to
  * @param {(step: string) => any} mark
  */
 export function trial(name, environment, lookUp, mark) {
@@ -155,7 +156,7 @@ export function trial(name, environment, lookUp, mark) {
     return all;
   }
   /**
-   * Of conditions joined by "and", the first that does not hold.
+   * Returns the first failing condition among those joined by "and".
    * @param {any} when @param {string} url
    */
   async function firstUnmet(when, url) {
@@ -183,7 +184,8 @@ export function trial(name, environment, lookUp, mark) {
       refill(result, explanation(d, answer, probe.variant, typed[USER], unmet));
       mark(Object.keys(context()).length ? probe.variant : "none");
     } catch (e) {
-      // Trying a definition takes the right to read all flags. The published one takes less.
+      // Trying an edited definition requires read permission on all flags. The published definition
+      // requires less, so fall back to it.
       const published =
         /** @type {any} */ (e).status === 403 &&
         (await call("POST", url, { context: context() }).catch(() => null));

@@ -1,4 +1,4 @@
-// Giving a user or a role rights to a prefix, in one form.
+// The dialog that grants a user or a role permissions on a prefix.
 import { h, dialog, field, note, refill } from "./dom.js";
 import { environments } from "./environments.js";
 import { call } from "./http.js";
@@ -50,7 +50,8 @@ export const createUser = async (name, password, users, nameField) => {
 export const passwordInput = () => input("", { type: "password", autocomplete: "new-password" });
 
 /**
- * Without a role it asks for a user, whose rights go into a role of their own.
+ * If no role is given, the dialog prompts for a user, and puts the permissions into a role for that
+ * user.
  * @param {any[]} users @param {any[]} roles @param {string} [role]
  */
 export async function giveAccess(users, roles, role) {

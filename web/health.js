@@ -1,4 +1,4 @@
-// Polls for problems, for the overview and the numbers in the side bar.
+// Polls the server for problems, which appear in the overview and as badges in the side bar.
 import { findings } from "./findings.js";
 import { peek, queryOf, who } from "./http.js";
 import { sample } from "./metrics.js";
@@ -13,9 +13,9 @@ const EVERY_MS = 4000;
  * @property {string} more the cause, and what to do
  * @property {string} [href]
  * @property {string} [action] the text of the link
- * @property {string} [since] a time
- * @property {any} [cause] the event of the timeline that came just before it
- * @property {string} [view] whose link counts it
+ * @property {string} [since] when the problem began
+ * @property {any} [cause] the timeline event just before the problem began
+ * @property {string} [view] the view whose badge counts the problem
  */
 
 /**
@@ -27,12 +27,12 @@ export const health = { known: false, cluster: null, clients: null, problems: []
 /** @type {Set<() => any>} */
 const listeners = new Set();
 /**
- * Returns a function that stops it.
+ * Calls f after each health check. Returns a function that unsubscribes.
  * @param {() => any} f
  */
 export const onHealth = (f) => (listeners.add(f), () => listeners.delete(f));
 
-// This request goes to every member, so a follower too learns from it who is silent.
+// This request fans out to every member, so even a follower can report which members are down.
 function askMembers() {
   const grants = who().roles.flatMap((/** @type {any} */ r) => r.grants);
   const own = !mayAll() && grants.find((/** @type {any} */ g) => g.environment);
@@ -63,13 +63,13 @@ async function check(views) {
     Object.assign(health, { known: true, cluster, clients, problems });
     for (const f of listeners) f();
   };
-  if (!cluster || !cluster.leader) announce([]); // other reads may wait for a leader
+  if (!cluster || !cluster.leader) announce([]); // the other reads may block without a leader
   announce((await Promise.all(ofViews)).flat());
 }
 
 let wake = () => {},
   hurry = false;
-/** Checks again without waiting, after the user has changed something. */
+/** Triggers an immediate health check, for example after the user has changed something. */
 export const recheck = () => ((hurry = true), wake());
 
 /** @param {Record<string, import("./views.js").Entry>} views */

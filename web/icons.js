@@ -1,4 +1,4 @@
-// Icons, as paths in a box of 24 by 24.
+// The icons, as SVG paths in a 24 by 24 box.
 
 /** @type {Record<string, string>} */
 export const ICONS = {
@@ -45,7 +45,7 @@ export const ICONS = {
 
 const CIRCLE = "M12 22a10 10 0 1 0 0-20 10 10 0 0 0 0 20Z";
 /**
- * The shape of each state, and the sign in it.
+ * For each state, the outline of its icon and the symbol inside it.
  * @type {Record<string, string[]>}
  */
 export const STATES = {

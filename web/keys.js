@@ -1,4 +1,4 @@
-// The plain key space, as etcd clients see it.
+// The view of plain keys, as etcd clients see them.
 import { h, button, complain, debounced, dialog, field, note, plural, since } from "./dom.js";
 import { difference } from "./history.js";
 import { call, get, queryOf } from "./http.js";

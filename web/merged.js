@@ -1,4 +1,5 @@
-// Keys whose values merge between regions: counters, sets, siblings. A write is an operation.
+// The drawer for keys whose values merge between regions: counters, sets and siblings. Writes to
+// these keys are operations rather than new values.
 import { h, button, dialog, field, note, since } from "./dom.js";
 import { call, peek } from "./http.js";
 import { cut, facts, hint, input, rowButton, select, table } from "./parts.js";
@@ -9,7 +10,7 @@ import { escapePath } from "./store.js";
 
 const POLICIES = ["counter", "bounded-counter", "set", "siblings", "max", "min"];
 
-/** The shared prefix of the key, if it declares such a type.
+/** Returns the key's shared prefix if that prefix has a merging policy.
  * @param {string} key */
 export async function mergingRule(key) {
   const status = await peek("/v1/regions");
@@ -38,7 +39,7 @@ async function operate(m, action, label, text, make, more = null) {
   if (done) (note(`${m.key} is changed.`), m.changed());
 }
 
-/** Numbers stay text, so that large ones keep their digits.
+/** Validates an integer. It is returned as text, so that large values keep all their digits.
  * @param {string} text */
 function whole(text) {
   if (!/^-?(0|[1-9]\d*)$/.test(text.trim())) throw new Error("Enter a whole number.");

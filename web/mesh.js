@@ -1,4 +1,4 @@
-// The mesh: dependencies, traffic splits, who has called, and what clients have rejected.
+// The mesh view: dependencies, traffic splits, observed callers, and configs that clients rejected.
 import { h, dialog, plural } from "./dom.js";
 import { get, peek } from "./http.js";
 import { graph, short } from "./mesh_graph.js";
@@ -27,7 +27,7 @@ import { urlOf } from "./store.js";
 import { address } from "./view.js";
 
 const environment = "mesh";
-const GRAPH_MAX = 150; // calls that are drawn; more are only listed
+const GRAPH_MAX = 150; // with more calls than this, only the list is shown
 const EXPIRY_WARNING_MS = 60 * 86400000;
 /** @type {Record<string, [string, string]>} */
 const RESULTS = {
@@ -44,7 +44,7 @@ const ISSUERS = {
 };
 
 /**
- * The answer of /v1/mesh.
+ * The response of /v1/mesh.
  * @typedef {{authority?: any, configs: any[], dependencies: any[], denied: any[], callers: any[],
  *   rejections: any[]}} Mesh
  */
@@ -96,7 +96,7 @@ export async function meshProblems() {
 }
 
 /**
- * For a config's editor: why it is not in force somewhere.
+ * Returns banners for the config editor that explain why a mesh config is not in effect.
  * @type {(key: string, of: string) => HTMLElement | null}
  */
 export function meshFaults(key, of) {
@@ -112,7 +112,7 @@ export function meshFaults(key, of) {
 }
 
 /**
- * Sets one share; the others divide the rest as they stood to each other.
+ * Sets one share, and divides the remainder among the others in their existing proportions.
  * @type {(shares: number[], at: number, percent: number) => number[]}
  */
 function rebalance(shares, at, percent) {

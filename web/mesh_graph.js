@@ -1,4 +1,5 @@
-// Which service calls which, as columns from callers on the left to the called on the right.
+// Draws the service dependency graph in columns, with callers to the left of the services they
+// call.
 import { h, svg } from "./dom.js";
 import { address } from "./view.js";
 
@@ -10,7 +11,7 @@ const [WIDTH, HEIGHT, COLUMN, ROW, LETTERS] = [160, 32, 232, 44, 20];
 export const short = (name) => name.replace(/^default\//, "");
 
 /**
- * A service stands right of all its callers; a cycle is cut where it closes.
+ * Places each service to the right of all its callers. The edge that closes a cycle is ignored.
  * @param {Call[]} calls
  */
 function layout(calls) {

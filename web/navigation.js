@@ -1,4 +1,4 @@
-// The side bar, and on a phone the bar at the bottom.
+// The side bar, and the bottom tab bar on phones.
 import { h, button, count, icon } from "./dom.js";
 import { health, recheck } from "./health.js";
 import { who } from "./http.js";
@@ -15,7 +15,7 @@ export const tabbar = h("nav", { class: "tabbar", "aria-label": "Main views" });
 function setTheme(theme) {
   document.documentElement.dataset.theme = theme;
   localStorage.setItem(THEME, theme);
-  recheck(); // charts take the new colours when they are drawn
+  recheck(); // redraws the charts in the new colours
 }
 setTheme(localStorage.getItem(THEME) || "system");
 

@@ -1,4 +1,4 @@
-// The components that views are made of.
+// The UI components that the views are built from.
 import { h, svg, button, icon, copy, count, refill } from "./dom.js";
 import { who } from "./http.js";
 import { STATES } from "./icons.js";
@@ -10,7 +10,7 @@ export const phone = matchMedia("(max-width: 48rem)");
 /** @type {(...children: any[]) => HTMLElement} */
 export const hint = (...children) => h("span", { class: "hint" }, children);
 /**
- * One line, cut with an ellipsis.
+ * A single line of text, truncated with an ellipsis.
  * @type {(text: string, classes?: string) => HTMLElement}
  */
 export const cut = (text, classes = "") =>
@@ -26,7 +26,8 @@ export const chip = (text, tone = "idle") => h("span", { class: `chip ${tone}` }
 export const link = (text, href, classes) => h("a", { href, class: classes }, text);
 
 /**
- * The shape of a state: good, warn, bad, hold or idle. Give a label unless text beside it says it.
+ * The icon for a state: good, warn, bad, hold or idle. Pass a label unless adjacent text names the
+ * state.
  * @type {(tone: string, label?: string) => Element}
  */
 export const state = (tone, label) =>
@@ -42,7 +43,7 @@ export const state = (tone, label) =>
 /** @type {(tone: string, ...text: any[]) => HTMLElement} */
 export const stated = (tone, ...text) => h("span", { class: "with" }, state(tone), text);
 /**
- * An item of a list of class "verdicts".
+ * An item for a list with the class "verdicts".
  * @type {(tone: string, ...text: any[]) => HTMLElement}
  */
 export const verdict = (tone, ...text) => h("li", {}, state(tone), h("span", {}, text));
@@ -57,7 +58,7 @@ export const iconButton = (name, label, act) =>
 export const addButton = (text, act, classes = "primary") =>
   button([icon("plus"), text], () => act(), { class: classes });
 /**
- * A button in a row.
+ * A small button for a list or table row.
  * @type {(text: string, act: () => any, label?: string) => HTMLElement}
  */
 export const rowButton = (text, act, label) =>
@@ -73,7 +74,7 @@ export const head = (title, summary, ...actions) =>
     h("div", { class: "actions" }, actions),
   );
 /**
- * The search and filters below the head.
+ * The toolbar below the page header, for search and filters.
  * @type {(...children: any[]) => HTMLElement}
  */
 export const bar = (...children) => h("div", { class: "bar" }, children);
@@ -88,7 +89,7 @@ export const card = (title, body, ...actions) =>
 /** @type {(...children: any[]) => HTMLElement} */
 export const padded = (...children) => h("div", { class: "padded stack" }, children);
 /**
- * Pairs of name and value; false entries are skipped.
+ * A list of name and value pairs. Falsy entries are skipped.
  * @type {(pairs: any[]) => HTMLElement}
  */
 export const facts = (pairs) =>
@@ -99,8 +100,8 @@ export const facts = (pairs) =>
   );
 
 /**
- * A short table; on a phone each row becomes labelled lines. A column whose name starts with ">"
- * is aligned right, and ">" alone holds buttons.
+ * A short table; on a phone each row becomes labelled lines. A column whose name starts with ">" is
+ * right-aligned, and a column named only ">" holds buttons.
  * @type {(label: string, columns: string[], rows: any[][]) => HTMLElement}
  */
 export const table = (label, columns, rows) => {
@@ -124,7 +125,7 @@ export const table = (label, columns, rows) => {
 };
 
 /**
- * A bar of [fraction, tone] parts.
+ * A horizontal bar made of [fraction, tone] segments.
  * @type {(parts: [number, string][]) => HTMLElement}
  */
 export const meter = (parts) =>
@@ -143,11 +144,12 @@ export const empty = (title, text, ...actions) =>
   h("div", { class: "empty" }, h("h2", {}, title), h("p", { class: "hint" }, text), line(actions));
 
 /**
- * Stands in for what could not be read, such as "the flags of prod".
+ * An error message shown in place of data that could not be read. `what` names the data, as in "the
+ * flags of prod".
  * @type {(e: any, what: string, retry?: () => any) => HTMLElement}
  */
 export const failure = (e, what, retry) => {
-  if (e instanceof TypeError) throw e; // a bug of the page
+  if (e instanceof TypeError) throw e; // a bug in the web UI, not a failed request
   if (e.status !== 403)
     return empty(`Cannot read ${what}`, e.message, retry && button("Try again", () => retry()));
   const request = `Please give ${who().user} the right to read ${what}: ${location.href}`;
@@ -185,7 +187,7 @@ export const select = (label, choices, value, changed) => {
 };
 
 /**
- * One of a few choices; with the class "tabs", parts of one thing.
+ * A segmented control for choosing one of a few options. With the class "tabs" it is a tab bar.
  * @type {(label: string, choices: Choice[], value: string, changed: (value: string) => any,
  *   classes?: string) => HTMLElement}
  */
@@ -205,7 +207,7 @@ export const segments = (label, choices, value, changed, classes = "segments") =
 };
 
 /**
- * A switch. It is hollow if the value is inherited, and disabled without turn.
+ * A toggle switch. It is hollow if the value is inherited, and disabled if `turn` is null.
  * @type {(label: string, on: boolean, turn: (() => any) | null, inherited?: boolean) =>
  *   HTMLButtonElement}
  */
@@ -219,7 +221,7 @@ export const toggle = (label, on, turn, inherited) =>
   });
 
 /**
- * A search box whose text is the address's parameter "find". The key / goes there.
+ * A search box bound to the URL parameter "find". The "/" key focuses it.
  * @type {(view: import("./view.js").View, label: string) => HTMLElement}
  */
 export const search = (view, label) => {
@@ -244,7 +246,7 @@ export const search = (view, label) => {
 
 const CONTROLS = "a, button, input, select, textarea, summary, [tabindex]";
 /**
- * Like refill, but the keyboard's focus stays at the same position.
+ * Like refill, but keeps the keyboard focus at the same position.
  * @type {(node: HTMLElement, ...children: any[]) => void}
  */
 export const redraw = (node, ...children) => {
@@ -257,8 +259,8 @@ export const redraw = (node, ...children) => {
 };
 
 /**
- * Like redraw, but does nothing if the result would look the same. For what is polled: a click or
- * a selection of text is not interrupted. Handlers must depend only on what is shown.
+ * Like redraw, but does nothing if the result would look the same, so that polling does not
+ * interrupt a click or a text selection. Event handlers must depend only on what is displayed.
  * @type {(node: HTMLElement, ...children: any[]) => void}
  */
 export const update = (node, ...children) => {

@@ -1,4 +1,5 @@
-// Regions: lag in both directions, what a failure would lose, homes, and conflicts.
+// The regions view: lag in both directions, the writes that a failure would lose, home regions, and
+// conflicts.
 import { h, svg, button, dialog, field, note, sentence, clock, count, plural } from "./dom.js";
 import { get, call, peek, queryOf } from "./http.js";
 import {
@@ -44,7 +45,7 @@ const toneOf = (r) =>
         ? "warn"
         : "good";
 /**
- * An idle link has no backlog, but a write still needs half a round trip.
+ * Returns the lag in ms. An idle link has no backlog, but a write still takes half a round trip.
  * @type {(r: any) => number}
  */
 const lagOf = (r) => Math.max(r.lag_ms, Math.round(r.round_trip_ms / 2));
@@ -120,7 +121,7 @@ const lagMap = (all, views) => {
 
 // ---- dialogs ----
 
-/** @param {boolean} first this cluster is no region yet */
+/** @param {boolean} first true if this cluster is not a region yet */
 function addRegion(first) {
   const [name, peers] = [input("", { required: true }), input("", { required: true })];
   return dialog({
@@ -243,7 +244,8 @@ const review = (c) =>
 /** @type {(c: any) => boolean} */
 const inReview = (c) => c.why === "expelled" || c.why === "moved";
 
-/** What a region wrote while it was expelled or no longer the home, oldest first.
+/** Returns the writes that a region made while it was expelled or no longer the home region, oldest
+ * first.
  * @param {string} region */
 async function writesInReview(region) {
   const found = [];
@@ -258,7 +260,8 @@ async function writesInReview(region) {
   return found;
 }
 
-/** Later writes to a key follow the first: they go over it, or stay in review with it.
+/** Restores writes in order. Later writes to a key share the outcome of the first: they overwrite
+ * it if it was restored, and stay in review if it was not.
  * @param {any[]} writes */
 async function restoreAll(writes) {
   /** @type {Map<string, boolean>} */
@@ -451,7 +454,7 @@ export function regions(view) {
     update(map, card("Lag between regions", lagMap(status.regions, views)));
     update(list, card("State", regionTable(view, status.regions, exposures)));
   };
-  // A region that is away takes seconds to answer, so the rest of the view does not wait for it.
+  // A request to an unreachable region takes seconds, so the rest of the view does not wait for it.
   const askRegion = async (/** @type {any} */ r) => {
     if (asking.has(r.name)) return;
     asking.add(r.name);
@@ -518,7 +521,7 @@ export function regions(view) {
   view.watch(["lost"], () => showExposure(view));
 }
 
-/** For the overview and the badge. */
+/** Returns the problems to show in the overview and in the side bar's badge. */
 export async function regionProblems() {
   const status = await peek("/v1/regions");
   const where = { href: "#/regions", action: "See regions" };

@@ -1,4 +1,4 @@
-// The dialog that starts a rollout, with a preview of whom each wave would reach.
+// The dialog that starts a rollout, with a preview of the clients that each wave would reach.
 import { h, debounced, dialog, field, note, plural, refill, sentence } from "./dom.js";
 import { call } from "./http.js";
 import { checkbox, hint, input, select, verdict } from "./parts.js";
@@ -14,7 +14,7 @@ const BAKES = [
 ];
 
 /**
- * One wave as the command line takes it: 1, 10%, zone=a, 50%@zone=a, zone, all.
+ * Parses one wave in the command line's syntax: 1, 10%, zone=a, 50%@zone=a, zone, all.
  * @param {string} word
  */
 function waveOf(word) {
@@ -28,7 +28,7 @@ function waveOf(word) {
   };
 }
 
-/** @param {any} r a dry run */
+/** @param {any} r the response to a dry run */
 const preview = (r) => [
   r.waves.map((/** @type {any} */ w) =>
     verdict("idle", w.name, " ", w.units > 0 && hint(`adds ${plural(w.units, "unit")}`)),
@@ -45,7 +45,7 @@ export const duration = (s) =>
       : `${Math.round(s / 3600)} h`;
 
 /**
- * Resolves with the rollout, or undefined if it was cancelled.
+ * Opens the dialog. Resolves with the new rollout, or with undefined if the user cancels.
  * @param {object} what {changes, change_log} or {draft}
  */
 export function startRollout(what) {

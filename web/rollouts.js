@@ -1,4 +1,4 @@
-// Rollouts: their list, and one with its waves, gates and clients.
+// The rollouts view: the list, and the details of one rollout with its waves, gates and clients.
 import { diffView } from "./diff.js";
 import {
   h,
@@ -43,7 +43,7 @@ import { address } from "./view.js";
 
 const POLL_MS = 1000,
   CLIENTS_PAGE = 50,
-  NEWS_MS = 3600000; // a rollback by a gate stays on the overview for so long
+  NEWS_MS = 3600000; // how long a rollback caused by a gate stays in the overview
 
 /** @type {Record<string, [tone: string, words: string]>} */
 const STATES = {
@@ -127,7 +127,7 @@ export async function rolloutProblems() {
     }));
 }
 
-/** @param {any} t units of a wave or a zone */
+/** @param {any} t the unit counts of a wave or a zone */
 function share(t) {
   /** @type {[number, string][]} */
   const parts = [
@@ -138,7 +138,7 @@ function share(t) {
   return meter(parts.filter(([fraction]) => fraction > 0));
 }
 
-/** @param {Rollout} r @param {number} number of a wave, from 1 */
+/** @param {Rollout} r @param {number} number the wave's number, starting at 1 */
 function waveTime(r, number) {
   const begun = r.log.find((e) => e.what === "wave" && e.wave === number);
   if (number === r.wave && r.bake_left_ms) return `${duration(r.bake_left_ms / 1000)} left`;
@@ -414,7 +414,7 @@ async function list(view) {
 
 /** @param {import("./view.js").View} view */
 export function rollouts(view) {
-  // Each part is redrawn by itself, so a countdown does not replace a button under the pointer.
+  // Each section is redrawn separately, so a countdown does not replace a button under the pointer.
   const parts = [0, 1, 2].map(() => h("div", { class: "stack" }));
   let reads = 0,
     drawn = 0;

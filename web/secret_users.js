@@ -1,4 +1,5 @@
-// The configs that refer to a secret. They are read when the first secret of a view is opened.
+// Lists the configs that refer to a secret. The configs are loaded when the first secret in a view
+// is opened.
 import { h, count } from "./dom.js";
 import { environments } from "./environments.js";
 import { hint, link, update } from "./parts.js";
@@ -7,7 +8,7 @@ import { address } from "./view.js";
 
 const ENVIRONMENTS_MAX = 16;
 const SHOWN_MAX = 50;
-const REFERENCE = /\$\$\{|\$\{secret:([^#}]*)[^}]*\}/g; // "$${" is plain text
+const REFERENCE = /\$\$\{|\$\{secret:([^#}]*)[^}]*\}/g; // "$${" is an escape, not a reference
 
 /** @type {(value: any, secret: string) => boolean} */
 const refersTo = (value, secret) =>
@@ -25,7 +26,7 @@ const row = ({ key, environment }) =>
   );
 
 /**
- * Returns a function that gives the live list for a secret, named as NAMESPACE/PATH.
+ * Returns a function that takes a secret's NAMESPACE/PATH and returns the live list of configs.
  * @param {import("./view.js").View} view
  */
 export function secretUsers(view) {

@@ -1,4 +1,5 @@
-// Services: those that are not up with the reason, all by name, and the instances of one.
+// The services view: unhealthy services with the reason, all services by name, and the instances of
+// one service.
 import {
   h,
   ago,
@@ -59,7 +60,7 @@ import { address } from "./view.js";
 /** @type {Record<Health, string>} */
 const TONES = { passing: "good", warning: "warn", critical: "bad", maintenance: "hold" };
 /**
- * Worst first.
+ * The label for each tone, worst first.
  * @type {Record<string, string>}
  */
 const WORDS = { bad: "Down", warn: "Degraded", hold: "Maintenance", good: "Up" };
@@ -69,7 +70,7 @@ const PROBLEMS_MAX = 4,
   INSTANCES_MAX = 200;
 const SUSPECTS_MS = 30e3,
   suspected = new Map();
-const CAUSE_MS = 15 * 60e3; // how long before a failure a change is a suspect
+const CAUSE_MS = 15 * 60e3; // changes this long before a failure count as possible causes
 
 /** @type {(s: Service) => number} */
 const up = (s) => s.passing + s.warning;
@@ -100,14 +101,14 @@ const diagnose = (instances) => {
 };
 
 /**
- * Changes of what is named after the service, shortly before it failed.
+ * Returns the changes under the prefix "NAME/" that were made shortly before the service failed.
  * @type {(name: string, time?: string) => Promise<any[]>}
  */
 const suspects = async (name, time) => {
   const until = Date.parse(time || "");
   if (!until) return [];
   const query = queryOf({ prefix: `${name}/`, since: until - CAUSE_MS, until, limit: 3 });
-  // The server walks all its keys for this, so an answer is used for a while.
+  // This query makes the server scan all its keys, so the response is cached for a while.
   if (!suspected.has(query)) {
     suspected.set(
       query,
@@ -215,7 +216,8 @@ function register() {
 }
 
 /**
- * How a check was, as a line of colours from its first known change to now; each part says more.
+ * Draws a check's history as a coloured bar, from its first known change until now. Each segment
+ * has a tooltip with details.
  * @param {Check} c
  * @param {Change[]} changes
  */

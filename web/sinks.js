@@ -1,4 +1,4 @@
-// Sinks: where changes are copied to, and how far each copy is behind.
+// The sinks view: the systems that changes are copied to, and how far each copy lags.
 import { h, dialog, note, plural } from "./dom.js";
 import { get, call, peek } from "./http.js";
 import { head, card, table, stated, empty, failure, update, rowButton } from "./parts.js";

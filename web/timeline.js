@@ -1,4 +1,5 @@
-// Everything that changed around a moment: who did it, who runs it, and the way back.
+// The timeline view: all changes around a point in time, with their authors, the clients that use
+// them, and undo.
 import { readBy } from "./deliveries.js";
 import { h, button, bytes, clock, complain, debounced, icon, localTime, plural } from "./dom.js";
 import { environments } from "./environments.js";
@@ -29,7 +30,7 @@ const PAGE = 50,
   PAUSE_MS = 250,
   VALUES_KEPT = 2000;
 /**
- * The view, and so the icon, of each kind.
+ * Maps each kind of change to its view, which also determines its icon.
  * @type {Record<string, string>}
  */
 const HOMES = {
@@ -80,7 +81,7 @@ export const subjectOf = (e) =>
 /** @type {Map<string, Promise<any[]>>} */
 const known = new Map();
 /**
- * The version that a change made, and the one before.
+ * Returns the version that a change created, and the previous version.
  * @type {(e: any, c: any) => Promise<any[]>}
  */
 const valuesOf = async (e, c) => {
@@ -97,7 +98,7 @@ const valuesOf = async (e, c) => {
   return known.get(id) || [];
 };
 /**
- * Gives each event of one change "words", such as "20 → 5".
+ * Sets `words` to a short summary, such as "20 → 5", on each event that has exactly one change.
  * @param {any[]} events
  */
 export async function addValues(events) {

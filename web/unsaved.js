@@ -1,11 +1,12 @@
-// What was typed and not yet published, kept in this browser for each user. Never for secrets.
+// Keeps unpublished edits in this browser's storage, separately for each user. It is never used for
+// secrets.
 import { exact, who } from "./http.js";
 
 /** @type {(id: string[]) => string} */
 const keyOf = (id) => `confman.unsaved.${JSON.stringify([who().user, ...id])}`;
 
 /**
- * What does not fit into the browser's storage lasts until a reload.
+ * Edits that do not fit in the browser's storage. They are lost on a reload.
  * @type {Map<string, any>}
  */
 const overflow = new Map();
@@ -16,7 +17,7 @@ export const unsaved = (id) =>
   JSON.parse(localStorage.getItem(keyOf(id)) || "null", /** @type {any} */ (exact));
 
 /**
- * null discards it.
+ * Stores an edit, or discards the stored edit if `edit` is null.
  * @type {(id: string[], edit: any) => void}
  */
 export const keepUnsaved = (id, edit) => {

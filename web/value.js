@@ -1,4 +1,4 @@
-// Values of configs: as text, and in an editor that fits their type.
+// Converts config values to and from text, and provides an editor for each value type.
 import { h, field, plural } from "./dom.js";
 import { exact } from "./http.js";
 import { input, toggle } from "./parts.js";
@@ -23,7 +23,7 @@ const PREVIEW = 160;
 /** @type {(type: string) => boolean} */
 const isText = (type) => type === "string" || type === "bytes";
 /**
- * Long numbers keep their digits.
+ * Parses JSON, preserving the exact digits of long numbers.
  * @type {(text: string) => any}
  */
 export const parse = (text) => JSON.parse(text, /** @type {any} */ (exact));
@@ -43,8 +43,8 @@ export const previewOf = (item) => flatText(item).slice(0, PREVIEW);
 /** @type {(faults: Fault[]) => string} */
 export const faultCount = (faults) => (faults.length ? plural(faults.length, "error") : "");
 
-// Some messages of JSON.parse name no position. The line is then the first after which the text
-// fails for another reason than ending early.
+// Some JSON.parse errors give no position. In that case, search for the first line at which the
+// text fails to parse for a reason other than ending early.
 /** @type {(text: string, message: string) => number} */
 const lineOfError = (text, message) => {
   const named = message.match(/line (\d+) column/),
@@ -67,7 +67,7 @@ const lineOfError = (text, message) => {
 };
 
 /**
- * Why a text is no value of that type.
+ * Returns the errors that make the text invalid for the given type.
  * @type {(type: string, text: string) => Fault[]}
  */
 export const syntaxFaults = (type, text) => {
@@ -86,7 +86,7 @@ export const syntaxFaults = (type, text) => {
 };
 
 /**
- * The line where a JSON Pointer leads.
+ * Returns the zero-based line in the JSON text that a JSON Pointer refers to.
  * @type {(text: string, pointer: string) => number}
  */
 const lineOfPointer = (text, pointer) => {
@@ -109,7 +109,8 @@ const lineOfPointer = (text, pointer) => {
 };
 
 /**
- * JSON in CodeMirror, with each fault below its line. Without edited it is read-only.
+ * A CodeMirror editor for JSON that shows each error below its line. It is read-only if `edited` is
+ * null.
  * @type {(label: string, text: string, edited: (() => any) | null) => Editor}
  */
 export const codeEditor = (label, text, edited) => {
@@ -123,7 +124,7 @@ export const codeEditor = (label, text, edited) => {
     readOnly: !edited,
     screenReaderLabel: label,
     inputStyle: "contenteditable",
-    extraKeys: { Tab: false, "Shift-Tab": false, Esc: false }, // the keyboard can always leave
+    extraKeys: { Tab: false, "Shift-Tab": false, Esc: false }, // avoids a keyboard trap
   });
   editor.getInputField().setAttribute("role", "textbox");
   editor.getInputField().setAttribute("aria-multiline", "true");
@@ -172,7 +173,7 @@ export const valueEditor = (type, text, edited) => {
   control.value = type === "boolean" ? String(text === "true") : text;
   const node = field("Value", control),
     shown = control.value;
-  // A textarea turns every line end into \n.
+  // A textarea normalizes every line ending to \n, so the original style is restored.
   const lineEnd = text.includes("\r\n") ? "\r\n" : "\n";
   return {
     node,

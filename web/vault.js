@@ -1,4 +1,4 @@
-// What Vault's clients have set up: ACL policies, which can be edited here, and the mounts.
+// The Vault view: ACL policies, which can be edited here, and the mounts.
 import { h, dialog, field, note, complain, plural, sentence } from "./dom.js";
 import { call } from "./http.js";
 import {
@@ -18,7 +18,7 @@ import { address } from "./view.js";
 const EXAMPLE = 'path "secret/data/shop/*" {\n  capabilities = ["read"]\n}\n';
 
 /**
- * The data of an answer in Vault's form.
+ * Calls Vault's sys API and returns the "data" field of the response.
  * @type {(method: string, path: string, body?: any) => Promise<any>}
  */
 const ask = (method, path, body) =>

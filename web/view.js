@@ -1,11 +1,11 @@
-// What the frame hands to a view: its element, its address, its drawer, and timers and
-// subscriptions that end with it.
+// The object that the application shell passes to each view: its root element, URL parameters and
+// drawer, plus timers and subscriptions that stop when the view closes.
 import { h, refill } from "./dom.js";
 import { queryOf } from "./http.js";
 import { iconButton, redraw } from "./parts.js";
 import { subscribe } from "./stream.js";
 
-const SETTLE_MS = 150; // changes that arrive together cause one read
+const SETTLE_MS = 150; // changes within this time cause only one read
 
 /** @type {(name: string, parameters?: Record<string, any>) => string} */
 export const address = (name, parameters = {}) =>
@@ -19,7 +19,7 @@ export class View {
     this.parameters = new URLSearchParams(query);
     this.closed = false;
     /**
-     * Shortcuts, such as "n" or "Ctrl+s".
+     * Keyboard shortcuts, such as "n" or "Ctrl+s".
      * @type {Record<string, () => any>}
      */
     this.keys = {};
@@ -31,18 +31,18 @@ export class View {
     this.aside = null;
   }
   /**
-   * A parameter of the address, or "".
+   * Returns a URL parameter, or "".
    * @param {string} name
    */
   get(name) {
     return this.parameters.get(name) || "";
   }
-  /** The address with some parameters changed; "" removes one. */
+  /** Returns the view's URL with some parameters changed; "" removes a parameter. */
   address(changes = {}) {
     return address(this.name, { ...Object.fromEntries(this.parameters), ...changes });
   }
   /**
-   * Changes parameters in place.
+   * Changes URL parameters without adding a history entry.
    * @param {Record<string, any>} changes
    */
   set(changes) {
@@ -51,7 +51,7 @@ export class View {
     this.moved(location.hash.split("?")[1] || "");
   }
   /**
-   * The same as a step that Back undoes.
+   * Like set, but adds a history entry for the Back button, unless the drawer is already open.
    * @param {Record<string, any>} changes
    */
   go(changes) {
@@ -80,7 +80,7 @@ export class View {
     else this.cleanups.push(cleanup);
   }
   /**
-   * Calls read now, and ms after each call has ended, while the tab is visible.
+   * Calls read now, and again ms after each call finishes, while the browser tab is visible.
    * @param {number} ms @param {() => any} read
    */
   async every(ms, read) {
@@ -90,7 +90,8 @@ export class View {
     }
   }
   /**
-   * Calls read now, and when the server pushes a change of what. Returns a function that stops it.
+   * Calls read now, and whenever the server pushes a change for the subscription `what`. Returns a
+   * function that unsubscribes.
    * @param {object} what see stream.js @param {() => any} read
    */
   listen(what, read) {
@@ -104,8 +105,8 @@ export class View {
     return stop;
   }
   /**
-   * Opens or redraws the drawer. close is called by its button and by Esc; it should change the
-   * address.
+   * Opens or redraws the drawer. The close button and Esc call `close`, which should change the
+   * URL.
    * @param {{title: string, summary?: any, tools?: any, body: any, footer?: any,
    *   close: () => any}} of
    */

@@ -24,16 +24,16 @@ import { access } from "./access.js";
  * @typedef {object} Entry
  * @property {string} title
  * @property {(view: import("./view.js").View) => any} open
- * @property {string} [group] its heading in the side bar
- * @property {string} [letter] g and this letter go there
- * @property {string} [under] it has no link of its own and belongs to this view
- * @property {() => boolean} [may] false hides the link
- * @property {() => Promise<import("./health.js").Problem[]>} [problems] for the overview
- * @property {() => Promise<number>} [waiting] a number beside the link
+ * @property {string} [group] the heading under which the view appears in the side bar
+ * @property {string} [letter] pressing g and then this letter opens the view
+ * @property {string} [under] the parent view, if this view has no link of its own
+ * @property {() => boolean} [may] the link is hidden if this returns false
+ * @property {() => Promise<import("./health.js").Problem[]>} [problems] shown in the overview
+ * @property {() => Promise<number>} [waiting] the count to show beside the link
  */
 
 /**
- * The key names the address and the icon.
+ * Each key is also the view's name in the URL and the name of its icon.
  * @type {Record<string, Entry>}
  */
 export const VIEWS = {
