@@ -346,8 +346,8 @@ int cli_usage(const struct options *o)
     for (const char *at = o->of->arguments; n && *at;) {
         size_t len = cli_alternative(at);
         if (len >= n && strncmp(at, verb, n) == 0 && (len == n || at[n] == ' '))
-            return cli_complain(EXIT_USAGE, "%s %s: wants %.*s; see confman %s --help",
-                                o->of->name, verb, len > n ? (int)(len - n - 1) : 7,
+            return cli_complain(EXIT_USAGE, "%s %s: wants %.*s; see confman %s --help", o->of->name,
+                                verb, len > n ? (int)(len - n - 1) : 7,
                                 len > n ? at + n + 1 : "nothing", o->of->name);
         at += len + (at[len] == '|');
     }
@@ -402,7 +402,7 @@ int cli_run(int argc, char **argv)
 {
     alloc_heap(&cli_heap);
     jsonr_use(&cli_heap);
-    terminal_guard();
+    terminal_enable_escaping();
     if (argc == 0 || strcmp(argv[0], "--help") == 0 || strcmp(argv[0], "-h") == 0)
         return cli_help();
     if (strcmp(argv[0], "version") == 0 || strcmp(argv[0], "--version") == 0)

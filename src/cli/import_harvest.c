@@ -4,25 +4,25 @@
 #include "cli/import_int.h"
 #include "wire/protobuf/protobuf.h"
 
-bool harvest_refuse(struct harvest *h, struct span name, const char *why)
+bool collector_fail(struct import_collector *h, struct span name, const char *why)
 {
     if (!h->fault.why[0])
         sink_fail(&h->fault, true, "%.200s: %s", arena_text(&h->arena, name), why);
     return false;
 }
 
-void harvest_note(struct harvest *h, struct span name, const char *text)
+void collector_print_note(struct import_collector *h, struct span name, const char *text)
 {
     if (!h->quiet)
         fprintf(stderr, "%s: %s\n", terminal_cell(arena_text(&h->arena, name)), text);
 }
 
-static struct span prefix_of(const struct harvest *h)
+static struct span prefix_of(const struct import_collector *h)
 {
     return span_text(h->o->source_prefix ? h->o->source_prefix : "");
 }
 
-static bool is_wanted(const struct harvest *h, struct span *environment, struct span name)
+static bool is_wanted(const struct import_collector *h, struct span *environment, struct span name)
 {
     const char *chosen = h->o->environment;
     if (!environment->data)
@@ -33,7 +33,7 @@ static bool is_wanted(const struct harvest *h, struct span *environment, struct 
 
 /* Adds a value to its unit and closes the value buffer. A Redis SCAN may return a key twice, so a
  * duplicate with the same value is accepted. */
-static void add_value(struct harvest *h, const char *format, struct span environment,
+static void add_value(struct import_collector *h, const char *format, struct span environment,
                       struct span name, struct buf *value)
 {
     if (is_wanted(h, &environment, name)) {
@@ -46,11 +46,11 @@ static void add_value(struct harvest *h, const char *format, struct span environ
         json_t *unit = json_object_get(h->units, id), *before = json_object_get(unit, key);
         h->bytes += name.len + value->len;
         if (before && !json_equal(before, text))
-            harvest_refuse(h, name, "the source has two values for this name");
+            collector_fail(h, name, "the source has two values for this name");
         else if (strlen(key) + prefix_of(h).len != name.len || json_object_set(unit, key, text))
-            harvest_refuse(h, name, "a name must be UTF-8 without zero bytes");
+            collector_fail(h, name, "a name must be UTF-8 without zero bytes");
         else if (h->bytes > IMPORT_BYTES_MAX)
-            harvest_refuse(h, SPAN("the source"), "it has more than 256 MiB; see --source-prefix");
+            collector_fail(h, SPAN("the source"), "it has more than 256 MiB; see --source-prefix");
         json_decref(text);
     }
     buf_close(value);
@@ -85,8 +85,8 @@ static void write_value(const struct jdoc *v, struct buf *out)
     }
 }
 
-void harvest_tree(struct harvest *h, struct span environment, struct span name,
-                  const struct jdoc *value)
+void collector_add_jdoc(struct import_collector *h, struct span environment, struct span name,
+                        const struct jdoc *value)
 {
     struct buf b;
     buf_open(&b, &cli_heap);
@@ -94,19 +94,21 @@ void harvest_tree(struct harvest *h, struct span environment, struct span name,
     add_value(h, "json", environment, name, &b);
 }
 
-void harvest_json(struct harvest *h, struct span environment, struct span name, struct span json)
+void collector_add_json(struct import_collector *h, struct span environment, struct span name,
+                        struct span json)
 {
     struct jdoc *value;
     struct jdoc_fault fault;
     if (!is_wanted(h, &environment, name))
         return;
     if (jdoc_read(json, &h->scratch, &value, &fault) == ERR_OK)
-        harvest_tree(h, environment, name, value);
+        collector_add_jdoc(h, environment, name, value);
     else
-        harvest_refuse(h, name, "its value is not JSON, though its type says so");
+        collector_fail(h, name, "its value is not JSON, though its type says so");
 }
 
-void harvest_bytes(struct harvest *h, struct span environment, struct span name, struct span base64)
+void collector_add_bytes(struct import_collector *h, struct span environment, struct span name,
+                         struct span base64)
 {
     struct buf b;
     buf_open(&b, &cli_heap);
@@ -116,20 +118,22 @@ void harvest_bytes(struct harvest *h, struct span environment, struct span name,
     add_value(h, "json", environment, name, &b);
 }
 
-void harvest_text(struct harvest *h, struct span environment, struct span name, struct span value)
+void collector_add_text(struct import_collector *h, struct span environment, struct span name,
+                        struct span value)
 {
     struct buf base64;
     if (utf8_valid(value)) {
-        harvest_tree(h, environment, name, &(struct jdoc){ .type = JDOC_STRING, .text = value });
+        collector_add_jdoc(h, environment, name,
+                           &(struct jdoc){ .type = JDOC_STRING, .text = value });
         return;
     }
     buf_open(&base64, &cli_heap);
     base64_encode(value, false, &base64);
-    harvest_bytes(h, environment, name, buf_all(&base64));
+    collector_add_bytes(h, environment, name, buf_all(&base64));
     buf_close(&base64);
 }
 
-void harvest_secret(struct harvest *h, struct span environment, struct span name)
+void collector_add_secret(struct import_collector *h, struct span environment, struct span name)
 {
     struct buf b;
     if (!is_wanted(h, &environment, name))
@@ -139,15 +143,17 @@ void harvest_secret(struct harvest *h, struct span environment, struct span name
     for (char *at = path; *at; at++)
         if (!isalnum((unsigned char)*at) && !strchr("./-", *at))
             *at = '_';
-    harvest_note(h, name,
-                 arena_format(&h->scratch,
-                              "is encrypted; give it with: confman secret put %s value=-", path));
+    collector_print_note(h, name,
+                         arena_format(&h->scratch,
+                                      "is encrypted; give it with: confman secret put %s value=-",
+                                      path));
     buf_open(&b, &cli_heap);
     buf_format(&b, "\"${secret:secret/%s#value}\"", path);
     add_value(h, "json", environment, name, &b);
 }
 
-void harvest_flag(struct harvest *h, struct span environment, struct span name, struct span json)
+void collector_add_flag(struct import_collector *h, struct span environment, struct span name,
+                        struct span json)
 {
     struct buf b;
     buf_open(&b, &cli_heap);
@@ -155,7 +161,7 @@ void harvest_flag(struct harvest *h, struct span environment, struct span name, 
     add_value(h, "flags", environment, name, &b);
 }
 
-void harvest_write(json_t *unit, struct buf *out)
+void collector_encode_unit(json_t *unit, struct buf *out)
 {
     const char *name;
     json_t *value;

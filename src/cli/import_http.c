@@ -9,7 +9,7 @@
 enum { NACOS_PAGE = 200, NACOS_CONFIGS_MAX = 500000 };
 
 struct http_source {
-    struct harvest *h;
+    struct import_collector *h;
     const char *header; /* HTTP header with the credentials, or NULL */
     int status;         /* HTTP status of the last response */
 };
@@ -27,7 +27,7 @@ static const struct jdoc *field(const struct jdoc *v, const char *name)
 static bool expect(struct http_source *s, const struct jdoc *v, enum jdoc_type type)
 {
     return !s->h->fault.why[0] &&
-           (v->type == type || harvest_refuse(s->h, SPAN("the source"),
+           (v->type == type || collector_fail(s->h, SPAN("the source"),
                                               "its answer has another form; is the URL right?"));
 }
 
@@ -47,7 +47,7 @@ static const char *escaped(struct http_source *s, const char *text)
 /* Sends a request and parses the response. Returns JSON null for an empty response or a failure. */
 static const struct jdoc *request(struct http_source *s, const char *path, const char *form)
 {
-    struct harvest *h = s->h;
+    struct import_collector *h = s->h;
     size_t len = strlen(h->address);
     struct jdoc *doc = NULL;
     struct jdoc_fault fault;
@@ -65,7 +65,7 @@ static const struct jdoc *request(struct http_source *s, const char *path, const
                        .body = &body };
     s->status = 0;
     if (s->header && strpbrk(s->header, "\r\n"))
-        harvest_refuse(h, SPAN("the token"), "it has a line break");
+        collector_fail(h, SPAN("the token"), "it has a line break");
     if (h->fault.why[0])
         return &null_value;
     buf_open(&body, &cli_heap);
@@ -76,7 +76,7 @@ static const struct jdoc *request(struct http_source *s, const char *path, const
                   f.status, f.status == 401 || f.status == 403 ? "; check the credentials" : "");
     else if (body.len && jdoc_read_large(arena_copy(&h->arena, buf_all(&body)), &h->arena, &doc,
                                          &fault) != ERR_OK)
-        harvest_refuse(h, SPAN("the source"), "its answer is not JSON, or is too large");
+        collector_fail(h, SPAN("the source"), "its answer is not JSON, or is too large");
     buf_close(&body);
     return doc && !h->fault.why[0] ? doc : &null_value;
 }
@@ -94,7 +94,7 @@ static bool was_missing(struct http_source *s)
 
 /* ---- Consul ---- */
 
-void read_consul(struct harvest *h)
+void import_read_consul(struct import_collector *h)
 {
     struct http_source s = { h, arena_format(&h->arena, "X-Consul-Token: %s", h->password), 0 };
     const struct jdoc *all =
@@ -109,11 +109,11 @@ void read_consul(struct harvest *h)
         const struct jdoc *session = field(&all->items[i], "Session");
         buf_reset(&value);
         if (session->type == JDOC_STRING && session->text.len)
-            harvest_note(h, key, "is left out, because it is a lock");
+            collector_print_note(h, key, "is left out, because it is a lock");
         else if (base64->type == JDOC_STRING && !base64_decode_any(base64->text, &value))
-            harvest_refuse(h, key, "its value is not base64");
+            collector_fail(h, key, "its value is not base64");
         else if (value.len || (key.len && key.data[key.len - 1] != '/')) /* not a folder */
-            harvest_text(h, SPAN_NONE, key, buf_all(&value));
+            collector_add_text(h, SPAN_NONE, key, buf_all(&value));
     }
     buf_close(&value);
 }
@@ -137,7 +137,7 @@ static const char *namespaces_path(struct http_source *s, const struct apollo_cl
 static void import_namespace(struct http_source *s, const struct apollo_cluster *p,
                              const struct jdoc *about)
 {
-    struct harvest *h = s->h;
+    struct import_collector *h = s->h;
     const char *name = text_of(s, field(about, "namespaceName"));
     bool is_file = strcmp(text_of(s, field(about, "format")), "properties") != 0;
     const char *clusters[] = { p->cluster, "default" };
@@ -152,9 +152,9 @@ static void import_namespace(struct http_source *s, const struct apollo_cluster 
         strcmp(name, "application") == 0 ? p->app : arena_format(&h->arena, "%s/%s", p->app, name);
     for (uint32_t i = 0; expect(s, values, JDOC_OBJECT) && i < values->n; i++) {
         const char *key = arena_text(&h->arena, values->items[i].name);
-        harvest_tree(h, p->environment,
-                     span_text(is_file ? base : arena_format(&h->arena, "%s/%s", base, key)),
-                     &values->items[i]);
+        collector_add_jdoc(h, p->environment,
+                           span_text(is_file ? base : arena_format(&h->arena, "%s/%s", base, key)),
+                           &values->items[i]);
     }
 }
 
@@ -191,7 +191,7 @@ static void import_app(struct http_source *s, const char *app)
     }
 }
 
-void read_apollo(struct harvest *h)
+void import_read_apollo(struct import_collector *h)
 {
     const char *scheme = span_starts(span_text(h->password), SPAN("apollo_pat_")) ? "Bearer " : "";
     struct http_source s = { h, arena_format(&h->arena, "Authorization: %s%s", scheme, h->password),
@@ -205,7 +205,7 @@ void read_apollo(struct harvest *h)
 
 static void nacos_log_in(struct http_source *s)
 {
-    struct harvest *h = s->h;
+    struct import_collector *h = s->h;
     const char *form = arena_format(&h->arena, "username=%s&password=%s", escaped(s, h->user),
                                     escaped(s, h->password));
     const struct jdoc *answer = request(s, "/v1/auth/users/login", form);
@@ -241,7 +241,7 @@ static const char *nacos_import_config(struct http_source *s, const char *tenant
     const char *group = text_of(s, field(item, v3 ? "groupName" : "group"));
     const char *name = arena_format(&s->h->arena, "%s/%s", group, id);
     if (span_starts(span_text(id), SPAN("cipher-"))) {
-        harvest_secret(s->h, SPAN_NONE, span_text(name));
+        collector_add_secret(s->h, SPAN_NONE, span_text(name));
         return name;
     }
     if (v3)
@@ -249,13 +249,13 @@ static const char *nacos_import_config(struct http_source *s, const char *tenant
                          escaped(s, id), escaped(s, group), tenant),
                      "data");
     if (expect(s, field(item, "content"), JDOC_STRING))
-        harvest_tree(s->h, SPAN_NONE, span_text(name), field(item, "content"));
+        collector_add_jdoc(s->h, SPAN_NONE, span_text(name), field(item, "content"));
     return name;
 }
 
 /* Pages shift if Nacos is written to during the read, so the distinct names received are counted
  * and compared with the total. */
-void read_nacos(struct harvest *h)
+void import_read_nacos(struct import_collector *h)
 {
     struct http_source s = { .h = h };
     const char *tenant = escaped(&s, h->o->name_space);
@@ -277,7 +277,7 @@ void read_nacos(struct harvest *h)
                                 json_true());
     }
     if (total > NACOS_CONFIGS_MAX)
-        harvest_refuse(h, SPAN("the source"), "it has more than 500,000 configs");
+        collector_fail(h, SPAN("the source"), "it has more than 500,000 configs");
     if (!h->fault.why[0] && (int64_t)json_object_size(names) != total)
         sink_fail(&h->fault, false, "the list changed while it was read; try again");
     json_decref(names);

@@ -5,7 +5,7 @@
 enum { IMPORT_TIMEOUT_S = 60, IMPORT_BYTES_MAX = 256 << 20 };
 
 /* Collects everything that one pass over a source reads. */
-struct harvest {
+struct import_collector {
     const struct options *o;
     const char *address; /* the SOURCE argument, verbatim */
     struct sink_url url;
@@ -23,25 +23,28 @@ struct harvest {
 /* These functions add one config. If environment is SPAN_NONE, the source has no environments and
  * --environment names the target; otherwise --environment is a filter. "${" in text is escaped,
  * because it is the application's placeholder and not a confman reference. */
-void harvest_text(struct harvest *h, struct span environment, struct span name, struct span value);
-void harvest_json(struct harvest *h, struct span environment, struct span name, struct span json);
-void harvest_tree(struct harvest *h, struct span environment, struct span name,
-                  const struct jdoc *value);
-void harvest_bytes(struct harvest *h, struct span environment, struct span name,
-                   struct span base64);
+void collector_add_text(struct import_collector *h, struct span environment, struct span name,
+                        struct span value);
+void collector_add_json(struct import_collector *h, struct span environment, struct span name,
+                        struct span json);
+void collector_add_jdoc(struct import_collector *h, struct span environment, struct span name,
+                        const struct jdoc *value);
+void collector_add_bytes(struct import_collector *h, struct span environment, struct span name,
+                         struct span base64);
 /* Adds an encrypted value as a reference to a secret, which the user then has to write. */
-void harvest_secret(struct harvest *h, struct span environment, struct span name);
-void harvest_flag(struct harvest *h, struct span environment, struct span name, struct span json);
+void collector_add_secret(struct import_collector *h, struct span environment, struct span name);
+void collector_add_flag(struct import_collector *h, struct span environment, struct span name,
+                        struct span json);
 /* Prints a note about a name to stderr, on the first pass only. */
-void harvest_note(struct harvest *h, struct span name, const char *text);
+void collector_print_note(struct import_collector *h, struct span name, const char *text);
 /* Records the error; returns false. */
-bool harvest_refuse(struct harvest *h, struct span name, const char *why);
-void harvest_write(json_t *unit, struct buf *out); /* encodes the unit as a JSON object */
+bool collector_fail(struct import_collector *h, struct span name, const char *why);
+void collector_encode_unit(json_t *unit, struct buf *out); /* encodes the unit as a JSON object */
 
 /* The readers. If a reader cannot read the whole source, it records the reason in h->fault. */
-void read_postgres(struct harvest *h);
-void read_redis(struct harvest *h);
-void read_consul(struct harvest *h);
-void read_apollo(struct harvest *h);
-void read_nacos(struct harvest *h);
-void read_spring(struct harvest *h);
+void import_read_postgres(struct import_collector *h);
+void import_read_redis(struct import_collector *h);
+void import_read_consul(struct import_collector *h);
+void import_read_apollo(struct import_collector *h);
+void import_read_nacos(struct import_collector *h);
+void import_read_spring(struct import_collector *h);

@@ -17,33 +17,33 @@ static const char newest_flags[] =
 
 static void on_config_row(void *context, const struct span *columns, size_t n)
 {
-    struct harvest *h = context;
+    struct import_collector *h = context;
     if (n < 2 || n > 4) {
-        harvest_refuse(h, SPAN("--source-query"), "it must give key, value[, environment[, type]]");
+        collector_fail(h, SPAN("--source-query"), "it must give key, value[, environment[, type]]");
         return;
     }
     struct span name = columns[0], value = columns[1];
     struct span environment = n > 2 ? columns[2] : SPAN_NONE, type = n > 3 ? columns[3] : SPAN_NONE;
     if (!value.data)
-        harvest_json(h, environment, name, SPAN("null"));
+        collector_add_json(h, environment, name, SPAN("null"));
     else if (!type.len || http_is_word(type, "string"))
-        harvest_text(h, environment, name, value);
+        collector_add_text(h, environment, name, value);
     else if (http_is_word(type, "bytes"))
-        harvest_bytes(h, environment, name, value);
+        collector_add_bytes(h, environment, name, value);
     else if (http_is_word(type, "json") || http_is_word(type, "number") ||
              http_is_word(type, "boolean"))
-        harvest_json(h, environment, name, value);
+        collector_add_json(h, environment, name, value);
     else
-        harvest_refuse(h, name, "its type is none of string, number, boolean, json and bytes");
+        collector_fail(h, name, "its type is none of string, number, boolean, json and bytes");
 }
 
 static void on_flag_row(void *context, const struct span *columns, size_t n)
 {
     (void)n;
-    harvest_flag(context, columns[2], columns[0], columns[1]);
+    collector_add_flag(context, columns[2], columns[0], columns[1]);
 }
 
-void read_postgres(struct harvest *h)
+void import_read_postgres(struct import_collector *h)
 {
     const struct options *o = h->o;
     const struct postgres_options options = { h->address, h->password, IMPORT_TIMEOUT_S, false };
@@ -59,7 +59,8 @@ void read_postgres(struct harvest *h)
     if (postgres_run(p, &begin) && postgres_run(p, &q) && begin.rows && !o->source_query) {
         q = (struct postgres_query){ .sql = newest_flags, .row = on_flag_row, .context = h };
         if (o->source_prefix || o->below)
-            harvest_note(h, SPAN("feature_flags"), "is left out, because flags have no prefix");
+            collector_print_note(h, SPAN("feature_flags"),
+                                 "is left out, because flags have no prefix");
         else
             (void)postgres_run(p, &q);
     }

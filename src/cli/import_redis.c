@@ -4,7 +4,7 @@
 #include "cli/import_int.h"
 
 struct scan {
-    struct harvest *h;
+    struct import_collector *h;
     struct redis *redis;
     VEC(struct span) others; /* keys whose values are not strings */
 };
@@ -13,14 +13,14 @@ static void on_plain_key(void *context, struct span key, struct span value)
 {
     struct scan *s = context;
     if (value.data)
-        harvest_text(s->h, SPAN_NONE, key, value);
+        collector_add_text(s->h, SPAN_NONE, key, value);
     else
         VEC_PUSH(&s->others, &cli_heap, arena_copy(&s->h->arena, key));
 }
 
 static void on_cache_key(void *context, struct span key, struct span text)
 {
-    struct harvest *h = context;
+    struct import_collector *h = context;
     struct feed_change c;
     struct jdoc *doc;
     struct jdoc_fault fault;
@@ -32,33 +32,33 @@ static void on_cache_key(void *context, struct span key, struct span text)
         type = jdoc_member(doc, SPAN("type"));
     }
     if (!value)
-        harvest_refuse(h, key, "it is not a JSON object with the member \"value\"");
+        collector_fail(h, key, "it is not a JSON object with the member \"value\"");
     else if (type && type->type == JDOC_STRING && span_is(type->text, "bytes") &&
              value->type == JDOC_STRING)
-        harvest_bytes(h, c.environment, c.key, value->text);
+        collector_add_bytes(h, c.environment, c.key, value->text);
     else
-        harvest_tree(h, c.environment, c.key, value);
+        collector_add_jdoc(h, c.environment, c.key, value);
 }
 
 /* Imports each field of a hash as the config KEY/FIELD. A key deleted since the scan has no
  * fields. */
 static bool import_hash(struct scan *s, struct span key)
 {
-    struct harvest *h = s->h;
+    struct import_collector *h = s->h;
     struct resp_item head = { 0 }, item;
     struct buf name;
     RESP_COMMAND(redis_output(s->redis), SPAN("HGETALL"), key);
     bool good = redis_next(s->redis, &head);
     if (head.type == RESP_ERROR && span_starts(head.text, SPAN("WRONGTYPE"))) {
         h->fault.why[0] = 0;
-        return harvest_refuse(h, key, "only strings and hashes are imported; see --source-prefix");
+        return collector_fail(h, key, "only strings and hashes are imported; see --source-prefix");
     }
     buf_open(&name, &cli_heap);
     buf_span(&name, key);
     buf_u8(&name, '/');
     for (int64_t i = 0; good && i < head.n && (good = redis_next(s->redis, &item)); i++) {
         if (i % 2) {
-            harvest_text(h, SPAN_NONE, buf_all(&name), item.text);
+            collector_add_text(h, SPAN_NONE, buf_all(&name), item.text);
             name.len = key.len + 1;
         } else {
             buf_span(&name, item.text);
@@ -68,12 +68,12 @@ static bool import_hash(struct scan *s, struct span key)
     return good;
 }
 
-void read_redis(struct harvest *h)
+void import_read_redis(struct import_collector *h)
 {
     const struct options *o = h->o;
     struct scan s = { .h = h };
     if (o->format && strcmp(o->format, "cache") != 0)
-        harvest_refuse(h, SPAN("--format"), "the only one for Redis is cache");
+        collector_fail(h, SPAN("--format"), "the only one for Redis is cache");
     else
         s.redis = redis_open_url(&h->url, h->password, o->source_cacert, IMPORT_TIMEOUT_S,
                                  &cli_heap, &h->fault);
@@ -81,7 +81,7 @@ void read_redis(struct harvest *h)
         return;
     h->fault.why[0] = 0; /* clears the error from a host that was tried earlier */
     if (redis_is_cluster(s.redis))
-        harvest_refuse(h, SPAN("the source"), "importing from Redis Cluster is not supported");
+        collector_fail(h, SPAN("the source"), "importing from Redis Cluster is not supported");
     else if (o->format)
         (void)redis_scan(s.redis, SPAN("config:"), on_cache_key, h);
     else

@@ -20,7 +20,7 @@ struct source_file {
 };
 
 struct repository {
-    struct harvest *h;
+    struct import_collector *h;
     const char *at, *folder; /* path and name of the folder being listed */
     int depth;
     VEC(struct source_file) files;
@@ -61,9 +61,9 @@ static void on_name(void *context, const char *name)
     if (name[0] == '.' || r->h->fault.why[0])
         return;
     if (r->depth > DEPTH_MAX || r->files.n == FILES_MAX) {
-        harvest_refuse(r->h, span_text(f.path), "at most 20,000 files, 8 folders deep, are read");
+        collector_fail(r->h, span_text(f.path), "at most 20,000 files, 8 folders deep, are read");
     } else if (stat(arena_format(arena, "%s/%s", r->h->address, f.path), &about) != 0) {
-        harvest_refuse(r->h, span_text(f.path), "it cannot be read");
+        collector_fail(r->h, span_text(f.path), "it cannot be read");
     } else if (S_ISDIR(about.st_mode)) {
         r->at = arena_format(arena, "%s/", f.path);
         r->folder = arena_text(arena, span_text(name));
@@ -71,7 +71,8 @@ static void on_name(void *context, const char *name)
         r->at = at;
         r->folder = folder;
     } else if (f.extension == OTHER || !S_ISREG(about.st_mode)) {
-        harvest_note(r->h, span_text(f.path), "is left out: it is neither YAML nor properties");
+        collector_print_note(r->h, span_text(f.path),
+                             "is left out: it is neither YAML nor properties");
     } else {
         f.stem = arena_text(arena, span_of(name, (size_t)(dot - name)));
         object_at(r->stems, f.stem);
@@ -83,7 +84,7 @@ static void list_folder(struct repository *r)
 {
     r->depth++;
     if (file_list(arena_format(&r->h->arena, "%s/%s", r->h->address, r->at), on_name, r) != ERR_OK)
-        harvest_refuse(r->h, SPAN("the source must be a folder, such as a git clone"), file_why());
+        collector_fail(r->h, SPAN("the source must be a folder, such as a git clone"), file_why());
     r->depth--;
 }
 
@@ -245,7 +246,7 @@ static struct span next_document(struct span *text, bool yaml)
 
 static void import_file(struct repository *r, const struct source_file *f)
 {
-    struct harvest *h = r->h;
+    struct import_collector *h = r->h;
     const char *fault = NULL, *why;
     bool yaml = f->extension != PROPERTIES;
     struct buf file, room;
@@ -267,11 +268,11 @@ static void import_file(struct repository *r, const struct source_file *f)
         json_decref(document);
     }
     if (fault)
-        harvest_refuse(h, span_text(f->path), fault);
+        collector_fail(h, span_text(f->path), fault);
     else if (h->o->dry_run)
-        harvest_note(h, span_text(f->path),
-                     arena_format(&h->scratch, "application %s, profile %s", f->application,
-                                  f->profile ? f->profile : "default"));
+        collector_print_note(h, span_text(f->path),
+                             arena_format(&h->scratch, "application %s, profile %s", f->application,
+                                          f->profile ? f->profile : "default"));
     buf_close(&file);
     buf_close(&room);
     arena_reset(&h->scratch);
@@ -300,7 +301,7 @@ static void apply_shared(json_t *applications, json_t *defaults)
 /* Adds an application's properties as configs. /spring turns the slashes in a key into dots, so
  * properties whose names contain slashes are stored together in one object, under the key
  * "APPLICATION/". */
-static void add_configs(struct harvest *h, const char *profile, const char *application,
+static void add_configs(struct import_collector *h, const char *profile, const char *application,
                         json_t *own, json_t *inherited)
 {
     const char *name;
@@ -313,13 +314,13 @@ static void add_configs(struct harvest *h, const char *profile, const char *appl
         for (char *dot = key + strlen(application); (dot = strchr(dot, '.')) != NULL;)
             *dot = '/';
         if (cipher && (cipher != json || strchr(name, '/')))
-            harvest_refuse(h, span_text(key), "{cipher} inside a list or map cannot be imported");
+            collector_fail(h, span_text(key), "{cipher} inside a list or map cannot be imported");
         else if (cipher)
-            harvest_secret(h, span_text(profile), span_text(key));
+            collector_add_secret(h, span_text(profile), span_text(key));
         else if (strchr(name, '/'))
             json_object_set_nocheck(slashed, name, value);
         else
-            harvest_json(h, span_text(profile), span_text(key), span_text(json));
+            collector_add_json(h, span_text(profile), span_text(key), span_text(json));
     }
     if (json_object_size(slashed)) {
         json_object_foreach(inherited, name, value)
@@ -328,15 +329,15 @@ static void add_configs(struct harvest *h, const char *profile, const char *appl
                 json_object_set_nocheck(slashed, name, value);
         }
         buf_open(&b, &cli_heap);
-        harvest_write(slashed, &b);
-        harvest_json(h, span_text(profile), span_text(arena_format(&h->arena, "%s/", application)),
-                     buf_all(&b));
+        collector_encode_unit(slashed, &b);
+        collector_add_json(h, span_text(profile),
+                           span_text(arena_format(&h->arena, "%s/", application)), buf_all(&b));
         buf_close(&b);
     }
     json_decref(slashed);
 }
 
-void read_spring(struct harvest *h)
+void import_read_spring(struct import_collector *h)
 {
     struct repository r = {
         .h = h, .at = "", .stems = json_object(), .profiles = json_object(), .values = json_object()

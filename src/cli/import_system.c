@@ -18,25 +18,26 @@ enum { DRY = 1, REPLACE = 2, SHOW = 4 };
 static const struct kind {
     /* options: the kind-specific options that this kind accepts. */
     const char *name, *scheme, *example, *options;
-    void (*read)(struct harvest *h);
+    void (*read)(struct import_collector *h);
 } kinds[] = {
     { "postgres", "postgres", "postgres://USER@HOST/DATABASE",
-      "--source-query --source-password-file", read_postgres },
+      "--source-query --source-password-file", import_read_postgres },
     { "redis", "redis", "redis://HOST:PORT", "--format --source-cacert --source-password-file",
-      read_redis },
+      import_read_redis },
     { "consul", "http", "http://HOST:8500", "--source-cacert --source-token --source-password-file",
-      read_consul },
+      import_read_consul },
     { "apollo", "http", "http://PORTAL:8070",
-      "--source-cacert --source-token --source-password-file", read_apollo },
+      "--source-cacert --source-token --source-password-file", import_read_apollo },
     { "nacos", "http", "http://HOST:8848/nacos",
-      "--source-cacert --source-user --source-password-file --source-namespace", read_nacos },
-    { "spring", NULL, NULL, "--source-profiles", read_spring },
+      "--source-cacert --source-user --source-password-file --source-namespace",
+      import_read_nacos },
+    { "spring", NULL, NULL, "--source-profiles", import_read_spring },
 };
 
 struct import_state {
     const struct options *o;
     const struct kind *kind;
-    struct harvest h;
+    struct import_collector h;
     const char *below, *mark, *reason;
     bool mirrors;
     json_t *owned;   /* value of the marker key: the units that mirror the source exactly */
@@ -112,7 +113,7 @@ static int send_unit(struct import_state *m, const char *id, unsigned how, int64
     path_query(&path, "confirm", m->o->confirm ? "true" : NULL);
     path_query(&path, "force", m->o->force ? "true" : NULL);
     buf_text(&body, flags ? "{\"flags\":" : "");
-    harvest_write(json_object_get(m->h.units, id), &body);
+    collector_encode_unit(json_object_get(m->h.units, id), &body);
     buf_text(&body, flags ? "}" : "");
     int status = how & SHOW ? change_many(m->o, &path, buf_all(&body))
                             : change_request(m->o, &path, buf_all(&body), false, &answer);
@@ -168,9 +169,10 @@ static int set_default_parent(struct import_state *m, const char *environment)
         if (!parent && !m->o->dry_run)
             status = door_read(&plain, "PUT", &path, SPAN("{\"parent\":\"default\"}"), &answer);
         if (!parent || strcmp(parent, "default") != 0)
-            harvest_note(&m->h, span_text(environment),
-                         parent ? "keeps its parent; make sure that it inherits from default"
-                                : "inherits from default, as a profile does");
+            collector_print_note(&m->h, span_text(environment),
+                                 parent
+                                     ? "keeps its parent; make sure that it inherits from default"
+                                     : "inherits from default, as a profile does");
     } else {
         cli_complain(status, "the parent of the environment %s cannot be read", environment);
     }
@@ -186,7 +188,8 @@ static int import_unit(struct import_state *m, const char *id, int64_t *changed)
     int status = EXIT_DONE;
     if (m->mirrors && !m->o->dry_run && !json_object_get(m->owned, id))
         status = write_marker(m, id);
-    if (status == EXIT_DONE && m->kind->read == read_spring && strcmp(environment, "default") != 0)
+    if (status == EXIT_DONE && m->kind->read == import_read_spring &&
+        strcmp(environment, "default") != 0)
         status = set_default_parent(m, environment);
     if (status != EXIT_DONE)
         return status;
@@ -216,7 +219,7 @@ static int each_unit(struct import_state *m,
  * likely than a deliberate deletion of everything. */
 static int read_source(struct import_state *m)
 {
-    struct harvest *h = &m->h;
+    struct import_collector *h = &m->h;
     json_decref(h->units);
     h->units = json_object();
     h->bytes = 0;
@@ -224,7 +227,7 @@ static int read_source(struct import_state *m)
     arena_reset(&h->arena);
     m->kind->read(h);
     if (!json_object_size(h->units))
-        harvest_refuse(h, SPAN("the source"), "it has nothing to import; nothing was changed");
+        collector_fail(h, SPAN("the source"), "it has nothing to import; nothing was changed");
     if (h->fault.why[0])
         return cli_complain(h->fault.refused ? EXIT_REFUSED : EXIT_UNREACHABLE, "import %s: %s",
                             m->kind->name, terminal_cell(h->fault.why));
@@ -305,7 +308,7 @@ static const char *unsupported_option(const struct options *o, const char *allow
     return NULL;
 }
 
-static int read_credentials(struct harvest *h, struct arena *arena)
+static int read_credentials(struct import_collector *h, struct arena *arena)
 {
     const struct options *o = h->o;
     char *password = arena_text(arena, span_text(o->source_user ? o->source_user : ""));
@@ -337,7 +340,7 @@ static int prepare(struct import_state *m, struct arena *arena)
                    strncmp(m->h.url.scheme, scheme, strlen(scheme)) != 0))
         return cli_complain(EXIT_USAGE, "import %s: wants a URL such as %s", m->kind->name,
                             m->kind->example);
-    const char *shown = scheme ? sink_url_shown(&m->h.url, arena) : o->args[1];
+    const char *shown = scheme ? sink_url_redacted(&m->h.url, arena) : o->args[1];
     m->below = o->below ? o->below : o->source_prefix;
     const char *const scope[] = { shown,         m->below,        o->environment, o->source_prefix,
                                   o->name_space, o->source_query, o->tags };

@@ -224,7 +224,7 @@ static int start(const struct options *o, struct buf *path, struct buf *body, st
     path_query(path, "dry_run", o->dry_run ? "true" : NULL);
     path_query(path, "confirm", o->confirm ? "true" : NULL);
     path_query(path, "force", o->force ? "true" : NULL);
-    int status = rollout_body(o, arena, body);
+    int status = rollout_write_start_body(o, arena, body);
     if (status == EXIT_DONE)
         status = (waits ? door_read : door_ask)(&patient, "POST", path, buf_all(body), &r);
     if (r && !o->json) {

@@ -122,7 +122,7 @@ static int change_put(struct jsonw *w, const struct options *o, struct arena *ar
     return status;
 }
 
-int rollout_body(const struct options *o, struct arena *arena, struct buf *out)
+int rollout_write_start_body(const struct options *o, struct arena *arena, struct buf *out)
 {
     const struct rollout_options *r = &o->rollout;
     struct jsonw w = { out, false };

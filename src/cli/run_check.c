@@ -10,7 +10,7 @@ enum {
     READ_BYTES = 4096,
 };
 
-int look_read(struct look *l, const char *text, int64_t port)
+int health_check_parse(struct look *l, const char *text, int64_t port)
 {
     char place[TCP_ADDRESS_MAX], host[TCP_ADDRESS_MAX] = "127.0.0.1";
     const char *path = text;
@@ -39,12 +39,12 @@ int look_read(struct look *l, const char *text, int64_t port)
         snprintf(l->request, sizeof(l->request),
                  "GET %s HTTP/1.1\r\nHost: %s\r\nUser-Agent: confman\r\nConnection: close\r\n\r\n",
                  path, host);
-    return path && strlen(path) > LOOK_PATH_MAX
+    return path && strlen(path) > HEALTH_CHECK_PATH_MAX
                ? cli_complain(EXIT_USAGE, "run: --check: this path is too long")
                : EXIT_DONE;
 }
 
-void look_end(struct look *l)
+void health_check_cancel(struct look *l)
 {
     loop_timer_clear(l->loop, &l->late);
     if (l->fd >= 0) {
@@ -59,7 +59,7 @@ void look_end(struct look *l)
 
 static void finish_probe(struct look *l, enum confman_health health, const char *why)
 {
-    look_end(l);
+    health_check_cancel(l);
     l->done(l->context, health, why);
 }
 
@@ -134,7 +134,7 @@ static void spawn_command(struct look *l)
     finish_probe(l, CONFMAN_CRITICAL, "no process can be started for the check");
 }
 
-void look_reaped(struct look *l, int id, int status)
+void health_check_on_exit(struct look *l, int id, int status)
 {
     char why[64];
     if (!l->child || id != l->child)
@@ -144,7 +144,7 @@ void look_reaped(struct look *l, int id, int status)
     finish_probe(l, status ? CONFMAN_CRITICAL : CONFMAN_PASSING, status ? why : NULL);
 }
 
-void look_begin(struct look *l)
+void health_check_start(struct look *l)
 {
     char why[TCP_WHY_MAX];
     bool refused;

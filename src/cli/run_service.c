@@ -33,7 +33,7 @@ int served_check(const struct options *o)
     if (!o->service && !o->port && !o->host && !o->run_check)
         return EXIT_DONE;
     return o->service && o->service[0] && port
-               ? look_read(&look, o->run_check, o->port)
+               ? health_check_parse(&look, o->run_check, o->port)
                : cli_complain(EXIT_USAGE, "run: --service NAME goes with --port N, 1 to 65535");
 }
 
@@ -63,7 +63,7 @@ static void report_health(struct served *s, enum confman_health health, const ch
 
 static void look(void *context)
 {
-    look_begin(&((struct served *)context)->look);
+    health_check_start(&((struct served *)context)->look);
 }
 
 static void evaluate_start(struct served *s, bool well)
@@ -104,7 +104,7 @@ struct served *served_open(const struct options *o, struct confman *client, stru
     *s = (struct served){ .o = o, .client = client, .loop = loop };
     s->timer = (struct loop_timer){ .callback = look, .context = s };
     s->look = (struct look){ .loop = loop, .done = on_probe_done, .context = s };
-    int status = look_read(&s->look, o->run_check, o->port);
+    int status = health_check_parse(&s->look, o->run_check, o->port);
     CHECK(status == EXIT_DONE); /* served_check has validated the option */
     return s;
 }
@@ -126,7 +126,7 @@ void served_when_ready(struct served *s, served_ready *ready, void *context)
 void served_reaped(struct served *s, int id, int status)
 {
     if (s)
-        look_reaped(&s->look, id, status);
+        health_check_on_exit(&s->look, id, status);
 }
 
 bool served_end(struct served *s)
@@ -134,7 +134,7 @@ bool served_end(struct served *s)
     if (!s)
         return false;
     loop_timer_clear(s->loop, &s->timer);
-    look_end(&s->look);
+    health_check_cancel(&s->look);
     bool was = s->instance != NULL;
     confman_instance_close(s->instance);
     s->instance = NULL;

@@ -84,7 +84,7 @@ static void on_envoy_exit(struct supervisor *v, int status)
     v->delay_ms = backoff_next(ran_long ? 0 : v->delay_ms, RESTART_MIN_MS, RESTART_MAX_MS);
     v->envoy_ms = loop_lasting_ms() + v->delay_ms;
     v->sidecar.shared->restarts++;
-    SIDECAR_SAY("Envoy ended with status %d; %s", status,
+    SIDECAR_LOG("Envoy ended with status %d; %s", status,
                 v->envoy ? "the one before goes on" : "starting it again");
 }
 
@@ -133,7 +133,7 @@ static int validate(struct supervisor *v)
     while (v->validator && !v->stops)
         poll_events(v);
     if (v->verdict && v->verdict != EXIT_NO_ENVOY && !v->stops)
-        SIDECAR_SAY("this Envoy does not take %s/envoy.json", v->sidecar.keeper.dir);
+        SIDECAR_LOG("this Envoy does not take %s/envoy.json", v->sidecar.keeper.dir);
     return v->verdict;
 }
 
@@ -142,7 +142,7 @@ static void hot_restart(struct supervisor *v)
     v->reload = false;
     if (validate(v) != EXIT_DONE || !v->envoy)
         return;
-    SIDECAR_SAY("a new Envoy takes over");
+    SIDECAR_LOG("a new Envoy takes over");
     v->old_envoy = v->envoy;
     v->restart++;
     v->envoy = spawn(exec_envoy, v);
@@ -176,7 +176,7 @@ static bool envoy_listens(const struct sidecar *s)
 static void step(struct supervisor *v)
 {
     struct sidecar *s = &v->sidecar;
-    relay_keep_running(s, &v->relay);
+    relay_ensure_running(s, &v->relay);
     if (!v->envoy && loop_lasting_ms() >= v->envoy_ms) {
         v->envoy = spawn(exec_envoy, v);
         v->envoy_ms = loop_lasting_ms();
@@ -188,7 +188,7 @@ static void step(struct supervisor *v)
     if (v->serving && !v->started)
         start_program(v);
     if (v->started)
-        sidecar_announce(s, v->serving);
+        sidecar_report_health(s, v->serving);
 }
 
 static void supervise(struct supervisor *v)
@@ -197,8 +197,8 @@ static void supervise(struct supervisor *v)
     for (; !v->stops; poll_events(v)) {
         /* Slow members must not delay the start of Envoy. */
         bool starting = !v->serving && loop_lasting_ms() - v->envoy_ms < START_MS;
-        int status = starting && keeper_valid(k) ? EXIT_DONE : keeper_step(k);
-        if (keeper_valid(k) || v->started) {
+        int status = starting && renewer_has_valid_cert(k) ? EXIT_DONE : renewer_step(k);
+        if (renewer_has_valid_cert(k) || v->started) {
             step(v);
         } else if (status != EXIT_DONE && status != EXIT_UNREACHABLE) {
             v->status = status;
@@ -238,7 +238,7 @@ static void end_process(struct supervisor *v, const int *id)
 static void stop(struct supervisor *v)
 {
     struct sidecar *s = &v->sidecar;
-    if (sidecar_withdraw(s)) {
+    if (sidecar_deregister(s)) {
         wait_unless_forced(v, PROPAGATE_MS);
         sidecar_http(s->admin, "POST", "/drain_listeners?inboundonly&graceful&skip_exit", NULL);
         wait_unless_forced(v, DRAIN_MS);
@@ -297,7 +297,7 @@ int run_sidecar(const struct options *o, struct arena *arena)
         return status;
     v.signals = process_signals();
     rendered_open(&s->variables);
-    status = keeper_open(&s->keeper, o, arena);
+    status = renewer_open(&s->keeper, o, arena);
     if (status == EXIT_DONE)
         status = open_channels(s);
     if (status == EXIT_DONE)
@@ -310,6 +310,6 @@ int run_sidecar(const struct options *o, struct arena *arena)
         status = v.status;
     }
     rendered_close(&s->variables);
-    keeper_close(&s->keeper);
+    renewer_close(&s->keeper);
     return status;
 }

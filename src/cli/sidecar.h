@@ -11,15 +11,15 @@
 #include "core/mesh/mesh.h"
 #include "io/loop/loop.h"
 
-#define SIDECAR_SAY(...) cli_complain(EXIT_DONE, "mesh: " __VA_ARGS__)
+#define SIDECAR_LOG(...) cli_complain(EXIT_DONE, "mesh: " __VA_ARGS__)
 
 /* ---- sidecar_files.c ---- */
 
 /* Empty if the file is missing. */
-struct span sidecar_read(const char *dir, const char *name, struct arena *arena);
+struct span sidecar_read_file(const char *dir, const char *name, struct arena *arena);
 /* Writes a file atomically and syncs it; only the owner can access it. On failure, prints the
  * reason and returns false. */
-bool sidecar_write(const char *dir, const char *name, struct span data);
+bool sidecar_write_file(const char *dir, const char *name, struct span data);
 /* Reads a user-supplied text file and trims the surrounding white space. */
 int sidecar_read_text(const char *path, struct arena *arena, struct span *out);
 
@@ -37,14 +37,14 @@ bool credentials_store(const char *dir, const struct credentials *c, struct aren
 
 /* ---- the certificate renewer, which also sends the requests to the members ---- */
 
-enum { KEEPER_MEMBERS_MAX = 32 };
+enum { RENEWER_MEMBERS_MAX = 32 };
 
 /* The certificate renewer: holds the credentials, and the connection to a member. */
 struct keeper {
     const struct options *options;
     struct mesh_name name;
     const char *dir, *chain_file, *key_file; /* absolute paths */
-    const char *members[KEEPER_MEMBERS_MAX];
+    const char *members[RENEWER_MEMBERS_MAX];
     size_t n_members, member;
     struct file *lock;
     struct options asking;
@@ -60,19 +60,19 @@ struct keeper {
     int64_t renew_ms, poll_ms, warn_ms;
 };
 
-int keeper_open(struct keeper *k, const struct options *o, struct arena *arena);
-void keeper_close(struct keeper *k);
+int renewer_open(struct keeper *k, const struct options *o, struct arena *arena);
+void renewer_close(struct keeper *k);
 /* True if a certificate is held and has not expired. */
-bool keeper_valid(const struct keeper *k);
+bool renewer_has_valid_cert(const struct keeper *k);
 /* Polls the trust bundle and renews the certificate when due. Returns the exit status of a failed
  * renewal, else EXIT_DONE. */
-int keeper_step(struct keeper *k);
-int keeper_renew(struct keeper *k);
+int renewer_step(struct keeper *k);
+int renewer_renew(struct keeper *k);
 /* Sends a request, trying one member after another. Releases body; if it is NULL, the request is a
  * GET. The caller must json_decref *answer. */
-int keeper_ask(struct keeper *k, const char *path, json_t *body, json_t **answer);
-void keeper_disconnect(struct keeper *k);
-bool keeper_uses_tls(const struct keeper *k, const char *member);
+int renewer_request(struct keeper *k, const char *path, json_t *body, json_t **answer);
+void renewer_disconnect(struct keeper *k);
+bool renewer_uses_tls(const struct keeper *k, const char *member);
 
 /* ---- the sidecar ---- */
 
@@ -112,8 +112,8 @@ int sidecar_grpc_bootstrap(const struct keeper *k, struct arena *arena);
  * only connects. If body is not NULL, the response body is appended to it. */
 int sidecar_http(const char *address, const char *method, const char *path, struct buf *body);
 /* Checks health, registers the instance and sends a heartbeat, each when due. */
-void sidecar_announce(struct sidecar *s, bool envoy_runs);
-bool sidecar_withdraw(struct sidecar *s); /* deregisters; true if the instance was registered */
+void sidecar_report_health(struct sidecar *s, bool envoy_runs);
+bool sidecar_deregister(struct sidecar *s); /* deregisters; true if the instance was registered */
 
 /* ---- the relay process ---- */
 
@@ -144,15 +144,15 @@ struct relay {
     size_t n_visitors;
 };
 
-int relay_prepare(struct sidecar *s, const char *dir);    /* listens at DIR/xds.sock */
-void relay_keep_running(struct sidecar *s, int *process); /* starts the relay if *process is 0 */
+int relay_prepare(struct sidecar *s, const char *dir);      /* listens at DIR/xds.sock */
+void relay_ensure_running(struct sidecar *s, int *process); /* starts the relay if *process is 0 */
 void relay_cache_load(struct relay *r);
 void relay_cache_save(struct relay *r);
 /* Merges an acknowledged response into the cache. `names` are the resources that Envoy subscribes
  * to. */
-void relay_cache_keep(struct relay *r, const struct xds_response *news,
-                      const struct xds_list *names);
-struct span relay_cache_answer(struct relay *r, const struct xds_request *request);
+void relay_cache_merge(struct relay *r, const struct xds_response *news,
+                       const struct xds_list *names);
+struct span relay_cache_response(struct relay *r, const struct xds_request *request);
 void relay_callers_read(void *relay, int fd, int events);
 struct span relay_callers_report(struct relay *r);
 void relay_status_accept(void *relay, int fd, int events);

@@ -57,7 +57,7 @@ static int write_json(const char *dir, const char *name, json_t *value, uint64_t
     jsonr_write(value, &compact);
     jsonw_indent(buf_all(&compact), 2, &text);
     *hash = hash_bytes(buf_all(&text), 0);
-    bool good = sidecar_write(dir, name, buf_all(&text));
+    bool good = sidecar_write_file(dir, name, buf_all(&text));
     buf_close(&compact);
     buf_close(&text);
     json_decref(value);
@@ -106,7 +106,7 @@ static const char *reserve_port(struct sidecar *s, struct ports *held, const cha
     char why[TCP_WHY_MAX];
     bool fixed = atoi(a->port) > 0;
     int64_t port = 0;
-    bool remembered = number_read(sidecar_read(s->keeper.dir, file, s->arena), &port);
+    bool remembered = number_read(sidecar_read_file(s->keeper.dir, file, s->arena), &port);
     for (int tries = 0; tries < (fixed ? 1 : PORT_TRIES); tries++) {
         if (tries || !remembered)
             port = PORT_FIRST + (int64_t)(loop_random() % PORTS);
@@ -115,7 +115,7 @@ static const char *reserve_port(struct sidecar *s, struct ports *held, const cha
         if (tcp_listen(a, &held->fds[held->n], why) != ERR_OK)
             continue;
         held->n++;
-        return fixed || sidecar_write(s->keeper.dir, file, span_text(a->port))
+        return fixed || sidecar_write_file(s->keeper.dir, file, span_text(a->port))
                    ? address_text(a, s->arena)
                    : NULL;
     }
@@ -151,7 +151,7 @@ static int add_upstream(struct sidecar *s, struct ports *held, const char *optio
         return cli_complain(EXIT_USAGE, "--upstream %s: must be [NAMESPACE/]SERVICE[=IP:PORT]",
                             option);
     if (!tcp_is_loopback(&a))
-        SIDECAR_SAY("--upstream %s: whoever reaches this address calls as this service", option);
+        SIDECAR_LOG("--upstream %s: whoever reaches this address calls as this service", option);
     const char *word = variable_of(s, name),
                *variable = arena_format(s->arena, "CONFMAN_UPSTREAM_%s", word);
     struct span set = arena_format_span(s->arena, "%s=", variable);
@@ -164,7 +164,7 @@ static int add_upstream(struct sidecar *s, struct ports *held, const char *optio
     json_object_set_new(all, (const char *)mesh_name_text("", name, s->arena).data,
                         json_string(address));
     export_variable(s, variable, address);
-    SIDECAR_SAY("%.*s is at %s", SPAN_ARG(service), address);
+    SIDECAR_LOG("%.*s is at %s", SPAN_ARG(service), address);
     return EXIT_DONE;
 }
 
@@ -199,7 +199,7 @@ static void export_proxy(struct sidecar *s)
     const char *url = arena_format(s->arena, "http://%s", s->proxy);
     const char *direct = arena_format(s->arena, "localhost,127.0.0.1,::1%s%s", before ? "," : "",
                                       before ? before : "");
-    SIDECAR_SAY("http_proxy=%s%s", url,
+    SIDECAR_LOG("http_proxy=%s%s", url,
                 getenv("http_proxy") ? ", in place of the one that was set" : "");
     export_variable(s, "http_proxy", url);
     export_variable(s, "HTTP_PROXY", url);

@@ -10,7 +10,7 @@ enum { SAVE_MS = 1000 };
 
 void relay_cache_load(struct relay *r)
 {
-    struct span file = sidecar_read(r->sidecar->keeper.dir, CACHE_FILE, &r->turn), one;
+    struct span file = sidecar_read_file(r->sidecar->keeper.dir, CACHE_FILE, &r->turn), one;
     uint64_t sum;
     r->current_s = loop_wall_now_ms() / 1000;
     bool good = span_u64(&file, &sum) && sum == hash_bytes(file, r->sidecar->bootstrap_hash) &&
@@ -35,7 +35,7 @@ void relay_cache_save(struct relay *r)
         buf_sized(&body, buf_all(&r->cache[type]));
     buf_u64(&file, hash_bytes(buf_all(&body), r->sidecar->bootstrap_hash));
     buf_span(&file, buf_all(&body));
-    sidecar_write(r->sidecar->keeper.dir, CACHE_FILE, buf_all(&file));
+    sidecar_write_file(r->sidecar->keeper.dir, CACHE_FILE, buf_all(&file));
     buf_close(&body);
     buf_close(&file);
 }
@@ -61,13 +61,13 @@ static struct span merge_with_cache(struct relay *r, const struct xds_response *
             xds_append(&r->turn, &out.resources, *found);
     }
     map_close(&by_name);
-    if (xds_lists_all(news->type))
+    if (xds_type_is_full_state(news->type))
         out.resources = news->resources;
     return xds_response_write(&out, &r->turn);
 }
 
-void relay_cache_keep(struct relay *r, const struct xds_response *news,
-                      const struct xds_list *names)
+void relay_cache_merge(struct relay *r, const struct xds_response *news,
+                       const struct xds_list *names)
 {
     struct span all = merge_with_cache(r, news, names);
     buf_reset(&r->cache[news->type]);
@@ -76,10 +76,10 @@ void relay_cache_keep(struct relay *r, const struct xds_response *news,
         r->save_ms = loop_now_ms(r->loop) + SAVE_MS;
 }
 
-struct span relay_cache_answer(struct relay *r, const struct xds_request *request)
+struct span relay_cache_response(struct relay *r, const struct xds_request *request)
 {
     struct span all = buf_all(&r->cache[request->type]);
-    if (!all.len || xds_lists_all(request->type))
+    if (!all.len || xds_type_is_full_state(request->type))
         return all;
     return merge_with_cache(r, &(struct xds_response){ .type = request->type }, &request->names);
 }

@@ -26,12 +26,12 @@ static int renew_until_stopped(struct sidecar *s, int *relay)
     int64_t told = 0;
     int running = 0, id, status, number;
     for (bool typed, ended;;) {
-        status = keeper_step(k);
+        status = renewer_step(k);
         if (!k->held.chain.len && status != EXIT_DONE && status != EXIT_UNREACHABLE)
             return status;
         if (k->held.chain.len)
-            relay_keep_running(s, relay);
-        if (keeper_valid(k) && told != k->held.generation && !running) {
+            relay_ensure_running(s, relay);
+        if (renewer_has_valid_cert(k) && told != k->held.generation && !running) {
             told = k->held.generation;
             running = start_exec_hook(k);
             process_notify("READY=1");
@@ -42,7 +42,7 @@ static int renew_until_stopped(struct sidecar *s, int *relay)
                 return EXIT_DONE;
         while (process_reap(&id, &status)) {
             if (id == running && status)
-                SIDECAR_SAY("--exec ended with status %d", status);
+                SIDECAR_LOG("--exec ended with status %d", status);
             *relay = id == *relay ? 0 : *relay;
             running = id == running ? 0 : running;
         }
@@ -57,21 +57,21 @@ int run_certificate(const struct options *o, struct arena *arena)
     if (o->upstream.n || o->port || o->mesh_port || o->status)
         return cli_complain(
             EXIT_USAGE, "--upstream, --status and ports are options of confman service sidecar");
-    int status = keeper_open(k, o, arena);
+    int status = renewer_open(k, o, arena);
     if (status == EXIT_DONE && !o->once)
         status = relay_prepare(&s, k->dir);
     if (status == EXIT_DONE && !o->once)
         status = sidecar_grpc_bootstrap(k, arena);
     if (status == EXIT_DONE && !o->dir)
-        SIDECAR_SAY("the files are in %s", k->dir);
+        SIDECAR_LOG("the files are in %s", k->dir);
     if (status == EXIT_DONE)
-        status = o->once ? keeper_renew(k) : renew_until_stopped(&s, &relay);
+        status = o->once ? renewer_renew(k) : renew_until_stopped(&s, &relay);
     if (status == EXIT_DONE && o->once && start_exec_hook(k))
         process_wait(&status);
     if (relay) { /* the relay must exit too, because it shares the lock on the folder */
         process_kill(relay);
         process_wait(&ignored);
     }
-    keeper_close(k);
+    renewer_close(k);
     return status;
 }

@@ -14,7 +14,7 @@ static const char *const names[] = { "identity.pem", "identity.key", "roots.pem"
                                      "state" };
 enum { FILES = sizeof(names) / sizeof(*names) };
 
-struct span sidecar_read(const char *dir, const char *name, struct arena *arena)
+struct span sidecar_read_file(const char *dir, const char *name, struct arena *arena)
 {
     const char *path = arena_format(arena, "%s/%s", dir, name);
     struct span out = SPAN_NONE;
@@ -49,7 +49,7 @@ int sidecar_read_text(const char *path, struct arena *arena, struct span *out)
     return status;
 }
 
-bool sidecar_write(const char *dir, const char *name, struct span data)
+bool sidecar_write_file(const char *dir, const char *name, struct span data)
 {
     char path[PATH_MAX], beside[PATH_MAX + 8];
     struct file *f = NULL;
@@ -59,7 +59,7 @@ bool sidecar_write(const char *dir, const char *name, struct span data)
     bool good = opened && file_write(f, 0, data) == ERR_OK && file_sync(f) == ERR_OK &&
                 file_rename(beside, path) == ERR_OK;
     if (!good)
-        SIDECAR_SAY("%s", file_why());
+        SIDECAR_LOG("%s", file_why());
     if (opened)
         file_close(f);
     return good;
@@ -72,7 +72,7 @@ static const char *folder_of(const char *dir, int64_t generation, struct arena *
 
 bool credentials_load(const char *dir, struct arena *arena, struct credentials *out)
 {
-    struct span state = sidecar_read(dir, "now/state", arena);
+    struct span state = sidecar_read_file(dir, "now/state", arena);
     struct span *texts[] = { &out->chain, &out->key, &out->roots, &out->crl };
     struct x509_facts facts;
     *out = (struct credentials){ 0 };
@@ -80,11 +80,11 @@ bool credentials_load(const char *dir, struct arena *arena, struct credentials *
                 number_read(mesh_cut(&state, ' '), &out->version) &&
                 number_read(mesh_cut(&state, '\n'), &out->epoch);
     for (size_t i = 0; good && i < FILES - 1; i++) {
-        *texts[i] = sidecar_read(folder_of(dir, out->generation, arena), names[i], arena);
+        *texts[i] = sidecar_read_file(folder_of(dir, out->generation, arena), names[i], arena);
         good = texts[i]->len > 0;
     }
     if (!good || !x509_read(out->chain, SPAN_NONE, arena, &facts) ||
-        !x509_signed(out->chain, out->chain, x509_sign(out->key, out->chain, arena))) {
+        !x509_verify_signature(out->chain, out->chain, x509_sign(out->key, out->chain, arena))) {
         *out = (struct credentials){ .generation = out->generation };
         return false;
     }
@@ -104,13 +104,13 @@ bool credentials_store(const char *dir, const struct credentials *c, struct aren
                *link = arena_format(arena, "%s/now.new", dir);
     bool good = file_make_dir(folder) == ERR_OK;
     for (size_t i = 0; good && i < FILES; i++)
-        good = sidecar_write(folder, names[i], texts[i]);
+        good = sidecar_write_file(folder, names[i], texts[i]);
     if (good)
         unlink(link);
     if (!good || file_sync_dir(folder) != ERR_OK || symlink(strrchr(folder, '/') + 1, link) != 0 ||
         file_rename(link, arena_format(arena, "%s/now", dir)) != ERR_OK ||
         file_sync_dir(dir) != ERR_OK) {
-        SIDECAR_SAY("cannot store the certificate in %s: %s", dir, strerror(errno));
+        SIDECAR_LOG("cannot store the certificate in %s: %s", dir, strerror(errno));
         return false;
     }
     /* Keeps the previous generation, which may still be in use. */

@@ -82,15 +82,15 @@ static int register_instance(struct sidecar *s)
 {
     int64_t epoch = s->shared->epoch;
     json_t *answer;
-    int status = keeper_ask(&s->keeper, "/v1/register", registration(s, epoch), &answer);
+    int status = renewer_request(&s->keeper, "/v1/register", registration(s, epoch), &answer);
     const char *id = json_string_value(json_object_get(answer, "instance_id"));
     if (id && !s->instance[0])
-        SIDECAR_SAY("registered as %s, with mutual TLS on port %d", id, s->mesh_port);
+        SIDECAR_LOG("registered as %s, with mutual TLS on port %d", id, s->mesh_port);
     if (id) {
         snprintf(s->instance, sizeof(s->instance), "%s", id);
         s->told_epoch = epoch;
     } else if (!s->refused) {
-        SIDECAR_SAY("cannot register: %s", s->keeper.why);
+        SIDECAR_LOG("cannot register: %s", s->keeper.why);
     }
     s->refused = !id;
     json_decref(answer);
@@ -101,7 +101,7 @@ static int send_heartbeat(struct sidecar *s, const char *fault)
 {
     json_t *answer, *body = json_pack("{s:s,s:s,s:s*}", "instance_id", s->instance, "status",
                                       fault ? "critical" : "passing", "output", fault);
-    int status = keeper_ask(&s->keeper, "/v1/heartbeat", body, &answer);
+    int status = renewer_request(&s->keeper, "/v1/heartbeat", body, &answer);
     json_decref(answer);
     if (status == EXIT_REFUSED) /* the instance was deregistered in the meantime */
         s->instance[0] = 0;
@@ -113,7 +113,7 @@ static const char *unhealthy_reason(struct sidecar *s, bool envoy_runs)
     const char *path = s->options->health;
     if (!envoy_runs)
         return "Envoy is not running";
-    if (!keeper_valid(&s->keeper))
+    if (!renewer_has_valid_cert(&s->keeper))
         return "its certificate has expired";
     if (s->app && sidecar_http(s->app, path ? "GET" : NULL, path, NULL) / 100 != 2)
         return path ? "the program does not answer its health check with 2xx"
@@ -121,13 +121,13 @@ static const char *unhealthy_reason(struct sidecar *s, bool envoy_runs)
     return NULL;
 }
 
-void sidecar_announce(struct sidecar *s, bool envoy_runs)
+void sidecar_report_health(struct sidecar *s, bool envoy_runs)
 {
     if (loop_lasting_ms() < s->check_ms)
         return;
     const char *fault = unhealthy_reason(s, envoy_runs);
     if (fault && s->healthy)
-        SIDECAR_SAY("not healthy: %s", fault);
+        SIDECAR_LOG("not healthy: %s", fault);
     if (s->healthy != !fault)
         s->beat_ms = 0;
     s->healthy = !fault;
@@ -139,15 +139,15 @@ void sidecar_announce(struct sidecar *s, bool envoy_runs)
     s->check_ms = loop_lasting_ms() + (fault && !s->instance[0] ? FIRST_CHECK_MS : CHECK_MS);
 }
 
-bool sidecar_withdraw(struct sidecar *s)
+bool sidecar_deregister(struct sidecar *s)
 {
     json_t *answer;
     s->shared->ready = false;
     if (!s->instance[0])
         return false;
-    if (keeper_ask(&s->keeper, "/v1/deregister", json_pack("{s:s}", "instance_id", s->instance),
-                   &answer) != EXIT_DONE)
-        SIDECAR_SAY("cannot deregister: %s", s->keeper.why);
+    if (renewer_request(&s->keeper, "/v1/deregister",
+                        json_pack("{s:s}", "instance_id", s->instance), &answer) != EXIT_DONE)
+        SIDECAR_LOG("cannot deregister: %s", s->keeper.why);
     json_decref(answer);
     return true;
 }

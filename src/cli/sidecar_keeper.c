@@ -22,12 +22,12 @@ enum {
 
 /* ---- requests to members ---- */
 
-bool keeper_valid(const struct keeper *k)
+bool renewer_has_valid_cert(const struct keeper *k)
 {
     return k->held.until_s > loop_wall_now_ms() / 1000;
 }
 
-bool keeper_uses_tls(const struct keeper *k, const char *member)
+bool renewer_uses_tls(const struct keeper *k, const char *member)
 {
     struct tcp_address a;
     bool https = false;
@@ -35,7 +35,7 @@ bool keeper_uses_tls(const struct keeper *k, const char *member)
            (https || k->options->cacert || k->options->insecure_skip_verify);
 }
 
-void keeper_disconnect(struct keeper *k)
+void renewer_disconnect(struct keeper *k)
 {
     if (k->client)
         client_close(k->client);
@@ -50,12 +50,12 @@ static int request_member(struct keeper *k, bool as_service, const char *path, s
     char why[JSONR_WHY_MAX];
     struct span text = SPAN_NONE;
     if (k->as_service != as_service)
-        keeper_disconnect(k);
+        renewer_disconnect(k);
     k->as_service = as_service;
     k->asking = *k->options;
     k->asking.endpoint = k->members[k->member];
     k->asking.quiet = true;
-    if (as_service && keeper_uses_tls(k, k->asking.endpoint)) {
+    if (as_service && renewer_uses_tls(k, k->asking.endpoint)) {
         k->asking.cert = k->chain_file;
         k->asking.key = k->key_file;
         k->asking.token = "";
@@ -78,7 +78,7 @@ static int request_member(struct keeper *k, bool as_service, const char *path, s
         status = EXIT_UNREACHABLE;
     json_decref(*answer);
     *answer = NULL;
-    keeper_disconnect(k);
+    renewer_disconnect(k);
     return status;
 }
 
@@ -94,7 +94,8 @@ static int request_any_member(struct keeper *k, bool as_service, const char *pat
     json_decref(body);
     snprintf(k->why, sizeof(k->why), "no member answers");
     /* While all members are unreachable, try only one: the caller has processes to supervise. */
-    for (size_t tries = k->away && keeper_valid(k) ? 1 : k->n_members + (k->client != NULL);
+    for (size_t tries = k->away && renewer_has_valid_cert(k) ? 1
+                                                             : k->n_members + (k->client != NULL);
          tries && status == EXIT_UNREACHABLE; tries--) {
         status = request_member(k, as_service, path, buf_all(&text), answer);
         if (status == EXIT_UNREACHABLE)
@@ -105,9 +106,9 @@ static int request_any_member(struct keeper *k, bool as_service, const char *pat
     return status;
 }
 
-int keeper_ask(struct keeper *k, const char *path, json_t *body, json_t **answer)
+int renewer_request(struct keeper *k, const char *path, json_t *body, json_t **answer)
 {
-    return request_any_member(k, keeper_valid(k), path, body, answer);
+    return request_any_member(k, renewer_has_valid_cert(k), path, body, answer);
 }
 
 /* ---- certificates ---- */
@@ -116,7 +117,7 @@ static void check_clock(const json_t *answer)
 {
     long long ahead_s = loop_wall_now_ms() / 1000 - jsonr_get_integer(answer, "now_s");
     if (llabs(ahead_s) > SKEW_WARN_S)
-        SIDECAR_SAY("this host's clock is %lld minutes %s the server's%s",
+        SIDECAR_LOG("this host's clock is %lld minutes %s the server's%s",
                     (llabs(ahead_s) + 30) / 60, ahead_s > 0 ? "ahead of" : "behind",
                     -ahead_s > AUTHORITY_SKEW_S
                         ? ": it will refuse new certificates as not yet valid"
@@ -143,7 +144,7 @@ static bool store_credentials(struct keeper *k, const json_t *answer)
     snprintf(k->why, sizeof(k->why), "it cannot be stored");
     if (!next.roots.len || !credentials_store(k->dir, &next, &k->scratch))
         return false;
-    keeper_disconnect(k);
+    renewer_disconnect(k);
     arena_reset(&k->memory);
     k->next_key = k->request = SPAN_NONE;
     return credentials_load(k->dir, &k->memory, &k->held);
@@ -168,8 +169,8 @@ static int renew_with_old_cert(struct keeper *k, json_t **answer)
     base64_encode(x509_sign(k->held.key, k->request, &k->scratch), false, &signature);
     json_t *old = json_pack("{s:s%,s:s%}", "chain", k->held.chain.data, k->held.chain.len,
                             "signature", signature.data, signature.len);
-    int status = request_certificate(k, keeper_valid(k), "old", old, answer);
-    if (status == EXIT_UNREACHABLE && keeper_valid(k))
+    int status = request_certificate(k, renewer_has_valid_cert(k), "old", old, answer);
+    if (status == EXIT_UNREACHABLE && renewer_has_valid_cert(k))
         status = request_certificate(k, false, "old", old, answer);
     json_decref(old);
     buf_close(&signature);
@@ -197,19 +198,19 @@ static void log_renewal_failure(struct keeper *k, const char *before)
         return;
     k->warn_ms = loop_lasting_ms() + WARN_MS;
     if (left_s > 0)
-        SIDECAR_SAY("cannot renew the certificate, which expires in %lld s: %s%s",
+        SIDECAR_LOG("cannot renew the certificate, which expires in %lld s: %s%s",
                     (long long)left_s, before, k->why);
     else
-        SIDECAR_SAY("cannot get a certificate: %s%s", before, k->why);
+        SIDECAR_LOG("cannot get a certificate: %s%s", before, k->why);
 }
 
-int keeper_renew(struct keeper *k)
+int renewer_renew(struct keeper *k)
 {
     json_t *answer = NULL;
     const char *before = "";
     if (!k->next_key.len) {
-        k->next_key = x509_key(&k->memory);
-        k->request = x509_request(k->next_key, &k->memory);
+        k->next_key = x509_generate_key(&k->memory);
+        k->request = x509_create_csr(k->next_key, &k->memory);
     }
     int status = k->held.chain.len ? renew_with_old_cert(k, &answer) : EXIT_REFUSED;
     if (status == EXIT_REFUSED && k->held.chain.len)
@@ -238,11 +239,11 @@ static void poll_trust(struct keeper *k)
         arena_format(&k->scratch, "/v1/mesh/trust?after=%lld", (long long)k->held.version);
     /* Switches members now and then, since a partitioned member has no updates. */
     if (loop_random() % POLLS_PER_MEMBER == 0) {
-        keeper_disconnect(k);
+        renewer_disconnect(k);
         k->member = (k->member + 1) % k->n_members;
     }
-    int status = keeper_ask(k, path, NULL, &answer);
-    if (status == EXIT_UNREACHABLE && keeper_valid(k)) {
+    int status = renewer_request(k, path, NULL, &answer);
+    if (status == EXIT_UNREACHABLE && renewer_has_valid_cert(k)) {
         status = request_any_member(k, false, path, NULL, &answer);
         if (status == EXIT_DONE && json_object_get(answer, "roots"))
             k->renew_ms = 0; /* the certificate may have been revoked */
@@ -256,12 +257,12 @@ static void poll_trust(struct keeper *k)
     k->poll_ms = loop_lasting_ms() + POLL_MS;
 }
 
-int keeper_step(struct keeper *k)
+int renewer_step(struct keeper *k)
 {
     arena_reset(&k->scratch);
     if (k->held.chain.len && loop_lasting_ms() >= k->poll_ms)
         poll_trust(k);
-    return loop_lasting_ms() >= k->renew_ms ? keeper_renew(k) : EXIT_DONE;
+    return loop_lasting_ms() >= k->renew_ms ? renewer_renew(k) : EXIT_DONE;
 }
 
 /* ---- opening ---- */
@@ -299,7 +300,7 @@ static int open_dir(struct keeper *k, struct arena *arena)
                         e == ERR_LOCKED ? "another process uses it" : file_why());
 }
 
-int keeper_open(struct keeper *k, const struct options *o, struct arena *arena)
+int renewer_open(struct keeper *k, const struct options *o, struct arena *arena)
 {
     struct mesh_name held;
     struct span domain;
@@ -316,9 +317,9 @@ int keeper_open(struct keeper *k, const struct options *o, struct arena *arena)
     do {
         struct tcp_address a;
         const char *one = arena_text(arena, mesh_cut(&rest, ','));
-        if (k->n_members == KEEPER_MEMBERS_MAX || tcp_parse(one, &a, NULL) != ERR_OK)
+        if (k->n_members == RENEWER_MEMBERS_MAX || tcp_parse(one, &a, NULL) != ERR_OK)
             return cli_complain(EXIT_USAGE, "--endpoint takes up to %d of HOST:PORT or unix:PATH",
-                                KEEPER_MEMBERS_MAX);
+                                RENEWER_MEMBERS_MAX);
         k->members[k->n_members++] = one;
     } while (rest.len);
     k->member = loop_random() % k->n_members;
@@ -329,13 +330,13 @@ int keeper_open(struct keeper *k, const struct options *o, struct arena *arena)
         return cli_complain(EXIT_USAGE, "--dir %s holds the certificate of %.*s", k->dir,
                             SPAN_ARG(k->held.uri));
     /* With a valid certificate, startup does not wait for the members, but renews soon after. */
-    k->renew_ms = keeper_valid(k) ? k->poll_ms : 0;
+    k->renew_ms = renewer_has_valid_cert(k) ? k->poll_ms : 0;
     return EXIT_DONE;
 }
 
-void keeper_close(struct keeper *k)
+void renewer_close(struct keeper *k)
 {
-    keeper_disconnect(k);
+    renewer_disconnect(k);
     if (k->lock)
         file_close(k->lock);
     arena_close(&k->memory);

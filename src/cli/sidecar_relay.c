@@ -131,7 +131,7 @@ static void handle_ack(struct link *l, const struct xds_request *q)
     } else if (xds_response_read(buf_all(sent), &r->turn, &response) &&
                span_equal(response.nonce, q->nonce)) {
         if (r->sidecar->admin) /* caches only for Envoy; gRPC has several streams that differ */
-            relay_cache_keep(r, &response, &q->names);
+            relay_cache_merge(r, &response, &q->names);
         buf_reset(sent);
     }
 }
@@ -161,7 +161,7 @@ static void from_member(struct link *l, struct span message)
     if (!xds_response_read(message, &l->relay->turn, &response) || response.type >= XDS_SECRET)
         return;
     if (l->failures >= 2 * l->relay->sidecar->keeper.n_members)
-        SIDECAR_SAY("a member sends the configuration again");
+        SIDECAR_LOG("a member sends the configuration again");
     l->live = true;
     l->failures = 0;
     l->subscriptions[response.type].owed = false;
@@ -194,7 +194,7 @@ static void respond_locally(struct link *l)
         if (!s->owed || !xds_request_read(buf_all(&s->request), false, &r->turn, &q))
             continue;
         struct span message =
-            type == XDS_SECRET ? secrets_response(r, &q) : relay_cache_answer(r, &q);
+            type == XDS_SECRET ? secrets_response(r, &q) : relay_cache_response(r, &q);
         s->owed = false;
         if (message.len)
             send_message(&l->client, message);
@@ -295,7 +295,7 @@ static void subscribe(struct link *l)
         r->report_ms = loop_now_ms(r->loop);
 }
 
-static void on_member_event(void *context, const struct dial_news *news)
+static void on_member_event(void *context, const struct dial_event *news)
 {
     struct link *l = context;
     l->heard_ms = loop_now_ms(l->relay->loop);
@@ -321,7 +321,7 @@ static bool dial_member(struct link *l)
     bool refused;
     snprintf(l->why, sizeof(l->why), "it does not answer");
     if (tcp_parse(member, &named, NULL) != ERR_OK ||
-        (keeper_uses_tls(k, member) && tls_context_open(&tls, &l->tls, l->why) != ERR_OK))
+        (renewer_uses_tls(k, member) && tls_context_open(&tls, &l->tls, l->why) != ERR_OK))
         return false;
     if (!named.host[0])
         snprintf(named.host, sizeof(named.host), "127.0.0.1");
@@ -360,7 +360,7 @@ static void next_member(struct link *l)
     disconnect_member(l);
     l->at++;
     if (l->failures == rounds)
-        SIDECAR_SAY("no member sends the configuration, so the last one stays: %s", l->why);
+        SIDECAR_LOG("no member sends the configuration, so the last one stays: %s", l->why);
     l->dial_ms = loop_now_ms(l->relay->loop) +
                  (l->failures >= rounds ? RETRY_MS + (int64_t)(loop_random() % RETRY_MS) : 1);
 }
@@ -568,12 +568,12 @@ int relay_prepare(struct sidecar *s, const char *dir)
                                                      : status;
 }
 
-void relay_keep_running(struct sidecar *s, int *process)
+void relay_ensure_running(struct sidecar *s, int *process)
 {
     s->shared->generation = s->keeper.held.generation;
     if (*process)
         return;
-    keeper_disconnect(&s->keeper);
+    renewer_disconnect(&s->keeper);
     if (process_fork(relay_run, s, process) != ERR_OK)
         *process = 0;
 }

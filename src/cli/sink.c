@@ -35,7 +35,7 @@ static int run(const struct options *o, struct arena *arena)
 {
     struct sink_settings s;
     const char *fault = NULL, *file = o->sink_file;
-    sink_settings_begin(&s);
+    sink_settings_init(&s);
     if (!file && !o->sink_to)
         file = arena_format(arena, SINKS_FOLDER "/%s.yaml", o->args[1]);
     if (file && read_file(file, &s, arena) != EXIT_DONE)
@@ -49,7 +49,7 @@ static int run(const struct options *o, struct arena *arena)
                        : "--set wants NAME=VALUE";
     }
     if (!fault)
-        fault = sink_settings_end(&s, arena);
+        fault = sink_settings_finish(&s, arena);
     return fault ? cli_complain(EXIT_USAGE, "sink %s: %s", o->args[1], fault)
                  : sink_run(o, &s, arena);
 }

@@ -55,9 +55,9 @@ extern const struct target_ops postgres_target, redis_target, kafka_target, webh
 
 void position_set(char position[POSITION_MAX], struct span text);
 /* Records that the position is not the expected one; returns false. */
-bool target_moved(struct target *t);
+bool target_fail_position_changed(struct target *t);
 /* Returns false and records an error if another cluster wrote the position and overwrite is off. */
-bool target_may_use(struct target *t, const char *position);
+bool target_check_cluster(struct target *t, const char *position);
 /* Connects to the Redis at a URL. Imports use this function too. */
 struct redis *redis_open_url(const struct sink_url *url, const char *password, const char *ca_file,
                              int64_t timeout_s, struct alloc *alloc, struct sink_fault *fault);

@@ -38,7 +38,7 @@ static bool check_owner(struct target *t)
 {
     struct position_search s = { .target = t };
     return kafka_read(t->connection, KAFKA_POSITION, TAIL_OFFSETS, on_position_record, &s) &&
-           may_use_topic(t, &s) && target_may_use(t, t->position);
+           may_use_topic(t, &s) && target_check_cluster(t, t->position);
 }
 
 /* A broker may report a partition end that lies before the last commit. This function therefore
@@ -101,12 +101,12 @@ static bool write_kafka(struct target *t)
         const struct feed_change *c = &t->batch.changes[i];
         buf_reset(&key);
         buf_reset(&value);
-        sink_id(c, &key);
+        sink_id_write(c, &key);
         if (c->deleted) {
             buf_format(&value, "%lld", (long long)c->revision);
             good = kafka_produce(k, KAFKA_DATA, buf_all(&key), SPAN_NONE, buf_all(&value));
         } else {
-            sink_message(c, &value);
+            sink_message_write(c, &value);
             good = kafka_produce(k, KAFKA_DATA, buf_all(&key), buf_all(&value), SPAN_NONE);
         }
     }
@@ -122,7 +122,7 @@ static void on_data_record(void *context, struct span key, struct span value)
         return;
     c.deleted = !value.len;
     sink_message_read(value, &c);
-    (void)sink_set_note(context, &c);
+    (void)sink_set_record(context, &c);
 }
 
 /* Calls read_position first, because its barrier transaction can begin only once the previous

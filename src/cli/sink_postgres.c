@@ -63,7 +63,7 @@ static bool begin_txn(struct target *t)
 static bool apply(struct target *t, const struct feed_change *changes, size_t n)
 {
     struct sink_statement all[SINK_STATEMENTS];
-    size_t count = sink_statements(changes, n, t->definitions, &t->scratch, all);
+    size_t count = sink_postgres_statements(changes, n, t->definitions, &t->scratch, all);
     for (size_t i = 0; i < count; i++) {
         struct postgres_query q = { .sql = all[i].sql,
                                     .parameters = all[i].parameters,
@@ -147,7 +147,8 @@ static bool write_postgres(struct target *t)
                                        "WHERE name = $1::text AND position = $2::text RETURNING 1",
                                 .parameters = move,
                                 .n = 3 };
-    return begin_txn(t) && postgres_run(t->connection, &q) && (q.rows == 1 || target_moved(t)) &&
+    return begin_txn(t) && postgres_run(t->connection, &q) &&
+           (q.rows == 1 || target_fail_position_changed(t)) &&
            apply(t, t->batch.changes, t->batch.n) && run_sql(t, "COMMIT");
 }
 
@@ -159,7 +160,7 @@ static void on_content_row(void *context, const struct span *columns, size_t n)
     (void)n;
     if (!number_read(columns[3], &c.version) || !number_read(columns[4], &c.updated_ms))
         c.version = c.updated_ms = 0;
-    (void)sink_set_note(context, &c);
+    (void)sink_set_record(context, &c);
 }
 
 static bool list_postgres(struct target *t)
@@ -182,7 +183,7 @@ static bool check_postgres(struct target *t)
                          "SELECT position, 'configurations'::regclass, 'feature_flags'::regclass "
                          "FROM confman_sink WHERE name = $1::text",
                          now) &&
-           (strcmp(now, t->position) == 0 || target_moved(t));
+           (strcmp(now, t->position) == 0 || target_fail_position_changed(t));
 }
 
 static bool close_postgres(struct target *t)

@@ -37,7 +37,8 @@ static bool watch_position(struct target *t, char position[POSITION_MAX])
 static bool expect_position(struct target *t)
 {
     char now[POSITION_MAX];
-    return watch_position(t, now) && (strcmp(now, t->position) == 0 || target_moved(t));
+    return watch_position(t, now) &&
+           (strcmp(now, t->position) == 0 || target_fail_position_changed(t));
 }
 
 static bool open_redis(struct target *t)
@@ -52,7 +53,7 @@ static bool open_redis(struct target *t)
         return sink_fail(&t->fault, true,
                          "a transaction of Redis Cluster stays within one slot: "
                          "set key_prefix to a hash tag, such as \"{confman}\"");
-    return redis_follow(t->connection, position_key(t)) && watch_position(t, t->position);
+    return redis_follow_redirect(t->connection, position_key(t)) && watch_position(t, t->position);
 }
 
 /* Checks with the sentinels, because a former master that is cut off from them still accepts
@@ -84,7 +85,8 @@ static bool transact(struct target *t, bool news)
         RESP_COMMAND(out, SPAN("SET"), position_key(t), span_text(t->batch.position));
     RESP_COMMAND(out, SPAN("EXEC"));
     return redis_skip(t->connection, 1 + n) && redis_next(t->connection, &results) &&
-           (results.type == RESP_ARRAY || target_moved(t)) && redis_skip(t->connection, n);
+           (results.type == RESP_ARRAY || target_fail_position_changed(t)) &&
+           redis_skip(t->connection, n);
 }
 
 static bool write_redis(struct target *t)
@@ -106,7 +108,7 @@ static void on_key(void *context, struct span key, struct span value)
         !sink_redis_key_read(span_from(key, prefix.len), &t->scratch, &c))
         return;
     sink_message_read(value, &c);
-    (void)sink_set_note(&t->content, &c);
+    (void)sink_set_record(&t->content, &c);
 }
 
 static bool list_below(struct target *t, const char *kind)

@@ -77,13 +77,13 @@ void position_set(char position[POSITION_MAX], struct span text)
     snprintf(position, POSITION_MAX, "%.*s", SPAN_ARG(text));
 }
 
-bool target_moved(struct target *t)
+bool target_fail_position_changed(struct target *t)
 {
     return sink_fail(&t->fault, false,
                      "the target's position has changed: it lost writes, or another runner wrote");
 }
 
-bool target_may_use(struct target *t, const char *position)
+bool target_check_cluster(struct target *t, const char *position)
 {
     return !position[0] || span_starts(span_text(position), span_text(t->cluster)) ||
            t->settings->overwrite ||
@@ -322,7 +322,7 @@ static int open_target(struct runner *r)
     if (t->forgets)
         memcpy(t->position, r->session.report.position, POSITION_MAX);
     enum origin origin = position_read(r, t->position, &r->cursor);
-    if (!(t->forgets && r->resync) && !target_may_use(t, t->position))
+    if (!(t->forgets && r->resync) && !target_check_cluster(t, t->position))
         return TARGET_FAILED;
     if (!s->overwrite && !t->forgets && is_from_earlier_cluster(r))
         return fail_permanently(r, "the target is filled by another cluster that had the same ID; "
@@ -735,7 +735,7 @@ int sink_run(const struct options *o, const struct sink_settings *settings, stru
         .settings = settings,
         .name = o->args[1],
         .runner = o->run_client ? o->run_client : arena_format(arena, "%s:%d", host, getpid()),
-        .shown = sink_url_shown(&settings->url, arena),
+        .shown = sink_url_redacted(&settings->url, arena),
         .endpoints = arena_text(arena, span_text(o->endpoint)),
     };
     r->session.options.quiet = true;

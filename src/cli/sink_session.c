@@ -317,6 +317,6 @@ int session_page(struct session *s, const struct feed_cursor *cursor, const stru
     if (status == EXIT_DONE && !feed_read(arena_copy(arena, answer), arena, out))
         status = malformed();
     for (size_t i = 0; status == EXIT_DONE && i < out->n; i++)
-        sink_settle_type(&out->changes[i], arena);
+        sink_infer_type(&out->changes[i], arena);
     return finish_call(s, status);
 }

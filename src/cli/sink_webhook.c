@@ -62,7 +62,7 @@ static bool post(struct target *t, const char *body, struct span *answer)
     if (e != ERR_OK)
         return sink_fail(&t->fault, false, "%s", f.why);
     if (f.status == 409)
-        return target_moved(t);
+        return target_fail_position_changed(t);
     return f.status / 100 == 2 ||
            sink_fail(&t->fault, f.status < 500 && f.status != 408 && f.status != 429,
                      "the receiver answered HTTP %d", f.status);
@@ -103,7 +103,7 @@ static bool write_webhook(struct target *t)
     buf_format(&b, ",\"position\":\"%s\",\"changes\":[", batch->position);
     for (size_t i = 0; i < batch->n; i++) {
         buf_text(&b, i ? "," : "");
-        sink_message(&batch->changes[i], &b);
+        sink_message_write(&batch->changes[i], &b);
     }
     buf_put(&b, "]}", 3);
     bool good = post(t, (const char *)b.data, &answer);

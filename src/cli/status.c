@@ -130,7 +130,7 @@ static bool print_cluster_table(const struct options *o)
 
 int run_status(const struct options *o, struct arena *arena)
 {
-    return !o->json && terminal_is_shown() && print_cluster_table(o)
+    return !o->json && terminal_stdout_is_tty() && print_cluster_table(o)
                ? EXIT_DONE
                : print_server_status(o, arena);
 }

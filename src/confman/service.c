@@ -84,12 +84,12 @@ bool service_told(struct confman *c, const struct told *t, struct arena *arena)
     }
     if (t->kind != TOLD_SERVICES)
         return true;
-    if (!service_news(s, t->root, arena))
+    if (!service_apply_message(s, t->root, arena))
         return false;
     s->failures = 0;
     if (s->cache_file && !s->save_ms)
         s->save_ms = client_now(c) + SAVE_MS;
-    service_table(s);
+    service_update_table(s);
     set_live(s, true, NULL);
     return true;
 }
@@ -131,7 +131,7 @@ static void finish_close(struct confman_service *s)
     if (s->watching && c->stream.len)
         VEC_PUSH(&c->leaving, &c->alloc, id_of(s));
     if (s->save_ms)
-        service_save(s);
+        service_save_cache(s);
     monitor_enter(c->monitor);
     s->closed = true;
     monitor_wake(c->monitor);
@@ -154,10 +154,10 @@ static void step(struct confman_service *s)
     if (!s->watching && c->watch && c->stream.len)
         subscribe(s);
     if (s->save_ms && s->save_ms <= client_now(c))
-        service_save(s);
-    s->wait_ms = service_resolve(s, s->watching ? INT64_MAX : 2 * BACKOFF_MS);
-    service_table(s);
-    if (service_clear(s) && s->wait_ms > TARGET_GRACE_MS)
+        service_save_cache(s);
+    s->wait_ms = service_resolve_hosts(s, s->watching ? INT64_MAX : 2 * BACKOFF_MS);
+    service_update_table(s);
+    if (service_free_retired(s) && s->wait_ms > TARGET_GRACE_MS)
         s->wait_ms = TARGET_GRACE_MS;
     int64_t look_ms = s->look_ms - client_now(c);
     if (look_ms < s->wait_ms)
@@ -234,7 +234,7 @@ static bool copy_options(struct confman_service *s, const struct confman_service
     s->tag = copy_of(o->tag && o->tag[0] ? o->tag : NULL, &ok);
     s->zone = copy_of(o->zone && o->zone[0] ? o->zone : NULL, &ok);
     s->cache_file = copy_of(o->cache_file, &ok);
-    s->own_way = (enum balance_way)o->way;
+    s->own_way = (enum balance_policy)o->way;
     s->own_calls_max = o->calls_max;
     s->mesh = HAS(o, mesh) && o->mesh;
     return ok;
@@ -256,14 +256,14 @@ static void do_open(void *context)
     }
     s->client = c;
     arena_open_small(&s->identities, &s->alloc);
-    service_policy(s, NULL);
+    service_set_policy(s, NULL);
     s->look_ms = INT64_MAX;
     for (int i = 0; i < STRIPES; i++) {
         s->stripes[i].random = loop_random() | 1;
         s->stripes[i].turn = (uint32_t)loop_random();
     }
-    if (s->cache_file && service_restore(s, p->work.error))
-        service_table(s);
+    if (s->cache_file && service_load_cache(s, p->work.error))
+        service_update_table(s);
     monitor_enter(c->monitor);
     s->next = c->serving;
     c->serving = s;
@@ -275,8 +275,8 @@ static void do_open(void *context)
 static void free_service(struct confman_service *s)
 {
     char *texts[] = { s->service, s->ns, s->tag, s->zone, s->cache_file };
-    service_forget(s);
-    service_clear_all(s);
+    service_remove_instances(s);
+    service_free_tables(s);
     service_policy_close(s->policy);
     if (s->client)
         arena_close(&s->identities);
@@ -295,7 +295,7 @@ enum confman_code confman_service_open(struct confman *c,
     if (!out || !options || !HAS(options, calls_max))
         return error_set(error, CONFMAN_MISUSE, "out or options is NULL");
     *out = NULL;
-    p.service = aligned_alloc(BALANCE_LINE, sizeof(*p.service));
+    p.service = aligned_alloc(BALANCE_CACHE_LINE, sizeof(*p.service));
     if (!p.service)
         return error_set(error, CONFMAN_NO_MEMORY, "no memory");
     memset(p.service, 0, sizeof(*p.service));

@@ -19,7 +19,7 @@ static void write_body(const struct confman_service *s, struct buf *b)
     buf_text(b, "]}\n");
 }
 
-void service_save(struct confman_service *s)
+void service_save_cache(struct confman_service *s)
 {
     char why[CONFMAN_TEXT_MAX];
     struct buf body, b;
@@ -45,7 +45,7 @@ static bool is_same_service(const struct confman_service *s, const struct jdoc *
            jdoc_is(ns, JDOC_STRING) && span_is(ns->text, s->ns);
 }
 
-bool service_restore(struct confman_service *s, struct confman_error *error)
+bool service_load_cache(struct confman_service *s, struct confman_error *error)
 {
     struct arena arena;
     struct span text, body;
@@ -57,7 +57,7 @@ bool service_restore(struct confman_service *s, struct confman_error *error)
     if (ok && text.data) {
         ok = cache_body(text, &body, why);
         if (ok && (jdoc_read(body, &arena, &v, &fault) != ERR_OK || !is_same_service(s, v) ||
-                   !service_news(s, v, &arena))) {
+                   !service_apply_message(s, v, &arena))) {
             snprintf(why, sizeof(why), "it is of another service");
             ok = false;
         }

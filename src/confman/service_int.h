@@ -21,8 +21,9 @@ struct target {
     char address[ADDRESS_BYTES];
     struct target *next; /* link in the list of removed targets */
 };
-_Static_assert(offsetof(struct target, address) <= BALANCE_LINE, "a pick reads one cache line");
-_Static_assert(sizeof(struct target) % BALANCE_LINE == 0, "as aligned_alloc demands");
+_Static_assert(offsetof(struct target, address) <= BALANCE_CACHE_LINE,
+               "a pick reads one cache line");
+_Static_assert(sizeof(struct target) % BALANCE_CACHE_LINE == 0, "as aligned_alloc demands");
 
 /* An instance as reported by the server. Only the client thread uses it. */
 struct seat {
@@ -40,7 +41,7 @@ struct seat {
 /* The state that threads write while they pick a target. Each stripe has its own cache line, and
  * each thread uses one stripe, usually alone. */
 struct stripe {
-    _Alignas(BALANCE_LINE) _Atomic int32_t inside; /* threads that are reading a table now */
+    _Alignas(BALANCE_CACHE_LINE) _Atomic int32_t inside; /* threads that are reading a table now */
     _Atomic int32_t calls, again; /* this stripe's part of the calls and retries in flight */
     _Atomic uint32_t turn;
     _Atomic uint64_t random;
@@ -69,10 +70,10 @@ struct confman_service {
     _Atomic bool alarm;    /* a target has reached the failure threshold */
     struct confman *client;
     struct confman_service *next;
-    _Atomic enum balance_way way; /* these five combine the options and the policy */
+    _Atomic enum balance_policy way; /* these five combine the options and the policy */
     _Atomic int32_t calls_max, again_percent;
     _Atomic uint32_t eject_failures, tries_max;
-    enum balance_way own_way; /* as given in the options */
+    enum balance_policy own_way; /* as given in the options */
     int32_t own_calls_max;
     bool mesh;
     struct policy *policy;
@@ -98,21 +99,22 @@ struct confman_service {
 };
 
 /* Applies a server message to the instances. Returns false if the message is malformed. */
-bool service_news(struct confman_service *s, const struct jdoc *told, struct arena *arena);
-void service_forget(struct confman_service *s); /* removes all instances */
+bool service_apply_message(struct confman_service *s, const struct jdoc *told, struct arena *arena);
+void service_remove_instances(struct confman_service *s); /* removes all instances */
 /* Resolves at most one host name per call. Returns ms, or less if another lookup is due sooner. */
-int64_t service_resolve(struct confman_service *s, int64_t ms);
+int64_t service_resolve_hosts(struct confman_service *s, int64_t ms);
 
 /* Replaces the policy. `told` is the "mesh" field of a full message, or NULL. */
-void service_policy(struct confman_service *s, const struct jdoc *told);
+void service_set_policy(struct confman_service *s, const struct jdoc *told);
 void service_policy_close(struct policy *p);
 
 /* Updates ejections, and rebuilds the load-balancing table if anything has changed. */
-void service_table(struct confman_service *s);
+void service_update_table(struct confman_service *s);
 /* Frees old tables and targets; true if tables remain. */
-bool service_clear(struct confman_service *s);
-void service_clear_all(struct confman_service *s); /* call only when no thread can pick any more */
+bool service_free_retired(struct confman_service *s);
+void service_free_tables(
+    struct confman_service *s); /* call only when no thread can pick any more */
 
 /* Write and read the cache file (service_file.c). */
-void service_save(struct confman_service *s);
-bool service_restore(struct confman_service *s, struct confman_error *error);
+void service_save_cache(struct confman_service *s);
+bool service_load_cache(struct confman_service *s, struct confman_error *error);

@@ -39,7 +39,8 @@ static void set_target(struct confman_service *s, struct seat *seat, const char 
         strcmp(t->address, address) == 0)
         return;
     retire_target(s, seat);
-    t = aligned_alloc(BALANCE_LINE, (sizeof(*t) + BALANCE_LINE - 1) / BALANCE_LINE * BALANCE_LINE);
+    t = aligned_alloc(BALANCE_CACHE_LINE, (sizeof(*t) + BALANCE_CACHE_LINE - 1) /
+                                              BALANCE_CACHE_LINE * BALANCE_CACHE_LINE);
     CHECK(t != NULL);
     *t = (struct target){ .port = seat->port, .identity = seat->identity };
     t->load.name = hash_bytes(seat->id, 0);
@@ -73,7 +74,7 @@ static void resolve(struct confman_service *s, struct seat *seat)
     seat->resolve_ms = clock_ms() + (ok ? RESOLVE_MS : RESOLVE_RETRY_MS);
 }
 
-int64_t service_resolve(struct confman_service *s, int64_t ms)
+int64_t service_resolve_hosts(struct confman_service *s, int64_t ms)
 {
     int64_t now_ms = clock_ms();
     bool done = false;
@@ -188,7 +189,7 @@ static void update_instance(struct confman_service *s, const struct told_instanc
         set_target(s, seat, address);
 }
 
-void service_forget(struct confman_service *s)
+void service_remove_instances(struct confman_service *s)
 {
     while (s->seats.n) {
         struct seat *seat = s->seats.items[--s->seats.n];
@@ -239,7 +240,7 @@ static void update_unavailable(struct confman_service *s, const struct jdoc *out
     s->home_out = (size_t)n;
 }
 
-bool service_news(struct confman_service *s, const struct jdoc *told, struct arena *arena)
+bool service_apply_message(struct confman_service *s, const struct jdoc *told, struct arena *arena)
 {
     const struct jdoc *full = jdoc_member(told, SPAN("full"));
     const struct jdoc *down = jdoc_member(told, SPAN("down"));
@@ -247,7 +248,7 @@ bool service_news(struct confman_service *s, const struct jdoc *told, struct are
     if (!jdoc_is(down, JDOC_ARRAY))
         return false;
     if (all)
-        service_policy(s, jdoc_member(told, SPAN("mesh")));
+        service_set_policy(s, jdoc_member(told, SPAN("mesh")));
     for (size_t i = 0; all && i < s->seats.n; i++)
         s->seats.items[i]->seen = false;
     for (uint32_t i = 0; i < down->n; i++)

@@ -64,7 +64,8 @@ static bool is_full(struct confman_service *s, int32_t about)
 /* ---- picking ---- */
 
 static enum confman_code pick(struct confman_service *s, struct stripe *me,
-                              struct balance_draw *draw, uintptr_t mark, struct confman_target *out)
+                              struct balance_pick_args *draw, uintptr_t mark,
+                              struct confman_target *out)
 {
     struct target *t = NULL;
     draw->calls = atomic_load_explicit(&s->calls, memory_order_relaxed);
@@ -92,7 +93,7 @@ static enum confman_code pick(struct confman_service *s, struct stripe *me,
 
 enum confman_code confman_pick(struct confman_service *s, uint64_t hash, struct confman_target *out)
 {
-    struct balance_draw draw = { .hash = hash };
+    struct balance_pick_args draw = { .hash = hash };
     if (!s || !out)
         return CONFMAN_MISUSE;
     *out = (struct confman_target){ .address = NULL };
@@ -130,7 +131,7 @@ void confman_done(struct confman_service *s, const struct confman_target *t,
     else if (outcome == CONFMAN_WELL)
         record_success(s, target);
     if (s->way == BALANCE_FASTEST && outcome != CONFMAN_QUIT && us >= 0)
-        balance_heard(&target->load, us, monitor_clock_ms(), outcome == CONFMAN_FAILED);
+        balance_record_latency(&target->load, us, monitor_clock_ms(), outcome == CONFMAN_FAILED);
     if (inside & TRIES_MASK)
         atomic_fetch_sub_explicit(&me->again, 1, memory_order_relaxed);
     add_in_flight(s, me, -1);
@@ -139,7 +140,7 @@ void confman_done(struct confman_service *s, const struct confman_target *t,
 
 enum confman_code confman_pick_again(struct confman_service *s, struct confman_target *t)
 {
-    struct balance_draw draw = { .avoid = NULL };
+    struct balance_pick_args draw = { .avoid = NULL };
     int32_t again = 0;
     if (!s || !t || !t->inside)
         return CONFMAN_MISUSE;
@@ -151,7 +152,7 @@ enum confman_code confman_pick_again(struct confman_service *s, struct confman_t
     confman_done(s, t, CONFMAN_FAILED, -1);
     *t = (struct confman_target){ .address = NULL };
     int32_t most = sum_in_flight(s, &again) * s->again_percent / 100;
-    if (tries >= s->tries_max || again >= (most > BALANCE_AGAIN_MIN ? most : BALANCE_AGAIN_MIN))
+    if (tries >= s->tries_max || again >= (most > BALANCE_RETRIES_MIN ? most : BALANCE_RETRIES_MIN))
         return CONFMAN_BUSY;
     atomic_fetch_add_explicit(&me->again, 1, memory_order_relaxed);
     enum confman_code code = pick(s, me, &draw, tries + (tries < TRIES_MASK), t);

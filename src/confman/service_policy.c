@@ -46,13 +46,13 @@ void service_policy_close(struct policy *p)
 }
 
 /* The application's options take precedence over the config. */
-void service_policy(struct confman_service *s, const struct jdoc *told)
+void service_set_policy(struct confman_service *s, const struct jdoc *told)
 {
-    static const enum balance_way ways[] = { [MESH_PICK_LEAST] = BALANCE_LEAST,
-                                             [MESH_PICK_ROUND] = BALANCE_ROUND,
-                                             /* only the application knows whether it passes a
+    static const enum balance_policy ways[] = { [MESH_PICK_LEAST] = BALANCE_LEAST,
+                                                [MESH_PICK_ROUND] = BALANCE_ROUND,
+                                                /* only the application knows whether it passes a
                                               * hash */
-                                             [MESH_PICK_HASH] = BALANCE_LEAST };
+                                                [MESH_PICK_HASH] = BALANCE_LEAST };
     struct policy *old = s->policy, *p = read_policy(s, told);
     const struct mesh_traffic *t = &p->traffic;
     monitor_enter(s->client->monitor);
@@ -69,7 +69,7 @@ void service_policy(struct confman_service *s, const struct jdoc *told)
     service_policy_close(old);
 }
 
-struct call_check {
+struct call_validate_write {
     struct confman_service *service;
     struct span peer, method, path;
     enum confman_code code;
@@ -77,7 +77,7 @@ struct call_check {
 
 static void authorize_call(void *context)
 {
-    struct call_check *q = context;
+    struct call_validate_write *q = context;
     struct mesh_name from;
     struct span domain;
     int rule;
@@ -86,7 +86,7 @@ static void authorize_call(void *context)
     if (!p->has_callers)
         q->code = CONFMAN_UNAVAILABLE;
     else if (mesh_uri_read(q->peer, &domain, &from) && span_equal(domain, p->domain) &&
-             mesh_may_call(&p->callers.lists[MESH_ALLOW], from, q->method, q->path, &rule))
+             mesh_allows_call(&p->callers.lists[MESH_ALLOW], from, q->method, q->path, &rule))
         q->code = CONFMAN_OK;
     else
         q->code = CONFMAN_DENIED;
@@ -99,8 +99,8 @@ enum confman_code confman_may_call(struct confman_service *s, const char *peer, 
     struct check_catch bug;
     if (!s || !peer || s->client->process != monitor_process())
         return CONFMAN_MISUSE;
-    struct call_check q = { s, span_text(peer), span_text(method ? method : ""),
-                            span_text(path ? path : ""), CONFMAN_BUG };
+    struct call_validate_write q = { s, span_text(peer), span_text(method ? method : ""),
+                                     span_text(path ? path : ""), CONFMAN_BUG };
     (void)check_caught(authorize_call, &q, &bug);
     return q.code;
 }

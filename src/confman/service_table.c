@@ -31,7 +31,7 @@ static void clear_targets(struct confman_service *s)
     }
 }
 
-bool service_clear(struct confman_service *s)
+bool service_free_retired(struct confman_service *s)
 {
     struct retired **at = &s->retired;
     uint64_t empty = s->retired ? empty_stripes(s) : 0;
@@ -51,11 +51,11 @@ bool service_clear(struct confman_service *s)
     return s->retired != NULL;
 }
 
-void service_clear_all(struct confman_service *s)
+void service_free_tables(struct confman_service *s)
 {
     for (int i = 0; i < STRIPES; i++)
         s->stripes[i].inside = 0;
-    (void)service_clear(s);
+    (void)service_free_retired(s);
     balance_close(s->table);
     s->table = NULL;
     while (s->gone) {
@@ -123,7 +123,7 @@ static void replace(struct confman_service *s, struct balance_table *table)
     s->retired = r;
 }
 
-void service_table(struct confman_service *s)
+void service_update_table(struct confman_service *s)
 {
     int64_t now_ms = loop_clock_us() / 1000;
     size_t size = (s->seats.n + 1) * sizeof(struct balance_target *);
@@ -137,7 +137,7 @@ void service_table(struct confman_service *s)
     size_t n = targets_of(s, 0, targets);
     s->changed = balance_eject(targets, n, &rules, now_ms, &s->look_ms) || s->changed;
     if (forgets) {
-        balance_forget(targets, n, now_ms);
+        balance_decay_latencies(targets, n, now_ms);
         s->forget_ms = now_ms + BALANCE_DECAY_MS / 10;
     }
     size_t waiting = 0;

@@ -527,7 +527,7 @@ static bool work(struct work *w, int steps, bool *good)
             return false;
         if (!w->spare && prng_below(&prng, 2)) {
             w->spares_made++;
-            if (storage_spare(w->s, w->spares_made) == ERR_OK)
+            if (storage_create_spare(w->s, w->spares_made) == ERR_OK)
                 w->spare = w->spares_made;
         }
         checkpoint(w);

@@ -15,7 +15,7 @@ enum { INDEX_SHIFT = 8 };
  * allowed to read. */
 static bool is_visible(const struct telling *t, const struct catalog_instance *i)
 {
-    return i->record && !i->hidden && telling_may_read(t, i->service->key);
+    return i->record && !i->hidden && element_can_read(t, i->service->key);
 }
 
 static const struct catalog_agent *caller_agent(const struct telling *t)
@@ -28,13 +28,13 @@ static void answer_agent_services(struct telling *t)
     struct shown s;
     const struct catalog_agent *a = caller_agent(t);
     jsonw_object(&t->w);
-    for (uint32_t i = 0; a && i < a->instances.n && telling_goes_on(t); i++) {
+    for (uint32_t i = 0; a && i < a->instances.n && element_can_continue(t); i++) {
         if (!is_visible(t, a->instances.items[i]))
             continue;
         show(t, a->instances.items[i], &s);
         struct mark mark = element_begin(t);
         jsonw_key(&t->w, s.id);
-        tell_service(t, &s, true);
+        element_write_service(t, &s, true);
         (void)element_end(t, mark, true);
     }
     jsonw_object_end(&t->w);
@@ -46,13 +46,13 @@ static void answer_agent_checks(struct telling *t)
     const struct catalog_agent *a = caller_agent(t);
     t->named = t->filters = true;
     jsonw_object(&t->w);
-    if (a && telling_may_read(t, SPAN_NONE))
-        tell_agent_checks(t, a, false);
-    for (uint32_t i = 0; a && i < a->instances.n && telling_goes_on(t); i++) {
+    if (a && element_can_read(t, SPAN_NONE))
+        element_write_agent_checks(t, a, false);
+    for (uint32_t i = 0; a && i < a->instances.n && element_can_continue(t); i++) {
         if (!is_visible(t, a->instances.items[i]))
             continue;
         show(t, a->instances.items[i], &s);
-        tell_own_checks(t, &s);
+        element_write_own_checks(t, &s);
     }
     jsonw_object_end(&t->w);
 }
@@ -78,15 +78,16 @@ static void answer_agent_service(struct telling *t)
     struct shown s;
     const struct catalog_instance *i = find_caller_instance(t);
     if (!i) {
-        consul_say(t->arena, 404, t->out, "unknown service ID: %.*s", SPAN_ARG(t->call->name));
+        consul_format_response(t->arena, 404, t->out, "unknown service ID: %.*s",
+                               SPAN_ARG(t->call->name));
         return;
     }
     show(t, i, &s);
     size_t from = t->w.out->len;
     jsonw_object(&t->w);
-    tell_service_members(t, &s, true);
+    element_write_service_fields(t, &s, true);
     struct span hash = hex(t, hash_bytes(span_from(buf_all(t->w.out), from), 0));
-    tell_text(t, "ContentHash", hash);
+    element_write_text(t, "ContentHash", hash);
     jsonw_object_end(&t->w);
     http_answer_header(t->out, "x-consul-contenthash", hash);
 }
@@ -96,9 +97,9 @@ static void write_instance_health(struct telling *t, const struct catalog_instan
     struct shown s;
     show(t, i, &s);
     jsonw_object(&t->w);
-    tell_text(t, "AggregatedStatus", span_text(catalog_status_text(catalog_status_of(i))));
+    element_write_text(t, "AggregatedStatus", span_text(catalog_status_text(catalog_status_of(i))));
     jsonw_name(&t->w, "Service");
-    tell_service(t, &s, true);
+    element_write_service(t, &s, true);
     tell_checks(t, &s, false);
     jsonw_object_end(&t->w);
 }
@@ -163,7 +164,8 @@ static void answer_health_name(struct telling *t)
     t->untyped = true;
     jsonw_array(&t->w);
     for (uint32_t i = 0;
-         a && s && telling_may_read(t, s->key) && i < a->instances.n && telling_goes_on(t); i++) {
+         a && s && element_can_read(t, s->key) && i < a->instances.n && element_can_continue(t);
+         i++) {
         const struct catalog_instance *one = a->instances.items[i];
         if (one->service != s || one->hidden)
             continue;
@@ -192,14 +194,14 @@ static struct instance_iterator each_instance(const struct telling *t)
     const struct consul_call *c = t->call;
     struct instance_iterator e = { .service =
                                        catalog_service(t->view->catalog, c->name_space, c->name) };
-    if (e.service && !telling_may_read(t, e.service->key))
+    if (e.service && !element_can_read(t, e.service->key))
         e.service = NULL;
     return e;
 }
 
 static bool matches_query(struct telling *t, const struct catalog_instance *i)
 {
-    bool has = node_fits(t, i->agent);
+    bool has = element_node_meta_matches(t, i->agent);
     for (size_t k = 0; has && k < t->call->n_tags; k++)
         has = catalog_has_tag(i, t->call->tags[k]);
     return has && (!t->call->passing || catalog_status_of(i) == CATALOG_PASSING);
@@ -207,7 +209,7 @@ static bool matches_query(struct telling *t, const struct catalog_instance *i)
 
 static bool next_instance(struct telling *t, struct instance_iterator *e, struct shown *out)
 {
-    while (e->service && e->next < e->service->instances.n && telling_goes_on(t)) {
+    while (e->service && e->next < e->service->instances.n && element_can_continue(t)) {
         const struct catalog_instance *i = e->service->instances.items[e->next++];
         if (!matches_query(t, i))
             continue;
@@ -226,9 +228,9 @@ static void answer_health_service(struct telling *t)
         struct mark mark = element_begin(t);
         jsonw_object(&t->w);
         jsonw_name(&t->w, "Node");
-        tell_node(t, s.agent);
+        element_write_node(t, s.agent);
         jsonw_name(&t->w, "Service");
-        tell_service(t, &s, false);
+        element_write_service(t, &s, false);
         tell_checks(t, &s, true);
         jsonw_object_end(&t->w);
         (void)element_end(t, mark, false);
@@ -240,18 +242,18 @@ static void write_catalog_service(struct telling *t, const struct shown *s)
 {
     const struct catalog_record *r = &s->record;
     jsonw_object(&t->w);
-    tell_node_facts(t, s->agent, "NodeMeta");
-    tell_text(t, "ServiceKind", r->kind);
-    tell_text(t, "ServiceID", s->id);
-    tell_text(t, "ServiceName", r->name);
-    tell_tags(t, "ServiceTags", r);
-    tell_text(t, "ServiceAddress", r->address.len ? r->address : s->agent->text);
-    tell_tagged(t, "ServiceTaggedAddresses", r);
-    tell_weights(t, "ServiceWeights", r);
-    tell_meta(t, "ServiceMeta", r);
-    tell_number(t, "ServicePort", r->port);
+    element_write_node_fields(t, s->agent, "NodeMeta");
+    element_write_text(t, "ServiceKind", r->kind);
+    element_write_text(t, "ServiceID", s->id);
+    element_write_text(t, "ServiceName", r->name);
+    element_write_tags(t, "ServiceTags", r);
+    element_write_text(t, "ServiceAddress", r->address.len ? r->address : s->agent->text);
+    element_write_tagged_addresses(t, "ServiceTaggedAddresses", r);
+    element_write_weights(t, "ServiceWeights", r);
+    element_write_meta(t, "ServiceMeta", r);
+    element_write_number(t, "ServicePort", r->port);
     jsonw_put_bool(&t->w, "ServiceEnableTagOverride", r->tag_override);
-    tell_indexes(t, s->created, s->modified);
+    element_write_indexes(t, s->created, s->modified);
     jsonw_object_end(&t->w);
 }
 
@@ -275,7 +277,7 @@ static void answer_health_checks(struct telling *t)
     t->filters = true;
     jsonw_array(&t->w);
     while (next_instance(t, &e, &s))
-        tell_own_checks(t, &s);
+        element_write_own_checks(t, &s);
     jsonw_array_end(&t->w);
 }
 
@@ -332,8 +334,8 @@ static bool has_matching_instance(struct telling *t, const struct catalog_servic
 {
     struct shown one;
     bool all = !t->call->filter && !t->call->n_node_meta;
-    for (uint32_t i = 0; !all && i < s->instances.n && telling_goes_on(t); i++) {
-        if (!node_fits(t, s->instances.items[i]->agent))
+    for (uint32_t i = 0; !all && i < s->instances.n && element_can_continue(t); i++) {
+        if (!element_node_meta_matches(t, s->instances.items[i]->agent))
             continue;
         if (!t->call->filter)
             return true;
@@ -355,8 +357,8 @@ static void answer_services(struct telling *t)
     const struct catalog_service *s;
     jsonw_object(&t->w);
     catalog_services(t->view->catalog, t->call->name_space, &walk);
-    while (telling_goes_on(t) && (s = catalog_next_service(&walk)) != NULL) {
-        if (!telling_may_read(t, s->key) || !has_matching_instance(t, s))
+    while (element_can_continue(t) && (s = catalog_next_service(&walk)) != NULL) {
+        if (!element_can_read(t, s->key) || !has_matching_instance(t, s))
             continue;
         arena_reset(&t->record);
         jsonw_key(&t->w, catalog_service_name(s, &t->record));
@@ -370,11 +372,11 @@ static void answer_services(struct telling *t)
 static bool can_read_node(const struct telling *t, const struct catalog_agent *a)
 {
     const struct catalog_service *last = NULL;
-    if (!t->view->may_read || telling_may_read(t, SPAN_NONE))
+    if (!t->view->may_read || element_can_read(t, SPAN_NONE))
         return true;
     for (uint32_t i = 0; i < a->instances.n; i++) {
         const struct catalog_service *s = a->instances.items[i]->service;
-        if (s != last && telling_may_read(t, s->key))
+        if (s != last && element_can_read(t, s->key))
             return true;
         last = s;
     }
@@ -393,8 +395,8 @@ static const struct catalog_agent *next_node(struct telling *t, struct catalog_w
 {
     const struct catalog_agent *a;
     do
-        a = telling_goes_on(t) ? catalog_next_agent(walk) : NULL;
-    while (a && !(node_has_content(a) && can_read_node(t, a) && node_fits(t, a)));
+        a = element_can_continue(t) ? catalog_next_agent(walk) : NULL;
+    while (a && !(node_has_content(a) && can_read_node(t, a) && element_node_meta_matches(t, a)));
     return a;
 }
 
@@ -406,7 +408,7 @@ static void answer_nodes(struct telling *t)
     catalog_agents(t->view->catalog, t->call->name_space, &walk);
     while ((a = next_node(t, &walk)) != NULL) {
         struct mark mark = element_begin(t);
-        tell_node(t, a);
+        element_write_node(t, a);
         (void)element_end(t, mark, false);
     }
     jsonw_array_end(&t->w);
@@ -430,18 +432,18 @@ static void answer_catalog_node(struct telling *t)
     }
     jsonw_object(&t->w);
     jsonw_name(&t->w, "Node");
-    tell_node(t, a);
+    element_write_node(t, a);
     jsonw_name(&t->w, "Services");
     (named ? jsonw_object : jsonw_array)(&t->w);
-    for (uint32_t i = 0; i < a->instances.n && telling_goes_on(t); i++) {
+    for (uint32_t i = 0; i < a->instances.n && element_can_continue(t); i++) {
         if (a->instances.items[i]->hidden ||
-            !telling_may_read(t, a->instances.items[i]->service->key))
+            !element_can_read(t, a->instances.items[i]->service->key))
             continue;
         show(t, a->instances.items[i], &s);
         struct mark mark = element_begin(t);
         if (named)
             jsonw_key(&t->w, s.id);
-        tell_service(t, &s, false);
+        element_write_service(t, &s, false);
         (void)element_end(t, mark, named);
     }
     (named ? jsonw_object_end : jsonw_array_end)(&t->w);
@@ -451,13 +453,13 @@ static void answer_catalog_node(struct telling *t)
 static void write_node_checks(struct telling *t, const struct catalog_agent *a)
 {
     struct shown s;
-    tell_agent_checks(t, a, true);
-    for (uint32_t i = 0; i < a->instances.n && telling_goes_on(t); i++) {
+    element_write_agent_checks(t, a, true);
+    for (uint32_t i = 0; i < a->instances.n && element_can_continue(t); i++) {
         if (a->instances.items[i]->hidden ||
-            !telling_may_read(t, a->instances.items[i]->service->key))
+            !element_can_read(t, a->instances.items[i]->service->key))
             continue;
         show(t, a->instances.items[i], &s);
-        tell_own_checks(t, &s);
+        element_write_own_checks(t, &s);
     }
 }
 
@@ -522,21 +524,21 @@ static void answer_datacenters(struct telling *t)
 static void write_member(struct telling *t, const struct consul_member *m)
 {
     jsonw_object(&t->w);
-    tell_text(t, "Name", m->place.name);
-    tell_text(t, "Addr", m->place.address);
-    tell_number(t, "Port", m->place.port);
+    element_write_text(t, "Name", m->place.name);
+    element_write_text(t, "Addr", m->place.address);
+    element_write_number(t, "Port", m->place.port);
     jsonw_put_object(&t->w, "Tags");
-    tell_text(t, "role", SPAN("consul"));
-    tell_text(t, "dc", t->view->datacenter);
-    tell_text(t, "build", SPAN(CONSUL_VERSION ":"));
-    tell_node_id(t, "id", m->place.address);
+    element_write_text(t, "role", SPAN("consul"));
+    element_write_text(t, "dc", t->view->datacenter);
+    element_write_text(t, "build", SPAN(CONSUL_VERSION ":"));
+    element_write_node_id(t, "id", m->place.address);
     jsonw_object_end(&t->w);
-    tell_number(t, "Status", m->alive ? 1 : 4); /* Serf status: alive or failed */
+    element_write_number(t, "Status", m->alive ? 1 : 4); /* Serf status: alive or failed */
     for (int i = 0; i < 6; i++) {
         static const char *const versions[] = { "ProtocolMin", "ProtocolMax", "ProtocolCur",
                                                 "DelegateMin", "DelegateMax", "DelegateCur" };
         static const int values[] = { 1, 5, 2, 2, 5, 4 };
-        tell_number(t, versions[i], values[i]);
+        element_write_number(t, versions[i], values[i]);
     }
     jsonw_object_end(&t->w);
 }
@@ -554,32 +556,32 @@ static void answer_self(struct telling *t)
     const struct consul_member *m = &t->view->members[t->view->self];
     jsonw_object(&t->w);
     jsonw_put_object(&t->w, "Config");
-    tell_text(t, "Datacenter", t->view->datacenter);
-    tell_text(t, "PrimaryDatacenter", t->view->datacenter);
-    tell_text(t, "NodeName", m->place.name);
-    tell_node_id(t, "NodeID", m->place.address);
-    tell_text(t, "Revision", SPAN("confman"));
+    element_write_text(t, "Datacenter", t->view->datacenter);
+    element_write_text(t, "PrimaryDatacenter", t->view->datacenter);
+    element_write_text(t, "NodeName", m->place.name);
+    element_write_node_id(t, "NodeID", m->place.address);
+    element_write_text(t, "Revision", SPAN("confman"));
     jsonw_put_bool(&t->w, "Server", true);
-    tell_text(t, "Version", SPAN(CONSUL_VERSION));
+    element_write_text(t, "Version", SPAN(CONSUL_VERSION));
     jsonw_object_end(&t->w);
     jsonw_put_object(&t->w, "DebugConfig");
-    tell_text(t, "SessionTTLMin", SPAN("0s"));
-    tell_text(t, "SerfAdvertiseAddrLAN", member_address(t, m));
+    element_write_text(t, "SessionTTLMin", SPAN("0s"));
+    element_write_text(t, "SerfAdvertiseAddrLAN", member_address(t, m));
     jsonw_object_end(&t->w);
     jsonw_name(&t->w, "Member");
     write_member(t, m);
-    tell_nothing(t, "Stats");
-    tell_nothing(t, "Meta");
+    element_write_empty_object(t, "Stats");
+    element_write_empty_object(t, "Meta");
     jsonw_object_end(&t->w);
 }
 
 static void answer_version(struct telling *t)
 {
     jsonw_object(&t->w);
-    tell_text(t, "SHA", SPAN_NONE);
-    tell_text(t, "BuildDate", SPAN_NONE);
-    tell_text(t, "HumanVersion", SPAN(CONSUL_VERSION));
-    tell_text(t, "FIPS", SPAN_NONE);
+    element_write_text(t, "SHA", SPAN_NONE);
+    element_write_text(t, "BuildDate", SPAN_NONE);
+    element_write_text(t, "HumanVersion", SPAN(CONSUL_VERSION));
+    element_write_text(t, "FIPS", SPAN_NONE);
     jsonw_object_end(&t->w);
 }
 
@@ -609,7 +611,7 @@ uint64_t consul_index(const struct consul_call *c, const struct catalog *catalog
     int64_t r = service ? catalog_revision(catalog, c->name_space, c->name)
                 : c->op == CONSUL_CATALOG_SERVICES ? catalog_revision_list(catalog, c->name_space)
                                                    : catalog_revision_nodes(catalog, c->name_space);
-    uint64_t own = catalog_own_index(catalog, c->name_space, service ? c->name : SPAN_NONE);
+    uint64_t own = catalog_provisional_index(catalog, c->name_space, service ? c->name : SPAN_NONE);
     return own ? own : (uint64_t)r << INDEX_SHIFT;
 }
 
@@ -628,12 +630,13 @@ void consul_answer(const struct consul_call *c, const struct consul_view *view, 
     http_answer_header(t.out, "content-type", SPAN("application/json"));
     answers[c->op](&t);
     if (t.err != ERR_OK)
-        consul_problem(t.err, NULL, arena, out);
+        consul_error_response(t.err, NULL, arena, out);
     else if (t.run.exhausted)
-        consul_text(400,
-                    SPAN("the filter is too expensive for this query: use fewer conditions "
-                         "or simpler patterns, or narrow the query with ?tag="),
-                    out);
+        consul_text_response(
+            400,
+            SPAN("the filter is too expensive for this query: use fewer conditions "
+                 "or simpler patterns, or narrow the query with ?tag="),
+            out);
     else if (!out->body.len)
         out->body = buf_all(body);
     filter_run_close(&t.run);

@@ -47,7 +47,7 @@ static void setup(void)
     alloc_heap(&w.heap);
     w.kv = kv_open(&w.heap);
     w.catalog = catalog_open(&w.heap);
-    catalog_members(w.catalog, places, 2);
+    catalog_set_members(w.catalog, places, 2);
     arena_open(&w.arena, &w.heap);
     buf_open(&w.body, &w.heap);
     w.hidden = NULL;

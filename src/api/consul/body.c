@@ -28,12 +28,12 @@ static bool read_meta(struct reading *r, const struct jdoc *v, void *into)
     struct given_service *s = into;
     struct catalog_pair *pairs = NULL;
     if (v->type != JDOC_OBJECT)
-        return bad_type(r, v, "Meta", "map[string]string");
+        return consul_type_error(r, v, "Meta", "map[string]string");
     if (v->n)
         pairs = ARENA_ARRAY(r->arena, struct catalog_pair, v->n);
     for (uint32_t i = 0; i < v->n; i++) {
         if (v->items[i].type != JDOC_STRING)
-            return bad_type(r, &v->items[i], "Meta", "string");
+            return consul_type_error(r, &v->items[i], "Meta", "string");
         pairs[i] = (struct catalog_pair){ v->items[i].name, v->items[i].text };
     }
     s->meta = pairs;
@@ -49,7 +49,7 @@ static bool check_port(struct reading *r, int64_t port)
 
 static const struct member address_members[] = {
     { "Address", SHAPE_TEXT, offsetof(struct given_address, address), NULL },
-    { "Port", SHAPE_WHOLE, offsetof(struct given_address, port), NULL },
+    { "Port", SHAPE_INTEGER, offsetof(struct given_address, port), NULL },
     { NULL, SHAPE_EMPTY, 0, NULL },
 };
 
@@ -58,12 +58,12 @@ static bool read_tagged_addresses(struct reading *r, const struct jdoc *v, void 
     struct given_service *s = into;
     struct catalog_tagged *list = NULL;
     if (v->type != JDOC_OBJECT)
-        return bad_type(r, v, "TaggedAddresses", "object");
+        return consul_type_error(r, v, "TaggedAddresses", "object");
     if (v->n)
         list = ARENA_ARRAY(r->arena, struct catalog_tagged, v->n);
     for (uint32_t i = 0; i < v->n; i++) {
         struct given_address a = { SPAN_NONE, 0 };
-        if (!take_object(r, &v->items[i], "TaggedAddresses", address_members, &a) ||
+        if (!consul_decode_object(r, &v->items[i], "TaggedAddresses", address_members, &a) ||
             !check_port(r, a.port))
             return false;
         list[i] = (struct catalog_tagged){ v->items[i].name, a.address, (uint16_t)a.port };
@@ -74,8 +74,8 @@ static bool read_tagged_addresses(struct reading *r, const struct jdoc *v, void 
 }
 
 static const struct member weight_members[] = {
-    { "Passing", SHAPE_WHOLE, offsetof(struct given_service, passing), NULL },
-    { "Warning", SHAPE_WHOLE, offsetof(struct given_service, warning), NULL },
+    { "Passing", SHAPE_INTEGER, offsetof(struct given_service, passing), NULL },
+    { "Warning", SHAPE_INTEGER, offsetof(struct given_service, warning), NULL },
     { NULL, SHAPE_EMPTY, 0, NULL },
 };
 
@@ -83,7 +83,7 @@ static bool read_weights(struct reading *r, const struct jdoc *v, void *into)
 {
     struct given_service *s = into;
     s->passing = s->warning = 0;
-    return take_object(r, v, "Weights", weight_members, into);
+    return consul_decode_object(r, v, "Weights", weight_members, into);
 }
 
 static bool save_check(struct reading *r, const struct jdoc *v, void *into)
@@ -97,7 +97,7 @@ static bool save_check(struct reading *r, const struct jdoc *v, void *into)
 static bool save_checks(struct reading *r, const struct jdoc *v, void *into)
 {
     if (v->type != JDOC_ARRAY)
-        return bad_type(r, v, "Checks", "array");
+        return consul_type_error(r, v, "Checks", "array");
     ((struct given_service *)into)->checks = v;
     return true;
 }
@@ -116,7 +116,7 @@ static bool reject_connect(struct reading *r, const struct jdoc *v, void *into)
 /* A field that appears only in responses. It is ignored, because clients send it back. */
 #define IGNORED(name)                                                                              \
     {                                                                                              \
-        name, SHAPE_PASSED, 0, NULL                                                                \
+        name, SHAPE_IGNORED, 0, NULL                                                               \
     }
 
 static const struct member service_members[] = {
@@ -126,16 +126,16 @@ static const struct member service_members[] = {
     { "ID", SHAPE_TEXT, SERVICE_AT(id), NULL },
     { "Tags", SHAPE_TEXTS, SERVICE_AT(tags), NULL },
     { "Address", SHAPE_TEXT, SERVICE_AT(address), NULL },
-    { "Port", SHAPE_WHOLE, SERVICE_AT(port), NULL },
-    { "Meta", SHAPE_OWN, 0, read_meta },
-    { "TaggedAddresses", SHAPE_OWN, 0, read_tagged_addresses },
-    { "Weights", SHAPE_OWN, 0, read_weights },
-    { "EnableTagOverride", SHAPE_TRUTH, SERVICE_AT(tag_override), NULL },
+    { "Port", SHAPE_INTEGER, SERVICE_AT(port), NULL },
+    { "Meta", SHAPE_CUSTOM, 0, read_meta },
+    { "TaggedAddresses", SHAPE_CUSTOM, 0, read_tagged_addresses },
+    { "Weights", SHAPE_CUSTOM, 0, read_weights },
+    { "EnableTagOverride", SHAPE_BOOLEAN, SERVICE_AT(tag_override), NULL },
     { "Kind", SHAPE_TEXT, SERVICE_AT(kind), NULL },
-    { "Check", SHAPE_OWN, 0, save_check },
-    { "Checks", SHAPE_OWN, 0, save_checks },
-    { "Token", SHAPE_PASSED, 0, NULL },
-    { "Connect", SHAPE_OWN, 0, reject_connect },
+    { "Check", SHAPE_CUSTOM, 0, save_check },
+    { "Checks", SHAPE_CUSTOM, 0, save_checks },
+    { "Token", SHAPE_IGNORED, 0, NULL },
+    { "Connect", SHAPE_CUSTOM, 0, reject_connect },
     { "Proxy", SHAPE_EMPTY, 0, NULL },
     { "Namespace", SHAPE_EMPTY, 0, NULL },
     { "Partition", SHAPE_EMPTY, 0, NULL },
@@ -217,19 +217,19 @@ static struct span default_name(struct reading *r, const char *front, struct spa
 }
 
 static bool read_checks(struct reading *r, const struct given_service *s, size_t n,
-                        struct given_check *list)
+                        struct parsed_check *list)
 {
     size_t many = s->checks ? s->checks->n : 0;
     for (size_t i = 0; i < n; i++)
-        if (!take_check(r, i < many ? &s->checks->items[i] : s->check, &list[i]))
+        if (!consul_read_check_fields(r, i < many ? &s->checks->items[i] : s->check, &list[i]))
             return false;
     return true;
 }
 
-static bool check_checks(struct reading *r, const struct given_check *list, size_t n)
+static bool check_checks(struct reading *r, const struct parsed_check *list, size_t n)
 {
     for (size_t i = 0; i < n; i++)
-        if (!check_kind(r, &list[i]))
+        if (!consul_validate_check(r, &list[i]))
             return false;
     for (size_t i = 0; i < n; i++)
         if (!good_status(list[i].status))
@@ -240,7 +240,7 @@ static bool check_checks(struct reading *r, const struct given_check *list, size
 /* Converts the checks and fills in default names and IDs: "service:ID", or "service:ID:1" and so on
  * if there are several. */
 static void name_checks(struct reading *r, const struct given_service *s,
-                        const struct given_check *list, size_t n)
+                        const struct parsed_check *list, size_t n)
 {
     struct catalog_record *record = &r->call->record;
     record->checks = n ? ARENA_ARRAY(r->arena, struct catalog_check, n) : NULL;
@@ -271,9 +271,9 @@ static bool check_service(struct reading *r, const struct given_service *s)
 
 bool take_service(struct reading *r, const struct jdoc *doc)
 {
-    struct given_check *checks = NULL;
+    struct parsed_check *checks = NULL;
     struct given_service s = { .passing = 1, .warning = 1 };
-    if (!take_object(r, doc, "service", service_members, &s))
+    if (!consul_decode_object(r, doc, "service", service_members, &s))
         return false;
     if (r->call->op != CONSUL_SERVICE_REGISTER && !s.passing && !s.warning)
         s.passing = s.warning = 1; /* Go's client sends zeros when no weights were given. */
@@ -281,7 +281,7 @@ bool take_service(struct reading *r, const struct jdoc *doc)
     if (n > CATALOG_CHECKS_MAX)
         return refuse(r, 400, "Invalid check: a service has at most %d checks", CATALOG_CHECKS_MAX);
     if (n)
-        checks = ARENA_ARRAY(r->arena, struct given_check, n);
+        checks = ARENA_ARRAY(r->arena, struct parsed_check, n);
     if (!read_checks(r, &s, n, checks) || !check_service(r, &s) || !check_checks(r, checks, n))
         return false;
     if (!s.id.len)
@@ -313,8 +313,8 @@ bool read_service(struct reading *r)
 bool read_check(struct reading *r)
 {
     const struct jdoc *doc = NULL;
-    struct given_check c;
-    if (!read_body(r, &doc) || !take_check(r, doc, &c))
+    struct parsed_check c;
+    if (!read_body(r, &doc) || !consul_read_check_fields(r, doc, &c))
         return false;
     if (!c.name.len)
         return refuse(r, 400, "Missing check name");
@@ -324,7 +324,7 @@ bool read_check(struct reading *r)
         c.id = c.name;
     if (c.id.len > CATALOG_ID_MAX)
         return refuse(r, 400, "Invalid check: an ID has at most %d bytes", CATALOG_ID_MAX);
-    if (!check_kind(r, &c))
+    if (!consul_validate_check(r, &c))
         return false;
     r->call->check = check_taken(&c);
     r->call->service_id = c.service_id;
@@ -345,7 +345,7 @@ bool read_update(struct reading *r)
 {
     const struct jdoc *doc = NULL;
     struct update u = { SPAN_NONE, SPAN_NONE };
-    if (!read_body(r, &doc) || !take_object(r, doc, "update", update_members, &u))
+    if (!read_body(r, &doc) || !consul_decode_object(r, doc, "update", update_members, &u))
         return false;
     if (!u.status.len || !good_status(u.status))
         return refuse(r, 400, "Invalid check status: '%.*s'", SPAN_ARG(u.status));

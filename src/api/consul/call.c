@@ -12,7 +12,7 @@ bool refuse(struct reading *r, int status, const char *format, ...)
     va_start(args, format);
     buf_vformat(&b, format, args);
     va_end(args);
-    consul_text(status, arena_copy(r->arena, buf_all(&b)), r->refusal);
+    consul_text_response(status, arena_copy(r->arena, buf_all(&b)), r->refusal);
     buf_close(&b);
     return false;
 }
@@ -81,7 +81,7 @@ static bool read_duration_component(struct span *s, int64_t *ns)
     return sum <= INT64_MAX;
 }
 
-bool consul_duration(struct span s, int64_t *ns)
+bool consul_duration_read(struct span s, int64_t *ns)
 {
     bool minus = s.len && s.data[0] == '-';
     *ns = 0;
@@ -221,7 +221,7 @@ static bool read_blocking_parameters(struct reading *r)
     c->blocks = c->index > 0;
     if (!r->has_wait)
         return true;
-    if (!consul_duration(r->wait, &ns))
+    if (!consul_duration_read(r->wait, &ns))
         return refuse(r, 400, "Invalid wait time");
     if (ns > 0)
         c->wait_ms = ns / 1000000 + (ns % 1000000 > 0);
@@ -420,7 +420,7 @@ static bool redirect(struct reading *r)
         buf_u8(&b, '?');
         buf_span(&b, r->http->query);
     }
-    consul_text(301, SPAN("Moved Permanently"), r->refusal);
+    consul_text_response(301, SPAN("Moved Permanently"), r->refusal);
     http_answer_header(r->refusal, "location", arena_copy(r->arena, buf_all(&b)));
     buf_close(&b);
     return false;
@@ -455,7 +455,7 @@ static void append_sized(struct buf *out, struct span s)
     buf_span(out, s);
 }
 
-void consul_question(const struct consul_call *c, struct buf *out)
+void consul_cache_key(const struct consul_call *c, struct buf *out)
 {
     buf_u8(out, (uint8_t)c->op);
     buf_u8(out, (uint8_t)(c->passing | c->pretty << 1 | c->text << 2));
@@ -481,13 +481,14 @@ bool consul_call(const struct http_request *http, struct arena *arena, struct co
 
 /* ---- plain text responses ---- */
 
-void consul_text(int status, struct span text, struct http_answer *out)
+void consul_text_response(int status, struct span text, struct http_answer *out)
 {
     *out = (struct http_answer){ .status = status, .body = text };
     http_answer_header(out, "content-type", SPAN("text/plain; charset=utf-8"));
 }
 
-void consul_say(struct arena *arena, int status, struct http_answer *out, const char *format, ...)
+void consul_format_response(struct arena *arena, int status, struct http_answer *out,
+                            const char *format, ...)
 {
     struct buf b;
     va_list args;
@@ -495,16 +496,17 @@ void consul_say(struct arena *arena, int status, struct http_answer *out, const 
     va_start(args, format);
     buf_vformat(&b, format, args);
     va_end(args);
-    consul_text(status, arena_copy(arena, buf_all(&b)), out);
+    consul_text_response(status, arena_copy(arena, buf_all(&b)), out);
     buf_close(&b);
 }
 
-void consul_done(struct http_answer *out)
+void consul_empty_response(struct http_answer *out)
 {
     *out = (struct http_answer){ .status = 200 };
 }
 
-void consul_problem(enum err e, const char *detail, struct arena *arena, struct http_answer *out)
+void consul_error_response(enum err e, const char *detail, struct arena *arena,
+                           struct http_answer *out)
 {
     static const struct {
         enum err err;
@@ -524,8 +526,8 @@ void consul_problem(enum err e, const char *detail, struct arena *arena, struct 
     };
     for (size_t i = 0; i < sizeof(known) / sizeof(known[0]); i++)
         if (known[i].err == e) {
-            consul_text(known[i].status, span_text(known[i].text), out);
+            consul_text_response(known[i].status, span_text(known[i].text), out);
             return;
         }
-    consul_say(arena, err_http(e), out, "%s", detail ? detail : err_text(e));
+    consul_format_response(arena, err_http(e), out, "%s", detail ? detail : err_text(e));
 }

@@ -6,7 +6,7 @@
 
 enum { ALIAS_INTERVAL_MS = 1000 };
 
-#define AT(field) offsetof(struct given_check, field)
+#define AT(field) offsetof(struct parsed_check, field)
 #define TEXT(name, field)                                                                          \
     {                                                                                              \
         name, SHAPE_TEXT, AT(field), NULL                                                          \
@@ -17,16 +17,16 @@ enum { ALIAS_INTERVAL_MS = 1000 };
     }
 #define IGNORED(name)                                                                              \
     {                                                                                              \
-        name, SHAPE_PASSED, 0, NULL                                                                \
+        name, SHAPE_IGNORED, 0, NULL                                                               \
     }
 
 /* Converts {"Name": ["value", ...]} to lines of the form "Name: value". */
 static bool read_headers(struct reading *r, const struct jdoc *v, void *into)
 {
-    struct texts *out = &((struct given_check *)into)->headers;
+    struct texts *out = &((struct parsed_check *)into)->headers;
     size_t n = 0;
     if (v->type != JDOC_OBJECT)
-        return bad_type(r, v, "Header", "map[string][]string");
+        return consul_type_error(r, v, "Header", "map[string][]string");
     for (uint32_t i = 0; i < v->n; i++)
         n += v->items[i].n;
     struct span *lines = ARENA_ARRAY(r->arena, struct span, n + 1);
@@ -35,7 +35,7 @@ static bool read_headers(struct reading *r, const struct jdoc *v, void *into)
         for (uint32_t k = 0; k < v->items[i].n; k++) {
             const struct jdoc *value = &v->items[i].items[k];
             if (v->items[i].type != JDOC_ARRAY || value->type != JDOC_STRING)
-                return bad_type(r, value, "Header", "string");
+                return consul_type_error(r, value, "Header", "string");
             lines[n++] = ARENA_JOIN(r->arena, v->items[i].name, SPAN(": "), value->text);
         }
     *out = (struct texts){ lines, n, true };
@@ -46,8 +46,8 @@ static bool read_headers(struct reading *r, const struct jdoc *v, void *into)
 static bool read_h2ping_tls(struct reading *r, const struct jdoc *v, void *into)
 {
     if (v->type != JDOC_BOOL)
-        return bad_type(r, v, "H2PingUseTLS", "bool");
-    ((struct given_check *)into)->h2ping_tls = v->truth ? TRUTH_YES : TRUTH_NO;
+        return consul_type_error(r, v, "H2PingUseTLS", "bool");
+    ((struct parsed_check *)into)->h2ping_tls = v->truth ? OPTIONAL_TRUE : OPTIONAL_FALSE;
     return true;
 }
 
@@ -76,15 +76,15 @@ static const struct member members[] = {
     UNSUPPORTED("OSService"),
     TEXT("Method", method),
     TEXT("Body", body),
-    { "Header", SHAPE_OWN, 0, read_headers },
-    { "GRPCUseTLS", SHAPE_TRUTH, AT(grpc_tls), NULL },
-    { "TCPUseTLS", SHAPE_TRUTH, AT(tcp_tls), NULL },
-    { "H2PingUseTLS", SHAPE_OWN, 0, read_h2ping_tls },
+    { "Header", SHAPE_CUSTOM, 0, read_headers },
+    { "GRPCUseTLS", SHAPE_BOOLEAN, AT(grpc_tls), NULL },
+    { "TCPUseTLS", SHAPE_BOOLEAN, AT(tcp_tls), NULL },
+    { "H2PingUseTLS", SHAPE_CUSTOM, 0, read_h2ping_tls },
     TEXT("TLSServerName", server_name),
-    { "TLSSkipVerify", SHAPE_TRUTH, AT(skip_verify), NULL },
-    { "SuccessBeforePassing", SHAPE_WHOLE, AT(successes), NULL },
-    { "FailuresBeforeWarning", SHAPE_WHOLE, AT(warnings), NULL },
-    { "FailuresBeforeCritical", SHAPE_WHOLE, AT(failures), NULL },
+    { "TLSSkipVerify", SHAPE_BOOLEAN, AT(skip_verify), NULL },
+    { "SuccessBeforePassing", SHAPE_INTEGER, AT(successes), NULL },
+    { "FailuresBeforeWarning", SHAPE_INTEGER, AT(warnings), NULL },
+    { "FailuresBeforeCritical", SHAPE_INTEGER, AT(failures), NULL },
     /* Accepted but ignored. */
     IGNORED("DisableRedirects"),
     IGNORED("Shell"),
@@ -97,10 +97,10 @@ static const struct member members[] = {
     { NULL, SHAPE_EMPTY, 0, NULL },
 };
 
-bool take_check(struct reading *r, const struct jdoc *v, struct given_check *c)
+bool consul_read_check_fields(struct reading *r, const struct jdoc *v, struct parsed_check *c)
 {
-    *c = (struct given_check){ .ttl_ms = 0 };
-    if (!take_object(r, v, "Check", members, c))
+    *c = (struct parsed_check){ .ttl_ms = 0 };
+    if (!consul_decode_object(r, v, "Check", members, c))
         return false;
     if (c->args.n == 1 && !c->script.len)
         c->script = c->args.items[0];
@@ -123,7 +123,7 @@ static const struct kind {
     { "alias", AT(alias) },
 };
 
-static struct span target_of(const struct given_check *c, const char **type)
+static struct span target_of(const struct parsed_check *c, const char **type)
 {
     for (size_t i = 0; i < sizeof(kinds) / sizeof(kinds[0]); i++) {
         const struct span *text = (const struct span *)((const uint8_t *)c + kinds[i].at);
@@ -141,7 +141,7 @@ static bool is_count(int64_t n)
     return n >= 0 && n <= UINT16_MAX;
 }
 
-static const char *unsupported_error(const struct given_check *c)
+static const char *unsupported_error(const struct parsed_check *c)
 {
     if (c->alias_node.len)
         return "AliasNode is not offered here: AliasService names another service of the same host";
@@ -153,7 +153,7 @@ static const char *unsupported_error(const struct given_check *c)
 }
 
 /* Applies the rules of Consul's CheckType.Validate, then rejects unsupported features. */
-bool check_kind(struct reading *r, const struct given_check *c)
+bool consul_validate_check(struct reading *r, const struct parsed_check *c)
 {
     const char *why = NULL, *type;
     bool alias = c->alias.len || c->alias_node.len;
@@ -174,7 +174,7 @@ bool check_kind(struct reading *r, const struct given_check *c)
            refuse(r, 400, "Invalid check: %s checks are not offered here: use a TTL", c->foreign);
 }
 
-struct catalog_check check_taken(const struct given_check *g)
+struct catalog_check check_taken(const struct parsed_check *g)
 {
     const char *type;
     struct span target = target_of(g, &type);
@@ -189,7 +189,7 @@ struct catalog_check check_taken(const struct given_check *g)
                                .headers = g->headers.items,
                                .n_headers = g->headers.n,
                                .tls = (g->grpc.len && g->grpc_tls) || (g->tcp.len && g->tcp_tls) ||
-                                      (g->h2ping.len && g->h2ping_tls != TRUTH_NO),
+                                      (g->h2ping.len && g->h2ping_tls != OPTIONAL_FALSE),
                                .skip_verify = g->skip_verify,
                                .failures = (uint16_t)g->failures,
                                .warnings = (uint16_t)g->warnings,

@@ -48,7 +48,7 @@ enum consul_consistency { CONSUL_DEFAULT, CONSUL_STALE, CONSUL_CONSISTENT };
 struct filter;
 
 /* A check that a client registers on behalf of another host, through the catalog API. */
-struct consul_told_check {
+struct consul_external_check {
     struct catalog_check check;
     struct span service_id; /* empty for a node check */
 };
@@ -56,7 +56,7 @@ struct consul_entry {
     struct span node;
     bool skips_node, has_service;
     struct catalog_record facts; /* the node's record; its CONSUL_NODE_ID is in "more" */
-    struct consul_told_check *checks;
+    struct consul_external_check *checks;
     size_t n_checks;
     struct span service_id, check_id; /* What to deregister. If both are empty, the whole node. */
 };
@@ -137,20 +137,21 @@ void consul_answer(const struct consul_call *c, const struct consul_view *view, 
                    struct arena *arena, struct http_answer *out);
 void consul_indent(struct span json, struct buf *out); /* indents JSON for ?pretty */
 /* Appends a cache key. Requests with equal keys get the same response from the same state. */
-void consul_question(const struct consul_call *c, struct buf *out);
+void consul_cache_key(const struct consul_call *c, struct buf *out);
 
 /* ---- keys and sessions ---- */
 
 /* Builds the response to GET kv. */
-void consul_entries(const struct consul_call *c, const struct coordinate_entry *entries, size_t n,
-                    struct arena *arena, struct http_answer *out);
+void consul_kv_response(const struct consul_call *c, const struct coordinate_entry *entries,
+                        size_t n, struct arena *arena, struct http_answer *out);
 /* Builds a transaction's response. revision is the index reported for the keys that it wrote. */
-void consul_txn(const struct coordinate_plan *plan, int64_t revision, struct arena *arena,
-                struct http_answer *out);
+void consul_txn_response(const struct coordinate_plan *plan, int64_t revision, struct arena *arena,
+                         struct http_answer *out);
 /* Builds a list of sessions. nodes[i] is the node name of sessions[i]. */
 void consul_sessions(const struct coordinate_session *sessions, const struct span *nodes, size_t n,
                      struct arena *arena, struct http_answer *out);
-void consul_json(struct span body, struct http_answer *out); /* a 200 response with a JSON body */
+void consul_json_response(struct span body,
+                          struct http_answer *out); /* a 200 response with a JSON body */
 /* Encodes a user event. The same JSON is stored and returned to clients. */
 void consul_event(struct span id, struct span name, struct span payload, struct buf *out);
 /* False for a stored value that is not an event, which happens if it was not written by
@@ -160,15 +161,17 @@ bool consul_event_is_valid(struct span event, struct alloc *alloc);
 uint64_t consul_event_index(struct span event);
 
 /* Parses a Go duration, such as "1h30m", "1.5s" or "-2ms". Returns false if it is invalid. */
-bool consul_duration(struct span s, int64_t *ns) MUST_CHECK;
+bool consul_duration_read(struct span s, int64_t *ns) MUST_CHECK;
 
 /* ---- responses that need no state ---- */
 
 /* Builds a text/plain response. */
-void consul_text(int status, struct span text, struct http_answer *out);
-__attribute__((format(printf, 4, 5))) void
-consul_say(struct arena *arena, int status, struct http_answer *out, const char *format, ...);
+void consul_text_response(int status, struct span text, struct http_answer *out);
+__attribute__((format(printf, 4, 5))) void consul_format_response(struct arena *arena, int status,
+                                                                  struct http_answer *out,
+                                                                  const char *format, ...);
 /* Builds the response for an internal error code, with Consul's text where Consul has an
  * equivalent. */
-void consul_problem(enum err e, const char *detail, struct arena *arena, struct http_answer *out);
-void consul_done(struct http_answer *out); /* an empty 200 response */
+void consul_error_response(enum err e, const char *detail, struct arena *arena,
+                           struct http_answer *out);
+void consul_empty_response(struct http_answer *out); /* an empty 200 response */

@@ -43,7 +43,7 @@ static void check_call(const struct consul_call *c, struct arena *arena)
     CHECK(jdoc_read(span_text(element), arena, &doc, &fault) == ERR_OK);
     struct filter_run run;
     filter_run_open(&run, arena->alloc);
-    (void)filter_fits(c->filter, doc, &run);
+    (void)filter_matches(c->filter, doc, &run);
     filter_run_close(&run);
 }
 

@@ -44,7 +44,7 @@ static int fits(const char *text, const char *refused)
         return -3;
     struct filter_run run;
     filter_run_open(&run, &heap);
-    bool found = filter_fits(f, doc, &run);
+    bool found = filter_matches(f, doc, &run);
     filter_run_close(&run);
     return run.exhausted ? -4 : found;
 }
@@ -319,7 +319,7 @@ TEST(consul_durations_are_gos)
     static const char *const bad[] = { "", "10", "s", "1x", "1s ", "1.s.", "3000000h", "-" };
     int64_t ns;
     for (size_t i = 0; i < sizeof(rows) / sizeof(rows[0]); i++)
-        EXPECT(consul_duration(span_text(rows[i].text), &ns) && ns == rows[i].ns);
+        EXPECT(consul_duration_read(span_text(rows[i].text), &ns) && ns == rows[i].ns);
     for (size_t i = 0; i < sizeof(bad) / sizeof(bad[0]); i++)
-        EXPECT(!consul_duration(span_text(bad[i]), &ns));
+        EXPECT(!consul_duration_read(span_text(bad[i]), &ns));
 }

@@ -27,24 +27,24 @@ static void grant_steps(struct telling *t, size_t stored)
     t->run.steps_left += (int64_t)(STEPS_PER_ELEMENT + STEPS_PER_STORED_BYTE * stored);
 }
 
-bool telling_goes_on(struct telling *t)
+bool element_can_continue(struct telling *t)
 {
     if (t->err == ERR_OK && t->view->charge)
         t->err = t->view->charge(t->view->context, t->w.out->len);
     return t->err == ERR_OK && !t->run.exhausted;
 }
 
-void tell_text(struct telling *t, const char *name, struct span value)
+void element_write_text(struct telling *t, const char *name, struct span value)
 {
     jsonw_put_text(&t->w, name, value);
 }
 
-void tell_number(struct telling *t, const char *name, int64_t value)
+void element_write_number(struct telling *t, const char *name, int64_t value)
 {
     jsonw_put_number(&t->w, name, value);
 }
 
-bool telling_may_read(const struct telling *t, struct span service)
+bool element_can_read(const struct telling *t, struct span service)
 {
     const struct consul_view *v = t->view;
     return !v->may_read || v->may_read(v->context, t->call->name_space, service);
@@ -68,20 +68,20 @@ static const struct catalog_record *node_record(struct telling *t, const struct 
 }
 
 /* Writes a node ID: the first half of the address's SHA-256, formatted as a UUID. */
-void tell_node_id(struct telling *t, const char *name, struct span address)
+void element_write_node_id(struct telling *t, const char *name, struct span address)
 {
     uint8_t hash[EVP_MAX_MD_SIZE];
     char id[UUID_TEXT + 1], *at = id;
     CHECK(EVP_Digest(address.data, address.len, hash, NULL, EVP_sha256(), NULL) == 1);
     for (int i = 0; i < 16; i++)
         at += snprintf(at, 4, i == 4 || i == 6 || i == 8 || i == 10 ? "-%02x" : "%02x", hash[i]);
-    tell_text(t, name, span_of(id, UUID_TEXT));
+    element_write_text(t, name, span_of(id, UUID_TEXT));
 }
 
 static void write_node_name(struct telling *t, const struct catalog_agent *a)
 {
     char name[CATALOG_NODE_NAME];
-    tell_text(t, "Node", catalog_node_name(a, name));
+    element_write_text(t, "Node", catalog_node_name(a, name));
 }
 
 static bool has_tagged(const struct catalog_record *r, const char *name)
@@ -107,24 +107,24 @@ static void write_node_addresses(struct telling *t, const struct catalog_agent *
     for (int i = 0; !a->named && i < 4; i++) {
         const char *name = names[a->address.host == CATALOG_IPV6][i];
         if (!has_tagged(r, name))
-            tell_text(t, name, a->text);
+            element_write_text(t, name, a->text);
     }
     jsonw_object_end(&t->w);
 }
 
-void tell_nothing(struct telling *t, const char *name)
+void element_write_empty_object(struct telling *t, const char *name)
 {
     jsonw_put_object(&t->w, name);
     jsonw_object_end(&t->w);
 }
 
-void tell_indexes(struct telling *t, int64_t create, int64_t modify)
+void element_write_indexes(struct telling *t, int64_t create, int64_t modify)
 {
-    tell_number(t, "CreateIndex", create);
-    tell_number(t, "ModifyIndex", modify);
+    element_write_number(t, "CreateIndex", create);
+    element_write_number(t, "ModifyIndex", modify);
 }
 
-void tell_node_facts(struct telling *t, const struct catalog_agent *a, const char *meta)
+void element_write_node_fields(struct telling *t, const struct catalog_agent *a, const char *meta)
 {
     struct catalog_record r = *node_record(t, a);
     struct span id = SPAN_NONE;
@@ -132,17 +132,17 @@ void tell_node_facts(struct telling *t, const struct catalog_agent *a, const cha
         if (span_is(r.more[i].name, CONSUL_NODE_ID))
             id = r.more[i].value;
     if (id.len)
-        tell_text(t, "ID", id);
+        element_write_text(t, "ID", id);
     else
-        tell_node_id(t, "ID", a->text);
+        element_write_node_id(t, "ID", a->text);
     write_node_name(t, a);
-    tell_text(t, "Address", r.address);
-    tell_text(t, "Datacenter", t->view->datacenter);
+    element_write_text(t, "Address", r.address);
+    element_write_text(t, "Datacenter", t->view->datacenter);
     write_node_addresses(t, a, &r);
-    tell_meta(t, meta, &r);
+    element_write_meta(t, meta, &r);
 }
 
-bool node_fits(struct telling *t, const struct catalog_agent *a)
+bool element_node_meta_matches(struct telling *t, const struct catalog_agent *a)
 {
     size_t found = 0;
     if (!t->call->n_node_meta)
@@ -155,11 +155,11 @@ bool node_fits(struct telling *t, const struct catalog_agent *a)
     return found == t->call->n_node_meta;
 }
 
-void tell_node(struct telling *t, const struct catalog_agent *a)
+void element_write_node(struct telling *t, const struct catalog_agent *a)
 {
     jsonw_object(&t->w);
-    tell_node_facts(t, a, "Meta");
-    tell_indexes(t, 1, 1);
+    element_write_node_fields(t, a, "Meta");
+    element_write_indexes(t, 1, 1);
     jsonw_object_end(&t->w);
 }
 
@@ -185,7 +185,8 @@ static bool passes_filter(struct telling *t, struct span element, bool named)
     arena_reset(&t->parse);
     enum err e = jdoc_read(buf_all(&b), &t->parse, &doc, &fault);
     t->run.exhausted = e == ERR_BODY_TOO_LARGE;
-    bool out = e == ERR_OK && filter_fits(t->call->filter, named ? &doc->items[0] : doc, &t->run);
+    bool out =
+        e == ERR_OK && filter_matches(t->call->filter, named ? &doc->items[0] : doc, &t->run);
     buf_close(&b);
     return out;
 }
@@ -220,7 +221,7 @@ void show(struct telling *t, const struct catalog_instance *i, struct shown *out
     catalog_read(i, &t->record, &out->record);
 }
 
-void tell_tags(struct telling *t, const char *name, const struct catalog_record *r)
+void element_write_tags(struct telling *t, const char *name, const struct catalog_record *r)
 {
     jsonw_put_array(&t->w, name);
     for (size_t i = 0; i < r->n_tags; i++)
@@ -228,7 +229,7 @@ void tell_tags(struct telling *t, const char *name, const struct catalog_record 
     jsonw_array_end(&t->w);
 }
 
-void tell_meta(struct telling *t, const char *name, const struct catalog_record *r)
+void element_write_meta(struct telling *t, const char *name, const struct catalog_record *r)
 {
     jsonw_put_object(&t->w, name);
     for (size_t i = 0; i < r->n_meta; i++) {
@@ -243,14 +244,15 @@ static void write_tagged_address(struct telling *t, struct span name, struct spa
 {
     jsonw_key(&t->w, name);
     jsonw_object(&t->w);
-    tell_text(t, "Address", address);
-    tell_number(t, "Port", port);
+    element_write_text(t, "Address", address);
+    element_write_number(t, "Port", port);
     jsonw_object_end(&t->w);
 }
 
 /* Consul adds "lan_ipv4" and "wan_ipv4" (or their IPv6 forms) to an instance that was registered
  * with an IP address. */
-void tell_tagged(struct telling *t, const char *name, const struct catalog_record *r)
+void element_write_tagged_addresses(struct telling *t, const char *name,
+                                    const struct catalog_record *r)
 {
     static const char *const added[][2] = { { "lan_ipv4", "wan_ipv4" },
                                             { "lan_ipv6", "wan_ipv6" } };
@@ -267,39 +269,39 @@ void tell_tagged(struct telling *t, const char *name, const struct catalog_recor
     jsonw_object_end(&t->w);
 }
 
-void tell_weights(struct telling *t, const char *name, const struct catalog_record *r)
+void element_write_weights(struct telling *t, const char *name, const struct catalog_record *r)
 {
     jsonw_put_object(&t->w, name);
-    tell_number(t, "Passing", r->passing);
-    tell_number(t, "Warning", r->warning);
+    element_write_number(t, "Passing", r->passing);
+    element_write_number(t, "Warning", r->warning);
     jsonw_object_end(&t->w);
 }
 
 /* Writes the fields of AgentService in Consul's api package. */
-void tell_service_members(struct telling *t, const struct shown *s, bool registered)
+void element_write_service_fields(struct telling *t, const struct shown *s, bool registered)
 {
     const struct catalog_record *r = &s->record;
     if (r->kind.len)
-        tell_text(t, "Kind", r->kind);
-    tell_text(t, "ID", s->id);
-    tell_text(t, "Service", r->name);
-    tell_tags(t, "Tags", r);
-    tell_meta(t, "Meta", r);
-    tell_number(t, "Port", r->port);
-    tell_text(t, "Address", r->address.len || registered ? r->address : s->agent->text);
-    tell_tagged(t, "TaggedAddresses", r);
-    tell_weights(t, "Weights", r);
+        element_write_text(t, "Kind", r->kind);
+    element_write_text(t, "ID", s->id);
+    element_write_text(t, "Service", r->name);
+    element_write_tags(t, "Tags", r);
+    element_write_meta(t, "Meta", r);
+    element_write_number(t, "Port", r->port);
+    element_write_text(t, "Address", r->address.len || registered ? r->address : s->agent->text);
+    element_write_tagged_addresses(t, "TaggedAddresses", r);
+    element_write_weights(t, "Weights", r);
     jsonw_put_bool(&t->w, "EnableTagOverride", r->tag_override);
     if (registered)
-        tell_text(t, "Datacenter", t->view->datacenter);
+        element_write_text(t, "Datacenter", t->view->datacenter);
     else
-        tell_indexes(t, s->created, s->modified);
+        element_write_indexes(t, s->created, s->modified);
 }
 
-void tell_service(struct telling *t, const struct shown *s, bool registered)
+void element_write_service(struct telling *t, const struct shown *s, bool registered)
 {
     jsonw_object(&t->w);
-    tell_service_members(t, s, registered);
+    element_write_service_fields(t, s, registered);
     jsonw_object_end(&t->w);
 }
 
@@ -323,16 +325,16 @@ static void write_check_object(struct telling *t, const struct shown *s,
     bool own = s->instance && s->instance->service;
     jsonw_object(&t->w);
     write_node_name(t, s->agent);
-    tell_text(t, "CheckID", c->id);
-    tell_text(t, "Name", c->name);
-    tell_text(t, "Status", status_text(c->status));
-    tell_text(t, "Notes", c->notes);
-    tell_text(t, "Output", c->output);
-    tell_text(t, "ServiceID", own ? s->id : SPAN_NONE);
-    tell_text(t, "ServiceName", own ? s->record.name : SPAN_NONE);
-    tell_tags(t, "ServiceTags", own ? &s->record : &none);
-    tell_text(t, "Type", t->untyped ? SPAN_NONE : c->type);
-    tell_indexes(t, s->created, c->modified);
+    element_write_text(t, "CheckID", c->id);
+    element_write_text(t, "Name", c->name);
+    element_write_text(t, "Status", status_text(c->status));
+    element_write_text(t, "Notes", c->notes);
+    element_write_text(t, "Output", c->output);
+    element_write_text(t, "ServiceID", own ? s->id : SPAN_NONE);
+    element_write_text(t, "ServiceName", own ? s->record.name : SPAN_NONE);
+    element_write_tags(t, "ServiceTags", own ? &s->record : &none);
+    element_write_text(t, "Type", t->untyped ? SPAN_NONE : c->type);
+    element_write_indexes(t, s->created, c->modified);
     jsonw_object_end(&t->w);
 }
 
@@ -353,7 +355,7 @@ static void write_maintenance_check(struct telling *t, const struct shown *s)
     struct span reason;
     bool own = s->instance->service != NULL;
     arena_reset(&t->own);
-    if (!catalog_maintained(s->instance, &t->own, &reason))
+    if (!catalog_in_maintenance(s->instance, &t->own, &reason))
         return;
     struct check_fields c = { .id = SPAN("_node_maintenance"),
                               .name = SPAN("Node Maintenance Mode"),
@@ -373,7 +375,7 @@ static void write_maintenance_check(struct telling *t, const struct shown *s)
     write_check(t, s, &c);
 }
 
-void tell_own_checks(struct telling *t, const struct shown *s)
+void element_write_own_checks(struct telling *t, const struct shown *s)
 {
     const struct kv_version *health = s->instance->health;
     write_maintenance_check(t, s);
@@ -390,7 +392,7 @@ void tell_own_checks(struct telling *t, const struct shown *s)
     }
 }
 
-void tell_agent_checks(struct telling *t, const struct catalog_agent *a, bool serf)
+void element_write_agent_checks(struct telling *t, const struct catalog_agent *a, bool serf)
 {
     struct shown s = { .agent = a, .created = 1 };
     struct check_fields alive = { .id = SPAN("serfHealth"),
@@ -403,13 +405,13 @@ void tell_agent_checks(struct telling *t, const struct catalog_agent *a, bool se
         return;
     describe(a->itself, &s);
     s.record = *node_record(t, a);
-    tell_own_checks(t, &s);
+    element_write_own_checks(t, &s);
 }
 
 void tell_checks(struct telling *t, const struct shown *s, bool serf)
 {
     jsonw_put_array(&t->w, "Checks");
-    tell_agent_checks(t, s->agent, serf);
-    tell_own_checks(t, s);
+    element_write_agent_checks(t, s->agent, serf);
+    element_write_own_checks(t, s);
     jsonw_array_end(&t->w);
 }

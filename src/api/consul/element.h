@@ -43,39 +43,40 @@ struct shown {
 
 /* Returns false if the response is too large or its filter too expensive. The caller must then stop
  * its loop. */
-bool telling_goes_on(struct telling *t);
+bool element_can_continue(struct telling *t);
 
 /* ---- fields and elements ---- */
 
-void tell_text(struct telling *t, const char *name, struct span value);
-void tell_number(struct telling *t, const char *name, int64_t value);
-void tell_indexes(struct telling *t, int64_t create, int64_t modify);
+void element_write_text(struct telling *t, const char *name, struct span value);
+void element_write_number(struct telling *t, const char *name, int64_t value);
+void element_write_indexes(struct telling *t, int64_t create, int64_t modify);
 /* True if the caller is allowed to read the service. service is in its key form; "" stands for the
  * agents' own checks. */
-bool telling_may_read(const struct telling *t, struct span service);
-void tell_node_id(struct telling *t, const char *name, struct span address);
-void tell_nothing(struct telling *t, const char *name);
+bool element_can_read(const struct telling *t, struct span service);
+void element_write_node_id(struct telling *t, const char *name, struct span address);
+void element_write_empty_object(struct telling *t, const char *name);
 /* True if the node has all the metadata pairs in the query. */
-bool node_fits(struct telling *t, const struct catalog_agent *a);
-void tell_node_facts(struct telling *t, const struct catalog_agent *a, const char *meta);
-void tell_node(struct telling *t, const struct catalog_agent *a);
+bool element_node_meta_matches(struct telling *t, const struct catalog_agent *a);
+void element_write_node_fields(struct telling *t, const struct catalog_agent *a, const char *meta);
+void element_write_node(struct telling *t, const struct catalog_agent *a);
 /* These two functions enclose one array element or, if named is set, one field of an object. If it
  * fails the filter, element_end removes it and returns false. */
 struct mark element_begin(const struct telling *t);
 bool element_end(struct telling *t, struct mark mark, bool named);
 /* Parses an instance's record into *out. The record is valid until the next call. */
 void show(struct telling *t, const struct catalog_instance *i, struct shown *out);
-void tell_tags(struct telling *t, const char *name, const struct catalog_record *r);
-void tell_meta(struct telling *t, const char *name, const struct catalog_record *r);
-void tell_tagged(struct telling *t, const char *name, const struct catalog_record *r);
-void tell_weights(struct telling *t, const char *name, const struct catalog_record *r);
-void tell_service_members(struct telling *t, const struct shown *s, bool registered);
+void element_write_tags(struct telling *t, const char *name, const struct catalog_record *r);
+void element_write_meta(struct telling *t, const char *name, const struct catalog_record *r);
+void element_write_tagged_addresses(struct telling *t, const char *name,
+                                    const struct catalog_record *r);
+void element_write_weights(struct telling *t, const char *name, const struct catalog_record *r);
+void element_write_service_fields(struct telling *t, const struct shown *s, bool registered);
 /* Writes an instance. If registered is set, writes it exactly as registered, because clients
  * compare the two. Otherwise an empty address is replaced by the agent's. */
-void tell_service(struct telling *t, const struct shown *s, bool registered);
+void element_write_service(struct telling *t, const struct shown *s, bool registered);
 /* Writes the instance's own checks, and a maintenance check if it is in maintenance. */
-void tell_own_checks(struct telling *t, const struct shown *s);
+void element_write_own_checks(struct telling *t, const struct shown *s);
 /* Writes the host's checks, which apply to all its instances. serf adds the "serfHealth" check. */
-void tell_agent_checks(struct telling *t, const struct catalog_agent *a, bool serf);
+void element_write_agent_checks(struct telling *t, const struct catalog_agent *a, bool serf);
 /* Writes the field "Checks" with the host's and the instance's checks. */
 void tell_checks(struct telling *t, const struct shown *s, bool serf);

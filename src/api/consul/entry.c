@@ -13,7 +13,7 @@ struct given_entry {
 };
 
 struct external_check {
-    struct given_check is;
+    struct parsed_check is;
     struct span output;
     const struct jdoc *definition;
 };
@@ -24,11 +24,11 @@ static bool read_pairs(struct reading *r, const struct jdoc *v, const char *name
                        const struct catalog_pair **out, size_t *n)
 {
     if (v->type != JDOC_OBJECT)
-        return bad_type(r, v, name, "map[string]string");
+        return consul_type_error(r, v, name, "map[string]string");
     struct catalog_pair *pairs = ARENA_ARRAY(r->arena, struct catalog_pair, v->n + 1);
     for (uint32_t i = 0; i < v->n; i++) {
         if (v->items[i].type != JDOC_STRING)
-            return bad_type(r, &v->items[i], name, "string");
+            return consul_type_error(r, &v->items[i], name, "string");
         pairs[i] = (struct catalog_pair){ v->items[i].name, v->items[i].text };
     }
     *out = pairs;
@@ -68,7 +68,7 @@ static bool save_definition(struct reading *r, const struct jdoc *v, void *into)
 #define CHECK_AT(field) offsetof(struct external_check, field)
 #define IGNORED(name)                                                                              \
     {                                                                                              \
-        name, SHAPE_PASSED, 0, NULL                                                                \
+        name, SHAPE_IGNORED, 0, NULL                                                               \
     }
 
 static const struct member check_members[] = {
@@ -78,7 +78,7 @@ static const struct member check_members[] = {
     { "Notes", SHAPE_TEXT, CHECK_AT(is.notes), NULL },
     { "Output", SHAPE_TEXT, CHECK_AT(output), NULL },
     { "ServiceID", SHAPE_TEXT, CHECK_AT(is.service_id), NULL },
-    { "Definition", SHAPE_OWN, 0, save_definition },
+    { "Definition", SHAPE_CUSTOM, 0, save_definition },
     { "Namespace", SHAPE_EMPTY, 0, NULL },
     { "Partition", SHAPE_EMPTY, 0, NULL },
     { "PeerName", SHAPE_EMPTY, 0, NULL },
@@ -96,11 +96,11 @@ static const struct member check_members[] = {
 
 /* Parses one check. If its Definition has a target, the cluster's members probe it. */
 static bool read_external_check(struct reading *r, const struct jdoc *v,
-                                struct consul_told_check *out)
+                                struct consul_external_check *out)
 {
     struct external_check c = { .definition = NULL };
-    struct given_check how;
-    if (!take_object(r, v, "Check", check_members, &c))
+    struct parsed_check how;
+    if (!consul_decode_object(r, v, "Check", check_members, &c))
         return false;
     c.is.id = c.is.id.len ? c.is.id : c.is.name;
     if (!c.is.id.len)
@@ -111,14 +111,14 @@ static bool read_external_check(struct reading *r, const struct jdoc *v,
     out->check.type = SPAN_NONE;
     out->check.hide_after_ms = NEVER_HIDE_MS;
     if (c.definition && !is_empty(c.definition)) {
-        if (!take_check(r, c.definition, &how))
+        if (!consul_read_check_fields(r, c.definition, &how))
             return false;
         how.id = c.is.id;
         how.name = c.is.name;
         how.notes = c.is.notes;
         how.status = c.is.status;
         if (check_taken(&how).target.len) {
-            if (!check_kind(r, &how))
+            if (!consul_validate_check(r, &how))
                 return false;
             out->check = check_taken(&how);
         }
@@ -133,7 +133,7 @@ static bool read_checks(struct reading *r, const struct given_entry *g, struct c
     size_t many = g->checks ? g->checks->n : 0, n = many + (g->check != NULL);
     if (n > CATALOG_CHECKS_MAX)
         return refuse(r, 400, "Invalid check: at most %d checks at once", CATALOG_CHECKS_MAX);
-    out->checks = ARENA_ARRAY(r->arena, struct consul_told_check, n + 1);
+    out->checks = ARENA_ARRAY(r->arena, struct consul_external_check, n + 1);
     out->n_checks = n;
     for (size_t i = 0; i < n; i++)
         if (!read_external_check(r, i < many ? &g->checks->items[i] : g->check, &out->checks[i]))
@@ -163,7 +163,7 @@ static bool save_check(struct reading *r, const struct jdoc *v, void *into)
 static bool save_checks(struct reading *r, const struct jdoc *v, void *into)
 {
     if (v->type != JDOC_ARRAY)
-        return bad_type(r, v, "Checks", "array");
+        return consul_type_error(r, v, "Checks", "array");
     return save_value(r, v, &((struct given_entry *)into)->checks);
 }
 
@@ -171,7 +171,7 @@ static bool read_datacenter(struct reading *r, const struct jdoc *v, void *into)
 {
     (void)into;
     if (v->type != JDOC_STRING)
-        return bad_type(r, v, "Datacenter", "string");
+        return consul_type_error(r, v, "Datacenter", "string");
     if (v->text.len) /* Go's client always sends the field, also beside ?dc= */
         r->call->datacenter = v->text;
     return true;
@@ -183,13 +183,13 @@ static const struct member entry_members[] = {
     { "ID", SHAPE_TEXT, ENTRY_AT(id), NULL },
     { "Node", SHAPE_TEXT, ENTRY_AT(node), NULL },
     { "Address", SHAPE_TEXT, ENTRY_AT(address), NULL },
-    { "Datacenter", SHAPE_OWN, 0, read_datacenter },
-    { "TaggedAddresses", SHAPE_OWN, 0, read_tagged_addresses },
-    { "NodeMeta", SHAPE_OWN, 0, read_node_meta },
-    { "Service", SHAPE_OWN, 0, save_service },
-    { "Check", SHAPE_OWN, 0, save_check },
-    { "Checks", SHAPE_OWN, 0, save_checks },
-    { "SkipNodeUpdate", SHAPE_TRUTH, ENTRY_AT(skips_node), NULL },
+    { "Datacenter", SHAPE_CUSTOM, 0, read_datacenter },
+    { "TaggedAddresses", SHAPE_CUSTOM, 0, read_tagged_addresses },
+    { "NodeMeta", SHAPE_CUSTOM, 0, read_node_meta },
+    { "Service", SHAPE_CUSTOM, 0, save_service },
+    { "Check", SHAPE_CUSTOM, 0, save_check },
+    { "Checks", SHAPE_CUSTOM, 0, save_checks },
+    { "SkipNodeUpdate", SHAPE_BOOLEAN, ENTRY_AT(skips_node), NULL },
     { "ServiceID", SHAPE_TEXT, ENTRY_AT(service_id), NULL }, /* for deregister */
     { "CheckID", SHAPE_TEXT, ENTRY_AT(check_id), NULL },     /* for deregister */
     { "Namespace", SHAPE_EMPTY, 0, NULL },
@@ -214,7 +214,7 @@ static bool check_node_name(struct reading *r, struct span node)
 static bool read_entry(struct reading *r, struct given_entry *g, struct consul_entry **out)
 {
     const struct jdoc *doc = NULL;
-    if (!read_body(r, &doc) || !take_object(r, doc, "registration", entry_members, g) ||
+    if (!read_body(r, &doc) || !consul_decode_object(r, doc, "registration", entry_members, g) ||
         !check_node_name(r, g->node))
         return false;
     *out = ARENA_NEW(r->arena, struct consul_entry);
@@ -237,7 +237,7 @@ static bool read_registration(struct reading *r, struct given_entry *g, struct c
         out->facts.more = id;
         out->facts.n_more = 1;
     }
-    const char *fault = catalog_record_fault(&out->facts, SPAN_NONE);
+    const char *fault = catalog_record_error(&out->facts, SPAN_NONE);
     if (fault)
         return refuse(r, 400, "Invalid node: %s", fault);
     out->has_service = g->service && g->service->type != JDOC_NULL;

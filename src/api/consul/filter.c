@@ -858,15 +858,15 @@ static bool matches_from(const struct filter *f, const struct jdoc *v, size_t pa
     return matches_value(f, v, run);
 }
 
-bool filter_fits(const struct filter *f, const struct jdoc *element, struct filter_run *run)
+bool filter_matches(const struct filter *f, const struct jdoc *element, struct filter_run *run)
 {
     switch (f->kind) {
     case NODE_AND:
-        return filter_fits(f->left, element, run) && filter_fits(f->right, element, run);
+        return filter_matches(f->left, element, run) && filter_matches(f->right, element, run);
     case NODE_OR:
-        return filter_fits(f->left, element, run) || filter_fits(f->right, element, run);
+        return filter_matches(f->left, element, run) || filter_matches(f->right, element, run);
     case NODE_NOT:
-        return !filter_fits(f->right, element, run);
+        return !filter_matches(f->right, element, run);
     case NODE_MATCH:
         break;
     }

@@ -55,4 +55,4 @@ void filter_run_open(struct filter_run *run, struct alloc *alloc);
 void filter_run_close(struct filter_run *run);
 /* Charges steps to the run's budget. Returns false if the run is exhausted. */
 bool filter_spend(struct filter_run *run, size_t steps);
-bool filter_fits(const struct filter *f, const struct jdoc *element, struct filter_run *run);
+bool filter_matches(const struct filter *f, const struct jdoc *element, struct filter_run *run);

@@ -34,7 +34,7 @@ static bool read_put(struct reading *r, struct coordinate_op *op)
     if (r->has_acquire || r->has_release) {
         op->verb = r->has_acquire ? COORDINATE_LOCK : COORDINATE_UNLOCK;
         op->session = r->has_acquire ? r->acquire : r->release;
-        return coordinate_uuid_good(op->session) ||
+        return coordinate_is_uuid(op->session) ||
                refuse(r, 500, "failed session lookup: index error: UUID must be 36 characters");
     }
     op->verb = COORDINATE_SET;
@@ -77,7 +77,8 @@ struct given_op {
 /* Reads an unsigned 64-bit integer. */
 static bool read_uint64(struct reading *r, const struct jdoc *v, const char *name, uint64_t *out)
 {
-    return (v->type == JDOC_NUMBER && read_whole(v->text, out)) || bad_type(r, v, name, "uint64");
+    return (v->type == JDOC_NUMBER && read_whole(v->text, out)) ||
+           consul_type_error(r, v, name, "uint64");
 }
 
 static bool read_flags(struct reading *r, const struct jdoc *v, void *into)
@@ -94,8 +95,8 @@ static const struct member kv_members[] = {
     { "Verb", SHAPE_TEXT, offsetof(struct given_op, verb), NULL },
     { "Key", SHAPE_TEXT, offsetof(struct given_op, key), NULL },
     { "Value", SHAPE_TEXT, offsetof(struct given_op, value), NULL },
-    { "Flags", SHAPE_OWN, 0, read_flags },
-    { "Index", SHAPE_OWN, 0, read_index_field },
+    { "Flags", SHAPE_CUSTOM, 0, read_flags },
+    { "Index", SHAPE_CUSTOM, 0, read_index_field },
     { "Session", SHAPE_TEXT, offsetof(struct given_op, session), NULL },
     { "Namespace", SHAPE_EMPTY, 0, NULL },
     { "Partition", SHAPE_EMPTY, 0, NULL },
@@ -105,13 +106,13 @@ static const struct member kv_members[] = {
 static bool read_kv_op(struct reading *r, const struct jdoc *v, void *into)
 {
     ((struct given_op *)into)->kv = v;
-    return take_object(r, v, "KV", kv_members, into);
+    return consul_decode_object(r, v, "KV", kv_members, into);
 }
 
 static const struct member op_members[] = {
-    { "KV", SHAPE_OWN, 0, read_kv_op },  { "Node", SHAPE_EMPTY, 0, NULL },
-    { "Service", SHAPE_EMPTY, 0, NULL }, { "Check", SHAPE_EMPTY, 0, NULL },
-    { "Session", SHAPE_EMPTY, 0, NULL }, { NULL, SHAPE_EMPTY, 0, NULL },
+    { "KV", SHAPE_CUSTOM, 0, read_kv_op }, { "Node", SHAPE_EMPTY, 0, NULL },
+    { "Service", SHAPE_EMPTY, 0, NULL },   { "Check", SHAPE_EMPTY, 0, NULL },
+    { "Session", SHAPE_EMPTY, 0, NULL },   { NULL, SHAPE_EMPTY, 0, NULL },
 };
 
 static bool decode_value(struct reading *r, struct span text, struct span *out)
@@ -129,7 +130,7 @@ static bool read_op(struct reading *r, const struct jdoc *v, size_t place,
                     struct coordinate_op *out)
 {
     struct given_op g = { .kv = NULL };
-    if (!take_object(r, v, "operation", op_members, &g))
+    if (!consul_decode_object(r, v, "operation", op_members, &g))
         return false;
     if (!g.kv)
         return refuse(r, 400, "Operation %zu is not of KV: others are not offered here", place);
@@ -154,7 +155,7 @@ bool read_txn(struct reading *r)
     if (!read_body(r, &doc))
         return false;
     if (doc->type != JDOC_ARRAY)
-        return bad_type(r, doc, "operations", "api.TxnOps");
+        return consul_type_error(r, doc, "operations", "api.TxnOps");
     if (doc->n > COORDINATE_OPS_MAX)
         return refuse(r, 413, "Transaction contains too many operations (%u > %d)", doc->n,
                       COORDINATE_OPS_MAX);
@@ -169,15 +170,15 @@ bool read_txn(struct reading *r)
 
 /* ---- responses ---- */
 
-void consul_json(struct span body, struct http_answer *out)
+void consul_json_response(struct span body, struct http_answer *out)
 {
-    consul_text(200, body, out);
+    consul_text_response(200, body, out);
     out->headers[0].value = SPAN("application/json");
 }
 
 static void finish_json(struct buf *b, struct arena *arena, struct http_answer *out)
 {
-    consul_json(arena_take(arena, b), out);
+    consul_json_response(arena_take(arena, b), out);
 }
 
 static void write_uint64(struct jsonw *w, const char *name, uint64_t value)
@@ -224,8 +225,8 @@ static void write_names(struct jsonw *w, const struct consul_call *c,
     }
 }
 
-void consul_entries(const struct consul_call *c, const struct coordinate_entry *entries, size_t n,
-                    struct arena *arena, struct http_answer *out)
+void consul_kv_response(const struct consul_call *c, const struct coordinate_entry *entries,
+                        size_t n, struct arena *arena, struct http_answer *out)
 {
     struct buf b;
     struct jsonw w;
@@ -234,7 +235,7 @@ void consul_entries(const struct consul_call *c, const struct coordinate_entry *
         return;
     }
     if (c->raw && !c->recurse && !c->keys) {
-        consul_text(200, entries[0].value, out);
+        consul_text_response(200, entries[0].value, out);
         return;
     }
     buf_open(&b, arena->alloc);
@@ -248,8 +249,8 @@ void consul_entries(const struct consul_call *c, const struct coordinate_entry *
     finish_json(&b, arena, out);
 }
 
-void consul_txn(const struct coordinate_plan *plan, int64_t revision, struct arena *arena,
-                struct http_answer *out)
+void consul_txn_response(const struct coordinate_plan *plan, int64_t revision, struct arena *arena,
+                         struct http_answer *out)
 {
     struct buf b;
     struct jsonw w;

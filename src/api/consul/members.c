@@ -4,7 +4,7 @@
 
 enum { NS_PER_MS = 1000000 };
 
-bool bad_type(struct reading *r, const struct jdoc *v, const char *name, const char *type)
+bool consul_type_error(struct reading *r, const struct jdoc *v, const char *name, const char *type)
 {
     static const char *const types[] = {
         [JDOC_NULL] = "null",     [JDOC_BOOL] = "bool",   [JDOC_NUMBER] = "number",
@@ -20,12 +20,12 @@ bool bad_type(struct reading *r, const struct jdoc *v, const char *name, const c
 bool take_whole(struct reading *r, const struct jdoc *v, const char *name, int64_t *out)
 {
     if (v->type != JDOC_NUMBER)
-        return bad_type(r, v, name, "int");
+        return consul_type_error(r, v, name, "int");
     struct jdoc_decimal d = jdoc_decimal(v->text);
     bool negative = d.negative;
     d.negative = false;
     if (!jdoc_decimal_whole(d) || !jdoc_decimal_count(d, out))
-        return bad_type(r, v, name, "int");
+        return consul_type_error(r, v, name, "int");
     *out = negative ? -*out : *out;
     return true;
 }
@@ -37,7 +37,7 @@ static bool read_duration(struct reading *r, const struct jdoc *v, const char *n
         *ms = 0;
         return true;
     }
-    if (v->type == JDOC_STRING && !consul_duration(v->text, &ns))
+    if (v->type == JDOC_STRING && !consul_duration_read(v->text, &ns))
         return refuse(r, 400, "Request decode failed: time: invalid duration \"%.*s\"",
                       SPAN_ARG(v->text));
     if (v->type != JDOC_STRING && !take_whole(r, v, name, &ns))
@@ -50,12 +50,12 @@ static bool read_texts(struct reading *r, const struct jdoc *v, const char *name
 {
     struct span *list = NULL;
     if (v->type != JDOC_ARRAY)
-        return bad_type(r, v, name, "[]string");
+        return consul_type_error(r, v, name, "[]string");
     if (v->n)
         list = ARENA_ARRAY(r->arena, struct span, v->n);
     for (uint32_t i = 0; i < v->n; i++) {
         if (v->items[i].type != JDOC_STRING)
-            return bad_type(r, &v->items[i], name, "string");
+            return consul_type_error(r, &v->items[i], name, "string");
         list[i] = v->items[i].text;
     }
     *out = (struct texts){ list, v->n, true };
@@ -84,14 +84,14 @@ static bool read_field(struct reading *r, const struct member *m, const struct j
     switch (m->shape) {
     case SHAPE_TEXT:
         if (v->type != JDOC_STRING)
-            return bad_type(r, v, m->name, "string");
+            return consul_type_error(r, v, m->name, "string");
         *(struct span *)at = v->text;
         return true;
-    case SHAPE_WHOLE:
+    case SHAPE_INTEGER:
         return take_whole(r, v, m->name, at);
-    case SHAPE_TRUTH:
+    case SHAPE_BOOLEAN:
         if (v->type != JDOC_BOOL)
-            return bad_type(r, v, m->name, "bool");
+            return consul_type_error(r, v, m->name, "bool");
         *(bool *)at = v->truth;
         return true;
     case SHAPE_TEXTS:
@@ -104,9 +104,9 @@ static bool read_field(struct reading *r, const struct member *m, const struct j
         return true;
     case SHAPE_EMPTY:
         return is_empty(v) || refuse(r, 400, "Invalid %s: it is not offered here", m->name);
-    case SHAPE_PASSED:
+    case SHAPE_IGNORED:
         return true;
-    case SHAPE_OWN:
+    case SHAPE_CUSTOM:
         break;
     }
     return m->take(r, v, into);
@@ -125,11 +125,11 @@ static bool name_matches(struct span given, const char *name)
     return i == given.len;
 }
 
-bool take_object(struct reading *r, const struct jdoc *v, const char *name,
-                 const struct member *members, void *into)
+bool consul_decode_object(struct reading *r, const struct jdoc *v, const char *name,
+                          const struct member *members, void *into)
 {
     if (v->type != JDOC_OBJECT)
-        return bad_type(r, v, name, "object");
+        return consul_type_error(r, v, name, "object");
     for (uint32_t i = 0; i < v->n; i++) {
         const struct jdoc *item = &v->items[i];
         const struct member *m = members;

@@ -13,14 +13,14 @@ struct texts {
 /* How a field is decoded. */
 enum shape {
     SHAPE_TEXT,
-    SHAPE_WHOLE,
-    SHAPE_TRUTH,
+    SHAPE_INTEGER,
+    SHAPE_BOOLEAN,
     SHAPE_TEXTS,
     SHAPE_DURATION, /* stored as milliseconds */
     SHAPE_TARGET,   /* an unsupported check target; the field's name is stored */
     SHAPE_EMPTY,    /* a known field that must be empty */
-    SHAPE_PASSED,   /* a known field that is ignored */
-    SHAPE_OWN,      /* decoded by the take callback */
+    SHAPE_IGNORED,  /* a known field that is ignored */
+    SHAPE_CUSTOM,   /* decoded by the take callback */
 };
 
 struct member {
@@ -32,11 +32,11 @@ struct member {
 
 /* Decodes the object v into the struct at `into`, using a table that ends with a NULL name. Like
  * the other functions that take r, returns false after storing an error response in r. */
-bool take_object(struct reading *r, const struct jdoc *v, const char *name,
-                 const struct member *members, void *into) MUST_CHECK;
+bool consul_decode_object(struct reading *r, const struct jdoc *v, const char *name,
+                          const struct member *members, void *into) MUST_CHECK;
 /* Reads a signed integer. */
 bool take_whole(struct reading *r, const struct jdoc *v, const char *name, int64_t *out) MUST_CHECK;
-bool bad_type(struct reading *r, const struct jdoc *v, const char *name, const char *type);
+bool consul_type_error(struct reading *r, const struct jdoc *v, const char *name, const char *type);
 /* True for null, false, 0, "" and "default", and for arrays and objects that hold only such
  * values. */
 bool is_empty(const struct jdoc *v);

@@ -18,7 +18,7 @@ struct given_session {
 static bool read_lock_delay(struct reading *r, const struct jdoc *v, void *into)
 {
     int64_t ns = 0;
-    if (v->type == JDOC_STRING && v->text.len && !consul_duration(v->text, &ns))
+    if (v->type == JDOC_STRING && v->text.len && !consul_duration_read(v->text, &ns))
         return refuse(r, 400, "Request decode failed: time: invalid duration \"%.*s\"",
                       (int)v->text.len, (const char *)v->text.data);
     if (v->type != JDOC_STRING && !take_whole(r, v, "LockDelay", &ns))
@@ -33,7 +33,7 @@ static bool read_lock_delay(struct reading *r, const struct jdoc *v, void *into)
 static bool save_service_checks(struct reading *r, const struct jdoc *v, void *into)
 {
     if (v->type != JDOC_ARRAY)
-        return bad_type(r, v, "ServiceChecks", "array");
+        return consul_type_error(r, v, "ServiceChecks", "array");
     ((struct given_session *)into)->service_checks = v;
     return true;
 }
@@ -43,11 +43,11 @@ static const struct member session_members[] = {
     { "Node", SHAPE_TEXT, offsetof(struct given_session, node), NULL },
     { "Behavior", SHAPE_TEXT, offsetof(struct given_session, behavior), NULL },
     { "TTL", SHAPE_TEXT, offsetof(struct given_session, ttl), NULL },
-    { "LockDelay", SHAPE_OWN, 0, read_lock_delay },
+    { "LockDelay", SHAPE_CUSTOM, 0, read_lock_delay },
     { "Checks", SHAPE_TEXTS, offsetof(struct given_session, checks), NULL },
     { "NodeChecks", SHAPE_TEXTS, offsetof(struct given_session, node_checks), NULL },
-    { "ServiceChecks", SHAPE_OWN, 0, save_service_checks },
-    { "ID", SHAPE_PASSED, 0, NULL },
+    { "ServiceChecks", SHAPE_CUSTOM, 0, save_service_checks },
+    { "ID", SHAPE_IGNORED, 0, NULL },
     { "Namespace", SHAPE_EMPTY, 0, NULL },
     { "Partition", SHAPE_EMPTY, 0, NULL },
     { NULL, SHAPE_EMPTY, 0, NULL },
@@ -66,7 +66,8 @@ static bool read_service_checks(struct reading *r, const struct jdoc *v,
     struct span *list = v && v->n ? ARENA_ARRAY(r->arena, struct span, v->n) : NULL;
     for (uint32_t i = 0; v && i < v->n; i++) {
         list[i] = SPAN_NONE;
-        if (!take_object(r, &v->items[i], "ServiceChecks", service_check_members, &list[i]))
+        if (!consul_decode_object(r, &v->items[i], "ServiceChecks", service_check_members,
+                                  &list[i]))
             return false;
         if (!list[i].len)
             return refuse(r, 400, "Request decode failed: ServiceChecks: an ID is missing");
@@ -81,7 +82,7 @@ static bool check_ttl(struct reading *r, struct span ttl)
     int64_t ns;
     if (!ttl.len)
         return true;
-    if (!consul_duration(ttl, &ns))
+    if (!consul_duration_read(ttl, &ns))
         return refuse(r, 500, "Session TTL '%.*s' invalid: time: invalid duration \"%.*s\"",
                       (int)ttl.len, (const char *)ttl.data, (int)ttl.len, (const char *)ttl.data);
     if (ns == 0)
@@ -96,7 +97,7 @@ bool read_session(struct reading *r)
     const struct jdoc *doc = NULL;
     struct given_session g = { .delay_ms = CONSUL_LOCK_DELAY_MS };
     if (http_trim(r->http->body).len &&
-        (!read_body(r, &doc) || !take_object(r, doc, "session", session_members, &g)))
+        (!read_body(r, &doc) || !consul_decode_object(r, doc, "session", session_members, &g)))
         return false;
     bool deletes = span_is(g.behavior, "delete");
     if (g.behavior.len && !deletes && !span_is(g.behavior, "release"))
@@ -123,7 +124,7 @@ bool read_session(struct reading *r)
 
 bool read_session_id(struct reading *r)
 {
-    return coordinate_uuid_good(r->call->name) ||
+    return coordinate_is_uuid(r->call->name) ||
            refuse(r, r->call->name.len ? 500 : 400,
                   r->call->name.len ? "failed session lookup: index error: UUID must be 36 "
                                       "characters"
@@ -189,6 +190,6 @@ void consul_sessions(const struct coordinate_session *sessions, const struct spa
     for (size_t i = 0; i < n; i++)
         write_session(&w, &sessions[i], nodes[i]);
     jsonw_array_end(&w);
-    consul_json(arena_copy(arena, buf_all(&b)), out);
+    consul_json_response(arena_copy(arena, buf_all(&b)), out);
     buf_close(&b);
 }

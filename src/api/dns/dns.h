@@ -38,7 +38,7 @@ enum {
     ZONE_TEXTS_MAX = 32,      /* instances whose metadata a TXT response includes */
     ZONE_CNAMES_MAX = 3,      /* CNAMEs followed in one response */
     ZONE_HOSTS_MAX = 100,     /* SRV targets that are host names; each needs its record parsed */
-    ZONE_LOOKED_MAX = 10000,  /* instances examined for one response */
+    ZONE_SCAN_MAX = 10000,    /* instances examined for one response */
 };
 
 struct zone;
@@ -62,7 +62,7 @@ struct zone_view {
     bool closed; /* nothing is visible; gives REFUSED */
 };
 
-struct zone_asked { /* the outcome of a query, for metrics */
+struct zone_outcome { /* the outcome of a query, for metrics */
     enum dns_code code;
     bool cut;
 };
@@ -70,4 +70,4 @@ struct zone_asked { /* the outcome of a query, for metrics */
 /* Writes the response to a query into the buffer `room` of size `most`. Over UDP the size is also
  * limited to what the client accepts. Returns the length, or 0 if no response should be sent. */
 size_t zone_answer(struct zone *z, const struct zone_view *view, struct span message, bool udp,
-                   uint8_t *room, size_t most, struct zone_asked *asked);
+                   uint8_t *room, size_t most, struct zone_outcome *asked);

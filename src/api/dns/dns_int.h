@@ -47,30 +47,30 @@ struct lookup {
 };
 
 /* zone.c: looks up l->name and writes its records. */
-enum dns_code zone_look(struct lookup *l);
+enum dns_code zone_lookup(struct lookup *l);
 bool zone_find_domain(struct lookup *l);
 /* True if the query asks for this type or for ANY. */
 bool zone_wants(const struct lookup *l, enum dns_type type);
 /* Joins the name's first n labels with dots. */
-struct span zone_text(const struct lookup *l, size_t n, char out[DNS_NAME_MAX]);
+struct span zone_join_labels(const struct lookup *l, size_t n, char out[DNS_NAME_MAX]);
 
 /* service.c: looks up a service. The first n labels are "tag.name" or "_name._tag". */
-enum dns_code zone_service(struct lookup *l, size_t n);
-/* Like zone_service, but in the best region for the client. */
-enum dns_code zone_geo(struct lookup *l, size_t n);
+enum dns_code zone_lookup_service(struct lookup *l, size_t n);
+/* Like zone_lookup_service, but in the best region for the client. */
+enum dns_code zone_lookup_geo(struct lookup *l, size_t n);
 
 /* record.c */
 bool zone_put_address(const struct lookup *l, struct dns_ref owner,
                       const struct catalog_address *a);
 /* Builds "0a000005.addr.dc1.consul" in wire format. */
-struct span zone_target(const struct domain *d, const struct catalog_address *a,
-                        uint8_t out[TARGET_BYTES]);
+struct span zone_address_name(const struct domain *d, const struct catalog_address *a,
+                              uint8_t out[TARGET_BYTES]);
 /* Builds "ip-10-0-0-5.node.dc1.consul". Uses the addr form if the node's name is not a valid
  * label. */
-struct span zone_node(const struct domain *d, const struct catalog_agent *a,
-                      uint8_t out[TARGET_BYTES]);
+struct span zone_node_name(const struct domain *d, const struct catalog_agent *a,
+                           uint8_t out[TARGET_BYTES]);
 void zone_put_soa(const struct lookup *l);
 void zone_put_servers(const struct lookup *l, enum dns_section section);
-enum dns_code zone_reverse(struct lookup *l);
+enum dns_code zone_lookup_reverse(struct lookup *l);
 /* A host is shown if it runs a member or a visible service, or if its own record is readable. */
 bool zone_shows_host(const struct lookup *l, const struct catalog_agent *a);

@@ -14,7 +14,7 @@ struct fixture {
     struct arena arena;
     struct zone *zone;
     struct zone_view view;
-    struct zone_asked asked;
+    struct zone_outcome asked;
     size_t most; /* maximum response size; a value below DNS_TCP_BYTES selects UDP */
 };
 
@@ -70,7 +70,7 @@ static void setup(struct fixture *w)
     w->view = (struct zone_view){ .catalog = w->c, .revision = 57, .arena = &w->arena };
     for (size_t i = 0; i < sizeof(records) / sizeof(records[0]); i++)
         put(w, records[i][0], records[i][1]);
-    catalog_members(w->c, members, 2);
+    catalog_set_members(w->c, members, 2);
 }
 
 static bool teardown(struct fixture *w)
@@ -95,7 +95,7 @@ static const char *query(struct fixture *w, unsigned type, const char *name, str
     static char *parts[PARTS_MAX];
     uint8_t question[DNS_UDP_BYTES];
     size_t n = 0, at = 0;
-    struct span message = dns_ask(question, name, type, opt);
+    struct span message = dns_build_query(question, name, type, opt);
     size_t len =
         zone_answer(w->zone, &w->view, message, w->most < DNS_TCP_BYTES, room, w->most, &w->asked);
     dns_show(&text, span_of(room, len));

@@ -13,8 +13,8 @@ bool zone_put_address(const struct lookup *l, struct dns_ref owner, const struct
     return false;
 }
 
-struct span zone_target(const struct domain *d, const struct catalog_address *a,
-                        uint8_t out[TARGET_BYTES])
+struct span zone_address_name(const struct domain *d, const struct catalog_address *a,
+                              uint8_t out[TARGET_BYTES])
 {
     static const char digits[] = "0123456789abcdef";
     size_t bytes = a->host == CATALOG_IPV4 ? 4 : 16, len = 1;
@@ -33,16 +33,17 @@ static struct span build_name(const struct domain *d, struct span name, const ch
                               const struct catalog_address *a, uint8_t out[TARGET_BYTES])
 {
     size_t len = 0, more = strlen(kind);
-    if (memchr(name.data, '.', name.len) || !dns_labels(name, out, DNS_LABEL_MAX + 1, &len) ||
+    if (memchr(name.data, '.', name.len) ||
+        !dns_append_labels(name, out, DNS_LABEL_MAX + 1, &len) ||
         len + more + d->below_len > TARGET_BYTES)
-        return zone_target(d, a, out);
+        return zone_address_name(d, a, out);
     memcpy(out + len, kind, more);
     memcpy(out + len + more, d->below, d->below_len);
     return span_of(out, len + more + d->below_len);
 }
 
-struct span zone_node(const struct domain *d, const struct catalog_agent *a,
-                      uint8_t out[TARGET_BYTES])
+struct span zone_node_name(const struct domain *d, const struct catalog_agent *a,
+                           uint8_t out[TARGET_BYTES])
 {
     char text[CATALOG_NODE_NAME];
     return build_name(d, catalog_node_name(a, text), "\4node", &a->address, out);
@@ -90,14 +91,14 @@ void zone_put_servers(const struct lookup *l, enum dns_section section)
         return;
     dns_section(l->answer, section);
     for (uint32_t i = 0; i < n; i++) {
-        names[i] = zone_node(l->domain, s->instances.items[i]->agent, bytes[i]);
+        names[i] = zone_node_name(l->domain, s->instances.items[i]->agent, bytes[i]);
         places[i] = dns_put_name(l->answer, domain_of(l), DNS_NS, uncompressed_name(names[i]));
     }
     dns_section(l->answer, DNS_ADDITIONALS);
     for (uint32_t i = 0; i < n; i++) {
         const struct catalog_address *a = &s->instances.items[i]->agent->address;
         if (places[i])
-            dns_put(l->answer, dns_again(places[i], names[i]),
+            dns_put(l->answer, dns_ref_to_name(places[i], names[i]),
                     a->host == CATALOG_IPV4 ? DNS_A : DNS_AAAA,
                     span_of(a->bytes, a->host == CATALOG_IPV4 ? 4 : 16));
     }
@@ -141,7 +142,7 @@ static bool read_reverse(const struct dns_name *name, struct catalog_address *ou
 
 /* An address that is not in the catalog gets REFUSED, because this server is not authoritative for
  * it. */
-enum dns_code zone_reverse(struct lookup *l)
+enum dns_code zone_lookup_reverse(struct lookup *l)
 {
     char text[CATALOG_ADDRESS_TEXT];
     uint8_t bytes[TARGET_BYTES];
@@ -159,8 +160,8 @@ enum dns_code zone_reverse(struct lookup *l)
         return DNS_REFUSED;
     if (!agent && (!i || (l->view->may && !l->view->may(l->view->context, i->service))))
         return DNS_REFUSED;
-    struct span name =
-        agent ? zone_node(d, agent, bytes) : build_name(d, i->service->key, "\7service", &a, bytes);
+    struct span name = agent ? zone_node_name(d, agent, bytes)
+                             : build_name(d, i->service->key, "\7service", &a, bytes);
     dns_put_name(l->answer, l->owner, DNS_PTR, uncompressed_name(name));
     return DNS_OK;
 }

@@ -27,7 +27,7 @@ static void walk_open(struct lookup *l, const struct catalog_service *s, struct 
                           tag,
                           (uint32_t)((random >> 32) * n >> 32),
                           step,
-                          n < ZONE_LOOKED_MAX ? n : ZONE_LOOKED_MAX,
+                          n < ZONE_SCAN_MAX ? n : ZONE_SCAN_MAX,
                           CATALOG_WARNING };
 }
 
@@ -116,7 +116,7 @@ static struct span host_name(const struct lookup *l, const struct catalog_instan
     catalog_read(i, l->view->arena, &r);
     if (r.address.len && r.address.data[r.address.len - 1] == '.')
         r.address.len--;
-    bool good = r.address.len && dns_labels(r.address, out, DNS_NAME_MAX - 1, &len);
+    bool good = r.address.len && dns_append_labels(r.address, out, DNS_NAME_MAX - 1, &len);
     arena_reset(l->view->arena);
     if (!good)
         return SPAN_NONE;
@@ -136,9 +136,9 @@ static void put_cname(struct lookup *l, const struct catalog_instance *i)
         return;
     struct lookup further = *l;
     dns_split(name, &further.name);
-    further.owner = dns_again(place, name);
+    further.owner = dns_ref_to_name(place, name);
     if (zone_find_domain(&further) && further.n)
-        (void)zone_look(&further); /* A missing target does not change the response code. */
+        (void)zone_lookup(&further); /* A missing target does not change the response code. */
 }
 
 /* Writes an SRV record only if the address record of its target will also fit. */
@@ -147,7 +147,7 @@ static size_t put_srv(struct lookup *l, const struct catalog_instance *i, size_t
     uint8_t bytes[TARGET_BYTES];
     struct span target = i->address.host == CATALOG_HOST_NAME
                              ? host_name(l, i, bytes)
-                             : zone_target(l->domain, &i->address, bytes);
+                             : zone_address_name(l->domain, &i->address, bytes);
     struct dns_srv srv = { 1, catalog_weight(i), i->port };
     struct dns_answer *a = l->answer;
     if (!target.len)
@@ -183,9 +183,9 @@ static void put_srv_records(struct lookup *l, struct walk *w)
         const struct catalog_address *address = &l->zone->srv[k].instance->address;
         struct span data = span_of(address->bytes, address_bytes(address));
         uint16_t *place = find_free_slot(l, slots, data);
-        struct span target = zone_target(l->domain, address, bytes);
+        struct span target = zone_address_name(l->domain, address, bytes);
         if (place)
-            *place = (uint16_t)dns_put(a, dns_again(l->zone->srv[k].target, target),
+            *place = (uint16_t)dns_put(a, dns_ref_to_name(l->zone->srv[k].target, target),
                                        address->host == CATALOG_IPV4 ? DNS_A : DNS_AAAA, data);
     }
 }
@@ -257,7 +257,7 @@ static void split(const struct lookup *l, size_t n, struct span *name, struct sp
         *tag = span_is(last, "_tcp") ? SPAN_NONE : span_from(last, 1);
         return;
     }
-    *tag = zone_text(l, n - 1, out);
+    *tag = zone_join_labels(l, n - 1, out);
 }
 
 static void put_records(struct lookup *l, const struct catalog_service *s, struct span tag,
@@ -278,7 +278,7 @@ static void put_records(struct lookup *l, const struct catalog_service *s, struc
     }
 }
 
-enum dns_code zone_service(struct lookup *l, size_t n)
+enum dns_code zone_lookup_service(struct lookup *l, size_t n)
 {
     char room[DNS_NAME_MAX];
     struct span name, tag;
@@ -312,17 +312,17 @@ static struct geo_answer locate(struct lookup *l)
     return found;
 }
 
-enum dns_code zone_geo(struct lookup *l, size_t n)
+enum dns_code zone_lookup_geo(struct lookup *l, size_t n)
 {
     char room[DNS_NAME_MAX];
-    struct catalog_wish wish = { .here = l->view->catalog, .regions = l->view->regions };
+    struct catalog_region_query wish = { .here = l->view->catalog, .regions = l->view->regions };
     if (!wish.regions)
         return DNS_SERVFAIL;
     if (n == 1 && dns_label(&l->name, 0).data[0] == '_')
         return DNS_OK;
     split(l, n, &wish.service, &wish.tag, room);
     struct geo_answer found = locate(l);
-    struct catalog_choice c = catalog_choose(&wish, found.regions, found.n);
+    struct catalog_choice c = catalog_choose_region(&wish, found.regions, found.n);
     if (!c.service || (l->view->may && !l->view->may(l->view->context, c.service)))
         return DNS_NXDOMAIN;
     bool calm = !wish.regions->unsettled && c.fit == CATALOG_FIT;

@@ -14,8 +14,8 @@ static bool add_domain(struct zone *z, struct span text)
     struct domain *d = &z->domains[z->n_domains];
     size_t len = 0, below = 0;
     if (z->n_domains == ZONE_DOMAINS_MAX || !text.len ||
-        !dns_labels(text, d->name, ZONE_DOMAIN_BYTES - 1, &len) ||
-        !dns_labels(z->datacenter, d->below, sizeof(d->below), &below))
+        !dns_append_labels(text, d->name, ZONE_DOMAIN_BYTES - 1, &len) ||
+        !dns_append_labels(z->datacenter, d->below, sizeof(d->below), &below))
         return false;
     d->name[len] = 0;
     for (size_t i = 0; i < len; i++)
@@ -94,7 +94,7 @@ static bool label_is(const struct lookup *l, size_t i, const char *text)
     return span_is(dns_label(&l->name, i), text);
 }
 
-struct span zone_text(const struct lookup *l, size_t n, char out[DNS_NAME_MAX])
+struct span zone_join_labels(const struct lookup *l, size_t n, char out[DNS_NAME_MAX])
 {
     size_t len = 0;
     for (size_t i = 0; i < n; i++) {
@@ -122,7 +122,7 @@ static enum dns_code lookup_node(struct lookup *l, size_t n)
 {
     char text[DNS_NAME_MAX];
     const struct catalog_agent *a =
-        catalog_node(l->catalog, SPAN(CATALOG_NS), zone_text(l, n, text));
+        catalog_node(l->catalog, SPAN(CATALOG_NS), zone_join_labels(l, n, text));
     if (!a || !zone_shows_host(l, a))
         return DNS_NXDOMAIN;
     if (a->address.host != CATALOG_HOST_NAME)
@@ -155,11 +155,13 @@ static enum dns_code lookup_address(struct lookup *l, size_t n)
 static const struct kind {
     const char *label;
     enum dns_code (*look)(struct lookup *l, size_t n);
-} kinds[] = { { "service", zone_service }, { "node", lookup_node }, { "addr", lookup_address } };
+} kinds[] = { { "service", zone_lookup_service },
+              { "node", lookup_node },
+              { "addr", lookup_address } };
 
 static const struct kind *kind_of(const struct lookup *l, size_t i)
 {
-    static const struct kind geo = { "geo", zone_geo };
+    static const struct kind geo = { "geo", zone_lookup_geo };
     if (l->view->geo && !l->pinned && label_is(l, i, geo.label))
         return &geo;
     for (size_t k = 0; k < sizeof(kinds) / sizeof(kinds[0]); k++)
@@ -189,7 +191,7 @@ static enum dns_code below(struct lookup *l)
         return kind->look(l, n - 1);
     enum dns_code code = DNS_NXDOMAIN;
     if (l->domain->brief || is_srv_name(l, n))
-        code = zone_service(l, n);
+        code = zone_lookup_service(l, n);
     bool between = kind || (n == 1 && dns_label(&l->name, 0).data[0] == '_');
     return code == DNS_NXDOMAIN && between ? DNS_OK : code;
 }
@@ -205,7 +207,7 @@ static enum dns_code lookup_apex(struct lookup *l)
     return DNS_OK;
 }
 
-enum dns_code zone_look(struct lookup *l)
+enum dns_code zone_lookup(struct lookup *l)
 {
     return l->n ? below(l) : lookup_apex(l);
 }
@@ -224,11 +226,11 @@ static enum dns_code look(struct lookup *l, const struct dns_question *q)
         return DNS_REFUSED;
     if (!l->view->catalog)
         return DNS_SERVFAIL;
-    return ours ? zone_look(l) : zone_reverse(l);
+    return ours ? zone_lookup(l) : zone_lookup_reverse(l);
 }
 
 size_t zone_answer(struct zone *z, const struct zone_view *view, struct span message, bool udp,
-                   uint8_t *room, size_t most, struct zone_asked *asked)
+                   uint8_t *room, size_t most, struct zone_outcome *asked)
 {
     struct dns_question q;
     struct dns_answer a;
@@ -242,7 +244,7 @@ size_t zone_answer(struct zone *z, const struct zone_view *view, struct span mes
         l.view = view;
         l.answer = &a;
         l.type = q.type;
-        l.owner = DNS_ASKED;
+        l.owner = DNS_QUESTION_NAME;
         l.cnames = 0;
         l.domain = NULL;
         code = look(&l, &q);
@@ -250,6 +252,6 @@ size_t zone_answer(struct zone *z, const struct zone_view *view, struct span mes
         if (a.authoritative && !a.counts[DNS_ANSWERS] && !a.cut && l.domain)
             zone_put_soa(&l);
     }
-    *asked = (struct zone_asked){ code, a.cut };
+    *asked = (struct zone_outcome){ code, a.cut };
     return dns_end(&a, code);
 }

@@ -33,7 +33,7 @@ static struct zone *open_fixture(struct alloc *heap, struct zone_view *view)
         "{\"name\":\"web\",\"port\":80,\"address\":\"fd00::1\"}");
     put(kv, c, "confman/service/default/named/10.0.0.5/c",
         "{\"name\":\"named\",\"port\":80,\"address\":\"web.service.consul\"}");
-    catalog_members(c, members, 1);
+    catalog_set_members(c, members, 1);
     *view = (struct zone_view){ .catalog = c, .revision = 9 };
     return zone_open(heap, "consul,svc", "dc1", 1, &why);
 }
@@ -44,7 +44,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     static struct zone_view view;
     static struct zone *zone;
     struct arena arena;
-    struct zone_asked asked;
+    struct zone_outcome asked;
     if (!zone) {
         alloc_heap(&heap);
         zone = open_fixture(&heap, &view);

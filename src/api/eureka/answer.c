@@ -70,7 +70,7 @@ static void text(struct response_writer *t, const char *name, struct span value)
         return;
     }
     tag(t, name, false);
-    xml_text(value, t->b);
+    xml_write_text(value, t->b);
     tag(t, name, true);
 }
 
@@ -127,11 +127,11 @@ static void write_metadata(struct response_writer *t, const struct catalog_pair 
             continue;
         }
         buf_u8(t->b, '<');
-        xml_name(list_of[i].name, t->b);
+        xml_write_name(list_of[i].name, t->b);
         buf_u8(t->b, '>');
-        xml_text(list_of[i].value, t->b);
+        xml_write_text(list_of[i].value, t->b);
         buf_text(t->b, "</");
-        xml_name(list_of[i].name, t->b);
+        xml_write_name(list_of[i].name, t->b);
         buf_u8(t->b, '>');
     }
     object_end(t, "metadata");
@@ -348,14 +348,14 @@ static void write_deleted(struct response_writer *t, struct eureka_info *info)
 
 /* Reports a deletion whose last record has been compacted. It is built from the key and written
  * under each ID by which clients may know it; clients ignore unknown IDs. */
-static void write_deleted_from_key(struct response_writer *t, const struct catalog_place *p)
+static void write_deleted_from_key(struct response_writer *t, const struct catalog_key_parts *p)
 {
     struct catalog_record plain = { .name = p->service };
     struct eureka_info info;
     size_t front = p->service.len + 1;
     if (http_decode(p->service, false, &t->scratch, &plain.name) != ERR_OK)
         return;
-    eureka_info_of(&plain, p->agent, p->id, &t->scratch, &info);
+    eureka_info_from_record(&plain, p->agent, p->id, &t->scratch, &info);
     write_deleted(t, &info);
     info.texts[EUREKA_ID] = p->id;
     write_deleted(t, &info);
@@ -365,7 +365,7 @@ static void write_deleted_from_key(struct response_writer *t, const struct catal
     }
 }
 
-static void visit_tombstone(void *context, const struct catalog_place *p,
+static void visit_tombstone(void *context, const struct catalog_key_parts *p,
                             const struct kv_version *tombstone)
 {
     struct response_writer *t = context;
@@ -381,7 +381,7 @@ static void visit_tombstone(void *context, const struct catalog_place *p,
         write_deleted_from_key(t, p);
         return;
     }
-    eureka_info_of(&last, p->agent, p->id, &t->scratch, &info);
+    eureka_info_from_record(&last, p->agent, p->id, &t->scratch, &info);
     info.updated_ms = kv_updated_ms(tombstone);
     write_deleted(t, &info);
 }
@@ -415,7 +415,8 @@ static void write_apps(struct response_writer *t)
     object(t, "applications");
     list(t, "application");
     if (t->call->op == EUREKA_DELTA)
-        catalog_gone_since(t->view->catalog, SPAN(CATALOG_NS), t->view->since, visit_tombstone, t);
+        catalog_deregistered_since(t->view->catalog, SPAN(CATALOG_NS), t->view->since,
+                                   visit_tombstone, t);
     catalog_services(t->view->catalog, SPAN(CATALOG_NS), &walk);
     while ((s = catalog_next_service(&walk)) != NULL)
         if (may_read(t, s)) {

@@ -14,7 +14,7 @@ static const struct {
 
 /* ---- paths ---- */
 
-bool eureka_takes(struct span path)
+bool eureka_handles_path(struct span path)
 {
     struct span front = SPAN("/eureka");
     return span_starts(path, front) && (path.len == front.len || path.data[front.len] == '/');
@@ -188,7 +188,7 @@ enum err eureka_call(const struct http_request *http, struct arena *arena, struc
     if (e == ERR_OK && out->op == EUREKA_REGISTER)
         e = eureka_read_info(http, arena, &out->info, detail);
     if (e == ERR_OK && out->op == EUREKA_REGISTER &&
-        !eureka_alike(out->app, out->info.texts[EUREKA_APP_NAME])) {
+        !eureka_equal_ignoring_case(out->app, out->info.texts[EUREKA_APP_NAME])) {
         *detail = "the path and the instance name different apps";
         e = ERR_BAD_REQUEST;
     }
@@ -197,7 +197,7 @@ enum err eureka_call(const struct http_request *http, struct arena *arena, struc
     return e;
 }
 
-void eureka_question(const struct eureka_call *c, struct buf *out)
+void eureka_cache_key(const struct eureka_call *c, struct buf *out)
 {
     buf_u8(out, (uint8_t)c->op);
     buf_u8(out, (uint8_t)(c->json | c->compact << 1));

@@ -93,7 +93,7 @@ struct eureka_call {
 };
 
 /* True if the path is "/eureka" or below it. */
-bool eureka_takes(struct span path);
+bool eureka_handles_path(struct span path);
 /* Parses a request. Returns ERR_NOT_FOUND, ERR_METHOD_NOT_ALLOWED, ERR_BAD_REQUEST,
  * ERR_BODY_NOT_JSON, ERR_MEDIA_TYPE or ERR_BODY_TOO_LARGE on error, and sets *detail to a message
  * or NULL. */
@@ -104,21 +104,21 @@ enum err eureka_call(const struct http_request *http, struct arena *arena, struc
 
 /* Converts a registration to a catalog record, which starts out passing if the status is UP. Sets
  * *id to its catalog ID. Returns an error message, or NULL. */
-const char *eureka_record(const struct eureka_info *info, struct arena *arena,
-                          struct catalog_record *out, struct span *id);
+const char *eureka_to_record(const struct eureka_info *info, struct arena *arena,
+                             struct catalog_record *out, struct span *id);
 void eureka_info(const struct catalog_instance *i, struct arena *arena, struct eureka_info *out);
 /* Returns the ID by which Eureka clients know the instance. */
-struct span eureka_name(const struct eureka_info *info);
+struct span eureka_instance_id(const struct eureka_info *info);
 /* Returns the status that the instance's client reported, ignoring overrides and checks. */
-enum eureka_status eureka_told(const struct catalog_instance *i, struct arena *arena);
+enum eureka_status eureka_reported_status(const struct catalog_instance *i, struct arena *arena);
 /* Returns false if the client has a newer version than the record r, judging by lastDirtyTimestamp.
  * Sets *check to the ID of the heartbeat check, allocated in the arena, or to an empty span. */
-bool eureka_is_as_told(const struct catalog_record *r, int64_t dirty_ms, struct arena *arena,
-                       struct span *check);
+bool eureka_record_is_current(const struct catalog_record *r, int64_t dirty_ms, struct arena *arena,
+                              struct span *check);
 /* Sets *out to the instance's record with the request's metadata merged in. Returns an error
  * message, or NULL. */
-const char *eureka_change(const struct catalog_instance *i, const struct eureka_call *c,
-                          struct arena *arena, struct catalog_record *out);
+const char *eureka_merge_metadata(const struct catalog_instance *i, const struct eureka_call *c,
+                                  struct arena *arena, struct catalog_record *out);
 /* Finds an instance, even a hidden one, by its Eureka ID and sets *record. The requesting host,
  * agent, is searched first. Returns NULL if there is no such instance. */
 const struct catalog_instance *eureka_find(const struct catalog *c, struct span app, struct span id,
@@ -146,4 +146,4 @@ struct eureka_view {
 bool eureka_answer(const struct eureka_call *c, const struct eureka_view *view, struct arena *arena,
                    struct buf *body);
 /* Appends a cache key. Requests with equal keys get the same response from the same state. */
-void eureka_question(const struct eureka_call *c, struct buf *out);
+void eureka_cache_key(const struct eureka_call *c, struct buf *out);

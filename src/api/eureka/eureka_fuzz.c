@@ -26,7 +26,7 @@ static bool add(struct fixture *w, struct span id, const struct catalog_record *
     struct kv_txn_result result;
     struct txn plan;
     size_t n;
-    if (catalog_register_anew(&x, id, r, &plan) != ERR_OK)
+    if (catalog_register_overwrite(&x, id, r, &plan) != ERR_OK)
         return false; /* too large, or not UTF-8 */
     struct kv_txn txn = { .compares = plan.compares,
                           .n_compares = plan.n_compares,
@@ -55,7 +55,7 @@ static void check_response(struct fixture *w, struct eureka_call *c, enum eureka
     if (json)
         CHECK(jdoc_read(buf_all(&body), &w->arena, &doc, &fault) == ERR_OK);
     else
-        CHECK(xml_json(buf_all(&body), &other, why) == ERR_OK);
+        CHECK(xml_to_json(buf_all(&body), &other, why) == ERR_OK);
     buf_close(&body);
     buf_close(&other);
 }
@@ -64,9 +64,9 @@ static void check_registration(struct fixture *w, struct eureka_call *c)
 {
     struct catalog_record r;
     struct span id;
-    if (eureka_record(&c->info, &w->arena, &r, &id) || !add(w, id, &r))
+    if (eureka_to_record(&c->info, &w->arena, &r, &id) || !add(w, id, &r))
         return;
-    c->id = eureka_name(&c->info);
+    c->id = eureka_instance_id(&c->info);
     CHECK(eureka_find(w->c, c->app, c->id, SPAN_NONE, &w->arena, &r));
     for (int json = 0; json < 2; json++) {
         check_response(w, c, EUREKA_APPS, json);
@@ -101,7 +101,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     r.headers = &type;
     r.header_count = 1;
     http_target(span_from(line, r.method.len + (space != NULL)), &r.path, &r.query);
-    if (eureka_takes(r.path) && eureka_call(&r, &w.arena, &call, &detail) == ERR_OK &&
+    if (eureka_handles_path(r.path) && eureka_call(&r, &w.arena, &call, &detail) == ERR_OK &&
         call.op == EUREKA_REGISTER)
         check_registration(&w, &call);
     catalog_close(w.c);

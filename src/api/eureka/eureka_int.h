@@ -10,11 +10,11 @@ extern const char *const eureka_text_names[EUREKA_TEXTS]; /* such as "instanceId
 enum err eureka_read_info(const struct http_request *http, struct arena *arena,
                           struct eureka_info *out, const char **detail) MUST_CHECK;
 struct span eureka_upper(struct span s, struct arena *arena);
-bool eureka_alike(struct span a, struct span b);
+bool eureka_equal_ignoring_case(struct span a, struct span b);
 /* Fills in an InstanceInfo from a record registered through any API, except for the status and
  * timestamps. The strings point into the record. */
-void eureka_info_of(const struct catalog_record *r, struct span agent, struct span id,
-                    struct arena *arena, struct eureka_info *out);
+void eureka_info_from_record(const struct catalog_record *r, struct span agent, struct span id,
+                             struct arena *arena, struct eureka_info *out);
 /* Computes the instance's effective status. Returns false if Eureka clients should no longer see
  * it, as after an eviction. */
 bool eureka_status_of(const struct catalog_instance *i, struct arena *arena,

@@ -12,7 +12,7 @@ const char *eureka_status_text(enum eureka_status s)
     return statuses[s];
 }
 
-bool eureka_alike(struct span a, struct span b)
+bool eureka_equal_ignoring_case(struct span a, struct span b)
 {
     bool same = a.len == b.len;
     for (size_t i = 0; same && i < a.len; i++)
@@ -23,7 +23,7 @@ bool eureka_alike(struct span a, struct span b)
 bool eureka_status_read(struct span text, enum eureka_status *out)
 {
     for (int i = 0; i < EUREKA_STATUSES; i++)
-        if (eureka_alike(text, span_text(statuses[i]))) {
+        if (eureka_equal_ignoring_case(text, span_text(statuses[i]))) {
             *out = (enum eureka_status)i;
             return true;
         }
@@ -57,7 +57,7 @@ static bool names_app(struct span id, struct span app)
     for (size_t from = 0, i = 0; i <= id.len; i++) {
         if (i < id.len && id.data[i] != ':')
             continue;
-        if (eureka_alike(span_of(id.data + from, i - from), app))
+        if (eureka_equal_ignoring_case(span_of(id.data + from, i - from), app))
             return true;
         from = i + 1;
     }
@@ -175,10 +175,10 @@ static const char *validate_record(const struct eureka_info *info, const struct 
     for (size_t i = 0; i < host.len && !catalog_address_read(host, &a); i++)
         if (host.data[i] <= ' ' || strchr(":/@\x7f", host.data[i]))
             return "ipAddr must be an IP address, or a host name";
-    return catalog_record_fault(&plain, id);
+    return catalog_record_error(&plain, id);
 }
 
-struct span eureka_name(const struct eureka_info *info)
+struct span eureka_instance_id(const struct eureka_info *info)
 {
     struct span amazon = find_pair(info->center_meta, info->n_center_meta, "instance-id");
     return info->texts[EUREKA_ID].len ? info->texts[EUREKA_ID]
@@ -186,13 +186,13 @@ struct span eureka_name(const struct eureka_info *info)
                                       : info->texts[EUREKA_HOST];
 }
 
-const char *eureka_record(const struct eureka_info *info, struct arena *arena,
-                          struct catalog_record *out, struct span *id)
+const char *eureka_to_record(const struct eureka_info *info, struct arena *arena,
+                             struct catalog_record *out, struct span *id)
 {
     struct span app = info->texts[EUREKA_APP_NAME], vip = info->texts[EUREKA_VIP_NAME];
-    struct span told = eureka_name(info);
+    struct span told = eureka_instance_id(info);
     *id = catalog_id_of(app, told, arena);
-    *out = (struct catalog_record){ .name = eureka_alike(app, vip) ? vip : app,
+    *out = (struct catalog_record){ .name = eureka_equal_ignoring_case(app, vip) ? vip : app,
                                     .address = info->texts[EUREKA_IP],
                                     .port = info->port_on     ? info->port
                                             : info->secure_on ? info->secure_port
@@ -303,7 +303,7 @@ static enum eureka_status overridden(const struct catalog_instance *i,
 {
     enum eureka_status s = EUREKA_OUT_OF_SERVICE;
     struct span reason;
-    if (catalog_maintained(i, arena, &reason)) {
+    if (catalog_in_maintenance(i, arena, &reason)) {
         (void)eureka_status_read(reason, &s);
         return s;
     }
@@ -329,7 +329,7 @@ static enum eureka_status status_of(const struct catalog_instance *i,
     (void)eureka_status_read(find_pair(r->more, r->n_more, "status"), &own);
     if (own == EUREKA_DOWN || own == EUREKA_STARTING)
         return own;
-    if (catalog_maintained(i, arena, &reason))
+    if (catalog_in_maintenance(i, arena, &reason))
         return over;
     if (now == CATALOG_MAINTENANCE) /* the host is in maintenance */
         return EUREKA_OUT_OF_SERVICE;
@@ -352,8 +352,8 @@ bool eureka_status_of(const struct catalog_instance *i, struct arena *arena,
     return true;
 }
 
-void eureka_info_of(const struct catalog_record *r, struct span agent, struct span id,
-                    struct arena *arena, struct eureka_info *out)
+void eureka_info_from_record(const struct catalog_record *r, struct span agent, struct span id,
+                             struct arena *arena, struct eureka_info *out)
 {
     *out = (struct eureka_info){ .meta = r->meta, .n_meta = r->n_meta, .ttl_s = EUREKA_TTL_S };
     out->texts[EUREKA_IP] = r->address.len ? r->address : arena_copy(arena, agent);
@@ -374,7 +374,7 @@ void eureka_info(const struct catalog_instance *i, struct arena *arena, struct e
 {
     struct catalog_record r;
     read_record_copy(i, arena, &r);
-    eureka_info_of(&r, i->agent->text, catalog_id(i), arena, out);
+    eureka_info_from_record(&r, i->agent->text, catalog_id(i), arena, out);
     out->status = status_of(i, &r, arena);
     out->overridden = overridden(i, &r, arena);
     load_times(i, out);
@@ -382,7 +382,7 @@ void eureka_info(const struct catalog_instance *i, struct arena *arena, struct e
 
 /* ---- operations on a registered instance ---- */
 
-enum eureka_status eureka_told(const struct catalog_instance *i, struct arena *arena)
+enum eureka_status eureka_reported_status(const struct catalog_instance *i, struct arena *arena)
 {
     enum eureka_status s = EUREKA_UP;
     struct catalog_record r;
@@ -391,8 +391,8 @@ enum eureka_status eureka_told(const struct catalog_instance *i, struct arena *a
     return s;
 }
 
-bool eureka_is_as_told(const struct catalog_record *r, int64_t dirty_ms, struct arena *arena,
-                       struct span *check)
+bool eureka_record_is_current(const struct catalog_record *r, int64_t dirty_ms, struct arena *arena,
+                              struct span *check)
 {
     *check = SPAN_NONE;
     for (size_t k = 0; k < r->n_checks && !check->len; k++)
@@ -402,8 +402,8 @@ bool eureka_is_as_told(const struct catalog_record *r, int64_t dirty_ms, struct 
            dirty_ms <= number_of(find_pair(r->more, r->n_more, "lastDirtyTimestamp"), 0);
 }
 
-const char *eureka_change(const struct catalog_instance *i, const struct eureka_call *c,
-                          struct arena *arena, struct catalog_record *out)
+const char *eureka_merge_metadata(const struct catalog_instance *i, const struct eureka_call *c,
+                                  struct arena *arena, struct catalog_record *out)
 {
     read_record_copy(i, arena, out);
     struct catalog_pair *all = ARENA_ARRAY(arena, struct catalog_pair, out->n_meta + c->n_pairs);

@@ -185,7 +185,7 @@ static enum err read_document(const struct http_request *http, struct arena *are
     *detail = "the body must be application/json or application/xml";
     if (type.len >= 3 && memmem(type.data, type.len, "xml", 3)) {
         buf_open(&json, arena->alloc);
-        e = xml_json(text, &json, why);
+        e = xml_to_json(text, &json, why);
         text = arena_take(arena, &json);
         if (e == ERR_BAD_REQUEST)
             *detail = arena_text(arena, span_text(why));

@@ -6,7 +6,7 @@
 #include <stdbool.h>
 #include "base/span.h"
 
-enum grpc_door { GRPC_ETCD, GRPC_CONFMAN, GRPC_FLAGD, GRPC_XDS };
+enum grpc_api { GRPC_ETCD, GRPC_CONFMAN, GRPC_FLAGD, GRPC_XDS };
 
 enum grpc_kind {
     GRPC_UNARY,        /* one request, one response */
@@ -28,7 +28,7 @@ struct grpc_method {
     const char *path;    /* "/etcdserverpb.KV/Range" */
     const char *service; /* "etcdserverpb.KV", for metrics */
     const char *name;    /* "Range" */
-    enum grpc_door door;
+    enum grpc_api door;
     enum grpc_kind kind;
     int number; /* index from 0 to grpc_method_count() - 1, for arrays of counters */
 };

@@ -56,14 +56,15 @@ static inline enum err http_refuse(const char **detail, enum err e, const char *
 
 /* A path pattern, parsed once for a route table. It is either fixed, like "/v1/status", or has one
  * parameter, like "/v1/config/{key}" or "/v1/flags/{name}:evaluate". */
-struct http_form {
+struct http_path_pattern {
     struct span before, behind; /* the fixed text around the parameter */
     bool variable;
 };
-struct http_form http_form_of(const char *text);
+struct http_path_pattern http_path_pattern_parse(const char *text);
 /* True if the path matches the pattern. *part is the parameter, still percent-encoded. It can be
  * empty only at the end of the path. */
-bool http_form_fits(const struct http_form *form, struct span path, struct span *part);
+bool http_path_pattern_match(const struct http_path_pattern *form, struct span path,
+                             struct span *part);
 /* True if the method is in a list such as "GET, HEAD". */
 bool http_method_is(const char *methods, struct span method);
 

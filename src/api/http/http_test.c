@@ -5,15 +5,15 @@
 static bool part_is(const char *form, const char *path, const char *expected)
 {
     struct span part;
-    struct http_form f = http_form_of(form);
-    return http_form_fits(&f, span_text(path), &part) && span_is(part, expected);
+    struct http_path_pattern f = http_path_pattern_parse(form);
+    return http_path_pattern_match(&f, span_text(path), &part) && span_is(part, expected);
 }
 
 static bool fits(const char *form, const char *path)
 {
     struct span part;
-    struct http_form f = http_form_of(form);
-    return http_form_fits(&f, span_text(path), &part);
+    struct http_path_pattern f = http_path_pattern_parse(form);
+    return http_path_pattern_match(&f, span_text(path), &part);
 }
 
 TEST(http_paths_with_a_variable_part)

@@ -1,15 +1,16 @@
 /* Matches a request's path and method against a route, and classifies its content type. */
 #include "api/http/http.h"
 
-struct http_form http_form_of(const char *text)
+struct http_path_pattern http_path_pattern_parse(const char *text)
 {
     const char *open = strchr(text, '{'), *close = open ? strchr(open, '}') : NULL;
     if (!close)
-        return (struct http_form){ .before = span_text(text) };
-    return (struct http_form){ span_of(text, (size_t)(open - text)), span_text(close + 1), true };
+        return (struct http_path_pattern){ .before = span_text(text) };
+    return (struct http_path_pattern){ span_of(text, (size_t)(open - text)), span_text(close + 1),
+                                       true };
 }
 
-bool http_form_fits(const struct http_form *f, struct span path, struct span *part)
+bool http_path_pattern_match(const struct http_path_pattern *f, struct span path, struct span *part)
 {
     size_t fixed = f->before.len + f->behind.len;
     *part = SPAN_NONE;

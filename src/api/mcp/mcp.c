@@ -32,7 +32,7 @@ struct message {
     struct http_answer *out;
 };
 
-bool mcp_takes(struct span path)
+bool mcp_handles_path(struct span path)
 {
     return span_is(path, "/mcp");
 }
@@ -201,7 +201,7 @@ static bool call_tool(struct message *m, struct http_request *ask)
         return false;
     }
     *ask = *m->http;
-    if (mcp_tool_ask(text_of(m->params, "name"), arguments, m->arena, m->call, ask, &why))
+    if (mcp_tool_request(text_of(m->params, "name"), arguments, m->arena, m->call, ask, &why))
         return true;
     respond_error(m, 200, INVALID_PARAMS, why, NULL);
     return false;

@@ -20,7 +20,7 @@ struct mcp_call {
     bool modern;      /* the client uses the newest protocol revision */
 };
 
-bool mcp_takes(struct span path);
+bool mcp_handles_path(struct span path);
 
 /* Parses a message. Returns true for a tool call, with the REST request to run in *ask, allocated
  * in the arena. Otherwise returns false, with the response in *out. */

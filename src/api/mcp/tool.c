@@ -207,8 +207,8 @@ write_to_arena(const struct tool *t, const struct jdoc *given, struct arena *are
     return out;
 }
 
-bool mcp_tool_ask(struct span name, const struct jdoc *given, struct arena *arena,
-                  struct mcp_call *call, struct http_request *ask, const char **why)
+bool mcp_tool_request(struct span name, const struct jdoc *given, struct arena *arena,
+                      struct mcp_call *call, struct http_request *ask, const char **why)
 {
     const struct tool *t = tools;
     while (t < tools + TOOLS && !span_is(name, t->name))

@@ -257,8 +257,8 @@ static struct span move_to_arena(struct buf *b, struct arena *arena)
     return out;
 }
 
-enum err own_request(const struct grpc_method *method, struct span message, struct arena *arena,
-                     struct http_request *out, const char **detail)
+enum err own_request_to_rest(const struct grpc_method *method, struct span message,
+                             struct arena *arena, struct http_request *out, const char **detail)
 {
     struct request_builder m = { .arena = arena, .out = out, .detail = detail };
     struct http_header *json = ARENA_NEW(arena, struct http_header);
@@ -346,8 +346,8 @@ static void copy(struct jsonw *w, const struct jdoc *v)
     }
 }
 
-bool own_response(const struct grpc_method *method, struct span json, struct arena *arena,
-                  struct buf *out)
+bool own_response_from_rest(const struct grpc_method *method, struct span json, struct arena *arena,
+                            struct buf *out)
 {
     struct jdoc *doc;
     struct jdoc_fault fault;
@@ -381,7 +381,7 @@ static bool is_text(const struct jdoc *v)
     return v && v->type == JDOC_STRING;
 }
 
-int own_refusal(int status, struct span problem, struct arena *arena, const char **text)
+int own_error_to_grpc(int status, struct span problem, struct arena *arena, const char **text)
 {
     struct jdoc *doc;
     struct jdoc_fault fault;

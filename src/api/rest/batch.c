@@ -52,12 +52,12 @@ static void write_batch(struct jsonw *w, const struct batch *b, const struct kv 
 {
     const struct kv_version *first = kv_get(kv, kv_key(b->head), kv_create_revision(b->head));
     struct span by = kv_author(kv, b->head);
-    int64_t left = b->state == BATCH_DONE ? 0 : batch_left(kv, b->id, arena);
+    int64_t left = b->state == BATCH_DONE ? 0 : batch_changes_remaining(kv, b->id, arena);
     if (b->state == BATCH_STORING)
         left = b->changes;
     jsonw_object(w);
     jsonw_put_number(w, "id", b->id);
-    jsonw_put_text_if_set(w, "state", batch_name(b->state));
+    jsonw_put_text_if_set(w, "state", batch_state_name(b->state));
     jsonw_put_text_if_set(w, "kind", b->kind);
     jsonw_put_text_if_set(w, "environment", b->environment);
     jsonw_put_text_if_set(w, "prefix", b->prefix);

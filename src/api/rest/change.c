@@ -85,7 +85,8 @@ void change_plan_answer(const struct change_set *c, const struct kv *kv, struct 
     jsonw_open(&w, &b);
     jsonw_object(&w);
     counts_write(&w, c, kv_revision(kv));
-    int64_t approvals = c->consent && c->consent->as_draft ? draft_need(c, kv, arena).approvals : 0;
+    int64_t approvals =
+        c->consent && c->consent->as_draft ? draft_required_approvals(c, kv, arena).approvals : 0;
     jsonw_put_number_if_set(&w, "approvals_needed", approvals);
     change_write(&w, c, arena);
     service_changes_write(&w, c, arena);
@@ -123,7 +124,7 @@ void change_problem(const struct change_set *c, struct arena *arena, struct http
 {
     struct buf b;
     CHECK(c->n_faults > 0);
-    const struct change_fault *first = &c->faults[0];
+    const struct change_error *first = &c->faults[0];
     struct jsonw w;
     buf_open(&b, arena->alloc);
     buf_span(&b, first->pointer);
@@ -151,7 +152,7 @@ static bool wide(const struct change_set *c, const struct kv *kv, struct arena *
     int64_t keys = 0;
     for (size_t i = 0; i < c->n_scopes; i++)
         keys += kv_count(kv, c->scopes[i], kv_prefix_end(c->scopes[i], arena));
-    return keys > BATCH_NOW_KEYS;
+    return keys > BATCH_INLINE_KEYS;
 }
 
 void rest_change(struct rest_call *call, const struct kv *kv, struct arena *arena,
@@ -170,7 +171,7 @@ void rest_change(struct rest_call *call, const struct kv *kv, struct arena *aren
     c->large = c->large || (c->gathers && wide(c, kv, arena));
     if (c->large)
         return;
-    change_make(c, kv, arena, &o);
+    change_build(c, kv, arena, &o);
     c->large = o.kind == OUTCOME_LARGE;
     if (c->large)
         return;

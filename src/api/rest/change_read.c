@@ -97,7 +97,7 @@ enum err change_dry_run_read(struct rest_call *call, struct span value, const ch
 
 static enum err take_of_list(struct asking *a, struct span name, struct span value)
 {
-    struct draft_ask *d = a->c->draft;
+    struct draft_request *d = a->c->draft;
     *a->detail = "limit must be a number from 1 to 1000";
     if (span_is(name, "limit"))
         return number_read(value, &d->limit) && d->limit >= 1 && d->limit <= REST_PAGE_MAX
@@ -117,7 +117,7 @@ static enum err take_pair(void *context, struct span name, struct span value)
     if (span_is(name, "environment")) {
         a->c->environment = value;
         *a->detail = ENVIRONMENT_RULE;
-        return environment_name(value) ? ERR_OK : ERR_BAD_REQUEST;
+        return environment_name_is_valid(value) ? ERR_OK : ERR_BAD_REQUEST;
     }
     if (span_is(name, "dry_run"))
         return a->c->draft ? read_yes(a, value, &a->c->dry_run)
@@ -201,7 +201,7 @@ struct change_set *change_begin(struct rest_call *call, struct arena *arena)
 
 /* Begins a change with what its query says. */
 static enum err begin(const struct http_request *http, struct arena *arena, struct rest_call *call,
-                      struct draft_ask *draft, const char **detail)
+                      struct draft_request *draft, const char **detail)
 {
     struct change_set *c = change_begin(call, arena);
     struct asking a = { c, call, detail };
@@ -228,7 +228,7 @@ enum err rest_read_rollback(const struct http_request *http, struct arena *arena
 enum err rest_read_drafts(const struct http_request *http, struct arena *arena, struct rest_call *c,
                           const char **detail)
 {
-    enum err e = begin(http, arena, c, ARENA_NEW(arena, struct draft_ask), detail);
+    enum err e = begin(http, arena, c, ARENA_NEW(arena, struct draft_request), detail);
     return e == ERR_OK ? draft_call(http, arena, c, detail) : e;
 }
 

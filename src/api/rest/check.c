@@ -15,7 +15,7 @@ enum err member_fault(struct config_faults *faults, const char *member, const ch
         *detail = arena_text(arena, buf_all(&b));
     }
     buf_close(&b);
-    config_fault_add(faults, &fault, arena);
+    config_error_add(faults, &fault, arena);
     return ERR_BAD_REQUEST;
 }
 
@@ -75,9 +75,9 @@ void outcome_answer(const struct outcome *o, const struct kv *kv, struct arena *
     CHECK(o->kind != OUTCOME_WRITES);
     if (o->kind == OUTCOME_PLANNED)
         change_plan_answer(o->set, kv, arena, out);
-    else if (o->kind == OUTCOME_FAULTY)
+    else if (o->kind == OUTCOME_INVALID)
         change_problem(o->set, arena, out);
-    else if (o->kind == OUTCOME_BROKEN)
+    else if (o->kind == OUTCOME_RULE_VIOLATED)
         faults_answer(o->err, o->detail, &o->faults, arena, out);
     else if (o->version >= 0)
         http_problem_version(o->err, o->detail, o->version, arena, out);
@@ -105,7 +105,8 @@ bool rest_check(struct rest_call *call, const struct kv *kv, struct arena *arena
         return true;
     call->asked = *r;
     bool dry = call->dry_run || (call->change && call->change->dry_run);
-    config_judge(call->world, &call->consent, call->change, dry, kv, r, arena, &call->guards, &o);
+    config_check_request(call->world, &call->consent, call->change, dry, kv, r, arena,
+                         &call->guards, &o);
     if (o.kind == OUTCOME_PLANNED && !call->change)
         dry_answer(call, kv, arena, refusal);
     else if (o.kind != OUTCOME_WRITES)

@@ -23,7 +23,7 @@ static struct kv_txn txn_of(struct drive *d, const struct wanted *w, size_t n)
 }
 
 static enum err check(struct drive *d, const struct wanted *w, size_t n,
-                      const struct config_consent *consent, struct config_faults *faults)
+                      const struct config_write_options *consent, struct config_faults *faults)
 {
     struct kv_txn txn = txn_of(d, w, n), guards = { 0 };
     *faults = (struct config_faults){ 0 };
@@ -43,7 +43,7 @@ static int put(struct drive *d, const char *target, const char *body)
 TEST(check_counts_what_one_transaction_deletes)
 {
     static const struct wanted gone[] = { { "p/0", NULL }, { "p/1", NULL }, { "p/2", NULL } };
-    static const struct config_consent none, confirmed = { .confirmed = true };
+    static const struct config_write_options none, confirmed = { .confirmed = true };
     struct drive d;
     struct config_faults faults;
     char target[64];
@@ -69,7 +69,7 @@ TEST(check_counts_what_one_transaction_deletes)
 TEST(check_tells_all_that_is_wrong_with_several_values)
 {
     static const struct wanted values[] = { { "s/a", "1" }, { "s/b", "\"x\"" }, { "s/c", "[]" } };
-    static const struct config_consent none, approved = { .approvals = 2 };
+    static const struct config_write_options none, approved = { .approvals = 2 };
     struct drive d;
     struct config_faults faults;
     drive_open(&d);
@@ -81,7 +81,7 @@ TEST(check_tells_all_that_is_wrong_with_several_values)
     EXPECT(check(&d, values, 1, &approved, &faults) == ERR_OK);
     struct change change = { .key = SPAN(REST_ROOT "s/a") };
     struct change_set one = { .items = &change, .n = 1 };
-    struct draft_need need = draft_need(&one, d.m.kv, &d.arena);
+    struct draft_required_approvals need = draft_required_approvals(&one, d.m.kv, &d.arena);
     EXPECT(need.approvals == 2 && !need.author_too);
     EXPECT(drive_close(&d));
 }
@@ -92,7 +92,7 @@ TEST(check_stops_when_the_steps_are_used_up)
     enum { N = 60 };
     static struct wanted values[N];
     static char keys[N][16];
-    static const struct config_consent none;
+    static const struct config_write_options none;
     struct drive d;
     struct config_faults faults;
     struct buf b;

@@ -39,7 +39,7 @@ enum err config_key_read(struct rest_call *c, struct arena *arena, const char **
     enum err e = part_read(c, arena, &c->key, detail);
     if (e != ERR_OK)
         return e;
-    *detail = config_key_fault(c->key);
+    *detail = config_key_error(c->key);
     return *detail ? ERR_BAD_REQUEST : ERR_OK;
 }
 
@@ -85,7 +85,7 @@ enum err rest_plan_config(struct rest_call *c, const struct kv *kv, struct arena
     const struct rollout_view *view = view_of_call(c, kv, arena);
     v = rollout_serve(view, own, v);
     size_t levels = e != ERR_OK || v ? 1 : config_levels(c, kv, arena);
-    if (levels > 1 && !environment_chain_known(kv, c->revision, arena, c->chain, levels))
+    if (levels > 1 && !environment_chain_is_retained(kv, c->revision, arena, c->chain, levels))
         return ERR_COMPACTED;
     for (size_t i = 1; i < levels && e == ERR_OK && !v; i++) {
         key = config_key(arena, c->chain[i], c->key);
@@ -107,8 +107,8 @@ static void item_answer(const struct rest_call *call, const struct kv *kv,
                         struct http_answer *out)
 {
     struct config_items *x = items_open(call, 1, arena);
-    item_gather(kv, view, v, environment, &x->items[0]);
-    items_answer(call, x, status, arena, out);
+    config_item_load(kv, view, v, environment, &x->items[0]);
+    config_items_respond(call, x, status, arena, out);
     http_answer_header(out, "etag", tag);
 }
 
@@ -127,7 +127,7 @@ static void resolved_answer(const struct rest_call *call, const struct kv *kv,
     struct buf b, tag;
     struct jsonw w;
     struct config_item item;
-    item_gather(kv, view, v, call->environment, &item);
+    config_item_load(kv, view, v, call->environment, &item);
     enum err e = resolve(&r, item.mark.key, call->environment, kv_value(v), v->type, &item.value);
     if (e != ERR_OK) {
         http_problem(e, r.detail, arena, out);
@@ -136,7 +136,7 @@ static void resolved_answer(const struct rest_call *call, const struct kv *kv,
     buf_open(&b, arena->alloc);
     buf_open(&tag, arena->alloc);
     jsonw_open(&w, &b);
-    item_put(&w, &item);
+    config_item_encode(&w, &item);
     buf_format(&tag, "\"%016llx\"", (unsigned long long)hash_bytes(buf_all(&b), 0));
     struct span etag = arena_take(arena, &tag);
     if (call->has_tag && !r.revealed && span_equal(call->tag, etag)) {

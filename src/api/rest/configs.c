@@ -49,7 +49,8 @@ enum err rest_plan_configs(struct rest_call *c, const struct kv *kv, struct aren
 {
     (void)detail;
     c->levels = config_levels(c, kv, arena);
-    if (c->levels > 1 && !environment_chain_known(kv, c->revision, arena, c->chain, c->levels))
+    if (c->levels > 1 &&
+        !environment_chain_is_retained(kv, c->revision, arena, c->chain, c->levels))
         return ERR_COMPACTED;
     const struct rollout_view *view = view_of_call(c, kv, arena);
     bool merges = c->levels > 1 || view;
@@ -75,7 +76,7 @@ enum err rest_plan_configs(struct rest_call *c, const struct kv *kv, struct aren
 static struct span own_key(const struct kv_version *v)
 {
     struct span environment, key;
-    rollout_split(kv_key(v), &environment, &key);
+    rollout_split_key(kv_key(v), &environment, &key);
     return key;
 }
 
@@ -133,7 +134,7 @@ const struct kv_range_result *configs_found(const struct rest_call *call, const 
 }
 
 /* A page of resolved configs ends after this much work, even if it is not full.
- * The work is measured by resolve_restart. */
+ * The work is measured by resolve_reset_limits. */
 enum { RESOLVED_PAGE_BYTES = 4 << 20 };
 
 struct list_failure {
@@ -160,7 +161,7 @@ static bool items_gather(const struct rest_call *call, const struct kv *kv,
         const struct kv_version *v = range->items[page->n];
         struct config_item *item = &page->items[page->n];
         struct span value;
-        item_gather(kv, view, v, call->environment, item);
+        config_item_load(kv, view, v, call->environment, item);
         if (!call->resolve)
             continue;
         enum err e = resolve(&r, item->mark.key, call->environment, kv_value(v), v->type, &value);
@@ -172,9 +173,9 @@ static bool items_gather(const struct rest_call *call, const struct kv *kv,
             *failure = (struct list_failure){ e, r.detail };
         else if (e != ERR_OK && call->resolves_all && failure->err == ERR_OK)
             *failure = (struct list_failure){ err_http(e) == 404 ? ERR_REFERENCE_UNKNOWN : e,
-                                              resolve_failure(&r, item->mark.key, call->environment,
-                                                              arena) };
-        work += resolve_restart(&r);
+                                              resolve_error_message(&r, item->mark.key,
+                                                                    call->environment, arena) };
+        work += resolve_reset_limits(&r);
     }
     return r.revealed;
 }
@@ -195,7 +196,7 @@ void rest_answer_configs(const struct rest_call *call, const struct kv *kv,
     x->revision = revision;
     if (r->more || x->n < r->n)
         x->next_page_token = page_token(revision, own_key(r->items[x->n - 1]), arena);
-    items_answer(call, x, 200, arena, out);
+    config_items_respond(call, x, 200, arena, out);
     if (failure.err != ERR_OK)
         http_problem(failure.err, failure.detail, arena, out);
     if (revealed)

@@ -40,7 +40,7 @@ static bool take_common(struct asking *a, struct span name, struct span value)
 
 static enum err check_common(struct asking *a)
 {
-    if (!environment_name(a->push->environment))
+    if (!environment_name_is_valid(a->push->environment))
         return http_refuse(a->detail, ERR_BAD_REQUEST, ENVIRONMENT_RULE);
     if (a->wants > 1)
         return http_refuse(a->detail, ERR_BAD_REQUEST, "give one of key, prefix and flags");
@@ -90,9 +90,8 @@ static enum err take_subscribe(void *context, struct span name, struct span valu
         return ERR_OK;
     }
     if (span_is(name, "topic"))
-        return push_topic(value, m)
-                   ? ERR_OK
-                   : http_refuse(a->detail, ERR_BAD_REQUEST, "topic " PUSH_TOPICS);
+        return push_topic(value, m) ? ERR_OK
+                                    : http_refuse(a->detail, ERR_BAD_REQUEST, "topic " PUSH_TOPICS);
     return http_refuse(a->detail, ERR_BAD_REQUEST,
                        "unknown query parameter; known are: topic key prefix flags environment own "
                        "revision client instance service ns");

@@ -34,7 +34,7 @@ static enum err take_environment(struct asking *a, struct span value, struct spa
 {
     *out = value;
     *a->detail = ENVIRONMENT_RULE;
-    return environment_name(value) ? ERR_OK : ERR_BAD_REQUEST;
+    return environment_name_is_valid(value) ? ERR_OK : ERR_BAD_REQUEST;
 }
 
 static enum err take_pair(void *context, struct span name, struct span value)
@@ -102,7 +102,7 @@ enum err rest_read_diff(const struct http_request *http, struct arena *arena, st
     *detail = "give either key or prefix (an empty prefix is the whole environment)";
     if (d->key == d->prefix)
         return ERR_BAD_REQUEST;
-    *detail = d->key ? config_key_fault(d->name) : NULL;
+    *detail = d->key ? config_key_error(d->name) : NULL;
     if (*detail)
         return ERR_BAD_REQUEST;
     c->request.type = REQUEST_TXN;
@@ -124,7 +124,8 @@ enum err rest_plan_diff(struct rest_call *c, const struct kv *kv, struct arena *
         s->walk.revision = s->revision;
         s->walk.n =
             d->inherited ? environment_chain(kv, s->environment, s->revision, arena, chain) : 1;
-        if (d->inherited && !environment_chain_known(kv, s->revision, arena, chain, s->walk.n))
+        if (d->inherited &&
+            !environment_chain_is_retained(kv, s->revision, arena, chain, s->walk.n))
             return ERR_COMPACTED;
         for (size_t i = 0; i < s->walk.n; i++) {
             s->walk.prefixes[i] = config_key(arena, chain[i], d->name);

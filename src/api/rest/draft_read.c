@@ -10,7 +10,7 @@ bool moment_read(struct span s, int64_t *ms)
     return number_read(s, ms) ? *ms <= DRAFT_TIME_MAX : rfc3339_read(s, ms);
 }
 
-static enum err read_at(const struct jdoc *body, struct draft_ask *d, const char **detail)
+static enum err read_at(const struct jdoc *body, struct draft_request *d, const char **detail)
 {
     const struct jdoc *at = jdoc_member(body, SPAN("at"));
     *detail = "/at: must be a time like 2026-11-21T09:00:00Z, or milliseconds since 1970";
@@ -44,7 +44,7 @@ static enum err read_body(const struct http_request *http, struct change_set *c,
                           struct arena *arena, const char **detail)
 {
     static const char *const members[] = { "text", "at", NULL };
-    struct draft_ask *d = c->draft;
+    struct draft_request *d = c->draft;
     struct jdoc *body;
     struct span text = http->body.len ? arena_copy(arena, http->body) : SPAN("{}");
     enum err e = change_body(text, arena, &body, detail);
@@ -63,8 +63,8 @@ static enum err read_body(const struct http_request *http, struct change_set *c,
 
 /* ---- the request ---- */
 
-static enum err read_path(const struct http_request *http, struct span path, struct draft_ask *d,
-                          const char **detail)
+static enum err read_path(const struct http_request *http, struct span path,
+                          struct draft_request *d, const char **detail)
 {
     static const struct {
         const char *name;
@@ -99,7 +99,7 @@ static enum err read_path(const struct http_request *http, struct span path, str
 /* First what there is of it is read: of a proposal, the keys that it would change. */
 static void ask_first(struct rest_call *call, struct arena *arena)
 {
-    const struct draft_ask *d = call->change->draft;
+    const struct draft_request *d = call->change->draft;
     struct kv_range *r = &call->request.range;
     if (d->verb == DRAFT_PROPOSE || d->verb == DRAFT_EDIT) {
         change_items_read(call->change, arena);
@@ -119,7 +119,7 @@ static void ask_first(struct rest_call *call, struct arena *arena)
 }
 
 /* The edit that who asks has seen. */
-static enum err read_match(const struct http_request *http, struct draft_ask *d,
+static enum err read_match(const struct http_request *http, struct draft_request *d,
                            const char **detail)
 {
     struct span match;
@@ -138,7 +138,7 @@ static enum err read_match(const struct http_request *http, struct draft_ask *d,
 enum err draft_call(const struct http_request *http, struct arena *arena, struct rest_call *call,
                     const char **detail)
 {
-    struct draft_ask *d = call->change->draft;
+    struct draft_request *d = call->change->draft;
     enum err e = ERR_OK;
     d->verb = span_is(http->method, "POST") ? DRAFT_PROPOSE : DRAFT_LIST;
     d->limit = d->limit ? d->limit : REST_PAGE_DEFAULT;

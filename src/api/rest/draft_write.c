@@ -46,7 +46,7 @@ static void approvals_write(struct jsonw *w, const struct change_set *c, const s
                             const struct draft *d, struct arena *arena)
 {
     const struct draft_event *given[DRAFT_EVENTS_MAX];
-    struct draft_need g = draft_need(c, kv, arena);
+    struct draft_required_approvals g = draft_required_approvals(c, kv, arena);
     bool author_too = g.author_too || !g.approvals;
     size_t n = draft_approvals(c, kv, d, author_too, given);
     jsonw_put_object(w, "approvals");
@@ -64,7 +64,7 @@ static void conflicts_write(struct jsonw *w, const struct change_set *c, const s
 {
     jsonw_put_array(w, "conflicts");
     for (size_t i = 0; i < c->n && i < d->base->n && d->state != DRAFT_PUBLISHED; i++) {
-        if (!draft_moved(d, i, kv, &c->items[i]))
+        if (!draft_key_changed(d, i, kv, &c->items[i]))
             continue;
         jsonw_object(w);
         change_name_write(w, c->items[i].key);
@@ -86,11 +86,11 @@ static void whole_write(struct jsonw *w, const struct rest_call *call, const str
     approvals_write(w, &c, kv, d, arena);
     events_write(w, d);
     jsonw_name(w, "changes");
-    config_json(w, d->changes);
+    config_write_json(w, d->changes);
     conflicts_write(w, &c, kv, d);
     for (size_t i = 0; i < c.n; i++) /* if_version was asked for then, not now */
         c.items[i].has_version = c.items[i].must_exist = false;
-    change_settle(&c, kv, arena);
+    change_drop_unchanged(&c, kv, arena);
     if (!c.n_faults && d->state != DRAFT_PUBLISHED)
         change_write(w, &c, arena);
 }
@@ -102,10 +102,10 @@ static void answer(const struct rest_call *call, const struct kv *kv, int status
     struct buf b;
     struct jsonw w;
     if (!draft_find(kv, call->change->draft->id, arena, &d)) {
-        http_problem(draft_missing(call->change, arena), NULL, arena, out);
+        http_problem(draft_not_found_error(call->change, arena), NULL, arena, out);
         return;
     }
-    enum err e = draft_may_see(call->change, &d, arena);
+    enum err e = draft_authorize_view(call->change, &d, arena);
     if (e != ERR_OK) { /* what it would write is no more to be seen than what is there */
         http_problem(e, NULL, arena, out);
         return;
@@ -145,7 +145,7 @@ static int64_t id_of(struct span key)
 static void list(const struct rest_call *call, const struct kv *kv, struct arena *arena,
                  struct http_answer *out)
 {
-    const struct draft_ask *ask = call->change->draft;
+    const struct draft_request *ask = call->change->draft;
     struct kv_range r = { .key = keys_prefix(KEYS_DRAFT),
                           .keys_only = true,
                           .limit = DRAFT_KEYS_MAX };
@@ -169,7 +169,7 @@ static void list(const struct rest_call *call, const struct kv *kv, struct arena
         int64_t id = id_of(kv_key(found.items[i - 1]));
         arena_reset(&scratch); /* those that are passed over may be many, and large */
         if (!id || !draft_find(kv, id, &scratch, &d) ||
-            draft_may_see(call->change, &d, &scratch) != ERR_OK)
+            draft_authorize_view(call->change, &d, &scratch) != ERR_OK)
             continue;
         bytes += d.record->value_size;
         last = id;
@@ -195,7 +195,7 @@ void draft_told(const struct rest_call *call, const struct kv *kv, struct arena 
     struct outcome o;
     if (call->change->draft->verb == DRAFT_LIST)
         list(call, kv, arena, out);
-    else if (draft_look(call->change, kv, arena, &d, &o))
+    else if (draft_find_requested(call->change, kv, arena, &d, &o))
         answer(call, kv, 200, arena, out);
     else
         outcome_answer(&o, kv, arena, out);

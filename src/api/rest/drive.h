@@ -18,9 +18,9 @@ struct drive {
     struct flagsets *flags;
     uint64_t counted;
     struct buf command, events; /* events: told by the newest request, as server-sent events */
-    struct config_world world;
+    struct config_callbacks world;
     struct links *links;
-    struct rest_call call;      /* the newest, and its answer unless it was a watch */
+    struct rest_call call; /* the newest, and its answer unless it was a watch */
     struct http_answer answer;
     size_t watchers;
     int64_t now_ms;
@@ -36,7 +36,7 @@ static inline void drive_open(struct drive *d)
     machine_open(&d->m, &d->heap);
     d->hub = watch_open(&d->heap);
     struct flagset_counts counts = { &d->counted, &d->counted, &d->counted };
-    d->flags = flagsets_open(&d->heap, 1 << 20, counts, environment_levels);
+    d->flags = flagsets_open(&d->heap, 1 << 20, counts, environment_current_chain);
     d->world.schemas = schemas_open(&d->heap);
     d->links = links_open(&d->heap);
     d->world.links = d->links;
@@ -114,10 +114,9 @@ static inline void drive_watch(struct drive *d)
     bool compacted;
     if (d->watchers++ >= DRIVE_WATCHERS_MAX)
         return;
-    struct watch_spec spec = { .key = r->key,
-                               .range_end = r->range_end,
-                               .start_revision = r->start_revision,
-                               .owner = d };
+    struct watch_spec spec = {
+        .key = r->key, .range_end = r->range_end, .start_revision = r->start_revision, .owner = d
+    };
     struct watcher *w = watch_add(d->hub, &spec, kv_revision(d->m.kv));
     if (w->synced)
         return;
@@ -157,8 +156,8 @@ static inline void drive_apply(struct drive *d, const struct request *r, struct 
     size_t n, count;
     buf_reset(&d->command);
     machine_command(r, d->now_ms, 1, &d->command);
-    CHECK(machine_apply(&d->m, d->m.applied_index + 1, 1, buf_all(&d->command), 0, &d->arena,
-                        reply, &changes, &n) == ERR_OK);
+    CHECK(machine_apply(&d->m, d->m.applied_index + 1, 1, buf_all(&d->command), 0, &d->arena, reply,
+                        &changes, &n) == ERR_OK);
     if (!n)
         return;
     flagsets_changed(d->flags, changes, n);
@@ -209,8 +208,7 @@ static inline int drive_request(struct drive *d, const struct http_request *http
     }
     if (e == ERR_OK && d->call.secret)
         return 0; /* the node answers: it has the keys */
-    if (e == ERR_OK && request_writes(r) &&
-        !rest_check(&d->call, d->m.kv, &d->arena, &d->answer)) {
+    if (e == ERR_OK && request_writes(r) && !rest_check(&d->call, d->m.kv, &d->arena, &d->answer)) {
         drive_check_answer(&d->answer);
         return d->answer.status;
     }

@@ -22,7 +22,7 @@ static enum err read_body(struct span body, struct arena *arena, struct rest_cal
         struct span name = jsonr_span(value);
         if (strcmp(member, "parent") != 0)
             e = member_fault(&call->faults, member, "is not known; known is parent", arena, detail);
-        else if (json_is_string(value) && environment_name(name))
+        else if (json_is_string(value) && environment_name_is_valid(name))
             call->parent = arena_copy(arena, name);
         else if (!json_is_null(value))
             e = member_fault(&call->faults, member, ENVIRONMENT_RULE "; or null", arena, detail);
@@ -48,7 +48,7 @@ enum err rest_read_environment(const struct http_request *http, struct arena *ar
     if (e != ERR_OK)
         return e;
     *detail = ENVIRONMENT_RULE;
-    if (!environment_name(c->key))
+    if (!environment_name_is_valid(c->key))
         return ERR_BAD_REQUEST;
     return c->writes ? read_body(http->body, arena, c, detail) : ERR_OK;
 }
@@ -105,7 +105,7 @@ static bool others_write(struct jsonw *w, const struct kv *kv, struct arena *are
     for (int i = 0; environment_next(kv, &from, arena, &name); i++) {
         if (i == LOOKED_AT_MAX)
             return false;
-        if (!environment_name(name) || kv_get(kv, environment_key(arena, name), 0))
+        if (!environment_name_is_valid(name) || kv_get(kv, environment_key(arena, name), 0))
             continue;
         jsonw_object(w);
         jsonw_put_text(w, "name", name);

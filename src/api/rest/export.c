@@ -50,7 +50,7 @@ static enum err take_pair(void *context, struct span name, struct span value)
     if (span_is(name, "environment")) {
         c->environment = value;
         *a->detail = ENVIRONMENT_RULE;
-        return environment_name(value) ? ERR_OK : ERR_BAD_REQUEST;
+        return environment_name_is_valid(value) ? ERR_OK : ERR_BAD_REQUEST;
     }
     if (span_is(name, "prefix")) {
         c->prefix = value;
@@ -186,7 +186,7 @@ static void yaml_value(struct buf *out, const struct jdoc *v, int depth)
         return;
     }
     buf_u8(out, ' ');
-    config_json(&w, v);
+    config_write_json(&w, v);
 }
 
 static void write_yaml(const struct rest_call *c, const struct kv_version *v, struct arena *arena,
@@ -235,9 +235,9 @@ static enum err env_value(struct rest_export *x, const struct kv *kv, const stru
     const struct rest_call *c = x->call;
     struct resolving r = { .world = c->world, .kv = kv, .arena = arena, .revision = c->revision };
     enum err e = resolve(&r, kv_key(v), c->environment, kv_value(v), v->type, value);
-    x->work += resolve_restart(&r);
+    x->work += resolve_reset_limits(&r);
     if (e != ERR_OK)
-        x->detail = resolve_failure(&r, kv_key(v), c->environment, x->arena);
+        x->detail = resolve_error_message(&r, kv_key(v), c->environment, x->arena);
     return e;
 }
 

@@ -30,7 +30,7 @@ bool rest_uses_keys(const struct rest_call *c)
     return c->route == ROUTE_KEY || c->route == ROUTE_KEYS;
 }
 
-bool rest_sheds(struct rest_call *c)
+bool rest_should_shed(struct rest_call *c)
 {
     if (c->route == ROUTE_CONFIG_LIST && c->limit > REST_PAGE_DEFAULT)
         c->limit = REST_PAGE_DEFAULT;
@@ -46,8 +46,8 @@ bool rest_modifies(const struct rest_call *c, const struct http_request *http)
 
 /* Converts a draft's ?revision= to If-Match with its edit number, which is the same in all
  * regions. */
-static enum err draft_by_edit(const struct draft_ask *d, const struct kv *kv, struct arena *arena,
-                              struct http_request *http, const char **detail)
+static enum err draft_by_edit(const struct draft_request *d, const struct kv *kv,
+                              struct arena *arena, struct http_request *http, const char **detail)
 {
     const struct kv_version *v = kv_get(kv, draft_key(arena, d->id, ""), 0);
     struct http_header *headers = ARENA_ARRAY(arena, struct http_header, http->header_count + 1);
@@ -55,7 +55,7 @@ static enum err draft_by_edit(const struct draft_ask *d, const struct kv *kv, st
     if (!v || v->mod_revision != d->revision || (d->edit && d->edit != kv_version(v)))
         return http_refuse(detail, ERR_PRECONDITION,
                            "the draft does not have that revision in this region: read it again");
-    query_take(&http->query, "revision", arena, &unused);
+    query_remove_param(&http->query, "revision", arena, &unused);
     headers[0].name = SPAN("if-match");
     headers[0].value = version_tag(kv_version(v), SPAN_NONE, arena);
     for (size_t i = 0; i < http->header_count; i++)
@@ -111,8 +111,8 @@ static enum err rollback_by_time(const struct rest_call *c, const struct kv *kv,
     return e;
 }
 
-enum err rest_for_home(const struct rest_call *c, const struct kv *kv, struct arena *arena,
-                       struct http_request *http, const char **detail)
+enum err rest_rewrite_for_home(const struct rest_call *c, const struct kv *kv, struct arena *arena,
+                               struct http_request *http, const char **detail)
 {
     if (!c->change || c->consistency == CONSISTENCY_HOME)
         return ERR_OK;

@@ -69,7 +69,7 @@ static enum err take_pair(void *context, struct span name, struct span value)
     if (span_is(name, "environment")) {
         c->environment = value;
         *a->detail = ENVIRONMENT_RULE;
-        return environment_name(value) ? ERR_OK : ERR_BAD_REQUEST;
+        return environment_name_is_valid(value) ? ERR_OK : ERR_BAD_REQUEST;
     }
     if (span_is(name, "prefix")) {
         a->import->prefix = value;
@@ -226,7 +226,7 @@ enum err rest_read_import(const struct http_request *http, struct arena *arena, 
     c->format = (int)a.format;
     m->texts = a.format == FORMAT_ENV;
     x->gathers = true;
-    x->large = http->body.len > BATCH_NOW_BYTES;
+    x->large = http->body.len > BATCH_INLINE_BYTES;
     if (!x->large) {
         struct jdoc *document;
         e = read_document(a.format, http->body, arena, &document, detail);
@@ -249,6 +249,6 @@ enum err rest_import_read(const struct rest_call *call, struct span file, struct
     import_items(c, arena);
     for (size_t i = 1; i < c->n && !c->n_faults; i++)
         if (span_equal(c->items[i - 1].key, c->items[i].key))
-            change_fault(c, ERR_KEY_DUPLICATE, c->items[i].pointer, "this key is changed twice");
+            change_error(c, ERR_KEY_DUPLICATE, c->items[i].pointer, "this key is changed twice");
     return ERR_OK;
 }

@@ -9,8 +9,8 @@ enum {
     ESCAPED_BYTES = 6, /* maximum size of one byte after JSON escaping */
 };
 
-void item_gather(const struct kv *kv, const struct rollout_view *view, const struct kv_version *v,
-                 struct span environment, struct config_item *out)
+void config_item_load(const struct kv *kv, const struct rollout_view *view,
+                      const struct kv_version *v, struct span environment, struct config_item *out)
 {
     CHECK(v->type < KV_TYPE_COUNT && !v->tombstone);
     *out = (struct config_item){ .mark = rollout_mark(view, v),
@@ -35,7 +35,7 @@ void mark_write(struct jsonw *w, struct rollout_mark mark)
     }
 }
 
-void item_put(struct jsonw *w, const struct config_item *i)
+void config_item_encode(struct jsonw *w, const struct config_item *i)
 {
     struct span own, key;
     config_split(i->mark.key, &own, &key);
@@ -62,8 +62,8 @@ void item_write(struct jsonw *w, const struct kv *kv, const struct rollout_view 
                 const struct kv_version *v, struct span environment)
 {
     struct config_item item;
-    item_gather(kv, view, v, environment, &item);
-    item_put(w, &item);
+    config_item_load(kv, view, v, environment, &item);
+    config_item_encode(w, &item);
 }
 
 /* ---- responses ---- */
@@ -77,13 +77,13 @@ static void write_items(const struct deferred *d, struct arena *scratch, struct 
     jsonw_open(&w, out);
     if (!x->is_page) {
         buf_room(out, ITEM_BYTES + x->items[0].value.len);
-        item_put(&w, &x->items[0]);
+        config_item_encode(&w, &x->items[0]);
         return;
     }
     jsonw_object(&w);
     jsonw_put_array(&w, "items");
     for (size_t i = 0; i < x->n && out->len - start <= x->bytes_max; i++)
-        item_put(&w, &x->items[i]);
+        config_item_encode(&w, &x->items[i]);
     jsonw_array_end(&w);
     jsonw_put_number(&w, "revision", x->revision);
     jsonw_put_text_if_set(&w, "next_page_token", x->next_page_token);
@@ -131,8 +131,8 @@ static void detach(struct config_items *x, struct arena *arena)
     }
 }
 
-void page_answer_within(const struct rest_call *call, struct buf *body, struct arena *arena,
-                        struct http_answer *out)
+void page_respond_if_fits(const struct rest_call *call, struct buf *body, struct arena *arena,
+                          struct http_answer *out)
 {
     if (body->len <= call->answer_bytes_max) {
         http_answer_body(out, 200, "application/json", body, arena);
@@ -142,8 +142,8 @@ void page_answer_within(const struct rest_call *call, struct buf *body, struct a
     http_problem(ERR_ANSWER_TOO_LARGE, NULL, arena, out);
 }
 
-void items_answer(const struct rest_call *call, struct config_items *x, int status,
-                  struct arena *arena, struct http_answer *out)
+void config_items_respond(const struct rest_call *call, struct config_items *x, int status,
+                          struct arena *arena, struct http_answer *out)
 {
     if (deferred_arena(call))
         detach(x, deferred_arena(call));
@@ -156,7 +156,7 @@ void items_answer(const struct rest_call *call, struct config_items *x, int stat
     x->bytes_max = call->answer_bytes_max;
     write_items(&x->deferred, arena, &b);
     if (x->is_page)
-        page_answer_within(call, &b, arena, out);
+        page_respond_if_fits(call, &b, arena, out);
     else
         http_answer_body(out, status, "application/json", &b, arena);
 }

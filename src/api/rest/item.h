@@ -14,10 +14,10 @@ struct config_item {
 };
 
 /* Collects a config's value and metadata. view is the rollout view that served v, or NULL. */
-void item_gather(const struct kv *kv, const struct rollout_view *view, const struct kv_version *v,
-                 struct span environment, struct config_item *out);
-void item_put(struct jsonw *w, const struct config_item *item);
-/* Calls item_gather and then item_put. */
+void config_item_load(const struct kv *kv, const struct rollout_view *view,
+                      const struct kv_version *v, struct span environment, struct config_item *out);
+void config_item_encode(struct jsonw *w, const struct config_item *item);
+/* Calls config_item_load and then config_item_encode. */
 void item_write(struct jsonw *w, const struct kv *kv, const struct rollout_view *view,
                 const struct kv_version *v, struct span environment);
 
@@ -33,11 +33,11 @@ struct config_items {
 };
 
 /* The caller fills in the items.
- * items_answer encodes them or defers that to a network thread. */
+ * config_items_respond encodes them or defers that to a network thread. */
 struct config_items *items_open(const struct rest_call *call, size_t n, struct arena *arena);
-void items_answer(const struct rest_call *call, struct config_items *x, int status,
-                  struct arena *arena, struct http_answer *out);
+void config_items_respond(const struct rest_call *call, struct config_items *x, int status,
+                          struct arena *arena, struct http_answer *out);
 /* Responds with a list's body, or with an error if it exceeds call->answer_bytes_max. Closes
  * body. */
-void page_answer_within(const struct rest_call *call, struct buf *body, struct arena *arena,
-                        struct http_answer *out);
+void page_respond_if_fits(const struct rest_call *call, struct buf *body, struct arena *arena,
+                          struct http_answer *out);

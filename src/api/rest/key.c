@@ -238,5 +238,5 @@ void rest_answer_keys(const struct rest_call *call, const struct kv *kv, const s
     if (more && last)
         jsonw_put_text(&w, "next_page_token", page_token(revision, kv_key(last), arena));
     jsonw_object_end(&w);
-    page_answer_within(call, &b, arena, out);
+    page_respond_if_fits(call, &b, arena, out);
 }

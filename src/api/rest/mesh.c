@@ -14,7 +14,7 @@ enum { SERIAL_DIGITS = 32 };
 #define VERB_BIT(verb) (1U << MESH_##verb)
 #define VERBS_WITH_SERVICE                                                                         \
     (VERB_BIT(EXPLAIN) | VERB_BIT(CERTIFICATE) | VERB_BIT(ADMIT) | VERB_BIT(REMOVE))
-#define FIELD_OFFSET(member) offsetof(struct mesh_ask, member)
+#define FIELD_OFFSET(member) offsetof(struct mesh_rest_request, member)
 
 static const struct field {
     const char *name;
@@ -48,7 +48,7 @@ static const struct field {
 };
 
 struct request_parser {
-    struct mesh_ask *ask;
+    struct mesh_rest_request *ask;
     struct arena *arena;
     const char **detail;
 };
@@ -128,7 +128,7 @@ static enum err read_serial(struct request_parser *r)
 
 static enum err read_proof(struct request_parser *r)
 {
-    struct mesh_ask *a = r->ask;
+    struct mesh_rest_request *a = r->ask;
     struct buf b;
     buf_open(&b, r->arena->alloc);
     bool good = base64_decode_any(a->signature, &b) && !b.len == !a->chain.len;
@@ -151,7 +151,7 @@ static void grant(struct request_parser *r, struct grant g, const char *verb, st
  * them. */
 static enum err plan_role(struct request_parser *r)
 {
-    struct mesh_ask *a = r->ask;
+    struct mesh_rest_request *a = r->ask;
     struct grants *all = ARENA_NEW(r->arena, struct grants);
     struct span own = arena_format_span(r->arena, "%.*s/", SPAN_ARG(a->name.service));
     struct span secrets = a->secrets, space = mesh_cut(&secrets, '/');
@@ -192,12 +192,12 @@ static enum err plan_role(struct request_parser *r)
 
 static bool is_domain(struct span text)
 {
-    return mesh_word(text) && mesh_is_host(text) && text.data[text.len - 1] > '9';
+    return mesh_is_valid_name(text) && mesh_is_host_name(text) && text.data[text.len - 1] > '9';
 }
 
 static enum err validate_request(struct request_parser *r)
 {
-    struct mesh_ask *a = r->ask;
+    struct mesh_rest_request *a = r->ask;
     if (((VERBS_WITH_SERVICE >> a->verb & 1) &&
          !mesh_name_read(a->service, a->ns, r->arena, &a->name)) ||
         (a->verb == MESH_EXPLAIN && !mesh_name_read(a->from, a->name.ns, r->arena, &a->caller)))
@@ -223,7 +223,7 @@ static enum err validate_request(struct request_parser *r)
 enum err rest_read_mesh(const struct http_request *http, struct arena *arena, struct rest_call *c,
                         const char **detail)
 {
-    struct request_parser r = { ARENA_NEW(arena, struct mesh_ask), arena, detail };
+    struct request_parser r = { ARENA_NEW(arena, struct mesh_rest_request), arena, detail };
     c->kind = REST_MESH;
     c->mesh = r.ask;
     r.ask->verb = (enum mesh_verb)(c->route - ROUTE_MESH);

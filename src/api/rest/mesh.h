@@ -20,7 +20,7 @@ enum mesh_verb {
 enum { MESH_TEXT_MAX = 8192 }; /* maximum length of any string in a request */
 
 /* A parsed request. Omitted fields are empty or 0. */
-struct mesh_ask {
+struct mesh_rest_request {
     enum mesh_verb verb;
     struct mesh_name name, caller; /* parsed from `service` and `from` */
     struct span ns, service, from, method, path, after;

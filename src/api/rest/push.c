@@ -224,7 +224,7 @@ static const char *wants_service(struct push_message *m, size_t wants)
 const char *push_wants(struct push_message *m, size_t wants)
 {
     m->has_text = wants > 0;
-    if (!environment_name(m->environment))
+    if (!environment_name_is_valid(m->environment))
         return ENVIRONMENT_RULE;
     if (m->topic == PUSH_OF_SERVICES)
         return wants_service(m, wants);
@@ -503,11 +503,11 @@ static bool looks_at(const struct delivery_scope *s, struct span key, struct spa
     struct span environment;
     if (s->kind == DELIVERY_DRAFTS || !span_starts(key, keys_prefix(keys_of(s))))
         return false;
-    rollout_split(key, &environment, name);
+    rollout_split_key(key, &environment, name);
     return wants(s, *name) && level_of(s, environment) < s->n_levels;
 }
 
-bool rest_push_rolled(const struct delivery_scope *s, const struct rollout_set *set)
+bool rest_push_scope_in_rollout(const struct delivery_scope *s, const struct rollout_set *set)
 {
     struct span name;
     for (size_t i = 0; i < set->n; i++)

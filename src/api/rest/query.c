@@ -140,7 +140,7 @@ enum err query_read(const struct http_request *http, struct arena *arena, struct
         e = check_write(call, out, detail);
     if (e != ERR_OK)
         return e;
-    if (!environment_name(call->environment))
+    if (!environment_name_is_valid(call->environment))
         return http_refuse(r.detail, ERR_BAD_REQUEST, ENVIRONMENT_RULE);
     bool linearizable = span_is(r.consistency, "linearizable");
     if (r.consistency.len && !linearizable && !span_is(r.consistency, "serializable"))

@@ -3,7 +3,7 @@
 #include "api/rest/change.h"
 
 struct request_parser {
-    struct region_ask *ask;
+    struct region_rest_request *ask;
     struct arena *arena;
     const char **detail;
 };
@@ -62,12 +62,12 @@ static const struct action *action_of(const struct rest_call *c, struct span met
 
 /* ---- query parameters ---- */
 
-static bool read_policy(struct span value, struct region_ask *a)
+static bool read_policy(struct span value, struct region_rest_request *a)
 {
     if (span_starts(value, SPAN("home:"))) {
         a->preview = POLICY_HOME;
         a->name = span_from(value, sizeof("home:") - 1);
-        return region_name_good(a->name);
+        return region_name_is_valid(a->name);
     }
     a->preview = span_is(value, "siblings") ? POLICY_SIBLINGS : POLICY_FIRST_WRITER;
     return span_is(value, "siblings") || span_is(value, "first-writer");
@@ -83,7 +83,7 @@ static enum err parse_number(const struct request_parser *r, struct span value, 
 static enum err parse_conflicts_param(const struct request_parser *r, struct span name,
                                       struct span value)
 {
-    struct region_ask *a = r->ask;
+    struct region_rest_request *a = r->ask;
     if (span_is(name, "limit"))
         return parse_number(r, value, REST_PAGE_MAX, &a->limit, "limit must be from 1 to 1000");
     *r->detail = "preview must be first-writer, siblings or home:REGION";
@@ -102,7 +102,7 @@ static enum err parse_conflicts_param(const struct request_parser *r, struct spa
 static enum err parse_query_param(void *context, struct span name, struct span value)
 {
     const struct request_parser *r = context;
-    struct region_ask *a = r->ask;
+    struct region_rest_request *a = r->ask;
     bool forces =
         a->verb == REGIONS_REMOVE || a->verb == REGIONS_RESTORE || a->verb == REGIONS_HOME;
     if (a->verb == REGIONS_CONFLICTS)
@@ -144,7 +144,7 @@ static bool read_list(const struct request_parser *r, const struct jdoc *list, s
     return true;
 }
 
-static bool read_sharing(struct span policy, struct region_ask *a)
+static bool read_sharing(struct span policy, struct region_rest_request *a)
 {
     a->kind = span_is(policy, "home") ? REGION_HOME : REGION_REPLICATED;
     if (a->kind == REGION_HOME || span_is(policy, "last-writer"))
@@ -156,7 +156,7 @@ static bool read_sharing(struct span policy, struct region_ask *a)
 
 static enum err read_body_fields(const struct request_parser *r, const struct jdoc *body)
 {
-    struct region_ask *a = r->ask;
+    struct region_rest_request *a = r->ask;
     struct span policy = SPAN("home");
     enum err e = change_text(body, "prefix", REGION_PREFIX_MAX, r->arena, &a->prefix, r->detail);
     if (e == ERR_OK)
@@ -188,7 +188,7 @@ static enum err read_body_fields(const struct request_parser *r, const struct jd
 enum err rest_read_regions(const struct http_request *http, struct arena *arena,
                            struct rest_call *c, const char **detail)
 {
-    struct region_ask *a = c->regions = ARENA_NEW(arena, struct region_ask);
+    struct region_rest_request *a = c->regions = ARENA_NEW(arena, struct region_rest_request);
     struct request_parser r = { a, arena, detail };
     struct jdoc *body;
     c->kind = REST_REGIONS;
@@ -216,5 +216,5 @@ enum err rest_read_regions(const struct http_request *http, struct arena *arena,
     *detail = NULL;
     a->wait_ms += a->drill_s * 1000;
     bool named = c->route == ROUTE_REGION || a->verb == REGIONS_HOME;
-    return named && !region_name_good(a->name) ? ERR_REGION_NAME : ERR_OK;
+    return named && !region_name_is_valid(a->name) ? ERR_REGION_NAME : ERR_OK;
 }

@@ -39,7 +39,7 @@ enum {
 
 enum conflict_policy { POLICY_NONE, POLICY_FIRST_WRITER, POLICY_HOME, POLICY_SIBLINGS };
 
-struct region_ask {
+struct region_rest_request {
     enum region_verb verb;
     struct span name;   /* a region name or a conflict id */
     struct span prefix; /* SHARE, HOME: the key prefix; CONFLICTS: filter on keys */
@@ -73,7 +73,8 @@ enum consistency {
 enum err consistency_read(struct span word, bool has_bound, uint8_t *level) MUST_CHECK;
 
 /* Removes the first parameter with this name from a query. Returns false if there is none. */
-bool query_take(struct span *query, const char *name, struct arena *arena, struct span *value);
+bool query_remove_param(struct span *query, const char *name, struct arena *arena,
+                        struct span *value);
 
 /* ---- session tokens (docs/regions.md) ---- */
 
@@ -110,11 +111,11 @@ bool rest_uses_home(const struct rest_call *c);
 bool rest_uses_keys(const struct rest_call *c);
 /* Load shedding: true if a degraded region rejects this request. Applications depend on config
  * lists, so those are limited to short pages instead. */
-bool rest_sheds(struct rest_call *c);
+bool rest_should_shed(struct rest_call *c);
 /* True if the request changes state. POSTs that only evaluate or validate do not. */
 bool rest_modifies(const struct rest_call *c, const struct http_request *http);
 /* Rewrites local revisions in a request as versions or times, which are also valid in the home
  * region. If that is impossible, returns ERR_PRECONDITION or ERR_REGION_ELSEWHERE and sets
  * *detail. */
-enum err rest_for_home(const struct rest_call *c, const struct kv *kv, struct arena *arena,
-                       struct http_request *http, const char **detail) MUST_CHECK;
+enum err rest_rewrite_for_home(const struct rest_call *c, const struct kv *kv, struct arena *arena,
+                               struct http_request *http, const char **detail) MUST_CHECK;

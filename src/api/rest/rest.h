@@ -31,26 +31,26 @@
 enum {
     REST_PAGE_DEFAULT = 100, /* items of GET /v1/config */
     REST_PAGE_MAX = 1000,
-    REST_USER_ROLES_MAX = 64, /* that one PUT of a user names */
-    REST_GRANTS_MAX = 256,    /* ranges of keys that one PUT of a role comes to */
-    REST_ACCOUNTS_MAX = 1000, /* service accounts that a list tells of */
+    REST_USER_ROLES_MAX = 64,                  /* that one PUT of a user names */
+    REST_GRANTS_MAX = 256,                     /* ranges of keys that one PUT of a role comes to */
+    REST_ACCOUNTS_MAX = 1000,                  /* service accounts that a list tells of */
     REST_KEY_TTL_MAX_S = 10 * 366 * 24 * 3600, /* of a service account's key, if it ends at all */
 };
 
 enum rest_kind {
-    REST_UNARY, /* one answer */
-    REST_SNAPSHOT, /* a file, as it comes; the node does it all */
-    REST_PUSH,  /* WebSocket, or one subscription as server-sent events */
-    REST_SAY,   /* what such a stream's client says, by itself */
+    REST_UNARY,      /* one answer */
+    REST_SNAPSHOT,   /* a file, as it comes; the node does it all */
+    REST_PUSH,       /* WebSocket, or one subscription as server-sent events */
+    REST_SAY,        /* what such a stream's client says, by itself */
     REST_DELIVERIES, /* the node gathers the answer */
-    REST_WATCH, /* server-sent events, or WebSocket when the request asks to upgrade */
-    REST_SERVICES, /* the registry of services: see struct service_ask */
-    REST_MESH,     /* see api/rest/mesh.h */
-    REST_BATCHES,  /* see struct batch_ask */
-    REST_REGIONS,  /* see api/rest/region.h */
-    REST_ROLLOUTS, /* see api/rest/rollout.h */
-    REST_FIGURES,  /* the node keeps them */
-    REST_TIMELINE, /* the node looks through the state: see core/timeline */
+    REST_WATCH,      /* server-sent events, or WebSocket when the request asks to upgrade */
+    REST_SERVICES,   /* the registry of services: see struct service_ask */
+    REST_MESH,       /* see api/rest/mesh.h */
+    REST_BATCHES,    /* see struct batch_ask */
+    REST_REGIONS,    /* see api/rest/region.h */
+    REST_ROLLOUTS,   /* see api/rest/rollout.h */
+    REST_FIGURES,    /* the node keeps them */
+    REST_TIMELINE,   /* the node looks through the state: see core/timeline */
 };
 
 /* Of users, roles, logins. */
@@ -61,7 +61,7 @@ enum access_verb {
     ACCESS_LOGOUT,
     ACCESS_OIDC_START, /* a browser is sent to the issuer of logins, and comes back from it */
     ACCESS_OIDC_BACK,
-    ACCESS_OIDC_CODE, /* a program has come back, and brings the code */
+    ACCESS_OIDC_CODE,   /* a program has come back, and brings the code */
     ACCESS_OIDC_DEVICE, /* one without a browser wants to log in, */
     ACCESS_OIDC_POLL,   /* and asks whether it may now */
     ACCESS_OIDC_OUT,    /* a browser signs out at the issuer, */
@@ -88,10 +88,10 @@ enum access_verb {
 struct access_ask {
     enum access_verb verb;
     struct span name, password;
-    struct span old; /* OWN: the password of before */
+    struct span old;                         /* OWN: the password of before */
     struct span code, verifier, back, nonce; /* OIDC_CODE: what the program began with */
-    bool cookie;           /* LOGIN: the token comes as a cookie alone */
-    struct auth_goal goal; /* the verbs that SET, GRANT, REVOKE: what shall be */
+    bool cookie;                             /* LOGIN: the token comes as a cookie alone */
+    struct auth_goal goal;                   /* the verbs that SET, GRANT, REVOKE: what shall be */
     /* of service accounts */
     bool disabled, rotates; /* rotates: the other keys end after grace_s */
     int64_t ttl_s, grace_s; /* ttl 0: the key does not end */
@@ -111,8 +111,8 @@ enum rest_door {
 
 /* What is looked for in the audit log. */
 struct audit_ask {
-    struct span prefix, user;  /* of a key that was written; who asked for it, if has_user */
-    struct span since, until;  /* as the log has its times; "": from ever, till now */
+    struct span prefix, user; /* of a key that was written; who asked for it, if has_user */
+    struct span since, until; /* as the log has its times; "": from ever, till now */
     int64_t limit;
     bool has_user, as_lines;
 };
@@ -132,8 +132,8 @@ enum service_verb {
 enum {
     SERVICE_TTL_S = 30,
     SERVICE_TTL_MAX_S = 86400,
-    SERVICE_HOST_MAX = 253, /* bytes */
-    SERVICE_TAGS_MAX = 16,  /* that a query names */
+    SERVICE_HOST_MAX = 253,  /* bytes */
+    SERVICE_TAGS_MAX = 16,   /* that a query names */
     SERVICE_INTERVAL_S = 10, /* of checks that members make */
     SERVICE_TIMEOUT_S = 3,
 };
@@ -148,13 +148,13 @@ struct service_ask {
     struct catalog_check *checks; /* that members make; with room for the heartbeat */
     size_t n_checks;
     bool has_ttl;
-    enum catalog_status status;   /* HEARTBEAT */
-    struct span text;             /* HEARTBEAT: the output; MAINTAIN: the reason */
-    bool on;                      /* MAINTAIN */
+    enum catalog_status status; /* HEARTBEAT */
+    struct span text;           /* HEARTBEAT: the output; MAINTAIN: the reason */
+    bool on;                    /* MAINTAIN */
     /* Of what is looked for: */
     struct span region; /* "": this one, or the nearest where some pass; "*": all */
-    bool any, counts;  /* whatever its health; NAMES: with counts */
-    bool linearizable; /* not without the leader's word */
+    bool any, counts;   /* whatever its health; NAMES: with counts */
+    bool linearizable;  /* not without the leader's word */
     struct span tags[SERVICE_TAGS_MAX];
     size_t n_tags;
 };
@@ -171,7 +171,7 @@ struct service_change {
 struct service_changes {
     struct service_change *items;
     size_t n;
-    struct change_fault faults[CHANGE_FAULTS_MAX]; /* of what was read */
+    struct change_error faults[CHANGE_FAULTS_MAX]; /* of what was read */
     size_t n_faults;
 };
 
@@ -196,64 +196,64 @@ struct rest_call {
     struct push_message *push; /* of REST_PUSH: what its query says; of REST_SAY, which has the
                                 * stream in key: the message. Else NULL */
     struct delivery_query *deliveries; /* of REST_DELIVERIES. Else NULL */
-    struct flag_call *flag; /* of a route of flags; else NULL */
-    struct change_set *change; /* of one that changes several keys: see rest_change. Else NULL */
-    struct diff_call *diff;     /* of a comparison; else NULL */
-    struct trial *trial;        /* of a schema and a value that come with it; else NULL */
-    struct spring_ask *spring;  /* of Spring's endpoint; else NULL */
-    struct sink_query *changes; /* of /v1/changes; else NULL */
-    struct audit_ask *audit;    /* of the audit log, which the node looks into; else NULL */
+    struct flag_call *flag;            /* of a route of flags; else NULL */
+    struct change_set *change;   /* of one that changes several keys: see rest_change. Else NULL */
+    struct diff_call *diff;      /* of a comparison; else NULL */
+    struct trial *trial;         /* of a schema and a value that come with it; else NULL */
+    struct spring_ask *spring;   /* of Spring's endpoint; else NULL */
+    struct sink_query *changes;  /* of /v1/changes; else NULL */
+    struct audit_ask *audit;     /* of the audit log, which the node looks into; else NULL */
     struct service_ask *service; /* of REST_SERVICES. Else NULL */
-    struct mesh_ask *mesh;       /* of REST_MESH. Else NULL */
-    struct batch_ask *batch;     /* of REST_BATCHES. Else NULL */
-    struct rollout_ask *rollout; /* of REST_ROLLOUTS. Else NULL */
-    struct span labels;          /* of X-Confman-Client (core/rollout); empty: there is none */
-    struct timeline_ask *timeline; /* of REST_TIMELINE. Else NULL */
-    struct region_ask *regions;  /* of REST_REGIONS. Else NULL */
-    struct span token_region;    /* that a watch token names; "": none */
-    int64_t confirm_deletions;   /* the caller allows so many deletions of shared keys */
-    uint8_t consistency;         /* enum consistency (api/rest/region.h) */
-    bool returns;                /* a change of many steps is answered when it is stored */
-    int64_t now_ms;         /* filled in by the node: since 1970 */
+    struct mesh_rest_request *mesh;       /* of REST_MESH. Else NULL */
+    struct batch_ask *batch;              /* of REST_BATCHES. Else NULL */
+    struct rollout_rest_request *rollout; /* of REST_ROLLOUTS. Else NULL */
+    struct span labels;              /* of X-Confman-Client (core/rollout); empty: there is none */
+    struct timeline_query *timeline; /* of REST_TIMELINE. Else NULL */
+    struct region_rest_request *regions; /* of REST_REGIONS. Else NULL */
+    struct span token_region;            /* that a watch token names; "": none */
+    int64_t confirm_deletions;           /* the caller allows so many deletions of shared keys */
+    uint8_t consistency;                 /* enum consistency (api/rest/region.h) */
+    bool returns;                        /* a change of many steps is answered when it is stored */
+    int64_t now_ms;                      /* filled in by the node: since 1970 */
     struct span ticket;     /* likewise: lets a browser hear of the flags that are answered */
     struct flagsets *flags; /* likewise */
-    const struct config_world *world; /* so is this */
+    const struct config_callbacks *world; /* so is this */
     /* So are these, for rest_answer: it may defer a body up to that size, in that arena. */
     struct arena *outbound;
     size_t outbound_bytes_max;
     size_t answer_bytes_max; /* A body is refused as soon as it grows beyond this size. */
     bool resolves_all;       /* A list fails if one of its configs cannot be resolved (gRPC). */
-    struct config_consent consent;
+    struct config_write_options consent;
     struct config_faults faults; /* of the body: detail tells the first */
-    struct request asked;   /* rest_check: request, before it was guarded */
-    struct kv_txn guards;   /* the compares that were added */
+    struct request asked;        /* rest_check: request, before it was guarded */
+    struct kv_txn guards;        /* the compares that were added */
     unsigned tries;
-    int format;             /* enum rest_format of an export */
-    int form;               /* enum rest_watch_form of server-sent events */
+    int format; /* enum rest_format of an export */
+    int form;   /* enum rest_watch_form of server-sent events */
     enum rest_kind kind;
     enum rest_door door;
-    int route;              /* row of route.def; -1: of another door */
-    struct request request; /* for the core; for REST_WATCH of type REQUEST_WATCH_ADD */
+    int route;                 /* row of route.def; -1: of another door */
+    struct request request;    /* for the core; for REST_WATCH of type REQUEST_WATCH_ADD */
     struct access_ask *access; /* of users, roles, logins; else NULL */
-    struct request *also; /* of REST_WATCH: n_also more, those that are permitted */
+    struct request *also;      /* of REST_WATCH: n_also more, those that are permitted */
     size_t n_also;
     struct secret_ask *secret; /* of secrets; request reads what it speaks of. Else NULL */
-    struct span part;       /* the variable part of the path, still percent-encoded */
-    struct span key;        /* the config's own key, decoded */
-    struct span prefix;     /* of a list or watch */
+    struct span part;          /* the variable part of the path, still percent-encoded */
+    struct span key;           /* the config's own key, decoded */
+    struct span prefix;        /* of a list or watch */
     struct span environment;
     struct span chain[ENVIRONMENT_LEVELS_MAX]; /* of a list: what is looked through */
     size_t levels;
-    bool own;              /* without what is inherited */
-    bool stable;           /* stored values, whatever a rollout serves */
-    bool resolve;          /* references are */
-    bool dry_run;          /* of a write: what it would do */
-    bool bounded;          /* a read takes a state that is so old at most: */
+    bool own;     /* without what is inherited */
+    bool stable;  /* stored values, whatever a rollout serves */
+    bool resolve; /* references are */
+    bool dry_run; /* of a write: what it would do */
+    bool bounded; /* a read takes a state that is so old at most: */
     int64_t staleness_ms;
-    int64_t revision;      /* to read at; 0: newest */
-    struct span after;     /* of a list: the page before ended so */
-    struct span why;       /* a config is changed: see change_log_of */
-    struct span parent;    /* PUT of an environment */
+    int64_t revision;   /* to read at; 0: newest */
+    struct span after;  /* of a list: the page before ended so */
+    struct span why;    /* a config is changed: see change_log_of */
+    struct span parent; /* PUT of an environment */
     int64_t limit;
     bool head;                                 /* HEAD: no body */
     bool writes;                               /* PUT */
@@ -334,7 +334,7 @@ void rest_figures_add(struct rest_figures *f, const char *name, const double *va
 void rest_figures_end(struct rest_figures *f, struct http_answer *out);
 
 /* What was found for REST_TIMELINE, once all was looked at. */
-void rest_timeline(const struct timeline_ask *ask, struct timeline *t, struct arena *arena,
+void rest_timeline(const struct timeline_query *ask, struct timeline *t, struct arena *arena,
                    struct http_answer *out);
 
 /* Lines of the audit log, newest first, each with its newline; more: than are told, and last is the
@@ -346,12 +346,10 @@ void rest_audit(const struct audit_ask *ask, struct span lines, bool more, struc
 
 struct rest_export;
 /* Whether that is the reply to one, and there is more. */
-bool rest_export_long(const struct rest_call *call, const struct reply *reply,
-                      struct arena *arena);
+bool rest_export_long(const struct rest_call *call, const struct reply *reply, struct arena *arena);
 struct span rest_export_type(const struct rest_call *call); /* of its content */
 /* As of the revision, unless the call asks for another. In the arena; changes the call. */
-struct rest_export *rest_export_open(struct rest_call *call, int64_t revision,
-                                     struct arena *arena);
+struct rest_export *rest_export_open(struct rest_call *call, int64_t revision, struct arena *arena);
 void rest_export_close(struct rest_export *x);
 /* Appends a page to out; *over: that was the last. What cannot be written is told before anything
  * is: ERR_CONFLICT. Also ERR_COMPACTED. */
@@ -384,8 +382,8 @@ void rest_values_answer(const struct rest_call *call, struct span body, struct a
                         struct http_answer *out);
 
 /* What rest_call refused: with all that is wrong with the body. */
-void rest_refusal(const struct rest_call *call, enum err e, const char *detail,
-                  struct arena *arena, struct http_answer *out);
+void rest_refusal(const struct rest_call *call, enum err e, const char *detail, struct arena *arena,
+                  struct http_answer *out);
 
 /* What the core is asked for a secret_ask: whether it may be, and for what it rests on. */
 void rest_secret_request(const struct secret_ask *a, struct arena *arena, struct request *out);
@@ -417,10 +415,10 @@ struct service_told {
     struct service_line *items;
     size_t n;
     uint64_t region; /* a hash of the name of the region whose instances they are */
-    uint64_t out; /* a hash of how many cannot be called, by zone */
+    uint64_t out;    /* a hash of how many cannot be called, by zone */
 };
 struct service_topic {
-    struct span ns, service; /* as clients write them */
+    struct span ns, service;               /* as clients write them */
     const struct catalog_regions *regions; /* to fail over to; may be NULL */
 };
 /* Appends what has changed since `before` (NULL: all there is), behind rest_push_head; *now, in
@@ -432,10 +430,10 @@ bool rest_push_service(const struct catalog *c, const struct service_topic *t, i
 /* What the node knows for an answer about users, roles and logins. */
 struct access_facts {
     const struct auth *auth;
-    struct span author; /* who asks; "" nobody is proven */
-    struct span token;  /* of a login */
-    int64_t ttl_ms;     /* of a token */
-    bool secure;        /* the connection is TLS */
+    struct span author;                 /* who asks; "" nobody is proven */
+    struct span token;                  /* of a login */
+    int64_t ttl_ms;                     /* of a token */
+    bool secure;                        /* the connection is TLS */
     struct span issuer, client, scopes; /* of logins by OpenID Connect; issuer empty: none */
     struct span login_url;              /* where they begin; empty: not known yet */
     struct span logout_url;             /* LOGOUT: where the issuer signs out; empty: nowhere */
@@ -503,13 +501,13 @@ struct push_message {
     uint8_t kind;  /* enum delivery_kind */
     bool has_text; /* of PUSH_OF_DELIVERIES: kind and text were given, else it is of all */
     int64_t id, revision, runs;
-    struct span environment, text;       /* of SUBSCRIBE */
+    struct span environment, text;        /* of SUBSCRIBE */
     struct span client, instance, labels; /* of HELLO; labels: JSON */
-    bool waves, fresh, has_reads;        /* of HELLO; of SUBSCRIBE: see push.def */
+    bool waves, fresh, has_reads;         /* of HELLO; of SUBSCRIBE: see push.def */
     struct span reads;
-    struct span error;                   /* of ACK */
-    struct span region;                  /* that revision belongs to; "": not said */
-    struct span service, ns;             /* of PUSH_OF_SERVICES */
+    struct span error;       /* of ACK */
+    struct span region;      /* that revision belongs to; "": not said */
+    struct span service, ns; /* of PUSH_OF_SERVICES */
 };
 
 /* One text of a client. ERR_BODY_NOT_JSON, ERR_BODY_TOO_LARGE, ERR_BAD_REQUEST; *detail (may be

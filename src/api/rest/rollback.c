@@ -17,7 +17,7 @@ static enum err read_keys(struct change_set *c, const struct jdoc *keys, enum ke
     c->keys = ARENA_ARRAY(arena, struct span, keys->n);
     for (uint32_t i = 0; i < keys->n; i++) {
         const struct jdoc *k = &keys->items[i];
-        *detail = k->type == JDOC_STRING ? config_key_fault(k->text) : "/keys: must be strings";
+        *detail = k->type == JDOC_STRING ? config_key_error(k->text) : "/keys: must be strings";
         if (*detail)
             return ERR_BAD_REQUEST;
         c->keys[c->n_keys++] = scope(arena, root, c->environment, k->text);
@@ -151,7 +151,7 @@ enum err rollback_call(const struct http_request *http, struct arena *arena, str
     if (e != ERR_OK)
         return e;
     *detail = ENVIRONMENT_RULE;
-    if (!environment_name(c->environment))
+    if (!environment_name_is_valid(c->environment))
         return ERR_BAD_REQUEST;
     e = read_scope(c, body, arena, detail);
     c->gathers = c->n_scopes > 0;

@@ -3,7 +3,7 @@
 #include "api/rest/rest.h"
 #include "core/config/rollout.h"
 
-struct rollout_ask {
+struct rollout_rest_request {
     enum { ROLLOUTS_LIST, ROLLOUTS_GET, ROLLOUTS_CLIENTS, ROLLOUTS_START, ROLLOUTS_COMMAND } what;
     int64_t id, before, limit, offset;
     unsigned phases;        /* LIST: bit mask of enum rollout_phase */
@@ -14,28 +14,28 @@ struct rollout_ask {
 };
 
 /* Runtime status of a rollout that is not stored in its keys. */
-struct rollout_told {
-    const struct rollout_census *census; /* NULL if the clients were not counted */
-    struct span report;                  /* the leader's rollout_report; may be empty */
-    const struct rollout_seen *regions;  /* reports of the other regions */
+struct rollout_live_status {
+    const struct rollout_census *census;         /* NULL if the clients were not counted */
+    struct span report;                          /* the leader's rollout_report; may be empty */
+    const struct rollout_region_report *regions; /* reports of the other regions */
     size_t n_regions;
     int status;
 };
 /* Responds with the details of one rollout. */
 void rest_rollout(const struct rest_call *call, const struct rollout *r,
-                  const struct rollout_told *told, const struct kv *kv, struct arena *arena,
+                  const struct rollout_live_status *told, const struct kv *kv, struct arena *arena,
                   struct http_answer *out);
 /* Responds with the list of rollouts that the caller is allowed to see. */
 void rest_rollouts(const struct rest_call *call, const struct kv *kv, struct arena *arena,
                    struct http_answer *out);
-void rest_rollout_clients(const struct rollout_ask *ask, const struct rollout *r,
+void rest_rollout_clients(const struct rollout_rest_request *ask, const struct rollout *r,
                           const struct rollout_census *census, struct arena *arena,
                           struct http_answer *out);
 
 /* ---- subscriptions ---- */
 
 /* True if a rollout in the set changes a key within the subscription's scope. */
-bool rest_push_rolled(const struct delivery_scope *s, const struct rollout_set *set);
+bool rest_push_scope_in_rollout(const struct delivery_scope *s, const struct rollout_set *set);
 /* Input of rest_push_step, which is rest_push_changes for a single subscriber. It encodes what
  * differs for that subscriber between two revisions, among these changes and the keys of rollouts.
  * If anew is set, the keys of rollouts are sent even if they are unchanged. */

@@ -6,7 +6,7 @@ enum { ALL_PHASES = (1 << ROLLOUT_PHASES) - 1, ACTIVE_PHASES = (1 << ROLLOUT_DON
 
 struct request_parser {
     struct rest_call *call;
-    struct rollout_ask *ask;
+    struct rollout_rest_request *ask;
     const char **detail;
 };
 
@@ -25,7 +25,7 @@ static enum err parse_start_param(struct request_parser *a, struct span name, st
                                            : NULL;
     if (span_is(name, "environment")) {
         a->call->environment = value;
-        return require(a, environment_name(value), ENVIRONMENT_RULE);
+        return require(a, environment_name_is_valid(value), ENVIRONMENT_RULE);
     }
     if (yes)
         *yes = span_is(value, "true");
@@ -45,7 +45,7 @@ static enum err parse_state_filter(struct request_parser *a, struct span value)
 static enum err parse_query_param(void *context, struct span name, struct span value)
 {
     struct request_parser *a = context;
-    struct rollout_ask *k = a->ask;
+    struct rollout_rest_request *k = a->ask;
     bool list = k->what == ROLLOUTS_LIST, clients = k->what == ROLLOUTS_CLIENTS;
     if (k->what == ROLLOUTS_START)
         return parse_start_param(a, name, value);
@@ -124,7 +124,7 @@ static enum err read_query_and_body(const struct http_request *http, struct aren
 static struct request_parser parser_open(struct rest_call *c, struct arena *arena,
                                          const char **detail)
 {
-    struct rollout_ask *k = c->rollout = ARENA_NEW(arena, struct rollout_ask);
+    struct rollout_rest_request *k = c->rollout = ARENA_NEW(arena, struct rollout_rest_request);
     c->kind = REST_ROLLOUTS;
     c->environment = SPAN("default");
     k->limit = REST_PAGE_DEFAULT;
@@ -147,7 +147,7 @@ enum err rest_read_rollout(const struct http_request *http, struct arena *arena,
 {
     static const char *const verbs[] = { ":pause", ":resume", ":approve", ":next", ":abort" };
     struct request_parser a = parser_open(c, arena, detail);
-    struct rollout_ask *k = a.ask;
+    struct rollout_rest_request *k = a.ask;
     uint64_t id;
     size_t digits = number_digits(c->part, &id);
     struct span verb = span_from(c->part, digits);
@@ -184,7 +184,7 @@ const struct rollout_view *view_of_call(const struct rest_call *c, const struct 
 {
     if (!c->world || !c->world->rollouts || c->route == ROUTE_EXPORT)
         return NULL;
-    const struct rollout_set *set = rollout_at(c->world->rollouts, kv, c->revision, arena);
+    const struct rollout_set *set = rollout_set_at(c->world->rollouts, kv, c->revision, arena);
     if (!set->n)
         return NULL;
     struct rollout_view *v = ARENA_NEW(arena, struct rollout_view);

@@ -40,7 +40,7 @@ static void head_write(struct response_writer *x, const struct rollout *r, int64
     jsonw_put_text_if_set(&x->w, "why", s->why);
     jsonw_put_text_if_set(&x->w, "gate", s->gate);
     jsonw_put_time(&x->w, "since", s->since_ms);
-    if (rollout_standing_ms(s, now_ms) >= ROLLOUT_OVERDUE_MS)
+    if (rollout_stalled_ms(s, now_ms) >= ROLLOUT_OVERDUE_MS)
         jsonw_put_bool(&x->w, "overdue", true);
     if (r->stopped)
         jsonw_put_bool(&x->w, "stopped_here", true);
@@ -64,7 +64,7 @@ static void values_write(struct response_writer *x, const struct rollout *r,
                          const struct rollout_change *c, const struct change *unstored,
                          const struct kv *kv)
 {
-    struct keys_room room;
+    struct keys_buffer room;
     const struct kv_version *v = NULL;
     int64_t revision = c->version ? kv_revision_of(kv, c->key, c->version) : 0;
     if (revision && kv_versions(kv, c->key, revision, &v, 1) && rollout_crc(v) == c->crc)
@@ -144,7 +144,7 @@ static void clients_write(struct response_writer *x, const struct rollout *r,
     jsonw_array_end(&x->w);
 }
 
-static void regions_write(struct response_writer *x, const struct rollout_told *told)
+static void regions_write(struct response_writer *x, const struct rollout_live_status *told)
 {
     jsonw_put_array(&x->w, "regions");
     for (size_t i = 0; i < told->n_regions; i++) {
@@ -162,7 +162,7 @@ static void copy_member(struct response_writer *x, const struct jdoc *o, const c
 {
     const struct jdoc *v = jdoc_get(o, name);
     if (v)
-        config_json(field(x, name), v);
+        config_write_json(field(x, name), v);
 }
 
 static void gates_write(struct response_writer *x, const struct rollout *r, struct span report)
@@ -175,10 +175,10 @@ static void gates_write(struct response_writer *x, const struct rollout *r, stru
         answers = jdoc_member(doc, SPAN("gates"));
     }
     jsonw_put_array(&x->w, "gates");
-    for (size_t i = 0; i < ROLLOUT_OWN_GATES + r->plan.n_gates; i++) {
+    for (size_t i = 0; i < ROLLOUT_BUILTIN_GATES + r->plan.n_gates; i++) {
         struct rollout_gate g = { .kind = (enum rollout_gate_kind)i };
-        if (i >= ROLLOUT_OWN_GATES)
-            g = r->plan.gates[i - ROLLOUT_OWN_GATES];
+        if (i >= ROLLOUT_BUILTIN_GATES)
+            g = r->plan.gates[i - ROLLOUT_BUILTIN_GATES];
         jsonw_object(&x->w);
         jsonw_put_text_if_set(&x->w, "gate", span_text(rollout_gate_name(g.kind)));
         rollout_gate_write(&x->w, &g);
@@ -208,12 +208,12 @@ static void log_write(struct response_writer *x, const struct rollout_state *s)
 
 /* A caller who can stop a rollout but cannot read all its keys gets only its id and state. */
 void rest_rollout(const struct rest_call *call, const struct rollout *r,
-                  const struct rollout_told *told, const struct kv *kv, struct arena *arena,
+                  const struct rollout_live_status *told, const struct kv *kv, struct arena *arena,
                   struct http_answer *out)
 {
     struct response_writer x;
     response_open(&x, arena);
-    if (rollout_may_see(r, call->world, arena) != ERR_OK) {
+    if (rollout_authorize_view(r, call->world, arena) != ERR_OK) {
         jsonw_put_number(&x.w, "id", r->id);
         jsonw_put_text_if_set(&x.w, "state", span_text(rollout_phase_name(r->state.phase)));
         response_close(&x, told->status, out);
@@ -238,7 +238,7 @@ void rest_rollout(const struct rest_call *call, const struct rollout *r,
 void rest_rollouts(const struct rest_call *call, const struct kv *kv, struct arena *arena,
                    struct http_answer *out)
 {
-    const struct rollout_ask *ask = call->rollout;
+    const struct rollout_rest_request *ask = call->rollout;
     struct kv_range_result all = rollout_states(kv, 0, arena);
     struct arena scratch;
     struct response_writer x;
@@ -251,13 +251,13 @@ void rest_rollouts(const struct rest_call *call, const struct kv *kv, struct are
         const struct kv_version *state = all.items[--all.n];
         id = rollout_id_of(state);
         if (id >= ask->before ||
-            (!(ask->phases >> ROLLOUT_DONE) && rollout_text_ended(kv_value(state))))
+            (!(ask->phases >> ROLLOUT_DONE) && rollout_state_text_is_final(kv_value(state))))
             continue;
         arena_reset(&scratch);
         const struct rollout *r = rollout_load(kv, id, 0, &scratch);
         bytes += r ? r->text.len + state->value_size : 0;
         if (!r || !(ask->phases >> r->state.phase & 1) ||
-            rollout_may_see(r, call->world, &scratch) != ERR_OK)
+            rollout_authorize_view(r, call->world, &scratch) != ERR_OK)
             continue;
         jsonw_object(&x.w);
         head_write(&x, r, call->now_ms);
@@ -274,15 +274,15 @@ void rest_rollouts(const struct rest_call *call, const struct kv *kv, struct are
 
 static const char *client_state(uint32_t flags)
 {
-    return flags & ROLLOUT_FAILED      ? "failed"
-           : flags & ROLLOUT_CRITICAL  ? "critical"
-           : !(flags & ROLLOUT_HAS)    ? "waiting"
-           : flags & ROLLOUT_IS_SILENT ? "silent"
-           : flags & ROLLOUT_RUNS      ? "running"
-                                       : "behind";
+    return flags & ROLLOUT_FAILED         ? "failed"
+           : flags & ROLLOUT_CRITICAL     ? "critical"
+           : !(flags & ROLLOUT_DELIVERED) ? "waiting"
+           : flags & ROLLOUT_IS_SILENT    ? "silent"
+           : flags & ROLLOUT_ACKED        ? "running"
+                                          : "behind";
 }
 
-void rest_rollout_clients(const struct rollout_ask *ask, const struct rollout *r,
+void rest_rollout_clients(const struct rollout_rest_request *ask, const struct rollout *r,
                           const struct rollout_census *census, struct arena *arena,
                           struct http_answer *out)
 {
@@ -291,13 +291,14 @@ void rest_rollout_clients(const struct rollout_ask *ask, const struct rollout *r
     jsonw_put_array(&x.w, "items");
     for (int64_t i = ask->offset; i < (int64_t)census->n && i < ask->offset + ask->limit; i++) {
         const struct rollout_client *c = &census->clients[i];
-        size_t wave = rollout_reached(&r->state, c->place);
+        size_t wave = rollout_first_wave_reaching(&r->state, c->place);
         jsonw_object(&x.w);
         jsonw_put_text_if_set(&x.w, "client", c->client);
         jsonw_put_text_if_set(&x.w, "instance", c->instance);
         jsonw_put_text_if_set(&x.w, "host", c->host);
         jsonw_put_text_if_set(&x.w, "zone", c->zone);
-        jsonw_put_text_if_set(&x.w, "has", c->flags & ROLLOUT_HAS ? SPAN("new") : SPAN("old"));
+        jsonw_put_text_if_set(&x.w, "has",
+                              c->flags & ROLLOUT_DELIVERED ? SPAN("new") : SPAN("old"));
         jsonw_put_text_if_set(&x.w, "state", span_text(client_state(c->flags)));
         jsonw_put_text_if_set(&x.w, "error", c->error);
         jsonw_put_text_if_set(&x.w, "reporter", c->user);

@@ -25,13 +25,13 @@ enum { ROUTES = sizeof(routes) / sizeof(routes[0]) };
 
 /* Offset of the first byte after "/v1/". Comparing it rules out most routes quickly. */
 enum { DISPATCH_OFFSET = 4 };
-static struct http_form forms[ROUTES];
+static struct http_path_pattern forms[ROUTES];
 
 /* Runs once before main. The table is read-only afterwards. */
 __attribute__((constructor)) static void init_forms(void)
 {
     for (size_t i = 0; i < ROUTES; i++) {
-        forms[i] = http_form_of(routes[i].path);
+        forms[i] = http_path_pattern_parse(routes[i].path);
         CHECK(forms[i].before.len > DISPATCH_OFFSET);
     }
 }
@@ -51,7 +51,8 @@ static int route_of(struct span path, struct span *part)
         struct span rest;
         if (forms[i].before.data[DISPATCH_OFFSET] != path.data[DISPATCH_OFFSET])
             continue;
-        if (!http_form_fits(&forms[i], path, &rest) || (found >= 0 && rest.len >= part->len))
+        if (!http_path_pattern_match(&forms[i], path, &rest) ||
+            (found >= 0 && rest.len >= part->len))
             continue;
         found = i;
         *part = rest;
@@ -110,7 +111,8 @@ static enum err check_body_dry_run(const struct http_request *http, const struct
                              "?dry_run=true");
 }
 
-bool query_take(struct span *query, const char *name, struct arena *arena, struct span *value)
+bool query_remove_param(struct span *query, const char *name, struct arena *arena,
+                        struct span *value)
 {
     struct span q = *query, key = span_text(name);
     for (size_t at = 0, end; at < q.len; at = end + 1) {
@@ -136,21 +138,21 @@ static enum err extract_common_params(struct http_request *http, struct arena *a
                                       struct rest_call *out, const char **detail)
 {
     struct span value;
-    out->bounded = query_take(&http->query, "max_staleness_ms", arena, &value);
+    out->bounded = query_remove_param(&http->query, "max_staleness_ms", arena, &value);
     *detail = "max_staleness_ms must be a whole number, 0 or more";
     if (out->bounded && !number_read(value, &out->staleness_ms))
         return ERR_BAD_REQUEST;
     *detail = "confirm_deletions must be the number of keys that may be deleted";
-    if (query_take(&http->query, "confirm_deletions", arena, &value) &&
+    if (query_remove_param(&http->query, "confirm_deletions", arena, &value) &&
         !number_read(value, &out->confirm_deletions))
         return ERR_BAD_REQUEST;
-    if (query_take(&http->query, "now", arena, &value)) {
+    if (query_remove_param(&http->query, "now", arena, &value)) {
         out->consent.now = span_is(value, "true");
         if (!out->consent.now && !span_is(value, "false"))
             return http_refuse(detail, ERR_BAD_REQUEST, "now must be true or false");
     }
     struct span rest = http->query;
-    if (!query_take(&rest, "consistency", arena, &value))
+    if (!query_remove_param(&rest, "consistency", arena, &value))
         return ERR_OK;
     if (!span_is(value, "linearizable") && !span_is(value, "serializable"))
         http->query = rest;

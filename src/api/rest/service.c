@@ -164,7 +164,7 @@ static bool parse_instance(struct request_parser *r, const struct jdoc *v)
 /* An instance id such as "default/web/10.0.0.5/web-1" is the instance's key without the prefix. */
 static bool parse_instance_id(struct request_parser *r, const struct jdoc *v)
 {
-    struct catalog_place p;
+    struct catalog_key_parts p;
     if (v->type != JDOC_STRING)
         return false;
     struct span key = ARENA_JOIN(r->arena, span_text(CATALOG_SERVICES), v->text);
@@ -485,7 +485,7 @@ const char *rest_service_from(struct service_ask *a, struct span agent, struct a
     if (a->n_checks && !a->has_ttl)
         a->check.ttl_ms = 0; /* cluster members run the checks, so no heartbeat is needed */
     name_checks(a, arena);
-    return catalog_record_fault(&a->record, a->id);
+    return catalog_record_error(&a->record, a->id);
 }
 
 struct span rest_service_id(const struct service_ask *a, struct arena *arena)

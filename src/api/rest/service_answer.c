@@ -150,7 +150,7 @@ static void write_check(struct jsonw *w, const struct catalog_check *c, bool of_
         jsonw_put_number(w, "failures", c->failures ? c->failures : 1);
     }
     if (c->held)
-        jsonw_put_string(w, "held", catalog_held_text(c->held));
+        jsonw_put_string(w, "held", catalog_hold_text(c->held));
     if (of_host)
         jsonw_put_bool(w, "of_host", true);
     jsonw_object_end(w);
@@ -174,9 +174,9 @@ static struct span explanation(struct response_writer *t, const struct catalog_i
     struct span reason;
     struct buf b;
     buf_open(&b, t->arena->alloc);
-    if (catalog_maintained(i, t->arena, &reason)) {
+    if (catalog_in_maintenance(i, t->arena, &reason)) {
         buf_text(&b, "out: it is in maintenance");
-    } else if (itself && catalog_maintained(itself, t->arena, &reason)) {
+    } else if (itself && catalog_in_maintenance(itself, t->arena, &reason)) {
         buf_text(&b, "out: its host is in maintenance");
     } else if (bad) {
         buf_text(&b, i->hidden                        ? "out, and hidden until it is heard again: "
@@ -203,7 +203,7 @@ static void write_changes(struct response_writer *t, const struct catalog_instan
 {
     struct jsonw *w = &t->w;
     const struct catalog_change *changes;
-    size_t n = catalog_changes(i, t->arena, &changes);
+    size_t n = catalog_check_history(i, t->arena, &changes);
     jsonw_put_array(w, "changes");
     for (size_t k = 0; k < n; k++) {
         jsonw_object(w);

@@ -29,7 +29,7 @@ static void save_errors(struct change_set *c, size_t at, const struct config_fau
         /* Skips the leading slash. */
         const char *member = arena_text(arena, span_from(faults->items[i].pointer, 1));
         s->faults[s->n_faults++] =
-            (struct change_fault){ ERR_BAD_REQUEST, change_pointer(c, at, member, arena),
+            (struct change_error){ ERR_BAD_REQUEST, change_pointer(c, at, member, arena),
                                    arena_text(arena, faults->items[i].message), -1 };
     }
 }
@@ -39,10 +39,10 @@ static enum err plan(struct change_set *c, const struct kv *kv, struct arena *ar
     const struct service_changes *s = c->services;
     enum err e = changes_plan(c, kv, arena);
     for (size_t i = 0; i < s->n_faults; i++)
-        change_fault(c, s->faults[i].err, s->faults[i].pointer, s->faults[i].detail);
+        change_error(c, s->faults[i].err, s->faults[i].pointer, s->faults[i].detail);
     for (size_t i = 0; i < s->n; i++)
         if (s->items[i].detail)
-            change_fault(c, s->items[i].err, s->items[i].pointer, s->items[i].detail);
+            change_error(c, s->items[i].err, s->items[i].pointer, s->items[i].detail);
     return e;
 }
 

@@ -40,7 +40,7 @@ bool watch_token_read(struct span text, struct span *region, int64_t *revision)
     *region = span_of(text.data, colon ? (size_t)(colon - text.data) : 0);
     if (!colon)
         return number_read(text, revision);
-    return region_name_good(*region) && number_read(span_from(text, region->len + 1), revision);
+    return region_name_is_valid(*region) && number_read(span_from(text, region->len + 1), revision);
 }
 
 /* ---- session tokens ---- */
@@ -95,7 +95,7 @@ static bool token_read(struct span text, struct arena *arena, struct session_tok
     uint64_t group = take_number(&f);
     out->group = (uint32_t)group;
     out->epoch = take_number(&f);
-    return good && !f.bad && group <= UINT32_MAX && region_name_good(out->region) &&
+    return good && !f.bad && group <= UINT32_MAX && region_name_is_valid(out->region) &&
            region_vector_decode(&f.rest, arena, &out->seen) && span_u32(&f.rest, &crc) &&
            !f.rest.len && crc == crc32c(0, bytes.data, bytes.len - sizeof(crc));
 }

@@ -35,7 +35,7 @@ static enum err parse_query_param(void *context, struct span name, struct span v
         good = *truth || span_is(value, "false");
     } else if (span_is(name, "environment")) {
         *r->detail = ENVIRONMENT_RULE ", and at most 16 can be named";
-        good = environment_name(value) && r->n_environments < FEED_ENVIRONMENTS_MAX;
+        good = environment_name_is_valid(value) && r->n_environments < FEED_ENVIRONMENTS_MAX;
         if (good)
             r->environments[r->n_environments++] = value;
     }
@@ -76,7 +76,7 @@ void rest_answer_feed(const struct rest_call *c, const struct kv *kv, const stru
     struct buf b;
     (void)reply;
     buf_open(&b, arena->alloc);
-    enum err e = sink_page(kv, c->changes, arena, &b);
+    enum err e = sink_write_page(kv, c->changes, arena, &b);
     if (e == ERR_OK) {
         http_answer_body(out, 200, "application/octet-stream", &b, arena);
         return;
@@ -109,7 +109,7 @@ static void write_status(struct jsonw *w, const struct sink_status *s)
         const struct jdoc *v = jdoc_member(s->report, span_text(reported[i]));
         if (v) {
             jsonw_name(w, reported[i]);
-            config_json(w, v);
+            config_write_json(w, v);
         }
     }
     jsonw_put_number(w, "lag_revisions", s->lag_revisions);

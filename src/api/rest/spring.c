@@ -100,7 +100,7 @@ enum err rest_read_spring(const struct http_request *http, struct arena *arena, 
         return http_refuse(detail, ERR_NOT_FOUND,
                            "the path is /spring/APPLICATION/PROFILE, up to 4 of each with commas");
     for (size_t i = 0; i < a->n_profiles; i++)
-        if (!environment_name(a->profiles[i]))
+        if (!environment_name_is_valid(a->profiles[i]))
             return http_refuse(detail, ERR_BAD_REQUEST, ENVIRONMENT_RULE);
     if (!parse_label(path, &c->revision))
         return http_refuse(detail, ERR_NOT_FOUND, "a label is a revision, or main");
@@ -150,7 +150,7 @@ enum err rest_plan_spring(struct rest_call *c, const struct kv *kv, struct arena
     for (size_t p = a->n_profiles; p-- > 0;) {
         c->environment = a->profiles[p];
         size_t levels = config_levels(c, kv, arena);
-        if (levels > 1 && !environment_chain_known(kv, c->revision, arena, c->chain, levels))
+        if (levels > 1 && !environment_chain_is_retained(kv, c->revision, arena, c->chain, levels))
             return ERR_COMPACTED;
         for (size_t i = a->n_applications; i-- > 0;) {
             if (a->n_sources == SOURCES_MAX)
@@ -296,7 +296,7 @@ static bool source_write(const struct rest_call *c, const struct spring_source *
         struct span full = rollout_mark(x->view, v).key;
         config_split(full, &environment, &key);
         enum err e = resolve(&r, full, s->environment, kv_value(v), v->type, &value);
-        x->work += resolve_restart(&r);
+        x->work += resolve_reset_limits(&r);
         if (e == ERR_OK) {
             write_property(x, span_from(key, s->application.len + 1), value, v->type);
             continue;
@@ -305,7 +305,7 @@ static bool source_write(const struct rest_call *c, const struct spring_source *
          * placeholder with the default PATH, and would replace an omitted property with one from a
          * lower source. The status must not be 404, which Spring treats as "no configs". */
         x->err = err_http(e) == 404 ? ERR_REFERENCE_UNKNOWN : e;
-        x->detail = resolve_failure(&r, full, s->environment, arena);
+        x->detail = resolve_error_message(&r, full, s->environment, arena);
     }
     return r.revealed;
 }

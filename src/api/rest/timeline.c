@@ -15,7 +15,7 @@ enum {
 /* ---- requests ---- */
 
 struct query_parser {
-    struct timeline_ask *ask;
+    struct timeline_query *ask;
     const char **detail;
     int64_t around_ms, minutes;
     bool around;
@@ -29,7 +29,7 @@ static const char time_format_error[] =
 static enum err parse_before(struct query_parser *a, struct span value)
 {
     const uint8_t *dash = value.len ? memchr(value.data, '-', value.len) : NULL;
-    struct timeline_place *p = &a->ask->before;
+    struct timeline_position *p = &a->ask->before;
     *a->detail = "before must be what next_before of another answer says";
     if (!dash)
         return ERR_BAD_REQUEST;
@@ -57,7 +57,7 @@ static enum err parse_count(struct query_parser *a, struct span value, int64_t m
 static enum err parse_query_param(void *context, struct span name, struct span value)
 {
     struct query_parser *a = context;
-    struct timeline_ask *q = a->ask;
+    struct timeline_query *q = a->ask;
     if (span_is(name, "since"))
         return parse_time(a, value, &q->since_ms);
     if (span_is(name, "until"))
@@ -92,7 +92,7 @@ static enum err parse_query_param(void *context, struct span name, struct span v
 enum err rest_read_timeline(const struct http_request *http, struct arena *arena,
                             struct rest_call *c, const char **detail)
 {
-    struct timeline_ask *q = c->timeline = ARENA_NEW(arena, struct timeline_ask);
+    struct timeline_query *q = c->timeline = ARENA_NEW(arena, struct timeline_query);
     struct query_parser a = { .ask = q, .detail = detail, .minutes = AROUND_MINUTES };
     c->kind = REST_TIMELINE;
     q->until_ms = INT64_MAX;
@@ -177,7 +177,7 @@ static size_t event_size(const struct timeline_change *c, size_t left)
     return n;
 }
 
-void rest_timeline(const struct timeline_ask *ask, struct timeline *t, struct arena *arena,
+void rest_timeline(const struct timeline_query *ask, struct timeline *t, struct arena *arena,
                    struct http_answer *out)
 {
     struct buf b;

@@ -21,7 +21,7 @@ static enum err read_members(const struct jdoc *body, struct arena *arena, struc
         return ERR_BAD_REQUEST;
     t->schema = jdoc_serialize(schema, arena);
     const struct jdoc *type = jdoc_member(body, SPAN("type"));
-    if (config_value(value, type, arena, &t->value, &t->type, &member, &why))
+    if (config_value_from_json(value, type, arena, &t->value, &t->type, &member, &why))
         return ERR_OK;
     return member_fault(&call->faults, member, why, arena, detail);
 }
@@ -47,7 +47,7 @@ static void tell(enum err e, const struct schema_report *report, const char *det
                                   .pointer = report->items[i].pointer,
                                   .schema_pointer = report->items[i].schema_pointer,
                                   .message = report->items[i].message };
-        config_fault_add(&faults, &f, arena);
+        config_error_add(&faults, &f, arena);
     }
     faults_answer(e, detail, &faults, arena, out);
 }
@@ -64,13 +64,13 @@ void trial_answer(const struct rest_call *call, struct arena *arena, struct http
         tell(e, report, err_text(e), call->key, arena, out);
         return;
     }
-    e = config_tree(t->value, t->type, arena, &tree, &fault);
+    e = config_value_parse(t->value, t->type, arena, &tree, &fault);
     if (e != ERR_OK) { /* The stored form can be longer than the request's: it escapes DEL. */
         http_problem(e, "/value: is larger than 8 MiB as it would be stored", arena, out);
         return;
     }
     *report = (struct schema_report){ .arena = arena };
-    struct schema *schema = schemas_make(call->world->schemas, t->schema);
+    struct schema *schema = schemas_compile_uncached(call->world->schemas, t->schema);
     CHECK(schema);
     e = schema_validate(schema, tree, report);
     schema_free(schema);

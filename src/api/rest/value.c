@@ -23,9 +23,9 @@ static enum err read_members(const struct jdoc *body, struct arena *arena, struc
                              "unknown member; known are value, type and change_log", arena, detail);
     if (!given)
         e = member_fault(faults, "value", "is missing", arena, detail);
-    if (!given && name && !config_type(name, type))
+    if (!given && name && !config_type_parse(name, type))
         e = member_fault(faults, "type", CONFIG_TYPE_RULE, arena, detail);
-    if (given && !config_value(given, name, arena, value, type, &member, &why))
+    if (given && !config_value_from_json(given, name, arena, value, type, &member, &why))
         e = member_fault(faults, member, why, arena, detail);
     return e;
 }

@@ -28,7 +28,7 @@ enum err rest_read_watch(const struct http_request *http, struct arena *arena, s
     if (q.has_prefix)
         w->range_end = kv_prefix_end(w->key, arena);
     w->start_revision = q.has_revision ? q.revision + 1 : 0;
-    *detail = q.has_key ? config_key_fault(q.key) : NULL;
+    *detail = q.has_key ? config_key_error(q.key) : NULL;
     return *detail ? ERR_BAD_REQUEST : ERR_OK;
 }
 

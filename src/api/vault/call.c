@@ -126,7 +126,7 @@ static enum err read_headers(const struct http_request *http, struct arena *aren
     out->reason = header(http, "x-confman-reason");
     if (out->reason.len > SECRET_REASON_MAX)
         out->reason.len = SECRET_REASON_MAX;
-    if (!policy_duration(ttl, &out->wrap_ttl_s)) {
+    if (!policy_duration_read(ttl, &out->wrap_ttl_s)) {
         *detail = vault_format(arena,
                                "error parsing X-Vault-Wrap-TTL header: time: invalid "
                                "duration \"%.100s\"",

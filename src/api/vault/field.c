@@ -92,7 +92,7 @@ static json_t *read_duration(struct field_parser *r, const char *text, bool may_
 {
     bool negative = text[0] == '-';
     int64_t s = 0;
-    if (strcmp(text, "system") != 0 && !policy_duration(span_text(text + negative), &s))
+    if (strcmp(text, "system") != 0 && !policy_duration_read(span_text(text + negative), &s))
         return fail(r, NULL, vault_format(r->arena, "time: invalid duration \"%.100s\"", text));
     if (negative && !may_be_negative)
         return fail(r, NULL,

@@ -17,13 +17,13 @@ bool xds_target_read(struct span text, struct xds_target *out)
     out->name.service = mesh_cut(&out->subset, '#');
     out->name.ns = mesh_cut(&out->name.service, '/');
     out->tls = span_is(text, "tls");
-    return mesh_word(out->name.ns) && mesh_word(out->name.service) && (out->tls || !text.len) &&
-           (!out->subset.len || mesh_word(out->subset));
+    return mesh_is_valid_name(out->name.ns) && mesh_is_valid_name(out->name.service) &&
+           (out->tls || !text.len) && (!out->subset.len || mesh_is_valid_name(out->subset));
 }
 
 /* gRPC cannot mix TLS and plaintext endpoints in one cluster, so it switches between two
  * clusters. */
-struct span xds_cluster_name(struct xds_maker *m, const struct xds_service *v,
+struct span xds_cluster_name(struct xds_builder *m, const struct xds_service *v,
                              const struct mesh_share *share)
 {
     struct span subset = WHEN(share->subset >= 0, v->traffic.subsets[share->subset].name);
@@ -33,7 +33,7 @@ struct span xds_cluster_name(struct xds_maker *m, const struct xds_service *v,
                              tls ? "@tls" : "");
 }
 
-void xds_cluster_names(struct xds_maker *m, struct xds_list *out)
+void xds_cluster_names(struct xds_builder *m, struct xds_list *out)
 {
     if (m->client->inbound.len)
         xds_append(m->arena, out, SPAN(XDS_APP));
@@ -53,7 +53,7 @@ void xds_cluster_names(struct xds_maker *m, struct xds_list *out)
     }
 }
 
-struct span xds_plain_mark(struct arena *a)
+struct span xds_plaintext_metadata(struct arena *a)
 {
     return MSG(fields, 1, TEXT(key, 1, "plain"), MSG(value, 2, INT(bool_value, 4, true)));
 }
@@ -101,11 +101,11 @@ static struct span ejection(struct arena *a, const struct mesh_traffic *t, bool 
                WRAPPED(enforcing_success_rate, 6, 0));
 }
 
-static struct span app_cluster(struct xds_maker *m)
+static struct span app_cluster(struct xds_builder *m)
 {
     struct arena *a = m->arena;
     const struct mesh_traffic *t = &xds_lookup(m, m->client->name, false)->traffic;
-    struct span endpoint = MSG(endpoint, 1, MSG(address, 1, xds_address(a, m->client->app)));
+    struct span endpoint = MSG(endpoint, 1, MSG(address, 1, xds_encode_address(a, m->client->app)));
     return ALL(TEXT(name, 1, XDS_APP), DURATION(connect_timeout, 4, CONNECT_MS), breaker(a, t),
                MSG(load_assignment, 33, TEXT(cluster_name, 1, XDS_APP),
                    MSG(endpoints, 2, MSG(lb_endpoints, 2, endpoint))),
@@ -122,7 +122,7 @@ static struct span outside_cluster(struct arena *a)
                 xds_dns_cache(a))));
 }
 
-static struct span envoy_settings(struct xds_maker *m, const struct mesh_traffic *t)
+static struct span envoy_settings(struct xds_builder *m, const struct mesh_traffic *t)
 {
     struct arena *a = m->arena;
     struct span raw = MSG(
@@ -132,10 +132,10 @@ static struct span envoy_settings(struct xds_maker *m, const struct mesh_traffic
         DURATION(connect_timeout, 4, CONNECT_MS), http_options(a, t->protocol, false),
         MSG(common_lb_config, 27, EMPTY(healthy_panic_threshold, 1), EMPTY(update_merge_window, 4)),
         WHEN(m->client->identity, MSG(transport_socket_matches, 43, TEXT(name, 1, "plain"),
-                                      MSG(match, 2, xds_plain_mark(a)), raw)));
+                                      MSG(match, 2, xds_plaintext_metadata(a)), raw)));
 }
 
-struct span xds_cluster(struct xds_maker *m, struct span name)
+struct span xds_build_cluster(struct xds_builder *m, struct span name)
 {
     struct arena *a = m->arena;
     struct xds_target target;

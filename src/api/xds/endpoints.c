@@ -111,7 +111,7 @@ static struct span endpoint(struct arena *a, const struct selection *c,
     if (c->ports == EITHER_PORT && !i->mesh_port)
         mark = MSG(metadata, 3,
                    MSG(filter_metadata, 1, TEXT(key, 1, "envoy.transport_socket_match"),
-                       MSG(value, 2, xds_plain_mark(a))));
+                       MSG(value, 2, xds_plaintext_metadata(a))));
     return MSG(lb_endpoints, 2, MSG(endpoint, 1, MSG(address, 1, socket)),
                INT(health_status, 2, i->healthy), mark,
                WRAPPED(load_balancing_weight, 4, weight_of(c, i)));
@@ -139,7 +139,7 @@ static struct span localities(struct arena *a, const struct selection *c)
     return LIST(all);
 }
 
-struct span xds_endpoints(struct xds_maker *m, struct span name)
+struct span xds_build_endpoints(struct xds_builder *m, struct span name)
 {
     struct arena *a = m->arena;
     struct xds_target t;
@@ -158,7 +158,7 @@ struct span xds_endpoints(struct xds_maker *m, struct span name)
         }
     /* An empty or removed subset falls back to the whole service, so that calls still routed to it
      * do not fail. */
-    int subset = mesh_subset(&v->traffic, t.subset);
+    int subset = mesh_subset_index(&v->traffic, t.subset);
     select_instances(&c, v, subset < 0 ? 0 : v->live & 1U << subset, a);
     if (!c.n && v->resolving)
         select_instances(&c, v, 0, a);

@@ -13,7 +13,7 @@ struct span xds_varint(struct arena *a, uint32_t number, uint64_t value);
 struct span xds_double(struct arena *a, uint32_t number, double value);
 struct span xds_duration(struct arena *a, uint32_t number, uint64_t ms);
 /* Returns the last length-delimited field with this number, or an empty span. */
-struct span xds_field(struct span message, uint32_t number);
+struct span xds_find_field(struct span message, uint32_t number);
 const char *xds_type_url(enum xds_type type);
 
 #define MSG(name, number, ...)                                                                     \

@@ -7,7 +7,7 @@ enum { SANITIZE_SET = 3, UNESCAPE_AND_REDIRECT = 3, PASS_THROUGH = 2 };
 #define TRY_HTTP "%DYNAMIC_METADATA(envoy.filters.http.rbac:shadow_engine_result)%"
 #define TRY_TCP "%DYNAMIC_METADATA(envoy.filters.network.rbac:shadow_engine_result)%"
 
-void xds_listener_names(struct xds_maker *m, struct xds_list *out)
+void xds_listener_names(struct xds_builder *m, struct xds_list *out)
 {
     if (m->client->inbound.len)
         xds_append(m->arena, out, SPAN(XDS_INBOUND));
@@ -57,7 +57,7 @@ static struct span file_log(struct arena *a, bool tcp, struct span path, struct 
 }
 
 /* The sidecar reads the second log to report the service's callers. */
-static struct span logs(struct xds_maker *m, bool tcp, bool inbound)
+static struct span logs(struct xds_builder *m, bool tcp, bool inbound)
 {
     struct arena *a = m->arena;
     const struct xds_client *c = m->client;
@@ -72,7 +72,7 @@ static struct span logs(struct xds_maker *m, bool tcp, bool inbound)
 }
 
 /* The cluster "otlp" is defined in the bootstrap config. */
-static struct span tracing(struct xds_maker *m)
+static struct span tracing(struct xds_builder *m)
 {
     struct arena *a = m->arena;
     return MSG(tracing, 7,
@@ -94,7 +94,7 @@ static struct span manager(struct arena *a, struct span routes, struct span more
                    ANY(typed_config, 4, "extensions.filters.http.router.v3.Router", SPAN_NONE)));
 }
 
-static struct span http_filter(struct xds_maker *m, struct span routes, struct span more)
+static struct span http_filter(struct xds_builder *m, struct span routes, struct span more)
 {
     struct arena *a = m->arena;
     if (!m->client->grpc)
@@ -109,7 +109,7 @@ static struct span http_filter(struct xds_maker *m, struct span routes, struct s
                ANY(typed_config, 4, MANAGER, manager(a, routes, more)));
 }
 
-static struct span tcp_filter(struct xds_maker *m, struct span name, struct span to)
+static struct span tcp_filter(struct xds_builder *m, struct span name, struct span to)
 {
     struct arena *a = m->arena;
     return MSG(filters, 3, TEXT(name, 1, "envoy.filters.network.tcp_proxy"),
@@ -136,7 +136,7 @@ static struct span local_replies(struct arena *a)
 
 /* The RBAC filter denies everything that the route's rules do not allow. Paths are normalized
  * first, or "/v1/../admin" would pass a rule for "/v1/". */
-static struct span inbound_http(struct xds_maker *m, uint32_t connection_ms)
+static struct span inbound_http(struct xds_builder *m, uint32_t connection_ms)
 {
     struct arena *a = m->arena;
     struct span more =
@@ -156,7 +156,7 @@ static struct span inbound_http(struct xds_maker *m, uint32_t connection_ms)
 
 /* Envoy verifies a certificate once per connection, so a revoked certificate works until the
  * connection ends. */
-static struct span inbound_chain(struct xds_maker *m)
+static struct span inbound_chain(struct xds_builder *m)
 {
     struct arena *a = m->arena;
     const struct mesh_traffic *t = &xds_lookup(m, m->client->name, false)->traffic;
@@ -173,19 +173,20 @@ static struct span inbound_chain(struct xds_maker *m)
                tcp_filter(m, SPAN(XDS_INBOUND), to), tls);
 }
 
-static struct span outbound_chain(struct xds_maker *m, struct mesh_name to)
+static struct span outbound_chain(struct xds_builder *m, struct mesh_name to)
 {
     struct arena *a = m->arena;
     const struct xds_service *v = xds_lookup(m, to, true);
     struct span name = mesh_name_text("", to, a);
     if (v->traffic.protocol != MESH_TCP)
         return http_filter(m, name, SPAN_NONE);
-    return tcp_filter(m, name,
-                      ALL(MSG(weighted_clusters, 10, xds_weighted(m, v, v->traffic.routes, true)),
-                          WRAPPED(max_connect_attempts, 7, v->traffic.retries + 1)));
+    return tcp_filter(
+        m, name,
+        ALL(MSG(weighted_clusters, 10, xds_weighted_clusters(m, v, v->traffic.routes, true)),
+            WRAPPED(max_connect_attempts, 7, v->traffic.retries + 1)));
 }
 
-static struct span proxy_chain(struct xds_maker *m)
+static struct span proxy_chain(struct xds_builder *m)
 {
     struct arena *a = m->arena;
     xds_lookup(m, m->client->name, false);
@@ -202,7 +203,7 @@ static struct span proxy_chain(struct xds_maker *m)
 static struct span listener(struct arena *a, struct span name, struct span at, unsigned direction,
                             struct span chain)
 {
-    struct span address = xds_address(a, at);
+    struct span address = xds_encode_address(a, at);
     return WHEN(address.len,
                 ALL(BYTES(name, 1, name), MSG(address, 2, address), MSG(filter_chains, 3, chain),
                     INT(traffic_direction, 16, direction), WRAPPED(enable_reuse_port, 29, false)));
@@ -210,7 +211,7 @@ static struct span listener(struct arena *a, struct span name, struct span at, u
 
 /* A service without instances still gets a listener. Otherwise calls hang for 15 s, and some
  * clients never recover. */
-static struct span grpc_listener(struct xds_maker *m, struct span name)
+static struct span grpc_listener(struct xds_builder *m, struct span name)
 {
     struct arena *a = m->arena;
     struct span port = name, host = mesh_cut(&port, ':');
@@ -226,7 +227,7 @@ static struct span grpc_listener(struct xds_maker *m, struct span name)
                                              manager(a, mesh_name_text("", to, a), SPAN_NONE))));
 }
 
-struct span xds_listener(struct xds_maker *m, struct span name)
+struct span xds_build_listener(struct xds_builder *m, struct span name)
 {
     const struct xds_client *c = m->client;
     struct xds_target t;

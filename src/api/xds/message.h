@@ -60,7 +60,7 @@ bool xds_response_read(struct span message, struct arena *arena, struct xds_resp
 struct span xds_response_write(const struct xds_response *r, struct arena *a);
 struct span xds_resource_name(struct span any);
 /* True if a response of this type lists all resources, so that omitting a resource deletes it. */
-bool xds_lists_all(enum xds_type type);
+bool xds_type_is_full_state(enum xds_type type);
 
 /* Build the secrets "identity" and "roots" from PEM texts. */
 struct span xds_identity_secret(struct span chain, struct span key, struct arena *a);

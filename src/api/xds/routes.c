@@ -9,8 +9,8 @@ static bool gets_calls(const struct xds_service *v, const struct mesh_share *s)
     return s->percent && (s->subset < 0 || (v->live >> s->subset & 1));
 }
 
-struct span xds_weighted(struct xds_maker *m, const struct xds_service *v,
-                         const struct mesh_route *route, bool tcp)
+struct span xds_weighted_clusters(struct xds_builder *m, const struct xds_service *v,
+                                  const struct mesh_route *route, bool tcp)
 {
     struct arena *a = m->arena;
     struct xds_list clusters = { 0 };
@@ -27,7 +27,7 @@ struct span xds_weighted(struct xds_maker *m, const struct xds_service *v,
                WHEN(m->client->grpc, WRAPPED(total_weight, 3, total ? total : 100)));
 }
 
-static struct span retry_policy(struct xds_maker *m, const struct mesh_traffic *t)
+static struct span retry_policy(struct xds_builder *m, const struct mesh_traffic *t)
 {
     static const char *const words[MESH_RETRIES] = { ",connect-failure", ",refused-stream",
                                                      ",reset-before-request", ",5xx,unavailable" };
@@ -56,7 +56,7 @@ static struct span match(struct arena *a, const struct mesh_route *route)
 {
     struct xds_list fields = { 0 };
     struct span path;
-    bool prefix = mesh_pattern(route->path, &path);
+    bool prefix = mesh_pattern_is_prefix(route->path, &path);
     xds_append(a, &fields, prefix ? BYTES(prefix, 1, path) : BYTES(path, 2, path));
     for (const struct mesh_pair *h = route->headers; h < route->headers + route->n_headers; h++)
         xds_append(a, &fields,
@@ -66,7 +66,7 @@ static struct span match(struct arena *a, const struct mesh_route *route)
     return MSG(match, 1, LIST(fields));
 }
 
-static struct span action(struct xds_maker *m, const struct xds_service *v,
+static struct span action(struct xds_builder *m, const struct xds_service *v,
                           const struct mesh_route *route)
 {
     struct arena *a = m->arena;
@@ -89,14 +89,15 @@ static struct span action(struct xds_maker *m, const struct xds_service *v,
                            MSG(runtime_fraction, 3,
                                MSG(default_value, 1, INT(numerator, 1, s->percent)))));
     return MSG(route, 2,
-               route->n_shares == 1 ? BYTES(cluster, 1, xds_cluster_name(m, v, route->shares))
-                                    : MSG(weighted_clusters, 3, xds_weighted(m, v, route, false)),
+               route->n_shares == 1
+                   ? BYTES(cluster, 1, xds_cluster_name(m, v, route->shares))
+                   : MSG(weighted_clusters, 3, xds_weighted_clusters(m, v, route, false)),
                retry_policy(m, t), LIST(more));
 }
 
 /* The XDS_UNREACHED header is removed, because an application that passed it on would make its own
  * callers retry. */
-static struct span virtual_host(struct xds_maker *m, struct mesh_name name, struct span domains)
+static struct span virtual_host(struct xds_builder *m, struct mesh_name name, struct span domains)
 {
     struct arena *a = m->arena;
     const struct xds_service *v = xds_lookup(m, name, true);
@@ -123,7 +124,7 @@ static struct span domain(struct arena *a, struct tree *taken, struct span host)
 
 /* Builds the routes for http_proxy. Upstreams are matched by host name, and all other requests are
  * forwarded unchanged. */
-static struct span proxy_routes(struct xds_maker *m)
+static struct span proxy_routes(struct xds_builder *m)
 {
     struct arena *a = m->arena;
     struct xds_list hosts = { 0 };
@@ -151,7 +152,7 @@ static struct span proxy_routes(struct xds_maker *m)
 
 /* The RBAC rules are in the route rather than the listener, so that a change applies to open
  * connections. */
-static struct span inbound_routes(struct xds_maker *m)
+static struct span inbound_routes(struct xds_builder *m)
 {
     struct arena *a = m->arena;
     struct span to = m->client->grpc ? EMPTY(non_forwarding_action, 18)
@@ -164,7 +165,7 @@ static struct span inbound_routes(struct xds_maker *m)
             MSG(typed_per_filter_config, 13, TEXT(key, 1, "envoy.filters.http.rbac"), rules)));
 }
 
-struct span xds_routes(struct xds_maker *m, struct span name)
+struct span xds_build_routes(struct xds_builder *m, struct span name)
 {
     struct arena *a = m->arena;
     struct xds_target t;

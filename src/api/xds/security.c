@@ -8,13 +8,13 @@ enum { TLS_1_3 = 4, SAN_URI = 3 };
 struct span xds_matcher(struct arena *a, struct span pattern)
 {
     struct span text;
-    return mesh_pattern(pattern, &text) ? BYTES(prefix, 2, text) : BYTES(exact, 1, text);
+    return mesh_pattern_is_prefix(pattern, &text) ? BYTES(prefix, 2, text) : BYTES(exact, 1, text);
 }
 
 /* peer is a StringMatcher for the peer's URI; if empty, any mesh identity is accepted. gRPC
  * silently ignores typed SAN matchers and would then trust every service, so it gets the older
  * field. */
-static struct span common_tls(struct xds_maker *m, struct span peer, struct span protocols)
+static struct span common_tls(struct xds_builder *m, struct span peer, struct span protocols)
 {
     struct arena *a = m->arena;
     struct span provider = TEXT(instance_name, 1, "confman");
@@ -37,7 +37,7 @@ static struct span common_tls(struct xds_maker *m, struct span peer, struct span
 }
 
 /* TLS sessions are not resumed, because resumption skips the expiry and revocation checks. */
-struct span xds_client_tls(struct xds_maker *m, struct mesh_name server,
+struct span xds_client_tls(struct xds_builder *m, struct mesh_name server,
                            enum mesh_protocol protocol)
 {
     struct arena *a = m->arena;
@@ -49,7 +49,7 @@ struct span xds_client_tls(struct xds_maker *m, struct mesh_name server,
                    WRAPPED(max_session_keys, 4, 0)));
 }
 
-struct span xds_server_tls(struct xds_maker *m, bool tcp)
+struct span xds_server_tls(struct xds_builder *m, bool tcp)
 {
     struct arena *a = m->arena;
     struct span alpn = ALL(TEXT(alpn_protocols, 4, "h2"), TEXT(alpn_protocols, 4, "http/1.1"));
@@ -62,7 +62,7 @@ struct span xds_server_tls(struct xds_maker *m, bool tcp)
 
 /* ---- RBAC rules ---- */
 
-static struct span principal(struct xds_maker *m, struct mesh_name from)
+static struct span principal(struct xds_builder *m, struct mesh_name from)
 {
     struct arena *a = m->arena;
     struct span domain = m->world->domain;
@@ -80,7 +80,7 @@ static struct span no_hidden_dots(struct arena *a)
     return MSG(rules, 1, MSG(not_rule, 8, MSG(url_path, 10, MSG(path, 1, regex))));
 }
 
-static struct span policy(struct xds_maker *m, const struct mesh_rule *rule)
+static struct span policy(struct xds_builder *m, const struct mesh_rule *rule)
 {
     struct arena *a = m->arena;
     struct xds_list methods = { 0 }, paths = { 0 }, principals = { 0 };
@@ -102,7 +102,7 @@ static struct span policy(struct xds_maker *m, const struct mesh_rule *rule)
 }
 
 /* Over plain TCP, a rule with methods or paths allows no caller. */
-static struct span policies(struct xds_maker *m, const struct mesh_rules *rules, bool tcp)
+static struct span policies(struct xds_builder *m, const struct mesh_rules *rules, bool tcp)
 {
     struct arena *a = m->arena;
     struct xds_list all = { 0 };
@@ -114,7 +114,7 @@ static struct span policies(struct xds_maker *m, const struct mesh_rules *rules,
     return LIST(all);
 }
 
-struct span xds_rbac(struct xds_maker *m, bool tcp)
+struct span xds_rbac(struct xds_builder *m, bool tcp)
 {
     struct arena *a = m->arena;
     struct mesh_name anybody = { SPAN("*"), SPAN("*") };
@@ -124,7 +124,7 @@ struct span xds_rbac(struct xds_maker *m, bool tcp)
     xds_lookup(m, m->client->name, false);
     if (!m->use || !m->use->permitted_rules)
         return EMPTY(rules, 1); /* denies all callers */
-    xds_callers(m->world->kv, m->client->name, a, &callers, sources);
+    xds_load_callers(m->world->kv, m->client->name, a, &callers, sources);
     m->config_version = sources[MESH_ALLOW].version;
     if (!callers.lists[MESH_ALLOW].given)
         callers.lists[MESH_ALLOW] = (struct mesh_rules){ true, &open, 1 };

@@ -49,7 +49,7 @@ uint64_t xds_facts_version(const struct xds *x)
     return x->facts;
 }
 
-bool xds_touch(struct xds *x, struct mesh_name name, bool config)
+bool xds_invalidate_service(struct xds *x, struct mesh_name name, bool config)
 {
     struct span text = mesh_name_text("", name, &x->scratch);
     struct xds_service *v = (void *)tree_find(&x->services, &text);
@@ -62,16 +62,16 @@ bool xds_touch(struct xds *x, struct mesh_name name, bool config)
     return true;
 }
 
-void xds_touch_all(struct xds *x)
+void xds_invalidate_all(struct xds *x)
 {
     struct tree_path path;
     tree_path_open(&x->services, &path);
     for (struct xds_service *v; (v = (void *)tree_path_next(&path)) != NULL;)
         v->stale = v->config_stale = true;
-    xds_touch_rights(x);
+    xds_invalidate_permissions(x);
 }
 
-void xds_touch_hosts(struct xds *x)
+void xds_invalidate_hosts(struct xds *x)
 {
     struct tree_path path;
     tree_path_open(&x->services, &path);
@@ -80,7 +80,7 @@ void xds_touch_hosts(struct xds *x)
     x->touches++;
 }
 
-void xds_touch_rights(struct xds *x)
+void xds_invalidate_permissions(struct xds *x)
 {
     x->touches++;
     x->epoch++;
@@ -147,7 +147,7 @@ static void read_record(const struct catalog_instance *i, const struct map *befo
 
 /* Gets an instance's IP address, resolving a host name, which would make clients reject all
  * endpoints of the service. Returns false if the instance has no address. */
-static bool resolve_address(struct xds_service *v, const struct xds_world *world,
+static bool resolve_address(struct xds_service *v, const struct xds_view *world,
                             const struct catalog_instance *i, struct arena *scratch,
                             struct catalog_address *out)
 {
@@ -166,7 +166,7 @@ static bool resolve_address(struct xds_service *v, const struct xds_world *world
     return found != XDS_HOST_UNKNOWN;
 }
 
-static void collect_instances(struct xds *x, struct xds_service *v, const struct xds_world *world,
+static void collect_instances(struct xds *x, struct xds_service *v, const struct xds_view *world,
                               const struct catalog_list *list, struct tree *out)
 {
     struct map before;
@@ -199,7 +199,7 @@ static void collect_instances(struct xds *x, struct xds_service *v, const struct
 
 /* Loads the local instances or, if none is healthy, those of the nearest region that has a healthy
  * instance. */
-static void read_instances(struct xds *x, struct xds_service *v, const struct xds_world *world)
+static void read_instances(struct xds *x, struct xds_service *v, const struct xds_view *world)
 {
     static const struct tree_type by_locality = { .compare = compare_locality };
     const struct catalog_region *other =
@@ -230,7 +230,7 @@ static void read_instances(struct xds *x, struct xds_service *v, const struct xd
     arena_close(&old);
 }
 
-void xds_service_refresh(struct xds *x, struct xds_service *v, const struct xds_world *world)
+void xds_service_refresh(struct xds *x, struct xds_service *v, const struct xds_view *world)
 {
     uint16_t live = v->live;
     bool meshed = v->meshed;
@@ -238,7 +238,7 @@ void xds_service_refresh(struct xds *x, struct xds_service *v, const struct xds_
         return;
     if (v->config_stale) {
         arena_reset(&v->config_memory);
-        xds_traffic(world->kv, v->name, &v->config_memory, &v->traffic, &v->source);
+        xds_load_traffic(world->kv, v->name, &v->config_memory, &v->traffic, &v->source);
     }
     read_instances(x, v, world);
     v->version++;

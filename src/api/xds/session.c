@@ -95,7 +95,7 @@ static void set_subscriptions(struct xds_session *s, const struct xds_request *r
             wildcard = true;
         else
             xds_entry_of(s, r->type, r->names.items[i])->listed = true;
-    wildcard &= xds_lists_all(r->type);
+    wildcard &= xds_type_is_full_state(r->type);
     w->dirty |= wildcard != w->wildcard;
     w->wildcard = wildcard;
     XDS_EACH (e, path, w) {
@@ -112,7 +112,7 @@ static void update_subscriptions(struct xds_session *s, enum xds_type type,
     for (size_t i = 0; i < names->n; i++) {
         w->dirty = true;
         if (span_is(names->items[i], "*"))
-            w->wildcard = wanted && xds_lists_all(type);
+            w->wildcard = wanted && xds_type_is_full_state(type);
         else
             subscribe(w, xds_entry_of(s, type, names->items[i]), wanted);
     }
@@ -124,12 +124,12 @@ static void apply_delta_request(struct xds_session *s, const struct xds_request 
 {
     struct xds_watch *w = &s->watches[r->type];
     if (!w->asked && !r->names.n)
-        w->wildcard = xds_lists_all(r->type);
+        w->wildcard = xds_type_is_full_state(r->type);
     update_subscriptions(s, r->type, &r->dropped, false);
     update_subscriptions(s, r->type, &r->names, true);
     for (size_t i = 0; i < r->initial.n && !w->asked; i++) {
-        struct xds_entry *e = xds_entry_of(s, r->type, xds_field(r->initial.items[i], 1));
-        if (!number_digits(xds_field(r->initial.items[i], 2), &e->hash) || !e->hash)
+        struct xds_entry *e = xds_entry_of(s, r->type, xds_find_field(r->initial.items[i], 1));
+        if (!number_digits(xds_find_field(r->initial.items[i], 2), &e->hash) || !e->hash)
             e->hash = 1;
         /* A cluster may have been warming when the last stream broke, and still waits for its
          * endpoints. */
@@ -153,7 +153,7 @@ static void on_ack_or_nack(struct xds_session *s, const struct xds_request *r)
         span_of(r->reason.data, r->reason.len < XDS_REASON_MAX ? r->reason.len : XDS_REASON_MAX);
     struct xds_entry *e;
     struct tree_path path;
-    bool named = false, all = !s->delta && xds_lists_all(r->type);
+    bool named = false, all = !s->delta && xds_type_is_full_state(r->type);
     w->in_flight = false;
     if (r->rejects) {
         buf_reset(&w->reason);
@@ -210,7 +210,8 @@ static const char *handle_request(struct xds_session *s, const struct xds_reques
     return w->n > XDS_NAMES_MAX ? "a stream subscribes to at most 8192 resources of a type" : NULL;
 }
 
-const char *xds_session_take(struct xds_session *s, struct span message, enum xds_type *rejected)
+const char *xds_session_on_request(struct xds_session *s, struct span message,
+                                   enum xds_type *rejected)
 {
     struct xds_request r;
     *rejected = XDS_TYPES;
@@ -229,7 +230,7 @@ const struct xds_client *xds_session_client(const struct xds_session *s)
     return &s->client;
 }
 
-struct span xds_session_reason(const struct xds_session *s, enum xds_type type)
+struct span xds_session_nack_reason(const struct xds_session *s, enum xds_type type)
 {
     return buf_all(&s->watches[type].reason);
 }

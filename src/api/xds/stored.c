@@ -16,7 +16,7 @@ static const struct kv_version *last_valid(const struct kv *kv, struct span key,
     *exists = v != NULL;
     for (int tries = 1; v; tries++) {
         struct mesh_reader r = { .arena = &scratch };
-        if (mesh_check(&r, key, kv_value(v), false))
+        if (mesh_validate_config(&r, key, kv_value(v), false))
             break;
         if (tries == XDS_HISTORY_MAX || kv_get_kept(kv, full, v->mod_revision - 1, &v) != ERR_OK)
             v = NULL;
@@ -25,8 +25,8 @@ static const struct kv_version *last_valid(const struct kv *kv, struct span key,
     return v;
 }
 
-void xds_traffic(const struct kv *kv, struct mesh_name of, struct arena *arena,
-                 struct mesh_traffic *out, struct xds_source *source)
+void xds_load_traffic(const struct kv *kv, struct mesh_name of, struct arena *arena,
+                      struct mesh_traffic *out, struct xds_source *source)
 {
     struct mesh_reader r = { .arena = arena };
     struct span key = mesh_name_text(MESH_TRAFFIC, of, arena);
@@ -39,8 +39,8 @@ void xds_traffic(const struct kv *kv, struct mesh_name of, struct arena *arena,
         mesh_traffic_default(of, arena, out);
 }
 
-void xds_callers(const struct kv *kv, struct mesh_name of, struct arena *arena,
-                 struct mesh_callers *out, struct xds_source sources[MESH_LISTS])
+void xds_load_callers(const struct kv *kv, struct mesh_name of, struct arena *arena,
+                      struct mesh_callers *out, struct xds_source sources[MESH_LISTS])
 {
     memset(out, 0, sizeof(*out));
     memset(sources, 0, MESH_LISTS * sizeof(*sources));

@@ -18,7 +18,7 @@ static bool update_permissions(struct xds_session *s, struct xds_use *u)
     return was.permitted != u->permitted || was.permitted_rules != u->permitted_rules;
 }
 
-static struct xds_use *use_of(struct xds_maker *m, struct mesh_name name)
+static struct xds_use *use_of(struct xds_builder *m, struct mesh_name name)
 {
     struct xds_session *s = m->session;
     struct xds_service *v = xds_service_hold(s->xds, mesh_name_text("", name, m->arena));
@@ -36,7 +36,7 @@ static struct xds_use *use_of(struct xds_maker *m, struct mesh_name name)
     return u;
 }
 
-struct xds_service *xds_lookup(struct xds_maker *m, struct mesh_name name, bool calls)
+struct xds_service *xds_lookup(struct xds_builder *m, struct mesh_name name, bool calls)
 {
     struct xds_use *u = use_of(m, name);
     if (u) {
@@ -56,7 +56,7 @@ struct xds_service *xds_lookup(struct xds_maker *m, struct mesh_name name, bool 
     return none;
 }
 
-static void refresh_services(struct xds_session *s, const struct xds_world *world)
+static void refresh_services(struct xds_session *s, const struct xds_view *world)
 {
     bool reshaped = false;
     for (size_t i = 0; i < s->uses.n; i++) {
@@ -99,7 +99,7 @@ struct response {
 
 /* If keep is set, keeps the clusters that the client has, because routes may still use them. After
  * a reconnect without delta, only the client's endpoint subscriptions reveal those clusters. */
-static void expand_wildcard(struct xds_maker *m, bool keep)
+static void expand_wildcard(struct xds_builder *m, bool keep)
 {
     struct xds_session *s = m->session;
     struct xds_watch *w = &s->watches[m->type];
@@ -133,10 +133,11 @@ static void resend_endpoints(struct xds_session *s, struct span name)
         e->owed = w->dirty = true;
 }
 
-static struct span build_resource(struct xds_maker *m, struct xds_entry *e)
+static struct span build_resource(struct xds_builder *m, struct xds_entry *e)
 {
-    static struct span (*const makers[XDS_SERVED])(
-        struct xds_maker *, struct span) = { xds_cluster, xds_endpoints, xds_listener, xds_routes };
+    static struct span (*const makers[XDS_SERVED])(struct xds_builder *, struct span) = {
+        xds_build_cluster, xds_build_endpoints, xds_build_listener, xds_build_routes
+    };
     m->use = NULL;
     m->hash = 0;
     struct span bytes = WHEN(e->subscribed || e->implied, makers[m->type](m, e->named.name));
@@ -147,10 +148,10 @@ static struct span build_resource(struct xds_maker *m, struct xds_entry *e)
     return bytes;
 }
 
-static void add_entry(struct xds_maker *m, struct xds_entry *e, struct response *r)
+static void add_entry(struct xds_builder *m, struct xds_entry *e, struct response *r)
 {
     struct arena *a = m->arena;
-    bool delta = m->session->delta, all = !delta && xds_lists_all(m->type);
+    bool delta = m->session->delta, all = !delta && xds_type_is_full_state(m->type);
     struct span bytes = build_resource(m, e), name = e->named.name;
     bool news = e->owed || e->hash != m->hash;
     r->bytes += bytes.len;
@@ -175,7 +176,7 @@ static void add_entry(struct xds_maker *m, struct xds_entry *e, struct response 
     xds_append(a, &r->fields, bytes);
 }
 
-static void send(struct xds_maker *m, struct response *r)
+static void send(struct xds_builder *m, struct response *r)
 {
     struct arena *a = m->arena;
     struct xds_session *s = m->session;
@@ -191,7 +192,7 @@ static void send(struct xds_maker *m, struct response *r)
 
 /* A client that moves from another member must not lose instances while this member is still
  * resolving their host names. */
-static bool is_resolving(struct xds_maker *m, const struct xds_entry *e)
+static bool is_resolving(struct xds_builder *m, const struct xds_entry *e)
 {
     struct xds_target t;
     return !e->use && e->subscribed && xds_target_read(e->named.name, &t) &&
@@ -208,7 +209,7 @@ static bool skip_endpoints(struct xds_watch *w, const struct xds_entry *e, const
     return r->bytes > XDS_RESPONSE_BYTES;
 }
 
-static void respond(struct xds_maker *m, enum xds_type type, bool keep)
+static void respond(struct xds_builder *m, enum xds_type type, bool keep)
 {
     struct xds_session *s = m->session;
     struct xds_watch *w = &s->watches[type];
@@ -223,7 +224,7 @@ static void respond(struct xds_maker *m, enum xds_type type, bool keep)
     m->type = type;
     for (size_t i = 0; i < s->uses.n; i++)
         s->uses.items[i]->types &= (uint8_t)~bit;
-    if (xds_lists_all(type))
+    if (xds_type_is_full_state(type))
         expand_wildcard(m, keep);
     XDS_EACH (e, path, w) {
         if (type != XDS_ENDPOINTS || !(skip_endpoints(w, e, &r) || is_resolving(m, e)))
@@ -259,9 +260,9 @@ static bool has_rejected(const struct xds_watch *w)
     return false;
 }
 
-void xds_session_sync(struct xds_session *s, const struct xds_world *world)
+void xds_session_sync(struct xds_session *s, const struct xds_view *world)
 {
-    struct xds_maker m = {
+    struct xds_builder m = {
         .session = s, .client = &s->client, .world = world, .arena = &s->xds->scratch
     };
     struct xds_watch *clusters = &s->watches[XDS_CLUSTER], *listeners = &s->watches[XDS_LISTENER],

@@ -29,10 +29,10 @@ struct xds_source {
 };
 /* If a config bypassed validation and is invalid, its last valid version is used. Without one,
  * traffic gets the defaults and all callers are denied. */
-void xds_traffic(const struct kv *kv, struct mesh_name of, struct arena *arena,
-                 struct mesh_traffic *out, struct xds_source *source);
-void xds_callers(const struct kv *kv, struct mesh_name of, struct arena *arena,
-                 struct mesh_callers *out, struct xds_source sources[MESH_LISTS]);
+void xds_load_traffic(const struct kv *kv, struct mesh_name of, struct arena *arena,
+                      struct mesh_traffic *out, struct xds_source *source);
+void xds_load_callers(const struct kv *kv, struct mesh_name of, struct arena *arena,
+                      struct mesh_callers *out, struct xds_source sources[MESH_LISTS]);
 
 /* ---- the server ---- */
 
@@ -41,12 +41,12 @@ struct xds_session;
 
 enum xds_host { XDS_HOST_FOUND, XDS_HOST_PENDING, XDS_HOST_UNKNOWN };
 
-struct xds_world {
+struct xds_view {
     const struct kv *kv;
     const struct catalog *catalog;
     struct span domain;                    /* the CA's trust domain; empty if there is no CA */
     const struct catalog_regions *regions; /* NULL if regions are not in use */
-    /* Optional; resolves a host name. Call xds_touch_hosts when a result changes. */
+    /* Optional; resolves a host name. Call xds_invalidate_hosts when a result changes. */
     enum xds_host (*resolve)(void *context, struct span name, struct catalog_address *out);
     void *context;
 };
@@ -55,11 +55,11 @@ struct xds *xds_open(struct alloc *alloc);
 void xds_close(struct xds *x); /* close all sessions first */
 /* Marks a service's instances, or its configs, as changed. Returns false if no client uses the
  * service. */
-bool xds_touch(struct xds *x, struct mesh_name name, bool config);
-void xds_touch_all(struct xds *x);
-void xds_touch_hosts(struct xds *x); /* Makes services with host names resolve them again. */
+bool xds_invalidate_service(struct xds *x, struct mesh_name name, bool config);
+void xds_invalidate_all(struct xds *x);
+void xds_invalidate_hosts(struct xds *x); /* Makes services with host names resolve them again. */
 /* Makes all sessions re-evaluate their clients' permissions. */
-void xds_touch_rights(struct xds *x);
+void xds_invalidate_permissions(struct xds *x);
 
 struct xds_session_ops {
     void (*send)(void *context, struct span message);
@@ -74,9 +74,10 @@ struct xds_session *xds_session_open(struct xds *x, bool delta, uint64_t seed,
 void xds_session_close(struct xds_session *s);
 /* Handles a request. Returns the reason why the stream must be closed, or NULL. Sets *rejected to
  * the type that the request NACKs, or to XDS_TYPES. */
-const char *xds_session_take(struct xds_session *s, struct span message, enum xds_type *rejected);
+const char *xds_session_on_request(struct xds_session *s, struct span message,
+                                   enum xds_type *rejected);
 /* Sends the updates that the client lacks and can receive now. Cheap when nothing has changed. */
-void xds_session_sync(struct xds_session *s, const struct xds_world *world);
+void xds_session_sync(struct xds_session *s, const struct xds_view *world);
 
 /* ---- information about a client ---- */
 
@@ -97,7 +98,7 @@ struct xds_client {
     size_t n_upstreams;
 };
 const struct xds_client *xds_session_client(const struct xds_session *s);
-struct span xds_session_reason(const struct xds_session *s, enum xds_type type);
+struct span xds_session_nack_reason(const struct xds_session *s, enum xds_type type);
 
 enum xds_fact_kind { XDS_USES, XDS_DENIED, XDS_CALLED, XDS_REJECTED };
 struct xds_fact {

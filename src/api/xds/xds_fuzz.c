@@ -29,7 +29,7 @@ static enum xds_host resolve(void *context, struct span name, struct catalog_add
 static void visit(void *context, const struct xds_client *client, const struct xds_fact *fact)
 {
     (void)context;
-    CHECK(mesh_word(client->name.service) && mesh_word(fact->service.service));
+    CHECK(mesh_is_valid_name(client->name.service) && mesh_is_valid_name(fact->service.service));
 }
 
 static void store(struct kv *kv, struct catalog *catalog, unsigned kind, struct span value)
@@ -66,13 +66,13 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         xds_response_read(piece, &arena, &(struct xds_response){ 0 });
         if (kind & 4) {
             store(kv, catalog, kind, piece);
-            xds_touch_all(x);
-        } else if (xds_session_take(s, piece, &rejected)) {
+            xds_invalidate_all(x);
+        } else if (xds_session_on_request(s, piece, &rejected)) {
             break;
         }
         xds_session_facts(s, visit, NULL);
         xds_session_sync(
-            s, &(struct xds_world){
+            s, &(struct xds_view){
                    .kv = kv, .catalog = catalog, .domain = SPAN("test"), .resolve = resolve });
     }
     xds_session_close(s);

@@ -60,12 +60,12 @@ struct xds {
     struct alloc *alloc;
     struct tree services;
     struct arena scratch;
-    uint64_t touches, epoch, facts; /* epoch counts the calls of xds_touch_rights */
+    uint64_t touches, epoch, facts; /* epoch counts the calls of xds_invalidate_permissions */
 };
 
 struct xds_service *xds_service_hold(struct xds *x, struct span name);
 void xds_service_drop(struct xds *x, struct xds_service *v);
-void xds_service_refresh(struct xds *x, struct xds_service *v, const struct xds_world *world);
+void xds_service_refresh(struct xds *x, struct xds_service *v, const struct xds_view *world);
 
 /* ---- session.c, sync.c ---- */
 
@@ -121,14 +121,14 @@ void xds_use_free(struct xds_session *s, struct xds_use *u);
 
 const char *xds_client_read(struct span node, struct arena *arena, struct xds_client *out);
 /* Encodes "IP:PORT" as an Address message. Returns an empty span if the text is invalid. */
-struct span xds_address(struct arena *a, struct span text);
+struct span xds_encode_address(struct arena *a, struct span text);
 
 /* ---- building resources; each builder returns an empty span for a name that is not served ---- */
 
-struct xds_maker {
+struct xds_builder {
     struct xds_session *session;
     const struct xds_client *client;
-    const struct xds_world *world;
+    const struct xds_view *world;
     struct arena *arena;
     enum xds_type type;
     struct xds_use *use;    /* the first service that was looked up */
@@ -138,7 +138,7 @@ struct xds_maker {
 
 /* Looks up a service and records that the session uses it. A service that the client is not allowed
  * to read appears to have no instances and no config. */
-struct xds_service *xds_lookup(struct xds_maker *m, struct mesh_name name, bool calls);
+struct xds_service *xds_lookup(struct xds_builder *m, struct mesh_name name, bool calls);
 
 /* A parsed cluster name: "NS/SERVICE", then an optional "#SUBSET", then "@tls" if a gRPC client
  * must use mutual TLS. */
@@ -148,27 +148,27 @@ struct xds_target {
     bool tls;
 };
 bool xds_target_read(struct span text, struct xds_target *out);
-struct span xds_cluster_name(struct xds_maker *m, const struct xds_service *v,
+struct span xds_cluster_name(struct xds_builder *m, const struct xds_service *v,
                              const struct mesh_share *share);
 
 /* Lists the names that a wildcard subscription covers. */
-void xds_cluster_names(struct xds_maker *m, struct xds_list *out);
-void xds_listener_names(struct xds_maker *m, struct xds_list *out);
-struct span xds_cluster(struct xds_maker *m, struct span name);
-struct span xds_endpoints(struct xds_maker *m, struct span name);
-struct span xds_listener(struct xds_maker *m, struct span name);
-struct span xds_routes(struct xds_maker *m, struct span name);
+void xds_cluster_names(struct xds_builder *m, struct xds_list *out);
+void xds_listener_names(struct xds_builder *m, struct xds_list *out);
+struct span xds_build_cluster(struct xds_builder *m, struct span name);
+struct span xds_build_endpoints(struct xds_builder *m, struct span name);
+struct span xds_build_listener(struct xds_builder *m, struct span name);
+struct span xds_build_routes(struct xds_builder *m, struct span name);
 
 /* Encodes the route's shares that currently get traffic, as the fields of a WeightedCluster. */
-struct span xds_weighted(struct xds_maker *m, const struct xds_service *v,
-                         const struct mesh_route *route, bool tcp);
+struct span xds_weighted_clusters(struct xds_builder *m, const struct xds_service *v,
+                                  const struct mesh_route *route, bool tcp);
 struct span xds_matcher(struct arena *a, struct span pattern); /* encodes a StringMatcher */
 struct span xds_dns_cache(struct arena *a);
 /* Encodes the metadata that marks an endpoint without mutual TLS. */
-struct span xds_plain_mark(struct arena *a);
+struct span xds_plaintext_metadata(struct arena *a);
 
 /* security.c: encode the fields of a TransportSocket, and of an RBAC filter. */
-struct span xds_client_tls(struct xds_maker *m, struct mesh_name server,
+struct span xds_client_tls(struct xds_builder *m, struct mesh_name server,
                            enum mesh_protocol protocol);
-struct span xds_server_tls(struct xds_maker *m, bool tcp);
-struct span xds_rbac(struct xds_maker *m, bool tcp);
+struct span xds_server_tls(struct xds_builder *m, bool tcp);
+struct span xds_rbac(struct xds_builder *m, bool tcp);

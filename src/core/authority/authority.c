@@ -11,7 +11,7 @@ static void layout(struct codec *c, struct authority *a)
     number(c, &a->epoch);
     number(c, &a->step);
     number(c, &a->step_until_s);
-    for (struct authority_signer *s = a->signers; s < a->signers + authority_signers(a); s++) {
+    for (struct authority_signer *s = a->signers; s < a->signers + authority_signer_count(a); s++) {
         text(c, &s->root);
         text(c, &s->root_key);
         text(c, &s->issuer);
@@ -70,17 +70,17 @@ void authority_join_write(const struct authority_join *j, struct buf *out)
 
 /* ---- rotation steps ---- */
 
-size_t authority_signers(const struct authority *a)
+size_t authority_signer_count(const struct authority *a)
 {
     return a->step == AUTHORITY_STEADY ? 1 : 2;
 }
 
-const struct authority_signer *authority_active(const struct authority *a)
+const struct authority_signer *authority_active_signer(const struct authority *a)
 {
     return &a->signers[a->step == AUTHORITY_SWITCHED];
 }
 
-struct span authority_both(struct span first, struct span second, struct arena *arena)
+struct span authority_concat_pem(struct span first, struct span second, struct arena *arena)
 {
     if (!first.len)
         return second;
@@ -93,15 +93,15 @@ struct span authority_both(struct span first, struct span second, struct arena *
 
 void authority_trust(const struct authority *a, struct arena *arena, struct authority_trust *out)
 {
-    const struct authority_signer *old = a->signers, *new = old + authority_signers(a) - 1;
+    const struct authority_signer *old = a->signers, *new = old + authority_signer_count(a) - 1;
     out->version = a->version;
-    out->roots = authority_both(old->root, new->root, arena);
-    out->revocations = authority_both(old->revocations, new->revocations, arena);
-    out->issuers = authority_both(old->issuer, new->issuer, arena);
-    out->renewers = authority_both(out->issuers, a->retired, arena);
+    out->roots = authority_concat_pem(old->root, new->root, arena);
+    out->revocations = authority_concat_pem(old->revocations, new->revocations, arena);
+    out->issuers = authority_concat_pem(old->issuer, new->issuer, arena);
+    out->renewers = authority_concat_pem(out->issuers, a->retired, arena);
 }
 
-enum authority_task authority_due(const struct authority *a, int64_t now_s)
+enum authority_task authority_next_task(const struct authority *a, int64_t now_s)
 {
     const struct authority_signer *s = &a->signers[0];
     if (a->step != AUTHORITY_STEADY) /* No certificate outlives its issuer. */

@@ -59,8 +59,8 @@ bool authority_read(struct span value, struct arena *arena, struct authority *ou
 void authority_write(const struct authority *a, struct buf *out);
 
 /* Returns the number of signers in use: 1, or 2 during a rotation. */
-size_t authority_signers(const struct authority *a);
-const struct authority_signer *authority_active(const struct authority *a);
+size_t authority_signer_count(const struct authority *a);
+const struct authority_signer *authority_active_signer(const struct authority *a);
 struct authority_trust {
     struct span roots, revocations, issuers;
     struct span renewers; /* issuers accepted for renewal, including the retired issuer */
@@ -69,7 +69,7 @@ struct authority_trust {
 void authority_trust(const struct authority *a, struct arena *arena, struct authority_trust *out);
 
 enum authority_task { AUTHORITY_WAIT, AUTHORITY_ADVANCE, AUTHORITY_NEW_ISSUER, AUTHORITY_NEW_ROOT };
-enum authority_task authority_due(const struct authority *a, int64_t now_s);
+enum authority_task authority_next_task(const struct authority *a, int64_t now_s);
 /* Moves to the next rotation step. When leaving STEADY, signers[1] must be filled in. forced means
  * that the old issuer may be compromised, so its certificates cannot be renewed once it is
  * removed. */
@@ -136,8 +136,8 @@ bool authority_region_read(struct span value, struct authority_region *out);
 void authority_region_write(const struct authority_region *r, struct buf *out);
 
 /* Returns the regional issuer that belongs to this shared issuer, or NULL. */
-const struct authority_issuer *authority_issuer_beside(const struct authority_region *r,
-                                                       struct span shared);
+const struct authority_issuer *authority_regional_issuer(const struct authority_region *r,
+                                                         struct span shared);
 /* Adds a regional issuer. Call authority_region_prune first to guarantee a free slot. */
 void authority_issuer_add(struct authority_region *r, struct span shared,
                           const struct authority_signer *own);
@@ -167,7 +167,7 @@ struct authority_serials authority_regions_serials(const struct authority *a,
 void authority_region_prune(const struct authority *a, struct authority_region *own);
 /* Updates the local region's record from the shared record and the other regions. Returns true if
  * the current step can be marked done here, provided that all sidecars have received it. */
-bool authority_region_follow(const struct authority *a, struct authority_regions *all,
+bool authority_region_update(const struct authority *a, struct authority_regions *all,
                              int64_t now_s);
 /* True if a rotation is waiting for this region. */
-bool authority_region_behind(const struct authority *a, const struct authority_region *r);
+bool authority_region_is_behind(const struct authority *a, const struct authority_region *r);

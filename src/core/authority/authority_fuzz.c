@@ -20,7 +20,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         a = (struct authority){ .signers[0].issuer = SPAN("shared") };
         authority_region_prune(&a, &region);
         region.version %= INT32_MAX;
-        authority_region_follow(&a, &(struct authority_regions){ &region, 1 }, 0);
+        authority_region_update(&a, &(struct authority_regions){ &region, 1 }, 0);
         authority_region_write(&region, &b);
         CHECK(authority_region_read(buf_all(&b), &region));
         buf_reset(&b);

@@ -13,9 +13,10 @@ TEST(authority_renews_itself_in_time)
                                               .root_until_s = AUTHORITY_ROOT_S,
                                               .issuer_until_s = AUTHORITY_ISSUER_S };
     for (int64_t now = 0; now < 2 * AUTHORITY_ROOT_S; now += 3600) {
-        enum authority_task task = authority_due(&a, now);
-        EXPECT(authority_active(&a)->issuer_until_s - now > AUTHORITY_WARN_S);
-        EXPECT(authority_active(&a)->issuer_until_s <= authority_active(&a)->root_until_s);
+        enum authority_task task = authority_next_task(&a, now);
+        EXPECT(authority_active_signer(&a)->issuer_until_s - now > AUTHORITY_WARN_S);
+        EXPECT(authority_active_signer(&a)->issuer_until_s <=
+               authority_active_signer(&a)->root_until_s);
         if (task == AUTHORITY_WAIT)
             continue;
         EXPECT(task != AUTHORITY_ADVANCE || now - stepped_s >= a.ttl_s);
@@ -60,7 +61,7 @@ static void give_issuer(struct authority_region *r, struct span shared, const ch
 static void update_other_region(const struct authority *a, int64_t now_s)
 {
     struct authority_region swapped[2] = { two[1], two[0] };
-    authority_region_follow(a, &(struct authority_regions){ swapped, 2 }, now_s);
+    authority_region_update(a, &(struct authority_regions){ swapped, 2 }, now_s);
     two[1] = swapped[0];
 }
 
@@ -69,14 +70,14 @@ TEST(authority_region_signs_when_all_have_its_list)
     struct authority a = { .ttl_s = 100, .signers[0].issuer = SPAN("S") };
     memset(two, 0, sizeof(two));
     give_issuer(&two[0], SPAN("S"), "eu");
-    authority_region_follow(&a, &regions, 1000);
+    authority_region_update(&a, &regions, 1000);
     EXPECT(two[0].version == 1000 && !authority_region_signer(&a, &regions, 5000));
     update_other_region(&a, 5000);
-    authority_region_follow(&a, &regions, 5000);
+    authority_region_update(&a, &regions, 5000);
     EXPECT(two[0].version == 1000 && !authority_region_signer(&a, &regions, 5099));
     EXPECT(authority_region_signer(&a, &regions, 5100) == two[0].issuers);
     give_issuer(&two[1], SPAN("S"), "us");
-    authority_region_follow(&a, &regions, 900); /* the clock was set back */
+    authority_region_update(&a, &regions, 900); /* the clock was set back */
     EXPECT(two[0].version == 1001);
     two[1] = (struct authority_region){ 0 }; /* a new region that knows no issuer yet */
     EXPECT(!authority_region_signer(&a, &regions, 5100));

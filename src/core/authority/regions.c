@@ -60,8 +60,8 @@ void authority_region_write(const struct authority_region *r, struct buf *out)
 
 /* ---- issuers ---- */
 
-const struct authority_issuer *authority_issuer_beside(const struct authority_region *r,
-                                                       struct span shared)
+const struct authority_issuer *authority_regional_issuer(const struct authority_region *r,
+                                                         struct span shared)
 {
     for (size_t i = 0; shared.len && i < r->n_issuers; i++)
         if (r->issuers[i].parent == hash_of(shared))
@@ -72,7 +72,7 @@ const struct authority_issuer *authority_issuer_beside(const struct authority_re
 void authority_issuer_add(struct authority_region *r, struct span shared,
                           const struct authority_signer *own)
 {
-    CHECK(r->n_issuers < AUTHORITY_ISSUERS_MAX && !authority_issuer_beside(r, shared));
+    CHECK(r->n_issuers < AUTHORITY_ISSUERS_MAX && !authority_regional_issuer(r, shared));
     r->issuers[r->n_issuers++] = (struct authority_issuer){ hash_of(shared), own->issuer,
                                                             own->issuer_key, own->revocations, 0 };
 }
@@ -95,7 +95,7 @@ const struct authority_issuer *authority_region_signer(const struct authority *a
                                                        int64_t now_s)
 {
     const struct authority_issuer *own =
-        all->n ? authority_issuer_beside(all->items, authority_active(a)->issuer) : NULL;
+        all->n ? authority_regional_issuer(all->items, authority_active_signer(a)->issuer) : NULL;
     return own && own->from_s && now_s >= own->from_s && others_know(all, own) ? own : NULL;
 }
 
@@ -104,21 +104,21 @@ void authority_regions_trust(const struct authority *a, const struct authority_r
 {
     struct span issuers = SPAN_NONE, retired = SPAN_NONE;
     for (const struct authority_region *r = all->items; r < all->items + all->n; r++) {
-        const struct authority_issuer *one = authority_issuer_beside(r, a->retired);
+        const struct authority_issuer *one = authority_regional_issuer(r, a->retired);
         if (one)
-            retired = authority_both(retired, one->certificate, arena);
-        for (size_t s = 0; s < authority_signers(a); s++) {
-            one = authority_issuer_beside(r, a->signers[s].issuer);
+            retired = authority_concat_pem(retired, one->certificate, arena);
+        for (size_t s = 0; s < authority_signer_count(a); s++) {
+            one = authority_regional_issuer(r, a->signers[s].issuer);
             if (!one)
                 continue;
-            issuers = authority_both(issuers, one->certificate, arena);
-            trust->revocations = authority_both(trust->revocations, one->revocations, arena);
+            issuers = authority_concat_pem(issuers, one->certificate, arena);
+            trust->revocations = authority_concat_pem(trust->revocations, one->revocations, arena);
         }
     }
     /* Regional issuers come first, because they sign most certificates. */
-    trust->issuers = authority_both(issuers, trust->issuers, arena);
+    trust->issuers = authority_concat_pem(issuers, trust->issuers, arena);
     trust->renewers =
-        authority_both(authority_both(issuers, trust->renewers, arena), retired, arena);
+        authority_concat_pem(authority_concat_pem(issuers, trust->renewers, arena), retired, arena);
     trust->version += all->n ? all->items->version : 0;
 }
 
@@ -183,8 +183,8 @@ void authority_region_prune(const struct authority *a, struct authority_region *
     const struct authority_region before = *own;
     own->n_issuers = own->n_revoked = 0;
     for (size_t i = 0; i < AUTHORITY_ISSUERS_MAX; i++) {
-        const struct authority_issuer *one = authority_issuer_beside(&before, shared[i]);
-        if (one && !authority_issuer_beside(own, shared[i]))
+        const struct authority_issuer *one = authority_regional_issuer(&before, shared[i]);
+        if (one && !authority_regional_issuer(own, shared[i]))
             own->issuers[own->n_issuers++] = *one;
     }
     for (size_t i = 0; i < before.n_revoked; i++)
@@ -198,8 +198,8 @@ static void note_issuers(const struct authority *a, struct authority_regions *al
     int64_t mark = 0;
     own->n_known = 0;
     for (const struct authority_region *r = all->items; r < all->items + all->n; r++)
-        for (size_t s = 0; s < authority_signers(a); s++) {
-            const struct authority_issuer *one = authority_issuer_beside(r, a->signers[s].issuer);
+        for (size_t s = 0; s < authority_signer_count(a); s++) {
+            const struct authority_issuer *one = authority_regional_issuer(r, a->signers[s].issuer);
             if (!one || own->n_known == AUTHORITY_KNOWN_MAX)
                 continue;
             own->known[own->n_known++] = hash_of(one->certificate);
@@ -212,7 +212,7 @@ static void note_issuers(const struct authority *a, struct authority_regions *al
     own->lists_mark = mark;
 }
 
-bool authority_region_follow(const struct authority *a, struct authority_regions *all,
+bool authority_region_update(const struct authority *a, struct authority_regions *all,
                              int64_t now_s)
 {
     struct authority_region *own = all->items;
@@ -230,7 +230,7 @@ bool authority_region_follow(const struct authority *a, struct authority_regions
     return own->done_epoch != a->epoch && now_s >= until_s;
 }
 
-bool authority_region_behind(const struct authority *a, const struct authority_region *r)
+bool authority_region_is_behind(const struct authority *a, const struct authority_region *r)
 {
     return r->stored && a->step != AUTHORITY_STEADY && r->done_epoch < a->epoch;
 }

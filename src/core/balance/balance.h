@@ -12,10 +12,16 @@
 #include "base/alloc.h"
 #include "base/span.h"
 
-enum balance_way { BALANCE_LEAST, BALANCE_ROUND, BALANCE_FASTEST, BALANCE_HASH, BALANCE_WAYS };
+enum balance_policy {
+    BALANCE_LEAST,
+    BALANCE_ROUND,
+    BALANCE_FASTEST,
+    BALANCE_HASH,
+    BALANCE_POLICIES
+};
 
 enum {
-    BALANCE_LINE = 64, /* cache line size; data that many threads write gets its own line */
+    BALANCE_CACHE_LINE = 64, /* cache line size; data that many threads write gets its own line */
     BALANCE_WEIGHT_MAX = 65535,
     BALANCE_EJECT_FAILURES = 5, /* consecutive failures that eject a target */
     BALANCE_EJECT_MS = 30000,   /* multiplied by the number of recent ejections */
@@ -23,7 +29,7 @@ enum {
     /* Each such period without ejection lowers the ejection count by 1. */
     BALANCE_FORGET_MS = 10000,
     BALANCE_DECAY_MS = 10000, /* decay period of the mean latency */
-    BALANCE_AGAIN_MIN = 3,    /* concurrent retries that are allowed regardless of the budget */
+    BALANCE_RETRIES_MIN = 3,  /* concurrent retries that are allowed regardless of the budget */
 };
 
 struct balance_target {
@@ -53,7 +59,7 @@ bool balance_eject(struct balance_target *const *targets, size_t n,
                    const struct balance_ejection *rules, int64_t now_ms, int64_t *next_ms);
 
 /* Decays the mean latency of idle targets, so that they are tried again. */
-void balance_forget(struct balance_target *const *targets, size_t n, int64_t now_ms);
+void balance_decay_latencies(struct balance_target *const *targets, size_t n, int64_t now_ms);
 
 struct balance_table;
 
@@ -62,14 +68,15 @@ struct balance_table;
  * rest. If home_known is 0, zones are ignored. The targets are borrowed and must outlive the
  * table. */
 struct balance_table *balance_build(struct balance_target *const *targets, size_t n,
-                                    size_t home_known, enum balance_way way, struct alloc *alloc);
+                                    size_t home_known, enum balance_policy way,
+                                    struct alloc *alloc);
 /* Builds a table that first picks one of several tables by their shares, and takes ownership of
  * them. Tables without targets are dropped. Returns NULL if none remains. */
 struct balance_table *balance_split(struct balance_table *const *parts, const uint32_t *shares,
                                     size_t n, struct alloc *alloc);
 void balance_close(struct balance_table *t);
 
-struct balance_draw {
+struct balance_pick_args {
     uint64_t random;
     uint64_t hash; /* for BALANCE_HASH */
     uint32_t turn; /* for BALANCE_ROUND: a counter that increases with each pick */
@@ -77,9 +84,10 @@ struct balance_draw {
     const struct balance_target *avoid; /* a target to skip if another exists; may be NULL */
 };
 /* Returns NULL if the table has no targets. */
-struct balance_target *balance_pick(const struct balance_table *t, const struct balance_draw *d);
+struct balance_target *balance_pick(const struct balance_table *t,
+                                    const struct balance_pick_args *d);
 
 /* Records a response that took `us` microseconds. now_ms is any monotonic clock. If `slow` is set,
  * the sample counts only if it exceeds the mean, so that a target that fails quickly does not look
  * fast. */
-void balance_heard(struct balance_target *t, int64_t us, uint32_t now_ms, bool slow);
+void balance_record_latency(struct balance_target *t, int64_t us, uint32_t now_ms, bool slow);

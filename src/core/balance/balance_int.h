@@ -21,7 +21,7 @@ struct balance_point { /* a position on the hash ring or in the round-robin cycl
 
 struct balance_table {
     struct arena arena;
-    enum balance_way way;
+    enum balance_policy way;
     uint32_t n, n_points;
     struct balance_slot *slots;
     struct balance_point *points; /* sorted; for BALANCE_HASH and BALANCE_ROUND */

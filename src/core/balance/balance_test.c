@@ -25,9 +25,9 @@ static void setup(size_t n)
 static void pick_many(const struct balance_table *t, int picks)
 {
     for (int i = 0; i < picks; i++) {
-        struct balance_draw d = { .random = prng_next(&prng),
-                                  .turn = (uint32_t)i,
-                                  .hash = prng_next(&prng) };
+        struct balance_pick_args d = { .random = prng_next(&prng),
+                                       .turn = (uint32_t)i,
+                                       .hash = prng_next(&prng) };
         picked[balance_pick(t, &d) - targets]++;
     }
 }
@@ -39,10 +39,10 @@ static bool is_about(int n, double wanted)
 
 TEST(balance_none)
 {
-    struct balance_draw d = { 0 };
+    struct balance_pick_args d = { 0 };
     setup(0);
-    for (int way = 0; way < BALANCE_WAYS; way++) {
-        struct balance_table *t = balance_build(all, 0, 0, (enum balance_way)way, &heap);
+    for (int way = 0; way < BALANCE_POLICIES; way++) {
+        struct balance_table *t = balance_build(all, 0, 0, (enum balance_policy)way, &heap);
         EXPECT(!balance_pick(t, &d));
         balance_close(t);
     }
@@ -51,7 +51,7 @@ TEST(balance_none)
 
 TEST(balance_weights_hold)
 {
-    static const enum balance_way ways[] = { BALANCE_LEAST, BALANCE_ROUND };
+    static const enum balance_policy ways[] = { BALANCE_LEAST, BALANCE_ROUND };
     for (int i = 0; i < 2; i++) {
         setup(4);
         for (uint32_t k = 0; k < 4; k++)
@@ -69,8 +69,8 @@ TEST(balance_extreme_weights)
 {
     setup(N);
     targets[3].weight = BALANCE_WEIGHT_MAX;
-    for (int way = 0; way < BALANCE_WAYS; way++) {
-        struct balance_table *t = balance_build(all, N, 0, (enum balance_way)way, &heap);
+    for (int way = 0; way < BALANCE_POLICIES; way++) {
+        struct balance_table *t = balance_build(all, N, 0, (enum balance_policy)way, &heap);
         picked[3] = 0;
         pick_many(t, PICKS);
         EXPECT(picked[3] > PICKS * 0.99);
@@ -85,7 +85,7 @@ TEST(balance_round_is_even)
     struct balance_table *t = balance_build(all, 3, 0, BALANCE_ROUND, &heap);
     pick_many(t, 4);
     EXPECT(picked[0] == 1 && picked[1] == 1 && picked[2] == 2);
-    struct balance_draw d = { .avoid = &targets[2] };
+    struct balance_pick_args d = { .avoid = &targets[2] };
     for (d.turn = 0; d.turn < 8; d.turn++)
         EXPECT(balance_pick(t, &d) != &targets[2]);
     balance_close(t);
@@ -98,17 +98,17 @@ TEST(balance_least_levels)
     setup(2);
     struct balance_table *t = balance_build(all, 2, 0, BALANCE_LEAST, &heap);
     for (int i = 0; i < 1000; i++) {
-        struct balance_draw d = { .random = prng_next(&prng) };
+        struct balance_pick_args d = { .random = prng_next(&prng) };
         balance_pick(t, &d)->calls++;
     }
     EXPECT(targets[0].calls == 500);
-    struct balance_draw d = { .random = prng_next(&prng), .avoid = &targets[1] };
+    struct balance_pick_args d = { .random = prng_next(&prng), .avoid = &targets[1] };
     EXPECT(balance_pick(t, &d) == &targets[0]);
     balance_close(t);
     setup(N);
     t = balance_build(all, N, 0, BALANCE_LEAST, &heap);
     for (int i = 0; i < 1000; i++) {
-        d = (struct balance_draw){ .random = prng_next(&prng) };
+        d = (struct balance_pick_args){ .random = prng_next(&prng) };
         balance_pick(t, &d)->calls++;
     }
     for (int i = 0; i < N; i++)
@@ -121,16 +121,16 @@ TEST(balance_fastest)
     setup(3);
     struct balance_table *t = balance_build(all, 3, 0, BALANCE_FASTEST, &heap);
     for (int i = 0; i < 3; i++)
-        balance_heard(&targets[i], i == 1 ? 1000 : 10000, 100, false);
+        balance_record_latency(&targets[i], i == 1 ? 1000 : 10000, 100, false);
     pick_many(t, PICKS);
-    EXPECT(picked[1] > PICKS * 0.5);               /* it wins whenever it is a candidate */
-    balance_heard(&targets[1], 50000, 200, false); /* the mean rises at once */
+    EXPECT(picked[1] > PICKS * 0.5);                        /* it wins whenever it is a candidate */
+    balance_record_latency(&targets[1], 50000, 200, false); /* the mean rises at once */
     EXPECT(targets[1].mean_us == 50000);
-    balance_heard(&targets[1], 100, 300, true); /* a quick failure does not lower it */
+    balance_record_latency(&targets[1], 100, 300, true); /* a quick failure does not lower it */
     EXPECT(targets[1].mean_us == 50000);
-    balance_heard(&targets[1], 1000, 5200, false); /* the mean falls slowly */
+    balance_record_latency(&targets[1], 1000, 5200, false); /* the mean falls slowly */
     EXPECT(targets[1].mean_us == 25500);
-    balance_forget(all, 3, 10200);
+    balance_decay_latencies(all, 3, 10200);
     EXPECT(targets[1].mean_us == 12750 && targets[0].mean_us == 1);
     balance_close(t);
 }
@@ -143,7 +143,7 @@ TEST(balance_ring_keeps_its_place)
     setup(N);
     struct balance_table *t = balance_build(all, N, 0, BALANCE_HASH, &heap);
     for (int i = 0; i < KEYS; i++) {
-        struct balance_draw d = { .hash = (uint64_t)i * 0x9e3779b97f4a7c15 };
+        struct balance_pick_args d = { .hash = (uint64_t)i * 0x9e3779b97f4a7c15 };
         before[i] = (int)(balance_pick(t, &d) - targets);
         picked[before[i]]++;
     }
@@ -152,7 +152,7 @@ TEST(balance_ring_keeps_its_place)
     balance_close(t);
     t = balance_build(all, N - 1, 0, BALANCE_HASH, &heap);
     for (int i = 0; i < KEYS; i++) {
-        struct balance_draw d = { .hash = (uint64_t)i * 0x9e3779b97f4a7c15 };
+        struct balance_pick_args d = { .hash = (uint64_t)i * 0x9e3779b97f4a7c15 };
         moved += balance_pick(t, &d) - targets != before[i];
     }
     EXPECT(moved == picked[N - 1]);
@@ -168,7 +168,7 @@ TEST(balance_large_ring_agrees_with_small_one)
     struct balance_table *large = balance_build(all, N, 0, BALANCE_HASH, &heap);
     struct balance_table *small = balance_build(all, N - 1, 0, BALANCE_HASH, &heap);
     for (uint64_t i = 0; i < 20000; i++) {
-        struct balance_draw d = { .hash = i };
+        struct balance_pick_args d = { .hash = i };
         struct balance_target *t = balance_pick(large, &d);
         picked[t - targets]++;
         d.avoid = &targets[N - 1];
@@ -186,7 +186,7 @@ TEST(balance_ring_is_bounded)
     setup(N);
     struct balance_table *t = balance_build(all, N, 0, BALANCE_HASH, &heap);
     for (int i = 0; i < 1000; i++) {
-        struct balance_draw d = { .hash = 42, .calls = i };
+        struct balance_pick_args d = { .hash = 42, .calls = i };
         balance_pick(t, &d)->calls++;
     }
     for (int i = 0; i < N; i++)

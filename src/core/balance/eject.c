@@ -80,7 +80,7 @@ static void store_mean(struct balance_target *t, uint32_t mean_us, uint32_t now_
     atomic_store_explicit(&t->heard_ms, now_ms, memory_order_relaxed);
 }
 
-void balance_heard(struct balance_target *t, int64_t us, uint32_t now_ms, bool slow)
+void balance_record_latency(struct balance_target *t, int64_t us, uint32_t now_ms, bool slow)
 {
     uint32_t mean = mean_of(t), since = now_ms - last_response_ms(t);
     uint32_t took = us < 1 ? 1 : us > INT32_MAX ? INT32_MAX : (uint32_t)us;
@@ -93,7 +93,7 @@ void balance_heard(struct balance_target *t, int64_t us, uint32_t now_ms, bool s
     store_mean(t, mean, now_ms);
 }
 
-void balance_forget(struct balance_target *const *targets, size_t n, int64_t now_ms)
+void balance_decay_latencies(struct balance_target *const *targets, size_t n, int64_t now_ms)
 {
     for (size_t i = 0; i < n; i++) {
         uint32_t mean = mean_of(targets[i]),

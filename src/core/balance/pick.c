@@ -29,7 +29,7 @@ static uint64_t cost_of(const struct balance_slot *s)
     return mean || !calls ? mean * (calls + 1) : UINT32_MAX * calls;
 }
 
-static uint32_t pick_best_of_two(const struct balance_table *t, const struct balance_draw *d)
+static uint32_t pick_best_of_two(const struct balance_table *t, const struct balance_pick_args *d)
 {
     uint32_t a = pick_by_weight(t, d->random);
     uint32_t b = pick_by_weight(t, (d->random ^ d->random >> 29) * UINT64_C(0x9e3779b97f4a7c15));
@@ -43,7 +43,7 @@ static uint32_t pick_best_of_two(const struct balance_table *t, const struct bal
     return second ? b : a;
 }
 
-static uint32_t pick_round_robin(const struct balance_table *t, const struct balance_draw *d)
+static uint32_t pick_round_robin(const struct balance_table *t, const struct balance_pick_args *d)
 {
     uint32_t at = d->turn % t->n_points;
     for (uint32_t i = 0; i < t->n_points; i++) {
@@ -56,7 +56,8 @@ static uint32_t pick_round_robin(const struct balance_table *t, const struct bal
 
 /* True if the target has less than 1.25 times its share of the calls, rounded up. See Mirrokni et
  * al., "Consistent Hashing with Bounded Loads". */
-static bool has_capacity(const struct balance_table *t, uint32_t slot, const struct balance_draw *d)
+static bool has_capacity(const struct balance_table *t, uint32_t slot,
+                         const struct balance_pick_args *d)
 {
     const struct balance_slot *s = &t->slots[slot];
     uint64_t all = 5 * (uint64_t)(d->calls > 0 ? d->calls + 1 : 1);
@@ -64,7 +65,7 @@ static bool has_capacity(const struct balance_table *t, uint32_t slot, const str
 }
 
 /* Returns the slot of the first point after the hash whose target has spare capacity. */
-static uint32_t pick_on_ring(const struct balance_table *t, const struct balance_draw *d)
+static uint32_t pick_on_ring(const struct balance_table *t, const struct balance_pick_args *d)
 {
     uint32_t sector = (uint32_t)(balance_mix(d->hash) >> (64 - BALANCE_SECTOR_BITS));
     if (t->owners && has_capacity(t, t->owners[sector], d))
@@ -84,7 +85,7 @@ static uint32_t pick_on_ring(const struct balance_table *t, const struct balance
 /* Picks a child table of a split. The same hash always gets the same table. A retry skips a table
  * whose only target just failed. */
 static const struct balance_table *pick_child_table(const struct balance_table *t,
-                                                    const struct balance_draw *d)
+                                                    const struct balance_pick_args *d)
 {
     uint64_t lot = (uint32_t)balance_mix(t->way == BALANCE_HASH ? d->hash : d->random);
     const struct balance_table *part = t->parts;
@@ -95,7 +96,8 @@ static const struct balance_table *pick_child_table(const struct balance_table *
     return part;
 }
 
-struct balance_target *balance_pick(const struct balance_table *t, const struct balance_draw *d)
+struct balance_target *balance_pick(const struct balance_table *t,
+                                    const struct balance_pick_args *d)
 {
     if (t->parts)
         t = pick_child_table(t, d);

@@ -165,7 +165,7 @@ static void make_owners(struct balance_table *t)
 /* ---- building and freeing tables ---- */
 
 struct balance_table *balance_build(struct balance_target *const *targets, size_t n,
-                                    size_t home_known, enum balance_way way, struct alloc *alloc)
+                                    size_t home_known, enum balance_policy way, struct alloc *alloc)
 {
     struct balance_table *t = mem_zero(alloc, sizeof(*t));
     struct zones zones = zone_multipliers(targets, n, home_known);

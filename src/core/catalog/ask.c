@@ -70,8 +70,8 @@ void catalog_read(const struct catalog_instance *i, struct arena *arena, struct 
         catalog_health_read(kv_value(i->health), arena, out, &h);
 }
 
-size_t catalog_changes(const struct catalog_instance *i, struct arena *arena,
-                       const struct catalog_change **out)
+size_t catalog_check_history(const struct catalog_instance *i, struct arena *arena,
+                             const struct catalog_change **out)
 {
     struct catalog_record r = { .n_checks = 0 };
     struct catalog_health h = { .n_changes = 0 };
@@ -81,7 +81,8 @@ size_t catalog_changes(const struct catalog_instance *i, struct arena *arena,
     return h.n_changes;
 }
 
-bool catalog_maintained(const struct catalog_instance *i, struct arena *arena, struct span *reason)
+bool catalog_in_maintenance(const struct catalog_instance *i, struct arena *arena,
+                            struct span *reason)
 {
     *reason = SPAN_NONE;
     return i->maintenance && catalog_maintenance_read(kv_value(i->maintenance), arena, reason);
@@ -231,7 +232,8 @@ const struct catalog_instance *catalog_instance(const struct catalog_agent *a, s
     return found;
 }
 
-const struct catalog_instance *catalog_at(const struct catalog *c, const struct catalog_place *p)
+const struct catalog_instance *catalog_at(const struct catalog *c,
+                                          const struct catalog_key_parts *p)
 {
     const struct catalog_ns *ns = ns_of(c, p->ns);
     const struct catalog_agent *a =

@@ -76,7 +76,7 @@ void catalog_service_drop(struct catalog *c, struct catalog_service *s)
 {
     if (s->instances.n || s->hidden.n || s->n_tombstones)
         return;
-    catalog_list_forget(c, s);
+    catalog_list_hash_remove(c, s);
     tree_remove(&s->ns->services, &s->key);
     mem_free(c->alloc, s, sizeof(*s) + s->key.len);
 }
@@ -179,7 +179,7 @@ static struct catalog_instance *find_instance(const struct catalog_agent *a, str
 static void free_instance(struct catalog *c, struct catalog_instance *i)
 {
     catalog_ttls_drop(c, i);
-    catalog_tags_put(c, i->tags);
+    catalog_tags_release(c, i->tags);
     mem_free(c->alloc, i, sizeof(*i));
 }
 
@@ -187,18 +187,19 @@ void catalog_instance_remove(struct catalog *c, struct catalog_instance *i)
 {
     struct catalog_agent *a = i->agent;
     if (i->record)
-        catalog_named_remove(c, i);
+        catalog_check_index_remove(c, i);
     /* An instance whose address is a host name has no entry in the address index. */
     catalog_address_set(c, i, &(struct catalog_address){ .host = CATALOG_HOST_NAME });
     if (i->service) {
         struct catalog_service *s = i->service;
-        catalog_list_remove(i->hidden ? &s->hidden : &s->instances, c->alloc, i, catalog_by_agent);
-        catalog_list_remove(&a->instances, c->alloc, i, catalog_by_id);
-        catalog_list_stale(c, s);
+        catalog_list_remove(i->hidden ? &s->hidden : &s->instances, c->alloc, i,
+                            catalog_compare_by_agent);
+        catalog_list_remove(&a->instances, c->alloc, i, catalog_compare_by_id);
+        catalog_list_hash_invalidate(c, s);
         catalog_service_drop(c, s);
     } else {
         a->itself = NULL;
-        catalog_agent_told(a, NULL);
+        catalog_agent_set_address(a, NULL);
     }
     catalog_agent_drop(c, a);
     free_instance(c, i);
@@ -209,10 +210,10 @@ static void index_record(struct catalog *c, struct catalog_instance *i,
 {
     catalog_ttls_set(c, i, r, heard);
     const struct catalog_tags *before = i->tags;
-    catalog_named_add(c, i, r);
+    catalog_check_index_add(c, i, r);
     i->tags = catalog_tags_get(c, r->tags, r->n_tags);
     if (before)
-        catalog_tags_put(c, before);
+        catalog_tags_release(c, before);
     i->port = r->port;
     i->passing = r->passing;
     i->warning = r->warning;
@@ -224,11 +225,11 @@ static void index_record(struct catalog *c, struct catalog_instance *i,
     i->own = CATALOG_PASSING;
     i->statuses = 0;
     i->ttls = i->open = 0;
-    i->held = CATALOG_FREE;
+    i->held = CATALOG_NOT_HELD;
     for (size_t k = 0; k < r->n_checks; k++) {
         i->statuses |= (uint64_t)r->checks[k].status << 2 * k;
         i->ttls |= (uint32_t)(r->checks[k].ttl_ms > 0) << k;
-        i->open |= (uint32_t)catalog_is_open(&r->checks[k]) << k;
+        i->open |= (uint32_t)catalog_needs_result(&r->checks[k]) << k;
         if (i->held < r->checks[k].held)
             i->held = (uint8_t)r->checks[k].held;
         if (i->own < r->checks[k].status)
@@ -242,17 +243,18 @@ static void place_instance(struct catalog *c, struct catalog_instance *i, struct
                            bool fresh, bool hidden)
 {
     if (fresh)
-        catalog_list_add(&i->agent->instances, c->alloc, i, catalog_by_id);
+        catalog_list_add(&i->agent->instances, c->alloc, i, catalog_compare_by_id);
     if (!fresh && hidden == i->hidden)
         return;
     if (!fresh)
-        catalog_list_remove(i->hidden ? &s->hidden : &s->instances, c->alloc, i, catalog_by_agent);
+        catalog_list_remove(i->hidden ? &s->hidden : &s->instances, c->alloc, i,
+                            catalog_compare_by_agent);
     i->hidden = hidden;
-    catalog_list_add(hidden ? &s->hidden : &s->instances, c->alloc, i, catalog_by_agent);
+    catalog_list_add(hidden ? &s->hidden : &s->instances, c->alloc, i, catalog_compare_by_agent);
 }
 
 /* Creates or updates the indexed instance from the current versions of its keys. */
-static void set_instance(struct catalog *c, const struct catalog_place *p,
+static void set_instance(struct catalog *c, const struct catalog_key_parts *p,
                          const struct instance_versions *l, struct catalog_record *r)
 {
     struct catalog_ns *ns = catalog_ns_get(c, p->ns);
@@ -268,7 +270,7 @@ static void set_instance(struct catalog *c, const struct catalog_place *p,
         i->agent = a;
         i->service = s;
     } else {
-        catalog_named_remove(c, i);
+        catalog_check_index_remove(c, i);
     }
     bool heard = c->ready && !c->replays && i->record != l->record;
     i->record = l->record;
@@ -277,10 +279,10 @@ static void set_instance(struct catalog *c, const struct catalog_place *p,
     index_record(c, i, r, heard);
     if (!s) {
         a->itself = i;
-        catalog_agent_told(a, r);
+        catalog_agent_set_address(a, r);
         return;
     }
-    catalog_list_stale(c, s);
+    catalog_list_hash_invalidate(c, s);
     bool was_hidden = !fresh && i->hidden;
     place_instance(c, i, s, fresh, h.hidden);
     if (h.hidden || was_hidden)
@@ -291,7 +293,7 @@ static void set_instance(struct catalog *c, const struct catalog_place *p,
 
 /* ---- tombstones ---- */
 
-static void add_tombstone(struct catalog *c, const struct catalog_place *p,
+static void add_tombstone(struct catalog *c, const struct catalog_key_parts *p,
                           const struct kv_version *record)
 {
     struct catalog_ns *ns = catalog_ns_get(c, p->ns);
@@ -329,7 +331,7 @@ static bool remove_tombstone(struct catalog *c, const struct kv_version *record)
 
 /* ---- changes ---- */
 
-static void touch_all(struct catalog *c, const struct catalog_place *p, int64_t revision)
+static void touch_all(struct catalog *c, const struct catalog_key_parts *p, int64_t revision)
 {
     struct catalog_ns *ns = catalog_ns_get(c, p->ns);
     touch_nodes(c, ns, revision);
@@ -348,21 +350,21 @@ static void touch_all(struct catalog *c, const struct catalog_place *p, int64_t 
  * the store alone, so they are the same on every member. */
 static const struct kv_version *read_version(struct catalog *c, const struct kv *kv,
                                              enum catalog_key_kind kind,
-                                             const struct catalog_place *p, int64_t *revision)
+                                             const struct catalog_key_parts *p, int64_t *revision)
 {
     struct span key =
         catalog_key(catalog_prefixes[kind], p->ns, p->service, p->agent, p->id, &c->spare);
     const struct kv_version *v = kv_get(kv, key, 0);
     if (v && v->mod_revision > *revision)
         *revision = v->mod_revision;
-    if (v && kind == CATALOG_KEY_RECORD && catalog_gone(kv_value(v)))
+    if (v && kind == CATALOG_KEY_RECORD && catalog_is_tombstone(kv_value(v)))
         add_tombstone(c, p, v);
     return c->overlay.shadows.root ? catalog_get(c, kv, key) : v;
 }
 
 /* Re-indexes one instance. revision is the revision of a change that the store's current versions
  * do not reveal, such as a deletion. */
-static void refresh(struct catalog *c, const struct kv *kv, const struct catalog_place *p,
+static void refresh(struct catalog *c, const struct kv *kv, const struct catalog_key_parts *p,
                     int64_t revision)
 {
     struct instance_versions l = { .revision = revision };
@@ -386,14 +388,14 @@ static void refresh(struct catalog *c, const struct kv *kv, const struct catalog
     touch_all(c, p, l.revision);
 }
 
-void catalog_refresh(struct catalog *c, const struct kv *kv, const struct catalog_place *p)
+void catalog_refresh(struct catalog *c, const struct kv *kv, const struct catalog_key_parts *p)
 {
     refresh(c, kv, p, 0);
     touch_ns(c, catalog_ns_get(c, p->ns))->lists = true;
     arena_reset(&c->spare);
 }
 
-void catalog_untouch(struct catalog *c)
+void catalog_touched_reset(struct catalog *c)
 {
     c->touched.n = 0;
     c->turn++;
@@ -404,7 +406,7 @@ static void list_changed(struct catalog *c, struct span name, const struct kv_ve
 {
     struct catalog_ns *ns = catalog_ns_get(c, name);
     ns->list = now->mod_revision;
-    ns->told = catalog_list_told(kv_value(now));
+    ns->told = catalog_list_hash_read(kv_value(now));
     if (c->ready)
         touch_ns(c, ns)->lists = true;
 }
@@ -413,8 +415,8 @@ void catalog_changed(struct catalog *c, const struct kv *kv, const struct kv_cha
                      size_t n)
 {
     struct span lists = SPAN(CATALOG_LISTS);
-    struct catalog_place p;
-    catalog_untouch(c);
+    struct catalog_key_parts p;
+    catalog_touched_reset(c);
     for (size_t i = 0; i < n; i++) {
         struct span key = kv_key(changes[i].now);
         if (span_starts(key, lists))
@@ -498,7 +500,7 @@ static void clear(struct catalog *c)
     tree_walk(&c->namespaces, free_ns, c);
     c->tombstones.root = c->namespaces.root = NULL;
     catalog_tags_close(c);
-    catalog_named_close(c);
+    catalog_check_index_close(c);
     map_open(&c->named, c->alloc);
     c->touched.n = 0;
     c->stale.n = 0;
@@ -526,7 +528,7 @@ void catalog_rebuild(struct catalog *c)
 {
     clear(c);
     c->ready = false;
-    catalog_members_place(c);
+    catalog_members_reindex(c);
     buf_reset(&c->at);
     buf_text(&c->at, CATALOG_SERVICES);
 }
@@ -541,7 +543,7 @@ bool catalog_rebuild_step(struct catalog *c, const struct kv *kv, size_t budget)
 {
     struct span end = kv_prefix_end(SPAN(CATALOG_LISTS), &c->spare), lists = SPAN(CATALOG_LISTS);
     struct kv_page page;
-    struct catalog_place p;
+    struct catalog_key_parts p;
     if (c->ready)
         return false;
     CHECK(kv_page(kv, buf_all(&c->at), end, kv_revision(kv), budget, &c->spare, &page) == ERR_OK);

@@ -62,7 +62,7 @@ const char *catalog_status_text(enum catalog_status s); /* for example "passing"
 bool catalog_status_read(struct span text, enum catalog_status *out);
 
 /* The components of an instance's keys, in their stored (escaped) form. */
-struct catalog_place {
+struct catalog_key_parts {
     struct span ns, service, agent, id;
 };
 
@@ -77,12 +77,12 @@ struct catalog_tagged { /* a named additional address */
 };
 /* The reason why a check's status does not follow its latest result yet. */
 enum catalog_held {
-    CATALOG_FREE,
+    CATALOG_NOT_HELD,
     CATALOG_UNCONFIRMED, /* mass failure: a second member must confirm the result */
     CATALOG_DAMPED,      /* flapping: the check must keep passing for a while */
     CATALOG_HELDS
 };
-const char *catalog_held_text(enum catalog_held h); /* for example "unconfirmed" */
+const char *catalog_hold_text(enum catalog_held h); /* for example "unconfirmed" */
 
 struct catalog_check {
     struct span id, name, notes, type; /* type is "ttl" or a probe kind of link/probe */
@@ -215,7 +215,7 @@ bool catalog_ready(const struct catalog *c);
 
 /* Sets the list of cluster members, in any order. If several share an address, the first is
  * used. */
-void catalog_members(struct catalog *c, const struct catalog_member *members, size_t n);
+void catalog_set_members(struct catalog *c, const struct catalog_member *members, size_t n);
 
 /* Describes responses that the last catalog_changed may have changed. */
 struct catalog_touch {
@@ -226,7 +226,7 @@ struct catalog_touch {
 };
 size_t catalog_touched(const struct catalog *c, const struct catalog_touch **out);
 /* Clears the list that catalog_touched returns. Call it before provisional changes. */
-void catalog_untouch(struct catalog *c);
+void catalog_touched_reset(struct catalog *c);
 
 /* ---- queries; service and namespace names are unescaped and case-insensitive ---- */
 
@@ -249,10 +249,11 @@ void catalog_read(const struct catalog_instance *i, struct arena *arena,
                   struct catalog_record *out);
 /* Sets *out to the past statuses of the instance's checks, oldest first, and returns their
  * count. */
-size_t catalog_changes(const struct catalog_instance *i, struct arena *arena,
-                       const struct catalog_change **out);
+size_t catalog_check_history(const struct catalog_instance *i, struct arena *arena,
+                             const struct catalog_change **out);
 /* True if the instance itself, rather than its agent, is in maintenance. Sets *reason. */
-bool catalog_maintained(const struct catalog_instance *i, struct arena *arena, struct span *reason);
+bool catalog_in_maintenance(const struct catalog_instance *i, struct arena *arena,
+                            struct span *reason);
 
 struct catalog_walk {
     struct tree_path path;
@@ -286,7 +287,8 @@ const struct catalog_instance *catalog_instance(const struct catalog_agent *a, s
 const struct catalog_instance *catalog_at_address(const struct catalog *c, struct span ns,
                                                   const struct catalog_address *address);
 /* Returns the instance with these key components, or NULL. */
-const struct catalog_instance *catalog_at(const struct catalog *c, const struct catalog_place *p);
+const struct catalog_instance *catalog_at(const struct catalog *c,
+                                          const struct catalog_key_parts *p);
 /* Finds a check by ID among the agent's own checks and those of its instances. Returns the check's
  * owner and sets *at to the check's index, or returns NULL. */
 const struct catalog_instance *catalog_check_find(const struct catalog *c,
@@ -299,7 +301,7 @@ static inline enum catalog_status catalog_check_status(const struct catalog_inst
 
 /* ---- heartbeats: tracked locally by each member, not replicated ----
  *
- * Times are milliseconds on the caller's monotonic clock, set by catalog_clock. Writing a record
+ * Times are milliseconds on the caller's monotonic clock, set by catalog_set_clock. Writing a record
  * counts as a heartbeat for all its checks. The caller defines the values of `via`, the source of
  * the last heartbeat; 0 means that only the record was seen. */
 
@@ -317,25 +319,25 @@ struct catalog_ttl {
     bool busy;   /* set by the caller while a probe is in flight */
 };
 
-void catalog_clock(struct catalog *c, int64_t now_ms);
-/* Sets the Unix time that corresponds to the last catalog_clock. */
-void catalog_wall(struct catalog *c, int64_t wall_ms);
+void catalog_set_clock(struct catalog *c, int64_t now_ms);
+/* Sets the Unix time that corresponds to the last catalog_set_clock. */
+void catalog_set_wall_clock(struct catalog *c, int64_t wall_ms);
 /* While `replays` is true, changes come from log replay and records do not count as heartbeats. */
-void catalog_replays(struct catalog *c, bool replays);
+void catalog_set_replaying(struct catalog *c, bool replays);
 /* Records a heartbeat, received `ms_ago`, for the instance's check at index `at`. Does nothing if a
  * newer heartbeat is known or the check has no TTL. */
-void catalog_heard(struct catalog *c, const struct catalog_instance *i, size_t at, int64_t ms_ago,
-                   uint8_t via);
+void catalog_on_heartbeat(struct catalog *c, const struct catalog_instance *i, size_t at,
+                          int64_t ms_ago, uint8_t via);
 /* Sets the time of the last heartbeat to assume for checks that have never received one. */
-void catalog_heard_unknown(struct catalog *c, int64_t at_ms);
+void catalog_assume_heartbeat(struct catalog *c, int64_t at_ms);
 /* Returns the earliest time at which a TTL may expire, or INT64_MAX if no TTL is scheduled. */
-int64_t catalog_next_due(const struct catalog *c);
-/* Returns a check whose TTL has expired, which the caller must pass to catalog_put_off or
- * catalog_give_up (until its next heartbeat). After NULL, call again at catalog_next_due. That time
+int64_t catalog_next_ttl_expiry(const struct catalog *c);
+/* Returns a check whose TTL has expired, which the caller must pass to catalog_timer_postpone or
+ * catalog_timer_cancel (until its next heartbeat). After NULL, call again at catalog_next_ttl_expiry. That time
  * may be now, because one call examines a limited number of timers. */
 struct catalog_ttl *catalog_overdue(struct catalog *c);
-void catalog_put_off(struct catalog *c, struct catalog_ttl *t, int64_t until_ms);
-void catalog_give_up(struct catalog *c, struct catalog_ttl *t);
+void catalog_timer_postpone(struct catalog *c, struct catalog_ttl *t, int64_t until_ms);
+void catalog_timer_cancel(struct catalog *c, struct catalog_ttl *t);
 
 /* ---- assignment of probes to members ----
  *
@@ -347,7 +349,8 @@ void catalog_give_up(struct catalog *c, struct catalog_ttl *t);
 #define CATALOG_PROBERS "confman/probes"
 enum {
     CATALOG_PROBERS_MAX = 32,
-    CATALOG_GAP_MS = 5000, /* how long a check may go unprobed while it moves between members */
+    CATALOG_HANDOVER_MS =
+        5000, /* how long a check may go unprobed while it moves between members */
     CATALOG_MEMBER_TEXT = 17,
 };
 
@@ -365,65 +368,65 @@ struct catalog_probers {
 
 const struct catalog_probers *catalog_probers(const struct catalog *c);
 void catalog_probers_write(const struct catalog_probers *p, struct buf *out);
-void catalog_self(struct catalog *c, uint64_t member); /* sets this member's ID */
+void catalog_set_member_id(struct catalog *c, uint64_t member); /* sets this member's ID */
 /* Returns the ID of the member that probes the instance; 0 means the leader. */
 uint64_t catalog_prober_of(const struct catalog *c, const struct catalog_instance *i);
 /* True if the latest assignment moved the instance from another member to this member. */
-bool catalog_is_new_here(const struct catalog *c, const struct catalog_instance *i);
+bool catalog_is_newly_assigned(const struct catalog *c, const struct catalog_instance *i);
 /* Schedules an early probe for each check of a newly assigned instance that is failing or whose
  * last probe may have been missed. */
-void catalog_taken_over(struct catalog *c, const struct catalog_instance *i);
+void catalog_on_assigned(struct catalog *c, const struct catalog_instance *i);
 /* True if any instance has been registered, so that there is probing work to assign. */
 bool catalog_has_records(const struct catalog *c);
 
 /* Returns the time of the next probe, or INT64_MAX if none is scheduled. */
-int64_t catalog_next_ask(const struct catalog *c);
+int64_t catalog_next_probe_ms(const struct catalog *c);
 /* Returns a check that is due for a probe, or NULL. The caller must reschedule the check with
- * catalog_ask_later or catalog_ask_again. */
-struct catalog_ttl *catalog_ask_due(struct catalog *c);
+ * catalog_schedule_probe or catalog_retry_probe. */
+struct catalog_ttl *catalog_probe_due(struct catalog *c);
 /* Schedules the check's next regular probe. */
-void catalog_ask_later(struct catalog *c, struct catalog_ttl *t);
+void catalog_schedule_probe(struct catalog *c, struct catalog_ttl *t);
 /* Schedules a probe within 2 seconds. */
-void catalog_ask_again(struct catalog *c, struct catalog_ttl *t);
+void catalog_retry_probe(struct catalog *c, struct catalog_ttl *t);
 /* True if a result must be stored, because it changes the check's status or counters. */
-bool catalog_matters(const struct catalog_instance *i, size_t at, enum catalog_status found);
+bool catalog_result_matters(const struct catalog_instance *i, size_t at, enum catalog_status found);
 
 /* Returns the member that must confirm a timeout reported by member `first`. That is another
  * probing member, or `first` itself if there is no other. */
-uint64_t catalog_second_of(const struct catalog *c, const struct catalog_instance *i,
-                           uint64_t first);
-bool catalog_asks(const struct catalog *c, uint64_t member);
+uint64_t catalog_confirming_prober(const struct catalog *c, const struct catalog_instance *i,
+                                   uint64_t first);
+bool catalog_is_prober(const struct catalog *c, uint64_t member);
 
 /* A member's probe result for one check. When decoded, the spans point into the input. */
-struct catalog_found {
+struct catalog_report {
     struct span key;  /* key of the instance's record */
     size_t at;        /* index of the check */
     int64_t revision; /* revision of the record */
     enum catalog_status status;
     struct span output;
     uint32_t
-        seen; /* catalog_seen at the time of the probe, so that a resent result counts only once */
+        seen; /* catalog_check_state at the time of the probe, so that a resent result counts only once */
     bool silent; /* the probe failed without any response */
     bool look;   /* a port probe of an instance whose heartbeat is overdue */
 };
 /* Packs the check's status, hold and counters into one number, for comparison. */
-uint32_t catalog_seen(const struct catalog_check *c);
-void catalog_found_write(const struct catalog_found *f, struct buf *out);
+uint32_t catalog_check_state(const struct catalog_check *c);
+void catalog_report_write(const struct catalog_report *f, struct buf *out);
 /* Decodes one result and advances *in. Returns false if the input is empty or malformed. */
-bool catalog_found_read(struct span *in, struct catalog_found *f);
+bool catalog_report_read(struct span *in, struct catalog_report *f);
 
 /* ---- protection against mass failure; see guard.c ---- */
 
 struct catalog_guard;
 struct catalog_guard *catalog_guard_open(struct alloc *alloc);
 void catalog_guard_close(struct catalog_guard *g);
-void catalog_guard_clock(struct catalog_guard *g, int64_t now_ms); /* call periodically */
+void catalog_guard_tick(struct catalog_guard *g, int64_t now_ms); /* call periodically */
 /* True if one member's result is enough to mark this unresponsive instance critical. The instance
  * then counts against its service's limit. */
-bool catalog_guard_lets(struct catalog_guard *g, const struct catalog_instance *i, int64_t now_ms,
-                        int64_t wall_ms);
+bool catalog_guard_allows(struct catalog_guard *g, const struct catalog_instance *i, int64_t now_ms,
+                          int64_t wall_ms);
 /* True if damping this instance would keep at most half of the service's instances damped. */
-bool catalog_may_damp(const struct catalog_instance *i);
+bool catalog_can_damp(const struct catalog_instance *i);
 
 struct span catalog_member_text(uint64_t id, char out[CATALOG_MEMBER_TEXT]); /* in hexadecimal */
 uint64_t catalog_member_read(struct span text); /* returns 0 if the text is invalid */
@@ -432,7 +435,7 @@ uint64_t catalog_member_read(struct span text); /* returns 0 if the text is inva
 void catalog_heartbeat_write(const struct catalog_instance *i, size_t at, int64_t ms_ago,
                              struct buf *out);
 /* Decodes one heartbeat and advances *in. Returns false if the input is empty or malformed. */
-bool catalog_heartbeat_read(struct span *in, struct catalog_place *place, size_t *at,
+bool catalog_heartbeat_read(struct span *in, struct catalog_key_parts *place, size_t *at,
                             int64_t *ms_ago);
 
 /* catalog_each visits up to budget instances per call, including hidden ones and agents' own
@@ -442,12 +445,12 @@ typedef void catalog_visit(void *context, const struct catalog_instance *i);
 bool catalog_each(const struct catalog *c, struct buf *cursor, size_t budget, catalog_visit *visit,
                   void *context);
 
-/* catalog_gone_since visits the instances deregistered after the revision, oldest first, as long as
+/* catalog_deregistered_since visits the instances deregistered after the revision, oldest first, as long as
  * their tombstones are kept (CATALOG_TOMBSTONE_MS). ns is case-insensitive. */
-typedef void catalog_mourn(void *context, const struct catalog_place *gone,
-                           const struct kv_version *tombstone);
-void catalog_gone_since(const struct catalog *c, struct span ns, int64_t revision,
-                        catalog_mourn *visit, void *context);
+typedef void catalog_tombstone_visit(void *context, const struct catalog_key_parts *gone,
+                                     const struct kv_version *tombstone);
+void catalog_deregistered_since(const struct catalog *c, struct span ns, int64_t revision,
+                                catalog_tombstone_visit *visit, void *context);
 
 /* ---- revisions of responses; they depend only on the replicated state ---- */
 
@@ -457,7 +460,7 @@ int64_t catalog_revision_list(const struct catalog *c, struct span ns);
 int64_t catalog_revision_nodes(const struct catalog *c, struct span ns);
 /* Returns the index (revision << 8 | member number) for a response that includes provisional
  * writes, or 0 if it includes none. An empty service means the whole namespace. */
-uint64_t catalog_own_index(const struct catalog *c, struct span ns, struct span service);
+uint64_t catalog_provisional_index(const struct catalog *c, struct span ns, struct span service);
 
 /* ---- keys ---- */
 
@@ -466,7 +469,7 @@ struct span catalog_name_key(struct span name, struct arena *arena);
 /* Builds a key. prefix is CATALOG_SERVICES, CATALOG_HEALTH or CATALOG_MAINTENANCES. */
 struct span catalog_key(const char *prefix, struct span ns, struct span service, struct span agent,
                         struct span id, struct arena *arena);
-bool catalog_key_read(struct span key, const char *prefix, struct catalog_place *out);
+bool catalog_key_read(struct span key, const char *prefix, struct catalog_key_parts *out);
 /* Parses an IP address; an IPv4-mapped IPv6 address becomes IPv4. Returns false for a host name or
  * empty text. */
 bool catalog_address_read(struct span text, struct catalog_address *out);
@@ -480,7 +483,7 @@ bool catalog_record_read(struct span value, struct arena *arena, struct catalog_
 void catalog_record_write(const struct catalog_record *r, struct buf *out);
 /* Validates a registration. Returns an error message, or NULL if it is valid. The ID is empty for
  * an agent's own record. */
-const char *catalog_record_fault(const struct catalog_record *r, struct span id);
+const char *catalog_record_error(const struct catalog_record *r, struct span id);
 
 /* ---- planning writes ----
  *
@@ -509,8 +512,8 @@ enum err catalog_register(const struct catalog_scope *x, struct span id,
                           const struct catalog_record *r, bool replace, struct txn *out) MUST_CHECK;
 /* Like catalog_register, but r replaces the old record completely. Checks get the status given in
  * r, and a difference is recorded as a status change. Maintenance is kept. */
-enum err catalog_register_anew(const struct catalog_scope *x, struct span id,
-                               const struct catalog_record *r, struct txn *out) MUST_CHECK;
+enum err catalog_register_overwrite(const struct catalog_scope *x, struct span id,
+                                    const struct catalog_record *r, struct txn *out) MUST_CHECK;
 /* Registers on behalf of another host, as Consul's catalog API does. Stores r, or keeps the current
  * record if r is NULL. Existing checks stay, and the given checks are added or replaced with their
  * given status. An empty id means the agent itself. */
@@ -520,8 +523,8 @@ enum err catalog_put(const struct catalog_scope *x, struct span id, const struct
  * means the agent itself. */
 enum err catalog_deregister(const struct catalog_scope *x, struct span id,
                             struct txn *out) MUST_CHECK;
-enum err catalog_maintain(const struct catalog_scope *x, struct span id, bool on,
-                          struct span reason, struct txn *out) MUST_CHECK;
+enum err catalog_set_maintenance(const struct catalog_scope *x, struct span id, bool on,
+                                 struct span reason, struct txn *out) MUST_CHECK;
 /* Adds a check, or replaces the definition of the check with the same ID. */
 enum err catalog_check_add(const struct catalog_scope *x, struct span id,
                            const struct catalog_check *check, struct txn *out) MUST_CHECK;
@@ -530,9 +533,9 @@ enum err catalog_check_remove(const struct catalog_scope *x, struct span check,
                               struct txn *out) MUST_CHECK;
 /* Sets a check's status. The output is stored only if the status changes. If alive is set, the
  * update counts as a heartbeat and makes a hidden instance visible again. */
-enum err catalog_check_found(const struct catalog_scope *x, struct span check,
-                             enum catalog_status status, struct span output, bool alive,
-                             struct txn *out) MUST_CHECK;
+enum err catalog_check_update(const struct catalog_scope *x, struct span check,
+                              enum catalog_status status, struct span output, bool alive,
+                              struct txn *out) MUST_CHECK;
 /* The result of a member's probe. */
 struct catalog_result {
     struct span check;
@@ -567,7 +570,7 @@ enum catalog_op {
     CATALOG_CHECK_ADD,
     CATALOG_CHECK_REMOVE,
     /* A client reports its check's status; only a heartbeat if the status is unchanged. */
-    CATALOG_FOUND,
+    CATALOG_CHECK_UPDATE,
 };
 
 struct catalog_write {
@@ -575,14 +578,14 @@ struct catalog_write {
     struct span ns, agent; /* ns is in the client's spelling */
     struct span id;        /* REGISTER to CHECK_ADD: the instance ID; empty for the agent itself */
     struct span check_id;  /* CHECK_REMOVE, CHECK_UPDATE */
-    /* PUT, and REGISTER, for which it must pass catalog_record_fault. */
+    /* PUT, and REGISTER, for which it must pass catalog_record_error. */
     const struct catalog_record *record;
     const struct catalog_check *check; /* CHECK_ADD: one check; PUT: n_checks checks */
     size_t n_checks;
     struct span service;        /* DEREGISTER: the service name, if the client gave it */
     bool strict;                /* the write needs a quorum and is never provisional */
     bool replace;               /* REGISTER: see catalog_register */
-    bool anew;                  /* REGISTER: use catalog_register_anew */
+    bool anew;                  /* REGISTER: use catalog_register_overwrite */
     bool on;                    /* MAINTAIN */
     enum catalog_status status; /* CHECK_UPDATE */
     struct span text;           /* MAINTAIN: the reason; CHECK_UPDATE: the output */
@@ -593,8 +596,8 @@ struct catalog_write {
 const struct catalog_instance *catalog_target(const struct catalog *c,
                                               const struct catalog_write *w, size_t *at,
                                               struct arena *arena);
-struct catalog_place catalog_write_place(const struct catalog *c, const struct catalog_write *w,
-                                         struct arena *arena);
+struct catalog_key_parts catalog_key_parts_of(const struct catalog *c,
+                                              const struct catalog_write *w, struct arena *arena);
 enum err catalog_plan(const struct catalog_scope *x, const struct catalog_write *w,
                       struct txn *out) MUST_CHECK;
 
@@ -609,9 +612,9 @@ enum {
 
 /* Hides an instance that has been critical for too long, or deregisters one that has been hidden
  * for too long. Otherwise the transaction is empty. */
-enum err catalog_retire(const struct catalog_scope *x, const struct catalog_instance *i,
-                        struct txn *out) MUST_CHECK;
+enum err catalog_expire_instance(const struct catalog_scope *x, const struct catalog_instance *i,
+                                 struct txn *out) MUST_CHECK;
 /* Deletes a batch of old tombstones. Keeps those that determine the revision of a response. */
-void catalog_clear(const struct catalog_scope *x, struct txn *out);
+void catalog_purge_tombstones(const struct catalog_scope *x, struct txn *out);
 /* Adds a write to the transaction for each namespace whose stored service list hash is outdated. */
-void catalog_write_lists(struct catalog *c, struct txn *out);
+void catalog_write_list_hashes(struct catalog *c, struct txn *out);

@@ -75,13 +75,13 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         put(kv, c, buf_all(&key), values[i]);
         buf_close(&key);
     }
-    struct catalog_place place;
+    struct catalog_key_parts place;
     size_t n = count(c, &arena), at;
     int64_t ago;
     rest = span_of(data, size);
     while (catalog_heartbeat_read(&rest, &place, &at, &ago))
         if (catalog_at(c, &place))
-            catalog_heard(c, catalog_at(c, &place), at, ago, 1);
+            catalog_on_heartbeat(c, catalog_at(c, &place), at, ago, 1);
     catalog_rebuild(c);
     while (catalog_rebuild_step(c, kv, 10))
         ;

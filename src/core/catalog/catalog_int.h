@@ -15,7 +15,7 @@ enum catalog_key_kind {
     CATALOG_KEY_KINDS /* also returned for any other key */
 };
 extern const char *const catalog_prefixes[CATALOG_KEY_KINDS];
-enum catalog_key_kind catalog_key_kind(struct span key, struct catalog_place *out);
+enum catalog_key_kind catalog_key_kind(struct span key, struct catalog_key_parts *out);
 
 /* A value merged from a provisional write starts with this field: the time from the client's
  * request to the commit. */
@@ -25,7 +25,7 @@ enum catalog_key_kind catalog_key_kind(struct span key, struct catalog_place *ou
  * closing brace. */
 int64_t catalog_late_ms(struct span value, struct span *rest);
 /* Compares two values, ignoring the late_ms field of the stored value. */
-bool catalog_says(struct span stored, struct span value);
+bool catalog_value_equal(struct span stored, struct span value);
 
 /* The instance-wide fields of a health record. */
 struct catalog_health {
@@ -38,12 +38,13 @@ struct catalog_health {
 /* status.c: applies results to a check. now_ms is wall clock time. */
 
 /* Changes the check's status and appends the old status to the history. */
-void catalog_turn(struct catalog_check *c, struct catalog_health *h, enum catalog_status status,
-                  struct span output, int64_t now_ms, struct arena *arena);
-void catalog_judge(struct catalog_check *c, struct catalog_health *h,
-                   const struct catalog_result *r, int64_t now_ms, struct arena *arena);
+void catalog_change_status(struct catalog_check *c, struct catalog_health *h,
+                           enum catalog_status status, struct span output, int64_t now_ms,
+                           struct arena *arena);
+void catalog_apply_result(struct catalog_check *c, struct catalog_health *h,
+                          const struct catalog_result *r, int64_t now_ms, struct arena *arena);
 /* True if the check's next result must be stored even if it equals the current status. */
-bool catalog_is_open(const struct catalog_check *c);
+bool catalog_needs_result(const struct catalog_check *c);
 
 /* Parses a health record and copies its results into the matching checks of r. */
 void catalog_health_read(struct span value, struct arena *arena, struct catalog_record *r,
@@ -51,7 +52,7 @@ void catalog_health_read(struct span value, struct arena *arena, struct catalog_
 void catalog_health_write(const struct catalog_record *r, const struct catalog_health *h,
                           struct buf *out);
 #define CATALOG_GONE "{\"gone\":true}" /* the value of a tombstone */
-bool catalog_gone(struct span value);
+bool catalog_is_tombstone(struct span value);
 /* Stored instead of deleting the key, to keep its revision. */
 #define CATALOG_NOT_MAINTAINED "{\"on\":false}"
 void catalog_maintenance_write(struct span reason, struct buf *out);
@@ -80,7 +81,7 @@ struct catalog_tombstone {
     struct catalog_service *service; /* NULL for an agent's own record */
 };
 
-struct catalog_known { /* a cluster member and its agent */
+struct catalog_member_node { /* a cluster member and its agent */
     struct catalog_member member;
     struct catalog_agent *agent; /* NULL if another member has the same address */
 };
@@ -110,11 +111,11 @@ struct catalog {
     struct catalog_probers probers, before; /* the current and the previous assignment */
     uint64_t self;                          /* this member's ID */
     int64_t wall_ms;                        /* offset from now_ms to Unix time */
-    struct catalog_known *members;
+    struct catalog_member_node *members;
     size_t n_members;
     struct tree namespaces, tombstones;
     struct catalog_heap dues[2]; /* [0]: TTL timers; [1]: probe timers */
-    int64_t now_ms, floor_ms;    /* see catalog_clock and catalog_heard_unknown */
+    int64_t now_ms, floor_ms;    /* see catalog_set_clock and catalog_assume_heartbeat */
     struct map named;            /* struct catalog_named, by hash */
     /* Services changed since the list hashes were last computed. */
     VEC(struct catalog_service *) stale;
@@ -130,7 +131,7 @@ struct catalog {
 };
 
 /* catalog.c */
-void catalog_refresh(struct catalog *c, const struct kv *kv, const struct catalog_place *p);
+void catalog_refresh(struct catalog *c, const struct kv *kv, const struct catalog_key_parts *p);
 struct catalog_agent *catalog_agent_get(struct catalog *c, struct catalog_ns *ns, struct span text);
 /* Frees the agent if it has no instance, record or member. */
 void catalog_agent_drop(struct catalog *c, struct catalog_agent *a);
@@ -145,30 +146,30 @@ void catalog_overlay_open(struct catalog *c);
 void catalog_overlay_close(struct catalog *c);
 const struct kv_version *catalog_get(const struct catalog *c, const struct kv *kv, struct span key);
 /* Overrides a key in the overlay and adds the shadow to the owner's list. The index changes only in
- * catalog_shadows_show. */
+ * catalog_shadows_reindex. */
 struct catalog_shadow *catalog_shadow_set(struct catalog *c, const struct catalog_scope *x,
                                           struct catalog_shadow **list, struct span key,
                                           struct span value);
-void catalog_shadows_show(struct catalog *c, const struct kv *kv,
-                          const struct catalog_shadow *list);
+void catalog_shadows_reindex(struct catalog *c, const struct kv *kv,
+                             const struct catalog_shadow *list);
 /* Removes the listed shadows. Pass a NULL kv if the index is empty or about to be closed. */
 void catalog_shadows_drop(struct catalog *c, const struct kv *kv, struct catalog_shadow **list);
 
 /* nodes.c: updates a named agent's address from its own record. r is NULL if it has no record. */
-void catalog_agent_told(struct catalog_agent *a, const struct catalog_record *r);
+void catalog_agent_set_address(struct catalog_agent *a, const struct catalog_record *r);
 
 /* plan.c: returns a check's output, truncated to CATALOG_OUTPUT_MAX. */
-struct span catalog_output(const struct catalog_scope *x, struct span output);
+struct span catalog_truncate_output(const struct catalog_scope *x, struct span output);
 
 /* secondary_index.c: indexes, by agent and check ID, the checks whose ID does not contain their
  * instance's ID. */
-void catalog_named_add(struct catalog *c, struct catalog_instance *i,
-                       const struct catalog_record *r);
-void catalog_named_remove(struct catalog *c, struct catalog_instance *i);
+void catalog_check_index_add(struct catalog *c, struct catalog_instance *i,
+                             const struct catalog_record *r);
+void catalog_check_index_remove(struct catalog *c, struct catalog_instance *i);
 /* True if another instance with the same address and port was created after the revision. */
 bool catalog_has_successor(const struct catalog *c, const struct catalog_instance *i,
                            int64_t revision);
-void catalog_named_close(struct catalog *c);
+void catalog_check_index_close(struct catalog *c);
 void catalog_address_set(struct catalog *c, struct catalog_instance *i,
                          const struct catalog_address *address);
 
@@ -187,10 +188,10 @@ size_t catalog_instances(const struct catalog_agent *a, struct span id,
 /* expire.c */
 /* This hash must be identical in every build, because it is stored and members must agree on it. */
 uint64_t catalog_hash(struct span s, uint64_t hash);
-void catalog_list_stale(struct catalog *c, struct catalog_service *s);
+void catalog_list_hash_invalidate(struct catalog *c, struct catalog_service *s);
 /* Removes a service that is about to be freed from the service list hash. */
-void catalog_list_forget(struct catalog *c, struct catalog_service *s);
-uint64_t catalog_list_told(struct span value);
+void catalog_list_hash_remove(struct catalog *c, struct catalog_service *s);
+uint64_t catalog_list_hash_read(struct span value);
 
 /* heartbeat.c */
 void catalog_ttls_set(struct catalog *c, struct catalog_instance *i, const struct catalog_record *r,
@@ -202,14 +203,14 @@ void catalog_probers_changed(struct catalog *c, const struct kv *kv);
 
 /* members.c */
 /* Adds the members to an index that was just emptied. */
-void catalog_members_place(struct catalog *c);
+void catalog_members_reindex(struct catalog *c);
 /* Adds the member's built-in instance to its agent, unless a registered one has taken its place. */
 void catalog_member_instance_add(struct catalog *c, struct catalog_agent *a);
 void catalog_members_close(struct catalog *c);
 
 /* list.c */
-int catalog_by_agent(const struct catalog_instance *a, const struct catalog_instance *b);
-int catalog_by_id(const struct catalog_instance *a, const struct catalog_instance *b);
+int catalog_compare_by_agent(const struct catalog_instance *a, const struct catalog_instance *b);
+int catalog_compare_by_id(const struct catalog_instance *a, const struct catalog_instance *b);
 typedef int catalog_order(const struct catalog_instance *a, const struct catalog_instance *b);
 void catalog_list_add(struct catalog_list *l, struct alloc *alloc, struct catalog_instance *i,
                       catalog_order *order);
@@ -217,5 +218,5 @@ void catalog_list_remove(struct catalog_list *l, struct alloc *alloc, struct cat
                          catalog_order *order);
 void catalog_list_close(struct catalog_list *l, struct alloc *alloc);
 struct catalog_tags *catalog_tags_get(struct catalog *c, const struct span *tags, size_t n);
-void catalog_tags_put(struct catalog *c, const struct catalog_tags *tags);
+void catalog_tags_release(struct catalog *c, const struct catalog_tags *tags);
 void catalog_tags_close(struct catalog *c);

@@ -143,7 +143,7 @@ TEST(catalog_status_is_the_worst)
     put(&w, "confman/maintenance/default/web/10.0.0.5/1", "{\"on\":true,\"reason\":\"rack\"}");
     struct span reason;
     EXPECT(catalog_status_of(i) == CATALOG_MAINTENANCE);
-    EXPECT(catalog_maintained(i, &w.arena, &reason) && span_is(reason, "rack"));
+    EXPECT(catalog_in_maintenance(i, &w.arena, &reason) && span_is(reason, "rack"));
     put(&w, HEALTH "web/10.0.0.5/1", "{\"hidden\":true}");
     EXPECT(!service(&w, "web"));
     EXPECT(catalog_revision(w.c, SPAN("default"), SPAN("web")) == kv_revision(w.kv));
@@ -199,7 +199,7 @@ TEST(catalog_members_are_nodes)
     put(&w, ROOT "web/10.0.0.1/1", "{}");
     put(&w, ROOT "web/10.0.0.5/1", "{}");
     put(&w, ROOT "web/2001:db8::5/1", "{}");
-    catalog_members(w.c, members, 3);
+    catalog_set_members(w.c, members, 3);
     EXPECT(service(&w, "consul")->instances.n == 2);
     const struct catalog_agent *a = catalog_node(w.c, ns, SPAN("M1"));
     EXPECT(a && a == catalog_agent(w.c, ns, SPAN("10.0.0.1")));
@@ -214,7 +214,7 @@ TEST(catalog_members_are_nodes)
     while (catalog_rebuild_step(w.c, w.kv, 10))
         ;
     EXPECT(service(&w, "consul")->instances.n == 2);
-    catalog_members(w.c, members, 1);
+    catalog_set_members(w.c, members, 1);
     EXPECT(service(&w, "consul")->instances.n == 1);
     EXPECT(!catalog_agent(w.c, ns, SPAN("fe80::1")));
     EXPECT(teardown(&w));
@@ -243,17 +243,17 @@ TEST(catalog_registration_replaces_the_instance_of_a_member)
     struct catalog_member m = { SPAN("n1"), SPAN("10.0.0.1"), 2380 };
     const char *key = ROOT "consul/10.0.0.1/consul";
     setup(&w);
-    catalog_members(w.c, &m, 1);
+    catalog_set_members(w.c, &m, 1);
     put(&w, key, "{\"name\":\"consul\",\"port\":1}");
     m.port++;
-    catalog_members(w.c, &m, 1);
+    catalog_set_members(w.c, &m, 1);
     const struct catalog_service *s = service(&w, "consul");
     EXPECT(s && s->instances.n == 1 && s->instances.items[0]->port == 1);
     delete_key(&w, key);
     put(&w, HEALTH "consul/10.0.0.1/consul", "{}");
     s = service(&w, "consul");
     EXPECT(s && s->instances.n == 1 && s->instances.items[0]->port == m.port);
-    catalog_members(w.c, NULL, 0);
+    catalog_set_members(w.c, NULL, 0);
     EXPECT(!service(&w, "consul"));
     EXPECT(teardown(&w));
 }

@@ -6,7 +6,7 @@
 struct tombstone_query {
     const struct catalog_ns *ns;
     int64_t revision;
-    catalog_mourn *visit;
+    catalog_tombstone_visit *visit;
     void *context;
 };
 
@@ -14,7 +14,7 @@ struct tombstone_query {
 static void walk(const struct tree_node *node, const struct tombstone_query *m)
 {
     const struct catalog_tombstone *t = (const struct catalog_tombstone *)node;
-    struct catalog_place place;
+    struct catalog_key_parts place;
     if (!node)
         return;
     if (t->record->mod_revision > m->revision) {
@@ -27,8 +27,8 @@ static void walk(const struct tree_node *node, const struct tombstone_query *m)
     walk(node->child[1], m);
 }
 
-void catalog_gone_since(const struct catalog *c, struct span ns, int64_t revision,
-                        catalog_mourn *visit, void *context)
+void catalog_deregistered_since(const struct catalog *c, struct span ns, int64_t revision,
+                                catalog_tombstone_visit *visit, void *context)
 {
     struct tombstone_query m = { catalog_ns_named(c, ns), revision, visit, context };
     if (m.ns)

@@ -52,7 +52,7 @@ void catalog_guard_close(struct catalog_guard *g)
     mem_free(g->alloc, g, sizeof(*g));
 }
 
-void catalog_guard_clock(struct catalog_guard *g, int64_t now_ms)
+void catalog_guard_tick(struct catalog_guard *g, int64_t now_ms)
 {
     end_bursts(g, now_ms - BURST_MS);
 }
@@ -103,8 +103,8 @@ static struct burst *burst_of(struct catalog_guard *g, const struct catalog_serv
     return b;
 }
 
-bool catalog_guard_lets(struct catalog_guard *g, const struct catalog_instance *i, int64_t now_ms,
-                        int64_t wall_ms)
+bool catalog_guard_allows(struct catalog_guard *g, const struct catalog_instance *i, int64_t now_ms,
+                          int64_t wall_ms)
 {
     if (!i->service)
         return true;
@@ -121,7 +121,7 @@ bool catalog_guard_lets(struct catalog_guard *g, const struct catalog_instance *
     return true;
 }
 
-bool catalog_may_damp(const struct catalog_instance *i)
+bool catalog_can_damp(const struct catalog_instance *i)
 {
     size_t n = 1;
     if (!i->service)

@@ -55,7 +55,7 @@ static void schedule(struct catalog *c, struct catalog_ttl *t, int64_t due_ms)
         sift_down(h, t->place - 1, t);
 }
 
-void catalog_give_up(struct catalog *c, struct catalog_ttl *t)
+void catalog_timer_cancel(struct catalog *c, struct catalog_ttl *t)
 {
     struct catalog_heap *h = &c->dues[t->active];
     if (!t->place)
@@ -69,7 +69,7 @@ void catalog_give_up(struct catalog *c, struct catalog_ttl *t)
     sift_up(h, last->place - 1, last);
 }
 
-void catalog_put_off(struct catalog *c, struct catalog_ttl *t, int64_t until_ms)
+void catalog_timer_postpone(struct catalog *c, struct catalog_ttl *t, int64_t until_ms)
 {
     schedule(c, t, until_ms);
 }
@@ -85,13 +85,13 @@ static int64_t phase_ago(const struct catalog *c, const struct catalog_ttl *t)
     return ago < 0 ? ago + t->ttl_ms : ago;
 }
 
-void catalog_ask_later(struct catalog *c, struct catalog_ttl *t)
+void catalog_schedule_probe(struct catalog *c, struct catalog_ttl *t)
 {
     t->soon = false;
     schedule(c, t, c->now_ms + t->ttl_ms - phase_ago(c, t));
 }
 
-void catalog_ask_again(struct catalog *c, struct catalog_ttl *t)
+void catalog_retry_probe(struct catalog *c, struct catalog_ttl *t)
 {
     t->soon = true;
     schedule(c, t, c->now_ms + (t->ttl_ms < SPREAD_MS ? t->ttl_ms : SPREAD_MS));
@@ -112,26 +112,26 @@ static void set_probe_timer(struct catalog *c, struct catalog_ttl *t,
     else if (!t->place && (check->status != CATALOG_PASSING || check->failed))
         probe_soon(c, t);
     else if (!t->place || t->soon)
-        catalog_ask_later(c, t);
+        catalog_schedule_probe(c, t);
 }
 
-void catalog_taken_over(struct catalog *c, const struct catalog_instance *i)
+void catalog_on_assigned(struct catalog *c, const struct catalog_instance *i)
 {
     for (struct catalog_ttl *t = i->ttl; t; t = t->next)
         if (t->active && (catalog_check_status(i, t->at) == CATALOG_CRITICAL || i->open ||
-                          phase_ago(c, t) < CATALOG_GAP_MS))
+                          phase_ago(c, t) < CATALOG_HANDOVER_MS))
             probe_soon(c, t);
 }
 
-int64_t catalog_next_ask(const struct catalog *c)
+int64_t catalog_next_probe_ms(const struct catalog *c)
 {
     const struct catalog_heap *h = &c->dues[true];
     return h->v.n ? h->v.items[0]->due_ms : INT64_MAX;
 }
 
-struct catalog_ttl *catalog_ask_due(struct catalog *c)
+struct catalog_ttl *catalog_probe_due(struct catalog *c)
 {
-    return catalog_next_ask(c) <= c->now_ms ? c->dues[true].v.items[0] : NULL;
+    return catalog_next_probe_ms(c) <= c->now_ms ? c->dues[true].v.items[0] : NULL;
 }
 
 /* ---- creating and freeing an instance's timers ---- */
@@ -172,7 +172,7 @@ void catalog_ttls_set(struct catalog *c, struct catalog_instance *i, const struc
         t->at = (uint8_t)k;
         t->ttl_ms = every < UINT32_MAX ? (uint32_t)every : UINT32_MAX;
         if (t->active != active)
-            catalog_give_up(c, t);
+            catalog_timer_cancel(c, t);
         t->active = active;
         if (active) {
             set_probe_timer(c, t, check);
@@ -190,7 +190,7 @@ void catalog_ttls_drop(struct catalog *c, struct catalog_instance *i)
 {
     for (struct catalog_ttl *t = i->ttl, *next; t; t = next) {
         next = t->next;
-        catalog_give_up(c, t);
+        catalog_timer_cancel(c, t);
         mem_free(c->alloc, t, sizeof(*t));
     }
     i->ttl = NULL;
@@ -198,24 +198,24 @@ void catalog_ttls_drop(struct catalog *c, struct catalog_instance *i)
 
 /* ---- heartbeats ---- */
 
-void catalog_clock(struct catalog *c, int64_t now_ms)
+void catalog_set_clock(struct catalog *c, int64_t now_ms)
 {
     CHECK(now_ms >= c->now_ms);
     c->now_ms = now_ms;
 }
 
-void catalog_wall(struct catalog *c, int64_t wall_ms)
+void catalog_set_wall_clock(struct catalog *c, int64_t wall_ms)
 {
     c->wall_ms = wall_ms - c->now_ms;
 }
 
-void catalog_replays(struct catalog *c, bool replays)
+void catalog_set_replaying(struct catalog *c, bool replays)
 {
     c->replays = replays;
 }
 
-void catalog_heard(struct catalog *c, const struct catalog_instance *i, size_t at, int64_t ms_ago,
-                   uint8_t via)
+void catalog_on_heartbeat(struct catalog *c, const struct catalog_instance *i, size_t at,
+                          int64_t ms_ago, uint8_t via)
 {
     struct catalog_ttl *t = i->ttl;
     int64_t at_ms = ms_ago < c->now_ms ? c->now_ms - ms_ago : 0;
@@ -229,12 +229,12 @@ void catalog_heard(struct catalog *c, const struct catalog_instance *i, size_t a
         schedule(c, t, at_ms + t->ttl_ms);
 }
 
-void catalog_heard_unknown(struct catalog *c, int64_t at_ms)
+void catalog_assume_heartbeat(struct catalog *c, int64_t at_ms)
 {
     c->floor_ms = at_ms;
 }
 
-int64_t catalog_next_due(const struct catalog *c)
+int64_t catalog_next_ttl_expiry(const struct catalog *c)
 {
     const struct catalog_heap *h = &c->dues[false];
     return h->v.n ? h->v.items[0]->due_ms : INT64_MAX;
@@ -242,7 +242,7 @@ int64_t catalog_next_due(const struct catalog *c)
 
 struct catalog_ttl *catalog_overdue(struct catalog *c)
 {
-    for (int i = 0; i < TIMERS_PER_CALL && catalog_next_due(c) <= c->now_ms; i++) {
+    for (int i = 0; i < TIMERS_PER_CALL && catalog_next_ttl_expiry(c) <= c->now_ms; i++) {
         struct catalog_ttl *t = c->dues[false].v.items[0];
         int64_t heard = t->heard_ms ? t->heard_ms : c->floor_ms;
         if (heard + t->ttl_ms <= c->now_ms)
@@ -269,7 +269,7 @@ void catalog_heartbeat_write(const struct catalog_instance *i, size_t at, int64_
     buf_varint(out, (uint64_t)ms_ago);
 }
 
-bool catalog_heartbeat_read(struct span *in, struct catalog_place *place, size_t *at,
+bool catalog_heartbeat_read(struct span *in, struct catalog_key_parts *place, size_t *at,
                             int64_t *ms_ago)
 {
     uint64_t len, ago;
@@ -314,7 +314,7 @@ struct visit {
     size_t left;
 };
 
-static uint32_t index_after(const struct catalog_agent *a, const struct catalog_place *p)
+static uint32_t index_after(const struct catalog_agent *a, const struct catalog_key_parts *p)
 {
     uint32_t low = 0, high = a->instances.n;
     while (low < high) {
@@ -333,7 +333,8 @@ static uint32_t index_after(const struct catalog_agent *a, const struct catalog_
 /* Visits the agent's instances after `behind`, or starts with the agent's own record if `behind` is
  * NULL. Sets *last to the last instance visited. */
 static void visit_agent(struct visit *v, const struct catalog_agent *a,
-                        const struct catalog_place *behind, const struct catalog_instance **last)
+                        const struct catalog_key_parts *behind,
+                        const struct catalog_instance **last)
 {
     uint32_t i = behind ? index_after(a, behind) : 0;
     if (!behind && a->itself) {
@@ -367,7 +368,7 @@ static void save_cursor(struct buf *cursor, const struct catalog_agent *a,
 bool catalog_each(const struct catalog *c, struct buf *cursor, size_t budget, catalog_visit *visit,
                   void *context)
 {
-    struct catalog_place p = { .ns = SPAN_NONE };
+    struct catalog_key_parts p = { .ns = SPAN_NONE };
     struct visit v = { visit, context, budget };
     CHECK(budget > 0);
     bool begun = cursor->len > 0 && catalog_key_read(buf_all(cursor), "", &p);

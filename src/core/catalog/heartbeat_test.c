@@ -40,17 +40,17 @@ static const struct catalog_instance *add(struct fixture *w, const char *id, int
         return NULL;
     kv_end(w->kv, &changes, &n);
     catalog_changed(w->c, w->kv, changes, n);
-    struct catalog_place place;
+    struct catalog_key_parts place;
     return catalog_key_read(p.key, CATALOG_SERVICES, &place) ? catalog_at(w->c, &place) : NULL;
 }
 
 /* Returns an instance whose TTL has expired at now_ms, and cancels its timer. */
 static const struct catalog_instance *expired_at(struct fixture *w, int64_t now_ms)
 {
-    catalog_clock(w->c, now_ms);
+    catalog_set_clock(w->c, now_ms);
     struct catalog_ttl *t = catalog_overdue(w->c);
     if (t)
-        catalog_give_up(w->c, t);
+        catalog_timer_cancel(w->c, t);
     return t ? t->instance : NULL;
 }
 
@@ -58,17 +58,17 @@ TEST(catalog_ttl_runs_out)
 {
     struct fixture w;
     setup(&w);
-    catalog_clock(w.c, 1000);
+    catalog_set_clock(w.c, 1000);
     const struct catalog_instance *one = add(&w, "1", 100), *two = add(&w, "2", 300);
     EXPECT(one && one->ttl && one->ttl->at == 1 && !one->ttl->next && one->ttls == 2);
-    EXPECT(catalog_next_due(w.c) == 1100 && !expired_at(&w, 1099));
-    catalog_heard(w.c, one, 1, 0, 1);
-    catalog_heard(w.c, one, 0, 0, 1); /* check 0 has no TTL */
+    EXPECT(catalog_next_ttl_expiry(w.c) == 1100 && !expired_at(&w, 1099));
+    catalog_on_heartbeat(w.c, one, 1, 0, 1);
+    catalog_on_heartbeat(w.c, one, 0, 0, 1); /* check 0 has no TTL */
     EXPECT(!expired_at(&w, 1198) && expired_at(&w, 1199) == one && !expired_at(&w, 1250));
     /* An old heartbeat is ignored; a new heartbeat restarts the TTL. */
-    catalog_heard(w.c, one, 1, 500, 1);
+    catalog_on_heartbeat(w.c, one, 1, 500, 1);
     EXPECT(!expired_at(&w, 1299) && expired_at(&w, 1300) == two && !expired_at(&w, 9000));
-    catalog_heard(w.c, one, 1, 0, 1);
+    catalog_on_heartbeat(w.c, one, 1, 0, 1);
     EXPECT(!expired_at(&w, 9099) && expired_at(&w, 9100) == one);
     /* Writing the record also restarts the TTL. */
     add(&w, "1", 50);
@@ -77,7 +77,7 @@ TEST(catalog_ttl_runs_out)
     catalog_rebuild(w.c);
     while (catalog_rebuild_step(w.c, w.kv, 10))
         ;
-    catalog_heard_unknown(w.c, 9140);
+    catalog_assume_heartbeat(w.c, 9140);
     EXPECT(!expired_at(&w, 9189) && expired_at(&w, 9190)->ttl->ttl_ms == 50);
     EXPECT(teardown(&w));
 }
@@ -86,7 +86,7 @@ TEST(catalog_ttls_of_many_in_order)
 {
     struct fixture w;
     setup(&w);
-    catalog_clock(w.c, 1);
+    catalog_set_clock(w.c, 1);
     char id[16];
     for (int i = 0; i < 1500; i++) {
         snprintf(id, sizeof(id), "%d", i);
@@ -95,18 +95,18 @@ TEST(catalog_ttls_of_many_in_order)
     int64_t last = 0;
     int found = 0, looks = 0;
     for (int64_t now = 1; now < 1600; looks++) {
-        catalog_clock(w.c, now);
+        catalog_set_clock(w.c, now);
         struct catalog_ttl *t = catalog_overdue(w.c);
         if (t) {
             EXPECT(t->due_ms >= last);
             last = t->due_ms;
-            catalog_give_up(w.c, t);
+            catalog_timer_cancel(w.c, t);
             found++;
-        } else if (catalog_next_due(w.c) > now) {
+        } else if (catalog_next_ttl_expiry(w.c) > now) {
             now++;
         }
     }
-    EXPECT(found == 1500 && looks >= 1500 && catalog_next_due(w.c) == INT64_MAX);
+    EXPECT(found == 1500 && looks >= 1500 && catalog_next_ttl_expiry(w.c) == INT64_MAX);
     EXPECT(teardown(&w));
 }
 

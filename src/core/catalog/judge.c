@@ -13,7 +13,7 @@ enum {
     DAMP_MS_MAX = 5 * 60 * 1000,
 };
 
-bool catalog_is_open(const struct catalog_check *c)
+bool catalog_needs_result(const struct catalog_check *c)
 {
     bool unexplained = c->target.len && c->status == CATALOG_CRITICAL && !c->since_ms;
     return c->failed || c->passed || c->held || unexplained;
@@ -39,13 +39,14 @@ static void append_history(const struct catalog_check *c, struct catalog_health 
 static void reset_pending(struct catalog_check *c)
 {
     c->failed = c->passed = 0;
-    c->held = CATALOG_FREE;
+    c->held = CATALOG_NOT_HELD;
     c->held_ms = 0;
     c->second = 0;
 }
 
-void catalog_turn(struct catalog_check *c, struct catalog_health *h, enum catalog_status status,
-                  struct span output, int64_t now_ms, struct arena *arena)
+void catalog_change_status(struct catalog_check *c, struct catalog_health *h,
+                           enum catalog_status status, struct span output, int64_t now_ms,
+                           struct arena *arena)
 {
     /* An initial critical status is not recorded in the history. */
     if (c->since_ms || c->status < CATALOG_CRITICAL)
@@ -113,26 +114,26 @@ static void apply_failure(struct catalog_check *c, struct catalog_health *h,
         reset_pending(c);
     if (c->status == CATALOG_CRITICAL) {
         if (!c->since_ms)
-            catalog_turn(c, h, CATALOG_CRITICAL, r->output, now_ms, arena);
+            catalog_change_status(c, h, CATALOG_CRITICAL, r->output, now_ms, arena);
         return;
     }
     increment_up_to(&c->failed, enough);
     if (c->failed < enough) {
         uint16_t failed = c->failed;
         if (c->warnings && failed >= c->warnings && c->status == CATALOG_PASSING)
-            catalog_turn(c, h, CATALOG_WARNING, r->output, now_ms, arena);
+            catalog_change_status(c, h, CATALOG_WARNING, r->output, now_ms, arena);
         c->failed = failed;
     } else if (r->second) {
         c->held_ms = c->held == CATALOG_UNCONFIRMED ? c->held_ms : now_ms;
         c->held = CATALOG_UNCONFIRMED;
         c->second = r->second;
     } else {
-        catalog_turn(c, h, CATALOG_CRITICAL, r->output, now_ms, arena);
+        catalog_change_status(c, h, CATALOG_CRITICAL, r->output, now_ms, arena);
     }
 }
 
-void catalog_judge(struct catalog_check *c, struct catalog_health *h,
-                   const struct catalog_result *r, int64_t now_ms, struct arena *arena)
+void catalog_apply_result(struct catalog_check *c, struct catalog_health *h,
+                          const struct catalog_result *r, int64_t now_ms, struct arena *arena)
 {
     if (r->status == CATALOG_CRITICAL) {
         apply_failure(c, h, r, now_ms, arena);
@@ -149,5 +150,5 @@ void catalog_judge(struct catalog_check *c, struct catalog_health *h,
             (c->status == CATALOG_CRITICAL && r->damps && delay_recovery(c, h, now_ms)))
             return;
     }
-    catalog_turn(c, h, r->status, r->output, now_ms, arena);
+    catalog_change_status(c, h, r->status, r->output, now_ms, arena);
 }

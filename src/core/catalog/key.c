@@ -63,7 +63,7 @@ static bool take_segment(struct span *rest, struct span *out)
     return true;
 }
 
-bool catalog_key_read(struct span key, const char *prefix, struct catalog_place *out)
+bool catalog_key_read(struct span key, const char *prefix, struct catalog_key_parts *out)
 {
     struct span front = span_text(prefix);
     if (!span_starts(key, front))
@@ -114,7 +114,7 @@ size_t catalog_address_text(const struct catalog_address *a, char out[CATALOG_AD
 const char *const catalog_prefixes[CATALOG_KEY_KINDS] = { CATALOG_SERVICES, CATALOG_HEALTH,
                                                           CATALOG_MAINTENANCES };
 
-enum catalog_key_kind catalog_key_kind(struct span key, struct catalog_place *out)
+enum catalog_key_kind catalog_key_kind(struct span key, struct catalog_key_parts *out)
 {
     enum catalog_key_kind kind = CATALOG_KEY_RECORD;
     while (kind < CATALOG_KEY_KINDS && !catalog_key_read(key, catalog_prefixes[kind], out))

@@ -5,13 +5,13 @@
 
 /* ---- sorted lists of instances ---- */
 
-int catalog_by_agent(const struct catalog_instance *a, const struct catalog_instance *b)
+int catalog_compare_by_agent(const struct catalog_instance *a, const struct catalog_instance *b)
 {
     int c = a->agent == b->agent ? 0 : span_compare(a->agent->text, b->agent->text);
     return c ? c : span_compare(catalog_id(a), catalog_id(b));
 }
 
-int catalog_by_id(const struct catalog_instance *a, const struct catalog_instance *b)
+int catalog_compare_by_id(const struct catalog_instance *a, const struct catalog_instance *b)
 {
     int c = span_compare(catalog_id(a), catalog_id(b));
     return c || a->service == b->service ? c : span_compare(a->service->key, b->service->key);
@@ -136,7 +136,7 @@ struct catalog_tags *catalog_tags_get(struct catalog *c, const struct span *tags
     return t;
 }
 
-void catalog_tags_put(struct catalog *c, const struct catalog_tags *tags)
+void catalog_tags_release(struct catalog *c, const struct catalog_tags *tags)
 {
     struct catalog_tags **at = &c->tags[tags->hash & (c->cap_tags - 1)];
     while (*at != tags)

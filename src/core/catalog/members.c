@@ -25,7 +25,8 @@ static struct span copy(struct catalog *c, struct span s)
 /* The instance "consul" of the service "consul": the built-in one, or one that was registered. */
 static struct catalog_instance *instance_of(struct catalog *c, const struct catalog_agent *a)
 {
-    struct catalog_place p = { a->ns->name, SPAN(CATALOG_MEMBERS), a->text, SPAN(CATALOG_MEMBERS) };
+    struct catalog_key_parts p = { a->ns->name, SPAN(CATALOG_MEMBERS), a->text,
+                                   SPAN(CATALOG_MEMBERS) };
     return (struct catalog_instance *)(uintptr_t)catalog_at(c, &p);
 }
 
@@ -42,11 +43,11 @@ void catalog_member_instance_add(struct catalog *c, struct catalog_agent *a)
                                     .port = a->member->port,
                                     .passing = 1,
                                     .warning = 1 };
-    catalog_list_add(&a->instances, c->alloc, i, catalog_by_id);
-    catalog_list_add(&s->instances, c->alloc, i, catalog_by_agent);
+    catalog_list_add(&a->instances, c->alloc, i, catalog_compare_by_id);
+    catalog_list_add(&s->instances, c->alloc, i, catalog_compare_by_agent);
 }
 
-static void index_member(struct catalog *c, struct catalog_known *m)
+static void index_member(struct catalog *c, struct catalog_member_node *m)
 {
     struct catalog_ns *ns = catalog_ns_get(c, SPAN(CATALOG_NS));
     struct catalog_agent *a = catalog_agent_get(c, ns, m->member.address);
@@ -57,7 +58,7 @@ static void index_member(struct catalog *c, struct catalog_known *m)
     catalog_member_instance_add(c, a);
 }
 
-void catalog_members_place(struct catalog *c)
+void catalog_members_reindex(struct catalog *c)
 {
     for (size_t i = 0; i < c->n_members; i++)
         index_member(c, &c->members[i]);
@@ -75,7 +76,7 @@ void catalog_members_close(struct catalog *c)
     c->n_members = 0;
 }
 
-void catalog_members(struct catalog *c, const struct catalog_member *members, size_t n)
+void catalog_set_members(struct catalog *c, const struct catalog_member *members, size_t n)
 {
     if (members_unchanged(c, members, n))
         return;
@@ -95,5 +96,5 @@ void catalog_members(struct catalog *c, const struct catalog_member *members, si
         c->members[i].member = (struct catalog_member){ .name = copy(c, members[i].name),
                                                         .address = copy(c, members[i].address),
                                                         .port = members[i].port };
-    catalog_members_place(c);
+    catalog_members_reindex(c);
 }

@@ -50,8 +50,8 @@ static void index_add(struct catalog *c, uint64_t hash, struct catalog_instance 
     map_set(&c->named, hash, n);
 }
 
-void catalog_named_add(struct catalog *c, struct catalog_instance *i,
-                       const struct catalog_record *r)
+void catalog_check_index_add(struct catalog *c, struct catalog_instance *i,
+                             const struct catalog_record *r)
 {
     struct span id;
     i->plain = r->n_checks == 1 && parse_instance_id(r->checks[0].id, &id) &&
@@ -156,7 +156,7 @@ bool catalog_has_successor(const struct catalog *c, const struct catalog_instanc
 }
 
 /* Finds the index entries by parsing i->record, which must still be the record that was indexed. */
-void catalog_named_remove(struct catalog *c, struct catalog_instance *i)
+void catalog_check_index_remove(struct catalog *c, struct catalog_instance *i)
 {
     struct catalog_record r;
     if (!i->n_checks || i->plain || !catalog_record_read(kv_value(i->record), &c->spare, &r))
@@ -166,7 +166,7 @@ void catalog_named_remove(struct catalog *c, struct catalog_instance *i)
             index_remove(c, hash_of(i->agent, r.checks[k].id), i);
 }
 
-void catalog_named_close(struct catalog *c)
+void catalog_check_index_close(struct catalog *c)
 {
     for (size_t i = 0; i < c->named.cap; i++)
         for (struct catalog_named *n = c->named.slots[i].value, *next; n; n = next) {

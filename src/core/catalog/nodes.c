@@ -27,7 +27,7 @@ void catalog_agent_read(const struct catalog_agent *a, struct arena *arena,
 }
 
 /* A named node gets its address from its own record. */
-void catalog_agent_told(struct catalog_agent *a, const struct catalog_record *r)
+void catalog_agent_set_address(struct catalog_agent *a, const struct catalog_record *r)
 {
     if (a->named && !(r && catalog_address_read(r->address, &a->address)))
         a->address = (struct catalog_address){ .host = CATALOG_HOST_NAME };
@@ -45,7 +45,7 @@ static void put_check(const struct catalog_scope *x, struct catalog_record *r,
                       const struct catalog_check *check)
 {
     struct catalog_check *old = find_check(r, check->id), c = *check;
-    c.output = catalog_output(x, c.output);
+    c.output = catalog_truncate_output(x, c.output);
     bool same = old && old->status == c.status && span_equal(old->output, c.output);
     c.since_ms = same ? old->since_ms : x->now_ms;
     c.initial = old ? old->initial : c.status;
@@ -70,5 +70,5 @@ enum err catalog_put(const struct catalog_scope *x, struct span id, const struct
         memcpy(now.checks, old.checks, old.n_checks * sizeof(*now.checks));
     for (size_t k = 0; k < n; k++)
         put_check(x, &now, &checks[k]);
-    return catalog_register_anew(x, id, &now, out);
+    return catalog_register_overwrite(x, id, &now, out);
 }

@@ -57,7 +57,7 @@ static uint64_t mark_key(struct span ns, struct span service)
 
 static void mark(struct catalog *c, struct span key, int more)
 {
-    struct catalog_place p;
+    struct catalog_key_parts p;
     CHECK(catalog_key_kind(key, &p) != CATALOG_KEY_KINDS);
     const uint64_t keys[] = { mark_key(p.ns, p.service), mark_key(p.ns, ALL_SERVICES) };
     c->overlay.changes++;
@@ -72,7 +72,7 @@ static void mark(struct catalog *c, struct span key, int more)
     }
 }
 
-uint64_t catalog_own_index(const struct catalog *c, struct span ns, struct span service)
+uint64_t catalog_provisional_index(const struct catalog *c, struct span ns, struct span service)
 {
     uint8_t bytes[3 * CATALOG_NAME_MAX];
     const struct catalog_ns *in = c->overlay.marks.n ? catalog_ns_named(c, ns) : NULL;
@@ -113,13 +113,14 @@ struct catalog_shadow *catalog_shadow_set(struct catalog *c, const struct catalo
 
 static void refresh(struct catalog *c, const struct kv *kv, const struct kv_version *v)
 {
-    struct catalog_place p;
+    struct catalog_key_parts p;
     CHECK(catalog_key_kind(kv_key(v), &p) != CATALOG_KEY_KINDS);
     if (kv)
         catalog_refresh(c, kv, &p);
 }
 
-void catalog_shadows_show(struct catalog *c, const struct kv *kv, const struct catalog_shadow *list)
+void catalog_shadows_reindex(struct catalog *c, const struct kv *kv,
+                             const struct catalog_shadow *list)
 {
     for (; list; list = list->next)
         refresh(c, kv, list->version);
@@ -140,5 +141,5 @@ void catalog_shadows_drop(struct catalog *c, const struct kv *kv, struct catalog
         VEC_PUSH(&c->overlay.retired, c->alloc, s->version);
         mem_free(c->alloc, s, sizeof(*s));
     }
-    catalog_shadows_show(c, kv, NULL);
+    catalog_shadows_reindex(c, kv, NULL);
 }

@@ -8,7 +8,7 @@
 
 static void guard_key(struct txn *t, struct span key, const struct kv_version *now)
 {
-    txn_if(t, key, kv_is_detached(now) ? INT64_MAX : now ? now->mod_revision : 0);
+    txn_if_revision(t, key, kv_is_detached(now) ? INT64_MAX : now ? now->mod_revision : 0);
 }
 
 static void put(struct txn *t, struct span key, struct span value)
@@ -94,7 +94,7 @@ static struct span encode_draft(const struct catalog_scope *x, const struct draf
 
 static bool stored_equals(const struct kv_version *was, struct span now)
 {
-    return was && catalog_says(kv_value(was), now);
+    return was && catalog_value_equal(kv_value(was), now);
 }
 
 /* Writes the keys that changed. Both the record and the health key are guarded, because each new
@@ -306,13 +306,14 @@ static void apply_statuses(const struct catalog_scope *x, struct catalog_record 
         if (before)
             copy_results(&checks[i], before);
         if (before && before->status != told->status)
-            catalog_turn(&checks[i], &d->h, told->status, told->output, x->now_ms, x->arena);
+            catalog_change_status(&checks[i], &d->h, told->status, told->output, x->now_ms,
+                                  x->arena);
     }
     d->r.checks = checks;
 }
 
-enum err catalog_register_anew(const struct catalog_scope *x, struct span id,
-                               const struct catalog_record *r, struct txn *out)
+enum err catalog_register_overwrite(const struct catalog_scope *x, struct span id,
+                                    const struct catalog_record *r, struct txn *out)
 {
     struct span service = catalog_name_key(r->name, x->arena);
     struct previous_owners others = { .n = 0 };
@@ -402,8 +403,8 @@ static struct span maintenance_value(const struct catalog_scope *x, bool on, str
     return arena_take(x->arena, &b);
 }
 
-enum err catalog_maintain(const struct catalog_scope *x, struct span id, bool on,
-                          struct span reason, struct txn *out)
+enum err catalog_set_maintenance(const struct catalog_scope *x, struct span id, bool on,
+                                 struct span reason, struct txn *out)
 {
     struct draft d;
     struct span value = maintenance_value(x, on, reason), why;
@@ -475,7 +476,7 @@ enum err catalog_check_remove(const struct catalog_scope *x, struct span check, 
 }
 
 /* Truncates at a UTF-8 character boundary and appends a note, as Consul does. */
-struct span catalog_output(const struct catalog_scope *x, struct span output)
+struct span catalog_truncate_output(const struct catalog_scope *x, struct span output)
 {
     if (output.len <= CATALOG_OUTPUT_MAX)
         return output;
@@ -485,9 +486,9 @@ struct span catalog_output(const struct catalog_scope *x, struct span output)
     return ARENA_JOIN(x->arena, kept, note);
 }
 
-enum err catalog_check_found(const struct catalog_scope *x, struct span check,
-                             enum catalog_status status, struct span output, bool alive,
-                             struct txn *out)
+enum err catalog_check_update(const struct catalog_scope *x, struct span check,
+                              enum catalog_status status, struct span output, bool alive,
+                              struct txn *out)
 {
     const struct catalog_instance *i;
     struct catalog_check *c;
@@ -499,8 +500,9 @@ enum err catalog_check_found(const struct catalog_scope *x, struct span check,
     if (c->status == status && !shows && !c->held)
         return ERR_OK;
     if (c->status != status)
-        catalog_turn(c, &d.h, status, catalog_output(x, output), x->now_ms, x->arena);
-    c->held = CATALOG_FREE;
+        catalog_change_status(c, &d.h, status, catalog_truncate_output(x, output), x->now_ms,
+                              x->arena);
+    c->held = CATALOG_NOT_HELD;
     c->held_ms = 0;
     c->second = 0;
     d.h.hidden = d.h.hidden && !shows;
@@ -517,20 +519,20 @@ enum err catalog_check_probed(const struct catalog_scope *x, const struct catalo
     *out = (struct txn){ .arena = x->arena };
     if (!open_check(x, r->check, &d, &i, &c))
         return ERR_CHECK_NOT_FOUND;
-    found.output = catalog_output(x, r->output);
+    found.output = catalog_truncate_output(x, r->output);
     bool fails = r->status == CATALOG_CRITICAL, was_out = c->status == CATALOG_CRITICAL;
     int64_t alive = d.h.alive ? d.h.alive : catalog_modified(i);
     if (d.h.hidden && was_out && !fails && catalog_has_successor(x->catalog, i, alive)) {
         write_tombstone(out, &d); /* The response came from the new owner of the address. */
         return ERR_OK;
     }
-    catalog_judge(c, &d.h, &found, x->now_ms, x->arena);
+    catalog_apply_result(c, &d.h, &found, x->now_ms, x->arena);
     if (!was_out && c->status == CATALOG_CRITICAL)
         d.h.alive = kv_revision(x->kv);
     d.h.hidden = d.h.hidden && fails;
     enum err e = save(x, &d, out);
     if (e == ERR_OK && out->n_ops && r->assignment.len)
-        txn_if(out, r->assignment, r->assigned);
+        txn_if_revision(out, r->assignment, r->assigned);
     return e;
 }
 

@@ -74,7 +74,7 @@ static bool add(struct fixture *w, const char *name, const char *id, const char 
 static bool update_check(struct fixture *w, const char *check, enum catalog_status status)
 {
     return commit(
-        w, catalog_check_found(&w->x, span_text(check), status, SPAN("words"), true, &w->plan));
+        w, catalog_check_update(&w->x, span_text(check), status, SPAN("words"), true, &w->plan));
 }
 
 static const struct catalog_instance *get(const struct fixture *w, const char *id)
@@ -105,7 +105,7 @@ TEST(catalog_registers_again_without_a_write)
     /* A check that a new registration omits is kept, unless replace is set. */
     EXPECT(add(&w, "Web", "web-1", "more") && get(&w, "web-1")->n_checks == 2);
     struct catalog_record r = { .name = SPAN("Web"), .passing = 1, .warning = 1 };
-    EXPECT(commit(&w, catalog_maintain(&w.x, SPAN("web-1"), true, SPAN("rack"), &w.plan)));
+    EXPECT(commit(&w, catalog_set_maintenance(&w.x, SPAN("web-1"), true, SPAN("rack"), &w.plan)));
     EXPECT(catalog_status_of(get(&w, "web-1")) == CATALOG_MAINTENANCE);
     EXPECT(commit(&w, catalog_register(&w.x, SPAN("web-1"), &r, true, &w.plan)));
     EXPECT(get(&w, "web-1")->n_checks == 0);
@@ -165,11 +165,12 @@ TEST(catalog_checks_of_an_agent_itself)
     EXPECT(commit(&w, catalog_check_remove(&w.x, SPAN("disk"), &w.plan)) && !get(&w, ""));
     EXPECT(!commit(&w, catalog_check_remove(&w.x, SPAN("disk"), &w.plan)));
     EXPECT(w.err == ERR_CHECK_NOT_FOUND);
-    EXPECT(commit(&w, catalog_maintain(&w.x, SPAN_NONE, true, SPAN_NONE, &w.plan)));
+    EXPECT(commit(&w, catalog_set_maintenance(&w.x, SPAN_NONE, true, SPAN_NONE, &w.plan)));
     EXPECT(catalog_status_of(get(&w, "1")) == CATALOG_MAINTENANCE);
-    EXPECT(commit(&w, catalog_maintain(&w.x, SPAN_NONE, false, SPAN_NONE, &w.plan)));
+    EXPECT(commit(&w, catalog_set_maintenance(&w.x, SPAN_NONE, false, SPAN_NONE, &w.plan)));
     EXPECT(!get(&w, "") && catalog_status_of(get(&w, "1")) == CATALOG_PASSING);
-    EXPECT(!commit(&w, catalog_maintain(&w.x, SPAN_NONE, false, SPAN_NONE, &w.plan)) && !w.err);
+    EXPECT(!commit(&w, catalog_set_maintenance(&w.x, SPAN_NONE, false, SPAN_NONE, &w.plan)) &&
+           !w.err);
     EXPECT(teardown(&w));
 }
 
@@ -216,7 +217,7 @@ TEST(catalog_refuses_what_is_too_much)
     r.address = SPAN("\xff");
     EXPECT(catalog_register(&w.x, SPAN("1"), &r, false, &w.plan) == ERR_BAD_REQUEST);
     r.address = SPAN_NONE;
-    EXPECT(!catalog_record_fault(&r, SPAN("1")));
+    EXPECT(!catalog_record_error(&r, SPAN("1")));
     struct catalog_check checks[CATALOG_CHECKS_MAX + 1] = { { .ttl_ms = 1 } };
     char names[CATALOG_CHECKS_MAX + 1][3];
     for (size_t i = 0; i <= CATALOG_CHECKS_MAX; i++) {
@@ -225,35 +226,35 @@ TEST(catalog_refuses_what_is_too_much)
     }
     r.checks = checks;
     r.n_checks = CATALOG_CHECKS_MAX + 1;
-    EXPECT(catalog_record_fault(&r, SPAN("1")));
+    EXPECT(catalog_record_error(&r, SPAN("1")));
     r.n_checks--;
-    EXPECT(!catalog_record_fault(&r, SPAN("1")));
+    EXPECT(!catalog_record_error(&r, SPAN("1")));
     EXPECT(commit(&w, catalog_register(&w.x, SPAN("1"), &r, false, &w.plan)));
     EXPECT(catalog_check_add(&w.x, SPAN("1"), &checks[CATALOG_CHECKS_MAX], &w.plan) ==
            ERR_BAD_REQUEST);
     checks[1].id = checks[0].id;
-    EXPECT(catalog_record_fault(&r, SPAN("1")));
+    EXPECT(catalog_record_error(&r, SPAN("1")));
     r.n_checks = 0;
-    EXPECT(catalog_record_fault(&r, span_of(many, CATALOG_ID_MAX + 1)));
+    EXPECT(catalog_record_error(&r, span_of(many, CATALOG_ID_MAX + 1)));
     r.name = span_of(many, CATALOG_NAME_MAX + 1);
-    EXPECT(catalog_record_fault(&r, SPAN("1")));
+    EXPECT(catalog_record_error(&r, SPAN("1")));
     r.name.len = CATALOG_NAME_MAX;
-    EXPECT(!catalog_record_fault(&r, SPAN("1")));
+    EXPECT(!catalog_record_error(&r, SPAN("1")));
     struct catalog_pair meta[] = { { SPAN("a b"), SPAN_NONE } };
     r.meta = meta;
     r.n_meta = 1;
-    EXPECT(catalog_record_fault(&r, SPAN("1")));
+    EXPECT(catalog_record_error(&r, SPAN("1")));
     meta[0] = (struct catalog_pair){ span_of(many, CATALOG_META_NAME_MAX + 1), SPAN_NONE };
-    EXPECT(catalog_record_fault(&r, SPAN("1")));
+    EXPECT(catalog_record_error(&r, SPAN("1")));
     meta[0] = (struct catalog_pair){ SPAN("a"), span_of(many, CATALOG_META_VALUE_MAX + 1) };
-    EXPECT(catalog_record_fault(&r, SPAN("1")));
+    EXPECT(catalog_record_error(&r, SPAN("1")));
     /* Output is truncated at a character boundary. */
     memset(many, 0xc3, sizeof(many));
     for (size_t i = 2; i < sizeof(many); i += 2)
         many[i] = 0xa4;
     many[0] = 'a';
-    EXPECT(commit(&w, catalog_check_found(&w.x, SPAN("00"), CATALOG_WARNING, span_of(many, 5001),
-                                          true, &w.plan)));
+    EXPECT(commit(&w, catalog_check_update(&w.x, SPAN("00"), CATALOG_WARNING, span_of(many, 5001),
+                                           true, &w.plan)));
     EXPECT(check_at(&w, "1", 0).output.len > CATALOG_OUTPUT_MAX - 2);
     EXPECT(teardown(&w));
 }
@@ -263,7 +264,7 @@ TEST(catalog_refuses_what_is_too_much)
 static struct span update_list_hash(struct fixture *w)
 {
     struct txn t = { .arena = &w->arena };
-    catalog_write_lists(w->c, &t);
+    catalog_write_list_hashes(w->c, &t);
     struct span value = t.n_ops ? t.ops[0].put.value : SPAN_NONE;
     w->plan = t;
     (void)commit(w, ERR_OK);
@@ -310,7 +311,8 @@ TEST(catalog_keeps_a_critical_instance_of_unknown_age)
     w.x.now_ms = 0;
     EXPECT(add(&w, "web", "1", "a"));
     w.x.now_ms = CATALOG_HIDE_MS + 1000;
-    EXPECT(!commit(&w, catalog_retire(&w.x, get(&w, "1"), &w.plan)) && !w.err && !w.plan.n_ops);
+    EXPECT(!commit(&w, catalog_expire_instance(&w.x, get(&w, "1"), &w.plan)) && !w.err &&
+           !w.plan.n_ops);
     EXPECT(!get(&w, "1")->hidden);
     EXPECT(teardown(&w));
 }
@@ -322,33 +324,34 @@ TEST(catalog_retires)
     EXPECT(add(&w, "web", "1", "a") && add(&w, "web", "2", "b") && add(&w, "web", "3", "c"));
     EXPECT(update_check(&w, "b", CATALOG_PASSING));
     w.x.now_ms = 1000 + CATALOG_HIDE_MS - 1;
-    EXPECT(!commit(&w, catalog_retire(&w.x, get(&w, "1"), &w.plan)) && !w.err);
+    EXPECT(!commit(&w, catalog_expire_instance(&w.x, get(&w, "1"), &w.plan)) && !w.err);
     w.x.now_ms++;
-    EXPECT(!commit(&w, catalog_retire(&w.x, get(&w, "2"), &w.plan)) && !w.err);
-    EXPECT(commit(&w, catalog_retire(&w.x, get(&w, "1"), &w.plan)) && get(&w, "1")->hidden);
-    EXPECT(!commit(&w, catalog_retire(&w.x, get(&w, "1"), &w.plan)) && !w.err);
+    EXPECT(!commit(&w, catalog_expire_instance(&w.x, get(&w, "2"), &w.plan)) && !w.err);
+    EXPECT(commit(&w, catalog_expire_instance(&w.x, get(&w, "1"), &w.plan)) &&
+           get(&w, "1")->hidden);
+    EXPECT(!commit(&w, catalog_expire_instance(&w.x, get(&w, "1"), &w.plan)) && !w.err);
     w.x.now_ms += CATALOG_FORGET_MS;
-    EXPECT(commit(&w, catalog_retire(&w.x, get(&w, "1"), &w.plan)) && !get(&w, "1"));
+    EXPECT(commit(&w, catalog_expire_instance(&w.x, get(&w, "1"), &w.plan)) && !get(&w, "1"));
     /* The newest tombstone of each existing service is kept, and so is the newest tombstone
      * overall. */
     EXPECT(commit(&w, catalog_deregister(&w.x, SPAN("3"), &w.plan)));
     EXPECT(add(&w, "shop", "4", "") && commit(&w, catalog_deregister(&w.x, SPAN("4"), &w.plan)));
     int64_t revision = catalog_revision(w.c, SPAN("default"), SPAN("web"));
     w.x.now_ms += CATALOG_TOMBSTONE_MS - 1;
-    catalog_clear(&w.x, &w.plan);
+    catalog_purge_tombstones(&w.x, &w.plan);
     EXPECT(!w.plan.n_ops);
     w.x.now_ms++;
-    catalog_clear(&w.x, &w.plan);
+    catalog_purge_tombstones(&w.x, &w.plan);
     EXPECT(w.plan.n_ops == 1 && commit(&w, ERR_OK));
     EXPECT(!kv_get(w.kv, SPAN("confman/service/default/web/10.0.0.5/1"), 0));
     EXPECT(kv_get(w.kv, SPAN("confman/service/default/web/10.0.0.5/3"), 0));
-    catalog_clear(&w.x, &w.plan);
+    catalog_purge_tombstones(&w.x, &w.plan);
     EXPECT(!w.plan.n_ops);
     EXPECT(catalog_revision(w.c, SPAN("default"), SPAN("web")) == revision);
     EXPECT(teardown(&w));
 }
 
-static void save_id_length(void *context, const struct catalog_place *gone,
+static void save_id_length(void *context, const struct catalog_key_parts *gone,
                            const struct kv_version *tombstone)
 {
     (void)tombstone;
@@ -371,8 +374,8 @@ TEST(catalog_registers_anew)
     r.more = &more;
     r.n_more = 1;
     EXPECT(add(&w, "web", "w2", "service:w2") && add(&w, "web", "w2", "other"));
-    EXPECT(commit(&w, catalog_maintain(&w.x, SPAN("w2"), true, SPAN("rack"), &w.plan)));
-    EXPECT(commit(&w, catalog_register_anew(&w.x, SPAN("w2"), &r, &w.plan)));
+    EXPECT(commit(&w, catalog_set_maintenance(&w.x, SPAN("w2"), true, SPAN("rack"), &w.plan)));
+    EXPECT(commit(&w, catalog_register_overwrite(&w.x, SPAN("w2"), &r, &w.plan)));
     struct catalog_check now = check_at(&w, "w2", 0);
     EXPECT(get(&w, "w2")->n_checks == 1 && now.status == CATALOG_WARNING);
     EXPECT(span_is(now.output, "said so") && now.since_ms == 1000);
@@ -380,14 +383,15 @@ TEST(catalog_registers_anew)
     struct catalog_record back;
     catalog_read(get(&w, "w2"), &w.arena, &back);
     EXPECT(back.n_more == 1 && span_is(back.more[0].value, "h"));
-    EXPECT(!commit(&w, catalog_register_anew(&w.x, SPAN("w2"), &r, &w.plan)) && w.err == ERR_OK);
+    EXPECT(!commit(&w, catalog_register_overwrite(&w.x, SPAN("w2"), &r, &w.plan)) &&
+           w.err == ERR_OK);
     /* Deregistrations can be listed by revision. */
     int64_t before = kv_revision(w.kv);
     struct span last = SPAN_NONE;
     EXPECT(commit(&w, catalog_deregister(&w.x, SPAN("w2"), &w.plan)));
-    catalog_gone_since(w.c, SPAN("default"), before + 1, save_id_length, &last);
+    catalog_deregistered_since(w.c, SPAN("default"), before + 1, save_id_length, &last);
     EXPECT(last.len == 0);
-    catalog_gone_since(w.c, SPAN("default"), before, save_id_length, &last);
+    catalog_deregistered_since(w.c, SPAN("default"), before, save_id_length, &last);
     EXPECT(last.len == 2);
     EXPECT(teardown(&w));
 }

@@ -81,7 +81,7 @@ const struct catalog_probers *catalog_probers(const struct catalog *c)
     return &c->probers;
 }
 
-void catalog_self(struct catalog *c, uint64_t member)
+void catalog_set_member_id(struct catalog *c, uint64_t member)
 {
     c->self = member;
 }
@@ -114,12 +114,12 @@ uint64_t catalog_prober_of(const struct catalog *c, const struct catalog_instanc
     return owner(&c->probers, i);
 }
 
-bool catalog_is_new_here(const struct catalog *c, const struct catalog_instance *i)
+bool catalog_is_newly_assigned(const struct catalog *c, const struct catalog_instance *i)
 {
     return i->record && owner(&c->probers, i) == c->self && owner(&c->before, i) != c->self;
 }
 
-bool catalog_matters(const struct catalog_instance *i, size_t at, enum catalog_status found)
+bool catalog_result_matters(const struct catalog_instance *i, size_t at, enum catalog_status found)
 {
     return catalog_check_status(i, at) != found || i->open >> at & 1 ||
            (i->hidden && found != CATALOG_CRITICAL);
@@ -138,8 +138,8 @@ bool catalog_has_records(const struct catalog *c)
 
 /* ---- confirmation by a second member ---- */
 
-uint64_t catalog_second_of(const struct catalog *c, const struct catalog_instance *i,
-                           uint64_t first)
+uint64_t catalog_confirming_prober(const struct catalog *c, const struct catalog_instance *i,
+                                   uint64_t first)
 {
     struct catalog_probers others = c->probers;
     for (size_t k = 0; k < others.n; k++)
@@ -148,7 +148,7 @@ uint64_t catalog_second_of(const struct catalog *c, const struct catalog_instanc
     return id ? id : first;
 }
 
-bool catalog_asks(const struct catalog *c, uint64_t member)
+bool catalog_is_prober(const struct catalog *c, uint64_t member)
 {
     for (size_t k = 0; k < c->probers.n; k++)
         if (c->probers.items[k].id == member)
@@ -158,13 +158,13 @@ bool catalog_asks(const struct catalog *c, uint64_t member)
 
 /* ---- results that members send to the leader ---- */
 
-uint32_t catalog_seen(const struct catalog_check *c)
+uint32_t catalog_check_state(const struct catalog_check *c)
 {
     return (uint32_t)c->status | (uint32_t)c->held << 2 | (uint32_t)(c->failed & 0x3fff) << 4 |
            (uint32_t)c->passed << 18;
 }
 
-void catalog_found_write(const struct catalog_found *f, struct buf *out)
+void catalog_report_write(const struct catalog_report *f, struct buf *out)
 {
     buf_sized(out, f->key);
     buf_u8(out, (uint8_t)f->at);
@@ -174,11 +174,11 @@ void catalog_found_write(const struct catalog_found *f, struct buf *out)
     buf_sized(out, f->output);
 }
 
-bool catalog_found_read(struct span *in, struct catalog_found *f)
+bool catalog_report_read(struct span *in, struct catalog_report *f)
 {
     uint8_t at, what;
     uint64_t seen, revision;
-    *f = (struct catalog_found){ .at = 0 };
+    *f = (struct catalog_report){ .at = 0 };
     if (!span_sized(in, CATALOG_RECORD_MAX, &f->key) || !span_u8(in, &at) || !span_u8(in, &what) ||
         !span_varint(in, &seen) || !span_varint(in, &revision) ||
         !span_sized(in, CATALOG_RECORD_MAX, &f->output))

@@ -30,8 +30,8 @@ static void setup(struct fixture *w, int instances, const char *status)
     w->kv = kv_open(&w->heap);
     w->c = catalog_open(&w->heap);
     arena_open(&w->arena, &w->heap);
-    catalog_clock(w->c, 100000);
-    catalog_wall(w->c, 5000000);
+    catalog_set_clock(w->c, 100000);
+    catalog_set_wall_clock(w->c, 5000000);
     snprintf(
         value, sizeof(value),
         "{\"name\":\"web\",\"checks\":[{\"id\":\"a\",\"type\":\"http\",\"target\":\"http://a/\","
@@ -76,14 +76,15 @@ TEST(catalog_probers_share)
     setup(&w, N, "passing");
     const struct catalog_service *s = catalog_service(w.c, SPAN("default"), SPAN("web"));
     EXPECT(catalog_prober_of(w.c, s->instances.items[0]) == 0 && !catalog_probers(w.c)->revision);
-    catalog_self(w.c, 2);
+    catalog_set_member_id(w.c, 2);
     assign(&w, true, true, true);
-    EXPECT(catalog_probers(w.c)->revision > 0 && catalog_asks(w.c, 0xa1) && !catalog_asks(w.c, 9));
+    EXPECT(catalog_probers(w.c)->revision > 0 && catalog_is_prober(w.c, 0xa1) &&
+           !catalog_is_prober(w.c, 9));
     for (int i = 0; i < N; i++) {
         before[i] = catalog_prober_of(w.c, s->instances.items[i]);
         count[before[i] & 3]++;
-        uint64_t second = catalog_second_of(w.c, s->instances.items[i], before[i]);
-        EXPECT(second != before[i] && catalog_asks(w.c, second));
+        uint64_t second = catalog_confirming_prober(w.c, s->instances.items[i], before[i]);
+        EXPECT(second != before[i] && catalog_is_prober(w.c, second));
     }
     for (int i = 1; i < 4; i++)
         EXPECT(count[i] > N / 4 && count[i] < N * 5 / 12);
@@ -91,13 +92,15 @@ TEST(catalog_probers_share)
     for (int i = 0; i < N; i++) {
         uint64_t now = catalog_prober_of(w.c, s->instances.items[i]);
         EXPECT(before[i] == 3 ? now != 3 : now == before[i]);
-        EXPECT(catalog_is_new_here(w.c, s->instances.items[i]) == (before[i] == 3 && now == 2));
+        EXPECT(catalog_is_newly_assigned(w.c, s->instances.items[i]) ==
+               (before[i] == 3 && now == 2));
         moved += before[i] == 3;
         more[now & 3] += before[i] == 3;
     }
     EXPECT(moved == count[3] && more[1] > moved / 3 && more[2] > moved / 3);
     assign(&w, false, true, false);
-    EXPECT(catalog_second_of(w.c, s->instances.items[0], 2) == 2); /* No other member probes. */
+    EXPECT(catalog_confirming_prober(w.c, s->instances.items[0], 2) ==
+           2); /* No other member probes. */
     EXPECT(teardown(&w));
 }
 
@@ -111,11 +114,11 @@ TEST(catalog_asks_at_fixed_times)
     setup(&w, N, "passing");
     struct catalog_ttl *one = NULL;
     for (; now < 110000; now += 10) {
-        catalog_clock(w.c, now);
-        catalog_wall(w.c, now + 4900000);
-        for (struct catalog_ttl *t; (t = catalog_ask_due(w.c)) != NULL; asked++) {
+        catalog_set_clock(w.c, now);
+        catalog_set_wall_clock(w.c, now + 4900000);
+        for (struct catalog_ttl *t; (t = catalog_probe_due(w.c)) != NULL; asked++) {
             in_second[(now - 100000) / 1000]++;
-            catalog_ask_later(w.c, t);
+            catalog_schedule_probe(w.c, t);
             one = one ? one : t;
             first = one == t ? now : first;
             EXPECT(t->due_ms > now + 9000 && t->due_ms <= now + 10000);
@@ -124,14 +127,14 @@ TEST(catalog_asks_at_fixed_times)
     EXPECT(asked == N);
     for (int i = 0; i < 10; i++)
         EXPECT(in_second[i] > N / 20 && in_second[i] < N / 5);
-    catalog_ask_again(w.c, one);
+    catalog_retry_probe(w.c, one);
     EXPECT(one->due_ms <= now + 2000);
     put(&w, "confman/health/default/web/10.0.0.1/web", "{}");
     EXPECT(teardown(&w));
     setup(&w, N, "critical");
-    catalog_clock(w.c, 102000);
-    for (asked = 0; catalog_ask_due(w.c); asked++)
-        catalog_ask_later(w.c, catalog_ask_due(w.c));
+    catalog_set_clock(w.c, 102000);
+    for (asked = 0; catalog_probe_due(w.c); asked++)
+        catalog_schedule_probe(w.c, catalog_probe_due(w.c));
     EXPECT(asked == N);
     EXPECT(teardown(&w));
 }
@@ -144,14 +147,14 @@ TEST(catalog_guard_lets_a_fifth_go)
     struct catalog_guard *g = catalog_guard_open(&w.heap);
     int out = 0;
     for (uint32_t i = 0; i < 20; i++)
-        out += catalog_guard_lets(g, s->instances.items[i], 1000, 9000000);
+        out += catalog_guard_allows(g, s->instances.items[i], 1000, 9000000);
     EXPECT(out == 4);
     /* This instance was already allowed to fail. */
-    EXPECT(catalog_guard_lets(g, s->instances.items[0], 50000, 9000000));
-    catalog_guard_clock(g, 110000);
-    EXPECT(!catalog_guard_lets(g, s->instances.items[10], 110000, 9000000));
-    catalog_guard_clock(g, 170001); /* a minute without timeouts */
-    EXPECT(catalog_guard_lets(g, s->instances.items[10], 170001, 9000000));
+    EXPECT(catalog_guard_allows(g, s->instances.items[0], 50000, 9000000));
+    catalog_guard_tick(g, 110000);
+    EXPECT(!catalog_guard_allows(g, s->instances.items[10], 110000, 9000000));
+    catalog_guard_tick(g, 170001); /* a minute without timeouts */
+    EXPECT(catalog_guard_allows(g, s->instances.items[10], 170001, 9000000));
     catalog_guard_close(g);
     EXPECT(teardown(&w));
     for (int n = 1; n < 4; n++) { /* one instance may fail, but never the last */
@@ -160,7 +163,7 @@ TEST(catalog_guard_lets_a_fifth_go)
         g = catalog_guard_open(&w.heap);
         out = 0;
         for (int i = 0; i < n; i++)
-            out += catalog_guard_lets(g, s->instances.items[i], 1000, 9000000);
+            out += catalog_guard_allows(g, s->instances.items[i], 1000, 9000000);
         EXPECT(out == (n > 1));
         catalog_guard_close(g);
         EXPECT(teardown(&w));
@@ -171,27 +174,27 @@ TEST(catalog_found_both_ways)
 {
     struct alloc heap;
     struct buf b;
-    struct catalog_found f = { .key = SPAN("confman/service/default/web/10.0.0.1/a"),
-                               .at = 3,
-                               .revision = 1234567,
-                               .status = CATALOG_CRITICAL,
-                               .output = SPAN("refused"),
-                               .seen = 0xfffffff0,
-                               .silent = true },
-                         back;
+    struct catalog_report f = { .key = SPAN("confman/service/default/web/10.0.0.1/a"),
+                                .at = 3,
+                                .revision = 1234567,
+                                .status = CATALOG_CRITICAL,
+                                .output = SPAN("refused"),
+                                .seen = 0xfffffff0,
+                                .silent = true },
+                          back;
     alloc_heap(&heap);
     buf_open(&b, &heap);
-    catalog_found_write(&f, &b);
-    catalog_found_write(&f, &b);
+    catalog_report_write(&f, &b);
+    catalog_report_write(&f, &b);
     struct span in = buf_all(&b);
     for (int i = 0; i < 2; i++)
-        EXPECT(catalog_found_read(&in, &back) && span_equal(back.key, f.key) && back.at == 3 &&
+        EXPECT(catalog_report_read(&in, &back) && span_equal(back.key, f.key) && back.at == 3 &&
                back.revision == f.revision && back.status == f.status && back.silent &&
                back.seen == f.seen && span_is(back.output, "refused"));
-    EXPECT(!in.len && !catalog_found_read(&in, &back));
+    EXPECT(!in.len && !catalog_report_read(&in, &back));
     for (size_t len = 0; len < b.len / 2; len++) {
         in = span_of(b.data, len);
-        EXPECT(!catalog_found_read(&in, &back));
+        EXPECT(!catalog_report_read(&in, &back));
     }
     buf_close(&b);
     EXPECT(heap.used == 0);

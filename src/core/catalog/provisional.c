@@ -11,16 +11,17 @@ static int compare(const void *key, const struct tree_node *node)
 
 static const struct tree_type groups = { .compare = compare };
 
-bool provisional_competes(enum catalog_op op)
+bool provisional_is_last_writer_wins(enum catalog_op op)
 {
     return op == CATALOG_REGISTER || op == CATALOG_DEREGISTER || op == CATALOG_MAINTAIN;
 }
 
-struct span provisional_key(enum catalog_op op, const struct catalog_place *at, struct arena *arena)
+struct span provisional_key(enum catalog_op op, const struct catalog_key_parts *at,
+                            struct arena *arena)
 {
-    const char *prefix = op == CATALOG_MAINTAIN ? CATALOG_MAINTENANCES
-                         : op == CATALOG_FOUND  ? CATALOG_HEALTH
-                                                : CATALOG_SERVICES;
+    const char *prefix = op == CATALOG_MAINTAIN       ? CATALOG_MAINTENANCES
+                         : op == CATALOG_CHECK_UPDATE ? CATALOG_HEALTH
+                                                      : CATALOG_SERVICES;
     return catalog_key(prefix, at->ns, at->service, at->agent, at->id, arena);
 }
 
@@ -32,12 +33,13 @@ int64_t provisional_revision(const struct provisional *p, struct span key)
 
 /* ---- groups ---- */
 
-static struct span name_of(struct provisional *p, const struct catalog_place *at)
+static struct span name_of(struct provisional *p, const struct catalog_key_parts *at)
 {
     return catalog_key("", at->ns, SPAN_NONE, at->agent, at->id, &p->scratch);
 }
 
-struct provisional_group *provisional_group(struct provisional *p, const struct catalog_place *at)
+struct provisional_group *provisional_group(struct provisional *p,
+                                            const struct catalog_key_parts *at)
 {
     if (!p->groups.root)
         return NULL;
@@ -45,7 +47,8 @@ struct provisional_group *provisional_group(struct provisional *p, const struct 
     return (struct provisional_group *)tree_find(&p->groups, &name);
 }
 
-static struct provisional_group *open_group(struct provisional *p, const struct catalog_place *at)
+static struct provisional_group *open_group(struct provisional *p,
+                                            const struct catalog_key_parts *at)
 {
     struct span name = name_of(p, at);
     struct provisional_group *g = mem_zero(p->alloc, sizeof(*g) + name.len);
@@ -56,7 +59,7 @@ static struct provisional_group *open_group(struct provisional *p, const struct 
     return g;
 }
 
-void provisional_show_group(struct provisional *p, struct provisional_group *g)
+void provisional_update_group(struct provisional *p, struct provisional_group *g)
 {
     struct span name = span_of(g->name, g->size);
     if (g->entries.n) {
@@ -187,7 +190,7 @@ enum err provisional_insert(struct provisional *p, struct provisional_entry head
     g->entries.items[at] = e;
     for (size_t younger = 0; younger < g->entries.n; younger++)
         supersede(p, g, g->entries.n - 1 - younger);
-    provisional_show_group(p, g);
+    provisional_update_group(p, g);
     return ERR_OK;
 }
 
@@ -207,9 +210,9 @@ static enum err add(struct provisional *p, struct provisional_entry head,
 enum err provisional_add(struct provisional *p, const struct catalog_write *w,
                          const struct provisional_origin *o)
 {
-    struct provisional_body b = { *w, catalog_write_place(p->catalog, w, &p->scratch), o->author };
+    struct provisional_body b = { *w, catalog_key_parts_of(p->catalog, w, &p->scratch), o->author };
     const struct catalog_instance *i = catalog_at(p->catalog, &b.place);
-    if (w->op == CATALOG_FOUND) /* longer output would only fill the journal */
+    if (w->op == CATALOG_CHECK_UPDATE) /* longer output would only fill the journal */
         b.write.text = utf8_prefix(w->text, CATALOG_OUTPUT_MAX);
     /* A registration ends only a maintenance that was visible when it was accepted. */
     if (w->op == CATALOG_REGISTER)
@@ -218,24 +221,24 @@ enum err provisional_add(struct provisional *p, const struct catalog_write *w,
                &b);
 }
 
-bool provisional_has(struct provisional *p, const struct catalog_write *w)
+bool provisional_has_entries(struct provisional *p, const struct catalog_write *w)
 {
-    struct catalog_place at = catalog_write_place(p->catalog, w, &p->scratch);
+    struct catalog_key_parts at = catalog_key_parts_of(p->catalog, w, &p->scratch);
     return provisional_group(p, &at) != NULL;
 }
 
 /* ---- heartbeats and local probe results (verdicts) ---- */
 
-static struct catalog_place place_of(const struct catalog_instance *i)
+static struct catalog_key_parts place_of(const struct catalog_instance *i)
 {
-    return (struct catalog_place){ catalog_ns_of(i->agent),
-                                   i->service ? i->service->key : SPAN_NONE, i->agent->text,
-                                   catalog_id(i) };
+    return (struct catalog_key_parts){ catalog_ns_of(i->agent),
+                                       i->service ? i->service->key : SPAN_NONE, i->agent->text,
+                                       catalog_id(i) };
 }
 
-void provisional_alive(struct provisional *p, const struct catalog_instance *i)
+void provisional_on_heartbeat(struct provisional *p, const struct catalog_instance *i)
 {
-    struct catalog_place at = place_of(i);
+    struct catalog_key_parts at = place_of(i);
     struct provisional_group *g = provisional_group(p, &at);
     if (!g)
         return;
@@ -264,15 +267,15 @@ static const struct provisional_entry *find_verdict(const struct provisional_gro
     return NULL;
 }
 
-void provisional_verdict(struct provisional *p, const struct catalog_instance *i,
-                         const struct catalog_found *f, bool trusted)
+void provisional_on_probe_result(struct provisional *p, const struct catalog_instance *i,
+                                 const struct catalog_report *f, bool trusted)
 {
     struct catalog_record r;
     size_t at;
     catalog_read(i, &p->scratch, &r);
     const struct catalog_check *c = &r.checks[f->at];
     struct provisional_body b = { .place = place_of(i),
-                                  .write = { .op = CATALOG_FOUND,
+                                  .write = { .op = CATALOG_CHECK_UPDATE,
                                              .check_id = c->id,
                                              .status = f->status,
                                              .text = f->output,
@@ -299,7 +302,7 @@ void provisional_verdict(struct provisional *p, const struct catalog_instance *i
 
 /* ---- all groups ---- */
 
-void provisional_show(struct provisional *p, bool has_leader)
+void provisional_update_catalog(struct provisional *p, bool has_leader)
 {
     VEC(struct provisional_group *) stale = { 0 };
     struct tree_path path;
@@ -314,7 +317,7 @@ void provisional_show(struct provisional *p, bool has_leader)
             VEC_PUSH(&stale, p->alloc, g);
     }
     for (size_t i = 0; i < stale.n; i++) {
-        provisional_show_group(p, stale.items[i]);
+        provisional_update_group(p, stale.items[i]);
         arena_reset(&p->scratch);
     }
     VEC_CLOSE(&stale, p->alloc);
@@ -359,7 +362,7 @@ void provisional_close(struct provisional *p)
         struct provisional_group *g = (struct provisional_group *)p->groups.root;
         while (g->entries.n)
             provisional_remove(p, g, g->entries.n - 1);
-        provisional_show_group(p, g);
+        provisional_update_group(p, g);
     }
     map_close(&p->arrivals);
     buf_close(&p->round);
@@ -367,13 +370,13 @@ void provisional_close(struct provisional *p)
     mem_free(p->alloc, p, sizeof(*p));
 }
 
-void provisional_at(struct provisional *p, struct provisional_now now)
+void provisional_set_now(struct provisional *p, struct provisional_now now)
 {
     p->now = now;
     arena_reset(&p->scratch);
 }
 
-void provisional_place(struct provisional *p, uint8_t place)
+void provisional_set_member_number(struct provisional *p, uint8_t place)
 {
     p->catalog->overlay.place = place;
 }

@@ -30,9 +30,9 @@ struct provisional_now {
 struct provisional *provisional_open(struct catalog *c, uint64_t random);
 void provisional_close(struct provisional *p);
 /* Sets the store and the clocks. Call it before any other function. */
-void provisional_at(struct provisional *p, struct provisional_now now);
+void provisional_set_now(struct provisional *p, struct provisional_now now);
 /* Sets this member's 1-based position in the member list. */
-void provisional_place(struct provisional *p, uint8_t place);
+void provisional_set_member_number(struct provisional *p, uint8_t place);
 
 struct provisional_stats {
     size_t entries, bytes; /* excluding verdicts (local probe results) */
@@ -53,14 +53,14 @@ struct provisional_origin {
 enum err provisional_add(struct provisional *p, const struct catalog_write *w,
                          const struct provisional_origin *o) MUST_CHECK;
 /* True if the write's instance already has entries. */
-bool provisional_has(struct provisional *p, const struct catalog_write *w);
+bool provisional_has_entries(struct provisional *p, const struct catalog_write *w);
 /* Records a heartbeat or a passed check for the instance. Does not update the index. */
-void provisional_alive(struct provisional *p, const struct catalog_instance *i);
+void provisional_on_heartbeat(struct provisional *p, const struct catalog_instance *i);
 /* Records a verdict: a probe result of a member without a leader. A verdict is visible locally but
  * never stored, copied or merged. A failure counts only from the second consecutive one, and only
  * if trusted is set. */
-void provisional_verdict(struct provisional *p, const struct catalog_instance *i,
-                         const struct catalog_found *f, bool trusted);
+void provisional_on_probe_result(struct provisional *p, const struct catalog_instance *i,
+                                 const struct catalog_report *f, bool trusted);
 
 /* ---- tracking the committed state ---- */
 
@@ -71,7 +71,7 @@ void provisional_changed(struct provisional *p, const struct kv_change *changes,
                          bool fresh, struct buf *ages);
 void provisional_rebuild(struct provisional *p); /* call after catalog_rebuild */
 /* Updates the catalog to reflect the entries. Drops all verdicts if there is a leader. */
-void provisional_show(struct provisional *p, bool has_leader);
+void provisional_update_catalog(struct provisional *p, bool has_leader);
 
 /* ---- encoding of entries, for the journal and for other members ---- */
 
@@ -89,13 +89,13 @@ enum err provisional_load(struct provisional *p, struct span in, int64_t since_m
 
 /* Records when a write was accepted that has now committed or changed nothing. If out is not NULL,
  * appends the write's age for other members. */
-void provisional_confirm(struct provisional *p, enum catalog_op op, const struct catalog_place *at,
-                         int64_t accepted_ms, struct buf *out);
+void provisional_confirm(struct provisional *p, enum catalog_op op,
+                         const struct catalog_key_parts *at, int64_t accepted_ms, struct buf *out);
 /* Starts a round of merges. Appends a request for the ages of the committed versions that the
  * round's entries compete with. */
-void provisional_ages_ask(struct provisional *p, struct buf *out);
-void provisional_ages_answer(const struct provisional *p, struct span question, struct buf *out);
-void provisional_ages_take(struct provisional *p, struct span answer);
+void provisional_ages_request(struct provisional *p, struct buf *out);
+void provisional_ages_respond(const struct provisional *p, struct span question, struct buf *out);
+void provisional_ages_receive(struct provisional *p, struct span answer);
 
 /* ---- merging ---- */
 

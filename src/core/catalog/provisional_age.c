@@ -48,10 +48,10 @@ static void write_age(const struct provisional *p, uint64_t id, struct buf *out)
     buf_u8(out, a.exact);
 }
 
-void provisional_confirm(struct provisional *p, enum catalog_op op, const struct catalog_place *at,
-                         int64_t accepted_ms, struct buf *out)
+void provisional_confirm(struct provisional *p, enum catalog_op op,
+                         const struct catalog_key_parts *at, int64_t accepted_ms, struct buf *out)
 {
-    if (!provisional_competes(op))
+    if (!provisional_is_last_writer_wins(op))
         return;
     struct span key = provisional_key(op, at, &p->scratch);
     uint64_t id = version_id(key, provisional_revision(p, key));
@@ -60,7 +60,7 @@ void provisional_confirm(struct provisional *p, enum catalog_op op, const struct
         write_age(p, id, out);
 }
 
-void provisional_ages_ask(struct provisional *p, struct buf *out)
+void provisional_ages_request(struct provisional *p, struct buf *out)
 {
     struct tree_path path;
     buf_reset(&p->round);
@@ -81,13 +81,13 @@ void provisional_ages_ask(struct provisional *p, struct buf *out)
     }
 }
 
-void provisional_ages_answer(const struct provisional *p, struct span question, struct buf *out)
+void provisional_ages_respond(const struct provisional *p, struct span question, struct buf *out)
 {
     for (uint64_t id; span_u64(&question, &id);)
         write_age(p, id, out);
 }
 
-void provisional_ages_take(struct provisional *p, struct span answer)
+void provisional_ages_receive(struct provisional *p, struct span answer)
 {
     struct take t = { .rest = answer };
     while (t.rest.len) {
@@ -129,7 +129,7 @@ static void match_own_proposal(struct provisional *p, struct provisional_group *
     for (size_t i = 0; i < g->entries.n; i++) {
         struct provisional_entry *e = g->entries.items[i];
         struct provisional_body b = provisional_body(p, e);
-        if (!provisional_competes(e->op) ||
+        if (!provisional_is_last_writer_wins(e->op) ||
             !span_equal(provisional_key(e->op, &b.place, &p->scratch), kv_key(v)))
             continue;
         if (done != SIZE_MAX)
@@ -169,7 +169,7 @@ void provisional_changed(struct provisional *p, const struct kv_change *changes,
                          bool fresh, struct buf *ages)
 {
     for (size_t i = 0; i < n; i++) {
-        struct catalog_place at;
+        struct catalog_key_parts at;
         enum catalog_key_kind kind = catalog_key_kind(kv_key(changes[i].now), &at);
         if (kind == CATALOG_KEY_KINDS)
             continue;
@@ -180,7 +180,7 @@ void provisional_changed(struct provisional *p, const struct kv_change *changes,
             map_remove(&p->arrivals,
                        version_id(provisional_key(CATALOG_MAINTAIN, &at, &p->scratch), 0));
         if (g)
-            provisional_show_group(p, g);
+            provisional_update_group(p, g);
         arena_reset(&p->scratch);
     }
 }

@@ -27,7 +27,7 @@ static void write_record(const struct catalog_write *w, struct buf *out)
 void provisional_body_write(const struct provisional_body *b, struct buf *out)
 {
     const struct catalog_write *w = &b->write;
-    bool of_check = w->op == CATALOG_CHECK_REMOVE || w->op == CATALOG_FOUND;
+    bool of_check = w->op == CATALOG_CHECK_REMOVE || w->op == CATALOG_CHECK_UPDATE;
     const struct span texts[] = { b->place.ns, b->place.service, b->place.agent,
                                   b->place.id, b->author,        of_check ? w->check_id : SPAN_NONE,
                                   w->text };
@@ -56,9 +56,9 @@ static bool read_record(struct take *t, struct provisional_body *b)
     return b->place.id.len && span_equal(catalog_name_key(r->name, t->arena), b->place.service);
 }
 
-static bool is_valid_key(const struct catalog_place *at, struct arena *arena)
+static bool is_valid_key(const struct catalog_key_parts *at, struct arena *arena)
 {
-    struct catalog_place back;
+    struct catalog_key_parts back;
     return catalog_key_read(catalog_key("", at->ns, at->service, at->agent, at->id, arena), "",
                             &back) &&
            span_equal(back.id, at->id);
@@ -68,7 +68,7 @@ bool provisional_body_read(struct span in, struct arena *arena, struct provision
 {
     struct take t = { .rest = in, .arena = arena };
     struct catalog_write *w = &out->write;
-    *w = (struct catalog_write){ .op = take_byte(&t, CATALOG_FOUND) };
+    *w = (struct catalog_write){ .op = take_byte(&t, CATALOG_CHECK_UPDATE) };
     uint8_t flags = take_byte(&t, FLAGS);
     w->replace = flags & REPLACE;
     w->anew = flags & ANEW;

@@ -28,7 +28,7 @@ struct provisional_entry {
 
 struct provisional_body {
     struct catalog_write write;
-    struct catalog_place place;
+    struct catalog_key_parts place;
     struct span author;
 };
 
@@ -60,21 +60,22 @@ struct provisional {
 };
 
 /* provisional.c */
-struct provisional_group *provisional_group(struct provisional *p, const struct catalog_place *at);
+struct provisional_group *provisional_group(struct provisional *p,
+                                            const struct catalog_key_parts *at);
 /* Adds a copy of head with this body. */
 enum err provisional_insert(struct provisional *p, struct provisional_entry head,
                             struct span body) MUST_CHECK;
 void provisional_remove(struct provisional *p, struct provisional_group *g, size_t at);
 /* Updates the catalog to reflect the group. Frees the group if it is empty. */
-void provisional_show_group(struct provisional *p, struct provisional_group *g);
+void provisional_update_group(struct provisional *p, struct provisional_group *g);
 /* Returns the key that a write competes for. */
-struct span provisional_key(enum catalog_op op, const struct catalog_place *at,
+struct span provisional_key(enum catalog_op op, const struct catalog_key_parts *at,
                             struct arena *arena);
 /* Returns the key's committed revision, or 0 if the key is absent. */
 int64_t provisional_revision(const struct provisional *p, struct span key);
 /* True for operations that are resolved by last-writer-wins. The other operations edit whichever
  * record exists. */
-bool provisional_competes(enum catalog_op op);
+bool provisional_is_last_writer_wins(enum catalog_op op);
 
 /* provisional_codec.c */
 void provisional_body_write(const struct provisional_body *b, struct buf *out);

@@ -50,12 +50,12 @@ static bool decide(struct provisional *p, struct provisional_group *g, bool merg
         struct provisional_body b = provisional_body(p, e);
         struct span key = provisional_key(e->op, &b.place, &p->scratch);
         e->fate = PROVISIONAL_WINS;
-        if (e->op == CATALOG_FOUND && merging) {
+        if (e->op == CATALOG_CHECK_UPDATE && merging) {
             bool current = !e->estimated && provisional_revision(p, key) == e->seen;
             if (e->verdict || !(registered || current))
                 e->fate = PROVISIONAL_LOSES;
         }
-        if (!provisional_competes(e->op) || (registered && e->op == CATALOG_DEREGISTER))
+        if (!provisional_is_last_writer_wins(e->op) || (registered && e->op == CATALOG_DEREGISTER))
             continue;
         e->fate = compete(p, g, e, key, &sure);
         if (e->fate == PROVISIONAL_LOSES && !sure && !merging && !e->period_ms)
@@ -82,7 +82,7 @@ bool provisional_is_due(const struct provisional *p, const struct provisional_gr
 /* ---- replaying ---- */
 
 static struct catalog_scope scope_of(struct provisional *p, const struct provisional_entry *e,
-                                     const struct catalog_place *at)
+                                     const struct catalog_key_parts *at)
 {
     return (struct catalog_scope){ .catalog = p->catalog,
                                    .kv = p->now.kv,
@@ -102,7 +102,7 @@ static void apply_to_overlay(struct provisional *p, struct provisional_group *g,
         const struct kv_op *op = &t->ops[i];
         bool puts = op->type == KV_OP_PUT;
         struct span key = puts ? op->put.key : op->del.key;
-        struct catalog_place at;
+        struct catalog_key_parts at;
         bool maintenance = catalog_key_kind(key, &at) == CATALOG_KEY_MAINTENANCE;
         if (span_equal(at.id, w->id) &&
             !(maintenance && puts && w->op == CATALOG_REGISTER && !w->on))
@@ -130,15 +130,15 @@ static void apply(struct provisional *p, struct provisional_group *g,
     const struct catalog_write *w = &b->write;
     struct catalog_scope x = scope_of(p, e, &b->place);
     struct txn t;
-    enum err err = e->op == CATALOG_FOUND
-                       ? catalog_check_found(&x, w->check_id, w->status, w->text,
-                                             !e->verdict || w->status != CATALOG_CRITICAL, &t)
+    enum err err = e->op == CATALOG_CHECK_UPDATE
+                       ? catalog_check_update(&x, w->check_id, w->status, w->text,
+                                              !e->verdict || w->status != CATALOG_CRITICAL, &t)
                        : catalog_plan(&x, w, &t);
     if (err == ERR_OK)
         apply_to_overlay(p, g, &x, w, &t);
-    if (provisional_competes(e->op) && (err == ERR_OK || e->op == CATALOG_DEREGISTER))
+    if (provisional_is_last_writer_wins(e->op) && (err == ERR_OK || e->op == CATALOG_DEREGISTER))
         rewrite_winner(p, g, &x, e, provisional_key(e->op, &b->place, x.arena));
-    catalog_shadows_show(p->catalog, x.kv, g->shadows);
+    catalog_shadows_reindex(p->catalog, x.kv, g->shadows);
 }
 
 /* Hides a registration that waits for a heartbeat. It stays in the index so that a heartbeat can
@@ -152,7 +152,7 @@ static void hide(struct provisional *p, struct provisional_group *g,
     struct txn t;
     if (i && i->record && catalog_hide(&x, i, &t) == ERR_OK)
         apply_to_overlay(p, g, &x, &b.write, &t);
-    catalog_shadows_show(p->catalog, x.kv, g->shadows);
+    catalog_shadows_reindex(p->catalog, x.kv, g->shadows);
 }
 
 void provisional_replay(struct provisional *p, struct provisional_group *g, bool merging)
@@ -186,7 +186,7 @@ static bool guard_key(const struct provisional *p, struct span key, struct txn *
             return true;
     if (t->n_compares == TXN_MAX)
         return false;
-    txn_if_same(t, p->now.kv, key);
+    txn_if_unchanged(t, p->now.kv, key);
     return true;
 }
 
@@ -194,7 +194,7 @@ static bool guard_key(const struct provisional *p, struct span key, struct txn *
 static bool write_shadow(const struct provisional *p, const struct catalog_shadow *s, struct txn *t)
 {
     struct span key = arena_copy(t->arena, kv_key(s->version)), rest;
-    struct catalog_place at;
+    struct catalog_key_parts at;
     struct buf value;
     CHECK(catalog_key_kind(key, &at) != CATALOG_KEY_KINDS);
     for (int k = 0; k < CATALOG_KEY_KINDS; k++)
@@ -254,7 +254,7 @@ bool provisional_merge_next(struct provisional *p, struct arena *arena,
         }
         if (g && g->waiting_ms == PROVISIONAL_NEVER) {
             g->waiting_ms = p->now.clock_ms;
-            provisional_show_group(p, g);
+            provisional_update_group(p, g);
         }
     }
     return false;
@@ -270,5 +270,5 @@ void provisional_merged(struct provisional *p, struct span group, uint64_t newes
             provisional_remove(p, g, i);
     g->waiting_ms = PROVISIONAL_NEVER;
     p->stats.merges++;
-    provisional_show_group(p, g);
+    provisional_update_group(p, g);
 }

@@ -10,7 +10,7 @@ static const char *const statuses[CATALOG_STATUSES] = { "passing", "warning", "c
 
 static const char *const helds[CATALOG_HELDS] = { "", "unconfirmed", "damped" };
 
-const char *catalog_held_text(enum catalog_held h)
+const char *catalog_hold_text(enum catalog_held h)
 {
     CHECK(h < CATALOG_HELDS);
     return helds[h];
@@ -198,16 +198,16 @@ int64_t catalog_late_ms(struct span value, struct span *rest)
     return ms;
 }
 
-bool catalog_says(struct span stored, struct span value)
+bool catalog_value_equal(struct span stored, struct span value)
 {
     struct span rest;
     return catalog_late_ms(stored, &rest) ? span_equal(rest, span_from(value, 1))
                                           : span_equal(stored, value);
 }
 
-bool catalog_gone(struct span value)
+bool catalog_is_tombstone(struct span value)
 {
-    return catalog_says(value, SPAN(CATALOG_GONE));
+    return catalog_value_equal(value, SPAN(CATALOG_GONE));
 }
 
 bool catalog_record_read(struct span value, struct arena *arena, struct catalog_record *out)
@@ -478,7 +478,7 @@ static void results_put(struct writer *o, const struct catalog_check *c)
     number_put(&in, "since_ms", c->since_ms, 0);
     number_put(&in, "failed", c->failed, 0);
     number_put(&in, "passed", c->passed, 0);
-    text_put(&in, "held", span_text(catalog_held_text(c->held)));
+    text_put(&in, "held", span_text(catalog_hold_text(c->held)));
     number_put(&in, "held_ms", c->held_ms, 0);
     if (c->second) {
         char id[CATALOG_MEMBER_TEXT];

@@ -185,8 +185,9 @@ static void put_entry(struct kv *kv, const struct entry *e, int64_t piece, struc
     buf_close(&value);
 }
 
-void catalog_mirror_take(struct catalog_mirror *m, const struct catalog_piece *p,
-                         struct span before, struct span now, int64_t revision, struct arena *arena)
+void catalog_mirror_apply(struct catalog_mirror *m, const struct catalog_piece *p,
+                          struct span before, struct span now, int64_t revision,
+                          struct arena *arena)
 {
     struct kv_put list = { .key = catalog_key(CATALOG_LISTS, p->ns, SPAN(""), SPAN(""), SPAN(""),
                                               arena) };
@@ -252,7 +253,7 @@ const struct catalog_region *catalog_failover(const struct catalog *here,
     return NULL;
 }
 
-static struct catalog_choice fit_of(const struct catalog_wish *w, struct span name)
+static struct catalog_choice fit_of(const struct catalog_region_query *w, struct span name)
 {
     const struct catalog_region *other = catalog_region_named(w->regions, name);
     struct catalog_choice c = { CATALOG_FIT_UNKNOWN, name, NULL };
@@ -268,8 +269,8 @@ static struct catalog_choice fit_of(const struct catalog_wish *w, struct span na
     return c;
 }
 
-struct catalog_choice catalog_choose(const struct catalog_wish *w, const struct span *names,
-                                     size_t n)
+struct catalog_choice catalog_choose_region(const struct catalog_region_query *w,
+                                            const struct span *names, size_t n)
 {
     struct catalog_choice best = { .fit = CATALOG_FIT_UNKNOWN };
     for (size_t i = 0; i < n && best.fit != CATALOG_FIT; i++) {

@@ -43,9 +43,9 @@ void catalog_mirror_open(struct catalog_mirror *m, struct alloc *alloc);
 void catalog_mirror_close(struct catalog_mirror *m);
 /* Applies the change of a piece from `before` to `now` at the given revision; either value may be
  * empty. Malformed instances are skipped. Afterwards catalog_touched reports what changed. */
-void catalog_mirror_take(struct catalog_mirror *m, const struct catalog_piece *p,
-                         struct span before, struct span now, int64_t revision,
-                         struct arena *arena);
+void catalog_mirror_apply(struct catalog_mirror *m, const struct catalog_piece *p,
+                          struct span before, struct span now, int64_t revision,
+                          struct arena *arena);
 
 /* ---- choosing a region ---- */
 
@@ -85,7 +85,7 @@ enum catalog_fit {
     CATALOG_FIT_EMPTY,
     CATALOG_FIT_UNKNOWN,
 };
-struct catalog_wish {
+struct catalog_region_query {
     const struct catalog *here;
     const struct catalog_regions *regions;
     /* In the default namespace. If service is empty, only the state of the regions matters. */
@@ -97,5 +97,5 @@ struct catalog_choice {
     const struct catalog_service *service; /* may be NULL */
 };
 /* Returns the best fit among the named regions; the first region wins a tie. */
-struct catalog_choice catalog_choose(const struct catalog_wish *w, const struct span *names,
-                                     size_t n);
+struct catalog_choice catalog_choose_region(const struct catalog_region_query *w,
+                                            const struct span *names, size_t n);

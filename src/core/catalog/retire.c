@@ -24,8 +24,8 @@ static bool should_hide(const struct catalog_instance *i, const struct catalog_r
     return false;
 }
 
-enum err catalog_retire(const struct catalog_scope *x, const struct catalog_instance *i,
-                        struct txn *out)
+enum err catalog_expire_instance(const struct catalog_scope *x, const struct catalog_instance *i,
+                                 struct txn *out)
 {
     struct catalog_record r;
     *out = (struct txn){ .arena = x->arena };
@@ -50,7 +50,7 @@ static bool is_needed(const struct catalog_tombstone *t)
            (t->service && t->service->instances.n && revision == t->service->buried);
 }
 
-void catalog_clear(const struct catalog_scope *x, struct txn *out)
+void catalog_purge_tombstones(const struct catalog_scope *x, struct txn *out)
 {
     struct tree_path path;
     const struct catalog_tombstone *t;
@@ -63,7 +63,7 @@ void catalog_clear(const struct catalog_scope *x, struct txn *out)
         if (is_needed(t))
             continue;
         struct span key = kv_key(t->record);
-        txn_if(out, key, t->record->mod_revision);
+        txn_if_revision(out, key, t->record->mod_revision);
         txn_delete(out, key, SPAN_NONE);
     }
 }
@@ -127,7 +127,7 @@ static uint64_t service_hash(struct catalog *c, const struct catalog_service *s)
     return any ? sum : 0;
 }
 
-void catalog_list_stale(struct catalog *c, struct catalog_service *s)
+void catalog_list_hash_invalidate(struct catalog *c, struct catalog_service *s)
 {
     if (s->stale)
         return;
@@ -135,7 +135,7 @@ void catalog_list_stale(struct catalog *c, struct catalog_service *s)
     VEC_PUSH(&c->stale, c->alloc, s);
 }
 
-void catalog_list_forget(struct catalog *c, struct catalog_service *s)
+void catalog_list_hash_remove(struct catalog *c, struct catalog_service *s)
 {
     s->ns->listed -= s->listed;
     for (size_t i = 0; s->stale && i < c->stale.n; i++)
@@ -145,7 +145,7 @@ void catalog_list_forget(struct catalog *c, struct catalog_service *s)
         }
 }
 
-uint64_t catalog_list_told(struct span value)
+uint64_t catalog_list_hash_read(struct span value)
 {
     uint64_t told = 0;
     for (size_t i = 0; i < value.len && value.data[i] >= '0' && value.data[i] <= '9'; i++)
@@ -164,7 +164,7 @@ static void write_list(const struct catalog_ns *ns, struct txn *out)
     txn_put(out, arena_take(out->arena, &key), &value);
 }
 
-void catalog_write_lists(struct catalog *c, struct txn *out)
+void catalog_write_list_hashes(struct catalog *c, struct txn *out)
 {
     struct tree_path path;
     for (; c->stale.n; c->stale.n--) {

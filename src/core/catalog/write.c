@@ -9,17 +9,17 @@ const struct catalog_instance *catalog_target(const struct catalog *c,
     const struct catalog_agent *agent = catalog_agent(c, w->ns, w->agent);
     if (!agent)
         return NULL;
-    if (w->op == CATALOG_CHECK_REMOVE || w->op == CATALOG_FOUND)
+    if (w->op == CATALOG_CHECK_REMOVE || w->op == CATALOG_CHECK_UPDATE)
         return catalog_check_find(c, agent, w->check_id, at, arena);
     return w->id.len ? catalog_instance(agent, w->id) : agent->itself;
 }
 
-struct catalog_place catalog_write_place(const struct catalog *c, const struct catalog_write *w,
-                                         struct arena *arena)
+struct catalog_key_parts catalog_key_parts_of(const struct catalog *c,
+                                              const struct catalog_write *w, struct arena *arena)
 {
     size_t at;
     const struct catalog_instance *i = catalog_target(c, w, &at, arena);
-    struct catalog_place p = { catalog_name_key(w->ns, arena), SPAN_NONE, w->agent, w->id };
+    struct catalog_key_parts p = { catalog_name_key(w->ns, arena), SPAN_NONE, w->agent, w->id };
     if (w->op == CATALOG_REGISTER || (w->op == CATALOG_PUT && w->record))
         p.service = catalog_name_key(w->record->name, arena);
     else if (!i)
@@ -42,26 +42,26 @@ static enum err plan_check_update(const struct catalog_scope *x, const struct ca
         return ERR_CHECK_NOT_FOUND;
     if (!i->hidden && !i->held && catalog_check_status(i, at) == w->status)
         return ERR_OK;
-    return catalog_check_found(x, w->check_id, w->status, w->text, true, out);
+    return catalog_check_update(x, w->check_id, w->status, w->text, true, out);
 }
 
 enum err catalog_plan(const struct catalog_scope *x, const struct catalog_write *w, struct txn *out)
 {
     switch (w->op) {
     case CATALOG_REGISTER:
-        return w->anew ? catalog_register_anew(x, w->id, w->record, out)
+        return w->anew ? catalog_register_overwrite(x, w->id, w->record, out)
                        : catalog_register(x, w->id, w->record, w->replace, out);
     case CATALOG_PUT:
         return catalog_put(x, w->id, w->record, w->check, w->n_checks, out);
     case CATALOG_DEREGISTER:
         return catalog_deregister(x, w->id, out);
     case CATALOG_MAINTAIN:
-        return catalog_maintain(x, w->id, w->on, w->text, out);
+        return catalog_set_maintenance(x, w->id, w->on, w->text, out);
     case CATALOG_CHECK_ADD:
         return catalog_check_add(x, w->id, w->check, out);
     case CATALOG_CHECK_REMOVE:
         return catalog_check_remove(x, w->check_id, out);
-    case CATALOG_FOUND:
+    case CATALOG_CHECK_UPDATE:
         return plan_check_update(x, w, out);
     }
     UNREACHABLE("an operation of the registry");

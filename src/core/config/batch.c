@@ -43,7 +43,7 @@ static bool id_of(struct span key, int64_t *id)
 
 /* ---- heads ---- */
 
-struct span batch_name(enum batch_state state)
+struct span batch_state_name(enum batch_state state)
 {
     static const char *const names[BATCH_STATES] = { [BATCH_STORING] = "storing",
                                                      [BATCH_RUNNING] = "running",
@@ -73,7 +73,7 @@ static bool read_head(const struct kv_version *v, struct arena *arena, struct ba
                            .undoes = jdoc_get_count(head, "undoes", 0),
                            .head = v };
     for (enum batch_state s = BATCH_STORING; s < BATCH_STATES; s++)
-        if (span_equal(jdoc_get_text(head, "state"), batch_name(s)))
+        if (span_equal(jdoc_get_text(head, "state"), batch_state_name(s)))
             out->state = s;
     return out->state != BATCH_STATES;
 }
@@ -117,7 +117,7 @@ static struct span head_text(const struct batch *b, struct arena *arena)
     buf_open(&text, arena->alloc);
     jsonw_open(&w, &text);
     jsonw_object(&w);
-    jsonw_put_text_if_set(&w, "state", batch_name(b->state));
+    jsonw_put_text_if_set(&w, "state", batch_state_name(b->state));
     jsonw_put_text_if_set(&w, "kind", b->kind);
     jsonw_put_text_if_set(&w, "environment", b->environment);
     jsonw_put_text_if_set(&w, "prefix", b->prefix);
@@ -179,8 +179,9 @@ static size_t step_size(const struct change *items, size_t n)
     return i;
 }
 
-size_t batch_store(const struct batch *b, int64_t revision, int64_t step,
-                   const struct change *items, size_t n, struct arena *arena, struct kv_txn *out)
+size_t batch_store_step_txn(const struct batch *b, int64_t revision, int64_t step,
+                            const struct change *items, size_t n, struct arena *arena,
+                            struct kv_txn *out)
 {
     struct kv_op *op = ARENA_NEW(arena, struct kv_op);
     struct buf data;
@@ -228,7 +229,7 @@ size_t batch_steps(const struct kv *kv, int64_t id, struct span from, size_t max
     return r.n;
 }
 
-int64_t batch_left(const struct kv *kv, int64_t id, struct arena *arena)
+int64_t batch_changes_remaining(const struct kv *kv, int64_t id, struct arena *arena)
 {
     struct kv_range all = batch_range(BATCH_OPEN, id, arena);
     struct kv_range_result r;
@@ -261,8 +262,8 @@ static bool read_change(struct span *data, struct change *x)
     return x->deletes || (x->type < KV_TYPE_COUNT && span_sized(data, data->len, &x->value));
 }
 
-bool batch_step(const struct batch *b, const struct kv_version *next, const struct kv *kv,
-                struct arena *arena, struct kv_txn *out)
+bool batch_apply_step_txn(const struct batch *b, const struct kv_version *next, const struct kv *kv,
+                          struct arena *arena, struct kv_txn *out)
 {
     struct span data = kv_value(next), key = kv_key(next), all = keys_prefix(KEYS_BATCH);
     struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, KV_OPS_MAX);

@@ -61,10 +61,11 @@ static bool store(struct batch *b, bool deletes)
     bool good = write(&txn, "ann");
     int64_t revision = kv_revision(kv);
     for (size_t at = 0; good && at < MANY;) {
-        at += batch_store(b, revision, step++, items + at, MANY - at, &arena, &txn);
+        at += batch_store_step_txn(b, revision, step++, items + at, MANY - at, &arena, &txn);
         good = write(&txn, "ann");
     }
-    return good && batch_find(kv, b->id, &arena, b) && batch_left(kv, b->id, &arena) == MANY;
+    return good && batch_find(kv, b->id, &arena, b) &&
+           batch_changes_remaining(kv, b->id, &arena) == MANY;
 }
 
 TEST(batch_is_written_step_by_step)
@@ -76,13 +77,13 @@ TEST(batch_is_written_step_by_step)
     setup();
     EXPECT(store(&b, false) && b.id == 1 && b.state == BATCH_STORING && b.changes == MANY);
     while (batch_steps(kv, b.id, SPAN_NONE, 1, &arena, &next)) {
-        EXPECT(batch_step(&b, next, kv, &arena, &txn) && txn.n_success <= KV_OPS_MAX);
+        EXPECT(batch_apply_step_txn(&b, next, kv, &arena, &txn) && txn.n_success <= KV_OPS_MAX);
         EXPECT(write(&txn, "ann"));
         EXPECT(!write(&txn, "ann")); /* a step cannot be applied twice */
         steps++;
     }
     EXPECT(steps > MANY / CHANGES_MAX);
-    EXPECT(batch_left(kv, b.id, &arena) == 0 && kv_get(kv, key_at(MANY - 1), 0));
+    EXPECT(batch_changes_remaining(kv, b.id, &arena) == 0 && kv_get(kv, key_at(MANY - 1), 0));
     EXPECT(kv_count(kv, key_at(0), key_at(MANY)) == MANY && batch_next_id(kv, &arena) == 2);
     batch_remove(&b, &arena, &txn);
     EXPECT(write(&txn, "ann") && !batch_find(kv, 1, &arena, &b));
@@ -102,11 +103,12 @@ TEST(batch_step_of_another)
                         .put = { .key = kv_key(next), .value = kv_value(next) } };
     EXPECT(write(&(struct kv_txn){ .success = &op, .n_success = 1 }, "eve"));
     EXPECT(batch_steps(kv, b.id, SPAN_NONE, 1, &arena, &next) == 1);
-    EXPECT(!batch_step(&b, next, kv, &arena, &txn));
+    EXPECT(!batch_apply_step_txn(&b, next, kv, &arena, &txn));
     op.put.value = SPAN("\x01\x01\x01\x05"
                         "users\x01x");
     EXPECT(write(&(struct kv_txn){ .success = &op, .n_success = 1 }, "ann"));
     EXPECT(batch_steps(kv, b.id, SPAN_NONE, 1, &arena, &next) == 1);
-    EXPECT(!batch_step(&b, next, kv, &arena, &txn)); /* batches are not allowed to write this key */
+    EXPECT(!batch_apply_step_txn(&b, next, kv, &arena,
+                                 &txn)); /* batches are not allowed to write this key */
     EXPECT(teardown());
 }

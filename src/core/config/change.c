@@ -22,17 +22,17 @@ struct change *change_add(struct change_set *c, struct arena *arena)
     return &c->items[c->n++];
 }
 
-static struct change_fault *add_error(struct change_set *c, enum err e, struct span pointer,
+static struct change_error *add_error(struct change_set *c, enum err e, struct span pointer,
                                       const char *detail)
 {
-    struct change_fault *f = c->n_faults < CHANGE_FAULTS_MAX ? &c->faults[c->n_faults++] : NULL;
+    struct change_error *f = c->n_faults < CHANGE_FAULTS_MAX ? &c->faults[c->n_faults++] : NULL;
     if (!f)
         return NULL;
-    *f = (struct change_fault){ e, pointer, detail, -1 };
+    *f = (struct change_error){ e, pointer, detail, -1 };
     return f;
 }
 
-void change_fault(struct change_set *c, enum err e, struct span pointer, const char *detail)
+void change_error(struct change_set *c, enum err e, struct span pointer, const char *detail)
 {
     (void)add_error(c, e, pointer, detail);
 }
@@ -65,10 +65,10 @@ struct kv_op change_log_put(struct span key, struct span why, struct arena *aren
     return (struct kv_op){ .type = KV_OP_PUT, .put = log };
 }
 
-/* A key that exceeds KEYS_ROOM is too long to be one of ours, so it never had a change log. */
+/* A key that exceeds KEYS_BUFFER_BYTES is too long to be one of ours, so it never had a change log. */
 struct span change_log_of(const struct kv *kv, const struct kv_version *v)
 {
-    uint8_t room[KEYS_ROOM];
+    uint8_t room[KEYS_BUFFER_BYTES];
     struct span key = kv_key(v), own = SPAN("confman/"), root = keys_prefix(KEYS_LOG);
     const struct kv_version *log;
     if (!span_starts(key, own) || root.len + key.len - own.len > sizeof(room))
@@ -128,14 +128,14 @@ static void check_version(struct change_set *c, const struct change *x)
         return;
     if (x->has_version && x->version == version)
         return;
-    struct change_fault *f = add_error(c, ERR_PRECONDITION, x->pointer,
+    struct change_error *f = add_error(c, ERR_PRECONDITION, x->pointer,
                                        x->has_version ? "it has another version than if_version"
                                                       : "it is not there to be deleted");
     if (f)
         f->version = version;
 }
 
-void change_settle(struct change_set *c, const struct kv *kv, struct arena *arena)
+void change_drop_unchanged(struct change_set *c, const struct kv *kv, struct arena *arena)
 {
     size_t kept = 0;
     c->unchanged = c->so_before;
@@ -147,7 +147,7 @@ void change_settle(struct change_set *c, const struct kv *kv, struct arena *aren
         x->before = kv_get(kv, x->key, 0);
         x->there = x->before != NULL;
         if (i && span_equal(c->items[i - 1].key, x->key))
-            change_fault(c, ERR_KEY_DUPLICATE, x->pointer, "this key is changed twice");
+            change_error(c, ERR_KEY_DUPLICATE, x->pointer, "this key is changed twice");
         check_version(c, x);
     }
     for (size_t i = 0; i < c->n && !c->n_faults; i++)
@@ -222,7 +222,7 @@ static void make_txn(struct change_set *c, struct arena *arena)
 static bool fits_in_txn(const struct change_set *c)
 {
     size_t ops = c->n * (c->log.len ? 2 : 1) + c->n_ops + c->more.n_success;
-    size_t compares = c->n + c->n_guards + c->more.n_compares + CONFIG_RULE_GUARDS;
+    size_t compares = c->n + c->n_guards + c->more.n_compares + CONFIG_RULE_COMPARES;
     return !c->more.n_success || (ops <= KV_OPS_MAX && compares <= KV_OPS_MAX);
 }
 
@@ -234,13 +234,13 @@ bool change_is_large(const struct change_set *c)
     return c->n > (c->log.len ? CHANGES_MAX / 2 : CHANGES_MAX) || bytes > CHANGE_BYTES_MAX;
 }
 
-/* A dry run builds the same transaction; config_judge then stops it from being written. */
-void change_decide(struct change_set *c, struct arena *arena, struct outcome *out)
+/* A dry run builds the same transaction; config_check_request then stops it from being written. */
+void change_build_txn(struct change_set *c, struct arena *arena, struct outcome *out)
 {
     size_t max = c->log.len ? CHANGES_MAX / 2 : CHANGES_MAX;
     *out = (struct outcome){ .kind = OUTCOME_WRITES, .version = -1, .set = c };
     if (c->n_faults) {
-        out->kind = OUTCOME_FAULTY;
+        out->kind = OUTCOME_INVALID;
     } else if (!c->n && !c->n_ops && !c->more.n_success) {
         out->kind = OUTCOME_PLANNED;
     } else if (c->gathers && change_is_large(c)) {
@@ -256,11 +256,11 @@ void change_decide(struct change_set *c, struct arena *arena, struct outcome *ou
     }
 }
 
-void change_make(struct change_set *c, const struct kv *kv, struct arena *arena,
-                 struct outcome *out)
+void change_build(struct change_set *c, const struct kv *kv, struct arena *arena,
+                  struct outcome *out)
 {
     if (c->draft) {
-        draft_make(c, kv, arena, out);
+        draft_perform_action(c, kv, arena, out);
         return;
     }
     enum err e = c->plan(c, kv, arena);
@@ -272,6 +272,6 @@ void change_make(struct change_set *c, const struct kv *kv, struct arena *arena,
         outcome_refuse(out, e, NULL);
         return;
     }
-    change_settle(c, kv, arena);
-    change_decide(c, arena, out);
+    change_drop_unchanged(c, kv, arena);
+    change_build_txn(c, arena, out);
 }

@@ -15,7 +15,7 @@ struct change_parser {
 
 static void add_field_error(struct change_parser *r, const char *member, const char *detail)
 {
-    change_fault(r->c, ERR_BAD_REQUEST, change_pointer(r->c, r->at, member, r->arena), detail);
+    change_error(r->c, ERR_BAD_REQUEST, change_pointer(r->c, r->at, member, r->arena), detail);
 }
 
 /* Returns a string field, or `otherwise` if the field is missing or is not a string. */
@@ -33,16 +33,16 @@ static void read_config(struct change_parser *r)
     const char *at, *detail;
     if (!value)
         add_field_error(r, "value", "is missing");
-    else if (!config_value(value, jdoc_get(r->item, "type"), r->arena, &r->x->value, &r->x->type,
-                           &at, &detail))
+    else if (!config_value_from_json(value, jdoc_get(r->item, "type"), r->arena, &r->x->value,
+                                     &r->x->type, &at, &detail))
         add_field_error(r, at, detail);
 }
 
-const char *change_flag(struct span name, const struct jdoc *value, struct arena *arena,
-                        struct change *x)
+const char *change_parse_flag(struct span name, const struct jdoc *value, struct arena *arena,
+                              struct change *x)
 {
     const char *at, *detail = "is missing";
-    if (!value || !config_value(value, NULL, arena, &x->value, &x->type, &at, &detail))
+    if (!value || !config_value_from_json(value, NULL, arena, &x->value, &x->type, &at, &detail))
         return detail;
     char *why = arena_alloc(arena, FLAG_WHY_MAX);
     x->type = KV_JSON;
@@ -50,7 +50,7 @@ const char *change_flag(struct span name, const struct jdoc *value, struct arena
     return e == ERR_OK ? NULL : e == ERR_BODY_TOO_LARGE ? err_text(e) : why;
 }
 
-const char *flagset_fault(struct span text, struct arena *arena)
+const char *flagset_validation_error(struct span text, struct arena *arena)
 {
     const struct rule *rule;
     struct fval all;
@@ -70,7 +70,7 @@ const char *flagset_fault(struct span text, struct arena *arena)
 
 static void read_flag(struct change_parser *r)
 {
-    const char *detail = change_flag(r->name, jdoc_get(r->item, "value"), r->arena, r->x);
+    const char *detail = change_parse_flag(r->name, jdoc_get(r->item, "value"), r->arena, r->x);
     if (detail)
         add_field_error(r, "value", detail);
 }
@@ -79,8 +79,9 @@ static void read_flagset(struct change_parser *r)
 {
     const struct jdoc *value = jdoc_get(r->item, "value");
     const char *at, *detail = "is missing";
-    if (value && config_value(value, NULL, r->arena, &r->x->value, &r->x->type, &at, &detail))
-        detail = flagset_fault(r->x->value, r->arena);
+    if (value &&
+        config_value_from_json(value, NULL, r->arena, &r->x->value, &r->x->type, &at, &detail))
+        detail = flagset_validation_error(r->x->value, r->arena);
     r->x->type = KV_JSON;
     if (detail)
         add_field_error(r, "value", detail);
@@ -114,7 +115,7 @@ static void read_reference(struct change_parser *r)
 
 enum { FLAG_NAME_MAX = 100 };
 
-const char *flag_name_fault(struct span s)
+const char *flag_name_error(struct span s)
 {
     bool good = s.len > 0 && s.len <= FLAG_NAME_MAX;
     for (size_t i = 0; i < s.len; i++)
@@ -194,9 +195,9 @@ static void read_item(struct change_parser *r)
             add_field_error(r, arena_text(r->arena, r->item->items[i].name), "unknown member");
     r->environment = string_field(r, "environment", r->c->environment);
     r->name = string_field(r, "key", SPAN_NONE);
-    if (!environment_name(r->environment))
+    if (!environment_name_is_valid(r->environment))
         add_field_error(r, "environment", ENVIRONMENT_RULE);
-    detail = k->flagset ? NULL : k->flag ? flag_name_fault(r->name) : config_key_fault(r->name);
+    detail = k->flagset ? NULL : k->flag ? flag_name_error(r->name) : config_key_error(r->name);
     if (detail)
         add_field_error(r, "key", detail);
     r->x->key = k->flagset ? flag_key(KEYS_FLAGSET, r->environment, SPAN_NONE, r->arena)

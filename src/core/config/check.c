@@ -9,8 +9,8 @@
 #include "wire/protobuf/protobuf.h"
 
 struct validator {
-    const struct config_world *world;
-    const struct config_consent *consent;
+    const struct config_callbacks *world;
+    const struct config_write_options *consent;
     const struct kv *kv;
     struct arena *arena; /* the request's arena; holds the reported errors */
     struct arena *scratch;
@@ -28,7 +28,7 @@ struct validator {
 
 /* ---- validation errors ---- */
 
-void config_fault_add(struct config_faults *f, const struct config_fault *fault,
+void config_error_add(struct config_faults *f, const struct config_fault *fault,
                       struct arena *arena)
 {
     if (!f->items)
@@ -41,7 +41,7 @@ void config_fault_add(struct config_faults *f, const struct config_fault *fault,
 static void add_error(struct validator *c, enum err e, const struct config_fault *fault)
 {
     c->err = c->err == ERR_OK ? e : c->err;
-    config_fault_add(c->faults, fault, c->arena);
+    config_error_add(c->faults, fault, c->arena);
 }
 
 /* ---- validating values against schemas ---- */
@@ -58,7 +58,8 @@ static bool read_tree(struct validator *c, struct config *config)
     struct jdoc_fault fault = { .why = "it is too large" };
     if (config->tree)
         return true;
-    if (config_tree(config->value, config->type, c->scratch, &config->tree, &fault) == ERR_OK)
+    if (config_value_parse(config->value, config->type, c->scratch, &config->tree, &fault) ==
+        ERR_OK)
         return true;
     struct config_fault f = { .environment = config->environment,
                               .key = config->key,
@@ -134,7 +135,7 @@ static bool check_references(struct validator *c, struct config *config)
     struct resolving *r = &c->resolving;
     r->arena = c->scratch;
     r->pointer = SPAN_NONE;
-    if (!resolve_wanted(config->value))
+    if (!resolve_has_references(config->value))
         return true;
     enum err e =
         resolve(r, config->full, config->environment, config->value, config->type, &config->value);
@@ -154,7 +155,7 @@ static void on_dangling_reference(void *context, enum link_kind kind, struct spa
     struct validator *c = context;
     struct config_fault f = { .environment = c->dangling.environment,
                               .key = arena_copy(c->arena, c->dangling.name) };
-    dangling_fault(c->world, kind, key, environment, name, c->arena, &f);
+    dangling_error(c->world, kind, key, environment, name, c->arena, &f);
     add_error(c, ERR_REFERRED, &f);
 }
 
@@ -171,7 +172,7 @@ static void check_still_referenced(struct validator *c, struct span key, struct 
                                   SPAN("too many shared rules are removed to check which flags use "
                                        "them: remove fewer at once, or use force=true") };
     if (kind != LINK_RULE)
-        dangling_look(&c->dangling, kind, environment, name);
+        dangling_find(&c->dangling, kind, environment, name);
     else if (!dangling_rules(&c->dangling, environment, kv_value(now), after))
         add_error(c, ERR_REFERENCE_LIMIT, &f);
 }
@@ -182,7 +183,7 @@ static bool check_config(struct validator *c, struct config *config)
     enum err e = config_check_mesh(&c->resolving, c->consent->forced || c->consent->judged,
                                    config->full, config->value, c->faults, c->arena);
     c->err = c->err == ERR_OK ? e : c->err;
-    if (c->consent->judged && resolve_wanted(config->value))
+    if (c->consent->judged && resolve_has_references(config->value))
         return true;
     if (!check_references(c, config))
         return true; /* continue, to report errors in other configs */
@@ -267,7 +268,7 @@ static void enforce_guard(struct validator *c, const struct config *config, bool
         add_error(c, ERR_GUARD_INVALID, &f);
         return;
     }
-    if (!guard_is_of(&g, config->environment))
+    if (!guard_applies_to(&g, config->environment))
         return;
     f.message = span_text(err_text(ERR_GUARD_SIZE));
     if (!deletes && g.value_bytes_max >= 0 && (int64_t)config->value.len > g.value_bytes_max)
@@ -278,7 +279,7 @@ static void enforce_guard(struct validator *c, const struct config *config, bool
     if (g.rollout)
         require_rollout(c, config->full, f);
     if (deletes && g.deleted_percent_max >= 0 && !c->consent->confirmed)
-        guard_deletes(&c->deleted, &g, config->environment, f.name, c->arena);
+        guard_count_deletion(&c->deleted, &g, config->environment, f.name, c->arena);
 }
 
 static void enforce_guards(struct validator *c, const struct config *config, bool deletes)
@@ -321,24 +322,25 @@ static struct kv_compare rules_unchanged_compare(const struct kv *kv, enum keys_
 static enum err add_compares(struct validator *c, struct kv_txn *txn, struct kv_txn *guards)
 {
     size_t n = txn->n_compares, more = 0;
-    if (n + CONFIG_RULE_GUARDS > KV_OPS_MAX)
+    if (n + CONFIG_RULE_COMPARES > KV_OPS_MAX)
         return ERR_TOO_MANY_OPS;
-    size_t room = KV_OPS_MAX - n - CONFIG_RULE_GUARDS;
+    size_t room = KV_OPS_MAX - n - CONFIG_RULE_COMPARES;
     room = c->seen.n < room ? c->seen.n : room;
     struct kv_compare *all =
-        ARENA_ARRAY(c->arena, struct kv_compare, n + CONFIG_RULE_GUARDS + room);
+        ARENA_ARRAY(c->arena, struct kv_compare, n + CONFIG_RULE_COMPARES + room);
     if (n)
         memcpy(all, txn->compares, n * sizeof(*all));
     all[n] = rules_unchanged_compare(c->kv, KEYS_SCHEMA, c->arena);
     all[n + 1] = rules_unchanged_compare(c->kv, KEYS_GUARD, c->arena);
-    if (!read_set_guards(&c->seen, c->world, c->kv, all + n + CONFIG_RULE_GUARDS, room, &more)) {
+    if (!read_set_compares(&c->seen, c->world, c->kv, all + n + CONFIG_RULE_COMPARES, room,
+                           &more)) {
         struct config_fault f = { .message =
                                       SPAN("what it refers to is too much to be watched while "
                                            "it is written: write fewer configs at once") };
         add_error(c, ERR_REFERENCE_LIMIT, &f);
         return c->err;
     }
-    *guards = (struct kv_txn){ .compares = &all[n], .n_compares = CONFIG_RULE_GUARDS + more };
+    *guards = (struct kv_txn){ .compares = &all[n], .n_compares = CONFIG_RULE_COMPARES + more };
     txn->compares = all;
     txn->n_compares = n + guards->n_compares;
     return ERR_OK;
@@ -362,15 +364,15 @@ static bool check_change(struct validator *c, struct span key, struct span value
  * kill switch needs no confirmation. */
 static void check_active_rollout(struct validator *c, const struct kv_op *op, struct span key)
 {
-    const struct config_consent *meant = c->consent;
+    const struct config_write_options *meant = c->consent;
     struct config_fault f = { .by = NULL };
     if (!c->world->rollouts || meant->now || meant->rollout || meant->as_draft || meant->judged)
         return;
-    const struct rollout *r = rollout_of_key(rollout_now(c->world->rollouts), key);
+    const struct rollout *r = rollout_of_key(rollout_active_set(c->world->rollouts), key);
     if (!r || (op->type == KV_OP_PUT && span_starts(key, keys_prefix(KEYS_FLAG)) &&
                flagset_kills(op->put.value, c->scratch)))
         return;
-    rollout_split(key, &f.environment, &f.key);
+    rollout_split_key(key, &f.environment, &f.key);
     f.message = arena_format_span(c->arena, "rollout %lld is changing it", (long long)r->id);
     add_error(c, ERR_ROLLOUT_UNDER_WAY, &f);
 }
@@ -420,9 +422,10 @@ static void validator_close(struct validator *c)
     arena_close(&c->kept);
 }
 
-enum err config_check(const struct config_world *world, const struct config_consent *consent,
-                      const struct kv *kv, struct kv_txn *txn, struct arena *arena,
-                      struct kv_txn *guards, struct config_faults *faults)
+enum err config_check(const struct config_callbacks *world,
+                      const struct config_write_options *consent, const struct kv *kv,
+                      struct kv_txn *txn, struct arena *arena, struct kv_txn *guards,
+                      struct config_faults *faults)
 {
     struct arena scratch;
     struct validator c = { .world = world, .consent = consent, .arena = arena, .faults = faults };
@@ -445,9 +448,9 @@ struct review {
     size_t at;
 };
 
-struct review *review_open(const struct config_world *world, const struct config_consent *consent,
-                           const struct kv_txn *all, struct arena *arena,
-                           struct config_faults *faults)
+struct review *review_open(const struct config_callbacks *world,
+                           const struct config_write_options *consent, const struct kv_txn *all,
+                           struct arena *arena, struct config_faults *faults)
 {
     struct review *r = ARENA_NEW(arena, struct review);
     r->checking =
@@ -479,10 +482,10 @@ void review_close(struct review *r)
     CHECK(r->at <= r->all->n_success); /* the arena owns its memory */
 }
 
-void config_judge(const struct config_world *world, const struct config_consent *consent,
-                  const struct change_set *set, bool dry_run, const struct kv *kv,
-                  struct request *r, struct arena *arena, struct kv_txn *guards,
-                  struct outcome *out)
+void config_check_request(const struct config_callbacks *world,
+                          const struct config_write_options *consent, const struct change_set *set,
+                          bool dry_run, const struct kv *kv, struct request *r, struct arena *arena,
+                          struct kv_txn *guards, struct outcome *out)
 {
     *out = (struct outcome){ .kind = OUTCOME_WRITES, .version = -1, .set = set };
     *guards = (struct kv_txn){ 0 };
@@ -493,9 +496,9 @@ void config_judge(const struct config_world *world, const struct config_consent 
     if (may == ERR_OK && e == ERR_OK && world->would)
         may = world->would(world->context, r);
     if (may == ERR_PERMISSION_DENIED && consent->as_draft && set)
-        may = draft_may_propose(set, SPAN_NONE);
+        may = draft_authorize_propose(set, SPAN_NONE);
     out->kind = may != ERR_OK ? OUTCOME_REFUSED /* reveals nothing about schemas */
-                : e != ERR_OK ? OUTCOME_BROKEN
+                : e != ERR_OK ? OUTCOME_RULE_VIOLATED
                               : OUTCOME_PLANNED;
     out->err = may != ERR_OK ? may : e;
 }
@@ -578,7 +581,7 @@ static void survey_all_environments(struct survey_state *f, const struct schema 
     }
 }
 
-void schema_survey(const struct config_world *world, const struct kv *kv, struct span name,
+void schema_survey(const struct config_callbacks *world, const struct kv *kv, struct span name,
                    struct span text, struct arena *arena, struct schema_survey *out)
 {
     struct arena scratch;
@@ -591,7 +594,7 @@ void schema_survey(const struct config_world *world, const struct kv *kv, struct
                               .complete = true };
     out->faults = (struct config_faults){ 0 };
     arena_open(&scratch, arena->alloc);
-    struct schema *schema = schemas_make(world->schemas, text);
+    struct schema *schema = schemas_compile_uncached(world->schemas, text);
     if (schema)
         survey_all_environments(&f, schema);
     schema_free(schema);

@@ -6,7 +6,7 @@
  * config that an environment lacks is looked up in its parents. This module writes nothing itself.
  * It returns transactions whose compares fail if the state they were built from has changed.
  *
- * The module is pure. It gets permissions, secrets and quotas through struct config_world. */
+ * The module is pure. It gets permissions, secrets and quotas through struct config_callbacks. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>
@@ -35,28 +35,29 @@ enum {
 
 /* ---- keys and values ---- */
 
-const char *config_key_fault(struct span key); /* Returns why the key is invalid, or NULL. */
+const char *config_key_error(struct span key); /* Returns why the key is invalid, or NULL. */
 struct span config_key(struct arena *arena, struct span environment, struct span key);
 /* Splits a full store key into the environment and the config's key. */
 void config_split(struct span full, struct span *environment, struct span *key);
 
 #define CONFIG_TYPE_RULE "must be string, number, boolean, json or bytes"
 /* Parses a type name. Returns false if there is no such type. */
-bool config_type(const struct jdoc *name, uint8_t *type);
+bool config_type_parse(const struct jdoc *name, uint8_t *type);
 bool config_is_text(struct span value, uint8_t type);
 /* Converts a JSON value to the bytes and the type to store. If type is NULL, it is inferred from
  * the value. On failure, *member names the bad field ("value" or "type") and *detail says why. */
-bool config_value(const struct jdoc *value, const struct jdoc *type, struct arena *arena,
-                  struct span *out, uint8_t *kind, const char **member, const char **detail);
-void config_json(struct jsonw *w, const struct jdoc *v); /* Writes a parsed tree as JSON. */
+bool config_value_from_json(const struct jdoc *value, const struct jdoc *type, struct arena *arena,
+                            struct span *out, uint8_t *kind, const char **member,
+                            const char **detail);
+void config_write_json(struct jsonw *w, const struct jdoc *v); /* Writes a parsed tree as JSON. */
 /* Writes a stored value as JSON. Bytes that are not valid UTF-8 are written in base64. */
 void config_plain_write(struct jsonw *w, struct span value, uint8_t type);
 /* Writes the two fields "value" and "type". */
 void config_value_write(struct jsonw *w, struct span value, uint8_t type);
 /* Parses a stored value into the tree that schemas validate, allocated in the arena. Errors:
  * ERR_BODY_NOT_JSON, ERR_BODY_TOO_LARGE. */
-enum err config_tree(struct span value, uint8_t type, struct arena *arena, struct jdoc **out,
-                     struct jdoc_fault *fault) MUST_CHECK;
+enum err config_value_parse(struct span value, uint8_t type, struct arena *arena, struct jdoc **out,
+                            struct jdoc_fault *fault) MUST_CHECK;
 
 /* ---- environments ----
  *
@@ -65,17 +66,17 @@ enum err config_tree(struct span value, uint8_t type, struct arena *arena, struc
 
 #define ENVIRONMENT_RULE                                                                           \
     "the environment's name must be 1 to 50 letters, digits, dots, hyphens and underscores"
-bool environment_name(struct span s);
+bool environment_name_is_valid(struct span s);
 /* Fills out with the environment and its ancestors, nearest first, as of a revision (0 for the
  * current one). out must hold ENVIRONMENT_LEVELS_MAX entries. Returns their number. */
 size_t environment_chain(const struct kv *kv, struct span name, int64_t revision,
                          struct arena *arena, struct span *out);
 /* Returns false if the chain's environment records at that revision have been compacted. */
-bool environment_chain_known(const struct kv *kv, int64_t revision, struct arena *arena,
-                             const struct span *chain, size_t n);
+bool environment_chain_is_retained(const struct kv *kv, int64_t revision, struct arena *arena,
+                                   const struct span *chain, size_t n);
 /* environment_chain at the current revision, in the form that core/flagset needs. */
-size_t environment_levels(const struct kv *kv, struct span name, struct arena *arena,
-                          struct span out[ENVIRONMENT_LEVELS_MAX]);
+size_t environment_current_chain(const struct kv *kv, struct span name, struct arena *arena,
+                                 struct span out[ENVIRONMENT_LEVELS_MAX]);
 /* True if environment `name` inherits the key from its ancestor `from`, that is, no nearer
  * environment defines the key. */
 bool environment_inherits(const struct kv *kv, struct span name, struct span from, struct span key,
@@ -103,7 +104,7 @@ struct schemas;
 struct links;
 struct rollout_index;
 struct rollout_view;
-struct config_world {
+struct config_callbacks {
     struct schemas *schemas;
     const struct links *links; /* index of references; NULL is treated as empty */
     /* NULL if the cluster version does not support rollouts yet. */
@@ -134,7 +135,7 @@ struct config_world {
     void *context;
 };
 
-struct config_consent {
+struct config_write_options {
     /* Already validated as a batch, so references may point to steps not yet written. */
     bool judged;
     bool confirmed; /* the caller confirmed a mass deletion */
@@ -165,7 +166,7 @@ struct config_faults {
     size_t n;
     bool more;
 };
-void config_fault_add(struct config_faults *faults, const struct config_fault *fault,
+void config_error_add(struct config_faults *faults, const struct config_fault *fault,
                       struct arena *arena);
 
 /* ---- config schemas, compiled on first use ---- */
@@ -183,7 +184,7 @@ void schemas_stats(const struct schemas *s, struct schemas_stats *out);
 enum err schemas_check(struct schemas *s, struct span text,
                        struct schema_report *report) MUST_CHECK;
 /* Compiles a schema without caching it; free it with schema_free. Returns NULL if it is invalid. */
-struct schema *schemas_make(struct schemas *s, struct span text);
+struct schema *schemas_compile_uncached(struct schemas *s, struct span text);
 
 /* The result of validating the existing configs that a schema would apply to. */
 struct schema_survey {
@@ -191,7 +192,7 @@ struct schema_survey {
     bool complete;               /* true if every matching config was examined */
     struct config_faults faults; /* a sample of the errors */
 };
-void schema_survey(const struct config_world *world, const struct kv *kv, struct span name,
+void schema_survey(const struct config_callbacks *world, const struct kv *kv, struct span name,
                    struct span text, struct arena *arena, struct schema_survey *out);
 
 /* ---- rules: schemas and guards ----
@@ -210,7 +211,7 @@ struct span rule_key(enum keys_name kind, struct span name, struct arena *arena)
 
 struct read_set;
 struct resolving {
-    const struct config_world *world;
+    const struct config_callbacks *world;
     const struct kv *kv;
     struct arena *arena;
     int64_t revision;         /* revision at which configs are read; secrets are always current */
@@ -227,7 +228,7 @@ struct resolving {
     const char *detail;
 };
 /* True if the value contains anything that could be a reference. */
-bool resolve_wanted(struct span value);
+bool resolve_has_references(struct span value);
 /* Resolves the references in the value of a store key, as seen from the environment. Errors:
  * ERR_REFERENCE_INVALID, ERR_REFERENCE_UNKNOWN, ERR_REFERENCE_LIMIT, ERR_CYCLE,
  * ERR_PERMISSION_DENIED, and those of reading a secret. */
@@ -235,23 +236,23 @@ enum err resolve(struct resolving *r, struct span key, struct span environment, 
                  uint8_t type, struct span *out) MUST_CHECK;
 /* Resets the limits for the next config of a response. Returns the work done since the last call,
  * in bytes, so that the caller can limit the response as a whole. */
-size_t resolve_restart(struct resolving *r);
+size_t resolve_reset_limits(struct resolving *r);
 /* Returns "config KEY in environment NAME cannot be resolved: ..." for the last failure. */
-const char *resolve_failure(const struct resolving *r, struct span key, struct span environment,
-                            struct arena *arena);
+const char *resolve_error_message(const struct resolving *r, struct span key,
+                                  struct span environment, struct arena *arena);
 
 /* An in-memory index of references: from configs to configs and secrets, and from flags to flags
  * and shared rules. Every applied change must be passed to links_changed. */
 struct links *links_open(struct alloc *alloc);
 void links_close(struct links *l);
 /* Rebuilds the index after the store is loaded. Scans every config and flag. */
-void links_begin(struct links *l, const struct kv *kv);
+void links_rebuild(struct links *l, const struct kv *kv);
 void links_changed(struct links *l, const struct kv_change *changes, size_t n);
 size_t links_count(const struct links *l);
 /* Returns one error for each config that refers to the secret and would break if it were
  * deleted. */
-void links_of_secret(const struct config_world *world, struct span name_space, struct span path,
-                     struct arena *arena, struct config_faults *out);
+void links_secret_referrers(const struct config_callbacks *world, struct span name_space,
+                            struct span path, struct arena *arena, struct config_faults *out);
 
 /* ---- multi-key changes ----
  *
@@ -271,7 +272,7 @@ enum {
     CHANGE_BYTES_MAX = 24 << 20,
     CHANGE_LOG_MAX = 1000,        /* bytes of a change log */
     CHANGE_FAULTS_MAX = 20,       /* errors reported per response */
-    CHANGE_KEYS_LOOK_MAX = 10000, /* keys scanned under a prefix, at each of the two revisions */
+    CHANGE_KEYS_SCAN_MAX = 10000, /* keys scanned under a prefix, at each of the two revisions */
     CHANGE_EXTRA_MAX = 4,
     CHANGE_GUARDS_MAX = CHANGE_EXTRA_MAX + GUARD_APPROVALS_MAX,
     CHANGE_SCOPES_MAX = 4,
@@ -293,21 +294,21 @@ struct change {
 };
 
 /* A validation error or a failed precondition in a change request. */
-struct change_fault {
+struct change_error {
     enum err err;
     struct span pointer;
     const char *detail;
     int64_t version; /* the key's current version; negative if not reported */
 };
 
-struct draft_ask;
+struct draft_request;
 struct import;
 struct service_changes;
 struct change_set {
-    const struct config_world *world;
-    struct config_consent *consent;
+    const struct config_callbacks *world;
+    struct config_write_options *consent;
     int64_t now_ms;       /* Unix time */
-    struct change *items; /* sorted by key after change_settle */
+    struct change *items; /* sorted by key after change_drop_unchanged */
     size_t n, cap;
     size_t unchanged;           /* requested changes that would have no effect */
     const struct change *given; /* the result of gather_step, if it fits in one transaction */
@@ -318,7 +319,7 @@ struct change_set {
     bool partial; /* the request asks for the unapplied remainder, which is always empty */
     bool gathers; /* any number of changes is accepted; see "batches" */
     bool large;   /* the changes may be too many for one transaction, so planning is skipped */
-    struct change_fault faults[CHANGE_FAULTS_MAX];
+    struct change_error faults[CHANGE_FAULTS_MAX];
     size_t n_faults;
     /* Fills in items from the request. Errors: ERR_COMPACTED, ERR_REVISION_FUTURE,
      * ERR_HISTORY_WIDE. */
@@ -338,7 +339,7 @@ struct change_set {
     const char *list_at;     /* JSON Pointer to `list` */
     struct span environment; /* default for changes that name no environment */
     struct import *import;   /* NULL unless this is an import */
-    struct draft_ask *draft; /* NULL unless this is a draft request */
+    struct draft_request *draft; /* NULL unless this is a draft request */
     /* Service registry changes in the list. They are parsed (api/rest) and planned elsewhere, and
      * their operations end up in `more`. NULL if the request has none or accepts none. */
     struct service_changes *services;
@@ -352,24 +353,24 @@ struct change_set {
 /* The result of planning a change set. */
 struct outcome {
     enum {
-        OUTCOME_WRITES,  /* the set's txn must be written */
-        OUTCOME_LARGE,   /* too large for one transaction; see "batches" */
-        OUTCOME_PLANNED, /* nothing to write: a dry run, or no change has an effect */
-        OUTCOME_FAULTY,  /* the set has errors, listed in set->faults */
-        OUTCOME_BROKEN,  /* a schema, guard or reference is violated; see faults */
-        OUTCOME_REFUSED, /* rejected; see err and detail */
+        OUTCOME_WRITES,        /* the set's txn must be written */
+        OUTCOME_LARGE,         /* too large for one transaction; see "batches" */
+        OUTCOME_PLANNED,       /* nothing to write: a dry run, or no change has an effect */
+        OUTCOME_INVALID,       /* the set has errors, listed in set->faults */
+        OUTCOME_RULE_VIOLATED, /* a schema, guard or reference is violated; see faults */
+        OUTCOME_REFUSED,       /* rejected; see err and detail */
     } kind;
     enum err err;
     const char *detail; /* may be NULL */
     int64_t version;    /* for OUTCOME_REFUSED, the current version; negative if not reported */
     struct config_faults faults;
-    /* The change set, for OUTCOME_PLANNED and OUTCOME_FAULTY; otherwise may be NULL. */
+    /* The change set, for OUTCOME_PLANNED and OUTCOME_INVALID; otherwise may be NULL. */
     const struct change_set *set;
 };
 
 void change_open(struct change_set *c, struct arena *arena);
 /* Records an error. Errors beyond CHANGE_FAULTS_MAX are dropped. */
-void change_fault(struct change_set *c, enum err e, struct span pointer, const char *detail);
+void change_error(struct change_set *c, enum err e, struct span pointer, const char *detail);
 /* Returns the JSON Pointer "<list_at>/<at>/<member>". The last part is omitted if member is
  * NULL. */
 struct span change_pointer(const struct change_set *c, size_t at, const char *member,
@@ -386,13 +387,13 @@ enum err changes_plan(struct change_set *c, const struct kv *kv, struct arena *a
 enum err rollback_plan(struct change_set *c, const struct kv *kv, struct arena *arena) MUST_CHECK;
 /* Looks up the current versions, drops changes that have no effect, and sorts by key. Records an
  * error for a version mismatch and for a duplicate key. */
-void change_settle(struct change_set *c, const struct kv *kv, struct arena *arena);
+void change_drop_unchanged(struct change_set *c, const struct kv *kv, struct arena *arena);
 /* True if the changes are too many or too large for one transaction. */
 bool change_is_large(const struct change_set *c);
 /* Runs all stages: plans the changes (or performs the draft action), drops those that have no
  * effect, and builds the transaction. */
-void change_make(struct change_set *c, const struct kv *kv, struct arena *arena,
-                 struct outcome *out);
+void change_build(struct change_set *c, const struct kv *kv, struct arena *arena,
+                  struct outcome *out);
 
 /* Returns the change log of this version, or an empty span if none was given. */
 struct span change_log_of(const struct kv *kv, const struct kv_version *v);
@@ -402,7 +403,7 @@ struct kv_op change_log_put(struct span key, struct span why, struct arena *aren
 
 /* One side of a merged scan over two sets of keys, at two revisions or under two prefixes.
  * change_walk_both calls `each` for every key on either side, matching keys by the part after the
- * prefix. It returns ERR_HISTORY_WIDE beyond CHANGE_KEYS_LOOK_MAX keys, or an error of kv_page. */
+ * prefix. It returns ERR_HISTORY_WIDE beyond CHANGE_KEYS_SCAN_MAX keys, or an error of kv_page. */
 struct change_walk {
     /* If a name exists under several prefixes, the first prefix wins. */
     struct span prefixes[ENVIRONMENT_LEVELS_MAX];
@@ -452,12 +453,12 @@ void import_items(struct change_set *c, struct arena *arena);
 
 enum {
     BATCH_CHANGES_MAX = 500000,
-    BATCH_FILE_MAX = 64 << 20,    /* size of an import file in bytes */
-    BATCH_BYTES_MAX = 256 << 20,  /* total size of all keys and values */
-    BATCH_STEP_BYTES = 128 << 10, /* size limit of a step; a larger value gets a step of its own */
-    BATCHES_KEPT = 100,           /* finished batches that are retained */
-    BATCH_NOW_BYTES = 64 << 10,   /* files up to this size are parsed immediately */
-    BATCH_NOW_KEYS = 1000,        /* changes of up to this many keys are planned immediately */
+    BATCH_FILE_MAX = 64 << 20,     /* size of an import file in bytes */
+    BATCH_BYTES_MAX = 256 << 20,   /* total size of all keys and values */
+    BATCH_STEP_BYTES = 128 << 10,  /* size limit of a step; a larger value gets a step of its own */
+    BATCHES_KEPT = 100,            /* finished batches that are retained */
+    BATCH_INLINE_BYTES = 64 << 10, /* files up to this size are parsed immediately */
+    BATCH_INLINE_KEYS = 1000,      /* changes of up to this many keys are planned immediately */
 };
 
 enum batch_state { BATCH_STORING, BATCH_RUNNING, BATCH_DONE, BATCH_STOPPED, BATCH_STATES };
@@ -482,24 +483,25 @@ size_t batch_list(const struct kv *kv, int64_t before, size_t limit, struct aren
                   struct batch *out);
 int64_t batch_next_id(const struct kv *kv, struct arena *arena);
 /* Returns the number of changes still to be written. */
-int64_t batch_left(const struct kv *kv, int64_t id, struct arena *arena);
-struct span batch_name(enum batch_state state);
+int64_t batch_changes_remaining(const struct kv *kv, int64_t id, struct arena *arena);
+struct span batch_state_name(enum batch_state state);
 
 /* Builds the transaction that stores b as the batch's head, provided that the stored head is still
  * b->head (or does not exist, if b->head is NULL). */
 void batch_put(const struct batch *b, struct arena *arena, struct kv_txn *out);
 /* Builds the transaction that stores the next step from the start of items, and returns how many
  * items it used. The transaction fails if the head is no longer at `revision`. */
-size_t batch_store(const struct batch *b, int64_t revision, int64_t step,
-                   const struct change *items, size_t n, struct arena *arena, struct kv_txn *out);
+size_t batch_store_step_txn(const struct batch *b, int64_t revision, int64_t step,
+                            const struct change *items, size_t n, struct arena *arena,
+                            struct kv_txn *out);
 /* Lists up to max pending steps, starting at key `from` (empty for the first). Returns the
  * count. */
 size_t batch_steps(const struct kv *kv, int64_t id, struct span from, size_t max,
                    struct arena *arena, const struct kv_version **out);
 /* Builds the transaction that applies a step. Returns false if the step is malformed or was not
  * stored by the batch's author. */
-bool batch_step(const struct batch *b, const struct kv_version *next, const struct kv *kv,
-                struct arena *arena, struct kv_txn *out);
+bool batch_apply_step_txn(const struct batch *b, const struct kv_version *next, const struct kv *kv,
+                          struct arena *arena, struct kv_txn *out);
 /* Builds the transaction that deletes a batch and all its keys. */
 void batch_remove(const struct batch *b, struct arena *arena, struct kv_txn *out);
 
@@ -513,11 +515,11 @@ struct gather *gather_open(struct change_set *c, struct arena *arena);
  * the undo is not forced. The details are in the change set's faults. */
 enum err gather_step(struct gather *g, const struct kv *kv, size_t budget, bool *more) MUST_CHECK;
 /* Sorts the items. This is slow but does not read the store, so it can run on another thread. */
-void gather_arrange(struct gather *g);
+void gather_sort(struct gather *g);
 /* Validates `budget` more items, each as if the whole set were applied, and sets *more if items
  * remain. Returns the errors of config_check and of the permits callback. */
-enum err gather_judge(struct gather *g, const struct kv *kv, size_t budget,
-                      struct config_faults *faults, bool *more) MUST_CHECK;
+enum err gather_validate(struct gather *g, const struct kv *kv, size_t budget,
+                         struct config_faults *faults, bool *more) MUST_CHECK;
 void gather_close(struct gather *g);
 
 /* ---- validating a write ---- */
@@ -529,15 +531,16 @@ void gather_close(struct gather *g);
  * Errors: ERR_SCHEMA_VIOLATED, ERR_SCHEMA_STEPS, ERR_SCHEMA_INVALID, ERR_GUARD_INVALID,
  * ERR_RULES_TOO_MANY, ERR_BODY_NOT_JSON, ERR_BODY_TOO_LARGE, ERR_GUARD_SIZE, ERR_GUARD_DELETES,
  * ERR_GUARD_APPROVALS, ERR_REFERRED, and reference errors. The details are in faults. */
-enum err config_check(const struct config_world *world, const struct config_consent *consent,
-                      const struct kv *kv, struct kv_txn *txn, struct arena *arena,
-                      struct kv_txn *guards, struct config_faults *faults) MUST_CHECK;
+enum err config_check(const struct config_callbacks *world,
+                      const struct config_write_options *consent, const struct kv *kv,
+                      struct kv_txn *txn, struct arena *arena, struct kv_txn *guards,
+                      struct config_faults *faults) MUST_CHECK;
 /* Runs config_check on a request before it is proposed. set is the request's change set, or NULL.
  * For a dry run it also checks permissions and quotas. */
-void config_judge(const struct config_world *world, const struct config_consent *consent,
-                  const struct change_set *set, bool dry_run, const struct kv *kv,
-                  struct request *r, struct arena *arena, struct kv_txn *guards,
-                  struct outcome *out);
+void config_check_request(const struct config_callbacks *world,
+                          const struct config_write_options *consent, const struct change_set *set,
+                          bool dry_run, const struct kv *kv, struct request *r, struct arena *arena,
+                          struct kv_txn *guards, struct outcome *out);
 
 /* ---- drafts ----
  *
@@ -581,7 +584,7 @@ enum draft_state {
     DRAFT_FAILED
 };
 
-struct draft_ask {
+struct draft_request {
     enum draft_verb verb;
     int64_t id, at_ms;
     struct span title, text;
@@ -613,8 +616,8 @@ bool draft_is_later(const struct kv_version *a, const struct kv_version *b);
 struct span draft_key(struct arena *arena, int64_t id, const char *below);
 bool draft_find(const struct kv *kv, int64_t id, struct arena *arena, struct draft *out);
 /* Finds the requested draft and checks its preconditions. On false, out holds the error. */
-bool draft_look(const struct change_set *c, const struct kv *kv, struct arena *arena,
-                struct draft *found, struct outcome *out);
+bool draft_find_requested(const struct change_set *c, const struct kv *kv, struct arena *arena,
+                          struct draft *found, struct outcome *out);
 /* Loads the draft's comments and reviews, oldest first. */
 void draft_events(const struct kv *kv, struct draft *d, struct arena *arena);
 struct span draft_author(const struct kv *kv, const struct kv_version *v);
@@ -622,35 +625,38 @@ struct span draft_state_name(enum draft_state s);
 /* Parses the draft's changes into c's items, in their original order. */
 void draft_items(struct change_set *c, const struct draft *d, struct arena *arena);
 /* True if the key of change i was modified after the draft was proposed. */
-bool draft_moved(const struct draft *d, size_t i, const struct kv *kv, const struct change *x);
+bool draft_key_changed(const struct draft *d, size_t i, const struct kv *kv,
+                       const struct change *x);
 /* Returns the error for a missing draft. Callers who cannot read draft keys get the same error as
  * for a draft they are not allowed to see, so that its existence is not revealed. */
-enum err draft_missing(const struct change_set *c, struct arena *arena) MUST_CHECK;
+enum err draft_not_found_error(const struct change_set *c, struct arena *arena) MUST_CHECK;
 /* Checks that the caller can read every key that the draft changes. Errors as for
  * machine_permits. */
-enum err draft_may_see(const struct change_set *c, const struct draft *d,
-                       struct arena *arena) MUST_CHECK;
+enum err draft_authorize_view(const struct change_set *c, const struct draft *d,
+                              struct arena *arena) MUST_CHECK;
 /* The approvals that a draft's configs require; c must hold the draft's items. draft_approvals
  * collects the valid approvals, one per reviewer who still has the permission, into `given`
  * (DRAFT_EVENTS_MAX entries) and returns their number. */
-struct draft_need {
+struct draft_required_approvals {
     int64_t approvals;
     bool author_too; /* true if the author's own approval counts */
 };
-struct draft_need draft_need(const struct change_set *c, const struct kv *kv, struct arena *arena);
+struct draft_required_approvals draft_required_approvals(const struct change_set *c,
+                                                         const struct kv *kv, struct arena *arena);
 size_t draft_approvals(const struct change_set *c, const struct kv *kv, const struct draft *d,
                        bool author_too, const struct draft_event **given);
 
 /* Scheduled drafts. `due` is a key under "confman/draft-due/", and draft_due_at returns its time.
- * draft_due returns NULL if c->txn publishes the draft, to be submitted as *author.
+ * draft_publish_due returns NULL if c->txn publishes the draft, to be submitted as *author.
  * Otherwise it returns the reason, and draft_due_failed builds a c->txn that records the
  * failure. */
 int64_t draft_due_at(const struct kv_version *due); /* Unix time in ms; 0 if the key is malformed */
-const char *draft_due(struct change_set *c, const struct kv *kv, const struct kv_version *due,
-                      struct arena *arena, struct span *author);
+const char *draft_publish_due(struct change_set *c, const struct kv *kv,
+                              const struct kv_version *due, struct arena *arena,
+                              struct span *author);
 void draft_due_failed(struct change_set *c, const struct kv *kv, const struct kv_version *due,
                       const char *why, struct arena *arena);
 /* Builds up to max transactions that delete published or rejected drafts: those beyond the newest
  * `keep`, and those finished before before_ms. Returns the number of transactions. */
-size_t drafts_old(const struct kv *kv, int64_t before_ms, size_t keep, struct arena *arena,
-                  struct request *out, size_t max);
+size_t draft_retention_txns(const struct kv *kv, int64_t before_ms, size_t keep,
+                            struct arena *arena, struct request *out, size_t max);

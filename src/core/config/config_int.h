@@ -12,7 +12,7 @@ size_t environment_chain_after(const struct kv *kv, const struct kv_txn *txn, st
 
 /* ---- rule.c ---- */
 
-enum { CONFIG_RULE_GUARDS = 2 }; /* Compares added for schemas and guards; references add more. */
+enum { CONFIG_RULE_COMPARES = 2 }; /* Compares added for schemas and guards; references add more. */
 
 /* Iterates over the rule names that can match a config key: the key itself, then each prefix that
  * ends with a slash, longest first, and finally the empty name. rule_next returns false at the
@@ -50,7 +50,7 @@ extern const struct guard guard_none;
  * returns false. */
 bool guard_read(struct span text, struct arena *arena, struct guard *out,
                 void (*tell)(void *context, struct span pointer, const char *why), void *context);
-bool guard_is_of(const struct guard *g, struct span environment);
+bool guard_applies_to(const struct guard *g, struct span environment);
 /* Combines the approval requirements of all guards of a config. The other fields of out are those
  * of guard_none. */
 void guard_find(const struct kv *kv, struct span environment, struct span key, struct arena *arena,
@@ -65,8 +65,8 @@ struct guard_counts {
     struct guard_count *items; /* allocated in the arena */
     size_t n, cap;
 };
-void guard_deletes(struct guard_counts *all, const struct guard *g, struct span environment,
-                   struct span name, struct arena *arena);
+void guard_count_deletion(struct guard_counts *all, const struct guard *g, struct span environment,
+                          struct span name, struct arena *arena);
 /* True if count i exceeds its guard's limit. Deleting a single config is always allowed. */
 bool guard_exceeded(const struct guard_counts *all, size_t i, const struct kv *kv,
                     struct arena *arena, struct span *environment, struct span *name,
@@ -106,8 +106,8 @@ void read_set_add(struct read_set *s, struct span key, int64_t mod_revision);
 /* Builds compares that fail if a key of the set changes, except for keys that the caller cannot
  * read. If the keys do not fit, one range compare replaces them, which does not detect deletions.
  * Returns false if that is not possible either. */
-bool read_set_guards(const struct read_set *s, const struct config_world *world,
-                     const struct kv *kv, struct kv_compare *out, size_t room, size_t *n);
+bool read_set_compares(const struct read_set *s, const struct config_callbacks *world,
+                       const struct kv *kv, struct kv_compare *out, size_t room, size_t *n);
 
 /* Detects reference cycles in the state as it will be after the transaction. */
 struct cycles;
@@ -134,8 +134,8 @@ struct found {
 };
 /* Looks up a key as if the transaction (which may be NULL) were applied. *fresh is set if the
  * transaction writes the key. Otherwise the read is recorded in seen, unless that is NULL. */
-bool config_found(const struct kv *kv, const struct kv_txn *txn, struct read_set *seen,
-                  struct span key, int64_t revision, bool *fresh, struct found *out);
+bool config_lookup_after_txn(const struct kv *kv, const struct kv_txn *txn, struct read_set *seen,
+                             struct span key, int64_t revision, bool *fresh, struct found *out);
 
 /* ---- links.c ---- */
 
@@ -160,7 +160,7 @@ size_t links_each(const struct links *l, enum link_kind kind, bool exactly, stru
 
 /* State of the search for references that a transaction would leave dangling. */
 struct dangling {
-    const struct config_world *world;
+    const struct config_callbacks *world;
     const struct kv *kv;
     const struct kv_txn *txn;
     struct arena *scratch;
@@ -175,7 +175,7 @@ struct dangling {
     size_t n_told;
 };
 /* Reports the keys whose references would dangle if this target were deleted. */
-void dangling_look(struct dangling *m, enum link_kind kind, struct span environment,
+void dangling_find(struct dangling *m, enum link_kind kind, struct span environment,
                    struct span name);
 /* Checks the shared rules that are in before and not in after. Returns false if they are too many
  * to check in all environments. */
@@ -183,7 +183,7 @@ bool dangling_rules(struct dangling *m, struct span environment, struct span bef
                     struct span after);
 /* Fills in the error for a dangling reference. It names the referring key only if the caller is
  * allowed to read that key. */
-void dangling_fault(const struct config_world *world, enum link_kind kind, struct span key,
+void dangling_error(const struct config_callbacks *world, enum link_kind kind, struct span key,
                     struct span environment, struct span name, struct arena *arena,
                     struct config_fault *out);
 
@@ -192,8 +192,8 @@ void dangling_fault(const struct config_world *world, enum link_kind kind, struc
 struct change *change_add(struct change_set *c, struct arena *arena);
 void change_sort(struct change_set *c, struct arena *arena); /* Sorts the items by key. */
 /* Builds the transaction, unless the set has errors, is empty or is too large.
- * Call change_settle first. */
-void change_decide(struct change_set *c, struct arena *arena, struct outcome *out);
+ * Call change_drop_unchanged first. */
+void change_build_txn(struct change_set *c, struct arena *arena, struct outcome *out);
 /* Appends the operation for one change to ops, and another for the change log if there is one.
  * Returns the number of operations. */
 size_t change_ops(const struct change_set *c, const struct change *x, struct arena *arena,
@@ -203,33 +203,34 @@ void outcome_refuse(struct outcome *out, enum err e, const char *detail);
 /* ---- draft.c, draft_permissions.c: authorization returns the errors of machine_permits ---- */
 
 /* Performs any draft action other than get and list. */
-void draft_make(struct change_set *c, const struct kv *kv, struct arena *arena,
-                struct outcome *out);
+void draft_perform_action(struct change_set *c, const struct kv *kv, struct arena *arena,
+                          struct outcome *out);
 
 /* Validates a draft as for publishing, and adds the operations that mark it as rolling out. */
-void draft_roll(struct change_set *c, struct draft *d, const struct kv *kv, int64_t rollout,
-                struct arena *arena);
+void draft_mark_rolling(struct change_set *c, struct draft *d, const struct kv *kv, int64_t rollout,
+                        struct arena *arena);
 /* If the draft is rolling out, adds the operation that marks it as published (done) or failed. */
-void draft_rolled(struct change_set *c, const struct kv *kv, int64_t id, bool done, struct span why,
-                  struct arena *arena);
+void draft_mark_rollout_ended(struct change_set *c, const struct kv *kv, int64_t id, bool done,
+                              struct span why, struct arena *arena);
 /* True if the caller has the explicit "approve" permission; write permission is not enough. */
-bool draft_may_approve_key(const struct config_world *world, struct span key);
+bool draft_may_approve_key(const struct config_callbacks *world, struct span key);
 
 /* Checks that user `as` (empty for the caller) can read every key that c changes. */
-enum err draft_may_read(const struct change_set *c, struct span as, struct arena *arena) MUST_CHECK;
+enum err draft_authorize_read(const struct change_set *c, struct span as,
+                              struct arena *arena) MUST_CHECK;
 /* Checks that, for every key, the caller can both put and delete it or has the "publish"
  * permission. */
-enum err draft_may_publish(const struct change_set *c) MUST_CHECK;
+enum err draft_authorize_publish(const struct change_set *c) MUST_CHECK;
 /* Checks that user `as` (empty for the caller) can propose the changes. Each key needs one of put,
  * delete, "propose", "approve" or "publish". Write access to all of "confman/draft" (without the
  * trailing slash) also suffices. */
-enum err draft_may_propose(const struct change_set *c, struct span as) MUST_CHECK;
+enum err draft_authorize_propose(const struct change_set *c, struct span as) MUST_CHECK;
 /* Checks that, for every key, user `as` (empty for the caller) can both put and delete it or has
  * the "approve" permission. */
-enum err draft_may_review(const struct change_set *c, struct span as) MUST_CHECK;
+enum err draft_authorize_review(const struct change_set *c, struct span as) MUST_CHECK;
 /* Checks that the caller can edit, delete or unschedule the draft: its author and reviewers can. */
-enum err draft_may_alter(const struct change_set *c, const struct kv *kv, const struct draft *d,
-                         struct arena *arena) MUST_CHECK;
+enum err draft_authorize_edit(const struct change_set *c, const struct kv *kv,
+                              const struct draft *d, struct arena *arena) MUST_CHECK;
 
 /* ---- batch.c ---- */
 
@@ -241,11 +242,11 @@ bool batch_done_keys(const struct kv_version *done,
 
 /* Validates a flag definition and stores it as the value of x. Returns an error message, or
  * NULL. */
-const char *change_flag(struct span name, const struct jdoc *value, struct arena *arena,
-                        struct change *x);
+const char *change_parse_flag(struct span name, const struct jdoc *value, struct arena *arena,
+                              struct change *x);
 /* Validates the rules shared by an environment's flags. Returns an error message, or NULL. */
-const char *flagset_fault(struct span text, struct arena *arena);
-const char *flag_name_fault(struct span name);
+const char *flagset_validation_error(struct span text, struct arena *arena);
+const char *flag_name_error(struct span name);
 /* Returns "<prefix><environment>", followed by "/<name>" if name is not empty. */
 struct span flag_key(enum keys_name keys, struct span environment, struct span name,
                      struct arena *arena);
@@ -254,16 +255,16 @@ struct span flag_key(enum keys_name keys, struct span environment, struct span n
 
 /* If x equals the stored value, keeps the stored type and number formatting, so that importing a
  * file twice changes nothing. */
-void import_keep(const struct import *m, const struct kv *kv, struct change *x,
-                 struct arena *arena);
+void import_preserve_stored_form(const struct import *m, const struct kv *kv, struct change *x,
+                                 struct arena *arena);
 
 /* ---- check.c: incremental validation, a limited number of changes per step ---- */
 
 /* An incremental config_check. `all` must be sorted by key and contain only puts and deletes. */
 struct review;
-struct review *review_open(const struct config_world *world, const struct config_consent *consent,
-                           const struct kv_txn *all, struct arena *arena,
-                           struct config_faults *faults);
+struct review *review_open(const struct config_callbacks *world,
+                           const struct config_write_options *consent, const struct kv_txn *all,
+                           struct arena *arena, struct config_faults *faults);
 /* Validates `budget` more changes and sets *more if any remain. Each call has the same limits as a
  * single request. */
 enum err review_step(struct review *r, const struct kv *kv, size_t budget, bool *more) MUST_CHECK;

@@ -81,7 +81,7 @@ bool draft_find(const struct kv *kv, int64_t id, struct arena *arena, struct dra
     }
     return jdoc_is(out->changes, JDOC_ARRAY) && jdoc_is(out->base, JDOC_ARRAY) &&
            out->base->n == out->changes->n && out->changes->n <= CHANGES_MAX &&
-           environment_name(out->environment);
+           environment_name_is_valid(out->environment);
 }
 
 struct span draft_author(const struct kv *kv, const struct kv_version *v)
@@ -113,9 +113,10 @@ void draft_events(const struct kv *kv, struct draft *d, struct arena *arena)
 }
 
 /* Returns the strictest requirement among the guards of all the draft's configs. */
-struct draft_need draft_need(const struct change_set *c, const struct kv *kv, struct arena *arena)
+struct draft_required_approvals draft_required_approvals(const struct change_set *c,
+                                                         const struct kv *kv, struct arena *arena)
 {
-    struct draft_need all = { 0 };
+    struct draft_required_approvals all = { 0 };
     for (size_t i = 0; i < c->n; i++) {
         struct span environment, key;
         struct guard g;
@@ -175,7 +176,7 @@ static int64_t next_number(const struct kv *kv, int64_t draft, struct arena *are
 }
 
 /* The record holds the revision and the mark (see version_mark) that each key had when proposed. */
-bool draft_moved(const struct draft *d, size_t i, const struct kv *kv, const struct change *x)
+bool draft_key_changed(const struct draft *d, size_t i, const struct kv *kv, const struct change *x)
 {
     const struct kv_version *now = kv_get(kv, x->key, 0);
     const struct jdoc *base = &d->base->items[i];
@@ -272,7 +273,7 @@ static void put_record(struct change_set *c, int64_t id, const struct kv *kv, st
     jsonw_put_text(&w, "change_log", c->log);
     jsonw_put_text(&w, "environment", c->environment);
     jsonw_name(&w, "changes");
-    config_json(&w, c->list);
+    config_write_json(&w, c->list);
     jsonw_put_array(&w, "marks");
     for (size_t i = 0; i < c->n; i++) {
         char mark[2 * NUMBER_TEXT_MAX];
@@ -291,18 +292,18 @@ static void put_record(struct change_set *c, int64_t id, const struct kv *kv, st
 
 /* ---- actions ---- */
 
-bool draft_look(const struct change_set *c, const struct kv *kv, struct arena *arena,
-                struct draft *d, struct outcome *out)
+bool draft_find_requested(const struct change_set *c, const struct kv *kv, struct arena *arena,
+                          struct draft *d, struct outcome *out)
 {
-    const struct draft_ask *ask = c->draft;
+    const struct draft_request *ask = c->draft;
     if (!draft_find(kv, ask->id, arena, d)) {
-        outcome_refuse(out, draft_missing(c, arena), NULL);
+        outcome_refuse(out, draft_not_found_error(c, arena), NULL);
         return false;
     }
     int64_t edit = kv_version(d->record), revision = d->record->mod_revision;
     if ((!ask->edit || ask->edit == edit) && (!ask->revision || ask->revision == revision))
         return true;
-    enum err e = draft_may_see(c, d, arena); /* the caller saw a different edit */
+    enum err e = draft_authorize_view(c, d, arena); /* the caller saw a different edit */
     outcome_refuse(out, e, NULL);
     if (e == ERR_OK) {
         outcome_refuse(out, ERR_PRECONDITION,
@@ -314,7 +315,7 @@ bool draft_look(const struct change_set *c, const struct kv *kv, struct arena *a
 
 static void add_error(struct change_set *c, enum err e, const char *why)
 {
-    change_fault(c, e, SPAN_NONE, why);
+    change_error(c, e, SPAN_NONE, why);
 }
 
 static void add_error_if_failed(struct change_set *c, enum err e)
@@ -328,20 +329,20 @@ static bool validate_proposal(const struct change_set *c, const struct kv *kv, s
                               struct outcome *out)
 {
     struct change_set *tried = ARENA_NEW(arena, struct change_set);
-    struct config_consent consent = *c->consent;
+    struct config_write_options consent = *c->consent;
     struct kv_txn guards;
     *tried = *c;
     tried->items = ARENA_ARRAY(arena, struct change, c->n + 1);
     memcpy(tried->items, c->items, c->n * sizeof(*c->items));
     consent.as_draft = true;
-    change_settle(tried, kv, arena);
-    change_decide(tried, arena, out);
+    change_drop_unchanged(tried, kv, arena);
+    change_build_txn(tried, arena, out);
     if (out->kind == OUTCOME_PLANNED && !tried->n)
         outcome_refuse(out, ERR_BAD_REQUEST, "it would change nothing");
     if (out->kind != OUTCOME_WRITES)
         return false;
     struct request r = { .type = REQUEST_TXN, .txn = tried->txn };
-    config_judge(c->world, &consent, tried, c->dry_run, kv, &r, arena, &guards, out);
+    config_check_request(c->world, &consent, tried, c->dry_run, kv, &r, arena, &guards, out);
     return out->kind == OUTCOME_WRITES;
 }
 
@@ -353,7 +354,7 @@ static void propose(struct change_set *c, const struct draft *old, const struct 
     int64_t id = old ? old->id : next_number(kv, 0, arena);
     all.range_end = kv_prefix_end(all.key, arena);
     change_items_read(c, arena);
-    add_error_if_failed(c, draft_may_propose(c, SPAN_NONE));
+    add_error_if_failed(c, draft_authorize_propose(c, SPAN_NONE));
     if (!c->n && !c->n_faults)
         add_error(c, ERR_BAD_REQUEST, "a draft wants something to change");
     enum err e = kv_range(kv, &all, arena, &r);
@@ -361,7 +362,7 @@ static void propose(struct change_set *c, const struct draft *old, const struct 
     if (!old && r.count >= DRAFT_KEYS_MAX)
         add_error(c, ERR_DRAFTS, err_text(ERR_DRAFTS));
     if (old)
-        add_error_if_failed(c, draft_may_alter(c, kv, old, arena));
+        add_error_if_failed(c, draft_authorize_edit(c, kv, old, arena));
     if (old && old->state == DRAFT_PUBLISHED)
         add_error(c, ERR_DRAFT_STATE, "it is published: propose a new one");
     if (!c->n_faults && !validate_proposal(c, kv, arena, out))
@@ -379,11 +380,11 @@ static void propose(struct change_set *c, const struct draft *old, const struct 
         c->draft->id = id;
         c->n = 0;
     }
-    change_decide(c, arena, out);
+    change_build_txn(c, arena, out);
 }
 
-static void add_approvals_error(struct change_set *c, size_t given, const struct draft_need *g,
-                                struct arena *arena)
+static void add_approvals_error(struct change_set *c, size_t given,
+                                const struct draft_required_approvals *g, struct arena *arena)
 {
     add_error(c, ERR_DRAFT_STATE,
               arena_format(arena, "it has %zu of %lld approvals%s", given, (long long)g->approvals,
@@ -397,14 +398,15 @@ static void check_approvals(struct change_set *c, struct draft *d, const struct 
                             struct arena *arena)
 {
     const struct draft_event *approvals[DRAFT_EVENTS_MAX];
-    struct draft_need g = draft_need(c, kv, arena);
+    struct draft_required_approvals g = draft_required_approvals(c, kv, arena);
     struct span author = draft_author(kv, d->record);
     size_t given = draft_approvals(c, kv, d, g.author_too, approvals);
     c->consent->approvals = (int64_t)given;
     if ((int64_t)given < g.approvals)
         add_approvals_error(c, given, &g, arena);
     else if (g.approvals && !g.author_too &&
-             (draft_may_read(c, author, arena) != ERR_OK || draft_may_propose(c, author) != ERR_OK))
+             (draft_authorize_read(c, author, arena) != ERR_OK ||
+              draft_authorize_propose(c, author) != ERR_OK))
         add_error(c, ERR_DRAFT_STATE,
                   "who wrote it may not propose it (any more): propose it anew");
     for (int64_t i = 0; i < g.approvals && i < (int64_t)given; i++)
@@ -417,12 +419,12 @@ static void check_publishable(struct change_set *c, struct draft *d, const struc
 {
     draft_items(c, d, arena);
     draft_events(kv, d, arena);
-    add_error_if_failed(c, draft_may_publish(c));
+    add_error_if_failed(c, draft_authorize_publish(c));
     if (d->state == DRAFT_PUBLISHED || d->state == DRAFT_REJECTED)
         add_error(c, ERR_DRAFT_STATE, "it is published, or rejected: it can be proposed anew");
     for (size_t i = 0; i < c->n && i < d->base->n; i++)
-        if (draft_moved(d, i, kv, &c->items[i]))
-            change_fault(c, ERR_CONFLICT, c->items[i].pointer,
+        if (draft_key_changed(d, i, kv, &c->items[i]))
+            change_error(c, ERR_CONFLICT, c->items[i].pointer,
                          "it was changed since this was proposed");
     check_approvals(c, d, kv, arena);
 }
@@ -430,13 +432,13 @@ static void check_publishable(struct change_set *c, struct draft *d, const struc
 static void publish(struct change_set *c, struct draft *d, const struct kv *kv, struct arena *arena)
 {
     check_publishable(c, d, kv, arena);
-    change_settle(c, kv, arena);
+    change_drop_unchanged(c, kv, arena);
     require_draft_unchanged(c, d, arena);
     put_state(c, d, DRAFT_PUBLISHED, 0, SPAN_NONE, arena);
 }
 
-void draft_roll(struct change_set *c, struct draft *d, const struct kv *kv, int64_t rollout,
-                struct arena *arena)
+void draft_mark_rolling(struct change_set *c, struct draft *d, const struct kv *kv, int64_t rollout,
+                        struct arena *arena)
 {
     check_publishable(c, d, kv, arena);
     if (d->state == DRAFT_ROLLING)
@@ -446,8 +448,8 @@ void draft_roll(struct change_set *c, struct draft *d, const struct kv *kv, int6
               arena);
 }
 
-void draft_rolled(struct change_set *c, const struct kv *kv, int64_t id, bool done, struct span why,
-                  struct arena *arena)
+void draft_mark_rollout_ended(struct change_set *c, const struct kv *kv, int64_t id, bool done,
+                              struct span why, struct arena *arena)
 {
     struct draft d;
     if (id && draft_find(kv, id, arena, &d) && d.state == DRAFT_ROLLING)
@@ -461,7 +463,7 @@ static void schedule(struct change_set *c, struct draft *d, const struct kv *kv,
     check_publishable(c, d, kv, arena);
     c->n = 0;
     if (c->draft->at_ms <= c->now_ms)
-        change_fault(c, ERR_BAD_REQUEST, SPAN("/at"), "must be later than now");
+        change_error(c, ERR_BAD_REQUEST, SPAN("/at"), "must be later than now");
     require_draft_unchanged(c, d, arena);
     put_state(c, d, DRAFT_SCHEDULED, c->draft->at_ms, SPAN_NONE, arena);
     buf_open(&b, arena->alloc);
@@ -480,7 +482,7 @@ static void review(struct change_set *c, struct draft *d, const struct kv *kv, b
     draft_items(c, d, arena);
     if (d->state != DRAFT_OPEN && d->state != DRAFT_FAILED && d->state != DRAFT_SCHEDULED)
         add_error(c, ERR_DRAFT_STATE, "it is published or rejected already");
-    add_error_if_failed(c, draft_may_review(c, SPAN_NONE));
+    add_error_if_failed(c, draft_authorize_review(c, SPAN_NONE));
     c->n = 0;
     require_draft_unchanged(c, d, arena);
     put_event(c, d, kv, good ? "approve" : "reject", c->draft->text, arena);
@@ -491,7 +493,7 @@ static void review(struct change_set *c, struct draft *d, const struct kv *kv, b
 static void comment(struct change_set *c, struct draft *d, struct arena *arena)
 {
     draft_items(c, d, arena);
-    add_error_if_failed(c, draft_may_read(c, SPAN_NONE, arena));
+    add_error_if_failed(c, draft_authorize_read(c, SPAN_NONE, arena));
     c->n = 0;
 }
 
@@ -542,11 +544,11 @@ static void change_draft(struct change_set *c, struct draft *d, const struct kv 
         schedule(c, d, kv, arena);
         break;
     case DRAFT_CANCEL:
-        add_error_if_failed(c, draft_may_alter(c, kv, d, arena));
+        add_error_if_failed(c, draft_authorize_edit(c, kv, d, arena));
         cancel(c, d, arena);
         break;
     case DRAFT_DELETE:
-        add_error_if_failed(c, draft_may_alter(c, kv, d, arena));
+        add_error_if_failed(c, draft_authorize_edit(c, kv, d, arena));
         remove_draft(c, d, arena);
         break;
     case DRAFT_LIST:
@@ -557,26 +559,27 @@ static void change_draft(struct change_set *c, struct draft *d, const struct kv 
     }
     if (events >= DRAFT_EVENTS_MAX)
         add_error(c, ERR_DRAFT_STATE, "it has 200 comments and reviews, which is all it can have");
-    change_decide(c, arena, out);
+    change_build_txn(c, arena, out);
 }
 
 static void refuse_rolling(const struct change_set *c, const struct draft *d, struct arena *arena,
                            struct outcome *out)
 {
-    enum err e = draft_may_see(c, d, arena);
+    enum err e = draft_authorize_view(c, d, arena);
     if (e == ERR_OK)
         outcome_refuse(out, ERR_DRAFT_STATE, "it is being rolled out: abort the rollout first");
     else
         outcome_refuse(out, e, NULL);
 }
 
-void draft_make(struct change_set *c, const struct kv *kv, struct arena *arena, struct outcome *out)
+void draft_perform_action(struct change_set *c, const struct kv *kv, struct arena *arena,
+                          struct outcome *out)
 {
     struct draft d;
     c->n = c->n_ops = c->n_guards = c->n_faults = 0;
     if (c->draft->verb == DRAFT_PROPOSE)
         propose(c, NULL, kv, arena, out);
-    else if (!draft_look(c, kv, arena, &d, out))
+    else if (!draft_find_requested(c, kv, arena, &d, out))
         return;
     else if (d.state == DRAFT_ROLLING && c->draft->verb != DRAFT_COMMENT)
         refuse_rolling(c, &d, arena, out);
@@ -601,8 +604,9 @@ int64_t draft_due_at(const struct kv_version *due)
     return due_read(kv_key(due), &at_ms, &id) ? at_ms : 0;
 }
 
-const char *draft_due(struct change_set *c, const struct kv *kv, const struct kv_version *due,
-                      struct arena *arena, struct span *author)
+const char *draft_publish_due(struct change_set *c, const struct kv *kv,
+                              const struct kv_version *due, struct arena *arena,
+                              struct span *author)
 {
     struct outcome out;
     struct draft d;
@@ -619,7 +623,7 @@ const char *draft_due(struct change_set *c, const struct kv *kv, const struct kv
     publish(c, &d, kv, arena);
     if (c->n_faults)
         return c->faults[0].detail;
-    change_decide(c, arena, &out);
+    change_build_txn(c, arena, &out);
     return out.kind == OUTCOME_WRITES ? NULL : "it cannot be written as one transaction";
 }
 
@@ -636,6 +640,6 @@ void draft_due_failed(struct change_set *c, const struct kv *kv, const struct kv
     } else {
         add_delete(c, kv_key(due));
     }
-    change_decide(c, arena, &out);
+    change_build_txn(c, arena, &out);
     CHECK(out.kind == OUTCOME_WRITES);
 }

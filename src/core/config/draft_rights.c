@@ -4,14 +4,14 @@
 #include "core/config/config_int.h"
 
 /* Authorizes r for user `as`, or for the caller if `as` is empty. */
-static enum err permits(const struct config_world *w, struct span as, struct request *r)
+static enum err permits(const struct config_callbacks *w, struct span as, struct request *r)
 {
     if (!w->permits)
         return ERR_OK;
     return as.len ? w->permits_user(w->context, as, r) : w->permits(w->context, r);
 }
 
-enum err draft_may_read(const struct change_set *c, struct span as, struct arena *arena)
+enum err draft_authorize_read(const struct change_set *c, struct span as, struct arena *arena)
 {
     struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, c->n + 1);
     for (size_t i = 0; i < c->n; i++)
@@ -35,11 +35,12 @@ static bool may_delete(const struct change_set *c, struct span as, struct span k
 static bool has_permission(const struct change_set *c, struct span as, struct span key,
                            enum keys_name right)
 {
-    struct keys_room from, to;
-    return keys_right(right, key, SPAN_NONE, UINT32_MAX, &from, &to) && may_put(c, as, from.key);
+    struct keys_buffer from, to;
+    return keys_permission_range(right, key, SPAN_NONE, UINT32_MAX, &from, &to) &&
+           may_put(c, as, from.key);
 }
 
-bool draft_may_approve_key(const struct config_world *world, struct span key)
+bool draft_may_approve_key(const struct config_callbacks *world, struct span key)
 {
     return has_permission(&(struct change_set){ .world = world }, SPAN_NONE, key, KEYS_APPROVE);
 }
@@ -54,17 +55,17 @@ static enum err authorize_all_keys(const struct change_set *c, struct span as, e
     return may ? ERR_OK : ERR_PERMISSION_DENIED;
 }
 
-enum err draft_may_review(const struct change_set *c, struct span as)
+enum err draft_authorize_review(const struct change_set *c, struct span as)
 {
     return authorize_all_keys(c, as, KEYS_APPROVE);
 }
 
-enum err draft_may_publish(const struct change_set *c)
+enum err draft_authorize_publish(const struct change_set *c)
 {
     return authorize_all_keys(c, SPAN_NONE, KEYS_PUBLISH);
 }
 
-enum err draft_may_propose(const struct change_set *c, struct span as)
+enum err draft_authorize_propose(const struct change_set *c, struct span as)
 {
     static const enum keys_name rights[] = { KEYS_PROPOSE, KEYS_APPROVE, KEYS_PUBLISH };
     struct span drafts = keys_prefix(KEYS_DRAFT);
@@ -90,13 +91,14 @@ static struct change_set items_of(const struct change_set *set, const struct dra
     return c;
 }
 
-enum err draft_may_see(const struct change_set *c, const struct draft *d, struct arena *arena)
+enum err draft_authorize_view(const struct change_set *c, const struct draft *d,
+                              struct arena *arena)
 {
     struct change_set items = items_of(c, d, arena);
-    return draft_may_read(&items, SPAN_NONE, arena);
+    return draft_authorize_read(&items, SPAN_NONE, arena);
 }
 
-enum err draft_missing(const struct change_set *c, struct arena *arena)
+enum err draft_not_found_error(const struct change_set *c, struct arena *arena)
 {
     struct request r = { .type = REQUEST_RANGE };
     r.range.key = draft_key(arena, c->draft->id, "");
@@ -104,15 +106,15 @@ enum err draft_missing(const struct change_set *c, struct arena *arena)
     return e == ERR_OK ? ERR_DRAFT_NOT_FOUND : e;
 }
 
-enum err draft_may_alter(const struct change_set *c, const struct kv *kv, const struct draft *d,
-                         struct arena *arena)
+enum err draft_authorize_edit(const struct change_set *c, const struct kv *kv,
+                              const struct draft *d, struct arena *arena)
 {
     struct request who = { .type = REQUEST_TXN };
     enum err e = permits(c->world, SPAN_NONE, &who); /* also fills in who.author */
     if (e != ERR_OK || (who.author.len && span_equal(who.author, kv_author(kv, d->record))))
         return e;
     struct change_set items = items_of(c, d, arena);
-    return draft_may_review(&items, SPAN_NONE);
+    return draft_authorize_review(&items, SPAN_NONE);
 }
 
 /* An approval is valid only for the edit that the reviewer saw. Comparing edit numbers is not
@@ -134,7 +136,7 @@ size_t draft_approvals(const struct change_set *c, const struct kv *kv, const st
                       (author_too || !span_equal(v->by, author));
         for (size_t k = 0; k < n && counts; k++)
             counts = !span_equal(given[k]->by, v->by);
-        if (counts && draft_may_review(c, v->by) == ERR_OK)
+        if (counts && draft_authorize_review(c, v->by) == ERR_OK)
             given[n++] = v;
     }
     return n;

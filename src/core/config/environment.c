@@ -11,7 +11,7 @@ enum {
 
 /* ---- keys ---- */
 
-bool environment_name(struct span s)
+bool environment_name_is_valid(struct span s)
 {
     static const char others[] = "-_.";
     for (size_t i = 0; i < s.len; i++) {
@@ -23,7 +23,7 @@ bool environment_name(struct span s)
     return s.len > 0 && s.len <= ENVIRONMENT_NAME_MAX;
 }
 
-const char *config_key_fault(struct span key)
+const char *config_key_error(struct span key)
 {
     if (!key.len)
         return "the key is empty";
@@ -72,7 +72,7 @@ struct span environment_parent(struct span record, struct arena *arena)
         return out;
     const json_t *parent = json_object_get(json, "parent");
     struct span name = jsonr_span(parent);
-    if (parent && json_is_string(parent) && environment_name(name))
+    if (parent && json_is_string(parent) && environment_name_is_valid(name))
         out = arena_copy(arena, name);
     json_decref(json);
     return out;
@@ -83,7 +83,8 @@ static struct span parent_after(const struct kv *kv, const struct kv_txn *txn, s
 {
     struct found record;
     bool fresh;
-    return config_found(kv, txn, NULL, environment_key(arena, name), revision, &fresh, &record)
+    return config_lookup_after_txn(kv, txn, NULL, environment_key(arena, name), revision, &fresh,
+                                   &record)
                ? environment_parent(record.value, arena)
                : SPAN_NONE;
 }
@@ -117,8 +118,8 @@ size_t environment_chain_after(const struct kv *kv, const struct kv_txn *txn, st
     return n;
 }
 
-bool environment_chain_known(const struct kv *kv, int64_t revision, struct arena *arena,
-                             const struct span *chain, size_t n)
+bool environment_chain_is_retained(const struct kv *kv, int64_t revision, struct arena *arena,
+                                   const struct span *chain, size_t n)
 {
     const struct kv_version *v;
     bool known = true;
@@ -127,8 +128,8 @@ bool environment_chain_known(const struct kv *kv, int64_t revision, struct arena
     return known;
 }
 
-size_t environment_levels(const struct kv *kv, struct span name, struct arena *arena,
-                          struct span out[ENVIRONMENT_LEVELS_MAX])
+size_t environment_current_chain(const struct kv *kv, struct span name, struct arena *arena,
+                                 struct span out[ENVIRONMENT_LEVELS_MAX])
 {
     return environment_chain(kv, name, 0, arena, out);
 }

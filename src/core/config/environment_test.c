@@ -7,10 +7,10 @@ TEST(environment_names_have_a_bound)
 {
     char name[ENVIRONMENT_NAME_MAX + 1];
     memset(name, 'e', sizeof(name));
-    EXPECT(environment_name(span_of(name, ENVIRONMENT_NAME_MAX)));
-    EXPECT(!environment_name(span_of(name, ENVIRONMENT_NAME_MAX + 1)));
-    EXPECT(!environment_name(SPAN_NONE) && !environment_name(SPAN("a/b")));
-    EXPECT(environment_name(SPAN("A-z_0.9")));
+    EXPECT(environment_name_is_valid(span_of(name, ENVIRONMENT_NAME_MAX)));
+    EXPECT(!environment_name_is_valid(span_of(name, ENVIRONMENT_NAME_MAX + 1)));
+    EXPECT(!environment_name_is_valid(SPAN_NONE) && !environment_name_is_valid(SPAN("a/b")));
+    EXPECT(environment_name_is_valid(SPAN("A-z_0.9")));
 }
 
 static void put(struct kv *kv, struct span key, const char *value)

@@ -74,7 +74,7 @@ static bool compare_file_step(struct gather *g, size_t budget)
     struct change_set *c = g->c;
     for (; g->at < g->n_given && budget; g->at++, budget--) {
         struct change *x = &c->items[g->at];
-        import_keep(c->import, g->kv, x, &g->scratch);
+        import_preserve_stored_form(c->import, g->kv, x, &g->scratch);
         const struct kv_version *now = kv_get(g->kv, x->key, 0);
         x->there = now != NULL;
         x->same = now && now->type == x->type && span_equal(kv_value(now), x->value);
@@ -186,7 +186,7 @@ static void add_conflict_error(struct gather *g, struct span key)
     snprintf(text, sizeof(text), "%s%.*s%s%.*s was changed since: force=true takes that back too",
              known && kind == LINK_FLAG ? "flag " : "", SPAN_ARG(name), known ? " in " : "",
              SPAN_ARG(environment));
-    change_fault(g->c, ERR_CONFLICT, SPAN_NONE, arena_text(g->arena, span_text(text)));
+    change_error(g->c, ERR_CONFLICT, SPAN_NONE, arena_text(g->arena, span_text(text)));
 }
 
 static void undo_key(void *context, struct span key, bool deleted)
@@ -213,7 +213,7 @@ static bool may_undo(struct gather *g)
     if (!batch_find(g->kv, g->c->undoes, &g->scratch, &b))
         g->err = ERR_BATCH_NOT_FOUND;
     else if (b.state < BATCH_DONE)
-        change_fault(g->c, ERR_CONFLICT, SPAN_NONE, "it is still being written");
+        change_error(g->c, ERR_CONFLICT, SPAN_NONE, "it is still being written");
     return g->err == ERR_OK && !g->c->n_faults;
 }
 
@@ -251,7 +251,7 @@ enum err gather_step(struct gather *g, const struct kv *kv, size_t budget, bool 
     return g->err == ERR_OK && many ? ERR_CHANGES : g->err;
 }
 
-void gather_arrange(struct gather *g)
+void gather_sort(struct gather *g)
 {
     struct change_set *c = g->c;
     /* Has no change log, since those are not validated. */
@@ -274,7 +274,7 @@ void gather_arrange(struct gather *g)
  * yet (see rest_read_import). */
 static enum err authorize_step(const struct gather *g, size_t budget)
 {
-    const struct config_world *world = g->c->world;
+    const struct config_callbacks *world = g->c->world;
     size_t left = g->all.n_success - g->at, n = left < budget ? left : budget;
     struct request r = { .type = REQUEST_TXN };
     r.txn = (struct kv_txn){ .success = g->all.success + g->at, .n_success = n };
@@ -290,8 +290,8 @@ static enum err authorize_step(const struct gather *g, size_t budget)
     return e;
 }
 
-enum err gather_judge(struct gather *g, const struct kv *kv, size_t budget,
-                      struct config_faults *faults, bool *more)
+enum err gather_validate(struct gather *g, const struct kv *kv, size_t budget,
+                         struct config_faults *faults, bool *more)
 {
     enum err e = authorize_step(g, budget);
     *more = false;

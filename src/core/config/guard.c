@@ -60,7 +60,7 @@ static void parse_environments(struct guard_parser *r, const struct jdoc *v, str
         return;
     }
     for (uint32_t i = 0; i < v->n; i++)
-        if (v->items[i].type != JDOC_STRING || !environment_name(v->items[i].text))
+        if (v->items[i].type != JDOC_STRING || !environment_name_is_valid(v->items[i].text))
             report_error(r, &v->items[i], ENVIRONMENT_RULE);
 }
 
@@ -73,7 +73,7 @@ static void parse_rollout(struct guard_parser *r, const struct jdoc *v, struct g
     if (v->type != JDOC_OBJECT && v->type != JDOC_BOOL)
         report_error(r, v, "must be true, false or the plan of a rollout");
     for (uint32_t i = 0; v->type == JDOC_OBJECT && i < v->n; i++) {
-        const char *why = rollout_plan_take(&plan, &v->items[i], r->arena);
+        const char *why = rollout_plan_parse_field(&plan, &v->items[i], r->arena);
         if (why)
             report_error(r, &v->items[i], why);
     }
@@ -124,7 +124,7 @@ bool guard_read(struct span text, struct arena *arena, struct guard *out,
 
 const struct guard guard_none = { .value_bytes_max = -1, .deleted_percent_max = -1 };
 
-bool guard_is_of(const struct guard *g, struct span environment)
+bool guard_applies_to(const struct guard *g, struct span environment)
 {
     bool listed = !g->environments;
     for (uint32_t i = 0; !listed && i < g->environments->n; i++)
@@ -146,7 +146,7 @@ void guard_find(const struct kv *kv, struct span environment, struct span key, s
         struct guard g;
         const struct kv_version *v = rule_at(kv, KEYS_GUARD, walk.name, arena);
         if (!v || !guard_read(kv_value(v), arena, &g, ignore_error, NULL) ||
-            !guard_is_of(&g, environment) || !g.approvals)
+            !guard_applies_to(&g, environment) || !g.approvals)
             continue;
         out->author_may_approve =
             out->approvals ? out->author_may_approve && g.author_may_approve : g.author_may_approve;
@@ -164,7 +164,7 @@ const struct jdoc *guard_rollout(const struct kv *kv, struct span full, struct a
         struct guard g;
         const struct kv_version *v = rule_at(kv, KEYS_GUARD, walk.name, arena);
         if (v && guard_read(arena_copy(arena, kv_value(v)), arena, &g, ignore_error, NULL) &&
-            guard_is_of(&g, environment) && g.rollout)
+            guard_applies_to(&g, environment) && g.rollout)
             found = g.rollout;
     }
     return found;
@@ -196,8 +196,8 @@ static struct guard_count *count_of(struct guard_counts *all, struct span enviro
     return &all->items[all->n++];
 }
 
-void guard_deletes(struct guard_counts *all, const struct guard *g, struct span environment,
-                   struct span name, struct arena *arena)
+void guard_count_deletion(struct guard_counts *all, const struct guard *g, struct span environment,
+                          struct span name, struct arena *arena)
 {
     struct guard_count *c = count_of(all, environment, name, arena);
     c->percent_max = g->deleted_percent_max;

@@ -39,7 +39,8 @@ static bool matches_type(uint8_t type, const struct jdoc *given)
                      (type == KV_BOOLEAN && given->type == JDOC_BOOL));
 }
 
-void import_keep(const struct import *m, const struct kv *kv, struct change *x, struct arena *arena)
+void import_preserve_stored_form(const struct import *m, const struct kv *kv, struct change *x,
+                                 struct arena *arena)
 {
     const struct kv_version *now = kv_get(kv, x->key, 0);
     uint64_t steps = 0;
@@ -75,16 +76,16 @@ static void import_value(struct importer *i, const struct jdoc *v)
     struct change_set *c = i->c;
     const struct jdoc *bytes = bytes_in(v);
     struct change *x = change_add(c, i->arena);
-    const char *at, *detail = config_key_fault(buf_all(&i->name));
+    const char *at, *detail = config_key_error(buf_all(&i->name));
     /* An overlong name is truncated, because every value nested under it would hold a copy. */
     struct span name =
         span_of(i->name.data, i->name.len > CONFIG_KEY_MAX ? CONFIG_KEY_MAX : i->name.len);
     x->pointer = pointer_of(i, v);
-    if (!detail && config_value(bytes ? bytes : v, bytes ? &of_bytes : NULL, i->arena, &x->value,
-                                &x->type, &at, &detail))
+    if (!detail && config_value_from_json(bytes ? bytes : v, bytes ? &of_bytes : NULL, i->arena,
+                                          &x->value, &x->type, &at, &detail))
         detail = NULL;
     if (detail)
-        change_fault(c, ERR_BAD_REQUEST, x->pointer, detail);
+        change_error(c, ERR_BAD_REQUEST, x->pointer, detail);
     x->key = config_key(i->arena, c->environment, name);
 }
 
@@ -110,14 +111,14 @@ static void import_object(struct importer *i, const struct jdoc *object)
 static void import_flag(struct importer *i, const struct jdoc *v, struct arena *scratch)
 {
     struct change *x = change_add(i->c, i->arena);
-    const char *detail = flag_name_fault(v->name);
+    const char *detail = flag_name_error(v->name);
     x->pointer = pointer_of(i, v);
     x->key = flag_key(KEYS_FLAG, i->c->environment, v->name, i->arena);
     if (!detail)
-        detail = change_flag(v->name, v, scratch, x);
+        detail = change_parse_flag(v->name, v, scratch, x);
     x->value = arena_copy(i->arena, x->value);
     if (detail)
-        change_fault(i->c, ERR_BAD_REQUEST, x->pointer, arena_text(i->arena, span_text(detail)));
+        change_error(i->c, ERR_BAD_REQUEST, x->pointer, arena_text(i->arena, span_text(detail)));
 }
 
 static void import_shared_rules(struct importer *i, const struct jdoc *v, struct arena *scratch)
@@ -129,15 +130,15 @@ static void import_shared_rules(struct importer *i, const struct jdoc *v, struct
     jsonw_open(&w, &b);
     jsonw_object(&w);
     jsonw_key(&w, v->name);
-    config_json(&w, v);
+    config_write_json(&w, v);
     jsonw_object_end(&w);
     *x = (struct change){ .key = flag_key(KEYS_FLAGSET, i->c->environment, SPAN_NONE, i->arena),
                           .pointer = pointer_of(i, v),
                           .value = arena_take(i->arena, &b),
                           .type = KV_JSON };
-    const char *detail = flagset_fault(x->value, scratch);
+    const char *detail = flagset_validation_error(x->value, scratch);
     if (detail)
-        change_fault(i->c, ERR_BAD_REQUEST, x->pointer, arena_text(i->arena, span_text(detail)));
+        change_error(i->c, ERR_BAD_REQUEST, x->pointer, arena_text(i->arena, span_text(detail)));
 }
 
 static void import_flags(struct importer *i)
@@ -146,7 +147,7 @@ static void import_flags(struct importer *i)
     const struct jdoc *shared = jdoc_member(file, SPAN("$evaluators"));
     struct arena scratch;
     if (!jdoc_is(flags, JDOC_OBJECT) || file->n != 1 + (shared != NULL)) {
-        change_fault(i->c, ERR_BAD_REQUEST, SPAN_NONE,
+        change_error(i->c, ERR_BAD_REQUEST, SPAN_NONE,
                      "must be {\"flags\": {name: definition}, \"$evaluators\": {name: rule}}");
         return;
     }
@@ -213,7 +214,7 @@ enum err import_plan(struct change_set *c, const struct kv *kv, struct arena *ar
     const struct import *m = c->import;
     import_items(c, arena);
     for (size_t i = 0; i < c->n; i++)
-        import_keep(m, kv, &c->items[i], arena);
+        import_preserve_stored_form(m, kv, &c->items[i], arena);
     if (!m->replace || c->n_faults)
         return ERR_OK;
     struct change_walk all = { .prefixes = { import_scope(c, arena) }, .n = 1 };

@@ -312,7 +312,7 @@ static void index_prefix(struct links *l, const struct kv *kv, enum keys_name ke
     arena_close(&page);
 }
 
-void links_begin(struct links *l, const struct kv *kv)
+void links_rebuild(struct links *l, const struct kv *kv)
 {
     clear_index(l);
     index_prefix(l, kv, KEYS_CONFIG);

@@ -3,7 +3,7 @@
 #include "core/config/config_int.h"
 
 struct mesh_validator {
-    const struct config_world *world;
+    const struct config_callbacks *world;
     struct config_faults *faults;
     struct arena *arena;
     struct span key;
@@ -18,7 +18,7 @@ static void add_error(void *context, struct span pointer, struct span message, b
         f.pointer = arena_copy(j->arena, pointer);
         f.message = arena_copy(j->arena, message);
     }
-    config_fault_add(j->faults, &f, j->arena);
+    config_error_add(j->faults, &f, j->arena);
     if (j->err != ERR_SCHEMA_VIOLATED)
         j->err = nowhere ? ERR_ROUTE_NOWHERE : ERR_SCHEMA_VIOLATED;
 }
@@ -62,7 +62,7 @@ enum err config_check_mesh(const struct resolving *scope, bool forced, struct sp
         r.registered = registered;
     arena_open(&scratch, arena->alloc);
     bool tcp = mesh_key_read(j.key, &name) == MESH_IS_CALLERS && speaks_tcp(scope, name, &scratch);
-    mesh_check(&r, j.key, value, tcp);
+    mesh_validate_config(&r, j.key, value, tcp);
     arena_close(&scratch);
     return j.err;
 }

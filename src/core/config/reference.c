@@ -1,7 +1,7 @@
 /* References in configs: parsing them, listing those in a value, and detecting cycles.
  *
  * Two concurrent writes can form a cycle that neither forms alone. So each write carries compares
- * on all keys that its check read (read_set_guards). The later write then fails and is checked
+ * on all keys that its check read (read_set_compares). The later write then fails and is checked
  * again. */
 #include "base/check.h"
 #include "base/hash.h"
@@ -28,7 +28,8 @@ bool reference_read(struct span text, struct reference *out)
         /* "${:a:b}" names a key with a colon. */
         out->environment = n ? span_of(text.data, n) : SPAN_NONE;
         out->key = rest;
-        return rest.len && rest.len <= CONFIG_KEY_MAX && (!n || environment_name(out->environment));
+        return rest.len && rest.len <= CONFIG_KEY_MAX &&
+               (!n || environment_name_is_valid(out->environment));
     }
     const uint8_t *slash = rest.len ? memchr(rest.data, '/', rest.len) : NULL;
     size_t at = slash ? (size_t)(slash - rest.data) : 0;
@@ -83,7 +84,7 @@ void references_each(struct span value, uint8_t type, struct arena *arena,
     struct jdoc *doc;
     struct jdoc_fault fault;
     struct arena tree;
-    if (!resolve_wanted(value))
+    if (!resolve_has_references(value))
         return;
     arena_open(&tree, arena->alloc);
     if (type == KV_STRING || (type == KV_BYTES && utf8_valid(value)))
@@ -134,15 +135,15 @@ static bool range_compare(const struct read_set *s, const struct kv *kv, struct 
 }
 
 /* A compare reveals whether a key has changed, so the caller needs read permission on it. */
-static bool may_compare(const struct config_world *world, const struct kv_compare *c)
+static bool may_compare(const struct config_callbacks *world, const struct kv_compare *c)
 {
     struct request r = { .type = REQUEST_RANGE,
                          .range = { .key = c->key, .range_end = c->range_end } };
     return !world->permits || world->permits(world->context, &r) == ERR_OK;
 }
 
-bool read_set_guards(const struct read_set *s, const struct config_world *world,
-                     const struct kv *kv, struct kv_compare *out, size_t room, size_t *n)
+bool read_set_compares(const struct read_set *s, const struct config_callbacks *world,
+                       const struct kv *kv, struct kv_compare *out, size_t room, size_t *n)
 {
     *n = 0;
     if (s->n > room || s->over) {
@@ -222,7 +223,7 @@ static bool find_config(struct cycles *r, struct span environment, struct span k
     bool fresh, there = false;
     for (size_t i = 0; i < c->n && !there; i++) {
         out->full = config_key(r->arena, c->levels[i], key);
-        there = config_found(r->kv, r->txn, r->seen, out->full, 0, &fresh, &out->found);
+        there = config_lookup_after_txn(r->kv, r->txn, r->seen, out->full, 0, &fresh, &out->found);
     }
     out->environment = c->environment;
     out->hash = hash_bytes(out->full, hash_bytes(c->environment, 0));
@@ -251,7 +252,7 @@ static void follow_reference(void *context, const struct reference *ref)
 /* True if following the references of a config leads back to that config. */
 static bool leads_back(struct cycles *r, const struct visited_config *start)
 {
-    if (!resolve_wanted(start->found.value))
+    if (!resolve_has_references(start->found.value))
         return false;
     if (!r->places)
         r->places = ARENA_ARRAY(r->arena, struct visited_config, WALK_REFERENCES_MAX + 1);
@@ -260,7 +261,7 @@ static bool leads_back(struct cycles *r, const struct visited_config *start)
     r->n = 1;
     for (size_t i = 0; i < r->n && !r->back; i++) {
         r->at = &r->places[i];
-        r->bytes += resolve_wanted(r->at->found.value) ? r->at->found.value.len : 0;
+        r->bytes += resolve_has_references(r->at->found.value) ? r->at->found.value.len : 0;
         if (r->bytes > WALK_BYTES_MAX || r->references > WALK_REFERENCES_MAX)
             return false;
         references_each(r->at->found.value, r->at->found.type, r->arena, follow_reference, r);

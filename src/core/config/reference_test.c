@@ -65,7 +65,7 @@ static void put(struct kv *kv, const char *key)
 
 TEST(reference_guards_are_few_or_one)
 {
-    static const struct config_world world;
+    static const struct config_callbacks world;
     struct alloc heap;
     struct arena arena;
     struct kv_compare out[8];
@@ -83,18 +83,18 @@ TEST(reference_guards_are_few_or_one)
     }
     read_set_add(&s, SPAN(CONFIGS "none"), 0);
     EXPECT(s.n == 5);
-    EXPECT(read_set_guards(&s, &world, kv, out, 8, &n) && n == 5);
-    EXPECT(read_set_guards(&s, &world, kv, out, 4, &n) && n == 1 && out[0].range_end.len);
-    EXPECT(!read_set_guards(&s, &world, kv, out, 0, &n));
+    EXPECT(read_set_compares(&s, &world, kv, out, 8, &n) && n == 5);
+    EXPECT(read_set_compares(&s, &world, kv, out, 4, &n) && n == 1 && out[0].range_end.len);
+    EXPECT(!read_set_compares(&s, &world, kv, out, 0, &n));
     put(kv, CONFIGS "h"); /* sorts between the last two keys of the set */
     struct kv_txn one = { .compares = out, .n_compares = 1 };
     EXPECT(!kv_compares_hold(kv, &one));
-    EXPECT(read_set_guards(&s, &world, kv, out, 4, &n) && kv_compares_hold(kv, &one));
+    EXPECT(read_set_compares(&s, &world, kv, out, 4, &n) && kv_compares_hold(kv, &one));
     for (int i = 0; i < 2000; i++) {
         snprintf(key, sizeof(key), "many%d", i);
         read_set_add(&s, span_text(key), 0);
     }
-    EXPECT(s.over && !read_set_guards(&s, &world, kv, out, 8, &n));
+    EXPECT(s.over && !read_set_compares(&s, &world, kv, out, 8, &n));
     kv_close(kv);
     arena_close(&arena);
     EXPECT(heap.used == 0);

@@ -78,7 +78,7 @@ static bool defines_target(const struct deleted_target *t, struct span environme
     struct dangling *m = t->m;
     struct span key = key_of(t->kind, environment, m->name, m->scratch);
     struct found found;
-    bool fresh, there = config_found(m->kv, txn, NULL, key, 0, &fresh, &found);
+    bool fresh, there = config_lookup_after_txn(m->kv, txn, NULL, key, 0, &fresh, &found);
     return there && (t->kind != LINK_RULE || rule_in(m, found.value, m->name));
 }
 
@@ -100,7 +100,7 @@ static bool written_too(const struct dangling *m, struct span key)
 {
     struct found any;
     bool fresh;
-    (void)config_found(m->kv, m->txn, NULL, key, 0, &fresh, &any);
+    (void)config_lookup_after_txn(m->kv, m->txn, NULL, key, 0, &fresh, &any);
     return fresh;
 }
 
@@ -111,7 +111,8 @@ static bool is_overridden(const struct deleted_target *t, enum link_kind kind, s
         struct found any;
         bool fresh;
         struct span key = key_of(kind, t->chain[i], name, t->m->scratch);
-        if (kind != LINK_RULE && config_found(t->m->kv, t->m->txn, NULL, key, 0, &fresh, &any))
+        if (kind != LINK_RULE &&
+            config_lookup_after_txn(t->m->kv, t->m->txn, NULL, key, 0, &fresh, &any))
             return true;
     }
     return false;
@@ -159,7 +160,7 @@ static void check_environment(struct deleted_target *t, struct span environment)
                    report_referrer, t);
 }
 
-void dangling_look(struct dangling *m, enum link_kind kind, struct span environment,
+void dangling_find(struct dangling *m, enum link_kind kind, struct span environment,
                    struct span name)
 {
     struct deleted_target t = { .m = m, .kind = kind };
@@ -199,7 +200,7 @@ bool dangling_rules(struct dangling *m, struct span environment, struct span bef
         if (rule_in(m, after, rules->members[i].name))
             continue;
         checks += environments;
-        dangling_look(m, LINK_RULE, environment, rules->members[i].name);
+        dangling_find(m, LINK_RULE, environment, rules->members[i].name);
         arena_reset(&scratch);
     }
     m->scratch = m->flagsets_arena;
@@ -210,7 +211,7 @@ bool dangling_rules(struct dangling *m, struct span environment, struct span bef
 /* ---- references to secrets, which the node deletes ---- */
 
 struct secret_referrers {
-    const struct config_world *world;
+    const struct config_callbacks *world;
     struct arena *arena;
     struct config_faults faults;
 };
@@ -224,7 +225,7 @@ static const char *link_kind_name(enum link_kind kind)
     return words[kind];
 }
 
-void dangling_fault(const struct config_world *world, enum link_kind kind, struct span key,
+void dangling_error(const struct config_callbacks *world, enum link_kind kind, struct span key,
                     struct span environment, struct span name, struct arena *arena,
                     struct config_fault *out)
 {
@@ -253,13 +254,13 @@ static bool report_secret_referrer(void *context, struct span key)
     enum link_kind kind;
     struct span environment, name;
     CHECK(link_of_key(key, &kind, &environment, &name));
-    dangling_fault(l->world, kind, key, environment, name, l->arena, &f);
-    config_fault_add(&l->faults, &f, l->arena);
+    dangling_error(l->world, kind, key, environment, name, l->arena, &f);
+    config_error_add(&l->faults, &f, l->arena);
     return !l->faults.more;
 }
 
-void links_of_secret(const struct config_world *world, struct span name_space, struct span path,
-                     struct arena *arena, struct config_faults *out)
+void links_secret_referrers(const struct config_callbacks *world, struct span name_space,
+                            struct span path, struct arena *arena, struct config_faults *out)
 {
     struct secret_referrers l = { .world = world, .arena = arena };
     if (world->links)

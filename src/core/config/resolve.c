@@ -21,7 +21,7 @@ struct frame {
 static bool expand_value(struct resolving *r, const struct frame *at, struct found in,
                          struct found *out);
 
-bool resolve_wanted(struct span value)
+bool resolve_has_references(struct span value)
 {
     return value.len > 2 && memmem(value.data, value.len, "${", 2) != NULL;
 }
@@ -130,8 +130,8 @@ static bool in_txn(const struct kv_txn *txn, struct span key, bool *there, struc
     return false;
 }
 
-bool config_found(const struct kv *kv, const struct kv_txn *txn, struct read_set *seen,
-                  struct span key, int64_t revision, bool *fresh, struct found *out)
+bool config_lookup_after_txn(const struct kv *kv, const struct kv_txn *txn, struct read_set *seen,
+                             struct span key, int64_t revision, bool *fresh, struct found *out)
 {
     bool there;
     *fresh = in_txn(txn, key, &there, out);
@@ -168,12 +168,12 @@ static bool resolve_config(struct resolving *r, const struct frame *at, struct s
     struct found found;
     bool there = false, fresh = false;
     size_t n = environment_chain_after(r->kv, r->txn, environment, r->revision, r->arena, chain);
-    bool known = environment_chain_known(r->kv, r->revision, r->arena, chain, n);
+    bool known = environment_chain_is_retained(r->kv, r->revision, r->arena, chain, n);
     for (size_t i = 0; i < n && !there && known; i++) {
         const struct kv_version *v;
         full = config_key(r->arena, chain[i], key);
         known = kv_get_kept(r->kv, full, r->revision, &v) != ERR_COMPACTED;
-        there = config_found(r->kv, r->txn, r->seen, full, r->revision, &fresh, &found);
+        there = config_lookup_after_txn(r->kv, r->txn, r->seen, full, r->revision, &fresh, &found);
         const struct kv_version *served = rollout_serve(r->view, full, v);
         if (served != v && (there = served != NULL))
             found = (struct found){ kv_value(served), served->type };
@@ -194,7 +194,7 @@ static bool resolve_config(struct resolving *r, const struct frame *at, struct s
     struct frame place = { full, environment, at, at->depth + 1 };
     if (place.depth > RESOLVE_DEPTH_MAX)
         return fail_reference(r, ERR_REFERENCE_LIMIT, "leads too deep", reference);
-    if (found.type == KV_JSON && resolve_wanted(found.value) &&
+    if (found.type == KV_JSON && resolve_has_references(found.value) &&
         !charge_parse(r, found.value, reference))
         return false;
     return expand_value(r, &place, found, out);
@@ -221,7 +221,7 @@ static bool extract_field(struct resolving *r, struct span data, struct span mem
         buf_span(&b, v->text);
     } else {
         jsonw_open(&w, &b);
-        config_json(&w, v);
+        config_write_json(&w, v);
     }
     *out = (struct found){ arena_copy(r->arena, buf_all(&b)),
                            v->type == JDOC_STRING ? KV_STRING : KV_JSON };
@@ -264,7 +264,7 @@ static bool resolve_external(struct resolving *r, struct reference *ref, struct 
         ref->member = span_from(ref->key, (size_t)(hash - ref->key.data) + 1);
         ref->key.len -= ref->member.len + 1;
     }
-    if (config_key_fault(ref->key) || (hash && !ref->member.len) ||
+    if (config_key_error(ref->key) || (hash && !ref->member.len) ||
         (hash && span_is(ref->environment, "env")))
         return fail_reference(r, ERR_REFERENCE_INVALID,
                               "is neither ${vault:path#field} nor ${env:NAME}", ref->text);
@@ -401,7 +401,7 @@ static bool expand_json(struct resolving *r, const struct frame *at, const struc
                         struct jsonw *w)
 {
     bool good = true;
-    if (v->type == JDOC_STRING && resolve_wanted(v->text)) {
+    if (v->type == JDOC_STRING && resolve_has_references(v->text)) {
         good = expand_string(r, at, v->text, w);
         if (!good && at->depth == 0 && !r->pointer.data) {
             struct buf b;
@@ -418,7 +418,7 @@ static bool expand_json(struct resolving *r, const struct frame *at, const struc
         good = expand_children(r, at, v, w);
         jsonw_object_end(w);
     } else {
-        config_json(w, v);
+        config_write_json(w, v);
     }
     return good;
 }
@@ -446,7 +446,7 @@ static bool expand_value(struct resolving *r, const struct frame *at, struct fou
     struct jsonw w;
     bool text = in.type == KV_STRING || (in.type == KV_BYTES && utf8_valid(in.value)), good = false;
     *out = in;
-    if (!resolve_wanted(in.value) || (!text && in.type != KV_JSON))
+    if (!resolve_has_references(in.value) || (!text && in.type != KV_JSON))
         return true;
     buf_open(&b, r->arena->alloc);
     jsonw_open(&w, &b);
@@ -470,15 +470,15 @@ enum err resolve(struct resolving *r, struct span key, struct span environment, 
     return r->err;
 }
 
-size_t resolve_restart(struct resolving *r)
+size_t resolve_reset_limits(struct resolving *r)
 {
     size_t work = r->n * RESOLVE_REFERENCE_COST + r->bytes + r->parsed;
     r->n = r->bytes = r->parsed = 0;
     return work;
 }
 
-const char *resolve_failure(const struct resolving *r, struct span key, struct span environment,
-                            struct arena *arena)
+const char *resolve_error_message(const struct resolving *r, struct span key,
+                                  struct span environment, struct arena *arena)
 {
     struct span own, name;
     struct buf b;

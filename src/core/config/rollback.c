@@ -33,7 +33,7 @@ static void cursor_open(struct scan_cursor *s, const struct kv *kv, const struct
 static enum err cursor_peek(struct scan_cursor *s, const struct kv_version **out)
 {
     while (s->at == s->page.n && !s->page.over) {
-        if (s->seen > CHANGE_KEYS_LOOK_MAX || s->pages++ == PAGES_MAX)
+        if (s->seen > CHANGE_KEYS_SCAN_MAX || s->pages++ == PAGES_MAX)
             return ERR_HISTORY_WIDE;
         enum err e =
             kv_page_kept(s->kv, s->from, s->end, s->revision, PAGE_KEYS, s->arena, &s->page);

@@ -27,20 +27,20 @@ static struct kv_op state_op(int64_t id, const struct rollout_state *s, struct a
 
 static struct span staged_key(int64_t id, bool mix, struct span key, struct arena *arena)
 {
-    return rollout_staged_key(id, mix, key, ARENA_NEW(arena, struct keys_room));
+    return rollout_staged_key(id, mix, key, ARENA_NEW(arena, struct keys_buffer));
 }
 
 static const char *key_error_message(struct span key, const char *why, struct arena *arena)
 {
     struct span environment, name;
-    rollout_split(key, &environment, &name);
+    rollout_split_key(key, &environment, &name);
     return arena_format(arena, "%.*s: %s", SPAN_ARG(name), why);
 }
 
 /* ---- permissions ---- */
 
 /* Returns the rollout's changes as a change set, without their values. */
-static struct change_set *items_of(const struct rollout *r, const struct config_world *world,
+static struct change_set *items_of(const struct rollout *r, const struct config_callbacks *world,
                                    struct arena *arena)
 {
     struct change_set *c = ARENA_NEW(arena, struct change_set);
@@ -57,16 +57,16 @@ static enum err authorize_write(const struct change_set *c, bool draft, struct a
     struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, 2 * c->n + 1);
     struct request r = { .type = REQUEST_TXN, .txn = { .success = ops } };
     if (draft)
-        return draft_may_publish(c);
+        return draft_authorize_publish(c);
     for (size_t i = 0; i < c->n; i++)
         r.txn.n_success += change_ops(c, &c->items[i], arena, ops + r.txn.n_success);
     return c->world->permits ? c->world->permits(c->world->context, &r) : ERR_OK;
 }
 
-enum err rollout_may_see(const struct rollout *r, const struct config_world *world,
-                         struct arena *arena)
+enum err rollout_authorize_view(const struct rollout *r, const struct config_callbacks *world,
+                                struct arena *arena)
 {
-    return draft_may_read(items_of(r, world, arena), SPAN_NONE, arena);
+    return draft_authorize_read(items_of(r, world, arena), SPAN_NONE, arena);
 }
 
 /* Any user who can write or approve at least one of the keys can stop the rollout. */
@@ -75,20 +75,20 @@ static enum err authorize_stop(const struct change_set *all, bool draft, struct 
     struct change_set one = *all;
     for (one.n = 1; one.items < all->items + all->n; one.items++)
         if (authorize_write(&one, false, arena) == ERR_OK ||
-            draft_may_review(&one, SPAN_NONE) == ERR_OK ||
-            (draft && draft_may_publish(&one) == ERR_OK))
+            draft_authorize_review(&one, SPAN_NONE) == ERR_OK ||
+            (draft && draft_authorize_publish(&one) == ERR_OK))
             return ERR_OK;
     return ERR_PERMISSION_DENIED;
 }
 
-enum err rollout_may(const struct rollout *r, enum rollout_verb verb,
-                     const struct config_world *world, struct arena *arena)
+enum err rollout_authorize(const struct rollout *r, enum rollout_verb verb,
+                           const struct config_callbacks *world, struct arena *arena)
 {
     const struct change_set *c = items_of(r, world, arena);
     if (verb == ROLLOUT_PAUSE || verb == ROLLOUT_ABORT)
         return authorize_stop(c, r->plan.draft > 0, arena);
     if (verb == ROLLOUT_APPROVE)
-        return draft_may_review(c, SPAN_NONE);
+        return draft_authorize_review(c, SPAN_NONE);
     for (size_t i = 0; verb == ROLLOUT_NEXT && r->plan.guarded && i < c->n; i++)
         if (!draft_may_approve_key(world, c->items[i].key))
             return ERR_PERMISSION_DENIED;
@@ -111,24 +111,24 @@ static bool read_items(struct rollout_start *s, const struct kv *kv, struct aren
     c->items = NULL;
     c->n = c->cap = c->n_ops = c->n_guards = c->n_faults = 0;
     if (s->draft) {
-        c->draft = ARENA_NEW(arena, struct draft_ask);
+        c->draft = ARENA_NEW(arena, struct draft_request);
         c->draft->id = s->draft;
         c->draft->edit = s->draft_edit;
-        if (!draft_look(c, kv, arena, &d, out))
+        if (!draft_find_requested(c, kv, arena, &d, out))
             return false;
-        draft_roll(c, &d, kv, s->rollout.id, arena);
+        draft_mark_rolling(c, &d, kv, s->rollout.id, arena);
     } else {
         change_items_read(c, arena);
     }
-    enum err e = c->n_faults && !s->draft ? ERR_OK : draft_may_read(c, SPAN_NONE, arena);
+    enum err e = c->n_faults && !s->draft ? ERR_OK : draft_authorize_read(c, SPAN_NONE, arena);
     if (e == ERR_OK && !c->n_faults)
         e = authorize_write(c, s->draft > 0, arena);
     if (e != ERR_OK)
         return refuse(out, e, NULL);
-    change_settle(c, kv, arena);
+    change_drop_unchanged(c, kv, arena);
     if (!c->n && !c->n_faults)
         return refuse(out, ERR_ROLLOUT_INVALID, "it would change nothing");
-    change_decide(c, arena, out);
+    change_build_txn(c, arena, out);
     return out->kind == OUTCOME_WRITES;
 }
 
@@ -138,7 +138,8 @@ static bool plan_changes(struct rollout_start *s, struct arena *arena, struct ou
     struct rollout_plan *p = &s->rollout.plan;
     p->changes = ARENA_ARRAY(arena, struct rollout_change, c->n);
     for (const struct change *x = c->items; x < c->items + c->n; x++) {
-        const struct rollout *other = rollout_of_key(rollout_now(c->world->rollouts), x->key);
+        const struct rollout *other =
+            rollout_of_key(rollout_active_set(c->world->rollouts), x->key);
         bool flag = span_starts(x->key, keys_prefix(KEYS_FLAG));
         if (!flag && !span_starts(x->key, keys_prefix(KEYS_CONFIG)))
             return refuse(out, ERR_ROLLOUT_INVALID, "rules that flags share cannot be rolled out");
@@ -196,13 +197,13 @@ static bool plan_settings(struct rollout_start *s, const struct kv *kv, struct a
     if (!guards_plan(p, kv, arena, &fixed))
         return refuse(out, ERR_GUARD_ROLLOUT, "the guards of these keys set different plans");
     for (uint32_t i = 0; fixed && i < fixed->n && !why; i++)
-        why = rollout_plan_take(p, &fixed->items[i], arena);
+        why = rollout_plan_parse_field(p, &fixed->items[i], arena);
     for (uint32_t i = 0; i < s->body->n && !why; i++) {
         struct span name = s->body->items[i].name;
         if (span_is(name, "changes") || span_is(name, "change_log") || span_is(name, "draft") ||
             span_is(name, "draft_edit"))
             continue;
-        why = rollout_plan_take(p, &s->body->items[i], arena);
+        why = rollout_plan_parse_field(p, &s->body->items[i], arena);
         if (!why && fixed && !span_is(name, "gates"))
             return refuse(out, ERR_GUARD_ROLLOUT,
                           "a guard sets the plan for these keys: only gates can be added");
@@ -212,8 +213,8 @@ static bool plan_settings(struct rollout_start *s, const struct kv *kv, struct a
     return !why || refuse(out, ERR_BAD_REQUEST, why);
 }
 
-void rollout_start_judge(struct rollout_start *s, const struct kv *kv, struct arena *arena,
-                         struct outcome *out)
+void rollout_start_validate(struct rollout_start *s, const struct kv *kv, struct arena *arena,
+                            struct outcome *out)
 {
     struct change_set *c = s->set;
     struct kv_range_result all = rollout_states(kv, 0, arena);
@@ -227,8 +228,8 @@ void rollout_start_judge(struct rollout_start *s, const struct kv *kv, struct ar
         return;
     out->err = config_check(c->world, c->consent, kv, &c->txn, arena, &guards, &out->faults);
     if (out->err != ERR_OK)
-        out->kind = OUTCOME_BROKEN;
-    else if (rollout_now(c->world->rollouts)->n == ROLLOUTS_MAX)
+        out->kind = OUTCOME_RULE_VIOLATED;
+    else if (rollout_active_set(c->world->rollouts)->n == ROLLOUTS_MAX)
         outcome_refuse(out, ERR_ROLLOUTS, NULL);
 }
 
@@ -244,7 +245,7 @@ static const char *check_mixes(const struct rollout_start *s, struct arena *aren
         struct span mix;
         if (!p->changes[i].flag)
             continue;
-        const char *why = rollout_mix(p, &largest, kv_value(x->before), x->value, arena, &mix);
+        const char *why = rollout_mix_flag(p, &largest, kv_value(x->before), x->value, arena, &mix);
         if (why)
             return key_error_message(x->key, why, arena);
         bytes += mix.len;
@@ -296,10 +297,10 @@ static const struct kv_version *staged_value(const struct rollout *r, struct spa
 static const char *build_final_txn(const struct rollout *r, struct change_set *c,
                                    const struct kv *kv, struct arena *arena, struct kv_txn *txn)
 {
-    struct config_consent consent = { .confirmed = r->plan.confirmed,
-                                      .forced = r->plan.forced,
-                                      .approvals = r->plan.approvals,
-                                      .rollout = true };
+    struct config_write_options consent = { .confirmed = r->plan.confirmed,
+                                            .forced = r->plan.forced,
+                                            .approvals = r->plan.approvals,
+                                            .rollout = true };
     struct outcome out;
     struct kv_txn guards;
     c->log = r->plan.change_log;
@@ -309,8 +310,8 @@ static const char *build_final_txn(const struct rollout *r, struct change_set *c
             x->value = kv_value(v);
             x->type = v->type;
         }
-    change_settle(c, kv, arena);
-    change_decide(c, arena, &out);
+    change_drop_unchanged(c, kv, arena);
+    change_build_txn(c, arena, &out);
     if (out.kind != OUTCOME_WRITES)
         return "it cannot be written as one transaction";
     *txn = c->txn;
@@ -330,8 +331,8 @@ static const char *add_mixes(const struct rollout *r, const struct rollout_state
         struct span key = r->plan.changes[i].key, mix;
         if (!r->plan.changes[i].flag)
             continue;
-        const char *why = rollout_mix(&r->plan, next, kv_value(kv_get(kv, key, 0)),
-                                      kv_value(staged_value(r, key, kv, arena)), arena, &mix);
+        const char *why = rollout_mix_flag(&r->plan, next, kv_value(kv_get(kv, key, 0)),
+                                           kv_value(staged_value(r, key, kv, arena)), arena, &mix);
         if (why)
             return key_error_message(key, why, arena);
         ops[txn->n_success++] = put_op(staged_key(r->id, true, key, arena), mix, KV_JSON);
@@ -340,7 +341,7 @@ static const char *add_mixes(const struct rollout *r, const struct rollout_state
 }
 
 const char *rollout_step_txn(const struct rollout *r, const struct rollout_state *next,
-                             const struct config_world *world, const struct kv *kv,
+                             const struct config_callbacks *world, const struct kv *kv,
                              struct arena *arena, struct kv_txn *out)
 {
     struct change_set *c = items_of(r, world, arena);
@@ -356,7 +357,7 @@ const char *rollout_step_txn(const struct rollout *r, const struct rollout_state
                                                     .number = r->state_revision };
     if (next->phase >= ROLLOUT_DONE) {
         c->ops[c->n_ops++] = delete_op(r->id, "/mix/", "/mix0", arena);
-        draft_rolled(c, kv, r->plan.draft, done, next->why, arena);
+        draft_mark_rollout_ended(c, kv, r->plan.draft, done, next->why, arena);
     }
     if (done)
         return build_final_txn(r, c, kv, arena, out);
@@ -372,13 +373,13 @@ void rollout_drop_txn(const struct rollout *r, struct arena *arena, struct kv_tx
     txn->n_success = 1;
 }
 
-bool rollout_tidy_txn(const struct kv *kv, size_t keep, struct arena *arena, struct kv_txn *out)
+bool rollout_prune_txn(const struct kv *kv, size_t keep, struct arena *arena, struct kv_txn *out)
 {
     struct kv_range_result all = rollout_states(kv, 0, arena);
     struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, 2 * PRUNE_MAX);
     size_t n = 0, ended = 0;
     for (size_t i = all.n; i-- > 0 && n < 2 * PRUNE_MAX;) {
-        if (!rollout_text_ended(kv_value(all.items[i])) || ++ended <= keep)
+        if (!rollout_state_text_is_final(kv_value(all.items[i])) || ++ended <= keep)
             continue;
         ops[n++] = (struct kv_op){ .type = KV_OP_DELETE, .del = { .key = kv_key(all.items[i]) } };
         ops[n++] = delete_op(rollout_id_of(all.items[i]), "", "0", arena);
@@ -393,7 +394,7 @@ static bool reads_directly(const struct rollout_change *c, const struct rollout_
                            const struct kv *kv, struct arena *arena)
 {
     struct span environment, name;
-    rollout_split(c->key, &environment, &name);
+    rollout_split_key(c->key, &environment, &name);
     if (c->flag != reader->flags ||
         !(reader->exact ? span_equal(name, reader->text) : span_starts(name, reader->text)))
         return false;
@@ -414,13 +415,13 @@ static bool refers_to_plan(const struct rollout_plan *p, const struct kv_version
                            size_t *work)
 {
     enum { WORK_BYTES_MAX = 64 << 20 };
-    static const struct config_world anybody;
+    static const struct config_callbacks anybody;
     struct read_set seen = { .arena = arena };
     struct resolving r = { .world = &anybody, .kv = kv, .arena = arena, .seen = &seen };
     struct span value;
     bool does =
         resolve(&r, kv_key(v), environment, kv_value(v), v->type, &value) == ERR_REFERENCE_LIMIT;
-    *work += resolve_restart(&r);
+    *work += resolve_reset_limits(&r);
     does = does || *work > WORK_BYTES_MAX;
     for (size_t i = 0; i < seen.n && !does; i++)
         does = rollout_change_of(p, seen.items[i].key) != NULL;
@@ -442,7 +443,7 @@ static bool environment_refers_to_plan(const struct rollout_plan *p,
     arena_open(&scratch, arena->alloc);
     for (size_t i = 0; i < found.n && !does; i++) {
         struct rollout_change own = { .key = kv_key(found.items[i]) };
-        does = resolve_wanted(kv_value(found.items[i])) &&
+        does = resolve_has_references(kv_value(found.items[i])) &&
                reads_directly(&own, reader, kv, &scratch) &&
                refers_to_plan(p, found.items[i], reader->levels[0], kv, &scratch, &work);
         arena_reset(&scratch);
@@ -451,8 +452,8 @@ static bool environment_refers_to_plan(const struct rollout_plan *p,
     return does;
 }
 
-bool rollout_concerns(const struct rollout_plan *p, const struct rollout_reader *reader,
-                      const struct kv *kv, struct arena *arena)
+bool rollout_affects_reader(const struct rollout_plan *p, const struct rollout_reader *reader,
+                            const struct kv *kv, struct arena *arena)
 {
     bool does = false;
     for (size_t i = 0; i < p->n_changes && !does; i++)

@@ -17,10 +17,10 @@ struct rollout_start {
 
 /* Validates the changes as if they were written now, and builds the plan with the waves as
  * requested. The rollout can start if the outcome is OUTCOME_WRITES. */
-void rollout_start_judge(struct rollout_start *s, const struct kv *kv, struct arena *arena,
-                         struct outcome *out);
+void rollout_start_validate(struct rollout_start *s, const struct kv *kv, struct arena *arena,
+                            struct outcome *out);
 /* Builds the transaction that stores the rollout. Call it in the same event loop iteration as
- * rollout_start_judge, once the waves are final. Returns an error message, or NULL. */
+ * rollout_start_validate, once the waves are final. Returns an error message, or NULL. */
 const char *rollout_start_txn(struct rollout_start *s, const struct kv *kv, struct arena *arena,
                               struct kv_txn *out);
 
@@ -28,20 +28,20 @@ const char *rollout_start_txn(struct rollout_start *s, const struct kv *kv, stru
  * the caller in `world`, which must be the user who started the rollout. Returns an error message,
  * or NULL. Other steps never fail. */
 const char *rollout_step_txn(const struct rollout *r, const struct rollout_state *next,
-                             const struct config_world *world, const struct kv *kv,
+                             const struct config_callbacks *world, const struct kv *kv,
                              struct arena *arena, struct kv_txn *out);
 /* Fallback for aborting when the store accepts only deletions. Replaces the operations of a step's
  * transaction with the deletion of the staged values, without which a rollout has no effect. */
 void rollout_drop_txn(const struct rollout *r, struct arena *arena, struct kv_txn *txn);
 /* Builds a transaction that deletes some of the ended rollouts beyond the newest `keep`. Returns
  * false if there are none. */
-bool rollout_tidy_txn(const struct kv *kv, size_t keep, struct arena *arena, struct kv_txn *out);
+bool rollout_prune_txn(const struct kv *kv, size_t keep, struct arena *arena, struct kv_txn *out);
 
 /* These two authorize the caller in `world`, and return the errors of machine_permits. */
-enum err rollout_may_see(const struct rollout *r, const struct config_world *world,
-                         struct arena *arena) MUST_CHECK;
-enum err rollout_may(const struct rollout *r, enum rollout_verb verb,
-                     const struct config_world *world, struct arena *arena) MUST_CHECK;
+enum err rollout_authorize_view(const struct rollout *r, const struct config_callbacks *world,
+                                struct arena *arena) MUST_CHECK;
+enum err rollout_authorize(const struct rollout *r, enum rollout_verb verb,
+                           const struct config_callbacks *world, struct arena *arena) MUST_CHECK;
 
 /* Describes what a client reads: a key or a prefix, in a chain of environments, nearest first. */
 struct rollout_reader {
@@ -52,5 +52,5 @@ struct rollout_reader {
     bool resolves; /* true if the client also reads the targets of references */
 };
 /* True if the plan changes anything that the reader receives. */
-bool rollout_concerns(const struct rollout_plan *p, const struct rollout_reader *reader,
-                      const struct kv *kv, struct arena *arena);
+bool rollout_affects_reader(const struct rollout_plan *p, const struct rollout_reader *reader,
+                            const struct kv *kv, struct arena *arena);

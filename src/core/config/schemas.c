@@ -77,7 +77,7 @@ enum err schemas_check(struct schemas *s, struct span text, struct schema_report
     return e;
 }
 
-struct schema *schemas_make(struct schemas *s, struct span text)
+struct schema *schemas_compile_uncached(struct schemas *s, struct span text)
 {
     struct arena arena;
     struct schema *schema;
@@ -103,7 +103,7 @@ const struct schema *schemas_get(struct schemas *s, const struct kv_version *v)
     }
     if (i == s->n) {
         evict_if_full(s);
-        struct schema *schema = schemas_make(s, kv_value(v));
+        struct schema *schema = schemas_compile_uncached(s, kv_value(v));
         uint8_t *copy = mem_alloc(s->alloc, key.len);
         memcpy(copy, key.data, key.len);
         i = s->n++;

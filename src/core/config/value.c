@@ -15,7 +15,7 @@ static const uint8_t default_types[] = {
 
 /* ---- reading ---- */
 
-bool config_type(const struct jdoc *name, uint8_t *kind)
+bool config_type_parse(const struct jdoc *name, uint8_t *kind)
 {
     uint8_t t = 0;
     while (t < KV_TYPE_COUNT && (name->type != JDOC_STRING || !span_is(name->text, type_names[t])))
@@ -33,7 +33,7 @@ static bool read_type(const struct jdoc *value, const struct jdoc *type, uint8_t
     uint8_t given;
     *member = "type";
     *detail = CONFIG_TYPE_RULE;
-    if (!config_type(type, &given))
+    if (!config_type_parse(type, &given))
         return false;
     *member = "value";
     *detail = "is not of the type that is said";
@@ -42,8 +42,9 @@ static bool read_type(const struct jdoc *value, const struct jdoc *type, uint8_t
     return fits;
 }
 
-bool config_value(const struct jdoc *value, const struct jdoc *type, struct arena *arena,
-                  struct span *out, uint8_t *kind, const char **member, const char **detail)
+bool config_value_from_json(const struct jdoc *value, const struct jdoc *type, struct arena *arena,
+                            struct span *out, uint8_t *kind, const char **member,
+                            const char **detail)
 {
     struct buf b;
     struct jsonw w;
@@ -59,13 +60,13 @@ bool config_value(const struct jdoc *value, const struct jdoc *type, struct aren
     else if (*kind == KV_BYTES)
         good = base64_decode(value->text, false, &b);
     else
-        config_json(&w, value);
+        config_write_json(&w, value);
     *out = arena_take(arena, &b);
     return good;
 }
 
-enum err config_tree(struct span value, uint8_t type, struct arena *arena, struct jdoc **out,
-                     struct jdoc_fault *fault)
+enum err config_value_parse(struct span value, uint8_t type, struct arena *arena, struct jdoc **out,
+                            struct jdoc_fault *fault)
 {
     if (type == KV_NUMBER || type == KV_BOOLEAN || type == KV_JSON)
         return jdoc_read(value, arena, out, fault);
@@ -84,7 +85,7 @@ enum err config_tree(struct span value, uint8_t type, struct arena *arena, struc
 
 /* ---- writing ---- */
 
-void config_json(struct jsonw *w, const struct jdoc *v)
+void config_write_json(struct jsonw *w, const struct jdoc *v)
 {
     switch ((enum jdoc_type)v->type) {
     case JDOC_NULL:
@@ -102,14 +103,14 @@ void config_json(struct jsonw *w, const struct jdoc *v)
     case JDOC_ARRAY:
         jsonw_array(w);
         for (uint32_t i = 0; i < v->n; i++)
-            config_json(w, &v->items[i]);
+            config_write_json(w, &v->items[i]);
         jsonw_array_end(w);
         return;
     case JDOC_OBJECT:
         jsonw_object(w);
         for (uint32_t i = 0; i < v->n; i++) {
             jsonw_key(w, v->items[i].name);
-            config_json(w, &v->items[i]);
+            config_write_json(w, &v->items[i]);
         }
         jsonw_object_end(w);
         return;

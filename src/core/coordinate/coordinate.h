@@ -46,7 +46,7 @@ struct coordinate_session {
     int64_t created, modified; /* revisions */
 };
 
-bool coordinate_uuid_good(struct span id);
+bool coordinate_is_uuid(struct span id);
 /* Returns false if the session does not exist. */
 bool coordinate_session_get(const struct kv *kv, struct span id, struct arena *arena,
                             struct coordinate_session *out);
@@ -100,14 +100,14 @@ struct coordinate_op {
     uint64_t flags, index;
 };
 
-struct coordinate_told {
+struct coordinate_result {
     struct coordinate_entry entry;
     bool with_value;
     bool absent;    /* get-or-empty found no key, so the indexes are 0 */
     bool unguarded; /* get-tree found it, and no compare notices if it is deleted. */
 };
 
-struct coordinate_fault {
+struct coordinate_error {
     size_t op;
     const char *what;
     bool unknown_session; /* the operation failed because its session does not exist */
@@ -117,10 +117,10 @@ struct coordinate_plan {
     struct kv_compare *compares;
     struct kv_op *ops; /* n_ops is 0 if nothing needs to change */
     size_t n_compares, n_ops;
-    struct coordinate_told *told; /* the entries that were read and written, in order */
+    struct coordinate_result *told; /* the entries that were read and written, in order */
     size_t n_told;
     size_t result_bytes; /* total charged to the budget */
-    const struct coordinate_fault *faults;
+    const struct coordinate_error *faults;
     /* If not 0, the transaction failed, and ops only release locks whose session is gone. */
     size_t n_faults;
 };

@@ -4,15 +4,16 @@
 #include "wire/jdoc/jdoc.h"
 
 /* A key's metadata, stored under COORDINATE_ABOUT. */
-struct coordinate_about {
+struct coordinate_meta {
     uint64_t flags, lock_index;
     struct span session; /* the lock holder, which may no longer exist */
     int64_t delay_ms;    /* that session's lock delay */
     int64_t free_ms;     /* wall clock time before which the key cannot be locked */
 };
 
-struct span coordinate_join(const char *prefix, struct span a, struct span b, struct arena *arena);
-void coordinate_about_get(const struct kv *kv, struct span key, struct arena *arena,
-                          struct coordinate_about *out);
-void coordinate_about_write(const struct coordinate_about *a, struct buf *out);
-bool coordinate_about_empty(const struct coordinate_about *a);
+struct span coordinate_concat(const char *prefix, struct span a, struct span b,
+                              struct arena *arena);
+void coordinate_meta_get(const struct kv *kv, struct span key, struct arena *arena,
+                         struct coordinate_meta *out);
+void coordinate_meta_write(const struct coordinate_meta *a, struct buf *out);
+bool coordinate_meta_is_empty(const struct coordinate_meta *a);

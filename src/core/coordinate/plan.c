@@ -21,7 +21,7 @@ enum {
 /* The working copy of a key, after the operations so far. */
 struct slot {
     struct coordinate_entry entry;
-    struct coordinate_about about;
+    struct coordinate_meta about;
     const struct kv_version *was;
     struct span locked_by;    /* the lock holder according to the store */
     int64_t lease;            /* the lease that the key is attached to */
@@ -40,7 +40,7 @@ struct plan {
     struct slot *slots[COORDINATE_OPS_MAX + 1];
     size_t n_slots, n_trees, n_session_guards;
     struct span trees[COORDINATE_OPS_MAX];
-    struct coordinate_fault *faults;
+    struct coordinate_error *faults;
     size_t ops_max; /* of out->ops */
     size_t room;    /* capacity of out->told */
     size_t op;      /* index of the current operation */
@@ -52,7 +52,7 @@ __attribute__((format(printf, 2, 3))) static bool fail(struct plan *p, const cha
     va_start(args, format);
     const char *what = (const char *)arena_vformat(p->arena, format, args).data;
     va_end(args);
-    p->faults[p->out->n_faults++] = (struct coordinate_fault){ .op = p->op, .what = what };
+    p->faults[p->out->n_faults++] = (struct coordinate_error){ .op = p->op, .what = what };
     return false;
 }
 
@@ -70,7 +70,7 @@ static enum err charge(struct plan *p, size_t bytes)
     return p->budget ? p->budget->charge(p->budget->context, p->out->result_bytes) : ERR_OK;
 }
 
-static enum err add_result(struct plan *p, const struct coordinate_told *t)
+static enum err add_result(struct plan *p, const struct coordinate_result *t)
 {
     enum err e =
         charge(p, coordinate_entry_bytes(t->entry.key, t->with_value ? t->entry.value.len : 0));
@@ -79,7 +79,7 @@ static enum err add_result(struct plan *p, const struct coordinate_told *t)
     struct coordinate_plan *out = p->out;
     if (out->n_told == p->room) {
         size_t room = p->room ? 2 * p->room : 8;
-        struct coordinate_told *more = ARENA_ARRAY(p->arena, struct coordinate_told, room);
+        struct coordinate_result *more = ARENA_ARRAY(p->arena, struct coordinate_result, room);
         if (out->n_told)
             memcpy(more, out->told, out->n_told * sizeof(*more));
         out->told = more;
@@ -105,7 +105,7 @@ static void remove_slot(struct slot *s)
     s->removed = true;
     s->there = s->outlives = false;
     s->lease = 0;
-    s->about = (struct coordinate_about){ .flags = 0 };
+    s->about = (struct coordinate_meta){ .flags = 0 };
     s->entry = (struct coordinate_entry){ .key = s->entry.key };
 }
 
@@ -125,7 +125,7 @@ static struct slot *slot_of(struct plan *p, struct span key)
         s->lease = kv_lease(s->was);
     }
     s->entry.key = key;
-    coordinate_about_get(p->kv, key, p->arena, &s->about);
+    coordinate_meta_get(p->kv, key, p->arena, &s->about);
     s->locked_by = s->about.session;
     s->outlives = s->lease && s->about.delay_ms >= DELAY_MS_MIN;
     if (s->swept)
@@ -149,7 +149,7 @@ static void write_slot(struct slot *s, const struct coordinate_op *op)
 /* Releases the lock if its session is gone, and starts that session's lock delay. */
 static void release_stale_lock(struct plan *p, struct slot *s)
 {
-    struct coordinate_about *a = &s->about;
+    struct coordinate_meta *a = &s->about;
     if (!a->session.len || s->entry.session.len)
         return;
     if (a->delay_ms > 0)
@@ -348,7 +348,7 @@ static enum err add_next_slot(struct plan *p, struct overlay *o)
 {
     struct slot *s = o->items[o->next++];
     s->read = true;
-    struct coordinate_told t = { .entry = s->entry, .with_value = true };
+    struct coordinate_result t = { .entry = s->entry, .with_value = true };
     return s->there ? add_result(p, &t) : ERR_OK;
 }
 
@@ -357,7 +357,7 @@ static enum err add_next_slot(struct plan *p, struct overlay *o)
 static enum err add_stored(struct plan *p, struct overlay *o, const struct kv_version *v)
 {
     struct span key = span_from(kv_key(v), sizeof(COORDINATE_KEYS) - 1);
-    struct coordinate_told t = { .with_value = true };
+    struct coordinate_result t = { .with_value = true };
     int order;
     while (o->next < o->n && (order = span_compare(o->items[o->next]->entry.key, key)) <= 0) {
         enum err e = add_next_slot(p, o);
@@ -429,10 +429,10 @@ static enum err run(struct plan *p, const struct coordinate_op *op)
     s->read |= op->verb != COORDINATE_SET && op->verb != COORDINATE_DELETE;
     if (!verbs[op->verb].run(p, s, op) || verbs[op->verb].told == RESULT_NONE)
         return ERR_OK;
-    return add_result(p,
-                      &(struct coordinate_told){ .entry = s->entry,
-                                                 .with_value = verbs[op->verb].told == RESULT_VALUE,
-                                                 .absent = !s->there });
+    return add_result(
+        p, &(struct coordinate_result){ .entry = s->entry,
+                                        .with_value = verbs[op->verb].told == RESULT_VALUE,
+                                        .absent = !s->there });
 }
 
 /* ---- the transaction ---- */
@@ -476,7 +476,7 @@ static void guard_slot(struct plan *p, const struct slot *s, struct span key)
         guard_key(p, key, s->was);
         return;
     }
-    struct span place = coordinate_join(COORDINATE_ABOUT, s->entry.key, SPAN_NONE, p->arena);
+    struct span place = coordinate_concat(COORDINATE_ABOUT, s->entry.key, SPAN_NONE, p->arena);
     const struct kv_version *about = kv_get(p->kv, place, 0);
     struct kv_compare *c = p->out->compares + p->out->n_compares;
     p->out->n_compares += 3;
@@ -509,8 +509,8 @@ static bool write_lock(struct plan *p, const struct slot *s)
     if (span_equal(s->locked_by, s->about.session))
         return true;
     if (s->locked_by.len) {
-        struct span old = coordinate_join(COORDINATE_LOCKS, s->locked_by, slash, p->arena);
-        old = coordinate_join("", old, key, p->arena);
+        struct span old = coordinate_concat(COORDINATE_LOCKS, s->locked_by, slash, p->arena);
+        old = coordinate_concat("", old, key, p->arena);
         if (kv_get(p->kv, old, 0) && !add_delete(p, old, SPAN_NONE))
             return false;
     }
@@ -518,19 +518,19 @@ static bool write_lock(struct plan *p, const struct slot *s)
         !coordinate_session_get(p->kv, s->about.session, p->arena, &session))
         return true;
     guard_session(p, session.id);
-    struct span now = coordinate_join(COORDINATE_LOCKS, session.id, slash, p->arena);
-    return put(p, coordinate_join("", now, key, p->arena), SPAN_NONE, session.lease);
+    struct span now = coordinate_concat(COORDINATE_LOCKS, session.id, slash, p->arena);
+    return put(p, coordinate_concat("", now, key, p->arena), SPAN_NONE, session.lease);
 }
 
 static bool write_meta(struct plan *p, const struct slot *s)
 {
     struct buf b;
-    struct span place = coordinate_join(COORDINATE_ABOUT, s->entry.key, SPAN_NONE, p->arena);
+    struct span place = coordinate_concat(COORDINATE_ABOUT, s->entry.key, SPAN_NONE, p->arena);
     bool left = !s->swept && s->about.free_ms > p->now_ms;
-    if ((!s->there && !left) || coordinate_about_empty(&s->about))
+    if ((!s->there && !left) || coordinate_meta_is_empty(&s->about))
         return s->swept || !kv_get(p->kv, place, 0) || add_delete(p, place, SPAN_NONE);
     buf_open(&b, p->arena->alloc);
-    coordinate_about_write(&s->about, &b);
+    coordinate_meta_write(&s->about, &b);
     struct span value = arena_take(p->arena, &b);
     return put(p, place, value, s->outlives ? 0 : s->lease);
 }
@@ -540,7 +540,7 @@ static bool write_all(struct plan *p)
 {
     for (size_t i = 0; i < p->n_trees; i++) {
         struct span keys = coordinate_key(p->trees[i], p->arena);
-        struct span about = coordinate_join(COORDINATE_ABOUT, p->trees[i], SPAN_NONE, p->arena);
+        struct span about = coordinate_concat(COORDINATE_ABOUT, p->trees[i], SPAN_NONE, p->arena);
         if (!add_delete(p, keys, kv_prefix_end(keys, p->arena)) ||
             !add_delete(p, about, kv_prefix_end(about, p->arena)))
             return false;
@@ -565,7 +565,7 @@ static bool write_all(struct plan *p)
 static void copy_results(struct plan *p)
 {
     for (size_t i = 0; i < p->out->n_told; i++) {
-        struct coordinate_told *t = &p->out->told[i];
+        struct coordinate_result *t = &p->out->told[i];
         t->entry.key = arena_copy(p->arena, t->entry.key);
         t->entry.session = arena_copy(p->arena, t->entry.session);
         t->entry.value = t->with_value ? arena_copy(p->arena, t->entry.value) : SPAN_NONE;
@@ -580,7 +580,7 @@ static void plan_open(struct plan *p, const struct kv *kv, int64_t now_ms, size_
     *out = (struct coordinate_plan){ .n_ops = 0 };
     out->compares = ARENA_ARRAY(arena, struct kv_compare, COMPARES_PER_OP * n_ops + 1);
     out->ops = ARENA_ARRAY(arena, struct kv_op, p->ops_max + 1);
-    out->faults = p->faults = ARENA_ARRAY(arena, struct coordinate_fault, COORDINATE_OPS_MAX);
+    out->faults = p->faults = ARENA_ARRAY(arena, struct coordinate_error, COORDINATE_OPS_MAX);
 }
 
 /* Discards the writes of a failed transaction, except for releasing locks whose session is gone. A
@@ -661,7 +661,7 @@ void coordinate_applied(struct coordinate_plan *plan, const struct kv *kv,
     int64_t before = kv_revision(kv) - changes_something(result);
     size_t kept = 0;
     for (size_t i = 0; i < plan->n_told; i++) {
-        const struct coordinate_told *t = &plan->told[i];
+        const struct coordinate_result *t = &plan->told[i];
         if (!t->unguarded || kv_get(kv, coordinate_key(t->entry.key, arena), before))
             plan->told[kept++] = *t;
     }

@@ -3,7 +3,7 @@
 #include "base/text.h"
 #include "core/coordinate/coordinate_int.h"
 
-struct span coordinate_join(const char *prefix, struct span a, struct span b, struct arena *arena)
+struct span coordinate_concat(const char *prefix, struct span a, struct span b, struct arena *arena)
 {
     size_t front = strlen(prefix);
     uint8_t *out = arena_alloc(arena, front + a.len + b.len + 1);
@@ -17,15 +17,15 @@ struct span coordinate_join(const char *prefix, struct span a, struct span b, st
 
 struct span coordinate_key(struct span key, struct arena *arena)
 {
-    return coordinate_join(COORDINATE_KEYS, key, SPAN_NONE, arena);
+    return coordinate_concat(COORDINATE_KEYS, key, SPAN_NONE, arena);
 }
 
 struct span coordinate_session_key(struct span id, struct arena *arena)
 {
-    return coordinate_join(COORDINATE_SESSIONS, id, SPAN_NONE, arena);
+    return coordinate_concat(COORDINATE_SESSIONS, id, SPAN_NONE, arena);
 }
 
-bool coordinate_uuid_good(struct span id)
+bool coordinate_is_uuid(struct span id)
 {
     for (size_t i = 0; i < id.len && i < COORDINATE_UUID; i++) {
         uint8_t c = id.data[i];
@@ -65,12 +65,12 @@ static const struct jdoc *read_object(const struct kv_version *v, struct arena *
     return good && doc->type == JDOC_OBJECT ? doc : NULL;
 }
 
-void coordinate_about_get(const struct kv *kv, struct span key, struct arena *arena,
-                          struct coordinate_about *out)
+void coordinate_meta_get(const struct kv *kv, struct span key, struct arena *arena,
+                         struct coordinate_meta *out)
 {
-    struct span place = coordinate_join(COORDINATE_ABOUT, key, SPAN_NONE, arena);
+    struct span place = coordinate_concat(COORDINATE_ABOUT, key, SPAN_NONE, arena);
     const struct jdoc *doc = read_object(kv_get(kv, place, 0), arena);
-    *out = (struct coordinate_about){ .flags = 0 };
+    *out = (struct coordinate_meta){ .flags = 0 };
     if (!doc)
         return;
     out->flags = number_of(doc, "flags");
@@ -125,9 +125,9 @@ bool coordinate_session_get(const struct kv *kv, struct span id, struct arena *a
 void coordinate_read(const struct kv *kv, const struct kv_version *v, struct arena *arena,
                      struct coordinate_entry *out)
 {
-    struct coordinate_about about;
+    struct coordinate_meta about;
     struct span key = span_from(kv_key(v), sizeof(COORDINATE_KEYS) - 1);
-    coordinate_about_get(kv, key, arena, &about);
+    coordinate_meta_get(kv, key, arena, &about);
     bool held = about.session.len && kv_get(kv, coordinate_session_key(about.session, arena), 0);
     *out = (struct coordinate_entry){ .key = key,
                                       .value = kv_value(v),
@@ -159,12 +159,12 @@ bool coordinate_lock_read(struct span lock, struct span *session, struct span *k
 
 /* ---- writing ---- */
 
-bool coordinate_about_empty(const struct coordinate_about *a)
+bool coordinate_meta_is_empty(const struct coordinate_meta *a)
 {
     return !a->flags && !a->lock_index && !a->session.len && !a->free_ms;
 }
 
-void coordinate_about_write(const struct coordinate_about *a, struct buf *out)
+void coordinate_meta_write(const struct coordinate_meta *a, struct buf *out)
 {
     buf_format(out, "{\"flags\":%llu,\"lock_index\":%llu", (unsigned long long)a->flags,
                (unsigned long long)a->lock_index);

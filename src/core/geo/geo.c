@@ -213,7 +213,7 @@ static bool add_name(struct span names[GEO_REGIONS_MAX], size_t *n, struct span 
     for (size_t i = 0; i < *n; i++)
         if (span_equal(names[i], name))
             return true;
-    if (*n == GEO_REGIONS_MAX || !region_name_good(name))
+    if (*n == GEO_REGIONS_MAX || !region_name_is_valid(name))
         return false;
     names[(*n)++] = name;
     return true;
@@ -373,7 +373,7 @@ bool geo_needs_database(const struct geo *g)
     return g->needs_database;
 }
 
-bool geo_learns(const struct geo *g)
+bool geo_learning_enabled(const struct geo *g)
 {
     return g->learn_line != 0;
 }
@@ -393,8 +393,8 @@ bool geo_learn(struct geo *g, const struct geo_network *n, const struct span *re
     return assign(g, n, (uint32_t)g->rules.n - 1);
 }
 
-bool geo_place(struct geo *g, const struct geo_network *n, const char *country,
-               const char *continent)
+bool geo_add_database_network(struct geo *g, const struct geo_network *n, const char *country,
+                              const char *continent)
 {
     const uint32_t *rule = code_in(g->countries, span_text(country));
     if (!rule || !*rule)

@@ -18,7 +18,8 @@ static bool equal(const struct journal *a, const struct journal *b)
 {
     int64_t at_a, at_b;
     bool same = journal_count(a) == journal_count(b) && journal_cluster(a) == journal_cluster(b) &&
-                span_equal(journal_expected(a, &at_a), journal_expected(b, &at_b)) && at_a == at_b;
+                span_equal(journal_pending_actor(a, &at_a), journal_pending_actor(b, &at_b)) &&
+                at_a == at_b;
     for (size_t i = 0; same && i < journal_count(a); i++) {
         struct journal_line x = journal_at(a, i), y = journal_at(b, i);
         same = x.what == y.what && x.at_ms == y.at_ms && x.revision == y.revision &&

@@ -35,7 +35,7 @@ struct span keys_end(enum keys_name name)
 
 int keys_find(struct span key)
 {
-    if (!keys_ours(key))
+    if (!keys_is_reserved(key))
         return -1;
     for (int i = KEYS_COUNT - 1; i >= 0; i--) { /* backwards, because a longer prefix sorts later */
         struct span prefix = keys_rows[i].prefix;
@@ -52,7 +52,7 @@ static const struct keys_row *row_of(struct span key)
     return i < 0 ? NULL : &keys_rows[i];
 }
 
-bool keys_held_to(struct span key, enum keys_who who, unsigned level)
+bool keys_has_rule(struct span key, enum keys_who who, unsigned level)
 {
     const struct keys_row *row = row_of(key);
     return row && row->who == who && level >= row->since;
@@ -62,10 +62,11 @@ bool keys_held_to(struct span key, enum keys_who who, unsigned level)
 
 /* Replaces the key's prefix. Returns false if nothing follows the prefix or the result is too
  * long. */
-static bool replace_prefix(struct span key, struct span from, struct span to, struct keys_room *out)
+static bool replace_prefix(struct span key, struct span from, struct span to,
+                           struct keys_buffer *out)
 {
     struct span rest = span_starts(key, from) ? span_from(key, from.len) : SPAN_NONE;
-    if (!rest.len || to.len + rest.len > KEYS_ROOM)
+    if (!rest.len || to.len + rest.len > KEYS_BUFFER_BYTES)
         return false;
     memcpy(out->bytes, to.data, to.len);
     memcpy(out->bytes + to.len, rest.data, rest.len);
@@ -73,8 +74,8 @@ static bool replace_prefix(struct span key, struct span from, struct span to, st
     return true;
 }
 
-bool keys_right(enum keys_name right, struct span key, struct span end, unsigned level,
-                struct keys_room *from, struct keys_room *to)
+bool keys_permission_range(enum keys_name right, struct span key, struct span end, unsigned level,
+                           struct keys_buffer *from, struct keys_buffer *to)
 {
     const struct keys_row *row = row_of(key);
     CHECK(keys_rows[right].who == KEYS_WHO_RIGHT);
@@ -84,16 +85,16 @@ bool keys_right(enum keys_name right, struct span key, struct span end, unsigned
            (!end.len || replace_prefix(end, row->prefix, keys_prefix(right), to));
 }
 
-bool keys_reason_of(struct span key, struct keys_room *out)
+bool keys_reason_subject(struct span key, struct keys_buffer *out)
 {
     const struct keys_row *row = row_of(key);
     return row && row->who == KEYS_WHO_REASONS &&
            replace_prefix(key, row->prefix, SPAN("confman/"), out);
 }
 
-bool keys_carries_out(struct span proposal, struct span key)
+bool keys_is_draft_state(struct span proposal, struct span key)
 {
-    return keys_held_to(proposal, KEYS_WHO_PROPOSALS, UINT32_MAX) && span_starts(key, proposal) &&
+    return keys_has_rule(proposal, KEYS_WHO_PROPOSALS, UINT32_MAX) && span_starts(key, proposal) &&
            span_is(span_from(key, proposal.len), "/state");
 }
 

@@ -46,7 +46,7 @@ static inline struct span keys_prefix(enum keys_name name)
 }
 
 /* True if the key is reserved. This is the fast path, as nearly all keys belong to applications. */
-static inline bool keys_ours(struct span key)
+static inline bool keys_is_reserved(struct span key)
 {
     return span_starts(key, SPAN("confman/"));
 }
@@ -57,27 +57,27 @@ struct span keys_end(enum keys_name name);
 /* Returns the row with the longest prefix that matches the key, or -1. */
 int keys_find(struct span key);
 /* True if the access rule `who` applies to the key at the given cluster version. */
-bool keys_held_to(struct span key, enum keys_who who, unsigned level);
+bool keys_has_rule(struct span key, enum keys_who who, unsigned level);
 
 /* ---- keys whose permissions derive from other keys ---- */
 
-enum { KEYS_ROOM = 1024 };
-struct keys_room {
-    uint8_t bytes[KEYS_ROOM];
+enum { KEYS_BUFFER_BYTES = 1024 };
+struct keys_buffer {
+    uint8_t bytes[KEYS_BUFFER_BYTES];
     struct span key; /* points into `bytes` */
 };
 
 /* Computes the keys that a user must be allowed to write to have permission `right` (a RIGHT row)
  * on [key, end), or on `key` alone if `end` is empty. The result goes into `from` and `to`. Returns
  * false if these keys have no such separate permission. */
-bool keys_right(enum keys_name right, struct span key, struct span end, unsigned level,
-                struct keys_room *from, struct keys_room *to);
+bool keys_permission_range(enum keys_name right, struct span key, struct span end, unsigned level,
+                           struct keys_buffer *from, struct keys_buffer *to);
 
 /* If the key holds a change reason, computes the key that it describes. Otherwise returns false. */
-bool keys_reason_of(struct span key, struct keys_room *out);
+bool keys_reason_subject(struct span key, struct keys_buffer *out);
 
 /* True if writing the key marks the given draft as carried out. */
-bool keys_carries_out(struct span proposal, struct span key);
+bool keys_is_draft_state(struct span proposal, struct span key);
 
 /* ---- histories ---- */
 

@@ -57,26 +57,30 @@ TEST(keys_rows_are_in_order_and_apart)
 
 TEST(keys_that_stand_for_rights)
 {
-    struct keys_room from, to;
-    EXPECT(keys_right(KEYS_PUT, SPAN("confman/config/prod/a"), SPAN_NONE, 4, &from, &to));
-    EXPECT(span_is(from.key, "confman/put/prod/a") && !to.key.len);
+    struct keys_buffer from, to;
     EXPECT(
-        keys_right(KEYS_DELETE, SPAN("confman/flag/p/"), SPAN("confman/flag/p0"), 4, &from, &to));
+        keys_permission_range(KEYS_PUT, SPAN("confman/config/prod/a"), SPAN_NONE, 4, &from, &to));
+    EXPECT(span_is(from.key, "confman/put/prod/a") && !to.key.len);
+    EXPECT(keys_permission_range(KEYS_DELETE, SPAN("confman/flag/p/"), SPAN("confman/flag/p0"), 4,
+                                 &from, &to));
     EXPECT(span_is(from.key, "confman/delete/p/") && span_is(to.key, "confman/delete/p0"));
-    EXPECT(!keys_right(KEYS_PUT, SPAN("confman/config/prod/a"), SPAN_NONE, 3, &from, &to));
-    EXPECT(!keys_right(KEYS_PUT, SPAN("confman/config/a"), SPAN("confman/config0"), 4, &from, &to));
-    EXPECT(!keys_right(KEYS_PUT, SPAN("confman/env/prod"), SPAN_NONE, 4, &from, &to));
-    EXPECT(!keys_right(KEYS_PUT, SPAN("confman/config/"), SPAN_NONE, 4, &from, &to));
+    EXPECT(
+        !keys_permission_range(KEYS_PUT, SPAN("confman/config/prod/a"), SPAN_NONE, 3, &from, &to));
+    EXPECT(!keys_permission_range(KEYS_PUT, SPAN("confman/config/a"), SPAN("confman/config0"), 4,
+                                  &from, &to));
+    EXPECT(!keys_permission_range(KEYS_PUT, SPAN("confman/env/prod"), SPAN_NONE, 4, &from, &to));
+    EXPECT(!keys_permission_range(KEYS_PUT, SPAN("confman/config/"), SPAN_NONE, 4, &from, &to));
 }
 
 TEST(keys_that_tell_of_others)
 {
-    struct keys_room of;
-    EXPECT(keys_reason_of(SPAN("confman/log/config/prod/a"), &of));
-    EXPECT(span_is(of.key, "confman/config/prod/a") && !keys_reason_of(SPAN("confman/env/a"), &of));
-    EXPECT(keys_carries_out(SPAN("confman/draft/07"), SPAN("confman/draft/07/state")));
-    EXPECT(!keys_carries_out(SPAN("confman/draft/07"), SPAN("confman/draft/08/state")));
-    EXPECT(!keys_carries_out(SPAN("confman/config/a"), SPAN("confman/config/a/state")));
+    struct keys_buffer of;
+    EXPECT(keys_reason_subject(SPAN("confman/log/config/prod/a"), &of));
+    EXPECT(span_is(of.key, "confman/config/prod/a") &&
+           !keys_reason_subject(SPAN("confman/env/a"), &of));
+    EXPECT(keys_is_draft_state(SPAN("confman/draft/07"), SPAN("confman/draft/07/state")));
+    EXPECT(!keys_is_draft_state(SPAN("confman/draft/07"), SPAN("confman/draft/08/state")));
+    EXPECT(!keys_is_draft_state(SPAN("confman/config/a"), SPAN("confman/config/a/state")));
 }
 
 /* The replication policy of a prefix is permanent: changing this list breaks existing

@@ -176,7 +176,7 @@ static bool may_embed(struct span key, const struct kv_facts *f)
     return f->version == 1 && f->create_revision == f->mod_revision &&
            key.len <= EMBEDDED_KEY_MAX && f->value.len <= EMBEDDED_VALUE_MAX &&
            f->sub >> KV_SUB_BITS == 0 && f->author < EMBEDDED_AUTHORS &&
-           (uint64_t)f->updated_at_ms <= DATUM_MASK && !keys_ours(key);
+           (uint64_t)f->updated_at_ms <= DATUM_MASK && !keys_is_reserved(key);
 }
 
 struct kv_key *key_new_with(struct alloc *alloc, struct span bytes, const struct kv_facts *first)

@@ -48,12 +48,12 @@ void kv_close(struct kv *kv);
 
 int64_t kv_revision(const struct kv *kv);         /* newest; 1 when empty */
 int64_t kv_compact_revision(const struct kv *kv); /* oldest to be read; -1: all (as etcd says) */
-/* Its key's bytes. Those of our own keys (keys_ours) stay where they are as long as the key has a
+/* Its key's bytes. Those of our own keys (keys_is_reserved) stay where they are as long as the key has a
  * version; others may move in a compaction step. */
 struct span kv_key(const struct kv_version *v);
 bool kv_same_key(const struct kv_version *a, const struct kv_version *b); /* both of one store */
 void kv_prefetch_key(const struct kv_version *v);                         /* for kv_key, soon */
-struct span kv_author(const struct kv *kv, const struct kv_version *v); /* "": unknown */
+struct span kv_author(const struct kv *kv, const struct kv_version *v);   /* "": unknown */
 /* The version as confman's own API counts: version starts at 1 with each life of a key, this goes
  * on from the life before. Of keys that keep no history it is version. Of a tombstone, the number
  * of the version that it ended. */
@@ -74,12 +74,12 @@ const struct kv_version *kv_stand_in(const struct kv_version *v, int64_t revisio
                                      struct arena *arena);
 
 struct kv_stats {
-    int64_t keys;        /* live */
-    int64_t versions;    /* kept, tombstones too */
-    size_t used_bytes;   /* memory of the store: what its allocator handed out */
-    size_t live_bytes;   /* keys and values of the newest live versions alone */
-    int64_t pending;     /* history entries, and walks, that compaction has yet to look at */
-    bool pinned;         /* by a save or a hashing: compaction waits */
+    int64_t keys;      /* live */
+    int64_t versions;  /* kept, tombstones too */
+    size_t used_bytes; /* memory of the store: what its allocator handed out */
+    size_t live_bytes; /* keys and values of the newest live versions alone */
+    int64_t pending;   /* history entries, and walks, that compaction has yet to look at */
+    bool pinned;       /* by a save or a hashing: compaction waits */
 };
 void kv_stats(const struct kv *kv, struct kv_stats *out);
 
@@ -91,8 +91,8 @@ enum kv_target { KV_BY_KEY, KV_BY_VERSION, KV_BY_CREATE, KV_BY_MOD, KV_BY_VALUE 
 /* etcd's RangeRequest. range_end empty: one key; "\0": from key on; else [key, range_end). */
 struct kv_range {
     struct span key, range_end;
-    int64_t limit;    /* 0: no limit */
-    int64_t revision; /* <= 0: newest */
+    int64_t limit;         /* 0: no limit */
+    int64_t revision;      /* <= 0: newest */
     int32_t order, target; /* enum kv_order, enum kv_target as the wire sent them: checked here */
     bool keys_only, count_only;
     bool page; /* count is not wanted: at an old revision it may end just beyond the limit */
@@ -103,8 +103,8 @@ struct kv_range {
 struct kv_range_result {
     const struct kv_version **items; /* in the arena; valid until the next compaction step */
     size_t n;
-    int64_t count; /* of keys in the range at that revision, whatever limit and filters say */
-    bool more;     /* there are more than limit */
+    int64_t count;  /* of keys in the range at that revision, whatever limit and filters say */
+    bool more;      /* there are more than limit */
     bool keys_only; /* as asked: kv_range fills it in, the door leaves the values out */
 };
 
@@ -194,7 +194,7 @@ enum kv_compare_result { KV_IF_EQUAL, KV_IF_GREATER, KV_IF_LESS, KV_IF_NOT_EQUAL
 struct kv_compare {
     struct span key, range_end;
     int32_t target, result;
-    int64_t number;    /* for all but KV_IF_VALUE */
+    int64_t number; /* for all but KV_IF_VALUE */
     struct span value;
 };
 
@@ -444,11 +444,11 @@ bool kv_loaded_leases(const struct kv *kv); /* whether a live key that was loade
 
 /* One record of such bytes, for who reads them without a store. */
 struct kv_record {
-    uint8_t letter;    /* B A K N C V T E, as save.c describes them */
-    struct span bytes; /* B: what keep.c needs; A: name, K: key, V: value */
-    int64_t revision, compact;                      /* B */
-    uint64_t n_authors, n_keys, n_versions;         /* B; E */
-    bool births;                                    /* B: there are records C */
+    uint8_t letter;                         /* B A K N C V T E, as save.c describes them */
+    struct span bytes;                      /* B: what keep.c needs; A: name, K: key, V: value */
+    int64_t revision, compact;              /* B */
+    uint64_t n_authors, n_keys, n_versions; /* B; E */
+    bool births;                            /* B: there are records C */
     int64_t mod_revision, create_revision, version; /* V; T: the first alone; N: the last alone */
     int64_t lease, updated_at_ms;                   /* C: the time and author alone */
     uint32_t sub, author;

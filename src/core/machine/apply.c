@@ -345,7 +345,7 @@ static enum err apply_level(struct apply *a)
     return ERR_OK;
 }
 
-/* All there is to it is its line: tell_applied. */
+/* All there is to it is its line: journaling_on_applied. */
 static enum err apply_tell(struct apply *a)
 {
     (void)a;
@@ -411,13 +411,13 @@ enum err machine_apply(struct machine *m, uint64_t index, uint64_t term, struct 
     *n_changes = 0;
     if (reply->err == ERR_OK && !a.group && long_begin(m, index, term, command, &c.request))
         return ERR_OK;
-    struct tell_before before = tell_before(m);
+    struct journaling_before before = journaling_before(m);
     if (reply->err == ERR_OK) {
         reply->err = handlers[c.number](&a);
         if (reply->err == ERR_OK && a.group)
             shared_applied(m, &c, a.changes, a.n_changes, arena);
         if (reply->err == ERR_OK && c.number > COMMAND_TXN)
-            tell_applied(m, &c, before, arena);
+            journaling_on_applied(m, &c, before, arena);
     }
     apply_end(m, index, term, command, reply);
     CHECK(reply->revision == revision + (a.n_changes > 0) && (!reply->err || !a.n_changes));

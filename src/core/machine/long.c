@@ -158,7 +158,7 @@ static void classify_changes(struct machine *m, struct machine_long *l)
         struct span key = kv_key(c->now);
         if (l->looked == 0 || span_compare(kv_key(c[-1].now), key) >= 0)
             VEC_PUSH(&l->runs, m->alloc, l->looked);
-        if (keys_ours(key))
+        if (keys_is_reserved(key))
             VEC_PUSH(&l->own, m->alloc, *c);
         if (counted)
             limit_hold(m->limit, key, !c->now->tombstone - (c->replaced != NULL),
@@ -228,7 +228,7 @@ const struct machine_done *machine_long_step(struct machine *m, size_t budget)
 
 /* ---- cleanup after the commit ---- */
 
-bool long_hangs(const struct machine *m, int64_t lease, struct span key)
+bool long_key_has_lease(const struct machine *m, int64_t lease, struct span key)
 {
     const struct machine_long *l = m->at_work;
     if (!l || l->phase != TIDIES)

@@ -17,7 +17,7 @@ void long_close(struct machine *m);
 
 /* False if the key was deleted or left the lease, but the lease table has not been cleaned up
  * yet. */
-bool long_hangs(const struct machine *m, int64_t lease, struct span key);
+bool long_key_has_lease(const struct machine *m, int64_t lease, struct span key);
 
 /* ---- defined in apply.c ---- */
 

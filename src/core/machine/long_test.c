@@ -273,7 +273,7 @@ static bool lists_agree(const struct machine_done *d)
     for (size_t i = 0; i < d->n_changes; i++) {
         const struct kv_version *now = d->changes[i].now;
         puts += !now->tombstone && d->puts[puts].now == now;
-        own += keys_ours(kv_key(now)) && d->own[own].now == now;
+        own += keys_is_reserved(kv_key(now)) && d->own[own].now == now;
         if (runs < d->n_runs && d->runs[runs] == i)
             runs++;
         else if (i == 0 || span_compare(kv_key(d->changes[i - 1].now), kv_key(now)) >= 0)

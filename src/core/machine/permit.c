@@ -13,8 +13,8 @@ enum verb { VERB_READ, VERB_PUT, VERB_DELETE };
 static bool lent(const struct machine *m, const struct request *r, enum keys_name right,
                  struct span key, struct span range_end)
 {
-    struct keys_room from, to;
-    return keys_right(right, key, range_end, m->level, &from, &to) &&
+    struct keys_buffer from, to;
+    return keys_permission_range(right, key, range_end, m->level, &from, &to) &&
            auth_may(m->auth, r->author, r->auth_revision, AUTH_WRITE, from.key, to.key) == ERR_OK;
 }
 
@@ -30,7 +30,8 @@ bool machine_publishes(const struct request *r)
             c->range_end.len)
             continue;
         for (size_t j = 0; j < t->n_success; j++)
-            if (t->success[j].type == KV_OP_PUT && keys_carries_out(c->key, t->success[j].put.key))
+            if (t->success[j].type == KV_OP_PUT &&
+                keys_is_draft_state(c->key, t->success[j].put.key))
                 return true;
     }
     return false;
@@ -78,9 +79,9 @@ static enum err may_key(const struct machine *m, const struct request *r, enum v
 static enum err may(const struct machine *m, const struct request *r, enum verb verb,
                     struct span key, struct span range_end)
 {
-    struct keys_room of;
+    struct keys_buffer of;
     enum err e = may_key(m, r, verb, key, range_end);
-    if (e != ERR_PERMISSION_DENIED || range_end.len || !keys_reason_of(key, &of))
+    if (e != ERR_PERMISSION_DENIED || range_end.len || !keys_reason_subject(key, &of))
         return e;
     e = may_key(m, r, verb, of.key, SPAN_NONE);
     if (e != ERR_PERMISSION_DENIED || verb == VERB_READ)
@@ -115,7 +116,7 @@ struct key_check {
 static enum err check_key(void *context, struct span key)
 {
     const struct key_check *c = context;
-    if (!long_hangs(c->machine, 0, key))
+    if (!long_key_has_lease(c->machine, 0, key))
         return ERR_OK;
     return may(c->machine, c->request, c->verb, key, SPAN_NONE);
 }
@@ -165,7 +166,7 @@ static bool is_reserved(const struct machine *m, struct span key, struct span ra
 {
     bool on = range_end.len == 1 && !range_end.data[0]; /* from key on */
     if (!range_end.len)
-        return keys_held_to(key, KEYS_WHO_IDENTITY, m->level);
+        return keys_has_rule(key, KEYS_WHO_IDENTITY, m->level);
     for (enum keys_name i = 0; i < KEYS_COUNT; i++) {
         if (keys_rows[i].who != KEYS_WHO_IDENTITY || m->level < keys_rows[i].since)
             continue;
@@ -242,7 +243,7 @@ static bool open_to_all(const struct machine *m, const struct request *r,
         return false;
     if (!c->range_end.len && of_seal(c))
         return !r->plain;
-    int name = keys_held_to(c->key, KEYS_WHO_RULES, m->level) ? keys_find(c->key) : -1;
+    int name = keys_has_rule(c->key, KEYS_WHO_RULES, m->level) ? keys_find(c->key) : -1;
     return name >= 0 && span_equal(c->key, keys_prefix((enum keys_name)name)) &&
            span_equal(c->range_end, keys_end((enum keys_name)name));
 }

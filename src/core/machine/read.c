@@ -46,7 +46,7 @@ static void look_at_lease(const struct machine *m, const struct request *r, int6
         lease_look(m->lease, r->lease.id, now_ms, r->lease.keys, arena, info) == ERR_OK;
     size_t n = 0;
     for (size_t i = 0; machine_at_work(m) && i < info->n_keys; i++)
-        if (long_hangs(m, r->lease.id, info->keys[i]))
+        if (long_key_has_lease(m, r->lease.id, info->keys[i]))
             info->keys[n++] = info->keys[i];
     if (machine_at_work(m))
         info->n_keys = n;

@@ -73,17 +73,17 @@ void shared_applied(struct machine *m, const struct command *c, const struct kv_
                     size_t n, struct arena *arena)
 {
     const struct request *r = &c->request;
-    struct region_about about = { c->now_ms, r->author,
-                                  span_of(r->id, r->id ? REGION_REQUEST_BYTES : 0) };
+    struct region_write_info about = { c->now_ms, r->author,
+                                       span_of(r->id, r->id ? REGION_REQUEST_BYTES : 0) };
     struct auth_names users = { 0 };
     if (r->type == REQUEST_ROLE_DELETE) /* deleting a role also changes its users */
         auth_users(m->auth, arena, &users);
     for (size_t i = 0; i < users.n; i++)
-        region_wrote_auth(m->region, REGION_USER, users.items[i], &about);
+        region_write_auth(m->region, REGION_USER, users.items[i], &about);
     if (changes_user(r))
-        region_wrote_auth(m->region, REGION_USER, r->auth.user, &about);
+        region_write_auth(m->region, REGION_USER, r->auth.user, &about);
     else if (changes_role(r))
-        region_wrote_auth(m->region, REGION_ROLE, r->auth.role, &about);
+        region_write_auth(m->region, REGION_ROLE, r->auth.role, &about);
     else
-        region_wrote(m->region, changes, n, &about, arena);
+        region_write_end(m->region, changes, n, &about, arena);
 }

@@ -78,22 +78,22 @@ static void exchange_messages(struct side *from, struct side *to, int64_t now_ms
 {
     struct request r = { .type = REQUEST_REGION };
     if (from->machine.regions) {
-        regions_word(from->machine.regions, to->name, b);
-        command(to, REGION_DO_WORD, b);
+        regions_gossip_encode(from->machine.regions, to->name, b);
+        command(to, REGION_DO_GOSSIP, b);
     }
-    region_beat(from->machine.region, to->name, b);
-    (void)!region_sync_heard(to->sync, from->name, damaged(b), now_ms);
+    region_beat_encode(from->machine.region, to->name, b);
+    (void)!region_sync_on_beat(to->sync, from->name, damaged(b), now_ms);
     for (int i = 0; i < 8 && region_sync_step(from->sync, now_ms, 1000); i++)
         ;
     for (struct span log = damaged(&from->log); region_command_decode(&log, &r.region);) {
         apply(from, r);
-        region_sync_applied(from->sync);
+        region_sync_on_applied(from->sync);
     }
     if (from->question.len)
-        region_source_ask(to->source, damaged(&from->question), now_ms);
+        region_source_on_request(to->source, damaged(&from->question), now_ms);
     while (region_source_step(to->source, now_ms, b))
         ;
-    region_sync_answer(from->sync, to->name, damaged(b));
+    region_sync_on_reply(from->sync, to->name, damaged(b));
 }
 
 static void reload(struct side *s, struct buf *b)
@@ -179,7 +179,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
                                    &(struct region_io){ s, propose, send_request, chain },
                                    &(struct region_settings){ 0 });
         s->source = region_source_open(s->sync, s == sides ? SPAN("b") : SPAN("a"));
-        region_sync_lead(s->sync, true);
+        region_sync_set_leader(s->sync, true);
         apply(s, (struct request){ .type = REQUEST_LEVEL, .level = MACHINE_LEVEL });
     }
     play(&b);

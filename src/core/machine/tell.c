@@ -3,9 +3,9 @@
 #include "base/check.h"
 #include "base/format.h"
 
-struct tell_before tell_before(const struct machine *m)
+struct journaling_before journaling_before(const struct machine *m)
 {
-    return (struct tell_before){ .alarms = m->alarms.n, .level = m->level };
+    return (struct journaling_before){ .alarms = m->alarms.n, .level = m->level };
 }
 
 /* Formats a permission: "write app" for a key, "write app*" for a prefix, else "write app to b". */
@@ -80,7 +80,8 @@ static void describe_auth(const struct request *r, struct journal_line *out, str
 }
 
 static void describe_other(const struct machine *m, const struct request *r,
-                           struct tell_before before, struct journal_line *out, struct arena *arena)
+                           struct journaling_before before, struct journal_line *out,
+                           struct arena *arena)
 {
     if (r->type == REQUEST_ALARM && m->alarms.n != before.alarms) {
         out->what = r->alarm.drop ? JOURNAL_ALARM_DISARM : JOURNAL_ALARM_RAISE;
@@ -113,8 +114,8 @@ static void describe_event(struct machine *m, const struct request *r, struct jo
     out->more = r->tell.more;
 }
 
-void tell_applied(struct machine *m, const struct command *c, struct tell_before before,
-                  struct arena *arena)
+void journaling_on_applied(struct machine *m, const struct command *c,
+                           struct journaling_before before, struct arena *arena)
 {
     const struct request *r = &c->request;
     struct journal_line line = { .at_ms = c->now_ms,

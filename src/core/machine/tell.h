@@ -3,11 +3,11 @@
 #include "core/machine/command.h"
 
 /* The state before a command, used to detect that a successful command changed nothing. */
-struct tell_before {
+struct journaling_before {
     size_t alarms;
     uint8_t level;
 };
-struct tell_before tell_before(const struct machine *m);
+struct journaling_before journaling_before(const struct machine *m);
 /* Call after the command was applied without an error. */
-void tell_applied(struct machine *m, const struct command *c, struct tell_before before,
-                  struct arena *arena);
+void journaling_on_applied(struct machine *m, const struct command *c,
+                           struct journaling_before before, struct arena *arena);

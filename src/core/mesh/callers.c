@@ -4,26 +4,26 @@
 
 static struct mesh_name read_caller(struct mesh_reader *r, const struct jdoc *v, struct span ns)
 {
-    struct span text = mesh_string(r, v);
+    struct span text = mesh_read_string(r, v);
     struct mesh_name name = { text, text };
     if (text.len && !span_is(text, "*") && !mesh_name_read(text, ns, r->arena, &name) &&
-        !(mesh_word(name.ns) && span_is(name.service, "*")))
-        MESH_FAULT(r, v, "must be SERVICE, NAMESPACE/SERVICE, NAMESPACE/* or *");
+        !(mesh_is_valid_name(name.ns) && span_is(name.service, "*")))
+        MESH_ERROR(r, v, "must be SERVICE, NAMESPACE/SERVICE, NAMESPACE/* or *");
     return name;
 }
 
 static struct span read_method(struct mesh_reader *r, const struct jdoc *v)
 {
-    struct span text = mesh_string(r, v);
+    struct span text = mesh_read_string(r, v);
     if (strspn(arena_text(r->arena, text), "ABCDEFGHIJKLMNOPQRSTUVWXYZ-") != text.len)
-        MESH_FAULT(r, v, "must be an HTTP method in upper case, such as GET");
+        MESH_ERROR(r, v, "must be an HTTP method in upper case, such as GET");
     return text;
 }
 
 static size_t read_texts(struct mesh_reader *r, const struct jdoc *v, struct span **out,
                          struct span (*read)(struct mesh_reader *, const struct jdoc *))
 {
-    size_t n = mesh_children(r, v, JDOC_ARRAY, 1, MESH_LIST_MAX);
+    size_t n = mesh_count_items(r, v, JDOC_ARRAY, 1, MESH_LIST_MAX);
     *out = ARENA_ARRAY(r->arena, struct span, n + 1);
     for (size_t i = 0; i < n; i++)
         (*out)[i] = read(r, &v->items[i]);
@@ -34,30 +34,30 @@ static void read_rule(struct mesh_reader *r, const struct jdoc *v, struct span n
                       struct mesh_rule *out)
 {
     const struct jdoc *from = jdoc_get(v, "from");
-    mesh_object(r, v, MESH_WORDS("from", "methods", "paths"));
+    mesh_check_fields(r, v, MESH_WORDS("from", "methods", "paths"));
     if (!from)
-        MESH_FAULT(r, v, "needs the callers: {\"from\": [\"web\"]}");
-    out->n_from = mesh_children(r, from, JDOC_ARRAY, 1, MESH_LIST_MAX);
+        MESH_ERROR(r, v, "needs the callers: {\"from\": [\"web\"]}");
+    out->n_from = mesh_count_items(r, from, JDOC_ARRAY, 1, MESH_LIST_MAX);
     out->from = ARENA_ARRAY(r->arena, struct mesh_name, out->n_from + 1);
     for (size_t i = 0; i < out->n_from; i++)
         out->from[i] = read_caller(r, &from->items[i], ns);
     out->n_methods = read_texts(r, jdoc_get(v, "methods"), &out->methods, read_method);
-    out->n_paths = read_texts(r, jdoc_get(v, "paths"), &out->paths, mesh_path);
+    out->n_paths = read_texts(r, jdoc_get(v, "paths"), &out->paths, mesh_read_path);
     if (tcp && (out->n_methods || out->n_paths))
-        MESH_FAULT(r, v, "the service's protocol is tcp, which has no methods or paths");
+        MESH_ERROR(r, v, "the service's protocol is tcp, which has no methods or paths");
 }
 
 bool mesh_callers_read(struct mesh_reader *r, struct span text, struct span ns, bool tcp,
                        struct mesh_callers *out)
 {
     static const char *const names[MESH_LISTS + 1] = { "allow", "try" };
-    const struct jdoc *root = mesh_document(r, text);
-    mesh_object(r, root, names);
+    const struct jdoc *root = mesh_parse_json(r, text);
+    mesh_check_fields(r, root, names);
     for (int k = 0; k < MESH_LISTS; k++) {
         const struct jdoc *v = jdoc_get(root, names[k]);
         struct mesh_rules *list = &out->lists[k];
         list->given = v != NULL;
-        list->n = mesh_children(r, v, JDOC_ARRAY, 0, MESH_LIST_MAX);
+        list->n = mesh_count_items(r, v, JDOC_ARRAY, 0, MESH_LIST_MAX);
         list->items = ARENA_ARRAY(r->arena, struct mesh_rule, list->n + 1);
         for (size_t i = 0; i < list->n; i++)
             read_rule(r, &v->items[i], ns, tcp, &list->items[i]);
@@ -80,8 +80,8 @@ static bool any_matches(const struct span *patterns, size_t n, struct span text)
     return n == 0;
 }
 
-bool mesh_may_call(const struct mesh_rules *rules, struct mesh_name from, struct span method,
-                   struct span path, int *rule)
+bool mesh_allows_call(const struct mesh_rules *rules, struct mesh_name from, struct span method,
+                      struct span path, int *rule)
 {
     path = mesh_cut(&path, '?');
     if (!mesh_path_is_normal(path))

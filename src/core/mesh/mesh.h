@@ -43,8 +43,8 @@ struct mesh_name {
 };
 
 /* True if text has 1 to MESH_NAME_MAX of the characters a-z 0-9 . _ -. */
-bool mesh_word(struct span text);
-bool mesh_is_host(struct span word); /* True if the name has no empty label between dots. */
+bool mesh_is_valid_name(struct span text);
+bool mesh_is_host_name(struct span word); /* True if the name has no empty label between dots. */
 /* Parses "SERVICE" or "NS/SERVICE", ignoring case. ns is the namespace to assume; empty means
  * "default". */
 bool mesh_name_read(struct span text, struct span ns, struct arena *arena, struct mesh_name *out);
@@ -114,7 +114,7 @@ bool mesh_traffic_read(struct mesh_reader *r, struct span text, struct mesh_name
                        struct mesh_traffic *out);
 void mesh_traffic_default(struct mesh_name of, struct arena *arena, struct mesh_traffic *out);
 /* Returns the subset's index, or -1. */
-int mesh_subset(const struct mesh_traffic *t, struct span name);
+int mesh_subset_index(const struct mesh_traffic *t, struct span name);
 
 /* ---- callers ---- */
 
@@ -143,11 +143,11 @@ enum { MESH_LEVELS = 3 };
 struct span mesh_callers_key(struct mesh_name of, int level, struct arena *arena);
 /* True if the rules allow the call. Sets *rule to the index of the matching rule, or -1. A path
  * that is not normalized ("/a/../b", "//", "%2f") matches no rule that lists paths. */
-bool mesh_may_call(const struct mesh_rules *rules, struct mesh_name from, struct span method,
-                   struct span path, int *rule);
+bool mesh_allows_call(const struct mesh_rules *rules, struct mesh_name from, struct span method,
+                      struct span path, int *rule);
 /* A pattern is an exact text, or a prefix followed by "*". Returns true for a prefix, and sets
  * *text to the pattern without the star. */
-bool mesh_pattern(struct span pattern, struct span *text);
+bool mesh_pattern_is_prefix(struct span pattern, struct span *text);
 bool mesh_matches(struct span pattern, struct span text);
 
 /* ---- identifying a config by its key ---- */
@@ -155,4 +155,4 @@ bool mesh_matches(struct span pattern, struct span text);
 enum mesh_kind { MESH_IS_OTHER, MESH_IS_TRAFFIC, MESH_IS_CALLERS, MESH_IS_MISNAMED };
 enum mesh_kind mesh_key_read(struct span key, struct mesh_name *out);
 /* Validates a config in the mesh environment. Returns false if it has errors. */
-bool mesh_check(struct mesh_reader *r, struct span key, struct span text, bool tcp);
+bool mesh_validate_config(struct mesh_reader *r, struct span key, struct span text, bool tcp);

@@ -14,7 +14,7 @@ static bool error_contains(const char *key, const char *json, const char *words)
     char *text = arena_text(&arena, span_text(json));
     for (char *c = text; (c = strchr(c, '\'')) != NULL;)
         *c = '"';
-    bool good = mesh_check(&r, span_text(key), span_text(text), false);
+    bool good = mesh_validate_config(&r, span_text(key), span_text(text), false);
     bool so = words[0] ? !good && strstr((const char *)r.first.data, words) : good;
     arena_close(&arena);
     return so;
@@ -65,7 +65,7 @@ TEST(mesh_paths_do_not_escape_a_rule)
     struct mesh_rule rule = { .from = &web, .n_from = 1, .paths = &SPAN("/v1/*"), .n_paths = 1 };
     struct mesh_rules rules = { true, &rule, 1 };
     int by;
-    EXPECT(mesh_may_call(&rules, web, SPAN("GET"), SPAN("/v1/a..b?to=//x"), &by) && by == 0);
+    EXPECT(mesh_allows_call(&rules, web, SPAN("GET"), SPAN("/v1/a..b?to=//x"), &by) && by == 0);
     for (size_t i = 0; i < sizeof(refused) / sizeof(*refused); i++)
-        EXPECT(!mesh_may_call(&rules, web, SPAN("GET"), span_text(refused[i]), &by));
+        EXPECT(!mesh_allows_call(&rules, web, SPAN("GET"), span_text(refused[i]), &by));
 }

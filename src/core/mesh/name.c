@@ -20,7 +20,7 @@ struct span mesh_lower(struct span text, struct arena *arena)
     return span_of(out, text.len);
 }
 
-bool mesh_word(struct span text)
+bool mesh_is_valid_name(struct span text)
 {
     for (size_t i = 0; i < text.len; i++) {
         uint8_t c = text.data[i];
@@ -30,7 +30,7 @@ bool mesh_word(struct span text)
     return text.len && text.len <= MESH_NAME_MAX && !span_is(text, ".") && !span_is(text, "..");
 }
 
-bool mesh_is_host(struct span word)
+bool mesh_is_host_name(struct span word)
 {
     return word.data[0] != '.' && word.data[word.len - 1] != '.' &&
            !memmem(word.data, word.len, "..", 2);
@@ -42,7 +42,7 @@ bool mesh_name_read(struct span text, struct span ns, struct arena *arena, struc
     out->ns = ns.len ? mesh_lower(ns, arena) : SPAN("default");
     if (memchr(out->service.data, '/', text.len))
         out->ns = mesh_cut(&out->service, '/');
-    return mesh_word(out->ns) && mesh_word(out->service);
+    return mesh_is_valid_name(out->ns) && mesh_is_valid_name(out->service);
 }
 
 bool mesh_name_equal(struct mesh_name a, struct mesh_name b)
@@ -72,10 +72,11 @@ bool mesh_uri_read(struct span uri, struct span *domain, struct mesh_name *out)
     out->ns = mesh_cut(&uri, '/');
     good = span_is(mesh_cut(&uri, '/'), "svc") && good;
     out->service = uri;
-    return good && mesh_word(*domain) && mesh_word(out->ns) && mesh_word(uri);
+    return good && mesh_is_valid_name(*domain) && mesh_is_valid_name(out->ns) &&
+           mesh_is_valid_name(uri);
 }
 
-bool mesh_pattern(struct span pattern, struct span *text)
+bool mesh_pattern_is_prefix(struct span pattern, struct span *text)
 {
     bool prefix = pattern.len && pattern.data[pattern.len - 1] == '*';
     *text = span_of(pattern.data, pattern.len - prefix);
@@ -84,7 +85,8 @@ bool mesh_pattern(struct span pattern, struct span *text)
 
 bool mesh_matches(struct span pattern, struct span text)
 {
-    return mesh_pattern(pattern, &pattern) ? span_starts(text, pattern) : span_equal(text, pattern);
+    return mesh_pattern_is_prefix(pattern, &pattern) ? span_starts(text, pattern)
+                                                     : span_equal(text, pattern);
 }
 
 bool mesh_path_is_normal(struct span path)
@@ -111,8 +113,8 @@ enum mesh_kind mesh_key_read(struct span key, struct mesh_name *out)
     if (!traffic && span_is(out->ns, "*"))
         return MESH_IS_CALLERS;
     out->ns = mesh_cut(&out->service, '/');
-    if (!mesh_word(out->ns) ||
-        !(mesh_word(out->service) || (!traffic && span_is(out->service, "*"))))
+    if (!mesh_is_valid_name(out->ns) ||
+        !(mesh_is_valid_name(out->service) || (!traffic && span_is(out->service, "*"))))
         return MESH_IS_MISNAMED;
     return traffic ? MESH_IS_TRAFFIC : MESH_IS_CALLERS;
 }

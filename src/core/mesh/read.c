@@ -2,7 +2,8 @@
 #include "core/mesh/mesh_int.h"
 #include "base/format.h"
 
-void mesh_report(struct mesh_reader *r, const struct jdoc *at, struct span message, bool nowhere)
+void mesh_report_error(struct mesh_reader *r, const struct jdoc *at, struct span message,
+                       bool nowhere)
 {
     struct buf b;
     buf_open(&b, r->arena->alloc);
@@ -16,16 +17,16 @@ void mesh_report(struct mesh_reader *r, const struct jdoc *at, struct span messa
     buf_close(&b);
 }
 
-const struct jdoc *mesh_document(struct mesh_reader *r, struct span text)
+const struct jdoc *mesh_parse_json(struct mesh_reader *r, struct span text)
 {
     struct jdoc *v = NULL;
     struct jdoc_fault fault = { .why = "it is too large" };
     if (text.len > MESH_CONFIG_MAX)
-        MESH_FAULT(r, NULL, "a mesh config has at most %d bytes", MESH_CONFIG_MAX);
+        MESH_ERROR(r, NULL, "a mesh config has at most %d bytes", MESH_CONFIG_MAX);
     else if (jdoc_read(text, r->arena, &v, &fault) != ERR_OK)
-        MESH_FAULT(r, NULL, "must be JSON: %s at byte %zu", fault.why, fault.place);
+        MESH_ERROR(r, NULL, "must be JSON: %s at byte %zu", fault.why, fault.place);
     else if (memmem(text.data, text.len, "${", 2))
-        MESH_FAULT(r, NULL, "a mesh config cannot contain references (${...})");
+        MESH_ERROR(r, NULL, "a mesh config cannot contain references (${...})");
     else
         return v;
     return NULL;
@@ -40,50 +41,50 @@ static unsigned one_of(struct mesh_reader *r, const struct jdoc *at, struct span
     struct span text = span_text(complaint);
     for (size_t i = 0; words[i]; i++)
         text = arena_format_span(r->arena, "%.*s%s %s", SPAN_ARG(text), i ? "," : "", words[i]);
-    mesh_report(r, at, text, false);
+    mesh_report_error(r, at, text, false);
     return 0;
 }
 
-void mesh_object(struct mesh_reader *r, const struct jdoc *v, const char *const *members)
+void mesh_check_fields(struct mesh_reader *r, const struct jdoc *v, const char *const *members)
 {
-    size_t n = mesh_children(r, v, JDOC_OBJECT, 0, MESH_LIST_MAX);
+    size_t n = mesh_count_items(r, v, JDOC_OBJECT, 0, MESH_LIST_MAX);
     for (size_t i = 0; i < n; i++)
         one_of(r, &v->items[i], v->items[i].name, members, "unknown member; the members are");
 }
 
-size_t mesh_children(struct mesh_reader *r, const struct jdoc *v, enum jdoc_type type, size_t min,
-                     size_t max)
+size_t mesh_count_items(struct mesh_reader *r, const struct jdoc *v, enum jdoc_type type,
+                        size_t min, size_t max)
 {
     if (!v)
         return 0;
     if (v->type != type)
-        MESH_FAULT(r, v, "must be an %s", type == JDOC_ARRAY ? "array" : "object");
+        MESH_ERROR(r, v, "must be an %s", type == JDOC_ARRAY ? "array" : "object");
     else if (v->n < min || v->n > max)
-        MESH_FAULT(r, v, "must have %zu to %zu entries", min, max);
+        MESH_ERROR(r, v, "must have %zu to %zu entries", min, max);
     else
         return v->n;
     return 0;
 }
 
-uint32_t mesh_number(struct mesh_reader *r, const struct jdoc *v, uint32_t min, uint32_t max,
-                     uint32_t otherwise)
+uint32_t mesh_read_number(struct mesh_reader *r, const struct jdoc *v, uint32_t min, uint32_t max,
+                          uint32_t otherwise)
 {
     int64_t n;
     if (!v)
         return otherwise;
     if (jdoc_count(v, &n) && n >= min && n <= max)
         return (uint32_t)n;
-    MESH_FAULT(r, v, "must be a whole number from %u to %u", min, max);
+    MESH_ERROR(r, v, "must be a whole number from %u to %u", min, max);
     return otherwise;
 }
 
-unsigned mesh_choice(struct mesh_reader *r, const struct jdoc *v, const char *const *words)
+unsigned mesh_read_enum(struct mesh_reader *r, const struct jdoc *v, const char *const *words)
 {
     return v ? one_of(r, v, v->type == JDOC_STRING ? v->text : SPAN_NONE, words, "must be one of")
              : 0;
 }
 
-struct span mesh_string(struct mesh_reader *r, const struct jdoc *v)
+struct span mesh_read_string(struct mesh_reader *r, const struct jdoc *v)
 {
     if (!v)
         return SPAN_NONE;
@@ -91,25 +92,25 @@ struct span mesh_string(struct mesh_reader *r, const struct jdoc *v)
     for (size_t i = 0; good && i < v->text.len; i++)
         good = v->text.data[i] >= ' ' && v->text.data[i] != 0x7f;
     if (!good)
-        MESH_FAULT(r, v, "must be a string that is not empty and has no control characters");
+        MESH_ERROR(r, v, "must be a string that is not empty and has no control characters");
     return good ? v->text : SPAN_NONE;
 }
 
-struct span mesh_path(struct mesh_reader *r, const struct jdoc *v)
+struct span mesh_read_path(struct mesh_reader *r, const struct jdoc *v)
 {
-    struct span pattern = mesh_string(r, v), text;
+    struct span pattern = mesh_read_string(r, v), text;
     if (!pattern.len)
         return SPAN("/*");
-    mesh_pattern(pattern, &text);
+    mesh_pattern_is_prefix(pattern, &text);
     if (pattern.data[0] != '/' || strpbrk(arena_text(r->arena, text), "*?# ") ||
         !mesh_path_is_normal(pattern))
-        MESH_FAULT(r, v,
+        MESH_ERROR(r, v,
                    "must be a path such as /v1/pay or a prefix such as /v1/*, without a query, "
                    "dot segments or doubled slashes");
     return pattern;
 }
 
-bool mesh_check(struct mesh_reader *r, struct span key, struct span text, bool tcp)
+bool mesh_validate_config(struct mesh_reader *r, struct span key, struct span text, bool tcp)
 {
     struct mesh_name of;
     struct mesh_traffic traffic;
@@ -120,7 +121,7 @@ bool mesh_check(struct mesh_reader *r, struct span key, struct span text, bool t
     if (kind == MESH_IS_CALLERS)
         return mesh_callers_read(r, text, SPAN_NONE, tcp, &callers);
     if (kind == MESH_IS_MISNAMED)
-        MESH_FAULT(r, NULL,
+        MESH_ERROR(r, NULL,
                    "the key must end with NAMESPACE/SERVICE in lower case, such as "
                    "default/payments; that of callers may also end with NAMESPACE/* or *");
     return kind == MESH_IS_OTHER;

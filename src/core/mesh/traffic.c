@@ -12,7 +12,7 @@ enum {
     COUNT_MAX = 1000000
 };
 
-int mesh_subset(const struct mesh_traffic *t, struct span name)
+int mesh_subset_index(const struct mesh_traffic *t, struct span name)
 {
     for (size_t i = 0; i < t->n_subsets; i++)
         if (span_equal(t->subsets[i].name, name))
@@ -22,16 +22,16 @@ int mesh_subset(const struct mesh_traffic *t, struct span name)
 
 static void read_subsets(struct mesh_reader *r, const struct jdoc *v, struct mesh_traffic *t)
 {
-    t->n_subsets = mesh_children(r, v, JDOC_OBJECT, 0, MESH_SUBSETS_MAX);
+    t->n_subsets = mesh_count_items(r, v, JDOC_OBJECT, 0, MESH_SUBSETS_MAX);
     t->subsets = ARENA_ARRAY(r->arena, struct mesh_pair, t->n_subsets + 1);
     for (size_t i = 0; i < t->n_subsets; i++) {
         const struct jdoc *one = &v->items[i], *tag = jdoc_get(one, "tag");
-        mesh_object(r, one, MESH_WORDS("tag"));
-        if (!mesh_word(one->name))
-            MESH_FAULT(r, one, "a subset's name consists of a-z 0-9 . _ -");
+        mesh_check_fields(r, one, MESH_WORDS("tag"));
+        if (!mesh_is_valid_name(one->name))
+            MESH_ERROR(r, one, "a subset's name consists of a-z 0-9 . _ -");
         if (!tag)
-            MESH_FAULT(r, one, "needs the tag of its instances: {\"tag\": \"v2\"}");
-        t->subsets[i] = (struct mesh_pair){ one->name, mesh_string(r, tag) };
+            MESH_ERROR(r, one, "needs the tag of its instances: {\"tag\": \"v2\"}");
+        t->subsets[i] = (struct mesh_pair){ one->name, mesh_read_string(r, tag) };
     }
 }
 
@@ -42,31 +42,31 @@ static void check_target(struct mesh_reader *r, const struct jdoc *at, const str
     if (!s->percent || !r->registered || r->registered(r->context, s->to, tag))
         return;
     struct span name = mesh_name_text("", s->to, r->arena);
-    mesh_report(r, at,
-                tag.len ? arena_format_span(r->arena, "no instance of %s has the tag %.*s",
-                                            name.data, SPAN_ARG(tag))
-                        : arena_format_span(r->arena,
-                                            "is not a subset, and no service %s is registered",
-                                            name.data),
-                true);
+    mesh_report_error(
+        r, at,
+        tag.len ? arena_format_span(r->arena, "no instance of %s has the tag %.*s", name.data,
+                                    SPAN_ARG(tag))
+                : arena_format_span(r->arena, "is not a subset, and no service %s is registered",
+                                    name.data),
+        true);
 }
 
 static size_t read_shares(struct mesh_reader *r, const struct jdoc *v, struct mesh_name of,
                           const struct mesh_traffic *t, struct mesh_share **out)
 {
-    size_t n = mesh_children(r, v, JDOC_OBJECT, 1, MESH_SUBSETS_MAX);
+    size_t n = mesh_count_items(r, v, JDOC_OBJECT, 1, MESH_SUBSETS_MAX);
     struct mesh_share *all = *out = ARENA_ARRAY(r->arena, struct mesh_share, n + 1);
     for (size_t i = 0; i < n; i++) {
         const struct jdoc *one = &v->items[i];
-        all[i] =
-            (struct mesh_share){ of, mesh_subset(t, one->name), mesh_number(r, one, 0, 100, 0) };
+        all[i] = (struct mesh_share){ of, mesh_subset_index(t, one->name),
+                                      mesh_read_number(r, one, 0, 100, 0) };
         if (all[i].subset < 0 && !mesh_name_read(one->name, of.ns, r->arena, &all[i].to))
-            MESH_FAULT(r, one, "must name a subset, SERVICE or NAMESPACE/SERVICE");
+            MESH_ERROR(r, one, "must name a subset, SERVICE or NAMESPACE/SERVICE");
         else
             check_target(r, one, t, &all[i]);
         for (size_t k = 0; k < i; k++)
             if (all[k].subset == all[i].subset && mesh_name_equal(all[k].to, all[i].to))
-                MESH_FAULT(r, one, "names the same service twice");
+                MESH_ERROR(r, one, "names the same service twice");
     }
     return n;
 }
@@ -74,8 +74,8 @@ static size_t read_shares(struct mesh_reader *r, const struct jdoc *v, struct me
 static struct span header_name(struct mesh_reader *r, const struct jdoc *at, struct span name)
 {
     name = mesh_lower(name, r->arena);
-    if (!mesh_word(name))
-        MESH_FAULT(r, at, "a header's name consists of letters, digits and . _ -");
+    if (!mesh_is_valid_name(name))
+        MESH_ERROR(r, at, "a header's name consists of letters, digits and . _ -");
     return span_is(name, "host") ? SPAN(":authority") : name;
 }
 
@@ -84,14 +84,14 @@ static void read_route(struct mesh_reader *r, const struct jdoc *v, struct mesh_
 {
     const struct jdoc *headers = jdoc_get(v, "headers"), *to = jdoc_get(v, "to");
     uint32_t sum = 0;
-    mesh_object(r, v, MESH_WORDS("path", "headers", "to", "timeout_ms", "mirror"));
-    out->path = mesh_path(r, jdoc_get(v, "path"));
-    out->timeout_ms = mesh_number(r, jdoc_get(v, "timeout_ms"), 1, DAY_MS, 0);
-    out->n_headers = mesh_children(r, headers, JDOC_OBJECT, 0, MESH_SUBSETS_MAX);
+    mesh_check_fields(r, v, MESH_WORDS("path", "headers", "to", "timeout_ms", "mirror"));
+    out->path = mesh_read_path(r, jdoc_get(v, "path"));
+    out->timeout_ms = mesh_read_number(r, jdoc_get(v, "timeout_ms"), 1, DAY_MS, 0);
+    out->n_headers = mesh_count_items(r, headers, JDOC_OBJECT, 0, MESH_SUBSETS_MAX);
     out->headers = ARENA_ARRAY(r->arena, struct mesh_pair, out->n_headers + 1);
     for (size_t i = 0; i < out->n_headers; i++) {
         out->headers[i].name = header_name(r, &headers->items[i], headers->items[i].name);
-        out->headers[i].value = mesh_string(r, &headers->items[i]);
+        out->headers[i].value = mesh_read_string(r, &headers->items[i]);
     }
     out->n_mirrors = read_shares(r, jdoc_get(v, "mirror"), of, t, &out->mirrors);
     out->n_shares = read_shares(r, to, of, t, &out->shares);
@@ -100,22 +100,22 @@ static void read_route(struct mesh_reader *r, const struct jdoc *v, struct mesh_
     for (size_t i = 0; i < out->n_shares; i++)
         sum += out->shares[i].percent;
     if (sum != 100)
-        MESH_FAULT(r, to, "the shares add up to %u, not to 100", sum);
+        MESH_ERROR(r, to, "the shares add up to %u, not to 100", sum);
     if (t->protocol == MESH_TCP && v && v->n > (to != NULL))
-        MESH_FAULT(r, v, "with protocol tcp a route can only have \"to\"");
+        MESH_ERROR(r, v, "with protocol tcp a route can only have \"to\"");
 }
 
 static void read_routes(struct mesh_reader *r, const struct jdoc *v, struct mesh_name of,
                         struct mesh_traffic *t)
 {
     bool complete = false;
-    t->n_routes = mesh_children(r, v, JDOC_ARRAY, 0, MESH_ROUTES_MAX);
+    t->n_routes = mesh_count_items(r, v, JDOC_ARRAY, 0, MESH_ROUTES_MAX);
     t->routes = ARENA_ARRAY(r->arena, struct mesh_route, t->n_routes + 1);
     for (size_t i = 0; i < t->n_routes; i++) {
         read_route(r, &v->items[i], of, t, &t->routes[i]);
         for (size_t k = 0; k < i; k++)
             if (!t->routes[k].n_headers && mesh_matches(t->routes[k].path, t->routes[i].path)) {
-                MESH_FAULT(r, &v->items[i], "is never reached: route %zu takes all its requests",
+                MESH_ERROR(r, &v->items[i], "is never reached: route %zu takes all its requests",
                            k);
                 break;
             }
@@ -128,53 +128,53 @@ static void read_routes(struct mesh_reader *r, const struct jdoc *v, struct mesh
 static void read_resilience(struct mesh_reader *r, const struct jdoc *root, struct mesh_traffic *t)
 {
     const struct jdoc *v = jdoc_get(root, "retries"), *on = jdoc_get(v, "on");
-    mesh_object(r, v, MESH_WORDS("on", "max", "budget_percent"));
-    size_t n = mesh_children(r, on, JDOC_ARRAY, 0, MESH_RETRIES);
+    mesh_check_fields(r, v, MESH_WORDS("on", "max", "budget_percent"));
+    size_t n = mesh_count_items(r, on, JDOC_ARRAY, 0, MESH_RETRIES);
     t->retry_on = on ? 0 : 1U << MESH_ON_CONNECT | 1U << MESH_ON_REFUSED | 1U << MESH_ON_RESET;
     for (size_t i = 0; i < n; i++)
-        t->retry_on |=
-            1U << mesh_choice(r, &on->items[i], MESH_WORDS("connect", "refused", "reset", "5xx"));
-    t->retries = mesh_number(r, jdoc_get(v, "max"), 0, RETRIES_MAX, 2);
+        t->retry_on |= 1U << mesh_read_enum(r, &on->items[i],
+                                            MESH_WORDS("connect", "refused", "reset", "5xx"));
+    t->retries = mesh_read_number(r, jdoc_get(v, "max"), 0, RETRIES_MAX, 2);
     if (!t->retry_on)
         t->retries = 0;
-    t->budget_percent = mesh_number(r, jdoc_get(v, "budget_percent"), 0, 100, 20);
+    t->budget_percent = mesh_read_number(r, jdoc_get(v, "budget_percent"), 0, 100, 20);
 
     v = jdoc_get(root, "breaker");
-    mesh_object(r, v, MESH_WORDS("connections", "requests", "pending"));
-    t->connections = mesh_number(r, jdoc_get(v, "connections"), 1, COUNT_MAX, 1024);
-    t->requests = mesh_number(r, jdoc_get(v, "requests"), 1, COUNT_MAX, 1024);
-    t->pending = mesh_number(r, jdoc_get(v, "pending"), 1, COUNT_MAX, 256);
+    mesh_check_fields(r, v, MESH_WORDS("connections", "requests", "pending"));
+    t->connections = mesh_read_number(r, jdoc_get(v, "connections"), 1, COUNT_MAX, 1024);
+    t->requests = mesh_read_number(r, jdoc_get(v, "requests"), 1, COUNT_MAX, 1024);
+    t->pending = mesh_read_number(r, jdoc_get(v, "pending"), 1, COUNT_MAX, 256);
 
     v = jdoc_get(root, "eject");
-    mesh_object(r, v, MESH_WORDS("failures", "for_ms", "max_percent"));
-    t->eject_failures = mesh_number(r, jdoc_get(v, "failures"), 1, COUNT_MAX, 5);
-    t->eject_ms = mesh_number(r, jdoc_get(v, "for_ms"), 1, DAY_MS, 30000);
-    t->eject_percent = mesh_number(r, jdoc_get(v, "max_percent"), 0, 99, 50);
+    mesh_check_fields(r, v, MESH_WORDS("failures", "for_ms", "max_percent"));
+    t->eject_failures = mesh_read_number(r, jdoc_get(v, "failures"), 1, COUNT_MAX, 5);
+    t->eject_ms = mesh_read_number(r, jdoc_get(v, "for_ms"), 1, DAY_MS, 30000);
+    t->eject_percent = mesh_read_number(r, jdoc_get(v, "max_percent"), 0, 99, 50);
 }
 
 bool mesh_traffic_read(struct mesh_reader *r, struct span text, struct mesh_name of,
                        struct mesh_traffic *out)
 {
-    const struct jdoc *v = mesh_document(r, text), *hash = jdoc_get(v, "hash_header");
-    mesh_object(r, v,
-                MESH_WORDS("protocol", "subsets", "routes", "retries", "breaker", "eject", "zones",
-                           "pick", "hash_header", "tls", "connection_ms"));
+    const struct jdoc *v = mesh_parse_json(r, text), *hash = jdoc_get(v, "hash_header");
+    mesh_check_fields(r, v,
+                      MESH_WORDS("protocol", "subsets", "routes", "retries", "breaker", "eject",
+                                 "zones", "pick", "hash_header", "tls", "connection_ms"));
     const struct jdoc *newer = jdoc_get(v, jdoc_get(v, "tls") ? "tls" : "connection_ms");
     if (newer && r->before_9)
-        MESH_FAULT(r, newer, "needs level 9: upgrade all members first");
+        MESH_ERROR(r, newer, "needs level 9: upgrade all members first");
     out->protocol =
-        mesh_choice(r, jdoc_get(v, "protocol"), MESH_WORDS("http", "http2", "grpc", "tcp"));
-    out->zones = mesh_choice(r, jdoc_get(v, "zones"), MESH_WORDS("prefer", "only", "ignore"));
-    out->pick = mesh_choice(r, jdoc_get(v, "pick"), MESH_WORDS("least", "round", "hash"));
-    out->tls_only = mesh_choice(r, jdoc_get(v, "tls"), MESH_WORDS("prefer", "only"));
+        mesh_read_enum(r, jdoc_get(v, "protocol"), MESH_WORDS("http", "http2", "grpc", "tcp"));
+    out->zones = mesh_read_enum(r, jdoc_get(v, "zones"), MESH_WORDS("prefer", "only", "ignore"));
+    out->pick = mesh_read_enum(r, jdoc_get(v, "pick"), MESH_WORDS("least", "round", "hash"));
+    out->tls_only = mesh_read_enum(r, jdoc_get(v, "tls"), MESH_WORDS("prefer", "only"));
     /* HTTP moves to a new connection between requests; a TCP connection would be cut. */
-    out->connection_ms = mesh_number(r, jdoc_get(v, "connection_ms"), SECOND_MS, DAY_MS,
-                                     out->protocol == MESH_TCP ? 0 : HOUR_MS);
-    out->hash_header = hash ? header_name(r, hash, mesh_string(r, hash)) : SPAN("x-hash-key");
+    out->connection_ms = mesh_read_number(r, jdoc_get(v, "connection_ms"), SECOND_MS, DAY_MS,
+                                          out->protocol == MESH_TCP ? 0 : HOUR_MS);
+    out->hash_header = hash ? header_name(r, hash, mesh_read_string(r, hash)) : SPAN("x-hash-key");
     if (hash && out->pick != MESH_PICK_HASH)
-        MESH_FAULT(r, hash, "needs \"pick\": \"hash\"");
+        MESH_ERROR(r, hash, "needs \"pick\": \"hash\"");
     if (out->protocol == MESH_TCP && out->pick == MESH_PICK_HASH)
-        MESH_FAULT(r, jdoc_get(v, "pick"), "protocol tcp has no header to hash");
+        MESH_ERROR(r, jdoc_get(v, "pick"), "protocol tcp has no header to hash");
     read_subsets(r, jdoc_get(v, "subsets"), out);
     read_routes(r, jdoc_get(v, "routes"), of, out);
     read_resilience(r, v, out);

@@ -10,11 +10,11 @@ static bool add_characters(json_t *alphabet, const char *text, char *why)
         for (n = 1; (text[n] & 0xc0) == 0x80;)
             n++;
         if ((uint8_t)text[0] < ' ' || text[0] == 0x7f)
-            return policy_refuse(why, "non-printable character in charset");
+            return policy_set_error(why, "non-printable character in charset");
         json_object_setn_new_nocheck(alphabet, text, n, json_true());
     }
     return json_object_size(alphabet) <= ALPHABET_MAX ||
-           policy_refuse(why, "charset is too long: limited to %d characters", ALPHABET_MAX);
+           policy_set_error(why, "charset is too long: limited to %d characters", ALPHABET_MAX);
 }
 
 static bool read_rule(json_t *rule, json_t *all, json_t *positions, int64_t length, char *why)
@@ -23,11 +23,11 @@ static bool read_rule(json_t *rule, json_t *all, json_t *positions, int64_t leng
     const char *charset = json_string_value(json_object_get(body, "charset"));
     int64_t min = json_integer_value(given);
     if (strcmp(json_string_value(json_array_get(rule, 0)), "charset") != 0 || !charset || !*charset)
-        return policy_refuse(why, "a rule must be of type \"charset\" and have a charset");
+        return policy_set_error(why, "a rule must be of type \"charset\" and have a charset");
     if ((given && !json_is_integer(given)) || min > length - (int64_t)json_array_size(positions))
-        return policy_refuse(why, "min-chars must be numbers that add up to the length at most");
+        return policy_set_error(why, "min-chars must be numbers that add up to the length at most");
     json_t *own = json_object();
-    bool good = policy_keys_known(body, "charset min-chars", why) &&
+    bool good = policy_check_keys(body, "charset min-chars", why) &&
                 add_characters(own, charset, why) && add_characters(all, charset, why);
     for (; min > 0; min--)
         json_array_append(positions, own);
@@ -42,8 +42,8 @@ json_t *policy_password_read(struct span text, char *why)
     int64_t length = jsonr_get_integer(root, "length");
     bool good = root && policy_blocks(json_object_get(root, "rule"), rules, why);
     if (good && (length < 4 || length > POLICY_PASSWORD_MAX || !json_array_size(rules)))
-        good = policy_refuse(why, "it needs a length from 4 to %d and a charset rule",
-                             POLICY_PASSWORD_MAX);
+        good = policy_set_error(why, "it needs a length from 4 to %d and a charset rule",
+                                POLICY_PASSWORD_MAX);
     for (size_t i = 0; good && i < json_array_size(rules); i++)
         good = read_rule(json_array_get(rules, i), all, positions, length, why);
     while (good && (int64_t)json_array_size(positions) < length)
@@ -57,8 +57,8 @@ json_t *policy_password_read(struct span text, char *why)
 }
 
 /* Draws a character for each position and shuffles them (Fisher-Yates). */
-void policy_password(json_t *policy, const uint64_t random[2 * POLICY_PASSWORD_MAX],
-                     struct buf *out)
+void policy_generate_password(json_t *policy, const uint64_t random[2 * POLICY_PASSWORD_MAX],
+                              struct buf *out)
 {
     const char *drawn[POLICY_PASSWORD_MAX] = { 0 };
     size_t n = json_array_size(policy);

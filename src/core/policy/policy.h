@@ -56,11 +56,11 @@ bool policy_denies_parameters(const struct policy_match *m, json_t *parameters);
 /* Matches text against a pattern in which "*" stands for any number of characters. */
 bool policy_glob(const char *pattern, const char *text);
 /* Parses "90", "1h30m", "1.5h" or "7d" into seconds, rounded up. The limit is 100 years. */
-bool policy_duration(struct span text, int64_t *seconds);
+bool policy_duration_read(struct span text, int64_t *seconds);
 
 /* ---- passwords ---- */
 
 /* Parses a password policy. The result and errors are as for policy_read. */
 json_t *policy_password_read(struct span text, char *why);
-void policy_password(json_t *policy, const uint64_t random[2 * POLICY_PASSWORD_MAX],
-                     struct buf *out);
+void policy_generate_password(json_t *policy, const uint64_t random[2 * POLICY_PASSWORD_MAX],
+                              struct buf *out);

@@ -28,7 +28,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     policy_match(&m, acl);
     CHECK(!(m.capabilities & POLICY_DENY) || m.capabilities == POLICY_DENY);
     CHECK((policy_allows_parameters(&m, body) && policy_allows_wrapping(&m, 0)) || m.rules);
-    policy_password(positions, random, &password);
+    policy_generate_password(positions, random, &password);
     CHECK(password.len >= json_array_size(positions));
     json_decref(acl);
     json_decref(body);

@@ -3,10 +3,10 @@
 #include "core/policy/policy.h"
 
 /* Formats an error message into why, and returns false. */
-__attribute__((format(printf, 2, 3))) bool policy_refuse(char *why, const char *format, ...);
-/* Parses HCL or JSON. keys lists the allowed top-level names, as for policy_keys_known. */
+__attribute__((format(printf, 2, 3))) bool policy_set_error(char *why, const char *format, ...);
+/* Parses HCL or JSON. keys lists the allowed top-level names, as for policy_check_keys. */
 json_t *policy_parse(struct span text, const char *keys, char *why);
 /* True if the object has only the fields in keys, a space-separated list. */
-bool policy_keys_known(json_t *object, const char *keys, char *why);
+bool policy_check_keys(json_t *object, const char *keys, char *why);
 /* Appends [label, body] to out for each labelled block, however HCL or JSON nests the blocks. */
 bool policy_blocks(json_t *blocks, json_t *out, char *why);

@@ -23,7 +23,7 @@ const char policy_default[] =
     "path \"sys/tools/hash*\" { capabilities = [\"update\"] }\n"
     "path \"sys/wrapping/wrap\" { capabilities = [\"update\"] }\n";
 
-bool policy_refuse(char *why, const char *format, ...)
+bool policy_set_error(char *why, const char *format, ...)
 {
     va_list args;
     va_start(args, format);
@@ -32,7 +32,7 @@ bool policy_refuse(char *why, const char *format, ...)
     return false;
 }
 
-bool policy_duration(struct span text, int64_t *seconds)
+bool policy_duration_read(struct span text, int64_t *seconds)
 {
     int64_t ms = 0;
     if (text.len &&
@@ -44,7 +44,7 @@ bool policy_duration(struct span text, int64_t *seconds)
     return true;
 }
 
-bool policy_keys_known(json_t *object, const char *keys, char *why)
+bool policy_check_keys(json_t *object, const char *keys, char *why)
 {
     const char *name;
     json_t *value;
@@ -54,7 +54,7 @@ bool policy_keys_known(json_t *object, const char *keys, char *why)
         for (struct span rest = span_text(keys); rest.len && !known;)
             known = span_is(bearer_next(&rest, ' '), name);
         if (!known)
-            return policy_refuse(why, "invalid key \"%.100s\"", name);
+            return policy_set_error(why, "invalid key \"%.100s\"", name);
     }
     return true;
 }
@@ -62,11 +62,11 @@ bool policy_keys_known(json_t *object, const char *keys, char *why)
 json_t *policy_parse(struct span text, const char *keys, char *why)
 {
     if (text.len > POLICY_BYTES_MAX) {
-        policy_refuse(why, "a policy has at most %d bytes", POLICY_BYTES_MAX);
+        policy_set_error(why, "a policy has at most %d bytes", POLICY_BYTES_MAX);
         return NULL;
     }
     json_t *root = hcl_read(text, why);
-    if (root && policy_keys_known(root, keys, why))
+    if (root && policy_check_keys(root, keys, why))
         return root;
     json_decref(root);
     return NULL;
@@ -84,12 +84,12 @@ bool policy_blocks(json_t *blocks, json_t *out, char *why)
     json_t *block, *bodies, *body;
     for (size_t i = 0; (block = item(blocks, i)); i++) {
         if (!json_is_object(block))
-            return policy_refuse(why, "expected a block with a label");
+            return policy_set_error(why, "expected a block with a label");
         json_object_foreach(block, label, bodies)
         {
             for (size_t k = 0; (body = item(bodies, k)); k++) {
                 if (!json_is_object(body))
-                    return policy_refuse(why, "\"%.100s\" is not a block", label);
+                    return policy_set_error(why, "\"%.100s\" is not a block", label);
                 json_array_append_new(out, json_pack("[sO]", label, body));
             }
         }
@@ -107,14 +107,14 @@ static bool read_capabilities(json_t *body, unsigned *out, char *why)
     for (size_t i = 0; i < 4 && json_is_string(level); i++)
         *out |= strcmp(json_string_value(level), levels[i]) == 0 ? granted[i] : 0;
     if (level && !*out)
-        return policy_refuse(why, "policy must be deny, read, write or sudo");
+        return policy_set_error(why, "policy must be deny, read, write or sudo");
     for (size_t i = 0; (one = item(json_object_get(body, "capabilities"), i)); i++) {
         const char *name = json_is_string(one) ? json_string_value(one) : "";
         unsigned bit = 0;
         while (policy_capabilities[bit] && strcmp(policy_capabilities[bit], name) != 0)
             bit++;
         if (!policy_capabilities[bit])
-            return policy_refuse(why, "invalid capability \"%.100s\"", name);
+            return policy_set_error(why, "invalid capability \"%.100s\"", name);
         *out |= 1u << bit;
     }
     return true;
@@ -133,7 +133,7 @@ static bool read_parameters(json_t *body, const char *key, char *why)
         good = good && json_is_array(values);
     }
     json_object_set_new(body, key, all);
-    return good || policy_refuse(why, "%s must map names to lists of values", key);
+    return good || policy_set_error(why, "%s must map names to lists of values", key);
 }
 
 static bool read_required(json_t *body, char *why)
@@ -142,7 +142,7 @@ static bool read_required(json_t *body, char *why)
     bool good = !list || json_is_array(list);
     for (size_t i = 0; i < json_array_size(list); i++)
         good = good && json_is_string(json_array_get(list, i));
-    return good || policy_refuse(why, "required_parameters must be a list of names");
+    return good || policy_set_error(why, "required_parameters must be a list of names");
 }
 
 static bool read_ttl(json_t *body, const char *key, char *why)
@@ -151,8 +151,9 @@ static bool read_ttl(json_t *body, const char *key, char *why)
     int64_t seconds;
     if (!value || (json_is_integer(value) && json_integer_value(value) >= 0))
         return true;
-    if (!json_is_string(value) || !policy_duration(span_text(json_string_value(value)), &seconds))
-        return policy_refuse(why, "%s is not a duration", key);
+    if (!json_is_string(value) ||
+        !policy_duration_read(span_text(json_string_value(value)), &seconds))
+        return policy_set_error(why, "%s is not a duration", key);
     return json_object_set_new(body, key, json_integer(seconds)) == 0;
 }
 
@@ -161,15 +162,15 @@ static bool check_pattern(const char *pattern, char *why)
 {
     char name[200];
     if (strstr(pattern, "+*"))
-        return policy_refuse(why, "invalid use of wildcards ('+*' is forbidden)");
+        return policy_set_error(why, "invalid use of wildcards ('+*' is forbidden)");
     for (const char *at = pattern; (at = strstr(at, "{{")); at += 2) {
         int end = 0;
         if (sscanf(at, "{{ %199[^{} ] }}%n", name, &end) != 1 || !end)
-            return policy_refuse(why, "unbalanced templating characters");
+            return policy_set_error(why, "unbalanced templating characters");
         if (strcmp(name, "identity.entity.id") != 0 && strcmp(name, "identity.entity.name") != 0 &&
             !policy_glob("identity.entity.aliases.*.name", name) &&
             !policy_glob("identity.entity.aliases.*.metadata.*", name))
-            return policy_refuse(why, "the template {{%s}} is not supported", name);
+            return policy_set_error(why, "the template {{%s}} is not supported", name);
     }
     return true;
 }
@@ -183,13 +184,13 @@ static bool read_rule(json_t *rule, char *why)
     json_t *body = json_array_get(rule, 1);
     char inner[POLICY_WHY_MAX];
     unsigned capabilities = 0;
-    if (check_pattern(pattern, inner) && policy_keys_known(body, keys, inner) &&
+    if (check_pattern(pattern, inner) && policy_check_keys(body, keys, inner) &&
         read_capabilities(body, &capabilities, inner) && read_required(body, inner) &&
         read_parameters(body, "allowed_parameters", inner) &&
         read_parameters(body, "denied_parameters", inner) &&
         read_ttl(body, "min_wrapping_ttl", inner) && read_ttl(body, "max_wrapping_ttl", inner))
         return json_array_append_new(rule, json_integer(capabilities)) == 0;
-    return policy_refuse(why, "path \"%.100s\": %s", pattern, inner);
+    return policy_set_error(why, "path \"%.100s\": %s", pattern, inner);
 }
 
 json_t *policy_read(struct span text, char *why)

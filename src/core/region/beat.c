@@ -20,7 +20,7 @@ bool sync_is_source(const struct region_state *s, uint32_t group)
     return true;
 }
 
-void region_beat(const struct region_state *s, struct span to, struct buf *out)
+void region_beat_encode(const struct region_state *s, struct span to, struct buf *out)
 {
     struct buf heads;
     buf_u8(out, BEAT_FORMAT);
@@ -31,11 +31,11 @@ void region_beat(const struct region_state *s, struct span to, struct buf *out)
     buf_open(&heads, out->alloc);
     for (size_t i = 0; s && i < state_table(s)->n_groups; i++) {
         uint32_t group = state_table(s)->groups[i].id;
-        if (!state_member(s, group) || !region_in_group(state_table(s), to, group))
+        if (!state_in_group(s, group) || !region_in_group(state_table(s), to, group))
             continue;
         buf_u8(out, (uint8_t)group);
         buf_u8(out, sync_is_source(s, group));
-        buf_u8(out, region_comparing(s, group));
+        buf_u8(out, region_is_catching_up(s, group));
         buf_reset(&heads);
         heads_write(s, group, false, &heads);
         buf_sized(out, buf_all(&heads));
@@ -63,7 +63,7 @@ void sync_peers_follow_table(struct region_sync *y)
         if (sync_peer_find(y, name) || span_equal(name, regions_self(s->table)))
             continue;
         struct peer *p = mem_zero(y->alloc, sizeof(*p));
-        table_name(&p->name, name);
+        region_name_set(&p->name, name);
         arena_open_small(&p->arena, y->alloc);
         p->heard_ms = y->now_ms;
         for (size_t group = 0; group <= REGION_GROUPS_MAX; group++)
@@ -91,7 +91,7 @@ static bool shares_group(const struct region_sync *y, const struct peer *p, uint
 {
     const struct region_state *s = *y->state;
     return s && p && group <= REGION_GROUPS_MAX && p->groups[group].told &&
-           state_member(s, group) && region_in_group(state_table(s), name_of(&p->name), group);
+           state_in_group(s, group) && region_in_group(state_table(s), name_of(&p->name), group);
 }
 
 bool sync_peer_current(const struct region_sync *y, const struct peer *p, uint32_t group)
@@ -119,11 +119,11 @@ bool sync_peer_fresh(const struct region_sync *y, const struct peer *p, uint32_t
 
 /* ---- chain hashes ---- */
 
-bool sync_chain(const struct region_sync *y, uint32_t group, uint64_t origin, uint64_t number,
-                uint64_t *out)
+bool sync_lookup_chain(const struct region_sync *y, uint32_t group, uint64_t origin,
+                       uint64_t number, uint64_t *out)
 {
     const struct row *row = state_row(*y->state, group, origin);
-    uint64_t applied = region_vector_at(region_applied(*y->state, group), origin);
+    uint64_t applied = region_vector_at(region_applied_vector(*y->state, group), origin);
     *out = 0;
     if (!row || !number)
         return false;
@@ -136,18 +136,21 @@ bool sync_chain(const struct region_sync *y, uint32_t group, uint64_t origin, ui
     return *out != 0;
 }
 
-bool sync_differs(const struct region_sync *y, uint32_t group, uint64_t origin, struct tail tail)
+bool sync_chain_differs(const struct region_sync *y, uint32_t group, uint64_t origin,
+                        struct tail tail)
 {
     uint64_t chain;
-    return tail.chain && sync_chain(y, group, origin, tail.number, &chain) && chain != tail.chain;
+    return tail.chain && sync_lookup_chain(y, group, origin, tail.number, &chain) &&
+           chain != tail.chain;
 }
 
-uint64_t sync_fork(const struct region_sync *y, uint32_t group, const struct heads *heads)
+uint64_t sync_find_fork(const struct region_sync *y, uint32_t group, const struct heads *heads)
 {
     uint64_t origin = 0, own = (*y->state)->table->origin;
     for (const struct head *h = heads->items; h < heads->items + heads->n && origin != own; h++)
-        if (sync_differs(y, group, h->origin, h->applied) ||
-            (h->ahead.number > h->applied.number && sync_differs(y, group, h->origin, h->ahead)))
+        if (sync_chain_differs(y, group, h->origin, h->applied) ||
+            (h->ahead.number > h->applied.number &&
+             sync_chain_differs(y, group, h->origin, h->ahead)))
             origin = h->origin;
     return origin;
 }
@@ -165,7 +168,7 @@ static void receive_group_heads(struct region_sync *y, struct peer *p, struct ta
     g->told = !in->bad;
     if (!shares_group(y, p, group))
         return;
-    uint64_t fork = sync_fork(y, group, &g->heads);
+    uint64_t fork = sync_find_fork(y, group, &g->heads);
     uint64_t wrote = region_vector_at(&g->heads.applied, p->origin);
     g->forked = fork != 0;
     g->forked_own = fork && fork == (*y->state)->table->origin;
@@ -183,8 +186,8 @@ static void receive_group_heads(struct region_sync *y, struct peer *p, struct ta
     }
 }
 
-enum err region_sync_heard(struct region_sync *y, struct span from, struct span beat,
-                           int64_t now_ms)
+enum err region_sync_on_beat(struct region_sync *y, struct span from, struct span beat,
+                             int64_t now_ms)
 {
     y->now_ms = now_ms;
     sync_peers_follow_table(y);
@@ -210,8 +213,8 @@ enum err region_sync_heard(struct region_sync *y, struct span from, struct span 
     return in.bad ? ERR_CORRUPT : ERR_OK;
 }
 
-void region_sync_timed(struct region_sync *y, struct span from, int64_t state_ms,
-                       int64_t clock_base_ms)
+void region_sync_set_beat_time(struct region_sync *y, struct span from, int64_t state_ms,
+                               int64_t clock_base_ms)
 {
     struct peer *p = sync_peer_find(y, from);
     if (!p)
@@ -223,7 +226,7 @@ void region_sync_timed(struct region_sync *y, struct span from, int64_t state_ms
 
 /* ---- streams ---- */
 
-bool region_sync_serves(const struct region_sync *y, struct span region, uint32_t group)
+bool region_sync_may_send(const struct region_sync *y, struct span region, uint32_t group)
 {
     const struct peer *p = sync_peer_find(y, region);
     return shares_group(y, p, group) && !p->groups[group].forked;
@@ -231,10 +234,10 @@ bool region_sync_serves(const struct region_sync *y, struct span region, uint32_
 
 /* A region that lacks records in the peer's stable vector was rolled back. It may have missed
  * deletions whose tombstones are gone, so it must not resume the stream. */
-bool region_sync_takes(const struct region_sync *y, struct span region, uint32_t group)
+bool region_sync_may_receive(const struct region_sync *y, struct span region, uint32_t group)
 {
     const struct region_state *s = *y->state;
-    if (!region_sync_serves(y, region, group) || state_busy(s, group))
+    if (!region_sync_may_send(y, region, group) || state_busy(s, group))
         return false;
     const struct heads *h = &sync_peer_find(y, region)->groups[group].heads;
     uint64_t own = s->table->origin;
@@ -242,14 +245,14 @@ bool region_sync_takes(const struct region_sync *y, struct span region, uint32_t
            region_vector_at(&h->applied, own) <= region_vector_at(&s->groups[group].applied, own);
 }
 
-void region_sync_gone(struct region_sync *y, struct span region, uint32_t group)
+void region_sync_on_stream_gone(struct region_sync *y, struct span region, uint32_t group)
 {
     struct peer *p = sync_peer_find(y, region);
     if (shares_group(y, p, group))
         p->groups[group].gone = true;
 }
 
-void region_sync_rtt(struct region_sync *y, struct span region, int64_t rtt_ms)
+void region_sync_set_rtt(struct region_sync *y, struct span region, int64_t rtt_ms)
 {
     struct peer *p = sync_peer_find(y, region);
     if (p)
@@ -291,7 +294,7 @@ static void count_pending_heads(struct region_sync *y, struct peer_group *g, uin
     arena_open_small(&arena, y->alloc);
     bool good = heads_read(buf_all(&g->waiting), &arena, &h) && h.epoch == state_table(s)->epoch;
     bool arrived = good && state_covers(s, group, &h.applied);
-    if (arrived && !sync_fork(y, group, &h)) {
+    if (arrived && !sync_find_fork(y, group, &h)) {
         vector_copy(&g->counted, y->alloc, &h.applied);
         g->counted_epoch = h.epoch;
     }
@@ -327,7 +330,8 @@ void sync_stable_step(struct region_sync *y, uint32_t group)
     const struct region_state *s = *y->state;
     const struct group *g = &s->groups[group];
     struct region_vector v = { 0 };
-    if (!state_member(s, group) || region_comparing(s, group) || compare_repairs(y) == group)
+    if (!state_in_group(s, group) || region_is_catching_up(s, group) ||
+        compare_repair_group(y) == group)
         return;
     vector_copy(&v, y->alloc, &g->applied);
     if (lower_to_peer_minimum(y, group, &v) &&

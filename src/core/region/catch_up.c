@@ -113,7 +113,7 @@ static void repair_if_due(struct region_sync *y, uint32_t group)
         struct peer *p = y->peers.items[i];
         if (p->groups[group].repair && is_usable_source(y, p, group) &&
             !p->groups[group].comparing && y->now_ms >= p->ask_from_ms &&
-            !region_comparing(*y->state, group))
+            !region_is_catching_up(*y->state, group))
             compare_open(y, p, group, true);
     }
 }
@@ -128,13 +128,13 @@ void catch_up_step(struct region_sync *y)
         y->repair_ms = y->now_ms + y->set.repair_ms;
     }
     y->status.no_source = false;
-    for (size_t i = 0; i < t->n_groups && !y->pending && (!y->comparison || compare_repairs(y));
-         i++) {
+    for (size_t i = 0;
+         i < t->n_groups && !y->pending && (!y->comparison || compare_repair_group(y)); i++) {
         uint32_t group = t->groups[i].id;
         /* Abandon a comparison that failed or that a previous leader began. */
         if (s->groups[group].comparison)
             sync_propose(y, (struct region_command){ .kind = REGION_DO_COMPARE, .group = group });
-        else if (state_member(s, group))
+        else if (state_in_group(s, group))
             compare_if_needed(y, group);
     }
     for (size_t i = 0; i < t->n_groups && !y->pending; i++)

@@ -4,5 +4,5 @@
 
 /* Like span_varint and span_sized, but only the shortest encoding is accepted. Equal records must
  * have equal bytes to get equal chain hashes. */
-bool region_take_varint(struct span *in, uint64_t *out);
-bool region_take_sized(struct span *in, struct span *out);
+bool region_read_varint(struct span *in, uint64_t *out);
+bool region_read_sized(struct span *in, struct span *out);

@@ -42,12 +42,12 @@ struct execution {
 
 static uint64_t last_applied_number(void *state, uint32_t group, uint64_t origin)
 {
-    return region_vector_at(region_applied(state, group), origin);
+    return region_vector_at(region_applied_vector(state, group), origin);
 }
 
 static uint64_t last_chain_hash(void *state, uint32_t group, uint64_t origin)
 {
-    return region_chain_at(state, group, origin);
+    return region_last_chain(state, group, origin);
 }
 
 /* Records the cluster id and seal proof that the command carries. A cluster restored from backup
@@ -60,7 +60,7 @@ static void record_cluster_identity(struct execution *x)
         s->table->proof = x->c->proof;
     if (!x->c->cluster)
         return;
-    if (s->cluster != x->c->cluster && s->cluster && state_member(s, AUTH_GROUP))
+    if (s->cluster != x->c->cluster && s->cluster && state_in_group(s, AUTH_GROUP))
         table_freeze(s->table, REGION_END_RESTORED, x->now_ms);
     s->cluster = x->c->cluster;
 }
@@ -74,7 +74,7 @@ static bool all_delivered(const struct region_state *s)
     return !s->table->renewing;
 }
 
-static enum err apply_table_change(struct execution *x, const struct regions_around *around)
+static enum err apply_table_change(struct execution *x, const struct regions_context *around)
 {
     struct region_change c;
     if (region_change_decode(x->c->bytes, x->arena, &c) != ERR_OK)
@@ -96,12 +96,12 @@ static enum err do_table(struct execution *x)
     struct region_state *s = x->s;
     uint64_t epoch = state_table(s)->epoch, origin = s->table->origin;
     record_cluster_identity(x);
-    struct regions_around around = { s,          verdict_has_keys, last_applied_number,
-                                     s->cluster, last_chain_hash,  x->now_ms,
-                                     x->c->flag };
+    struct regions_context around = { s,          verdict_has_keys, last_applied_number,
+                                      s->cluster, last_chain_hash,  x->now_ms,
+                                      x->c->flag };
     enum err err = x->c->kind == REGION_DO_CHANGE
                        ? apply_table_change(x, &around)
-                       : regions_hear(s->table, x->c->bytes, x->arena, &around);
+                       : regions_gossip_apply(s->table, x->c->bytes, x->arena, &around);
     if (epoch != state_table(s)->epoch || origin != s->table->origin)
         origin_table_changed(s);
     return err;
@@ -116,15 +116,15 @@ static enum err do_move(struct execution *x)
     if (region_move_decode(x->c->bytes, &m) != ERR_OK)
         return ERR_BAD_REQUEST;
     buf_reset(&s->scratch);
-    enum err err = regions_move(s->table, &m, &home, &group, &s->scratch);
+    enum err err = regions_prepare_move(s->table, &m, &home, &group, &s->scratch);
     if (err)
         return err;
     /* A comparison can deliver a HAND before the old home's last writes have arrived. */
-    if (m.kind == REGION_MOVE_TAKE && region_comparing(s, group))
+    if (m.kind == REGION_MOVE_TAKE && region_is_catching_up(s, group))
         return ERR_REGION_JOINING;
     struct region_op op = { .kind = home ? REGION_OP_HOME : REGION_OP_HAND,
                             .body = arena_copy(x->arena, buf_all(&s->scratch)) };
-    struct region_about about = { .time_ms = x->now_ms };
+    struct region_write_info about = { .time_ms = x->now_ms };
     receive_home_op(s, &op, write_record(s, group, write_hlc(s), &op, 1, &about));
     return ERR_OK;
 }
@@ -159,12 +159,12 @@ static enum err do_stable(struct execution *x)
     struct group *g = &s->groups[x->c->group];
     struct take in = { x->c->bytes, x->arena, false };
     struct region_vector v;
-    vector_take(&in, &v);
-    if (!take_over(&in) || x->c->number != s->table->version || region_comparing(s, x->c->group) ||
-        !region_vector_covers(&g->applied, &v))
+    region_vector_read(&in, &v);
+    if (!take_over(&in) || x->c->number != s->table->version ||
+        region_is_catching_up(s, x->c->group) || !region_vector_covers(&g->applied, &v))
         return ERR_REGION_PENDING;
     state_raise_stable(s, x->c->group, &v);
-    extras_sweep(s, x->c->group);
+    extras_drop_tombstones(s, x->c->group);
     state_forget_requests(s, x->now_ms - REGION_REQUEST_MS);
     return ERR_OK;
 }
@@ -173,7 +173,7 @@ static enum err do_reissue(struct execution *x)
 {
     if (x->c->number >= REGION_SPACES || !x->c->bytes.len)
         return ERR_BAD_REQUEST;
-    write_again(x->s, (uint8_t)x->c->number, x->c->bytes, x->now_ms);
+    write_reissued_entry(x->s, (uint8_t)x->c->number, x->c->bytes, x->now_ms);
     return ERR_OK;
 }
 
@@ -222,7 +222,7 @@ static enum err do_resume(struct execution *x)
 
 static enum err do_purge(struct execution *x)
 {
-    if (regions_out(x->s->table) != REGION_END_LEFT)
+    if (regions_removal_reason(x->s->table) != REGION_END_LEFT)
         return ERR_REGION_PENDING;
     origin_purge(x->s, x->now_ms, x->arena);
     return ERR_OK;
@@ -237,7 +237,7 @@ struct region_done region_execute(struct region_state *s, const struct region_co
         uint8_t needs;
     } kinds[REGION_DO_KINDS] = {
         [REGION_DO_CHANGE] = { do_table, ANYWHERE },
-        [REGION_DO_WORD] = { do_table, ANYWHERE },
+        [REGION_DO_GOSSIP] = { do_table, ANYWHERE },
         [REGION_DO_CLOCK] = { do_clock, ANYWHERE },
         [REGION_DO_RECORD] = { do_record, ANYWHERE },
         [REGION_DO_MOVE] = { do_move, IN_TABLE },
@@ -256,7 +256,7 @@ struct region_done region_execute(struct region_state *s, const struct region_co
     };
     struct execution x = { s, c, now_ms, arena, REGION_APPLIED };
     uint8_t needs = kinds[c->kind].needs;
-    if (needs != ANYWHERE && !state_member(s, needs == IN_GROUP ? c->group : AUTH_GROUP))
+    if (needs != ANYWHERE && !state_in_group(s, needs == IN_GROUP ? c->group : AUTH_GROUP))
         return (struct region_done){ .err = regions_table(s->table) ? ERR_REGION_ABSENT
                                                                     : ERR_REGION_NONE };
     enum err err = kinds[c->kind].run(&x);

@@ -14,7 +14,7 @@ enum region_command_kind {
     REGION_DO_CHANGE = 1, /* Changes the table. bytes: from region_change_encode. */
     /* Applies table gossip. bytes: the message; flag: adopt the sender's table after a split
      * brain. */
-    REGION_DO_WORD,
+    REGION_DO_GOSSIP,
     REGION_DO_CLOCK, /* Sets the clock for write stamps to the leader's time in the command. */
     /* Applies another region's record. group, origin; chain: the hash before it; bytes: the
      * record. */

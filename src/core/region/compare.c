@@ -78,7 +78,7 @@ static bool window_open(const struct region_sync *y)
 
 static enum progress send_request(struct region_sync *y, enum message_kind kind, enum phase next)
 {
-    sync_question(y, kind);
+    sync_begin_request(y, kind);
     sync_send(y);
     y->comparison->phase = next;
     return WAITING;
@@ -97,14 +97,14 @@ void compare_open(struct region_sync *y, struct peer *p, uint32_t group, bool re
     arena_open(&c->arena, y->alloc);
     map_open(&c->received, y->alloc);
     map_open(&c->lacked, y->alloc);
-    sync_exchange(y, p);
+    sync_begin_exchange(y, p);
     heads_write(*y->state, group, !p, sync_bytes(y));
     if (!p) { /* alone in the group: only void entries need removing */
         propose(y, REGION_DO_COMPARE, 0, buf_all(&y->bytes));
         c->phase = BEGUN;
         return;
     }
-    struct buf *q = sync_question(y, MESSAGE_OPEN);
+    struct buf *q = sync_begin_request(y, MESSAGE_OPEN);
     buf_u8(q, (uint8_t)group);
     buf_u8(q, repair);
     buf_u8(q, !p->groups[group].source);
@@ -119,7 +119,7 @@ void compare_close(struct region_sync *y)
         return;
     if (y->exchange.peer)
         send_request(y, MESSAGE_CLOSE, c->phase);
-    sync_exchange(y, NULL);
+    sync_begin_exchange(y, NULL);
     /* Tombstone collection was paused for this comparison; run it before the next one starts. */
     y->stable_ms = 0;
     region_pin_close(c->pin);
@@ -131,7 +131,7 @@ void compare_close(struct region_sync *y)
     y->comparison = NULL;
 }
 
-uint32_t compare_repairs(const struct region_sync *y)
+uint32_t compare_repair_group(const struct region_sync *y)
 {
     return y->comparison && y->comparison->repair ? y->comparison->group : 0;
 }
@@ -144,7 +144,7 @@ static enum progress step_opened(struct region_sync *y, struct comparison *c)
     struct peer *p = y->exchange.peer;
     struct heads h;
     if (!heads_read(y->exchange.in.rest, &c->arena, &h) || h.epoch != state_table(s)->epoch ||
-        sync_fork(y, c->group, &h))
+        sync_find_fork(y, c->group, &h))
         return FAILED;
     c->theirs = h.applied;
     c->phase = BEGUN;
@@ -169,7 +169,7 @@ static enum progress step_begun(struct region_sync *y, struct comparison *c)
 static bool visit_hash(void *context, const struct entry *e)
 {
     struct region_sync *y = context;
-    if (compare_hashed(e))
+    if (compare_is_hashed(e))
         VEC_PUSH(&y->comparison->hashes, y->alloc, compare_hash(y->exchange.id, e));
     return true;
 }
@@ -182,7 +182,7 @@ static enum progress send_digests(struct region_sync *y, struct comparison *c, b
     uint64_t *digests = ARENA_ARRAY(&c->arena, uint64_t, n);
     for (size_t i = 0; i < c->hashes.n; i++)
         digests[compare_bucket(c->hashes.items[i], c->bits)] ^= c->hashes.items[i];
-    struct buf *q = sync_question(y, MESSAGE_DIGESTS);
+    struct buf *q = sync_begin_request(y, MESSAGE_DIGESTS);
     buf_u8(q, (uint8_t)c->bits);
     for (size_t i = 0; i < n; i++)
         buf_u64(q, digests[i]);
@@ -214,7 +214,7 @@ static enum progress step_send_hashes(struct region_sync *y, struct comparison *
         return y->now_ms - y->exchange.asked_ms > SYNC_SILENT_MS ? FAILED : WAITING;
     if (c->sent == c->hashes.n)
         return send_request(y, MESSAGE_ENTRIES, RECEIVING);
-    struct buf *q = sync_question(y, MESSAGE_HASHES);
+    struct buf *q = sync_begin_request(y, MESSAGE_HASHES);
     for (size_t end = q->len + y->set.answer_bytes; c->sent < c->hashes.n && q->len < end;
          c->sent++)
         if (c->differs.data[compare_bucket(c->hashes.items[c->sent], c->bits)])
@@ -229,7 +229,7 @@ static bool needs_command(const struct region_state *s, const struct comparison 
                           const struct entry *e)
 {
     if (c->repair)
-        return merge_mends(s, e);
+        return merge_needs_repair(s, e);
     if (e->there != THERE_DELETED || e->past || s->groups[c->group].voids)
         return true;
     struct entry here = entry_find(s, e->space, e->key);
@@ -243,7 +243,7 @@ static void restore_hidden_winner(struct region_sync *y, const struct entry *the
 {
     const struct region_state *s = *y->state;
     struct entry here = entry_find(s, theirs->space, theirs->key), buried;
-    if (!merge_buried(s, &here, &buried) || entry_compare(s, &buried, theirs) <= 0)
+    if (!merge_find_hidden_value(s, &here, &buried) || entry_compare(s, &buried, theirs) <= 0)
         return;
     entry_encode(&buried, sync_bytes(y));
     y->comparison->entries++;
@@ -259,7 +259,7 @@ static enum progress step_receive_entries(struct region_sync *y, struct comparis
         struct entry e;
         if (!window_open(y))
             return WAITING;
-        entry_take(in, &e);
+        region_entry_read(in, &e);
         if (in->bad)
             return FAILED;
         bytes.len -= in->rest.len;
@@ -303,7 +303,7 @@ static struct entry replacement_entry(struct region_sync *y, const struct entry 
 {
     const struct comparison *c = y->comparison;
     struct entry here = entry_find(*y->state, e->space, e->key), buried;
-    if (merge_buried(*y->state, &here, &buried) &&
+    if (merge_find_hidden_value(*y->state, &here, &buried) &&
         (!entry_covered(&buried, &c->theirs) || map_get(&c->received, key_hash(y, e))))
         return buried;
     return (struct entry){ .key = e->key, .space = e->space, .time_ms = y->wall_ms };
@@ -314,10 +314,10 @@ static bool visit_prune(void *context, const struct entry *e)
     struct region_sync *y = context;
     const struct region_state *s = *y->state;
     struct comparison *c = y->comparison;
-    bool goes = compare_hashed(e) && c->lacked.n &&
+    bool goes = compare_is_hashed(e) && c->lacked.n &&
                 map_get(&c->lacked, compare_hash(y->exchange.id, e)) &&
                 !map_get(&c->received, key_hash(y, e));
-    if (e->fate && merge_stray(s, c->group, e))
+    if (e->fate && merge_is_stray(s, c->group, e))
         goes = entry_find(s, e->space, e->key).fate != FATE_VALID;
     if (goes) {
         struct entry next = replacement_entry(y, e);
@@ -354,7 +354,7 @@ static void abandon_branch(struct region_sync *y, uint32_t group)
         sync_propose(y, (struct region_command){ .kind = REGION_DO_FORKED,
                                                  .group = group,
                                                  .origin = origin,
-                                                 .chain = region_chain_at(s, group, origin) });
+                                                 .chain = region_last_chain(s, group, origin) });
 }
 
 static bool still_valid(const struct region_sync *y, const struct comparison *c)

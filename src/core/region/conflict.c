@@ -32,7 +32,7 @@ void conflict_copy(struct region_state *s, const struct entry *e)
     struct kv_put_result result;
     if (kv_get(s->kv, e->key, 0))
         return;
-    state_begin(s, e->time_ms, e->author);
+    state_begin_txn(s, e->time_ms, e->author);
     enum err err = kv_put(s->kv, &(struct kv_put){ .key = e->key, .value = e->value }, &result);
     CHECK(err == ERR_OK);
     s->counts.conflicts++;
@@ -54,13 +54,14 @@ void conflict_add(struct region_state *s, uint32_t group, const struct entry *lo
     struct jsonw w;
     struct entry write = *lost;
     uint64_t hash = siphash((struct siphash_key){ lost->space, 0 }, lost->key, SPAN_NONE);
-    if (nothing_lost(lost, won) || (lost->space == REGION_PART && !typed_loss(s, &write, won)))
+    if (nothing_lost(lost, won) ||
+        (lost->space == REGION_PART && !typed_part_to_conflict(s, &write, won)))
         return;
     lost = &write;
     if (!why)
-        why = lost->fate                                 ? "expelled"
-              : entry_turn(s, lost) < entry_turn(s, won) ? "moved"
-                                                         : "concurrent";
+        why = lost->fate                                                       ? "expelled"
+              : entry_home_generation(s, lost) < entry_home_generation(s, won) ? "moved"
+                                                                               : "concurrent";
     buf_open(&name, s->alloc);
     buf_open(&body, s->alloc);
     jsonw_open(&w, &body);

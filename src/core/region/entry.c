@@ -21,7 +21,7 @@ void entry_encode(const struct entry *e, struct buf *out)
     buf_sized(out, e->value);
 }
 
-void entry_take(struct take *in, struct entry *out)
+void region_entry_read(struct take *in, struct entry *out)
 {
     *out = (struct entry){ .space = take_byte(in, REGION_SPACES - 1) };
     out->there = take_byte(in, THERE_DELETED);
@@ -126,18 +126,18 @@ uint32_t entry_group(const struct region_state *s, const struct entry *e)
     return e->space == REGION_KEY ? table_group(s->table, e->key) : AUTH_GROUP;
 }
 
-uint64_t entry_turn(const struct region_state *s, const struct entry *e)
+uint64_t entry_home_generation(const struct region_state *s, const struct entry *e)
 {
     if (e->space == REGION_PART)
         return 0;
-    return regions_turn(s->table, e->space == REGION_KEY ? e->key : REGION_OWN_RULE, e->origin,
-                        e->number);
+    return regions_home_generation(s->table, e->space == REGION_KEY ? e->key : REGION_OWN_RULE,
+                                   e->origin, e->number);
 }
 
 int entry_compare(const struct region_state *s, const struct entry *a, const struct entry *b)
 {
-    const uint64_t x[] = { entry_turn(s, a), a->hlc, a->origin, a->number };
-    const uint64_t y[] = { entry_turn(s, b), b->hlc, b->origin, b->number };
+    const uint64_t x[] = { entry_home_generation(s, a), a->hlc, a->origin, a->number };
+    const uint64_t y[] = { entry_home_generation(s, b), b->hlc, b->origin, b->number };
     for (size_t i = 0; i < 4; i++)
         if (x[i] != y[i])
             return x[i] < y[i] ? -1 : 1;
@@ -168,7 +168,7 @@ static void store_auth(struct region_state *s, const struct entry *e)
 static void store_key(struct region_state *s, uint32_t group, const struct entry *e)
 {
     struct kv_delete_result gone;
-    state_begin(s, e->time_ms, e->author);
+    state_begin_txn(s, e->time_ms, e->author);
     if (e->there == THERE_VALUE) {
         struct kv_stamp stamp = entry_stamp(s, group, e);
         struct kv_put put = { .key = e->key, .value = e->value, .type = e->type };
@@ -181,7 +181,7 @@ static void store_key(struct region_state *s, uint32_t group, const struct entry
 
 static void store_part(struct region_state *s, const struct entry *e)
 {
-    state_begin(s, e->time_ms, e->author);
+    state_begin_txn(s, e->time_ms, e->author);
     typed_refresh(s, region_part_key(e->key));
 }
 
@@ -194,7 +194,7 @@ void entry_store(struct region_state *s, uint32_t group, const struct entry *e)
     else
         store_auth(s, e);
     if (e->there == THERE_NOTHING || (e->there == THERE_VALUE && e->space == REGION_KEY))
-        extra_end(s, extra_find(s, e->space, e->key));
+        extra_remove(s, extra_find(s, e->space, e->key));
     else
         extra_add(s, group, e, entry_stamp(s, group, e));
     if (e->there == THERE_DELETED && entry_covered(e, &s->groups[group].stable))

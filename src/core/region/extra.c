@@ -60,7 +60,7 @@ void extras_close(struct region_state *s)
     VEC_CLOSE(&s->ended, s->alloc);
 }
 
-void extras_free_ended(struct region_state *s)
+void extras_free_removed(struct region_state *s)
 {
     if (s->pins.n)
         return;
@@ -77,7 +77,7 @@ struct extra *extra_find(const struct region_state *s, uint8_t space, struct spa
 }
 
 /* Removes the entry. Its bytes stay valid until the next command. */
-void extra_end(struct region_state *s, struct extra *x)
+void extra_remove(struct region_state *s, struct extra *x)
 {
     if (!x)
         return;
@@ -118,13 +118,13 @@ bool extra_update(struct region_state *s, struct extra *x, const struct entry *e
 
 void extra_add(struct region_state *s, uint32_t group, const struct entry *e, struct kv_stamp stamp)
 {
-    extra_end(s, extra_find(s, e->space, e->key));
+    extra_remove(s, extra_find(s, e->space, e->key));
     struct extra *x = mem_alloc(s->alloc, sizeof(*x) + e->key.len + e->author.len + e->value.len);
     *x = (struct extra){ .key_len = (uint32_t)e->key.len,
                          .author_len = (uint32_t)e->author.len,
                          .value_len = (uint32_t)e->value.len,
                          .space = e->space,
-                         .list = entry_of_auth(e) ? AUTH_LIST : (uint8_t)group };
+                         .list = entry_is_user_or_role(e) ? AUTH_LIST : (uint8_t)group };
     append(s, x, e, stamp);
     tree_insert(tree_of(s, x), &(struct extra_name){ e->space, e->key }, &x->node);
     s->tombstones += !x->value_len;
@@ -138,13 +138,13 @@ static void collect_tombstones(struct region_state *s, struct extra *x,
             continue;
         struct entry e = entry_of_extra(s, x);
         if (!e.fate && entry_covered(&e, stable)) {
-            extra_end(s, x);
+            extra_remove(s, x);
             --*budget;
         }
     }
 }
 
-void extras_sweep(struct region_state *s, uint32_t group)
+void extras_drop_tombstones(struct region_state *s, uint32_t group)
 {
     struct group *g = &s->groups[group];
     size_t budget = COLLECT_MAX;

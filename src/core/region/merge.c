@@ -34,8 +34,8 @@ bool heads_read(struct span bytes, struct arena *arena, struct heads *out)
     struct take in = { bytes, arena, false };
     *out = (struct heads){ .epoch = take_number(&in) };
     out->last_hlc = take_id(&in);
-    vector_take(&in, &out->applied);
-    vector_take(&in, &out->stable);
+    region_vector_read(&in, &out->applied);
+    region_vector_read(&in, &out->stable);
     out->n = take_count(&in, REGION_VECTOR_MAX, HEAD_MIN);
     out->items = ARENA_ARRAY(arena, struct head, out->n);
     for (struct head *h = out->items; h < out->items + out->n; h++) {
@@ -46,7 +46,7 @@ bool heads_read(struct span bytes, struct arena *arena, struct heads *out)
             h->ahead.chain = take_id(&in);
         else
             h->ahead = h->applied;
-        vector_take(&in, &h->seen);
+        region_vector_read(&in, &h->seen);
         in.bad =
             in.bad || h->ahead.number < h->applied.number || h->ahead.number >> (NUMBER_BITS - 1);
     }
@@ -64,19 +64,19 @@ static bool heads_acceptable(const struct region_state *s, uint32_t group,
     for (const struct head *h = heads->items; h < heads->items + heads->n; h++)
         if (h->ahead.number > region_vector_at(&s->groups[group].applied, h->origin) &&
             (h->origin == s->table->origin ||
-             !regions_takes(s->table, group, h->origin, h->ahead.number)))
+             !regions_accepts_record(s->table, group, h->origin, h->ahead.number)))
             return false;
     return true;
 }
 
 /* ---- beginning and end ---- */
 
-/* True if merge_buried may still need old versions from the store. */
+/* True if merge_find_hidden_value may still need old versions from the store. */
 static bool has_unsettled_group(const struct region_state *s)
 {
     for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++) {
         const struct group *g = &s->groups[group];
-        if ((g->comparison || g->voids || state_ahead(s, group)) && state_member(s, group))
+        if ((g->comparison || g->voids || state_ahead(s, group)) && state_in_group(s, group))
             return true;
     }
     return false;
@@ -144,7 +144,7 @@ enum err merge_end(struct region_state *s, const struct region_command *c, struc
     /* The source has dropped those tombstones, so this region will not get them either. */
     state_raise_stable(s, c->group, &heads.stable);
     merge_abandon(s, c->group);
-    regions_joined(s->table, c->group);
+    regions_mark_joined(s->table, c->group);
     g->voids = false;
     s->jumps++;
     return ERR_OK;
@@ -154,11 +154,11 @@ enum err merge_end(struct region_state *s, const struct region_command *c, struc
 
 /* True if the local entry must yield to the source: it is void, or this region wrote it as a local
  * key before it knew that the prefix is shared. */
-bool merge_stray(const struct region_state *s, uint32_t group, const struct entry *here)
+bool merge_is_stray(const struct region_state *s, uint32_t group, const struct entry *here)
 {
     if (here->fate != FATE_UNSTAMPED)
         return here->fate != FATE_VALID;
-    return !keys_ours(here->key) && regions_joining(s->table, group) &&
+    return !keys_is_reserved(here->key) && regions_joining(s->table, group) &&
            table_founded(s->table, table_rule(s->table, here->key));
 }
 
@@ -178,7 +178,8 @@ static bool valid_before(const struct region_state *s, struct span key, int64_t 
 
 /* The store keeps only the first of two consecutive deletions, so time and author must show that a
  * void deletion is the stored one. Older deletions have no stamp and count as valid. */
-bool merge_buried(const struct region_state *s, const struct entry *here, struct entry *out)
+bool merge_find_hidden_value(const struct region_state *s, const struct entry *here,
+                             struct entry *out)
 {
     const struct kv_version *v;
     if (here->space != REGION_KEY || here->fate != FATE_REVIEW ||
@@ -194,7 +195,7 @@ static void replace(struct region_state *s, uint32_t group, const struct entry *
                     const struct entry *theirs, bool conflict)
 {
     entry_store(s, group, theirs);
-    if (conflict || (here->fate > FATE_DROP && merge_stray(s, group, here)))
+    if (conflict || (here->fate > FATE_DROP && merge_is_stray(s, group, here)))
         conflict_add(s, group, here, theirs, NULL);
 }
 
@@ -205,7 +206,7 @@ static void merge(struct region_state *s, uint32_t group, const struct entry *th
     bool known_here = entry_covered(theirs, &g->applied);
     bool known_there = entry_covered(&here, &g->theirs);
     if (!theirs->there) {
-        if (here.fate ? merge_stray(s, group, &here) : here.there == THERE_VALUE && known_there)
+        if (here.fate ? merge_is_stray(s, group, &here) : here.there == THERE_VALUE && known_there)
             replace(s, group, &here, theirs, false);
     } else if (here.fate) {
         replace(s, group, &here, theirs, false);
@@ -228,7 +229,7 @@ static bool read_entry(const struct region_state *s, const struct region_command
                        struct entry *e)
 {
     struct take in = { .rest = c->bytes };
-    entry_take(&in, e);
+    region_entry_read(&in, e);
     return take_over(&in) &&
            (entry_is_conflict(e) ||
             (entry_group(s, e) == c->group && (!e->there || state_row(s, c->group, e->origin))));
@@ -256,12 +257,12 @@ enum err merge_entry(struct region_state *s, const struct region_command *c)
  * has dropped no tombstone since the source pinned it, so a lesser local entry is damage. If two
  * values have the same stamp, the right one is unknown: all regions keep the greater value, and the
  * other becomes a conflict. */
-bool merge_mends(const struct region_state *s, const struct entry *theirs)
+bool merge_needs_repair(const struct region_state *s, const struct entry *theirs)
 {
     struct entry here = entry_find(s, theirs->space, theirs->key);
-    if (!theirs->there || !entry_covered(theirs, region_applied(s, entry_group(s, theirs))))
+    if (!theirs->there || !entry_covered(theirs, region_applied_vector(s, entry_group(s, theirs))))
         return false;
-    if (!entry_counts(&here))
+    if (!entry_is_valid(&here))
         return theirs->there == THERE_VALUE;
     int order = entry_compare(s, theirs, &here);
     return order ? order > 0 : span_compare(theirs->value, here.value) > 0;
@@ -270,11 +271,11 @@ bool merge_mends(const struct region_state *s, const struct entry *theirs)
 enum err merge_repair(struct region_state *s, const struct region_command *c)
 {
     struct entry theirs;
-    if (c->number != state_table(s)->epoch || region_comparing(s, c->group))
+    if (c->number != state_table(s)->epoch || region_is_catching_up(s, c->group))
         return ERR_REGION_PENDING;
     if (!read_entry(s, c, &theirs) || entry_is_conflict(&theirs))
         return ERR_CORRUPT;
-    if (!merge_mends(s, &theirs))
+    if (!merge_needs_repair(s, &theirs))
         return ERR_OK;
     struct entry here = entry_find(s, theirs.space, theirs.key);
     entry_store(s, c->group, &theirs);

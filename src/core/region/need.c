@@ -44,7 +44,7 @@ static bool is_blind(const struct region_state *s, const struct kv_op *op)
 static bool key_is_homed_here(const struct region_state *s, struct span key, struct span range_end)
 {
     struct region_place place = region_place(s->table, key);
-    return !range_end.len && place.kind == REGION_HOME && place.may == REGION_MAY;
+    return !range_end.len && place.kind == REGION_HOME && place.may == REGION_WRITABLE;
 }
 
 static bool is_homed_here(const struct region_state *s, const struct kv_op *op)
@@ -68,7 +68,7 @@ static bool is_homed_here(const struct region_state *s, const struct kv_op *op)
     return ours;
 }
 
-struct region_need region_need_of_op(const struct region_state *s, const struct kv_op *op)
+struct region_need region_quorum_need_for_op(const struct region_state *s, const struct kv_op *op)
 {
     struct region_need need = { REGION_NEEDS_ALL, SPAN_NONE };
     if (!s)

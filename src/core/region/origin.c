@@ -31,7 +31,7 @@ static void rewind_to(struct region_state *s, uint32_t group, uint64_t origin, s
     if (region_vector_at(&g->stable, origin) > to.number)
         region_vector_set(&g->stable, s->alloc, origin, to.number);
     table_homes_rewind(s->table, group, origin, to.number);
-    table_must_join(s->table, group);
+    table_mark_joining(s->table, group);
     merge_abandon(s, group);
     g->voids = g->voids || fate != FATE_REISSUE;
     s->jumps++;
@@ -45,7 +45,7 @@ static void rewind_own_if_rolled_back(struct region_state *s, const struct regio
 {
     struct tail stable = { region_vector_at(&s->groups[e->group].stable, e->origin), 0 };
     if (e->why <= REGION_END_EXPELLED && table_same_lineage(e->origin, s->table->origin) &&
-        (regions_out(s->table) || s->table->renewing) && applied < e->last &&
+        (regions_removal_reason(s->table) || s->table->renewing) && applied < e->last &&
         applied > stable.number)
         rewind_to(s, e->group, e->origin, stable, FATE_REVIEW);
 }
@@ -103,7 +103,7 @@ void origin_forked(struct region_state *s, const struct region_command *c, int64
     }
     /* This region has a branch of an ended origin that the proposer of the ending did not know. */
     if (region_ended_find(state_table(s), c->group, c->origin) &&
-        c->chain == region_chain_at(s, c->group, c->origin) && s->rows.n < ROWS_MAX / 2)
+        c->chain == region_last_chain(s, c->group, c->origin) && s->rows.n < ROWS_MAX / 2)
         rewind_to(s, c->group, c->origin, (struct tail){ 0 }, FATE_REVIEW);
 }
 
@@ -149,7 +149,7 @@ static struct first_record first_record(struct region_state *s, uint32_t group,
     size_t n = 0;
     for (size_t i = 0; i < r->turns.n; i++) {
         const struct turn *t = &r->turns.items[i];
-        if (t->origin == r->origin && table_home_in(r, &r->homes.items[t->home], group))
+        if (t->origin == r->origin && table_home_in_group(r, &r->homes.items[t->home], group))
             held[n++] = (struct region_held){ home_prefix(&r->homes.items[t->home]), t->turn };
     }
     out.ops[0] = (struct region_op){ .kind = REGION_OP_ORIGIN,
@@ -158,7 +158,7 @@ static struct first_record first_record(struct region_state *s, uint32_t group,
     for (size_t i = 0; i < r->homes.n && out.n < REGION_OPS_MAX; i++) {
         const struct home *h = &r->homes.items[i];
         if (h->mark.origin != r->origin || h->mark.number <= end->common.number ||
-            !table_home_in(r, h, group))
+            !table_home_in_group(r, h, group))
             continue;
         buf_reset(&s->scratch);
         buf_sized(&s->scratch, home_prefix(h));
@@ -180,7 +180,7 @@ enum err origin_renew(struct region_state *s, const struct region_command *c, in
     if (!endings_read(c->bytes, endings))
         return ERR_CORRUPT;
     for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++)
-        if (state_member(s, group))
+        if (state_in_group(s, group))
             first[group] = first_record(s, group, &endings[group], arena);
     table_renew(s->table, endings, arena);
     origin_table_changed(s);
@@ -194,11 +194,11 @@ enum err origin_renew(struct region_state *s, const struct region_command *c, in
             continue;
         struct region_mark mark =
             write_record(s, group, write_hlc(s), first[group].ops, first[group].n,
-                         &(struct region_about){ .time_ms = now_ms });
+                         &(struct region_write_info){ .time_ms = now_ms });
         for (size_t i = 0; i < first[group].n; i++)
             receive_home_op(s, &first[group].ops[i], mark);
         /* It may have missed deletions whose tombstones are gone. */
-        table_must_join(s->table, group);
+        table_mark_joining(s->table, group);
     }
     return ERR_OK;
 }
@@ -227,7 +227,7 @@ static bool collect_shared_key(void *context, struct span key, const struct kv_v
     struct purge *p = context;
     if (!span_starts(key, p->prefix) || p->n == PURGE_MAX)
         return false;
-    if (v->stamped || !keys_ours(key) || span_starts(key, keys_prefix(KEYS_CONFLICT)))
+    if (v->stamped || !keys_is_reserved(key) || span_starts(key, keys_prefix(KEYS_CONFLICT)))
         p->keys[p->n++] = key;
     return true;
 }
@@ -258,7 +258,7 @@ void origin_purge(struct region_state *s, int64_t now_ms, struct arena *arena)
     for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++) {
         struct group *g = &s->groups[group];
         for (struct extra *x = g->first; x; x = x->next)
-            extra_end(s, x->until ? NULL : x);
+            extra_remove(s, x->until ? NULL : x);
         while (g->applied.n)
             rewind_to(s, group, g->applied.items[0].origin, (struct tail){ 0 }, FATE_DROP);
     }

@@ -59,11 +59,11 @@ static bool head_read(struct take *in, uint64_t *origin, struct tail *tail)
 
 static void write_own_heads(const struct region_state *s, uint32_t group, struct buf *out)
 {
-    const struct region_vector *v = region_applied(s, group);
+    const struct region_vector *v = region_applied_vector(s, group);
     for (const struct region_dot *d = v->items; d < v->items + v->n; d++)
         head_write(
             out, d->origin,
-            (struct tail){ .number = d->number, .chain = region_chain_at(s, group, d->origin) });
+            (struct tail){ .number = d->number, .chain = region_last_chain(s, group, d->origin) });
 }
 
 static bool has_heads(const struct region_sync *y, uint32_t group, struct span heads)
@@ -71,8 +71,8 @@ static bool has_heads(const struct region_sync *y, uint32_t group, struct span h
     struct take in = { .rest = heads };
     struct tail tail;
     for (uint64_t origin; head_read(&in, &origin, &tail);)
-        if (region_vector_at(region_applied(*y->state, group), origin) < tail.number ||
-            sync_differs(y, group, origin, tail))
+        if (region_vector_at(region_applied_vector(*y->state, group), origin) < tail.number ||
+            sync_chain_differs(y, group, origin, tail))
             return false;
     return !in.bad;
 }
@@ -93,9 +93,9 @@ static bool heads_cover(struct span heads, struct span wanted)
 
 static bool may_vote(const struct region_state *s, uint32_t group)
 {
-    return s && group <= REGION_GROUPS_MAX && state_member(s, group) &&
+    return s && group <= REGION_GROUPS_MAX && state_in_group(s, group) &&
            !regions_renewing(s->table) && !regions_joining(s->table, group) &&
-           !region_comparing(s, group);
+           !region_is_catching_up(s, group);
 }
 
 bool region_quorum_vote(const struct region_sync *y, struct span to, const struct region_poll *p,
@@ -139,7 +139,8 @@ void region_quorum_close(struct region_quorum *q)
     mem_free(q->y->alloc, q, sizeof(*q));
 }
 
-void region_quorum_voted(struct region_quorum *q, struct span from, uint64_t id, struct span heads)
+void region_quorum_on_vote(struct region_quorum *q, struct span from, uint64_t id,
+                           struct span heads)
 {
     const struct region_state *s = *q->y->state;
     int place = s && id == q->id ? region_find(state_table(s), from) : -1;
@@ -231,8 +232,8 @@ static bool has_new_home(const struct region_state *s, uint32_t group)
 {
     const struct regions *r = s->table;
     for (const struct home *h = r->homes.items; h < r->homes.items + r->homes.n; h++)
-        if (h->turn && h->mark.origin == r->origin && table_home_in(r, h, group) &&
-            h->mark.number > region_vector_at(region_stable(s, group), r->origin))
+        if (h->turn && h->mark.origin == r->origin && table_home_in_group(r, h, group) &&
+            h->mark.number > region_vector_at(region_stable_vector(s, group), r->origin))
             return true;
     return false;
 }
@@ -272,7 +273,7 @@ static enum region_quorum_step begin_run(struct region_quorum *q, bool early)
     return REGION_QUORUM_RUN;
 }
 
-bool region_quorum_early(const struct region_quorum *q)
+bool region_quorum_ran_early(const struct region_quorum *q)
 {
     return q->early;
 }
@@ -289,7 +290,7 @@ static bool write_single_key_head(struct region_quorum *q, struct buf *heads)
         return false;
     struct entry e = entry_find(s, REGION_KEY, q->need.key);
     struct tail tail = { .number = e.number };
-    if (e.there && (e.fate || !sync_chain(q->y, q->group, e.origin, e.number, &tail.chain)))
+    if (e.there && (e.fate || !sync_lookup_chain(q->y, q->group, e.origin, e.number, &tail.chain)))
         return false;
     if (e.there)
         head_write(heads, e.origin, tail);
@@ -314,7 +315,7 @@ static void begin_confirm_round(struct region_quorum *q, int64_t now_ms)
 /* A member's vote for a new record holds for its whole region, because that region's log has the
  * record after everything committed earlier. So only a run that wrote a record can replace the
  * first round. */
-void region_quorum_ran(struct region_quorum *q, bool whole, int64_t now_ms)
+void region_quorum_on_executed(struct region_quorum *q, bool whole, int64_t now_ms)
 {
     const struct region_state *s = *q->y->state;
     bool blind = q->need.kind == REGION_NEEDS_NOTHING;

@@ -29,7 +29,7 @@ struct region_need {
     enum { REGION_NEEDS_ALL, REGION_NEEDS_KEY, REGION_NEEDS_HOME, REGION_NEEDS_NOTHING } kind;
     struct span key; /* REGION_NEEDS_KEY: the only key that the request reads */
 };
-struct region_need region_need_of_op(const struct region_state *s, const struct kv_op *op);
+struct region_need region_quorum_need_for_op(const struct region_state *s, const struct kv_op *op);
 
 /* A poll requests a vote as soon as the receiver has applied the given stream positions (heads).
  * With empty heads, the receiver votes once it has applied everything that its region has
@@ -55,10 +55,10 @@ struct region_moment {
 };
 
 enum region_quorum_step {
-    REGION_QUORUM_WAIT,        /* waiting for votes, records, or the request itself */
-    REGION_QUORUM_LINGER,      /* waiting for time to pass: step again within a few ms */
-    REGION_QUORUM_RUN,         /* run the request, then call region_quorum_ran; may occur twice */
-    REGION_QUORUM_DONE,        /* return the response of the last run */
+    REGION_QUORUM_WAIT,   /* waiting for votes, records, or the request itself */
+    REGION_QUORUM_LINGER, /* waiting for time to pass: step again within a few ms */
+    REGION_QUORUM_RUN,  /* run the request, then call region_quorum_on_executed; may occur twice */
+    REGION_QUORUM_DONE, /* return the response of the last run */
     REGION_QUORUM_UNREACHABLE, /* failed, and the request has not run */
     REGION_QUORUM_UNKNOWN,     /* failed after the request ran; do not return its response */
 };
@@ -72,10 +72,11 @@ struct region_quorum *region_quorum_open(struct region_sync *y, const struct reg
 void region_quorum_close(struct region_quorum *q); /* call before region_sync_close */
 enum region_quorum_step region_quorum_step(struct region_quorum *q, struct region_moment at);
 /* Reports that the request has run. `whole` is false while a checkpoint is replacing the state. */
-void region_quorum_ran(struct region_quorum *q, bool whole, int64_t now_ms);
+void region_quorum_on_executed(struct region_quorum *q, bool whole, int64_t now_ms);
 /* True if the last run skipped the first round. */
-bool region_quorum_early(const struct region_quorum *q);
-void region_quorum_voted(struct region_quorum *q, struct span from, uint64_t id, struct span heads);
+bool region_quorum_ran_early(const struct region_quorum *q);
+void region_quorum_on_vote(struct region_quorum *q, struct span from, uint64_t id,
+                           struct span heads);
 
 /* Returns true if the poll can be answered now, and then appends this region's heads to out. */
 bool region_quorum_vote(const struct region_sync *y, struct span to, const struct region_poll *p,

@@ -3,28 +3,30 @@
 #include "core/region/relay.h"
 #include "core/region/state_int.h"
 
-enum region_outcome region_judge(const struct region_state *s, uint32_t group, uint64_t origin,
-                                 uint64_t chain, const struct region_record *r)
+enum region_outcome region_check_record(const struct region_state *s, uint32_t group,
+                                        uint64_t origin, uint64_t chain,
+                                        const struct region_record *r)
 {
-    uint64_t applied = region_vector_at(region_applied(s, group), origin);
+    uint64_t applied = region_vector_at(region_applied_vector(s, group), origin);
     if (r->number <= applied)
         return REGION_KNOWN;
     if (!s || r->epoch > state_table(s)->epoch)
         return REGION_EPOCH;
     if (origin == s->table->origin)
         return REGION_OWN;
-    if (!state_member(s, group) || !regions_takes(s->table, group, origin, r->number))
+    if (!state_in_group(s, group) || !regions_accepts_record(s->table, group, origin, r->number))
         return REGION_ENDED;
     if (state_busy(s, group))
         return REGION_BUSY;
     if (r->number > applied + 1)
         return REGION_GAP;
-    if (chain != region_chain_at(s, group, origin))
+    if (chain != region_last_chain(s, group, origin))
         return REGION_CHAIN;
     if (r->unknown)
         return REGION_KIND;
     /* Earlier records may have arrived through a comparison, without all of their dependencies. */
-    return state_covers(s, group, &r->deps) && state_covers(s, group, region_seen(s, group, origin))
+    return state_covers(s, group, &r->deps) &&
+                   state_covers(s, group, region_seen_by_origin(s, group, origin))
                ? REGION_APPLIED
                : REGION_DEPS;
 }
@@ -33,7 +35,7 @@ static bool deps_proposed(const struct region_state *s, const struct region_arri
 {
     const struct region_vector *deps = &a->record->deps;
     for (size_t i = 0; i < deps->n; i++)
-        if (region_needed(s, a->group, deps->items[i]) >
+        if (region_required_number(s, a->group, deps->items[i]) >
             a->proposed(a->context, a->group, deps->items[i].origin))
             return false;
     return true;
@@ -41,7 +43,7 @@ static bool deps_proposed(const struct region_state *s, const struct region_arri
 
 enum region_admission region_admit(const struct region_state *s, const struct region_arrival *a)
 {
-    enum region_outcome outcome = region_judge(s, a->group, a->origin, a->chain, a->record);
+    enum region_outcome outcome = region_check_record(s, a->group, a->origin, a->chain, a->record);
     if (a->record->unknown)
         return REGION_WAIT_RELEASE;
     if (outcome == REGION_EPOCH)
@@ -68,7 +70,8 @@ static bool had_seen(const struct region_state *s, uint32_t group, const struct 
     const struct region_ended *e = region_ended_find(state_table(s), group, here->origin);
     if (e && e->rewinds && r->epoch < e->epoch && here->number > e->common)
         return false;
-    return entry_covered(here, r->ahead ? &r->applied : region_seen(s, group, op->origin));
+    return entry_covered(here,
+                         r->ahead ? &r->applied : region_seen_by_origin(s, group, op->origin));
 }
 
 static void receive_entry(struct region_state *s, uint32_t group, const struct entry *op,
@@ -77,10 +80,10 @@ static void receive_entry(struct region_state *s, uint32_t group, const struct e
     if (entry_group(s, op) != group)
         return;
     struct entry here = entry_find(s, op->space, op->key);
-    int order = entry_counts(&here) ? entry_compare(s, op, &here) : 1;
+    int order = entry_is_valid(&here) ? entry_compare(s, op, &here) : 1;
     if (order > 0) {
         entry_store(s, group, op);
-        if (entry_counts(&here) && !had_seen(s, group, op, r, &here))
+        if (entry_is_valid(&here) && !had_seen(s, group, op, r, &here))
             conflict_add(s, group, &here, op, NULL);
         return;
     }
@@ -94,14 +97,14 @@ static void receive_entry(struct region_state *s, uint32_t group, const struct e
 void receive_home_op(struct region_state *s, const struct region_op *op, struct region_mark mark)
 {
     if (op->kind == REGION_OP_HAND)
-        (void)!regions_hand(s->table, op->body, mark);
+        (void)!regions_apply_hand_op(s->table, op->body, mark);
     if (op->kind == REGION_OP_HOME)
-        (void)!regions_home(s->table, op->body, mark);
+        (void)!regions_apply_home_op(s->table, op->body, mark);
     for (size_t i = 0; op->kind == REGION_OP_ORIGIN && i < op->origin.n_homes; i++) {
         const struct region_held *held = &op->origin.homes[i];
         if (held->prefix.len && held->prefix.len <= REGION_PREFIX_MAX)
-            table_turn_add(s->table, held->prefix,
-                           (struct turn){ 0, held->turn, mark.origin, mark.number });
+            table_add_generation(s->table, held->prefix,
+                                 (struct turn){ 0, held->turn, mark.origin, mark.number });
     }
 }
 
@@ -144,11 +147,11 @@ enum err receive_record(struct region_state *s, const struct region_command *c, 
     struct region_record r;
     if (region_record_decode(c->bytes, arena, &r) != ERR_OK)
         return ERR_CORRUPT;
-    *outcome = (uint8_t)region_judge(s, c->group, c->origin, c->chain, &r);
+    *outcome = (uint8_t)region_check_record(s, c->group, c->origin, c->chain, &r);
     if (*outcome != REGION_APPLIED)
         return ERR_OK;
-    state_remember(s, r.request, kv_revision(s->kv) + 1, r.time_ms);
-    state_begin(s, r.time_ms, r.author);
+    state_remember_request(s, r.request, kv_revision(s->kv) + 1, r.time_ms);
+    state_begin_txn(s, r.time_ms, r.author);
     write_advance(s, c->group, c->origin, &r, c->bytes);
     for (size_t i = 0; i < r.n_ops; i++)
         receive_op(s, c, &r, &r.ops[i]);

@@ -137,7 +137,7 @@ enum err region_record_decode(struct span bytes, struct arena *arena,
 
 /* Extends a stream's chain hash by one encoded record. Equal chain hashes imply equal streams. The
  * hash before the first record is 0. */
-uint64_t region_chain(uint64_t before, struct span record);
+uint64_t region_chain_extend(uint64_t before, struct span record);
 
 /* ---- the replication state of a state machine ---- */
 
@@ -147,14 +147,14 @@ struct region_state;
 
 /* Returns the last applied record of each origin in the group, including this region's own. The
  * vector is empty if the group is unknown or s is NULL (the machine has no region table). */
-const struct region_vector *region_applied(const struct region_state *s, uint32_t group);
+const struct region_vector *region_applied_vector(const struct region_state *s, uint32_t group);
 /* Returns the records that every region of the group has. Tombstones up to there can be dropped. */
-const struct region_vector *region_stable(const struct region_state *s, uint32_t group);
+const struct region_vector *region_stable_vector(const struct region_state *s, uint32_t group);
 /* Returns the chain hash of the origin's last applied record, or 0 if none is applied. */
-uint64_t region_chain_at(const struct region_state *s, uint32_t group, uint64_t origin);
+uint64_t region_last_chain(const struct region_state *s, uint32_t group, uint64_t origin);
 /* Returns what the origin had seen of other origins when it wrote its last applied record. */
-const struct region_vector *region_seen(const struct region_state *s, uint32_t group,
-                                        uint64_t origin);
+const struct region_vector *region_seen_by_origin(const struct region_state *s, uint32_t group,
+                                                  uint64_t origin);
 uint64_t region_last_hlc(const struct region_state *s);
 size_t region_tombstones(const struct region_state *s); /* number kept in memory */
 
@@ -165,7 +165,7 @@ struct region_written {
     struct span bytes;
 };
 /* Returns the last command's records in order. They are valid until the next command. */
-const struct region_written *region_records(const struct region_state *s, size_t *n);
+const struct region_written *region_last_records(const struct region_state *s, size_t *n);
 
 /* The result of applying another region's record. Only REGION_APPLIED changes the state. */
 enum region_outcome {
@@ -183,12 +183,15 @@ enum region_outcome {
 };
 
 /* Returns the outcome that applying the record would have now, without applying it. */
-enum region_outcome region_judge(const struct region_state *s, uint32_t group, uint64_t origin,
-                                 uint64_t chain, const struct region_record *r);
+enum region_outcome region_check_record(const struct region_state *s, uint32_t group,
+                                        uint64_t origin, uint64_t chain,
+                                        const struct region_record *r);
 /* Returns the record number that satisfies a dependency, capped at the end of an ended origin. */
-uint64_t region_needed(const struct region_state *s, uint32_t group, struct region_dot dep);
+uint64_t region_required_number(const struct region_state *s, uint32_t group,
+                                struct region_dot dep);
 /* Returns how many of the records that the vector names are permanently lost. */
-uint64_t region_lost(const struct region_state *s, uint32_t group, const struct region_vector *v);
+uint64_t region_count_lost_records(const struct region_state *s, uint32_t group,
+                                   const struct region_vector *v);
 
 /* A record may be timestamped this far in the future. region_hold_ms returns how long a record must
  * wait before it may enter the log, or 0. */
@@ -196,18 +199,18 @@ enum { REGION_AHEAD_MS = 2000 };
 int64_t region_hold_ms(const struct region_state *s, uint64_t hlc, int64_t wall_ms);
 
 /* Returns a counter that increases when a vector changes other than by a record: a comparison
- * ended, or a branch was abandoned. Outboxes and subscriptions must then be reset to region_applied
- * and region_chain_at. */
-uint64_t region_jumps(const struct region_state *s);
+ * ended, or a branch was abandoned. Outboxes and subscriptions must then be reset to region_applied_vector
+ * and region_last_chain. */
+uint64_t region_vector_jumps(const struct region_state *s);
 /* True while the group is catching up, so that its keys may not match its version vector. */
-bool region_comparing(const struct region_state *s, uint32_t group);
+bool region_is_catching_up(const struct region_state *s, uint32_t group);
 /* Returns the highest revision that may be compacted now, or INT64_MAX for no limit. Entries from a
  * comparison become void if their source is lost, and their keys then need the previous values. Use
  * it when proposing, not when applying: members may disagree on it. */
 int64_t region_compaction_limit(const struct region_state *s);
 /* Returns the users that another region's change, in the last command, deleted or gave a new
  * password. */
-const struct span *region_logged_out(const struct region_state *s, size_t *n);
+const struct span *region_logged_out_users(const struct region_state *s, size_t *n);
 
 struct region_counts { /* counted since this state was opened or loaded */
     uint64_t conflicts, repaired;
@@ -259,7 +262,7 @@ enum err region_conflict_decode(struct span bytes, struct arena *arena,
 /* ---- where a request may write: machine_region_verdict ---- */
 
 /* True if the key is below a prefix that another region has proposed to share. */
-bool region_key_arriving(const struct region_state *s, struct span key);
+bool region_key_pending_share(const struct region_state *s, struct span key);
 
 struct region_verdict {
     /* ERR_REGION_ELSEWHERE if all keys have the same remote home, so that the request can be

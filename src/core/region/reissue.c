@@ -59,7 +59,7 @@ static void reissue_users_and_roles(struct region_sync *y)
 static bool reissue_abandoned_branch(struct region_sync *y, const struct region_state *s)
 {
     for (; y->reissue_group <= REGION_GROUPS_MAX; y->reissue_group++)
-        if (state_member(s, y->reissue_group) && !scan_group(y, y->reissue_group))
+        if (state_in_group(s, y->reissue_group) && !scan_group(y, y->reissue_group))
             return true;
     sync_propose(y,
                  (struct region_command){ .kind = REGION_DO_RESUME, .origin = s->table->origin });
@@ -75,10 +75,10 @@ bool reissue_step(struct region_sync *y)
     y->reissue_version = s->table->version;
     if (s->table->reissuing)
         return reissue_abandoned_branch(y, s);
-    if (!regions_due(s->table, &move))
+    if (!regions_next_due_move(s->table, &move))
         return false;
     uint32_t group = table_rule(s->table, move.prefix)->group;
-    if (move.kind == REGION_MOVE_TAKE && region_comparing(s, group))
+    if (move.kind == REGION_MOVE_TAKE && region_is_catching_up(s, group))
         return false;
     if (move.kind == REGION_MOVE_OPEN && !y->reissuing && span_equal(move.prefix, REGION_OWN_RULE))
         reissue_users_and_roles(y);

@@ -73,12 +73,12 @@ int region_relay_choose(struct region_relay *r, const struct region_choice *c, i
     return chosen;
 }
 
-void region_relay_arrived(struct region_relay *r)
+void region_relay_on_records(struct region_relay *r)
 {
     r->wanting_ms = 0;
 }
 
-void region_relay_gone(struct region_relay *r, int64_t now_ms)
+void region_relay_on_source_gone(struct region_relay *r, int64_t now_ms)
 {
     *r = (struct region_relay){ .stay_ms = now_ms + RETRY_MS };
 }

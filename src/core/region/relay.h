@@ -35,9 +35,9 @@ struct region_relay {
 
 /* Call every 100 ms. Returns the index of the offer to receive the stream from, or -1. */
 int region_relay_choose(struct region_relay *r, const struct region_choice *c, int64_t now_ms);
-void region_relay_arrived(struct region_relay *r); /* Call when records have arrived. */
+void region_relay_on_records(struct region_relay *r); /* Call when records have arrived. */
 /* Call when the source cannot continue the stream. */
-void region_relay_gone(struct region_relay *r, int64_t now_ms);
+void region_relay_on_source_gone(struct region_relay *r, int64_t now_ms);
 
 /* ---- proposing a received record ---- */
 
@@ -62,6 +62,6 @@ enum region_admission {
     REGION_RESUBSCRIBE,  /* the record does not continue the applied stream */
 };
 
-/* Except for REGION_WAIT_CLOCK, this never holds back a record that region_judge would apply.
+/* Except for REGION_WAIT_CLOCK, this never holds back a record that region_check_record would apply.
  * Nothing else would deliver that record, so the stream would stall for good. */
 enum region_admission region_admit(const struct region_state *s, const struct region_arrival *a);

@@ -9,7 +9,7 @@ static bool detect_own_fork(struct region_sync *y, struct peer_group *g, uint32_
     for (size_t i = 0; i < g->heads.n; i++)
         if (g->heads.items[i].origin == own)
             has = g->heads.items[i].ahead.number;
-    g->forked_own = g->forked_own && sync_fork(y, group, &g->heads) == own;
+    g->forked_own = g->forked_own && sync_find_fork(y, group, &g->heads) == own;
     if (!g->forked_own && has <= region_vector_at(&s->groups[group].applied, own))
         return false;
     sync_propose(y, (struct region_command){ .kind = REGION_DO_FORKED,
@@ -30,14 +30,14 @@ bool renew_detect(struct region_sync *y)
         for (size_t j = 0; j < t->n_groups; j++) {
             struct peer *p = y->peers.items[i];
             uint32_t group = t->groups[j].id;
-            if (p->groups[group].told && state_member(s, group) &&
+            if (p->groups[group].told && state_in_group(s, group) &&
                 detect_own_fork(y, &p->groups[group], group))
                 return true;
         }
     for (const struct region_ended *e = t->ended; e < t->ended + t->n_ended; e++) {
-        uint64_t chain = region_chain_at(s, e->group, e->origin);
-        if (state_member(s, e->group) &&
-            sync_differs(y, e->group, e->origin, (struct tail){ e->last, e->chain })) {
+        uint64_t chain = region_last_chain(s, e->group, e->origin);
+        if (state_in_group(s, e->group) &&
+            sync_chain_differs(y, e->group, e->origin, (struct tail){ e->last, e->chain })) {
             sync_propose(y, (struct region_command){ .kind = REGION_DO_FORKED,
                                                      .group = e->group,
                                                      .origin = e->origin,
@@ -54,13 +54,13 @@ static struct tail own_tail(const struct region_sync *y, uint32_t group)
 {
     const struct region_state *s = *y->state;
     return (struct tail){ region_vector_at(&s->groups[group].applied, s->table->origin),
-                          region_chain_at(s, group, s->table->origin) };
+                          region_last_chain(s, group, s->table->origin) };
 }
 
 static bool on_our_branch(const struct region_sync *y, const struct report *r)
 {
     return r->tail.number <= own_tail(y, r->group).number &&
-           !sync_differs(y, r->group, (*y->state)->table->origin, r->tail);
+           !sync_chain_differs(y, r->group, (*y->state)->table->origin, r->tail);
 }
 
 static const struct report *furthest_report(const struct region_sync *y, uint32_t group, bool ours)
@@ -90,7 +90,8 @@ static void begin_group(struct region_sync *y, struct bisection *b)
     b->high = last->number < mine.number ? last->number : mine.number;
     b->low = other ? 0 : b->high;
     b->begun = true;
-    sync_exchange(y, other ? sync_peer_find(y, t->next.table.regions[other->place].name) : NULL);
+    sync_begin_exchange(y,
+                        other ? sync_peer_find(y, t->next.table.regions[other->place].name) : NULL);
 }
 
 static void end_group(struct region_sync *y, struct bisection *b)
@@ -99,7 +100,7 @@ static void end_group(struct region_sync *y, struct bisection *b)
     struct ending *e = &b->endings[b->group];
     e->common = (struct tail){ b->low, e->last.chain };
     if (b->low != e->last.number)
-        sync_chain(y, b->group, t->origin, b->low, &e->common.chain);
+        sync_lookup_chain(y, b->group, t->origin, b->low, &e->common.chain);
     if (own_tail(y, b->group).number > b->low)
         e->rewinds = UINT32_C(1) << region_find(&t->next.table, regions_self(t));
     for (size_t i = 0; i < t->reports.n; i++) {
@@ -125,7 +126,7 @@ static void narrow_bisection(struct region_sync *y, struct bisection *b)
     uint64_t number = next_probe(b, y->exchange.serial), theirs = take_id(&y->exchange.in), ours;
     bool same = s->table->renewing == REGION_END_RESTORED ||
                 number <= region_vector_at(&s->groups[b->group].stable, s->table->origin);
-    if (sync_chain(y, b->group, s->table->origin, number, &ours) && theirs)
+    if (sync_lookup_chain(y, b->group, s->table->origin, number, &ours) && theirs)
         same = ours == theirs;
     if (same)
         b->low = number;
@@ -147,7 +148,7 @@ static void bisect(struct region_sync *y, struct bisection *b)
         }
         if (!x->peer || (x->answered && x->answered != MESSAGE_CHAIN))
             break;
-        struct buf *q = sync_question(y, MESSAGE_CHAIN);
+        struct buf *q = sync_begin_request(y, MESSAGE_CHAIN);
         buf_u8(q, (uint8_t)b->group);
         buf_u64(q, (*y->state)->table->origin);
         buf_varint(q, next_probe(b, x->serial));
@@ -172,7 +173,7 @@ bool renew_step(struct region_sync *y)
         return reissue_step(y);
     reissue_stop(y);
     if (!regions_proposed(t))
-        sync_change(y, (struct region_change){ .kind = REGION_CHANGE_RENEW });
+        sync_propose_change(y, (struct region_change){ .kind = REGION_CHANGE_RENEW });
     if (!table_renewal_confirmed(t) || y->exchange.waits || y->now_ms < y->duty_ms)
         return false;
     if (b->version != t->version)

@@ -57,7 +57,7 @@ bool region_save_entries(struct region_pin *p, size_t budget_bytes, struct buf *
 static void load_vector(struct region_state *s, struct take *in, struct region_vector *out)
 {
     struct region_vector v;
-    vector_take(in, &v);
+    region_vector_read(in, &v);
     vector_copy(out, s->alloc, &v);
 }
 
@@ -102,7 +102,7 @@ enum err region_load(struct region_state *s, struct span *bytes)
     for (size_t n = take_count(&in, REGION_REQUESTS_MAX, REGION_REQUEST_BYTES); n > 0; n--) {
         struct span id = take_bytes(&in, REGION_REQUEST_BYTES);
         int64_t revision = (int64_t)take_number(&in);
-        state_remember(s, id, revision, (int64_t)take_number(&in));
+        state_remember_request(s, id, revision, (int64_t)take_number(&in));
     }
     arena_reset(&s->out);
     *bytes = in.rest;
@@ -115,7 +115,7 @@ enum err region_load_entries(struct region_state *s, struct span *bytes)
     while (in.rest.len) {
         struct entry e;
         uint64_t row = take_number(&in);
-        entry_take(&in, &e);
+        region_entry_read(&in, &e);
         if (in.bad || row >= s->rows.n || s->rows.items[row].origin != e.origin ||
             (e.space == REGION_KEY && e.there != THERE_DELETED) || extra_find(s, e.space, e.key))
             return ERR_CORRUPT;

@@ -30,7 +30,7 @@ struct region_source *region_source_open(struct region_sync *y, struct span regi
 {
     struct region_source *x = mem_zero(y->alloc, sizeof(*x));
     x->sync = y;
-    table_name(&x->region, region);
+    region_name_set(&x->region, region);
     buf_open(&x->body, y->alloc);
     return x;
 }
@@ -63,7 +63,7 @@ void region_source_close(struct region_source *x)
 static bool peer_may_read(const struct region_source *x, uint32_t group)
 {
     const struct region_state *s = *x->sync->state;
-    return state_member(s, group) && region_in_group(state_table(s), name_of(&x->region), group);
+    return state_in_group(s, group) && region_in_group(state_table(s), name_of(&x->region), group);
 }
 
 static bool handle_chain(struct region_source *x, struct take *in)
@@ -72,7 +72,7 @@ static bool handle_chain(struct region_source *x, struct take *in)
     uint64_t origin = take_id(in), number = take_number(in), chain;
     if (!take_over(in) || !peer_may_read(x, group))
         return false;
-    sync_chain(x->sync, group, origin, number, &chain);
+    sync_lookup_chain(x->sync, group, origin, number, &chain);
     buf_u64(&x->body, chain);
     return true;
 }
@@ -94,11 +94,11 @@ static bool handle_open(struct region_source *x, struct take *in)
     if (!heads_read(in->rest, &x->arena, &theirs) || theirs.epoch != x->pin->epoch)
         return false;
     x->theirs = theirs.applied;
-    uint64_t fork = sync_fork(x->sync, group, &theirs);
+    uint64_t fork = sync_find_fork(x->sync, group, &theirs);
     if (fork) {
         x->kind = MESSAGE_FORKED;
         buf_u64(&x->body, fork);
-        buf_u64(&x->body, region_chain_at(s, group, fork));
+        buf_u64(&x->body, region_last_chain(s, group, fork));
     } else {
         heads_write(s, group, true, &x->body);
     }
@@ -162,7 +162,7 @@ static void refuse(struct region_source *x)
     x->kind = x->kind && x->kind != MESSAGE_CLOSE ? MESSAGE_REFUSED : 0;
 }
 
-void region_source_ask(struct region_source *x, struct span question, int64_t now_ms)
+void region_source_on_request(struct region_source *x, struct span question, int64_t now_ms)
 {
     struct take in = { .rest = question };
     uint8_t kind = take_byte(&in, UINT8_MAX);
@@ -183,7 +183,7 @@ void region_source_ask(struct region_source *x, struct span question, int64_t no
 static bool visit_digest(void *context, const struct entry *e)
 {
     struct region_source *x = context;
-    if (compare_hashed(e)) {
+    if (compare_is_hashed(e)) {
         uint64_t hash = compare_hash(x->id, e);
         x->digests[compare_bucket(hash, x->bits)] ^= hash;
     }
@@ -247,7 +247,7 @@ static bool peer_lacks_entry(struct region_source *x, const struct entry *e)
      * It then stays in this region's list only. */
     if (entry_is_conflict(e))
         return !x->repair && e->value.len <= REGION_OPS_BYTES_MAX && conflict_missing(x, e);
-    if (!compare_hashed(e))
+    if (!compare_is_hashed(e))
         return true; /* a tombstone: older writes may still arrive from third regions */
     uint64_t hash = compare_hash(x->id, e);
     return x->digests[compare_bucket(hash, x->bits)] && !map_remove(&x->hashes, hash);

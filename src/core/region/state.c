@@ -61,10 +61,10 @@ void region_command_begin(struct region_state *s)
     s->plans = NULL;
     s->began = false;
     if (s->ended.n)
-        extras_free_ended(s);
+        extras_free_removed(s);
 }
 
-void state_begin(struct region_state *s, int64_t time_ms, struct span author)
+void state_begin_txn(struct region_state *s, int64_t time_ms, struct span author)
 {
     if (!s->began)
         kv_begin(s->kv, time_ms > 0 ? time_ms : 0, author);
@@ -96,7 +96,7 @@ uint32_t state_row_add(struct region_state *s, uint32_t group, uint64_t origin)
     return (uint32_t)s->rows.n - 1;
 }
 
-bool state_member(const struct region_state *s, uint32_t group)
+bool state_in_group(const struct region_state *s, uint32_t group)
 {
     return s && region_in_group(state_table(s), regions_self(s->table), group);
 }
@@ -105,7 +105,7 @@ bool state_covers(const struct region_state *s, uint32_t group, const struct reg
 {
     for (size_t i = 0; i < v->n; i++)
         if (region_vector_at(&s->groups[group].applied, v->items[i].origin) <
-            region_needed(s, group, v->items[i]))
+            region_required_number(s, group, v->items[i]))
             return false;
     return true;
 }
@@ -142,7 +142,7 @@ void vector_copy(struct region_vector *to, struct alloc *alloc, const struct reg
         region_vector_set(to, alloc, from->items[i].origin, from->items[i].number);
 }
 
-void vector_take(struct take *in, struct region_vector *out)
+void region_vector_read(struct take *in, struct region_vector *out)
 {
     in->bad = in->bad || !region_vector_decode(&in->rest, in->arena, out);
     if (in->bad)
@@ -166,7 +166,7 @@ void state_forget_requests(struct region_state *s, int64_t before_ms)
     }
 }
 
-void state_remember(struct region_state *s, struct span id, int64_t revision, int64_t at_ms)
+void state_remember_request(struct region_state *s, struct span id, int64_t revision, int64_t at_ms)
 {
     if (id.len != REGION_REQUEST_BYTES || map_get(&s->memos, memo_key(id.data)))
         return;
@@ -190,24 +190,24 @@ int64_t region_request_revision(const struct region_state *s, const uint8_t *id)
 
 static const struct region_vector empty;
 
-const struct region_vector *region_applied(const struct region_state *s, uint32_t group)
+const struct region_vector *region_applied_vector(const struct region_state *s, uint32_t group)
 {
     return s && group <= REGION_GROUPS_MAX ? &s->groups[group].applied : &empty;
 }
 
-const struct region_vector *region_stable(const struct region_state *s, uint32_t group)
+const struct region_vector *region_stable_vector(const struct region_state *s, uint32_t group)
 {
     return s && group <= REGION_GROUPS_MAX ? &s->groups[group].stable : &empty;
 }
 
-uint64_t region_chain_at(const struct region_state *s, uint32_t group, uint64_t origin)
+uint64_t region_last_chain(const struct region_state *s, uint32_t group, uint64_t origin)
 {
     const struct row *row = state_row(s, group, origin);
     return row ? row->chain : 0;
 }
 
-const struct region_vector *region_seen(const struct region_state *s, uint32_t group,
-                                        uint64_t origin)
+const struct region_vector *region_seen_by_origin(const struct region_state *s, uint32_t group,
+                                                  uint64_t origin)
 {
     const struct row *row = state_row(s, group, origin);
     return row ? &row->seen : &empty;
@@ -223,7 +223,7 @@ size_t region_tombstones(const struct region_state *s)
     return s ? s->tombstones : 0;
 }
 
-uint64_t region_jumps(const struct region_state *s)
+uint64_t region_vector_jumps(const struct region_state *s)
 {
     return s ? s->jumps : 0;
 }
@@ -233,34 +233,35 @@ struct region_counts region_counts(const struct region_state *s)
     return s ? s->counts : (struct region_counts){ 0 };
 }
 
-const struct region_written *region_records(const struct region_state *s, size_t *n)
+const struct region_written *region_last_records(const struct region_state *s, size_t *n)
 {
     *n = s ? s->written.n : 0;
     return s ? s->written.items : NULL;
 }
 
-const struct span *region_logged_out(const struct region_state *s, size_t *n)
+const struct span *region_logged_out_users(const struct region_state *s, size_t *n)
 {
     *n = s ? s->logged_out.n : 0;
     return s ? s->logged_out.items : NULL;
 }
 
-bool region_comparing(const struct region_state *s, uint32_t group)
+bool region_is_catching_up(const struct region_state *s, uint32_t group)
 {
     return s && group <= REGION_GROUPS_MAX && (state_busy(s, group) || state_ahead(s, group));
 }
 
-uint64_t region_needed(const struct region_state *s, uint32_t group, struct region_dot dep)
+uint64_t region_required_number(const struct region_state *s, uint32_t group, struct region_dot dep)
 {
     const struct region_ended *e = s ? region_ended_find(state_table(s), group, dep.origin) : NULL;
     return e && e->last < dep.number ? e->last : dep.number;
 }
 
-uint64_t region_lost(const struct region_state *s, uint32_t group, const struct region_vector *v)
+uint64_t region_count_lost_records(const struct region_state *s, uint32_t group,
+                                   const struct region_vector *v)
 {
     uint64_t lost = 0;
     for (size_t i = 0; i < v->n; i++)
-        lost += v->items[i].number - region_needed(s, group, v->items[i]);
+        lost += v->items[i].number - region_required_number(s, group, v->items[i]);
     return lost;
 }
 

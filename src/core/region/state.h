@@ -35,17 +35,17 @@ enum err region_plan_put(struct region_state *s, struct kv_put *put, struct regi
 enum err region_plan_txn(struct region_state *s, struct kv_txn *txn, struct region_verdict *v,
                          struct arena *arena) MUST_CHECK;
 
-struct region_about {
+struct region_write_info {
     int64_t time_ms;
     struct span author, request;
 };
 void region_write_begin(struct region_state *s, uint32_t group); /* call after kv_begin */
 /* Call after kv_end. Writes a record if any of the changed keys is shared. */
-void region_wrote(struct region_state *s, const struct kv_change *changes, size_t n,
-                  const struct region_about *about, struct arena *arena);
+void region_write_end(struct region_state *s, const struct kv_change *changes, size_t n,
+                      const struct region_write_info *about, struct arena *arena);
 /* Writes a record for the user or role if it differs from its last replicated state. */
-void region_wrote_auth(struct region_state *s, enum region_space space, struct span name,
-                       const struct region_about *about);
+void region_write_auth(struct region_state *s, enum region_space space, struct span name,
+                       const struct region_write_info *about);
 
 /* ---- checkpoint: docs/formats/disk.md ---- */
 

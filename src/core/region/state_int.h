@@ -110,7 +110,7 @@ struct row *state_row(const struct region_state *s, uint32_t group, uint64_t ori
 /* Returns the index of the stream's row, adding the row if needed. */
 uint32_t state_row_add(struct region_state *s, uint32_t group, uint64_t origin);
 /* True if this region is in the group. */
-bool state_member(const struct region_state *s, uint32_t group);
+bool state_in_group(const struct region_state *s, uint32_t group);
 /* True if all records that v names are applied here, except those that are permanently lost. */
 bool state_covers(const struct region_state *s, uint32_t group, const struct region_vector *v);
 /* True if incoming records have to wait. */
@@ -119,11 +119,12 @@ bool state_busy(const struct region_state *s, uint32_t group);
 bool state_ahead(const struct region_state *s, uint32_t group);
 void state_raise_stable(struct region_state *s, uint32_t group, const struct region_vector *v);
 /* Begins a store transaction, unless this command already has one. */
-void state_begin(struct region_state *s, int64_t time_ms, struct span author);
-void state_remember(struct region_state *s, struct span id, int64_t revision, int64_t at_ms);
+void state_begin_txn(struct region_state *s, int64_t time_ms, struct span author);
+void state_remember_request(struct region_state *s, struct span id, int64_t revision,
+                            int64_t at_ms);
 void state_forget_requests(struct region_state *s, int64_t before_ms);
 void vector_copy(struct region_vector *to, struct alloc *alloc, const struct region_vector *from);
-void vector_take(struct take *in, struct region_vector *out); /* allocates in in->arena */
+void region_vector_read(struct take *in, struct region_vector *out); /* allocates in in->arena */
 
 static inline const struct region_table *state_table(const struct region_state *s)
 {
@@ -153,25 +154,25 @@ static inline bool entry_covered(const struct entry *e, const struct region_vect
     return e->number <= region_vector_at(v, e->origin);
 }
 
-static inline bool entry_of_auth(const struct entry *e)
+static inline bool entry_is_user_or_role(const struct entry *e)
 {
     return e->space == REGION_USER || e->space == REGION_ROLE;
 }
 
 /* True if e is a value or tombstone that is neither void nor unstamped. */
-static inline bool entry_counts(const struct entry *e)
+static inline bool entry_is_valid(const struct entry *e)
 {
     return e->there && !e->fate;
 }
 
 void entry_encode(const struct entry *e, struct buf *out);
-void entry_take(struct take *in, struct entry *out);
+void region_entry_read(struct take *in, struct entry *out);
 struct entry entry_of_version(const struct region_state *s, const struct kv_version *v);
 struct entry entry_of_extra(const struct region_state *s, const struct extra *x);
 struct entry entry_find(const struct region_state *s, uint8_t space, struct span key);
 /* 0 if the key is local. */
 uint32_t entry_group(const struct region_state *s, const struct entry *e);
-uint64_t entry_turn(const struct region_state *s, const struct entry *e);
+uint64_t entry_home_generation(const struct region_state *s, const struct entry *e);
 int entry_compare(const struct region_state *s, const struct entry *a, const struct entry *b);
 struct kv_stamp entry_stamp(struct region_state *s, uint32_t group, const struct entry *e);
 /* Stores e as its key's entry. THERE_NOTHING removes the existing entry. */
@@ -187,10 +188,10 @@ void extra_add(struct region_state *s, uint32_t group, const struct entry *e,
 /* Like extra_add, but overwrites x in place to save three searches. Returns false if it cannot. */
 bool extra_update(struct region_state *s, struct extra *x, const struct entry *e,
                   struct kv_stamp stamp);
-void extra_end(struct region_state *s, struct extra *x); /* x may be NULL */
-void extras_free_ended(struct region_state *s);          /* does nothing while pins are open */
+void extra_remove(struct region_state *s, struct extra *x); /* x may be NULL */
+void extras_free_removed(struct region_state *s);           /* does nothing while pins are open */
 /* Drops a batch of the tombstones that every region of the group has. */
-void extras_sweep(struct region_state *s, uint32_t group);
+void extras_drop_tombstones(struct region_state *s, uint32_t group);
 
 /* ---- pin.c: a snapshot of one group, unaffected by later writes ---- */
 
@@ -232,12 +233,12 @@ void conflict_copy(struct region_state *s, const struct entry *e);
 uint64_t write_hlc(const struct region_state *s);
 struct region_mark write_record(struct region_state *s, uint32_t group, uint64_t hlc,
                                 const struct region_op *ops, size_t n,
-                                const struct region_about *about);
+                                const struct region_write_info *about);
 /* Advances the origin's stream past a record, whether local or remote. */
 void write_advance(struct region_state *s, uint32_t group, uint64_t origin,
                    const struct region_record *r, struct span bytes);
 /* Rewrites an entry in a new record, if it predates its rule or is on an abandoned branch. */
-void write_again(struct region_state *s, uint8_t space, struct span key, int64_t now_ms);
+void write_reissued_entry(struct region_state *s, uint8_t space, struct span key, int64_t now_ms);
 
 /* ---- receive.c ---- */
 
@@ -266,11 +267,12 @@ enum err merge_begin(struct region_state *s, const struct region_command *c, str
 enum err merge_entry(struct region_state *s, const struct region_command *c);
 enum err merge_end(struct region_state *s, const struct region_command *c, struct arena *arena);
 void merge_abandon(struct region_state *s, uint32_t group);
-bool merge_mends(const struct region_state *s, const struct entry *theirs);
+bool merge_needs_repair(const struct region_state *s, const struct entry *theirs);
 /* Finds the valid value that another region's void entry overwrote, if the store still has it. Such
  * void entries remain when a comparison is aborted because its source was lost. */
-bool merge_buried(const struct region_state *s, const struct entry *here, struct entry *out);
-bool merge_stray(const struct region_state *s, uint32_t group, const struct entry *here);
+bool merge_find_hidden_value(const struct region_state *s, const struct entry *here,
+                             struct entry *out);
+bool merge_is_stray(const struct region_state *s, uint32_t group, const struct entry *here);
 enum err merge_repair(struct region_state *s, const struct region_command *c);
 
 /* ---- origin.c ---- */

@@ -19,7 +19,7 @@ struct region_sync *region_sync_open(struct alloc *alloc, struct region_state *c
     return y;
 }
 
-void region_sync_lead(struct region_sync *y, bool leads)
+void region_sync_set_leader(struct region_sync *y, bool leads)
 {
     if (y->leads == leads)
         return;
@@ -37,7 +37,7 @@ void region_sync_close(struct region_sync *y)
 {
     if (!y)
         return;
-    region_sync_lead(y, false);
+    region_sync_set_leader(y, false);
     sync_peers_close(y);
     buf_close(&y->bytes);
     buf_close(&y->exchange.question);
@@ -53,7 +53,7 @@ void sync_propose(struct region_sync *y, struct region_command c)
     y->io.propose(y->io.context, &c);
 }
 
-void region_sync_applied(struct region_sync *y)
+void region_sync_on_applied(struct region_sync *y)
 {
     y->pending -= y->pending > 0;
 }
@@ -64,7 +64,7 @@ struct buf *sync_bytes(struct region_sync *y)
     return &y->bytes;
 }
 
-void sync_change(struct region_sync *y, struct region_change c)
+void sync_propose_change(struct region_sync *y, struct region_change c)
 {
     if (y->now_ms < y->duty_ms)
         return;
@@ -83,7 +83,7 @@ void sync_message_head(struct buf *out, uint8_t kind, uint64_t id, uint64_t seri
     buf_varint(out, serial);
 }
 
-void sync_exchange(struct region_sync *y, struct peer *p)
+void sync_begin_exchange(struct region_sync *y, struct peer *p)
 {
     struct exchange *x = &y->exchange;
     x->peer = p;
@@ -96,7 +96,7 @@ void sync_exchange(struct region_sync *y, struct peer *p)
     buf_shrink(&x->answer, 0);
 }
 
-struct buf *sync_question(struct region_sync *y, enum message_kind kind)
+struct buf *sync_begin_request(struct region_sync *y, enum message_kind kind)
 {
     struct exchange *x = &y->exchange;
     x->asked = (uint8_t)kind;
@@ -114,7 +114,7 @@ void sync_send(struct region_sync *y)
     y->io.ask(y->io.context, name_of(&x->peer->name), buf_all(&x->question));
 }
 
-void region_sync_answer(struct region_sync *y, struct span from, struct span answer)
+void region_sync_on_reply(struct region_sync *y, struct span from, struct span answer)
 {
     struct exchange *x = &y->exchange;
     struct take in = { .rest = answer };
@@ -129,7 +129,7 @@ void region_sync_answer(struct region_sync *y, struct span from, struct span ans
     x->waits = false;
 }
 
-void region_sync_lost(struct region_sync *y, struct span region)
+void region_sync_on_disconnect(struct region_sync *y, struct span region)
 {
     struct exchange *x = &y->exchange;
     if (x->waits && x->peer == sync_peer_find(y, region)) {
@@ -157,17 +157,17 @@ static void expel_silent(struct region_sync *y, const struct region_state *s)
         first = first && i > 0;
     }
     if (news && 2 * (t->n_regions - n) + first > t->n_regions)
-        sync_change(y, (struct region_change){ .kind = REGION_CHANGE_EXPEL,
-                                               .name = names[0],
-                                               .names = names + 1,
-                                               .n_names = n - 1 });
+        sync_propose_change(y, (struct region_change){ .kind = REGION_CHANGE_EXPEL,
+                                                       .name = names[0],
+                                                       .names = names + 1,
+                                                       .n_names = n - 1 });
 }
 
 static bool final_records_are_lost(const struct region_sync *y, const struct region_state *s,
                                    const struct region_ended *e)
 {
-    if (!state_member(s, e->group) ||
-        region_vector_at(region_applied(s, e->group), e->origin) >= e->last)
+    if (!state_in_group(s, e->group) ||
+        region_vector_at(region_applied_vector(s, e->group), e->origin) >= e->last)
         return false;
     for (size_t i = 0; i < y->peers.n; i++) {
         const struct peer *p = y->peers.items[i];
@@ -184,15 +184,16 @@ static void each_second(struct region_sync *y, const struct region_state *s)
     const struct region_table *t = state_table(s);
     y->stable_ms = y->now_ms + SYNC_RETRY_MS;
     expel_silent(y, s);
-    struct span returning = table_returning(s->table);
+    struct span returning = table_rejoining_region(s->table);
     y->returning_s = returning.len ? y->returning_s + 1 : 0;
     if (y->returning_s > SYNC_RETURN_S)
-        sync_change(y, (struct region_change){ .kind = REGION_CHANGE_EXPEL, .name = returning });
+        sync_propose_change(
+            y, (struct region_change){ .kind = REGION_CHANGE_EXPEL, .name = returning });
     if (regions_proposed(s->table) || s->table->renewing)
         return;
     for (size_t i = 0; i < t->n_ended; i++)
         if (final_records_are_lost(y, s, &t->ended[i]))
-            sync_change(y, (struct region_change){ .kind = REGION_CHANGE_RECOUNT });
+            sync_propose_change(y, (struct region_change){ .kind = REGION_CHANGE_RECOUNT });
     for (size_t i = 0; i < t->n_groups; i++)
         sync_stable_step(y, t->groups[i].id);
 }
@@ -201,10 +202,10 @@ static void step_while_removed(struct region_sync *y, const struct region_state 
 {
     compare_close(y);
     reissue_stop(y);
-    if (regions_out(s->table) == REGION_END_LEFT && origin_has_copies(s))
+    if (regions_removal_reason(s->table) == REGION_END_LEFT && origin_has_copies(s))
         sync_propose(y, (struct region_command){ .kind = REGION_DO_PURGE });
-    if (regions_out(s->table) == REGION_END_EXPELLED && !regions_proposed(s->table))
-        sync_change(y, (struct region_change){ .kind = REGION_CHANGE_REJOIN });
+    if (regions_removal_reason(s->table) == REGION_END_EXPELLED && !regions_proposed(s->table))
+        sync_propose_change(y, (struct region_change){ .kind = REGION_CHANGE_REJOIN });
 }
 
 bool region_sync_step(struct region_sync *y, int64_t now_ms, int64_t wall_ms)
@@ -219,8 +220,8 @@ bool region_sync_step(struct region_sync *y, int64_t now_ms, int64_t wall_ms)
     int64_t patience_ms = x->asked <= MESSAGE_OPEN ? SYNC_OPEN_MS : SYNC_ANSWER_MS;
     if (x->waits &&
         (now_ms - x->asked_ms > patience_ms || now_ms - x->peer->heard_ms > SYNC_SILENT_MS))
-        region_sync_lost(y, name_of(&x->peer->name));
-    if (regions_out(s->table)) {
+        region_sync_on_disconnect(y, name_of(&x->peer->name));
+    if (regions_removal_reason(s->table)) {
         step_while_removed(y, s);
         return false;
     }

@@ -14,12 +14,12 @@
 /* No callback may call back into this module. */
 struct region_io {
     void *context;
-    /* Appends a command to the log, in order. The caller must call region_sync_applied for each,
+    /* Appends a command to the log, in order. The caller must call region_sync_on_applied for each,
      * unless it loses leadership. At most REGION_SYNC_WINDOW commands and one reply's bytes are in
      * flight. */
     void (*propose)(void *context, const struct region_command *c);
     /* Sends a request to the connected member of the region, which passes it to
-     * region_source_ask. */
+     * region_source_on_request. */
     void (*ask)(void *context, struct span region, struct span question);
     /* Looks up the chain hash after a record in the outbox. Returns false if it is not stored. */
     bool (*chain)(void *context, uint32_t group, uint64_t origin, uint64_t number, uint64_t *out);
@@ -46,35 +46,35 @@ struct region_sync *region_sync_open(struct alloc *alloc, struct region_state *c
                                      const struct region_io *io, const struct region_settings *set);
 void region_sync_close(struct region_sync *y);
 /* Pass true once this member is leader and has applied an entry of its term; false on step-down. */
-void region_sync_lead(struct region_sync *y, bool leads);
-/* Call every 100 ms, and after region_sync_applied or region_sync_answer. Returns true if it must
+void region_sync_set_leader(struct region_sync *y, bool leads);
+/* Call every 100 ms, and after region_sync_on_applied or region_sync_on_reply. Returns true if it must
  * be called again in the next loop iteration. */
 bool region_sync_step(struct region_sync *y, int64_t now_ms, int64_t wall_ms);
 /* Call when a proposed command was applied, or was rejected before it reached the log. */
-void region_sync_applied(struct region_sync *y);
-void region_sync_answer(struct region_sync *y, struct span from, struct span answer);
+void region_sync_on_applied(struct region_sync *y);
+void region_sync_on_reply(struct region_sync *y, struct span from, struct span answer);
 
 /* ---- beats: sent in both directions on connect and with every heartbeat ---- */
 
-void region_beat(const struct region_state *s, struct span to, struct buf *out);
-enum err region_sync_heard(struct region_sync *y, struct span from, struct span beat,
-                           int64_t now_ms) MUST_CHECK; /* may return ERR_CORRUPT */
+void region_beat_encode(const struct region_state *s, struct span to, struct buf *out);
+enum err region_sync_on_beat(struct region_sync *y, struct span from, struct span beat,
+                             int64_t now_ms) MUST_CHECK; /* may return ERR_CORRUPT */
 /* Call right after a beat whose delay is known. The beat describes the sender's state at state_ms
  * or later, and the sender's wall clock equals our now_ms plus clock_base_ms. */
-void region_sync_timed(struct region_sync *y, struct span from, int64_t state_ms,
-                       int64_t clock_base_ms);
-void region_sync_rtt(struct region_sync *y, struct span region, int64_t rtt_ms);
+void region_sync_set_beat_time(struct region_sync *y, struct span from, int64_t state_ms,
+                               int64_t clock_base_ms);
+void region_sync_set_rtt(struct region_sync *y, struct span region, int64_t rtt_ms);
 /* Call when the connection that carries our requests to the region has closed. */
-void region_sync_lost(struct region_sync *y, struct span region);
+void region_sync_on_disconnect(struct region_sync *y, struct span region);
 
 /* ---- streams ---- */
 
 /* True if the group's records may now be sent to the region, or accepted from it, respectively. */
-bool region_sync_serves(const struct region_sync *y, struct span region, uint32_t group);
-bool region_sync_takes(const struct region_sync *y, struct span region, uint32_t group);
+bool region_sync_may_send(const struct region_sync *y, struct span region, uint32_t group);
+bool region_sync_may_receive(const struct region_sync *y, struct span region, uint32_t group);
 /* Call when the region cannot continue a stream: the records are gone, or the chain hash
  * differs. */
-void region_sync_gone(struct region_sync *y, struct span region, uint32_t group);
+void region_sync_on_stream_gone(struct region_sync *y, struct span region, uint32_t group);
 
 /* ---- operator requests ---- */
 
@@ -106,7 +106,7 @@ struct region_peer_status region_sync_peer(const struct region_sync *y, struct s
 struct region_source;
 struct region_source *region_source_open(struct region_sync *y, struct span region);
 void region_source_close(struct region_source *x); /* call before region_sync_close */
-void region_source_ask(struct region_source *x, struct span question, int64_t now_ms);
+void region_source_on_request(struct region_source *x, struct span question, int64_t now_ms);
 /* Call after each request and once a second. Appends a complete reply when one is ready. Returns
  * true if it must be called again in the next loop iteration. */
 bool region_source_step(struct region_source *x, int64_t now_ms, struct buf *answer);

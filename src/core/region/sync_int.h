@@ -52,7 +52,8 @@ struct peer {
     bool auth, drained, trusted, clock_ahead;
     uint64_t origin, proof;
     int64_t heard_ms, rtt_ms, ask_from_ms;
-    bool timed; /* True if region_sync_timed has set the next two fields for the last beat. */
+    bool
+        timed; /* True if region_sync_set_beat_time has set the next two fields for the last beat. */
     int64_t state_ms, clock_base_ms;
     struct peer_group groups[REGION_GROUPS_MAX + 1];
 };
@@ -106,11 +107,11 @@ struct region_sync {
 void sync_propose(struct region_sync *y, struct region_command c);
 struct buf *sync_bytes(struct region_sync *y); /* clears and returns y->bytes */
 /* Proposes a table change, at most once per SYNC_RETRY_MS. */
-void sync_change(struct region_sync *y, struct region_change c);
+void sync_propose_change(struct region_sync *y, struct region_change c);
 /* Starts a new exchange with p, or ends the current exchange if p is NULL. */
-void sync_exchange(struct region_sync *y, struct peer *p);
+void sync_begin_exchange(struct region_sync *y, struct peer *p);
 /* Begins a request and returns the buffer for its body. sync_send sends it. */
-struct buf *sync_question(struct region_sync *y, enum message_kind kind);
+struct buf *sync_begin_request(struct region_sync *y, enum message_kind kind);
 void sync_send(struct region_sync *y);
 void sync_message_head(struct buf *out, uint8_t kind, uint64_t id, uint64_t serial);
 
@@ -125,13 +126,14 @@ bool sync_peer_current(const struct region_sync *y, const struct peer *p, uint32
 bool sync_peer_fresh(const struct region_sync *y, const struct peer *p, uint32_t group,
                      int64_t since_ms);
 /* Looks up the chain hash after a record. Returns false if it is unknown. */
-bool sync_chain(const struct region_sync *y, uint32_t group, uint64_t origin, uint64_t number,
-                uint64_t *out);
+bool sync_lookup_chain(const struct region_sync *y, uint32_t group, uint64_t origin,
+                       uint64_t number, uint64_t *out);
 /* True if the local chain hash at tail.number differs from tail.chain; false if either is
  * unknown. */
-bool sync_differs(const struct region_sync *y, uint32_t group, uint64_t origin, struct tail tail);
+bool sync_chain_differs(const struct region_sync *y, uint32_t group, uint64_t origin,
+                        struct tail tail);
 /* Returns an origin whose chain hash in h differs from ours, preferring our own origin, or 0. */
-uint64_t sync_fork(const struct region_sync *y, uint32_t group, const struct heads *h);
+uint64_t sync_find_fork(const struct region_sync *y, uint32_t group, const struct heads *h);
 /* True if this region can serve the group to a region that is catching up. */
 bool sync_is_source(const struct region_state *s, uint32_t group);
 void sync_stable_step(struct region_sync *y, uint32_t group);
@@ -150,7 +152,7 @@ void compare_open(struct region_sync *y, struct peer *p, uint32_t group, bool re
 bool compare_step(struct region_sync *y);
 void compare_close(struct region_sync *y);
 /* Returns the group that is being repaired, or 0. */
-uint32_t compare_repairs(const struct region_sync *y);
+uint32_t compare_repair_group(const struct region_sync *y);
 /* Hashes an entry. The top bits depend only on the key, and select the bucket. */
 uint64_t compare_hash(uint64_t id, const struct entry *e);
 
@@ -160,7 +162,7 @@ static inline size_t compare_bucket(uint64_t hash, unsigned bits)
 }
 
 /* True for valid values. Only those are hashed; tombstones are always sent. */
-static inline bool compare_hashed(const struct entry *e)
+static inline bool compare_is_hashed(const struct entry *e)
 {
     return e->there == THERE_VALUE && !e->fate;
 }

@@ -49,7 +49,7 @@ void region_table_encode(const struct region_table *t, struct buf *out)
 
 /* ---- reading ---- */
 
-bool region_count(struct span *s, size_t max, size_t *out)
+bool region_read_count(struct span *s, size_t max, size_t *out)
 {
     uint64_t n;
     if (!span_varint(s, &n) || n > max || n > s->len)
@@ -67,7 +67,7 @@ static bool read_id(struct span *s, uint32_t *out)
     return true;
 }
 
-bool region_name_good(struct span name)
+bool region_name_is_valid(struct span name)
 {
     if (!name.len || name.len > REGION_NAME_MAX || name.data[0] == '-' ||
         name.data[name.len - 1] == '-')
@@ -82,7 +82,7 @@ bool region_name_good(struct span name)
 
 static bool read_urls(struct span *s, struct arena *arena, struct region_info *out)
 {
-    if (!region_count(s, REGION_URLS_MAX, &out->n_urls))
+    if (!region_read_count(s, REGION_URLS_MAX, &out->n_urls))
         return false;
     struct span *urls = ARENA_ARRAY(arena, struct span, out->n_urls);
     out->urls = urls;
@@ -97,13 +97,13 @@ static bool read_urls(struct span *s, struct arena *arena, struct region_info *o
 static bool read_regions(struct span *s, struct arena *arena, struct region_table *out)
 {
     size_t n;
-    if (!region_count(s, REGIONS_MAX, &n))
+    if (!region_read_count(s, REGIONS_MAX, &n))
         return false;
     struct region_info *items = ARENA_ARRAY(arena, struct region_info, n);
     out->regions = items;
     for (size_t i = 0; i < n; i++) {
         struct region_info *r = &items[i];
-        if (!span_sized(s, REGION_NAME_MAX, &r->name) || !region_name_good(r->name) ||
+        if (!span_sized(s, REGION_NAME_MAX, &r->name) || !region_name_is_valid(r->name) ||
             !span_u64(s, &r->origin) || !read_urls(s, arena, r) || region_find(out, r->name) >= 0 ||
             (r->origin && region_find_origin(out, r->origin) >= 0))
             return false;
@@ -118,7 +118,7 @@ static bool read_groups(struct span *s, struct arena *arena, struct region_table
     size_t n;
     uint32_t before = 0;
     uint64_t all = (UINT64_C(1) << out->n_regions) - 1;
-    if (!region_count(s, REGION_GROUPS_MAX, &n))
+    if (!region_read_count(s, REGION_GROUPS_MAX, &n))
         return false;
     struct region_group *items = ARENA_ARRAY(arena, struct region_group, n);
     out->groups = items;
@@ -135,7 +135,7 @@ static bool read_groups(struct span *s, struct arena *arena, struct region_table
 static bool read_rules(struct span *s, struct arena *arena, struct region_table *out)
 {
     size_t n;
-    if (!region_count(s, REGION_RULES_MAX, &n))
+    if (!region_read_count(s, REGION_RULES_MAX, &n))
         return false;
     struct region_rule *items = ARENA_ARRAY(arena, struct region_rule, n);
     out->rules = items;
@@ -144,7 +144,7 @@ static bool read_rules(struct span *s, struct arena *arena, struct region_table 
         if (!span_sized(s, REGION_PREFIX_MAX, &r->prefix) || !r->prefix.len ||
             !span_u8(s, &r->kind) || (r->kind != REGION_HOME && r->kind != REGION_REPLICATED) ||
             !read_id(s, &r->group) || !region_group_find(out, r->group) ||
-            !span_sized(s, REGION_NAME_MAX, &r->founder) || !region_name_good(r->founder) ||
+            !span_sized(s, REGION_NAME_MAX, &r->founder) || !region_name_is_valid(r->founder) ||
             !span_u8(s, &r->type) || r->type >= REGION_TYPES ||
             !span_sized(s, REGION_URL_MAX, &r->webhook))
             return false;
@@ -161,7 +161,7 @@ static bool read_rules(struct span *s, struct arena *arena, struct region_table 
 static bool read_ended(struct span *s, struct arena *arena, struct region_table *out)
 {
     size_t n;
-    if (!region_count(s, REGION_ENDED_MAX, &n))
+    if (!region_read_count(s, REGION_ENDED_MAX, &n))
         return false;
     struct region_ended *items = ARENA_ARRAY(arena, struct region_ended, n);
     out->ended = items;

@@ -10,7 +10,7 @@
  *
  * The protocol has a single gossip message, which describes the table state in the sender's log.
  * Messages may be lost, duplicated or delayed. A message that would change something is appended to
- * the receiver's log (REGION_DO_WORD) and evaluated when applied, so all members decide alike.
+ * the receiver's log (REGION_DO_GOSSIP) and evaluated when applied, so all members decide alike.
  *
  * A machine without a table has no struct regions. Every function accepts NULL for it, and then
  * treats all keys as local.
@@ -35,7 +35,7 @@ enum {
     REGION_URLS_MAX = 9,
     REGION_URL_MAX = 255,
     REGION_PREFIX_MAX = 1024,
-    REGION_WORD_MAX = 4 << 20,
+    REGION_GOSSIP_MAX = 4 << 20,
 };
 
 /* ---- the table as a plain value ---- */
@@ -141,7 +141,7 @@ const struct region_ended *region_ended_find(const struct region_table *t, uint3
                                              uint64_t origin);
 /* Returns the name of the region that has or had the origin. */
 struct span region_origin_name(const struct region_table *t, uint64_t origin);
-bool region_name_good(struct span name);
+bool region_name_is_valid(struct span name);
 
 /* ---- a region's replicated table state ---- */
 
@@ -156,27 +156,28 @@ const struct region_table *regions_proposed(const struct regions *r);
 struct span regions_self(const struct regions *r); /* this region's name, or empty */
 uint64_t regions_origin(const struct regions *r);  /* this region's writer id, or 0 */
 /* Returns why this region is not in the table, or REGION_END_NONE. */
-enum region_end regions_out(const struct regions *r);
+enum region_end regions_removal_reason(const struct regions *r);
 /* Returns why this region is switching to a new origin, or REGION_END_NONE. */
 enum region_end regions_renewing(const struct regions *r);
 /* True if this region is the first of the group. That region does the tasks that only one may
  * do. */
-bool regions_first_of(const struct regions *r, uint32_t group);
+bool regions_is_first_in_group(const struct regions *r, uint32_t group);
 bool regions_drained(const struct regions *r);
 /* Returns the regions that have not confirmed this region's proposal, as a mask of its indexes. */
-uint32_t regions_awaited(const struct regions *r);
+uint32_t regions_unconfirmed(const struct regions *r);
 /* Lists the origins that must have a tombstone before it can be dropped: the group's regions in the
  * current and the proposed table. Writes at most 2 * REGIONS_MAX origins to out. A region that has
  * not reported its origin yet is listed as 0, and has no records. */
-size_t regions_counted(const struct regions *r, uint32_t group, uint64_t *out);
+size_t regions_tombstone_origins(const struct regions *r, uint32_t group, uint64_t *out);
 /* True if the record may be accepted. False for records beyond the end of an origin, and while this
  * region has confirmed a proposal that ends the origin. */
-bool regions_takes(const struct regions *r, uint32_t group, uint64_t origin, uint64_t number);
+bool regions_accepts_record(const struct regions *r, uint32_t group, uint64_t origin,
+                            uint64_t number);
 
 /* ---- which region may write a key ---- */
 
-enum region_may {
-    REGION_MAY,       /* this region may write the key */
+enum region_access {
+    REGION_WRITABLE,  /* this region may write the key */
     REGION_ELSEWHERE, /* another region is the key's home */
     REGION_MOVING,    /* the prefix was handed to `home`, which has not taken it over yet */
     REGION_ABSENT,    /* this region is not in the key's group, so it cannot store or read it */
@@ -186,7 +187,7 @@ enum region_may {
 
 struct region_place {
     uint8_t kind; /* enum region_kind; if LOCAL, the key is writable and the rest is 0 */
-    uint8_t may;  /* enum region_may */
+    uint8_t may;  /* enum region_access */
     uint32_t group;
     struct span rule; /* the prefix of the matching rule */
     struct span home; /* name of the home region; only for REGION_HOME */
@@ -202,8 +203,10 @@ struct region_mark { /* the stamp that decides between two home entries */
 
 /* These apply a HAND or HOME op from any region's record. `body` is the op's body. They return
  * ERR_CORRUPT if it is malformed. */
-enum err regions_hand(struct regions *r, struct span body, struct region_mark mark) MUST_CHECK;
-enum err regions_home(struct regions *r, struct span body, struct region_mark mark) MUST_CHECK;
+enum err regions_apply_hand_op(struct regions *r, struct span body,
+                               struct region_mark mark) MUST_CHECK;
+enum err regions_apply_home_op(struct regions *r, struct span body,
+                               struct region_mark mark) MUST_CHECK;
 /* The ways in which the leader or an operator moves a home. Stored in the log: never renumber. */
 enum region_move_kind {
     /* Hand over to another region, which takes over once it has all our records. */
@@ -220,14 +223,15 @@ struct region_move {
 /* Validates a move and appends the body of the op that this region must write: a HOME if *home is
  * set, else a HAND. Errors: ERR_REGION_RULE if no rule has the prefix, ERR_REGION_UNKNOWN,
  * ERR_REGION_ELSEWHERE, ERR_REGION_MOVING, ERR_REGION_ABSENT. */
-enum err regions_move(const struct regions *r, const struct region_move *m, bool *home,
-                      uint32_t *group, struct buf *body) MUST_CHECK;
+enum err regions_prepare_move(const struct regions *r, const struct region_move *m, bool *home,
+                              uint32_t *group, struct buf *body) MUST_CHECK;
 /* Returns true if the leader has a move to propose on its own: TAKE, or OPEN. OPEN must wait until
  * every key below the prefix has a stamp. */
-bool regions_due(const struct regions *r, struct region_move *out);
+bool regions_next_due_move(const struct regions *r, struct region_move *out);
 /* Returns the home generation of an entry: how often the key's home had moved, as its writer
  * knew. */
-uint64_t regions_turn(const struct regions *r, struct span key, uint64_t origin, uint64_t number);
+uint64_t regions_home_generation(const struct regions *r, struct span key, uint64_t origin,
+                                 uint64_t number);
 
 /* The state of a prefix's home, for status output. */
 struct region_home {
@@ -241,13 +245,13 @@ struct region_home regions_home_of(const struct regions *r, const struct region_
 /* ---- catching up ---- */
 
 /* Records that this region has caught up with the group, and may now write to it. */
-void regions_joined(struct regions *r, uint32_t group);
+void regions_mark_joined(struct regions *r, uint32_t group);
 bool regions_joining(const struct regions *r, uint32_t group);
 
 /* ---- changes ---- */
 
 /* Callbacks and values through which the table code learns about the surrounding state. */
-struct regions_around {
+struct regions_context {
     void *context;
     /* Returns true if keys exist below a prefix that is about to be shared. */
     bool (*has_keys)(void *context, struct span prefix);
@@ -302,24 +306,24 @@ enum err region_move_decode(struct span bytes, struct region_move *out) MUST_CHE
  * has to confirm it. Nothing changes on an error: ERR_REGION_NONE (no table), ERR_REGION_THERE,
  * ERR_REGION_UNKNOWN, ERR_REGION_PENDING, ERR_REGION_NAME, ERR_REGION_URLS, ERR_REGION_RULE. */
 enum err regions_change(struct regions *r, const struct region_change *c, struct arena *arena,
-                        const struct regions_around *around) MUST_CHECK;
+                        const struct regions_context *around) MUST_CHECK;
 
 /* Encodes the gossip message for region `to`, with the current and the proposed table. Send it when
  * a connection opens, when regions_version changes, and every few seconds while a proposal is
  * pending. */
-void regions_word(const struct regions *r, struct span to, struct buf *out);
+void regions_gossip_encode(const struct regions *r, struct span to, struct buf *out);
 uint64_t regions_version(const struct regions *r); /* increases with each state change */
 /* Sets *news if applying the gossip message would change anything; only then does it need a log
  * command. r may be NULL. Errors: ERR_CORRUPT, ERR_FORMAT, ERR_REGION_FOREIGN (another federation,
  * or addressed to another region), ERR_REGION_SPLIT (two tables with the same epoch; the operator
  * must choose a side). */
-enum err regions_word_news(const struct regions *r, struct span word, struct arena *arena,
-                           bool *news) MUST_CHECK;
+enum err regions_gossip_check(const struct regions *r, struct span word, struct arena *arena,
+                              bool *news) MUST_CHECK;
 /* Returns why another region refused this region's last proposal, and its name; or ERR_OK. */
-enum err regions_refused(const struct regions *r, struct span *by);
+enum err regions_last_refusal(const struct regions *r, struct span *by);
 /* Applies a gossip message from the log. Nothing changes on an error. */
-enum err regions_hear(struct regions *r, struct span word, struct arena *arena,
-                      const struct regions_around *around) MUST_CHECK;
+enum err regions_gossip_apply(struct regions *r, struct span word, struct arena *arena,
+                              const struct regions_context *around) MUST_CHECK;
 
 /* ---- checkpoint ---- */
 

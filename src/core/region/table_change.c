@@ -14,7 +14,7 @@ static void write_list(struct buf *out, const struct span *items, size_t n)
 static bool read_list(struct span *s, struct arena *arena, size_t max, size_t len_max,
                       const struct span **out, size_t *n)
 {
-    if (!region_count(s, max, n))
+    if (!region_read_count(s, max, n))
         return false;
     struct span *items = ARENA_ARRAY(arena, struct span, *n);
     *out = items;
@@ -92,14 +92,14 @@ static uint32_t all_regions_mask(const struct region_table *t)
 }
 
 static enum err found_federation(struct regions *r, const struct region_change *c, struct draft *d,
-                                 const struct regions_around *around)
+                                 const struct regions_context *around)
 {
-    if (!region_name_good(c->name))
+    if (!region_name_is_valid(c->name))
         return ERR_REGION_NAME;
     if (!c->id || !around->cluster_id)
         return ERR_BAD_REQUEST;
     r->origin = r->origin ? r->origin : around->cluster_id;
-    table_name(&r->self, c->name);
+    region_name_set(&r->self, c->name);
     d->table.federation = c->id;
     d->regions[d->table.n_regions++] =
         (struct region_info){ c->name, r->origin, c->urls, c->n_urls };
@@ -113,7 +113,7 @@ static enum err found_federation(struct regions *r, const struct region_change *
 static enum err add_region(const struct region_change *c, struct draft *d)
 {
     struct region_table *t = &d->table;
-    if (!region_name_good(c->name))
+    if (!region_name_is_valid(c->name))
         return ERR_REGION_NAME;
     if (region_find(t, c->name) >= 0)
         return ERR_REGION_THERE;
@@ -132,7 +132,7 @@ static enum err rejoin(const struct regions *r, struct draft *d)
     struct region_table *t = &d->table;
     struct span self = name_of(&r->self);
     int was = region_find(&r->former.table, self);
-    if (!regions_out(r) || was < 0)
+    if (!regions_removal_reason(r) || was < 0)
         return ERR_REGION_THERE;
     if (t->n_regions == REGIONS_MAX)
         return ERR_REGION_LIMIT;
@@ -206,7 +206,7 @@ static enum err remove_regions(const struct regions *r, const struct region_chan
                                struct draft *d)
 {
     const struct region_table *was = &r->now.table;
-    struct span returning = table_returning(r);
+    struct span returning = table_rejoining_region(r);
     /* Cancel a pending rejoin, as that region may be gone again. If it is alive, it will retry. */
     if (returning.len && was->n_ended < REGION_ENDED_MAX) {
         d->ended[d->table.n_ended++] = (struct region_ended){ .origin = r->proposer,
@@ -239,7 +239,7 @@ static enum err renew(const struct regions *r, struct draft *d, int64_t now_ms)
 /* Reopens the end of an ended origin, after the only region with its last records lost them or
  * left. */
 static enum err reopen_ended_origins(const struct regions *r, struct draft *d,
-                                     const struct regions_around *around)
+                                     const struct regions_context *around)
 {
     enum err err = ERR_REGION_THERE;
     for (struct region_ended *e = d->ended; e < d->ended + d->table.n_ended; e++)
@@ -332,7 +332,7 @@ static enum err urls(const struct region_change *c, struct draft *d)
 }
 
 static enum err build_draft(struct regions *r, const struct region_change *c, struct draft *d,
-                            const struct regions_around *around)
+                            const struct regions_context *around)
 {
     switch ((enum region_change_kind)c->kind) {
     case REGION_CHANGE_FOUND:
@@ -369,7 +369,7 @@ static bool replaces_proposal(const struct regions *r, const struct region_table
 }
 
 enum err regions_change(struct regions *r, const struct region_change *c, struct arena *arena,
-                        const struct regions_around *around)
+                        const struct regions_context *around)
 {
     bool founds = c->kind == REGION_CHANGE_FOUND;
     if (c->kind == REGION_CHANGE_WITHDRAW)
@@ -378,7 +378,7 @@ enum err regions_change(struct regions *r, const struct region_change *c, struct
         return ERR_REGION_NONE;
     if (r->now.table.epoch && founds)
         return ERR_REGION_THERE;
-    if (regions_out(r) && c->kind != REGION_CHANGE_REJOIN)
+    if (regions_removal_reason(r) && c->kind != REGION_CHANGE_REJOIN)
         return ERR_REGION_ABSENT;
     if (r->next.table.epoch && c->kind != REGION_CHANGE_REMOVE && c->kind != REGION_CHANGE_EXPEL)
         return ERR_REGION_PENDING;

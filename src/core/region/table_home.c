@@ -120,7 +120,7 @@ static uint8_t home_access(const struct regions *r, const struct region_rule *ru
     if (!own.len && must_take_over(r, rule))
         home.handed = name_of(&r->self);
     if (own.len || !home.handed.len)
-        return span_equal(out->home, name_of(&r->self)) ? REGION_MAY : REGION_ELSEWHERE;
+        return span_equal(out->home, name_of(&r->self)) ? REGION_WRITABLE : REGION_ELSEWHERE;
     out->home = home.handed;
     return REGION_MOVING;
 }
@@ -143,9 +143,9 @@ struct region_place region_place(const struct regions *r, struct span key)
     /* A prefix that another region shared is read-only until the founder's keys have arrived. */
     else if (!span_equal(rule->founder, name_of(&r->self)) && !table_founded(r, rule))
         out.may = REGION_JOINING;
-    if (out.may == REGION_MAY && (r->renewing || regions_joining(r, rule->group)))
+    if (out.may == REGION_WRITABLE && (r->renewing || regions_joining(r, rule->group)))
         out.may = REGION_JOINING;
-    if (out.may == REGION_MAY && r->drained)
+    if (out.may == REGION_WRITABLE && r->drained)
         out.may = REGION_DRAINED;
     return out;
 }
@@ -158,7 +158,8 @@ bool table_will_share(const struct regions *r, struct span key, bool *ours)
     return rule && key_policy(rule, key, &own) != REGION_LOCAL;
 }
 
-uint64_t regions_turn(const struct regions *r, struct span key, uint64_t origin, uint64_t number)
+uint64_t regions_home_generation(const struct regions *r, struct span key, uint64_t origin,
+                                 uint64_t number)
 {
     const struct region_rule *rule = r && r->turns.n ? table_rule(r, key) : NULL;
     const struct home *h = rule ? table_home(r, rule->prefix) : NULL;
@@ -173,7 +174,7 @@ uint64_t regions_turn(const struct regions *r, struct span key, uint64_t origin,
 static bool read_body(struct span body, struct home *out, struct span *prefix, struct span *region)
 {
     return span_sized(&body, REGION_PREFIX_MAX, prefix) && prefix->len &&
-           span_sized(&body, REGION_NAME_MAX, region) && region_name_good(*region) &&
+           span_sized(&body, REGION_NAME_MAX, region) && region_name_is_valid(*region) &&
            span_varint(&body, &out->turn) && !body.len;
 }
 
@@ -197,7 +198,7 @@ struct home *table_home_add(struct regions *r, struct span prefix)
     return &r->homes.items[r->homes.n - 1];
 }
 
-void table_turn_add(struct regions *r, struct span prefix, struct turn t)
+void table_add_generation(struct regions *r, struct span prefix, struct turn t)
 {
     const struct home *h = table_home_add(r, prefix);
     t.home = (size_t)(h - r->homes.items);
@@ -209,7 +210,7 @@ void table_turn_add(struct regions *r, struct span prefix, struct turn t)
     VEC_PUSH(&r->turns, r->alloc, t);
 }
 
-void table_home_enter(struct regions *r, struct span prefix, const struct home *entry)
+void table_home_merge(struct regions *r, struct span prefix, const struct home *entry)
 {
     struct home *h = table_home_add(r, prefix), next = *entry;
     if (next.turn < h->turn || (next.turn == h->turn && mark_compare(&next.mark, &h->mark) <= 0))
@@ -220,7 +221,7 @@ void table_home_enter(struct regions *r, struct span prefix, const struct home *
     r->version++;
 }
 
-bool table_home_in(const struct regions *r, const struct home *h, uint32_t group)
+bool table_home_in_group(const struct regions *r, const struct home *h, uint32_t group)
 {
     const struct region_rule *rule = table_rule(r, home_prefix(h));
     return !group || (rule && rule->group == group);
@@ -231,13 +232,13 @@ void table_homes_rewind(struct regions *r, uint32_t group, uint64_t origin, uint
     size_t kept = 0;
     for (size_t i = 0; i < r->homes.n; i++) {
         struct home *h = &r->homes.items[i];
-        if (h->mark.origin == origin && h->mark.number > number && table_home_in(r, h, group))
+        if (h->mark.origin == origin && h->mark.number > number && table_home_in_group(r, h, group))
             *h = (struct home){ .prefix = h->prefix, .prefix_len = h->prefix_len };
     }
     for (size_t i = 0; i < r->turns.n; i++) {
         struct turn t = r->turns.items[i];
         if (t.origin != origin || t.number <= number ||
-            !table_home_in(r, &r->homes.items[t.home], group))
+            !table_home_in_group(r, &r->homes.items[t.home], group))
             r->turns.items[kept++] = t;
     }
     r->turns.n = kept;
@@ -250,20 +251,21 @@ static enum err apply_home_op(struct regions *r, struct span body, struct region
     struct span prefix, region;
     if (!read_body(body, &entry, &prefix, &region))
         return ERR_CORRUPT;
-    table_name(&entry.from, handed ? region_origin_name(&r->now.table, mark.origin) : SPAN_NONE);
-    table_name(&entry.region, region);
+    region_name_set(&entry.from,
+                    handed ? region_origin_name(&r->now.table, mark.origin) : SPAN_NONE);
+    region_name_set(&entry.region, region);
     if (!handed)
-        table_turn_add(r, prefix, (struct turn){ 0, entry.turn, mark.origin, mark.number });
-    table_home_enter(r, prefix, &entry);
+        table_add_generation(r, prefix, (struct turn){ 0, entry.turn, mark.origin, mark.number });
+    table_home_merge(r, prefix, &entry);
     return ERR_OK;
 }
 
-enum err regions_hand(struct regions *r, struct span body, struct region_mark mark)
+enum err regions_apply_hand_op(struct regions *r, struct span body, struct region_mark mark)
 {
     return apply_home_op(r, body, mark, true);
 }
 
-enum err regions_home(struct regions *r, struct span body, struct region_mark mark)
+enum err regions_apply_home_op(struct regions *r, struct span body, struct region_mark mark)
 {
     return apply_home_op(r, body, mark, false);
 }
@@ -315,8 +317,8 @@ static enum err validate_move(const struct regions *r, const struct region_rule 
     }
 }
 
-enum err regions_move(const struct regions *r, const struct region_move *m, bool *home,
-                      uint32_t *group, struct buf *body)
+enum err regions_prepare_move(const struct regions *r, const struct region_move *m, bool *home,
+                              uint32_t *group, struct buf *body)
 {
     const struct region_rule *rule = rule_find(r, m->prefix);
     if (!regions_table(r))
@@ -339,7 +341,7 @@ enum err regions_move(const struct regions *r, const struct region_move *m, bool
     return ERR_OK;
 }
 
-bool regions_due(const struct regions *r, struct region_move *out)
+bool regions_next_due_move(const struct regions *r, struct region_move *out)
 {
     const struct region_table *t = regions_table(r);
     for (size_t i = 0; t && i < t->n_rules; i++) {

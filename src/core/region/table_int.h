@@ -10,8 +10,8 @@ struct table_copy {
     struct region_table table; /* epoch is 0 if there is no table */
 };
 /* Copies t into c and frees c's previous table. t may be that previous table. */
-void table_take(struct table_copy *c, struct alloc *alloc, const struct region_table *t);
-void table_drop(struct table_copy *c);
+void table_copy_set(struct table_copy *c, struct alloc *alloc, const struct region_table *t);
+void table_copy_clear(struct table_copy *c);
 
 struct region_name {
     uint8_t len, bytes[REGION_NAME_MAX];
@@ -20,7 +20,7 @@ static inline struct span name_of(const struct region_name *n)
 {
     return span_of(n->bytes, n->len);
 }
-void table_name(struct region_name *n, struct span name);
+void region_name_set(struct region_name *n, struct span name);
 
 /* The current home of a prefix. Until the prefix's first HOME op, the founder is the home. */
 struct home {
@@ -92,10 +92,10 @@ struct regions {
 };
 
 /* Looks up an error by its text code, because error numbers can differ between releases. */
-enum err table_err(struct span code);
+enum err table_parse_error_code(struct span code);
 
 /* Reads a count of items that each occupy at least one byte. */
-bool region_count(struct span *s, size_t max, size_t *out);
+bool region_read_count(struct span *s, size_t max, size_t *out);
 
 /* Returns the rule whose prefix matches the key, or NULL. */
 const struct region_rule *table_rule(const struct regions *r, struct span key);
@@ -103,9 +103,9 @@ const struct region_rule *table_rule(const struct regions *r, struct span key);
 uint32_t table_group(const struct regions *r, struct span key);
 uint8_t table_type(const struct regions *r, struct span key);
 struct home *table_home(const struct regions *r, struct span prefix); /* NULL if it never moved */
-void table_in_force(struct regions *r, const struct region_table *t, int64_t now_ms);
+void table_activate(struct regions *r, const struct region_table *t, int64_t now_ms);
 void table_propose(struct regions *r, const struct region_table *t, struct arena *arena,
-                   const struct regions_around *around);
+                   const struct regions_context *around);
 enum err table_withdraw(struct regions *r) MUST_CHECK;
 struct home *table_home_add(struct regions *r, struct span prefix);
 
@@ -120,9 +120,9 @@ bool table_renewal_confirmed(const struct regions *r);
 /* Puts the confirmed proposal for a new origin into force. `endings` is indexed by group id. */
 void table_renew(struct regions *r, const struct ending *endings, struct arena *arena);
 /* Returns the removed region whose rejoin this region has confirmed, or an empty name. */
-struct span table_returning(const struct regions *r);
+struct span table_rejoining_region(const struct regions *r);
 /* Marks the group as one that this region has to catch up with. */
-void table_must_join(struct regions *r, uint32_t group);
+void table_mark_joining(struct regions *r, uint32_t group);
 
 /* ---- homes ---- */
 
@@ -130,13 +130,13 @@ void table_must_join(struct regions *r, uint32_t group);
 bool table_founded(const struct regions *r, const struct region_rule *rule);
 /* True if this region is the founder and still has to replicate those keys. */
 bool table_founding(const struct regions *r, const struct region_rule *rule);
-void table_turn_add(struct regions *r, struct span prefix, struct turn t);
+void table_add_generation(struct regions *r, struct span prefix, struct turn t);
 /* Drops the homes and home generations that an origin wrote after the given record number. */
 void table_homes_rewind(struct regions *r, uint32_t group, uint64_t origin, uint64_t number);
 /* Encodes the homes of a group, or of all groups if group is 0. */
 void table_homes_write(const struct regions *r, uint32_t group, struct buf *out);
 void table_homes_merge(struct regions *r, struct take *in); /* if r is NULL, only validates */
-void table_home_enter(struct regions *r, struct span prefix, const struct home *entry);
-bool table_home_in(const struct regions *r, const struct home *h, uint32_t group);
+void table_home_merge(struct regions *r, struct span prefix, const struct home *entry);
+bool table_home_in_group(const struct regions *r, const struct home *h, uint32_t group);
 /* True if the proposed table would share the key. Sets *ours if this region is the founder. */
 bool table_will_share(const struct regions *r, struct span key, bool *ours);

@@ -19,7 +19,7 @@ void table_homes_write(const struct regions *r, uint32_t group, struct buf *out)
 {
     for (size_t i = 0; i < r->homes.n; i++) {
         const struct home *h = &r->homes.items[i];
-        if (!table_home_in(r, h, group))
+        if (!table_home_in_group(r, h, group))
             continue;
         buf_u8(out, 1);
         buf_sized(out, home_prefix(h));
@@ -34,7 +34,7 @@ void table_homes_write(const struct regions *r, uint32_t group, struct buf *out)
     buf_u8(out, 0);
     for (size_t i = 0; i < r->turns.n; i++) {
         const struct turn *t = &r->turns.items[i];
-        if (!table_home_in(r, &r->homes.items[t->home], group))
+        if (!table_home_in_group(r, &r->homes.items[t->home], group))
             continue;
         buf_u8(out, 1);
         buf_sized(out, home_prefix(&r->homes.items[t->home]));
@@ -99,9 +99,9 @@ void regions_save(const struct regions *r, struct buf *out)
 static bool load_name(struct span *s, struct region_name *out)
 {
     struct span name;
-    bool good = span_sized(s, REGION_NAME_MAX, &name) && (!name.len || region_name_good(name));
+    bool good = span_sized(s, REGION_NAME_MAX, &name) && (!name.len || region_name_is_valid(name));
     if (good)
-        table_name(out, name);
+        region_name_set(out, name);
     return good;
 }
 
@@ -110,7 +110,7 @@ static bool load_err(struct span *s, enum err *out)
     struct span code;
     if (!span_sized(s, 64, &code))
         return false;
-    *out = table_err(code);
+    *out = table_parse_error_code(code);
     return true;
 }
 
@@ -119,14 +119,14 @@ static enum err load_table(struct regions *r, struct span *s, struct table_copy 
     struct span bytes;
     struct region_table t;
     struct arena arena;
-    if (!span_sized(s, REGION_WORD_MAX, &bytes))
+    if (!span_sized(s, REGION_GOSSIP_MAX, &bytes))
         return ERR_CORRUPT;
     if (!bytes.len)
         return ERR_OK;
     arena_open(&arena, r->alloc);
     enum err err = region_table_decode(bytes, &arena, &t);
     if (err == ERR_OK)
-        table_take(out, r->alloc, &t);
+        table_copy_set(out, r->alloc, &t);
     arena_close(&arena);
     return err;
 }
@@ -138,7 +138,7 @@ static bool load_numbers(struct regions *r, struct span *s)
     for (size_t i = 0; i < r->next.table.n_regions; i++)
         if (!span_u64(s, &r->origins[i]))
             return false;
-    if (!region_count(s, REGION_ENDED_MAX, &n) || n != r->next.table.n_ended)
+    if (!region_read_count(s, REGION_ENDED_MAX, &n) || n != r->next.table.n_ended)
         return false;
     for (size_t i = 0; i < n; i++) {
         if (!span_varint(s, &v.number) || !span_u64(s, &v.chain))
@@ -154,7 +154,7 @@ static bool load_joining(struct regions *r, struct span *s)
 {
     size_t n;
     uint64_t id;
-    if (!region_count(s, REGION_GROUPS_MAX, &n))
+    if (!region_read_count(s, REGION_GROUPS_MAX, &n))
         return false;
     for (size_t i = 0; i < n; i++) {
         if (!span_varint(s, &id) || !id || id > REGION_GROUPS_MAX)
@@ -172,12 +172,12 @@ void table_homes_merge(struct regions *r, struct take *in)
         h.mark.hlc = take_id(in);
         h.mark.origin = take_id(in);
         h.mark.number = take_number(in);
-        table_name(&h.region, take_bytes(in, REGION_NAME_MAX));
+        region_name_set(&h.region, take_bytes(in, REGION_NAME_MAX));
         h.handed = take_byte(in, 1);
-        table_name(&h.from, take_bytes(in, REGION_NAME_MAX));
+        region_name_set(&h.from, take_bytes(in, REGION_NAME_MAX));
         in->bad = in->bad || !prefix.len;
         if (r && !in->bad)
-            table_home_enter(r, prefix, &h);
+            table_home_merge(r, prefix, &h);
     }
     while (take_byte(in, 1)) {
         struct span prefix = take_bytes(in, REGION_PREFIX_MAX);
@@ -186,7 +186,7 @@ void table_homes_merge(struct regions *r, struct take *in)
         t.number = take_number(in);
         in->bad = in->bad || !prefix.len;
         if (r && !in->bad)
-            table_turn_add(r, prefix, t);
+            table_add_generation(r, prefix, t);
     }
 }
 

@@ -5,14 +5,14 @@
 
 /* ---- copies ---- */
 
-void table_drop(struct table_copy *c)
+void table_copy_clear(struct table_copy *c)
 {
     if (c->table.epoch)
         arena_close(&c->arena);
     c->table = (struct region_table){ 0 };
 }
 
-void table_take(struct table_copy *c, struct alloc *alloc, const struct region_table *t)
+void table_copy_set(struct table_copy *c, struct alloc *alloc, const struct region_table *t)
 {
     struct table_copy old = *c;
     struct buf bytes;
@@ -22,10 +22,10 @@ void table_take(struct table_copy *c, struct alloc *alloc, const struct region_t
     enum err err = region_table_decode(buf_all(&bytes), &c->arena, &c->table);
     CHECK(err == ERR_OK); /* the code that changed the table has validated it */
     buf_close(&bytes);
-    table_drop(&old);
+    table_copy_clear(&old);
 }
 
-void table_name(struct region_name *n, struct span name)
+void region_name_set(struct region_name *n, struct span name)
 {
     CHECK(name.len <= REGION_NAME_MAX);
     n->len = (uint8_t)name.len;
@@ -46,9 +46,9 @@ void regions_close(struct regions *r)
 {
     if (!r)
         return;
-    table_drop(&r->now);
-    table_drop(&r->next);
-    table_drop(&r->former);
+    table_copy_clear(&r->now);
+    table_copy_clear(&r->next);
+    table_copy_clear(&r->former);
     VEC_CLOSE(&r->reports, r->alloc);
     for (size_t i = 0; i < r->homes.n; i++)
         mem_free(r->alloc, r->homes.items[i].prefix, r->homes.items[i].prefix_len);
@@ -86,7 +86,7 @@ uint64_t regions_version(const struct regions *r)
     return r ? r->version : 0;
 }
 
-enum region_end regions_out(const struct regions *r)
+enum region_end regions_removal_reason(const struct regions *r)
 {
     const struct region_table *t = regions_table(r);
     if (!t || region_find(t, name_of(&r->self)) >= 0)
@@ -102,7 +102,7 @@ enum region_end regions_renewing(const struct regions *r)
     return r ? r->renewing : REGION_END_NONE;
 }
 
-bool regions_first_of(const struct regions *r, uint32_t group)
+bool regions_is_first_in_group(const struct regions *r, uint32_t group)
 {
     const struct region_group *g = r ? region_group_find(&r->now.table, group) : NULL;
     return g && g->regions &&
@@ -114,7 +114,7 @@ bool regions_drained(const struct regions *r)
     return r && r->drained;
 }
 
-uint32_t regions_awaited(const struct regions *r)
+uint32_t regions_unconfirmed(const struct regions *r)
 {
     uint32_t needed = 0;
     if (!regions_proposed(r) || r->proposer != r->origin)
@@ -138,13 +138,14 @@ static size_t add_group(const struct region_table *t, uint32_t group, uint64_t *
     return n;
 }
 
-size_t regions_counted(const struct regions *r, uint32_t group, uint64_t *out)
+size_t regions_tombstone_origins(const struct regions *r, uint32_t group, uint64_t *out)
 {
     size_t n = r ? add_group(&r->now.table, group, out, 0) : 0;
     return r ? add_group(&r->next.table, group, out, n) : 0;
 }
 
-bool regions_takes(const struct regions *r, uint32_t group, uint64_t origin, uint64_t number)
+bool regions_accepts_record(const struct regions *r, uint32_t group, uint64_t origin,
+                            uint64_t number)
 {
     if (!r)
         return false;
@@ -159,7 +160,7 @@ bool regions_takes(const struct regions *r, uint32_t group, uint64_t origin, uin
     return g && at >= 0 && g->regions >> at & 1;
 }
 
-enum err regions_refused(const struct regions *r, struct span *by)
+enum err regions_last_refusal(const struct regions *r, struct span *by)
 {
     *by = r ? name_of(&r->refuser) : SPAN_NONE;
     return r ? r->refuser_why : ERR_OK;
@@ -175,7 +176,7 @@ bool regions_joining(const struct regions *r, uint32_t group)
     return false;
 }
 
-void regions_joined(struct regions *r, uint32_t group)
+void regions_mark_joined(struct regions *r, uint32_t group)
 {
     for (size_t i = 0; i < r->joining.n; i++)
         if (r->joining.items[i] == group) {
@@ -185,14 +186,14 @@ void regions_joined(struct regions *r, uint32_t group)
         }
 }
 
-struct span table_returning(const struct regions *r)
+struct span table_rejoining_region(const struct regions *r)
 {
     bool outsider = r->now.table.epoch && r->proposer != r->origin &&
                     region_find_origin(&r->now.table, r->proposer) < 0;
     return outsider ? region_origin_name(&r->next.table, r->proposer) : SPAN_NONE;
 }
 
-void table_must_join(struct regions *r, uint32_t group)
+void table_mark_joining(struct regions *r, uint32_t group)
 {
     if (!regions_joining(r, group))
         VEC_PUSH(&r->joining, r->alloc, group);
@@ -231,7 +232,7 @@ static void follow_origin(struct regions *r, const struct region_table *t, int64
     int at = region_find(t, name_of(&r->self));
     bool was_in = region_find(&r->now.table, name_of(&r->self)) >= 0;
     if (at < 0 && was_in)
-        table_take(&r->former, r->alloc, &r->now.table);
+        table_copy_set(&r->former, r->alloc, &r->now.table);
     if (at < 0 && (was_in || region_ended_find(t, 0, r->origin))) {
         r->origin = table_next_origin(r, now_ms);
         r->drained = false;
@@ -244,7 +245,7 @@ static void follow_origin(struct regions *r, const struct region_table *t, int64
 }
 
 /* A region has to catch up with each group that it enters, unless the group is new. */
-void table_in_force(struct regions *r, const struct region_table *t, int64_t now_ms)
+void table_activate(struct regions *r, const struct region_table *t, int64_t now_ms)
 {
     const struct region_table *was = &r->now.table;
     struct span self = name_of(&r->self);
@@ -252,11 +253,11 @@ void table_in_force(struct regions *r, const struct region_table *t, int64_t now
         uint32_t id = t->groups[i].id;
         bool begins = t->epoch == 1 || (was->epoch && !region_group_find(was, id));
         if (!begins && region_in_group(t, self, id) && !region_in_group(was, self, id))
-            table_must_join(r, id);
+            table_mark_joining(r, id);
     }
     follow_origin(r, t, now_ms);
-    table_take(&r->now, r->alloc, t);
-    table_drop(&r->next);
+    table_copy_set(&r->now, r->alloc, t);
+    table_copy_clear(&r->next);
     r->lasts.n = r->reports.n = 0;
     r->confirmed = 0;
     r->version++;

@@ -30,9 +30,9 @@ static uint64_t last(void *context, uint32_t group, uint64_t origin)
     return ((struct cluster *)context)->last;
 }
 
-static struct regions_around context_of(struct cluster *c)
+static struct regions_context context_of(struct cluster *c)
 {
-    return (struct regions_around){ c, has_keys, last, c->id, last, 0, false };
+    return (struct regions_context){ c, has_keys, last, c->id, last, 0, false };
 }
 
 static void setup(void)
@@ -53,7 +53,7 @@ static bool teardown(void)
 
 static enum err apply_change(int at, struct region_change c)
 {
-    struct regions_around a = context_of(&clusters[at]);
+    struct regions_context a = context_of(&clusters[at]);
     struct buf b;
     struct region_change read;
     buf_open(&b, &heap);
@@ -85,12 +85,12 @@ static enum err found(int at, const char *name)
 
 static enum err receive_gossip(int to, struct span word)
 {
-    struct regions_around a = context_of(&clusters[to]);
+    struct regions_context a = context_of(&clusters[to]);
     bool news;
     uint64_t version = regions_version(clusters[to].regions);
-    enum err err = regions_word_news(clusters[to].regions, word, &arena, &news);
+    enum err err = regions_gossip_check(clusters[to].regions, word, &arena, &news);
     if (err == ERR_OK && news)
-        err = regions_hear(clusters[to].regions, word, &arena, &a);
+        err = regions_gossip_apply(clusters[to].regions, word, &arena, &a);
     CHECK((regions_version(clusters[to].regions) != version) == news);
     return err;
 }
@@ -100,7 +100,7 @@ static enum err send_gossip(int from, int to, const char *name)
 {
     struct buf b;
     buf_open(&b, &heap);
-    regions_word(clusters[from].regions, span_text(name), &b);
+    regions_gossip_encode(clusters[from].regions, span_text(name), &b);
     enum err err = receive_gossip(to, buf_all(&b));
     buf_close(&b);
     return err;
@@ -129,7 +129,7 @@ TEST(region_table_founds_and_adds)
     setup();
     EXPECT(add(0, "us") == ERR_REGION_NONE && found(0, "EU") == ERR_REGION_NAME);
     EXPECT(found(0, "eu") == ERR_OK && epoch(0) == 1 && found(0, "eu") == ERR_REGION_THERE);
-    EXPECT(region_place(clusters[0].regions, SPAN("confman/config/a/b")).may == REGION_MAY);
+    EXPECT(region_place(clusters[0].regions, SPAN("confman/config/a/b")).may == REGION_WRITABLE);
     EXPECT(region_place(clusters[0].regions, SPAN("other")).kind == REGION_LOCAL);
     EXPECT(add(0, "eu") == ERR_REGION_THERE && add(0, "us") == ERR_OK && epoch(0) == 1);
     EXPECT(add(0, "ap") == ERR_REGION_PENDING);
@@ -153,7 +153,7 @@ TEST(region_table_refuses_one_with_keys)
     EXPECT(found(0, "eu") == ERR_OK && add(0, "us") == ERR_OK);
     exchange_gossip(2);
     EXPECT(epoch(0) == 1 && epoch(1) == 0 && !regions_proposed(clusters[0].regions));
-    EXPECT(regions_refused(clusters[0].regions, &by) == ERR_REGION_KEYS && span_is(by, "us"));
+    EXPECT(regions_last_refusal(clusters[0].regions, &by) == ERR_REGION_KEYS && span_is(by, "us"));
     clusters[1].has_keys = false;
     EXPECT(add(0, "us") == ERR_OK);
     exchange_gossip(2);
@@ -187,7 +187,7 @@ TEST(region_table_withdrawn)
     EXPECT(add(0, "ap") == ERR_OK && send_gossip(0, 1, "us") == ERR_OK);
     EXPECT(regions_proposed(clusters[1].regions) && add(1, "af") == ERR_REGION_PENDING);
     uint64_t counted[2 * REGIONS_MAX];
-    EXPECT(regions_counted(clusters[1].regions, 1, counted) == 3 && counted[2] == 0);
+    EXPECT(regions_tombstone_origins(clusters[1].regions, 1, counted) == 3 && counted[2] == 0);
     EXPECT(apply_change(1, (struct region_change){ .kind = REGION_CHANGE_WITHDRAW }) ==
            ERR_REGION_PENDING);
     EXPECT(apply_change(0, (struct region_change){ .kind = REGION_CHANGE_WITHDRAW }) == ERR_OK);
@@ -207,14 +207,14 @@ TEST(region_table_expels)
     clusters[0].last = 5;
     clusters[1].last = 9;
     struct region_change out = { .kind = REGION_CHANGE_REMOVE, .name = SPAN("ap") };
-    EXPECT(regions_takes(clusters[0].regions, 1, 80, 6) && apply_change(0, out) == ERR_OK);
-    EXPECT(!regions_takes(clusters[0].regions, 1, 80, 6));
+    EXPECT(regions_accepts_record(clusters[0].regions, 1, 80, 6) && apply_change(0, out) == ERR_OK);
+    EXPECT(!regions_accepts_record(clusters[0].regions, 1, 80, 6));
     exchange_gossip(2);
     for (int i = 0; i < 2; i++) {
         const struct regions *r = clusters[i].regions;
         EXPECT(epoch(i) == 4 && regions_table(r)->ended[0].last == 9);
-        EXPECT(regions_takes(r, 1, 80, 9) && !regions_takes(r, 1, 80, 10));
-        EXPECT(regions_takes(r, 1, 90, 10) && !regions_takes(r, 1, 5, 1));
+        EXPECT(regions_accepts_record(r, 1, 80, 9) && !regions_accepts_record(r, 1, 80, 10));
+        EXPECT(regions_accepts_record(r, 1, 90, 10) && !regions_accepts_record(r, 1, 5, 1));
     }
     out.name = SPAN("eu");
     EXPECT(apply_change(1, out) == ERR_REGION_HOME);
@@ -232,10 +232,10 @@ static enum err move(int at, uint8_t kind, const char *to, struct region_mark ma
     bool home;
     uint32_t group;
     buf_open(&b, &heap);
-    enum err err = regions_move(clusters[at].regions, &m, &home, &group, &b);
+    enum err err = regions_prepare_move(clusters[at].regions, &m, &home, &group, &b);
     for (int i = 0; i < n && err == ERR_OK; i++)
-        err = home ? regions_home(clusters[i].regions, buf_all(&b), mark)
-                   : regions_hand(clusters[i].regions, buf_all(&b), mark);
+        err = home ? regions_apply_home_op(clusters[i].regions, buf_all(&b), mark)
+                   : regions_apply_hand_op(clusters[i].regions, buf_all(&b), mark);
     buf_close(&b);
     return err;
 }
@@ -251,20 +251,21 @@ TEST(region_home_moves)
     setup();
     EXPECT(found(0, "eu") == ERR_OK && add(0, "us") == ERR_OK);
     exchange_gossip(2);
-    EXPECT(regions_due(clusters[0].regions, &due) && due.kind == REGION_MOVE_OPEN);
+    EXPECT(regions_next_due_move(clusters[0].regions, &due) && due.kind == REGION_MOVE_OPEN);
     EXPECT(move(0, REGION_MOVE_OPEN, "", (struct region_mark){ 1, 100, 1 }, 2) == ERR_OK);
-    EXPECT(!regions_due(clusters[0].regions, &due));
-    regions_joined(clusters[1].regions, 1);
+    EXPECT(!regions_next_due_move(clusters[0].regions, &due));
+    regions_mark_joined(clusters[1].regions, 1);
     EXPECT(move(1, REGION_MOVE_HAND, "us", (struct region_mark){ 0 }, 2) == ERR_REGION_ELSEWHERE);
     EXPECT(move(0, REGION_MOVE_HAND, "us", (struct region_mark){ 2, 100, 2 }, 2) == ERR_OK);
     EXPECT(write_access(0) == REGION_MOVING && write_access(1) == REGION_MOVING);
-    EXPECT(!regions_due(clusters[0].regions, &due) && regions_due(clusters[1].regions, &due));
+    EXPECT(!regions_next_due_move(clusters[0].regions, &due) &&
+           regions_next_due_move(clusters[1].regions, &due));
     EXPECT(due.kind == REGION_MOVE_TAKE);
     EXPECT(move(1, REGION_MOVE_TAKE, "", (struct region_mark){ 3, 90, 1 }, 2) == ERR_OK);
-    EXPECT(write_access(0) == REGION_ELSEWHERE && write_access(1) == REGION_MAY);
+    EXPECT(write_access(0) == REGION_ELSEWHERE && write_access(1) == REGION_WRITABLE);
     struct span key = SPAN("confman/config/a/b");
-    EXPECT(regions_turn(clusters[0].regions, key, 90, 1) == 1);
-    EXPECT(regions_turn(clusters[0].regions, key, 100, 99) == 0);
+    EXPECT(regions_home_generation(clusters[0].regions, key, 90, 1) == 1);
+    EXPECT(regions_home_generation(clusters[0].regions, key, 100, 99) == 0);
     EXPECT(teardown());
 }
 
@@ -274,12 +275,12 @@ TEST(region_home_taken_by_force)
     setup();
     EXPECT(found(0, "eu") == ERR_OK && add(0, "us") == ERR_OK);
     exchange_gossip(2);
-    regions_joined(clusters[1].regions, 1);
+    regions_mark_joined(clusters[1].regions, 1);
     EXPECT(move(1, REGION_MOVE_FORCE, "", (struct region_mark){ 9, 90, 1 }, 1) == ERR_OK);
     /* Region 1 has not applied the move yet. */
     EXPECT(write_access(0) == REGION_ELSEWHERE && write_access(1) == REGION_ELSEWHERE);
     EXPECT(move(1, REGION_MOVE_FORCE, "", (struct region_mark){ 8, 90, 1 }, 2) == ERR_OK);
-    EXPECT(write_access(0) == REGION_ELSEWHERE && write_access(1) == REGION_MAY);
+    EXPECT(write_access(0) == REGION_ELSEWHERE && write_access(1) == REGION_WRITABLE);
     EXPECT(teardown());
 }
 
@@ -316,7 +317,7 @@ TEST(region_table_outlives_checkpoints)
     EXPECT(epoch(0) == 2 && epoch(1) == 2);
     EXPECT(move(0, REGION_MOVE_OPEN, "", (struct region_mark){ 1, 100, 1 }, 2) == ERR_OK);
     reload(0);
-    EXPECT(write_access(0) == REGION_MAY);
+    EXPECT(write_access(0) == REGION_WRITABLE);
     EXPECT(teardown());
 }
 
@@ -328,7 +329,7 @@ TEST(region_word_damaged)
     EXPECT(found(0, "eu") == ERR_OK && add(0, "us") == ERR_OK);
     struct buf b;
     buf_open(&b, &heap);
-    regions_word(clusters[0].regions, SPAN("us"), &b);
+    regions_gossip_encode(clusters[0].regions, SPAN("us"), &b);
     for (size_t i = 0; i < b.len; i++)
         EXPECT(receive_gossip(1, span_of(b.data, i)) != ERR_OK);
     for (int i = 0; i < 3000; i++) {
@@ -356,7 +357,7 @@ TEST(region_rules)
     EXPECT(apply_change(0, c) == ERR_REGION_INSIDE);
     EXPECT(add(0, "us") == ERR_OK);
     exchange_gossip(2);
-    regions_joined(clusters[1].regions, 1);
+    regions_mark_joined(clusters[1].regions, 1);
     struct region_place p = region_place(clusters[1].regions, SPAN("shop/1"));
     /* The founder's keys have not arrived. */
     EXPECT(p.kind == REGION_REPLICATED && p.may == REGION_JOINING);
@@ -368,6 +369,6 @@ TEST(region_rules)
     exchange_gossip(2);
     p = region_place(clusters[1].regions, SPAN("data/1"));
     EXPECT(p.may == REGION_ABSENT && p.group == 2);
-    EXPECT(region_place(clusters[0].regions, SPAN("data/1")).may == REGION_MAY);
+    EXPECT(region_place(clusters[0].regions, SPAN("data/1")).may == REGION_WRITABLE);
     EXPECT(teardown());
 }

@@ -32,7 +32,7 @@ static void write_table(struct buf *out, struct alloc *alloc, const struct regio
     buf_close(&bytes);
 }
 
-void regions_word(const struct regions *r, struct span to, struct buf *out)
+void regions_gossip_encode(const struct regions *r, struct span to, struct buf *out)
 {
     const struct region_table *any = r->now.table.epoch ? &r->now.table : &r->next.table;
     buf_u8(out, GOSSIP_FORMAT);
@@ -62,12 +62,12 @@ static enum err read_table(struct span *s, struct arena *arena, struct region_ta
 {
     struct span bytes;
     *out = (struct region_table){ 0 };
-    if (!span_sized(s, REGION_WORD_MAX, &bytes))
+    if (!span_sized(s, REGION_GOSSIP_MAX, &bytes))
         return ERR_CORRUPT;
     return bytes.len ? region_table_decode(bytes, arena, out) : ERR_OK;
 }
 
-enum err table_err(struct span code)
+enum err table_parse_error_code(struct span code)
 {
     for (int i = 0; code.len && i < ERR_COUNT; i++)
         if (span_is(code, err_code((enum err)i)))
@@ -78,7 +78,7 @@ enum err table_err(struct span code)
 static bool read_head(struct span *s, struct gossip *w)
 {
     return span_u64(s, &w->federation) && span_sized(s, REGION_NAME_MAX, &w->from) &&
-           span_sized(s, REGION_NAME_MAX, &w->to) && region_name_good(w->to) &&
+           span_sized(s, REGION_NAME_MAX, &w->to) && region_name_is_valid(w->to) &&
            span_u64(s, &w->origin) && w->origin && span_varint(s, &w->version);
 }
 
@@ -92,7 +92,7 @@ static bool read_tail(struct span *s, struct arena *arena, struct gossip *w)
     good = good && span_u64(s, &w->proof) && span_u8(s, &w->auth) && span_u64(s, &w->refused) &&
            span_varint(s, &w->refused_serial) && span_sized(s, 64, &why);
     if (good)
-        w->why = table_err(why);
+        w->why = table_parse_error_code(why);
     return good;
 }
 
@@ -185,7 +185,7 @@ static bool expels_sender(const struct regions *r, const struct gossip *w)
 /* True if this region is trying to rejoin, and the sender has a proposal with higher priority. */
 static bool rejoin_must_yield(const struct regions *r, const struct gossip *w)
 {
-    return regions_out(r) && w->next.epoch == r->next.table.epoch &&
+    return regions_removal_reason(r) && w->next.epoch == r->next.table.epoch &&
            (w->next.n_regions < w->now.n_regions ||
             (region_find_origin(&w->now, w->proposer) < 0 && w->proposer < r->origin));
 }
@@ -198,7 +198,8 @@ static bool sender_has_priority(const struct regions *r, const struct gossip *w)
     size_t ours = r->next.table.n_regions < now ? r->next.table.n_regions : now;
     bool first = theirs != ours ? theirs < ours : w->origin < r->origin;
     /* A rejoining region has priority too: it cannot confirm a table that omits it. */
-    return first || (ours == now && region_find(&r->now.table, w->from) < 0 && !regions_out(r));
+    return first ||
+           (ours == now && region_find(&r->now.table, w->from) < 0 && !regions_removal_reason(r));
 }
 
 static enum step evaluate_as_proposer(const struct regions *r, const struct gossip *w)
@@ -275,8 +276,8 @@ static enum err read_and_evaluate(const struct regions *r, struct span bytes, st
     return err;
 }
 
-enum err regions_word_news(const struct regions *r, struct span word, struct arena *arena,
-                           bool *news)
+enum err regions_gossip_check(const struct regions *r, struct span word, struct arena *arena,
+                              bool *news)
 {
     struct gossip w = { 0 };
     enum step step;
@@ -289,7 +290,7 @@ enum err regions_word_news(const struct regions *r, struct span word, struct are
 
 static void drop_next(struct regions *r)
 {
-    table_drop(&r->next);
+    table_copy_clear(&r->next);
     r->lasts.n = r->reports.n = 0;
     r->confirmed = 0;
     if (!r->now.table.epoch)
@@ -297,7 +298,7 @@ static void drop_next(struct regions *r)
 }
 
 /* Records the last local position of each origin that the proposal ends. */
-static void record_last_positions(struct regions *r, const struct regions_around *around)
+static void record_last_positions(struct regions *r, const struct regions_context *around)
 {
     r->lasts.n = r->reports.n = 0;
     for (size_t i = 0; i < r->next.table.n_ended; i++) {
@@ -313,7 +314,7 @@ static void record_last_positions(struct regions *r, const struct regions_around
 /* Returns why this region cannot confirm the proposal, or ERR_OK. For example, a newly shared
  * prefix must not have local keys here, since the other regions would never receive them. */
 static enum err refusal_reason(const struct regions *r, const struct gossip *w,
-                               const struct regions_around *around)
+                               const struct regions_context *around)
 {
     for (size_t i = 0; i < w->next.n_rules; i++) {
         const struct region_rule *rule = &w->next.rules[i];
@@ -334,7 +335,7 @@ static enum err refusal_reason(const struct regions *r, const struct gossip *w,
 }
 
 static void confirm_proposal(struct regions *r, const struct gossip *w,
-                             const struct regions_around *around)
+                             const struct regions_context *around)
 {
     drop_next(r);
     r->version++;
@@ -345,18 +346,18 @@ static void confirm_proposal(struct regions *r, const struct gossip *w,
         r->origin = prng_next(&(struct prng){ r->origin });
     enum err why = refusal_reason(r, w, around);
     if (why) {
-        table_name(&r->refused_as, w->to);
+        region_name_set(&r->refused_as, w->to);
         r->refused = w->proposer;
         r->refused_serial = w->serial;
         r->refused_why = why;
         return;
     }
-    table_take(&r->next, r->alloc, &w->next);
+    table_copy_set(&r->next, r->alloc, &w->next);
     r->refused = 0;
     r->proposer = w->proposer;
     r->serial = w->serial;
     r->seen = w->version;
-    table_name(&r->self, w->to);
+    region_name_set(&r->self, w->to);
     record_last_positions(r, around);
 }
 
@@ -369,7 +370,7 @@ static bool proposes_new_origin(const struct regions *r)
 
 bool table_renewal_confirmed(const struct regions *r)
 {
-    return proposes_new_origin(r) && !regions_awaited(r);
+    return proposes_new_origin(r) && !regions_unconfirmed(r);
 }
 
 /* Completes the proposal with what the confirmations reported: last records and new origins. */
@@ -399,10 +400,10 @@ static struct region_ended *fill_in_proposal(const struct regions *r, struct are
 static void activate_if_confirmed(struct regions *r, struct arena *arena, int64_t now_ms)
 {
     struct region_table t;
-    if (regions_awaited(r) || proposes_new_origin(r))
+    if (regions_unconfirmed(r) || proposes_new_origin(r))
         return;
     fill_in_proposal(r, arena, &t);
-    table_in_force(r, &t, now_ms);
+    table_activate(r, &t, now_ms);
 }
 
 void table_renew(struct regions *r, const struct ending *endings, struct arena *arena)
@@ -421,7 +422,7 @@ void table_renew(struct regions *r, const struct ending *endings, struct arena *
     }
     r->origin = t.regions[region_find(&t, name_of(&r->self))].origin;
     r->reissuing = true;
-    table_in_force(r, &t, 0);
+    table_activate(r, &t, 0);
 }
 
 static void count_confirmation(struct regions *r, const struct gossip *w, struct arena *arena,
@@ -445,18 +446,18 @@ static void count_confirmation(struct regions *r, const struct gossip *w, struct
 
 static void refused(struct regions *r, const struct gossip *w)
 {
-    table_name(&r->refuser, w->from);
+    region_name_set(&r->refuser, w->from);
     r->refuser_why = w->why;
     drop_next(r);
     r->version++;
 }
 
 static void apply_step(struct regions *r, const struct gossip *w, enum step step,
-                       struct arena *arena, const struct regions_around *around)
+                       struct arena *arena, const struct regions_context *around)
 {
     switch (step) {
     case STEP_ADOPT:
-        table_in_force(r, &w->now, around->now_ms);
+        table_activate(r, &w->now, around->now_ms);
         break;
     case STEP_FORGOTTEN:
         r->version = w->serial + FORGOTTEN_VERSIONS;
@@ -480,8 +481,8 @@ static void apply_step(struct regions *r, const struct gossip *w, enum step step
     }
 }
 
-enum err regions_hear(struct regions *r, struct span word, struct arena *arena,
-                      const struct regions_around *around)
+enum err regions_gossip_apply(struct regions *r, struct span word, struct arena *arena,
+                              const struct regions_context *around)
 {
     struct gossip w = { 0 };
     enum step step;
@@ -499,9 +500,9 @@ enum err regions_hear(struct regions *r, struct span word, struct arena *arena,
 }
 
 void table_propose(struct regions *r, const struct region_table *t, struct arena *arena,
-                   const struct regions_around *around)
+                   const struct regions_context *around)
 {
-    table_take(&r->next, r->alloc, t);
+    table_copy_set(&r->next, r->alloc, t);
     r->version++;
     r->proposer = r->origin;
     r->serial = r->version;

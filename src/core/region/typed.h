@@ -12,12 +12,12 @@ enum { OP_OVERHEAD_BYTES = 40, PART_OVERHEAD_BYTES = REGION_ELEMENT_MAX + 256 };
 
 /* Stored in the names of parts. */
 enum typed_tag {
-    TAG_EXISTS = 'e', /* marks that a set exists, even if it is empty */
-    TAG_GIFT = 'g',   /* a quota transfer; text: giver and receiver; amount: total so far */
-    TAG_MEMBER = 'm', /* text: the element */
-    TAG_TOTAL = 'n',  /* amount: the sum of this origin's additions */
-    TAG_RESET = 'r',  /* id: the origin whose total was reset; amount, serial: that total */
-    TAG_VALUE = 'v',  /* a value that no later write has replaced */
+    TAG_EXISTS = 'e',   /* marks that a set exists, even if it is empty */
+    TAG_TRANSFER = 'g', /* a quota transfer; text: giver and receiver; amount: total so far */
+    TAG_MEMBER = 'm',   /* text: the element */
+    TAG_TOTAL = 'n',    /* amount: the sum of this origin's additions */
+    TAG_RESET = 'r',    /* id: the origin whose total was reset; amount, serial: that total */
+    TAG_VALUE = 'v',    /* a value that no later write has replaced */
 };
 
 /* One part of a CRDT. The entry's name holds the key, tag, text, id and origin; its value holds the
@@ -49,11 +49,11 @@ bool typed_part_read(const struct entry *e, struct span *key, struct typed_part 
 struct entry typed_part_entry(struct region_state *s, struct span key, const struct typed_part *p);
 struct typed *typed_load(const struct region_state *s, struct span key, struct arena *arena);
 /* Finds or adds the part with this name, and marks it changed. Valid until another is added. */
-struct typed_part *typed_part_at(struct typed *t, struct typed_part name);
+struct typed_part *typed_part_upsert(struct typed *t, struct typed_part name);
 
 /* ---- typed_view.c ---- */
 
-bool typed_integer(struct span text, int64_t *out);
+bool typed_parse_integer(struct span text, int64_t *out);
 /* Returns the region's share of a bounded counter. */
 int64_t typed_share(const struct typed *t, struct span region);
 /* Returns the winning part of a first-writer, max or min value, or NULL. */
@@ -65,7 +65,7 @@ bool typed_render(struct region_state *s, const struct typed *t, struct kv_put *
 void typed_refresh(struct region_state *s, struct span next);
 /* Converts a losing part into the client write that would repeat it, for the conflict list. Returns
  * false if there is nothing to keep. */
-bool typed_loss(struct region_state *s, struct entry *lost, const struct entry *won);
+bool typed_part_to_conflict(struct region_state *s, struct entry *lost, const struct entry *won);
 
 /* ---- typed_write.c ---- */
 

@@ -72,7 +72,7 @@ static int compare(const struct typed_part *a, const struct typed_part *b)
     return (a->origin > b->origin) - (a->origin < b->origin);
 }
 
-struct typed_part *typed_part_at(struct typed *t, struct typed_part name)
+struct typed_part *typed_part_upsert(struct typed *t, struct typed_part name)
 {
     size_t at = 0;
     while (at < t->n && compare(&t->parts[at], &name) < 0)

@@ -5,7 +5,7 @@
 #include "core/region/typed.h"
 #include "wire/json/json.h"
 
-bool typed_integer(struct span text, int64_t *out)
+bool typed_parse_integer(struct span text, int64_t *out)
 {
     bool negative = span_starts(text, SPAN("-"));
     if (!number_read(span_from(text, negative), out))
@@ -218,13 +218,13 @@ static bool was_replaced(struct region_state *s, struct span key, const struct t
     return false;
 }
 
-bool typed_loss(struct region_state *s, struct entry *lost, const struct entry *won)
+bool typed_part_to_conflict(struct region_state *s, struct entry *lost, const struct entry *won)
 {
     struct typed_part p, kept;
     struct span key;
     struct jsonw w;
     if (!typed_part_read(won, &key, &kept) || !typed_part_read(lost, &key, &p) ||
-        p.tag == TAG_GIFT || (p.tag == TAG_EXISTS && !p.gone))
+        p.tag == TAG_TRANSFER || (p.tag == TAG_EXISTS && !p.gone))
         return false;
     if (p.gone && (kept.gone || was_replaced(s, key, &p, lost)))
         return false;

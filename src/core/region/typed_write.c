@@ -16,7 +16,7 @@ struct operation {
 
 static bool amount_of(const struct jdoc *v, int64_t *out)
 {
-    return jdoc_is(v, JDOC_NUMBER) && typed_integer(v->text, out);
+    return jdoc_is(v, JDOC_NUMBER) && typed_parse_integer(v->text, out);
 }
 
 static void drop(struct typed_part *p)
@@ -46,7 +46,7 @@ static enum err plan_count(struct operation *o)
     struct typed_part total = { .tag = TAG_TOTAL,
                                 .origin = o->fresh.origin,
                                 .region = o->fresh.region };
-    return add_to_part(typed_part_at(o->t, total), amount);
+    return add_to_part(typed_part_upsert(o->t, total), amount);
 }
 
 static enum err transfer_share(struct operation *o, struct span from, struct span to,
@@ -58,12 +58,12 @@ static enum err transfer_share(struct operation *o, struct span from, struct spa
     buf_reset(text);
     buf_sized(text, from);
     buf_span(text, to);
-    struct typed_part gift = { .tag = TAG_GIFT,
+    struct typed_part gift = { .tag = TAG_TRANSFER,
                                .text = arena_copy(o->t->arena, buf_all(text)),
                                .origin = o->fresh.origin,
                                .region = to,
                                .value = from };
-    return add_to_part(typed_part_at(o->t, gift), amount);
+    return add_to_part(typed_part_upsert(o->t, gift), amount);
 }
 
 /* Only one region may reclaim a removed region's share, and only after all of that region's
@@ -75,7 +75,7 @@ static bool may_reclaim(const struct region_state *s, uint32_t group, struct spa
         if (e->group == group && region_vector_at(&s->groups[group].applied, e->origin) < e->last)
             return false;
     return region_find(t, from) < 0 && !regions_proposed(s->table) &&
-           regions_first_of(s->table, group);
+           regions_is_first_in_group(s->table, group);
 }
 
 static enum err plan_bounded(struct operation *o)
@@ -86,7 +86,7 @@ static enum err plan_bounded(struct operation *o)
     int64_t amount;
     if (!other)
         return plan_count(o);
-    if (o->body->n != 2 || other->type != JDOC_STRING || !region_name_good(other->text) ||
+    if (o->body->n != 2 || other->type != JDOC_STRING || !region_name_is_valid(other->text) ||
         !amount_of(jdoc_get(o->body, reclaims ? "reclaim" : "give"), &amount) || amount < 1)
         return ERR_REGION_TYPE;
     if (reclaims)
@@ -147,11 +147,11 @@ static enum err plan_set(struct operation *o)
             drop(&t->parts[i]);
     o->fresh.tag = TAG_EXISTS;
     if (!t->n || t->parts[0].tag != TAG_EXISTS)
-        typed_part_at(t, o->fresh);
+        typed_part_upsert(t, o->fresh);
     o->fresh.tag = TAG_MEMBER;
     for (uint32_t i = 0; add && i < add->n; i++) {
         o->fresh.text = add->items[i].text;
-        typed_part_at(t, o->fresh);
+        typed_part_upsert(t, o->fresh);
     }
     return add && count_elements(t) > REGION_SET_MAX ? ERR_REGION_VALUE_LIMIT : ERR_OK;
 }
@@ -174,7 +174,7 @@ static enum err plan_siblings(struct operation *o)
     buf_reset(&o->s->scratch);
     jdoc_write(value, &o->s->scratch);
     o->fresh.value = arena_copy(o->t->arena, buf_all(&o->s->scratch));
-    typed_part_at(o->t, o->fresh);
+    typed_part_upsert(o->t, o->fresh);
     return o->fresh.value.len > REGION_SIBLING_MAX ? ERR_REGION_VALUE_LIMIT : ERR_OK;
 }
 
@@ -182,11 +182,11 @@ static enum err plan_max_or_min(struct operation *o)
 {
     if (!amount_of(o->body, &o->fresh.amount))
         return ERR_REGION_TYPE;
-    typed_part_at(o->t, o->fresh);
+    typed_part_upsert(o->t, o->fresh);
     int64_t best = typed_winner(o->t)->amount;
     for (size_t i = 0; i < o->t->n; i++)
         drop(&o->t->parts[i]);
-    typed_part_at(o->t, o->fresh)->amount = best;
+    typed_part_upsert(o->t, o->fresh)->amount = best;
     return ERR_OK;
 }
 
@@ -206,7 +206,7 @@ static enum err plan_parts(struct region_state *s, struct typed *t, struct span 
     struct jdoc_fault fault;
     struct jdoc *body;
     if (t->type == REGION_TYPE_FIRST) {
-        typed_part_at(t, o.fresh)->value = text;
+        typed_part_upsert(t, o.fresh)->value = text;
         return t->n > 1 ? ERR_REGION_TAKEN : ERR_OK;
     }
     if (jdoc_read(text, t->arena, &body, &fault) != ERR_OK ||
@@ -277,7 +277,7 @@ const struct typed *typed_changes(struct region_state *s, const struct kv_versio
             drop(&t->parts[i]);
         if (t->type != REGION_TYPE_COUNTER || p.tag != TAG_TOTAL)
             continue;
-        struct typed_part *reset = typed_part_at(
+        struct typed_part *reset = typed_part_upsert(
             t, (struct typed_part){ .tag = TAG_RESET, .id = p.origin, .origin = s->table->origin });
         reset->serial = p.serial;
         reset->amount = p.amount;

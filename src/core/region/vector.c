@@ -73,12 +73,12 @@ bool region_vector_decode(struct span *in, struct arena *arena, struct region_ve
     enum { DOT_MIN = 9 };
     uint64_t n;
     *out = (struct region_vector){ 0 };
-    if (!region_take_varint(in, &n) || n > REGION_VECTOR_MAX || n > in->len / DOT_MIN)
+    if (!region_read_varint(in, &n) || n > REGION_VECTOR_MAX || n > in->len / DOT_MIN)
         return false;
     out->items = ARENA_ARRAY(arena, struct region_dot, n);
     for (; out->n < n; out->n++) {
         struct region_dot *dot = &out->items[out->n];
-        if (!span_u64(in, &dot->origin) || !region_take_varint(in, &dot->number) || !dot->number ||
+        if (!span_u64(in, &dot->origin) || !region_read_varint(in, &dot->number) || !dot->number ||
             (out->n && dot[-1].origin >= dot->origin))
             return false;
     }

@@ -143,7 +143,7 @@ static void check_delete(struct check *j, const struct kv_delete *d)
 static void check_read(struct check *j, const struct kv_range *r)
 {
     struct region_place place = region_place(j->state->table, r->key);
-    if (place.may == REGION_ABSENT && !regions_out(j->state->table) &&
+    if (place.may == REGION_ABSENT && !regions_removal_reason(j->state->table) &&
         ends_within(r->range_end, place.rule))
         refuse(j, ERR_REGION_ABSENT, r->key);
 }
@@ -168,7 +168,7 @@ void region_verdict(const struct region_state *s, const struct kv_op *op,
                     struct region_verdict *out)
 {
     static const enum err errs[] = {
-        [REGION_MAY] = ERR_OK,
+        [REGION_WRITABLE] = ERR_OK,
         [REGION_ELSEWHERE] = ERR_REGION_ELSEWHERE,
         [REGION_MOVING] = ERR_REGION_MOVING,
         [REGION_ABSENT] = ERR_REGION_ABSENT,
@@ -188,7 +188,7 @@ void region_verdict(const struct region_state *s, const struct kv_op *op,
 
 /* ---- before a prefix is shared ---- */
 
-bool region_key_arriving(const struct region_state *s, struct span key)
+bool region_key_pending_share(const struct region_state *s, struct span key)
 {
     bool ours;
     return s && table_will_share(s->table, key, &ours) && !ours;

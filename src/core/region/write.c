@@ -22,7 +22,7 @@ void write_advance(struct region_state *s, uint32_t group, uint64_t origin,
     struct region_written written = { group, origin, r->number, row->chain,
                                       arena_copy(&s->out, bytes) };
     VEC_PUSH(&s->written, s->alloc, written);
-    row->chain = region_chain(row->chain, bytes);
+    row->chain = region_chain_extend(row->chain, bytes);
     for (size_t i = 0; i < r->deps.n; i++)
         region_vector_set(&row->seen, s->alloc, r->deps.items[i].origin, r->deps.items[i].number);
     region_vector_set(&s->groups[group].applied, s->alloc, origin, r->number);
@@ -35,7 +35,7 @@ void write_advance(struct region_state *s, uint32_t group, uint64_t origin,
 static void find_deps(struct region_state *s, uint32_t group, struct region_vector *deps)
 {
     const struct group *g = &s->groups[group];
-    const struct region_vector *seen = region_seen(s, group, s->table->origin);
+    const struct region_vector *seen = region_seen_by_origin(s, group, s->table->origin);
     for (size_t i = 0; i < g->rows.n; i++) {
         const struct row *row = &s->rows.items[g->rows.items[i]];
         uint64_t number = region_vector_at(&g->applied, row->origin);
@@ -48,7 +48,7 @@ static void find_deps(struct region_state *s, uint32_t group, struct region_vect
 
 struct region_mark write_record(struct region_state *s, uint32_t group, uint64_t hlc,
                                 const struct region_op *ops, size_t n,
-                                const struct region_about *about)
+                                const struct region_write_info *about)
 {
     struct entry dot;
     stamp_next(s, group, hlc, &dot);
@@ -67,7 +67,7 @@ struct region_mark write_record(struct region_state *s, uint32_t group, uint64_t
     region_record_encode(&r, &s->scratch);
     write_advance(s, group, dot.origin, &r, buf_all(&s->scratch));
     region_vector_close(&r.deps, s->alloc);
-    state_remember(s, about->request, kv_revision(s->kv), about->time_ms);
+    state_remember_request(s, about->request, kv_revision(s->kv), about->time_ms);
     return (struct region_mark){ hlc, dot.origin, dot.number };
 }
 
@@ -105,7 +105,7 @@ struct ops {
 };
 
 static void store_changed_parts(struct region_state *s, const struct typed *t,
-                                const struct region_about *about, struct ops *ops)
+                                const struct region_write_info *about, struct ops *ops)
 {
     for (size_t i = 0; i < t->n; i++) {
         if (!t->parts[i].changed)
@@ -120,8 +120,8 @@ static void store_changed_parts(struct region_state *s, const struct typed *t,
     }
 }
 
-void region_wrote(struct region_state *s, const struct kv_change *changes, size_t n,
-                  const struct region_about *about, struct arena *arena)
+void region_write_end(struct region_state *s, const struct kv_change *changes, size_t n,
+                      const struct region_write_info *about, struct arena *arena)
 {
     struct ops ops = { 0 };
     for (size_t i = 0; i < n; i++) {
@@ -136,15 +136,15 @@ void region_wrote(struct region_state *s, const struct kv_change *changes, size_
         if (v->tombstone)
             extra_add(s, s->writing, &e, s->stamp);
         else if (!changes[i].prev)
-            extra_end(s, extra_find(s, REGION_KEY, e.key));
+            extra_remove(s, extra_find(s, REGION_KEY, e.key));
     }
     if (ops.list.n)
         write_record(s, s->writing, s->stamp.hlc, ops.list.items, ops.list.n, about);
     VEC_CLOSE(&ops.list, s->alloc);
 }
 
-void region_wrote_auth(struct region_state *s, enum region_space space, struct span name,
-                       const struct region_about *about)
+void region_write_auth(struct region_state *s, enum region_space space, struct span name,
+                       const struct region_write_info *about)
 {
     struct entry e = entry_find(s, (uint8_t)space, name);
     struct buf all;
@@ -164,17 +164,17 @@ void region_wrote_auth(struct region_state *s, enum region_space space, struct s
 
 /* ---- rewriting keys that predate their rule or are on an abandoned branch ---- */
 
-void write_again(struct region_state *s, uint8_t space, struct span key, int64_t now_ms)
+void write_reissued_entry(struct region_state *s, uint8_t space, struct span key, int64_t now_ms)
 {
     const struct regions *r = s->table;
     struct entry e = entry_find(s, space, key);
     uint32_t group = entry_group(s, &e);
     const struct region_rule *rule = table_rule(r, space == REGION_KEY ? key : REGION_OWN_RULE);
-    if (!rule || !state_member(s, group))
+    if (!rule || !state_in_group(s, group))
         return;
     bool founds = table_founding(r, rule) && !r->renewing && !regions_joining(r, group);
-    if (founds && entry_of_auth(&e) && !e.there) {
-        region_wrote_auth(s, space, key, &(struct region_about){ .time_ms = now_ms });
+    if (founds && entry_is_user_or_role(&e) && !e.there) {
+        region_write_auth(s, space, key, &(struct region_write_info){ .time_ms = now_ms });
         return;
     }
     if (founds && e.fate == FATE_UNSTAMPED)
@@ -186,5 +186,6 @@ void write_again(struct region_state *s, uint8_t space, struct span key, int64_t
     stamp_next(s, group, e.hlc, &e);
     struct region_op op = op_of(&e);
     entry_store(s, group, &e);
-    write_record(s, group, e.hlc, &op, 1, &(struct region_about){ e.time_ms, e.author, SPAN_NONE });
+    write_record(s, group, e.hlc, &op, 1,
+                 &(struct region_write_info){ e.time_ms, e.author, SPAN_NONE });
 }

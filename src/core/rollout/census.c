@@ -94,7 +94,7 @@ void rollout_census_sort(struct rollout_census *c, struct arena *arena)
 
 /* ---- units ---- */
 
-bool rollout_takes_part(const struct rollout_client *c)
+bool rollout_is_participant(const struct rollout_client *c)
 {
     return (c->flags & (ROLLOUT_IS_UNIT | ROLLOUT_IS_GONE)) == ROLLOUT_IS_UNIT;
 }
@@ -107,16 +107,16 @@ bool rollout_unit_next(const struct rollout_state *s, const struct rollout_censu
         const struct rollout_client *x = &c->clients[*at];
         if (out->first && x->place.bucket != out->place.bucket)
             break;
-        if (!rollout_takes_part(x))
+        if (!rollout_is_participant(x))
             continue;
-        bool in = rollout_reached(s, x->place) > 0;
+        bool in = rollout_first_wave_reaching(s, x->place) > 0;
         out->first = out->first ? out->first : x;
         out->place = (struct rollout_place){ x->place.bucket, out->place.waves | x->place.waves };
         out->in = out->in || in;
         out->speaks = out->speaks || !(x->flags & ROLLOUT_IS_SILENT);
         if (x->flags & ROLLOUT_FAILED)
             out->failed = x;
-        else if (in && !(x->flags & (ROLLOUT_RUNS | ROLLOUT_IS_SILENT)))
+        else if (in && !(x->flags & (ROLLOUT_ACKED | ROLLOUT_IS_SILENT)))
             out->pending = x;
     }
     return out->first != NULL;
@@ -186,9 +186,9 @@ void rollout_forecast(const struct rollout_plan *p, const struct rollout_state *
     if (end.n_waves)
         end.bounds[end.n_waves - 1] = end.goal;
     for (; end.n_waves < p->n_waves; end.n_waves++)
-        end.bounds[end.n_waves] = rollout_goal(p, &end, c);
+        end.bounds[end.n_waves] = rollout_target_bound(p, &end, c);
     for (size_t at = 0; rollout_unit_next(s, c, &at, &u);) {
-        size_t wave = rollout_reached(&end, u.place);
+        size_t wave = rollout_first_wave_reaching(&end, u.place);
         if (wave)
             add_to_tally(&out[wave - 1], &u);
     }

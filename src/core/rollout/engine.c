@@ -8,16 +8,16 @@
 
 struct step_context {
     const struct rollout *r;
-    struct rollout_memory *m;
-    const struct rollout_facts *f;
+    struct rollout_leader_state *m;
+    const struct rollout_inputs *f;
     struct arena *arena;
     struct rollout_state *s; /* the next state, being built */
 };
 
 static enum rollout_gate_kind kind_at(const struct rollout *r, size_t i)
 {
-    return i < ROLLOUT_OWN_GATES ? (enum rollout_gate_kind)i
-                                 : r->plan.gates[i - ROLLOUT_OWN_GATES].kind;
+    return i < ROLLOUT_BUILTIN_GATES ? (enum rollout_gate_kind)i
+                                     : r->plan.gates[i - ROLLOUT_BUILTIN_GATES].kind;
 }
 
 static bool is_remote_gate(enum rollout_gate_kind kind)
@@ -27,7 +27,7 @@ static bool is_remote_gate(enum rollout_gate_kind kind)
 
 /* Returns when the bake time ends, or INT64_MAX if it has not started. There is no bake time before
  * the first wave. */
-static int64_t bake_end_ms(const struct rollout *r, const struct rollout_memory *m)
+static int64_t bake_end_ms(const struct rollout *r, const struct rollout_leader_state *m)
 {
     if (!m->baking_ms)
         return INT64_MAX;
@@ -38,13 +38,13 @@ static int64_t bake_end_ms(const struct rollout *r, const struct rollout_memory 
 
 /* Returns the earliest request time of a usable gate result. A result can open the next wave only
  * if it was requested after the bake time ended. */
-static int64_t fresh_from_ms(const struct rollout *r, const struct rollout_memory *m,
+static int64_t fresh_from_ms(const struct rollout *r, const struct rollout_leader_state *m,
                              int64_t now_ms)
 {
     return now_ms >= bake_end_ms(r, m) ? bake_end_ms(r, m) : m->seen_ms;
 }
 
-bool rollout_gate_due(const struct rollout *r, const struct rollout_memory *m, size_t gate,
+bool rollout_gate_due(const struct rollout *r, const struct rollout_leader_state *m, size_t gate,
                       int64_t now_ms, int64_t interval_ms)
 {
     return is_remote_gate(r->plan.gates[gate].kind) &&
@@ -52,12 +52,12 @@ bool rollout_gate_due(const struct rollout *r, const struct rollout_memory *m, s
             now_ms - m->asked_ms[gate] >= interval_ms);
 }
 
-void rollout_gate_heard(const struct rollout *r, struct rollout_memory *m, size_t gate,
-                        int64_t asked_ms, struct rollout_answer answer)
+void rollout_gate_record_result(const struct rollout *r, struct rollout_leader_state *m,
+                                size_t gate, int64_t asked_ms, struct rollout_gate_result answer)
 {
     bool bad = answer.verdict == ROLLOUT_BREAKS;
     bool once = r->plan.gates[gate].kind == ROLLOUT_QUERY && !m->outside[gate];
-    struct rollout_answer *kept = &m->gates[ROLLOUT_OWN_GATES + gate];
+    struct rollout_gate_result *kept = &m->gates[ROLLOUT_BUILTIN_GATES + gate];
     if (kept->verdict == ROLLOUT_BREAKS)
         return; /* a failure is final */
     if (bad && (once || !r->state.n_waves))
@@ -73,7 +73,7 @@ static bool enter_phase(struct step_context *x, enum rollout_phase phase, const 
                         const char *why)
 {
     struct rollout_event e = { x->f->wall_ms, 0, SPAN_NONE, span_text(what), span_text(why) };
-    rollout_enter(x->s, phase, e);
+    rollout_enter_phase(x->s, phase, e);
     return true;
 }
 
@@ -81,7 +81,7 @@ static const char *gate_reason(const struct step_context *x, size_t i)
 {
     enum rollout_gate_kind kind = kind_at(x->r, i);
     struct span name =
-        kind == ROLLOUT_HOOK ? x->r->plan.gates[i - ROLLOUT_OWN_GATES].text : SPAN_NONE;
+        kind == ROLLOUT_HOOK ? x->r->plan.gates[i - ROLLOUT_BUILTIN_GATES].text : SPAN_NONE;
     const char *why = x->m->gates[i].why;
     return arena_format(x->arena, "%s%s%.*s: %s", rollout_gate_name(kind), name.len ? " " : "",
                         SPAN_ARG(name), why[0] ? why : "no answer yet");
@@ -92,15 +92,15 @@ static const char *rollback_reason(const struct step_context *x, struct span *ga
 {
     struct span environment, name;
     if (x->r->overtaken.len) {
-        rollout_split(x->r->overtaken, &environment, &name);
+        rollout_split_key(x->r->overtaken, &environment, &name);
         return arena_format(x->arena, "%.*s was written for everybody", SPAN_ARG(name));
     }
-    for (size_t i = 0; i < ROLLOUT_OWN_GATES + x->r->plan.n_gates; i++)
+    for (size_t i = 0; i < ROLLOUT_BUILTIN_GATES + x->r->plan.n_gates; i++)
         if (x->m->gates[i].verdict == ROLLOUT_BREAKS) {
             *gate = span_text(rollout_gate_name(kind_at(x->r, i)));
             return gate_reason(x, i);
         }
-    if (rollout_standing_ms(x->s, x->f->wall_ms) >= ROLLOUT_ABANDONED_MS)
+    if (rollout_stalled_ms(x->s, x->f->wall_ms) >= ROLLOUT_ABANDONED_MS)
         return arena_format(x->arena, "it was %s for a week", rollout_phase_name(x->s->phase));
     return NULL;
 }
@@ -114,7 +114,7 @@ static enum rollout_verdict verdict_at(const struct step_context *x, size_t i, b
     if (kind == ROLLOUT_PERSON ? !baked : x->s->skip)
         return ROLLOUT_GOOD;
     if (v != ROLLOUT_HOLDS && is_remote_gate(kind) &&
-        x->m->asked_ms[i - ROLLOUT_OWN_GATES] < fresh_from_ms(x->r, x->m, x->f->now_ms))
+        x->m->asked_ms[i - ROLLOUT_BUILTIN_GATES] < fresh_from_ms(x->r, x->m, x->f->now_ms))
         return ROLLOUT_PENDING;
     return v;
 }
@@ -122,7 +122,7 @@ static enum rollout_verdict verdict_at(const struct step_context *x, size_t i, b
 /* True if a gate blocks progress. Sets *writes if that changed the state. */
 static bool is_blocked(struct step_context *x, bool baked, bool *writes)
 {
-    size_t n = ROLLOUT_OWN_GATES + x->r->plan.n_gates, holds = n, pending = n;
+    size_t n = ROLLOUT_BUILTIN_GATES + x->r->plan.n_gates, holds = n, pending = n;
     for (size_t i = n; i-- > 0;) {
         enum rollout_verdict v = verdict_at(x, i, baked);
         holds = v == ROLLOUT_HOLDS ? i : holds;
@@ -130,7 +130,7 @@ static bool is_blocked(struct step_context *x, bool baked, bool *writes)
     }
     if (pending == n || !x->m->pending_ms)
         x->m->pending_ms = pending == n ? 0 : x->f->now_ms;
-    if (holds == n && x->f->now_ms - x->m->pending_ms >= ROLLOUT_PATIENCE_MS)
+    if (holds == n && x->f->now_ms - x->m->pending_ms >= ROLLOUT_PENDING_MAX_MS)
         holds = pending;
     *writes = holds < n && rollout_hold(x->s, rollout_gate_name(kind_at(x->r, holds)),
                                         span_text(gate_reason(x, holds)), x->f->wall_ms);
@@ -152,7 +152,7 @@ static bool continue_rollout(struct step_context *x)
 static bool fill_wave(struct step_context *x)
 {
     struct rollout_state *s = x->s;
-    int64_t bound = rollout_pace(&x->r->plan, s, x->f->census, x->arena);
+    int64_t bound = rollout_paced_bound(&x->r->plan, s, x->f->census, x->arena);
     bool writes = bound > rollout_newest_bound(s) || s->skip;
     if (!writes)
         return continue_rollout(x);
@@ -170,13 +170,13 @@ static bool open_wave(struct step_context *x)
     const struct rollout_plan *p = &x->r->plan;
     struct rollout_state *s = x->s;
     const struct rollout_wave *w = &p->waves[s->n_waves];
-    int64_t goal = rollout_goal(p, s, x->f->census);
+    int64_t goal = rollout_target_bound(p, s, x->f->census);
     for (size_t i = 0; i < x->f->n_regions && !goal; i++)
         goal = x->f->regions[i].goal;
     if (!goal && !s->skip)
         return rollout_hold(s, "wave", SPAN("no connected client matches the next wave"),
                             x->f->wall_ms);
-    s->goal = goal ? goal : ROLLOUT_FULL * rollout_wave_share(w) / ROLLOUT_WHOLE;
+    s->goal = goal ? goal : ROLLOUT_BOUND_ALL * rollout_wave_share(w) / ROLLOUT_SHARE_SCALE;
     s->bounds[s->n_waves++] = 0;
     s->n_approvals = 0;
     enter_phase(x, ROLLOUT_GOING, "wave", rollout_wave_name(w, x->arena));
@@ -186,7 +186,7 @@ static bool open_wave(struct step_context *x)
 
 /* Resets the timers when the wave or its bound changes, because earlier observations say nothing
  * about the newly added units. */
-static void sync_with_wave(const struct rollout *r, struct rollout_memory *m, int64_t now_ms)
+static void sync_with_wave(const struct rollout *r, struct rollout_leader_state *m, int64_t now_ms)
 {
     if (m->seen_ms && m->n_waves == r->state.n_waves && m->bound == rollout_newest_bound(&r->state))
         return;
@@ -220,15 +220,15 @@ static bool advance(struct step_context *x)
     return open_wave(x);
 }
 
-bool rollout_step(const struct rollout *r, struct rollout_memory *m, const struct rollout_facts *f,
-                  struct arena *arena, struct rollout_state *next)
+bool rollout_step(const struct rollout *r, struct rollout_leader_state *m,
+                  const struct rollout_inputs *f, struct arena *arena, struct rollout_state *next)
 {
     struct step_context x = { r, m, f, arena, next };
     struct rollout_counts k = rollout_count(&r->state, f->census);
     CHECK(r->state.phase < ROLLOUT_DONE && f->now_ms > 0);
     *next = r->state;
     sync_with_wave(r, m, f->now_ms);
-    rollout_judge(r, m, f, &k);
+    rollout_evaluate_local_gates(r, m, f, &k);
     struct span gate = SPAN_NONE;
     const char *why = rollback_reason(&x, &gate);
     if (!why)
@@ -238,8 +238,8 @@ bool rollout_step(const struct rollout *r, struct rollout_memory *m, const struc
     return true;
 }
 
-struct span rollout_report(const struct rollout *r, const struct rollout_memory *m, int64_t now_ms,
-                           struct arena *arena)
+struct span rollout_report(const struct rollout *r, const struct rollout_leader_state *m,
+                           int64_t now_ms, struct arena *arena)
 {
     struct buf b;
     struct jsonw w = { &b, false };
@@ -249,7 +249,7 @@ struct span rollout_report(const struct rollout *r, const struct rollout_memory 
         jsonw_put_number(&w, "bake_left_ms",
                          bake_end_ms(r, m) > now_ms ? bake_end_ms(r, m) - now_ms : 0);
     jsonw_put_array(&w, "gates");
-    for (size_t i = 0; i < ROLLOUT_OWN_GATES + r->plan.n_gates; i++) {
+    for (size_t i = 0; i < ROLLOUT_BUILTIN_GATES + r->plan.n_gates; i++) {
         jsonw_object(&w);
         jsonw_put_text_if_set(&w, "verdict", span_text(rollout_verdict_name(m->gates[i].verdict)));
         jsonw_put_text_if_set(&w, "why", span_text(m->gates[i].why));

@@ -12,9 +12,10 @@ const char *rollout_verdict_name(enum rollout_verdict v)
 
 /* Control characters are replaced, because reasons quote untrusted text and are shown on
  * terminals. */
-struct rollout_answer rollout_answer(enum rollout_verdict verdict, const char *format, ...)
+struct rollout_gate_result rollout_gate_result(enum rollout_verdict verdict, const char *format,
+                                               ...)
 {
-    struct rollout_answer a = { .verdict = verdict };
+    struct rollout_gate_result a = { .verdict = verdict };
     va_list args;
     va_start(args, format);
     vsnprintf(a.why, sizeof(a.why), format, args);
@@ -45,16 +46,17 @@ static bool has_excess_disconnects(const struct rollout_state *s, const struct r
 
 /* The user name comes first, because it is the only authenticated part and long texts are
  * truncated. */
-static struct rollout_answer client_error_result(const struct rollout_client *c)
+static struct rollout_gate_result client_error_result(const struct rollout_client *c)
 {
-    return rollout_answer(ROLLOUT_BREAKS, "%s%.*s%s" CLIENT_FORMAT " reports: %.*s",
-                          c->user.len ? "user " : "", SPAN_ARG(c->user), c->user.len ? ", " : "",
-                          CLIENT_ARGS(c), SPAN_ARG(c->error));
+    return rollout_gate_result(ROLLOUT_BREAKS, "%s%.*s%s" CLIENT_FORMAT " reports: %.*s",
+                               c->user.len ? "user " : "", SPAN_ARG(c->user),
+                               c->user.len ? ", " : "", CLIENT_ARGS(c), SPAN_ARG(c->error));
 }
 
-static struct rollout_answer evaluate_clients(const struct rollout *r, struct rollout_memory *m,
-                                              const struct rollout_facts *f,
-                                              const struct rollout_counts *k)
+static struct rollout_gate_result evaluate_clients(const struct rollout *r,
+                                                   struct rollout_leader_state *m,
+                                                   const struct rollout_inputs *f,
+                                                   const struct rollout_counts *k)
 {
     struct span silent = f->census->silent;
     int64_t limit_ms = r->plan.away_s * 1000;
@@ -66,64 +68,64 @@ static struct rollout_answer evaluate_clients(const struct rollout *r, struct ro
     if (k->failed > r->plan.errors_max)
         return client_error_result(k->a_failed);
     if (silent.len)
-        return rollout_answer(ROLLOUT_HOLDS, "member %.*s does not report its clients",
-                              SPAN_ARG(silent));
+        return rollout_gate_result(ROLLOUT_HOLDS, "member %.*s does not report its clients",
+                                   SPAN_ARG(silent));
     if (losing >= 0 || (away >= 0 && (away < limit_ms || !k->in)))
-        return rollout_answer(losing >= limit_ms ? ROLLOUT_BREAKS : ROLLOUT_PENDING,
-                              "%lld of %lld units with the new values have disconnected",
-                              (long long)k->away, (long long)r->state.units);
-    if (k->others_away && f->now_ms - m->unsettled_ms < ROLLOUT_RETURN_MS)
-        return rollout_answer(ROLLOUT_PENDING, "waiting for %lld units to reconnect",
-                              (long long)k->others_away);
+        return rollout_gate_result(losing >= limit_ms ? ROLLOUT_BREAKS : ROLLOUT_PENDING,
+                                   "%lld of %lld units with the new values have disconnected",
+                                   (long long)k->away, (long long)r->state.units);
+    if (k->others_away && f->now_ms - m->unsettled_ms < ROLLOUT_RECONNECT_MS)
+        return rollout_gate_result(ROLLOUT_PENDING, "waiting for %lld units to reconnect",
+                                   (long long)k->others_away);
     if (k->pending)
-        return rollout_answer(ROLLOUT_PENDING,
-                              "%lld of %lld have not acknowledged, such as " CLIENT_FORMAT,
-                              (long long)k->pending, (long long)k->in, CLIENT_ARGS(k->a_pending));
+        return rollout_gate_result(
+            ROLLOUT_PENDING, "%lld of %lld have not acknowledged, such as " CLIENT_FORMAT,
+            (long long)k->pending, (long long)k->in, CLIENT_ARGS(k->a_pending));
     if (k->wave_silent)
-        return rollout_answer(ROLLOUT_HOLDS, "no client of this wave sends acknowledgements");
+        return rollout_gate_result(ROLLOUT_HOLDS, "no client of this wave sends acknowledgements");
     if (!k->in)
-        return rollout_answer(ROLLOUT_GOOD, "no errors are reported");
-    return rollout_answer(ROLLOUT_GOOD, "%lld of %lld run it", (long long)k->running,
-                          (long long)k->in);
+        return rollout_gate_result(ROLLOUT_GOOD, "no errors are reported");
+    return rollout_gate_result(ROLLOUT_GOOD, "%lld of %lld run it", (long long)k->running,
+                               (long long)k->in);
 }
 
-static struct rollout_answer evaluate_health(const struct rollout *r,
-                                             const struct rollout_counts *k)
+static struct rollout_gate_result evaluate_health(const struct rollout *r,
+                                                  const struct rollout_counts *k)
 {
     const struct rollout_client *worst = k->a_critical;
     if (worst)
-        return rollout_answer(
+        return rollout_gate_result(
             worst->critical_ms >= r->plan.unhealthy_s * 1000 ? ROLLOUT_BREAKS : ROLLOUT_PENDING,
             CLIENT_FORMAT " turned critical after its change", CLIENT_ARGS(worst));
     if (k->health_unknown)
-        return rollout_answer(ROLLOUT_HOLDS, "the health of %lld instances is not known",
-                              (long long)k->health_unknown);
+        return rollout_gate_result(ROLLOUT_HOLDS, "the health of %lld instances is not known",
+                                   (long long)k->health_unknown);
     if (!k->registered)
-        return rollout_answer(ROLLOUT_UNUSED, "no client with the new values is registered");
-    return rollout_answer(ROLLOUT_GOOD, "none of %lld instances has turned critical",
-                          (long long)k->registered);
+        return rollout_gate_result(ROLLOUT_UNUSED, "no client with the new values is registered");
+    return rollout_gate_result(ROLLOUT_GOOD, "none of %lld instances has turned critical",
+                               (long long)k->registered);
 }
 
-static struct rollout_answer evaluate_approvals(const struct rollout *r, int64_t persons)
+static struct rollout_gate_result evaluate_approvals(const struct rollout *r, int64_t persons)
 {
     const struct rollout_state *s = &r->state;
     if (s->n_waves == r->plan.n_waves)
-        return rollout_answer(ROLLOUT_UNUSED, "no wave is left to approve");
-    return rollout_answer((int64_t)s->n_approvals < persons ? ROLLOUT_HOLDS : ROLLOUT_GOOD,
-                          "wave %zu has %zu of %lld approvals", s->n_waves + 1, s->n_approvals,
-                          (long long)persons);
+        return rollout_gate_result(ROLLOUT_UNUSED, "no wave is left to approve");
+    return rollout_gate_result((int64_t)s->n_approvals < persons ? ROLLOUT_HOLDS : ROLLOUT_GOOD,
+                               "wave %zu has %zu of %lld approvals", s->n_waves + 1, s->n_approvals,
+                               (long long)persons);
 }
 
-void rollout_judge(const struct rollout *r, struct rollout_memory *m, const struct rollout_facts *f,
-                   const struct rollout_counts *k)
+void rollout_evaluate_local_gates(const struct rollout *r, struct rollout_leader_state *m,
+                                  const struct rollout_inputs *f, const struct rollout_counts *k)
 {
-    struct rollout_answer *clients = &m->gates[ROLLOUT_CLIENTS];
+    struct rollout_gate_result *clients = &m->gates[ROLLOUT_CLIENTS];
     *clients = evaluate_clients(r, m, f, k);
-    rollout_worsen(clients, rollout_regions_judge(r, f, k->failed));
+    rollout_keep_worse_result(clients, rollout_evaluate_regions(r, f, k->failed));
     m->gates[ROLLOUT_HEALTH] = evaluate_health(r, k);
     for (size_t i = 0; i < r->plan.n_gates; i++)
         if (r->plan.gates[i].kind == ROLLOUT_PERSON)
-            m->gates[ROLLOUT_OWN_GATES + i] = evaluate_approvals(r, r->plan.gates[i].persons);
+            m->gates[ROLLOUT_BUILTIN_GATES + i] = evaluate_approvals(r, r->plan.gates[i].persons);
 }
 
 /* ---- query gates: https://prometheus.io/docs/prometheus/latest/querying/api/ ---- */
@@ -167,7 +169,8 @@ static bool hosts_pattern(const struct rollout_census *c, bool in, struct buf *o
     buf_u8(out, '(');
     for (size_t i = 0; i < c->n && n < ROLLOUT_HOSTS_MAX; i++) {
         const struct rollout_client *x = &c->clients[i];
-        bool skips = !rollout_takes_part(x) || !x->host.len || in != !!(x->flags & ROLLOUT_HAS);
+        bool skips =
+            !rollout_is_participant(x) || !x->host.len || in != !!(x->flags & ROLLOUT_DELIVERED);
         for (size_t k = 0; k < n && !skips; k++)
             skips = span_equal(told[k], x->host);
         if (skips)
@@ -200,69 +203,69 @@ static double sample_of(const struct jdoc *pair)
     return good ? rollout_double(pair->items[1].text) : NAN;
 }
 
-static struct rollout_answer evaluate_samples(const struct rollout_gate *g,
-                                              const struct jdoc *result, bool scalar)
+static struct rollout_gate_result evaluate_samples(const struct rollout_gate *g,
+                                                   const struct jdoc *result, bool scalar)
 {
     double min = rollout_double(g->min), max = rollout_double(g->max), nearest = NAN;
     bool unknown = false;
     for (uint32_t i = 0; i < (scalar ? 1 : result->n); i++) {
-        double v = sample_of(scalar ? result : rollout_list_in(&result->items[i], "value"));
+        double v = sample_of(scalar ? result : rollout_get_list(&result->items[i], "value"));
         if (v > max)
-            return rollout_answer(ROLLOUT_BREAKS, "%g is above %g", v, max);
+            return rollout_gate_result(ROLLOUT_BREAKS, "%g is above %g", v, max);
         if (v < min)
-            return rollout_answer(ROLLOUT_BREAKS, "%g is below %g", v, min);
+            return rollout_gate_result(ROLLOUT_BREAKS, "%g is below %g", v, min);
         unknown = unknown || isnan(v);
         if (!i || (g->max.len ? v > nearest : v < nearest))
             nearest = v;
     }
     if (!result->n)
-        return rollout_answer(ROLLOUT_HOLDS, "the query has no samples");
+        return rollout_gate_result(ROLLOUT_HOLDS, "the query has no samples");
     if (unknown)
-        return rollout_answer(ROLLOUT_HOLDS, "a sample is not a number");
-    return g->max.len ? rollout_answer(ROLLOUT_GOOD, "%g (max %g)", nearest, max)
-                      : rollout_answer(ROLLOUT_GOOD, "%g (min %g)", nearest, min);
+        return rollout_gate_result(ROLLOUT_HOLDS, "a sample is not a number");
+    return g->max.len ? rollout_gate_result(ROLLOUT_GOOD, "%g (max %g)", nearest, max)
+                      : rollout_gate_result(ROLLOUT_GOOD, "%g (min %g)", nearest, min);
 }
 
-static struct rollout_answer read_query(const struct rollout_gate *g, int status,
-                                        const struct jdoc *o)
+static struct rollout_gate_result read_query(const struct rollout_gate *g, int status,
+                                             const struct jdoc *o)
 {
     const struct jdoc *data = jdoc_get(o, "data");
     struct span type = jdoc_get_text(data, "resultType"), error = jdoc_get_text(o, "error");
     if (status != 200 || !span_is(jdoc_get_text(o, "status"), "success"))
-        return rollout_answer(ROLLOUT_HOLDS, "the metrics server answers %d: %.*s", status,
-                              SPAN_ARG(error.len ? error : SPAN("not the result of a query")));
+        return rollout_gate_result(ROLLOUT_HOLDS, "the metrics server answers %d: %.*s", status,
+                                   SPAN_ARG(error.len ? error : SPAN("not the result of a query")));
     if (!span_is(type, "vector") && !span_is(type, "scalar"))
-        return rollout_answer(ROLLOUT_HOLDS, "the query gives a %.*s, not a vector or a scalar",
-                              SPAN_ARG(type));
-    struct rollout_answer a =
-        evaluate_samples(g, rollout_list_in(data, "result"), span_is(type, "scalar"));
+        return rollout_gate_result(
+            ROLLOUT_HOLDS, "the query gives a %.*s, not a vector or a scalar", SPAN_ARG(type));
+    struct rollout_gate_result a =
+        evaluate_samples(g, rollout_get_list(data, "result"), span_is(type, "scalar"));
     a.understood = true;
     return a;
 }
 
 /* ---- hook gates ---- */
 
-static struct rollout_answer read_hook(int status, const struct jdoc *o)
+static struct rollout_gate_result read_hook(int status, const struct jdoc *o)
 {
     const struct jdoc *go = jdoc_get(o, "go");
     struct span why = jdoc_get_text(o, "why");
     if (status / 100 != 2)
-        return rollout_answer(ROLLOUT_HOLDS, "the hook answers with status %d", status);
-    struct rollout_answer a = !jdoc_is(go, JDOC_BOOL)
-                                  ? rollout_answer(ROLLOUT_HOLDS, "the hook has not decided")
-                              : go->truth ? rollout_answer(ROLLOUT_GOOD, "the hook says go")
-                                          : rollout_answer(ROLLOUT_BREAKS, "the hook says no");
+        return rollout_gate_result(ROLLOUT_HOLDS, "the hook answers with status %d", status);
+    struct rollout_gate_result a =
+        !jdoc_is(go, JDOC_BOOL) ? rollout_gate_result(ROLLOUT_HOLDS, "the hook has not decided")
+        : go->truth             ? rollout_gate_result(ROLLOUT_GOOD, "the hook says go")
+                                : rollout_gate_result(ROLLOUT_BREAKS, "the hook says no");
     if (why.len)
-        a = rollout_answer(a.verdict, "%.*s", SPAN_ARG(why));
+        a = rollout_gate_result(a.verdict, "%.*s", SPAN_ARG(why));
     a.understood = o != NULL;
     return a;
 }
 
-struct rollout_answer rollout_gate_read(const struct rollout_gate *g, int status, struct span body,
-                                        struct arena *arena)
+struct rollout_gate_result rollout_gate_parse_response(const struct rollout_gate *g, int status,
+                                                       struct span body, struct arena *arena)
 {
     if (span_starts(body, SPAN("\xef\xbb\xbf")))
         body = span_from(body, 3);
-    const struct jdoc *o = rollout_object(body, arena);
+    const struct jdoc *o = rollout_parse_object(body, arena);
     return g->kind == ROLLOUT_QUERY ? read_query(g, status, o) : read_hook(status, o);
 }

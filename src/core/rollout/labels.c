@@ -11,7 +11,7 @@ static bool is_plain(uint8_t c)
     return (lower >= 'a' && lower <= 'z') || (c >= '0' && c <= '9') || (c && strchr("._~/-", c));
 }
 
-bool rollout_label_name(struct span name)
+bool rollout_label_name_valid(struct span name)
 {
     for (size_t i = 0; i < name.len; i++)
         if (!is_plain(name.data[i]))
@@ -63,7 +63,7 @@ static void add_label(struct buf *b, struct span name, struct span value)
 static const char *read_pair(struct span name, struct span raw, struct arena *arena, struct buf *b)
 {
     struct span value;
-    if (!rollout_label_name(name))
+    if (!rollout_label_name_valid(name))
         return "X-Confman-Client: the name of a label has 1 to 128 letters, digits and ._~/-";
     if (http_decode(raw, false, arena, &value) != ERR_OK)
         return "X-Confman-Client: a percent escape is not valid";
@@ -99,7 +99,7 @@ const char *rollout_labels_read(struct span header, struct arena *arena, struct 
 struct span rollout_labels_make(struct span client, struct span instance, struct span json,
                                 struct arena *arena)
 {
-    const struct jdoc *o = rollout_object(json, arena);
+    const struct jdoc *o = rollout_parse_object(json, arena);
     struct buf b;
     CHECK(client.len <= ROLLOUT_LABEL_MAX && instance.len <= ROLLOUT_LABEL_MAX);
     buf_open(&b, arena->alloc);
@@ -107,7 +107,7 @@ struct span rollout_labels_make(struct span client, struct span instance, struct
     add_label(&b, SPAN("instance"), instance);
     for (uint32_t i = 0; o && i < o->n; i++) {
         const struct jdoc *v = &o->items[i];
-        if (v->type == JDOC_STRING && rollout_label_name(v->name) &&
+        if (v->type == JDOC_STRING && rollout_label_name_valid(v->name) &&
             v->text.len <= ROLLOUT_LABEL_MAX)
             add_label(&b, v->name, v->text);
     }
@@ -132,12 +132,12 @@ struct span rollout_labels_json(struct span labels, struct arena *arena)
     return arena_take(arena, &b);
 }
 
-void rollout_label_offer(struct span labels, struct span name, struct span value, size_t *count,
-                         struct buf *out)
+void rollout_label_add_if_missing(struct span labels, struct span name, struct span value,
+                                  size_t *count, struct buf *out)
 {
     /* Worst case: every byte escaped. */
     size_t longest = 3 * (labels.len + value.len + 1) + out->len + name.len;
-    if (!value.len || value.len > ROLLOUT_LABEL_MAX || !rollout_label_name(name) ||
+    if (!value.len || value.len > ROLLOUT_LABEL_MAX || !rollout_label_name_valid(name) ||
         rollout_label(labels, name).len || *count >= ROLLOUT_LABELS_MAX ||
         longest > ROLLOUT_HEADER_MAX)
         return;

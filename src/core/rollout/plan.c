@@ -55,7 +55,7 @@ static bool require(struct plan_parser *r, bool good, const struct jdoc *at, con
 
 static struct span parse_label(struct plan_parser *r, const struct jdoc *v)
 {
-    bool good = v->type == JDOC_STRING && rollout_label_name(v->text);
+    bool good = v->type == JDOC_STRING && rollout_label_name_valid(v->text);
     return require(r, good, v, "must be a name of 1 to 128 letters, digits and ._~/-") ? v->text
                                                                                        : SPAN_NONE;
 }
@@ -70,7 +70,7 @@ static const struct jdoc *parse_where(struct plan_parser *r, const struct jdoc *
         bool texts = v->type == JDOC_ARRAY && v->n;
         for (uint32_t k = 0; texts && k < v->n; k++)
             texts = v->items[k].type == JDOC_STRING;
-        require(r, rollout_label_name(v->name), v, "is not the name of a label");
+        require(r, rollout_label_name_valid(v->name), v, "is not the name of a label");
         require(r, texts || v->type == JDOC_STRING, v, "must be a string or a list of strings");
     }
     return where->n ? where : NULL;
@@ -80,7 +80,7 @@ static int64_t parse_percent(struct plan_parser *r, const struct jdoc *v)
 {
     double percent = v->type == JDOC_NUMBER ? rollout_double(v->text) : 0;
     bool good = require(r, percent >= 0.01 && percent <= 100, v, "must be from 0.01 to 100");
-    return good ? (int64_t)(percent * 100 + 0.5) % ROLLOUT_WHOLE : 0;
+    return good ? (int64_t)(percent * 100 + 0.5) % ROLLOUT_SHARE_SCALE : 0;
 }
 
 static void parse_wave(struct plan_parser *r, const struct jdoc *o, struct rollout_wave *w)
@@ -90,7 +90,8 @@ static void parse_wave(struct plan_parser *r, const struct jdoc *o, struct rollo
         return;
     for (const struct jdoc *v = o->items; o->n && v < o->items + o->n; v++)
         if (span_is(v->name, "count"))
-            require(r, rollout_whole(v, 1, UNITS_MAX, &w->count), v, "must be from 1 to 1000000");
+            require(r, rollout_int_in_range(v, 1, UNITS_MAX, &w->count), v,
+                    "must be from 1 to 1000000");
         else if (span_is(v->name, "percent"))
             w->share = parse_percent(r, v);
         else if (span_is(v->name, "where"))
@@ -150,10 +151,10 @@ static void parse_gate(struct plan_parser *r, const struct jdoc *o, struct rollo
         parse_query(r, o, g);
     } else if (only && span_is(only->name, "hook")) {
         *g = (struct rollout_gate){ .kind = ROLLOUT_HOOK, .text = jdoc_get_text(o, "hook") };
-        require(r, rollout_label_name(g->text), only,
+        require(r, rollout_label_name_valid(g->text), only,
                 "must be a name from the server's rollout-hooks, not an address");
     } else if (only && span_is(only->name, "person")) {
-        require(r, rollout_whole(only, 1, ROLLOUT_APPROVALS_MAX, &g->persons), only,
+        require(r, rollout_int_in_range(only, 1, ROLLOUT_APPROVALS_MAX, &g->persons), only,
                 "must be from 1 to 10");
     } else {
         require(r, false, o,
@@ -222,7 +223,7 @@ static bool parse_field(struct plan_parser *r, const struct jdoc *v)
     for (const struct setting *s = settings; s < settings + SETTINGS; s++) {
         if (!span_is(v->name, s->name))
             continue;
-        if (!rollout_whole(v, s->min, s->max, setting_in(r->plan, s)))
+        if (!rollout_int_in_range(v, s->min, s->max, setting_in(r->plan, s)))
             require(r, false, v,
                     arena_format(r->arena, "must be a whole number from %lld to %lld",
                                  (long long)s->min, (long long)s->max));
@@ -231,8 +232,8 @@ static bool parse_field(struct plan_parser *r, const struct jdoc *v)
     return false;
 }
 
-const char *rollout_plan_take(struct rollout_plan *p, const struct jdoc *member,
-                              struct arena *arena)
+const char *rollout_plan_parse_field(struct rollout_plan *p, const struct jdoc *member,
+                                     struct arena *arena)
 {
     struct plan_parser r = { .plan = p, .arena = arena };
     require(&r, parse_field(&r, member), member,
@@ -253,8 +254,8 @@ static bool read_changes(const struct jdoc *list, struct arena *arena, struct ro
         c->key = arena_format_span(arena, ROLLOUT_ROOT "%.*s", SPAN_ARG(key));
         c->flag = span_starts(c->key, keys_prefix(KEYS_FLAG));
         c->deletes = span_is(jdoc_get_text(o, "op"), "delete");
-        c->version = rollout_number_in(o, "version");
-        c->crc = rollout_number_in(o, "crc");
+        c->version = rollout_get_number(o, "version");
+        c->crc = rollout_get_number(o, "crc");
         bool known =
             c->flag ? c->version && !c->deletes : span_starts(c->key, keys_prefix(KEYS_CONFIG));
         if (!known || key.len > KEY_MAX || (p->n_changes && span_compare(c[-1].key, c->key) >= 0))
@@ -265,20 +266,21 @@ static bool read_changes(const struct jdoc *list, struct arena *arena, struct ro
 
 bool rollout_plan_read(struct span text, struct arena *arena, struct rollout_plan *out)
 {
-    const struct jdoc *o = text.len <= ROLLOUT_PLAN_BYTES_MAX ? rollout_object(text, arena) : NULL;
+    const struct jdoc *o =
+        text.len <= ROLLOUT_PLAN_BYTES_MAX ? rollout_parse_object(text, arena) : NULL;
     struct plan_parser r = { .plan = out, .arena = arena, .stored = true };
     rollout_plan_defaults(out);
     for (uint32_t i = 0; o && i < o->n; i++)
         parse_field(&r, &o->items[i]);
     out->seed = jdoc_get_text(o, "seed");
     out->change_log = jdoc_get_text(o, "change_log");
-    out->draft = rollout_number_in(o, "draft");
-    out->approvals = rollout_number_in(o, "approvals");
+    out->draft = rollout_get_number(o, "draft");
+    out->approvals = rollout_get_number(o, "approvals");
     out->guarded = jdoc_get_bool(o, "guarded");
     out->confirmed = jdoc_get_bool(o, "confirmed");
     out->forced = jdoc_get_bool(o, "forced");
     return !r.why && out->seed.len <= KEY_MAX &&
-           read_changes(rollout_list_in(o, "changes"), arena, out);
+           read_changes(rollout_get_list(o, "changes"), arena, out);
 }
 
 /* ---- writing ---- */
@@ -389,7 +391,7 @@ bool rollout_wave_is_all(const struct rollout_wave *w)
 /* A flag's users cannot be counted, so a wave with a count is treated as 1%. */
 int64_t rollout_wave_share(const struct rollout_wave *w)
 {
-    return w->count ? ROLLOUT_WHOLE / 100 : w->share ? w->share : ROLLOUT_WHOLE;
+    return w->count ? ROLLOUT_SHARE_SCALE / 100 : w->share ? w->share : ROLLOUT_SHARE_SCALE;
 }
 
 static void where_name(const struct jdoc *where, struct buf *out)
@@ -435,7 +437,7 @@ bool rollout_has_kind(const struct rollout_plan *p, bool flags)
     return p->changes[flags ? p->n_changes - 1 : 0].flag == flags;
 }
 
-int64_t rollout_persons(const struct rollout_plan *p)
+int64_t rollout_approvals_needed(const struct rollout_plan *p)
 {
     int64_t most = 0;
     for (size_t i = 0; i < p->n_gates; i++)
@@ -443,7 +445,7 @@ int64_t rollout_persons(const struct rollout_plan *p)
     return most;
 }
 
-bool rollout_hears(const struct rollout_plan *p, struct span user)
+bool rollout_is_reporter(const struct rollout_plan *p, struct span user)
 {
     for (uint32_t i = 0; p->reporters && user.len && i < p->reporters->n; i++) {
         struct span name = p->reporters->items[i].text;

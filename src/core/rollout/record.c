@@ -22,25 +22,26 @@ double rollout_double(struct span number)
     return end == text + number.len ? out : NAN;
 }
 
-const struct jdoc *rollout_object(struct span text, struct arena *arena)
+const struct jdoc *rollout_parse_object(struct span text, struct arena *arena)
 {
     struct jdoc *o;
     struct jdoc_fault fault;
     return jdoc_read(text, arena, &o, &fault) == ERR_OK && o->type == JDOC_OBJECT ? o : NULL;
 }
 
-bool rollout_whole(const struct jdoc *v, int64_t min, int64_t max, int64_t *out)
+bool rollout_int_in_range(const struct jdoc *v, int64_t min, int64_t max, int64_t *out)
 {
     return jdoc_count(v, out) && *out >= min && *out <= max;
 }
 
-int64_t rollout_number_in(const struct jdoc *o, const char *name)
+int64_t rollout_get_number(const struct jdoc *o, const char *name)
 {
     int64_t out;
-    return rollout_whole(jdoc_get_typed(o, name, JDOC_NUMBER), 0, INT64_MAX / 2, &out) ? out : 0;
+    return rollout_int_in_range(jdoc_get_typed(o, name, JDOC_NUMBER), 0, INT64_MAX / 2, &out) ? out
+                                                                                              : 0;
 }
 
-const struct jdoc *rollout_list_in(const struct jdoc *o, const char *name)
+const struct jdoc *rollout_get_list(const struct jdoc *o, const char *name)
 {
     static const struct jdoc empty = { .type = JDOC_ARRAY };
     const struct jdoc *v = jdoc_get_typed(o, name, JDOC_ARRAY);

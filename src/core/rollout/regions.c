@@ -4,7 +4,7 @@
 #include "core/rollout/rollout_int.h"
 #include "base/format.h"
 
-struct span rollout_seen_key(struct span region, int64_t id, struct arena *arena)
+struct span rollout_region_report_key(struct span region, int64_t id, struct arena *arena)
 {
     return arena_format_span(arena, "%.*s%.*s/%016lld", SPAN_ARG(keys_prefix(KEYS_ROLLOUT_SEEN)),
                              SPAN_ARG(region), (long long)id);
@@ -12,22 +12,23 @@ struct span rollout_seen_key(struct span region, int64_t id, struct arena *arena
 
 static int64_t count_in(const struct jdoc *o, const char *name)
 {
-    int64_t n = rollout_number_in(o, name);
+    int64_t n = rollout_get_number(o, name);
     return n < INT32_MAX ? n : INT32_MAX;
 }
 
-struct rollout_seen rollout_seen_load(const struct kv *kv, struct span region, int64_t id,
-                                      int64_t revision, struct arena *arena)
+struct rollout_region_report rollout_region_report_load(const struct kv *kv, struct span region,
+                                                        int64_t id, int64_t revision,
+                                                        struct arena *arena)
 {
-    const struct kv_version *v = kv_get(kv, rollout_seen_key(region, id, arena), revision);
-    const struct jdoc *o = v ? rollout_object(arena_copy(arena, kv_value(v)), arena) : NULL;
-    struct rollout_seen s = {
+    const struct kv_version *v = kv_get(kv, rollout_region_report_key(region, id, arena), revision);
+    const struct jdoc *o = v ? rollout_parse_object(arena_copy(arena, kv_value(v)), arena) : NULL;
+    struct rollout_region_report s = {
         .tally = { region, count_in(o, "units"), count_in(o, "in"), count_in(o, "running"),
                    count_in(o, "failed") },
         .revision = v ? v->mod_revision : 0,
         .wave = count_in(o, "wave"),
-        .bound = rollout_number_in(o, "bound"),
-        .goal = rollout_number_in(o, "next_goal") % (ROLLOUT_FULL + 1),
+        .bound = rollout_get_number(o, "bound"),
+        .goal = rollout_get_number(o, "next_goal") % (ROLLOUT_BOUND_ALL + 1),
         .units = count_in(o, "units_then"),
         .others = count_in(o, "others_then"),
         .why = jdoc_get_text(o, "why"),
@@ -40,13 +41,13 @@ struct rollout_seen rollout_seen_load(const struct kv *kv, struct span region, i
     return s;
 }
 
-static bool is_current(const struct rollout_seen *seen, const struct rollout_state *s)
+static bool is_current(const struct rollout_region_report *seen, const struct rollout_state *s)
 {
     return seen->revision && seen->wave == (int64_t)s->n_waves &&
            seen->bound == rollout_newest_bound(s);
 }
 
-void rollout_localize(struct rollout *r, const struct rollout_seen *own)
+void rollout_apply_local_report(struct rollout *r, const struct rollout_region_report *own)
 {
     r->stopped = own->verdict == ROLLOUT_BREAKS;
     if (is_current(own, &r->state)) {
@@ -60,15 +61,16 @@ static int severity(enum rollout_verdict v)
     return v == ROLLOUT_BREAKS ? 3 : v == ROLLOUT_HOLDS ? 2 : v == ROLLOUT_PENDING;
 }
 
-void rollout_worsen(struct rollout_answer *a, struct rollout_answer by)
+void rollout_keep_worse_result(struct rollout_gate_result *a, struct rollout_gate_result by)
 {
     if (severity(by.verdict) > severity(a->verdict))
         *a = by;
 }
 
-struct span rollout_seen_next(const struct rollout *shared, const struct rollout_seen *own,
-                              struct rollout_memory *m, const struct rollout_facts *f,
-                              struct arena *arena)
+struct span rollout_region_report_next(const struct rollout *shared,
+                                       const struct rollout_region_report *own,
+                                       struct rollout_leader_state *m,
+                                       const struct rollout_inputs *f, struct arena *arena)
 {
     struct rollout *r = ARENA_NEW(arena, struct rollout);
     struct rollout_state *s = &r->state;
@@ -83,15 +85,15 @@ struct span rollout_seen_next(const struct rollout *shared, const struct rollout
         s->others = k.units - k.in;
         k = rollout_count(s, f->census);
     }
-    rollout_judge(r, m, f, &k);
+    rollout_evaluate_local_gates(r, m, f, &k);
     for (size_t i = 0; i < r->plan.n_gates; i++)
         if (r->plan.gates[i].kind != ROLLOUT_PERSON)
-            m->gates[ROLLOUT_OWN_GATES + i] =
-                rollout_answer(ROLLOUT_UNUSED, "the home region asks it");
-    struct rollout_answer worst = m->gates[ROLLOUT_CLIENTS];
+            m->gates[ROLLOUT_BUILTIN_GATES + i] =
+                rollout_gate_result(ROLLOUT_UNUSED, "the home region asks it");
+    struct rollout_gate_result worst = m->gates[ROLLOUT_CLIENTS];
     struct buf b;
     struct jsonw w = { &b, false };
-    rollout_worsen(&worst, m->gates[ROLLOUT_HEALTH]);
+    rollout_keep_worse_result(&worst, m->gates[ROLLOUT_HEALTH]);
     buf_open(&b, arena->alloc);
     jsonw_object(&w);
     jsonw_put_number_if_set(&w, "wave", (int64_t)s->n_waves);
@@ -103,7 +105,7 @@ struct span rollout_seen_next(const struct rollout *shared, const struct rollout
     jsonw_put_number_if_set(&w, "units_then", s->units);
     jsonw_put_number_if_set(&w, "others_then", s->others);
     if (s->n_waves < r->plan.n_waves)
-        jsonw_put_number_if_set(&w, "next_goal", rollout_goal(&r->plan, s, f->census));
+        jsonw_put_number_if_set(&w, "next_goal", rollout_target_bound(&r->plan, s, f->census));
     jsonw_put_text_if_set(&w, "verdict", span_text(rollout_verdict_name(worst.verdict)));
     jsonw_put_text_if_set(&w, "why", span_text(worst.why));
     rollout_true_put(&w, "stop", worst.verdict == ROLLOUT_BREAKS);
@@ -111,29 +113,31 @@ struct span rollout_seen_next(const struct rollout *shared, const struct rollout
     return arena_take(arena, &b);
 }
 
-struct rollout_answer rollout_regions_judge(const struct rollout *r, const struct rollout_facts *f,
-                                            int64_t failed)
+struct rollout_gate_result rollout_evaluate_regions(const struct rollout *r,
+                                                    const struct rollout_inputs *f, int64_t failed)
 {
-    struct rollout_answer all = { .verdict = ROLLOUT_GOOD };
+    struct rollout_gate_result all = { .verdict = ROLLOUT_GOOD };
     for (size_t i = 0; i < f->n_regions; i++) {
-        const struct rollout_seen *seen = &f->regions[i];
+        const struct rollout_region_report *seen = &f->regions[i];
         struct span name = seen->tally.name;
         failed += seen->tally.failed;
         if (seen->silent)
-            rollout_worsen(&all,
-                           rollout_answer(ROLLOUT_HOLDS, "region %.*s is silent", SPAN_ARG(name)));
+            rollout_keep_worse_result(
+                &all, rollout_gate_result(ROLLOUT_HOLDS, "region %.*s is silent", SPAN_ARG(name)));
         if (!is_current(seen, &r->state))
-            rollout_worsen(&all, rollout_answer(ROLLOUT_PENDING,
-                                                "region %.*s has not reported on this wave",
-                                                SPAN_ARG(name)));
-        rollout_worsen(&all, rollout_answer(seen->verdict, "region %.*s: %.*s", SPAN_ARG(name),
-                                            SPAN_ARG(seen->why)));
+            rollout_keep_worse_result(
+                &all,
+                rollout_gate_result(ROLLOUT_PENDING, "region %.*s has not reported on this wave",
+                                    SPAN_ARG(name)));
+        rollout_keep_worse_result(&all, rollout_gate_result(seen->verdict, "region %.*s: %.*s",
+                                                            SPAN_ARG(name), SPAN_ARG(seen->why)));
     }
     if (failed > r->plan.errors_max)
-        rollout_worsen(&all,
-                       rollout_answer(ROLLOUT_BREAKS, "%lld units of all regions report errors",
+        rollout_keep_worse_result(
+            &all, rollout_gate_result(ROLLOUT_BREAKS, "%lld units of all regions report errors",
                                       (long long)failed));
     if (r->stopped) /* this region stopped the rollout before it became the home region */
-        rollout_worsen(&all, rollout_answer(ROLLOUT_BREAKS, "this region has stopped it"));
+        rollout_keep_worse_result(
+            &all, rollout_gate_result(ROLLOUT_BREAKS, "this region has stopped it"));
     return all;
 }

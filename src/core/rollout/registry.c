@@ -15,7 +15,7 @@ static void index_record(struct rollout_registry *g, const struct kv_version *v,
     if (!memmem(v->value, v->value_size, mark.data, mark.len))
         return;
     arena_open(&scratch, g->records.alloc);
-    const struct jdoc *o = rollout_object(kv_value(v), &scratch);
+    const struct jdoc *o = rollout_parse_object(kv_value(v), &scratch);
     uint64_t hash = hash_of(jdoc_get_text(o, "client"), jdoc_get_text(o, "instance"));
     if (there)
         map_set(&g->records, hash, (void *)(uintptr_t)v);
@@ -47,8 +47,8 @@ static void build_index(struct rollout_registry *g, const struct kv *kv)
     arena_close(&scratch);
 }
 
-const struct kv_version *rollout_registered(struct rollout_index *x, const struct kv *kv,
-                                            struct span client, struct span instance)
+const struct kv_version *rollout_find_registration(struct rollout_index *x, const struct kv *kv,
+                                                   struct span client, struct span instance)
 {
     struct rollout_registry *g = rollout_registry_of(x);
     if (!g->built)
@@ -56,21 +56,22 @@ const struct kv_version *rollout_registered(struct rollout_index *x, const struc
     return map_get(&g->records, hash_of(client, instance));
 }
 
-struct span rollout_labels_missing(struct rollout_index *x, const struct kv *kv, struct span labels,
-                                   struct arena *arena)
+struct span rollout_registry_labels(struct rollout_index *x, const struct kv *kv,
+                                    struct span labels, struct arena *arena)
 {
-    const struct kv_version *v = rollout_registered(x, kv, rollout_label(labels, SPAN("client")),
-                                                    rollout_label(labels, SPAN("instance")));
-    const struct jdoc *record = v ? rollout_object(kv_value(v), arena) : NULL;
+    const struct kv_version *v = rollout_find_registration(
+        x, kv, rollout_label(labels, SPAN("client")), rollout_label(labels, SPAN("instance")));
+    const struct jdoc *record = v ? rollout_parse_object(kv_value(v), arena) : NULL;
     if (!record)
         return SPAN_NONE;
     const struct jdoc *meta = jdoc_member(record, SPAN("meta"));
     size_t count = rollout_labels_count(labels);
     struct buf b;
     buf_open(&b, arena->alloc);
-    rollout_label_offer(labels, SPAN("zone"), jdoc_get_text(record, "zone"), &count, &b);
+    rollout_label_add_if_missing(labels, SPAN("zone"), jdoc_get_text(record, "zone"), &count, &b);
     for (uint32_t i = 0; jdoc_is(meta, JDOC_OBJECT) && i < meta->n; i++)
         if (meta->items[i].type == JDOC_STRING)
-            rollout_label_offer(labels, meta->items[i].name, meta->items[i].text, &count, &b);
+            rollout_label_add_if_missing(labels, meta->items[i].name, meta->items[i].text, &count,
+                                         &b);
     return arena_take(arena, &b);
 }

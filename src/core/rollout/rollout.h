@@ -49,14 +49,15 @@ enum {
     ROLLOUT_LABELS_MAX = 32,
     ROLLOUT_LABEL_MAX = 128, /* bytes in a label's name or value */
     ROLLOUT_WHY_MAX = 400,
-    ROLLOUT_WHOLE = 10000,       /* 100%; shares are in hundredths of a percent */
-    ROLLOUT_PATIENCE_MS = 30000, /* a gate pending this long holds the rollout */
-    ROLLOUT_RETURN_MS = 10000, /* time for the clients of a failed member to reconnect elsewhere */
+    ROLLOUT_SHARE_SCALE = 10000,    /* 100%; shares are in hundredths of a percent */
+    ROLLOUT_PENDING_MAX_MS = 30000, /* a gate pending this long holds the rollout */
+    ROLLOUT_RECONNECT_MS =
+        10000, /* time for the clients of a failed member to reconnect elsewhere */
     ROLLOUT_OVERDUE_MS = 24 * 3600 * 1000, /* a rollout held or paused this long is reported */
     /* A rollout held or paused this long is rolled back. */
     ROLLOUT_ABANDONED_MS = 7 * 24 * 3600 * 1000,
 };
-#define ROLLOUT_FULL (INT64_C(1) << 32) /* a bound that includes every bucket */
+#define ROLLOUT_BOUND_ALL (INT64_C(1) << 32) /* a bound that includes every bucket */
 #define ROLLOUT_HEADER "x-confman-client"
 
 /* Former names. */
@@ -117,14 +118,14 @@ struct rollout_plan {
     int64_t draft, approvals; /* id of the draft being published, and its number of approvals */
     bool beside;              /* runs without waiting for overlapping rollouts */
     bool guarded;             /* a guard requires this rollout */
-    bool confirmed, forced;   /* see struct config_consent */
+    bool confirmed, forced;   /* see struct config_write_options */
 };
 
 void rollout_plan_defaults(struct rollout_plan *p);
 /* Parses one field (waves, gates, by, bake_s, ...) of a request or of a guard's plan into p. Gates
  * are appended to the existing ones. Returns NULL, or an error that starts with a JSON Pointer. */
-const char *rollout_plan_take(struct rollout_plan *p, const struct jdoc *member,
-                              struct arena *arena);
+const char *rollout_plan_parse_field(struct rollout_plan *p, const struct jdoc *member,
+                                     struct arena *arena);
 /* Parse and encode the stored form. The parsed spans point into the text and the arena. */
 bool rollout_plan_read(struct span text, struct arena *arena, struct rollout_plan *out);
 struct span rollout_plan_text(const struct rollout_plan *p, struct arena *arena);
@@ -139,11 +140,11 @@ const char *rollout_wave_name(const struct rollout_wave *w, struct arena *arena)
 /* True if the plan changes any flag (if flags is true) or any config (if it is false). */
 bool rollout_has_kind(const struct rollout_plan *p, bool flags);
 /* Returns the number of approvals that each wave needs. */
-int64_t rollout_persons(const struct rollout_plan *p);
+int64_t rollout_approvals_needed(const struct rollout_plan *p);
 /* Returns the checksum of a version's type and value, or 0 for NULL. */
 int64_t rollout_crc(const struct kv_version *v);
 /* True if reports from this user's clients are counted. */
-bool rollout_hears(const struct rollout_plan *p, struct span user);
+bool rollout_is_reporter(const struct rollout_plan *p, struct span user);
 bool rollout_in_hours(struct span hours, int64_t wall_ms);
 
 /* ---- the state ---- */
@@ -183,11 +184,12 @@ struct rollout_state {
 bool rollout_state_read(struct span text, struct arena *arena, struct rollout_state *out);
 struct span rollout_state_text(const struct rollout_state *s, struct arena *arena);
 /* True if the stored state is done or undone. Checks only the start of the text. */
-bool rollout_text_ended(struct span state);
+bool rollout_state_text_is_final(struct span state);
 /* Returns how long the rollout has been held or paused, or -1 if it is neither. */
-int64_t rollout_standing_ms(const struct rollout_state *s, int64_t wall_ms);
+int64_t rollout_stalled_ms(const struct rollout_state *s, int64_t wall_ms);
 /* Sets the phase, which may be unchanged, and logs the event. */
-void rollout_enter(struct rollout_state *s, enum rollout_phase phase, struct rollout_event event);
+void rollout_enter_phase(struct rollout_state *s, enum rollout_phase phase,
+                         struct rollout_event event);
 
 /* ---- rollouts in the store ---- */
 
@@ -203,7 +205,7 @@ struct rollout {
 /* Returns the key of a plan (KEYS_ROLLOUT) or of a state, with `below` appended. */
 struct span rollout_key(enum keys_name row, int64_t id, const char *below, struct arena *arena);
 /* Returns the key that holds the staged new value of a key, or the mixed definition of a flag. */
-struct span rollout_staged_key(int64_t id, bool mix, struct span key, struct keys_room *room);
+struct span rollout_staged_key(int64_t id, bool mix, struct span key, struct keys_buffer *room);
 /* Returns 0 if the key is not a valid state key. */
 int64_t rollout_id_of(const struct kv_version *state);
 /* Returns the states of all rollouts, oldest first. Here and below, revision 0 means the current
@@ -224,9 +226,9 @@ const struct rollout *rollout_set_find(const struct rollout_set *s, int64_t id);
 /* Returns the active rollout that changes this key, or NULL. */
 const struct rollout *rollout_of_key(const struct rollout_set *s, struct span key);
 /* True if a write to this key could change the set. */
-bool rollout_set_touched(const struct rollout_set *s, struct span key);
+bool rollout_set_depends_on(const struct rollout_set *s, struct span key);
 /* Returns the id of an older rollout that r must wait for, or 0. */
-int64_t rollout_ahead(const struct rollout_set *s, const struct rollout *r);
+int64_t rollout_blocked_by(const struct rollout_set *s, const struct rollout *r);
 
 /* ---- choosing the value for a caller ---- */
 
@@ -240,7 +242,7 @@ struct rollout_place rollout_place(const struct rollout_plan *p, struct span lab
                                    struct span region);
 /* Returns the first wave (counted from 1) that gives the caller the new values, or 0 if none
  * does. */
-size_t rollout_reached(const struct rollout_state *s, struct rollout_place place);
+size_t rollout_first_wave_reaching(const struct rollout_state *s, struct rollout_place place);
 bool rollout_flags_begun(const struct rollout_plan *p, const struct rollout_state *s);
 
 struct rollout_view {
@@ -272,12 +274,12 @@ struct rollout_mark {
 };
 struct rollout_mark rollout_mark(const struct rollout_view *v, const struct kv_version *served);
 /* Extracts the environment and name from the key of a config or flag, or from its staged key. */
-void rollout_split(struct span key, struct span *environment, struct span *name);
+void rollout_split_key(struct span key, struct span *environment, struct span *name);
 
 /* Builds the mixed definition of a flag, once its waves have started. Returns an error or NULL. */
-const char *rollout_mix(const struct rollout_plan *p, const struct rollout_state *s,
-                        struct span before, struct span after, struct arena *arena,
-                        struct span *out);
+const char *rollout_mix_flag(const struct rollout_plan *p, const struct rollout_state *s,
+                             struct span before, struct span after, struct arena *arena,
+                             struct span *out);
 
 /* ---- the index: the set of active rollouts, updated on every change ---- */
 
@@ -289,25 +291,25 @@ void rollout_index_reset(struct rollout_index *x, const struct kv *kv, struct sp
 void rollout_index_changed(struct rollout_index *x, const struct kv *kv, struct span region,
                            const struct kv_change *changes, size_t n);
 /* Returns the active rollouts. Valid until the next change. */
-const struct rollout_set *rollout_now(const struct rollout_index *x);
+const struct rollout_set *rollout_active_set(const struct rollout_index *x);
 /* Returns the set before the last rollout_index_changed; the same pointer if it did not change. */
-const struct rollout_set *rollout_before(const struct rollout_index *x);
+const struct rollout_set *rollout_previous_set(const struct rollout_index *x);
 /* Returns the revision since which the set has not changed. */
-int64_t rollout_since(const struct rollout_index *x);
+int64_t rollout_unchanged_since(const struct rollout_index *x);
 /* Returns the set at any revision. It is empty for a compacted revision. */
-const struct rollout_set *rollout_at(const struct rollout_index *x, const struct kv *kv,
-                                     int64_t revision, struct arena *arena);
+const struct rollout_set *rollout_set_at(const struct rollout_index *x, const struct kv *kv,
+                                         int64_t revision, struct arena *arena);
 /* Returns synthetic change events, without values, for the flags whose served definition was
  * switched by the last change. */
 size_t rollout_flag_changes(const struct rollout_index *x, const struct kv *kv, struct arena *arena,
                             struct kv_change **out);
 /* Returns the service registry record that names this client and instance, or NULL. */
-const struct kv_version *rollout_registered(struct rollout_index *x, const struct kv *kv,
-                                            struct span client, struct span instance);
+const struct kv_version *rollout_find_registration(struct rollout_index *x, const struct kv *kv,
+                                                   struct span client, struct span instance);
 /* Returns, in header syntax, the zone and metadata of the client's registry record that are not
  * among its labels. */
-struct span rollout_labels_missing(struct rollout_index *x, const struct kv *kv, struct span labels,
-                                   struct arena *arena);
+struct span rollout_registry_labels(struct rollout_index *x, const struct kv *kv,
+                                    struct span labels, struct arena *arena);
 
 /* ---- the census: the clients that a rollout affects ---- */
 
@@ -318,8 +320,8 @@ enum rollout_client_flag {
     ROLLOUT_IS_GONE = 2,
     ROLLOUT_IS_SILENT = 4, /* the client does not send acknowledgements */
     ROLLOUT_RESTARTS = 8,
-    ROLLOUT_HAS = 16,  /* the new values were sent to the client */
-    ROLLOUT_RUNS = 32, /* the client acknowledged the new values */
+    ROLLOUT_DELIVERED = 16, /* the new values were sent to the client */
+    ROLLOUT_ACKED = 32,     /* the client acknowledged the new values */
     ROLLOUT_FAILED = 64,
     ROLLOUT_REGISTERED = 128,
     ROLLOUT_CRITICAL = 256,       /* health became critical after the client got the new values */
@@ -375,7 +377,7 @@ struct rollout_regions {
 };
 /* Expands the requested waves, or the defaults if there are none, into the waves to store. Errors:
  * ERR_ROLLOUT_REACHES_NOBODY, ERR_ROLLOUT_INVALID. */
-enum err rollout_waves_settle(struct rollout_plan *p, const struct rollout_census *c,
+enum err rollout_waves_expand(struct rollout_plan *p, const struct rollout_census *c,
                               struct rollout_regions regions, struct arena *arena,
                               const char **why) MUST_CHECK;
 
@@ -390,61 +392,63 @@ enum rollout_verdict {
 };
 const char *rollout_verdict_name(enum rollout_verdict v);
 
-struct rollout_answer {
+struct rollout_gate_result {
     enum rollout_verdict verdict;
     bool understood; /* the remote server sent a well-formed response, even if it had no samples */
     char why[ROLLOUT_WHY_MAX];
 };
-__attribute__((format(printf, 2, 3))) struct rollout_answer
-rollout_answer(enum rollout_verdict verdict, const char *format, ...);
+__attribute__((format(printf, 2, 3))) struct rollout_gate_result
+rollout_gate_result(enum rollout_verdict verdict, const char *format, ...);
 
 bool rollout_query_has_hosts(struct span query); /* True if the query contains $in or $out. */
 /* Appends the query with $in and $out replaced by host regexes. Returns false if one has no
  * hosts. */
 bool rollout_query_fill(struct span query, const struct rollout_census *c, struct buf *out);
 /* Evaluates a response from Prometheus or from a hook. */
-struct rollout_answer rollout_gate_read(const struct rollout_gate *g, int status, struct span body,
-                                        struct arena *arena);
+struct rollout_gate_result rollout_gate_parse_response(const struct rollout_gate *g, int status,
+                                                       struct span body, struct arena *arena);
 
 /* ---- the engine ---- */
 
-enum { ROLLOUT_OWN_GATES = 2 }; /* the built-in clients and health gates precede the plan's gates */
+enum {
+    ROLLOUT_BUILTIN_GATES = 2
+}; /* the built-in clients and health gates precede the plan's gates */
 
 /* The leader's in-memory state for a rollout, initially zero. Times are positive values of the
  * leader's monotonic clock, so a new leader restarts the bake time. */
-struct rollout_memory {
+struct rollout_leader_state {
     size_t n_waves; /* the wave that these observations refer to */
     int64_t bound;  /* that wave's bound when the observations began */
     int64_t seen_ms, unsettled_ms, baking_ms, pending_ms, away_ms, losing_ms;
-    struct rollout_answer gates[ROLLOUT_OWN_GATES + ROLLOUT_GATES_MAX];
+    struct rollout_gate_result gates[ROLLOUT_BUILTIN_GATES + ROLLOUT_GATES_MAX];
     int64_t asked_ms[ROLLOUT_GATES_MAX]; /* when the latest result was requested */
     bool outside[ROLLOUT_GATES_MAX];     /* the query's latest result was outside its thresholds */
 };
 
-struct rollout_facts {
+struct rollout_inputs {
     const struct rollout_census *census;
     int64_t now_ms, wall_ms;
-    int64_t ahead; /* see rollout_ahead */
+    int64_t ahead; /* see rollout_blocked_by */
     /* Reports of the other regions, if this is the home region. */
-    const struct rollout_seen *regions;
+    const struct rollout_region_report *regions;
     size_t n_regions;
 };
 
 /* Runs the engine once. Returns true if *next must be written. If its phase is ROLLOUT_DONE, the
  * new values must be written with it. */
-bool rollout_step(const struct rollout *r, struct rollout_memory *m, const struct rollout_facts *f,
-                  struct arena *arena, struct rollout_state *next);
+bool rollout_step(const struct rollout *r, struct rollout_leader_state *m,
+                  const struct rollout_inputs *f, struct arena *arena, struct rollout_state *next);
 /* Holds the rollout for the given gate and reason. Returns false if that gate already holds it. */
 bool rollout_hold(struct rollout_state *s, const char *gate, struct span why, int64_t wall_ms);
 /* rollout_gate_due returns true if a query or hook gate should be polled now, and
- * rollout_gate_heard records the result. */
-bool rollout_gate_due(const struct rollout *r, const struct rollout_memory *m, size_t gate,
+ * rollout_gate_record_result records the result. */
+bool rollout_gate_due(const struct rollout *r, const struct rollout_leader_state *m, size_t gate,
                       int64_t now_ms, int64_t interval_ms);
-void rollout_gate_heard(const struct rollout *r, struct rollout_memory *m, size_t gate,
-                        int64_t asked_ms, struct rollout_answer answer);
+void rollout_gate_record_result(const struct rollout *r, struct rollout_leader_state *m,
+                                size_t gate, int64_t asked_ms, struct rollout_gate_result answer);
 /* Returns a status report for operators: {"bake_left_ms", "gates": [{"verdict", "why"}]}. */
-struct span rollout_report(const struct rollout *r, const struct rollout_memory *m, int64_t now_ms,
-                           struct arena *arena);
+struct span rollout_report(const struct rollout *r, const struct rollout_leader_state *m,
+                           int64_t now_ms, struct arena *arena);
 
 enum rollout_verb { ROLLOUT_PAUSE, ROLLOUT_RESUME, ROLLOUT_APPROVE, ROLLOUT_NEXT, ROLLOUT_ABORT };
 /* Applies an operator command; event holds the time, user and reason. Returns an error or NULL. */
@@ -454,7 +458,7 @@ const char *rollout_command(const struct rollout *r, enum rollout_verb verb,
 /* ---- regions ---- */
 
 /* The latest report of a region. */
-struct rollout_seen {
+struct rollout_region_report {
     struct rollout_tally tally; /* tally.name is the region */
     int64_t revision;           /* revision of the report; 0 if there is none */
     int64_t wave, bound;        /* the wave and bound that the report refers to */
@@ -464,10 +468,12 @@ struct rollout_seen {
     struct span why;
     bool silent; /* the region is not responding; set by the node */
 };
-struct span rollout_seen_key(struct span region, int64_t id, struct arena *arena);
-struct rollout_seen rollout_seen_load(const struct kv *kv, struct span region, int64_t id,
-                                      int64_t revision, struct arena *arena);
+struct span rollout_region_report_key(struct span region, int64_t id, struct arena *arena);
+struct rollout_region_report rollout_region_report_load(const struct kv *kv, struct span region,
+                                                        int64_t id, int64_t revision,
+                                                        struct arena *arena);
 /* Replaces rollout_step outside the home region. Returns the report to write, or empty for none. */
-struct span rollout_seen_next(const struct rollout *r, const struct rollout_seen *own,
-                              struct rollout_memory *m, const struct rollout_facts *f,
-                              struct arena *arena);
+struct span rollout_region_report_next(const struct rollout *r,
+                                       const struct rollout_region_report *own,
+                                       struct rollout_leader_state *m,
+                                       const struct rollout_inputs *f, struct arena *arena);

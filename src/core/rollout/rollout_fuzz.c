@@ -9,9 +9,9 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 static void step(struct rollout *r, struct span clients, struct arena *arena)
 {
     struct rollout_census census = { 0 };
-    struct rollout_memory memory = { 0 };
+    struct rollout_leader_state memory = { 0 };
     struct rollout_tally tallies[ROLLOUT_ALL_WAVES_MAX];
-    struct rollout_facts facts = { .census = &census, .now_ms = 1, .wall_ms = 1 };
+    struct rollout_inputs facts = { .census = &census, .now_ms = 1, .wall_ms = 1 };
     struct rollout_state next;
     rollout_census_add(&census, clients, arena);
     rollout_census_sort(&census, arena);
@@ -36,9 +36,9 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     if (!rollout_labels_read(header, &arena, &labels))
         CHECK(rollout_label(labels, SPAN("client")).len);
     rollout_in_hours(header, 1);
-    rollout_gate_read(&(struct rollout_gate){ ROLLOUT_QUERY, .max = SPAN("1") }, 200, first,
-                      &arena);
-    rollout_gate_read(&(struct rollout_gate){ .kind = ROLLOUT_HOOK }, 200, first, &arena);
+    rollout_gate_parse_response(&(struct rollout_gate){ ROLLOUT_QUERY, .max = SPAN("1") }, 200,
+                                first, &arena);
+    rollout_gate_parse_response(&(struct rollout_gate){ .kind = ROLLOUT_HOOK }, 200, first, &arena);
     flagset_blend(first, second, SPAN("true"), &arena, &out);
     if (rollout_plan_read(first, &arena, &r.plan)) {
         struct span text = rollout_plan_text(&r.plan, &arena);

@@ -8,11 +8,11 @@
 /* ---- record.c: fields of stored JSON objects ---- */
 
 /* Parses text as a JSON object, or returns NULL. */
-const struct jdoc *rollout_object(struct span text, struct arena *arena);
-bool rollout_whole(const struct jdoc *v, int64_t min, int64_t max, int64_t *out);
+const struct jdoc *rollout_parse_object(struct span text, struct arena *arena);
+bool rollout_int_in_range(const struct jdoc *v, int64_t min, int64_t max, int64_t *out);
 /* These getters return empty, 0 or false for a field that is missing or has another type. */
-int64_t rollout_number_in(const struct jdoc *o, const char *name);
-const struct jdoc *rollout_list_in(const struct jdoc *o, const char *name);
+int64_t rollout_get_number(const struct jdoc *o, const char *name);
+const struct jdoc *rollout_get_list(const struct jdoc *o, const char *name);
 /* These writers omit a field that is empty, 0 or false. */
 void rollout_true_put(struct jsonw *w, const char *name, bool truth);
 /* Removes and returns the text before the next separator, or all of it if there is none. */
@@ -21,17 +21,17 @@ double rollout_double(struct span number); /* Returns NaN if the text is not a n
 
 /* ---- labels.c, hours.c, plan.c, view.c ---- */
 
-bool rollout_label_name(struct span name);
+bool rollout_label_name_valid(struct span name);
 /* Appends "; name=value" if that label is missing and the limits allow. *count is the label
  * total. */
-void rollout_label_offer(struct span labels, struct span name, struct span value, size_t *count,
-                         struct buf *out);
+void rollout_label_add_if_missing(struct span labels, struct span name, struct span value,
+                                  size_t *count, struct buf *out);
 size_t rollout_labels_count(struct span labels);
 bool rollout_hours_valid(struct span hours);
 /* True if value matches `want`, a field of a wave's "where". */
-bool rollout_wants(const struct jdoc *want, struct span value);
+bool rollout_label_matches(const struct jdoc *want, struct span value);
 bool rollout_wave_is_all(const struct rollout_wave *w);
-/* Returns the wave's share of users or hash buckets, out of ROLLOUT_WHOLE. */
+/* Returns the wave's share of users or hash buckets, out of ROLLOUT_SHARE_SCALE. */
 int64_t rollout_wave_share(const struct rollout_wave *w);
 
 /* ---- census.c ---- */
@@ -42,7 +42,7 @@ struct rollout_unit {
     struct rollout_place place;
     bool in, speaks;
 };
-bool rollout_takes_part(const struct rollout_client *c);
+bool rollout_is_participant(const struct rollout_client *c);
 /* Iterates over the units. *at is the cursor and starts at 0. Returns false at the end. */
 bool rollout_unit_next(const struct rollout_state *s, const struct rollout_census *c, size_t *at,
                        struct rollout_unit *out);
@@ -50,18 +50,18 @@ bool rollout_unit_next(const struct rollout_state *s, const struct rollout_censu
 /* ---- waves.c ---- */
 
 /* Returns the bound that gives the next wave its planned number of units; 0 if no unit matches. */
-int64_t rollout_goal(const struct rollout_plan *p, const struct rollout_state *s,
-                     const struct rollout_census *c);
+int64_t rollout_target_bound(const struct rollout_plan *p, const struct rollout_state *s,
+                             const struct rollout_census *c);
 /* Returns how far the current bound can rise without restarting too many units of one
  * application. */
-int64_t rollout_pace(const struct rollout_plan *p, const struct rollout_state *s,
-                     const struct rollout_census *c, struct arena *arena);
+int64_t rollout_paced_bound(const struct rollout_plan *p, const struct rollout_state *s,
+                            const struct rollout_census *c, struct arena *arena);
 
 /* ---- gates.c ---- */
 
 /* Evaluates the gates that need no remote call: clients, health and approvals. */
-void rollout_judge(const struct rollout *r, struct rollout_memory *m, const struct rollout_facts *f,
-                   const struct rollout_counts *k);
+void rollout_evaluate_local_gates(const struct rollout *r, struct rollout_leader_state *m,
+                                  const struct rollout_inputs *f, const struct rollout_counts *k);
 
 /* ---- regions.c ---- */
 
@@ -70,12 +70,12 @@ static inline int64_t rollout_newest_bound(const struct rollout_state *s)
     return s->n_waves ? s->bounds[s->n_waves - 1] : 0;
 }
 /* Applies the local region's own report to r: its stop flag and its unit counts. */
-void rollout_localize(struct rollout *r, const struct rollout_seen *own);
+void rollout_apply_local_report(struct rollout *r, const struct rollout_region_report *own);
 /* Replaces *a with `by` if that verdict is worse. */
-void rollout_worsen(struct rollout_answer *a, struct rollout_answer by);
+void rollout_keep_worse_result(struct rollout_gate_result *a, struct rollout_gate_result by);
 /* Combines the other regions' reports into one verdict. failed counts the local failed units. */
-struct rollout_answer rollout_regions_judge(const struct rollout *r, const struct rollout_facts *f,
-                                            int64_t failed);
+struct rollout_gate_result rollout_evaluate_regions(const struct rollout *r,
+                                                    const struct rollout_inputs *f, int64_t failed);
 
 /* ---- registry.c: service records indexed by client and instance ---- */
 

@@ -7,9 +7,9 @@
 static struct alloc heap;
 static struct arena arena;
 static struct rollout r;
-static struct rollout_memory memory;
+static struct rollout_leader_state memory;
 static struct rollout_census census;
-static struct rollout_facts facts;
+static struct rollout_inputs facts;
 
 #define MONDAY_MS (INT64_C(4) * 24 * 3600 * 1000)
 #define HOUR_MS INT64_C(3600000)
@@ -29,9 +29,9 @@ static void setup(const char *members, int units)
     alloc_heap(&heap);
     arena_open(&arena, &heap);
     r = (struct rollout){ .id = 1 };
-    memory = (struct rollout_memory){ 0 };
+    memory = (struct rollout_leader_state){ 0 };
     census = (struct rollout_census){ 0 };
-    facts = (struct rollout_facts){ .census = &census, .now_ms = 1, .wall_ms = MONDAY_MS };
+    facts = (struct rollout_inputs){ .census = &census, .now_ms = 1, .wall_ms = MONDAY_MS };
     const char *text =
         arena_format(&arena, "{\"seed\":\"s\",\"changes\":[{\"key\":\"config/p/a\"}],%s}", members);
     CHECK(rollout_plan_read(span_text(text), &arena, &r.plan));
@@ -57,8 +57,8 @@ static enum rollout_phase step(int64_t ms)
     if (rollout_step(&r, &memory, &facts, &arena, &next))
         CHECK(rollout_state_read(rollout_state_text(&next, &arena), &arena, &r.state));
     for (size_t i = 0; i < census.n; i++)
-        if (rollout_reached(&r.state, census.clients[i].place))
-            census.clients[i].flags |= ROLLOUT_HAS | ROLLOUT_RUNS;
+        if (rollout_first_wave_reaching(&r.state, census.clients[i].place))
+            census.clients[i].flags |= ROLLOUT_DELIVERED | ROLLOUT_ACKED;
     return r.state.phase;
 }
 
@@ -142,9 +142,10 @@ TEST(rollout_a_reporter_survives_the_census_whatever_its_error)
     char text[512];
     memset(text, ':', sizeof(text));
     setup(HALF ",\"reporters\":[\"ann\",\"app-*\"]", 0);
-    EXPECT(rollout_hears(&r.plan, SPAN("ann")) && rollout_hears(&r.plan, SPAN("app-")));
-    EXPECT(!rollout_hears(&r.plan, SPAN("anna")) && !rollout_hears(&r.plan, SPAN("app")));
-    EXPECT(!rollout_hears(&r.plan, SPAN_NONE));
+    EXPECT(rollout_is_reporter(&r.plan, SPAN("ann")) && rollout_is_reporter(&r.plan, SPAN("app-")));
+    EXPECT(!rollout_is_reporter(&r.plan, SPAN("anna")) &&
+           !rollout_is_reporter(&r.plan, SPAN("app")));
+    EXPECT(!rollout_is_reporter(&r.plan, SPAN_NONE));
     for (size_t i = 0; i < 3 * 3; i++) {
         struct rollout_client c = { .user = span_of(text, lengths[i / 3]),
                                     .error = span_of(text, lengths[1 + i % 3]),
@@ -162,7 +163,7 @@ TEST(rollout_a_reporter_survives_the_census_whatever_its_error)
 
 static enum rollout_phase report_gate_result(enum rollout_verdict verdict)
 {
-    rollout_gate_heard(&r, &memory, 0, facts.now_ms, rollout_answer(verdict, "so"));
+    rollout_gate_record_result(&r, &memory, 0, facts.now_ms, rollout_gate_result(verdict, "so"));
     return step(1);
 }
 
@@ -194,7 +195,7 @@ TEST(rollout_hosts_stay_inside_the_string_of_a_query)
     size_t bars = 0;
     setup(HALF, 300);
     census.clients[0].host = SPAN("a.b\"}\\|\xc3\xa4");
-    census.clients[0].flags |= ROLLOUT_HAS;
+    census.clients[0].flags |= ROLLOUT_DELIVERED;
     buf_open(&b, &heap);
     bool filled = rollout_query_fill(SPAN("$in $index $out"), &census, &b);
     struct span query = arena_take(&arena, &b);
@@ -240,7 +241,7 @@ TEST(rollout_a_mixed_flag_is_one_side_for_each_user)
                     mix;
         setup("\"waves\":[{\"percent\":50,\"flags\":true},{\"flags\":true}]", 0);
         step(1);
-        EXPECT(!rollout_mix(&r.plan, &r.state, sides[0], sides[1], &arena, &mix));
+        EXPECT(!rollout_mix_flag(&r.plan, &r.state, sides[0], sides[1], &arena, &mix));
         for (int user = 0; user < 16; user++) {
             bool in = flag_murmur3(arena_format_span(&arena, "su%d", user), 0) < 1U << 31;
             EXPECT(span_equal(variant_of(mix, user), variant_of(sides[in], user)));

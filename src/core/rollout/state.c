@@ -11,13 +11,14 @@ const char *rollout_phase_name(enum rollout_phase phase)
 
 static bool read_lists(const struct jdoc *o, struct rollout_state *s)
 {
-    const struct jdoc *bounds = rollout_list_in(o, "bounds"), *log = rollout_list_in(o, "log");
-    const struct jdoc *approvals = rollout_list_in(o, "approvals");
+    const struct jdoc *bounds = rollout_get_list(o, "bounds"), *log = rollout_get_list(o, "log");
+    const struct jdoc *approvals = rollout_get_list(o, "approvals");
     if (bounds->n > ROLLOUT_ALL_WAVES_MAX || log->n > ROLLOUT_LOG_MAX ||
         approvals->n > ROLLOUT_APPROVALS_MAX)
         return false;
     for (; s->n_waves < bounds->n; s->n_waves++)
-        if (!rollout_whole(&bounds->items[s->n_waves], 0, ROLLOUT_FULL, &s->bounds[s->n_waves]))
+        if (!rollout_int_in_range(&bounds->items[s->n_waves], 0, ROLLOUT_BOUND_ALL,
+                                  &s->bounds[s->n_waves]))
             return false;
     for (; s->n_approvals < approvals->n; s->n_approvals++) {
         if (approvals->items[s->n_approvals].type != JDOC_STRING)
@@ -26,8 +27,8 @@ static bool read_lists(const struct jdoc *o, struct rollout_state *s)
     }
     for (; s->n_log < log->n; s->n_log++) {
         const struct jdoc *e = &log->items[s->n_log];
-        s->log[s->n_log] = (struct rollout_event){ .at_ms = rollout_number_in(e, "at_ms"),
-                                                   .wave = rollout_number_in(e, "wave"),
+        s->log[s->n_log] = (struct rollout_event){ .at_ms = rollout_get_number(e, "at_ms"),
+                                                   .wave = rollout_get_number(e, "wave"),
                                                    .by = jdoc_get_text(e, "by"),
                                                    .what = jdoc_get_text(e, "what"),
                                                    .why = jdoc_get_text(e, "why") };
@@ -37,19 +38,19 @@ static bool read_lists(const struct jdoc *o, struct rollout_state *s)
 
 bool rollout_state_read(struct span text, struct arena *arena, struct rollout_state *out)
 {
-    const struct jdoc *o = rollout_object(text, arena);
-    *out = (struct rollout_state){ .goal = rollout_number_in(o, "goal"),
-                                   .units = rollout_number_in(o, "units"),
-                                   .others = rollout_number_in(o, "others"),
-                                   .since_ms = rollout_number_in(o, "since_ms"),
+    const struct jdoc *o = rollout_parse_object(text, arena);
+    *out = (struct rollout_state){ .goal = rollout_get_number(o, "goal"),
+                                   .units = rollout_get_number(o, "units"),
+                                   .others = rollout_get_number(o, "others"),
+                                   .since_ms = rollout_get_number(o, "since_ms"),
                                    .why = jdoc_get_text(o, "why"),
                                    .gate = jdoc_get_text(o, "gate"),
                                    .skip = jdoc_get_bool(o, "skip") };
     while (out->phase < ROLLOUT_PHASES &&
            !span_is(jdoc_get_text(o, "state"), rollout_phase_name(out->phase)))
         out->phase++;
-    return out->phase < ROLLOUT_PHASES && out->goal <= ROLLOUT_FULL && out->units <= INT32_MAX &&
-           out->others <= INT32_MAX && read_lists(o, out);
+    return out->phase < ROLLOUT_PHASES && out->goal <= ROLLOUT_BOUND_ALL &&
+           out->units <= INT32_MAX && out->others <= INT32_MAX && read_lists(o, out);
 }
 
 struct span rollout_state_text(const struct rollout_state *s, struct arena *arena)
@@ -58,7 +59,7 @@ struct span rollout_state_text(const struct rollout_state *s, struct arena *aren
     struct jsonw w = { &b, false };
     buf_open(&b, arena->alloc);
     jsonw_object(&w);
-    /* Must come first, for rollout_text_ended. */
+    /* Must come first, for rollout_state_text_is_final. */
     jsonw_put_text_if_set(&w, "state", span_text(rollout_phase_name(s->phase)));
     jsonw_put_array(&w, "bounds");
     for (size_t i = 0; i < s->n_waves; i++)
@@ -90,13 +91,13 @@ struct span rollout_state_text(const struct rollout_state *s, struct arena *aren
     return arena_take(arena, &b);
 }
 
-bool rollout_text_ended(struct span state)
+bool rollout_state_text_is_final(struct span state)
 {
     return span_starts(state, SPAN("{\"state\":\"done\"")) ||
            span_starts(state, SPAN("{\"state\":\"undone\""));
 }
 
-int64_t rollout_standing_ms(const struct rollout_state *s, int64_t wall_ms)
+int64_t rollout_stalled_ms(const struct rollout_state *s, int64_t wall_ms)
 {
     if (s->phase != ROLLOUT_HELD && s->phase != ROLLOUT_PAUSED)
         return -1;
@@ -120,7 +121,8 @@ static void log_event(struct rollout_state *s, struct rollout_event event)
     s->log[s->n_log++] = event;
 }
 
-void rollout_enter(struct rollout_state *s, enum rollout_phase phase, struct rollout_event event)
+void rollout_enter_phase(struct rollout_state *s, enum rollout_phase phase,
+                         struct rollout_event event)
 {
     if (phase != s->phase || !s->since_ms)
         s->since_ms = event.at_ms;
@@ -134,8 +136,9 @@ bool rollout_hold(struct rollout_state *s, const char *gate, struct span why, in
 {
     if (s->phase == ROLLOUT_HELD && span_is(s->gate, gate))
         return false;
-    rollout_enter(s, ROLLOUT_HELD,
-                  (struct rollout_event){ .at_ms = wall_ms, .what = SPAN("held"), .why = why });
+    rollout_enter_phase(
+        s, ROLLOUT_HELD,
+        (struct rollout_event){ .at_ms = wall_ms, .what = SPAN("held"), .why = why });
     s->gate = span_text(gate);
     return true;
 }
@@ -145,7 +148,7 @@ bool rollout_hold(struct rollout_state *s, const char *gate, struct span why, in
 static bool lacks_approval(const struct rollout *r)
 {
     return r->state.n_waves < r->plan.n_waves &&
-           (int64_t)r->state.n_approvals < rollout_persons(&r->plan);
+           (int64_t)r->state.n_approvals < rollout_approvals_needed(&r->plan);
 }
 
 /* Without authentication, users have no names and every approval counts. */
@@ -177,10 +180,10 @@ const char *rollout_command(const struct rollout *r, enum rollout_verb verb,
     switch (verb) {
     case ROLLOUT_PAUSE:
         next->skip = false;
-        rollout_enter(next, ROLLOUT_PAUSED, event);
+        rollout_enter_phase(next, ROLLOUT_PAUSED, event);
         return paused ? "it is paused already" : NULL;
     case ROLLOUT_RESUME:
-        rollout_enter(next, ROLLOUT_GOING, event);
+        rollout_enter_phase(next, ROLLOUT_GOING, event);
         return paused ? NULL : "it is not paused";
     case ROLLOUT_APPROVE:
         log_event(next, event);
@@ -194,7 +197,7 @@ const char *rollout_command(const struct rollout *r, enum rollout_verb verb,
                                  : NULL;
     case ROLLOUT_ABORT:
         event.why = event.why.len ? event.why : SPAN("aborted");
-        rollout_enter(next, ROLLOUT_UNDONE, event);
+        rollout_enter_phase(next, ROLLOUT_UNDONE, event);
         return NULL;
     }
     UNREACHABLE("a verb");

@@ -13,13 +13,13 @@ struct span rollout_key(enum keys_name row, int64_t id, const char *below, struc
                              below);
 }
 
-struct span rollout_staged_key(int64_t id, bool mix, struct span key, struct keys_room *room)
+struct span rollout_staged_key(int64_t id, bool mix, struct span key, struct keys_buffer *room)
 {
     struct span rest = span_from(key, SPAN(ROLLOUT_ROOT).len);
-    int len = snprintf((char *)room->bytes, KEYS_ROOM, "%.*s%016lld/%s/%.*s",
+    int len = snprintf((char *)room->bytes, KEYS_BUFFER_BYTES, "%.*s%016lld/%s/%.*s",
                        SPAN_ARG(keys_prefix(KEYS_ROLLOUT)), (long long)id, mix ? "mix" : "new",
                        SPAN_ARG(rest));
-    CHECK(len > 0 && len < KEYS_ROOM);
+    CHECK(len > 0 && len < KEYS_BUFFER_BYTES);
     return room->key = span_of(room->bytes, (size_t)len);
 }
 
@@ -56,7 +56,7 @@ static struct span overtaken_key(const struct kv *kv, const struct rollout *r, i
 {
     for (size_t i = 0; i < r->plan.n_changes; i++) {
         const struct rollout_change *c = &r->plan.changes[i];
-        struct keys_room room;
+        struct keys_buffer room;
         bool staged =
             c->deletes || kv_get(kv, rollout_staged_key(r->id, false, c->key, &room), revision);
         if (!staged || !is_unchanged(kv, c, started, revision))
@@ -97,13 +97,14 @@ static const struct rollout_set *set_load(const struct kv *kv, int64_t revision,
     if (kv)
         states = rollout_states(kv, revision, arena);
     for (size_t i = 0; i < states.n && s->n < ROLLOUTS_MAX; i++) {
-        if (rollout_text_ended(kv_value(states.items[i])))
+        if (rollout_state_text_is_final(kv_value(states.items[i])))
             continue;
         struct rollout *r = rollout_load(kv, rollout_id_of(states.items[i]), revision, arena);
         if (!r || r->state.phase >= ROLLOUT_DONE)
             continue;
-        struct rollout_seen own = rollout_seen_load(kv, region, r->id, revision, arena);
-        rollout_localize(r, &own);
+        struct rollout_region_report own =
+            rollout_region_report_load(kv, region, r->id, revision, arena);
+        rollout_apply_local_report(r, &own);
         s->items[s->n++] = r;
     }
     return s;
@@ -127,7 +128,7 @@ const struct rollout *rollout_of_key(const struct rollout_set *s, struct span ke
     return NULL;
 }
 
-bool rollout_set_touched(const struct rollout_set *s, struct span key)
+bool rollout_set_depends_on(const struct rollout_set *s, struct span key)
 {
     bool touched = span_starts(key, SPAN(ROLLOUT_ROOT "rollout"));
     for (size_t i = 0; i < s->n && !touched; i++)
@@ -139,7 +140,7 @@ bool rollout_set_touched(const struct rollout_set *s, struct span key)
 static struct span key_scope(const struct rollout_change *c)
 {
     struct span environment, name;
-    rollout_split(c->key, &environment, &name);
+    rollout_split_key(c->key, &environment, &name);
     struct span first = rollout_cut(&name, '/');
     return span_of(environment.data, (size_t)(first.data - environment.data) + first.len);
 }
@@ -157,7 +158,7 @@ static bool scopes_overlap(const struct rollout_plan *a, const struct rollout_pl
     return false;
 }
 
-int64_t rollout_ahead(const struct rollout_set *s, const struct rollout *r)
+int64_t rollout_blocked_by(const struct rollout_set *s, const struct rollout *r)
 {
     if (r->plan.beside || r->state.n_waves)
         return 0;
@@ -230,7 +231,7 @@ void rollout_index_changed(struct rollout_index *x, const struct kv *kv, struct 
     bool touched = false;
     x->before = x->now;
     for (size_t i = 0; i < n; i++) {
-        touched = touched || rollout_set_touched(x->now, kv_key(changes[i].now));
+        touched = touched || rollout_set_depends_on(x->now, kv_key(changes[i].now));
         if (x->registry.built)
             rollout_registry_changed(&x->registry, &changes[i]);
     }
@@ -240,17 +241,17 @@ void rollout_index_changed(struct rollout_index *x, const struct kv *kv, struct 
     }
 }
 
-const struct rollout_set *rollout_now(const struct rollout_index *x)
+const struct rollout_set *rollout_active_set(const struct rollout_index *x)
 {
     return x->now;
 }
 
-const struct rollout_set *rollout_before(const struct rollout_index *x)
+const struct rollout_set *rollout_previous_set(const struct rollout_index *x)
 {
     return x->before;
 }
 
-int64_t rollout_since(const struct rollout_index *x)
+int64_t rollout_unchanged_since(const struct rollout_index *x)
 {
     return x->since;
 }
@@ -260,8 +261,8 @@ struct rollout_registry *rollout_registry_of(struct rollout_index *x)
     return &x->registry;
 }
 
-const struct rollout_set *rollout_at(const struct rollout_index *x, const struct kv *kv,
-                                     int64_t revision, struct arena *arena)
+const struct rollout_set *rollout_set_at(const struct rollout_index *x, const struct kv *kv,
+                                         int64_t revision, struct arena *arena)
 {
     if (!revision || (revision >= x->since && revision >= kv_compact_revision(kv)))
         return x->now;

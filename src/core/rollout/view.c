@@ -14,7 +14,7 @@ static struct span value_of(struct span labels, struct span region, struct span 
     return value.len || !span_is(name, "host") ? value : rollout_label(labels, SPAN("instance"));
 }
 
-bool rollout_wants(const struct jdoc *want, struct span value)
+bool rollout_label_matches(const struct jdoc *want, struct span value)
 {
     bool found = want->type == JDOC_STRING && span_equal(want->text, value);
     for (uint32_t k = 0; want->type == JDOC_ARRAY && k < want->n && !found; k++)
@@ -25,14 +25,15 @@ bool rollout_wants(const struct jdoc *want, struct span value)
 static bool matches(const struct jdoc *where, struct span labels, struct span region)
 {
     for (uint32_t i = 0; where && i < where->n; i++)
-        if (!rollout_wants(&where->items[i], value_of(labels, region, where->items[i].name)))
+        if (!rollout_label_matches(&where->items[i],
+                                   value_of(labels, region, where->items[i].name)))
             return false;
     return true;
 }
 
 static uint32_t bucket_of(const struct rollout_plan *p, struct span labels, struct span region)
 {
-    uint8_t text[KEYS_ROOM + ROLLOUT_BY_MAX * (ROLLOUT_LABEL_MAX + 1)];
+    uint8_t text[KEYS_BUFFER_BYTES + ROLLOUT_BY_MAX * (ROLLOUT_LABEL_MAX + 1)];
     size_t len = 0;
     for (size_t i = 0; i <= p->n_by; i++) {
         struct span part = i ? value_of(labels, region, p->by[i - 1]) : p->seed;
@@ -57,7 +58,7 @@ struct rollout_place rollout_place(const struct rollout_plan *p, struct span lab
     return out;
 }
 
-size_t rollout_reached(const struct rollout_state *s, struct rollout_place place)
+size_t rollout_first_wave_reaching(const struct rollout_state *s, struct rollout_place place)
 {
     for (size_t i = 0; i < s->n_waves; i++)
         if (place.waves >> i & 1 && place.bucket < s->bounds[i])
@@ -77,7 +78,7 @@ struct rollout_view rollout_view(const struct rollout_set *s, const struct kv *k
     for (size_t i = 0; i < s->n; i++) {
         const struct rollout *r = s->items[i];
         if (r->state.n_waves && !r->overtaken.len && !r->stopped &&
-            rollout_reached(&r->state, rollout_place(&r->plan, labels, s->region)))
+            rollout_first_wave_reaching(&r->state, rollout_place(&r->plan, labels, s->region)))
             v.in |= UINT64_C(1) << i;
     }
     return v;
@@ -88,7 +89,7 @@ struct rollout_view rollout_view(const struct rollout_set *s, const struct kv *k
 static const struct kv_version *staged(const struct rollout_view *v, const struct rollout *r,
                                        const struct rollout_change *c)
 {
-    struct keys_room room;
+    struct keys_buffer room;
     return kv_get(v->kv, rollout_staged_key(r->id, c->flag, c->key, &room), v->revision);
 }
 
@@ -198,7 +199,7 @@ struct rollout_mark rollout_mark(const struct rollout_view *v, const struct kv_v
     UNREACHABLE("this view has served it");
 }
 
-void rollout_split(struct span key, struct span *environment, struct span *name)
+void rollout_split_key(struct span key, struct span *environment, struct span *name)
 {
     int64_t id;
     *name = path_of(key, &id);
@@ -221,19 +222,19 @@ static void wave_rule(const struct rollout_plan *p, const struct rollout_wave *w
         jdoc_write(want, out);
         buf_text(out, "]}");
     }
-    if (share < ROLLOUT_WHOLE) {
+    if (share < ROLLOUT_SHARE_SCALE) {
         buf_text(out,
                  ",{\"!!\":[{\"var\":\"targetingKey\"}]},{\"==\":[{\"fractional\":[{\"cat\":[");
         jdoc_write_text(p->seed, out);
         buf_format(out, ",{\"var\":\"targetingKey\"}]},[\"new\",%lld],[\"old\",%lld]]},\"new\"]}",
-                   share, ROLLOUT_WHOLE - share);
+                   share, ROLLOUT_SHARE_SCALE - share);
     }
     buf_text(out, "]}");
 }
 
-const char *rollout_mix(const struct rollout_plan *p, const struct rollout_state *s,
-                        struct span before, struct span after, struct arena *arena,
-                        struct span *out)
+const char *rollout_mix_flag(const struct rollout_plan *p, const struct rollout_state *s,
+                             struct span before, struct span after, struct arena *arena,
+                             struct span *out)
 {
     struct buf rule, mix;
     *out = after;

@@ -24,16 +24,17 @@ static bool is_region(const struct rollout_wave *w)
 }
 
 /* The wave grows until it has a unit that acknowledges, since silent units alone prove nothing. */
-int64_t rollout_goal(const struct rollout_plan *p, const struct rollout_state *s,
-                     const struct rollout_census *c)
+int64_t rollout_target_bound(const struct rollout_plan *p, const struct rollout_state *s,
+                             const struct rollout_census *c)
 {
     const struct rollout_wave *w = &p->waves[s->n_waves];
     if (w->flags || rollout_wave_is_all(w))
-        return ROLLOUT_FULL;
+        return ROLLOUT_BOUND_ALL;
     int64_t all = count_matching_units(c, s->n_waves), goal = 0;
     if (!w->count && !w->share)
-        return all || is_region(w) ? ROLLOUT_FULL : 0;
-    int64_t want = w->count ? w->count : (all * w->share + ROLLOUT_WHOLE - 1) / ROLLOUT_WHOLE;
+        return all || is_region(w) ? ROLLOUT_BOUND_ALL : 0;
+    int64_t want =
+        w->count ? w->count : (all * w->share + ROLLOUT_SHARE_SCALE - 1) / ROLLOUT_SHARE_SCALE;
     struct rollout_unit u;
     bool speaks = false;
     for (size_t at = 0; (want > 0 || !speaks) && rollout_unit_next(s, c, &at, &u);) {
@@ -57,7 +58,7 @@ struct application {
 static struct application *application_of(struct map *all, const struct rollout_client *x,
                                           struct arena *arena)
 {
-    if (!rollout_takes_part(x) || !(x->flags & ROLLOUT_RESTARTS))
+    if (!rollout_is_participant(x) || !(x->flags & ROLLOUT_RESTARTS))
         return NULL;
     uint64_t hash = hash_bytes(x->client, 0);
     if (!map_get(all, hash))
@@ -71,8 +72,8 @@ static void count_once(int64_t *count, int64_t *last, const struct rollout_clien
     *last = (int64_t)x->place.bucket + 1;
 }
 
-int64_t rollout_pace(const struct rollout_plan *p, const struct rollout_state *s,
-                     const struct rollout_census *c, struct arena *arena)
+int64_t rollout_paced_bound(const struct rollout_plan *p, const struct rollout_state *s,
+                            const struct rollout_census *c, struct arena *arena)
 {
     int64_t bound = s->goal;
     struct map programs;
@@ -83,14 +84,15 @@ int64_t rollout_pace(const struct rollout_plan *p, const struct rollout_state *s
         if (!g)
             continue;
         count_once(&g->units, &g->last, x);
-        if (rollout_reached(s, x->place) && !(x->flags & (ROLLOUT_RUNS | ROLLOUT_FAILED)) &&
-            !s->skip)
+        if (rollout_first_wave_reaching(s, x->place) &&
+            !(x->flags & (ROLLOUT_ACKED | ROLLOUT_FAILED)) && !s->skip)
             count_once(&g->down, &g->last_down, x);
     }
     for (size_t i = 0; i < c->n && c->clients[i].place.bucket < bound; i++) {
         const struct rollout_client *x = &c->clients[i];
         struct application *g = application_of(&programs, x, arena);
-        if (!g || !(x->place.waves >> (s->n_waves - 1) & 1) || rollout_reached(s, x->place))
+        if (!g || !(x->place.waves >> (s->n_waves - 1) & 1) ||
+            rollout_first_wave_reaching(s, x->place))
             continue;
         count_once(&g->down, &g->last_down, x);
         if (g->down > 1 && g->down * 100 > g->units * p->restarts_percent)
@@ -133,7 +135,7 @@ static void add_zones(struct wave_builder *x, struct rollout_wave w)
         jsonw_key(&json, x->label);
         jsonw_text(&json, x->zones[i].name);
         jsonw_object_end(&json);
-        w.where = rollout_object(arena_take(x->arena, &b), x->arena);
+        w.where = rollout_parse_object(arena_take(x->arena, &b), x->arena);
         CHECK(w.where);
         add_wave(x, w);
     }
@@ -144,11 +146,11 @@ static void add_defaults(struct wave_builder *x, int64_t units)
 {
     add_wave(x, (struct rollout_wave){ .count = 1 });
     if (units > 10)
-        add_wave(x, (struct rollout_wave){ .share = ROLLOUT_WHOLE / 10 });
+        add_wave(x, (struct rollout_wave){ .share = ROLLOUT_SHARE_SCALE / 10 });
     if (x->n_zones > 1 && x->n + x->n_zones < ROLLOUT_WAVES_MAX)
         add_zones(x, (struct rollout_wave){ .where = NULL });
     else if (units > 2)
-        add_wave(x, (struct rollout_wave){ .share = ROLLOUT_WHOLE / 2 });
+        add_wave(x, (struct rollout_wave){ .share = ROLLOUT_SHARE_SCALE / 2 });
 }
 
 static const char *no_clients_message(const struct wave_builder *x, int64_t unnamed)
@@ -185,7 +187,7 @@ static bool may_match_elsewhere(const struct wave_builder *x, const struct rollo
 {
     const struct jdoc *want = jdoc_get(w->where, "region");
     for (size_t i = 1; i < x->regions.n; i++)
-        if (!want || rollout_wants(want, x->regions.names[i]))
+        if (!want || rollout_label_matches(want, x->regions.names[i]))
             return true;
     return false;
 }
@@ -241,7 +243,7 @@ static const char *add_for_flags(struct wave_builder *x)
     return NULL;
 }
 
-enum err rollout_waves_settle(struct rollout_plan *p, const struct rollout_census *c,
+enum err rollout_waves_expand(struct rollout_plan *p, const struct rollout_census *c,
                               struct rollout_regions regions, struct arena *arena, const char **why)
 {
     struct wave_builder x = {

@@ -54,7 +54,7 @@ static bool enter_folder(struct page_builder *f, struct span key)
     struct span rest = span_from(key, keys_prefix(f->flag ? KEYS_FLAG : KEYS_CONFIG).len);
     const uint8_t *slash = memchr(rest.data, '/', rest.len);
     f->environment = span_of(rest.data, slash ? (size_t)(slash - rest.data) : 0);
-    bool good = slash && environment_name(f->environment);
+    bool good = slash && environment_name_is_valid(f->environment);
     f->folder = span_of(key.data, good ? (size_t)(slash + 1 - key.data) : 0);
     return good;
 }
@@ -66,7 +66,7 @@ static bool is_name(struct span name)
     while (i < name.len && (uint8_t)(name.data[i] - ' ') <= '~' - ' ')
         i++;
     return (i && i == name.len && i <= CONFIG_KEY_MAX) ||
-           (!config_key_fault(name) && utf8_valid(name));
+           (!config_key_error(name) && utf8_valid(name));
 }
 
 /* Returns false for a key that an etcd client wrote and that the other APIs would have rejected. */
@@ -154,7 +154,7 @@ static bool add_writes(struct page_builder *f, const struct kv_version **writes,
         f->looked++;
         f->page.cursor.revision = v->mod_revision;
         f->page.moved = f->page.moved || !span_starts(key, keys_prefix(KEYS_SINK));
-        if (keys_ours(key) && in_scope(f->query, key))
+        if (keys_is_reserved(key) && in_scope(f->query, key))
             add_change(f, v,
                        !kv_sub(v) && i + 1 < n && writes[i + 1]->mod_revision != v->mod_revision);
     }
@@ -204,8 +204,8 @@ static enum err fill_snapshot(struct page_builder *f, struct arena *arena)
     return ERR_OK;
 }
 
-enum err sink_page(const struct kv *kv, const struct sink_query *q, struct arena *arena,
-                   struct buf *out)
+enum err sink_write_page(const struct kv *kv, const struct sink_query *q, struct arena *arena,
+                         struct buf *out)
 {
     struct page_builder f = { .kv = kv, .query = q, .page.cursor = q->cursor, .out = out };
     if (q->cursor.revision > kv_revision(kv))

@@ -33,8 +33,8 @@ struct sink_query {
 /* Adds an environment's configs, and optionally its flags. An empty name means all environments. */
 void sink_query_add(struct sink_query *q, struct span environment, bool flags, struct arena *arena);
 /* Appends a page to out. Returns ERR_COMPACTED if the cursor is not in the stored history. */
-enum err sink_page(const struct kv *kv, const struct sink_query *q, struct arena *arena,
-                   struct buf *out) MUST_CHECK;
+enum err sink_write_page(const struct kv *kv, const struct sink_query *q, struct arena *arena,
+                         struct buf *out) MUST_CHECK;
 
 /* ---- status ---- */
 
@@ -51,10 +51,10 @@ struct span sink_key(struct span name, const char *suffix, struct arena *arena);
 size_t sink_list(const struct kv *kv, int64_t now_ms, struct arena *arena,
                  struct sink_status out[SINKS_MAX]);
 
-struct sink_bounds {
+struct sink_lag_limits {
     int64_t revisions, ms;
 };
 /* Returns the highest revision that may be compacted, or INT64_MAX if no sink holds compaction
  * back. Sinks that lag by more than the limits are ignored. */
-int64_t sink_hold(const struct kv *kv, const struct sink_bounds *bounds, int64_t now_ms,
-                  struct arena *arena);
+int64_t sink_compaction_limit(const struct kv *kv, const struct sink_lag_limits *bounds,
+                              int64_t now_ms, struct arena *arena);

@@ -41,7 +41,7 @@ static struct feed_page next_page(struct sink_query *q)
     struct feed_page page;
     struct buf b;
     buf_open(&b, &heap);
-    CHECK(sink_page(kv, q, &arena, &b) == ERR_OK);
+    CHECK(sink_write_page(kv, q, &arena, &b) == ERR_OK);
     CHECK(!feed_read(span_of(b.data, b.len - 1), &arena, &page));
     CHECK(feed_read(arena_copy(&arena, buf_all(&b)), &arena, &page));
     buf_close(&b);
@@ -88,14 +88,14 @@ TEST(sink_snapshot_stays_in_its_scope_and_revision)
 
 TEST(sink_holds_compaction_within_its_bounds)
 {
-    const struct sink_bounds bounds = { .revisions = 2, .ms = 100 };
+    const struct sink_lag_limits bounds = { .revisions = 2, .ms = 100 };
     open_store();
-    EXPECT(sink_hold(kv, &bounds, 0, &arena) == INT64_MAX);
+    EXPECT(sink_compaction_limit(kv, &bounds, 0, &arena) == INT64_MAX);
     write(0, FEED_SINKS "s" FEED_STATUS, 1, "{\"state\":\"running\",\"revision\":1}");
     write(5000, "a", 1, "v");
-    EXPECT(sink_hold(kv, &bounds, 5100, &arena) == 1);
-    EXPECT(sink_hold(kv, &bounds, 5101, &arena) == INT64_MAX);
+    EXPECT(sink_compaction_limit(kv, &bounds, 5100, &arena) == 1);
+    EXPECT(sink_compaction_limit(kv, &bounds, 5101, &arena) == INT64_MAX);
     write(5000, "a", 1, "v");
-    EXPECT(sink_hold(kv, &bounds, 5000, &arena) == INT64_MAX);
+    EXPECT(sink_compaction_limit(kv, &bounds, 5000, &arena) == INT64_MAX);
     close_store();
 }

@@ -39,7 +39,7 @@ enum {
 
 struct timeline {
     struct alloc *alloc;
-    const struct timeline_ask *ask;
+    const struct timeline_query *ask;
     struct timeline_change *items; /* a heap with the oldest change on top */
     size_t n, cap;
     size_t source;   /* index of the source being scanned */
@@ -47,7 +47,7 @@ struct timeline {
     bool cut;
 };
 
-struct timeline *timeline_open(struct alloc *alloc, const struct timeline_ask *ask)
+struct timeline *timeline_open(struct alloc *alloc, const struct timeline_query *ask)
 {
     struct timeline *t = mem_zero(alloc, sizeof(*t));
     t->alloc = alloc;
@@ -67,7 +67,7 @@ void timeline_close(struct timeline *t)
 
 /* ---- keeping the newest changes ---- */
 
-static int compare_places(struct timeline_place a, struct timeline_place b)
+static int compare_places(struct timeline_position a, struct timeline_position b)
 {
     if (a.at_ms != b.at_ms)
         return a.at_ms < b.at_ms ? -1 : 1;
@@ -141,7 +141,7 @@ static void add_change(struct timeline *t, struct timeline_change c)
     sift_up(t);
 }
 
-static bool in_time_range(const struct timeline_ask *ask, struct timeline_place p)
+static bool in_time_range(const struct timeline_query *ask, struct timeline_position p)
 {
     return p.at_ms >= ask->since_ms && p.at_ms < ask->until_ms &&
            (!ask->has_before || compare_places(p, ask->before) < 0);
@@ -150,8 +150,8 @@ static bool in_time_range(const struct timeline_ask *ask, struct timeline_place 
 /* ---- keys ---- */
 
 /* Splits the key into scope and name. Returns false if the query does not match them. */
-static bool split_and_match(const struct timeline_ask *ask, const struct source *s, struct span key,
-                            struct timeline_change *out)
+static bool split_and_match(const struct timeline_query *ask, const struct source *s,
+                            struct span key, struct timeline_change *out)
 {
     struct span rest = span_from(key, keys_prefix((enum keys_name)s->row).len);
     out->row = s->row;
@@ -167,10 +167,10 @@ static bool split_and_match(const struct timeline_ask *ask, const struct source 
 }
 
 static void add_write(struct timeline *t, const struct kv *kv, const struct kv_write *w,
-                      struct timeline_change c, const struct timeline_sight *sight)
+                      struct timeline_change c, const struct timeline_callbacks *sight)
 {
     const struct kv_version *v = w->version;
-    c.place = (struct timeline_place){ kv_updated_ms(v), v->mod_revision };
+    c.place = (struct timeline_position){ kv_updated_ms(v), v->mod_revision };
     c.sub = kv_sub(v);
     c.newest = w->newest;
     c.by = kv_author(kv, v);
@@ -190,10 +190,10 @@ static void add_write(struct timeline *t, const struct kv *kv, const struct kv_w
  * Their authors are no longer known. */
 static void add_older_versions(struct timeline *t, const struct secret *s, int64_t below,
                                struct timeline_change c, struct span key,
-                               const struct timeline_sight *sight)
+                               const struct timeline_callbacks *sight)
 {
     for (size_t i = 0; i < s->n; i++) {
-        c.place = (struct timeline_place){ .at_ms = s->versions[i].created_ms };
+        c.place = (struct timeline_position){ .at_ms = s->versions[i].created_ms };
         c.version = s->versions[i].number;
         c.action = c.version == 1 ? TIMELINE_CREATED : TIMELINE_CHANGED;
         if (c.version < below && !t->ask->has_by && in_time_range(t->ask, c.place) &&
@@ -204,7 +204,7 @@ static void add_older_versions(struct timeline *t, const struct secret *s, int64
 
 /* Adds all stored writes of one secret, which are given newest first. */
 static void add_secret(struct timeline *t, const struct kv *kv, const struct kv_write *w, size_t n,
-                       const struct timeline_change *about, const struct timeline_sight *sight,
+                       const struct timeline_change *about, const struct timeline_callbacks *sight,
                        struct secret *s)
 {
     for (size_t i = 0; i < n; i++) {
@@ -220,8 +220,8 @@ static void add_secret(struct timeline *t, const struct kv *kv, const struct kv_
 
 /* Names the rollout after its first key that matches the query. Returns false if none matches, or
  * if the caller may not see all of its keys. */
-static bool name_rollout(const struct timeline_ask *ask, const struct rollout *r,
-                         const struct timeline_sight *sight, struct timeline_change *c)
+static bool name_rollout(const struct timeline_query *ask, const struct rollout *r,
+                         const struct timeline_callbacks *sight, struct timeline_change *c)
 {
     bool found = false;
     for (size_t i = 0; i < r->plan.n_changes; i++) {
@@ -229,7 +229,7 @@ static bool name_rollout(const struct timeline_ask *ask, const struct rollout *r
             return false;
         if (found)
             continue;
-        rollout_split(r->plan.changes[i].key, &c->scope, &c->name);
+        rollout_split_key(r->plan.changes[i].key, &c->scope, &c->name);
         found = span_starts(c->name, ask->prefix) &&
                 (!ask->has_scope || span_equal(c->scope, ask->scope));
     }
@@ -239,7 +239,7 @@ static bool name_rollout(const struct timeline_ask *ask, const struct rollout *r
 /* Adds the events from the log in a rollout's state, which survives compaction. The rollout's
  * completion appears as the change of its keys. */
 static void add_rollout(struct timeline *t, const struct rollout *r,
-                        const struct timeline_sight *sight, struct arena *arena)
+                        const struct timeline_callbacks *sight, struct arena *arena)
 {
     struct timeline_change c = { .row = KEYS_ROLLOUT_STATE };
     if (!r || !name_rollout(t->ask, r, sight, &c))
@@ -260,7 +260,7 @@ static void add_rollout(struct timeline *t, const struct rollout *r,
 }
 
 static void step_rollouts(struct timeline *t, const struct kv *kv,
-                          const struct timeline_sight *sight, struct arena *arena)
+                          const struct timeline_callbacks *sight, struct arena *arena)
 {
     struct span from =
         t->from.len ? arena_copy(arena, buf_all(&t->from)) : keys_prefix(KEYS_ROLLOUT_STATE);
@@ -295,11 +295,11 @@ static struct span range_of(const struct timeline *t, const struct source *s, st
     return t->from.len ? arena_copy(arena, buf_all(&t->from)) : from;
 }
 
-bool timeline_step(struct timeline *t, const struct kv *kv, const struct timeline_sight *sight,
+bool timeline_step(struct timeline *t, const struct kv *kv, const struct timeline_callbacks *sight,
                    struct arena *arena)
 {
     const struct source *s = &sources[t->source];
-    const struct timeline_ask *ask = t->ask;
+    const struct timeline_query *ask = t->ask;
     struct kv_written page;
     if (s->row == KEYS_ROLLOUT_STATE) {
         step_rollouts(t, kv, sight, arena);
@@ -328,7 +328,7 @@ bool timeline_step(struct timeline *t, const struct kv *kv, const struct timelin
     return t->source < SOURCES;
 }
 
-void timeline_journal(struct timeline *t, const struct journal *j)
+void timeline_add_journal(struct timeline *t, const struct journal *j)
 {
     if (t->ask->prefix.len || t->ask->has_scope)
         return;

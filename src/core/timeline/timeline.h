@@ -15,18 +15,18 @@ enum { TIMELINE_CHANGES_MAX = 5000 };
 enum timeline_action { TIMELINE_CREATED, TIMELINE_CHANGED, TIMELINE_DELETED };
 
 /* A position in the timeline. All changes of one revision have the same position. */
-struct timeline_place {
+struct timeline_position {
     int64_t at_ms, revision;
 };
 
 struct timeline_change {
-    struct timeline_place place; /* revision is 0 if it is no longer known */
-    uint32_t sub;                /* order within the revision */
-    uint8_t line;                /* enum journal_what, or 0 for a key change */
-    uint8_t row, action;         /* for a key change: enum keys_name, enum timeline_action */
-    bool newest;                 /* the key has not been written since */
-    int64_t version;             /* 0 if the change has no version */
-    struct span scope;           /* the environment of a config or flag, or a secret's namespace */
+    struct timeline_position place; /* revision is 0 if it is no longer known */
+    uint32_t sub;                   /* order within the revision */
+    uint8_t line;                   /* enum journal_what, or 0 for a key change */
+    uint8_t row, action;            /* for a key change: enum keys_name, enum timeline_action */
+    bool newest;                    /* the key has not been written since */
+    int64_t version;                /* 0 if the change has no version */
+    struct span scope; /* the environment of a config or flag, or a secret's namespace */
     struct span name;
     struct span more; /* details of a journal line or rollout event */
     struct span by;   /* the author; empty if unknown */
@@ -36,33 +36,33 @@ struct timeline_change {
 };
 
 /* A timeline query. Its spans must live as long as the timeline. */
-struct timeline_ask {
+struct timeline_query {
     int64_t since_ms, until_ms; /* since_ms is inclusive, until_ms exclusive */
     bool has_before;
-    struct timeline_place before; /* only older changes; this is where the previous page ended */
-    struct span prefix;           /* name prefix; a prefix or scope excludes journal lines */
+    struct timeline_position before; /* only older changes; this is where the previous page ended */
+    struct span prefix;              /* name prefix; a prefix or scope excludes journal lines */
     bool has_scope, has_by;
     struct span scope, by;
     int64_t limit; /* the most events to return; used by api/rest */
 };
 
 struct timeline;
-struct timeline *timeline_open(struct alloc *alloc, const struct timeline_ask *ask);
+struct timeline *timeline_open(struct alloc *alloc, const struct timeline_query *ask);
 void timeline_close(struct timeline *t);
 
 /* Returns true if the caller may see the key. */
-typedef bool timeline_may(void *context, struct span key);
+typedef bool timeline_allows(void *context, struct span key);
 
 /* Callbacks for timeline_step: the permission check, and `why`, which finds a change's reason. */
-struct timeline_sight {
-    timeline_may *may;
+struct timeline_callbacks {
+    timeline_allows *may;
     void *context;
     struct span (*why)(const struct kv *kv, const struct kv_version *v);
 };
 /* Scans the next keys. Returns false once all keys have been scanned. */
-bool timeline_step(struct timeline *t, const struct kv *kv, const struct timeline_sight *sight,
+bool timeline_step(struct timeline *t, const struct kv *kv, const struct timeline_callbacks *sight,
                    struct arena *arena);
-void timeline_journal(struct timeline *t, const struct journal *j);
+void timeline_add_journal(struct timeline *t, const struct journal *j);
 
 /* Call after the last step. Returns the changes newest first, valid until the timeline is closed.
  * *cut is set if older changes were dropped; the last event may then be incomplete. */

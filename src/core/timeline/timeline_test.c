@@ -50,18 +50,18 @@ static bool may(void *context, struct span key)
 }
 
 /* Runs the query and formats the result as "config changed prod/a v2; ...". */
-static struct span run_query(struct line_bench *b, const struct timeline_ask *ask,
+static struct span run_query(struct line_bench *b, const struct timeline_query *ask,
                              const char *hidden)
 {
     struct timeline *t = timeline_open(&b->heap, ask);
-    const struct timeline_sight sight = { .may = may, .context = (void *)(uintptr_t)hidden };
+    const struct timeline_callbacks sight = { .may = may, .context = (void *)(uintptr_t)hidden };
     struct buf out;
     size_t n;
     bool cut;
     buf_open(&out, &b->heap);
     while (timeline_step(t, b->kv, &sight, &b->arena))
         ;
-    timeline_journal(t, b->journal);
+    timeline_add_journal(t, b->journal);
     const struct timeline_change *c = timeline_sorted(t, &n, &cut);
     for (size_t i = 0; i < n; i++)
         buf_format(&out, "%s%s %s %.*s/%.*s v%lld", i ? "; " : "", timeline_kind(&c[i]),
@@ -76,7 +76,7 @@ static struct span run_query(struct line_bench *b, const struct timeline_ask *as
 TEST(timeline_tells_keys_and_lines_newest_first)
 {
     struct line_bench b;
-    struct timeline_ask ask = { .until_ms = INT64_MAX };
+    struct timeline_query ask = { .until_ms = INT64_MAX };
     bench_open(&b);
     write(&b, 10, "confman/config/prod/a", SPAN("1"));
     write(&b, 20, "confman/config/prod/a", SPAN("2"));
@@ -93,13 +93,13 @@ TEST(timeline_tells_keys_and_lines_newest_first)
     ask.since_ms = 20;
     ask.until_ms = 30;
     EXPECT(span_is(run_query(&b, &ask, NULL), "user added /bob v0; config changed prod/a v2"));
-    ask = (struct timeline_ask){ .until_ms = 100, .prefix = SPAN("n") };
+    ask = (struct timeline_query){ .until_ms = 100, .prefix = SPAN("n") };
     EXPECT(span_is(run_query(&b, &ask, NULL), "flag created prod/new v1"));
     ask.prefix = SPAN_NONE;
     ask.has_scope = true;
     ask.scope = SPAN("dev");
     EXPECT(run_query(&b, &ask, NULL).len == 0);
-    ask = (struct timeline_ask){ .until_ms = 100, .has_before = true, .before = { 20, 3 } };
+    ask = (struct timeline_query){ .until_ms = 100, .has_before = true, .before = { 20, 3 } };
     EXPECT(span_is(run_query(&b, &ask, NULL), "config created prod/a v1"));
     EXPECT(bench_close(&b));
 }
@@ -110,7 +110,7 @@ TEST(timeline_tells_versions_of_secrets)
     struct line_bench b;
     struct buf record;
     struct secret s = { .created_ms = 10 };
-    struct timeline_ask ask = { .until_ms = INT64_MAX };
+    struct timeline_query ask = { .until_ms = INT64_MAX };
     bench_open(&b);
     buf_open(&record, &b.heap);
     for (s.n = 0; s.n < 3;) {
@@ -139,8 +139,8 @@ TEST(timeline_tells_versions_of_secrets)
 TEST(timeline_keeps_the_newest)
 {
     struct line_bench b;
-    struct timeline_ask ask = { .until_ms = INT64_MAX };
-    const struct timeline_sight sight = { .may = may };
+    struct timeline_query ask = { .until_ms = INT64_MAX };
+    const struct timeline_callbacks sight = { .may = may };
     char key[60];
     size_t n;
     bool cut;

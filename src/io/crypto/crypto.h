@@ -26,7 +26,7 @@ void crypto_digest(const char *digest, struct span data, struct buf *out);
 void crypto_hmac(const char *digest, struct span key, struct span data, struct buf *out);
 /* HKDF with SHA-256; the context has 1 to CRYPTO_CONTEXT_MAX bytes. */
 void crypto_derive(struct span key, struct span context, uint8_t *out, size_t len);
-bool crypto_same(struct span a, struct span b); /* constant-time comparison */
+bool crypto_equal(struct span a, struct span b); /* constant-time comparison */
 
 /* Authenticated encryption. The output (a "box") is nonce, ciphertext and tag. If nonce is NULL, a
  * random nonce is used. */
@@ -55,11 +55,13 @@ bool crypto_sign(const struct crypto_type *t, struct span key, const struct cryp
 bool crypto_verify(const struct crypto_type *t, struct span key, const struct crypto_options *o,
                    struct span data, struct span signature);
 /* Encrypts or decrypts with RSA-OAEP and SHA-256. */
-bool crypto_rsa(const struct crypto_type *t, struct span key, bool encrypt, struct span in,
-                struct buf *out);
+bool crypto_rsa_oaep(const struct crypto_type *t, struct span key, bool encrypt, struct span in,
+                     struct buf *out);
 
 /* Convert between a key and its components as decimal numbers: x, y, d for ECDSA; n, e, d, p, q,
  * dp, dq, qinv for RSA. */
 enum { CRYPTO_NUMBERS_MAX = 8 };
-bool crypto_number(const struct crypto_type *t, struct span key, size_t which, struct buf *out);
-bool crypto_from_numbers(const struct crypto_type *t, const char *const *numbers, struct buf *out);
+bool crypto_key_component(const struct crypto_type *t, struct span key, size_t which,
+                          struct buf *out);
+bool crypto_key_from_components(const struct crypto_type *t, const char *const *numbers,
+                                struct buf *out);

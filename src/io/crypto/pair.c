@@ -167,8 +167,8 @@ bool crypto_verify(const struct crypto_type *t, struct span key, const struct cr
     return good;
 }
 
-bool crypto_rsa(const struct crypto_type *t, struct span key, bool encrypt, struct span in,
-                struct buf *out)
+bool crypto_rsa_oaep(const struct crypto_type *t, struct span key, bool encrypt, struct span in,
+                     struct buf *out)
 {
     EVP_PKEY *pkey = load_key(t, key);
     EVP_PKEY_CTX *ctx = pkey ? EVP_PKEY_CTX_new(pkey, NULL) : NULL;
@@ -196,7 +196,8 @@ static const char *const rsa_numbers[CRYPTO_NUMBERS_MAX] = { "n",
                                                              "rsa-exponent2",
                                                              "rsa-coefficient1" };
 
-bool crypto_number(const struct crypto_type *t, struct span key, size_t which, struct buf *out)
+bool crypto_key_component(const struct crypto_type *t, struct span key, size_t which,
+                          struct buf *out)
 {
     const char *const *names = t->family == CRYPTO_RSA ? rsa_numbers : ec_numbers;
     EVP_PKEY *pkey = load_key(t, key);
@@ -231,7 +232,8 @@ static OSSL_PARAM *params_of(const struct crypto_type *t, BIGNUM *const *n)
     return params;
 }
 
-bool crypto_from_numbers(const struct crypto_type *t, const char *const *numbers, struct buf *out)
+bool crypto_key_from_components(const struct crypto_type *t, const char *const *numbers,
+                                struct buf *out)
 {
     bool rsa = t->family == CRYPTO_RSA, good = true;
     BIGNUM *n[CRYPTO_NUMBERS_MAX] = { 0 };

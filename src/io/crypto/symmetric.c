@@ -67,7 +67,7 @@ void crypto_derive(struct span key, struct span context, uint8_t *out, size_t le
     EVP_PKEY_CTX_free(ctx);
 }
 
-bool crypto_same(struct span a, struct span b)
+bool crypto_equal(struct span a, struct span b)
 {
     return a.len == b.len && CRYPTO_memcmp(a.data, b.data, a.len) == 0;
 }

@@ -16,7 +16,7 @@ struct dial {
     struct loop *loop;
     struct tls *tls;
     struct buf out; /* bytes that the kernel has not accepted yet */
-    dial_hear *hear;
+    dial_callback *hear;
     void *context;
     int fd;
     bool datagram, connected, open, over;
@@ -86,7 +86,7 @@ void dial_send(struct dial *d, struct span bytes)
 
 static void notify(struct dial *d, enum dial_state state, struct span in, const char *why)
 {
-    struct dial_news news = { .state = state, .in = in, .why = why, .reached = d->connected };
+    struct dial_event news = { .state = state, .in = in, .why = why, .reached = d->connected };
     d->over = state >= DIAL_ENDED;
     if (d->over)
         loop_unwatch(d->loop, d->fd);
@@ -170,7 +170,7 @@ static void on_event(void *context, int fd, int events)
 /* ---- opening and closing ---- */
 
 struct dial *dial_open(struct alloc *alloc, struct loop *loop, const struct dial_options *o,
-                       dial_hear *hear, void *context, bool *refused, char *why)
+                       dial_callback *hear, void *context, bool *refused, char *why)
 {
     int fd = -1;
     *refused = false;

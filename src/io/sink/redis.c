@@ -85,7 +85,7 @@ bool redis_next(struct redis *r, struct resp_item *out)
         r->taken = r->in.len - rest.len;
         if (result == RESP_MALFORMED)
             return sink_fail(r->fault, true, "what answers at that address is not Redis");
-        if (result == RESP_TAKEN)
+        if (result == RESP_PARSED)
             return out->type != RESP_ERROR ||
                    sink_fail(r->fault, is_permanent_error(out->text), "%.*s", SPAN_ARG(out->text));
         if (!flush(r) || !receive(r))
@@ -273,7 +273,7 @@ bool redis_is_cluster(const struct redis *r)
 }
 
 /* The redirection error has the form "MOVED slot host:port". */
-bool redis_follow(struct redis *r, struct span key)
+bool redis_follow_redirect(struct redis *r, struct span key)
 {
     RESP_COMMAND(&r->out, SPAN("GET"), key);
     if (redis_skip(r, 1))

@@ -54,7 +54,7 @@ bool redis_next(struct redis *r, struct resp_item *out);
 bool redis_skip(struct redis *r, size_t items);
 bool redis_is_cluster(const struct redis *r);
 /* In a Redis Cluster, reconnects to the node that owns the key. */
-bool redis_follow(struct redis *r, struct span key);
+bool redis_follow_redirect(struct redis *r, struct span key);
 /* Returns false if the sentinels now name another master. */
 bool redis_still_master(struct redis *r);
 /* Called at least once for each key that starts with the prefix. value.data is NULL if the key's

@@ -68,7 +68,7 @@ static struct block *map_area(struct blocks *s, struct alloc *heap)
     return b;
 }
 
-void *blocks_take(struct blocks *s, struct alloc *heap, size_t size)
+void *blocks_alloc(struct blocks *s, struct alloc *heap, size_t size)
 {
     CHECK(size >= BLOCK_MIN && size <= BLOCK_OBJECT_MAX);
     uint32_t need = (uint32_t)(HEADER_BYTES + (size + 15) / 16 * 16);
@@ -85,7 +85,7 @@ void *blocks_take(struct blocks *s, struct alloc *heap, size_t size)
     return at(b, HEADER_BYTES);
 }
 
-void blocks_give(struct blocks *s, void *object)
+void blocks_free(struct blocks *s, void *object)
 {
     struct block *b = at(object, -HEADER_BYTES);
     struct block *before = at(b, -(ptrdiff_t)b->before), *after = at(b, b->size);

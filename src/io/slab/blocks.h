@@ -18,8 +18,8 @@ struct blocks {
     VEC(void *) areas;
 };
 
-void *blocks_take(struct blocks *s, struct alloc *heap, size_t size); /* aligned to 16 bytes */
-void blocks_give(struct blocks *s, void *object);
+void *blocks_alloc(struct blocks *s, struct alloc *heap, size_t size); /* aligned to 16 bytes */
+void blocks_free(struct blocks *s, void *object);
 /* Returns about `bytes` of free pages to the system. True if more remain. */
 bool blocks_release(struct blocks *s, size_t bytes);
 void blocks_close(struct blocks *s, struct alloc *heap);

@@ -86,12 +86,12 @@ static void map_more(struct slabs *s)
     thread_submit(a->thread, &a->job);
 }
 
-void slabs_hurry(struct slabs *s, struct loop *loop)
+void slabs_prefault_start(struct slabs *s, struct loop *loop)
 {
     s->ahead.loop = loop;
 }
 
-void slabs_settle(struct slabs *s)
+void slabs_prefault_stop(struct slabs *s)
 {
     struct slabs_ahead *a = &s->ahead;
     a->loop = NULL;
@@ -119,7 +119,7 @@ static void *alloc_object(struct slabs *s, size_t size)
 {
     if (size > SLAB_OBJECT_MAX)
         return size > BLOCK_OBJECT_MAX ? mem_alloc(&s->heap, size)
-                                       : blocks_take(&s->blocks, &s->heap, size);
+                                       : blocks_alloc(&s->blocks, &s->heap, size);
     uint32_t words = (uint32_t)(size + 7) / 8;
     struct slab *b = s->partial[words];
     if (!b) {
@@ -147,7 +147,7 @@ static void free_object(struct slabs *s, void *p, size_t size)
         return;
     }
     if (size > SLAB_OBJECT_MAX) {
-        blocks_give(&s->blocks, p);
+        blocks_free(&s->blocks, p);
         return;
     }
     struct slab *b = (struct slab *)((char *)p - (uintptr_t)p % SLAB_BYTES);

@@ -35,11 +35,12 @@ struct slabs {
 
 void slabs_open(struct slabs *s);
 void slabs_close(struct slabs *s);
-/* Until slabs_settle is called, a background thread prefaults pages once the store grows beyond its
+/* Until slabs_prefault_stop is called, a background thread prefaults pages once the store grows beyond its
  * first 32 MiB. Meanwhile up to 64 MiB more are resident, and an allocation may wait for that
  * thread. */
-void slabs_hurry(struct slabs *s, struct loop *loop);
-void slabs_settle(struct slabs *s); /* call before the loop closes; a no-op if prefaulting is off */
+void slabs_prefault_start(struct slabs *s, struct loop *loop);
+void slabs_prefault_stop(
+    struct slabs *s); /* call before the loop closes; a no-op if prefaulting is off */
 /* Returns the pages of up to `most` empty slabs to the system, keeping SLAB_SPARE. If no such slabs
  * are left, releases about the same amount from free blocks. True if more can be released. */
 bool slabs_release(struct slabs *s, size_t most);

@@ -102,11 +102,11 @@ TEST(slab_pages_that_were_made_ahead_are_used_or_go_back)
     alloc_heap(&heap);
     struct loop *loop = loop_open(&heap);
     slabs_open(&s);
-    slabs_hurry(&s, loop);
+    slabs_prefault_start(&s, loop);
     for (uint32_t i = 0; i < COUNT; i++)
         *(objects[i] = mem_alloc(&s.alloc, SIZE)) = i;
     EXPECT(s.ahead.thread != NULL);
-    slabs_settle(&s);
+    slabs_prefault_stop(&s);
     EXPECT(s.mappings.n == 5 && !slabs_release(&s, SIZE_MAX) && resident_slabs(&s) <= SLAB_SPARE);
     for (uint32_t i = 0; i < COUNT; i++) {
         EXPECT(*objects[i] == i);

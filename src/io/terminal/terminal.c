@@ -110,7 +110,7 @@ static FILE *wrap_stream(FILE *plain, struct stream *s, int buffering)
     return f;
 }
 
-void terminal_guard(void)
+void terminal_enable_escaping(void)
 {
     static struct stream out = { .fd = STDOUT_FILENO }, err = { .fd = STDERR_FILENO };
     guarded = isatty(STDOUT_FILENO);
@@ -139,7 +139,7 @@ const char *terminal_cell(const char *text)
 
 /* ---- layout ---- */
 
-bool terminal_is_shown(void)
+bool terminal_stdout_is_tty(void)
 {
     return guarded;
 }

@@ -8,7 +8,7 @@
 
 /* Makes stdout and stderr, if they are terminals, print control characters other than newline and
  * tab as \xNN or \uNNNN. Call it once, before any output. */
-void terminal_guard(void);
+void terminal_enable_escaping(void);
 /* Appends *bytes to out with the same escaping. An incomplete trailing character is left in *bytes
  * for the next call. */
 void terminal_quote(struct span *bytes, struct buf *out);
@@ -18,7 +18,7 @@ void terminal_quote(struct span *bytes, struct buf *out);
  * the text itself. */
 const char *terminal_cell(const char *text);
 
-bool terminal_is_shown(void); /* true if stdout is a terminal */
+bool terminal_stdout_is_tty(void); /* true if stdout is a terminal */
 /* Returns the number of columns to wrap text at: based on the terminal's width, or 80 without a
  * terminal. */
 size_t terminal_width(void);

@@ -269,7 +269,7 @@ static unsigned make_messages(struct udp *u)
     return n;
 }
 
-size_t udp_answer(struct udp *u)
+size_t udp_send_responses(struct udp *u)
 {
     unsigned n = make_messages(u), sent = 0;
     size_t dropped = 0;

@@ -35,4 +35,4 @@ uint16_t udp_port(const struct udp *u);
 /* Receives up to UDP_BATCH datagrams, which are valid until the next call. */
 size_t udp_receive(struct udp *u, struct udp_datagram **out);
 /* Sends the responses for the last batch from udp_receive. Returns the number dropped. */
-size_t udp_answer(struct udp *u);
+size_t udp_send_responses(struct udp *u);

@@ -47,7 +47,7 @@ static bool answers_from(struct udp *u, const char *address)
     memcpy(d[0].out, "answer", 6);
     d[0].out_len = 6;
     struct pollfd p = { fd, POLLIN, 0 };
-    good = good && udp_answer(u) == 0 && poll(&p, 1, 2000) == 1 &&
+    good = good && udp_send_responses(u) == 0 && poll(&p, 1, 2000) == 1 &&
            recv(fd, back, sizeof(back), 0) == 6 && memcmp(back, "answer", 6) == 0;
     close(fd);
     return good;
@@ -70,7 +70,7 @@ TEST(udp_takes_batches)
     static char large[UDP_IN_BYTES + 1];
     struct udp_datagram *d;
     struct udp *u = open_at("127.0.0.1");
-    EXPECT(u && udp_receive(u, &d) == 0 && udp_answer(u) == 0);
+    EXPECT(u && udp_receive(u, &d) == 0 && udp_send_responses(u) == 0);
     int fd = client(u, "127.0.0.1");
     EXPECT(send(fd, large, sizeof(large), 0) == sizeof(large));
     for (int i = 1; i < UDP_BATCH + 2; i++)
@@ -80,7 +80,7 @@ TEST(udp_takes_batches)
         d[i].out[0] = (uint8_t)i;
         d[i].out_len = 1;
     }
-    EXPECT(udp_answer(u) == 0);
+    EXPECT(udp_send_responses(u) == 0);
     for (int i = 0; i < UDP_BATCH; i += 2)
         EXPECT(recv(fd, large, sizeof(large), 0) == 1 && large[0] == i);
     EXPECT(udp_receive(u, &d) == 2 && udp_receive(u, &d) == 0);

@@ -58,7 +58,7 @@ static struct span finish(BIO *out, bool good, struct arena *arena)
 
 /* ---- keys and requests ---- */
 
-struct span x509_key(struct arena *arena)
+struct span x509_generate_key(struct arena *arena)
 {
     char curve[] = "P-256";
     EVP_PKEY *key = EVP_PKEY_Q_keygen(NULL, NULL, "EC", curve);
@@ -68,7 +68,7 @@ struct span x509_key(struct arena *arena)
     return finish(out, true, arena);
 }
 
-struct span x509_request(struct span key, struct arena *arena)
+struct span x509_create_csr(struct span key, struct arena *arena)
 {
     EVP_PKEY *own = read_key(key);
     X509_REQ *request = X509_REQ_new();
@@ -244,8 +244,8 @@ static bool add_revoked(X509_CRL *list, X509 *issuer, const char *digits)
 
 /* The CRL uses the issuer's validity dates, so that a host with a slow clock does not reject a new
  * CRL as not yet valid. */
-struct span x509_revocations(struct span issuer, struct span key, const struct span *serials,
-                             size_t n, int64_t number, struct arena *arena)
+struct span x509_create_crl(struct span issuer, struct span key, const struct span *serials,
+                            size_t n, int64_t number, struct arena *arena)
 {
     X509 *signer = read_certificate(issuer);
     EVP_PKEY *own = read_key(key);
@@ -286,7 +286,7 @@ struct span x509_sign(struct span key, struct span data, struct arena *arena)
     return span_of(out, good ? len : 0);
 }
 
-bool x509_signed(struct span chain, struct span data, struct span signature)
+bool x509_verify_signature(struct span chain, struct span data, struct span signature)
 {
     X509 *cert = read_certificate(chain);
     EVP_MD_CTX *context = EVP_MD_CTX_new();

@@ -11,8 +11,8 @@
 enum { X509_SERIAL_DIGITS = 32 };
 enum x509_kind { X509_KIND_ROOT, X509_KIND_ISSUER, X509_KIND_SERVICE };
 
-struct span x509_key(struct arena *arena);
-struct span x509_request(struct span key, struct arena *arena);
+struct span x509_generate_key(struct arena *arena);
+struct span x509_create_csr(struct span key, struct arena *arena);
 
 struct x509_order {
     enum x509_kind kind;
@@ -34,9 +34,9 @@ struct x509_facts {
 bool x509_read(struct span chain, struct span signers, struct arena *arena, struct x509_facts *out);
 
 /* Creates a CRL that is valid as long as the issuer. Each serial has X509_SERIAL_DIGITS digits. */
-struct span x509_revocations(struct span issuer, struct span key, const struct span *serials,
-                             size_t n, int64_t number, struct arena *arena);
+struct span x509_create_crl(struct span issuer, struct span key, const struct span *serials,
+                            size_t n, int64_t number, struct arena *arena);
 
 /* Signs with ECDSA and SHA-256. The signature is in DER. */
 struct span x509_sign(struct span key, struct span data, struct arena *arena);
-bool x509_signed(struct span chain, struct span data, struct span signature);
+bool x509_verify_signature(struct span chain, struct span data, struct span signature);

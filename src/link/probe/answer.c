@@ -20,7 +20,7 @@ static bool is_token(struct span s)
     return s.len > 0;
 }
 
-const char *probe_words_fault(const struct probe_words *w)
+const char *probe_options_error(const struct probe_options *w)
 {
     if (w->n_headers > PROBE_HEADERS_MAX)
         return "a check has at most 32 headers";
@@ -48,7 +48,7 @@ static bool same_name(struct span header, const char *name)
     return true;
 }
 
-static bool has_header(const struct probe_words *w, const char *name)
+static bool has_header(const struct probe_options *w, const char *name)
 {
     for (size_t i = 0; i < w->n_headers; i++)
         if (same_name(w->headers[i], name))
@@ -58,7 +58,8 @@ static bool has_header(const struct probe_words *w, const char *name)
 
 /* The request always has "Connection: close" and our own Content-Length, whatever the check
  * sets. */
-void probe_request(const struct probe_target *t, const struct probe_words *w, struct buf *out)
+void probe_http_write_request(const struct probe_target *t, const struct probe_options *w,
+                              struct buf *out)
 {
     buf_span(out, w->method.len ? w->method : SPAN("GET"));
     buf_text(out, span_starts(t->path, SPAN("?")) ? " /" : " "); /* as in http://host?query */
@@ -163,7 +164,7 @@ static struct head final_head(struct span answer)
     return h;
 }
 
-bool probe_answer_whole(struct span answer, bool head)
+bool probe_http_is_complete(struct span answer, bool head)
 {
     struct head h = final_head(answer);
     if (!h.whole)
@@ -206,8 +207,8 @@ static bool redirects(struct span status)
     return false;
 }
 
-enum probe_verdict probe_answer(struct span answer, struct span *status, struct span *location,
-                                struct buf *output)
+enum probe_verdict probe_http_evaluate(struct span answer, struct span *status,
+                                       struct span *location, struct buf *output)
 {
     struct head h = final_head(answer);
     *status = h.status;

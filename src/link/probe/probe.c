@@ -2,10 +2,10 @@
 #include "link/probe/probe_int.h"
 #include "base/check.h"
 
-struct probe_talk {
+struct probe_exchange {
     struct alloc *alloc;
     const struct probe_target *target;
-    const struct probe_words *words;
+    const struct probe_options *words;
     struct buf in;
     struct probe_rpc *rpc; /* NULL unless this is a gRPC check */
     size_t looked;         /* H2PING: bytes of `in` already parsed */
@@ -26,7 +26,7 @@ static void write_ping(struct buf *out)
 }
 
 /* Reads frames until the PING is acknowledged or a GOAWAY arrives. Other frames are ignored. */
-static void read_ping(struct probe_talk *t)
+static void read_ping(struct probe_exchange *t)
 {
     while (!t->judged && t->in.len - t->looked >= FRAME_HEAD) {
         const uint8_t *head = t->in.data + t->looked;
@@ -43,15 +43,15 @@ static void read_ping(struct probe_talk *t)
 
 /* ---- the exchange ---- */
 
-struct probe_talk *probe_talk_open(struct alloc *alloc, const struct probe_target *target,
-                                   const struct probe_words *words, struct buf *out)
+struct probe_exchange *probe_exchange_open(struct alloc *alloc, const struct probe_target *target,
+                                           const struct probe_options *words, struct buf *out)
 {
-    struct probe_talk *t = mem_zero(alloc, sizeof(*t));
+    struct probe_exchange *t = mem_zero(alloc, sizeof(*t));
     CHECK(target->kind < PROBE_SCRIPT);
-    *t = (struct probe_talk){ .alloc = alloc, .target = target, .words = words };
+    *t = (struct probe_exchange){ .alloc = alloc, .target = target, .words = words };
     buf_open(&t->in, alloc);
     if (target->kind == PROBE_HTTP)
-        probe_request(target, words, out);
+        probe_http_write_request(target, words, out);
     else if (target->kind == PROBE_UDP)
         buf_span(out, words->body);
     else if (target->kind == PROBE_GRPC)
@@ -63,7 +63,7 @@ struct probe_talk *probe_talk_open(struct alloc *alloc, const struct probe_targe
     return t;
 }
 
-void probe_talk_close(struct probe_talk *t)
+void probe_exchange_close(struct probe_exchange *t)
 {
     if (t->rpc)
         probe_rpc_close(t->rpc);
@@ -71,12 +71,12 @@ void probe_talk_close(struct probe_talk *t)
     mem_free(t->alloc, t, sizeof(*t));
 }
 
-bool probe_talk_hear(struct probe_talk *t, struct span in, bool ended, struct buf *out)
+bool probe_exchange_receive(struct probe_exchange *t, struct span in, bool ended, struct buf *out)
 {
     if (t->judged)
         return true;
     if (t->rpc) {
-        t->judged = probe_rpc_hear(t->rpc, in, out) || ended;
+        t->judged = probe_rpc_receive(t->rpc, in, out) || ended;
         return t->judged;
     }
     size_t room = PROBE_ANSWER_MAX - t->in.len;
@@ -86,7 +86,7 @@ bool probe_talk_hear(struct probe_talk *t, struct span in, bool ended, struct bu
     else if (t->target->kind == PROBE_H2PING)
         read_ping(t);
     else
-        t->judged = probe_answer_whole(buf_all(&t->in), span_is(t->words->method, "HEAD"));
+        t->judged = probe_http_is_complete(buf_all(&t->in), span_is(t->words->method, "HEAD"));
     t->judged = t->judged || ended || t->in.len == PROBE_ANSWER_MAX;
     return t->judged;
 }
@@ -94,7 +94,7 @@ bool probe_talk_hear(struct probe_talk *t, struct span in, bool ended, struct bu
 /* ---- the result ---- */
 
 /* Returns the path of a redirect to the same server ("/health" or a full URL), or an empty span. */
-static struct span redirect_path(const struct probe_talk *t, struct span location)
+static struct span redirect_path(const struct probe_exchange *t, struct span location)
 {
     struct probe_target to;
     bool asks = !t->words->method.len || span_is(t->words->method, "GET") ||
@@ -112,12 +112,13 @@ static struct span redirect_path(const struct probe_talk *t, struct span locatio
     return same ? to.path : SPAN_NONE;
 }
 
-static enum probe_verdict evaluate_http(struct probe_talk *t, struct buf *says, struct span *moved)
+static enum probe_verdict evaluate_http(struct probe_exchange *t, struct buf *says,
+                                        struct span *moved)
 {
     struct span status, location;
     struct buf body;
     buf_open(&body, t->alloc);
-    enum probe_verdict v = probe_answer(buf_all(&t->in), &status, &location, &body);
+    enum probe_verdict v = probe_http_evaluate(buf_all(&t->in), &status, &location, &body);
     if (status.len) {
         buf_span(says, status);
         buf_text(says, " Output: ");
@@ -130,14 +131,15 @@ static enum probe_verdict evaluate_http(struct probe_talk *t, struct buf *says, 
     return v;
 }
 
-enum probe_verdict probe_talk_verdict(struct probe_talk *t, struct buf *says, struct span *moved)
+enum probe_verdict probe_exchange_result(struct probe_exchange *t, struct buf *says,
+                                         struct span *moved)
 {
     CHECK(t->judged);
     *moved = SPAN_NONE;
     if (t->target->kind == PROBE_HTTP)
         return evaluate_http(t, says, moved);
     if (t->rpc)
-        return probe_rpc_verdict(t->rpc, says);
+        return probe_rpc_result(t->rpc, says);
     buf_text(says, t->passes ? "Success" : "the answer is not HTTP/2");
     return t->passes ? PROBE_PASSES : PROBE_FAILS;
 }

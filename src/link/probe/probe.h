@@ -48,25 +48,26 @@ struct probe_target {
  * `path`. Others: "host:port". `tls` applies to the kinds whose target has no scheme. */
 bool probe_target_read(enum probe_kind kind, struct span text, bool tls, struct probe_target *out);
 
-struct probe_words {
+struct probe_options {
     struct span method;         /* HTTP; empty means GET */
     struct span body;           /* HTTP, UDP */
     const struct span *headers; /* HTTP: "Name: value" */
     size_t n_headers;
 };
 /* Returns an error message if the request cannot be sent, or NULL if it is valid. */
-const char *probe_words_fault(const struct probe_words *w);
+const char *probe_options_error(const struct probe_options *w);
 
 /* ---- one check's exchange: bytes in, bytes out ---- */
 
-struct probe_talk;
+struct probe_exchange;
 
 /* Starts a check on an established connection. `target` and `words` must outlive the check. */
-struct probe_talk *probe_talk_open(struct alloc *alloc, const struct probe_target *target,
-                                   const struct probe_words *words, struct buf *out);
-void probe_talk_close(struct probe_talk *t);
+struct probe_exchange *probe_exchange_open(struct alloc *alloc, const struct probe_target *target,
+                                           const struct probe_options *words, struct buf *out);
+void probe_exchange_close(struct probe_exchange *t);
 /* Feeds received bytes; `ended` means end of input. Returns true once the result is known. */
-bool probe_talk_hear(struct probe_talk *t, struct span in, bool ended, struct buf *out);
+bool probe_exchange_receive(struct probe_exchange *t, struct span in, bool ended, struct buf *out);
 /* Returns the result, and appends the check's output to `says`. For an HTTP redirect to the same
  * server, *moved is the new path, valid until the check is closed; otherwise it is empty. */
-enum probe_verdict probe_talk_verdict(struct probe_talk *t, struct buf *says, struct span *moved);
+enum probe_verdict probe_exchange_result(struct probe_exchange *t, struct buf *says,
+                                         struct span *moved);

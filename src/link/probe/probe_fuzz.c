@@ -8,18 +8,18 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 static void run_check(struct alloc *heap, enum probe_kind kind, struct span in, size_t cut)
 {
     const struct probe_target target = { .kind = kind, .authority = SPAN("a"), .path = SPAN("/") };
-    const struct probe_words words = { .n_headers = 0 };
+    const struct probe_options words = { .n_headers = 0 };
     struct span moved;
     struct buf out, says;
     buf_open(&out, heap);
     buf_open(&says, heap);
-    struct probe_talk *t = probe_talk_open(heap, &target, &words, &out);
-    if (probe_talk_hear(t, span_of(in.data, cut), false, &out) ||
-        probe_talk_hear(t, span_from(in, cut), true, &out)) {
-        (void)probe_talk_verdict(t, &says, &moved);
+    struct probe_exchange *t = probe_exchange_open(heap, &target, &words, &out);
+    if (probe_exchange_receive(t, span_of(in.data, cut), false, &out) ||
+        probe_exchange_receive(t, span_from(in, cut), true, &out)) {
+        (void)probe_exchange_result(t, &says, &moved);
         CHECK(says.len <= in.len + 5000);
     }
-    probe_talk_close(t);
+    probe_exchange_close(t);
     buf_close(&out);
     buf_close(&says);
 }

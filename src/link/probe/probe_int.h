@@ -4,14 +4,15 @@
 
 /* ---- http.c: HTTP/1 ---- */
 
-void probe_request(const struct probe_target *t, const struct probe_words *w, struct buf *out);
+void probe_http_write_request(const struct probe_target *t, const struct probe_options *w,
+                              struct buf *out);
 /* True if the response is complete according to its headers. `head` is set for a HEAD request. */
-bool probe_answer_whole(struct span answer, bool head);
+bool probe_http_is_complete(struct span answer, bool head);
 /* Evaluates a complete or truncated response, and appends its body to `output`. *status points into
  * the response ("200 OK"); it is empty if the response is not HTTP, which fails the check.
  * *location is set for a redirect. */
-enum probe_verdict probe_answer(struct span answer, struct span *status, struct span *location,
-                                struct buf *output);
+enum probe_verdict probe_http_evaluate(struct span answer, struct span *status,
+                                       struct span *location, struct buf *output);
 
 /* ---- rpc.c: gRPC's health service ---- */
 
@@ -19,5 +20,5 @@ struct probe_rpc;
 struct probe_rpc *probe_rpc_open(struct alloc *alloc, const struct probe_target *t,
                                  struct buf *out);
 void probe_rpc_close(struct probe_rpc *r);
-bool probe_rpc_hear(struct probe_rpc *r, struct span in, struct buf *out);
-enum probe_verdict probe_rpc_verdict(const struct probe_rpc *r, struct buf *says);
+bool probe_rpc_receive(struct probe_rpc *r, struct span in, struct buf *out);
+enum probe_verdict probe_rpc_result(const struct probe_rpc *r, struct buf *says);

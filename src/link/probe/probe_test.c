@@ -50,7 +50,7 @@ struct fixture {
     struct buf out, says;
     struct span moved;
     struct probe_target target;
-    struct probe_words words;
+    struct probe_options words;
     enum probe_verdict verdict;
     bool judged;
 };
@@ -63,17 +63,17 @@ static bool run_check(struct fixture *w, enum probe_kind kind, const char *targe
     buf_open(&w->says, &w->heap);
     if (!probe_target_read(kind, span_text(target), false, &w->target))
         return false;
-    struct probe_talk *t = probe_talk_open(&w->heap, &w->target, &w->words, &w->out);
+    struct probe_exchange *t = probe_exchange_open(&w->heap, &w->target, &w->words, &w->out);
     w->judged = false;
     for (size_t at = 0; at < answer.len && !w->judged; at += step) {
         size_t len = answer.len - at < step ? answer.len - at : step;
-        w->judged = probe_talk_hear(t, span_of(answer.data + at, len),
-                                    ended && at + len == answer.len, &w->out);
+        w->judged = probe_exchange_receive(t, span_of(answer.data + at, len),
+                                           ended && at + len == answer.len, &w->out);
     }
     w->verdict = PROBE_FAILS;
     if (w->judged)
-        w->verdict = probe_talk_verdict(t, &w->says, &w->moved);
-    probe_talk_close(t);
+        w->verdict = probe_exchange_result(t, &w->says, &w->moved);
+    probe_exchange_close(t);
     return true;
 }
 
@@ -146,7 +146,7 @@ TEST(probe_http_requests)
     struct fixture w = {
         .words = { .method = SPAN("POST"), .body = SPAN("{}"), .headers = headers, .n_headers = 3 }
     };
-    EXPECT(!probe_words_fault(&w.words));
+    EXPECT(!probe_options_error(&w.words));
     EXPECT(run_check(&w, PROBE_HTTP, "http://a/x", SPAN_NONE, false, 1));
     EXPECT(span_is(buf_all(&w.out),
                    "POST /x HTTP/1.1\r\nUser-Agent: Consul Health Check\r\n"
@@ -156,9 +156,9 @@ TEST(probe_http_requests)
     static const char *const bad[] = { "a", ": b", "a b: c", "a: b\r\nc: d", "a: \x01" };
     for (size_t i = 0; i < sizeof(bad) / sizeof(bad[0]); i++) {
         struct span one = span_text(bad[i]);
-        EXPECT(probe_words_fault(&(struct probe_words){ .headers = &one, .n_headers = 1 }));
+        EXPECT(probe_options_error(&(struct probe_options){ .headers = &one, .n_headers = 1 }));
     }
-    EXPECT(probe_words_fault(&(struct probe_words){ .method = SPAN("GET /") }));
+    EXPECT(probe_options_error(&(struct probe_options){ .method = SPAN("GET /") }));
 }
 
 /* A redirect is followed only to the same server. */
@@ -182,11 +182,11 @@ TEST(probe_redirections)
         buf_open(&w.out, &w.heap);
         buf_open(&w.says, &w.heap);
         EXPECT(probe_target_read(PROBE_HTTP, SPAN("http://a/"), false, &w.target));
-        struct probe_talk *t = probe_talk_open(&w.heap, &w.target, &w.words, &w.out);
-        EXPECT(probe_talk_hear(t, span_text(answer), true, &w.out));
-        EXPECT(probe_talk_verdict(t, &w.says, &w.moved) == PROBE_FAILS);
+        struct probe_exchange *t = probe_exchange_open(&w.heap, &w.target, &w.words, &w.out);
+        EXPECT(probe_exchange_receive(t, span_text(answer), true, &w.out));
+        EXPECT(probe_exchange_result(t, &w.says, &w.moved) == PROBE_FAILS);
         EXPECT(span_is(w.moved, table[i].moved));
-        probe_talk_close(t);
+        probe_exchange_close(t);
         EXPECT(fixture_close(&w));
     }
 }

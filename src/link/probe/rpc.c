@@ -109,14 +109,14 @@ void probe_rpc_close(struct probe_rpc *r)
     mem_free(r->alloc, r, sizeof(*r));
 }
 
-bool probe_rpc_hear(struct probe_rpc *r, struct span in, struct buf *out)
+bool probe_rpc_receive(struct probe_rpc *r, struct span in, struct buf *out)
 {
     bool sound = h2_feed(r->h2, in) == ERR_OK;
     h2_output(r->h2, out, RPC_OUT_MAX);
     return r->over || !sound;
 }
 
-enum probe_verdict probe_rpc_verdict(const struct probe_rpc *r, struct buf *says)
+enum probe_verdict probe_rpc_result(const struct probe_rpc *r, struct buf *says)
 {
     static const char *const states[] = { "UNKNOWN", "SERVING", "NOT_SERVING", "SERVICE_UNKNOWN" };
     if (r->code == 0 && r->serving == 1) {

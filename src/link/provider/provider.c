@@ -4,7 +4,7 @@
 
 /* Permissions are granted by prefix, so a path must not escape its prefix. auth/token/lookup-self
  * would return our own token, even when preceded by a namespace. */
-const char *provider_path_fault(struct span path)
+const char *provider_path_error(struct span path)
 {
     for (size_t from = 0, i = 0; i <= path.len; i++) {
         if (i < path.len && path.data[i] != '/')
@@ -31,7 +31,7 @@ static struct span data_of(const struct jdoc *answer, struct arena *arena)
     return jdoc_serialize(data, arena);
 }
 
-bool provider_read(struct span body, struct arena *arena, struct provider_answer *out)
+bool provider_response_read(struct span body, struct arena *arena, struct provider_response *out)
 {
     struct jdoc *answer;
     struct jdoc_fault fault;
@@ -42,9 +42,9 @@ bool provider_read(struct span body, struct arena *arena, struct provider_answer
     const struct jdoc *id = jdoc_get_typed(lease, "lease_id", JDOC_STRING);
     const struct jdoc *seconds = jdoc_get_typed(lease, "lease_duration", JDOC_NUMBER);
     const struct jdoc *renewable = jdoc_get_typed(lease, "renewable", JDOC_BOOL);
-    *out = (struct provider_answer){ .data = data_of(answer, arena),
-                                     .lease_id = id ? id->text : SPAN_NONE,
-                                     .renewable = renewable && renewable->truth };
+    *out = (struct provider_response){ .data = data_of(answer, arena),
+                                       .lease_id = id ? id->text : SPAN_NONE,
+                                       .renewable = renewable && renewable->truth };
     if (seconds && !jdoc_decimal_count(jdoc_decimal(seconds->text), &out->lease_s))
         return false;
     if (out->lease_s > PROVIDER_LEASE_MAX_S)

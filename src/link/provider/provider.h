@@ -10,9 +10,9 @@ enum {
 };
 
 /* Returns why the path must not be read, or NULL if it is allowed. */
-const char *provider_path_fault(struct span path);
+const char *provider_path_error(struct span path);
 
-struct provider_answer {
+struct provider_response {
     struct span data;     /* a JSON object (for KV version 2, without metadata), or empty */
     struct span lease_id; /* empty if there is no lease */
     int64_t lease_s;      /* lease duration of the secret or the renewed token */
@@ -20,4 +20,4 @@ struct provider_answer {
 };
 /* Parses the response to a read or renewal; returns false if it is malformed. The arena must wipe
  * its memory. */
-bool provider_read(struct span body, struct arena *arena, struct provider_answer *out);
+bool provider_response_read(struct span body, struct arena *arena, struct provider_response *out);

@@ -14,13 +14,13 @@ static void check_batch(struct alloc *heap, const struct feed_batch *b)
     buf_open(&room, heap);
     buf_open(&packed, heap);
     buf_open(&again, heap);
-    if (b->size < UNPACKED_MAX && feed_unpack(b, &room, &records) == ERR_OK) {
+    if (b->size < UNPACKED_MAX && feed_batch_decompress(b, &room, &records) == ERR_OK) {
         struct feed_batch new = *b;
         rest = records;
-        while (feed_record_take(&rest, &record))
+        while (feed_record_read(&rest, &record))
             CHECK(record.len < records.len);
-        feed_pack(records, &new, &packed);
-        enum err e = feed_unpack(&new, &again, &back);
+        feed_batch_compress(records, &new, &packed);
+        enum err e = feed_batch_decompress(&new, &again, &back);
         CHECK(e == ERR_OK && span_equal(back, records));
     }
     buf_close(&room);

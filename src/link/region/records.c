@@ -6,17 +6,17 @@
 
 enum { LEVEL = 1, PACK_BYTES_MIN = 64 };
 
-void feed_record_put(struct span record, struct buf *records)
+void feed_record_write(struct span record, struct buf *records)
 {
     buf_sized(records, record);
 }
 
-bool feed_record_take(struct span *records, struct span *out)
+bool feed_record_read(struct span *records, struct span *out)
 {
     return records->len && span_sized(records, FEED_RECORDS_MAX, out);
 }
 
-void feed_pack(struct span records, struct feed_batch *b, struct buf *room)
+void feed_batch_compress(struct span records, struct feed_batch *b, struct buf *room)
 {
     b->size = 0;
     b->records = records;
@@ -32,7 +32,7 @@ void feed_pack(struct span records, struct feed_batch *b, struct buf *room)
     b->records = buf_all(room);
 }
 
-enum err feed_unpack(const struct feed_batch *b, struct buf *room, struct span *records)
+enum err feed_batch_decompress(const struct feed_batch *b, struct buf *room, struct span *records)
 {
     *records = b->records;
     if (!b->size)

@@ -89,13 +89,13 @@ enum err feed_decode(struct span bytes, struct feed_frame *out)
 
 /* ---- headers ---- */
 
-void feed_header_put(struct span name, struct span value, struct buf *headers)
+void feed_header_write(struct span name, struct span value, struct buf *headers)
 {
     buf_sized(headers, name);
     buf_sized(headers, value);
 }
 
-bool feed_header_take(struct span *headers, struct span *name, struct span *value)
+bool feed_header_read(struct span *headers, struct span *name, struct span *value)
 {
     return headers->len && span_sized(headers, FEED_PATH_MAX, name) &&
            span_sized(headers, FEED_PATH_MAX, value);

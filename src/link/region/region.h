@@ -16,7 +16,7 @@ enum {
     FEED_NAME_MAX = 63,
     FEED_TEXT_MAX = 512,
     FEED_VECTOR_MAX = 128 << 10, /* output of region_vector_encode */
-    FEED_WORD_MAX = 4 << 20,     /* output of regions_word */
+    FEED_GOSSIP_MAX = 4 << 20,   /* output of regions_gossip_encode */
     FEED_KEY_MAX = 16,
     FEED_USER_MAX = 1024,
     FEED_PATH_MAX = 256 << 10,
@@ -97,19 +97,20 @@ const char *feed_refusal_text(unsigned reason); /* also accepts unknown reasons 
 
 /* ---- headers of REQUEST and ANSWER ---- */
 
-void feed_header_put(struct span name, struct span value, struct buf *headers);
+void feed_header_write(struct span name, struct span value, struct buf *headers);
 /* Consumes the next header. Returns false at the end, or if the rest is corrupt. */
-bool feed_header_take(struct span *headers, struct span *name, struct span *value);
+bool feed_header_read(struct span *headers, struct span *name, struct span *value);
 
 /* ---- the records of a BATCH ---- */
 
 /* Appends a record, preceded by its length. */
-void feed_record_put(struct span record, struct buf *records);
+void feed_record_write(struct span record, struct buf *records);
 /* Consumes the next record. Returns false at the end, or if the rest is corrupt. */
-bool feed_record_take(struct span *records, struct span *out);
+bool feed_record_read(struct span *records, struct span *out);
 
 /* Sets b->size and b->records. If compression makes the records smaller, they are compressed into
  * the buffer `room`. */
-void feed_pack(struct span records, struct feed_batch *b, struct buf *room);
+void feed_batch_compress(struct span records, struct feed_batch *b, struct buf *room);
 /* Returns a batch's records, decompressed into the buffer `room` if needed; or ERR_CORRUPT. */
-enum err feed_unpack(const struct feed_batch *b, struct buf *room, struct span *records) MUST_CHECK;
+enum err feed_batch_decompress(const struct feed_batch *b, struct buf *room,
+                               struct span *records) MUST_CHECK;

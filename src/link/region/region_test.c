@@ -155,11 +155,11 @@ static void expect_records(struct bench *b, struct span one, size_t count, bool 
     size_t seen = 0;
     buf_reset(&b->bytes);
     for (size_t i = 0; i < count; i++)
-        feed_record_put(one, &b->bytes);
-    feed_pack(buf_all(&b->bytes), &batch, &b->again);
+        feed_record_write(one, &b->bytes);
+    feed_batch_compress(buf_all(&b->bytes), &batch, &b->again);
     EXPECT(!!batch.size == packed && (!packed || batch.records.len < b->bytes.len));
-    EXPECT(feed_unpack(&batch, &b->room, &rest) == ERR_OK);
-    while (feed_record_take(&rest, &record)) {
+    EXPECT(feed_batch_decompress(&batch, &b->room, &rest) == ERR_OK);
+    while (feed_record_read(&rest, &record)) {
         EXPECT(span_equal(record, one));
         seen++;
     }
@@ -184,17 +184,17 @@ TEST(feed_records_that_were_changed)
     struct span records, record;
     bench_open(&b);
     for (int i = 0; i < 100; i++)
-        feed_record_put(SPAN("a record that comes a hundred times"), &b.bytes);
-    feed_pack(buf_all(&b.bytes), &batch, &b.again);
+        feed_record_write(SPAN("a record that comes a hundred times"), &b.bytes);
+    feed_batch_compress(buf_all(&b.bytes), &batch, &b.again);
     EXPECT(batch.size == b.bytes.len);
     batch.size++; /* claims more bytes than there are */
-    EXPECT(feed_unpack(&batch, &b.room, &records) == ERR_CORRUPT);
+    EXPECT(feed_batch_decompress(&batch, &b.room, &records) == ERR_CORRUPT);
     batch.size = UINT64_MAX;
-    EXPECT(feed_unpack(&batch, &b.room, &records) == ERR_CORRUPT);
+    EXPECT(feed_batch_decompress(&batch, &b.room, &records) == ERR_CORRUPT);
     batch.size = b.bytes.len;
     batch.records.len--;
-    EXPECT(feed_unpack(&batch, &b.room, &records) == ERR_CORRUPT);
+    EXPECT(feed_batch_decompress(&batch, &b.room, &records) == ERR_CORRUPT);
     records = SPAN("\5abc"); /* shorter than its length prefix */
-    EXPECT(!feed_record_take(&records, &record) && records.len);
+    EXPECT(!feed_record_read(&records, &record) && records.len);
     EXPECT(bench_close(&b));
 }

@@ -4,7 +4,7 @@
 #include "wire/json/json.h"
 #include "wire/protobuf/protobuf.h"
 
-void sink_settle_type(struct feed_change *c, struct arena *arena)
+void sink_infer_type(struct feed_change *c, struct arena *arena)
 {
     struct jdoc *doc;
     struct jdoc_fault fault;
@@ -48,7 +48,7 @@ static void add_value(const struct feed_change *c, struct buf *out)
     add_text(out, SPAN(",\"type\":"), span_text(sink_value_type(c->type)));
 }
 
-void sink_message(const struct feed_change *c, struct buf *out)
+void sink_message_write(const struct feed_change *c, struct buf *out)
 {
     buf_span(out, c->flag ? SPAN("{\"kind\":\"flag\"") : SPAN("{\"kind\":\"config\""));
     add_text(out, SPAN(",\"key\":"), c->key);
@@ -86,7 +86,7 @@ void sink_message_read(struct span text, struct feed_change *out)
     out->updated_ms = last_number(text, SPAN(",\"timestamp\":"));
 }
 
-void sink_id(const struct feed_change *c, struct buf *out)
+void sink_id_write(const struct feed_change *c, struct buf *out)
 {
     buf_span(out, c->flag ? SPAN("flag/") : SPAN("config/"));
     buf_span(out, c->environment);

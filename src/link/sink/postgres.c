@@ -210,13 +210,13 @@ static void mark_duplicates(const struct feed_change *changes, size_t n, bool *n
         newest[i] = !e;
         reused[i] = e && e->present && e->version <= changes[i].version;
         if (!e || (!reused[i] && !changes[i].deleted))
-            (void)sink_set_note(&later, &changes[i]);
+            (void)sink_set_record(&later, &changes[i]);
     }
     sink_set_close(&later);
 }
 
-size_t sink_statements(const struct feed_change *changes, size_t n, bool definitions,
-                       struct arena *arena, struct sink_statement out[SINK_STATEMENTS])
+size_t sink_postgres_statements(const struct feed_change *changes, size_t n, bool definitions,
+                                struct arena *arena, struct sink_statement out[SINK_STATEMENTS])
 {
     const struct feed_change **rows = ARENA_ARRAY(arena, const struct feed_change *, n + 1);
     bool *newest = ARENA_ARRAY(arena, bool, n + 1), *reused = ARENA_ARRAY(arena, bool, n + 1);

@@ -65,7 +65,7 @@ size_t sink_redis_commands(const struct sink_settings *s, const struct feed_chan
         const struct feed_change *c = &changes[i];
         buf_reset(&w.message);
         buf_reset(&w.number);
-        sink_message(c, &w.message);
+        sink_message_write(c, &w.message);
         jsonw_number(&(struct jsonw){ .out = &w.number }, c->version);
         store(&w, c, SPAN_NONE, buf_all(&w.message));
         store(&w, c, SPAN("version:"), buf_all(&w.number));

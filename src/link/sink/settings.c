@@ -71,7 +71,7 @@ bool sink_url_read(const char *text, struct arena *arena, struct sink_url *out)
            decode(rest, arena, &out->user);
 }
 
-const char *sink_url_shown(const struct sink_url *url, struct arena *arena)
+const char *sink_url_redacted(const struct sink_url *url, struct arena *arena)
 {
     bool path = url->path[0] && strncmp(url->scheme, "http", 4) != 0;
     return arena_format(arena, "%.20s://%.200s%s%.250s", url->scheme, url->hosts, path ? "/" : "",
@@ -80,7 +80,7 @@ const char *sink_url_shown(const struct sink_url *url, struct arena *arena)
 
 /* ---- settings ---- */
 
-void sink_settings_begin(struct sink_settings *s)
+void sink_settings_init(struct sink_settings *s)
 {
     *s = (struct sink_settings){ .prefix = "",
                                  .key_prefix = "",
@@ -225,7 +225,7 @@ static bool is_kafka_url(const struct sink_url *u)
     return u->hosts[0] && n && n <= TOPIC_MAX && !u->path[n] && !u->query[0] && !u->user[0];
 }
 
-const char *sink_settings_end(struct sink_settings *s, struct arena *arena)
+const char *sink_settings_finish(struct sink_settings *s, struct arena *arena)
 {
     if (!s->to)
         return "the setting \"to\" is missing: the address of the target";

@@ -17,7 +17,7 @@ struct sink_url {
 };
 bool sink_url_read(const char *text, struct arena *arena, struct sink_url *out);
 /* Formats the URL without possible credentials: user, password, query, and an HTTP path. */
-const char *sink_url_shown(const struct sink_url *url, struct arena *arena);
+const char *sink_url_redacted(const struct sink_url *url, struct arena *arena);
 
 struct sink_settings {
     const char *to, *prefix, *password_file, *secret_file, *ca_file, *key_prefix;
@@ -28,16 +28,16 @@ struct sink_settings {
     int64_t ttl_s, partitions, lease_s, interval_ms, timeout_s;
     bool flags, overwrite;
     uint32_t given; /* one bit for each setting that was given */
-    /* Filled in by sink_settings_end. */
+    /* Filled in by sink_settings_finish. */
     enum sink_type type;
     struct sink_url url;
 };
 /* The settings functions that return a string return an error message, or NULL on success. */
-void sink_settings_begin(struct sink_settings *s);
+void sink_settings_init(struct sink_settings *s);
 const char *sink_settings_set(struct sink_settings *s, struct span name, struct span value,
                               struct arena *arena);
 const char *sink_settings_read(struct sink_settings *s, struct span json, struct arena *arena);
-const char *sink_settings_end(struct sink_settings *s, struct arena *arena);
+const char *sink_settings_finish(struct sink_settings *s, struct arena *arena);
 const char *sink_type_name(enum sink_type type);
 /* True if the change is within the environments and prefix that the sink exports. */
 bool sink_covers(const struct sink_settings *s, const struct feed_change *c);
@@ -45,13 +45,13 @@ bool sink_covers(const struct sink_settings *s, const struct feed_change *c);
 /* ---- messages ---- */
 
 /* Infers the type of an untyped value from an etcd client: text is a string, and a flag is JSON. */
-void sink_settle_type(struct feed_change *c, struct arena *arena);
+void sink_infer_type(struct feed_change *c, struct arena *arena);
 const char *sink_value_type(uint8_t type);
-void sink_message(const struct feed_change *c, struct buf *out); /* appends a JSON object */
+void sink_message_write(const struct feed_change *c, struct buf *out); /* appends a JSON object */
 /* Extracts the version and timestamp from a message. They are 0 if the text is not a message. */
 void sink_message_read(struct span text, struct feed_change *out);
 /* Appends an id such as "config/prod/app/timeout". */
-void sink_id(const struct feed_change *c, struct buf *out);
+void sink_id_write(const struct feed_change *c, struct buf *out);
 bool sink_id_read(struct span id, struct feed_change *out);
 
 /* ---- a set of configs and flags, by name ---- */
@@ -72,7 +72,7 @@ void sink_set_open(struct sink_set *s, struct alloc *alloc);
 void sink_set_close(struct sink_set *s);
 struct sink_entry *sink_set_find(const struct sink_set *s, const struct feed_change *c);
 /* Records the change as the newest for its name. Returns true if the name is new. */
-bool sink_set_note(struct sink_set *s, const struct feed_change *c);
+bool sink_set_record(struct sink_set *s, const struct feed_change *c);
 
 /* ---- PostgreSQL ---- */
 
@@ -84,8 +84,8 @@ struct sink_statement {
 };
 /* Builds the statements that write the changes, and returns their number. `definitions` says that
  * the feature_flags table has a definition column. */
-size_t sink_statements(const struct feed_change *changes, size_t n, bool definitions,
-                       struct arena *arena, struct sink_statement out[SINK_STATEMENTS]);
+size_t sink_postgres_statements(const struct feed_change *changes, size_t n, bool definitions,
+                                struct arena *arena, struct sink_statement out[SINK_STATEMENTS]);
 
 /* ---- Redis ---- */
 

@@ -17,19 +17,19 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     alloc_heap(&heap);
     arena_open(&arena, &heap);
     buf_open(&out, &heap);
-    sink_settings_begin(&settings);
+    sink_settings_init(&settings);
     if (feed_read(in, &arena, &page)) {
         for (size_t i = 0; i < page.n; i++) {
-            sink_settle_type(&page.changes[i], &arena);
-            sink_message(&page.changes[i], &out);
+            sink_infer_type(&page.changes[i], &arena);
+            sink_message_write(&page.changes[i], &out);
             sink_message_read(buf_all(&out), &c);
             CHECK(c.version == page.changes[i].version);
         }
-        (void)sink_statements(page.changes, page.n, true, &arena, statements);
+        (void)sink_postgres_statements(page.changes, page.n, true, &arena, statements);
         (void)sink_redis_commands(&settings, page.changes, page.n, true, &out);
     }
     if (!sink_settings_read(&settings, in, &arena))
-        (void)sink_settings_end(&settings, &arena);
+        (void)sink_settings_finish(&settings, &arena);
     (void)sink_url_read(arena_text(&arena, in), &arena, &settings.url);
     (void)feed_cursor_read(in, &page.cursor);
     (void)sink_id_read(in, &c);

@@ -2,7 +2,7 @@
  * that user's current permissions. */
 #include "node/config/config_int.h"
 
-enum err asker_permits_user(void *context, struct span user, struct request *r)
+enum err authorize_as_user(void *context, struct span user, struct request *r)
 {
     const struct asker *a = context;
     r->author = user;
@@ -10,20 +10,21 @@ enum err asker_permits_user(void *context, struct span user, struct request *r)
     return machine_permits(&a->node->machine, r);
 }
 
-enum err asker_permits(void *context, struct request *r)
+enum err authorize_as_author(void *context, struct request *r)
 {
     const struct asker *a = context;
-    return asker_permits_user(context, a->author, r);
+    return authorize_as_user(context, a->author, r);
 }
 
-const struct config_world *config_world_as(struct node *n, struct span user, struct arena *arena)
+const struct config_callbacks *config_context_for_user(struct node *n, struct span user,
+                                                       struct arena *arena)
 {
     struct asker *a = ARENA_NEW(arena, struct asker);
-    struct config_world *world = ARENA_NEW(arena, struct config_world);
+    struct config_callbacks *world = ARENA_NEW(arena, struct config_callbacks);
     *a = (struct asker){ .node = n, .author = user };
-    world->permits = asker_permits;
-    world->permits_user = asker_permits_user;
+    world->permits = authorize_as_author;
+    world->permits_user = authorize_as_user;
     world->context = a;
-    config_lend(n, world);
+    config_fill_context(n, world);
     return world;
 }

@@ -156,13 +156,13 @@ static struct audit_note *note_begin(struct call *call, const struct request *r)
 static void on_outcome(struct node *n, struct note *note, enum err e, const struct reply *reply,
                        const struct machine_done *done);
 
-void audit_own(struct node *n, const struct request *r, const char *door)
+void audit_node_write(struct node *n, const struct request *r, const char *door)
 {
-    audit_own_about(n, r, door, NULL, NULL, 0);
+    audit_node_write_fields(n, r, door, NULL, NULL, 0);
 }
 
-void audit_own_about(struct node *n, const struct request *r, const char *door,
-                     const char *const *names, const struct span *values, size_t count)
+void audit_node_write_fields(struct node *n, const struct request *r, const char *door,
+                             const char *const *names, const struct span *values, size_t count)
 {
     struct audit_note *note = note_open(n, door, "", r->author);
     if (!note)
@@ -173,7 +173,7 @@ void audit_own_about(struct node *n, const struct request *r, const char *door,
     for (size_t i = 0; i < count; i++)
         write_named(&w, names[i], values[i]);
     note->note.end = on_outcome;
-    pump_note(n, &note->note);
+    replica_observe_last_proposal(n, &note->note);
 }
 
 /* Lists the keys that a transaction may write. The keys that it actually writes are logged after it
@@ -317,7 +317,7 @@ void audit_secret(struct call *call, const struct secret_ask *a, int64_t version
     struct node *n = call->node;
     struct request r = { 0 };
     struct jsonw w;
-    struct audit_note *note = login_of(call, &r) == ERR_OK ? note_begin(call, &r) : NULL;
+    struct audit_note *note = login_set_author(call, &r) == ERR_OK ? note_begin(call, &r) : NULL;
     if (!note)
         return;
     w = (struct jsonw){ &note->text, true };
@@ -338,7 +338,7 @@ void audit_read(struct call *call, const char *request, const char *const *names
                 const struct span *values, size_t n, enum err e)
 {
     struct request r = { 0 };
-    struct audit_note *note = login_of(call, &r) == ERR_OK ? note_begin(call, &r) : NULL;
+    struct audit_note *note = login_set_author(call, &r) == ERR_OK ? note_begin(call, &r) : NULL;
     if (!note)
         return;
     struct jsonw w = { &note->text, true };
@@ -526,7 +526,7 @@ void audit_reopen(struct node *n)
         n->state.config->audit->reopen_wanted = true;
 }
 
-void audit_turn(struct node *n)
+void audit_submit_pending(struct node *n)
 {
     struct audit *a = n->state.config->audit;
     if (!a || a->busy)
@@ -546,7 +546,7 @@ void audit_turn(struct node *n)
         a->job = (struct job){ .run = run_job, .done = done };
         thread_submit(a->worker, &a->job);
     }
-    audit_search_turn(a);
+    audit_search_submit(a);
 }
 
 bool audit_open(struct node *n)
@@ -581,7 +581,7 @@ void audit_close(struct node *n)
         return;
     thread_drain(a->worker);
     a->reopen_wanted = false;
-    audit_turn(n);
+    audit_submit_pending(n);
     thread_drain(a->worker);
     thread_close(a->worker);
     if (a->file)

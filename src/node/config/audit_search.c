@@ -234,11 +234,11 @@ enum err audit_search_begin(struct node *n, const struct audit_ask *ask, audit_d
     a->asked = s;
     a->searches++;
     n->metrics.audit_searches++;
-    parts_again(n);
+    node_request_iteration(n);
     return ERR_OK;
 }
 
-void audit_search_turn(struct audit *a)
+void audit_search_submit(struct audit *a)
 {
     while (a->asked) {
         struct audit_search *s = a->asked;

@@ -103,23 +103,23 @@ static const char *make_step(struct node *n, const struct batch *b, const struct
                              struct request *r)
 {
     struct asker asker = { n, kv_author(n->machine.kv, b->head) };
-    struct config_world world = { .schemas = n->state.config->schemas,
-                                  .links = n->state.config->links,
-                                  .permits = asker_permits,
-                                  .permits_user = asker_permits_user,
-                                  .context = &asker };
-    struct config_consent consent = { .judged = true, .confirmed = true, .forced = true };
+    struct config_callbacks world = { .schemas = n->state.config->schemas,
+                                      .links = n->state.config->links,
+                                      .permits = authorize_as_author,
+                                      .permits_user = authorize_as_user,
+                                      .context = &asker };
+    struct config_write_options consent = { .judged = true, .confirmed = true, .forced = true };
     struct kv_txn guards;
     struct outcome out;
     *r = (struct request){ .type = REQUEST_TXN };
-    if (!batch_step(b, next, n->machine.kv, &n->turn, &r->txn))
+    if (!batch_apply_step_txn(b, next, n->machine.kv, &n->turn, &r->txn))
         return "what is stored of it is damaged";
     size_t all = r->txn.n_success;
     r->txn.n_success -= 2;
-    enum err e = asker_permits(&asker, r);
+    enum err e = authorize_as_author(&asker, r);
     if (e != ERR_OK)
         return err_text(e);
-    config_judge(&world, &consent, NULL, false, n->machine.kv, r, &n->turn, &guards, &out);
+    config_check_request(&world, &consent, NULL, false, n->machine.kv, r, &n->turn, &guards, &out);
     if (out.kind != OUTCOME_WRITES)
         return rejection_text(n, &out);
     r->txn.n_success = all;
@@ -141,9 +141,9 @@ static void put_state(struct node *n, const struct batch *b, enum batch_state st
     next.state = state;
     next.why = why ? span_text(why) : SPAN_NONE;
     batch_put(&next, &n->turn, &r.txn);
-    if (pump_propose(n, &r, NULL, 0) != ERR_OK)
+    if (replica_propose(n, &r, NULL, 0) != ERR_OK)
         return;
-    audit_own(n, &r, "batch");
+    audit_node_write(n, &r, "batch");
     n->metrics.batches_stopped += state == BATCH_STOPPED;
     n->metrics.batches_done += state == BATCH_DONE;
     if (why)
@@ -181,7 +181,7 @@ static void on_step_reply(struct ticket *t, const struct reply *reply)
         b->again_ms = loop_now_ms(n->loop) + RETRY_MS;
     else if (reply->err != ERR_OK)
         stop_batch(n, id, err_text(reply->err));
-    parts_again(n);
+    node_request_iteration(n);
 }
 
 static const struct ticket_ops flight_ops = { .replied = on_step_reply };
@@ -212,11 +212,11 @@ static bool propose_step(struct node *n, struct running *r, struct flight *f)
             put_state(n, &b, BATCH_STOPPED, why);
         return false;
     }
-    if (pump_propose(n, &request, &f->ticket, 0) != ERR_OK) {
+    if (replica_propose(n, &request, &f->ticket, 0) != ERR_OK) {
         n->state.config->batches->again_ms = loop_now_ms(n->loop) + RETRY_MS;
         return false;
     }
-    audit_own(n, &request, "batch");
+    audit_node_write(n, &request, "batch");
     f->id = r->id;
     r->flying++;
     buf_reset(&r->from);
@@ -277,7 +277,7 @@ static bool step(struct node *n)
         break; /* one step per loop iteration, since a step is expensive */
     }
     if (any)
-        pace_rest(n, &b->rest, PAUSE_MS);
+        pace_pause(n, &b->rest, PAUSE_MS);
     return any;
 }
 
@@ -301,8 +301,8 @@ static void on_tick(struct node *n)
                                           : all[i].state == BATCH_RUNNING || ended <= BATCHES_KEPT)
             continue;
         batch_remove(&all[i], &n->turn, &r.txn);
-        if (pump_propose(n, &r, NULL, 0) == ERR_OK)
-            audit_own(n, &r, "retention");
+        if (replica_propose(n, &r, NULL, 0) == ERR_OK)
+            audit_node_write(n, &r, "retention");
         return;
     }
 }

@@ -7,7 +7,7 @@
 static const struct kv_version *serve_flag(const void *index, const struct kv *kv,
                                            const struct kv_version *stored)
 {
-    struct rollout_view view = { .set = rollout_now(index), .kv = kv };
+    struct rollout_view view = { .set = rollout_active_set(index), .kv = kv };
     return rollout_serve(&view, kv_key(stored), stored);
 }
 
@@ -18,7 +18,7 @@ static bool open(struct node *n)
                                      &n->metrics.flag_sets_evicted };
     alloc_heap(&c->flag_alloc);
     c->flags = flagsets_open(&c->flag_alloc, (size_t)n->params.flag_cache_bytes, counts,
-                             environment_levels);
+                             environment_current_chain);
     c->schemas = schemas_open(&n->alloc);
     c->links = links_open(&n->alloc);
     c->rollouts = rollout_index_open(&n->alloc);
@@ -28,7 +28,7 @@ static bool open(struct node *n)
 
 static bool begin(struct node *n)
 {
-    links_begin(n->state.config->links, n->machine.kv);
+    links_rebuild(n->state.config->links, n->machine.kv);
     rollout_index_reset(n->state.config->rollouts, n->machine.kv, regions_self(n->machine.regions));
     return audit_open(n);
 }
@@ -65,20 +65,20 @@ static void on_state_dropped(struct node *n)
 static void on_state_installed(struct node *n)
 {
     flagsets_forget(n->state.config->flags);
-    links_begin(n->state.config->links, n->machine.kv);
+    links_rebuild(n->state.config->links, n->machine.kv);
     rollout_index_reset(n->state.config->rollouts, n->machine.kv, regions_self(n->machine.regions));
 }
 
 static bool on_iteration(struct node *n)
 {
-    audit_turn(n);
+    audit_submit_pending(n);
     return false;
 }
 
 static void on_tick(struct node *n)
 {
-    schedule_sweep(n);
-    schedule_tidy(n);
+    schedule_publish_due(n);
+    schedule_remove_old(n);
 }
 
 static void measure(struct node *n, struct gauges *g)
@@ -118,7 +118,7 @@ struct rollout_index *config_rollouts(const struct node *n)
     return n->state.config->rollouts;
 }
 
-void config_lend(const struct node *n, struct config_world *world)
+void config_fill_context(const struct node *n, struct config_callbacks *world)
 {
     world->schemas = n->state.config->schemas;
     world->links = n->state.config->links;

@@ -20,21 +20,22 @@ extern const struct part config_part, batches_part;
 
 struct flagsets *config_flags(const struct node *n);
 struct rollout_index *config_rollouts(const struct node *n);
-/* config_lend fills in the node's schemas, references and rollouts, against which config requests
+/* config_fill_context fills in the node's schemas, references and rollouts, against which config requests
  * are validated. The caller sets the other fields. */
-struct config_world;
-void config_lend(const struct node *n, struct config_world *world);
-/* Like config_lend, with permission checks against the user's current permissions. It is for work
+struct config_callbacks;
+void config_fill_context(const struct node *n, struct config_callbacks *world);
+/* Like config_fill_context, with permission checks against the user's current permissions. It is for work
  * that the leader does on that user's behalf. */
-const struct config_world *config_world_as(struct node *n, struct span user, struct arena *arena);
+const struct config_callbacks *config_context_for_user(struct node *n, struct span user,
+                                                       struct arena *arena);
 
 /* ---- throttling of imports and rollbacks ---- */
 
-bool pace_yields(struct node *n);   /* true if other clients may be active, on any member */
-void pace_own_call(struct node *n); /* excludes the current call from other clients' load */
+bool pace_should_yield(struct node *n); /* true if other clients may be active, on any member */
+void pace_exclude_call(struct node *n); /* excludes the current call from other clients' load */
 /* Call this after a step. If other clients are active, it sets the timer, and the next step must
  * wait until the timer fires. */
-void pace_rest(struct node *n, struct loop_timer *rest, int64_t ms);
+void pace_pause(struct node *n, struct loop_timer *rest, int64_t ms);
 
 /* ---- the audit log ---- */
 
@@ -57,11 +58,11 @@ void audit_reopen(struct node *n);
 /* Starts the record of a write that is about to be proposed. Returns NULL if the audit log is
  * off. */
 struct note *audit_begin(struct call *call, const struct request *r);
-/* Logs a write that the node itself has just proposed (pump_propose), outside of any call. */
-void audit_own(struct node *n, const struct request *r, const char *door);
-/* Like audit_own, with count additional fields in the line. */
-void audit_own_about(struct node *n, const struct request *r, const char *door,
-                     const char *const *names, const struct span *values, size_t count);
+/* Logs a write that the node itself has just proposed (replica_propose), outside of any call. */
+void audit_node_write(struct node *n, const struct request *r, const char *door);
+/* Like audit_node_write, with count additional fields in the line. */
+void audit_node_write_fields(struct node *n, const struct request *r, const char *door,
+                             const char *const *names, const struct span *values, size_t count);
 /* Logs an attempt to read a secret, with the result e. */
 void audit_secret(struct call *call, const struct secret_ask *a, int64_t version, enum err e);
 /* Logs a request that reads data in bulk or in plaintext, such as a snapshot, an export or a

@@ -41,7 +41,7 @@ struct audit {
 };
 
 /* Submits the queued searches. Call it after all pending lines have been submitted. */
-void audit_search_turn(struct audit *a);
+void audit_search_submit(struct audit *a);
 
 struct batches;
 
@@ -71,16 +71,16 @@ struct asker {
 };
 
 /* Both functions set the request's author and check its permissions. context is a struct asker. */
-enum err asker_permits(void *context, struct request *r);
-enum err asker_permits_user(void *context, struct span user, struct request *r);
+enum err authorize_as_author(void *context, struct request *r);
+enum err authorize_as_user(void *context, struct span user, struct request *r);
 
 /* ---- audit.c ---- */
 
 bool audit_open(struct node *n);  /* false, with the reason logged, if the file cannot be opened */
 void audit_close(struct node *n); /* flushes the pending lines */
-void audit_turn(struct node *n);
+void audit_submit_pending(struct node *n);
 
 /* ---- schedule.c ---- */
 
-void schedule_sweep(struct node *n); /* on the leader, publishes due drafts */
-void schedule_tidy(struct node *n);  /* on the leader, removes old drafts */
+void schedule_publish_due(struct node *n); /* on the leader, publishes due drafts */
+void schedule_remove_old(struct node *n);  /* on the leader, removes old drafts */

@@ -8,7 +8,7 @@ enum { BUSY_MS = 250 }; /* after another client's request, more are expected for
 
 /* In a cluster this always yields, because the leader cannot see the clients of other members,
  * which also apply each step. */
-bool pace_yields(struct node *n)
+bool pace_should_yield(struct node *n)
 {
     struct pace *p = &n->state.config->pace;
     uint64_t others = n->metrics.calls_begun + n->metrics.dns_questions - p->own;
@@ -18,19 +18,19 @@ bool pace_yields(struct node *n)
     return !replica_cluster(n)->alone || loop_now_ms(n->loop) < p->busy_ms;
 }
 
-void pace_own_call(struct node *n)
+void pace_exclude_call(struct node *n)
 {
     n->state.config->pace.own++;
 }
 
 static void wake(void *context)
 {
-    parts_again(context);
+    node_request_iteration(context);
 }
 
-void pace_rest(struct node *n, struct loop_timer *rest, int64_t ms)
+void pace_pause(struct node *n, struct loop_timer *rest, int64_t ms)
 {
-    if (!pace_yields(n))
+    if (!pace_should_yield(n))
         return;
     rest->callback = wake;
     rest->context = n;

@@ -24,21 +24,21 @@ static const char *prepare_publish(struct node *n, struct change_set *c,
     const struct kv *kv = n->machine.kv;
     struct kv_txn guards;
     struct outcome out;
-    const char *why = draft_due(c, kv, due, &n->turn, &asker->author);
+    const char *why = draft_publish_due(c, kv, due, &n->turn, &asker->author);
     if (why)
         return why;
     *r = (struct request){ .type = REQUEST_TXN, .txn = c->txn };
     enum err e = request_check(r, &n->turn);
     if (e == ERR_OK)
-        e = asker_permits(asker, r);
+        e = authorize_as_author(asker, r);
     if (e != ERR_OK)
         return err_text(e);
-    config_judge(c->world, c->consent, c, false, kv, r, &n->turn, &guards, &out);
+    config_check_request(c->world, c->consent, c, false, kv, r, &n->turn, &guards, &out);
     if (out.kind != OUTCOME_WRITES)
         return out.err == ERR_ROLLOUT_UNDER_WAY
                    ? "one of its keys is being rolled out"
                    : "what it would write is refused by a schema or a guard";
-    e = asker_permits(asker, r);
+    e = authorize_as_author(asker, r);
     return e == ERR_OK ? NULL : err_text(e);
 }
 
@@ -58,22 +58,22 @@ static void prepare_failure(struct node *n, const struct kv_version *due, const 
 static bool propose_draft(struct node *n, const struct kv_version *due)
 {
     struct asker asker = { .node = n };
-    struct config_world world = {
-        .permits = asker_permits,
-        .permits_user = asker_permits_user,
+    struct config_callbacks world = {
+        .permits = authorize_as_author,
+        .permits_user = authorize_as_user,
         .context = &asker,
     };
-    struct config_consent consent = { 0 };
+    struct config_write_options consent = { 0 };
     struct change_set c = { .world = &world, .consent = &consent, .now_ms = loop_wall_ms(n->loop) };
     struct request r;
-    config_lend(n, &world);
+    config_fill_context(n, &world);
     change_open(&c, &n->turn);
     const char *why = prepare_publish(n, &c, due, &asker, &r);
     if (why)
         prepare_failure(n, due, why, &r);
-    if (pump_propose(n, &r, NULL, 0) != ERR_OK)
+    if (replica_propose(n, &r, NULL, 0) != ERR_OK)
         return false;
-    audit_own(n, &r, "schedule");
+    audit_node_write(n, &r, "schedule");
     n->metrics.drafts_due += !why;
     n->metrics.drafts_failed += why != NULL;
     if (why)
@@ -82,7 +82,7 @@ static bool propose_draft(struct node *n, const struct kv_version *due)
     return true;
 }
 
-void schedule_sweep(struct node *n)
+void schedule_publish_due(struct node *n)
 {
     struct kv_range all = { .key = keys_prefix(KEYS_DRAFT_DUE), .limit = DUE_MAX };
     struct kv_range_result found;
@@ -103,7 +103,7 @@ void schedule_sweep(struct node *n)
 }
 
 /* Removes finished drafts that are past their retention. Runs only on the leader. */
-void schedule_tidy(struct node *n)
+void schedule_remove_old(struct node *n)
 {
     int64_t now = loop_now_ms(n->loop), revision = kv_revision(n->machine.kv);
     int64_t days = n->params.drafts_keep_days;
@@ -115,14 +115,14 @@ void schedule_tidy(struct node *n)
     n->state.config->tidied = revision;
     struct request *old = ARENA_ARRAY(&n->turn, struct request, OLD_MAX);
     int64_t before_ms = days ? loop_wall_ms(n->loop) - days * 86400000 : INT64_MIN;
-    size_t count =
-        drafts_old(n->machine.kv, before_ms, (size_t)n->params.drafts_keep, &n->turn, old, OLD_MAX);
+    size_t count = draft_retention_txns(n->machine.kv, before_ms, (size_t)n->params.drafts_keep,
+                                        &n->turn, old, OLD_MAX);
     for (size_t i = 0; i < count; i++) {
         old[i].author = SPAN("retention");
         old[i].auth_revision = REQUEST_BY_NODE;
-        if (pump_propose(n, &old[i], NULL, 0) != ERR_OK)
+        if (replica_propose(n, &old[i], NULL, 0) != ERR_OK)
             return;
-        audit_own(n, &old[i], "retention");
+        audit_node_write(n, &old[i], "retention");
         n->metrics.drafts_put_away++;
     }
 }

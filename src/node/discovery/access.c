@@ -25,14 +25,15 @@ struct call_resource discovery_lookup(struct span ns, struct span service, struc
                              catalog_name_key(service, arena), arena);
 }
 
-bool discovery_may_read(const struct call_request *request, struct span ns, struct span service)
+bool discovery_authorize_read(const struct call_request *request, struct span ns,
+                              struct span service)
 {
     struct arena *turn = &request->call->node->turn;
     return !request->auth_enabled ||
            call_allows(request, discovery_service(CALL_READ, ns, service, turn));
 }
 
-enum call_consistency discovery_write_consistency(const struct node *n)
+enum call_parse_consistency discovery_write_consistency(const struct node *n)
 {
     return auth_enabled(n->machine.auth) ? CALL_AVAILABLE : CALL_LOCAL;
 }

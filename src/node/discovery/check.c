@@ -13,7 +13,7 @@ static bool needs_newer_cluster(const struct catalog_check *c, enum probe_kind k
 
 const char *check_fault(struct node *n, const struct catalog_check *c)
 {
-    struct probe_words words = {
+    struct probe_options words = {
         .method = c->method, .body = c->body, .headers = c->headers, .n_headers = c->n_headers
     };
     struct probe_target t;
@@ -30,7 +30,7 @@ const char *check_fault(struct node *n, const struct catalog_check *c)
         return "there is no TLS over UDP";
     if (needs_newer_cluster(c, kind, &t) && n->machine.level < MACHINE_LEVEL_CHECKS)
         return "a member of the cluster does not know this kind of check yet";
-    return probe_words_fault(&words);
+    return probe_options_error(&words);
 }
 
 const char *checks_fault(struct node *n, const struct catalog_record *r)

@@ -6,7 +6,7 @@
 #include "base/check.h"
 #include "core/region/table.h"
 
-void consul_give(struct call *call, const struct http_answer *a)
+void consul_respond(struct call *call, const struct http_answer *a)
 {
     struct http_answer pretty = *a;
     struct buf b;
@@ -31,7 +31,8 @@ void consul_refuse(struct call *call, enum err e)
 static bool may_read(void *context, struct span ns, struct span service)
 {
     const struct consul_query *q = context;
-    return discovery_may_read(&q->request, catalog_name_key(ns, &q->owner->node->turn), service);
+    return discovery_authorize_read(&q->request, catalog_name_key(ns, &q->owner->node->turn),
+                                    service);
 }
 
 enum err consul_charge(void *query, size_t bytes)
@@ -89,7 +90,7 @@ static size_t members_of(struct node *n, struct consul_member *out, size_t *self
     for (size_t i = 0; i < replica_cluster(n)->n; i++) {
         const struct member *m = &replica_cluster(n)->members[i];
         struct consul_member *to = &out[count];
-        if (!discovery_place(n, i, &n->turn, &to->place))
+        if (!discovery_member_node(n, i, &n->turn, &to->place))
             continue;
         to->leads = m->id == replica_leader(n);
         to->alive = m->id == n->header.member_id || peers_connected(n, m->id);
@@ -100,8 +101,8 @@ static size_t members_of(struct node *n, struct consul_member *out, size_t *self
     return count;
 }
 
-void consul_look(struct consul_query *q, const struct catalog *c, struct buf *body,
-                 struct http_answer *out)
+void consul_encode_catalog(struct consul_query *q, const struct catalog *c, struct buf *body,
+                           struct http_answer *out)
 {
     struct node *n = q->owner->node;
     struct consul_member members[RAFT_MEMBERS_MAX];
@@ -124,7 +125,7 @@ static struct span decimal(struct call *call, uint64_t value)
     return arena_copy(&call->arena, span_of(text, (size_t)n));
 }
 
-void consul_add_state(struct consul_query *q, uint64_t index, struct http_answer *a)
+void consul_add_meta_headers(struct consul_query *q, uint64_t index, struct http_answer *a)
 {
     static const char *const words[] = { "leader", "stale", "consistent" };
     struct node *n = q->owner->node;
@@ -143,28 +144,28 @@ static void respond_from_catalog(struct consul_query *q, const struct catalog *c
     bool zipped = false;
     if (q->call.consistency == CONSUL_CONSISTENT && region_of(q) &&
         region_of(q)->age_ms > CATALOG_AWAY_MS)
-        consul_text(
+        consul_text_response(
             500, SPAN("No path to datacenter: remove ?consistent to read its last known catalog"),
             &a);
     else
-        consul_share(q, c, &a, &zipped);
+        consul_cached_response(q, c, &a, &zipped);
     if (a.status != 200) {
-        consul_give(q->owner, &a);
+        consul_respond(q->owner, &a);
         return;
     }
     http_answer_header(&a, "vary", SPAN("accept-encoding"));
     if (zipped)
         http_answer_header(&a, "content-encoding", SPAN("gzip"));
-    consul_add_state(q, consul_index(&q->call, c), &a);
-    consul_give(q->owner, &a);
+    consul_add_meta_headers(q, consul_index(&q->call, c), &a);
+    consul_respond(q->owner, &a);
 }
 
 /* ---- blocking queries ---- */
 
-bool consul_is_new(const struct consul_query *q, const struct catalog *c)
+bool consul_result_changed(const struct consul_query *q, const struct catalog *c)
 {
     if (q->call.kind == CONSUL_KEYS)
-        return consul_keys_are_new(q);
+        return consul_keys_changed(q);
     return c && (q->call.kind != CONSUL_STATE || consul_index(&q->call, c) != q->call.index);
 }
 
@@ -216,13 +217,13 @@ static void read_agent(struct consul_query *q, const struct catalog *c)
     struct http_answer a;
     struct buf body;
     buf_open(&body, &q->owner->node->alloc);
-    consul_look(q, c, &body, &a);
+    consul_encode_catalog(q, c, &body, &a);
     struct span hash = header_of(&a, "x-consul-contenthash");
     if (hash.len && span_equal(hash, q->call.hash) && !q->request.timed_out)
         wait_for_change(q, q->call.wait_ms);
     /* An unknown instance may just have been registered at another member. */
     else if (a.status != 404 || call_read_barrier(&q->request, CALL_AVAILABLE))
-        consul_give(q->owner, &a);
+        consul_respond(q->owner, &a);
     buf_close(&body);
 }
 
@@ -260,7 +261,7 @@ static void run(struct call_request *request)
     struct consul_query *q = request->context;
     consul_stop_waiting(q);
     if (q->call.entry)
-        consul_enter(q->owner);
+        consul_catalog_write(q->owner);
     else if (q->call.kind == CONSUL_WRITE)
         consul_write(q->owner);
     else if (q->call.kind == CONSUL_KEYS)
@@ -283,7 +284,7 @@ static void gone(struct call_request *request)
 static const struct call_ops query_ops = { .run = run, .committed = committed, .gone = gone };
 
 /* A blocking query of the catalog needs no barrier: it waits for a change in any case. */
-static enum call_consistency consistency_of(const struct consul_call *c)
+static enum call_parse_consistency consistency_of(const struct consul_call *c)
 {
     if (c->kind == CONSUL_LOCAL || c->consistency == CONSUL_STALE)
         return CALL_LOCAL;
@@ -353,19 +354,19 @@ static void decode(struct call *call)
     struct consul_query *q = consul_of(call);
     struct http_answer a;
     if (!consul_call(&call->http, &call->arena, &q->call, &a)) {
-        consul_give(call, &a);
+        consul_respond(call, &a);
         return;
     }
     if (!datacenter_is_reachable(q)) {
-        consul_text(500, SPAN("No path to datacenter"), &a);
+        consul_text_response(500, SPAN("No path to datacenter"), &a);
         http_answer_header(&a, "x-consul-index", SPAN("1"));
         http_answer_header(&a, "x-consul-knownleader", SPAN("false"));
         http_answer_header(&a, "x-consul-lastcontact", SPAN("0"));
-        consul_give(call, &a);
+        consul_respond(call, &a);
         return;
     }
     if (q->call.kind != CONSUL_STATE)
-        q->agent = discovery_agent(call, &call->http);
+        q->agent = discovery_caller_host(call, &call->http);
     if (passes_origin_check(call))
         submit(q);
     else
@@ -374,7 +375,7 @@ static void decode(struct call *call)
 
 static const struct work_ops protocol = { .protocol = "consul",
                                           .decode = decode,
-                                          .problem = consul_problem };
+                                          .problem = consul_error_response };
 
 /* Consul clients send their token in X-Consul-Token or in the query. Rewrites it as "Authorization:
  * Bearer", which the rest of the server expects. */
@@ -416,7 +417,7 @@ static void consul_open(struct call *call, const struct http_request *r)
 
 static bool open(struct node *n)
 {
-    struct consul_door *d = mem_zero(&n->alloc, sizeof(*d));
+    struct consul_api *d = mem_zero(&n->alloc, sizeof(*d));
     consul_waits_open(n, &d->waits);
     consul_session_checks_open(n, &d->session_checks);
     n->state.discovery->consul = d;
@@ -425,11 +426,11 @@ static bool open(struct node *n)
 
 static void close(struct node *n)
 {
-    struct consul_door *d = n->state.discovery->consul;
+    struct consul_api *d = n->state.discovery->consul;
     consul_waits_close(n, &d->waits);
     consul_sessions_close(n, &d->sessions);
     consul_session_checks_close(n);
-    consul_shares_drop(n);
+    consul_cache_clear(n);
     mem_free(&n->alloc, d, sizeof(*d));
 }
 
@@ -442,9 +443,9 @@ static void changed(struct node *n, const struct machine_done *d)
 
 static bool turn(struct node *n)
 {
-    bool more = consul_sessions_turn(n);
-    more = consul_session_checks_turn(n) || more;
-    return consul_turn(n) || more;
+    bool more = consul_sessions_run(n);
+    more = consul_session_checks_run(n) || more;
+    return consul_waits_run(n) || more;
 }
 
 static void installed(struct node *n)
@@ -455,8 +456,8 @@ static void installed(struct node *n)
 
 static void tick(struct node *n)
 {
-    consul_session_checks_sweep(n);
-    consul_shares_drop(n);
+    consul_session_checks_tick(n);
+    consul_cache_clear(n);
 }
 
 /* Cached responses are not invalidated by membership changes, so every tick drops them. */
@@ -466,12 +467,12 @@ const struct part consul_part = { .name = "consul",
                                   .changed = changed,
                                   .ours_alone = true,
                                   .catalog = consul_catalog_changed,
-                                  .dropped = consul_shares_drop,
+                                  .dropped = consul_cache_clear,
                                   .installed = installed,
                                   .turn = turn,
                                   .sweep = tick,
                                   .stop = consul_wake_all,
                                   .serves = "consul",
                                   .listens = offsetof(struct params, listen_consul),
-                                  .problem = consul_problem,
+                                  .problem = consul_error_response,
                                   .request = consul_open };

@@ -9,7 +9,7 @@
 enum stage { NODE, SERVICE, CHECKS, FOLLOWERS, DONE };
 
 /* Progress of one catalog registration. Allocated in the call's arena. */
-struct consul_entering {
+struct consul_registration {
     enum stage stage;
     size_t next;       /* index of the next check to write */
     uint32_t follower; /* where the search for the next follower starts */
@@ -21,9 +21,9 @@ struct consul_entering {
 static void finish(struct call *call, enum err e)
 {
     struct http_answer a;
-    consul_json(SPAN("true"), &a);
+    consul_json_response(SPAN("true"), &a);
     if (e == ERR_OK)
-        consul_give(call, &a);
+        consul_respond(call, &a);
     else
         consul_refuse(call, e);
 }
@@ -143,7 +143,7 @@ static bool put_check(struct call *call)
 {
     struct consul_query *q = consul_of(call);
     while (q->entering->next < q->call.entry->n_checks) {
-        const struct consul_told_check *c = &q->call.entry->checks[q->entering->next++];
+        const struct consul_external_check *c = &q->call.entry->checks[q->entering->next++];
         if (!c->service_id.len ||
             (q->call.entry->has_service && span_equal(c->service_id, q->call.id)))
             continue;
@@ -167,7 +167,7 @@ static bool put_follower(struct call *call)
 {
     const struct catalog_agent *a = agent_of(call);
     struct span address = node_address(call);
-    struct consul_entering *x = consul_of(call)->entering;
+    struct consul_registration *x = consul_of(call)->entering;
     for (uint32_t looked = 0; a && a->named && looked < a->instances.n; looked++) {
         const struct catalog_instance *i = a->instances.items[x->follower++ % a->instances.n];
         if (!has_old_address(call, i, address))
@@ -185,7 +185,7 @@ static void next_stage(struct call *call, enum err e)
 {
     static bool (*const stages[])(struct call * call) = { put_node, put_service, put_check,
                                                           put_follower };
-    struct consul_entering *x = consul_of(call)->entering;
+    struct consul_registration *x = consul_of(call)->entering;
     if (e != ERR_OK) {
         finish(call, e);
         return;
@@ -256,7 +256,7 @@ static bool checks_have_instances(struct call *call)
     return true;
 }
 
-void consul_enter(struct call *call)
+void consul_catalog_write(struct call *call)
 {
     struct consul_query *q = consul_of(call);
     const struct catalog *c = discovery_catalog(call->node);
@@ -266,7 +266,7 @@ void consul_enter(struct call *call)
         consul_refuse(call, ERR_UNHEALTHY);
         return;
     }
-    q->entering = ARENA_NEW(&call->arena, struct consul_entering);
+    q->entering = ARENA_NEW(&call->arena, struct consul_registration);
     q->entering->agent =
         catalog_node_agent(c, q->call.name_space, q->call.entry->node, &call->arena);
     if (q->call.op == CONSUL_CATALOG_DEREGISTER) {
@@ -276,16 +276,16 @@ void consul_enter(struct call *call)
     bool known = catalog_address_read(q->entering->agent, &ip);
     struct span address = q->call.entry->facts.address;
     if (!known && call->node->machine.level < MACHINE_LEVEL_CHECKS) {
-        consul_text(500, SPAN("a member of the cluster does not know such nodes yet"), &a);
-        consul_give(call, &a);
+        consul_text_response(500, SPAN("a member of the cluster does not know such nodes yet"), &a);
+        consul_respond(call, &a);
     } else if (known && catalog_address_read(address, &told) &&
                memcmp(told.bytes, ip.bytes, sizeof(ip.bytes)) != 0) {
-        consul_say(&call->arena, 400, &a, "Invalid node address: this node is at %.*s",
-                   (int)q->entering->agent.len, (const char *)q->entering->agent.data);
-        consul_give(call, &a);
+        consul_format_response(&call->arena, 400, &a, "Invalid node address: this node is at %.*s",
+                               (int)q->entering->agent.len, (const char *)q->entering->agent.data);
+        consul_respond(call, &a);
     } else if (!checks_have_instances(call)) {
-        consul_text(500, SPAN("Missing service registration"), &a);
-        consul_give(call, &a);
+        consul_text_response(500, SPAN("Missing service registration"), &a);
+        consul_respond(call, &a);
     } else {
         next_stage(call, ERR_OK);
     }

@@ -49,8 +49,8 @@ static void on_fired(struct consul_query *q, const struct reply *reply)
 {
     struct http_answer a;
     (void)reply;
-    consul_json(q->event, &a);
-    consul_give(q->owner, &a);
+    consul_json_response(q->event, &a);
+    consul_respond(q->owner, &a);
 }
 
 /* A random slot that holds none of the listed events. */
@@ -79,7 +79,7 @@ static struct span free_slot(struct consul_query *q, struct span root,
     return span_of(out, root.len + (size_t)len);
 }
 
-void consul_fire(struct consul_query *q)
+void consul_fire_event(struct consul_query *q)
 {
     struct call *call = q->owner;
     struct node *n = call->node;
@@ -129,13 +129,13 @@ static void respond_with_events(struct consul_query *q, const struct kv_range_re
         buf_span(&b, kv_value(found->items[i]));
     }
     buf_u8(&b, ']');
-    consul_json(buf_all(&b), &a);
-    consul_add_state(q, index, &a);
-    consul_give(q->owner, &a);
+    consul_json_response(buf_all(&b), &a);
+    consul_add_meta_headers(q, index, &a);
+    consul_respond(q->owner, &a);
     buf_close(&b);
 }
 
-void consul_look_at_events(struct consul_query *q)
+void consul_list_events(struct consul_query *q)
 {
     struct kv_range_result found;
     struct span root = q->resource.key;
@@ -146,7 +146,7 @@ void consul_look_at_events(struct consul_query *q)
         return;
     }
     if (filtered)
-        consul_keep_readable(q, &found, LISTED_MAX);
+        consul_filter_readable(q, &found, LISTED_MAX);
     uint64_t index = found.n ? consul_event_index(kv_value(found.items[0])) : 1;
     if (q->call.blocks && !q->request.timed_out && q->call.index == index)
         consul_wait(q, CONSUL_OF_TREE, SPAN_NONE, root, q->call.wait_ms);

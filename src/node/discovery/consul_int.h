@@ -30,7 +30,7 @@ struct consul_query {
     struct consul_query *next, *prev;
     int unready_ms; /* time spent waiting for the catalog to be built */
     bool zips;      /* the client accepts gzip */
-    struct consul_entering *entering;
+    struct consul_registration *entering;
     /* Used by key, session and event requests. */
     size_t earlier_bytes; /* Results of earlier attempts, which the call's arena still holds. */
     void (*step)(struct consul_query *q,
@@ -49,7 +49,7 @@ static inline struct consul_query *consul_of(const struct call *call)
 
 /* The kind of change that a blocking query waits for. KEY and TREE use a store key or key
  * prefix. */
-enum consul_about {
+enum consul_topic_kind {
     CONSUL_OF_SERVICE,
     CONSUL_OF_LIST,
     CONSUL_OF_NODES,
@@ -62,7 +62,7 @@ enum {
 };
 
 /* A recent deletion. The store keeps nothing of it that could be compared with a client's index. */
-struct consul_gone {
+struct consul_deletion {
     int64_t revision;
     struct span key;
 };
@@ -70,37 +70,39 @@ struct consul_gone {
 struct consul_waits {
     struct map topics; /* keyed by the hash of their subject */
     struct consul_topic *due, **due_end;
-    uint32_t trees[CONSUL_TREE_MAX + 1];      /* number of topics for each prefix length */
-    struct consul_gone gone[CONSUL_GONE_MAX]; /* ring buffer */
+    uint32_t trees[CONSUL_TREE_MAX + 1];          /* number of topics for each prefix length */
+    struct consul_deletion gone[CONSUL_GONE_MAX]; /* ring buffer */
     size_t gone_at;
     int64_t gone_since; /* `gone` has every deletion after this revision */
 };
 
 /* Parks the query. It runs again when its answer may have changed, or when its time is over. */
-void consul_wait(struct consul_query *q, enum consul_about about, struct span ns, struct span name,
-                 int64_t wait_ms);
+void consul_wait(struct consul_query *q, enum consul_topic_kind about, struct span ns,
+                 struct span name, int64_t wait_ms);
 /* True if the key (CONSUL_OF_KEY), or any key with that prefix, was deleted after revision `since`.
  * Also true if that is no longer known. */
-bool consul_was_deleted(struct node *n, enum consul_about about, struct span key, int64_t since);
+bool consul_was_deleted(struct node *n, enum consul_topic_kind about, struct span key,
+                        int64_t since);
 void consul_stop_waiting(struct consul_query *q);
 void consul_waits_open(struct node *n, struct consul_waits *w);
 void consul_waits_close(struct node *n, struct consul_waits *w);
 void consul_changed(struct node *n, const struct machine_done *d);
-void consul_touch(struct node *n, const struct catalog *c); /* wakes queries; c may be a mirror */
+void consul_wake_affected(struct node *n,
+                          const struct catalog *c); /* wakes queries; c may be a mirror */
 /* Returns the catalog of the query's datacenter, or NULL if it is not ready. */
 const struct catalog *consul_catalog(const struct consul_query *q);
 /* Makes all blocked queries respond, a few in each loop iteration. */
 void consul_wake_all(struct node *n);
 void consul_catalog_changed(struct node *n);
-bool consul_turn(struct node *n);
+bool consul_waits_run(struct node *n);
 
 /* ---- consul_cache.c ---- */
 
 /* Builds the response to a catalog query, or reuses a cached one. Sets *zipped if the body is
  * gzipped, which happens if the client accepts that and the size makes it worthwhile. */
-void consul_share(struct consul_query *q, const struct catalog *c, struct http_answer *out,
-                  bool *zipped);
-void consul_shares_drop(struct node *n);
+void consul_cached_response(struct consul_query *q, const struct catalog *c,
+                            struct http_answer *out, bool *zipped);
+void consul_cache_clear(struct node *n);
 
 /* ---- consul.c ---- */
 
@@ -117,7 +119,7 @@ struct consul_session_checks {
     struct arena scratch;
 };
 
-struct consul_door {
+struct consul_api {
     struct consul_waits waits;
     struct shares shares;
     struct consul_sessions sessions;
@@ -125,30 +127,30 @@ struct consul_door {
 };
 
 /* Encodes the part of the catalog that the caller may read. `body` must be open. */
-void consul_look(struct consul_query *q, const struct catalog *c, struct buf *body,
-                 struct http_answer *out);
+void consul_encode_catalog(struct consul_query *q, const struct catalog *c, struct buf *body,
+                           struct http_answer *out);
 enum err consul_charge(void *query, size_t bytes) MUST_CHECK; /* see call_charge */
-void consul_give(struct call *call, const struct http_answer *a);
+void consul_respond(struct call *call, const struct http_answer *a);
 /* True if the result differs from what the client already has. */
-bool consul_is_new(const struct consul_query *q, const struct catalog *c);
+bool consul_result_changed(const struct consul_query *q, const struct catalog *c);
 
 void consul_refuse(struct call *call, enum err e);
 /* Adds the X-Consul-Index, X-Consul-KnownLeader and related headers. */
-void consul_add_state(struct consul_query *q, uint64_t index, struct http_answer *a);
+void consul_add_meta_headers(struct consul_query *q, uint64_t index, struct http_answer *a);
 
 /* ---- consul_write.c, consul_entry.c ---- */
 
 void consul_write(struct call *call);
-void consul_enter(struct call *call); /* handles catalog/register and /deregister */
+void consul_catalog_write(struct call *call); /* handles catalog/register and /deregister */
 
 /* ---- keys and sessions ---- */
 
 void consul_keys_describe(struct consul_query *q); /* Fills in q->request. */
 void consul_keys_run(struct consul_query *q);
-bool consul_keys_are_new(const struct consul_query *q);
+bool consul_keys_changed(const struct consul_query *q);
 
 /* Keeps the first `limit` keys that the caller may read. */
-void consul_keep_readable(struct consul_query *q, struct kv_range_result *found, size_t limit);
+void consul_filter_readable(struct consul_query *q, struct kv_range_result *found, size_t limit);
 struct span consul_uuid(struct arena *arena); /* returns a random UUID (RFC 9562, version 4) */
 /* Commits r as the node, since it also writes records of ours. step is called on success. */
 void consul_propose(struct consul_query *q, struct request *r,
@@ -157,13 +159,13 @@ void consul_propose(struct consul_query *q, struct request *r,
 /* ---- consul_events.c ---- */
 
 void consul_events_describe(struct consul_query *q);
-void consul_fire(struct consul_query *q);
-void consul_look_at_events(struct consul_query *q);
+void consul_fire_event(struct consul_query *q);
+void consul_list_events(struct consul_query *q);
 
 /* ---- consul_sessions.c: the leader's cleanup after a session ends ---- */
 
 void consul_sessions_changed(struct node *n, const struct machine_done *d);
-bool consul_sessions_turn(struct node *n);
+bool consul_sessions_run(struct node *n);
 void consul_sessions_close(struct node *n, struct consul_sessions *s);
 
 /* ---- consul_session_checks.c ---- */
@@ -172,5 +174,5 @@ void consul_session_checks_open(struct node *n, struct consul_session_checks *x)
 void consul_session_checks_close(struct node *n);
 void consul_session_checks_rebuild(struct node *n);
 void consul_session_checks_changed(struct node *n, const struct machine_done *d);
-bool consul_session_checks_turn(struct node *n);
-void consul_session_checks_sweep(struct node *n);
+bool consul_session_checks_run(struct node *n);
+void consul_session_checks_tick(struct node *n);

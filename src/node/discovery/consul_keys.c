@@ -10,7 +10,7 @@ enum {
 };
 #define FOR_EVER_S INT64_C(3153600000) /* lease of a session without a TTL: 100 years */
 
-void consul_keep_readable(struct consul_query *q, struct kv_range_result *found, size_t limit)
+void consul_filter_readable(struct consul_query *q, struct kv_range_result *found, size_t limit)
 {
     size_t kept = 0;
     for (size_t i = 0; i < found->n && kept < limit; i++)
@@ -41,7 +41,7 @@ static struct span store_key_of(const struct consul_query *q)
     return coordinate_session_key(is_tree(q) ? SPAN_NONE : q->call.name, turn);
 }
 
-bool consul_keys_are_new(const struct consul_query *q)
+bool consul_keys_changed(const struct consul_query *q)
 {
     if (q->call.op == CONSUL_EVENT_LIST)
         return true; /* the event list is simply read again */
@@ -98,7 +98,7 @@ static void encode_entries(struct consul_query *q, const struct kv_range_result 
     struct coordinate_entry *list = ARENA_ARRAY(&n->turn, struct coordinate_entry, found->n + 1);
     for (size_t i = 0; i < found->n; i++)
         coordinate_read(n->machine.kv, found->items[i], &n->turn, &list[i]);
-    consul_entries(&q->call, list, found->n, &q->owner->arena, out);
+    consul_kv_response(&q->call, list, found->n, &q->owner->arena, out);
 }
 
 static struct span node_of(struct consul_query *q, struct span agent)
@@ -138,7 +138,7 @@ static void respond_to_read(struct consul_query *q)
     bool filtered = allowed != ERR_OK;
     enum err e = allowed == ERR_USER_EMPTY ? ERR_OK : read_range(q, &found);
     if (e == ERR_OK && filtered)
-        consul_keep_readable(q, &found, ENTRIES_MAX);
+        consul_filter_readable(q, &found, ENTRIES_MAX);
     if (e == ERR_OK)
         e = charge_found(q, &found);
     if (e != ERR_OK) {
@@ -146,17 +146,17 @@ static void respond_to_read(struct consul_query *q)
         return;
     }
     bool ahead = q->call.index > (uint64_t)kv_revision(q->owner->node->machine.kv);
-    bool same = q->request.timed_out && q->call.blocks && !ahead && !consul_keys_are_new(q);
+    bool same = q->request.timed_out && q->call.blocks && !ahead && !consul_keys_changed(q);
     (is_session_query(q) ? encode_sessions : encode_entries)(q, &found, &a);
-    consul_add_state(q, same ? q->call.index : index_of(q), &a);
-    consul_give(q->owner, &a);
+    consul_add_meta_headers(q, same ? q->call.index : index_of(q), &a);
+    consul_respond(q->owner, &a);
 }
 
 static void read_keys(struct consul_query *q)
 {
     struct node *n = q->owner->node;
     bool ahead = q->call.index > (uint64_t)kv_revision(n->machine.kv);
-    if (!q->call.blocks || q->request.timed_out || (!ahead && consul_keys_are_new(q)))
+    if (!q->call.blocks || q->request.timed_out || (!ahead && consul_keys_changed(q)))
         respond_to_read(q);
     else
         consul_wait(q, is_tree(q) ? CONSUL_OF_TREE : CONSUL_OF_KEY, SPAN_NONE, store_key_of(q),
@@ -176,8 +176,8 @@ void consul_propose(struct consul_query *q, struct request *r,
 static void respond_with_bool(struct consul_query *q, bool truth)
 {
     struct http_answer a;
-    consul_json(truth ? SPAN("true") : SPAN("false"), &a);
-    consul_give(q->owner, &a);
+    consul_json_response(truth ? SPAN("true") : SPAN("false"), &a);
+    consul_respond(q->owner, &a);
 }
 
 static void respond_with_outcome(struct consul_query *q, int64_t revision)
@@ -185,14 +185,14 @@ static void respond_with_outcome(struct consul_query *q, int64_t revision)
     struct http_answer a;
     const struct coordinate_plan *p = &q->plan;
     if (q->call.op == CONSUL_TXN) {
-        consul_txn(p, revision, &q->owner->arena, &a);
+        consul_txn_response(p, revision, &q->owner->arena, &a);
     } else if (p->n_faults && p->faults[0].unknown_session) {
-        consul_text(500, span_text(p->faults[0].what), &a);
+        consul_text_response(500, span_text(p->faults[0].what), &a);
     } else {
         respond_with_bool(q, !p->n_faults);
         return;
     }
-    consul_give(q->owner, &a);
+    consul_respond(q->owner, &a);
 }
 
 static void ops_written(struct consul_query *q, const struct reply *reply)
@@ -262,9 +262,9 @@ static void session_written(struct consul_query *q, const struct reply *reply)
     buf_text(&b, "{\"ID\":\"");
     buf_span(&b, q->session.id);
     buf_text(&b, "\"}");
-    consul_json(arena_copy(&q->owner->arena, buf_all(&b)), &a);
+    consul_json_response(arena_copy(&q->owner->arena, buf_all(&b)), &a);
     buf_close(&b);
-    consul_give(q->owner, &a);
+    consul_respond(q->owner, &a);
 }
 
 static void lease_granted(struct consul_query *q, const struct reply *reply)
@@ -310,11 +310,11 @@ static bool validate_session_checks(struct consul_query *q)
         enum check_state_kind found = check_state(q, id);
         if (found == CHECK_GOOD)
             continue;
-        consul_say(&q->owner->arena, 500, &a,
-                   found == CHECK_MISSING ? "Missing check '%.*s' registration"
-                                          : "Check '%.*s' is in critical state",
-                   (int)id.len, (const char *)id.data);
-        consul_give(q->owner, &a);
+        consul_format_response(&q->owner->arena, 500, &a,
+                               found == CHECK_MISSING ? "Missing check '%.*s' registration"
+                                                      : "Check '%.*s' is in critical state",
+                               (int)id.len, (const char *)id.data);
+        consul_respond(q->owner, &a);
         return false;
     }
     return true;
@@ -333,8 +333,8 @@ static void create_session(struct consul_query *q)
         const struct catalog_agent *agent =
             c ? catalog_node(c, SPAN(CATALOG_NS), q->call.node) : NULL;
         if (!agent) {
-            consul_text(500, SPAN("Missing node registration"), &a);
-            consul_give(q->owner, &a);
+            consul_text_response(500, SPAN("Missing node registration"), &a);
+            consul_respond(q->owner, &a);
             return;
         }
         q->session.agent = arena_copy(&q->owner->arena, agent->text);
@@ -343,7 +343,7 @@ static void create_session(struct consul_query *q)
         return;
     q->session.id = consul_uuid(&q->owner->arena);
     if (q->session.ttl.len)
-        CHECK(consul_duration(q->session.ttl, &ns));
+        CHECK(consul_duration_read(q->session.ttl, &ns));
     struct request r = { .type = REQUEST_LEASE_GRANT };
     r.lease.ttl_s = ns > 0 ? (2 * ns + 999999999) / 1000000000 : FOR_EVER_S;
     consul_propose(q, &r, lease_granted);
@@ -360,7 +360,7 @@ static void respond_with_session(struct consul_query *q)
     struct http_answer a;
     struct span node = node_of(q, q->session.agent);
     consul_sessions(&q->session, &node, 1, &q->owner->arena, &a);
-    consul_give(q->owner, &a);
+    consul_respond(q->owner, &a);
 }
 
 static void session_renewed(struct consul_query *q, const struct reply *reply)
@@ -376,9 +376,9 @@ static void session_renewed(struct consul_query *q, const struct reply *reply)
         respond_with_session(q);
         return;
     }
-    consul_say(&q->owner->arena, 404, &a, "Session id '%.*s' not found", (int)q->call.name.len,
-               (const char *)q->call.name.data);
-    consul_give(q->owner, &a);
+    consul_format_response(&q->owner->arena, 404, &a, "Session id '%.*s' not found",
+                           (int)q->call.name.len, (const char *)q->call.name.data);
+    consul_respond(q->owner, &a);
 }
 
 static void renew_or_destroy_session(struct consul_query *q)
@@ -460,9 +460,9 @@ void consul_keys_run(struct consul_query *q)
 {
     enum consul_op op = q->call.op;
     if (op == CONSUL_EVENT_LIST)
-        consul_look_at_events(q);
+        consul_list_events(q);
     else if (op == CONSUL_EVENT_FIRE)
-        consul_fire(q);
+        consul_fire_event(q);
     else if (is_read(q))
         read_keys(q);
     else if (op == CONSUL_KV || op == CONSUL_TXN)

@@ -149,7 +149,7 @@ static void set_checks_due(struct node *n, struct span agent, const struct kv_ve
 static void instance_changed(struct node *n, const struct kv_change *change)
 {
     struct arena *scratch = &index_of(n)->scratch;
-    struct catalog_place p;
+    struct catalog_key_parts p;
     struct span key = kv_key(change->now);
     bool record = catalog_key_read(key, CATALOG_SERVICES, &p);
     if ((!record && !catalog_key_read(key, CATALOG_HEALTH, &p)) || !span_is(p.ns, CATALOG_NS))
@@ -194,7 +194,7 @@ static void revoke_leases(struct node *n, const struct session_check *c)
                              .author = SPAN("session"),
                              .auth_revision = REQUEST_BY_NODE,
                              .lease = { .id = (int64_t)(uintptr_t)c->leases.slots[i].value } };
-        if (r.lease.id && pump_propose(n, &r, NULL, 0) != ERR_OK)
+        if (r.lease.id && replica_propose(n, &r, NULL, 0) != ERR_OK)
             return;
     }
 }
@@ -214,7 +214,7 @@ static void evaluate(struct node *n, uint64_t key)
         revoke_leases(n, c);
 }
 
-bool consul_session_checks_turn(struct node *n)
+bool consul_session_checks_run(struct node *n)
 {
     struct consul_session_checks *x = index_of(n);
     if (!discovery_catalog(n))
@@ -229,7 +229,7 @@ bool consul_session_checks_turn(struct node *n)
     return any;
 }
 
-void consul_session_checks_sweep(struct node *n)
+void consul_session_checks_tick(struct node *n)
 {
     struct consul_session_checks *x = index_of(n);
     while (x->failed.n)

@@ -48,15 +48,15 @@ static void release(struct node *n, struct span key)
     if (e != ERR_OK || !p.n_ops)
         return;
     grant.lease.ttl_s = (free_ms - now_ms) / 1000 + 2;
-    if (free_ms > now_ms && pump_propose(n, &grant, NULL, 0) != ERR_OK)
+    if (free_ms > now_ms && replica_propose(n, &grant, NULL, 0) != ERR_OK)
         return;
     r.txn = (struct kv_txn){
         .compares = p.compares, .n_compares = p.n_compares, .success = p.ops, .n_success = p.n_ops
     };
-    (void)!pump_propose(n, &r, NULL, 0);
+    (void)!replica_propose(n, &r, NULL, 0);
 }
 
-bool consul_sessions_turn(struct node *n)
+bool consul_sessions_run(struct node *n)
 {
     struct consul_sessions *s = sessions_of(n);
     for (int i = 0; i < RELEASES_PER_ITERATION && s->released.n; i++) {

@@ -2,15 +2,15 @@
 #include "core/auth/auth.h"
 #include "node/discovery/consul_int.h"
 
-void consul_shares_drop(struct node *n)
+void consul_cache_clear(struct node *n)
 {
-    shares_drop(&n->state.discovery->consul->shares);
+    response_cache_clear(&n->state.discovery->consul->shares);
 }
 
 /* With auth enabled, the cache key includes the user and the auth revision. */
 static void write_cache_key(const struct consul_query *q, struct buf *out)
 {
-    consul_question(&q->call, out);
+    consul_cache_key(&q->call, out);
     buf_sized(out, q->call.datacenter);
     if (!q->request.auth_enabled)
         return;
@@ -18,8 +18,8 @@ static void write_cache_key(const struct consul_query *q, struct buf *out)
     buf_span(out, q->request.user);
 }
 
-void consul_share(struct consul_query *q, const struct catalog *c, struct http_answer *out,
-                  bool *zipped)
+void consul_cached_response(struct consul_query *q, const struct catalog *c,
+                            struct http_answer *out, bool *zipped)
 {
     struct node *n = q->owner->node;
     struct shares *all = &n->state.discovery->consul->shares;
@@ -31,16 +31,16 @@ void consul_share(struct consul_query *q, const struct catalog *c, struct http_a
     bool old;
     buf_open(&question, &n->alloc);
     write_cache_key(q, &question);
-    struct share *s = shares_begin(all, &n->alloc, buf_all(&question), state, &old);
+    struct share *s = response_cache_begin(all, &n->alloc, buf_all(&question), state, &old);
     buf_close(&question);
     if (old)
-        consul_look(q, c, &s->body, out);
+        consul_encode_catalog(q, c, &s->body, out);
     if (old && out->status != 200) {
-        shares_abandon(all, s);
+        response_cache_abandon(all, s);
         *zipped = false;
         return;
     }
-    *zipped = shares_end(all, s, q->zips && !q->call.pretty);
+    *zipped = response_cache_end(all, s, q->zips && !q->call.pretty);
     *out = (struct http_answer){ .status = 200, .body = buf_all(*zipped ? &s->zipped : &s->body) };
     http_answer_header(out, "content-type", SPAN("application/json"));
     if (q->call.cached)

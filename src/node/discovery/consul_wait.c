@@ -19,7 +19,7 @@ static struct consul_waits *waits_of(struct node *n)
 }
 
 /* A hash collision only causes spurious wakeups. */
-static uint64_t key_of(enum consul_about about, struct span ns, struct span service)
+static uint64_t key_of(enum consul_topic_kind about, struct span ns, struct span service)
 {
     return hash_bytes(service, hash_bytes(ns, (uint64_t)about + 1));
 }
@@ -69,8 +69,8 @@ static struct span truncate_prefix(struct span key)
     return span_of(key.data, key.len < CONSUL_TREE_MAX ? key.len : CONSUL_TREE_MAX);
 }
 
-void consul_wait(struct consul_query *q, enum consul_about about, struct span ns, struct span name,
-                 int64_t wait_ms)
+void consul_wait(struct consul_query *q, enum consul_topic_kind about, struct span ns,
+                 struct span name, int64_t wait_ms)
 {
     struct call *call = q->owner;
     struct node *n = call->node;
@@ -90,14 +90,14 @@ void consul_wait(struct consul_query *q, enum consul_about about, struct span ns
 static void record_deletion(struct node *n, const struct kv_version *gone)
 {
     struct consul_waits *w = waits_of(n);
-    struct consul_gone *g = &w->gone[w->gone_at];
+    struct consul_deletion *g = &w->gone[w->gone_at];
     struct span key = kv_key(gone);
     if (g->revision)
         w->gone_since = g->revision;
     mem_free(&n->alloc, (void *)(uintptr_t)g->key.data, g->key.len);
     uint8_t *copy = mem_alloc(&n->alloc, key.len);
     memcpy(copy, key.data, key.len);
-    *g = (struct consul_gone){ gone->mod_revision, span_of(copy, key.len) };
+    *g = (struct consul_deletion){ gone->mod_revision, span_of(copy, key.len) };
     w->gone_at = (w->gone_at + 1) % CONSUL_GONE_MAX;
 }
 
@@ -106,11 +106,12 @@ static void clear_deletions(struct node *n)
     struct consul_waits *w = waits_of(n);
     for (size_t i = 0; i < CONSUL_GONE_MAX; i++) {
         mem_free(&n->alloc, (void *)(uintptr_t)w->gone[i].key.data, w->gone[i].key.len);
-        w->gone[i] = (struct consul_gone){ .revision = 0 };
+        w->gone[i] = (struct consul_deletion){ .revision = 0 };
     }
 }
 
-bool consul_was_deleted(struct node *n, enum consul_about about, struct span key, int64_t since)
+bool consul_was_deleted(struct node *n, enum consul_topic_kind about, struct span key,
+                        int64_t since)
 {
     const struct consul_waits *w = waits_of(n);
     for (size_t i = 0; i < CONSUL_GONE_MAX; i++)
@@ -134,7 +135,8 @@ static void set_due(struct consul_waits *w, struct consul_topic *t)
     w->due_end = &t->next_due;
 }
 
-static void wake_topic(struct node *n, enum consul_about about, struct span ns, struct span service)
+static void wake_topic(struct node *n, enum consul_topic_kind about, struct span ns,
+                       struct span service)
 {
     struct consul_topic *t = map_get(&waits_of(n)->topics, key_of(about, ns, service));
     if (t)
@@ -159,10 +161,10 @@ static bool is_coordinate(struct span key)
 
 void consul_catalog_changed(struct node *n)
 {
-    consul_touch(n, n->state.discovery->catalog);
+    consul_wake_affected(n, n->state.discovery->catalog);
 }
 
-void consul_touch(struct node *n, const struct catalog *c)
+void consul_wake_affected(struct node *n, const struct catalog *c)
 {
     const struct catalog_touch *list; /* discovery_part has already seen this change */
     size_t count = catalog_touched(c, &list);
@@ -212,12 +214,12 @@ static bool wake_one(struct consul_topic *t)
     if (!q)
         return false;
     t->at = q->next;
-    if (q->request.timed_out || consul_is_new(q, consul_catalog(q)))
+    if (q->request.timed_out || consul_result_changed(q, consul_catalog(q)))
         call_resume(&q->request);
     return true;
 }
 
-bool consul_turn(struct node *n)
+bool consul_waits_run(struct node *n)
 {
     struct consul_waits *w = waits_of(n);
     if (!w->due || !discovery_catalog(n))

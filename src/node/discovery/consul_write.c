@@ -20,10 +20,10 @@ static const struct {
     { CONSUL_AGENT_MAINTENANCE, CATALOG_MAINTAIN, UNKNOWN_SERVICE },
     { CONSUL_CHECK_REGISTER, CATALOG_CHECK_ADD, 404, "ServiceID \"", "\" does not exist" },
     { CONSUL_CHECK_DEREGISTER, CATALOG_CHECK_REMOVE, UNKNOWN_CHECK },
-    { CONSUL_CHECK_PASS, CATALOG_FOUND, UNKNOWN_TTL },
-    { CONSUL_CHECK_WARN, CATALOG_FOUND, UNKNOWN_TTL },
-    { CONSUL_CHECK_FAIL, CATALOG_FOUND, UNKNOWN_TTL },
-    { CONSUL_CHECK_UPDATE, CATALOG_FOUND, UNKNOWN_TTL },
+    { CONSUL_CHECK_PASS, CATALOG_CHECK_UPDATE, UNKNOWN_TTL },
+    { CONSUL_CHECK_WARN, CATALOG_CHECK_UPDATE, UNKNOWN_TTL },
+    { CONSUL_CHECK_FAIL, CATALOG_CHECK_UPDATE, UNKNOWN_TTL },
+    { CONSUL_CHECK_UPDATE, CATALOG_CHECK_UPDATE, UNKNOWN_TTL },
 };
 
 static size_t row_of(enum consul_op op)
@@ -43,17 +43,17 @@ static void on_written(struct call *call, enum err e)
     struct span id = c->op == CONSUL_CHECK_REGISTER ? c->service_id : c->name;
     struct http_answer a;
     if (e == ERR_OK) {
-        consul_done(&a);
+        consul_empty_response(&a);
     } else if (e == ERR_INSTANCE_NOT_FOUND || e == ERR_CHECK_NOT_FOUND ||
                (e == ERR_PERMISSION_DENIED && id.len && c->op != CONSUL_SERVICE_REGISTER)) {
         /* A caller without write permission must not learn whether the instance exists. */
-        consul_say(&call->arena, rows[row].unknown, &a, "%s%.*s%s", rows[row].before, (int)id.len,
-                   (const char *)id.data, rows[row].behind);
+        consul_format_response(&call->arena, rows[row].unknown, &a, "%s%.*s%s", rows[row].before,
+                               (int)id.len, (const char *)id.data, rows[row].behind);
     } else {
         consul_refuse(call, e);
         return;
     }
-    consul_give(call, &a);
+    consul_respond(call, &a);
 }
 
 void consul_write(struct call *call)
@@ -77,7 +77,7 @@ void consul_write(struct call *call)
     struct http_answer a;
     if (c->op == CONSUL_SERVICE_REGISTER) {
         ask.id = c->id;
-        fault = catalog_record_fault(&c->record, c->id);
+        fault = catalog_record_error(&c->record, c->id);
         check = checks_fault(call->node, &c->record);
     }
     if (c->op == CONSUL_CHECK_REGISTER) {
@@ -85,9 +85,9 @@ void consul_write(struct call *call)
         check = check_fault(call->node, &c->check);
     }
     if (fault || check) {
-        consul_say(&call->arena, 400, &a, "Invalid %s: %s", fault ? "service" : "check",
-                   fault ? fault : check);
-        consul_give(call, &a);
+        consul_format_response(&call->arena, 400, &a, "Invalid %s: %s", fault ? "service" : "check",
+                               fault ? fault : check);
+        consul_respond(call, &a);
         return;
     }
     if (c->status.len)

@@ -15,7 +15,7 @@ static void dropped(struct node *n)
 static void installed(struct node *n)
 {
     catalog_rebuild(n->state.discovery->catalog);
-    heartbeat_forget(n);
+    heartbeat_reset_history(n);
     n->state.discovery->state = true;
 }
 
@@ -32,9 +32,9 @@ struct resolver *discovery_resolver(const struct node *n)
 
 static void changed(struct node *n, const struct machine_done *d)
 {
-    heartbeat_tick(n);
-    catalog_replays(n->state.discovery->catalog,
-                    n->machine.applied_index <= replica_ready_index(n));
+    heartbeat_update_clock(n);
+    catalog_set_replaying(n->state.discovery->catalog,
+                          n->machine.applied_index <= replica_ready_index(n));
     catalog_changed(n->state.discovery->catalog, n->machine.kv, d->own, d->n_own);
     housekeeping_changed(n);
 }
@@ -59,7 +59,8 @@ static bool address_of(struct node *n, struct span url, struct arena *arena,
     return true;
 }
 
-bool discovery_place(struct node *n, size_t i, struct arena *arena, struct catalog_member *out)
+bool discovery_member_node(struct node *n, size_t i, struct arena *arena,
+                           struct catalog_member *out)
 {
     const struct peer_info *info = &replica_cluster(n)->members[i].info;
     struct span url = info->peer_url;
@@ -74,8 +75,8 @@ static void update_member_nodes(struct node *n)
     struct catalog_member members[RAFT_MEMBERS_MAX];
     size_t count = 0;
     for (size_t i = 0; i < replica_cluster(n)->n; i++)
-        count += discovery_place(n, i, &n->turn, &members[count]);
-    catalog_members(n->state.discovery->catalog, members, count);
+        count += discovery_member_node(n, i, &n->turn, &members[count]);
+    catalog_set_members(n->state.discovery->catalog, members, count);
 }
 
 static void tick(struct node *n)
@@ -83,9 +84,9 @@ static void tick(struct node *n)
     resolver_sweep(discovery_resolver(n), loop_now_ms(n->loop));
     if (n->state.discovery->state)
         update_member_nodes(n);
-    heartbeat_sweep(n);
-    if (n->state.discovery->heartbeats.phase == HEARTBEAT_JUDGES)
-        housekeeping_sweep(n);
+    heartbeat_poll_members(n);
+    if (n->state.discovery->heartbeats.phase == HEARTBEAT_EXPIRING)
+        housekeeping_tick(n);
 }
 
 static bool rebuild(struct node *n)
@@ -96,7 +97,7 @@ static bool rebuild(struct node *n)
         if (!loop_left(n->loop))
             return true;
     update_member_nodes(n);
-    provisional_show(partition_change(n), replica_leader(n) != 0);
+    provisional_update_catalog(partition_begin_change(n), replica_leader(n) != 0);
     partition_publish(n);
     return false;
 }
@@ -108,10 +109,10 @@ static bool turn(struct node *n)
         return false;
     if (!catalog_ready(d->catalog) && rebuild(n))
         return true;
-    bool more = heartbeat_turn(n);
-    more = probers_turn(n) || more;
-    if (d->heartbeats.phase == HEARTBEAT_JUDGES)
-        housekeeping_turn(n);
+    bool more = heartbeat_expiry_run(n);
+    more = probers_run(n) || more;
+    if (d->heartbeats.phase == HEARTBEAT_EXPIRING)
+        housekeeping_write_lists(n);
     return more;
 }
 

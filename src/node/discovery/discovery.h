@@ -27,7 +27,7 @@ struct resolver *discovery_resolver(const struct node *n);
 
 /* Sends the matching services to their subscribers again in full, including mesh settings. "*"
  * matches any name. */
-void discovery_retell(struct node *n, struct span ns, struct span service);
+void discovery_resend_services(struct node *n, struct span ns, struct span service);
 
 /* ---- writing ---- */
 
@@ -41,7 +41,7 @@ void discovery_write(struct call *call, const struct catalog_write *ask, discove
 /* Returns the IP address of the host that a caller acts for: the caller's own, this member's for a
  * local caller, or the one that a trusted proxy reports (--trusted-proxies). Allocated in the
  * call's arena. */
-struct span discovery_agent(struct call *call, const struct http_request *r);
+struct span discovery_caller_host(struct call *call, const struct http_request *r);
 
 extern const struct part discovery_part, dns_part; /* dns_part must be listed second */
 extern const struct part remote_catalogs_part, geo_part;

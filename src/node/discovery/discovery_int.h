@@ -17,9 +17,9 @@ enum {
     DISCOVERY_REBUILD_US = 4000, /* time budget per loop iteration for a catalog rebuild */
 };
 
-struct consul_door;
-struct dns_door;
-struct eureka_door;
+struct consul_api;
+struct dns_server;
+struct eureka_api;
 
 /* ---- heartbeat.c ---- */
 
@@ -30,10 +30,10 @@ struct heartbeat_member {
     bool answered;
 };
 
-enum heartbeat_phase { HEARTBEAT_IDLE, HEARTBEAT_ASKS, HEARTBEAT_JUDGES };
+enum heartbeat_phase { HEARTBEAT_IDLE, HEARTBEAT_COLLECTING, HEARTBEAT_EXPIRING };
 
 struct heartbeats {
-    int64_t clock_ms, looked_ms; /* a clock that skips stalls; see heartbeat_tick */
+    int64_t clock_ms, looked_ms; /* a clock that skips stalls; see heartbeat_update_clock */
     int64_t began_ms;            /* no heartbeat from before this time is remembered */
     struct heartbeat_member members[RAFT_MEMBERS_MAX];
     struct buf heard; /* heartbeats of this iteration, to send to other members */
@@ -50,15 +50,15 @@ struct heartbeats {
 
 void heartbeat_open(struct node *n);
 void heartbeat_close(struct node *n);
-void heartbeat_tick(struct node *n);   /* advances the catalog's heartbeat clock */
-void heartbeat_forget(struct node *n); /* called when the catalog is rebuilt */
-bool heartbeat_turn(struct node *n);
-void heartbeat_sweep(struct node *n);
+void heartbeat_update_clock(struct node *n);  /* advances the catalog's heartbeat clock */
+void heartbeat_reset_history(struct node *n); /* called when the catalog is rebuilt */
+bool heartbeat_expiry_run(struct node *n);
+void heartbeat_poll_members(struct node *n);
 bool heartbeat_frame(struct node *n, uint64_t from, const struct peer_frame *f);
 /* Handles the result of probing the port of an instance whose TTL has expired. */
-void heartbeat_looked(struct node *n, const struct catalog_found *f);
+void heartbeat_on_port_probe(struct node *n, const struct catalog_report *f);
 /* Records a client's heartbeat for the check at index `at`. */
-void heartbeat_heard(struct node *n, const struct catalog_instance *i, size_t at);
+void heartbeat_on_client(struct node *n, const struct catalog_instance *i, size_t at);
 
 /* ---- services_change.c: the `plans` callback of services_part ---- */
 
@@ -75,7 +75,7 @@ enum { PROBES_MAX = 1000 }; /* concurrent probes */
 
 struct probe;
 struct tls_context;
-/* look: only whether its port takes connections. The outcome comes to probers_found, maybe at once.
+/* look: only whether its port takes connections. The outcome comes to probers_on_result, maybe at once.
  * Not when PROBES_MAX are under way. Returns false, with no outcome, while the first lookup of the
  * target's host name is running; a look needs no lookup. */
 bool probe_begin(struct node *n, const struct catalog_instance *i, size_t at, bool look);
@@ -100,15 +100,15 @@ struct probers {
 
 void probers_open(struct node *n);
 void probers_close(struct node *n);
-bool probers_turn(struct node *n);
+bool probers_run(struct node *n);
 bool probers_frame(struct node *n, uint64_t from, const struct peer_frame *f);
-void probers_found(struct node *n, struct catalog_found *f);
+void probers_on_result(struct node *n, struct catalog_report *f);
 
 /* ---- housekeeping.c: all but housekeeping_changed need a leader with a ready catalog ---- */
 
-void housekeeping_turn(struct node *n);
+void housekeeping_write_lists(struct node *n);
 void housekeeping_changed(struct node *n);
-void housekeeping_sweep(struct node *n);
+void housekeeping_tick(struct node *n);
 
 /* ---- service_feed.c: subscriptions to services ---- */
 
@@ -119,11 +119,11 @@ struct service_feeds {
 };
 void service_feeds_open(struct node *n);
 void service_feeds_close(struct node *n);
-void service_feeds_touch(struct node *n, const struct catalog *c); /* c may be a mirror */
+void service_feeds_mark_changed(struct node *n, const struct catalog *c); /* c may be a mirror */
 void service_feeds_changed(struct node *n);
 void service_feeds_installed(struct node *n);
-bool service_feeds_turn(struct node *n);
-void service_feeds_sweep(struct node *n);
+bool service_feeds_run(struct node *n);
+void service_feeds_tick(struct node *n);
 
 /* ---- the subsystem's state ---- */
 
@@ -149,17 +149,18 @@ struct discovery {
     struct catalog *catalog;
     struct remote *remote; /* see regions.c; NULL if this is not a region */
     struct geo_files *geo; /* NULL without --geo-map */
-    struct consul_door *consul;
-    struct eureka_door *eureka;
+    struct consul_api *consul;
+    struct eureka_api *eureka;
     bool state;     /* true if the node has a state */
     bool lists_due; /* the hash of a service list may have changed */
     int64_t lists_again_ms;
     struct buf retired;      /* catalog cursor of housekeeping */
     struct alloc alloc;      /* allocator of the catalog */
-    struct dns_door *dns;    /* NULL if DNS is not enabled */
+    struct dns_server *dns;  /* NULL if DNS is not enabled */
     struct networks proxies; /* --trusted-proxies */
 };
 
 /* Fills in the catalog node of member i of replica_cluster(n). Returns false if its address is
  * unknown. */
-bool discovery_place(struct node *n, size_t i, struct arena *arena, struct catalog_member *out);
+bool discovery_member_node(struct node *n, size_t i, struct arena *arena,
+                           struct catalog_member *out);

@@ -28,12 +28,12 @@ static bool has_user(const struct node *n)
     return n->params.dns_user[0] && auth_who(n->machine.auth, span_text(n->params.dns_user));
 }
 
-size_t dns_door_answer(struct dns_door *d, const uint8_t from[16], struct span message, bool udp,
-                       uint8_t *room, size_t most)
+size_t dns_server_answer(struct dns_server *d, const uint8_t from[16], struct span message,
+                         bool udp, uint8_t *room, size_t most)
 {
     struct node *n = d->node;
     struct metrics *m = &n->metrics;
-    struct zone_asked asked;
+    struct zone_outcome asked;
     /* Without state the answer is SERVFAIL: a resolver would take NXDOMAIN as final. */
     bool has_state = cluster_has_state(n);
     bool asks = has_state && auth_enabled(n->machine.auth);
@@ -56,9 +56,9 @@ size_t dns_door_answer(struct dns_door *d, const uint8_t from[16], struct span m
     return len;
 }
 
-bool dns_door_allows(struct dns_door *d, const uint8_t address[16])
+bool dns_server_allows(struct dns_server *d, const uint8_t address[16])
 {
-    if (networks_have(&d->allowed, address))
+    if (networks_contain(&d->allowed, address))
         return true;
     inet_ntop(AF_INET6, address, d->dropped_from, sizeof(d->dropped_from));
     d->dropped++;
@@ -70,7 +70,7 @@ bool dns_door_allows(struct dns_door *d, const uint8_t address[16])
  * starved. */
 static void on_datagrams(void *context, int fd, int events)
 {
-    struct dns_door *d = context;
+    struct dns_server *d = context;
     struct udp_datagram *items;
     size_t i = 0;
     CHECK(events != 0);
@@ -78,10 +78,10 @@ static void on_datagrams(void *context, int fd, int events)
         i++;
     size_t n = udp_receive(d->udp[i], &items);
     for (size_t k = 0; k < n; k++)
-        if (dns_door_allows(d, items[k].from))
+        if (dns_server_allows(d, items[k].from))
             items[k].out_len =
-                dns_door_answer(d, items[k].from, items[k].in, true, items[k].out, UDP_OUT_BYTES);
-    d->node->metrics.dns_unsent += udp_answer(d->udp[i]);
+                dns_server_answer(d, items[k].from, items[k].in, true, items[k].out, UDP_OUT_BYTES);
+    d->node->metrics.dns_unsent += udp_send_responses(d->udp[i]);
 }
 
 /* ---- lifecycle ---- */
@@ -93,8 +93,8 @@ static bool open(struct node *n)
     const char *reason;
     if (!p->listen_dns[0])
         return true;
-    struct dns_door *d = mem_alloc(&n->alloc, sizeof(*d));
-    memset(d, 0, offsetof(struct dns_door, room));
+    struct dns_server *d = mem_alloc(&n->alloc, sizeof(*d));
+    memset(d, 0, offsetof(struct dns_server, room));
     n->state.discovery->dns = d;
     d->node = n;
     arena_open(&d->arena, &n->alloc);
@@ -104,7 +104,7 @@ static bool open(struct node *n)
     return d->zone ? true : log_failure("dns-domains", reason);
 }
 
-static bool listen_at(struct dns_door *d, const char *text)
+static bool listen_at(struct dns_server *d, const char *text)
 {
     struct tcp_address a;
     char why[TCP_WHY_MAX];
@@ -138,7 +138,7 @@ static bool begin(struct node *n)
 
 static void end(struct node *n)
 {
-    struct dns_door *d = n->state.discovery->dns;
+    struct dns_server *d = n->state.discovery->dns;
     if (!d)
         return;
     dns_stream_close_all(d);
@@ -153,7 +153,7 @@ static void end(struct node *n)
 
 static void close(struct node *n)
 {
-    struct dns_door *d = n->state.discovery->dns;
+    struct dns_server *d = n->state.discovery->dns;
     if (!d)
         return;
     zone_close(d->zone);
@@ -163,12 +163,12 @@ static void close(struct node *n)
 
 static void tick(struct node *n)
 {
-    struct dns_door *d = n->state.discovery->dns;
+    struct dns_server *d = n->state.discovery->dns;
     int64_t now_ms = loop_now_ms(n->loop);
     if (!d)
         return;
-    dns_stream_sweep(d);
-    if (!d->dropped || (d->told_ms && now_ms - d->told_ms < DNS_TOLD_MS))
+    dns_stream_tick(d);
+    if (!d->dropped || (d->told_ms && now_ms - d->told_ms < DNS_LOG_INTERVAL_MS))
         return;
     slog(SLOG_WARN, "dropped questions of DNS from outside of the networks in dns-allow",
          "count=%lld last_from=%s", (long long)d->dropped, slog_quote(d->dropped_from));

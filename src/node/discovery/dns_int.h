@@ -8,13 +8,13 @@ enum {
     DNS_SOCKETS_MAX = 16,   /* maximum addresses in --listen-dns */
     DNS_STREAMS_MAX = 1000, /* TCP connections; one more evicts the longest idle */
     DNS_STREAM_IDLE_MS = 10000,
-    DNS_STREAM_BYTES = 4096, /* maximum size of a query over TCP */
-    DNS_TOLD_MS = 60000,     /* minimum time between log lines about refused clients */
+    DNS_STREAM_BYTES = 4096,     /* maximum size of a query over TCP */
+    DNS_LOG_INTERVAL_MS = 60000, /* minimum time between log lines about refused clients */
 };
 
 /* One TCP client (RFC 7766). Queries have a length prefix and are answered in order. */
 struct dns_stream {
-    struct dns_door *door;
+    struct dns_server *door;
     struct dns_stream *next, **place;
     int fd;
     uint8_t from[16];
@@ -26,7 +26,7 @@ struct dns_stream {
     size_t sent;
 };
 
-struct dns_door {
+struct dns_server {
     struct node *node;
     struct zone *zone;
     struct networks allowed;
@@ -43,13 +43,13 @@ struct dns_door {
 };
 
 /* Writes the response to `room` and returns its length, or 0 if there is none to send. */
-size_t dns_door_answer(struct dns_door *d, const uint8_t from[16], struct span message, bool udp,
-                       uint8_t *room, size_t most);
+size_t dns_server_answer(struct dns_server *d, const uint8_t from[16], struct span message,
+                         bool udp, uint8_t *room, size_t most);
 /* True if the address may send queries. Counts the query as dropped otherwise. */
-bool dns_door_allows(struct dns_door *d, const uint8_t address[16]);
+bool dns_server_allows(struct dns_server *d, const uint8_t address[16]);
 
 /* dns_stream.c */
-/* context is the struct dns_door. */
+/* context is the struct dns_server. */
 void dns_stream_accept(void *context, int listener, int events);
-void dns_stream_sweep(struct dns_door *d);
-void dns_stream_close_all(struct dns_door *d);
+void dns_stream_tick(struct dns_server *d);
+void dns_stream_close_all(struct dns_server *d);

@@ -6,7 +6,7 @@ enum { ACCEPT_AT_ONCE = 16 };
 
 static void close_stream(struct dns_stream *s)
 {
-    struct dns_door *d = s->door;
+    struct dns_server *d = s->door;
     loop_unwatch(d->node->loop, s->fd);
     tcp_close(s->fd);
     buf_close(&s->out);
@@ -46,8 +46,8 @@ static bool answer_queries(struct dns_stream *s)
             return false;
         if (s->came - at - 2 < len)
             break;
-        size_t n = dns_door_answer(s->door, s->from, span_of(s->in + at + 2, len), false, room + 2,
-                                   DNS_TCP_BYTES);
+        size_t n = dns_server_answer(s->door, s->from, span_of(s->in + at + 2, len), false,
+                                     room + 2, DNS_TCP_BYTES);
         if (!n)
             return false;
         room[0] = (uint8_t)(n >> 8);
@@ -89,7 +89,7 @@ static void on_stream(void *context, int fd, int events)
         loop_change(s->door->node->loop, fd, s->out.len ? LOOP_WRITE : LOOP_READ);
 }
 
-static void drop_idlest(struct dns_door *d)
+static void drop_idlest(struct dns_server *d)
 {
     struct dns_stream *idlest = d->streams;
     /* On a tie, the oldest connection is last in the list. */
@@ -100,19 +100,19 @@ static void drop_idlest(struct dns_door *d)
     close_stream(idlest);
 }
 
-static bool allowed(struct dns_door *d, int fd, uint8_t address[16])
+static bool allowed(struct dns_server *d, int fd, uint8_t address[16])
 {
     char from[TCP_ADDRESS_MAX];
     struct tcp_address a;
     tcp_peer(fd, from);
-    if (tcp_parse(from, &a, NULL) != ERR_OK || !networks_address(a.host, address))
+    if (tcp_parse(from, &a, NULL) != ERR_OK || !networks_parse_address(a.host, address))
         return false;
-    return dns_door_allows(d, address);
+    return dns_server_allows(d, address);
 }
 
 void dns_stream_accept(void *context, int listener, int events)
 {
-    struct dns_door *d = context;
+    struct dns_server *d = context;
     struct node *n = d->node;
     int fd = -1;
     CHECK(events != 0);
@@ -145,7 +145,7 @@ void dns_stream_accept(void *context, int listener, int events)
         loop_change(n->loop, d->tcp[i], 0);
 }
 
-void dns_stream_sweep(struct dns_door *d)
+void dns_stream_tick(struct dns_server *d)
 {
     int64_t before_ms = loop_now_ms(d->node->loop) - DNS_STREAM_IDLE_MS;
     for (struct dns_stream *s = d->streams, *next; s; s = next) {
@@ -158,7 +158,7 @@ void dns_stream_sweep(struct dns_door *d)
     d->full = false;
 }
 
-void dns_stream_close_all(struct dns_door *d)
+void dns_stream_close_all(struct dns_server *d)
 {
     while (d->streams)
         close_stream(d->streams);

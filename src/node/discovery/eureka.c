@@ -33,7 +33,7 @@ static void respond(struct eureka_query *q, struct span body, bool zipped)
 static bool may_read(void *context, struct span ns, struct span service)
 {
     const struct eureka_query *q = context;
-    return discovery_may_read(&q->request, ns, service);
+    return discovery_authorize_read(&q->request, ns, service);
 }
 
 static bool charge(void *context, size_t bytes)
@@ -46,7 +46,7 @@ static bool charge(void *context, size_t bytes)
 
 static struct eureka_view view_of(struct eureka_query *q, const struct catalog *c)
 {
-    const struct eureka_door *d = q->owner->node->state.discovery->eureka;
+    const struct eureka_api *d = q->owner->node->state.discovery->eureka;
     return (struct eureka_view){ .catalog = c,
                                  .kv = q->owner->node->machine.kv,
                                  .agent = q->agent,
@@ -73,7 +73,7 @@ static void read_instance(struct eureka_query *q, const struct catalog *c)
 /* With auth enabled, the cache key includes the user and the auth revision. */
 static void write_cache_key(const struct eureka_query *q, struct buf *out)
 {
-    eureka_question(&q->call, out);
+    eureka_cache_key(&q->call, out);
     if (!q->request.auth_enabled)
         return;
     buf_u64(out, auth_revision(q->owner->node->machine.auth));
@@ -84,7 +84,7 @@ static void write_cache_key(const struct eureka_query *q, struct buf *out)
  * until_ms. */
 static uint64_t list_revision(struct node *n, const struct catalog *c)
 {
-    struct eureka_door *d = n->state.discovery->eureka;
+    struct eureka_api *d = n->state.discovery->eureka;
     if (loop_now_ms(n->loop) >= d->until_ms)
         d->revision = catalog_revision_nodes(c, SPAN(CATALOG_NS));
     return (uint64_t)d->revision;
@@ -97,7 +97,8 @@ static bool write_list(struct eureka_query *q, const struct eureka_view *view, s
     bool found = eureka_answer(&q->call, view, &q->owner->arena, body);
     int64_t took_ms = (loop_clock_us() - began_us) / 1000;
     if (body->len > EUREKA_LONG_BYTES && q->call.op != EUREKA_APP)
-        n->state.discovery->eureka->until_ms = loop_now_ms(n->loop) + took_ms * EUREKA_REST;
+        n->state.discovery->eureka->until_ms =
+            loop_now_ms(n->loop) + took_ms * EUREKA_FREEZE_FACTOR;
     return found;
 }
 
@@ -111,21 +112,21 @@ static void read_list(struct eureka_query *q, const struct catalog *c)
                                          : (int64_t)list_revision(n, c)),
                           delta ? (uint64_t)view.since : 0 };
     struct buf question;
-    state[1] ^= catalog_own_index(c, SPAN(CATALOG_NS), SPAN_NONE) << 16;
+    state[1] ^= catalog_provisional_index(c, SPAN(CATALOG_NS), SPAN_NONE) << 16;
     buf_open(&question, &n->alloc);
     write_cache_key(q, &question);
-    struct share *s = shares_begin(all, &n->alloc, buf_all(&question), state, &old);
+    struct share *s = response_cache_begin(all, &n->alloc, buf_all(&question), state, &old);
     buf_close(&question);
     if (old)
         found = write_list(q, &view, &s->body);
     if (q->refused != ERR_OK) {
-        shares_abandon(all, s);
+        response_cache_abandon(all, s);
         eureka_refuse(q, q->refused, NULL);
         return;
     }
     if (!found)
         buf_reset(&s->body); /* an empty cached body means "not found" */
-    bool zipped = shares_end(all, s, q->zips);
+    bool zipped = response_cache_end(all, s, q->zips);
     if (s->body.len)
         respond(q, buf_all(zipped ? &s->zipped : &s->body), zipped);
     else
@@ -162,7 +163,7 @@ static void decode(struct call *call)
         return;
     }
     bool writes = c->op >= EUREKA_REGISTER;
-    q->agent = discovery_agent(call, &call->http);
+    q->agent = discovery_caller_host(call, &call->http);
     if (writes)
         q->resource = discovery_instance(SPAN(CATALOG_NS), c->app, q->agent, c->id, &call->arena);
     else
@@ -194,14 +195,14 @@ void eureka_open(struct call *call, const struct http_request *r)
 
 static bool open(struct node *n)
 {
-    n->state.discovery->eureka = mem_zero(&n->alloc, sizeof(struct eureka_door));
+    n->state.discovery->eureka = mem_zero(&n->alloc, sizeof(struct eureka_api));
     return true;
 }
 
 static void close(struct node *n)
 {
-    struct eureka_door *d = n->state.discovery->eureka;
-    shares_drop(&d->shares);
+    struct eureka_api *d = n->state.discovery->eureka;
+    response_cache_clear(&d->shares);
     mem_free(&n->alloc, d, sizeof(*d));
 }
 
@@ -209,15 +210,15 @@ static void close(struct node *n)
  * unknown. */
 static void reset_cache(struct node *n)
 {
-    struct eureka_door *d = n->state.discovery->eureka;
-    shares_drop(&d->shares);
+    struct eureka_api *d = n->state.discovery->eureka;
+    response_cache_clear(&d->shares);
     d->n_marks = 0;
     d->until_ms = 0;
 }
 
 static void tick(struct node *n)
 {
-    struct eureka_door *d = n->state.discovery->eureka;
+    struct eureka_api *d = n->state.discovery->eureka;
     int64_t now = loop_now_ms(n->loop);
     if (!discovery_catalog(n) || (d->n_marks && now - d->marks[0].at_ms < EUREKA_MARK_MS))
         return;

@@ -8,11 +8,11 @@
 enum {
     EUREKA_MARK_MS = 10 * 1000,  /* interval between marks, which date changes */
     EUREKA_LONG_BYTES = 4 << 20, /* a list of all services above this size is frozen */
-    EUREKA_REST = 20,            /* it stays frozen for this multiple of its encoding time */
+    EUREKA_FREEZE_FACTOR = 20,   /* it stays frozen for this multiple of its encoding time */
     EUREKA_MARKS = EUREKA_DELTA_MS / EUREKA_MARK_MS + 1,
 };
 
-struct eureka_door {
+struct eureka_api {
     struct shares shares;
     /* Encoding thousands of instances is slow and delays Raft, so a large list stays frozen at
      * `revision` until until_ms. */

@@ -50,7 +50,7 @@ static void on_registered(struct call *call, enum err e)
         finish(call, e);
 }
 
-/* Registers q->record. With `anew`, it replaces the old record entirely (catalog_register_anew). */
+/* Registers q->record. With `anew`, it replaces the old record entirely (catalog_register_overwrite). */
 static void rewrite(struct eureka_query *q, struct span agent, bool anew)
 {
     struct catalog_write ask = { .op = CATALOG_REGISTER,
@@ -64,7 +64,7 @@ static void rewrite(struct eureka_query *q, struct span agent, bool anew)
 
 static void write_info(struct eureka_query *q, const struct eureka_info *info, struct span agent)
 {
-    const char *why = eureka_record(info, &q->owner->arena, &q->record, &q->id);
+    const char *why = eureka_to_record(info, &q->owner->arena, &q->record, &q->id);
     if (why)
         eureka_refuse(q, ERR_BAD_REQUEST, why);
     else
@@ -76,7 +76,7 @@ static void begin_register(struct eureka_query *q)
 {
     struct eureka_info *info = &q->call.info, before;
     struct arena *arena = &q->owner->arena;
-    q->call.id = eureka_name(info);
+    q->call.id = eureka_instance_id(info);
     const struct catalog_instance *i = find_instance(q);
     if (i) {
         eureka_info(i, arena, &before);
@@ -93,9 +93,9 @@ static void begin_register(struct eureka_query *q)
 static void renew(struct eureka_query *q, const struct catalog_instance *i)
 {
     struct catalog_write ask = make_write(q, i);
-    ask.op = CATALOG_FOUND;
+    ask.op = CATALOG_CHECK_UPDATE;
     ask.status = CATALOG_PASSING;
-    if (!eureka_is_as_told(&q->record, q->call.dirty_ms, &q->owner->arena, &ask.check_id))
+    if (!eureka_record_is_current(&q->record, q->call.dirty_ms, &q->owner->arena, &ask.check_id))
         eureka_refuse(q, ERR_INSTANCE_NOT_FOUND, "the client has changed it: register it again");
     else if (ask.check_id.len)
         discovery_write(q->owner, &ask, finish);
@@ -117,7 +117,7 @@ static void override_up(struct call *call, enum err e)
         return;
     }
     eureka_info(i, &call->arena, &info);
-    bool out = eureka_told(i, &call->arena) == EUREKA_OUT_OF_SERVICE;
+    bool out = eureka_reported_status(i, &call->arena) == EUREKA_OUT_OF_SERVICE;
     if (!out || info.overridden == want) {
         finish(call, ERR_OK);
         return;
@@ -142,7 +142,7 @@ static void change_metadata(struct eureka_query *q, const struct catalog_instanc
     struct arena *arena = &q->owner->arena;
     struct catalog_write about = make_write(q, i);
     q->id = about.id;
-    const char *why = eureka_change(i, &q->call, arena, &q->record);
+    const char *why = eureka_merge_metadata(i, &q->call, arena, &q->record);
     if (why)
         eureka_refuse(q, ERR_BAD_REQUEST, why);
     else

@@ -62,7 +62,7 @@ static bool add_network(void *map, const uint8_t address[16], unsigned bits, con
 {
     struct geo_network n = { .bits = (uint8_t)bits };
     memcpy(n.bytes, address, sizeof(n.bytes));
-    return geo_place(map, &n, country, continent);
+    return geo_add_database_network(map, &n, country, continent);
 }
 
 static bool compile(struct geo_files *g, struct buf *bytes, struct buf *room)
@@ -80,7 +80,7 @@ static bool compile(struct geo_files *g, struct buf *bytes, struct buf *room)
     struct geo *map = g->next->map = geo_open(&g->next->heap, text, g->why);
     if (!map || (p->geo_database[0] && !read_file(g, p->geo_database, bytes)))
         return false;
-    if (!geo_learner_teach(&g->learner, map, &g->next->heap))
+    if (!geo_learner_fill_map(&g->learner, map, &g->next->heap))
         return fail(g, "there are too many measured networks");
     if (!p->geo_database[0] && geo_needs_database(map))
         return fail(g, "countries and continents need geo-database");
@@ -141,7 +141,7 @@ static void tick(struct node *n)
         return;
     uint64_t before = g->seen;
     g->seen = version_of(&n->params);
-    if (geo_learns(g->now->map) && geo_learner_sweep(&g->learner))
+    if (geo_learning_enabled(g->now->map) && geo_learner_tick(&g->learner))
         g->learned = true;
     bool due = g->seen != g->tried || (g->learned && loop_now_ms(n->loop) >= g->relearn_ms);
     if (g->seen != before || !due)

@@ -50,7 +50,8 @@ static void sample(void *context, int fd)
     struct measured now = { .ms = us / 1000 / STEP_MS * STEP_MS,
                             .at_ms = loop_now_ms(l->node->loop) };
     tcp_peer(fd, peer);
-    if (us < 0 || tcp_parse(peer, &a, NULL) != ERR_OK || !networks_address(a.host, now.network))
+    if (us < 0 || tcp_parse(peer, &a, NULL) != ERR_OK ||
+        !networks_parse_address(a.host, now.network))
         return;
     size_t bytes = bits_of(now.network) / 8u, at = 0;
     memset(now.network + bytes, 0, sizeof(now.network) - bytes);
@@ -93,7 +94,7 @@ static void publish(struct geo_learner *l)
     bool same = old && span_equal(kv_value(old), buf_all(&b)) &&
                 loop_wall_ms(n->loop) - kv_updated_ms(old) < REFRESH_MS;
     txn_put(&t, key, &b);
-    if (kept && !same && pump_write(n, &t) != ERR_OK)
+    if (kept && !same && replica_propose_txn(n, &t) != ERR_OK)
         l->publish_ms = 0;
 }
 
@@ -133,7 +134,7 @@ static void gather(struct node *n, struct buf *out)
     }
 }
 
-bool geo_learner_teach(const struct geo_learner *l, struct geo *map, struct alloc *alloc)
+bool geo_learner_fill_map(const struct geo_learner *l, struct geo *map, struct alloc *alloc)
 {
     VEC(struct sighting) all = { 0 };
     struct span in = buf_all(&l->published), value, network;
@@ -174,7 +175,7 @@ void geo_learner_close(struct geo_learner *l)
     buf_close(&l->published);
 }
 
-bool geo_learner_sweep(struct geo_learner *l)
+bool geo_learner_tick(struct geo_learner *l)
 {
     struct node *n = l->node;
     conn_each_socket(n, SAMPLES_PER_SECOND, sample, l);

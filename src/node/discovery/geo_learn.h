@@ -11,7 +11,7 @@ struct geo_learner {
 
 void geo_learner_open(struct geo_learner *l, struct node *n);
 void geo_learner_close(struct geo_learner *l);
-bool geo_learner_sweep(struct geo_learner *l); /* true if there are new measurements */
+bool geo_learner_tick(struct geo_learner *l); /* true if there are new measurements */
 /* Adds the measurements to the map. May run on any thread, but not concurrently with
- * geo_learner_sweep. Returns false if the map is full. */
-bool geo_learner_teach(const struct geo_learner *l, struct geo *map, struct alloc *alloc);
+ * geo_learner_tick. Returns false if the map is full. */
+bool geo_learner_fill_map(const struct geo_learner *l, struct geo *map, struct alloc *alloc);

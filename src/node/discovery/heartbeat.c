@@ -28,20 +28,20 @@ enum {
 
 /* Time during which this process was stalled does not count, because it could not receive
  * heartbeats. */
-void heartbeat_tick(struct node *n)
+void heartbeat_update_clock(struct node *n)
 {
     struct heartbeats *h = &n->state.discovery->heartbeats;
     int64_t now = loop_now_ms(n->loop), step = now - h->looked_ms;
     h->looked_ms = now;
     if (step > 0 && step <= HEARTBEAT_STALL_MS)
         h->clock_ms += step;
-    catalog_clock(n->state.discovery->catalog, h->clock_ms);
+    catalog_set_clock(n->state.discovery->catalog, h->clock_ms);
 }
 
-void heartbeat_forget(struct node *n)
+void heartbeat_reset_history(struct node *n)
 {
     struct heartbeats *h = &n->state.discovery->heartbeats;
-    heartbeat_tick(n);
+    heartbeat_update_clock(n);
     h->began_ms = h->clock_ms;
     h->phase = HEARTBEAT_IDLE;
 }
@@ -91,13 +91,13 @@ static void flush_heartbeats(struct node *n)
     buf_shrink(&h->heard, HEARTBEAT_BYTES);
 }
 
-void heartbeat_heard(struct node *n, const struct catalog_instance *i, size_t at)
+void heartbeat_on_client(struct node *n, const struct catalog_instance *i, size_t at)
 {
     struct discovery *d = n->state.discovery;
     struct heartbeats *h = &d->heartbeats;
     n->metrics.heartbeats++;
-    catalog_heard(d->catalog, i, at, 0, VIA_SELF);
-    partition_alive(n, i);
+    catalog_on_heartbeat(d->catalog, i, at, 0, VIA_SELF);
+    partition_on_heartbeat(n, i);
     if (replica_cluster(n)->alone)
         return;
     catalog_heartbeat_write(i, at, 0, &h->heard);
@@ -185,15 +185,15 @@ static void receive_heartbeats(struct node *n, uint64_t from, struct span heartb
 {
     struct discovery *d = n->state.discovery;
     uint8_t via = (uint8_t)(VIA_OTHERS + (member_of(&d->heartbeats, from) - d->heartbeats.members));
-    struct catalog_place place;
+    struct catalog_key_parts place;
     int64_t ms_ago;
     size_t at;
     while (catalog_heartbeat_read(&heartbeats, &place, &at, &ms_ago)) {
         const struct catalog_instance *i = catalog_at(d->catalog, &place);
         if (i)
-            catalog_heard(d->catalog, i, at, ms_ago, via);
+            catalog_on_heartbeat(d->catalog, i, at, ms_ago, via);
         if (i && !ms_ago)
-            partition_alive(n, i);
+            partition_on_heartbeat(n, i);
     }
 }
 
@@ -219,7 +219,7 @@ bool heartbeat_frame(struct node *n, uint64_t from, const struct peer_frame *f)
         h->asker = from;
         h->question = f->ages.id;
         buf_reset(&h->told);
-        parts_again(n);
+        node_request_iteration(n);
     } else if (f->type == PEER_AGED) {
         if (discovery_catalog(n))
             receive_ages(n, from, &f->aged);
@@ -265,9 +265,9 @@ static enum err propose_expiry(struct node *n, const struct catalog_ttl *t)
         buf_text(&output, " (last output before timeout follows): ");
         buf_span(&output, c->output);
     }
-    enum err e = catalog_check_found(&x, c->id, CATALOG_CRITICAL, buf_all(&output), false, &txn);
+    enum err e = catalog_check_update(&x, c->id, CATALOG_CRITICAL, buf_all(&output), false, &txn);
     buf_close(&output);
-    return e == ERR_OK && txn.n_ops ? pump_write(n, &txn) : e;
+    return e == ERR_OK && txn.n_ops ? replica_propose_txn(n, &txn) : e;
 }
 
 /* True if the leader may expire the check without confirmation: its client has not just lost its
@@ -280,7 +280,7 @@ static bool may_expire_now(struct node *n, const struct catalog_ttl *t)
     bool alone = i->service && i->service->instances.n == 1;
     return receiver_is_reachable(n, t) &&
            (alone ||
-            catalog_guard_lets(d->guard, i, d->heartbeats.clock_ms, loop_wall_ms(n->loop)));
+            catalog_guard_allows(d->guard, i, d->heartbeats.clock_ms, loop_wall_ms(n->loop)));
 }
 
 /* Returns how long expiry of the check has been postponed. The start is in the record, so it
@@ -309,7 +309,7 @@ static enum err postpone_expiry(struct node *n, const struct catalog_instance *i
                                     .status = CATALOG_CRITICAL,
                                     .second = n->header.member_id };
     enum err e = catalog_check_probed(&x, &found, &txn);
-    return e == ERR_OK && txn.n_ops ? pump_write(n, &txn) : e;
+    return e == ERR_OK && txn.n_ops ? replica_propose_txn(n, &txn) : e;
 }
 
 static void handle_overdue(struct node *n, struct catalog_ttl *t)
@@ -319,37 +319,37 @@ static void handle_overdue(struct node *n, struct catalog_ttl *t)
     int64_t now = d->heartbeats.clock_ms, held = held_ms(n, t);
     int64_t most = i->port ? HEARTBEAT_HELD_MS : t->ttl_ms;
     if (catalog_check_status(i, t->at) == CATALOG_CRITICAL) {
-        catalog_give_up(d->catalog, t);
+        catalog_timer_cancel(d->catalog, t);
     } else if (held >= most || (!held && may_expire_now(n, t))) {
         n->metrics.heartbeats_missed += propose_expiry(n, t) == ERR_OK;
         /* Retried unless the write has been applied by then. */
-        catalog_put_off(d->catalog, t, now + HEARTBEAT_RETRY_MS);
+        catalog_timer_postpone(d->catalog, t, now + HEARTBEAT_RETRY_MS);
     } else if (!i->port) {
         if (!held)
             (void)postpone_expiry(n, i, t);
-        catalog_put_off(d->catalog, t, now + most - held);
+        catalog_timer_postpone(d->catalog, t, now + most - held);
     } else {
-        catalog_put_off(d->catalog, t, now + HEARTBEAT_PROBE_MS);
+        catalog_timer_postpone(d->catalog, t, now + HEARTBEAT_PROBE_MS);
         if (d->n_probes < PROBES_MAX)
             probe_begin(n, i, t->at, true);
     }
 }
 
-void heartbeat_looked(struct node *n, const struct catalog_found *f)
+void heartbeat_on_port_probe(struct node *n, const struct catalog_report *f)
 {
     struct discovery *d = n->state.discovery;
-    struct catalog_place place;
+    struct catalog_key_parts place;
     CHECK(catalog_key_read(f->key, CATALOG_SERVICES, &place));
     const struct catalog_instance *i = discovery_catalog(n) ? catalog_at(d->catalog, &place) : NULL;
     struct catalog_ttl *t = i ? i->ttl : NULL;
     while (t && t->at != f->at)
         t = t->next;
-    if (d->heartbeats.phase != HEARTBEAT_JUDGES || !t || t->active ||
+    if (d->heartbeats.phase != HEARTBEAT_EXPIRING || !t || t->active ||
         t->heard_ms + t->ttl_ms > d->heartbeats.clock_ms ||
         catalog_check_status(i, t->at) == CATALOG_CRITICAL)
         return;
     if (f->status == CATALOG_PASSING)
-        catalog_put_off(d->catalog, t, d->heartbeats.clock_ms + t->ttl_ms);
+        catalog_timer_postpone(d->catalog, t, d->heartbeats.clock_ms + t->ttl_ms);
     enum err e = f->status == CATALOG_PASSING ? postpone_expiry(n, i, t) : propose_expiry(n, t);
     n->metrics.heartbeats_missed += e == ERR_OK && f->status != CATALOG_PASSING;
     if (e != ERR_OK)
@@ -368,7 +368,7 @@ static bool handle_all_overdue(struct node *n)
         if (!loop_left(n->loop))
             return true;
     }
-    int64_t due = catalog_next_due(d->catalog);
+    int64_t due = catalog_next_ttl_expiry(d->catalog);
     if (due != INT64_MAX && due > h->clock_ms)
         loop_timer_set(n->loop, &h->timer, loop_now_ms(n->loop) + due - h->clock_ms);
     return due <= h->clock_ms;
@@ -377,7 +377,7 @@ static bool handle_all_overdue(struct node *n)
 static void begin_term(struct node *n)
 {
     struct heartbeats *h = &n->state.discovery->heartbeats;
-    h->phase = HEARTBEAT_ASKS;
+    h->phase = HEARTBEAT_COLLECTING;
     h->term = n->header.term;
     h->since_ms = h->clock_ms;
     h->known_ms = h->began_ms;
@@ -393,34 +393,34 @@ static bool run_as_leader(struct node *n)
     struct heartbeats *h = &n->state.discovery->heartbeats;
     if (h->phase == HEARTBEAT_IDLE || h->term != n->header.term)
         begin_term(n);
-    if (h->phase == HEARTBEAT_ASKS) {
+    if (h->phase == HEARTBEAT_COLLECTING) {
         if (!all_answered(n) && h->clock_ms - h->since_ms < HEARTBEAT_COLLECT_MS)
             return false; /* a reply or the next tick wakes the loop */
-        catalog_heard_unknown(n->state.discovery->catalog, h->known_ms);
-        h->phase = HEARTBEAT_JUDGES;
+        catalog_assume_heartbeat(n->state.discovery->catalog, h->known_ms);
+        h->phase = HEARTBEAT_EXPIRING;
     }
     return handle_all_overdue(n);
 }
 
-bool heartbeat_turn(struct node *n)
+bool heartbeat_expiry_run(struct node *n)
 {
     struct heartbeats *h = &n->state.discovery->heartbeats;
-    heartbeat_tick(n);
+    heartbeat_update_clock(n);
     bool more = send_ages_page(n);
     if (h->heard.len) {
         flush_heartbeats(n);
         more = true; /* queued frames are flushed in the next iteration */
     }
-    if (!replica_leads(n) || !replica_counts(n) || !discovery_catalog(n)) {
+    if (!replica_leads(n) || !replica_is_established_leader(n) || !discovery_catalog(n)) {
         h->phase = HEARTBEAT_IDLE;
         return more;
     }
     return run_as_leader(n) || more;
 }
 
-void heartbeat_sweep(struct node *n)
+void heartbeat_poll_members(struct node *n)
 {
-    heartbeat_tick(n);
+    heartbeat_update_clock(n);
     note_connected_members(n);
     if (n->state.discovery->heartbeats.phase != HEARTBEAT_IDLE)
         request_all_ages(n);
@@ -428,7 +428,7 @@ void heartbeat_sweep(struct node *n)
 
 static void wake(void *context)
 {
-    (void)context; /* waking the loop is enough; heartbeat_turn does the work */
+    (void)context; /* waking the loop is enough; heartbeat_expiry_run does the work */
 }
 
 void heartbeat_open(struct node *n)

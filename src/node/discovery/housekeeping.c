@@ -21,23 +21,23 @@ static void retire(void *context, const struct catalog_instance *i)
         return; /* the next pass handles this instance */
     r->scope.ns = catalog_ns_of(i->agent);
     r->scope.agent = i->agent->text;
-    if (catalog_retire(&r->scope, i, &t) == ERR_OK && t.n_ops)
-        r->writes += pump_write(r->node, &t) == ERR_OK;
+    if (catalog_expire_instance(&r->scope, i, &t) == ERR_OK && t.n_ops)
+        r->writes += replica_propose_txn(r->node, &t) == ERR_OK;
 }
 
 /* Keeps one write in flight: the next follows when it is applied, or after a second. */
-void housekeeping_turn(struct node *n)
+void housekeeping_write_lists(struct node *n)
 {
     struct discovery *d = n->state.discovery;
     if (!d->lists_due || loop_now_ms(n->loop) < d->lists_again_ms)
         return;
     struct txn t = { .arena = &n->turn };
     d->lists_due = false;
-    catalog_write_lists(d->catalog, &t);
+    catalog_write_list_hashes(d->catalog, &t);
     if (!t.n_ops)
         return;
-    d->lists_again_ms = loop_now_ms(n->loop) + SWEEP_MS;
-    d->lists_due = pump_write(n, &t) != ERR_OK;
+    d->lists_again_ms = loop_now_ms(n->loop) + NODE_TICK_MS;
+    d->lists_due = replica_propose_txn(n, &t) != ERR_OK;
 }
 
 void housekeeping_changed(struct node *n)
@@ -52,7 +52,7 @@ void housekeeping_changed(struct node *n)
     }
 }
 
-void housekeeping_sweep(struct node *n)
+void housekeeping_tick(struct node *n)
 {
     struct discovery *d = n->state.discovery;
     struct round r = { .node = n,
@@ -63,7 +63,7 @@ void housekeeping_sweep(struct node *n)
     struct txn t;
     d->lists_due = true;
     catalog_each(d->catalog, &d->retired, HOUSEKEEPING_SCANS, retire, &r);
-    catalog_clear(&r.scope, &t);
-    if (t.n_ops && pump_write(n, &t) != ERR_OK)
+    catalog_purge_tombstones(&r.scope, &t);
+    if (t.n_ops && replica_propose_txn(n, &t) != ERR_OK)
         slog(SLOG_DEBUG, "old tombstones of services stay for now", "count=%zu", t.n_ops);
 }

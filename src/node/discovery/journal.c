@@ -132,7 +132,7 @@ static void link_wait(struct journal_wait **list, struct journal_wait *w)
     *list = w;
 }
 
-void registry_journal_leave(struct journal_wait *w)
+void registry_journal_cancel_wait(struct journal_wait *w)
 {
     if (!w->back)
         return;
@@ -149,7 +149,7 @@ static void done(struct job *job)
     for (struct journal_wait *w = j->waits, *next; w; w = next) {
         next = w->next;
         if (w->number <= j->newest) {
-            registry_journal_leave(w);
+            registry_journal_cancel_wait(w);
             link_wait(&due, w);
         }
     }
@@ -157,7 +157,7 @@ static void done(struct job *job)
         slog(SLOG_ERROR, "provisional registry writes cannot be stored", "error=%s",
              slog_quote(j->why));
     for (struct journal_wait *w; (w = due) != NULL;) { /* a callback may end other calls */
-        registry_journal_leave(w);
+        registry_journal_cancel_wait(w);
         w->stored(w, j->err);
     }
     j->size += j->batch.len;

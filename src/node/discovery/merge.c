@@ -21,7 +21,7 @@ static struct merging *merging_of(struct node *n)
 static void end_group(struct node *n, struct span group, uint64_t newest, size_t losers)
 {
     n->metrics.provisional_dropped += losers;
-    provisional_merged(partition_change(n), group, newest);
+    provisional_merged(partition_begin_change(n), group, newest);
     partition_publish(n);
 }
 
@@ -44,7 +44,7 @@ static void propose(struct node *n, const struct provisional_merge *m)
     *p = (struct merge_proposal){ { .ops = &ops }, n, m->newest, m->losers, m->group.len };
     memcpy(p->group, m->group.data, m->group.len);
     r.author = m->author.len ? m->author : r.author;
-    if (request_check(&r, &n->turn) == ERR_OK && pump_propose(n, &r, &p->ticket, 0) == ERR_OK)
+    if (request_check(&r, &n->turn) == ERR_OK && replica_propose(n, &r, &p->ticket, 0) == ERR_OK)
         merging_of(n)->proposals++;
     else
         mem_free(&n->alloc, p, sizeof(*p) + p->size);
@@ -55,14 +55,14 @@ static void propose_all(struct node *n)
     struct provisional_merge m;
     merging_of(n)->phase = MERGE_IDLE;
     for (bool more = true; more;) {
-        more = provisional_merge_next(partition_change(n), &n->turn, &m);
+        more = provisional_merge_next(partition_begin_change(n), &n->turn, &m);
         partition_publish(n);
         if (more && m.txn.n_ops)
             propose(n, &m);
         else if (more)
             end_group(n, m.group, m.newest, m.losers);
     }
-    parts_again(n);
+    node_request_iteration(n);
 }
 
 static bool has_all_ages(struct node *n)
@@ -93,12 +93,12 @@ static void on_read_index(struct ticket *t, enum err e)
     if (e != ERR_OK || !discovery_catalog(m->node))
         return;
     buf_reset(&m->question);
-    provisional_ages_ask(partition_entries(m->node), &m->question);
+    provisional_ages_request(partition_entries(m->node), &m->question);
     m->since_ms = loop_lasting_ms();
     m->applied = m->node->machine.applied_index;
     if (!m->question.len)
         return;
-    m->phase = MERGE_ASKS;
+    m->phase = MERGE_AWAITS_AGES;
     request_ages(m->node);
 }
 
@@ -106,16 +106,16 @@ void merge_tick(struct node *n)
 {
     static const struct ticket_ops ops = { .read = on_read_index };
     struct merging *m = merging_of(n);
-    if (m->phase == MERGE_ASKS && m->since_ms <= n->state.discovery->partition->no_leader_ms)
+    if (m->phase == MERGE_AWAITS_AGES && m->since_ms <= n->state.discovery->partition->no_leader_ms)
         m->phase = MERGE_IDLE; /* the leader was lost, so the state may be stale */
-    if (m->phase == MERGE_ASKS && has_all_ages(n)) {
+    if (m->phase == MERGE_AWAITS_AGES && has_all_ages(n)) {
         propose_all(n);
-    } else if (m->phase == MERGE_ASKS) {
+    } else if (m->phase == MERGE_AWAITS_AGES) {
         request_ages(n);
     } else if (m->phase == MERGE_IDLE && !m->proposals && !partition_is_empty(n)) {
-        m->phase = MERGE_READS;
+        m->phase = MERGE_AWAITS_INDEX;
         m->ticket.ops = &ops;
-        forward_gather(n, &m->ticket, 0);
+        forward_await_read_index(n, &m->ticket, 0);
     }
 }
 
@@ -126,7 +126,7 @@ static void send_ages(struct node *n, uint64_t to, const struct peer_arrivals_as
     /* If behind, the requester retries. */
     f.arrivals.behind = n->machine.applied_index < a->applied;
     buf_open(&ages, &n->alloc);
-    provisional_ages_answer(partition_entries(n), a->versions, &ages);
+    provisional_ages_respond(partition_entries(n), a->versions, &ages);
     f.arrivals.asked_ms = a->asked_ms;
     f.arrivals.ages = buf_all(&ages);
     partition_send(n, to, &f);
@@ -143,7 +143,7 @@ bool merge_frame(struct node *n, uint64_t from, const struct peer_frame *f)
     uint64_t asked_ms = f->arrivals.asked_ms;
     if (!p || (asked_ms && (uint64_t)loop_lasting_ms() - asked_ms > PARTITION_REPLY_MS))
         return true;
-    provisional_ages_take(partition_entries(n), f->arrivals.ages);
+    provisional_ages_receive(partition_entries(n), f->arrivals.ages);
     if (asked_ms && !f->arrivals.behind)
         p->answered_ms = (int64_t)asked_ms;
     return true;

@@ -3,19 +3,19 @@
 #include <stdio.h>
 #include <string.h>
 
-void networks_bytes(const struct catalog_address *a, uint8_t out[16])
+void networks_encode_address(const struct catalog_address *a, uint8_t out[16])
 {
     size_t front = a->host == CATALOG_IPV4 ? 12 : 0;
     memcpy(out, "\0\0\0\0\0\0\0\0\0\0\xff\xff", 12);
     memcpy(out + front, a->bytes, 16 - front);
 }
 
-bool networks_address(const char *text, uint8_t out[16])
+bool networks_parse_address(const char *text, uint8_t out[16])
 {
     struct catalog_address a;
     bool good = catalog_address_read(span_text(text), &a);
     if (good)
-        networks_bytes(&a, out);
+        networks_encode_address(&a, out);
     return good;
 }
 
@@ -28,7 +28,7 @@ static bool parse_network(struct span text, struct networks *out)
     if (out->n == NETWORKS_MAX || !catalog_address_read(span_of(text.data, len), &a))
         return false;
     int front = a.host == CATALOG_IPV4 ? 96 : 0; /* length of the IPv4-mapped prefix */
-    networks_bytes(&a, out->items[out->n].bytes);
+    networks_encode_address(&a, out->items[out->n].bytes);
     for (size_t i = len + 1; i < text.len; i++) {
         if (text.data[i] < '0' || text.data[i] > '9' || bits > 128)
             return false;
@@ -59,7 +59,7 @@ bool networks_read(const char *text, struct networks *out, char *why)
     return true;
 }
 
-bool networks_have(const struct networks *n, const uint8_t address[16])
+bool networks_contain(const struct networks *n, const uint8_t address[16])
 {
     for (size_t i = 0; i < n->n; i++) {
         size_t bytes = n->items[i].bits / 8u, rest = n->items[i].bits % 8u;

@@ -5,7 +5,7 @@
 static bool has(const struct networks *n, const char *address)
 {
     uint8_t bytes[16];
-    return networks_address(address, bytes) && networks_have(n, bytes);
+    return networks_parse_address(address, bytes) && networks_contain(n, bytes);
 }
 
 TEST(networks_tell_who_is_in_one)

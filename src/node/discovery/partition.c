@@ -19,7 +19,7 @@ bool partition_possible(const struct node *n)
     return !replica_cluster(n)->alone && n->machine.level >= MACHINE_LEVEL_PROVISIONAL;
 }
 
-bool partition_cut_off(const struct node *n)
+bool partition_is_cut_off(const struct node *n)
 {
     int64_t since = replica_cluster(n)->leaderless_ms;
     return since && loop_now_ms(n->loop) - since >= PARTITION_WAIT_MS && partition_possible(n);
@@ -34,7 +34,7 @@ struct provisional *partition_entries(struct node *n)
 {
     struct provisional_now now = { discovery_catalog(n) ? n->machine.kv : NULL, loop_lasting_ms(),
                                    loop_wall_ms(n->loop) };
-    provisional_at(state(n)->entries, now);
+    provisional_set_now(state(n)->entries, now);
     return state(n)->entries;
 }
 
@@ -44,14 +44,15 @@ static void arm_timer(struct node *n)
         loop_timer_set(n->loop, &state(n)->timer, loop_now_ms(n->loop) + PARTITION_TICK_MS);
 }
 
-struct provisional *partition_change(struct node *n)
+struct provisional *partition_begin_change(struct node *n)
 {
     const struct member *self = cluster_member(n, n->header.member_id);
     if (self)
-        provisional_place(state(n)->entries, (uint8_t)(self - replica_cluster(n)->members + 1));
-    heartbeat_tick(n);
-    catalog_replays(n->state.discovery->catalog, false);
-    catalog_untouch(n->state.discovery->catalog);
+        provisional_set_member_number(state(n)->entries,
+                                      (uint8_t)(self - replica_cluster(n)->members + 1));
+    heartbeat_update_clock(n);
+    catalog_set_replaying(n->state.discovery->catalog, false);
+    catalog_touched_reset(n->state.discovery->catalog);
     return partition_entries(n);
 }
 
@@ -59,7 +60,7 @@ void partition_publish(struct node *n)
 {
     const struct catalog_touch *touched;
     if (catalog_touched(n->state.discovery->catalog, &touched))
-        parts_catalog(n);
+        subsystems_on_catalog_changed(n);
     if (!partition_is_empty(n))
         arm_timer(n);
 }
@@ -81,7 +82,7 @@ void partition_send(struct node *n, uint64_t id, const struct peer_frame *f)
 {
     if (peers_version(n, id) >= peer_since(f->type) && peers_queued(n, id) < QUEUE_BYTES)
         peers_send(n, id, f);
-    parts_again(n);
+    node_request_iteration(n);
 }
 
 void partition_broadcast(struct node *n, const struct peer_frame *f)
@@ -122,7 +123,8 @@ static void receive_entries(struct node *n, struct partition_peer *p, const stru
     uint64_t took_ms = (uint64_t)loop_lasting_ms() - j->asked_ms;
     if (!p || took_ms > PARTITION_REPLY_MS)
         return;
-    enum err e = provisional_load(partition_change(n), j->entries, (int64_t)took_ms / 2, false);
+    enum err e =
+        provisional_load(partition_begin_change(n), j->entries, (int64_t)took_ms / 2, false);
     partition_publish(n);
     if (e != ERR_OK) /* the member that accepted the writes still has them */
         slog(SLOG_WARN, "some provisional writes of another member are not shown here",
@@ -152,7 +154,7 @@ static void send_ages(struct node *n)
     buf_reset(ages);
 }
 
-void partition_confirm(struct node *n, enum catalog_op op, const struct catalog_place *at,
+void partition_confirm(struct node *n, enum catalog_op op, const struct catalog_key_parts *at,
                        int64_t accepted_ms, bool repeat)
 {
     provisional_confirm(partition_entries(n), op, at, accepted_ms, repeat ? &state(n)->ages : NULL);
@@ -161,25 +163,25 @@ void partition_confirm(struct node *n, enum catalog_op op, const struct catalog_
 
 /* ---- health by this member's own probes ---- */
 
-void partition_alive(struct node *n, const struct catalog_instance *i)
+void partition_on_heartbeat(struct node *n, const struct catalog_instance *i)
 {
     state(n)->good += !replica_leader(n);
     if (!partition_is_empty(n))
-        provisional_alive(partition_entries(n), i);
+        provisional_on_heartbeat(partition_entries(n), i);
 }
 
-bool partition_found(struct node *n, const struct catalog_instance *i,
-                     const struct catalog_found *f)
+bool partition_on_probe_result(struct node *n, const struct catalog_instance *i,
+                               const struct catalog_report *f)
 {
     struct partition *p = state(n);
     bool good = f->status != CATALOG_CRITICAL, uncommitted = kv_is_detached(i->record);
     if (good && !f->look && uncommitted)
-        provisional_alive(partition_entries(n), i);
-    if (!partition_cut_off(n))
+        provisional_on_heartbeat(partition_entries(n), i);
+    if (!partition_is_cut_off(n))
         return uncommitted;
     *(good ? &p->good : &p->bad) += 1;
     /* When most probes fail, this member's own network is the more likely cause. */
-    provisional_verdict(partition_change(n), i, f, p->bad <= p->good);
+    provisional_on_probe_result(partition_begin_change(n), i, f, p->bad <= p->good);
     partition_publish(n);
     return true;
 }
@@ -193,7 +195,7 @@ static void probe_overdue(struct node *n)
     for (int k = 0; k < PORT_PROBES_MAX && d->n_probes < PROBES_MAX; k++) {
         if (!(t = catalog_overdue(d->catalog)))
             return;
-        catalog_put_off(d->catalog, t, d->heartbeats.clock_ms + t->ttl_ms / 2 + 1);
+        catalog_timer_postpone(d->catalog, t, d->heartbeats.clock_ms + t->ttl_ms / 2 + 1);
         if (t->instance->port && !t->instance->hidden)
             probe_begin(n, t->instance, t->at, true);
     }
@@ -210,9 +212,9 @@ static void tick(void *context)
     if (!discovery_catalog(n) || n->state.stopping)
         return;
     if (p->commit_due)
-        pump_record_commit(n);
+        replica_record_commit(n);
     p->commit_due = false;
-    provisional_show(partition_change(n), replica_leader(n) != 0);
+    provisional_update_catalog(partition_begin_change(n), replica_leader(n) != 0);
     partition_publish(n);
     p->journal.failed = false;
     registry_journal_write(n);
@@ -224,7 +226,7 @@ static void tick(void *context)
     p->no_leader_ms = loop_lasting_ms();
     for (size_t i = 0; i < replica_cluster(n)->n; i++)
         request_entries(n, partition_peer(n, replica_cluster(n)->members[i].id));
-    if (partition_cut_off(n))
+    if (partition_is_cut_off(n))
         probe_overdue(n);
     arm_timer(n);
 }
@@ -255,7 +257,7 @@ static void changed(struct node *n, const struct machine_done *d)
     const struct catalog_touch *touched;
     if (!partition_possible(n) && partition_is_empty(n))
         return;
-    bool fresh = replica_keeps_up(n);
+    bool fresh = replica_is_caught_up(n);
     provisional_changed(partition_entries(n), d->own, d->n_own, fresh, &state(n)->ages);
     send_ages(n);
     if (catalog_touched(n->state.discovery->catalog, &touched))

@@ -36,7 +36,7 @@ bool registry_journal_read(struct node *n); /* logs the reason and returns false
 void registry_journal_write(struct node *n);
 /* Calls w->stored once all entries so far are on disk. */
 void registry_journal_wait(struct node *n, struct journal_wait *w);
-void registry_journal_leave(struct journal_wait *w);
+void registry_journal_cancel_wait(struct journal_wait *w);
 void registry_journal_end(struct node *n);
 
 /* ---- merge.c ---- */
@@ -44,7 +44,7 @@ void registry_journal_end(struct node *n);
 struct merging {
     struct ticket ticket;
     struct node *node;
-    enum { MERGE_IDLE, MERGE_READS, MERGE_ASKS } phase;
+    enum { MERGE_IDLE, MERGE_AWAITS_INDEX, MERGE_AWAITS_AGES } phase;
     struct buf question;
     int64_t since_ms; /* when the request for ages started */
     uint64_t applied; /* the applied index that the request refers to */
@@ -78,20 +78,20 @@ struct partition {
 
 /* True if the cluster has other members and its version supports provisional writes. */
 bool partition_possible(const struct node *n);
-bool partition_cut_off(const struct node *n);
+bool partition_is_cut_off(const struct node *n);
 struct provisional *partition_entries(struct node *n);
 /* Like partition_entries, for operations that change the catalog. partition_publish must follow. */
-struct provisional *partition_change(struct node *n);
+struct provisional *partition_begin_change(struct node *n);
 void partition_publish(struct node *n);
 bool partition_is_empty(const struct node *n);
 /* Returns NULL if id is this member or not a member. */
 struct partition_peer *partition_peer(struct node *n, uint64_t id);
 void partition_send(struct node *n, uint64_t id, const struct peer_frame *f);
 void partition_broadcast(struct node *n, const struct peer_frame *f);
-void partition_confirm(struct node *n, enum catalog_op op, const struct catalog_place *at,
+void partition_confirm(struct node *n, enum catalog_op op, const struct catalog_key_parts *at,
                        int64_t accepted_ms, bool repeat);
-void partition_alive(struct node *n, const struct catalog_instance *i);
+void partition_on_heartbeat(struct node *n, const struct catalog_instance *i);
 /* Handles a probe's result. Returns true if it must not be sent to the leader; `i` may then be
  * invalid. */
-bool partition_found(struct node *n, const struct catalog_instance *i,
-                     const struct catalog_found *f);
+bool partition_on_probe_result(struct node *n, const struct catalog_instance *i,
+                               const struct catalog_report *f);

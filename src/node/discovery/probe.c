@@ -14,7 +14,7 @@ enum {
 static void disconnect(struct probe *p)
 {
     if (p->talk)
-        probe_talk_close(p->talk);
+        probe_exchange_close(p->talk);
     if (p->dial)
         dial_close(p->dial);
     p->talk = NULL;
@@ -102,7 +102,7 @@ void probe_finish(struct probe *p, enum catalog_status status, bool silent, stru
     p->found.status = status;
     p->found.silent = silent && status == CATALOG_CRITICAL;
     p->found.output = buf_all(&b);
-    probers_found(n, &p->found);
+    probers_on_result(n, &p->found);
     buf_close(&b);
     close_probe(p);
 }
@@ -120,7 +120,7 @@ static void on_timeout(void *context)
 
 /* ---- the network exchange ---- */
 
-static void on_dial_event(void *context, const struct dial_news *news);
+static void on_dial_event(void *context, const struct dial_event *news);
 
 static void dial(struct probe *p)
 {
@@ -149,7 +149,7 @@ static void evaluate_response(struct probe *p)
     struct span moved;
     struct buf says;
     buf_open(&says, &p->node->alloc);
-    enum probe_verdict v = probe_talk_verdict(p->talk, &says, &moved);
+    enum probe_verdict v = probe_exchange_result(p->talk, &says, &moved);
     if (moved.len && p->moves++ < PROBE_REDIRECTS_MAX) {
         p->target.path = arena_copy(&p->arena, moved);
         buf_close(&says);
@@ -162,7 +162,7 @@ static void evaluate_response(struct probe *p)
     probe_finish(p, statuses[v], false, text);
 }
 
-static void on_dial_event(void *context, const struct dial_news *news)
+static void on_dial_event(void *context, const struct dial_event *news)
 {
     struct probe *p = context;
     struct buf out;
@@ -172,13 +172,13 @@ static void on_dial_event(void *context, const struct dial_news *news)
     }
     buf_open(&out, &p->node->alloc);
     if (news->state == DIAL_OPEN) {
-        p->talk = probe_talk_open(&p->node->alloc, &p->target, &p->words, &out);
+        p->talk = probe_exchange_open(&p->node->alloc, &p->target, &p->words, &out);
         dial_send(p->dial, buf_all(&out));
         buf_reset(&out);
     }
     bool said = news->in.len || news->state != DIAL_OPEN || p->target.kind == PROBE_TCP;
-    bool judged =
-        said && p->talk && probe_talk_hear(p->talk, news->in, news->state == DIAL_ENDED, &out);
+    bool judged = said && p->talk &&
+                  probe_exchange_receive(p->talk, news->in, news->state == DIAL_ENDED, &out);
     if (out.len && news->state != DIAL_ENDED)
         dial_send(p->dial, buf_all(&out));
     buf_close(&out);
@@ -206,10 +206,10 @@ static bool read_target(struct probe *p, const struct catalog_instance *i)
     enum probe_kind kind = PROBE_TCP;
     CHECK(catalog_record_read(arena_copy(&p->arena, kv_value(i->record)), &p->arena, &p->record));
     p->check = &p->record.checks[p->found.at];
-    p->words = (struct probe_words){ .method = p->check->method,
-                                     .body = p->check->body,
-                                     .headers = p->check->headers,
-                                     .n_headers = p->check->n_headers };
+    p->words = (struct probe_options){ .method = p->check->method,
+                                       .body = p->check->body,
+                                       .headers = p->check->headers,
+                                       .n_headers = p->check->n_headers };
     if (p->found.look) {
         p->target = (struct probe_target){ .kind = PROBE_TCP, .port = i->port };
         p->target.host = SPAN("localhost");
@@ -227,7 +227,7 @@ static bool start(struct probe *p, const struct catalog_instance *i)
     else if (p->target.kind == PROBE_SCRIPT)
         why = script_begin(p, i);
     else if (p->target.kind != PROBE_ALIAS)
-        why = probe_where(p, i);
+        why = probe_resolve_target(p, i);
     if (p->resolving) {
         close_probe(p);
         return false;
@@ -249,10 +249,10 @@ bool probe_begin(struct node *n, const struct catalog_instance *i, size_t at, bo
     struct probe *p = mem_zero(&n->alloc, sizeof(*p));
     arena_open_small(&p->arena, &n->alloc);
     p->node = n;
-    p->found = (struct catalog_found){ .key = arena_copy(&p->arena, kv_key(i->record)),
-                                       .at = at,
-                                       .look = look,
-                                       .revision = catalog_modified(i) };
+    p->found = (struct catalog_report){ .key = arena_copy(&p->arena, kv_key(i->record)),
+                                        .at = at,
+                                        .look = look,
+                                        .revision = catalog_modified(i) };
     p->next = d->probes;
     if (p->next)
         p->next->prev = p;

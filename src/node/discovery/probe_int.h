@@ -9,19 +9,19 @@ struct script;
 struct probe {
     struct node *node;
     struct probe *next, *prev;
-    struct catalog_found found; /* the result; its spans live in the arena */
+    struct catalog_report found; /* the result; its spans live in the arena */
     struct catalog_record record;
     const struct catalog_check *check;
     struct probe_target target;
-    struct probe_words words;
+    struct probe_options words;
     struct tcp_address address;
     struct arena arena;
     struct loop_timer timer;
-    struct dial *dial;       /* NULL if not connected */
-    struct probe_talk *talk; /* NULL before the protocol exchange starts */
-    struct script *script;   /* NULL unless a script is running */
-    unsigned moves;          /* redirects followed so far */
-    bool resolving;          /* the first lookup of the target's host name is running */
+    struct dial *dial;           /* NULL if not connected */
+    struct probe_exchange *talk; /* NULL before the protocol exchange starts */
+    struct script *script;       /* NULL unless a script is running */
+    unsigned moves;              /* redirects followed so far */
+    bool resolving;              /* the first lookup of the target's host name is running */
 };
 
 /* Reports the result and frees the probe. `says` is the error or the response text. */
@@ -29,7 +29,7 @@ void probe_finish(struct probe *p, enum catalog_status status, bool silent, stru
 
 /* Sets p->address to the address to probe. Returns NULL, or the reason why the target is not
  * allowed. */
-const char *probe_where(struct probe *p, const struct catalog_instance *i);
+const char *probe_resolve_target(struct probe *p, const struct catalog_instance *i);
 /* True for loopback, link-local, multicast and unspecified addresses, and for IPv6 addresses that
  * embed an IPv4 address. */
 bool probe_is_special(const struct catalog_address *a);

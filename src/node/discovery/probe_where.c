@@ -64,8 +64,8 @@ static const char *check_probe_allow(struct probe *p, struct catalog_address *ou
         return "the checks of this member use too many host names; use an IP address";
     if (status != RESOLVER_FOUND)
         return "cannot look up the host name";
-    networks_bytes(out, bytes);
-    return networks_have(networks, bytes) ? NULL : "probe-allow does not name this address";
+    networks_encode_address(out, bytes);
+    return networks_contain(networks, bytes) ? NULL : "probe-allow does not name this address";
 }
 
 /* The address of a client-named node is untrusted, so it must not be a special address. */
@@ -74,7 +74,7 @@ static bool is_safe_address(const struct catalog_instance *i, const struct catal
     return a->host != CATALOG_HOST_NAME && !(i->agent->named && probe_is_special(a));
 }
 
-const char *probe_where(struct probe *p, const struct catalog_instance *i)
+const char *probe_resolve_target(struct probe *p, const struct catalog_instance *i)
 {
     struct catalog_address a;
     char text[CATALOG_ADDRESS_TEXT];

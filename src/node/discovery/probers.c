@@ -27,7 +27,7 @@ static bool is_shared(const struct node *n)
 
 static bool is_ready_leader(const struct node *n)
 {
-    return replica_leads(n) && replica_counts(n) && discovery_catalog(n);
+    return replica_leads(n) && replica_is_established_leader(n) && discovery_catalog(n);
 }
 
 /* ---- running probes ---- */
@@ -37,7 +37,7 @@ static bool is_ready_leader(const struct node *n)
 static bool is_assigned_here(struct node *n, const struct catalog_ttl *t)
 {
     const struct catalog *c = n->state.discovery->catalog;
-    if (partition_cut_off(n) || kv_is_detached(t->instance->record))
+    if (partition_is_cut_off(n) || kv_is_detached(t->instance->record))
         return true;
     if (!is_shared(n))
         return is_ready_leader(n);
@@ -57,16 +57,16 @@ static void run_check(struct node *n, struct catalog_ttl *t)
     bool ours =
         !t->busy && is_assigned_here(n, t); /* a slow check is never run twice concurrently */
     if (ours && n->state.discovery->n_probes >= PROBES_MAX)
-        catalog_put_off(c, t, now + PROBERS_RETRY_MS);
+        catalog_timer_postpone(c, t, now + PROBERS_RETRY_MS);
     else if (t->instance->hidden && t->ttl_ms < PROBERS_HIDDEN_MS)
-        catalog_put_off(c, t, now + PROBERS_HIDDEN_MS);
+        catalog_timer_postpone(c, t, now + PROBERS_HIDDEN_MS);
     else
-        catalog_ask_later(c, t);
+        catalog_schedule_probe(c, t);
     if (ours && n->state.discovery->n_probes < PROBES_MAX) {
         t->busy = true;
         if (!probe_begin(n, t->instance, t->at, false)) {
             t->busy = false;
-            catalog_put_off(c, t, now + PROBERS_RETRY_MS);
+            catalog_timer_postpone(c, t, now + PROBERS_RETRY_MS);
         }
     }
 }
@@ -76,12 +76,12 @@ static bool run_due_checks(struct node *n)
     struct discovery *d = n->state.discovery;
     struct catalog_ttl *t;
     loop_spend(n->loop, PROBERS_US);
-    while ((t = catalog_ask_due(d->catalog)) != NULL) {
+    while ((t = catalog_probe_due(d->catalog)) != NULL) {
         run_check(n, t);
         if (!loop_left(n->loop))
             return true;
     }
-    int64_t due = catalog_next_ask(d->catalog);
+    int64_t due = catalog_next_probe_ms(d->catalog);
     if (due != INT64_MAX)
         loop_timer_set(n->loop, &d->probers.timer,
                        loop_now_ms(n->loop) + due - d->heartbeats.clock_ms);
@@ -93,8 +93,8 @@ static bool run_due_checks(struct node *n)
 static void adopt_instance(void *context, const struct catalog_instance *i)
 {
     struct catalog *c = context;
-    if (i->ttl && catalog_is_new_here(c, i))
-        catalog_taken_over(c, i);
+    if (i->ttl && catalog_is_newly_assigned(c, i))
+        catalog_on_assigned(c, i);
 }
 
 static bool adopt_assignment(struct node *n)
@@ -114,27 +114,27 @@ static bool adopt_assignment(struct node *n)
 
 /* Returns the member that has to confirm a failure, or 0 if the reporter's result suffices. */
 static uint64_t second_opinion(struct node *n, uint64_t from, const struct catalog_instance *i,
-                               const struct catalog_check *c, const struct catalog_found *f)
+                               const struct catalog_check *c, const struct catalog_report *f)
 {
     struct discovery *d = n->state.discovery;
     bool falls = f->status == CATALOG_CRITICAL && c->status < CATALOG_CRITICAL &&
                  c->failed + 1 >= c->failures;
     if (!f->silent || !falls || (c->held == CATALOG_UNCONFIRMED && c->second == from))
         return 0;
-    if (c->held == CATALOG_UNCONFIRMED && catalog_asks(d->catalog, c->second))
+    if (c->held == CATALOG_UNCONFIRMED && catalog_is_prober(d->catalog, c->second))
         return c->second;
-    if (catalog_guard_lets(d->guard, i, d->heartbeats.clock_ms, loop_wall_ms(n->loop)))
+    if (catalog_guard_allows(d->guard, i, d->heartbeats.clock_ms, loop_wall_ms(n->loop)))
         return 0;
     n->metrics.probes_unconfirmed++;
-    return catalog_second_of(d->catalog, i, from);
+    return catalog_confirming_prober(d->catalog, i, from);
 }
 
-static void record_result(struct node *n, uint64_t from, const struct catalog_found *f)
+static void record_result(struct node *n, uint64_t from, const struct catalog_report *f)
 {
     const struct catalog *c = n->state.discovery->catalog;
     const struct catalog_probers *p = catalog_probers(c);
     struct catalog_record r;
-    struct catalog_place place;
+    struct catalog_key_parts place;
     struct txn t;
     if (!catalog_key_read(f->key, CATALOG_SERVICES, &place))
         return;
@@ -143,7 +143,7 @@ static void record_result(struct node *n, uint64_t from, const struct catalog_fo
         return;
     catalog_read(i, &n->turn, &r);
     const struct catalog_check *check = &r.checks[f->at];
-    if (catalog_seen(check) != f->seen)
+    if (catalog_check_state(check) != f->seen)
         return;
     struct catalog_scope x = { .catalog = c,
                                .kv = n->machine.kv,
@@ -155,12 +155,12 @@ static void record_result(struct node *n, uint64_t from, const struct catalog_fo
                                     .status = f->status,
                                     .output = f->output,
                                     .second = second_opinion(n, from, i, check, f),
-                                    .damps = catalog_may_damp(i),
+                                    .damps = catalog_can_damp(i),
                                     .assignment = SPAN(CATALOG_PROBERS),
                                     .assigned = p->revision };
     enum err e = catalog_check_probed(&x, &found, &t);
     if (e == ERR_OK && t.n_ops)
-        e = pump_write(n, &t);
+        e = replica_propose_txn(n, &t);
     if (e != ERR_OK)
         slog(SLOG_DEBUG, "what a check has found is not written; it is made again soon", "error=%s",
              slog_quote(err_text(e)));
@@ -180,13 +180,13 @@ static void flush_results(struct node *n)
     buf_shrink(&d->probers.found, PROBERS_BYTES);
 }
 
-void probers_found(struct node *n, struct catalog_found *f)
+void probers_on_result(struct node *n, struct catalog_report *f)
 {
     struct discovery *d = n->state.discovery;
-    struct catalog_place place;
+    struct catalog_key_parts place;
     struct catalog_record r;
-    if (f->look && !partition_cut_off(n)) {
-        heartbeat_looked(n, f);
+    if (f->look && !partition_is_cut_off(n)) {
+        heartbeat_on_port_probe(n, f);
         return;
     }
     CHECK(catalog_key_read(f->key, CATALOG_SERVICES, &place));
@@ -197,31 +197,32 @@ void probers_found(struct node *n, struct catalog_found *f)
     if (t)
         t->busy = false;
     if (!i || catalog_modified(i) != f->revision || f->at >= i->n_checks ||
-        partition_found(n, i, f) || !catalog_matters(i, f->at, f->status))
+        partition_on_probe_result(n, i, f) || !catalog_result_matters(i, f->at, f->status))
         return;
     if (t && t->active && !i->hidden)
-        catalog_ask_again(d->catalog, t); /* repeats the probe unless the result is written first */
+        catalog_retry_probe(d->catalog,
+                            t); /* repeats the probe unless the result is written first */
     catalog_read(i, &n->turn, &r);
-    f->seen = catalog_seen(&r.checks[f->at]);
+    f->seen = catalog_check_state(&r.checks[f->at]);
     if (is_ready_leader(n)) {
         record_result(n, n->header.member_id, f);
         return;
     }
-    catalog_found_write(f, &d->probers.found);
+    catalog_report_write(f, &d->probers.found);
     if (d->probers.found.len >= PROBERS_BYTES)
         flush_results(n);
 }
 
 bool probers_frame(struct node *n, uint64_t from, const struct peer_frame *frame)
 {
-    struct catalog_found f;
+    struct catalog_report f;
     struct span in = frame->probed.found;
     if (frame->type != PEER_PROBED)
         return false;
     bool judges =
         is_ready_leader(n) && frame->probed.assignment ==
                                   (uint64_t)catalog_probers(n->state.discovery->catalog)->revision;
-    while (judges && catalog_found_read(&in, &f))
+    while (judges && catalog_report_read(&in, &f))
         record_result(n, from, &f);
     return true;
 }
@@ -260,7 +261,7 @@ static bool should_probe(struct node *n, uint64_t id)
         return false;
     }
     c->since_ms = c->since_ms ? c->since_ms : now;
-    return catalog_asks(d->catalog, id) ||
+    return catalog_is_prober(d->catalog, id) ||
            (knows && (!is_shared(n) || now - c->since_ms >= PROBERS_STEADY_MS));
 }
 
@@ -289,13 +290,13 @@ static void move_from(struct node *n, const struct catalog_agent *a, struct span
     struct txn t;
     enum err e = a->itself ? catalog_move(&x, a->itself, to, &t) : ERR_OK;
     if (a->itself && e == ERR_OK)
-        e = pump_write(n, &t);
+        e = replica_propose_txn(n, &t);
     for (uint32_t i = 0; i < a->instances.n && i < PROBERS_MOVES_MAX && e == ERR_OK; i++) {
         if (!a->instances.items[i]->record)
             continue;
         e = catalog_move(&x, a->instances.items[i], to, &t);
         if (e == ERR_OK)
-            e = pump_write(n, &t);
+            e = replica_propose_txn(n, &t);
     }
     slog(SLOG_INFO, "a member has another address: services of its host move there",
          "from=%.*s to=%.*s", (int)a->text.len, (const char *)a->text.data, (int)to.len,
@@ -309,7 +310,7 @@ static bool is_vacated(struct node *n, const struct catalog_address *a)
     struct catalog_member m;
     struct catalog_address other;
     for (size_t i = 0; i < replica_cluster(n)->n; i++)
-        if (discovery_place(n, i, &n->turn, &m) && catalog_address_read(m.address, &other) &&
+        if (discovery_member_node(n, i, &n->turn, &m) && catalog_address_read(m.address, &other) &&
             other.host == a->host && memcmp(other.bytes, a->bytes, sizeof(a->bytes)) == 0)
             return false;
     return true;
@@ -327,7 +328,7 @@ static struct catalog_address address_of(struct node *n, size_t i)
     for (size_t k = 0; k < p->n; k++)
         if (p->items[k].id == replica_cluster(n)->members[i].id)
             was = p->items[k].address;
-    if (!discovery_place(n, i, &n->turn, &m) || !catalog_address_read(m.address, &now))
+    if (!discovery_member_node(n, i, &n->turn, &m) || !catalog_address_read(m.address, &now))
         return was;
     if (was.host == CATALOG_HOST_NAME || !is_vacated(n, &was))
         return now;
@@ -361,26 +362,26 @@ static void update_assignment(struct node *n)
         buf_close(&value);
         return;
     }
-    txn_if(&t, SPAN(CATALOG_PROBERS), catalog_probers(d->catalog)->revision);
+    txn_if_revision(&t, SPAN(CATALOG_PROBERS), catalog_probers(d->catalog)->revision);
     txn_put(&t, SPAN(CATALOG_PROBERS), &value);
-    if (pump_write(n, &t) != ERR_OK)
+    if (replica_propose_txn(n, &t) != ERR_OK)
         slog(SLOG_DEBUG, "who makes the checks of services is not written; it is tried again",
              "members=%zu", now.n);
 }
 
 /* ---- each loop iteration ---- */
 
-bool probers_turn(struct node *n)
+bool probers_run(struct node *n)
 {
     struct discovery *d = n->state.discovery;
     int64_t now = loop_now_ms(n->loop);
     if (!discovery_catalog(n))
         return false;
-    catalog_self(d->catalog, n->header.member_id);
-    catalog_wall(d->catalog, loop_wall_ms(n->loop));
+    catalog_set_member_id(d->catalog, n->header.member_id);
+    catalog_set_wall_clock(d->catalog, loop_wall_ms(n->loop));
     if (is_ready_leader(n) && now - d->probers.looked_ms >= PROBERS_LIVENESS_MS) {
         d->probers.looked_ms = now;
-        catalog_guard_clock(d->guard, d->heartbeats.clock_ms);
+        catalog_guard_tick(d->guard, d->heartbeats.clock_ms);
         if (n->machine.level >= MACHINE_LEVEL_CHECKS && catalog_has_records(d->catalog))
             update_assignment(n);
     }
@@ -395,7 +396,7 @@ bool probers_turn(struct node *n)
 
 static void wake(void *context)
 {
-    (void)context; /* waking the loop is enough; probers_turn does the work */
+    (void)context; /* waking the loop is enough; probers_run does the work */
 }
 
 void probers_open(struct node *n)

@@ -94,7 +94,7 @@ static void publish_one(struct remote *r)
     size_t count = catalog_publish(discovery_catalog(n), n->machine.kv, &of, &r->scratch, &ops);
     for (size_t i = 0; i < count; i++, r->writes++) {
         struct txn t = { .arena = &r->scratch, .ops = { ops[i] }, .n_ops = 1 };
-        if (pump_write(n, &t) != ERR_OK)
+        if (replica_propose_txn(n, &t) != ERR_OK)
             break;
     }
     if (count)
@@ -124,7 +124,7 @@ static void scan_some(struct remote *r)
     for (size_t i = 0; i < page.n; i++) {
         struct span key = kv_key(page.items[i]);
         struct catalog_piece piece;
-        struct catalog_place place;
+        struct catalog_key_parts place;
         if (catalog_piece_key_read(key, &piece) && span_equal(piece.region, r->view.self))
             mark_stale(r, piece.ns, piece.service);
         else if (catalog_key_read(key, CATALOG_SERVICES, &place))
@@ -148,10 +148,10 @@ static void apply_piece(struct remote *r, const struct kv_version *before,
         struct catalog_mirror *m = &r->mirrors[i].of;
         if (!span_is(p.region, r->mirrors[i].name))
             continue;
-        catalog_mirror_take(m, &p, before ? kv_value(before) : SPAN_NONE, kv_value(now),
-                            now->mod_revision, &r->scratch);
-        service_feeds_touch(r->node, m->catalog);
-        consul_touch(r->node, m->catalog);
+        catalog_mirror_apply(m, &p, before ? kv_value(before) : SPAN_NONE, kv_value(now),
+                             now->mod_revision, &r->scratch);
+        service_feeds_mark_changed(r->node, m->catalog);
+        consul_wake_affected(r->node, m->catalog);
     }
 }
 
@@ -174,7 +174,8 @@ static void run_step(void *context)
             load_some(r);
         else if (r->scanning.len)
             scan_some(r);
-        else if (r->due.root && r->writes < WRITES_MAX && replica_counts(n) && discovery_catalog(n))
+        else if (r->due.root && r->writes < WRITES_MAX && replica_is_established_leader(n) &&
+                 discovery_catalog(n))
             publish_one(r);
         else
             return;
@@ -202,12 +203,12 @@ static void rank(struct remote *r)
     struct catalog_region items[REGIONS_MAX];
     int64_t distances[REGIONS_MAX];
     bool moved = false;
-    enum region_health own = region_standing(r->node, r->view.self).health;
+    enum region_health own = region_health_status(r->node, r->view.self).health;
     r->view.avoided = update_avoided(r, own, &r->standing);
     r->view.degraded = own == REGION_IS_DEGRADED;
     for (size_t i = 0; i < r->view.n; i++) {
         struct span name = span_text(r->mirrors[i].name);
-        enum region_health health = region_standing(r->node, name).health;
+        enum region_health health = region_health_status(r->node, name).health;
         int64_t age = region_silent_ms(r->node, name);
         int64_t distance =
             age > CATALOG_AWAY_MS ? age : region_round_trip_us(r->node, name) / DISTANCE_STEP_US;
@@ -291,7 +292,7 @@ static void tick(struct node *n)
         open_mirrors(n, t, regions_self(n->machine.regions));
     struct remote *r = d->remote;
     rank(r);
-    if (r->leads != replica_counts(n)) {
+    if (r->leads != replica_is_established_leader(n)) {
         r->leads = !r->leads;
         buf_reset(&r->scanning);
         buf_text(&r->scanning, r->leads ? CATALOG_PIECES : "");

@@ -11,7 +11,7 @@ struct registry_work {
     struct call_request *request;            /* Which of them runs. */
     struct call_resource instance;
     struct catalog_write ask;
-    struct catalog_place place; /* of the last plan */
+    struct catalog_key_parts place; /* of the last plan */
     discovery_done *done;
     struct loop_timer timer;
     struct journal_wait stored;
@@ -27,8 +27,8 @@ static enum err describe(struct call_request *request)
     struct arena *arena = &w->call->arena;
     if (!c)
         return ERR_UNHEALTHY;
-    const struct catalog_place *p = &w->place;
-    w->place = catalog_write_place(c, &w->ask, arena);
+    const struct catalog_key_parts *p = &w->place;
+    w->place = catalog_key_parts_of(c, &w->ask, arena);
     w->instance = call_key(
         CALL_ANYONE, catalog_key(CATALOG_SERVICES, p->ns, p->service, p->agent, p->id, arena));
     return ERR_OK;
@@ -61,15 +61,15 @@ static void record_heartbeat(struct node *n, const struct catalog_write *a)
     if (!i || a->op == CATALOG_DEREGISTER || a->op == CATALOG_MAINTAIN)
         return;
     for (const struct catalog_ttl *t = i->ttl; t; t = t->next)
-        if (a->op != CATALOG_FOUND || t->at == at)
-            heartbeat_heard(n, i, t->at);
+        if (a->op != CATALOG_CHECK_UPDATE || t->at == at)
+            heartbeat_on_client(n, i, t->at);
 }
 
 static void cancel_waits(struct call_request *request)
 {
     struct registry_work *w = request->context;
     loop_timer_clear(w->call->node->loop, &w->timer);
-    registry_journal_leave(&w->stored);
+    registry_journal_cancel_wait(&w->stored);
 }
 
 static void finish(struct registry_work *w, enum err e)
@@ -97,7 +97,7 @@ static void add_to_journal(struct registry_work *w)
     static const char *const names[] = { "key" };
     struct node *n = w->call->node;
     struct provisional_origin origin = { w->request->user, w->accepted_ms, w->stamp };
-    enum err e = provisional_add(partition_change(n), &w->ask, &origin);
+    enum err e = provisional_add(partition_begin_change(n), &w->ask, &origin);
     partition_publish(n);
     audit_read(w->call, "provisional", names, &w->instance.key, 1, e);
     w->stored.stored = stored;
@@ -138,7 +138,7 @@ static void run_provisional(struct call_request *request)
         e = authorize_instance(w);
     if (e != ERR_OK)
         call_refuse(request, e);
-    else if (t.n_ops || w->ask.op != CATALOG_FOUND)
+    else if (t.n_ops || w->ask.op != CATALOG_CHECK_UPDATE)
         add_to_journal(w);
     else
         finish(w, ERR_OK);
@@ -150,7 +150,7 @@ static void provisional_refused(struct call_request *request, enum err e)
 }
 
 static void submit(struct registry_work *w, struct call_request *request,
-                   const struct call_ops *ops, enum call_consistency consistency)
+                   const struct call_ops *ops, enum call_parse_consistency consistency)
 {
     *request = (struct call_request){ .ops = ops,
                                       .context = w,
@@ -158,7 +158,7 @@ static void submit(struct registry_work *w, struct call_request *request,
                                       .n_resources = 1,
                                       .consistency = consistency,
                                       .writes = true,
-                                      .unmetered = w->ask.op == CATALOG_FOUND };
+                                      .unmetered = w->ask.op == CATALOG_CHECK_UPDATE };
     w->request = request;
     call_submit(w->call, request);
 }
@@ -186,8 +186,8 @@ static bool must_be_provisional(const struct registry_work *w)
 {
     struct node *n = w->call->node;
     return may_be_provisional(w) &&
-           (w->call->provisional || w->commit.barrier_skipped || partition_cut_off(n) ||
-            (!partition_is_empty(n) && provisional_has(partition_entries(n), &w->ask)));
+           (w->call->provisional || w->commit.barrier_skipped || partition_is_cut_off(n) ||
+            (!partition_is_empty(n) && provisional_has_entries(partition_entries(n), &w->ask)));
 }
 
 static void refused(struct call_request *request, enum err e)
@@ -205,7 +205,7 @@ static void refused(struct call_request *request, enum err e)
 static void succeed(struct registry_work *w, bool repeat)
 {
     struct node *n = w->call->node;
-    if (w->ask.op != CATALOG_FOUND && partition_possible(n) && discovery_catalog(n))
+    if (w->ask.op != CATALOG_CHECK_UPDATE && partition_possible(n) && discovery_catalog(n))
         partition_confirm(n, w->ask.op, &w->place, w->accepted_ms, repeat);
     finish(w, ERR_OK);
 }
@@ -236,7 +236,7 @@ static void commit(struct registry_work *w, const struct txn *t)
 static bool heartbeat_is_current(struct registry_work *w)
 {
     struct node *n = w->call->node;
-    if (w->call->current || (w->ask.status == CATALOG_PASSING && fence_needless(n)))
+    if (w->call->current || (w->ask.status == CATALOG_PASSING && fence_is_unnecessary(n)))
         return true;
     if (authorize_instance(w) == ERR_OK)
         record_heartbeat(n, &w->ask);
@@ -246,7 +246,7 @@ static bool heartbeat_is_current(struct registry_work *w)
 static void run(struct call_request *request)
 {
     struct registry_work *w = request->context;
-    bool heartbeat = w->ask.op == CATALOG_FOUND;
+    bool heartbeat = w->ask.op == CATALOG_CHECK_UPDATE;
     struct txn t;
     if (heartbeat && !heartbeat_is_current(w))
         return;
@@ -272,9 +272,10 @@ static void run(struct call_request *request)
         succeed(w, true);
 }
 
-static enum call_consistency consistency_of(const struct registry_work *w)
+static enum call_parse_consistency consistency_of(const struct registry_work *w)
 {
-    if (w->ask.op == CATALOG_FOUND || (discovery_catalog(w->call->node) && must_be_provisional(w)))
+    if (w->ask.op == CATALOG_CHECK_UPDATE ||
+        (discovery_catalog(w->call->node) && must_be_provisional(w)))
         return CALL_LOCAL;
     return may_be_provisional(w) ? discovery_write_consistency(w->call->node) : CALL_STRICT;
 }

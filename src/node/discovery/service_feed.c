@@ -49,8 +49,8 @@ static const struct service_topic *topic_of(struct node *n, struct feed *f)
 static void send_update(struct push_feed *u, struct span tail)
 {
     struct push_stream *s = u->stream;
-    struct buf *b = push_text(s);
-    u->behind = !push_has_room(s);
+    struct buf *b = push_message_buffer(s);
+    u->behind = !push_has_queue_space(s);
     if (u->behind)
         return;
     rest_push_head(PUSH_SERVICES, u->id, b);
@@ -60,7 +60,7 @@ static void send_update(struct push_feed *u, struct span tail)
 static void encode_mesh_settings(struct node *n, struct push_feed *u, struct buf *out)
 {
     struct mesh_name name = { u->of->ns, u->of->service };
-    if (!mesh_word(name.ns) || !mesh_word(name.service))
+    if (!mesh_is_valid_name(name.ns) || !mesh_is_valid_name(name.service))
         return;
     struct push_range rules = { .key = mesh_name_text(MESH_CONFIGS MESH_CALLERS, name, &n->turn) };
     n->parts.doors->mesh_describe(n, &name, push_permits(u->stream, &rules, 1) == ERR_OK, out);
@@ -101,7 +101,7 @@ static void refresh_feed(struct node *n, struct feed *f)
     buf_close(&b);
 }
 
-bool service_feeds_turn(struct node *n)
+bool service_feeds_run(struct node *n)
 {
     struct service_feeds *all = feeds_of(n);
     int64_t began_us = loop_clock_us();
@@ -142,10 +142,10 @@ static struct feed *find_feed(struct node *n, struct span ns, struct span servic
 
 void service_feeds_changed(struct node *n)
 {
-    service_feeds_touch(n, discovery_catalog(n));
+    service_feeds_mark_changed(n, discovery_catalog(n));
 }
 
-void service_feeds_touch(struct node *n, const struct catalog *c)
+void service_feeds_mark_changed(struct node *n, const struct catalog *c)
 {
     const struct catalog_touch *touched;
     if (!feeds_of(n)->by_name.n || !c)
@@ -170,7 +170,7 @@ void service_feeds_installed(struct node *n)
             set_due(feeds_of(n), f);
 }
 
-void discovery_retell(struct node *n, struct span ns, struct span service)
+void discovery_resend_services(struct node *n, struct span ns, struct span service)
 {
     const struct map *m = &feeds_of(n)->by_name;
     for (size_t i = 0; i < m->cap; i++)
@@ -183,13 +183,13 @@ void discovery_retell(struct node *n, struct span ns, struct span service)
 }
 
 /* Resends the whole service to subscribers that fell behind and have drained their queue. */
-void service_feeds_sweep(struct node *n)
+void service_feeds_tick(struct node *n)
 {
     const struct map *m = &feeds_of(n)->by_name;
     for (size_t i = 0; i < m->cap && discovery_catalog(n); i++)
         for (struct feed *f = m->slots[i].value; f; f = f->alike)
             for (struct push_feed *u = f->first; u; u = u->next)
-                if (u->behind && push_has_room(u->stream))
+                if (u->behind && push_has_queue_space(u->stream))
                     send_full_state(n, u);
 }
 
@@ -275,7 +275,7 @@ static void subscribe(struct push_stream *s, const struct push_message *m)
     f->first = u;
     s->feeds = u;
     s->n++;
-    push_tell_plain(s, PUSH_SUBSCRIBED, &u->id, kv_revision(n->machine.kv));
+    push_send_notice(s, PUSH_SUBSCRIBED, &u->id, kv_revision(n->machine.kv));
     if (f->due)
         refresh_feed(n, f); /* otherwise the pending change would be sent twice */
     send_full_state(n, u);

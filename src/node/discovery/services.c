@@ -15,7 +15,7 @@ struct services_request {
 
 static bool may_read(void *request, struct span ns, struct span service)
 {
-    return discovery_may_read(request, ns, service);
+    return discovery_authorize_read(request, ns, service);
 }
 
 static size_t host_bytes(const struct catalog_list *list)
@@ -102,7 +102,8 @@ static void on_registered(struct call *call, enum err e)
 static void reset_ttl_check(struct call *call, enum err e)
 {
     const struct service_ask *s = call->rest->service;
-    struct catalog_write ask = { .op = s->check.ttl_ms ? CATALOG_FOUND : CATALOG_CHECK_REMOVE,
+    struct catalog_write ask = { .op =
+                                     s->check.ttl_ms ? CATALOG_CHECK_UPDATE : CATALOG_CHECK_REMOVE,
                                  .ns = s->ns,
                                  .agent = s->agent,
                                  .check_id = s->check.id,
@@ -143,14 +144,14 @@ static bool may_replace_checks(struct call *call)
     const struct catalog_agent *agent = c ? catalog_agent(c, s->ns, s->agent) : NULL;
     const struct catalog_instance *i = agent ? catalog_instance(agent, s->id) : NULL;
     struct span reason;
-    return i && !catalog_maintained(i, &call->arena, &reason);
+    return i && !catalog_in_maintenance(i, &call->arena, &reason);
 }
 
 static void write_begin(struct call_request *request)
 {
     struct call *call = request->call;
     static const enum catalog_op ops[] = { [SERVICE_REGISTER] = CATALOG_REGISTER,
-                                           [SERVICE_HEARTBEAT] = CATALOG_FOUND,
+                                           [SERVICE_HEARTBEAT] = CATALOG_CHECK_UPDATE,
                                            [SERVICE_DEREGISTER] = CATALOG_DEREGISTER,
                                            [SERVICE_MAINTAIN] = CATALOG_MAINTAIN };
     const struct service_ask *s = call->rest->service;
@@ -183,7 +184,7 @@ static const struct call_ops write_ops = { .run = write_begin, .refused = refuse
 /* Completes a registration with the caller's address. Returns why it is invalid, or NULL. */
 static const char *complete_registration(struct call *call, struct service_ask *s)
 {
-    const char *why = rest_service_from(s, discovery_agent(call, &call->http), &call->arena);
+    const char *why = rest_service_from(s, discovery_caller_host(call, &call->http), &call->arena);
     return why ? why : checks_fault(call->node, &s->record);
 }
 
@@ -255,7 +256,7 @@ static void measure(struct node *n, struct gauges *g)
 
 static void tick(struct node *n)
 {
-    service_feeds_sweep(n);
+    service_feeds_tick(n);
     count(n);
 }
 
@@ -285,7 +286,7 @@ const struct part services_part = { .name = "services",
                                     .ours_alone = true,
                                     .catalog = service_feeds_changed,
                                     .installed = service_feeds_installed,
-                                    .turn = service_feeds_turn,
+                                    .turn = service_feeds_run,
                                     .sweep = tick,
                                     .measure = measure,
                                     .rest_kind = REST_SERVICES,

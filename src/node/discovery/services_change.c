@@ -17,7 +17,7 @@ static const char *complete_registration(struct call *call, struct service_ask *
 {
     const char *why = NULL;
     if (s->verb == SERVICE_REGISTER && !s->agent.len) {
-        why = rest_service_from(s, discovery_agent(call, &call->http), &call->arena);
+        why = rest_service_from(s, discovery_caller_host(call, &call->http), &call->arena);
         why = why ? why : checks_fault(call->node, &s->record);
     }
     return why;
@@ -58,8 +58,8 @@ static enum err plan_register(struct node *n, const struct catalog_scope *x,
             }
     }
     for (const struct catalog_ttl *t = before && !dry_run ? before->ttl : NULL; t; t = t->next)
-        heartbeat_heard(n, before, t->at);
-    return catalog_register_anew(x, s->id, &r, out);
+        heartbeat_on_client(n, before, t->at);
+    return catalog_register_overwrite(x, s->id, &r, out);
 }
 
 static enum err plan_one(struct call *call, const struct service_ask *s, struct txn *out)
@@ -75,7 +75,7 @@ static enum err plan_one(struct call *call, const struct service_ask *s, struct 
         return ERR_UNHEALTHY;
     if (s->verb == SERVICE_REGISTER)
         return plan_register(n, &x, s, call->rest->change->dry_run, out);
-    return s->verb == SERVICE_MAINTAIN ? catalog_maintain(&x, s->id, s->on, s->text, out)
+    return s->verb == SERVICE_MAINTAIN ? catalog_set_maintenance(&x, s->id, s->on, s->text, out)
                                        : catalog_deregister(&x, s->id, out);
 }
 
@@ -90,7 +90,7 @@ static bool is_duplicate(const struct service_changes *c, size_t at)
     return false;
 }
 
-/* Collection stops once the transaction limit is exceeded; change_decide then refuses the
+/* Collection stops once the transaction limit is exceeded; change_build_txn then refuses the
  * transaction. */
 struct plan {
     struct kv_compare *compares;

@@ -19,9 +19,9 @@ static void clear_entry(struct shares *all, struct share *s)
     *s = (struct share){ .used = 0 };
 }
 
-void shares_drop(struct shares *all)
+void response_cache_clear(struct shares *all)
 {
-    for (size_t i = 0; i < SHARES_MAX; i++)
+    for (size_t i = 0; i < CACHED_RESPONSES_MAX; i++)
         clear_entry(all, &all->items[i]);
     CHECK(all->bytes == 0);
 }
@@ -30,7 +30,7 @@ void shares_drop(struct shares *all)
 static struct share *find_or_evict(struct shares *all, struct alloc *alloc, struct span question)
 {
     struct share *oldest = &all->items[0];
-    for (size_t i = 0; i < SHARES_MAX; i++) {
+    for (size_t i = 0; i < CACHED_RESPONSES_MAX; i++) {
         struct share *s = &all->items[i];
         if (s->used && span_equal(buf_all(&s->question), question))
             return s;
@@ -46,11 +46,11 @@ static struct share *find_or_evict(struct shares *all, struct alloc *alloc, stru
     return oldest;
 }
 
-struct share *shares_begin(struct shares *all, struct alloc *alloc, struct span question,
-                           const uint64_t state[2], bool *old)
+struct share *response_cache_begin(struct shares *all, struct alloc *alloc, struct span question,
+                                   const uint64_t state[2], bool *old)
 {
-    if (all->bytes > SHARES_BYTES)
-        shares_drop(all);
+    if (all->bytes > RESPONSE_CACHE_BYTES)
+        response_cache_clear(all);
     struct share *s = find_or_evict(all, alloc, question);
     all->bytes -= size_of(s);
     *old = !s->used || s->state[0] != state[0] || s->state[1] != state[1];
@@ -64,7 +64,7 @@ struct share *shares_begin(struct shares *all, struct alloc *alloc, struct span 
     return s;
 }
 
-void shares_abandon(struct shares *all, struct share *s)
+void response_cache_abandon(struct shares *all, struct share *s)
 {
     all->bytes += size_of(s);
     clear_entry(all, s);
@@ -96,9 +96,9 @@ static void zip(struct alloc *alloc, struct span in, struct buf *out)
     deflateEnd(&z);
 }
 
-bool shares_end(struct shares *all, struct share *s, bool zips)
+bool response_cache_end(struct shares *all, struct share *s, bool zips)
 {
-    bool zipped = zips && s->body.len >= SHARES_ZIP_BYTES && s->body.len <= SHARES_ZIP_BYTES_MAX;
+    bool zipped = zips && s->body.len >= GZIP_BYTES_MIN && s->body.len <= GZIP_BYTES_MAX;
     if (zipped && !s->zipped.len)
         zip(s->body.alloc, buf_all(&s->body), &s->zipped);
     all->bytes += size_of(s);

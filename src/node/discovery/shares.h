@@ -5,10 +5,10 @@
 #include "base/buf.h"
 
 enum {
-    SHARES_MAX = 64, /* number of cached responses */
-    SHARES_BYTES = 32 << 20,
-    SHARES_ZIP_BYTES = 1400,         /* smallest response that is compressed */
-    SHARES_ZIP_BYTES_MAX = 16 << 20, /* largest response that is compressed */
+    CACHED_RESPONSES_MAX = 64, /* number of cached responses */
+    RESPONSE_CACHE_BYTES = 32 << 20,
+    GZIP_BYTES_MIN = 1400,     /* smallest response that is compressed */
+    GZIP_BYTES_MAX = 16 << 20, /* largest response that is compressed */
 };
 
 struct share {
@@ -18,17 +18,17 @@ struct share {
 };
 
 struct shares {
-    struct share items[SHARES_MAX];
+    struct share items[CACHED_RESPONSES_MAX];
     uint64_t used;
     size_t bytes;
 };
 
-/* Returns the entry for the key `question`; shares_end must follow. Sets *old if the entry is new
+/* Returns the entry for the key `question`; response_cache_end must follow. Sets *old if the entry is new
  * or was built from another state, in which case the caller must write its empty body. */
-struct share *shares_begin(struct shares *all, struct alloc *alloc, struct span question,
-                           const uint64_t state[2], bool *old);
+struct share *response_cache_begin(struct shares *all, struct alloc *alloc, struct span question,
+                                   const uint64_t state[2], bool *old);
 /* Completes an entry. Returns true if the caller should send s->zipped instead of s->body. */
-bool shares_end(struct shares *all, struct share *s, bool zips);
-/* Called instead of shares_end if the response could not be written. */
-void shares_abandon(struct shares *all, struct share *s);
-void shares_drop(struct shares *all);
+bool response_cache_end(struct shares *all, struct share *s, bool zips);
+/* Called instead of response_cache_end if the response could not be written. */
+void response_cache_abandon(struct shares *all, struct share *s);
+void response_cache_clear(struct shares *all);

@@ -1,7 +1,7 @@
 /* disk: a node's data directory: its identity, the log segments and the checkpoints.
  *
  * Threading: call storage_open and storage_recover before the threads start. Call storage_append
- * and storage_trim on the disk thread. Call storage_spare, storage_checkpoint_*, storage_stage_*
+ * and storage_trim on the disk thread. Call storage_create_spare, storage_checkpoint_*, storage_stage_*
  * and the functions that open a source or a load on the writer thread. The two threads use
  * different files and different fields. The writer creates a spare segment, and the node passes its
  * number to the disk thread. Installing a checkpoint affects both sides, so it is a sequence of
@@ -83,7 +83,7 @@ enum err storage_append(struct storage *s, struct span records, uint64_t last, u
 
 /* Creates a zero-filled spare segment. Numbers start at 1 and must not be reused. May return
  * ERR_DISK_FULL. */
-enum err storage_spare(struct storage *s, uint64_t number) MUST_CHECK;
+enum err storage_create_spare(struct storage *s, uint64_t number) MUST_CHECK;
 /* Returns the number of a spare left by an earlier process, or 0. storage_open removes all but
  * one. */
 uint64_t storage_spare_found(const struct storage *s);
@@ -99,8 +99,9 @@ void storage_checkpoint_cancel(struct storage *s);
 /* Begins a checkpoint in memory, for when the state is needed and the disk is full. Continue with
  * piece and commit. storage_source_open and storage_load_newest use it until it is dropped or a
  * newer checkpoint is committed; files that they have opened stay readable. */
-enum err storage_aside_begin(struct storage *s, uint64_t index, uint64_t term) MUST_CHECK;
-void storage_aside_drop(struct storage *s);
+enum err storage_memory_checkpoint_begin(struct storage *s, uint64_t index,
+                                         uint64_t term) MUST_CHECK;
+void storage_memory_checkpoint_drop(struct storage *s);
 
 /* ---- reading a checkpoint, piece by piece ---- */
 
@@ -195,8 +196,8 @@ uint64_t storage_free_bytes(const struct storage *s); /* free disk space; safe o
  * is built in its subdirectory restore.part, and the files are moved up, the identity last.
  * storage_open refuses the directory until the identity is there, and the next restore removes the
  * leftovers of an interrupted one. */
-#define PLACE_UNDER_WAY "restore."  /* name prefix of unfinished files */
-#define PLACE_SOURCE "restore.etcd" /* the database that an import has downloaded */
+#define RESTORE_PREFIX "restore."          /* name prefix of unfinished files */
+#define RESTORE_SOURCE_FILE "restore.etcd" /* the database that an import has downloaded */
 
 struct place {
     char dir[STORAGE_PATH_MAX];
@@ -207,14 +208,14 @@ struct place {
 /* Checks that a data directory can be created at dir: it must not exist, or contain only lost+found
  * and the leftovers of a restore. Changes nothing on disk. why is as for storage_open. Errors:
  * ERR_BAD_REQUEST, ERR_IO. */
-enum err place_find(struct place *p, const char *dir, char *why) MUST_CHECK;
+enum err restore_dir_check(struct place *p, const char *dir, char *why) MUST_CHECK;
 /* Removes the leftovers of an earlier restore. Returns ERR_LOCKED if another restore is running
  * there. */
-enum err place_clear(const struct place *p, char *why) MUST_CHECK;
+enum err restore_dir_clear(const struct place *p, char *why) MUST_CHECK;
 /* Turns the completed p->part into the data directory, durably. */
-enum err place_settle(const struct place *p, char *why) MUST_CHECK;
+enum err restore_dir_commit(const struct place *p, char *why) MUST_CHECK;
 
 /* Both write an error message to why (STORAGE_WHY_MAX bytes) and return e. The first describes a
  * problem with a path, the second the last system error. */
-enum err place_refuse(enum err e, char *why, const char *path, const char *what);
-enum err place_broken(enum err e, char *why);
+enum err restore_dir_path_error(enum err e, char *why, const char *path, const char *what);
+enum err restore_dir_system_error(enum err e, char *why);

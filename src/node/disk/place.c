@@ -7,13 +7,13 @@
 
 enum { PATH_BYTES = STORAGE_PATH_MAX, NAME_BYTES = 64 };
 
-enum err place_refuse(enum err e, char *why, const char *path, const char *what)
+enum err restore_dir_path_error(enum err e, char *why, const char *path, const char *what)
 {
     snprintf(why, STORAGE_WHY_MAX, "%.400s: %.500s", path, what);
     return e;
 }
 
-enum err place_broken(enum err e, char *why)
+enum err restore_dir_system_error(enum err e, char *why)
 {
     snprintf(why, STORAGE_WHY_MAX, "%.900s", file_why());
     return e;
@@ -36,7 +36,7 @@ static bool is_data(const char *name)
     return has_prefix(name, "log-") || has_prefix(name, "checkpoint") ||
            has_prefix(name, "spare-") || has_prefix(name, "part-") ||
            has_prefix(name, "identity") || strcmp(name, "LOCK") == 0 ||
-           has_prefix(name, PLACE_SOURCE);
+           has_prefix(name, RESTORE_SOURCE_FILE);
 }
 
 static void classify_file(void *context, const char *name)
@@ -44,7 +44,7 @@ static void classify_file(void *context, const char *name)
     struct found *f = context;
     if (strcmp(name, "identity") == 0) /* the other findings are irrelevant then */
         f->identity = true;
-    else if (has_prefix(name, PLACE_UNDER_WAY))
+    else if (has_prefix(name, RESTORE_PREFIX))
         f->unfinished = true;
     else if (is_data(name))
         f->data = true;
@@ -52,24 +52,25 @@ static void classify_file(void *context, const char *name)
         f->others = true;
 }
 
-enum err place_find(struct place *p, const char *dir, char *why)
+enum err restore_dir_check(struct place *p, const char *dir, char *why)
 {
     struct found f = { false };
     size_t len = strlen(dir);
     while (len > 1 && dir[len - 1] == '/')
         len--;
     if (len >= PATH_BYTES - NAME_BYTES)
-        return place_refuse(ERR_BAD_REQUEST, why, dir, "the path is too long");
+        return restore_dir_path_error(ERR_BAD_REQUEST, why, dir, "the path is too long");
     snprintf(p->dir, sizeof(p->dir), "%.*s", (int)len, dir);
     enum err e = file_list(dir, classify_file, &f);
     if (e != ERR_OK && e != ERR_NOT_FOUND)
-        return place_broken(e, why);
+        return restore_dir_system_error(e, why);
     p->inside = e == ERR_OK;
     if (f.identity || f.others || (f.data && !f.unfinished))
-        return place_refuse(ERR_BAD_REQUEST, why, dir,
-                            "is not empty; give another --data-dir, or remove what is in it");
+        return restore_dir_path_error(
+            ERR_BAD_REQUEST, why, dir,
+            "is not empty; give another --data-dir, or remove what is in it");
     snprintf(p->part, sizeof(p->part), "%.440s%s%s", p->dir, p->inside ? "/" : ".",
-             p->inside ? PLACE_UNDER_WAY "part" : "restore");
+             p->inside ? RESTORE_PREFIX "part" : "restore");
     return ERR_OK;
 }
 
@@ -110,14 +111,14 @@ static enum err move_all(const char *from, const char *to)
     return s.err;
 }
 
-enum err place_clear(const struct place *p, char *why)
+enum err restore_dir_clear(const struct place *p, char *why)
 {
     char path[PATH_BYTES];
     struct file *lock;
     snprintf(path, sizeof(path), "%.480s/LOCK", p->part);
     enum err e = file_open(path, FILE_LOCK, &lock);
     if (e == ERR_LOCKED)
-        return place_refuse(e, why, p->part, "another restore is at work there");
+        return restore_dir_path_error(e, why, p->part, "another restore is at work there");
     if (e == ERR_OK) {
         e = move_all(p->part, NULL);
         file_close(lock);
@@ -126,7 +127,7 @@ enum err place_clear(const struct place *p, char *why)
     }
     if (e == ERR_OK && p->inside)
         e = move_all(p->dir, NULL); /* files that were already moved up */
-    return e == ERR_OK ? e : place_broken(e, why);
+    return e == ERR_OK ? e : restore_dir_system_error(e, why);
 }
 
 static enum err move_up(const struct place *p)
@@ -146,7 +147,7 @@ static enum err move_up(const struct place *p)
     return e == ERR_OK ? file_remove(p->part) : e;
 }
 
-enum err place_settle(const struct place *p, char *why)
+enum err restore_dir_commit(const struct place *p, char *why)
 {
     char parent[PATH_BYTES];
     enum err e;
@@ -158,5 +159,5 @@ enum err place_settle(const struct place *p, char *why)
         if (e == ERR_OK)
             e = file_sync_dir(parent);
     }
-    return e == ERR_OK ? e : place_broken(e, why);
+    return e == ERR_OK ? e : restore_dir_system_error(e, why);
 }

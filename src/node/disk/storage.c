@@ -22,13 +22,13 @@ void storage_path(const struct storage *s, char out[PATH_BYTES], const char *for
                  (unsigned long long)number);
 }
 
-enum err storage_refuse(enum err e, char *why, const char *path, const char *what)
+enum err storage_path_error(enum err e, char *why, const char *path, const char *what)
 {
     snprintf(why, STORAGE_WHY_MAX, "%.400s: %.500s", path, what);
     return e;
 }
 
-enum err storage_broken(enum err e, char *why)
+enum err storage_system_error(enum err e, char *why)
 {
     snprintf(why, STORAGE_WHY_MAX, "%.900s", file_why());
     return e;
@@ -80,24 +80,24 @@ static enum err read_identity(struct storage *s, struct file *f, const char *pat
     uint64_t size = 0;
     enum err e = file_size(f, &size);
     if (e == ERR_OK && (size < IDENTITY_BYTES_1 || size > IDENTITY_BYTES_MAX))
-        return storage_refuse(ERR_CORRUPT, why, path,
-                              "has the wrong size; restore the directory from a backup");
+        return storage_path_error(ERR_CORRUPT, why, path,
+                                  "has the wrong size; restore the directory from a backup");
     if (e == ERR_OK)
         e = file_read(f, 0, bytes, size);
     if (e != ERR_OK)
-        return storage_broken(e, why);
+        return storage_system_error(e, why);
     struct span rest = span_of(bytes, size), end = span_of(bytes + size - 4, 4);
     uint32_t magic = 0, format = 0, crc = 0;
     bool read = span_u32(&rest, &magic) && span_u32(&rest, &format) &&
                 span_u64(&rest, &s->cluster) && span_u64(&rest, &s->member) && span_u32(&end, &crc);
     CHECK(read);
     if (magic == IDENTITY_MAGIC && crc == crc32c(0, bytes, size - 4) && format > IDENTITY_FORMAT)
-        return storage_refuse(ERR_FORMAT, why, path, STORAGE_NEWER);
+        return storage_path_error(ERR_FORMAT, why, path, STORAGE_NEWER);
     bool first = format == 1 && size == IDENTITY_BYTES_1;
     bool whole = first || (format == IDENTITY_FORMAT && size == IDENTITY_BYTES);
     if (magic != IDENTITY_MAGIC || crc != crc32c(0, bytes, size - 4) || !whole)
-        return storage_refuse(ERR_CORRUPT, why, path,
-                              "is damaged; restore the directory from a backup");
+        return storage_path_error(ERR_CORRUPT, why, path,
+                                  "is damaged; restore the directory from a backup");
     read = first || span_u64(&rest, &s->incarnation);
     CHECK(read);
     *lacks = first;
@@ -114,24 +114,25 @@ static enum err load_identity(struct storage *s, char *why)
     storage_path(s, path, "identity", 0);
     enum err e = file_open(path, FILE_READ, &f);
     if (e == ERR_NOT_FOUND && s->unfinished)
-        return storage_refuse(ERR_BAD_REQUEST, why, s->dir,
-                              "a restore into it is not complete; do it again, or wait for it");
+        return storage_path_error(ERR_BAD_REQUEST, why, s->dir,
+                                  "a restore into it is not complete; do it again, or wait for it");
     if (e == ERR_NOT_FOUND && (s->segments.n || s->checkpoints.n))
-        return storage_refuse(ERR_CORRUPT, why, path,
-                              "is missing, but there is a log or a checkpoint; put it back from "
-                              "a backup");
+        return storage_path_error(
+            ERR_CORRUPT, why, path,
+            "is missing, but there is a log or a checkpoint; put it back from "
+            "a backup");
     if (e == ERR_NOT_FOUND) {
         e = write_identity(s, path);
-        return e == ERR_OK ? e : storage_broken(e, why);
+        return e == ERR_OK ? e : storage_system_error(e, why);
     }
     if (e != ERR_OK)
-        return storage_broken(e, why);
+        return storage_system_error(e, why);
     e = read_identity(s, f, path, &lacks, why);
     file_close(f);
     if (e != ERR_OK || !lacks)
         return e;
     e = write_identity(s, path);
-    return e == ERR_OK ? e : storage_broken(e, why);
+    return e == ERR_OK ? e : storage_system_error(e, why);
 }
 
 /* ---- opening ---- */
@@ -142,8 +143,7 @@ static void index_file(void *context, const char *name)
     char *end;
     struct numbered *list = NULL;
     const char *digits = NULL;
-    s->unfinished =
-        s->unfinished || strncmp(name, PLACE_UNDER_WAY, sizeof(PLACE_UNDER_WAY) - 1) == 0;
+    s->unfinished = s->unfinished || strncmp(name, RESTORE_PREFIX, sizeof(RESTORE_PREFIX) - 1) == 0;
     if (strncmp(name, "log-", 4) == 0) {
         list = &s->segments;
         digits = name + 4;
@@ -244,10 +244,11 @@ static enum err lock_and_scan(struct storage *s, char *why)
     if (e == ERR_OK)
         e = file_open(path, FILE_LOCK, &s->lock);
     if (e == ERR_LOCKED)
-        return storage_refuse(e, why, s->dir, "is in use by another confman; stop that one first");
+        return storage_path_error(e, why, s->dir,
+                                  "is in use by another confman; stop that one first");
     if (e == ERR_OK)
         e = file_list(s->dir, index_file, s);
-    return e == ERR_OK ? e : storage_broken(e, why);
+    return e == ERR_OK ? e : storage_system_error(e, why);
 }
 
 enum err storage_exists(const char *dir, bool *out)
@@ -268,7 +269,7 @@ enum err storage_open(struct alloc *alloc, const struct storage_options *o, stru
                       char *why)
 {
     if (strlen(o->dir) >= PATH_BYTES - 64)
-        return storage_refuse(ERR_BAD_REQUEST, why, o->dir, "the path is too long");
+        return storage_path_error(ERR_BAD_REQUEST, why, o->dir, "the path is too long");
     struct storage *s = mem_zero(alloc, sizeof(*s));
     s->alloc = alloc;
     snprintf(s->dir, sizeof(s->dir), "%s", o->dir);
@@ -286,7 +287,7 @@ enum err storage_open(struct alloc *alloc, const struct storage_options *o, stru
     if (e == ERR_OK) {
         e = tidy_up(s);
         if (e != ERR_OK)
-            storage_broken(e, why);
+            storage_system_error(e, why);
     }
     if (e != ERR_OK) {
         storage_close(s);
@@ -305,7 +306,7 @@ void storage_close(struct storage *s)
         file_close(s->part);
     if (s->stage)
         file_close(s->stage);
-    storage_aside_drop(s);
+    storage_memory_checkpoint_drop(s);
     if (s->lock)
         file_close(s->lock);
     buf_close(&s->batch);
@@ -341,7 +342,7 @@ uint64_t storage_free_bytes(const struct storage *s)
 
 /* ---- appending ---- */
 
-enum err storage_spare(struct storage *s, uint64_t number)
+enum err storage_create_spare(struct storage *s, uint64_t number)
 {
     static const uint8_t zeros[64 << 10];
     char part[PATH_BYTES], path[PATH_BYTES];
@@ -416,7 +417,7 @@ static enum err ensure_segment_space(struct storage *s, size_t size, uint64_t sp
     enum err e = ERR_OK;
     if (!given) { /* no spare is ready: create one now */
         spare = SPARE_OF_DISK_THREAD | (s->writer.segment.number + 1);
-        e = storage_spare(s, spare);
+        e = storage_create_spare(s, spare);
     }
     if (e == ERR_OK)
         e = begin_segment(s, spare, s->last);
@@ -434,7 +435,7 @@ bool storage_is_new(const struct storage *s)
     return !s->used;
 }
 
-void storage_note(struct storage *s, const struct log_record *r)
+void storage_track_record(struct storage *s, const struct log_record *r)
 {
     s->used = true;
     switch (r->type) {
@@ -483,7 +484,7 @@ enum err storage_append(struct storage *s, struct span records, uint64_t last, u
         struct log_record r;
         enum err known = log_record_next(&records, &r);
         CHECK(known == ERR_OK);
-        storage_note(s, &r);
+        storage_track_record(s, &r);
     }
     CHECK(s->last == last);
     buf_shrink(&s->batch, BATCH_KEEP);

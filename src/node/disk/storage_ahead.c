@@ -55,8 +55,8 @@ static enum err describe_reader_error(const struct storage_load *l, enum err e, 
                                       char *why)
 {
     if (e == ERR_CORRUPT)
-        return checkpoint_damaged(l, offset, why);
-    return e == ERR_FORMAT ? storage_refuse(e, why, l->path, STORAGE_NEWER) : e;
+        return checkpoint_corruption_error(l, offset, why);
+    return e == ERR_FORMAT ? storage_path_error(e, why, l->path, STORAGE_NEWER) : e;
 }
 
 static enum err deliver_group(const struct piece_group *s, const struct storage_reader *reader,

@@ -57,13 +57,13 @@ enum err storage_checkpoint_begin(struct storage *s, uint64_t index, uint64_t te
     return begin_checkpoint(s, index, term, false);
 }
 
-enum err storage_aside_begin(struct storage *s, uint64_t index, uint64_t term)
+enum err storage_memory_checkpoint_begin(struct storage *s, uint64_t index, uint64_t term)
 {
-    storage_aside_drop(s);
+    storage_memory_checkpoint_drop(s);
     return begin_checkpoint(s, index, term, true);
 }
 
-void storage_aside_drop(struct storage *s)
+void storage_memory_checkpoint_drop(struct storage *s)
 {
     if (s->aside)
         file_close(s->aside);
@@ -142,7 +142,7 @@ enum err storage_checkpoint_commit(struct storage *s, uint64_t *log_from)
     }
     file_close(s->part);
     s->part = NULL;
-    storage_aside_drop(s);
+    storage_memory_checkpoint_drop(s);
     storage_path(s, part, "checkpoint.part", 0);
     storage_path(s, path, "checkpoint-", s->part_index);
     e = file_rename(part, path);

@@ -58,12 +58,12 @@ struct storage {
 };
 
 void storage_path(const struct storage *s, char out[PATH_BYTES], const char *name, uint64_t number);
-enum err storage_refuse(enum err e, char *why, const char *path, const char *what);
-enum err storage_broken(enum err e, char *why); /* copies file_why to why */
+enum err storage_path_error(enum err e, char *why, const char *path, const char *what);
+enum err storage_system_error(enum err e, char *why); /* copies file_why to why */
 #define STORAGE_NEWER "was written by a newer version of confman; run that one"
 
 /* Updates the last index and the hard state from a record that is on disk. */
-void storage_note(struct storage *s, const struct log_record *r);
+void storage_track_record(struct storage *s, const struct log_record *r);
 
 /* ---- the checkpoint file format ---- */
 
@@ -90,7 +90,7 @@ enum err checkpoint_newest(struct storage *s, char path[PATH_BYTES], uint64_t *i
 
 /* Like storage_load_next, but appends the piece to the caller's buffer. */
 enum err checkpoint_next(struct storage_load *l, struct buf *out, char *why);
-enum err checkpoint_damaged(const struct storage_load *l, uint64_t offset, char *why);
+enum err checkpoint_corruption_error(const struct storage_load *l, uint64_t offset, char *why);
 
 /* Passes all pieces to the reader (storage_ahead.c). */
 enum err checkpoint_read(struct storage_load *l, const struct storage_reader *reader, char *why);

@@ -3,7 +3,7 @@
 #include "base/check.h"
 #include "node/disk/storage_int.h"
 
-enum err checkpoint_damaged(const struct storage_load *l, uint64_t offset, char *why)
+enum err checkpoint_corruption_error(const struct storage_load *l, uint64_t offset, char *why)
 {
     snprintf(why, STORAGE_WHY_MAX, "%.400s: damaged at byte %llu", l->path,
              (unsigned long long)offset);
@@ -12,7 +12,7 @@ enum err checkpoint_damaged(const struct storage_load *l, uint64_t offset, char 
 
 static enum err damaged(const struct storage_load *l, char *why)
 {
-    return checkpoint_damaged(l, l->offset, why);
+    return checkpoint_corruption_error(l, l->offset, why);
 }
 
 static enum err read_bytes(struct storage_load *l, void *out, size_t len, char *why)
@@ -21,7 +21,7 @@ static enum err read_bytes(struct storage_load *l, void *out, size_t len, char *
         return damaged(l, why);
     enum err e = file_read(l->file, l->offset, out, len);
     if (e != ERR_OK)
-        return storage_broken(e, why);
+        return storage_system_error(e, why);
     l->offset += len;
     return ERR_OK;
 }
@@ -43,7 +43,7 @@ static enum err read_head(struct storage_load *l, char *why)
         return damaged(l, why);
     l->offset = CHECKPOINT_HEAD;
     if (format != CHECKPOINT_FORMAT)
-        return storage_refuse(ERR_FORMAT, why, l->path, STORAGE_NEWER);
+        return storage_path_error(ERR_FORMAT, why, l->path, STORAGE_NEWER);
     return l->index ? ERR_OK : damaged(l, why);
 }
 
@@ -55,7 +55,7 @@ static enum err begin_load(struct storage_load *l, const char *path, struct file
     alloc_heap(&l->alloc);
     buf_open(&l->piece, &l->alloc);
     enum err e = file_size(l->file, &l->size);
-    e = e == ERR_OK ? read_head(l, why) : storage_broken(e, why);
+    e = e == ERR_OK ? read_head(l, why) : storage_system_error(e, why);
     if (e != ERR_OK)
         storage_load_close(l);
     return e;
@@ -66,9 +66,9 @@ enum err storage_load_open(struct storage_load *l, const char *path, char *why)
     struct file *file;
     why[0] = 0;
     if (strlen(path) >= STORAGE_PATH_MAX)
-        return storage_refuse(ERR_BAD_REQUEST, why, path, "the path is too long");
+        return storage_path_error(ERR_BAD_REQUEST, why, path, "the path is too long");
     enum err e = file_open(path, FILE_READ, &file);
-    return e == ERR_OK ? begin_load(l, path, file, why) : storage_broken(e, why);
+    return e == ERR_OK ? begin_load(l, path, file, why) : storage_system_error(e, why);
 }
 
 void storage_load_close(struct storage_load *l)
@@ -140,13 +140,13 @@ enum err storage_load_newest(struct storage *s, struct storage_load *l, char *wh
     why[0] = 0;
     enum err e = checkpoint_newest(s, path, &index, &file);
     if (!index)
-        return storage_refuse(ERR_NOT_FOUND, why, s->dir, "there is no checkpoint");
-    e = e == ERR_OK ? begin_load(l, path, file, why) : storage_broken(e, why);
+        return storage_path_error(ERR_NOT_FOUND, why, s->dir, "there is no checkpoint");
+    e = e == ERR_OK ? begin_load(l, path, file, why) : storage_system_error(e, why);
     if (e != ERR_OK)
         return e;
     if (l->cluster != s->cluster || l->member != s->member)
-        e = storage_refuse(ERR_FOREIGN, why, path,
-                           "belongs to another cluster or member; put the right file back");
+        e = storage_path_error(ERR_FOREIGN, why, path,
+                               "belongs to another cluster or member; put the right file back");
     else if (l->index != index)
         e = damaged(l, why);
     if (e != ERR_OK)

@@ -154,14 +154,14 @@ enum err storage_stage_load(struct storage *s, struct storage_load *l, char *why
     char path[PATH_BYTES];
     storage_path(s, path, "staged-", s->offer.id);
     if (!s->stage || s->stage_offset != s->offer.size)
-        return storage_refuse(ERR_BAD_REQUEST, why, path, "is not all there");
+        return storage_path_error(ERR_BAD_REQUEST, why, path, "is not all there");
     enum err e = storage_load_open(l, path, why); /* also syncs any cached data */
     if (e != ERR_OK)
         return e;
     if (l->cluster != s->cluster)
-        e = storage_refuse(ERR_FOREIGN, why, path, "belongs to another cluster");
+        e = storage_path_error(ERR_FOREIGN, why, path, "belongs to another cluster");
     else if (l->index != s->offer.index || l->term != s->offer.term || l->size != s->offer.size)
-        e = storage_refuse(ERR_CORRUPT, why, path, "is not what was offered");
+        e = storage_path_error(ERR_CORRUPT, why, path, "is not what was offered");
     if (e != ERR_OK)
         storage_load_close(l);
     return e;
@@ -229,7 +229,7 @@ static enum err publish(struct storage *s, const struct storage_offer *o)
     if (file_rename(from, to) != ERR_OK || file_sync_dir(s->dir) != ERR_OK)
         return ERR_IO;
     close_stage(s);
-    storage_aside_drop(s);
+    storage_memory_checkpoint_drop(s);
     s->staged = 0;
     return remove_older_checkpoints(s) == ERR_OK ? ERR_OK : ERR_IO;
 }

@@ -11,13 +11,13 @@ enum {
 struct task {
     struct work work;
     struct call *call;
-    struct region_running *running;
+    struct region_task_run *running;
 };
 
 /* The URL of a webhook may contain credentials, so a body that has one is left out. */
 static void audit(struct call *call, enum err e)
 {
-    const struct region_ask *a = call->rest->regions;
+    const struct region_rest_request *a = call->rest->regions;
     const struct http_request *r = &call->http;
     const char *const names[] = { "method", "path", "query", a->webhook.len ? "prefix" : "body" };
     const struct span values[] = { r->method, r->path, r->query,
@@ -49,12 +49,13 @@ static void on_task_done(void *context, const struct region_result *result)
 static void on_call_gone(struct call *call)
 {
     audit(call, ERR_REGION_WAITING);
-    region_run_cancel(call->node, ((struct task *)call->work)->running);
+    region_task_cancel(call->node, ((struct task *)call->work)->running);
 }
 
 static const struct work_ops running = { .gone = on_call_gone };
 
-static struct region_change change_of(const struct region_ask *a, const struct region_table *t)
+static struct region_change change_of(const struct region_rest_request *a,
+                                      const struct region_table *t)
 {
     struct region_change c = { .name = a->name, .force = a->force };
     if (a->verb == REGIONS_ADD) {
@@ -87,7 +88,7 @@ static void run_task(struct call *call)
         [REGIONS_RESTAMP] = REGION_TASK_RESTAMP, [REGIONS_ACCEPT_CLOCK] = REGION_TASK_ACCEPT_CLOCK,
         [REGIONS_DRILL] = REGION_TASK_DRILL,
     };
-    const struct region_ask *a = call->rest->regions;
+    const struct region_rest_request *a = call->rest->regions;
     struct region_task task = { .kind = kinds[a->verb],
                                 .change = change_of(a, regions_table(call->node->machine.regions)),
                                 .prefix = a->prefix,
@@ -97,7 +98,7 @@ static void run_task(struct call *call)
                                 .timeout_ms = a->wait_ms };
     struct task *t = ARENA_NEW(&call->arena, struct task);
     t->call = call;
-    t->running = region_run(call->node, &task, on_task_done, t);
+    t->running = region_task_start(call->node, &task, on_task_done, t);
     work_begin(call, &t->work, &running);
 }
 
@@ -105,9 +106,9 @@ static void run_here(struct call *call)
 {
     enum region_verb verb = call->rest->regions->verb;
     if (verb == REGIONS_STATUS)
-        status_answer(call);
+        regions_respond_status(call);
     else if (verb == REGIONS_WHAT_IF_LOST)
-        status_what_if_lost(call);
+        regions_respond_what_if_lost(call);
     else
         run_task(call);
 }
@@ -125,7 +126,7 @@ static void on_forward_response(struct regional *x)
 }
 
 /* Returns the region that must execute the request. */
-static struct span actor_of(const struct regions *regions, const struct region_ask *a)
+static struct span actor_of(const struct regions *regions, const struct region_rest_request *a)
 {
     const struct region_table *t = regions_table(regions);
     if (a->verb == REGIONS_DRAIN || a->verb == REGIONS_DRILL || a->verb == REGIONS_WHAT_IF_LOST ||
@@ -140,7 +141,7 @@ static struct span actor_of(const struct regions *regions, const struct region_a
 
 static void dispatch(struct call *call)
 {
-    const struct region_ask *a = call->rest->regions;
+    const struct region_rest_request *a = call->rest->regions;
     struct node *n = call->node;
     struct regional *x = regional_of(call);
     struct span actor = actor_of(n->machine.regions, a);
@@ -156,7 +157,7 @@ static void dispatch(struct call *call)
 
 static bool has_valid_peers(struct call *call)
 {
-    const struct region_ask *a = call->rest->regions;
+    const struct region_rest_request *a = call->rest->regions;
     struct tcp_address address;
     for (size_t i = 0; a->verb == REGIONS_ADD && i < a->n_list; i++)
         if (tcp_parse(arena_text(&call->arena, a->list[i]), &address, NULL) != ERR_OK ||
@@ -172,7 +173,7 @@ static void run(struct call_request *request)
     call_leave(request); /* Forwarding and tasks do their own waiting. */
     if (!has_valid_peers(call))
         call_end(call, ERR_REGION_URLS);
-    else if (!merging_allows(call->rest->regions->webhook, &call->arena))
+    else if (!merging_webhook_is_allowed(call->rest->regions->webhook, &call->arena))
         call_refuse_http(call, ERR_BAD_REQUEST, "/webhook: must be https, or http to this machine");
     else if (verb == REGIONS_EXPLAIN && call->node->machine.regions)
         traffic_explain(call);
@@ -188,7 +189,7 @@ static void run(struct call_request *request)
 
 /* Operators need these routes most when a region is in trouble, so they need no quorum, and only
  * conflicts and explanations are counted. A restore is counted as the write that it makes. */
-void admin_begin(struct call *call)
+void regions_admin_handle(struct call *call)
 {
     static const struct call_ops ops = { .run = run };
     static const struct call_resource user = { .verb = CALL_USER }, admin = { .verb = CALL_ADMIN };

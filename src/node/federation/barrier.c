@@ -14,7 +14,7 @@ struct barrier {
 void barrier_note_progress(struct node *n)
 {
     struct federation *f = n->state.federation;
-    f->caught_up = f->caught_up || (!transfer_loading(n) && replica_keeps_up(n));
+    f->caught_up = f->caught_up || (!transfer_loading(n) && replica_is_caught_up(n));
 }
 
 void barrier_state_dropped(struct node *n)
@@ -39,13 +39,13 @@ static bool session_is_ahead(const struct call *call)
 }
 
 /* Without a leader, a bounded-staleness read that is too stale is rejected at once
- * (call_judge_age). */
+ * (call_apply_consistency). */
 static bool bounded_needs_leader(struct call *call)
 {
-    return call->bounded && !call_fresh(call) && replica_leader(call->node);
+    return call->bounded && !call_state_is_fresh(call) && replica_leader(call->node);
 }
 
-bool barrier_possible(const struct call *call)
+bool barrier_may_be_needed(const struct call *call)
 {
     if (call->regional && call->regional->past_barrier)
         return false;
@@ -93,7 +93,7 @@ static void on_read_index(struct call *call, enum err e)
     }
     call->node->state.federation->caught_up = true;
     if (call->rest)
-        call_lend(call);
+        call_prepare_rest(call);
     b->resume(call);
 }
 
@@ -105,12 +105,13 @@ bool barrier_begin(const struct regional *probe, void (*resume)(struct call *cal
     struct federation *f = n->state.federation;
     if (!barrier_needed(probe))
         return false;
-    if (!cluster_has_rights(n) || cluster_awaits_state(n)) {
+    if (!cluster_auth_is_loaded(n) || cluster_awaits_state(n)) {
         call_end(call, ERR_UNHEALTHY);
         return true;
     }
     /* A caller with invalid credentials is rejected later, whatever the table says. */
-    if (login_of(call, &(struct request){ .type = REQUEST_TXN }) != ERR_OK || pump_may_read(n))
+    if (login_set_author(call, &(struct request){ .type = REQUEST_TXN }) != ERR_OK ||
+        replica_can_read_now(n))
         return false;
     call->ticket.needs_leader |= call->bounded;
     if (ticket_lacks_leader(n, &call->ticket)) {
@@ -123,7 +124,7 @@ bool barrier_begin(const struct regional *probe, void (*resume)(struct call *cal
         regional_of(call)->past_barrier = true;
         f->n_at_barrier++;
         work_begin(call, &b->work, &ops);
-        forward_gather(n, &call->ticket, 0);
+        forward_await_read_index(n, &call->ticket, 0);
     }
     return true;
 }

@@ -57,7 +57,7 @@ static void write_writer(struct jsonw *w, const char *name, const struct region_
 
 /* Returns which of the two writes the previewed policy would have kept. A home region keeps its own
  * write, and rejects the writes of regions that cannot reach it. */
-static const char *would_keep(const struct region_ask *a, const struct region_conflict *c)
+static const char *would_keep(const struct region_rest_request *a, const struct region_conflict *c)
 {
     if (a->preview == POLICY_SIBLINGS)
         return "both";
@@ -97,7 +97,7 @@ static void write_conflict(struct call *call, struct jsonw *w, const struct conf
 
 static void list(struct call *call)
 {
-    const struct region_ask *ask = call->rest->regions;
+    const struct region_rest_request *ask = call->rest->regions;
     const struct kv *kv = call->node->machine.kv;
     struct span prefix = keys_prefix(KEYS_CONFLICT), end = kv_prefix_end(prefix, &call->arena);
     struct span from = name_of(call, ask->after);
@@ -192,7 +192,7 @@ static void restore(struct call *call, const struct region_conflict *c)
         refuse_superseded(call);
     } else {
         t->arena = &call->arena;
-        txn_if_same(t, m->kv, c->key);
+        txn_if_unchanged(t, m->kv, c->key);
         if (c->lost.deleted)
             txn_delete(t, c->key, SPAN_NONE);
         else
@@ -200,13 +200,13 @@ static void restore(struct call *call, const struct region_conflict *c)
                 (struct kv_op){ .type = KV_OP_PUT,
                                 .put = { .key = c->key, .value = c->value, .type = c->type } };
         call->rest->request = txn_request(t, false); /* schemas and guards apply as for any write */
-        call_take(call, &call->rest->request, SPAN_NONE);
+        call_dispatch(call, &call->rest->request, SPAN_NONE);
     }
 }
 
 void conflicts_begin(struct call *call)
 {
-    const struct region_ask *ask = call->rest->regions;
+    const struct region_rest_request *ask = call->rest->regions;
     struct conflict *c = ARENA_NEW(&call->arena, struct conflict);
     struct json_answer a;
     if (ask->verb == REGIONS_CONFLICTS) {

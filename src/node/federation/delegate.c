@@ -80,7 +80,7 @@ static void on_replicated(struct regional *x)
     struct reply reply = { .type = REQUEST_TXN, .err = outcome_of(x) };
     struct request local;
     x->answerer = SPAN_NONE;
-    if (x->answer && !session_covered(x))
+    if (x->answer && !session_is_caught_up(x))
         reply.err = ERR_HOME_SILENT;
     if (reply.err == ERR_OK && x->rest_of_command.len) {
         CHECK(machine_command_read(x->rest_of_command, &call->arena, &local) == ERR_OK);
@@ -91,12 +91,12 @@ static void on_replicated(struct regional *x)
     reply.err = reply.err == ERR_PRECONDITION ? ERR_OK : reply.err;
     reply.revision = kv_revision(call->node->machine.kv);
     call_hold(call);
-    ticket_replied(&call->ticket, &reply);
+    ticket_deliver_reply(&call->ticket, &reply);
 }
 
 static void on_home_response(struct regional *x)
 {
-    regional_wait(x, session_covered, x->answer ? FORWARD_MS : 0, on_replicated);
+    regional_wait(x, session_is_caught_up, x->answer ? FORWARD_MS : 0, on_replicated);
 }
 
 bool delegate_begin(struct call *call, const struct request *r)

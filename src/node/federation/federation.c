@@ -122,7 +122,7 @@ static bool open(struct node *n)
     static const struct region_hooks hooks = { .request = forward_incoming,
                                                .advanced = on_replication_progress };
     n->state.federation = mem_zero(&n->alloc, sizeof(*n->state.federation));
-    region_use(n, &hooks);
+    region_set_hooks(n, &hooks);
     return true;
 }
 
@@ -141,5 +141,5 @@ const struct part federation_part = { .name = "federation",
                                       .close = close,
                                       .dropped = barrier_state_dropped,
                                       .sweep = barrier_note_progress,
-                                      .rest = admin_begin,
+                                      .rest = regions_admin_handle,
                                       .rest_kind = REST_REGIONS };

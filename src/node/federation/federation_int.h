@@ -93,7 +93,7 @@ void answer_time(struct jsonw *w, const char *name, int64_t ms);
 
 /* ---- barrier.c ---- */
 
-bool barrier_possible(const struct call *call); /* a cheap precheck; false for most requests */
+bool barrier_may_be_needed(const struct call *call); /* a cheap precheck; false for most requests */
 /* Makes the call wait for a read index if needed. probe describes the request according to the
  * current table (key, reads, forwardable). Returns true if the call has ended, or if resume will
  * route it again once this member has applied the read index. */
@@ -107,10 +107,10 @@ void barrier_state_dropped(struct node *n);
 void session_touch(struct regional *x, struct span key, struct span range_end);
 void session_touch_request(struct regional *x, const struct request *r);
 /* True if this region has applied everything that the session has seen of the touched groups. */
-bool session_covered(struct regional *x);
+bool session_is_caught_up(struct regional *x);
 /* Returns false, and rejects the call, if this region cannot satisfy its session or
  * max_staleness_ms. */
-bool session_admits(struct regional *x);
+bool session_check_freshness(struct regional *x);
 size_t session_headers(struct call *call, struct http_header *out);
 
 /* ---- forward.c ---- */
@@ -129,8 +129,9 @@ void forward_end_all(struct node *n);
 /* ---- quorum.c ---- */
 
 bool quorum_wanted(const struct call *call);
-bool quorum_concerns(const struct request *r); /* true for requests on keys, users or roles */
-void quorum_note_need(struct regional *x, const struct request *r); /* r is NULL for a REST call */
+bool quorum_applies_to(const struct request *r); /* true for requests on keys, users or roles */
+void quorum_compute_need(struct regional *x,
+                         const struct request *r); /* r is NULL for a REST call */
 void quorum_begin(struct regional *x);
 
 /* ---- delegate.c ---- */
@@ -141,7 +142,7 @@ void delegate_run(struct call *call, enum err refusal);
 /* ---- merging.c ---- */
 
 /* True if the URL is allowed or empty. */
-bool merging_allows(struct span webhook, struct arena *arena);
+bool merging_webhook_is_allowed(struct span webhook, struct arena *arena);
 
 /* ---- deletions.c ---- */
 
@@ -150,9 +151,9 @@ void deletions_close(struct node *n);
 
 /* ---- admin.c, status.c, traffic.c, conflicts.c: REST handlers ---- */
 
-void admin_begin(struct call *call);
-void status_answer(struct call *call);
-void status_what_if_lost(struct call *call);
+void regions_admin_handle(struct call *call);
+void regions_respond_status(struct call *call);
+void regions_respond_what_if_lost(struct call *call);
 void traffic_explain(struct call *call);
 void traffic_health(struct call *call);
 void conflicts_begin(struct call *call);

@@ -65,7 +65,7 @@ static void on_answer(void *context, enum err e, const struct feed_answer *a)
     x->answer = NULL;
     if (a)
         copy_response(x, a);
-    parts_again(n);
+    node_request_iteration(n);
     x->answered(x);
 }
 
@@ -124,7 +124,7 @@ void forward_call(struct regional *x, struct span region, int64_t timeout_ms,
     struct request who = { .type = REQUEST_TXN };
     struct http_request r = call->http;
     const char *detail = NULL;
-    enum err e = login_of(call, &who);
+    enum err e = login_set_author(call, &who);
     if (!call->rest)
         r = (struct http_request){ .method = SPAN(RELAY_GRPC),
                                    .path = span_text(call->method->path),
@@ -146,7 +146,7 @@ void forward_call(struct regional *x, struct span region, int64_t timeout_ms,
         return;
     }
     if (call->rest && region.len)
-        e = rest_for_home(call->rest, n->machine.kv, &call->arena, &r, &detail);
+        e = rest_rewrite_for_home(call->rest, n->machine.kv, &call->arena, &r, &detail);
     if (e != ERR_OK) {
         call_refuse_http(call, e, detail);
         return;
@@ -171,7 +171,7 @@ void forward_finish(struct regional *x)
         call_end(call, ERR_HOME_SILENT);
     } else if (call->rest) {
         if (call->rest->secret)
-            conn_secret(call->conn);
+            conn_mark_sensitive(call->conn);
         call_answer_http(call, a);
     } else if (code) {
         call_finish(call, code, arena_text(&call->arena, a->body));
@@ -211,7 +211,7 @@ static void send_response(struct relay *relay, const struct http_answer *a)
                                                   : err_http(ERR_ANSWER_TOO_LARGE)),
             .body = span_text(err_text(ERR_ANSWER_TOO_LARGE))
         };
-    region_answer(n, in->caller, &answer);
+    region_send_response(n, in->caller, &answer);
     buf_close(&headers);
     *in->link = in->next;
     if (in->next)
@@ -283,7 +283,7 @@ void forward_incoming(struct node *n, struct region_caller caller, struct span f
         delegate_run(call, e);
     else
         relay_begin(call, e);
-    parts_again(n);
+    node_request_iteration(n);
 }
 
 void forward_end_all(struct node *n)

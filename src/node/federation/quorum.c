@@ -15,7 +15,7 @@ bool quorum_wanted(const struct call *call)
            !(call->regional && call->regional->from_here);
 }
 
-bool quorum_concerns(const struct request *r)
+bool quorum_applies_to(const struct request *r)
 {
     return r->type == REQUEST_RANGE || r->type == REQUEST_PUT || r->type == REQUEST_DELETE ||
            r->type == REQUEST_TXN ||
@@ -28,7 +28,7 @@ static struct region_need need_of(const struct regional *x, const struct request
     const struct machine *m = &x->call->node->machine;
     struct kv_op op = { .type = KV_OP_NONE };
     if (!r || request_of_auth(r->type)) {
-        bool ours = !x->reads && region_place(m->regions, HOME_KEY).may == REGION_MAY;
+        bool ours = !x->reads && region_place(m->regions, HOME_KEY).may == REGION_WRITABLE;
         return (struct region_need){ .kind = ours ? REGION_NEEDS_HOME : REGION_NEEDS_ALL };
     }
     if (r->type == REQUEST_RANGE)
@@ -39,12 +39,12 @@ static struct region_need need_of(const struct regional *x, const struct request
         op = (struct kv_op){ .type = KV_OP_DELETE, .del = r->del };
     else if (r->type == REQUEST_TXN)
         op = (struct kv_op){ .type = KV_OP_TXN, .txn = &r->txn };
-    struct region_need need = region_need_of_op(m->region, &op);
+    struct region_need need = region_quorum_need_for_op(m->region, &op);
     need.key = arena_copy(&x->call->arena, need.key);
     return need;
 }
 
-void quorum_note_need(struct regional *x, const struct request *r)
+void quorum_compute_need(struct regional *x, const struct request *r)
 {
     const struct rest_call *c = x->call->rest;
     if (quorum_wanted(x->call) && x->groups)
@@ -94,7 +94,7 @@ static bool may_yet_be_written(const struct regional *x)
 static void on_local_result(struct regional *x)
 {
     if (x->answer && !may_yet_be_written(x))
-        region_rounds_ran(x->call->node, x->quorum->rounds);
+        region_rounds_on_executed(x->call->node, x->quorum->rounds);
     else
         conclude(x, REGION_QUORUM_UNKNOWN);
 }

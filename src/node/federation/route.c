@@ -57,7 +57,7 @@ static void run_here(struct regional *x)
         quorum_begin(x);
     else if (revision)
         regional_refuse(x->call, ERR_REGION_REPEATED, "revision %lld", (long long)revision);
-    else if (session_admits(x))
+    else if (session_check_freshness(x))
         x->go_on(x->call);
 }
 
@@ -65,7 +65,8 @@ static void run_here(struct regional *x)
  * read it back. */
 static void on_home_response(struct regional *x)
 {
-    regional_wait(x, session_covered, x->answer && !x->reads ? SESSION_WAIT_MS : 0, forward_finish);
+    regional_wait(x, session_is_caught_up, x->answer && !x->reads ? SESSION_WAIT_MS : 0,
+                  forward_finish);
 }
 
 static bool home_settled(struct regional *x)
@@ -96,7 +97,7 @@ static void route(struct regional *x)
     else if (!x->go_on || (x->forwardable && place.may == REGION_ELSEWHERE))
         forward_home(x, place.home, is_long ? FORWARD_LONG_MS : FORWARD_MS);
     else
-        regional_wait(x, session_covered, SESSION_WAIT_MS, run_here);
+        regional_wait(x, session_is_caught_up, SESSION_WAIT_MS, run_here);
 }
 
 /* True if the caller is authenticated. Other callers must learn nothing about regions; their API
@@ -114,7 +115,7 @@ static void derive_request_id(struct regional *x, const struct http_request *r, 
     struct request who = { .type = REQUEST_TXN };
     uint8_t hash[BEARER_HASH];
     struct buf b;
-    x->has_id = login_of(x->call, &who) == ERR_OK;
+    x->has_id = login_set_author(x->call, &who) == ERR_OK;
     buf_open(&b, &x->call->node->alloc);
     buf_sized(&b, who.author);
     buf_sized(&b, r->method);
@@ -162,9 +163,9 @@ static bool shed(struct call *call)
 {
     struct node *n = call->node;
     if (n->params.region_never_shed ||
-        region_standing(n, regions_self(n->machine.regions)).health != REGION_IS_DEGRADED)
+        region_health_status(n, regions_self(n->machine.regions)).health != REGION_IS_DEGRADED)
         return false;
-    if (!rest_sheds(call->rest))
+    if (!rest_should_shed(call->rest))
         return false;
     n->metrics.region_shed++;
     call->retry_ms = SHED_RETRY_MS;
@@ -225,7 +226,7 @@ static bool route_rest(struct call *call, void (*go_on)(struct call *call))
         return false;
     if (shed(call))
         return true;
-    quorum_note_need(x, NULL);
+    quorum_compute_need(x, NULL);
     x->go_on = go_on;
     regional_wait(x, home_settled, MOVE_WAIT_MS, route);
     return true;
@@ -246,7 +247,7 @@ static bool on_rest_request(struct call *call, void (*go_on)(struct call *call))
         call_refuse_http(call, e, NULL);
         return true;
     }
-    if (barrier_possible(call) &&
+    if (barrier_may_be_needed(call) &&
         (rest_uses_home(call->rest) || rest_uses_keys(call->rest) || quorum_wanted(call))) {
         struct regional probe = { .call = call };
         classify_rest(&probe);
@@ -282,14 +283,14 @@ static void classify_message(struct regional *x, const struct request *r)
 
 static bool can_be_shared(const struct request *r)
 {
-    return quorum_concerns(r) || (r->type >= REQUEST_USER_GET && r->type <= REQUEST_ROLE_LIST);
+    return quorum_applies_to(r) || (r->type >= REQUEST_USER_GET && r->type <= REQUEST_ROLE_LIST);
 }
 
 static bool needs_routing(const struct call *call, const struct request *r)
 {
     if (call->regional && call->regional->go_on) /* already routed */
         return false;
-    return can_be_shared(r) && (call->node->machine.regions || barrier_possible(call));
+    return can_be_shared(r) && (call->node->machine.regions || barrier_may_be_needed(call));
 }
 
 static bool on_message(struct call *call, struct request *r, struct span bytes)
@@ -298,13 +299,13 @@ static bool on_message(struct call *call, struct request *r, struct span bytes)
         return false;
     struct regional probe = { .call = call };
     classify_message(&probe, r);
-    if (barrier_possible(call) && barrier_begin(&probe, decode_again)) {
+    if (barrier_may_be_needed(call) && barrier_begin(&probe, decode_again)) {
         regional_of(call)->message = arena_copy(&call->arena, bytes);
         return true;
     }
     if (refuse_arriving(&probe))
         return true;
-    bool global = quorum_wanted(call) && quorum_concerns(r) && call->node->machine.regions;
+    bool global = quorum_wanted(call) && quorum_applies_to(r) && call->node->machine.regions;
     if ((!probe.groups && !probe.key.len && !global) || !is_authenticated(call))
         return false;
     struct regional *x = regional_of(call);
@@ -315,7 +316,7 @@ static bool on_message(struct call *call, struct request *r, struct span bytes)
     assign_request_id(x, &(struct http_request){ .path = span_text(call->method->path) });
     if (!x->forwardable && !x->session.n && !call->bounded && x->groups && !global)
         return false;
-    quorum_note_need(x, r);
+    quorum_compute_need(x, r);
     x->message = arena_copy(&call->arena, bytes);
     x->go_on = decode_again;
     regional_wait(x, home_settled, MOVE_WAIT_MS, route);
@@ -383,7 +384,7 @@ static bool reject_mass_deletion(struct call *call, size_t count)
     struct region_verdict v = { .group = region_place(call->node->machine.regions, HOME_KEY).group,
                                 .deletions = count };
     struct request who = { .type = REQUEST_TXN };
-    return v.group && login_of(call, &who) == ERR_OK &&
+    return v.group && login_set_author(call, &who) == ERR_OK &&
            !deletions_admit(regional_of(call), who.author, &v);
 }
 
@@ -394,5 +395,5 @@ const struct regional_hooks federation_hooks = { .head = on_head,
                                                  .moved = on_home_moved,
                                                  .deletes = reject_mass_deletion,
                                                  .delegate = delegate_begin,
-                                                 .distrusts = region_distrusts,
+                                                 .distrusts = region_auth_is_stale,
                                                  .headers = session_headers };

@@ -35,7 +35,7 @@ void session_touch(struct regional *x, struct span key, struct span range_end)
     if (place.kind != REGION_LOCAL) {
         x->groups |= bit_of(x, place.group);
         x->key = x->key.len ? x->key : arena_copy(&x->call->arena, key);
-    } else if (region_key_arriving(x->call->node->machine.region, key)) {
+    } else if (region_key_pending_share(x->call->node->machine.region, key)) {
         x->arriving = true;
     }
     for (size_t i = 0; t && range_end.len && i < t->n_rules; i++) {
@@ -87,17 +87,17 @@ static enum err coverage(const struct regional *x)
         const struct session_token *t = &x->session.items[i];
         if (!touches(x, t->group))
             continue;
-        if (region_comparing(s, t->group))
+        if (region_is_catching_up(s, t->group))
             return ERR_REGION_JOINING;
         for (size_t k = 0; k < t->seen.n; k++)
-            if (region_vector_at(region_applied(s, t->group), t->seen.items[k].origin) <
-                region_needed(s, t->group, t->seen.items[k]))
+            if (region_vector_at(region_applied_vector(s, t->group), t->seen.items[k].origin) <
+                region_required_number(s, t->group, t->seen.items[k]))
                 return ERR_SESSION_NOT_READY;
     }
     return ERR_OK;
 }
 
-bool session_covered(struct regional *x)
+bool session_is_caught_up(struct regional *x)
 {
     return cluster_has_state(x->call->node) && coverage(x) == ERR_OK;
 }
@@ -110,7 +110,9 @@ static uint64_t drop_lost(struct regional *x)
     for (size_t i = 0; i < x->session.n; i++) {
         struct session_token *t = &x->session.items[i];
         bool counts = touches(x, t->group);
-        uint64_t lost = counts ? region_lost(x->call->node->machine.region, t->group, &t->seen) : 0;
+        uint64_t lost =
+            counts ? region_count_lost_records(x->call->node->machine.region, t->group, &t->seen)
+                   : 0;
         if (lost)
             t->seen.n = 0;
         all += lost;
@@ -140,7 +142,7 @@ static int64_t staleness_ms(const struct regional *x, struct span only, struct s
     return most;
 }
 
-bool session_admits(struct regional *x)
+bool session_check_freshness(struct regional *x)
 {
     struct call *call = x->call;
     struct span worst = SPAN_NONE;
@@ -171,7 +173,7 @@ static struct span token_of(struct regional *x)
     for (size_t g = 0; t && g < t->n_groups; g++) {
         struct session_token now = { regions_self(m->regions), (uint64_t)kv_revision(m->kv),
                                      t->epoch, t->groups[g].id,
-                                     *region_applied(m->region, t->groups[g].id) };
+                                     *region_applied_vector(m->region, t->groups[g].id) };
         if (x->groups >> g & 1)
             session_add(&x->session, &now, &x->call->arena);
     }

@@ -47,7 +47,7 @@ static void write_prefix(struct jsonw *w, const struct regions *regions,
     if (rule->type == REGION_TYPE_SIBLINGS)
         answer_bool(w, "webhook", rule->webhook.len > 0);
     answer_number(w, "group", rule->group);
-    answer_bool(w, "writable", may == REGION_MAY);
+    answer_bool(w, "writable", may == REGION_WRITABLE);
     if (rule->kind == REGION_HOME && may != REGION_ABSENT)
         answer_text(w, "home", home.region);
     if (home.handed.len)
@@ -90,7 +90,7 @@ static void next_list(struct jsonw *w, const char *name)
     jsonw_put_array(w, name);
 }
 
-void status_answer(struct call *call)
+void regions_respond_status(struct call *call)
 {
     static const struct region_table none;
     const struct machine *m = &call->node->machine;
@@ -116,7 +116,7 @@ void status_answer(struct call *call)
         write_prefix(w, m->regions, &t->rules[i]);
     next_list(w, "groups");
     for (size_t i = 0; i < t->n_groups; i++)
-        write_group(w, t->groups[i].id, region_applied(m->region, t->groups[i].id));
+        write_group(w, t->groups[i].id, region_applied_vector(m->region, t->groups[i].id));
     next_list(w, "alarms");
     for (size_t i = 0; i < s.n_alarms; i++)
         write_alarm(w, &s.alarms[i]);
@@ -132,7 +132,7 @@ struct inquiry {
     struct region_inquiry *running;
 };
 
-static void write_exposed(struct jsonw *w, const struct region_exposed *x)
+static void write_exposed(struct jsonw *w, const struct region_exposed_write *x)
 {
     jsonw_object(w);
     answer_text(w, "kind",
@@ -176,9 +176,9 @@ static void on_call_gone(struct call *call)
 
 static const struct work_ops inquiring = { .gone = on_call_gone };
 
-void status_what_if_lost(struct call *call)
+void regions_respond_what_if_lost(struct call *call)
 {
-    const struct region_ask *a = call->rest->regions;
+    const struct region_rest_request *a = call->rest->regions;
     struct inquiry *q = ARENA_NEW(&call->arena, struct inquiry);
     q->call = call;
     q->running = region_what_if_lost(call->node, a->name, (size_t)a->limit, on_exposure_result, q);

@@ -23,10 +23,10 @@ void traffic_explain(struct call *call)
         [CATALOG_FIT_EMPTY] = "it has no instance",
         [CATALOG_FIT_UNKNOWN] = "there is no region of this name",
     };
-    const struct region_ask *ask = call->rest->regions;
+    const struct region_rest_request *ask = call->rest->regions;
     const struct geo *map = discovery_geo(call->node);
-    struct catalog_wish wish = { discovery_catalog(call->node), discovery_regions(call->node),
-                                 ask->service, SPAN_NONE };
+    struct catalog_region_query wish = { discovery_catalog(call->node),
+                                         discovery_regions(call->node), ask->service, SPAN_NONE };
     enum err e = ask->service.len ? may_read(call, ask->service) : ERR_OK;
     uint8_t address[16];
     struct json_answer a;
@@ -40,7 +40,7 @@ void traffic_explain(struct call *call)
         return;
     }
     struct geo_answer found = geo_find(map, address);
-    struct catalog_choice best = catalog_choose(&wish, found.regions, found.n);
+    struct catalog_choice best = catalog_choose_region(&wish, found.regions, found.n);
     struct jsonw *w = answer_begin(call, &a);
     answer_text(w, "region", best.fit < CATALOG_FIT_EMPTY ? best.region : SPAN_NONE);
     answer_number(w, "line", geo_line_of(map, address));
@@ -50,7 +50,8 @@ void traffic_explain(struct call *call)
     for (size_t i = 0; i < found.n; i++) {
         jsonw_object(w);
         answer_text(w, "region", found.regions[i]);
-        answer_text(w, "why", span_text(reasons[catalog_choose(&wish, &found.regions[i], 1).fit]));
+        answer_text(w, "why",
+                    span_text(reasons[catalog_choose_region(&wish, &found.regions[i], 1).fit]));
         jsonw_object_end(w);
     }
     jsonw_array_end(w);

@@ -16,7 +16,7 @@ static bool log_failure(const char *message, const char *why)
     return false;
 }
 
-bool certificate_wanted(const char *url, bool otherwise)
+bool certificate_url_uses_tls(const char *url, bool otherwise)
 {
     if (strncmp(url, "https://", 8) == 0 || strncmp(url, "unixs:", 6) == 0)
         return true;
@@ -35,8 +35,8 @@ static bool make_folder(const struct params *p, const char *kind, char *path)
     return true;
 }
 
-bool certificate_make(const struct params *p, const char *kind, const char *addresses,
-                      char *cert_file, char *key_file)
+bool certificate_ensure_self_signed(const struct params *p, const char *kind, const char *addresses,
+                                    char *cert_file, char *key_file)
 {
     char folder[PARAM_TEXT_MAX], list[PARAM_TEXT_MAX], *rest = list, why[TLS_WHY_MAX];
     struct tcp_address found[HOSTS_MAX];

@@ -7,11 +7,11 @@ struct params;
 struct tls_context;
 
 /* True if the URL's scheme implies TLS. Returns `otherwise` if it has no scheme. */
-bool certificate_wanted(const char *url, bool otherwise);
+bool certificate_url_uses_tls(const char *url, bool otherwise);
 /* Creates data_dir/fixtures/kind/{cert,key}.pem for the hosts in addresses, if they are missing or
  * about to expire. Returns the paths in cert_file and key_file (PARAM_TEXT_MAX bytes each). Logs
  * the reason and returns false on failure. */
-bool certificate_make(const struct params *p, const char *kind, const char *addresses,
-                      char *cert_file, char *key_file);
+bool certificate_ensure_self_signed(const struct params *p, const char *kind, const char *addresses,
+                                    char *cert_file, char *key_file);
 /* Reloads the context's files if they have changed. `which` names the context in log messages. */
 void certificate_refresh(struct node *n, struct tls_context *c, const char *which);

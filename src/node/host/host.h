@@ -2,7 +2,7 @@
  * subsystems.
  *
  * A subsystem (struct part) is opened, run and closed with the node, and is notified of applied
- * commands. A table (server/subsystems.c) lists them in call order, so the caller of parts_changed
+ * commands. A table (server/subsystems.c) lists them in call order, so the caller of subsystems_on_changed
  * and similar functions need not know the receivers. A module's state is private: struct states
  * holds a pointer to a struct that only the module's own files define. */
 #pragma once
@@ -54,7 +54,7 @@ struct part {
     /* Called after a command has changed keys, before its client is answered. d is valid only
      * during the call. */
     void (*changed)(struct node *n, const struct machine_done *d);
-    bool ours_alone; /* call changed only if a reserved key changed (keys_ours) */
+    bool ours_alone; /* call changed only if a reserved key changed (keys_is_reserved) */
     /* Called when a provisional write has changed the catalog without a command; see
      * catalog_touched. */
     void (*catalog)(struct node *n);
@@ -113,43 +113,44 @@ struct parts {
     bool (*step[PARTS_MAX + 1])(struct node *n);
     bool (*turn[PARTS_MAX + 1])(struct node *n);
     uint64_t rest_kinds; /* bit set of the rest_kind values that have a handler */
-    bool loading;        /* between parts_dropped and parts_installed */
+    bool loading;        /* between subsystems_on_state_dropped and subsystems_on_state_installed */
     struct gauges before_load;
 };
 
 /* Registers the subsystem table. The table and doors must outlive the node. */
-void parts_use(struct node *n, const struct part *const *table, size_t count,
-               const struct doors *doors);
-bool parts_open(struct node *n);
-bool parts_begin(struct node *n);
-void parts_end(struct node *n);
-void parts_close(struct node *n);
-const struct part *parts_of_rest(const struct node *n, int kind); /* NULL if none handles it */
-void parts_changed(struct node *n, const struct machine_done *d);
-void parts_authorized(struct node *n, const struct reply *reply);
-void parts_catalog(struct node *n);
-void parts_judge(struct node *n);
-bool parts_recall(struct node *n); /* true if no subsystem pins a version any more */
+void subsystems_register(struct node *n, const struct part *const *table, size_t count,
+                         const struct doors *doors);
+bool subsystems_open(struct node *n);
+bool subsystems_start(struct node *n);
+void subsystems_end(struct node *n);
+void subsystems_close(struct node *n);
+const struct part *subsystems_find_rest_handler(const struct node *n,
+                                                int kind); /* NULL if none handles it */
+void subsystems_on_changed(struct node *n, const struct machine_done *d);
+void subsystems_on_auth_command(struct node *n, const struct reply *reply);
+void subsystems_on_catalog_changed(struct node *n);
+void subsystems_reauthorize(struct node *n);
+bool subsystems_unpin_versions(struct node *n); /* true if no subsystem pins a version any more */
 /* Saves the gauges. While a checkpoint is being loaded, the gauges of the state keep these
  * values. */
-void parts_save_gauges(struct node *n);
-void parts_dropped(struct node *n);
-void parts_installed(struct node *n);
-bool parts_step(struct node *n);
-bool parts_turn(struct node *n);
-void parts_sweep(struct node *n);
-void parts_stop(struct node *n);
-bool parts_frame(struct node *n, uint64_t from, const struct peer_frame *f);
-void parts_measure(struct node *n, struct gauges *g);
-void parts_series(struct node *n, struct buf *out);
-void parts_health(struct node *n, struct buf *out);
-void parts_again(struct node *n); /* makes the next loop iteration run without waiting */
+void subsystems_save_gauges(struct node *n);
+void subsystems_on_state_dropped(struct node *n);
+void subsystems_on_state_installed(struct node *n);
+bool subsystems_step(struct node *n);
+bool subsystems_end_iteration(struct node *n);
+void subsystems_tick(struct node *n);
+void subsystems_on_stopping(struct node *n);
+bool subsystems_on_peer_frame(struct node *n, uint64_t from, const struct peer_frame *f);
+void subsystems_collect_gauges(struct node *n, struct gauges *g);
+void subsystems_write_series(struct node *n, struct buf *out);
+void subsystems_write_health(struct node *n, struct buf *out);
+void node_request_iteration(struct node *n); /* makes the next loop iteration run without waiting */
 
 /* ---- the node ---- */
 
 enum {
     KEEP_BYTES = 1 << 20, /* capacity that an emptied shared buffer keeps */
-    SWEEP_MS = 1000,      /* interval of parts_sweep */
+    NODE_TICK_MS = 1000,  /* interval of subsystems_tick */
 };
 
 /* The private state of each module, created in its subsystem's open and freed in its close. */
@@ -172,7 +173,7 @@ struct states {
     struct discovery *discovery;
     struct mesh *mesh;
     bool stopping;
-    bool again; /* see parts_again */
+    bool again; /* see node_request_iteration */
     bool room;  /* output was sent, so waiters for send buffer space may proceed */
 };
 

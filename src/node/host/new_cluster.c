@@ -17,7 +17,7 @@ static uint64_t id_of(struct span token, struct span text)
     return id ? id : 1;
 }
 
-uint64_t new_cluster_alone(uint64_t member)
+uint64_t new_cluster_single_member_id(uint64_t member)
 {
     return id_of(span_of(&member, sizeof(member)), SPAN("alone"));
 }
@@ -75,7 +75,7 @@ enum err new_cluster_members(const struct params *p, struct raft_member *out, si
                                   .peer_url = span_text(p->listen_peers) };
         peer_info_encode(&info, infos);
         *self = loop_random() >> 1 | 1;
-        *cluster = new_cluster_alone(*self);
+        *cluster = new_cluster_single_member_id(*self);
         out[0] = (struct raft_member){ *self, RAFT_VOTER, buf_all(infos) };
         *count = 1;
         return ERR_OK;

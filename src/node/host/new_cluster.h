@@ -15,4 +15,4 @@ enum err new_cluster_members(const struct params *p, struct raft_member *out, si
                              char *why) MUST_CHECK;
 
 /* Returns the cluster id of a cluster that started with only this member. */
-uint64_t new_cluster_alone(uint64_t member);
+uint64_t new_cluster_single_member_id(uint64_t member);

@@ -7,8 +7,8 @@ static bool may_run(const struct node *n, const struct part *part)
     return !n->parts.loading || part->runs_while_loading;
 }
 
-void parts_use(struct node *n, const struct part *const *table, size_t count,
-               const struct doors *doors)
+void subsystems_register(struct node *n, const struct part *const *table, size_t count,
+                         const struct doors *doors)
 {
     struct parts *p = &n->parts;
     size_t changed = 0, foreign = 0, steps = 0, turns = 0;
@@ -32,7 +32,7 @@ void parts_use(struct node *n, const struct part *const *table, size_t count,
     CHECK(p->readers);
 }
 
-bool parts_open(struct node *n)
+bool subsystems_open(struct node *n)
 {
     for (size_t i = 0; i < n->parts.n; i++)
         if (n->parts.table[i]->open && !n->parts.table[i]->open(n))
@@ -40,7 +40,7 @@ bool parts_open(struct node *n)
     return true;
 }
 
-bool parts_begin(struct node *n)
+bool subsystems_start(struct node *n)
 {
     for (size_t i = 0; i < n->parts.n; i++)
         if (n->parts.table[i]->begin && !n->parts.table[i]->begin(n))
@@ -48,21 +48,21 @@ bool parts_begin(struct node *n)
     return true;
 }
 
-void parts_end(struct node *n)
+void subsystems_end(struct node *n)
 {
     for (size_t i = n->parts.n; i-- > 0;)
         if (n->parts.table[i]->end)
             n->parts.table[i]->end(n);
 }
 
-void parts_close(struct node *n)
+void subsystems_close(struct node *n)
 {
     for (size_t i = n->parts.n; i-- > 0;)
         if (n->parts.table[i]->close)
             n->parts.table[i]->close(n);
 }
 
-const struct part *parts_of_rest(const struct node *n, int kind)
+const struct part *subsystems_find_rest_handler(const struct node *n, int kind)
 {
     if (!(n->parts.rest_kinds >> kind & 1))
         return NULL;
@@ -72,7 +72,7 @@ const struct part *parts_of_rest(const struct node *n, int kind)
     return NULL;
 }
 
-void parts_changed(struct node *n, const struct machine_done *d)
+void subsystems_on_changed(struct node *n, const struct machine_done *d)
 {
     void (*const *hear)(struct node *, const struct machine_done *) =
         d->n_own ? n->parts.changed : n->parts.foreign;
@@ -80,21 +80,21 @@ void parts_changed(struct node *n, const struct machine_done *d)
         (*hear)(n, d);
 }
 
-void parts_authorized(struct node *n, const struct reply *reply)
+void subsystems_on_auth_command(struct node *n, const struct reply *reply)
 {
     for (size_t i = 0; i < n->parts.n; i++)
         if (n->parts.table[i]->authorized)
             n->parts.table[i]->authorized(n, reply);
 }
 
-void parts_judge(struct node *n)
+void subsystems_reauthorize(struct node *n)
 {
     for (size_t i = 0; i < n->parts.n; i++)
         if (n->parts.table[i]->judge)
             n->parts.table[i]->judge(n);
 }
 
-bool parts_recall(struct node *n)
+bool subsystems_unpin_versions(struct node *n)
 {
     bool all = true;
     for (size_t i = 0; i < n->parts.n; i++)
@@ -103,13 +103,13 @@ bool parts_recall(struct node *n)
     return all;
 }
 
-void parts_save_gauges(struct node *n)
+void subsystems_save_gauges(struct node *n)
 {
     n->parts.before_load = (struct gauges){ 0 };
-    parts_measure(n, &n->parts.before_load);
+    subsystems_collect_gauges(n, &n->parts.before_load);
 }
 
-void parts_dropped(struct node *n)
+void subsystems_on_state_dropped(struct node *n)
 {
     n->parts.loading = true;
     for (size_t i = 0; i < n->parts.n; i++)
@@ -117,7 +117,7 @@ void parts_dropped(struct node *n)
             n->parts.table[i]->dropped(n);
 }
 
-void parts_installed(struct node *n)
+void subsystems_on_state_installed(struct node *n)
 {
     n->parts.loading = false;
     for (size_t i = 0; i < n->parts.n; i++)
@@ -125,7 +125,7 @@ void parts_installed(struct node *n)
             n->parts.table[i]->installed(n);
 }
 
-bool parts_step(struct node *n)
+bool subsystems_step(struct node *n)
 {
     bool more = false;
     for (bool (*const *step)(struct node *) = n->parts.step; *step; step++)
@@ -142,7 +142,7 @@ static bool iterate_while_loading(struct node *n)
     return more;
 }
 
-bool parts_turn(struct node *n)
+bool subsystems_end_iteration(struct node *n)
 {
     bool more = false;
     if (n->parts.loading)
@@ -152,21 +152,21 @@ bool parts_turn(struct node *n)
     return more;
 }
 
-void parts_sweep(struct node *n)
+void subsystems_tick(struct node *n)
 {
     for (size_t i = 0; i < n->parts.n; i++)
         if (n->parts.table[i]->sweep && may_run(n, n->parts.table[i]))
             n->parts.table[i]->sweep(n);
 }
 
-void parts_stop(struct node *n)
+void subsystems_on_stopping(struct node *n)
 {
     for (size_t i = 0; i < n->parts.n; i++)
         if (n->parts.table[i]->stop)
             n->parts.table[i]->stop(n);
 }
 
-bool parts_frame(struct node *n, uint64_t from, const struct peer_frame *f)
+bool subsystems_on_peer_frame(struct node *n, uint64_t from, const struct peer_frame *f)
 {
     for (size_t i = 0; i < n->parts.n; i++)
         if (n->parts.table[i]->frame && n->parts.table[i]->frame(n, from, f))
@@ -174,7 +174,7 @@ bool parts_frame(struct node *n, uint64_t from, const struct peer_frame *f)
     return false;
 }
 
-void parts_measure(struct node *n, struct gauges *g)
+void subsystems_collect_gauges(struct node *n, struct gauges *g)
 {
     if (n->parts.loading)
         *g = n->parts.before_load;
@@ -183,28 +183,28 @@ void parts_measure(struct node *n, struct gauges *g)
             n->parts.table[i]->measure(n, g);
 }
 
-void parts_series(struct node *n, struct buf *out)
+void subsystems_write_series(struct node *n, struct buf *out)
 {
     for (size_t i = 0; i < n->parts.n; i++)
         if (n->parts.table[i]->series && may_run(n, n->parts.table[i]))
             n->parts.table[i]->series(n, out);
 }
 
-void parts_catalog(struct node *n)
+void subsystems_on_catalog_changed(struct node *n)
 {
     for (size_t i = 0; i < n->parts.n; i++)
         if (n->parts.table[i]->catalog)
             n->parts.table[i]->catalog(n);
 }
 
-void parts_health(struct node *n, struct buf *out)
+void subsystems_write_health(struct node *n, struct buf *out)
 {
     for (size_t i = 0; i < n->parts.n; i++)
         if (n->parts.table[i]->health && may_run(n, n->parts.table[i]))
             n->parts.table[i]->health(n, out);
 }
 
-void parts_again(struct node *n)
+void node_request_iteration(struct node *n)
 {
     n->state.again = true;
 }

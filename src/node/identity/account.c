@@ -6,7 +6,7 @@
 #include "node/identity/login_int.h"
 #include "wire/json/json.h"
 
-enum err account_stored(struct node *n, struct span name, struct account *out, int64_t *revision)
+enum err account_load(struct node *n, struct span name, struct account *out, int64_t *revision)
 {
     const struct kv_version *v = kv_get(n->machine.kv, account_place(name, &n->turn), 0);
     *revision = v ? v->mod_revision : 0;
@@ -16,7 +16,7 @@ enum err account_stored(struct node *n, struct span name, struct account *out, i
 
 /* ---- authentication ---- */
 
-bool account_takes(struct span token)
+bool account_matches_token(struct span token)
 {
     return span_starts(token, SPAN(ACCOUNT_TOKEN_PREFIX));
 }
@@ -29,20 +29,20 @@ static const struct account_key *key_of(struct node *n, struct span token, struc
     uint8_t hash[ACCOUNT_HASH];
     int64_t revision;
     if (!account_token_split(token, name, &id, &secret) ||
-        account_stored(n, *name, a, &revision) != ERR_OK)
+        account_load(n, *name, a, &revision) != ERR_OK)
         return NULL;
     token_hash(secret, hash);
     return account_find(a, id, hash, loop_wall_ms(n->loop));
 }
 
-bool account_stands(struct node *n, struct span token)
+bool account_key_is_valid(struct node *n, struct span token)
 {
     struct account a;
     struct span name;
     return key_of(n, token, &a, &name) != NULL;
 }
 
-enum err account_prove(struct call *call, struct span token)
+enum err account_authenticate(struct call *call, struct span token)
 {
     struct node *n = call->node;
     struct account a;
@@ -55,6 +55,6 @@ enum err account_prove(struct call *call, struct span token)
     }
     call->caller.who = principal_new(&n->alloc, account_user(name, &n->turn));
     int64_t left = key->expires_ms ? key->expires_ms - wall_ms : LOGIN_TRUST_MS;
-    login_remember(call, token, loop_now_ms(n->loop) + left);
+    login_cache_on_conn(call, token, loop_now_ms(n->loop) + left);
     return ERR_OK;
 }

@@ -7,9 +7,9 @@
 struct call;
 struct node;
 
-bool account_takes(struct span token); /* true if token has the prefix of an account key */
+bool account_matches_token(struct span token); /* true if token has the prefix of an account key */
 /* True if token is a currently valid account key. */
-bool account_stands(struct node *n, struct span token);
+bool account_key_is_valid(struct node *n, struct span token);
 /* Authenticates the call against the applied state and sets call->caller.who. Returns
  * ERR_AUTH_TOKEN if the key is invalid. */
-enum err account_prove(struct call *call, struct span token) MUST_CHECK;
+enum err account_authenticate(struct call *call, struct span token) MUST_CHECK;

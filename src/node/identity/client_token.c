@@ -80,7 +80,7 @@ static bool has_expired(struct node *n, const struct kv_version *v, const struct
     return end_ms && end_ms <= loop_wall_ms(n->loop);
 }
 
-enum err client_token_at(struct node *n, struct span key, struct bearer_token *out)
+enum err client_token_read_valid(struct node *n, struct span key, struct bearer_token *out)
 {
     const struct kv_version *v = kv_get(n->machine.kv, key, 0);
     enum err e = v ? bearer_token_read(kv_value(v), out) : ERR_AUTH_TOKEN;
@@ -119,11 +119,12 @@ int client_token_generations(struct node *n, const struct bearer_token *t)
     return find_first_ancestor(n, &first);
 }
 
-enum err client_token_prove(struct node *n, struct span text, struct span *user, uint64_t *index)
+enum err client_token_authenticate(struct node *n, struct span text, struct span *user,
+                                   uint64_t *index)
 {
     struct bearer_token t;
     struct span key = client_token_key(n, text, index);
-    enum err e = key.len ? client_token_at(n, key, &t) : ERR_AUTH_TOKEN;
+    enum err e = key.len ? client_token_read_valid(n, key, &t) : ERR_AUTH_TOKEN;
     /* Only the Vault API enforces policies, bound networks and use counts, so other APIs reject
      * such tokens. */
     if (e == ERR_OK && (t.chosen || t.networks.len || t.uses))
@@ -172,7 +173,7 @@ struct bearer_origin client_token_origin(struct node *n, const struct bearer_tok
 /* Returns false if the write was not accepted. */
 static bool flush(struct node *n, struct txn *txn)
 {
-    bool accepted = !txn->n_ops || pump_write(n, txn) == ERR_OK;
+    bool accepted = !txn->n_ops || replica_propose_txn(n, txn) == ERR_OK;
     if (accepted) /* a removal has one more op than compares; a rewrite does not */
         n->metrics.vault_tokens_ended += txn->n_ops - txn->n_compares;
     txn->n_ops = txn->n_compares = 0;
@@ -187,19 +188,19 @@ static void clean_up_token(struct node *n, const struct kv_version *v, struct tx
         return;
     if (has_expired(n, v, &t)) {
         struct span own = bearer_cubbyhole(key, &n->turn);
-        txn_if(txn, key, v->mod_revision);
+        txn_if_revision(txn, key, v->mod_revision);
         txn_delete(txn, key, SPAN_NONE);
         txn_delete(txn, own, kv_prefix_end(own, &n->turn));
     } else if (infer_origin(n, &t)) {
         struct buf b;
         buf_open(&b, n->turn.alloc);
         bearer_token_write(&t, &b);
-        txn_if(txn, key, v->mod_revision);
+        txn_if_revision(txn, key, v->mod_revision);
         txn_put(txn, key, &b);
     }
 }
 
-void client_tokens_sweep(struct node *n)
+void client_tokens_expire(struct node *n)
 {
     struct identity *identity = n->state.identity;
     struct buf *at = &identity->clients_swept;

@@ -31,14 +31,14 @@ static struct bearer_origin session_origin(struct call *call, struct span token,
     uint8_t *hash = arena_alloc(&call->arena, TOKEN_HASH);
     struct span letters;
     uint64_t index;
-    bool simple = token_simple(token, &letters, &index);
-    bool ours = simple || call->caller.revision || !oidc_takes(n, token);
+    bool simple = token_parse_simple(token, &letters, &index);
+    bool ours = simple || call->caller.revision || !oidc_matches_token(n, token);
     revoke_hash(token, hash);
     o.kind = simple ? BEARER_ORIGIN_SESSION : BEARER_ORIGIN_JWT;
     o.id = span_of(hash, TOKEN_HASH);
-    o.ends_ms = login_end_ms(n, token);
+    o.ends_ms = login_token_expiry_ms(n, token);
     /* Clock skew applies only to an OIDC issuer's tokens. */
-    if (ours && !simple && oidc_takes(n, token))
+    if (ours && !simple && oidc_matches_token(n, token))
         o.ends_ms -= OIDC_SKEW_S * 1000;
     if (ours && unlimited)
         o.ends_ms = 0;
@@ -83,7 +83,7 @@ static bool account_of(struct node *n, const struct bearer_token *t, struct acco
     struct span prefix = SPAN(ACCOUNT_USER_PREFIX);
     int64_t revision;
     return span_starts(t->user, prefix) &&
-           account_stored(n, span_from(t->user, prefix.len), out, &revision) == ERR_OK;
+           account_load(n, span_from(t->user, prefix.len), out, &revision) == ERR_OK;
 }
 
 /* Returns the account key that the token's origin names, or else the longest-lived key that is

@@ -22,7 +22,7 @@ static bool begin(struct node *n)
 {
     user_ages_restart(&n->state.identity->logins.ages, auth_revision(n->machine.auth));
     deleted_users_load(n);
-    replica_check_authors(n, login_check_forwarded);
+    replica_set_author_check(n, login_check_forwarded);
     return true;
 }
 
@@ -44,26 +44,26 @@ static void close(struct node *n)
 static void authorized(struct node *n, const struct reply *reply)
 {
     deleted_users_applied(n, reply);
-    login_applied(n, reply);
+    login_on_auth_applied(n, reply);
 }
 
 static void installed(struct node *n)
 {
     deleted_users_load(n);
-    login_forget(n);
+    login_clear_caches(n);
 }
 
 static void on_keys_changed(struct node *n, const struct machine_done *d)
 {
-    revoke_changed(n, d->own, d->n_own);
-    login_changed(n, d->own, d->n_own);
+    revoke_on_keys_changed(n, d->own, d->n_own);
+    login_on_keys_changed(n, d->own, d->n_own);
 }
 
 static void on_tick(struct node *n)
 {
-    login_sweep(n);
-    revoke_sweep(n);
-    client_tokens_sweep(n);
+    login_tick(n);
+    revoke_delete_expired(n);
+    client_tokens_expire(n);
 }
 
 static void measure(struct node *n, struct gauges *g)
@@ -83,7 +83,7 @@ const struct part identity_part = { .name = "identity",
                                     .changed = on_keys_changed,
                                     .ours_alone = true,
                                     .installed = installed,
-                                    .turn = login_turn,
+                                    .turn = login_resume_waiting,
                                     .sweep = on_tick,
                                     .measure = measure };
 
@@ -92,7 +92,7 @@ int64_t login_ttl_ms(const struct node *n)
     return n->state.identity->logins.ttl_ms;
 }
 
-bool login_is_issuers(const struct node *n, struct span token)
+bool login_is_oidc_token(const struct node *n, struct span token)
 {
-    return oidc_takes(n, token);
+    return oidc_matches_token(n, token);
 }

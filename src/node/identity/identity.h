@@ -85,8 +85,8 @@ struct caller {
     bool basic;            /* the credential is a password, not a token */
     bool certificate;      /* the client certificate may authenticate this call */
     bool waits;            /* authentication is still in progress */
-    bool granted;          /* the API has already authorized the request (login_as) */
-    bool lost;             /* a stream's credential was revoked (login_lost) */
+    bool granted;          /* the API has already authorized the request (login_set_identity) */
+    bool lost;             /* a stream's credential was revoked (login_is_revoked) */
     bool confirmed;        /* the credential was checked against up-to-date state */
     bool for_keys;         /* waiting for the OIDC issuer's keys */
     uint8_t issuer;        /* issuer index: 0 is oidc-issuer, others are in oidc-issuers-file */
@@ -113,7 +113,7 @@ struct caller {
 
 /* Starts authenticating the call from its request headers. If login_waits is true afterwards,
  * further input must be buffered until ops->known is called. */
-void login_head(struct call *call, const struct http_request *head);
+void login_authenticate_head(struct call *call, const struct http_request *head);
 bool login_waits(const struct call *call);
 
 /* Larger bodies from unauthenticated callers are not parsed, because parsing JSON costs a hundred
@@ -121,40 +121,40 @@ bool login_waits(const struct call *call);
 enum { LOGIN_UNPROVEN_BYTES_MAX = 64 << 10 };
 /* Checks that the caller may send a body of this size. Call it only when login_waits is false.
  * Fails with ERR_USER_EMPTY, ERR_AUTH_TOKEN or ERR_AUTH_FAILED. */
-enum err login_may_send(const struct call *call, size_t bytes) MUST_CHECK;
+enum err login_check_body_size(const struct call *call, size_t bytes) MUST_CHECK;
 
 /* True if the credential with which user opened a stream is no longer valid: an account key or
  * Vault token was revoked or expired, a token was logged out, or the password changed, which also
  * revokes the tokens obtained with it. Once true, the result stays true. */
-bool login_lost(struct call *call, struct span user);
+bool login_is_revoked(struct call *call, struct span user);
 /* True if the call depends on a credential that another member may have revoked. */
 bool login_unconfirmed(const struct call *call);
-/* Rechecks the call's credential against the applied state. After ERR_AUTH_TOKEN, login_of fails
+/* Rechecks the call's credential against the applied state. After ERR_AUTH_TOKEN, login_set_author fails
  * too. */
 enum err login_confirm(struct call *call) MUST_CHECK;
-void login_mesh_changed(struct node *n); /* clears the cache of verified certificates */
+void login_on_mesh_ca_changed(struct node *n); /* clears the cache of verified certificates */
 /* Revokes the token that the call presented. The call gets its reply once the revocation is
  * applied. Returns false if the call has no valid token or the token needs no revocation. */
-bool login_end(struct call *call);
+bool login_logout(struct call *call);
 
 /* Sets r's author and auth revision from the caller's current identity; the author is empty for an
  * anonymous caller. Returns ERR_AUTH_TOKEN or ERR_AUTH_FAILED if the credential is invalid. */
-enum err login_of(struct call *call, struct request *r) MUST_CHECK;
+enum err login_set_author(struct call *call, struct request *r) MUST_CHECK;
 
 /* True if r has a password that must be verified or hashed first. In that case pass r to
  * login_begin, which continues with call_propose or ends the call with an error. */
-bool login_wants(const struct request *r);
+bool login_has_password(const struct request *r);
 void login_begin(struct call *call, const struct request *r);
-void login_read(struct call *call); /* continues a login when its read index arrives */
+void login_on_read_index(struct call *call); /* continues a login when its read index arrives */
 /* Issues a token to a user who was authenticated without a password; the call receives it as an
  * AUTHENTICATE reply. Fails with ERR_AUTH_NOT_ENABLED, ERR_AUTH_VERIFY_ONLY or ERR_LOGINS_FULL. */
-enum err login_session(struct call *call, struct span user) MUST_CHECK;
+enum err login_issue_session(struct call *call, struct span user) MUST_CHECK;
 /* Handles the reply to a login's proposal and puts the token in *out. Returns false if the password
  * is being checked again. */
-bool login_replied(struct call *call, const struct reply *reply, struct reply *out);
+bool login_on_reply(struct call *call, const struct reply *reply, struct reply *out);
 
 /* Releases the call's authentication state when the call ends. */
-void login_gone(struct call *call);
+void login_on_call_end(struct call *call);
 void login_conn_close(struct origin *from);
 
 /* ---- for APIs that have their own logins ---- */
@@ -164,19 +164,19 @@ void login_secret_hash(struct span secret, uint8_t hash[BEARER_HASH]);
 
 /* Sets the identity of a caller that the API has authenticated itself. If granted is set, the API
  * has also authorized the request, so the user's roles are not checked. */
-void login_as(struct call *call, struct span name, bool granted);
+void login_set_identity(struct call *call, struct span name, bool granted);
 /* Like login_basic, for a user that the API stores itself; hash is a bcrypt hash or empty. If
  * caller.said is empty, nothing is cached and the result is only in caller.err. */
-enum err login_basic_with(struct call *call, struct span user, struct span password,
-                          struct span hash) MUST_CHECK;
+enum err login_basic_with_hash(struct call *call, struct span user, struct span password,
+                               struct span hash) MUST_CHECK;
 
 /* Starts checking the password and calls ops->known when done. Fails with ERR_LOGINS_FULL. */
 enum err login_basic(struct call *call, struct span user, struct span password) MUST_CHECK;
 /* Returns the token's natural expiry in Unix milliseconds, or 0 if this kind of token cannot be
  * logged out. */
-int64_t login_end_ms(struct node *n, struct span said);
+int64_t login_token_expiry_ms(struct node *n, struct span said);
 /* True if it looks like an OIDC token. */
-bool login_is_issuers(const struct node *n, struct span token);
+bool login_is_oidc_token(const struct node *n, struct span token);
 int64_t login_ttl_ms(const struct node *n); /* lifetime of a token that a login issues */
 
 /* ---- credential.c ---- */
@@ -196,7 +196,8 @@ int64_t credential_end_ms(struct node *n, const struct bearer_token *t);
  * log index at which the token was created. */
 struct span client_token_key(struct node *n, struct span text, uint64_t *index);
 /* Reads the token stored at key. Returns ERR_AUTH_TOKEN unless it is currently valid. */
-enum err client_token_at(struct node *n, struct span key, struct bearer_token *out) MUST_CHECK;
+enum err client_token_read_valid(struct node *n, struct span key,
+                                 struct bearer_token *out) MUST_CHECK;
 /* Returns the number of t's ancestors. */
 int client_token_generations(struct node *n, const struct bearer_token *t);
 /* Returns the origin that a token created by t inherits, which is the origin of t's first ancestor.
@@ -206,38 +207,38 @@ enum { CLIENT_TOKEN_GENERATIONS_MAX = 32 };
 
 /* ---- reconcile.c: brings a user or role to its desired state (struct auth_goal) ---- */
 
-/* reach_begin proposes one log command at a time until the goal is met, and then resumes the call.
+/* auth_reconcile_begin proposes one log command at a time until the goal is met, and then resumes the call.
  * Each step takes concurrent changes into account. Other requests can see the intermediate states,
  * which permit less than the goal, never more.
  *
  * It returns true if it finished at once; *e is then ERR_OK if the goal is met, or else the error
  * of the first step. If it returns false, done is called later with the result, which is
- * ERR_TOO_MANY_REQUESTS after REACH_STEPS_MAX steps. The goal and its data must live as long as the
+ * ERR_TOO_MANY_REQUESTS after RECONCILE_STEPS_MAX steps. The goal and its data must live as long as the
  * call. With by_node, the commands run as the node rather than as the caller. */
-enum { REACH_STEPS_MAX = 1000 }; /* per goal; reached only if concurrent changes interfere */
+enum { RECONCILE_STEPS_MAX = 1000 }; /* per goal; reached only if concurrent changes interfere */
 struct auth_goal;
-bool reach_begin(struct call *call, const struct auth_goal *goal, bool by_node,
-                 void (*done)(struct call *call, enum err e), enum err *e);
+bool auth_reconcile_begin(struct call *call, const struct auth_goal *goal, bool by_node,
+                          void (*done)(struct call *call, enum err e), enum err *e);
 /* Handles the reply to one step. */
-void reach_replied(struct call *call, const struct reply *reply);
+void auth_reconcile_on_reply(struct call *call, const struct reply *reply);
 
 /* Returns a signed URL ticket (ticket.c) that lets a browser's EventSource receive an environment's
  * flag events with the caller's permissions. Returns an empty span if a ticket is unavailable or
  * unnecessary. */
-struct span ticket_make(struct call *call, struct span environment);
+struct span ticket_sign_for_events(struct call *call, struct span environment);
 
 /* ---- service accounts and OIDC, for the REST handlers ---- */
 
-/* account_stored reads the named account and its mod revision. It returns ERR_NOT_FOUND, with
+/* account_load reads the named account and its mod revision. It returns ERR_NOT_FOUND, with
  * revision 0, if there is no such account. */
 struct account;
-enum err account_stored(struct node *n, struct span name, struct account *out,
-                        int64_t *revision) MUST_CHECK;
+enum err account_load(struct node *n, struct span name, struct account *out,
+                      int64_t *revision) MUST_CHECK;
 /* Schedules the revocation of a token at from_ms; using the token does not postpone that. The
  * record is deleted at expires_ms. The call either gets a reply or is ended with an error, unless
  * this returns ERR_REVOKED_FULL. */
-enum err revoke_later(struct call *call, struct span token, int64_t from_ms,
-                      int64_t expires_ms) MUST_CHECK;
+enum err revoke_schedule(struct call *call, struct span token, int64_t from_ms,
+                         int64_t expires_ms) MUST_CHECK;
 
 struct oidc_facts {
     struct span issuer, client; /* empty if OIDC login is not configured */
@@ -249,7 +250,7 @@ void oidc_facts(const struct node *n, struct oidc_facts *out);
 void oidc_login_start(struct call *call); /* GET /v1/login/oidc: redirects to the issuer */
 /* GET /v1/login/callback: exchanges the browser's authorization code for a token. Once the token is
  * verified, the call resumes with caller.exchanged set. */
-void oidc_login_back(struct call *call);
+void oidc_login_callback(struct call *call);
 /* POST /v1/login with a code: performs the code exchange for a native application (RFC 8252), which
  * therefore needs neither the client secret nor the issuer's CA certificate. */
 void oidc_login_code(struct call *call);
@@ -260,18 +261,18 @@ void oidc_login_poll(struct call *call);
 /* Completes a browser login: sets the session cookie to token and redirects to the web UI. */
 void oidc_login_done(struct call *call, struct span token);
 /* Logs the start of a session and registers the session for renewal. */
-void oidc_keep(struct call *call, struct span token);
+void oidc_session_begin(struct call *call, struct span token);
 /* Responds to a failed OIDC login, with an HTML page for browsers and a problem document for other
  * clients. */
-void oidc_login_fails(struct call *call, enum err e, const char *detail);
+void oidc_login_respond_error(struct call *call, enum err e, const char *detail);
 
 /* GET /v1/logout/oidc: redirects the browser so that it also signs out at the issuer. */
 #define OIDC_LOGOUT_PATH "/v1/logout/oidc"
-void oidc_logout_there(struct call *call);
+void oidc_logout_redirect(struct call *call);
 /* Builds the issuer's logout URL, for clients that cannot use the redirect. *out is empty if the
  * issuer has none. hint is the login's ID token. */
 void oidc_logout_url(struct node *n, struct span hint, struct arena *arena, struct span *out);
 /* POST /v1/logout/oidc: the issuer's back-channel logout. The second function continues after each
  * batch of sessions has been revoked. */
-void oidc_logout_told(struct call *call);
-void oidc_logout_next(struct call *call);
+void oidc_backchannel_logout(struct call *call);
+void oidc_backchannel_continue(struct call *call);

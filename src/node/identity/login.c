@@ -131,7 +131,7 @@ void login_conn_close(struct origin *from)
 
 /* Caches the credential on the connection, so that the next request with it costs one
  * comparison. */
-void login_remember(struct call *call, struct span said, int64_t until_ms)
+void login_cache_on_conn(struct call *call, struct span said, int64_t until_ms)
 {
     struct node *n = call->node;
     struct proven *p = &call->from->proven;
@@ -159,7 +159,7 @@ static bool use_conn_cache(struct call *call, struct span said)
     return true;
 }
 
-void login_seen_hash(struct node *n, struct span said, uint8_t out[TOKEN_HASH])
+void login_cache_key(struct node *n, struct span said, uint8_t out[TOKEN_HASH])
 {
     unsigned len;
     EVP_MD_CTX *md = EVP_MD_CTX_new();
@@ -180,7 +180,7 @@ static enum err authenticate_simple(struct call *call, struct span said)
     uint64_t index;
     uint8_t hash[TOKEN_HASH];
     int64_t now = loop_now_ms(n->loop);
-    if (!token_simple(said, &letters, &index))
+    if (!token_parse_simple(said, &letters, &index))
         return ERR_AUTH_TOKEN;
     token_hash(letters, hash);
     struct proof *p = tokens_find(&n->state.identity->logins.simple, hash, now);
@@ -188,7 +188,7 @@ static enum err authenticate_simple(struct call *call, struct span said)
         p->until_ms = now + n->state.identity->logins.ttl_ms;
         call->caller.who = principal_hold(p->who);
         call->caller.revision = auth_revision(n->machine.auth);
-        login_remember(call, said, p->until_ms);
+        login_cache_on_conn(call, said, p->until_ms);
         return ERR_OK;
     }
     /* Another member may have issued the token before this member applied it. etcd waits in the
@@ -218,7 +218,7 @@ static enum err authenticate_jwt(struct call *call, struct span said)
     struct jwt_claims claims;
     uint8_t hash[TOKEN_HASH];
     int64_t now = loop_now_ms(n->loop);
-    login_seen_hash(n, said, hash);
+    login_cache_key(n, said, hash);
     struct proof *p = tokens_find(&n->state.identity->logins.seen, hash, now);
     if (!p) {
         enum err e = read_jwt(n, said, &claims);
@@ -234,7 +234,7 @@ static enum err authenticate_jwt(struct call *call, struct span said)
         return ERR_AUTH_TOKEN;
     call->caller.who = principal_hold(p->who);
     call->caller.revision = p->number;
-    login_remember(call, said, p->until_ms);
+    login_cache_on_conn(call, said, p->until_ms);
     return ERR_OK;
 }
 
@@ -245,12 +245,12 @@ static enum err authenticate_basic(struct call *call, struct span said)
     struct node *n = call->node;
     struct buf plain;
     uint8_t hash[TOKEN_HASH];
-    login_seen_hash(n, said, hash);
+    login_cache_key(n, said, hash);
     struct proof *p = tokens_find(&n->state.identity->logins.seen, hash, loop_now_ms(n->loop));
     if (p && p->number == auth_revision(n->machine.auth)) {
         call->caller.who = principal_hold(p->who);
         call->caller.revision = p->number;
-        login_remember(call, said, p->until_ms);
+        login_cache_on_conn(call, said, p->until_ms);
         return ERR_OK;
     }
     buf_open(&plain, &n->alloc);
@@ -277,12 +277,12 @@ void login_basic_done(struct call *call, struct span user, enum err e)
     c->err = e;
     /* said is empty for an API's own login, which must not be cached. */
     if (e == ERR_OK && c->said.len) {
-        login_seen_hash(n, c->said, hash);
+        login_cache_key(n, c->said, hash);
         tokens_add(&n->state.identity->logins.seen, hash, user, auth_revision(n->machine.auth),
                    until_ms);
         c->who = principal_new(&n->alloc, user);
         c->revision = auth_revision(n->machine.auth);
-        login_remember(call, c->said, until_ms);
+        login_cache_on_conn(call, c->said, until_ms);
     }
     call->caller.ops->known(call);
 }
@@ -357,7 +357,7 @@ static enum err authenticate_vault_token(struct call *call, struct span said)
     struct node *n = call->node;
     struct span user;
     uint64_t index;
-    if (client_token_prove(n, said, &user, &index) == ERR_OK) {
+    if (client_token_authenticate(n, said, &user, &index) == ERR_OK) {
         call->caller.who = principal_new(&n->alloc, user);
         return ERR_OK;
     }
@@ -382,12 +382,12 @@ static enum err authenticate_account_key(struct call *call, struct span said, bo
 {
     struct node *n = call->node;
     struct caller *c = &call->caller;
-    bool may_lag = !replica_cluster(n)->alone && replica_leader(n) && !fence_needless(n);
-    if (may_wait && may_lag && !c->fence && !account_stands(n, said)) {
+    bool may_lag = !replica_cluster(n)->alone && replica_leader(n) && !fence_is_unnecessary(n);
+    if (may_wait && may_lag && !c->fence && !account_key_is_valid(n, said)) {
         c->fence = fence_request(n);
         wait_at_most(call, LOGIN_CATCH_UP_MS);
     }
-    return c->waits ? ERR_AUTH_TOKEN : account_prove(call, said);
+    return c->waits ? ERR_AUTH_TOKEN : account_authenticate(call, said);
 }
 
 static enum err authenticate(struct call *call, struct span said, bool may_wait)
@@ -400,15 +400,15 @@ static enum err authenticate(struct call *call, struct span said, bool may_wait)
         return ERR_OK;
     if (c->basic)
         return authenticate_basic(call, said);
-    if (account_takes(said))
+    if (account_matches_token(said))
         return authenticate_account_key(call, said, may_wait);
-    if (revoke_has(call->node, said))
+    if (revoke_is_revoked(call->node, said))
         return ERR_AUTH_TOKEN;
-    if (!oidc_takes(call->node, said))
+    if (!oidc_matches_token(call->node, said))
         return ours ? authenticate_jwt(call, said) : authenticate_simple(call, said);
     if (ours && !c->exchanged && authenticate_jwt(call, said) == ERR_OK)
         return ERR_OK;
-    return oidc_prove(call, said, may_wait);
+    return oidc_authenticate(call, said, may_wait);
 }
 
 /* True if the connection's mesh certificate is still valid. It is verified again only after the
@@ -422,7 +422,7 @@ static bool mesh_cert_is_valid(struct call *call)
     return !from->mesh_changed;
 }
 
-void login_mesh_changed(struct node *n)
+void login_on_mesh_ca_changed(struct node *n)
 {
     tokens_drop_all(&n->state.identity->logins.certificates);
 }
@@ -434,7 +434,7 @@ static bool token_is_ahead(struct call *call, struct span said)
     struct node *n = call->node;
     struct span letters;
     uint64_t index;
-    if (call->caller.basic || !token_simple(said, &letters, &index) ||
+    if (call->caller.basic || !token_parse_simple(said, &letters, &index) ||
         index <= n->machine.applied_index)
         return false;
     call->caller.index = index;
@@ -442,7 +442,7 @@ static bool token_is_ahead(struct call *call, struct span said)
     return true;
 }
 
-void login_head(struct call *call, const struct http_request *head)
+void login_authenticate_head(struct call *call, const struct http_request *head)
 {
     struct caller *c = &call->caller;
     struct node *n = call->node;
@@ -455,7 +455,7 @@ void login_head(struct call *call, const struct http_request *head)
     if (!enabled && unary && !look)
         return;
     if (!find_credential(call, head, &said, &c->basic)) {
-        if (enabled && !ticket_prove(call, head) && !mesh_cert_is_valid(call))
+        if (enabled && !ticket_authenticate(call, head) && !mesh_cert_is_valid(call))
             c->err = ERR_AUTH_TOKEN;
         return;
     }
@@ -501,7 +501,7 @@ static struct span connection_user(const struct call *call)
     return counts || call->from->relayed ? buf_all(&call->from->author) : SPAN_NONE;
 }
 
-enum err login_may_send(const struct call *call, size_t bytes)
+enum err login_check_body_size(const struct call *call, size_t bytes)
 {
     const struct caller *c = &call->caller;
     bool small = bytes <= LOGIN_UNPROVEN_BYTES_MAX;
@@ -516,8 +516,8 @@ enum err login_may_send(const struct call *call, size_t bytes)
 static bool user_is_unchanged(const struct call *call)
 {
     const struct caller *c = &call->caller;
-    return !c->revision || user_ages_stands(&call->node->state.identity->logins.ages,
-                                            principal_name(c->who), c->revision);
+    return !c->revision || user_ages_is_current(&call->node->state.identity->logins.ages,
+                                                principal_name(c->who), c->revision);
 }
 
 /* True if a non-admin request must be rejected because permissions may have been revoked in the
@@ -551,7 +551,7 @@ enum err login_check_forwarded(struct node *n, const struct request *r)
     return revoked ? ERR_AUTH_TOKEN : ERR_OK;
 }
 
-enum err login_of(struct call *call, struct request *r)
+enum err login_set_author(struct call *call, struct request *r)
 {
     struct node *n = call->node;
     struct caller *c = &call->caller;
@@ -573,14 +573,14 @@ enum err login_of(struct call *call, struct request *r)
     }
     if (!c->who && c->err == ERR_OK)
         r->author = connection_user(call);
-    if (reconfigure_takes_back(n, r) && fence_needless(n)) /* a read index would never come */
+    if (reconfigure_takes_back(n, r) && fence_is_unnecessary(n)) /* a read index would never come */
         c->confirmed = true;
     if (r->author.len)
         r->auth_revision = c->granted ? REQUEST_BY_NODE : revision_for(call);
     return n->machine.regions && is_distrusted(n, r) ? ERR_REGION_DISTRUST : ERR_OK;
 }
 
-void login_as(struct call *call, struct span name, bool granted)
+void login_set_identity(struct call *call, struct span name, bool granted)
 {
     struct caller *c = &call->caller;
     struct principal *before = c->who;
@@ -594,30 +594,30 @@ void login_as(struct call *call, struct span name, bool granted)
 
 /* A signed token without an expiry is given REVOKED_LAST_MS, since users and roles will change
  * sooner than that. */
-int64_t login_end_ms(struct node *n, struct span said)
+int64_t login_token_expiry_ms(struct node *n, struct span said)
 {
     struct span letters;
     struct jwt_parts parts;
     uint64_t index;
     int64_t now = loop_wall_ms(n->loop);
-    if (token_simple(said, &letters, &index))
+    if (token_parse_simple(said, &letters, &index))
         return now + n->state.identity->logins.ttl_ms;
-    if (span_starts(said, SPAN(BEARER_PREFIX)) || account_takes(said) ||
+    if (span_starts(said, SPAN(BEARER_PREFIX)) || account_matches_token(said) ||
         jwt_split(said, &n->turn, &parts) != ERR_OK)
         return 0;
     int64_t end_s = jwt_expires_s(parts.claims), last_s = (now + REVOKED_LAST_MS) / 1000;
-    int64_t skew_s = oidc_takes(n, said) ? OIDC_SKEW_S : 0;
+    int64_t skew_s = oidc_matches_token(n, said) ? OIDC_SKEW_S : 0;
     return (end_s && end_s + skew_s < last_s ? end_s + skew_s : last_s) * 1000;
 }
 
-bool login_end(struct call *call)
+bool login_logout(struct call *call)
 {
     struct node *n = call->node;
     struct span said;
     bool basic;
     if (!call->caller.who || !find_credential(call, &call->http, &said, &basic) || basic)
         return false;
-    int64_t end_ms = login_end_ms(n, said);
+    int64_t end_ms = login_token_expiry_ms(n, said);
     if (!end_ms)
         return false;
     enum err e = revoke_begin(call, said, end_ms);
@@ -628,24 +628,24 @@ bool login_end(struct call *call)
 
 /* ---- waiting for tokens that this node has not applied yet ---- */
 
-void login_again(struct call *call)
+void login_retry(struct call *call)
 {
     struct caller *c = &call->caller;
     c->waits = false;
     c->index = 0;
-    oidc_waits_no_more(call);
+    oidc_stop_waiting(call);
     c->err = c->said.len ? authenticate(call, c->said, true) : ERR_OK;
     if (!c->waits)
         call->caller.ops->known(call);
 }
 
-void login_exchanged(struct call *call, struct span token)
+void login_on_code_exchanged(struct call *call, struct span token)
 {
     struct caller *c = &call->caller;
     c->exchanged = true;
     c->said = token;
     if (token.len) {
-        login_again(call);
+        login_retry(call);
         return;
     }
     c->waits = false;
@@ -663,7 +663,7 @@ static bool still_waits(const struct call *call)
     return !there && c->until_ms > loop_now_ms(n->loop);
 }
 
-bool login_turn(struct node *n)
+bool login_resume_waiting(struct node *n)
 {
     bool some = false;
     struct logins *l = &n->state.identity->logins;
@@ -672,7 +672,7 @@ bool login_turn(struct node *n)
         if (still_waits(call))
             continue;
         l->waiting.items[i - 1] = l->waiting.items[--l->waiting.n];
-        login_again(call);
+        login_retry(call);
         some = true;
         if (i > l->waiting.n) /* other calls may have left the list meanwhile */
             i = l->waiting.n + 1;
@@ -680,7 +680,7 @@ bool login_turn(struct node *n)
     return some;
 }
 
-void login_applied(struct node *n, const struct reply *reply)
+void login_on_auth_applied(struct node *n, const struct reply *reply)
 {
     struct logins *l = &n->state.identity->logins;
     int64_t age_ms = loop_wall_ms(n->loop) - reply->login.made_ms;
@@ -700,12 +700,12 @@ void login_applied(struct node *n, const struct reply *reply)
     if (reply->type == REQUEST_USER_DELETE || reply->type == REQUEST_USER_PASSWORD)
         tokens_drop_user(&l->simple, reply->login.user);
     else if (reply->type == REQUEST_AUTH_DISABLE)
-        login_forget(n);
-    parts_judge(n);
+        login_clear_caches(n);
+    subsystems_reauthorize(n);
     l->changed = SPAN_NONE;
 }
 
-void login_forget(struct node *n)
+void login_clear_caches(struct node *n)
 {
     n->state.identity->logins.generation++;
     tokens_drop_all(&n->state.identity->logins.simple);
@@ -713,7 +713,7 @@ void login_forget(struct node *n)
     user_ages_restart(&n->state.identity->logins.ages, auth_revision(n->machine.auth));
 }
 
-bool login_lost(struct call *call, struct span user)
+bool login_is_revoked(struct call *call, struct span user)
 {
     struct node *n = call->node;
     struct caller *c = &call->caller;
@@ -722,14 +722,14 @@ bool login_lost(struct call *call, struct span user)
     if (c->lost || !(c->said.len || c->ticket) || !auth_enabled(n->machine.auth))
         return c->lost;
     if (c->ticket)
-        c->lost = ticket_has_ended(call);
-    else if (!c->basic && revoke_has(n, c->said))
+        c->lost = ticket_is_revoked(call);
+    else if (!c->basic && revoke_is_revoked(n, c->said))
         c->lost = true;
     else if (!c->basic && span_starts(c->said, SPAN(BEARER_PREFIX)))
-        c->lost = client_token_prove(n, c->said, &part, &index) != ERR_OK;
-    else if (!c->basic && account_takes(c->said))
-        c->lost = !account_stands(n, c->said);
-    else if (c->basic || token_simple(c->said, &part, &index))
+        c->lost = client_token_authenticate(n, c->said, &part, &index) != ERR_OK;
+    else if (!c->basic && account_matches_token(c->said))
+        c->lost = !account_key_is_valid(n, c->said);
+    else if (c->basic || token_parse_simple(c->said, &part, &index))
         c->lost = user.len && span_equal(n->state.identity->logins.changed, user);
     else
         c->lost = !user_is_unchanged(call);
@@ -753,7 +753,8 @@ enum err login_confirm(struct call *call)
     struct caller *c = &call->caller;
     if (!is_revocable(call))
         return c->lost ? c->err : ERR_OK;
-    if (c->who ? user_is_unchanged(call) && !login_lost(call, SPAN_NONE) : mesh_cert_is_valid(call))
+    if (c->who ? user_is_unchanged(call) && !login_is_revoked(call, SPAN_NONE)
+               : mesh_cert_is_valid(call))
         return ERR_OK;
     c->lost = true;
     c->err = ERR_AUTH_TOKEN;
@@ -767,7 +768,7 @@ static bool may_revoke(const struct node *n, const struct kv_version *v)
     struct span key = kv_key(v);
     bool fresh = !v->tombstone && kv_version(v) == 1;
     return (!fresh && span_starts(key, SPAN(ACCOUNT_ROOT))) ||
-           (v->tombstone && span_starts(key, SPAN(BEARER_TOKENS))) || revoke_ends(n, v);
+           (v->tombstone && span_starts(key, SPAN(BEARER_TOKENS))) || revoke_is_in_effect(n, v);
 }
 
 /* Rechecks the credentials of all streams. The cost grows with the number of streams and any
@@ -780,12 +781,12 @@ static void recheck_streams(struct node *n)
     l->look = start_us < l->look_us;
     if (l->look)
         return;
-    parts_judge(n);
+    subsystems_reauthorize(n);
     l->looked_ms = loop_now_ms(n->loop);
     l->look_us = start_us + (loop_clock_us() - start_us) * RECHECK_TIME_DIVISOR;
 }
 
-void login_changed(struct node *n, const struct kv_change *changes, size_t count)
+void login_on_keys_changed(struct node *n, const struct kv_change *changes, size_t count)
 {
     bool look = false;
     for (size_t i = 0; i < count && !look; i++)
@@ -796,7 +797,7 @@ void login_changed(struct node *n, const struct kv_change *changes, size_t count
     recheck_streams(n);
 }
 
-void login_sweep(struct node *n)
+void login_tick(struct node *n)
 {
     /* Service account keys expire without any write, so streams are also rechecked periodically. */
     if (n->state.identity->logins.look ||
@@ -804,13 +805,13 @@ void login_sweep(struct node *n)
         recheck_streams(n);
         arena_reset(&n->apply);
     }
-    tokens_sweep(&n->state.identity->logins.simple, loop_now_ms(n->loop));
-    tokens_sweep(&n->state.identity->logins.seen, loop_now_ms(n->loop));
-    tokens_sweep(&n->state.identity->logins.certificates, loop_now_ms(n->loop));
-    oidc_sweep(n);
+    tokens_drop_expired(&n->state.identity->logins.simple, loop_now_ms(n->loop));
+    tokens_drop_expired(&n->state.identity->logins.seen, loop_now_ms(n->loop));
+    tokens_drop_expired(&n->state.identity->logins.certificates, loop_now_ms(n->loop));
+    oidc_tick(n);
 }
 
-void login_gone(struct call *call)
+void login_on_call_end(struct call *call)
 {
     struct caller *c = &call->caller;
     struct logins *l = &call->node->state.identity->logins;
@@ -820,11 +821,11 @@ void login_gone(struct call *call)
             l->waiting.items[kept++] = l->waiting.items[i];
     if (c->waits)
         l->waiting.n = kept;
-    oidc_waits_no_more(call);
+    oidc_stop_waiting(call);
     if (c->login)
         login_drop(c->login);
     if (c->code)
-        oidc_code_gone(c->code);
+        oidc_code_detach(c->code);
     principal_drop(c->who);
     *c = (struct caller){ .ops = c->ops };
 }

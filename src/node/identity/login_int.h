@@ -56,24 +56,24 @@ bool login_open(struct node *n, char *why);
 void login_close(struct node *n); /* call after all calls have ended */
 /* If the changes may have revoked account keys or tokens, ends the streams that depend on them.
  * This happens at once, or on a later tick if there are too many streams to check that often. */
-void login_changed(struct node *n, const struct kv_change *changes, size_t count);
+void login_on_keys_changed(struct node *n, const struct kv_change *changes, size_t count);
 
 /* Updates tokens and caches after an auth command was applied. */
-void login_applied(struct node *n, const struct reply *reply);
-void login_forget(struct node *n); /* drops simple tokens and cached credentials */
+void login_on_auth_applied(struct node *n, const struct reply *reply);
+void login_clear_caches(struct node *n); /* drops simple tokens and cached credentials */
 /* Returns ERR_AUTH_TOKEN if the author was deleted or got a new password after being
  * authenticated. */
 enum err login_check_forwarded(struct node *n, const struct request *r);
 /* Resumes the calls whose wait for a token or for keys is over. Returns true if any call resumed,
  * since it may have proposed a write. */
-bool login_turn(struct node *n);
-void login_sweep(struct node *n);
+bool login_resume_waiting(struct node *n);
+void login_tick(struct node *n);
 
 /* Returns in *user the owner of the Vault token string, or ERR_AUTH_TOKEN if the token is not
  * valid. */
-enum err client_token_prove(struct node *n, struct span text, struct span *user,
-                            uint64_t *index) MUST_CHECK;
-void client_tokens_sweep(struct node *n); /* on the leader, deletes expired tokens */
+enum err client_token_authenticate(struct node *n, struct span text, struct span *user,
+                                   uint64_t *index) MUST_CHECK;
+void client_tokens_expire(struct node *n); /* on the leader, deletes expired tokens */
 
 /* Returns the ID of the service account key that t depends on, in the per-iteration arena. The
  * result is empty if no such key remains. */
@@ -84,14 +84,14 @@ bool credential_is_trusted(struct node *n, const struct bearer_origin *o);
 void login_basic_done(struct call *call, struct span user, enum err e);
 void login_drop(struct login *l); /* abandons the work when its call has ended */
 
-/* Helpers for the other authentication methods. login_remember caches a valid credential on the
- * connection. login_seen_hash computes a credential's key in logins.seen. */
-void login_remember(struct call *call, struct span said, int64_t until_ms);
-void login_seen_hash(struct node *n, struct span said, uint8_t out[TOKEN_HASH]);
+/* Helpers for the other authentication methods. login_cache_on_conn caches a valid credential on the
+ * connection. login_cache_key computes a credential's key in logins.seen. */
+void login_cache_on_conn(struct call *call, struct span said, int64_t until_ms);
+void login_cache_key(struct node *n, struct span said, uint8_t out[TOKEN_HASH]);
 
 /* Finds a cookie in any of the headers. name includes the equals sign ("x="). */
 bool login_cookie(const struct http_request *head, const char *name, struct span *value);
 /* Resumes the call after an OIDC code exchange, authenticating it with the issuer's token. token is
  * empty if the exchange failed. */
-void login_exchanged(struct call *call, struct span token);
-void login_again(struct call *call); /* checks the credential again after a wait */
+void login_on_code_exchanged(struct call *call, struct span token);
+void login_retry(struct call *call); /* checks the credential again after a wait */

@@ -270,7 +270,7 @@ static uint64_t login_throttle_key(struct call *call, struct span user)
     buf_put(&b, address, port ? (size_t)(port - address) : strlen(address));
     buf_u8(&b, 0);
     buf_span(&b, user);
-    login_seen_hash(call->node, buf_all(&b), hash);
+    login_cache_key(call->node, buf_all(&b), hash);
     buf_close(&b);
     memcpy(&key, hash, sizeof(key));
     return key | 1;
@@ -289,10 +289,10 @@ static enum err check_throttle(struct call *call, struct login *l)
     int64_t wait = login_throttle_wait_ms(&n->state.identity->logins.tries, l->who, max, now);
     /* Failures of other users at the address do not lock out a user who has logged in from there
      * before. */
-    int64_t of_all = login_throttle_met(&n->state.identity->logins.tries, l->who, now)
+    int64_t of_all = login_throttle_has_succeeded(&n->state.identity->logins.tries, l->who, now)
                          ? 0
                          : login_throttle_wait_ms(&n->state.identity->logins.tries, l->where,
-                                                  max * TRIES_ADDRESS_TIMES, now);
+                                                  max * THROTTLE_ADDRESS_FACTOR, now);
     call->retry_ms = wait > of_all ? wait : of_all;
     n->metrics.logins_limited += call->retry_ms > 0;
     return call->retry_ms ? ERR_LOGIN_TRIES : ERR_OK;
@@ -302,11 +302,12 @@ static void record_attempt(struct login *l, enum err e)
 {
     struct node *n = l->node;
     if (e == ERR_OK && l->who)
-        login_throttle_right(&n->state.identity->logins.tries, l->who, loop_now_ms(n->loop));
+        login_throttle_record_success(&n->state.identity->logins.tries, l->who,
+                                      loop_now_ms(n->loop));
     if (e != ERR_AUTH_FAILED || !l->who)
         return;
-    login_throttle_wrong(&n->state.identity->logins.tries, l->who, loop_now_ms(n->loop));
-    login_throttle_wrong(&n->state.identity->logins.tries, l->where, loop_now_ms(n->loop));
+    login_throttle_record_failure(&n->state.identity->logins.tries, l->who, loop_now_ms(n->loop));
+    login_throttle_record_failure(&n->state.identity->logins.tries, l->where, loop_now_ms(n->loop));
 }
 
 /* Returns NULL if the queue is full. */
@@ -372,7 +373,7 @@ static void propose_token(struct login *l)
     l->call->caller.ops->propose(l->call, &r); /* if the proposal fails, l has been freed */
 }
 
-bool login_replied(struct call *call, const struct reply *reply, struct reply *out)
+bool login_on_reply(struct call *call, const struct reply *reply, struct reply *out)
 {
     struct login *l = call->caller.login;
     *out = *reply;
@@ -399,7 +400,7 @@ static void propose_hash(struct login *l)
     if (access && access->verb == ACCESS_USER_OWN)
         r.author = arena_copy(&call->arena, user_of(l)), r.auth_revision = REQUEST_BY_NODE;
     else
-        e = login_of(call, &r);
+        e = login_set_author(call, &r);
     if (e != ERR_OK) {
         fail(l, e);
         return;
@@ -464,7 +465,7 @@ static void on_job_done(struct job *job)
 
 /* ---- requests with a password ---- */
 
-bool login_wants(const struct request *r)
+bool login_has_password(const struct request *r)
 {
     return r->type == REQUEST_AUTHENTICATE ||
            (r->type == REQUEST_USER_ADD && !r->auth.no_password) ||
@@ -515,13 +516,13 @@ void login_begin(struct call *call, const struct request *r)
     l->type = r->type;
     if (hashes)
         enqueue(l);
-    else if (!pump_may_read(n))
-        forward_gather(n, &call->ticket, 0);
+    else if (!replica_can_read_now(n))
+        forward_await_read_index(n, &call->ticket, 0);
     else if ((e = authenticate(l)) != ERR_OK)
         call->caller.ops->end(call, e);
 }
 
-void login_read(struct call *call)
+void login_on_read_index(struct call *call)
 {
     struct login *l = call->caller.login;
     enum err e = authenticate(l);
@@ -530,7 +531,7 @@ void login_read(struct call *call)
 }
 
 /* No password is checked; the worker thread has work only if a token must be signed. */
-enum err login_session(struct call *call, struct span user)
+enum err login_issue_session(struct call *call, struct span user)
 {
     struct node *n = call->node;
     if (!auth_enabled(n->machine.auth))
@@ -546,11 +547,11 @@ enum err login_session(struct call *call, struct span user)
 
 enum err login_basic(struct call *call, struct span user, struct span password)
 {
-    return login_basic_with(call, user, password, SPAN_NONE);
+    return login_basic_with_hash(call, user, password, SPAN_NONE);
 }
 
-enum err login_basic_with(struct call *call, struct span user, struct span password,
-                          struct span hash)
+enum err login_basic_with_hash(struct call *call, struct span user, struct span password,
+                               struct span hash)
 {
     if (user.len > AUTH_NAME_MAX || hash.len > AUTH_HASH_MAX)
         return ERR_AUTH_FAILED;

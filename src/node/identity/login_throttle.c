@@ -3,22 +3,22 @@
 #include <stddef.h>
 #include "base/check.h"
 
-static struct login_throttle_place *find(const struct login_throttle_place (*places)[TRIES_WAYS],
+static struct login_throttle_place *find(const struct login_throttle_place (*places)[THROTTLE_WAYS],
                                          uint64_t who)
 {
-    const struct login_throttle_place *set = places[who % TRIES_SETS];
-    for (int i = 0; i < TRIES_WAYS; i++)
+    const struct login_throttle_place *set = places[who % THROTTLE_SETS];
+    for (int i = 0; i < THROTTLE_WAYS; i++)
         if (set[i].since_ms && set[i].who == who)
             return (struct login_throttle_place *)(uintptr_t)&set[i];
     return NULL;
 }
 
 /* Creates an entry for who, evicting the oldest entry of its set. */
-static struct login_throttle_place *insert_entry(struct login_throttle_place (*places)[TRIES_WAYS],
-                                                 uint64_t who)
+static struct login_throttle_place *
+insert_entry(struct login_throttle_place (*places)[THROTTLE_WAYS], uint64_t who)
 {
-    struct login_throttle_place *set = places[who % TRIES_SETS], *p = &set[0];
-    for (int i = 1; i < TRIES_WAYS; i++)
+    struct login_throttle_place *set = places[who % THROTTLE_SETS], *p = &set[0];
+    for (int i = 1; i < THROTTLE_WAYS; i++)
         if (set[i].since_ms < p->since_ms)
             p = &set[i];
     *p = (struct login_throttle_place){ .who = who };
@@ -29,22 +29,22 @@ int64_t login_throttle_wait_ms(const struct login_throttle *t, uint64_t who, uin
                                int64_t now_ms)
 {
     const struct login_throttle_place *p = find(t->places, who);
-    int64_t left = p ? p->since_ms + TRIES_WINDOW_MS - now_ms : 0;
+    int64_t left = p ? p->since_ms + THROTTLE_WINDOW_MS - now_ms : 0;
     return p && p->wrong >= max && left > 0 ? left : 0;
 }
 
-void login_throttle_wrong(struct login_throttle *t, uint64_t who, int64_t now_ms)
+void login_throttle_record_failure(struct login_throttle *t, uint64_t who, int64_t now_ms)
 {
     struct login_throttle_place *p = find(t->places, who);
     CHECK(now_ms > 0);
     if (!p)
         p = insert_entry(t->places, who);
-    if (!p->since_ms || now_ms - p->since_ms >= TRIES_WINDOW_MS)
+    if (!p->since_ms || now_ms - p->since_ms >= THROTTLE_WINDOW_MS)
         *p = (struct login_throttle_place){ .who = who, .since_ms = now_ms };
     p->wrong += p->wrong < UINT32_MAX;
 }
 
-void login_throttle_right(struct login_throttle *t, uint64_t who, int64_t now_ms)
+void login_throttle_record_success(struct login_throttle *t, uint64_t who, int64_t now_ms)
 {
     struct login_throttle_place *p = find(t->places, who), *met = find(t->met, who);
     if (p)
@@ -54,8 +54,8 @@ void login_throttle_right(struct login_throttle *t, uint64_t who, int64_t now_ms
     met->since_ms = now_ms;
 }
 
-bool login_throttle_met(const struct login_throttle *t, uint64_t who, int64_t now_ms)
+bool login_throttle_has_succeeded(const struct login_throttle *t, uint64_t who, int64_t now_ms)
 {
     const struct login_throttle_place *p = find(t->met, who);
-    return p && now_ms - p->since_ms < TRIES_MET_MS;
+    return p && now_ms - p->since_ms < THROTTLE_SUCCESS_MS;
 }

@@ -9,37 +9,37 @@ TEST(tries_are_counted_for_a_while)
     counted = (struct login_throttle){ .places = { { { 0 } } } };
     for (int i = 0; i < 3; i++) {
         EXPECT(login_throttle_wait_ms(&counted, 7, 3, 1000 + i) == 0);
-        login_throttle_wrong(&counted, 7, 1000 + i);
+        login_throttle_record_failure(&counted, 7, 1000 + i);
     }
-    EXPECT(login_throttle_wait_ms(&counted, 7, 3, 2000) == TRIES_WINDOW_MS - 1000);
+    EXPECT(login_throttle_wait_ms(&counted, 7, 3, 2000) == THROTTLE_WINDOW_MS - 1000);
     EXPECT(login_throttle_wait_ms(&counted, 7, 4, 2000) == 0 &&
            login_throttle_wait_ms(&counted, 8, 3, 2000) == 0);
-    EXPECT(login_throttle_wait_ms(&counted, 7, 3, 1000 + TRIES_WINDOW_MS) == 0);
-    login_throttle_wrong(&counted, 7, 1000 + TRIES_WINDOW_MS); /* starts a new window */
-    EXPECT(login_throttle_wait_ms(&counted, 7, 3, 1000 + TRIES_WINDOW_MS) == 0);
-    EXPECT(login_throttle_wait_ms(&counted, 7, 1, 1000 + TRIES_WINDOW_MS) == TRIES_WINDOW_MS);
-    login_throttle_right(&counted, 7, 1000 + TRIES_WINDOW_MS);
-    EXPECT(login_throttle_wait_ms(&counted, 7, 1, 1000 + TRIES_WINDOW_MS) == 0);
+    EXPECT(login_throttle_wait_ms(&counted, 7, 3, 1000 + THROTTLE_WINDOW_MS) == 0);
+    login_throttle_record_failure(&counted, 7, 1000 + THROTTLE_WINDOW_MS); /* starts a new window */
+    EXPECT(login_throttle_wait_ms(&counted, 7, 3, 1000 + THROTTLE_WINDOW_MS) == 0);
+    EXPECT(login_throttle_wait_ms(&counted, 7, 1, 1000 + THROTTLE_WINDOW_MS) == THROTTLE_WINDOW_MS);
+    login_throttle_record_success(&counted, 7, 1000 + THROTTLE_WINDOW_MS);
+    EXPECT(login_throttle_wait_ms(&counted, 7, 1, 1000 + THROTTLE_WINDOW_MS) == 0);
 }
 
 TEST(tries_of_the_longest_ago_give_way)
 {
     counted = (struct login_throttle){ .places = { { { 0 } } } };
-    for (uint64_t i = 0; i <= TRIES_WAYS; i++)
-        login_throttle_wrong(&counted, 5 + i * TRIES_SETS, 1000 + (int64_t)i);
+    for (uint64_t i = 0; i <= THROTTLE_WAYS; i++)
+        login_throttle_record_failure(&counted, 5 + i * THROTTLE_SETS, 1000 + (int64_t)i);
     EXPECT(login_throttle_wait_ms(&counted, 5, 1, 2000) == 0); /* the oldest entry was evicted */
-    for (uint64_t i = 1; i <= TRIES_WAYS; i++)
-        EXPECT(login_throttle_wait_ms(&counted, 5 + i * TRIES_SETS, 1, 2000) > 0);
+    for (uint64_t i = 1; i <= THROTTLE_WAYS; i++)
+        EXPECT(login_throttle_wait_ms(&counted, 5 + i * THROTTLE_SETS, 1, 2000) > 0);
 }
 
 TEST(tries_know_who_was_right)
 {
     counted = (struct login_throttle){ .places = { { { 0 } } } };
-    EXPECT(!login_throttle_met(&counted, 7, 1000));
-    login_throttle_right(&counted, 7, 1000);
-    for (uint64_t i = 1; i <= 2 * TRIES_WAYS; i++)
-        login_throttle_wrong(&counted, 7 + i * TRIES_SETS, 1000 + (int64_t)i);
-    EXPECT(login_throttle_met(&counted, 7, 2000) &&
-           !login_throttle_met(&counted, 7 + TRIES_SETS, 2000));
-    EXPECT(!login_throttle_met(&counted, 7, 1000 + TRIES_MET_MS));
+    EXPECT(!login_throttle_has_succeeded(&counted, 7, 1000));
+    login_throttle_record_success(&counted, 7, 1000);
+    for (uint64_t i = 1; i <= 2 * THROTTLE_WAYS; i++)
+        login_throttle_record_failure(&counted, 7 + i * THROTTLE_SETS, 1000 + (int64_t)i);
+    EXPECT(login_throttle_has_succeeded(&counted, 7, 2000) &&
+           !login_throttle_has_succeeded(&counted, 7 + THROTTLE_SETS, 2000));
+    EXPECT(!login_throttle_has_succeeded(&counted, 7, 1000 + THROTTLE_SUCCESS_MS));
 }

@@ -5,7 +5,7 @@
 
 enum { REFUSALS_MS = 1000, REFUSALS_LOGGED = 3, VOUCH_MORE_MS = 300 * 1000 };
 
-bool oidc_takes(const struct node *n, struct span token)
+bool oidc_matches_token(const struct node *n, struct span token)
 {
     return (n->state.identity->oidc || n->state.identity->issuers[1]) && token.len > 2 &&
            memcmp(token.data, "ey", 2) == 0;
@@ -15,7 +15,7 @@ bool oidc_takes(const struct node *n, struct span token)
  * tokens. */
 void oidc_refused(struct node *n, struct call *call, enum oidc_fault f, const char *why)
 {
-    struct oidc *o = call ? oidc_of(call) : n->state.identity->oidc;
+    struct oidc *o = call ? oidc_caller_issuer(call) : n->state.identity->oidc;
     int64_t now = loop_now_ms(n->loop);
     if (!o->told_ms || now - o->told_ms >= REFUSALS_MS) {
         o->told_ms = now;
@@ -74,13 +74,13 @@ static void make_goal(struct call *call, const struct oidc_claims *c, struct aut
 {
     struct node *n = call->node;
     struct arena *arena = &call->arena;
-    const struct oidc *o = oidc_of(call);
+    const struct oidc *o = oidc_caller_issuer(call);
     struct span *roles = ARENA_ARRAY(arena, struct span, o->n_rules + 1);
     struct span *taken = ARENA_ARRAY(arena, struct span, o->n_rules + 1);
     struct auth_permissions unused;
     *out =
         (struct auth_goal){ .user = oidc_user(o, c, arena), .roles = roles, .roles_taken = taken };
-    int64_t now = loop_wall_ms(n->loop), until = revoke_vouched(n, out->user);
+    int64_t now = loop_wall_ms(n->loop), until = revoke_roles_valid_until(n, out->user);
     bool vouched = !call->caller.by_login && until > now, any = false;
     for (size_t i = 0; i < o->n_rules; i++) {
         struct span role = o->rules[i].role;
@@ -93,7 +93,7 @@ static void make_goal(struct call *call, const struct oidc_claims *c, struct aut
     }
     int64_t ends = (c->expires_s + OIDC_SKEW_S) * 1000;
     if (any && ends > until) /* the margin avoids a write for each of a client's many tokens */
-        revoke_vouch(n, out->user, ends + VOUCH_MORE_MS);
+        revoke_set_roles_valid_until(n, out->user, ends + VOUCH_MORE_MS);
 }
 
 static void cache_user(struct call *call, const struct oidc_proof *p)
@@ -101,7 +101,7 @@ static void cache_user(struct call *call, const struct oidc_proof *p)
     struct node *n = call->node;
     tokens_add(&n->state.identity->logins.seen, p->hash, p->goal.user, 0, p->until_ms);
     call->caller.who = principal_new(&n->alloc, p->goal.user);
-    login_remember(call, call->caller.said, p->until_ms);
+    login_cache_on_conn(call, call->caller.said, p->until_ms);
 }
 
 static void on_user_reconciled(struct call *call, enum err e)
@@ -126,7 +126,7 @@ static enum err accept_user(struct call *call, const struct oidc_claims *c, stru
     int64_t left = (c->expires_s + OIDC_SKEW_S) * 1000 - wall_ms;
     enum err e = ERR_OK;
     p->until_ms = loop_now_ms(n->loop) + (left < LOGIN_SEEN_MS ? left : LOGIN_SEEN_MS);
-    login_seen_hash(n, token, p->hash);
+    login_cache_key(n, token, p->hash);
     make_goal(call, c, &p->goal);
     caller->proof = p;
     int64_t ttl_ms = n->params.oidc_session_ttl * 1000;
@@ -135,7 +135,7 @@ static enum err accept_user(struct call *call, const struct oidc_claims *c, stru
     n->metrics.oidc_tokens++;
     if (may_wait && !caller->said.len)
         caller->said = arena_copy(&call->arena, token);
-    if (may_wait && !reach_begin(call, &p->goal, true, on_user_reconciled, &e)) {
+    if (may_wait && !auth_reconcile_begin(call, &p->goal, true, on_user_reconciled, &e)) {
         caller->waits = true;
         return ERR_OK;
     }
@@ -148,7 +148,7 @@ static enum err verify_claims(struct call *call, struct span claims, struct span
                               struct span token, bool may_wait)
 {
     struct node *n = call->node;
-    struct oidc *o = oidc_of(call);
+    struct oidc *o = oidc_caller_issuer(call);
     const struct caller *caller = &call->caller;
     struct oidc_claims c;
     struct oidc_wanted wanted = oidc_wanted(o, caller->by_login);
@@ -161,7 +161,7 @@ static enum err verify_claims(struct call *call, struct span claims, struct span
     }
     enum oidc_fault fault = oidc_check(&c, &wanted);
     bool more = (fault == OIDC_FINE || fault == OIDC_USER) && c.lacks && may_wait;
-    if (more && !caller->by_login && oidc_ask_more(call, token))
+    if (more && !caller->by_login && oidc_request_userinfo(call, token))
         return ERR_OK;
     if (fault != OIDC_FINE) {
         oidc_refused(n, call, fault, oidc_fault_text(fault, &c, &wanted, &n->turn));
@@ -170,8 +170,8 @@ static enum err verify_claims(struct call *call, struct span claims, struct span
     return accept_user(call, &c, token, may_wait);
 }
 
-bool oidc_stands(struct node *n, struct span token, struct span info, struct span user,
-                 int64_t *ends_ms)
+bool oidc_verify_refreshed(struct node *n, struct span token, struct span info, struct span user,
+                           int64_t *ends_ms)
 {
     struct oidc *o = n->state.identity->oidc;
     struct jwt_parts parts;
@@ -179,7 +179,7 @@ bool oidc_stands(struct node *n, struct span token, struct span info, struct spa
     struct oidc_wanted wanted = oidc_wanted(o, true);
     const char *why;
     bool again;
-    if (oidc_signed(o, token, &parts, &wanted.signer, &again, &why) != OIDC_FINE ||
+    if (oidc_verify_signature(o, token, &parts, &wanted.signer, &again, &why) != OIDC_FINE ||
         !oidc_is_proof(parts.type) ||
         oidc_claims_read(parts.claims, info, span_text(o->is.user_claim), o->rules, o->n_rules,
                          &n->turn, &c) != ERR_OK ||
@@ -196,7 +196,7 @@ bool oidc_stands(struct node *n, struct span token, struct span info, struct spa
     return true;
 }
 
-enum err oidc_prove(struct call *call, struct span token, bool may_wait)
+enum err oidc_authenticate(struct call *call, struct span token, bool may_wait)
 {
     struct node *n = call->node;
     struct jwt_parts parts;
@@ -204,15 +204,16 @@ enum err oidc_prove(struct call *call, struct span token, bool may_wait)
     struct span signer;
     const char *why;
     bool again;
-    login_seen_hash(n, token, hash);
+    login_cache_key(n, token, hash);
     struct proof *p = tokens_find(&n->state.identity->logins.seen, hash, loop_now_ms(n->loop));
     if (p && !call->caller.by_login) {
         call->caller.who = principal_hold(p->who);
-        login_remember(call, token, p->until_ms);
+        login_cache_on_conn(call, token, p->until_ms);
         return ERR_OK;
     }
-    oidc_choose(call, token);
-    enum oidc_fault fault = oidc_signed(oidc_of(call), token, &parts, &signer, &again, &why);
+    oidc_select_issuer(call, token);
+    enum oidc_fault fault =
+        oidc_verify_signature(oidc_caller_issuer(call), token, &parts, &signer, &again, &why);
     if (fault == OIDC_FINE && oidc_is_proof(parts.type))
         return verify_claims(call, parts.claims, signer, token, may_wait);
     if (fault == OIDC_FINE) {
@@ -222,7 +223,7 @@ enum err oidc_prove(struct call *call, struct span token, bool may_wait)
     if (again && !may_wait)
         return ERR_AUTH_TOKEN;
     /* Waits only once; if the fresh keys do not match either, reject. */
-    if (again && oidc_wait(call)) {
+    if (again && oidc_wait_for_issuer(call)) {
         if (!call->caller.said.len)
             call->caller.said = arena_copy(&call->arena, token);
         return ERR_OK;

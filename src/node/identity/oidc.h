@@ -39,15 +39,15 @@ enum {
  * returns false and writes the reason to why (KEY_WHY_MAX bytes). */
 bool oidc_open(struct node *n, char *why);
 void oidc_close(struct node *n); /* call after all calls have ended */
-void oidc_sweep(struct node *n);
+void oidc_tick(struct node *n);
 
 /* True if an issuer is configured and the token looks like a JWT. */
-bool oidc_takes(const struct node *n, struct span token);
+bool oidc_matches_token(const struct node *n, struct span token);
 /* Authenticates the call with an issuer's token: fills in call->caller or returns ERR_AUTH_TOKEN.
  * If may_wait is set, the call may instead start waiting (caller.waits) for keys or for its user's
  * roles. */
-enum err oidc_prove(struct call *call, struct span token, bool may_wait) MUST_CHECK;
+enum err oidc_authenticate(struct call *call, struct span token, bool may_wait) MUST_CHECK;
 bool oidc_fetching(const struct call *call); /* true while the issuer's keys are being fetched */
-void oidc_waits_no_more(struct call *call);
+void oidc_stop_waiting(struct call *call);
 
-void oidc_code_gone(struct oidc_code *c); /* detaches the exchange from its ended call */
+void oidc_code_detach(struct oidc_code *c); /* detaches the exchange from its ended call */

@@ -14,7 +14,7 @@ struct oidc_code {
     struct call *call;      /* NULL if the call has ended */
 };
 
-void oidc_code_gone(struct oidc_code *c)
+void oidc_code_detach(struct oidc_code *c)
 {
     c->call = NULL;
 }
@@ -69,7 +69,7 @@ static void log_in(struct oidc_code *c)
     }
     code_free(c);
     if (call)
-        login_exchanged(call, token);
+        login_on_code_exchanged(call, token);
 }
 
 static void on_code_exchanged(struct oidc_exchange *x)
@@ -95,9 +95,9 @@ enum err oidc_begin_code(struct call *call, const struct oidc_return *back)
     begin_login(call);
     call->caller.nonce = arena_copy(&call->arena, back->nonce);
     buf_text(&c->x.wanted, "grant_type=authorization_code");
-    oidc_pair(&c->x.wanted, "code", back->code);
-    oidc_pair(&c->x.wanted, "redirect_uri", back->url);
-    oidc_pair(&c->x.wanted, "code_verifier", back->verifier);
+    oidc_append_param(&c->x.wanted, "code", back->code);
+    oidc_append_param(&c->x.wanted, "redirect_uri", back->url);
+    oidc_append_param(&c->x.wanted, "code_verifier", back->verifier);
     oidc_exchange_tokens(&c->x);
     return ERR_OK;
 }
@@ -109,9 +109,9 @@ static bool wait_for_discovery(struct call *call, bool known)
     struct node *n = call->node;
     if (known)
         return false;
-    if (!n->state.identity->oidc || !oidc_wait(call))
-        oidc_login_fails(call, n->state.identity->oidc ? ERR_OIDC_AWAY : ERR_NOT_FOUND,
-                         n->state.identity->oidc ? n->state.identity->oidc->why : NULL);
+    if (!n->state.identity->oidc || !oidc_wait_for_issuer(call))
+        oidc_login_respond_error(call, n->state.identity->oidc ? ERR_OIDC_AWAY : ERR_NOT_FOUND,
+                                 n->state.identity->oidc ? n->state.identity->oidc->why : NULL);
     return true;
 }
 
@@ -124,7 +124,7 @@ void oidc_login_code(struct call *call)
     struct oidc_return back = { a->code, a->verifier, a->nonce, a->back };
     enum err e = oidc_begin_code(call, &back);
     if (e != ERR_OK)
-        oidc_login_fails(call, e, NULL);
+        oidc_login_respond_error(call, e, NULL);
 }
 
 /* ---- device flow (RFC 8628) ---- */
@@ -153,7 +153,7 @@ static void on_device_code(struct oidc_exchange *x)
     if (call && x->fault != OIDC_FINE) {
         oidc_refused(x->node, call, x->fault, x->why);
         call->caller.waits = false;
-        oidc_login_fails(call, ERR_OIDC_LOGIN, call->caller.why);
+        oidc_login_respond_error(call, ERR_OIDC_LOGIN, call->caller.why);
     } else if (call) {
         buf_open(&b, call->arena.alloc);
         jsonw_open(&w, &b);
@@ -176,12 +176,13 @@ void oidc_login_device(struct call *call)
     if (wait_for_discovery(call, o && o->discovery.issuer.len))
         return;
     if (!o->discovery.device_url.len) {
-        oidc_login_fails(call, ERR_NOT_FOUND, "the issuer has no logins of devices (RFC 8628)");
+        oidc_login_respond_error(call, ERR_NOT_FOUND,
+                                 "the issuer has no logins of devices (RFC 8628)");
         return;
     }
     struct oidc_code *c = begin_exchange(call, on_device_code);
     if (!c) {
-        oidc_login_fails(call, ERR_LOGINS_FULL, NULL);
+        oidc_login_respond_error(call, ERR_LOGINS_FULL, NULL);
         return;
     }
     begin_login(call);
@@ -215,12 +216,12 @@ void oidc_login_poll(struct call *call)
         return;
     struct oidc_code *c = begin_exchange(call, on_poll_result);
     if (!c) {
-        oidc_login_fails(call, ERR_LOGINS_FULL, NULL);
+        oidc_login_respond_error(call, ERR_LOGINS_FULL, NULL);
         return;
     }
     begin_login(call);
     buf_text(&c->x.wanted, "grant_type=urn%3Aietf%3Aparams%3Aoauth%3Agrant-type%3Adevice_code");
-    oidc_pair(&c->x.wanted, "device_code", call->rest->access->code);
+    oidc_append_param(&c->x.wanted, "device_code", call->rest->access->code);
     oidc_exchange_tokens(&c->x);
 }
 
@@ -234,7 +235,7 @@ static void no_userinfo_key(struct call *call, struct span token, uint8_t hash[T
     buf_open(&b, call->arena.alloc);
     buf_text(&b, "userinfo ");
     buf_span(&b, token);
-    login_seen_hash(call->node, buf_all(&b), hash);
+    login_cache_key(call->node, buf_all(&b), hash);
     buf_close(&b);
 }
 
@@ -250,17 +251,17 @@ static void on_userinfo(struct oidc_exchange *x)
         n->state.identity->oidc->quiet_ms = now + QUIET_MS;
     if (call && refused) {
         no_userinfo_key(call, call->caller.said, hash);
-        int64_t left = login_end_ms(n, call->caller.said) - loop_wall_ms(n->loop);
+        int64_t left = login_token_expiry_ms(n, call->caller.said) - loop_wall_ms(n->loop);
         tokens_add(&n->state.identity->logins.seen, hash, SPAN("-"), 0, now + left);
     }
     if (call)
         call->caller.info = arena_copy(&call->arena, x->info);
     code_free(c);
     if (call)
-        login_again(call);
+        login_retry(call);
 }
 
-bool oidc_ask_more(struct call *call, struct span token)
+bool oidc_request_userinfo(struct call *call, struct span token)
 {
     struct node *n = call->node;
     struct oidc *o = n->state.identity->oidc;

@@ -6,7 +6,7 @@
 #include "node/identity/oidc_int.h"
 #include "wire/json/json.h"
 
-void oidc_pair(struct buf *out, const char *name, struct span value)
+void oidc_append_param(struct buf *out, const char *name, struct span value)
 {
     buf_format(out, "&%s=", name);
     percent_encode(value, "~", out);
@@ -81,9 +81,9 @@ static void post_as_client(struct oidc_exchange *x, struct span url, void (*done
     if (o->secret.len && x->in_head) {
         write_basic_header(o, client, &j->head);
     } else {
-        oidc_pair(&j->form, "client_id", client);
+        oidc_append_param(&j->form, "client_id", client);
         if (o->secret.len)
-            oidc_pair(&j->form, "client_secret", buf_all(&o->secret));
+            oidc_append_param(&j->form, "client_secret", buf_all(&o->secret));
     }
     buf_u8(&j->form, 0);
     j->fetch.form = (const char *)j->form.data;

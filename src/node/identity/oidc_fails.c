@@ -24,7 +24,7 @@ static bool wants_page(const struct http_request *r)
            memmem(accept.data, accept.len, "text/html", 9);
 }
 
-void oidc_login_fails(struct call *call, enum err e, const char *detail)
+void oidc_login_respond_error(struct call *call, enum err e, const char *detail)
 {
     struct http_answer a;
     struct buf b;

@@ -64,9 +64,10 @@ struct oidc {
 
 /* ---- oidc_issuers.c ---- */
 
-struct oidc *oidc_of(const struct call *call); /* the issuer selected for the caller's token */
+struct oidc *
+oidc_caller_issuer(const struct call *call); /* the issuer selected for the caller's token */
 /* Selects the issuer by the token's "iss" claim, which is not yet verified. */
-void oidc_choose(struct call *call, struct span token);
+void oidc_select_issuer(struct call *call, struct span token);
 
 /* ---- oidc_keys.c: the issuer's discovery document and keys ---- */
 
@@ -74,8 +75,8 @@ void oidc_choose(struct call *call, struct span token);
 void oidc_refresh(struct oidc *o);
 /* Makes the call wait, at most once, for the issuer's discovery document and keys; it resumes
  * through ops->known. Returns false if the call does not wait. */
-bool oidc_wait(struct call *call);
-void oidc_keys_sweep(struct oidc *o);
+bool oidc_wait_for_issuer(struct call *call);
+void oidc_keys_tick(struct oidc *o);
 void oidc_keys_forget(struct oidc *o);
 
 void oidc_job_open(struct oidc_job *j, const char *ca_file);
@@ -85,8 +86,9 @@ void oidc_job_run(struct job *job);
 /* Verifies the token's signature. On OIDC_FINE, *signer is the only issuer that the key signs for,
  * if it is restricted. Otherwise *why is the reason, and *again is true if freshly fetched keys
  * might verify the token. */
-enum oidc_fault oidc_signed(struct oidc *o, struct span token, struct jwt_parts *parts,
-                            struct span *signer, bool *again, const char **why) MUST_CHECK;
+enum oidc_fault oidc_verify_signature(struct oidc *o, struct span token, struct jwt_parts *parts,
+                                      struct span *signer, bool *again,
+                                      const char **why) MUST_CHECK;
 
 /* ---- oidc.c: tokens ---- */
 
@@ -98,8 +100,8 @@ struct oidc_wanted oidc_wanted(const struct oidc *o, bool of_login);
 struct span oidc_user(const struct oidc *o, const struct oidc_claims *c, struct arena *arena);
 /* True if a refreshed token is valid for the user and would revoke none of the user's roles.
  * *ends_ms is then the new expiry of the session. */
-bool oidc_stands(struct node *n, struct span token, struct span info, struct span user,
-                 int64_t *ends_ms);
+bool oidc_verify_refreshed(struct node *n, struct span token, struct span info, struct span user,
+                           int64_t *ends_ms);
 
 /* ---- oidc_exchange.c ---- */
 
@@ -126,7 +128,8 @@ void oidc_exchange_tokens(struct oidc_exchange *x); /* x->wanted holds the grant
 /* Queries only the userinfo endpoint. */
 void oidc_exchange_info(struct oidc_exchange *x, struct span access, int64_t timeout_ms);
 void oidc_exchange_device(struct oidc_exchange *x); /* the response is in job.body */
-void oidc_pair(struct buf *out, const char *name, struct span value); /* appends "&name=value" */
+void oidc_append_param(struct buf *out, const char *name,
+                       struct span value); /* appends "&name=value" */
 
 /* ---- oidc_call.c ---- */
 
@@ -140,16 +143,16 @@ enum err oidc_begin_code(struct call *call, const struct oidc_return *back) MUST
 
 /* Makes the call wait for the userinfo of a bearer token. Returns false if userinfo is not
  * queried. */
-bool oidc_ask_more(struct call *call, struct span token);
+bool oidc_request_userinfo(struct call *call, struct span token);
 
 /* ---- oidc_logout.c ---- */
 
 /* Sets caller.session to the name by which the issuer identifies the new session. */
 void oidc_session_name(struct call *call, const struct oidc_claims *c);
 /* Adds the cookie that lets the browser sign out at the issuer later. */
-void oidc_hint(struct call *call, bool secure, struct http_answer *out);
+void oidc_add_hint_cookie(struct call *call, bool secure, struct http_answer *out);
 
 /* ---- oidc_renew.c ---- */
 
-void oidc_sessions_sweep(struct oidc *o);
+void oidc_sessions_tick(struct oidc *o);
 void oidc_sessions_close(struct oidc *o);

@@ -171,23 +171,23 @@ void oidc_close(struct node *n)
     all->oidc = NULL;
 }
 
-void oidc_sweep(struct node *n)
+void oidc_tick(struct node *n)
 {
     struct identity *all = n->state.identity;
     if (all->oidc)
-        oidc_sessions_sweep(all->oidc);
+        oidc_sessions_tick(all->oidc);
     for (size_t i = 0; i < OIDC_ISSUERS_MAX; i++)
         if (all->issuers[i])
-            oidc_keys_sweep(all->issuers[i]);
+            oidc_keys_tick(all->issuers[i]);
 }
 
-struct oidc *oidc_of(const struct call *call)
+struct oidc *oidc_caller_issuer(const struct call *call)
 {
     return call->node->state.identity->issuers[call->caller.issuer];
 }
 
 /* A token from an unknown issuer is assigned to the first issuer, which rejects it. */
-void oidc_choose(struct call *call, struct span token)
+void oidc_select_issuer(struct call *call, struct span token)
 {
     struct node *n = call->node;
     struct jwt_parts parts;

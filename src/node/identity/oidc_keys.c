@@ -72,8 +72,8 @@ static void finish_fetch(struct oidc *o, const char *fault)
         log_fetch_error(o, fault);
     else
         o->fault_ms = 0, o->why[0] = 0;
-    if (login_turn(n))
-        parts_again(n);
+    if (login_resume_waiting(n))
+        node_request_iteration(n);
 }
 
 static const char *parse_discovery(struct oidc *o)
@@ -177,7 +177,7 @@ void oidc_refresh(struct oidc *o)
     start_fetch(o, OIDC_DISCOVERY, span_text(o->is.issuer), "/.well-known/openid-configuration");
 }
 
-void oidc_keys_sweep(struct oidc *o)
+void oidc_keys_tick(struct oidc *o)
 {
     int64_t age = o->keys_ms ? loop_now_ms(o->node->loop) - o->keys_ms : INT64_MAX;
     if (age > OIDC_KEYS_LAST_MS)
@@ -188,7 +188,7 @@ void oidc_keys_sweep(struct oidc *o)
 
 bool oidc_fetching(const struct call *call)
 {
-    const struct oidc *o = oidc_of(call);
+    const struct oidc *o = oidc_caller_issuer(call);
     return o && (o->stage != OIDC_IDLE || o->due);
 }
 
@@ -205,34 +205,34 @@ static bool wait_for_keys(struct call *call)
 {
     struct node *n = call->node;
     struct caller *c = &call->caller;
-    if (oidc_of(call)->waiting >= OIDC_WAIT_MAX) {
+    if (oidc_caller_issuer(call)->waiting >= OIDC_WAIT_MAX) {
         n->metrics.oidc_waits_full++;
         return false;
     }
-    oidc_of(call)->waiting++;
+    oidc_caller_issuer(call)->waiting++;
     c->waits = c->for_keys = c->has_waited = true;
     c->until_ms = INT64_MAX; /* the fetch has its own timeout */
     VEC_PUSH(&n->state.identity->logins.waiting, &n->alloc, call);
     return true;
 }
 
-bool oidc_wait(struct call *call)
+bool oidc_wait_for_issuer(struct call *call)
 {
     struct node *n = call->node;
     if (call->caller.has_waited)
         return false;
-    oidc_refresh(oidc_of(call));
+    oidc_refresh(oidc_caller_issuer(call));
     /* A login waits until the rate limit allows the next fetch. */
     if (!oidc_fetching(call) && call->caller.by_login && !n->state.stopping)
-        oidc_of(call)->due = true;
+        oidc_caller_issuer(call)->due = true;
     return oidc_fetching(call) && wait_for_keys(call);
 }
 
-void oidc_waits_no_more(struct call *call)
+void oidc_stop_waiting(struct call *call)
 {
     struct caller *c = &call->caller;
     if (c->for_keys)
-        oidc_of(call)->waiting--;
+        oidc_caller_issuer(call)->waiting--;
     c->for_keys = false;
 }
 
@@ -266,8 +266,8 @@ static const struct oidc_checker *find_signer(const struct oidc *o, const struct
 
 /* An issuer may replace a key but keep its ID, so even a wrong signature may verify after a
  * refetch. */
-enum oidc_fault oidc_signed(struct oidc *o, struct span token, struct jwt_parts *parts,
-                            struct span *signer, bool *again, const char **why)
+enum oidc_fault oidc_verify_signature(struct oidc *o, struct span token, struct jwt_parts *parts,
+                                      struct span *signer, bool *again, const char **why)
 {
     bool tried;
     *again = false;

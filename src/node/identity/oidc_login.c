@@ -70,8 +70,8 @@ static void append_challenge(struct buf *out, struct span verifier)
     CHECK(EVP_Digest(verifier.data, verifier.len, hash, NULL, EVP_sha256(), NULL) == 1);
     buf_open(&text, out->alloc);
     base64_encode(span_of(hash, sizeof(hash)), true, &text);
-    oidc_pair(out, "code_challenge", buf_all(&text));
-    oidc_pair(out, "code_challenge_method", SPAN("S256"));
+    oidc_append_param(out, "code_challenge", buf_all(&text));
+    oidc_append_param(out, "code_challenge_method", SPAN("S256"));
     buf_close(&text);
 }
 
@@ -158,11 +158,11 @@ static void redirect_to_issuer(struct call *call)
     buf_span(&to, f.login_url);
     buf_text(&to, memchr(f.login_url.data, '?', f.login_url.len) ? "&response_type=code"
                                                                  : "?response_type=code");
-    oidc_pair(&to, "client_id", f.client);
-    oidc_pair(&to, "redirect_uri", redirect_uri(call));
-    oidc_pair(&to, "scope", f.scopes);
-    oidc_pair(&to, "state", buf_all(&words[0]));
-    oidc_pair(&to, "nonce", buf_all(&words[1]));
+    oidc_append_param(&to, "client_id", f.client);
+    oidc_append_param(&to, "redirect_uri", redirect_uri(call));
+    oidc_append_param(&to, "scope", f.scopes);
+    oidc_append_param(&to, "state", buf_all(&words[0]));
+    oidc_append_param(&to, "nonce", buf_all(&words[1]));
     append_challenge(&to, buf_all(&words[2]));
     cookie_header(call, cookie_name(call, buf_all(&words[0])), buf_all(&cookie), &a);
     delete_oldest_cookies(call, &a);
@@ -178,13 +178,14 @@ void oidc_login_start(struct call *call)
     struct oidc_facts f;
     oidc_facts(call->node, &f);
     if (!f.issuer.len) {
-        oidc_login_fails(call, ERR_NOT_FOUND, "no issuer of logins is set: see oidc-issuer");
+        oidc_login_respond_error(call, ERR_NOT_FOUND,
+                                 "no issuer of logins is set: see oidc-issuer");
         return;
     }
     if (f.login_url.len && !redirect_to_callback_host(call))
         redirect_to_issuer(call);
-    else if (!f.login_url.len && !oidc_wait(call))
-        oidc_login_fails(call, ERR_OIDC_AWAY, call->node->state.identity->oidc->why);
+    else if (!f.login_url.len && !oidc_wait_for_issuer(call))
+        oidc_login_respond_error(call, ERR_OIDC_AWAY, call->node->state.identity->oidc->why);
 }
 
 /* ---- the callback ---- */
@@ -241,7 +242,7 @@ static const char *issuer_error(struct call *call)
     return arena_take_text(&call->arena, &b);
 }
 
-void oidc_login_back(struct call *call)
+void oidc_login_callback(struct call *call)
 {
     struct node *n = call->node;
     const struct oidc *o = n->state.identity->oidc;
@@ -249,7 +250,7 @@ void oidc_login_back(struct call *call)
     bool has_code = false;
     const char *detail = NULL;
     bool known = o && o->discovery.token_url.len;
-    if (o && !known && oidc_wait(call))
+    if (o && !known && oidc_wait_for_issuer(call))
         return; /* this node has just started and has not run discovery yet */
     enum err e = known ? ERR_OK : ERR_OIDC_AWAY;
     if (e == ERR_OK)
@@ -267,7 +268,7 @@ void oidc_login_back(struct call *call)
         e = oidc_begin_code(call, &back);
     }
     if (e != ERR_OK)
-        oidc_login_fails(call, e, detail);
+        oidc_login_respond_error(call, e, detail);
 }
 
 /* Sets the web UI's session cookie and deletes the login cookie. */
@@ -276,8 +277,8 @@ void oidc_login_done(struct call *call, struct span token)
     struct http_answer a = { .status = 302 };
     struct span words[3];
     call->node->metrics.oidc_logins++;
-    oidc_keep(call, token);
-    oidc_hint(call, is_secure(call), &a);
+    oidc_session_begin(call, token);
+    oidc_add_hint_cookie(call, is_secure(call), &a);
     if (find_login(call, words))
         cookie_header(call, cookie_name(call, words[0]), SPAN_NONE, &a);
     rest_cookies(token, is_secure(call), &call->arena, &a);

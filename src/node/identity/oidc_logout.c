@@ -34,7 +34,8 @@ void oidc_session_name(struct call *call, const struct oidc_claims *c)
 {
     struct buf b;
     call->caller.session = SPAN_NONE;
-    if (call->caller.issuer || !oidc_of(call)->discovery.tells_of_logouts || !c->subject.len)
+    if (call->caller.issuer || !oidc_caller_issuer(call)->discovery.tells_of_logouts ||
+        !c->subject.len)
         return;
     buf_open(&b, call->arena.alloc);
     add_name(&b, c->issuer, c->subject);
@@ -52,7 +53,7 @@ static enum oidc_fault read_logout(struct call *call, struct span token, struct 
     struct jwt_parts parts;
     struct oidc_wanted wanted = oidc_wanted(n->state.identity->oidc, true);
     enum oidc_fault f =
-        oidc_signed(n->state.identity->oidc, token, &parts, &wanted.signer, again, why);
+        oidc_verify_signature(n->state.identity->oidc, token, &parts, &wanted.signer, again, why);
     if (f != OIDC_FINE)
         return f;
     if (oidc_claims_read(parts.claims, SPAN_NONE, SPAN("sub"), NULL, 0, &n->turn, c) != ERR_OK) {
@@ -89,16 +90,16 @@ static void respond_ok(struct call *call)
 }
 
 /* Revokes one batch of sessions, and responds when none is left. */
-void oidc_logout_next(struct call *call)
+void oidc_backchannel_continue(struct call *call)
 {
     enum err e = ERR_OK;
-    if (!revoke_found(call, call->caller.ends, BATCH_SESSIONS, &e))
+    if (!revoke_matching_sessions(call, call->caller.ends, BATCH_SESSIONS, &e))
         respond_ok(call);
     else if (e != ERR_OK)
         call->caller.ops->end(call, e);
 }
 
-void oidc_logout_told(struct call *call)
+void oidc_backchannel_logout(struct call *call)
 {
     struct node *n = call->node;
     struct oidc *o = n->state.identity->oidc;
@@ -106,7 +107,7 @@ void oidc_logout_told(struct call *call)
     struct span token = SPAN_NONE;
     const char *why = "the form has no logout_token";
     bool found = false, again = false;
-    if (!o || (!o->discovery.issuer.len && !oidc_wait(call))) {
+    if (!o || (!o->discovery.issuer.len && !oidc_wait_for_issuer(call))) {
         call->caller.ops->refuse_http(call, o ? ERR_OIDC_AWAY : ERR_NOT_FOUND, NULL);
         return;
     }
@@ -115,7 +116,7 @@ void oidc_logout_told(struct call *call)
     enum err e = http_query(call->http.body, "logout_token", &call->arena, &token, &found);
     enum oidc_fault f =
         e == ERR_OK && found ? read_logout(call, token, &c, &again, &why) : OIDC_FORM;
-    if (again && oidc_wait(call))
+    if (again && oidc_wait_for_issuer(call))
         return;
     if (f != OIDC_FINE) {
         oidc_refused(n, NULL, f, why);
@@ -125,7 +126,7 @@ void oidc_logout_told(struct call *call)
     call->caller.ends = ARENA_NEW(&call->arena, struct revoke_find);
     find_sessions(call, &c, call->caller.ends);
     n->metrics.oidc_logouts++;
-    oidc_logout_next(call);
+    oidc_backchannel_continue(call);
 }
 
 /* ---- RP-initiated logout ---- */
@@ -135,7 +136,7 @@ void oidc_logout_told(struct call *call)
 #define HINT_COOKIE "confman_hint"
 enum { HINT_MAX = 3800 }; /* browsers drop cookies above 4,096 bytes */
 
-void oidc_hint(struct call *call, bool secure, struct http_answer *out)
+void oidc_add_hint_cookie(struct call *call, bool secure, struct http_answer *out)
 {
     struct span token = call->caller.said;
     if (!call->node->state.identity->oidc->discovery.logout_url.len || token.len > HINT_MAX)
@@ -161,18 +162,18 @@ void oidc_logout_url(struct node *n, struct span hint, struct arena *arena, stru
     buf_text(&b, memchr(base.data, '?', base.len) ? "&client_id=" : "?client_id=");
     percent_encode(span_text(n->params.oidc_client_id), "~", &b);
     if (hint.len)
-        oidc_pair(&b, "id_token_hint", hint);
+        oidc_append_param(&b, "id_token_hint", hint);
     if (back[0])
-        oidc_pair(&b, "post_logout_redirect_uri", span_text(back));
+        oidc_append_param(&b, "post_logout_redirect_uri", span_text(back));
     *out = arena_take(arena, &b);
 }
 
-void oidc_logout_there(struct call *call)
+void oidc_logout_redirect(struct call *call)
 {
     struct http_answer a = { .status = 302 };
     struct span hint = SPAN_NONE, to;
     const struct oidc *o = call->node->state.identity->oidc;
-    if (o && !o->discovery.issuer.len && oidc_wait(call))
+    if (o && !o->discovery.issuer.len && oidc_wait_for_issuer(call))
         return;
     (void)login_cookie(&call->http, HINT_COOKIE "=", &hint);
     oidc_logout_url(call->node, hint, &call->arena, &to);

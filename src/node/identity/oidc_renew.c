@@ -55,7 +55,7 @@ void oidc_sessions_close(struct oidc *o)
     VEC_CLOSE(&o->sessions, &o->node->alloc);
 }
 
-void oidc_keep(struct call *call, struct span token)
+void oidc_session_begin(struct call *call, struct span token)
 {
     struct node *n = call->node;
     const struct caller *c = &call->caller;
@@ -86,7 +86,7 @@ static bool apply_refresh(struct oidc_session *s)
     struct node *n = s->node;
     struct span refresh = s->x.answer.refresh;
     int64_t ends_ms;
-    if (!oidc_stands(n, s->x.answer.token, s->x.info, buf_all(&s->user), &ends_ms) ||
+    if (!oidc_verify_refreshed(n, s->x.answer.token, s->x.info, buf_all(&s->user), &ends_ms) ||
         ends_ms < s->ends_ms)
         return false;
     if (refresh.len) { /* the previous refresh token may now be invalid */
@@ -120,7 +120,7 @@ static void renew(struct oidc_session *s)
 {
     oidc_exchange_open(&s->x, s->node, on_refreshed);
     buf_text(&s->x.wanted, "grant_type=refresh_token");
-    oidc_pair(&s->x.wanted, "refresh_token", buf_all(&s->refresh));
+    oidc_append_param(&s->x.wanted, "refresh_token", buf_all(&s->refresh));
     s->busy = true;
     oidc_exchange_tokens(&s->x);
 }
@@ -133,14 +133,14 @@ static bool is_over(struct oidc_session *s, int64_t wall_ms)
     struct span letters;
     uint64_t index;
     uint8_t hash[TOKEN_HASH];
-    if (wall_ms >= s->ends_ms || !token_simple(buf_all(&s->token), &letters, &index) ||
-        revoke_has(n, buf_all(&s->token)))
+    if (wall_ms >= s->ends_ms || !token_parse_simple(buf_all(&s->token), &letters, &index) ||
+        revoke_is_revoked(n, buf_all(&s->token)))
         return true;
     token_hash(letters, hash);
     return !tokens_find(&n->state.identity->logins.simple, hash, loop_now_ms(n->loop));
 }
 
-void oidc_sessions_sweep(struct oidc *o)
+void oidc_sessions_tick(struct oidc *o)
 {
     int64_t wall_ms = loop_wall_ms(o->node->loop);
     for (size_t i = o->sessions.n; i > 0; i--) {

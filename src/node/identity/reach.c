@@ -30,14 +30,14 @@ static enum err propose(struct call *call, const struct auth_change *c)
     if (call->reach->by_node)
         r.author = SPAN("login"), r.auth_revision = REQUEST_BY_NODE;
     else
-        e = login_of(call, &r);
+        e = login_set_author(call, &r);
     r.auth.user = c->user;
     r.auth.role = c->role;
     r.auth.hash = c->type == AUTH_CHANGE_USER_ADD ? NO_PASSWORD : SPAN_NONE;
     r.auth.permission = c->permission;
     r.auth.has_permission = c->type == AUTH_CHANGE_ROLE_GRANT;
     if (e == ERR_OK && !(n->machine.regions && n->parts.doors->regions->delegate(call, &r)))
-        e = pump_propose(n, &r, &call->ticket, 0);
+        e = replica_propose(n, &r, &call->ticket, 0);
     return e;
 }
 
@@ -50,12 +50,12 @@ static bool step(struct call *call, enum err *e)
     *e = ERR_OK;
     if (change.type == AUTH_CHANGE_NONE)
         return true;
-    *e = ++r->steps > REACH_STEPS_MAX ? ERR_TOO_MANY_REQUESTS : propose(call, &change);
+    *e = ++r->steps > RECONCILE_STEPS_MAX ? ERR_TOO_MANY_REQUESTS : propose(call, &change);
     return *e != ERR_OK;
 }
 
-bool reach_begin(struct call *call, const struct auth_goal *goal, bool by_node,
-                 void (*done)(struct call *call, enum err e), enum err *e)
+bool auth_reconcile_begin(struct call *call, const struct auth_goal *goal, bool by_node,
+                          void (*done)(struct call *call, enum err e), enum err *e)
 {
     CHECK(!call->reach);
     call->reach = ARENA_NEW(&call->arena, struct reach);
@@ -74,7 +74,7 @@ static bool lost_race(enum err e)
            e == ERR_PERMISSION_NOT_GRANTED || e == ERR_AUTH_OLD_REVISION;
 }
 
-void reach_replied(struct call *call, const struct reply *reply)
+void auth_reconcile_on_reply(struct call *call, const struct reply *reply)
 {
     enum err e = lost_race(reply->err) ? ERR_OK : reply->err;
     if (e == ERR_OK && !step(call, &e))

@@ -44,7 +44,7 @@ static int64_t time_of(const struct kv_version *v, bool from)
     return good ? ms : 0;
 }
 
-bool revoke_has(struct node *n, struct span token)
+bool revoke_is_revoked(struct node *n, struct span token)
 {
     const struct kv_version *v =
         revoke_count(n) > 0 ? kv_get(n->machine.kv, key_of(n, token), 0) : NULL;
@@ -65,13 +65,13 @@ void revoke_extend(struct node *n, struct span token, int64_t from_ms, int64_t e
     struct buf b;
     struct span key = key_of(n, token);
     const struct kv_version *v = kv_get(n->machine.kv, key, 0);
-    if (!v || revoke_has(n, token))
+    if (!v || revoke_is_revoked(n, token))
         return;
     buf_open(&b, n->turn.alloc);
     buf_format(&b, "%lld %lld", (long long)expires_ms, (long long)from_ms);
-    txn_if(&t, key, v->mod_revision);
+    txn_if_revision(&t, key, v->mod_revision);
     txn_put(&t, key, &b);
-    enum err e = pump_write(n, &t);
+    enum err e = replica_propose_txn(n, &t);
     if (e != ERR_OK)
         slog(SLOG_WARN, "a session that the issuer has renewed ends all the same", "error=%s",
              slog_quote(err_text(e)));
@@ -82,21 +82,21 @@ static struct span vouch_key(struct node *n, struct span user)
     return ARENA_JOIN(&n->turn, root, user);
 }
 
-int64_t revoke_vouched(struct node *n, struct span user)
+int64_t revoke_roles_valid_until(struct node *n, struct span user)
 {
     const struct kv_version *v =
         revoke_count(n) > 0 ? kv_get(n->machine.kv, vouch_key(n, user), 0) : NULL;
     return v ? time_of(v, false) : 0;
 }
 
-void revoke_vouch(struct node *n, struct span user, int64_t until_ms)
+void revoke_set_roles_valid_until(struct node *n, struct span user, int64_t until_ms)
 {
     struct txn t = { .arena = &n->turn };
     struct buf b;
     buf_open(&b, n->turn.alloc);
     buf_format(&b, "%lld", (long long)until_ms);
     txn_put(&t, vouch_key(n, user), &b);
-    enum err e = pump_write(n, &t);
+    enum err e = replica_propose_txn(n, &t);
     if (e != ERR_OK) /* another token may then revoke the roles that this one granted */
         slog(SLOG_WARN, "it is not kept that a token gives roles", "error=%s",
              slog_quote(err_text(e)));
@@ -138,7 +138,8 @@ static bool key_contains(struct span key, struct span part)
     return !part.len || memmem(key.data, key.len, part.data, part.len);
 }
 
-bool revoke_found(struct call *call, const struct revoke_find *f, size_t max, enum err *e)
+bool revoke_matching_sessions(struct call *call, const struct revoke_find *f, size_t max,
+                              enum err *e)
 {
     struct node *n = call->node;
     struct txn t = { .arena = &n->turn };
@@ -166,10 +167,10 @@ bool revoke_found(struct call *call, const struct revoke_find *f, size_t max, en
 
 enum err revoke_begin(struct call *call, struct span token, int64_t expires_ms)
 {
-    return revoke_later(call, token, 0, expires_ms);
+    return revoke_schedule(call, token, 0, expires_ms);
 }
 
-enum err revoke_later(struct call *call, struct span token, int64_t from_ms, int64_t expires_ms)
+enum err revoke_schedule(struct call *call, struct span token, int64_t from_ms, int64_t expires_ms)
 {
     struct node *n = call->node;
     struct txn t = { .arena = &n->turn };
@@ -195,7 +196,7 @@ enum err revoke_later(struct call *call, struct span token, int64_t from_ms, int
     return ERR_OK;
 }
 
-bool revoke_ends(const struct node *n, const struct kv_version *v)
+bool revoke_is_in_effect(const struct node *n, const struct kv_version *v)
 {
     return !v->tombstone && span_starts(kv_key(v), root) &&
            time_of(v, true) <= loop_wall_ms(n->loop);
@@ -203,11 +204,12 @@ bool revoke_ends(const struct node *n, const struct kv_version *v)
 
 /* Drops revoked simple tokens, whose table uses the same hash, and invalidates the connections'
  * caches. */
-void revoke_changed(struct node *n, const struct kv_change *changes, size_t count)
+void revoke_on_keys_changed(struct node *n, const struct kv_change *changes, size_t count)
 {
     uint8_t hash[TOKEN_HASH];
     for (size_t i = 0; i < count; i++) {
-        if (!revoke_ends(n, changes[i].now) || !bearer_revoked_hash(kv_key(changes[i].now), hash))
+        if (!revoke_is_in_effect(n, changes[i].now) ||
+            !bearer_revoked_hash(kv_key(changes[i].now), hash))
             continue;
         struct proof *p =
             tokens_find(&n->state.identity->logins.simple, hash, loop_now_ms(n->loop));
@@ -226,7 +228,7 @@ static bool is_deletable(const struct node *n, const struct kv_version *v)
            v->mod_revision <= n->state.identity->clients_swept_revision;
 }
 
-void revoke_sweep(struct node *n)
+void revoke_delete_expired(struct node *n)
 {
     struct kv_page page;
     struct txn t = { .arena = &n->turn };
@@ -237,10 +239,10 @@ void revoke_sweep(struct node *n)
         return;
     for (size_t i = 0; i < page.n && t.n_ops < TXN_MAX; i++)
         if (is_deletable(n, page.items[i])) {
-            txn_if(&t, kv_key(page.items[i]), page.items[i]->mod_revision);
+            txn_if_revision(&t, kv_key(page.items[i]), page.items[i]->mod_revision);
             txn_delete(&t, kv_key(page.items[i]), SPAN_NONE);
         }
-    enum err e = t.n_ops ? pump_write(n, &t) : ERR_OK;
+    enum err e = t.n_ops ? replica_propose_txn(n, &t) : ERR_OK;
     buf_reset(at);
     if (e == ERR_OK && !page.over && t.n_ops < TXN_MAX) /* otherwise restart the scan */
         buf_span(at, page.next);

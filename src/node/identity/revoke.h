@@ -21,7 +21,7 @@
 struct call;
 struct node;
 
-bool revoke_has(struct node *n, struct span token);
+bool revoke_is_revoked(struct node *n, struct span token);
 void revoke_hash(struct span token, uint8_t hash[TOKEN_HASH]);
 /* Returns the revocation time of the token with this hash, in Unix milliseconds, or 0 if none is
  * scheduled. */
@@ -34,7 +34,7 @@ void revoke_extend(struct node *n, struct span token, int64_t from_ms, int64_t e
 
 /* ---- sessions that the issuer can revoke ---- */
 
-/* Selects sessions by a prefix or a substring of their NAME. revoke_later records each session
+/* Selects sessions by a prefix or a substring of their NAME. revoke_schedule records each session
  * (caller.session) under "confman/revoked/session:NAME" followed by its token's hash. NAME is
  * derived from the subject and the issuer's session ID (oidc_logout.c). */
 struct revoke_find {
@@ -42,15 +42,16 @@ struct revoke_find {
 };
 /* Proposes the revocation of up to max matching sessions; the call gets a reply unless *e is an
  * error. Returns false if no matching session is left. */
-bool revoke_found(struct call *call, const struct revoke_find *f, size_t max, enum err *e);
+bool revoke_matching_sessions(struct call *call, const struct revoke_find *f, size_t max,
+                              enum err *e);
 
 /* Returns the time until which a token that granted the user roles is valid, or 0 if none is
  * recorded. */
-int64_t revoke_vouched(struct node *n, struct span user);
-void revoke_vouch(struct node *n, struct span user, int64_t until_ms);
+int64_t revoke_roles_valid_until(struct node *n, struct span user);
+void revoke_set_roles_valid_until(struct node *n, struct span user, int64_t until_ms);
 
-void revoke_changed(struct node *n, const struct kv_change *changes, size_t count);
+void revoke_on_keys_changed(struct node *n, const struct kv_change *changes, size_t count);
 /* True if v is a revocation record that is in effect now. */
-bool revoke_ends(const struct node *n, const struct kv_version *v);
-void revoke_sweep(struct node *n);
+bool revoke_is_in_effect(const struct node *n, const struct kv_version *v);
+void revoke_delete_expired(struct node *n);
 size_t revoke_count(const struct node *n);

@@ -48,14 +48,14 @@ static void append_origin(struct call *call, int64_t end_s, struct buf *ticket)
 }
 
 /* The ticket stays the same for a day, so that the response's ETag is stable. */
-struct span ticket_make(struct call *call, struct span environment)
+struct span ticket_sign_for_events(struct call *call, struct span environment)
 {
     struct node *n = call->node;
     struct request r = { .type = REQUEST_RANGE };
     uint8_t mac[MAC];
     struct buf b;
     struct span out = SPAN_NONE;
-    if (!auth_enabled(n->machine.auth) || login_of(call, &r) != ERR_OK || !r.author.len)
+    if (!auth_enabled(n->machine.auth) || login_set_author(call, &r) != ERR_OK || !r.author.len)
         return SPAN_NONE;
     buf_open(&b, call->arena.alloc);
     int64_t end_s = (loop_wall_ms(n->loop) / 1000 / DAY_S + 2) * DAY_S;
@@ -90,7 +90,7 @@ static bool origin_is_valid(struct node *n, struct span user, struct span text, 
     if (!decode(&n->turn, text, &bytes) || !bearer_origin_read(&bytes, &t.origin))
         return false;
     if (t.origin.kind == BEARER_ORIGIN_TOKEN)
-        return client_token_at(n, t.origin.id, &t) == ERR_OK;
+        return client_token_read_valid(n, t.origin.id, &t) == ERR_OK;
     if (!opening && t.origin.kind == BEARER_ORIGIN_JWT)
         t.origin.ends_ms = 0;
     int64_t end_ms = credential_end_ms(n, &t);
@@ -118,7 +118,7 @@ static struct span verify_ticket(struct call *call, struct span ticket, struct s
     return good ? user : SPAN_NONE;
 }
 
-bool ticket_has_ended(struct call *call)
+bool ticket_is_revoked(struct call *call)
 {
     struct node *n = call->node;
     struct span ticket = SPAN_NONE;
@@ -131,7 +131,7 @@ bool ticket_has_ended(struct call *call)
     return ticket.len && !origin_is_valid(n, principal_name(call->caller.who), origin, false);
 }
 
-bool ticket_prove(struct call *call, const struct http_request *head)
+bool ticket_authenticate(struct call *call, const struct http_request *head)
 {
     struct span ticket = SPAN_NONE, environment = SPAN_NONE;
     bool found = false, named = false;

@@ -15,5 +15,5 @@ struct call;
 struct http_request;
 
 /* True if the request carries a valid ticket; call->caller.who is then the ticket's user. */
-bool ticket_prove(struct call *call, const struct http_request *head);
-bool ticket_has_ended(struct call *call); /* true if an open stream's credential was revoked */
+bool ticket_authenticate(struct call *call, const struct http_request *head);
+bool ticket_is_revoked(struct call *call); /* true if an open stream's credential was revoked */

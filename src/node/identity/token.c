@@ -140,7 +140,7 @@ void tokens_drop_all(struct tokens *t)
         tokens_drop(t, t->oldest);
 }
 
-void tokens_sweep(struct tokens *t, int64_t now_ms)
+void tokens_drop_expired(struct tokens *t, int64_t now_ms)
 {
     while (t->oldest && t->oldest->until_ms <= now_ms)
         tokens_drop(t, t->oldest);
@@ -161,7 +161,7 @@ bool token_letters(const uint8_t random[TOKEN_RANDOM], char out[TOKEN_LETTERS + 
     return n == TOKEN_LETTERS;
 }
 
-bool token_simple(struct span token, struct span *letters, uint64_t *index)
+bool token_parse_simple(struct span token, struct span *letters, uint64_t *index)
 {
     if (token.len < TOKEN_LETTERS + 2 || token.len > TOKEN_SIMPLE_MAX ||
         token.data[TOKEN_LETTERS] != '.')

@@ -61,7 +61,7 @@ void tokens_drop(struct tokens *t, struct proof *p);
 void tokens_drop_user(struct tokens *t, struct span user);
 void tokens_drop_all(struct tokens *t);
 /* Drops expired entries from the least recently used end, up to the first unexpired entry. */
-void tokens_sweep(struct tokens *t, int64_t now_ms);
+void tokens_drop_expired(struct tokens *t, int64_t now_ms);
 
 /* ---- simple tokens: letters "." index ---- */
 
@@ -72,5 +72,5 @@ enum { TOKEN_RANDOM = 40 };
 bool token_letters(const uint8_t random[TOKEN_RANDOM], char out[TOKEN_LETTERS + 1]);
 /* Splits a simple token into its letters and log index. Returns false if it is not a simple
  * token. */
-bool token_simple(struct span token, struct span *letters, uint64_t *index);
+bool token_parse_simple(struct span token, struct span *letters, uint64_t *index);
 void token_hash(struct span secret, uint8_t out[TOKEN_HASH]);

@@ -60,7 +60,7 @@ TEST(token_table_forgets)
     tokens_drop_user(&table, SPAN("odd"));
     EXPECT(table.n == 3 && tokens_find(&table, hash_of(2), 0) &&
            !tokens_find(&table, hash_of(3), 0));
-    tokens_sweep(&table, 100);
+    tokens_drop_expired(&table, 100);
     EXPECT(table.n == 2 && !tokens_find(&table, hash_of(0), 0));
     tokens_drop_all(&table);
     EXPECT(table.n == 0 && !tokens_find(&table, hash_of(4), 0));
@@ -84,13 +84,13 @@ TEST(token_simple_form)
 {
     struct span letters;
     uint64_t index;
-    EXPECT(token_simple(SPAN("abcdefghijklmnOP.18446744073709551615"), &letters, &index));
+    EXPECT(token_parse_simple(SPAN("abcdefghijklmnOP.18446744073709551615"), &letters, &index));
     EXPECT(letters.len == 16 && index == UINT64_MAX);
-    EXPECT(!token_simple(SPAN("abcdefghijklmnOP.18446744073709551616"), &letters, &index));
-    EXPECT(!token_simple(SPAN("abcdefghijklmnOP."), &letters, &index));
-    EXPECT(!token_simple(SPAN("abcdefghijklmnOP.-1"), &letters, &index));
-    EXPECT(!token_simple(SPAN("abcdefghijklmnO.1"), &letters, &index));
-    EXPECT(!token_simple(SPAN(""), &letters, &index));
+    EXPECT(!token_parse_simple(SPAN("abcdefghijklmnOP.18446744073709551616"), &letters, &index));
+    EXPECT(!token_parse_simple(SPAN("abcdefghijklmnOP."), &letters, &index));
+    EXPECT(!token_parse_simple(SPAN("abcdefghijklmnOP.-1"), &letters, &index));
+    EXPECT(!token_parse_simple(SPAN("abcdefghijklmnO.1"), &letters, &index));
+    EXPECT(!token_parse_simple(SPAN(""), &letters, &index));
 }
 
 TEST(token_letters_are_fair)

@@ -35,7 +35,7 @@ bool user_ages_has_changed(const struct user_ages *a, struct span user, uint64_t
 
 /* If two names have the same hash, a token may be rejected too early, and its owner logs in
  * again. */
-bool user_ages_stands(const struct user_ages *a, struct span user, uint64_t revision)
+bool user_ages_is_current(const struct user_ages *a, struct span user, uint64_t revision)
 {
     return revision >= a->since && !user_ages_has_changed(a, user, revision);
 }

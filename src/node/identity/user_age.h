@@ -22,6 +22,6 @@ void user_ages_close(struct user_ages *a);
 void user_ages_restart(struct user_ages *a, uint64_t revision); /* invalidates all older tokens */
 void user_ages_changed(struct user_ages *a, struct span user, uint64_t revision);
 /* True if a credential of the user that was verified at this auth revision is still valid. */
-bool user_ages_stands(const struct user_ages *a, struct span user, uint64_t revision);
+bool user_ages_is_current(const struct user_ages *a, struct span user, uint64_t revision);
 /* Whether the user is known to have changed after that revision. */
 bool user_ages_has_changed(const struct user_ages *a, struct span user, uint64_t revision);

@@ -32,7 +32,7 @@ static void put_token(struct node *n, struct txn *t, struct span key,
     struct buf b;
     buf_open(&b, &n->alloc);
     authority_join_write(join, &b);
-    txn_if_same(t, n->machine.kv, key);
+    txn_if_unchanged(t, n->machine.kv, key);
     txn_put(t, key, &b);
 }
 
@@ -41,7 +41,7 @@ static void put_token(struct node *n, struct txn *t, struct span key,
  * region, the node delegates the writes to the home region. */
 static enum err make_user(struct mesh_call *c)
 {
-    const struct mesh_ask *a = c->ask;
+    const struct mesh_rest_request *a = c->ask;
     struct auth_goal *user = ARENA_NEW(&c->call->arena, struct auth_goal);
     const struct auth_goal *goals[] = { &a->role, user };
     enum err e = ERR_OK;
@@ -50,15 +50,15 @@ static enum err make_user(struct mesh_call *c)
         !a->configs.len && !a->secrets.len)
         c->stage++;
     while (c->stage < 2 && !c->waits && e == ERR_OK)
-        c->waits =
-            !reach_begin(c->call, goals[c->stage++], !replica_is_home(c->node), mesh_resume, &e);
+        c->waits = !auth_reconcile_begin(c->call, goals[c->stage++], !replica_is_home(c->node),
+                                         mesh_resume, &e);
     return e;
 }
 
 enum err mesh_admit(struct mesh_call *c)
 {
     struct node *n = c->node;
-    const struct mesh_ask *a = c->ask;
+    const struct mesh_rest_request *a = c->ask;
     struct txn t = { .arena = &n->turn };
     if (kv_count(n->machine.kv, keys_prefix(KEYS_MESH_JOIN), keys_end(KEYS_MESH_JOIN)) >=
         AUTHORITY_JOINS_MAX)
@@ -76,10 +76,10 @@ enum err mesh_admit(struct mesh_call *c)
                                    .until_s =
                                        mesh_now_s(n) + (a->ttl_s ? a->ttl_s : AUTHORITY_JOIN_S) };
     put_token(n, &t, hashed(keys_prefix(KEYS_MESH_JOIN), token, &n->turn), &join);
-    mesh_say(&c->w, "token", token);
-    mesh_say(&c->w, "user", a->role.role);
-    mesh_say_number(&c->w, "uses", join.uses);
-    mesh_say_time(&c->w, "expires_at", join.until_s);
+    mesh_json_text(&c->w, "token", token);
+    mesh_json_text(&c->w, "user", a->role.role);
+    mesh_json_number(&c->w, "uses", join.uses);
+    mesh_json_time(&c->w, "expires_at", join.until_s);
     mesh_commit(c, &t);
     return ERR_OK;
 }
@@ -127,7 +127,7 @@ const char *mesh_check_join_token(struct mesh_call *c, struct txn *t)
     return NULL;
 }
 
-void mesh_tokens_sweep(struct node *n)
+void mesh_join_tokens_expire(struct node *n)
 {
     struct txn t = { .arena = &n->turn };
     struct kv_range_result found;
@@ -139,7 +139,7 @@ void mesh_tokens_sweep(struct node *n)
         if (authority_join_read(kv_value(found.items[i]), &join) &&
             mesh_now_s(n) > join.until_s + AUTHORITY_JOIN_KEPT_S)
             txn_delete(&t, kv_key(found.items[i]), SPAN_NONE);
-    if (!t.n_ops || pump_write(n, &t) != ERR_OK)
+    if (!t.n_ops || replica_propose_txn(n, &t) != ERR_OK)
         n->state.mesh->tokens_ms = loop_now_ms(n->loop) + TOKEN_CLEANUP_MS;
 }
 

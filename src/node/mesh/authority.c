@@ -10,7 +10,7 @@ void mesh_authority_load(struct node *n)
     struct mesh *m = n->state.mesh;
     const struct kv_version *v = kv_get(n->machine.kv, keys_prefix(KEYS_MESH_ROOT), 0);
     if (v && !m->has_authority)
-        discovery_retell(n, SPAN("*"), SPAN("*"));
+        discovery_resend_services(n, SPAN("*"), SPAN("*"));
     arena_reset(&m->memory);
     m->level = n->machine.level;
     m->has_authority =
@@ -21,7 +21,7 @@ void mesh_authority_load(struct node *n)
     authority_trust(&m->authority, &m->memory, &m->trust);
     mesh_regions_load(n);
     listen_trust_mesh(n, m->trust.roots);
-    xds_touch_all(m->xds);
+    xds_invalidate_all(m->xds);
     mesh_push_soon(n);
 }
 
@@ -48,7 +48,7 @@ static const struct txn *change_end(struct ca_change *x)
     buf_open(&b, &x->node->alloc);
     x->authority.version++;
     authority_write(&x->authority, &b);
-    txn_if_same(&x->txn, x->node->machine.kv, keys_prefix(KEYS_MESH_ROOT));
+    txn_if_unchanged(&x->txn, x->node->machine.kv, keys_prefix(KEYS_MESH_ROOT));
     txn_put(&x->txn, keys_prefix(KEYS_MESH_ROOT), &b);
     return &x->txn;
 }
@@ -59,14 +59,14 @@ static enum err crypt_key(struct node *n, bool seals, struct span certificate, s
 {
     struct buf b;
     buf_open(&b, arena->alloc);
-    enum err e = (seals ? lockbox_seal : lockbox_open)(n, certificate, in, &b);
+    enum err e = (seals ? lockbox_encrypt : lockbox_decrypt)(n, certificate, in, &b);
     *out = arena_copy(arena, buf_all(&b));
     buf_close(&b);
     return e;
 }
 
-enum err mesh_unseal(struct node *n, struct span certificate, struct span sealed,
-                     struct arena *arena, struct span *key)
+enum err mesh_decrypt_key(struct node *n, struct span certificate, struct span sealed,
+                          struct arena *arena, struct span *key)
 {
     return crypt_key(n, false, certificate, sealed, arena, key);
 }
@@ -75,10 +75,10 @@ static enum err sign_revocations(struct ca_change *x, struct authority_signer *s
 {
     const struct authority *a = &x->authority;
     struct span key;
-    enum err e = mesh_unseal(x->node, s->issuer, s->issuer_key, x->arena, &key);
+    enum err e = mesh_decrypt_key(x->node, s->issuer, s->issuer_key, x->arena, &key);
     if (e == ERR_OK)
         s->revocations =
-            x509_revocations(s->issuer, key, a->revoked, a->n_revoked, a->version + 1, x->arena);
+            x509_create_crl(s->issuer, key, a->revoked, a->n_revoked, a->version + 1, x->arena);
     return e == ERR_OK && !s->revocations.len ? ERR_INTERNAL : e;
 }
 
@@ -86,7 +86,7 @@ static struct x509_order order_for(struct node *n, struct span domain, struct sp
                                    struct arena *arena)
 {
     return (struct x509_order){ .kind = X509_KIND_ROOT,
-                                .request = x509_request(key, arena),
+                                .request = x509_create_csr(key, arena),
                                 .domain = arena_text(arena, domain),
                                 .signer_key = key,
                                 .from_s = mesh_now_s(n) - AUTHORITY_DAY_S };
@@ -95,10 +95,11 @@ static struct x509_order order_for(struct node *n, struct span domain, struct sp
 enum err mesh_issuer_new(struct node *n, struct span domain, struct span region,
                          struct span root_key, struct arena *arena, struct authority_signer *s)
 {
-    enum err e = root_key.len ? ERR_OK : mesh_unseal(n, s->root, s->root_key, arena, &root_key);
+    enum err e =
+        root_key.len ? ERR_OK : mesh_decrypt_key(n, s->root, s->root_key, arena, &root_key);
     if (e != ERR_OK)
         return e;
-    struct span key = x509_key(arena);
+    struct span key = x509_generate_key(arena);
     struct x509_order order = order_for(n, domain, key, arena);
     order.kind = X509_KIND_ISSUER;
     order.region = region.len ? arena_text(arena, region) : NULL;
@@ -122,14 +123,14 @@ static enum err new_issuer(struct ca_change *x, struct authority_signer *s, stru
  * instead of being stored. */
 static enum err new_root(struct ca_change *x, struct authority_signer *s, struct jsonw *export)
 {
-    struct span key = x509_key(x->arena);
+    struct span key = x509_generate_key(x->arena);
     *s = (struct authority_signer){ .root_until_s = mesh_now_s(x->node) + AUTHORITY_ROOT_S };
     struct x509_order order = order_for(x->node, x->authority.domain, key, x->arena);
     order.until_s = s->root_until_s;
     s->root = x509_issue(&order, x->arena);
     enum err e = s->root.len ? new_issuer(x, s, key) : ERR_INTERNAL;
     if (export)
-        mesh_say(export, "root_key", key);
+        mesh_json_text(export, "root_key", key);
     return e != ERR_OK || export ? e
                                  : crypt_key(x->node, true, s->root, key, x->arena, &s->root_key);
 }
@@ -140,8 +141,8 @@ static enum err commit(struct mesh_call *c, struct ca_change *x, enum err e)
 {
     if (e != ERR_OK)
         return e;
-    mesh_say(&c->w, "domain", x->authority.domain);
-    mesh_say(&c->w, "step", span_text(steps[x->authority.step]));
+    mesh_json_text(&c->w, "domain", x->authority.domain);
+    mesh_json_text(&c->w, "step", span_text(steps[x->authority.step]));
     mesh_commit(c, change_end(x));
     return ERR_OK;
 }
@@ -169,7 +170,7 @@ enum err mesh_init(struct mesh_call *c)
     return commit(c, &x, new_root(&x, x.authority.signers, c->ask->export_root ? &c->w : NULL));
 }
 
-static const char *cannot_rotate(const struct authority *a, const struct mesh_ask *ask)
+static const char *cannot_rotate(const struct authority *a, const struct mesh_rest_request *ask)
 {
     if (ask->force)
         return a->step == AUTHORITY_STEADY ? "no rotation is under way: begin one without force"
@@ -183,7 +184,7 @@ static const char *cannot_rotate(const struct authority *a, const struct mesh_as
 
 enum err mesh_rotate(struct mesh_call *c)
 {
-    const struct mesh_ask *ask = c->ask;
+    const struct mesh_rest_request *ask = c->ask;
     struct ca_change x;
     struct authority *a = &x.authority;
     enum err e = ERR_OK;
@@ -207,7 +208,7 @@ enum err mesh_rotate(struct mesh_call *c)
 static enum err sign_all_revocations(struct ca_change *x)
 {
     enum err e = ERR_OK;
-    for (size_t i = 0; e == ERR_OK && i < authority_signers(&x->authority); i++)
+    for (size_t i = 0; e == ERR_OK && i < authority_signer_count(&x->authority); i++)
         e = sign_revocations(x, &x->authority.signers[i]);
     return e;
 }
@@ -277,7 +278,7 @@ static size_t find_laggards(struct node *n, struct laggards *l)
     return l->n;
 }
 
-bool mesh_has_laggards(struct node *n)
+bool mesh_has_lagging_sidecars(struct node *n)
 {
     struct laggards l;
     return find_laggards(n, &l) > 0;
@@ -287,7 +288,7 @@ static bool waits_for_region(const struct node *n)
 {
     const struct mesh *m = n->state.mesh;
     for (size_t i = 0; may_wait(n) && i < m->regions.n; i++)
-        if (authority_region_behind(&m->authority, &m->regions.items[i]))
+        if (authority_region_is_behind(&m->authority, &m->regions.items[i]))
             return true;
     return false;
 }
@@ -295,27 +296,27 @@ static bool waits_for_region(const struct node *n)
 void mesh_authority_write(struct mesh_call *c)
 {
     const struct authority *a = &c->node->state.mesh->authority;
-    const struct authority_signer *s = authority_active(a);
+    const struct authority_signer *s = authority_active_signer(a);
     struct jsonw *w = &c->w;
     struct laggards l;
     jsonw_name(w, "authority");
     jsonw_object(w);
-    mesh_say(w, "domain", a->domain);
-    mesh_say_number(w, "ttl_s", a->ttl_s);
-    mesh_say_time(w, "root_expires_at", s->root_until_s);
-    mesh_say_time(w, "issuer_expires_at", s->issuer_until_s);
-    mesh_say(w, "root_key", span_text(s->root_key.len ? "sealed" : "outside"));
-    mesh_say_number(w, "revoked", (int64_t)a->n_revoked);
-    mesh_say(w, "step", span_text(steps[a->step]));
+    mesh_json_text(w, "domain", a->domain);
+    mesh_json_number(w, "ttl_s", a->ttl_s);
+    mesh_json_time(w, "root_expires_at", s->root_until_s);
+    mesh_json_time(w, "issuer_expires_at", s->issuer_until_s);
+    mesh_json_text(w, "root_key", span_text(s->root_key.len ? "sealed" : "outside"));
+    mesh_json_number(w, "revoked", (int64_t)a->n_revoked);
+    mesh_json_text(w, "step", span_text(steps[a->step]));
     if (a->step != AUTHORITY_STEADY)
-        mesh_say_time(w, "next_step_at", a->step_until_s);
+        mesh_json_time(w, "next_step_at", a->step_until_s);
     jsonw_name(w, "waiting_for");
     jsonw_array(w);
     find_laggards(c->node, &l);
     for (size_t k = 0; k < l.n; k++) {
         const struct catalog_instance *i = l.items[k];
-        if (mesh_may_see(&c->request,
-                         (struct mesh_name){ catalog_ns_of(i->agent), i->service->key }))
+        if (mesh_may_read_service(&c->request,
+                                  (struct mesh_name){ catalog_ns_of(i->agent), i->service->key }))
             jsonw_text(w, span_from(kv_key(i->record), strlen(CATALOG_SERVICES)));
     }
     jsonw_array_end(w);
@@ -337,7 +338,8 @@ static void adopt_revocations(struct node *n, struct arena *arena)
     change_begin(&x, n, arena);
     for (size_t i = m->authority.n_revoked; i < all.n; i++)
         taken += authority_revoke(&x.authority, all.items[i], mesh_now_s(n));
-    if (taken && sign_all_revocations(&x) == ERR_OK && pump_write(n, change_end(&x)) == ERR_OK)
+    if (taken && sign_all_revocations(&x) == ERR_OK &&
+        replica_propose_txn(n, change_end(&x)) == ERR_OK)
         slog(SLOG_INFO, "the mesh's authority takes over revocations of regions", "count=%zu",
              taken);
 }
@@ -354,19 +356,19 @@ static void run_rotation_task(struct node *n, enum authority_task task, struct a
                                        : new_issuer(&x, &a->signers[1], SPAN_NONE);
     }
     authority_advance(a, mesh_now_s(n), false);
-    if (e == ERR_OK && pump_write(n, change_end(&x)) == ERR_OK)
+    if (e == ERR_OK && replica_propose_txn(n, change_end(&x)) == ERR_OK)
         slog(SLOG_INFO, "the mesh's authority takes the next step of a rotation", "step=%s",
              steps[a->step]);
 }
 
-void mesh_authority_sweep(struct node *n)
+void mesh_authority_tick(struct node *n)
 {
     struct mesh *m = n->state.mesh;
     struct alloc wiping;
     struct arena arena;
     int64_t now = loop_now_ms(n->loop);
-    int64_t left_s = authority_active(&m->authority)->issuer_until_s - mesh_now_s(n);
-    enum authority_task task = authority_due(&m->authority, mesh_now_s(n));
+    int64_t left_s = authority_active_signer(&m->authority)->issuer_until_s - mesh_now_s(n);
+    enum authority_task task = authority_next_task(&m->authority, mesh_now_s(n));
     if (left_s < AUTHORITY_WARN_S && now >= m->warn_ms) {
         m->warn_ms = now + WARN_MS;
         slog(SLOG_ERROR, "the mesh's issuing certificate expires soon: run `confman mesh renew`",
@@ -378,7 +380,7 @@ void mesh_authority_sweep(struct node *n)
     alloc_heap(&wiping);
     wiping.wipes = true;
     arena_open(&arena, &wiping);
-    if (task != AUTHORITY_WAIT && !waits_for_region(n) && !mesh_has_laggards(n))
+    if (task != AUTHORITY_WAIT && !waits_for_region(n) && !mesh_has_lagging_sidecars(n))
         run_rotation_task(n, task, &arena);
     else if (m->regions.n)
         adopt_revocations(n, &arena);

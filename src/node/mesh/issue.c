@@ -32,13 +32,13 @@ int64_t mesh_login(struct node *n, struct span certificate, struct buf *user)
 
 static const char *check_renewal(struct mesh_call *c)
 {
-    const struct mesh_ask *a = c->ask;
+    const struct mesh_rest_request *a = c->ask;
     struct x509_facts facts;
     struct mesh_name name;
     const char *why = validate_certificate(c->node, a->chain, true, &facts, &name);
     if (!why && !mesh_name_equal(name, a->name))
         why = "the old certificate is for another service";
-    if (!why && !x509_signed(a->chain, a->csr, a->signature))
+    if (!why && !x509_verify_signature(a->chain, a->csr, a->signature))
         why = "csr is not signed with the old certificate's key";
     return why;
 }
@@ -57,7 +57,7 @@ static const char *check_permission(struct mesh_call *c)
 
 static enum err authorize_issue(struct mesh_call *c, struct txn *t)
 {
-    const struct mesh_ask *a = c->ask;
+    const struct mesh_rest_request *a = c->ask;
     enum err anonymous = c->request.credential_error;
     if (anonymous == ERR_OK)
         anonymous = call_authorize_item(&c->request, call_key(CALL_USER, SPAN_NONE));
@@ -81,13 +81,13 @@ static enum err authorize_issue(struct mesh_call *c, struct txn *t)
 enum err mesh_trust(struct mesh_call *c)
 {
     const struct mesh *m = c->node->state.mesh;
-    mesh_say(&c->w, "domain", m->authority.domain);
-    mesh_say_number(&c->w, "version", m->trust.version);
-    mesh_say_number(&c->w, "epoch", m->authority.epoch);
-    mesh_say_number(&c->w, "now_s", mesh_now_s(c->node));
+    mesh_json_text(&c->w, "domain", m->authority.domain);
+    mesh_json_number(&c->w, "version", m->trust.version);
+    mesh_json_number(&c->w, "epoch", m->authority.epoch);
+    mesh_json_number(&c->w, "now_s", mesh_now_s(c->node));
     if (m->trust.version > c->ask->version) {
-        mesh_say(&c->w, "roots", m->trust.roots);
-        mesh_say(&c->w, "crl", m->trust.revocations);
+        mesh_json_text(&c->w, "roots", m->trust.roots);
+        mesh_json_text(&c->w, "crl", m->trust.revocations);
     }
     return ERR_OK;
 }
@@ -97,7 +97,7 @@ static struct authority_signer signer_now(const struct node *n)
     const struct mesh *m = n->state.mesh;
     const struct authority_issuer *own =
         authority_region_signer(&m->authority, &m->regions, mesh_now_s(n));
-    struct authority_signer s = *authority_active(&m->authority);
+    struct authority_signer s = *authority_active_signer(&m->authority);
     if (own) {
         s.issuer = own->certificate;
         s.issuer_key = own->key;
@@ -122,9 +122,9 @@ static enum err issue(struct mesh_call *c)
     if (ttl_s < AUTHORITY_TTL_MIN_S)
         return http_refuse(&c->detail, ERR_MESH_STATE,
                            "the issuing certificate has expired: run `confman mesh renew`");
-    if (span_is(name.ns, "default") && mesh_is_host(name.service))
+    if (span_is(name.ns, "default") && mesh_is_host_name(name.service))
         order.dns = (const char *)mesh_format(&c->arena, "%.*s.svc", MESH_ARG(name.service)).data;
-    enum err e = mesh_unseal(c->node, s.issuer, s.issuer_key, &c->arena, &order.signer_key);
+    enum err e = mesh_decrypt_key(c->node, s.issuer, s.issuer_key, &c->arena, &order.signer_key);
     if (e != ERR_OK)
         return e;
     struct span leaf = x509_issue(&order, &c->arena);
@@ -132,13 +132,13 @@ static enum err issue(struct mesh_call *c)
         return http_refuse(&c->detail, ERR_BAD_REQUEST,
                            "csr must be a signed certificate request in PEM, for a P-256 key");
     c->serial = facts.serial;
-    mesh_say(&c->w, "chain",
-             mesh_format(&c->arena, "%.*s%.*s", MESH_ARG(leaf), MESH_ARG(s.issuer)));
-    mesh_say(&c->w, "serial", facts.serial);
-    mesh_say_number(&c->w, "ttl_s", ttl_s);
+    mesh_json_text(&c->w, "chain",
+                   mesh_format(&c->arena, "%.*s%.*s", MESH_ARG(leaf), MESH_ARG(s.issuer)));
+    mesh_json_text(&c->w, "serial", facts.serial);
+    mesh_json_number(&c->w, "ttl_s", ttl_s);
     /* Renew at about half the lifetime, with jitter so that instances that started together drift
      * apart. */
-    mesh_say_number(&c->w, "renew_after_s", ttl_s * (450 + (int64_t)(loop_random() % 100)) / 1000);
+    mesh_json_number(&c->w, "renew_after_s", ttl_s * (450 + (int64_t)(loop_random() % 100)) / 1000);
     return mesh_trust(c);
 }
 

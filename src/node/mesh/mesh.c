@@ -11,7 +11,7 @@ void mesh_list(struct node *n, struct span prefix, struct kv_range_result *out)
     CHECK(e == ERR_OK);
 }
 
-bool mesh_may_see(const struct call_request *request, struct mesh_name name)
+bool mesh_may_read_service(const struct call_request *request, struct mesh_name name)
 {
     struct arena *on_iteration = &request->call->node->turn;
     struct span key = mesh_format(on_iteration, CATALOG_SERVICES "%.*s/%.*s/", MESH_ARG(name.ns),
@@ -19,7 +19,7 @@ bool mesh_may_see(const struct call_request *request, struct mesh_name name)
     return call_allows(request, call_prefix(CALL_READ, key, on_iteration));
 }
 
-bool mesh_may_read(const struct call_request *request, struct span config)
+bool mesh_may_read_config(const struct call_request *request, struct span config)
 {
     struct span key =
         mesh_format(&request->call->node->turn, MESH_CONFIGS "%.*s", MESH_ARG(config));
@@ -32,7 +32,7 @@ bool mesh_may_write(const struct call_request *request, struct span key)
            call_allows(request, call_key(CALL_DELETE, key));
 }
 
-bool mesh_knows_instances(const struct node *n)
+bool mesh_catalogs_loaded(const struct node *n)
 {
     if (!discovery_catalog(n))
         return false;
@@ -53,7 +53,7 @@ static size_t count_in(const struct catalog *catalog, struct mesh_name name, str
     return count;
 }
 
-size_t mesh_healthy(struct node *n, struct mesh_name name, struct span tag)
+size_t mesh_count_healthy(struct node *n, struct mesh_name name, struct span tag)
 {
     const struct catalog *here = discovery_catalog(n);
     if (!here)
@@ -70,17 +70,17 @@ bool mesh_registered(struct node *n, const struct mesh_name *name, struct span t
     for (size_t i = 0; others && i < others->n; i++)
         if (count_in(others->items[i].catalog, *name, tag, false))
             return true;
-    return !mesh_knows_instances(n) || count_in(discovery_catalog(n), *name, tag, false);
+    return !mesh_catalogs_loaded(n) || count_in(discovery_catalog(n), *name, tag, false);
 }
 
 /* ---- changes ---- */
 
-struct span mesh_config_fault(const struct kv_version *v, struct arena *arena)
+struct span mesh_config_error(const struct kv_version *v, struct arena *arena)
 {
     struct arena scratch;
     struct mesh_reader r = { .arena = &scratch };
     arena_open(&scratch, arena->alloc);
-    mesh_check(&r, span_from(kv_key(v), strlen(MESH_CONFIGS)), kv_value(v), false);
+    mesh_validate_config(&r, span_from(kv_key(v), strlen(MESH_CONFIGS)), kv_value(v), false);
     struct span fault = arena_copy(arena, r.first);
     arena_close(&scratch);
     return fault;
@@ -90,7 +90,7 @@ static void config_changed(struct node *n, const struct kv_version *v)
 {
     struct mesh *m = n->state.mesh;
     struct span key = span_from(kv_key(v), strlen(MESH_CONFIGS));
-    struct span fault = v->tombstone ? SPAN_NONE : mesh_config_fault(v, &n->turn);
+    struct span fault = v->tombstone ? SPAN_NONE : mesh_config_error(v, &n->turn);
     struct mesh_name name;
     enum mesh_kind kind = mesh_key_read(key, &name);
     map_remove(&m->invalid, hash_bytes(key, 0));
@@ -101,11 +101,11 @@ static void config_changed(struct node *n, const struct kv_version *v)
     }
     if (kind != MESH_IS_TRAFFIC && kind != MESH_IS_CALLERS)
         return;
-    discovery_retell(n, name.ns, name.service);
+    discovery_resend_services(n, name.ns, name.service);
     if (span_is(name.service, "*"))
-        xds_touch_all(m->xds);
+        xds_invalidate_all(m->xds);
     else
-        xds_touch(m->xds, name, true);
+        xds_invalidate_service(m->xds, name, true);
     mesh_push_soon(n);
 }
 
@@ -115,14 +115,15 @@ static void instances_changed(struct node *n)
     const struct catalog_touch *t;
     size_t count = catalog && n->state.mesh->streams ? catalog_touched(catalog, &t) : 0;
     for (size_t i = 0; i < count; i++)
-        if (xds_touch(n->state.mesh->xds, (struct mesh_name){ t[i].ns, t[i].service }, false))
+        if (xds_invalidate_service(n->state.mesh->xds, (struct mesh_name){ t[i].ns, t[i].service },
+                                   false))
             mesh_push_soon(n);
 }
 
 static void hosts_changed(void *context)
 {
     struct node *n = context;
-    xds_touch_hosts(n->state.mesh->xds);
+    xds_invalidate_hosts(n->state.mesh->xds);
     mesh_push_soon(n);
 }
 
@@ -135,7 +136,7 @@ static void follow_regions(struct node *n)
     for (size_t i = 0; others && i < others->n; i++)
         ranking = hash_bytes(others->items[i].name, ranking);
     if (ranking != m->ranking)
-        xds_touch_all(m->xds);
+        xds_invalidate_all(m->xds);
     m->ranking = ranking;
 }
 
@@ -151,8 +152,8 @@ static void on_keys_changed(struct node *n, const struct machine_done *d)
                  span_starts(key, keys_prefix(KEYS_MESH_CA)))
             mesh_authority_load(n);
         else if (catalog_piece_key_read(key, &piece) &&
-                 xds_touch(n->state.mesh->xds, (struct mesh_name){ piece.ns, piece.service },
-                           false))
+                 xds_invalidate_service(n->state.mesh->xds,
+                                        (struct mesh_name){ piece.ns, piece.service }, false))
             mesh_push_soon(n);
     }
 }
@@ -167,7 +168,7 @@ static void on_state_installed(struct node *n)
     for (size_t i = 0; i < found.n; i++)
         config_changed(n, found.items[i]);
     mesh_authority_load(n);
-    discovery_retell(n, SPAN("*"), SPAN("*")); /* configs may have been removed */
+    discovery_resend_services(n, SPAN("*"), SPAN("*")); /* configs may have been removed */
     m->seen_version = UINT64_MAX;
 }
 
@@ -196,11 +197,11 @@ static void on_tick(struct node *n)
     mesh_push_soon(n); /* pushes these changes, and retries streams that were backlogged */
     if (!cluster_has_state(n) || !discovery_catalog(n) || n->machine.level < MESH_LEVEL)
         return;
-    mesh_seen_sweep(n);
-    mesh_regions_sweep(n);
+    mesh_seen_tick(n);
+    mesh_regions_tick(n);
     if (n->state.mesh->has_authority && replica_leads(n)) {
-        mesh_authority_sweep(n);
-        mesh_tokens_sweep(n);
+        mesh_authority_tick(n);
+        mesh_join_tokens_expire(n);
     }
 }
 
@@ -211,7 +212,7 @@ static void measure(struct node *n, struct gauges *g)
     g->xds_hosts_unknown = (double)resolver_unresolved(discovery_resolver(n), RESOLVER_XDS);
     g->mesh_invalid = (double)m->invalid.n;
     g->mesh_issuer_end =
-        m->has_authority ? (double)authority_active(&m->authority)->issuer_until_s : 0;
+        m->has_authority ? (double)authority_active_signer(&m->authority)->issuer_until_s : 0;
 }
 
 static bool open(struct node *n)
@@ -253,7 +254,7 @@ const struct part mesh_part = { .name = "mesh",
                                 .catalog = instances_changed,
                                 .ours_alone = true,
                                 .installed = on_state_installed,
-                                .judge = mesh_streams_judge,
+                                .judge = mesh_streams_reauthorize,
                                 .turn = on_iteration,
                                 .sweep = on_tick,
                                 .measure = measure,

@@ -57,25 +57,25 @@ static inline int64_t mesh_now_s(const struct node *n)
 /* In the per-iteration arena. */
 void mesh_list(struct node *n, struct span prefix, struct kv_range_result *out);
 /* Returns the first validation error of a stored config, or an empty span if it is valid. */
-struct span mesh_config_fault(const struct kv_version *v, struct arena *arena);
+struct span mesh_config_error(const struct kv_version *v, struct arena *arena);
 /* The first function checks read permission on a service's instances, the second on a mesh
  * config. */
-bool mesh_may_see(const struct call_request *request, struct mesh_name name);
-bool mesh_may_read(const struct call_request *request, struct span config);
+bool mesh_may_read_service(const struct call_request *request, struct mesh_name name);
+bool mesh_may_read_config(const struct call_request *request, struct span config);
 bool mesh_may_write(const struct call_request *request, struct span key);
-bool mesh_knows_instances(const struct node *n); /* true once all regions' catalogs are loaded */
+bool mesh_catalogs_loaded(const struct node *n); /* true once all regions' catalogs are loaded */
 /* Counts the healthy instances that calls from this region are routed to. */
-size_t mesh_healthy(struct node *n, struct mesh_name name, struct span tag);
+size_t mesh_count_healthy(struct node *n, struct mesh_name name, struct span tag);
 
 /* ---- stream.c ---- */
 
 void mesh_push_soon(struct node *n);
-void mesh_streams_judge(struct node *n); /* Permissions have changed. */
-void mesh_streams_facts(struct node *n, xds_visit *visit, void *context);
+void mesh_streams_reauthorize(struct node *n); /* Permissions have changed. */
+void mesh_streams_visit_facts(struct node *n, xds_visit *visit, void *context);
 
 /* ---- seen.c: what the xDS clients of all members use and reject ---- */
 
-void mesh_seen_sweep(struct node *n);
+void mesh_seen_tick(struct node *n);
 void mesh_seen_write(const struct call_request *request, struct jsonw *w);
 
 /* ---- rest.c ---- */
@@ -87,7 +87,7 @@ struct mesh_call {
     struct call_resource resource;
     struct call *call;
     struct node *node;
-    const struct mesh_ask *ask;
+    const struct mesh_rest_request *ask;
     struct alloc wiping;
     struct arena arena; /* wiped at the end, because it holds keys and tokens */
     struct buf answer;
@@ -102,9 +102,9 @@ struct mesh_call {
 void mesh_rest(struct call *call);
 void mesh_resume(struct call *call, enum err e);
 void mesh_commit(struct mesh_call *c, const struct txn *t);
-void mesh_say(struct jsonw *w, const char *name, struct span text);
-void mesh_say_number(struct jsonw *w, const char *name, int64_t number);
-void mesh_say_time(struct jsonw *w, const char *name, int64_t at_s);
+void mesh_json_text(struct jsonw *w, const char *name, struct span text);
+void mesh_json_number(struct jsonw *w, const char *name, int64_t number);
+void mesh_json_time(struct jsonw *w, const char *name, int64_t at_s);
 
 /* ---- overview.c ---- */
 
@@ -114,17 +114,18 @@ enum err mesh_explain(struct mesh_call *c);
 /* ---- authority.c ---- */
 
 void mesh_authority_load(struct node *n);
-void mesh_authority_sweep(struct node *n);
+void mesh_authority_tick(struct node *n);
 void mesh_authority_write(struct mesh_call *c);
 /* Decrypts the stored private key of a certificate. */
-enum err mesh_unseal(struct node *n, struct span certificate, struct span sealed,
-                     struct arena *arena, struct span *key);
+enum err mesh_decrypt_key(struct node *n, struct span certificate, struct span sealed,
+                          struct arena *arena, struct span *key);
 /* Replaces the issuer of s and its key. region is empty for the shared issuer. If root_key is
  * empty, the stored root key is used. Returns ERR_BAD_REQUEST if root_key does not match the
  * root. */
 enum err mesh_issuer_new(struct node *n, struct span domain, struct span region,
                          struct span root_key, struct arena *arena, struct authority_signer *s);
-bool mesh_has_laggards(struct node *n); /* true if a sidecar in this region delays the rotation */
+bool mesh_has_lagging_sidecars(
+    struct node *n); /* true if a sidecar in this region delays the rotation */
 enum err mesh_init(struct mesh_call *c);
 enum err mesh_rotate(struct mesh_call *c); /* also handles MESH_RENEW */
 enum err mesh_revoke(struct mesh_call *c);
@@ -132,7 +133,7 @@ enum err mesh_revoke(struct mesh_call *c);
 /* ---- regions.c: an issuer for each region ---- */
 
 void mesh_regions_load(struct node *n); /* called by mesh_authority_load */
-void mesh_regions_sweep(struct node *n);
+void mesh_regions_tick(struct node *n);
 void mesh_regions_write(struct mesh_call *c);
 enum err mesh_change_region(struct mesh_call *c); /* MESH_REVOKE and MESH_RENEW with --local */
 
@@ -150,4 +151,4 @@ bool mesh_is_join_token(struct span token);
  * write that consumes one use of a join token. */
 const char *mesh_check_join_token(struct mesh_call *c, struct txn *t);
 const char *mesh_check_pod_token(struct mesh_call *c);
-void mesh_tokens_sweep(struct node *n);
+void mesh_join_tokens_expire(struct node *n);

@@ -98,9 +98,9 @@ static enum err make_issuers(struct region_update *u, struct span root_key, size
 {
     const struct authority *a = &u->node->state.mesh->authority;
     struct authority_region *own = u->all.items;
-    for (size_t i = 0; i < authority_signers(a); i++) {
+    for (size_t i = 0; i < authority_signer_count(a); i++) {
         struct authority_signer s = a->signers[i];
-        if (authority_issuer_beside(own, s.issuer) || (!root_key.len && !s.root_key.len))
+        if (authority_regional_issuer(own, s.issuer) || (!root_key.len && !s.root_key.len))
             continue;
         enum err e = mesh_issuer_new(u->node, a->domain, own->name, root_key, u->arena, &s);
         if (e == ERR_BAD_REQUEST) /* root_key belongs to the other root */
@@ -123,11 +123,11 @@ static enum err sign_lists(struct region_update *u)
         struct span key;
         if (i->revocations.len && serials.mark == own->serials_mark)
             continue;
-        enum err e = mesh_unseal(u->node, i->certificate, i->key, u->arena, &key);
+        enum err e = mesh_decrypt_key(u->node, i->certificate, i->key, u->arena, &key);
         if (e != ERR_OK)
             return e;
-        i->revocations = x509_revocations(i->certificate, key, serials.items, serials.n,
-                                          own->version + 1, u->arena);
+        i->revocations = x509_create_crl(i->certificate, key, serials.items, serials.n,
+                                         own->version + 1, u->arena);
         if (!i->revocations.len)
             return ERR_INTERNAL;
     }
@@ -147,10 +147,10 @@ static enum err update_end(struct region_update *u)
     enum err e = sign_lists(u);
     if (e != ERR_OK)
         return e;
-    if (authority_region_follow(&m->authority, &u->all, mesh_now_s(n)) &&
+    if (authority_region_update(&m->authority, &u->all, mesh_now_s(n)) &&
         loop_now_ms(n->loop) >= m->laggards_ms) {
         m->laggards_ms = loop_now_ms(n->loop) + MESH_UPKEEP_MS;
-        own->done_epoch = mesh_has_laggards(n) ? own->done_epoch : own->epoch;
+        own->done_epoch = mesh_has_lagging_sidecars(n) ? own->done_epoch : own->epoch;
     }
     buf_open(&b, &n->alloc);
     authority_region_write(own, &b);
@@ -158,12 +158,12 @@ static enum err update_end(struct region_update *u)
         buf_close(&b);
         return ERR_OK;
     }
-    txn_if_same(&u->txn, n->machine.kv, key);
+    txn_if_unchanged(&u->txn, n->machine.kv, key);
     txn_put(&u->txn, key, &b);
     return ERR_OK;
 }
 
-void mesh_regions_sweep(struct node *n)
+void mesh_regions_tick(struct node *n)
 {
     struct mesh *m = n->state.mesh;
     struct alloc wiping;
@@ -172,15 +172,15 @@ void mesh_regions_sweep(struct node *n)
     size_t made = 0;
     if (m->table != table_hash(n))
         mesh_authority_load(n);
-    if (!m->regions.n || !replica_counts(n) ||
-        region_place(n->machine.regions, key_of(n, m->regions.items->name)).may != REGION_MAY)
+    if (!m->regions.n || !replica_is_established_leader(n) ||
+        region_place(n->machine.regions, key_of(n, m->regions.items->name)).may != REGION_WRITABLE)
         return;
     alloc_heap(&wiping);
     wiping.wipes = true;
     arena_open(&arena, &wiping);
     update_begin(&u, n, &arena);
     if (make_issuers(&u, SPAN_NONE, &made) == ERR_OK && update_end(&u) == ERR_OK && u.txn.n_ops &&
-        pump_write(n, &u.txn) == ERR_OK && made)
+        replica_propose_txn(n, &u.txn) == ERR_OK && made)
         slog(SLOG_INFO, "this region has a new issuer for the mesh", "region=%s",
              arena_text(&arena, u.all.items->name));
     arena_close(&arena);
@@ -218,7 +218,7 @@ enum err mesh_change_region(struct mesh_call *c)
             "100 revocations wait for the home region already: bring it back, or move the home");
     if (e == ERR_OK)
         e = update_end(&u);
-    mesh_say(&c->w, "region", own->name);
+    mesh_json_text(&c->w, "region", own->name);
     if (e == ERR_OK && u.txn.n_ops)
         mesh_commit(c, &u.txn);
     return e;
@@ -229,10 +229,12 @@ enum err mesh_change_region(struct mesh_call *c)
 static const char *issuer_state(const struct authority *a, const struct authority_region *r,
                                 int64_t now_s)
 {
-    const struct authority_issuer *own = authority_issuer_beside(r, authority_active(a)->issuer);
+    const struct authority_issuer *own =
+        authority_regional_issuer(r, authority_active_signer(a)->issuer);
     for (const struct authority_signer *s = a->signers;
-         r->stored && s < a->signers + authority_signers(a); s++)
-        if (!s->root_key.len && !authority_issuer_beside(r, s->issuer) && s >= authority_active(a))
+         r->stored && s < a->signers + authority_signer_count(a); s++)
+        if (!s->root_key.len && !authority_regional_issuer(r, s->issuer) &&
+            s >= authority_active_signer(a))
             return "needs_root_key";
     if (!own)
         return "shared";
@@ -246,10 +248,11 @@ void mesh_regions_write(struct mesh_call *c)
     for (const struct authority_region *r = m->regions.items; r < m->regions.items + m->regions.n;
          r++) {
         jsonw_object(&c->w);
-        mesh_say(&c->w, "region", r->name);
-        mesh_say(&c->w, "issuer", span_text(issuer_state(&m->authority, r, mesh_now_s(c->node))));
-        mesh_say_number(&c->w, "revoked_locally", (int64_t)r->n_revoked);
-        jsonw_put_bool(&c->w, "behind", authority_region_behind(&m->authority, r));
+        mesh_json_text(&c->w, "region", r->name);
+        mesh_json_text(&c->w, "issuer",
+                       span_text(issuer_state(&m->authority, r, mesh_now_s(c->node))));
+        mesh_json_number(&c->w, "revoked_locally", (int64_t)r->n_revoked);
+        jsonw_put_bool(&c->w, "behind", authority_region_is_behind(&m->authority, r));
         jsonw_object_end(&c->w);
     }
     jsonw_array_end(&c->w);

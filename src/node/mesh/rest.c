@@ -1,19 +1,19 @@
 /* Passes the requests below /v1/mesh through the pipeline, and encodes their answers. */
 #include "node/mesh/mesh_int.h"
 
-void mesh_say(struct jsonw *w, const char *name, struct span text)
+void mesh_json_text(struct jsonw *w, const char *name, struct span text)
 {
     jsonw_name(w, name);
     jsonw_text(w, text);
 }
 
-void mesh_say_number(struct jsonw *w, const char *name, int64_t number)
+void mesh_json_number(struct jsonw *w, const char *name, int64_t number)
 {
     jsonw_name(w, name);
     jsonw_number(w, number);
 }
 
-void mesh_say_time(struct jsonw *w, const char *name, int64_t at_s)
+void mesh_json_time(struct jsonw *w, const char *name, int64_t at_s)
 {
     jsonw_name(w, name);
     jsonw_time(w, at_s * 1000);
@@ -116,7 +116,7 @@ static const struct call_ops ops = {
 void mesh_rest(struct call *call)
 {
     struct mesh_call *c = ARENA_NEW(&call->arena, struct mesh_call);
-    const struct mesh_ask *ask = call->rest->mesh;
+    const struct mesh_rest_request *ask = call->rest->mesh;
     bool is_public = ask->verb == MESH_TRUST || ask->verb == MESH_CERTIFICATE;
     bool administers = ask->verb >= MESH_INIT;
     bool commits = administers || mesh_is_join_token(ask->token);
@@ -126,7 +126,7 @@ void mesh_rest(struct call *call)
     arena_open(&c->arena, &c->wiping);
     buf_open(&c->answer, &c->wiping);
     if (commits)
-        conn_secret(call->conn);
+        conn_mark_sensitive(call->conn);
     c->resource.verb = administers ? CALL_ADMIN : CALL_USER;
     c->request = (struct call_request){ .ops = &ops,
                                         .context = c,

@@ -77,21 +77,21 @@ static void add_fact(void *context, const struct xds_client *client, const struc
     jsonw_open(&w, &s->text);
     jsonw_object(&w);
     if (f->kind == XDS_CALLED) {
-        mesh_say(&w, "result", mesh_cut(&rest, ' '));
+        mesh_json_text(&w, "result", mesh_cut(&rest, ' '));
         if (!number_read(mesh_cut(&rest, ' '), &line.count))
             return;
-        mesh_say(&w, "from", mesh_cut(&rest, ' '));
-        mesh_say(&w, "method", mesh_cut(&rest, ' '));
-        mesh_say(&w, "path", rest);
+        mesh_json_text(&w, "from", mesh_cut(&rest, ' '));
+        mesh_json_text(&w, "method", mesh_cut(&rest, ' '));
+        mesh_json_text(&w, "path", rest);
     } else {
-        mesh_say(&w, "from", mesh_name_text("", client->name, s->arena));
+        mesh_json_text(&w, "from", mesh_name_text("", client->name, s->arena));
     }
     if (f->kind == XDS_REJECTED) {
-        mesh_say(&w, "client", client->id);
-        mesh_say(&w, "agent", client->agent);
-        mesh_say(&w, "config", f->source.key);
-        mesh_say_number(&w, "version", f->source.version);
-        mesh_say(&w, "reason", f->text);
+        mesh_json_text(&w, "client", client->id);
+        mesh_json_text(&w, "agent", client->agent);
+        mesh_json_text(&w, "config", f->source.key);
+        mesh_json_number(&w, "version", f->source.version);
+        mesh_json_text(&w, "reason", f->text);
     }
     jsonw_object_end(&w);
     line.text = buf_all(&s->text);
@@ -103,7 +103,7 @@ static void summarize_own(struct node *n, struct summary *s)
     *s = (struct summary){ .arena = &n->turn, .lines.type = &by_text };
     map_open(&s->known, &n->alloc);
     buf_open(&s->text, &n->alloc);
-    mesh_streams_facts(n, add_fact, s);
+    mesh_streams_visit_facts(n, add_fact, s);
     buf_close(&s->text);
     map_close(&s->known);
 }
@@ -115,7 +115,7 @@ static struct span key_of(struct node *n, uint64_t member)
 }
 
 /* Rewrites the key until it matches the summary, since a write can be lost in a leader change. */
-void mesh_seen_sweep(struct node *n)
+void mesh_seen_tick(struct node *n)
 {
     struct mesh *m = n->state.mesh;
     struct txn t = { .arena = &n->turn };
@@ -139,7 +139,7 @@ void mesh_seen_sweep(struct node *n)
     txn_put(&t, key, &b);
     if (same)
         m->seen_version = xds_facts_version(m->xds);
-    else if (pump_write(n, &t) == ERR_OK)
+    else if (replica_propose_txn(n, &t) == ERR_OK)
         m->seen_ms = loop_now_ms(n->loop) + pause_ms;
 }
 
@@ -163,19 +163,21 @@ static void write_line(const struct call_request *request, const struct seen_lin
     struct mesh_name name;
     struct jdoc *object;
     struct jdoc_fault fault;
-    if (!mesh_name_read(service, SPAN_NONE, &n->turn, &name) || !mesh_may_see(request, name) ||
+    if (!mesh_name_read(service, SPAN_NONE, &n->turn, &name) ||
+        !mesh_may_read_service(request, name) ||
         jdoc_read(json, &n->turn, &object, &fault) != ERR_OK || object->type != JDOC_OBJECT)
         return;
-    if (l->kind == XDS_CALLED && !mesh_may_read(request, mesh_callers_key(name, 0, &n->turn)))
+    if (l->kind == XDS_CALLED &&
+        !mesh_may_read_config(request, mesh_callers_key(name, 0, &n->turn)))
         return;
     jsonw_object(w);
-    mesh_say(w, "service", service);
+    mesh_json_text(w, "service", service);
     for (uint32_t i = 0; i < object->n; i++) {
         jsonw_key(w, object->items[i].name);
-        config_json(w, &object->items[i]);
+        config_write_json(w, &object->items[i]);
     }
     if (l->count)
-        mesh_say_number(w, "count", l->count);
+        mesh_json_number(w, "count", l->count);
     jsonw_object_end(w);
 }
 

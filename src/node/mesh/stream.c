@@ -37,7 +37,7 @@ static bool is_allowed(void *context, struct mesh_name name, bool rules)
     if (!auth_enabled(n->machine.auth))
         return true;
     if (!rules)
-        return mesh_may_see(&s->request, name);
+        return mesh_may_read_service(&s->request, name);
     return mesh_may_write(&s->request, catalog_key(CATALOG_SERVICES, name.ns, name.service,
                                                    SPAN_NONE, SPAN_NONE, &n->turn));
 }
@@ -59,14 +59,14 @@ static void push(void *context)
 {
     struct node *n = context;
     struct mesh *m = n->state.mesh;
-    struct xds_world world = { .kv = n->machine.kv,
-                               .catalog = discovery_catalog(n),
-                               .domain = m->authority.domain,
-                               .regions = discovery_regions(n),
-                               .resolve = find_host,
-                               .context = n };
+    struct xds_view world = { .kv = n->machine.kv,
+                              .catalog = discovery_catalog(n),
+                              .domain = m->authority.domain,
+                              .regions = discovery_regions(n),
+                              .resolve = find_host,
+                              .context = n };
     int64_t began_us = loop_clock_us();
-    if (!cluster_has_state(n) || !mesh_knows_instances(n))
+    if (!cluster_has_state(n) || !mesh_catalogs_loaded(n))
         return; /* the next tick retries */
     if (!m->cursor) {
         m->cursor = m->streams;
@@ -127,7 +127,7 @@ static void open_session(struct call_request *request)
         s->next->prev = s;
     m->streams = s;
     m->n_streams++;
-    call_stand(call);
+    call_mark_long_lived(call);
     call_wait(request, 0);
 }
 
@@ -165,25 +165,25 @@ void mesh_xds_message(struct call *call, struct span message)
     if (call->ended)
         return;
     struct xds_session *session = ((struct mesh_stream *)call->work)->session;
-    const char *why = xds_session_take(session, message, &rejected);
+    const char *why = xds_session_on_request(session, message, &rejected);
     n->metrics.xds_rejected += rejected != XDS_TYPES;
     if (rejected != XDS_TYPES && n->state.mesh->logged++ < LOGGED_MAX)
         slog(SLOG_WARN, "an xDS client rejected its configuration", "client=%s reason=%s",
              slog_quote(arena_text(&n->turn, xds_session_client(session)->id)),
-             slog_quote(arena_text(&n->turn, xds_session_reason(session, rejected))));
+             slog_quote(arena_text(&n->turn, xds_session_nack_reason(session, rejected))));
     if (why)
         call_finish(call, GRPC_INVALID_ARGUMENT, why);
     else
         mesh_push_soon(n);
 }
 
-void mesh_streams_judge(struct node *n)
+void mesh_streams_reauthorize(struct node *n)
 {
-    xds_touch_rights(n->state.mesh->xds);
+    xds_invalidate_permissions(n->state.mesh->xds);
     mesh_push_soon(n);
 }
 
-void mesh_streams_facts(struct node *n, xds_visit *visit, void *context)
+void mesh_streams_visit_facts(struct node *n, xds_visit *visit, void *context)
 {
     for (struct mesh_stream *s = n->state.mesh->streams; s; s = s->next)
         xds_session_facts(s->session, visit, context);

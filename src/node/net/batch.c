@@ -30,7 +30,7 @@ void batch_post(struct batches *b, struct mailbox *to)
 
 static void batch_free(struct batch *b)
 {
-    parcels_free(&b->parcels);
+    preparsed_list_free(&b->parcels);
     arena_close(&b->arena);
     buf_close(&b->bytes);
     VEC_CLOSE(&b->records, &b->heap);
@@ -45,7 +45,7 @@ void batch_recycle(struct batches *b, struct batch *spent)
         batch_free(spent);
         return;
     }
-    parcels_free(&spent->parcels);
+    preparsed_list_free(&spent->parcels);
     if (spent->heap.wipes)
         mem_wipe(spent->bytes.data, spent->bytes.len);
     buf_shrink(&spent->bytes, KEEP_BYTES);

@@ -5,7 +5,7 @@
 static struct record *queue_with_headers(struct net_conn *c, enum order_kind kind,
                                          const struct http_header *headers, size_t n)
 {
-    struct record *r = near_order(c, kind);
+    struct record *r = core_side_add_command(c, kind);
     r->headers = batch_headers(c->thread->batches.open, headers, n);
     r->n_headers = n;
     return r;
@@ -45,15 +45,15 @@ void net_begin_websocket(struct net_conn *c, struct span accept, const struct ws
         protocol_begin_websocket(c->transport, limits);
         return;
     }
-    struct record *r = near_order(c, ORDER_BEGIN_WEBSOCKET);
+    struct record *r = core_side_add_command(c, ORDER_BEGIN_WEBSOCKET);
     r->data = batch_copy(c->thread->batches.open, accept);
     r->limits = limits;
 }
 
-void net_forget_request(struct net_conn *c)
+void net_free_upgrade_request(struct net_conn *c)
 {
     if (!c->transport) {
-        near_order(c, ORDER_FORGET_REQUEST);
+        core_side_add_command(c, ORDER_FORGET_REQUEST);
         return;
     }
     http1_close(c->transport->http1);
@@ -62,7 +62,7 @@ void net_forget_request(struct net_conn *c)
 
 static void queue_text(struct net_conn *c, struct span head, struct span tail)
 {
-    struct record *r = near_order(c, ORDER_TEXT);
+    struct record *r = core_side_add_command(c, ORDER_TEXT);
     struct buf *bytes = &c->thread->batches.open->bytes;
     r->number = (int64_t)bytes->len;
     r->data.len = head.len + tail.len;
@@ -72,7 +72,7 @@ static void queue_text(struct net_conn *c, struct span head, struct span tail)
     c->written += (int64_t)r->data.len;
 }
 
-void net_text(struct net_conn *c, struct span head, struct span tail)
+void net_send_text(struct net_conn *c, struct span head, struct span tail)
 {
     struct transport *t = c->transport;
     if (!t) {
@@ -89,7 +89,7 @@ void net_end_texts(struct net_conn *c, bool leaving)
 {
     struct transport *t = c->transport;
     if (!t) {
-        near_order(c, ORDER_END_TEXTS)->flag = leaving;
+        core_side_add_command(c, ORDER_END_TEXTS)->flag = leaving;
     } else if (t->ws) {
         (leaving ? ws_leave : ws_end)(t->ws, transport_output(t));
         t->since_ms = loop_now_ms(t->on->loop);
@@ -108,28 +108,28 @@ void net_await_drain(struct net_conn *c)
 {
     c->awaits_drain = true;
     if (c->transport) {
-        transport_touch(c->transport);
+        transport_mark_dirty(c->transport);
     } else if (c->thread) {
-        near_order(c, ORDER_AWAIT_DRAIN);
+        core_side_add_command(c, ORDER_AWAIT_DRAIN);
         c->written++; /* a dummy last byte, so that the thread reports the drain */
     }
 }
 
-void net_secret(struct net_conn *c)
+void net_mark_sensitive(struct net_conn *c)
 {
     if (c->transport)
         c->transport->secret = c->transport->on->secrets_came = true;
     else if (c->thread)
-        near_order(c, ORDER_SECRET);
+        core_side_add_command(c, ORDER_SECRET);
 }
 
-void net_hang_up(struct net_conn *c)
+void net_close_after_flush(struct net_conn *c)
 {
     if (c->transport) {
         c->transport->closing = true;
-        transport_touch(c->transport);
+        transport_mark_dirty(c->transport);
     } else if (c->thread) {
-        near_order(c, ORDER_HANG_UP);
+        core_side_add_command(c, ORDER_HANG_UP);
     }
 }
 
@@ -139,7 +139,7 @@ void net_drop(struct net_conn *c)
     if (c->transport)
         transport_drop(c->transport);
     else
-        near_order(c, ORDER_DROP);
+        core_side_add_command(c, ORDER_DROP);
 }
 
 void net_release(struct net_conn *c)
@@ -147,5 +147,5 @@ void net_release(struct net_conn *c)
     if (c->transport)
         transport_free(c->transport);
     else
-        near_release(c);
+        core_side_release(c);
 }

@@ -3,7 +3,7 @@
 #include "base/check.h"
 #include "node/net/net_thread.h"
 
-void far_open(struct far *f, struct runner *runner, struct loop *loop)
+void io_thread_open(struct far *f, struct runner *runner, struct loop *loop)
 {
     alloc_heap(&f->heap);
     pool_open(&f->pool, &f->heap);
@@ -11,8 +11,8 @@ void far_open(struct far *f, struct runner *runner, struct loop *loop)
     f->runner = runner;
     f->batches.like = &f->heap;
     f->on.options = &f->net->options;
-    f->on.events = &far_events;
-    f->on.flushed = far_report;
+    f->on.events = &io_thread_events;
+    f->on.flushed = io_thread_report_sent;
     f->on.loop = loop;
     f->on.alloc = &f->heap;
     f->on.pool = &f->pool.alloc;
@@ -23,15 +23,15 @@ void far_open(struct far *f, struct runner *runner, struct loop *loop)
 
 static void adopt_conn(struct far *f, const struct record *r)
 {
-    struct far_conn *c = mem_alloc(&f->heap, sizeof(*c));
-    *c = (struct far_conn){ .core = r->conn, .far = f, .next = f->conns, .link = &f->conns };
+    struct io_thread_conn *c = mem_alloc(&f->heap, sizeof(*c));
+    *c = (struct io_thread_conn){ .core = r->conn, .far = f, .next = f->conns, .link = &f->conns };
     if (c->next)
         c->next->link = &c->next;
     f->conns = c;
     transport_open(&f->on, &c->local, r->socket);
 }
 
-static void release_conn(struct far_conn *c)
+static void release_conn(struct io_thread_conn *c)
 {
     CHECK(c->gone);
     *c->link = c->next;
@@ -57,7 +57,7 @@ static void send_deferred(struct net_stream *s, const struct record *r)
     if (r->kind == ORDER_WRITE_DEFERRED) {
         write_deferred(r->far->far, r->deferred, h2_write_begin(s->h2));
         h2_write_end(s->h2, r->flag);
-        transport_touch(s->conn->transport);
+        transport_mark_dirty(s->conn->transport);
         s->finished = s->finished || r->flag;
         return;
     }
@@ -83,13 +83,13 @@ static void run_stream_command(const struct batch *b, const struct record *r)
     struct h2_stream *h2 = h2_stream_find(r->far->local.transport->h2, r->stream);
     if (!h2)
         return; /* the peer has reset the stream */
-    struct far_stream *s = h2_stream_user(h2);
+    struct io_thread_stream *s = h2_stream_user(h2);
     if (r->kind == ORDER_WRITE) {
         net_write(&s->local, bytes_of(b, r), r->flag);
-        far_wrote(s, r->data.len);
+        io_thread_count_written(s, r->data.len);
     } else if (r->kind == ORDER_WRITE_DEFERRED || r->kind == ORDER_MESSAGE_DEFERRED) {
         send_deferred(&s->local, r);
-        far_wrote(s, r->deferred->bytes); /* the size that the core counted */
+        io_thread_count_written(s, r->deferred->bytes); /* the size that the core counted */
     } else if (r->kind == ORDER_GRPC_RESPOND) {
         net_grpc_respond(&s->local);
     } else if (r->kind == ORDER_GRPC_FINISH) {
@@ -100,7 +100,7 @@ static void run_stream_command(const struct batch *b, const struct record *r)
         net_reset(&s->local);
     }
     bool ends = r->flag || r->kind == ORDER_GRPC_FINISH || r->kind == ORDER_RESET;
-    s->forgotten = s->forgotten || (ends && s->local.written <= FORGET_BYTES_MAX);
+    s->forgotten = s->forgotten || (ends && s->local.written <= NET_EARLY_CLOSE_BYTES_MAX);
 }
 
 static void run_conn_command(const struct batch *b, const struct record *r)
@@ -111,21 +111,21 @@ static void run_conn_command(const struct batch *b, const struct record *r)
     } else if (r->kind == ORDER_ANSWER) {
         net_answer(c, (int)r->number, r->headers, r->n_headers, r->data, r->flag);
     } else if (r->kind == ORDER_TEXT) {
-        net_text(c, bytes_of(b, r), SPAN_NONE);
+        net_send_text(c, bytes_of(b, r), SPAN_NONE);
         c->written += (int64_t)r->data.len;
     } else if (r->kind == ORDER_BEGIN_CHUNKS) {
         net_begin_chunks(c, r->headers, r->n_headers);
     } else if (r->kind == ORDER_BEGIN_WEBSOCKET) {
         net_begin_websocket(c, r->data, r->limits);
     } else if (r->kind == ORDER_FORGET_REQUEST) {
-        net_forget_request(c);
+        net_free_upgrade_request(c);
     } else if (r->kind == ORDER_END_TEXTS) {
         net_end_texts(c, r->flag);
     } else if (r->kind == ORDER_AWAIT_DRAIN) {
         c->written++;
-        transport_touch(c->transport);
+        transport_mark_dirty(c->transport);
     } else if (r->kind == ORDER_HANG_UP) {
-        net_hang_up(c);
+        net_close_after_flush(c);
     } else {
         CHECK(r->kind == ORDER_DROP);
         net_drop(c);
@@ -134,16 +134,16 @@ static void run_conn_command(const struct batch *b, const struct record *r)
 
 static void on_tick(struct far *f)
 {
-    transports_sweep(&f->on);
+    transports_check_timeouts(&f->on);
     pool_trim(&f->pool);
-    parcels_free(&f->spares);
+    preparsed_list_free(&f->spares);
 }
 
 static void run_command(struct far *f, const struct batch *b, const struct record *r)
 {
     if (r->kind == ORDER_ADOPT)
         adopt_conn(f, r);
-    else if (r->kind == ORDER_SWEEP)
+    else if (r->kind == ORDER_TICK)
         on_tick(f);
     else if (r->kind == ORDER_STOP)
         transports_stop(&f->on);
@@ -154,7 +154,7 @@ static void run_command(struct far *f, const struct batch *b, const struct recor
     else if (r->kind == ORDER_RELEASE)
         release_conn(r->far);
     else if (r->kind == ORDER_SECRET)
-        net_secret(&r->far->local);
+        net_mark_sensitive(&r->far->local);
     else if (r->far->gone)
         return; /* the core did not know yet that the connection is gone */
     else if (r->stream)
@@ -178,7 +178,7 @@ static void run_commands(struct far *f)
         f->heap.wipes = f->pool.alloc.wipes = b->heap.wipes;
         for (size_t i = 0; i < b->records.n && !f->ending; i++)
             run_command(f, b, &b->records.items[i]);
-        parcels_recycle(&f->spares, &b->parcels);
+        preparsed_list_recycle(&f->spares, &b->parcels);
         CHECK(f->unheard >= b->credit);
         f->unheard -= b->credit;
         publish_memory_use(f); /* first, so that the core's total never omits these bytes */
@@ -194,9 +194,9 @@ static void post_events(struct far *f)
 {
     if (!f->batches.open)
         return;
-    bool read_on = f->unheard <= UNHEARD_BYTES_MAX;
+    bool read_on = f->unheard <= NET_BACKLOG_BYTES_MAX;
     f->unheard += batch_cost(f->batches.open);
-    if (read_on && f->unheard > UNHEARD_BYTES_MAX)
+    if (read_on && f->unheard > NET_BACKLOG_BYTES_MAX)
         atomic_fetch_add(&f->pauses, 1);
     batch_post(&f->batches, runner_outbox(f->runner));
 }
@@ -208,7 +208,7 @@ static void shut_down(struct far *f)
         release_conn(f->conns);
     transports_close(&f->on);
     batches_close(&f->batches);
-    parcels_free(&f->spares);
+    preparsed_list_free(&f->spares);
     arena_close(&f->scratch);
     pool_close(&f->pool);
     CHECK(f->heap.used == 0);
@@ -220,16 +220,16 @@ static bool exchange(struct far *f)
     run_commands(f);
     if (f->ending)
         return false;
-    bool more = transports_turn(&f->on);
+    bool more = transports_flush(&f->on);
     publish_memory_use(f);
     post_events(f);
     return more;
 }
 
-enum runner_next far_turn(struct far *f)
+enum runner_next io_thread_iterate(struct far *f)
 {
     bool more = exchange(f);
-    while (!f->ending && f->unheard > UNHEARD_BYTES_MAX && runner_wait(f->runner))
+    while (!f->ending && f->unheard > NET_BACKLOG_BYTES_MAX && runner_wait(f->runner))
         more = exchange(f);
     if (f->ending) {
         shut_down(f);

@@ -4,7 +4,7 @@
 
 static struct batch *batch_of(struct net_conn *local)
 {
-    return batch_open(&((struct far_conn *)local)->far->batches);
+    return batch_open(&((struct io_thread_conn *)local)->far->batches);
 }
 
 /* Pre-parses a REST request into the batch. One read can hold thousands of requests, so those
@@ -12,20 +12,20 @@ static struct batch *batch_of(struct net_conn *local)
 static bool add_preparsed(struct net_conn *local, const struct http_request *r, bool copy)
 {
     struct batch *b = batch_of(local);
-    struct parcels *spares = &((struct far_conn *)local)->far->spares;
-    struct net_parcel *p =
-        b->copied < UNHEARD_BYTES_MAX ? parcel_read(spares, r, copy, b->heap.wipes) : NULL;
+    struct parcels *spares = &((struct io_thread_conn *)local)->far->spares;
+    struct net_preparsed *p =
+        b->copied < NET_BACKLOG_BYTES_MAX ? preparse_request(spares, r, copy, b->heap.wipes) : NULL;
     if (!p)
         return false;
     b->copied += p->counted;
-    parcels_push(&b->parcels, p);
+    preparsed_list_push(&b->parcels, p);
     return true;
 }
 
 static struct record *add_event(struct net_conn *local, enum event_kind kind)
 {
     struct record *r = batch_add(batch_of(local), kind);
-    r->far = (struct far_conn *)local;
+    r->far = (struct io_thread_conn *)local;
     r->conn = r->far->core;
     return r;
 }
@@ -54,7 +54,7 @@ static void on_refused(struct net_conn *c, const char *why)
 /* The request's spans are not copied. The parser keeps them until the core has answered or released
  * the connection. */
 static void on_request(struct net_conn *c, const struct http_request *request,
-                       struct net_parcel *none)
+                       struct net_preparsed *none)
 {
     CHECK(!none);
     struct record *r = add_event(c, EVENT_REQUEST);
@@ -78,7 +78,7 @@ static void on_text(struct net_conn *c, struct span text)
 
 static void on_gone(struct net_conn *c)
 {
-    ((struct far_conn *)c)->gone = true;
+    ((struct io_thread_conn *)c)->gone = true;
     add_event(c, EVENT_GONE);
 }
 
@@ -86,7 +86,7 @@ static void on_gone(struct net_conn *c)
 
 static struct net_stream *on_stream(struct net_conn *c)
 {
-    struct far_stream *s = mem_zero(c->transport->on->pool, sizeof(*s));
+    struct io_thread_stream *s = mem_zero(c->transport->on->pool, sizeof(*s));
     return &s->local;
 }
 
@@ -94,7 +94,7 @@ static void on_head(struct net_stream *s, const struct net_head *head)
 {
     s->id = h2_stream_id(s->h2);
     s->reader.keeps_gzip = true; /* inflating one read could put hundreds of megabytes in a batch */
-    ((struct far_stream *)s)->method = head->method;
+    ((struct io_thread_stream *)s)->method = head->method;
     add_stream_event(s, EVENT_HEAD)->head = batch_head(batch_of(s->conn), head);
 }
 
@@ -106,7 +106,7 @@ static void on_data(struct net_stream *s, struct span data)
 /* A message that cannot be decoded is passed on raw, and the core rejects it. */
 static void on_message(struct net_stream *s, struct span message, struct request *decoded)
 {
-    const struct grpc_method *method = ((struct far_stream *)s)->method;
+    const struct grpc_method *method = ((struct io_thread_stream *)s)->method;
     struct batch *b = batch_of(s->conn);
     struct record *r = add_stream_event(s, EVENT_MESSAGE);
     r->data = batch_copy(b, message);
@@ -158,7 +158,7 @@ static void on_end(struct net_stream *s)
         add_stream_event(s, EVENT_END);
 }
 
-static void unlist(struct far_stream *s)
+static void unlist(struct io_thread_stream *s)
 {
     *s->link = s->next;
     if (s->next)
@@ -168,7 +168,7 @@ static void unlist(struct far_stream *s)
 
 static void on_closed(struct net_stream *local)
 {
-    struct far_stream *s = (struct far_stream *)local;
+    struct io_thread_stream *s = (struct io_thread_stream *)local;
     if (s->link)
         unlist(s);
     if (!s->forgotten)
@@ -176,28 +176,28 @@ static void on_closed(struct net_stream *local)
     mem_free(local->conn->transport->on->pool, s, sizeof(*s));
 }
 
-const struct net_events far_events = { .secured = on_secured,
-                                       .refused = on_refused,
-                                       .request = on_request,
-                                       .input_over = on_input_over,
-                                       .text = on_text,
-                                       .gone = on_gone,
-                                       .stream = on_stream,
-                                       .head = on_head,
-                                       .data = on_data,
-                                       .message = on_message,
-                                       .broken = on_broken,
-                                       .end = on_end,
-                                       .closed = on_closed };
+const struct net_events io_thread_events = { .secured = on_secured,
+                                             .refused = on_refused,
+                                             .request = on_request,
+                                             .input_over = on_input_over,
+                                             .text = on_text,
+                                             .gone = on_gone,
+                                             .stream = on_stream,
+                                             .head = on_head,
+                                             .data = on_data,
+                                             .message = on_message,
+                                             .broken = on_broken,
+                                             .end = on_end,
+                                             .closed = on_closed };
 
 /* ---- back-pressure ----
  *
  * The core computes the queued bytes as written minus taken. That covers the bytes still in a batch
  * and those that were waiting here at the last report. */
 
-void far_wrote(struct far_stream *s, size_t bytes)
+void io_thread_count_written(struct io_thread_stream *s, size_t bytes)
 {
-    struct far_conn *c = (struct far_conn *)s->local.conn;
+    struct io_thread_conn *c = (struct io_thread_conn *)s->local.conn;
     s->local.written += (int64_t)bytes;
     if (s->link)
         return;
@@ -208,9 +208,10 @@ void far_wrote(struct far_stream *s, size_t bytes)
     c->unreported = s;
 }
 
-void far_report(struct net_conn *c)
+void io_thread_report_sent(struct net_conn *c)
 {
-    for (struct far_stream *s = ((struct far_conn *)c)->unreported, *next; s; s = next) {
+    for (struct io_thread_stream *s = ((struct io_thread_conn *)c)->unreported, *next; s;
+         s = next) {
         int64_t taken = s->local.written - (int64_t)h2_stream_queued(s->local.h2);
         next = s->next;
         if (taken != s->local.taken && !s->local.finished)

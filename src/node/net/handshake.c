@@ -26,7 +26,7 @@ static void handshake_done(struct job *job)
     struct transport *t = h->transport;
     if (t) {
         t->handshake = NULL;
-        transport_handshaken(t, h->err, buf_all(&h->clear), buf_all(&h->wire), h->ended);
+        transport_on_handshake_step(t, h->err, buf_all(&h->clear), buf_all(&h->wire), h->ended);
     } else {
         tls_close(h->tls);
     }

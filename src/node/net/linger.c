@@ -47,7 +47,7 @@ static void on_ready(void *context, int fd, int events)
         finish_linger(l);
 }
 
-void linger_take(struct net_loop *on, int fd)
+void linger_start(struct net_loop *on, int fd)
 {
     if (!tcp_end(fd)) {
         socket_close(on, fd);
@@ -64,7 +64,7 @@ void linger_take(struct net_loop *on, int fd)
     loop_watch_patient(on->loop, fd, LOOP_READ, on_ready, l);
 }
 
-void linger_sweep(struct net_loop *on)
+void linger_check_timeouts(struct net_loop *on)
 {
     int64_t now = loop_now_ms(on->loop);
     for (struct lingering *l = on->lingering, *next; l; l = next) {

@@ -1,8 +1,8 @@
 /* Deferred responses, which a network thread encodes. They point into the core's memory until
- * net_recall returns true. */
+ * net_drain_deferred returns true. */
 #include "node/net/net_thread.h"
 
-struct arena *net_outbound(struct net_conn *c)
+struct arena *net_deferred_arena(struct net_conn *c)
 {
     return &batch_open(&c->thread->batches)->arena;
 }
@@ -11,7 +11,7 @@ static struct record *queue_deferred(struct net_conn *c, enum order_kind kind,
                                      const struct deferred *d)
 {
     struct net_thread *t = c->thread;
-    struct record *r = near_order(c, kind);
+    struct record *r = core_side_add_command(c, kind);
     r->deferred = d;
     t->batches.open->copied += d->bytes;
     t->lent = true;
@@ -44,7 +44,7 @@ void net_write_deferred(struct net_stream *s, const struct deferred *data, bool 
     queue_stream_deferred(s, ORDER_WRITE_DEFERRED, data)->flag = end;
     if (end) {
         s->finished = true;
-        near_finish(s);
+        core_side_finish_stream(s);
     }
 }
 
@@ -55,7 +55,7 @@ void net_message_deferred(struct net_stream *s, bool respond, const struct defer
 
 /* A thread runs commands in order, so it acknowledges ORDER_RECALL only after all earlier deferred
  * responses. */
-bool net_recall(struct net *net)
+bool net_drain_deferred(struct net *net)
 {
     bool all = true;
     for (int i = 0; i < net->n_threads && !net->ended; i++) {

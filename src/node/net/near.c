@@ -7,12 +7,12 @@ enum { RECORDS_PER_TIME_CHECK = 32 }; /* events between checks of the time budge
 
 /* ---- pre-parsed requests ---- */
 
-static struct net_parcel *pop_preparsed(struct net_thread *t, struct batch *b)
+static struct net_preparsed *pop_preparsed(struct net_thread *t, struct batch *b)
 {
-    struct net_parcel *p = parcels_pop(&b->parcels);
+    struct net_preparsed *p = preparsed_list_pop(&b->parcels);
     CHECK(p);
     if (p->next)
-        parcel_prefetch(p->next);
+        preparsed_prefetch(p->next);
     p->thread = t;
     t->net->parcel_bytes += p->counted;
     t->net->parcels++;
@@ -21,15 +21,15 @@ static struct net_parcel *pop_preparsed(struct net_thread *t, struct batch *b)
 
 /* The request returns to its thread with the next batch, which the periodic tick sends within a
  * second. */
-void net_parcel_done(struct net_parcel *p)
+void net_preparsed_release(struct net_preparsed *p)
 {
     struct net *net = p->thread->net;
     net->parcel_bytes -= p->counted;
     p->heap.wipes = p->heap.wipes || net->options.alloc->wipes;
     if (net->ended)
-        parcel_free(p);
+        preparsed_free(p);
     else
-        parcels_push(&p->thread->spent, p);
+        preparsed_list_push(&p->thread->spent, p);
 }
 
 /* ---- streams ---- */
@@ -44,16 +44,16 @@ static void close_stream(struct net_thread *t, struct net_stream *s)
 
 /* Schedules a stream with a small response to be closed on the core. The thread makes the same
  * decision when it runs the command, and then sends no close event. */
-void near_finish(struct net_stream *s)
+void core_side_finish_stream(struct net_stream *s)
 {
     struct net_thread *t = s->conn->thread;
-    if (s->written > FORGET_BYTES_MAX || s->finished_place)
+    if (s->written > NET_EARLY_CLOSE_BYTES_MAX || s->finished_place)
         return;
     VEC_PUSH(&t->finished, t->net->options.alloc, s);
     s->finished_place = t->finished.n;
 }
 
-static void open_stream(struct net_thread *t, const struct record *r, struct net_parcel *parcel)
+static void open_stream(struct net_thread *t, const struct record *r, struct net_preparsed *parcel)
 {
     const struct net_events *events = t->net->options.events;
     struct net_stream *s = events->stream(r->conn);
@@ -107,7 +107,7 @@ static void dispatch_stream_event(struct net_thread *t, const struct record *r)
 
 /* ---- connections ---- */
 
-void near_adopt(struct net_thread *t, struct net_conn *c, const struct net_socket *socket)
+void core_side_adopt(struct net_thread *t, struct net_conn *c, const struct net_socket *socket)
 {
     c->thread = t;
     map_open(&c->streams, t->net->options.pool);
@@ -116,17 +116,17 @@ void near_adopt(struct net_thread *t, struct net_conn *c, const struct net_socke
         c->next->prev = c;
     t->conns = c;
     t->conn_count++;
-    struct record *r = near_order(c, ORDER_ADOPT);
+    struct record *r = core_side_add_command(c, ORDER_ADOPT);
     struct net_socket *copy = arena_alloc(&t->batches.open->arena, sizeof(*copy));
     *copy = *socket;
     r->conn = c;
     r->socket = copy;
 }
 
-void near_release(struct net_conn *c)
+void core_side_release(struct net_conn *c)
 {
     struct net_thread *t = c->thread;
-    near_order(c, ORDER_RELEASE);
+    core_side_add_command(c, ORDER_RELEASE);
     *(c->prev ? &c->prev->next : &t->conns) = c->next;
     if (c->next)
         c->next->prev = c->prev;
@@ -158,11 +158,11 @@ static void dispatch_event(struct net_thread *t, struct batch *b, const struct r
 {
     const struct net_events *events = t->net->options.events;
     struct net_conn *c = r->conn;
-    struct net_parcel *parcel = r->has_parcel ? pop_preparsed(t, b) : NULL;
+    struct net_preparsed *parcel = r->has_parcel ? pop_preparsed(t, b) : NULL;
     if (c)
         c->far = r->far;
     if (parcel && c->dropped)
-        net_parcel_done(parcel);
+        net_preparsed_release(parcel);
     switch ((enum event_kind)r->kind) {
     case EVENT_RECALLED:
         t->recalls--;
@@ -239,13 +239,13 @@ static void post_commands(struct net_thread *t)
     batch_post(&t->batches, runner_inbox(t->runner));
 }
 
-void near_turn(struct net_thread *t)
+void core_side_flush(struct net_thread *t)
 {
     for (size_t i = 0; i < t->finished.n; i++)
         if (t->finished.items[i])
             close_stream(t, t->finished.items[i]);
     t->finished.n = 0;
-    if (t->batches.open || t->credit >= UNHEARD_BYTES_MAX / 4)
+    if (t->batches.open || t->credit >= NET_BACKLOG_BYTES_MAX / 4)
         post_commands(t);
 }
 
@@ -253,15 +253,15 @@ void near_turn(struct net_thread *t)
 
 static void on_open(void *context, struct runner *runner, struct loop *loop)
 {
-    far_open(((struct net_thread *)context)->far, runner, loop);
+    io_thread_open(((struct net_thread *)context)->far, runner, loop);
 }
 
 static enum runner_next on_iteration(void *context)
 {
-    return far_turn(((struct net_thread *)context)->far);
+    return io_thread_iterate(((struct net_thread *)context)->far);
 }
 
-void near_open(struct net_thread *t, struct net *net, int handshakers)
+void core_side_open(struct net_thread *t, struct net *net, int handshakers)
 {
     static const struct runner_ops ops = { .open = on_open, .turn = on_iteration, .mail = on_mail };
     const struct net_options *o = &net->options;
@@ -273,14 +273,14 @@ void near_open(struct net_thread *t, struct net *net, int handshakers)
     t->runner = runner_open(o->alloc, o->loop, "confman-net", &ops, t);
 }
 
-void near_drop_all(struct net_thread *t)
+void core_side_drop_all(struct net_thread *t)
 {
     batch_add(batch_open(&t->batches), ORDER_END); /* the thread skips all later commands */
     while (t->conns)
         on_gone(t, t->conns);
 }
 
-void near_end(struct net_thread *t)
+void core_side_join(struct net_thread *t)
 {
     struct mailbox *from = runner_outbox(t->runner);
     post_commands(t);
@@ -294,7 +294,7 @@ void near_end(struct net_thread *t)
     VEC_CLOSE(&t->finished, t->net->options.alloc);
 }
 
-void near_close(struct net_thread *t)
+void core_side_close(struct net_thread *t)
 {
     mem_free(t->net->options.alloc, t->far, sizeof(*t->far));
 }

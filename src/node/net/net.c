@@ -33,7 +33,7 @@ struct net *net_open(const struct net_options *o)
     transports_open(&net->own, &o->alloc->used);
     net->threads = mem_zero(o->alloc, (size_t)net->n_threads * sizeof(*net->threads));
     for (int i = 0; i < net->n_threads; i++)
-        near_open(&net->threads[i], net, (processors - 1) / net->n_threads);
+        core_side_open(&net->threads[i], net, (processors - 1) / net->n_threads);
     return net;
 }
 
@@ -41,7 +41,7 @@ void net_close(struct net *net)
 {
     CHECK(net->ended && net->parcel_bytes == 0);
     for (int i = 0; i < net->n_threads; i++)
-        near_close(&net->threads[i]);
+        core_side_close(&net->threads[i]);
     mem_free(net->options.alloc, net->threads, (size_t)net->n_threads * sizeof(*net->threads));
     mem_free(net->options.alloc, net, sizeof(*net));
 }
@@ -58,19 +58,19 @@ void net_adopt(struct net *net, struct net_conn *c, const struct net_socket *soc
     for (int i = 1; i < net->n_threads; i++)
         if (net->threads[i].conn_count < least->conn_count)
             least = &net->threads[i];
-    near_adopt(least, c, socket);
+    core_side_adopt(least, c, socket);
 }
 
-bool net_turn(struct net *net)
+bool net_flush(struct net *net)
 {
     if (net->ended)
         return false;
     if (!net->n_threads)
-        return transports_turn(&net->own);
+        return transports_flush(&net->own);
     bool more = false;
     net->threads_used = 0;
     for (int i = 0; i < net->n_threads; i++) {
-        near_turn(&net->threads[i]);
+        core_side_flush(&net->threads[i]);
         net->threads_used += atomic_load(&net->threads[i].far->unobeyed);
         net->threads_used += atomic_load(&net->threads[i].far->used);
     }
@@ -83,7 +83,7 @@ bool net_turn(struct net *net)
     return more;
 }
 
-bool net_sent(const struct net *net)
+bool net_made_progress(const struct net *net)
 {
     return net->sent || net->own.sent_in_turn;
 }
@@ -94,10 +94,10 @@ static void command_all_threads(struct net *net, enum order_kind kind)
         batch_add(batch_open(&net->threads[i].batches), kind);
 }
 
-void net_sweep(struct net *net)
+void net_tick(struct net *net)
 {
-    transports_sweep(&net->own);
-    command_all_threads(net, ORDER_SWEEP);
+    transports_check_timeouts(&net->own);
+    command_all_threads(net, ORDER_TICK);
 }
 
 void net_stop(struct net *net)
@@ -113,9 +113,9 @@ void net_end(struct net *net)
     transports_end(&net->own);
     transports_close(&net->own);
     for (int i = 0; i < net->n_threads; i++)
-        near_drop_all(&net->threads[i]);
+        core_side_drop_all(&net->threads[i]);
     for (int i = 0; i < net->n_threads; i++)
-        near_end(&net->threads[i]);
+        core_side_join(&net->threads[i]);
     net->ended = true;
 }
 
@@ -129,7 +129,7 @@ static uint64_t sum(const struct net *net, enum net_counter which)
     return all;
 }
 
-int64_t net_sockets(const struct net *net)
+int64_t net_socket_count(const struct net *net)
 {
     return net->adopted - (int64_t)sum(net, NET_CLOSED);
 }
@@ -142,7 +142,7 @@ size_t net_memory(const struct net *net)
     return all;
 }
 
-void net_measure(const struct net *net, struct metrics *m, struct gauges *g)
+void net_collect_metrics(const struct net *net, struct metrics *m, struct gauges *g)
 {
     m->received_bytes = sum(net, NET_RECEIVED_BYTES);
     m->sent_bytes = sum(net, NET_SENT_BYTES);

@@ -16,7 +16,7 @@
 #include "wire/http1/http1.h"
 #include "wire/websocket/websocket.h"
 
-struct far_conn;
+struct io_thread_conn;
 struct net;
 struct net_thread;
 struct rest_call;
@@ -31,7 +31,7 @@ struct net_conn {
     bool dropped, awaits_drain;
     struct transport *transport; /* set if this thread owns the socket */
     struct net_thread *thread;   /* set if a network thread owns it; both NULL: no socket */
-    struct far_conn *far;        /* the network thread's handle for the connection */
+    struct io_thread_conn *far;  /* the network thread's handle for the connection */
     struct map streams;          /* with a thread: the streams by id */
     int64_t written, taken;      /* with a thread: bytes passed to it, and bytes that it has sent */
     struct net_conn *next, *prev; /* with a thread: list of that thread's connections */
@@ -57,19 +57,19 @@ struct net_head {
 };
 
 /* A complete REST request that a network thread has already parsed. The caller may use and change
- * the first four fields, and owns the struct until net_parcel_done. */
-struct net_parcel {
+ * the first four fields, and owns the struct until net_preparsed_release. */
+struct net_preparsed {
     struct http_request http;
     enum err err; /* err, detail and rest are the results of rest_call */
     const char *detail;
     struct rest_call *rest;
     struct net_thread *thread;
-    struct net_parcel *next;
+    struct net_preparsed *next;
     size_t counted; /* bytes counted in net_memory */
     struct alloc heap;
     struct arena arena;
 };
-void net_parcel_done(struct net_parcel *p); /* may be called after net_end */
+void net_preparsed_release(struct net_preparsed *p); /* may be called after net_end */
 
 /* Callbacks for network events. Spans are valid only during the call unless noted otherwise. */
 struct net_events {
@@ -80,7 +80,7 @@ struct net_events {
     void (*refused)(struct net_conn *c, const char *why); /* the handshake failed */
     /* Delivers an HTTP/1.1 request. Its spans stay valid, and no other request is delivered, until
      * it is answered. parcel may be NULL. */
-    void (*request)(struct net_conn *c, const struct http_request *r, struct net_parcel *parcel);
+    void (*request)(struct net_conn *c, const struct http_request *r, struct net_preparsed *parcel);
     void (*input_over)(struct net_conn *c);             /* HTTP/1.1: the peer has half-closed */
     void (*text)(struct net_conn *c, struct span text); /* a WebSocket message */
     void (*drained)(struct net_conn *c);                /* see net_await_drain */
@@ -91,7 +91,7 @@ struct net_events {
     struct net_stream *(*stream)(struct net_conn *c); /* allocates a zeroed stream */
     void (*head)(struct net_stream *s, const struct net_head *head);
     /* Replaces the head, data and end events. */
-    void (*whole)(struct net_stream *s, struct net_parcel *parcel);
+    void (*whole)(struct net_stream *s, struct net_preparsed *parcel);
     void (*data)(struct net_stream *s, struct span data); /* body bytes of a non-gRPC request */
     /* Delivers a gRPC message. decoded is the result of etcd_decode if a network thread has run it,
      * else NULL. */
@@ -128,15 +128,15 @@ void net_adopt(struct net *net, struct net_conn *c, const struct net_socket *soc
 
 /* Sends the queued responses and closes finished connections, at the end of a loop iteration.
  * Returns true if more work is ready. */
-bool net_turn(struct net *net);
-bool net_sent(const struct net *net); /* true if the last net_turn saw output drain */
-void net_sweep(struct net *net);      /* called every second; enforces timeouts */
-void net_stop(struct net *net);       /* stops accepting new requests */
-void net_end(struct net *net);        /* closes all connections and joins all threads */
+bool net_flush(struct net *net);
+bool net_made_progress(const struct net *net); /* true if the last net_flush saw output drain */
+void net_tick(struct net *net);                /* called every second; enforces timeouts */
+void net_stop(struct net *net);                /* stops accepting new requests */
+void net_end(struct net *net);                 /* closes all connections and joins all threads */
 
-int64_t net_sockets(const struct net *net); /* includes lingering sockets */
-size_t net_memory(const struct net *net);   /* bytes used by alloc and the network threads */
-void net_measure(const struct net *net, struct metrics *m, struct gauges *g);
+int64_t net_socket_count(const struct net *net); /* includes lingering sockets */
+size_t net_memory(const struct net *net);        /* bytes used by alloc and the network threads */
+void net_collect_metrics(const struct net *net, struct metrics *m, struct gauges *g);
 
 /* A cache for the Date header of HTTP responses (RFC 9110 6.6.1). */
 struct net_date {
@@ -154,9 +154,9 @@ void net_answer(struct net_conn *c, int status, const struct http_header *header
  * of ws_accept. */
 void net_begin_chunks(struct net_conn *c, const struct http_header *headers, size_t n);
 void net_begin_websocket(struct net_conn *c, struct span accept, const struct ws_limits *limits);
-void net_forget_request(struct net_conn *c); /* for a WebSocket */
+void net_free_upgrade_request(struct net_conn *c); /* for a WebSocket */
 /* Sends head and tail as chunks, or as one WebSocket message. */
-void net_text(struct net_conn *c, struct span head, struct span tail);
+void net_send_text(struct net_conn *c, struct span head, struct span tail);
 void net_end_texts(struct net_conn *c, bool leaving); /* leaving: the server is shutting down */
 
 size_t net_queued(const struct net_conn *c); /* bytes not yet written to the socket */
@@ -164,18 +164,18 @@ size_t net_queued(const struct net_conn *c); /* bytes not yet written to the soc
 void net_await_drain(struct net_conn *c);
 /* Marks the connection as carrying a secret. Shared buffers are wiped at the end of the loop
  * iteration, and its own buffers whenever they are released. */
-void net_secret(struct net_conn *c);
-void net_hang_up(struct net_conn *c);
+void net_mark_sensitive(struct net_conn *c);
+void net_close_after_flush(struct net_conn *c);
 void net_drop(struct net_conn *c);    /* closes at once; no further request is delivered */
 void net_release(struct net_conn *c); /* call after gone; then c may be freed */
 
 /* ---- deferred.c: responses that a connection's network thread encodes ----
  *
- * Allocate the struct deferred, and the data that it points to, from net_outbound. It may also
- * point to other memory that the caller leaves unchanged until net_recall returns true. */
+ * Allocate the struct deferred, and the data that it points to, from net_deferred_arena. It may also
+ * point to other memory that the caller leaves unchanged until net_drain_deferred returns true. */
 
 /* Only for a connection with a thread. The arena is valid for this loop iteration. */
-struct arena *net_outbound(struct net_conn *c);
+struct arena *net_deferred_arena(struct net_conn *c);
 void net_answer_deferred(struct net_conn *c, int status, const struct http_header *headers,
                          size_t n, const struct deferred *body, bool keep);
 void net_write_deferred(struct net_stream *s, const struct deferred *data, bool end);
@@ -183,7 +183,7 @@ void net_write_deferred(struct net_stream *s, const struct deferred *data, bool 
 void net_message_deferred(struct net_stream *s, bool respond, const struct deferred *message);
 /* Returns true if all deferred responses so far have been encoded or dropped. Otherwise the event
  * loop is woken when they have. */
-bool net_recall(struct net *net);
+bool net_drain_deferred(struct net *net);
 
 /* ---- stream.c: counterparts of the functions in http2.h and grpc.h ---- */
 

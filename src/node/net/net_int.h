@@ -36,7 +36,7 @@ struct net_loop {
     struct transport *transports;         /* all transports, newest first */
     struct transport *dirty, **dirty_end; /* transports with work at the end of the iteration */
     void (*flushed)(struct net_conn *c);  /* called after each send attempt; may be NULL */
-    size_t sent_in_turn;                  /* bytes sent by the last transports_turn */
+    size_t sent_in_turn;                  /* bytes sent by the last transports_flush */
     bool again;                           /* the next iteration has work */
     bool secrets_came;                    /* a secret passed through in this iteration */
     uint8_t *read_buffer;                 /* shared by all connections */
@@ -99,7 +99,7 @@ struct transport {
 /* The caller must have set options, events, loop, the allocators and handshakers_wanted. used
  * points to the memory counter that limits large bodies. */
 void transports_open(struct net_loop *l, const size_t *used);
-bool transports_turn(struct net_loop *l); /* returns true if more work is ready */
+bool transports_flush(struct net_loop *l); /* returns true if more work is ready */
 void transports_stop(struct net_loop *l);
 void transports_end(struct net_loop *l);   /* delivers gone for every transport */
 void transports_close(struct net_loop *l); /* call after all transports are freed */
@@ -107,11 +107,11 @@ void transports_close(struct net_loop *l); /* call after all transports are free
 void transport_open(struct net_loop *l, struct net_conn *c, const struct net_socket *socket);
 void transport_free(struct transport *t); /* call after its gone event */
 void transport_drop(struct transport *t);
-void transport_handshaken(struct transport *t, enum err e, struct span clear, struct span wire,
-                          bool ended);
+void transport_on_handshake_step(struct transport *t, enum err e, struct span clear,
+                                 struct span wire, bool ended);
 
 /* Queues the transport for processing at the end of the loop iteration. */
-static inline void transport_touch(struct transport *t)
+static inline void transport_mark_dirty(struct transport *t)
 {
     if (t->dirty)
         return;
@@ -129,33 +129,33 @@ static inline size_t transport_queued(const struct transport *t)
 /* Returns the buffer that the protocols write their output to. */
 static inline struct buf *transport_output(struct transport *t)
 {
-    transport_touch(t);
+    transport_mark_dirty(t);
     return t->tls ? &t->plain : &t->out;
 }
 
 /* ---- protocol.c ---- */
 
 void protocol_feed(struct transport *t, struct span in);
-void protocol_feed_rest(struct transport *t); /* parses input that waited for a response */
-void protocol_heard(struct transport *t);     /* restarts the keepalive timeout */
+void protocol_feed_buffered(struct transport *t); /* parses input that waited for a response */
+void protocol_note_activity(struct transport *t); /* restarts the keepalive timeout */
 void protocol_refuse_http1(struct transport *t, enum err e);
 void protocol_begin_websocket(struct transport *t, const struct ws_limits *limits);
 
 /* ---- timeout.c ---- */
 
-void transports_sweep(struct net_loop *l);
+void transports_check_timeouts(struct net_loop *l);
 
 /* ---- handshake.c ---- */
 
 /* Passes the bytes and the TLS state to a handshake thread, which returns the result through
- * transport_handshaken. */
+ * transport_on_handshake_step. */
 void handshake_feed(struct transport *t, struct span in);
 void handshake_abandon(struct transport *t); /* the TLS state is freed when the job returns */
 void handshakes_end(struct net_loop *l);
 
 /* ---- linger.c ---- */
 
-void linger_take(struct net_loop *l, int fd);
-void linger_sweep(struct net_loop *l);
+void linger_start(struct net_loop *l, int fd);
+void linger_check_timeouts(struct net_loop *l);
 void linger_close(struct net_loop *l);
 void socket_close(struct net_loop *l, int fd); /* closes without lingering */

@@ -14,11 +14,11 @@
 enum {
     /* A thread stops reading while the core's backlog of its events exceeds this size. Each record
      * counts as RECORD_COST bytes plus its data. */
-    UNHEARD_BYTES_MAX = 1 << 20,
+    NET_BACKLOG_BYTES_MAX = 1 << 20,
     RECORD_COST = 256,
     /* The core closes a stream as soon as it has queued a response up to this size. A stream with a
      * larger response stays until that is sent, so that it counts toward answer-bytes-max. */
-    FORGET_BYTES_MAX = 16 << 10,
+    NET_EARLY_CLOSE_BYTES_MAX = 16 << 10,
 };
 
 /* Events for the core. All but the last three correspond to callbacks of struct net_events. */
@@ -43,7 +43,7 @@ enum event_kind {
 /* Commands for the thread. Each corresponds to a function of net.h. */
 enum order_kind {
     ORDER_ADOPT,
-    ORDER_SWEEP,
+    ORDER_TICK,
     ORDER_STOP,
     ORDER_END,
     ORDER_RECALL,
@@ -73,7 +73,7 @@ struct record {
     bool flag, second_flag;
     bool has_parcel; /* owns the batch's next pre-parsed request */
     uint32_t stream;
-    struct far_conn *far;
+    struct io_thread_conn *far;
     union {
         struct net_conn *conn; /* the core's connection */
         const struct deferred *deferred;
@@ -155,9 +155,9 @@ struct far {
     struct arena scratch; /* for encoding one deferred response */
     struct batches batches;
     struct parcels spares;
-    struct far_conn *conns; /* connections that are not released yet */
-    size_t unheard;         /* cost of posted events that the core has not credited yet */
-    size_t all_used;        /* net_memory as of the last iteration */
+    struct io_thread_conn *conns; /* connections that are not released yet */
+    size_t unheard;               /* cost of posted events that the core has not credited yet */
+    size_t all_used;              /* net_memory as of the last iteration */
     bool ending;
     _Atomic size_t used;
     _Atomic size_t unobeyed; /* bytes of commands that the thread has not run yet */
@@ -194,16 +194,16 @@ struct net {
 
 /* ---- core_side.c ---- */
 
-void near_open(struct net_thread *t, struct net *net, int handshakers);
-void near_adopt(struct net_thread *t, struct net_conn *c, const struct net_socket *socket);
-void near_turn(struct net_thread *t);
-void near_drop_all(struct net_thread *t); /* drops its connections without waiting for it */
-void near_end(struct net_thread *t);      /* call after near_drop_all for all threads */
-void near_close(struct net_thread *t);
-void near_release(struct net_conn *c);
-void near_finish(struct net_stream *s); /* called when the response is complete */
+void core_side_open(struct net_thread *t, struct net *net, int handshakers);
+void core_side_adopt(struct net_thread *t, struct net_conn *c, const struct net_socket *socket);
+void core_side_flush(struct net_thread *t);
+void core_side_drop_all(struct net_thread *t); /* drops its connections without waiting for it */
+void core_side_join(struct net_thread *t);     /* call after core_side_drop_all for all threads */
+void core_side_close(struct net_thread *t);
+void core_side_release(struct net_conn *c);
+void core_side_finish_stream(struct net_stream *s); /* called when the response is complete */
 
-static inline struct record *near_order(struct net_conn *c, enum order_kind kind)
+static inline struct record *core_side_add_command(struct net_conn *c, enum order_kind kind)
 {
     struct record *r = batch_add(batch_open(&c->thread->batches), kind);
     r->far = c->far;
@@ -211,7 +211,7 @@ static inline struct record *near_order(struct net_conn *c, enum order_kind kind
 }
 
 /* Returns the previous command if it has this kind and stream, else NULL. */
-static inline struct record *near_last(struct net_stream *s, enum order_kind kind)
+static inline struct record *core_side_last_command(struct net_stream *s, enum order_kind kind)
 {
     struct batch *b = batch_open(&s->conn->thread->batches);
     struct record *r = b->records.n ? &b->records.items[b->records.n - 1] : NULL;
@@ -220,25 +220,26 @@ static inline struct record *near_last(struct net_stream *s, enum order_kind kin
 
 /* ---- io_thread.c, io_thread_event.c ---- */
 
-struct far_stream {
+struct io_thread_stream {
     struct net_stream local; /* must be first */
     const struct grpc_method *method;
     bool forgotten; /* the core has closed it and needs no more events */
     /* List of streams with written bytes not yet reported as sent. */
-    struct far_stream *next, **link;
+    struct io_thread_stream *next, **link;
 };
 
-struct far_conn {
+struct io_thread_conn {
     struct net_conn local; /* must be first */
     struct net_conn *core;
     struct far *far;
-    struct far_conn *next, **link;
-    struct far_stream *unreported;
+    struct io_thread_conn *next, **link;
+    struct io_thread_stream *unreported;
     bool gone;
 };
 
-extern const struct net_events far_events;
-void far_open(struct far *f, struct runner *runner, struct loop *loop);
-enum runner_next far_turn(struct far *f);
-void far_wrote(struct far_stream *s, size_t bytes);
-void far_report(struct net_conn *local); /* reports to the core how many bytes have been sent */
+extern const struct net_events io_thread_events;
+void io_thread_open(struct far *f, struct runner *runner, struct loop *loop);
+enum runner_next io_thread_iterate(struct far *f);
+void io_thread_count_written(struct io_thread_stream *s, size_t bytes);
+void io_thread_report_sent(
+    struct net_conn *local); /* reports to the core how many bytes have been sent */

@@ -4,21 +4,21 @@
 #include "node/net/net.h"
 
 /* The core parses larger requests itself, after it has authenticated the caller. */
-enum { PARCEL_BODY_MAX = 4 << 10 };
+enum { PREPARSE_BODY_MAX = 4 << 10 };
 
 struct parcels {
-    struct net_parcel *first, *last;
+    struct net_preparsed *first, *last;
     size_t n;
 };
 
-void parcels_push(struct parcels *list, struct net_parcel *p);
-struct net_parcel *parcels_pop(struct parcels *list); /* NULL if the list is empty */
-void parcels_free(struct parcels *list);
-void parcels_recycle(struct parcels *spares, struct parcels *spent);
+void preparsed_list_push(struct parcels *list, struct net_preparsed *p);
+struct net_preparsed *preparsed_list_pop(struct parcels *list); /* NULL if the list is empty */
+void preparsed_list_free(struct parcels *list);
+void preparsed_list_recycle(struct parcels *spares, struct parcels *spent);
 
 /* Returns NULL if the core must parse the request. If copy is false, the spans in r must outlive
  * the result. */
-struct net_parcel *parcel_read(struct parcels *spares, const struct http_request *r, bool copy,
-                               bool wipes);
-void parcel_prefetch(const struct net_parcel *p); /* useful because another CPU wrote it */
-void parcel_free(struct net_parcel *p);
+struct net_preparsed *preparse_request(struct parcels *spares, const struct http_request *r,
+                                       bool copy, bool wipes);
+void preparsed_prefetch(const struct net_preparsed *p); /* useful because another CPU wrote it */
+void preparsed_free(struct net_preparsed *p);

@@ -7,7 +7,7 @@
 static const struct span preface = { (const uint8_t *)"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", 24 };
 
 /* Once we have sent a WebSocket close frame, other input does not extend the timeout. */
-void protocol_heard(struct transport *t)
+void protocol_note_activity(struct transport *t)
 {
     if (t->ws && ws_ending(t->ws))
         return;
@@ -74,7 +74,7 @@ void protocol_begin_websocket(struct transport *t, const struct ws_limits *limit
 
 static void feed_ws(struct transport *t, struct span *in)
 {
-    protocol_heard(t);
+    protocol_note_activity(t);
     enum err e = ws_feed(t->ws, *in, transport_output(t));
     *in = SPAN_NONE;
     if (e != ERR_OK || ws_done(t->ws))
@@ -138,11 +138,11 @@ static const struct h2_events h2_events = {
 
 static void feed_h2(struct transport *t, struct span *in)
 {
-    protocol_heard(t);
+    protocol_note_activity(t);
     h2_clock(t->h2, t->since_ms);
     enum err e = h2_feed(t->h2, *in);
     *in = SPAN_NONE;
-    transport_touch(t);
+    transport_mark_dirty(t);
     if (e != ERR_OK) {
         net_count(t->on, NET_PROTOCOL_ERRORS, 1);
         t->closing = true;
@@ -209,10 +209,10 @@ void protocol_feed(struct transport *t, struct span in)
     if (!t->in.len)
         buf_close(&t->in);
     else if (t->in.len >= INPUT_BYTES && t->events & LOOP_READ)
-        transport_touch(t); /* so that the loop stops polling for input */
+        transport_mark_dirty(t); /* so that the loop stops polling for input */
 }
 
-void protocol_feed_rest(struct transport *t)
+void protocol_feed_buffered(struct transport *t)
 {
     size_t waits = t->in.len;
     if (t->closing || t->gone)

@@ -5,7 +5,7 @@
 
 static struct record *add_command(struct net_stream *s, enum order_kind kind)
 {
-    struct record *r = near_order(s->conn, kind);
+    struct record *r = core_side_add_command(s->conn, kind);
     r->stream = s->id;
     return r;
 }
@@ -19,7 +19,7 @@ static void finish(struct net_stream *s)
 {
     s->finished = true;
     if (!s->h2)
-        near_finish(s);
+        core_side_finish_stream(s);
 }
 
 /* Queues the batch's bytes from start on as output of the stream. Consecutive writes are merged
@@ -27,7 +27,7 @@ static void finish(struct net_stream *s)
 static void queue_write(struct net_stream *s, size_t start, bool end)
 {
     struct batch *b = batch_of(s);
-    struct record *r = near_last(s, ORDER_WRITE);
+    struct record *r = core_side_last_command(s, ORDER_WRITE);
     if (!r) {
         r = add_command(s, ORDER_WRITE);
         r->number = (int64_t)start;
@@ -42,7 +42,7 @@ void net_respond(struct net_stream *s, const struct http_header *headers, size_t
 {
     if (s->h2) {
         h2_respond(s->h2, headers, n, end);
-        transport_touch(s->conn->transport);
+        transport_mark_dirty(s->conn->transport);
     } else {
         struct record *r = add_command(s, ORDER_RESPOND);
         r->headers = batch_headers(batch_of(s), headers, n);
@@ -57,7 +57,7 @@ void net_write(struct net_stream *s, struct span data, bool end)
 {
     if (s->h2) {
         h2_write(s->h2, data, end);
-        transport_touch(s->conn->transport);
+        transport_mark_dirty(s->conn->transport);
     } else {
         struct buf *bytes = &batch_of(s)->bytes;
         buf_room(bytes, data.len);
@@ -72,7 +72,7 @@ void net_reset(struct net_stream *s)
 {
     if (s->h2) {
         h2_reset(s->h2, H2_INTERNAL);
-        transport_touch(s->conn->transport);
+        transport_mark_dirty(s->conn->transport);
     } else {
         add_command(s, ORDER_RESET);
     }
@@ -95,7 +95,7 @@ void net_grpc_respond(struct net_stream *s)
         return;
     }
     grpc_respond(s->h2);
-    transport_touch(s->conn->transport);
+    transport_mark_dirty(s->conn->transport);
 }
 
 struct buf *net_message_begin(struct net_stream *s)
@@ -114,7 +114,7 @@ void net_message_end(struct net_stream *s)
     }
     grpc_message_end(h2_write_begin(s->h2), s->message_start);
     h2_write_end(s->h2, false);
-    transport_touch(s->conn->transport);
+    transport_mark_dirty(s->conn->transport);
 }
 
 static bool is_plain_ok(const struct net_status *s)
@@ -128,9 +128,9 @@ void net_grpc_finish(struct net_stream *s, const struct net_status *status)
         grpc_finish_later(s->h2, status->begun, status->code, status->text, status->retry_ms,
                           status->more, status->n_more);
         h2_hear_no_more(s->h2);
-        transport_touch(s->conn->transport);
-    } else if (is_plain_ok(status) && near_last(s, ORDER_MESSAGE_DEFERRED)) {
-        near_last(s, ORDER_MESSAGE_DEFERRED)->flag = true;
+        transport_mark_dirty(s->conn->transport);
+    } else if (is_plain_ok(status) && core_side_last_command(s, ORDER_MESSAGE_DEFERRED)) {
+        core_side_last_command(s, ORDER_MESSAGE_DEFERRED)->flag = true;
     } else {
         struct batch *b = batch_of(s);
         struct net_status *copy = arena_alloc(&b->arena, sizeof(*copy));

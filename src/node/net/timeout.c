@@ -8,7 +8,7 @@ static void time_out(struct transport *t)
         protocol_refuse_http1(t, ERR_HEAD_LATE);
     else
         t->closing = true;
-    transport_touch(t);
+    transport_mark_dirty(t);
 }
 
 static void drop(struct transport *t)
@@ -43,7 +43,7 @@ static void check_h2(struct transport *t, int64_t age)
         t->pinged = true;
         t->since_ms = loop_now_ms(t->on->loop);
         h2_ping(t->h2);
-        transport_touch(t);
+        transport_mark_dirty(t);
     }
 }
 
@@ -81,10 +81,10 @@ static void check_timeouts(struct transport *t, int64_t now)
         check_websocket(t, age);
 }
 
-void transports_sweep(struct net_loop *l)
+void transports_check_timeouts(struct net_loop *l)
 {
     int64_t now = loop_now_ms(l->loop);
-    linger_sweep(l);
+    linger_check_timeouts(l);
     for (struct transport *t = l->transports; t; t = t->next)
         if (!t->gone)
             check_timeouts(t, now);

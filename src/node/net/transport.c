@@ -37,7 +37,7 @@ void transport_open(struct net_loop *l, struct net_conn *c, const struct net_soc
 void transport_drop(struct transport *t)
 {
     t->gone = true;
-    transport_touch(t);
+    transport_mark_dirty(t);
 }
 
 static void transport_end(struct transport *t)
@@ -59,7 +59,7 @@ void transport_free(struct transport *t)
     struct net_loop *l = t->on;
     CHECK(t->gone && !t->h2);
     if (t->said_all && !t->heard_all)
-        linger_take(l, t->fd);
+        linger_start(l, t->fd);
     else
         socket_close(l, t->fd);
     if (t->http1)
@@ -101,7 +101,7 @@ static void report_secured(struct transport *t)
  * 9.6). */
 static void on_end_of_input(struct transport *t)
 {
-    transport_touch(t);
+    transport_mark_dirty(t);
     if (t->protocol == PROTOCOL_HTTP1) {
         t->heard_all = true;
         if (t->busy)
@@ -115,7 +115,7 @@ static void on_end_of_input(struct transport *t)
 
 static void on_decrypted(struct transport *t, enum err e, struct span clear, bool ended)
 {
-    transport_touch(t);
+    transport_mark_dirty(t);
     /* A request may be followed by a broken record or a partial TLS message, which makes tls_ready
      * false again. No request may be delivered before the certificate was checked. */
     if (!t->secured && e == ERR_OK && (clear.len || tls_ready(t->tls)))
@@ -132,8 +132,8 @@ static void on_decrypted(struct transport *t, enum err e, struct span clear, boo
         on_end_of_input(t);
 }
 
-void transport_handshaken(struct transport *t, enum err e, struct span clear, struct span wire,
-                          bool ended)
+void transport_on_handshake_step(struct transport *t, enum err e, struct span clear,
+                                 struct span wire, bool ended)
 {
     if (t->gone)
         return;
@@ -147,7 +147,7 @@ static void feed_tls(struct transport *t, struct span in)
     bool ended;
     if (!t->secured) {
         handshake_feed(t, in);
-        transport_touch(t);
+        transport_mark_dirty(t);
         return;
     }
     buf_open(&clear, t->on->alloc);
@@ -203,7 +203,7 @@ static void on_ready(void *context, int fd, int events)
     else if (events & LOOP_BROKEN)
         t->gone = true; /* The socket broke while reading was paused, so it can never resume. */
     if (events & LOOP_WRITE)
-        transport_touch(t);
+        transport_mark_dirty(t);
 }
 
 /* ---- sending ---- */
@@ -278,7 +278,7 @@ static bool send_output(struct transport *t, size_t most)
         t->unproven = true;
         /* The peer is reading, so it is alive even if our reads are paused. */
         if (was_full && (t->ws || t->h2))
-            protocol_heard(t);
+            protocol_note_activity(t);
     }
     net_count(t->on, NET_SENT_BYTES, done);
     drop_sent(t, done);
@@ -317,7 +317,7 @@ static void finish_close(struct transport *t)
 static void flush(struct transport *t)
 {
     if (t->in.len)
-        protocol_feed_rest(t);
+        protocol_feed_buffered(t);
     /* When little else was sent, a large response goes out at once. Sent in parts, each response
      * would need its own buffer. */
     size_t sent = t->on->sent_in_turn;
@@ -333,7 +333,7 @@ static void flush(struct transport *t)
     if (t->closing && !t->out.len)
         finish_close(t);
     if (more || t->gone)
-        transport_touch(t);
+        transport_mark_dirty(t);
     if (!t->gone)
         update_poll_events(t);
 }
@@ -370,7 +370,7 @@ static void wipe_shared(struct net_loop *l)
 
 /* Serves every connection with little output. Connections with more output, and closing ones, run
  * round-robin within the time budget; those left over go first next time. */
-bool transports_turn(struct net_loop *l)
+bool transports_flush(struct net_loop *l)
 {
     struct transport *late = NULL, **late_end = &late;
     bool spends = false;
@@ -410,7 +410,7 @@ void transports_stop(struct net_loop *l)
             h2_goaway(t->h2); /* graceful: open streams continue */
         else if (!t->busy)
             t->closing = true;
-        transport_touch(t);
+        transport_mark_dirty(t);
     }
 }
 
@@ -419,7 +419,7 @@ void transports_end(struct net_loop *l)
     for (struct transport *t = l->transports; t; t = t->next)
         transport_drop(t);
     while (l->dirty)
-        transports_turn(l);
+        transports_flush(l);
 }
 
 void transports_close(struct net_loop *l)

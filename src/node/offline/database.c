@@ -28,7 +28,7 @@ static bool magic_at(struct file *f, uint64_t at)
 }
 
 /* Checks both meta pages, because either may be torn. */
-bool database_is(const char *path)
+bool database_is_etcd(const char *path)
 {
     uint64_t size = 0;
     struct file *f;

@@ -7,7 +7,7 @@
 #include "link/etcdfile/etcdfile.h"
 
 /* True if the file starts like an etcd database. Returns false if it cannot be read. */
-bool database_is(const char *path);
+bool database_is_etcd(const char *path);
 
 struct database {
     const char *path;

@@ -354,7 +354,7 @@ static enum err apply_special_flags(const struct etcd_given *g, struct params *p
 
 enum err etcdstart_params(const struct etcd_given *g, struct params *p, char *why)
 {
-    enum err e = param_begin(p, why);
+    enum err e = param_init(p, why);
     snprintf(p->initial_cluster_token, sizeof(p->initial_cluster_token), "etcd-cluster");
     for (size_t i = 0; i < 2; i++) { /* etcd allows every origin and host name by default */
         char *list = i ? p->cors : p->host_whitelist;
@@ -368,7 +368,7 @@ enum err etcdstart_params(const struct etcd_given *g, struct params *p, char *wh
     return e == ERR_OK ? param_check(p, why) : e;
 }
 
-void etcdstart_tell(const struct etcd_given *g)
+void etcdstart_log_ignored(const struct etcd_given *g)
 {
     for (int i = 0; i < ETCD_FLAGS; i++)
         if (g->value[i] && etcd_rows[i].use == ETCD_IGNORED)

@@ -9,4 +9,4 @@
 enum err etcdstart_params(const struct etcd_given *g, struct params *p, char *why) MUST_CHECK;
 
 /* Logs the given flags that confman ignores. */
-void etcdstart_tell(const struct etcd_given *g);
+void etcdstart_log_ignored(const struct etcd_given *g);

@@ -256,7 +256,7 @@ static enum err write_some(struct export *x)
 
 static void write_hash(struct export *x)
 {
-    CHECK(export_left(x) == 0);
+    CHECK(export_bytes_left(x) == 0);
     CHECK(EVP_DigestFinal_ex(x->hash, buf_room(&x->out, HASH_BYTES), NULL) == 1);
     x->out.len += HASH_BYTES;
     x->phase = ENDED;
@@ -287,7 +287,7 @@ enum err export_step(struct export *x, struct span *out)
     return e;
 }
 
-uint64_t export_left(const struct export *x)
+uint64_t export_bytes_left(const struct export *x)
 {
     return x->size.pages * BBOLT_PAGE_BYTES - x->written;
 }

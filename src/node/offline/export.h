@@ -30,4 +30,4 @@ enum err export_step(struct export *x, struct span *out) MUST_CHECK;
 
 /* Returns the number of database bytes still to come, excluding the checksum. Valid after the first
  * output. */
-uint64_t export_left(const struct export *x);
+uint64_t export_bytes_left(const struct export *x);

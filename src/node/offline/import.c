@@ -27,7 +27,7 @@ struct import {
     struct params params;
     const struct import_source *source;
     const char *endpoint, *snapshot, *data_dir; /* the source; exactly one is set */
-    struct snapshot_words words;
+    struct restore_options words;
     bool bumped;                  /* the source was restored with --bump-revision */
     char *source_words[ARGS_MAX]; /* options for the client */
     int n_source;
@@ -70,7 +70,7 @@ static bool parse_args(struct import *i, int argc, char **argv)
                 { "--from-data-dir", &i->data_dir } };
     char *rest[ARGS_MAX];
     int n = 0;
-    if (argc > ARGS_MAX || snapshot_take_words(&argc, argv, &i->words, i->why) != ERR_OK)
+    if (argc > ARGS_MAX || snapshot_parse_options(&argc, argv, &i->words, i->why) != ERR_OK)
         return false;
     for (int at = 0; at < argc; at++) {
         const char *value = NULL;
@@ -117,7 +117,7 @@ static int build_client_args(struct import *i, char *words[ARGS_MAX + 1])
 static int download_snapshot(struct import *i, bool inside)
 {
     char *words[ARGS_MAX + 1];
-    if (!set_file_path(i, i->params.data_dir, inside ? "/" PLACE_SOURCE : ".etcd"))
+    if (!set_file_path(i, i->params.data_dir, inside ? "/" RESTORE_SOURCE_FILE : ".etcd"))
         return print_error(2, "the path is too long");
     int n = build_client_args(i, words);
     return i->source->snapshot(n, words, i->file);
@@ -270,7 +270,7 @@ static int import(struct import *i)
 {
     struct place place;
     int status = 0;
-    if (place_find(&place, i->params.data_dir, i->why) != ERR_OK)
+    if (restore_dir_check(&place, i->params.data_dir, i->why) != ERR_OK)
         return print_error(1, i->why);
     bool fits = i->endpoint   ? true
                 : i->snapshot ? set_file_path(i, i->snapshot, "")
@@ -285,7 +285,8 @@ static int import(struct import *i)
         unlink(i->file); /* removes our download */
     if (status == 0)
         status = print_summary(i);
-    if (status == 0 && snapshot_restore_as(&i->m, &i->params, 0, &i->words, i->why) != ERR_OK)
+    if (status == 0 &&
+        snapshot_restore_from_params(&i->m, &i->params, 0, &i->words, i->why) != ERR_OK)
         status = print_error(1, i->why);
     return status;
 }

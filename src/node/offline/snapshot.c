@@ -31,9 +31,11 @@ enum err snapshot_read(const char *file, struct machine *m, struct snapshot_info
     *out = (struct snapshot_info){ l.cluster, l.member, l.size, l.pieces };
     storage_load_close(&l);
     if (e == ERR_FORMAT)
-        return place_refuse(e, why, file,
-                            "was written by a newer version of confman; use that one");
-    return e == ERR_CORRUPT ? place_refuse(e, why, file, "is damaged; take another snapshot") : e;
+        return restore_dir_path_error(e, why, file,
+                                      "was written by a newer version of confman; use that one");
+    return e == ERR_CORRUPT
+               ? restore_dir_path_error(e, why, file, "is damaged; take another snapshot")
+               : e;
 }
 
 /* ---- restoring ---- */
@@ -108,7 +110,7 @@ static enum err with_storage(struct machine *m, const struct snapshot_restore *o
     if (e == ERR_OK) {
         e = work(s, m);
         if (e != ERR_OK)
-            place_broken(e, why);
+            restore_dir_system_error(e, why);
     }
     storage_close(s);
     return e;
@@ -118,9 +120,9 @@ enum err snapshot_restore(struct machine *m, const struct snapshot_restore *o, c
 {
     struct place place;
     CHECK(m->applied_index > 0 && o->members.len > 0);
-    enum err e = place_find(&place, o->dir, why);
+    enum err e = restore_dir_check(&place, o->dir, why);
     if (e == ERR_OK)
-        e = place_clear(&place, why);
+        e = restore_dir_clear(&place, why);
     if (e != ERR_OK)
         return e;
     buf_reset(&m->members); /* the old members are not part of the new cluster */
@@ -132,5 +134,5 @@ enum err snapshot_restore(struct machine *m, const struct snapshot_restore *o, c
     e = with_storage(m, o, place.part, write_state, why);
     if (e == ERR_OK)
         e = with_storage(m, o, place.part, write_log, why);
-    return e == ERR_OK ? place_settle(&place, why) : e;
+    return e == ERR_OK ? restore_dir_commit(&place, why) : e;
 }

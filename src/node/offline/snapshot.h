@@ -20,7 +20,7 @@ enum err snapshot_read(const char *file, struct machine *m, struct snapshot_info
                        char *why) MUST_CHECK;
 
 struct snapshot_restore {
-    const char *dir;          /* must be absent or empty (place_find) */
+    const char *dir;          /* must be absent or empty (restore_dir_check) */
     uint64_t cluster, member; /* new ids that were never used */
     struct span members;      /* the new membership, from raft_members_encode */
     uint64_t salt, incarnation;
@@ -37,18 +37,18 @@ enum err snapshot_restore(struct machine *m, const struct snapshot_restore *o,
 /* ---- the command line ---- */
 
 /* The options of etcdutl's restore that are not server parameters (etcdutl/snapshot_command.go). */
-struct snapshot_words {
+struct restore_options {
     int64_t bump;          /* --bump-revision (with --mark-compacted): revisions to skip */
     bool skip_hash;        /* --skip-hash-check */
     const char *advertise; /* --initial-advertise-peer-urls; NULL if not given */
 };
 
 /* Parses these options and removes them from argv. On ERR_BAD_REQUEST, why says what is wrong. */
-enum err snapshot_take_words(int *argc, char **argv, struct snapshot_words *out,
-                             char *why) MUST_CHECK;
+enum err snapshot_parse_options(int *argc, char **argv, struct restore_options *out,
+                                char *why) MUST_CHECK;
 
 /* Restores according to the server parameters and prints the result. cluster is the id of the
  * source cluster, or 0 for an import. The new ids are derived from it, the state and the bump. why
  * is as for snapshot_read. */
-enum err snapshot_restore_as(struct machine *m, struct params *p, uint64_t cluster,
-                             const struct snapshot_words *words, char *why) MUST_CHECK;
+enum err snapshot_restore_from_params(struct machine *m, struct params *p, uint64_t cluster,
+                                      const struct restore_options *words, char *why) MUST_CHECK;

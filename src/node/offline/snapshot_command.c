@@ -30,7 +30,7 @@ static enum err read_any(const char *file, struct machine *m, bool skip_hash,
                          struct snapshot_info *out, char *why)
 {
     struct database d = { .path = file, .skip_hash = skip_hash };
-    if (!database_is(file))
+    if (!database_is_etcd(file))
         return snapshot_read(file, m, out, why);
     enum err e = database_read(&d, m, why);
     *out = (struct snapshot_info){ .size_bytes = d.size_bytes };
@@ -157,12 +157,12 @@ static bool parse_bump(const char *text, int64_t *out)
     return *text >= '0' && *text <= '9' && !*end && errno == 0;
 }
 
-enum err snapshot_take_words(int *argc, char **argv, struct snapshot_words *out, char *why)
+enum err snapshot_parse_options(int *argc, char **argv, struct restore_options *out, char *why)
 {
     bool mark = false, bad = false;
     const char *value = NULL, *bump = NULL;
     int n = 0;
-    *out = (struct snapshot_words){ 0 };
+    *out = (struct restore_options){ 0 };
     for (int i = 0; i < *argc; i++) {
         bool number = is_option(argv[i], "--bump-revision", &value);
         if (number || is_option(argv[i], "--initial-advertise-peer-urls", &value)) {
@@ -242,8 +242,8 @@ static void print_next_step(const struct params *p, size_t count)
                "this one and use `confman member add`.\n");
 }
 
-enum err snapshot_restore_as(struct machine *m, struct params *p, uint64_t cluster,
-                             const struct snapshot_words *words, char *why)
+enum err snapshot_restore_from_params(struct machine *m, struct params *p, uint64_t cluster,
+                                      const struct restore_options *words, char *why)
 {
     struct raft_member members[RAFT_MEMBERS_MAX];
     struct snapshot_restore o = { .dir = p->data_dir,
@@ -285,7 +285,7 @@ enum err snapshot_restore_as(struct machine *m, struct params *p, uint64_t clust
 static int restore(struct machine *m, int argc, char **argv)
 {
     static struct params params;
-    struct snapshot_words words;
+    struct restore_options words;
     char why[STORAGE_WHY_MAX];
     struct snapshot_info info;
     if (argc < 2 || strncmp(argv[1], "--", 2) == 0)
@@ -293,12 +293,12 @@ static int restore(struct machine *m, int argc, char **argv)
                               "--initial-cluster NAME=HOST:PORT,... --initial-cluster-token TEXT] "
                               "[--bump-revision N --mark-compacted]");
     argc -= 2;
-    if (snapshot_take_words(&argc, argv + 2, &words, why) != ERR_OK ||
+    if (snapshot_parse_options(&argc, argv + 2, &words, why) != ERR_OK ||
         param_read(&params, argc, argv + 2, why) != ERR_OK)
         return print_error(2, why);
     if (read_any(argv[1], m, words.skip_hash, &info, why) != ERR_OK)
         return print_error(1, why);
-    return snapshot_restore_as(m, &params, info.cluster, &words, why) == ERR_OK
+    return snapshot_restore_from_params(m, &params, info.cluster, &words, why) == ERR_OK
                ? 0
                : print_error(1, why);
 }
@@ -307,7 +307,7 @@ int node_snapshot(int argc, char **argv)
 {
     struct alloc heap;
     struct machine m;
-    terminal_guard(); /* member names are untrusted text */
+    terminal_enable_escaping(); /* member names are untrusted text */
     alloc_heap(&heap);
     machine_open(&m, &heap);
     int result = strcmp(argv[0], "status") == 0 ? status(&m, argc, argv) : restore(&m, argc, argv);

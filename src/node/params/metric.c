@@ -36,20 +36,20 @@ void histogram_add(struct histogram *h, int64_t us)
     h->sum_seconds += (double)us / 1e6;
 }
 
-void metric_head(struct buf *out, const char *name, const char *text, const char *type)
+void metric_write_header(struct buf *out, const char *name, const char *text, const char *type)
 {
     buf_format(out, "# HELP %s %s\n# TYPE %s %s\n", name, text, name, type);
 }
 
 static void write_counter(struct buf *out, const char *name, const char *text, uint64_t value)
 {
-    metric_head(out, name, text, "counter");
+    metric_write_header(out, name, text, "counter");
     buf_format(out, "%s %llu\n", name, (unsigned long long)value);
 }
 
 static void write_gauge(struct buf *out, const char *name, const char *text, double value)
 {
-    metric_head(out, name, text, "gauge");
+    metric_write_header(out, name, text, "gauge");
     buf_format(out, "%s %.17g\n", name, value);
 }
 
@@ -72,13 +72,13 @@ void metric_histogram(struct buf *out, const char *name, const char *labels,
 static void write_histogram(struct buf *out, const char *name, const char *text,
                             const struct histogram *h)
 {
-    metric_head(out, name, text, "histogram");
+    metric_write_header(out, name, text, "histogram");
     metric_histogram(out, name, "", h);
 }
 
 static void refused_text(const struct metrics *m, struct buf *out)
 {
-    metric_head(out, "confman_peer_refused_total", "callers refused, by reason", "counter");
+    metric_write_header(out, "confman_peer_refused_total", "callers refused, by reason", "counter");
     for (unsigned i = 1; i < PEER_REFUSALS; i++)
         buf_format(out, "confman_peer_refused_total{reason=\"%s\"} %llu\n", peer_refusal_name(i),
                    (unsigned long long)m->peer_refused[i]);
@@ -86,8 +86,8 @@ static void refused_text(const struct metrics *m, struct buf *out)
 
 static void oidc_errors_text(const struct metrics *m, struct buf *out)
 {
-    metric_head(out, "confman_oidc_faults_total",
-                "tokens and logins of the issuer refused, by reason", "counter");
+    metric_write_header(out, "confman_oidc_faults_total",
+                        "tokens and logins of the issuer refused, by reason", "counter");
     for (unsigned i = 1; i < OIDC_FAULTS; i++)
         buf_format(out, "confman_oidc_faults_total{reason=\"%s\"} %llu\n", oidc_fault_name(i),
                    (unsigned long long)m->oidc_faults[i]);
@@ -97,7 +97,7 @@ static void oidc_errors_text(const struct metrics *m, struct buf *out)
 static void write_info(struct buf *out, const char *name, const char *text, const char *label,
                        const char *value)
 {
-    metric_head(out, name, text, "gauge");
+    metric_write_header(out, name, text, "gauge");
     buf_format(out, "%s{%s=\"%s\"} 1\n", name, label, value);
 }
 
@@ -124,8 +124,8 @@ void metric_text(const struct metrics *m, const struct gauges *g, uint64_t membe
 #undef COUNTER
 #undef GAUGE
 #undef HISTOGRAM
-    metric_head(out, "process_cpu_seconds_total", "processor time, the system's for us too",
-                "counter");
+    metric_write_header(out, "process_cpu_seconds_total", "processor time, the system's for us too",
+                        "counter");
     buf_format(out, "process_cpu_seconds_total %.9g\n", usage.cpu_seconds);
     identity_text(member, out);
     refused_text(m, out);

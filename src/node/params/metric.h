@@ -99,7 +99,7 @@ void metric_peer_markdown(void);
 /* ---- text output ---- */
 
 /* Writes the "# HELP" and "# TYPE" lines. */
-void metric_head(struct buf *out, const char *name, const char *text, const char *type);
+void metric_write_header(struct buf *out, const char *name, const char *text, const char *type);
 /* Writes a histogram's series. labels is empty or like "a=\"b\",", with a comma after each
  * label. */
 void metric_histogram(struct buf *out, const char *name, const char *labels,

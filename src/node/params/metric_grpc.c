@@ -89,7 +89,7 @@ static void counter_by_method(const struct metrics *m, const char *name, const c
                               size_t offset, struct buf *out)
 {
     char labels[200];
-    metric_head(out, name, text, "counter");
+    metric_write_header(out, name, text, "counter");
     for (int i = 0; i < grpc_method_count(); i++) {
         const uint8_t *at = (const uint8_t *)&m->methods[i] + offset;
         labels_of(grpc_method_at(i), labels, sizeof(labels));
@@ -102,7 +102,7 @@ static void counter_by_method(const struct metrics *m, const char *name, const c
 static void write_handled(const struct metrics *m, struct buf *out)
 {
     char labels[200];
-    metric_head(out, "grpc_server_handled_total", "calls ended, by status", "counter");
+    metric_write_header(out, "grpc_server_handled_total", "calls ended, by status", "counter");
     for (int i = 0; i < grpc_method_count(); i++) {
         labels_of(grpc_method_at(i), labels, sizeof(labels));
         for (int c = 0; c < METRIC_CODES; c++)
@@ -115,7 +115,7 @@ static void write_handling_seconds(const struct metrics *m, struct buf *out)
 {
     static const char name[] = "grpc_server_handling_seconds";
     char labels[200];
-    metric_head(out, name, "time from a call's begin to its end", "histogram");
+    metric_write_header(out, name, "time from a call's begin to its end", "histogram");
     for (int i = 0; i < grpc_method_count(); i++) {
         const struct metric_method *x = &m->methods[i];
         uint64_t sum = 0;
@@ -134,7 +134,7 @@ static void write_handling_seconds(const struct metrics *m, struct buf *out)
 static void write_client_requests(const struct metrics *m, struct buf *out)
 {
     static const char name[] = "etcd_server_client_requests_total";
-    metric_head(out, name, "calls begun, by the API version that clients say", "counter");
+    metric_write_header(out, name, "calls begun, by the API version that clients say", "counter");
     for (int i = 0; i <= METRIC_VERSIONS; i++) {
         const struct metric_client *c = &m->clients[i];
         const char *version = i == 0 ? "unknown" : i == METRIC_VERSIONS ? "other" : c->version;
@@ -152,7 +152,7 @@ static void write_request_durations(const struct metrics *m, struct buf *out)
 {
     static const char name[] = "etcd_server_request_duration_seconds";
     char labels[100];
-    metric_head(out, name, "time from a request's begin to its answer", "histogram");
+    metric_write_header(out, name, "time from a request's begin to its answer", "histogram");
     for (int i = 0; i < grpc_method_count(); i++)
         for (int good = 0; good < 2; good++) {
             const struct histogram *h = &m->methods[i].took[good];

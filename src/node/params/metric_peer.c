@@ -35,7 +35,7 @@ void metric_peer_text(const struct metrics *m, struct buf *out)
           offsetof(struct metric_peer, sent_failures) },
     };
     for (size_t k = 0; k < sizeof(counters) / sizeof(counters[0]); k++) {
-        metric_head(out, counters[k].name, counters[k].text, "counter");
+        metric_write_header(out, counters[k].name, counters[k].text, "counter");
         for (int i = 0; i < METRIC_PEERS && m->peers[i].id; i++) {
             const uint8_t *at = (const uint8_t *)&m->peers[i] + counters[k].offset;
             buf_format(out, "%s{%s=\"%llx\"} %llu\n", counters[k].name, counters[k].label,
@@ -44,7 +44,8 @@ void metric_peer_text(const struct metrics *m, struct buf *out)
         }
     }
     static const char name[] = "etcd_network_peer_round_trip_time_seconds";
-    metric_head(out, name, "round trip to a member, as its connection measures it", "histogram");
+    metric_write_header(out, name, "round trip to a member, as its connection measures it",
+                        "histogram");
     for (int i = 0; i < METRIC_PEERS && m->peers[i].id; i++) {
         char labels[40];
         snprintf(labels, sizeof(labels), "To=\"%llx\",", (unsigned long long)m->peers[i].id);

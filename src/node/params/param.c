@@ -270,7 +270,7 @@ enum err param_check(const struct params *p, char *why)
     return ERR_BAD_REQUEST;
 }
 
-enum err param_begin(struct params *p, char *why)
+enum err param_init(struct params *p, char *why)
 {
     set_defaults(p);
     return read_environment(p, why);

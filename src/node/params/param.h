@@ -25,10 +25,10 @@ struct params {
 enum { PARAM_WHY_MAX = 1024 };
 enum err param_read(struct params *p, int argc, char **argv, char *why) MUST_CHECK;
 
-/* For other front ends, such as etcd's flags. param_begin applies the defaults and the CONFMAN_
+/* For other front ends, such as etcd's flags. param_init applies the defaults and the CONFMAN_
  * variables. param_set sets one parameter, which must exist; where names the source in error
  * messages. */
-enum err param_begin(struct params *p, char *why) MUST_CHECK;
+enum err param_init(struct params *p, char *why) MUST_CHECK;
 enum err param_set(struct params *p, const char *name, const char *value, const char *where,
                    char *why) MUST_CHECK;
 /* Checks the constraints between parameters. param_read calls this itself. */

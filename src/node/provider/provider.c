@@ -51,8 +51,8 @@ static enum err resolve_variable(struct node *n, struct span name, struct span *
     return ERR_OK;
 }
 
-enum err provider_lend(struct call *call, struct span name, struct span path, struct span *data,
-                       const char **why)
+enum err provider_resolve(struct call *call, struct span name, struct span path, struct span *data,
+                          const char **why)
 {
     static const char *const fields[] = { "provider", "path" };
     struct node *n = call->node;
@@ -65,14 +65,14 @@ enum err provider_lend(struct call *call, struct span name, struct span path, st
         *why = arena_format(&n->turn, "needs the right to read %s", key);
     else if (span_is(name, "env"))
         e = resolve_variable(n, path, data, why);
-    else if ((*why = provider_path_fault(path)) != NULL)
+    else if ((*why = provider_path_error(path)) != NULL)
         e = ERR_REFERENCE_INVALID;
     else
-        e = vault_cache_lend(call, path, data, why, &waits);
+        e = vault_cache_get(call, path, data, why, &waits);
     if (!waits)
         audit_read(call, "reference_read", fields, (const struct span[]){ name, path }, 2, e);
     if (e == ERR_OK && call->conn)
-        conn_secret(call->conn);
+        conn_mark_sensitive(call->conn);
     return e;
 }
 
@@ -117,7 +117,7 @@ static void shut_down(struct node *n)
 static void on_tick(struct node *n)
 {
     if (n->state.providers)
-        vault_cache_sweep(n->state.providers);
+        vault_cache_tick(n->state.providers);
 }
 
 static void measure(struct node *n, struct gauges *g)

@@ -11,5 +11,5 @@ bool provider_exists(const struct node *n, struct span name);
  * sentence that begins with the reference. If Vault must be queried first, this fails and suspends
  * the call; the API handler then discards its response, and the request runs again when Vault has
  * answered. */
-enum err provider_lend(struct call *call, struct span name, struct span path, struct span *data,
-                       const char **why) MUST_CHECK;
+enum err provider_resolve(struct call *call, struct span name, struct span path, struct span *data,
+                          const char **why) MUST_CHECK;

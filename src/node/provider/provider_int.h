@@ -23,15 +23,15 @@ struct vault_request {
     int64_t asked_ms;
     int status;      /* HTTP status; 0 if there was no response */
     const char *why; /* error text; NULL on success */
-    struct provider_answer answer;
+    struct provider_response answer;
 };
 struct vault_request *vault_request_open(struct node *n, struct span path, struct span body);
 void vault_request_close(struct node *n, struct vault_request *r);
 
 struct providers *vault_cache_open(struct node *n);
 void vault_cache_close(struct providers *p);
-void vault_cache_sweep(struct providers *p);
+void vault_cache_tick(struct providers *p);
 size_t vault_cache_count(const struct providers *p);
-/* Like provider_lend. Sets *waits if the call was suspended and will run again. */
-enum err vault_cache_lend(struct call *call, struct span path, struct span *data, const char **why,
-                          bool *waits) MUST_CHECK;
+/* Like provider_resolve. Sets *waits if the call was suspended and will run again. */
+enum err vault_cache_get(struct call *call, struct span path, struct span *data, const char **why,
+                         bool *waits) MUST_CHECK;

@@ -95,7 +95,7 @@ static void resume_waiters(struct providers *p, const struct entry *e)
         remove_waiter(p, w);
         work_end(w->call, &w->work);
         if (!w->call->ended)
-            call_take(w->call, &w->call->rest->request, SPAN_NONE);
+            call_dispatch(w->call, &w->call->rest->request, SPAN_NONE);
     }
 }
 
@@ -221,8 +221,8 @@ static struct vault_request *submit(struct providers *p, struct span path, struc
     return r;
 }
 
-enum err vault_cache_lend(struct call *call, struct span path, struct span *data, const char **why,
-                          bool *waits)
+enum err vault_cache_get(struct call *call, struct span path, struct span *data, const char **why,
+                         bool *waits)
 {
     struct node *n = call->node;
     struct providers *p = n->state.providers;
@@ -275,7 +275,7 @@ static void token_renewed(struct job *job)
     vault_request_close(p->node, r);
 }
 
-void vault_cache_sweep(struct providers *p)
+void vault_cache_tick(struct providers *p)
 {
     int64_t now_ms = loop_lasting_ms();
     int64_t stamp = cipher_file_stamp(p->node->params.reference_vault_token_file);

@@ -57,7 +57,7 @@ static void remove_alarm(struct region *r, size_t at)
     mem_free(&r->n->alloc, a, sizeof(*a));
 }
 
-void alarms_forget(struct region *r)
+void region_alarms_clear(struct region *r)
 {
     while (r->alarms.all.n)
         remove_alarm(r, 0);
@@ -80,7 +80,7 @@ const struct region_alarm *alarms_list(const struct region *r, struct arena *are
 
 static bool recent(const struct region *r, int64_t at_ms)
 {
-    return at_ms && room_now(r) - at_ms < REMEMBERED_MS;
+    return at_ms && region_now(r) - at_ms < REMEMBERED_MS;
 }
 
 static void check_health(struct region *r, struct span name, const struct verdict *v)
@@ -94,15 +94,15 @@ static void check_remote(struct region *r, struct remote *x)
 {
     struct region_peer_status s = region_sync_peer(r->sync, x->name);
     const char *name = x->channel.name;
-    int64_t silent_ms = room_now(r) - x->heard_ms;
+    int64_t silent_ms = region_now(r) - x->heard_ms;
     if (s.lost > x->lost)
-        x->lost_ms = room_now(r);
+        x->lost_ms = region_now(r);
     x->lost = s.lost;
     if (s.lost && recent(r, x->lost_ms))
         alarms_raise(r, TROUBLE_LOST, x->name,
                      "At least %llu writes of %s reached no other region and are lost",
                      (unsigned long long)s.lost, name);
-    if (region_find(room_table(r), x->name) < 0)
+    if (region_find(region_active_table(r), x->name) < 0)
         return;
     if (x->refusal && x->refusal != FEED_REFUSED_NOT_READY)
         alarms_raise(r, TROUBLE_REFUSED, x->name, "%s refuses this region (%s)", name, x->error);
@@ -111,7 +111,7 @@ static void check_remote(struct region *r, struct remote *x)
                      (long long)silent_ms / 1000, x->error[0] ? x->error : "it may have no leader");
     else
         check_health(r, x->name, &x->verdict);
-    if (!remote_heard(r, x) || x->epoch != room_table(r)->epoch)
+    if (!remote_is_alive(r, x) || x->epoch != region_active_table(r)->epoch)
         return;
     if (s.forked)
         alarms_raise(r, TROUBLE_FORKED, x->name, "%s has other records under the same numbers",
@@ -142,7 +142,7 @@ static struct span silent_home_of_users(const struct node *n)
     return region_silent_ms(n, home) > n->params.region_trust * 1000 ? home : SPAN_NONE;
 }
 
-bool region_distrusts(const struct node *n)
+bool region_auth_is_stale(const struct node *n)
 {
     return n->params.region_trust_strict && silent_home_of_users(n).len;
 }
@@ -155,9 +155,9 @@ static void check_homes(struct region *r, const struct region_table *t)
                      "%.*s, the home of users and roles, has been silent beyond --region-trust",
                      SPAN_ARG(users));
     for (size_t i = 0; i < t->n_rules; i++) {
-        struct span home = room_writer(r, &t->rules[i]), prefix = t->rules[i].prefix;
+        struct span home = region_rule_home(r, &t->rules[i]), prefix = t->rules[i].prefix;
         if (t->rules[i].kind == REGION_HOME &&
-            region_in_group(t, room_self(r), t->rules[i].group) &&
+            region_in_group(t, region_own_name(r), t->rules[i].group) &&
             (region_find(t, home) < 0 || region_silent_ms(r->n, home) > REGION_AWAY_MS))
             alarms_raise(r, TROUBLE_HOME_AWAY, home,
                          "%.*s is away and is the home of %.*s, so %s cannot be changed",
@@ -169,11 +169,11 @@ static void check_homes(struct region *r, const struct region_table *t)
 static void check_proposal(struct region *r)
 {
     const struct region_table *next = regions_proposed(r->n->machine.regions);
-    uint32_t awaited = regions_awaited(r->n->machine.regions);
+    uint32_t awaited = regions_unconfirmed(r->n->machine.regions);
     if (!awaited || !r->alarms.proposed_ms)
-        r->alarms.proposed_ms = room_now(r);
+        r->alarms.proposed_ms = region_now(r);
     for (size_t i = 0; next && i < next->n_regions; i++)
-        if (awaited >> i & 1 && room_now(r) - r->alarms.proposed_ms > PENDING_MS)
+        if (awaited >> i & 1 && region_now(r) - r->alarms.proposed_ms > PENDING_MS)
             alarms_raise(r, TROUBLE_PENDING, next->regions[i].name,
                          "A change of the region table waits for %.*s",
                          SPAN_ARG(next->regions[i].name));
@@ -182,12 +182,12 @@ static void check_proposal(struct region *r)
 static void check_self(struct region *r)
 {
     struct node *n = r->n;
-    struct span self = room_self(r);
+    struct span self = region_own_name(r);
     size_t tombstones = region_tombstones(n->machine.region);
     uint64_t repaired = region_counts(n->machine.region).repaired;
     if (repaired > r->repaired) {
         n->metrics.region_repaired += repaired - r->repaired;
-        r->alarms.repaired_ms = room_now(r);
+        r->alarms.repaired_ms = region_now(r);
     }
     r->repaired = repaired;
     if (recent(r, r->alarms.repaired_ms))
@@ -195,36 +195,37 @@ static void check_self(struct region *r)
                      (unsigned long long)n->metrics.region_repaired);
     if (recent(r, r->alarms.outbox_ms))
         alarms_raise(r, TROUBLE_OUTBOX, self, "The outbox lost a block (%s)", r->alarms.outbox_why);
-    if (regions_out(n->machine.regions))
+    if (regions_removal_reason(n->machine.regions))
         alarms_raise(r, TROUBLE_REMOVED, self, "The other regions have removed this one");
-    if (fence_closed(r))
+    if (fence_blocks_writes(r))
         alarms_raise(r, TROUBLE_CLOCK_SKEW, self,
                      "The leader's clock differs from most others by more than a second");
     if (!r->term || !r->synced.no_source)
-        r->alarms.sourced_ms = room_now(r);
-    else if (room_now(r) - r->alarms.sourced_ms > PENDING_MS)
+        r->alarms.sourced_ms = region_now(r);
+    else if (region_now(r) - r->alarms.sourced_ms > PENDING_MS)
         alarms_raise(r, TROUBLE_NO_SOURCE, self,
                      "This region must catch up, and none can serve it");
     if ((int64_t)tombstones >= n->params.region_tombstones_max / 2)
         alarms_raise(r, TROUBLE_TOMBSTONES, self, "%zu deletions wait for other regions",
                      tombstones);
-    if (room_conflicts(r) >= n->params.region_conflicts_max / 2)
+    if (region_conflict_count(r) >= n->params.region_conflicts_max / 2)
         alarms_raise(r, TROUBLE_CONFLICTS, self, "%lld conflicts are kept",
-                     (long long)room_conflicts(r));
+                     (long long)region_conflict_count(r));
 }
 
 void alarms_check(struct region *r)
 {
-    if (room_table(r) && regions_out(r->n->machine.regions) != REGION_END_LEFT) {
+    if (region_active_table(r) &&
+        regions_removal_reason(r->n->machine.regions) != REGION_END_LEFT) {
         for (size_t i = 0; i < r->remotes.n; i++)
             check_remote(r, r->remotes.items[i]);
         for (size_t i = 0; i < r->channels.n; i++)
             check_gossip(r, r->channels.items[i]);
-        check_homes(r, room_table(r));
+        check_homes(r, region_active_table(r));
         check_proposal(r);
-        check_health(r, room_self(r), &r->verdict);
+        check_health(r, region_own_name(r), &r->verdict);
         check_self(r);
-        intakes_raise(r);
+        receivers_raise_alarms(r);
     }
     for (size_t i = r->alarms.all.n; i-- > 0;) {
         struct raised *a = r->alarms.all.items[i];

@@ -14,13 +14,13 @@ static void channel_down(struct region *r, struct channel *c)
     c->sent_ms = c->word_sent = 0;
     c->word_err = ERR_OK;
     buf_shrink(&c->word, 0);
-    supply_close(r, c);
+    stream_sender_close(r, c);
     if (!c->remote)
         return;
-    intakes_lost(r, c->remote);
-    requests_lost(r, c);
+    receivers_on_disconnect(r, c->remote);
+    requests_on_disconnect(r, c);
     if (!c->member)
-        region_sync_lost(r->sync, c->remote->name);
+        region_sync_on_disconnect(r->sync, c->remote->name);
 }
 
 void channel_remove(struct region *r, struct channel *c)
@@ -54,16 +54,16 @@ static void send_on(struct region *r, struct line *l, const struct feed_frame *f
     buf_shrink(&r->frame, KEEP_BYTES);
 }
 
-void channel_post(struct region *r, struct channel *c, const struct feed_frame *f)
+void channel_send_frame(struct region *r, struct channel *c, const struct feed_frame *f)
 {
     if (line_queued(c->line) > PEER_FRAME_MAX + PEER_QUEUE_BYTES_MAX)
-        line_break(c->line, "it does not read what it is sent");
+        line_disconnect(c->line, "it does not read what it is sent");
     send_on(r, c->line, f);
 }
 
 bool channel_trusted(const struct region *r, const struct channel *c)
 {
-    const struct region_table *t = room_table(r);
+    const struct region_table *t = region_active_table(r);
     return c->member ||
            (t && t->federation == c->federation && region_find(t, span_text(c->name)) >= 0 &&
             c->origin && !region_ended_find(t, 0, c->origin));
@@ -76,7 +76,7 @@ static void channel_up(struct region *r, struct channel *c)
     line_accept(c->line);
     c->up = true;
     c->id = ++r->last_id;
-    c->heard_ms = c->fresh_ms = room_now(r);
+    c->heard_ms = c->fresh_ms = region_now(r);
     heartbeat_send(r, c);
     r->tick_ms = 0;
 }
@@ -87,11 +87,11 @@ static void on_up(struct node *n, struct line *l)
     struct channel *c = l->owner;
     if (!c)
         return;
-    c->federation = room_federation(r);
+    c->federation = region_federation_id(r);
     struct feed_hello h = { .version_min = FEED_VERSION_MIN,
                             .version_max = FEED_VERSION,
                             .federation = c->federation,
-                            .region = room_self(r),
+                            .region = region_own_name(r),
                             .wanted = span_text(c->name),
                             .cluster = n->header.cluster_id,
                             .member = n->header.member_id };
@@ -107,9 +107,10 @@ static enum feed_refusal validate_hello(const struct region *r, const struct fee
         return FEED_REFUSED_NOT_READY;
     if (n->machine.level < request_since(&(struct request){ .type = REQUEST_REGION }))
         return FEED_REFUSED_LEVEL;
-    if (!h->federation || (room_federation(r) && h->federation != room_federation(r)))
+    if (!h->federation || (region_federation_id(r) && h->federation != region_federation_id(r)))
         return FEED_REFUSED_FEDERATION;
-    if (!region_name_good(h->region) || (room_self(r).len && !span_equal(h->wanted, room_self(r))))
+    if (!region_name_is_valid(h->region) ||
+        (region_own_name(r).len && !span_equal(h->wanted, region_own_name(r))))
         return FEED_REFUSED_REGION;
     bool ours = h->cluster == n->header.cluster_id && cluster_member(n, h->member);
     return span_equal(h->region, h->wanted) && !ours ? FEED_REFUSED_REGION : 0;
@@ -122,7 +123,7 @@ static void on_hello(struct region *r, struct line *l, const struct feed_hello *
         struct feed_refuse no = { (uint8_t)reason, span_text(feed_refusal_text(reason)) };
         send_on(r, l, &(struct feed_frame){ FEED_REFUSE, .refuse = no });
         line_flush(l);
-        line_break(l, "it was refused");
+        line_disconnect(l, "it was refused");
         return;
     }
     struct channel *c = l->owner = mem_zero(&r->n->alloc, sizeof(*c));
@@ -139,7 +140,7 @@ static bool on_hello_reply(struct region *r, struct remote *x, const struct feed
 {
     if (f->type == FEED_REFUSE) {
         x->refusal = f->refuse.reason;
-        line_break(x->channel.line, feed_refusal_text(x->refusal));
+        line_disconnect(x->channel.line, feed_refusal_text(x->refusal));
         return true;
     }
     if (f->type != FEED_WELCOME || f->welcome.version < FEED_VERSION_MIN ||
@@ -160,19 +161,19 @@ static bool dispatch_outbound(struct region *r, struct remote *x, const struct f
 {
     switch ((int)f->type) {
     case FEED_BATCH:
-        intake_batch(r, x, &f->batch);
+        receiver_on_batch(r, x, &f->batch);
         return true;
     case FEED_GONE:
-        intake_gone(r, x, f->gone.id);
+        receiver_on_gone(r, x, f->gone.id);
         return true;
     case FEED_ANSWER:
-        request_answered(r, x->channel.id, &f->answer);
+        forwarded_on_response(r, x->channel.id, &f->answer);
         return true;
     case FEED_VOTE:
-        quorum_voted(r, x, &f->vote);
+        quorum_on_vote(r, x, &f->vote);
         return true;
     case FEED_REPLY:
-        region_sync_answer(r->sync, x->name, f->reply.bytes);
+        region_sync_on_reply(r->sync, x->name, f->reply.bytes);
         r->sync_due = true;
         return true;
     default:
@@ -186,13 +187,13 @@ static bool dispatch_inbound(struct region *r, struct channel *c, const struct f
     case FEED_SUBSCRIBE:
     case FEED_CREDIT:
     case FEED_QUESTION:
-        supply_frame(r, c, f);
+        stream_sender_on_frame(r, c, f);
         return true;
     case FEED_POLL:
-        quorum_polled(r, c, &f->poll);
+        quorum_on_poll(r, c, &f->poll);
         return true;
     case FEED_REQUEST:
-        request_take(r, c, &f->request);
+        forwarded_on_request(r, c, &f->request);
         return true;
     default:
         return false;
@@ -203,14 +204,14 @@ static bool dispatch(struct region *r, struct channel *c, const struct feed_fram
 {
     if (!c->up)
         return on_hello_reply(r, c->remote, f);
-    if (room_federation(r) && c->federation != room_federation(r))
+    if (region_federation_id(r) && c->federation != region_federation_id(r))
         return false; /* the handshake predates this cluster joining another federation */
     switch ((int)f->type) {
     case FEED_HEARTBEAT:
-        heartbeat_take(r, c, &f->heartbeat);
+        heartbeat_on_frame(r, c, &f->heartbeat);
         return true;
     case FEED_VECTOR:
-        heartbeat_take_vector(r, c, &f->vector);
+        heartbeat_on_vector(r, c, &f->vector);
         return true;
     case FEED_TABLE:
         buf_reset(&c->word);
@@ -228,12 +229,12 @@ static void on_frame(struct node *n, struct line *l, struct span bytes)
     struct feed_frame f;
     n->metrics.region_received_bytes += bytes.len;
     if (feed_decode(bytes, &f) != ERR_OK)
-        line_break(l, "it sent a frame that cannot be read");
+        line_disconnect(l, "it sent a frame that cannot be read");
     else if (!l->owner && f.type == FEED_HELLO)
         on_hello(r, l, &f.hello);
     else if (!l->owner || !dispatch(r, l->owner, &f))
-        line_break(l, "it sent a frame out of place");
-    room_wake(r, 0);
+        line_disconnect(l, "it sent a frame out of place");
+    region_wake(r, 0);
 }
 
 static void on_down(struct node *n, struct line *l, const char *why)
@@ -242,7 +243,7 @@ static void on_down(struct node *n, struct line *l, const char *why)
     struct channel *c = l->owner;
     if (c && c->remote) {
         channel_down(r, c);
-        remote_down(r, c->remote, why);
+        remote_on_disconnect(r, c->remote, why);
     } else if (c) {
         c->line = NULL;
         channel_remove(r, c);

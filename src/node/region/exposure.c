@@ -11,9 +11,9 @@ struct region_inquiry {
     struct region_exposure answer;
     VEC(struct unconfirmed) ranges;
     size_t range; /* index of the range being read */
-    VEC(struct region_exposed) writes;
+    VEC(struct region_exposed_write) writes;
     size_t writes_max;
-    region_told *done; /* NULL if cancelled */
+    region_exposure_callback *done; /* NULL if cancelled */
     void *context;
 };
 
@@ -22,8 +22,8 @@ struct region_inquiry {
 static uint64_t highest_elsewhere(const struct region *r, struct span lost, uint32_t group,
                                   uint64_t origin)
 {
-    const struct region_table *t = room_table(r);
-    uint64_t stable = region_vector_at(region_stable(r->n->machine.region, group), origin),
+    const struct region_table *t = region_active_table(r);
+    uint64_t stable = region_vector_at(region_stable_vector(r->n->machine.region, group), origin),
              most = 0;
     for (size_t i = 0; i < t->n_regions; i++) {
         struct span name = t->regions[i].name;
@@ -31,10 +31,10 @@ static uint64_t highest_elsewhere(const struct region *r, struct span lost, uint
         uint64_t has = stable;
         if (span_equal(name, lost) || !region_in_group(t, name, group))
             continue;
-        if (span_equal(name, room_self(r)))
-            has = room_applied(r, group, origin);
+        if (span_equal(name, region_own_name(r)))
+            has = region_last_applied(r, group, origin);
         else if (remote_progress(x, group) && !region_sync_peer(r->sync, name).forked)
-            has = remote_has(x, group, origin);
+            has = remote_applied_number(x, group, origin);
         most = has > most ? has : most;
     }
     return most;
@@ -43,20 +43,21 @@ static uint64_t highest_elsewhere(const struct region *r, struct span lost, uint
 static void count_exposed(struct region *r, struct region_inquiry *q, struct span lost,
                           uint32_t group)
 {
-    bool self = span_equal(lost, room_self(r));
+    bool self = span_equal(lost, region_own_name(r));
     const struct progress *p = remote_progress(remote_find(r, lost), group);
     if (!self && !p) {
         q->answer.complete = false; /* no report from that region since this member started */
         return;
     }
-    const struct region_vector *has = self ? region_applied(r->n->machine.region, group) : &p->has;
+    const struct region_vector *has =
+        self ? region_applied_vector(r->n->machine.region, group) : &p->has;
     for (size_t i = 0; i < has->n; i++) {
         struct region_dot d = has->items[i];
         struct unconfirmed u = { group, d.origin, highest_elsewhere(r, lost, group, d.origin) + 1,
                                  d.number };
-        struct span writer = region_origin_name(room_table(r), d.origin);
+        struct span writer = region_origin_name(region_active_table(r), d.origin);
         bool writer_has_it =
-            !span_equal(writer, lost) && region_find_origin(room_table(r), d.origin) >= 0;
+            !span_equal(writer, lost) && region_find_origin(region_active_table(r), d.origin) >= 0;
         if (u.next > u.last || writer_has_it)
             continue;
         q->answer.records += u.last - u.next + 1;
@@ -67,10 +68,10 @@ static void count_exposed(struct region *r, struct region_inquiry *q, struct spa
 }
 
 struct region_inquiry *region_what_if_lost(struct node *n, struct span region, size_t writes_max,
-                                           region_told *done, void *context)
+                                           region_exposure_callback *done, void *context)
 {
     struct region *r = n->state.region;
-    const struct region_table *t = room_table(r);
+    const struct region_table *t = region_active_table(r);
     struct region_inquiry *q = mem_alloc(&n->alloc, sizeof(*q));
     *q = (struct region_inquiry){ .writes_max = writes_max, .done = done, .context = context };
     arena_open(&q->arena, &n->alloc);
@@ -82,14 +83,14 @@ struct region_inquiry *region_what_if_lost(struct node *n, struct span region, s
         if (region_in_group(t, region, t->groups[i].id))
             count_exposed(r, q, region, t->groups[i].id);
     VEC_PUSH(&r->inquiries, &n->alloc, q);
-    room_wake(r, 0);
+    region_wake(r, 0);
     return q;
 }
 
 void region_inquiry_cancel(struct node *n, struct region_inquiry *q)
 {
     q->done = NULL;
-    room_wake(n->state.region, 0);
+    region_wake(n->state.region, 0);
 }
 
 static struct span key_of(const struct region_op *op)
@@ -112,14 +113,14 @@ static bool list_record(struct region *r, struct region_inquiry *q, const struct
             continue;
         if (q->writes.n == q->writes_max)
             return false;
-        struct region_exposed w = { .kind = op->kind,
-                                    .key = arena_copy(&q->arena, key),
-                                    .author = arena_copy(&q->arena, rec->author),
-                                    .time_ms = rec->time_ms,
-                                    .version = op->kind == REGION_OP_PUT ? op->put.number : 0,
-                                    .group = u->group,
-                                    .origin = u->origin,
-                                    .number = rec->number };
+        struct region_exposed_write w = { .kind = op->kind,
+                                          .key = arena_copy(&q->arena, key),
+                                          .author = arena_copy(&q->arena, rec->author),
+                                          .time_ms = rec->time_ms,
+                                          .version = op->kind == REGION_OP_PUT ? op->put.number : 0,
+                                          .group = u->group,
+                                          .origin = u->origin,
+                                          .number = rec->number };
         VEC_PUSH(&q->writes, &r->n->alloc, w);
     }
     return true;
@@ -140,7 +141,7 @@ static void list_next_block(struct region *r, struct region_inquiry *q)
         q->answer.complete = false;
         u->next = outbox_next(&r->outbox, u->group, from);
     }
-    for (; u->next <= u->last && feed_record_take(&records, &bytes); u->next++) {
+    for (; u->next <= u->last && feed_record_read(&records, &bytes); u->next++) {
         arena_reset(&r->arena);
         if (region_record_decode(bytes, &r->arena, &rec) != ERR_OK || !list_record(r, q, u, &rec)) {
             q->answer.complete = false;
@@ -148,7 +149,7 @@ static void list_next_block(struct region *r, struct region_inquiry *q)
         }
     }
     q->range += !u->next || u->next > u->last;
-    room_wake(r, 0);
+    region_wake(r, 0);
 }
 
 static void inquiry_free(struct region *r, struct region_inquiry *q)
@@ -159,7 +160,7 @@ static void inquiry_free(struct region *r, struct region_inquiry *q)
     mem_free(&r->n->alloc, q, sizeof(*q));
 }
 
-void inquiries_work(struct region *r)
+void what_if_lost_work(struct region *r)
 {
     for (size_t i = r->inquiries.n; i-- > 0;) {
         struct region_inquiry *q = r->inquiries.items[i];
@@ -176,7 +177,7 @@ void inquiries_work(struct region *r)
     }
 }
 
-void inquiries_close(struct region *r)
+void what_if_lost_close(struct region *r)
 {
     for (size_t i = 0; i < r->inquiries.n; i++)
         inquiry_free(r, r->inquiries.items[i]);

@@ -11,7 +11,7 @@ enum {
 
 static int64_t own_base_ms(const struct region *r)
 {
-    return loop_wall_ms(r->n->loop) - room_now(r);
+    return loop_wall_ms(r->n->loop) - region_now(r);
 }
 
 static bool is_out_of_bounds(const struct fence *f, int64_t base_ms)
@@ -19,7 +19,7 @@ static bool is_out_of_bounds(const struct fence *f, int64_t base_ms)
     return f->known && (base_ms < f->low_ms || base_ms > f->high_ms);
 }
 
-bool fence_closed(const struct region *r)
+bool fence_blocks_writes(const struct region *r)
 {
     return is_out_of_bounds(&r->fence, own_base_ms(r)) && replica_leads(r->n);
 }
@@ -34,12 +34,12 @@ int64_t fence_offset_ms(const struct region *r, const struct channel *c)
 static bool has_vote(const struct region *r, const struct channel *c)
 {
     return (c->remote || c->member) && c->up && c->clock_ms &&
-           room_now(r) - c->clock_ms <= REGION_AWAY_MS && channel_trusted(r, c);
+           region_now(r) - c->clock_ms <= REGION_AWAY_MS && channel_trusted(r, c);
 }
 
 static void transfer_leadership(struct region *r)
 {
-    r->fence.handed_ms = room_now(r);
+    r->fence.handed_ms = region_now(r);
     for (size_t i = 0; i < r->channels.n; i++) {
         const struct channel *c = r->channels.items[i];
         if (c->member && has_vote(r, c) && !is_out_of_bounds(&r->fence, c->clock_base_ms) &&
@@ -71,6 +71,6 @@ void fence_tick(struct region *r)
         return;
     r->fence.low_ms = sorted[count - majority] - SKEW_MS_MAX;
     r->fence.high_ms = sorted[majority - 1] + SKEW_MS_MAX;
-    if (fence_closed(r) && room_now(r) - r->fence.handed_ms >= HAND_OVER_MS)
+    if (fence_blocks_writes(r) && region_now(r) - r->fence.handed_ms >= HAND_OVER_MS)
         transfer_leadership(r);
 }

@@ -14,7 +14,7 @@ enum {
 static bool drill_active(const struct region *r)
 {
     return r->leader ? r->leader->channel.drills && r->leader->channel.up
-                     : room_now(r) < r->drill_until_ms;
+                     : region_now(r) < r->drill_until_ms;
 }
 
 /* ---- sending ---- */
@@ -31,11 +31,11 @@ static bool is_behind(const struct region *r)
 {
     for (size_t i = 0; !r->verdict.served && i < r->remotes.n; i++) {
         const struct remote *x = r->remotes.items[i];
-        if (!x->ever_heard && !x->error[0] && room_now(r) - x->heard_ms <= REGION_AWAY_MS)
+        if (!x->ever_heard && !x->error[0] && region_now(r) - x->heard_ms <= REGION_AWAY_MS)
             return true;
-        for (size_t k = 0; remote_heard(r, x) && k < x->groups.n; k++)
+        for (size_t k = 0; remote_is_alive(r, x) && k < x->groups.n; k++)
             if (!x->groups.items[k].complete_ms &&
-                room_now(r) - x->groups.items[k].awaited_ms < BEHIND_MS_MAX)
+                region_now(r) - x->groups.items[k].awaited_ms < BEHIND_MS_MAX)
                 return true;
     }
     return false;
@@ -44,10 +44,10 @@ static bool is_behind(const struct region *r)
 static enum feed_state own_state(const struct region *r)
 {
     const struct machine *m = &r->n->machine;
-    const struct region_table *t = room_table(r);
+    const struct region_table *t = region_active_table(r);
     if (!t)
         return FEED_JOINING;
-    if (regions_out(m->regions))
+    if (regions_removal_reason(m->regions))
         return FEED_OUT;
     if (regions_renewing(m->regions))
         return FEED_RECOVERING;
@@ -55,11 +55,11 @@ static enum feed_state own_state(const struct region *r)
         return FEED_DRAINED;
     for (size_t i = 0; i < t->n_rules; i++) {
         const struct region_rule *rule = &t->rules[i];
-        if (!region_in_group(t, room_self(r), rule->group))
+        if (!region_in_group(t, region_own_name(r), rule->group))
             continue;
         if (regions_joining(m->regions, rule->group) || !regions_home_of(m->regions, rule).open)
             return FEED_JOINING;
-        if (region_comparing(m->region, rule->group))
+        if (region_is_catching_up(m->region, rule->group))
             return FEED_RECOVERING;
     }
     return is_behind(r) ? FEED_RECOVERING : FEED_UP;
@@ -67,16 +67,16 @@ static enum feed_state own_state(const struct region *r)
 
 static void send_vectors(struct region *r, struct channel *c)
 {
-    const struct region_table *t = room_table(r);
+    const struct region_table *t = region_active_table(r);
     for (size_t i = 0; t && i < t->n_groups; i++) {
         uint32_t group = t->groups[i].id;
         if (!region_in_group(t, span_text(c->name), group) ||
-            !region_in_group(t, room_self(r), group))
+            !region_in_group(t, region_own_name(r), group))
             continue;
         buf_reset(&r->scratch);
-        region_vector_encode(region_applied(r->n->machine.region, group), &r->scratch);
+        region_vector_encode(region_applied_vector(r->n->machine.region, group), &r->scratch);
         struct feed_vector v = { group, age_ms(r->n), buf_all(&r->scratch) };
-        channel_post(r, c, &(struct feed_frame){ FEED_VECTOR, .vector = v });
+        channel_send_frame(r, c, &(struct feed_frame){ FEED_VECTOR, .vector = v });
     }
 }
 
@@ -87,18 +87,18 @@ static void send_gossip(struct region *r, struct channel *c)
         return;
     c->word_sent = regions_version(table) + 1;
     buf_reset(&r->scratch);
-    regions_word(table, span_text(c->name), &r->scratch);
-    channel_post(r, c, &(struct feed_frame){ FEED_TABLE, .table = { buf_all(&r->scratch) } });
+    regions_gossip_encode(table, span_text(c->name), &r->scratch);
+    channel_send_frame(r, c, &(struct feed_frame){ FEED_TABLE, .table = { buf_all(&r->scratch) } });
 }
 
 void heartbeat_send(struct region *r, struct channel *c)
 {
     struct node *n = r->n;
-    const struct region_table *t = room_table(r);
+    const struct region_table *t = region_active_table(r);
     struct feed_heartbeat h = {
         .clock_ms = loop_wall_ms(n->loop),
-        .sent_ms = (uint64_t)room_now(r),
-        .echo_ms = c->sent_ms ? c->sent_ms + (uint64_t)(room_now(r) - c->heard_ms) : 0,
+        .sent_ms = (uint64_t)region_now(r),
+        .echo_ms = c->sent_ms ? c->sent_ms + (uint64_t)(region_now(r) - c->heard_ms) : 0,
         .age_ms = age_ms(n),
         .epoch = t ? t->epoch : 0,
         .origin = regions_origin(n->machine.regions),
@@ -116,10 +116,10 @@ void heartbeat_send(struct region *r, struct channel *c)
         buf_whole(&r->scratch, region_silent_ms(n, t->regions[i].name) / 1000);
     size_t silences = r->scratch.len;
     if (speaks && t)
-        region_beat(n->machine.region, span_text(c->name), &r->scratch);
+        region_beat_encode(n->machine.region, span_text(c->name), &r->scratch);
     h.silences = span_of(r->scratch.data, silences);
     h.beat = span_from(buf_all(&r->scratch), silences);
-    channel_post(r, c, &(struct feed_frame){ FEED_HEARTBEAT, .heartbeat = h });
+    channel_send_frame(r, c, &(struct feed_frame){ FEED_HEARTBEAT, .heartbeat = h });
     if (speaks)
         send_vectors(r, c);
 }
@@ -131,7 +131,7 @@ void heartbeat_send(struct region *r, struct channel *c)
 static struct remote *represented_region(const struct region *r, const struct channel *c)
 {
     struct remote *x = c->member ? NULL : remote_find(r, span_text(c->name));
-    if (x && !c->remote && x->channel.current && room_now(r) - x->channel.heard_ms < PREFERRED_MS)
+    if (x && !c->remote && x->channel.current && region_now(r) - x->channel.heard_ms < PREFERRED_MS)
         return NULL;
     return x;
 }
@@ -141,7 +141,7 @@ static bool measure_clock(struct region *r, struct channel *c, const struct feed
     int64_t now = loop_clock_us() / 1000;
     uint64_t round_trip = (uint64_t)now + 1 - h->echo_ms; /* both ends round to milliseconds */
     c->sent_ms = h->sent_ms;
-    c->heard_ms = room_now(r);
+    c->heard_ms = region_now(r);
     if (!h->echo_ms || round_trip > CLOCK_ROUND_TRIP_MS_MAX || h->clock_ms < 0 ||
         h->clock_ms > region_hlc_ms(UINT64_MAX))
         return false;
@@ -156,11 +156,11 @@ static bool measure_clock(struct region *r, struct channel *c, const struct feed
 static bool is_empty_cluster(const struct region *r, struct channel *c,
                              const struct feed_heartbeat *h)
 {
-    const struct region_table *t = room_table(r);
+    const struct region_table *t = region_active_table(r);
     if (h->epoch || !t || !c->remote || c->member || region_find(t, c->remote->name) < 0)
         return false;
     c->current = false;
-    if (room_now(r) - c->remote->heard_ms > REGION_AWAY_MS)
+    if (region_now(r) - c->remote->heard_ms > REGION_AWAY_MS)
         snprintf(c->remote->error, sizeof(c->remote->error),
                  "%s: the cluster there has no data; remove the region and add it again",
                  c->remote->url);
@@ -180,16 +180,16 @@ static void on_region_heartbeat(struct region *r, const struct channel *c, struc
                                 const struct feed_heartbeat *h)
 {
     struct span silences = h->silences;
-    if (x->state != h->state || x->epoch != h->epoch || !remote_heard(r, x))
+    if (x->state != h->state || x->epoch != h->epoch || !remote_is_alive(r, x))
         r->tick_ms = 0;
     x->state = h->state;
     x->epoch = h->epoch;
-    if (h->beat.len && region_sync_heard(r->sync, x->name, h->beat, room_now(r)) != ERR_OK)
-        line_break(c->line, "it sent a heartbeat that cannot be read");
+    if (h->beat.len && region_sync_on_beat(r->sync, x->name, h->beat, region_now(r)) != ERR_OK)
+        line_disconnect(c->line, "it sent a heartbeat that cannot be read");
     if (!c->current)
         return;
     x->ever_heard = true;
-    x->heard_ms = room_now(r);
+    x->heard_ms = region_now(r);
     x->origin = h->origin;
     x->fault = h->fault;
     if (c->remote)
@@ -200,13 +200,13 @@ static void on_region_heartbeat(struct region *r, const struct channel *c, struc
             x->silences_s[i] = 0;
     int64_t round_trip_us = line_round_trip_us(c->line);
     if (round_trip_us >= 0)
-        region_sync_rtt(r->sync, x->name, round_trip_us / 1000);
+        region_sync_set_rtt(r->sync, x->name, round_trip_us / 1000);
 }
 
-void heartbeat_take(struct region *r, struct channel *c, const struct feed_heartbeat *h)
+void heartbeat_on_frame(struct region *r, struct channel *c, const struct feed_heartbeat *h)
 {
-    const struct region_table *t = room_table(r);
-    uint64_t delay = h->echo_ms ? (uint64_t)room_now(r) - h->echo_ms : 0;
+    const struct region_table *t = region_active_table(r);
+    uint64_t delay = h->echo_ms ? (uint64_t)region_now(r) - h->echo_ms : 0;
     if (c->member)
         on_member_heartbeat(r, c, h);
     c->drills = h->drills;
@@ -217,7 +217,7 @@ void heartbeat_take(struct region *r, struct channel *c, const struct feed_heart
     c->current = h->age_ms <= REGION_AWAY_MS && !(t && region_ended_find(t, 0, h->origin));
     if (h->age_ms > REGION_AWAY_MS || is_empty_cluster(r, c, h))
         return;
-    c->fresh_ms = room_now(r);
+    c->fresh_ms = region_now(r);
     struct remote *x = represented_region(r, c);
     if (!c->member && (h->drills || drill_active(r))) {
         c->current = false; /* the connection stays open for the drill's report */
@@ -226,8 +226,9 @@ void heartbeat_take(struct region *r, struct channel *c, const struct feed_heart
     } else if (x) {
         on_region_heartbeat(r, c, x, h);
         if (timed && c->current && h->beat.len)
-            region_sync_timed(r->sync, x->name, room_now(r) - (int64_t)h->age_ms - c->delay_ms,
-                              c->clock_base_ms);
+            region_sync_set_beat_time(r->sync, x->name,
+                                      region_now(r) - (int64_t)h->age_ms - c->delay_ms,
+                                      c->clock_base_ms);
     }
 }
 
@@ -235,9 +236,10 @@ static void update_staleness(const struct region *r, const struct remote *x, str
 {
     const struct region_state *s = r->n->machine.region;
     struct region_dot last = { x->origin, region_vector_at(&p->has, x->origin) };
-    if (room_applied(r, p->group, last.origin) >= last.number)
+    if (region_last_applied(r, p->group, last.origin) >= last.number)
         p->complete_ms = p->told_ms;
-    else if (room_applied(r, p->group, p->awaited.origin) >= region_needed(s, p->group, p->awaited))
+    else if (region_last_applied(r, p->group, p->awaited.origin) >=
+             region_required_number(s, p->group, p->awaited))
         p->complete_ms = p->awaited_ms;
     else
         return;
@@ -245,9 +247,9 @@ static void update_staleness(const struct region *r, const struct remote *x, str
     p->awaited_ms = p->told_ms;
 }
 
-void heartbeat_take_vector(struct region *r, struct channel *c, const struct feed_vector *v)
+void heartbeat_on_vector(struct region *r, struct channel *c, const struct feed_vector *v)
 {
-    const struct region_table *t = room_table(r);
+    const struct region_table *t = region_active_table(r);
     struct remote *x = c->current ? represented_region(r, c) : NULL;
     struct span in = v->vector;
     struct region_vector has;
@@ -255,7 +257,7 @@ void heartbeat_take_vector(struct region *r, struct channel *c, const struct fee
         v->age_ms > REGION_AWAY_MS)
         return;
     if (!region_vector_decode(&in, &r->n->turn, &has) || in.len) {
-        line_break(c->line, "it sent a vector that cannot be read");
+        line_disconnect(c->line, "it sent a vector that cannot be read");
         return;
     }
     struct progress *p = remote_progress(x, (uint32_t)v->group);
@@ -266,7 +268,7 @@ void heartbeat_take_vector(struct region *r, struct channel *c, const struct fee
     p->has.n = 0;
     for (size_t i = 0; i < has.n; i++)
         region_vector_set(&p->has, &r->n->alloc, has.items[i].origin, has.items[i].number);
-    p->told_ms = room_now(r) - (int64_t)v->age_ms - c->delay_ms;
+    p->told_ms = region_now(r) - (int64_t)v->age_ms - c->delay_ms;
     update_staleness(r, x, p);
 }
 
@@ -279,17 +281,18 @@ static void evaluate_gossip(struct region *r, struct channel *c)
     c->word_due = false;
     if (!c->word.len)
         return;
-    c->word_err = regions_word_news(r->n->machine.regions, buf_all(&c->word), &r->n->turn, &news);
+    c->word_err =
+        regions_gossip_check(r->n->machine.regions, buf_all(&c->word), &r->n->turn, &news);
     if (c->word_err != ERR_OK || !news || !replica_leader(r->n))
         return;
-    struct region_command word = { .kind = REGION_DO_WORD, .bytes = buf_all(&c->word) };
+    struct region_command word = { .kind = REGION_DO_GOSSIP, .bytes = buf_all(&c->word) };
     if (replica_leads(r->n) || !x || !x->channel.current)
-        room_propose_signed(r, word, c->federation, NULL); /* evaluated again every second */
+        region_propose_with_proof(r, word, c->federation, NULL); /* evaluated again every second */
 }
 
 void heartbeats_work(struct region *r)
 {
-    int64_t now = room_now(r);
+    int64_t now = region_now(r);
     bool beats = now >= r->heartbeat_ms, vectors = r->vectors_due && now >= r->vectors_ms;
     if (beats) {
         r->state = (uint8_t)own_state(r);
@@ -299,7 +302,7 @@ void heartbeats_work(struct region *r)
         r->vectors_due = false;
         r->vectors_ms = now + BATCH_MS;
     } else if (r->vectors_due) {
-        room_wake(r, r->vectors_ms - now);
+        region_wake(r, r->vectors_ms - now);
     }
     for (size_t i = 0; i < r->channels.n; i++) {
         struct channel *c = r->channels.items[i];

@@ -14,7 +14,7 @@ enum {
     LOGGED_BYTES_MAX = 8 << 20,
 };
 
-struct intake {
+struct stream_receiver {
     uint32_t group;
     uint64_t origin, last; /* last: the final record number of an ended origin */
     struct remote *source;
@@ -29,7 +29,8 @@ struct intake {
     uint64_t trouble_number; /* the op kind, epoch or timestamp that blocks the stream */
 };
 
-static struct intake *find_receiver(const struct region *r, uint32_t group, uint64_t origin)
+static struct stream_receiver *find_receiver(const struct region *r, uint32_t group,
+                                             uint64_t origin)
 {
     for (size_t i = 0; i < r->intakes.all.n; i++)
         if (r->intakes.all.items[i]->origin == origin && r->intakes.all.items[i]->group == group)
@@ -37,22 +38,22 @@ static struct intake *find_receiver(const struct region *r, uint32_t group, uint
     return NULL;
 }
 
-static struct span queued(const struct intake *in)
+static struct span queued(const struct stream_receiver *in)
 {
     return span_from(buf_all(&in->queue), in->head);
 }
 
 /* ---- sources ---- */
 
-static void send_subscribe(struct region *r, const struct intake *in, int64_t credit)
+static void send_subscribe(struct region *r, const struct stream_receiver *in, int64_t credit)
 {
     struct feed_subscribe s = { in->group, in->origin, in->received, in->id, (uint64_t)credit };
     if (in->source)
-        channel_post(r, &in->source->channel,
-                     &(struct feed_frame){ FEED_SUBSCRIBE, .subscribe = s });
+        channel_send_frame(r, &in->source->channel,
+                           &(struct feed_frame){ FEED_SUBSCRIBE, .subscribe = s });
 }
 
-static void switch_source(struct region *r, struct intake *in, struct remote *x)
+static void switch_source(struct region *r, struct stream_receiver *in, struct remote *x)
 {
     if (x == in->source)
         return;
@@ -63,15 +64,15 @@ static void switch_source(struct region *r, struct intake *in, struct remote *x)
     send_subscribe(r, in, in->granted);
 }
 
-static void choose_source(struct region *r, struct intake *in)
+static void choose_source(struct region *r, struct stream_receiver *in)
 {
-    const struct region_table *t = room_table(r);
+    const struct region_table *t = region_active_table(r);
     struct region_offer offers[REGIONS_MAX];
     struct remote *remotes[REGIONS_MAX];
     int writer = region_find_origin(t, in->origin);
     struct region_choice c = {
         .hubs = r->n->params.region_hubs,
-        .self = room_self(r),
+        .self = region_own_name(r),
         .writer = writer < 0 ? SPAN_NONE : t->regions[writer].name,
         .offers = offers,
         .source = -1,
@@ -83,17 +84,18 @@ static void choose_source(struct region *r, struct intake *in)
         struct remote *x = remote_find(r, t->regions[i].name);
         if (!x)
             continue;
-        bool usable = x->channel.current && region_sync_takes(r->sync, x->name, in->group);
+        bool usable = x->channel.current && region_sync_may_receive(r->sync, x->name, in->group);
         c.source = x == in->source ? c.n : c.source;
         remotes[c.n] = x;
-        offers[c.n++] = (struct region_offer){ x->name, remote_has(x, in->group, in->origin),
-                                               usable, remote_heard(r, x) };
+        offers[c.n++] =
+            (struct region_offer){ x->name, remote_applied_number(x, in->group, in->origin), usable,
+                                   remote_is_alive(r, x) };
     }
-    int chosen = region_relay_choose(&in->relay, &c, room_now(r));
+    int chosen = region_relay_choose(&in->relay, &c, region_now(r));
     switch_source(r, in, chosen < 0 ? NULL : remotes[chosen]);
 }
 
-void intakes_lost(struct region *r, const struct remote *x)
+void receivers_on_disconnect(struct region *r, const struct remote *x)
 {
     for (size_t i = 0; i < r->intakes.all.n; i++)
         if (r->intakes.all.items[i]->source == x)
@@ -105,25 +107,25 @@ void intakes_lost(struct region *r, const struct remote *x)
 static void add_receiver(struct region *r, uint32_t group, uint64_t origin, uint64_t last)
 {
     const struct machine *m = &r->n->machine;
-    uint64_t applied = room_applied(r, group, origin);
+    uint64_t applied = region_last_applied(r, group, origin);
     if (!origin || origin == regions_origin(m->regions) || applied >= last ||
-        !region_in_group(room_table(r), room_self(r), group))
+        !region_in_group(region_active_table(r), region_own_name(r), group))
         return;
-    struct intake *in = mem_alloc(&r->n->alloc, sizeof(*in));
-    *in = (struct intake){ .group = group,
-                           .origin = origin,
-                           .last = last,
-                           .logged = applied,
-                           .received = applied,
-                           .chain = region_chain_at(m->region, group, origin) };
+    struct stream_receiver *in = mem_alloc(&r->n->alloc, sizeof(*in));
+    *in = (struct stream_receiver){ .group = group,
+                                    .origin = origin,
+                                    .last = last,
+                                    .logged = applied,
+                                    .received = applied,
+                                    .chain = region_last_chain(m->region, group, origin) };
     buf_open(&in->queue, &r->n->alloc);
     VEC_PUSH(&r->intakes.all, &r->n->alloc, in);
 }
 
-void intakes_clear(struct region *r)
+void receivers_clear(struct region *r)
 {
     for (size_t i = 0; i < r->intakes.all.n; i++) {
-        struct intake *in = r->intakes.all.items[i];
+        struct stream_receiver *in = r->intakes.all.items[i];
         switch_source(r, in, NULL);
         buf_close(&in->queue);
         mem_free(&r->n->alloc, in, sizeof(*in));
@@ -133,7 +135,7 @@ void intakes_clear(struct region *r)
 
 static void restart_streams(struct region *r, const struct region_table *t)
 {
-    intakes_clear(r);
+    receivers_clear(r);
     r->intakes.stale = false;
     for (size_t g = 0; g < t->n_groups; g++)
         for (size_t i = 0; i < t->n_regions; i++)
@@ -147,20 +149,21 @@ static void restart_streams(struct region *r, const struct region_table *t)
     }
 }
 
-void intakes_tick(struct region *r)
+void receivers_tick(struct region *r)
 {
     struct intakes *all = &r->intakes;
-    if (!r->term || !room_table(r))
+    if (!r->term || !region_active_table(r))
         return;
-    if (all->stale && !all->proposer.ticket.waiting && room_now(r) >= all->not_before_ms)
-        restart_streams(r, room_table(r));
+    if (all->stale && !all->proposer.ticket.waiting && region_now(r) >= all->not_before_ms)
+        restart_streams(r, region_active_table(r));
     for (size_t i = 0; !all->stale && i < all->all.n; i++)
         choose_source(r, all->all.items[i]);
 }
 
 /* ---- incoming frames ---- */
 
-static struct intake *find_subscription(const struct region *r, const struct remote *x, uint64_t id)
+static struct stream_receiver *find_subscription(const struct region *r, const struct remote *x,
+                                                 uint64_t id)
 {
     for (size_t i = 0; !r->intakes.stale && i < r->intakes.all.n; i++)
         if (r->intakes.all.items[i]->id == id && r->intakes.all.items[i]->source == x)
@@ -168,44 +171,44 @@ static struct intake *find_subscription(const struct region *r, const struct rem
     return NULL;
 }
 
-void intake_gone(struct region *r, struct remote *x, uint64_t id)
+void receiver_on_gone(struct region *r, struct remote *x, uint64_t id)
 {
-    struct intake *in = find_subscription(r, x, id);
+    struct stream_receiver *in = find_subscription(r, x, id);
     if (!in)
         return;
     switch_source(r, in, NULL);
-    region_relay_gone(&in->relay, room_now(r));
-    region_sync_gone(r->sync, x->name, in->group);
+    region_relay_on_source_gone(&in->relay, region_now(r));
+    region_sync_on_stream_gone(r->sync, x->name, in->group);
     r->sync_due = true;
 }
 
-void intake_batch(struct region *r, struct remote *x, const struct feed_batch *b)
+void receiver_on_batch(struct region *r, struct remote *x, const struct feed_batch *b)
 {
-    struct intake *in = find_subscription(r, x, b->id);
+    struct stream_receiver *in = find_subscription(r, x, b->id);
     struct span records, record;
     if (!in)
         return;
     if (in->granted <= 0 || b->first != in->received + 1) {
-        line_break(x->channel.line, "it sent a batch that was not asked for");
+        line_disconnect(x->channel.line, "it sent a batch that was not asked for");
         return;
     }
     /* The source would send the same batch again, so only a comparison gets past it. Older
      * releases send records of any size. */
-    bool usable =
-        feed_unpack(b, &r->scratch, &records) == ERR_OK && records.len <= REGION_RECORD_BYTES_MAX;
+    bool usable = feed_batch_decompress(b, &r->scratch, &records) == ERR_OK &&
+                  records.len <= REGION_RECORD_BYTES_MAX;
     if (!usable)
         slog(SLOG_WARN, "a received record is damaged or too large; catching up by comparison",
              "region=%s record=%llu", x->channel.name, (unsigned long long)b->first);
     if (!usable || b->chain != in->chain) {
-        intake_gone(r, x, b->id);
+        receiver_on_gone(r, x, b->id);
         return;
     }
     in->granted -= (int64_t)records.len;
-    region_relay_arrived(&in->relay);
-    for (; feed_record_take(&records, &record); in->received++) {
+    region_relay_on_records(&in->relay);
+    for (; feed_record_read(&records, &record); in->received++) {
         buf_u64(&in->queue, in->chain);
-        feed_record_put(record, &in->queue);
-        in->chain = region_chain(in->chain, record);
+        feed_record_write(record, &in->queue);
+        in->chain = region_chain_extend(in->chain, record);
     }
 }
 
@@ -214,7 +217,7 @@ void intake_batch(struct region *r, struct remote *x, const struct feed_batch *b
 static void schedule_restart(struct region *r)
 {
     r->intakes.stale = true;
-    r->intakes.not_before_ms = room_now(r) + TICK_MS;
+    r->intakes.not_before_ms = region_now(r) + TICK_MS;
 }
 
 static void on_record_applied(struct ticket *t, const struct reply *reply)
@@ -227,7 +230,7 @@ static void on_record_applied(struct ticket *t, const struct reply *reply)
         schedule_restart(r);
 }
 
-void intakes_open(struct region *r)
+void receivers_open(struct region *r)
 {
     static const struct ticket_ops ops = { .replied = on_record_applied };
     r->intakes.proposer = (struct proposer){ { .ops = &ops }, r };
@@ -235,18 +238,18 @@ void intakes_open(struct region *r)
 
 static uint64_t last_logged(const void *context, uint32_t group, uint64_t origin)
 {
-    const struct intake *in = find_receiver(context, group, origin);
-    return in ? in->logged : room_applied(context, group, origin);
+    const struct stream_receiver *in = find_receiver(context, group, origin);
+    return in ? in->logged : region_last_applied(context, group, origin);
 }
 
-static bool pause_for(struct intake *in, enum alarm_kind trouble, uint64_t number)
+static bool pause_for(struct stream_receiver *in, enum alarm_kind trouble, uint64_t number)
 {
     in->trouble = trouble;
     in->trouble_number = number;
     return false;
 }
 
-static bool may_propose(struct region *r, struct intake *in, uint64_t chain,
+static bool may_propose(struct region *r, struct stream_receiver *in, uint64_t chain,
                         const struct region_record *rec)
 {
     struct region_arrival a = {
@@ -280,11 +283,11 @@ static bool read_queued_record(struct region *r, struct span *rest, struct regio
                                struct region_record *rec)
 {
     arena_reset(&r->arena);
-    return span_u64(rest, &c->chain) && feed_record_take(rest, &c->bytes) &&
+    return span_u64(rest, &c->chain) && feed_record_read(rest, &c->bytes) &&
            region_record_decode(c->bytes, &r->arena, rec) == ERR_OK;
 }
 
-static bool propose_next(struct region *r, struct intake *in)
+static bool propose_next(struct region *r, struct stream_receiver *in)
 {
     struct region_command c = { .kind = REGION_DO_RECORD,
                                 .group = in->group,
@@ -294,11 +297,11 @@ static bool propose_next(struct region *r, struct intake *in)
     in->trouble = TROUBLE_NONE;
     if (!read_queued_record(r, &rest, &c, &rec) || rec.number != in->logged + 1) {
         if (in->source) /* a comparison can get past the damaged record */
-            region_sync_gone(r->sync, in->source->name, in->group);
+            region_sync_on_stream_gone(r->sync, in->source->name, in->group);
         return pause_for(in, TROUBLE_DAMAGED, 0);
     }
     if (!may_propose(r, in, c.chain, &rec) ||
-        room_propose(r, &c, &r->intakes.proposer.ticket) != ERR_OK)
+        region_propose(r, &c, &r->intakes.proposer.ticket) != ERR_OK)
         return false;
     int64_t delay_ms = loop_wall_ms(r->n->loop) - region_hlc_ms(rec.hlc);
     histogram_add(&r->n->metrics.region_delay_seconds, delay_ms > 0 ? delay_ms * 1000 : 0);
@@ -315,7 +318,7 @@ static bool log_has_room(const struct region *r)
            r->intakes.logged_bytes < LOGGED_BYTES_MAX;
 }
 
-static void give_credit(struct region *r, struct intake *in)
+static void give_credit(struct region *r, struct stream_receiver *in)
 {
     if (in->head > in->queue.len / 2) {
         buf_consume(&in->queue, in->head);
@@ -327,11 +330,11 @@ static void give_credit(struct region *r, struct intake *in)
     if (!in->source || more < in->credit / 4)
         return;
     in->granted += more;
-    channel_post(r, &in->source->channel,
-                 &(struct feed_frame){ FEED_CREDIT, .credit = { in->id, (uint64_t)more } });
+    channel_send_frame(r, &in->source->channel,
+                       &(struct feed_frame){ FEED_CREDIT, .credit = { in->id, (uint64_t)more } });
 }
 
-static bool propose_queued(struct region *r, struct intake *in)
+static bool propose_queued(struct region *r, struct stream_receiver *in)
 {
     uint64_t before = in->logged;
     while (queued(in).len && log_has_room(r) && propose_next(r, in))
@@ -342,7 +345,7 @@ static bool propose_queued(struct region *r, struct intake *in)
 }
 
 /* A record of one stream may unblock another stream, so this loops until none makes progress. */
-void intakes_work(struct region *r)
+void receivers_work(struct region *r)
 {
     struct intakes *all = &r->intakes;
     for (bool moved = true; moved && log_has_room(r); all->first++) {
@@ -354,9 +357,9 @@ void intakes_work(struct region *r)
 
 /* ---- alarms and metrics ---- */
 
-static void raise_stream_alarm(struct region *r, const struct intake *in)
+static void raise_stream_alarm(struct region *r, const struct stream_receiver *in)
 {
-    struct span name = region_origin_name(room_table(r), in->origin);
+    struct span name = region_origin_name(region_active_table(r), in->origin);
     unsigned long long number = in->trouble_number;
     char what[DETAIL_BYTES] = "cannot be read";
     if (in->trouble == TROUBLE_RELEASE)
@@ -372,14 +375,14 @@ static void raise_stream_alarm(struct region *r, const struct intake *in)
                  SPAN_ARG(name), (unsigned long long)in->logged + 1, what);
 }
 
-void intakes_raise(struct region *r)
+void receivers_raise_alarms(struct region *r)
 {
     for (size_t i = 0; i < r->intakes.all.n; i++)
         if (r->intakes.all.items[i]->trouble)
             raise_stream_alarm(r, r->intakes.all.items[i]);
 }
 
-size_t intakes_bytes(const struct region *r)
+size_t receivers_queued_bytes(const struct region *r)
 {
     size_t bytes = r->intakes.logged_bytes;
     for (size_t i = 0; i < r->intakes.all.n; i++)
@@ -387,11 +390,11 @@ size_t intakes_bytes(const struct region *r)
     return bytes;
 }
 
-int64_t intakes_newest_held_ms(struct region *r)
+int64_t receivers_newest_held_ms(struct region *r)
 {
     uint64_t newest = 0;
     for (size_t i = 0; i < r->intakes.all.n; i++) {
-        const struct intake *in = r->intakes.all.items[i];
+        const struct stream_receiver *in = r->intakes.all.items[i];
         struct span rest = queued(in);
         struct region_command c;
         struct region_record rec;

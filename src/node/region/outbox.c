@@ -32,7 +32,7 @@ static struct outbox_stream *find_or_add(struct outbox *o, uint32_t group, uint6
 
 static uint64_t applied(const struct region_state *state, const struct outbox_stream *s)
 {
-    return region_vector_at(region_applied(state, s->group), s->origin);
+    return region_vector_at(region_applied_vector(state, s->group), s->origin);
 }
 
 /* ---- recovery and closing ---- */
@@ -86,8 +86,8 @@ void outbox_recover(struct outbox *o, const struct region_state *state)
     for (size_t i = 0; i < o->streams.n; i++) {
         const struct outbox_stream *s = &o->streams.items[i];
         uint64_t last = spool_last(s->chains) < applied(state, s) ? 0 : applied(state, s);
-        spool_cut(s->records, last);
-        spool_cut(s->chains, last);
+        spool_truncate(s->records, last);
+        spool_truncate(s->chains, last);
     }
 }
 
@@ -119,8 +119,8 @@ void outbox_rewind(struct outbox *o, const struct region_state *state)
 {
     for (size_t i = 0; i < o->streams.n; i++) {
         const struct outbox_stream *s = &o->streams.items[i];
-        spool_cut(s->records, applied(state, s));
-        spool_cut(s->chains, applied(state, s));
+        spool_truncate(s->records, applied(state, s));
+        spool_truncate(s->chains, applied(state, s));
     }
 }
 
@@ -156,7 +156,7 @@ static struct spool *oldest_if_over_limit(const struct outbox *o, uint32_t group
 }
 
 static void trim_stream(const struct outbox_stream *s, uint64_t stable,
-                        const struct outbox_bounds *b)
+                        const struct outbox_limits *b)
 {
     uint64_t last;
     int64_t wall_ms;
@@ -169,11 +169,11 @@ static void trim_stream(const struct outbox_stream *s, uint64_t stable,
         spool_drop_oldest(s->chains);
 }
 
-void outbox_trim(struct outbox *o, const struct region_state *state, const struct outbox_bounds *b)
+void outbox_trim(struct outbox *o, const struct region_state *state, const struct outbox_limits *b)
 {
     for (size_t i = 0; i < o->streams.n; i++) {
         const struct outbox_stream *s = &o->streams.items[i];
-        trim_stream(s, region_vector_at(region_stable(state, s->group), s->origin), b);
+        trim_stream(s, region_vector_at(region_stable_vector(state, s->group), s->origin), b);
     }
     for (size_t i = 0; i < o->streams.n; i++) {
         const struct outbox_stream *s = &o->streams.items[i];
@@ -202,14 +202,14 @@ bool outbox_chain(struct outbox *o, const struct region_state *state, uint32_t g
     *chain = 0;
     if (!at.number)
         return true;
-    if (at.number == region_vector_at(region_applied(state, group), at.origin)) {
-        *chain = region_chain_at(state, group, at.origin);
+    if (at.number == region_vector_at(region_applied_vector(state, group), at.origin)) {
+        *chain = region_last_chain(state, group, at.origin);
         return true;
     }
     if (!s)
         return false;
     spool_fetch(s->chains, at.number + 1);
-    return spool_read(s->chains, at.number + 1, &entries, &count) == SPOOL_HERE &&
+    return spool_read(s->chains, at.number + 1, &entries, &count) == SPOOL_READY &&
            span_u64(&entries, chain);
 }
 

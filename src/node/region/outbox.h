@@ -28,12 +28,12 @@ void outbox_append(struct outbox *o, const struct region_written *w, int64_t wal
 void outbox_rewind(struct outbox *o, const struct region_state *state);
 void outbox_sync(struct outbox *o);
 
-struct outbox_bounds {
+struct outbox_limits {
     int64_t now_ms, keep_ms; /* wall clock */
     uint64_t group_bytes;
 };
 /* Drops the records that all regions have, and the oldest records that exceed the limits. */
-void outbox_trim(struct outbox *o, const struct region_state *state, const struct outbox_bounds *b);
+void outbox_trim(struct outbox *o, const struct region_state *state, const struct outbox_limits *b);
 
 /* Reads consecutive records starting at `from`, in the encoding of a BATCH frame. */
 enum spool_read outbox_records(struct outbox *o, uint32_t group, struct region_dot from,

@@ -9,7 +9,7 @@ enum {
 
 struct region_rounds {
     struct region_quorum *quorum;
-    region_decided *next; /* NULL once closed */
+    region_quorum_callback *next; /* NULL once closed */
     void *context;
 };
 
@@ -33,46 +33,46 @@ static uint64_t connection_id(void *context, struct span region)
 static void send_poll(void *context, struct span region, const struct region_poll *p)
 {
     struct feed_poll f = { p->id, p->epoch, p->group, p->heads };
-    channel_post(context, &remote_find(context, region)->channel,
-                 &(struct feed_frame){ FEED_POLL, .poll = f });
+    channel_send_frame(context, &remote_find(context, region)->channel,
+                       &(struct feed_frame){ FEED_POLL, .poll = f });
 }
 
 struct region_rounds *region_rounds_open(struct node *n, uint32_t group, struct region_need need,
-                                         const uint8_t *request, region_decided *next,
+                                         const uint8_t *request, region_quorum_callback *next,
                                          void *context)
 {
     struct region *r = n->state.region;
     struct region_voters voters = { r, connection_id, send_poll, &r->last_id };
     struct region_rounds *q = mem_alloc(&n->alloc, sizeof(*q));
     *q = (struct region_rounds){
-        region_quorum_open(r->sync, &voters, group, need, request, room_now(r)), next, context
+        region_quorum_open(r->sync, &voters, group, need, request, region_now(r)), next, context
     };
     VEC_PUSH(&r->quorums, &n->alloc, q);
-    room_wake(r, 0);
+    region_wake(r, 0);
     return q;
 }
 
-void region_rounds_ran(struct node *n, struct region_rounds *q)
+void region_rounds_on_executed(struct node *n, struct region_rounds *q)
 {
-    region_quorum_ran(q->quorum, !transfer_loading(n), room_now(n->state.region));
-    room_wake(n->state.region, 0);
+    region_quorum_on_executed(q->quorum, !transfer_loading(n), region_now(n->state.region));
+    region_wake(n->state.region, 0);
 }
 
 void region_rounds_close(struct node *n, struct region_rounds *q)
 {
     q->next = NULL;
-    room_wake(n->state.region, 0);
+    region_wake(n->state.region, 0);
 }
 
-void quorum_voted(struct region *r, const struct remote *x, const struct feed_vote *v)
+void quorum_on_vote(struct region *r, const struct remote *x, const struct feed_vote *v)
 {
     for (size_t i = 0; !transfer_loading(r->n) && i < r->quorums.n; i++)
-        region_quorum_voted(r->quorums.items[i]->quorum, x->name, v->id, v->heads);
+        region_quorum_on_vote(r->quorums.items[i]->quorum, x->name, v->id, v->heads);
 }
 
 static struct region_moment current_clocks(const struct region *r)
 {
-    struct region_moment at = { room_now(r), loop_wall_ms(r->n->loop), 0 };
+    struct region_moment at = { region_now(r), loop_wall_ms(r->n->loop), 0 };
     const struct channel *c = r->leader ? &r->leader->channel : NULL;
     if (replica_leads(r->n))
         at.leader_wall_ms = at.wall_ms;
@@ -87,10 +87,10 @@ static void step_request(struct region *r, struct region_rounds *q)
     bool failed = next == REGION_QUORUM_UNREACHABLE || next == REGION_QUORUM_UNKNOWN;
     r->n->metrics.region_quorums_failed += failed;
     r->n->metrics.region_quorums_early +=
-        next == REGION_QUORUM_RUN && region_quorum_early(q->quorum);
+        next == REGION_QUORUM_RUN && region_quorum_ran_early(q->quorum);
     r->refused += failed;
     if (next == REGION_QUORUM_LINGER)
-        room_wake(r, LINGER_MS);
+        region_wake(r, LINGER_MS);
     else if (next != REGION_QUORUM_WAIT)
         q->next(q->context, next);
 }
@@ -102,11 +102,11 @@ static void on_read_index(struct ticket *t, enum err e)
     struct poll *p = (struct poll *)t;
     if (e != ERR_OK)
         p->deadline_ms = 0;
-    room_wake(p->reader.room, 0);
+    region_wake(p->reader.room, 0);
 }
 
 /* In the first round this member votes for its whole region, so it needs a read index. */
-void quorum_polled(struct region *r, const struct channel *c, const struct feed_poll *f)
+void quorum_on_poll(struct region *r, const struct channel *c, const struct feed_poll *f)
 {
     static const struct ticket_ops ops = { .read = on_read_index };
     if (r->polls.n >= POLLS_MAX || f->group > REGION_GROUPS_MAX)
@@ -117,25 +117,26 @@ void quorum_polled(struct region *r, const struct channel *c, const struct feed_
                         .id = f->id,
                         .epoch = f->epoch,
                         .group = (uint32_t)f->group,
-                        .deadline_ms = room_now(r) + REGION_QUORUM_MS };
+                        .deadline_ms = region_now(r) + REGION_QUORUM_MS };
     buf_open(&p->heads, &r->n->alloc);
     buf_span(&p->heads, f->heads);
     VEC_PUSH(&r->polls, &r->n->alloc, p);
-    if (!f->heads.len && !pump_may_read(r->n))
-        forward_gather(r->n, &p->reader.ticket, 0);
+    if (!f->heads.len && !replica_can_read_now(r->n))
+        forward_await_read_index(r->n, &p->reader.ticket, 0);
 }
 
 static bool try_finish_poll(struct region *r, const struct poll *p)
 {
     struct channel *c = channel_with_id(r, p->channel);
-    if (!c || room_now(r) >= p->deadline_ms)
+    if (!c || region_now(r) >= p->deadline_ms)
         return true;
     struct region_poll asked = { p->id, p->epoch, p->group, buf_all(&p->heads) };
     buf_reset(&r->scratch);
     if (!channel_trusted(r, c) ||
         !region_quorum_vote(r->sync, span_text(c->name), &asked, &r->scratch))
         return false;
-    channel_post(r, c, &(struct feed_frame){ FEED_VOTE, .vote = { p->id, buf_all(&r->scratch) } });
+    channel_send_frame(r, c,
+                       &(struct feed_frame){ FEED_VOTE, .vote = { p->id, buf_all(&r->scratch) } });
     return true;
 }
 

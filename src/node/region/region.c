@@ -5,36 +5,36 @@
 
 enum { SYNC_US = 3000 }; /* time per loop iteration for comparisons and other long work */
 
-void room_wake(struct region *r, int64_t in_ms)
+void region_wake(struct region *r, int64_t in_ms)
 {
     /* At most once per loop iteration. */
-    int64_t at_ms = room_now(r) + (r->working && !in_ms ? 1 : in_ms);
+    int64_t at_ms = region_now(r) + (r->working && !in_ms ? 1 : in_ms);
     if (r->running && (!r->timer.place || at_ms < r->timer.at_ms))
         loop_timer_set(r->n->loop, &r->timer, at_ms);
 }
 
-uint64_t room_federation(const struct region *r)
+uint64_t region_federation_id(const struct region *r)
 {
-    const struct region_table *t = room_table(r);
+    const struct region_table *t = region_active_table(r);
     if (!t)
         t = regions_proposed(r->n->machine.regions);
     return t ? t->federation : 0;
 }
 
-enum err room_propose(struct region *r, const struct region_command *c, struct ticket *t)
+enum err region_propose(struct region *r, const struct region_command *c, struct ticket *t)
 {
-    return pump_propose(r->n, &(struct request){ .type = REQUEST_REGION, .region = *c }, t, 0);
+    return replica_propose(r->n, &(struct request){ .type = REQUEST_REGION, .region = *c }, t, 0);
 }
 
-enum err room_propose_signed(struct region *r, struct region_command c, uint64_t federation,
-                             struct ticket *t)
+enum err region_propose_with_proof(struct region *r, struct region_command c, uint64_t federation,
+                                   struct ticket *t)
 {
     c.cluster = r->n->header.cluster_id;
     c.proof = secrets_seal_proof(r->n, federation);
-    return room_propose(r, &c, t);
+    return region_propose(r, &c, t);
 }
 
-void region_use(struct node *n, const struct region_hooks *hooks)
+void region_set_hooks(struct node *n, const struct region_hooks *hooks)
 {
     n->state.region->hooks = hooks;
 }
@@ -46,15 +46,15 @@ static void sync_replied(struct ticket *t, const struct reply *reply)
     struct region *r = ((struct proposer *)t)->room;
     if (!r->term)
         return;
-    region_sync_applied(r->sync);
+    region_sync_on_applied(r->sync);
     r->sync_due |= reply->err == ERR_OK; /* a failed command is retried at the next tick */
-    room_wake(r, 0);
+    region_wake(r, 0);
 }
 
 static void sync_propose(void *context, const struct region_command *c)
 {
     struct region *r = context;
-    r->sync_refused += room_propose(r, c, &r->sync_proposer.ticket) != ERR_OK;
+    r->sync_refused += region_propose(r, c, &r->sync_proposer.ticket) != ERR_OK;
 }
 
 static void sync_send_request(void *context, struct span region, struct span question)
@@ -62,12 +62,12 @@ static void sync_send_request(void *context, struct span region, struct span que
     struct region *r = context;
     struct remote *x = remote_find(r, region);
     if (x && x->channel.up)
-        channel_post(r, &x->channel,
-                     &(struct feed_frame){ FEED_QUESTION, .question = { question } });
+        channel_send_frame(r, &x->channel,
+                           &(struct feed_frame){ FEED_QUESTION, .question = { question } });
 }
 
-static bool sync_chain(void *context, uint32_t group, uint64_t origin, uint64_t number,
-                       uint64_t *out)
+static bool sync_lookup_chain(void *context, uint32_t group, uint64_t origin, uint64_t number,
+                              uint64_t *out)
 {
     struct region *r = context;
     return outbox_chain(&r->outbox, r->n->machine.region, group,
@@ -93,11 +93,11 @@ static void sync_work(struct region *r)
 {
     loop_spend(r->n->loop, SYNC_US);
     do {
-        r->sync_due = region_sync_step(r->sync, room_now(r), loop_wall_ms(r->n->loop));
+        r->sync_due = region_sync_step(r->sync, region_now(r), loop_wall_ms(r->n->loop));
         update_sync_metrics(r);
     } while (r->sync_due && loop_left(r->n->loop));
     if (r->sync_due)
-        room_wake(r, 0);
+        region_wake(r, 0);
 }
 
 /* ---- leadership ---- */
@@ -108,43 +108,43 @@ static void step_down(struct region *r)
         return;
     r->term = 0;
     r->sync_refused = 0;
-    region_sync_lead(r->sync, false);
-    intakes_clear(r);
+    region_sync_set_leader(r->sync, false);
+    receivers_clear(r);
 }
 
 /* A leader begins its term with a CLOCK command, whose cluster id reveals a restore from backup. */
 static void follow_leadership(struct region *r)
 {
     struct node *n = r->n;
-    bool leads = replica_counts(n) && !n->state.stopping && room_federation(r);
+    bool leads = replica_is_established_leader(n) && !n->state.stopping && region_federation_id(r);
     if (!leads || r->term != n->header.term)
         step_down(r);
     if (!leads || r->term || r->sync_proposer.ticket.waiting)
         return;
     struct region_command clock = { .kind = REGION_DO_CLOCK };
-    if (room_propose_signed(r, clock, room_federation(r), NULL) != ERR_OK)
+    if (region_propose_with_proof(r, clock, region_federation_id(r), NULL) != ERR_OK)
         return;
     r->term = n->header.term;
     r->intakes.stale = true;
-    region_sync_lead(r->sync, true);
+    region_sync_set_leader(r->sync, true);
 }
 
 /* ---- the timer ---- */
 
 static void tick(struct region *r)
 {
-    r->tick_ms = room_now(r) + TICK_MS;
+    r->tick_ms = region_now(r) + TICK_MS;
     r->sync_due = true;
     for (; r->sync_refused; r->sync_refused--)
-        region_sync_applied(r->sync);
+        region_sync_on_applied(r->sync);
     remotes_tick(r);
     requests_tick(r);
     fence_tick(r);
-    verdicts_tick(r);
-    intakes_tick(r);
-    if (room_now(r) >= r->second_ms) {
-        r->second_ms = room_now(r) + SWEEP_MS;
-        room_upkeep(r);
+    region_health_tick(r);
+    receivers_tick(r);
+    if (region_now(r) >= r->second_ms) {
+        r->second_ms = region_now(r) + NODE_TICK_MS;
+        region_upkeep(r);
     }
 }
 
@@ -153,29 +153,29 @@ static void on_timer(void *context)
     struct region *r = context;
     if (transfer_loading(r->n)) {
         requests_tick(r);
-        room_wake(r, TICK_MS);
+        region_wake(r, TICK_MS);
         return;
     }
     r->working = true;
     follow_leadership(r);
-    if (room_now(r) >= r->tick_ms)
+    if (region_now(r) >= r->tick_ms)
         tick(r);
     if (r->sync_due)
         sync_work(r);
-    intakes_work(r);
+    receivers_work(r);
     for (size_t i = 0; i < r->channels.n; i++)
-        supply_work(r, r->channels.items[i]);
+        stream_sender_work(r, r->channels.items[i]);
     heartbeats_work(r);
     quorums_work(r);
     if (r->local_requests)
         requests_tick(r);
     tasks_work(r);
-    inquiries_work(r);
+    what_if_lost_work(r);
     if (r->advanced && r->hooks && r->hooks->advanced)
         r->hooks->advanced(r->n);
     r->advanced = false;
     if (r->n->machine.region || r->channels.n || r->tasks.n || r->forwardings.n)
-        room_wake(r, r->tick_ms > room_now(r) ? r->tick_ms - room_now(r) : 0);
+        region_wake(r, r->tick_ms > region_now(r) ? r->tick_ms - region_now(r) : 0);
     r->working = false;
 }
 
@@ -193,7 +193,8 @@ static bool is_low_on_space(const struct node *n)
  * would cause writes to be refused for lack of space. */
 static enum err admit_compaction(struct node *n, int64_t revision)
 {
-    if (revision > kv_revision(n->machine.kv) && replica_leads(n) && !replica_counts(n))
+    if (revision > kv_revision(n->machine.kv) && replica_leads(n) &&
+        !replica_is_established_leader(n))
         return ERR_NO_LEADER;
     bool held = revision > region_compaction_limit(n->machine.region) && !is_low_on_space(n);
     n->metrics.region_compactions_held += held;
@@ -216,7 +217,7 @@ static enum err admit_request(struct node *n, const struct request *q, bool *sta
     enum err e = machine_region_verdict(&n->machine, q, &v);
     if (e == ERR_OK && !v.group)
         return ERR_OK;
-    if (fence_closed(n->state.region))
+    if (fence_blocks_writes(n->state.region))
         return e == ERR_OK ? ERR_REGION_CLOCK_SKEW : e;
     /* Stamp it even if it would be refused now: the deciding check runs at apply time. */
     *stamped = true;
@@ -235,22 +236,22 @@ static void clock_request(struct node *n, struct request *out)
 static void follow_users(struct region *r)
 {
     size_t count;
-    const struct span *users = region_logged_out(r->n->machine.region, &count);
+    const struct span *users = region_logged_out_users(r->n->machine.region, &count);
     for (size_t i = 0; i < count; i++)
-        parts_authorized(r->n,
-                         &(struct reply){ .type = REQUEST_USER_PASSWORD, .login.user = users[i] });
+        subsystems_on_auth_command(
+            r->n, &(struct reply){ .type = REQUEST_USER_PASSWORD, .login.user = users[i] });
     if (!count && r->auth_revision != auth_revision(r->n->machine.auth))
-        parts_authorized(r->n, &(struct reply){ .type = REQUEST_ROLE_ADD });
+        subsystems_on_auth_command(r->n, &(struct reply){ .type = REQUEST_ROLE_ADD });
     r->auth_revision = auth_revision(r->n->machine.auth);
 }
 
 static void follow_state(struct region *r)
 {
     const struct machine *m = &r->n->machine;
-    if (r->jumps == region_jumps(m->region) && r->version == regions_version(m->regions))
+    if (r->jumps == region_vector_jumps(m->region) && r->version == regions_version(m->regions))
         return;
     outbox_rewind(&r->outbox, m->region);
-    r->jumps = region_jumps(m->region);
+    r->jumps = region_vector_jumps(m->region);
     r->version = regions_version(m->regions);
     r->intakes.stale = true;
     r->tick_ms = r->heartbeat_ms = 0;
@@ -262,7 +263,7 @@ static void on_applied(struct node *n, const struct reply *reply)
 {
     struct region *r = n->state.region;
     size_t count;
-    const struct region_written *records = region_records(n->machine.region, &count);
+    const struct region_written *records = region_last_records(n->machine.region, &count);
     if (reply->type == REQUEST_REGION) {
         follow_state(r);
         follow_users(r);
@@ -276,7 +277,7 @@ static void on_applied(struct node *n, const struct reply *reply)
         r->vectors_due = true;
     }
     r->advanced = true;
-    room_wake(r, 0);
+    region_wake(r, 0);
 }
 
 static void checkpoint(struct node *n)
@@ -288,14 +289,14 @@ static void checkpoint(struct node *n)
 
 static void on_loaded(void *context)
 {
-    room_wake(context, 0);
+    region_wake(context, 0);
 }
 
 static void on_outbox_failed(void *context, const char *why)
 {
     struct region *r = context;
     r->n->metrics.region_outbox_errors++;
-    r->alarms.outbox_ms = room_now(r);
+    r->alarms.outbox_ms = region_now(r);
     snprintf(r->alarms.outbox_why, sizeof(r->alarms.outbox_why), "%s", why);
 }
 
@@ -310,8 +311,8 @@ static bool open_subsystem(struct node *n)
     buf_open(&r->frame, &n->alloc);
     buf_open(&r->scratch, &n->alloc);
     arena_open(&r->arena, &n->alloc);
-    intakes_open(r);
-    struct region_io io = { r, sync_propose, sync_send_request, sync_chain };
+    receivers_open(r);
+    struct region_io io = { r, sync_propose, sync_send_request, sync_lookup_chain };
     struct region_settings settings = { .seed = loop_random(),
                                         .tombstones_max = (size_t)n->params.region_tombstones_max,
                                         .expel_after_ms = n->params.region_expel_seconds * 1000,
@@ -328,7 +329,7 @@ static void installed(struct node *n)
     if (!n->machine.region)
         return;
     follow_state(r);
-    room_wake(r, 0);
+    region_wake(r, 0);
 }
 
 static bool begin(struct node *n)
@@ -344,8 +345,8 @@ static bool begin(struct node *n)
                              .failed = on_outbox_failed };
     snprintf(d->path, sizeof(d->path), "%.*s/outbox", SPOOL_DIR_MAX - 8, n->params.data_dir);
     outbox_recover(&r->outbox, n->machine.region);
-    replica_use_regions(n, &hooks);
-    lines_use(n, &channel_events);
+    replica_set_region_hooks(n, &hooks);
+    lines_set_callbacks(n, &channel_events);
     r->running = true;
     installed(n);
     return true;
@@ -373,8 +374,8 @@ static void end(struct node *n)
     loop_timer_clear(n->loop, &r->timer);
     requests_close(r);
     disconnect_all(r);
-    lines_use(n, NULL);
-    replica_use_regions(n, NULL);
+    lines_set_callbacks(n, NULL);
+    replica_set_region_hooks(n, NULL);
     outbox_close(&r->outbox);
 }
 
@@ -383,8 +384,8 @@ static void close_subsystem(struct node *n)
     struct region *r = n->state.region;
     quorums_close(r);
     tasks_close(r);
-    inquiries_close(r);
-    alarms_forget(r);
+    what_if_lost_close(r);
+    region_alarms_clear(r);
     region_sync_close(r->sync);
     VEC_CLOSE(&r->channels, &n->alloc);
     buf_close(&r->frame);

@@ -34,7 +34,7 @@ int64_t region_staleness_ms(const struct node *n, struct span name, uint32_t gro
 int64_t region_round_trip_us(const struct node *n, struct span name); /* -1 if unknown */
 /* True if --region-trust-strict is set and the home of the users has been silent for longer than
  * --region-trust. */
-bool region_distrusts(const struct node *n);
+bool region_auth_is_stale(const struct node *n);
 
 /* The damped health of a region, possibly this one. Only UP and DEGRADED regions get traffic. */
 enum region_health {
@@ -45,37 +45,37 @@ enum region_health {
     REGION_IS_DOWN,
     REGION_HEALTHS
 };
-struct region_standing {
+struct region_health_status {
     enum region_health health;
     const char *reason; /* a string constant */
 };
-struct region_standing region_standing(const struct node *n, struct span name);
+struct region_health_status region_health_status(const struct node *n, struct span name);
 const char *region_health_name(enum region_health health);
 
 /* ---- GLOBAL_QUORUM requests, on any member ---- */
 
 /* These functions drive core/region/quorum.h. The callback `next` is called for RUN, DONE,
  * UNREACHABLE and UNKNOWN, but never from inside these calls. */
-typedef void region_decided(void *context, enum region_quorum_step step);
+typedef void region_quorum_callback(void *context, enum region_quorum_step step);
 struct region_rounds;
 struct region_rounds *region_rounds_open(struct node *n, uint32_t group, struct region_need need,
-                                         const uint8_t *request, region_decided *next,
+                                         const uint8_t *request, region_quorum_callback *next,
                                          void *context);
-void region_rounds_ran(struct node *n, struct region_rounds *q);
+void region_rounds_on_executed(struct node *n, struct region_rounds *q);
 void region_rounds_close(struct node *n, struct region_rounds *q);
 
 /* ---- forwarded requests, on any member ---- */
 
 /* `a` is NULL on an error. ERR_REGION_UNREACHABLE means that nothing was sent; ERR_TIMEOUT means
  * that the outcome is unknown. */
-typedef void region_answered(void *context, enum err e, const struct feed_answer *a);
+typedef void region_forward_callback(void *context, enum err e, const struct feed_answer *a);
 struct region_forwarding;
 /* Sends a request to a member of the named region. This region's name selects our leader, and an
  * empty name selects this member. The request is copied and assigned an id. `done` is called once,
  * never from inside this call. */
 struct region_forwarding *region_forward(struct node *n, struct span region,
                                          const struct feed_request *r, int64_t timeout_ms,
-                                         region_answered *done, void *context);
+                                         region_forward_callback *done, void *context);
 void region_forward_cancel(struct node *n, struct region_forwarding *f); /* done is not called */
 
 /* The destination of a response. It is a plain value, so it may outlive the connection. */
@@ -92,8 +92,8 @@ struct region_hooks {
     void (*advanced)(struct node *n);
 };
 /* Call from a subsystem's open function. */
-void region_use(struct node *n, const struct region_hooks *hooks);
-void region_answer(struct node *n, struct region_caller caller, const struct feed_answer *a);
+void region_set_hooks(struct node *n, const struct region_hooks *hooks);
+void region_send_response(struct node *n, struct region_caller caller, const struct feed_answer *a);
 
 /* ---- operator tasks, run on the leader ---- */
 
@@ -123,14 +123,14 @@ struct region_result {
     uint64_t epoch;
     uint64_t compared, mended; /* REPAIR: comparisons run, and entries that differed */
 };
-typedef void region_finished(void *context, const struct region_result *result);
-struct region_running;
+typedef void region_task_callback(void *context, const struct region_result *result);
+struct region_task_run;
 /* Starts a copy of the task. `done` is called once, never from inside this call. Fails with
  * ERR_NO_LEADER on a follower, except for FOUND. A planned HOME must run in the current home, and a
  * forced HOME in the new home. */
-struct region_running *region_run(struct node *n, const struct region_task *task,
-                                  region_finished *done, void *context);
-void region_run_cancel(struct node *n, struct region_running *r); /* done is not called */
+struct region_task_run *region_task_start(struct node *n, const struct region_task *task,
+                                          region_task_callback *done, void *context);
+void region_task_cancel(struct node *n, struct region_task_run *r); /* done is not called */
 
 /* ---- status: available on any member, but only the leader knows why a stream is paused ---- */
 
@@ -144,7 +144,7 @@ struct region_alarm {
 struct region_overview {
     struct span name;
     bool self, connected;
-    struct region_standing standing;
+    struct region_health_status standing;
     const char *state; /* up, away, joining, recovering, draining, expelled, proposed */
     const char *error; /* why the last connection failed, or "" */
     int64_t silent_ms, round_trip_us, clock_offset_ms;
@@ -165,8 +165,8 @@ void region_status(struct node *n, struct arena *arena, struct region_status *ou
 
 /* ---- what-if-lost, on any member ---- */
 
-struct region_exposed { /* one op of a record that only this region has */
-    uint8_t kind;       /* enum region_op_kind: PUT, DELETE, USER or ROLE */
+struct region_exposed_write { /* one op of a record that only this region has */
+    uint8_t kind;             /* enum region_op_kind: PUT, DELETE, USER or ROLE */
     struct span key, author;
     int64_t time_ms, version;
     uint32_t group;
@@ -178,14 +178,14 @@ struct region_exposure {
     uint64_t records; /* number of transactions that no other region is known to have */
     int64_t age_ms;   /* for another region's count: time since its last heartbeat */
     /* Oldest first; only a region's own members can list them. */
-    const struct region_exposed *writes;
+    const struct region_exposed_write *writes;
     size_t n_writes;
     bool complete; /* true if `writes` lists all of them */
 };
-typedef void region_told(void *context, const struct region_exposure *x);
+typedef void region_exposure_callback(void *context, const struct region_exposure *x);
 struct region_inquiry;
 /* Reports the writes that would be lost with a region. `done` is called once, never from inside
  * this call, because the outbox may have to be read from disk. */
 struct region_inquiry *region_what_if_lost(struct node *n, struct span region, size_t writes_max,
-                                           region_told *done, void *context);
+                                           region_exposure_callback *done, void *context);
 void region_inquiry_cancel(struct node *n, struct region_inquiry *q); /* done is not called */

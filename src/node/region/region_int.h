@@ -27,7 +27,7 @@ enum alarm_kind {
 };
 
 /* A stream that another region's leader has subscribed to on this member. */
-struct supply {
+struct stream_sender {
     uint64_t id, origin, sent;
     uint32_t group;
     int64_t credit, sent_ms;
@@ -57,7 +57,7 @@ struct channel {
     enum err word_err;
     bool word_due;      /* the gossip has to be evaluated */
     uint64_t word_sent; /* regions_version + 1 when we last sent our gossip */
-    VEC(struct supply) supplies;
+    VEC(struct stream_sender) supplies;
     struct region_source *source;
     bool source_due;
 };
@@ -73,7 +73,7 @@ struct progress {
 };
 
 struct verdict {
-    struct region_standing standing;
+    struct region_health_status standing;
     enum region_health found; /* the undamped health, unchanged since found_ms */
     int64_t found_ms, not_before_ms;
     bool served; /* the region has been up once; damping starts only then */
@@ -108,7 +108,7 @@ struct proposer {
 
 struct intakes {
     struct proposer proposer;
-    VEC(struct intake *) all;
+    VEC(struct stream_receiver *) all;
     size_t logged_bytes; /* proposed, and not yet applied */
     size_t first;        /* the stream that proposes first, in round robin */
     bool stale; /* restart all streams from the applied vectors once nothing is in flight */
@@ -143,7 +143,7 @@ struct region {
     struct fence fence;
     struct alarms_raised alarms;
     VEC(struct region_forwarding *) forwardings; /* sorted by id */
-    VEC(struct region_running *) tasks;
+    VEC(struct region_task_run *) tasks;
     VEC(struct region_inquiry *) inquiries;
     VEC(struct region_rounds *) quorums;
     VEC(struct poll *) polls;
@@ -166,35 +166,35 @@ struct region {
     struct arena arena; /* for one record at a time */
 };
 
-static inline int64_t room_now(const struct region *r)
+static inline int64_t region_now(const struct region *r)
 {
     return loop_now_ms(r->n->loop);
 }
 
-static inline const struct region_table *room_table(const struct region *r)
+static inline const struct region_table *region_active_table(const struct region *r)
 {
     return regions_table(r->n->machine.regions);
 }
 
-static inline struct span room_self(const struct region *r)
+static inline struct span region_own_name(const struct region *r)
 {
     return regions_self(r->n->machine.regions);
 }
 
-static inline uint64_t room_applied(const struct region *r, uint32_t group, uint64_t origin)
+static inline uint64_t region_last_applied(const struct region *r, uint32_t group, uint64_t origin)
 {
-    return region_vector_at(region_applied(r->n->machine.region, group), origin);
+    return region_vector_at(region_applied_vector(r->n->machine.region, group), origin);
 }
 
 /* ---- region.c ---- */
 
 /* Schedules this module's work to run in at most in_ms. */
-void room_wake(struct region *r, int64_t in_ms);
-uint64_t room_federation(const struct region *r); /* the federation id, or 0 */
-enum err room_propose(struct region *r, const struct region_command *c, struct ticket *t);
-/* Like room_propose, but adds this cluster's id and the proof of its seal key. */
-enum err room_propose_signed(struct region *r, struct region_command c, uint64_t federation,
-                             struct ticket *t);
+void region_wake(struct region *r, int64_t in_ms);
+uint64_t region_federation_id(const struct region *r); /* the federation id, or 0 */
+enum err region_propose(struct region *r, const struct region_command *c, struct ticket *t);
+/* Like region_propose, but adds this cluster's id and the proof of its seal key. */
+enum err region_propose_with_proof(struct region *r, struct region_command c, uint64_t federation,
+                                   struct ticket *t);
 
 /* ---- channel.c: the handshake and frame dispatch ---- */
 
@@ -202,7 +202,7 @@ extern const struct lines_events channel_events;
 void channel_add(struct region *r, struct channel *c, struct span name);
 void channel_remove(struct region *r, struct channel *c); /* also frees an inbound channel */
 struct channel *channel_with_id(const struct region *r, uint64_t id); /* NULL if it has closed */
-void channel_post(struct region *r, struct channel *c, const struct feed_frame *f);
+void channel_send_frame(struct region *r, struct channel *c, const struct feed_frame *f);
 /* True if the peer is in the table with a live origin, or is a member of this cluster. */
 bool channel_trusted(const struct region *r, const struct channel *c);
 
@@ -211,78 +211,78 @@ bool channel_trusted(const struct region *r, const struct channel *c);
 void remotes_tick(struct region *r);
 void remotes_close(struct region *r);
 struct remote *remote_find(const struct region *r, struct span name);
-bool remote_heard(const struct region *r, const struct remote *x); /* x may be NULL */
-void remote_down(struct region *r, struct remote *x, const char *why);
+bool remote_is_alive(const struct region *r, const struct remote *x); /* x may be NULL */
+void remote_on_disconnect(struct region *r, struct remote *x, const char *why);
 /* Returns NULL if the region has not reported on the group. */
 struct progress *remote_progress(const struct remote *x, uint32_t group);
-uint64_t remote_has(const struct remote *x, uint32_t group, uint64_t origin);
+uint64_t remote_applied_number(const struct remote *x, uint32_t group, uint64_t origin);
 /* Returns how many of our records the region has not confirmed. */
 uint64_t remote_unconfirmed(const struct region *r, struct span name);
 
 /* ---- heartbeat.c: sending and receiving heartbeats, vectors and tables ---- */
 
 void heartbeat_send(struct region *r, struct channel *c);
-void heartbeat_take(struct region *r, struct channel *c, const struct feed_heartbeat *h);
-void heartbeat_take_vector(struct region *r, struct channel *c, const struct feed_vector *v);
+void heartbeat_on_frame(struct region *r, struct channel *c, const struct feed_heartbeat *h);
+void heartbeat_on_vector(struct region *r, struct channel *c, const struct feed_vector *v);
 void heartbeats_work(struct region *r);
 
 /* ---- sender.c: serving streams and comparisons ---- */
 
-void supply_frame(struct region *r, struct channel *c, const struct feed_frame *f);
-void supply_work(struct region *r, struct channel *c);
-void supply_close(struct region *r, struct channel *c);
+void stream_sender_on_frame(struct region *r, struct channel *c, const struct feed_frame *f);
+void stream_sender_work(struct region *r, struct channel *c);
+void stream_sender_close(struct region *r, struct channel *c);
 
 /* ---- receiver.c: the leader's subscriptions ---- */
 
-void intakes_open(struct region *r);
-void intakes_clear(struct region *r);
-void intakes_tick(struct region *r);
-void intakes_work(struct region *r);
-void intakes_lost(struct region *r, const struct remote *x);
-void intake_batch(struct region *r, struct remote *x, const struct feed_batch *b);
-void intake_gone(struct region *r, struct remote *x, uint64_t id);
-void intakes_raise(struct region *r);
-size_t intakes_bytes(const struct region *r);
+void receivers_open(struct region *r);
+void receivers_clear(struct region *r);
+void receivers_tick(struct region *r);
+void receivers_work(struct region *r);
+void receivers_on_disconnect(struct region *r, const struct remote *x);
+void receiver_on_batch(struct region *r, struct remote *x, const struct feed_batch *b);
+void receiver_on_gone(struct region *r, struct remote *x, uint64_t id);
+void receivers_raise_alarms(struct region *r);
+size_t receivers_queued_bytes(const struct region *r);
 /* Returns the newest timestamp that is held back for clock skew, or 0. */
-int64_t intakes_newest_held_ms(struct region *r);
+int64_t receivers_newest_held_ms(struct region *r);
 
 /* ---- fence.c ---- */
 
 void fence_tick(struct region *r);
 /* True if this member is the leader and its clock is too far off to stamp writes. */
-bool fence_closed(const struct region *r);
+bool fence_blocks_writes(const struct region *r);
 /* Returns the peer's wall clock minus ours. */
 int64_t fence_offset_ms(const struct region *r, const struct channel *c);
 
 /* ---- request.c, task.c, exposure.c ---- */
 
 void requests_tick(struct region *r);
-void requests_lost(struct region *r, const struct channel *c);
+void requests_on_disconnect(struct region *r, const struct channel *c);
 void requests_close(struct region *r);
-void request_take(struct region *r, struct channel *c, const struct feed_request *q);
-void request_answered(struct region *r, uint64_t channel, const struct feed_answer *a);
+void forwarded_on_request(struct region *r, struct channel *c, const struct feed_request *q);
+void forwarded_on_response(struct region *r, uint64_t channel, const struct feed_answer *a);
 void tasks_work(struct region *r);
 void tasks_close(struct region *r);
-void inquiries_work(struct region *r);
-void inquiries_close(struct region *r);
+void what_if_lost_work(struct region *r);
+void what_if_lost_close(struct region *r);
 
 /* ---- quorum.c, verdict.c ---- */
 
-void quorum_polled(struct region *r, const struct channel *c, const struct feed_poll *f);
-void quorum_voted(struct region *r, const struct remote *x, const struct feed_vote *v);
+void quorum_on_poll(struct region *r, const struct channel *c, const struct feed_poll *f);
+void quorum_on_vote(struct region *r, const struct remote *x, const struct feed_vote *v);
 void quorums_work(struct region *r);
 void quorums_close(struct region *r);
-void verdicts_tick(struct region *r);
+void region_health_tick(struct region *r);
 /* Feeds one health observation into the damped health state. */
-void verdict_follow(struct verdict *v, struct region_standing found, int64_t now_ms);
+void region_health_update(struct verdict *v, struct region_health_status found, int64_t now_ms);
 
 /* ---- upkeep.c: work that runs every second ---- */
 
-void room_upkeep(struct region *r);
-int64_t room_conflicts(const struct region *r);
+void region_upkeep(struct region *r);
+int64_t region_conflict_count(const struct region *r);
 /* Returns the rule's home region, or the new home during a handover. */
-struct span room_writer(const struct region *r, const struct region_rule *rule);
-enum err room_move(struct region *r, const struct region_move *m, struct ticket *t);
+struct span region_rule_home(const struct region *r, const struct region_rule *rule);
+enum err region_propose_move(struct region *r, const struct region_move *m, struct ticket *t);
 
 /* ---- alarm.c, status.c ---- */
 
@@ -291,6 +291,6 @@ void alarms_check(struct region *r);
 __attribute__((format(printf, 4, 5))) void
 alarms_raise(struct region *r, enum alarm_kind kind, struct span region, const char *format, ...);
 const struct region_alarm *alarms_list(const struct region *r, struct arena *arena, size_t *n);
-void alarms_forget(struct region *r);
+void region_alarms_clear(struct region *r);
 void status_measure(struct node *n, struct gauges *g);
 void status_series(struct node *n, struct buf *out);

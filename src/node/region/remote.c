@@ -17,9 +17,9 @@ struct remote *remote_find(const struct region *r, struct span name)
     return NULL;
 }
 
-bool remote_heard(const struct region *r, const struct remote *x)
+bool remote_is_alive(const struct region *r, const struct remote *x)
 {
-    return x && x->ever_heard && room_now(r) - x->heard_ms <= REGION_AWAY_MS;
+    return x && x->ever_heard && region_now(r) - x->heard_ms <= REGION_AWAY_MS;
 }
 
 struct progress *remote_progress(const struct remote *x, uint32_t group)
@@ -30,7 +30,7 @@ struct progress *remote_progress(const struct remote *x, uint32_t group)
     return NULL;
 }
 
-uint64_t remote_has(const struct remote *x, uint32_t group, uint64_t origin)
+uint64_t remote_applied_number(const struct remote *x, uint32_t group, uint64_t origin)
 {
     const struct progress *p = remote_progress(x, group);
     return p ? region_vector_at(&p->has, origin) : 0;
@@ -38,13 +38,15 @@ uint64_t remote_has(const struct remote *x, uint32_t group, uint64_t origin)
 
 uint64_t remote_unconfirmed(const struct region *r, struct span name)
 {
-    const struct region_table *t = room_table(r);
+    const struct region_table *t = region_active_table(r);
     uint64_t origin = regions_origin(r->n->machine.regions), count = 0;
     for (size_t i = 0; t && i < t->n_groups; i++) {
         uint32_t group = t->groups[i].id;
-        uint64_t stable = region_vector_at(region_stable(r->n->machine.region, group), origin);
-        uint64_t has = remote_has(remote_find(r, name), group, origin);
-        uint64_t written = room_applied(r, group, origin), confirmed = has > stable ? has : stable;
+        uint64_t stable =
+            region_vector_at(region_stable_vector(r->n->machine.region, group), origin);
+        uint64_t has = remote_applied_number(remote_find(r, name), group, origin);
+        uint64_t written = region_last_applied(r, group, origin),
+                 confirmed = has > stable ? has : stable;
         if (written > confirmed && region_in_group(t, name, group))
             count += written - confirmed;
     }
@@ -56,7 +58,7 @@ uint64_t remote_unconfirmed(const struct region *r, struct span name)
 static const struct region_info *info_of(const struct region *r, struct span name)
 {
     const struct region_table *tables[] = { regions_proposed(r->n->machine.regions),
-                                            room_table(r) };
+                                            region_active_table(r) };
     for (size_t i = 0; i < 2; i++) {
         int at = tables[i] ? region_find(tables[i], name) : -1;
         if (at >= 0)
@@ -69,9 +71,9 @@ static void dial(struct region *r, struct remote *x, struct span url)
 {
     struct channel *c = &x->channel;
     snprintf(x->url, sizeof(x->url), "%.*s", SPAN_ARG(url));
-    if (!lines_possible(r->n))
+    if (!lines_have_listener(r->n))
         snprintf(x->error, sizeof(x->error), "this member was started without --listen-peers");
-    else if (c->line ? !line_move(c->line, x->url) : !(c->line = line_open(r->n, x->url, c)))
+    else if (c->line ? !line_set_address(c->line, x->url) : !(c->line = line_open(r->n, x->url, c)))
         snprintf(x->error, sizeof(x->error), "%s is not host:port", x->url);
 }
 
@@ -82,7 +84,7 @@ static void dial_next_url(struct region *r, struct remote *x)
         dial(r, x, info->urls[x->next_url++ % info->n_urls]);
 }
 
-void remote_down(struct region *r, struct remote *x, const char *why)
+void remote_on_disconnect(struct region *r, struct remote *x, const char *why)
 {
     if (!x->error[0] && !x->channel.member)
         slog(SLOG_WARN, "no connection to a region", "region=%s url=%s error=%s", x->channel.name,
@@ -99,7 +101,7 @@ static struct remote *remote_open(struct region *r, struct span name)
     x->channel.remote = x;
     channel_add(r, &x->channel, name);
     x->name = span_text(x->channel.name);
-    x->heard_ms = room_now(r);
+    x->heard_ms = region_now(r);
     /* Spreads our members over its addresses. */
     x->next_url = (size_t)(r->n->header.member_id % REGION_URLS_MAX);
     return x;
@@ -119,14 +121,14 @@ static void dial_regions_of(struct region *r, const struct region_table *t)
     for (size_t i = 0; t && i < t->n_regions; i++) {
         struct span name = t->regions[i].name;
         struct remote *x = remote_find(r, name);
-        if (span_equal(name, room_self(r)))
+        if (span_equal(name, region_own_name(r)))
             continue;
         if (!x) {
             x = remote_open(r, name);
             VEC_PUSH(&r->remotes, &r->n->alloc, x);
         }
-        if (t == room_table(r))
-            x->listed_ms = room_now(r);
+        if (t == region_active_table(r))
+            x->listed_ms = region_now(r);
         if (!x->channel.line)
             dial_next_url(r, x);
     }
@@ -141,7 +143,7 @@ static void dial_leader(struct region *r, uint64_t id)
     }
     if (!m || r->leader)
         return;
-    r->leader = remote_open(r, room_self(r));
+    r->leader = remote_open(r, region_own_name(r));
     r->leader->channel.member = id;
     dial(r, r->leader, m->info.peer_url);
 }
@@ -150,7 +152,7 @@ static bool is_still_needed(const struct region *r, const struct remote *x)
 {
     bool knows = x->state == FEED_OUT || x->refusal == FEED_REFUSED_FEDERATION;
     return info_of(r, x->name) ||
-           (x->listed_ms && room_now(r) - x->listed_ms < (knows ? FAREWELL_MS : FORMER_MS));
+           (x->listed_ms && region_now(r) - x->listed_ms < (knows ? FAREWELL_MS : FORMER_MS));
 }
 
 static void check_connection(struct region *r, struct channel *c)
@@ -160,19 +162,19 @@ static void check_connection(struct region *r, struct channel *c)
     for (size_t i = 0; info && i < info->n_urls; i++)
         listed |= span_is(info->urls[i], c->remote->url);
     if (!listed)
-        line_break(c->line, "the region has other addresses now");
-    else if (info && info->n_urls > 1 && room_now(r) - c->fresh_ms > REGION_AWAY_MS &&
+        line_disconnect(c->line, "the region has other addresses now");
+    else if (info && info->n_urls > 1 && region_now(r) - c->fresh_ms > REGION_AWAY_MS &&
              !line_receiving(c->line))
-        line_break(c->line, "the member is silent, or has lost touch with its leader");
-    else if (room_now(r) - c->heard_ms > SILENCE_MS && !line_receiving(c->line))
-        line_break(c->line, "the member is silent");
+        line_disconnect(c->line, "the member is silent, or has lost touch with its leader");
+    else if (region_now(r) - c->heard_ms > SILENCE_MS && !line_receiving(c->line))
+        line_disconnect(c->line, "the member is silent");
 }
 
 void remotes_tick(struct region *r)
 {
-    dial_regions_of(r, room_table(r));
+    dial_regions_of(r, region_active_table(r));
     dial_regions_of(r, regions_proposed(r->n->machine.regions));
-    dial_leader(r, room_federation(r) ? replica_leader(r->n) : 0);
+    dial_leader(r, region_federation_id(r) ? replica_leader(r->n) : 0);
     for (size_t i = r->remotes.n; i-- > 0;) {
         struct remote *x = r->remotes.items[i];
         if (is_still_needed(r, x))
@@ -199,16 +201,16 @@ int64_t region_silent_ms(const struct node *n, struct span name)
 {
     const struct region *r = n->state.region;
     const struct remote *x = remote_find(r, name);
-    return x ? room_now(r) - x->heard_ms : 0;
+    return x ? region_now(r) - x->heard_ms : 0;
 }
 
 int64_t region_staleness_ms(const struct node *n, struct span name, uint32_t group)
 {
     const struct region *r = n->state.region;
     const struct progress *p = remote_progress(remote_find(r, name), group);
-    if (span_equal(name, room_self(r)))
+    if (span_equal(name, region_own_name(r)))
         return 0;
-    return p && p->complete_ms ? room_now(r) - p->complete_ms : REGION_NEVER_MS;
+    return p && p->complete_ms ? region_now(r) - p->complete_ms : REGION_NEVER_MS;
 }
 
 int64_t region_round_trip_us(const struct node *n, struct span name)

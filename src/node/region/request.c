@@ -16,7 +16,7 @@ struct region_forwarding {
     struct buf frame;
     int64_t begun_ms, deadline_ms;
     enum err failed;
-    region_answered *done;
+    region_forward_callback *done;
     void *context;
 };
 
@@ -43,7 +43,7 @@ void region_forward_cancel(struct node *n, struct region_forwarding *f)
 static void finish(struct region *r, struct region_forwarding *f, enum err e,
                    const struct feed_answer *a)
 {
-    region_answered *done = f->done;
+    region_forward_callback *done = f->done;
     void *context = f->context;
     r->refused += e == ERR_REGION_UNREACHABLE;
     region_forward_cancel(r->n, f);
@@ -53,8 +53,8 @@ static void finish(struct region *r, struct region_forwarding *f, enum err e,
 static void try_to_send(struct region *r, struct region_forwarding *f)
 {
     struct span name = span_text(f->region);
-    struct remote *x = span_equal(name, room_self(r)) ? r->leader : remote_find(r, name);
-    if (region_silent_ms(r->n, name) > REGION_AWAY_MS || room_now(r) - f->begun_ms > CONNECT_MS) {
+    struct remote *x = span_equal(name, region_own_name(r)) ? r->leader : remote_find(r, name);
+    if (region_silent_ms(r->n, name) > REGION_AWAY_MS || region_now(r) - f->begun_ms > CONNECT_MS) {
         f->failed = ERR_REGION_UNREACHABLE;
     } else if (x && x->channel.current && line_queued(x->channel.line) < PEER_QUEUE_BYTES_MAX) {
         f->channel = x->channel.id;
@@ -76,14 +76,14 @@ static bool fits_in_frame(const struct feed_request *q)
 
 struct region_forwarding *region_forward(struct node *n, struct span region,
                                          const struct feed_request *q, int64_t timeout_ms,
-                                         region_answered *done, void *context)
+                                         region_forward_callback *done, void *context)
 {
     struct region *r = n->state.region;
     struct region_forwarding *f = mem_alloc(&n->alloc, sizeof(*f));
     struct feed_frame frame = { FEED_REQUEST, .request = *q };
     *f = (struct region_forwarding){ .id = ++r->last_id,
-                                     .begun_ms = room_now(r),
-                                     .deadline_ms = room_now(r) + timeout_ms,
+                                     .begun_ms = region_now(r),
+                                     .deadline_ms = region_now(r) + timeout_ms,
                                      .done = done,
                                      .context = context };
     snprintf(f->region, sizeof(f->region), "%.*s", SPAN_ARG(region));
@@ -98,7 +98,7 @@ struct region_forwarding *region_forward(struct node *n, struct span region,
             try_to_send(r, f);
         r->local_requests |= !region.len;
     }
-    room_wake(r, 0);
+    region_wake(r, 0);
     return f;
 }
 
@@ -110,7 +110,7 @@ static void run_here(struct region *r, struct region_forwarding *f)
     buf_open(&f->frame, &r->n->alloc);
     f->channel = THIS_MEMBER;
     CHECK(feed_decode(buf_all(&bytes), &frame) == ERR_OK);
-    r->hooks->request(r->n, (struct region_caller){ THIS_MEMBER, f->id }, room_self(r),
+    r->hooks->request(r->n, (struct region_caller){ THIS_MEMBER, f->id }, region_own_name(r),
                       &frame.request);
     mem_wipe(bytes.data, bytes.len);
     buf_close(&bytes);
@@ -123,7 +123,7 @@ void requests_tick(struct region *r)
     for (size_t at = 0; at < r->forwardings.n && r->forwardings.items[at]->id <= last;) {
         struct region_forwarding *f = r->forwardings.items[at];
         uint64_t id = f->id;
-        if (!f->failed && room_now(r) >= f->deadline_ms)
+        if (!f->failed && region_now(r) >= f->deadline_ms)
             f->failed = f->channel ? ERR_TIMEOUT : ERR_REGION_UNREACHABLE;
         if (!f->failed && !f->channel && f->region[0])
             try_to_send(r, f);
@@ -135,7 +135,7 @@ void requests_tick(struct region *r)
     }
 }
 
-void requests_lost(struct region *r, const struct channel *c)
+void requests_on_disconnect(struct region *r, const struct channel *c)
 {
     for (size_t i = 0; c->id && i < r->forwardings.n; i++)
         if (r->forwardings.items[i]->channel == c->id)
@@ -149,7 +149,7 @@ void requests_close(struct region *r)
     VEC_CLOSE(&r->forwardings, &r->n->alloc);
 }
 
-void request_answered(struct region *r, uint64_t channel, const struct feed_answer *a)
+void forwarded_on_response(struct region *r, uint64_t channel, const struct feed_answer *a)
 {
     size_t at = index_of(r, a->id);
     struct region_forwarding *f = at < r->forwardings.n ? r->forwardings.items[at] : NULL;
@@ -159,16 +159,16 @@ void request_answered(struct region *r, uint64_t channel, const struct feed_answ
 
 /* ---- the receiving side ---- */
 
-void request_take(struct region *r, struct channel *c, const struct feed_request *q)
+void forwarded_on_request(struct region *r, struct channel *c, const struct feed_request *q)
 {
     struct region_caller caller = { c->id, q->id };
     if (r->hooks && channel_trusted(r, c) && !r->n->state.stopping)
         r->hooks->request(r->n, caller, span_text(c->name), q);
     else
-        region_answer(r->n, caller, &(struct feed_answer){ .status = 0 }); /* not executed */
+        region_send_response(r->n, caller, &(struct feed_answer){ .status = 0 }); /* not executed */
 }
 
-void region_answer(struct node *n, struct region_caller caller, const struct feed_answer *a)
+void region_send_response(struct node *n, struct region_caller caller, const struct feed_answer *a)
 {
     struct region *r = n->state.region;
     struct feed_frame f = { FEED_ANSWER, .answer = *a };
@@ -178,8 +178,8 @@ void region_answer(struct node *n, struct region_caller caller, const struct fee
     f.answer.id = caller.id;
     struct channel *c = channel_with_id(r, caller.connection);
     if (c)
-        channel_post(r, c, &f);
+        channel_send_frame(r, c, &f);
     else if (caller.connection == THIS_MEMBER)
-        request_answered(r, THIS_MEMBER, &f.answer);
-    parts_again(n);
+        forwarded_on_response(r, THIS_MEMBER, &f.answer);
+    node_request_iteration(n);
 }

@@ -350,7 +350,7 @@ void spool_recover(struct spool *s, uint64_t segment)
 /* ---- writing ---- */
 
 /* Files are never rewritten; an empty block records the truncation for spool_recover. */
-void spool_cut(struct spool *s, uint64_t last)
+void spool_truncate(struct spool *s, uint64_t last)
 {
     if (last >= spool_last(s))
         return;
@@ -363,7 +363,7 @@ void spool_cut(struct spool *s, uint64_t last)
 void spool_append(struct spool *s, uint64_t number, struct span entry, int64_t wall_ms)
 {
     CHECK(number && (!s->width || entry.len == s->width));
-    spool_cut(s, number - 1);
+    spool_truncate(s, number - 1);
     struct block *b = newest(s);
     if (!b || b->state != BLOCK_OPEN || b->first + b->count != number ||
         b->size + entry.len + sizeof(uint32_t) > SPOOL_BLOCK_BYTES) {
@@ -456,7 +456,7 @@ enum spool_read spool_read(struct spool *s, uint64_t number, struct span *entrie
     *count = b->first + b->count - number;
     *entries = skip(s, buf_all(&b->entries), number - b->first);
     entries->len -= skip(s, *entries, *count).len;
-    return SPOOL_HERE;
+    return SPOOL_READY;
 }
 
 uint64_t spool_last(const struct spool *s)

@@ -41,10 +41,10 @@ void spool_recover(struct spool *s, uint64_t segment);
 
 /* Appends an entry, replacing any existing entries from this number on. */
 void spool_append(struct spool *s, uint64_t number, struct span entry, int64_t wall_ms);
-void spool_cut(struct spool *s, uint64_t last); /* drops the entries after `last` */
+void spool_truncate(struct spool *s, uint64_t last); /* drops the entries after `last` */
 void spool_sync(struct spool *s); /* the data is durable before the worker's next job */
 
-enum spool_read { SPOOL_HERE, SPOOL_LOADING, SPOOL_MISSING };
+enum spool_read { SPOOL_READY, SPOOL_LOADING, SPOOL_MISSING };
 /* Returns the entries from `number` to the end of their block, valid until the spool changes. */
 enum spool_read spool_read(struct spool *s, uint64_t number, struct span *entries, size_t *count);
 /* Loads the entry's block synchronously if it is not in memory. */

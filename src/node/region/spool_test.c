@@ -102,7 +102,7 @@ TEST(spool_keeps_what_an_array_keeps_through_gaps_cuts_and_restarts)
         uint64_t roll = prng_below(&dice, 400);
         if (roll < 4 && next > 50) {
             next -= prng_below(&dice, 40);
-            spool_cut(r.spool, next - 1);
+            spool_truncate(r.spool, next - 1);
             memset(marks + next, 0, NUMBERS - next);
         }
         if (roll == 0 && next < NUMBERS / 2)

@@ -16,26 +16,26 @@ static void add_lag(const struct region *r, const struct remote *x, struct regio
     for (size_t i = 0; i < x->groups.n; i++) {
         const struct progress *p = &x->groups.items[i];
         uint64_t written = region_vector_at(&p->has, x->origin);
-        uint64_t applied = room_applied(r, p->group, x->origin);
-        int64_t lag_ms = room_now(r) - (p->complete_ms ? p->complete_ms : p->awaited_ms);
+        uint64_t applied = region_last_applied(r, p->group, x->origin);
+        int64_t lag_ms = region_now(r) - (p->complete_ms ? p->complete_ms : p->awaited_ms);
         if (written <= applied)
             continue;
         o->behind += written - applied;
         o->lag_ms = lag_ms > o->lag_ms ? lag_ms : o->lag_ms;
     }
-    if (!remote_heard(r, x) && o->silent_ms > o->lag_ms)
+    if (!remote_is_alive(r, x) && o->silent_ms > o->lag_ms)
         o->lag_ms = o->silent_ms;
 }
 
 static struct region_overview overview(const struct region *r, struct span name,
                                        struct arena *arena)
 {
-    const struct region_table *t = room_table(r);
+    const struct region_table *t = region_active_table(r);
     const struct remote *x = remote_find(r, name);
     struct region_overview o = { .name = arena_copy(arena, name), .state = "away", .error = "" };
-    o.standing = region_standing(r->n, name);
-    if (span_equal(name, room_self(r))) {
-        bool left = regions_out(r->n->machine.regions) == REGION_END_LEFT;
+    o.standing = region_health_status(r->n, name);
+    if (span_equal(name, region_own_name(r))) {
+        bool left = regions_removal_reason(r->n->machine.regions) == REGION_END_LEFT;
         o.self = o.connected = true;
         o.state = left ? "left" : state_name(r->state);
         o.epoch = t ? t->epoch : 0;
@@ -46,7 +46,7 @@ static struct region_overview overview(const struct region *r, struct span name,
         return o;
     if (!t || region_find(t, name) < 0)
         o.state = "proposed";
-    else if (remote_heard(r, x))
+    else if (remote_is_alive(r, x))
         o.state = state_name(x->state);
     o.connected = x->channel.up;
     o.error = arena_text(arena, span_text(x->error));
@@ -63,17 +63,19 @@ void region_status(struct node *n, struct arena *arena, struct region_status *ou
 {
     struct region *r = n->state.region;
     *out = (struct region_status){ 0 };
-    if (transfer_loading(n) || !room_federation(r))
+    if (transfer_loading(n) || !region_federation_id(r))
         return;
-    const struct region_table *t = room_table(r), *next = regions_proposed(n->machine.regions);
+    const struct region_table *t = region_active_table(r),
+                              *next = regions_proposed(n->machine.regions);
     struct region_overview *list = ARENA_ARRAY(arena, struct region_overview, 2 * REGIONS_MAX + 1);
     for (size_t i = 0; t && i < t->n_regions; i++)
         list[out->n_regions++] = overview(r, t->regions[i].name, arena);
     for (size_t i = 0; next && i < next->n_regions; i++)
         if (!t || region_find(t, next->regions[i].name) < 0)
             list[out->n_regions++] = overview(r, next->regions[i].name, arena);
-    if (regions_out(n->machine.regions) && (!next || region_find(next, room_self(r)) < 0))
-        list[out->n_regions++] = overview(r, room_self(r), arena);
+    if (regions_removal_reason(n->machine.regions) &&
+        (!next || region_find(next, region_own_name(r)) < 0))
+        list[out->n_regions++] = overview(r, region_own_name(r), arena);
     alarms_check(r);
     out->regions = list;
     out->alarms = alarms_list(r, arena, &out->n_alarms);
@@ -84,13 +86,13 @@ void region_status(struct node *n, struct arena *arena, struct region_status *ou
 void status_measure(struct node *n, struct gauges *g)
 {
     const struct region *r = n->state.region;
-    if (transfer_loading(n) || !room_table(r))
+    if (transfer_loading(n) || !region_active_table(r))
         return;
-    g->region_epoch = (double)room_table(r)->epoch;
+    g->region_epoch = (double)region_active_table(r)->epoch;
     g->region_outbox_bytes = (double)outbox_bytes(&r->outbox);
-    g->region_waiting_bytes = (double)intakes_bytes(r);
+    g->region_waiting_bytes = (double)receivers_queued_bytes(r);
     g->region_tombstones = (double)region_tombstones(n->machine.region);
-    g->region_conflicts = (double)room_conflicts(r);
+    g->region_conflicts = (double)region_conflict_count(r);
 }
 
 /* The label is "peer", because many Prometheus setups use "region" for the scrape target itself. */
@@ -107,10 +109,10 @@ void status_series(struct node *n, struct buf *out)
     struct region_status s;
     region_status(n, &n->turn, &s);
     for (size_t k = 0; k < sizeof(series) / sizeof(*series); k++) {
-        metric_head(out, series[k][0], series[k][1], "gauge");
+        metric_write_header(out, series[k][0], series[k][1], "gauge");
         for (const struct region_overview *o = s.regions; o && o < s.regions + s.n_regions; o++) {
-            double values[] = { remote_heard(n->state.region,
-                                             remote_find(n->state.region, o->name)),
+            double values[] = { remote_is_alive(n->state.region,
+                                                remote_find(n->state.region, o->name)),
                                 (double)o->lag_ms / 1e3,
                                 (double)o->behind,
                                 (double)o->unconfirmed,
@@ -121,7 +123,8 @@ void status_series(struct node *n, struct buf *out)
                            values[k]);
         }
     }
-    metric_head(out, "confman_region_alarm", "1 for each alarm of confman region status", "gauge");
+    metric_write_header(out, "confman_region_alarm", "1 for each alarm of confman region status",
+                        "gauge");
     for (size_t i = 0; i < s.n_alarms; i++)
         buf_format(out, "confman_region_alarm{kind=\"%s\",peer=\"%.*s\"} 1\n", s.alarms[i].kind,
                    SPAN_ARG(s.alarms[i].region));

@@ -9,9 +9,9 @@ enum {
         3000, /* how long a finished change waits for the other regions to adopt it */
 };
 
-typedef void task_step(struct region *r, struct region_running *t);
+typedef void task_step(struct region *r, struct region_task_run *t);
 
-struct region_running {
+struct region_task_run {
     struct proposer proposer;
     struct arena arena;
     struct region_task task;
@@ -23,57 +23,57 @@ struct region_running {
     struct span homes;
     struct region_result result;
     char detail[DETAIL_BYTES];
-    region_finished *done; /* NULL if already called or cancelled */
+    region_task_callback *done; /* NULL if already called or cancelled */
     void *context;
 };
 
 #define EXPLAIN(t, ...) snprintf((t)->detail, sizeof((t)->detail), __VA_ARGS__)
 
-static void end_task(struct region_running *t, enum err e)
+static void end_task(struct region_task_run *t, enum err e)
 {
     t->result.err = e;
     t->step = NULL;
 }
 
-static void set_step(struct region *r, struct region_running *t, task_step *step)
+static void set_step(struct region *r, struct region_task_run *t, task_step *step)
 {
     t->step = step;
-    t->step_ms = room_now(r);
-    room_wake(r, 0);
+    t->step_ms = region_now(r);
+    region_wake(r, 0);
 }
 
 static uint64_t epoch_of(const struct region *r)
 {
-    return room_table(r) ? room_table(r)->epoch : 0;
+    return region_active_table(r) ? region_active_table(r)->epoch : 0;
 }
 
 static void replied(struct ticket *ticket, const struct reply *reply)
 {
-    struct region_running *t = (struct region_running *)ticket;
+    struct region_task_run *t = (struct region_task_run *)ticket;
     t->proposed = reply->err;
-    room_wake(t->proposer.room, 0);
+    region_wake(t->proposer.room, 0);
 }
 
-static void propose(struct region *r, struct region_running *t, enum region_command_kind kind,
+static void propose(struct region *r, struct region_task_run *t, enum region_command_kind kind,
                     bool flag, task_step *next)
 {
     struct region_command c = { .kind = (uint8_t)kind, .flag = flag };
-    t->proposed = room_propose(r, &c, &t->proposer.ticket);
+    t->proposed = region_propose(r, &c, &t->proposer.ticket);
     set_step(r, t, next);
 }
 
 /* Waits until all regions have the change, so that the operator's next command sees it anywhere. */
-static void await_adoption(struct region *r, struct region_running *t)
+static void await_adoption(struct region *r, struct region_task_run *t)
 {
     bool settled = r->state != FEED_JOINING;
-    for (size_t i = 0; room_table(r) && i < room_table(r)->n_regions; i++) {
-        const struct remote *x = remote_find(r, room_table(r)->regions[i].name);
-        if (remote_heard(r, x) && (x->epoch < epoch_of(r) || x->state == FEED_JOINING)) {
+    for (size_t i = 0; region_active_table(r) && i < region_active_table(r)->n_regions; i++) {
+        const struct remote *x = remote_find(r, region_active_table(r)->regions[i].name);
+        if (remote_is_alive(r, x) && (x->epoch < epoch_of(r) || x->state == FEED_JOINING)) {
             EXPLAIN(t, "%s is still catching up", x->channel.name);
             settled = false;
         }
     }
-    if (settled || room_now(r) - t->step_ms > ADOPTION_WAIT_MS)
+    if (settled || region_now(r) - t->step_ms > ADOPTION_WAIT_MS)
         end_task(t, ERR_OK);
 }
 
@@ -86,7 +86,8 @@ static enum err propose_change(struct region *r, const struct region_change *c, 
     buf_reset(&r->scratch);
     region_change_encode(c, &r->scratch);
     struct region_command command = { .kind = REGION_DO_CHANGE, .bytes = buf_all(&r->scratch) };
-    return room_propose_signed(r, command, room_table(r) ? room_federation(r) : c->id, t);
+    return region_propose_with_proof(r, command,
+                                     region_active_table(r) ? region_federation_id(r) : c->id, t);
 }
 
 static const struct region_rule *rule_of(const struct region_table *table, struct span prefix)
@@ -107,7 +108,7 @@ static bool has_urls(const struct region_info *info, const struct region_change 
 
 static bool in_force(const struct region *r, const struct region_change *c)
 {
-    const struct region_table *table = room_table(r);
+    const struct region_table *table = region_active_table(r);
     const struct region_rule *rule = rule_of(table, c->prefix);
     int place = region_find(table, c->name);
     switch (c->kind) {
@@ -121,13 +122,13 @@ static bool in_force(const struct region *r, const struct region_change *c)
     case REGION_CHANGE_ACCEPT:
         return table->accepted_ms >= (int64_t)c->id;
     case REGION_CHANGE_REJOIN:
-        return !regions_out(r->n->machine.regions);
+        return !regions_removal_reason(r->n->machine.regions);
     default:
         return true;
     }
 }
 
-static void change_withdrawn(struct region *r, struct region_running *t)
+static void change_withdrawn(struct region *r, struct region_task_run *t)
 {
     (void)r;
     end_task(t, ERR_REGION_FOREIGN);
@@ -135,10 +136,10 @@ static void change_withdrawn(struct region *r, struct region_running *t)
 
 /* Reports which region the change is waiting for. A new region that belongs to another federation
  * or has another name will never confirm, so that proposal is withdrawn. */
-static void explain_awaited_region(struct region *r, struct region_running *t)
+static void explain_awaited_region(struct region *r, struct region_task_run *t)
 {
     const struct region_table *next = regions_proposed(r->n->machine.regions);
-    uint32_t awaited = regions_awaited(r->n->machine.regions);
+    uint32_t awaited = regions_unconfirmed(r->n->machine.regions);
     for (size_t i = 0; next && i < next->n_regions; i++) {
         const struct remote *x = awaited >> i & 1 ? remote_find(r, next->regions[i].name) : NULL;
         if (!x)
@@ -154,11 +155,11 @@ static void explain_awaited_region(struct region *r, struct region_running *t)
     }
 }
 
-static void change_confirm(struct region *r, struct region_running *t)
+static void change_confirm(struct region *r, struct region_task_run *t)
 {
     const struct regions *table = r->n->machine.regions;
     struct span by = SPAN_NONE;
-    enum err refused = regions_refused(table, &by);
+    enum err refused = regions_last_refusal(table, &by);
     if (epoch_of(r) > t->epoch && in_force(r, &t->task.change)) {
         set_step(r, t, await_adoption);
     } else if (regions_proposed(table) || t->task.change.kind == REGION_CHANGE_REJOIN) {
@@ -176,17 +177,17 @@ static void change_confirm(struct region *r, struct region_running *t)
 
 static bool is_a_home(const struct region *r)
 {
-    const struct region_table *table = room_table(r);
+    const struct region_table *table = region_active_table(r);
     for (size_t i = 0; i < table->n_rules; i++)
         if (table->rules[i].kind == REGION_HOME &&
-            span_equal(room_writer(r, &table->rules[i]), room_self(r)))
+            span_equal(region_rule_home(r, &table->rules[i]), region_own_name(r)))
             return true;
     return false;
 }
 
 static bool explain_existing_key(void *task, struct span key, const struct kv_version *v)
 {
-    struct region_running *t = task;
+    struct region_task_run *t = task;
     (void)v;
     if (span_starts(key, t->task.change.prefix))
         EXPLAIN(t, "%.*s has the key %.*s; declare the type for another prefix",
@@ -195,9 +196,9 @@ static bool explain_existing_key(void *task, struct span key, const struct kv_ve
 }
 
 /* Explains to the operator what prevents a new rule. */
-static void explain_rule(struct region *r, struct region_running *t, enum err e)
+static void explain_rule(struct region *r, struct region_task_run *t, enum err e)
 {
-    const struct region_table *table = room_table(r);
+    const struct region_table *table = region_active_table(r);
     struct span prefix = t->task.change.prefix;
     if (e == ERR_REGION_TYPE_KEYS)
         kv_scan(r->n->machine.kv, prefix, 0, explain_existing_key, t);
@@ -211,10 +212,10 @@ static void explain_rule(struct region *r, struct region_running *t, enum err e)
     }
 }
 
-static void change_logged(struct region *r, struct region_running *t)
+static void change_logged(struct region *r, struct region_task_run *t)
 {
     enum err e = t->proposed;
-    bool early = room_now(r) - t->begun_ms < RETRY_MS;
+    bool early = region_now(r) - t->begun_ms < RETRY_MS;
     t->proposed = ERR_OK;
     if (e == ERR_OK && t->task.change.kind != REGION_CHANGE_WITHDRAW) {
         set_step(r, t, change_confirm);
@@ -224,7 +225,7 @@ static void change_logged(struct region *r, struct region_running *t)
         propose(r, t, REGION_DO_DRAIN, true, change_begin);
     } else if (e == ERR_REGION_SELF || (early && (e == ERR_REGION_PENDING || e == ERR_LEVEL))) {
         EXPLAIN(t, "%s; run the command again", err_text(e));
-        t->not_before_ms = room_now(r) + 2 * TICK_MS;
+        t->not_before_ms = region_now(r) + 2 * TICK_MS;
         set_step(r, t, change_begin);
     } else {
         explain_rule(r, t, e);
@@ -232,14 +233,14 @@ static void change_logged(struct region *r, struct region_running *t)
     }
 }
 
-static void change_begin(struct region *r, struct region_running *t)
+static void change_begin(struct region *r, struct region_task_run *t)
 {
     t->epoch = epoch_of(r);
     t->proposed = propose_change(r, &t->task.change, &t->proposer.ticket);
     set_step(r, t, change_logged);
 }
 
-static void fill_own_urls(struct region *r, struct region_running *t)
+static void fill_own_urls(struct region *r, struct region_task_run *t)
 {
     const struct cluster *cluster = replica_cluster(r->n);
     struct span *urls = ARENA_ARRAY(&t->arena, struct span, REGION_URLS_MAX);
@@ -254,18 +255,18 @@ static void fill_own_urls(struct region *r, struct region_running *t)
     t->task.change.n_urls = count;
 }
 
-static void change_check(struct region *r, struct region_running *t)
+static void change_check(struct region *r, struct region_task_run *t)
 {
     struct region_change *c = &t->task.change;
     struct tcp_address a;
-    if (c->kind == REGION_CHANGE_FOUND && !lines_possible(r->n)) {
+    if (c->kind == REGION_CHANGE_FOUND && !lines_have_listener(r->n)) {
         end_task(t, ERR_REGION_NO_ADDRESS);
         return;
     }
     if (c->kind == REGION_CHANGE_FOUND)
         c->id = loop_random() | 1;
     if (!c->n_urls && (c->kind == REGION_CHANGE_FOUND ||
-                       (c->kind == REGION_CHANGE_URLS && span_equal(c->name, room_self(r)))))
+                       (c->kind == REGION_CHANGE_URLS && span_equal(c->name, region_own_name(r)))))
         fill_own_urls(r, t);
     set_step(r, t, change_begin);
     for (size_t i = 0; i < c->n_urls; i++)
@@ -278,7 +279,7 @@ static void change_check(struct region *r, struct region_running *t)
 
 /* ---- draining, rejoining, clocks ---- */
 
-static void drain_wait(struct region *r, struct region_running *t)
+static void drain_wait(struct region *r, struct region_task_run *t)
 {
     for (size_t i = 0; i < r->remotes.n; i++) {
         uint64_t missing = remote_unconfirmed(r, r->remotes.items[i]->name);
@@ -293,7 +294,7 @@ static void drain_wait(struct region *r, struct region_running *t)
     end_task(t, ERR_OK);
 }
 
-static void drain_begin(struct region *r, struct region_running *t)
+static void drain_begin(struct region *r, struct region_task_run *t)
 {
     propose(r, t, REGION_DO_DRAIN, true, drain_wait);
 }
@@ -308,10 +309,10 @@ static const struct channel *find_split_channel(const struct region *r, struct s
     return NULL;
 }
 
-static void rejoin_propose(struct region *r, struct region_running *t)
+static void rejoin_propose(struct region *r, struct region_task_run *t)
 {
     t->task.change = (struct region_change){ .kind = REGION_CHANGE_REJOIN };
-    if (regions_out(r->n->machine.regions))
+    if (regions_removal_reason(r->n->machine.regions))
         set_step(r, t, change_begin);
     else if (regions_drained(r->n->machine.regions))
         propose(r, t, REGION_DO_DRAIN, false, await_adoption);
@@ -319,7 +320,7 @@ static void rejoin_propose(struct region *r, struct region_running *t)
         set_step(r, t, await_adoption);
 }
 
-static void rejoin_begin(struct region *r, struct region_running *t)
+static void rejoin_begin(struct region *r, struct region_task_run *t)
 {
     const struct channel *c = find_split_channel(r, t->task.region);
     if (t->task.region.len && !c && !remote_find(r, t->task.region)) {
@@ -329,17 +330,17 @@ static void rejoin_begin(struct region *r, struct region_running *t)
     if (t->task.region.len)
         region_sync_trust(r->sync, t->task.region);
     if (c) {
-        struct region_command word = { .kind = REGION_DO_WORD,
+        struct region_command word = { .kind = REGION_DO_GOSSIP,
                                        .flag = true,
                                        .bytes = buf_all(&c->word) };
-        t->proposed = room_propose_signed(r, word, c->federation, &t->proposer.ticket);
+        t->proposed = region_propose_with_proof(r, word, c->federation, &t->proposer.ticket);
     }
     set_step(r, t, rejoin_propose);
 }
 
-static void accept_begin(struct region *r, struct region_running *t)
+static void accept_begin(struct region *r, struct region_task_run *t)
 {
-    int64_t held_ms = intakes_newest_held_ms(r);
+    int64_t held_ms = receivers_newest_held_ms(r);
     int64_t own_ms = region_hlc_ms(region_last_hlc(r->n->machine.region));
     int64_t ms = held_ms > own_ms ? held_ms : own_ms;
     if (!region_hold_ms(r->n->machine.region, region_hlc(ms), loop_wall_ms(r->n->loop))) {
@@ -353,7 +354,7 @@ static void accept_begin(struct region *r, struct region_running *t)
     set_step(r, t, change_begin);
 }
 
-static void restamp_wait(struct region *r, struct region_running *t)
+static void restamp_wait(struct region *r, struct region_task_run *t)
 {
     const struct regions *table = r->n->machine.regions;
     if (regions_origin(table) != t->origin && !regions_renewing(table))
@@ -362,10 +363,10 @@ static void restamp_wait(struct region *r, struct region_running *t)
         explain_awaited_region(r, t);
 }
 
-static void restamp_begin(struct region *r, struct region_running *t)
+static void restamp_begin(struct region *r, struct region_task_run *t)
 {
     t->origin = regions_origin(r->n->machine.regions);
-    if (fence_closed(r))
+    if (fence_blocks_writes(r))
         end_task(t, ERR_REGION_CLOCK_SKEW);
     else
         propose(r, t, REGION_DO_RESTAMP, false, restamp_wait);
@@ -373,9 +374,9 @@ static void restamp_begin(struct region *r, struct region_running *t)
 
 /* ---- homes ---- */
 
-static void home_wait(struct region *r, struct region_running *t)
+static void home_wait(struct region *r, struct region_task_run *t)
 {
-    const struct region_rule *rule = rule_of(room_table(r), t->task.prefix);
+    const struct region_rule *rule = rule_of(region_active_table(r), t->task.prefix);
     if (!rule) {
         end_task(t, ERR_REGION_RULE);
         return;
@@ -387,29 +388,30 @@ static void home_wait(struct region *r, struct region_running *t)
         EXPLAIN(t, "%.*s has not taken the home yet", SPAN_ARG(t->task.region));
 }
 
-static void home_begin(struct region *r, struct region_running *t)
+static void home_begin(struct region *r, struct region_task_run *t)
 {
-    bool here = span_equal(t->task.region, room_self(r));
+    bool here = span_equal(t->task.region, region_own_name(r));
     struct region_move m = { REGION_MOVE_HAND, t->task.prefix, t->task.region };
     const struct remote *x = remote_find(r, t->task.region);
-    if (!rule_of(room_table(r), t->task.prefix) || region_find(room_table(r), t->task.region) < 0) {
+    if (!rule_of(region_active_table(r), t->task.prefix) ||
+        region_find(region_active_table(r), t->task.region) < 0) {
         end_task(t, x || here ? ERR_REGION_RULE : ERR_REGION_UNKNOWN);
         return;
     }
     /* No region could write after the move. */
-    if (!here && (!remote_heard(r, x) || x->state == FEED_DRAINED)) {
-        end_task(t, remote_heard(r, x) ? ERR_REGION_DRAINED : ERR_REGION_UNREACHABLE);
+    if (!here && (!remote_is_alive(r, x) || x->state == FEED_DRAINED)) {
+        end_task(t, remote_is_alive(r, x) ? ERR_REGION_DRAINED : ERR_REGION_UNREACHABLE);
         return;
     }
     if (here && t->task.force)
         m = (struct region_move){ .kind = REGION_MOVE_FORCE, .prefix = t->task.prefix };
-    t->proposed = room_move(r, &m, &t->proposer.ticket);
+    t->proposed = region_propose_move(r, &m, &t->proposer.ticket);
     set_step(r, t, home_wait);
 }
 
 /* ---- repairs ---- */
 
-static void repair_wait(struct region *r, struct region_running *t)
+static void repair_wait(struct region *r, struct region_task_run *t)
 {
     struct region_sync_status s = region_sync_status(r->sync);
     t->result.compared = s.repairs - t->repairs;
@@ -422,10 +424,10 @@ static void repair_wait(struct region *r, struct region_running *t)
         end_task(t, t->result.compared || !r->remotes.n ? ERR_OK : ERR_REGION_UNREACHABLE);
 }
 
-static void repair_begin(struct region *r, struct region_running *t)
+static void repair_begin(struct region *r, struct region_task_run *t)
 {
     const struct remote *x = remote_find(r, t->task.region);
-    if (t->task.region.len && !remote_heard(r, x)) {
+    if (t->task.region.len && !remote_is_alive(r, x)) {
         end_task(t, x ? ERR_REGION_UNREACHABLE : ERR_REGION_UNKNOWN);
         return;
     }
@@ -441,20 +443,20 @@ static void repair_begin(struct region *r, struct region_running *t)
 static uint64_t count_own_records(const struct region *r)
 {
     uint64_t count = 0;
-    for (size_t i = 0; i < room_table(r)->n_groups; i++)
-        count +=
-            room_applied(r, room_table(r)->groups[i].id, regions_origin(r->n->machine.regions));
+    for (size_t i = 0; i < region_active_table(r)->n_groups; i++)
+        count += region_last_applied(r, region_active_table(r)->groups[i].id,
+                                     regions_origin(r->n->machine.regions));
     return count;
 }
 
 static void list_homes(const struct region *r, const char *label, bool own, struct buf *out)
 {
     enum { SHOWN = 3, PREFIX_SHOWN = 40 };
-    const struct region_table *table = room_table(r);
+    const struct region_table *table = region_active_table(r);
     size_t count = 0;
     for (const struct region_rule *x = table->rules; x < table->rules + table->n_rules; x++)
-        if (x->kind == REGION_HOME && region_in_group(table, room_self(r), x->group) &&
-            span_equal(room_writer(r, x), room_self(r)) == own && count++ < SHOWN)
+        if (x->kind == REGION_HOME && region_in_group(table, region_own_name(r), x->group) &&
+            span_equal(region_rule_home(r, x), region_own_name(r)) == own && count++ < SHOWN)
             buf_format(out, "%s %.*s", count == 1 ? label : "",
                        x->prefix.len < PREFIX_SHOWN ? (int)x->prefix.len : PREFIX_SHOWN,
                        (const char *)x->prefix.data);
@@ -467,10 +469,10 @@ static const struct remote *find_stale_region(const struct region *r, int64_t ms
 {
     for (size_t i = 0; i < r->remotes.n; i++) {
         const struct remote *x = r->remotes.items[i];
-        for (size_t k = 0; k < room_table(r)->n_groups; k++) {
-            uint32_t group = room_table(r)->groups[k].id;
-            if (region_in_group(room_table(r), x->name, group) &&
-                region_in_group(room_table(r), room_self(r), group) &&
+        for (size_t k = 0; k < region_active_table(r)->n_groups; k++) {
+            uint32_t group = region_active_table(r)->groups[k].id;
+            if (region_in_group(region_active_table(r), x->name, group) &&
+                region_in_group(region_active_table(r), region_own_name(r), group) &&
                 region_staleness_ms(r->n, x->name, group) > ms)
                 return x;
         }
@@ -478,9 +480,9 @@ static const struct remote *find_stale_region(const struct region *r, int64_t ms
     return NULL;
 }
 
-static void drill_report(struct region *r, struct region_running *t)
+static void drill_report(struct region *r, struct region_task_run *t)
 {
-    const struct remote *x = find_stale_region(r, room_now(r) - t->step_ms);
+    const struct remote *x = find_stale_region(r, region_now(r) - t->step_ms);
     if (x) {
         EXPLAIN(t, "the drill is over, but writes of %s are still missing", x->channel.name);
         return;
@@ -488,8 +490,8 @@ static void drill_report(struct region *r, struct region_running *t)
     EXPLAIN(t,
             "%.*s was cut off for %lld s and caught up in %.1f s. Writes that only it had: %llu; "
             "requests that it refused: %llu; new conflicts: %llu%.*s",
-            SPAN_ARG(room_self(r)), (long long)t->task.drill_ms / 1000,
-            (double)(room_now(r) - t->step_ms) / 1000, (unsigned long long)t->exposed,
+            SPAN_ARG(region_own_name(r)), (long long)t->task.drill_ms / 1000,
+            (double)(region_now(r) - t->step_ms) / 1000, (unsigned long long)t->exposed,
             (unsigned long long)(r->refused + r->refused_by_followers - t->refused),
             (unsigned long long)(region_counts(r->n->machine.region).conflicts - t->conflicts),
             SPAN_ARG(t->homes));
@@ -497,9 +499,9 @@ static void drill_report(struct region *r, struct region_running *t)
     end_task(t, ERR_OK);
 }
 
-static void drill_wait(struct region *r, struct region_running *t)
+static void drill_wait(struct region *r, struct region_task_run *t)
 {
-    if (r->term && room_now(r) < r->drill_until_ms)
+    if (r->term && region_now(r) < r->drill_until_ms)
         return;
     r->drill_until_ms = r->heartbeat_ms = 0;
     t->exposed = count_own_records(r) - t->exposed;
@@ -509,9 +511,9 @@ static void drill_wait(struct region *r, struct region_running *t)
         end_task(t, ERR_LEADER_CHANGED);
 }
 
-static void drill_begin(struct region *r, struct region_running *t)
+static void drill_begin(struct region *r, struct region_task_run *t)
 {
-    if (room_now(r) < r->drill_until_ms || find_stale_region(r, REGION_AWAY_MS)) {
+    if (region_now(r) < r->drill_until_ms || find_stale_region(r, REGION_AWAY_MS)) {
         EXPLAIN(t, "a drill begins only while all regions are heard and no other one runs");
         end_task(t, ERR_REGION_UNREACHABLE);
         return;
@@ -523,7 +525,7 @@ static void drill_begin(struct region *r, struct region_running *t)
     t->exposed = count_own_records(r);
     t->refused = r->refused + r->refused_by_followers;
     t->conflicts = region_counts(r->n->machine.region).conflicts;
-    r->drill_until_ms = room_now(r) + t->task.drill_ms;
+    r->drill_until_ms = region_now(r) + t->task.drill_ms;
     r->heartbeat_ms = 0;
     slog(SLOG_WARN, "a drill cuts this region off", "ms=%lld", (long long)t->task.drill_ms);
     set_step(r, t, drill_wait);
@@ -531,7 +533,7 @@ static void drill_begin(struct region *r, struct region_running *t)
 
 /* ---- running tasks ---- */
 
-static void begin_task(struct region *r, struct region_running *t)
+static void begin_task(struct region *r, struct region_task_run *t)
 {
     static task_step *const first[] = {
         [REGION_TASK_CHANGE] = change_check,       [REGION_TASK_DRAIN] = drain_begin,
@@ -540,25 +542,25 @@ static void begin_task(struct region *r, struct region_running *t)
         [REGION_TASK_REJOIN] = rejoin_begin,       [REGION_TASK_DRILL] = drill_begin,
     };
     bool founds = t->task.kind == REGION_TASK_CHANGE && t->task.change.kind == REGION_CHANGE_FOUND;
-    if (founds || (r->term && room_table(r)))
+    if (founds || (r->term && region_active_table(r)))
         set_step(r, t, first[t->task.kind]);
-    else if (!room_table(r))
+    else if (!region_active_table(r))
         end_task(t, ERR_REGION_NONE);
     else if (!replica_leads(r->n))
         end_task(t, ERR_NO_LEADER);
 }
 
-struct region_running *region_run(struct node *n, const struct region_task *task,
-                                  region_finished *done, void *context)
+struct region_task_run *region_task_start(struct node *n, const struct region_task *task,
+                                          region_task_callback *done, void *context)
 {
     static const struct ticket_ops ops = { .replied = replied };
     struct region *r = n->state.region;
-    struct region_running *t = mem_alloc(&n->alloc, sizeof(*t));
-    *t = (struct region_running){ .proposer = { { .ops = &ops }, r },
-                                  .task = *task,
-                                  .begun_ms = room_now(r),
-                                  .done = done,
-                                  .context = context };
+    struct region_task_run *t = mem_alloc(&n->alloc, sizeof(*t));
+    *t = (struct region_task_run){ .proposer = { { .ops = &ops }, r },
+                                   .task = *task,
+                                   .begun_ms = region_now(r),
+                                   .done = done,
+                                   .context = context };
     arena_open(&t->arena, &n->alloc);
     t->task.prefix = arena_copy(&t->arena, task->prefix);
     t->task.region = arena_copy(&t->arena, task->region);
@@ -575,19 +577,19 @@ struct region_running *region_run(struct node *n, const struct region_task *task
     return t;
 }
 
-void region_run_cancel(struct node *n, struct region_running *t)
+void region_task_cancel(struct node *n, struct region_task_run *t)
 {
     t->done = NULL;
-    room_wake(n->state.region, 0);
+    region_wake(n->state.region, 0);
 }
 
-static void advance(struct region *r, struct region_running *t)
+static void advance(struct region *r, struct region_task_run *t)
 {
     task_step *step = t->step;
-    bool late = room_now(r) - t->begun_ms >= t->task.timeout_ms || r->n->state.stopping;
+    bool late = region_now(r) - t->begun_ms >= t->task.timeout_ms || r->n->state.stopping;
     if (t->proposed != ERR_OK && step != change_logged) {
         end_task(t, t->proposed);
-    } else if (room_now(r) >= t->not_before_ms) {
+    } else if (region_now(r) >= t->not_before_ms) {
         t->detail[0] = 0;
         step(r, t);
     }
@@ -595,7 +597,7 @@ static void advance(struct region *r, struct region_running *t)
         end_task(t, step == await_adoption ? ERR_OK : ERR_REGION_WAITING);
 }
 
-static void task_free(struct region *r, struct region_running *t)
+static void task_free(struct region *r, struct region_task_run *t)
 {
     arena_close(&t->arena);
     mem_free(&r->n->alloc, t, sizeof(*t));
@@ -604,7 +606,7 @@ static void task_free(struct region *r, struct region_running *t)
 void tasks_work(struct region *r)
 {
     for (size_t i = r->tasks.n; i-- > 0;) {
-        struct region_running *t = r->tasks.items[i];
+        struct region_task_run *t = r->tasks.items[i];
         if (t->step && !t->proposer.ticket.waiting)
             advance(r, t);
         if (t->step)

@@ -10,7 +10,8 @@ static bool follows(const char *findings, const char *expected)
     struct verdict v = { 0 };
     for (int i = 0; findings[i]; i++) {
         enum region_health found = (enum region_health)(strchr(letters, findings[i]) - letters);
-        verdict_follow(&v, (struct region_standing){ found, "" }, 1000 * (int64_t)(i + 1));
+        region_health_update(&v, (struct region_health_status){ found, "" },
+                             1000 * (int64_t)(i + 1));
         if (letters[v.standing.health] != expected[i])
             return false;
     }

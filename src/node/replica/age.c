@@ -4,7 +4,7 @@
 
 /* Holds on to one commit index until it is applied, and only then picks up the newest. A member
  * that always lags slightly thus reports a small age instead of never appearing to catch up. */
-void age_look(struct node *n)
+void replica_age_update(struct node *n)
 {
     struct age *a = &n->state.replica->age;
     uint64_t applied = n->machine.applied_index;
@@ -39,7 +39,7 @@ int64_t replica_age_ms(struct node *n)
     if (a->turn_ms == turn)
         return a->age_ms;
     a->turn_ms = turn;
-    age_look(n);
+    replica_age_update(n);
     int64_t now = loop_lasting_ms();
     if (n->state.replica->cluster.alone && n->state.replica->update.role == RAFT_LEADER)
         a->age_ms = 0; /* no client has seen an entry that is not applied yet */
@@ -50,7 +50,7 @@ int64_t replica_age_ms(struct node *n)
     return a->age_ms;
 }
 
-bool replica_keeps_up(struct node *n)
+bool replica_is_caught_up(struct node *n)
 {
     return n->state.replica->age.known_ms && replica_age_ms(n) < n->params.election_timeout_ms / 2;
 }

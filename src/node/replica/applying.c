@@ -27,7 +27,7 @@ static size_t count_ops(struct metrics *m, const struct kv_txn_result *t)
     return n;
 }
 
-void applying_count_txn(struct metrics *m, const struct kv_txn_result *t)
+void apply_count_txn(struct metrics *m, const struct kv_txn_result *t)
 {
     m->txns += count_ops(m, t) > 1;
 }
@@ -47,7 +47,7 @@ static void count_applied(struct metrics *m, const struct reply *reply)
         return;
     m->deletes += reply->type == REQUEST_DELETE;
     if (reply->type == REQUEST_TXN)
-        applying_count_txn(m, &reply->txn);
+        apply_count_txn(m, &reply->txn);
     m->leases_granted += reply->type == REQUEST_LEASE_GRANT;
     m->leases_revoked += is_revoke(reply->type);
 }
@@ -61,27 +61,27 @@ static void publish_applied(struct node *n, const struct proposal *p, const stru
     if (region_hooks_of(n))
         region_hooks_of(n)->applied(n, reply);
     if (request_of_auth(reply->type) && reply->err == ERR_OK)
-        parts_authorized(n, reply);
+        subsystems_on_auth_command(n, reply);
     count_changes(&n->metrics, d->puts, d->n_puts);
     if (p->note)
         p->note->end(n, p->note, reply->err, reply, d);
     if (d->n_changes || d->n_own)
-        parts_changed(n, d);
+        subsystems_on_changed(n, d);
     if (reply->type == REQUEST_LEVEL)
-        level_applied(n);
+        cluster_version_on_applied(n);
     if (reply->type == REQUEST_LEASE_GRANT)
-        leasing_timer(n);
+        leasing_arm_timer(n);
     if (is_revoke(reply->type) || reply->type == REQUEST_LEASE_NOTE)
         n->state.replica->renewals_due = true;
     if (p->ticket)
-        ticket_replied(p->ticket, reply);
+        ticket_deliver_reply(p->ticket, reply);
     arena_reset(&n->apply);
 }
 
 static bool any_reserved_key(const struct kv_change *changes, size_t n)
 {
     for (size_t i = 0; i < n; i++)
-        if (keys_ours(kv_key(changes[i].now)))
+        if (keys_is_reserved(kv_key(changes[i].now)))
             return true;
     return false;
 }
@@ -111,9 +111,9 @@ static void apply_command(struct node *n, const struct raft_entry *e, struct pro
 static void apply_members(struct node *n, const struct raft_entry *e, struct proposal p)
 {
     machine_members(&n->machine, e->index, e->term, e->data);
-    cluster_applied(n);
+    cluster_on_members_applied(n);
     if (p.ticket)
-        ticket_replied(p.ticket, &(struct reply){ .type = REQUEST_MEMBERS });
+        ticket_deliver_reply(p.ticket, &(struct reply){ .type = REQUEST_MEMBERS });
 }
 
 /* Removes and returns the proposal that waits for this log index. A proposal with the same index
@@ -137,13 +137,13 @@ static struct proposal pop_awaited(struct node *n, uint64_t index, uint64_t term
 static void entry_applied(struct node *n)
 {
     n->metrics.proposals_applied++;
-    digest_applied(n);
+    digest_on_applied(n);
 }
 
 static void apply_entry(struct node *n, const struct raft_entry *e)
 {
     struct proposal p = pop_awaited(n, e->index, e->term);
-    leasing_applies(n, e->term);
+    leasing_before_apply(n, e->term);
     if (e->type == RAFT_COMMAND)
         apply_command(n, e, p);
     else if (e->type == RAFT_MEMBERS)
@@ -178,14 +178,14 @@ static bool continue_long_entry(struct node *n)
     loop_spend(n->loop, LONG_US);
     while (step_long_entry(n))
         if (!loop_left(n->loop)) {
-            parts_again(n);
+            node_request_iteration(n);
             return true;
         }
     n->state.replica->long_done = NULL;
     return false;
 }
 
-void applying_drop(struct node *n, enum err e)
+void apply_abort_long_entry(struct node *n, enum err e)
 {
     struct proposal p = n->state.replica->long_proposal;
     if (machine_at_work(&n->machine) && !n->state.replica->long_done)
@@ -194,13 +194,13 @@ void applying_drop(struct node *n, enum err e)
     n->state.replica->long_done = NULL;
 }
 
-void applying_sweep(struct node *n, int64_t before_ms)
+void apply_time_out_waiter(struct node *n, int64_t before_ms)
 {
     struct ticket *t = n->state.replica->long_proposal.ticket;
     if (!t || n->state.replica->long_proposal.since_ms >= before_ms)
         return;
     n->state.replica->long_proposal.ticket = NULL;
-    ticket_failed(n, t, ERR_TIMEOUT);
+    ticket_deliver_error(n, t, ERR_TIMEOUT);
 }
 
 /* ---- once per loop iteration ---- */
@@ -212,7 +212,7 @@ static void apply_committed(struct node *n)
     CHECK(commit >= index);
     if (commit - index > APPLY_PER_TURN) {
         commit = index + APPLY_PER_TURN;
-        parts_again(n);
+        node_request_iteration(n);
     }
     for (; index < commit && !machine_at_work(&n->machine); n->metrics.proposals_committed++) {
         struct raft_entry e;
@@ -220,10 +220,10 @@ static void apply_committed(struct node *n)
         apply_entry(n, &e);
     }
     if (machine_at_work(&n->machine))
-        parts_again(n);
+        node_request_iteration(n);
 }
 
-void applying_turn(struct node *n)
+void apply_committed_entries(struct node *n)
 {
     int64_t start_us = loop_clock_us();
     uint64_t before = n->machine.applied_index;

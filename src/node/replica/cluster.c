@@ -55,7 +55,7 @@ static void update_peer_list(struct node *n, const struct raft_member *m, size_t
         if (!cluster_member(n, applied[i].id))
             all[n_all++] = applied[i];
     n->state.replica->cluster.removals_wait = !raft_is_level(n->state.replica->raft);
-    peers_members(n, all, n_all, !n->state.replica->cluster.removals_wait);
+    peers_set_members(n, all, n_all, !n->state.replica->cluster.removals_wait);
 }
 
 static void refresh_members(struct node *n)
@@ -79,7 +79,7 @@ static void refresh_members(struct node *n)
     update_peer_list(n, m, count);
 }
 
-void cluster_applied(struct node *n)
+void cluster_on_members_applied(struct node *n)
 {
     refresh_members(n);
 }
@@ -94,7 +94,7 @@ static void send_messages(struct node *n, const struct raft_update *u)
     }
 }
 
-void cluster_update(struct node *n, const struct raft_update *u)
+void cluster_on_raft_update(struct node *n, const struct raft_update *u)
 {
     struct cluster *c = &n->state.replica->cluster;
     if (u->members_changed)
@@ -114,8 +114,8 @@ void cluster_update(struct node *n, const struct raft_update *u)
 
 /* ---- membership changes ---- */
 
-enum err pump_change(struct node *n, uint64_t base, const struct raft_member *members, size_t count,
-                     struct proposal p)
+enum err cluster_propose_members(struct node *n, uint64_t base, const struct raft_member *members,
+                                 size_t count, struct proposal p)
 {
     if (n->state.replica->update.role != RAFT_LEADER)
         return ERR_NO_LEADER;
@@ -127,13 +127,13 @@ enum err pump_change(struct node *n, uint64_t base, const struct raft_member *me
         return ERR_UNHEALTHY;
     struct raft_update u;
     struct raft_event event = { .type = RAFT_CHANGE, .change = { members, count } };
-    enum err e = pump_step(n, &event, &u);
+    enum err e = proposer_raft_step(n, &event, &u);
     if (e == ERR_OK && p.peer)
         forward_reply(n, &p, ERR_OK, u.entries[0].index, u.term);
     else if (e == ERR_OK)
         awaited_add(&n->state.replica->awaited, &n->alloc,
                     (struct awaited){ u.entries[0].index, u.term, p });
-    pump_took(n, &u);
+    proposer_handle_update(n, &u);
     return e;
 }
 
@@ -208,7 +208,7 @@ static void report_self(struct node *n)
 /* Records all newly reported details in one membership change. This is done at first contact,
  * because a disk that is replaced before its incarnation is recorded could be mistaken for the disk
  * that voted and acknowledged entries. */
-void cluster_turn(struct node *n)
+void cluster_record_reports(struct node *n)
 {
     struct cluster *c = &n->state.replica->cluster;
     bool news = false;
@@ -223,13 +223,13 @@ void cluster_turn(struct node *n)
     for (size_t i = 0; i < c->n; i++) {
         struct member m = c->members[i];
         news = merge_report(n, &m) || news;
-        wanted_add(&w, m.id, m.votes, &m.info);
+        membership_builder_add(&w, m.id, m.votes, &m.info);
     }
-    wanted_settle(&w);
+    membership_builder_finish(&w);
     enum err e = ERR_OK;
     if (news)
-        e = pump_change(n, raft_members_digest(n->state.replica->raft), w.members, w.n,
-                        (struct proposal){ .ticket = NULL });
+        e = cluster_propose_members(n, raft_members_digest(n->state.replica->raft), w.members, w.n,
+                                    (struct proposal){ .ticket = NULL });
     c->news = e != ERR_OK; /* the term has not begun yet: retry in a later iteration */
     buf_close(&w.infos);
 }
@@ -242,21 +242,21 @@ void peers_on_frame(struct node *n, uint64_t from, const struct peer_frame *f)
         struct raft_event event = { .type = RAFT_RECEIVE, .message = &f->raft.message };
         if (f->raft.message.from != from || transfer_installing(n))
             return;
-        enum err e = pump_raft(n, &event);
+        enum err e = proposer_raft_event(n, &event);
         CHECK(e == ERR_OK);
         if (n->state.replica->update.role == RAFT_FOLLOWER)
-            age_look(n);
+            replica_age_update(n);
     } else if (f->type == PEER_DIGEST) {
-        digest_told(n, from, &f->digest);
+        digest_on_frame(n, from, &f->digest);
     } else if (f->type == PEER_ABOUT) {
         record_report(n, from, &f->about);
     } else if (f->type == PEER_PRIORITY) {
-        priority_told(n, from, f->priority.value);
+        priority_on_report(n, from, f->priority.value);
     } else if (f->type == PEER_OFFER || f->type == PEER_WANT || f->type == PEER_CHUNK ||
                f->type == PEER_INSTALLED) {
-        transfer_frame(n, from, f);
-    } else if (!parts_frame(n, from, f)) {
-        forward_frame(n, from, f);
+        transfer_on_frame(n, from, f);
+    } else if (!subsystems_on_peer_frame(n, from, f)) {
+        forward_on_frame(n, from, f);
     }
 }
 
@@ -275,10 +275,10 @@ void peers_on_hello(struct node *n, uint64_t id, uint64_t incarnation)
 void peers_on_lost(struct node *n, uint64_t id, bool refused)
 {
     struct raft_event event = { .type = RAFT_UNREACHABLE, .peer = { id, refused } };
-    enum err e = pump_raft(n, &event);
+    enum err e = proposer_raft_event(n, &event);
     CHECK(e == ERR_OK);
-    forward_lost(n, id);
-    transfer_lost(n, id);
+    forward_on_peer_lost(n, id);
+    transfer_on_peer_lost(n, id);
 }
 
 /* Returns the connected voter with the longest matching log, or 0 if there is none. */
@@ -301,7 +301,7 @@ static uint64_t choose_successor(const struct node *n)
 bool cluster_transfer(struct node *n, uint64_t to)
 {
     struct raft_event event = { .type = RAFT_TRANSFER, .transfer_to = to };
-    return to && pump_raft(n, &event) == ERR_OK;
+    return to && proposer_raft_event(n, &event) == ERR_OK;
 }
 
 bool cluster_hand_over(struct node *n)
@@ -332,17 +332,17 @@ bool cluster_leaderless(const struct node *n)
            loop_now_ms(n->loop) - since >= LEADERLESS_ELECTIONS * n->params.election_timeout_ms;
 }
 
-void cluster_sweep(struct node *n)
+void cluster_tick(struct node *n)
 {
     if (n->state.replica->cluster.removals_wait)
         refresh_members(n);
     report_self(n);
     step_down_if_disk_full(n);
-    priority_sweep(n);
-    tell_cluster(n);
+    priority_tick(n);
+    cluster_event_check_restore(n);
 }
 
-bool cluster_has_rights(const struct node *n)
+bool cluster_auth_is_loaded(const struct node *n)
 {
     return !transfer_loading(n) && n->machine.applied_index >= n->state.replica->auth_index;
 }
@@ -351,7 +351,7 @@ bool cluster_has_rights(const struct node *n)
  * refused by its peers. It must not answer reads from its empty state. */
 bool cluster_has_state(const struct node *n)
 {
-    return cluster_has_rights(n) && !cluster_awaits_state(n) &&
+    return cluster_auth_is_loaded(n) && !cluster_awaits_state(n) &&
            (n->state.replica->cluster.alone || n->machine.applied_index > 0);
 }
 

@@ -53,23 +53,23 @@ bool cluster_is_learner(const struct node *n);
  * leader ("hasleader") are then refused. A normal election is shorter, and etcd refuses no request
  * during one either, because it notices the loss of its leader late. */
 bool cluster_leaderless(const struct node *n);
-bool cluster_has_rights(const struct node *n); /* true if permissions can be checked */
-bool cluster_has_state(const struct node *n);  /* true if reads can also be served */
+bool cluster_auth_is_loaded(const struct node *n); /* true if permissions can be checked */
+bool cluster_has_state(const struct node *n);      /* true if reads can also be served */
 /* True if the member has joined but has not caught up yet, even if it restarted in between. Its
  * state may be very old, perhaps from before authentication was enabled. */
 bool cluster_awaits_state(const struct node *n);
 uint64_t cluster_lag_max(const struct node *n);
 /* Sends the update's messages and follows changes of membership and leader. */
-void cluster_update(struct node *n, const struct raft_update *u);
-void cluster_applied(struct node *n); /* called after a membership entry is applied */
-void cluster_turn(struct node *n);
-void cluster_sweep(struct node *n); /* called every second */
+void cluster_on_raft_update(struct node *n, const struct raft_update *u);
+void cluster_on_members_applied(struct node *n); /* called after a membership entry is applied */
+void cluster_record_reports(struct node *n);
+void cluster_tick(struct node *n); /* called every second */
 
 /* Proposes a complete new membership on the leader. base is the raft_members_digest of the
  * membership that it was derived from. ERR_NO_LEADER and ERR_CHANGE_PENDING may be retried later.
  * ERR_UNHEALTHY means that too few of the resulting voters are up. */
-enum err pump_change(struct node *n, uint64_t base, const struct raft_member *members, size_t count,
-                     struct proposal p) MUST_CHECK;
+enum err cluster_propose_members(struct node *n, uint64_t base, const struct raft_member *members,
+                                 size_t count, struct proposal p) MUST_CHECK;
 
 /* The callbacks of struct peers_events. */
 void peers_on_frame(struct node *n, uint64_t from, const struct peer_frame *f);

@@ -103,16 +103,16 @@ const struct request *compactor_command(const struct node *n, const struct reque
  * full store does not wait for sinks, because a sink must never cause writes to be refused. */
 static int64_t held_by_sinks(struct node *n, int64_t revision)
 {
-    const struct sink_bounds bounds = { n->params.sink_hold_revisions,
-                                        n->params.sink_hold_s * 1000 };
+    const struct sink_lag_limits bounds = { n->params.sink_hold_revisions,
+                                            n->params.sink_hold_s * 1000 };
     if (replica_nearly_full(n))
         return revision;
-    int64_t held = sink_hold(n->machine.kv, &bounds, loop_wall_ms(n->loop), &n->turn);
+    int64_t held = sink_compaction_limit(n->machine.kv, &bounds, loop_wall_ms(n->loop), &n->turn);
     n->metrics.sink_holds += held < revision;
     return held < revision ? held : revision;
 }
 
-void compactor_sweep(struct node *n)
+void compactor_tick(struct node *n)
 {
     struct compactor *c = &n->state.replica->compactor;
     int64_t now = loop_now_ms(n->loop), done = kv_compact_revision(n->machine.kv);
@@ -130,7 +130,7 @@ void compactor_sweep(struct node *n)
                          .author = SPAN("compactor"),
                          .auth_revision = REQUEST_BY_NODE,
                          .compact = { .revision = revision } };
-    if (pump_propose(n, &r, NULL, 0) != ERR_OK)
+    if (replica_propose(n, &r, NULL, 0) != ERR_OK)
         return; /* a later compaction will cover this one */
     c->asked = revision;
     n->metrics.auto_compactions++;

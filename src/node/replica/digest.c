@@ -6,7 +6,7 @@
 
 _Static_assert((DIGESTS_KEPT & (DIGESTS_KEPT - 1)) == 0, "a power of two");
 
-bool digest_keep(struct digests *d, uint64_t index, uint32_t digest)
+bool digest_record(struct digests *d, uint64_t index, uint32_t digest)
 {
     if (index != d->newest + 1)
         d->first = index;
@@ -47,18 +47,18 @@ static void raise_corrupt(struct node *n, uint64_t index)
          "this member's state is not the leader's: it raises the CORRUPT alarm; remove it, and add "
          "it again with an empty data directory, then disarm",
          "index=%llu", (unsigned long long)index);
-    if (pump_propose(n, &r, NULL, 0) != ERR_OK)
+    if (replica_propose(n, &r, NULL, 0) != ERR_OK)
         return; /* the leader's next digest triggers a retry */
-    parts_again(n);
+    node_request_iteration(n);
 }
 
-void digest_applied(struct node *n)
+void digest_on_applied(struct node *n)
 {
-    if (digest_keep(&n->state.replica->digests, n->machine.applied_index, n->machine.digest))
+    if (digest_record(&n->state.replica->digests, n->machine.applied_index, n->machine.digest))
         raise_corrupt(n, n->machine.applied_index);
 }
 
-void digest_told(struct node *n, uint64_t from, const struct peer_digest *m)
+void digest_on_frame(struct node *n, uint64_t from, const struct peer_digest *m)
 {
     if (from != n->state.replica->update.leader || n->state.replica->update.role == RAFT_LEADER ||
         transfer_loading(n))
@@ -68,7 +68,7 @@ void digest_told(struct node *n, uint64_t from, const struct peer_digest *m)
         raise_corrupt(n, m->index);
 }
 
-void digest_sweep(struct node *n)
+void digest_broadcast(struct node *n)
 {
     struct peer_frame f = { .type = PEER_DIGEST };
     f.digest.index = n->machine.applied_index;

@@ -24,11 +24,11 @@ enum digest_verdict { DIGEST_SAME, DIGEST_DIFFERS, DIGEST_LATER, DIGEST_TOO_OLD 
 
 /* Records the digest after this index. A gap in the indexes discards the history. Returns true if
  * the leader had sent a different digest for this index. */
-bool digest_keep(struct digests *d, uint64_t index, uint32_t digest);
-/* Compares the leader's digest with ours. After DIGEST_LATER, digest_keep returns the result once
+bool digest_record(struct digests *d, uint64_t index, uint32_t digest);
+/* Compares the leader's digest with ours. After DIGEST_LATER, digest_record returns the result once
  * the index is reached. */
 enum digest_verdict digest_compare(struct digests *d, uint64_t index, uint32_t digest);
 
-void digest_applied(struct node *n); /* called after an entry or a checkpoint is applied */
-void digest_told(struct node *n, uint64_t from, const struct peer_digest *m);
-void digest_sweep(struct node *n); /* on the leader, sends the digest to all members */
+void digest_on_applied(struct node *n); /* called after an entry or a checkpoint is applied */
+void digest_on_frame(struct node *n, uint64_t from, const struct peer_digest *m);
+void digest_broadcast(struct node *n); /* on the leader, sends the digest to all members */

@@ -9,7 +9,7 @@ static void on_read_index(struct ticket *t, enum err e)
         f->passed = f->asked;
     else if (f->wanted <= f->asked)
         f->wanted = f->passed;
-    parts_again(f->node);
+    node_request_iteration(f->node);
 }
 
 uint64_t fence_request(struct node *n)
@@ -24,13 +24,13 @@ bool fence_passed(const struct node *n, uint64_t fence)
     return n->state.replica->fences.passed >= fence && !transfer_loading(n);
 }
 
-bool fence_needless(const struct node *n)
+bool fence_is_unnecessary(const struct node *n)
 {
-    return replica_leads(n) && replica_counts(n) &&
+    return replica_leads(n) && replica_is_established_leader(n) &&
            n->machine.applied_index >= replica_committed(n);
 }
 
-void fence_turn(struct node *n)
+void fence_send_request(struct node *n)
 {
     static const struct ticket_ops ops = { .read = on_read_index };
     struct fences *f = &n->state.replica->fences;
@@ -39,5 +39,5 @@ void fence_turn(struct node *n)
     f->ticket.ops = &ops;
     f->node = n;
     f->asked++;
-    forward_gather(n, &f->ticket, 0);
+    forward_await_read_index(n, &f->ticket, 0);
 }

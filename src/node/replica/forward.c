@@ -122,14 +122,14 @@ void forward_change(struct node *n, uint64_t base, struct span members, struct p
     peers_send(n, n->state.replica->update.leader, &f);
 }
 
-void forward_gather(struct node *n, struct ticket *t, int64_t lease)
+void forward_await_read_index(struct node *n, struct ticket *t, int64_t lease)
 {
     struct reader r = { .ticket = t, .lease = lease, .since_ms = loop_now_ms(n->loop) };
     t->waiting++;
     VEC_PUSH(&n->state.replica->forward.gathered, &n->alloc, r);
 }
 
-void forward_look(struct node *n, struct ticket *t, int64_t lease)
+void forward_get_lease_ttl(struct node *n, struct ticket *t, int64_t lease)
 {
     struct ask a = { .type = PEER_LOOK, .proposal = { .ticket = t }, .lease = lease };
     struct peer_frame f = { .type = PEER_LOOK };
@@ -147,9 +147,9 @@ static void refuse_reader(struct node *n, const struct reader *r, enum err e)
     if (r->ticket) {
         n->metrics.reads_failed += !r->lease;
         if (r->lease)
-            ticket_renewed(r->ticket, r->lease, e, 0);
+            ticket_deliver_renewal(r->ticket, r->lease, e, 0);
         else
-            ticket_read(r->ticket, e);
+            ticket_deliver_read_index(r->ticket, e);
         return;
     }
     if (r->lease) {
@@ -177,9 +177,9 @@ static void serve_batch(struct node *n, struct read_batch b)
         const struct reader *r = &b.readers.items[i];
         n->metrics.slow_reads += !r->lease && now - r->since_ms > SLOW_READ_MS;
         if (r->lease)
-            leasing_renewal(n, (struct renewal){ r->ticket, r->peer, r->id, r->lease });
+            leasing_process_renewal(n, (struct renewal){ r->ticket, r->peer, r->id, r->lease });
         else if (r->ticket)
-            ticket_read(r->ticket, ERR_OK);
+            ticket_deliver_read_index(r->ticket, ERR_OK);
     }
     VEC_CLOSE(&b.readers, &n->alloc);
 }
@@ -222,7 +222,7 @@ static void set_batch_index(struct node *n, struct read_batch *b, uint64_t index
             send_read_index(n, &b->readers.items[i], index);
 }
 
-void forward_reads(struct node *n, const struct raft_update *u)
+void forward_on_raft_update(struct node *n, const struct raft_update *u)
 {
     struct forward *f = &n->state.replica->forward;
     for (size_t i = 0; i < u->n_reads; i++)
@@ -252,7 +252,7 @@ static void request_local_read_index(struct node *n)
     b->readers.cap = f->gathered.cap;
     f->gathered.items = NULL;
     f->gathered.n = f->gathered.cap = 0;
-    if (pump_raft(n, &event) != ERR_OK)
+    if (proposer_raft_event(n, &event) != ERR_OK)
         for (size_t k = f->batches.n; k-- > 0;)
             if (f->batches.items[k].here && f->batches.items[k].id == f->read_id)
                 requeue_batch(n, k);
@@ -308,7 +308,7 @@ static void redirect_reads(struct node *n)
     }
 }
 
-void forward_turn(struct node *n)
+void forward_process_reads(struct node *n)
 {
     struct forward *f = &n->state.replica->forward;
     redirect_reads(n);
@@ -358,14 +358,14 @@ static void on_renewed(struct node *n, uint64_t from, const struct peer_renewed 
 {
     struct ask a;
     if (complete_request(n, m->id, from, PEER_RENEW, &a))
-        ticket_renewed(a.proposal.ticket, a.lease, m->err, m->ttl_s);
+        ticket_deliver_renewal(a.proposal.ticket, a.lease, m->err, m->ttl_s);
 }
 
 static void on_lease_ttl_response(struct node *n, uint64_t from, const struct peer_looked *m)
 {
     struct ask a;
     if (complete_request(n, m->id, from, PEER_LOOK, &a))
-        ticket_looked(a.proposal.ticket, m->err, m->ttl_ms);
+        ticket_deliver_lease_ttl(a.proposal.ticket, m->err, m->ttl_ms);
 }
 
 /* ---- requests from followers ---- */
@@ -373,7 +373,7 @@ static void on_lease_ttl_response(struct node *n, uint64_t from, const struct pe
 static void on_forward(struct node *n, uint64_t from, const struct peer_forward *m)
 {
     struct proposal p = { .peer = from, .id = m->id, .since_ms = loop_now_ms(n->loop) };
-    enum err e = pump_propose_bytes(n, m->command, p);
+    enum err e = proposer_add_forwarded(n, m->command, p);
     if (e != ERR_OK)
         forward_reply(n, &p, e, 0, 0);
 }
@@ -385,7 +385,7 @@ static void on_change(struct node *n, uint64_t from, const struct peer_change *m
     size_t count;
     enum err e = raft_members_decode(m->members, members, &count);
     if (e == ERR_OK)
-        e = pump_change(n, m->base, members, count, p);
+        e = cluster_propose_members(n, m->base, members, count, p);
     if (e != ERR_OK)
         forward_reply(n, &p, e, 0, 0);
 }
@@ -395,7 +395,7 @@ static void on_read_index_request(struct node *n, uint64_t from, uint64_t id, in
     struct reader r = { .peer = from, .id = id, .lease = lease, .since_ms = loop_now_ms(n->loop) };
     if (n->state.replica->update.role != RAFT_LEADER)
         refuse_reader(n, &r, ERR_NO_LEADER);
-    else if (n->state.replica->forward.gathered.n >= ASKS_MAX)
+    else if (n->state.replica->forward.gathered.n >= FORWARD_PENDING_MAX)
         refuse_reader(n, &r, ERR_TOO_MANY_REQUESTS);
     else
         VEC_PUSH(&n->state.replica->forward.gathered, &n->alloc, r);
@@ -430,7 +430,7 @@ void forward_reply(struct node *n, const struct proposal *p, enum err e, uint64_
     peers_send(n, p->peer, &f);
 }
 
-void forward_frame(struct node *n, uint64_t from, const struct peer_frame *f)
+void forward_on_frame(struct node *n, uint64_t from, const struct peer_frame *f)
 {
     if (f->type == PEER_FORWARD)
         on_forward(n, from, &f->forward);
@@ -459,9 +459,9 @@ static void fail_request(struct node *n, struct ask a, enum err e)
     if (a.type == PEER_FORWARD || a.type == PEER_CHANGE)
         proposal_failed(n, &a.proposal, e);
     else if (a.type == PEER_RENEW)
-        ticket_renewed(a.proposal.ticket, a.lease, ERR_NO_LEADER, 0);
+        ticket_deliver_renewal(a.proposal.ticket, a.lease, ERR_NO_LEADER, 0);
     else if (a.type == PEER_LOOK)
-        ticket_looked(a.proposal.ticket, ERR_NO_LEADER, 0);
+        ticket_deliver_lease_ttl(a.proposal.ticket, ERR_NO_LEADER, 0);
 }
 
 static void requeue_lost_batch(struct node *n, uint64_t id)
@@ -490,7 +490,7 @@ static void fail_requests(struct node *n, uint64_t peer, int64_t before_ms, enum
         f->asks_head++;
 }
 
-void forward_give_up(struct node *n)
+void forward_fail_all(struct node *n)
 {
     struct forward *f = &n->state.replica->forward;
     fail_requests(n, 0, INT64_MAX, ERR_STOPPED);
@@ -500,12 +500,12 @@ void forward_give_up(struct node *n)
         refuse_reader(n, &f->gathered.items[--f->gathered.n], ERR_STOPPED);
 }
 
-void forward_lost(struct node *n, uint64_t peer)
+void forward_on_peer_lost(struct node *n, uint64_t peer)
 {
     fail_requests(n, peer, INT64_MAX, ERR_LEADER_FAILED);
 }
 
-void forward_sweep(struct node *n)
+void forward_tick(struct node *n)
 {
     struct forward *f = &n->state.replica->forward;
     int64_t before = loop_now_ms(n->loop) - REQUEST_TIMEOUT_MS;

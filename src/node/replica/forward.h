@@ -22,8 +22,8 @@ struct node;
 struct disk_job;
 
 enum {
-    SLOW_READ_MS = 500, /* a slower read index is counted as slow, as in etcd */
-    ASKS_MAX = 100000,  /* limit on unanswered requests to the leader */
+    SLOW_READ_MS = 500,           /* a slower read index is counted as slow, as in etcd */
+    FORWARD_PENDING_MAX = 100000, /* limit on unanswered requests to the leader */
 };
 
 /* A proposed command and the parties that wait for its outcome. */
@@ -92,7 +92,7 @@ struct forward {
 
 void forward_open(struct node *n);
 void forward_close(struct node *n);
-void forward_give_up(struct node *n); /* at shutdown, fails all pending requests */
+void forward_fail_all(struct node *n); /* at shutdown, fails all pending requests */
 
 /* ---- sending requests ---- */
 
@@ -102,13 +102,13 @@ void forward_change(struct node *n, uint64_t base, struct span members, struct p
 
 /* ---- responses, and requests from other members ---- */
 
-void forward_frame(struct node *n, uint64_t from, const struct peer_frame *f);
+void forward_on_frame(struct node *n, uint64_t from, const struct peer_frame *f);
 /* Fails the requests sent to this peer; their outcome is unknown. */
-void forward_lost(struct node *n, uint64_t peer);
+void forward_on_peer_lost(struct node *n, uint64_t peer);
 /* Requests a read index for the queued readers, and serves the batches that are ready. */
-void forward_turn(struct node *n);
+void forward_process_reads(struct node *n);
 /* Handles the read indexes that Raft has confirmed or dropped. */
-void forward_reads(struct node *n, const struct raft_update *u);
-void forward_sweep(struct node *n); /* fails the requests that have timed out */
+void forward_on_raft_update(struct node *n, const struct raft_update *u);
+void forward_tick(struct node *n); /* fails the requests that have timed out */
 void forward_reply(struct node *n, const struct proposal *p, enum err e, uint64_t index,
                    uint64_t term); /* answers the forwarding member */

@@ -7,15 +7,15 @@
 #include "base/check.h"
 #include "node/replica/peers.h"
 
-_Static_assert((int)SWEEP_MS >= (int)LEASE_NOTE_MS_MIN, "notes are proposed by the sweep");
+_Static_assert((int)NODE_TICK_MS >= (int)LEASE_NOTE_MS_MIN, "notes are proposed by the sweep");
 
-void leasing_took(struct node *n, const struct raft_update *u)
+void leasing_on_raft_update(struct node *n, const struct raft_update *u)
 {
     if (u->role != RAFT_LEADER || u->term != n->state.replica->update.term)
         n->state.replica->counting = false;
 }
 
-void leasing_applies(struct node *n, uint64_t term)
+void leasing_before_apply(struct node *n, uint64_t term)
 {
     if (n->state.replica->counting || n->state.replica->update.role != RAFT_LEADER ||
         n->state.replica->update.term != term)
@@ -23,10 +23,10 @@ void leasing_applies(struct node *n, uint64_t term)
     lease_restart(n->machine.lease, loop_now_ms(n->loop));
     n->state.replica->counting = true;
     n->state.replica->level_news = true;
-    leasing_timer(n);
+    leasing_arm_timer(n);
 }
 
-void leasing_timer(struct node *n)
+void leasing_arm_timer(struct node *n)
 {
     int64_t at = lease_deadline_ms(n->machine.lease);
     if (at == INT64_MAX || !n->state.replica->counting)
@@ -46,7 +46,7 @@ static void expire_leases(struct node *n)
         struct request r = { .type = REQUEST_LEASE_EXPIRE,
                              .author = SPAN("lease"),
                              .expire = { id, n->machine.applied_index } };
-        if (pump_propose(n, &r, NULL, id) != ERR_OK) {
+        if (replica_propose(n, &r, NULL, id) != ERR_OK) {
             lease_not_proposed(n->machine.lease, id);
             return;
         }
@@ -72,10 +72,10 @@ static enum err propose_notes(struct node *n, const struct lease_note *notes, si
     struct request r = { .type = REQUEST_LEASE_NOTE,
                          .author = SPAN("lease"),
                          .notes = { notes, count, n->machine.applied_index } };
-    return pump_propose(n, &r, NULL, clearing);
+    return replica_propose(n, &r, NULL, clearing);
 }
 
-enum err leasing_clear(struct node *n, int64_t lease)
+enum err leasing_clear_note(struct node *n, int64_t lease)
 {
     enum err e = propose_notes(n, &(struct lease_note){ .id = lease }, 1, lease);
     if (e == ERR_OK)
@@ -85,7 +85,7 @@ enum err leasing_clear(struct node *n, int64_t lease)
     return e;
 }
 
-void leasing_sweep(struct node *n)
+void leasing_propose_notes(struct node *n)
 {
     struct lease_note *notes;
     size_t count = n->state.replica->counting
@@ -103,9 +103,9 @@ void leasing_sweep(struct node *n)
 static bool try_renew(struct node *n, struct renewal r, enum err *e, int64_t *ttl_s)
 {
     *ttl_s = 0;
-    *e = !n->state.replica->counting                ? ERR_NO_LEADER
-         : n->state.replica->renewals.n >= ASKS_MAX ? ERR_TOO_MANY_REQUESTS
-                                                    : ERR_OK;
+    *e = !n->state.replica->counting                           ? ERR_NO_LEADER
+         : n->state.replica->renewals.n >= FORWARD_PENDING_MAX ? ERR_TOO_MANY_REQUESTS
+                                                               : ERR_OK;
     if (*e != ERR_OK)
         return true;
     /* Read the clock instead of using the loop's cached time: the process may have been suspended
@@ -113,12 +113,12 @@ static bool try_renew(struct node *n, struct renewal r, enum err *e, int64_t *tt
     switch (lease_renew(n->machine.lease, r.lease, loop_clock_us() / 1000, ttl_s)) {
     case LEASE_RENEWED:
         n->metrics.leases_renewed++;
-        leasing_timer(n);
+        leasing_arm_timer(n);
         return true;
     case LEASE_GONE:
         return true;
     case LEASE_NOTED:
-        *e = leasing_clear(n, r.lease);
+        *e = leasing_clear_note(n, r.lease);
         if (*e != ERR_OK)
             return true;
         break;
@@ -130,14 +130,14 @@ static bool try_renew(struct node *n, struct renewal r, enum err *e, int64_t *tt
     return false;
 }
 
-void leasing_renewal(struct node *n, struct renewal r)
+void leasing_process_renewal(struct node *n, struct renewal r)
 {
     struct peer_frame f = { .type = PEER_RENEWED };
     f.renewed.id = r.id;
     if (!try_renew(n, r, &f.renewed.err, &f.renewed.ttl_s))
         return;
     if (r.ticket)
-        ticket_renewed(r.ticket, r.lease, f.renewed.err, f.renewed.ttl_s);
+        ticket_deliver_renewal(r.ticket, r.lease, f.renewed.err, f.renewed.ttl_s);
     else
         peers_send(n, r.peer, &f);
 }
@@ -145,10 +145,10 @@ void leasing_renewal(struct node *n, struct renewal r)
 void leasing_renew(struct node *n, struct ticket *t, int64_t lease)
 {
     t->waiting++;
-    leasing_renewal(n, (struct renewal){ .ticket = t, .lease = lease });
+    leasing_process_renewal(n, (struct renewal){ .ticket = t, .lease = lease });
 }
 
-void leasing_turn(struct node *n)
+void leasing_retry_renewals(struct node *n)
 {
     size_t count = n->state.replica->renewals.n;
     if (!count || (n->state.replica->counting && !n->state.replica->renewals_due))
@@ -158,14 +158,14 @@ void leasing_turn(struct node *n)
     memcpy(list, n->state.replica->renewals.items, count * sizeof(*list));
     n->state.replica->renewals.n = 0;
     for (size_t i = 0; i < count; i++)
-        leasing_renewal(n, list[i]);
+        leasing_process_renewal(n, list[i]);
 }
 
-void leasing_give_up(struct node *n)
+void leasing_fail_renewals(struct node *n)
 {
     while (n->state.replica->renewals.n) {
         struct renewal r = n->state.replica->renewals.items[--n->state.replica->renewals.n];
         if (r.ticket)
-            ticket_renewed(r.ticket, r.lease, ERR_STOPPED, 0);
+            ticket_deliver_renewal(r.ticket, r.lease, ERR_STOPPED, 0);
     }
 }

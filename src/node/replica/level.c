@@ -3,7 +3,7 @@
  * The leader has negotiated a peer protocol version with every member, and the cluster version is
  * the minimum of those. A disconnected member could come back with any release, so the leader waits
  * for it. A member that has applied a cluster version refuses connections from older releases
- * (peers_version_min), and an older member that is already connected stops at that log entry. */
+ * (peers_raise_min_version), and an older member that is already connected stops at that log entry. */
 #include "node/replica/replica_int.h"
 #include "node/replica/peers.h"
 #include "base/check.h"
@@ -14,7 +14,7 @@ _Static_assert(MACHINE_LEVEL == PEER_VERSION, "a release has one number for both
  * lead with hold-level set. */
 enum { UPGRADE_WAIT_MS = 2000 };
 
-bool level_allows(const struct node *n, const struct request *r)
+bool cluster_version_allows(const struct node *n, const struct request *r)
 {
     return request_since(r) <= n->machine.level;
 }
@@ -38,20 +38,20 @@ static unsigned common_version(const struct node *n)
     return least;
 }
 
-void level_applied(struct node *n)
+void cluster_version_on_applied(struct node *n)
 {
     slog(SLOG_INFO, "all members know this level; older releases are not let in any more",
          "cluster_level=%u", n->machine.level);
-    level_open(n);
+    cluster_version_enforce(n);
 }
 
-void level_open(struct node *n)
+void cluster_version_enforce(struct node *n)
 {
     if (n->machine.level > MACHINE_LEVEL_FIRST)
-        peers_version_min(n, n->machine.level);
+        peers_raise_min_version(n, n->machine.level);
 }
 
-bool replica_level_settled(const struct node *n)
+bool replica_cluster_version_settled(const struct node *n)
 {
     return n->state.replica->level_settled;
 }
@@ -75,7 +75,7 @@ static void update_settled(struct node *n)
                        (!certain && now - r->level_awaited_ms >= UPGRADE_WAIT_MS);
 }
 
-void level_turn(struct node *n)
+void cluster_version_try_raise(struct node *n)
 {
     if (!n->state.replica->level_settled)
         update_settled(n);
@@ -89,8 +89,8 @@ void level_turn(struct node *n)
     r.level = (uint8_t)common_version(n);
     if (r.level <= n->machine.level)
         return;
-    if (pump_propose(n, &r, NULL, 0) == ERR_OK)
-        parts_again(n);
+    if (replica_propose(n, &r, NULL, 0) == ERR_OK)
+        node_request_iteration(n);
     else
         n->state.replica->level_news = true; /* retry in a later iteration */
 }

@@ -3,12 +3,12 @@
 #include "base/check.h"
 #include "node/replica/peers_int.h"
 
-void lines_use(struct node *n, const struct lines_events *events)
+void lines_set_callbacks(struct node *n, const struct lines_events *events)
 {
     n->state.replica->lines = events;
 }
 
-bool lines_possible(const struct node *n)
+bool lines_have_listener(const struct node *n)
 {
     return n->state.replica->peers && n->state.replica->peers->n_doors;
 }
@@ -19,7 +19,7 @@ struct line *line_open(struct node *n, const char *url, void *owner)
 {
     struct peers *p = n->state.replica->peers;
     CHECK(p);
-    struct peer_out *o = out_open(p, 0, span_text(url));
+    struct peer_out *o = peer_out_open(p, 0, span_text(url));
     if (!o)
         return NULL;
     o->line = mem_zero(&n->alloc, sizeof(*o->line));
@@ -27,9 +27,9 @@ struct line *line_open(struct node *n, const char *url, void *owner)
     return o->line;
 }
 
-bool line_move(struct line *l, const char *url)
+bool line_set_address(struct line *l, const char *url)
 {
-    return out_next_address(l->out, span_text(url));
+    return peer_out_set_next_address(l->out, span_text(url));
 }
 
 void line_close(struct line *l)
@@ -39,7 +39,7 @@ void line_close(struct line *l)
         l->out->gone = true;
         if (l->link->n)
             link_break(l->link, "it is not wanted any more");
-        peers_wake(l->out->p, loop_now_ms(l->out->p->n->loop));
+        peers_schedule_tick(l->out->p, loop_now_ms(l->out->p->n->loop));
     } else {
         link_break(l->link, "it is not wanted any more");
     }
@@ -51,7 +51,7 @@ void line_accept(struct line *l)
 {
     l->link->frame_max = PEER_FRAME_MAX;
     if (l->out)
-        out_stands(l->out);
+        peer_out_mark_up(l->out);
 }
 
 void line_send(struct line *l, struct span frame)
@@ -78,7 +78,7 @@ bool line_receiving(const struct line *l)
            loop_now_ms(k->n->loop) - k->read_ms < PEER_SILENCE_MS;
 }
 
-void line_break(struct line *l, const char *why)
+void line_disconnect(struct line *l, const char *why)
 {
     if (l->link->n)
         link_break(l->link, why);
@@ -91,25 +91,25 @@ int64_t line_round_trip_us(const struct line *l)
 
 /* ---- events from the peer transport ---- */
 
-void lines_up(struct peer_out *o)
+void lines_on_connected(struct peer_out *o)
 {
     struct node *n = o->p->n;
     if (n->state.replica->lines)
         n->state.replica->lines->up(n, o->line);
 }
 
-void lines_frame(struct node *n, struct line *l, const struct peer_frame *f)
+void lines_on_frame(struct node *n, struct line *l, const struct peer_frame *f)
 {
     const struct lines_events *e = n->state.replica->lines;
     if (f->type != PEER_REGION)
-        link_offend(l->link, "it sent what only members may send");
+        link_protocol_error(l->link, "it sent what only members may send");
     else if (!e)
         link_break(l->link, "nobody speaks with other regions here");
     else
         e->frame(n, l, f->region.frame);
 }
 
-void lines_down(struct node *n, struct line *l, const char *why)
+void lines_on_disconnected(struct node *n, struct line *l, const char *why)
 {
     if (n->state.replica->lines && (l->owner || !l->out))
         n->state.replica->lines->down(n, l, why);

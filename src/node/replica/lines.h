@@ -28,13 +28,13 @@ struct lines_events {
 };
 
 /* Sets the callbacks. With NULL, events stop and incoming lines are rejected. */
-void lines_use(struct node *n, const struct lines_events *events);
-bool lines_possible(const struct node *n); /* true if this member listens for peers */
+void lines_set_callbacks(struct node *n, const struct lines_events *events);
+bool lines_have_listener(const struct node *n); /* true if this member listens for peers */
 
 /* Opens an outgoing line. Returns NULL if url is not a valid address. */
 struct line *line_open(struct node *n, const char *url, void *owner);
 /* Sets the address for the next connection attempt. Returns false if url is not valid. */
-bool line_move(struct line *l, const char *url);
+bool line_set_address(struct line *l, const char *url);
 void line_close(struct line *l); /* no more events are delivered for the line */
 /* Completes the handshake: the line stays open and may carry full-size frames. */
 void line_accept(struct line *l);
@@ -44,5 +44,5 @@ void line_flush(struct line *l);
 size_t line_queued(const struct line *l);
 /* True if a long frame is still arriving and delays the frames behind it. */
 bool line_receiving(const struct line *l);
-void line_break(struct line *l, const char *why); /* why must outlive the connection */
-int64_t line_round_trip_us(const struct line *l); /* -1 if unknown */
+void line_disconnect(struct line *l, const char *why); /* why must outlive the connection */
+int64_t line_round_trip_us(const struct line *l);      /* -1 if unknown */

@@ -74,13 +74,13 @@ static struct node *node_make(uint64_t cluster)
                                .events = &none,
                                .again_max_ms = 60 };
     enum err e = peers_open(n, &o, why);
-    lines_use(n, &events);
+    lines_set_callbacks(n, &events);
     return e == ERR_OK ? n : NULL;
 }
 
 static bool node_free(struct node *n)
 {
-    lines_use(n, NULL);
+    lines_set_callbacks(n, NULL);
     peers_close(n);
     bool clean = n->alloc.used == 0;
     free(n->state.replica);
@@ -91,8 +91,8 @@ static bool node_free(struct node *n)
 static bool on_iteration(void *context)
 {
     (void)context;
-    peers_turn(b.caller);
-    peers_turn(b.called);
+    peers_flush(b.caller);
+    peers_flush(b.called);
     if (b.late || b.until())
         loop_stop(b.loop);
     return false;
@@ -138,15 +138,15 @@ TEST(lines_between_regions)
     b.loop = loop_open(&b.alloc);
     b.caller = node_make(1);
     b.called = node_make(2);
-    EXPECT(b.caller && b.called && lines_possible(b.caller));
+    EXPECT(b.caller && b.called && lines_have_listener(b.caller));
     EXPECT(!line_open(b.caller, "nonsense", &b));
     snprintf(b.url, sizeof(b.url), "127.0.0.1:%u", peers_port(b.called));
     b.out = line_open(b.caller, b.url, &b);
     EXPECT(b.out && run(large_frame_arrived) && b.ups == 1 && b.asked == 1);
     EXPECT(peers_connections(b.caller) == 0); /* a line does not count as a member */
-    line_break(b.out, "for a test");
+    line_disconnect(b.out, "for a test");
     EXPECT(run(reconnected) && b.downs == 1 && b.lost == 1 && b.asked == 2);
-    EXPECT(!line_move(b.out, "nonsense") && line_move(b.out, b.url));
+    EXPECT(!line_set_address(b.out, "nonsense") && line_set_address(b.out, b.url));
     line_close(b.out);
     EXPECT(run(hung_up) && b.downs == 1);
     EXPECT(node_free(b.caller) && node_free(b.called));

@@ -9,7 +9,7 @@
 
 /* ---- the timer: closes failed connections, reconnects, and enforces timeouts ---- */
 
-void peers_wake(struct peers *p, int64_t at_ms)
+void peers_schedule_tick(struct peers *p, int64_t at_ms)
 {
     if (!p->timer.place || at_ms < p->timer.at_ms)
         loop_timer_set(p->n->loop, &p->timer, at_ms);
@@ -18,7 +18,7 @@ void peers_wake(struct peers *p, int64_t at_ms)
 static void check_handshake_timeout(struct peer_in *i, int64_t now_ms)
 {
     if (!i->link.broken && i->at_ms <= now_ms)
-        link_offend(&i->link, "it did not say who it is in time");
+        link_protocol_error(&i->link, "it did not say who it is in time");
 }
 
 static bool has_incoming(const struct peers *p, uint64_t id)
@@ -39,7 +39,7 @@ static void free_closed(struct peers *p)
         if (in->link.broken) {
             slog(SLOG_DEBUG, "closed a caller", "member=%llx error=%s", (unsigned long long)in->id,
                  slog_quote(in->link.why));
-            in_free(in);
+            peer_in_free(in);
         } else {
             p->ins.items[kept++] = in;
         }
@@ -49,7 +49,7 @@ static void free_closed(struct peers *p)
     for (size_t i = 0; i < p->outs.n; i++) {
         struct peer_out *o = p->outs.items[i];
         if (o->gone || (o->id && !o->member && !has_incoming(p, o->id)))
-            out_free(o);
+            peer_out_free(o);
         else
             p->outs.items[kept++] = o;
     }
@@ -61,13 +61,13 @@ static void schedule_next_tick(struct peers *p)
     int64_t now = loop_now_ms(p->n->loop);
     for (size_t i = 0; i < p->ins.n; i++)
         if (p->ins.items[i]->at_ms != INT64_MAX)
-            peers_wake(p, p->ins.items[i]->at_ms);
+            peers_schedule_tick(p, p->ins.items[i]->at_ms);
     for (size_t i = 0; i < p->outs.n; i++) {
         const struct peer_out *o = p->outs.items[i];
         if (o->link.n && o->link.broken)
-            peers_wake(p, now);
-        else if (o->state != OUT_UP && o->state != OUT_NAMING)
-            peers_wake(p, o->at_ms);
+            peers_schedule_tick(p, now);
+        else if (o->state != OUT_UP && o->state != OUT_RESOLVING)
+            peers_schedule_tick(p, o->at_ms);
     }
 }
 
@@ -80,7 +80,7 @@ static void tick(void *context)
     for (size_t i = 0; i < p->ins.n; i++)
         check_handshake_timeout(p->ins.items[i], now);
     for (size_t i = 0; i < p->outs.n; i++)
-        out_tick(p->outs.items[i], now);
+        peer_out_tick(p->outs.items[i], now);
     free_closed(p);
     schedule_next_tick(p);
 }
@@ -121,7 +121,8 @@ static enum err open_tls(struct peers *p, char *why)
     char tls_why[TLS_WHY_MAX];
     enum err e = check_tls(a, why);
     bool own = e == ERR_OK && a->peer_auto_tls && !a->peer_cert_file[0];
-    if (own && !certificate_make(a, "peer", a->listen_peers, a->peer_cert_file, a->peer_key_file))
+    if (own && !certificate_ensure_self_signed(a, "peer", a->listen_peers, a->peer_cert_file,
+                                               a->peer_key_file))
         return config_error(why, "TLS between members", "no certificate can be made");
     if (e != ERR_OK || !a->peer_cert_file[0])
         return e;
@@ -147,14 +148,14 @@ static enum err open_tls(struct peers *p, char *why)
     return e == ERR_OK ? e : config_error(why, "TLS between members", tls_why);
 }
 
-void peers_sweep(struct node *n)
+void peers_tick(struct node *n)
 {
     if (!n->state.replica->peers)
         return;
     certificate_refresh(n, n->state.replica->peers->server_tls, "members");
     certificate_refresh(n, n->state.replica->peers->client_tls, "members");
     for (size_t i = 0; i < n->state.replica->peers->n_doors; i++) {
-        struct peer_door *d = &n->state.replica->peers->doors[i];
+        struct peer_listener *d = &n->state.replica->peers->doors[i];
         if (d->paused)
             loop_change(n->loop, d->fd, LOOP_READ);
         d->paused = false;
@@ -166,10 +167,11 @@ static enum err open_listener(struct peers *p, const char *text, char *why)
     const struct params *a = &p->n->params;
     struct tcp_address at;
     char tcp_why[TCP_WHY_MAX];
-    struct peer_door *d = &p->doors[p->n_doors];
-    *d = (struct peer_door){ .p = p, .tls = certificate_wanted(text, p->server_tls != NULL) };
+    struct peer_listener *d = &p->doors[p->n_doors];
+    *d = (struct peer_listener){ .p = p,
+                                 .tls = certificate_url_uses_tls(text, p->server_tls != NULL) };
     bool asks = d->tls && (a->peer_trusted_ca_file[0] || a->peer_client_cert_auth);
-    if (p->n_doors == PEER_DOORS_MAX - 1)
+    if (p->n_doors == PEER_LISTENERS_MAX - 1)
         return config_error(why, "listen-peers: too many addresses", text);
     if (tcp_parse(text, &at, NULL) != ERR_OK)
         return config_error(why, "listen-peers: not host:port", text);
@@ -186,7 +188,7 @@ static enum err open_listener(struct peers *p, const char *text, char *why)
     if (tcp_listen(&at, &d->fd, tcp_why) != ERR_OK)
         return config_error(why, "cannot listen for members", tcp_why);
     p->n_doors++;
-    loop_watch(p->n->loop, d->fd, LOOP_READ, in_accept, d);
+    loop_watch(p->n->loop, d->fd, LOOP_READ, peer_in_accept, d);
     slog(SLOG_INFO, "listening for members", "host=%s port=%u tls=%s", slog_quote(at.host),
          tcp_port(d->fd), d->tls ? "true" : "false");
     return ERR_OK;
@@ -211,7 +213,7 @@ enum err peers_open(struct node *n, const struct peers_options *o, char *why)
     p->n = n;
     p->o = *o;
     p->o.greeting_ms = o->greeting_ms ? o->greeting_ms : PEER_GREETING_MS;
-    p->o.again_max_ms = o->again_max_ms ? o->again_max_ms : PEER_AGAIN_MAX_MS;
+    p->o.again_max_ms = o->again_max_ms ? o->again_max_ms : PEER_RETRY_MAX_MS;
     p->o.version_min = o->version_max ? o->version_min : PEER_VERSION_MIN;
     p->o.version_max = o->version_max ? o->version_max : PEER_VERSION;
     snprintf(p->peer_url, sizeof(p->peer_url), "%s", o->peer_url);
@@ -234,9 +236,9 @@ void peers_close(struct node *n)
     if (!p)
         return;
     for (size_t i = 0; i < p->outs.n; i++)
-        out_free(p->outs.items[i]);
+        peer_out_free(p->outs.items[i]);
     for (size_t i = 0; i < p->ins.n; i++)
-        in_free(p->ins.items[i]);
+        peer_in_free(p->ins.items[i]);
     if (p->names) {
         thread_drain(p->names); /* completes the pending lookups */
         thread_close(p->names);
@@ -283,18 +285,18 @@ static void remove_member(struct peers *p, struct peer_out *o)
     for (size_t i = 0; i < p->ins.n; i++)
         if (p->ins.items[i]->id == o->id)
             link_break(&p->ins.items[i]->link, "it was removed");
-    peers_wake(p, loop_now_ms(p->n->loop));
+    peers_schedule_tick(p, loop_now_ms(p->n->loop));
 }
 
 static void add_or_update_member(struct peers *p, const struct raft_member *m)
 {
     struct peer_info info;
-    struct peer_out *o = out_of(p, m->id);
+    struct peer_out *o = peer_out_find(p, m->id);
     forget_removal(p, m->id);
     enum err e = peer_info_decode(m->info, &info);
     if (e == ERR_OK && o)
-        e = out_move(o, info.peer_url) ? ERR_OK : ERR_BAD_REQUEST;
-    else if (e == ERR_OK && (o = out_open(p, m->id, info.peer_url)) == NULL)
+        e = peer_out_change_address(o, info.peer_url) ? ERR_OK : ERR_BAD_REQUEST;
+    else if (e == ERR_OK && (o = peer_out_open(p, m->id, info.peer_url)) == NULL)
         e = ERR_BAD_REQUEST;
     if (o)
         o->member = true;
@@ -313,7 +315,7 @@ static bool is_among(const struct raft_member *members, size_t count, uint64_t i
     return false;
 }
 
-void peers_members(struct node *n, const struct raft_member *members, size_t count, bool all)
+void peers_set_members(struct node *n, const struct raft_member *members, size_t count, bool all)
 {
     struct peers *p = n->state.replica->peers;
     if (!p)
@@ -332,7 +334,7 @@ void peers_members(struct node *n, const struct raft_member *members, size_t cou
 enum err peers_join(struct node *n, const char *url)
 {
     CHECK(n->state.replica->peers && !n->state.replica->peers->o.member);
-    return out_open(n->state.replica->peers, 0, span_text(url)) ? ERR_OK : ERR_BAD_REQUEST;
+    return peer_out_open(n->state.replica->peers, 0, span_text(url)) ? ERR_OK : ERR_BAD_REQUEST;
 }
 
 /* ---- sending ---- */
@@ -344,7 +346,8 @@ static bool is_up(const struct peer_out *o)
 
 bool peers_send(struct node *n, uint64_t to, const struct peer_frame *f)
 {
-    struct peer_out *o = n->state.replica->peers ? out_of(n->state.replica->peers, to) : NULL;
+    struct peer_out *o =
+        n->state.replica->peers ? peer_out_find(n->state.replica->peers, to) : NULL;
     bool up = is_up(o), full = up && link_queued(&o->link) > PEER_QUEUE_BYTES_MAX;
     if (full) {
         n->metrics.peer_queue_full++;
@@ -360,7 +363,7 @@ bool peers_send(struct node *n, uint64_t to, const struct peer_frame *f)
     return true;
 }
 
-void peers_turn(struct node *n)
+void peers_flush(struct node *n)
 {
     struct peers *p = n->state.replica->peers;
     if (!p)
@@ -373,7 +376,7 @@ void peers_turn(struct node *n)
             link_write(&p->ins.items[i]->link);
 }
 
-void peers_measure(struct node *n)
+void peers_record_round_trips(struct node *n)
 {
     for (size_t i = 0; n->state.replica->peers && i < n->state.replica->peers->outs.n; i++) {
         const struct peer_out *o = n->state.replica->peers->outs.items[i];
@@ -387,16 +390,17 @@ void peers_measure(struct node *n)
 
 bool peers_connected(const struct node *n, uint64_t id)
 {
-    return n->state.replica->peers && is_up(out_of(n->state.replica->peers, id));
+    return n->state.replica->peers && is_up(peer_out_find(n->state.replica->peers, id));
 }
 
 unsigned peers_version(const struct node *n, uint64_t id)
 {
-    const struct peer_out *o = n->state.replica->peers ? out_of(n->state.replica->peers, id) : NULL;
+    const struct peer_out *o =
+        n->state.replica->peers ? peer_out_find(n->state.replica->peers, id) : NULL;
     return is_up(o) ? o->link.reader.version : 0;
 }
 
-void peers_version_min(struct node *n, unsigned version)
+void peers_raise_min_version(struct node *n, unsigned version)
 {
     struct peers *p = n->state.replica->peers;
     if (p && version > p->o.version_min && version <= p->o.version_max)
@@ -405,7 +409,8 @@ void peers_version_min(struct node *n, unsigned version)
 
 size_t peers_queued(const struct node *n, uint64_t id)
 {
-    const struct peer_out *o = n->state.replica->peers ? out_of(n->state.replica->peers, id) : NULL;
+    const struct peer_out *o =
+        n->state.replica->peers ? peer_out_find(n->state.replica->peers, id) : NULL;
     return o ? link_queued(&o->link) : 0;
 }
 

@@ -24,8 +24,8 @@ enum {
     PEER_GUESTS_MAX = 16,            /* connected nodes that are not in our membership */
     PEER_GREETING_MS = 5000,         /* timeout from dialing to WELCOME */
     PEER_SILENCE_MS = 3000,          /* TCP timeout for unacknowledged data */
-    PEER_AGAIN_FIRST_MS = 50,        /* first reconnect delay; doubles each time */
-    PEER_AGAIN_MAX_MS = 2000,
+    PEER_RETRY_FIRST_MS = 50,        /* first reconnect delay; doubles each time */
+    PEER_RETRY_MAX_MS = 2000,
     PEERS_WHY_MAX = 600,
 };
 
@@ -58,7 +58,7 @@ struct peers_options {
     const char *peer_url; /* the address that other members dial */
     const struct peers_events *events;
     int64_t greeting_ms;  /* 0 means PEER_GREETING_MS */
-    int64_t again_max_ms; /* 0 means PEER_AGAIN_MAX_MS */
+    int64_t again_max_ms; /* 0 means PEER_RETRY_MAX_MS */
     /* Protocol versions. If version_max is 0, the range of this build is used. */
     uint8_t version_min, version_max;
 };
@@ -73,23 +73,23 @@ void peers_close(struct node *n);
  * process ends; after a restart it is treated as a member that we have not learned of yet. count is
  * 0 if the membership is not known yet. If all is false, the list may be incomplete and no member
  * is dropped. */
-void peers_members(struct node *n, const struct raft_member *members, size_t count, bool all);
+void peers_set_members(struct node *n, const struct raft_member *members, size_t count, bool all);
 
 /* Asks the member at url for this node's ids, and retries until the joined callback runs. Returns
  * ERR_BAD_REQUEST if url is not a valid address. */
 enum err peers_join(struct node *n, const char *url) MUST_CHECK;
 
-/* Queues a frame for peers_turn. Returns false and drops the frame if there is no connection or the
+/* Queues a frame for peers_flush. Returns false and drops the frame if there is no connection or the
  * queue is full. A full queue also closes the connection. */
 bool peers_send(struct node *n, uint64_t to, const struct peer_frame *f);
-void peers_sweep(struct node *n);   /* called every second; reloads changed certificates */
-void peers_measure(struct node *n); /* called every second */
+void peers_tick(struct node *n); /* called every second; reloads changed certificates */
+void peers_record_round_trips(struct node *n); /* called every second */
 /* Sends the queued frames. Called at the end of a loop iteration, after the proposer. */
-void peers_turn(struct node *n);
+void peers_flush(struct node *n);
 
 bool peers_connected(const struct node *n, uint64_t id);
 /* Refuses future peers that only support older protocol versions. The minimum never decreases. */
-void peers_version_min(struct node *n, unsigned version);
+void peers_raise_min_version(struct node *n, unsigned version);
 unsigned peers_version(const struct node *n, uint64_t id); /* 0 if not connected */
 size_t peers_queued(const struct node *n, uint64_t id);
 size_t peers_connections(const struct node *n); /* number of connected members, for a metric */

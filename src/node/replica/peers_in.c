@@ -6,10 +6,10 @@
 
 enum { ACCEPT_MAX = 16 }; /* per loop iteration */
 
-void in_free(struct peer_in *i)
+void peer_in_free(struct peer_in *i)
 {
     if (i->line.link)
-        lines_down(i->p->n, &i->line, i->link.why);
+        lines_on_disconnected(i->p->n, &i->line, i->link.why);
     link_close(&i->link);
     mem_free(&i->p->n->alloc, i, sizeof(*i));
 }
@@ -65,17 +65,17 @@ static size_t count_guests(const struct peers *p)
  * gives. */
 static enum peer_refusal admit_guest(struct peers *p, const struct peer_hello *h)
 {
-    struct peer_out *o = out_of(p, h->from);
+    struct peer_out *o = peer_out_find(p, h->from);
     if (o)
-        return out_move(o, h->peer_url) ? 0 : PEER_REFUSED_UNKNOWN;
+        return peer_out_change_address(o, h->peer_url) ? 0 : PEER_REFUSED_UNKNOWN;
     if (count_guests(p) >= PEER_GUESTS_MAX)
         return PEER_REFUSED_NOT_READY;
-    return out_open(p, h->from, h->peer_url) ? 0 : PEER_REFUSED_UNKNOWN;
+    return peer_out_open(p, h->from, h->peer_url) ? 0 : PEER_REFUSED_UNKNOWN;
 }
 
 static enum peer_refusal validate_hello(struct peers *p, const struct peer_hello *h)
 {
-    struct peer_out *o = out_of(p, h->from);
+    struct peer_out *o = peer_out_find(p, h->from);
     if (!negotiate_version(p, h->version_min, h->version_max))
         return PEER_REFUSED_VERSION;
     if (h->cluster != p->o.cluster)
@@ -106,19 +106,19 @@ static void on_hello(struct peer_in *i, const struct peer_hello *h)
     i->at_ms = INT64_MAX;
     i->link.metrics = metric_peer_of(&p->n->metrics, h->from);
     f.welcome.version = negotiate_version(p, h->version_min, h->version_max);
-    link_agree(&i->link, f.welcome.version);
+    link_set_version(&i->link, f.welcome.version);
     i->link.frame_max = PEER_FRAME_MAX;
     f.welcome.incarnation = p->o.incarnation;
     link_send(&i->link, &f);
     link_write(&i->link);
     /* The peer is up, so retry our own connection to it now. */
-    struct peer_out *o = out_of(p, h->from);
+    struct peer_out *o = peer_out_find(p, h->from);
     CHECK(o != NULL);
     if (!o->incarnation) /* pinned until the membership records an incarnation */
         o->incarnation = h->incarnation;
     if (o->state == OUT_WAITING && !o->refused) {
         o->at_ms = loop_now_ms(p->n->loop);
-        peers_wake(p, o->at_ms);
+        peers_schedule_tick(p, o->at_ms);
     }
     if (e->hello)
         e->hello(p->n, h->from, h->incarnation);
@@ -170,7 +170,7 @@ static void on_region(struct peer_in *i, const struct peer_frame *f)
 {
     if (!i->line.link)
         i->line = (struct line){ .link = &i->link };
-    lines_frame(i->p->n, &i->line, f);
+    lines_on_frame(i->p->n, &i->line, f);
     if (i->link.frame_max > PEER_GREETING_MAX)
         i->at_ms = INT64_MAX; /* accepted: no handshake timeout any more */
 }
@@ -189,16 +189,16 @@ static void on_frame(void *owner, const struct peer_frame *f)
     else if (!i->id && f->type == PEER_JOIN)
         on_join(i, &f->join);
     else if (!i->id || f->type < PEER_RAFT)
-        link_offend(&i->link, "it sent what does not belong here");
+        link_protocol_error(&i->link, "it sent what does not belong here");
     else if (f->type == PEER_RAFT && (m->from != i->id || m->to != p->o.member))
-        link_offend(&i->link, "it speaks for another member, or to another");
+        link_protocol_error(&i->link, "it speaks for another member, or to another");
     else if (p->o.events->frame)
         p->o.events->frame(p->n, i->id, f);
 }
 
-void in_accept(void *context, int listener, int events)
+void peer_in_accept(void *context, int listener, int events)
 {
-    struct peer_door *d = context;
+    struct peer_listener *d = context;
     struct peers *p = d->p;
     CHECK(events != 0 && listener == d->fd);
     for (int k = 0; k < ACCEPT_MAX; k++) {
@@ -218,7 +218,7 @@ void in_accept(void *context, int listener, int events)
         i->p = p;
         i->at_ms = loop_now_ms(p->n->loop) + p->o.greeting_ms;
         VEC_PUSH(&p->ins, &p->n->alloc, i);
-        peers_wake(p, i->at_ms);
+        peers_schedule_tick(p, i->at_ms);
         link_open(&i->link, p->n, fd, d->tls ? tls_open(p->server_tls, NULL) : NULL, i, on_frame);
     }
 }

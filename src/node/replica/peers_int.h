@@ -12,10 +12,10 @@
 #include "node/replica/peers.h"
 
 enum {
-    OUT_FOUND_MAX = 4,    /* resolved addresses tried per host name */
-    PEER_DOORS_MAX = 8,   /* listening addresses */
-    REMOVED_MAX = 64,     /* removed members remembered; the oldest is forgotten */
-    WIRE_BYTES = 1 << 20, /* encrypted bytes buffered ahead of the socket */
+    OUT_FOUND_MAX = 4,      /* resolved addresses tried per host name */
+    PEER_LISTENERS_MAX = 8, /* listening addresses */
+    REMOVED_MAX = 64,       /* removed members remembered; the oldest is forgotten */
+    WIRE_BYTES = 1 << 20,   /* encrypted bytes buffered ahead of the socket */
 };
 
 struct peers;
@@ -43,7 +43,7 @@ struct link {
     void *owner;
 };
 
-enum out_state { OUT_WAITING, OUT_NAMING, OUT_CONNECTING, OUT_GREETING, OUT_UP };
+enum out_state { OUT_WAITING, OUT_RESOLVING, OUT_CONNECTING, OUT_GREETING, OUT_UP };
 
 /* An outgoing connection. It leads to a member, to a guest (a non-member that connected to us), to
  * a node that we ask to join (id 0), or to a member of another region (a line). */
@@ -83,12 +83,12 @@ struct peers {
     struct peers_options o;
     char peer_url[PEER_URL_MAX + 1];
     struct tls_context *server_tls, *client_tls; /* NULL without TLS */
-    struct peer_door {
+    struct peer_listener {
         struct peers *p;
         int fd;
         bool tls;
-        bool paused;         /* out of file descriptors; resumes at the next peers_sweep */
-    } doors[PEER_DOORS_MAX]; /* the peer listeners */
+        bool paused;             /* out of file descriptors; resumes at the next peers_tick */
+    } doors[PEER_LISTENERS_MAX]; /* the peer listeners */
     size_t n_doors;
     struct worker *names; /* DNS lookup thread; NULL until it is needed */
     VEC(struct peer_out *) outs;
@@ -104,7 +104,7 @@ struct peers {
 
 /* ---- peers.c ---- */
 
-void peers_wake(struct peers *p, int64_t at_ms); /* schedules a tick no later than at_ms */
+void peers_schedule_tick(struct peers *p, int64_t at_ms); /* schedules a tick no later than at_ms */
 bool peers_was_removed(const struct peers *p, uint64_t id);
 
 /* ---- peers_link.c ---- */
@@ -114,9 +114,9 @@ void link_open(struct link *l, struct node *n, int fd, struct tls *tls, void *ow
 void link_close(struct link *l); /* does nothing if the link is not open */
 void link_break(struct link *l, const char *why);
 /* Breaks the link and counts a protocol error by the remote side. */
-void link_offend(struct link *l, const char *why);
+void link_protocol_error(struct link *l, const char *why);
 /* Sets the negotiated protocol version, which permits frames other than the handshake. */
-void link_agree(struct link *l, uint8_t version);
+void link_set_version(struct link *l, uint8_t version);
 void link_send(struct link *l, const struct peer_frame *f);
 void link_write(struct link *l);
 size_t link_queued(const struct link *l);
@@ -124,24 +124,24 @@ size_t link_queued(const struct link *l);
 /* ---- peers_out.c ---- */
 
 /* Creates an outgoing connection. Returns NULL if url is not a valid address. */
-struct peer_out *out_open(struct peers *p, uint64_t id, struct span url);
-void out_free(struct peer_out *o);
+struct peer_out *peer_out_open(struct peers *p, uint64_t id, struct span url);
+void peer_out_free(struct peer_out *o);
 /* Reconnects if the address has changed. Returns false if url is not valid. */
-bool out_move(struct peer_out *o, struct span url);
-void out_tick(struct peer_out *o, int64_t now_ms);
-struct peer_out *out_of(const struct peers *p, uint64_t id); /* NULL if not found */
+bool peer_out_change_address(struct peer_out *o, struct span url);
+void peer_out_tick(struct peer_out *o, int64_t now_ms);
+struct peer_out *peer_out_find(const struct peers *p, uint64_t id); /* NULL if not found */
 /* Sets a line's address for the next attempt and keeps the current connection. Returns false if url
  * is not valid. */
-bool out_next_address(struct peer_out *o, struct span url);
-void out_stands(struct peer_out *o); /* called when a line's handshake has succeeded */
+bool peer_out_set_next_address(struct peer_out *o, struct span url);
+void peer_out_mark_up(struct peer_out *o); /* called when a line's handshake has succeeded */
 
 /* ---- peers_in.c ---- */
 
-void in_accept(void *context, int listener, int events);
-void in_free(struct peer_in *i);
+void peer_in_accept(void *context, int listener, int events);
+void peer_in_free(struct peer_in *i);
 
 /* ---- lines.c ---- */
 
-void lines_up(struct peer_out *o);
-void lines_frame(struct node *n, struct line *l, const struct peer_frame *f);
-void lines_down(struct node *n, struct line *l, const char *why);
+void lines_on_connected(struct peer_out *o);
+void lines_on_frame(struct node *n, struct line *l, const struct peer_frame *f);
+void lines_on_disconnected(struct node *n, struct line *l, const char *why);

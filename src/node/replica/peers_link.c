@@ -70,10 +70,10 @@ void link_break(struct link *l, const char *why)
         return;
     l->broken = true;
     l->why = why;
-    peers_wake(l->n->state.replica->peers, loop_now_ms(l->n->loop));
+    peers_schedule_tick(l->n->state.replica->peers, loop_now_ms(l->n->loop));
 }
 
-void link_offend(struct link *l, const char *why)
+void link_protocol_error(struct link *l, const char *why)
 {
     if (!l->broken)
         l->n->metrics.peer_errors++;
@@ -87,7 +87,7 @@ size_t link_queued(const struct link *l)
     return l->n ? queue_len(&l->plain) + queue_len(&l->wire) : 0;
 }
 
-void link_agree(struct link *l, uint8_t version)
+void link_set_version(struct link *l, uint8_t version)
 {
     CHECK(l->n && version);
     l->reader.version = version;
@@ -156,7 +156,8 @@ static void receive_frames(struct link *l, struct span in)
         if (e == ERR_OK)
             e = peer_decode(frame, l->reader.version, arena, &f);
         if (e != ERR_OK) {
-            link_offend(l, e == ERR_FORMAT ? "another version than was chosen" : "damaged bytes");
+            link_protocol_error(l, e == ERR_FORMAT ? "another version than was chosen"
+                                                   : "damaged bytes");
             return;
         }
         l->n->metrics.peer_frames_received++;
@@ -174,7 +175,7 @@ static void receive_encrypted(struct link *l, struct span in)
     link_write(l); /* sends handshake data, alerts, and frames that waited for the handshake */
     receive_frames(l, buf_all(clear));
     if (e != ERR_OK)
-        link_offend(l, tls_why(l->tls));
+        link_protocol_error(l, tls_why(l->tls));
     else if (ended)
         link_break(l, "it was ended");
 }

@@ -16,7 +16,7 @@ struct naming {
     char why[TCP_WHY_MAX];
 };
 
-struct peer_out *out_of(const struct peers *p, uint64_t id)
+struct peer_out *peer_out_find(const struct peers *p, uint64_t id)
 {
     for (size_t i = 0; i < p->outs.n; i++)
         if (p->outs.items[i]->id == id && !p->outs.items[i]->gone && !p->outs.items[i]->line)
@@ -43,7 +43,7 @@ static void schedule_dial(struct peer_out *o, int64_t at_ms)
 {
     o->state = OUT_WAITING;
     o->at_ms = at_ms;
-    peers_wake(o->p, at_ms);
+    peers_schedule_tick(o->p, at_ms);
 }
 
 static bool set_address(struct peer_out *o, struct span url)
@@ -55,12 +55,12 @@ static bool set_address(struct peer_out *o, struct span url)
     return tcp_parse(o->url, &o->address, NULL) == ERR_OK && o->address.host[0];
 }
 
-struct peer_out *out_open(struct peers *p, uint64_t id, struct span url)
+struct peer_out *peer_out_open(struct peers *p, uint64_t id, struct span url)
 {
     struct peer_out *o = mem_zero(&p->n->alloc, sizeof(*o));
     o->p = p;
     o->id = id;
-    o->again_ms = PEER_AGAIN_FIRST_MS;
+    o->again_ms = PEER_RETRY_FIRST_MS;
     if (!set_address(o, url)) {
         mem_free(&p->n->alloc, o, sizeof(*o));
         return NULL;
@@ -70,7 +70,7 @@ struct peer_out *out_open(struct peers *p, uint64_t id, struct span url)
     return o;
 }
 
-void out_free(struct peer_out *o)
+void peer_out_free(struct peer_out *o)
 {
     hang_up(o);
     if (o->line)
@@ -78,7 +78,7 @@ void out_free(struct peer_out *o)
     mem_free(&o->p->n->alloc, o, sizeof(*o));
 }
 
-bool out_move(struct peer_out *o, struct span url)
+bool peer_out_change_address(struct peer_out *o, struct span url)
 {
     struct peer_out to = { .id = o->id };
     if (span_is(url, o->url))
@@ -88,7 +88,7 @@ bool out_move(struct peer_out *o, struct span url)
     memcpy(o->url, to.url, sizeof(o->url));
     o->address = to.address;
     o->n_found = o->next_found = 0;
-    o->again_ms = PEER_AGAIN_FIRST_MS;
+    o->again_ms = PEER_RETRY_FIRST_MS;
     if (o->state == OUT_UP || o->state == OUT_GREETING) {
         link_break(&o->link, "its address has changed");
     } else {
@@ -98,7 +98,7 @@ bool out_move(struct peer_out *o, struct span url)
     return true;
 }
 
-bool out_next_address(struct peer_out *o, struct span url)
+bool peer_out_set_next_address(struct peer_out *o, struct span url)
 {
     struct peer_out to = { .id = o->id };
     if (!set_address(&to, url))
@@ -141,7 +141,7 @@ static void on_connect_failed(struct peer_out *o, bool refused, const char *why)
     }
     schedule_redial(o);
     if (o->line)
-        lines_down(o->p->n, o->line, why);
+        lines_on_disconnected(o->p->n, o->line, why);
     else if (o->all_refused)
         report_lost(o, true);
 }
@@ -157,19 +157,19 @@ static void on_connection_lost(struct peer_out *o, const char *why)
              (unsigned long long)o->id, slog_quote(why));
     o->next_found = 0;
     if (loop_now_ms(n->loop) - o->up_ms >= o->p->o.again_max_ms && !o->refused) {
-        o->again_ms = PEER_AGAIN_FIRST_MS;
+        o->again_ms = PEER_RETRY_FIRST_MS;
         schedule_dial(o, loop_now_ms(n->loop));
     } else {
         schedule_redial(o);
     }
     if (o->line)
-        lines_down(n, o->line, why);
+        lines_on_disconnected(n, o->line, why);
     report_lost(o, false);
 }
 
 /* ---- the handshake ---- */
 
-void out_stands(struct peer_out *o)
+void peer_out_mark_up(struct peer_out *o)
 {
     o->state = OUT_UP;
     o->up_ms = loop_now_ms(o->p->n->loop);
@@ -180,14 +180,14 @@ static void on_welcome(struct peer_out *o, const struct peer_welcome *w)
     struct node *n = o->p->n;
     const struct peers_events *e = o->p->o.events;
     if (w->version < o->p->o.version_min || w->version > o->p->o.version_max) {
-        link_offend(&o->link, "it has chosen a version that we do not know");
+        link_protocol_error(&o->link, "it has chosen a version that we do not know");
         return;
     }
     if (o->incarnation && o->incarnation != w->incarnation) {
-        link_offend(&o->link, "its data directory is not the one that it began with");
+        link_protocol_error(&o->link, "its data directory is not the one that it began with");
         return;
     }
-    link_agree(&o->link, w->version);
+    link_set_version(&o->link, w->version);
     slog(SLOG_INFO, "connected to a member", "member=%llx url=%s version=%u",
          (unsigned long long)o->id, slog_quote(o->url), w->version);
     n->metrics.peer_connects++;
@@ -231,7 +231,7 @@ static void on_frame(void *owner, const struct peer_frame *f)
 {
     struct peer_out *o = owner;
     if (o->line)
-        lines_frame(o->p->n, o->line, f);
+        lines_on_frame(o->p->n, o->line, f);
     else if (f->type == PEER_REFUSE)
         on_refuse(o, &f->refuse);
     else if (f->type == PEER_WELCOME && o->state == OUT_GREETING && o->id)
@@ -239,7 +239,7 @@ static void on_frame(void *owner, const struct peer_frame *f)
     else if (f->type == PEER_JOINED && o->state == OUT_GREETING && !o->id)
         on_joined(o, &f->joined);
     else
-        link_offend(&o->link, "it sent what only a caller may send");
+        link_protocol_error(&o->link, "it sent what only a caller may send");
 }
 
 static void start_handshake(struct peer_out *o)
@@ -257,18 +257,18 @@ static void start_handshake(struct peer_out *o)
                                        url };
     else
         f.join = (struct peer_join){ p->o.version_min, p->o.version_max, p->o.incarnation, url };
-    bool secure = p->client_tls && certificate_wanted(o->url, true);
+    bool secure = p->client_tls && certificate_url_uses_tls(o->url, true);
     /* A Unix socket has no host. */
     const char *host = o->address.port[0] ? o->address.host : "localhost";
     struct tls *tls = secure ? tls_open(p->client_tls, host) : NULL;
     o->state = OUT_GREETING;
     o->at_ms = loop_now_ms(p->n->loop) + p->o.greeting_ms;
-    peers_wake(p, o->at_ms);
+    peers_schedule_tick(p, o->at_ms);
     link_open(&o->link, p->n, o->fd, tls, o, on_frame);
     if (o->id)
         o->link.metrics = metric_peer_of(&p->n->metrics, o->id);
     if (o->line)
-        lines_up(o);
+        lines_on_connected(o);
     else
         link_send(&o->link, &f);
     link_write(&o->link);
@@ -326,7 +326,7 @@ static void start_lookup(struct peer_out *o)
     w->out = o;
     w->address = o->address;
     o->naming = w;
-    o->state = OUT_NAMING;
+    o->state = OUT_RESOLVING;
     thread_submit(p->names, &w->job);
 }
 
@@ -354,11 +354,11 @@ static void dial(struct peer_out *o)
     }
     o->state = OUT_CONNECTING;
     o->at_ms = loop_now_ms(n->loop) + o->p->o.greeting_ms;
-    peers_wake(o->p, o->at_ms);
+    peers_schedule_tick(o->p, o->at_ms);
     loop_watch(n->loop, o->fd, LOOP_WRITE, on_connect_done, o);
 }
 
-void out_tick(struct peer_out *o, int64_t now_ms)
+void peer_out_tick(struct peer_out *o, int64_t now_ms)
 {
     if (o->gone)
         return;

@@ -170,7 +170,7 @@ static void set_members(int i, unsigned who)
         m[n] = (struct raft_member){ (uint64_t)k + 1, RAFT_VOTER, buf_all(&infos[n]) };
         n++;
     }
-    peers_members(bench.nodes[i], m, n, true);
+    peers_set_members(bench.nodes[i], m, n, true);
     for (size_t k = 0; k < n; k++)
         buf_close(&infos[k]);
 }
@@ -206,7 +206,7 @@ static bool on_iteration(void *context)
 {
     struct bench *b = context;
     for (int i = 0; i < NODES; i++)
-        peers_turn(b->nodes[i]);
+        peers_flush(b->nodes[i]);
     if (b->late || b->until(b))
         loop_stop(b->loop);
     return false;
@@ -721,7 +721,7 @@ TEST(peers_queues_are_bounded)
     set_members(0, 3);
     EXPECT(run(zero_is_connected));
     while (forward(0, 1, id++, BIG)) {
-        peers_turn(bench.nodes[0]);
+        peers_flush(bench.nodes[0]);
         most = peers_queued(bench.nodes[0], 2);
         EXPECT(most <= PEER_QUEUE_BYTES_MAX + BIG + 100 && id < 100);
     }
@@ -919,8 +919,8 @@ TEST(peers_of_a_cluster_of_one)
     struct peers_options o = options_of(0);
     bench_open();
     EXPECT(!forward(0, 1, 0, 1) && !connected(0, 1) && peers_connections(bench.nodes[0]) == 0);
-    peers_turn(bench.nodes[0]);
-    peers_members(bench.nodes[0], NULL, 0, true);
+    peers_flush(bench.nodes[0]);
+    peers_set_members(bench.nodes[0], NULL, 0, true);
     EXPECT(peers_queued(bench.nodes[0], 2) == 0 && peers_port(bench.nodes[0]) == 0);
     o.events = &no_events; /* no callbacks */
     EXPECT(start(0, &o) && start_plain(1));

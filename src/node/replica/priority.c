@@ -15,7 +15,7 @@ static void drop_stale_reports(struct node *n)
     all->n = kept;
 }
 
-void priority_told(struct node *n, uint64_t id, uint64_t value)
+void priority_on_report(struct node *n, uint64_t id, uint64_t value)
 {
     struct priorities *all = &n->state.replica->cluster.priorities;
     int64_t now = loop_now_ms(n->loop);
@@ -53,7 +53,7 @@ static const struct priority *highest_report(struct node *n)
     return best;
 }
 
-void priority_sweep(struct node *n)
+void priority_tick(struct node *n)
 {
     int64_t now = loop_now_ms(n->loop);
     if (n->state.replica->update.role != RAFT_LEADER) {
@@ -65,7 +65,7 @@ void priority_sweep(struct node *n)
         now - p->since_ms < PRIORITY_STEADY_MS ||
         now < n->state.replica->cluster.priorities.not_before_ms)
         return;
-    n->state.replica->cluster.priorities.not_before_ms = now + PRIORITY_AGAIN_MS;
+    n->state.replica->cluster.priorities.not_before_ms = now + PRIORITY_RETRY_MS;
     if (cluster_transfer(n, p->id))
         slog(SLOG_INFO, "a member of a higher priority takes over", "member=%llx priority=%llu",
              (unsigned long long)p->id, (unsigned long long)p->value);

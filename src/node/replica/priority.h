@@ -11,7 +11,7 @@
 enum {
     PRIORITY_STEADY_MS = 5000, /* how long a member must report without a pause */
     PRIORITY_PAUSE_MS = 3000,
-    PRIORITY_AGAIN_MS = 30000, /* minimum time between transfer attempts */
+    PRIORITY_RETRY_MS = 30000, /* minimum time between transfer attempts */
 };
 
 struct node;
@@ -28,5 +28,5 @@ struct priorities {
     int64_t not_before_ms;
 };
 
-void priority_told(struct node *n, uint64_t id, uint64_t value);
-void priority_sweep(struct node *n); /* called every second */
+void priority_on_report(struct node *n, uint64_t id, uint64_t value);
+void priority_tick(struct node *n); /* called every second */

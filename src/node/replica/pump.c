@@ -24,7 +24,7 @@ bool replica_is_current(const struct node *n)
  * applied the entry that raised the version, so it returns a retryable error. */
 static enum err check_cluster_version(const struct node *n, const struct request *r)
 {
-    if (level_allows(n, r))
+    if (cluster_version_allows(n, r))
         return ERR_OK;
     return replica_is_current(n) ? ERR_LEVEL : ERR_NO_LEADER;
 }
@@ -82,7 +82,7 @@ static int64_t random_lease_id(struct node *n)
 static bool is_leader_only(const struct request *r)
 {
     if (r->type == REQUEST_REGION)
-        return r->region.kind != REGION_DO_CHANGE && r->region.kind != REGION_DO_WORD;
+        return r->region.kind != REGION_DO_CHANGE && r->region.kind != REGION_DO_GOSSIP;
     return r->type == REQUEST_LEASE_EXPIRE || r->type == REQUEST_LEASE_NOTE ||
            r->type == REQUEST_LEVEL;
 }
@@ -100,14 +100,14 @@ static void try_confirm(struct node *n, struct proposal *p)
         return;
     if (fence_passed(n, p->fence))
         p->fence = 0;
-    else if (fence_needless(n))
+    else if (fence_is_unnecessary(n))
         p->confirmed_term = n->state.replica->update.term;
     else
         return;
     p->refused = p->ticket->ops->confirm(p->ticket);
 }
 
-enum err pump_propose(struct node *n, const struct request *r, struct ticket *t, int64_t lease)
+enum err replica_propose(struct node *n, const struct request *r, struct ticket *t, int64_t lease)
 {
     struct proposal p = {
         .ticket = t, .own = is_leader_only(r), .lease = lease, .since_ms = loop_now_ms(n->loop)
@@ -138,14 +138,14 @@ enum err pump_propose(struct node *n, const struct request *r, struct ticket *t,
     return ERR_OK;
 }
 
-enum err pump_write(struct node *n, const struct txn *t)
+enum err replica_propose_txn(struct node *n, const struct txn *t)
 {
     struct request r = txn_request(t, true);
     enum err e = request_check(&r, &n->turn);
-    return e == ERR_OK ? pump_propose(n, &r, NULL, 0) : e;
+    return e == ERR_OK ? replica_propose(n, &r, NULL, 0) : e;
 }
 
-enum err pump_would(struct node *n, const struct request *r)
+enum err replica_dry_run(struct node *n, const struct request *r)
 {
     enum err e = check_admission(n, r, true);
     if (e == ERR_OK)
@@ -153,7 +153,7 @@ enum err pump_would(struct node *n, const struct request *r)
     return e == ERR_OK ? machine_would(&n->machine, r, &n->turn) : e;
 }
 
-void replica_check_authors(struct node *n, author_check *check)
+void replica_set_author_check(struct node *n, author_check *check)
 {
     n->state.replica->check_author = check;
 }
@@ -178,7 +178,7 @@ static enum err check_forwarded(struct node *n, struct span command, struct requ
     return e == ERR_OK && n->state.replica->nospace && request_cost(r) > 0 ? ERR_NOSPACE : e;
 }
 
-enum err pump_propose_bytes(struct node *n, struct span command, struct proposal p)
+enum err proposer_add_forwarded(struct node *n, struct span command, struct proposal p)
 {
     if (n->state.replica->update.role != RAFT_LEADER)
         return ERR_NO_LEADER;
@@ -208,7 +208,7 @@ static struct proposal *newest_proposal(struct node *n)
     return r->submitted.n ? &r->submitted.items[r->submitted.n - 1] : NULL;
 }
 
-void pump_note(struct node *n, struct note *note)
+void replica_observe_last_proposal(struct node *n, struct note *note)
 {
     struct proposal *p = newest_proposal(n);
     CHECK(p && !p->note);
@@ -227,7 +227,7 @@ void proposal_failed(struct node *n, const struct proposal *p, enum err e)
     if (p->peer)
         forward_reply(n, p, e, 0, 0);
     if (p->ticket)
-        ticket_failed(n, p->ticket, e);
+        ticket_deliver_error(n, p->ticket, e);
 }
 
 /* ---- Raft and disk ---- */
@@ -258,7 +258,7 @@ static void queue_records(struct node *n, const struct raft_update *u)
     }
 }
 
-void pump_record_commit(struct node *n)
+void replica_record_commit(struct node *n)
 {
     struct log_record r = { .type = LOG_COMMIT,
                             .index = n->machine.applied_index,
@@ -267,10 +267,10 @@ void pump_record_commit(struct node *n)
         !n->state.replica->records_number)
         return;
     log_batch_record(&n->state.replica->records, &r);
-    parts_again(n);
+    node_request_iteration(n);
 }
 
-void pump_took(struct node *n, const struct raft_update *u)
+void proposer_handle_update(struct node *n, const struct raft_update *u)
 {
     CHECK(!n->state.replica->taking); /* an update must be handled before the next step */
     n->state.replica->taking = true;
@@ -281,36 +281,36 @@ void pump_took(struct node *n, const struct raft_update *u)
     }
     n->metrics.elections +=
         u->role == RAFT_CANDIDATE && n->state.replica->update.role != RAFT_CANDIDATE;
-    leasing_took(n, u);
+    leasing_on_raft_update(n, u);
     queue_records(n, u);
     n->state.replica->update = *u;
     n->header.term = u->term;
-    forward_reads(n, u);
-    cluster_update(n, u);
+    forward_on_raft_update(n, u);
+    cluster_on_raft_update(n, u);
     if (n->state.replica->upkeep)
-        pump_timer(n);
+        proposer_arm_raft_timer(n);
     n->state.replica->taking = false;
 }
 
 /* Converts between clocks: Raft's clock keeps running during suspend, and the loop's does not. */
-void pump_timer(struct node *n)
+void proposer_arm_raft_timer(struct node *n)
 {
     int64_t left_ms = n->state.replica->update.timeout_ms - loop_lasting_ms();
     if (n->state.replica->update.timeout_ms != INT64_MAX)
         loop_timer_set(n->loop, &n->state.replica->raft_timer, loop_clock_us() / 1000 + left_ms);
 }
 
-enum err pump_step(struct node *n, struct raft_event *event, struct raft_update *u)
+enum err proposer_raft_step(struct node *n, struct raft_event *event, struct raft_update *u)
 {
     event->now_ms = loop_lasting_ms();
     return raft_step(n->state.replica->raft, event, u);
 }
 
-enum err pump_raft(struct node *n, struct raft_event *event)
+enum err proposer_raft_event(struct node *n, struct raft_event *event)
 {
     struct raft_update u;
-    enum err e = pump_step(n, event, &u);
-    pump_took(n, &u);
+    enum err e = proposer_raft_step(n, event, &u);
+    proposer_handle_update(n, &u);
     return e;
 }
 
@@ -351,18 +351,18 @@ static void submitted_fail(struct node *n, size_t count, enum err e)
         proposal_failed(n, &p[i], e);
 }
 
-void pump_give_up(struct node *n)
+void proposer_fail_all(struct node *n)
 {
     struct awaited *first;
-    applying_drop(n, ERR_TIMEOUT);
+    apply_abort_long_entry(n, ERR_TIMEOUT);
     submitted_fail(n, n->state.replica->submitted.n, ERR_STOPPED);
     while ((first = awaited_first(&n->state.replica->awaited)) != NULL) {
         struct proposal p = first->proposal;
         awaited_drop_first(&n->state.replica->awaited);
         proposal_failed(n, &p, ERR_TIMEOUT);
     }
-    forward_give_up(n);
-    leasing_give_up(n);
+    forward_fail_all(n);
+    leasing_fail_renewals(n);
     reconfigure_close(n);
 }
 
@@ -394,9 +394,9 @@ static void submit_to_raft(struct node *n, size_t count)
     for (size_t i = 0; i < count; i++)
         data[clocks + i] = command_at(n, i);
     struct raft_event event = { .type = RAFT_SUBMIT, .submit = { data, clocks + count } };
-    enum err e = pump_step(n, &event, &u);
+    enum err e = proposer_raft_step(n, &event, &u);
     if (e != ERR_OK) {
-        pump_took(n, &u);
+        proposer_handle_update(n, &u);
         submitted_fail(n, count, e == ERR_OVERLOADED ? ERR_TOO_MANY_REQUESTS : e);
         return;
     }
@@ -410,7 +410,7 @@ static void submit_to_raft(struct node *n, size_t count)
                         (struct awaited){ first + i, u.term, p });
     }
     submitted_drop(n, count);
-    pump_took(n, &u);
+    proposer_handle_update(n, &u);
 }
 
 static void forward_to_leader(struct node *n, size_t count)
@@ -510,7 +510,7 @@ static void request_fences(struct node *n)
         else if (!r->fences.ticket.waiting)
             fence_request(n);
     }
-    fence_turn(n);
+    fence_send_request(n);
 }
 
 static void disk_run(struct job *job)
@@ -546,7 +546,7 @@ static void disk_done(struct job *job)
     histogram_add(&n->metrics.sync_seconds, d->took_us);
     histogram_add(&n->metrics.fine_sync_seconds, d->took_us);
     struct raft_event event = { .type = RAFT_PERSISTED, .persisted = d->number };
-    enum err e = pump_raft(n, &event);
+    enum err e = proposer_raft_event(n, &event);
     CHECK(e == ERR_OK);
 }
 
@@ -571,7 +571,7 @@ static void start_disk_write(struct node *n)
 }
 
 /* Proposals whose index the installed checkpoint covers fail with an unknown outcome. */
-void pump_installed(struct node *n)
+void proposer_on_checkpoint_installed(struct node *n)
 {
     struct awaited *first;
     while ((first = awaited_first(&n->state.replica->awaited)) &&
@@ -580,29 +580,29 @@ void pump_installed(struct node *n)
         awaited_drop_first(&n->state.replica->awaited);
         proposal_failed(n, &a.proposal, ERR_LEADER_FAILED);
     }
-    parts_installed(n);
-    parts_judge(n);
-    digest_applied(n);
-    level_open(n);
-    parts_again(n);
+    subsystems_on_state_installed(n);
+    subsystems_reauthorize(n);
+    digest_on_applied(n);
+    cluster_version_enforce(n);
+    node_request_iteration(n);
 }
 
 /* Starts the disk write before applying, so that the two overlap. Applying may propose more
  * commands, hence the second submit. */
-void pump_turn(struct node *n)
+void proposer_run(struct node *n)
 {
     submit(n);
     start_disk_write(n);
-    applying_turn(n);
-    leasing_turn(n);
+    apply_committed_entries(n);
+    leasing_retry_renewals(n);
     submit(n);
     start_disk_write(n);
     request_fences(n);
-    forward_turn(n);
+    forward_process_reads(n);
 }
 
 /* Times out the waiters of uncommitted entries. Such an entry may still be committed later. */
-void pump_sweep(struct node *n)
+void proposer_tick(struct node *n)
 {
     struct awaited_queue *q = &n->state.replica->awaited;
     int64_t before = loop_now_ms(n->loop) - REQUEST_TIMEOUT_MS;
@@ -612,15 +612,15 @@ void pump_sweep(struct node *n)
         if (!t || p->since_ms >= before)
             continue;
         p->ticket = NULL;
-        ticket_failed(n, t, ERR_TIMEOUT);
+        ticket_deliver_error(n, t, ERR_TIMEOUT);
     }
-    applying_sweep(n, before);
-    forward_sweep(n);
+    apply_time_out_waiter(n, before);
+    forward_tick(n);
 }
 
 /* ---- reads ---- */
 
-bool pump_may_read(struct node *n)
+bool replica_can_read_now(struct node *n)
 {
     if (n->state.replica->update.role != RAFT_LEADER || !n->state.replica->cluster.alone)
         return false;
@@ -629,22 +629,22 @@ bool pump_may_read(struct node *n)
     if (machine_at_work(&n->machine) && n->state.replica->counting)
         return true;
     struct raft_event event = { .type = RAFT_READ, .read_id = ++n->state.replica->forward.read_id };
-    enum err e = pump_raft(n, &event);
+    enum err e = proposer_raft_event(n, &event);
     return e == ERR_OK && n->state.replica->update.n_reads == 1 &&
            n->state.replica->update.reads[0].index <= n->machine.applied_index;
 }
 
-void pump_read(struct node *n, const struct request *r, struct arena *arena, struct reply *reply)
+void replica_read(struct node *n, const struct request *r, struct arena *arena, struct reply *reply)
 {
     machine_read(&n->machine, r, loop_now_ms(n->loop), arena, reply);
     n->metrics.ranges += r->type == REQUEST_RANGE;
     if (r->type == REQUEST_TXN && reply->err == ERR_OK)
-        applying_count_txn(&n->metrics, &reply->txn);
+        apply_count_txn(&n->metrics, &reply->txn);
 }
 
 /* ---- timers ---- */
 
-void pump_timeout(void *context)
+void proposer_on_raft_timer(void *context)
 {
     struct node *n = context;
     struct raft_event event = { .type = RAFT_TIMEOUT };
@@ -653,7 +653,7 @@ void pump_timeout(void *context)
                        loop_now_ms(n->loop) + RAFT_HEARTBEAT_MS);
         return;
     }
-    enum err e = pump_raft(n, &event);
+    enum err e = proposer_raft_event(n, &event);
     CHECK(e == ERR_OK);
-    age_look(n);
+    replica_age_update(n);
 }

@@ -38,7 +38,8 @@ struct reconfigure {
 
 /* ---- building the new membership ---- */
 
-void wanted_add(struct wanted *w, uint64_t id, unsigned votes, const struct peer_info *info)
+void membership_builder_add(struct wanted *w, uint64_t id, unsigned votes,
+                            const struct peer_info *info)
 {
     votes &= RAFT_VOTER | RAFT_INVITED;
     w->members[w->n] = (struct raft_member){ .id = id, .votes = votes };
@@ -46,7 +47,7 @@ void wanted_add(struct wanted *w, uint64_t id, unsigned votes, const struct peer
     w->ends[w->n++] = w->infos.len;
 }
 
-void wanted_settle(struct wanted *w)
+void membership_builder_finish(struct wanted *w)
 {
     for (size_t i = 0, start = 0; i < w->n; start = w->ends[i++])
         w->members[i].info = span_of(w->infos.data + start, w->ends[i] - start);
@@ -97,7 +98,7 @@ static enum err build_with_added(struct node *n, struct reconfigure *x, struct w
     if (!known && !r->member.learner && n->state.replica->cluster.alone && !n->params.hold_level)
         return ERR_CHANGE_PENDING; /* a new cluster records its version in a moment */
     unsigned voter = known ? RAFT_INVITED : RAFT_VOTER;
-    wanted_add(w, x->member, r->member.learner ? 0 : voter, &info);
+    membership_builder_add(w, x->member, r->member.learner ? 0 : voter, &info);
     return ERR_OK;
 }
 
@@ -125,7 +126,7 @@ static enum err build_with_changed(struct node *n, struct reconfigure *x, struct
             m.votes = RAFT_VOTER;
         if (m.id == r->member.id && r->type == REQUEST_MEMBER_UPDATE)
             m.info.peer_url = r->member.peer_url;
-        wanted_add(w, m.id, m.votes, &m.info);
+        membership_builder_add(w, m.id, m.votes, &m.info);
     }
     return ERR_OK;
 }
@@ -203,9 +204,9 @@ static enum err send_change(struct node *n, struct reconfigure *x, struct wanted
     struct proposal p = { .ticket = &x->ticket, .since_ms = loop_now_ms(n->loop) };
     uint64_t base = raft_members_digest(n->state.replica->raft);
     enum err e = ERR_OK;
-    wanted_settle(w);
+    membership_builder_finish(w);
     if (n->state.replica->update.role == RAFT_LEADER) {
-        e = pump_change(n, base, w->members, w->n, p);
+        e = cluster_propose_members(n, base, w->members, w->n, p);
     } else if (!forward_possible(n)) {
         e = ERR_NO_LEADER;
     } else if (peers_version(n, n->state.replica->update.leader) < MACHINE_LEVEL_RECONFIGURE &&
@@ -235,9 +236,9 @@ static enum err cancel_change(struct node *n, struct reconfigure *x)
         return ERR_LEVEL;
     if (!before)
         return ERR_CHANGE_NONE;
-    enum err e =
-        pump_change(n, raft_members_digest(n->state.replica->raft), before, count,
-                    (struct proposal){ .ticket = &x->ticket, .since_ms = loop_now_ms(n->loop) });
+    enum err e = cluster_propose_members(
+        n, raft_members_digest(n->state.replica->raft), before, count,
+        (struct proposal){ .ticket = &x->ticket, .since_ms = loop_now_ms(n->loop) });
     x->ticket.waiting += e == ERR_OK;
     return e;
 }
@@ -265,9 +266,9 @@ static enum err try_change(struct node *n, struct reconfigure *x)
         return ERR_FORMAT;
     buf_open(&w.infos, &n->alloc);
     for (size_t i = 0; i < n->state.replica->cluster.n; i++)
-        wanted_add(&w, n->state.replica->cluster.members[i].id,
-                   n->state.replica->cluster.members[i].votes,
-                   &n->state.replica->cluster.members[i].info);
+        membership_builder_add(&w, n->state.replica->cluster.members[i].id,
+                               n->state.replica->cluster.members[i].votes,
+                               &n->state.replica->cluster.members[i].info);
     enum err e =
         type == REQUEST_MEMBER_ADD ? build_with_added(n, x, &w) : build_with_changed(n, x, &w);
     if (e == ERR_OK)
@@ -288,7 +289,7 @@ static enum err move_leader(struct node *n, uint64_t to)
     if (!is_alive(n, to))
         return ERR_UNHEALTHY;
     struct raft_event event = { .type = RAFT_TRANSFER, .transfer_to = to };
-    return pump_raft(n, &event);
+    return proposer_raft_event(n, &event);
 }
 
 /* ---- request life cycle ---- */
@@ -311,7 +312,7 @@ static void on_result(struct reconfigure *x, enum err e)
         x->step = STEP_WAITING;
     else
         record_result(x->node, x, e);
-    parts_again(x->node);
+    node_request_iteration(x->node);
 }
 
 static void on_reply(struct ticket *t, const struct reply *reply)
@@ -344,7 +345,7 @@ struct reconfigure *reconfigure_begin(struct node *n, const struct request *r,
     return x;
 }
 
-void reconfigure_drop(struct reconfigure *x)
+void reconfigure_detach(struct reconfigure *x)
 {
     x->done = NULL;
 }
@@ -377,7 +378,7 @@ static void finish_request(struct reconfigure *x)
 {
     struct reconfigured r = { .type = x->request.type, .err = x->why, .member = x->member };
     if (x->why == ERR_OK)
-        tell_reconfigured(x->node, &x->request, x->member, x->name);
+        cluster_event_member_changed(x->node, &x->request, x->member, x->name);
     if (x->why == ERR_UNHEALTHY)
         r.why = explain_unhealthy(x->node, &x->arena);
     if (x->done)
@@ -394,9 +395,9 @@ static void attempt(struct node *n, struct reconfigure *x)
         x->sent = true;
         x->looked = false;
         x->at_ms = loop_now_ms(n->loop);
-    } else if (depends_on_membership(e) && !x->looked && !pump_may_read(n)) {
+    } else if (depends_on_membership(e) && !x->looked && !replica_can_read_now(n)) {
         x->step = STEP_READ_INDEX;
-        forward_gather(n, &x->ticket, 0);
+        forward_await_read_index(n, &x->ticket, 0);
     } else {
         record_result(n, x, succeeded_earlier(x, e) ? ERR_OK : e);
     }
@@ -440,7 +441,7 @@ void reconfigure_on_timer(void *context)
     CHECK(context != NULL);
 }
 
-void reconfigure_turn(struct node *n)
+void reconfigure_poll(struct node *n)
 {
     size_t kept = 0;
     for (size_t i = 0; i < n->state.replica->reconfigures.n; i++) {

@@ -25,8 +25,10 @@ struct wanted {
     struct buf infos;
     size_t ends[RAFT_MEMBERS_MAX];
 };
-void wanted_add(struct wanted *w, uint64_t id, unsigned votes, const struct peer_info *info);
-void wanted_settle(struct wanted *w); /* call after the last add; makes members[].info valid */
+void membership_builder_add(struct wanted *w, uint64_t id, unsigned votes,
+                            const struct peer_info *info);
+void membership_builder_finish(
+    struct wanted *w); /* call after the last add; makes members[].info valid */
 
 /* The result of a request. why is a detailed message or NULL, and member is the affected member. */
 struct reconfigured {
@@ -41,8 +43,8 @@ typedef void reconfigure_done(void *context, const struct reconfigured *r);
  * in a later loop iteration. */
 struct reconfigure *reconfigure_begin(struct node *n, const struct request *r,
                                       reconfigure_done *done, void *context);
-void reconfigure_drop(struct reconfigure *x); /* done will not be called */
-void reconfigure_turn(struct node *n);
+void reconfigure_detach(struct reconfigure *x); /* done will not be called */
+void reconfigure_poll(struct node *n);
 void reconfigure_on_timer(void *context); /* only wakes up the event loop */
 void reconfigure_close(struct node *n);   /* frees all requests without answering them */
 

@@ -136,9 +136,9 @@ bool recovery_run(struct node *n, struct raft_member *members, size_t count)
         scan_auth_entries(&r);
         n->state.replica->records_last = r.start.snapshot_index + r.entries.n;
         struct raft_event event = { .type = RAFT_START, .start = &r.start };
-        e = pump_raft(n, &event);
+        e = proposer_raft_event(n, &event);
         n->state.replica->ready_index = raft_last_index(n->state.replica->raft);
-        digest_applied(n);
+        digest_on_applied(n);
         snprintf(why, sizeof(why), "the log does not fit the checkpoint: %s", err_text(e));
     }
     VEC_CLOSE(&r.entries, &n->alloc);

@@ -14,7 +14,7 @@
 bool replica_is_home(const struct node *n)
 {
     const struct regions *r = n->machine.regions;
-    return !r || region_place(r, keys_prefix(KEYS_CONFIG)).may == REGION_MAY;
+    return !r || region_place(r, keys_prefix(KEYS_CONFIG)).may == REGION_WRITABLE;
 }
 
 bool replica_leads_home(const struct node *n)
@@ -32,7 +32,7 @@ uint64_t replica_leader(const struct node *n)
     return n->state.replica->update.leader;
 }
 
-bool replica_counts(const struct node *n)
+bool replica_is_established_leader(const struct node *n)
 {
     return n->state.replica->counting;
 }
@@ -75,7 +75,7 @@ uint64_t replica_auth_index(const struct node *n)
     return n->state.replica->auth_index;
 }
 
-bool replica_auth_asked(const struct node *n)
+bool replica_auth_enabled_on_disk(const struct node *n)
 {
     return n->state.replica->auth_asked;
 }
@@ -100,7 +100,7 @@ struct worker *replica_writer(const struct node *n)
     return n->state.replica->writer;
 }
 
-void replica_use_regions(struct node *n, const struct replica_regions *hooks)
+void replica_set_region_hooks(struct node *n, const struct replica_regions *hooks)
 {
     n->state.replica->regions = hooks;
 }
@@ -115,7 +115,7 @@ const char *replica_client_url(const struct node *n)
     return n->state.replica->client_url;
 }
 
-void replica_tell_client_url(struct node *n, const char *url)
+void replica_set_client_url(struct node *n, const char *url)
 {
     struct replica *r = n->state.replica;
     CHECK(strlen(url) < sizeof(r->client_url));
@@ -124,12 +124,12 @@ void replica_tell_client_url(struct node *n, const char *url)
 
 /* ---- overload ---- */
 
-bool replica_awaits(const struct node *n)
+bool replica_has_pending_entries(const struct node *n)
 {
     return awaited_count(&n->state.replica->awaited) != 0;
 }
 
-bool replica_waits_long(struct node *n)
+bool replica_is_backlogged(struct node *n)
 {
     struct replica *r = n->state.replica;
     const struct awaited *first = awaited_first(&r->awaited);
@@ -150,9 +150,10 @@ bool replica_overloaded(struct node *n, bool urgent)
     size_t asks = r->forward.asks.n - r->forward.asks_head;
     size_t bytes = r->commands.len + r->records.len;
     size_t more = urgent ? PENDING_RESERVE : 0;
-    bool is = pending >= (size_t)n->params.pending_max + more || asks >= ASKS_MAX + more ||
+    bool is = pending >= (size_t)n->params.pending_max + more ||
+              asks >= FORWARD_PENDING_MAX + more ||
               bytes >= RAFT_UNCOMMITTED_BYTES_MAX / (urgent ? 1 : 2) ||
-              (!urgent && replica_waits_long(n));
+              (!urgent && replica_is_backlogged(n));
     n->metrics.requests_overloaded += is;
     return is;
 }
@@ -161,12 +162,12 @@ bool replica_overloaded(struct node *n, bool urgent)
 
 static bool on_iteration(struct node *n)
 {
-    bool more = upkeep_turn(n);
-    pump_turn(n);
-    level_turn(n);
-    reconfigure_turn(n);
-    cluster_turn(n);
-    peers_turn(n);
+    bool more = upkeep_step(n);
+    proposer_run(n);
+    cluster_version_try_raise(n);
+    reconfigure_poll(n);
+    cluster_record_reports(n);
+    peers_flush(n);
     return more;
 }
 
@@ -181,7 +182,7 @@ static void shut_down(struct node *n)
     upkeep_checkpoint_last(n);
     thread_close(n->state.replica->disk);
     thread_close(n->state.replica->writer);
-    pump_give_up(n);
+    proposer_fail_all(n);
 }
 
 static bool open_subsystem(struct node *n)
@@ -284,5 +285,5 @@ const struct part replica_part = { .name = "replica",
                                    .close = close_subsystem,
                                    .runs_while_loading = true,
                                    .turn = on_iteration,
-                                   .sweep = upkeep_sweep,
+                                   .sweep = upkeep_tick,
                                    .measure = measure };

@@ -30,33 +30,34 @@ enum {
 /* Proposes a write, locally or through the leader. The waiter t, if not NULL, receives the outcome
  * later. lease is the subject of a leader-only expiry or note, else 0. After an error (ERR_STOPPED,
  * ERR_NOSPACE, ERR_TOO_MANY_REQUESTS, ...) nothing was proposed. */
-enum err pump_propose(struct node *n, const struct request *r, struct ticket *t,
-                      int64_t lease) MUST_CHECK;
+enum err replica_propose(struct node *n, const struct request *r, struct ticket *t,
+                         int64_t lease) MUST_CHECK;
 /* Proposes a transaction as the node itself, without a waiter. Returns the errors of
- * pump_propose. */
-enum err pump_write(struct node *n, const struct txn *t) MUST_CHECK;
+ * replica_propose. */
+enum err replica_propose_txn(struct node *n, const struct txn *t) MUST_CHECK;
 /* Returns the error that the request would get now, without proposing it. Besides the errors of
- * pump_propose, this may be ERR_QUOTA_EXCEEDED or ERR_CORRUPT_CLUSTER. */
-enum err pump_would(struct node *n, const struct request *r) MUST_CHECK;
+ * replica_propose, this may be ERR_QUOTA_EXCEEDED or ERR_CORRUPT_CLUSTER. */
+enum err replica_dry_run(struct node *n, const struct request *r) MUST_CHECK;
 /* True if a linearizable read can be served at once, because no other member could be the
  * leader. */
-bool pump_may_read(struct node *n);
+bool replica_can_read_now(struct node *n);
 /* Serves a read from the local state, without a read index. */
-void pump_read(struct node *n, const struct request *r, struct arena *arena, struct reply *reply);
+void replica_read(struct node *n, const struct request *r, struct arena *arena,
+                  struct reply *reply);
 /* Attaches an observer to the latest proposal of this loop iteration. */
-void pump_note(struct node *n, struct note *note);
+void replica_observe_last_proposal(struct node *n, struct note *note);
 /* True while a received checkpoint replaces the state. */
 bool transfer_loading(const struct node *n);
 /* True if versions are about to be freed, so none may be pinned for another thread. */
-bool upkeep_frees(const struct node *n);
+bool upkeep_will_free_versions(const struct node *n);
 
 /* Returns an upper limit on staleness: the state has everything that was committed this long
  * ago. */
 int64_t replica_age_ms(struct node *n);
 /* True if entries are applied moments after their commit, as opposed to log replay or catch-up. */
-bool replica_keeps_up(struct node *n);
+bool replica_is_caught_up(struct node *n);
 /* Records the applied index in the log, so that a restart without a leader can apply as far. */
-void pump_record_commit(struct node *n);
+void replica_record_commit(struct node *n);
 
 /* ---- requests to the leader ---- */
 
@@ -64,9 +65,9 @@ void pump_record_commit(struct node *n);
 bool forward_possible(const struct node *n);
 /* Requests a read index. Once it is applied, calls the waiter's read callback. If lease is not 0,
  * renews that lease instead and calls renewed. */
-void forward_gather(struct node *n, struct ticket *t, int64_t lease);
+void forward_await_read_index(struct node *n, struct ticket *t, int64_t lease);
 /* Asks the leader for the remaining TTL of a lease, and calls the waiter's looked callback. */
-void forward_look(struct node *n, struct ticket *t, int64_t lease);
+void forward_get_lease_ttl(struct node *n, struct ticket *t, int64_t lease);
 /* Renews a lease on the leader. The waiter's renewed callback may be called at once or later. */
 void leasing_renew(struct node *n, struct ticket *t, int64_t lease);
 
@@ -77,7 +78,7 @@ bool fence_passed(const struct node *n, uint64_t fence);
 /* True if this member leads and has applied all that it knows to be committed. No fence is needed
  * then: if it was deposed without knowing, nothing that it appends in this term can be
  * committed. */
-bool fence_needless(const struct node *n);
+bool fence_is_unnecessary(const struct node *n);
 
 /* ---- cluster status ---- */
 
@@ -89,7 +90,7 @@ bool replica_leads_home(const struct node *n);
 uint64_t replica_leader(const struct node *n); /* 0 if no leader is known */
 /* True if this node leads and has applied all entries of earlier terms. Only then does it track
  * lease deadlines. */
-bool replica_counts(const struct node *n);
+bool replica_is_established_leader(const struct node *n);
 const struct cluster *replica_cluster(const struct node *n);
 uint64_t replica_committed(const struct node *n);  /* the Raft commit index */
 uint64_t replica_last_index(const struct node *n); /* index of the newest log entry */
@@ -100,38 +101,39 @@ bool replica_progress(const struct node *n, uint64_t id, struct raft_progress *o
 /* Returns the comma-separated client URLs that this node advertises, or "" if they are not known
  * yet. */
 const char *replica_client_url(const struct node *n);
-void replica_tell_client_url(struct node *n, const char *url); /* up to PEER_URL_MAX bytes */
+void replica_set_client_url(struct node *n, const char *url); /* up to PEER_URL_MAX bytes */
 
 /* ---- startup: the log on disk is applied before any client is served ---- */
 
 /* Call before replica_begin. segment_bytes is the size of a log segment. banned is called each time
  * a peer reports that this member was removed or that its data directory was replaced. */
-void replica_use(struct node *n, uint32_t segment_bytes, void (*banned)(struct node *n));
+void replica_configure(struct node *n, uint32_t segment_bytes, void (*banned)(struct node *n));
 
-enum replica_begun {
-    REPLICA_BEGUN,   /* the state is loaded */
-    REPLICA_ASKS,    /* the node is asking the cluster for its id; see replica_ask_turn */
+enum replica_start_result {
+    REPLICA_STARTED, /* the state is loaded */
+    REPLICA_JOINING, /* the node is asking the cluster for its id; see replica_poll_join */
     REPLICA_REFUSED, /* the reason has been logged */
 };
-enum replica_begun replica_begin(struct node *n) MUST_CHECK;
+enum replica_start_result replica_begin(struct node *n) MUST_CHECK;
 /* True once the id is known; then call replica_begin again. */
-bool replica_ask_turn(struct node *n);
-bool replica_meet(struct node *n); /* logs the reason and returns false on failure */
+bool replica_poll_join(struct node *n);
+bool replica_connect_peers(struct node *n); /* logs the reason and returns false on failure */
 
 bool replica_nearly_full(const struct node *n);     /* true above 3/4 of the store's limit */
 uint64_t replica_ready_index(const struct node *n); /* last index of the log at startup */
 /* True once the cluster version has been as high as this member can expect, at any time since
  * startup. */
-bool replica_level_settled(const struct node *n);
+bool replica_cluster_version_settled(const struct node *n);
 /* Returns the index of the last auth change in the log at startup. Until it is applied, revoked
  * permissions would be valid again. */
 uint64_t replica_auth_index(const struct node *n);
-bool replica_auth_asked(const struct node *n); /* according to the checkpoint and log at startup */
+bool replica_auth_enabled_on_disk(
+    const struct node *n); /* according to the checkpoint and log at startup */
 
 /* The leader calls this for each forwarded command, because the follower that authenticated the
  * author may lag behind. An error refuses the command before it enters the log. */
 typedef enum err author_check(struct node *n, const struct request *r);
-void replica_check_authors(struct node *n, author_check *check);
+void replica_set_author_check(struct node *n, author_check *check);
 
 /* ---- for node/region: called only while the state has regions ---- */
 
@@ -146,7 +148,7 @@ struct replica_regions {
     void (*checkpoint)(struct node *n);
 };
 /* NULL removes them. */
-void replica_use_regions(struct node *n, const struct replica_regions *hooks);
+void replica_set_region_hooks(struct node *n, const struct replica_regions *hooks);
 const char *replica_peer_url(const struct node *n); /* the address that other members dial */
 
 /* ---- capacity ---- */
@@ -154,9 +156,9 @@ const char *replica_peer_url(const struct node *n); /* the address that other me
 /* True if writes are refused for lack of disk or memory. */
 bool replica_nospace(const struct node *n);
 int64_t replica_store_bytes_max(const struct node *n);
-bool replica_awaits(const struct node *n); /* true if a proposal waits to be applied */
+bool replica_has_pending_entries(const struct node *n); /* true if a proposal waits to be applied */
 /* True if a proposal has waited longer than pending-wait-ms. */
-bool replica_waits_long(struct node *n);
+bool replica_is_backlogged(struct node *n);
 
 /* ---- for sending the state as a file, using jobs on the checkpoint writer thread ---- */
 

@@ -75,12 +75,12 @@ struct fences {
     uint64_t wanted, asked, passed;
 };
 
-void fence_turn(struct node *n); /* requests a read index if a fence is wanted */
+void fence_send_request(struct node *n); /* requests a read index if a fence is wanted */
 
 struct replica {
     struct raft *raft;
     struct age age;
-    bool counting;             /* see replica_counts */
+    bool counting;             /* see replica_is_established_leader */
     struct raft_update update; /* the latest update: role, term, leader, commit index */
     struct buf commands;       /* pending commands, concatenated */
     VEC(size_t) command_ends;
@@ -105,9 +105,9 @@ struct replica {
     struct proposal long_proposal;        /* proposal of the entry being applied in steps */
     const struct machine_done *long_done; /* that entry's result; NULL until it is complete */
     size_t long_step;                     /* keys per step; smaller in tests */
-    bool taking;                          /* true inside pump_took */
+    bool taking;                          /* true inside proposer_handle_update */
     bool level_news;          /* a member connected or changed, so the cluster version may rise */
-    bool level_settled;       /* see replica_level_settled */
+    bool level_settled;       /* see replica_cluster_version_settled */
     int64_t level_awaited_ms; /* when the wait for level_settled began; 0 if not waiting */
     bool recalling;           /* a compaction step waits for pinned versions */
     bool nospace;
@@ -115,7 +115,7 @@ struct replica {
     struct upkeep *upkeep;
     uint64_t spare;          /* number of a preallocated segment; 0 if none */
     uint64_t auth_index;     /* see replica_auth_index */
-    bool auth_asked;         /* see replica_auth_asked */
+    bool auth_asked;         /* see replica_auth_enabled_on_disk */
     uint64_t ready_index;    /* last index of the log at startup */
     uint64_t log_bytes_read; /* size of the entries after the checkpoint at startup */
     struct compactor compactor;
@@ -128,7 +128,7 @@ struct replica {
     char client_url[PEER_URL_MAX + 1]; /* advertised client URLs, comma-separated */
     uint64_t incarnation;              /* random id of our data directory */
     uint32_t segment_bytes;            /* LOG_SEGMENT_BYTES, except in tests */
-    void (*banned)(struct node *n);    /* see replica_use */
+    void (*banned)(struct node *n);    /* see replica_configure */
     struct loop_timer lease_timer, space_timer, raft_timer;
 };
 
@@ -151,60 +151,62 @@ bool restored_fits_flags(struct node *n, const struct raft_start *start);
 
 /* ---- proposer.c ---- */
 
-/* Like pump_propose, for a command that another member has forwarded. May also return ERR_NO_LEADER
+/* Like replica_propose, for a command that another member has forwarded. May also return ERR_NO_LEADER
  * or a validation error. */
-enum err pump_propose_bytes(struct node *n, struct span command, struct proposal p) MUST_CHECK;
+enum err proposer_add_forwarded(struct node *n, struct span command, struct proposal p) MUST_CHECK;
 void proposal_failed(struct node *n, const struct proposal *p, enum err e);
 /* Passes an event to Raft with the current time, which Raft uses to check its leader lease.
- * pump_raft also handles the resulting update. */
-enum err pump_step(struct node *n, struct raft_event *event, struct raft_update *u) MUST_CHECK;
-enum err pump_raft(struct node *n, struct raft_event *event) MUST_CHECK;
+ * proposer_raft_event also handles the resulting update. */
+enum err proposer_raft_step(struct node *n, struct raft_event *event,
+                            struct raft_update *u) MUST_CHECK;
+enum err proposer_raft_event(struct node *n, struct raft_event *event) MUST_CHECK;
 /* True if everything that was committed at our last contact with a leader is applied here. */
 bool replica_is_current(const struct node *n);
-void pump_timer(struct node *n); /* uses the timeout of the latest update */
+void proposer_arm_raft_timer(struct node *n); /* uses the timeout of the latest update */
 /* Queues the update's log records and sends its messages. */
-void pump_took(struct node *n, const struct raft_update *u);
-void pump_turn(struct node *n);
-void pump_give_up(struct node *n);   /* at shutdown, fails all pending requests */
-void pump_installed(struct node *n); /* called after a received checkpoint replaced the state */
-void pump_sweep(struct node *n);
-void pump_timeout(void *context);
+void proposer_handle_update(struct node *n, const struct raft_update *u);
+void proposer_run(struct node *n);
+void proposer_fail_all(struct node *n); /* at shutdown, fails all pending requests */
+void proposer_on_checkpoint_installed(
+    struct node *n); /* called after a received checkpoint replaced the state */
+void proposer_tick(struct node *n);
+void proposer_on_raft_timer(void *context);
 
-void age_look(struct node *n); /* called when Raft may know a newer commit index */
+void replica_age_update(struct node *n); /* called when Raft may know a newer commit index */
 
 /* ---- apply.c ---- */
 
-void applying_turn(struct node *n);
+void apply_committed_entries(struct node *n);
 /* Abandons the entry that is being applied in steps and fails its proposal with e. Used at shutdown
  * and before the state is replaced. */
-void applying_drop(struct node *n, enum err e);
+void apply_abort_long_entry(struct node *n, enum err e);
 /* Fails the long entry's waiter if it has waited since before before_ms. */
-void applying_sweep(struct node *n, int64_t before_ms);
-void applying_count_txn(struct metrics *m, const struct kv_txn_result *t);
+void apply_time_out_waiter(struct node *n, int64_t before_ms);
+void apply_count_txn(struct metrics *m, const struct kv_txn_result *t);
 
 /* ---- leasing.c ---- */
 
 /* Call before the update is stored in replica->update. */
-void leasing_took(struct node *n, const struct raft_update *u);
+void leasing_on_raft_update(struct node *n, const struct raft_update *u);
 /* Call before applying an entry of this term. */
-void leasing_applies(struct node *n, uint64_t term);
-void leasing_timer(struct node *n); /* call when deadlines have changed */
+void leasing_before_apply(struct node *n, uint64_t term);
+void leasing_arm_timer(struct node *n); /* call when deadlines have changed */
 void leasing_on_timer(void *context);
-void leasing_sweep(struct node *n);   /* proposes the notes that are due */
-void leasing_turn(struct node *n);    /* retries the queued renewals */
-void leasing_give_up(struct node *n); /* at shutdown, fails the queued renewals */
+void leasing_propose_notes(struct node *n);  /* proposes the notes that are due */
+void leasing_retry_renewals(struct node *n); /* retries the queued renewals */
+void leasing_fail_renewals(struct node *n);  /* at shutdown, fails the queued renewals */
 /* Proposes to clear the lease's note of its remaining TTL. ERR_STOPPED and ERR_TOO_MANY_REQUESTS
  * may be retried. */
-enum err leasing_clear(struct node *n, int64_t lease) MUST_CHECK;
-void leasing_renewal(struct node *n, struct renewal r);
+enum err leasing_clear_note(struct node *n, int64_t lease) MUST_CHECK;
+void leasing_process_renewal(struct node *n, struct renewal r);
 
 /* ---- cluster_version.c ---- */
 
-bool level_allows(const struct node *n, const struct request *r);
-void level_open(struct node *n); /* refuses peers older than the cluster version */
-void level_applied(struct node *n);
+bool cluster_version_allows(const struct node *n, const struct request *r);
+void cluster_version_enforce(struct node *n); /* refuses peers older than the cluster version */
+void cluster_version_on_applied(struct node *n);
 /* On the leader, raises the version once all members support it. */
-void level_turn(struct node *n);
+void cluster_version_try_raise(struct node *n);
 
 /* ---- upkeep.c ---- */
 
@@ -212,17 +214,17 @@ void upkeep_open(struct node *n);
 void upkeep_close(struct node *n);
 /* Does a limited amount of background work at the end of a loop iteration. Returns true if more is
  * ready. */
-bool upkeep_turn(struct node *n);
-void upkeep_sweep(struct node *n);
+bool upkeep_step(struct node *n);
+void upkeep_tick(struct node *n);
 /* True while a checkpoint, a segment allocation or a log trim is in progress. */
-bool upkeep_writes(const struct node *n);
+bool upkeep_is_writing(const struct node *n);
 void upkeep_checkpoint_last(struct node *n); /* writes a checkpoint at a clean stop; blocks */
 
 /* ---- compactor.c ---- */
 
 bool compactor_open(struct node *n); /* logs the reason and returns false on failure */
 void compactor_close(struct node *n);
-void compactor_sweep(struct node *n);
+void compactor_tick(struct node *n);
 /* Adds this node's history retention to a compaction request. Returns out, or r itself if the
  * cluster version does not support that. */
 const struct request *compactor_command(const struct node *n, const struct request *r,

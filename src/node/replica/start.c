@@ -129,18 +129,18 @@ static bool establish_identity(struct node *n, struct raft_member *members, size
     /* A node that was set up to join a cluster, but has no entries from it yet, must not start its
      * own. */
     if (!n->params.initial_cluster[0] &&
-        n->header.cluster_id != new_cluster_alone(n->header.member_id))
+        n->header.cluster_id != new_cluster_single_member_id(n->header.member_id))
         *count = 0;
     return true;
 }
 
-void replica_use(struct node *n, uint32_t segment_bytes, void (*banned)(struct node *n))
+void replica_configure(struct node *n, uint32_t segment_bytes, void (*banned)(struct node *n))
 {
     n->state.replica->segment_bytes = segment_bytes;
     n->state.replica->banned = banned;
 }
 
-enum replica_begun replica_begin(struct node *n)
+enum replica_start_result replica_begin(struct node *n)
 {
     struct replica *r = n->state.replica;
     struct raft_member members[RAFT_MEMBERS_MAX];
@@ -152,7 +152,7 @@ enum replica_begun replica_begin(struct node *n)
     good = good && (asks || recovery_run(n, members, count));
     buf_close(&infos);
     if (!good || asks)
-        return good ? REPLICA_ASKS : REPLICA_REFUSED;
+        return good ? REPLICA_JOINING : REPLICA_REFUSED;
     if (r->cluster.alone && strchr(n->params.initial_cluster, ','))
         slog(SLOG_WARN,
              "--initial-cluster lists several members, but the data directory belongs to a cluster "
@@ -161,19 +161,19 @@ enum replica_begun replica_begin(struct node *n)
     r->disk = thread_open(&n->alloc, n->loop, "confman-disk", THREAD_NORMAL);
     r->writer = thread_open(&n->alloc, n->loop, "confman-writer", THREAD_BACKGROUND);
     upkeep_open(n);
-    pump_timer(n);
-    return REPLICA_BEGUN;
+    proposer_arm_raft_timer(n);
+    return REPLICA_STARTED;
 }
 
-bool replica_ask_turn(struct node *n)
+bool replica_poll_join(struct node *n)
 {
-    peers_turn(n);
+    peers_flush(n);
     if (n->header.member_id)
         peers_close(n);
     return n->header.member_id != 0;
 }
 
-bool replica_meet(struct node *n)
+bool replica_connect_peers(struct node *n)
 {
     char why[PEERS_WHY_MAX];
     size_t count;
@@ -188,7 +188,7 @@ bool replica_meet(struct node *n)
                                .events = &peers_events };
     if (peers_open(n, &o, why) != ERR_OK)
         return log_failure("cannot listen for other members", why);
-    peers_members(n, members, count, true);
-    level_open(n);
+    peers_set_members(n, members, count, true);
+    cluster_version_enforce(n);
     return true;
 }

@@ -6,12 +6,13 @@
 static void propose_event(struct node *n, struct request *r)
 {
     r->type = REQUEST_TELL;
-    if (n->machine.level >= MACHINE_LEVEL_JOURNAL && pump_propose(n, r, NULL, 0) != ERR_OK)
+    if (n->machine.level >= MACHINE_LEVEL_JOURNAL && replica_propose(n, r, NULL, 0) != ERR_OK)
         slog(SLOG_WARN, "the timeline will lack a line: there is no leader, or too much to do",
              "%s", "");
 }
 
-void tell_reconfigured(struct node *n, const struct request *r, uint64_t member, struct span name)
+void cluster_event_member_changed(struct node *n, const struct request *r, uint64_t member,
+                                  struct span name)
 {
     char id[20];
     struct request told = { .author = r->author };
@@ -34,12 +35,12 @@ void tell_reconfigured(struct node *n, const struct request *r, uint64_t member,
 
 /* A restored cluster has a different id from the one in its journal. If two leaders both record the
  * restore, only the first entry counts. */
-void tell_cluster(struct node *n)
+void cluster_event_check_restore(struct node *n)
 {
     char revision[40];
     uint64_t id = n->header.cluster_id;
     struct request told = { .tell = { .what = JOURNAL_RESTORE, .cluster = id } };
-    if (!replica_counts(n) || n->machine.level < MACHINE_LEVEL_JOURNAL ||
+    if (!replica_is_established_leader(n) || n->machine.level < MACHINE_LEVEL_JOURNAL ||
         journal_cluster(n->machine.journal) == id)
         return;
     snprintf(revision, sizeof(revision), "from revision %lld",

@@ -8,5 +8,6 @@ struct node;
 struct request;
 
 /* Records a membership change that was requested on this node and has succeeded. */
-void tell_reconfigured(struct node *n, const struct request *r, uint64_t member, struct span name);
-void tell_cluster(struct node *n); /* called every second */
+void cluster_event_member_changed(struct node *n, const struct request *r, uint64_t member,
+                                  struct span name);
+void cluster_event_check_restore(struct node *n); /* called every second */

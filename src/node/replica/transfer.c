@@ -37,7 +37,7 @@ static void end_sending(struct node *n, struct sending *s, uint64_t index)
         close_sending(n, s);
     if (transfer_installing(n))
         return;
-    enum err e = pump_raft(n, &event);
+    enum err e = proposer_raft_event(n, &event);
     CHECK(e == ERR_OK);
 }
 
@@ -70,7 +70,7 @@ static void open_run(struct job *job)
 static void want_checkpoint(struct node *n, struct sending *s)
 {
     s->phase = SEND_CHECKPOINT;
-    parts_again(n);
+    node_request_iteration(n);
 }
 
 static void open_done(struct job *job)
@@ -192,7 +192,7 @@ void transfer_begin(struct node *n, uint64_t peer)
         return; /* all slots are still closing; Raft will retry */
     *s = (struct sending){ .peer = peer, .phase = SEND_WAITING };
     n->state.replica->transfer->n_sending++;
-    parts_again(n);
+    node_request_iteration(n);
 }
 
 /* Starts the waiting transfers whose peers are connected. */
@@ -265,7 +265,7 @@ static void on_installed(struct node *n, uint64_t from, const struct peer_instal
     end_sending(n, s, f->ok ? f->index : 0);
 }
 
-void transfer_frame(struct node *n, uint64_t from, const struct peer_frame *f)
+void transfer_on_frame(struct node *n, uint64_t from, const struct peer_frame *f)
 {
     if (f->type == PEER_OFFER)
         receive_offer(n, from, &f->offer);
@@ -277,15 +277,15 @@ void transfer_frame(struct node *n, uint64_t from, const struct peer_frame *f)
         on_installed(n, from, &f->installed);
 }
 
-void transfer_lost(struct node *n, uint64_t peer)
+void transfer_on_peer_lost(struct node *n, uint64_t peer)
 {
     struct sending *s = sending_to(n, peer);
     if (s && s->phase != SEND_CHECKPOINT && s->phase != SEND_WAITING)
         end_sending(n, s, 0);
-    receive_lost(n, peer);
+    transfer_receive_on_peer_lost(n, peer);
 }
 
-bool transfer_sends(const struct node *n)
+bool transfer_has_send_jobs(const struct node *n)
 {
     bool busy = false;
     for (size_t i = 0; i < RAFT_MEMBERS_MAX; i++)
@@ -303,17 +303,17 @@ void transfer_open(struct node *n)
 bool transfer_busy(const struct node *n)
 {
     const struct receiving *r = &n->state.replica->transfer->receiving;
-    return r->chunks > 0 || r->phase >= RECEIVE_CHECKING || transfer_sends(n);
+    return r->chunks > 0 || r->phase >= RECEIVE_CHECKING || transfer_has_send_jobs(n);
 }
 
-void transfer_turn(struct node *n)
+void transfer_poll(struct node *n)
 {
     if (n->state.replica->transfer->n_sending)
         start_waiting(n);
-    receive_turn(n);
+    transfer_receive_poll(n);
 }
 
-void transfer_sweep(struct node *n)
+void transfer_tick(struct node *n)
 {
     int64_t now = loop_now_ms(n->loop);
     for (size_t i = 0; i < RAFT_MEMBERS_MAX; i++) {
@@ -325,5 +325,5 @@ void transfer_sweep(struct node *n)
         if (quiet || n->state.replica->update.role != RAFT_LEADER || !cluster_member(n, s->peer))
             end_sending(n, s, 0);
     }
-    receive_sweep(n);
+    transfer_receive_tick(n);
 }

@@ -21,8 +21,8 @@ enum {
 
 void transfer_open(struct node *n);
 void transfer_close(struct node *n);
-void transfer_turn(struct node *n);
-void transfer_sweep(struct node *n);
+void transfer_poll(struct node *n);
+void transfer_tick(struct node *n);
 bool transfer_busy(const struct node *n); /* true while thread jobs are pending */
 
 /* ---- sending ---- */
@@ -31,8 +31,8 @@ bool transfer_wants_checkpoint(const struct node *n);
 void transfer_checkpoint_done(struct node *n, bool ok);
 
 /* ---- both directions ---- */
-void transfer_frame(struct node *n, uint64_t from, const struct peer_frame *f);
-void transfer_lost(struct node *n, uint64_t peer);
+void transfer_on_frame(struct node *n, uint64_t from, const struct peer_frame *f);
+void transfer_on_peer_lost(struct node *n, uint64_t peer);
 
 /* ---- receiving ---- */
 /* True while the log and state are about to be replaced. Raft then receives only disk events. */

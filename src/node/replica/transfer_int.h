@@ -28,7 +28,7 @@ struct sending {
 enum receive_phase {
     RECEIVE_NONE,
     RECEIVE_STAGING,    /* chunks are arriving */
-    RECEIVE_SETTLING,   /* complete; waits for the disk and writer threads to go idle */
+    RECEIVE_DRAINING,   /* complete; waits for the disk and writer threads to go idle */
     RECEIVE_CHECKING,   /* the file is being verified */
     RECEIVE_INSTALLING, /* the file replaces the log and checkpoints on disk */
     RECEIVE_LOADING,    /* the file is being loaded into memory */
@@ -56,12 +56,12 @@ struct transfer {
 };
 
 /* ---- transfer.c ---- */
-bool transfer_sends(const struct node *n); /* true while a sender's thread job is pending */
+bool transfer_has_send_jobs(const struct node *n); /* true while a sender's thread job is pending */
 
 /* ---- transfer_receive.c ---- */
 void receive_offer(struct node *n, uint64_t from, const struct peer_offer *f);
 void receive_chunk(struct node *n, uint64_t from, const struct peer_chunk *f);
-void receive_turn(struct node *n);
-void receive_sweep(struct node *n);
-void receive_lost(struct node *n, uint64_t peer);
+void transfer_receive_poll(struct node *n);
+void transfer_receive_tick(struct node *n);
+void transfer_receive_on_peer_lost(struct node *n, uint64_t peer);
 void receive_close(struct node *n);

@@ -6,7 +6,7 @@
 bool transfer_installing(const struct node *n)
 {
     return n->state.replica->transfer &&
-           n->state.replica->transfer->receiving.phase >= RECEIVE_SETTLING;
+           n->state.replica->transfer->receiving.phase >= RECEIVE_DRAINING;
 }
 
 bool transfer_loading(const struct node *n)
@@ -74,8 +74,8 @@ static void on_chunk_staged(struct node *n, uint64_t offset)
         abort_receive(n, "a checkpoint came while an election is on", ERR_NO_LEADER);
         return;
     }
-    r->phase = RECEIVE_SETTLING;
-    parts_again(n);
+    r->phase = RECEIVE_DRAINING;
+    node_request_iteration(n);
 }
 
 static void chunk_done(struct job *job)
@@ -110,7 +110,7 @@ static struct chunk_job *new_chunk_job(struct node *n)
 void receive_offer(struct node *n, uint64_t from, const struct peer_offer *f)
 {
     struct receiving *r = &n->state.replica->transfer->receiving;
-    if (r->phase >= RECEIVE_SETTLING)
+    if (r->phase >= RECEIVE_DRAINING)
         return;
     if (!raft_wants(n->state.replica->raft, f->index, f->term)) {
         send_installed(n, from, f->index, n->machine.applied_index >= f->index);
@@ -212,12 +212,12 @@ static void finish_install(struct node *n)
     r->phase = RECEIVE_NONE;
     n->state.replica->records_last = r->offer.index;
     n->metrics.snapshots_received++;
-    e = pump_raft(n, &event);
+    e = proposer_raft_event(n, &event);
     CHECK(e == ERR_OK);
     slog(SLOG_INFO, "installed a checkpoint", "index=%llu revision=%lld",
          (unsigned long long)r->offer.index, (long long)kv_revision(n->machine.kv));
     send_installed(n, r->from, r->offer.index, true);
-    pump_installed(n);
+    proposer_on_checkpoint_installed(n);
 }
 
 static void piece_run(struct job *job)
@@ -253,9 +253,10 @@ static void load_run(struct job *job)
 static void begin_load(struct node *n)
 {
     struct receiving *r = &n->state.replica->transfer->receiving;
-    parts_dropped(n);
-    applying_drop(n, ERR_LEADER_FAILED);
-    bool recalled = parts_recall(n); /* done in receive_turn, and nothing was pinned since */
+    subsystems_on_state_dropped(n);
+    apply_abort_long_entry(n, ERR_LEADER_FAILED);
+    bool recalled = subsystems_unpin_versions(
+        n); /* done in transfer_receive_poll, and nothing was pinned since */
     CHECK(recalled);
     machine_reset(&n->machine);
     machine_open(&r->machine, n->machine.alloc);
@@ -306,31 +307,31 @@ static void check_done(struct job *job)
 
 /* ---- periodic work ---- */
 
-void receive_turn(struct node *n)
+void transfer_receive_poll(struct node *n)
 {
     struct receiving *r = &n->state.replica->transfer->receiving;
-    if (r->phase != RECEIVE_SETTLING || n->state.replica->disk_busy ||
-        n->state.replica->records.len || r->chunks || upkeep_writes(n) || transfer_sends(n) ||
-        !parts_recall(n))
+    if (r->phase != RECEIVE_DRAINING || n->state.replica->disk_busy ||
+        n->state.replica->records.len || r->chunks || upkeep_is_writing(n) ||
+        transfer_has_send_jobs(n) || !subsystems_unpin_versions(n))
         return;
     if (n->state.replica->update.role != RAFT_FOLLOWER ||
         !raft_wants(n->state.replica->raft, r->offer.index, r->offer.term)) {
         abort_receive(n, "a checkpoint is not needed any more", ERR_OK);
         return;
     }
-    parts_save_gauges(n);
+    subsystems_save_gauges(n);
     r->phase = RECEIVE_CHECKING;
     submit_job(n, n->state.replica->writer, check_run, check_done);
 }
 
-void receive_sweep(struct node *n)
+void transfer_receive_tick(struct node *n)
 {
     struct receiving *r = &n->state.replica->transfer->receiving;
     if (r->phase == RECEIVE_STAGING && loop_now_ms(n->loop) - r->heard_ms > TRANSFER_QUIET_MS)
         r->phase = RECEIVE_NONE; /* the staged bytes stay on disk for a resume */
 }
 
-void receive_lost(struct node *n, uint64_t peer)
+void transfer_receive_on_peer_lost(struct node *n, uint64_t peer)
 {
     struct receiving *r = &n->state.replica->transfer->receiving;
     if (r->phase == RECEIVE_STAGING && r->from == peer)

@@ -51,16 +51,16 @@ static void writer_run(struct job *job)
     int64_t init_timer = loop_clock_us();
     switch (w->what) {
     case MAKE_SPARE:
-        w->err = storage_spare(s, w->spare);
+        w->err = storage_create_spare(s, w->spare);
         break;
     case BEGIN:
         w->err = storage_checkpoint_begin(s, w->index, w->term);
         break;
     case BEGIN_IN_MEMORY:
-        w->err = storage_aside_begin(s, w->index, w->term);
+        w->err = storage_memory_checkpoint_begin(s, w->index, w->term);
         break;
     case DROP_IN_MEMORY:
-        storage_aside_drop(s);
+        storage_memory_checkpoint_drop(s);
         break;
     case PIECE:
         w->err = storage_checkpoint_piece(s, buf_all(&w->piece));
@@ -247,7 +247,7 @@ static bool checkpoint_due(const struct node *n)
            n->machine.applied_index > 0;
 }
 
-bool upkeep_writes(const struct node *n)
+bool upkeep_is_writing(const struct node *n)
 {
     return n->state.replica->upkeep->writer_busy || n->state.replica->upkeep->save ||
            n->state.replica->upkeep->trimming;
@@ -289,7 +289,7 @@ void upkeep_checkpoint_last(struct node *n)
 
 /* Stays true if a revision is pinned while the step waits. Otherwise a series of pins could starve
  * compaction. */
-bool upkeep_frees(const struct node *n)
+bool upkeep_will_free_versions(const struct node *n)
 {
     return n->state.replica->recalling || transfer_installing(n) || kv_compact_due(n->machine.kv);
 }
@@ -298,15 +298,15 @@ static bool compact_step(struct node *n)
 {
     if (!kv_compact_due(n->machine.kv))
         return false;
-    n->state.replica->recalling = !parts_recall(n);
+    n->state.replica->recalling = !subsystems_unpin_versions(n);
     return !n->state.replica->recalling && kv_compact_step(n->machine.kv, COMPACT_STEP);
 }
 
-bool upkeep_turn(struct node *n)
+bool upkeep_step(struct node *n)
 {
     bool more = n->state.again;
     n->state.again = false;
-    transfer_turn(n);
+    transfer_poll(n);
     n->parts.readers->turn(n);
     if (transfer_loading(n)) {
         n->state.replica->recalling = false;
@@ -314,7 +314,7 @@ bool upkeep_turn(struct node *n)
     }
     more = compact_step(n) || more;
     more = lease_free_step(n->machine.lease, COMPACT_STEP) || more;
-    more = parts_step(n) || more;
+    more = subsystems_step(n) || more;
     n->state.room = false;
     arena_reset(&n->apply);
     start_next_job(n);
@@ -323,16 +323,16 @@ bool upkeep_turn(struct node *n)
 
 /* ---- timers ---- */
 
-void upkeep_sweep(struct node *n)
+void upkeep_tick(struct node *n)
 {
-    compactor_sweep(n);
-    pump_sweep(n);
-    cluster_sweep(n);
+    compactor_tick(n);
+    proposer_tick(n);
+    cluster_tick(n);
     n->state.replica->level_news = true;
-    leasing_sweep(n);
-    digest_sweep(n);
-    transfer_sweep(n);
-    peers_measure(n);
+    leasing_propose_notes(n);
+    digest_broadcast(n);
+    transfer_tick(n);
+    peers_record_round_trips(n);
 }
 
 /* True if the disk has no space for more log, or the store is at its limit. The condition clears
@@ -367,7 +367,7 @@ static void on_space_timer(void *context)
         slog(SLOG_INFO, "there is space again: writes are taken", "store_bytes=%zu",
              n->mem.store->used);
     n->state.replica->nospace = full;
-    pump_turn(n); /* a batch may be waiting for disk space */
+    proposer_run(n); /* a batch may be waiting for disk space */
     loop_timer_set(n->loop, &n->state.replica->space_timer, loop_now_ms(n->loop) + SPACE_CHECK_MS);
 }
 
@@ -392,7 +392,7 @@ void upkeep_open(struct node *n)
     n->state.replica->spare = storage_spare_found(n->state.replica->storage);
     u->spares_made = n->state.replica->spare;
     init_timer(n, &n->state.replica->lease_timer, leasing_on_timer, -1);
-    init_timer(n, &n->state.replica->raft_timer, pump_timeout, -1);
+    init_timer(n, &n->state.replica->raft_timer, proposer_on_raft_timer, -1);
     init_timer(n, &n->state.replica->space_timer, on_space_timer, SPACE_CHECK_MS);
     init_timer(n, &n->state.replica->reconfigure_timer, reconfigure_on_timer, -1);
 }

@@ -30,9 +30,9 @@ static void finish_oidc_login(struct call *call)
     if (e == ERR_AUTH_TOKEN)
         e = ERR_OIDC_LOGIN;
     if (e == ERR_OK)
-        e = c->who ? login_session(call, principal_name(c->who)) : ERR_OIDC_LOGIN;
+        e = c->who ? login_issue_session(call, principal_name(c->who)) : ERR_OIDC_LOGIN;
     if (e != ERR_OK)
-        oidc_login_fails(call, e, c->why);
+        oidc_login_respond_error(call, e, c->why);
 }
 
 /* For an OIDC session, the response includes the URL that also ends the session at the issuer. */
@@ -44,21 +44,21 @@ static void log_out(struct call *call)
     if (his)
         oidc_logout_url(call->node, SPAN_NONE, &call->arena, &a->back);
     f.logout_url = a->back;
-    if (!login_end(call))
+    if (!login_logout(call))
         respond(call, &f);
 }
 
-void access_now(struct call *call)
+void access_handle_public(struct call *call)
 {
     static void (*const ways[])(struct call *) = {
         [ACCESS_LOGOUT] = log_out,
         [ACCESS_OIDC_START] = oidc_login_start,
-        [ACCESS_OIDC_BACK] = oidc_login_back,
+        [ACCESS_OIDC_BACK] = oidc_login_callback,
         [ACCESS_OIDC_CODE] = oidc_login_code,
         [ACCESS_OIDC_DEVICE] = oidc_login_device,
         [ACCESS_OIDC_POLL] = oidc_login_poll,
-        [ACCESS_OIDC_OUT] = oidc_logout_there,
-        [ACCESS_OIDC_ENDS] = oidc_logout_told,
+        [ACCESS_OIDC_OUT] = oidc_logout_redirect,
+        [ACCESS_OIDC_ENDS] = oidc_backchannel_logout,
     };
     struct access_facts f = { .token = SPAN_NONE };
     enum access_verb verb = call->rest->access->verb;
@@ -82,7 +82,7 @@ static void answer_me(struct call *call)
 {
     struct access_facts f = { .token = SPAN_NONE };
     struct request r = { .type = REQUEST_AUTH_STATUS };
-    enum err e = login_of(call, &r);
+    enum err e = login_set_author(call, &r);
     if (e == ERR_OK && !r.author.len && auth_enabled(call->node->machine.auth))
         e = ERR_USER_EMPTY;
     f.author = r.author;
@@ -110,7 +110,7 @@ static void respond_to_oidc_login(struct call *call)
         oidc_login_done(call, a->token);
         return;
     }
-    oidc_keep(call, a->token);
+    oidc_session_begin(call, a->token);
     a->name = principal_name(call->caller.who);
     respond(call, &f);
 }
@@ -131,7 +131,7 @@ static void on_oidc_reply(struct call *call, const struct reply *reply)
         respond_to_oidc_login(call);
         return;
     }
-    enum err e = revoke_later(call, a->token, ends, ends + login_ttl_ms(n) + OIDC_SKEW_S * 1000);
+    enum err e = revoke_schedule(call, a->token, ends, ends + login_ttl_ms(n) + OIDC_SKEW_S * 1000);
     if (e != ERR_OK)
         call_end(call, e);
 }
@@ -226,14 +226,15 @@ static void on_replied(struct call *call, const struct reply *reply)
     if (of_accounts && !accounts_replied(call, reply))
         return;
     if (changes && reply->type != REQUEST_NONE &&
-        !reach_begin(call, &a->goal, false, on_goal_reached, &e))
+        !auth_reconcile_begin(call, &a->goal, false, on_goal_reached, &e))
         return;
     if (e != ERR_OK) {
         call_end(call, e);
         return;
     }
     if (a->verb >= ACCESS_OIDC_START && a->verb <= ACCESS_OIDC_ENDS) {
-        (a->verb == ACCESS_OIDC_ENDS ? oidc_logout_next(call) : on_oidc_reply(call, reply));
+        (a->verb == ACCESS_OIDC_ENDS ? oidc_backchannel_continue(call)
+                                     : on_oidc_reply(call, reply));
         return;
     }
     if (a->verb == ACCESS_LOGIN)
@@ -243,8 +244,8 @@ static void on_replied(struct call *call, const struct reply *reply)
     respond(call, &f);
 }
 
-const struct work_ops access_door = {
-    .known = call_rest_known, /* runs again after an OIDC code has been exchanged */
-    .read = call_read,
+const struct work_ops access_handler = {
+    .known = call_dispatch_rest, /* runs again after an OIDC code has been exchanged */
+    .read = call_on_read_index,
     .replied = on_replied,
 };

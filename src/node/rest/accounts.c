@@ -21,7 +21,7 @@ static bool plan_marker(struct node *n, const struct access_ask *ask, struct kv_
         return kv_get(n->machine.kv, key, 0) != NULL;
     }
     if (ask->verb != ACCESS_ACCOUNT_SET || ask->disabled ||
-        account_stored(n, ask->name, &before, &revision) != ERR_OK || !before.disabled)
+        account_load(n, ask->name, &before, &revision) != ERR_OK || !before.disabled)
         return false;
     *op = (struct kv_op){ .type = KV_OP_PUT, .put = { .key = key } };
     op->put.value = span_text(arena_format(&n->turn, "%lld", (long long)revision));
@@ -107,7 +107,7 @@ static void change_account(struct call_request *request)
     struct access_ask *ask = call->rest->access;
     struct account a;
     int64_t revision;
-    enum err e = account_stored(call->node, ask->name, &a, &revision);
+    enum err e = account_load(call->node, ask->name, &a, &revision);
     if (e == ERR_NOT_FOUND && ask->verb == ACCESS_ACCOUNT_SET)
         e = ERR_OK;
     if (e == ERR_OK && ask->verb == ACCESS_ACCOUNT_SET)
@@ -139,14 +139,14 @@ static bool sync_account_user(struct call *call, enum err *e)
     *e = ERR_OK;
     if (ask->verb == ACCESS_ACCOUNT_SET) {
         ask->goal.user = account_user(ask->name, &call->arena);
-        return reach_begin(call, &ask->goal, false, on_goal_reached, e);
+        return auth_reconcile_begin(call, &ask->goal, false, on_goal_reached, e);
     }
     struct request r = { .type = REQUEST_USER_DELETE };
     r.auth.user = account_user(ask->name, &n->turn);
     if (ask->verb != ACCESS_ACCOUNT_DELETE ||
         !auth_user_secret(n->machine.auth, r.auth.user, &hash, &no_password))
         return true;
-    *e = login_of(call, &r);
+    *e = login_set_author(call, &r);
     if (*e == ERR_OK)
         call_propose(call, &r);
     return *e != ERR_OK;

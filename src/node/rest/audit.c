@@ -29,4 +29,4 @@ static void on_replied(struct call *call, const struct reply *reply)
         call_end(call, e);
 }
 
-const struct work_ops audit_door = { .read = call_read, .replied = on_replied };
+const struct work_ops audit_handler = { .read = call_on_read_index, .replied = on_replied };

@@ -51,7 +51,7 @@ static void record_sample(struct node *n, struct figures *f)
     struct counted now = read_counters(n);
     struct gauges gauges = { 0 };
     double *out = f->values[f->n++ % SAMPLES_KEPT];
-    parts_measure(n, &gauges);
+    subsystems_collect_gauges(n, &gauges);
     for (int i = WRITES; i <= EVENTS; i++)
         out[i] = (double)(now.counts[i] - f->before.counts[i]) * 1000 / STEP_MS;
     out[SYNC_P99] = p99_seconds(&now.sync, &f->before.sync);

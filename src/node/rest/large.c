@@ -92,7 +92,7 @@ static void respond_with_outcome(struct large *x, struct outcome *o)
     const struct kv *kv = x->node->machine.kv;
     o->set = c;
     o->version = -1;
-    for (size_t i = 0; i < c->n && i < LARGE_TOLD; i++)
+    for (size_t i = 0; i < c->n && i < LARGE_LISTED_MAX; i++)
         c->items[i].before = kv_get(kv, c->items[i].key, 0);
     rest_outcome(o, kv, &x->call->arena, &a);
     answer(x, &a);
@@ -109,7 +109,7 @@ static void read_run(struct job *job)
 static void arrange_run(struct job *job)
 {
     struct large *x = (struct large *)((char *)job - offsetof(struct large, job));
-    gather_arrange(x->gather);
+    gather_sort(x->gather);
 }
 
 static void submit(struct large *x, void (*run)(struct job *job), void (*done)(struct job *job))
@@ -127,7 +127,7 @@ static void submit(struct large *x, void (*run)(struct job *job), void (*done)(s
 static bool finish_job(struct large *x)
 {
     x->busy = false;
-    parts_again(x->node);
+    node_request_iteration(x->node);
     if (call_back(x->call))
         return true;
     close_large(x);
@@ -151,7 +151,7 @@ static void read_done(struct job *job)
     else if (x->err != ERR_OK)
         refuse(x, x->err, x->detail);
     else if (x->call->rest->change->n_faults)
-        respond_with_outcome(x, &(struct outcome){ .kind = OUTCOME_FAULTY });
+        respond_with_outcome(x, &(struct outcome){ .kind = OUTCOME_INVALID });
     else
         begin_gather(x);
 }
@@ -211,7 +211,7 @@ static void gather_some(struct large *x)
     } else if (e != ERR_OK) {
         refuse(x, e, NULL);
     } else if (!more && c->n_faults) {
-        respond_with_outcome(x, &(struct outcome){ .kind = OUTCOME_FAULTY });
+        respond_with_outcome(x, &(struct outcome){ .kind = OUTCOME_INVALID });
     } else if (!more) {
         x->phase = ARRANGING;
         submit(x, arrange_run, arrange_done);
@@ -243,11 +243,11 @@ static void validate_some(struct large *x)
 {
     const struct change_set *c = x->call->rest->change;
     bool more;
-    enum err e = gather_judge(x->gather, x->node->machine.kv, STEP_KEYS, &x->faults, &more);
+    enum err e = gather_validate(x->gather, x->node->machine.kv, STEP_KEYS, &x->faults, &more);
     if (e != ERR_OK && x->faults.n) {
         x->node->metrics.checks_refused++;
         respond_with_outcome(
-            x, &(struct outcome){ .kind = OUTCOME_BROKEN, .err = e, .faults = x->faults });
+            x, &(struct outcome){ .kind = OUTCOME_RULE_VIOLATED, .err = e, .faults = x->faults });
     } else if (e != ERR_OK) {
         refuse(x, e, NULL);
     } else if (!more && c->dry_run) {
@@ -263,14 +263,14 @@ static bool propose(struct large *x, struct kv_txn *txn)
 {
     struct node *n = x->node;
     struct request who = { .type = REQUEST_NONE };
-    enum err e = login_of(x->call, &who);
+    enum err e = login_set_author(x->call, &who);
     struct request r = {
         .type = REQUEST_TXN, .author = who.author, .auth_revision = REQUEST_BY_NODE, .txn = *txn
     };
     if (e == ERR_OK)
-        e = pump_would(n, &r);
+        e = replica_dry_run(n, &r);
     if (e == ERR_OK)
-        e = pump_propose(n, &r, &x->call->ticket, 0);
+        e = replica_propose(n, &r, &x->call->ticket, 0);
     if (e != ERR_OK) {
         refuse(x, e, NULL);
         return false;
@@ -311,8 +311,8 @@ static bool store(struct large *x)
     if (!x->revision || x->told || x->stores >= STORES_MAX)
         return false;
     if (x->at < c->n) {
-        x->at += batch_store(&x->batch, x->revision, x->steps++, c->items + x->at, c->n - x->at,
-                             &n->turn, &txn);
+        x->at += batch_store_step_txn(&x->batch, x->revision, x->steps++, c->items + x->at,
+                                      c->n - x->at, &n->turn, &txn);
         return propose(x, &txn);
     }
     struct batch now;
@@ -347,7 +347,7 @@ static void on_replied(struct call *call, const struct reply *reply)
 {
     struct large *x = (struct large *)call->work;
     x->stores--;
-    parts_again(x->node);
+    node_request_iteration(x->node);
     if (reply->err != ERR_OK) {
         refuse(x, reply->err, NULL);
     } else if (!reply->txn.succeeded && !x->revision) {
@@ -379,7 +379,7 @@ static const struct work_ops large_work = { .replied = on_replied, .gone = gone 
 static void respond_batch_stopped(struct large *x, const struct batch *b)
 {
     char text[MESSAGE_MAX];
-    int64_t left = batch_left(x->node->machine.kv, b->id, &x->node->turn);
+    int64_t left = batch_changes_remaining(x->node->machine.kv, b->id, &x->node->turn);
     snprintf(text, sizeof(text),
              "%.*s. %lld of %lld changes are written; batch %lld can be resumed, or undone",
              (int)(b->why.len < MESSAGE_MAX / 2 ? b->why.len : MESSAGE_MAX / 2),
@@ -411,7 +411,7 @@ void large_begin(struct call *call)
 {
     struct node *n = call->node;
     struct change_set *c = call->rest->change;
-    pace_own_call(n);
+    pace_exclude_call(n);
     if (!c->dry_run && n->machine.level < MACHINE_LEVEL_BATCHES) {
         call_refuse_http(call, ERR_LEVEL,
                          "more changes than one transaction takes want a cluster "
@@ -432,7 +432,7 @@ void large_begin(struct call *call)
     work_begin(call, &x->work, &large_work);
     n->metrics.larges++;
     c->n = c->cap = c->n_faults = 0;
-    parts_again(n);
+    node_request_iteration(n);
     if (c->import) {
         buf_span(&x->file, call->http.body);
         submit(x, read_run, read_done);
@@ -519,14 +519,14 @@ static bool step(struct node *n)
     all->changed = false;
     if (all->rest.place)
         return false;
-    loop_spend(n->loop, pace_yields(n) ? YIELD_US : STEP_US);
+    loop_spend(n->loop, pace_should_yield(n) ? YIELD_US : STEP_US);
     while (idle < all->items.n && (!any || loop_left(n->loop))) {
         bool goes_on = advance(all->items.items[all->turn++ % all->items.n]);
         any = any || goes_on;
         idle = goes_on ? 0 : idle + 1;
     }
     if (any)
-        pace_rest(n, &all->rest, PAUSE_MS);
+        pace_pause(n, &all->rest, PAUSE_MS);
     return any;
 }
 
@@ -599,7 +599,7 @@ static void handle_batches_request(struct call *call)
     static const struct call_resource any_user = { .verb = CALL_USER };
     bool resumes = call->rest->batch->verb == BATCHES_RESUME;
     struct call_request *request = ARENA_NEW(&call->arena, struct call_request);
-    pace_own_call(call->node);
+    pace_exclude_call(call->node);
     *request = (struct call_request){ .ops = &ops,
                                       .resources = &any_user,
                                       .n_resources = 1,

@@ -7,14 +7,14 @@ struct call;
 struct part;
 struct work_ops;
 
-extern const struct work_ops access_door; /* handles calls with call->rest->access */
+extern const struct work_ops access_handler; /* handles calls with call->rest->access */
 /* Handles an access call that needs no authorization, that is, one whose request is
  * REQUEST_NONE. */
-void access_now(struct call *call);
+void access_handle_public(struct call *call);
 
 /* Handles calls with call->rest->change. It reads the state, builds a transaction from it, and
  * commits it if nothing has changed meanwhile. Otherwise it retries a limited number of times. */
-extern const struct work_ops transaction_door;
+extern const struct work_ops transaction_handler;
 
 /* Handles changes that need more than one transaction, and /v1/batches. */
 extern const struct part large_part;
@@ -22,4 +22,4 @@ extern const struct part large_part;
 extern const struct part figures_part;  /* /v1/figures */
 extern const struct part timeline_part; /* /v1/timeline */
 
-extern const struct work_ops audit_door; /* handles calls with call->rest->audit */
+extern const struct work_ops audit_handler; /* handles calls with call->rest->audit */

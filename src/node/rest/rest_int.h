@@ -14,6 +14,6 @@
  * now respond from call->rest->access, and false if the call continues or has been refused. */
 bool accounts_replied(struct call *call, const struct reply *reply);
 
-enum { LARGE_TOLD = 1000 /* changes listed in one response */ };
+enum { LARGE_LISTED_MAX = 1000 /* changes listed in one response */ };
 /* Takes over a call whose changes may not fit in one transaction. */
 void large_begin(struct call *call);

@@ -41,7 +41,7 @@ static void respond(struct timeline_scan *x)
     struct call *call = x->request.call;
     struct http_answer a;
     if (may_read_key(x, keys_prefix(KEYS_AUDIT)))
-        timeline_journal(x->timeline, call->node->machine.journal);
+        timeline_add_journal(x->timeline, call->node->machine.journal);
     rest_timeline(call->rest->timeline, x->timeline, &call->arena, &a);
     call->tells_age = true;
     call_leave(&x->request);
@@ -60,7 +60,7 @@ static void run(struct call_request *request)
     } else {
         x->timeline = timeline_open(&n->alloc, request->call->rest->timeline);
         VEC_PUSH(&n->state.looks->items, &n->alloc, x);
-        parts_again(n);
+        node_request_iteration(n);
     }
 }
 
@@ -91,9 +91,9 @@ static bool step(struct node *n)
     loop_spend(n->loop, STEP_US);
     do {
         struct timeline_scan *x = all->items.items[all->turn++ % all->items.n];
-        const struct timeline_sight sight = { .may = may_read_key,
-                                              .context = x,
-                                              .why = change_log_of };
+        const struct timeline_callbacks sight = { .may = may_read_key,
+                                                  .context = x,
+                                                  .why = change_log_of };
         bool more = timeline_step(x->timeline, n->machine.kv, &sight, &n->apply);
         arena_reset(&n->apply);
         if (!more)

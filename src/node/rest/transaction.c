@@ -29,7 +29,7 @@ static void plan(struct call_request *request)
     bool writes;
     n->metrics.changes_repeated += request->conflicts > 0;
     if (rest->change->services)
-        parts_of_rest(n, REST_SERVICES)->plans(call);
+        subsystems_find_rest_handler(n, REST_SERVICES)->plans(call);
     rest_change(rest, n->machine.kv, &call->arena, &a, &writes);
     if (rest->change->large) {
         large_begin(call);
@@ -44,12 +44,12 @@ static void plan(struct call_request *request)
     enum err e = authorize_write(request, &r);
     if (e == ERR_OK) {
         rest->request = r;
-        if (call_check(call))
+        if (call_validate_write(call))
             call_commit(request, &rest->request);
         return;
     }
-    /* For a dry run as a draft, call_check requires the permission to propose instead. */
-    if (e == ERR_PERMISSION_DENIED && rest->consent.as_draft && !call_check(call))
+    /* For a dry run as a draft, call_validate_write requires the permission to propose instead. */
+    if (e == ERR_PERMISSION_DENIED && rest->consent.as_draft && !call_validate_write(call))
         return;
     audit_refused(call, &r, e);
     call_refuse(request, e);
@@ -90,4 +90,4 @@ static void on_read(struct call *call, const struct reply *reply)
     call_submit(call, &t->request);
 }
 
-const struct work_ops transaction_door = { .read = call_read, .replied = on_read };
+const struct work_ops transaction_handler = { .read = call_on_read_index, .replied = on_read };

@@ -9,13 +9,13 @@
 struct request_state {
     struct call_request request;
     struct call *call;
-    struct rollout_ask *ask;
+    struct rollout_rest_request *ask;
     struct census *census;
     bool over_limit; /* There were ROLLOUT_CALLS_MAX calls when it came. */
     /* The remaining fields are used only to start a rollout. */
     struct span asked;           /* the plan before its waves were fixed */
     struct rollout_plan settled; /* the plan after its waves were fixed */
-    struct gate_ask gates[ROLLOUT_GATES_MAX];
+    struct rollout_gate_query gates[ROLLOUT_GATES_MAX];
     size_t gates_left;
     bool gates_passed;
 };
@@ -26,7 +26,7 @@ static void on_call_gone(struct call_request *request)
     a->call->node->state.rollouts->calls--;
     census_close(&a->census);
     for (size_t i = 0; i < ROLLOUT_GATES_MAX; i++)
-        gate_forget(&a->gates[i]);
+        rollout_gate_cancel(&a->gates[i]);
 }
 
 /* Leaves at once, because an HTTP/2 call outlives its answer and other gates may still reply. */
@@ -61,7 +61,7 @@ static const struct rollout *load(struct request_state *a)
 {
     struct call *call = a->call;
     const struct rollout *r =
-        rollout_set_find(rollout_now(config_rollouts(call->node)), a->ask->id);
+        rollout_set_find(rollout_active_set(config_rollouts(call->node)), a->ask->id);
     if (!r)
         r = rollout_load(call->node->machine.kv, a->ask->id, 0, &call->arena);
     if (!r)
@@ -73,12 +73,13 @@ static void respond_rollout(struct request_state *a, const struct rollout *r, in
 {
     static const struct rollout_census nobody;
     struct call *call = a->call;
-    struct rollout_told told = { .status = status };
+    struct rollout_live_status told = { .status = status };
     struct http_answer out;
     if (a->census && r->state.phase < ROLLOUT_DONE) {
         told.census = census_clients(a->census);
         told.report = census_report(a->census);
-        told.n_regions = regions_seen(call->node, r->id, &call->arena, &told.regions);
+        told.n_regions =
+            rollout_load_region_reports(call->node, r->id, &call->arena, &told.regions);
     }
     if (a->ask->what == ROLLOUTS_CLIENTS)
         rest_rollout_clients(a->ask, r, told.census ? told.census : &nobody, &call->arena, &out);
@@ -97,7 +98,7 @@ static bool validate_start(struct request_state *a)
     struct http_answer out;
     struct outcome o;
     s->set->world = call->rest->world;
-    rollout_start_judge(s, call->node->machine.kv, &call->arena, &o);
+    rollout_start_validate(s, call->node->machine.kv, &call->arena, &o);
     if (o.kind != OUTCOME_WRITES) {
         rest_outcome(&o, call->node->machine.kv, &call->arena, &out);
         respond(a, &out);
@@ -125,7 +126,7 @@ static void write_start(struct request_state *a)
     r->plan = a->settled;
     r->author = a->request.user;
     r->started_ms = loop_wall_ms(n->loop);
-    rollout_enter(
+    rollout_enter_phase(
         &r->state, ROLLOUT_WAITING,
         (struct rollout_event){ .at_ms = r->started_ms,
                                 .by = a->request.user.len ? a->request.user : SPAN("anonymous"),
@@ -152,7 +153,7 @@ static void pass_gates(struct request_state *a)
 
 /* Checks a gate's trial result. A hook must only follow the protocol. A query must already be
  * within its limits, unless it refers to hosts, which are not known yet. */
-static void on_gate_trial(struct gate_ask *g, struct rollout_answer said)
+static void on_gate_trial(struct rollout_gate_query *g, struct rollout_gate_result said)
 {
     struct request_state *a = g->context;
     const struct rollout_gate *gate = &a->settled.gates[g - a->gates];
@@ -170,14 +171,15 @@ static void try_gates(void *context)
     struct request_state *a = context;
     const struct rollout *r = &a->ask->start.rollout;
     for (size_t i = 0; i < r->plan.n_gates; i++) {
-        struct gate_ask *g = &a->gates[i];
+        struct rollout_gate_query *g = &a->gates[i];
         if (r->plan.gates[i].kind == ROLLOUT_PERSON)
             continue;
-        *g = (struct gate_ask){ .heard = on_gate_trial, .context = a };
-        struct rollout_answer said =
+        *g = (struct rollout_gate_query){ .heard = on_gate_trial, .context = a };
+        struct rollout_gate_result said =
             !rollout_has_kind(&r->plan, false) && rollout_query_has_hosts(r->plan.gates[i].text)
-                ? rollout_answer(ROLLOUT_HOLDS, "flags go by users, so $in and $out have no hosts")
-                : gate_ask(a->call->node, g, r, i, census_clients(a->census), true);
+                ? rollout_gate_result(ROLLOUT_HOLDS,
+                                      "flags go by users, so $in and $out have no hosts")
+                : rollout_gate_query(a->call->node, g, r, i, census_clients(a->census), true);
         if (!g->job) {
             on_gate_trial(g, said);
             return;
@@ -193,8 +195,9 @@ static void fix_waves(void *context)
     struct request_state *a = context;
     struct call *call = a->call;
     const char *why;
-    enum err e = rollout_waves_settle(&a->settled, census_clients(a->census),
-                                      regions_named(call->node, &call->arena), &call->arena, &why);
+    enum err e =
+        rollout_waves_expand(&a->settled, census_clients(a->census),
+                             rollout_region_names(call->node, &call->arena), &call->arena, &why);
     if (e != ERR_OK) {
         reject(a, e, why);
         return;
@@ -206,7 +209,7 @@ static void fix_waves(void *context)
 
 static void start(struct request_state *a)
 {
-    call_lend(a->call); /* the cluster version may have risen meanwhile */
+    call_prepare_rest(a->call); /* the cluster version may have risen meanwhile */
     if (!a->call->rest->world->rollouts)
         reject(a, ERR_LEVEL, NULL);
     else if (a->request.user.len > CONFIG_AUTHOR_MAX)
@@ -222,7 +225,7 @@ static void start(struct request_state *a)
 static void run_command(struct request_state *a)
 {
     struct call *call = a->call;
-    struct rollout_ask *ask = a->ask;
+    struct rollout_rest_request *ask = a->ask;
     const struct rollout *r = load(a);
     struct rollout_event event = { .at_ms = loop_wall_ms(call->node->loop),
                                    .by = a->request.user,
@@ -231,14 +234,15 @@ static void run_command(struct request_state *a)
     struct request request;
     if (!r)
         return;
-    enum err e = rollout_may(r, ask->verb, call->rest->world, &call->arena);
+    enum err e = rollout_authorize(r, ask->verb, call->rest->world, &call->arena);
     const char *why = e == ERR_OK ? rollout_command(r, ask->verb, event, &next) : NULL;
     if (e == ERR_OK && !why && ask->wave >= 0 && ask->wave != (int64_t)r->state.n_waves)
         why = rollout_format(&call->arena, "it is in wave %zu now", r->state.n_waves);
     if (ask->verb == ROLLOUT_APPROVE || ask->verb == ROLLOUT_NEXT)
         ask->wave = (int64_t)r->state.n_waves;
     if (e == ERR_OK && !why)
-        why = rollout_request(call->node, r, &next, a->request.user, &call->arena, &request);
+        why = rollout_build_step_request(call->node, r, &next, a->request.user, &call->arena,
+                                         &request);
     if (e != ERR_OK || why)
         reject(a, why ? ERR_ROLLOUT_STATE : e, why);
     else
@@ -250,7 +254,7 @@ static void show_rollout(struct request_state *a)
     const struct rollout *r = load(a);
     if (!r)
         return;
-    enum err e = rollout_may_see(r, a->call->rest->world, &a->call->arena);
+    enum err e = rollout_authorize_view(r, a->call->rest->world, &a->call->arena);
     if (e != ERR_OK)
         reject(a, e, NULL);
     else if (!a->census && r->state.phase < ROLLOUT_DONE)
@@ -297,7 +301,7 @@ static const struct call_ops ops = {
 
 /* Reads work without a quorum. They need a read index only for a rollout that this member does not
  * know. */
-static bool needs_leader(struct node *n, const struct rollout_ask *ask)
+static bool needs_leader(struct node *n, const struct rollout_rest_request *ask)
 {
     return ask->what >= ROLLOUTS_START ||
            (ask->id && !kv_get(n->machine.kv, rollout_key(KEYS_ROLLOUT, ask->id, "", &n->turn), 0));
@@ -308,7 +312,7 @@ void rollout_call_begin(struct call *call)
 {
     static const struct call_resource any_user = { .verb = CALL_USER };
     struct node *n = call->node;
-    struct rollout_ask *ask = call->rest->rollout;
+    struct rollout_rest_request *ask = call->rest->rollout;
     struct request_state *a = ARENA_NEW(&call->arena, struct request_state);
     a->call = call;
     a->ask = ask;

@@ -176,7 +176,7 @@ static void on_page(struct census *c, struct asked *m, const struct peer_counted
     loop_timer_set(c->node->loop, &c->timer, c->heard_ms);
 }
 
-bool census_frame(struct node *n, uint64_t from, const struct peer_frame *f)
+bool census_on_peer_frame(struct node *n, uint64_t from, const struct peer_frame *f)
 {
     if (f->type == PEER_CENSUS && has_state(n))
         send_page(n, from, &f->census);

@@ -44,8 +44,8 @@ static const struct rollout_state *state_at(struct client_scan *x, int64_t revis
 static bool had_new_values(struct client_scan *x, bool flags, int64_t revision)
 {
     const struct rollout_state *s = x->rollout && revision ? state_at(x, revision) : NULL;
-    return s &&
-           (flags ? rollout_flags_begun(&x->plan, s) : rollout_reached(s, x->client.place) > 0);
+    return s && (flags ? rollout_flags_begun(&x->plan, s)
+                       : rollout_first_wave_reaching(s, x->client.place) > 0);
 }
 
 static bool is_affected(struct client_scan *x, const struct delivery_row *row)
@@ -61,7 +61,7 @@ static bool is_affected(struct client_scan *x, const struct delivery_row *row)
                                          .exact = s->kind == DELIVERY_KEY,
                                          .flags = s->kind == DELIVERY_FLAGS,
                                          .resolves = row->reads != NULL };
-        known = &answers[rollout_concerns(&x->plan, &reader, x->kv, &x->arena)];
+        known = &answers[rollout_affects_reader(&x->plan, &reader, x->kv, &x->arena)];
         map_set(&x->scopes, key, known);
     }
     return *known;
@@ -90,8 +90,8 @@ static void evaluate_health(struct client_scan *x)
     struct rollout_client *c = &x->client;
     const struct catalog *catalog = discovery_catalog(n);
     const struct kv_version *v =
-        rollout_registered(config_rollouts(n), x->kv, c->client, c->instance);
-    struct catalog_place place;
+        rollout_find_registration(config_rollouts(n), x->kv, c->client, c->instance);
+    struct catalog_key_parts place;
     if (!v || !catalog_key_read(kv_key(v), CATALOG_SERVICES, &place))
         return;
     const struct catalog_instance *i = catalog ? catalog_at(catalog, &place) : NULL;
@@ -120,10 +120,10 @@ static void finish_client(struct client_scan *x)
     x->concerned = false;
     if (!x->speaks)
         c->flags |= ROLLOUT_IS_SILENT;
-    else if (c->flags & ROLLOUT_HAS && !x->behind)
-        c->flags |= ROLLOUT_RUNS;
+    else if (c->flags & ROLLOUT_DELIVERED && !x->behind)
+        c->flags |= ROLLOUT_ACKED;
     bool gone = c->flags & ROLLOUT_IS_GONE;
-    if (c->flags & (gone ? ROLLOUT_RUNS : ROLLOUT_HAS))
+    if (c->flags & (gone ? ROLLOUT_ACKED : ROLLOUT_DELIVERED))
         evaluate_health(x);
     if (!gone || c->flags & (ROLLOUT_FAILED | ROLLOUT_CRITICAL))
         rollout_client_write(c, x->out);
@@ -152,7 +152,7 @@ static void visit(void *context, const struct delivery_row *row)
     bool flags = row->scope->kind == DELIVERY_FLAGS;
     if (row->first)
         finish_client(x);
-    if (!rollout_hears(&x->plan, row->user) || !is_affected(x, row))
+    if (!rollout_is_reporter(&x->plan, row->user) || !is_affected(x, row))
         return;
     if (!x->concerned)
         begin_client(x, row);
@@ -164,7 +164,7 @@ static void visit(void *context, const struct delivery_row *row)
         c->flags |= ROLLOUT_IS_UNIT;
     if (!had_new_values(x, flags, INT64_MAX))
         return;
-    c->flags |= ROLLOUT_HAS;
+    c->flags |= ROLLOUT_DELIVERED;
     x->behind = x->behind || (speaks && !had_new_values(x, flags, row->revision));
     if (row->error.len && had_new_values(x, flags, row->failed)) {
         c->flags |= ROLLOUT_FAILED;
@@ -175,7 +175,7 @@ static void visit(void *context, const struct delivery_row *row)
 void rollout_clients_page(struct node *n, int64_t id, struct span plan, struct buf *cursor,
                           struct buf *out)
 {
-    const struct rollout_set *set = rollout_now(config_rollouts(n));
+    const struct rollout_set *set = rollout_active_set(config_rollouts(n));
     struct client_scan x = {
         .node = n, .kv = n->machine.kv, .region = regions_self(n->machine.regions), .out = out
     };

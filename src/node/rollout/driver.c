@@ -14,18 +14,18 @@ struct driver {
     int64_t id;
     uint64_t term;
     bool home; /* false if this region only reports to the home region */
-    struct rollout_memory memory;
+    struct rollout_leader_state memory;
     struct census *census; /* the running census; if NULL, the timer is set */
     struct loop_timer timer;
-    struct gate_ask asks[ROLLOUT_GATES_MAX];
+    struct rollout_gate_query asks[ROLLOUT_GATES_MAX];
     int64_t proposed_on, proposed_ms; /* state revision and time of the last proposal */
     bool overdue;                     /* the overdue warning has been logged */
 };
 
 static bool leads(struct node *n)
 {
-    return replica_leads(n) && replica_counts(n) && !transfer_loading(n) && cluster_has_state(n) &&
-           !n->state.rollouts->ended;
+    return replica_leads(n) && replica_is_established_leader(n) && !transfer_loading(n) &&
+           cluster_has_state(n) && !n->state.rollouts->ended;
 }
 
 /* Returns the driver's rollout, or NULL if it has ended or this member no longer drives it. */
@@ -33,22 +33,22 @@ static const struct rollout *rollout_of(const struct driver *d)
 {
     struct node *n = d->node;
     bool drives = leads(n) && d->term == n->header.term && d->home == replica_is_home(n);
-    return drives ? rollout_set_find(rollout_now(config_rollouts(n)), d->id) : NULL;
+    return drives ? rollout_set_find(rollout_active_set(config_rollouts(n)), d->id) : NULL;
 }
 
 /* ---- steps ---- */
 
-const char *rollout_request(struct node *n, const struct rollout *r,
-                            const struct rollout_state *next, struct span author,
-                            struct arena *arena, struct request *out)
+const char *rollout_build_step_request(struct node *n, const struct rollout *r,
+                                       const struct rollout_state *next, struct span author,
+                                       struct arena *arena, struct request *out)
 {
-    const struct config_world *world = config_world_as(n, r->author, arena);
+    const struct config_callbacks *world = config_context_for_user(n, r->author, arena);
     *out =
         (struct request){ .type = REQUEST_TXN, .author = author, .auth_revision = REQUEST_BY_NODE };
     const char *why = rollout_step_txn(r, next, world, n->machine.kv, arena, &out->txn);
     enum err e = why ? ERR_OK : request_check(out, arena);
     if (!why && e == ERR_OK)
-        e = pump_would(n, out);
+        e = replica_dry_run(n, out);
     if (next->phase != ROLLOUT_UNDONE)
         return e == ERR_OK ? why : err_text(e);
     if (e == ERR_NOSPACE || e == ERR_QUOTA_EXCEEDED)
@@ -74,10 +74,10 @@ void rollout_audit(struct node *n, const struct request *request, const struct r
     struct rollout_counts k = rollout_count(&r->state, census);
     const struct rollout_client *c = k.failed > r->plan.errors_max ? k.a_failed : NULL;
     if (c)
-        audit_own_about(n, request, "rollout", names,
-                        (struct span[]){ c->user, c->client, c->instance }, 3);
+        audit_node_write_fields(n, request, "rollout", names,
+                                (struct span[]){ c->user, c->client, c->instance }, 3);
     else
-        audit_own(n, request, "rollout");
+        audit_node_write(n, request, "rollout");
 }
 
 static void propose(struct driver *d, const struct rollout *r, struct rollout_state *next)
@@ -89,14 +89,14 @@ static void propose(struct driver *d, const struct rollout *r, struct rollout_st
     if (again && now < d->proposed_ms + PROPOSE_RETRY_MS)
         return;
     struct span author = next->phase == ROLLOUT_DONE ? r->author : SPAN("rollout");
-    const char *why = rollout_request(n, r, next, author, &n->turn, &request);
+    const char *why = rollout_build_step_request(n, r, next, author, &n->turn, &request);
     if (why) {
         *next = r->state;
         if (!rollout_hold(next, "write", span_text(why), loop_wall_ms(n->loop)) ||
-            rollout_request(n, r, next, SPAN("rollout"), &n->turn, &request))
+            rollout_build_step_request(n, r, next, SPAN("rollout"), &n->turn, &request))
             return;
     }
-    if (pump_propose(n, &request, NULL, 0) != ERR_OK)
+    if (replica_propose(n, &request, NULL, 0) != ERR_OK)
         return;
     rollout_audit(n, &request, r, census_clients(d->census));
     d->proposed_on = r->state_revision;
@@ -107,8 +107,7 @@ static void propose(struct driver *d, const struct rollout *r, struct rollout_st
 
 static void warn_overdue(struct driver *d, const struct rollout *r)
 {
-    bool overdue =
-        rollout_standing_ms(&r->state, loop_wall_ms(d->node->loop)) >= ROLLOUT_OVERDUE_MS;
+    bool overdue = rollout_stalled_ms(&r->state, loop_wall_ms(d->node->loop)) >= ROLLOUT_OVERDUE_MS;
     if (overdue && !d->overdue)
         slog(SLOG_WARN, "a rollout has been standing for a day; after a week it is rolled back",
              "id=%lld", (long long)r->id);
@@ -117,25 +116,25 @@ static void warn_overdue(struct driver *d, const struct rollout *r)
 
 /* ---- the loop ---- */
 
-static void on_gate_result(struct gate_ask *a, struct rollout_answer answer)
+static void on_gate_result(struct rollout_gate_query *a, struct rollout_gate_result answer)
 {
     struct driver *d = a->context;
     const struct rollout *r = rollout_of(d);
     if (r)
-        rollout_gate_heard(r, &d->memory, (size_t)(a - d->asks), a->asked_ms, answer);
+        rollout_gate_record_result(r, &d->memory, (size_t)(a - d->asks), a->asked_ms, answer);
     if (answer.verdict == ROLLOUT_BREAKS && !d->census)
         loop_timer_set(d->node->loop, &d->timer, loop_now_ms(d->node->loop));
 }
 
-static void query_gates(struct driver *d, const struct rollout *r, const struct rollout_facts *f)
+static void query_gates(struct driver *d, const struct rollout *r, const struct rollout_inputs *f)
 {
     for (size_t i = 0; i < r->plan.n_gates && !f->ahead; i++) {
-        struct gate_ask *a = &d->asks[i];
+        struct rollout_gate_query *a = &d->asks[i];
         if (a->job || !rollout_gate_due(r, &d->memory, i, f->now_ms,
                                         d->node->params.rollout_gate_interval_ms))
             continue;
-        *a = (struct gate_ask){ .heard = on_gate_result, .context = d };
-        struct rollout_answer answer = gate_ask(d->node, a, r, i, f->census, false);
+        *a = (struct rollout_gate_query){ .heard = on_gate_result, .context = d };
+        struct rollout_gate_result answer = rollout_gate_query(d->node, a, r, i, f->census, false);
         if (!a->job)
             on_gate_result(a, answer);
     }
@@ -146,15 +145,15 @@ static void on_census_done(void *context)
     struct driver *d = context;
     struct node *n = d->node;
     const struct rollout *r = rollout_of(d);
-    struct rollout_facts f = { .census = census_clients(d->census),
-                               .now_ms = loop_now_ms(n->loop),
-                               .wall_ms = loop_wall_ms(n->loop) };
+    struct rollout_inputs f = { .census = census_clients(d->census),
+                                .now_ms = loop_now_ms(n->loop),
+                                .wall_ms = loop_wall_ms(n->loop) };
     if (r && !d->home) {
-        regions_report(n, r, &d->memory, &f);
+        rollout_write_region_report(n, r, &d->memory, &f);
     } else if (r) {
         struct rollout_state next;
-        f.n_regions = regions_seen(n, r->id, &n->turn, &f.regions);
-        f.ahead = rollout_ahead(rollout_now(config_rollouts(n)), r);
+        f.n_regions = rollout_load_region_reports(n, r->id, &n->turn, &f.regions);
+        f.ahead = rollout_blocked_by(rollout_active_set(config_rollouts(n)), r);
         if (rollout_step(r, &d->memory, &f, &n->turn, &next))
             propose(d, r, &next);
         query_gates(d, r, &f);
@@ -191,7 +190,7 @@ static void drop(struct driver **at)
     *at = d->next;
     census_close(&d->census);
     for (size_t i = 0; i < ROLLOUT_GATES_MAX; i++)
-        gate_forget(&d->asks[i]);
+        rollout_gate_cancel(&d->asks[i]);
     loop_timer_clear(d->node->loop, &d->timer);
     mem_free(&d->node->alloc, d, sizeof(*d));
 }
@@ -199,7 +198,7 @@ static void drop(struct driver **at)
 void drivers_sync(struct node *n)
 {
     struct rollouts *all = n->state.rollouts;
-    const struct rollout_set *set = rollout_now(config_rollouts(n));
+    const struct rollout_set *set = rollout_active_set(config_rollouts(n));
     for (struct driver **at = &all->drivers; *at;)
         if (rollout_of(*at))
             at = &(*at)->next;

@@ -16,7 +16,7 @@ struct gate_pool {
 struct gate_job {
     struct job job;
     struct node *node;
-    struct gate_ask *ask; /* NULL if the query was canceled */
+    struct rollout_gate_query *ask; /* NULL if the query was canceled */
     size_t worker;
     atomic_bool stop;
     /* The worker thread owns these fields while the job runs. */
@@ -24,7 +24,7 @@ struct gate_job {
     struct arena arena;
     struct rollout_gate gate;
     struct fetch fetch;
-    struct rollout_answer answer;
+    struct rollout_gate_result answer;
 };
 
 /* ---- addresses ---- */
@@ -86,9 +86,10 @@ static void run_job(struct job *job)
         return;
     buf_open(&body, &j->alloc);
     j->fetch.body = &body;
-    j->answer = fetch_do(&j->fetch) == ERR_OK
-                    ? rollout_gate_read(&j->gate, j->fetch.status, buf_all(&body), &j->arena)
-                    : rollout_answer(ROLLOUT_HOLDS, "no answer: %s", j->fetch.why);
+    j->answer =
+        fetch_do(&j->fetch) == ERR_OK
+            ? rollout_gate_parse_response(&j->gate, j->fetch.status, buf_all(&body), &j->arena)
+            : rollout_gate_result(ROLLOUT_HOLDS, "no answer: %s", j->fetch.why);
     j->fetch.body = NULL;
     buf_close(&body);
 }
@@ -147,29 +148,30 @@ static bool make_query(struct gate_job *j, struct span url, const struct rollout
 
 /* Returns the result for a query whose $in or $out is empty. That is expected for $in before the
  * first wave and for $out in the last wave; otherwise the gate holds the rollout. */
-static struct rollout_answer without_hosts(const struct rollout *r,
-                                           const struct rollout_census *clients)
+static struct rollout_gate_result without_hosts(const struct rollout *r,
+                                                const struct rollout_census *clients)
 {
     struct rollout_counts k = rollout_count(&r->state, clients);
     bool named = !k.units;
     for (size_t i = 0; i < clients->n && !named; i++)
         named = clients->clients[i].host.len > 0;
     if (named && (!k.in || k.in == k.units))
-        return rollout_answer(ROLLOUT_UNUSED, "%s has no hosts now", k.in ? "$out" : "$in");
-    return rollout_answer(ROLLOUT_HOLDS, "no client has told a host for $in or $out");
+        return rollout_gate_result(ROLLOUT_UNUSED, "%s has no hosts now", k.in ? "$out" : "$in");
+    return rollout_gate_result(ROLLOUT_HOLDS, "no client has told a host for $in or $out");
 }
 
-struct rollout_answer gate_ask(struct node *n, struct gate_ask *a, const struct rollout *r,
-                               size_t gate, const struct rollout_census *clients, bool trial)
+struct rollout_gate_result rollout_gate_query(struct node *n, struct rollout_gate_query *a,
+                                              const struct rollout *r, size_t gate,
+                                              const struct rollout_census *clients, bool trial)
 {
     const struct rollout_gate *g = &r->plan.gates[gate];
     struct span url = address_of(n, g);
     CHECK(!a->job);
     a->asked_ms = loop_now_ms(n->loop);
     if (!url.len)
-        return rollout_answer(ROLLOUT_HOLDS, "member %s has %s", n->params.name,
-                              g->kind == ROLLOUT_QUERY ? "no parameter rollout-metrics"
-                                                       : "no such name in its rollout-hooks");
+        return rollout_gate_result(ROLLOUT_HOLDS, "member %s has %s", n->params.name,
+                                   g->kind == ROLLOUT_QUERY ? "no parameter rollout-metrics"
+                                                            : "no such name in its rollout-hooks");
     struct gate_job *j = mem_zero(&n->alloc, sizeof(*j));
     j->job = (struct job){ .run = run_job, .done = on_job_done };
     j->node = n;
@@ -192,10 +194,10 @@ struct rollout_answer gate_ask(struct node *n, struct gate_ask *a, const struct 
     a->job = j;
     j->ask = a;
     submit(n, j);
-    return (struct rollout_answer){ .verdict = ROLLOUT_PENDING };
+    return (struct rollout_gate_result){ .verdict = ROLLOUT_PENDING };
 }
 
-void gate_forget(struct gate_ask *a)
+void rollout_gate_cancel(struct rollout_gate_query *a)
 {
     if (a->job) {
         a->job->ask = NULL;

@@ -5,18 +5,19 @@
 
 enum { REPORTS_STALE_MS = 10000 }; /* a region whose writes are this stale counts as silent */
 
-size_t regions_seen(struct node *n, int64_t id, struct arena *arena,
-                    const struct rollout_seen **out)
+size_t rollout_load_region_reports(struct node *n, int64_t id, struct arena *arena,
+                                   const struct rollout_region_report **out)
 {
     const struct region_table *t = regions_table(n->machine.regions);
     uint32_t group = region_place(n->machine.regions, keys_prefix(KEYS_ROLLOUT)).group;
-    struct rollout_seen *all = t ? ARENA_ARRAY(arena, struct rollout_seen, t->n_regions) : NULL;
+    struct rollout_region_report *all =
+        t ? ARENA_ARRAY(arena, struct rollout_region_report, t->n_regions) : NULL;
     size_t count = 0;
     for (size_t i = 0; t && i < t->n_regions; i++) {
         struct span name = t->regions[i].name;
         if (span_equal(name, regions_self(n->machine.regions)))
             continue;
-        all[count] = rollout_seen_load(n->machine.kv, name, id, 0, arena);
+        all[count] = rollout_region_report_load(n->machine.kv, name, id, 0, arena);
         all[count++].silent = region_silent_ms(n, name) > REGION_AWAY_MS ||
                               region_staleness_ms(n, name, group) > REPORTS_STALE_MS;
     }
@@ -24,10 +25,10 @@ size_t regions_seen(struct node *n, int64_t id, struct arena *arena,
     return count;
 }
 
-struct rollout_regions regions_named(struct node *n, struct arena *arena)
+struct rollout_regions rollout_region_names(struct node *n, struct arena *arena)
 {
-    const struct rollout_seen *others;
-    size_t count = regions_seen(n, 0, arena, &others);
+    const struct rollout_region_report *others;
+    size_t count = rollout_load_region_reports(n, 0, arena, &others);
     struct span *names = ARENA_ARRAY(arena, struct span, count + 1);
     names[0] = regions_self(n->machine.regions);
     for (size_t i = 0; i < count; i++)
@@ -42,22 +43,23 @@ static void write_own(struct node *n, const struct txn *t, const struct rollout 
 {
     struct request r = txn_request(t, true);
     r.author = SPAN("rollout");
-    enum err e = pump_would(n, &r);
+    enum err e = replica_dry_run(n, &r);
     if (e == ERR_OK)
-        e = pump_propose(n, &r, NULL, 0);
+        e = replica_propose(n, &r, NULL, 0);
     if (e != ERR_OK)
         slog(SLOG_DEBUG, "a report on a rollout is not written", "error=%s", err_code(e));
     else if (stops)
         rollout_audit(n, &r, stops, census);
 }
 
-void regions_report(struct node *n, const struct rollout *r, struct rollout_memory *m,
-                    const struct rollout_facts *f)
+void rollout_write_region_report(struct node *n, const struct rollout *r,
+                                 struct rollout_leader_state *m, const struct rollout_inputs *f)
 {
     struct span self = regions_self(n->machine.regions),
-                key = rollout_seen_key(self, r->id, &n->turn);
-    struct rollout_seen own = rollout_seen_load(n->machine.kv, self, r->id, 0, &n->turn);
-    struct span text = r->stopped ? SPAN_NONE : rollout_seen_next(r, &own, m, f, &n->turn);
+                key = rollout_region_report_key(self, r->id, &n->turn);
+    struct rollout_region_report own =
+        rollout_region_report_load(n->machine.kv, self, r->id, 0, &n->turn);
+    struct span text = r->stopped ? SPAN_NONE : rollout_region_report_next(r, &own, m, f, &n->turn);
     const struct kv_version *stored = kv_get(n->machine.kv, key, 0);
     struct txn t = { .arena = &n->turn };
     struct buf value;
@@ -65,17 +67,19 @@ void regions_report(struct node *n, const struct rollout *r, struct rollout_memo
         return;
     buf_open(&value, &n->alloc);
     buf_span(&value, text);
-    txn_if(&t, key, own.revision);
+    txn_if_revision(&t, key, own.revision);
     txn_put(&t, key, &value);
     write_own(n, &t, m->gates[ROLLOUT_CLIENTS].verdict == ROLLOUT_BREAKS ? r : NULL, f->census);
 }
 
 /* Removes the reports of rollouts older than the oldest running one. */
-void regions_remove_reports(struct node *n)
+void rollout_remove_old_reports(struct node *n)
 {
-    const struct rollout_set *set = rollout_now(config_rollouts(n));
-    struct span self = regions_self(n->machine.regions), from = rollout_seen_key(self, 0, &n->turn);
-    struct span end = rollout_seen_key(self, set->n ? set->items[0]->id : INT64_MAX, &n->turn);
+    const struct rollout_set *set = rollout_active_set(config_rollouts(n));
+    struct span self = regions_self(n->machine.regions),
+                from = rollout_region_report_key(self, 0, &n->turn);
+    struct span end =
+        rollout_region_report_key(self, set->n ? set->items[0]->id : INT64_MAX, &n->turn);
     struct txn t = { .arena = &n->turn };
     if (!self.len || !kv_count(n->machine.kv, from, end))
         return;

@@ -45,13 +45,13 @@ struct census *census_open(struct node *n, int64_t id, struct span plan,
 void census_close(struct census **c); /* accepts a NULL *c; sets *c to NULL */
 const struct rollout_census *census_clients(const struct census *c);
 struct span census_report(const struct census *c); /* the leader's report; empty if none arrived */
-bool census_frame(struct node *n, uint64_t from, const struct peer_frame *f);
+bool census_on_peer_frame(struct node *n, uint64_t from, const struct peer_frame *f);
 
 /* ---- gate.c ---- */
 
 /* One query to Prometheus or a hook. The owner fills in the callback (heard) and context. */
-struct gate_ask {
-    void (*heard)(struct gate_ask *a, struct rollout_answer answer);
+struct rollout_gate_query {
+    void (*heard)(struct rollout_gate_query *a, struct rollout_gate_result answer);
     void *context;
     int64_t asked_ms;
     struct gate_job *job; /* NULL if no query is running */
@@ -59,9 +59,10 @@ struct gate_ask {
 bool gate_params_check(struct node *n); /* false, with the reason logged, if a URL is invalid */
 /* Queries a gate. If the result is ROLLOUT_PENDING, a->heard is called later. trial is true if the
  * rollout has not started yet. */
-struct rollout_answer gate_ask(struct node *n, struct gate_ask *a, const struct rollout *r,
-                               size_t gate, const struct rollout_census *clients, bool trial);
-void gate_forget(struct gate_ask *a);
+struct rollout_gate_result rollout_gate_query(struct node *n, struct rollout_gate_query *a,
+                                              const struct rollout *r, size_t gate,
+                                              const struct rollout_census *clients, bool trial);
+void rollout_gate_cancel(struct rollout_gate_query *a);
 void gate_pool_close(struct node *n);
 
 /* ---- driver.c ---- */
@@ -71,9 +72,9 @@ void drivers_close(struct node *n);
 struct span drivers_report(struct node *n, int64_t id, struct arena *arena);
 /* Builds the request for a step. Returns NULL on success, or the reason why a forward step is
  * rejected. */
-const char *rollout_request(struct node *n, const struct rollout *r,
-                            const struct rollout_state *next, struct span author,
-                            struct arena *arena, struct request *out);
+const char *rollout_build_step_request(struct node *n, const struct rollout *r,
+                                       const struct rollout_state *next, struct span author,
+                                       struct arena *arena, struct request *out);
 /* Audits a step that was just proposed. If client errors stop the rollout, the line names one of
  * the reporters. */
 void rollout_audit(struct node *n, const struct request *request, const struct rollout *r,
@@ -82,13 +83,13 @@ void rollout_audit(struct node *n, const struct request *request, const struct r
 /* ---- regions.c ---- */
 
 /* Loads the report of each other region, and returns the number of those regions. */
-size_t regions_seen(struct node *n, int64_t id, struct arena *arena,
-                    const struct rollout_seen **out);
-struct rollout_regions regions_named(struct node *n, struct arena *arena);
+size_t rollout_load_region_reports(struct node *n, int64_t id, struct arena *arena,
+                                   const struct rollout_region_report **out);
+struct rollout_regions rollout_region_names(struct node *n, struct arena *arena);
 /* Writes this region's report. Called on the leader of a region that is not the home region. */
-void regions_report(struct node *n, const struct rollout *r, struct rollout_memory *m,
-                    const struct rollout_facts *f);
-void regions_remove_reports(struct node *n);
+void rollout_write_region_report(struct node *n, const struct rollout *r,
+                                 struct rollout_leader_state *m, const struct rollout_inputs *f);
+void rollout_remove_old_reports(struct node *n);
 
 /* ---- calls.c ---- */
 

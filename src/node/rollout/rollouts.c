@@ -23,7 +23,7 @@ static void close(struct node *n)
 static void on_keys_changed(struct node *n, const struct machine_done *d)
 {
     (void)d;
-    if (rollout_before(config_rollouts(n)) != rollout_now(config_rollouts(n)))
+    if (rollout_previous_set(config_rollouts(n)) != rollout_active_set(config_rollouts(n)))
         drivers_sync(n);
 }
 
@@ -34,31 +34,31 @@ static void remove_old(struct node *n)
                          .author = SPAN("retention"),
                          .auth_revision = REQUEST_BY_NODE };
     int64_t ended = kv_count(kv, keys_prefix(KEYS_ROLLOUT_STATE), keys_end(KEYS_ROLLOUT_STATE)) -
-                    (int64_t)rollout_now(config_rollouts(n))->n;
+                    (int64_t)rollout_active_set(config_rollouts(n))->n;
     if (ended > n->params.rollouts_keep &&
-        rollout_tidy_txn(kv, (size_t)n->params.rollouts_keep, &n->turn, &r.txn) &&
-        pump_propose(n, &r, NULL, 0) == ERR_OK)
-        audit_own(n, &r, "retention");
+        rollout_prune_txn(kv, (size_t)n->params.rollouts_keep, &n->turn, &r.txn) &&
+        replica_propose(n, &r, NULL, 0) == ERR_OK)
+        audit_node_write(n, &r, "retention");
 }
 
 static void on_tick(struct node *n)
 {
-    if (!rollout_since(config_rollouts(n)))
+    if (!rollout_unchanged_since(config_rollouts(n)))
         return; /* no rollout has ever existed */
     drivers_sync(n);
-    if (!replica_counts(n) || transfer_loading(n))
+    if (!replica_is_established_leader(n) || transfer_loading(n))
         return;
-    regions_remove_reports(n);
+    rollout_remove_old_reports(n);
     if (replica_is_home(n))
         remove_old(n);
 }
 
 static void measure(struct node *n, struct gauges *g)
 {
-    const struct rollout_set *set = rollout_now(config_rollouts(n));
+    const struct rollout_set *set = rollout_active_set(config_rollouts(n));
     g->rollouts = (double)set->n;
     for (size_t i = 0; i < set->n; i++) {
-        int64_t ms = rollout_standing_ms(&set->items[i]->state, loop_wall_ms(n->loop));
+        int64_t ms = rollout_stalled_ms(&set->items[i]->state, loop_wall_ms(n->loop));
         g->rollouts_held += ms >= 0;
         g->rollouts_overdue += ms >= ROLLOUT_OVERDUE_MS;
     }
@@ -73,7 +73,7 @@ const struct part rollouts_part = { .name = "rollouts",
                                     .ours_alone = true,
                                     .dropped = drivers_close,
                                     .sweep = on_tick,
-                                    .frame = census_frame,
+                                    .frame = census_on_peer_frame,
                                     .measure = measure,
                                     .rest = rollout_call_begin,
                                     .rest_kind = REST_ROLLOUTS };

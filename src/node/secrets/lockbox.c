@@ -11,9 +11,9 @@ static struct ring mesh_ring(void)
 bool lockbox_prepare(struct call *call, enum err *e)
 {
     struct ring ring = mesh_ring();
-    if (seal_make_root(call, e))
+    if (seal_ensure_root_key(call, e))
         return true;
-    if (*e != ERR_OK || seal_stored(call->node, ring.at))
+    if (*e != ERR_OK || secrets_store_get(call->node, ring.at))
         return false;
     *e = ring_add(call, &ring, true);
     return *e == ERR_OK;
@@ -25,7 +25,7 @@ static enum err encrypt_or_decrypt(struct node *n, bool seals, struct span bound
     struct ring ring = mesh_ring();
     uint8_t key[CIPHER_KEY];
     int64_t number = 1;
-    enum err e = ring_key(n, &ring, &number, key);
+    enum err e = ring_get_key(n, &ring, &number, key);
     if (e == ERR_OK && seals)
         cipher_seal(key, bound, in, out);
     else if (e == ERR_NOT_FOUND || (e == ERR_OK && !cipher_open(key, bound, in, out)))
@@ -34,12 +34,12 @@ static enum err encrypt_or_decrypt(struct node *n, bool seals, struct span bound
     return e;
 }
 
-enum err lockbox_seal(struct node *n, struct span bound, struct span plain, struct buf *out)
+enum err lockbox_encrypt(struct node *n, struct span bound, struct span plain, struct buf *out)
 {
     return encrypt_or_decrypt(n, true, bound, plain, out);
 }
 
-enum err lockbox_open(struct node *n, struct span bound, struct span box, struct buf *out)
+enum err lockbox_decrypt(struct node *n, struct span bound, struct span box, struct buf *out)
 {
     return encrypt_or_decrypt(n, false, bound, box, out);
 }

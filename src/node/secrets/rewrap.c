@@ -52,7 +52,7 @@ static void each_ring(struct rewrap_pass *p,
                   { SECRET_MESH, SECRET_OF_MESH } };
     struct node *n = p->n;
     struct secret_keys roots;
-    bool rotated = seal_keys_at(n, SPAN(SECRET_SEAL), &roots) == ERR_OK && roots.n > 1;
+    bool rotated = seal_read_ring(n, SPAN(SECRET_SEAL), &roots) == ERR_OK && roots.n > 1;
     for (size_t k = 0; k < (rotated ? 3u : 1u); k++) {
         struct span root = span_text(kinds[k].root);
         struct kv_range range = { .key = root, .range_end = kv_prefix_end(root, &n->turn) };
@@ -82,7 +82,7 @@ static void begin_pass(struct rewrap_pass *p, struct node *n)
 {
     uint8_t root[CIPHER_KEY];
     *p = (struct rewrap_pass){ .n = n, .left = n->params.rewrap_rate };
-    p->open = seal_root(n, NULL, root) == ERR_OK;
+    p->open = seal_get_root_key(n, NULL, root) == ERR_OK;
     if (p->open)
         cipher_id(root, p->root_id);
     cipher_wipe(root, sizeof(root));
@@ -109,17 +109,17 @@ static void rewrap_ring(struct rewrap_pass *p, const struct ring *r, const struc
         return;
     p->left--;
     buf_open(&b, n->turn.alloc);
-    enum err e = ring_sealed_again(n, r, keys, &b);
+    enum err e = ring_rewrap(n, r, keys, &b);
     if (e != ERR_OK) {
         slog(SLOG_ERROR, "keys cannot be sealed anew", "at=%s error=%s",
              slog_quote(arena_text(&n->turn, r->at)), slog_quote(err_text(e)));
         buf_close(&b);
         return;
     }
-    txn_if_same(&t, n->machine.kv, SPAN(SECRET_SEAL));
-    txn_if_same(&t, n->machine.kv, r->at);
+    txn_if_unchanged(&t, n->machine.kv, SPAN(SECRET_SEAL));
+    txn_if_unchanged(&t, n->machine.kv, r->at);
     txn_put(&t, r->at, &b);
-    if (pump_write(n, &t) == ERR_OK)
+    if (replica_propose_txn(n, &t) == ERR_OK)
         n->metrics.secrets_rewrapped++;
 }
 
@@ -132,17 +132,17 @@ static enum err rewrap_versions(struct node *n, const struct ring *ring, struct 
     uint8_t newest[CIPHER_KEY], older[CIPHER_KEY], inner[CIPHER_KEY];
     int64_t number = 0;
     bool changed = false;
-    enum err e = ring_key(n, ring, &number, newest);
+    enum err e = ring_get_key(n, ring, &number, newest);
     for (size_t i = 0; i < s->n && e == ERR_OK; i++) {
         struct secret_version *v = &s->versions[i];
         if (v->destroyed || v->key == number)
             continue;
-        struct span bound = seal_bound(n, SECRET_OF_DATA_KEY, ring->name, path, v->number);
-        e = ring_key(n, ring, &v->key, older);
+        struct span bound = seal_build_aad(n, SECRET_OF_DATA_KEY, ring->name, path, v->number);
+        e = ring_get_key(n, ring, &v->key, older);
         if (e == ERR_OK)
-            e = seal_unbox_key(n, older, bound, v->wrapped, inner);
+            e = seal_unwrap_key(n, older, bound, v->wrapped, inner);
         if (e == ERR_OK)
-            v->wrapped = seal_box(n, newest, bound, span_of(inner, sizeof(inner)));
+            v->wrapped = seal_encrypt(n, newest, bound, span_of(inner, sizeof(inner)));
         v->key = number;
         changed = true;
     }
@@ -175,10 +175,10 @@ static bool rewrap_secret(struct rewrap_pass *p, const struct ring *ring,
     p->bytes += v->value_size;
     buf_open(&b, n->turn.alloc);
     secret_write(&s, &b);
-    txn_if(&t, key, v->mod_revision);
-    txn_if_same(&t, n->machine.kv, ring->at);
+    txn_if_revision(&t, key, v->mod_revision);
+    txn_if_unchanged(&t, n->machine.kv, ring->at);
     txn_put(&t, key, &b);
-    if (pump_write(n, &t) == ERR_OK)
+    if (replica_propose_txn(n, &t) == ERR_OK)
         n->metrics.secrets_rewrapped++;
     return true;
 }
@@ -190,9 +190,9 @@ static void drop_older_keys(struct node *n, struct span at, const struct secret_
     struct buf b;
     buf_open(&b, n->turn.alloc);
     secret_keys_write(&last, &b);
-    txn_if_same(&t, n->machine.kv, at);
+    txn_if_unchanged(&t, n->machine.kv, at);
     txn_put(&t, at, &b);
-    if (pump_write(n, &t) == ERR_OK)
+    if (replica_propose_txn(n, &t) == ERR_OK)
         slog(SLOG_INFO, "keys of before are taken away: nothing is sealed by them any more",
              "at=%s keys=%zu", slog_quote(arena_text(&n->turn, at)), keys->n - 1);
 }
@@ -234,7 +234,7 @@ static void rewrap_namespace(struct rewrap_pass *p, const struct ring *r,
     w->found = 0; /* repeat until a pass finds nothing */
 }
 
-void rewrap_sweep(struct node *n)
+void rewrap_tick(struct node *n)
 {
     struct rewrap_pass p;
     struct secret_keys roots;
@@ -252,7 +252,7 @@ void rewrap_sweep(struct node *n)
         return;
     if (p.stale)
         each_ring(&p, rewrap_ring);
-    else if (seal_keys_at(n, SPAN(SECRET_SEAL), &roots) == ERR_OK && roots.n > 1)
+    else if (seal_read_ring(n, SPAN(SECRET_SEAL), &roots) == ERR_OK && roots.n > 1)
         drop_older_keys(n, SPAN(SECRET_SEAL), &roots);
     if (p.waiting)
         each_ring(&p, rewrap_namespace);

@@ -4,7 +4,7 @@
 
 /* ---- encrypting and decrypting ---- */
 
-const struct kv_version *seal_stored(struct node *n, struct span key)
+const struct kv_version *secrets_store_get(struct node *n, struct span key)
 {
     return kv_get(n->machine.kv, key, 0);
 }
@@ -14,8 +14,8 @@ int64_t seal_revision_of(const struct kv_version *v)
     return v ? v->mod_revision : 0;
 }
 
-struct span seal_bound(struct node *n, enum secret_purpose purpose, struct span name_space,
-                       struct span path, int64_t number)
+struct span seal_build_aad(struct node *n, enum secret_purpose purpose, struct span name_space,
+                           struct span path, int64_t number)
 {
     struct buf b;
     buf_open(&b, n->turn.alloc);
@@ -25,7 +25,7 @@ struct span seal_bound(struct node *n, enum secret_purpose purpose, struct span 
     return out;
 }
 
-struct span seal_box(struct node *n, const uint8_t *key, struct span binding, struct span plain)
+struct span seal_encrypt(struct node *n, const uint8_t *key, struct span binding, struct span plain)
 {
     struct buf b;
     buf_open(&b, n->turn.alloc);
@@ -35,8 +35,8 @@ struct span seal_box(struct node *n, const uint8_t *key, struct span binding, st
     return out;
 }
 
-enum err seal_unbox_key(struct node *n, const uint8_t *by, struct span binding, struct span box,
-                        uint8_t key[CIPHER_KEY])
+enum err seal_unwrap_key(struct node *n, const uint8_t *by, struct span binding, struct span box,
+                         uint8_t key[CIPHER_KEY])
 {
     struct buf b;
     buf_open(&b, n->turn.alloc);
@@ -50,9 +50,9 @@ enum err seal_unbox_key(struct node *n, const uint8_t *by, struct span binding, 
 
 /* ---- looking up keys ---- */
 
-enum err seal_keys_at(struct node *n, struct span at, struct secret_keys *out)
+enum err seal_read_ring(struct node *n, struct span at, struct secret_keys *out)
 {
-    const struct kv_version *v = seal_stored(n, at);
+    const struct kv_version *v = secrets_store_get(n, at);
     *out = (struct secret_keys){ 0 };
     return v ? secret_keys_read(kv_value(v), &n->turn, out) : ERR_OK;
 }
@@ -67,7 +67,7 @@ static const struct secret_key *find_key(const struct secret_keys *k, int64_t nu
 
 static struct span root_aad(struct node *n, int64_t number)
 {
-    return seal_bound(n, SECRET_OF_ROOT, SPAN_NONE, SPAN_NONE, number);
+    return seal_build_aad(n, SECRET_OF_ROOT, SPAN_NONE, SPAN_NONE, number);
 }
 
 static enum err decrypt_root(struct node *n, const struct secret_key *k, uint8_t root[CIPHER_KEY])
@@ -75,15 +75,15 @@ static enum err decrypt_root(struct node *n, const struct secret_key *k, uint8_t
     const struct seal *s = seal_of(n);
     for (size_t i = 0; i < s->n_keys; i++)
         if (memcmp(k->by, s->ids[i], CIPHER_ID) == 0)
-            return seal_unbox_key(n, s->keys[i], root_aad(n, k->number), k->box, root);
+            return seal_unwrap_key(n, s->keys[i], root_aad(n, k->number), k->box, root);
     return ERR_SEALED;
 }
 
-bool seal_is_open(struct node *n)
+bool seal_is_unsealed(struct node *n)
 {
     const struct seal *s = seal_of(n);
     struct secret_keys keys;
-    if (!s->n_keys || seal_keys_at(n, SPAN(SECRET_SEAL), &keys) != ERR_OK)
+    if (!s->n_keys || seal_read_ring(n, SPAN(SECRET_SEAL), &keys) != ERR_OK)
         return false;
     for (size_t i = 0; keys.n && i < s->n_keys; i++)
         if (memcmp(keys.items[keys.n - 1].by, s->ids[i], CIPHER_ID) == 0)
@@ -98,10 +98,10 @@ static bool key_has_id(const uint8_t key[CIPHER_KEY], const uint8_t *by)
     return memcmp(id, by, CIPHER_ID) == 0;
 }
 
-enum err seal_root(struct node *n, const uint8_t *by, uint8_t root[CIPHER_KEY])
+enum err seal_get_root_key(struct node *n, const uint8_t *by, uint8_t root[CIPHER_KEY])
 {
     struct secret_keys keys;
-    enum err e = seal_of(n)->n_keys ? seal_keys_at(n, SPAN(SECRET_SEAL), &keys) : ERR_SEALED;
+    enum err e = seal_of(n)->n_keys ? seal_read_ring(n, SPAN(SECRET_SEAL), &keys) : ERR_SEALED;
     if (e != ERR_OK || !keys.n)
         return e != ERR_OK ? e : ERR_NOT_FOUND;
     for (size_t i = keys.n; i-- > 0;) {
@@ -120,25 +120,27 @@ struct ring ring_of_namespace(struct node *n, struct span name)
 
 static struct span ring_aad(struct node *n, const struct ring *r, int64_t number)
 {
-    return seal_bound(n, r->purpose, r->name, SPAN_NONE, number);
+    return seal_build_aad(n, r->purpose, r->name, SPAN_NONE, number);
 }
 
-enum err ring_key(struct node *n, const struct ring *r, int64_t *number, uint8_t key[CIPHER_KEY])
+enum err ring_get_key(struct node *n, const struct ring *r, int64_t *number,
+                      uint8_t key[CIPHER_KEY])
 {
     uint8_t root[CIPHER_KEY];
     struct secret_keys keys;
-    enum err e = seal_keys_at(n, r->at, &keys);
+    enum err e = seal_read_ring(n, r->at, &keys);
     if (e != ERR_OK)
         return e;
     const struct secret_key *k = *number  ? find_key(&keys, *number)
                                  : keys.n ? &keys.items[keys.n - 1]
                                           : NULL;
-    e = seal_root(n, k ? k->by : NULL, root); /* ERR_SEALED takes precedence over ERR_NOT_FOUND */
+    e = seal_get_root_key(n, k ? k->by : NULL,
+                          root); /* ERR_SEALED takes precedence over ERR_NOT_FOUND */
     if (e == ERR_OK && !k)
         e = ERR_NOT_FOUND;
     if (e == ERR_OK) {
         *number = k->number;
-        e = seal_unbox_key(n, root, ring_aad(n, r, k->number), k->box, key);
+        e = seal_unwrap_key(n, root, ring_aad(n, r, k->number), k->box, key);
     }
     cipher_wipe(root, sizeof(root));
     return e;
@@ -171,7 +173,7 @@ static void keys_add(struct node *n, struct secret_keys *keys, const struct ring
     k->number = keys->n > 1 ? k[-1].number + 1 : 1;
     k->created_ms = loop_wall_ms(n->loop);
     cipher_id(by, k->by);
-    k->box = seal_box(n, by, ring_aad(n, r, k->number), span_of(key, CIPHER_KEY));
+    k->box = seal_encrypt(n, by, ring_aad(n, r, k->number), span_of(key, CIPHER_KEY));
 }
 
 static const struct ring roots = { { (const uint8_t *)SECRET_SEAL, sizeof(SECRET_SEAL) - 1 },
@@ -189,7 +191,7 @@ static enum err rewrap_roots(struct node *n, struct secret_keys *keys, const uin
         if (e != ERR_OK)
             break;
         cipher_id(by, k->by);
-        k->box = seal_box(n, by, root_aad(n, k->number), span_of(root, CIPHER_KEY));
+        k->box = seal_encrypt(n, by, root_aad(n, k->number), span_of(root, CIPHER_KEY));
     }
     cipher_wipe(root, sizeof(root));
     return e;
@@ -199,7 +201,7 @@ enum err seal_put_roots(struct node *n, struct txn *t, const uint8_t by[CIPHER_K
 {
     struct secret_keys before, keys;
     uint8_t root[CIPHER_KEY];
-    enum err e = seal_keys_at(n, roots.at, &before);
+    enum err e = seal_read_ring(n, roots.at, &before);
     if (e != ERR_OK)
         return e;
     keys = keys_copy(n, &before, 1);
@@ -212,7 +214,7 @@ enum err seal_put_roots(struct node *n, struct txn *t, const uint8_t by[CIPHER_K
     }
     if (e != ERR_OK)
         return e;
-    txn_if_same(t, n->machine.kv, roots.at);
+    txn_if_unchanged(t, n->machine.kv, roots.at);
     keys_put(n, t, roots.at, &keys);
     return ERR_OK;
 }
@@ -225,21 +227,21 @@ void seal_commit(struct call *call, const struct txn *t, bool by_node)
 
 /* A seal that is configured in the store changes only on request (seal_init). A file seal follows
  * the key file, so the root keys are re-encrypted here when the file has a new key. */
-bool seal_make_root(struct call *call, enum err *e)
+bool seal_ensure_root_key(struct call *call, enum err *e)
 {
     struct node *n = call->node;
     const struct seal *s = seal_of(n);
     struct secret_keys keys;
     struct txn t = { .arena = &n->turn };
     uint8_t root[CIPHER_KEY];
-    *e = seal_root(n, NULL, root);
+    *e = seal_get_root_key(n, NULL, root);
     cipher_wipe(root, sizeof(root));
     bool missing = *e == ERR_NOT_FOUND;
     if (missing || *e == ERR_OK)
-        *e = seal_keys_at(n, roots.at, &keys);
+        *e = seal_read_ring(n, roots.at, &keys);
     if (!missing && !replica_is_home(n))
         return false;
-    if (*e != ERR_OK || (!missing && seal_stored(n, SPAN(SECRET_SEAL_CONFIG))) ||
+    if (*e != ERR_OK || (!missing && secrets_store_get(n, SPAN(SECRET_SEAL_CONFIG))) ||
         (!missing && memcmp(keys.items[keys.n - 1].by, s->ids[0], CIPHER_ID) == 0))
         return false;
     *e = seal_put_roots(n, &t, s->keys[0]);
@@ -256,19 +258,19 @@ enum err seal_rotate_root(struct call *call)
     struct secret_keys before, keys;
     struct txn t = { .arena = &n->turn };
     uint8_t root[CIPHER_KEY];
-    enum err e = seal_root(n, NULL, root);
+    enum err e = seal_get_root_key(n, NULL, root);
     if (e == ERR_OK)
-        e = seal_keys_at(n, roots.at, &before);
+        e = seal_read_ring(n, roots.at, &before);
     if (e == ERR_OK && before.n >= SECRET_KEYS_MAX)
         e = ERR_SECRET_FULL;
     if (e == ERR_OK) {
         size_t by = 0;
         while (memcmp(s->ids[by], before.items[before.n - 1].by, CIPHER_ID) != 0)
-            by++; /* a match exists, because seal_root has just used that key */
+            by++; /* a match exists, because seal_get_root_key has just used that key */
         keys = keys_copy(n, &before, 1);
         cipher_random(root, sizeof(root));
         keys_add(n, &keys, &roots, root, s->keys[by]);
-        txn_if_same(&t, n->machine.kv, roots.at);
+        txn_if_unchanged(&t, n->machine.kv, roots.at);
         keys_put(n, &t, roots.at, &keys);
         seal_commit(call, &t, false);
     }
@@ -276,22 +278,22 @@ enum err seal_rotate_root(struct call *call)
     return e;
 }
 
-enum err ring_sealed_again(struct node *n, const struct ring *r, const struct secret_keys *before,
-                           struct buf *out)
+enum err ring_rewrap(struct node *n, const struct ring *r, const struct secret_keys *before,
+                     struct buf *out)
 {
     uint8_t newest[CIPHER_KEY], root[CIPHER_KEY], key[CIPHER_KEY];
     struct secret_keys keys = keys_copy(n, before, 0);
-    enum err e = seal_root(n, NULL, newest);
+    enum err e = seal_get_root_key(n, NULL, newest);
     for (size_t i = 0; i < keys.n && e == ERR_OK; i++) {
         struct secret_key *k = &keys.items[i];
         struct span bound = ring_aad(n, r, k->number);
-        e = seal_root(n, k->by, root);
+        e = seal_get_root_key(n, k->by, root);
         if (e == ERR_OK)
-            e = seal_unbox_key(n, root, bound, k->box, key);
+            e = seal_unwrap_key(n, root, bound, k->box, key);
         if (e != ERR_OK)
             break;
         cipher_id(newest, k->by);
-        k->box = seal_box(n, newest, bound, span_of(key, CIPHER_KEY));
+        k->box = seal_encrypt(n, newest, bound, span_of(key, CIPHER_KEY));
     }
     cipher_wipe(newest, sizeof(newest));
     cipher_wipe(root, sizeof(root));
@@ -307,18 +309,19 @@ enum err ring_add(struct call *call, const struct ring *r, bool by_node)
     struct secret_keys keys, out;
     struct txn t = { .arena = &n->turn };
     uint8_t root[CIPHER_KEY], key[CIPHER_KEY];
-    enum err e = seal_keys_at(n, r->at, &keys);
+    enum err e = seal_read_ring(n, r->at, &keys);
     if (e == ERR_OK && keys.n == SECRET_KEYS_MAX)
         e = ERR_SECRET_FULL;
     if (e == ERR_OK)
-        e = seal_root(n, NULL, root);
+        e = seal_get_root_key(n, NULL, root);
     if (e == ERR_OK) {
         out = keys_copy(n, &keys, 1);
         cipher_random(key, sizeof(key));
         keys_add(n, &out, r, key, root);
         cipher_wipe(key, sizeof(key));
-        txn_if_same(&t, n->machine.kv, SPAN(SECRET_SEAL)); /* fails if the root keys have changed */
-        txn_if_same(&t, n->machine.kv, r->at);
+        txn_if_unchanged(&t, n->machine.kv,
+                         SPAN(SECRET_SEAL)); /* fails if the root keys have changed */
+        txn_if_unchanged(&t, n->machine.kv, r->at);
         keys_put(n, &t, r->at, &out);
         seal_commit(call, &t, by_node);
     }

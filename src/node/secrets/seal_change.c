@@ -29,7 +29,7 @@ static enum err migrate_to_file(struct call *call, const char **detail)
     cipher_wipe(key, sizeof(key));
     if (e != ERR_OK)
         return e;
-    txn_if_same(&t, n->machine.kv, SPAN(SECRET_SEAL_CONFIG));
+    txn_if_unchanged(&t, n->machine.kv, SPAN(SECRET_SEAL_CONFIG));
     txn_delete(&t, SPAN(SECRET_SEAL_CONFIG), SPAN_NONE);
     seal_commit(call, &t, false);
     return ERR_OK;
@@ -54,7 +54,7 @@ enum err seal_migrate(struct call *call, const struct secret_ask *a, uint8_t mad
     if (e != ERR_OK)
         return e;
     cipher_random(made, CIPHER_KEY);
-    return transit_ask(call, type, made);
+    return transit_encrypt_seal_key(call, type, made);
 }
 
 enum err seal_rewrap(struct call *call, const char **detail)
@@ -77,7 +77,7 @@ enum err seal_rewrap(struct call *call, const char **detail)
         e = authorize_seal_change(call);
     for (size_t i = 0; e == ERR_OK && i < s->n_keys; i++)
         if (memcmp(s->ids[i], config.id, CIPHER_ID) == 0)
-            return transit_ask(call, config.type, s->keys[i]);
+            return transit_encrypt_seal_key(call, config.type, s->keys[i]);
     return e != ERR_OK ? e : ERR_SEALED;
 }
 
@@ -88,7 +88,7 @@ static void put_config(struct node *n, struct txn *t, const struct seal_job *j)
     cipher_id(j->key, config.id);
     buf_open(&b, &n->alloc);
     secret_seal_write(&config, &b);
-    txn_if_same(t, n->machine.kv, SPAN(SECRET_SEAL_CONFIG));
+    txn_if_unchanged(t, n->machine.kv, SPAN(SECRET_SEAL_CONFIG));
     txn_put(t, SPAN(SECRET_SEAL_CONFIG), &b);
 }
 
@@ -115,7 +115,7 @@ static enum err put_seal(struct call *call, const struct seal_job *j)
     return ERR_OK;
 }
 
-void seal_asked(struct call *call, struct seal_job *j)
+void seal_on_key_encrypted(struct call *call, struct seal_job *j)
 {
     if (!call)
         return;
@@ -127,23 +127,23 @@ void seal_asked(struct call *call, struct seal_job *j)
 }
 
 /* Switches this node to the new seal key. The other members obtain the key on their own. */
-void seal_migrated(struct node *n, const struct secret_ask *a, uint8_t made[CIPHER_KEY])
+void seal_on_migrated(struct node *n, const struct secret_ask *a, uint8_t made[CIPHER_KEY])
 {
-    seal_forget(n);
-    if (a->to_file ? !seal_take_file(n) : seal_take_key(n, made) != ERR_OK)
+    seal_wipe_keys(n);
+    if (a->to_file ? !seal_load_key_file(n) : seal_install_key(n, made) != ERR_OK)
         slog(SLOG_WARN, "another seal was made at once", "to=%s", a->to_file ? "file" : "transit");
     cipher_wipe(made, CIPHER_KEY);
 }
 
-void seal_begin(struct node *n, const struct seal_job *j)
+void seal_create_first(struct node *n, const struct seal_job *j)
 {
     struct txn t = { .arena = &n->turn };
-    if (seal_stored(n, SPAN(SECRET_SEAL_CONFIG)) || seal_stored(n, SPAN(SECRET_SEAL)))
+    if (secrets_store_get(n, SPAN(SECRET_SEAL_CONFIG)) || secrets_store_get(n, SPAN(SECRET_SEAL)))
         return;
     enum err e = seal_put_roots(n, &t, j->key);
     if (e == ERR_OK) {
         put_config(n, &t, j);
-        e = pump_write(n, &t);
+        e = replica_propose_txn(n, &t);
     }
     slog(e == ERR_OK ? SLOG_INFO : SLOG_WARN,
          j->type == SECRET_SEAL_KMS ? "a seal is made, by the KMS"

@@ -15,7 +15,7 @@ bool seal_configured(const struct params *p, enum secret_seal_type type)
     return type == SECRET_SEAL_TRANSIT && p->seal_transit_address[0];
 }
 
-const char *kms_fault(const struct params *p)
+const char *kms_validate_params(const struct params *p)
 {
     int given = !!p->seal_pkcs11_module[0] + !!p->seal_pkcs11_token[0] + !!p->seal_pkcs11_key[0] +
                 !!p->seal_pkcs11_pin_file[0];
@@ -114,10 +114,10 @@ void kms_run(struct job *job)
     heap.wipes = true;
     buf_open(&text, &heap);
     buf_open(&key, &heap);
-    j->err = j->task == SEAL_MAKE ? wrap(j, &text, &key) : ERR_OK;
+    j->err = j->task == SEAL_ENCRYPT_KEY ? wrap(j, &text, &key) : ERR_OK;
     if (j->err == ERR_OK)
         j->err = unwrap(j, &text, &key);
-    if (j->err == ERR_OK && j->task == SEAL_OPEN)
+    if (j->err == ERR_OK && j->task == SEAL_DECRYPT_KEY)
         memcpy(j->key, key.data, CIPHER_KEY);
     else if (j->err == ERR_OK && memcmp(j->key, key.data, CIPHER_KEY) != 0)
         j->err = fail(j, "unwrap", "it printed another key than the one that was wrapped");

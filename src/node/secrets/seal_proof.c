@@ -12,7 +12,7 @@ uint64_t secrets_seal_proof(struct node *n, uint64_t federation)
     unsigned len = 0;
     uint64_t proof = 0;
     size_t key = 0; /* index of the key that decrypts the root keys, else of the newest key */
-    if (!s->n_keys || seal_keys_at(n, SPAN(SECRET_SEAL), &roots) != ERR_OK)
+    if (!s->n_keys || seal_read_ring(n, SPAN(SECRET_SEAL), &roots) != ERR_OK)
         return 0;
     for (size_t i = 0; roots.n && i < s->n_keys; i++)
         if (memcmp(roots.items[roots.n - 1].by, s->ids[i], CIPHER_ID) == 0)

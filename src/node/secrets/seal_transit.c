@@ -193,9 +193,9 @@ static enum err run_at_address(struct exchange *x)
     enum err e = obtain_token(x);
     if (e != ERR_OK)
         return e;
-    e = j->task == SEAL_OPEN   ? decrypt(x, j->key)
-        : j->task == SEAL_MAKE ? encrypt(x)
-                               : renew_token(x);
+    e = j->task == SEAL_DECRYPT_KEY   ? decrypt(x, j->key)
+        : j->task == SEAL_ENCRYPT_KEY ? encrypt(x)
+                                      : renew_token(x);
     if (is_approle(x->p))
         revoke_token(x);
     return e;
@@ -259,9 +259,9 @@ static void on_failure(struct node *n, const struct seal_job *j)
          j->type == SECRET_SEAL_KMS ? "the KMS that seals has failed"
                                     : "the transit that seals has not done what it was asked",
          "task=%s error=%s again_ms=%lld",
-         j->task == SEAL_TOKEN  ? "token"
-         : j->task == SEAL_MAKE ? "seal"
-                                : "unseal",
+         j->task == SEAL_TOKEN         ? "token"
+         : j->task == SEAL_ENCRYPT_KEY ? "seal"
+                                       : "unseal",
          slog_quote(j->why),
          t->next_ms == INT64_MAX ? -1 : (long long)(t->next_ms - loop_now_ms(n->loop)));
 }
@@ -281,7 +281,7 @@ static void on_token_checked(struct node *n, const struct seal_job *j)
 static void on_key_decrypted(struct node *n, struct seal_job *j)
 {
     struct seal *s = seal_of(n);
-    if (s->by_hand || seal_take_key(n, j->key) == ERR_OK || j->seen != s->seen)
+    if (s->by_hand || seal_install_key(n, j->key) == ERR_OK || j->seen != s->seen)
         return;
     snprintf(j->why, sizeof(j->why), "what it opens is not the key of this seal");
     n->metrics.seal_transit_failures++;
@@ -293,7 +293,7 @@ static void on_key_decrypted(struct node *n, struct seal_job *j)
 static void on_key_encrypted(struct node *n, const struct seal_job *j)
 {
     seal_of(n)->transit->next_ms = loop_now_ms(n->loop) + SEAL_RETRY_MIN_MS;
-    seal_begin(n, j);
+    seal_create_first(n, j);
 }
 
 static void on_job_done(struct job *job)
@@ -306,13 +306,13 @@ static void on_job_done(struct job *job)
     seal_of(n)->look = true;
     n->metrics.seal_transit_failures += j->err != ERR_OK;
     if (j == &t->asked) {
-        seal_asked(j->call, j);
+        seal_on_key_encrypted(j->call, j);
     } else if (j->err != ERR_OK) {
         on_failure(n, j);
     } else {
         t->why[0] = 0;
         t->delay_ms = SEAL_RETRY_MIN_MS;
-        if (j->task == SEAL_OPEN)
+        if (j->task == SEAL_DECRYPT_KEY)
             on_key_decrypted(n, j);
         else if (j->task == SEAL_TOKEN)
             on_token_checked(n, j);
@@ -357,16 +357,16 @@ static bool choose_task(struct node *n, enum seal_task *task)
     enum err e = seal_config(n, &config);
     if (seal_of(n)->by_hand)
         return false;
-    *task = SEAL_OPEN;
+    *task = SEAL_DECRYPT_KEY;
     t->own.type = config.type;
-    if (e == ERR_OK && seal_configured(&n->params, config.type) && !seal_is_open(n)) {
+    if (e == ERR_OK && seal_configured(&n->params, config.type) && !seal_is_unsealed(n)) {
         snprintf(t->own.sealed, sizeof(t->own.sealed), "%.*s", SPAN_ARG(config.sealed));
         return true;
     }
-    *task = SEAL_MAKE;
+    *task = SEAL_ENCRYPT_KEY;
     t->own.type = n->params.seal_transit_address[0] ? SECRET_SEAL_TRANSIT : SECRET_SEAL_KMS;
-    if (e == ERR_NOT_FOUND && !seal_stored(n, SPAN(SECRET_SEAL)) && !n->params.seal_key_file[0] &&
-        replica_leads_home(n) && cluster_has_state(n) &&
+    if (e == ERR_NOT_FOUND && !secrets_store_get(n, SPAN(SECRET_SEAL)) &&
+        !n->params.seal_key_file[0] && replica_leads_home(n) && cluster_has_state(n) &&
         (t->own.type != SECRET_SEAL_KMS || n->machine.level >= MACHINE_LEVEL_KMS)) {
         cipher_random(t->own.key, CIPHER_KEY);
         return true;
@@ -375,7 +375,7 @@ static bool choose_task(struct node *n, enum seal_task *task)
     return loop_now_ms(n->loop) >= t->token_ms;
 }
 
-void transit_turn(struct node *n)
+void transit_start_due_job(struct node *n)
 {
     struct transit *t = seal_of(n)->transit;
     enum seal_task task;
@@ -385,7 +385,7 @@ void transit_turn(struct node *n)
 }
 
 /* Retries at once if the credentials file has changed. */
-void transit_sweep(struct node *n)
+void transit_tick(struct node *n)
 {
     struct transit *t = seal_of(n)->transit;
     const struct params *p = &n->params;
@@ -404,7 +404,8 @@ static void on_call_gone(struct call *call)
 
 static const struct work_ops seal_work = { .gone = on_call_gone };
 
-enum err transit_ask(struct call *call, enum secret_seal_type type, const uint8_t key[CIPHER_KEY])
+enum err transit_encrypt_seal_key(struct call *call, enum secret_seal_type type,
+                                  const uint8_t key[CIPHER_KEY])
 {
     struct node *n = call->node;
     struct seal_job *j = &seal_of(n)->transit->asked;
@@ -414,7 +415,7 @@ enum err transit_ask(struct call *call, enum secret_seal_type type, const uint8_
     j->call = call;
     j->type = type;
     work_begin(call, &j->work, &seal_work);
-    start_job(n, j, SEAL_MAKE);
+    start_job(n, j, SEAL_ENCRYPT_KEY);
     return ERR_OK;
 }
 
@@ -423,7 +424,7 @@ int seal_transit_status(const struct node *n)
     return seal_of(n)->transit ? seal_of(n)->transit->status : 0;
 }
 
-int64_t seal_token_s(const struct node *n)
+int64_t seal_token_ttl_s(const struct node *n)
 {
     const struct transit *t = seal_of(n)->transit;
     if (!t || !t->token_ends_ms)
@@ -486,7 +487,7 @@ static bool read_env_token(struct transit *t)
 bool transit_open(struct node *n)
 {
     const struct params *p = &n->params;
-    const char *fault = kms_fault(p);
+    const char *fault = kms_validate_params(p);
     struct transit *t = NULL;
     if (fault) {
         slog(SLOG_ERROR, "the KMS that seals", "error=%s", slog_quote(fault));

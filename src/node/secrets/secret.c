@@ -27,7 +27,7 @@ void secrets_refuse(struct call *call, enum err e, const char *detail)
     if (e == ERR_CORRUPT || e == ERR_FORMAT)
         slog(SLOG_ERROR, "a secret cannot be opened", "error=%s", slog_quote(err_text(e)));
     if (call->vault)
-        vault_secret_refused(call, e, detail);
+        vault_secret_on_error(call, e, detail);
     else if (detail)
         call_refuse_http(call, e, detail);
     else
@@ -45,7 +45,7 @@ static void respond(struct call *call, struct secret_answer *a)
     a->ask = call->rest->secret;
     a->now_ms = loop_wall_ms(call->node->loop);
     if (call->vault)
-        vault_secret_answered(call, a);
+        vault_secret_on_result(call, a);
     else
         rest_secret(a, &call->node->turn, &out);
     cipher_wipe((void *)(uintptr_t)a->data.data, a->data.len);
@@ -87,28 +87,28 @@ static void respond_list(struct call *call, const struct kv_range_result *range)
 
 static enum err settings_of(struct node *n, struct span name_space, struct secret_settings *out)
 {
-    const struct kv_version *v = seal_stored(n, secret_settings_key(name_space, &n->turn));
+    const struct kv_version *v = secrets_store_get(n, secret_settings_key(name_space, &n->turn));
     *out = (struct secret_settings){ 0 };
     return v ? secret_settings_read(kv_value(v), out) : ERR_OK;
 }
 
-enum err secrets_open_version(struct node *n, const struct secret_ask *a,
-                              const struct secret_version *v, struct span *data)
+enum err secrets_decrypt_version(struct node *n, const struct secret_ask *a,
+                                 const struct secret_version *v, struct span *data)
 {
     uint8_t outer[CIPHER_KEY], inner[CIPHER_KEY];
     struct ring ring = ring_of_namespace(n, a->name_space);
     int64_t number = v->key;
     struct buf b;
-    enum err e = ring_key(n, &ring, &number, outer);
+    enum err e = ring_get_key(n, &ring, &number, outer);
     if (e == ERR_NOT_FOUND)
         e = ERR_CORRUPT; /* the version refers to a missing key */
     if (e == ERR_OK)
-        e = seal_unbox_key(n, outer,
-                           seal_bound(n, SECRET_OF_DATA_KEY, a->name_space, a->path, v->number),
-                           v->wrapped, inner);
+        e = seal_unwrap_key(
+            n, outer, seal_build_aad(n, SECRET_OF_DATA_KEY, a->name_space, a->path, v->number),
+            v->wrapped, inner);
     buf_open(&b, n->turn.alloc);
     if (e == ERR_OK &&
-        !cipher_open(inner, seal_bound(n, SECRET_OF_DATA, a->name_space, a->path, v->number),
+        !cipher_open(inner, seal_build_aad(n, SECRET_OF_DATA, a->name_space, a->path, v->number),
                      v->sealed, &b))
         e = ERR_CORRUPT;
     if (e == ERR_OK)
@@ -133,7 +133,7 @@ static void get_secret(struct call *call, struct secret_work *w)
     struct secret_answer a = { .secret = &w->secret, .version = v };
     enum err e = w->settings.reason_required && !ask->reason.len ? ERR_REASON_REQUIRED
                  : !is_readable(n, v)                            ? ERR_SECRET_NOT_FOUND
-                                      : secrets_open_version(n, ask, v, &a.data);
+                                      : secrets_decrypt_version(n, ask, v, &a.data);
     audit_secret(call, ask, v ? v->number : ask->version, e);
     if (e == ERR_SECRET_NOT_FOUND && v && call->rest->door == REST_VAULT) {
         respond(call, &a); /* responds with the metadata only */
@@ -147,13 +147,14 @@ static void get_secret(struct call *call, struct secret_work *w)
     respond(call, &a);
 }
 
-enum err secrets_lend(struct call *call, const struct secret_ask *ask, struct span *data)
+enum err secrets_read_for_reference(struct call *call, const struct secret_ask *ask,
+                                    struct span *data)
 {
     struct node *n = call->node;
     struct secret *s = ARENA_NEW(&n->turn, struct secret);
     struct span key = secret_store_key(ask->name_space, ask->path, &n->turn);
     enum err e = call_authorize(call, call_key(CALL_READ, key));
-    const struct kv_version *v = seal_stored(n, key);
+    const struct kv_version *v = secrets_store_get(n, key);
     struct secret_settings settings;
     if (e == ERR_OK)
         e = settings_of(n, ask->name_space, &settings);
@@ -163,7 +164,7 @@ enum err secrets_lend(struct call *call, const struct secret_ask *ask, struct sp
         e = v ? secret_read(kv_value(v), s) : ERR_SECRET_NOT_FOUND;
     struct secret_version *newest = e == ERR_OK ? secret_find(s, 0) : NULL;
     if (e == ERR_OK)
-        e = is_readable(n, newest) ? secrets_open_version(n, ask, newest, data)
+        e = is_readable(n, newest) ? secrets_decrypt_version(n, ask, newest, data)
                                    : ERR_SECRET_NOT_FOUND;
     audit_secret(call, ask, newest ? newest->number : 0, e);
     n->metrics.secrets_read += e == ERR_OK;
@@ -174,20 +175,20 @@ enum err secrets_lend(struct call *call, const struct secret_ask *ask, struct sp
 /* ---- writing ---- */
 
 /* Encrypts the version with a fresh data key, which the namespace's newest key wraps. */
-enum err secrets_seal_version(struct node *n, const struct secret_ask *a, struct span data,
-                              struct secret_version *v)
+enum err secrets_encrypt_version(struct node *n, const struct secret_ask *a, struct span data,
+                                 struct secret_version *v)
 {
     uint8_t outer[CIPHER_KEY], inner[CIPHER_KEY];
     struct ring ring = ring_of_namespace(n, a->name_space);
-    enum err e = ring_key(n, &ring, &v->key, outer);
+    enum err e = ring_get_key(n, &ring, &v->key, outer);
     if (e != ERR_OK)
         return e;
     cipher_random(inner, sizeof(inner));
-    v->wrapped =
-        seal_box(n, outer, seal_bound(n, SECRET_OF_DATA_KEY, a->name_space, a->path, v->number),
-                 span_of(inner, sizeof(inner)));
-    v->sealed =
-        seal_box(n, inner, seal_bound(n, SECRET_OF_DATA, a->name_space, a->path, v->number), data);
+    v->wrapped = seal_encrypt(
+        n, outer, seal_build_aad(n, SECRET_OF_DATA_KEY, a->name_space, a->path, v->number),
+        span_of(inner, sizeof(inner)));
+    v->sealed = seal_encrypt(
+        n, inner, seal_build_aad(n, SECRET_OF_DATA, a->name_space, a->path, v->number), data);
     cipher_wipe(outer, sizeof(outer));
     cipher_wipe(inner, sizeof(inner));
     return ERR_OK;
@@ -203,7 +204,7 @@ static enum err add_version(struct node *n, const struct secret_ask *a, struct s
                                 .created_ms = now_ms,
                                 .deleted_ms =
                                     secret_deleted_then(&w->secret, &w->settings, now_ms) };
-    enum err e = secrets_seal_version(n, a, data, &v);
+    enum err e = secrets_encrypt_version(n, a, data, &v);
     if (e != ERR_OK)
         return e;
     w->added = v;
@@ -222,9 +223,10 @@ static void write_record(struct call *call, struct secret_work *w)
     secret_write(&w->secret, &b);
     /* Copy the metadata for the response; the store may have freed its bytes by then. */
     w->secret.custom = call->vault ? arena_copy(&call->arena, w->secret.custom) : SPAN_NONE;
-    txn_if(&t, call->rest->request.range.key, w->mod_revision);
+    txn_if_revision(&t, call->rest->request.range.key, w->mod_revision);
     if (w->added.number)
-        txn_if_same(&t, n->machine.kv, secret_seal_key(call->rest->secret->name_space, &n->turn));
+        txn_if_unchanged(&t, n->machine.kv,
+                         secret_seal_key(call->rest->secret->name_space, &n->turn));
     txn_put(&t, call->rest->request.range.key, &b);
     seal_commit(call, &t, false);
 }
@@ -236,7 +238,8 @@ static enum err apply_patch(struct node *n, const struct secret_ask *a, struct s
     struct secret_version *v = secret_find(&w->secret, 0);
     struct span before;
     struct buf b;
-    enum err e = is_readable(n, v) ? secrets_open_version(n, a, v, &before) : ERR_SECRET_NOT_FOUND;
+    enum err e =
+        is_readable(n, v) ? secrets_decrypt_version(n, a, v, &before) : ERR_SECRET_NOT_FOUND;
     if (e != ERR_OK)
         return e;
     buf_open(&b, n->turn.alloc);
@@ -276,7 +279,7 @@ static void put_secret(struct call *call, struct secret_work *w)
     w->added = (struct secret_version){ 0 };
     if (e == ERR_OK) {
         w->step = STEP_KEYS;
-        if (seal_make_root(call, &e))
+        if (seal_ensure_root_key(call, &e))
             return;
     }
     if (e == ERR_OK && a->verb == SECRET_PATCH)
@@ -347,7 +350,7 @@ static void change_secret(struct call *call, struct secret_work *w)
         return;
     } else if (a->verb == SECRET_REMOVE) {
         w->step = STEP_WRITE;
-        txn_if(&t, call->rest->request.range.key, w->mod_revision);
+        txn_if_revision(&t, call->rest->request.range.key, w->mod_revision);
         txn_delete(&t, call->rest->request.range.key, SPAN_NONE);
         seal_commit(call, &t, false);
     } else {
@@ -383,7 +386,7 @@ static void put_settings(struct call *call, struct secret_work *w)
     w->step = STEP_WRITE;
     buf_open(&b, n->turn.alloc);
     secret_settings_write(s, &b);
-    txn_if_same(&t, n->machine.kv, at);
+    txn_if_unchanged(&t, n->machine.kv, at);
     txn_put(&t, at, &b);
     seal_commit(call, &t, false);
 }
@@ -411,7 +414,7 @@ static void seal_node(struct call *call)
         fail_request(call, e);
         return;
     }
-    seal_forget(n);
+    seal_wipe_keys(n);
     seal_of(n)->by_hand = true;
     slog(SLOG_WARN, "this node was told to seal its secrets", "user=%s",
          slog_quote(arena_text(&n->turn, r.author)));
@@ -436,7 +439,7 @@ static void rotate(struct call *call, struct secret_work *w)
     struct ring ring = ring_of_namespace(call->node, call->rest->secret->name_space);
     enum err e;
     w->step = STEP_KEYS;
-    if (seal_make_root(call, &e))
+    if (seal_ensure_root_key(call, &e))
         return;
     w->step = STEP_WRITE;
     if (e == ERR_OK)
@@ -488,7 +491,7 @@ static void execute_request(struct call *call, struct secret_work *w)
     } else if (a->verb == SECRET_SETTINGS_PUT) {
         put_settings(call, w);
     } else {
-        const struct kv_version *v = seal_stored(n, call->rest->request.range.key);
+        const struct kv_version *v = secrets_store_get(n, call->rest->request.range.key);
         w->mod_revision = seal_revision_of(v);
         if (!v)
             w->secret = (struct secret){ 0 };
@@ -511,12 +514,12 @@ static void on_written(struct call *call, struct secret_work *w)
     n->metrics.secrets_written++;
     cipher_wipe((void *)(uintptr_t)ask->data.data, ask->data.len);
     if (ask->verb == SECRET_ROTATE &&
-        seal_keys_at(n, call->rest->request.range.key, &keys) == ERR_OK && keys.n)
+        seal_read_ring(n, call->rest->request.range.key, &keys) == ERR_OK && keys.n)
         a.key = keys.items[keys.n - 1].number;
     if (ask->verb == SECRET_INIT)
-        seal_made(n, ask, w->made, &a);
+        seal_on_initialized(n, ask, w->made, &a);
     if (ask->verb == SECRET_MIGRATE)
-        seal_migrated(n, ask, w->made);
+        seal_on_migrated(n, ask, w->made);
     if (ask->verb == SECRET_ROTATE_ROOT || ask->verb == SECRET_MIGRATE ||
         ask->verb == SECRET_REWRAP)
         seal_state(n, &a);
@@ -530,14 +533,15 @@ void secrets_run(struct call *call)
 {
     const struct secret_ask *a = call->rest->secret;
     struct secret_work of_read;
-    conn_secret(call->conn); /* The answer may leave in a later iteration than the request came. */
+    conn_mark_sensitive(
+        call->conn); /* The answer may leave in a later iteration than the request came. */
     if (a->verb != SECRET_GET && !call->secret)
         call->secret = ARENA_NEW(&call->arena, struct secret_work);
     if (a->verb == SECRET_STATUS)
         respond_status(call);
     else if (a->verb == SECRET_UNSEAL)
         unseal(call);
-    else if (a->verb != SECRET_INIT && !seal_is_open(call->node))
+    else if (a->verb != SECRET_INIT && !seal_is_unsealed(call->node))
         fail_request(call, ERR_SEALED);
     else /* A read uses the stack, because the call's arena would have to be wiped. */
         execute_request(call, a->verb == SECRET_GET ? &of_read : call->secret);
@@ -546,7 +550,7 @@ void secrets_run(struct call *call)
 void secrets_committed(struct call_request *request)
 {
     struct call *call = request->call;
-    conn_secret(call->conn);
+    conn_mark_sensitive(call->conn);
     if (call->secret->step == STEP_WRITE)
         on_written(call, call->secret);
     else
@@ -610,4 +614,4 @@ static void on_read(struct call *call, const struct reply *reply)
         secrets_run(call);
 }
 
-const struct work_ops secrets_door = { .read = call_read, .replied = on_read };
+const struct work_ops secrets_api_ops = { .read = call_on_read_index, .replied = on_read };

@@ -66,28 +66,29 @@ struct ring ring_of_namespace(struct node *n, struct span name);
 
 /* Returns the associated data (AAD) that binds a ciphertext to its purpose and location, in the
  * per-iteration arena. */
-struct span seal_bound(struct node *n, enum secret_purpose purpose, struct span name_space,
-                       struct span path, int64_t number);
+struct span seal_build_aad(struct node *n, enum secret_purpose purpose, struct span name_space,
+                           struct span path, int64_t number);
 /* Encrypts plain, with binding as associated data. The result is in the per-iteration arena. */
-struct span seal_box(struct node *n, const uint8_t *key, struct span binding, struct span plain);
+struct span seal_encrypt(struct node *n, const uint8_t *key, struct span binding,
+                         struct span plain);
 /* Decrypts the wrapped key in box with the key `by`. Returns ERR_CORRUPT on failure. */
-enum err seal_unbox_key(struct node *n, const uint8_t *by, struct span binding, struct span box,
-                        uint8_t key[CIPHER_KEY]) MUST_CHECK;
+enum err seal_unwrap_key(struct node *n, const uint8_t *by, struct span binding, struct span box,
+                         uint8_t key[CIPHER_KEY]) MUST_CHECK;
 /* Reads the key ring stored under `at`; out->n is 0 if there is none yet. Fails with ERR_CORRUPT or
  * ERR_FORMAT. */
-enum err seal_keys_at(struct node *n, struct span at, struct secret_keys *out) MUST_CHECK;
+enum err seal_read_ring(struct node *n, struct span at, struct secret_keys *out) MUST_CHECK;
 /* True if this node has the seal key that decrypts the root keys. Before root keys exist, any seal
  * key counts. */
-bool seal_is_open(struct node *n);
+bool seal_is_unsealed(struct node *n);
 /* Decrypts the root key whose id is `by`, or the newest if `by` is NULL. Returns ERR_SEALED,
  * ERR_NOT_FOUND if no root key exists yet, or ERR_CORRUPT if none has that id. */
-enum err seal_root(struct node *n, const uint8_t *by, uint8_t root[CIPHER_KEY]) MUST_CHECK;
+enum err seal_get_root_key(struct node *n, const uint8_t *by, uint8_t root[CIPHER_KEY]) MUST_CHECK;
 /* Decrypts version *number of a ring's key. If *number is 0, uses the newest version and sets
- * *number. Fails with ERR_NOT_FOUND or an error of seal_root. */
-enum err ring_key(struct node *n, const struct ring *r, int64_t *number,
-                  uint8_t key[CIPHER_KEY]) MUST_CHECK;
+ * *number. Fails with ERR_NOT_FOUND or an error of seal_get_root_key. */
+enum err ring_get_key(struct node *n, const struct ring *r, int64_t *number,
+                      uint8_t key[CIPHER_KEY]) MUST_CHECK;
 
-const struct kv_version *seal_stored(struct node *n, struct span key);
+const struct kv_version *secrets_store_get(struct node *n, struct span key);
 int64_t seal_revision_of(const struct kv_version *v); /* v's mod_revision; 0 if v is NULL */
 
 /* Commits for the request that is running on the call. by_node: the caller needs no permission. */
@@ -99,39 +100,39 @@ enum err seal_put_roots(struct node *n, struct txn *t, const uint8_t by[CIPHER_K
 enum err seal_rotate_root(struct call *call) MUST_CHECK;
 /* Ensures that a root key exists and is encrypted with the current seal key. Returns true if it
  * started a write for that; otherwise *e holds the result. */
-bool seal_make_root(struct call *call, enum err *e);
+bool seal_ensure_root_key(struct call *call, enum err *e);
 /* Appends the encoded ring to out, with all its keys re-encrypted with the newest root key. */
-enum err ring_sealed_again(struct node *n, const struct ring *r, const struct secret_keys *before,
-                           struct buf *out) MUST_CHECK;
+enum err ring_rewrap(struct node *n, const struct ring *r, const struct secret_keys *before,
+                     struct buf *out) MUST_CHECK;
 /* Starts a write that adds a key to the ring. With by_node, the write does not need the caller's
  * permissions. */
 enum err ring_add(struct call *call, const struct ring *r, bool by_node) MUST_CHECK;
 
 /* ---- unseal.c: how this node obtains the seal key ---- */
 
-void seal_forget(struct node *n);
+void seal_wipe_keys(struct node *n);
 /* Reads the seal configuration from the store. Returns ERR_NOT_FOUND for a file seal or no seal. */
 enum err seal_config(struct node *n, struct secret_seal *out) MUST_CHECK;
 /* Appends a human-readable line on what a sealed node is waiting for. Appends nothing if the node
  * is unsealed. */
-void seal_waits(struct node *n, struct buf *out);
+void seal_describe_wait(struct node *n, struct buf *out);
 void seal_state(struct node *n, struct secret_answer *out); /* the response to SECRET_STATUS */
 /* Processes an unseal request. Returns ERR_SHARE if the share is malformed or the shares combine to
  * a wrong key, and ERR_SEAL_NONE if there is no seal yet. */
 enum err seal_unseal(struct node *n, const struct secret_ask *a) MUST_CHECK;
 /* Starts creating a Shamir seal. Returns ERR_SEAL_THERE if a seal exists and a->renew is not set.
- * The caller keeps the new key, `made`, for seal_made. */
+ * The caller keeps the new key, `made`, for seal_on_initialized. */
 enum err seal_init(struct call *call, const struct secret_ask *a,
                    uint8_t made[CIPHER_KEY]) MUST_CHECK;
-void seal_made(struct node *n, const struct secret_ask *a, uint8_t made[CIPHER_KEY],
-               struct secret_answer *out);
+void seal_on_initialized(struct node *n, const struct secret_ask *a, uint8_t made[CIPHER_KEY],
+                         struct secret_answer *out);
 /* Installs a seal key that an external server has decrypted. Returns ERR_SHARE if the key does not
  * match the seal. */
-enum err seal_take_key(struct node *n, const uint8_t key[CIPHER_KEY]) MUST_CHECK;
+enum err seal_install_key(struct node *n, const uint8_t key[CIPHER_KEY]) MUST_CHECK;
 
 /* Loads the key in seal-key-file and the previous key. Returns false if no file is configured or it
  * cannot be read. */
-bool seal_take_file(struct node *n);
+bool seal_load_key_file(struct node *n);
 void secrets_refuse(struct call *call, enum err e, const char *detail); /* defined in secret.c */
 
 /* ---- seal_transit.c: requests to an external transit server, on a worker thread ---- */
@@ -147,9 +148,9 @@ enum {
 };
 
 enum seal_task {
-    SEAL_OPEN,  /* decrypts job.sealed into job.key */
-    SEAL_MAKE,  /* encrypts job.key into job.sealed and verifies the result */
-    SEAL_TOKEN, /* looks up and renews the token */
+    SEAL_DECRYPT_KEY, /* decrypts job.sealed into job.key */
+    SEAL_ENCRYPT_KEY, /* encrypts job.key into job.sealed and verifies the result */
+    SEAL_TOKEN,       /* looks up and renews the token */
 };
 
 struct seal_job {
@@ -188,28 +189,28 @@ struct transit {
 /* Returns false, and logs the reason, if the parameters are inconsistent. */
 bool transit_open(struct node *n);
 void transit_close(struct node *n);
-void transit_sweep(struct node *n);
+void transit_tick(struct node *n);
 /* Starts the next background job if one is due. */
-void transit_turn(struct node *n);
-int seal_transit_status(const struct node *n); /* last HTTP status; 0 if none */
-int64_t seal_token_s(const struct node *n);    /* seconds until the token expires; -1 if unknown */
-/* Starts encrypting key on behalf of the call; seal_asked receives the result. Returns
+void transit_start_due_job(struct node *n);
+int seal_transit_status(const struct node *n);  /* last HTTP status; 0 if none */
+int64_t seal_token_ttl_s(const struct node *n); /* seconds until the token expires; -1 if unknown */
+/* Starts encrypting key on behalf of the call; seal_on_key_encrypted receives the result. Returns
  * ERR_TOO_MANY_REQUESTS if another call is already waiting. */
-enum err transit_ask(struct call *call, enum secret_seal_type type,
-                     const uint8_t key[CIPHER_KEY]) MUST_CHECK;
+enum err transit_encrypt_seal_key(struct call *call, enum secret_seal_type type,
+                                  const uint8_t key[CIPHER_KEY]) MUST_CHECK;
 
 /* ---- seal_kms.c: KMS jobs, which also use struct transit ---- */
 bool seal_configured(const struct params *p, enum secret_seal_type type);
-const char *kms_fault(const struct params *p); /* an error message, or NULL if valid */
+const char *kms_validate_params(const struct params *p); /* an error message, or NULL if valid */
 void kms_run(struct job *job);
 bool kms_refused_pin(const struct seal_job *j);
 
 /* The first function decrypts version v of the secret that a names, into the per-iteration arena.
  * The second encrypts data into v. */
-enum err secrets_open_version(struct node *n, const struct secret_ask *a,
-                              const struct secret_version *v, struct span *data) MUST_CHECK;
-enum err secrets_seal_version(struct node *n, const struct secret_ask *a, struct span data,
-                              struct secret_version *v) MUST_CHECK;
+enum err secrets_decrypt_version(struct node *n, const struct secret_ask *a,
+                                 const struct secret_version *v, struct span *data) MUST_CHECK;
+enum err secrets_encrypt_version(struct node *n, const struct secret_ask *a, struct span data,
+                                 struct secret_version *v) MUST_CHECK;
 /* Answers call->rest->secret from the current state, or commits for the running request. */
 void secrets_run(struct call *call);
 /* Answers after that commit, or runs the request again if only a missing key was stored. */
@@ -218,21 +219,21 @@ void secrets_committed(struct call_request *request);
 /* ---- seal_change.c: migration between seal types ---- */
 
 /* Starts a seal migration. On failure, *detail may name the parameters to set. The caller keeps the
- * new key, `made`, for seal_migrated. */
+ * new key, `made`, for seal_on_migrated. */
 enum err seal_migrate(struct call *call, const struct secret_ask *a, uint8_t made[CIPHER_KEY],
                       const char **detail) MUST_CHECK;
-void seal_migrated(struct node *n, const struct secret_ask *a, uint8_t made[CIPHER_KEY]);
+void seal_on_migrated(struct node *n, const struct secret_ask *a, uint8_t made[CIPHER_KEY]);
 /* Re-encrypts the seal key with the newest key of the transit server or KMS. */
 enum err seal_rewrap(struct call *call, const char **detail) MUST_CHECK;
 /* Continues the call when its transit or KMS job has finished. call is NULL if it has ended. */
-void seal_asked(struct call *call, struct seal_job *j);
+void seal_on_key_encrypted(struct call *call, struct seal_job *j);
 /* Proposes the cluster's first seal. This is best effort: a failure is only logged. */
-void seal_begin(struct node *n, const struct seal_job *j);
+void seal_create_first(struct node *n, const struct seal_job *j);
 
 /* ---- rewrap.c: re-encryption after a key rotation ---- */
 
 void rewrap_open(struct node *n);
 void rewrap_close(struct node *n);
 void rewrap_state(struct node *n, struct secret_answer *out);
-void rewrap_sweep(struct node *n);
+void rewrap_tick(struct node *n);
 size_t rewrap_waiting(const struct node *n); /* namespaces and keys still to be rewrapped */

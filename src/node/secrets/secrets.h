@@ -30,9 +30,9 @@ uint64_t secrets_seal_proof(struct node *n, uint64_t federation);
 /* Decrypts the newest version of a secret to resolve a reference in a config. Checks the caller's
  * read permission and writes an audit record. *data is in the per-iteration arena, and the caller
  * must wipe it. Fails with ERR_SECRET_NOT_FOUND, ERR_SEALED or an authorization error. */
-enum err secrets_lend(struct call *call, const struct secret_ask *ask,
-                      struct span *data) MUST_CHECK;
-extern const struct work_ops secrets_door; /* handles calls that have call->rest->secret set */
+enum err secrets_read_for_reference(struct call *call, const struct secret_ask *ask,
+                                    struct span *data) MUST_CHECK;
+extern const struct work_ops secrets_api_ops; /* handles calls that have call->rest->secret set */
 
 /* ---- lockbox.c: encrypts the private keys of the mesh CA ---- */
 
@@ -41,14 +41,14 @@ extern const struct work_ops secrets_door; /* handles calls that have call->rest
 bool lockbox_prepare(struct call *call, enum err *e);
 /* Both functions append to out. bound is the associated data, which must be the same for
  * decryption. They fail with ERR_SEALED or ERR_CORRUPT. */
-enum err lockbox_seal(struct node *n, struct span bound, struct span plain,
-                      struct buf *out) MUST_CHECK;
-enum err lockbox_open(struct node *n, struct span bound, struct span box,
-                      struct buf *out) MUST_CHECK;
+enum err lockbox_encrypt(struct node *n, struct span bound, struct span plain,
+                         struct buf *out) MUST_CHECK;
+enum err lockbox_decrypt(struct node *n, struct span bound, struct span box,
+                         struct buf *out) MUST_CHECK;
 
 /* ---- the Vault API ---- */
 
 /* Handles a complete request that arrived on a Vault listener. */
-void vault_open(struct call *call, const struct http_request *r);
+void vault_handle_request(struct call *call, const struct http_request *r);
 /* Handles a Vault request on the native listener, where every route requires authentication. */
-void vault_open_native(struct call *call, const struct http_request *r);
+void vault_handle_native_request(struct call *call, const struct http_request *r);

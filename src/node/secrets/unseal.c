@@ -10,7 +10,7 @@ static const char *const type_names[] = {
 
 enum err seal_config(struct node *n, struct secret_seal *out)
 {
-    const struct kv_version *v = seal_stored(n, SPAN(SECRET_SEAL_CONFIG));
+    const struct kv_version *v = secrets_store_get(n, SPAN(SECRET_SEAL_CONFIG));
     *out = (struct secret_seal){ 0 };
     return v ? secret_seal_read(kv_value(v), out) : ERR_NOT_FOUND;
 }
@@ -51,7 +51,7 @@ static bool read_files(struct node *n)
     return good;
 }
 
-bool seal_take_file(struct node *n)
+bool seal_load_key_file(struct node *n)
 {
     return read_files(n) && seal_of(n)->n_keys;
 }
@@ -62,7 +62,7 @@ static void forget_shares(struct seal *s)
     s->n_shares = 0;
 }
 
-void seal_forget(struct node *n)
+void seal_wipe_keys(struct node *n)
 {
     struct seal *s = seal_of(n);
     cipher_wipe(s->keys, sizeof(s->keys));
@@ -77,8 +77,8 @@ void seal_forget(struct node *n)
 
 static int64_t seal_revision(struct node *n)
 {
-    int64_t a = seal_revision_of(seal_stored(n, SPAN(SECRET_SEAL)));
-    int64_t b = seal_revision_of(seal_stored(n, SPAN(SECRET_SEAL_CONFIG)));
+    int64_t a = seal_revision_of(secrets_store_get(n, SPAN(SECRET_SEAL)));
+    int64_t b = seal_revision_of(secrets_store_get(n, SPAN(SECRET_SEAL_CONFIG)));
     return a > b ? a : b;
 }
 
@@ -103,13 +103,13 @@ static void on_seal_changed(struct node *n)
     enum err e = seal_config(n, &config);
     bool of_file = e == ERR_NOT_FOUND;
     bool of_transit = e == ERR_OK && config.type == SECRET_SEAL_TRANSIT;
-    if (!s->by_hand && !seal_is_open(n) && of_file && n->params.seal_key_file[0]) {
-        seal_forget(n);
-        (void)seal_take_file(n);
+    if (!s->by_hand && !seal_is_unsealed(n) && of_file && n->params.seal_key_file[0]) {
+        seal_wipe_keys(n);
+        (void)seal_load_key_file(n);
     }
     if (!s->by_hand)
         retry_unseal(n);
-    if (seal_is_open(n)) {
+    if (seal_is_unsealed(n)) {
         const char *type = e == ERR_OK ? type_names[config.type] : "static";
         if (seal_configured(&n->params, SECRET_SEAL_KMS) && config.type != SECRET_SEAL_KMS)
             slog(SLOG_INFO, "a KMS is set, and the seal is another one: confman seal migrate kms",
@@ -122,7 +122,7 @@ static void on_seal_changed(struct node *n)
         return;
     }
     buf_open(&why, &n->alloc);
-    seal_waits(n, &why);
+    seal_describe_wait(n, &why);
     if (why.len)
         slog(SLOG_WARN, "secrets are sealed on this node", "waits_for=%s",
              slog_quote(arena_text(&n->turn, buf_all(&why))));
@@ -144,10 +144,10 @@ static bool on_iteration(struct node *n)
         s->look = true;
     }
     if (s->look)
-        s->sealed = seal_stored(n, SPAN(SECRET_SEAL)) && !seal_is_open(n);
+        s->sealed = secrets_store_get(n, SPAN(SECRET_SEAL)) && !seal_is_unsealed(n);
     s->look = false;
     if (s->transit)
-        transit_turn(n);
+        transit_start_due_job(n);
     return false;
 }
 
@@ -155,16 +155,16 @@ static void on_tick(struct node *n)
 {
     token_counts_tick(&n->state.secrets->tokens, n->machine.kv, BEARER_TOKENS_MAX, &n->turn);
     if (seal_of(n)->transit && !n->state.stopping)
-        transit_sweep(n);
-    rewrap_sweep(n);
-    vault_secret_ids_sweep(n);
+        transit_tick(n);
+    rewrap_tick(n);
+    vault_expire_secret_ids(n);
 }
 
 /* ---- status ---- */
 
 static void describe_file_wait(struct node *n, struct buf *out)
 {
-    if (!seal_stored(n, SPAN(SECRET_SEAL))) {
+    if (!secrets_store_get(n, SPAN(SECRET_SEAL))) {
         const struct transit *t = seal_of(n)->transit;
         if (n->params.seal_transit_address[0])
             buf_text(out, "whoever leads, who makes a seal with the transit");
@@ -182,12 +182,12 @@ static void describe_file_wait(struct node *n, struct buf *out)
     }
 }
 
-void seal_waits(struct node *n, struct buf *out)
+void seal_describe_wait(struct node *n, struct buf *out)
 {
     const struct seal *s = seal_of(n);
     struct secret_seal config;
     enum err e = seal_config(n, &config);
-    if (seal_is_open(n))
+    if (seal_is_unsealed(n))
         return;
     if (s->by_hand)
         buf_text(out, "somebody who unseals it again: confman seal unseal");
@@ -215,7 +215,7 @@ static struct span wait_description(struct node *n)
 {
     struct buf b;
     buf_open(&b, &n->alloc);
-    seal_waits(n, &b);
+    seal_describe_wait(n, &b);
     struct span out = arena_copy(&n->turn, buf_all(&b));
     buf_close(&b);
     return out;
@@ -226,7 +226,7 @@ static void health(struct node *n, struct buf *out)
 {
     struct secret_seal config;
     enum err e = seal_config(n, &config);
-    if (seal_is_open(n) || (!seal_stored(n, SPAN(SECRET_SEAL)) && !seal_of(n)->transit))
+    if (seal_is_unsealed(n) || (!secrets_store_get(n, SPAN(SECRET_SEAL)) && !seal_of(n)->transit))
         return;
     buf_format(out, "secrets: sealed, by %s\n",
                e == ERR_NOT_FOUND ? "a key file"
@@ -243,12 +243,13 @@ void seal_state(struct node *n, struct secret_answer *out)
     struct secret_seal config;
     struct secret_keys roots;
     uint8_t root[CIPHER_KEY];
-    enum err e = seal_root(n, NULL, root);
+    enum err e = seal_get_root_key(n, NULL, root);
     cipher_wipe(root, sizeof(root));
     *out = (struct secret_answer){
         .sealed = e != ERR_OK && e != ERR_NOT_FOUND,
-        .initialized = seal_stored(n, SPAN(SECRET_SEAL)) != NULL || seal_of(n)->n_keys,
-        .seal_type = seal_of(n)->n_keys || seal_stored(n, SPAN(SECRET_SEAL)) ? "static" : "none",
+        .initialized = secrets_store_get(n, SPAN(SECRET_SEAL)) != NULL || seal_of(n)->n_keys,
+        .seal_type =
+            seal_of(n)->n_keys || secrets_store_get(n, SPAN(SECRET_SEAL)) ? "static" : "none",
         .progress = (int64_t)seal_of(n)->n_shares,
     };
     if (seal_config(n, &config) == ERR_OK) {
@@ -259,7 +260,7 @@ void seal_state(struct node *n, struct secret_answer *out)
             out->transit_key = transit_version(config.sealed);
     }
     out->waits_for = wait_description(n);
-    if (seal_keys_at(n, SPAN(SECRET_SEAL), &roots) == ERR_OK)
+    if (seal_read_ring(n, SPAN(SECRET_SEAL), &roots) == ERR_OK)
         out->root_keys = (int64_t)roots.n;
     rewrap_state(n, out);
 }
@@ -281,7 +282,7 @@ static bool install_key(struct node *n, const struct secret_seal *config,
     return true;
 }
 
-enum err seal_take_key(struct node *n, const uint8_t key[CIPHER_KEY])
+enum err seal_install_key(struct node *n, const uint8_t key[CIPHER_KEY])
 {
     struct secret_seal config;
     enum err e = seal_config(n, &config);
@@ -346,8 +347,8 @@ enum err seal_unseal(struct node *n, const struct secret_ask *a)
         forget_shares(seal_of(n));
     seal_state(n, &now);
     if (e == ERR_NOT_FOUND && n->params.seal_key_file[0] && now.sealed) {
-        seal_forget(n);
-        return read_files(n) && seal_is_open(n) ? ERR_OK : ERR_SEALED;
+        seal_wipe_keys(n);
+        return read_files(n) && seal_is_unsealed(n) ? ERR_OK : ERR_SEALED;
     }
     if (e != ERR_OK || !now.sealed || (a->reset && !a->data.len))
         return e == ERR_NOT_FOUND ? ERR_SEAL_NONE : e;
@@ -389,7 +390,7 @@ enum err seal_init(struct call *call, const struct secret_ask *a, uint8_t made[C
                                   .threshold = a->threshold };
     struct txn t = { .arena = &n->turn };
     struct buf b;
-    if (seal_stored(n, SPAN(SECRET_SEAL)) && !a->renew)
+    if (secrets_store_get(n, SPAN(SECRET_SEAL)) && !a->renew)
         return ERR_SEAL_THERE;
     cipher_random(made, CIPHER_KEY);
     cipher_id(made, config.id);
@@ -398,7 +399,7 @@ enum err seal_init(struct call *call, const struct secret_ask *a, uint8_t made[C
         return e;
     buf_open(&b, &n->alloc);
     secret_seal_write(&config, &b);
-    txn_if_same(&t, n->machine.kv, SPAN(SECRET_SEAL_CONFIG));
+    txn_if_unchanged(&t, n->machine.kv, SPAN(SECRET_SEAL_CONFIG));
     txn_put(&t, SPAN(SECRET_SEAL_CONFIG), &b);
     seal_commit(call, &t, false);
     return ERR_OK;
@@ -406,12 +407,12 @@ enum err seal_init(struct call *call, const struct secret_ask *a, uint8_t made[C
 
 /* Runs after the new seal is written: installs the key on this node and returns the shares to the
  * caller. */
-void seal_made(struct node *n, const struct secret_ask *a, uint8_t made[CIPHER_KEY],
-               struct secret_answer *out)
+void seal_on_initialized(struct node *n, const struct secret_ask *a, uint8_t made[CIPHER_KEY],
+                         struct secret_answer *out)
 {
     struct secret_seal config;
     struct span *texts = ARENA_ARRAY(&n->turn, struct span, SECRET_SHARES_MAX);
-    seal_forget(n);
+    seal_wipe_keys(n);
     if (seal_config(n, &config) != ERR_OK || !install_key(n, &config, made))
         slog(SLOG_WARN, "another seal was made at once", "type=shamir");
     make_shares(n, a, made, texts);
@@ -455,7 +456,7 @@ static void measure(struct node *n, struct gauges *g)
     g->secrets_rewrap_waiting = (double)rewrap_waiting(n);
     g->sealed = n->state.secrets->seal->sealed;
     g->seal_transit_status = seal_transit_status(n);
-    g->seal_transit_token_seconds = (double)seal_token_s(n);
+    g->seal_transit_token_seconds = (double)seal_token_ttl_s(n);
 }
 
 static void count_tokens(struct node *n, const struct machine_done *d)
@@ -489,4 +490,4 @@ const struct part secrets_part = { .name = "secrets",
                                    .serves = "vault",
                                    .listens = offsetof(struct params, vault_listen),
                                    .problem = vault_problem,
-                                   .request = vault_open };
+                                   .request = vault_handle_request };

@@ -24,17 +24,17 @@ bool vault_check(struct vault_work *w, enum err e)
     return e == ERR_OK;
 }
 
-bool vault_absent(struct vault_work *w)
+bool vault_fail_not_found(struct vault_work *w)
 {
     return vault_check(w, ERR_SECRET_NOT_FOUND);
 }
 
-bool vault_level(struct vault_work *w)
+bool vault_require_version(struct vault_work *w)
 {
-    return vault_is_current(w) || vault_check(w, ERR_LEVEL);
+    return vault_has_cluster_version(w) || vault_check(w, ERR_LEVEL);
 }
 
-json_t *vault_own(struct vault_work *w, json_t *value)
+json_t *vault_autorelease(struct vault_work *w, json_t *value)
 {
     json_array_append_new(w->pool, value);
     return value;
@@ -43,35 +43,35 @@ json_t *vault_own(struct vault_work *w, json_t *value)
 void vault_warn(struct vault_work *w, const char *text)
 {
     if (!w->out.warnings)
-        w->out.warnings = vault_own(w, json_array());
+        w->out.warnings = vault_autorelease(w, json_array());
     json_array_append_new(w->out.warnings, json_string_nocheck(text));
 }
 
-bool vault_data(struct vault_work *w, json_t *data)
+bool vault_respond_data(struct vault_work *w, json_t *data)
 {
-    w->out.data = vault_own(w, data);
+    w->out.data = vault_autorelease(w, data);
     return data || VAULT_BAD(w, "a name in the request is not UTF-8");
 }
 
-bool vault_keys(struct vault_work *w, json_t *names)
+bool vault_respond_keys(struct vault_work *w, json_t *names)
 {
-    return json_array_size(names) ? vault_data(w, json_pack("{sO}", "keys", names))
-                                  : vault_absent(w);
+    return json_array_size(names) ? vault_respond_data(w, json_pack("{sO}", "keys", names))
+                                  : vault_fail_not_found(w);
 }
 
-bool vault_step(struct vault_work *w, bool *done)
+bool vault_write_and_rerun(struct vault_work *w, bool *done)
 {
     w->stepped = done ? done : &w->step_done;
     return false;
 }
 
-bool vault_root_ready(struct vault_work *w)
+bool vault_ensure_root_key(struct vault_work *w)
 {
     enum err e;
-    if (!seal_make_root(w->call, &e))
+    if (!seal_ensure_root_key(w->call, &e))
         return vault_check(w, e);
     w->waits = true;
-    return vault_step(w, NULL);
+    return vault_write_and_rerun(w, NULL);
 }
 
 /* ---- routing ---- */
@@ -83,7 +83,7 @@ static bool respond_help(struct vault_work *w)
     buf_format(&b, "## DESCRIPTION\n\n%s/ is a mount of type %s.\n\n## PATHS\n", w->mount.path,
                w->mount.type);
     for (const struct vault_route *r = vault_routes; r < vault_routes + VAULT_OPS; r++) {
-        json_t *fields = vault_own(w, vault_fields_show(r->fields, NULL)), *value;
+        json_t *fields = vault_autorelease(w, vault_fields_show(r->fields, NULL)), *value;
         const char *name;
         if (r->engine != w->mount.engine)
             continue;
@@ -94,7 +94,7 @@ static bool respond_help(struct vault_work *w)
         }
     }
     w->out.bare = true;
-    return vault_data(
+    return vault_respond_data(
         w, json_pack("{sosn}", "help", vault_json(vault_keep(w->arena, &b)), "see_also"));
 }
 
@@ -138,7 +138,7 @@ static enum err find_route(struct vault_work *w)
         return e;
     if (w->route->access & VAULT_FOLDS)
         vault_lower(w->request.path + (below - w->request.path));
-    w->key = vault_subject(w, &w->mount, w->route, w->names.name);
+    w->key = vault_permission_key(w, &w->mount, w->route, w->names.name);
     return ERR_OK;
 }
 
@@ -151,7 +151,7 @@ static bool dispatch_request(struct vault_work *w)
         return VAULT_FAIL(w, 503, "the mount was changed during the request");
     /* An open route has no verdict that could change, and may have replaced the caller. */
     bool authorizes = !w->judged || !(w->begun || w->route->access & VAULT_OPEN);
-    if (authorizes && !vault_admit(w))
+    if (authorizes && !vault_authenticate(w))
         return false;
     /* Otherwise a short-lived session could obtain a long-lived token, even on a server without
      * vault-listen. */
@@ -159,11 +159,12 @@ static bool dispatch_request(struct vault_work *w)
         return VAULT_FAIL(w, 404, "this route is served at the address of --vault-listen only");
     if (e != ERR_OK || w->request.help)
         return respond_no_route(w, e);
-    json_t *given = w->given =
-        vault_own(w, vault_parameters(&w->call->http, w->request.method, w->route, w->arena, &why));
+    json_t *given = w->given = vault_autorelease(
+        w, vault_parameters(&w->call->http, w->request.method, w->route, w->arena, &why));
     vault_drop_path_names(given, w->route, w->mount.path, w->names.name);
-    w->in = given ? vault_own(w, vault_fields(w->route->fields, given, w->arena, &why)) : NULL;
-    if (authorizes && !vault_judge(w, given))
+    w->in =
+        given ? vault_autorelease(w, vault_fields(w->route->fields, given, w->arena, &why)) : NULL;
+    if (authorizes && !vault_authorize(w, given))
         return false;
     if (!w->in)
         return VAULT_BAD(w, "%s", why);
@@ -176,7 +177,7 @@ static bool dispatch_request(struct vault_work *w)
 static void send_answer(struct vault_work *w)
 {
     if (w->request.wrap_ttl_s && w->answer.status == 200)
-        vault_pass(w, vault_wrap_answer);
+        vault_run_pass(w, vault_wrap_answer);
     else
         call_answer_http(w->call, &w->answer);
 }
@@ -225,7 +226,7 @@ static void write_answer(struct vault_work *w)
     vault_answer_write(&w->out, w->arena, &w->answer);
 }
 
-void vault_pass(struct vault_work *w, bool (*handler)(struct vault_work *w))
+void vault_run_pass(struct vault_work *w, bool (*handler)(struct vault_work *w))
 {
     struct txn t;
     t.arena = &w->node->turn;
@@ -236,7 +237,7 @@ void vault_pass(struct vault_work *w, bool (*handler)(struct vault_work *w))
     w->waits = w->delegated = false;
     w->stepped = NULL;
     w->new_token = NULL;
-    conn_secret(w->call->conn);
+    conn_mark_sensitive(w->call->conn);
     handler(w);
     if (w->err == ERR_OK && !w->waits && !w->stepped && !w->delegated)
         write_answer(w);
@@ -280,7 +281,7 @@ static void committed(struct call_request *request, const struct reply *reply)
     } else {
         if (w->new_token)
             complete_token(w);
-        conn_secret(w->call->conn);
+        conn_mark_sensitive(w->call->conn);
         send_answer(w);
     }
 }
@@ -296,7 +297,7 @@ static void run(struct call_request *request)
         *c = (struct caller){ .ops = c->ops, .confirmed = true };
         call_identify(request);
     }
-    vault_pass(w, dispatch_request);
+    vault_run_pass(w, dispatch_request);
 }
 
 static const struct call_ops vault_ops = { .run = run, .committed = committed, .refused = refused };
@@ -315,10 +316,10 @@ static bool is_local(struct vault_work *w)
 static void answer_status(struct vault_work *w)
 {
     w->pipeline.context = w;
-    vault_pass(w, dispatch_request);
+    vault_run_pass(w, dispatch_request);
 }
 
-/* The pipeline cannot tell who holds a Vault token, so vault_judge has the call admitted. */
+/* The pipeline cannot tell who holds a Vault token, so vault_authorize has the call admitted. */
 static void submit(struct vault_work *w, bool local)
 {
     w->resource.verb = CALL_ANYONE;
@@ -376,7 +377,7 @@ static void begin_request(struct call *call, const struct http_request *r, bool 
     call->rest = &w->rest;
     call->door.ops = &vault_api_ops;
     call->http = *r; /* the spans in r live as long as the call */
-    conn_secret(call->conn);
+    conn_mark_sensitive(call->conn);
     enum err e = r->body.len > (size_t)call->node->params.request_bytes_max + SLACK_BYTES
                      ? ERR_BODY_TOO_LARGE
                      : vault_request_read(r, native, w->arena, &w->request, &detail);
@@ -386,17 +387,17 @@ static void begin_request(struct call *call, const struct http_request *r, bool 
     }
     if (!http_header_find(r, "x-vault-token", &w->caller.text) ||
         !span_starts(w->caller.text, SPAN(BEARER_PREFIX)))
-        login_head(call, r);
+        login_authenticate_head(call, r);
     if (!login_waits(call))
         on_authenticated(call);
 }
 
-void vault_open(struct call *call, const struct http_request *r)
+void vault_handle_request(struct call *call, const struct http_request *r)
 {
     begin_request(call, r, false);
 }
 
-void vault_open_native(struct call *call, const struct http_request *r)
+void vault_handle_native_request(struct call *call, const struct http_request *r)
 {
     begin_request(call, r, true);
 }

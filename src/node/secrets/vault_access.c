@@ -21,7 +21,7 @@ json_t *vault_policies_of(struct vault_work *w, const struct bearer_token *t)
     struct auth_names roles;
     if (!t->chosen && !auth_enabled(auth_of(w)))
         return vault_split(w, AUTH_ROOT);
-    json_t *names = vault_own(w, json_array());
+    json_t *names = vault_autorelease(w, json_array());
     if (!t->chosen && auth_user_roles(auth_of(w), t->user, w->arena, &roles) == ERR_OK)
         for (size_t i = 0; i < roles.n; i++)
             vault_insert(names, roles.items[i]);
@@ -33,7 +33,7 @@ json_t *vault_policies_of(struct vault_work *w, const struct bearer_token *t)
     return names;
 }
 
-const char *vault_address(struct vault_work *w)
+const char *vault_client_address(struct vault_work *w)
 {
     struct origin *from = w->call->from;
     if (!from->peer[0])
@@ -60,11 +60,12 @@ static enum err authenticate(struct vault_work *w)
     struct span text = w->caller.text;
     bool enabled = auth_enabled(auth_of(w));
     w->call->caller.granted = false;
-    enum err e = login_of(w->call, &r);
+    enum err e = login_set_author(w->call, &r);
     if (e != ERR_OK)
         return e;
     if (text.len && vault_token_find(w, text, &w->caller)) {
-        if (t->networks.len && !bearer_networks_have(t->networks, span_text(vault_address(w))))
+        if (t->networks.len &&
+            !bearer_networks_have(t->networks, span_text(vault_client_address(w))))
             return ERR_USER_EMPTY;
         return enabled && !t->chosen && !t->user.len ? ERR_AUTH_TOKEN : ERR_OK;
     }
@@ -86,7 +87,7 @@ static enum err authenticate(struct vault_work *w)
     return enabled ? auth_login(auth_of(w), r.author, r.auth_revision) : ERR_OK;
 }
 
-void vault_name_caller(struct vault_work *w, const struct bearer_token *t)
+void vault_set_caller(struct vault_work *w, const struct bearer_token *t)
 {
     struct span name = t->user;
     if (!auth_enabled(auth_of(w)))
@@ -96,7 +97,7 @@ void vault_name_caller(struct vault_work *w, const struct bearer_token *t)
             span_text(VAULT_TEXT(w, "vault:%s:%s", arena_text(w->arena, t->display),
                                  basename(arena_text(w->arena, t->role.len ? t->role : t->user))));
     w->call->caller.said = SPAN_NONE;
-    login_as(w->call, name, false);
+    login_set_identity(w->call, name, false);
     call_identify(&w->pipeline);
 }
 
@@ -116,7 +117,7 @@ static bool deny(struct vault_work *w, enum err e)
     return vault_check(w, e);
 }
 
-bool vault_admit(struct vault_work *w)
+bool vault_authenticate(struct vault_work *w)
 {
     unsigned access = w->route && !w->request.native ? w->route->access : 0;
     struct bearer_token *t = &w->caller.token;
@@ -133,7 +134,7 @@ bool vault_admit(struct vault_work *w)
     if (w->unproven != ERR_OK)
         return deny(w, w->unproven);
     if (w->caller.key.len)
-        vault_name_caller(w, t);
+        vault_set_caller(w, t);
     if (!t->uses)
         return true;
     /* The decremented use count is written first, so that two requests cannot share the last
@@ -142,7 +143,7 @@ bool vault_admit(struct vault_work *w)
     left.expires_ms = --left.uses ? left.expires_ms : 1;
     t->uses = left.uses ? left.uses : -1;
     vault_token_put(w, w->caller.key, &left);
-    return vault_step(w, &w->used);
+    return vault_write_and_rerun(w, &w->used);
 }
 
 /* ---- policies ---- */
@@ -196,8 +197,8 @@ static struct policy_match match_folder(struct vault_work *w, const struct beare
 
 /* ---- roles ---- */
 
-const char *vault_subject(struct vault_work *w, const struct vault_mount *m,
-                          const struct vault_route *r, const char *name)
+const char *vault_permission_key(struct vault_work *w, const struct vault_mount *m,
+                                 const struct vault_route *r, const char *name)
 {
     if (r->access & (VAULT_SECRET | VAULT_KEY | VAULT_KEY_USE | VAULT_ROLE))
         return VAULT_TEXT(w, "%s%s", vault_mount_prefix(w, m), name);
@@ -258,14 +259,14 @@ static bool roles_allow_route(struct vault_work *w, const struct bearer_token *t
         return !t->chosen;
     if (!key)
         return false;
-    bool writes = access & VAULT_KEY_USE ? access & VAULT_CREATES && !vault_stored(w, key)
+    bool writes = access & VAULT_KEY_USE ? access & VAULT_CREATES && !vault_store_get(w, key)
                                          : method >= VAULT_POST || access & VAULT_WRITES;
     if (method == VAULT_LIST && access & VAULT_SECRET && key[strlen(key) - 1] != '/')
         key = VAULT_TEXT(w, "%s/", key);
     return !(writes && access & VAULT_ROLE) && vault_roles_allow(w, t, key, writes);
 }
 
-bool vault_may_see(struct vault_work *w, const struct vault_mount *m)
+bool vault_mount_is_visible(struct vault_work *w, const struct vault_mount *m)
 {
     const struct bearer_token *t = &w->caller.token;
     struct span prefix = span_text(vault_mount_prefix(w, m));
@@ -290,7 +291,7 @@ static bool is_allowed(struct vault_work *w, json_t *given)
     unsigned access = w->route->access, needed = capability_of[method];
     struct policy_match m =
         (method == VAULT_LIST ? match_folder : match_policies)(w, t, w->request.path);
-    if (method == VAULT_POST && access & VAULT_CREATES && !vault_stored(w, w->key))
+    if (method == VAULT_POST && access & VAULT_CREATES && !vault_store_get(w, w->key))
         needed = POLICY_CREATE;
     needed |= access & VAULT_SUDO ? POLICY_SUDO : 0;
     /* Denied parameter values are also checked in canonical form, so that another spelling cannot
@@ -313,7 +314,7 @@ static bool is_metered(const struct vault_route *route)
            route->op != VAULT_TOKEN_REVOKE_SELF;
 }
 
-bool vault_judge(struct vault_work *w, json_t *given)
+bool vault_authorize(struct vault_work *w, json_t *given)
 {
     if (!(w->route->access & (VAULT_OPEN | VAULT_TOKEN))) {
         if (vault_is_root(w, &w->caller.token))
@@ -338,7 +339,8 @@ static unsigned capabilities_of_roles(struct vault_work *w, const struct bearer_
         const struct vault_route *r;
         struct vault_names names;
         if (vault_route_find(mount.engine, method, below, w->arena, &r, &names) == ERR_OK &&
-            roles_allow_route(w, t, r->access, vault_subject(w, &mount, r, names.name), method))
+            roles_allow_route(w, t, r->access, vault_permission_key(w, &mount, r, names.name),
+                              method))
             found |= capability_of[method] |
                      (method == VAULT_POST && r->access & VAULT_CREATES ? POLICY_CREATE : 0);
     }
@@ -354,7 +356,7 @@ static json_t *capabilities(struct vault_work *w, const struct bearer_token *t, 
         return vault_split(w, AUTH_ROOT);
     path = arena_text(w->arena, span_of(path, len - folder));
     unsigned found = (folder ? match_folder : match_policies)(w, t, path).capabilities;
-    json_t *names = vault_own(w, json_array());
+    json_t *names = vault_autorelease(w, json_array());
     if (found != POLICY_DENY)
         found |= capabilities_of_roles(w, t, path);
     for (unsigned bit = 0; policy_capabilities[bit]; bit++)
@@ -380,7 +382,7 @@ static bool capabilities_fit(struct vault_work *w, const struct bearer_token *t,
 
 bool vault_on_capabilities(struct vault_work *w)
 {
-    struct vault_holder h = w->caller;
+    struct vault_token_ref h = w->caller;
     json_t *paths = json_object_get(w->in, "paths");
     if (strcmp(w->names.word, "capabilities-accessor") == 0 &&
         !vault_accessor_find(w, vault_string(w->in, "accessor"), &h))
@@ -392,7 +394,7 @@ bool vault_on_capabilities(struct vault_work *w)
         return VAULT_BAD(w, "paths must be supplied");
     if (!capabilities_fit(w, &h.token, json_array_size(paths)))
         return false;
-    w->out.repeated = vault_data(w, json_object());
+    w->out.repeated = vault_respond_data(w, json_object());
     for (size_t i = 0; i < json_array_size(paths); i++) {
         if (strlen(vault_item(paths, i)) > VAULT_PATH_MAX)
             return VAULT_BAD(w, "a path has at most %d bytes", VAULT_PATH_MAX);

@@ -35,7 +35,7 @@ static json_t *from_binary(struct vault_work *w, struct span bytes)
                                       "created_ms", (json_int_t)id->created_ms, "expires_ms",
                                       (json_int_t)id->expires_ms, "secret_id_num_uses",
                                       (json_int_t)id->uses));
-    return vault_own(w, out);
+    return vault_autorelease(w, out);
 }
 
 /* True if the role ID embeds the role's name, in which case a login needs no index entry. */
@@ -48,7 +48,7 @@ static bool id_names_role(const char *id, const char *name)
 static bool has_only(struct vault_work *w, json_t *record, const char *fields)
 {
     const char *why;
-    return vault_own(w, vault_fields(fields, record, w->arena, &why)) != NULL;
+    return vault_autorelease(w, vault_fields(fields, record, w->arena, &why)) != NULL;
 }
 
 static bool save_binary(struct vault_work *w, const struct role *role)
@@ -67,12 +67,12 @@ static bool save_binary(struct vault_work *w, const struct role *role)
                   "role_id:a secret_ids:a as_user:a token_ttl:a token_max_ttl:a "
                   "secret_id_ttl:a secret_id_num_uses:a bind_secret_id:s=true "
                   "token_type:s=default|service|default-service"))
-        return vault_level(w);
+        return vault_require_version(w);
     json_object_foreach(ids, hash, id)
     {
         if (r.n == BEARER_SECRET_IDS_MAX ||
             !has_only(w, id, "secret_id_accessor:a created_ms:a expires_ms:a secret_id_num_uses:a"))
-            return vault_level(w);
+            return vault_require_version(w);
         r.ids[r.n] = (struct bearer_secret_id){ { 0 },
                                                 span_text(vault_string(id, "secret_id_accessor")),
                                                 vault_number(id, "created_ms"),
@@ -89,7 +89,7 @@ static bool save_binary(struct vault_work *w, const struct role *role)
 static struct role load_role(struct vault_work *w, const char *name)
 {
     struct role r = { name, VAULT_TEXT(w, "%s%s", vault_mount_prefix(w, &w->mount), name), NULL };
-    const struct kv_version *v = vault_stored(w, r.key);
+    const struct kv_version *v = vault_store_get(w, r.key);
     if (v)
         r.record = span_starts(kv_value(v), SPAN("{")) ? vault_record(w, r.key)
                                                        : from_binary(w, kv_value(v));
@@ -104,15 +104,15 @@ static bool load_named(struct vault_work *w, struct role *out)
 
 static bool save_role(struct vault_work *w, const struct role *r)
 {
-    return vault_is_current(w) ? vault_save(w, r->key, r->record) : save_binary(w, r);
+    return vault_has_cluster_version(w) ? vault_save(w, r->key, r->record) : save_binary(w, r);
 }
 
 static struct role find_by_id(struct vault_work *w, const char *id)
 {
-    const struct kv_version *v = vault_stored(w, vault_key_of(w, "role-id", id));
+    const struct kv_version *v = vault_store_get(w, vault_key_of(w, "role-id", id));
     const char *dot = strchr(id, '.');
     struct role r = load_role(w, v ? arena_text(w->arena, kv_value(v)) : dot ? dot + 1 : "");
-    if (!crypto_same(span_text(vault_string(r.record, "role_id")), span_text(id)))
+    if (!crypto_equal(span_text(vault_string(r.record, "role_id")), span_text(id)))
         r.record = NULL;
     return r;
 }
@@ -139,8 +139,9 @@ static json_t *id_get(struct vault_work *w, const struct role *r, const char *ha
 /* Stores a secret ID, or removes it if id is NULL. */
 static bool id_put(struct vault_work *w, const struct role *r, const char *hash, json_t *id)
 {
-    if (vault_is_current(w) && !vault_has(json_object_get(r->record, "secret_ids"), hash)) {
-        vault_guard(w, r->key);
+    if (vault_has_cluster_version(w) &&
+        !vault_has(json_object_get(r->record, "secret_ids"), hash)) {
+        vault_guard_key(w, r->key);
         if (!id)
             vault_remove(w, id_key(w, r, hash));
         return !id || vault_save(w, id_key(w, r, hash), id);
@@ -167,7 +168,7 @@ static json_t *id_list(struct vault_work *w, const struct role *r)
     return out;
 }
 
-void vault_secret_ids_sweep(struct node *n)
+void vault_expire_secret_ids(struct node *n)
 {
     struct span root = SPAN(VAULT_SECRET_IDS), end = kv_prefix_end(root, &n->turn);
     const struct kv *kv = n->machine.kv;
@@ -187,9 +188,9 @@ void vault_secret_ids_sweep(struct node *n)
         if (!expired)
             continue;
         struct txn t = { .arena = &n->turn };
-        txn_if(&t, kv_key(page.items[i]), page.items[i]->mod_revision);
+        txn_if_revision(&t, kv_key(page.items[i]), page.items[i]->mod_revision);
         txn_delete(&t, kv_key(page.items[i]), SPAN_NONE);
-        if (pump_write(n, &t) != ERR_OK)
+        if (replica_propose_txn(n, &t) != ERR_OK)
             return;
     }
     buf_reset(at);
@@ -239,7 +240,7 @@ static bool update_role(struct vault_work *w, struct role r, json_t *fields)
                             json_boolean(built_in && vault_is_root(w, &w->caller.token)));
     }
     json_object_update(r.record, fields);
-    if (vault_is_current(w))
+    if (vault_has_cluster_version(w))
         vault_note_old_names(w->route->fields, w->given, r.record);
     /* An imported role brings its own role ID, and its name does not refer to a local user. */
     if (json_array_size(json_object_get(r.record, "token_policies")) ||
@@ -251,14 +252,14 @@ static bool update_role(struct vault_work *w, struct role r, json_t *fields)
         return VAULT_BAD(w, "at least one constraint should be enabled on the role");
     if (vault_flag(fields, "local_secret_ids"))
         return VAULT_BAD(w, "local_secret_ids is not offered here: secret IDs go to all regions");
-    return vault_role_good(w, r.record) && update_role_id(w, &r, before) && save_role(w, &r);
+    return vault_check_role(w, r.record) && update_role_id(w, &r, before) && save_role(w, &r);
 }
 
 bool vault_on_approle(struct vault_work *w)
 {
     struct role r = load_role(w, w->names.name);
     bool whole = w->route->op == VAULT_APPROLE;
-    if (!vault_name_good(w, r.name))
+    if (!vault_check_name(w, r.name))
         return false;
     if (w->request.method == VAULT_DEL) {
         vault_remove(w, r.key);
@@ -270,8 +271,9 @@ bool vault_on_approle(struct vault_work *w)
         return (whole || load_named(w, &r)) && update_role(w, r, w->in);
     if (!r.record)
         return w->request.native ? VAULT_FAIL(w, 404, "there is no AppRole of this name")
-                                 : vault_absent(w);
-    return vault_data(w, vault_fields_show(whole ? VAULT_APPROLE_FIELDS : "role_id:s", r.record));
+                                 : vault_fail_not_found(w);
+    return vault_respond_data(
+        w, vault_fields_show(whole ? VAULT_APPROLE_FIELDS : "role_id:s", r.record));
 }
 
 /* Handles role/NAME/token-ttl and similar paths, which address a single field. DELETE resets the
@@ -289,11 +291,12 @@ bool vault_on_approle_field(struct vault_work *w)
                    ? update_role(w, r, w->in)
                    : VAULT_BAD(w, "this path takes %s and nothing else", field);
     bool reads = w->request.method == VAULT_GET;
-    json_t *all = vault_own(w, vault_fields_show(VAULT_APPROLE_FIELDS, reads ? r.record : NULL));
+    json_t *all =
+        vault_autorelease(w, vault_fields_show(VAULT_APPROLE_FIELDS, reads ? r.record : NULL));
     json_t *one = json_pack("{sO}", field, json_object_get(all, field));
     if (reads && !strchr(w->names.word, '-')) /* "policies" and "period" are legacy names */
         json_object_set(one, w->names.word, json_object_get(all, w->names.word));
-    return reads ? vault_data(w, one) : update_role(w, r, vault_own(w, one));
+    return reads ? vault_respond_data(w, one) : update_role(w, r, vault_autorelease(w, one));
 }
 
 /* ---- secret IDs ---- */
@@ -321,13 +324,13 @@ static bool narrow_networks(struct vault_work *w, json_t *role, const char *own,
 
 static bool list_accessors(struct vault_work *w, const struct role *r)
 {
-    json_t *all = id_list(w, r), *names = vault_own(w, json_array()), *hash;
+    json_t *all = id_list(w, r), *names = vault_autorelease(w, json_array()), *hash;
     const char *accessor;
     json_object_foreach(all, accessor, hash)
     {
         json_array_append_new(names, json_string(accessor));
     }
-    return vault_keys(w, names);
+    return vault_respond_keys(w, names);
 }
 
 bool vault_on_secret_id_create(struct vault_work *w)
@@ -353,14 +356,14 @@ bool vault_on_secret_id_create(struct vault_work *w)
         !narrow_networks(w, r.record, "cidr_list", "secret_id_bound_cidrs") ||
         !narrow_networks(w, r.record, "token_bound_cidrs", "token_bound_cidrs"))
         return false;
-    json_t *id =
-        vault_own(w, vault_fields_show("metadata:m cidr_list:c token_bound_cidrs:c", w->in));
+    json_t *id = vault_autorelease(
+        w, vault_fields_show("metadata:m cidr_list:c token_bound_cidrs:c", w->in));
     w->wrapped_accessor = vault_uuid(w, NULL);
     vault_set(id, "secret_id_accessor", w->wrapped_accessor);
     vault_set_number(id, "secret_id_num_uses", uses);
     vault_set_number(id, "created_ms", now_ms);
     vault_set_number(id, "expires_ms", ttl_s ? now_ms + ttl_s * 1000 : 0);
-    vault_data(w, vault_fields_show("secret_id_accessor:s secret_id_num_uses:i", id));
+    vault_respond_data(w, vault_fields_show("secret_id_accessor:s secret_id_num_uses:i", id));
     vault_set(w->out.data, "secret_id", secret);
     vault_set_number(w->out.data, "secret_id_ttl", ttl_s);
     return id_put(w, &r, hash, id);
@@ -378,7 +381,7 @@ static bool respond_secret_id(struct vault_work *w, json_t *id)
               vault_time(w, vault_has(id, "used_ms") ? vault_number(id, "used_ms") : created));
     vault_set(out, "expiration_time", expires ? vault_time(w, expires) : "0001-01-01T00:00:00Z");
     vault_set_number(out, "secret_id_ttl", expires ? (expires - created) / 1000 : 0);
-    return vault_data(w, out);
+    return vault_respond_data(w, out);
 }
 
 bool vault_on_secret_id(struct vault_work *w)
@@ -410,9 +413,9 @@ static bool refuse_login(struct vault_work *w, const char *why)
 static bool check_source_address(struct vault_work *w, json_t *blocks, const char *whose)
 {
     return !json_array_size(blocks) ||
-           bearer_networks_have(vault_join(w, blocks), span_text(vault_address(w))) ||
-           refuse_login(
-               w, VAULT_TEXT(w, "source address \"%s\" unauthorized %s", vault_address(w), whose));
+           bearer_networks_have(vault_join(w, blocks), span_text(vault_client_address(w))) ||
+           refuse_login(w, VAULT_TEXT(w, "source address \"%s\" unauthorized %s",
+                                      vault_client_address(w), whose));
 }
 
 struct consumed_use {
@@ -429,9 +432,9 @@ static bool consume_use(struct vault_work *w, const struct role *r, const char *
     s->id = vault_dump(w, id);
     id = vault_copy(w, id);
     vault_set_number(id, "secret_id_num_uses", left);
-    if (vault_is_current(w))
+    if (vault_has_cluster_version(w))
         vault_set_number(id, "used_ms", vault_now_ms(w));
-    return id_put(w, r, hash, left ? id : NULL) && vault_step(w, &s->written);
+    return id_put(w, r, hash, left ? id : NULL) && vault_write_and_rerun(w, &s->written);
 }
 
 static bool log_in(struct vault_work *w, const struct role *r, json_t *id)

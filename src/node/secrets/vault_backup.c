@@ -52,7 +52,7 @@ bool vault_on_key_export(struct vault_work *w)
     const char *which = w->names.more + (w->names.more[0] == 'v');
     struct vault_key k;
     if (!vault_key_load(w, w->key, &k) || !k.latest)
-        return vault_absent(w);
+        return vault_fail_not_found(w);
     if (!check_exportable(w, &k))
         return false;
     json_t *keys = vault_copy(w, NULL);
@@ -65,7 +65,8 @@ bool vault_on_key_export(struct vault_work *w)
     if (!json_object_size(keys))
         return VAULT_BAD(w, "version does not exist or is below the minimum decryption version");
     audit(w, "transit_export", &k);
-    return vault_data(w, json_pack("{sssssO}", "name", k.name, "type", k.type->name, "keys", keys));
+    return vault_respond_data(
+        w, json_pack("{sssssO}", "name", k.name, "type", k.type->name, "keys", keys));
 }
 
 /* ---- backup ---- */
@@ -81,7 +82,7 @@ static void write_numbers(struct vault_work *w, const struct crypto_type *type, 
     for (size_t which = 0; *form; form++)
         if (*form != '#')
             buf_u8(b, (uint8_t)*form);
-        else if (!crypto_number(type, key, which++, b))
+        else if (!crypto_key_component(type, key, which++, b))
             vault_check(w, ERR_CORRUPT);
 }
 
@@ -99,13 +100,13 @@ static const char *encode_version(struct vault_work *w, const struct vault_key *
     }
     buf_open(&b, w->arena->alloc);
     jsonr_write(
-        vault_own(w, json_pack("{ss?sssssIsssi}", "key",
-                               numbers ? NULL : vault_base64(w, m.key, false), "hmac_key",
-                               vault_base64(w, m.hmac, false), "time", vault_time(w, v->created_ms),
-                               "creation_time", (json_int_t)(v->created_ms / 1000), "public_key",
-                               vault_key_public(w, k, v), "convergent_version",
-                               vault_flag(k->settings, "convergent_encryption") ? CONVERGENT_VERSION
-                                                                                : 0)),
+        vault_autorelease(
+            w, json_pack(
+                   "{ss?sssssIsssi}", "key", numbers ? NULL : vault_base64(w, m.key, false),
+                   "hmac_key", vault_base64(w, m.hmac, false), "time", vault_time(w, v->created_ms),
+                   "creation_time", (json_int_t)(v->created_ms / 1000), "public_key",
+                   vault_key_public(w, k, v), "convergent_version",
+                   vault_flag(k->settings, "convergent_encryption") ? CONVERGENT_VERSION : 0)),
         &b);
     b.len--; /* drop the closing brace to append more fields */
     if (numbers)
@@ -116,7 +117,8 @@ static const char *encode_version(struct vault_work *w, const struct vault_key *
 
 static struct span encode_backup(struct vault_work *w, const struct vault_key *k)
 {
-    json_t *policy = vault_own(w, vault_fields_show(SHARED_SETTINGS " backup_info:o", k->settings));
+    json_t *policy =
+        vault_autorelease(w, vault_fields_show(SHARED_SETTINGS " backup_info:o", k->settings));
     int64_t first = vault_number(k->settings, "min_available_version");
     struct buf b, archive;
     vault_set(policy, "name", k->name);
@@ -159,7 +161,8 @@ bool vault_on_key_backup(struct vault_work *w)
     json_object_set_new(k.settings, "backup_info",
                         json_pack("{sssI}", "time", vault_time(w, vault_now_ms(w)), "version",
                                   (json_int_t)k.latest));
-    vault_data(w, json_pack("{ss}", "backup", vault_base64(w, encode_backup(w, &k), false)));
+    vault_respond_data(w,
+                       json_pack("{ss}", "backup", vault_base64(w, encode_backup(w, &k), false)));
     audit(w, "transit_backup", &k);
     return vault_key_save(w, &k);
 }
@@ -187,7 +190,7 @@ static bool read_numbers(struct vault_work *w, const struct crypto_type *type, j
         numbers[i] = (const char *)vault_keep(w->arena, &b).data;
     }
     buf_open(&b, w->arena->alloc);
-    bool good = crypto_from_numbers(type, numbers, &b);
+    bool good = crypto_key_from_components(type, numbers, &b);
     *key = vault_keep(w->arena, &b);
     return good;
 }
@@ -222,8 +225,8 @@ static bool restore_settings(struct vault_work *w, struct vault_key *k, json_t *
 {
     const struct crypto_type *type = crypto_type(NULL, vault_number(policy, "type"));
     const char *why = "its key type is not offered here";
-    json_t *shared = vault_own(w, vault_fields_show(SHARED_SETTINGS, policy));
-    json_t *settings = vault_own(w, vault_fields(SHARED_SETTINGS, shared, w->arena, &why));
+    json_t *shared = vault_autorelease(w, vault_fields_show(SHARED_SETTINGS, policy));
+    json_t *settings = vault_autorelease(w, vault_fields(SHARED_SETTINGS, shared, w->arena, &why));
     if (!type || !settings)
         return VAULT_BAD(w, "cannot restore the backup: %s", why);
     if (vault_flag(settings, "derived") && vault_number(policy, "kdf") != KDF_HKDF)
@@ -244,10 +247,10 @@ bool vault_on_key_restore(struct vault_work *w)
     if (vault_unbase64(w, vault_string(w->in, "backup"), &text) ||
         jsonr_read_exact(text, &backup, unused) != ERR_OK)
         return VAULT_BAD(w, "'backup' must be what transit/backup returned");
-    json_t *policy = json_object_get(vault_own(w, backup), "policy");
+    json_t *policy = json_object_get(vault_autorelease(w, backup), "policy");
     json_t *archive = json_object_get(json_object_get(backup, "archived_keys"), "keys");
     const char *name = w->names.name[0] ? w->names.name : vault_string(policy, "name");
-    if (!vault_level(w) || !vault_name_good(w, name) || !vault_root_ready(w) ||
+    if (!vault_require_version(w) || !vault_check_name(w, name) || !vault_ensure_root_key(w) ||
         !vault_key_load(w, VAULT_TEXT(w, "%s%s", vault_mount_prefix(w, &w->mount), name), &k))
         return false;
     if (k.latest && !vault_flag(w->in, "force"))

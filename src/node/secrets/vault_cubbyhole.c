@@ -7,12 +7,13 @@
 
 enum { CUBBYHOLE_ENTRIES_MAX = 100 };
 
-static const char *entry_key(struct vault_work *w, const struct vault_holder *h, const char *path)
+static const char *entry_key(struct vault_work *w, const struct vault_token_ref *h,
+                             const char *path)
 {
     return VAULT_TEXT(w, "%s%s", arena_text(w->arena, bearer_cubbyhole(h->key, w->arena)), path);
 }
 
-static struct span crypt_entry(struct vault_work *w, const struct vault_holder *h,
+static struct span crypt_entry(struct vault_work *w, const struct vault_token_ref *h,
                                const char *place, struct span in, bool seals)
 {
     uint8_t key[CIPHER_KEY];
@@ -30,10 +31,11 @@ static struct span crypt_entry(struct vault_work *w, const struct vault_holder *
     return vault_keep(w->arena, &b);
 }
 
-static struct span read_entry(struct vault_work *w, const struct vault_holder *h, const char *place)
+static struct span read_entry(struct vault_work *w, const struct vault_token_ref *h,
+                              const char *place)
 {
-    const struct kv_version *v = vault_stored(w, place);
-    return v || vault_absent(w) ? crypt_entry(w, h, place, kv_value(v), false) : SPAN_NONE;
+    const struct kv_version *v = vault_store_get(w, place);
+    return v || vault_fail_not_found(w) ? crypt_entry(w, h, place, kv_value(v), false) : SPAN_NONE;
 }
 
 static struct span body_of(struct vault_work *w)
@@ -46,27 +48,28 @@ static struct span body_of(struct vault_work *w)
     return vault_keep(w->arena, &b);
 }
 
-static bool write_entry(struct vault_work *w, const struct vault_holder *h, const char *place)
+static bool write_entry(struct vault_work *w, const struct vault_token_ref *h, const char *place)
 {
     if (!json_object_size(w->in) || !secret_path_good(span_text(w->names.name)))
         return VAULT_BAD(w, "missing path or data fields");
-    if (!vault_stored(w, place) && vault_count(w, entry_key(w, h, "")) >= CUBBYHOLE_ENTRIES_MAX)
+    if (!vault_store_get(w, place) && vault_count(w, entry_key(w, h, "")) >= CUBBYHOLE_ENTRIES_MAX)
         return VAULT_BAD(w, "a cubbyhole has at most %d entries", CUBBYHOLE_ENTRIES_MAX);
-    if (!seal_stored(w->node, h->key)) /* the token is gone, so the entry would never be removed */
+    if (!secrets_store_get(w->node,
+                           h->key)) /* the token is gone, so the entry would never be removed */
         return vault_check(w, ERR_AUTH_TOKEN);
-    txn_if_same(w->txn, w->node->machine.kv, h->key);
+    txn_if_unchanged(w->txn, w->node->machine.kv, h->key);
     vault_put(w, place, crypt_entry(w, h, place, body_of(w), true));
-    return vault_level(w);
+    return vault_require_version(w);
 }
 
 bool vault_on_cubbyhole(struct vault_work *w)
 {
-    const struct vault_holder *h = &w->caller;
+    const struct vault_token_ref *h = &w->caller;
     if (!h->key.len || h->token.batch)
         return VAULT_BAD(w, "cubbyhole operations are only supported by \"service\" type tokens");
     const char *place = entry_key(w, h, w->names.name);
     if (w->request.method == VAULT_LIST)
-        return vault_keys(
+        return vault_respond_keys(
             w, vault_names(w, w->names.name[0] ? VAULT_TEXT(w, "%s/", place) : place, false));
     if (w->request.method == VAULT_POST)
         return write_entry(w, h, place);
@@ -82,13 +85,13 @@ bool vault_on_cubbyhole(struct vault_work *w)
 static bool wrap(struct vault_work *w, struct span response, struct span path, int64_t ttl_ms)
 {
     int64_t now_ms = vault_now_ms(w);
-    struct vault_holder h = { .token = { .display = SPAN("wrapping"),
-                                         .path = path,
-                                         .created_ms = now_ms,
-                                         .expires_ms = now_ms + ttl_ms,
-                                         .ttl_ms = ttl_ms,
-                                         .chosen = true,
-                                         .wrapping = true } };
+    struct vault_token_ref h = { .token = { .display = SPAN("wrapping"),
+                                            .path = path,
+                                            .created_ms = now_ms,
+                                            .expires_ms = now_ms + ttl_ms,
+                                            .ttl_ms = ttl_ms,
+                                            .chosen = true,
+                                            .wrapping = true } };
     w->request.wrap_ttl_s = 0;
     if (response.len > SECRET_RECORD_MAX)
         return VAULT_FAIL(w, 413, "a response of more than 1 MiB cannot be wrapped");
@@ -96,11 +99,11 @@ static bool wrap(struct vault_work *w, struct span response, struct span path, i
         return false;
     const char *place = entry_key(w, &h, "response");
     vault_put(w, place, crypt_entry(w, &h, place, response, true));
-    w->out.wrap_info =
-        vault_own(w, json_pack("{sososIsssoss*}", "token", vault_json(h.text), "accessor",
-                               vault_json(h.token.accessor), "ttl", (json_int_t)(ttl_ms / 1000),
-                               "creation_time", vault_time(w, now_ms), "creation_path",
-                               vault_json(path), "wrapped_accessor", w->wrapped_accessor));
+    w->out.wrap_info = vault_autorelease(
+        w, json_pack("{sososIsssoss*}", "token", vault_json(h.text), "accessor",
+                     vault_json(h.token.accessor), "ttl", (json_int_t)(ttl_ms / 1000),
+                     "creation_time", vault_time(w, now_ms), "creation_path", vault_json(path),
+                     "wrapped_accessor", w->wrapped_accessor));
     w->node->metrics.vault_wrapped++;
     return true;
 }
@@ -123,14 +126,14 @@ bool vault_on_wrap(struct vault_work *w)
 bool vault_on_unwrap(struct vault_work *w)
 {
     struct span text = span_text(vault_string(w->in, "token"));
-    struct vault_holder h;
+    struct vault_token_ref h;
     const struct bearer_token *t = &h.token;
     if (!vault_token_find(w, text.len ? text : w->caller.text, &h) || !t->wrapping)
         return VAULT_BAD(w, "wrapping token is not valid or does not exist");
     if (w->route->op == VAULT_WRAP_LOOKUP)
-        return vault_data(w, json_pack("{sosssI}", "creation_path", vault_json(t->path),
-                                       "creation_time", vault_time(w, t->created_ms),
-                                       "creation_ttl", (json_int_t)(t->ttl_ms / 1000)));
+        return vault_respond_data(w, json_pack("{sosssI}", "creation_path", vault_json(t->path),
+                                               "creation_time", vault_time(w, t->created_ms),
+                                               "creation_ttl", (json_int_t)(t->ttl_ms / 1000)));
     struct span response = read_entry(w, &h, entry_key(w, &h, "response"));
     vault_token_remove(w, h.key);
     if (w->route->op == VAULT_REWRAP)

@@ -42,7 +42,8 @@ static bool check_origin(struct vault_work *w, struct bearer_token *t)
 
 /* Computes the token's lifetime, stores the token and adds it to the response. A token with a
  * user's roles is limited only by its origin and by a tuned mount. */
-static bool issue_token(struct vault_work *w, struct vault_holder *h, int64_t ttl_s, int64_t max_s)
+static bool issue_token(struct vault_work *w, struct vault_token_ref *h, int64_t ttl_s,
+                        int64_t max_s)
 {
     struct bearer_token *t = &h->token;
     int64_t max_ms =
@@ -58,7 +59,8 @@ static bool issue_token(struct vault_work *w, struct vault_holder *h, int64_t tt
     if (!check_origin(w, t))
         return false;
     /* A child of a root token that requests no TTL lasts as long as its parent. */
-    if (t->ttl_ms || max_ms || !t->parent.len || !vault_is_root(w, t) || !vault_is_current(w)) {
+    if (t->ttl_ms || max_ms || !t->parent.len || !vault_is_root(w, t) ||
+        !vault_has_cluster_version(w)) {
         t->ttl_ms =
             t->ttl_ms ? t->ttl_ms : min_limit(vault_mount_ttl_s(&w->mount, false) * 1000, max_ms);
         vault_token_extend(w, t, 0);
@@ -67,7 +69,7 @@ static bool issue_token(struct vault_work *w, struct vault_holder *h, int64_t tt
     t->renewable = t->renewable && t->expires_ms && !t->batch;
     if (!vault_token_store(w, h))
         return false;
-    vault_token_tell(w, h);
+    vault_respond_auth(w, h);
     return true;
 }
 
@@ -81,7 +83,7 @@ static bool is_batch(const char *outer, const char *inner)
 
 /* ---- logins ---- */
 
-bool vault_role_good(struct vault_work *w, json_t *role)
+bool vault_check_role(struct vault_work *w, json_t *role)
 {
     int64_t max = vault_number(role, "token_max_ttl");
     if (max && vault_number(role, "token_ttl") > max && !vault_flag(role, "as_user"))
@@ -97,7 +99,7 @@ bool vault_role_good(struct vault_work *w, json_t *role)
 static void assign_policies(struct vault_work *w, const struct vault_login *l,
                             struct bearer_token *t)
 {
-    json_t *policies = vault_own(w, json_array()),
+    json_t *policies = vault_autorelease(w, json_array()),
            *more = json_object_get(l->role, "alias_metadata");
     const char *mount = w->mount.path + strlen("auth/");
     json_array_extend(policies, json_object_get(l->role, "token_policies"));
@@ -121,7 +123,7 @@ static void bind_to_mount(struct vault_work *w, struct bearer_token *t)
     if (w->mount.record)
         t->mount = span_text(vault_mount_accessor(w, &w->mount));
     else if (!w->node->machine.regions)
-        vault_guard(w, VAULT_TEXT(w, BEARER_MOUNT_MARKERS "%s", w->mount.store));
+        vault_guard_key(w, VAULT_TEXT(w, BEARER_MOUNT_MARKERS "%s", w->mount.store));
 }
 
 bool vault_login(struct vault_work *w, const struct vault_login *l)
@@ -129,7 +131,7 @@ bool vault_login(struct vault_work *w, const struct vault_login *l)
     json_t *role = l->role;
     json_t *networks =
         json_array_size(l->networks) ? l->networks : json_object_get(role, "token_bound_cidrs");
-    struct vault_holder h = {
+    struct vault_token_ref h = {
         .token = { .renewable = true,
                    .batch = is_batch(vault_string(w->mount.record, "token_type"),
                                      vault_string(role, "token_type")),
@@ -142,7 +144,7 @@ bool vault_login(struct vault_work *w, const struct vault_login *l)
     struct bearer_token *t = &h.token;
     /* With AppRole, one application may log in on behalf of another. */
     if (t->networks.len && w->mount.engine != VAULT_ENGINE_APPROLE &&
-        !bearer_networks_have(t->networks, span_text(vault_address(w))))
+        !bearer_networks_have(t->networks, span_text(vault_client_address(w))))
         return vault_check(w, ERR_USER_EMPTY);
     if (l->user) {
         t->user = span_text(l->user);
@@ -156,7 +158,7 @@ bool vault_login(struct vault_work *w, const struct vault_login *l)
     }
     if (!l->by_password)
         bind_to_mount(w, t);
-    vault_name_caller(w, t);
+    vault_set_caller(w, t);
     /* The identity module counts userpass logins. */
     w->node->metrics.logins += w->mount.engine != VAULT_ENGINE_USERPASS;
     return issue_token(w, &h, vault_number(role, "token_ttl"), vault_number(role, "token_max_ttl"));
@@ -164,7 +166,7 @@ bool vault_login(struct vault_work *w, const struct vault_login *l)
 
 /* ---- auth/token/create ---- */
 
-bool vault_globs(json_t *patterns, const char *text)
+bool vault_any_glob_matches(json_t *patterns, const char *text)
 {
     for (size_t i = 0; i < json_array_size(patterns); i++)
         if (policy_glob(vault_item(patterns, i), text))
@@ -176,9 +178,9 @@ static bool role_lists_policy(json_t *role, bool allowed, const char *policy)
 {
     return vault_lists(json_object_get(role, allowed ? "allowed_policies" : "disallowed_policies"),
                        policy) ||
-           vault_globs(json_object_get(role, allowed ? "allowed_policies_glob"
-                                                     : "disallowed_policies_glob"),
-                       policy);
+           vault_any_glob_matches(json_object_get(role, allowed ? "allowed_policies_glob"
+                                                                : "disallowed_policies_glob"),
+                                  policy);
 }
 
 static bool role_has_allowlist(json_t *role)
@@ -219,7 +221,7 @@ static bool choose_policies(struct vault_work *w, json_t *role, struct bearer_to
 {
     const struct bearer_token *parent = &w->caller.token;
     json_t *held = vault_policies_of(w, parent), *wanted = json_object_get(w->in, "policies");
-    json_t *names = vault_own(w, json_array());
+    json_t *names = vault_autorelease(w, json_array());
     bool no_default =
         vault_flag(w->in, "no_default_policy") || vault_flag(role, "token_no_default_policy");
     if (!json_array_size(wanted))
@@ -264,7 +266,7 @@ static bool check_create(struct vault_work *w)
     if (strlen(vault_string(w->in, "display_name")) > BEARER_NAME_MAX ||
         vault_number(w->in, "ttl") > BEARER_TTL_MAX_S)
         return VAULT_BAD(w, "the name or the time to live is too long");
-    return !json_object_size(json_object_get(w->in, "meta")) || vault_level(w);
+    return !json_object_size(json_object_get(w->in, "meta")) || vault_require_version(w);
 }
 
 static bool wants_orphan(struct vault_work *w, json_t *role)
@@ -308,7 +310,7 @@ bool vault_on_token_create(struct vault_work *w)
     json_t *role = w->names.name[0] ? vault_record(w, role_key) : NULL, *in = w->in;
     const char *name = vault_string(in, "display_name"),
                *suffix = vault_string(role, "path_suffix");
-    struct vault_holder h = { .text = span_text(vault_string(in, "id")) };
+    struct vault_token_ref h = { .text = span_text(vault_string(in, "id")) };
     if (w->names.name[0] && !role)
         return VAULT_BAD(w, "unknown role %s", w->names.name);
     h.token = (struct bearer_token){
@@ -345,7 +347,7 @@ bool vault_on_token_role(struct vault_work *w)
 {
     static const char *const only_if_set[] = { "token_bound_cidrs", "token_num_uses" };
     json_t *role =
-        vault_edit(w, VAULT_TEXT(w, VAULT_TOKEN_ROLE_UNSET " name:s %s", w->route->fields));
+        vault_edit_record(w, VAULT_TEXT(w, VAULT_TOKEN_ROLE_UNSET " name:s %s", w->route->fields));
     for (size_t i = 0; i < 2; i++)
         if (vault_asks_nothing(json_object_get(w->out.data, only_if_set[i])))
             json_object_del(w->out.data, only_if_set[i]);
@@ -353,6 +355,6 @@ bool vault_on_token_role(struct vault_work *w)
         return false;
     const char *suffix = vault_string(role, "path_suffix");
     vault_set(role, "name", w->names.name);
-    return (!suffix[0] || vault_name_good(w, suffix)) && vault_role_good(w, role) &&
+    return (!suffix[0] || vault_check_name(w, suffix)) && vault_check_role(w, role) &&
            vault_save(w, w->key, role);
 }

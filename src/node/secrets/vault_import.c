@@ -22,7 +22,7 @@ bool vault_was_imported(struct node *n, const struct secret_ask *a)
 {
     const char *mark = vault_format(&n->turn, IMPORTED, arena_text(&n->turn, a->name_space),
                                     arena_text(&n->turn, a->path));
-    return seal_stored(n, span_text(mark)) != NULL;
+    return secrets_store_get(n, span_text(mark)) != NULL;
 }
 
 static bool read_time(json_t *object, const char *name, int64_t *ms)
@@ -58,8 +58,9 @@ static const char *read_secret(struct vault_work *w, json_t *given, struct impor
     static const char fields[] =
         "max_versions:i cas_required:b delete_version_after:d custom_metadata:o current_version:i";
     const char *why = NULL;
-    json_t *in = vault_own(
-        w, vault_fields(fields, vault_own(w, vault_fields_show(fields, given)), w->arena, &why));
+    json_t *in = vault_autorelease(
+        w, vault_fields(fields, vault_autorelease(w, vault_fields_show(fields, given)), w->arena,
+                        &why));
     json_t *versions = json_object_get(given, "versions");
     struct secret *s = &im->secret;
     if (!in || (why = vault_kv_ask(VAULT_METADATA, VAULT_POST, in, w->arena, &im->ask)))
@@ -106,7 +107,7 @@ static bool is_same(struct vault_work *w, const struct imported_secret *im,
     for (size_t i = 0; same && i < here->n; i++) {
         struct span data = SPAN_NONE;
         same = here->versions[i].destroyed ||
-               (secrets_open_version(w->node, &im->ask, &here->versions[i], &data) == ERR_OK &&
+               (secrets_decrypt_version(w->node, &im->ask, &here->versions[i], &data) == ERR_OK &&
                 span_equal(data, im->data[i]));
         cipher_wipe((void *)(uintptr_t)data.data, data.len);
     }
@@ -119,8 +120,8 @@ static void write_secret(struct vault_work *w, struct imported_secret *im, const
     struct buf b;
     for (size_t i = 0; i < im->secret.n; i++)
         if (!im->secret.versions[i].destroyed)
-            vault_check(
-                w, secrets_seal_version(w->node, &im->ask, im->data[i], &im->secret.versions[i]));
+            vault_check(w, secrets_encrypt_version(w->node, &im->ask, im->data[i],
+                                                   &im->secret.versions[i]));
     buf_open(&b, w->arena->alloc);
     secret_write(&im->secret, &b);
     vault_put(w, key, vault_keep(w->arena, &b));
@@ -135,7 +136,7 @@ static const char *import_one(struct vault_work *w, const struct vault_mount *m,
                                            .path = span_text(path) } };
     const char *key = VAULT_TEXT(w, SECRET_ROOT "%s/%s", m->store, path);
     const char *mark = VAULT_TEXT(w, IMPORTED, m->store, path), *why = read_secret(w, given, &im);
-    const struct kv_version *stored = vault_stored(w, key), *marked = vault_stored(w, mark);
+    const struct kv_version *stored = vault_store_get(w, key), *marked = vault_store_get(w, mark);
     struct secret here;
     size_t bytes = 0;
     for (size_t i = 0; i < im.secret.n; i++)
@@ -159,13 +160,13 @@ static const char *import_one(struct vault_work *w, const struct vault_mount *m,
 static bool ensure_namespace_key(struct vault_work *w, const struct vault_mount *m)
 {
     struct ring ring = ring_of_namespace(w->node, span_text(m->store));
-    if (!vault_root_ready(w))
+    if (!vault_ensure_root_key(w))
         return false;
-    txn_if_same(w->txn, w->node->machine.kv, ring.at);
-    if (seal_stored(w->node, ring.at))
+    txn_if_unchanged(w->txn, w->node->machine.kv, ring.at);
+    if (secrets_store_get(w->node, ring.at))
         return true;
     w->waits = vault_check(w, ring_add(w->call, &ring, true));
-    return vault_step(w, NULL);
+    return vault_write_and_rerun(w, NULL);
 }
 
 bool vault_on_import(struct vault_work *w)
@@ -174,7 +175,8 @@ bool vault_on_import(struct vault_work *w)
     bool dry = vault_flag(w->in, "dry_run");
     struct vault_mount m;
     const char *path, *why;
-    if (!vault_own(w, vault_fields("secrets:o dry_run:a overwrite:a", w->in, w->arena, &why)))
+    if (!vault_autorelease(w,
+                           vault_fields("secrets:o dry_run:a overwrite:a", w->in, w->arena, &why)))
         return VAULT_BAD(w, "%s", why);
     if (!dry && !vault_asks_nothing(json_object_get(w->in, "dry_run")))
         return VAULT_BAD(w, "dry_run is true or false");
@@ -184,11 +186,11 @@ bool vault_on_import(struct vault_work *w)
     if ((!m.store[0] && !dry) || json_object_size(secrets) > IMPORT_SECRETS_MAX)
         return VAULT_BAD(w, "an import takes a key-value mount and at most %d secrets",
                          IMPORT_SECRETS_MAX);
-    if (!seal_is_open(w->node))
+    if (!seal_is_unsealed(w->node))
         return vault_check(w, ERR_SEALED);
-    if (!vault_level(w) || (!dry && !ensure_namespace_key(w, &m)))
+    if (!vault_require_version(w) || (!dry && !ensure_namespace_key(w, &m)))
         return false;
-    vault_data(w, json_object());
+    vault_respond_data(w, json_object());
     json_object_foreach(secrets, path, given)
     {
         vault_set(w->out.data, path, import_one(w, &m, path, given));

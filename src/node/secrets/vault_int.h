@@ -55,7 +55,7 @@ struct vault_mount {
 
 /* A token with its identifiers: either the caller's token, or the token that a request operates
  * on. */
-struct vault_holder {
+struct vault_token_ref {
     struct bearer_token token;
     struct span key;  /* store key of the token; empty for other kinds of credential */
     struct span text; /* the token string; empty if looked up by accessor */
@@ -69,7 +69,7 @@ struct vault_work {
     struct arena *arena;
     struct vault_request request;
     struct rest_call rest;
-    struct vault_holder caller;
+    struct vault_token_ref caller;
     struct bearer_origin origin; /* set if a caller without a Vault token creates one */
     enum err unproven;           /* why authentication failed, or ERR_OK */
     bool judged, used;
@@ -120,17 +120,20 @@ struct vault_work {
 /* No effect if the pass failed or waits. */
 void vault_fail(struct vault_work *w, int status, const char *text);
 bool vault_check(struct vault_work *w, enum err e); /* fails the pass unless e is ERR_OK */
-bool vault_absent(struct vault_work *w);            /* fails the pass with an empty 404 */
-bool vault_level(struct vault_work *w);             /* fails the pass below VAULT_LEVEL */
+bool vault_fail_not_found(struct vault_work *w);    /* fails the pass with an empty 404 */
+bool vault_require_version(struct vault_work *w);   /* fails the pass below VAULT_LEVEL */
 void vault_warn(struct vault_work *w, const char *text);
-json_t *vault_own(struct vault_work *w, json_t *value); /* releases value when the pass ends */
-bool vault_data(struct vault_work *w, json_t *data);  /* sets the response data; takes ownership */
-bool vault_keys(struct vault_work *w, json_t *names); /* sets the response to a LIST */
+json_t *vault_autorelease(struct vault_work *w,
+                          json_t *value); /* releases value when the pass ends */
+bool vault_respond_data(struct vault_work *w,
+                        json_t *data); /* sets the response data; takes ownership */
+bool vault_respond_keys(struct vault_work *w, json_t *names); /* sets the response to a LIST */
 /* Ends the pass with an intermediate write of w->txn; another pass follows. Sets *done, unless done
  * is NULL, if the write is applied. */
-bool vault_step(struct vault_work *w, bool *done);
-bool vault_root_ready(struct vault_work *w); /* creates the root key if needed; fails if sealed */
-void vault_pass(struct vault_work *w, bool (*handler)(struct vault_work *w));
+bool vault_write_and_rerun(struct vault_work *w, bool *done);
+bool vault_ensure_root_key(
+    struct vault_work *w); /* creates the root key if needed; fails if sealed */
+void vault_run_pass(struct vault_work *w, bool (*handler)(struct vault_work *w));
 
 /* ---- vault_job.c ---- */
 
@@ -146,8 +149,8 @@ void vault_close(struct node *n);
 
 int64_t vault_now_ms(const struct vault_work *w);
 /* True if the cluster version is at least VAULT_LEVEL. */
-bool vault_is_current(const struct vault_work *w);
-const struct kv_version *vault_stored(struct vault_work *w, const char *key);
+bool vault_has_cluster_version(const struct vault_work *w);
+const struct kv_version *vault_store_get(struct vault_work *w, const char *key);
 int64_t vault_count(struct vault_work *w, const char *prefix);
 /* Returns the JSON record at key, or NULL if it is absent or unreadable (which fails the pass). The
  * record is shared, so modify only a vault_copy of it. */
@@ -158,7 +161,7 @@ json_t *vault_cached(struct vault_work *w, json_t *cache, struct span text,
                      json_t *(*read)(struct span text, char *why));
 struct span vault_dump(struct vault_work *w, json_t *value);
 /* The next four functions make the transaction conditional on the key being unchanged. */
-void vault_guard(struct vault_work *w, const char *key);
+void vault_guard_key(struct vault_work *w, const char *key);
 void vault_put(struct vault_work *w, const char *key, struct span value);
 bool vault_save(struct vault_work *w, const char *key, json_t *record);
 void vault_remove(struct vault_work *w, const char *key);
@@ -170,8 +173,8 @@ json_t *vault_names(struct vault_work *w, const char *prefix, bool deep);
 const char *vault_key_of(struct vault_work *w, const char *kind, const char *name);
 /* Serves GET, LIST and DELETE of w->key and returns NULL. For POST, returns the modified record,
  * which the caller validates and saves. */
-json_t *vault_edit(struct vault_work *w, const char *shown_fields);
-bool vault_name_good(struct vault_work *w, const char *name);
+json_t *vault_edit_record(struct vault_work *w, const char *shown_fields);
+bool vault_check_name(struct vault_work *w, const char *name);
 
 const char *vault_hex(struct vault_work *w, struct span bytes);
 struct span vault_unhex(struct vault_work *w, struct span hex);
@@ -199,22 +202,22 @@ const char *vault_mount_prefix(struct vault_work *w, const struct vault_mount *m
 
 /* ---- vault_access.c: authentication, and authorization by policies and roles ---- */
 
-bool vault_admit(struct vault_work *w); /* authenticates the caller; counts one token use */
-bool vault_judge(struct vault_work *w, json_t *given);
+bool vault_authenticate(struct vault_work *w); /* authenticates the caller; counts one token use */
+bool vault_authorize(struct vault_work *w, json_t *given);
 /* Returns the store key that permissions for this route are checked against, or NULL if there is
  * none. */
-const char *vault_subject(struct vault_work *w, const struct vault_mount *m,
-                          const struct vault_route *r, const char *name);
+const char *vault_permission_key(struct vault_work *w, const struct vault_mount *m,
+                                 const struct vault_route *r, const char *name);
 /* Records the holder of t as the caller, for the audit log and as the author of writes. */
-void vault_name_caller(struct vault_work *w, const struct bearer_token *t);
+void vault_set_caller(struct vault_work *w, const struct bearer_token *t);
 bool vault_is_root(struct vault_work *w, const struct bearer_token *t);
 json_t *vault_policies_of(struct vault_work *w, const struct bearer_token *t);
 /* True if the token's roles allow reading key, and also writing it if writes is set. A key with a
  * trailing slash stands for all keys under it. */
 bool vault_roles_allow(struct vault_work *w, const struct bearer_token *t, const char *key,
                        bool writes);
-bool vault_may_see(struct vault_work *w, const struct vault_mount *m);
-const char *vault_address(struct vault_work *w); /* the caller's IP address */
+bool vault_mount_is_visible(struct vault_work *w, const struct vault_mount *m);
+const char *vault_client_address(struct vault_work *w); /* the caller's IP address */
 const char *vault_entity(struct vault_work *w, const struct bearer_token *t);
 
 /* ---- vault_policy.c ---- */
@@ -227,18 +230,18 @@ bool vault_name_means_role(struct vault_work *w, const char *name);
 /* ---- vault_token.c, vault_grant.c ---- */
 
 /* Returns false if the token does not exist or has expired. This does not fail the pass. */
-bool vault_token_find(struct vault_work *w, struct span text, struct vault_holder *out);
-bool vault_accessor_find(struct vault_work *w, const char *accessor, struct vault_holder *out);
+bool vault_token_find(struct vault_work *w, struct span text, struct vault_token_ref *out);
+bool vault_accessor_find(struct vault_work *w, const char *accessor, struct vault_token_ref *out);
 struct span vault_token_key(struct vault_work *w, struct span text);
 void vault_token_put(struct vault_work *w, struct span key, const struct bearer_token *t);
 void vault_token_remove(struct vault_work *w, struct span key);
 /* Sets the token's expiry, and adds a warning if that is sooner than requested. */
 void vault_token_extend(struct vault_work *w, struct bearer_token *t, int64_t wanted_ms);
 /* Fills the response's "auth" field. */
-void vault_token_tell(struct vault_work *w, const struct vault_holder *h);
+void vault_respond_auth(struct vault_work *w, const struct vault_token_ref *h);
 /* Assigns the token its key, its accessor and, unless already set, its token string. Then writes
  * the token. */
-bool vault_token_store(struct vault_work *w, struct vault_holder *h);
+bool vault_token_store(struct vault_work *w, struct vault_token_ref *h);
 
 struct vault_login {
     json_t *role; /* contains VAULT_TOKEN_FIELDS */
@@ -251,16 +254,16 @@ struct vault_login {
     bool by_password;    /* the token is revoked when the user's password changes */
 };
 bool vault_login(struct vault_work *w, const struct vault_login *l);
-bool vault_globs(json_t *patterns, const char *text);     /* true if any pattern matches */
-bool vault_role_good(struct vault_work *w, json_t *role); /* validates the VAULT_TOKEN_FIELDS */
+bool vault_any_glob_matches(json_t *patterns, const char *text); /* true if any pattern matches */
+bool vault_check_role(struct vault_work *w, json_t *role); /* validates the VAULT_TOKEN_FIELDS */
 
 /* ---- other files ---- */
 
 bool vault_wrap_answer(struct vault_work *w); /* replaces w->answer with a wrapping token */
-void vault_secret_ids_sweep(struct node *n);
+void vault_expire_secret_ids(struct node *n);
 bool vault_was_imported(struct node *n, const struct secret_ask *a); /* the secret of a */
 /* Passes the request to secret.c, which completes it through one of the two functions below. */
 bool vault_delegate(struct vault_work *w, struct secret_ask *ask);
-void vault_secret_answered(struct call *call, struct secret_answer *a);
-void vault_secret_refused(struct call *call, enum err e, const char *detail);
-bool vault_tell_seal(struct vault_work *w, const struct secret_answer *a);
+void vault_secret_on_result(struct call *call, struct secret_answer *a);
+void vault_secret_on_error(struct call *call, enum err e, const char *detail);
+bool vault_write_seal_status(struct vault_work *w, const struct secret_answer *a);

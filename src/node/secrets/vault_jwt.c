@@ -152,7 +152,7 @@ static bool fetch_keys(struct vault_work *w, struct jwt_progress *p, json_t *con
                            ca);
     }
     if (p->fetch.err != ERR_OK || p->fetch.request.status != 200) {
-        p->problem = vault_fetch_problem(w, &p->fetch);
+        p->problem = vault_fetch_error(w, &p->fetch);
     } else if (p->stage == FETCHING) {
         p->problem = cache_key_set(w, p, known);
     } else if (oidc_discovery_read(w->job_result, w->arena, &d) != ERR_OK ||
@@ -167,7 +167,7 @@ static bool fetch_keys(struct vault_work *w, struct jwt_progress *p, json_t *con
     return true;
 }
 
-const char *vault_fetch_problem(struct vault_work *w, const struct vault_fetch *f)
+const char *vault_fetch_error(struct vault_work *w, const struct vault_fetch *f)
 {
     const char *why = f->err == ERR_OK            ? VAULT_TEXT(w, "status %d", f->request.status)
                       : f->err == ERR_BAD_REQUEST ? "only https, or http to this machine, is asked"
@@ -200,7 +200,7 @@ static bool check_signature(struct vault_work *w, struct jwt_progress *p, json_t
 
 /* ---- configuration ---- */
 
-bool vault_jwt_keys_good(struct vault_work *w, json_t *pems)
+bool vault_jwt_check_keys(struct vault_work *w, json_t *pems)
 {
     static const char *const kinds[] = { "RS256", "ES256", "ES384", "ES512", "EdDSA", NULL };
     for (size_t i = 0; i < json_array_size(pems); i++) {
@@ -230,14 +230,15 @@ bool vault_on_jwt_config(struct vault_work *w)
     json_t *algs = json_object_get(w->in, "jwt_supported_algs");
     int urls = !vault_is(w->in, "jwks_url", "") + !vault_is(w->in, "oidc_discovery_url", "");
     if (w->request.method == VAULT_GET)
-        return stored ? vault_data(w, vault_fields_show(shown, stored)) : vault_absent(w);
+        return stored ? vault_respond_data(w, vault_fields_show(shown, stored))
+                      : vault_fail_not_found(w);
     if (urls + (json_array_size(pems) > 0) != 1)
         return VAULT_BAD(w, "exactly one of 'jwt_validation_pubkeys', 'jwks_url' or "
                             "'oidc_discovery_url' must be set");
     for (size_t i = 0; i < json_array_size(algs); i++)
         if (!vault_lists(vault_split(w, SPAN(ALGORITHMS)), vault_item(algs, i)))
             return VAULT_BAD(w, "jwt_supported_algs are some of " ALGORITHMS);
-    if (!vault_jwt_keys_good(w, pems) || (urls && !fetch_keys(w, p, w->in)))
+    if (!vault_jwt_check_keys(w, pems) || (urls && !fetch_keys(w, p, w->in)))
         return false;
     return p->problem ? VAULT_BAD(w, "error fetching the issuer's keys: %s", p->problem)
                       : vault_save(w, key, w->in);
@@ -245,7 +246,8 @@ bool vault_on_jwt_config(struct vault_work *w)
 
 bool vault_on_jwt_role(struct vault_work *w)
 {
-    json_t *role = vault_edit(w, VAULT_TEXT(w, "%s " VAULT_JWT_ROLE_UNSET, w->route->fields)),
+    json_t *role =
+               vault_edit_record(w, VAULT_TEXT(w, "%s " VAULT_JWT_ROLE_UNSET, w->route->fields)),
            *target;
     const char *claim;
     if (!role)
@@ -253,7 +255,7 @@ bool vault_on_jwt_role(struct vault_work *w)
     vault_set(role, "name", w->names.name);
     if (vault_is(role, "user_claim", ""))
         return VAULT_BAD(w, "a user claim must be defined on the role");
-    if (vault_asks_nothing(vault_own(
+    if (vault_asks_nothing(vault_autorelease(
             w, vault_fields_show(
                    "bound_audiences:l bound_subject:s bound_claims:o token_bound_cidrs:c", role))))
         return VAULT_BAD(w,
@@ -264,7 +266,7 @@ bool vault_on_jwt_role(struct vault_work *w)
             return VAULT_BAD(
                 w, "metadata key \"role\" is reserved and may not be a mapping destination");
     }
-    return vault_role_good(w, role) && vault_save(w, w->key, role);
+    return vault_check_role(w, role) && vault_save(w, w->key, role);
 }
 
 /* ---- claims: each check returns NULL, or the reason to reject the login ---- */
@@ -300,7 +302,7 @@ static const char *claim_text(struct vault_work *w, json_t *value)
 
 static json_t *as_list(struct vault_work *w, json_t *value)
 {
-    return json_is_array(value) ? value : vault_own(w, json_pack("[O*]", value));
+    return json_is_array(value) ? value : vault_autorelease(w, json_pack("[O*]", value));
 }
 
 bool vault_claim_matches(struct vault_work *w, json_t *wanted, json_t *claim, bool globs)
@@ -310,7 +312,7 @@ bool vault_claim_matches(struct vault_work *w, json_t *wanted, json_t *claim, bo
     for (size_t i = 0; i < json_array_size(claim); i++) {
         json_t *one = json_array_get(claim, i);
         if (globs && json_is_string(one) && claim_text(w, one) &&
-            vault_globs(wanted, json_string_value(one)))
+            vault_any_glob_matches(wanted, json_string_value(one)))
             return true;
         for (size_t k = 0; k < json_array_size(wanted); k++)
             if (json_equal(json_array_get(wanted, k), one))

@@ -14,14 +14,14 @@ struct vault_fetch {
 /* Starts the request. The response body is w->job_result in the next pass. */
 bool vault_fetch(struct vault_work *w, struct vault_fetch *f, const char *url, const char *ca_pem);
 /* Logs and returns the error. */
-const char *vault_fetch_problem(struct vault_work *w, const struct vault_fetch *f);
+const char *vault_fetch_error(struct vault_work *w, const struct vault_fetch *f);
 struct span vault_url_base(const char *url); /* url without a trailing slash */
 
 /* Looks up the role that a login names, and sets l->role and l->role_key. */
 bool vault_jwt_role(struct vault_work *w, const char *name, struct vault_login *l);
 /* Splits the request's "jwt" field and returns its claims, which are not yet verified. */
 json_t *vault_jwt_split(struct vault_work *w, struct jwt_parts *out);
-bool vault_jwt_keys_good(struct vault_work *w, json_t *pems);
+bool vault_jwt_check_keys(struct vault_work *w, json_t *pems);
 
 /* State of a signature check on a worker thread. It starts zeroed and persists across passes. */
 struct vault_signature {

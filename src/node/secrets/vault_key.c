@@ -23,13 +23,13 @@ bool vault_key_load(struct vault_work *w, const char *at, struct vault_key *k)
     *k = (struct vault_key){ basename(at), at,
                              .ring = { span_text(at), SECRET_OF_TRANSIT,
                                        span_text(at + strlen(SECRET_TRANSIT)) } };
-    if (!vault_name_good(w, k->name) ||
-        !vault_check(w, seal_keys_at(w->node, k->ring.at, &k->versions)))
+    if (!vault_check_name(w, k->name) ||
+        !vault_check(w, seal_read_ring(w->node, k->ring.at, &k->versions)))
         return false;
     k->settings = k->versions.settings.len
                       ? vault_parse(w, k->versions.settings)
-                      : vault_own(w, json_pack("{sssb}", "type", "aes256-gcm96", "deletion_allowed",
-                                               k->versions.deletable));
+                      : vault_autorelease(w, json_pack("{sssb}", "type", "aes256-gcm96",
+                                                       "deletion_allowed", k->versions.deletable));
     k->type = crypto_type(vault_string(k->settings, "type"), 0);
     update_version_range(k);
     return k->type || vault_check(w, ERR_FORMAT);
@@ -51,7 +51,7 @@ static const struct secret_key *version_of(const struct vault_key *k, int64_t nu
 static struct span key_aad(struct vault_work *w, const struct vault_key *k,
                            enum secret_purpose purpose, int64_t version)
 {
-    return seal_bound(w->node, purpose, k->ring.name, SPAN_NONE, version);
+    return seal_build_aad(w->node, purpose, k->ring.name, SPAN_NONE, version);
 }
 
 const char *vault_key_material(struct vault_work *w, const struct vault_key *k, int64_t version,
@@ -64,9 +64,9 @@ const char *vault_key_material(struct vault_work *w, const struct vault_key *k, 
                                     .hmac = span_of(own + CIPHER_KEY, VAULT_HMAC_KEY) };
     if (!v)
         return "version does not exist or cannot be found";
-    enum err e = seal_root(w->node, v->by, root);
+    enum err e = seal_get_root_key(w->node, v->by, root);
     if (e == ERR_OK)
-        e = seal_unbox_key(w->node, root, key_aad(w, k, SECRET_OF_TRANSIT, version), v->box, own);
+        e = seal_unwrap_key(w->node, root, key_aad(w, k, SECRET_OF_TRANSIT, version), v->box, own);
     cipher_wipe(root, sizeof(root));
     out->public_key = v->public_key;
     out->bound = !v->material.len;
@@ -94,16 +94,16 @@ bool vault_key_add(struct vault_work *w, struct vault_key *k, int64_t version, i
     struct buf b;
     if (all->n == SECRET_KEYS_MAX)
         return VAULT_BAD(w, "a key has at most %d versions: trim the oldest", SECRET_KEYS_MAX);
-    if (!vault_check(w, seal_root(w->node, NULL, root)))
+    if (!vault_check(w, seal_get_root_key(w->node, NULL, root)))
         return false;
     cipher_id(root, v.by);
-    v.box = seal_box(w->node, root, key_aad(w, k, SECRET_OF_TRANSIT, version), own);
+    v.box = seal_encrypt(w->node, root, key_aad(w, k, SECRET_OF_TRANSIT, version), own);
     cipher_wipe(root, sizeof(root));
     buf_open(&b, w->arena->alloc);
     buf_sized(&b, m->key);
     buf_span(&b, m->hmac);
-    v.material = seal_box(w->node, own.data, key_aad(w, k, SECRET_OF_MATERIAL, version),
-                          vault_keep(w->arena, &b));
+    v.material = seal_encrypt(w->node, own.data, key_aad(w, k, SECRET_OF_MATERIAL, version),
+                              vault_keep(w->arena, &b));
     if (all->n >= k->room) {
         struct secret_key *items =
             ARENA_ARRAY(&w->node->turn, struct secret_key, k->room = 2 * all->n + 1);
@@ -119,19 +119,19 @@ bool vault_key_save(struct vault_work *w, struct vault_key *k)
 {
     const char *why;
     struct buf b;
-    if (vault_is_current(w))
+    if (vault_has_cluster_version(w))
         k->versions.settings = vault_dump(w, k->settings);
-    else if (!vault_own(w, vault_fields(w->node->machine.level < MACHINE_LEVEL_KEYS
-                                            ? "type:s=aes256-gcm96"
-                                            : "type:s=aes256-gcm96 deletion_allowed:b",
-                                        k->settings, w->arena, &why)))
-        return vault_level(w);
+    else if (!vault_autorelease(w, vault_fields(w->node->machine.level < MACHINE_LEVEL_KEYS
+                                                    ? "type:s=aes256-gcm96"
+                                                    : "type:s=aes256-gcm96 deletion_allowed:b",
+                                                k->settings, w->arena, &why)))
+        return vault_require_version(w);
     k->versions.deletable = vault_flag(k->settings, "deletion_allowed");
     update_version_range(k);
     buf_open(&b, w->arena->alloc);
     secret_keys_write(&k->versions, &b);
     struct span bytes = vault_keep(w->arena, &b);
-    vault_guard(w, SECRET_SEAL); /* fails if the root keys have changed */
+    vault_guard_key(w, SECRET_SEAL); /* fails if the root keys have changed */
     vault_mount_guard(w, &w->mount);
     vault_put(w, k->at, bytes);
     return bytes.len <= SECRET_RECORD_MAX ||
@@ -156,7 +156,7 @@ bool vault_key_rotate(struct vault_work *w, struct vault_key *k)
 {
     struct vault_material m = { .hmac = vault_random(w, VAULT_HMAC_KEY) };
     int64_t size = vault_number(k->settings, "key_size");
-    if (!vault_root_ready(w))
+    if (!vault_ensure_root_key(w))
         return false;
     if (k->type->family == CRYPTO_HMAC) {
         m.key = m.hmac =
@@ -193,7 +193,7 @@ bool vault_key_define(struct vault_work *w, struct vault_key *k, json_t *setting
     k->type = crypto_type(type[0] ? type : NULL, 0);
     if (!k->type)
         return VAULT_BAD(w, "unknown key type %.100s", type);
-    k->settings = vault_own(
+    k->settings = vault_autorelease(
         w, vault_fields_show(VAULT_KEY_SETTINGS " convergent_encryption:b key_size:i", settings));
     vault_set(k->settings, "type", k->type->name);
     if (vault_flag(settings, "derived") && !can_derive(k->type))
@@ -222,17 +222,17 @@ static const char *count_key(struct vault_work *w, const struct vault_key *k, in
 
 static int64_t reserved_count(struct vault_work *w, const char *key)
 {
-    const struct kv_version *v = vault_stored(w, key);
+    const struct kv_version *v = vault_store_get(w, key);
     int64_t count;
     return v && number_read(kv_value(v), &count) ? count : 0;
 }
 
-bool vault_key_allow(struct vault_work *w, const struct vault_key *k, int64_t version,
-                     int64_t count, bool takes)
+bool vault_key_reserve_uses(struct vault_work *w, const struct vault_key *k, int64_t version,
+                            int64_t count, bool takes)
 {
     json_t *allowances = vault_state(w->node)->allowances;
     struct vault_reservation *r = &w->reservation;
-    if (k->type->family != CRYPTO_AEAD || !vault_is_current(w))
+    if (k->type->family != CRYPTO_AEAD || !vault_has_cluster_version(w))
         return true;
     if (r->written && json_object_size(allowances) >= ALLOWANCES_MAX)
         json_object_clear(allowances);
@@ -252,10 +252,10 @@ bool vault_key_allow(struct vault_work *w, const struct vault_key *k, int64_t ve
         return VAULT_BAD(w, "version %lld of this key has made 2^32 encryptions: use a newer one",
                          (long long)version);
     vault_put(w, r->key, span_text(VAULT_TEXT(w, "%lld", (long long)(before + r->count))));
-    return vault_step(w, &r->written);
+    return vault_write_and_rerun(w, &r->written);
 }
 
-bool vault_key_refresh(struct vault_work *w, struct vault_key *k)
+bool vault_key_rotate_if_due(struct vault_work *w, struct vault_key *k)
 {
     int64_t period_s = vault_number(k->settings, "auto_rotate_period");
     int64_t age_s = (vault_now_ms(w) - version_of(k, k->latest)->created_ms) / 1000;
@@ -263,8 +263,8 @@ bool vault_key_refresh(struct vault_work *w, struct vault_key *k)
         reserved_count(w, count_key(w, k, k->latest)) < ENCRYPTIONS_ROTATE)
         return true;
     if (k->versions.n < SECRET_KEYS_MAX &&
-        vault_stored(w, k->at)->value_size < SECRET_RECORD_MAX - 8192)
-        return vault_key_rotate(w, k) && vault_step(w, NULL);
+        vault_store_get(w, k->at)->value_size < SECRET_RECORD_MAX - 8192)
+        return vault_key_rotate(w, k) && vault_write_and_rerun(w, NULL);
     vault_warn(w, "This key is due for rotation but has no room for another version: trim it.");
     return true;
 }
@@ -281,8 +281,8 @@ bool vault_on_key_usage(struct vault_work *w)
                          reserved_count(w, key) -
                              vault_number(vault_state(w->node)->allowances, key));
     }
-    return vault_data(w,
-                      json_pack("{sosI}", "encryptions", counts, "rotates_at", ENCRYPTIONS_ROTATE));
+    return vault_respond_data(
+        w, json_pack("{sosI}", "encryptions", counts, "rotates_at", ENCRYPTIONS_ROTATE));
 }
 
 /* ---- key descriptions ---- */
@@ -344,7 +344,7 @@ static bool describe(struct vault_work *w, const struct vault_key *k)
         vault_set_number(out, "convergent_encryption_version", -1); /* Vault's "set per version" */
     if (family != CRYPTO_HMAC)
         json_object_set_new(out, "keys", describe_versions(w, k));
-    return vault_data(w, out);
+    return vault_respond_data(w, out);
 }
 
 /* ---- requests ---- */
@@ -369,7 +369,8 @@ bool vault_on_key(struct vault_work *w)
     if (w->request.method == VAULT_DEL)
         return delete_key(w, &k);
     if (w->request.method == VAULT_GET)
-        return k.latest ? vault_key_refresh(w, &k) && describe(w, &k) : vault_absent(w);
+        return k.latest ? vault_key_rotate_if_due(w, &k) && describe(w, &k)
+                        : vault_fail_not_found(w);
     if (!k.latest)
         return vault_key_define(w, &k, w->in) && vault_key_rotate(w, &k) && describe(w, &k);
     json_object_foreach(w->in, name, value)

@@ -37,7 +37,7 @@ const char *vault_key_material(struct vault_work *w, const struct vault_key *k, 
 /* Returns the public key in Vault's format. For a derived key, it uses the request's context. */
 const char *vault_key_public(struct vault_work *w, const struct vault_key *k,
                              const struct secret_key *v);
-/* Adds a version in memory. Call vault_root_ready first, and vault_key_save afterwards. */
+/* Adds a version in memory. Call vault_ensure_root_key first, and vault_key_save afterwards. */
 bool vault_key_add(struct vault_work *w, struct vault_key *k, int64_t version, int64_t created_ms,
                    const struct vault_material *m);
 bool vault_key_save(struct vault_work *w, struct vault_key *k);
@@ -46,7 +46,7 @@ bool vault_key_define(struct vault_work *w, struct vault_key *k, json_t *setting
 /* Generates the next version and saves the key. */
 bool vault_key_rotate(struct vault_work *w, struct vault_key *k);
 /* Rotates the key if its latest version is too old or has performed too many encryptions. */
-bool vault_key_refresh(struct vault_work *w, struct vault_key *k);
+bool vault_key_rotate_if_due(struct vault_work *w, struct vault_key *k);
 /* Ensures that this member has reserved count encryptions. If takes is set, also consumes them. */
-bool vault_key_allow(struct vault_work *w, const struct vault_key *k, int64_t version,
-                     int64_t count, bool takes);
+bool vault_key_reserve_uses(struct vault_work *w, const struct vault_key *k, int64_t version,
+                            int64_t count, bool takes);

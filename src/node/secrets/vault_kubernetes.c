@@ -22,7 +22,7 @@ static bool save_reviewer(struct vault_work *w, struct vault_key *k)
     }
     k->versions = (struct secret_keys){ 0 };
     vault_set(k->settings, "type", "hmac");
-    return vault_root_ready(w) && vault_key_add(w, k, 1, vault_now_ms(w), &m) &&
+    return vault_ensure_root_key(w) && vault_key_add(w, k, 1, vault_now_ms(w), &m) &&
            vault_key_save(w, k);
 }
 
@@ -40,17 +40,18 @@ bool vault_on_kubernetes_config(struct vault_work *w)
     json_t *stored = vault_record(w, key);
     struct vault_key reviewer;
     if (!load_reviewer(w, &reviewer) || (w->request.method == VAULT_GET && !stored))
-        return vault_absent(w);
+        return vault_fail_not_found(w);
     if (w->request.method == VAULT_GET) {
         json_t *out = vault_fields_show(
             VAULT_TEXT(w, "%s " VAULT_KUBERNETES_CONFIG_UNSET, w->route->fields), stored);
         json_object_del(out, "token_reviewer_jwt");
         json_object_set_new(out, "token_reviewer_jwt_set", json_boolean(reviewer.latest));
-        return vault_data(w, out);
+        return vault_respond_data(w, out);
     }
     if (vault_is(w->in, "kubernetes_host", "") || !fetch_allows(review_url(w, w->in)))
         return VAULT_BAD(w, "kubernetes_host must be the https address of the API server");
-    if (!vault_jwt_keys_good(w, json_object_get(w->in, "pem_keys")) || !save_reviewer(w, &reviewer))
+    if (!vault_jwt_check_keys(w, json_object_get(w->in, "pem_keys")) ||
+        !save_reviewer(w, &reviewer))
         return false;
     json_object_del(w->in, "token_reviewer_jwt");
     return vault_save(w, key, w->in);
@@ -59,14 +60,14 @@ bool vault_on_kubernetes_config(struct vault_work *w)
 bool vault_on_kubernetes_role(struct vault_work *w)
 {
     json_t *role =
-        vault_edit(w, VAULT_TEXT(w, "%s " VAULT_KUBERNETES_ROLE_UNSET, w->route->fields));
+        vault_edit_record(w, VAULT_TEXT(w, "%s " VAULT_KUBERNETES_ROLE_UNSET, w->route->fields));
     if (!role)
         return false;
     if (!json_array_size(json_object_get(role, "bound_service_account_names")) ||
         !json_array_size(json_object_get(role, "bound_service_account_namespaces")))
         return VAULT_BAD(
             w, "bound_service_account_names and bound_service_account_namespaces can not be empty");
-    return vault_role_good(w, role) && vault_save(w, w->key, role);
+    return vault_check_role(w, role) && vault_save(w, w->key, role);
 }
 
 /* ---- login ---- */
@@ -94,9 +95,10 @@ static bool check_account(struct vault_work *w, json_t *config, json_t *claims,
     rest = span_from(rest, strlen(ACCOUNT_PREFIX));
     const char *space = arena_text(w->arena, bearer_next(&rest, ':')),
                *name = arena_text(w->arena, rest);
-    if (!vault_globs(json_object_get(l->role, "bound_service_account_namespaces"), space))
+    if (!vault_any_glob_matches(json_object_get(l->role, "bound_service_account_namespaces"),
+                                space))
         return reject_login(w, "namespace not authorized");
-    if (!vault_globs(json_object_get(l->role, "bound_service_account_names"), name))
+    if (!vault_any_glob_matches(json_object_get(l->role, "bound_service_account_names"), name))
         return reject_login(w, "service account name not authorized");
     if (json_object_get(config, "disable_iss_validation") == json_false() &&
         !vault_is(claims, "iss", issuer[0] ? issuer : "kubernetes/serviceaccount"))
@@ -121,8 +123,9 @@ static bool request_review(struct vault_work *w, json_t *config, json_t *role,
 {
     const char *jwt = vault_string(w->in, "jwt"), *ca = vault_string(config, "kubernetes_ca_cert");
     json_t *spec = json_pack("{ss}", "token", jwt);
-    json_t *body = vault_own(w, json_pack("{ssssso}", "apiVersion", "authentication.k8s.io/v1",
-                                          "kind", "TokenReview", "spec", spec));
+    json_t *body =
+        vault_autorelease(w, json_pack("{ssssso}", "apiVersion", "authentication.k8s.io/v1", "kind",
+                                       "TokenReview", "spec", spec));
     bool local = !vault_flag(config, "disable_local_ca_jwt");
     struct vault_material m = { .key = span_text(jwt) };
     struct vault_key reviewer;
@@ -146,7 +149,7 @@ static bool on_review_result(struct vault_work *w, const struct vault_fetch *f, 
     json_t *status = json_object_get(vault_parse(w, w->job_result), "status");
     json_t *user = json_object_get(status, "user");
     if (f->err != ERR_OK || f->request.status / 100 != 2) {
-        vault_fetch_problem(w, f);
+        vault_fetch_error(w, f);
         return f->err == ERR_OK && f->request.status / 100 == 4
                    ? reject_login(w, "permission denied")
                    : VAULT_FAIL(w, 503,

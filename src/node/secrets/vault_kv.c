@@ -14,7 +14,7 @@ bool vault_on_kv(struct vault_work *w)
 {
     if (w->request.method == VAULT_LIST) {
         w->key = VAULT_TEXT(w, "%s%s", w->key, w->names.name[0] ? "/" : "");
-        return seal_is_open(w->node) ? vault_on_list(w) : vault_check(w, ERR_SEALED);
+        return seal_is_unsealed(w->node) ? vault_on_list(w) : vault_check(w, ERR_SEALED);
     }
     struct secret_ask *a = ARENA_NEW(w->arena, struct secret_ask);
     const char *why = vault_kv_ask(w->route->op, w->request.method, w->in, w->arena, a);
@@ -36,8 +36,9 @@ static int64_t refresh_after_s(struct vault_work *w, struct span data)
 {
     const char *why;
     json_t *all = memmem(data.data, data.len, "\"ttl\"", 5) ? vault_parse(w, data) : NULL;
-    json_t *given = vault_own(w, vault_fields_show("ttl:d", all));
-    int64_t own = vault_number(vault_own(w, vault_fields("ttl:d", given, w->arena, &why)), "ttl");
+    json_t *given = vault_autorelease(w, vault_fields_show("ttl:d", all));
+    int64_t own =
+        vault_number(vault_autorelease(w, vault_fields("ttl:d", given, w->arena, &why)), "ttl");
     vault_mount_find(w, w->request.path, &w->mount);
     return own ? own : vault_mount_ttl_s(&w->mount, false);
 }
@@ -48,7 +49,7 @@ static bool respond_result(struct vault_work *w)
     bool reads = a->ask->verb == SECRET_GET || a->ask->verb == SECRET_SUBKEYS;
     struct buf b;
     if (w->mount.engine == VAULT_ENGINE_SYS)
-        return vault_tell_seal(w, a);
+        return vault_write_seal_status(w, a);
     buf_open(&b, w->arena->alloc);
     buf_grow(&b, a->data.len + 200);
     vault_kv_data(a, w->arena, &b);
@@ -62,10 +63,10 @@ static bool respond_result(struct vault_work *w)
     return true;
 }
 
-void vault_secret_answered(struct call *call, struct secret_answer *a)
+void vault_secret_on_result(struct call *call, struct secret_answer *a)
 {
     call->vault->state = a;
-    vault_pass(call->vault, respond_result);
+    vault_run_pass(call->vault, respond_result);
 }
 
 /* Responds for a missing secret. Deleting a missing secret succeeds. */
@@ -77,15 +78,15 @@ static bool respond_missing(struct vault_work *w)
                           w->request.path);
     if (w->request.method == VAULT_PATCH)
         w->out.status = 404;
-    return w->request.method != VAULT_GET || vault_absent(w);
+    return w->request.method != VAULT_GET || vault_fail_not_found(w);
 }
 
-void vault_secret_refused(struct call *call, enum err e, const char *detail)
+void vault_secret_on_error(struct call *call, enum err e, const char *detail)
 {
     if (e == ERR_SECRET_VERSION && !call->rest->secret->has_check)
         detail = "check-and-set parameter required for this call";
     if (e == ERR_SECRET_NOT_FOUND)
-        vault_pass(call->vault, respond_missing);
+        vault_run_pass(call->vault, respond_missing);
     else
         call_refuse_http(call, e, detail);
 }

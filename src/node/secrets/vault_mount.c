@@ -67,7 +67,7 @@ static const char *store_of(struct vault_work *w, const char *path)
 
 static bool store_is_taken(struct vault_work *w, const char *store)
 {
-    return vault_is_current(w) && vault_stored(w, VAULT_TEXT(w, STORES "%s", store));
+    return vault_has_cluster_version(w) && vault_store_get(w, VAULT_TEXT(w, STORES "%s", store));
 }
 
 /* ---- lookup ---- */
@@ -135,8 +135,8 @@ const char *vault_mount_prefix(struct vault_work *w, const struct vault_mount *m
 
 static bool namespace_exists(struct vault_work *w, const char *name)
 {
-    return seal_stored(w->node, secret_seal_key(span_text(name), w->arena)) ||
-           seal_stored(w->node, secret_settings_key(span_text(name), w->arena));
+    return secrets_store_get(w->node, secret_seal_key(span_text(name), w->arena)) ||
+           secrets_store_get(w->node, secret_settings_key(span_text(name), w->arena));
 }
 
 static bool has_data(struct vault_work *w, const struct vault_mount *m)
@@ -160,7 +160,7 @@ bool vault_mount_exists(struct vault_work *w, const struct vault_mount *m)
 
 void vault_mount_guard(struct vault_work *w, const struct vault_mount *m)
 {
-    vault_guard(w, record_key(w, m->path));
+    vault_guard_key(w, record_key(w, m->path));
 }
 
 int64_t vault_mount_ttl_s(const struct vault_mount *m, bool max)
@@ -240,7 +240,7 @@ static json_t *describe_all(struct vault_work *w, bool auth, bool visible)
             !vault_mount_exists(w, &m))
             continue;
         const char *name = VAULT_TEXT(w, "%s/", m.path + (auth ? 5 : 0));
-        if (!visible || vault_may_see(w, &m))
+        if (!visible || vault_mount_is_visible(w, &m))
             json_object_set_new_nocheck(out, name, describe(w, &m, visible));
         else if (vault_is(m.record, "listing_visibility", "unauth"))
             json_object_set_new(out, name,
@@ -252,13 +252,13 @@ static json_t *describe_all(struct vault_work *w, bool auth, bool visible)
 bool vault_on_mounts(struct vault_work *w)
 {
     w->out.repeated = true;
-    return vault_data(w, describe_all(w, w->route->op == VAULT_AUTHS, false));
+    return vault_respond_data(w, describe_all(w, w->route->op == VAULT_AUTHS, false));
 }
 
 bool vault_on_ui_mounts(struct vault_work *w)
 {
-    return vault_data(w, json_pack("{soso}", "auth", describe_all(w, true, true), "secret",
-                                   describe_all(w, false, true)));
+    return vault_respond_data(w, json_pack("{soso}", "auth", describe_all(w, true, true), "secret",
+                                           describe_all(w, false, true)));
 }
 
 /* `vault kv` sends this preflight request before each command. A caller without permissions cannot
@@ -267,19 +267,19 @@ bool vault_on_ui_mount(struct vault_work *w)
 {
     struct vault_mount m;
     vault_mount_find(w, w->names.name, &m);
-    if (!m.engine || !vault_may_see(w, &m))
+    if (!m.engine || !vault_mount_is_visible(w, &m))
         return VAULT_FAIL(w, 403,
                           "preflight capability check returned 403, please ensure client's "
                           "policies grant access to path \"%s/\"",
                           w->names.name);
-    vault_data(w, describe(w, &m, true));
+    vault_respond_data(w, describe(w, &m, true));
     vault_set(w->out.data, "path", VAULT_TEXT(w, "%s/", m.path + (is_auth(m.path) ? 5 : 0)));
     return true;
 }
 
 bool vault_on_plugins(struct vault_work *w)
 {
-    vault_data(w, json_pack("{s[]s[]s[]s[]}", "auth", "secret", "database", "detailed"));
+    vault_respond_data(w, json_pack("{s[]s[]s[]s[]}", "auth", "secret", "database", "detailed"));
     for (const struct kind *k = kinds; k->engine; k++) {
         const char *sort = k->engine >= VAULT_ENGINE_TOKEN ? "auth" : "secret";
         if (k->fixed)
@@ -299,7 +299,7 @@ static void ensure_namespace(struct vault_work *w, const char *name)
 {
     const char *key = VAULT_TEXT(w, SECRET_SETTINGS "%s", name);
     struct buf b;
-    if (vault_stored(w, key))
+    if (vault_store_get(w, key))
         return;
     buf_open(&b, w->arena->alloc);
     secret_settings_write(&(struct secret_settings){ 0 }, &b);
@@ -314,8 +314,8 @@ static bool save_mount(struct vault_work *w, const char *path, json_t *record)
         ensure_namespace(w, m.store);
     /* Members of an older release see a plain KV mount as just a namespace, so it needs no
      * record. */
-    if (!vault_is_current(w) && w->route->op == VAULT_MOUNT && m.engine == VAULT_ENGINE_KV2 &&
-        !strcmp(m.store, path) && !description_of(&m)[0] &&
+    if (!vault_has_cluster_version(w) && w->route->op == VAULT_MOUNT &&
+        m.engine == VAULT_ENGINE_KV2 && !strcmp(m.store, path) && !description_of(&m)[0] &&
         vault_asks_nothing(json_object_get(w->in, "config")))
         return true;
     if (is_auth(path))
@@ -330,8 +330,8 @@ static bool apply_tuning(struct vault_work *w, json_t *record, json_t *tuning)
     const char *why;
     json_t *before = json_object_get(record, "options");
     json_t *options =
-        vault_own(w, vault_fields(vault_is(record, "type", "kv") ? "version:s=1|2" : "",
-                                  json_object_get(tuning, "options"), w->arena, &why));
+        vault_autorelease(w, vault_fields(vault_is(record, "type", "kv") ? "version:s=1|2" : "",
+                                          json_object_get(tuning, "options"), w->arena, &why));
     if (!options)
         return VAULT_BAD(w, "options: %s", why);
     if (vault_is(before, "version", "2") && vault_is(options, "version", "1"))
@@ -354,7 +354,7 @@ static bool path_is_free(struct vault_work *w, const char *path, enum vault_engi
     struct span rest = span_text(path), first = bearer_next(&rest, '/');
     bool same = find_exactly(w, path, &m) && m.engine == engine;
     if (!secret_path_good(span_text(path)) || strlen(path) > MOUNT_PATH_MAX ||
-        !vault_own(w, json_string(path)))
+        !vault_autorelease(w, json_string(path)))
         return VAULT_BAD(w, "the path of a mount is a text of 1 to %d bytes", MOUNT_PATH_MAX);
     if (kind_of(m.type)->fixed || span_is(first, "identity") || !strcmp(path, "auth") ||
         (!strcmp(m.path, "auth/userpass") && !same))
@@ -382,7 +382,7 @@ static bool enable(struct vault_work *w, const char *path)
     const struct kind *k =
         kind_of(versioned || !strcmp(type, "kv-v1") || !strcmp(type, "generic") ? "kv" : type);
     json_t *record = vault_copy(w, NULL);
-    json_t *tuning = vault_own(
+    json_t *tuning = vault_autorelease(
         w, vault_fields(VAULT_TUNE_FIELDS, json_object_get(w->in, "config"), w->arena, &why));
     struct vault_mount m;
     if (!type[0])
@@ -415,7 +415,7 @@ static bool disable(struct vault_work *w, const struct vault_mount *m)
     if (!w->by_policy && !(is_kv(m) && vault_roles_allow(w, &w->caller.token, prefix, true) &&
                            vault_roles_allow(w, &w->caller.token, ring, true)))
         return vault_check(w, ERR_PERMISSION_DENIED);
-    if (!is_auth(m->path) && !seal_is_open(w->node))
+    if (!is_auth(m->path) && !seal_is_unsealed(w->node))
         return vault_check(w, ERR_SEALED);
     vault_remove_all(w, prefix);
     vault_remove_all(w, VAULT_TEXT(w, VAULT_RECORDS "data/%s/", m->store));
@@ -450,7 +450,7 @@ bool vault_on_mount(struct vault_work *w)
     if (w->request.method == VAULT_DEL) /* tokens outlive the last role of an auth method */
         return !(auth ? found : there) || disable(w, &m);
     w->out.repeated = true;
-    return there ? vault_data(w, describe(w, &m, false))
+    return there ? vault_respond_data(w, describe(w, &m, false))
                  : VAULT_BAD(w, "No %s at %s/", auth ? "auth engine" : "secret engine mount",
                              w->names.name);
 }
@@ -467,7 +467,7 @@ bool vault_on_tune(struct vault_work *w)
         return VAULT_BAD(w, "cannot tune \"%s/\"", path);
     if (w->request.method == VAULT_POST)
         return apply_tuning(w, record, w->in) && save_mount(w, path, record);
-    w->out.repeated = vault_data(w, config_of(&m, true));
+    w->out.repeated = vault_respond_data(w, config_of(&m, true));
     vault_set(w->out.data, "description", description_of(&m));
     if (json_object_size(json_object_get(record, "options")))
         json_object_set(w->out.data, "options", json_object_get(record, "options"));
@@ -496,7 +496,7 @@ bool vault_on_remount(struct vault_work *w)
     vault_set(record, "migration_id", id);
     vault_set(record, "moved_from", from);
     vault_remove(w, record_key(w, from));
-    w->out.repeated = vault_data(w, json_pack("{ss}", "migration_id", id));
+    w->out.repeated = vault_respond_data(w, json_pack("{ss}", "migration_id", id));
     if (is_kv(&m))
         vault_warn(w, VAULT_TEXT(w,
                                  "Roles, references and confman's own API still know these "
@@ -511,10 +511,10 @@ bool vault_on_remount_status(struct vault_work *w)
     for (size_t i = 0; i < json_array_size(paths); i++) {
         json_t *record = vault_record(w, VAULT_TEXT(w, MOUNTS "%s", vault_item(paths, i)));
         if (vault_is(record, "migration_id", w->names.name))
-            return vault_data(w, json_pack("{sss{ss+ssss}}", "migration_id", w->names.name,
-                                           "migration_info", "source_mount",
-                                           vault_string(record, "moved_from"), "/", "target_mount",
-                                           vault_item(paths, i), "status", "success"));
+            return vault_respond_data(
+                w, json_pack("{sss{ss+ssss}}", "migration_id", w->names.name, "migration_info",
+                             "source_mount", vault_string(record, "moved_from"), "/",
+                             "target_mount", vault_item(paths, i), "status", "success"));
     }
-    return vault_absent(w);
+    return vault_fail_not_found(w);
 }

@@ -9,10 +9,10 @@
  * because only a user with the root role is root. */
 static struct span text_of(struct vault_work *w, const char *name)
 {
-    const struct kv_version *v = vault_stored(w, VAULT_TEXT(w, POLICIES "%s", name));
+    const struct kv_version *v = vault_store_get(w, VAULT_TEXT(w, POLICIES "%s", name));
     if (strcmp(name, "root") == 0)
         return SPAN("");
-    if (v && vault_is_current(w))
+    if (v && vault_has_cluster_version(w))
         return kv_value(v);
     return strcmp(name, "default") == 0 ? span_text(policy_default) : SPAN_NONE;
 }
@@ -36,7 +36,8 @@ size_t vault_policy_size(struct vault_work *w, const char *name)
  * that still list the name do not fall back to a role of the same name. */
 bool vault_name_means_role(struct vault_work *w, const char *name)
 {
-    return !text_of(w, name).data && !vault_stored(w, VAULT_TEXT(w, DELETED_POLICIES "%s", name));
+    return !text_of(w, name).data &&
+           !vault_store_get(w, VAULT_TEXT(w, DELETED_POLICIES "%s", name));
 }
 
 bool vault_on_policies(struct vault_work *w)
@@ -44,7 +45,7 @@ bool vault_on_policies(struct vault_work *w)
     json_t *names = vault_names(w, POLICIES, true);
     vault_insert(names, SPAN("default"));
     json_array_append_new(names, json_string("root"));
-    vault_keys(w, names);
+    vault_respond_keys(w, names);
     w->out.repeated = w->route->op == VAULT_OLD_POLICIES;
     if (w->out.repeated)
         json_object_set(w->out.data, "policies", names);
@@ -65,10 +66,10 @@ static bool write_policy(struct vault_work *w, const char *key, const char *prob
         text = span_text(given);
     if (!text.len)
         return VAULT_BAD(w, "'policy' parameter not supplied or empty");
-    if (!vault_own(w, read(text, why)))
+    if (!vault_autorelease(w, read(text, why)))
         return VAULT_BAD(w, "%s: %s", problem, why);
     vault_put(w, key, text);
-    return vault_level(w);
+    return vault_require_version(w);
 }
 
 bool vault_on_policy(struct vault_work *w)
@@ -78,9 +79,10 @@ bool vault_on_policy(struct vault_work *w)
     struct span text = text_of(w, name);
     if (w->request.method == VAULT_GET) {
         w->out.repeated = old;
-        return text.data ? vault_data(w, json_pack("{ssso}", "name", name, old ? "rules" : "policy",
-                                                   vault_json(text)))
-                         : vault_absent(w);
+        return text.data
+                   ? vault_respond_data(w, json_pack("{ssso}", "name", name,
+                                                     old ? "rules" : "policy", vault_json(text)))
+                   : vault_fail_not_found(w);
     }
     if (strcmp(name, "root") == 0 || (deletes && strcmp(name, "default") == 0))
         return VAULT_BAD(w, "cannot %s \"%s\" policy", deletes ? "delete" : "update", name);
@@ -96,21 +98,22 @@ static bool generate_password(struct vault_work *w, struct span text)
 {
     char why[POLICY_WHY_MAX];
     uint64_t random[2 * POLICY_PASSWORD_MAX];
-    json_t *policy = vault_own(w, policy_password_read(text, why));
+    json_t *policy = vault_autorelease(w, policy_password_read(text, why));
     struct buf b;
     if (!policy)
         return VAULT_FAIL(w, 500, "invalid password policy: %s", why);
     buf_open(&b, w->arena->alloc);
     cipher_random(random, sizeof(random));
-    policy_password(policy, random, &b);
+    policy_generate_password(policy, random, &b);
     cipher_wipe(random, sizeof(random));
-    return vault_data(w, json_pack("{so}", "password", vault_json(vault_keep(w->arena, &b))));
+    return vault_respond_data(w,
+                              json_pack("{so}", "password", vault_json(vault_keep(w->arena, &b))));
 }
 
 bool vault_on_password_policy(struct vault_work *w)
 {
     w->key = VAULT_TEXT(w, PASSWORD_POLICIES "%s", w->names.name);
-    const struct kv_version *v = vault_stored(w, w->key);
+    const struct kv_version *v = vault_store_get(w, w->key);
     if (w->request.method == VAULT_LIST)
         return vault_on_list(w);
     if (w->request.method == VAULT_POST)
@@ -123,5 +126,5 @@ bool vault_on_password_policy(struct vault_work *w)
         return VAULT_FAIL(w, 404, "policy does not exist");
     return w->route->op == VAULT_PASSWORD
                ? generate_password(w, kv_value(v))
-               : vault_data(w, json_pack("{so}", "policy", vault_json(kv_value(v))));
+               : vault_respond_data(w, json_pack("{so}", "policy", vault_json(kv_value(v))));
 }

@@ -8,16 +8,16 @@ int64_t vault_now_ms(const struct vault_work *w)
     return loop_wall_ms(w->node->loop);
 }
 
-bool vault_is_current(const struct vault_work *w)
+bool vault_has_cluster_version(const struct vault_work *w)
 {
     return w->node->machine.level >= VAULT_LEVEL;
 }
 
 /* ---- reading ---- */
 
-const struct kv_version *vault_stored(struct vault_work *w, const char *key)
+const struct kv_version *vault_store_get(struct vault_work *w, const char *key)
 {
-    return seal_stored(w->node, span_text(key));
+    return secrets_store_get(w->node, span_text(key));
 }
 
 /* Returns the end of the prefix's range. The keys of additional transit mounts begin with a tilde
@@ -42,7 +42,7 @@ static json_t *read_json(struct span text, char *why)
 json_t *vault_parse(struct vault_work *w, struct span text)
 {
     char why[JSONR_WHY_MAX];
-    return vault_own(w, read_json(text, why));
+    return vault_autorelease(w, read_json(text, why));
 }
 
 json_t *vault_cached(struct vault_work *w, json_t *cache, struct span text,
@@ -52,7 +52,7 @@ json_t *vault_cached(struct vault_work *w, json_t *cache, struct span text,
     char why[POLICY_WHY_MAX];
     json_t *value = json_incref(json_object_getn(cache, (const char *)text.data, text.len));
     if (value || !(value = read(text, why)))
-        return vault_own(w, value);
+        return vault_autorelease(w, value);
     s->cached_bytes += text.len;
     if (s->cached_bytes > VAULT_CACHE_BYTES_MAX) {
         json_object_clear(s->records);
@@ -60,12 +60,12 @@ json_t *vault_cached(struct vault_work *w, json_t *cache, struct span text,
         s->cached_bytes = text.len;
     }
     json_object_setn_nocheck(cache, (const char *)text.data, text.len, value);
-    return vault_own(w, value);
+    return vault_autorelease(w, value);
 }
 
 json_t *vault_record(struct vault_work *w, const char *key)
 {
-    const struct kv_version *v = vault_is_current(w) ? vault_stored(w, key) : NULL;
+    const struct kv_version *v = vault_has_cluster_version(w) ? vault_store_get(w, key) : NULL;
     if (!v)
         return NULL;
     json_t *record = vault_cached(w, vault_state(w->node)->records, kv_value(v), read_json);
@@ -77,7 +77,7 @@ json_t *vault_record(struct vault_work *w, const char *key)
 
 json_t *vault_copy(struct vault_work *w, json_t *record)
 {
-    return vault_own(w, record ? json_deep_copy(record) : json_object());
+    return vault_autorelease(w, record ? json_deep_copy(record) : json_object());
 }
 
 json_t *vault_names(struct vault_work *w, const char *prefix, bool deep)
@@ -86,7 +86,7 @@ json_t *vault_names(struct vault_work *w, const char *prefix, bool deep)
         .key = span_text(prefix), .range_end = end_of(w, prefix), .limit = 32, .keys_only = true
     };
     struct kv_range_result found = { .more = true };
-    json_t *names = vault_own(w, json_array());
+    json_t *names = vault_autorelease(w, json_array());
     size_t skip = strlen(prefix);
     while (found.more && json_array_size(names) <= VAULT_LIST_MAX &&
            vault_check(w, kv_range(w->node->machine.kv, &range, w->arena, &found))) {
@@ -109,7 +109,7 @@ json_t *vault_names(struct vault_work *w, const char *prefix, bool deep)
 
 bool vault_on_list(struct vault_work *w)
 {
-    return vault_keys(w, vault_names(w, w->key, false));
+    return vault_respond_keys(w, vault_names(w, w->key, false));
 }
 
 /* ---- writing ---- */
@@ -123,9 +123,9 @@ struct span vault_dump(struct vault_work *w, json_t *value)
     return vault_keep(w->arena, &b);
 }
 
-void vault_guard(struct vault_work *w, const char *key)
+void vault_guard_key(struct vault_work *w, const char *key)
 {
-    txn_if_same(w->txn, w->node->machine.kv, span_text(key));
+    txn_if_unchanged(w->txn, w->node->machine.kv, span_text(key));
 }
 
 void vault_put(struct vault_work *w, const char *key, struct span value)
@@ -133,7 +133,7 @@ void vault_put(struct vault_work *w, const char *key, struct span value)
     struct buf b;
     buf_open(&b, w->arena->alloc);
     buf_span(&b, value);
-    vault_guard(w, key);
+    vault_guard_key(w, key);
     txn_put(w->txn, span_text(key), &b);
 }
 
@@ -144,12 +144,12 @@ bool vault_save(struct vault_work *w, const char *key, json_t *record)
         return VAULT_BAD(w, "these settings take more than %d bytes", VAULT_RECORD_MAX);
     vault_mount_guard(w, &w->mount);
     vault_put(w, key, text);
-    return vault_level(w);
+    return vault_require_version(w);
 }
 
 void vault_remove(struct vault_work *w, const char *key)
 {
-    vault_guard(w, key);
+    vault_guard_key(w, key);
     txn_delete(w->txn, span_text(key), SPAN_NONE);
 }
 
@@ -163,25 +163,25 @@ const char *vault_key_of(struct vault_work *w, const char *kind, const char *nam
     return VAULT_TEXT(w, VAULT_RECORDS "data/%s/%s/%s", w->mount.store, kind, name);
 }
 
-bool vault_name_good(struct vault_work *w, const char *name)
+bool vault_check_name(struct vault_work *w, const char *name)
 {
     return bearer_name_good(span_text(name)) ||
            VAULT_BAD(w, "a name has 1 to 128 letters, digits, dots, hyphens and underscores");
 }
 
-json_t *vault_edit(struct vault_work *w, const char *shown_fields)
+json_t *vault_edit_record(struct vault_work *w, const char *shown_fields)
 {
     json_t *record = vault_record(w, w->key);
     if (w->request.method == VAULT_LIST)
         vault_on_list(w);
-    else if (!vault_name_good(w, w->names.name))
+    else if (!vault_check_name(w, w->names.name))
         return NULL;
     else if (w->request.method == VAULT_DEL)
         vault_remove(w, w->key);
     else if (w->request.method == VAULT_GET && record)
-        vault_data(w, vault_fields_show(shown_fields, record));
+        vault_respond_data(w, vault_fields_show(shown_fields, record));
     else if (w->request.method == VAULT_GET)
-        vault_absent(w);
+        vault_fail_not_found(w);
     if (w->request.method != VAULT_POST)
         return NULL;
     record = vault_copy(w, record);
@@ -282,7 +282,7 @@ struct span vault_join(struct vault_work *w, json_t *list)
 
 json_t *vault_split(struct vault_work *w, struct span list)
 {
-    json_t *items = vault_own(w, json_array());
+    json_t *items = vault_autorelease(w, json_array());
     while (list.len)
         json_array_append_new(items, vault_json(bearer_next(&list, ',')));
     return items;

@@ -22,7 +22,7 @@ static json_t *respond_server_status(struct vault_work *w, const struct secret_a
         vault_set(out, "cluster_id",
                   VAULT_TEXT(w, "%llx", (unsigned long long)w->node->header.cluster_id));
     }
-    w->out.bare = vault_data(w, out);
+    w->out.bare = vault_respond_data(w, out);
     return out;
 }
 
@@ -58,7 +58,7 @@ bool vault_on_seal_status(struct vault_work *w)
     seal_state(w->node, &s);
     w->out.bare = true;
     if (w->route->op == VAULT_INIT_STATUS)
-        return vault_data(w, json_pack("{sb}", "initialized", s.initialized));
+        return vault_respond_data(w, json_pack("{sb}", "initialized", s.initialized));
     json_t *out = respond_server_status(
         w, &s, "nonce:s build_date:s migration:b recovery_seal:b storage_type:s=confman");
     vault_set(out, "type", s.seal_type);
@@ -84,12 +84,12 @@ bool vault_on_seal(struct vault_work *w)
     if (op == VAULT_INIT && (a->shares > SECRET_SHARES_MAX || !secret_shares_good(a)))
         return VAULT_BAD(w, "secret_threshold is from 2 to secret_shares, and those 64 at most; or "
                             "both are 1");
-    return (op != VAULT_ROTATE || vault_root_ready(w)) && vault_delegate(w, a);
+    return (op != VAULT_ROTATE || vault_ensure_root_key(w)) && vault_delegate(w, a);
 }
 
 /* Responds to a seal operation. Initialization returns no root token, because root is a user who
  * logs in. */
-bool vault_tell_seal(struct vault_work *w, const struct secret_answer *a)
+bool vault_write_seal_status(struct vault_work *w, const struct secret_answer *a)
 {
     w->request.wrap_ttl_s = 0;
     if (a->ask->verb == SECRET_UNSEAL)
@@ -103,29 +103,30 @@ bool vault_tell_seal(struct vault_work *w, const struct secret_answer *a)
                               json_string(vault_base64(w, vault_unhex(w, a->names[i]), false)));
     }
     w->out.bare = true;
-    return vault_data(w,
-                      json_pack("{sososs}", "keys", hex, "keys_base64", base64, "root_token", ""));
+    return vault_respond_data(
+        w, json_pack("{sososs}", "keys", hex, "keys_base64", base64, "root_token", ""));
 }
 
 bool vault_on_key_status(struct vault_work *w)
 {
     struct secret_keys roots;
-    if (!vault_root_ready(w) || !vault_check(w, seal_keys_at(w->node, SPAN(SECRET_SEAL), &roots)))
+    if (!vault_ensure_root_key(w) ||
+        !vault_check(w, seal_read_ring(w->node, SPAN(SECRET_SEAL), &roots)))
         return false;
     const struct secret_key *newest = &roots.items[roots.n - 1];
     w->out.repeated = true;
-    return vault_data(w, json_pack("{sIss}", "term", (json_int_t)newest->number, "install_time",
-                                   vault_time(w, newest->created_ms)));
+    return vault_respond_data(w, json_pack("{sIss}", "term", (json_int_t)newest->number,
+                                           "install_time", vault_time(w, newest->created_ms)));
 }
 
 bool vault_on_leader(struct vault_work *w)
 {
     const struct member *leader = cluster_member(w->node, replica_leader(w->node));
     w->out.bare = true;
-    return vault_data(w, json_pack("{sbsbsosssb}", "ha_enabled", 1, "is_self",
-                                   replica_leads(w->node), "leader_address",
-                                   vault_json(leader ? leader->info.client_url : SPAN_NONE),
-                                   "leader_cluster_address", "", "performance_standby", 0));
+    return vault_respond_data(w, json_pack("{sbsbsosssb}", "ha_enabled", 1, "is_self",
+                                           replica_leads(w->node), "leader_address",
+                                           vault_json(leader ? leader->info.client_url : SPAN_NONE),
+                                           "leader_cluster_address", "", "performance_standby", 0));
 }
 
 bool vault_on_ha_status(struct vault_work *w)
@@ -142,7 +143,7 @@ bool vault_on_ha_status(struct vault_work *w)
                              cluster->members[i].id == w->node->header.member_id ? VERSION : ""));
     }
     w->out.repeated = true;
-    return vault_data(w, json_pack("{so}", "nodes", nodes));
+    return vault_respond_data(w, json_pack("{so}", "nodes", nodes));
 }
 
 /* Handles Vault features that confman does not have. Lists are empty, and a write returns an error
@@ -152,10 +153,10 @@ bool vault_on_absent(struct vault_work *w)
     enum vault_op op = w->route->op;
     if (op == VAULT_REPLICATION) {
         w->out.mount_type = "";
-        return vault_data(w, json_pack("{ss}", "mode", "disabled"));
+        return vault_respond_data(w, json_pack("{ss}", "mode", "disabled"));
     }
     if (op == VAULT_TRANSIT_CACHE)
-        return vault_data(w, json_pack("{si}", "size", 0));
+        return vault_respond_data(w, json_pack("{si}", "size", 0));
     if (op == VAULT_LEASE)
         return !strcmp(w->names.word, "revoke") || VAULT_BAD(w, "lease not found");
     if (op == VAULT_AUDIT_HASH)
@@ -168,7 +169,7 @@ bool vault_on_absent(struct vault_work *w)
     if (w->request.method == VAULT_POST)
         return VAULT_BAD(w,
                          "audit devices are not offered here: start the server with --audit-log");
-    return w->request.method == VAULT_DEL || vault_data(w, json_object());
+    return w->request.method == VAULT_DEL || vault_respond_data(w, json_object());
 }
 
 bool vault_on_tidy(struct vault_work *w)
@@ -189,10 +190,10 @@ bool vault_on_random(struct vault_work *w)
     if ((given[0] && !number_read(span_text(given), &n)) || n < 1 || n > RANDOM_BYTES_MAX)
         return VAULT_BAD(w, "\"bytes\" is a number from 1 to %d", RANDOM_BYTES_MAX);
     struct span bytes = vault_random(w, (size_t)n);
-    return vault_data(w,
-                      json_pack("{ss}", "random_bytes",
-                                vault_is(w->in, "format", "hex") ? vault_hex(w, bytes)
-                                                                 : vault_base64(w, bytes, false)));
+    return vault_respond_data(w, json_pack("{ss}", "random_bytes",
+                                           vault_is(w->in, "format", "hex")
+                                               ? vault_hex(w, bytes)
+                                               : vault_base64(w, bytes, false)));
 }
 
 bool vault_on_hash(struct vault_work *w)
@@ -209,7 +210,8 @@ bool vault_on_hash(struct vault_work *w)
     buf_open(&b, w->arena->alloc);
     crypto_digest(digest, input, &b);
     struct span sum = vault_keep(w->arena, &b);
-    return vault_data(w, json_pack("{ss}", "sum",
-                                   vault_is(w->in, "format", "base64") ? vault_base64(w, sum, false)
-                                                                       : vault_hex(w, sum)));
+    return vault_respond_data(w, json_pack("{ss}", "sum",
+                                           vault_is(w->in, "format", "base64")
+                                               ? vault_base64(w, sum, false)
+                                               : vault_hex(w, sum)));
 }

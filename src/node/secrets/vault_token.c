@@ -19,18 +19,18 @@ struct span vault_token_key(struct vault_work *w, struct span text)
 
 /* Loads a copy of the token, because a write may free the store's bytes. */
 static bool load_token(struct vault_work *w, struct span key, struct span text,
-                       struct vault_holder *out)
+                       struct vault_token_ref *out)
 {
     struct bearer_token t;
-    if (client_token_at(w->node, key, &t) != ERR_OK)
+    if (client_token_read_valid(w->node, key, &t) != ERR_OK)
         return false;
-    *out = (struct vault_holder){ .key = arena_copy(w->arena, key),
-                                  .text = arena_copy(w->arena, text) };
-    return bearer_token_read(arena_copy(w->arena, kv_value(seal_stored(w->node, key))),
+    *out = (struct vault_token_ref){ .key = arena_copy(w->arena, key),
+                                     .text = arena_copy(w->arena, text) };
+    return bearer_token_read(arena_copy(w->arena, kv_value(secrets_store_get(w->node, key))),
                              &out->token) == ERR_OK;
 }
 
-bool vault_token_find(struct vault_work *w, struct span text, struct vault_holder *out)
+bool vault_token_find(struct vault_work *w, struct span text, struct vault_token_ref *out)
 {
     return load_token(w, vault_token_key(w, text), text, out);
 }
@@ -75,7 +75,7 @@ static bool scan_is_complete(struct vault_work *w, const struct scan *s)
     return vault_yield(w);
 }
 
-bool vault_accessor_find(struct vault_work *w, const char *accessor, struct vault_holder *out)
+bool vault_accessor_find(struct vault_work *w, const char *accessor, struct vault_token_ref *out)
 {
     size_t len = strlen(accessor);
     if (len != ACCESSOR_DIGITS && len != OLD_ACCESSOR_BYTES)
@@ -98,7 +98,7 @@ bool vault_on_accessors(struct vault_work *w)
         return VAULT_BAD(w, "there are more than %d tokens to list", VAULT_LIST_MAX);
     struct scan s = scan_of(w, "");
     while (scan_next(&s)) {
-        if (!s.token.accessor.len || client_token_at(w->node, s.key, &s.token) != ERR_OK)
+        if (!s.token.accessor.len || client_token_read_valid(w->node, s.key, &s.token) != ERR_OK)
             continue;
         struct found *f = ARENA_NEW(w->arena, struct found);
         *f = (struct found){ w->state, arena_copy(w->arena, s.token.accessor) };
@@ -106,13 +106,13 @@ bool vault_on_accessors(struct vault_work *w)
     }
     if (!scan_is_complete(w, &s))
         return false;
-    json_t *names = vault_own(w, json_array());
+    json_t *names = vault_autorelease(w, json_array());
     size_t n = 0;
     for (const struct found *f = w->state; f; f = f->next, n++)
         json_array_append_new(names, json_null());
     for (const struct found *f = w->state; f; f = f->next) /* the list is in reverse order */
         json_array_set_new(names, --n, vault_json(f->accessor));
-    return vault_keys(w, names);
+    return vault_respond_keys(w, names);
 }
 
 /* ---- writing ---- */
@@ -122,7 +122,7 @@ void vault_token_put(struct vault_work *w, struct span key, const struct bearer_
     struct buf b;
     buf_open(&b, w->arena->alloc);
     bearer_token_write(t, &b);
-    txn_if_same(w->txn, w->node->machine.kv, key);
+    txn_if_unchanged(w->txn, w->node->machine.kv, key);
     txn_put(w->txn, key, &b);
 }
 
@@ -144,7 +144,7 @@ static bool has_room_for(struct vault_work *w, const struct bearer_token *t)
                       places > 0 ? "this login has too many tokens" : "there are too many tokens");
 }
 
-bool vault_token_store(struct vault_work *w, struct vault_holder *h)
+bool vault_token_store(struct vault_work *w, struct vault_token_ref *h)
 {
     struct bearer_token *t = &h->token;
     const char *random = vault_base64(w, vault_random(w, BEARER_RANDOM), true);
@@ -152,9 +152,9 @@ bool vault_token_store(struct vault_work *w, struct vault_holder *h)
     if (!has_room_for(w, t))
         return false;
     if ((t->chosen || t->batch || t->networks.len || t->uses || t->period_ms || custom) &&
-        !vault_level(w))
+        !vault_require_version(w))
         return false;
-    t->extended = vault_is_current(w);
+    t->extended = vault_has_cluster_version(w);
     if (!t->extended && t->parent.len)
         t->path = bearer_path_below(t->parent, w->arena);
     if (!custom) {
@@ -162,7 +162,7 @@ bool vault_token_store(struct vault_work *w, struct vault_holder *h)
         h->text = span_text(w->new_token);
     }
     h->key = vault_token_key(w, h->text);
-    if (custom && seal_stored(w->node, h->key))
+    if (custom && secrets_store_get(w->node, h->key))
         return VAULT_BAD(w, "cannot create a token with a duplicate ID");
     if (!t->batch)
         t->accessor = custom ? span_text(random)
@@ -207,7 +207,8 @@ static void write_common(struct vault_work *w, struct jsonw *j, const struct bea
 {
     struct span meta = t->meta.len ? t->meta : SPAN("null");
     if (!t->extended)
-        meta = vault_dump(w, vault_own(w, json_pack("{so}", "username", vault_json(t->user))));
+        meta =
+            vault_dump(w, vault_autorelease(w, json_pack("{so}", "username", vault_json(t->user))));
     jsonw_name(j, "accessor");
     jsonw_text(j, t->accessor);
     jsonw_name(j, "policies");
@@ -229,7 +230,7 @@ static void write_common(struct vault_work *w, struct jsonw *j, const struct bea
     jsonw_object_end(j);
 }
 
-void vault_token_tell(struct vault_work *w, const struct vault_holder *h)
+void vault_respond_auth(struct vault_work *w, const struct vault_token_ref *h)
 {
     struct span policies = vault_dump(w, vault_policies_of(w, &h->token));
     struct buf b;
@@ -248,16 +249,16 @@ void vault_token_tell(struct vault_work *w, const struct vault_holder *h)
     w->wrapped_accessor = arena_text(w->arena, h->token.accessor);
 }
 
-static bool respond_lookup(struct vault_work *w, const struct vault_holder *h)
+static bool respond_lookup(struct vault_work *w, const struct vault_token_ref *h)
 {
     const struct bearer_token *t = &h->token;
     int64_t explicit_ms =
         t->extended || !t->max_ms ? t->explicit_max_ms : t->max_ms - t->created_ms;
-    json_t *own =
-        vault_own(w, json_pack("{sosososs?ss}", "id", vault_json(h->text), "display_name",
-                               vault_json(t->display), "path", vault_json(bearer_path(t)),
-                               "expire_time", t->expires_ms ? vault_time(w, t->expires_ms) : NULL,
-                               "issue_time", t->created_ms ? vault_time(w, t->created_ms) : ""));
+    json_t *own = vault_autorelease(
+        w, json_pack("{sosososs?ss}", "id", vault_json(h->text), "display_name",
+                     vault_json(t->display), "path", vault_json(bearer_path(t)), "expire_time",
+                     t->expires_ms ? vault_time(w, t->expires_ms) : NULL, "issue_time",
+                     t->created_ms ? vault_time(w, t->created_ms) : ""));
     struct buf b;
     vault_set_number(own, "creation_time", t->created_ms / 1000);
     vault_set_number(own, "creation_ttl", t->ttl_ms / 1000);
@@ -280,7 +281,7 @@ static bool respond_lookup(struct vault_work *w, const struct vault_holder *h)
 
 /* Finds the token that the request operates on. Unless a policy allows the request, users can
  * access only their own tokens. */
-static bool find_target_token(struct vault_work *w, struct vault_holder *h)
+static bool find_target_token(struct vault_work *w, struct vault_token_ref *h)
 {
     enum vault_op op = w->route->op;
     struct span text = span_text(vault_string(w->in, "token"));
@@ -300,11 +301,11 @@ static bool find_target_token(struct vault_work *w, struct vault_holder *h)
 
 bool vault_on_token_lookup(struct vault_work *w)
 {
-    struct vault_holder h;
+    struct vault_token_ref h;
     if (!find_target_token(w, &h))
         return VAULT_FAIL(w, 403, "bad token");
-    if (!h.key.len && login_is_issuers(w->node, h.text))
-        h.token.expires_ms = login_end_ms(w->node, h.text);
+    if (!h.key.len && login_is_oidc_token(w->node, h.text))
+        h.token.expires_ms = login_token_expiry_ms(w->node, h.text);
     else if (h.key.len)
         h.token.expires_ms =
             bearer_sooner(h.token.expires_ms, credential_end_ms(w->node, &h.token));
@@ -315,7 +316,7 @@ bool vault_on_token_lookup(struct vault_work *w)
  * one. */
 static int64_t current_max_ttl_ms(struct vault_work *w, const struct bearer_token *t)
 {
-    const struct kv_version *v = t->role.len ? seal_stored(w->node, t->role) : NULL;
+    const struct kv_version *v = t->role.len ? secrets_store_get(w->node, t->role) : NULL;
     bool json = v && span_starts(kv_value(v), SPAN("{")); /* legacy AppRoles are binary */
     json_t *role = json ? vault_record(w, arena_text(w->arena, t->role)) : NULL;
     int64_t of_role_s = vault_number(role, "token_max_ttl");
@@ -325,7 +326,7 @@ static int64_t current_max_ttl_ms(struct vault_work *w, const struct bearer_toke
 }
 
 /* As in Vault, a maximum that was lowered after the token was issued caps its renewals. */
-static bool renew(struct vault_work *w, struct vault_holder *h)
+static bool renew(struct vault_work *w, struct vault_token_ref *h)
 {
     struct bearer_token capped = h->token;
     int64_t max_ms = current_max_ttl_ms(w, &capped);
@@ -343,7 +344,7 @@ static bool renew(struct vault_work *w, struct vault_holder *h)
 
 bool vault_on_token_renew(struct vault_work *w)
 {
-    struct vault_holder h;
+    struct vault_token_ref h;
     struct bearer_token *t = &h.token;
     if (!find_target_token(w, &h))
         return VAULT_BAD(w, "token not found");
@@ -351,16 +352,16 @@ bool vault_on_token_renew(struct vault_work *w)
         return VAULT_BAD(w, "batch tokens cannot be renewed");
     if (!h.key.len || (!t->renewable && t->expires_ms))
         return VAULT_BAD(w, "lease is not renewable");
-    if (t->role.len && !seal_stored(w->node, t->role))
+    if (t->role.len && !secrets_store_get(w->node, t->role))
         return VAULT_BAD(w, "the role or user that this token was issued for no longer exists");
     if (t->expires_ms && !renew(w, &h))
         return false;
-    vault_token_tell(w, &h);
+    vault_respond_auth(w, &h);
     return true;
 }
 
 /* Turns the token's children into orphans, in as many transactions as needed. */
-static bool orphan_children(struct vault_work *w, const struct vault_holder *h)
+static bool orphan_children(struct vault_work *w, const struct vault_token_ref *h)
 {
     struct scan s = scan_of(w, "");
     while (w->txn->n_ops < TXN_MAX && scan_next(&s)) {
@@ -374,7 +375,7 @@ static bool orphan_children(struct vault_work *w, const struct vault_holder *h)
             w->scan_from = arena_copy(w->arena, s.key);
         vault_token_put(w, arena_copy(w->arena, s.key), &s.token);
     }
-    return w->txn->n_ops ? vault_step(w, NULL) : scan_is_complete(w, &s);
+    return w->txn->n_ops ? vault_write_and_rerun(w, NULL) : scan_is_complete(w, &s);
 }
 
 /* Revoking an unknown token succeeds, so the other credentials that this API accepts are told
@@ -394,10 +395,10 @@ static const char *other_credential(struct span text)
 
 bool vault_on_token_revoke(struct vault_work *w)
 {
-    struct vault_holder h;
+    struct vault_token_ref h;
     struct span text = span_text(vault_string(w->in, "token"));
     const char *how = other_credential(text);
-    if (how && !vault_stored(w, arena_text(w->arena, vault_token_key(w, text))))
+    if (how && !vault_store_get(w, arena_text(w->arena, vault_token_key(w, text))))
         return VAULT_BAD(w, "%s", how);
     if (!find_target_token(w, &h))
         return w->route->op != VAULT_REVOKE_ORPHAN || VAULT_BAD(w, "token to revoke not found");

@@ -41,8 +41,9 @@ static const char *encrypt_item(const struct operation *b, const struct key_use 
 {
     struct buf nonce;
     if (b->type->family == CRYPTO_RSA)
-        return crypto_rsa(b->type, u->key, true, plain, out) ? NULL
-                                                             : "message too long for RSA key size";
+        return crypto_rsa_oaep(b->type, u->key, true, plain, out)
+                   ? NULL
+                   : "message too long for RSA key size";
     buf_open(&nonce, out->alloc);
     if (u->nonce_key.len)
         crypto_hmac("SHA256", u->nonce_key, plain, &nonce);
@@ -60,7 +61,7 @@ static const char *encrypt_item(const struct operation *b, const struct key_use 
 static const char *decrypt_item(const struct operation *b, const struct item *it, struct buf *out)
 {
     if (b->type->family == CRYPTO_RSA)
-        return crypto_rsa(b->type, it->reads.key, false, it->proof, out)
+        return crypto_rsa_oaep(b->type, it->reads.key, false, it->proof, out)
                    ? NULL
                    : "failed to RSA decrypt the ciphertext";
     if (it->proof.len < CRYPTO_NONCE)
@@ -90,7 +91,7 @@ static const char *compute_item(const struct operation *b, const struct item *it
         crypto_hmac(b->options.digest, it->writes.key, it->input, out);
     } else if (it->by_hmac) {
         crypto_hmac(b->options.digest, it->reads.key, it->input, scratch);
-        buf_u8(out, crypto_same(buf_all(scratch), it->proof));
+        buf_u8(out, crypto_equal(buf_all(scratch), it->proof));
     } else {
         buf_u8(out, crypto_verify(b->type, it->reads.key, &b->options, it->input, it->proof));
     }
@@ -147,10 +148,11 @@ static void bind_old_version(struct vault_work *w, const struct vault_key *k, st
     if (u->associated.len && !w->out.warnings)
         vault_warn(w, "Ciphertexts from before cluster level 8 are not bound to associated_data. "
                       "Rotate this key after the upgrade.");
-    u->unbound = seal_bound(w->node, SECRET_OF_CIPHERTEXT, k->ring.name, SPAN_NONE, u->version);
-    u->associated = vault_is_current(w) ? seal_bound(w->node, SECRET_OF_CIPHERTEXT, k->ring.name,
-                                                     u->associated, u->version)
-                                        : u->unbound;
+    u->unbound = seal_build_aad(w->node, SECRET_OF_CIPHERTEXT, k->ring.name, SPAN_NONE, u->version);
+    u->associated =
+        vault_has_cluster_version(w)
+            ? seal_build_aad(w->node, SECRET_OF_CIPHERTEXT, k->ring.name, u->associated, u->version)
+            : u->unbound;
 }
 
 static const char *prepare_use(struct vault_work *w, const struct vault_key *k, json_t *in,
@@ -289,7 +291,8 @@ static const char *item_fields(enum vault_op op)
 /* Returns the items of batch_input, or the request itself as the only item. */
 static json_t *read_items(struct vault_work *w)
 {
-    json_t *given = json_object_get(w->in, "batch_input"), *items = vault_own(w, json_array());
+    json_t *given = json_object_get(w->in, "batch_input"),
+           *items = vault_autorelease(w, json_array());
     const char *why = NULL, *fields = item_fields(w->route->op);
     if (!given)
         json_array_append(items, w->in);
@@ -317,7 +320,8 @@ static bool load_or_create_key(struct vault_work *w, json_t *first, struct vault
     if (!vault_key_load(w, w->key, k))
         return false;
     if (k->latest)
-        return op == VAULT_TRANSIT_DECRYPT || op == VAULT_TRANSIT_VERIFY || vault_key_refresh(w, k);
+        return op == VAULT_TRANSIT_DECRYPT || op == VAULT_TRANSIT_VERIFY ||
+               vault_key_rotate_if_due(w, k);
     if (op != VAULT_TRANSIT_ENCRYPT)
         return VAULT_FAIL(w, w->mount.record ? 400 : 404, "%s key not found",
                           is_cipher(op) ? "encryption" : "signing");
@@ -325,7 +329,7 @@ static bool load_or_create_key(struct vault_work *w, json_t *first, struct vault
     return vault_key_define(w, k, w->in) &&
            (k->type->family == CRYPTO_AEAD ||
             VAULT_BAD(w, "key type %s not supported for this operation", k->type->name)) &&
-           vault_key_rotate(w, k) && vault_step(w, NULL);
+           vault_key_rotate(w, k) && vault_write_and_rerun(w, NULL);
 }
 
 /* Limits the key versions per batch, because each version may cost a write and another pass over
@@ -357,7 +361,7 @@ static bool count_encryptions(struct vault_work *w, const struct vault_key *k,
     for (int takes = 0; takes < 2 && is_cipher(b->op); takes++)
         for (const struct item *it = b->items; it < b->items + b->n; it++)
             if (!it->error && it->writes.version &&
-                !vault_key_allow(w, k, it->writes.version, takes ? 1 : (int64_t)b->n, takes))
+                !vault_key_reserve_uses(w, k, it->writes.version, takes ? 1 : (int64_t)b->n, takes))
                 return false;
     return true;
 }
@@ -402,7 +406,7 @@ static bool respond_results(struct vault_work *w, const struct operation *b, str
 {
     int64_t partial = vault_number(w->in, "partial_failure_response_code");
     bool batched = vault_has(w->in, "batch_input");
-    json_t *all = vault_own(w, json_array());
+    json_t *all = vault_autorelease(w, json_array());
     size_t failed = 0;
     for (const struct item *it = b->items; it < b->items + b->n; it++) {
         struct span result;
@@ -416,13 +420,13 @@ static bool respond_results(struct vault_work *w, const struct operation *b, str
     audit(w, b, failed);
     if (!batched)
         return failed ? VAULT_BAD(w, "%s", b->items->error)
-                      : vault_data(w, json_incref(json_array_get(all, 0)));
+                      : vault_respond_data(w, json_incref(json_array_get(all, 0)));
     if (partial && (partial < 200 || partial > 599 || partial == 204 || partial == 304))
         return VAULT_BAD(
             w, "partial_failure_response_code is a status from 200 to 599 that has a body");
     if (failed && is_cipher(b->op))
         w->out.status = partial && failed < b->n ? (int)partial : 400;
-    return vault_data(w, json_pack("{sO}", "batch_results", all));
+    return vault_respond_data(w, json_pack("{sO}", "batch_results", all));
 }
 
 bool vault_on_transit(struct vault_work *w)

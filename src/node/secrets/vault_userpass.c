@@ -26,7 +26,7 @@ static bool serves_confman_users(const struct vault_work *w)
 static bool names_confman_user(struct vault_work *w)
 {
     struct auth_names users;
-    if (!serves_confman_users(w) || vault_stored(w, w->key))
+    if (!serves_confman_users(w) || vault_store_get(w, w->key))
         return false;
     auth_users(w->node->machine.auth, w->arena, &users);
     for (size_t i = 0; i < users.n; i++)
@@ -40,10 +40,10 @@ bool vault_on_user(struct vault_work *w)
     if (w->request.method == VAULT_DEL && names_confman_user(w))
         return VAULT_BAD(w, "this is a confman user, not a user of this auth method: delete it "
                             "with `confman user delete`");
-    json_t *user = vault_edit(w, VAULT_TOKEN_FIELDS);
+    json_t *user = vault_edit_record(w, VAULT_TOKEN_FIELDS);
     struct span password = span_text(vault_string(w->in, "password"));
     bool is_new = !vault_has(user, "hash");
-    if (!user || !vault_role_good(w, user))
+    if (!user || !vault_check_role(w, user))
         return false;
     if (is_new && w->route->op != VAULT_USERPASS_USER)
         return VAULT_BAD(w, "username does not exist");
@@ -83,8 +83,8 @@ bool vault_on_userpass_login(struct vault_work *w)
     if (!w->state) { /* the check is throttled and logged like any password check */
         const char *name = l.user ? l.user : VAULT_TEXT(w, "%s/%s", w->mount.path, folded);
         w->state = hash;
-        w->waits =
-            vault_check(w, login_basic_with(w->call, span_text(name), password, span_text(hash)));
+        w->waits = vault_check(
+            w, login_basic_with_hash(w->call, span_text(name), password, span_text(hash)));
         return false;
     }
     if (!vault_check(w, w->call->caller.err))

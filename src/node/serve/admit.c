@@ -104,7 +104,7 @@ static bool visits_too_many(const struct call *call, const struct request *r)
     size_t max = TXN_VISITS_MAX + 2 * (size_t)stats.versions;
     if (v.ranges <= 2 || v.compared + v.read <= max)
         return false;
-    return v.compared > max || !long_range_takes(call, r); /* long_range.c reads in steps */
+    return v.compared > max || !long_range_is_large(call, r); /* long_range.c reads in steps */
 }
 
 enum err admit_rate(struct call *call, struct span user, const struct span *keys, size_t n_keys)
@@ -119,7 +119,7 @@ enum err admit_rate(struct call *call, struct span user, const struct span *keys
 
 enum err admit_keys(struct call *call, struct span user, const struct span *keys, size_t n_keys)
 {
-    if (!replica_waits_long(call->node))
+    if (!replica_is_backlogged(call->node))
         return admit_rate(call, user, keys, n_keys);
     call->node->metrics.requests_overloaded++;
     return ERR_TOO_MANY_REQUESTS;
@@ -179,7 +179,7 @@ static size_t txn_size(const struct kv_txn_result *t)
     return size;
 }
 
-size_t admit_size(const struct reply *reply)
+size_t admit_reply_size(const struct reply *reply)
 {
     if (reply->type == REQUEST_RANGE)
         return range_size(&reply->range);
@@ -190,10 +190,10 @@ size_t admit_size(const struct reply *reply)
     return reply->type == REQUEST_TXN ? txn_size(&reply->txn) : 0;
 }
 
-enum err admit_answer(struct call *call, const struct reply *reply)
+enum err admit_response(struct call *call, const struct reply *reply)
 {
-    size_t size = reply->err == ERR_OK ? admit_size(reply) : 0;
-    return size <= ANSWER_SMALL_BYTES ? ERR_OK : admit_more(call, size);
+    size_t size = reply->err == ERR_OK ? admit_reply_size(reply) : 0;
+    return size <= ANSWER_SMALL_BYTES ? ERR_OK : admit_reserve(call, size);
 }
 
 void admit_count_refusal(struct call *call)
@@ -202,7 +202,7 @@ void admit_count_refusal(struct call *call)
     call->answer_refused = true;
 }
 
-enum err admit_more(struct call *call, size_t bytes)
+enum err admit_reserve(struct call *call, size_t bytes)
 {
     struct node *n = call->node;
     size_t all = call->answer_bytes + bytes;
@@ -222,7 +222,7 @@ enum err admit_more(struct call *call, size_t bytes)
 
 /* An overestimate takes budget from other responses, so an estimate may use only a fraction of the
  * free budget. */
-size_t admit_room(const struct call *call)
+size_t admit_estimate_limit(const struct call *call)
 {
     const struct serve *s = call->node->state.serve;
     size_t left = s->answer_bytes_max > s->answer_bytes ? s->answer_bytes_max - s->answer_bytes : 0;
@@ -232,13 +232,13 @@ size_t admit_room(const struct call *call)
     return part > ANSWER_SMALL_BYTES ? part : ANSWER_SMALL_BYTES;
 }
 
-size_t admit_stream_bytes(const struct node *n)
+size_t admit_stream_queue_limit(const struct node *n)
 {
     const struct serve *s = n->state.serve;
     return net_memory(s->net) < s->queue_bytes_max ? (size_t)n->params.watch_queue_bytes : 1;
 }
 
-void admit_call_gone(struct call *call)
+void admit_release_call(struct call *call)
 {
     CHECK(call->node->state.serve->answer_bytes >= call->answer_bytes);
     if (call->answer_bytes && call->conn && !call->stream) {
@@ -250,7 +250,7 @@ void admit_call_gone(struct call *call)
     call->answer_bytes = 0;
 }
 
-void admit_conn_sent(struct conn *c)
+void admit_release_conn(struct conn *c)
 {
     CHECK(c->node->state.serve->answer_bytes >= c->answer_bytes);
     c->node->state.serve->answer_bytes -= c->answer_bytes;

@@ -23,23 +23,23 @@ enum err admit_keys(struct call *call, struct span user, const struct span *keys
 /* Returns the number of unsent bytes at which a stream is paused; it later catches up from history.
  * Each stalled client can hold that much, so the limit drops when all connections together exceed
  * their memory budget. */
-size_t admit_stream_bytes(const struct node *n);
+size_t admit_stream_queue_limit(const struct node *n);
 
 /* Reserves memory for a reply before it is encoded; the bytes count until they are sent. Returns
  * ERR_ANSWER_TOO_LARGE or ERR_ANSWERS_FULL on failure. The request's write takes effect
  * regardless. */
-enum err admit_answer(struct call *call, const struct reply *reply) MUST_CHECK;
+enum err admit_response(struct call *call, const struct reply *reply) MUST_CHECK;
 /* Counts a call whose answer is refused for its size, at most once. */
 void admit_count_refusal(struct call *call);
 /* Reserves more bytes for a response that is built incrementally or is already encoded. Returns the
- * same errors as admit_answer. */
-enum err admit_more(struct call *call, size_t bytes) MUST_CHECK;
+ * same errors as admit_response. */
+enum err admit_reserve(struct call *call, size_t bytes) MUST_CHECK;
 /* Returns a response size that is certain to be admitted now. */
-size_t admit_room(const struct call *call);
+size_t admit_estimate_limit(const struct call *call);
 /* These two estimate the encoded size, in bytes, of key-value pairs and of a reply. */
 size_t admit_pairs_size(const struct kv_version *const *items, size_t n, bool keys_only);
-size_t admit_size(const struct reply *reply);
+size_t admit_reply_size(const struct reply *reply);
 /* Releases a call's reserved bytes. Over HTTP/1.1 they move to the connection until it drains. */
-void admit_call_gone(struct call *call);
+void admit_release_call(struct call *call);
 /* Releases the reserved bytes of a connection that has drained. */
-void admit_conn_sent(struct conn *c);
+void admit_release_conn(struct conn *c);

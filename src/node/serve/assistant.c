@@ -3,7 +3,8 @@
 #include "api/mcp/mcp.h"
 #include "node/serve/serve_int.h"
 
-bool assistant_asks(struct call *call, const struct http_request *r, struct http_request *ask)
+bool assistant_unwrap_request(struct call *call, const struct http_request *r,
+                              struct http_request *ask)
 {
     struct mcp_call *c = ARENA_NEW(&call->arena, struct mcp_call);
     struct http_answer a;
@@ -21,7 +22,7 @@ static enum err status_to_err(int status)
     return status < 300 ? ERR_OK : status == 403 ? ERR_PERMISSION_DENIED : ERR_BAD_REQUEST;
 }
 
-const struct http_answer *assistant_told(struct call *call, const struct http_answer *said)
+const struct http_answer *assistant_wrap_response(struct call *call, const struct http_answer *said)
 {
     static const char *const names[] = { "tool" };
     struct span tool = span_text(call->mcp->tool);

@@ -54,7 +54,7 @@ bool call_allows(const struct call_request *request, struct call_resource item)
 
 enum err call_authorize_store(struct call *call, struct request *r)
 {
-    enum err e = login_of(call, r);
+    enum err e = login_set_author(call, r);
     return e == ERR_OK ? machine_permits(&call->node->machine, r) : e;
 }
 

@@ -89,7 +89,7 @@ static void scan_done(struct job *job)
     if (b->err == ERR_OK)
         b->newest_s = b->found_s;
     if (b->err == ERR_OK && b->now_s - b->newest_s >= b->node->params.backup_interval_s)
-        download_borrow(b->node, on_checkpoint);
+        download_open_source(b->node, on_checkpoint);
     else
         finish_attempt(b);
 }
@@ -97,7 +97,7 @@ static void scan_done(struct job *job)
 static void backups_tick(struct node *n)
 {
     struct backups *b = n->state.serve->backups;
-    if (!b || b->busy || n->state.stopping || !replica_counts(n) ||
+    if (!b || b->busy || n->state.stopping || !replica_is_established_leader(n) ||
         loop_now_ms(n->loop) < b->look_ms)
         return;
     b->busy = true;

@@ -79,15 +79,16 @@ static enum err prune(struct backup_folder *f, const char *suffix, int64_t until
         e = file_remove(path);
     }
     VEC_CLOSE(&l.times, &l.alloc);
-    return e == ERR_OK ? e : place_broken(e, f->why);
+    return e == ERR_OK ? e : restore_dir_system_error(e, f->why);
 }
 
 enum err backup_folder_newest(struct backup_folder *f, int64_t now_s, int64_t *out)
 {
     if (strlen(f->dir) + NAME_BYTES >= STORAGE_PATH_MAX)
-        return place_refuse(ERR_BAD_REQUEST, f->why, "backup-dir", "is too long a path");
+        return restore_dir_path_error(ERR_BAD_REQUEST, f->why, "backup-dir", "is too long a path");
     enum err e = file_make_dir(f->dir);
-    return e == ERR_OK ? prune(f, COMPLETE_SUFFIX, now_s, SIZE_MAX, out) : place_broken(e, f->why);
+    return e == ERR_OK ? prune(f, COMPLETE_SUFFIX, now_s, SIZE_MAX, out)
+                       : restore_dir_system_error(e, f->why);
 }
 
 /* ---- adding a backup ---- */
@@ -98,7 +99,7 @@ static enum err copy(struct backup_folder *f, const struct storage_source *sourc
     struct file *to;
     enum err e = file_open(path, FILE_CREATE, &to);
     if (e != ERR_OK)
-        return place_broken(e, f->why);
+        return restore_dir_system_error(e, f->why);
     for (uint64_t at = 0; at < source->offer.size && e == ERR_OK; at += COPY_BYTES) {
         size_t len = source->offer.size - at < COPY_BYTES ? source->offer.size - at : COPY_BYTES;
         e = f->cancelled ? ERR_STOPPED : storage_source_read(source, at, piece, len);
@@ -108,7 +109,7 @@ static enum err copy(struct backup_folder *f, const struct storage_source *sourc
     if (e == ERR_OK)
         e = file_sync(to);
     file_close(to);
-    return e == ERR_OK ? e : place_broken(e, f->why);
+    return e == ERR_OK ? e : restore_dir_system_error(e, f->why);
 }
 
 /* Reads the file back from the disk, bypassing the page cache; see FILE_READ. */
@@ -144,5 +145,6 @@ enum err backup_folder_add(struct backup_folder *f, const struct storage_source 
     e = file_rename(part, f->path);
     if (e == ERR_OK)
         e = file_sync_dir(f->dir);
-    return e == ERR_OK ? prune(f, COMPLETE_SUFFIX, now_s, f->keep, NULL) : place_broken(e, f->why);
+    return e == ERR_OK ? prune(f, COMPLETE_SUFFIX, now_s, f->keep, NULL)
+                       : restore_dir_system_error(e, f->why);
 }

@@ -10,7 +10,7 @@
 
 static const struct ticket_ops ticket_ops;
 
-static const struct caller_ops caller_ops = { .known = call_known,
+static const struct caller_ops caller_ops = { .known = call_on_authenticated,
                                               .answer = call_answer,
                                               .end = call_end,
                                               .propose = call_propose,
@@ -27,7 +27,7 @@ struct call *call_new(struct conn *c)
     call->from = &c->from;
     call->caller.ops = &caller_ops;
     call->ticket.ops = &ticket_ops;
-    call->door.ops = &call_http_door;
+    call->door.ops = &call_http_ops;
     call->work = &call->door;
     arena_open(&call->arena, &n->mem.pool.alloc);
     buf_open(&call->body, &n->mem.pool.alloc);
@@ -42,9 +42,9 @@ static void call_free(struct call *call)
     struct node *n = call->node;
     CHECK(call->work == &call->door && call->ticket.waiting == 0 && !call->conn);
     if (call->gate)
-        call_gate_free(call);
+        call_gateway_free(call);
     if (call->parcel)
-        net_parcel_done(call->parcel);
+        net_preparsed_release(call->parcel);
     arena_close(&call->arena);
     buf_close(&call->body);
     struct call *last = n->state.serve->calls.items[--n->state.serve->calls.n];
@@ -53,7 +53,7 @@ static void call_free(struct call *call)
     mem_free(&n->mem.pool.alloc, call, sizeof(*call));
 }
 
-void call_stand(struct call *call)
+void call_mark_long_lived(struct call *call)
 {
     if (call->standing_place)
         return;
@@ -73,13 +73,13 @@ static void unmark_long_lived(struct call *call)
 }
 
 /* Releases everything except the call's memory, which stays until its last proposal returns. */
-void call_settle(struct call *call)
+void call_cleanup(struct call *call)
 {
     struct node *n = call->node;
     work_end_all(call);
     if (call->standing_place)
         unmark_long_lived(call);
-    login_gone(call);
+    login_on_call_end(call);
     loop_timer_clear(n->loop, &call->deadline);
 }
 
@@ -90,7 +90,7 @@ static void free_later(struct call *call)
     call->node->state.serve->calls_gone = call;
 }
 
-void call_turn(struct node *n)
+void call_free_ended(struct node *n)
 {
     while (n->state.serve->calls_gone) {
         struct call *call = n->state.serve->calls_gone;
@@ -99,14 +99,14 @@ void call_turn(struct node *n)
     }
 }
 
-void call_gone(struct call *call)
+void call_on_disconnect(struct call *call)
 {
     if (call->conn && !call->stream)
         call->conn->call = NULL;
     if (call->method && !call->ended)
         call_count_end(call, 1);
-    call_settle(call);
-    admit_call_gone(call);
+    call_cleanup(call);
+    admit_release_call(call);
     call->conn = NULL;
     call->from = NULL;
     call->stream = NULL;
@@ -125,7 +125,7 @@ struct buf *call_message_begin(struct call *call)
 {
     CHECK(call->method && !call->ended);
     if (call->gate)
-        return call_gate_begin(call);
+        return call_gateway_message_begin(call);
     if (!call->stream)
         return &call->conn->relayed;
     if (!call->begun)
@@ -138,7 +138,7 @@ void call_message_end(struct call *call)
 {
     call->node->metrics.methods[call->method->number].sent++;
     if (call->gate)
-        call_gate_end(call);
+        call_gateway_message_end(call);
     else if (call->stream)
         net_message_end(call->stream);
 }
@@ -149,12 +149,12 @@ void call_finish(struct call *call, int code, const char *text)
     CHECK(!call->ended && call->method);
     n->metrics.requests_refused += code != 0;
     call_count_end(call, code);
-    if (code && long_range_told(call)) {
-        call_break_off(call);
+    if (code && long_range_response_started(call)) {
+        call_abort_response(call);
         return;
     }
     if (call->gate) {
-        call_gate_finish(call, code, text);
+        call_gateway_finish(call, code, text);
         return;
     }
     if (!call->stream) {
@@ -170,17 +170,17 @@ void call_finish(struct call *call, int code, const char *text)
                                        .more = more,
                                        .n_more = call_state_headers(call, more) };
     net_grpc_finish(call->stream, &status);
-    call_settle(call);
+    call_cleanup(call);
 }
 
-void call_break_off(struct call *call)
+void call_abort_response(struct call *call)
 {
     call->ended = true;
-    call_settle(call);
+    call_cleanup(call);
     if (call->stream)
         net_reset(call->stream);
     else
-        net_hang_up(&call->conn->net); /* closes without the final chunk */
+        net_close_after_flush(&call->conn->net); /* closes without the final chunk */
 }
 
 /* ---- HTTP responses ---- */
@@ -246,7 +246,7 @@ static const struct http_answer *reserve_or_refuse(struct call *call, const stru
     size_t bytes = a->deferred ? a->deferred->bytes : a->body.len;
     if (call->gate || bytes <= call->answer_bytes + ANSWER_SMALL_BYTES)
         return NULL;
-    enum err e = admit_more(call, bytes - call->answer_bytes);
+    enum err e = admit_reserve(call, bytes - call->answer_bytes);
     if (e == ERR_OK)
         return NULL;
     encode_problem(call, e, NULL, refusal);
@@ -270,10 +270,10 @@ void call_answer_http(struct call *call, const struct http_answer *a)
     if (a->status >= 400)
         call_audit_refusal(call, error_of(a));
     if (call->mcp)
-        a = assistant_told(call, a);
+        a = assistant_wrap_response(call, a);
     a = reserve_or_refuse(call, a, &refusal) ? &refusal : a;
-    if (call_is_own(call)) {
-        call_own_answer(call, a);
+    if (call_is_native_grpc(call)) {
+        call_native_respond(call, a);
         return;
     }
     if (c->relay) {
@@ -301,7 +301,7 @@ void call_answer_http(struct call *call, const struct http_answer *a)
         net_answer_deferred(&c->net, a->status, headers + 1, n, a->deferred, keep);
     else
         net_answer(&c->net, a->status, headers + 1, n, a->body, keep);
-    call_gone(call);
+    call_on_disconnect(call);
 }
 
 /* Counts the errors that have a metric of their own. */
@@ -324,15 +324,15 @@ void call_refuse_http(struct call *call, enum err e, const char *detail)
     call_answer_http(call, &a);
 }
 
-void call_text(struct call *call, struct span text)
+void call_send_text(struct call *call, struct span text)
 {
     struct conn *c = call->conn;
-    if (call_is_own(call)) {
-        call_own_text(call, text);
+    if (call_is_native_grpc(call)) {
+        call_native_send_json(call, text);
         return;
     }
     if (call->node->machine.regions && !c->net.websocket)
-        text = call_event_id(call, text);
+        text = call_send_event_prefix(call, text);
     call_write_text(call, text);
 }
 
@@ -341,7 +341,7 @@ void call_write_text(struct call *call, struct span text)
     if (call->stream)
         net_write(call->stream, text, false);
     else
-        net_text(&call->conn->net, text, SPAN_NONE);
+        net_send_text(&call->conn->net, text, SPAN_NONE);
 }
 
 bool call_is_websocket(const struct call *call)
@@ -351,17 +351,17 @@ bool call_is_websocket(const struct call *call)
 
 void call_websocket_text(struct call *call, struct span head, struct span tail)
 {
-    net_text(&call->conn->net, head, tail);
+    net_send_text(&call->conn->net, head, tail);
 }
 
 /* Ends a text stream from the server side. */
-void call_end_texts(struct call *call)
+void call_end_text_stream(struct call *call)
 {
     struct conn *c = call->conn;
     if (call->ended)
         return;
     call->ended = true;
-    call_settle(call);
+    call_cleanup(call);
     if (call->stream)
         net_write(call->stream, SPAN_NONE, true);
     else
@@ -381,7 +381,7 @@ void call_end(struct call *call, enum err e)
         call_finish(call, code, e == ERR_OK ? "" : text);
     } else if (call->rest && call->begun &&
                (call->rest->kind == REST_WATCH || call->rest->kind == REST_PUSH)) {
-        call_end_texts(call);
+        call_end_text_stream(call);
     } else {
         call_refuse_http(call, e, NULL);
     }
@@ -410,7 +410,7 @@ void call_answer_method(struct call *call, const struct reply *reply)
 
 void call_answer(struct call *call, const struct reply *reply)
 {
-    enum err e = admit_answer(call, reply);
+    enum err e = admit_response(call, reply);
     if (e == ERR_OK)
         call->door.ops->replied(call, reply);
     else
@@ -487,7 +487,7 @@ void call_physical_begin(struct call *call)
     work_begin(call, &ARENA_NEW(&call->arena, struct compaction)->work, &compaction);
 }
 
-void call_physical_settle(struct node *n)
+void call_finish_compactions(struct node *n)
 {
     while (n->state.serve->physical.n) {
         struct call *call = n->state.serve->physical.items[--n->state.serve->physical.n];
@@ -510,7 +510,7 @@ void call_read_now(struct call *call, const struct request *r, struct span messa
     struct reply reply;
     struct node *n = call->node;
     if (r->type == REQUEST_MEMBERS) {
-        call_answer_own(call, r);
+        call_answer_locally(call, r);
         return;
     }
     if (r->type == REQUEST_LEADER || r->type == REQUEST_OBSERVE) {
@@ -521,7 +521,7 @@ void call_read_now(struct call *call, const struct request *r, struct span messa
     if (call->method && call->method->kind == GRPC_RANGE_STREAM) {
         range_stream_begin(call, r);
         arena_reset(&n->apply);
-        parts_again(n);
+        node_request_iteration(n);
         return;
     }
     if (r->type == REQUEST_HASH || r->type == REQUEST_HASH_ALL) {
@@ -529,13 +529,13 @@ void call_read_now(struct call *call, const struct request *r, struct span messa
         arena_reset(&n->apply);
         return;
     }
-    if (long_range_takes(call, r)) {
+    if (long_range_is_large(call, r)) {
         long_range_begin(call, message);
         arena_reset(&n->apply);
         return;
     }
-    pump_read(n, r, &n->apply, &reply);
-    if (long_range_takes_answer(call, &reply)) {
+    replica_read(n, r, &n->apply, &reply);
+    if (long_range_is_large_reply(call, &reply)) {
         long_range_begin(call, message);
         arena_reset(&n->apply);
         return;
@@ -568,10 +568,10 @@ static void on_replied(struct ticket *t, const struct reply *reply)
     call->caller.confirmed |= reply->err == ERR_OK;
     call->current |= reply->err == ERR_OK;
     if (call->reach)
-        reach_replied(call, reply);
+        auth_reconcile_on_reply(call, reply);
     else if (reply->err && call->node->parts.doors->regions->moved(call, reply->err))
         return;
-    else if (login_replied(call, reply, &filled))
+    else if (login_on_reply(call, reply, &filled))
         deliver_reply(call, &filled);
 }
 
@@ -588,7 +588,7 @@ static void on_read_index(struct ticket *t, enum err e)
     call->current |= e == ERR_OK;
     call->caller.confirmed |= e == ERR_OK;
     if (call->caller.login && e == ERR_OK) /* a login ignores an invalid token */
-        login_read(call);
+        login_on_read_index(call);
     else
         call->work->ops->read(call, refusal);
 }
@@ -610,7 +610,7 @@ static void on_lease_renewed(struct ticket *t, int64_t lease, enum err e, int64_
     if (call->ended)
         return;
     if (call->gate)
-        call_gate_go_on(call);
+        call_gateway_resume(call);
     else if (call->input_over && !t->waiting)
         call_end(call, ERR_OK);
 }
@@ -626,7 +626,7 @@ static void on_lease_ttl(struct ticket *t, enum err e, int64_t ttl_ms)
         return;
     }
     call->looked_ms = e == ERR_OK ? ttl_ms : -1;
-    e = call_held(call, &r);
+    e = call_reload_request(call, &r);
     if (e == ERR_OK)
         call_read_now(call, &r, buf_all(&call->body));
     else
@@ -686,7 +686,7 @@ static void dispatch_decoded(struct call *call, struct request *r, struct span m
         request_writes(r))
         call_end(call, ERR_REQUEST_TOO_LARGE);
     else if (!n->parts.doors->regions->message(call, r, message))
-        call_take(call, r, message);
+        call_dispatch(call, r, message);
 }
 
 void call_message(struct call *call, struct span message, struct request *decoded)
@@ -712,8 +712,8 @@ void call_message(struct call *call, struct span message, struct request *decode
         call_flagd_message(call, message);
         return;
     }
-    if (call_is_own(call)) {
-        call_own_message(call, message);
+    if (call_is_native_grpc(call)) {
+        call_native_on_message(call, message);
         return;
     }
     if (decoded)
@@ -744,18 +744,18 @@ enum err call_begin(struct call *call, const struct http_request *head)
     struct node *n = call->node;
     enum err e = grpc_head(head, &g);
     call_count_begin(call, head);
-    login_head(call, head);
+    login_authenticate_head(call, head);
     call->ticket.needs_leader = e == ERR_OK && g.has_leader;
     call->bounded = e == ERR_OK && g.bounded;
     call->staleness_ms = g.staleness_ms;
     if (e == ERR_OK)
-        e = call_consistency(call, head);
+        e = call_parse_consistency(call, head);
     if (call->method->door == GRPC_FLAGD) {
         call->flagd = ARENA_NEW(&call->arena, struct flagd_call);
         flagd_head(head, &call->arena, call->flagd);
     }
     if (call->method->door == GRPC_CONFMAN)
-        call_own_head(call, head);
+        call_native_on_head(call, head);
     if (call_lacks_leader(call))
         e = ERR_NO_LEADER;
     if (transfer_loading(n) && call_needs_state(call->method))
@@ -768,7 +768,7 @@ enum err call_begin(struct call *call, const struct http_request *head)
                        loop_now_ms(n->loop) + (g.timeout_us + 999) / 1000);
     }
     if (call->method->kind == GRPC_KEEP_ALIVE || call->method->kind == GRPC_HEALTH_WATCH)
-        call_stand(call);
+        call_mark_long_lived(call);
     if (call->method->kind == GRPC_WATCH)
         call->watch = n->parts.doors->watch_open(call);
     return ERR_OK;

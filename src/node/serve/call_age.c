@@ -24,7 +24,7 @@ size_t call_state_headers(struct call *call, struct http_header *out)
     return call->tells_age;
 }
 
-enum err call_consistency(struct call *call, const struct http_request *head)
+enum err call_parse_consistency(struct call *call, const struct http_request *head)
 {
     struct span word;
     enum err e = http_header_find(head, "consistency", &word)
@@ -33,12 +33,12 @@ enum err call_consistency(struct call *call, const struct http_request *head)
     return e == ERR_OK ? call->node->parts.doors->regions->head(call, head) : e;
 }
 
-bool call_is_foreign(const struct call *call, struct span region)
+bool call_is_other_region(const struct call *call, struct span region)
 {
     return region.len && !span_equal(region, regions_self(call->node->machine.regions));
 }
 
-struct span call_event_id(struct call *call, struct span event)
+struct span call_send_event_prefix(struct call *call, struct span event)
 {
     struct span id = SPAN("id: "), self = regions_self(call->node->machine.regions);
     bool events = call->rest && (call->rest->kind == REST_WATCH || call->rest->kind == REST_PUSH);
@@ -50,19 +50,19 @@ struct span call_event_id(struct call *call, struct span event)
     return span_from(event, id.len);
 }
 
-bool call_fresh(struct call *call)
+bool call_state_is_fresh(struct call *call)
 {
     return replica_age_ms(call->node) <= call->staleness_ms;
 }
 
-enum err call_judge_age(struct call *call, struct request *r)
+enum err call_apply_consistency(struct call *call, struct request *r)
 {
     bool reads =
         !request_writes(r) && !(call->rest && call->rest->secret); /* Secrets are strict. */
     if (call->consistency && reads)
         r->serializable = call->consistency == CONSISTENCY_SERIALIZABLE;
     if (call->bounded && reads) {
-        r->serializable = call_fresh(call);
+        r->serializable = call_state_is_fresh(call);
         call->ticket.needs_leader = true;
     }
     call->tells_age = reads && (r->serializable || call->bounded);

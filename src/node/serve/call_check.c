@@ -19,7 +19,7 @@ static enum err permits_user(void *context, struct span user, struct request *r)
 static enum err dry_run(void *context, const struct request *r)
 {
     struct call *call = context;
-    return pump_would(call->node, r);
+    return replica_dry_run(call->node, r);
 }
 
 /* A member that lags may not know that the caller's credential or permission is gone, so it reveals
@@ -76,19 +76,19 @@ static bool is_registered(void *context, const struct mesh_name *name, struct sp
     return call->node->parts.doors->registered(call->node, name, tag);
 }
 
-void call_lend(struct call *call)
+void call_prepare_rest(struct call *call)
 {
-    struct config_world *world = ARENA_NEW(&call->arena, struct config_world);
-    *world = (struct config_world){ .permits = permits,
-                                    .would = dry_run,
-                                    .permits_user = permits_user,
-                                    .secret = read_secret,
-                                    .registered = is_registered,
-                                    .provides = has_provider,
-                                    .provided = read_from_provider,
-                                    .watchers = count_watchers,
-                                    .context = call };
-    config_lend(call->node, world);
+    struct config_callbacks *world = ARENA_NEW(&call->arena, struct config_callbacks);
+    *world = (struct config_callbacks){ .permits = permits,
+                                        .would = dry_run,
+                                        .permits_user = permits_user,
+                                        .secret = read_secret,
+                                        .registered = is_registered,
+                                        .provides = has_provider,
+                                        .provided = read_from_provider,
+                                        .watchers = count_watchers,
+                                        .context = call };
+    config_fill_context(call->node, world);
     call->rest->world = world;
     call->rest->resolves_all = call->method != NULL;
     size_t bytes_max = call->node->state.serve->answer_bytes_max;
@@ -98,7 +98,7 @@ void call_lend(struct call *call)
     call->rest->now_ms = loop_wall_ms(call->node->loop);
 }
 
-bool call_check(struct call *call)
+bool call_validate_write(struct call *call)
 {
     struct node *n = call->node;
     struct http_answer a;
@@ -110,7 +110,7 @@ bool call_check(struct call *call)
     return false;
 }
 
-bool call_again(struct call *call, const struct reply *reply)
+bool call_retry_if_stale(struct call *call, const struct reply *reply)
 {
     struct node *n = call->node;
     struct rest_call *rest = call->rest;
@@ -122,12 +122,12 @@ bool call_again(struct call *call, const struct reply *reply)
     if (e == ERR_OK)
         e = rest_plan(rest, n->machine.kv, &call->arena, &detail);
     if (e == ERR_OK)
-        e = login_of(call, &rest->request);
+        e = login_set_author(call, &rest->request);
     if (e == ERR_OK)
         e = request_check(&rest->request, &n->turn);
     if (e != ERR_OK)
         call_end(call, e);
-    else if (call_check(call))
+    else if (call_validate_write(call))
         call_propose(call, &rest->request);
     return true;
 }
@@ -135,7 +135,7 @@ bool call_again(struct call *call, const struct reply *reply)
 void call_write(struct call *call, const struct txn *t, bool by_node)
 {
     struct request r = txn_request(t, by_node);
-    enum err e = by_node ? ERR_OK : login_of(call, &r);
+    enum err e = by_node ? ERR_OK : login_set_author(call, &r);
     if (e == ERR_OK)
         e = request_check(&r, &call->node->turn);
     if (e == ERR_OK)

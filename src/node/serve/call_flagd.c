@@ -42,7 +42,7 @@ void call_flagd_message(struct call *call, struct span message)
     else if (call->method->kind == GRPC_FLAGD_STREAM)
         open_stream(call);
     else
-        call_take(call, &f->request, SPAN_NONE);
+        call_dispatch(call, &f->request, SPAN_NONE);
 }
 
 void call_flagd_answer(struct call *call)

@@ -13,7 +13,7 @@ struct gate {
     struct buf text;    /* JSON of the whole response, or of the current line */
     struct span rest;   /* unread remainder of the request body */
     size_t messages;
-    bool feeding; /* inside call_gate_go_on, which then sends the final response */
+    bool feeding; /* inside call_gateway_resume, which then sends the final response */
     bool due;     /* the call ended while feeding, so `answer` is still unsent */
     struct http_answer answer;
 };
@@ -33,7 +33,7 @@ static void json_answer(struct http_answer *out, int status, struct span body)
 
 /* ---- responses ---- */
 
-struct buf *call_gate_begin(struct call *call)
+struct buf *call_gateway_message_begin(struct call *call)
 {
     buf_reset(&call->gate->message);
     return &call->gate->message;
@@ -47,13 +47,13 @@ static void send_line(struct call *call)
     };
     struct gate *g = call->gate;
     if (!call->begun)
-        call_begin_texts(call, headers, 2);
-    call_text(call, buf_all(&g->text));
+        call_begin_text_stream(call, headers, 2);
+    call_send_text(call, buf_all(&g->text));
     buf_shrink(&g->text, KEEP_BYTES);
     buf_shrink(&g->message, KEEP_BYTES);
 }
 
-void call_gate_end(struct call *call)
+void call_gateway_message_end(struct call *call)
 {
     struct gate *g = call->gate;
     gateway_write(call->method, buf_all(&g->message), &g->text);
@@ -64,7 +64,7 @@ void call_gate_end(struct call *call)
 }
 
 /* Streams the piece if the protocol allows it, and otherwise buffers it until the end. */
-void call_gate_part(struct call *call, enum gateway_part part)
+void call_gateway_send_piece(struct call *call, enum gateway_part part)
 {
     struct gate *g = call->gate;
     bool streams = !call_is_websocket(call) && call_can_stream(call);
@@ -74,7 +74,7 @@ void call_gate_part(struct call *call, enum gateway_part part)
         send_line(call);
 }
 
-void call_gate_finish(struct call *call, int code, const char *text)
+void call_gateway_finish(struct call *call, int code, const char *text)
 {
     struct gate *g = call->gate;
     bool stream = gateway_streams(call->method);
@@ -85,7 +85,7 @@ void call_gate_finish(struct call *call, int code, const char *text)
                 buf_u8(&g->text, '\n');
             send_line(call);
         }
-        call_end_texts(call);
+        call_end_text_stream(call);
         return;
     }
     if (code) {
@@ -95,7 +95,7 @@ void call_gate_finish(struct call *call, int code, const char *text)
     json_answer(&g->answer, gateway_http(code), buf_all(&g->text));
     if (code == 0 && !g->text.len)
         g->answer.body = SPAN("\n"); /* an empty stream gets an empty line */
-    call_settle(call);
+    call_cleanup(call);
     call->ended = true;
     if (g->feeding)
         g->due = true;
@@ -103,7 +103,7 @@ void call_gate_finish(struct call *call, int code, const char *text)
         call_answer_http(call, &g->answer);
 }
 
-void call_gate_free(struct call *call)
+void call_gateway_free(struct call *call)
 {
     buf_close(&call->gate->message);
     buf_close(&call->gate->text);
@@ -131,7 +131,7 @@ static void dispatch_json(struct call *call, struct span json)
     char why[JSONR_WHY_MAX];
     struct buf message;
     buf_open(&message, &n->alloc);
-    enum err e = login_may_send(call, json.len);
+    enum err e = login_check_body_size(call, json.len);
     if (e == ERR_OK)
         e = gateway_read(call->method, json, &message, why);
     if (e == ERR_BODY_NOT_JSON)
@@ -171,7 +171,7 @@ static void on_body_done(struct call *call)
         call_finish(call, 3, "no create_request in the body: nothing is watched");
 }
 
-void call_gate_go_on(struct call *call)
+void call_gateway_resume(struct call *call)
 {
     struct gate *g = call->gate;
     if (g->feeding || call_is_websocket(call) || login_waits(call))
@@ -191,7 +191,7 @@ void call_gate_go_on(struct call *call)
 static void on_authenticated(struct call *call)
 {
     if (!call_is_websocket(call)) {
-        call_gate_go_on(call);
+        call_gateway_resume(call);
         return;
     }
     struct buf kept = call->body;
@@ -205,9 +205,9 @@ static void on_authenticated(struct call *call)
     buf_close(&kept);
 }
 
-const struct work_ops call_gate_door = { .known = on_authenticated,
-                                         .read = call_read,
-                                         .replied = call_answer_method };
+const struct work_ops call_gateway_ops = { .known = on_authenticated,
+                                           .read = call_on_read_index,
+                                           .replied = call_answer_method };
 
 static void on_websocket_message(struct call *call, struct span text)
 {
@@ -223,7 +223,7 @@ static void on_websocket_message(struct call *call, struct span text)
     }
 }
 
-void call_open_gate(struct call *call, const struct http_request *r)
+void call_open_gateway(struct call *call, const struct http_request *r)
 {
     struct http_request head;
     const struct grpc_method *method = gateway_method(r->path);
@@ -239,7 +239,7 @@ void call_open_gate(struct call *call, const struct http_request *r)
     if (websocket && !call_begin_websocket(call, r, &call->node->state.serve->gate_ws_limits,
                                            "Bearer", on_websocket_message))
         return;
-    call->door.ops = &call_gate_door;
+    call->door.ops = &call_gateway_ops;
     call->gate = ARENA_NEW(&call->arena, struct gate);
     buf_open(&call->gate->message, &call->node->alloc);
     buf_open(&call->gate->text, &call->node->alloc);
@@ -255,5 +255,5 @@ void call_open_gate(struct call *call, const struct http_request *r)
         return;
     }
     call->gate->rest = websocket ? SPAN_NONE : r->body;
-    call_gate_go_on(call);
+    call_gateway_resume(call);
 }

@@ -20,7 +20,7 @@ static void buffer_large_body(struct call *call, struct span data)
     const struct serve *s = call->node->state.serve;
     if (!span_is(call->http.path, REST_LARGE_PATH) ||
         call->body.len + data.len > REST_LARGE_BYTES_MAX)
-        call_too_large(call);
+        call_reject_oversized(call);
     else if (net_memory(s->net) > s->queue_bytes_max)
         call_end(call, ERR_OVERLOADED);
     else
@@ -51,7 +51,7 @@ void call_on_message(struct net_stream *s, struct span message, struct request *
         buf_u32(&call->body, (uint32_t)message.len);
         buf_span(&call->body, message);
     } else {
-        call_too_large(call);
+        call_reject_oversized(call);
     }
 }
 
@@ -103,13 +103,13 @@ static void on_authenticated(struct call *call)
         end_of_messages(call);
 }
 
-const struct work_ops call_grpc_door = { .known = on_authenticated,
-                                         .read = call_read,
-                                         .replied = call_answer_method };
+const struct work_ops call_grpc_ops = { .known = on_authenticated,
+                                        .read = call_on_read_index,
+                                        .replied = call_answer_method };
 
 void call_on_closed(struct net_stream *s)
 {
-    call_gone(call_of(s));
+    call_on_disconnect(call_of(s));
 }
 
 static void copy_http_head(struct call *call, const struct http_request *head)
@@ -123,7 +123,7 @@ static void open_grpc(struct call *call, const struct http_request *head,
                       const struct grpc_method *method)
 {
     bool served = call->conn->serves & SERVES_GRPC;
-    call->door.ops = &call_grpc_door;
+    call->door.ops = &call_grpc_ops;
     call->method = served ? method : NULL;
     if (!call->method) {
         char text[256];
@@ -145,7 +145,7 @@ static void open_grpc(struct call *call, const struct http_request *head,
     }
 }
 
-void call_on_whole(struct net_stream *s, struct net_parcel *parcel)
+void call_on_preparsed(struct net_stream *s, struct net_preparsed *parcel)
 {
     struct call *call = call_of(s);
     call->parcel = parcel;

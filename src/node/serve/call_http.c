@@ -63,7 +63,7 @@ bool call_begin_websocket(struct call *call, const struct http_request *r,
     return e == ERR_OK;
 }
 
-void call_begin_texts(struct call *call, const struct http_header *own, size_t n)
+void call_begin_text_stream(struct call *call, const struct http_header *own, size_t n)
 {
     struct conn *c = call->conn;
     struct http_header headers[1 + CALL_HEADERS_MAX] = { { SPAN(":status"), SPAN("200") } };
@@ -78,7 +78,7 @@ void call_begin_texts(struct call *call, const struct http_header *own, size_t n
 static bool begin_watch(struct call *call, const struct http_request *r)
 {
     bool push = call->rest->kind == REST_PUSH;
-    if (call_is_own(call)) {
+    if (call_is_native_grpc(call)) {
         call->rest->form = REST_WEBSOCKET; /* each event is one JSON object */
         net_grpc_respond(call->stream);
         call->begun = true;
@@ -97,7 +97,7 @@ static bool begin_watch(struct call *call, const struct http_request *r)
         call_refuse_protocol(call);
         return false;
     }
-    call_begin_texts(call, sse_headers, 2);
+    call_begin_text_stream(call, sse_headers, 2);
     return true;
 }
 
@@ -122,7 +122,7 @@ static void begin_download(struct call *call)
         call_refuse_http(call, ERR_OVERLOADED, "too many snapshots are being taken");
         return;
     }
-    call_begin_texts(call, file_headers, 2);
+    call_begin_text_stream(call, file_headers, 2);
 }
 
 /* Checks the host and origin. Returns false if the call has been answered. Like etcd, answers
@@ -153,13 +153,13 @@ static enum err authorize_stream(struct call *call)
     struct node *n = call->node;
     struct request *r = &call->rest->request;
     if (call->rest->kind == REST_UNARY)
-        return ERR_OK; /* call_take authorizes unary calls */
+        return ERR_OK; /* call_dispatch authorizes unary calls */
     enum err e = cluster_has_state(n) ? call_authorize_store(call, r) : ERR_UNHEALTHY;
     bool stands = call->rest->kind == REST_WATCH || call->rest->kind == REST_PUSH;
     return e == ERR_OK && stands ? n->parts.doors->stream_admit(call) : e;
 }
 
-void call_too_large(struct call *call)
+void call_reject_oversized(struct call *call)
 {
     if (call->method)
         call_end(call, ERR_BODY_TOO_LARGE);
@@ -175,10 +175,10 @@ static bool serve_non_api_path(struct call *call, const struct http_request *r)
     bool all = call->conn->serves & SERVES_HTTP;
     if (health_page(call, r))
         return true;
-    if (status_page_answer(n, r, &n->turn, &a) || (all && page_answer(n, r, &n->turn, &a)))
+    if (status_page_answer(n, r, &n->turn, &a) || (all && web_ui_respond(n, r, &n->turn, &a)))
         call_answer_http(call, &a);
     else if (all && gateway_takes(r->path))
-        call_open_gate(call, r);
+        call_open_gateway(call, r);
     else
         return false;
     return true;
@@ -189,20 +189,20 @@ static void open_api(struct call *call, const struct http_request *r)
     struct node *n = call->node;
     if (r->body.len > (size_t)n->params.request_bytes_max + SLACK_BYTES &&
         !span_is(r->path, REST_LARGE_PATH)) {
-        call_too_large(call);
+        call_reject_oversized(call);
         return;
     }
     if (vault_takes(r->path)) { /* mounts, policies and AppRoles are also managed here */
         n->parts.doors->vault(call, r);
         return;
     }
-    if (eureka_takes(r->path)) {
+    if (eureka_handles_path(r->path)) {
         n->parts.doors->eureka(call, r);
         return;
     }
     struct http_request asked;
-    if (mcp_takes(r->path)) {
-        if (!assistant_asks(call, r, &asked))
+    if (mcp_handles_path(r->path)) {
+        if (!assistant_unwrap_request(call, r, &asked))
             return;
         r = &asked;
     }
@@ -211,9 +211,9 @@ static void open_api(struct call *call, const struct http_request *r)
         return;
     }
     call->http = *r; /* the request's spans live as long as the call */
-    login_head(call, r);
+    login_authenticate_head(call, r);
     if (!login_waits(call))
-        call_rest_known(call);
+        call_dispatch_rest(call);
 }
 
 void call_open_rest(struct call *call, const struct http_request *r)
@@ -230,7 +230,7 @@ void call_open_rest(struct call *call, const struct http_request *r)
             own->request(call, r);
         return;
     }
-    if (!(serves & SERVES_SMALL)) {
+    if (!(serves & SERVES_STATUS)) {
         call_refuse_http(call, ERR_NOT_FOUND, "this address answers gRPC alone");
         return;
     }
@@ -248,19 +248,19 @@ static void open_watch(struct call *call)
 {
     struct node *n = call->node;
     /* The client has to read the state again. */
-    if (call_is_foreign(call, call->rest->token_region)) {
+    if (call_is_other_region(call, call->rest->token_region)) {
         enum rest_watch_form form =
             call_is_websocket(call) ? REST_WEBSOCKET : (enum rest_watch_form)call->rest->form;
-        call_text(call, rest_watch_compacted(kv_revision(n->machine.kv), form, &n->turn));
+        call_send_text(call, rest_watch_compacted(kv_revision(n->machine.kv), form, &n->turn));
         call_end(call, ERR_OK);
         return;
     }
     call->watch = n->parts.doors->watch_open(call);
-    call_take(call, &call->rest->request, SPAN_NONE);
+    call_dispatch(call, &call->rest->request, SPAN_NONE);
     for (size_t i = 0; i < call->rest->n_also; i++) {
         struct request *r = &call->rest->also[i];
         if (call_authorize_store(call, r) == ERR_OK)
-            call_take(call, r, SPAN_NONE);
+            call_dispatch(call, r, SPAN_NONE);
     }
 }
 
@@ -271,7 +271,7 @@ static void begin_push(struct call *call)
     call->node->parts.doors->subscribe(call);
     if (!c->net.websocket)
         return;
-    net_forget_request(&c->net);
+    net_free_upgrade_request(&c->net);
     call->http = (struct http_request){ .body = SPAN_NONE };
     call->node->parts.doors->subscribe_stands(call);
 }
@@ -292,7 +292,7 @@ static void refuse_rest(struct call *call, enum err e, const char *detail)
 
 static void read_again(struct call *call)
 {
-    call_read(call, ERR_OK);
+    call_on_read_index(call, ERR_OK);
 }
 
 /* Encodes the REST response from the reply to a read or write. */
@@ -300,15 +300,15 @@ void call_answer_rest(struct call *call, const struct reply *reply)
 {
     struct node *n = call->node;
     struct http_answer a;
-    if (call_again(call, reply) ||
+    if (call_retry_if_stale(call, reply) ||
         (reply->err == ERR_OK && (evaluation_begin(call) || export_stream_begin(call, reply))))
         return;
     n->metrics.requests_refused += reply->err != ERR_OK;
     call_count_refusal(n, reply->err);
     audit_denied(call, reply->err);
     const struct work *before = call->work;
-    call->rest->outbound = call_outbound(call);
-    call->rest->outbound_bytes_max = admit_room(call);
+    call->rest->outbound = call_deferred_arena(call);
+    call->rest->outbound_bytes_max = admit_estimate_limit(call);
     n->state.serve->answering = call;
     n->state.serve->secret_withheld = false;
     rest_answer(call->rest, n->machine.kv, reply, &call->arena, &a);
@@ -324,9 +324,9 @@ void call_answer_rest(struct call *call, const struct reply *reply)
     call_answer_http(call, &a);
 }
 
-const struct work_ops call_http_door = { .known = call_rest_known,
-                                         .read = call_read,
-                                         .replied = call_answer_rest };
+const struct work_ops call_http_ops = { .known = call_dispatch_rest,
+                                        .read = call_on_read_index,
+                                        .replied = call_answer_rest };
 
 /* Returns the handler for a REST request; other modules handle some kinds of requests. */
 static const struct work_ops *handler_of(const struct doors *doors, const struct rest_call *r)
@@ -335,7 +335,7 @@ static const struct work_ops *handler_of(const struct doors *doors, const struct
            : r->audit  ? doors->audit
            : r->change ? doors->transaction
            : r->access ? doors->access
-                       : &call_http_door;
+                       : &call_http_ops;
 }
 
 static enum err parse_rest(struct call *call, const char **detail)
@@ -351,12 +351,12 @@ static enum err parse_rest(struct call *call, const char **detail)
 
 static void rest_parsed(struct call *call);
 
-void call_rest_known(struct call *call)
+void call_dispatch_rest(struct call *call)
 {
     const struct http_request *r = &call->http;
     const char *detail = NULL;
     const struct doors *doors = call->node->parts.doors;
-    enum err e = login_may_send(call, r->body.len);
+    enum err e = login_check_body_size(call, r->body.len);
     if (e != ERR_OK) {
         call_refuse_http(call, e, NULL);
         return;
@@ -366,13 +366,13 @@ void call_rest_known(struct call *call)
     call->staleness_ms = call->rest->staleness_ms;
     call->door.ops = handler_of(doors, call->rest);
     if (call->rest->secret)
-        conn_secret(call->conn);
+        conn_mark_sensitive(call->conn);
     call->rest->flags = config_flags(call->node);
     struct span environment;
     const struct fval *unused;
     if (e == ERR_OK && rest_values_asked(call->rest, &environment, &unused))
-        call->rest->ticket = ticket_make(call, environment);
-    call_lend(call);
+        call->rest->ticket = ticket_sign_for_events(call, environment);
+    call_prepare_rest(call);
     if (e != ERR_OK)
         refuse_rest(call, e, detail);
     else if (!doors->regions->rest(call, rest_parsed))
@@ -383,7 +383,7 @@ static void plan_rest(struct call *call)
 {
     const struct http_request *r = &call->http;
     const struct doors *doors = call->node->parts.doors;
-    const struct part *own = parts_of_rest(call->node, (int)call->rest->kind);
+    const struct part *own = subsystems_find_rest_handler(call->node, (int)call->rest->kind);
     const char *detail;
     enum err e = rest_plan(call->rest, call->node->machine.kv, &call->arena, &detail);
     if (e == ERR_OK && !own)
@@ -393,7 +393,7 @@ static void plan_rest(struct call *call)
     } else if (own) {
         own->rest(call);
     } else if (call->rest->access && call->rest->request.type == REQUEST_NONE) {
-        doors->access_now(call);
+        doors->access_handle_public(call);
     } else if (call->rest->kind == REST_WATCH) {
         if (begin_watch(call, r))
             open_watch(call);
@@ -407,7 +407,7 @@ static void plan_rest(struct call *call)
     } else if (call->rest->kind == REST_SNAPSHOT) {
         begin_download(call);
     } else {
-        call_take(call, &call->rest->request, SPAN_NONE);
+        call_dispatch(call, &call->rest->request, SPAN_NONE);
     }
 }
 
@@ -418,15 +418,15 @@ static bool validates_on_old_state(const struct call *call)
 {
     const struct rest_call *rest = call->rest;
     const struct node *n = call->node;
-    return !replica_cluster(n)->alone && !call->current && call->door.ops == &call_http_door &&
-           rest->kind == REST_UNARY && !fence_needless(n) && cluster_has_state(n) &&
+    return !replica_cluster(n)->alone && !call->current && call->door.ops == &call_http_ops &&
+           rest->kind == REST_UNARY && !fence_is_unnecessary(n) && cluster_has_state(n) &&
            rest_modifies(rest, &call->http) && !rest_uses_keys(rest) &&
            rest->request.type != REQUEST_MEMBER_CANCEL;
 }
 
 static void plan_rest_caught_up(struct call *call)
 {
-    call_lend(call);
+    call_prepare_rest(call);
     plan_rest(call);
 }
 
@@ -444,7 +444,7 @@ void call_download_end(struct call *call, enum err e)
     if (!call->conn || call->ended)
         return;
     if (e == ERR_OK && !call->method) {
-        call_end_texts(call);
+        call_end_text_stream(call);
         return;
     }
     if (e != ERR_OK)
@@ -453,5 +453,5 @@ void call_download_end(struct call *call, enum err e)
         call_end(call, e);
         return;
     }
-    call_break_off(call);
+    call_abort_response(call);
 }

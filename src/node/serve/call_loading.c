@@ -59,9 +59,9 @@ void call_abort_all(struct node *n)
         if (!depends_on_state(call))
             continue;
         if (is_sending_body(call))
-            call_break_off(call);
+            call_abort_response(call);
         else
             call_end(call, may_have_written(call) ? ERR_LEADER_FAILED : ERR_UNHEALTHY);
-        call_settle(call); /* an HTTP/2 call would keep its work until the stream closes */
+        call_cleanup(call); /* an HTTP/2 call would keep its work until the stream closes */
     }
 }

@@ -38,7 +38,7 @@ void call_answer_health(struct call *call, const struct request *r)
     struct reply reply = { .type = REQUEST_HEALTH };
     bool known = !r->health_service.len, watch = call->method->kind == GRPC_HEALTH_WATCH;
     if (known && watch) {
-        call_health_settle(n);
+        call_notify_health(n);
         call->watches_health = true;
     }
     reply.err = known || watch ? ERR_OK : ERR_NOT_FOUND;
@@ -46,7 +46,7 @@ void call_answer_health(struct call *call, const struct request *r)
     call_answer(call, &reply);
 }
 
-void call_health_settle(struct node *n)
+void call_notify_health(struct node *n)
 {
     struct reply reply = { .type = REQUEST_HEALTH, .health = health_of(n) };
     bool ready = reply.health == HEALTH_SERVING;
@@ -66,7 +66,7 @@ void call_health_settle(struct node *n)
 }
 
 /* Ends the streams that require a leader (etcd's "hasleader" metadata). */
-void call_no_leader(struct node *n)
+void call_end_leaderless(struct node *n)
 {
     for (size_t i = n->state.serve->standing.n; i > 0; i--)
         if (n->state.serve->standing.items[i - 1]->ticket.needs_leader)
@@ -75,7 +75,7 @@ void call_no_leader(struct node *n)
 
 void call_stop_all(struct node *n)
 {
-    call_health_settle(n);
+    call_notify_health(n);
     while (n->state.serve->standing.n)
         call_end(n->state.serve->standing.items[n->state.serve->standing.n - 1], ERR_STOPPED);
 }
@@ -127,7 +127,7 @@ static void members_of(const struct call *call, struct reply *reply)
     reply->members.level = n->machine.level;
 }
 
-void call_answer_own(struct call *call, const struct request *r)
+void call_answer_locally(struct call *call, const struct request *r)
 {
     struct node *n = call->node;
     struct reply reply = { .type = r->type, .revision = kv_revision(n->machine.kv) };
@@ -155,7 +155,7 @@ struct member_change {
 
 static void change_gone(struct call *call)
 {
-    reconfigure_drop(((struct member_change *)call->work)->by);
+    reconfigure_detach(((struct member_change *)call->work)->by);
 }
 
 static const struct work_ops change_work = { .gone = change_gone };
@@ -188,7 +188,7 @@ static void on_members_changed(void *context, const struct reconfigured *r)
     struct call *call = context;
     work_end(call, call->work);
     if (r->err == ERR_OK && r->type == REQUEST_MOVE_LEADER)
-        call_answer_own(call, &(struct request){ .type = r->type });
+        call_answer_locally(call, &(struct request){ .type = r->type });
     else if (r->err == ERR_OK)
         answer_members(call, r->member);
     else if (r->why && call->method)

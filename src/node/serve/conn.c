@@ -35,9 +35,10 @@ void conn_adopt(struct node *n, int fd)
 {
     const struct listener l = { .node = n,
                                 .local = true,
-                                .serves = SERVES_GRPC | SERVES_HTTP | SERVES_SMALL };
+                                .serves = SERVES_GRPC | SERVES_HTTP | SERVES_STATUS };
     conn_open(&l, fd)->from.child = true;
-    parts_again(n); /* the socket is handed to a network thread at the end of an iteration */
+    node_request_iteration(
+        n); /* the socket is handed to a network thread at the end of an iteration */
 }
 
 static void on_gone(struct net_conn *net)
@@ -49,17 +50,17 @@ static void on_gone(struct net_conn *net)
         c->next->prev = c->prev;
     n->state.serve->conn_count--;
     if (c->call)
-        call_gone(c->call);
+        call_on_disconnect(c->call);
     net_release(net);
     buf_close(&c->from.certificate);
     buf_close(&c->from.author);
     login_conn_close(&c->from);
-    admit_conn_sent(c);
+    admit_release_conn(c);
     mem_free(&n->alloc, c, sizeof(*c));
 }
 
 /* Limits connections so that clients cannot use up the file descriptors that the log needs. */
-void conn_limit(struct node *n)
+void conn_compute_limit(struct node *n)
 {
     int64_t all = tcp_descriptors_max();
     int64_t kept = all / 2 < DESCRIPTORS_KEPT ? all / 2 : DESCRIPTORS_KEPT;
@@ -93,7 +94,7 @@ void conn_accept(void *context, int listener, int events)
             pause_accept(n, true);
         if (fd < 0)
             return;
-        if (net_sockets(n->state.serve->net) >= n->state.serve->connections_max) {
+        if (net_socket_count(n->state.serve->net) >= n->state.serve->connections_max) {
             n->metrics.connections_refused++;
             tcp_close(fd);
             continue;
@@ -109,19 +110,19 @@ static void on_refused(struct net_conn *net, const char *why)
 {
     struct conn *c = conn_of(net);
     c->node->metrics.tls_handshakes_failed++;
-    listen_refused(c->node, c->from.fd, why);
+    listen_log_tls_failure(c->node, c->from.fd, why);
 }
 
 static void on_secured(struct net_conn *net, bool mesh, struct span peer)
 {
-    if (conn_certify(conn_of(net), mesh, peer))
+    if (conn_authenticate_cert(conn_of(net), mesh, peer))
         return;
     on_refused(net, "its certificate is not from this mesh's authority, has expired or is revoked");
     net_drop(net);
 }
 
 static void on_request(struct net_conn *net, const struct http_request *r,
-                       struct net_parcel *parcel)
+                       struct net_preparsed *parcel)
 {
     struct conn *c = conn_of(net);
     c->call = call_new(c);
@@ -137,7 +138,7 @@ static void on_input_over(struct net_conn *net)
     if (!c->call || !(c->call->standing_place || work_is_endless(c->call)))
         return;
     if (c->from.tls)
-        net_hang_up(net);
+        net_close_after_flush(net);
     else
         net_drop(net);
 }
@@ -151,7 +152,7 @@ static void on_text(struct net_conn *net, struct span text)
 
 static void on_drained(struct net_conn *net)
 {
-    admit_conn_sent(conn_of(net));
+    admit_release_conn(conn_of(net));
 }
 
 const struct net_events conn_events = { .secured = on_secured,
@@ -163,7 +164,7 @@ const struct net_events conn_events = { .secured = on_secured,
                                         .gone = on_gone,
                                         .stream = call_on_stream,
                                         .head = call_on_head,
-                                        .whole = call_on_whole,
+                                        .whole = call_on_preparsed,
                                         .data = call_on_data,
                                         .message = call_on_message,
                                         .broken = call_on_broken,
@@ -172,16 +173,16 @@ const struct net_events conn_events = { .secured = on_secured,
 
 /* ---- all connections ---- */
 
-void conn_secret(struct conn *c)
+void conn_mark_sensitive(struct conn *c)
 {
-    net_secret(&c->net);
+    net_mark_sensitive(&c->net);
 }
 
-void conn_sweep(struct node *n)
+void conn_tick(struct node *n)
 {
     pause_accept(n, false);
-    conn_sweep_mesh(n);
-    net_sweep(n->state.serve->net);
+    conn_recheck_mesh_certs(n);
+    net_tick(n->state.serve->net);
 }
 
 void conn_each_socket(struct node *n, size_t most, void (*visit)(void *context, int fd),
@@ -200,5 +201,5 @@ void conn_stop_all(struct node *n)
 void conn_close_all(struct node *n)
 {
     net_end(n->state.serve->net);
-    call_turn(n);
+    call_free_ended(n);
 }

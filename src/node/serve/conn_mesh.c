@@ -16,7 +16,7 @@ void listen_trust_mesh(struct node *n, struct span roots)
             at_ms += 10;
         }
     }
-    login_mesh_changed(n);
+    login_on_mesh_ca_changed(n);
 }
 
 static bool verify_mesh_certificate(struct conn *c)
@@ -27,7 +27,7 @@ static bool verify_mesh_certificate(struct conn *c)
     return c->mesh_until_ms > 0;
 }
 
-bool conn_certify(struct conn *c, bool mesh, struct span peer)
+bool conn_authenticate_cert(struct conn *c, bool mesh, struct span peer)
 {
     struct span name;
     c->from.tls = true;
@@ -44,7 +44,7 @@ int64_t listen_certificate_end_ms(struct node *n, struct span der)
     return tls_certificate_ends_s(n->state.serve->tls, der) * 1000;
 }
 
-void conn_sweep_mesh(struct node *n)
+void conn_recheck_mesh_certs(struct node *n)
 {
     for (struct conn *c = n->state.serve->conns; c; c = c->next)
         if (c->from.mesh && loop_wall_ms(n->loop) >= c->mesh_until_ms &&

@@ -24,7 +24,8 @@ struct doors {
     /* Handlers of REST requests, chosen by the field of struct rest_call that is set: access,
      * change, audit or secret. */
     const struct work_ops *access, *transaction, *audit, *secret;
-    void (*access_now)(struct call *call); /* access requests that need no authentication */
+    void (*access_handle_public)(
+        struct call *call); /* access requests that need no authentication */
     void (*vault)(struct call *call, const struct http_request *r);
     void (*eureka)(struct call *call, const struct http_request *r);
     enum err (*secret_lend)(struct call *call, const struct secret_ask *ask, struct span *data);

@@ -10,9 +10,9 @@ struct download {
     struct job job;
     struct work work;
     struct node *node;
-    struct call *call;   /* NULL if the client has disconnected */
-    download_take *take; /* set instead of call for an internal consumer */
-    uint64_t asked;      /* applied index at the time of the request */
+    struct call *call;              /* NULL if the client has disconnected */
+    download_source_callback *take; /* set instead of call for an internal consumer */
+    uint64_t asked;                 /* applied index at the time of the request */
     enum { DOWN_OPENING, DOWN_CHECKPOINT, DOWN_SENDING, DOWN_ENDED } phase;
     bool busy, open;
     bool etcd; /* the client wants etcd's database format */
@@ -87,7 +87,7 @@ static void open_done(struct job *job)
     struct download *d = (struct download *)job;
     d->busy = false;
     d->open = d->err == ERR_OK;
-    parts_again(d->node);
+    node_request_iteration(d->node);
     if (d->phase == DOWN_ENDED)
         return;
     if (d->open && index_of(d) >= d->asked) {
@@ -128,7 +128,7 @@ static void checkpoint_made(struct node *n, uint64_t index, bool ok)
         else
             end_download(d, ERR_UNHEALTHY);
     }
-    parts_again(n);
+    node_request_iteration(n);
 }
 
 /* ---- sending ---- */
@@ -143,7 +143,7 @@ static void piece_done(struct job *job)
 {
     struct download *d = (struct download *)job;
     d->busy = false;
-    parts_again(d->node);
+    node_request_iteration(d->node);
     if (d->phase == DOWN_ENDED)
         return;
     if (d->err != ERR_OK) {
@@ -151,7 +151,7 @@ static void piece_done(struct job *job)
         return;
     }
     d->offset += d->len;
-    call_text(d->call, span_of(d->piece, d->len));
+    call_send_text(d->call, span_of(d->piece, d->len));
 }
 
 static void step_run(struct job *job)
@@ -164,10 +164,10 @@ static void step_done(struct job *job)
 {
     struct download *d = (struct download *)job;
     d->busy = false;
-    parts_again(d->node);
+    node_request_iteration(d->node);
     if (d->phase == DOWN_ENDED)
         return;
-    uint64_t left = export_left(d->export) + d->made.len;
+    uint64_t left = export_bytes_left(d->export) + d->made.len;
     while (d->err == ERR_OK && d->made.len) {
         struct span blob = d->made;
         if (blob.len > DOWNLOAD_BLOB_BYTES)
@@ -215,7 +215,7 @@ static void on_call_ended(struct call *call)
     struct download *d = (struct download *)((char *)call->work - offsetof(struct download, work));
     d->call = NULL;
     d->phase = DOWN_ENDED;
-    parts_again(call->node);
+    node_request_iteration(call->node);
 }
 
 static const struct work_ops download_work = { .gone = on_call_ended, .stateless = true };
@@ -229,7 +229,7 @@ static struct download *open_download(struct node *n)
     return d;
 }
 
-void download_borrow(struct node *n, download_take *take)
+void download_open_source(struct node *n, download_source_callback *take)
 {
     struct download *d = open_download(n);
     d->take = take;

@@ -22,7 +22,7 @@ bool download_begin(struct node *n, struct call *call);
 /* Opens the same checkpoint for a subsystem. The callback owns the source, which is NULL on
  * failure. */
 struct storage_source;
-typedef void download_take(struct node *n, struct storage_source *source);
-void download_borrow(struct node *n, download_take *take);
+typedef void download_source_callback(struct node *n, struct storage_source *source);
+void download_open_source(struct node *n, download_source_callback *take);
 void download_close(struct node *n);
 extern const struct checkpoint_readers downloads; /* registered by calls_part */

@@ -141,7 +141,7 @@ bool evaluation_begin(struct call *call)
     w->by = e;
     work_begin(call, &w->work, &evaluation_work);
     n->metrics.evaluation_callers++;
-    parts_again(n);
+    node_request_iteration(n);
     return true;
 }
 
@@ -210,7 +210,7 @@ static void answer_next(struct evaluation *e)
     struct http_answer a;
     remove_caller(e, call);
     enum err err =
-        e->over || e->body.len <= ANSWER_SMALL_BYTES ? ERR_OK : admit_more(call, e->body.len);
+        e->over || e->body.len <= ANSWER_SMALL_BYTES ? ERR_OK : admit_reserve(call, e->body.len);
     if (err != ERR_OK) {
         call_end(call, err);
     } else if (e->flagd) {
@@ -223,7 +223,7 @@ static void answer_next(struct evaluation *e)
         free_evaluation(e);
 }
 
-bool evaluation_turn(struct node *n)
+bool evaluation_run(struct node *n)
 {
     if (!n->state.serve->evaluations.n || transfer_loading(n)) /* there is no state to evaluate */
         return false;

@@ -45,7 +45,7 @@ bool export_stream_begin(struct call *call, const struct reply *reply)
         audit_export(call, ERR_OK);
         work_begin(call, &x->work, &export_work);
         VEC_PUSH(&n->state.serve->exports, &n->alloc, x);
-        parts_again(n);
+        node_request_iteration(n);
     }
     return true;
 }
@@ -56,7 +56,7 @@ static void fail_export(struct export_stream *x, enum err e)
 {
     struct call *call = x->call;
     if (call->begun)
-        call_break_off(call);
+        call_abort_response(call);
     else
         call_refuse_http(call, e, rest_export_detail(x->text));
 }
@@ -71,18 +71,18 @@ static void send_next_page(struct export_stream *x)
     enum err e = rest_export_step(x->text, n->machine.kv, &n->apply, &b, &over);
     if (e == ERR_OK && b.len && !call->begun) {
         const struct http_header type = { SPAN("content-type"), rest_export_type(call->rest) };
-        call_begin_texts(call, &type, 1);
+        call_begin_text_stream(call, &type, 1);
     }
     if (e == ERR_OK && b.len)
-        call_text(call, buf_all(&b));
+        call_send_text(call, buf_all(&b));
     buf_close(&b);
     if (e != ERR_OK)
         fail_export(x, e);
     else if (over)
-        call_end_texts(call);
+        call_end_text_stream(call);
 }
 
-bool export_stream_turn(struct node *n)
+bool export_stream_run(struct node *n)
 {
     struct serve *s = n->state.serve;
     size_t idle = 0;

@@ -18,4 +18,4 @@ enum {
 /* `reply` holds the first page. Returns false if the call is not an export or fits in that page. */
 bool export_stream_begin(struct call *call, const struct reply *reply);
 /* Encodes pages for the streams with free queue space. Returns true if more work is ready. */
-bool export_stream_turn(struct node *n);
+bool export_stream_run(struct node *n);

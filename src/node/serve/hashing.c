@@ -48,7 +48,7 @@ static bool advance(struct node *n, struct hashing *h, struct reply *reply)
 {
     if (!h->by) {
         struct request r = { .type = h->type, .hash_revision = h->revision };
-        enum err e = login_of(h->call, &r);
+        enum err e = login_set_author(h->call, &r);
         if (e == ERR_OK)
             h->by = machine_hashing_open(&n->machine, &r, reply);
         else
@@ -78,14 +78,14 @@ void hashing_begin(struct call *call, const struct request *r)
     work_begin(call, &h->work, &hashing_work);
     VEC_PUSH(&n->state.serve->hashings, &n->alloc, h);
     if (n->state.serve->hashings.n > 1 || compaction_first(n) || !advance(n, h, &reply)) {
-        parts_again(n);
+        node_request_iteration(n);
         return;
     }
     free_hashing(h);
     call_answer(call, &reply);
 }
 
-bool hashing_turn(struct node *n)
+bool hashing_run(struct node *n)
 {
     struct reply reply;
     if (!n->state.serve->hashings.n ||

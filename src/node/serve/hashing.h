@@ -21,5 +21,5 @@ enum {
  * small. */
 void hashing_begin(struct call *call, const struct request *r);
 /* Continues hashing. Returns true if more work is ready. */
-bool hashing_turn(struct node *n);
+bool hashing_run(struct node *n);
 void hashing_stop_all(struct node *n);

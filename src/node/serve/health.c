@@ -191,8 +191,8 @@ bool health_page(struct call *call, const struct http_request *r)
         read(call, ERR_UNHEALTHY);
     else if (reads && !replica_leader(n))
         read(call, ERR_NO_LEADER);
-    else if (reads && !pump_may_read(n))
-        forward_gather(n, &call->ticket, 0);
+    else if (reads && !replica_can_read_now(n))
+        forward_await_read_index(n, &call->ticket, 0);
     else
         read(call, ERR_OK);
     return true;

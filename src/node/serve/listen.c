@@ -34,7 +34,7 @@ bool listen_open_tls(struct node *n)
     if (!parse_user_field(p->client_cert_user, &named_by))
         return log_failure("client-cert-user", "it is cn, uri, dns or email");
     if (p->auto_tls && !p->cert_file[0] && !p->key_file[0] &&
-        !certificate_make(p, "client", p->listen, p->cert_file, p->key_file))
+        !certificate_ensure_self_signed(p, "client", p->listen, p->cert_file, p->key_file))
         return false;
     if (!p->cert_file[0] != !p->key_file[0])
         return log_failure("TLS", "cert-file and key-file go together: give both or neither");
@@ -63,7 +63,7 @@ bool listen_open_tls(struct node *n)
                                                                      : log_failure("TLS", why);
 }
 
-void listen_refused(struct node *n, int fd, const char *why)
+void listen_log_tls_failure(struct node *n, int fd, const char *why)
 {
     char from[TCP_ADDRESS_MAX];
     if (n->state.serve->refusals_told++ >= REFUSALS_LOGGED_MAX) {
@@ -83,11 +83,11 @@ static void log_suppressed_refusals(struct node *n)
     n->state.serve->refusals_untold = n->state.serve->refusals_told = 0;
 }
 
-void listen_sweep(struct node *n)
+void listen_tick(struct node *n)
 {
     log_suppressed_refusals(n);
     certificate_refresh(n, n->state.serve->tls, "clients");
-    peers_sweep(n);
+    peers_tick(n);
 }
 
 /* ---- addresses ---- */
@@ -104,7 +104,7 @@ static void advertise_default_url(struct node *n, const struct tcp_address *a,
     else
         snprintf(url, sizeof(url), "%s://%s%s%s:%u", l->tls ? "https" : "http", v6 ? "[" : "",
                  a->host[0] ? a->host : "localhost", v6 ? "]" : "", tcp_port(l->fd));
-    replica_tell_client_url(n, url);
+    replica_set_client_url(n, url);
 }
 
 /* A non-loopback listener must authenticate clients, by certificate or through enabled auth. Sets
@@ -113,8 +113,8 @@ static bool check_public_listener(const struct node *n, const char *text, bool t
 {
     const struct params *p = &n->params;
     bool certificates = p->trusted_ca_file[0] || p->client_cert_auth;
-    *asks = tls && !certificates && replica_auth_asked(n) && !p->allow_insecure_listen;
-    if (tls && (certificates || replica_auth_asked(n)))
+    *asks = tls && !certificates && replica_auth_enabled_on_disk(n) && !p->allow_insecure_listen;
+    if (tls && (certificates || replica_auth_enabled_on_disk(n)))
         return true;
     if (!p->allow_insecure_listen)
         return log_failure("listen: not a loopback address, and nobody is asked who it is; give "
@@ -162,17 +162,17 @@ static struct listener *listen_on(struct node *n, const struct listener *l)
 
 static const char *name_of(const struct listener *l)
 {
-    return l->own                                      ? l->own->serves
-           : l->serves == SERVES_SMALL                 ? "metrics"
-           : l->serves == SERVES_GRPC                  ? "grpc"
-           : l->serves == (SERVES_HTTP | SERVES_SMALL) ? "http"
-                                                       : "grpc+http";
+    return l->own                                       ? l->own->serves
+           : l->serves == SERVES_STATUS                 ? "metrics"
+           : l->serves == SERVES_GRPC                   ? "grpc"
+           : l->serves == (SERVES_HTTP | SERVES_STATUS) ? "http"
+                                                        : "grpc+http";
 }
 
 static bool open_listener(struct node *n, const char *text, unsigned serves, const struct part *own)
 {
     struct listener l = { .node = n,
-                          .tls = certificate_wanted(text, n->state.serve->tls != NULL),
+                          .tls = certificate_url_uses_tls(text, n->state.serve->tls != NULL),
                           .serves = serves,
                           .own = own };
     const struct tcp_address *a = &l.address;
@@ -212,13 +212,13 @@ static bool open_list(struct node *n, const char *addresses, unsigned serves,
 bool listen_open(struct node *n)
 {
     const struct params *p = &n->params;
-    unsigned all = SERVES_GRPC | SERVES_HTTP | SERVES_SMALL;
+    unsigned all = SERVES_GRPC | SERVES_HTTP | SERVES_STATUS;
     if (strlen(p->advertise_client) > PEER_URL_MAX)
         return log_failure("advertise-client: too long", p->advertise_client);
-    replica_tell_client_url(n, p->advertise_client);
+    replica_set_client_url(n, p->advertise_client);
     if (!open_list(n, p->listen, p->listen_http[0] ? SERVES_GRPC : all, NULL) ||
-        !open_list(n, p->listen_http, SERVES_HTTP | SERVES_SMALL, NULL) ||
-        !open_list(n, p->listen_metrics, SERVES_SMALL, NULL))
+        !open_list(n, p->listen_http, SERVES_HTTP | SERVES_STATUS, NULL) ||
+        !open_list(n, p->listen_metrics, SERVES_STATUS, NULL))
         return false;
     for (size_t i = 0; i < n->parts.n; i++) {
         const struct part *own = n->parts.table[i];

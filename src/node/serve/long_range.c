@@ -51,7 +51,7 @@ static void on_call_ended(struct call *call)
 
 static const struct work_ops long_range_work = { .gone = on_call_ended };
 
-bool long_range_told(const struct call *call)
+bool long_range_response_started(const struct call *call)
 {
     const struct long_range *x = (const struct long_range *)call->work;
     return call->work->ops == &long_range_work && x->told;
@@ -78,7 +78,7 @@ static const struct kv_op *ranges_of(const struct node *n, const struct kv_txn *
     return ops;
 }
 
-bool long_range_takes(const struct call *call, const struct request *r)
+bool long_range_is_large(const struct call *call, const struct request *r)
 {
     const struct node *n = call->node;
     const struct kv *kv = n->machine.kv;
@@ -98,11 +98,11 @@ bool long_range_takes(const struct call *call, const struct request *r)
     return is_large(n, keys);
 }
 
-bool long_range_takes_answer(const struct call *call, const struct reply *reply)
+bool long_range_is_large_reply(const struct call *call, const struct reply *reply)
 {
     return call->method && !call->flagd && !call->rest && !call->conn->relay &&
            reply->err == ERR_OK && reply->type == REQUEST_RANGE && reply->range.n > 1 &&
-           admit_size(reply) > READING_BYTES;
+           admit_reply_size(reply) > READING_BYTES;
 }
 
 /* ---- scanning ---- */
@@ -162,7 +162,7 @@ static bool measure(struct long_range *x, struct range_part *p, enum err *e)
     size_t n = left < READING_STEP_KEYS ? left : READING_STEP_KEYS;
     p->size += etcd_pairs_size(r->items + p->measured, n, r->keys_only);
     p->measured += n;
-    *e = n ? admit_more(x->call, n * sizeof(*r->items)) : ERR_OK;
+    *e = n ? admit_reserve(x->call, n * sizeof(*r->items)) : ERR_OK;
     return n < left;
 }
 
@@ -250,8 +250,8 @@ static void put(struct long_range *x, enum gateway_part part, struct span bytes)
 {
     struct call *call = x->call;
     if (call->gate) {
-        buf_span(call_gate_begin(call), bytes);
-        call_gate_part(call, part);
+        buf_span(call_gateway_message_begin(call), bytes);
+        call_gateway_send_piece(call, part);
     } else {
         net_write(call->stream, bytes, false);
     }
@@ -266,7 +266,7 @@ static void put_pairs(struct long_range *x, struct range_part *p, const struct k
     const struct etcd_range_piece piece = { .items = r->items + first,
                                             .n = p->made - first,
                                             .keys_only = r->keys_only };
-    struct arena *outbound = call_outbound(x->call);
+    struct arena *outbound = call_deferred_arena(x->call);
     if (outbound) {
         bytes = admit_pairs_size(piece.items, piece.n, piece.keys_only);
         net_write_deferred(x->call->stream, etcd_defer_pairs(&piece, bytes, outbound), false);
@@ -309,13 +309,13 @@ static void start_read(struct long_range *x)
     struct node *n = call->node;
     struct request r;
     struct reply reply;
-    enum err e = call_held(call, &r);
+    enum err e = call_reload_request(call, &r);
     if (e == ERR_OK)
         e = open_parts(x, &r);
     if (e != ERR_OK) {
         call_fail(call, e);
     } else if (!x->parts) {
-        pump_read(n, &r, &n->apply, &reply);
+        replica_read(n, &r, &n->apply, &reply);
         call_answer(call, &reply);
     }
 }
@@ -330,7 +330,7 @@ static void found(struct long_range *x)
         answer_whole(x);
         return;
     }
-    enum err e = admit_more(call, size);
+    enum err e = admit_reserve(call, size);
     if (e == ERR_OK)
         begin_message(x);
     else
@@ -371,10 +371,10 @@ void long_range_begin(struct call *call, struct span message)
     work_begin(call, &x->work, &long_range_work);
     VEC_PUSH(&n->state.serve->readings, &n->alloc, x);
     n->metrics.readings++;
-    parts_again(n);
+    node_request_iteration(n);
 }
 
-bool long_range_turn(struct node *n)
+bool long_range_run(struct node *n)
 {
     bool any = false;
     size_t idle = 0;

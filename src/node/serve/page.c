@@ -56,8 +56,8 @@ static void serve_file(const struct page_file *f, bool fixed, const struct http_
         add_header(out, "content-encoding", "gzip");
 }
 
-bool page_answer(struct node *n, const struct http_request *r, struct arena *arena,
-                 struct http_answer *out)
+bool web_ui_respond(struct node *n, const struct http_request *r, struct arena *arena,
+                    struct http_answer *out)
 {
     struct span root = SPAN(ROOT);
     bool bare = span_is(r->path, "/ui");

@@ -11,5 +11,5 @@ struct node;
 
 /* Returns false if the path is not under /ui. Otherwise fills `out` with a file, a 304, a 308
  * redirect to /ui/, or an error. Its spans point to the arena or to constants. */
-bool page_answer(struct node *n, const struct http_request *r, struct arena *arena,
-                 struct http_answer *out);
+bool web_ui_respond(struct node *n, const struct http_request *r, struct arena *arena,
+                    struct http_answer *out);

@@ -1,5 +1,5 @@
 /* The request pipeline; pipeline.h states its rules. advance() lists the steps for a request that a
- * protocol has described. call_take(), at the end, lists them for a plain request to the store. */
+ * protocol has described. call_dispatch(), at the end, lists them for a plain request to the store. */
 #include "api/rest/region.h"
 #include "base/check.h"
 #include "base/hash.h"
@@ -54,12 +54,12 @@ static enum err identify(struct call_request *request, struct request *who)
     /* A password that came while authentication was disabled has not been verified. */
     if (again && call->caller.basic && !call->caller.who)
         return ERR_USER_EMPTY;
-    enum err e = login_of(call, who);
+    enum err e = login_set_author(call, who);
     if (e != ERR_OK || !auth_enabled(auth))
         return e;
     bool is_user = auth_who(auth, who->author) != NULL;
     /* Lists are filtered, so a caller that became invalid would get an empty one. */
-    if (again && (login_lost(call, who->author) || (request->was_user && !is_user)))
+    if (again && (login_is_revoked(call, who->author) || (request->was_user && !is_user)))
         return ERR_AUTH_TOKEN;
     if (again && !request->auth_enabled && !is_user)
         return ERR_USER_EMPTY;
@@ -102,7 +102,7 @@ void call_identify(struct call_request *request)
 static void route(struct call_request *request)
 {
     struct call *call = request->call;
-    if (call->bounded && !request->writes && !call_fresh(call))
+    if (call->bounded && !request->writes && !call_state_is_fresh(call))
         request->consistency = CALL_STRICT;
 }
 
@@ -112,7 +112,7 @@ static bool is_cut_off(const struct node *n)
     return since_ms && loop_now_ms(n->loop) - since_ms >= LEADERLESS_MS;
 }
 
-static bool pass_barrier(struct call_request *request, enum call_consistency consistency,
+static bool pass_barrier(struct call_request *request, enum call_parse_consistency consistency,
                          int64_t patience_ms)
 {
     struct call *call = request->call;
@@ -122,7 +122,7 @@ static bool pass_barrier(struct call_request *request, enum call_consistency con
         return true;
     if (consistency == CALL_AVAILABLE && (request->barrier_skipped || is_cut_off(n)))
         return true;
-    if (pump_may_read(n)) {
+    if (replica_can_read_now(n)) {
         call->current = true;
         return true;
     }
@@ -134,11 +134,11 @@ static bool pass_barrier(struct call_request *request, enum call_consistency con
     request->barrier = consistency;
     if (consistency == CALL_AVAILABLE)
         set_timer(request, patience_ms);
-    forward_gather(n, &call->ticket, 0);
+    forward_await_read_index(n, &call->ticket, 0);
     return false;
 }
 
-bool call_read_barrier(struct call_request *request, enum call_consistency consistency)
+bool call_read_barrier(struct call_request *request, enum call_parse_consistency consistency)
 {
     return pass_barrier(request, consistency, CALL_CONFIRM_MS);
 }
@@ -179,7 +179,7 @@ enum err call_admit_write(struct call_request *request, const struct request *r)
 enum err call_admit_forwarded(struct call *call)
 {
     struct request who = { .type = REQUEST_TXN };
-    enum err e = login_of(call, &who);
+    enum err e = login_set_author(call, &who);
     if (e == ERR_OK && !call->admitted)
         e = admit_rate(call, who.author, NULL, 0);
     call->admitted = e == ERR_OK;
@@ -190,7 +190,7 @@ enum err call_charge(struct call *call, size_t bytes)
 {
     if (bytes <= call->answer_bytes + ANSWER_SMALL_BYTES)
         return ERR_OK;
-    return admit_more(call, bytes - call->answer_bytes);
+    return admit_reserve(call, bytes - call->answer_bytes);
 }
 
 /* ---- the steps in their order ---- */
@@ -249,7 +249,8 @@ static bool refuse_over_quota(struct call *call, const struct request *r)
                              .auth_revision = REQUEST_BY_NODE,
                              .alarm = { .which = which } };
     n->metrics.quota_refused++;
-    if (!alarm_is(&n->machine.alarms, which) && pump_propose(n, &raise, &call->ticket, 0) == ERR_OK)
+    if (!alarm_is(&n->machine.alarms, which) &&
+        replica_propose(n, &raise, &call->ticket, 0) == ERR_OK)
         work_begin(call, ARENA_NEW(&call->arena, struct work), &raising);
     else
         call_end(call, ERR_NOSPACE);
@@ -271,7 +272,7 @@ static enum err propose(struct call *call, const struct request *r)
         return ERR_OK;
     if (r->type == REQUEST_COMPACT && r->compact.physical)
         call_physical_begin(call);
-    return call_lacks_leader(call) ? ERR_NO_LEADER : pump_propose(n, r, &call->ticket, 0);
+    return call_lacks_leader(call) ? ERR_NO_LEADER : replica_propose(n, r, &call->ticket, 0);
 }
 
 void call_propose(struct call *call, const struct request *r)
@@ -284,12 +285,12 @@ void call_propose(struct call *call, const struct request *r)
 static void renew(struct call *call, int64_t lease)
 {
     struct node *n = call->node;
-    if (replica_cluster(n)->alone && replica_counts(n))
+    if (replica_cluster(n)->alone && replica_is_established_leader(n))
         leasing_renew(n, &call->ticket, lease);
     else if (call_lacks_leader(call))
         call_end(call, ERR_NO_LEADER);
     else
-        forward_gather(n, &call->ticket, lease);
+        forward_await_read_index(n, &call->ticket, lease);
 }
 
 static enum err check_write(struct node *n, const struct request *r)
@@ -480,23 +481,23 @@ void call_accept(struct call *call, const struct http_request *http,
 {
     call->door.ops = protocol;
     if (http->body.len > (size_t)call->node->params.request_bytes_max + SLACK_BYTES) {
-        call_too_large(call);
+        call_reject_oversized(call);
         return;
     }
     call->http = *http; /* Its spans live as long as the call. */
-    login_head(call, &call->http);
+    login_authenticate_head(call, &call->http);
     if (!login_waits(call))
-        call_known(call);
+        call_on_authenticated(call);
 }
 
-void call_known(struct call *call)
+void call_on_authenticated(struct call *call)
 {
     const struct work_ops *protocol = call->door.ops;
     if (!protocol->decode) {
         protocol->known(call);
         return;
     }
-    enum err e = login_may_send(call, call->http.body.len);
+    enum err e = login_check_body_size(call, call->http.body.len);
     if (e == ERR_OK)
         protocol->decode(call);
     else
@@ -532,7 +533,7 @@ static void caught_up(struct call_request *request)
     ((struct catch_up *)request)->resume(request->call);
 }
 
-void call_catch_up(struct call *call, enum call_consistency consistency,
+void call_catch_up(struct call *call, enum call_parse_consistency consistency,
                    void (*resume)(struct call *call))
 {
     static const struct call_ops ops = { .run = caught_up };
@@ -583,7 +584,7 @@ static bool store_is_ready(const struct node *n, const struct request *r)
         return true;
     if (cluster_awaits_state(n))
         return false;
-    return r->serializable || is_watch(r) ? cluster_has_state(n) : cluster_has_rights(n);
+    return r->serializable || is_watch(r) ? cluster_has_state(n) : cluster_auth_is_loaded(n);
 }
 
 /* A user's request is authorized later, when it is read or applied. Anonymous requests, and writes
@@ -607,7 +608,7 @@ static enum err store_authorize(struct call *call, const struct request *r)
     return e == ERR_OK && !keys ? request_check(r, &n->turn) : e;
 }
 
-/* Waits for a read index, and continues in call_read. A gRPC message is kept until then. */
+/* Waits for a read index, and continues in call_on_read_index. A gRPC message is kept until then. */
 static void store_barrier(struct call *call, struct span message)
 {
     if (call_lacks_leader(call)) {
@@ -618,14 +619,14 @@ static void store_barrier(struct call *call, struct span message)
         buf_reset(&call->body);
         buf_span(&call->body, message);
     }
-    forward_gather(call->node, &call->ticket, 0);
+    forward_await_read_index(call->node, &call->ticket, 0);
 }
 
 static void store_read(struct call *call, const struct request *r, struct span message)
 {
     struct node *n = call->node;
     bool leader_knows = r->type == REQUEST_LEASE_LOOK && !replica_leads(n);
-    if (!leader_knows && (r->serializable || pump_may_read(n)))
+    if (!leader_knows && (r->serializable || replica_can_read_now(n)))
         call_read_now(call, r, message);
     else
         store_barrier(call, message);
@@ -642,7 +643,7 @@ static void change_members(struct call *call, const struct request *r, struct sp
     call_change_members(call, r);
 }
 
-enum err call_held(struct call *call, struct request *r)
+enum err call_reload_request(struct call *call, struct request *r)
 {
     struct node *n = call->node;
     if (call->rest) {
@@ -655,15 +656,15 @@ enum err call_held(struct call *call, struct request *r)
         enum err e = etcd_decode(call->method, buf_all(&call->body), &n->turn, r);
         CHECK(e == ERR_OK); /* It was decoded before. */
     }
-    return login_of(call, r);
+    return login_set_author(call, r);
 }
 
-void call_read(struct call *call, enum err e)
+void call_on_read_index(struct call *call, enum err e)
 {
     struct node *n = call->node;
     struct request r;
     if (e == ERR_OK)
-        e = call_held(call, &r);
+        e = call_reload_request(call, &r);
     if (e == ERR_OK && changes_members(&r)) { /* The caller may have lost its role meanwhile. */
         e = machine_permits(&n->machine, &r);
         if (e != ERR_OK)
@@ -676,24 +677,24 @@ void call_read(struct call *call, enum err e)
     else if (r.type != REQUEST_LEASE_LOOK || replica_leads(n))
         call_read_now(call, &r, buf_all(&call->body));
     else if (forward_possible(n))
-        forward_look(n, &call->ticket, r.lease.id);
+        forward_get_lease_ttl(n, &call->ticket, r.lease.id);
     else
         call_fail(call, ERR_NO_LEADER);
 }
 
-void call_take(struct call *call, struct request *r, struct span message)
+void call_dispatch(struct call *call, struct request *r, struct span message)
 {
     struct node *n = call->node;
     if (r->type == REQUEST_NONE)
         return;
-    enum err e = call_judge_age(call, r);
+    enum err e = call_apply_consistency(call, r);
     if (e == ERR_OK && !store_is_ready(n, r))
         e = ERR_UNHEALTHY;
     if (e != ERR_OK) {
         call_end(call, e);
         return;
     }
-    e = login_of(call, r);
+    e = login_set_author(call, r);
     r->plain = !call->rest;
     if (is_watch(r)) {
         n->parts.doors->watch_request(call->watch, r, e);
@@ -710,18 +711,18 @@ void call_take(struct call *call, struct request *r, struct span message)
         renew(call, r->lease.id);
     } else if (changes_members(r)) {
         change_members(call, r, message);
-    } else if (login_wants(r)) {
+    } else if (login_has_password(r)) {
         login_begin(call, r);
     } else if (is_lock(r)) {
         n->parts.doors->lock(call, r);
     } else if (request_writes(r)) {
-        if (call_check(call))
+        if (call_validate_write(call))
             call_propose(call, r);
     } else if (reads_state(r) || (r->type == REQUEST_MEMBERS && !r->serializable)) {
         store_read(call, r, message);
     } else if (r->type == REQUEST_HEALTH) {
         call_answer_health(call, r);
     } else {
-        call_answer_own(call, r);
+        call_answer_locally(call, r);
     }
 }

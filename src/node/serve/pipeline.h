@@ -44,7 +44,7 @@ bool call_may_retry(const struct call *call, unsigned attempts);
 
 /* ---- describing a request ---- */
 
-enum call_consistency {
+enum call_parse_consistency {
     CALL_STRICT,    /* Sees every acknowledged write, or fails. */
     CALL_AVAILABLE, /* The same with a quorum; without one it uses this member's state. */
     CALL_LOCAL,     /* Uses this member's state at once. */
@@ -96,7 +96,7 @@ struct call_request {
     void *context;
     const struct call_resource *resources;
     size_t n_resources;
-    enum call_consistency consistency;
+    enum call_parse_consistency consistency;
     bool writes;              /* Its refusal is audited. */
     bool unmetered;           /* Heartbeats, renewals, status: see call_admit. */
     bool credential_optional; /* An invalid credential makes the caller anonymous. */
@@ -112,7 +112,7 @@ struct call_request {
 
     /* Private. */
     enum call_stage stage;
-    enum call_consistency barrier; /* Of the read barrier that it waits for. */
+    enum call_parse_consistency barrier; /* Of the read barrier that it waits for. */
     bool authenticated, was_user;
     uint64_t auth_revision;
     struct loop_timer timer;
@@ -144,7 +144,8 @@ void call_commit(struct call_request *request, const struct request *r);
 /* For a local or available request that must not answer from an old state after all, as before it
  * reports that something does not exist. True: go on, the barrier is behind it. False: return; the
  * request runs again or is refused. */
-bool call_read_barrier(struct call_request *request, enum call_consistency consistency) MUST_CHECK;
+bool call_read_barrier(struct call_request *request,
+                       enum call_parse_consistency consistency) MUST_CHECK;
 
 /* Parks a blocking query or a stream until call_resume, or for timeout_ms unless that is 0. It is
  * refused as soon as its credential or a permission for its resources is gone. After a timeout a
@@ -161,7 +162,7 @@ enum err call_admit(struct call_request *request) MUST_CHECK;
  * of their prefixes. The same errors. */
 enum err call_admit_write(struct call_request *request, const struct request *r) MUST_CHECK;
 /* For a protocol with credentials of its own, whose request is credential_optional: it has named
- * the caller with login_as, and the request now takes that identity. */
+ * the caller with login_set_identity, and the request now takes that identity. */
 void call_identify(struct call_request *request);
 /* Counts a call that is forwarded to another region against its user's rate. ERR_RATE_LIMITED. */
 enum err call_admit_forwarded(struct call *call) MUST_CHECK;

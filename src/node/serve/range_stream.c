@@ -41,7 +41,7 @@ static void send_piece(struct range_stream *s, struct kv_page *page, bool last)
         piece.count = s->total >= 0 ? s->total : s->sent + s->counted;
         piece.more = piece.count > s->sent;
     }
-    struct arena *outbound = call_outbound(s->call);
+    struct arena *outbound = call_deferred_arena(s->call);
     if (outbound) {
         size_t bytes = admit_pairs_size(piece.items, piece.n, piece.keys_only);
         call_message_deferred(s->call, etcd_defer_piece(&n->header, &piece, bytes, outbound));
@@ -112,7 +112,7 @@ static void send_sorted(struct range_stream *s, const struct request *r)
         call_end(s->call, ERR_STREAM_SORT);
         return;
     }
-    pump_read(n, r, &n->apply, &reply);
+    replica_read(n, r, &n->apply, &reply);
     if (reply.err != ERR_OK) {
         call_end(s->call, reply.err);
         return;
@@ -166,7 +166,7 @@ void range_stream_begin(struct call *call, const struct request *r)
         return;
     }
     if (r->range.count_only || now) { /* counting is cheap at the current revision */
-        pump_read(n, &count, &n->apply, &reply);
+        replica_read(n, &count, &n->apply, &reply);
         s->total = reply.err == ERR_OK ? reply.range.count : -1;
         if (reply.err != ERR_OK) {
             call_end(call, reply.err);
@@ -187,7 +187,7 @@ static bool has_queue_space(const struct range_stream *s)
     return call_queued(s->call) < RANGE_STREAM_QUEUE_BYTES;
 }
 
-bool range_stream_turn(struct node *n)
+bool range_stream_run(struct node *n)
 {
     bool more = false;
     int pieces = 0;

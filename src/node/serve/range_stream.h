@@ -23,4 +23,4 @@ enum {
 /* Starts streaming from the current state. A refused call is answered immediately. */
 void range_stream_begin(struct call *call, const struct request *r);
 /* Encodes pieces for the streams with free queue space. Returns true if more work is ready. */
-bool range_stream_turn(struct node *n);
+bool range_stream_run(struct node *n);

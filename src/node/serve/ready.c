@@ -12,7 +12,7 @@ static bool is_published(const struct node *n)
 }
 
 /* Tools that start etcd wait for these lines (etcd's embed/serve.go, etcdserver/server.go). */
-void ready_turn(struct node *n)
+void ready_announce_once(struct node *n)
 {
     const char *why;
     if (n->state.serve->told_ready || n->state.stopping || !status_ready(n, &why) ||

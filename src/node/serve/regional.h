@@ -41,7 +41,7 @@ struct regional_hooks {
 };
 
 /* True if a watch token's region is set and is not this region. */
-bool call_is_foreign(const struct call *call, struct span region);
+bool call_is_other_region(const struct call *call, struct span region);
 
 /* ---- calls relayed from another region, without a socket ---- */
 

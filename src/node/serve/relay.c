@@ -23,7 +23,7 @@ static void run_method(struct call *call)
         return;
     }
     call->method = m;
-    call->door.ops = &call_grpc_door;
+    call->door.ops = &call_grpc_ops;
     call->http.method = SPAN("POST");
     enum err e = call_begin(call, &call->http);
     if (e == ERR_OK)
@@ -42,7 +42,7 @@ void relay_begin(struct call *call, enum err refusal)
     else if (grpc)
         run_method(call);
     else
-        call_rest_known(call);
+        call_dispatch_rest(call);
 }
 
 void relay_answer(struct call *call, const struct http_answer *a)
@@ -50,8 +50,8 @@ void relay_answer(struct call *call, const struct http_answer *a)
     struct conn *c = call->conn;
     call->ended = true;
     c->relay->answered(c->relay, a);
-    call_gone(call);
-    admit_conn_sent(c);
+    call_on_disconnect(call);
+    admit_release_conn(c);
     login_conn_close(&c->from);
     buf_close(&c->from.author);
     buf_close(&c->relayed);

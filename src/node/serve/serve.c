@@ -4,9 +4,9 @@
 #include <unistd.h>
 #include "node/replica/replica.h"
 
-bool conn_sent(const struct node *n)
+bool conn_any_sent(const struct node *n)
 {
-    return net_sent(n->state.serve->net);
+    return net_made_progress(n->state.serve->net);
 }
 
 int64_t conn_count(const struct node *n)
@@ -29,18 +29,18 @@ static bool calls_step(struct node *n)
         struct kv_stats stats;
         kv_stats(n->machine.kv, &stats);
         if (stats.pending == 0)
-            call_physical_settle(n);
+            call_finish_compactions(n);
     }
-    bool more = range_stream_turn(n);
-    more = export_stream_turn(n) || more;
-    return hashing_turn(n) || more;
+    bool more = range_stream_run(n);
+    more = export_stream_run(n) || more;
+    return hashing_run(n) || more;
 }
 
 static bool calls_run(struct node *n)
 {
-    call_health_settle(n);
-    bool more = long_range_turn(n);
-    return evaluation_turn(n) || more;
+    call_notify_health(n);
+    bool more = long_range_run(n);
+    return evaluation_run(n) || more;
 }
 
 static void calls_dropped(struct node *n)
@@ -53,7 +53,7 @@ static void calls_dropped(struct node *n)
 static void calls_tick(struct node *n)
 {
     if (cluster_leaderless(n))
-        call_no_leader(n);
+        call_end_leaderless(n);
 }
 
 static void calls_measure(struct node *n, struct gauges *g)
@@ -100,7 +100,7 @@ static void open_limits(struct node *n)
     s->gate_ws_limits.message_bytes_max = s->body_bytes_max;
     s->answer_bytes_max = (size_t)response_memory_limit(p);
     s->queue_bytes_max = (size_t)queue_memory_limit(p);
-    conn_limit(n);
+    conn_compute_limit(n);
 }
 
 static void open_net(struct node *n)
@@ -140,7 +140,7 @@ static bool connections_open(struct node *n)
 static void connections_close(struct node *n)
 {
     struct serve *s = n->state.serve;
-    call_turn(n);
+    call_free_ended(n);
     download_close(n);
     if (s->tls)
         tls_context_close(s->tls);
@@ -168,27 +168,27 @@ static void connections_end(struct node *n)
 
 static bool connections_run(struct node *n)
 {
-    bool more = net_turn(n->state.serve->net);
-    n->state.room = n->state.room || conn_sent(n);
-    call_turn(n);
+    bool more = net_flush(n->state.serve->net);
+    n->state.room = n->state.room || conn_any_sent(n);
+    call_free_ended(n);
     return more;
 }
 
 static bool connections_recall(struct node *n)
 {
-    return net_recall(n->state.serve->net);
+    return net_drain_deferred(n->state.serve->net);
 }
 
 static void connections_tick(struct node *n)
 {
-    conn_sweep(n);
-    listen_sweep(n);
+    conn_tick(n);
+    listen_tick(n);
     n->state.room = true; /* memory may have been freed */
 }
 
 static void connections_measure(struct node *n, struct gauges *g)
 {
-    net_measure(n->state.serve->net, &n->metrics, g);
+    net_collect_metrics(n->state.serve->net, &n->metrics, g);
     g->connections = (double)n->state.serve->conn_count;
     g->certificate_end_seconds =
         n->state.serve->tls ? (double)tls_context_ends_s(n->state.serve->tls) : 0;

@@ -50,15 +50,15 @@ struct call {
     struct net_stream own_stream;
     struct arena arena; /* holds a REST request and its response */
     struct rest_call *rest;
-    struct net_parcel *parcel;  /* holds http and rest if a network thread parsed them */
-    struct mcp_call *mcp;       /* in the arena; NULL unless this is an MCP tool call */
-    void *protocol;             /* The state of the protocol in door.ops, in the arena. */
-    struct vault_work *vault;   /* in the arena; NULL unless this is a Consul call */
-    struct secret_work *secret; /* in the arena; NULL until a secret operation begins */
-    struct reach *reach;        /* in the arena; NULL unless waiting for a user or role */
-    struct regional *regional;  /* in the arena; NULL unless regions are involved */
-    struct http_request http;   /* over HTTP/2, copied to the arena; its body is in `body` */
-    struct buf body;            /* the REST request body, or buffered gRPC messages */
+    struct net_preparsed *parcel; /* holds http and rest if a network thread parsed them */
+    struct mcp_call *mcp;         /* in the arena; NULL unless this is an MCP tool call */
+    void *protocol;               /* The state of the protocol in door.ops, in the arena. */
+    struct vault_work *vault;     /* in the arena; NULL unless this is a Consul call */
+    struct secret_work *secret;   /* in the arena; NULL until a secret operation begins */
+    struct reach *reach;          /* in the arena; NULL unless waiting for a user or role */
+    struct regional *regional;    /* in the arena; NULL unless regions are involved */
+    struct http_request http;     /* over HTTP/2, copied to the arena; its body is in `body` */
+    struct buf body;              /* the REST request body, or buffered gRPC messages */
     struct watch_stream *watch;
     unsigned changing; /* number of transactions proposed so far (node/rest) */
     bool begun;        /* the response headers have been sent */
@@ -95,26 +95,26 @@ struct call {
 
 /* Authorizes and executes one decoded request of any API. `message` is its encoded form for
  * gRPC. */
-void call_take(struct call *call, struct request *r, struct span message);
+void call_dispatch(struct call *call, struct request *r, struct span message);
 /* Proposes a write. The call is answered when the write is applied. */
 void call_propose(struct call *call, const struct request *r);
 /* Proposes a transaction as the caller or, if by_node, as the node. The call's work receives the
  * reply, unless an error ends the call first. */
 void call_write(struct call *call, const struct txn *t, bool by_node);
 /* Gives call->rest the callbacks, limits and time that it needs from the node. */
-void call_lend(struct call *call);
+void call_prepare_rest(struct call *call);
 /* Validates a REST write and may rewrite its request. Returns false if the call has been answered
  * instead (a refusal or a dry run). */
-bool call_check(struct call *call);
+bool call_validate_write(struct call *call);
 /* Marks a call that may stay open indefinitely, so that it is ended when the node stops. */
-void call_stand(struct call *call);
+void call_mark_long_lived(struct call *call);
 /* call_hold keeps the call allocated during an asynchronous operation. call_back drops that
  * reference and returns false if the call has ended meanwhile. */
 void call_hold(struct call *call);
 bool call_back(struct call *call);
 
 /* True if this member's state is within the call's staleness limit. */
-bool call_fresh(struct call *call);
+bool call_state_is_fresh(struct call *call);
 
 /* ---- responses ---- */
 
@@ -132,21 +132,22 @@ struct buf *call_message_begin(struct call *call);
 void call_message_end(struct call *call);
 /* Returns an arena, valid for this iteration, for a deferred response that a network thread will
  * encode. Returns NULL if the core has to encode the response. */
-struct arena *call_outbound(struct call *call);
-/* Sends a deferred message, which must be allocated from call_outbound. */
+struct arena *call_deferred_arena(struct call *call);
+/* Sends a deferred message, which must be allocated from call_deferred_arena. */
 void call_message_deferred(struct call *call, const struct deferred *d);
-void call_text(struct call *call, struct span text); /* sends an SSE event or WebSocket message */
+void call_send_text(struct call *call,
+                    struct span text); /* sends an SSE event or WebSocket message */
 bool call_is_websocket(const struct call *call);
 /* Sends head and tail as one WebSocket message. */
 void call_websocket_text(struct call *call, struct span head, struct span tail);
 size_t call_queued(const struct call *call); /* bytes queued but not yet sent to the client */
 /* Marks a connection as carrying secrets. Shared buffers are wiped at the end of the iteration, and
  * from now on the connection's own buffers are wiped when freed. */
-void conn_secret(struct conn *c);
+void conn_mark_sensitive(struct conn *c);
 
 /* The REST API's work operations, exported for HTTP handlers in other modules. */
-void call_rest_known(struct call *call);
-void call_read(struct call *call, enum err e);
+void call_dispatch_rest(struct call *call);
+void call_on_read_index(struct call *call, enum err e);
 void call_answer_rest(struct call *call, const struct reply *reply);
 
 /* flagd streams: call_flagd_ready sends the first message, once, and call_flagd_events sends
@@ -157,16 +158,16 @@ void call_flagd_events(struct call *call, const struct watch_batch *batch);
 
 /* ---- node-wide operations ---- */
 
-void ready_turn(struct node *n); /* logs readiness and notifies systemd */
+void ready_announce_once(struct node *n); /* logs readiness and notifies systemd */
 /* Serves the socket of a child process, which acts as root. Takes ownership of the descriptor. */
 void conn_adopt(struct node *n, int fd);
 /* Visits the TCP sockets of the newest `most` connections. */
 void conn_each_socket(struct node *n, size_t most, void (*visit)(void *context, int fd),
                       void *context);
 int64_t conn_count(const struct node *n);
-bool conn_sent(const struct node *n); /* true if anything was sent in this iteration */
-void conn_close_all(struct node *n);  /* closes without draining */
-void listen_close(struct node *n);    /* stops accepting connections */
+bool conn_any_sent(const struct node *n); /* true if anything was sent in this iteration */
+void conn_close_all(struct node *n);      /* closes without draining */
+void listen_close(struct node *n);        /* stops accepting connections */
 /* Returns the expiry time of a client certificate, or 0 if --client-crl-file revokes it. */
 int64_t listen_certificate_end_ms(struct node *n, struct span der);
 /* Called when the mesh CA changes. TLS listeners then request certificates issued by these roots

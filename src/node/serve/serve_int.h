@@ -83,7 +83,7 @@ struct serve {
 enum {
     SERVES_GRPC = 1,
     SERVES_HTTP = 2,
-    SERVES_SMALL = 4, /* metrics and health (status_pages.c) */
+    SERVES_STATUS = 4, /* metrics and health (status_pages.c) */
 };
 
 struct listener {
@@ -100,9 +100,9 @@ struct listener {
 /* This function and listen_open log the reason and return false on failure. */
 bool listen_open_tls(struct node *n);
 bool listen_open(struct node *n);
-void listen_sweep(struct node *n); /* reloads certificates that have changed */
+void listen_tick(struct node *n); /* reloads certificates that have changed */
 /* Logs a failed TLS handshake. Beyond a few per second, only the count is logged. */
-void listen_refused(struct node *n, int fd, const char *why);
+void listen_log_tls_failure(struct node *n, int fd, const char *why);
 
 /* ---- conn.c ---- */
 
@@ -130,22 +130,23 @@ static inline struct conn *conn_of(struct net_conn *net)
 
 extern const struct net_events conn_events;
 void conn_accept(void *context, int listener, int events);
-void conn_limit(struct node *n); /* computes connections_max */
-void conn_sweep(struct node *n);
+void conn_compute_limit(struct node *n); /* computes connections_max */
+void conn_tick(struct node *n);
 void conn_stop_all(struct node *n); /* stops accepting new requests */
 
 /* ---- conn_mesh.c ---- */
 
 /* Sets the connection's user from the certificate that net_events.secured reports. Returns false if
  * it claims to be a mesh certificate but is not valid. */
-bool conn_certify(struct conn *c, bool mesh, struct span peer);
-void conn_sweep_mesh(struct node *n); /* drops connections with an invalid mesh certificate */
+bool conn_authenticate_cert(struct conn *c, bool mesh, struct span peer);
+void conn_recheck_mesh_certs(
+    struct node *n); /* drops connections with an invalid mesh certificate */
 
 /* ---- call_grpc.c: HTTP/2 stream events ---- */
 
 struct net_stream *call_on_stream(struct net_conn *c);
 void call_on_head(struct net_stream *s, const struct net_head *head);
-void call_on_whole(struct net_stream *s, struct net_parcel *parcel);
+void call_on_preparsed(struct net_stream *s, struct net_preparsed *parcel);
 void call_on_data(struct net_stream *s, struct span data);
 void call_on_message(struct net_stream *s, struct span message, struct request *decoded);
 void call_on_broken(struct net_stream *s, enum err e);
@@ -154,16 +155,18 @@ void call_on_closed(struct net_stream *s);
 
 /* ---- call.c: the lifecycle of calls ---- */
 
-void call_turn(struct node *n);     /* frees the calls that ended in this iteration */
-void call_known(struct call *call); /* Resumes the input that was buffered during authentication. */
+void call_free_ended(struct node *n); /* frees the calls that ended in this iteration */
+void call_on_authenticated(
+    struct call *call); /* Resumes the input that was buffered during authentication. */
 void call_download_end(struct call *call, enum err e);
 /* True if the call requires a leader and there has been none for too long. */
 bool call_lacks_leader(const struct call *call);
-void call_no_leader(struct node *n);
+void call_end_leaderless(struct node *n);
 /* Answers the physical compactions, once their memory has been freed. */
-void call_physical_settle(struct node *n);
-void call_gone(struct call *call); /* Called when the call's connection or stream has closed. */
-void call_health_settle(struct node *n); /* Sends a change of readiness to health watchers. */
+void call_finish_compactions(struct node *n);
+void call_on_disconnect(
+    struct call *call); /* Called when the call's connection or stream has closed. */
+void call_notify_health(struct node *n); /* Sends a change of readiness to health watchers. */
 void call_stop_all(struct node *n);      /* ends all long-lived calls */
 
 /* A compaction is answered only when its memory is free. */
@@ -180,7 +183,7 @@ enum err admit_rate(struct call *call, struct span user, const struct span *keys
 /* ---- pipeline.c ---- */
 
 /* Passes the read barrier for a call that is no call_request, and then calls resume. */
-void call_catch_up(struct call *call, enum call_consistency consistency,
+void call_catch_up(struct call *call, enum call_parse_consistency consistency,
                    void (*resume)(struct call *call));
 /* Refuses the requests in call_wait whose credential or permissions are gone. */
 void call_reauthorize_waiting(struct node *n);
@@ -208,23 +211,23 @@ static inline bool call_can_stream(const struct call *call)
 
 /* ---- protocol handlers ---- */
 
-extern const struct work_ops call_http_door, call_grpc_door, call_gate_door;
+extern const struct work_ops call_http_ops, call_grpc_ops, call_gateway_ops;
 void call_answer_method(struct call *call, const struct reply *reply);
 /* Sends the reply as a deferred message. Returns false if the caller has to encode it instead. */
 bool call_reply_deferred(struct call *call, const struct reply *reply);
 
 /* Rebuilds the request of a call that has waited, using the current state and the caller's current
  * identity. */
-enum err call_held(struct call *call, struct request *r) MUST_CHECK;
+enum err call_reload_request(struct call *call, struct request *r) MUST_CHECK;
 /* Aborts an incomplete response by resetting the stream or closing the connection. */
-void call_break_off(struct call *call);
-void call_settle(struct call *call); /* releases everything except the call's memory */
+void call_abort_response(struct call *call);
+void call_cleanup(struct call *call); /* releases everything except the call's memory */
 void call_count_refusal(struct node *n, enum err e);
 void call_write_text(struct call *call, struct span text); /* sends the text unmodified */
-void call_end_texts(struct call *call); /* ends a text stream from the server side */
+void call_end_text_stream(struct call *call); /* ends a text stream from the server side */
 /* Routes a complete HTTP request that is not gRPC. */
 void call_open_rest(struct call *call, const struct http_request *r);
-void call_too_large(struct call *call);
+void call_reject_oversized(struct call *call);
 /* Starts a method call over any transport: counts it, reads its metadata and sets up its kind of
  * stream. The caller must report a returned error to the client. */
 enum err call_begin(struct call *call, const struct http_request *head) MUST_CHECK;
@@ -237,7 +240,7 @@ enum { CALL_HEADERS_MAX = 24 + REGIONAL_HEADERS_MAX };
 size_t call_headers(struct call *call, const struct http_header *own, size_t n,
                     struct http_header *out);
 /* Sends the headers of a streamed response. The caller must have checked call_can_stream. */
-void call_begin_texts(struct call *call, const struct http_header *own, size_t n);
+void call_begin_text_stream(struct call *call, const struct http_header *own, size_t n);
 /* Returns false if the upgrade was refused. on_text may be NULL. */
 bool call_begin_websocket(struct call *call, const struct http_request *r,
                           const struct ws_limits *limits, const char *protocol,
@@ -264,43 +267,43 @@ void relay_finish(struct call *call, int code, const char *text);
 size_t call_state_headers(struct call *call, struct http_header *out);
 /* In a region, the ID of a server-sent event starts with the region's name. Sends that prefix and
  * returns the rest of the event. */
-struct span call_event_id(struct call *call, struct span event);
+struct span call_send_event_prefix(struct call *call, struct span event);
 /* Reads the consistency level and the session from a gRPC call's metadata. */
-enum err call_consistency(struct call *call, const struct http_request *head) MUST_CHECK;
+enum err call_parse_consistency(struct call *call, const struct http_request *head) MUST_CHECK;
 /* Returns the age of this member's state in ms, as text that is valid for this iteration. */
 struct span call_age(struct node *n);
 /* Decides from the call's consistency level and staleness limit whether a read is served locally,
  * and whether the response reports its age. Returns ERR_NO_LEADER if the local state is too old and
  * there is no leader. */
-enum err call_judge_age(struct call *call, struct request *r) MUST_CHECK;
+enum err call_apply_consistency(struct call *call, struct request *r) MUST_CHECK;
 
 /* ---- call_validate.c: validation of REST writes ---- */
 
 /* Retries a write whose validation rules changed before it was applied. Returns true if it handled
  * the reply. */
-bool call_again(struct call *call, const struct reply *reply);
+bool call_retry_if_stale(struct call *call, const struct reply *reply);
 
 /* ---- call_gateway.c: the JSON gateway ---- */
 
-void call_open_gate(struct call *call, const struct http_request *r);
-struct buf *call_gate_begin(struct call *call); /* like call_message_begin */
-void call_gate_end(struct call *call);          /* like call_message_end */
-/* Like call_gate_end, for one piece of a large Range response. */
-void call_gate_part(struct call *call, enum gateway_part part);
-void call_gate_finish(struct call *call, int code, const char *text);
+void call_open_gateway(struct call *call, const struct http_request *r);
+struct buf *call_gateway_message_begin(struct call *call); /* like call_message_begin */
+void call_gateway_message_end(struct call *call);          /* like call_message_end */
+/* Like call_gateway_message_end, for one piece of a large Range response. */
+void call_gateway_send_piece(struct call *call, enum gateway_part part);
+void call_gateway_finish(struct call *call, int code, const char *text);
 /* Continues after a wait: dispatches the next message or ends the call. */
-void call_gate_go_on(struct call *call);
-void call_gate_free(struct call *call);
+void call_gateway_resume(struct call *call);
+void call_gateway_free(struct call *call);
 
 /* ---- call_native.c ---- */
 
 /* True if the call belongs to confman's native gRPC services. */
-bool call_is_own(const struct call *call);
-void call_own_head(struct call *call, const struct http_request *head);
+bool call_is_native_grpc(const struct call *call);
+void call_native_on_head(struct call *call, const struct http_request *head);
 /* Handles the call's single request message. */
-void call_own_message(struct call *call, struct span message);
-void call_own_answer(struct call *call, const struct http_answer *a);
-void call_own_text(struct call *call, struct span json); /* sends one message of a stream */
+void call_native_on_message(struct call *call, struct span message);
+void call_native_respond(struct call *call, const struct http_answer *a);
+void call_native_send_json(struct call *call, struct span json); /* sends one message of a stream */
 
 /* ---- call_flagd.c ---- */
 
@@ -310,7 +313,7 @@ void call_flagd_answer(struct call *call); /* responds once the read is authoriz
 
 /* ---- call_local.c: requests answered from the node's runtime state ---- */
 
-void call_answer_own(struct call *call, const struct request *r);
+void call_answer_locally(struct call *call, const struct request *r);
 void call_answer_health(struct call *call, const struct request *r);
 /* These two update the gRPC metrics at the start and end of a call. */
 void call_count_begin(struct call *call, const struct http_request *head);
@@ -321,6 +324,8 @@ void call_change_members(struct call *call, const struct request *r);
 
 /* Translates an MCP tool call into the REST request *ask. Returns false if the message has already
  * been answered. */
-bool assistant_asks(struct call *call, const struct http_request *r, struct http_request *ask);
+bool assistant_unwrap_request(struct call *call, const struct http_request *r,
+                              struct http_request *ask);
 /* Wraps a REST response as the tool's result, allocated in the call's arena. */
-const struct http_answer *assistant_told(struct call *call, const struct http_answer *said);
+const struct http_answer *assistant_wrap_response(struct call *call,
+                                                  const struct http_answer *said);

@@ -27,7 +27,7 @@ bool status_ready(const struct node *n, const char **why)
            : !cluster_has_state(n)                             ? "it has not received any data yet"
            : lag(n) > READY_LAG_MAX                            ? "too far behind the leader"
            : awaits_vote(n)                                    ? "it was added and has no vote yet"
-           : !replica_level_settled(n)                         ? "the level is being raised"
+           : !replica_cluster_version_settled(n)               ? "the level is being raised"
                                                                : "";
     return !**why;
 }
@@ -45,10 +45,10 @@ static void metrics(struct node *n, struct arena *arena, struct http_answer *out
     struct buf b;
     buf_open(&b, &n->alloc);
     struct gauges g = { 0 };
-    parts_measure(n, &g);
+    subsystems_collect_gauges(n, &g);
     bool extensive = strcmp(n->params.metrics, "extensive") == 0;
     metric_text(&n->metrics, &g, n->header.member_id, extensive, &b);
-    parts_series(n, &b);
+    subsystems_write_series(n, &b);
     set_response(out, 200, "text/plain; version=0.0.4; charset=utf-8", arena_take(arena, &b));
 }
 
@@ -68,7 +68,7 @@ static void ready(struct node *n, struct arena *arena, struct http_answer *out)
     buf_format(&b, "leader: %llx\nmember: %llx\nmembers: %zu, connected to %zu\nlag: %llu\n",
                (unsigned long long)replica_leader(n), (unsigned long long)n->header.member_id,
                replica_cluster(n)->n, peers_connections(n), (unsigned long long)lag(n));
-    parts_health(n, &b);
+    subsystems_write_health(n, &b);
     set_response(out, ok ? 200 : 503, "text/plain; charset=utf-8", arena_take(arena, &b));
 }
 

@@ -31,9 +31,9 @@
 static bool server_on_iteration(struct node *n)
 {
     if (n->machine.applied_index >= replica_ready_index(n))
-        slabs_settle(&n->state.server->slabs);
-    ready_turn(n);
-    return conn_sent(n) && streams_wait_for_room(n);
+        slabs_prefault_stop(&n->state.server->slabs);
+    ready_announce_once(n);
+    return conn_any_sent(n) && streams_have_backlog(n);
 }
 
 static void server_measure(struct node *n, struct gauges *g)
@@ -65,7 +65,7 @@ static void server_tick(struct node *n)
 {
     pool_trim(&n->mem.pool);
     release_memory(n);
-    server_stop_sweep(n);
+    server_shutdown_tick(n);
 }
 
 static const struct part server_part = { .name = "server",
@@ -113,19 +113,19 @@ static const struct part *const parts[] = {
 
 static const struct doors doors = {
     .regions = &federation_hooks,
-    .access = &access_door,
-    .transaction = &transaction_door,
-    .audit = &audit_door,
-    .secret = &secrets_door,
-    .access_now = access_now,
-    .vault = vault_open_native,
+    .access = &access_handler,
+    .transaction = &transaction_handler,
+    .audit = &audit_handler,
+    .secret = &secrets_api_ops,
+    .access_handle_public = access_handle_public,
+    .vault = vault_handle_native_request,
     .eureka = eureka_open,
-    .secret_lend = secrets_lend,
+    .secret_lend = secrets_read_for_reference,
     .provides = provider_exists,
-    .provided = provider_lend,
+    .provided = provider_resolve,
     .watch_open = watch_stream_open,
     .watch_request = watch_stream_request,
-    .watch_asked = watch_stream_asked,
+    .watch_asked = watch_stream_has_request,
     .watchers = streams_watchers,
     .lock = locks_begin,
     .lock_read = locks_read,
@@ -136,13 +136,13 @@ static const struct doors doors = {
     .registered = mesh_registered,
     .stream_admit = subscription_admit,
     .subscribe = subscription_begin,
-    .subscribe_stands = subscription_stands,
+    .subscribe_stands = subscription_shrink_call,
     .subscribe_message = subscription_message,
-    .subscribe_say = subscription_say,
+    .subscribe_say = subscription_on_sse_post,
     .deliveries = deliveries_begin,
 };
 
-void server_use_parts(struct node *n)
+void server_register_subsystems(struct node *n)
 {
-    parts_use(n, parts, sizeof(parts) / sizeof(*parts), &doors);
+    subsystems_register(n, parts, sizeof(parts) / sizeof(*parts), &doors);
 }

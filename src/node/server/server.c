@@ -45,7 +45,7 @@ static void give_up_without_leader(struct node *n)
 {
     n->state.server->stop_sweeps_alone =
         replica_leader(n) ? 0 : n->state.server->stop_sweeps_alone + 1;
-    if (n->state.server->stop_sweeps_alone != STOP_SWEEPS_ALONE)
+    if (n->state.server->stop_sweeps_alone != STOP_LEADERLESS_TICKS)
         return;
     slog(SLOG_WARN, "stopping without a leader: writes that wait for one are given up",
          "connections=%lld", (long long)conn_count(n));
@@ -54,11 +54,11 @@ static void give_up_without_leader(struct node *n)
 
 /* HTTP/2 clients can start new calls until they receive the GOAWAY, so long-lived calls are ended
  * again on each tick. */
-void server_stop_sweep(struct node *n)
+void server_shutdown_tick(struct node *n)
 {
     if (!n->state.stopping)
         return;
-    parts_stop(n);
+    subsystems_on_stopping(n);
     give_up_without_leader(n);
 }
 
@@ -67,7 +67,7 @@ static void begin_stop(struct node *n)
     n->state.stopping = true;
     process_notify("STOPPING=1");
     listen_close(n);
-    parts_stop(n);
+    subsystems_on_stopping(n);
     n->state.server->stop_timer.callback = on_stop_timeout;
     n->state.server->stop_timer.context = n;
     loop_timer_set(n->loop, &n->state.server->stop_timer,
@@ -100,13 +100,13 @@ void server_stop(struct node *n)
 
 static void schedule_tick(struct node *n)
 {
-    loop_timer_set(n->loop, &n->state.server->sweep_timer, loop_now_ms(n->loop) + SWEEP_MS);
+    loop_timer_set(n->loop, &n->state.server->sweep_timer, loop_now_ms(n->loop) + NODE_TICK_MS);
 }
 
 static void on_tick(void *context)
 {
     struct node *n = context;
-    parts_sweep(n);
+    subsystems_tick(n);
     schedule_tick(n);
 }
 
@@ -127,27 +127,27 @@ static bool on_iteration(void *context)
 {
     struct node *n = context;
     if (n->state.server->joining) {
-        if (replica_ask_turn(n))
+        if (replica_poll_join(n))
             on_joined(n);
         return !n->state.server->joining;
     }
     n->metrics.turns++;
-    bool more = parts_turn(n);
+    bool more = subsystems_end_iteration(n);
     arena_reset(&n->turn);
     if (replica_cluster(n)->handing_over && !n->state.stopping && !replica_leads(n))
         begin_stop(n);
-    if (n->state.stopping && !replica_awaits(n) && conn_count(n) == 0)
+    if (n->state.stopping && !replica_has_pending_entries(n) && conn_count(n) == 0)
         loop_stop(n->loop);
     return more || n->state.again;
 }
 
 static void close_subsystems(struct node *n)
 {
-    parts_end(n);
-    parts_close(n);
+    subsystems_end(n);
+    subsystems_close(n);
     arena_close(&n->turn);
     arena_close(&n->apply);
-    slabs_settle(&n->state.server->slabs);
+    slabs_prefault_stop(&n->state.server->slabs);
     loop_close(n->loop);
     slabs_close(&n->state.server->slabs);
     mem_free(&n->alloc, n->state.server, sizeof(*n->state.server));
@@ -185,17 +185,18 @@ static void on_signal(void *context, int number)
 static bool start_node(struct node *n)
 {
     bool asked = n->state.server->joining;
-    slabs_hurry(&n->state.server->slabs, n->loop); /* prefaults pages until the log is applied */
-    enum replica_begun begun = replica_begin(n);
+    slabs_prefault_start(&n->state.server->slabs,
+                         n->loop); /* prefaults pages until the log is applied */
+    enum replica_start_result begun = replica_begin(n);
     if (begun == REPLICA_REFUSED)
         return false;
     if (!asked)
         loop_on_signal(n->loop, on_signal, n);
-    if (begun == REPLICA_ASKS) {
+    if (begun == REPLICA_JOINING) {
         n->state.server->joining = true;
         return true;
     }
-    if (!parts_begin(n) || !replica_meet(n))
+    if (!subsystems_start(n) || !replica_connect_peers(n))
         return false;
     n->state.server->sweep_timer = (struct loop_timer){ .callback = on_tick, .context = n };
     schedule_tick(n);
@@ -223,10 +224,10 @@ struct node *node_open(const struct params *p, uint32_t segment_bytes)
     open_allocators(n);
     open_basics(n);
     open_store(n);
-    server_use_parts(n);
-    if (!parts_open(n))
+    server_register_subsystems(n);
+    if (!subsystems_open(n))
         return NULL;
-    replica_use(n, segment_bytes, on_banned);
+    replica_configure(n, segment_bytes, on_banned);
     return start_node(n) ? n : NULL;
 }
 
@@ -319,7 +320,7 @@ static enum err read_etcd(struct etcd_given *g, int argc, char **argv, struct pa
         slog(SLOG_ERROR, "failed to verify flags", "error=%s", slog_quote(why));
         return ERR_BAD_REQUEST;
     }
-    etcdstart_tell(g);
+    etcdstart_log_ignored(g);
     return ERR_OK;
 }
 

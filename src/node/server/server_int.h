@@ -5,8 +5,8 @@
 #include "node/server/server.h"
 
 enum {
-    STOP_SWEEPS_ALONE = 3, /* an election takes fewer ticks */
-    RELEASE_SLABS = 32,    /* slabs released at a time: 2 MiB */
+    STOP_LEADERLESS_TICKS = 3, /* an election takes fewer ticks */
+    RELEASE_SLABS = 32,        /* slabs released at a time: 2 MiB */
     RELEASE_MS = 10,
 };
 
@@ -20,5 +20,5 @@ struct server {
     bool failed;           /* the node is stopping because of an error */
 };
 
-void server_use_parts(struct node *n);
-void server_stop_sweep(struct node *n); /* called every second during shutdown */
+void server_register_subsystems(struct node *n);
+void server_shutdown_tick(struct node *n); /* called every second during shutdown */

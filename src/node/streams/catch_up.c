@@ -66,7 +66,7 @@ static bool read_ranges(struct node *n, struct catch_up *c)
     return true;
 }
 
-bool catch_up_turn(struct node *n, struct catch_up *c)
+bool catch_up_run(struct node *n, struct catch_up *c)
 {
     bool more;
     if (watch_is_idle(c->hub))

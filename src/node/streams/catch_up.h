@@ -22,4 +22,4 @@ struct catch_up {
 };
 
 /* Returns true if more work is ready. */
-bool catch_up_turn(struct node *n, struct catch_up *c);
+bool catch_up_run(struct node *n, struct catch_up *c);

@@ -84,7 +84,7 @@ static void run(struct call_request *request)
         respond(g);
         return;
     }
-    if (n->state.streams->gatherings.n >= DELIVERIES_ASKED_MAX) {
+    if (n->state.streams->gatherings.n >= DELIVERIES_REQUESTS_MAX) {
         call_refuse(request, ERR_OVERLOADED);
         return;
     }
@@ -167,7 +167,7 @@ static void answered(struct node *n, uint64_t from, const struct peer_delivered 
             break;
         }
     if (!g)
-        subscription_answered(n, from, d);
+        summary_on_peer_reply(n, from, d);
     else if (!g->waiting)
         call_resume(&g->request);
 }

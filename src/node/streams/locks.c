@@ -142,7 +142,7 @@ static enum err authorize_prefix_read(struct call *call, struct span name, struc
 static void propose(struct contender *l, struct request *r, enum step step)
 {
     struct call *call = l->call;
-    enum err e = login_of(call, r);
+    enum err e = login_set_author(call, r);
     l->step = step;
     if (e == ERR_OK)
         e = request_check(r, &call->node->turn);
@@ -191,7 +191,7 @@ static void propose_cleanup(struct node *n, const struct request *r)
     struct request own = *r;
     own.author = SPAN("locking");
     own.auth_revision = REQUEST_BY_NODE;
-    if (pump_propose(n, &own, NULL, 0) != ERR_OK)
+    if (replica_propose(n, &own, NULL, 0) != ERR_OK)
         n->metrics.locks_left++; /* the key disappears when its lease expires */
 }
 
@@ -377,7 +377,7 @@ static void acquire_or_wait(struct contender *l)
     if (!l->mine)
         l->mine = watch_keys(l, buf_all(&l->key), SPAN_NONE, true);
     l->step = STEP_WAIT;
-    call_stand(l->call);
+    call_mark_long_lived(l->call);
 }
 
 /* ---- replies to proposals ---- */
@@ -496,7 +496,7 @@ static void observe(struct contender *l)
         call_end(call, e);
         return;
     }
-    if (call_queued(call) >= admit_stream_bytes(n)) {
+    if (call_queued(call) >= admit_stream_queue_limit(n)) {
         set_due(l);
         return;
     }
@@ -522,7 +522,7 @@ static void read_leader(struct call *call, const struct request *r)
     range.range.target = KV_BY_CREATE;
     range.range.order = KV_ORDER_ASCEND;
     if (e == ERR_OK) {
-        pump_read(n, &range, &n->apply, &reply);
+        replica_read(n, &range, &n->apply, &reply);
         e = reply.err != ERR_OK ? reply.err : reply.range.n ? ERR_OK : ERR_ELECTION_NO_LEADER;
     }
     if (e != ERR_OK) {
@@ -547,7 +547,7 @@ void locks_read(struct call *call, const struct request *r)
     }
     struct contender *l = open_contender(call, r);
     l->step = STEP_OBSERVE;
-    call_stand(call);
+    call_mark_long_lived(call);
     observe(l);
 }
 
@@ -564,7 +564,7 @@ void locks_changed(struct node *n, const struct machine_done *d)
     for (size_t i = 0; i < n_batches; i++)
         set_due(batches[i].watcher->owner);
     if (n_batches)
-        parts_again(n);
+        node_request_iteration(n);
 }
 
 /* A contender that is denied leaves the queue when it is due, and one that is still writing its key
@@ -583,7 +583,7 @@ void locks_reauthorize(struct node *n)
                                 (struct call_resource){ CALL_READ, all.key, all.range_end });
         if (l->denied != ERR_OK && (l->step == STEP_WAIT || l->step == STEP_OBSERVE)) {
             set_due(l);
-            parts_again(n);
+            node_request_iteration(n);
         }
     }
 }
@@ -595,7 +595,7 @@ void locks_installed(struct node *n)
             set_due(l);
 }
 
-void locks_settle(struct node *n)
+void locks_run_due(struct node *n)
 {
     struct locks *all = &n->state.streams->locks;
     size_t count = 0;

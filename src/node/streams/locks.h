@@ -42,4 +42,4 @@ void locks_changed(struct node *n, const struct machine_done *d);
 void locks_reauthorize(struct node *n);
 void locks_installed(struct node *n); /* rechecks all contenders after a state replacement */
 /* Resumes the contenders on the due list. */
-void locks_settle(struct node *n);
+void locks_run_due(struct node *n);

@@ -18,7 +18,7 @@ static bool open(struct node *n)
     s->prng.state = loop_random();
     s->progress = (struct loop_timer){ .callback = on_progress, .context = n };
     locks_open(n);
-    watch_stream_open_all(n);
+    watch_stream_init(n);
     subscription_open(n);
     return true;
 }
@@ -48,16 +48,16 @@ static void changed(struct node *n, const struct machine_done *d)
         watch_stream_deliver(n, d);
     }
     if (d->n_own) {
-        watch_stream_environments(n, d->own, d->n_own);
-        watch_stream_rollouts(n);
+        watch_stream_on_env_change(n, d->own, d->n_own);
+        watch_stream_on_rollouts(n);
         subscription_deliver(n, d->own, d->n_own);
     }
 }
 
 static void reauthorize(struct node *n)
 {
-    watch_stream_judge(n);
-    subscription_judge(n);
+    watch_stream_reauthorize(n);
+    subscription_reauthorize(n);
     locks_reauthorize(n);
 }
 
@@ -76,7 +76,7 @@ static void installed(struct node *n)
 
 static bool step(struct node *n)
 {
-    locks_settle(n);
+    locks_run_due(n);
     bool more = watch_stream_catch_up(n);
     return subscription_catch_up(n) || more;
 }
@@ -105,9 +105,9 @@ static void measure(struct node *n, struct gauges *g)
 static void tick(struct node *n)
 {
     if (cluster_leaderless(n))
-        watch_stream_no_leader(n);
-    watch_stream_ahead(n);
-    subscription_sweep(n);
+        watch_stream_end_leaderless(n);
+    watch_stream_check_future(n);
+    subscription_tick(n);
 }
 
 const struct part streams_part = { .name = "streams",
@@ -129,7 +129,7 @@ int64_t streams_watchers(const struct node *n, struct span key)
     return watch_count(n->state.streams->hub, key);
 }
 
-bool streams_wait_for_room(const struct node *n)
+bool streams_have_backlog(const struct node *n)
 {
     struct watch_stats stats;
     watch_stats(n->state.streams->hub, &stats);

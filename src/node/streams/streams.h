@@ -26,7 +26,7 @@ struct watch_stream *watch_stream_open(struct call *call);
 /* Handles a watch request. `e` is the result of authenticating the caller. A refused watch gets an
  * error response, and the stream's other watches continue. */
 void watch_stream_request(struct watch_stream *s, const struct request *r, enum err e);
-bool watch_stream_asked(const struct watch_stream *s); /* true once a request has arrived */
+bool watch_stream_has_request(const struct watch_stream *s); /* true once a request has arrived */
 
 /* ---- locks.c: Lock and Election ---- */
 
@@ -43,10 +43,10 @@ enum err subscription_admit(struct call *call) MUST_CHECK;
  * that the query string requests. */
 void subscription_begin(struct call *call);
 /* Frees a WebSocket's request memory, keeping little more than the caller's credentials. */
-void subscription_stands(struct call *call);
+void subscription_shrink_call(struct call *call);
 void subscription_message(struct call *call, struct span text); /* handles WebSocket input */
 /* Handles and answers a client message for an SSE stream, which arrives as a separate request. */
-void subscription_say(struct call *call);
+void subscription_on_sse_post(struct call *call);
 
 /* ---- deliveries.c: /v1/deliveries, the revisions that the clients of all members run ---- */
 
@@ -58,4 +58,4 @@ struct delivery_table *subscription_table(const struct node *n); /* this member'
 /* Returns the number of watch-stream watchers on a key. */
 int64_t streams_watchers(const struct node *n, struct span key);
 /* True if some watchers are lagging because their connection's queue is full. */
-bool streams_wait_for_room(const struct node *n);
+bool streams_have_backlog(const struct node *n);

@@ -35,23 +35,23 @@ struct streams {
 
 /* ---- watch_stream.c ---- */
 
-void watch_stream_open_all(struct node *n); /* the hub must already exist */
+void watch_stream_init(struct node *n); /* the hub must already exist */
 /* The user behind a stream or a wait; empty if it is anonymous or its credential was revoked. As in
  * etcd, a token may time out before the stream ends. *user keeps the name, in the call's arena. */
 struct span stream_user(struct call *call, struct span *user);
 /* Ends the watches that are no longer permitted after an auth change. */
-void watch_stream_judge(struct node *n);
+void watch_stream_reauthorize(struct node *n);
 void watch_stream_deliver(struct node *n, const struct machine_done *d);
 /* Ends the flag streams that inherit from an environment whose parent has changed. */
-void watch_stream_environments(struct node *n, const struct kv_change *changes, size_t count);
-void watch_stream_rollouts(struct node *n);  /* sends rollout changes to flag streams */
-bool watch_stream_catch_up(struct node *n);  /* returns true if more work is ready */
-void watch_stream_progress(struct node *n);  /* runs at each progress interval */
-void watch_stream_no_leader(struct node *n); /* ends the streams that require a leader */
+void watch_stream_on_env_change(struct node *n, const struct kv_change *changes, size_t count);
+void watch_stream_on_rollouts(struct node *n);    /* sends rollout changes to flag streams */
+bool watch_stream_catch_up(struct node *n);       /* returns true if more work is ready */
+void watch_stream_progress(struct node *n);       /* runs at each progress interval */
+void watch_stream_end_leaderless(struct node *n); /* ends the streams that require a leader */
 /* Runs each second. Ends the streams that resume from a revision that the state does not have. */
-void watch_stream_ahead(struct node *n);
+void watch_stream_check_future(struct node *n);
 /* True if this member's state was confirmed current at some time after since_ms. */
-bool stream_is_older(struct node *n, int64_t since_ms);
+bool stream_state_current_since(struct node *n, int64_t since_ms);
 void watch_stream_stop_all(struct node *n); /* ends every stream */
 
 /* ---- subscription.c ---- */
@@ -69,20 +69,20 @@ struct peer_delivered;
 
 void subscription_open(struct node *n);
 void subscription_close(struct node *n); /* all calls must have ended */
-void subscription_answered(struct node *n, uint64_t from, const struct peer_delivered *d);
+void summary_on_peer_reply(struct node *n, uint64_t from, const struct peer_delivered *d);
 void subscription_deliver(struct node *n, const struct kv_change *changes, size_t count);
 bool subscription_catch_up(struct node *n);      /* returns true if more work is ready */
 bool subscription_waiting(const struct node *n); /* true if some wait for queue space */
 void subscription_installed(struct node *n);     /* the store has been replaced */
 /* Ends the subscriptions that are no longer permitted after an auth change. */
-void subscription_judge(struct node *n);
+void subscription_reauthorize(struct node *n);
 void subscription_progress(struct node *n); /* runs at each progress interval */
 void subscription_stop_all(struct node *n); /* redirects all clients to other members */
-void subscription_sweep(struct node *n);    /* every second */
+void subscription_tick(struct node *n);     /* every second */
 void subscription_measure(const struct node *n, struct gauges *g);
 
 /* ---- deliveries.c ---- */
 
-enum { DELIVERIES_WAIT_MS = 1000, DELIVERIES_ASKED_MAX = 100 /* concurrent requests */ };
+enum { DELIVERIES_WAIT_MS = 1000, DELIVERIES_REQUESTS_MAX = 100 /* concurrent requests */ };
 
 void deliveries_frame(struct node *n, uint64_t from, const struct peer_frame *f);

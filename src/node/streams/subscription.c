@@ -9,7 +9,7 @@ void subscription_open(struct node *n)
     struct subscriptions *p = mem_zero(&n->alloc, sizeof(*p));
     n->state.streams->subscriptions = p;
     p->hub = watch_open(&n->alloc);
-    subscription_past_open(p);
+    subscription_init_catch_up(p);
     p->table =
         delivery_open(&n->alloc, (size_t)n->params.deliveries_max, n->params.deliveries_keep_ms);
     p->rest.kind = REST_PUSH;
@@ -53,11 +53,11 @@ void subscription_measure(const struct node *n, struct gauges *g)
     g->deliveries_refused = (double)delivered.refused;
 }
 
-void subscription_sweep(struct node *n)
+void subscription_tick(struct node *n)
 {
-    subscription_look_ahead(n);
+    subscription_check_future(n);
     delivery_sweep(n->state.streams->subscriptions->table, loop_wall_ms(n->loop));
-    summary_second(n);
+    summary_tick(n);
 }
 
 /* ---- pacing ---- */
@@ -113,9 +113,9 @@ static struct push_place reconnect_hint(struct node *n, struct arena *arena)
 
 /* ---- sending ---- */
 
-bool push_has_room(const struct push_stream *s)
+bool push_has_queue_space(const struct push_stream *s)
 {
-    return call_queued(s->call) < admit_stream_bytes(s->call->node);
+    return call_queued(s->call) < admit_stream_queue_limit(s->call->node);
 }
 
 void push_send(struct push_stream *s, enum push_tell what, int64_t moves_on, struct span head,
@@ -133,11 +133,11 @@ void push_send(struct push_stream *s, enum push_tell what, int64_t moves_on, str
     buf_span(&b, head);
     buf_span(&b, tail);
     buf_text(&b, "\n\n");
-    call_text(s->call, buf_all(&b));
+    call_send_text(s->call, buf_all(&b));
     buf_close(&b);
 }
 
-struct buf *push_text(struct push_stream *s)
+struct buf *push_message_buffer(struct push_stream *s)
 {
     struct buf *b = &s->call->node->state.streams->subscriptions->text;
     buf_shrink(b, KEEP_BYTES);
@@ -151,10 +151,10 @@ static int64_t resume_revision(const int64_t *id, int64_t revision)
     return id && *id ? 0 : revision;
 }
 
-void push_tell_plain(struct push_stream *s, enum push_tell what, const int64_t *id,
-                     int64_t revision)
+void push_send_notice(struct push_stream *s, enum push_tell what, const int64_t *id,
+                      int64_t revision)
 {
-    struct buf *b = push_text(s);
+    struct buf *b = push_message_buffer(s);
     rest_push_tell(what, id, revision ? &revision : NULL, b);
     push_send(s, what, resume_revision(id, revision), buf_all(b), SPAN_NONE);
 }
@@ -163,7 +163,7 @@ void push_refuse(struct push_stream *s, enum push_tell what, const int64_t *id, 
                  const char *detail)
 {
     struct said *said = s->call->node->state.streams->subscriptions->said;
-    struct buf *b = push_text(s);
+    struct buf *b = push_message_buffer(s);
     s->call->node->metrics.push_errors++;
     if (said && said->stream == s) {
         *said = (struct said){ s, e, detail };
@@ -241,7 +241,7 @@ static void view_close(struct node *n, struct view *v)
 
 /* ---- subscriptions ---- */
 
-void subscription_level(struct subscription *u)
+void subscription_go_live(struct subscription *u)
 {
     if (u->behind)
         watch_remove(u->stream->call->node->state.streams->subscriptions->hub, u->behind);
@@ -263,7 +263,7 @@ void subscription_drop(struct subscription *u)
         u->view->first = u->next;
     if (u->next)
         u->next->prev = u->prev;
-    subscription_level(u);
+    subscription_go_live(u);
     if (u->known)
         delivery_unsubscribe(n->state.streams->subscriptions->table, s->client, u->known);
     if (!u->view->first)
@@ -367,16 +367,17 @@ static void subscribe(struct push_stream *s, const struct push_message *m)
         u->known = delivery_subscribe(p->table, s->client, u->view->scope);
     if (u->known && m->has_reads)
         delivery_reads(p->table, u->known, m->reads);
-    if (call_is_foreign(s->call, m->region)) { /* another region's revisions are meaningless here */
-        push_tell_plain(s, PUSH_SUBSCRIBED, &u->id, kv_revision(n->machine.kv));
-        push_tell_plain(s, PUSH_COMPACTED, &u->id, kv_revision(n->machine.kv));
+    if (call_is_other_region(s->call,
+                             m->region)) { /* another region's revisions are meaningless here */
+        push_send_notice(s, PUSH_SUBSCRIBED, &u->id, kv_revision(n->machine.kv));
+        push_send_notice(s, PUSH_COMPACTED, &u->id, kv_revision(n->machine.kv));
         return;
     }
     int64_t runs = m->has_runs ? m->runs : m->has_revision ? m->revision : 0;
     if (u->known && runs)
         delivery_acknowledge(p->table, u->known, runs, SPAN_NONE, loop_wall_ms(n->loop));
-    push_tell_plain(s, PUSH_SUBSCRIBED, &u->id,
-                    m->has_revision ? m->revision : kv_revision(n->machine.kv));
+    push_send_notice(s, PUSH_SUBSCRIBED, &u->id,
+                     m->has_revision ? m->revision : kv_revision(n->machine.kv));
     if (m->has_revision)
         subscription_resume(u, m);
 }
@@ -398,12 +399,12 @@ static void revoke_identity(struct push_stream *s)
 static bool name_is_reserved(const struct push_stream *s, const struct push_message *m)
 {
     struct node *n = s->call->node;
-    const struct rollout_set *set = rollout_now(config_rollouts(n));
+    const struct rollout_set *set = rollout_active_set(config_rollouts(n));
     const struct push_stream *holder =
         set->n ? delivery_owner(subscription_table(n), m->client, m->instance) : NULL;
     for (size_t i = 0; holder && i < set->n; i++)
-        if (rollout_hears(&set->items[i]->plan, holder->user) &&
-            !rollout_hears(&set->items[i]->plan, s->user))
+        if (rollout_is_reporter(&set->items[i]->plan, holder->user) &&
+            !rollout_is_reporter(&set->items[i]->plan, s->user))
             return true;
     return false;
 }
@@ -474,10 +475,10 @@ static void unsubscribe(struct push_stream *s, const struct push_message *m)
     }
     if (u)
         subscription_drop(u);
-    push_tell_plain(s, PUSH_UNSUBSCRIBED, &m->id, 0);
+    push_send_notice(s, PUSH_UNSUBSCRIBED, &m->id, 0);
 }
 
-void push_take(struct push_stream *s, const struct push_message *m)
+void push_handle_message(struct push_stream *s, const struct push_message *m)
 {
     struct node *n = s->call->node;
     switch (m->ask) {
@@ -494,7 +495,7 @@ void push_take(struct push_stream *s, const struct push_message *m)
         acknowledge(s, m);
         return;
     case PUSH_PING:
-        push_tell_plain(s, PUSH_PONG, m->has_id ? &m->id : NULL, kv_revision(n->machine.kv));
+        push_send_notice(s, PUSH_PONG, m->has_id ? &m->id : NULL, kv_revision(n->machine.kv));
         return;
     case PUSH_ASKS:
         break;
@@ -524,7 +525,7 @@ void subscription_message(struct call *call, struct span text)
     enum err e =
         cluster_has_state(call->node) ? rest_push_read(text, &scratch, &m, &detail) : ERR_UNHEALTHY;
     if (e == ERR_OK)
-        push_take(s, &m);
+        push_handle_message(s, &m);
     else
         push_refuse(s, PUSH_ERROR, e == ERR_BAD_REQUEST && m.has_id ? &m.id : NULL, e,
                     e == ERR_UNHEALTHY ? NULL : detail);
@@ -548,16 +549,16 @@ void subscription_begin(struct call *call)
     p->streams = s;
     p->n_streams++;
     struct push_place place = reconnect_hint(n, &n->turn);
-    struct buf *b = push_text(s);
+    struct buf *b = push_message_buffer(s);
     char name[PUSH_STREAM_NAME];
     if (!call_is_websocket(call)) { /* SSE: also sends EventSource's reconnect delay */
-        say_begin(s, name, sizeof(name));
+        sse_stream_register(s, name, sizeof(name));
         buf_format(b, "retry: %lld\n", (long long)place.reconnect_ms);
-        call_text(call, buf_all(b));
-        b = push_text(s);
+        call_send_text(call, buf_all(b));
+        b = push_message_buffer(s);
     }
-    struct span missing = s->labels.len ? rollout_labels_missing(config_rollouts(n), n->machine.kv,
-                                                                 s->labels, &n->turn)
+    struct span missing = s->labels.len ? rollout_registry_labels(config_rollouts(n), n->machine.kv,
+                                                                  s->labels, &n->turn)
                                         : SPAN_NONE;
     rest_push_welcome(kv_revision(n->machine.kv), n->header.member_id, s->number ? name : NULL,
                       n->params.websocket_ping_interval_ms, missing, &place, b);
@@ -569,7 +570,7 @@ void subscription_begin(struct call *call)
         subscribe(s, asked);
 }
 
-void subscription_stands(struct call *call)
+void subscription_shrink_call(struct call *call)
 {
     struct arena small;
     arena_open_small(&small, call->arena.alloc);
@@ -599,7 +600,7 @@ static void on_call_ended(struct call *call)
         subscription_drop(s->first);
     summary_drop_all(s);
     p->services->drop_all(s);
-    say_end(s);
+    sse_stream_unregister(s);
     if (s->prev)
         s->prev->next = s->next;
     else
@@ -615,7 +616,7 @@ void subscription_stop_all(struct node *n)
     for (struct push_stream *s = n->state.streams->subscriptions->streams, *next; s; s = next) {
         next = s->next;
         struct push_place place = reconnect_hint(n, &n->turn);
-        struct buf *b = push_text(s);
+        struct buf *b = push_message_buffer(s);
         rest_push_goodbye(&place, b);
         push_send(s, PUSH_GOODBYE, 0, buf_all(b), SPAN_NONE);
         call_end(s->call, ERR_STOPPED);
@@ -635,8 +636,8 @@ void subscription_progress(struct node *n)
             quiet = quiet || u->seen <= p->progress;
         }
         s->spoke = false;
-        if (quiet && all && push_has_room(s))
-            push_tell_plain(s, PUSH_PROGRESS, NULL, revision);
+        if (quiet && all && push_has_queue_space(s))
+            push_send_notice(s, PUSH_PROGRESS, NULL, revision);
     }
     p->progress = revision;
 }
@@ -646,13 +647,13 @@ void subscription_installed(struct node *n)
     watch_restart(n->state.streams->subscriptions->hub);
 }
 
-void subscription_judge(struct node *n)
+void subscription_reauthorize(struct node *n)
 {
     if (!auth_enabled(n->machine.auth))
         return;
     for (struct push_stream *s = n->state.streams->subscriptions->streams, *after; s; s = after) {
         after = s->next;
-        summary_judge(s);
+        summary_reauthorize(s);
         n->state.streams->subscriptions->services->judge(s);
         for (struct subscription *u = s->first, *next; u; u = next) {
             next = u->sibling;

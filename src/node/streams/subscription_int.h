@@ -60,20 +60,20 @@ struct said {
 
 /* ---- subscription.c ---- */
 
-bool push_has_room(const struct push_stream *s);
+bool push_has_queue_space(const struct push_stream *s);
 /* Sends head and tail as one message. moves_on is the revision after which a reconnecting client
  * resumes, or 0 if this message does not advance it. */
 void push_send(struct push_stream *s, enum push_tell what, int64_t moves_on, struct span head,
                struct span tail);
 /* Returns the shared message buffer, emptied. It is valid until the next call. */
-struct buf *push_text(struct push_stream *s);
-void push_tell_plain(struct push_stream *s, enum push_tell what, const int64_t *id,
-                     int64_t revision);
+struct buf *push_message_buffer(struct push_stream *s);
+void push_send_notice(struct push_stream *s, enum push_tell what, const int64_t *id,
+                      int64_t revision);
 void push_refuse(struct push_stream *s, enum push_tell what, const int64_t *id, enum err e,
                  const char *detail);
 /* Checks that the stream's user may read all the ranges. */
 enum err push_permits(struct push_stream *s, const struct push_range *ranges, size_t count);
-void push_take(struct push_stream *s, const struct push_message *m);
+void push_handle_message(struct push_stream *s, const struct push_message *m);
 
 /* ---- subscription_summary.c ---- */
 
@@ -81,12 +81,13 @@ void summary_subscribe(struct push_stream *s, const struct push_message *m);
 bool summary_find(const struct push_stream *s, int64_t id);
 bool summary_unsubscribe(struct push_stream *s, int64_t id); /* false if not found */
 void summary_drop_all(struct push_stream *s);
-void summary_judge(struct push_stream *s); /* ends subscriptions that are no longer permitted */
-void summary_second(struct node *n);
+void summary_reauthorize(
+    struct push_stream *s); /* ends subscriptions that are no longer permitted */
+void summary_tick(struct node *n);
 
 /* ---- subscription_sse.c ---- */
 
 enum { PUSH_STREAM_NAME = 33 }; /* 32 hex digits and a NUL */
 /* Assigns an SSE stream its number and writes the name by which the client refers to it. */
-void say_begin(struct push_stream *s, char *name, size_t size);
-void say_end(struct push_stream *s);
+void sse_stream_register(struct push_stream *s, char *name, size_t size);
+void sse_stream_unregister(struct push_stream *s);

@@ -5,7 +5,7 @@
 #include "node/streams/subscription_int.h"
 
 /* A stream's name is the ID of its member followed by its number on that member. */
-void say_begin(struct push_stream *s, char *name, size_t size)
+void sse_stream_register(struct push_stream *s, char *name, size_t size)
 {
     struct node *n = s->call->node;
     do
@@ -16,7 +16,7 @@ void say_begin(struct push_stream *s, char *name, size_t size)
              (unsigned long long)s->number);
 }
 
-void say_end(struct push_stream *s)
+void sse_stream_unregister(struct push_stream *s)
 {
     if (s->number)
         map_remove(&s->call->node->state.streams->subscriptions->by_number, s->number);
@@ -75,7 +75,7 @@ static enum err find_stream(struct call *call, struct push_stream **out, const c
     return span_equal(owner, call->rest->request.author) ? ERR_OK : ERR_PERMISSION_DENIED;
 }
 
-void subscription_say(struct call *call)
+void subscription_on_sse_post(struct call *call)
 {
     struct node *n = call->node;
     struct push_stream *s = NULL;
@@ -85,7 +85,7 @@ void subscription_say(struct call *call)
     if (said.err == ERR_OK) {
         said.stream = s;
         n->state.streams->subscriptions->said = &said;
-        push_take(s, call->rest->push);
+        push_handle_message(s, call->rest->push);
         n->state.streams->subscriptions->said = NULL;
     }
     if (said.err == ERR_OK)

@@ -40,8 +40,8 @@ enum { SUMMARY_SINCE = 4 }; /* first PEER_VERSION that supports summary queries 
 static void send_summary(struct summary_sub *u)
 {
     struct push_stream *s = u->stream;
-    struct buf *b = push_text(s);
-    if (!push_has_room(s))
+    struct buf *b = push_message_buffer(s);
+    if (!push_has_queue_space(s))
         return; /* a later summary supersedes this one */
     rest_push_head(PUSH_DELIVERIES, u->id, b);
     push_send(s, PUSH_DELIVERIES, 0, buf_all(b), buf_all(&u->of->tail));
@@ -122,7 +122,7 @@ static void poll_all_members(struct node *n, struct summary *y)
         merge_and_send(n, y);
 }
 
-void summary_second(struct node *n)
+void summary_tick(struct node *n)
 {
     for (struct summary *y = n->state.streams->subscriptions->summaries; y; y = y->next) {
         if (y->waiting)
@@ -131,7 +131,7 @@ void summary_second(struct node *n)
     }
 }
 
-void subscription_answered(struct node *n, uint64_t from, const struct peer_delivered *d)
+void summary_on_peer_reply(struct node *n, uint64_t from, const struct peer_delivered *d)
 {
     struct summary *y = n->state.streams->subscriptions->summaries;
     while (y && (y->id != d->id || !y->waiting))
@@ -237,7 +237,7 @@ void summary_subscribe(struct push_stream *s, const struct push_message *m)
     y->first = u;
     s->sums = u;
     s->n++;
-    push_tell_plain(s, PUSH_SUBSCRIBED, &u->id, kv_revision(n->machine.kv));
+    push_send_notice(s, PUSH_SUBSCRIBED, &u->id, kv_revision(n->machine.kv));
     if (y->known)
         send_summary(u);
     else if (!y->waiting)
@@ -268,7 +268,7 @@ void summary_drop_all(struct push_stream *s)
         drop_subscription(s->sums);
 }
 
-void summary_judge(struct push_stream *s)
+void summary_reauthorize(struct push_stream *s)
 {
     for (struct summary_sub *u = s->sums, *next; u; u = next) {
         int64_t id = u->id;

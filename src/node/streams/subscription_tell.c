@@ -5,7 +5,7 @@
 
 static void send_changes(struct subscription *u, int64_t revision, struct span tail)
 {
-    struct buf *b = push_text(u->stream);
+    struct buf *b = push_message_buffer(u->stream);
     rest_push_head(PUSH_CHANGES, u->id, b);
     push_send(u->stream, PUSH_CHANGES, u->id ? 0 : revision, buf_all(b), tail);
     u->seen = revision;
@@ -27,7 +27,7 @@ static void resend_rollout_values(struct subscription *u)
     struct node *n = u->stream->call->node;
     const struct delivery_scope *s = u->view->scope;
     if (u->relabeled && u->relabeled >= kv_compact_revision(n->machine.kv) &&
-        waves_since(n, s, u->relabeled)) {
+        waves_active_since(n, s, u->relabeled)) {
         struct waves_step w = waves_between(n, u->relabeled, u->seen, &n->turn);
         w.anew = true;
         struct span text = waves_text(n, &w, s, u->stream->labels, &n->turn);
@@ -43,7 +43,7 @@ static void note_due(struct subscription *u, int64_t runs)
 {
     struct node *n = u->stream->call->node;
     if (!u->known || runs >= u->seen || runs < kv_compact_revision(n->machine.kv) ||
-        !waves_since(n, u->view->scope, runs))
+        !waves_active_since(n, u->view->scope, runs))
         return;
     struct waves_step w = waves_between(n, runs, u->seen, &n->turn);
     if (waves_text(n, &w, u->view->scope, u->stream->labels, &n->turn).len)
@@ -61,7 +61,7 @@ static void fall_behind(struct subscription *u, int64_t revision)
     size_t count = rest_push_ranges(u->view->scope, &scratch, ranges);
     if (count > 1)
         ranges[0] = rest_push_whole(u->view->scope);
-    u->waves = waves_since(n, u->view->scope, revision - 1);
+    u->waves = waves_active_since(n, u->view->scope, revision - 1);
     if (u->waves)
         ranges[0] = (struct push_range){ keys_prefix(KEYS_CONFIG), keys_end(KEYS_ROLLOUT) };
     struct watch_spec spec = { .key = ranges[0].key,
@@ -72,7 +72,7 @@ static void fall_behind(struct subscription *u, int64_t revision)
     CHECK(!u->behind && revision > 0 && revision <= kv_revision(n->machine.kv));
     u->behind = watch_add(n->state.streams->subscriptions->hub, &spec, kv_revision(n->machine.kv));
     arena_close(&scratch);
-    parts_again(n);
+    node_request_iteration(n);
 }
 
 /* Resumes a subscription by first sending the changes after the client's revision. */
@@ -98,7 +98,7 @@ void subscription_resume(struct subscription *u, const struct push_message *m)
         return;
     if (revision + 1 < kv_compact_revision(kv)) {
         n->metrics.push_compacted++;
-        push_tell_plain(u->stream, PUSH_COMPACTED, &u->id, now);
+        push_send_notice(u->stream, PUSH_COMPACTED, &u->id, now);
         return;
     }
     size_t count = rest_push_levels(kv, s, revision, &n->turn, levels);
@@ -108,23 +108,23 @@ void subscription_resume(struct subscription *u, const struct push_message *m)
     if (same)
         fall_behind(u, revision + 1);
     else
-        push_tell_plain(u->stream, PUSH_ENVIRONMENT, &u->id, now);
+        push_send_notice(u->stream, PUSH_ENVIRONMENT, &u->id, now);
 }
 
 /* If a client has seen a revision that this member lacks although it is up to date, the cluster was
  * restored from a backup. The client is then told to read everything again. */
-void subscription_look_ahead(struct node *n)
+void subscription_check_future(struct node *n)
 {
     struct subscriptions *p = n->state.streams->subscriptions;
     int64_t revision = kv_revision(n->machine.kv);
     bool some = false;
     for (struct push_stream *s = p->ahead ? p->streams : NULL; s; s = s->next)
         for (struct subscription *u = s->first; u; u = u->sibling) {
-            if (u->ahead_ms && u->seen > revision && stream_is_older(n, u->ahead_ms)) {
+            if (u->ahead_ms && u->seen > revision && stream_state_current_since(n, u->ahead_ms)) {
                 n->metrics.push_compacted++;
                 u->seen = revision;
                 u->relabeled = 0;
-                push_tell_plain(s, PUSH_COMPACTED, &u->id, revision);
+                push_send_notice(s, PUSH_COMPACTED, &u->id, revision);
             }
             u->ahead_ms = u->seen > revision ? u->ahead_ms : 0;
             if (!u->ahead_ms)
@@ -186,9 +186,9 @@ static bool update_inheritance(struct node *n, struct view *v, int64_t revision)
     s->due = revision;
     for (struct subscription *u = v->first, *next; u; u = next) {
         next = u->next;
-        subscription_level(u);
+        subscription_go_live(u);
         if (subscription_permitted(u->stream, s) == ERR_OK) {
-            push_tell_plain(u->stream, PUSH_ENVIRONMENT, &u->id, revision);
+            push_send_notice(u->stream, PUSH_ENVIRONMENT, &u->id, revision);
             continue;
         }
         int64_t id = u->id;
@@ -205,8 +205,8 @@ static bool update_inheritance(struct node *n, struct view *v, int64_t revision)
 static struct waves_step newest_step(const struct node *n)
 {
     int64_t revision = kv_revision(n->machine.kv);
-    return (struct waves_step){ .before = rollout_before(config_rollouts(n)),
-                                .after = rollout_now(config_rollouts(n)),
+    return (struct waves_step){ .before = rollout_previous_set(config_rollouts(n)),
+                                .after = rollout_active_set(config_rollouts(n)),
                                 .from = revision - 1,
                                 .revision = revision };
 }
@@ -216,7 +216,7 @@ static struct waves_step newest_step(const struct node *n)
 static void read_waves_too(struct subscription *u, int64_t revision)
 {
     int64_t next = u->behind->next_revision > u->seen ? u->behind->next_revision : u->seen + 1;
-    subscription_level(u);
+    subscription_go_live(u);
     fall_behind(u, next < revision ? next : revision);
 }
 
@@ -226,7 +226,7 @@ static bool send_per_subscriber(struct node *n, struct view *v, struct view_chan
 {
     struct waves_step w = newest_step(n);
     v->told = w.revision;
-    if (!waves_matter(&w, v->scope))
+    if (!waves_affect_scope(&w, v->scope))
         return false;
     w.changes = h.changes;
     w.n = h.n;
@@ -236,7 +236,7 @@ static bool send_per_subscriber(struct node *n, struct view *v, struct view_chan
         if (u->behind || u->seen >= w.revision)
             continue;
         struct span text = waves_text(n, &w, v->scope, u->stream->labels, &n->apply);
-        if (text.len && push_has_room(u->stream)) {
+        if (text.len && push_has_queue_space(u->stream)) {
             send_own_changes(u, w.revision, text);
         } else if (text.len) {
             fall_behind(u, w.revision);
@@ -262,7 +262,7 @@ static void send_to_view(struct node *n, struct view *v, const struct watch_batc
     for (struct subscription *u = v->first; u; u = u->next) {
         if (u->behind || u->seen >= revision)
             continue;
-        if (push_has_room(u->stream)) {
+        if (push_has_queue_space(u->stream)) {
             send_changes(u, revision, buf_all(tail));
         } else {
             fall_behind(u, revision);
@@ -305,16 +305,16 @@ static size_t revision_end(const struct watch_batch *b, size_t from)
 }
 
 /* Encodes a batch of history once for all subscribers of a view that get it in the same step. */
-static const struct view_past *encode_history(struct node *n, struct view *v,
-                                              const struct watch_batch *b)
+static const struct view_history *encode_history(struct node *n, struct view *v,
+                                                 const struct watch_batch *b)
 {
     struct subscriptions *p = n->state.streams->subscriptions;
     struct buf *tail = &p->tail;
-    struct view_past *past = v->past;
+    struct view_history *past = v->past;
     if (past && v->past_step == p->step && past->changes == b->changes && past->n == b->n)
         return past;
-    past = ARENA_NEW(&n->apply, struct view_past);
-    *past = (struct view_past){ b->changes, b->n, ARENA_ARRAY(&n->apply, struct span, b->n) };
+    past = ARENA_NEW(&n->apply, struct view_history);
+    *past = (struct view_history){ b->changes, b->n, ARENA_ARRAY(&n->apply, struct span, b->n) };
     for (size_t i = 0, end; i < b->n; i = end) {
         end = revision_end(b, i);
         buf_shrink(tail, KEEP_BYTES);
@@ -336,7 +336,7 @@ static void send_rollout_history(struct node *n, struct subscription *u,
     size_t i = 0;
     if (from < kv_compact_revision(n->machine.kv)) {
         n->metrics.push_compacted++;
-        push_tell_plain(u->stream, PUSH_COMPACTED, &u->id, ++from);
+        push_send_notice(u->stream, PUSH_COMPACTED, &u->id, ++from);
         i = revision_end(batch, 0);
     }
     arena_open(&scratch, &n->alloc);
@@ -345,7 +345,7 @@ static void send_rollout_history(struct node *n, struct subscription *u,
         end = revision_end(batch, i);
         waves_advance(n, &w, batch->changes + i, end - i, &scratch);
         struct span text = waves_text(n, &w, u->view->scope, u->stream->labels, &scratch);
-        if (text.len && !push_has_room(u->stream)) {
+        if (text.len && !push_has_queue_space(u->stream)) {
             watch_fall_behind(n->state.streams->subscriptions->hub, batch->watcher, w.revision);
             break;
         }
@@ -363,13 +363,13 @@ static void send_history(struct node *n, const struct watch_batch *batch)
         send_rollout_history(n, u, batch);
         return;
     }
-    const struct view_past *past = encode_history(n, u->view, batch);
+    const struct view_history *past = encode_history(n, u->view, batch);
     for (size_t i = 0, end; i < batch->n; i = end) {
         int64_t revision = batch->changes[i]->now->mod_revision;
         end = revision_end(batch, i);
         if (!past->texts[i].len)
             continue;
-        if (!push_has_room(u->stream)) {
+        if (!push_has_queue_space(u->stream)) {
             watch_fall_behind(n->state.streams->subscriptions->hub, batch->watcher, revision);
             return;
         }
@@ -381,8 +381,8 @@ static void send_history(struct node *n, const struct watch_batch *batch)
 
 static void caught_up(struct node *n, struct subscription *u, enum push_tell what)
 {
-    subscription_level(u);
-    push_tell_plain(u->stream, what, &u->id, kv_revision(n->machine.kv));
+    subscription_go_live(u);
+    push_send_notice(u->stream, what, &u->id, kv_revision(n->machine.kv));
 }
 
 static void on_caught_up(struct node *n, struct watcher *w)
@@ -405,7 +405,7 @@ static bool has_drained(const struct watcher *w)
 {
     const struct subscription *u = w->owner;
     const struct call *call = u->stream->call;
-    return call_queued(call) <= admit_stream_bytes(call->node) / 2;
+    return call_queued(call) <= admit_stream_queue_limit(call->node) / 2;
 }
 
 bool subscription_waiting(const struct node *n)
@@ -417,10 +417,10 @@ bool subscription_waiting(const struct node *n)
 
 bool subscription_catch_up(struct node *n)
 {
-    return catch_up_turn(n, &n->state.streams->subscriptions->catching);
+    return catch_up_run(n, &n->state.streams->subscriptions->catching);
 }
 
-void subscription_past_open(struct subscriptions *p)
+void subscription_init_catch_up(struct subscriptions *p)
 {
     p->catching = (struct catch_up){ .hub = p->hub,
                                      .has_room = has_drained,

@@ -9,13 +9,13 @@ struct view {
     struct watcher *watchers[PUSH_RANGES_MAX + 1];
     size_t n_watchers;
     struct subscription *first;
-    struct view_past *past; /* the history last encoded; valid while p->step equals past_step */
+    struct view_history *past; /* the history last encoded; valid while p->step equals past_step */
     uint64_t past_step;
     int64_t told; /* the last revision delivered to the view */
 };
 
 /* A batch of history, encoded once for all subscribers of a view. */
-struct view_past {
+struct view_history {
     const struct kv_change **changes;
     size_t n;
     struct span *texts; /* indexed by each revision's first change; empty if nothing to send */
@@ -42,12 +42,12 @@ enum { OF_VIEW, OF_SUBSCRIPTION }; /* values of a watcher's id */
 void subscription_watch(struct node *n, struct view *v);
 void subscription_unwatch(struct node *n, struct view *v);
 /* Removes the history watcher, so that the view serves the subscription live. */
-void subscription_level(struct subscription *u);
+void subscription_go_live(struct subscription *u);
 void subscription_drop(struct subscription *u);
 enum err subscription_permitted(struct push_stream *s, const struct delivery_scope *scope);
 
 /* ---- subscription_send.c ---- */
 
-void subscription_past_open(struct subscriptions *p);
+void subscription_init_catch_up(struct subscriptions *p);
 void subscription_resume(struct subscription *u, const struct push_message *m);
-void subscription_look_ahead(struct node *n); /* runs each second */
+void subscription_check_future(struct node *n); /* runs each second */

@@ -11,10 +11,10 @@ struct waves_text {
     struct span text;
 };
 
-bool waves_matter(const struct waves_step *w, const struct delivery_scope *scope)
+bool waves_affect_scope(const struct waves_step *w, const struct delivery_scope *scope)
 {
-    return rest_push_rolled(scope, w->after) ||
-           (w->before != w->after && rest_push_rolled(scope, w->before));
+    return rest_push_scope_in_rollout(scope, w->after) ||
+           (w->before != w->after && rest_push_scope_in_rollout(scope, w->before));
 }
 
 struct span waves_text(struct node *n, struct waves_step *w, const struct delivery_scope *scope,
@@ -39,11 +39,12 @@ struct span waves_text(struct node *n, struct waves_step *w, const struct delive
     return t->text;
 }
 
-bool waves_since(const struct node *n, const struct delivery_scope *scope, int64_t revision)
+bool waves_active_since(const struct node *n, const struct delivery_scope *scope, int64_t revision)
 {
     const struct rollout_index *x = config_rollouts(n);
     return scope->kind != DELIVERY_DRAFTS &&
-           (rollout_since(x) > revision || rest_push_rolled(scope, rollout_now(x)));
+           (rollout_unchanged_since(x) > revision ||
+            rest_push_scope_in_rollout(scope, rollout_active_set(x)));
 }
 
 struct waves_step waves_between(const struct node *n, int64_t from, int64_t revision,
@@ -51,8 +52,8 @@ struct waves_step waves_between(const struct node *n, int64_t from, int64_t revi
 {
     const struct rollout_index *x = config_rollouts(n);
     struct waves_step w = { .from = from > 1 ? from : 1, .revision = revision > 1 ? revision : 1 };
-    w.before = rollout_at(x, n->machine.kv, w.from, arena);
-    w.after = from == revision ? w.before : rollout_at(x, n->machine.kv, w.revision, arena);
+    w.before = rollout_set_at(x, n->machine.kv, w.from, arena);
+    w.after = from == revision ? w.before : rollout_set_at(x, n->machine.kv, w.revision, arena);
     return w;
 }
 
@@ -69,7 +70,7 @@ void waves_advance(const struct node *n, struct waves_step *w, const struct kv_c
                               .changes = changes,
                               .n = count };
     for (size_t i = 0; i < count && !touched; i++)
-        touched = rollout_set_touched(w->before, kv_key(changes[i]->now));
+        touched = rollout_set_depends_on(w->before, kv_key(changes[i]->now));
     if (touched)
-        w->after = rollout_at(config_rollouts(n), n->machine.kv, revision, arena);
+        w->after = rollout_set_at(config_rollouts(n), n->machine.kv, revision, arena);
 }

@@ -19,9 +19,9 @@ struct waves_step waves_between(const struct node *n, int64_t from, int64_t revi
 void waves_advance(const struct node *n, struct waves_step *w, const struct kv_change **changes,
                    size_t count, struct arena *arena);
 /* Returns false if no rollout affects the scope, so all its subscribers get the same changes. */
-bool waves_matter(const struct waves_step *w, const struct delivery_scope *scope);
+bool waves_affect_scope(const struct waves_step *w, const struct delivery_scope *scope);
 /* True if rollouts may have affected the scope at any revision after this one. */
-bool waves_since(const struct node *n, const struct delivery_scope *scope, int64_t revision);
+bool waves_active_since(const struct node *n, const struct delivery_scope *scope, int64_t revision);
 /* Returns the message body that follows rest_push_head for a subscriber with these labels, or an
  * empty span if there is nothing to send. */
 struct span waves_text(struct node *n, struct waves_step *w, const struct delivery_scope *scope,

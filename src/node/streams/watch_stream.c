@@ -80,7 +80,7 @@ static void on_call_ended(struct call *call)
 
 static bool has_queue_space(const struct watch_stream *s)
 {
-    return call_queued(s->call) < admit_stream_bytes(s->node);
+    return call_queued(s->call) < admit_stream_queue_limit(s->node);
 }
 
 /* ---- sending ---- */
@@ -92,7 +92,7 @@ static enum rest_watch_form form_of(const struct watch_stream *s)
 
 static void emit_text(void *context, struct span text)
 {
-    call_text(context, text);
+    call_send_text(context, text);
 }
 
 /* Returns how many changes, starting at `from`, fit in one message: whole revisions up to the size
@@ -131,7 +131,7 @@ static bool send_deferred(struct watch_stream *s, const struct watch_batch *batc
         bytes += PAIR_BYTES + batch->changes[i]->now->value_size;
     if (bytes < DEFER_FROM_BYTES || batch->watcher->fragment)
         return false;
-    struct arena *outbound = call_outbound(s->call);
+    struct arena *outbound = call_deferred_arena(s->call);
     if (!outbound)
         return false;
     bytes = 0;
@@ -249,7 +249,7 @@ static bool is_ofrep(const struct watch_stream *s)
 
 /* These changes are not in the history, so they are sent even if the queue is full; there is only
  * one per wave. Other watches see only stored values. */
-void watch_stream_rollouts(struct node *n)
+void watch_stream_on_rollouts(struct node *n)
 {
     struct kv_change *changes;
     size_t count = rollout_flag_changes(config_rollouts(n), n->machine.kv, &n->apply, &changes);
@@ -291,7 +291,7 @@ static void end_compacted(struct node *n, struct watcher *w)
     }
     remove_watcher(s, w);
     if (!s->ends && !s->call->flagd)
-        call_text(s->call, rest_watch_compacted(compacted, form_of(s), &n->apply));
+        call_send_text(s->call, rest_watch_compacted(compacted, form_of(s), &n->apply));
     if (!s->ends)
         end_later(s, s->call->flagd ? ERR_COMPACTED : ERR_OK); /* the client reconnects */
 }
@@ -301,7 +301,7 @@ static void end_compacted(struct node *n, struct watcher *w)
 static bool has_drained(const struct watcher *w)
 {
     const struct watch_stream *s = w->owner;
-    return call_queued(s->call) <= admit_stream_bytes(s->node) / 2;
+    return call_queued(s->call) <= admit_stream_queue_limit(s->node) / 2;
 }
 
 /* Once the stream's queue is full, pauses all its watchers so that none reads history in vain. */
@@ -327,7 +327,7 @@ static void on_step_done(struct node *n)
     end_marked_streams(n);
 }
 
-void watch_stream_open_all(struct node *n)
+void watch_stream_init(struct node *n)
 {
     n->state.streams->alike.arena = &n->apply;
     n->state.streams->behind = (struct catch_up){ .hub = n->state.streams->hub,
@@ -340,7 +340,7 @@ void watch_stream_open_all(struct node *n)
 
 bool watch_stream_catch_up(struct node *n)
 {
-    return catch_up_turn(n, &n->state.streams->behind);
+    return catch_up_run(n, &n->state.streams->behind);
 }
 
 /* ---- requests ---- */
@@ -355,7 +355,7 @@ static void send_created(struct watch_stream *s, int64_t id)
     } else if (s->call->flagd) {
         call_flagd_ready(s->call);
     } else if (!s->first) { /* only for the stream's first watcher */
-        call_text(s->call, rest_watch_ready(revision, form_of(s), &n->turn));
+        call_send_text(s->call, rest_watch_ready(revision, form_of(s), &n->turn));
     }
 }
 
@@ -411,9 +411,9 @@ static void add_watcher(struct watch_stream *s, const struct request *request, e
     send_created(s, id);
     /* The client may have missed a wave. */
     if (is_ofrep(s) && !s->first && r->start_revision > 0 &&
-        r->start_revision <= rollout_since(config_rollouts(n)))
-        call_text(s->call,
-                  rest_watch_compacted(kv_revision(n->machine.kv), REST_REFETCH, &n->turn));
+        r->start_revision <= rollout_unchanged_since(config_rollouts(n)))
+        call_send_text(s->call,
+                       rest_watch_compacted(kv_revision(n->machine.kv), REST_REFETCH, &n->turn));
     if (!s->etcd && r->start_revision > kv_revision(n->machine.kv) + 1) {
         s->ahead = r->start_revision - 1;
         s->ahead_ms = loop_now_ms(n->loop);
@@ -426,7 +426,7 @@ static void add_watcher(struct watch_stream *s, const struct request *request, e
     s->first = w;
     map_set(&s->watchers, (uint64_t)id, w);
     if (!w->synced)
-        parts_again(n);
+        node_request_iteration(n);
 }
 
 static void remove_by_id(struct watch_stream *s, int64_t id)
@@ -445,7 +445,7 @@ static void remove_by_id(struct watch_stream *s, int64_t id)
     answer_progress(s);
 }
 
-bool watch_stream_asked(const struct watch_stream *s)
+bool watch_stream_has_request(const struct watch_stream *s)
 {
     return s->asked;
 }
@@ -469,9 +469,9 @@ void watch_stream_request(struct watch_stream *s, const struct request *r, enum 
 struct span stream_user(struct call *call, struct span *user)
 {
     struct request r = { .type = REQUEST_WATCH_ADD };
-    if (!user->len && login_of(call, &r) == ERR_OK && r.auth_revision)
+    if (!user->len && login_set_author(call, &r) == ERR_OK && r.auth_revision)
         *user = arena_copy(&call->arena, r.author); /* the watch started before auth was enabled */
-    return login_lost(call, *user) ? SPAN_NONE : *user;
+    return login_is_revoked(call, *user) ? SPAN_NONE : *user;
 }
 
 static void end_denied(struct watch_stream *s, struct watcher *w, enum err e)
@@ -485,7 +485,8 @@ static void end_denied(struct watch_stream *s, struct watcher *w, enum err e)
         return;
     }
     if (!s->etcd) {
-        call_text(s->call, rest_watch_denied(kv_revision(n->machine.kv), form_of(s), &n->apply));
+        call_send_text(s->call,
+                       rest_watch_denied(kv_revision(n->machine.kv), form_of(s), &n->apply));
         call_end(s->call, ERR_OK);
         return;
     }
@@ -514,7 +515,7 @@ static void reauthorize_stream(struct watch_stream *s)
 
 /* Checks all streams immediately, so that no further event reaches a user who has lost
  * permission. */
-void watch_stream_judge(struct node *n)
+void watch_stream_reauthorize(struct node *n)
 {
     if (!auth_enabled(n->machine.auth))
         return;
@@ -543,7 +544,7 @@ static void send_periodic_progress(struct watch_stream *s)
     }
     answer_progress(s);
     if (!s->etcd && !s->call->flagd && !spoke && room && all_caught_up(s))
-        call_text(s->call, rest_watch_progress(revision, form_of(s), &n->apply));
+        call_send_text(s->call, rest_watch_progress(revision, form_of(s), &n->apply));
 }
 
 void watch_stream_progress(struct node *n)
@@ -570,7 +571,7 @@ static bool inherits_from(const struct watch_stream *s, struct span environment)
     return false;
 }
 
-void watch_stream_environments(struct node *n, const struct kv_change *changes, size_t count)
+void watch_stream_on_env_change(struct node *n, const struct kv_change *changes, size_t count)
 {
     for (size_t i = 0; i < count; i++) {
         struct span key = kv_key(changes[i].now);
@@ -585,30 +586,30 @@ void watch_stream_environments(struct node *n, const struct kv_change *changes, 
     }
 }
 
-bool stream_is_older(struct node *n, int64_t since_ms)
+bool stream_state_current_since(struct node *n, int64_t since_ms)
 {
     return replica_age_ms(n) < loop_now_ms(n->loop) - since_ms;
 }
 
 /* A client that resumes from a revision that a restored state lacks would get no events until the
  * store reaches it. It is told to read everything again instead. */
-void watch_stream_ahead(struct node *n)
+void watch_stream_check_future(struct node *n)
 {
     int64_t revision = kv_revision(n->machine.kv);
     for (struct watch_stream *s = n->state.streams->watches, *next; s; s = next) {
         next = s->next;
         if (s->ahead <= revision || s->call->ended) {
             s->ahead = 0;
-        } else if (stream_is_older(n, s->ahead_ms)) {
+        } else if (stream_state_current_since(n, s->ahead_ms)) {
             n->metrics.watch_compacted++;
-            call_text(s->call, rest_watch_compacted(revision, form_of(s), &n->apply));
+            call_send_text(s->call, rest_watch_compacted(revision, form_of(s), &n->apply));
             call_end(s->call, ERR_OK); /* the client reconnects */
         }
     }
     arena_reset(&n->apply);
 }
 
-void watch_stream_no_leader(struct node *n)
+void watch_stream_end_leaderless(struct node *n)
 {
     for (struct watch_stream *s = n->state.streams->watches, *next; s; s = next) {
         next = s->next;

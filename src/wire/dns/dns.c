@@ -189,7 +189,7 @@ void dns_split(struct span name, struct dns_name *out)
         out->at[out->n++] = (uint8_t)at;
 }
 
-bool dns_labels(struct span text, uint8_t *out, size_t max, size_t *len)
+bool dns_append_labels(struct span text, uint8_t *out, size_t max, size_t *len)
 {
     while (text.len) {
         const uint8_t *dot = memchr(text.data, '.', text.len);
@@ -354,7 +354,7 @@ size_t dns_put_text(struct dns_answer *a, struct dns_ref owner, struct span text
     return p ? offset_of(a, p) : 0;
 }
 
-void dns_take_back(struct dns_answer *a, size_t len, uint16_t n)
+void dns_remove_records(struct dns_answer *a, size_t len, uint16_t n)
 {
     CHECK(len <= a->len && n <= a->counts[a->section]);
     a->len = len;

@@ -82,7 +82,7 @@ static inline struct span dns_label(const struct dns_name *n, size_t i)
 
 /* Appends a dotted name such as "web.service" in wire format, without the root. "" appends nothing.
  * Returns false if a label is empty or too long, or if the name does not fit. */
-bool dns_labels(struct span text, uint8_t *out, size_t max, size_t *len);
+bool dns_append_labels(struct span text, uint8_t *out, size_t max, size_t *len);
 
 /* ---- responses ---- */
 
@@ -106,10 +106,10 @@ struct dns_ref {
     struct span labels;
     size_t rest;
 };
-#define DNS_ASKED ((struct dns_ref){ SPAN_NONE, DNS_QUESTION_AT })
+#define DNS_QUESTION_NAME ((struct dns_ref){ SPAN_NONE, DNS_QUESTION_AT })
 /* Refers to a name (including its root) already written at offset `at`. Pointers cannot reach
  * beyond 16 KiB, so there the name is repeated. */
-static inline struct dns_ref dns_again(size_t at, struct span name)
+static inline struct dns_ref dns_ref_to_name(size_t at, struct span name)
 {
     bool near = at < 0x4000;
     return (struct dns_ref){ near ? SPAN_NONE : span_of(name.data, name.len - 1), near ? at : 0 };
@@ -141,7 +141,7 @@ size_t dns_put_soa(struct dns_answer *a, struct dns_ref owner, const struct dns_
 size_t dns_put_text(struct dns_answer *a, struct dns_ref owner, struct span text);
 
 /* Removes the last n records of the current section by truncating the message to len bytes. */
-void dns_take_back(struct dns_answer *a, size_t len, uint16_t n);
+void dns_remove_records(struct dns_answer *a, size_t len, uint16_t n);
 
 /* Writes the header and, for EDNS, the OPT record. Returns the length of the message. */
 size_t dns_end(struct dns_answer *a, enum dns_code code);

@@ -17,11 +17,11 @@ static void answer(const struct dns_question *q, uint8_t wish, size_t most)
     struct dns_soa soa = { zone, { SPAN("\1p"), zone.rest }, 1, 2, 3, 4, 5 };
     dns_begin(&a, q, room, most);
     for (int i = 0; i < wish; i++) {
-        size_t srv = dns_put_srv(&a, DNS_ASKED, (struct dns_srv){ 1, 2, 3 }, whole);
+        size_t srv = dns_put_srv(&a, DNS_QUESTION_NAME, (struct dns_srv){ 1, 2, 3 }, whole);
         if (srv)
-            dns_put(&a, dns_again(srv + DNS_SRV_TARGET, whole), DNS_A, SPAN("1234"));
-        dns_put_text(&a, DNS_ASKED, span_of(words, (size_t)i * 3));
-        dns_put_name(&a, zone, DNS_CNAME, DNS_ASKED);
+            dns_put(&a, dns_ref_to_name(srv + DNS_SRV_TARGET, whole), DNS_A, SPAN("1234"));
+        dns_put_text(&a, DNS_QUESTION_NAME, span_of(words, (size_t)i * 3));
+        dns_put_name(&a, zone, DNS_CNAME, DNS_QUESTION_NAME);
     }
     dns_section(&a, DNS_AUTHORITIES);
     dns_put_soa(&a, zone, &soa);

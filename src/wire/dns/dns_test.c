@@ -38,16 +38,16 @@ TEST(dns_reads_questions)
     uint8_t room[DNS_UDP_BYTES];
     struct dns_question q;
     struct dns_name name;
-    struct span m = dns_ask(room, "Web.Service.consul", DNS_SRV, DNS_EDNS("\x10", "\0"));
+    struct span m = dns_build_query(room, "Web.Service.consul", DNS_SRV, DNS_EDNS("\x10", "\0"));
     EXPECT(dns_read(m, &q) && q.code == DNS_OK && q.id == 0x1234 && q.type == DNS_SRV &&
            q.class == DNS_IN && q.edns && q.offered == 4096);
     dns_split(q.name, &name);
     EXPECT(name.n == 3 && span_is(dns_label(&name, 0), "web") &&
            span_is(dns_label(&name, 1), "service") && span_is(dns_label(&name, 2), "consul"));
-    m = dns_ask(room, "a", DNS_A,
-                DNS_EDNS("\0", "\x10")); /* RFC 6891 6.2.3: smaller sizes count as 512 */
+    m = dns_build_query(room, "a", DNS_A,
+                        DNS_EDNS("\0", "\x10")); /* RFC 6891 6.2.3: smaller sizes count as 512 */
     EXPECT(dns_read(m, &q) && q.offered == DNS_UDP_BYTES);
-    m = dns_ask(room, "", DNS_NS, SPAN_NONE);
+    m = dns_build_query(room, "", DNS_NS, SPAN_NONE);
     EXPECT(dns_read(m, &q) && q.code == DNS_OK && q.name.len == 1 && !q.edns);
     dns_split(q.name, &name);
     EXPECT(name.n == 0);
@@ -148,21 +148,22 @@ TEST(dns_writes_each_record)
     size_t len = 0;
     struct span target = SPAN("\1t\6consul");
     struct span subnet = SPAN("\0\0\x29\x10\0\0\0\x80\0\0\x0b\0\x08\0\7\0\1\x18\0\x0a\1\2");
-    EXPECT(dns_read(dns_ask(ask, "wEb.Consul", DNS_ANY, subnet), &q) && q.code == DNS_OK);
+    EXPECT(dns_read(dns_build_query(ask, "wEb.Consul", DNS_ANY, subnet), &q) && q.code == DNS_OK);
     struct dns_ref zone = { SPAN_NONE, DNS_QUESTION_AT + 4 };
-    EXPECT(dns_labels(SPAN("ns.dc1"), label, sizeof(label), &len));
+    EXPECT(dns_append_labels(SPAN("ns.dc1"), label, sizeof(label), &len));
     struct dns_ref server = { span_of(label, len), zone.rest };
     dns_begin(&a, &q, room, sizeof(room));
     target.len++; /* include the root */
-    EXPECT(dns_put(&a, DNS_ASKED, DNS_A, SPAN("\x0a\1\2\3")));
-    size_t srv = dns_put_srv(&a, DNS_ASKED, (struct dns_srv){ 1, 2, 8080 }, target);
-    EXPECT(dns_put_text(&a, DNS_ASKED, SPAN("k=v")) && dns_put_text(&a, DNS_ASKED, SPAN_NONE));
+    EXPECT(dns_put(&a, DNS_QUESTION_NAME, DNS_A, SPAN("\x0a\1\2\3")));
+    size_t srv = dns_put_srv(&a, DNS_QUESTION_NAME, (struct dns_srv){ 1, 2, 8080 }, target);
+    EXPECT(dns_put_text(&a, DNS_QUESTION_NAME, SPAN("k=v")) &&
+           dns_put_text(&a, DNS_QUESTION_NAME, SPAN_NONE));
     dns_section(&a, DNS_AUTHORITIES);
     EXPECT(dns_put_name(&a, zone, DNS_NS, server));
     struct dns_soa soa = { server, { SPAN("\1p"), 0 }, 70000, 3600, 600, 86400, 0 };
     EXPECT(dns_put_soa(&a, zone, &soa));
     dns_section(&a, DNS_ADDITIONALS);
-    EXPECT(dns_put(&a, dns_again(srv + DNS_SRV_TARGET, target), DNS_AAAA,
+    EXPECT(dns_put(&a, dns_ref_to_name(srv + DNS_SRV_TARGET, target), DNS_AAAA,
                    SPAN("\xfd\0\0\0\0\0\0\0\0\0\0\0\0\0\0\1")));
     EXPECT(strcmp(dns_show(&text, span_of(room, dns_end(&a, DNS_OK))),
                   "0 aa q wEb.Consul ANY; an wEb.Consul A 10.1.2.3; "
@@ -182,24 +183,25 @@ TEST(dns_cuts_answers_at_their_bound)
     struct dns_question q;
     struct dns_answer a;
     int n = 0;
-    EXPECT(dns_read(dns_ask(ask, "a", DNS_A, DNS_EDNS("\2", "\0")), &q));
+    EXPECT(dns_read(dns_build_query(ask, "a", DNS_A, DNS_EDNS("\2", "\0")), &q));
     dns_begin(&a, &q, room, DNS_UDP_BYTES);
-    while (dns_put(&a, DNS_ASKED, DNS_A, SPAN("\x0a\1\2\3")))
+    while (dns_put(&a, DNS_QUESTION_NAME, DNS_A, SPAN("\x0a\1\2\3")))
         n++;
     EXPECT(n == (512 - 12 - 7 - 11) / 16 && a.cut);
     size_t len = a.len;
-    dns_take_back(&a, len - 16, 1);
+    dns_remove_records(&a, len - 16, 1);
     a.cut = false;
     dns_section(&a, DNS_ADDITIONALS); /* omitting additional records is not truncation */
-    EXPECT(!dns_put_text(&a, DNS_ASKED, span_of(large, sizeof(large))) && !a.cut);
-    EXPECT(dns_put(&a, DNS_ASKED, DNS_A, SPAN("\x0a\1\2\3")) && a.len == len);
+    EXPECT(!dns_put_text(&a, DNS_QUESTION_NAME, span_of(large, sizeof(large))) && !a.cut);
+    EXPECT(dns_put(&a, DNS_QUESTION_NAME, DNS_A, SPAN("\x0a\1\2\3")) && a.len == len);
     EXPECT(dns_end(&a, DNS_OK) <= DNS_UDP_BYTES && room[7] == n - 1 && room[11] == 2);
     /* Over TCP, names can be written beyond the reach of compression pointers. */
     dns_begin(&a, &q, room, sizeof(room));
     while (a.len < 0x4000)
-        EXPECT(dns_put_text(&a, DNS_ASKED, span_of(large, sizeof(large))));
-    size_t srv = dns_put_srv(&a, DNS_ASKED, (struct dns_srv){ 1, 1, 1 }, span_of("\1t", 3));
-    EXPECT(dns_put(&a, dns_again(srv + DNS_SRV_TARGET, span_of("\1t", 3)), DNS_A, SPAN("1234")));
+        EXPECT(dns_put_text(&a, DNS_QUESTION_NAME, span_of(large, sizeof(large))));
+    size_t srv = dns_put_srv(&a, DNS_QUESTION_NAME, (struct dns_srv){ 1, 1, 1 }, span_of("\1t", 3));
+    EXPECT(
+        dns_put(&a, dns_ref_to_name(srv + DNS_SRV_TARGET, span_of("\1t", 3)), DNS_A, SPAN("1234")));
     EXPECT(strstr(dns_show(&text, span_of(room, dns_end(&a, DNS_OK))), "0 aa q a A; an a TXT"));
 }
 
@@ -210,19 +212,20 @@ TEST(dns_fills_answers_to_the_last_byte)
     uint8_t ask[DNS_UDP_BYTES];
     struct dns_question q;
     struct dns_answer a;
-    EXPECT(dns_read(dns_ask(ask, "a", DNS_ANY, SPAN_NONE), &q));
+    EXPECT(dns_read(dns_build_query(ask, "a", DNS_ANY, SPAN_NONE), &q));
     for (size_t len = 1; len <= 480; len++) {
         size_t strings = (len + DNS_TEXT_MAX - 1) / DNS_TEXT_MAX;
         dns_begin(&a, &q, room, sizeof(room));
         /* Name pointer, fixed fields (RFC 1035 3.2.1), data. */
         size_t begin = a.len, need = 2 + 10 + len + strings;
         bool fits = begin + need <= sizeof(room);
-        EXPECT((dns_put_text(&a, DNS_ASKED, span_of(large, len)) != 0) == fits && a.cut == !fits);
+        EXPECT((dns_put_text(&a, DNS_QUESTION_NAME, span_of(large, len)) != 0) == fits &&
+               a.cut == !fits);
         EXPECT(a.len == begin + (fits ? need : 0));
         size_t left = sizeof(room) - a.len;
         if (fits && left > 13) { /* fill the remaining space exactly */
-            EXPECT(!dns_put(&a, DNS_ASKED, DNS_A, span_of(large, left - 12 + 1)) && a.cut);
-            EXPECT(dns_put(&a, DNS_ASKED, DNS_A, span_of(large, left - 12)));
+            EXPECT(!dns_put(&a, DNS_QUESTION_NAME, DNS_A, span_of(large, left - 12 + 1)) && a.cut);
+            EXPECT(dns_put(&a, DNS_QUESTION_NAME, DNS_A, span_of(large, left - 12)));
             EXPECT(dns_end(&a, DNS_OK) == sizeof(room));
         }
     }
@@ -238,7 +241,7 @@ TEST(dns_tells_whether_dnssec_was_wanted)
         uint8_t ask[DNS_UDP_BYTES];
         struct dns_question q;
         struct dns_answer a;
-        EXPECT(dns_read(dns_ask(ask, "a", DNS_A, opts[wanted]), &q) && q.dnssec == wanted);
+        EXPECT(dns_read(dns_build_query(ask, "a", DNS_A, opts[wanted]), &q) && q.dnssec == wanted);
         dns_begin(&a, &q, room, sizeof(room));
         size_t len = dns_end(&a, DNS_OK);
         EXPECT(room[len - 10] == 0 && room[len - 9] == 0x29 && room[len - 4] == wanted << 7);
@@ -249,15 +252,15 @@ TEST(dns_makes_labels)
 {
     uint8_t out[DNS_NAME_MAX];
     size_t len = 0;
-    EXPECT(dns_labels(SPAN("a.bc"), out, sizeof(out), &len) && len == 5 &&
+    EXPECT(dns_append_labels(SPAN("a.bc"), out, sizeof(out), &len) && len == 5 &&
            memcmp(out, "\1a\2bc", 5) == 0);
-    EXPECT(dns_labels(SPAN("d"), out, 7, &len) && len == 7);
-    EXPECT(!dns_labels(SPAN("e"), out, 8, &len));
+    EXPECT(dns_append_labels(SPAN("d"), out, 7, &len) && len == 7);
+    EXPECT(!dns_append_labels(SPAN("e"), out, 8, &len));
     static const char *const bad[] = {
         ".", ".a", "a.", "a..b", "a234567890123456789012345678901234567890123456789012345678901234"
     };
     for (size_t i = 0; i < sizeof(bad) / sizeof(bad[0]); i++) {
         len = 0;
-        EXPECT(!dns_labels(span_text(bad[i]), out, sizeof(out), &len));
+        EXPECT(!dns_append_labels(span_text(bad[i]), out, sizeof(out), &len));
     }
 }

@@ -11,8 +11,8 @@ struct dns_text {
     size_t len;
 };
 
-__attribute__((format(printf, 2, 3))) static inline void dns_say(struct dns_text *t,
-                                                                 const char *format, ...)
+__attribute__((format(printf, 2, 3))) static inline void dns_text_append(struct dns_text *t,
+                                                                         const char *format, ...)
 {
     va_list args;
     va_start(args, format);
@@ -31,7 +31,7 @@ static inline unsigned dns_number(struct span m, size_t at)
 
 /* Formats the name at `at` and returns the offset after it. Pointers must point backwards, so the
  * loop terminates. */
-static inline size_t dns_say_name(struct dns_text *t, struct span m, size_t at)
+static inline size_t dns_format_name(struct dns_text *t, struct span m, size_t at)
 {
     size_t end = 0, before = at, bytes = 0;
     for (bool first = true;; first = false) {
@@ -49,33 +49,33 @@ static inline size_t dns_say_name(struct dns_text *t, struct span m, size_t at)
         CHECK(label < 64 && at + 1 + label <= m.len && bytes <= DNS_NAME_MAX);
         if (label == 0)
             break;
-        dns_say(t, "%s%.*s", first ? "" : ".", (int)label, (const char *)m.data + at + 1);
+        dns_text_append(t, "%s%.*s", first ? "" : ".", (int)label, (const char *)m.data + at + 1);
         at += 1u + label;
     }
     return end ? end : at + 1;
 }
 
-static inline void dns_say_text(struct dns_text *t, struct span data)
+static inline void dns_format_txt(struct dns_text *t, struct span data)
 {
     while (data.len) {
         CHECK(data.data[0] < data.len);
-        dns_say(t, "\"%.*s\"", data.data[0], (const char *)data.data + 1);
+        dns_text_append(t, "\"%.*s\"", data.data[0], (const char *)data.data + 1);
         data = span_from(data, 1u + data.data[0]);
     }
 }
 
-static inline void dns_say_soa(struct dns_text *t, struct span m, size_t at, size_t end)
+static inline void dns_format_soa(struct dns_text *t, struct span m, size_t at, size_t end)
 {
-    at = dns_say_name(t, m, at);
-    dns_say(t, " ");
-    at = dns_say_name(t, m, at);
+    at = dns_format_name(t, m, at);
+    dns_text_append(t, " ");
+    at = dns_format_name(t, m, at);
     CHECK(at + 20 == end);
     for (size_t i = 0; i < 20; i += 4)
-        dns_say(t, " %u", dns_number(m, at + i) << 16 | dns_number(m, at + i + 2));
+        dns_text_append(t, " %u", dns_number(m, at + i) << 16 | dns_number(m, at + i + 2));
 }
 
-static inline void dns_say_data(struct dns_text *t, struct span m, unsigned type, size_t at,
-                                size_t len)
+static inline void dns_format_rdata(struct dns_text *t, struct span m, unsigned type, size_t at,
+                                    size_t len)
 {
     char address[INET6_ADDRSTRLEN] = "";
     CHECK(at + len <= m.len);
@@ -83,28 +83,29 @@ static inline void dns_say_data(struct dns_text *t, struct span m, unsigned type
     case DNS_A:
     case DNS_AAAA:
         CHECK(len == (type == DNS_A ? 4 : 16));
-        dns_say(
+        dns_text_append(
             t, "%s",
             inet_ntop(type == DNS_A ? AF_INET : AF_INET6, m.data + at, address, sizeof(address)));
         break;
     case DNS_SRV:
-        dns_say(t, "%u %u %u ", dns_number(m, at), dns_number(m, at + 2), dns_number(m, at + 4));
+        dns_text_append(t, "%u %u %u ", dns_number(m, at), dns_number(m, at + 2),
+                        dns_number(m, at + 4));
         for (size_t i = at + 6; m.data[i]; i += 1u + m.data[i])
             CHECK(m.data[i] < 64); /* RFC 2782: not compressed */
-        CHECK(dns_say_name(t, m, at + 6) == at + len);
+        CHECK(dns_format_name(t, m, at + 6) == at + len);
         break;
     case DNS_SOA:
-        dns_say_soa(t, m, at, at + len);
+        dns_format_soa(t, m, at, at + len);
         break;
     case DNS_TXT:
-        dns_say_text(t, span_of(m.data + at, len));
+        dns_format_txt(t, span_of(m.data + at, len));
         break;
     case DNS_OPT:
         for (size_t i = 0; i < len; i++)
-            dns_say(t, "%02x", m.data[at + i]);
+            dns_text_append(t, "%02x", m.data[at + i]);
         break;
     default:
-        CHECK(dns_say_name(t, m, at) == at + len);
+        CHECK(dns_format_name(t, m, at) == at + len);
     }
 }
 
@@ -133,23 +134,24 @@ static inline const char *dns_show(struct dns_text *t, struct span m)
     unsigned flags = dns_number(m, 2), questions = dns_number(m, 4);
     size_t at = DNS_HEADER_BYTES;
     CHECK(flags & 0x8000 && questions <= 1);
-    dns_say(t, "%u%s%s", flags & 15, flags & 0x400 ? " aa" : "", flags & 0x200 ? " tc" : "");
+    dns_text_append(t, "%u%s%s", flags & 15, flags & 0x400 ? " aa" : "",
+                    flags & 0x200 ? " tc" : "");
     if (questions) {
-        dns_say(t, " q ");
-        at = dns_say_name(t, m, at);
-        dns_say(t, " %s", dns_type_name(dns_number(m, at)));
+        dns_text_append(t, " q ");
+        at = dns_format_name(t, m, at);
+        dns_text_append(t, " %s", dns_type_name(dns_number(m, at)));
         at += 4;
     }
     for (size_t s = 0; s < 3; s++)
         for (unsigned n = dns_number(m, 6 + 2 * s); n > 0; n--) {
-            dns_say(t, "; %s ", sections[s]);
-            at = dns_say_name(t, m, at);
+            dns_text_append(t, "; %s ", sections[s]);
+            at = dns_format_name(t, m, at);
             unsigned type = dns_number(m, at);
             size_t len = dns_number(m, at + 8);
-            dns_say(t, "%s%s ", type == DNS_OPT ? "" : " ", dns_type_name(type));
+            dns_text_append(t, "%s%s ", type == DNS_OPT ? "" : " ", dns_type_name(type));
             if (type == DNS_OPT)
-                dns_say(t, "%u.%u ", m.data[at + 4], m.data[at + 5]);
-            dns_say_data(t, m, type, at + 10, len);
+                dns_text_append(t, "%u.%u ", m.data[at + 4], m.data[at + 5]);
+            dns_format_rdata(t, m, type, at + 10, len);
             at += 10 + len;
         }
     CHECK(at == m.len);
@@ -157,13 +159,13 @@ static inline const char *dns_show(struct dns_text *t, struct span m)
 }
 
 /* Builds a query for a name such as "web.service.consul". opt is an additional record, or empty. */
-static inline struct span dns_ask(uint8_t room[DNS_UDP_BYTES], const char *name, unsigned type,
-                                  struct span opt)
+static inline struct span dns_build_query(uint8_t room[DNS_UDP_BYTES], const char *name,
+                                          unsigned type, struct span opt)
 {
     const uint8_t head[] = { 0x12, 0x34, 1, 0, 0, 1, 0, 0, 0, 0, 0, opt.len > 0 };
     size_t len = sizeof(head);
     memcpy(room, head, sizeof(head));
-    CHECK(dns_labels(span_text(name), room, DNS_UDP_BYTES - 100, &len));
+    CHECK(dns_append_labels(span_text(name), room, DNS_UDP_BYTES - 100, &len));
     room[len++] = 0;
     const uint8_t tail[] = { (uint8_t)(type >> 8), (uint8_t)type, 0, DNS_IN };
     memcpy(room + len, tail, sizeof(tail));

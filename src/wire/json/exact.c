@@ -98,10 +98,11 @@ static void wipe(struct buf *b)
     buf_close(b);
 }
 
-static enum err read_marked(struct span text, const struct json_room *room, json_t **out, char *why)
+static enum err read_marked(struct span text, const struct json_read_limits *room, json_t **out,
+                            char *why)
 {
     struct buf marked;
-    buf_open(&marked, json_memory());
+    buf_open(&marked, json_allocator());
     mark_numbers(text, &marked);
     enum err e = json_read_within(buf_all(&marked), room, out, why);
     wipe(&marked);
@@ -110,12 +111,12 @@ static enum err read_marked(struct span text, const struct json_room *room, json
 
 enum err jsonr_read_exact(struct span text, json_t **out, char *why)
 {
-    return read_marked(text, &json_room, out, why);
+    return read_marked(text, &json_read_limits, out, why);
 }
 
 enum err jsonr_read_file(struct span text, bool exact, json_t **out, char *why)
 {
-    const struct json_room room = { JSONR_FILE_BYTES_MAX, JSONR_FILE_VALUES_MAX };
+    const struct json_read_limits room = { JSONR_FILE_BYTES_MAX, JSONR_FILE_VALUES_MAX };
     return exact ? read_marked(text, &room, out, why) : json_read_within(text, &room, out, why);
 }
 
@@ -142,7 +143,7 @@ static void unmark(struct span json, struct buf *out)
 void jsonr_write_exact(const json_t *value, struct buf *out)
 {
     struct buf marked;
-    buf_open(&marked, json_memory());
+    buf_open(&marked, json_allocator());
     jsonr_write(value, &marked);
     unmark(buf_all(&marked), out);
     wipe(&marked);
@@ -151,7 +152,7 @@ void jsonr_write_exact(const json_t *value, struct buf *out)
 json_t *jsonr_string(struct span s)
 {
     struct buf b;
-    buf_open(&b, json_memory());
+    buf_open(&b, json_allocator());
     if (s.len && s.data[0] == MARK)
         buf_u8(&b, MARK);
     buf_span(&b, s);

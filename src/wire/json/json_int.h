@@ -2,10 +2,10 @@
 #pragma once
 #include "wire/json/json.h"
 
-struct json_room {
+struct json_read_limits {
     size_t bytes, values; /* a text that exceeds either limit is rejected */
 };
-extern const struct json_room json_room; /* the limits of jsonr_read */
-struct alloc *json_memory(void);         /* Returns the allocator set by jsonr_use. */
-enum err json_read_within(struct span text, const struct json_room *room, json_t **out,
+extern const struct json_read_limits json_read_limits; /* the limits of jsonr_read */
+struct alloc *json_allocator(void);                    /* Returns the allocator set by jsonr_use. */
+enum err json_read_within(struct span text, const struct json_read_limits *room, json_t **out,
                           char *why) MUST_CHECK;

@@ -121,7 +121,7 @@ const char *oidc_fault_name(enum oidc_fault f)
 
 static void explain_user(struct buf *b, const struct oidc_claims *c)
 {
-    int n = oidc_at_most(c->user_claim, 100);
+    int n = oidc_clamp_length(c->user_claim, 100);
     const char *name = (const char *)c->user_claim.data;
     if (c->email_unproven)
         buf_text(b, "its email is not said to be verified (email_verified)");
@@ -139,9 +139,10 @@ static void explain_audience(struct buf *b, const struct oidc_claims *c,
     struct span ours = w->audiences;
     while (ours.len && ours.data[0] == ',')
         ours = span_from(ours, 1);
-    buf_format(b, "it is made for the audience \"%.*s\"%s, not for %.*s", oidc_at_most(first, 100),
-               (const char *)first.data, c->n_audiences > 1 ? " and others" : "",
-               oidc_at_most(ours, 150), (const char *)ours.data);
+    buf_format(b, "it is made for the audience \"%.*s\"%s, not for %.*s",
+               oidc_clamp_length(first, 100), (const char *)first.data,
+               c->n_audiences > 1 ? " and others" : "", oidc_clamp_length(ours, 150),
+               (const char *)ours.data);
 }
 
 static void explain_time(struct buf *b, const struct oidc_claims *c, const struct oidc_wanted *w,
@@ -166,12 +167,12 @@ static void explain_error(struct buf *b, enum oidc_fault f, const struct oidc_cl
     if (f == OIDC_ISSUER && w->signer.len && is_issuer(c, w->issuer))
         buf_text(b, "its key signs for another tenant");
     else if (f == OIDC_ISSUER)
-        buf_format(b, "it is of the issuer \"%.*s\", not of %.*s", oidc_at_most(c->issuer, 150),
-                   (const char *)c->issuer.data, oidc_at_most(w->issuer, 150),
-                   (const char *)w->issuer.data);
+        buf_format(b, "it is of the issuer \"%.*s\", not of %.*s",
+                   oidc_clamp_length(c->issuer, 150), (const char *)c->issuer.data,
+                   oidc_clamp_length(w->issuer, 150), (const char *)w->issuer.data);
     else if (f == OIDC_TENANT)
         buf_format(b, "it is of the tenant \"%.*s\", which oidc-tenants does not list",
-                   oidc_at_most(c->tenant, 100), (const char *)c->tenant.data);
+                   oidc_clamp_length(c->tenant, 100), (const char *)c->tenant.data);
     else if (f == OIDC_AUDIENCE)
         explain_audience(b, c, w);
     else if (f == OIDC_EXPIRED || f == OIDC_EARLY)

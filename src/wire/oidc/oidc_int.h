@@ -12,7 +12,7 @@ struct span oidc_member(const json_t *object, const char *name, struct arena *ar
  * *front. Returns false if the byte does not occur. */
 bool oidc_cut(struct span *rest, uint8_t at, bool last, struct span *front);
 
-static inline int oidc_at_most(struct span text, size_t max) /* a precision for %.*s */
+static inline int oidc_clamp_length(struct span text, size_t max) /* a precision for %.*s */
 {
     return (int)(text.len < max ? text.len : max);
 }

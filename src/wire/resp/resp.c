@@ -28,39 +28,39 @@ static enum resp_result parse_bulk_or_array(uint8_t mark, struct span *rest, str
     int64_t n;
     if (span_is(out->text, "-1")) {
         *out = (struct resp_item){ .type = RESP_NIL };
-        return RESP_TAKEN;
+        return RESP_PARSED;
     }
     if (!number_read(out->text, &n) || n > RESP_BULK_MAX)
         return RESP_MALFORMED;
     if (mark == '*') {
         *out = (struct resp_item){ .type = RESP_ARRAY, .n = n };
-        return RESP_TAKEN;
+        return RESP_PARSED;
     }
     struct span end;
     if (!span_take(rest, (size_t)n, &out->text) || !span_take(rest, 2, &end))
-        return RESP_SHORT;
-    return span_is(end, "\r\n") ? RESP_TAKEN : RESP_MALFORMED;
+        return RESP_INCOMPLETE;
+    return span_is(end, "\r\n") ? RESP_PARSED : RESP_MALFORMED;
 }
 
 enum resp_result resp_next(struct span *in, struct resp_item *out)
 {
     if (!in->len)
-        return RESP_SHORT;
+        return RESP_INCOMPLETE;
     uint8_t mark = in->data[0];
     bool sized = mark == '$' || mark == '*';
     if (!sized && mark != '+' && mark != '-' && mark != ':')
         return RESP_MALFORMED;
     const uint8_t *end = memchr(in->data, '\n', in->len);
     if (!end)
-        return in->len > RESP_LINE_MAX ? RESP_MALFORMED : RESP_SHORT;
+        return in->len > RESP_LINE_MAX ? RESP_MALFORMED : RESP_INCOMPLETE;
     if (end[-1] != '\r')
         return RESP_MALFORMED;
     size_t len = (size_t)(end - in->data);
     struct span rest = span_from(*in, len + 1);
     *out = (struct resp_item){ .type = mark == '-' ? RESP_ERROR : RESP_TEXT,
                                .text = span_of(in->data + 1, len - 2) };
-    enum resp_result result = sized ? parse_bulk_or_array(mark, &rest, out) : RESP_TAKEN;
-    if (result == RESP_TAKEN)
+    enum resp_result result = sized ? parse_bulk_or_array(mark, &rest, out) : RESP_PARSED;
+    if (result == RESP_PARSED)
         *in = rest;
     return result;
 }

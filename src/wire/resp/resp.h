@@ -17,6 +17,6 @@ struct resp_item {
     struct span text; /* points into the input */
     int64_t n;        /* number of elements of an array */
 };
-enum resp_result { RESP_TAKEN, RESP_SHORT, RESP_MALFORMED };
-/* Consumes one item. The input is unchanged unless the result is RESP_TAKEN. */
+enum resp_result { RESP_PARSED, RESP_INCOMPLETE, RESP_MALFORMED };
+/* Consumes one item. The input is unchanged unless the result is RESP_PARSED. */
 enum resp_result resp_next(struct span *in, struct resp_item *out);

@@ -116,7 +116,7 @@ static enum err report_error(const struct converter *r, char *why)
     return ERR_BAD_REQUEST;
 }
 
-enum err xml_json(struct span text, struct buf *json, char *why)
+enum err xml_to_json(struct span text, struct buf *json, char *why)
 {
     struct converter r = { .depth = 0 };
     if (text.len > XML_BYTES_MAX)
@@ -158,7 +158,7 @@ static size_t xml_char_length(struct span s)
     return n && is_character(c) ? n : 0;
 }
 
-void xml_text(struct span s, struct buf *out)
+void xml_write_text(struct span s, struct buf *out)
 {
     while (s.len) {
         size_t n = xml_char_length(s);
@@ -182,7 +182,7 @@ static bool is_name(uint8_t c, bool first)
     return letter || (!first && ((c >= '0' && c <= '9') || c == '-' || c == '.'));
 }
 
-void xml_name(struct span s, struct buf *out)
+void xml_write_name(struct span s, struct buf *out)
 {
     if (!s.len || !is_name(s.data[0], true))
         buf_u8(out, '_');

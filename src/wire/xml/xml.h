@@ -20,9 +20,9 @@ enum {
 
 /* Appends the conversion to json. On ERR_BAD_REQUEST, why (XML_WHY_MAX bytes) has the line and the
  * reason, and json may hold partial output. On ERR_BODY_TOO_LARGE, why is not set. */
-enum err xml_json(struct span text, struct buf *json, char *why) MUST_CHECK;
+enum err xml_to_json(struct span text, struct buf *json, char *why) MUST_CHECK;
 
 /* Escapes text for an element or attribute. Characters that XML cannot represent become U+FFFD. */
-void xml_text(struct span s, struct buf *out);
+void xml_write_text(struct span s, struct buf *out);
 /* Writes an element name. Characters other than letters, digits, '.', '-' and '_' become '_'. */
-void xml_name(struct span s, struct buf *out);
+void xml_write_name(struct span s, struct buf *out);

@@ -13,15 +13,15 @@ static void check_escaping(struct span text, struct alloc *heap)
     buf_open(&xml, heap);
     buf_open(&json, heap);
     buf_text(&xml, "<");
-    xml_name(text, &xml);
+    xml_write_name(text, &xml);
     buf_text(&xml, " a=\"");
-    xml_text(text, &xml);
+    xml_write_text(text, &xml);
     buf_text(&xml, "\">");
-    xml_text(text, &xml);
+    xml_write_text(text, &xml);
     buf_text(&xml, "</");
-    xml_name(text, &xml);
+    xml_write_name(text, &xml);
     buf_text(&xml, ">");
-    CHECK(xml_json(buf_all(&xml), &json, why) == ERR_OK);
+    CHECK(xml_to_json(buf_all(&xml), &json, why) == ERR_OK);
     buf_close(&xml);
     buf_close(&json);
 }
@@ -37,7 +37,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     alloc_heap(&heap);
     arena_open(&arena, &heap);
     buf_open(&json, &heap);
-    if (xml_json(span_of(data, size), &json, why) == ERR_OK)
+    if (xml_to_json(span_of(data, size), &json, why) == ERR_OK)
         CHECK(jdoc_read(buf_all(&json), &arena, &doc, &fault) == ERR_OK || fault.name.data);
     check_escaping(span_of(data, size), &heap);
     buf_close(&json);

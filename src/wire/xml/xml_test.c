@@ -12,7 +12,7 @@ static const char *read(const char *text)
     struct buf b;
     alloc_heap(&heap);
     buf_open(&b, &heap);
-    enum err e = xml_json(span_text(text), &b, why);
+    enum err e = xml_to_json(span_text(text), &b, why);
     snprintf(out, sizeof(out), "%.*s", e == ERR_OK ? (int)b.len : (int)strlen(why),
              e == ERR_OK ? (const char *)b.data : why);
     buf_close(&b);
@@ -51,12 +51,12 @@ TEST(xml_is_written)
     struct buf b;
     alloc_heap(&heap);
     buf_open(&b, &heap);
-    xml_text(SPAN("a<b> & \"c\" \x01\xff\xc3\xa4\xed\xa0\x80\xef\xbf\xbf"), &b);
+    xml_write_text(SPAN("a<b> & \"c\" \x01\xff\xc3\xa4\xed\xa0\x80\xef\xbf\xbf"), &b);
     EXPECT(span_is(buf_all(&b), "a&lt;b&gt; &amp; &quot;c&quot; \xef\xbf\xbd\xef\xbf\xbd\xc3\xa4"
                                 "\xef\xbf\xbd\xef\xbf\xbd\xef\xbf\xbd"
                                 "\xef\xbf\xbd\xef\xbf\xbd\xef\xbf\xbd"));
     buf_reset(&b);
-    xml_name(SPAN("1 management.port/x"), &b);
+    xml_write_name(SPAN("1 management.port/x"), &b);
     EXPECT(span_is(buf_all(&b), "_1_management.port_x"));
     buf_close(&b);
     EXPECT(heap.used == 0);

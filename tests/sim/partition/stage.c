@@ -211,8 +211,8 @@ void beat_for(int m, int instance, int seconds)
 int port_at(int m, int instance)
 {
     char id = (char)('0' + instance);
-    struct catalog_place at = { SPAN("default"), SPAN("web"), span_text(home->address),
-                                span_of(&id, 1) };
+    struct catalog_key_parts at = { SPAN("default"), SPAN("web"), span_text(home->address),
+                                    span_of(&id, 1) };
     const struct catalog_instance *i = catalog_at(discovery_catalog(member(m)->node), &at);
     return !i || i->hidden ? ABSENT : catalog_status_of(i) > CATALOG_WARNING ? OUT : i->port;
 }
@@ -225,7 +225,7 @@ size_t pending_at(int m)
 uint64_t index_at(int m)
 {
     const struct catalog *c = discovery_catalog(member(m)->node);
-    uint64_t own = catalog_own_index(c, SPAN("default"), SPAN("web"));
+    uint64_t own = catalog_provisional_index(c, SPAN("default"), SPAN("web"));
     return own ? own : (uint64_t)catalog_revision(c, SPAN("default"), SPAN("web")) << 8;
 }
 

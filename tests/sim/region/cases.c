@@ -48,7 +48,7 @@ static void one_revision(void)
     put(A, "r/x");
     site_empty_outbox(A);
     heal();
-    UNTIL(region_comparing(site_state(B), 1));
+    UNTIL(region_is_catching_up(site_state(B), 1));
     int w = put(A, "r/w");
     put(A, "-r/x");
     settle();
@@ -99,7 +99,7 @@ static void half_joined(void)
     world.links[A][B].delay_ms = 500;
     UNTIL(shown(B, "r/x") == x);
     isolate(A);
-    HOLDS(region_comparing(site_state(B), 1));
+    HOLDS(region_is_catching_up(site_state(B), 1));
     put(B, "r/y");
     run(3000);
     HOLDS(shown(C, "r/y") < 0);
@@ -118,12 +118,12 @@ static void second_source_is_behind(void)
     int later = put(A, "r/later");
     mend(A, B);
     world.links[A][B].delay_ms = 500;
-    UNTIL(region_comparing(site_state(B), 1));
+    UNTIL(region_is_catching_up(site_state(B), 1));
     cut(A, B);
-    uint64_t jumps = region_jumps(site_state(B));
+    uint64_t jumps = region_vector_jumps(site_state(B));
     mend(B, C);
-    UNTIL(region_jumps(site_state(B)) != jumps);
-    HOLDS(region_comparing(site_state(B), 1) && shown(B, "r/later") < 0);
+    UNTIL(region_vector_jumps(site_state(B)) != jumps);
+    HOLDS(region_is_catching_up(site_state(B), 1) && shown(B, "r/later") < 0);
     settle();
     HOLDS(shown(B, "r/later") == later);
 }
@@ -139,7 +139,7 @@ static void losers_of_a_comparison(void)
     site_empty_outbox(B);
     heal();
     world.links[B][A].slow = true;
-    UNTIL(shown(B, "r/k") == won && !region_comparing(site_state(B), 1));
+    UNTIL(shown(B, "r/k") == won && !region_is_catching_up(site_state(B), 1));
     settle();
     HOLDS(shown(A, "r/k") == won && has_conflict(A, lost, "concurrent"));
 }
@@ -225,9 +225,10 @@ static void old_origin_after_expulsion(void)
         .region = { .kind = REGION_DO_RECORD, .group = 1, .origin = old, .bytes = r->bytes }
     };
     HOLDS(site_request(A, send).outcome == REGION_ENDED);
-    HOLDS(region_lost(site_state(A), 1, region_applied(site_state(C), 1)) == 1);
+    HOLDS(region_count_lost_records(site_state(A), 1, region_applied_vector(site_state(C), 1)) ==
+          1);
     settle();
-    HOLDS(regions_out(site_table(C)) == REGION_END_REMOVED &&
+    HOLDS(regions_removal_reason(site_table(C)) == REGION_END_REMOVED &&
           try_put(C, "r/k") == ERR_REGION_ABSENT);
     HOLDS(!change(C, (struct region_change){ .kind = REGION_CHANGE_REJOIN }));
     settle();
@@ -317,9 +318,9 @@ static void split(void)
     run(3000);
     HOLDS(site_in(A, 1) && site_in(B, 1) && shown(B, "r/x") == b);
     buf_open(&word, &world.heap);
-    regions_word(site_table(A), site_name(B), &word);
+    regions_gossip_encode(site_table(A), site_name(B), &word);
     HOLDS(!site_command(B, (struct region_command){
-                               .kind = REGION_DO_WORD, .flag = true, .bytes = buf_all(&word) }));
+                               .kind = REGION_DO_GOSSIP, .flag = true, .bytes = buf_all(&word) }));
     buf_close(&word);
     HOLDS(!change(B, (struct region_change){ .kind = REGION_CHANGE_REJOIN }));
     settle();
@@ -594,7 +595,7 @@ static void joins_with_auth_and_seal(void)
         site_command(B, (struct region_command){ .kind = REGION_DO_CLOCK, .proof = i });
         HOLDS(!add_region(A, B));
         settle();
-        HOLDS(regions_refused(site_table(A), &by) == answers[i]);
+        HOLDS(regions_last_refusal(site_table(A), &by) == answers[i]);
         if (i == 0)
             enable_auth(B);
     }
@@ -636,7 +637,7 @@ static void home_moves_in_a_cut(void)
     run(1000);
     site_empty_outbox(C);
     mend(B, C);
-    UNTIL(region_comparing(site_state(B), 1));
+    UNTIL(region_is_catching_up(site_state(B), 1));
     isolate(B);
     run(3000);
     HOLDS(try_put(B, "h/k") == ERR_REGION_MOVING);

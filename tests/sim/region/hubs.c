@@ -21,7 +21,7 @@ static void choose(int i, struct subscription *s, struct region_offer *offers, u
     const struct region_table *t = regions_table(site_table(i));
     int writer = region_find_origin(t, s->origin);
     for (int j = 0; j < SITES; j++)
-        offers[j].has = region_vector_at(region_applied(site_state(j), s->group), s->origin);
+        offers[j].has = region_vector_at(region_applied_vector(site_state(j), s->group), s->origin);
     struct region_choice c = { .hubs = world.hubs,
                                .self = site_name(i),
                                .writer = writer < 0 ? SPAN_NONE : t->regions[writer].name,
@@ -40,8 +40,8 @@ static void choose_in(int i, uint32_t group)
     for (int j = 0; j < SITES; j++)
         offers[j] =
             (struct region_offer){ .name = site_name(j),
-                                   .usable =
-                                       region_sync_takes(world.sites[i].sync, site_name(j), group),
+                                   .usable = region_sync_may_receive(world.sites[i].sync,
+                                                                     site_name(j), group),
                                    .heard = world.now_ms - world.links[j][i].heard_ms <= AWAY_MS };
     for (const struct region_info *r = t->regions; r < t->regions + t->n_regions; r++)
         if (r->origin != regions_origin(site_table(i)) && region_in_group(t, r->name, group))

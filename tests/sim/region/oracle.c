@@ -181,9 +181,9 @@ static void check_values(int i)
     const struct write *best[KEYS_MAX] = { 0 };
     bool settled[GROUPS + 1] = { false };
     for (uint32_t group = 1; group <= GROUPS; group++)
-        settled[group] = site_in(i, group) && !region_comparing(site_state(i), group);
+        settled[group] = site_in(i, group) && !region_is_catching_up(site_state(i), group);
     for (const struct write *w = world.writes; w < world.writes + world.n_writes; w++) {
-        if (w->number > region_vector_at(region_applied(site_state(i), w->group), w->origin))
+        if (w->number > region_vector_at(region_applied_vector(site_state(i), w->group), w->origin))
             continue;
         for (int j = 0; j < w->n; j++)
             if (!best[w->keys[j]] || write_greater(w, best[w->keys[j]]))
@@ -258,15 +258,16 @@ void oracle_disk_lost(int i, const struct write_set *left)
 
 static bool pair_at_rest(int i, int j, uint32_t group)
 {
-    const struct region_vector *applied = region_applied(site_state(i), group);
+    const struct region_vector *applied = region_applied_vector(site_state(i), group);
     struct region_sync_status status = region_sync_status(world.sites[i].sync);
     struct region_move due;
-    return !region_comparing(site_state(i), group) && !region_tombstones(site_state(i)) &&
-           !regions_due(site_table(i), &due) && (world.settings.repair_ms || !status.repairing) &&
+    return !region_is_catching_up(site_state(i), group) && !region_tombstones(site_state(i)) &&
+           !regions_next_due_move(site_table(i), &due) &&
+           (world.settings.repair_ms || !status.repairing) &&
            regions_table(site_table(i))->epoch == regions_table(site_table(j))->epoch &&
            !region_sync_peer(world.sites[i].sync, site_name(j)).forked &&
-           region_vector_covers(region_stable(site_state(i), group), applied) &&
-           region_vector_covers(applied, region_applied(site_state(j), group));
+           region_vector_covers(region_stable_vector(site_state(i), group), applied) &&
+           region_vector_covers(applied, region_applied_vector(site_state(j), group));
 }
 
 static bool all_pairs(bool (*holds)(int i, int j, uint32_t group))
@@ -282,8 +283,8 @@ static bool all_pairs(bool (*holds)(int i, int j, uint32_t group))
 bool at_rest(void)
 {
     for (int i = 0; i < world.n_sites; i++) {
-        if (world.sites[i].alive &&
-            (regions_proposed(site_table(i)) || regions_out(site_table(i)) == REGION_END_EXPELLED))
+        if (world.sites[i].alive && (regions_proposed(site_table(i)) ||
+                                     regions_removal_reason(site_table(i)) == REGION_END_EXPELLED))
             return false;
     }
     return all_pairs(pair_at_rest);
@@ -330,15 +331,15 @@ static void trace_site(int i)
 {
     const struct regions *t = site_table(i);
     trace("%c: origin %04x, out %d, renewing %d, proposal %d awaits %x, %zu tombstones", 'a' + i,
-          (unsigned)regions_origin(t) & 0xffff, regions_out(t), regions_renewing(t),
-          regions_proposed(t) != NULL, regions_awaited(t), region_tombstones(site_state(i)));
+          (unsigned)regions_origin(t) & 0xffff, regions_removal_reason(t), regions_renewing(t),
+          regions_proposed(t) != NULL, regions_unconfirmed(t), region_tombstones(site_state(i)));
     for (uint32_t group = 1; group <= GROUPS; group++) {
-        const struct region_vector *v = region_applied(site_state(i), group);
+        const struct region_vector *v = region_applied_vector(site_state(i), group);
         for (size_t j = 0; j < v->n; j++)
             trace("     %u/%04x:%d chain %04x, comparing %d, joining %d", group,
                   (unsigned)v->items[j].origin & 0xffff, (int)v->items[j].number,
-                  (unsigned)region_chain_at(site_state(i), group, v->items[j].origin) & 0xffff,
-                  region_comparing(site_state(i), group), regions_joining(t, group));
+                  (unsigned)region_last_chain(site_state(i), group, v->items[j].origin) & 0xffff,
+                  region_is_catching_up(site_state(i), group), regions_joining(t, group));
     }
 }
 

@@ -47,11 +47,11 @@ static void answer_polls(int i, int asker)
             q->list.items[at] = q->list.items[--q->list.n];
 }
 
-void quorum_voted(int i, int from, struct message m)
+void quorum_on_vote(int i, int from, struct message m)
 {
     for (struct client *c = world.clients; c < world.clients + world.n_clients; c++)
         if (c->quorum && c->site == i)
-            region_quorum_voted(c->quorum, site_name(from), m.poll.id, m.bytes);
+            region_quorum_on_vote(c->quorum, site_name(from), m.poll.id, m.bytes);
 }
 
 /* ---- the oracle ---- */
@@ -132,7 +132,7 @@ static void run_request(struct client *c)
         world.request = NULL;
         c->refused = c->write < 0 && (c->text[0] != '-' || c->saw >= 0);
     }
-    region_quorum_ran(c->quorum, true, world.now_ms);
+    region_quorum_on_executed(c->quorum, true, world.now_ms);
 }
 
 static enum region_quorum_step next_step(struct client *c)
@@ -170,7 +170,7 @@ struct client *quorum_request(int i, const char *text, struct client how)
     struct kv_op op = c->reads         ? (struct kv_op){ .type = KV_OP_RANGE, .range.key = key }
                       : text[0] == '-' ? (struct kv_op){ .type = KV_OP_DELETE, .del.key = key }
                                        : (struct kv_op){ .type = KV_OP_PUT, .put.key = key };
-    struct region_need need = region_need_of_op(site_state(i), &op);
+    struct region_need need = region_quorum_need_for_op(site_state(i), &op);
     c->quorum = region_quorum_open(world.sites[i].sync, &voters, 1,
                                    c->whole ? (struct region_need){ 0 } : need,
                                    c->reads ? NULL : c->id, world.now_ms);

@@ -102,7 +102,7 @@ struct site {
 
 struct link {
     struct queue queue, polls; /* polls: that have arrived, and wait for their heads */
-    bool cut, slow, greeted; /* slow: records wait, all else passes */
+    bool cut, slow, greeted;   /* slow: records wait, all else passes */
     int64_t delay_ms;
     uint64_t version; /* of the last word */
     uint64_t hang_ups;
@@ -130,9 +130,9 @@ struct world {
     bool jitter;   /* logs and streams move at a random pace */
     bool branched; /* records were lost or given up: the step-by-step oracle no longer applies */
     /* What P10 does not hold against: */
-    bool forgetful;       /* a disk has gone back, and with it its votes */
-    bool restamped;       /* writes have got other stamps */
-    bool wild_clocks;     /* several clocks jump */
+    bool forgetful;   /* a disk has gone back, and with it its votes */
+    bool restamped;   /* writes have got other stamps */
+    bool wild_clocks; /* several clocks jump */
 };
 extern struct world world;
 extern bool tracing;
@@ -232,7 +232,7 @@ struct subscription *hubs_subscription(int i, uint32_t group, uint64_t origin);
 /* how: its first four members. */
 struct client *quorum_request(int i, const char *text, struct client how);
 void quorum_random(int i);
-void quorum_voted(int i, int from, struct message m);
+void quorum_on_vote(int i, int from, struct message m);
 void quorum_tick(int i);
 void quorum_abort(int i);
 void quorum_check_end(void);
@@ -248,4 +248,4 @@ struct directed {
 #name, name                                                                                \
     }
 extern const struct directed directed[], directed_quorum[]; /* each ends with a NULL name */
-bool random_run(uint64_t seed);          /* true: it took a repair to end equal */
+bool random_run(uint64_t seed); /* true: it took a repair to end equal */

@@ -68,21 +68,22 @@ static void fill_outbox(int i)
 {
     struct site *site = &world.sites[i];
     size_t n;
-    const struct region_written *w = region_records(site_state(i), &n);
-    for (size_t j = 0; site->jumps != region_jumps(site_state(i)) && j < site->disk.n_streams;
-         j++) {
+    const struct region_written *w = region_last_records(site_state(i), &n);
+    for (size_t j = 0;
+         site->jumps != region_vector_jumps(site_state(i)) && j < site->disk.n_streams; j++) {
         struct stream *s = &site->disk.streams[j];
-        uint64_t applied = region_vector_at(region_applied(site_state(i), s->group), s->origin);
+        uint64_t applied =
+            region_vector_at(region_applied_vector(site_state(i), s->group), s->origin);
         while (s->newest && s->newest->record.number > applied)
             s->newest = s->newest->before;
     }
-    site->jumps = region_jumps(site_state(i));
+    site->jumps = region_vector_jumps(site_state(i));
     for (; n > 0; n--, w++) {
         struct stream *s = stream_of(i, w->group, w->origin);
         struct stored *r = ARENA_NEW(&world.arena, struct stored);
         MUST(!s->newest || s->newest->record.number < w->number, "P5");
         MUST(w->bytes.len <= REGION_RECORD_BYTES_MAX, "P16");
-        *r = (struct stored){ s->newest, *w, region_chain(w->chain, w->bytes) };
+        *r = (struct stored){ s->newest, *w, region_chain_extend(w->chain, w->bytes) };
         r->record.bytes = arena_copy(&world.arena, w->bytes);
         s->newest = r;
         oracle_record(i, w);
@@ -157,7 +158,7 @@ static void commit(int i, size_t most)
         struct message m = s->log.list.items[s->log.at++];
         apply(i, m.bytes);
         if (m.kind == SYNC_COMMAND)
-            region_sync_applied(s->sync);
+            region_sync_on_applied(s->sync);
     }
 }
 
@@ -228,7 +229,7 @@ static void lead(int i)
         s->sources[j] = region_source_open(s->sync, site_name(j));
     if (site_state(i))
         site_command(i, (struct region_command){ .kind = REGION_DO_CLOCK });
-    region_sync_lead(s->sync, true);
+    region_sync_set_leader(s->sync, true);
 }
 
 /* Its connections end with it. */
@@ -353,7 +354,7 @@ void site_set_back(int i, bool restored)
     step_down(i);
     load(&s->machine, s->backup);
     s->disk = s->backup_disk;
-    s->jumps = region_jumps(site_state(i));
+    s->jumps = region_vector_jumps(site_state(i));
     if (restored) {
         s->disk.n_streams = 0;
         s->cluster = prng_next(&world.random);

@@ -74,7 +74,7 @@ void typed_random(int i)
 {
     site_flush(i);
     /* During a comparison nobody can say what a removal has seen. */
-    bool vague = region_comparing(site_state(i), 1) && !world.branched;
+    bool vague = region_is_catching_up(site_state(i), 1) && !world.branched;
     int type = 1 + pick(vague || pick(2) ? REGION_TYPE_BOUNDED : REGION_TYPES - 1),
         amount = pick(19) - 9;
     struct buf b;
@@ -117,7 +117,7 @@ static void standing(int i, int type, struct operations *out)
     all.n = out->n = 0;
     for (const struct write *w = world.writes; w < world.writes + world.n_writes; w++)
         if (w->type == type &&
-            w->number <= region_vector_at(region_applied(site_state(i), 1), w->origin))
+            w->number <= region_vector_at(region_applied_vector(site_state(i), 1), w->origin))
             all.items[all.n++] = w;
     for (int j = 0; j < all.n; j++) {
         bool stands = !all.items[j]->deletes[0];
@@ -175,7 +175,7 @@ static void check_winner(const struct operations *ops, int type, const char *tex
 void types_check(int i)
 {
     struct operations ops;
-    if (!site_in(i, 1) || region_comparing(site_state(i), 1))
+    if (!site_in(i, 1) || region_is_catching_up(site_state(i), 1))
         return;
     for (int type = 1; type < REGION_TYPES; type++) {
         const char *text = typed_shown(i, type);

@@ -85,9 +85,9 @@ static void hang_up(int a, int b)
     world.links[a][b].hang_ups++;
     world.links[b][a].hang_ups++;
     if (world.sites[a].sync)
-        region_sync_lost(world.sites[a].sync, site_name(b));
+        region_sync_on_disconnect(world.sites[a].sync, site_name(b));
     if (world.sites[b].sync)
-        region_sync_lost(world.sites[b].sync, site_name(a));
+        region_sync_on_disconnect(world.sites[b].sync, site_name(a));
 }
 
 void cut_one_way(int from, int to)
@@ -146,12 +146,12 @@ static void speak(int from, int to)
         return;
     buf_open(&b, &world.heap);
     if (news || world.now_ms % 2000 == 0) {
-        regions_word(site_table(from), site_name(to), &b);
+        regions_gossip_encode(site_table(from), site_name(to), &b);
         send_message(from, to, (struct message){ .kind = WORD, .bytes = buf_all(&b) });
     }
     if (news || (world.now_ms / TICK_MS + from) % 5 == 0) {
         buf_reset(&b);
-        region_beat(site_state(from), site_name(to), &b);
+        region_beat_encode(site_state(from), site_name(to), &b);
         send_message(from, to, (struct message){ .kind = BEAT, .bytes = buf_all(&b) });
     }
     l->version = version;
@@ -164,32 +164,32 @@ static void deliver(int from, int to, struct message m)
     struct site *s = &world.sites[to];
     bool news;
     if (m.kind == WORD) {
-        enum err err = regions_word_news(site_table(to), m.bytes, &world.scratch, &news);
+        enum err err = regions_gossip_check(site_table(to), m.bytes, &world.scratch, &news);
         if (err)
             trace("%c: word of %c: %s", 'a' + to, 'a' + from, err_code(err));
         if (news)
-            site_queue(to, (struct region_command){ .kind = REGION_DO_WORD, .bytes = m.bytes });
+            site_queue(to, (struct region_command){ .kind = REGION_DO_GOSSIP, .bytes = m.bytes });
     } else if (m.kind == BEAT) {
-        CHECK(region_sync_heard(s->sync, site_name(from), m.bytes, world.now_ms) == ERR_OK);
-        region_sync_timed(s->sync, site_name(from), m.sent_ms, m.clock_base_ms);
+        CHECK(region_sync_on_beat(s->sync, site_name(from), m.bytes, world.now_ms) == ERR_OK);
+        region_sync_set_beat_time(s->sync, site_name(from), m.sent_ms, m.clock_base_ms);
         world.links[from][to].greeted = true;
         world.links[from][to].heard_ms = world.now_ms;
     } else if (m.kind == POLL) {
         VEC_PUSH(&world.links[from][to].polls.list, &world.heap, m);
     } else if (m.kind == VOTE) {
-        quorum_voted(to, from, m);
+        quorum_on_vote(to, from, m);
     } else if (m.kind == QUESTION) {
         if (m.bytes.data[0] == QUESTION_OPEN)
             world.sites[from].pinned[to] = s->disk.known;
-        region_source_ask(s->sources[from], m.bytes, world.now_ms);
+        region_source_on_request(s->sources[from], m.bytes, world.now_ms);
     } else {
-        region_sync_answer(s->sync, site_name(from), m.bytes);
+        region_sync_on_reply(s->sync, site_name(from), m.bytes);
     }
 }
 
 static uint64_t last_applied(const void *state, uint32_t group, uint64_t origin)
 {
-    return region_vector_at(region_applied(state, group), origin);
+    return region_vector_at(region_applied_vector(state, group), origin);
 }
 
 /* Asks region_admit as a leader does, both with and without other records in flight. */
@@ -199,7 +199,7 @@ static enum region_admission admit(int to, const struct region_written *w,
     const struct region_state *s = site_state(to);
     struct region_arrival a = { w->group, w->origin, w->chain, r, site_wall_ms(to), NULL, s };
     enum region_admission idle = region_admit(s, &a);
-    bool due = region_judge(s, w->group, w->origin, w->chain, r) == REGION_APPLIED &&
+    bool due = region_check_record(s, w->group, w->origin, w->chain, r) == REGION_APPLIED &&
                !region_hold_ms(s, r->hlc, a.wall_ms);
     a.proposed = last_applied;
     MUST(due == (idle == REGION_PROPOSE) && (!due || region_admit(s, &a) == REGION_PROPOSE), "P16");
@@ -209,7 +209,7 @@ static enum region_admission admit(int to, const struct region_written *w,
 /* Records go into the log whether or not they are due: the state machine must judge. */
 static void stream(int from, int to, uint32_t group, struct region_dot has)
 {
-    uint64_t next = region_vector_at(region_applied(site_state(to), group), has.origin) + 1;
+    uint64_t next = region_vector_at(region_applied_vector(site_state(to), group), has.origin) + 1;
     uint64_t end = next + (world.jitter ? (uint64_t)pick(4) : 1000);
     struct subscription *via = world.hubs ? hubs_subscription(to, group, has.origin) : NULL;
     if (via && via->source != from)
@@ -218,10 +218,10 @@ static void stream(int from, int to, uint32_t group, struct region_dot has)
         const struct stored *s = site_stored(from, group, has.origin, number, true);
         struct region_record r;
         if (number == next &&
-            (!s || s->record.chain != region_chain_at(site_state(to), group, has.origin))) {
-            region_sync_gone(world.sites[to].sync, site_name(from), group);
+            (!s || s->record.chain != region_last_chain(site_state(to), group, has.origin))) {
+            region_sync_on_stream_gone(world.sites[to].sync, site_name(from), group);
             if (via) {
-                region_relay_gone(&via->relay, world.now_ms);
+                region_relay_on_source_gone(&via->relay, world.now_ms);
                 via->source = -1;
             }
         }
@@ -229,7 +229,7 @@ static void stream(int from, int to, uint32_t group, struct region_dot has)
             return;
         CHECK(region_record_decode(s->record.bytes, &world.scratch, &r) == ERR_OK);
         if (via)
-            region_relay_arrived(&via->relay);
+            region_relay_on_records(&via->relay);
         if (admit(to, &s->record, &r) != REGION_PROPOSE &&
             region_hold_ms(site_state(to), r.hlc, site_wall_ms(to)))
             return;
@@ -251,10 +251,10 @@ static void link_tick(int from, int to)
     if (l->slow || !l->greeted || !world.links[to][from].greeted)
         return;
     for (uint32_t group = 1; group <= GROUPS; group++) {
-        const struct region_vector *has = region_applied(site_state(from), group);
-        if (region_vector_covers(region_applied(site_state(to), group), has) ||
-            !region_sync_serves(world.sites[from].sync, site_name(to), group) ||
-            !region_sync_takes(world.sites[to].sync, site_name(from), group))
+        const struct region_vector *has = region_applied_vector(site_state(from), group);
+        if (region_vector_covers(region_applied_vector(site_state(to), group), has) ||
+            !region_sync_may_send(world.sites[from].sync, site_name(to), group) ||
+            !region_sync_may_receive(world.sites[to].sync, site_name(from), group))
             continue;
         for (size_t i = 0; i < has->n; i++)
             stream(from, to, group, has->items[i]);

@@ -54,7 +54,7 @@ static bool is_new(const struct kv_version *v)
 static unsigned who_has(struct node *n, int64_t revision)
 {
     const struct kv *kv = n->machine.kv;
-    const struct rollout_set *set = rollout_at(config_rollouts(n), kv, revision, &memory);
+    const struct rollout_set *set = rollout_set_at(config_rollouts(n), kv, revision, &memory);
     struct span key = key_of(0), labels;
     unsigned in = 0;
     if (set->n > 1)

@@ -35,7 +35,8 @@ static bool over;
 struct host *leader(void)
 {
     for (int i = 0; i < n_nodes; i++)
-        if (hosts[i].up && replica_leads(hosts[i].node) && replica_counts(hosts[i].node))
+        if (hosts[i].up && replica_leads(hosts[i].node) &&
+            replica_is_established_leader(hosts[i].node))
             return &hosts[i];
     return NULL;
 }
@@ -63,7 +64,7 @@ static void write_all(struct host *h, void *context)
                    TTL_S * 1000);
         txn_put(&t, place_of(&instances[i], &n->turn), &value);
     }
-    enum err e = pump_write(n, &t);
+    enum err e = replica_propose_txn(n, &t);
     if (e != ERR_OK)
         violated("instances are not registered: %s", err_text(e));
 }
@@ -71,7 +72,7 @@ static void write_all(struct host *h, void *context)
 static const struct catalog_instance *look(struct host *h, const struct instance *i)
 {
     const struct catalog *c = h->up ? discovery_catalog(h->node) : NULL;
-    struct catalog_place place;
+    struct catalog_key_parts place;
     if (!c || !catalog_key_read(place_of(i, &h->node->turn), CATALOG_SERVICES, &place))
         return NULL;
     return catalog_at(c, &place);
@@ -81,7 +82,7 @@ static void say(struct host *h, void *context)
 {
     const struct catalog_instance *i = look(h, context);
     if (i)
-        heartbeat_heard(h->node, i, 0);
+        heartbeat_on_client(h->node, i, 0);
 }
 
 /* To a member that takes it; a client tries until one does. */

@@ -64,7 +64,7 @@ static void write_all(struct host *h, void *context)
                    PORT + i, i, home->address, PORT + i, INTERVAL_S * 1000, FAILURES);
         txn_put(&t, arena_copy(&n->turn, span_text(key)), &value);
     }
-    if (pump_write(n, &t) != ERR_OK)
+    if (replica_propose_txn(n, &t) != ERR_OK)
         violated("programs are not registered");
 }
 

@@ -181,7 +181,7 @@ size_t udp_receive(struct udp *u, struct udp_datagram **out)
     return u->n;
 }
 
-size_t udp_answer(struct udp *u)
+size_t udp_send_responses(struct udp *u)
 {
     for (size_t i = 0; i < u->n; i++) {
         const struct udp_datagram *d = &u->datagrams[i];

@@ -43,7 +43,7 @@ static void ask(void *context, uint64_t life)
     CHECK(context == &r);
     if (life != r.life)
         return;
-    struct span message = dns_ask(question, "consul", DNS_SOA, SPAN_NONE);
+    struct span message = dns_build_query(question, "consul", DNS_SOA, SPAN_NONE);
     r.next = (r.next + 1) % n_nodes;
     question[0] = 0;
     question[1] = (uint8_t)r.next;

@@ -11,12 +11,12 @@ void slabs_close(struct slabs *s)
     (void)s;
 }
 
-void slabs_hurry(struct slabs *s, struct loop *loop)
+void slabs_prefault_start(struct slabs *s, struct loop *loop)
 {
     (void)s, (void)loop;
 }
 
-void slabs_settle(struct slabs *s)
+void slabs_prefault_stop(struct slabs *s)
 {
     (void)s;
 }
