@@ -29,8 +29,8 @@ struct rollout_options {
 };
 
 struct options {
-    bool quiet; /* of a request that may be refused: nothing is said */
-    bool patient; /* of one that takes long: it waits for minutes */
+    bool quiet;            /* of a request that may be refused: nothing is said */
+    bool patient;          /* of one that takes long: it waits for minutes */
     int64_t bump_revision; /* these four: for node_snapshot, which reads them itself */
     bool mark_compacted, skip_hash_check;
     const char *initial_advertise_peer_urls;
@@ -91,7 +91,7 @@ struct options {
     int64_t port;
     bool any;
     bool given[OPTIONS_MAX]; /* by row of the table of options; see options_given */
-    char **command; /* what stands behind "--", ended by NULL; NULL: nothing */
+    char **command;          /* what stands behind "--", ended by NULL; NULL: nothing */
 };
 
 struct command {
@@ -101,7 +101,7 @@ struct command {
     int (*run)(const struct options *o, struct arena *arena);
 };
 
-const struct command *cli_command(int i); /* the table's i-th; NULL: there are no more */
+const struct command *cli_command(int i);         /* the table's i-th; NULL: there are no more */
 const struct command *cli_find(const char *name); /* NULL: there is none */
 int cli_pkcs11(int argc, char **argv);
 int cli_complete(int argc, char **argv);
@@ -141,7 +141,7 @@ int verb_check_option(const struct options *o, const char *option);
 
 /* Tells what the word that stands first wants behind it, or which words there are. EXIT_USAGE. */
 int cli_usage(const struct options *o);
-void cli_hush(bool hush); /* nothing is said of what goes wrong, until it ends */
+void cli_hush(bool hush);         /* nothing is said of what goes wrong, until it ends */
 void cli_about(const char *what); /* complaints begin with it from now on; NULL: no longer */
 /* The next step after what went wrong, if there is one to tell: a line on standard error. */
 void cli_hint(const char *said);
@@ -230,7 +230,7 @@ bool client_expect(struct client *c, enum err e);
 int own_keys_check(const struct options *o, const struct pb_delete_range_request *m,
                    struct arena *arena);
 
-/* ---- shared.c: keys that regions share ---- */
+/* ---- region_keys.c: keys that regions share ---- */
 
 struct http_header;
 const char *region_session(const struct options *o); /* the token to send; "": none */
@@ -277,7 +277,7 @@ int render_configs(const struct options *o, struct confman *c, const struct conf
 int render_secrets(const struct options *o, struct confman *c, struct rendered *r);
 /* The last of them. EXIT_USAGE: two would be one variable; told. */
 int render_end(const struct rendered *r);
-bool decides_code(const char *variable); /* loading.c: not to be set by who writes a config */
+bool decides_code(const char *variable); /* unsafe_env.c: not to be set by who writes a config */
 /* Ours and these; in the arena. */
 char **rendered_environment(const struct rendered *r, struct arena *arena);
 int rendered_write(const struct rendered *r); /* the files */
@@ -379,7 +379,7 @@ int run_user(const struct options *o, struct arena *arena);
 int run_role(const struct options *o, struct arena *arena);
 int run_account(const struct options *o, struct arena *arena);
 void cli_words(struct jsonw *w, const char *list); /* "a,b" as a list of texts */
-int cli_grant(const struct options *o); /* `role grant` and `role revoke` */
+int cli_grant(const struct options *o);            /* `role grant` and `role revoke` */
 int run_login(const struct options *o, struct arena *arena);
 /* method: as GET /v1/login tells of the issuer. *token is in the arena. */
 int login_by_issuer(const struct options *o, const json_t *method, struct arena *arena,

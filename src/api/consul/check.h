@@ -1,6 +1,6 @@
 /* check: converts a Consul check definition into a catalog check. */
 #pragma once
-#include "api/consul/members.h"
+#include "api/consul/decode.h"
 
 enum optional_bool { OPTIONAL_UNSET, OPTIONAL_FALSE, OPTIONAL_TRUE };
 

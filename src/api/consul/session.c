@@ -1,6 +1,6 @@
 /* Parses the requests and writes the responses of Consul's session endpoints. */
 #include <stdio.h>
-#include "api/consul/members.h"
+#include "api/consul/decode.h"
 #include "base/check.h"
 #include "wire/json/json.h"
 

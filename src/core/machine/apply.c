@@ -2,7 +2,7 @@
 #include "base/crc.h"
 #include "core/machine/long.h"
 #include "core/machine/shared.h"
-#include "core/machine/tell.h"
+#include "core/machine/journaling.h"
 
 /* One command at work. */
 struct apply {

@@ -27,7 +27,7 @@
 
 /* The level is what may stand in the log and in checkpoints: which commands, rules and formats. A
  * build knows all up to MACHINE_LEVEL; in force is what every member of the cluster knows, and it
- * only rises (LEVEL, proposed by the leader: node/replica/level.c). So a member of an older release
+ * only rises (LEVEL, proposed by the leader: node/replica/cluster_version.c). So a member of an older release
  * never meets what it does not know, and one that comes too late says so instead of guessing. The
  * number is the version of the peer protocol that came with it: a release has one for both. Only
  * tests build others (make DEFINES=...). */
@@ -70,8 +70,8 @@ struct machine {
     struct region_state *region; /* NULL until the first command of regions */
     struct regions *regions;     /* its table */
     uint64_t applied_index, applied_term;
-    uint8_t level;   /* in force */
-    uint32_t digest; /* rolling over all commands applied and what they answered, and members */
+    uint8_t level;      /* in force */
+    uint32_t digest;    /* rolling over all commands applied and what they answered, and members */
     struct buf members; /* machine_members_now */
     struct alloc *alloc;
     size_t long_keys; /* commands that delete as many are applied in steps; 0: none are */
@@ -208,7 +208,7 @@ struct request {
         struct {
             int64_t id, ttl_s; /* grant: id 0 lets the node choose */
             bool keys;         /* look: with keys */
-        } lease; /* GRANT, REVOKE, LOOK, RENEW */
+        } lease;               /* GRANT, REVOKE, LOOK, RENEW */
         struct {
             const struct lease_note *items;
             size_t n;
@@ -218,12 +218,12 @@ struct request {
             int64_t id;
             uint64_t as_of;
         } expire;
-        uint8_t level;           /* LEVEL */
+        uint8_t level; /* LEVEL */
         struct {
             uint8_t what;     /* enum journal_what */
             uint64_t cluster; /* RESTORE: which one it is now; it counts once */
             struct span name, more;
-        } tell; /* TELL; author is who asked for it */
+        } tell;                  /* TELL; author is who asked for it */
         struct limit_rule limit; /* LIMIT_SET; LIMIT_DELETE: kind and name alone */
         struct region_command region;
         int64_t hash_revision;
@@ -353,13 +353,13 @@ struct reply {
         struct {
             bool enabled;
             uint64_t revision;
-        } auth; /* AUTH_STATUS */
-        struct auth_names names; /* USER_GET: roles; USER_LIST, ROLE_LIST */
+        } auth;                              /* AUTH_STATUS */
+        struct auth_names names;             /* USER_GET: roles; USER_LIST, ROLE_LIST */
         struct auth_permissions permissions; /* ROLE_GET */
         struct {
             struct span user; /* USER_DELETE, USER_PASSWORD, AUTHENTICATE */
             struct span token_hash;
-            int64_t made_ms; /* AUTHENTICATE: when it was proposed */
+            int64_t made_ms;   /* AUTHENTICATE: when it was proposed */
             struct span token; /* the node's to fill in: the command does not have it */
         } login;
         uint8_t outcome;    /* REGION, of a record: enum region_outcome */

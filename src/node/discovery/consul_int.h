@@ -5,7 +5,7 @@
 #include "node/discovery/access.h"
 #include "node/discovery/consul.h"
 #include "node/discovery/discovery_int.h"
-#include "node/discovery/shares.h"
+#include "node/discovery/response_cache.h"
 #include "node/serve/pipeline.h"
 
 enum {

@@ -2,7 +2,7 @@
 #pragma once
 #include "api/eureka/eureka.h"
 #include "node/discovery/discovery_int.h"
-#include "node/discovery/shares.h"
+#include "node/discovery/response_cache.h"
 #include "node/serve/pipeline.h"
 
 enum {

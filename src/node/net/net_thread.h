@@ -9,7 +9,7 @@
 #include "base/vec.h"
 #include "io/thread/runner.h"
 #include "node/net/net_int.h"
-#include "node/net/parcel.h"
+#include "node/net/preparse.h"
 
 enum {
     /* A thread stops reading while the core's backlog of its events exceeds this size. Each record

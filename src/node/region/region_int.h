@@ -266,7 +266,7 @@ void tasks_close(struct region *r);
 void what_if_lost_work(struct region *r);
 void what_if_lost_close(struct region *r);
 
-/* ---- quorum.c, verdict.c ---- */
+/* ---- quorum.c, health.c ---- */
 
 void quorum_on_poll(struct region *r, const struct channel *c, const struct feed_poll *f);
 void quorum_on_vote(struct region *r, const struct remote *x, const struct feed_vote *v);

@@ -8,7 +8,7 @@
 #include "node/replica/replica_int.h"
 #include "node/replica/peers.h"
 #include "node/replica/reconfigure.h"
-#include "node/replica/telling.h"
+#include "node/replica/cluster_events.h"
 #include "node/replica/transfer.h"
 
 /* ---- the current membership ---- */

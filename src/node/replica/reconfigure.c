@@ -6,7 +6,7 @@
 #include "io/tcp/tcp.h"
 #include "node/replica/replica_int.h"
 #include "node/replica/peers.h"
-#include "node/replica/telling.h"
+#include "node/replica/cluster_events.h"
 
 enum {
     RETRY_MS = 20,          /* delay between attempts */

@@ -1,5 +1,5 @@
 /* A small LRU cache of encoded and compressed discovery responses. */
-#include "node/discovery/shares.h"
+#include "node/discovery/response_cache.h"
 #include <zlib.h>
 #include "base/check.h"
 

@@ -1,5 +1,5 @@
 /* Parses frequent REST requests on a network thread, and recycles their memory. */
-#include "node/net/parcel.h"
+#include "node/net/preparse.h"
 #include "api/rest/rest.h"
 
 enum {

@@ -1,5 +1,5 @@
 /* Proposes journal entries for membership changes and restores. */
-#include "node/replica/telling.h"
+#include "node/replica/cluster_events.h"
 #include <stdio.h>
 #include "node/replica/replica_int.h"
 

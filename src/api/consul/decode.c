@@ -1,5 +1,5 @@
 /* Decodes the fields of JSON objects, driven by tables. */
-#include "api/consul/members.h"
+#include "api/consul/decode.h"
 #include "base/check.h"
 
 enum { NS_PER_MS = 1000000 };

@@ -1,5 +1,5 @@
 /* Builds the journal entry for an applied command that changes something other than keys. */
-#include "core/machine/tell.h"
+#include "core/machine/journaling.h"
 #include "base/check.h"
 #include "base/format.h"
 
