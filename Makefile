@@ -173,8 +173,8 @@ $O/gen/cli/commit.h: always
 	@cmp -s $@.new $@ || mv $@.new $@
 $O/src/cli/version.o: $O/gen/cli/commit.h
 # The web page stands in the binary.
-$O/gen/node/serve/page_files.h: tools/embed.py $(wildcard web/*) ; @python3 tools/embed.py web $@
-$O/src/node/serve/page.o: $O/gen/node/serve/page_files.h
+$O/gen/node/call/page_files.h: tools/embed.py $(wildcard web/*) ; @python3 tools/embed.py web $@
+$O/src/node/call/page.o: $O/gen/node/call/page_files.h
 # All fuzz targets in one, without a fuzzer, for the normal check.
 TARGETS = $(patsubst %_fuzz.c,%,$(notdir $(FUZZ)))
 $O/replay/%_fuzz.o: %_fuzz.c $O/compiler | $(addsuffix .h,$(GEN))

@@ -17,8 +17,8 @@ enum grpc_kind {
     GRPC_HEALTH_WATCH, /* grpc.health.v1.Health/Watch: the status, then its changes */
     GRPC_SNAPSHOT,     /* Maintenance.Snapshot: one request, then a file in chunks */
     GRPC_REFLECTION,   /* grpc.reflection: one response per request */
-    GRPC_OWN_UNARY,    /* api/own: one request, one response */
-    GRPC_OWN_WATCH,    /* api/own: one request, then a stream of changes */
+    GRPC_OWN_UNARY,    /* api/confman: one request, one response */
+    GRPC_OWN_WATCH,    /* api/confman: one request, then a stream of changes */
     GRPC_DISCOVERY,    /* api/xds: a stream of subscriptions in, resources out */
     GRPC_FLAGD_UNARY,  /* api/flagd: one request, one response */
     GRPC_FLAGD_STREAM, /* api/flagd: one request, then a stream of changes */

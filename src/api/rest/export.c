@@ -1,6 +1,6 @@
 /* Export: the configs of an environment as a file of JSON, YAML or NAME="value"
  * lines, page by page: what does not fit the first one is sent as it is made
- * (node/serve/export_stream.c). */
+ * (node/call/export_stream.c). */
 #include "api/rest/change.h"
 #include "api/rest/rest_int.h"
 #include "base/check.h"

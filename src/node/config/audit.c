@@ -6,7 +6,7 @@
 #include "base/check.h"
 #include "io/file/file.h"
 #include "io/tcp/tcp.h"
-#include "node/serve/pipeline.h"
+#include "node/call/pipeline.h"
 #include "wire/json/json.h"
 #include "wire/protobuf/protobuf.h"
 

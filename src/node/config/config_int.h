@@ -9,7 +9,7 @@
 #include "node/host/host.h"
 #include "node/params/slog.h"
 #include "node/replica/replica.h"
-#include "node/serve/serve.h"
+#include "node/call/call.h"
 
 enum {
     AUDIT_LOOK_BYTES_MAX = 64 << 20, /* bytes scanned by one search */

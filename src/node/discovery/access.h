@@ -1,7 +1,7 @@
 /* access: the resources that the APIs of service discovery authorize. */
 #pragma once
 #include "core/catalog/catalog.h"
-#include "node/serve/pipeline.h"
+#include "node/call/pipeline.h"
 
 /* Returns the key range of all instances of a service. ns and service must be escaped as in
  * keys. */

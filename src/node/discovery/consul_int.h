@@ -6,7 +6,7 @@
 #include "node/discovery/consul.h"
 #include "node/discovery/discovery_int.h"
 #include "node/discovery/response_cache.h"
-#include "node/serve/pipeline.h"
+#include "node/call/pipeline.h"
 
 enum {
     CONSUL_CATCH_UP_MS = 250, /* A query waits this long for an index that is ahead of ours. */

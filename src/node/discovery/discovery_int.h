@@ -10,7 +10,7 @@
 #include "node/params/slog.h"
 #include "node/replica/replica.h"
 #include "node/resolver/resolver.h"
-#include "node/serve/serve.h"
+#include "node/call/call.h"
 
 enum {
     DISCOVERY_STEP = 200,        /* records processed between two clock checks */

@@ -3,7 +3,7 @@
 #include "api/eureka/eureka.h"
 #include "node/discovery/discovery_int.h"
 #include "node/discovery/response_cache.h"
-#include "node/serve/pipeline.h"
+#include "node/call/pipeline.h"
 
 enum {
     EUREKA_MARK_MS = 10 * 1000,  /* interval between marks, which date changes */

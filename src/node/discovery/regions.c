@@ -4,7 +4,7 @@
 #include "base/check.h"
 #include "core/region/table.h"
 #include "node/discovery/consul_int.h"
-#include "node/region/region.h"
+#include "node/replication/replication.h"
 
 enum {
     STEP_US = 2000, /* time budget per step of loading or publishing */

@@ -104,7 +104,7 @@ struct parts {
     const struct part *const *table;
     size_t n;
     const struct checkpoint_readers *readers;
-    const struct doors *doors; /* see node/serve/doors.h */
+    const struct doors *doors; /* see node/call/doors.h */
     /* NULL-terminated lists of the frequent callbacks, so that subsystems without them cost nothing
      * per iteration or command. foreign is used instead of changed when no reserved key has
      * changed. */

@@ -7,7 +7,7 @@
 #include "node/host/host.h"
 #include "node/params/slog.h"
 #include "node/replica/replica.h"
-#include "node/serve/serve.h"
+#include "node/call/call.h"
 #include "base/vec.h"
 #include "io/key/key.h"
 #include "node/identity/account.h"

@@ -14,7 +14,7 @@
 #include "node/mesh/mesh.h"
 #include "node/params/slog.h"
 #include "node/secrets/secrets.h"
-#include "node/serve/pipeline.h"
+#include "node/call/pipeline.h"
 
 enum {
     MESH_LEVEL = 8,         /* cluster version from which only administrators can write CA keys */

@@ -8,7 +8,7 @@
 #include "node/config/config.h"
 #include "node/params/slog.h"
 #include "node/provider/provider_int.h"
-#include "node/serve/pipeline.h"
+#include "node/call/pipeline.h"
 #include "wire/jdoc/jdoc.h"
 
 bool provider_exists(const struct node *n, struct span name)

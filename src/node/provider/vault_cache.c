@@ -10,7 +10,7 @@
 #include "io/cipher/cipher.h"
 #include "node/params/slog.h"
 #include "node/provider/provider_int.h"
-#include "node/serve/serve.h"
+#include "node/call/call.h"
 
 enum { KEEP_MIN_MS = 1000, RETRY_MS = 1000, TOKEN_RETRY_MS = 5000, TOKEN_REFUSED_MS = 3600000 };
 #define NEVER INT64_MAX

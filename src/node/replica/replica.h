@@ -135,7 +135,7 @@ bool replica_auth_enabled_on_disk(
 typedef enum err author_check(struct node *n, const struct request *r);
 void replica_set_author_check(struct node *n, author_check *check);
 
-/* ---- for node/region: called only while the state has regions ---- */
+/* ---- for node/replication: called only while the state has regions ---- */
 
 struct replica_regions {
     /* Checks whether a command may be proposed. Sets *stamped if it needs the leader's clock. */

@@ -8,7 +8,7 @@
 #include "node/host/host.h"
 #include "node/params/slog.h"
 #include "node/replica/replica.h"
-#include "node/serve/pipeline.h"
+#include "node/call/pipeline.h"
 
 /* Handles the successful reply to one step of an account call. Returns true if the caller should
  * now respond from call->rest->access, and false if the call continues or has been refused. */

@@ -1,6 +1,6 @@
 /* Rollouts across regions: reads the other regions' reports and writes this region's own. */
 #include "core/txn/txn.h"
-#include "node/region/region.h"
+#include "node/replication/replication.h"
 #include "node/rollout/rollout_int.h"
 
 enum { REPORTS_STALE_MS = 10000 }; /* a region whose writes are this stale counts as silent */

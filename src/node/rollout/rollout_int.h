@@ -8,7 +8,7 @@
 #include "node/params/slog.h"
 #include "node/replica/replica.h"
 #include "node/rollout/rollout.h"
-#include "node/serve/serve.h"
+#include "node/call/call.h"
 
 enum {
     CENSUS_PAGE = 1000,      /* clients that a member examines per loop iteration */

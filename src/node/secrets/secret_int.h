@@ -14,7 +14,7 @@
 #include "node/host/host.h"
 #include "node/params/slog.h"
 #include "node/replica/replica.h"
-#include "node/serve/pipeline.h"
+#include "node/call/pipeline.h"
 
 /* The current key file, the previous key file, and a key from Shamir shares or an external
  * server. */

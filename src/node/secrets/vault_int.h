@@ -1,6 +1,6 @@
 /* vault_int: what the files of the door for Vault's clients share.
  *
- * A request is served in passes, one for each run of the pipeline (node/serve/pipeline.h). A pass
+ * A request is served in passes, one for each run of the pipeline (node/call/pipeline.h). A pass
  * checks the caller's token and policies, and runs the route's handler on the current state. The
  * handler fills in an answer, and a transaction if it writes; the answer is sent once that is
  * applied. When a compare fails, or the handler waited for a step or a job, the next pass starts

@@ -13,7 +13,7 @@
 #include "node/host/host.h"
 #include "node/params/slog.h"
 #include "node/replica/replica.h"
-#include "node/serve/serve.h"
+#include "node/call/call.h"
 #include "node/server/server_int.h"
 #include "wire/json/json.h"
 

@@ -13,16 +13,16 @@
 #include "node/discovery/discovery.h"
 #include "node/discovery/eureka.h"
 #include "node/config/config.h"
-#include "node/federation/federation.h"
+#include "node/routing/routing.h"
 #include "node/host/host.h"
 #include "node/identity/identity.h"
-#include "node/region/region.h"
+#include "node/replication/replication.h"
 #include "node/mesh/mesh.h"
 #include "node/provider/provider.h"
 #include "node/replica/replica.h"
 #include "node/rollout/rollout.h"
 #include "node/secrets/secrets.h"
-#include "node/serve/serve.h"
+#include "node/call/call.h"
 #include "node/sink/sink.h"
 #include "node/streams/streams.h"
 #include "node/rest/rest.h"
@@ -109,7 +109,7 @@ static const struct part *const parts[] = {
 };
 /* clang-format on */
 
-/* ---- hooks through which node/serve calls the modules above it ---- */
+/* ---- hooks through which node/call calls the modules above it ---- */
 
 static const struct doors doors = {
     .regions = &federation_hooks,

@@ -6,7 +6,7 @@
 #include "io/file/file.h"
 #include "io/process/process.h"
 #include "node/params/slog.h"
-#include "node/serve/serve.h"
+#include "node/call/call.h"
 #include "node/sink/sink.h"
 
 enum { LINE_BYTES = 1000, RESTART_MIN_MS = 1000, RESTART_MAX_MS = 30000, KILL_AFTER_TICKS = 10 };

@@ -8,7 +8,7 @@
 #include "node/host/host.h"
 #include "node/params/slog.h"
 #include "node/replica/replica.h"
-#include "node/serve/pipeline.h"
+#include "node/call/pipeline.h"
 #include "node/streams/catch_up.h"
 #include "node/streams/locks.h"
 #include "node/streams/streams.h"

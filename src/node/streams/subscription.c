@@ -1,7 +1,7 @@
 /* The streams of /v1/subscribe and their subscriptions: their lifecycle and the messages that
  * clients send. */
 #include "base/check.h"
-#include "node/serve/serve.h"
+#include "node/call/call.h"
 #include "node/streams/subscription_view.h"
 
 void subscription_open(struct node *n)

@@ -1,0 +1,258 @@
+/* Admission control: applies rate limits to requests and accounts for the memory of large
+ * responses. */
+#include "node/call/admit.h"
+#include "base/check.h"
+#include "node/call/long_range.h"
+#include "node/call/call_int.h"
+
+/* ---- rate limits ---- */
+
+/* Collects the start key of each op, including those in both branches of nested transactions. */
+static void collect_op_keys(const struct kv_op *ops, size_t n, struct span *keys, size_t *n_keys)
+{
+    for (size_t i = 0; i < n; i++) {
+        if (ops[i].type == KV_OP_TXN) {
+            collect_op_keys(ops[i].txn->success, ops[i].txn->n_success, keys, n_keys);
+            collect_op_keys(ops[i].txn->failure, ops[i].txn->n_failure, keys, n_keys);
+        } else if (*n_keys < 2 * KV_OPS_MAX) {
+            keys[(*n_keys)++] = ops[i].type == KV_OP_PUT      ? ops[i].put.key
+                                : ops[i].type == KV_OP_DELETE ? ops[i].del.key
+                                                              : ops[i].range.key;
+        }
+    }
+}
+
+static size_t keys_of(const struct request *r, struct span *keys)
+{
+    size_t n = 0;
+    if (r->type == REQUEST_TXN) {
+        collect_op_keys(r->txn.success, r->txn.n_success, keys, &n);
+        collect_op_keys(r->txn.failure, r->txn.n_failure, keys, &n);
+    } else if (r->type == REQUEST_RANGE) {
+        keys[n++] = r->range.key;
+    } else if (r->type == REQUEST_PUT) {
+        keys[n++] = r->put.key;
+    } else if (r->type == REQUEST_DELETE) {
+        keys[n++] = r->del.key;
+    } else if (r->type == REQUEST_LOCK || r->type == REQUEST_CAMPAIGN ||
+               r->type == REQUEST_LEADER) {
+        keys[n++] = r->election.name;
+    } else if (r->type == REQUEST_PROCLAIM) {
+        keys[n++] = r->election.key;
+    }
+    return n;
+}
+
+static bool is_rate_limited(const struct request *r)
+{
+    static const bool bounded[REQUEST_TYPE_COUNT] = {
+        [REQUEST_RANGE] = true,      [REQUEST_PUT] = true,         [REQUEST_DELETE] = true,
+        [REQUEST_TXN] = true,        [REQUEST_LEASE_GRANT] = true, [REQUEST_LEASE_LOOK] = true,
+        [REQUEST_LEASE_LIST] = true, [REQUEST_HASH] = true,        [REQUEST_COMPACT] = true,
+        [REQUEST_HASH_ALL] = true,   [REQUEST_LOCK] = true,        [REQUEST_CAMPAIGN] = true,
+        [REQUEST_PROCLAIM] = true,   [REQUEST_LEADER] = true,
+    };
+    return bounded[r->type];
+}
+
+/* ---- limit on the keys that a transaction scans ---- */
+
+/* A transaction runs without yielding, and nesting allows tens of thousands of ranges. It may
+ * therefore scan the whole store twice, plus this many keys. */
+enum { TXN_VISITS_MAX = 1000000 };
+
+struct visits {
+    const struct kv *kv;
+    size_t deleted; /* share of the dead versions charged to each range at an old revision */
+    size_t ranges, compared, read;
+};
+
+static size_t visits_of(struct visits *v, struct kv_range r)
+{
+    if (!r.range_end.len)
+        return 0;
+    bool old = r.revision > 0 && r.revision != kv_revision(v->kv);
+    v->ranges++;
+    if (old && !r.page) /* an unpaged range has to count all its keys */
+        r = (struct kv_range){ .key = r.key, .range_end = r.range_end };
+    r.revision = 0;
+    return kv_range_cost(v->kv, &r) + (old ? v->deleted : 0);
+}
+
+static void count_visits(struct visits *v, const struct kv_txn *t)
+{
+    for (size_t i = 0; i < t->n_compares; i++) {
+        const struct kv_compare *c = &t->compares[i];
+        v->compared += visits_of(v, (struct kv_range){ .key = c->key, .range_end = c->range_end });
+    }
+    for (size_t i = 0; i < t->n_success + t->n_failure; i++) {
+        const struct kv_op *op = i < t->n_success ? &t->success[i] : &t->failure[i - t->n_success];
+        if (op->type == KV_OP_RANGE)
+            v->read += visits_of(v, op->range);
+        else if (op->type == KV_OP_TXN)
+            count_visits(v, op->txn);
+    }
+}
+
+static bool visits_too_many(const struct call *call, const struct request *r)
+{
+    struct kv_stats stats;
+    struct visits v = { .kv = call->node->machine.kv };
+    kv_stats(v.kv, &stats);
+    v.deleted = (size_t)(stats.versions - stats.keys) / KV_OPS_MAX;
+    count_visits(&v, &r->txn);
+    size_t max = TXN_VISITS_MAX + 2 * (size_t)stats.versions;
+    if (v.ranges <= 2 || v.compared + v.read <= max)
+        return false;
+    return v.compared > max || !long_range_is_large(call, r); /* long_range.c reads in steps */
+}
+
+enum err admit_rate(struct call *call, struct span user, const struct span *keys, size_t n_keys)
+{
+    struct node *n = call->node;
+    if (!limit_rates(n->machine.limit))
+        return ERR_OK;
+    call->retry_ms = limit_take(n->machine.limit, user, keys, n_keys, loop_now_ms(n->loop));
+    n->metrics.requests_limited += call->retry_ms > 0;
+    return call->retry_ms ? ERR_RATE_LIMITED : ERR_OK;
+}
+
+enum err admit_keys(struct call *call, struct span user, const struct span *keys, size_t n_keys)
+{
+    if (!replica_is_backlogged(call->node))
+        return admit_rate(call, user, keys, n_keys);
+    call->node->metrics.requests_overloaded++;
+    return ERR_TOO_MANY_REQUESTS;
+}
+
+enum err admit_request(struct call *call, const struct request *r)
+{
+    struct span keys[2 * KV_OPS_MAX];
+    if (!is_rate_limited(r))
+        return ERR_OK;
+    if (r->type == REQUEST_TXN && visits_too_many(call, r))
+        return ERR_TOO_MANY_OPS;
+    size_t n_keys = limit_rates(call->node->machine.limit) ? keys_of(r, keys) : 0;
+    return admit_keys(call, r->author, keys, n_keys);
+}
+
+/* ---- response memory ---- */
+
+enum {
+    PAIR_BYTES = 48, /* encoding overhead of one key-value pair in a response */
+    ESTIMATE_SHARE = 64,
+    ESTIMATE_BYTES_MAX = 16 << 20,
+};
+
+size_t admit_pairs_size(const struct kv_version *const *items, size_t n, bool keys_only)
+{
+    size_t size = 0;
+    for (size_t i = 0; i < n; i++)
+        size += PAIR_BYTES + kv_key(items[i]).len + (keys_only ? 0 : items[i]->value_size);
+    return size;
+}
+
+static size_t range_size(const struct kv_range_result *r)
+{
+    return admit_pairs_size(r->items, r->n, r->keys_only);
+}
+
+static size_t put_size(const struct kv_put_result *r)
+{
+    return admit_pairs_size(&r->prev, r->prev != NULL, false);
+}
+
+static size_t txn_size(const struct kv_txn_result *t)
+{
+    size_t size = 0;
+    for (size_t i = 0; i < t->n_ops; i++) {
+        const struct kv_op_result *o = &t->ops[i];
+        if (o->type == KV_OP_RANGE)
+            size += range_size(&o->range);
+        else if (o->type == KV_OP_PUT)
+            size += put_size(&o->put);
+        else if (o->type == KV_OP_DELETE)
+            size += admit_pairs_size(o->del.prev, o->del.n_prev, false);
+        else if (o->type == KV_OP_TXN)
+            size += txn_size(o->txn);
+    }
+    return size;
+}
+
+size_t admit_reply_size(const struct reply *reply)
+{
+    if (reply->type == REQUEST_RANGE)
+        return range_size(&reply->range);
+    if (reply->type == REQUEST_PUT)
+        return put_size(&reply->put);
+    if (reply->type == REQUEST_DELETE)
+        return admit_pairs_size(reply->del.prev, reply->del.n_prev, false);
+    return reply->type == REQUEST_TXN ? txn_size(&reply->txn) : 0;
+}
+
+enum err admit_response(struct call *call, const struct reply *reply)
+{
+    size_t size = reply->err == ERR_OK ? admit_reply_size(reply) : 0;
+    return size <= ANSWER_SMALL_BYTES ? ERR_OK : admit_reserve(call, size);
+}
+
+void admit_count_refusal(struct call *call)
+{
+    call->node->metrics.answers_refused += !call->answer_refused;
+    call->answer_refused = true;
+}
+
+enum err admit_reserve(struct call *call, size_t bytes)
+{
+    struct node *n = call->node;
+    size_t all = call->answer_bytes + bytes;
+    if (all > INT32_MAX ||
+        all > n->state.serve->answer_bytes_max) { /* etcd sends no more than MaxInt32 */
+        admit_count_refusal(call);
+        return ERR_ANSWER_TOO_LARGE;
+    }
+    if (n->state.serve->answer_bytes + bytes > n->state.serve->answer_bytes_max) {
+        admit_count_refusal(call);
+        return ERR_ANSWERS_FULL;
+    }
+    n->state.serve->answer_bytes += bytes;
+    call->answer_bytes += bytes;
+    return ERR_OK;
+}
+
+/* An overestimate takes budget from other responses, so an estimate may use only a fraction of the
+ * free budget. */
+size_t admit_estimate_limit(const struct call *call)
+{
+    const struct serve *s = call->node->state.serve;
+    size_t left = s->answer_bytes_max > s->answer_bytes ? s->answer_bytes_max - s->answer_bytes : 0;
+    size_t part = left / ESTIMATE_SHARE;
+    if (part > ESTIMATE_BYTES_MAX)
+        return ESTIMATE_BYTES_MAX;
+    return part > ANSWER_SMALL_BYTES ? part : ANSWER_SMALL_BYTES;
+}
+
+size_t admit_stream_queue_limit(const struct node *n)
+{
+    const struct serve *s = n->state.serve;
+    return net_memory(s->net) < s->queue_bytes_max ? (size_t)n->params.watch_queue_bytes : 1;
+}
+
+void admit_release_call(struct call *call)
+{
+    CHECK(call->node->state.serve->answer_bytes >= call->answer_bytes);
+    if (call->answer_bytes && call->conn && !call->stream) {
+        call->conn->answer_bytes += call->answer_bytes;
+        net_await_drain(&call->conn->net);
+    } else {
+        call->node->state.serve->answer_bytes -= call->answer_bytes;
+    }
+    call->answer_bytes = 0;
+}
+
+void admit_release_conn(struct conn *c)
+{
+    CHECK(c->node->state.serve->answer_bytes >= c->answer_bytes);
+    c->node->state.serve->answer_bytes -= c->answer_bytes;
+    c->answer_bytes = 0;
+}

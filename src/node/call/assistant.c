@@ -1,0 +1,34 @@
+/* The MCP endpoint for AI assistants. A tool call is translated into a REST request, whose response
+ * becomes the tool's result. Every call is audited, including reads. */
+#include "api/mcp/mcp.h"
+#include "node/call/call_int.h"
+
+bool assistant_unwrap_request(struct call *call, const struct http_request *r,
+                              struct http_request *ask)
+{
+    struct mcp_call *c = ARENA_NEW(&call->arena, struct mcp_call);
+    struct http_answer a;
+    call->node->metrics.assistant_calls++;
+    if (mcp_read(r, &call->arena, c, ask, &a)) {
+        call->mcp = c;
+        return true;
+    }
+    call_answer_http(call, &a);
+    return false;
+}
+
+static enum err status_to_err(int status)
+{
+    return status < 300 ? ERR_OK : status == 403 ? ERR_PERMISSION_DENIED : ERR_BAD_REQUEST;
+}
+
+const struct http_answer *assistant_wrap_response(struct call *call, const struct http_answer *said)
+{
+    static const char *const names[] = { "tool" };
+    struct span tool = span_text(call->mcp->tool);
+    struct http_answer *out = ARENA_NEW(&call->arena, struct http_answer);
+    audit_read(call, "tool", names, &tool, 1, status_to_err(said->status));
+    mcp_result(call->mcp, said, &call->arena, out);
+    call->mcp = NULL;
+    return out;
+}

@@ -1,0 +1,83 @@
+/* Translates resources into the permission checks of the state machine (core/machine/permit.c). */
+#include "base/check.h"
+#include "node/call/call_int.h"
+
+struct call_resource call_key(enum call_verb verb, struct span key)
+{
+    return (struct call_resource){ .verb = verb, .key = key };
+}
+
+struct call_resource call_prefix(enum call_verb verb, struct span prefix, struct arena *arena)
+{
+    return (struct call_resource){ verb, prefix, kv_prefix_end(prefix, arena) };
+}
+
+/* The request to the store that needs exactly the permission that the resource names. */
+static struct request equivalent(struct call_resource item)
+{
+    switch (item.verb) {
+    case CALL_ANYONE:
+        return (struct request){ .type = REQUEST_WATCH_PROGRESS };
+    case CALL_USER:
+        return (struct request){ .type = REQUEST_MEMBERS };
+    case CALL_READ:
+        return (struct request){ .type = REQUEST_RANGE,
+                                 .range = { .key = item.key, .range_end = item.range_end } };
+    case CALL_PUT:
+        CHECK(!item.range_end.len);
+        return (struct request){ .type = REQUEST_PUT, .put = { .key = item.key } };
+    case CALL_DELETE:
+        return (struct request){ .type = REQUEST_DELETE,
+                                 .del = { .key = item.key, .range_end = item.range_end } };
+    case CALL_ADMIN:
+    default:
+        return (struct request){ .type = REQUEST_COMPACT };
+    }
+}
+
+enum err call_authorize_item(const struct call_request *request, struct call_resource item)
+{
+    const struct machine *m = &request->call->node->machine;
+    if (!auth_enabled(m->auth))
+        return ERR_OK;
+    struct request r = equivalent(item);
+    r.author = request->user;
+    r.auth_revision = request->auth_revision;
+    enum err e = machine_permits(m, &r);
+    return e == ERR_USER_NOT_FOUND ? ERR_PERMISSION_DENIED : e;
+}
+
+bool call_allows(const struct call_request *request, struct call_resource item)
+{
+    return call_authorize_item(request, item) == ERR_OK;
+}
+
+enum err call_authorize_store(struct call *call, struct request *r)
+{
+    enum err e = login_set_author(call, r);
+    return e == ERR_OK ? machine_permits(&call->node->machine, r) : e;
+}
+
+enum err call_reauthorize_store(const struct call *call, const struct request *r)
+{
+    return machine_permits(&call->node->machine, r);
+}
+
+enum err call_authorize(struct call *call, struct call_resource resource)
+{
+    struct request r = equivalent(resource);
+    return cluster_has_state(call->node) ? call_authorize_store(call, &r) : ERR_UNHEALTHY;
+}
+
+enum err call_authorize_store_user(const struct node *n, struct span user, struct request *r)
+{
+    r->author = user;
+    r->auth_revision = auth_revision(n->machine.auth);
+    return machine_permits(&n->machine, r);
+}
+
+enum err call_authorize_user(const struct node *n, struct span user, struct call_resource resource)
+{
+    struct request r = equivalent(resource);
+    return call_authorize_store_user(n, user, &r);
+}

@@ -1,0 +1,172 @@
+/* Scheduled backups. The leader writes one when the newest in its folder is an interval old.
+ *
+ * The folder is the only record, so a restart or a new leader needs no other state. It has a thread
+ * of its own: a network mount that hangs must not hold up checkpoints. */
+#include <stdio.h>
+#include "node/call/backup_folder.h"
+#include "node/call/download.h"
+#include "node/call/call_int.h"
+
+enum { BACKUP_SCAN_S = 60 }; /* maximum time between folder scans; also the retry delay */
+
+struct backups {
+    struct job job;
+    struct node *node;
+    struct worker *worker; /* NULL after the node has shut down */
+    int64_t look_ms, began_ms;
+    int64_t newest_s;
+    bool busy, failed;
+    /* Arguments and results of the running job. */
+    struct backup_folder folder;
+    struct storage_source source;
+    int64_t now_s, found_s;
+    enum err err;
+};
+
+static void submit(struct backups *b, void (*run)(struct job *), void (*done)(struct job *))
+{
+    b->job = (struct job){ .run = run, .done = done };
+    thread_submit(b->worker, &b->job);
+}
+
+static void finish_attempt(struct backups *b)
+{
+    struct node *n = b->node;
+    int64_t wait_s = n->params.backup_interval_s;
+    b->busy = false;
+    b->failed = b->err != ERR_OK;
+    if (!b->failed)
+        wait_s -= b->now_s - b->newest_s;
+    b->look_ms = b->began_ms + 1000 * (wait_s < BACKUP_SCAN_S ? wait_s : BACKUP_SCAN_S);
+    n->metrics.backups_failed += b->failed;
+    if (b->failed)
+        slog(SLOG_ERROR, "the backup failed and will be retried; check backup-dir", "error=%s",
+             slog_quote(b->folder.why));
+}
+
+static void write_run(struct job *job)
+{
+    struct backups *b = (struct backups *)job;
+    b->err = backup_folder_add(&b->folder, &b->source, b->now_s);
+    storage_source_close(&b->source);
+}
+
+static void write_done(struct job *job)
+{
+    struct backups *b = (struct backups *)job;
+    if (b->err == ERR_OK) {
+        b->newest_s = b->now_s;
+        b->node->metrics.backups++;
+        slog(SLOG_INFO, "wrote and verified a backup", "file=%s", slog_quote(b->folder.path));
+    }
+    finish_attempt(b);
+}
+
+static void on_checkpoint(struct node *n, struct storage_source *source)
+{
+    struct backups *b = n->state.serve->backups;
+    if (source && b->worker) {
+        b->source = *source;
+        submit(b, write_run, write_done);
+    } else if (source) {
+        storage_source_close(source);
+    } else if (b->worker) {
+        b->err = ERR_UNHEALTHY;
+        snprintf(b->folder.why, sizeof(b->folder.why), "no checkpoint could be made or read");
+        finish_attempt(b);
+    }
+}
+
+static void scan_run(struct job *job)
+{
+    struct backups *b = (struct backups *)job;
+    b->err = backup_folder_newest(&b->folder, b->now_s, &b->found_s);
+}
+
+static void scan_done(struct job *job)
+{
+    struct backups *b = (struct backups *)job;
+    if (b->err == ERR_OK)
+        b->newest_s = b->found_s;
+    if (b->err == ERR_OK && b->now_s - b->newest_s >= b->node->params.backup_interval_s)
+        download_open_source(b->node, on_checkpoint);
+    else
+        finish_attempt(b);
+}
+
+static void backups_tick(struct node *n)
+{
+    struct backups *b = n->state.serve->backups;
+    if (!b || b->busy || n->state.stopping || !replica_is_established_leader(n) ||
+        loop_now_ms(n->loop) < b->look_ms)
+        return;
+    b->busy = true;
+    b->began_ms = loop_now_ms(n->loop);
+    b->now_s = loop_wall_ms(n->loop) / 1000;
+    submit(b, scan_run, scan_done);
+}
+
+/* ---- the overdue alarm ---- */
+
+/* A new leader with an old folder is not overdue until its own attempt fails or hangs. */
+static bool is_overdue(const struct backups *b)
+{
+    const struct node *n = b->node;
+    int64_t interval_s = n->params.backup_interval_s;
+    bool hangs = b->busy && loop_now_ms(n->loop) - b->began_ms > 1000 * interval_s;
+    return replica_leads(n) && (b->failed || hangs) &&
+           loop_wall_ms(n->loop) / 1000 - b->newest_s > 2 * interval_s;
+}
+
+static void measure(struct node *n, struct gauges *g)
+{
+    const struct backups *b = n->state.serve->backups;
+    g->backup_newest_seconds = b ? (double)b->newest_s : 0;
+    g->backup_overdue = b && is_overdue(b);
+}
+
+static void health(struct node *n, struct buf *out)
+{
+    const struct backups *b = n->state.serve->backups;
+    if (b && is_overdue(b))
+        buf_text(out, "backup: overdue; check backup-dir and this member's log\n");
+}
+
+/* ---- lifecycle ---- */
+
+static bool start_backups(struct node *n)
+{
+    if (!n->params.backup_dir[0])
+        return true;
+    struct backups *b = n->state.serve->backups = mem_zero(&n->alloc, sizeof(*b));
+    b->node = n;
+    b->folder.dir = n->params.backup_dir;
+    b->folder.cluster = n->header.cluster_id;
+    b->folder.keep = (size_t)n->params.backup_keep;
+    b->worker = thread_open(&n->alloc, n->loop, "confman-backup", THREAD_BACKGROUND);
+    return true;
+}
+
+static void end_backups(struct node *n)
+{
+    struct backups *b = n->state.serve->backups;
+    if (!b || !b->worker)
+        return;
+    b->folder.cancelled = true;
+    thread_close(b->worker);
+    b->worker = NULL;
+}
+
+static void close_backups(struct node *n)
+{
+    if (n->state.serve->backups)
+        mem_free(&n->alloc, n->state.serve->backups, sizeof(struct backups));
+}
+
+const struct part backups_part = { .name = "backups",
+                                   .begin = start_backups,
+                                   .end = end_backups,
+                                   .close = close_backups,
+                                   .sweep = backups_tick,
+                                   .measure = measure,
+                                   .health = health };

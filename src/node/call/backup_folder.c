@@ -1,0 +1,150 @@
+/* Lists, writes, verifies and prunes the backup files in one folder. */
+#include "node/call/backup_folder.h"
+#include <stdio.h>
+#include <stdlib.h>
+#include <time.h>
+#include "base/vec.h"
+#include "io/file/file.h"
+
+#define STAMP "%Y%m%dT%H%M%SZ"
+#define COMPLETE_SUFFIX ".snap"
+#define PARTIAL_SUFFIX ".part"
+
+enum { NAME_BYTES = 64, PREFIX_BYTES = 25 /* "confman-CLUSTER-" */, COPY_BYTES = 256 << 10 };
+
+static void name_of(const struct backup_folder *f, int64_t at_s, const char *suffix,
+                    char out[NAME_BYTES])
+{
+    time_t at = at_s;
+    struct tm tm;
+    char stamp[24] = "";
+    strftime(stamp, sizeof(stamp), STAMP, gmtime_r(&at, &tm));
+    snprintf(out, NAME_BYTES, "confman-%016llx-%s%s", (unsigned long long)f->cluster, stamp,
+             suffix);
+}
+
+static void path_of(const struct backup_folder *f, int64_t at_s, const char *suffix,
+                    char out[STORAGE_PATH_MAX])
+{
+    char name[NAME_BYTES];
+    name_of(f, at_s, suffix, name);
+    snprintf(out, STORAGE_PATH_MAX, "%s/%s", f->dir, name);
+}
+
+/* ---- existing backups ---- */
+
+struct listing {
+    const struct backup_folder *folder;
+    const char *suffix;
+    int64_t until_s;
+    struct alloc alloc;
+    VEC(int64_t) times;
+};
+
+/* Ignores files dated in the future: a wrong clock must neither delay backups nor evict good
+ * ones. */
+static void collect_backup_time(void *context, const char *name)
+{
+    struct listing *l = context;
+    struct tm tm = { 0 };
+    char ours[NAME_BYTES];
+    if (strlen(name) <= PREFIX_BYTES || !strptime(name + PREFIX_BYTES, STAMP, &tm))
+        return;
+    int64_t at_s = timegm(&tm);
+    name_of(l->folder, at_s, l->suffix, ours);
+    if (strcmp(name, ours) == 0 && at_s <= l->until_s)
+        VEC_PUSH(&l->times, &l->alloc, at_s);
+}
+
+static int newest_first(const void *a, const void *b)
+{
+    int64_t x = *(const int64_t *)a, y = *(const int64_t *)b;
+    return (x < y) - (x > y);
+}
+
+/* Deletes all but the newest `keep` files with the given suffix. */
+static enum err prune(struct backup_folder *f, const char *suffix, int64_t until_s, size_t keep,
+                      int64_t *newest_s)
+{
+    struct listing l = { .folder = f, .suffix = suffix, .until_s = until_s };
+    char path[STORAGE_PATH_MAX];
+    alloc_heap(&l.alloc);
+    enum err e = file_list(f->dir, collect_backup_time, &l);
+    if (l.times.n)
+        qsort(l.times.items, l.times.n, sizeof(*l.times.items), newest_first);
+    if (newest_s && e == ERR_OK)
+        *newest_s = l.times.n ? l.times.items[0] : 0;
+    for (size_t i = keep; i < l.times.n && e == ERR_OK; i++) {
+        path_of(f, l.times.items[i], suffix, path);
+        e = file_remove(path);
+    }
+    VEC_CLOSE(&l.times, &l.alloc);
+    return e == ERR_OK ? e : restore_dir_system_error(e, f->why);
+}
+
+enum err backup_folder_newest(struct backup_folder *f, int64_t now_s, int64_t *out)
+{
+    if (strlen(f->dir) + NAME_BYTES >= STORAGE_PATH_MAX)
+        return restore_dir_path_error(ERR_BAD_REQUEST, f->why, "backup-dir", "is too long a path");
+    enum err e = file_make_dir(f->dir);
+    return e == ERR_OK ? prune(f, COMPLETE_SUFFIX, now_s, SIZE_MAX, out)
+                       : restore_dir_system_error(e, f->why);
+}
+
+/* ---- adding a backup ---- */
+
+static enum err copy(struct backup_folder *f, const struct storage_source *source, const char *path)
+{
+    uint8_t piece[COPY_BYTES];
+    struct file *to;
+    enum err e = file_open(path, FILE_CREATE, &to);
+    if (e != ERR_OK)
+        return restore_dir_system_error(e, f->why);
+    for (uint64_t at = 0; at < source->offer.size && e == ERR_OK; at += COPY_BYTES) {
+        size_t len = source->offer.size - at < COPY_BYTES ? source->offer.size - at : COPY_BYTES;
+        e = f->cancelled ? ERR_STOPPED : storage_source_read(source, at, piece, len);
+        if (e == ERR_OK)
+            e = file_write(to, at, span_of(piece, len));
+    }
+    if (e == ERR_OK)
+        e = file_sync(to);
+    file_close(to);
+    return e == ERR_OK ? e : restore_dir_system_error(e, f->why);
+}
+
+/* Reads the file back from the disk, bypassing the page cache; see FILE_READ. */
+static enum err verify(struct backup_folder *f, const char *path)
+{
+    struct storage_load l;
+    struct span piece;
+    enum err e = storage_load_open(&l, path, f->why);
+    if (e != ERR_OK)
+        return e;
+    while (e == ERR_OK)
+        e = f->cancelled ? ERR_STOPPED : storage_load_next(&l, &piece, f->why);
+    storage_load_close(&l);
+    return e == ERR_END ? ERR_OK : e;
+}
+
+enum err backup_folder_add(struct backup_folder *f, const struct storage_source *source,
+                           int64_t now_s)
+{
+    char part[STORAGE_PATH_MAX];
+    path_of(f, now_s, PARTIAL_SUFFIX, part);
+    path_of(f, now_s, COMPLETE_SUFFIX, f->path);
+    enum err e = prune(f, PARTIAL_SUFFIX, now_s, 0, NULL); /* leftovers of a killed process */
+    if (e == ERR_OK)
+        e = copy(f, source, part);
+    if (e == ERR_OK)
+        e = verify(f, part);
+    if (e != ERR_OK) {
+        enum err left = file_remove(part);
+        (void)left; /* the next attempt removes the file */
+        return e;
+    }
+    e = file_rename(part, f->path);
+    if (e == ERR_OK)
+        e = file_sync_dir(f->dir);
+    return e == ERR_OK ? prune(f, COMPLETE_SUFFIX, now_s, f->keep, NULL)
+                       : restore_dir_system_error(e, f->why);
+}

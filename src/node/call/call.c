@@ -1,0 +1,775 @@
+/* The lifecycle of a call: one request and its response, or a stream of both, in any protocol.
+ *
+ * A call is created with its request and ends when its response is complete or its client
+ * disconnects. It is freed only after its pending proposals have returned. Messages are answered
+ * immediately where possible; writes are answered when the log has applied them. */
+#include "node/call/call_int.h"
+#include <stddef.h>
+#include <stdio.h>
+#include "base/check.h"
+
+static const struct ticket_ops ticket_ops;
+
+static const struct caller_ops caller_ops = { .known = call_on_authenticated,
+                                              .answer = call_answer,
+                                              .end = call_end,
+                                              .propose = call_propose,
+                                              .failed = audit_login,
+                                              .answer_http = call_answer_http,
+                                              .refuse_http = call_refuse_http };
+
+struct call *call_new(struct conn *c)
+{
+    struct node *n = c->node;
+    struct call *call = mem_zero(&n->mem.pool.alloc, sizeof(*call));
+    call->node = n;
+    call->conn = c;
+    call->from = &c->from;
+    call->caller.ops = &caller_ops;
+    call->ticket.ops = &ticket_ops;
+    call->door.ops = &call_http_ops;
+    call->work = &call->door;
+    arena_open(&call->arena, &n->mem.pool.alloc);
+    buf_open(&call->body, &n->mem.pool.alloc);
+    call->place = (uint32_t)n->state.serve->calls.n;
+    VEC_PUSH(&n->state.serve->calls, &n->alloc, call);
+    n->metrics.calls_begun++;
+    return call;
+}
+
+static void call_free(struct call *call)
+{
+    struct node *n = call->node;
+    CHECK(call->work == &call->door && call->ticket.waiting == 0 && !call->conn);
+    if (call->gate)
+        call_gateway_free(call);
+    if (call->parcel)
+        net_preparsed_release(call->parcel);
+    arena_close(&call->arena);
+    buf_close(&call->body);
+    struct call *last = n->state.serve->calls.items[--n->state.serve->calls.n];
+    n->state.serve->calls.items[call->place] = last;
+    last->place = call->place;
+    mem_free(&n->mem.pool.alloc, call, sizeof(*call));
+}
+
+void call_mark_long_lived(struct call *call)
+{
+    if (call->standing_place)
+        return;
+    VEC_PUSH(&call->node->state.serve->standing, &call->node->alloc, call);
+    call->standing_place = (uint32_t)call->node->state.serve->standing.n;
+}
+
+/* Removes a call from the long-lived list, in constant time because that list can be very long. */
+static void unmark_long_lived(struct call *call)
+{
+    struct node *n = call->node;
+    struct call *last = n->state.serve->standing.items[--n->state.serve->standing.n];
+    CHECK(n->state.serve->standing.items[call->standing_place - 1] == call);
+    n->state.serve->standing.items[call->standing_place - 1] = last;
+    last->standing_place = call->standing_place;
+    call->standing_place = 0;
+}
+
+/* Releases everything except the call's memory, which stays until its last proposal returns. */
+void call_cleanup(struct call *call)
+{
+    struct node *n = call->node;
+    work_end_all(call);
+    if (call->standing_place)
+        unmark_long_lived(call);
+    login_on_call_end(call);
+    loop_timer_clear(n->loop, &call->deadline);
+}
+
+/* Freeing is deferred because callers may still use the call in this event loop iteration. */
+static void free_later(struct call *call)
+{
+    call->next_free = call->node->state.serve->calls_gone;
+    call->node->state.serve->calls_gone = call;
+}
+
+void call_free_ended(struct node *n)
+{
+    while (n->state.serve->calls_gone) {
+        struct call *call = n->state.serve->calls_gone;
+        n->state.serve->calls_gone = call->next_free;
+        call_free(call);
+    }
+}
+
+void call_on_disconnect(struct call *call)
+{
+    if (call->conn && !call->stream)
+        call->conn->call = NULL;
+    if (call->method && !call->ended)
+        call_count_end(call, 1);
+    call_cleanup(call);
+    admit_release_call(call);
+    call->conn = NULL;
+    call->from = NULL;
+    call->stream = NULL;
+    if (call->ticket.waiting == 0)
+        free_later(call);
+}
+
+size_t call_queued(const struct call *call)
+{
+    return call->stream ? net_stream_queued(call->stream) : net_queued(&call->conn->net);
+}
+
+/* ---- gRPC responses ---- */
+
+struct buf *call_message_begin(struct call *call)
+{
+    CHECK(call->method && !call->ended);
+    if (call->gate)
+        return call_gateway_message_begin(call);
+    if (!call->stream)
+        return &call->conn->relayed;
+    if (!call->begun)
+        net_grpc_respond(call->stream);
+    call->begun = true;
+    return net_message_begin(call->stream);
+}
+
+void call_message_end(struct call *call)
+{
+    call->node->metrics.methods[call->method->number].sent++;
+    if (call->gate)
+        call_gateway_message_end(call);
+    else if (call->stream)
+        net_message_end(call->stream);
+}
+
+void call_finish(struct call *call, int code, const char *text)
+{
+    struct node *n = call->node;
+    CHECK(!call->ended && call->method);
+    n->metrics.requests_refused += code != 0;
+    call_count_end(call, code);
+    if (code && long_range_response_started(call)) {
+        call_abort_response(call);
+        return;
+    }
+    if (call->gate) {
+        call_gateway_finish(call, code, text);
+        return;
+    }
+    if (!call->stream) {
+        relay_finish(call, code, text);
+        return;
+    }
+    struct http_header more[REGIONAL_HEADERS_MAX];
+    call->ended = true;
+    const struct net_status status = { .begun = call->begun,
+                                       .code = code,
+                                       .text = text,
+                                       .retry_ms = call->retry_ms,
+                                       .more = more,
+                                       .n_more = call_state_headers(call, more) };
+    net_grpc_finish(call->stream, &status);
+    call_cleanup(call);
+}
+
+void call_abort_response(struct call *call)
+{
+    call->ended = true;
+    call_cleanup(call);
+    if (call->stream)
+        net_reset(call->stream);
+    else
+        net_close_after_flush(&call->conn->net); /* closes without the final chunk */
+}
+
+/* ---- HTTP responses ---- */
+
+/* Retry-After is in whole seconds (RFC 9110 10.2.3). */
+static struct http_header call_retry_header(struct call *call)
+{
+    char text[24];
+    snprintf(text, sizeof(text), "%lld", (long long)(call->retry_ms + 999) / 1000);
+    return (struct http_header){ SPAN("retry-after"), arena_copy(&call->arena, span_text(text)) };
+}
+
+/* These headers stop browsers from sniffing a response as a script, and stop other origins from
+ * embedding it as an image, script or similar (Fetch, "cross-origin resource policy check").
+ * Origins allowed by --cors use fetch(), which is not affected. */
+static const struct http_header browser_security_headers[] = {
+    { { (const uint8_t *)"x-content-type-options", 22 }, { (const uint8_t *)"nosniff", 7 } },
+    { { (const uint8_t *)"cross-origin-resource-policy", 28 },
+      { (const uint8_t *)"same-origin", 11 } },
+};
+
+static bool has_cache_control(const struct http_header *own, size_t n)
+{
+    for (size_t i = 0; i < n; i++)
+        if (span_is(own[i].name, "cache-control"))
+            return true;
+    return false;
+}
+
+size_t call_headers(struct call *call, const struct http_header *own, size_t n,
+                    struct http_header *out)
+{
+    CHECK(n + 4 + REGIONAL_HEADERS_MAX + call->n_cors < CALL_HEADERS_MAX);
+    bool told = has_cache_control(own, n);
+    memcpy(out, own, n * sizeof(*out));
+    memcpy(out + n, browser_security_headers, sizeof(browser_security_headers));
+    n += 2;
+    if (call->n_cors)
+        memcpy(out + n, call->cors, call->n_cors * sizeof(*out));
+    n += call->n_cors;
+    out[n++] = net_date(&call->node->state.serve->date, loop_wall_ms(call->node->loop));
+    if (!told) /* caches must revalidate, using the ETag if there is one */
+        out[n++] = (struct http_header){ SPAN("cache-control"), SPAN("no-cache") };
+    if (call->provisional)
+        out[n++] = (struct http_header){ SPAN("x-confman-provisional"), SPAN("true") };
+    if (call->retry_ms)
+        out[n++] = call_retry_header(call);
+    return n + call_state_headers(call, out + n);
+}
+
+static void encode_problem(struct call *call, enum err e, const char *detail,
+                           struct http_answer *out)
+{
+    const struct work_ops *door = call->door.ops;
+    (door && door->problem ? door->problem : http_problem)(e, detail, &call->node->turn, out);
+}
+
+/* Reserves memory if encoding made the response larger than the reply that was charged. Returns
+ * NULL on success, or the error response to send instead. */
+static const struct http_answer *reserve_or_refuse(struct call *call, const struct http_answer *a,
+                                                   struct http_answer *refusal)
+{
+    size_t bytes = a->deferred ? a->deferred->bytes : a->body.len;
+    if (call->gate || bytes <= call->answer_bytes + ANSWER_SMALL_BYTES)
+        return NULL;
+    enum err e = admit_reserve(call, bytes - call->answer_bytes);
+    if (e == ERR_OK)
+        return NULL;
+    encode_problem(call, e, NULL, refusal);
+    return refusal;
+}
+
+/* Protocols that have error texts of their own do not name the error. */
+static enum err error_of(const struct http_answer *a)
+{
+    if (a->problem != ERR_OK)
+        return a->problem;
+    return a->status == 404 ? ERR_NOT_FOUND : ERR_BAD_REQUEST;
+}
+
+void call_answer_http(struct call *call, const struct http_answer *a)
+{
+    struct conn *c = call->conn;
+    struct http_answer refusal;
+    if (a->problem == ERR_ANSWER_TOO_LARGE) /* An encoder stopped at the limit. */
+        admit_count_refusal(call);
+    if (a->status >= 400)
+        call_audit_refusal(call, error_of(a));
+    if (call->mcp)
+        a = assistant_wrap_response(call, a);
+    a = reserve_or_refuse(call, a, &refusal) ? &refusal : a;
+    if (call_is_native_grpc(call)) {
+        call_native_respond(call, a);
+        return;
+    }
+    if (c->relay) {
+        relay_answer(call, a);
+        return;
+    }
+    struct http_header headers[1 + CALL_HEADERS_MAX] = { { SPAN(":status"), SPAN_NONE } };
+    size_t n = call_headers(call, a->headers, a->header_count, headers + 1);
+    call->ended = true;
+    if (call->stream) {
+        uint8_t status[3] = { (uint8_t)('0' + a->status / 100),
+                              (uint8_t)('0' + a->status / 10 % 10),
+                              (uint8_t)('0' + a->status % 10) };
+        headers[0].value = span_of(status, 3);
+        bool no_body = (a->body.len == 0 && !a->deferred) || call->head_only;
+        net_respond(call->stream, headers, 1 + n, no_body);
+        if (!no_body && a->deferred)
+            net_write_deferred(call->stream, a->deferred, true);
+        else if (!no_body)
+            net_write(call->stream, a->body, true);
+        return;
+    }
+    bool keep = c->net.keep_alive && !call->node->state.stopping;
+    if (a->deferred)
+        net_answer_deferred(&c->net, a->status, headers + 1, n, a->deferred, keep);
+    else
+        net_answer(&c->net, a->status, headers + 1, n, a->body, keep);
+    call_on_disconnect(call);
+}
+
+/* Counts the errors that have a metric of their own. */
+void call_count_refusal(struct node *n, enum err e)
+{
+    struct metrics *m = &n->metrics;
+    m->requests_denied += e == ERR_PERMISSION_DENIED || e == ERR_USER_EMPTY ||
+                          e == ERR_AUTH_TOKEN || e == ERR_AUTH_OLD_REVISION;
+    m->auth_full += e == ERR_AUTH_LIMIT;
+}
+
+void call_refuse_http(struct call *call, enum err e, const char *detail)
+{
+    struct http_answer a;
+    call->node->metrics.requests_refused++;
+    call_count_refusal(call->node, e);
+    audit_denied(call, e);
+    call_audit_refusal(call, e);
+    encode_problem(call, e, detail, &a);
+    call_answer_http(call, &a);
+}
+
+void call_send_text(struct call *call, struct span text)
+{
+    struct conn *c = call->conn;
+    if (call_is_native_grpc(call)) {
+        call_native_send_json(call, text);
+        return;
+    }
+    if (call->node->machine.regions && !c->net.websocket)
+        text = call_send_event_prefix(call, text);
+    call_write_text(call, text);
+}
+
+void call_write_text(struct call *call, struct span text)
+{
+    if (call->stream)
+        net_write(call->stream, text, false);
+    else
+        net_send_text(&call->conn->net, text, SPAN_NONE);
+}
+
+bool call_is_websocket(const struct call *call)
+{
+    return call->conn->net.websocket;
+}
+
+void call_websocket_text(struct call *call, struct span head, struct span tail)
+{
+    net_send_text(&call->conn->net, head, tail);
+}
+
+/* Ends a text stream from the server side. */
+void call_end_text_stream(struct call *call)
+{
+    struct conn *c = call->conn;
+    if (call->ended)
+        return;
+    call->ended = true;
+    call_cleanup(call);
+    if (call->stream)
+        net_write(call->stream, SPAN_NONE, true);
+    else
+        net_end_texts(&c->net, call->node->state.stopping);
+}
+
+void call_end(struct call *call, enum err e)
+{
+    const char *text;
+    if (!call->conn || call->ended)
+        return;
+    if (call->method) {
+        int code = e == ERR_OK ? 0 : etcd_status(e, &text);
+        call_count_refusal(call->node, e);
+        if (e != ERR_OK)
+            call_audit_refusal(call, e);
+        call_finish(call, code, e == ERR_OK ? "" : text);
+    } else if (call->rest && call->begun &&
+               (call->rest->kind == REST_WATCH || call->rest->kind == REST_PUSH)) {
+        call_end_text_stream(call);
+    } else {
+        call_refuse_http(call, e, NULL);
+    }
+}
+
+/* ---- replies from the state machine ---- */
+
+void call_answer_method(struct call *call, const struct reply *reply)
+{
+    struct node *n = call->node;
+    if (reply->err != ERR_OK) {
+        call_end(call, reply->err);
+        return;
+    }
+    if (call->flagd) {
+        call_flagd_answer(call);
+        return;
+    }
+    if (!call_reply_deferred(call, reply)) {
+        etcd_encode(call->method, &n->header, reply, &n->apply, call_message_begin(call));
+        call_message_end(call);
+    }
+    if (call->method->kind == GRPC_UNARY)
+        call_end(call, ERR_OK);
+}
+
+void call_answer(struct call *call, const struct reply *reply)
+{
+    enum err e = admit_response(call, reply);
+    if (e == ERR_OK)
+        call->door.ops->replied(call, reply);
+    else
+        call_end(call, e);
+}
+
+static void deliver_reply(struct call *call, const struct reply *reply)
+{
+    if (call->work == &call->door)
+        call_answer(call, reply);
+    else
+        call->work->ops->replied(call, reply);
+}
+
+/* True if the call can still receive a result. Frees it if disconnected with nothing pending. */
+static bool is_still_open(struct call *call)
+{
+    if (!call->conn && call->ticket.waiting == 0)
+        free_later(call);
+    return call->conn && !call->ended;
+}
+
+void call_hold(struct call *call)
+{
+    call->ticket.waiting++;
+}
+
+bool call_back(struct call *call)
+{
+    CHECK(call->ticket.waiting > 0);
+    call->ticket.waiting--;
+    return is_still_open(call);
+}
+
+void call_fail(struct call *call, enum err e)
+{
+    struct reply reply = { .err = e, .revision = kv_revision(call->node->machine.kv) };
+    call_answer(call, &reply);
+}
+
+/* ---- physical compactions, answered once their memory is freed ---- */
+
+struct compaction {
+    struct work work;
+    int64_t revision;
+};
+
+static void on_compacted(struct call *call, const struct reply *reply)
+{
+    struct compaction *c = (struct compaction *)call->work;
+    if (reply->err != ERR_OK) {
+        work_end(call, &c->work);
+        call_answer(call, reply);
+        return;
+    }
+    c->revision = reply->revision;
+    VEC_PUSH(&call->node->state.serve->physical, &call->node->alloc, call);
+}
+
+static void compaction_gone(struct call *call)
+{
+    struct node *n = call->node;
+    size_t kept = 0;
+    for (size_t i = 0; i < n->state.serve->physical.n; i++)
+        if (n->state.serve->physical.items[i] != call)
+            n->state.serve->physical.items[kept++] = n->state.serve->physical.items[i];
+    n->state.serve->physical.n = kept;
+}
+
+static const struct work_ops compaction = { .replied = on_compacted, .gone = compaction_gone };
+
+void call_physical_begin(struct call *call)
+{
+    work_begin(call, &ARENA_NEW(&call->arena, struct compaction)->work, &compaction);
+}
+
+void call_finish_compactions(struct node *n)
+{
+    while (n->state.serve->physical.n) {
+        struct call *call = n->state.serve->physical.items[--n->state.serve->physical.n];
+        struct compaction *c = (struct compaction *)call->work;
+        struct reply reply = { .type = REQUEST_COMPACT, .revision = c->revision };
+        work_end(call, &c->work);
+        call_answer(call, &reply);
+    }
+}
+
+/* ---- proposals and reads ---- */
+
+bool call_lacks_leader(const struct call *call)
+{
+    return ticket_lacks_leader(call->node, &call->ticket);
+}
+
+void call_read_now(struct call *call, const struct request *r, struct span message)
+{
+    struct reply reply;
+    struct node *n = call->node;
+    if (r->type == REQUEST_MEMBERS) {
+        call_answer_locally(call, r);
+        return;
+    }
+    if (r->type == REQUEST_LEADER || r->type == REQUEST_OBSERVE) {
+        n->parts.doors->lock_read(call, r);
+        arena_reset(&n->apply);
+        return;
+    }
+    if (call->method && call->method->kind == GRPC_RANGE_STREAM) {
+        range_stream_begin(call, r);
+        arena_reset(&n->apply);
+        node_request_iteration(n);
+        return;
+    }
+    if (r->type == REQUEST_HASH || r->type == REQUEST_HASH_ALL) {
+        hashing_begin(call, r);
+        arena_reset(&n->apply);
+        return;
+    }
+    if (long_range_is_large(call, r)) {
+        long_range_begin(call, message);
+        arena_reset(&n->apply);
+        return;
+    }
+    replica_read(n, r, &n->apply, &reply);
+    if (long_range_is_large_reply(call, &reply)) {
+        long_range_begin(call, message);
+        arena_reset(&n->apply);
+        return;
+    }
+    if (r->type == REQUEST_LEASE_LOOK && reply.err == ERR_OK && !replica_leads(n)) {
+        reply.look.found = reply.look.found && call->looked_ms >= 0;
+        reply.look.info.remaining_ms = call->looked_ms;
+    }
+    deliver_reply(call, &reply);
+    arena_reset(&n->apply);
+}
+
+/* ---- callbacks from the replica ---- */
+
+static struct call *call_of(struct ticket *t)
+{
+    return (struct call *)((char *)t - offsetof(struct call, ticket));
+}
+
+static void on_replied(struct ticket *t, const struct reply *reply)
+{
+    struct call *call = call_of(t);
+    struct reply filled;
+    bool over = !call->conn || call->ended;
+    if (over && call->work->ops->late)
+        call->work->ops->late(call, reply);
+    if (!is_still_open(call))
+        return;
+    /* Later writes skip the credential check, since this write may have revoked the credential. */
+    call->caller.confirmed |= reply->err == ERR_OK;
+    call->current |= reply->err == ERR_OK;
+    if (call->reach)
+        auth_reconcile_on_reply(call, reply);
+    else if (reply->err && call->node->parts.doors->regions->moved(call, reply->err))
+        return;
+    else if (login_on_reply(call, reply, &filled))
+        deliver_reply(call, &filled);
+}
+
+static void on_read_index(struct ticket *t, enum err e)
+{
+    struct call *call = call_of(t);
+    if (!is_still_open(call))
+        return;
+    if (call->abandoned_reads) {
+        call->abandoned_reads--;
+        return;
+    }
+    enum err refusal = e == ERR_OK ? login_confirm(call) : e;
+    call->current |= e == ERR_OK;
+    call->caller.confirmed |= e == ERR_OK;
+    if (call->caller.login && e == ERR_OK) /* a login ignores an invalid token */
+        login_on_read_index(call);
+    else
+        call->work->ops->read(call, refusal);
+}
+
+static void on_lease_renewed(struct ticket *t, int64_t lease, enum err e, int64_t ttl_s)
+{
+    struct call *call = call_of(t);
+    struct reply reply = { .type = REQUEST_LEASE_RENEW,
+                           .err = e,
+                           .revision = kv_revision(call->node->machine.kv),
+                           .lease = { .id = lease, .ttl_s = ttl_s } };
+    if (!is_still_open(call))
+        return;
+    if (!call->method) {
+        deliver_reply(call, &reply);
+        return;
+    }
+    call_answer(call, &reply);
+    if (call->ended)
+        return;
+    if (call->gate)
+        call_gateway_resume(call);
+    else if (call->input_over && !t->waiting)
+        call_end(call, ERR_OK);
+}
+
+static void on_lease_ttl(struct ticket *t, enum err e, int64_t ttl_ms)
+{
+    struct call *call = call_of(t);
+    struct request r;
+    if (!is_still_open(call))
+        return;
+    if (e != ERR_OK && e != ERR_LEASE_NOT_FOUND) {
+        call_fail(call, e);
+        return;
+    }
+    call->looked_ms = e == ERR_OK ? ttl_ms : -1;
+    e = call_reload_request(call, &r);
+    if (e == ERR_OK)
+        call_read_now(call, &r, buf_all(&call->body));
+    else
+        call_fail(call, e);
+}
+
+static struct note *note(struct ticket *t, const struct request *r)
+{
+    call_of(t)->proposed = true;
+    return audit_begin(call_of(t), r);
+}
+
+static bool unconfirmed(struct ticket *t)
+{
+    return login_unconfirmed(call_of(t));
+}
+
+/* A call that has ended has no credential left to check, so its write is dropped. */
+static enum err confirm(struct ticket *t)
+{
+    struct call *call = call_of(t);
+    return call->conn && !call->ended ? login_confirm(call) : ERR_DEADLINE;
+}
+
+static const struct ticket_ops ticket_ops = { .replied = on_replied,
+                                              .read = on_read_index,
+                                              .renewed = on_lease_renewed,
+                                              .looked = on_lease_ttl,
+                                              .note = note,
+                                              .unconfirmed = unconfirmed,
+                                              .confirm = confirm };
+
+/* ---- method calls, over gRPC or the JSON gateway ---- */
+
+/* Answers gRPC reflection. The method list is public, so the caller is not authenticated. */
+static void reflect(struct call *call, struct span message)
+{
+    struct buf answer;
+    buf_open(&answer, &call->node->alloc);
+    /* The client is not reading. */
+    enum err e = call_queued(call) < OUTPUT_BYTES ? ERR_OK : ERR_OVERLOADED;
+    if (e == ERR_OK)
+        e = etcd_reflect(message, &call->node->turn, &answer);
+    if (e == ERR_OK) {
+        buf_span(call_message_begin(call), buf_all(&answer));
+        call_message_end(call);
+    } else {
+        call_end(call, e);
+    }
+    buf_close(&answer);
+}
+
+static void dispatch_decoded(struct call *call, struct request *r, struct span message)
+{
+    struct node *n = call->node;
+    if (message.len > (size_t)n->params.request_bytes_max && r->type != REQUEST_NONE &&
+        request_writes(r))
+        call_end(call, ERR_REQUEST_TOO_LARGE);
+    else if (!n->parts.doors->regions->message(call, r, message))
+        call_dispatch(call, r, message);
+}
+
+void call_message(struct call *call, struct span message, struct request *decoded)
+{
+    struct node *n = call->node;
+    enum grpc_kind kind = call->method->kind;
+    bool one = kind != GRPC_WATCH && kind != GRPC_KEEP_ALIVE && kind != GRPC_REFLECTION;
+    n->metrics.methods[call->method->number].received++;
+    if (kind == GRPC_DISCOVERY) {
+        n->parts.doors->xds(call, message);
+        return;
+    }
+    if (one && call->asked) {
+        call_finish(call, 13, "this call has one message");
+        return;
+    }
+    call->asked = true;
+    if (kind == GRPC_REFLECTION) {
+        reflect(call, message);
+        return;
+    }
+    if (call->flagd) {
+        call_flagd_message(call, message);
+        return;
+    }
+    if (call_is_native_grpc(call)) {
+        call_native_on_message(call, message);
+        return;
+    }
+    if (decoded)
+        dispatch_decoded(call, decoded, message);
+    else
+        call_decode(call, message);
+}
+
+void call_decode(struct call *call, struct span message)
+{
+    struct request r;
+    enum err e = etcd_decode(call->method, message, &call->node->turn, &r);
+    if (e == ERR_OK)
+        dispatch_decoded(call, &r, message);
+    else
+        call_end(call, e);
+}
+
+/* The client's deadline has passed. A write that is already in the log still takes effect. */
+static void on_deadline(void *context)
+{
+    call_end(context, ERR_DEADLINE);
+}
+
+enum err call_begin(struct call *call, const struct http_request *head)
+{
+    struct grpc_head g;
+    struct node *n = call->node;
+    enum err e = grpc_head(head, &g);
+    call_count_begin(call, head);
+    login_authenticate_head(call, head);
+    call->ticket.needs_leader = e == ERR_OK && g.has_leader;
+    call->bounded = e == ERR_OK && g.bounded;
+    call->staleness_ms = g.staleness_ms;
+    if (e == ERR_OK)
+        e = call_parse_consistency(call, head);
+    if (call->method->door == GRPC_FLAGD) {
+        call->flagd = ARENA_NEW(&call->arena, struct flagd_call);
+        flagd_head(head, &call->arena, call->flagd);
+    }
+    if (call->method->door == GRPC_CONFMAN)
+        call_native_on_head(call, head);
+    if (call_lacks_leader(call))
+        e = ERR_NO_LEADER;
+    if (transfer_loading(n) && call_needs_state(call->method))
+        e = ERR_UNHEALTHY;
+    if (e != ERR_OK)
+        return e;
+    if (g.timeout_us) {
+        call->deadline = (struct loop_timer){ .callback = on_deadline, .context = call };
+        loop_timer_set(n->loop, &call->deadline,
+                       loop_now_ms(n->loop) + (g.timeout_us + 999) / 1000);
+    }
+    if (call->method->kind == GRPC_KEEP_ALIVE || call->method->kind == GRPC_HEALTH_WATCH)
+        call_mark_long_lived(call);
+    if (call->method->kind == GRPC_WATCH)
+        call->watch = n->parts.doors->watch_open(call);
+    return ERR_OK;
+}

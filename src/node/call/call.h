@@ -1,0 +1,176 @@
+/* call: client connections and calls. A call is one request and its response, or a stream of both.
+ *
+ * A call is handled by a stack of work items (work.h): the handler of its protocol, plus any that
+ * higher modules add (doors.h). They respond through the functions here. This module manages the
+ * connection, encodes responses and decides when a call ends. */
+#pragma once
+#include "base/arena.h"
+#include "base/buf.h"
+#include "io/loop/loop.h"
+#include "node/identity/identity.h"
+#include "node/net/net.h"
+#include "node/replica/replica.h"
+#include "node/call/admit.h"
+#include "node/call/doors.h"
+#include "node/call/regional.h"
+#include "node/call/work.h"
+#include "wire/grpc/grpc.h"
+#include "wire/http/http.h"
+
+struct conn;
+struct flagd_call;
+struct gate;
+struct http_answer;
+struct mcp_call;
+struct node;
+struct part;
+struct reach;
+struct rest_call;
+struct txn;
+struct watch_batch;
+
+extern const struct part connections_part, calls_part;
+extern const struct part backups_part; /* must be listed after connections_part */
+
+enum {
+    SLACK_BYTES = 512 << 10, /* as in etcd, a gRPC message may exceed the request limit by this */
+};
+
+struct call {
+    struct node *node;
+    struct work door, *work; /* bottom (protocol handler) and top of the work stack */
+    struct ticket ticket;
+    struct call *next_free;           /* list of the calls to free after this iteration */
+    struct conn *conn;                /* NULL after a disconnect; a proposal may be pending */
+    struct origin *from;              /* the peer of conn; NULL if conn is NULL */
+    struct net_stream *stream;        /* points to own_stream; NULL over HTTP/1.1 */
+    const struct grpc_method *method; /* NULL for REST and the status pages */
+    struct flagd_call *flagd;         /* NULL unless the method belongs to flagd */
+    struct gate *gate;                /* NULL unless the call uses the JSON gateway */
+    struct net_stream own_stream;
+    struct arena arena; /* holds a REST request and its response */
+    struct rest_call *rest;
+    struct net_preparsed *parcel; /* holds http and rest if a network thread parsed them */
+    struct mcp_call *mcp;         /* in the arena; NULL unless this is an MCP tool call */
+    void *protocol;               /* The state of the protocol in door.ops, in the arena. */
+    struct vault_work *vault;     /* in the arena; NULL unless this is a Consul call */
+    struct secret_work *secret;   /* in the arena; NULL until a secret operation begins */
+    struct reach *reach;          /* in the arena; NULL unless waiting for a user or role */
+    struct regional *regional;    /* in the arena; NULL unless regions are involved */
+    struct http_request http;     /* over HTTP/2, copied to the arena; its body is in `body` */
+    struct buf body;              /* the REST request body, or buffered gRPC messages */
+    struct watch_stream *watch;
+    unsigned changing; /* number of transactions proposed so far (node/rest) */
+    bool begun;        /* the response headers have been sent */
+    bool ended;        /* the response is complete */
+    bool input_over;
+    bool watches_health;
+    bool asked;               /* a request message has been received */
+    bool provisional;         /* the call's registry write is not committed yet */
+    bool proposed;            /* a write was submitted and may still be committed */
+    bool writes;              /* It was submitted as a write, so a refusal is audited. */
+    bool audited;             /* The audit log has the outcome of its current attempt. */
+    bool admitted;            /* call_admit has counted it. */
+    bool current;             /* The state has all that was committed before it arrived. */
+    unsigned abandoned_reads; /* Read indexes under way that nobody waits for any more. */
+    bool head_only;           /* the HTTP method is HEAD */
+    bool answer_refused;      /* already counted in the metric answers_refused */
+    bool tells_age;           /* the response comes from local state and reports its age */
+    uint8_t consistency;      /* enum consistency, from gRPC metadata */
+    bool bounded;             /* the caller accepts state up to staleness_ms old */
+    int64_t staleness_ms;
+    uint32_t place;             /* index in the node's list of all calls */
+    uint32_t standing_place;    /* 1-based index in the list of long-lived calls; 0 if absent */
+    size_t answer_bytes;        /* bytes reserved for a large response until it is sent */
+    int64_t retry_ms;           /* delay to suggest before a retry; 0 for none */
+    int64_t began_ms;           /* start time of a gRPC call, for metrics */
+    struct loop_timer deadline; /* fires at the gRPC client's timeout */
+    struct http_header *cors;   /* in the arena; added to every HTTP response */
+    size_t n_cors;
+    int64_t looked_ms; /* remaining lease TTL from the leader; -1 if not found */
+    struct caller caller;
+};
+
+/* ---- requests ---- */
+
+/* Authorizes and executes one decoded request of any API. `message` is its encoded form for
+ * gRPC. */
+void call_dispatch(struct call *call, struct request *r, struct span message);
+/* Proposes a write. The call is answered when the write is applied. */
+void call_propose(struct call *call, const struct request *r);
+/* Proposes a transaction as the caller or, if by_node, as the node. The call's work receives the
+ * reply, unless an error ends the call first. */
+void call_write(struct call *call, const struct txn *t, bool by_node);
+/* Gives call->rest the callbacks, limits and time that it needs from the node. */
+void call_prepare_rest(struct call *call);
+/* Validates a REST write and may rewrite its request. Returns false if the call has been answered
+ * instead (a refusal or a dry run). */
+bool call_validate_write(struct call *call);
+/* Marks a call that may stay open indefinitely, so that it is ended when the node stops. */
+void call_mark_long_lived(struct call *call);
+/* call_hold keeps the call allocated during an asynchronous operation. call_back drops that
+ * reference and returns false if the call has ended meanwhile. */
+void call_hold(struct call *call);
+bool call_back(struct call *call);
+
+/* True if this member's state is within the call's staleness limit. */
+bool call_state_is_fresh(struct call *call);
+
+/* ---- responses ---- */
+
+/* Passes the reply to the call's protocol handler, bypassing any work stacked on top of it. */
+void call_answer(struct call *call, const struct reply *reply);
+void call_fail(struct call *call, enum err e);
+void call_end(struct call *call, enum err e); /* ends the call with the status for e */
+/* Ends a gRPC call with this status. Must be called at most once. */
+void call_finish(struct call *call, int code, const char *text);
+void call_answer_http(struct call *call, const struct http_answer *a);
+void call_refuse_http(struct call *call, enum err e, const char *detail);
+/* To send a gRPC message, encode it into the buffer from call_message_begin, then call
+ * call_message_end. */
+struct buf *call_message_begin(struct call *call);
+void call_message_end(struct call *call);
+/* Returns an arena, valid for this iteration, for a deferred response that a network thread will
+ * encode. Returns NULL if the core has to encode the response. */
+struct arena *call_deferred_arena(struct call *call);
+/* Sends a deferred message, which must be allocated from call_deferred_arena. */
+void call_message_deferred(struct call *call, const struct deferred *d);
+void call_send_text(struct call *call,
+                    struct span text); /* sends an SSE event or WebSocket message */
+bool call_is_websocket(const struct call *call);
+/* Sends head and tail as one WebSocket message. */
+void call_websocket_text(struct call *call, struct span head, struct span tail);
+size_t call_queued(const struct call *call); /* bytes queued but not yet sent to the client */
+/* Marks a connection as carrying secrets. Shared buffers are wiped at the end of the iteration, and
+ * from now on the connection's own buffers are wiped when freed. */
+void conn_mark_sensitive(struct conn *c);
+
+/* The REST API's work operations, exported for HTTP handlers in other modules. */
+void call_dispatch_rest(struct call *call);
+void call_on_read_index(struct call *call, enum err e);
+void call_answer_rest(struct call *call, const struct reply *reply);
+
+/* flagd streams: call_flagd_ready sends the first message, once, and call_flagd_events sends
+ * changes. If the flags are too large to send, call->flagd->over is set and the caller must end the
+ * call. */
+void call_flagd_ready(struct call *call);
+void call_flagd_events(struct call *call, const struct watch_batch *batch);
+
+/* ---- node-wide operations ---- */
+
+void ready_announce_once(struct node *n); /* logs readiness and notifies systemd */
+/* Serves the socket of a child process, which acts as root. Takes ownership of the descriptor. */
+void conn_adopt(struct node *n, int fd);
+/* Visits the TCP sockets of the newest `most` connections. */
+void conn_each_socket(struct node *n, size_t most, void (*visit)(void *context, int fd),
+                      void *context);
+int64_t conn_count(const struct node *n);
+bool conn_any_sent(const struct node *n); /* true if anything was sent in this iteration */
+void conn_close_all(struct node *n);      /* closes without draining */
+void listen_close(struct node *n);        /* stops accepting connections */
+/* Returns the expiry time of a client certificate, or 0 if --client-crl-file revokes it. */
+int64_t listen_certificate_end_ms(struct node *n, struct span der);
+/* Called when the mesh CA changes. TLS listeners then request certificates issued by these roots
+ * (PEM), and connections with a mesh certificate are verified again. */
+void listen_trust_mesh(struct node *n, struct span roots);
+bool listen_has_port(const struct node *n, uint16_t port); /* true if a client listener uses port */

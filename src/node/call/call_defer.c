@@ -1,0 +1,36 @@
+/* Deferred responses, which a network thread encodes directly from versions in the store.
+ *
+ * The core must not free a version while a thread may read it. Before a compaction step, and before
+ * a checkpoint replaces the state, it therefore waits for the threads to release their versions
+ * (net_drain_deferred). Until that work is done the core encodes responses itself, so a compaction waits
+ * for at most one exchange with the threads. */
+#include "node/call/call_int.h"
+
+struct arena *call_deferred_arena(struct call *call)
+{
+    struct node *n = call->node;
+    if (!call->conn->net.thread || call->gate || call->mcp || call_is_native_grpc(call) ||
+        upkeep_will_free_versions(n))
+        return NULL;
+    return net_deferred_arena(&call->conn->net);
+}
+
+void call_message_deferred(struct call *call, const struct deferred *d)
+{
+    call->node->metrics.methods[call->method->number].sent++;
+    net_message_deferred(call->stream, !call->begun, d);
+    call->begun = true;
+}
+
+bool call_reply_deferred(struct call *call, const struct reply *reply)
+{
+    struct arena *outbound = call_deferred_arena(call);
+    if (!outbound)
+        return false;
+    size_t bytes = call->answer_bytes ? call->answer_bytes : admit_reply_size(reply);
+    const struct deferred *d =
+        etcd_defer(call->method, &call->node->header, reply, bytes, outbound);
+    if (d)
+        call_message_deferred(call, d);
+    return d != NULL;
+}

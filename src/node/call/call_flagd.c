@@ -1,0 +1,108 @@
+/* Calls of flagd's gRPC services. The caller needs read permission on the flags, and streams are
+ * implemented as watches on them. */
+#include "node/call/call_int.h"
+#include "base/check.h"
+
+static struct flagset *flagset_of_call(struct call *call)
+{
+    struct node *n = call->node;
+    return flagsets_get(config_flags(n), n->machine.kv, call->flagd->environment);
+}
+
+/* Runs every check that could refuse the call before the stream starts. */
+static void open_stream(struct call *call)
+{
+    struct flagd_call *f = call->flagd;
+    struct span document;
+    enum err e =
+        cluster_has_state(call->node) ? call_authorize_store(call, &f->request) : ERR_UNHEALTHY;
+    if (e == ERR_OK && f->ask == FLAGD_SYNC)
+        e = flagset_document(flagset_of_call(call), f->hash, &document);
+    if (e != ERR_OK) {
+        audit_refused(call, &f->request, e);
+        call_end(call, e);
+        return;
+    }
+    const struct doors *doors = call->node->parts.doors;
+    call->watch = doors->watch_open(call);
+    doors->watch_request(call->watch, &f->request, ERR_OK);
+    for (size_t i = 0; i < f->n_also; i++)
+        if (call_authorize_store(call, &f->also[i]) == ERR_OK)
+            doors->watch_request(call->watch, &f->also[i], ERR_OK);
+}
+
+void call_flagd_message(struct call *call, struct span message)
+{
+    struct flagd_call *f = call->flagd;
+    enum err e = flagd_decode(call->method, message, &call->arena, f);
+    if (e == ERR_OK && cluster_has_state(call->node))
+        flagd_look(f, flagset_of_call(call), &call->arena);
+    if (e != ERR_OK)
+        call_end(call, e);
+    else if (call->method->kind == GRPC_FLAGD_STREAM)
+        open_stream(call);
+    else
+        call_dispatch(call, &f->request, SPAN_NONE);
+}
+
+void call_flagd_answer(struct call *call)
+{
+    struct node *n = call->node;
+    struct buf out;
+    const char *text;
+    if (evaluation_begin(call))
+        return;
+    buf_open(&out, &n->mem.pool.alloc);
+    int code = flagd_answer(call->flagd, flagset_of_call(call), loop_wall_ms(n->loop), &call->arena,
+                            &out, &text);
+    if (code == 0) {
+        buf_span(call_message_begin(call), buf_all(&out));
+        call_message_end(call);
+    }
+    buf_close(&out);
+    call_finish(call, code, text);
+}
+
+/* ---- streams ---- */
+
+/* Sends the full flag document, unless it was already sent for this revision. */
+static void send_document(struct call *call)
+{
+    struct flagd_call *f = call->flagd;
+    struct span document;
+    int64_t revision = kv_revision(call->node->machine.kv);
+    if (f->over || f->told == revision)
+        return;
+    f->over = flagset_document(flagset_of_call(call), f->hash, &document) != ERR_OK;
+    if (f->over)
+        return; /* the code that delivers events ends the call */
+    flagd_sync(document, call_message_begin(call));
+    call_message_end(call);
+    f->told = revision;
+}
+
+void call_flagd_ready(struct call *call)
+{
+    struct flagd_call *f = call->flagd;
+    if (f->ready)
+        return;
+    f->ready = true;
+    if (f->ask == FLAGD_SYNC) {
+        send_document(call);
+        return;
+    }
+    flagd_ready(call_message_begin(call));
+    call_message_end(call);
+    flagd_begun(flagset_of_call(call), &call->node->turn, call_message_begin(call));
+    call_message_end(call);
+}
+
+void call_flagd_events(struct call *call, const struct watch_batch *batch)
+{
+    if (call->flagd->ask == FLAGD_SYNC) {
+        send_document(call);
+        return;
+    }
+    flagd_events(batch, &call->node->apply, call_message_begin(call));
+    call_message_end(call);
+}

@@ -1,0 +1,259 @@
+/* etcd's JSON gateway. JSON requests are converted to gRPC messages and dispatched as such, and the
+ * responses are converted back.
+ *
+ * A request body may hold many messages of a stream; each is dispatched after the previous one is
+ * answered. Unary calls and keep-alives get a single response body. Other streams get one line per
+ * message as it is produced. Over WebSocket, each text frame is one message. */
+#include "node/call/call_int.h"
+#include "base/check.h"
+#include "wire/json/json.h"
+
+struct gate {
+    struct buf message; /* the protobuf response being encoded */
+    struct buf text;    /* JSON of the whole response, or of the current line */
+    struct span rest;   /* unread remainder of the request body */
+    size_t messages;
+    bool feeding; /* inside call_gateway_resume, which then sends the final response */
+    bool due;     /* the call ended while feeding, so `answer` is still unsent */
+    struct http_answer answer;
+};
+
+static bool buffers_response(const struct call *call)
+{
+    return !call_is_websocket(call) &&
+           (!gateway_streams(call->method) || call->method->kind == GRPC_KEEP_ALIVE);
+}
+
+static void json_answer(struct http_answer *out, int status, struct span body)
+{
+    *out = (struct http_answer){ .status = status, .header_count = 2, .body = body };
+    out->headers[0] = (struct http_header){ SPAN("content-type"), SPAN("application/json") };
+    out->headers[1] = (struct http_header){ SPAN("cache-control"), SPAN("no-store") };
+}
+
+/* ---- responses ---- */
+
+struct buf *call_gateway_message_begin(struct call *call)
+{
+    buf_reset(&call->gate->message);
+    return &call->gate->message;
+}
+
+static void send_line(struct call *call)
+{
+    static const struct http_header headers[] = {
+        { { (const uint8_t *)"content-type", 12 }, { (const uint8_t *)"application/json", 16 } },
+        { { (const uint8_t *)"cache-control", 13 }, { (const uint8_t *)"no-store", 8 } },
+    };
+    struct gate *g = call->gate;
+    if (!call->begun)
+        call_begin_text_stream(call, headers, 2);
+    call_send_text(call, buf_all(&g->text));
+    buf_shrink(&g->text, KEEP_BYTES);
+    buf_shrink(&g->message, KEEP_BYTES);
+}
+
+void call_gateway_message_end(struct call *call)
+{
+    struct gate *g = call->gate;
+    gateway_write(call->method, buf_all(&g->message), &g->text);
+    if (!call_is_websocket(call) && gateway_streams(call->method))
+        buf_u8(&g->text, '\n');
+    if (!buffers_response(call))
+        send_line(call);
+}
+
+/* Streams the piece if the protocol allows it, and otherwise buffers it until the end. */
+void call_gateway_send_piece(struct call *call, enum gateway_part part)
+{
+    struct gate *g = call->gate;
+    bool streams = !call_is_websocket(call) && call_can_stream(call);
+    gateway_write_part(call->method, buf_all(&g->message), part, &g->text);
+    buf_shrink(&g->message, KEEP_BYTES);
+    if (streams || (call_is_websocket(call) && part == GATEWAY_TAIL))
+        send_line(call);
+}
+
+void call_gateway_finish(struct call *call, int code, const char *text)
+{
+    struct gate *g = call->gate;
+    bool stream = gateway_streams(call->method);
+    if (call->begun) {
+        if (code) {
+            gateway_error(code, text, stream, &g->text);
+            if (!call_is_websocket(call))
+                buf_u8(&g->text, '\n');
+            send_line(call);
+        }
+        call_end_text_stream(call);
+        return;
+    }
+    if (code) {
+        buf_reset(&g->text);
+        gateway_error(code, text, false, &g->text);
+    }
+    json_answer(&g->answer, gateway_http(code), buf_all(&g->text));
+    if (code == 0 && !g->text.len)
+        g->answer.body = SPAN("\n"); /* an empty stream gets an empty line */
+    call_cleanup(call);
+    call->ended = true;
+    if (g->feeding)
+        g->due = true;
+    else
+        call_answer_http(call, &g->answer);
+}
+
+void call_gateway_free(struct call *call)
+{
+    buf_close(&call->gate->message);
+    buf_close(&call->gate->text);
+}
+
+/* ---- requests ---- */
+
+/* Refuses a request before a method call has begun. */
+static void refuse_request(struct call *call, enum err e, int code)
+{
+    struct buf b;
+    struct http_answer a;
+    buf_open(&b, &call->node->alloc);
+    gateway_error(code, err_text(e), false, &b);
+    json_answer(&a, err_http(e), arena_take(&call->arena, &b));
+    if (e == ERR_METHOD_NOT_ALLOWED)
+        a.headers[a.header_count++] = (struct http_header){ SPAN("allow"), SPAN("POST, OPTIONS") };
+    call->node->metrics.requests_refused++;
+    call_answer_http(call, &a);
+}
+
+static void dispatch_json(struct call *call, struct span json)
+{
+    struct node *n = call->node;
+    char why[JSONR_WHY_MAX];
+    struct buf message;
+    buf_open(&message, &n->alloc);
+    enum err e = login_check_body_size(call, json.len);
+    if (e == ERR_OK)
+        e = gateway_read(call->method, json, &message, why);
+    if (e == ERR_BODY_NOT_JSON)
+        call_finish(call, err_grpc(e), why);
+    else if (e != ERR_OK)
+        call_end(call, e);
+    else if (message.len > (size_t)n->params.request_bytes_max + SLACK_BYTES)
+        call_end(call, ERR_MESSAGE_TOO_LARGE);
+    else
+        call_message(call, buf_all(&message), NULL);
+    buf_close(&message);
+}
+
+static void dispatch_next(struct call *call)
+{
+    struct gate *g = call->gate;
+    struct span json = jsonr_first(&g->rest);
+    bool one = !gateway_listens(call->method);
+    if (one)
+        g->rest = SPAN_NONE; /* like etcd, ignores trailing data */
+    /* Only white space was left. A method with a single request treats that as an empty message. */
+    if (!json.len && !one)
+        return;
+    if (++g->messages > GATE_MESSAGES_MAX)
+        call_finish(call, err_grpc(ERR_BODY_TOO_LARGE), "the body has more than 1000 messages");
+    else
+        dispatch_json(call, json);
+}
+
+/* Called when the whole body is processed. A keep-alive call is then complete; a watch call stays
+ * open if it created a watch. */
+static void on_body_done(struct call *call)
+{
+    if (call->method->kind == GRPC_KEEP_ALIVE)
+        call_end(call, ERR_OK);
+    else if (call->watch && !call->node->parts.doors->watch_asked(call->watch))
+        call_finish(call, 3, "no create_request in the body: nothing is watched");
+}
+
+void call_gateway_resume(struct call *call)
+{
+    struct gate *g = call->gate;
+    if (g->feeding || call_is_websocket(call) || login_waits(call))
+        return;
+    g->feeding = true;
+    do {
+        if (!call->ended && !call->ticket.waiting)
+            dispatch_next(call);
+    } while (!call->ended && !call->ticket.waiting && g->rest.len);
+    g->feeding = false;
+    if (g->due)
+        call_answer_http(call, &g->answer);
+    else if (!call->ended && !g->rest.len && !call->ticket.waiting)
+        on_body_done(call);
+}
+
+static void on_authenticated(struct call *call)
+{
+    if (!call_is_websocket(call)) {
+        call_gateway_resume(call);
+        return;
+    }
+    struct buf kept = call->body;
+    struct span rest = buf_all(&kept);
+    buf_open(&call->body, &call->node->alloc);
+    while (rest.len && !call->ended) {
+        struct span json = jsonr_first(&rest);
+        if (json.len)
+            dispatch_json(call, json);
+    }
+    buf_close(&kept);
+}
+
+const struct work_ops call_gateway_ops = { .known = on_authenticated,
+                                           .read = call_on_read_index,
+                                           .replied = call_answer_method };
+
+static void on_websocket_message(struct call *call, struct span text)
+{
+    if (call->ended || (!gateway_listens(call->method) && call->gate->messages++))
+        return;
+    if (!login_waits(call)) {
+        dispatch_json(call, text);
+    } else if (call->body.len + text.len < call->node->state.serve->body_bytes_max) {
+        buf_span(&call->body, text);
+        buf_u8(&call->body, '\n');
+    } else {
+        call_end(call, ERR_BODY_TOO_LARGE);
+    }
+}
+
+void call_open_gateway(struct call *call, const struct http_request *r)
+{
+    struct http_request head;
+    const struct grpc_method *method = gateway_method(r->path);
+    bool websocket = ws_wanted(r);
+    if (!method) {
+        refuse_request(call, ERR_NOT_FOUND, err_grpc(ERR_NOT_FOUND));
+        return;
+    }
+    if (!websocket && !span_is(r->method, "POST")) {
+        refuse_request(call, ERR_METHOD_NOT_ALLOWED, err_grpc(ERR_METHOD_NOT_ALLOWED));
+        return;
+    }
+    if (websocket && !call_begin_websocket(call, r, &call->node->state.serve->gate_ws_limits,
+                                           "Bearer", on_websocket_message))
+        return;
+    call->door.ops = &call_gateway_ops;
+    call->gate = ARENA_NEW(&call->arena, struct gate);
+    buf_open(&call->gate->message, &call->node->alloc);
+    buf_open(&call->gate->text, &call->node->alloc);
+    call->method = method;
+    if (!buffers_response(call) && !websocket && !call_can_stream(call)) {
+        call_refuse_protocol(call);
+        return;
+    }
+    gateway_head(r, method, &call->arena, &head);
+    enum err e = call_begin(call, &head);
+    if (e != ERR_OK) {
+        call_end(call, e);
+        return;
+    }
+    call->gate->rest = websocket ? SPAN_NONE : r->body;
+    call_gateway_resume(call);
+}

@@ -1,0 +1,163 @@
+/* Calls over HTTP/2: gRPC message streams, and complete requests of the other APIs. */
+#include "node/call/call_int.h"
+#include <stddef.h>
+#include <stdio.h>
+
+static struct call *call_of(struct net_stream *s)
+{
+    return (struct call *)((char *)s - offsetof(struct call, own_stream));
+}
+
+struct net_stream *call_on_stream(struct net_conn *c)
+{
+    struct call *call = call_new(conn_of(c));
+    return call->stream = &call->own_stream;
+}
+
+/* Buffers data beyond the normal body limit. As over HTTP/1.1, only an import may be that large. */
+static void buffer_large_body(struct call *call, struct span data)
+{
+    const struct serve *s = call->node->state.serve;
+    if (!span_is(call->http.path, REST_LARGE_PATH) ||
+        call->body.len + data.len > REST_LARGE_BYTES_MAX)
+        call_reject_oversized(call);
+    else if (net_memory(s->net) > s->queue_bytes_max)
+        call_end(call, ERR_OVERLOADED);
+    else
+        buf_span(&call->body, data);
+}
+
+/* Buffers the body of a plain HTTP request until it is complete. */
+void call_on_data(struct net_stream *s, struct span data)
+{
+    struct call *call = call_of(s);
+    if (call->ended)
+        return;
+    if (call->body.len + data.len <= call->node->state.serve->body_bytes_max)
+        buf_span(&call->body, data);
+    else
+        buffer_large_body(call, data);
+}
+
+/* While authentication is pending, messages are buffered with a length prefix. */
+void call_on_message(struct net_stream *s, struct span message, struct request *decoded)
+{
+    struct call *call = call_of(s);
+    if (call->ended)
+        return;
+    if (!login_waits(call)) {
+        call_message(call, message, decoded);
+    } else if (call->body.len + message.len < call->node->state.serve->body_bytes_max) {
+        buf_u32(&call->body, (uint32_t)message.len);
+        buf_span(&call->body, message);
+    } else {
+        call_reject_oversized(call);
+    }
+}
+
+void call_on_broken(struct net_stream *s, enum err e)
+{
+    struct call *call = call_of(s);
+    if (e == ERR_MESSAGE_TOO_LARGE && !call->ended)
+        call_finish(call, 8, "grpc: received message larger than max");
+    else
+        call_end(call, e);
+}
+
+static void end_of_messages(struct call *call)
+{
+    if (call->method->kind == GRPC_KEEP_ALIVE) {
+        if (!call->ticket.waiting)
+            call_end(call, ERR_OK); /* As in etcd, watches continue after the client half-closes. */
+    } else if (call->method->kind == GRPC_REFLECTION || call->method->kind == GRPC_DISCOVERY) {
+        call_end(call, ERR_OK);
+    } else if (call->method->kind != GRPC_WATCH && !call->asked) {
+        call_finish(call, 13, "the call has no message");
+    }
+}
+
+void call_on_end(struct net_stream *s)
+{
+    struct call *call = call_of(s);
+    call->input_over = true;
+    if (call->ended || login_waits(call))
+        return;
+    if (call->method) {
+        end_of_messages(call);
+    } else {
+        call->http.body = buf_all(&call->body);
+        call_open_rest(call, &call->http);
+    }
+}
+
+static void on_authenticated(struct call *call)
+{
+    struct buf kept = call->body;
+    struct span rest = buf_all(&kept), message;
+    uint32_t len;
+    buf_open(&call->body, &call->node->alloc);
+    while (!call->ended && span_u32(&rest, &len) && span_take(&rest, len, &message))
+        call_message(call, message, NULL);
+    buf_close(&kept);
+    if (call->input_over && !call->ended)
+        end_of_messages(call);
+}
+
+const struct work_ops call_grpc_ops = { .known = on_authenticated,
+                                        .read = call_on_read_index,
+                                        .replied = call_answer_method };
+
+void call_on_closed(struct net_stream *s)
+{
+    call_on_disconnect(call_of(s));
+}
+
+static void copy_http_head(struct call *call, const struct http_request *head)
+{
+    size_t copied = 0;
+    call->http = http_request_copy(head, &call->arena, &copied);
+    call->head_only = span_is(head->method, "HEAD");
+}
+
+static void open_grpc(struct call *call, const struct http_request *head,
+                      const struct grpc_method *method)
+{
+    bool served = call->conn->serves & SERVES_GRPC;
+    call->door.ops = &call_grpc_ops;
+    call->method = served ? method : NULL;
+    if (!call->method) {
+        char text[256];
+        int len = (int)(head->path.len < 150 ? head->path.len : 150);
+        snprintf(text, sizeof(text),
+                 served ? "unknown method %.*s" : "no gRPC at this address: %.*s", len,
+                 (const char *)head->path.data);
+        net_grpc_finish(call->stream, &(struct net_status){ .code = 12, .text = text });
+        call->ended = true;
+        return;
+    }
+    enum err e = call_begin(call, head);
+    if (e != ERR_OK) {
+        call_end(call, e);
+    } else if (call->watch) {
+        /* Clients wait for the headers before they use the stream. */
+        net_grpc_respond(call->stream);
+        call->begun = true;
+    }
+}
+
+void call_on_preparsed(struct net_stream *s, struct net_preparsed *parcel)
+{
+    struct call *call = call_of(s);
+    call->parcel = parcel;
+    call->input_over = true;
+    call->http = parcel->http;
+    call_open_rest(call, &call->http);
+}
+
+void call_on_head(struct net_stream *s, const struct net_head *head)
+{
+    if (head->grpc)
+        open_grpc(call_of(s), head->http, head->method);
+    else
+        copy_http_head(call_of(s), head->http);
+}

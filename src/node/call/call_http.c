@@ -1,0 +1,457 @@
+/* Routes HTTP calls other than gRPC: origin and host checks, the REST API and its streams, and the
+ * status pages. */
+#include "api/eureka/eureka.h"
+#include "api/mcp/mcp.h"
+#include "api/rest/region.h"
+#include "api/vault/vault.h"
+#include "node/call/call_int.h"
+#include "node/call/page.h"
+#include "base/check.h"
+
+static const struct http_header sse_headers[] = {
+    { { (const uint8_t *)"content-type", 12 }, { (const uint8_t *)"text/event-stream", 17 } },
+    { { (const uint8_t *)"cache-control", 13 }, { (const uint8_t *)"no-store", 8 } },
+};
+
+static const struct http_header upgrade_http11_headers[] = {
+    { { (const uint8_t *)"upgrade", 7 }, { (const uint8_t *)"HTTP/1.1", 8 } },
+    { { (const uint8_t *)"connection", 10 }, { (const uint8_t *)"upgrade", 7 } },
+};
+static const struct http_header upgrade_websocket_headers[] = {
+    { { (const uint8_t *)"upgrade", 7 }, { (const uint8_t *)"websocket", 9 } },
+    { { (const uint8_t *)"connection", 10 }, { (const uint8_t *)"upgrade", 7 } },
+    { { (const uint8_t *)"sec-websocket-version", 21 }, { (const uint8_t *)"13", 2 } },
+};
+
+/* Responds with 426 and the protocol to upgrade to (RFC 9110 15.5.22, RFC 6455 4.4). */
+static void refuse_protocol(struct call *call, const struct http_header *headers, size_t count,
+                            const char *detail)
+{
+    struct http_answer a;
+    CHECK(!call->stream);
+    call->node->metrics.requests_refused++;
+    http_problem(ERR_UPGRADE_REQUIRED, detail, &call->node->turn, &a);
+    memcpy(a.headers + a.header_count, headers, count * sizeof(headers[0]));
+    a.header_count += count;
+    CHECK(a.header_count <= sizeof(a.headers) / sizeof(a.headers[0]));
+    call_answer_http(call, &a);
+}
+
+void call_refuse_protocol(struct call *call)
+{
+    refuse_protocol(call, upgrade_http11_headers, 2, "a stream needs HTTP/1.1");
+}
+
+bool call_begin_websocket(struct call *call, const struct http_request *r,
+                          const struct ws_limits *limits, const char *protocol,
+                          void (*on_text)(struct call *call, struct span text))
+{
+    struct conn *c = call->conn;
+    struct buf accept;
+    buf_open(&accept, &call->node->alloc);
+    enum err e = call->stream ? ERR_BAD_REQUEST : ws_accept(r, protocol, &accept);
+    if (e == ERR_UPGRADE_REQUIRED) {
+        refuse_protocol(call, upgrade_websocket_headers, 3, "the version of WebSocket here is 13");
+    } else if (e != ERR_OK) {
+        call_refuse_http(call, e, "this is not a WebSocket handshake (RFC 6455)");
+    } else {
+        net_begin_websocket(&c->net, buf_all(&accept), limits);
+        c->on_text = on_text;
+        call->begun = true;
+    }
+    buf_close(&accept);
+    return e == ERR_OK;
+}
+
+void call_begin_text_stream(struct call *call, const struct http_header *own, size_t n)
+{
+    struct conn *c = call->conn;
+    struct http_header headers[1 + CALL_HEADERS_MAX] = { { SPAN(":status"), SPAN("200") } };
+    n = call_headers(call, own, n, headers + 1);
+    if (call->stream)
+        net_respond(call->stream, headers, 1 + n, false);
+    else
+        net_begin_chunks(&c->net, headers + 1, n);
+    call->begun = true;
+}
+
+static bool begin_watch(struct call *call, const struct http_request *r)
+{
+    bool push = call->rest->kind == REST_PUSH;
+    if (call_is_native_grpc(call)) {
+        call->rest->form = REST_WEBSOCKET; /* each event is one JSON object */
+        net_grpc_respond(call->stream);
+        call->begun = true;
+        return true;
+    }
+    if (ws_wanted(r))
+        return call_begin_websocket(call, r, &call->node->state.serve->ws_limits, NULL,
+                                    push ? call->node->parts.doors->subscribe_message : NULL);
+    if (push && call->rest->push->ask != PUSH_SUBSCRIBE && !call->rest->push->client.len &&
+        !call->rest->labels.len) {
+        call_refuse_http(call, ERR_BAD_REQUEST,
+                         "give key, prefix, flags or topic, or client, or come as a WebSocket");
+        return false;
+    }
+    if (!call_can_stream(call)) {
+        call_refuse_protocol(call);
+        return false;
+    }
+    call_begin_text_stream(call, sse_headers, 2);
+    return true;
+}
+
+static const struct http_header file_headers[] = {
+    { { (const uint8_t *)"content-type", 12 },
+      { (const uint8_t *)"application/octet-stream", 24 } },
+    { { (const uint8_t *)"cache-control", 13 }, { (const uint8_t *)"no-store", 8 } },
+};
+
+static void begin_download(struct call *call)
+{
+    struct node *n = call->node;
+    if (!call_can_stream(call)) {
+        call_refuse_protocol(call);
+        return;
+    }
+    if (n->machine.applied_index == 0) {
+        call_refuse_http(call, ERR_UNHEALTHY, "there is no state yet to take a snapshot of");
+        return;
+    }
+    if (!download_begin(n, call)) {
+        call_refuse_http(call, ERR_OVERLOADED, "too many snapshots are being taken");
+        return;
+    }
+    call_begin_text_stream(call, file_headers, 2);
+}
+
+/* Checks the host and origin. Returns false if the call has been answered. Like etcd, answers
+ * OPTIONS the same way on every path. */
+static bool check_http_access(struct call *call, const struct http_request *r)
+{
+    struct http_answer options = { .status = 200 };
+    struct http_header cors[GATEWAY_CORS_HEADERS];
+    struct node *n = call->node;
+    enum err e = gateway_access(&n->state.serve->access, r, call->from->tls, cors, &call->n_cors);
+    if (call->n_cors)
+        call->cors = ARENA_ARRAY(&call->arena, struct http_header, call->n_cors);
+    for (size_t i = 0; i < call->n_cors; i++)
+        call->cors[i] =
+            (struct http_header){ cors[i].name, arena_copy(&call->arena, cors[i].value) };
+    if (e != ERR_OK)
+        call_refuse_http(call, e, NULL);
+    else if (span_is(r->method, "OPTIONS"))
+        call_answer_http(call, &options);
+    else
+        return true;
+    return false;
+}
+
+/* Authorizes a stream before its response headers are sent, after which it could not be refused. */
+static enum err authorize_stream(struct call *call)
+{
+    struct node *n = call->node;
+    struct request *r = &call->rest->request;
+    if (call->rest->kind == REST_UNARY)
+        return ERR_OK; /* call_dispatch authorizes unary calls */
+    enum err e = cluster_has_state(n) ? call_authorize_store(call, r) : ERR_UNHEALTHY;
+    bool stands = call->rest->kind == REST_WATCH || call->rest->kind == REST_PUSH;
+    return e == ERR_OK && stands ? n->parts.doors->stream_admit(call) : e;
+}
+
+void call_reject_oversized(struct call *call)
+{
+    if (call->method)
+        call_end(call, ERR_BODY_TOO_LARGE);
+    else
+        call_refuse_http(call, ERR_BODY_TOO_LARGE, call->node->state.serve->body_limit);
+}
+
+/* Serves status pages, the web UI and the JSON gateway. Returns false for any other path. */
+static bool serve_non_api_path(struct call *call, const struct http_request *r)
+{
+    struct node *n = call->node;
+    struct http_answer a;
+    bool all = call->conn->serves & SERVES_HTTP;
+    if (health_page(call, r))
+        return true;
+    if (status_page_answer(n, r, &n->turn, &a) || (all && web_ui_respond(n, r, &n->turn, &a)))
+        call_answer_http(call, &a);
+    else if (all && gateway_takes(r->path))
+        call_open_gateway(call, r);
+    else
+        return false;
+    return true;
+}
+
+static void open_api(struct call *call, const struct http_request *r)
+{
+    struct node *n = call->node;
+    if (r->body.len > (size_t)n->params.request_bytes_max + SLACK_BYTES &&
+        !span_is(r->path, REST_LARGE_PATH)) {
+        call_reject_oversized(call);
+        return;
+    }
+    if (vault_takes(r->path)) { /* mounts, policies and AppRoles are also managed here */
+        n->parts.doors->vault(call, r);
+        return;
+    }
+    if (eureka_handles_path(r->path)) {
+        n->parts.doors->eureka(call, r);
+        return;
+    }
+    struct http_request asked;
+    if (mcp_handles_path(r->path)) {
+        if (!assistant_unwrap_request(call, r, &asked))
+            return;
+        r = &asked;
+    }
+    if (!rest_takes(r->path)) {
+        call_refuse_http(call, ERR_NOT_FOUND, "no door answers on this path");
+        return;
+    }
+    call->http = *r; /* the request's spans live as long as the call */
+    login_authenticate_head(call, r);
+    if (!login_waits(call))
+        call_dispatch_rest(call);
+}
+
+void call_open_rest(struct call *call, const struct http_request *r)
+{
+    unsigned serves = call->conn->serves;
+    const struct part *own = call->conn->own;
+    call->head_only = span_is(r->method, "HEAD");
+    if (!http_is_host(r->authority) && !call->from->local) {
+        call_refuse_http(call, ERR_BAD_REQUEST, "the authority is no host");
+        return;
+    }
+    if (own) {
+        if (check_http_access(call, r) && !call_refuse_if_loading(call, r))
+            own->request(call, r);
+        return;
+    }
+    if (!(serves & SERVES_STATUS)) {
+        call_refuse_http(call, ERR_NOT_FOUND, "this address answers gRPC alone");
+        return;
+    }
+    if (!check_http_access(call, r) || (!rest_takes(r->path) && serve_non_api_path(call, r)))
+        return;
+    if (!(serves & SERVES_HTTP)) {
+        call_refuse_http(call, ERR_NOT_FOUND, "this address answers /metrics and /health alone");
+        return;
+    }
+    if (!call_refuse_if_loading(call, r))
+        open_api(call, r);
+}
+
+static void open_watch(struct call *call)
+{
+    struct node *n = call->node;
+    /* The client has to read the state again. */
+    if (call_is_other_region(call, call->rest->token_region)) {
+        enum rest_watch_form form =
+            call_is_websocket(call) ? REST_WEBSOCKET : (enum rest_watch_form)call->rest->form;
+        call_send_text(call, rest_watch_compacted(kv_revision(n->machine.kv), form, &n->turn));
+        call_end(call, ERR_OK);
+        return;
+    }
+    call->watch = n->parts.doors->watch_open(call);
+    call_dispatch(call, &call->rest->request, SPAN_NONE);
+    for (size_t i = 0; i < call->rest->n_also; i++) {
+        struct request *r = &call->rest->also[i];
+        if (call_authorize_store(call, r) == ERR_OK)
+            call_dispatch(call, r, SPAN_NONE);
+    }
+}
+
+/* Starts a subscription. Subscriptions are mostly idle, so the request's memory is released. */
+static void begin_push(struct call *call)
+{
+    struct conn *c = call->conn;
+    call->node->parts.doors->subscribe(call);
+    if (!c->net.websocket)
+        return;
+    net_free_upgrade_request(&c->net);
+    call->http = (struct http_request){ .body = SPAN_NONE };
+    call->node->parts.doors->subscribe_stands(call);
+}
+
+static void refuse_rest(struct call *call, enum err e, const char *detail)
+{
+    struct http_answer a;
+    if (!call->rest->faults.n && !call->rest->flag) {
+        call_refuse_http(call, e, detail);
+        return;
+    }
+    call->node->metrics.requests_refused++;
+    rest_refusal(call->rest, e, detail, &call->node->turn, &a);
+    call_answer_http(call, &a);
+}
+
+/* ---- the REST API ---- */
+
+static void read_again(struct call *call)
+{
+    call_on_read_index(call, ERR_OK);
+}
+
+/* Encodes the REST response from the reply to a read or write. */
+void call_answer_rest(struct call *call, const struct reply *reply)
+{
+    struct node *n = call->node;
+    struct http_answer a;
+    if (call_retry_if_stale(call, reply) ||
+        (reply->err == ERR_OK && (evaluation_begin(call) || export_stream_begin(call, reply))))
+        return;
+    n->metrics.requests_refused += reply->err != ERR_OK;
+    call_count_refusal(n, reply->err);
+    audit_denied(call, reply->err);
+    const struct work *before = call->work;
+    call->rest->outbound = call_deferred_arena(call);
+    call->rest->outbound_bytes_max = admit_estimate_limit(call);
+    n->state.serve->answering = call;
+    n->state.serve->secret_withheld = false;
+    rest_answer(call->rest, n->machine.kv, reply, &call->arena, &a);
+    n->state.serve->answering = NULL;
+    call->rest->outbound = NULL;
+    if (n->state.serve->secret_withheld) {
+        call_catch_up(call, CALL_STRICT, read_again);
+        return;
+    }
+    if (call->work != before)
+        return; /* a reference waits for an external Vault; the request is rerun afterwards */
+    audit_export(call, reply->err);
+    call_answer_http(call, &a);
+}
+
+const struct work_ops call_http_ops = { .known = call_dispatch_rest,
+                                        .read = call_on_read_index,
+                                        .replied = call_answer_rest };
+
+/* Returns the handler for a REST request; other modules handle some kinds of requests. */
+static const struct work_ops *handler_of(const struct doors *doors, const struct rest_call *r)
+{
+    return r->secret   ? doors->secret
+           : r->audit  ? doors->audit
+           : r->change ? doors->transaction
+           : r->access ? doors->access
+                       : &call_http_ops;
+}
+
+static enum err parse_rest(struct call *call, const char **detail)
+{
+    if (call->parcel && !call->rest) {
+        call->rest = call->parcel->rest;
+        *detail = call->parcel->detail;
+        return call->parcel->err;
+    }
+    call->rest = arena_alloc(&call->arena, sizeof(*call->rest));
+    return rest_call(&call->http, &call->arena, call->rest, detail);
+}
+
+static void rest_parsed(struct call *call);
+
+void call_dispatch_rest(struct call *call)
+{
+    const struct http_request *r = &call->http;
+    const char *detail = NULL;
+    const struct doors *doors = call->node->parts.doors;
+    enum err e = login_check_body_size(call, r->body.len);
+    if (e != ERR_OK) {
+        call_refuse_http(call, e, NULL);
+        return;
+    }
+    e = parse_rest(call, &detail);
+    call->bounded = call->rest->bounded;
+    call->staleness_ms = call->rest->staleness_ms;
+    call->door.ops = handler_of(doors, call->rest);
+    if (call->rest->secret)
+        conn_mark_sensitive(call->conn);
+    call->rest->flags = config_flags(call->node);
+    struct span environment;
+    const struct fval *unused;
+    if (e == ERR_OK && rest_values_asked(call->rest, &environment, &unused))
+        call->rest->ticket = ticket_sign_for_events(call, environment);
+    call_prepare_rest(call);
+    if (e != ERR_OK)
+        refuse_rest(call, e, detail);
+    else if (!doors->regions->rest(call, rest_parsed))
+        rest_parsed(call);
+}
+
+static void plan_rest(struct call *call)
+{
+    const struct http_request *r = &call->http;
+    const struct doors *doors = call->node->parts.doors;
+    const struct part *own = subsystems_find_rest_handler(call->node, (int)call->rest->kind);
+    const char *detail;
+    enum err e = rest_plan(call->rest, call->node->machine.kv, &call->arena, &detail);
+    if (e == ERR_OK && !own)
+        e = authorize_stream(call);
+    if (e != ERR_OK) {
+        refuse_rest(call, e, detail);
+    } else if (own) {
+        own->rest(call);
+    } else if (call->rest->access && call->rest->request.type == REQUEST_NONE) {
+        doors->access_handle_public(call);
+    } else if (call->rest->kind == REST_WATCH) {
+        if (begin_watch(call, r))
+            open_watch(call);
+    } else if (call->rest->kind == REST_PUSH) {
+        if (begin_watch(call, r))
+            begin_push(call);
+    } else if (call->rest->kind == REST_SAY) {
+        doors->subscribe_say(call);
+    } else if (call->rest->kind == REST_DELIVERIES) {
+        doors->deliveries(call);
+    } else if (call->rest->kind == REST_SNAPSHOT) {
+        begin_download(call);
+    } else {
+        call_dispatch(call, &call->rest->request, SPAN_NONE);
+    }
+}
+
+/* Schemas, guards and references must be checked against every write that the caller has seen
+ * acknowledged. A leader has them all. Routes that others answer have a barrier of their own, plain
+ * keys are not validated, and a change of members is cancelled when there is no quorum. */
+static bool validates_on_old_state(const struct call *call)
+{
+    const struct rest_call *rest = call->rest;
+    const struct node *n = call->node;
+    return !replica_cluster(n)->alone && !call->current && call->door.ops == &call_http_ops &&
+           rest->kind == REST_UNARY && !fence_is_unnecessary(n) && cluster_has_state(n) &&
+           rest_modifies(rest, &call->http) && !rest_uses_keys(rest) &&
+           rest->request.type != REQUEST_MEMBER_CANCEL;
+}
+
+static void plan_rest_caught_up(struct call *call)
+{
+    call_prepare_rest(call);
+    plan_rest(call);
+}
+
+static void rest_parsed(struct call *call)
+{
+    if (validates_on_old_state(call))
+        call_catch_up(call, call->rest->dry_run ? CALL_AVAILABLE : CALL_STRICT,
+                      plan_rest_caught_up);
+    else
+        plan_rest(call);
+}
+
+void call_download_end(struct call *call, enum err e)
+{
+    if (!call->conn || call->ended)
+        return;
+    if (e == ERR_OK && !call->method) {
+        call_end_text_stream(call);
+        return;
+    }
+    if (e != ERR_OK)
+        slog(SLOG_WARN, "a snapshot could not be sent", "error=%s", slog_quote(err_text(e)));
+    if (call->method) {
+        call_end(call, e);
+        return;
+    }
+    call_abort_response(call);
+}

@@ -1,0 +1,331 @@
+/* call_int: declarations shared by the files of node/call. */
+#pragma once
+#include "api/flagd/flagd.h"
+#include "api/gateway/gateway.h"
+#include "api/rest/rest.h"
+#include "base/map.h"
+#include "base/vec.h"
+#include "io/tcp/tcp.h"
+#include "io/tls/tls.h"
+#include "node/config/config.h"
+#include "api/etcd/etcd.h"
+#include "base/version.h"
+#include "core/watch/watch.h"
+#include "io/thread/thread.h"
+#include "node/host/host.h"
+#include "node/replica/replica.h"
+#include "node/params/slog.h"
+#include "node/call/download.h"
+#include "node/call/evaluation.h"
+#include "node/call/export_stream.h"
+#include "node/call/hashing.h"
+#include "node/call/long_range.h"
+#include "node/call/pipeline.h"
+#include "node/call/range_stream.h"
+#include "node/call/call.h"
+
+enum {
+    WS_MESSAGE_BYTES = 4096,     /* largest message that a REST WebSocket client may send */
+    GATE_MESSAGES_MAX = 1000,    /* maximum JSON messages in one request body */
+    GATE_EXTRA_BYTES = 64 << 10, /* allowance for the JSON around the largest message */
+    ACCEPT_PER_TURN = 64,
+    DESCRIPTORS_KEPT = 128, /* reserved for files, peers and other non-client use */
+};
+
+struct serve {
+    struct tls_context *tls;
+    VEC(struct listener *) listeners;
+    int refusals_told; /* TLS failures since the last tick */
+    int64_t refusals_untold;
+    bool accept_paused;      /* out of descriptors; accepting resumes at the next tick */
+    int64_t connections_max; /* --connections-max, capped by the descriptor limit */
+    struct net *net;
+    struct conn *conns; /* all connections, newest first */
+    int64_t conn_count;
+    VEC(struct call *) calls;           /* all calls that are not freed yet */
+    struct call *calls_gone;            /* calls to free at the end of this iteration */
+    VEC(struct call_request *) waiting; /* in call_wait */
+    struct map retry_queues;
+    VEC(struct hashing *) hashings;
+    VEC(struct evaluation *) evaluations;
+    VEC(struct long_range *) readings;
+    size_t readings_open; /* entries of `readings` that have started */
+    size_t reading_at;    /* round-robin position in `readings` */
+    VEC(struct export_stream *) exports;
+    size_t export_at; /* round-robin position in `exports` */
+    VEC(struct range_stream *) range_streams;
+    size_t range_stream_at;      /* round-robin position in `range_streams` */
+    VEC(struct call *) physical; /* compactions waiting for memory to be freed */
+    VEC(struct call *) standing; /* keep-alives and health watches, ended at shutdown */
+    bool health_told;            /* the readiness last sent to health watchers */
+    VEC(struct download *) downloads;
+    struct backups *backups;               /* NULL if --backup-dir is not set */
+    size_t answer_bytes, answer_bytes_max; /* memory of unsent large responses, and its limit */
+    size_t queue_bytes_max;                /* limit on the memory of all connection queues */
+    bool auth_needed;                      /* a public listener relies on auth being enabled */
+    size_t body_bytes_max;                 /* request body limit, except for imports */
+    char body_limit[200];                  /* the limit as text for error messages */
+    struct ws_limits ws_limits, gate_ws_limits;
+    struct gateway_access access;
+    /* The read whose answer is being encoded, and whether a secret was withheld from it. */
+    struct call *answering;
+    bool secret_withheld;
+    bool told_ready;
+    struct net_date date;
+    int64_t age_ms; /* the value that `age` holds as text */
+    char age[24];
+    size_t age_len; /* 0 until `age` is first formatted */
+};
+
+/* ---- listen.c: client listeners ---- */
+
+/* The protocols that a listener serves. */
+enum {
+    SERVES_GRPC = 1,
+    SERVES_HTTP = 2,
+    SERVES_STATUS = 4, /* metrics and health (status_pages.c) */
+};
+
+struct listener {
+    struct node *node;
+    int fd;
+    struct tcp_address address; /* as configured */
+    bool tls, local;            /* local is true for a unix socket */
+    bool both;                  /* accepts TLS and plain text, told apart by the first byte */
+    bool asks;                  /* a non-loopback listener that only auth protects */
+    unsigned serves;
+    const struct part *own; /* the subsystem that owns this listener, or NULL */
+};
+
+/* This function and listen_open log the reason and return false on failure. */
+bool listen_open_tls(struct node *n);
+bool listen_open(struct node *n);
+void listen_tick(struct node *n); /* reloads certificates that have changed */
+/* Logs a failed TLS handshake. Beyond a few per second, only the count is logged. */
+void listen_log_tls_failure(struct node *n, int fd, const char *why);
+
+/* ---- conn.c ---- */
+
+struct conn {
+    struct net_conn net; /* must be the first field */
+    struct node *node;
+    struct conn *next, *prev;
+    struct origin from;
+    unsigned serves;        /* SERVES_ bits of the listener */
+    const struct part *own; /* the subsystem that owns the listener, or NULL */
+    int64_t mesh_until_ms;  /* Unix time at which the mesh certificate is verified again */
+    struct relay *relay;    /* NULL unless the connection is a relay without a socket */
+    struct buf relayed;     /* the response message of a relayed gRPC call */
+    struct call *call;      /* the open call of an HTTP/1.1 or WebSocket connection */
+    /* Handles WebSocket messages. If NULL, they are ignored. */
+    void (*on_text)(struct call *call, struct span text);
+    uint8_t client_version; /* 1-based index in metrics.clients; 0 if not reported */
+    size_t answer_bytes;    /* HTTP/1.1: bytes reserved for responses until they are sent */
+};
+
+static inline struct conn *conn_of(struct net_conn *net)
+{
+    return (struct conn *)net;
+}
+
+extern const struct net_events conn_events;
+void conn_accept(void *context, int listener, int events);
+void conn_compute_limit(struct node *n); /* computes connections_max */
+void conn_tick(struct node *n);
+void conn_stop_all(struct node *n); /* stops accepting new requests */
+
+/* ---- conn_mesh.c ---- */
+
+/* Sets the connection's user from the certificate that net_events.secured reports. Returns false if
+ * it claims to be a mesh certificate but is not valid. */
+bool conn_authenticate_cert(struct conn *c, bool mesh, struct span peer);
+void conn_recheck_mesh_certs(
+    struct node *n); /* drops connections with an invalid mesh certificate */
+
+/* ---- call_grpc.c: HTTP/2 stream events ---- */
+
+struct net_stream *call_on_stream(struct net_conn *c);
+void call_on_head(struct net_stream *s, const struct net_head *head);
+void call_on_preparsed(struct net_stream *s, struct net_preparsed *parcel);
+void call_on_data(struct net_stream *s, struct span data);
+void call_on_message(struct net_stream *s, struct span message, struct request *decoded);
+void call_on_broken(struct net_stream *s, enum err e);
+void call_on_end(struct net_stream *s);
+void call_on_closed(struct net_stream *s);
+
+/* ---- call.c: the lifecycle of calls ---- */
+
+void call_free_ended(struct node *n); /* frees the calls that ended in this iteration */
+void call_on_authenticated(
+    struct call *call); /* Resumes the input that was buffered during authentication. */
+void call_download_end(struct call *call, enum err e);
+/* True if the call requires a leader and there has been none for too long. */
+bool call_lacks_leader(const struct call *call);
+void call_end_leaderless(struct node *n);
+/* Answers the physical compactions, once their memory has been freed. */
+void call_finish_compactions(struct node *n);
+void call_on_disconnect(
+    struct call *call); /* Called when the call's connection or stream has closed. */
+void call_notify_health(struct node *n); /* Sends a change of readiness to health watchers. */
+void call_stop_all(struct node *n);      /* ends all long-lived calls */
+
+/* A compaction is answered only when its memory is free. */
+void call_physical_begin(struct call *call);
+/* Answers an authorized read of the store from the current state. */
+void call_read_now(struct call *call, const struct request *r, struct span message);
+
+/* ---- admit.c ---- */
+
+/* As admit_keys, without the check for overload. */
+enum err admit_rate(struct call *call, struct span user, const struct span *keys,
+                    size_t n_keys) MUST_CHECK;
+
+/* ---- pipeline.c ---- */
+
+/* Passes the read barrier for a call that is no call_request, and then calls resume. */
+void call_catch_up(struct call *call, enum call_parse_consistency consistency,
+                   void (*resume)(struct call *call));
+/* Refuses the requests in call_wait whose credential or permissions are gone. */
+void call_reauthorize_waiting(struct node *n);
+/* The call is being answered with an error. If it is a write, the audit log gets a line. */
+void call_audit_refusal(struct call *call, enum err e);
+
+/* ---- status_pages.c: /metrics, /health/..., /version ---- */
+
+/* Returns false if the path is not a status page. */
+bool status_page_answer(struct node *n, const struct http_request *r, struct arena *arena,
+                        struct http_answer *out);
+bool status_ready(const struct node *n, const char **why);
+
+/* ---- health.c: /health, /livez, /readyz ---- */
+
+/* Returns false if the path is not a health endpoint. */
+bool health_page(struct call *call, const struct http_request *r);
+
+struct call *call_new(struct conn *c);
+
+static inline bool call_can_stream(const struct call *call)
+{
+    return call->stream || call->conn->net.can_stream;
+}
+
+/* ---- protocol handlers ---- */
+
+extern const struct work_ops call_http_ops, call_grpc_ops, call_gateway_ops;
+void call_answer_method(struct call *call, const struct reply *reply);
+/* Sends the reply as a deferred message. Returns false if the caller has to encode it instead. */
+bool call_reply_deferred(struct call *call, const struct reply *reply);
+
+/* Rebuilds the request of a call that has waited, using the current state and the caller's current
+ * identity. */
+enum err call_reload_request(struct call *call, struct request *r) MUST_CHECK;
+/* Aborts an incomplete response by resetting the stream or closing the connection. */
+void call_abort_response(struct call *call);
+void call_cleanup(struct call *call); /* releases everything except the call's memory */
+void call_count_refusal(struct node *n, enum err e);
+void call_write_text(struct call *call, struct span text); /* sends the text unmodified */
+void call_end_text_stream(struct call *call); /* ends a text stream from the server side */
+/* Routes a complete HTTP request that is not gRPC. */
+void call_open_rest(struct call *call, const struct http_request *r);
+void call_reject_oversized(struct call *call);
+/* Starts a method call over any transport: counts it, reads its metadata and sets up its kind of
+ * stream. The caller must report a returned error to the client. */
+enum err call_begin(struct call *call, const struct http_request *head) MUST_CHECK;
+/* Handles one request message. `decoded` is the result of etcd_decode, or NULL if the message is
+ * not decoded yet. */
+void call_message(struct call *call, struct span message, struct request *decoded);
+/* call_headers writes the response's own headers plus the common ones to `out`, which must hold
+ * CALL_HEADERS_MAX entries, and returns their number. */
+enum { CALL_HEADERS_MAX = 24 + REGIONAL_HEADERS_MAX };
+size_t call_headers(struct call *call, const struct http_header *own, size_t n,
+                    struct http_header *out);
+/* Sends the headers of a streamed response. The caller must have checked call_can_stream. */
+void call_begin_text_stream(struct call *call, const struct http_header *own, size_t n);
+/* Returns false if the upgrade was refused. on_text may be NULL. */
+bool call_begin_websocket(struct call *call, const struct http_request *r,
+                          const struct ws_limits *limits, const char *protocol,
+                          void (*on_text)(struct call *call, struct span text));
+void call_refuse_protocol(struct call *call); /* responds with 426: streams need HTTP/1.1 */
+
+/* ---- call_loading.c: calls while a checkpoint replaces the state ---- */
+
+bool call_needs_state(const struct grpc_method *method);
+/* Answers an HTTP request with "unavailable" if a checkpoint is being loaded. True if it did. */
+bool call_refuse_if_loading(struct call *call, const struct http_request *r);
+/* Ends every open call that could still read the state. */
+void call_abort_all(struct node *n);
+
+/* ---- relay.c ---- */
+
+void relay_answer(struct call *call, const struct http_answer *a);
+void relay_finish(struct call *call, int code, const char *text);
+
+/* ---- call_age.c ---- */
+
+/* Writes the age, region and session headers (at most REGIONAL_HEADERS_MAX) and returns their
+ * number. */
+size_t call_state_headers(struct call *call, struct http_header *out);
+/* In a region, the ID of a server-sent event starts with the region's name. Sends that prefix and
+ * returns the rest of the event. */
+struct span call_send_event_prefix(struct call *call, struct span event);
+/* Reads the consistency level and the session from a gRPC call's metadata. */
+enum err call_parse_consistency(struct call *call, const struct http_request *head) MUST_CHECK;
+/* Returns the age of this member's state in ms, as text that is valid for this iteration. */
+struct span call_age(struct node *n);
+/* Decides from the call's consistency level and staleness limit whether a read is served locally,
+ * and whether the response reports its age. Returns ERR_NO_LEADER if the local state is too old and
+ * there is no leader. */
+enum err call_apply_consistency(struct call *call, struct request *r) MUST_CHECK;
+
+/* ---- call_validate.c: validation of REST writes ---- */
+
+/* Retries a write whose validation rules changed before it was applied. Returns true if it handled
+ * the reply. */
+bool call_retry_if_stale(struct call *call, const struct reply *reply);
+
+/* ---- call_gateway.c: the JSON gateway ---- */
+
+void call_open_gateway(struct call *call, const struct http_request *r);
+struct buf *call_gateway_message_begin(struct call *call); /* like call_message_begin */
+void call_gateway_message_end(struct call *call);          /* like call_message_end */
+/* Like call_gateway_message_end, for one piece of a large Range response. */
+void call_gateway_send_piece(struct call *call, enum gateway_part part);
+void call_gateway_finish(struct call *call, int code, const char *text);
+/* Continues after a wait: dispatches the next message or ends the call. */
+void call_gateway_resume(struct call *call);
+void call_gateway_free(struct call *call);
+
+/* ---- call_native.c ---- */
+
+/* True if the call belongs to confman's native gRPC services. */
+bool call_is_native_grpc(const struct call *call);
+void call_native_on_head(struct call *call, const struct http_request *head);
+/* Handles the call's single request message. */
+void call_native_on_message(struct call *call, struct span message);
+void call_native_respond(struct call *call, const struct http_answer *a);
+void call_native_send_json(struct call *call, struct span json); /* sends one message of a stream */
+
+/* ---- call_flagd.c ---- */
+
+/* Handles the call's single request message. */
+void call_flagd_message(struct call *call, struct span message);
+void call_flagd_answer(struct call *call); /* responds once the read is authorized */
+
+/* ---- call_local.c: requests answered from the node's runtime state ---- */
+
+void call_answer_locally(struct call *call, const struct request *r);
+void call_answer_health(struct call *call, const struct request *r);
+/* These two update the gRPC metrics at the start and end of a call. */
+void call_count_begin(struct call *call, const struct http_request *head);
+void call_count_end(struct call *call, int code);
+void call_change_members(struct call *call, const struct request *r);
+
+/* ---- assistant.c: the MCP endpoint ---- */
+
+/* Translates an MCP tool call into the REST request *ask. Returns false if the message has already
+ * been answered. */
+bool assistant_unwrap_request(struct call *call, const struct http_request *r,
+                              struct http_request *ask);
+/* Wraps a REST response as the tool's result, allocated in the call's arena. */
+const struct http_answer *assistant_wrap_response(struct call *call,
+                                                  const struct http_answer *said);

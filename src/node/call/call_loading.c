@@ -1,0 +1,67 @@
+/* Keeps calls away from the state while a received checkpoint replaces it. Open calls end when the
+ * old state is dropped, and new ones are refused until the new state is complete. */
+#include "api/vault/vault.h"
+#include "node/call/call_int.h"
+
+bool call_needs_state(const struct grpc_method *method)
+{
+    return method->kind != GRPC_REFLECTION && strcmp(method->service, "grpc.health.v1.Health") != 0;
+}
+
+bool call_refuse_if_loading(struct call *call, const struct http_request *r)
+{
+    struct node *n = call->node;
+    const struct part *own = call->conn->own;
+    struct http_answer a;
+    if (!transfer_loading(n))
+        return false;
+    if (own && own->problem)
+        own->problem(ERR_UNHEALTHY, NULL, &n->turn, &a);
+    else if (vault_takes(r->path))
+        vault_problem(ERR_UNHEALTHY, NULL, &n->turn, &a);
+    else
+        http_problem(ERR_UNHEALTHY, "this member is loading a checkpoint; use another one or retry",
+                     &n->turn, &a);
+    n->metrics.requests_refused++;
+    call_answer_http(call, &a);
+    return true;
+}
+
+static bool depends_on_state(const struct call *call)
+{
+    if (!call->conn || call->ended || call->work->ops->stateless)
+        return false;
+    if (call->method)
+        return call_needs_state(call->method);
+    /* An HTTP/2 request that is still arriving is checked when it is complete. */
+    return !call->stream || call->input_over;
+}
+
+/* The write may be in this cluster's log, or on its way to another region. */
+static bool may_have_written(const struct call *call)
+{
+    return call->proposed || (call->regional && !span_is(call->http.method, "GET"));
+}
+
+/* A plain HTTP body has no place for an error after its first byte. Event streams may end at any
+ * point, because their clients reconnect. */
+static bool is_sending_body(const struct call *call)
+{
+    bool events = call->rest && (call->rest->kind == REST_WATCH || call->rest->kind == REST_PUSH);
+    return call->begun && !call->method && !events;
+}
+
+/* Calls are freed only at the end of an iteration, so ending one does not reorder the list. */
+void call_abort_all(struct node *n)
+{
+    for (size_t i = 0; i < n->state.serve->calls.n; i++) {
+        struct call *call = n->state.serve->calls.items[i];
+        if (!depends_on_state(call))
+            continue;
+        if (is_sending_body(call))
+            call_abort_response(call);
+        else
+            call_end(call, may_have_written(call) ? ERR_LEADER_FAILED : ERR_UNHEALTHY);
+        call_cleanup(call); /* an HTTP/2 call would keep its work until the stream closes */
+    }
+}

@@ -1,0 +1,72 @@
+/* Calls of confman's native gRPC services, which are translated to REST requests (api/confman). */
+#include "api/http/dry_run.h"
+#include "api/confman/confman.h"
+#include "node/call/call_int.h"
+
+/* Saves the client ID header until the message arrives, because rollouts depend on it. */
+void call_native_on_head(struct call *call, const struct http_request *head)
+{
+    struct span client;
+    if (http_wants_dry_run(head, &call->arena))
+        call->http.query = SPAN("dry_run=true");
+    if (!http_header_find(head, "x-confman-client", &client))
+        return;
+    struct http_header *kept = ARENA_ARRAY(&call->arena, struct http_header, 2);
+    kept[0] = (struct http_header){ SPAN("content-type"), SPAN("application/json") };
+    kept[1] = (struct http_header){ SPAN("x-confman-client"), arena_copy(&call->arena, client) };
+    call->http.headers = kept;
+    call->http.header_count = 2;
+}
+
+void call_native_on_message(struct call *call, struct span message)
+{
+    const char *detail;
+    struct http_request head = call->http;
+    if (head.query.len) {
+        call_finish(call, err_grpc(ERR_BAD_REQUEST), "this API has no dry_run; REST has one");
+        return;
+    }
+    enum err e = own_request_to_rest(call->method, message, &call->arena, &call->http, &detail);
+    if (head.header_count) {
+        call->http.headers = head.headers;
+        call->http.header_count = head.header_count;
+    }
+    if (e == ERR_OK)
+        call_dispatch_rest(call);
+    else
+        call_finish(call, err_grpc(e), detail ? detail : err_text(e));
+}
+
+bool call_is_native_grpc(const struct call *call)
+{
+    return call->method && call->method->door == GRPC_CONFMAN;
+}
+
+/* Uses the per-iteration arena, because the call's arena would keep growing during a long watch. */
+void call_native_send_json(struct call *call, struct span json)
+{
+    struct buf b;
+    buf_open(&b, &call->node->alloc);
+    if (own_response_from_rest(call->method, json, &call->node->turn, &b)) {
+        buf_span(call_message_begin(call), buf_all(&b));
+        call_message_end(call);
+    } else {
+        call_finish(call, 13, "the answer could not be made");
+    }
+    if (b.len)
+        mem_wipe(b.data, b.len);
+    buf_close(&b);
+}
+
+void call_native_respond(struct call *call, const struct http_answer *a)
+{
+    const char *text;
+    if (a->status >= 300) {
+        int code = own_error_to_grpc(a->status, a->body, &call->arena, &text);
+        call_finish(call, code, text);
+        return;
+    }
+    call_native_send_json(call, a->body.len ? a->body : SPAN("{}"));
+    if (!call->ended)
+        call_finish(call, 0, "");
+}

@@ -1,0 +1,145 @@
+/* Validates REST writes before they are proposed, and retries a write if the rules that it was
+ * validated against changed before it was applied. */
+#include "base/check.h"
+#include "core/txn/txn.h"
+#include "node/call/admit.h"
+#include "node/call/call_int.h"
+
+static enum err permits(void *context, struct request *r)
+{
+    return call_authorize_store(context, r);
+}
+
+static enum err permits_user(void *context, struct span user, struct request *r)
+{
+    struct call *call = context;
+    return call_authorize_store_user(call->node, user, r);
+}
+
+static enum err dry_run(void *context, const struct request *r)
+{
+    struct call *call = context;
+    return replica_dry_run(call->node, r);
+}
+
+/* A member that lags may not know that the caller's credential or permission is gone, so it reveals
+ * no secret before a read barrier. call_answer_rest then discards the answer and waits. */
+static bool withholds_secret(struct call *call)
+{
+    struct node *n = call->node;
+    struct serve *s = n->state.serve;
+    bool withholds = s->answering == call && !call->current && !replica_cluster(n)->alone &&
+                     auth_enabled(n->machine.auth);
+    s->secret_withheld |= withholds;
+    return withholds;
+}
+
+static enum err read_secret(void *context, struct span name_space, struct span path,
+                            struct span *data)
+{
+    struct call *call = context;
+    struct secret_ask ask = { .verb = SECRET_GET,
+                              .name_space = name_space,
+                              .path = path,
+                              .reason = SPAN("a reference in a config") };
+    if (withholds_secret(call))
+        return ERR_NO_LEADER;
+    return call->node->parts.doors->secret_lend(call, &ask, data);
+}
+
+static bool has_provider(void *context, struct span name)
+{
+    const struct call *call = context;
+    return call->node->parts.doors->provides(call->node, name);
+}
+
+static enum err read_from_provider(void *context, struct span name, struct span path,
+                                   struct span *data, const char **why)
+{
+    struct call *call = context;
+    if (withholds_secret(call)) {
+        *why = "needs a read index";
+        return ERR_NO_LEADER;
+    }
+    return call->node->parts.doors->provided(call, name, path, data, why);
+}
+
+static int64_t count_watchers(void *context, struct span key)
+{
+    const struct call *call = context;
+    return call->node->parts.doors->watchers(call->node, key);
+}
+
+static bool is_registered(void *context, const struct mesh_name *name, struct span tag)
+{
+    const struct call *call = context;
+    return call->node->parts.doors->registered(call->node, name, tag);
+}
+
+void call_prepare_rest(struct call *call)
+{
+    struct config_callbacks *world = ARENA_NEW(&call->arena, struct config_callbacks);
+    *world = (struct config_callbacks){ .permits = permits,
+                                        .would = dry_run,
+                                        .permits_user = permits_user,
+                                        .secret = read_secret,
+                                        .registered = is_registered,
+                                        .provides = has_provider,
+                                        .provided = read_from_provider,
+                                        .watchers = count_watchers,
+                                        .context = call };
+    config_fill_context(call->node, world);
+    call->rest->world = world;
+    call->rest->resolves_all = call->method != NULL;
+    size_t bytes_max = call->node->state.serve->answer_bytes_max;
+    if (bytes_max < call->rest->answer_bytes_max)
+        call->rest->answer_bytes_max =
+            bytes_max > ANSWER_SMALL_BYTES ? bytes_max : ANSWER_SMALL_BYTES;
+    call->rest->now_ms = loop_wall_ms(call->node->loop);
+}
+
+bool call_validate_write(struct call *call)
+{
+    struct node *n = call->node;
+    struct http_answer a;
+    if (!call->rest || rest_check(call->rest, n->machine.kv, &call->arena, &a))
+        return true;
+    n->metrics.requests_refused += a.status >= 400; /* a status below 400 is a dry run */
+    n->metrics.checks_refused += a.status >= 400;
+    call_answer_http(call, &a);
+    return false;
+}
+
+bool call_retry_if_stale(struct call *call, const struct reply *reply)
+{
+    struct node *n = call->node;
+    struct rest_call *rest = call->rest;
+    const char *detail;
+    if (!rest || !rest_again(rest, n->machine.kv, reply))
+        return false;
+    n->metrics.checks_again++;
+    enum err e = call_may_retry(call, ++rest->tries) ? ERR_OK : ERR_TOO_MANY_REQUESTS;
+    if (e == ERR_OK)
+        e = rest_plan(rest, n->machine.kv, &call->arena, &detail);
+    if (e == ERR_OK)
+        e = login_set_author(call, &rest->request);
+    if (e == ERR_OK)
+        e = request_check(&rest->request, &n->turn);
+    if (e != ERR_OK)
+        call_end(call, e);
+    else if (call_validate_write(call))
+        call_propose(call, &rest->request);
+    return true;
+}
+
+void call_write(struct call *call, const struct txn *t, bool by_node)
+{
+    struct request r = txn_request(t, by_node);
+    enum err e = by_node ? ERR_OK : login_set_author(call, &r);
+    if (e == ERR_OK)
+        e = request_check(&r, &call->node->turn);
+    if (e == ERR_OK)
+        call_propose(call, &r);
+    else
+        call_end(call, e);
+}

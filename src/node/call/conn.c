@@ -1,0 +1,205 @@
+/* Client connections as calls see them: the listener, the peer's identity and the open call.
+ * node/net handles the socket and its protocol. */
+#include "node/call/call_int.h"
+#include "base/check.h"
+
+/* ---- lifecycle ---- */
+
+static struct conn *conn_open(const struct listener *l, int fd)
+{
+    struct node *n = l->node;
+    struct serve *s = n->state.serve;
+    struct conn *c = mem_zero(&n->alloc, sizeof(*c));
+    c->node = n;
+    c->from.fd = fd;
+    buf_open(&c->from.author, &n->alloc);
+    buf_open(&c->from.certificate, &n->alloc);
+    c->next = s->conns;
+    if (c->next)
+        c->next->prev = c;
+    s->conns = c;
+    s->conn_count++;
+    c->serves = l->serves;
+    c->own = l->own;
+    c->from.local = l->local;
+    c->from.asks = l->asks;
+    const struct net_socket socket = { .fd = fd,
+                                       .tls = l->tls || l->both ? tls_open(s->tls, NULL) : NULL,
+                                       .maybe_plain = l->both,
+                                       .local = l->local };
+    net_adopt(s->net, &c->net, &socket);
+    return c;
+}
+
+void conn_adopt(struct node *n, int fd)
+{
+    const struct listener l = { .node = n,
+                                .local = true,
+                                .serves = SERVES_GRPC | SERVES_HTTP | SERVES_STATUS };
+    conn_open(&l, fd)->from.child = true;
+    node_request_iteration(
+        n); /* the socket is handed to a network thread at the end of an iteration */
+}
+
+static void on_gone(struct net_conn *net)
+{
+    struct conn *c = conn_of(net);
+    struct node *n = c->node;
+    *(c->prev ? &c->prev->next : &n->state.serve->conns) = c->next;
+    if (c->next)
+        c->next->prev = c->prev;
+    n->state.serve->conn_count--;
+    if (c->call)
+        call_on_disconnect(c->call);
+    net_release(net);
+    buf_close(&c->from.certificate);
+    buf_close(&c->from.author);
+    login_conn_close(&c->from);
+    admit_release_conn(c);
+    mem_free(&n->alloc, c, sizeof(*c));
+}
+
+/* Limits connections so that clients cannot use up the file descriptors that the log needs. */
+void conn_compute_limit(struct node *n)
+{
+    int64_t all = tcp_descriptors_max();
+    int64_t kept = all / 2 < DESCRIPTORS_KEPT ? all / 2 : DESCRIPTORS_KEPT;
+    n->state.serve->connections_max = n->params.connections_max;
+    if (n->state.serve->connections_max <= all - kept)
+        return;
+    n->state.serve->connections_max = all - kept;
+    slog(SLOG_INFO, "fewer connections than connections-max: the system allows fewer descriptors",
+         "connections=%lld descriptors=%lld", (long long)n->state.serve->connections_max,
+         (long long)all);
+}
+
+/* Stops polling the listeners; otherwise clients in the backlog would wake the loop constantly. */
+static void pause_accept(struct node *n, bool pause)
+{
+    if (n->state.serve->accept_paused == pause)
+        return;
+    n->state.serve->accept_paused = pause;
+    for (size_t i = 0; i < n->state.serve->listeners.n; i++)
+        loop_change(n->loop, n->state.serve->listeners.items[i]->fd, pause ? 0 : LOOP_READ);
+}
+
+void conn_accept(void *context, int listener, int events)
+{
+    struct listener *l = context;
+    struct node *n = l->node;
+    CHECK(events != 0);
+    for (int i = 0; i < ACCEPT_PER_TURN; i++) {
+        int fd = tcp_accept(listener);
+        if (fd == -2)
+            pause_accept(n, true);
+        if (fd < 0)
+            return;
+        if (net_socket_count(n->state.serve->net) >= n->state.serve->connections_max) {
+            n->metrics.connections_refused++;
+            tcp_close(fd);
+            continue;
+        }
+        n->metrics.connections_accepted++;
+        conn_open(l, fd);
+    }
+}
+
+/* ---- events ---- */
+
+static void on_refused(struct net_conn *net, const char *why)
+{
+    struct conn *c = conn_of(net);
+    c->node->metrics.tls_handshakes_failed++;
+    listen_log_tls_failure(c->node, c->from.fd, why);
+}
+
+static void on_secured(struct net_conn *net, bool mesh, struct span peer)
+{
+    if (conn_authenticate_cert(conn_of(net), mesh, peer))
+        return;
+    on_refused(net, "its certificate is not from this mesh's authority, has expired or is revoked");
+    net_drop(net);
+}
+
+static void on_request(struct net_conn *net, const struct http_request *r,
+                       struct net_preparsed *parcel)
+{
+    struct conn *c = conn_of(net);
+    c->call = call_new(c);
+    c->call->parcel = parcel;
+    call_open_rest(c->call, r);
+}
+
+/* The client has half-closed. It may still want its response, but a call that only ends on
+ * disconnect must end now. */
+static void on_input_over(struct net_conn *net)
+{
+    struct conn *c = conn_of(net);
+    if (!c->call || !(c->call->standing_place || work_is_endless(c->call)))
+        return;
+    if (c->from.tls)
+        net_close_after_flush(net);
+    else
+        net_drop(net);
+}
+
+static void on_text(struct net_conn *net, struct span text)
+{
+    struct conn *c = conn_of(net);
+    if (c->call && c->on_text)
+        c->on_text(c->call, text);
+}
+
+static void on_drained(struct net_conn *net)
+{
+    admit_release_conn(conn_of(net));
+}
+
+const struct net_events conn_events = { .secured = on_secured,
+                                        .refused = on_refused,
+                                        .request = on_request,
+                                        .input_over = on_input_over,
+                                        .text = on_text,
+                                        .drained = on_drained,
+                                        .gone = on_gone,
+                                        .stream = call_on_stream,
+                                        .head = call_on_head,
+                                        .whole = call_on_preparsed,
+                                        .data = call_on_data,
+                                        .message = call_on_message,
+                                        .broken = call_on_broken,
+                                        .end = call_on_end,
+                                        .closed = call_on_closed };
+
+/* ---- all connections ---- */
+
+void conn_mark_sensitive(struct conn *c)
+{
+    net_mark_sensitive(&c->net);
+}
+
+void conn_tick(struct node *n)
+{
+    pause_accept(n, false);
+    conn_recheck_mesh_certs(n);
+    net_tick(n->state.serve->net);
+}
+
+void conn_each_socket(struct node *n, size_t most, void (*visit)(void *context, int fd),
+                      void *context)
+{
+    for (struct conn *c = n->state.serve->conns; c && most; c = c->next, most--)
+        if (!c->from.local)
+            visit(context, c->from.fd);
+}
+
+void conn_stop_all(struct node *n)
+{
+    net_stop(n->state.serve->net);
+}
+
+void conn_close_all(struct node *n)
+{
+    net_end(n->state.serve->net);
+    call_free_ended(n);
+}

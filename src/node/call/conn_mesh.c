@@ -1,0 +1,53 @@
+/* Authenticates a connection by a mesh certificate, and closes it when the certificate expires or
+ * is revoked. */
+#include "core/mesh/mesh.h"
+#include "node/call/call_int.h"
+
+void listen_trust_mesh(struct node *n, struct span roots)
+{
+    if (n->state.serve->tls)
+        tls_context_mesh(n->state.serve->tls, roots);
+    /* Spreads the checks over several seconds, because each one verifies a signature. */
+    int64_t at_ms = loop_wall_ms(n->loop);
+    for (struct conn *c = n->state.serve->conns; c; c = c->next) {
+        c->from.mesh_changed = c->from.mesh; /* a new request triggers the check at once */
+        if (c->from.mesh && c->mesh_until_ms > at_ms) {
+            c->mesh_until_ms = at_ms;
+            at_ms += 10;
+        }
+    }
+    login_on_mesh_ca_changed(n);
+}
+
+static bool verify_mesh_certificate(struct conn *c)
+{
+    buf_reset(&c->from.author);
+    c->mesh_until_ms =
+        c->node->parts.doors->mesh_login(c->node, buf_all(&c->from.certificate), &c->from.author);
+    return c->mesh_until_ms > 0;
+}
+
+bool conn_authenticate_cert(struct conn *c, bool mesh, struct span peer)
+{
+    struct span name;
+    c->from.tls = true;
+    c->from.mesh = mesh;
+    /* Only the mesh CA may issue a service identity. */
+    if (!mesh && span_sized(&peer, SIZE_MAX, &name) && !span_starts(name, SPAN(MESH_USER)))
+        buf_span(&c->from.author, name);
+    buf_span(&c->from.certificate, peer);
+    return !mesh || verify_mesh_certificate(c);
+}
+
+int64_t listen_certificate_end_ms(struct node *n, struct span der)
+{
+    return tls_certificate_ends_s(n->state.serve->tls, der) * 1000;
+}
+
+void conn_recheck_mesh_certs(struct node *n)
+{
+    for (struct conn *c = n->state.serve->conns; c; c = c->next)
+        if (c->from.mesh && loop_wall_ms(n->loop) >= c->mesh_until_ms &&
+            !verify_mesh_certificate(c))
+            net_drop(&c->net);
+}

@@ -1,0 +1,728 @@
+/* The request pipeline; pipeline.h states its rules. advance() lists the steps for a request that a
+ * protocol has described. call_dispatch(), at the end, lists them for a plain request to the store. */
+#include "api/rest/region.h"
+#include "base/check.h"
+#include "base/hash.h"
+#include "node/call/retry_queue.h"
+#include "node/call/call_int.h"
+
+enum { LEADERLESS_MS = 1000 }; /* From then on, available requests do not wait for a leader. */
+
+static const struct work_ops busy_ops, waiting_ops;
+
+static struct serve *serve_of(const struct call_request *request)
+{
+    return request->call->node->state.serve;
+}
+
+static void set_timer(struct call_request *request, int64_t ms)
+{
+    struct loop *loop = request->call->node->loop;
+    loop_timer_set(loop, &request->timer, loop_now_ms(loop) + ms);
+}
+
+/* Ends whatever the request is waiting for. An answer that is still under way will be ignored. */
+static void stop_waiting(struct call_request *request)
+{
+    struct serve *s = serve_of(request);
+    loop_timer_clear(request->call->node->loop, &request->timer);
+    if (request->stage == CALL_AT_BARRIER)
+        request->call->abandoned_reads++;
+    if (request->stage == CALL_WAITING) {
+        struct call_request *last = s->waiting.items[--s->waiting.n];
+        s->waiting.items[request->waiting_place] = last;
+        last->waiting_place = request->waiting_place;
+        request->work.ops = &busy_ops;
+    }
+    request->stage = CALL_RUNNING;
+}
+
+static void leave_retry_queue(struct call_request *request)
+{
+    struct call_request *next = retry_queue_leave(&serve_of(request)->retry_queues, request);
+    if (next && next->stage == CALL_QUEUED)
+        set_timer(next, 0);
+}
+
+/* ---- ready, authenticate ---- */
+
+static enum err identify(struct call_request *request, struct request *who)
+{
+    struct call *call = request->call;
+    const struct auth *auth = call->node->machine.auth;
+    bool again = request->authenticated && auth_enabled(auth);
+    /* A password that came while authentication was disabled has not been verified. */
+    if (again && call->caller.basic && !call->caller.who)
+        return ERR_USER_EMPTY;
+    enum err e = login_set_author(call, who);
+    if (e != ERR_OK || !auth_enabled(auth))
+        return e;
+    bool is_user = auth_who(auth, who->author) != NULL;
+    /* Lists are filtered, so a caller that became invalid would get an empty one. */
+    if (again && (login_is_revoked(call, who->author) || (request->was_user && !is_user)))
+        return ERR_AUTH_TOKEN;
+    if (again && !request->auth_enabled && !is_user)
+        return ERR_USER_EMPTY;
+    request->was_user = is_user;
+    return ERR_OK;
+}
+
+static enum err authenticate(struct call_request *request)
+{
+    struct call *call = request->call;
+    struct request who = { .type = REQUEST_TXN };
+    if (!cluster_has_state(call->node))
+        return ERR_UNHEALTHY;
+    enum err e = request->credential_error ? request->credential_error : identify(request, &who);
+    if (e != ERR_OK && !request->credential_optional)
+        return e;
+    if (e != ERR_OK)
+        who = (struct request){ .type = REQUEST_TXN };
+    if (!span_equal(request->user, who.author))
+        request->user = arena_copy(&call->arena, who.author);
+    request->auth_revision = who.auth_revision;
+    request->auth_enabled = auth_enabled(call->node->machine.auth);
+    request->credential_error = e;
+    request->authenticated = true;
+    return ERR_OK;
+}
+
+void call_identify(struct call_request *request)
+{
+    CHECK(request->credential_optional && request->stage == CALL_RUNNING);
+    request->authenticated = false;
+    request->credential_error = ERR_OK;
+    enum err e = authenticate(request);
+    if (e != ERR_OK)
+        request->credential_error = e;
+}
+
+/* ---- route, read barrier ---- */
+
+static void route(struct call_request *request)
+{
+    struct call *call = request->call;
+    if (call->bounded && !request->writes && !call_state_is_fresh(call))
+        request->consistency = CALL_STRICT;
+}
+
+static bool is_cut_off(const struct node *n)
+{
+    int64_t since_ms = replica_cluster(n)->leaderless_ms;
+    return since_ms && loop_now_ms(n->loop) - since_ms >= LEADERLESS_MS;
+}
+
+static bool pass_barrier(struct call_request *request, enum call_parse_consistency consistency,
+                         int64_t patience_ms)
+{
+    struct call *call = request->call;
+    struct node *n = call->node;
+    CHECK(request->stage == CALL_RUNNING);
+    if (consistency == CALL_LOCAL || call->current)
+        return true;
+    if (consistency == CALL_AVAILABLE && (request->barrier_skipped || is_cut_off(n)))
+        return true;
+    if (replica_can_read_now(n)) {
+        call->current = true;
+        return true;
+    }
+    if (consistency == CALL_STRICT && call_lacks_leader(call)) {
+        call_refuse(request, ERR_NO_LEADER);
+        return false;
+    }
+    request->stage = CALL_AT_BARRIER;
+    request->barrier = consistency;
+    if (consistency == CALL_AVAILABLE)
+        set_timer(request, patience_ms);
+    forward_await_read_index(n, &call->ticket, 0);
+    return false;
+}
+
+bool call_read_barrier(struct call_request *request, enum call_parse_consistency consistency)
+{
+    return pass_barrier(request, consistency, CALL_CONFIRM_MS);
+}
+
+/* ---- authorize, admit ---- */
+
+static enum err authorize(struct call_request *request)
+{
+    enum err e = request->ops->describe ? request->ops->describe(request) : ERR_OK;
+    for (size_t i = 0; e == ERR_OK && i < request->n_resources; i++)
+        e = call_authorize_item(request, request->resources[i]);
+    return e;
+}
+
+enum err call_admit(struct call_request *request)
+{
+    struct call *call = request->call;
+    if (call->admitted)
+        return ERR_OK;
+    struct span *keys = ARENA_ARRAY(&call->node->turn, struct span, request->n_resources + 1);
+    for (size_t i = 0; i < request->n_resources; i++)
+        keys[i] = request->resources[i].key;
+    enum err e = admit_keys(call, request->user, keys, request->n_resources);
+    call->admitted = e == ERR_OK;
+    return e;
+}
+
+enum err call_admit_write(struct call_request *request, const struct request *r)
+{
+    /* The user was counted when the call was admitted, and no quota can have this name. */
+    static const uint8_t no_user[LIMIT_NAME_MAX + 1];
+    struct request write = *r;
+    write.author = span_of(no_user, sizeof(no_user));
+    return request->conflicts ? ERR_OK : admit_request(request->call, &write);
+}
+
+/* Overload is not checked, since forwarding must work while this region has no leader. */
+enum err call_admit_forwarded(struct call *call)
+{
+    struct request who = { .type = REQUEST_TXN };
+    enum err e = login_set_author(call, &who);
+    if (e == ERR_OK && !call->admitted)
+        e = admit_rate(call, who.author, NULL, 0);
+    call->admitted = e == ERR_OK;
+    return e;
+}
+
+enum err call_charge(struct call *call, size_t bytes)
+{
+    if (bytes <= call->answer_bytes + ANSWER_SMALL_BYTES)
+        return ERR_OK;
+    return admit_reserve(call, bytes - call->answer_bytes);
+}
+
+/* ---- the steps in their order ---- */
+
+static void advance(struct call_request *request)
+{
+    stop_waiting(request);
+    if (request->call->ended) /* An HTTP/2 call keeps its request until the stream closes. */
+        return;
+    request->call->audited = false;
+    enum err e = authenticate(request);
+    /* No newer state could give an anonymous caller a permission, so it need not wait for one. */
+    if (e == ERR_OK && request->auth_enabled && !request->user.len && !request->ops->describe)
+        e = authorize(request);
+    if (e == ERR_OK) {
+        route(request);
+        if (!pass_barrier(request, request->consistency,
+                          request->writes ? CALL_CONFIRM_MS : CALL_CATCH_UP_MS))
+            return;
+        e = authorize(request);
+    }
+    if (e == ERR_OK && !request->unmetered)
+        e = call_admit(request);
+    if (e == ERR_OK)
+        request->ops->run(request);
+    else
+        call_refuse(request, e);
+    if (request->stage != CALL_COMMITTING)
+        leave_retry_queue(request);
+}
+
+/* ---- commit ---- */
+
+static void on_alarm_raised(struct call *call, const struct reply *reply)
+{
+    (void)reply;
+    call_end(call, ERR_NOSPACE);
+}
+
+/* As in etcd's v3rpc/quota.go, a write that does not fit raises the alarm and is refused after that
+ * has been applied. True if the write does not fit. */
+static bool refuse_over_quota(struct call *call, const struct request *r)
+{
+    static const struct work_ops raising = { .replied = on_alarm_raised };
+    struct node *n = call->node;
+    struct kv_stats stats;
+    int64_t cost = request_cost(r), quota = n->params.quota_backend_bytes;
+    if (!quota || !cost)
+        return false;
+    kv_stats(n->machine.kv, &stats);
+    if ((int64_t)stats.used_bytes + cost < quota)
+        return false;
+    struct alarm which = { n->header.member_id, ALARM_NOSPACE };
+    struct request raise = { .type = REQUEST_ALARM,
+                             .author = SPAN("quota"),
+                             .auth_revision = REQUEST_BY_NODE,
+                             .alarm = { .which = which } };
+    n->metrics.quota_refused++;
+    if (!alarm_is(&n->machine.alarms, which) &&
+        replica_propose(n, &raise, &call->ticket, 0) == ERR_OK)
+        work_begin(call, ARENA_NEW(&call->arena, struct work), &raising);
+    else
+        call_end(call, ERR_NOSPACE);
+    return true;
+}
+
+/* ERR_OK also if the call was taken over by another region, or refused for the quota. */
+static enum err propose(struct call *call, const struct request *r)
+{
+    struct node *n = call->node;
+    struct request shared;
+    if (n->machine.regions) {
+        shared = *r;
+        r = &shared;
+        if (n->parts.doors->regions->propose(call, &shared))
+            return ERR_OK;
+    }
+    if (refuse_over_quota(call, r))
+        return ERR_OK;
+    if (r->type == REQUEST_COMPACT && r->compact.physical)
+        call_physical_begin(call);
+    return call_lacks_leader(call) ? ERR_NO_LEADER : replica_propose(n, r, &call->ticket, 0);
+}
+
+void call_propose(struct call *call, const struct request *r)
+{
+    enum err e = propose(call, r);
+    if (e != ERR_OK)
+        call_end(call, e);
+}
+
+static void renew(struct call *call, int64_t lease)
+{
+    struct node *n = call->node;
+    if (replica_cluster(n)->alone && replica_is_established_leader(n))
+        leasing_renew(n, &call->ticket, lease);
+    else if (call_lacks_leader(call))
+        call_end(call, ERR_NO_LEADER);
+    else
+        forward_await_read_index(n, &call->ticket, lease);
+}
+
+static enum err check_write(struct node *n, const struct request *r)
+{
+    enum err e = request_check(r, &n->turn);
+    /* etcd's clients may not delete and put one key in a transaction, but the node may. */
+    return e == ERR_KEY_DUPLICATE && r->auth_revision == REQUEST_BY_NODE ? ERR_OK : e;
+}
+
+void call_commit(struct call_request *request, const struct request *r)
+{
+    struct call *call = request->call;
+    struct request write = *r;
+    CHECK(request->stage == CALL_RUNNING && call->work == &request->work);
+    if (r->auth_revision != REQUEST_BY_NODE)
+        write.auth_revision = request->auth_revision;
+    if (r->auth_revision != REQUEST_BY_NODE || request->user.len)
+        write.author = request->user;
+    if (r->type == REQUEST_TXN && r->txn.n_compares && !request->queue_next)
+        request->queue = hash_bytes(r->txn.compares[0].key, 0);
+    enum err e = check_write(call->node, &write);
+    if (e == ERR_OK)
+        e = machine_permits(&call->node->machine, &write);
+    request->stage = CALL_COMMITTING;
+    if (e == ERR_OK && r->type == REQUEST_LEASE_RENEW)
+        renew(call, r->lease.id);
+    else if (e == ERR_OK)
+        e = propose(call, &write);
+    if (e != ERR_OK)
+        call_refuse(request, e);
+}
+
+/* Each attempt takes memory of the call and space in the log, so large writes get fewer. */
+bool call_may_retry(const struct call *call, unsigned attempts)
+{
+    return attempts < CALL_ATTEMPTS_MIN ||
+           (attempts < CALL_ATTEMPTS_MAX && attempts * call->http.body.len <= CALL_RETRY_BYTES_MAX);
+}
+
+/* The write that won has been applied here, so the next plan sees it. Most conflicts end with the
+ * first retry, which therefore does not queue. */
+static void retry(struct call_request *request)
+{
+    if (!call_may_retry(request->call, ++request->conflicts)) {
+        call_refuse(request, ERR_TOO_MANY_REQUESTS);
+    } else if (request->conflicts == 1 ||
+               retry_queue_join(&serve_of(request)->retry_queues, request)) {
+        advance(request);
+    } else {
+        request->stage = CALL_QUEUED;
+        set_timer(request, REQUEST_TIMEOUT_MS);
+    }
+}
+
+static void on_reply(struct call *call, const struct reply *reply)
+{
+    struct call_request *request = (struct call_request *)call->work;
+    if (request->stage != CALL_COMMITTING)
+        return; /* The request above this one has left before its write came back. */
+    request->stage = CALL_RUNNING;
+    if (reply->err != ERR_OK) {
+        call_refuse(request, reply->err);
+    } else if (reply->type == REQUEST_TXN && !reply->txn.succeeded) {
+        call->audited = false;
+        retry(request);
+    } else {
+        call->audited = false;
+        leave_retry_queue(request);
+        request->ops->committed(request, reply);
+    }
+}
+
+/* ---- audit ---- */
+
+/* A write that was proposed has its line from audit_begin. */
+void call_refuse(struct call_request *request, enum err e)
+{
+    struct call *call = request->call;
+    CHECK(e != ERR_OK);
+    stop_waiting(request);
+    leave_retry_queue(request);
+    if (request->writes)
+        audit_refused_write(call, request->resources, request->n_resources, e);
+    if (request->ops->refused)
+        request->ops->refused(request, e);
+    else
+        call_end(call, e);
+}
+
+/* Acknowledgements and logins use POST too, but write nothing for the caller. */
+static bool is_rest_write(const struct call *call)
+{
+    const struct rest_call *rest = call->rest;
+    return rest && rest->route >= 0 && rest_modifies(rest, &call->http) && !rest->dry_run &&
+           rest->kind != REST_SAY && !span_is(call->http.path, "/v1/login");
+}
+
+void call_audit_refusal(struct call *call, enum err e)
+{
+    if (call->writes || is_rest_write(call))
+        audit_refused_write(call, NULL, 0, e);
+}
+
+/* ---- waiting ---- */
+
+static void on_read_index(struct call *call, enum err e)
+{
+    struct call_request *request = (struct call_request *)call->work;
+    CHECK(request->stage == CALL_AT_BARRIER);
+    request->stage = CALL_RUNNING;
+    request->barrier_skipped = !call->current;
+    if (call->current || request->barrier == CALL_AVAILABLE)
+        advance(request); /* It also finds a credential that the barrier has shown to be revoked. */
+    else
+        call_refuse(request, e);
+}
+
+static void on_timer(void *context)
+{
+    struct call_request *request = context;
+    request->barrier_skipped |= request->stage == CALL_AT_BARRIER;
+    if (request->stage == CALL_WAITING) {
+        request->timed_out = true;
+        request->call->current &= request->consistency != CALL_STRICT;
+    }
+    advance(request);
+}
+
+void call_wait(struct call_request *request, int64_t timeout_ms)
+{
+    struct serve *s = serve_of(request);
+    CHECK(request->stage == CALL_RUNNING);
+    request->stage = CALL_WAITING;
+    request->work.ops = &waiting_ops;
+    request->timed_out = false;
+    request->waiting_place = s->waiting.n;
+    VEC_PUSH(&s->waiting, &request->call->node->alloc, request);
+    if (timeout_ms)
+        set_timer(request, timeout_ms);
+}
+
+void call_resume(struct call_request *request)
+{
+    if (request->stage == CALL_RUNNING || request->stage == CALL_WAITING)
+        advance(request);
+}
+
+/* A request that is refused is replaced by the last one, which has been checked already. */
+void call_reauthorize_waiting(struct node *n)
+{
+    struct serve *s = n->state.serve;
+    for (size_t i = s->waiting.n; i-- > 0;) {
+        if (i >= s->waiting.n || s->waiting.items[i]->call->ended)
+            continue;
+        struct call_request *request = s->waiting.items[i];
+        enum err e = authenticate(request);
+        if (e == ERR_OK)
+            e = authorize(request);
+        if (e != ERR_OK)
+            call_refuse(request, e);
+    }
+}
+
+/* ---- entering and leaving ---- */
+
+static void release(struct call_request *request)
+{
+    stop_waiting(request);
+    leave_retry_queue(request);
+    if (request->ops->gone)
+        request->ops->gone(request);
+}
+
+static void on_gone(struct call *call)
+{
+    release((struct call_request *)call->work);
+}
+
+static const struct work_ops busy_ops = { .read = on_read_index,
+                                          .replied = on_reply,
+                                          .gone = on_gone };
+static const struct work_ops waiting_ops = { .replied = on_reply,
+                                             .gone = on_gone,
+                                             .endless = true };
+
+void call_accept(struct call *call, const struct http_request *http,
+                 const struct work_ops *protocol)
+{
+    call->door.ops = protocol;
+    if (http->body.len > (size_t)call->node->params.request_bytes_max + SLACK_BYTES) {
+        call_reject_oversized(call);
+        return;
+    }
+    call->http = *http; /* Its spans live as long as the call. */
+    login_authenticate_head(call, &call->http);
+    if (!login_waits(call))
+        call_on_authenticated(call);
+}
+
+void call_on_authenticated(struct call *call)
+{
+    const struct work_ops *protocol = call->door.ops;
+    if (!protocol->decode) {
+        protocol->known(call);
+        return;
+    }
+    enum err e = login_check_body_size(call, call->http.body.len);
+    if (e == ERR_OK)
+        protocol->decode(call);
+    else
+        call_end(call, e);
+}
+
+void call_submit(struct call *call, struct call_request *request)
+{
+    CHECK(request->ops && request->ops->run && !request->call);
+    request->call = call;
+    request->timer = (struct loop_timer){ .callback = on_timer, .context = request };
+    if (call->work->ops == &busy_ops) /* One call gives up on its read index only once. */
+        request->barrier_skipped = ((struct call_request *)call->work)->barrier_skipped;
+    call->writes |= request->writes;
+    work_begin(call, &request->work, &busy_ops);
+    advance(request);
+}
+
+void call_leave(struct call_request *request)
+{
+    release(request);
+    work_end(request->call, &request->work);
+}
+
+struct catch_up {
+    struct call_request request;
+    void (*resume)(struct call *call);
+};
+
+static void caught_up(struct call_request *request)
+{
+    call_leave(request);
+    ((struct catch_up *)request)->resume(request->call);
+}
+
+void call_catch_up(struct call *call, enum call_parse_consistency consistency,
+                   void (*resume)(struct call *call))
+{
+    static const struct call_ops ops = { .run = caught_up };
+    static const struct call_resource user = { .verb = CALL_USER };
+    struct catch_up *c = ARENA_NEW(&call->arena, struct catch_up);
+    c->resume = resume;
+    c->request = (struct call_request){ .ops = &ops,
+                                        .resources = &user,
+                                        .n_resources = 1,
+                                        .consistency = consistency,
+                                        .unmetered = true };
+    call_submit(call, &c->request);
+}
+
+/* ---- requests to the store ----
+ *
+ * etcd's API, and most routes of REST, gRPC, OFREP and flagd, decode to a struct request. That is
+ * its own description: it names its keys and its consistency, and the state machine authorizes it
+ * on the state that it reads or changes. These requests are the hot path, so they take the steps
+ * without a call_request. etcd's clients rely on the order of the errors. */
+
+static bool is_watch(const struct request *r)
+{
+    return r->type == REQUEST_WATCH_ADD || r->type == REQUEST_WATCH_REMOVE ||
+           r->type == REQUEST_WATCH_PROGRESS;
+}
+
+static bool is_lock(const struct request *r)
+{
+    return r->type >= REQUEST_LOCK && r->type <= REQUEST_RESIGN;
+}
+
+static bool changes_members(const struct request *r)
+{
+    return r->type >= REQUEST_MEMBER_ADD && r->type <= REQUEST_MOVE_LEADER;
+}
+
+static bool reads_state(const struct request *r)
+{
+    return (!request_writes(r) && r->type < REQUEST_LEASE_RENEW) || r->type == REQUEST_LEADER ||
+           r->type == REQUEST_OBSERVE;
+}
+
+/* A request that waits for the leader anyway does not need the whole state yet. */
+static bool store_is_ready(const struct node *n, const struct request *r)
+{
+    if (r->type == REQUEST_STATUS || r->type == REQUEST_HEALTH)
+        return true;
+    if (cluster_awaits_state(n))
+        return false;
+    return r->serializable || is_watch(r) ? cluster_has_state(n) : cluster_auth_is_loaded(n);
+}
+
+/* A user's request is authorized later, when it is read or applied. Anonymous requests, and writes
+ * to a single server, are refused here already. etcd validates keys before it authorizes, and
+ * everything else afterwards. */
+static enum err store_authorize(struct call *call, const struct request *r)
+{
+    struct node *n = call->node;
+    bool later = request_writes(r)
+                     ? !replica_cluster(n)->alone && !(r->plain && machine_trusts_door(r))
+                     : reads_state(r);
+    bool keys = r->type == REQUEST_RANGE || r->type == REQUEST_PUT || r->type == REQUEST_DELETE ||
+                r->type == REQUEST_TXN;
+    enum err e = keys ? request_check(r, &n->turn) : ERR_OK;
+    if (e == ERR_OK && call->rest)
+        e = rest_author(call->rest, r->author);
+    if (e == ERR_OK && !(later && r->auth_revision))
+        e = machine_permits(&n->machine, r);
+    if (e == ERR_OK && r->type == REQUEST_AUTH_DISABLE && n->state.serve->auth_needed)
+        e = ERR_OPEN_ADDRESS; /* The next start would be refused. */
+    return e == ERR_OK && !keys ? request_check(r, &n->turn) : e;
+}
+
+/* Waits for a read index, and continues in call_on_read_index. A gRPC message is kept until then. */
+static void store_barrier(struct call *call, struct span message)
+{
+    if (call_lacks_leader(call)) {
+        call_end(call, ERR_NO_LEADER);
+        return;
+    }
+    if (!call->rest) {
+        buf_reset(&call->body);
+        buf_span(&call->body, message);
+    }
+    forward_await_read_index(call->node, &call->ticket, 0);
+}
+
+static void store_read(struct call *call, const struct request *r, struct span message)
+{
+    struct node *n = call->node;
+    bool leader_knows = r->type == REQUEST_LEASE_LOOK && !replica_leads(n);
+    if (!leader_knows && (r->serializable || replica_can_read_now(n)))
+        call_read_now(call, r, message);
+    else
+        store_barrier(call, message);
+}
+
+/* These changes are not proposed with the call's ticket, so the credential is confirmed first. */
+static void change_members(struct call *call, const struct request *r, struct span message)
+{
+    if (login_unconfirmed(call)) {
+        store_barrier(call, message);
+        return;
+    }
+    audit_refused(call, r, ERR_OK); /* Its result is "asked". */
+    call_change_members(call, r);
+}
+
+enum err call_reload_request(struct call *call, struct request *r)
+{
+    struct node *n = call->node;
+    if (call->rest) {
+        const char *detail;
+        enum err e = rest_plan(call->rest, n->machine.kv, &call->arena, &detail);
+        if (e != ERR_OK)
+            return e;
+        *r = call->rest->request;
+    } else {
+        enum err e = etcd_decode(call->method, buf_all(&call->body), &n->turn, r);
+        CHECK(e == ERR_OK); /* It was decoded before. */
+    }
+    return login_set_author(call, r);
+}
+
+void call_on_read_index(struct call *call, enum err e)
+{
+    struct node *n = call->node;
+    struct request r;
+    if (e == ERR_OK)
+        e = call_reload_request(call, &r);
+    if (e == ERR_OK && changes_members(&r)) { /* The caller may have lost its role meanwhile. */
+        e = machine_permits(&n->machine, &r);
+        if (e != ERR_OK)
+            audit_refused(call, &r, e);
+    }
+    if (e != ERR_OK)
+        call_fail(call, e);
+    else if (changes_members(&r))
+        change_members(call, &r, SPAN_NONE);
+    else if (r.type != REQUEST_LEASE_LOOK || replica_leads(n))
+        call_read_now(call, &r, buf_all(&call->body));
+    else if (forward_possible(n))
+        forward_get_lease_ttl(n, &call->ticket, r.lease.id);
+    else
+        call_fail(call, ERR_NO_LEADER);
+}
+
+void call_dispatch(struct call *call, struct request *r, struct span message)
+{
+    struct node *n = call->node;
+    if (r->type == REQUEST_NONE)
+        return;
+    enum err e = call_apply_consistency(call, r);
+    if (e == ERR_OK && !store_is_ready(n, r))
+        e = ERR_UNHEALTHY;
+    if (e != ERR_OK) {
+        call_end(call, e);
+        return;
+    }
+    e = login_set_author(call, r);
+    r->plain = !call->rest;
+    if (is_watch(r)) {
+        n->parts.doors->watch_request(call->watch, r, e);
+        return;
+    }
+    if (e == ERR_OK)
+        e = store_authorize(call, r);
+    if (e == ERR_OK)
+        e = admit_request(call, r);
+    if (e != ERR_OK) {
+        audit_refused(call, r, e);
+        call_end(call, e);
+    } else if (r->type == REQUEST_LEASE_RENEW) {
+        renew(call, r->lease.id);
+    } else if (changes_members(r)) {
+        change_members(call, r, message);
+    } else if (login_has_password(r)) {
+        login_begin(call, r);
+    } else if (is_lock(r)) {
+        n->parts.doors->lock(call, r);
+    } else if (request_writes(r)) {
+        if (call_validate_write(call))
+            call_propose(call, r);
+    } else if (reads_state(r) || (r->type == REQUEST_MEMBERS && !r->serializable)) {
+        store_read(call, r, message);
+    } else if (r->type == REQUEST_HEALTH) {
+        call_answer_health(call, r);
+    } else {
+        call_answer_locally(call, r);
+    }
+}

@@ -1,0 +1,66 @@
+/* regional: hooks through which a call interacts with other regions. node/routing implements
+ * them.
+ *
+ * head, rest, message and moved are called in every cluster, because a lagging member cannot know
+ * whether its cluster is a region. The other hooks need a region table or call->regional. */
+#pragma once
+#include <stdbool.h>
+#include "base/err.h"
+#include "base/span.h"
+
+struct call;
+struct http_answer;
+struct http_header;
+struct http_request;
+struct node;
+struct request;
+
+enum { REGIONAL_HEADERS_MAX = 3 };
+
+/* A hook that returns a bool returns true if it has taken over the call, by answering, forwarding
+ * or suspending it. */
+struct regional_hooks {
+    /* Called when the metadata of a gRPC call arrives. */
+    enum err (*head)(struct call *call, const struct http_request *head);
+    /* Called when a REST request or a gRPC message has been parsed. go_on resumes the call after a
+     * wait. */
+    bool (*rest)(struct call *call, void (*go_on)(struct call *call));
+    bool (*message)(struct call *call, struct request *r, struct span message);
+    /* Called before a write is proposed. */
+    bool (*propose)(struct call *call, struct request *r);
+    /* Called when applying a write failed, possibly because its home region changed. */
+    bool (*moved)(struct call *call, enum err e);
+    /* Forwards a login's write to the home region. The call's ticket receives the reply later. */
+    bool (*delegate)(struct call *call, const struct request *r);
+    /* Called before a batch that deletes `count` configs or flags. */
+    bool (*deletes)(struct call *call, size_t count);
+    bool (*distrusts)(const struct node *n); /* true if only root may be admitted */
+    /* Writes the extra response headers or trailers, including the age, and returns their
+     * number. */
+    size_t (*headers)(struct call *call, struct http_header *out);
+};
+
+/* True if a watch token's region is set and is not this region. */
+bool call_is_other_region(const struct call *call, struct span region);
+
+/* ---- calls relayed from another region, without a socket ---- */
+
+/* A pseudo HTTP method for a relayed gRPC call, whose message is the body. The response carries the
+ * gRPC status, and its body is the message or the error text. */
+#define RELAY_GRPC "GRPC"
+enum { RELAY_GRPC_OK = 1000 }; /* offset added to the gRPC status */
+
+struct relay {
+    /* Called exactly once, even if the node stops. The call is invalid afterwards. */
+    void (*answered)(struct relay *r, const struct http_answer *a);
+};
+/* Creates a call for a user whom another region has authenticated. */
+struct call *relay_open(struct node *n, struct relay *r, struct span user);
+/* Runs call->http, which must be allocated in the call's arena. Fails the call instead if `refusal`
+ * is not ERR_OK. */
+void relay_begin(struct call *call, enum err refusal);
+
+/* For use by the hooks: call_decode resumes a suspended gRPC message, and call_finish ends a gRPC
+ * call. */
+void call_decode(struct call *call, struct span message);
+void call_finish(struct call *call, int code, const char *text);

@@ -1,0 +1,64 @@
+/* Calls that another region has forwarded. Each gets its own connection without a socket, so the
+ * API handlers treat it like any other call. */
+#include "node/call/call_int.h"
+
+struct call *relay_open(struct node *n, struct relay *r, struct span user)
+{
+    struct call *call = call_new(&(struct conn){ .node = n });
+    struct conn *c = call->conn = ARENA_NEW(&call->arena, struct conn);
+    *c = (struct conn){ .node = n, .relay = r, .call = call };
+    c->from = (struct origin){ .fd = -1, .local = true, .relayed = true };
+    call->from = &c->from;
+    buf_open(&c->relayed, &n->alloc);
+    buf_open(&c->from.author, &n->alloc);
+    buf_span(&c->from.author, user);
+    return call;
+}
+
+static void run_method(struct call *call)
+{
+    const struct grpc_method *m = grpc_method_find(call->http.path);
+    if (!m || m->kind != GRPC_UNARY) {
+        relay_finish(call, 12, "only unary calls are forwarded");
+        return;
+    }
+    call->method = m;
+    call->door.ops = &call_grpc_ops;
+    call->http.method = SPAN("POST");
+    enum err e = call_begin(call, &call->http);
+    if (e == ERR_OK)
+        call_message(call, call->http.body, NULL);
+    else
+        call_end(call, e);
+}
+
+void relay_begin(struct call *call, enum err refusal)
+{
+    bool grpc = span_is(call->http.method, RELAY_GRPC);
+    if (refusal && grpc)
+        relay_finish(call, err_grpc(refusal), err_text(refusal));
+    else if (refusal)
+        call_end(call, refusal);
+    else if (grpc)
+        run_method(call);
+    else
+        call_dispatch_rest(call);
+}
+
+void relay_answer(struct call *call, const struct http_answer *a)
+{
+    struct conn *c = call->conn;
+    call->ended = true;
+    c->relay->answered(c->relay, a);
+    call_on_disconnect(call);
+    admit_release_conn(c);
+    login_conn_close(&c->from);
+    buf_close(&c->from.author);
+    buf_close(&c->relayed);
+}
+
+void relay_finish(struct call *call, int code, const char *text)
+{
+    struct span body = code ? span_text(text) : buf_all(&call->conn->relayed);
+    relay_answer(call, &(struct http_answer){ .status = RELAY_GRPC_OK + code, .body = body });
+}

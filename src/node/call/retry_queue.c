@@ -1,0 +1,38 @@
+/* The queues of conflicting writes (see retry_queue.h). */
+#include "node/call/retry_queue.h"
+#include "node/call/pipeline.h"
+
+bool retry_queue_join(struct map *queues, struct call_request *request)
+{
+    struct call_request *first = map_get(queues, request->queue);
+    if (request->queue_next)
+        return first == request;
+    if (!first) {
+        request->queue_next = request->queue_before = request;
+        map_set(queues, request->queue, request);
+        return true;
+    }
+    request->queue_next = first;
+    request->queue_before = first->queue_before;
+    request->queue_before->queue_next = request;
+    first->queue_before = request;
+    return false;
+}
+
+struct call_request *retry_queue_leave(struct map *queues, struct call_request *request)
+{
+    struct call_request *next = request->queue_next;
+    if (!next)
+        return NULL;
+    next->queue_before = request->queue_before;
+    request->queue_before->queue_next = next;
+    request->queue_next = request->queue_before = NULL;
+    if (map_get(queues, request->queue) != request)
+        return NULL;
+    if (next == request) {
+        map_remove(queues, request->queue);
+        return NULL;
+    }
+    map_set(queues, request->queue, next);
+    return next;
+}

@@ -1,0 +1,209 @@
+/* Defines the two client-facing subsystems: connections, and the calls on them. */
+#include "node/call/call_int.h"
+#include <stdio.h>
+#include <unistd.h>
+#include "node/replica/replica.h"
+
+bool conn_any_sent(const struct node *n)
+{
+    return net_made_progress(n->state.serve->net);
+}
+
+int64_t conn_count(const struct node *n)
+{
+    return n->state.serve->conn_count;
+}
+
+bool listen_has_port(const struct node *n, uint16_t port)
+{
+    const struct serve *s = n->state.serve;
+    for (size_t i = 0; i < s->listeners.n; i++)
+        if (tcp_port(s->listeners.items[i]->fd) == port)
+            return true;
+    return false;
+}
+
+static bool calls_step(struct node *n)
+{
+    if (n->state.serve->physical.n) {
+        struct kv_stats stats;
+        kv_stats(n->machine.kv, &stats);
+        if (stats.pending == 0)
+            call_finish_compactions(n);
+    }
+    bool more = range_stream_run(n);
+    more = export_stream_run(n) || more;
+    return hashing_run(n) || more;
+}
+
+static bool calls_run(struct node *n)
+{
+    call_notify_health(n);
+    bool more = long_range_run(n);
+    return evaluation_run(n) || more;
+}
+
+static void calls_dropped(struct node *n)
+{
+    hashing_stop_all(n);
+    long_range_stop_all(n);
+    call_abort_all(n);
+}
+
+static void calls_tick(struct node *n)
+{
+    if (cluster_leaderless(n))
+        call_end_leaderless(n);
+}
+
+static void calls_measure(struct node *n, struct gauges *g)
+{
+    g->calls = (double)n->state.serve->calls.n;
+    g->answer_bytes = (double)n->state.serve->answer_bytes;
+    g->answer_bytes_max = (double)n->state.serve->answer_bytes_max;
+}
+
+const struct part calls_part = { .name = "calls",
+                                 .dropped = calls_dropped,
+                                 .runs_while_loading = true,
+                                 .judge = call_reauthorize_waiting,
+                                 .step = calls_step,
+                                 .turn = calls_run,
+                                 .sweep = calls_tick,
+                                 .stop = call_stop_all,
+                                 .measure = calls_measure,
+                                 .readers = &downloads };
+
+static int64_t response_memory_limit(const struct params *p)
+{
+    return p->answer_bytes_max ? p->answer_bytes_max
+                               : sysconf(_SC_PHYS_PAGES) / 4 * sysconf(_SC_PAGESIZE);
+}
+
+static int64_t queue_memory_limit(const struct params *p)
+{
+    return p->queue_bytes_max ? p->queue_bytes_max
+                              : sysconf(_SC_PHYS_PAGES) / 8 * sysconf(_SC_PAGESIZE);
+}
+
+static void open_limits(struct node *n)
+{
+    const struct params *p = &n->params;
+    struct serve *s = n->state.serve;
+    /* Allows the largest gRPC message in base64, plus the surrounding JSON. */
+    s->body_bytes_max = ((size_t)p->request_bytes_max + SLACK_BYTES) / 3 * 4 + GATE_EXTRA_BYTES;
+    snprintf(s->body_limit, sizeof(s->body_limit),
+             "a request may have %lld bytes (request-bytes-max, and some more), a file to import "
+             "%d MiB",
+             (long long)p->request_bytes_max + SLACK_BYTES, REST_LARGE_BYTES_MAX >> 20);
+    s->ws_limits.message_bytes_max = WS_MESSAGE_BYTES;
+    s->gate_ws_limits.message_bytes_max = s->body_bytes_max;
+    s->answer_bytes_max = (size_t)response_memory_limit(p);
+    s->queue_bytes_max = (size_t)queue_memory_limit(p);
+    conn_compute_limit(n);
+}
+
+static void open_net(struct node *n)
+{
+    struct serve *s = n->state.serve;
+    struct net_options o = {
+        .loop = n->loop,
+        .alloc = &n->alloc,
+        .pool = &n->mem.pool.alloc,
+        .params = &n->params,
+        .events = &conn_events,
+        .http1 = { .head_bytes_max = 64 << 10,
+                   .headers_max = 100,
+                   .body_bytes_max = s->body_bytes_max },
+        .large = { .path = REST_LARGE_PATH,
+                   .body_bytes_max = REST_LARGE_BYTES_MAX,
+                   .used_max = s->queue_bytes_max },
+        .message_bytes_max = (size_t)n->params.request_bytes_max + SLACK_BYTES,
+        .body_limit = s->body_limit,
+    };
+    h2_limits_default(&o.h2);
+    o.h2.streams_max = (uint32_t)n->params.streams_max;
+    o.h2.ping_gap_ms = n->params.grpc_keepalive_min_time_ms;
+    s->net = net_open(&o);
+}
+
+static bool connections_open(struct node *n)
+{
+    struct serve *s = n->state.serve = mem_zero(&n->alloc, sizeof(*s));
+    s->access = (struct gateway_access){ n->params.cors, n->params.host_whitelist };
+    map_open(&s->retry_queues, &n->alloc);
+    open_limits(n);
+    open_net(n);
+    return listen_open_tls(n);
+}
+
+static void connections_close(struct node *n)
+{
+    struct serve *s = n->state.serve;
+    call_free_ended(n);
+    download_close(n);
+    if (s->tls)
+        tls_context_close(s->tls);
+    net_close(s->net);
+    VEC_CLOSE(&s->range_streams, &n->alloc);
+    VEC_CLOSE(&s->exports, &n->alloc);
+    VEC_CLOSE(&s->hashings, &n->alloc);
+    VEC_CLOSE(&s->readings, &n->alloc);
+    VEC_CLOSE(&s->evaluations, &n->alloc);
+    VEC_CLOSE(&s->physical, &n->alloc);
+    map_close(&s->retry_queues);
+    VEC_CLOSE(&s->waiting, &n->alloc);
+    VEC_CLOSE(&s->calls, &n->alloc);
+    VEC_CLOSE(&s->standing, &n->alloc);
+    VEC_CLOSE(&s->listeners, &n->alloc);
+    mem_free(&n->alloc, s, sizeof(*s));
+    n->state.serve = NULL;
+}
+
+static void connections_end(struct node *n)
+{
+    listen_close(n);
+    conn_close_all(n);
+}
+
+static bool connections_run(struct node *n)
+{
+    bool more = net_flush(n->state.serve->net);
+    n->state.room = n->state.room || conn_any_sent(n);
+    call_free_ended(n);
+    return more;
+}
+
+static bool connections_recall(struct node *n)
+{
+    return net_drain_deferred(n->state.serve->net);
+}
+
+static void connections_tick(struct node *n)
+{
+    conn_tick(n);
+    listen_tick(n);
+    n->state.room = true; /* memory may have been freed */
+}
+
+static void connections_measure(struct node *n, struct gauges *g)
+{
+    net_collect_metrics(n->state.serve->net, &n->metrics, g);
+    g->connections = (double)n->state.serve->conn_count;
+    g->certificate_end_seconds =
+        n->state.serve->tls ? (double)tls_context_ends_s(n->state.serve->tls) : 0;
+    g->queue_bytes_max = (double)n->state.serve->queue_bytes_max;
+    g->pool_kept_bytes = (double)n->mem.pool.kept_bytes;
+}
+
+const struct part connections_part = { .name = "connections",
+                                       .open = connections_open,
+                                       .begin = listen_open,
+                                       .end = connections_end,
+                                       .close = connections_close,
+                                       .runs_while_loading = true,
+                                       .turn = connections_run,
+                                       .recall = connections_recall,
+                                       .sweep = connections_tick,
+                                       .stop = conn_stop_all,
+                                       .measure = connections_measure };

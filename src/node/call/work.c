@@ -1,0 +1,41 @@
+/* Maintains the stack of work items of a call. */
+#include "node/call/work.h"
+#include "base/check.h"
+#include "node/call/call_int.h"
+
+void work_begin(struct call *call, struct work *w, const struct work_ops *ops)
+{
+    *w = (struct work){ .ops = ops, .below = call->work };
+    call->work = w;
+}
+
+void work_end(struct call *call, struct work *w)
+{
+    struct work **at = &call->work;
+    while (*at != w) {
+        CHECK(*at != &call->door);
+        at = &(*at)->below;
+    }
+    *at = w->below;
+}
+
+void work_end_all(struct call *call)
+{
+    while (call->work != &call->door) {
+        const struct work_ops *ops = call->work->ops;
+        struct work *below = call->work->below;
+        if (ops->late && call->ticket.waiting)
+            return; /* the work stays to receive the pending reply */
+        if (ops->gone)
+            ops->gone(call);
+        call->work = below;
+    }
+}
+
+bool work_is_endless(const struct call *call)
+{
+    for (const struct work *w = call->work; w != &call->door; w = w->below)
+        if (w->ops->endless)
+            return true;
+    return false;
+}

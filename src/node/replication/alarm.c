@@ -1,0 +1,240 @@
+/* Raises alarms for current problems between regions. Each is logged when it begins and ends. */
+#include "node/replication/replication_int.h"
+
+enum {
+    PENDING_MS = 10000,          /* a table change may be pending this long without an alarm */
+    REMEMBERED_MS = 3600 * 1000, /* how long a past incident keeps its alarm */
+};
+
+static const struct {
+    const char *name, *advice;
+} kinds[TROUBLES] = {
+#define ALARM(NAME, name, advice) [TROUBLE_##NAME] = { name, advice },
+#include "node/replication/alarm.def"
+#undef ALARM
+};
+
+struct raised {
+    enum alarm_kind kind;
+    char region[REGION_NAME_MAX + 1];
+    struct buf text;
+    int64_t since_ms;
+    bool stands;
+};
+
+void alarms_raise(struct region *r, enum alarm_kind kind, struct span region, const char *format,
+                  ...)
+{
+    struct raised *a = NULL;
+    va_list args;
+    for (size_t i = 0; i < r->alarms.all.n; i++)
+        if (r->alarms.all.items[i]->kind == kind && span_is(region, r->alarms.all.items[i]->region))
+            a = r->alarms.all.items[i];
+    bool is_new = !a;
+    if (is_new) {
+        a = mem_alloc(&r->n->alloc, sizeof(*a));
+        *a = (struct raised){ .kind = kind, .since_ms = loop_wall_ms(r->n->loop) };
+        snprintf(a->region, sizeof(a->region), "%.*s", SPAN_ARG(region));
+        buf_open(&a->text, &r->n->alloc);
+        VEC_PUSH(&r->alarms.all, &r->n->alloc, a);
+    }
+    a->stands = true;
+    buf_reset(&a->text);
+    va_start(args, format);
+    buf_vformat(&a->text, format, args);
+    va_end(args);
+    buf_format(&a->text, ". %s", kinds[kind].advice);
+    if (is_new)
+        slog(SLOG_ERROR, "region alarm", "kind=%s region=%s text=%s", kinds[kind].name, a->region,
+             slog_quote(arena_text(&r->n->turn, buf_all(&a->text))));
+}
+
+static void remove_alarm(struct region *r, size_t at)
+{
+    struct raised *a = r->alarms.all.items[at];
+    r->alarms.all.items[at] = r->alarms.all.items[--r->alarms.all.n];
+    buf_close(&a->text);
+    mem_free(&r->n->alloc, a, sizeof(*a));
+}
+
+void region_alarms_clear(struct region *r)
+{
+    while (r->alarms.all.n)
+        remove_alarm(r, 0);
+    VEC_CLOSE(&r->alarms.all, &r->n->alloc);
+}
+
+const struct region_alarm *alarms_list(const struct region *r, struct arena *arena, size_t *n)
+{
+    struct region_alarm *list = ARENA_ARRAY(arena, struct region_alarm, r->alarms.all.n + 1);
+    for (*n = 0; *n < r->alarms.all.n; ++*n) {
+        const struct raised *a = r->alarms.all.items[*n];
+        list[*n] =
+            (struct region_alarm){ kinds[a->kind].name, arena_copy(arena, span_text(a->region)),
+                                   arena_text(arena, buf_all(&a->text)), a->since_ms };
+    }
+    return list;
+}
+
+/* ---- the checks ---- */
+
+static bool recent(const struct region *r, int64_t at_ms)
+{
+    return at_ms && region_now(r) - at_ms < REMEMBERED_MS;
+}
+
+static void check_health(struct region *r, struct span name, const struct verdict *v)
+{
+    if (v->served && v->standing.health != REGION_IS_UP)
+        alarms_raise(r, TROUBLE_HEALTH, name, "%.*s is %s: %s", SPAN_ARG(name),
+                     region_health_name(v->standing.health), v->standing.reason);
+}
+
+static void check_remote(struct region *r, struct remote *x)
+{
+    struct region_peer_status s = region_sync_peer(r->sync, x->name);
+    const char *name = x->channel.name;
+    int64_t silent_ms = region_now(r) - x->heard_ms;
+    if (s.lost > x->lost)
+        x->lost_ms = region_now(r);
+    x->lost = s.lost;
+    if (s.lost && recent(r, x->lost_ms))
+        alarms_raise(r, TROUBLE_LOST, x->name,
+                     "At least %llu writes of %s reached no other region and are lost",
+                     (unsigned long long)s.lost, name);
+    if (region_find(region_active_table(r), x->name) < 0)
+        return;
+    if (x->refusal && x->refusal != FEED_REFUSED_NOT_READY)
+        alarms_raise(r, TROUBLE_REFUSED, x->name, "%s refuses this region (%s)", name, x->error);
+    else if (silent_ms > REGION_AWAY_MS)
+        alarms_raise(r, TROUBLE_AWAY, x->name, "%s has been silent for %lld s (%s)", name,
+                     (long long)silent_ms / 1000, x->error[0] ? x->error : "it may have no leader");
+    else
+        check_health(r, x->name, &x->verdict);
+    if (!remote_is_alive(r, x) || x->epoch != region_active_table(r)->epoch)
+        return;
+    if (s.forked)
+        alarms_raise(r, TROUBLE_FORKED, x->name, "%s has other records under the same numbers",
+                     name);
+    if (s.clock_ahead)
+        alarms_raise(r, TROUBLE_CLOCK_AHEAD, x->name,
+                     "The comparison with %s waits: its stamps are ahead of the clock here", name);
+    if (s.other_seal)
+        alarms_raise(r, TROUBLE_SEAL, x->name, "%s has another seal key", name);
+    if (s.auth != auth_enabled(r->n->machine.auth))
+        alarms_raise(r, TROUBLE_AUTH, x->name, "Authentication is %s in %s, but not here",
+                     s.auth ? "on" : "off", name);
+}
+
+static void check_gossip(struct region *r, const struct channel *c)
+{
+    if (c->word_err == ERR_REGION_SPLIT)
+        alarms_raise(r, TROUBLE_SPLIT, span_text(c->name),
+                     "%s and this region changed the region table while they were apart", c->name);
+    else if (c->word_err == ERR_FORMAT || c->word_err == ERR_CORRUPT)
+        alarms_raise(r, c->word_err == ERR_FORMAT ? TROUBLE_RELEASE : TROUBLE_DAMAGED,
+                     span_text(c->name), "The region table of %s cannot be read", c->name);
+}
+
+static struct span silent_home_of_users(const struct node *n)
+{
+    struct span home = region_place(n->machine.regions, SPAN("confman/")).home;
+    return region_silent_ms(n, home) > n->params.region_trust * 1000 ? home : SPAN_NONE;
+}
+
+bool region_auth_is_stale(const struct node *n)
+{
+    return n->params.region_trust_strict && silent_home_of_users(n).len;
+}
+
+static void check_homes(struct region *r, const struct region_table *t)
+{
+    struct span users = silent_home_of_users(r->n);
+    if (users.len)
+        alarms_raise(r, TROUBLE_TRUST, users,
+                     "%.*s, the home of users and roles, has been silent beyond --region-trust",
+                     SPAN_ARG(users));
+    for (size_t i = 0; i < t->n_rules; i++) {
+        struct span home = region_rule_home(r, &t->rules[i]), prefix = t->rules[i].prefix;
+        if (t->rules[i].kind == REGION_HOME &&
+            region_in_group(t, region_own_name(r), t->rules[i].group) &&
+            (region_find(t, home) < 0 || region_silent_ms(r->n, home) > REGION_AWAY_MS))
+            alarms_raise(r, TROUBLE_HOME_AWAY, home,
+                         "%.*s is away and is the home of %.*s, so %s cannot be changed",
+                         SPAN_ARG(home), SPAN_ARG(prefix),
+                         span_is(prefix, "confman/") ? "configs, flags and secrets" : "those keys");
+    }
+}
+
+static void check_proposal(struct region *r)
+{
+    const struct region_table *next = regions_proposed(r->n->machine.regions);
+    uint32_t awaited = regions_unconfirmed(r->n->machine.regions);
+    if (!awaited || !r->alarms.proposed_ms)
+        r->alarms.proposed_ms = region_now(r);
+    for (size_t i = 0; next && i < next->n_regions; i++)
+        if (awaited >> i & 1 && region_now(r) - r->alarms.proposed_ms > PENDING_MS)
+            alarms_raise(r, TROUBLE_PENDING, next->regions[i].name,
+                         "A change of the region table waits for %.*s",
+                         SPAN_ARG(next->regions[i].name));
+}
+
+static void check_self(struct region *r)
+{
+    struct node *n = r->n;
+    struct span self = region_own_name(r);
+    size_t tombstones = region_tombstones(n->machine.region);
+    uint64_t repaired = region_counts(n->machine.region).repaired;
+    if (repaired > r->repaired) {
+        n->metrics.region_repaired += repaired - r->repaired;
+        r->alarms.repaired_ms = region_now(r);
+    }
+    r->repaired = repaired;
+    if (recent(r, r->alarms.repaired_ms))
+        alarms_raise(r, TROUBLE_REPAIRED, self, "Repairs have found %llu entries that differed",
+                     (unsigned long long)n->metrics.region_repaired);
+    if (recent(r, r->alarms.outbox_ms))
+        alarms_raise(r, TROUBLE_OUTBOX, self, "The outbox lost a block (%s)", r->alarms.outbox_why);
+    if (regions_removal_reason(n->machine.regions))
+        alarms_raise(r, TROUBLE_REMOVED, self, "The other regions have removed this one");
+    if (fence_blocks_writes(r))
+        alarms_raise(r, TROUBLE_CLOCK_SKEW, self,
+                     "The leader's clock differs from most others by more than a second");
+    if (!r->term || !r->synced.no_source)
+        r->alarms.sourced_ms = region_now(r);
+    else if (region_now(r) - r->alarms.sourced_ms > PENDING_MS)
+        alarms_raise(r, TROUBLE_NO_SOURCE, self,
+                     "This region must catch up, and none can serve it");
+    if ((int64_t)tombstones >= n->params.region_tombstones_max / 2)
+        alarms_raise(r, TROUBLE_TOMBSTONES, self, "%zu deletions wait for other regions",
+                     tombstones);
+    if (region_conflict_count(r) >= n->params.region_conflicts_max / 2)
+        alarms_raise(r, TROUBLE_CONFLICTS, self, "%lld conflicts are kept",
+                     (long long)region_conflict_count(r));
+}
+
+void alarms_check(struct region *r)
+{
+    if (region_active_table(r) &&
+        regions_removal_reason(r->n->machine.regions) != REGION_END_LEFT) {
+        for (size_t i = 0; i < r->remotes.n; i++)
+            check_remote(r, r->remotes.items[i]);
+        for (size_t i = 0; i < r->channels.n; i++)
+            check_gossip(r, r->channels.items[i]);
+        check_homes(r, region_active_table(r));
+        check_proposal(r);
+        check_health(r, region_own_name(r), &r->verdict);
+        check_self(r);
+        receivers_raise_alarms(r);
+    }
+    for (size_t i = r->alarms.all.n; i-- > 0;) {
+        struct raised *a = r->alarms.all.items[i];
+        if (a->stands) {
+            a->stands = false;
+            continue;
+        }
+        slog(SLOG_INFO, "region alarm is over", "kind=%s region=%s", kinds[a->kind].name,
+             a->region);
+        remove_alarm(r, i);
+    }
+}

@@ -1,0 +1,253 @@
+/* Manages connections with other regions: the handshake, and dispatching received frames. */
+#include "node/replication/replication_int.h"
+
+void channel_add(struct region *r, struct channel *c, struct span name)
+{
+    snprintf(c->name, sizeof(c->name), "%.*s", SPAN_ARG(name));
+    buf_open(&c->word, &r->n->alloc);
+    VEC_PUSH(&r->channels, &r->n->alloc, c);
+}
+
+static void channel_down(struct region *r, struct channel *c)
+{
+    c->up = c->current = false;
+    c->sent_ms = c->word_sent = 0;
+    c->word_err = ERR_OK;
+    buf_shrink(&c->word, 0);
+    stream_sender_close(r, c);
+    if (!c->remote)
+        return;
+    receivers_on_disconnect(r, c->remote);
+    requests_on_disconnect(r, c);
+    if (!c->member)
+        region_sync_on_disconnect(r->sync, c->remote->name);
+}
+
+void channel_remove(struct region *r, struct channel *c)
+{
+    channel_down(r, c);
+    if (c->line)
+        line_close(c->line);
+    buf_close(&c->word);
+    for (size_t i = 0; i < r->channels.n; i++)
+        if (r->channels.items[i] == c)
+            r->channels.items[i] = r->channels.items[--r->channels.n];
+    if (!c->remote)
+        mem_free(&r->n->alloc, c, sizeof(*c));
+}
+
+struct channel *channel_with_id(const struct region *r, uint64_t id)
+{
+    for (size_t i = 0; i < r->channels.n; i++)
+        if (r->channels.items[i]->id == id)
+            return r->channels.items[i];
+    return NULL;
+}
+
+static void send_on(struct region *r, struct line *l, const struct feed_frame *f)
+{
+    feed_encode(f, &r->frame);
+    r->n->metrics.region_sent_bytes += r->frame.len;
+    line_send(l, buf_all(&r->frame));
+    if (f->type == FEED_ANSWER) /* the answer may contain a secret */
+        mem_wipe(r->frame.data, r->frame.len);
+    buf_shrink(&r->frame, KEEP_BYTES);
+}
+
+void channel_send_frame(struct region *r, struct channel *c, const struct feed_frame *f)
+{
+    if (line_queued(c->line) > PEER_FRAME_MAX + PEER_QUEUE_BYTES_MAX)
+        line_disconnect(c->line, "it does not read what it is sent");
+    send_on(r, c->line, f);
+}
+
+bool channel_trusted(const struct region *r, const struct channel *c)
+{
+    const struct region_table *t = region_active_table(r);
+    return c->member ||
+           (t && t->federation == c->federation && region_find(t, span_text(c->name)) >= 0 &&
+            c->origin && !region_ended_find(t, 0, c->origin));
+}
+
+/* ---- the handshake ---- */
+
+static void channel_up(struct region *r, struct channel *c)
+{
+    line_accept(c->line);
+    c->up = true;
+    c->id = ++r->last_id;
+    c->heard_ms = c->fresh_ms = region_now(r);
+    heartbeat_send(r, c);
+    r->tick_ms = 0;
+}
+
+static void on_up(struct node *n, struct line *l)
+{
+    struct region *r = n->state.region;
+    struct channel *c = l->owner;
+    if (!c)
+        return;
+    c->federation = region_federation_id(r);
+    struct feed_hello h = { .version_min = FEED_VERSION_MIN,
+                            .version_max = FEED_VERSION,
+                            .federation = c->federation,
+                            .region = region_own_name(r),
+                            .wanted = span_text(c->name),
+                            .cluster = n->header.cluster_id,
+                            .member = n->header.member_id };
+    send_on(r, l, &(struct feed_frame){ FEED_HELLO, .hello = h });
+}
+
+static enum feed_refusal validate_hello(const struct region *r, const struct feed_hello *h)
+{
+    const struct node *n = r->n;
+    if (h->version_min > FEED_VERSION || h->version_max < FEED_VERSION_MIN)
+        return FEED_REFUSED_VERSION;
+    if (transfer_loading(n) || n->state.stopping)
+        return FEED_REFUSED_NOT_READY;
+    if (n->machine.level < request_since(&(struct request){ .type = REQUEST_REGION }))
+        return FEED_REFUSED_LEVEL;
+    if (!h->federation || (region_federation_id(r) && h->federation != region_federation_id(r)))
+        return FEED_REFUSED_FEDERATION;
+    if (!region_name_is_valid(h->region) ||
+        (region_own_name(r).len && !span_equal(h->wanted, region_own_name(r))))
+        return FEED_REFUSED_REGION;
+    bool ours = h->cluster == n->header.cluster_id && cluster_member(n, h->member);
+    return span_equal(h->region, h->wanted) && !ours ? FEED_REFUSED_REGION : 0;
+}
+
+static void on_hello(struct region *r, struct line *l, const struct feed_hello *h)
+{
+    enum feed_refusal reason = validate_hello(r, h);
+    if (reason) {
+        struct feed_refuse no = { (uint8_t)reason, span_text(feed_refusal_text(reason)) };
+        send_on(r, l, &(struct feed_frame){ FEED_REFUSE, .refuse = no });
+        line_flush(l);
+        line_disconnect(l, "it was refused");
+        return;
+    }
+    struct channel *c = l->owner = mem_zero(&r->n->alloc, sizeof(*c));
+    c->line = l;
+    c->federation = h->federation;
+    c->member = span_equal(h->region, h->wanted) ? h->member : 0;
+    channel_add(r, c, h->region);
+    uint8_t version = h->version_max < FEED_VERSION ? h->version_max : FEED_VERSION;
+    send_on(r, l, &(struct feed_frame){ FEED_WELCOME, .welcome = { version } });
+    channel_up(r, c);
+}
+
+static bool on_hello_reply(struct region *r, struct remote *x, const struct feed_frame *f)
+{
+    if (f->type == FEED_REFUSE) {
+        x->refusal = f->refuse.reason;
+        line_disconnect(x->channel.line, feed_refusal_text(x->refusal));
+        return true;
+    }
+    if (f->type != FEED_WELCOME || f->welcome.version < FEED_VERSION_MIN ||
+        f->welcome.version > FEED_VERSION)
+        return false;
+    if (!x->channel.member)
+        slog(SLOG_INFO, "connected to a region", "region=%s url=%s", x->channel.name,
+             slog_quote(x->url));
+    x->refusal = 0;
+    x->error[0] = 0;
+    channel_up(r, &x->channel);
+    return true;
+}
+
+/* ---- frames ---- */
+
+static bool dispatch_outbound(struct region *r, struct remote *x, const struct feed_frame *f)
+{
+    switch ((int)f->type) {
+    case FEED_BATCH:
+        receiver_on_batch(r, x, &f->batch);
+        return true;
+    case FEED_GONE:
+        receiver_on_gone(r, x, f->gone.id);
+        return true;
+    case FEED_ANSWER:
+        forwarded_on_response(r, x->channel.id, &f->answer);
+        return true;
+    case FEED_VOTE:
+        quorum_on_vote(r, x, &f->vote);
+        return true;
+    case FEED_REPLY:
+        region_sync_on_reply(r->sync, x->name, f->reply.bytes);
+        r->sync_due = true;
+        return true;
+    default:
+        return false;
+    }
+}
+
+static bool dispatch_inbound(struct region *r, struct channel *c, const struct feed_frame *f)
+{
+    switch ((int)f->type) {
+    case FEED_SUBSCRIBE:
+    case FEED_CREDIT:
+    case FEED_QUESTION:
+        stream_sender_on_frame(r, c, f);
+        return true;
+    case FEED_POLL:
+        quorum_on_poll(r, c, &f->poll);
+        return true;
+    case FEED_REQUEST:
+        forwarded_on_request(r, c, &f->request);
+        return true;
+    default:
+        return false;
+    }
+}
+
+static bool dispatch(struct region *r, struct channel *c, const struct feed_frame *f)
+{
+    if (!c->up)
+        return on_hello_reply(r, c->remote, f);
+    if (region_federation_id(r) && c->federation != region_federation_id(r))
+        return false; /* the handshake predates this cluster joining another federation */
+    switch ((int)f->type) {
+    case FEED_HEARTBEAT:
+        heartbeat_on_frame(r, c, &f->heartbeat);
+        return true;
+    case FEED_VECTOR:
+        heartbeat_on_vector(r, c, &f->vector);
+        return true;
+    case FEED_TABLE:
+        buf_reset(&c->word);
+        buf_span(&c->word, f->table.word);
+        c->word_due = true;
+        return true;
+    default:
+        return c->remote ? dispatch_outbound(r, c->remote, f) : dispatch_inbound(r, c, f);
+    }
+}
+
+static void on_frame(struct node *n, struct line *l, struct span bytes)
+{
+    struct region *r = n->state.region;
+    struct feed_frame f;
+    n->metrics.region_received_bytes += bytes.len;
+    if (feed_decode(bytes, &f) != ERR_OK)
+        line_disconnect(l, "it sent a frame that cannot be read");
+    else if (!l->owner && f.type == FEED_HELLO)
+        on_hello(r, l, &f.hello);
+    else if (!l->owner || !dispatch(r, l->owner, &f))
+        line_disconnect(l, "it sent a frame out of place");
+    region_wake(r, 0);
+}
+
+static void on_down(struct node *n, struct line *l, const char *why)
+{
+    struct region *r = n->state.region;
+    struct channel *c = l->owner;
+    if (c && c->remote) {
+        channel_down(r, c);
+        remote_on_disconnect(r, c->remote, why);
+    } else if (c) {
+        c->line = NULL;
+        channel_remove(r, c);
+    }
+}
+
+const struct lines_events channel_events = { on_up, on_frame, on_down };

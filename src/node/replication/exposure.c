@@ -1,0 +1,185 @@
+/* Implements what-if-lost: finds the records that only one region is known to have. */
+#include "node/replication/replication_int.h"
+
+struct unconfirmed {
+    uint32_t group;
+    uint64_t origin, next, last;
+};
+
+struct region_inquiry {
+    struct arena arena;
+    struct region_exposure answer;
+    VEC(struct unconfirmed) ranges;
+    size_t range; /* index of the range being read */
+    VEC(struct region_exposed_write) writes;
+    size_t writes_max;
+    region_exposure_callback *done; /* NULL if cancelled */
+    void *context;
+};
+
+/* Returns the origin's highest record number that a region other than `lost` is known to have. A
+ * region on a forked branch does not count, as it has different records under the same numbers. */
+static uint64_t highest_elsewhere(const struct region *r, struct span lost, uint32_t group,
+                                  uint64_t origin)
+{
+    const struct region_table *t = region_active_table(r);
+    uint64_t stable = region_vector_at(region_stable_vector(r->n->machine.region, group), origin),
+             most = 0;
+    for (size_t i = 0; i < t->n_regions; i++) {
+        struct span name = t->regions[i].name;
+        const struct remote *x = remote_find(r, name);
+        uint64_t has = stable;
+        if (span_equal(name, lost) || !region_in_group(t, name, group))
+            continue;
+        if (span_equal(name, region_own_name(r)))
+            has = region_last_applied(r, group, origin);
+        else if (remote_progress(x, group) && !region_sync_peer(r->sync, name).forked)
+            has = remote_applied_number(x, group, origin);
+        most = has > most ? has : most;
+    }
+    return most;
+}
+
+static void count_exposed(struct region *r, struct region_inquiry *q, struct span lost,
+                          uint32_t group)
+{
+    bool self = span_equal(lost, region_own_name(r));
+    const struct progress *p = remote_progress(remote_find(r, lost), group);
+    if (!self && !p) {
+        q->answer.complete = false; /* no report from that region since this member started */
+        return;
+    }
+    const struct region_vector *has =
+        self ? region_applied_vector(r->n->machine.region, group) : &p->has;
+    for (size_t i = 0; i < has->n; i++) {
+        struct region_dot d = has->items[i];
+        struct unconfirmed u = { group, d.origin, highest_elsewhere(r, lost, group, d.origin) + 1,
+                                 d.number };
+        struct span writer = region_origin_name(region_active_table(r), d.origin);
+        bool writer_has_it =
+            !span_equal(writer, lost) && region_find_origin(region_active_table(r), d.origin) >= 0;
+        if (u.next > u.last || writer_has_it)
+            continue;
+        q->answer.records += u.last - u.next + 1;
+        q->answer.complete &= self;
+        if (self)
+            VEC_PUSH(&q->ranges, &r->n->alloc, u);
+    }
+}
+
+struct region_inquiry *region_what_if_lost(struct node *n, struct span region, size_t writes_max,
+                                           region_exposure_callback *done, void *context)
+{
+    struct region *r = n->state.region;
+    const struct region_table *t = region_active_table(r);
+    struct region_inquiry *q = mem_alloc(&n->alloc, sizeof(*q));
+    *q = (struct region_inquiry){ .writes_max = writes_max, .done = done, .context = context };
+    arena_open(&q->arena, &n->alloc);
+    q->answer.complete = true;
+    q->answer.age_ms = region_silent_ms(n, region);
+    if (!t || region_find(t, region) < 0)
+        q->answer.err = t ? ERR_REGION_UNKNOWN : ERR_REGION_NONE;
+    for (size_t i = 0; t && i < t->n_groups; i++)
+        if (region_in_group(t, region, t->groups[i].id))
+            count_exposed(r, q, region, t->groups[i].id);
+    VEC_PUSH(&r->inquiries, &n->alloc, q);
+    region_wake(r, 0);
+    return q;
+}
+
+void region_inquiry_cancel(struct node *n, struct region_inquiry *q)
+{
+    q->done = NULL;
+    region_wake(n->state.region, 0);
+}
+
+static struct span key_of(const struct region_op *op)
+{
+    if (op->kind == REGION_OP_PUT || op->kind == REGION_OP_DELETE)
+        return op->put.key;
+    if (op->kind == REGION_OP_PART)
+        return region_part_key(op->auth.name);
+    return op->kind == REGION_OP_USER || op->kind == REGION_OP_ROLE ? op->auth.name : SPAN_NONE;
+}
+
+/* Adds the record's writes to the list. Returns false if the list is full. */
+static bool list_record(struct region *r, struct region_inquiry *q, const struct unconfirmed *u,
+                        const struct region_record *rec)
+{
+    for (size_t i = 0; i < rec->n_ops; i++) {
+        const struct region_op *op = &rec->ops[i];
+        struct span key = key_of(op);
+        if (!key.len || (i && op->kind == REGION_OP_PART && span_equal(key, key_of(op - 1))))
+            continue;
+        if (q->writes.n == q->writes_max)
+            return false;
+        struct region_exposed_write w = { .kind = op->kind,
+                                          .key = arena_copy(&q->arena, key),
+                                          .author = arena_copy(&q->arena, rec->author),
+                                          .time_ms = rec->time_ms,
+                                          .version = op->kind == REGION_OP_PUT ? op->put.number : 0,
+                                          .group = u->group,
+                                          .origin = u->origin,
+                                          .number = rec->number };
+        VEC_PUSH(&q->writes, &r->n->alloc, w);
+    }
+    return true;
+}
+
+/* Lists the writes in one block of the outbox. */
+static void list_next_block(struct region *r, struct region_inquiry *q)
+{
+    struct unconfirmed *u = &q->ranges.items[q->range];
+    struct region_dot from = { u->origin, u->next };
+    struct span records = SPAN_NONE, bytes;
+    struct region_record rec;
+    size_t n;
+    enum spool_read got = outbox_records(&r->outbox, u->group, from, &records, &n);
+    if (got == SPOOL_LOADING)
+        return;
+    if (got == SPOOL_MISSING) {
+        q->answer.complete = false;
+        u->next = outbox_next(&r->outbox, u->group, from);
+    }
+    for (; u->next <= u->last && feed_record_read(&records, &bytes); u->next++) {
+        arena_reset(&r->arena);
+        if (region_record_decode(bytes, &r->arena, &rec) != ERR_OK || !list_record(r, q, u, &rec)) {
+            q->answer.complete = false;
+            u->next = u->last;
+        }
+    }
+    q->range += !u->next || u->next > u->last;
+    region_wake(r, 0);
+}
+
+static void inquiry_free(struct region *r, struct region_inquiry *q)
+{
+    arena_close(&q->arena);
+    VEC_CLOSE(&q->ranges, &r->n->alloc);
+    VEC_CLOSE(&q->writes, &r->n->alloc);
+    mem_free(&r->n->alloc, q, sizeof(*q));
+}
+
+void what_if_lost_work(struct region *r)
+{
+    for (size_t i = r->inquiries.n; i-- > 0;) {
+        struct region_inquiry *q = r->inquiries.items[i];
+        if (q->done && q->range < q->ranges.n) {
+            list_next_block(r, q);
+            continue;
+        }
+        r->inquiries.items[i] = r->inquiries.items[--r->inquiries.n];
+        q->answer.writes = q->writes.items;
+        q->answer.n_writes = q->writes.n;
+        if (q->done)
+            q->done(q->context, &q->answer);
+        inquiry_free(r, q);
+    }
+}
+
+void what_if_lost_close(struct region *r)
+{
+    for (size_t i = 0; i < r->inquiries.n; i++)
+        inquiry_free(r, r->inquiries.items[i]);
+    VEC_CLOSE(&r->inquiries, &r->n->alloc);
+}

@@ -1,0 +1,76 @@
+/* The clock fence. A leader whose clock disagrees with a majority of its followers and the other
+ * regions transfers leadership, or refuses writes to shared keys. Their clocks are stored relative
+ * to our monotonic clock, so the very next write notices a jump of our wall clock. */
+#include "node/replication/replication_int.h"
+
+enum {
+    SKEW_MS_MAX = 1000,
+    HAND_OVER_MS = 5000, /* interval between leadership transfer attempts */
+    CLOCKS_MAX = REGIONS_MAX + RAFT_MEMBERS_MAX,
+};
+
+static int64_t own_base_ms(const struct region *r)
+{
+    return loop_wall_ms(r->n->loop) - region_now(r);
+}
+
+static bool is_out_of_bounds(const struct fence *f, int64_t base_ms)
+{
+    return f->known && (base_ms < f->low_ms || base_ms > f->high_ms);
+}
+
+bool fence_blocks_writes(const struct region *r)
+{
+    return is_out_of_bounds(&r->fence, own_base_ms(r)) && replica_leads(r->n);
+}
+
+int64_t fence_offset_ms(const struct region *r, const struct channel *c)
+{
+    return c->clock_ms ? c->clock_base_ms - own_base_ms(r) : 0;
+}
+
+/* True if the peer's clock counts. Each member of this cluster and each other region has one
+ * vote. */
+static bool has_vote(const struct region *r, const struct channel *c)
+{
+    return (c->remote || c->member) && c->up && c->clock_ms &&
+           region_now(r) - c->clock_ms <= REGION_AWAY_MS && channel_trusted(r, c);
+}
+
+static void transfer_leadership(struct region *r)
+{
+    r->fence.handed_ms = region_now(r);
+    for (size_t i = 0; i < r->channels.n; i++) {
+        const struct channel *c = r->channels.items[i];
+        if (c->member && has_vote(r, c) && !is_out_of_bounds(&r->fence, c->clock_base_ms) &&
+            cluster_transfer(r->n, c->member)) {
+            slog(SLOG_WARN, "this member's clock is wrong, so another one takes the lead",
+                 "member=%llx offset_ms=%lld", (unsigned long long)c->member,
+                 (long long)-fence_offset_ms(r, c));
+            return;
+        }
+    }
+}
+
+void fence_tick(struct region *r)
+{
+    int64_t sorted[CLOCKS_MAX];
+    size_t count = 0;
+    for (size_t i = 0; i < r->channels.n && count < CLOCKS_MAX; i++) {
+        const struct channel *c = r->channels.items[i];
+        if (!has_vote(r, c))
+            continue;
+        size_t at = count++;
+        for (; at && sorted[at - 1] > c->clock_base_ms; at--)
+            sorted[at] = sorted[at - 1];
+        sorted[at] = c->clock_base_ms;
+    }
+    size_t majority = (count + 1) / 2 + 1; /* a majority of all clocks, including ours */
+    r->fence.known = count >= majority;
+    if (!r->fence.known)
+        return;
+    r->fence.low_ms = sorted[count - majority] - SKEW_MS_MAX;
+    r->fence.high_ms = sorted[majority - 1] + SKEW_MS_MAX;
+    if (fence_blocks_writes(r) && region_now(r) - r->fence.handed_ms >= HAND_OVER_MS)
+        transfer_leadership(r);
+}

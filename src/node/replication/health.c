@@ -1,0 +1,161 @@
+/* Determines each region's health from what it reports and from whether most regions can reach it.
+ * Health worsens within seconds but improves slowly, so that traffic does not flap. */
+#include "node/replication/replication_int.h"
+
+enum {
+    DEGRADED_AFTER_MS = 3000,
+    BETTER_AFTER_MS = 10000, /* requires good observations for this long */
+    DOWN_MS_MIN = 30000,     /* minimum time from "down" until traffic returns */
+};
+
+static const char *const names[REGION_HEALTHS] = { [REGION_IS_UP] = "up",
+                                                   [REGION_IS_DEGRADED] = "degraded",
+                                                   [REGION_IS_RECOVERING] = "recovering",
+                                                   [REGION_IS_DRAINING] = "draining",
+                                                   [REGION_IS_DOWN] = "down" };
+
+const char *region_health_name(enum region_health health)
+{
+    return names[health];
+}
+
+/* ---- this region's own problems: the leader detects them, and followers repeat them ---- */
+
+static bool has_disconnected_voter(const struct node *n)
+{
+    const struct cluster *c = replica_cluster(n);
+    for (size_t i = 0; i < c->n; i++)
+        if (c->members[i].votes && c->members[i].id != n->header.member_id &&
+            !peers_connected(n, c->members[i].id))
+            return true;
+    return false;
+}
+
+static uint8_t own_fault(struct region *r)
+{
+    const struct node *n = r->n;
+    if (r->overloads != n->metrics.requests_overloaded)
+        r->overloaded_until_ms = region_now(r) + NODE_TICK_MS;
+    r->overloads = n->metrics.requests_overloaded;
+    if (!replica_leads(n))
+        return r->leader ? r->leader->channel.fault : FEED_NO_FAULT;
+    if (replica_nospace(n))
+        return FEED_NO_SPACE;
+    if (fence_blocks_writes(r))
+        return FEED_WRONG_CLOCK;
+    if (region_now(r) < r->overloaded_until_ms)
+        return FEED_OVERLOADED;
+    return has_disconnected_voter(n) ? FEED_MEMBER_DOWN : FEED_NO_FAULT;
+}
+
+/* ---- observations ---- */
+
+static struct region_health_status reported_health(uint8_t state, uint8_t fault)
+{
+    static const char *const faults[FEED_FAULTS] = { "", "a voting member is down",
+                                                     "its leader refuses requests for overload",
+                                                     "its leader has no space",
+                                                     "its leader's clock is wrong" };
+    if (state == FEED_OUT)
+        return (struct region_health_status){ REGION_IS_DOWN, "it was removed" };
+    if (state == FEED_DRAINED)
+        return (struct region_health_status){ REGION_IS_DRAINING, "an operator has drained it" };
+    if (state == FEED_JOINING || state == FEED_RECOVERING)
+        return (struct region_health_status){ REGION_IS_RECOVERING, "it is catching up" };
+    return (struct region_health_status){ fault ? REGION_IS_DEGRADED : REGION_IS_UP,
+                                          fault < FEED_FAULTS ? faults[fault]
+                                                              : "it reports a fault" };
+}
+
+static struct region_health_status observe_health(const struct region *r, const struct remote *x,
+                                                  size_t place)
+{
+    const struct region_table *t = region_active_table(r);
+    size_t voters = 1, missing = !remote_is_alive(r, x);
+    for (size_t i = 0; i < r->remotes.n; i++) {
+        const struct remote *other = r->remotes.items[i];
+        if (other != x && remote_is_alive(r, other) && other->epoch == t->epoch) {
+            voters++;
+            missing += other->silences_s[place] >= REGION_AWAY_MS / 1000;
+        }
+    }
+    if (missing > voters / 2 || !x->ever_heard)
+        return (struct region_health_status){ REGION_IS_DOWN,
+                                              "the regions that are heard here miss it" };
+    struct region_health_status s = reported_health(x->state, x->fault);
+    if (missing && s.health == REGION_IS_UP)
+        s.reason = "some regions do not hear it";
+    return s;
+}
+
+/* ---- damping ---- */
+
+void region_health_update(struct verdict *v, struct region_health_status found, int64_t now_ms)
+{
+    enum region_health was = v->standing.health;
+    bool serves = found.health <= REGION_IS_DEGRADED;
+    if (found.health != v->found)
+        v->found_ms = now_ms;
+    v->found = found.health;
+    if (v->served && found.health == REGION_IS_DOWN && was != REGION_IS_DOWN)
+        v->not_before_ms = now_ms + DOWN_MS_MIN;
+    if (v->served && !serves && v->not_before_ms < now_ms + BETTER_AFTER_MS)
+        v->not_before_ms = now_ms + BETTER_AFTER_MS;
+    int64_t needed_ms = found.health > was ? DEGRADED_AFTER_MS : BETTER_AFTER_MS;
+    if (serves && now_ms < v->not_before_ms)
+        v->standing =
+            (struct region_health_status){ REGION_IS_RECOVERING, "it has just come back" };
+    else if (serves && (!v->served || was > REGION_IS_DEGRADED))
+        v->standing = (struct region_health_status){ REGION_IS_UP, "" };
+    else if (!serves || found.health == was || now_ms - v->found_ms >= needed_ms)
+        v->standing = found;
+    v->served |= serves;
+}
+
+static void update_and_log(struct region *r, struct verdict *v, struct span name,
+                           struct region_health_status s)
+{
+    struct verdict before = *v;
+    region_health_update(v, s, region_now(r));
+    if (before.served && v->standing.health != before.standing.health)
+        slog(SLOG_WARN, "the health of a region has changed", "region=%.*s health=%s reason=%s",
+             SPAN_ARG(name), names[v->standing.health], slog_quote(v->standing.reason));
+}
+
+/* True if a serving region is merely joining a newly shared prefix. It keeps its traffic then. */
+static bool joins_a_prefix(const struct verdict *v, uint8_t state, struct region_health_status s)
+{
+    return v->served && v->standing.health <= REGION_IS_DEGRADED && state == FEED_JOINING &&
+           s.health == REGION_IS_RECOVERING;
+}
+
+void region_health_tick(struct region *r)
+{
+    const struct region_table *t = region_active_table(r);
+    if (!t)
+        return;
+    r->fault = own_fault(r);
+    struct region_health_status s = reported_health(r->state, r->fault);
+    if (replica_age_ms(r->n) > REGION_AWAY_MS)
+        s = (struct region_health_status){ REGION_IS_DOWN, "this member has no leader" };
+    if (!joins_a_prefix(&r->verdict, r->state, s))
+        update_and_log(r, &r->verdict, region_own_name(r), s);
+    for (size_t i = 0; i < t->n_regions; i++) {
+        struct remote *x = remote_find(r, t->regions[i].name);
+        if (x && !joins_a_prefix(&x->verdict, x->state, s = observe_health(r, x, i)))
+            update_and_log(r, &x->verdict, x->name, s);
+    }
+}
+
+struct region_health_status region_health_status(const struct node *n, struct span name)
+{
+    const struct region *r = n->state.region;
+    const struct remote *x = remote_find(r, name);
+    bool listed = x && region_active_table(r) && region_find(region_active_table(r), name) >= 0;
+    const struct verdict *v = listed                                 ? &x->verdict
+                              : span_equal(name, region_own_name(r)) ? &r->verdict
+                                                                     : NULL;
+    return v && v->standing.reason
+               ? v->standing
+               : (struct region_health_status){ REGION_IS_DOWN, "it is not known yet" };
+}

@@ -1,0 +1,35 @@
+/* Tests the damping of region health. */
+#include "node/replication/replication_int.h"
+#include "base/test.h"
+
+/* Feeds one observation per second, given as letters. Returns true if the results are as
+ * expected. */
+static bool follows(const char *findings, const char *expected)
+{
+    static const char letters[] = "ugrnd"; /* up, degraded, recovering, draining, down */
+    struct verdict v = { 0 };
+    for (int i = 0; findings[i]; i++) {
+        enum region_health found = (enum region_health)(strchr(letters, findings[i]) - letters);
+        region_health_update(&v, (struct region_health_status){ found, "" },
+                             1000 * (int64_t)(i + 1));
+        if (letters[v.standing.health] != expected[i])
+            return false;
+    }
+    return true;
+}
+
+TEST(verdict_on_a_new_region_is_not_damped)
+{
+    EXPECT(follows("ddrruu", "ddrruu"));
+}
+
+TEST(verdict_is_degraded_after_three_seconds_and_up_after_ten)
+{
+    EXPECT(follows("uggugggguuuguuuuuuuuuuu", "uuuuuuugggggggggggggggu"));
+}
+
+TEST(verdict_keeps_traffic_away_after_a_drain_and_longer_after_an_outage)
+{
+    EXPECT(follows("unnuuuuuuuuuu", "unnrrrrrrrrru"));
+    EXPECT(follows("uduuuuuuuuuuuuuuuuuuuuuuuuuuuuuu", "udrrrrrrrrrrrrrrrrrrrrrrrrrrrrru"));
+}

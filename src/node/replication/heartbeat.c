@@ -1,0 +1,319 @@
+/* Sends and receives what both ends of a connection exchange periodically: clock, state, version
+ * vectors and the region table.
+ *
+ * A member that has lost contact with its leader reports that, and does not represent its
+ * region. */
+#include "node/replication/replication_int.h"
+
+enum {
+    CLOCK_ROUND_TRIP_MS_MAX = 1000, /* a slower heartbeat measures the clock too imprecisely */
+    BEHIND_MS_MAX = 60000,          /* a paused stream must not keep client traffic away forever */
+    PREFERRED_MS = 3 * HEARTBEAT_MS,
+};
+
+static bool drill_active(const struct region *r)
+{
+    return r->leader ? r->leader->channel.drills && r->leader->channel.up
+                     : region_now(r) < r->drill_until_ms;
+}
+
+/* ---- sending ---- */
+
+static uint64_t age_ms(struct node *n)
+{
+    bool replaying = n->machine.applied_index < replica_ready_index(n);
+    return (uint64_t)(replaying ? REGION_NEVER_MS : replica_age_ms(n));
+}
+
+/* After a restart: true while writes that other regions made in the meantime may still be
+ * arriving. */
+static bool is_behind(const struct region *r)
+{
+    for (size_t i = 0; !r->verdict.served && i < r->remotes.n; i++) {
+        const struct remote *x = r->remotes.items[i];
+        if (!x->ever_heard && !x->error[0] && region_now(r) - x->heard_ms <= REGION_AWAY_MS)
+            return true;
+        for (size_t k = 0; remote_is_alive(r, x) && k < x->groups.n; k++)
+            if (!x->groups.items[k].complete_ms &&
+                region_now(r) - x->groups.items[k].awaited_ms < BEHIND_MS_MAX)
+                return true;
+    }
+    return false;
+}
+
+static enum feed_state own_state(const struct region *r)
+{
+    const struct machine *m = &r->n->machine;
+    const struct region_table *t = region_active_table(r);
+    if (!t)
+        return FEED_JOINING;
+    if (regions_removal_reason(m->regions))
+        return FEED_OUT;
+    if (regions_renewing(m->regions))
+        return FEED_RECOVERING;
+    if (regions_drained(m->regions))
+        return FEED_DRAINED;
+    for (size_t i = 0; i < t->n_rules; i++) {
+        const struct region_rule *rule = &t->rules[i];
+        if (!region_in_group(t, region_own_name(r), rule->group))
+            continue;
+        if (regions_joining(m->regions, rule->group) || !regions_home_of(m->regions, rule).open)
+            return FEED_JOINING;
+        if (region_is_catching_up(m->region, rule->group))
+            return FEED_RECOVERING;
+    }
+    return is_behind(r) ? FEED_RECOVERING : FEED_UP;
+}
+
+static void send_vectors(struct region *r, struct channel *c)
+{
+    const struct region_table *t = region_active_table(r);
+    for (size_t i = 0; t && i < t->n_groups; i++) {
+        uint32_t group = t->groups[i].id;
+        if (!region_in_group(t, span_text(c->name), group) ||
+            !region_in_group(t, region_own_name(r), group))
+            continue;
+        buf_reset(&r->scratch);
+        region_vector_encode(region_applied_vector(r->n->machine.region, group), &r->scratch);
+        struct feed_vector v = { group, age_ms(r->n), buf_all(&r->scratch) };
+        channel_send_frame(r, c, &(struct feed_frame){ FEED_VECTOR, .vector = v });
+    }
+}
+
+static void send_gossip(struct region *r, struct channel *c)
+{
+    const struct regions *table = r->n->machine.regions;
+    if (!regions_origin(table) || c->word_sent == regions_version(table) + 1)
+        return;
+    c->word_sent = regions_version(table) + 1;
+    buf_reset(&r->scratch);
+    regions_gossip_encode(table, span_text(c->name), &r->scratch);
+    channel_send_frame(r, c, &(struct feed_frame){ FEED_TABLE, .table = { buf_all(&r->scratch) } });
+}
+
+void heartbeat_send(struct region *r, struct channel *c)
+{
+    struct node *n = r->n;
+    const struct region_table *t = region_active_table(r);
+    struct feed_heartbeat h = {
+        .clock_ms = loop_wall_ms(n->loop),
+        .sent_ms = (uint64_t)region_now(r),
+        .echo_ms = c->sent_ms ? c->sent_ms + (uint64_t)(region_now(r) - c->heard_ms) : 0,
+        .age_ms = age_ms(n),
+        .epoch = t ? t->epoch : 0,
+        .origin = regions_origin(n->machine.regions),
+        .state = r->state,
+        .fault = r->fault,
+        .drills = drill_active(r),
+        .refused = r->refused,
+        .takes_homes = n->params.region_failover_seconds != 0,
+    };
+    bool speaks = !c->member && !h.drills && !c->drills && h.age_ms <= REGION_AWAY_MS;
+    if (speaks)
+        send_gossip(r, c);
+    buf_reset(&r->scratch);
+    for (size_t i = 0; t && i < t->n_regions; i++)
+        buf_whole(&r->scratch, region_silent_ms(n, t->regions[i].name) / 1000);
+    size_t silences = r->scratch.len;
+    if (speaks && t)
+        region_beat_encode(n->machine.region, span_text(c->name), &r->scratch);
+    h.silences = span_of(r->scratch.data, silences);
+    h.beat = span_from(buf_all(&r->scratch), silences);
+    channel_send_frame(r, c, &(struct feed_frame){ FEED_HEARTBEAT, .heartbeat = h });
+    if (speaks)
+        send_vectors(r, c);
+}
+
+/* ---- receiving ---- */
+
+/* Returns the region that the channel represents, or NULL. Our outbound connection is preferred, so
+ * that a region does not appear to flip between the states of its members. */
+static struct remote *represented_region(const struct region *r, const struct channel *c)
+{
+    struct remote *x = c->member ? NULL : remote_find(r, span_text(c->name));
+    if (x && !c->remote && x->channel.current && region_now(r) - x->channel.heard_ms < PREFERRED_MS)
+        return NULL;
+    return x;
+}
+
+static bool measure_clock(struct region *r, struct channel *c, const struct feed_heartbeat *h)
+{
+    int64_t now = loop_clock_us() / 1000;
+    uint64_t round_trip = (uint64_t)now + 1 - h->echo_ms; /* both ends round to milliseconds */
+    c->sent_ms = h->sent_ms;
+    c->heard_ms = region_now(r);
+    if (!h->echo_ms || round_trip > CLOCK_ROUND_TRIP_MS_MAX || h->clock_ms < 0 ||
+        h->clock_ms > region_hlc_ms(UINT64_MAX))
+        return false;
+    c->clock_base_ms = h->clock_ms + (int64_t)round_trip / 2 - now;
+    c->clock_ms = now;
+    return true;
+}
+
+/* True if the cluster at a region's address has no table. It has lost its disks and does not
+ * represent the region. A new region briefly lags behind those that added it, so the error is
+ * delayed. */
+static bool is_empty_cluster(const struct region *r, struct channel *c,
+                             const struct feed_heartbeat *h)
+{
+    const struct region_table *t = region_active_table(r);
+    if (h->epoch || !t || !c->remote || c->member || region_find(t, c->remote->name) < 0)
+        return false;
+    c->current = false;
+    if (region_now(r) - c->remote->heard_ms > REGION_AWAY_MS)
+        snprintf(c->remote->error, sizeof(c->remote->error),
+                 "%s: the cluster there has no data; remove the region and add it again",
+                 c->remote->url);
+    return true;
+}
+
+static void on_member_heartbeat(struct region *r, struct channel *c, const struct feed_heartbeat *h)
+{
+    if (c->sent_ms)
+        r->refused_by_followers += h->refused - c->refused;
+    if (c->remote && c->drills != h->drills)
+        r->heartbeat_ms = 0;
+    c->refused = h->refused;
+}
+
+static void on_region_heartbeat(struct region *r, const struct channel *c, struct remote *x,
+                                const struct feed_heartbeat *h)
+{
+    struct span silences = h->silences;
+    if (x->state != h->state || x->epoch != h->epoch || !remote_is_alive(r, x))
+        r->tick_ms = 0;
+    x->state = h->state;
+    x->epoch = h->epoch;
+    if (h->beat.len && region_sync_on_beat(r->sync, x->name, h->beat, region_now(r)) != ERR_OK)
+        line_disconnect(c->line, "it sent a heartbeat that cannot be read");
+    if (!c->current)
+        return;
+    x->ever_heard = true;
+    x->heard_ms = region_now(r);
+    x->origin = h->origin;
+    x->fault = h->fault;
+    if (c->remote)
+        x->error[0] = 0;
+    x->takes_homes = h->takes_homes;
+    for (size_t i = 0; i < REGIONS_MAX; i++)
+        if (!span_varint(&silences, &x->silences_s[i]))
+            x->silences_s[i] = 0;
+    int64_t round_trip_us = line_round_trip_us(c->line);
+    if (round_trip_us >= 0)
+        region_sync_set_rtt(r->sync, x->name, round_trip_us / 1000);
+}
+
+void heartbeat_on_frame(struct region *r, struct channel *c, const struct feed_heartbeat *h)
+{
+    const struct region_table *t = region_active_table(r);
+    uint64_t delay = h->echo_ms ? (uint64_t)region_now(r) - h->echo_ms : 0;
+    if (c->member)
+        on_member_heartbeat(r, c, h);
+    c->drills = h->drills;
+    bool timed = measure_clock(r, c, h);
+    c->origin = h->origin;
+    c->fault = h->fault;
+    c->delay_ms = delay < REGION_NEVER_MS ? (int64_t)delay : 0;
+    c->current = h->age_ms <= REGION_AWAY_MS && !(t && region_ended_find(t, 0, h->origin));
+    if (h->age_ms > REGION_AWAY_MS || is_empty_cluster(r, c, h))
+        return;
+    c->fresh_ms = region_now(r);
+    struct remote *x = represented_region(r, c);
+    if (!c->member && (h->drills || drill_active(r))) {
+        c->current = false; /* the connection stays open for the drill's report */
+        if (c->remote)
+            snprintf(c->remote->error, sizeof(c->remote->error), "a drill is under way");
+    } else if (x) {
+        on_region_heartbeat(r, c, x, h);
+        if (timed && c->current && h->beat.len)
+            region_sync_set_beat_time(r->sync, x->name,
+                                      region_now(r) - (int64_t)h->age_ms - c->delay_ms,
+                                      c->clock_base_ms);
+    }
+}
+
+static void update_staleness(const struct region *r, const struct remote *x, struct progress *p)
+{
+    const struct region_state *s = r->n->machine.region;
+    struct region_dot last = { x->origin, region_vector_at(&p->has, x->origin) };
+    if (region_last_applied(r, p->group, last.origin) >= last.number)
+        p->complete_ms = p->told_ms;
+    else if (region_last_applied(r, p->group, p->awaited.origin) >=
+             region_required_number(s, p->group, p->awaited))
+        p->complete_ms = p->awaited_ms;
+    else
+        return;
+    p->awaited = last;
+    p->awaited_ms = p->told_ms;
+}
+
+void heartbeat_on_vector(struct region *r, struct channel *c, const struct feed_vector *v)
+{
+    const struct region_table *t = region_active_table(r);
+    struct remote *x = c->current ? represented_region(r, c) : NULL;
+    struct span in = v->vector;
+    struct region_vector has;
+    if (!x || !t || v->group > UINT32_MAX || !region_in_group(t, x->name, (uint32_t)v->group) ||
+        v->age_ms > REGION_AWAY_MS)
+        return;
+    if (!region_vector_decode(&in, &r->n->turn, &has) || in.len) {
+        line_disconnect(c->line, "it sent a vector that cannot be read");
+        return;
+    }
+    struct progress *p = remote_progress(x, (uint32_t)v->group);
+    if (!p) {
+        VEC_PUSH(&x->groups, &r->n->alloc, ((struct progress){ .group = (uint32_t)v->group }));
+        p = &x->groups.items[x->groups.n - 1];
+    }
+    p->has.n = 0;
+    for (size_t i = 0; i < has.n; i++)
+        region_vector_set(&p->has, &r->n->alloc, has.items[i].origin, has.items[i].number);
+    p->told_ms = region_now(r) - (int64_t)v->age_ms - c->delay_ms;
+    update_staleness(r, x, p);
+}
+
+/* Proposes received table gossip if it changes anything. The leader is itself connected to every
+ * region in the table, so a follower proposes only if the sender is new, removed or unreachable. */
+static void evaluate_gossip(struct region *r, struct channel *c)
+{
+    const struct remote *x = remote_find(r, span_text(c->name));
+    bool news = false;
+    c->word_due = false;
+    if (!c->word.len)
+        return;
+    c->word_err =
+        regions_gossip_check(r->n->machine.regions, buf_all(&c->word), &r->n->turn, &news);
+    if (c->word_err != ERR_OK || !news || !replica_leader(r->n))
+        return;
+    struct region_command word = { .kind = REGION_DO_GOSSIP, .bytes = buf_all(&c->word) };
+    if (replica_leads(r->n) || !x || !x->channel.current)
+        region_propose_with_proof(r, word, c->federation, NULL); /* evaluated again every second */
+}
+
+void heartbeats_work(struct region *r)
+{
+    int64_t now = region_now(r);
+    bool beats = now >= r->heartbeat_ms, vectors = r->vectors_due && now >= r->vectors_ms;
+    if (beats) {
+        r->state = (uint8_t)own_state(r);
+        r->heartbeat_ms = now + (r->state == FEED_JOINING || is_behind(r) ? TICK_MS : HEARTBEAT_MS);
+    }
+    if (vectors) {
+        r->vectors_due = false;
+        r->vectors_ms = now + BATCH_MS;
+    } else if (r->vectors_due) {
+        region_wake(r, r->vectors_ms - now);
+    }
+    for (size_t i = 0; i < r->channels.n; i++) {
+        struct channel *c = r->channels.items[i];
+        if (c->word_due)
+            evaluate_gossip(r, c);
+        if (c->up && beats)
+            heartbeat_send(r, c);
+        else if (vectors && !c->remote && !c->member)
+            send_vectors(r, c);
+    }
+    for (size_t i = 0; r->advanced && i < r->remotes.n; i++)
+        for (size_t k = 0; k < r->remotes.items[i]->groups.n; k++)
+            update_staleness(r, r->remotes.items[i], &r->remotes.items[i]->groups.items[k]);
+}

@@ -1,0 +1,228 @@
+/* The outbox stores applied records and their chain hashes on disk for other regions; see
+ * outbox.h. */
+#include "node/replication/outbox.h"
+#include <stdio.h>
+#include <stdlib.h>
+#include "base/check.h"
+#include "io/file/file.h"
+#include "io/thread/thread.h"
+
+static struct outbox_stream *find(const struct outbox *o, uint32_t group, uint64_t origin)
+{
+    for (size_t i = 0; i < o->streams.n; i++)
+        if (o->streams.items[i].origin == origin && o->streams.items[i].group == group)
+            return &o->streams.items[i];
+    return NULL;
+}
+
+static struct outbox_stream *find_or_add(struct outbox *o, uint32_t group, uint64_t origin)
+{
+    struct outbox_stream *found = find(o, group, origin);
+    if (found)
+        return found;
+    char name[SPOOL_NAME_MAX];
+    struct outbox_stream s = { .group = group, .origin = origin };
+    snprintf(name, sizeof(name), "%u-%016llx.records", group, (unsigned long long)origin);
+    s.records = spool_open(&o->dir, name, 0);
+    snprintf(name, sizeof(name), "%u-%016llx.chains", group, (unsigned long long)origin);
+    s.chains = spool_open(&o->dir, name, sizeof(uint64_t));
+    VEC_PUSH(&o->streams, o->dir.alloc, s);
+    return &o->streams.items[o->streams.n - 1];
+}
+
+static uint64_t applied(const struct region_state *state, const struct outbox_stream *s)
+{
+    return region_vector_at(region_applied_vector(state, s->group), s->origin);
+}
+
+/* ---- recovery and closing ---- */
+
+struct found_file {
+    struct spool *spool;
+    uint64_t segment;
+};
+
+struct listing {
+    struct outbox *outbox;
+    VEC(struct found_file) files;
+};
+
+static void list_file(void *context, const char *name)
+{
+    struct listing *l = context;
+    char *at;
+    uint32_t group = (uint32_t)strtoul(name, &at, 10);
+    if (*at != '-')
+        return;
+    uint64_t origin = strtoull(at + 1, &at, 16);
+    bool records = span_starts(span_text(at), SPAN(".records."));
+    if (!records && !span_starts(span_text(at), SPAN(".chains.")))
+        return;
+    uint64_t segment = strtoull(at + strlen(records ? ".records." : ".chains."), &at, 10);
+    if (*at || !segment)
+        return;
+    const struct outbox_stream *s = find_or_add(l->outbox, group, origin);
+    struct found_file f = { records ? s->records : s->chains, segment };
+    VEC_PUSH(&l->files, l->outbox->dir.alloc, f);
+}
+
+static int by_segment(const void *a, const void *b)
+{
+    const struct found_file *x = a, *y = b;
+    return (x->segment > y->segment) - (x->segment < y->segment);
+}
+
+void outbox_recover(struct outbox *o, const struct region_state *state)
+{
+    struct listing l = { .outbox = o };
+    enum err e = file_list(o->dir.path, list_file, &l);
+    if (e != ERR_OK && e != ERR_NOT_FOUND)
+        o->dir.failed(o->dir.context, file_why());
+    if (l.files.n)
+        qsort(l.files.items, l.files.n, sizeof(*l.files.items), by_segment);
+    for (size_t i = 0; i < l.files.n; i++)
+        spool_recover(l.files.items[i].spool, l.files.items[i].segment);
+    VEC_CLOSE(&l.files, o->dir.alloc);
+    for (size_t i = 0; i < o->streams.n; i++) {
+        const struct outbox_stream *s = &o->streams.items[i];
+        uint64_t last = spool_last(s->chains) < applied(state, s) ? 0 : applied(state, s);
+        spool_truncate(s->records, last);
+        spool_truncate(s->chains, last);
+    }
+}
+
+void outbox_close(struct outbox *o)
+{
+    outbox_sync(o);
+    while (o->dir.jobs)
+        thread_drain(o->dir.worker);
+    for (size_t i = 0; i < o->streams.n; i++) {
+        spool_close(o->streams.items[i].records);
+        spool_close(o->streams.items[i].chains);
+    }
+    VEC_CLOSE(&o->streams, o->dir.alloc);
+}
+
+/* ---- writing ---- */
+
+void outbox_append(struct outbox *o, const struct region_written *w, int64_t wall_ms)
+{
+    const struct outbox_stream *s = find_or_add(o, w->group, w->origin);
+    uint8_t chain[sizeof(w->chain)];
+    for (size_t i = 0; i < sizeof(chain); i++)
+        chain[i] = (uint8_t)(w->chain >> 8 * i);
+    spool_append(s->records, w->number, w->bytes, wall_ms);
+    spool_append(s->chains, w->number, span_of(chain, sizeof(chain)), wall_ms);
+}
+
+void outbox_rewind(struct outbox *o, const struct region_state *state)
+{
+    for (size_t i = 0; i < o->streams.n; i++) {
+        const struct outbox_stream *s = &o->streams.items[i];
+        spool_truncate(s->records, applied(state, s));
+        spool_truncate(s->chains, applied(state, s));
+    }
+}
+
+void outbox_sync(struct outbox *o)
+{
+    for (size_t i = 0; i < o->streams.n; i++) {
+        spool_sync(o->streams.items[i].records);
+        spool_sync(o->streams.items[i].chains);
+    }
+}
+
+/* ---- trimming ---- */
+
+/* If the group exceeds its size limit, returns the spool with its oldest records; otherwise
+ * NULL. */
+static struct spool *oldest_if_over_limit(const struct outbox *o, uint32_t group,
+                                          uint64_t bytes_max)
+{
+    struct spool *oldest = NULL;
+    int64_t oldest_ms = INT64_MAX, wall_ms;
+    uint64_t bytes = 0, last;
+    for (size_t i = 0; i < o->streams.n; i++) {
+        struct spool *s = o->streams.items[i].records;
+        if (o->streams.items[i].group != group || !spool_oldest(s, &last, &wall_ms))
+            continue;
+        bytes += spool_bytes(s);
+        if (wall_ms < oldest_ms) {
+            oldest = s;
+            oldest_ms = wall_ms;
+        }
+    }
+    return bytes > bytes_max ? oldest : NULL;
+}
+
+static void trim_stream(const struct outbox_stream *s, uint64_t stable,
+                        const struct outbox_limits *b)
+{
+    uint64_t last;
+    int64_t wall_ms;
+    while (spool_oldest(s->records, &last, &wall_ms) &&
+           (last <= stable || b->now_ms - wall_ms > b->keep_ms))
+        spool_drop_oldest(s->records);
+    while (spool_oldest(s->chains, &last, &wall_ms) && last < spool_last(s->chains) &&
+           (spool_bytes(s->chains) > b->group_bytes + SPOOL_BLOCK_BYTES ||
+            b->now_ms - wall_ms > b->keep_ms * OUTBOX_CHAINS_LONGER))
+        spool_drop_oldest(s->chains);
+}
+
+void outbox_trim(struct outbox *o, const struct region_state *state, const struct outbox_limits *b)
+{
+    for (size_t i = 0; i < o->streams.n; i++) {
+        const struct outbox_stream *s = &o->streams.items[i];
+        trim_stream(s, region_vector_at(region_stable_vector(state, s->group), s->origin), b);
+    }
+    for (size_t i = 0; i < o->streams.n; i++) {
+        const struct outbox_stream *s = &o->streams.items[i];
+        struct spool *oldest;
+        while (spool_bytes(s->records) &&
+               (oldest = oldest_if_over_limit(o, s->group, b->group_bytes)))
+            spool_drop_oldest(oldest);
+    }
+}
+
+/* ---- reading ---- */
+
+enum spool_read outbox_records(struct outbox *o, uint32_t group, struct region_dot from,
+                               struct span *records, size_t *count)
+{
+    const struct outbox_stream *s = find(o, group, from.origin);
+    return s ? spool_read(s->records, from.number, records, count) : SPOOL_MISSING;
+}
+
+bool outbox_chain(struct outbox *o, const struct region_state *state, uint32_t group,
+                  struct region_dot at, uint64_t *chain)
+{
+    const struct outbox_stream *s = find(o, group, at.origin);
+    struct span entries;
+    size_t count;
+    *chain = 0;
+    if (!at.number)
+        return true;
+    if (at.number == region_vector_at(region_applied_vector(state, group), at.origin)) {
+        *chain = region_last_chain(state, group, at.origin);
+        return true;
+    }
+    if (!s)
+        return false;
+    spool_fetch(s->chains, at.number + 1);
+    return spool_read(s->chains, at.number + 1, &entries, &count) == SPOOL_READY &&
+           span_u64(&entries, chain);
+}
+
+uint64_t outbox_next(const struct outbox *o, uint32_t group, struct region_dot after)
+{
+    const struct outbox_stream *s = find(o, group, after.origin);
+    return s ? spool_next(s->records, after.number) : 0;
+}
+
+uint64_t outbox_bytes(const struct outbox *o)
+{
+    uint64_t bytes = 0;
+    for (size_t i = 0; i < o->streams.n; i++)
+        bytes += spool_bytes(o->streams.items[i].records);
+    return bytes;
+}

@@ -1,0 +1,183 @@
+/* Transports the polls and votes of GLOBAL_QUORUM requests, and steps each request's state
+ * machine. */
+#include "node/replication/replication_int.h"
+
+enum {
+    POLLS_MAX = 10000, /* limit on other regions' polls that wait here */
+    LINGER_MS = 2,
+};
+
+struct region_rounds {
+    struct region_quorum *quorum;
+    region_quorum_callback *next; /* NULL once closed */
+    void *context;
+};
+
+/* A poll from another region that is waiting for our vote. */
+struct poll {
+    struct proposer reader;
+    uint64_t channel, id, epoch;
+    uint32_t group;
+    struct buf heads;
+    int64_t deadline_ms;
+};
+
+/* ---- sending polls ---- */
+
+static uint64_t connection_id(void *context, struct span region)
+{
+    const struct remote *x = remote_find(context, region);
+    return x && x->channel.current ? x->channel.id : 0;
+}
+
+static void send_poll(void *context, struct span region, const struct region_poll *p)
+{
+    struct feed_poll f = { p->id, p->epoch, p->group, p->heads };
+    channel_send_frame(context, &remote_find(context, region)->channel,
+                       &(struct feed_frame){ FEED_POLL, .poll = f });
+}
+
+struct region_rounds *region_rounds_open(struct node *n, uint32_t group, struct region_need need,
+                                         const uint8_t *request, region_quorum_callback *next,
+                                         void *context)
+{
+    struct region *r = n->state.region;
+    struct region_voters voters = { r, connection_id, send_poll, &r->last_id };
+    struct region_rounds *q = mem_alloc(&n->alloc, sizeof(*q));
+    *q = (struct region_rounds){
+        region_quorum_open(r->sync, &voters, group, need, request, region_now(r)), next, context
+    };
+    VEC_PUSH(&r->quorums, &n->alloc, q);
+    region_wake(r, 0);
+    return q;
+}
+
+void region_rounds_on_executed(struct node *n, struct region_rounds *q)
+{
+    region_quorum_on_executed(q->quorum, !transfer_loading(n), region_now(n->state.region));
+    region_wake(n->state.region, 0);
+}
+
+void region_rounds_close(struct node *n, struct region_rounds *q)
+{
+    q->next = NULL;
+    region_wake(n->state.region, 0);
+}
+
+void quorum_on_vote(struct region *r, const struct remote *x, const struct feed_vote *v)
+{
+    for (size_t i = 0; !transfer_loading(r->n) && i < r->quorums.n; i++)
+        region_quorum_on_vote(r->quorums.items[i]->quorum, x->name, v->id, v->heads);
+}
+
+static struct region_moment current_clocks(const struct region *r)
+{
+    struct region_moment at = { region_now(r), loop_wall_ms(r->n->loop), 0 };
+    const struct channel *c = r->leader ? &r->leader->channel : NULL;
+    if (replica_leads(r->n))
+        at.leader_wall_ms = at.wall_ms;
+    else if (c && c->up && c->clock_ms && at.now_ms - c->clock_ms <= REGION_FRESH_MS)
+        at.leader_wall_ms = at.now_ms + c->clock_base_ms;
+    return at;
+}
+
+static void step_request(struct region *r, struct region_rounds *q)
+{
+    enum region_quorum_step next = region_quorum_step(q->quorum, current_clocks(r));
+    bool failed = next == REGION_QUORUM_UNREACHABLE || next == REGION_QUORUM_UNKNOWN;
+    r->n->metrics.region_quorums_failed += failed;
+    r->n->metrics.region_quorums_early +=
+        next == REGION_QUORUM_RUN && region_quorum_ran_early(q->quorum);
+    r->refused += failed;
+    if (next == REGION_QUORUM_LINGER)
+        region_wake(r, LINGER_MS);
+    else if (next != REGION_QUORUM_WAIT)
+        q->next(q->context, next);
+}
+
+/* ---- answering polls ---- */
+
+static void on_read_index(struct ticket *t, enum err e)
+{
+    struct poll *p = (struct poll *)t;
+    if (e != ERR_OK)
+        p->deadline_ms = 0;
+    region_wake(p->reader.room, 0);
+}
+
+/* In the first round this member votes for its whole region, so it needs a read index. */
+void quorum_on_poll(struct region *r, const struct channel *c, const struct feed_poll *f)
+{
+    static const struct ticket_ops ops = { .read = on_read_index };
+    if (r->polls.n >= POLLS_MAX || f->group > REGION_GROUPS_MAX)
+        return;
+    struct poll *p = mem_alloc(&r->n->alloc, sizeof(*p));
+    *p = (struct poll){ .reader = { { .ops = &ops }, r },
+                        .channel = c->id,
+                        .id = f->id,
+                        .epoch = f->epoch,
+                        .group = (uint32_t)f->group,
+                        .deadline_ms = region_now(r) + REGION_QUORUM_MS };
+    buf_open(&p->heads, &r->n->alloc);
+    buf_span(&p->heads, f->heads);
+    VEC_PUSH(&r->polls, &r->n->alloc, p);
+    if (!f->heads.len && !replica_can_read_now(r->n))
+        forward_await_read_index(r->n, &p->reader.ticket, 0);
+}
+
+static bool try_finish_poll(struct region *r, const struct poll *p)
+{
+    struct channel *c = channel_with_id(r, p->channel);
+    if (!c || region_now(r) >= p->deadline_ms)
+        return true;
+    struct region_poll asked = { p->id, p->epoch, p->group, buf_all(&p->heads) };
+    buf_reset(&r->scratch);
+    if (!channel_trusted(r, c) ||
+        !region_quorum_vote(r->sync, span_text(c->name), &asked, &r->scratch))
+        return false;
+    channel_send_frame(r, c,
+                       &(struct feed_frame){ FEED_VOTE, .vote = { p->id, buf_all(&r->scratch) } });
+    return true;
+}
+
+/* ---- stepping and cleanup ---- */
+
+static void poll_free(struct region *r, size_t at)
+{
+    struct poll *p = r->polls.items[at];
+    r->polls.items[at] = r->polls.items[--r->polls.n];
+    buf_close(&p->heads);
+    mem_free(&r->n->alloc, p, sizeof(*p));
+}
+
+static void quorum_free(struct region *r, size_t at)
+{
+    struct region_rounds *q = r->quorums.items[at];
+    r->quorums.items[at] = r->quorums.items[--r->quorums.n];
+    region_quorum_close(q->quorum);
+    mem_free(&r->n->alloc, q, sizeof(*q));
+}
+
+void quorums_work(struct region *r)
+{
+    for (size_t i = r->polls.n; i-- > 0;)
+        if (!r->polls.items[i]->reader.ticket.waiting && try_finish_poll(r, r->polls.items[i]))
+            poll_free(r, i);
+    for (size_t i = r->quorums.n; i-- > 0;) {
+        struct region_rounds *q = r->quorums.items[i];
+        if (q->next)
+            step_request(r, q);
+        if (!q->next)
+            quorum_free(r, i);
+    }
+}
+
+void quorums_close(struct region *r)
+{
+    while (r->polls.n)
+        poll_free(r, 0);
+    while (r->quorums.n)
+        quorum_free(r, 0);
+    VEC_CLOSE(&r->polls, &r->n->alloc);
+    VEC_CLOSE(&r->quorums, &r->n->alloc);
+}

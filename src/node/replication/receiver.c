@@ -1,0 +1,405 @@
+/* Receives replication streams on the leader, with one subscription per stream of another origin.
+ *
+ * Records wait here, limited by the flow-control credit, until their dependencies are in the log.
+ * The state machine checks each record again; if it rejects one, all streams restart from the
+ * applied vectors. core/region/relay.h chooses the source of each stream. */
+#include "core/region/relay.h"
+#include "node/replication/replication_int.h"
+
+enum {
+    CREDIT_BYTES = 4 << 20, /* per stream; less if there are many streams */
+    CREDIT_BYTES_MIN = 128 << 10,
+    CREDIT_BYTES_ALL = 64 << 20,
+    LOGGED_MAX = 4096, /* records proposed but not yet applied; leaves capacity for clients */
+    LOGGED_BYTES_MAX = 8 << 20,
+};
+
+struct stream_receiver {
+    uint32_t group;
+    uint64_t origin, last; /* last: the final record number of an ended origin */
+    struct remote *source;
+    uint64_t id;
+    /* From `head` on, for each record: the chain hash before it, its length, its bytes. */
+    struct buf queue;
+    size_t head;
+    uint64_t logged, received, chain; /* chain: the hash after the last received record */
+    int64_t credit, granted;          /* the total window; bytes that the source may still send */
+    struct region_relay relay;
+    enum alarm_kind trouble;
+    uint64_t trouble_number; /* the op kind, epoch or timestamp that blocks the stream */
+};
+
+static struct stream_receiver *find_receiver(const struct region *r, uint32_t group,
+                                             uint64_t origin)
+{
+    for (size_t i = 0; i < r->intakes.all.n; i++)
+        if (r->intakes.all.items[i]->origin == origin && r->intakes.all.items[i]->group == group)
+            return r->intakes.all.items[i];
+    return NULL;
+}
+
+static struct span queued(const struct stream_receiver *in)
+{
+    return span_from(buf_all(&in->queue), in->head);
+}
+
+/* ---- sources ---- */
+
+static void send_subscribe(struct region *r, const struct stream_receiver *in, int64_t credit)
+{
+    struct feed_subscribe s = { in->group, in->origin, in->received, in->id, (uint64_t)credit };
+    if (in->source)
+        channel_send_frame(r, &in->source->channel,
+                           &(struct feed_frame){ FEED_SUBSCRIBE, .subscribe = s });
+}
+
+static void switch_source(struct region *r, struct stream_receiver *in, struct remote *x)
+{
+    if (x == in->source)
+        return;
+    send_subscribe(r, in, 0);
+    in->granted = in->credit - (int64_t)queued(in).len;
+    in->source = in->granted > 0 ? x : NULL;
+    in->id = ++r->last_id;
+    send_subscribe(r, in, in->granted);
+}
+
+static void choose_source(struct region *r, struct stream_receiver *in)
+{
+    const struct region_table *t = region_active_table(r);
+    struct region_offer offers[REGIONS_MAX];
+    struct remote *remotes[REGIONS_MAX];
+    int writer = region_find_origin(t, in->origin);
+    struct region_choice c = {
+        .hubs = r->n->params.region_hubs,
+        .self = region_own_name(r),
+        .writer = writer < 0 ? SPAN_NONE : t->regions[writer].name,
+        .offers = offers,
+        .source = -1,
+        .received = in->received,
+        .last = in->last,
+        .busy = queued(in).len || (in->source && line_receiving(in->source->channel.line)),
+    };
+    for (size_t i = 0; i < t->n_regions; i++) {
+        struct remote *x = remote_find(r, t->regions[i].name);
+        if (!x)
+            continue;
+        bool usable = x->channel.current && region_sync_may_receive(r->sync, x->name, in->group);
+        c.source = x == in->source ? c.n : c.source;
+        remotes[c.n] = x;
+        offers[c.n++] =
+            (struct region_offer){ x->name, remote_applied_number(x, in->group, in->origin), usable,
+                                   remote_is_alive(r, x) };
+    }
+    int chosen = region_relay_choose(&in->relay, &c, region_now(r));
+    switch_source(r, in, chosen < 0 ? NULL : remotes[chosen]);
+}
+
+void receivers_on_disconnect(struct region *r, const struct remote *x)
+{
+    for (size_t i = 0; i < r->intakes.all.n; i++)
+        if (r->intakes.all.items[i]->source == x)
+            r->intakes.all.items[i]->source = NULL;
+}
+
+/* ---- the set of streams ---- */
+
+static void add_receiver(struct region *r, uint32_t group, uint64_t origin, uint64_t last)
+{
+    const struct machine *m = &r->n->machine;
+    uint64_t applied = region_last_applied(r, group, origin);
+    if (!origin || origin == regions_origin(m->regions) || applied >= last ||
+        !region_in_group(region_active_table(r), region_own_name(r), group))
+        return;
+    struct stream_receiver *in = mem_alloc(&r->n->alloc, sizeof(*in));
+    *in = (struct stream_receiver){ .group = group,
+                                    .origin = origin,
+                                    .last = last,
+                                    .logged = applied,
+                                    .received = applied,
+                                    .chain = region_last_chain(m->region, group, origin) };
+    buf_open(&in->queue, &r->n->alloc);
+    VEC_PUSH(&r->intakes.all, &r->n->alloc, in);
+}
+
+void receivers_clear(struct region *r)
+{
+    for (size_t i = 0; i < r->intakes.all.n; i++) {
+        struct stream_receiver *in = r->intakes.all.items[i];
+        switch_source(r, in, NULL);
+        buf_close(&in->queue);
+        mem_free(&r->n->alloc, in, sizeof(*in));
+    }
+    VEC_CLOSE(&r->intakes.all, &r->n->alloc);
+}
+
+static void restart_streams(struct region *r, const struct region_table *t)
+{
+    receivers_clear(r);
+    r->intakes.stale = false;
+    for (size_t g = 0; g < t->n_groups; g++)
+        for (size_t i = 0; i < t->n_regions; i++)
+            if (t->groups[g].regions >> i & 1)
+                add_receiver(r, t->groups[g].id, t->regions[i].origin, UINT64_MAX);
+    for (size_t i = 0; i < t->n_ended; i++)
+        add_receiver(r, t->ended[i].group, t->ended[i].origin, t->ended[i].last);
+    for (size_t i = 0; i < r->intakes.all.n; i++) {
+        int64_t share = CREDIT_BYTES_MIN + CREDIT_BYTES_ALL / (int64_t)r->intakes.all.n;
+        r->intakes.all.items[i]->credit = share < CREDIT_BYTES ? share : CREDIT_BYTES;
+    }
+}
+
+void receivers_tick(struct region *r)
+{
+    struct intakes *all = &r->intakes;
+    if (!r->term || !region_active_table(r))
+        return;
+    if (all->stale && !all->proposer.ticket.waiting && region_now(r) >= all->not_before_ms)
+        restart_streams(r, region_active_table(r));
+    for (size_t i = 0; !all->stale && i < all->all.n; i++)
+        choose_source(r, all->all.items[i]);
+}
+
+/* ---- incoming frames ---- */
+
+static struct stream_receiver *find_subscription(const struct region *r, const struct remote *x,
+                                                 uint64_t id)
+{
+    for (size_t i = 0; !r->intakes.stale && i < r->intakes.all.n; i++)
+        if (r->intakes.all.items[i]->id == id && r->intakes.all.items[i]->source == x)
+            return r->intakes.all.items[i];
+    return NULL;
+}
+
+void receiver_on_gone(struct region *r, struct remote *x, uint64_t id)
+{
+    struct stream_receiver *in = find_subscription(r, x, id);
+    if (!in)
+        return;
+    switch_source(r, in, NULL);
+    region_relay_on_source_gone(&in->relay, region_now(r));
+    region_sync_on_stream_gone(r->sync, x->name, in->group);
+    r->sync_due = true;
+}
+
+void receiver_on_batch(struct region *r, struct remote *x, const struct feed_batch *b)
+{
+    struct stream_receiver *in = find_subscription(r, x, b->id);
+    struct span records, record;
+    if (!in)
+        return;
+    if (in->granted <= 0 || b->first != in->received + 1) {
+        line_disconnect(x->channel.line, "it sent a batch that was not asked for");
+        return;
+    }
+    /* The source would send the same batch again, so only a comparison gets past it. Older
+     * releases send records of any size. */
+    bool usable = feed_batch_decompress(b, &r->scratch, &records) == ERR_OK &&
+                  records.len <= REGION_RECORD_BYTES_MAX;
+    if (!usable)
+        slog(SLOG_WARN, "a received record is damaged or too large; catching up by comparison",
+             "region=%s record=%llu", x->channel.name, (unsigned long long)b->first);
+    if (!usable || b->chain != in->chain) {
+        receiver_on_gone(r, x, b->id);
+        return;
+    }
+    in->granted -= (int64_t)records.len;
+    region_relay_on_records(&in->relay);
+    for (; feed_record_read(&records, &record); in->received++) {
+        buf_u64(&in->queue, in->chain);
+        feed_record_write(record, &in->queue);
+        in->chain = region_chain_extend(in->chain, record);
+    }
+}
+
+/* ---- proposing records ---- */
+
+static void schedule_restart(struct region *r)
+{
+    r->intakes.stale = true;
+    r->intakes.not_before_ms = region_now(r) + TICK_MS;
+}
+
+static void on_record_applied(struct ticket *t, const struct reply *reply)
+{
+    struct region *r = ((struct proposer *)t)->room;
+    /* The mean size is accurate enough. */
+    r->intakes.logged_bytes -= r->intakes.logged_bytes / (t->waiting + 1);
+    if (reply->err != ERR_OK ||
+        (reply->outcome != REGION_APPLIED && reply->outcome != REGION_KNOWN))
+        schedule_restart(r);
+}
+
+void receivers_open(struct region *r)
+{
+    static const struct ticket_ops ops = { .replied = on_record_applied };
+    r->intakes.proposer = (struct proposer){ { .ops = &ops }, r };
+}
+
+static uint64_t last_logged(const void *context, uint32_t group, uint64_t origin)
+{
+    const struct stream_receiver *in = find_receiver(context, group, origin);
+    return in ? in->logged : region_last_applied(context, group, origin);
+}
+
+static bool pause_for(struct stream_receiver *in, enum alarm_kind trouble, uint64_t number)
+{
+    in->trouble = trouble;
+    in->trouble_number = number;
+    return false;
+}
+
+static bool may_propose(struct region *r, struct stream_receiver *in, uint64_t chain,
+                        const struct region_record *rec)
+{
+    struct region_arrival a = {
+        .group = in->group,
+        .origin = in->origin,
+        .chain = chain,
+        .record = rec,
+        .wall_ms = loop_wall_ms(r->n->loop),
+        .proposed = r->intakes.proposer.ticket.waiting ? last_logged : NULL,
+        .context = r,
+    };
+    switch (region_admit(r->n->machine.region, &a)) {
+    case REGION_PROPOSE:
+        return !replica_nospace(r->n) || pause_for(in, TROUBLE_NO_SPACE, 0);
+    case REGION_WAIT_RELEASE:
+        return pause_for(in, TROUBLE_RELEASE, rec->unknown);
+    case REGION_WAIT_EPOCH:
+        return pause_for(in, TROUBLE_EPOCH, rec->epoch);
+    case REGION_WAIT_CLOCK:
+        return pause_for(in, TROUBLE_CLOCK_AHEAD, rec->hlc);
+    case REGION_RESUBSCRIBE:
+        schedule_restart(r);
+        break;
+    case REGION_WAIT:
+        break;
+    }
+    return false;
+}
+
+static bool read_queued_record(struct region *r, struct span *rest, struct region_command *c,
+                               struct region_record *rec)
+{
+    arena_reset(&r->arena);
+    return span_u64(rest, &c->chain) && feed_record_read(rest, &c->bytes) &&
+           region_record_decode(c->bytes, &r->arena, rec) == ERR_OK;
+}
+
+static bool propose_next(struct region *r, struct stream_receiver *in)
+{
+    struct region_command c = { .kind = REGION_DO_RECORD,
+                                .group = in->group,
+                                .origin = in->origin };
+    struct span rest = queued(in);
+    struct region_record rec;
+    in->trouble = TROUBLE_NONE;
+    if (!read_queued_record(r, &rest, &c, &rec) || rec.number != in->logged + 1) {
+        if (in->source) /* a comparison can get past the damaged record */
+            region_sync_on_stream_gone(r->sync, in->source->name, in->group);
+        return pause_for(in, TROUBLE_DAMAGED, 0);
+    }
+    if (!may_propose(r, in, c.chain, &rec) ||
+        region_propose(r, &c, &r->intakes.proposer.ticket) != ERR_OK)
+        return false;
+    int64_t delay_ms = loop_wall_ms(r->n->loop) - region_hlc_ms(rec.hlc);
+    histogram_add(&r->n->metrics.region_delay_seconds, delay_ms > 0 ? delay_ms * 1000 : 0);
+    r->intakes.logged_bytes += c.bytes.len;
+    in->head = in->queue.len - rest.len;
+    in->logged++;
+    return true;
+}
+
+static bool log_has_room(const struct region *r)
+{
+    unsigned logged = r->intakes.proposer.ticket.waiting;
+    return !r->intakes.stale && logged < LOGGED_MAX && logged <= r->n->params.pending_max / 4 &&
+           r->intakes.logged_bytes < LOGGED_BYTES_MAX;
+}
+
+static void give_credit(struct region *r, struct stream_receiver *in)
+{
+    if (in->head > in->queue.len / 2) {
+        buf_consume(&in->queue, in->head);
+        in->head = 0;
+    }
+    if (!in->queue.len)
+        buf_shrink(&in->queue, SPOOL_BLOCK_BYTES);
+    int64_t more = in->credit - (int64_t)queued(in).len - in->granted;
+    if (!in->source || more < in->credit / 4)
+        return;
+    in->granted += more;
+    channel_send_frame(r, &in->source->channel,
+                       &(struct feed_frame){ FEED_CREDIT, .credit = { in->id, (uint64_t)more } });
+}
+
+static bool propose_queued(struct region *r, struct stream_receiver *in)
+{
+    uint64_t before = in->logged;
+    while (queued(in).len && log_has_room(r) && propose_next(r, in))
+        continue;
+    if (in->logged > before)
+        give_credit(r, in);
+    return in->logged > before;
+}
+
+/* A record of one stream may unblock another stream, so this loops until none makes progress. */
+void receivers_work(struct region *r)
+{
+    struct intakes *all = &r->intakes;
+    for (bool moved = true; moved && log_has_room(r); all->first++) {
+        moved = false;
+        for (size_t i = 0; i < all->all.n; i++)
+            moved |= propose_queued(r, all->all.items[(all->first + i) % all->all.n]);
+    }
+}
+
+/* ---- alarms and metrics ---- */
+
+static void raise_stream_alarm(struct region *r, const struct stream_receiver *in)
+{
+    struct span name = region_origin_name(region_active_table(r), in->origin);
+    unsigned long long number = in->trouble_number;
+    char what[DETAIL_BYTES] = "cannot be read";
+    if (in->trouble == TROUBLE_RELEASE)
+        snprintf(what, sizeof(what), "has a change of kind %llu, which is not known here", number);
+    else if (in->trouble == TROUBLE_EPOCH)
+        snprintf(what, sizeof(what), "needs epoch %llu of the region table", number);
+    else if (in->trouble == TROUBLE_NO_SPACE)
+        snprintf(what, sizeof(what), "finds no space");
+    else if (in->trouble == TROUBLE_CLOCK_AHEAD)
+        snprintf(what, sizeof(what), "is stamped %lld s ahead of the clock here",
+                 (long long)(region_hlc_ms(number) - loop_wall_ms(r->n->loop)) / 1000);
+    alarms_raise(r, in->trouble, name, "The stream of %.*s is paused: record %llu %s",
+                 SPAN_ARG(name), (unsigned long long)in->logged + 1, what);
+}
+
+void receivers_raise_alarms(struct region *r)
+{
+    for (size_t i = 0; i < r->intakes.all.n; i++)
+        if (r->intakes.all.items[i]->trouble)
+            raise_stream_alarm(r, r->intakes.all.items[i]);
+}
+
+size_t receivers_queued_bytes(const struct region *r)
+{
+    size_t bytes = r->intakes.logged_bytes;
+    for (size_t i = 0; i < r->intakes.all.n; i++)
+        bytes += queued(r->intakes.all.items[i]).len;
+    return bytes;
+}
+
+int64_t receivers_newest_held_ms(struct region *r)
+{
+    uint64_t newest = 0;
+    for (size_t i = 0; i < r->intakes.all.n; i++) {
+        const struct stream_receiver *in = r->intakes.all.items[i];
+        struct span rest = queued(in);
+        struct region_command c;
+        struct region_record rec;
+        while (in->trouble == TROUBLE_CLOCK_AHEAD && read_queued_record(r, &rest, &c, &rec))
+            newest = rec.hlc > newest ? rec.hlc : newest;
+    }
+    return region_hlc_ms(newest);
+}

@@ -1,0 +1,406 @@
+/* The region subsystem: it follows applied commands, runs core/region's sync, and schedules the
+ * work of the other files in this folder. */
+#include "node/replication/replication_int.h"
+#include "node/secrets/secrets.h"
+
+enum { SYNC_US = 3000 }; /* time per loop iteration for comparisons and other long work */
+
+void region_wake(struct region *r, int64_t in_ms)
+{
+    /* At most once per loop iteration. */
+    int64_t at_ms = region_now(r) + (r->working && !in_ms ? 1 : in_ms);
+    if (r->running && (!r->timer.place || at_ms < r->timer.at_ms))
+        loop_timer_set(r->n->loop, &r->timer, at_ms);
+}
+
+uint64_t region_federation_id(const struct region *r)
+{
+    const struct region_table *t = region_active_table(r);
+    if (!t)
+        t = regions_proposed(r->n->machine.regions);
+    return t ? t->federation : 0;
+}
+
+enum err region_propose(struct region *r, const struct region_command *c, struct ticket *t)
+{
+    return replica_propose(r->n, &(struct request){ .type = REQUEST_REGION, .region = *c }, t, 0);
+}
+
+enum err region_propose_with_proof(struct region *r, struct region_command c, uint64_t federation,
+                                   struct ticket *t)
+{
+    c.cluster = r->n->header.cluster_id;
+    c.proof = secrets_seal_proof(r->n, federation);
+    return region_propose(r, &c, t);
+}
+
+void region_set_hooks(struct node *n, const struct region_hooks *hooks)
+{
+    n->state.region->hooks = hooks;
+}
+
+/* ---- callbacks for sync ---- */
+
+static void sync_replied(struct ticket *t, const struct reply *reply)
+{
+    struct region *r = ((struct proposer *)t)->room;
+    if (!r->term)
+        return;
+    region_sync_on_applied(r->sync);
+    r->sync_due |= reply->err == ERR_OK; /* a failed command is retried at the next tick */
+    region_wake(r, 0);
+}
+
+static void sync_propose(void *context, const struct region_command *c)
+{
+    struct region *r = context;
+    r->sync_refused += region_propose(r, c, &r->sync_proposer.ticket) != ERR_OK;
+}
+
+static void sync_send_request(void *context, struct span region, struct span question)
+{
+    struct region *r = context;
+    struct remote *x = remote_find(r, region);
+    if (x && x->channel.up)
+        channel_send_frame(r, &x->channel,
+                           &(struct feed_frame){ FEED_QUESTION, .question = { question } });
+}
+
+static bool sync_lookup_chain(void *context, uint32_t group, uint64_t origin, uint64_t number,
+                              uint64_t *out)
+{
+    struct region *r = context;
+    return outbox_chain(&r->outbox, r->n->machine.region, group,
+                        (struct region_dot){ origin, number }, out);
+}
+
+static void update_sync_metrics(struct region *r)
+{
+    struct region_sync_status s = region_sync_status(r->sync);
+    uint64_t more = s.comparisons + s.repairs - r->synced.comparisons - r->synced.repairs;
+    struct remote *x = more ? remote_find(r, span_text(r->sync_source)) : NULL;
+    r->n->metrics.region_comparisons += more;
+    if (x)
+        x->compared_ms = loop_wall_ms(r->n->loop);
+    if (s.comparisons > r->synced.comparisons)
+        slog(SLOG_INFO, "caught up by comparison", "region=%s", r->sync_source);
+    if (s.source.len)
+        snprintf(r->sync_source, sizeof(r->sync_source), "%.*s", SPAN_ARG(s.source));
+    r->synced = s;
+}
+
+static void sync_work(struct region *r)
+{
+    loop_spend(r->n->loop, SYNC_US);
+    do {
+        r->sync_due = region_sync_step(r->sync, region_now(r), loop_wall_ms(r->n->loop));
+        update_sync_metrics(r);
+    } while (r->sync_due && loop_left(r->n->loop));
+    if (r->sync_due)
+        region_wake(r, 0);
+}
+
+/* ---- leadership ---- */
+
+static void step_down(struct region *r)
+{
+    if (!r->term)
+        return;
+    r->term = 0;
+    r->sync_refused = 0;
+    region_sync_set_leader(r->sync, false);
+    receivers_clear(r);
+}
+
+/* A leader begins its term with a CLOCK command, whose cluster id reveals a restore from backup. */
+static void follow_leadership(struct region *r)
+{
+    struct node *n = r->n;
+    bool leads = replica_is_established_leader(n) && !n->state.stopping && region_federation_id(r);
+    if (!leads || r->term != n->header.term)
+        step_down(r);
+    if (!leads || r->term || r->sync_proposer.ticket.waiting)
+        return;
+    struct region_command clock = { .kind = REGION_DO_CLOCK };
+    if (region_propose_with_proof(r, clock, region_federation_id(r), NULL) != ERR_OK)
+        return;
+    r->term = n->header.term;
+    r->intakes.stale = true;
+    region_sync_set_leader(r->sync, true);
+}
+
+/* ---- the timer ---- */
+
+static void tick(struct region *r)
+{
+    r->tick_ms = region_now(r) + TICK_MS;
+    r->sync_due = true;
+    for (; r->sync_refused; r->sync_refused--)
+        region_sync_on_applied(r->sync);
+    remotes_tick(r);
+    requests_tick(r);
+    fence_tick(r);
+    region_health_tick(r);
+    receivers_tick(r);
+    if (region_now(r) >= r->second_ms) {
+        r->second_ms = region_now(r) + NODE_TICK_MS;
+        region_upkeep(r);
+    }
+}
+
+static void on_timer(void *context)
+{
+    struct region *r = context;
+    if (transfer_loading(r->n)) {
+        requests_tick(r);
+        region_wake(r, TICK_MS);
+        return;
+    }
+    r->working = true;
+    follow_leadership(r);
+    if (region_now(r) >= r->tick_ms)
+        tick(r);
+    if (r->sync_due)
+        sync_work(r);
+    receivers_work(r);
+    for (size_t i = 0; i < r->channels.n; i++)
+        stream_sender_work(r, r->channels.items[i]);
+    heartbeats_work(r);
+    quorums_work(r);
+    if (r->local_requests)
+        requests_tick(r);
+    tasks_work(r);
+    what_if_lost_work(r);
+    if (r->advanced && r->hooks && r->hooks->advanced)
+        r->hooks->advanced(r->n);
+    r->advanced = false;
+    if (r->n->machine.region || r->channels.n || r->tasks.n || r->forwardings.n)
+        region_wake(r, r->tick_ms > region_now(r) ? r->tick_ms - region_now(r) : 0);
+    r->working = false;
+}
+
+/* ---- callbacks from the replica ---- */
+
+static bool is_low_on_space(const struct node *n)
+{
+    return replica_nospace(n) || alarm_any(&n->machine.alarms, ALARM_NOSPACE) ||
+           replica_nearly_full(n);
+}
+
+/* Holds back a compaction while a comparison needs the history. A leader proposes a comparison's
+ * entries only after applying its start. So once it has applied the entries of earlier terms, it
+ * knows every comparison that can precede the compaction in the log. History is not held if that
+ * would cause writes to be refused for lack of space. */
+static enum err admit_compaction(struct node *n, int64_t revision)
+{
+    if (revision > kv_revision(n->machine.kv) && replica_leads(n) &&
+        !replica_is_established_leader(n))
+        return ERR_NO_LEADER;
+    bool held = revision > region_compaction_limit(n->machine.region) && !is_low_on_space(n);
+    n->metrics.region_compactions_held += held;
+    return held ? ERR_REGION_JOINING : ERR_OK;
+}
+
+static enum err admit_request(struct node *n, const struct request *q, bool *stamped)
+{
+    struct region_verdict v;
+    if (q->type == REQUEST_REGION) {
+        uint8_t kind = q->region.kind;
+        *stamped |= kind != REGION_DO_RECORD && kind != REGION_DO_ENTRY &&
+                    kind != REGION_DO_STABLE && kind != REGION_DO_CLOCK;
+        return ERR_OK;
+    }
+    if (transfer_loading(n))
+        return ERR_OK;
+    if (q->type == REQUEST_COMPACT)
+        return admit_compaction(n, q->compact.revision);
+    enum err e = machine_region_verdict(&n->machine, q, &v);
+    if (e == ERR_OK && !v.group)
+        return ERR_OK;
+    if (fence_blocks_writes(n->state.region))
+        return e == ERR_OK ? ERR_REGION_CLOCK_SKEW : e;
+    /* Stamp it even if it would be refused now: the deciding check runs at apply time. */
+    *stamped = true;
+    return ERR_OK;
+}
+
+static void clock_request(struct node *n, struct request *out)
+{
+    *out = (struct request){ .type = REQUEST_REGION,
+                             .region = { .kind = REGION_DO_CLOCK,
+                                         .cluster = n->header.cluster_id,
+                                         .proof = n->state.region->proof } };
+}
+
+/* When another region changes a user or role, logins here are invalidated as for a local change. */
+static void follow_users(struct region *r)
+{
+    size_t count;
+    const struct span *users = region_logged_out_users(r->n->machine.region, &count);
+    for (size_t i = 0; i < count; i++)
+        subsystems_on_auth_command(
+            r->n, &(struct reply){ .type = REQUEST_USER_PASSWORD, .login.user = users[i] });
+    if (!count && r->auth_revision != auth_revision(r->n->machine.auth))
+        subsystems_on_auth_command(r->n, &(struct reply){ .type = REQUEST_ROLE_ADD });
+    r->auth_revision = auth_revision(r->n->machine.auth);
+}
+
+static void follow_state(struct region *r)
+{
+    const struct machine *m = &r->n->machine;
+    if (r->jumps == region_vector_jumps(m->region) && r->version == regions_version(m->regions))
+        return;
+    outbox_rewind(&r->outbox, m->region);
+    r->jumps = region_vector_jumps(m->region);
+    r->version = regions_version(m->regions);
+    r->intakes.stale = true;
+    r->tick_ms = r->heartbeat_ms = 0;
+    for (size_t i = 0; i < r->channels.n; i++)
+        r->channels.items[i]->word_due = true;
+}
+
+static void on_applied(struct node *n, const struct reply *reply)
+{
+    struct region *r = n->state.region;
+    size_t count;
+    const struct region_written *records = region_last_records(n->machine.region, &count);
+    if (reply->type == REQUEST_REGION) {
+        follow_state(r);
+        follow_users(r);
+    } else if (!count) {
+        return;
+    }
+    for (size_t i = 0; i < count; i++) {
+        outbox_append(&r->outbox, &records[i], loop_wall_ms(n->loop));
+        n->metrics.region_records_applied +=
+            records[i].origin != regions_origin(n->machine.regions);
+        r->vectors_due = true;
+    }
+    r->advanced = true;
+    region_wake(r, 0);
+}
+
+static void checkpoint(struct node *n)
+{
+    outbox_sync(&n->state.region->outbox);
+}
+
+/* ---- subsystem callbacks ---- */
+
+static void on_loaded(void *context)
+{
+    region_wake(context, 0);
+}
+
+static void on_outbox_failed(void *context, const char *why)
+{
+    struct region *r = context;
+    r->n->metrics.region_outbox_errors++;
+    r->alarms.outbox_ms = region_now(r);
+    snprintf(r->alarms.outbox_why, sizeof(r->alarms.outbox_why), "%s", why);
+}
+
+static bool open_subsystem(struct node *n)
+{
+    static const struct ticket_ops ops = { .replied = sync_replied };
+    struct region *r = n->state.region = mem_zero(&n->alloc, sizeof(*r));
+    r->n = n;
+    r->state = FEED_JOINING;
+    r->timer = (struct loop_timer){ .callback = on_timer, .context = r };
+    r->sync_proposer = (struct proposer){ { .ops = &ops }, r };
+    buf_open(&r->frame, &n->alloc);
+    buf_open(&r->scratch, &n->alloc);
+    arena_open(&r->arena, &n->alloc);
+    receivers_open(r);
+    struct region_io io = { r, sync_propose, sync_send_request, sync_lookup_chain };
+    struct region_settings settings = { .seed = loop_random(),
+                                        .tombstones_max = (size_t)n->params.region_tombstones_max,
+                                        .expel_after_ms = n->params.region_expel_seconds * 1000,
+                                        .repair_ms = n->params.region_repair_seconds * 1000 };
+    r->sync = region_sync_open(&n->alloc, &n->machine.region, &io, &settings);
+    return true;
+}
+
+static void installed(struct node *n)
+{
+    struct region *r = n->state.region;
+    r->repaired = 0;
+    r->advanced = true;
+    if (!n->machine.region)
+        return;
+    follow_state(r);
+    region_wake(r, 0);
+}
+
+static bool begin(struct node *n)
+{
+    static const struct replica_regions hooks = { admit_request, clock_request, on_applied,
+                                                  checkpoint };
+    struct region *r = n->state.region;
+    struct spool_dir *d = &r->outbox.dir;
+    *d = (struct spool_dir){ .alloc = &n->alloc,
+                             .worker = replica_writer(n),
+                             .context = r,
+                             .loaded = on_loaded,
+                             .failed = on_outbox_failed };
+    snprintf(d->path, sizeof(d->path), "%.*s/outbox", SPOOL_DIR_MAX - 8, n->params.data_dir);
+    outbox_recover(&r->outbox, n->machine.region);
+    replica_set_region_hooks(n, &hooks);
+    lines_set_callbacks(n, &channel_events);
+    r->running = true;
+    installed(n);
+    return true;
+}
+
+static void disconnect_all(struct region *r)
+{
+    step_down(r);
+    remotes_close(r);
+    while (r->channels.n)
+        channel_remove(r, r->channels.items[0]);
+}
+
+/* The checkpoint that replaces the state may be on a different branch than the outbox. */
+static void dropped(struct node *n)
+{
+    disconnect_all(n->state.region);
+    outbox_rewind(&n->state.region->outbox, NULL);
+}
+
+static void end(struct node *n)
+{
+    struct region *r = n->state.region;
+    r->running = false;
+    loop_timer_clear(n->loop, &r->timer);
+    requests_close(r);
+    disconnect_all(r);
+    lines_set_callbacks(n, NULL);
+    replica_set_region_hooks(n, NULL);
+    outbox_close(&r->outbox);
+}
+
+static void close_subsystem(struct node *n)
+{
+    struct region *r = n->state.region;
+    quorums_close(r);
+    tasks_close(r);
+    what_if_lost_close(r);
+    region_alarms_clear(r);
+    region_sync_close(r->sync);
+    VEC_CLOSE(&r->channels, &n->alloc);
+    buf_close(&r->frame);
+    buf_close(&r->scratch);
+    arena_close(&r->arena);
+    mem_free(&n->alloc, r, sizeof(*r));
+    n->state.region = NULL;
+}
+
+const struct part region_part = { .name = "region",
+                                  .open = open_subsystem,
+                                  .begin = begin,
+                                  .end = end,
+                                  .close = close_subsystem,
+                                  .dropped = dropped,
+                                  .installed = installed,
+                                  .measure = status_measure,
+                                  .series = status_series };

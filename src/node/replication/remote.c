@@ -1,0 +1,220 @@
+/* Maintains this member's outbound connections to other regions, and what is known about each. */
+#include "node/replication/replication_int.h"
+
+enum {
+    /* We keep connecting to a removed region until it learns of its removal, but at most this long.
+     * If it has removed us as well, this is the only way to detect the split. */
+    FORMER_MS = 7 * 24 * 3600 * 1000,
+    FAREWELL_MS = 30000, /* time to deliver the response to the request that made it leave */
+    SILENCE_MS = 10000,  /* a silent connection is closed after this, even if TCP is alive */
+};
+
+struct remote *remote_find(const struct region *r, struct span name)
+{
+    for (size_t i = 0; i < r->remotes.n; i++)
+        if (span_equal(r->remotes.items[i]->name, name))
+            return r->remotes.items[i];
+    return NULL;
+}
+
+bool remote_is_alive(const struct region *r, const struct remote *x)
+{
+    return x && x->ever_heard && region_now(r) - x->heard_ms <= REGION_AWAY_MS;
+}
+
+struct progress *remote_progress(const struct remote *x, uint32_t group)
+{
+    for (size_t i = 0; x && i < x->groups.n; i++)
+        if (x->groups.items[i].group == group)
+            return &x->groups.items[i];
+    return NULL;
+}
+
+uint64_t remote_applied_number(const struct remote *x, uint32_t group, uint64_t origin)
+{
+    const struct progress *p = remote_progress(x, group);
+    return p ? region_vector_at(&p->has, origin) : 0;
+}
+
+uint64_t remote_unconfirmed(const struct region *r, struct span name)
+{
+    const struct region_table *t = region_active_table(r);
+    uint64_t origin = regions_origin(r->n->machine.regions), count = 0;
+    for (size_t i = 0; t && i < t->n_groups; i++) {
+        uint32_t group = t->groups[i].id;
+        uint64_t stable =
+            region_vector_at(region_stable_vector(r->n->machine.region, group), origin);
+        uint64_t has = remote_applied_number(remote_find(r, name), group, origin);
+        uint64_t written = region_last_applied(r, group, origin),
+                 confirmed = has > stable ? has : stable;
+        if (written > confirmed && region_in_group(t, name, group))
+            count += written - confirmed;
+    }
+    return count;
+}
+
+/* ---- connecting ---- */
+
+static const struct region_info *info_of(const struct region *r, struct span name)
+{
+    const struct region_table *tables[] = { regions_proposed(r->n->machine.regions),
+                                            region_active_table(r) };
+    for (size_t i = 0; i < 2; i++) {
+        int at = tables[i] ? region_find(tables[i], name) : -1;
+        if (at >= 0)
+            return &tables[i]->regions[at];
+    }
+    return NULL;
+}
+
+static void dial(struct region *r, struct remote *x, struct span url)
+{
+    struct channel *c = &x->channel;
+    snprintf(x->url, sizeof(x->url), "%.*s", SPAN_ARG(url));
+    if (!lines_have_listener(r->n))
+        snprintf(x->error, sizeof(x->error), "this member was started without --listen-peers");
+    else if (c->line ? !line_set_address(c->line, x->url) : !(c->line = line_open(r->n, x->url, c)))
+        snprintf(x->error, sizeof(x->error), "%s is not host:port", x->url);
+}
+
+static void dial_next_url(struct region *r, struct remote *x)
+{
+    const struct region_info *info = x->channel.member ? NULL : info_of(r, x->name);
+    if (info && info->n_urls)
+        dial(r, x, info->urls[x->next_url++ % info->n_urls]);
+}
+
+void remote_on_disconnect(struct region *r, struct remote *x, const char *why)
+{
+    if (!x->error[0] && !x->channel.member)
+        slog(SLOG_WARN, "no connection to a region", "region=%s url=%s error=%s", x->channel.name,
+             slog_quote(x->url), slog_quote(why));
+    if (strcmp(why, feed_refusal_text(x->refusal)) != 0)
+        x->refusal = 0;
+    snprintf(x->error, sizeof(x->error), "%s: %s", x->url, why);
+    dial_next_url(r, x);
+}
+
+static struct remote *remote_open(struct region *r, struct span name)
+{
+    struct remote *x = mem_zero(&r->n->alloc, sizeof(*x));
+    x->channel.remote = x;
+    channel_add(r, &x->channel, name);
+    x->name = span_text(x->channel.name);
+    x->heard_ms = region_now(r);
+    /* Spreads our members over its addresses. */
+    x->next_url = (size_t)(r->n->header.member_id % REGION_URLS_MAX);
+    return x;
+}
+
+static void remote_close(struct region *r, struct remote *x)
+{
+    channel_remove(r, &x->channel);
+    for (size_t i = 0; i < x->groups.n; i++)
+        region_vector_close(&x->groups.items[i].has, &r->n->alloc);
+    VEC_CLOSE(&x->groups, &r->n->alloc);
+    mem_free(&r->n->alloc, x, sizeof(*x));
+}
+
+static void dial_regions_of(struct region *r, const struct region_table *t)
+{
+    for (size_t i = 0; t && i < t->n_regions; i++) {
+        struct span name = t->regions[i].name;
+        struct remote *x = remote_find(r, name);
+        if (span_equal(name, region_own_name(r)))
+            continue;
+        if (!x) {
+            x = remote_open(r, name);
+            VEC_PUSH(&r->remotes, &r->n->alloc, x);
+        }
+        if (t == region_active_table(r))
+            x->listed_ms = region_now(r);
+        if (!x->channel.line)
+            dial_next_url(r, x);
+    }
+}
+
+static void dial_leader(struct region *r, uint64_t id)
+{
+    const struct member *m = id && id != r->n->header.member_id ? cluster_member(r->n, id) : NULL;
+    if (r->leader && (!m || r->leader->channel.member != id)) {
+        remote_close(r, r->leader);
+        r->leader = NULL;
+    }
+    if (!m || r->leader)
+        return;
+    r->leader = remote_open(r, region_own_name(r));
+    r->leader->channel.member = id;
+    dial(r, r->leader, m->info.peer_url);
+}
+
+static bool is_still_needed(const struct region *r, const struct remote *x)
+{
+    bool knows = x->state == FEED_OUT || x->refusal == FEED_REFUSED_FEDERATION;
+    return info_of(r, x->name) ||
+           (x->listed_ms && region_now(r) - x->listed_ms < (knows ? FAREWELL_MS : FORMER_MS));
+}
+
+static void check_connection(struct region *r, struct channel *c)
+{
+    const struct region_info *info = c->remote && !c->member ? info_of(r, c->remote->name) : NULL;
+    bool listed = !info;
+    for (size_t i = 0; info && i < info->n_urls; i++)
+        listed |= span_is(info->urls[i], c->remote->url);
+    if (!listed)
+        line_disconnect(c->line, "the region has other addresses now");
+    else if (info && info->n_urls > 1 && region_now(r) - c->fresh_ms > REGION_AWAY_MS &&
+             !line_receiving(c->line))
+        line_disconnect(c->line, "the member is silent, or has lost touch with its leader");
+    else if (region_now(r) - c->heard_ms > SILENCE_MS && !line_receiving(c->line))
+        line_disconnect(c->line, "the member is silent");
+}
+
+void remotes_tick(struct region *r)
+{
+    dial_regions_of(r, region_active_table(r));
+    dial_regions_of(r, regions_proposed(r->n->machine.regions));
+    dial_leader(r, region_federation_id(r) ? replica_leader(r->n) : 0);
+    for (size_t i = r->remotes.n; i-- > 0;) {
+        struct remote *x = r->remotes.items[i];
+        if (is_still_needed(r, x))
+            continue;
+        r->remotes.items[i] = r->remotes.items[--r->remotes.n];
+        remote_close(r, x);
+    }
+    for (size_t i = 0; i < r->channels.n; i++)
+        if (r->channels.items[i]->up)
+            check_connection(r, r->channels.items[i]);
+}
+
+void remotes_close(struct region *r)
+{
+    dial_leader(r, 0);
+    while (r->remotes.n)
+        remote_close(r, r->remotes.items[--r->remotes.n]);
+    VEC_CLOSE(&r->remotes, &r->n->alloc);
+}
+
+/* ---- for other modules ---- */
+
+int64_t region_silent_ms(const struct node *n, struct span name)
+{
+    const struct region *r = n->state.region;
+    const struct remote *x = remote_find(r, name);
+    return x ? region_now(r) - x->heard_ms : 0;
+}
+
+int64_t region_staleness_ms(const struct node *n, struct span name, uint32_t group)
+{
+    const struct region *r = n->state.region;
+    const struct progress *p = remote_progress(remote_find(r, name), group);
+    if (span_equal(name, region_own_name(r)))
+        return 0;
+    return p && p->complete_ms ? region_now(r) - p->complete_ms : REGION_NEVER_MS;
+}
+
+int64_t region_round_trip_us(const struct node *n, struct span name)
+{
+    const struct remote *x = remote_find(n->state.region, name);
+    return x && x->channel.up ? line_round_trip_us(x->channel.line) : -1;
+}

@@ -1,0 +1,191 @@
+/* replication: connects this cluster to the other regions of its federation.
+ *
+ * Every member keeps an outbox of applied records, serves it to other regions, and holds one
+ * connection to each of them for heartbeats and forwarded requests. The leader also subscribes to
+ * their streams, appends the received records to the log, and drives table changes, comparisons and
+ * recovery. The meaning of records and tables is defined in core/region.
+ *
+ * A cluster without a region table only listens for the first connection from another region. */
+#pragma once
+#include <stdbool.h>
+#include <stdint.h>
+#include "base/arena.h"
+#include "core/region/quorum.h"
+#include "core/region/region.h"
+#include "core/region/table.h"
+#include "link/region/region.h"
+
+struct node;
+struct part;
+
+extern const struct part region_part;
+
+/* ---- the other regions, as any member sees them ---- */
+
+enum { REGION_AWAY_MS = 3000 };       /* a region that is silent for longer counts as away */
+enum { REGION_NEVER_MS = INT32_MAX }; /* the staleness before the first catch-up */
+
+/* Returns the time since the region's last heartbeat, or since this member began connecting to it.
+ * Returns 0 for this region. */
+int64_t region_silent_ms(const struct node *n, struct span name);
+/* Returns an age such that this member has applied all of the region's older writes to the
+ * group. */
+int64_t region_staleness_ms(const struct node *n, struct span name, uint32_t group);
+int64_t region_round_trip_us(const struct node *n, struct span name); /* -1 if unknown */
+/* True if --region-trust-strict is set and the home of the users has been silent for longer than
+ * --region-trust. */
+bool region_auth_is_stale(const struct node *n);
+
+/* The damped health of a region, possibly this one. Only UP and DEGRADED regions get traffic. */
+enum region_health {
+    REGION_IS_UP,
+    REGION_IS_DEGRADED,
+    REGION_IS_RECOVERING,
+    REGION_IS_DRAINING,
+    REGION_IS_DOWN,
+    REGION_HEALTHS
+};
+struct region_health_status {
+    enum region_health health;
+    const char *reason; /* a string constant */
+};
+struct region_health_status region_health_status(const struct node *n, struct span name);
+const char *region_health_name(enum region_health health);
+
+/* ---- GLOBAL_QUORUM requests, on any member ---- */
+
+/* These functions drive core/region/quorum.h. The callback `next` is called for RUN, DONE,
+ * UNREACHABLE and UNKNOWN, but never from inside these calls. */
+typedef void region_quorum_callback(void *context, enum region_quorum_step step);
+struct region_rounds;
+struct region_rounds *region_rounds_open(struct node *n, uint32_t group, struct region_need need,
+                                         const uint8_t *request, region_quorum_callback *next,
+                                         void *context);
+void region_rounds_on_executed(struct node *n, struct region_rounds *q);
+void region_rounds_close(struct node *n, struct region_rounds *q);
+
+/* ---- forwarded requests, on any member ---- */
+
+/* `a` is NULL on an error. ERR_REGION_UNREACHABLE means that nothing was sent; ERR_TIMEOUT means
+ * that the outcome is unknown. */
+typedef void region_forward_callback(void *context, enum err e, const struct feed_answer *a);
+struct region_forwarding;
+/* Sends a request to a member of the named region. This region's name selects our leader, and an
+ * empty name selects this member. The request is copied and assigned an id. `done` is called once,
+ * never from inside this call. */
+struct region_forwarding *region_forward(struct node *n, struct span region,
+                                         const struct feed_request *r, int64_t timeout_ms,
+                                         region_forward_callback *done, void *context);
+void region_forward_cancel(struct node *n, struct region_forwarding *f); /* done is not called */
+
+/* The destination of a response. It is a plain value, so it may outlive the connection. */
+struct region_caller {
+    uint64_t connection, id;
+};
+struct region_hooks {
+    /* Called when a request arrives from the region `from`. Its spans are valid only during the
+     * call. */
+    void (*request)(struct node *n, struct region_caller caller, struct span from,
+                    const struct feed_request *r);
+    /* Optional. Called at the end of a loop iteration in which vectors or the table may have
+     * changed. */
+    void (*advanced)(struct node *n);
+};
+/* Call from a subsystem's open function. */
+void region_set_hooks(struct node *n, const struct region_hooks *hooks);
+void region_send_response(struct node *n, struct region_caller caller, const struct feed_answer *a);
+
+/* ---- operator tasks, run on the leader ---- */
+
+enum region_task_kind {
+    REGION_TASK_CHANGE,       /* uses change; done when the new table is in force */
+    REGION_TASK_DRAIN,        /* stops writes here; done when the others have all our records */
+    REGION_TASK_HOME,         /* uses prefix, region, force; done when that region is the home */
+    REGION_TASK_REPAIR,       /* compares with `region`, or with all regions if it is empty */
+    REGION_TASK_ACCEPT_CLOCK, /* makes all regions accept records held back for clock skew */
+    REGION_TASK_RESTAMP,      /* rewrites our held-back records under a new origin */
+    REGION_TASK_DRILL,        /* isolates this region for drill_ms; detail is the report */
+    REGION_TASK_REJOIN,       /* rejoins after a drain, removal or split brain; uses region */
+};
+
+struct region_task {
+    enum region_task_kind kind;
+    struct region_change change; /* for FOUND, the id and missing urls are filled in */
+    struct span prefix, region;
+    bool force;
+    int64_t drill_ms;
+    int64_t timeout_ms; /* after this, ERR_REGION_WAITING is returned, but the work continues */
+};
+
+struct region_result {
+    enum err err;
+    const char *detail; /* a sentence for the operator, or "" */
+    uint64_t epoch;
+    uint64_t compared, mended; /* REPAIR: comparisons run, and entries that differed */
+};
+typedef void region_task_callback(void *context, const struct region_result *result);
+struct region_task_run;
+/* Starts a copy of the task. `done` is called once, never from inside this call. Fails with
+ * ERR_NO_LEADER on a follower, except for FOUND. A planned HOME must run in the current home, and a
+ * forced HOME in the new home. */
+struct region_task_run *region_task_start(struct node *n, const struct region_task *task,
+                                          region_task_callback *done, void *context);
+void region_task_cancel(struct node *n, struct region_task_run *r); /* done is not called */
+
+/* ---- status: available on any member, but only the leader knows why a stream is paused ---- */
+
+struct region_alarm {
+    const char *kind;   /* a name from alarm.def */
+    struct span region; /* the region concerned */
+    const char *text;   /* what is wrong and what to do */
+    int64_t since_ms;   /* wall clock */
+};
+
+struct region_overview {
+    struct span name;
+    bool self, connected;
+    struct region_health_status standing;
+    const char *state; /* up, away, joining, recovering, draining, expelled, proposed */
+    const char *error; /* why the last connection failed, or "" */
+    int64_t silent_ms, round_trip_us, clock_offset_ms;
+    uint64_t epoch;
+    uint64_t behind;      /* the region's records that are not applied here */
+    uint64_t unconfirmed; /* our records that the region has not confirmed */
+    int64_t lag_ms;       /* the staleness; 0 if the region is reachable and nothing is behind */
+    int64_t compared_ms;  /* wall clock of the last finished comparison, or 0 */
+};
+
+struct region_status {
+    const struct region_overview *regions; /* the current regions, then proposed ones */
+    const struct region_alarm *alarms;
+    size_t n_regions, n_alarms;
+    uint64_t outbox_bytes, tombstones;
+};
+void region_status(struct node *n, struct arena *arena, struct region_status *out);
+
+/* ---- what-if-lost, on any member ---- */
+
+struct region_exposed_write { /* one op of a record that only this region has */
+    uint8_t kind;             /* enum region_op_kind: PUT, DELETE, USER or ROLE */
+    struct span key, author;
+    int64_t time_ms, version;
+    uint32_t group;
+    uint64_t origin, number;
+};
+
+struct region_exposure {
+    enum err err;     /* ERR_REGION_NONE, ERR_REGION_UNKNOWN */
+    uint64_t records; /* number of transactions that no other region is known to have */
+    int64_t age_ms;   /* for another region's count: time since its last heartbeat */
+    /* Oldest first; only a region's own members can list them. */
+    const struct region_exposed_write *writes;
+    size_t n_writes;
+    bool complete; /* true if `writes` lists all of them */
+};
+typedef void region_exposure_callback(void *context, const struct region_exposure *x);
+struct region_inquiry;
+/* Reports the writes that would be lost with a region. `done` is called once, never from inside
+ * this call, because the outbox may have to be read from disk. */
+struct region_inquiry *region_what_if_lost(struct node *n, struct span region, size_t writes_max,
+                                           region_exposure_callback *done, void *context);
+void region_inquiry_cancel(struct node *n, struct region_inquiry *q); /* done is not called */

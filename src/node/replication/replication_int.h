@@ -1,0 +1,296 @@
+/* replication_int: declarations shared by the files of this module. All work is triggered by frames and
+ * by one timer, so a server without regions spends no time on it. */
+#pragma once
+#include <stdio.h>
+#include "base/check.h"
+#include "core/region/sync.h"
+#include "node/host/host.h"
+#include "node/params/slog.h"
+#include "node/replication/outbox.h"
+#include "node/replication/replication.h"
+#include "node/replica/replica.h"
+
+enum {
+    TICK_MS = 100,
+    HEARTBEAT_MS = 500,
+    BATCH_MS = 10, /* interval between batches of a stream, unless BATCH_RECORDS are waiting */
+    BATCH_RECORDS = 100,
+    DETAIL_BYTES = 800,
+};
+
+enum alarm_kind {
+    TROUBLE_NONE,
+#define ALARM(NAME, name, advice) TROUBLE_##NAME,
+#include "node/replication/alarm.def"
+#undef ALARM
+    TROUBLES
+};
+
+/* A stream that another region's leader has subscribed to on this member. */
+struct stream_sender {
+    uint64_t id, origin, sent;
+    uint32_t group;
+    int64_t credit, sent_ms;
+};
+
+/* A connection with a member of another region, or between a follower and its own leader. */
+struct channel {
+    struct line *line;
+    struct remote *remote; /* the peer that we dialed; NULL for an inbound connection */
+    uint64_t id;           /* changes with each reconnect */
+    uint64_t federation;
+    uint64_t member; /* the peer's member id if it is in this cluster, else 0 */
+    char name[REGION_NAME_MAX + 1];
+    bool up;
+    /* From the peer's last heartbeat. current: its state was fresh, and its origin had not
+     * ended. */
+    bool current;
+    bool drills;
+    uint64_t refused;
+    uint8_t fault; /* enum feed_fault */
+    uint64_t origin, sent_ms;
+    int64_t heard_ms, fresh_ms;
+    int64_t delay_ms; /* upper bound on the heartbeat's transit time */
+    /* The peer's wall clock minus our monotonic clock, and when that was measured. */
+    int64_t clock_base_ms, clock_ms;
+    struct buf word; /* the peer's last table gossip */
+    enum err word_err;
+    bool word_due;      /* the gossip has to be evaluated */
+    uint64_t word_sent; /* regions_version + 1 when we last sent our gossip */
+    VEC(struct stream_sender) supplies;
+    struct region_source *source;
+    bool source_due;
+};
+
+/* Another region's replication progress in one group. */
+struct progress {
+    uint32_t group;
+    struct region_vector has;
+    int64_t told_ms;
+    struct region_dot awaited; /* its own last record as of awaited_ms, not yet applied here */
+    int64_t awaited_ms;
+    int64_t complete_ms; /* everything it wrote before this time is applied here */
+};
+
+struct verdict {
+    struct region_health_status standing;
+    enum region_health found; /* the undamped health, unchanged since found_ms */
+    int64_t found_ms, not_before_ms;
+    bool served; /* the region has been up once; damping starts only then */
+};
+
+struct remote {
+    struct span name;
+    struct channel channel;
+    char url[REGION_URL_MAX + 1];
+    size_t next_url;
+    int64_t heard_ms;  /* last heartbeat; initially when we began connecting */
+    int64_t listed_ms; /* when the table last listed the region */
+    int64_t compared_ms, lost_ms;
+    uint64_t lost; /* number of its records that no region has */
+    bool ever_heard, takes_homes;
+    uint8_t state; /* enum feed_state */
+    uint8_t fault;
+    struct verdict verdict;
+    unsigned refusal;
+    uint64_t epoch, origin;
+    /* Seconds since it heard from each region, indexed by its table. */
+    uint64_t silences_s[REGIONS_MAX];
+    VEC(struct progress) groups;
+    char error[FEED_TEXT_MAX + 1];
+};
+
+/* Tracks one sender's commands while they go through the log. */
+struct proposer {
+    struct ticket ticket;
+    struct region *room;
+};
+
+struct intakes {
+    struct proposer proposer;
+    VEC(struct stream_receiver *) all;
+    size_t logged_bytes; /* proposed, and not yet applied */
+    size_t first;        /* the stream that proposes first, in round robin */
+    bool stale; /* restart all streams from the applied vectors once nothing is in flight */
+    int64_t not_before_ms;
+};
+
+struct fence {
+    bool known;              /* enough clocks are known to outvote ours */
+    int64_t low_ms, high_ms; /* allowed range of our wall clock minus our monotonic clock */
+    int64_t handed_ms;
+};
+
+struct alarms_raised {
+    VEC(struct raised *) all;
+    char outbox_why[DETAIL_BYTES];
+    int64_t outbox_ms, repaired_ms, proposed_ms, sourced_ms;
+};
+
+struct region {
+    struct node *n;
+    const struct region_hooks *hooks;
+    struct outbox outbox;
+    struct region_sync *sync;
+    struct proposer sync_proposer;
+    size_t sync_refused; /* commands that did not reach the log, not yet reported to sync */
+    struct region_sync_status synced;
+    char sync_source[REGION_NAME_MAX + 1];
+    VEC(struct remote *) remotes;
+    struct remote *leader;          /* this cluster's leader, while this member is a follower */
+    VEC(struct channel *) channels; /* inbound and outbound */
+    struct intakes intakes;
+    struct fence fence;
+    struct alarms_raised alarms;
+    VEC(struct region_forwarding *) forwardings; /* sorted by id */
+    VEC(struct region_task_run *) tasks;
+    VEC(struct region_inquiry *) inquiries;
+    VEC(struct region_rounds *) quorums;
+    VEC(struct poll *) polls;
+    struct verdict verdict;
+    uint8_t fault;
+    uint64_t overloads;
+    int64_t overloaded_until_ms;
+    int64_t drill_until_ms;
+    uint64_t refused, refused_by_followers; /* requests that failed to reach another region */
+    bool local_requests; /* forwarded requests are waiting to run on this member */
+    struct loop_timer timer;
+    int64_t tick_ms, heartbeat_ms, second_ms, vectors_ms; /* when each is due */
+    uint64_t last_id;
+    uint64_t term; /* the term in which this member leads, or 0 */
+    uint64_t proof;
+    uint64_t version, jumps, auth_revision, repaired; /* last seen values of the state */
+    uint8_t state;                                    /* enum feed_state */
+    bool running, working, sync_due, advanced, vectors_due;
+    struct buf frame, scratch;
+    struct arena arena; /* for one record at a time */
+};
+
+static inline int64_t region_now(const struct region *r)
+{
+    return loop_now_ms(r->n->loop);
+}
+
+static inline const struct region_table *region_active_table(const struct region *r)
+{
+    return regions_table(r->n->machine.regions);
+}
+
+static inline struct span region_own_name(const struct region *r)
+{
+    return regions_self(r->n->machine.regions);
+}
+
+static inline uint64_t region_last_applied(const struct region *r, uint32_t group, uint64_t origin)
+{
+    return region_vector_at(region_applied_vector(r->n->machine.region, group), origin);
+}
+
+/* ---- region.c ---- */
+
+/* Schedules this module's work to run in at most in_ms. */
+void region_wake(struct region *r, int64_t in_ms);
+uint64_t region_federation_id(const struct region *r); /* the federation id, or 0 */
+enum err region_propose(struct region *r, const struct region_command *c, struct ticket *t);
+/* Like region_propose, but adds this cluster's id and the proof of its seal key. */
+enum err region_propose_with_proof(struct region *r, struct region_command c, uint64_t federation,
+                                   struct ticket *t);
+
+/* ---- channel.c: the handshake and frame dispatch ---- */
+
+extern const struct lines_events channel_events;
+void channel_add(struct region *r, struct channel *c, struct span name);
+void channel_remove(struct region *r, struct channel *c); /* also frees an inbound channel */
+struct channel *channel_with_id(const struct region *r, uint64_t id); /* NULL if it has closed */
+void channel_send_frame(struct region *r, struct channel *c, const struct feed_frame *f);
+/* True if the peer is in the table with a live origin, or is a member of this cluster. */
+bool channel_trusted(const struct region *r, const struct channel *c);
+
+/* ---- remote.c: outbound connections ---- */
+
+void remotes_tick(struct region *r);
+void remotes_close(struct region *r);
+struct remote *remote_find(const struct region *r, struct span name);
+bool remote_is_alive(const struct region *r, const struct remote *x); /* x may be NULL */
+void remote_on_disconnect(struct region *r, struct remote *x, const char *why);
+/* Returns NULL if the region has not reported on the group. */
+struct progress *remote_progress(const struct remote *x, uint32_t group);
+uint64_t remote_applied_number(const struct remote *x, uint32_t group, uint64_t origin);
+/* Returns how many of our records the region has not confirmed. */
+uint64_t remote_unconfirmed(const struct region *r, struct span name);
+
+/* ---- heartbeat.c: sending and receiving heartbeats, vectors and tables ---- */
+
+void heartbeat_send(struct region *r, struct channel *c);
+void heartbeat_on_frame(struct region *r, struct channel *c, const struct feed_heartbeat *h);
+void heartbeat_on_vector(struct region *r, struct channel *c, const struct feed_vector *v);
+void heartbeats_work(struct region *r);
+
+/* ---- sender.c: serving streams and comparisons ---- */
+
+void stream_sender_on_frame(struct region *r, struct channel *c, const struct feed_frame *f);
+void stream_sender_work(struct region *r, struct channel *c);
+void stream_sender_close(struct region *r, struct channel *c);
+
+/* ---- receiver.c: the leader's subscriptions ---- */
+
+void receivers_open(struct region *r);
+void receivers_clear(struct region *r);
+void receivers_tick(struct region *r);
+void receivers_work(struct region *r);
+void receivers_on_disconnect(struct region *r, const struct remote *x);
+void receiver_on_batch(struct region *r, struct remote *x, const struct feed_batch *b);
+void receiver_on_gone(struct region *r, struct remote *x, uint64_t id);
+void receivers_raise_alarms(struct region *r);
+size_t receivers_queued_bytes(const struct region *r);
+/* Returns the newest timestamp that is held back for clock skew, or 0. */
+int64_t receivers_newest_held_ms(struct region *r);
+
+/* ---- fence.c ---- */
+
+void fence_tick(struct region *r);
+/* True if this member is the leader and its clock is too far off to stamp writes. */
+bool fence_blocks_writes(const struct region *r);
+/* Returns the peer's wall clock minus ours. */
+int64_t fence_offset_ms(const struct region *r, const struct channel *c);
+
+/* ---- request.c, task.c, exposure.c ---- */
+
+void requests_tick(struct region *r);
+void requests_on_disconnect(struct region *r, const struct channel *c);
+void requests_close(struct region *r);
+void forwarded_on_request(struct region *r, struct channel *c, const struct feed_request *q);
+void forwarded_on_response(struct region *r, uint64_t channel, const struct feed_answer *a);
+void tasks_work(struct region *r);
+void tasks_close(struct region *r);
+void what_if_lost_work(struct region *r);
+void what_if_lost_close(struct region *r);
+
+/* ---- quorum.c, health.c ---- */
+
+void quorum_on_poll(struct region *r, const struct channel *c, const struct feed_poll *f);
+void quorum_on_vote(struct region *r, const struct remote *x, const struct feed_vote *v);
+void quorums_work(struct region *r);
+void quorums_close(struct region *r);
+void region_health_tick(struct region *r);
+/* Feeds one health observation into the damped health state. */
+void region_health_update(struct verdict *v, struct region_health_status found, int64_t now_ms);
+
+/* ---- upkeep.c: work that runs every second ---- */
+
+void region_upkeep(struct region *r);
+int64_t region_conflict_count(const struct region *r);
+/* Returns the rule's home region, or the new home during a handover. */
+struct span region_rule_home(const struct region *r, const struct region_rule *rule);
+enum err region_propose_move(struct region *r, const struct region_move *m, struct ticket *t);
+
+/* ---- alarm.c, status.c ---- */
+
+void alarms_check(struct region *r);
+/* Call during alarms_check. An alarm stays active for as long as every check raises it again. */
+__attribute__((format(printf, 4, 5))) void
+alarms_raise(struct region *r, enum alarm_kind kind, struct span region, const char *format, ...);
+const struct region_alarm *alarms_list(const struct region *r, struct arena *arena, size_t *n);
+void region_alarms_clear(struct region *r);
+void status_measure(struct node *n, struct gauges *g);
+void status_series(struct node *n, struct buf *out);

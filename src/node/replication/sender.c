@@ -1,0 +1,146 @@
+/* Sends the records that other regions subscribe to, and answers their comparison requests. */
+#include "node/replication/replication_int.h"
+
+enum {
+    SUBSCRIPTIONS_MAX = 4096,     /* subscriptions per connection */
+    CREDIT_BYTES_MAX = 64 << 20,  /* credit beyond this is ignored */
+    QUEUED_BYTES_MAX = 256 << 10, /* limit on unsent bytes, so that heartbeats are not delayed */
+    BATCHES_PER_ITERATION = 8,    /* per subscription and loop iteration */
+    SOURCE_US = 3000,             /* time per loop iteration for a comparison */
+};
+
+_Static_assert((int)REGION_RECORD_BYTES_MAX <= FEED_RECORDS_MAX, "a record fits into a batch");
+
+static void add_credit(struct stream_sender *s, uint64_t credit)
+{
+    s->credit += credit < FEED_RECORDS_MAX * 2 ? (int64_t)credit : FEED_RECORDS_MAX * 2;
+    if (s->credit > CREDIT_BYTES_MAX)
+        s->credit = CREDIT_BYTES_MAX;
+}
+
+static struct stream_sender *find_subscription(const struct channel *c, uint64_t id)
+{
+    for (size_t i = 0; i < c->supplies.n; i++)
+        if (c->supplies.items[i].id == id)
+            return &c->supplies.items[i];
+    return NULL;
+}
+
+static void subscribe(struct region *r, struct channel *c, const struct feed_subscribe *f)
+{
+    struct stream_sender *old = find_subscription(c, f->id);
+    if (old)
+        *old = c->supplies.items[--c->supplies.n];
+    if (!f->credit)
+        return;
+    if (c->supplies.n == SUBSCRIPTIONS_MAX || f->group > UINT32_MAX) {
+        line_disconnect(c->line, "it subscribes to more streams than there can be");
+        return;
+    }
+    struct stream_sender s = { f->id, f->origin, f->number, (uint32_t)f->group, 0, 0 };
+    add_credit(&s, f->credit);
+    VEC_PUSH(&c->supplies, &r->n->alloc, s);
+}
+
+void stream_sender_on_frame(struct region *r, struct channel *c, const struct feed_frame *f)
+{
+    if (f->type == FEED_SUBSCRIBE) {
+        subscribe(r, c, &f->subscribe);
+    } else if (f->type == FEED_CREDIT) {
+        struct stream_sender *s = find_subscription(c, f->credit.id);
+        if (s)
+            add_credit(s, f->credit.credit);
+    } else {
+        if (!c->source)
+            c->source = region_source_open(r->sync, span_text(c->name));
+        region_source_on_request(c->source, f->question.bytes, region_now(r));
+        c->source_due = true;
+    }
+}
+
+static enum spool_read send_batch(struct region *r, struct channel *c, struct stream_sender *s)
+{
+    struct feed_frame f = { FEED_BATCH, .batch = { .id = s->id, .first = s->sent + 1 } };
+    struct region_dot last = { s->origin, s->sent }, next = { s->origin, s->sent + 1 };
+    struct span records;
+    size_t count;
+    enum spool_read got = outbox_records(&r->outbox, s->group, next, &records, &count);
+    if (got != SPOOL_READY)
+        return got;
+    /* Written at a cluster version below MACHINE_LEVEL_RECORD_BYTES. */
+    if (records.len > REGION_RECORD_BYTES_MAX) {
+        slog(SLOG_WARN, "a record is too large to send; the region will catch up by comparison",
+             "region=%s record=%llu bytes=%zu", c->name, (unsigned long long)next.number,
+             records.len);
+        return SPOOL_MISSING;
+    }
+    if (!outbox_chain(&r->outbox, r->n->machine.region, s->group, last, &f.batch.chain))
+        return SPOOL_MISSING;
+    feed_batch_compress(records, &f.batch, &r->scratch);
+    channel_send_frame(r, c, &f);
+    s->sent += count;
+    s->credit -= (int64_t)records.len;
+    s->sent_ms = region_now(r);
+    r->n->metrics.region_records_sent += count;
+    return SPOOL_READY;
+}
+
+/* Sends due batches. The first record after a pause is sent at once, and so are all records while a
+ * GLOBAL_QUORUM request is waiting. Returns false if the next record is no longer stored. */
+static bool send_due_batches(struct region *r, struct channel *c, struct stream_sender *s)
+{
+    uint64_t last = region_last_applied(r, s->group, s->origin);
+    if (last <= s->sent || s->credit <= 0)
+        return true;
+    if (last - s->sent < BATCH_RECORDS && region_now(r) < s->sent_ms + BATCH_MS && !r->quorums.n) {
+        region_wake(r, s->sent_ms + BATCH_MS - region_now(r));
+        return true;
+    }
+    if (!channel_trusted(r, c) || !region_sync_may_send(r->sync, span_text(c->name), s->group))
+        return true;
+    for (int i = 0; s->sent < last && s->credit > 0; i++) {
+        if (i == BATCHES_PER_ITERATION || line_queued(c->line) > QUEUED_BYTES_MAX) {
+            region_wake(r, i ? 0 : BATCH_MS);
+            break;
+        }
+        enum spool_read got = send_batch(r, c, s);
+        if (got != SPOOL_READY)
+            return got == SPOOL_LOADING;
+    }
+    return true;
+}
+
+static void step_comparison(struct region *r, struct channel *c)
+{
+    buf_reset(&r->scratch);
+    loop_spend(r->n->loop, SOURCE_US);
+    do
+        c->source_due = region_source_step(c->source, region_now(r), &r->scratch);
+    while (c->source_due && !r->scratch.len && loop_left(r->n->loop));
+    if (r->scratch.len)
+        channel_send_frame(r, c,
+                           &(struct feed_frame){ FEED_REPLY, .reply = { buf_all(&r->scratch) } });
+    if (c->source_due)
+        region_wake(r, 0);
+}
+
+void stream_sender_work(struct region *r, struct channel *c)
+{
+    for (size_t i = c->supplies.n; i-- > 0;) {
+        struct stream_sender *s = &c->supplies.items[i];
+        if (send_due_batches(r, c, s))
+            continue;
+        channel_send_frame(r, c, &(struct feed_frame){ FEED_GONE, .gone = { s->id } });
+        *s = c->supplies.items[--c->supplies.n];
+    }
+    if (c->source && c->source_due)
+        step_comparison(r, c);
+}
+
+void stream_sender_close(struct region *r, struct channel *c)
+{
+    VEC_CLOSE(&c->supplies, &r->n->alloc);
+    if (c->source)
+        region_source_close(c->source);
+    c->source = NULL;
+}

@@ -1,0 +1,131 @@
+/* Reports the state of the regions to operators, through region_status and as metrics. */
+#include "node/replication/replication_int.h"
+
+static const char *state_name(uint8_t state)
+{
+    static const char *const names[FEED_STATES] = { [FEED_UP] = "up",
+                                                    [FEED_JOINING] = "joining",
+                                                    [FEED_RECOVERING] = "recovering",
+                                                    [FEED_DRAINED] = "draining",
+                                                    [FEED_OUT] = "expelled" };
+    return state < FEED_STATES ? names[state] : "unknown";
+}
+
+static void add_lag(const struct region *r, const struct remote *x, struct region_overview *o)
+{
+    for (size_t i = 0; i < x->groups.n; i++) {
+        const struct progress *p = &x->groups.items[i];
+        uint64_t written = region_vector_at(&p->has, x->origin);
+        uint64_t applied = region_last_applied(r, p->group, x->origin);
+        int64_t lag_ms = region_now(r) - (p->complete_ms ? p->complete_ms : p->awaited_ms);
+        if (written <= applied)
+            continue;
+        o->behind += written - applied;
+        o->lag_ms = lag_ms > o->lag_ms ? lag_ms : o->lag_ms;
+    }
+    if (!remote_is_alive(r, x) && o->silent_ms > o->lag_ms)
+        o->lag_ms = o->silent_ms;
+}
+
+static struct region_overview overview(const struct region *r, struct span name,
+                                       struct arena *arena)
+{
+    const struct region_table *t = region_active_table(r);
+    const struct remote *x = remote_find(r, name);
+    struct region_overview o = { .name = arena_copy(arena, name), .state = "away", .error = "" };
+    o.standing = region_health_status(r->n, name);
+    if (span_equal(name, region_own_name(r))) {
+        bool left = regions_removal_reason(r->n->machine.regions) == REGION_END_LEFT;
+        o.self = o.connected = true;
+        o.state = left ? "left" : state_name(r->state);
+        o.epoch = t ? t->epoch : 0;
+        return o;
+    }
+    o.round_trip_us = region_round_trip_us(r->n, name);
+    if (!x)
+        return o;
+    if (!t || region_find(t, name) < 0)
+        o.state = "proposed";
+    else if (remote_is_alive(r, x))
+        o.state = state_name(x->state);
+    o.connected = x->channel.up;
+    o.error = arena_text(arena, span_text(x->error));
+    o.silent_ms = region_silent_ms(r->n, name);
+    o.clock_offset_ms = fence_offset_ms(r, &x->channel);
+    o.epoch = x->epoch;
+    o.unconfirmed = remote_unconfirmed(r, name);
+    o.compared_ms = x->compared_ms;
+    add_lag(r, x, &o);
+    return o;
+}
+
+void region_status(struct node *n, struct arena *arena, struct region_status *out)
+{
+    struct region *r = n->state.region;
+    *out = (struct region_status){ 0 };
+    if (transfer_loading(n) || !region_federation_id(r))
+        return;
+    const struct region_table *t = region_active_table(r),
+                              *next = regions_proposed(n->machine.regions);
+    struct region_overview *list = ARENA_ARRAY(arena, struct region_overview, 2 * REGIONS_MAX + 1);
+    for (size_t i = 0; t && i < t->n_regions; i++)
+        list[out->n_regions++] = overview(r, t->regions[i].name, arena);
+    for (size_t i = 0; next && i < next->n_regions; i++)
+        if (!t || region_find(t, next->regions[i].name) < 0)
+            list[out->n_regions++] = overview(r, next->regions[i].name, arena);
+    if (regions_removal_reason(n->machine.regions) &&
+        (!next || region_find(next, region_own_name(r)) < 0))
+        list[out->n_regions++] = overview(r, region_own_name(r), arena);
+    alarms_check(r);
+    out->regions = list;
+    out->alarms = alarms_list(r, arena, &out->n_alarms);
+    out->outbox_bytes = outbox_bytes(&r->outbox);
+    out->tombstones = region_tombstones(n->machine.region);
+}
+
+void status_measure(struct node *n, struct gauges *g)
+{
+    const struct region *r = n->state.region;
+    if (transfer_loading(n) || !region_active_table(r))
+        return;
+    g->region_epoch = (double)region_active_table(r)->epoch;
+    g->region_outbox_bytes = (double)outbox_bytes(&r->outbox);
+    g->region_waiting_bytes = (double)receivers_queued_bytes(r);
+    g->region_tombstones = (double)region_tombstones(n->machine.region);
+    g->region_conflicts = (double)region_conflict_count(r);
+}
+
+/* The label is "peer", because many Prometheus setups use "region" for the scrape target itself. */
+void status_series(struct node *n, struct buf *out)
+{
+    static const char *const series[][2] = {
+        { "confman_region_up", "1 while the other region is heard" },
+        { "confman_region_lag_seconds", "how old the copy of the other region's writes may be" },
+        { "confman_region_behind_records", "records of the other region not applied here" },
+        { "confman_region_unconfirmed_records", "own records that the other region lacks" },
+        { "confman_region_round_trip_seconds", "round trip to the other region" },
+        { "confman_region_clock_offset_seconds", "the other region's clock minus this member's" },
+    };
+    struct region_status s;
+    region_status(n, &n->turn, &s);
+    for (size_t k = 0; k < sizeof(series) / sizeof(*series); k++) {
+        metric_write_header(out, series[k][0], series[k][1], "gauge");
+        for (const struct region_overview *o = s.regions; o && o < s.regions + s.n_regions; o++) {
+            double values[] = { remote_is_alive(n->state.region,
+                                                remote_find(n->state.region, o->name)),
+                                (double)o->lag_ms / 1e3,
+                                (double)o->behind,
+                                (double)o->unconfirmed,
+                                o->round_trip_us < 0 ? 0 : (double)o->round_trip_us / 1e6,
+                                (double)o->clock_offset_ms / 1e3 };
+            if (!o->self)
+                buf_format(out, "%s{peer=\"%.*s\"} %.15g\n", series[k][0], SPAN_ARG(o->name),
+                           values[k]);
+        }
+    }
+    metric_write_header(out, "confman_region_alarm", "1 for each alarm of confman region status",
+                        "gauge");
+    for (size_t i = 0; i < s.n_alarms; i++)
+        buf_format(out, "confman_region_alarm{kind=\"%s\",peer=\"%.*s\"} 1\n", s.alarms[i].kind,
+                   SPAN_ARG(s.alarms[i].region));
+}

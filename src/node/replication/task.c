@@ -1,0 +1,629 @@
+/* Runs operator tasks. A task is a chain of steps. The current step is called whenever something
+ * may have changed, until it selects the next step or ends the task. */
+#include "node/replication/replication_int.h"
+#include "io/tcp/tcp.h"
+
+enum {
+    RETRY_MS = 3000, /* how long a change is retried while another change is pending */
+    ADOPTION_WAIT_MS =
+        3000, /* how long a finished change waits for the other regions to adopt it */
+};
+
+typedef void task_step(struct region *r, struct region_task_run *t);
+
+struct region_task_run {
+    struct proposer proposer;
+    struct arena arena;
+    struct region_task task;
+    task_step *step;   /* NULL once the task has ended */
+    enum err proposed; /* the result of the task's last command */
+    int64_t step_ms, not_before_ms, begun_ms;
+    uint64_t epoch, origin, repairs, repaired; /* values when the task began */
+    uint64_t refused, conflicts, exposed;      /* counters for a drill's report */
+    struct span homes;
+    struct region_result result;
+    char detail[DETAIL_BYTES];
+    region_task_callback *done; /* NULL if already called or cancelled */
+    void *context;
+};
+
+#define EXPLAIN(t, ...) snprintf((t)->detail, sizeof((t)->detail), __VA_ARGS__)
+
+static void end_task(struct region_task_run *t, enum err e)
+{
+    t->result.err = e;
+    t->step = NULL;
+}
+
+static void set_step(struct region *r, struct region_task_run *t, task_step *step)
+{
+    t->step = step;
+    t->step_ms = region_now(r);
+    region_wake(r, 0);
+}
+
+static uint64_t epoch_of(const struct region *r)
+{
+    return region_active_table(r) ? region_active_table(r)->epoch : 0;
+}
+
+static void replied(struct ticket *ticket, const struct reply *reply)
+{
+    struct region_task_run *t = (struct region_task_run *)ticket;
+    t->proposed = reply->err;
+    region_wake(t->proposer.room, 0);
+}
+
+static void propose(struct region *r, struct region_task_run *t, enum region_command_kind kind,
+                    bool flag, task_step *next)
+{
+    struct region_command c = { .kind = (uint8_t)kind, .flag = flag };
+    t->proposed = region_propose(r, &c, &t->proposer.ticket);
+    set_step(r, t, next);
+}
+
+/* Waits until all regions have the change, so that the operator's next command sees it anywhere. */
+static void await_adoption(struct region *r, struct region_task_run *t)
+{
+    bool settled = r->state != FEED_JOINING;
+    for (size_t i = 0; region_active_table(r) && i < region_active_table(r)->n_regions; i++) {
+        const struct remote *x = remote_find(r, region_active_table(r)->regions[i].name);
+        if (remote_is_alive(r, x) && (x->epoch < epoch_of(r) || x->state == FEED_JOINING)) {
+            EXPLAIN(t, "%s is still catching up", x->channel.name);
+            settled = false;
+        }
+    }
+    if (settled || region_now(r) - t->step_ms > ADOPTION_WAIT_MS)
+        end_task(t, ERR_OK);
+}
+
+/* ---- table changes ---- */
+
+static task_step change_begin;
+
+static enum err propose_change(struct region *r, const struct region_change *c, struct ticket *t)
+{
+    buf_reset(&r->scratch);
+    region_change_encode(c, &r->scratch);
+    struct region_command command = { .kind = REGION_DO_CHANGE, .bytes = buf_all(&r->scratch) };
+    return region_propose_with_proof(r, command,
+                                     region_active_table(r) ? region_federation_id(r) : c->id, t);
+}
+
+static const struct region_rule *rule_of(const struct region_table *table, struct span prefix)
+{
+    for (size_t i = 0; i < table->n_rules; i++)
+        if (span_equal(table->rules[i].prefix, prefix))
+            return &table->rules[i];
+    return NULL;
+}
+
+static bool has_urls(const struct region_info *info, const struct region_change *c)
+{
+    bool same = info->n_urls == c->n_urls;
+    for (size_t i = 0; same && i < c->n_urls; i++)
+        same = span_equal(info->urls[i], c->urls[i]);
+    return same;
+}
+
+static bool in_force(const struct region *r, const struct region_change *c)
+{
+    const struct region_table *table = region_active_table(r);
+    const struct region_rule *rule = rule_of(table, c->prefix);
+    int place = region_find(table, c->name);
+    switch (c->kind) {
+    case REGION_CHANGE_ADD:
+    case REGION_CHANGE_URLS:
+        return place >= 0 && has_urls(&table->regions[place], c);
+    case REGION_CHANGE_REMOVE:
+        return place < 0;
+    case REGION_CHANGE_RULE:
+        return rule && rule->kind == c->rule_kind;
+    case REGION_CHANGE_ACCEPT:
+        return table->accepted_ms >= (int64_t)c->id;
+    case REGION_CHANGE_REJOIN:
+        return !regions_removal_reason(r->n->machine.regions);
+    default:
+        return true;
+    }
+}
+
+static void change_withdrawn(struct region *r, struct region_task_run *t)
+{
+    (void)r;
+    end_task(t, ERR_REGION_FOREIGN);
+}
+
+/* Reports which region the change is waiting for. A new region that belongs to another federation
+ * or has another name will never confirm, so that proposal is withdrawn. */
+static void explain_awaited_region(struct region *r, struct region_task_run *t)
+{
+    const struct region_table *next = regions_proposed(r->n->machine.regions);
+    uint32_t awaited = regions_unconfirmed(r->n->machine.regions);
+    for (size_t i = 0; next && i < next->n_regions; i++) {
+        const struct remote *x = awaited >> i & 1 ? remote_find(r, next->regions[i].name) : NULL;
+        if (!x)
+            continue;
+        EXPLAIN(t, "the change waits for %s%s%s", x->channel.name, x->error[0] ? ": " : "",
+                x->error);
+        if (span_equal(x->name, t->task.change.name) && !x->listed_ms &&
+            (x->refusal == FEED_REFUSED_FEDERATION || x->refusal == FEED_REFUSED_REGION)) {
+            struct region_change withdraw = { .kind = REGION_CHANGE_WITHDRAW };
+            t->proposed = propose_change(r, &withdraw, &t->proposer.ticket);
+            set_step(r, t, change_withdrawn);
+        }
+    }
+}
+
+static void change_confirm(struct region *r, struct region_task_run *t)
+{
+    const struct regions *table = r->n->machine.regions;
+    struct span by = SPAN_NONE;
+    enum err refused = regions_last_refusal(table, &by);
+    if (epoch_of(r) > t->epoch && in_force(r, &t->task.change)) {
+        set_step(r, t, await_adoption);
+    } else if (regions_proposed(table) || t->task.change.kind == REGION_CHANGE_REJOIN) {
+        explain_awaited_region(r, t);
+    } else if (refused != ERR_OK) {
+        EXPLAIN(t, "%.*s has refused: %s", SPAN_ARG(by), err_text(refused));
+        end_task(t, refused);
+    } else if (epoch_of(r) > t->epoch) { /* another region's change came first */
+        set_step(r, t, change_begin);
+    } else {
+        EXPLAIN(t, "the change was withdrawn");
+        end_task(t, ERR_REGION_NOTHING);
+    }
+}
+
+static bool is_a_home(const struct region *r)
+{
+    const struct region_table *table = region_active_table(r);
+    for (size_t i = 0; i < table->n_rules; i++)
+        if (table->rules[i].kind == REGION_HOME &&
+            span_equal(region_rule_home(r, &table->rules[i]), region_own_name(r)))
+            return true;
+    return false;
+}
+
+static bool explain_existing_key(void *task, struct span key, const struct kv_version *v)
+{
+    struct region_task_run *t = task;
+    (void)v;
+    if (span_starts(key, t->task.change.prefix))
+        EXPLAIN(t, "%.*s has the key %.*s; declare the type for another prefix",
+                SPAN_ARG(t->task.change.prefix), SPAN_ARG(key));
+    return false;
+}
+
+/* Explains to the operator what prevents a new rule. */
+static void explain_rule(struct region *r, struct region_task_run *t, enum err e)
+{
+    const struct region_table *table = region_active_table(r);
+    struct span prefix = t->task.change.prefix;
+    if (e == ERR_REGION_TYPE_KEYS)
+        kv_scan(r->n->machine.kv, prefix, 0, explain_existing_key, t);
+    for (size_t i = 0; e == ERR_REGION_INSIDE && table && i < table->n_rules; i++) {
+        const struct region_rule *rule = &table->rules[i];
+        if (span_starts(prefix, rule->prefix) || span_starts(rule->prefix, prefix)) {
+            EXPLAIN(t, "%.*s has the policy %s, and keeps it", SPAN_ARG(rule->prefix),
+                    rule->kind == REGION_HOME ? "home" : region_type_name(rule->type));
+            return;
+        }
+    }
+}
+
+static void change_logged(struct region *r, struct region_task_run *t)
+{
+    enum err e = t->proposed;
+    bool early = region_now(r) - t->begun_ms < RETRY_MS;
+    t->proposed = ERR_OK;
+    if (e == ERR_OK && t->task.change.kind != REGION_CHANGE_WITHDRAW) {
+        set_step(r, t, change_confirm);
+    } else if (e == ERR_REGION_SELF && is_a_home(r) && !t->task.change.force) {
+        end_task(t, ERR_REGION_HOME);
+    } else if (e == ERR_REGION_SELF && !regions_drained(r->n->machine.regions)) {
+        propose(r, t, REGION_DO_DRAIN, true, change_begin);
+    } else if (e == ERR_REGION_SELF || (early && (e == ERR_REGION_PENDING || e == ERR_LEVEL))) {
+        EXPLAIN(t, "%s; run the command again", err_text(e));
+        t->not_before_ms = region_now(r) + 2 * TICK_MS;
+        set_step(r, t, change_begin);
+    } else {
+        explain_rule(r, t, e);
+        end_task(t, e);
+    }
+}
+
+static void change_begin(struct region *r, struct region_task_run *t)
+{
+    t->epoch = epoch_of(r);
+    t->proposed = propose_change(r, &t->task.change, &t->proposer.ticket);
+    set_step(r, t, change_logged);
+}
+
+static void fill_own_urls(struct region *r, struct region_task_run *t)
+{
+    const struct cluster *cluster = replica_cluster(r->n);
+    struct span *urls = ARENA_ARRAY(&t->arena, struct span, REGION_URLS_MAX);
+    size_t count = 0;
+    for (size_t i = 0; i < cluster->n && count < REGION_URLS_MAX; i++) {
+        const struct member *m = &cluster->members[i];
+        bool self = m->id == r->n->header.member_id;
+        urls[count++] =
+            arena_copy(&t->arena, self ? span_text(replica_peer_url(r->n)) : m->info.peer_url);
+    }
+    t->task.change.urls = urls;
+    t->task.change.n_urls = count;
+}
+
+static void change_check(struct region *r, struct region_task_run *t)
+{
+    struct region_change *c = &t->task.change;
+    struct tcp_address a;
+    if (c->kind == REGION_CHANGE_FOUND && !lines_have_listener(r->n)) {
+        end_task(t, ERR_REGION_NO_ADDRESS);
+        return;
+    }
+    if (c->kind == REGION_CHANGE_FOUND)
+        c->id = loop_random() | 1;
+    if (!c->n_urls && (c->kind == REGION_CHANGE_FOUND ||
+                       (c->kind == REGION_CHANGE_URLS && span_equal(c->name, region_own_name(r)))))
+        fill_own_urls(r, t);
+    set_step(r, t, change_begin);
+    for (size_t i = 0; i < c->n_urls; i++)
+        if (tcp_parse(arena_text(&t->arena, c->urls[i]), &a, NULL) != ERR_OK || !a.host[0] ||
+            strcmp(a.host, "0.0.0.0") == 0 || strcmp(a.host, "::") == 0) {
+            EXPLAIN(t, "other regions cannot call \"%.*s\": give host:port", SPAN_ARG(c->urls[i]));
+            end_task(t, ERR_REGION_URLS);
+        }
+}
+
+/* ---- draining, rejoining, clocks ---- */
+
+static void drain_wait(struct region *r, struct region_task_run *t)
+{
+    for (size_t i = 0; i < r->remotes.n; i++) {
+        uint64_t missing = remote_unconfirmed(r, r->remotes.items[i]->name);
+        if (missing) {
+            EXPLAIN(t, "%s has yet to confirm %llu records", r->remotes.items[i]->channel.name,
+                    (unsigned long long)missing);
+            return;
+        }
+    }
+    if (is_a_home(r))
+        EXPLAIN(t, "this region is still a home: move it with confman region home PREFIX REGION");
+    end_task(t, ERR_OK);
+}
+
+static void drain_begin(struct region *r, struct region_task_run *t)
+{
+    propose(r, t, REGION_DO_DRAIN, true, drain_wait);
+}
+
+static const struct channel *find_split_channel(const struct region *r, struct span region)
+{
+    for (size_t i = 0; i < r->channels.n; i++) {
+        const struct channel *c = r->channels.items[i];
+        if (c->word_err == ERR_REGION_SPLIT && (!region.len || span_is(region, c->name)))
+            return c;
+    }
+    return NULL;
+}
+
+static void rejoin_propose(struct region *r, struct region_task_run *t)
+{
+    t->task.change = (struct region_change){ .kind = REGION_CHANGE_REJOIN };
+    if (regions_removal_reason(r->n->machine.regions))
+        set_step(r, t, change_begin);
+    else if (regions_drained(r->n->machine.regions))
+        propose(r, t, REGION_DO_DRAIN, false, await_adoption);
+    else
+        set_step(r, t, await_adoption);
+}
+
+static void rejoin_begin(struct region *r, struct region_task_run *t)
+{
+    const struct channel *c = find_split_channel(r, t->task.region);
+    if (t->task.region.len && !c && !remote_find(r, t->task.region)) {
+        end_task(t, ERR_REGION_UNKNOWN);
+        return;
+    }
+    if (t->task.region.len)
+        region_sync_trust(r->sync, t->task.region);
+    if (c) {
+        struct region_command word = { .kind = REGION_DO_GOSSIP,
+                                       .flag = true,
+                                       .bytes = buf_all(&c->word) };
+        t->proposed = region_propose_with_proof(r, word, c->federation, &t->proposer.ticket);
+    }
+    set_step(r, t, rejoin_propose);
+}
+
+static void accept_begin(struct region *r, struct region_task_run *t)
+{
+    int64_t held_ms = receivers_newest_held_ms(r);
+    int64_t own_ms = region_hlc_ms(region_last_hlc(r->n->machine.region));
+    int64_t ms = held_ms > own_ms ? held_ms : own_ms;
+    if (!region_hold_ms(r->n->machine.region, region_hlc(ms), loop_wall_ms(r->n->loop))) {
+        EXPLAIN(t, "no record here is ahead of the clock; if an alarm says so, run this in the "
+                   "region that it names");
+        end_task(t, ERR_REGION_THERE);
+        return;
+    }
+    t->task.change = (struct region_change){ .kind = REGION_CHANGE_ACCEPT,
+                                             .id = (uint64_t)ms + REGION_AHEAD_MS };
+    set_step(r, t, change_begin);
+}
+
+static void restamp_wait(struct region *r, struct region_task_run *t)
+{
+    const struct regions *table = r->n->machine.regions;
+    if (regions_origin(table) != t->origin && !regions_renewing(table))
+        set_step(r, t, await_adoption);
+    else
+        explain_awaited_region(r, t);
+}
+
+static void restamp_begin(struct region *r, struct region_task_run *t)
+{
+    t->origin = regions_origin(r->n->machine.regions);
+    if (fence_blocks_writes(r))
+        end_task(t, ERR_REGION_CLOCK_SKEW);
+    else
+        propose(r, t, REGION_DO_RESTAMP, false, restamp_wait);
+}
+
+/* ---- homes ---- */
+
+static void home_wait(struct region *r, struct region_task_run *t)
+{
+    const struct region_rule *rule = rule_of(region_active_table(r), t->task.prefix);
+    if (!rule) {
+        end_task(t, ERR_REGION_RULE);
+        return;
+    }
+    struct region_home home = regions_home_of(r->n->machine.regions, rule);
+    if (span_equal(home.region, t->task.region) && !home.handed.len)
+        end_task(t, ERR_OK);
+    else
+        EXPLAIN(t, "%.*s has not taken the home yet", SPAN_ARG(t->task.region));
+}
+
+static void home_begin(struct region *r, struct region_task_run *t)
+{
+    bool here = span_equal(t->task.region, region_own_name(r));
+    struct region_move m = { REGION_MOVE_HAND, t->task.prefix, t->task.region };
+    const struct remote *x = remote_find(r, t->task.region);
+    if (!rule_of(region_active_table(r), t->task.prefix) ||
+        region_find(region_active_table(r), t->task.region) < 0) {
+        end_task(t, x || here ? ERR_REGION_RULE : ERR_REGION_UNKNOWN);
+        return;
+    }
+    /* No region could write after the move. */
+    if (!here && (!remote_is_alive(r, x) || x->state == FEED_DRAINED)) {
+        end_task(t, remote_is_alive(r, x) ? ERR_REGION_DRAINED : ERR_REGION_UNREACHABLE);
+        return;
+    }
+    if (here && t->task.force)
+        m = (struct region_move){ .kind = REGION_MOVE_FORCE, .prefix = t->task.prefix };
+    t->proposed = region_propose_move(r, &m, &t->proposer.ticket);
+    set_step(r, t, home_wait);
+}
+
+/* ---- repairs ---- */
+
+static void repair_wait(struct region *r, struct region_task_run *t)
+{
+    struct region_sync_status s = region_sync_status(r->sync);
+    t->result.compared = s.repairs - t->repairs;
+    t->result.mended = region_counts(r->n->machine.region).repaired - t->repaired;
+    if (!r->term)
+        end_task(t, ERR_LEADER_CHANGED);
+    else if (s.repairing)
+        EXPLAIN(t, "the comparison goes on");
+    else
+        end_task(t, t->result.compared || !r->remotes.n ? ERR_OK : ERR_REGION_UNREACHABLE);
+}
+
+static void repair_begin(struct region *r, struct region_task_run *t)
+{
+    const struct remote *x = remote_find(r, t->task.region);
+    if (t->task.region.len && !remote_is_alive(r, x)) {
+        end_task(t, x ? ERR_REGION_UNREACHABLE : ERR_REGION_UNKNOWN);
+        return;
+    }
+    t->repairs = region_sync_status(r->sync).repairs;
+    t->repaired = region_counts(r->n->machine.region).repaired;
+    region_sync_repair(r->sync, t->task.region);
+    r->sync_due = true;
+    set_step(r, t, repair_wait);
+}
+
+/* ---- drills ---- */
+
+static uint64_t count_own_records(const struct region *r)
+{
+    uint64_t count = 0;
+    for (size_t i = 0; i < region_active_table(r)->n_groups; i++)
+        count += region_last_applied(r, region_active_table(r)->groups[i].id,
+                                     regions_origin(r->n->machine.regions));
+    return count;
+}
+
+static void list_homes(const struct region *r, const char *label, bool own, struct buf *out)
+{
+    enum { SHOWN = 3, PREFIX_SHOWN = 40 };
+    const struct region_table *table = region_active_table(r);
+    size_t count = 0;
+    for (const struct region_rule *x = table->rules; x < table->rules + table->n_rules; x++)
+        if (x->kind == REGION_HOME && region_in_group(table, region_own_name(r), x->group) &&
+            span_equal(region_rule_home(r, x), region_own_name(r)) == own && count++ < SHOWN)
+            buf_format(out, "%s %.*s", count == 1 ? label : "",
+                       x->prefix.len < PREFIX_SHOWN ? (int)x->prefix.len : PREFIX_SHOWN,
+                       (const char *)x->prefix.data);
+    if (count > SHOWN)
+        buf_format(out, " and %zu more", count - SHOWN);
+}
+
+/* Returns the first region whose data here is more than `ms` stale, or NULL. */
+static const struct remote *find_stale_region(const struct region *r, int64_t ms)
+{
+    for (size_t i = 0; i < r->remotes.n; i++) {
+        const struct remote *x = r->remotes.items[i];
+        for (size_t k = 0; k < region_active_table(r)->n_groups; k++) {
+            uint32_t group = region_active_table(r)->groups[k].id;
+            if (region_in_group(region_active_table(r), x->name, group) &&
+                region_in_group(region_active_table(r), region_own_name(r), group) &&
+                region_staleness_ms(r->n, x->name, group) > ms)
+                return x;
+        }
+    }
+    return NULL;
+}
+
+static void drill_report(struct region *r, struct region_task_run *t)
+{
+    const struct remote *x = find_stale_region(r, region_now(r) - t->step_ms);
+    if (x) {
+        EXPLAIN(t, "the drill is over, but writes of %s are still missing", x->channel.name);
+        return;
+    }
+    EXPLAIN(t,
+            "%.*s was cut off for %lld s and caught up in %.1f s. Writes that only it had: %llu; "
+            "requests that it refused: %llu; new conflicts: %llu%.*s",
+            SPAN_ARG(region_own_name(r)), (long long)t->task.drill_ms / 1000,
+            (double)(region_now(r) - t->step_ms) / 1000, (unsigned long long)t->exposed,
+            (unsigned long long)(r->refused + r->refused_by_followers - t->refused),
+            (unsigned long long)(region_counts(r->n->machine.region).conflicts - t->conflicts),
+            SPAN_ARG(t->homes));
+    slog(SLOG_INFO, "the drill is over", "report=%s", slog_quote(t->detail));
+    end_task(t, ERR_OK);
+}
+
+static void drill_wait(struct region *r, struct region_task_run *t)
+{
+    if (r->term && region_now(r) < r->drill_until_ms)
+        return;
+    r->drill_until_ms = r->heartbeat_ms = 0;
+    t->exposed = count_own_records(r) - t->exposed;
+    if (r->term)
+        set_step(r, t, drill_report);
+    else
+        end_task(t, ERR_LEADER_CHANGED);
+}
+
+static void drill_begin(struct region *r, struct region_task_run *t)
+{
+    if (region_now(r) < r->drill_until_ms || find_stale_region(r, REGION_AWAY_MS)) {
+        EXPLAIN(t, "a drill begins only while all regions are heard and no other one runs");
+        end_task(t, ERR_REGION_UNREACHABLE);
+        return;
+    }
+    buf_reset(&r->scratch);
+    list_homes(r, "; it could not write", false, &r->scratch);
+    list_homes(r, "; the other regions could not write", true, &r->scratch);
+    t->homes = arena_copy(&t->arena, buf_all(&r->scratch));
+    t->exposed = count_own_records(r);
+    t->refused = r->refused + r->refused_by_followers;
+    t->conflicts = region_counts(r->n->machine.region).conflicts;
+    r->drill_until_ms = region_now(r) + t->task.drill_ms;
+    r->heartbeat_ms = 0;
+    slog(SLOG_WARN, "a drill cuts this region off", "ms=%lld", (long long)t->task.drill_ms);
+    set_step(r, t, drill_wait);
+}
+
+/* ---- running tasks ---- */
+
+static void begin_task(struct region *r, struct region_task_run *t)
+{
+    static task_step *const first[] = {
+        [REGION_TASK_CHANGE] = change_check,       [REGION_TASK_DRAIN] = drain_begin,
+        [REGION_TASK_HOME] = home_begin,           [REGION_TASK_REPAIR] = repair_begin,
+        [REGION_TASK_ACCEPT_CLOCK] = accept_begin, [REGION_TASK_RESTAMP] = restamp_begin,
+        [REGION_TASK_REJOIN] = rejoin_begin,       [REGION_TASK_DRILL] = drill_begin,
+    };
+    bool founds = t->task.kind == REGION_TASK_CHANGE && t->task.change.kind == REGION_CHANGE_FOUND;
+    if (founds || (r->term && region_active_table(r)))
+        set_step(r, t, first[t->task.kind]);
+    else if (!region_active_table(r))
+        end_task(t, ERR_REGION_NONE);
+    else if (!replica_leads(r->n))
+        end_task(t, ERR_NO_LEADER);
+}
+
+struct region_task_run *region_task_start(struct node *n, const struct region_task *task,
+                                          region_task_callback *done, void *context)
+{
+    static const struct ticket_ops ops = { .replied = replied };
+    struct region *r = n->state.region;
+    struct region_task_run *t = mem_alloc(&n->alloc, sizeof(*t));
+    *t = (struct region_task_run){ .proposer = { { .ops = &ops }, r },
+                                   .task = *task,
+                                   .begun_ms = region_now(r),
+                                   .done = done,
+                                   .context = context };
+    arena_open(&t->arena, &n->alloc);
+    t->task.prefix = arena_copy(&t->arena, task->prefix);
+    t->task.region = arena_copy(&t->arena, task->region);
+    t->task.change = (struct region_change){ 0 };
+    set_step(r, t, begin_task);
+    if (task->kind == REGION_TASK_CHANGE) {
+        buf_reset(&r->scratch);
+        region_change_encode(&task->change, &r->scratch);
+        struct span copy = arena_copy(&t->arena, buf_all(&r->scratch));
+        if (region_change_decode(copy, &t->arena, &t->task.change) != ERR_OK)
+            end_task(t, ERR_BAD_REQUEST);
+    }
+    VEC_PUSH(&r->tasks, &n->alloc, t);
+    return t;
+}
+
+void region_task_cancel(struct node *n, struct region_task_run *t)
+{
+    t->done = NULL;
+    region_wake(n->state.region, 0);
+}
+
+static void advance(struct region *r, struct region_task_run *t)
+{
+    task_step *step = t->step;
+    bool late = region_now(r) - t->begun_ms >= t->task.timeout_ms || r->n->state.stopping;
+    if (t->proposed != ERR_OK && step != change_logged) {
+        end_task(t, t->proposed);
+    } else if (region_now(r) >= t->not_before_ms) {
+        t->detail[0] = 0;
+        step(r, t);
+    }
+    if (late && t->step == step) /* only a step that is waiting can time out */
+        end_task(t, step == await_adoption ? ERR_OK : ERR_REGION_WAITING);
+}
+
+static void task_free(struct region *r, struct region_task_run *t)
+{
+    arena_close(&t->arena);
+    mem_free(&r->n->alloc, t, sizeof(*t));
+}
+
+void tasks_work(struct region *r)
+{
+    for (size_t i = r->tasks.n; i-- > 0;) {
+        struct region_task_run *t = r->tasks.items[i];
+        if (t->step && !t->proposer.ticket.waiting)
+            advance(r, t);
+        if (t->step)
+            continue;
+        CHECK(!t->proposer.ticket.waiting);
+        r->tasks.items[i] = r->tasks.items[--r->tasks.n];
+        t->result.detail = t->detail;
+        t->result.epoch = epoch_of(r);
+        if (t->done)
+            t->done(t->context, &t->result);
+        task_free(r, t);
+    }
+}
+
+void tasks_close(struct region *r)
+{
+    for (size_t i = 0; i < r->tasks.n; i++)
+        task_free(r, r->tasks.items[i]);
+    VEC_CLOSE(&r->tasks, &r->n->alloc);
+}

@@ -1,0 +1,134 @@
+/* Work that runs every second: trimming the outbox and the conflicts, taking over lost homes, and
+ * updating the seal key's proof. */
+#include "node/replication/replication_int.h"
+#include "core/keys/keys.h"
+#include "core/txn/txn.h"
+#include "node/secrets/secrets.h"
+
+enum { CONFLICTS_STEP = 4000, CONFLICTS_STEPS = 16, HOUR_MS = 3600 * 1000 };
+
+/* ---- homes ---- */
+
+struct span region_rule_home(const struct region *r, const struct region_rule *rule)
+{
+    struct region_home home = regions_home_of(r->n->machine.regions, rule);
+    return home.handed.len ? home.handed : home.region;
+}
+
+enum err region_propose_move(struct region *r, const struct region_move *m, struct ticket *t)
+{
+    if (fence_blocks_writes(r))
+        return ERR_REGION_CLOCK_SKEW;
+    buf_reset(&r->scratch);
+    region_move_encode(m, &r->scratch);
+    struct region_command c = { .kind = REGION_DO_MOVE, .bytes = buf_all(&r->scratch) };
+    return region_propose(r, &c, t);
+}
+
+static bool majority_lost_contact(const struct region *r, const struct region_table *t, int place)
+{
+    int64_t seconds = r->n->params.region_failover_seconds;
+    size_t missing = 1;
+    if (seconds && seconds < REGION_AWAY_MS / 1000)
+        seconds = REGION_AWAY_MS / 1000;
+    if (!seconds || region_silent_ms(r->n, t->regions[place].name) <= seconds * 1000)
+        return false;
+    for (size_t i = 0; i < t->n_regions; i++) {
+        const struct remote *x = remote_find(r, t->regions[i].name);
+        missing += remote_is_alive(r, x) && x->epoch == t->epoch &&
+                   x->silences_s[place] >= (uint64_t)seconds;
+    }
+    return missing > t->n_regions / 2;
+}
+
+/* True if this region should take over a lost home. The successor is the first eligible region in
+ * the table. It waits until it has caught up with the others, because one of them may already have
+ * taken over, or may have the old home's last writes. */
+static bool is_successor(const struct region *r, uint32_t group, uint64_t old, bool removed)
+{
+    const struct region_table *t = region_active_table(r);
+    int self = region_find(t, region_own_name(r));
+    for (size_t i = 0; i < t->n_regions; i++) {
+        const struct remote *x = remote_find(r, t->regions[i].name);
+        if (!x || !region_in_group(t, x->name, group) ||
+            region_now(r) - x->heard_ms > REGION_AWAY_MS)
+            continue;
+        if (((int)i < self && x->state == FEED_UP && (removed || x->takes_homes)) ||
+            region_staleness_ms(r->n, x->name, group) > REGION_AWAY_MS ||
+            remote_applied_number(x, group, old) > region_last_applied(r, group, old))
+            return false;
+    }
+    return region_in_group(t, region_own_name(r), group);
+}
+
+static void take_over_lost_homes(struct region *r, const struct region_table *t)
+{
+    for (size_t i = 0; i < t->n_rules; i++) {
+        const struct region_rule *rule = &t->rules[i];
+        struct span home = region_rule_home(r, rule);
+        int place = region_find(t, home);
+        if (rule->kind != REGION_HOME || (place >= 0 && !majority_lost_contact(r, t, place)) ||
+            !is_successor(r, rule->group, place < 0 ? 0 : t->regions[place].origin, place < 0))
+            continue;
+        struct region_move m = { .kind = REGION_MOVE_FORCE, .prefix = rule->prefix };
+        if (region_propose_move(r, &m, NULL) == ERR_OK)
+            slog(SLOG_WARN, "this region takes over a home that is lost", "prefix=%s from=%.*s",
+                 slog_quote(arena_text(&r->n->turn, rule->prefix)), SPAN_ARG(home));
+    }
+}
+
+/* ---- conflicts ---- */
+
+int64_t region_conflict_count(const struct region *r)
+{
+    return kv_count(r->n->machine.kv, keys_prefix(KEYS_CONFLICT), keys_end(KEYS_CONFLICT));
+}
+
+static void trim_conflicts(struct region *r)
+{
+    struct node *n = r->n;
+    struct kv_range range = { .key = keys_prefix(KEYS_CONFLICT),
+                              .range_end = keys_end(KEYS_CONFLICT) };
+    int64_t excess = region_conflict_count(r) - n->params.region_conflicts_max;
+    for (int i = 0; i < CONFLICTS_STEPS && excess > 0; i++, excess -= CONFLICTS_STEP) {
+        struct kv_range_result oldest;
+        struct txn t = { .arena = &n->turn };
+        range.limit = (excess < CONFLICTS_STEP ? excess : CONFLICTS_STEP) + 1;
+        if (kv_range(n->machine.kv, &range, &n->turn, &oldest) != ERR_OK || oldest.n < 2)
+            return;
+        txn_delete(&t, range.key, kv_key(oldest.items[oldest.n - 1]));
+        if (replica_propose_txn(n, &t) != ERR_OK)
+            return;
+        n->metrics.region_conflicts_dropped += oldest.n - 1;
+        range.key = kv_key(oldest.items[oldest.n - 1]);
+    }
+}
+
+/* ---- the periodic entry point ---- */
+
+static void leader_upkeep(struct region *r, const struct region_table *t)
+{
+    uint64_t proof = secrets_seal_proof(r->n, t->federation);
+    struct region_command clock = { .kind = REGION_DO_CLOCK };
+    if (proof != r->proof && region_propose_with_proof(r, clock, t->federation, NULL) == ERR_OK)
+        r->proof = proof;
+    if (r->state == FEED_UP || r->state == FEED_JOINING)
+        take_over_lost_homes(r, t);
+    trim_conflicts(r);
+}
+
+void region_upkeep(struct region *r)
+{
+    struct node *n = r->n;
+    struct outbox_limits bounds = { loop_wall_ms(n->loop), n->params.region_log_hours * HOUR_MS,
+                                    (uint64_t)n->params.region_log_bytes };
+    outbox_trim(&r->outbox, n->machine.region, &bounds);
+    buf_shrink(&r->scratch, KEEP_BYTES);
+    for (size_t i = 0; i < r->channels.n; i++)
+        r->channels.items[i]->word_due = r->channels.items[i]->source_due = true;
+    if (r->term && region_active_table(r))
+        leader_upkeep(r, region_active_table(r));
+    else
+        r->proof = 0;
+    alarms_check(r);
+}

@@ -1,0 +1,209 @@
+/* /v1/regions: authorizes the caller, forwards the request to the leader of the region that must
+ * act on it, and runs it there. */
+#include "io/tcp/tcp.h"
+#include "node/config/config.h"
+#include "node/routing/routing_int.h"
+
+enum {
+    FORWARD_TIMEOUT_MS = 2000
+}; /* after this timeout, status and what-if-lost use local knowledge */
+
+struct task {
+    struct work work;
+    struct call *call;
+    struct region_task_run *running;
+};
+
+/* The URL of a webhook may contain credentials, so a body that has one is left out. */
+static void audit(struct call *call, enum err e)
+{
+    const struct region_rest_request *a = call->rest->regions;
+    const struct http_request *r = &call->http;
+    const char *const names[] = { "method", "path", "query", a->webhook.len ? "prefix" : "body" };
+    const struct span values[] = { r->method, r->path, r->query,
+                                   a->webhook.len ? a->prefix : r->body };
+    audit_read(call, "region", names, values, sizeof(names) / sizeof(*names), e);
+}
+
+static void on_task_done(void *context, const struct region_result *result)
+{
+    struct task *t = context;
+    struct call *call = t->call;
+    struct json_answer a;
+    work_end(call, &t->work);
+    audit(call, result->err);
+    if (result->err != ERR_OK) {
+        call_refuse_http(call, result->err, result->detail[0] ? result->detail : NULL);
+        return;
+    }
+    struct jsonw *w = answer_begin(call, &a);
+    answer_number(w, "epoch", (int64_t)result->epoch);
+    answer_text(w, "detail", span_text(result->detail));
+    if (call->rest->regions->verb == REGIONS_REPAIR) {
+        answer_number(w, "compared", (int64_t)result->compared);
+        answer_number(w, "mended", (int64_t)result->mended);
+    }
+    answer_end(call, &a);
+}
+
+static void on_call_gone(struct call *call)
+{
+    audit(call, ERR_REGION_WAITING);
+    region_task_cancel(call->node, ((struct task *)call->work)->running);
+}
+
+static const struct work_ops running = { .gone = on_call_gone };
+
+static struct region_change change_of(const struct region_rest_request *a,
+                                      const struct region_table *t)
+{
+    struct region_change c = { .name = a->name, .force = a->force };
+    if (a->verb == REGIONS_ADD) {
+        c.kind = !t                                          ? REGION_CHANGE_FOUND
+                 : region_find(t, a->name) < 0 || !a->n_list ? REGION_CHANGE_ADD
+                                                             : REGION_CHANGE_URLS;
+        c.urls = a->list;
+        c.n_urls = a->n_list;
+    } else if (a->verb == REGIONS_SHARE) {
+        c.kind = REGION_CHANGE_RULE;
+        c.prefix = a->prefix;
+        c.rule_kind = a->kind;
+        c.rule_type = a->type;
+        c.webhook = a->webhook;
+        c.names = a->list;
+        c.n_names = a->n_list;
+    } else {
+        c.kind = a->verb == REGIONS_REMOVE ? REGION_CHANGE_REMOVE : REGION_CHANGE_WITHDRAW;
+    }
+    return c;
+}
+
+static void run_task(struct call *call)
+{
+    static const enum region_task_kind kinds[] = {
+        [REGIONS_ADD] = REGION_TASK_CHANGE,      [REGIONS_REMOVE] = REGION_TASK_CHANGE,
+        [REGIONS_SHARE] = REGION_TASK_CHANGE,    [REGIONS_WITHDRAW] = REGION_TASK_CHANGE,
+        [REGIONS_DRAIN] = REGION_TASK_DRAIN,     [REGIONS_HOME] = REGION_TASK_HOME,
+        [REGIONS_REPAIR] = REGION_TASK_REPAIR,   [REGIONS_REJOIN] = REGION_TASK_REJOIN,
+        [REGIONS_RESTAMP] = REGION_TASK_RESTAMP, [REGIONS_ACCEPT_CLOCK] = REGION_TASK_ACCEPT_CLOCK,
+        [REGIONS_DRILL] = REGION_TASK_DRILL,
+    };
+    const struct region_rest_request *a = call->rest->regions;
+    struct region_task task = { .kind = kinds[a->verb],
+                                .change = change_of(a, regions_table(call->node->machine.regions)),
+                                .prefix = a->prefix,
+                                .region = a->name,
+                                .force = a->force,
+                                .drill_ms = a->drill_s * 1000,
+                                .timeout_ms = a->wait_ms };
+    struct task *t = ARENA_NEW(&call->arena, struct task);
+    t->call = call;
+    t->running = region_task_start(call->node, &task, on_task_done, t);
+    work_begin(call, &t->work, &running);
+}
+
+static void run_here(struct call *call)
+{
+    enum region_verb verb = call->rest->regions->verb;
+    if (verb == REGIONS_STATUS)
+        regions_respond_status(call);
+    else if (verb == REGIONS_WHAT_IF_LOST)
+        regions_respond_what_if_lost(call);
+    else
+        run_task(call);
+}
+
+static void on_forward_response(struct regional *x)
+{
+    bool known_here = x->call->rest->regions->verb == REGIONS_WHAT_IF_LOST ||
+                      span_equal(x->target, regions_self(x->call->node->machine.regions));
+    if (x->reads && known_here && (!x->answer || x->answer->status >= 500)) {
+        x->answerer = SPAN_NONE;
+        run_here(x->call);
+    } else {
+        forward_finish(x);
+    }
+}
+
+/* Returns the region that must execute the request. */
+static struct span actor_of(const struct regions *regions, const struct region_rest_request *a)
+{
+    const struct region_table *t = regions_table(regions);
+    if (a->verb == REGIONS_DRAIN || a->verb == REGIONS_DRILL || a->verb == REGIONS_WHAT_IF_LOST ||
+        (a->verb == REGIONS_STATUS && a->name.len) || (a->verb == REGIONS_REMOVE && !a->force) ||
+        (a->verb == REGIONS_HOME && a->force))
+        return a->name;
+    for (size_t i = 0; a->verb == REGIONS_HOME && i < t->n_rules; i++)
+        if (span_equal(t->rules[i].prefix, a->prefix) && t->rules[i].kind == REGION_HOME)
+            return regions_home_of(regions, &t->rules[i]).region;
+    return regions_self(regions);
+}
+
+static void dispatch(struct call *call)
+{
+    const struct region_rest_request *a = call->rest->regions;
+    struct node *n = call->node;
+    struct regional *x = regional_of(call);
+    struct span actor = actor_of(n->machine.regions, a);
+    bool here = span_equal(actor, regions_self(n->machine.regions));
+    if (!here && region_find(regions_table(n->machine.regions), actor) < 0)
+        regional_refuse(call, ERR_REGION_UNKNOWN, "region %.*s", TEXT(actor));
+    else if (here && (replica_leads(n) || !replica_leader(n)))
+        run_here(call);
+    else
+        forward_call(x, actor, x->reads ? FORWARD_TIMEOUT_MS : a->wait_ms + FORWARD_TIMEOUT_MS,
+                     on_forward_response);
+}
+
+static bool has_valid_peers(struct call *call)
+{
+    const struct region_rest_request *a = call->rest->regions;
+    struct tcp_address address;
+    for (size_t i = 0; a->verb == REGIONS_ADD && i < a->n_list; i++)
+        if (tcp_parse(arena_text(&call->arena, a->list[i]), &address, NULL) != ERR_OK ||
+            !address.host[0] || !address.port[0])
+            return false;
+    return true;
+}
+
+static void run(struct call_request *request)
+{
+    struct call *call = request->call;
+    enum region_verb verb = call->rest->regions->verb;
+    call_leave(request); /* Forwarding and tasks do their own waiting. */
+    if (!has_valid_peers(call))
+        call_end(call, ERR_REGION_URLS);
+    else if (!merging_webhook_is_allowed(call->rest->regions->webhook, &call->arena))
+        call_refuse_http(call, ERR_BAD_REQUEST, "/webhook: must be https, or http to this machine");
+    else if (verb == REGIONS_EXPLAIN && call->node->machine.regions)
+        traffic_explain(call);
+    else if (verb >= REGIONS_CONFLICTS && verb <= REGIONS_DISCARD)
+        conflicts_begin(call);
+    else if (regions_table(call->node->machine.regions))
+        dispatch(call);
+    else if (verb == REGIONS_STATUS || verb == REGIONS_ADD)
+        run_here(call);
+    else
+        call_end(call, ERR_REGION_NONE);
+}
+
+/* Operators need these routes most when a region is in trouble, so they need no quorum, and only
+ * conflicts and explanations are counted. A restore is counted as the write that it makes. */
+void regions_admin_handle(struct call *call)
+{
+    static const struct call_ops ops = { .run = run };
+    static const struct call_resource user = { .verb = CALL_USER }, admin = { .verb = CALL_ADMIN };
+    enum region_verb verb = call->rest->regions->verb;
+    if (verb == REGIONS_HEALTH) {
+        traffic_health(call);
+        return;
+    }
+    struct call_request *request = ARENA_NEW(&call->arena, struct call_request);
+    request->ops = &ops;
+    request->resources = verb >= REGIONS_WHAT_IF_LOST ? &admin : &user;
+    request->n_resources = 1;
+    request->consistency = CALL_LOCAL;
+    request->unmetered = verb != REGIONS_CONFLICTS && verb != REGIONS_CONFLICT &&
+                         verb != REGIONS_DISCARD && verb != REGIONS_EXPLAIN;
+    call_submit(call, request);
+}

@@ -1,0 +1,130 @@
+/* Makes a request wait for a read index when routing it by an outdated region table could violate
+ * its consistency level. A member that is restarting or lagging may have an old table, or none, and
+ * cannot detect that from its own state.
+ *
+ * Forwarded requests do not wait: the other region routes them again, and forwarding must keep
+ * working while this region has no leader. */
+#include "node/routing/routing_int.h"
+
+struct barrier {
+    struct work work;
+    void (*resume)(struct call *call);
+};
+
+void barrier_note_progress(struct node *n)
+{
+    struct federation *f = n->state.federation;
+    f->caught_up = f->caught_up || (!transfer_loading(n) && replica_is_caught_up(n));
+}
+
+void barrier_state_dropped(struct node *n)
+{
+    n->state.federation->caught_up = false;
+}
+
+static enum consistency consistency_of(const struct call *call)
+{
+    return call->rest && call->rest->consistency > call->consistency ? call->rest->consistency
+                                                                     : call->consistency;
+}
+
+/* True if the session has seen a region table that this member has not applied. */
+static bool session_is_ahead(const struct call *call)
+{
+    const struct region_table *t = regions_table(call->node->machine.regions);
+    for (size_t i = 0; call->regional && i < call->regional->session.n; i++)
+        if (!t || call->regional->session.items[i].epoch > t->epoch)
+            return true;
+    return false;
+}
+
+/* Without a leader, a bounded-staleness read that is too stale is rejected at once
+ * (call_apply_consistency). */
+static bool bounded_needs_leader(struct call *call)
+{
+    return call->bounded && !call_state_is_fresh(call) && replica_leader(call->node);
+}
+
+bool barrier_may_be_needed(const struct call *call)
+{
+    if (call->regional && call->regional->past_barrier)
+        return false;
+    return !call->node->state.federation->caught_up || consistency_of(call) >= CONSISTENCY_HOME ||
+           call->bounded || session_is_ahead(call);
+}
+
+static bool barrier_needed(const struct regional *probe)
+{
+    struct call *call = probe->call;
+    struct node *n = call->node;
+    enum consistency level = consistency_of(call);
+    bool forwarded =
+        probe->forwardable && region_place(n->machine.regions, probe->key).may == REGION_ELSEWHERE;
+    if (forwarded || (call->regional && call->regional->from_here))
+        return false;
+    /* The home may have moved, or the group may have gained regions. */
+    if (probe->reads && (level == CONSISTENCY_HOME || bounded_needs_leader(call)))
+        return true;
+    barrier_note_progress(n);
+    bool starting = !n->state.federation->caught_up;
+    /* A quorum is confirmed after the request has run, using the table at that time. */
+    if (probe->key.len)
+        return starting && level == CONSISTENCY_GLOBAL;
+    /* The key looks local, but its prefix may be shared by now. */
+    return level >= CONSISTENCY_HOME || session_is_ahead(call) ||
+           (starting && (!probe->reads || level == CONSISTENCY_SESSION));
+}
+
+static void leave_barrier(struct call *call)
+{
+    call->node->state.federation->n_at_barrier--;
+}
+
+static void on_read_index(struct call *call, enum err e)
+{
+    struct barrier *b = (struct barrier *)call->work;
+    leave_barrier(call);
+    work_end(call, &b->work);
+    if (e == ERR_TIMEOUT && quorum_wanted(call) && call->node->machine.regions)
+        e = ERR_QUORUM_UNREACHABLE; /* unlike a timeout, this guarantees that nothing was written */
+    if (e != ERR_OK) {
+        call_end(call, e);
+        return;
+    }
+    call->node->state.federation->caught_up = true;
+    if (call->rest)
+        call_prepare_rest(call);
+    b->resume(call);
+}
+
+bool barrier_begin(const struct regional *probe, void (*resume)(struct call *call))
+{
+    static const struct work_ops ops = { .read = on_read_index, .gone = leave_barrier };
+    struct call *call = probe->call;
+    struct node *n = call->node;
+    struct federation *f = n->state.federation;
+    if (!barrier_needed(probe))
+        return false;
+    if (!cluster_auth_is_loaded(n) || cluster_awaits_state(n)) {
+        call_end(call, ERR_UNHEALTHY);
+        return true;
+    }
+    /* A caller with invalid credentials is rejected later, whatever the table says. */
+    if (login_set_author(call, &(struct request){ .type = REQUEST_TXN }) != ERR_OK ||
+        replica_can_read_now(n))
+        return false;
+    call->ticket.needs_leader |= call->bounded;
+    if (ticket_lacks_leader(n, &call->ticket)) {
+        call_end(call, ERR_NO_LEADER);
+    } else if (f->n_at_barrier >= (size_t)n->params.pending_max) {
+        call_end(call, ERR_TOO_MANY_REQUESTS);
+    } else {
+        struct barrier *b = ARENA_NEW(&call->arena, struct barrier);
+        b->resume = resume;
+        regional_of(call)->past_barrier = true;
+        f->n_at_barrier++;
+        work_begin(call, &b->work, &ops);
+        forward_await_read_index(n, &call->ticket, 0);
+    }
+    return true;
+}

@@ -1,0 +1,237 @@
+/* /v1/conflicts: writes that lost against a concurrent write of another region. A caller can list
+ * the conflicts of keys that it may read, and restore or discard those of keys that it may
+ * write. */
+#include "core/keys/keys.h"
+#include "core/txn/txn.h"
+#include "node/routing/routing_int.h"
+
+enum {
+    SCAN_MAX = 2000,          /* conflicts examined for one page */
+    PAGE_BYTES_MAX = 4 << 20, /* a page ends with the conflict that reaches this size */
+};
+
+struct conflict {
+    struct work work;
+    struct span name; /* store key of the conflict record */
+    struct region_conflict of;
+};
+
+static struct span name_of(struct call *call, struct span id)
+{
+    struct span prefix = keys_prefix(KEYS_CONFLICT);
+    uint8_t *name = arena_zero(&call->arena, prefix.len + id.len);
+    memcpy(name, prefix.data, prefix.len);
+    if (id.len)
+        memcpy(name + prefix.len, id.data, id.len);
+    return span_of(name, prefix.len + id.len);
+}
+
+static enum err authorize(struct call *call, const struct region_conflict *c, bool writes)
+{
+    enum call_verb verb = writes ? CALL_PUT : CALL_READ;
+    return call_authorize(call, call_key(c->space == REGION_KEY ? verb : CALL_ADMIN, c->key));
+}
+
+/* True if the key still holds the winning write. A winning tombstone may have been dropped
+ * since. */
+static bool winner_is_current(const struct machine *m, const struct region_conflict *c)
+{
+    struct region_entry now = region_entry(m->region, c->key);
+    if (!now.version)
+        return c->won.deleted || !c->won.number;
+    return now.origin == c->won.origin && now.number == c->won.number;
+}
+
+/* ---- reading ---- */
+
+static void write_writer(struct jsonw *w, const char *name, const struct region_writer *x)
+{
+    jsonw_name(w, name);
+    jsonw_object(w);
+    answer_text(w, "region", x->region);
+    answer_text(w, "author", x->author.len ? x->author : SPAN("anonymous"));
+    answer_time(w, "time", x->time_ms ? x->time_ms : region_hlc_ms(x->hlc));
+    answer_bool(w, "deleted", x->deleted);
+    jsonw_object_end(w);
+}
+
+/* Returns which of the two writes the previewed policy would have kept. A home region keeps its own
+ * write, and rejects the writes of regions that cannot reach it. */
+static const char *would_keep(const struct region_rest_request *a, const struct region_conflict *c)
+{
+    if (a->preview == POLICY_SIBLINGS)
+        return "both";
+    if (a->preview == POLICY_FIRST_WRITER)
+        return !c->won.number || c->lost.hlc <= c->won.hlc ? "lost" : "won";
+    return span_equal(c->won.region, a->name)    ? "won"
+           : span_equal(c->lost.region, a->name) ? "lost"
+                                                 : "neither";
+}
+
+static void write_conflict(struct call *call, struct jsonw *w, const struct conflict *x)
+{
+    static const char *const spaces[REGION_SPACES] = { "key", "user", "role" };
+    const struct region_conflict *c = &x->of;
+    bool is_key = c->space == REGION_KEY;
+    answer_text(w, "id", span_from(x->name, keys_prefix(KEYS_CONFLICT).len));
+    answer_text(w, "kind", span_text(spaces[c->space]));
+    answer_text(w, "key", c->key);
+    answer_text(w, "why", c->why);
+    answer_bool(w, "deleted", c->lost.deleted);
+    if (is_key && !c->lost.deleted)
+        config_value_write(w, c->value, c->type);
+    answer_bool(w, "superseded", is_key && !winner_is_current(&call->node->machine, c));
+    const struct kv_version *now = is_key ? kv_get(call->node->machine.kv, c->key, 0) : NULL;
+    if (now) {
+        jsonw_name(w, "current");
+        jsonw_object(w);
+        config_value_write(w, kv_value(now), now->type);
+        jsonw_object_end(w);
+    }
+    write_writer(w, "lost", &c->lost);
+    if (c->won.number)
+        write_writer(w, "won", &c->won);
+    if (call->rest->regions->preview)
+        answer_text(w, "would_keep", span_text(would_keep(call->rest->regions, c)));
+}
+
+static void list(struct call *call)
+{
+    const struct region_rest_request *ask = call->rest->regions;
+    const struct kv *kv = call->node->machine.kv;
+    struct span prefix = keys_prefix(KEYS_CONFLICT), end = kv_prefix_end(prefix, &call->arena);
+    struct span from = name_of(call, ask->after);
+    struct json_answer a;
+    struct kv_page page;
+    size_t i = 0;
+    CHECK(kv_page(kv, from, end, kv_revision(kv), SCAN_MAX, &call->arena, &page) == ERR_OK);
+    struct jsonw *w = answer_begin(call, &a);
+    jsonw_name(w, "items");
+    jsonw_array(w);
+    for (int64_t told = 0; i < page.n && told < ask->limit && a.body.len < PAGE_BYTES_MAX; i++) {
+        struct conflict c = { .name = kv_key(page.items[i]) };
+        if (region_conflict_decode(kv_value(page.items[i]), &call->arena, &c.of) != ERR_OK ||
+            !span_starts(c.of.key, ask->prefix) || authorize(call, &c.of, false) != ERR_OK)
+            continue;
+        jsonw_object(w);
+        write_conflict(call, w, &c);
+        jsonw_object_end(w);
+        told++;
+    }
+    jsonw_array_end(w);
+    struct span next = i < page.n ? kv_key(page.items[i]) : page.over ? SPAN_NONE : page.next;
+    if (span_starts(next, prefix))
+        answer_text(w, "next_page_token", span_from(next, prefix.len));
+    answer_end(call, &a);
+}
+
+/* ---- restoring and discarding ---- */
+
+static void on_discarded(struct call *call, const struct reply *reply)
+{
+    struct json_answer a;
+    if (reply->err != ERR_OK) {
+        call_end(call, reply->err);
+        return;
+    }
+    struct jsonw *w = answer_begin(call, &a);
+    answer_text(w, "key", ((struct conflict *)call->work)->of.key);
+    answer_number(w, "revision", reply->revision);
+    answer_end(call, &a);
+}
+
+static const struct work_ops discarding = { .replied = on_discarded };
+
+static void discard(struct call *call, struct conflict *c)
+{
+    struct txn t = { .arena = &call->arena };
+    txn_delete(&t, c->name, SPAN_NONE);
+    c->work.ops = &discarding;
+    call_write(call, &t, true);
+}
+
+static void refuse_superseded(struct call *call)
+{
+    call_refuse_http(call, ERR_PRECONDITION,
+                     "the key has changed since the conflict; use force to overwrite it");
+}
+
+static void on_restored(struct call *call, const struct reply *reply)
+{
+    if (reply->err != ERR_OK)
+        call_end(call, reply->err);
+    else if (!reply->txn.succeeded)
+        refuse_superseded(call);
+    else
+        discard(call, (struct conflict *)call->work);
+}
+
+static const struct work_ops restoring = { .replied = on_restored };
+
+static void on_restored_at_home(struct regional *x)
+{
+    if (!x->answer || x->answer->status != 200) {
+        forward_finish(x);
+        return;
+    }
+    x->answerer = SPAN_NONE;
+    discard(x->call, (struct conflict *)x->call->work);
+}
+
+static void restore(struct call *call, const struct region_conflict *c)
+{
+    const struct machine *m = &call->node->machine;
+    struct region_place place = region_place(m->regions, c->key);
+    struct txn *t = ARENA_NEW(&call->arena, struct txn);
+    if (c->space != REGION_KEY) {
+        call_refuse_http(call, ERR_BAD_REQUEST, "users and roles are not kept: change them again");
+    } else if (place.may == REGION_ELSEWHERE) {
+        session_touch(regional_of(call), c->key, SPAN_NONE);
+        forward_call(regional_of(call), place.home, FORWARD_MS, on_restored_at_home);
+    } else if (!call->rest->regions->force && !winner_is_current(m, c)) {
+        refuse_superseded(call);
+    } else {
+        t->arena = &call->arena;
+        txn_if_unchanged(t, m->kv, c->key);
+        if (c->lost.deleted)
+            txn_delete(t, c->key, SPAN_NONE);
+        else
+            t->ops[t->n_ops++] =
+                (struct kv_op){ .type = KV_OP_PUT,
+                                .put = { .key = c->key, .value = c->value, .type = c->type } };
+        call->rest->request = txn_request(t, false); /* schemas and guards apply as for any write */
+        call_dispatch(call, &call->rest->request, SPAN_NONE);
+    }
+}
+
+void conflicts_begin(struct call *call)
+{
+    const struct region_rest_request *ask = call->rest->regions;
+    struct conflict *c = ARENA_NEW(&call->arena, struct conflict);
+    struct json_answer a;
+    if (ask->verb == REGIONS_CONFLICTS) {
+        list(call);
+        return;
+    }
+    c->name = name_of(call, ask->name);
+    const struct kv_version *v = kv_get(call->node->machine.kv, c->name, 0);
+    struct span sent = call->regional ? call->regional->conflict : SPAN_NONE;
+    struct span bytes = v ? arena_copy(&call->arena, kv_value(v)) : sent;
+    if (!bytes.len || region_conflict_decode(bytes, &call->arena, &c->of) != ERR_OK) {
+        call_refuse_http(call, ERR_NOT_FOUND, "this region has no conflict with that id");
+        return;
+    }
+    enum err e = authorize(call, &c->of, ask->verb != REGIONS_CONFLICT);
+    work_begin(call, &c->work, &restoring);
+    if (e != ERR_OK) {
+        call_end(call, e);
+    } else if (ask->verb == REGIONS_RESTORE) {
+        regional_of(call)->conflict = bytes;
+        restore(call, &c->of);
+    } else if (ask->verb == REGIONS_DISCARD) {
+        discard(call, c);
+    } else {
+        write_conflict(call, answer_begin(call, &a), c);
+        answer_end(call, &a);
+    }
+}

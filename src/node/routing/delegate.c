@@ -1,0 +1,182 @@
+/* Calls that run in this region but must write in the home region. There are two cases: the first
+ * request of an OIDC user creates that user, and the Vault API authorizes with region-local tokens
+ * while one transaction may write both a token and a key of the home region. The node sends only
+ * the home region's portion of the command, waits until the result has been replicated back, and
+ * then writes the local portion.
+ *
+ * The response body is an error code, which is "precondition" if the transaction's conditions
+ * failed. */
+#include "core/keys/keys.h"
+#include "node/routing/routing_int.h"
+
+static struct span command_of(struct call *call, const struct request *r)
+{
+    struct buf b;
+    buf_open(&b, &call->node->alloc);
+    machine_command(r, loop_wall_ms(call->node->loop), 1, &b);
+    struct span bytes = arena_copy(&call->arena, buf_all(&b));
+    buf_close(&b);
+    return bytes;
+}
+
+static bool changes_auth(const struct request *r)
+{
+    return r->type >= REQUEST_USER_ADD && r->type <= REQUEST_ROLE_REVOKE;
+}
+
+/* ---- in the region that runs the call ---- */
+
+/* Converts a revision comparison into a comparison with the value read here, because revisions
+ * differ between regions. */
+static struct kv_compare by_value(const struct kv *kv, struct kv_compare c)
+{
+    const struct kv_version *v = kv_get(kv, c.key, 0);
+    if (c.target != KV_IF_MOD || !c.number)
+        return c;
+    /* Always fails. */
+    if (c.range_end.len || c.result != KV_IF_EQUAL || !v || v->mod_revision != c.number)
+        c = (struct kv_compare){ .key = c.key, .target = KV_IF_MOD, .number = -1 };
+    else
+        c = (struct kv_compare){ .key = c.key, .target = KV_IF_VALUE, .value = kv_value(v) };
+    return c;
+}
+
+/* Returns the comparisons and writes of r that belong to another region if remote is set, or else
+ * the local ones. */
+static struct request split_txn(struct call *call, struct request r, bool remote)
+{
+    const struct machine *m = &call->node->machine;
+    const struct kv_txn all = r.txn;
+    struct kv_compare *compares = ARENA_ARRAY(&call->arena, struct kv_compare, all.n_compares);
+    struct kv_op *ops = ARENA_ARRAY(&call->arena, struct kv_op, all.n_success);
+    r.txn = (struct kv_txn){ .compares = compares, .success = ops };
+    for (size_t i = 0; i < all.n_compares; i++) {
+        struct kv_compare c = all.compares[i];
+        if ((region_place(m->regions, c.key).may == REGION_ELSEWHERE) == remote)
+            compares[r.txn.n_compares++] = remote ? by_value(m->kv, c) : c;
+    }
+    for (size_t i = 0; i < all.n_success; i++) {
+        const struct kv_op *op = &all.success[i];
+        struct span key = op->type == KV_OP_PUT      ? op->put.key
+                          : op->type == KV_OP_DELETE ? op->del.key
+                                                     : SPAN_NONE;
+        if ((region_place(m->regions, key).may == REGION_ELSEWHERE) == remote)
+            ops[r.txn.n_success++] = *op;
+    }
+    return r;
+}
+
+static enum err outcome_of(const struct regional *x)
+{
+    for (int e = 0; x->answer && e < ERR_COUNT; e++)
+        if (span_is(x->answer->body, err_code((enum err)e)))
+            return (enum err)e;
+    return x->answer ? ERR_HOME_SILENT : x->err;
+}
+
+static void on_replicated(struct regional *x)
+{
+    struct call *call = x->call;
+    struct reply reply = { .type = REQUEST_TXN, .err = outcome_of(x) };
+    struct request local;
+    x->answerer = SPAN_NONE;
+    if (x->answer && !session_is_caught_up(x))
+        reply.err = ERR_HOME_SILENT;
+    if (reply.err == ERR_OK && x->rest_of_command.len) {
+        CHECK(machine_command_read(x->rest_of_command, &call->arena, &local) == ERR_OK);
+        call_propose(call, &local);
+        return;
+    }
+    reply.txn.succeeded = reply.err == ERR_OK;
+    reply.err = reply.err == ERR_PRECONDITION ? ERR_OK : reply.err;
+    reply.revision = kv_revision(call->node->machine.kv);
+    call_hold(call);
+    ticket_deliver_reply(&call->ticket, &reply);
+}
+
+static void on_home_response(struct regional *x)
+{
+    regional_wait(x, session_is_caught_up, x->answer ? FORWARD_MS : 0, on_replicated);
+}
+
+bool delegate_begin(struct call *call, const struct request *r)
+{
+    struct region_place place = region_place(call->node->machine.regions, HOME_KEY);
+    bool splits = r->type == REQUEST_TXN && call->vault &&
+                  (!call->rest->secret || rest_uses_home(call->rest));
+    bool makes_user = changes_auth(r) && r->auth_revision == REQUEST_BY_NODE;
+    if (place.may != REGION_ELSEWHERE || !(splits || makes_user) || call->from->relayed)
+        return false;
+    struct regional *x = regional_of(call);
+    struct request remote = splits ? split_txn(call, *r, true) : *r;
+    struct request local = splits ? split_txn(call, *r, false) : *r;
+    if (splits && !remote.txn.n_success)
+        return false;
+    struct http_request request = { .method = SPAN(METHOD_COMMAND),
+                                    .body = command_of(call, &remote) };
+    x->rest_of_command = splits && local.txn.n_success ? command_of(call, &local) : SPAN_NONE;
+    x->target = arena_copy(&call->arena, place.home);
+    x->answered = on_home_response;
+    session_touch(x, HOME_KEY, SPAN_NONE);
+    x->key = SPAN_NONE; /* the request that follows the login sets its own key */
+    forward_request(x, &request, r->author, FORWARD_MS);
+    return true;
+}
+
+/* ---- in the home region ---- */
+
+static void write_error_code(enum err e, const char *detail, struct arena *arena,
+                             struct http_answer *out)
+{
+    (void)detail, (void)arena;
+    *out = (struct http_answer){ .status = err_http(e), .body = span_text(err_code(e)) };
+}
+
+static void on_applied(struct call *call, const struct reply *reply)
+{
+    bool failed = reply->err == ERR_OK && reply->type == REQUEST_TXN && !reply->txn.succeeded;
+    struct http_answer a;
+    write_error_code(failed ? ERR_PRECONDITION : reply->err, NULL, NULL, &a);
+    call_answer_http(call, &a);
+}
+
+static const struct work_ops command_ops = { .replied = on_applied, .problem = write_error_code };
+
+/* Undoes by_value for the seal's keys: every writer of a secret may compare their revision, but
+ * comparing their value takes the right to read them. */
+static void seal_by_revision(struct call *call, struct kv_txn *t)
+{
+    struct kv_compare *compares = ARENA_ARRAY(&call->arena, struct kv_compare, t->n_compares);
+    for (size_t i = 0; i < t->n_compares; i++) {
+        struct kv_compare c = compares[i] = t->compares[i];
+        if (c.target != KV_IF_VALUE || !span_starts(c.key, keys_prefix(KEYS_SEAL)))
+            continue;
+        const struct kv_version *v = kv_get(call->node->machine.kv, c.key, 0);
+        bool same = v && span_equal(kv_value(v), c.value);
+        compares[i] = (struct kv_compare){ .key = c.key,
+                                           .target = KV_IF_MOD,
+                                           .number = same ? v->mod_revision : -1 };
+    }
+    t->compares = compares;
+}
+
+void delegate_run(struct call *call, enum err refusal)
+{
+    struct request r;
+    enum err e = refusal ? refusal : machine_command_read(call->http.body, &call->arena, &r);
+    call->door.ops = &command_ops;
+    if (e == ERR_OK)
+        e = federation_hooks.head(call, &call->http);
+    if (e == ERR_OK && r.type != REQUEST_TXN && !changes_auth(&r))
+        e = ERR_BAD_REQUEST;
+    if (e == ERR_OK && r.type == REQUEST_TXN)
+        seal_by_revision(call, &r.txn);
+    /* Another region's auth revision is meaningless here. Substitute one that is never out of
+     * date. */
+    if (e == ERR_OK && r.auth_revision && r.auth_revision != REQUEST_BY_NODE)
+        r.auth_revision = REQUEST_BY_NODE - 1;
+    if (e == ERR_OK)
+        call_propose(call, &r);
+    else
+        call_end(call, e);
+}

@@ -1,0 +1,82 @@
+/* The guard against mass deletion. A user who deletes more than 1,000 keys and more than a tenth of
+ * a group within a minute must confirm the number. Each member counts only the requests that it
+ * receives. */
+#include "base/hash.h"
+#include "core/keys/keys.h"
+#include "node/routing/routing_int.h"
+
+enum {
+    DELETIONS_FREE = 1000,
+    DELETIONS_DIVISOR = 10,
+    WINDOW_S = 60,
+    DELETERS_MAX = 64, /* tracked (user, group) pairs; the longest idle is evicted */
+};
+
+struct deleter {
+    uint64_t who;
+    int64_t second;
+    uint32_t counts[WINDOW_S];
+};
+
+/* Finds or creates the entry for who, and clears the counts that are older than the window. */
+static struct deleter *deleter_of(struct node *n, uint64_t who)
+{
+    struct federation *f = n->state.federation;
+    int64_t now = loop_now_ms(n->loop) / 1000;
+    if (!f->deleters)
+        f->deleters = mem_zero(&n->alloc, DELETERS_MAX * sizeof(*f->deleters));
+    struct deleter *d = f->deleters;
+    for (size_t i = 1; i < DELETERS_MAX && d->who != who; i++)
+        if (f->deleters[i].who == who || f->deleters[i].second < d->second)
+            d = &f->deleters[i];
+    if (d->who != who || now - d->second >= WINDOW_S)
+        *d = (struct deleter){ .who = who, .second = now };
+    while (d->second < now)
+        d->counts[++d->second % WINDOW_S] = 0;
+    return d;
+}
+
+static int64_t count_below(struct node *n, struct span prefix)
+{
+    return kv_count(n->machine.kv, prefix, kv_prefix_end(prefix, &n->turn));
+}
+
+static int64_t group_size(struct node *n, uint32_t group)
+{
+    const struct region_table *t = regions_table(n->machine.regions);
+    bool ours = region_place(n->machine.regions, HOME_KEY).group == group;
+    int64_t keys = 0;
+    for (size_t i = 0; i < t->n_rules; i++)
+        keys += t->rules[i].group == group ? count_below(n, t->rules[i].prefix) : 0;
+    for (int i = 0; ours && i < KEYS_COUNT; i++)
+        keys -= keys_rows[i].region == KEYS_REGION_LOCAL ? count_below(n, keys_rows[i].prefix) : 0;
+    return keys;
+}
+
+bool deletions_admit(struct regional *x, struct span user, const struct region_verdict *v)
+{
+    struct node *n = x->call->node;
+    int64_t count = (int64_t)v->deletions, recent = 0;
+    if (count <= x->confirm_deletions)
+        return true;
+    struct deleter *d = deleter_of(n, hash_bytes(user, v->group));
+    for (int i = 0; i < WINDOW_S; i++)
+        recent += d->counts[i];
+    if (recent + count <= DELETIONS_FREE ||
+        recent + count <= (group_size(n, v->group) + recent) / DELETIONS_DIVISOR) {
+        d->counts[d->second % WINDOW_S] += v->err == ERR_OK ? (uint32_t)count : 0;
+        return true;
+    }
+    n->metrics.region_deletions_refused++;
+    regional_refuse(x->call, ERR_REGION_DELETIONS,
+                    "%lld now and %lld in the last minute; repeat it with confirm_deletions=%lld",
+                    (long long)count, (long long)recent, (long long)count);
+    return false;
+}
+
+void deletions_close(struct node *n)
+{
+    struct federation *f = n->state.federation;
+    if (f->deleters)
+        mem_free(&n->alloc, f->deleters, DELETERS_MAX * sizeof(*f->deleters));
+}

@@ -1,0 +1,145 @@
+/* The federation subsystem, calls that wait for records from other regions, and response
+ * helpers. */
+#include "node/routing/routing_int.h"
+
+struct regional *regional_of(struct call *call)
+{
+    if (!call->regional) {
+        call->regional = ARENA_NEW(&call->arena, struct regional);
+        call->regional->call = call;
+    }
+    return call->regional;
+}
+
+/* ---- waiting ---- */
+
+static void stop_waiting(struct call *call)
+{
+    struct federation *f = call->node->state.federation;
+    struct regional *x = call->regional, *last = f->waiting.items[--f->waiting.n];
+    f->waiting.items[x->place] = last;
+    last->place = x->place;
+    loop_timer_clear(call->node->loop, &x->timer);
+}
+
+static const struct work_ops waiting = { .gone = stop_waiting };
+
+static void wake(void *context)
+{
+    struct regional *x = context;
+    stop_waiting(x->call);
+    work_end(x->call, &x->work);
+    x->then(x);
+}
+
+void regional_wait(struct regional *x, bool (*ready)(struct regional *x), int64_t ms,
+                   void (*then)(struct regional *x))
+{
+    struct node *n = x->call->node;
+    struct federation *f = n->state.federation;
+    if (ready(x) || f->waiting.n >= CALLS_MAX) {
+        then(x);
+        return;
+    }
+    x->ready = ready;
+    x->then = then;
+    x->place = f->waiting.n;
+    x->timer = (struct loop_timer){ .callback = wake, .context = x };
+    VEC_PUSH(&f->waiting, &n->alloc, x);
+    loop_timer_set(n->loop, &x->timer, loop_now_ms(n->loop) + ms);
+    work_begin(x->call, &x->work, &waiting);
+}
+
+/* Wakes the calls whose wait is over. They resume from their timers, so the list does not change
+ * during this loop. */
+static void on_replication_progress(struct node *n)
+{
+    const struct federation *f = n->state.federation;
+    for (size_t i = 0; i < f->waiting.n; i++)
+        if (f->waiting.items[i]->ready(f->waiting.items[i]))
+            loop_timer_set(n->loop, &f->waiting.items[i]->timer, loop_now_ms(n->loop));
+}
+
+/* ---- responses ---- */
+
+void regional_refuse(struct call *call, enum err e, const char *format, ...)
+{
+    struct buf b;
+    va_list args;
+    buf_open(&b, &call->node->alloc);
+    buf_format(&b, "%s (", err_text(e));
+    va_start(args, format);
+    buf_vformat(&b, format, args);
+    va_end(args);
+    buf_text(&b, ")");
+    const char *text = arena_take_text(&call->arena, &b);
+    if (call->method)
+        call_finish(call, err_grpc(e), text);
+    else
+        call_refuse_http(call, e, text);
+}
+
+struct jsonw *answer_begin(struct call *call, struct json_answer *a)
+{
+    buf_open(&a->body, &call->node->alloc);
+    jsonw_open(&a->w, &a->body);
+    jsonw_object(&a->w);
+    return &a->w;
+}
+
+void answer_end(struct call *call, struct json_answer *a)
+{
+    struct http_answer out;
+    jsonw_object_end(&a->w);
+    http_answer_body(&out, 200, "application/json", &a->body, &call->arena);
+    call_answer_http(call, &out);
+}
+
+void answer_text(struct jsonw *w, const char *name, struct span value)
+{
+    jsonw_put_text(w, name, value);
+}
+
+void answer_bool(struct jsonw *w, const char *name, bool value)
+{
+    jsonw_put_bool(w, name, value);
+}
+
+void answer_number(struct jsonw *w, const char *name, int64_t value)
+{
+    jsonw_put_number(w, name, value);
+}
+
+void answer_time(struct jsonw *w, const char *name, int64_t ms)
+{
+    jsonw_put_time(w, name, ms);
+}
+
+/* ---- lifecycle ---- */
+
+static bool open(struct node *n)
+{
+    static const struct region_hooks hooks = { .request = forward_incoming,
+                                               .advanced = on_replication_progress };
+    n->state.federation = mem_zero(&n->alloc, sizeof(*n->state.federation));
+    region_set_hooks(n, &hooks);
+    return true;
+}
+
+static void close(struct node *n)
+{
+    struct federation *f = n->state.federation;
+    CHECK(!f->waiting.n && !f->incoming && !f->n_forwarded);
+    deletions_close(n);
+    VEC_CLOSE(&f->waiting, &n->alloc);
+    mem_free(&n->alloc, f, sizeof(*f));
+}
+
+const struct part federation_part = { .name = "federation",
+                                      .open = open,
+                                      .end = forward_end_all,
+                                      .close = close,
+                                      .dropped = barrier_state_dropped,
+                                      .sweep = barrier_note_progress,
+                                      .rest = regions_admin_handle,
+                                      .rest_kind = REST_REGIONS };

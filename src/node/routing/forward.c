@@ -1,0 +1,293 @@
+/* Forwards requests to another region and receives them from there. The sender asserts the caller's
+ * name and does not send credentials. The receiver authorizes with its own permissions and plans
+ * against its own state. */
+#include "base/number.h"
+#include "node/routing/routing_int.h"
+
+enum { HEADERS_MAX = 256 }; /* per request */
+
+static void put_header(struct buf *out, struct span name, struct span value)
+{
+    buf_sized(out, name);
+    buf_sized(out, value);
+}
+
+static void put_number(struct buf *out, const char *name, int64_t value)
+{
+    char text[NUMBER_TEXT_MAX];
+    put_header(out, span_text(name), span_of(text, number_text((double)value, text)));
+}
+
+static bool read_header(struct span *in, struct http_header *out)
+{
+    return span_sized(in, FEED_PATH_MAX, &out->name) && span_sized(in, FEED_PATH_MAX, &out->value);
+}
+
+/* ---- sending ---- */
+
+static bool is_stripped_header(struct span name)
+{
+    static const char *const names[] = {
+        "authorization",  "proxy-authorization", "cookie",       "token",     "x-vault-token",
+        "x-consul-token", "confirm_deletions",   SESSION_HEADER, HOPS_HEADER, AUTH_HEADER
+    };
+    for (size_t i = 0; i < sizeof(names) / sizeof(*names); i++)
+        if (span_is(name, names[i]))
+            return true;
+    return false;
+}
+
+static void copy_response(struct regional *x, const struct feed_answer *a)
+{
+    struct arena *arena = &x->call->arena;
+    struct http_answer *out = x->answer = ARENA_NEW(arena, struct http_answer);
+    struct http_header h;
+    out->status = (int)a->status;
+    out->body = arena_copy(arena, a->body);
+    for (struct span in = arena_copy(arena, a->headers); read_header(&in, &h);) {
+        struct session fresh = { 0 };
+        if (span_is(h.name, REGION_HEADER))
+            x->answerer = h.value;
+        else if (span_is(h.name, SESSION_HEADER) && session_read(h.value, arena, &fresh) == ERR_OK)
+            x->session = fresh;
+        else if (out->header_count < HTTP_ANSWER_HEADERS_MAX)
+            out->headers[out->header_count++] = h;
+    }
+}
+
+static void on_answer(void *context, enum err e, const struct feed_answer *a)
+{
+    struct regional *x = context;
+    struct node *n = x->call->node;
+    n->state.federation->n_forwarded--;
+    work_end(x->call, &x->work);
+    x->err = e != ERR_TIMEOUT ? e : x->reads ? ERR_REGION_UNREACHABLE : ERR_HOME_SILENT;
+    x->answer = NULL;
+    if (a)
+        copy_response(x, a);
+    node_request_iteration(n);
+    x->answered(x);
+}
+
+static void cancel(struct call *call)
+{
+    call->node->state.federation->n_forwarded--;
+    region_forward_cancel(call->node, call->regional->forwarding);
+}
+
+static const struct work_ops forwarded = { .gone = cancel };
+
+void forward_request(struct regional *x, const struct http_request *r, struct span user,
+                     int64_t timeout_ms)
+{
+    struct node *n = x->call->node;
+    struct buf headers;
+    buf_open(&headers, &n->alloc);
+    put_number(&headers, HOPS_HEADER, x->hops + 1);
+    put_number(&headers, AUTH_HEADER, auth_enabled(n->machine.auth));
+    put_number(&headers, "confirm_deletions", x->confirm_deletions);
+    put_header(&headers, SPAN(SESSION_HEADER), session_text(&x->session, &x->call->arena));
+    if (x->id_key.len && quorum_wanted(x->call)) /* the receiver quotes the key in error messages */
+        put_header(&headers, SPAN(ID_HEADER), x->id_key);
+    for (size_t i = 0; i < r->header_count; i++)
+        if (!is_stripped_header(r->headers[i].name))
+            put_header(&headers, r->headers[i].name, r->headers[i].value);
+    struct feed_request request = { .key = span_of(x->id, x->has_id ? sizeof(x->id) : 0),
+                                    .user = user,
+                                    .method = r->method,
+                                    .path = r->path,
+                                    .query = r->query,
+                                    .headers = buf_all(&headers),
+                                    .body = r->body };
+    x->forwarding = region_forward(n, x->target, &request, timeout_ms, on_answer, x);
+    n->state.federation->n_forwarded++;
+    work_begin(x->call, &x->work, &forwarded);
+    buf_close(&headers);
+}
+
+static bool fits(const struct http_request *r, struct span user)
+{
+    size_t head = r->path.len + r->query.len;
+    for (size_t i = 0; i < r->header_count; i++)
+        head += r->headers[i].name.len + r->headers[i].value.len;
+    return head <= FEED_PATH_MAX / 4 && r->header_count <= HEADERS_MAX / 2 &&
+           r->body.len <= FEED_BODY_MAX && user.len <= FEED_USER_MAX;
+}
+
+void forward_call(struct regional *x, struct span region, int64_t timeout_ms,
+                  void (*answered)(struct regional *x))
+{
+    const char *level = !region.len ? "local" : quorum_wanted(x->call) ? "global_quorum" : "home";
+    const struct http_header at_home = { SPAN("consistency"), span_text(level) };
+    struct call *call = x->call;
+    struct node *n = call->node;
+    struct request who = { .type = REQUEST_TXN };
+    struct http_request r = call->http;
+    const char *detail = NULL;
+    enum err e = login_set_author(call, &who);
+    if (!call->rest)
+        r = (struct http_request){ .method = SPAN(RELAY_GRPC),
+                                   .path = span_text(call->method->path),
+                                   .headers = &at_home,
+                                   .header_count = 1,
+                                   .body = x->message };
+    if (x->conflict.len) {
+        r.method = SPAN(METHOD_RESTORE);
+        r.body = x->conflict;
+    }
+    if (e == ERR_OK && !fits(&r, who.author))
+        e = ERR_REQUEST_TOO_LARGE;
+    if (e == ERR_OK && n->state.federation->n_forwarded >= CALLS_MAX)
+        e = ERR_TOO_MANY_REQUESTS;
+    if (e == ERR_OK && x->hops >= FORWARD_HOPS_MAX)
+        e = ERR_REGION_MOVING; /* regions briefly disagree about the home */
+    if (e != ERR_OK) {
+        call_end(call, e);
+        return;
+    }
+    if (call->rest && region.len)
+        e = rest_rewrite_for_home(call->rest, n->machine.kv, &call->arena, &r, &detail);
+    if (e != ERR_OK) {
+        call_refuse_http(call, e, detail);
+        return;
+    }
+    bool proven = who.auth_revision || n->params.client_cert_auth || call->from->relayed;
+    x->target = arena_copy(&call->arena, region);
+    x->answered = answered;
+    forward_request(x, &r, proven ? who.author : SPAN_NONE, timeout_ms);
+}
+
+void forward_finish(struct regional *x)
+{
+    enum { GRPC_CODE_MAX = 16 };
+    struct call *call = x->call;
+    const struct http_answer *a = x->answer;
+    int code = a ? a->status - RELAY_GRPC_OK : 0;
+    if (!a && x->err == ERR_HOME_SILENT && quorum_wanted(call)) {
+        regional_refuse(call, ERR_QUORUM_UNKNOWN, "Idempotency-Key: %.*s", TEXT(x->id_key));
+    } else if (!a) {
+        regional_refuse(call, x->err, "region %.*s", TEXT(x->target));
+    } else if (call->rest ? a->status < 200 || a->status > 599 : code < 0 || code > GRPC_CODE_MAX) {
+        call_end(call, ERR_HOME_SILENT);
+    } else if (call->rest) {
+        if (call->rest->secret)
+            conn_mark_sensitive(call->conn);
+        call_answer_http(call, a);
+    } else if (code) {
+        call_finish(call, code, arena_text(&call->arena, a->body));
+    } else {
+        buf_span(call_message_begin(call), a->body);
+        call_message_end(call);
+        call_end(call, ERR_OK);
+    }
+}
+
+/* ---- receiving ---- */
+
+struct incoming {
+    struct relay relay;
+    struct call *call;
+    struct region_caller caller;
+    struct incoming *next, **link;
+};
+
+static void send_response(struct relay *relay, const struct http_answer *a)
+{
+    struct incoming *in = (struct incoming *)relay;
+    struct node *n = in->call->node;
+    struct http_header state[REGIONAL_HEADERS_MAX];
+    struct buf headers;
+    buf_open(&headers, &n->alloc);
+    for (size_t i = 0; i < a->header_count; i++)
+        put_header(&headers, a->headers[i].name, a->headers[i].value);
+    for (size_t i = session_headers(in->call, state); i-- > 0;)
+        put_header(&headers, state[i].name, state[i].value);
+    struct feed_answer answer = { .status = (uint64_t)a->status,
+                                  .headers = buf_all(&headers),
+                                  .body = a->body };
+    if (a->body.len > FEED_BODY_MAX)
+        answer = (struct feed_answer){
+            .status = (uint64_t)(in->call->method ? RELAY_GRPC_OK + err_grpc(ERR_ANSWER_TOO_LARGE)
+                                                  : err_http(ERR_ANSWER_TOO_LARGE)),
+            .body = span_text(err_text(ERR_ANSWER_TOO_LARGE))
+        };
+    region_send_response(n, in->caller, &answer);
+    buf_close(&headers);
+    *in->link = in->next;
+    if (in->next)
+        in->next->link = in->link;
+    n->state.federation->n_incoming--;
+    mem_free(&n->alloc, in, sizeof(*in));
+}
+
+static void copy_request(struct call *call, const struct feed_request *r)
+{
+    struct arena *arena = &call->arena;
+    struct http_header h;
+    size_t n = 0;
+    for (struct span in = r->headers; n < HEADERS_MAX && read_header(&in, &h);)
+        n++;
+    struct http_header *headers = ARENA_ARRAY(arena, struct http_header, n);
+    struct span in = arena_copy(arena, r->headers);
+    for (size_t i = 0; i < n; i++)
+        read_header(&in, &headers[i]);
+    call->http = (struct http_request){ .method = arena_copy(arena, r->method),
+                                        .path = arena_copy(arena, r->path),
+                                        .query = arena_copy(arena, r->query),
+                                        .headers = headers,
+                                        .header_count = n,
+                                        .body = arena_copy(arena, r->body) };
+}
+
+static enum err admit(struct regional *x)
+{
+    const struct http_request *r = &x->call->http;
+    struct node *n = x->call->node;
+    struct span value;
+    if (n->state.stopping || !cluster_has_state(n) || !regions_table(n->machine.regions))
+        return ERR_UNHEALTHY;
+    if (n->state.federation->n_incoming > CALLS_MAX)
+        return ERR_TOO_MANY_REQUESTS;
+    if (!http_header_find(r, HOPS_HEADER, &value) || !number_read(value, &x->hops))
+        return ERR_BAD_REQUEST;
+    /* The sender relies on this region to check the caller's permissions. */
+    bool relies = http_header_find(r, AUTH_HEADER, &value) && span_is(value, "1");
+    return relies && !auth_enabled(n->machine.auth) ? ERR_HOME_OPEN : ERR_OK;
+}
+
+void forward_incoming(struct node *n, struct region_caller caller, struct span from,
+                      const struct feed_request *r)
+{
+    struct federation *f = n->state.federation;
+    struct incoming *in = mem_alloc(&n->alloc, sizeof(*in));
+    struct call *call = relay_open(n, &in->relay, r->user);
+    struct regional *x = regional_of(call);
+    *in = (struct incoming){ { send_response }, call, caller, f->incoming, &f->incoming };
+    if (in->next)
+        in->next->link = &in->next;
+    f->incoming = in;
+    f->n_incoming++;
+    snprintf(call->from->peer, sizeof(call->from->peer), "region:%.*s", TEXT(from));
+    copy_request(call, r);
+    if (span_is(r->method, METHOD_RESTORE)) {
+        x->conflict = call->http.body;
+        call->http.method = SPAN("POST");
+        call->http.body = SPAN_NONE;
+    }
+    x->from_here = span_equal(from, regions_self(n->machine.regions));
+    x->has_id = r->key.len == sizeof(x->id);
+    if (x->has_id)
+        memcpy(x->id, r->key.data, sizeof(x->id));
+    enum err e = admit(x);
+    if (span_is(r->method, METHOD_COMMAND))
+        delegate_run(call, e);
+    else
+        relay_begin(call, e);
+    node_request_iteration(n);
+}
+
+void forward_end_all(struct node *n)
+{
+    while (n->state.federation->incoming)
+        call_end(n->state.federation->incoming->call, ERR_STOPPED);
+}

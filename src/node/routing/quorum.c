@@ -1,0 +1,133 @@
+/* Implements consistency=GLOBAL_QUORUM. When node/replication signals that the request may run, it is
+ * forwarded to this same member, so that its response can be held back regardless of which API
+ * produces it. */
+#include "node/routing/routing_int.h"
+
+struct quorum_call {
+    struct work work;
+    struct region_rounds *rounds;
+};
+
+bool quorum_wanted(const struct call *call)
+{
+    return (call->consistency == CONSISTENCY_GLOBAL ||
+            (call->rest && call->rest->consistency == CONSISTENCY_GLOBAL)) &&
+           !(call->regional && call->regional->from_here);
+}
+
+bool quorum_applies_to(const struct request *r)
+{
+    return r->type == REQUEST_RANGE || r->type == REQUEST_PUT || r->type == REQUEST_DELETE ||
+           r->type == REQUEST_TXN ||
+           (r->type >= REQUEST_USER_ADD && r->type <= REQUEST_ROLE_REVOKE);
+}
+
+/* r is NULL if the request concerns data that has the same home region as confman/. */
+static struct region_need need_of(const struct regional *x, const struct request *r)
+{
+    const struct machine *m = &x->call->node->machine;
+    struct kv_op op = { .type = KV_OP_NONE };
+    if (!r || request_of_auth(r->type)) {
+        bool ours = !x->reads && region_place(m->regions, HOME_KEY).may == REGION_WRITABLE;
+        return (struct region_need){ .kind = ours ? REGION_NEEDS_HOME : REGION_NEEDS_ALL };
+    }
+    if (r->type == REQUEST_RANGE)
+        op = (struct kv_op){ .type = KV_OP_RANGE, .range = r->range };
+    else if (r->type == REQUEST_PUT)
+        op = (struct kv_op){ .type = KV_OP_PUT, .put = r->put };
+    else if (r->type == REQUEST_DELETE)
+        op = (struct kv_op){ .type = KV_OP_DELETE, .del = r->del };
+    else if (r->type == REQUEST_TXN)
+        op = (struct kv_op){ .type = KV_OP_TXN, .txn = &r->txn };
+    struct region_need need = region_quorum_need_for_op(m->region, &op);
+    need.key = arena_copy(&x->call->arena, need.key);
+    return need;
+}
+
+void quorum_compute_need(struct regional *x, const struct request *r)
+{
+    const struct rest_call *c = x->call->rest;
+    if (quorum_wanted(x->call) && x->groups)
+        x->need = need_of(x, r ? r : rest_uses_home(c) ? NULL : &c->request);
+}
+
+static void release_quorum(struct call *call)
+{
+    struct quorum_call *q = call->regional->quorum;
+    call->node->state.federation->n_forwarded--;
+    region_rounds_close(call->node, q->rounds);
+}
+
+static void finish(struct regional *x)
+{
+    release_quorum(x->call);
+    work_end(x->call, &x->quorum->work);
+}
+
+static void conclude(struct regional *x, enum region_quorum_step step)
+{
+    finish(x);
+    if (step == REGION_QUORUM_DONE)
+        forward_finish(x);
+    else if (x->reads || step == REGION_QUORUM_UNREACHABLE)
+        call_end(x->call, ERR_QUORUM_UNREACHABLE);
+    else
+        regional_refuse(x->call, ERR_QUORUM_UNKNOWN, "Idempotency-Key: %.*s", TEXT(x->id_key));
+}
+
+static bool response_is(const struct regional *x, enum err e)
+{
+    return x->answer->status == (x->call->rest ? err_http(e) : RELAY_GRPC_OK + err_grpc(e));
+}
+
+/* A put that ran early and left no record is run again, and a rejection of that second run would
+ * claim that nothing was written. The put therefore must not be rerun while its first proposal may
+ * still commit. */
+static bool may_yet_be_written(const struct regional *x)
+{
+    return x->need.kind == REGION_NEEDS_NOTHING &&
+           (response_is(x, ERR_TIMEOUT) || response_is(x, ERR_LEADER_FAILED));
+}
+
+/* Error responses also wait for the majority, because "not found" and "already done" reveal
+ * state. */
+static void on_local_result(struct regional *x)
+{
+    if (x->answer && !may_yet_be_written(x))
+        region_rounds_on_executed(x->call->node, x->quorum->rounds);
+    else
+        conclude(x, REGION_QUORUM_UNKNOWN);
+}
+
+static void on_quorum_step(void *context, enum region_quorum_step step)
+{
+    if (step == REGION_QUORUM_RUN)
+        forward_call(context, SPAN_NONE, FORWARD_LONG_MS, on_local_result);
+    else
+        conclude(context, step);
+}
+
+void quorum_begin(struct regional *x)
+{
+    static const struct work_ops ops = { .gone = release_quorum };
+    struct call *call = x->call;
+    struct node *n = call->node;
+    const struct region_table *t = regions_table(n->machine.regions);
+    if (!t || !x->groups || x->groups & (x->groups - 1)) {
+        call_end(call, ERR_QUORUM_KEYS);
+        return;
+    }
+    if (n->state.federation->n_forwarded >= CALLS_MAX) {
+        call_end(call, ERR_TOO_MANY_REQUESTS);
+        return;
+    }
+    /* It may be a retry of a request that another region accepted. */
+    if (x->need.kind == REGION_NEEDS_NOTHING && !x->id_is_new)
+        x->need.kind = REGION_NEEDS_ALL;
+    n->state.federation->n_forwarded++;
+    x->quorum = ARENA_NEW(&call->arena, struct quorum_call);
+    x->quorum->rounds =
+        region_rounds_open(n, t->groups[__builtin_ctz(x->groups)].id, x->need,
+                           x->has_id && !x->reads ? x->id : NULL, on_quorum_step, x);
+    work_begin(call, &x->quorum->work, &ops);
+}

@@ -1,0 +1,399 @@
+/* Decides whether a call runs here, runs here after a wait, is forwarded to the home region of its
+ * keys, or is rejected. */
+#include "base/number.h"
+#include "node/routing/routing_int.h"
+
+static struct region_place place_of(const struct regional *x)
+{
+    return region_place(x->call->node->machine.regions, x->key);
+}
+
+/* ---- errors that name regions ---- */
+
+static void refuse_absent(struct call *call, struct span key)
+{
+    const struct regions *regions = call->node->machine.regions;
+    const struct region_table *t = regions_table(regions);
+    struct region_place place = region_place(regions, key.len ? key : HOME_KEY);
+    struct buf names;
+    buf_open(&names, &call->node->alloc);
+    for (size_t i = 0; i < t->n_regions; i++)
+        if (region_in_group(t, t->regions[i].name, place.group))
+            buf_format(&names, "%s%.*s", names.len ? ", " : "", TEXT(t->regions[i].name));
+    regional_refuse(call, ERR_REGION_ABSENT, "%.*s is kept in: %s", TEXT(place.rule),
+                    arena_text(&call->arena, buf_all(&names)));
+    buf_close(&names);
+}
+
+static const char *kind_text(const struct call *call, struct span key)
+{
+    static const char *const texts[] = { [REGION_LOCAL] = "is local",
+                                         [REGION_HOME] = "has its home in ",
+                                         [REGION_REPLICATED] = "is replicated" };
+    return texts[region_place(call->node->machine.regions, key).kind];
+}
+
+static void reject_with_verdict(struct call *call, const struct region_verdict *v)
+{
+    if (v->err == ERR_REGION_ABSENT)
+        refuse_absent(call, v->key);
+    else if (v->err == ERR_REGION_MIXED)
+        regional_refuse(call, v->err, "%.*s %s%.*s, %.*s %s%.*s", TEXT(v->key),
+                        kind_text(call, v->key), TEXT(v->home), TEXT(v->other_key),
+                        kind_text(call, v->other_key), TEXT(v->other_home));
+    else if (v->err == ERR_REGION_ELSEWHERE || v->err == ERR_REGION_MOVING)
+        regional_refuse(call, v->err, "the home is %.*s", TEXT(v->home));
+    else
+        call_end(call, v->err);
+}
+
+/* ---- running the call ---- */
+
+static void run_here(struct regional *x)
+{
+    const struct region_state *s = x->call->node->machine.region;
+    int64_t revision = x->has_id && !x->reads ? region_request_revision(s, x->id) : 0;
+    if (quorum_wanted(x->call))
+        quorum_begin(x);
+    else if (revision)
+        regional_refuse(x->call, ERR_REGION_REPEATED, "revision %lld", (long long)revision);
+    else if (session_check_freshness(x))
+        x->go_on(x->call);
+}
+
+/* Delays the response until the write has been replicated to this region, so that the client can
+ * read it back. */
+static void on_home_response(struct regional *x)
+{
+    regional_wait(x, session_is_caught_up, x->answer && !x->reads ? SESSION_WAIT_MS : 0,
+                  forward_finish);
+}
+
+static bool home_settled(struct regional *x)
+{
+    uint8_t may = place_of(x).may;
+    return !x->forwardable || (may != REGION_MOVING && may != REGION_JOINING);
+}
+
+static void forward_home(struct regional *x, struct span home, int64_t timeout_ms)
+{
+    enum err e = call_admit_forwarded(x->call);
+    if (e == ERR_OK)
+        forward_call(x, home, timeout_ms, on_home_response);
+    else
+        call_end(x->call, e);
+}
+
+static void route(struct regional *x)
+{
+    struct call *call = x->call;
+    struct region_place place = place_of(x);
+    bool is_long = call->rest && call->rest->change &&
+                   (call->rest->change->import || call->rest->change->gathers);
+    if (place.may == REGION_ABSENT)
+        refuse_absent(call, x->key);
+    else if (!home_settled(x))
+        call_end(call, place.may == REGION_MOVING ? ERR_REGION_MOVING : ERR_REGION_JOINING);
+    else if (!x->go_on || (x->forwardable && place.may == REGION_ELSEWHERE))
+        forward_home(x, place.home, is_long ? FORWARD_LONG_MS : FORWARD_MS);
+    else
+        regional_wait(x, session_is_caught_up, SESSION_WAIT_MS, run_here);
+}
+
+/* True if the caller is authenticated. Other callers must learn nothing about regions; their API
+ * rejects them. */
+static bool is_authenticated(struct call *call)
+{
+    return call_authorize_store(call, &(struct request){ .type = REQUEST_TXN }) == ERR_OK;
+}
+
+/* ---- the hooks ---- */
+
+/* Derives the request ID from an idempotency key, which is scoped to its user and request line. */
+static void derive_request_id(struct regional *x, const struct http_request *r, struct span key)
+{
+    struct request who = { .type = REQUEST_TXN };
+    uint8_t hash[BEARER_HASH];
+    struct buf b;
+    x->has_id = login_set_author(x->call, &who) == ERR_OK;
+    buf_open(&b, &x->call->node->alloc);
+    buf_sized(&b, who.author);
+    buf_sized(&b, r->method);
+    buf_sized(&b, r->path);
+    buf_sized(&b, r->query);
+    buf_sized(&b, key);
+    login_secret_hash(buf_all(&b), hash);
+    memcpy(x->id, hash, sizeof(x->id));
+    buf_close(&b);
+}
+
+/* A global quorum write always gets an idempotency key, so that the client can query its
+ * outcome. */
+static void assign_request_id(struct regional *x, const struct http_request *r)
+{
+    char key[2 * REGION_REQUEST_BYTES + 1];
+    if (!x->has_id && !x->id_key.len && !x->reads && quorum_wanted(x->call)) {
+        snprintf(key, sizeof(key), "%016llx%016llx", (unsigned long long)loop_random(),
+                 (unsigned long long)loop_random());
+        x->id_key = arena_copy(&x->call->arena, span_text(key));
+        x->id_is_new = true;
+    }
+    if (!x->has_id && x->id_key.len)
+        derive_request_id(x, r, x->id_key);
+}
+
+static enum err on_head(struct call *call, const struct http_request *r)
+{
+    enum err e = ERR_OK;
+    for (size_t i = 0; i < r->header_count && e == ERR_OK; i++) {
+        const struct http_header *h = &r->headers[i];
+        if (span_equal(h->name, SPAN(SESSION_HEADER)))
+            e = session_read(h->value, &call->arena, &regional_of(call)->session);
+        else if (span_equal(h->name, SPAN(ID_HEADER)))
+            regional_of(call)->id_key = arena_copy(&call->arena, h->value);
+        else if (span_equal(h->name, SPAN("confirm_deletions")) &&
+                 !number_read(h->value, &regional_of(call)->confirm_deletions))
+            e = ERR_BAD_REQUEST;
+    }
+    return e;
+}
+
+/* A degraded region sheds bulk work first. Returns true if the call was rejected. */
+static bool shed(struct call *call)
+{
+    struct node *n = call->node;
+    if (n->params.region_never_shed ||
+        region_health_status(n, regions_self(n->machine.regions)).health != REGION_IS_DEGRADED)
+        return false;
+    if (!rest_should_shed(call->rest))
+        return false;
+    n->metrics.region_shed++;
+    call->retry_ms = SHED_RETRY_MS;
+    call_end(call, ERR_REGION_DEGRADED);
+    return true;
+}
+
+static bool wants_home(const struct call *call)
+{
+    return call->consistency == CONSISTENCY_HOME ||
+           (call->rest && call->rest->consistency == CONSISTENCY_HOME);
+}
+
+/* Other regions may already share a prefix that this region has only confirmed. Its keys look local
+ * here, so a request that needs the other regions' writes would find nothing. Returns true if the
+ * call was rejected for that reason. */
+static bool refuse_arriving(const struct regional *probe)
+{
+    struct call *call = probe->call;
+    bool strict = wants_home(call) || quorum_wanted(call) || call->bounded ||
+                  (call->regional && call->regional->session.n);
+    if (!probe->arriving || !strict || !is_authenticated(call))
+        return false;
+    call_end(call, ERR_REGION_JOINING);
+    return true;
+}
+
+/* Fills in what a REST request touches, according to the current region table. */
+static void classify_rest(struct regional *x)
+{
+    const struct rest_call *c = x->call->rest;
+    x->reads = !rest_modifies(c, &x->call->http);
+    x->forwardable = !x->reads || wants_home(x->call);
+    if (c->confirm_deletions)
+        x->confirm_deletions = c->confirm_deletions;
+    if (rest_uses_home(c))
+        session_touch(x, HOME_KEY, SPAN_NONE);
+    else if (rest_uses_keys(c))
+        session_touch_request(x, &c->request);
+}
+
+static bool route_rest(struct call *call, void (*go_on)(struct call *call))
+{
+    const struct rest_call *c = call->rest;
+    if (!call->node->machine.regions)
+        return false;
+    struct regional *x = regional_of(call);
+    bool streams = c->kind == REST_WATCH || c->kind == REST_PUSH || c->kind == REST_SNAPSHOT;
+    if (streams && (wants_home(call) || call->from->relayed)) {
+        call_refuse_http(call, ERR_BAD_REQUEST, "streams are not forwarded");
+        return true;
+    }
+    classify_rest(x);
+    if (refuse_arriving(x))
+        return true;
+    assign_request_id(x, &call->http);
+    if ((!x->groups && !x->key.len && !quorum_wanted(call)) || !is_authenticated(call))
+        return false;
+    if (shed(call))
+        return true;
+    quorum_compute_need(x, NULL);
+    x->go_on = go_on;
+    regional_wait(x, home_settled, MOVE_WAIT_MS, route);
+    return true;
+}
+
+static void resume_rest(struct call *call)
+{
+    void (*go_on)(struct call * call) = call->regional->go_on;
+    call->regional->go_on = NULL;
+    if (!route_rest(call, go_on))
+        go_on(call);
+}
+
+static bool on_rest_request(struct call *call, void (*go_on)(struct call *call))
+{
+    enum err e = on_head(call, &call->http);
+    if (e != ERR_OK) {
+        call_refuse_http(call, e, NULL);
+        return true;
+    }
+    if (barrier_may_be_needed(call) &&
+        (rest_uses_home(call->rest) || rest_uses_keys(call->rest) || quorum_wanted(call))) {
+        struct regional probe = { .call = call };
+        classify_rest(&probe);
+        if (barrier_begin(&probe, resume_rest)) {
+            regional_of(call)->go_on = go_on;
+            return true;
+        }
+    }
+    return route_rest(call, go_on);
+}
+
+static void decode_again(struct call *call)
+{
+    call_decode(call, call->regional->message);
+}
+
+/* Fills in what an etcd API request touches, according to the current region table. */
+static void classify_message(struct regional *x, const struct request *r)
+{
+    struct call *call = x->call;
+    struct region_verdict v;
+    session_touch_request(x, r);
+    x->reads = !request_writes(r);
+    x->forwardable = wants_home(call) || (quorum_wanted(call) && !x->reads);
+    if (!x->forwardable || x->reads || (!x->groups && !x->key.len))
+        return;
+    /* The written keys determine the home region, and must all have the same one. */
+    enum err e = machine_region_verdict(&call->node->machine, r, &v);
+    x->forwardable = e != ERR_REGION_MIXED && v.home.len;
+    if (x->forwardable && !request_of_auth(r->type))
+        x->key = arena_copy(&call->arena, v.key);
+}
+
+static bool can_be_shared(const struct request *r)
+{
+    return quorum_applies_to(r) || (r->type >= REQUEST_USER_GET && r->type <= REQUEST_ROLE_LIST);
+}
+
+static bool needs_routing(const struct call *call, const struct request *r)
+{
+    if (call->regional && call->regional->go_on) /* already routed */
+        return false;
+    return can_be_shared(r) && (call->node->machine.regions || barrier_may_be_needed(call));
+}
+
+static bool on_message(struct call *call, struct request *r, struct span bytes)
+{
+    if (!needs_routing(call, r))
+        return false;
+    struct regional probe = { .call = call };
+    classify_message(&probe, r);
+    if (barrier_may_be_needed(call) && barrier_begin(&probe, decode_again)) {
+        regional_of(call)->message = arena_copy(&call->arena, bytes);
+        return true;
+    }
+    if (refuse_arriving(&probe))
+        return true;
+    bool global = quorum_wanted(call) && quorum_applies_to(r) && call->node->machine.regions;
+    if ((!probe.groups && !probe.key.len && !global) || !is_authenticated(call))
+        return false;
+    struct regional *x = regional_of(call);
+    x->groups = probe.groups;
+    x->key = probe.key;
+    x->reads = probe.reads;
+    x->forwardable = probe.forwardable;
+    assign_request_id(x, &(struct http_request){ .path = span_text(call->method->path) });
+    if (!x->forwardable && !x->session.n && !call->bounded && x->groups && !global)
+        return false;
+    quorum_compute_need(x, r);
+    x->message = arena_copy(&call->arena, bytes);
+    x->go_on = decode_again;
+    regional_wait(x, home_settled, MOVE_WAIT_MS, route);
+    return true;
+}
+
+/* Restarts the call in the home region if it was planned here but its home is elsewhere or
+ * moving. */
+static bool on_home_moved(struct call *call, enum err e)
+{
+    if (e != ERR_REGION_ELSEWHERE && e != ERR_REGION_MOVING)
+        return false;
+    struct regional *x = regional_of(call);
+    if (call->rest && !call->vault && !x->go_on) { /* an outdated table made it look local */
+        classify_rest(x);
+        assign_request_id(x, &call->http);
+    }
+    if (!x->forwardable || !x->key.len)
+        return false;
+    x->go_on = NULL;
+    regional_wait(x, home_settled, MOVE_WAIT_MS, route);
+    return true;
+}
+
+static size_t count_range(struct call *call, const struct kv_delete *d)
+{
+    struct kv_range r = { .key = d->key, .range_end = d->range_end, .count_only = true };
+    struct kv_range_result found;
+    CHECK(kv_range(call->node->machine.kv, &r, &call->arena, &found) == ERR_OK);
+    return (size_t)found.count;
+}
+
+static bool on_propose(struct call *call, struct request *r)
+{
+    const struct machine *m = &call->node->machine;
+    struct region_verdict v;
+    enum err e = machine_region_verdict(m, r, &v);
+    if (e == ERR_OK && !v.group)
+        return false;
+    struct regional *x = regional_of(call);
+    if (call->vault) /* Vault clients can confirm deletions only with a header */
+        on_head(call, &call->http);
+    session_touch(x, request_of_auth(r->type) ? HOME_KEY : v.key, SPAN_NONE);
+    if ((e != ERR_OK || v.deletions) && call_reauthorize_store(call, r) != ERR_OK)
+        return false; /* the state machine rejects it without revealing the key count */
+    /* A range that will be deleted in steps is confirmed as a whole. */
+    bool steps = e == ERR_REGION_MANY && r->type == REQUEST_DELETE;
+    v.deletions = steps ? count_range(call, &r->del) : v.deletions;
+    if ((e == ERR_OK || steps) && !deletions_admit(x, r->author, &v))
+        return true;
+    if (e != ERR_OK) {
+        if (!delegate_begin(call, r) && !on_home_moved(call, e))
+            reject_with_verdict(call, &v);
+        return true;
+    }
+    /* Only the first write of a call carries its id. */
+    if (x->has_id && !(x->proposed && region_request_revision(m->region, x->id)))
+        r->id = x->id;
+    x->proposed = true;
+    return false;
+}
+
+static bool reject_mass_deletion(struct call *call, size_t count)
+{
+    struct region_verdict v = { .group = region_place(call->node->machine.regions, HOME_KEY).group,
+                                .deletions = count };
+    struct request who = { .type = REQUEST_TXN };
+    return v.group && login_set_author(call, &who) == ERR_OK &&
+           !deletions_admit(regional_of(call), who.author, &v);
+}
+
+const struct regional_hooks federation_hooks = { .head = on_head,
+                                                 .rest = on_rest_request,
+                                                 .message = on_message,
+                                                 .propose = on_propose,
+                                                 .moved = on_home_moved,
+                                                 .deletes = reject_mass_deletion,
+                                                 .delegate = delegate_begin,
+                                                 .distrusts = region_auth_is_stale,
+                                                 .headers = session_headers };

@@ -1,0 +1,10 @@
+/* routing: the client-facing side of regions. It routes writes to their home region, waits for
+ * session tokens, guards against mass deletion, and serves /v1/regions and /v1/conflicts.
+ * node/replication replicates the data; node/call calls the hooks. */
+#pragma once
+#include "node/host/host.h"
+#include "node/call/call.h"
+
+extern const struct part federation_part;
+extern const struct regional_hooks federation_hooks;
+extern const struct part merging_part; /* sends conflicting siblings to merge webhooks */

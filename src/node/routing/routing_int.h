@@ -1,0 +1,159 @@
+/* routing_int: internals of the federation module. */
+#pragma once
+#include "api/rest/region.h"
+#include "base/check.h"
+#include "node/routing/routing.h"
+#include "node/replication/replication.h"
+#include "node/call/pipeline.h"
+
+enum {
+    SESSION_WAIT_MS = 2000,   /* wait for the records that a session has seen */
+    MOVE_WAIT_MS = 4000,      /* wait for a home that is moving */
+    FORWARD_MS = 15000,       /* timeout of a request forwarded to the home region */
+    FORWARD_LONG_MS = 600000, /* the same timeout for imports and rollbacks */
+    SHED_RETRY_MS = 10000,
+    FORWARD_HOPS_MAX = 3,
+    CALLS_MAX = 10000, /* limit for each of waiting, forwarded and incoming calls */
+};
+
+#define HOME_KEY SPAN("confman/config/") /* represents all keys that have the same home region */
+#define HOPS_HEADER "x-confman-hops"
+#define ID_HEADER "idempotency-key"
+#define AUTH_HEADER "x-confman-authenticated"
+#define METHOD_COMMAND "COMMAND" /* HTTP method of a forwarded command; see delegate.c */
+#define METHOD_RESTORE "RESTORE" /* a POST that carries a conflict, which the home may lack */
+#define TEXT(s) (int)((s).len < 200 ? (s).len : 200), (s).len ? (const char *)(s).data : ""
+
+struct federation {
+    VEC(struct regional *) waiting;
+    struct incoming *incoming;
+    size_t n_incoming, n_forwarded, n_at_barrier;
+    bool caught_up;           /* has caught up with the leader since the state was loaded */
+    struct merging *merging;  /* NULL until a prefix has a webhook */
+    struct deleter *deleters; /* NULL until a shared key is deleted */
+};
+
+/* A call's region-related state, allocated in its arena. */
+struct regional {
+    struct work work; /* active while the call waits or is forwarded */
+    struct call *call;
+    struct session session;
+    uint32_t groups; /* bitmask of the groups it touches, by index in the region table */
+    struct span key; /* a shared key of the request; empty if it has none */
+    bool arriving;   /* touches a prefix that another region is about to share */
+    bool reads;
+    int64_t confirm_deletions, hops;
+    bool has_id, proposed;
+    bool id_is_new; /* id_key was generated here, so no region has seen the request */
+    uint8_t id[REGION_REQUEST_BYTES];
+    struct span id_key;   /* the idempotency key that id was derived from */
+    bool from_here;       /* forwarded by a member of this region */
+    struct span conflict; /* the conflict to restore in the home region */
+    struct quorum_call *quorum;
+    struct region_need need; /* used with GLOBAL_QUORUM */
+    bool forwardable;
+    bool past_barrier;
+    void (*go_on)(struct call *call); /* runs the call here; NULL if it must start over */
+    struct span message;              /* the request message of a gRPC call */
+    /* Used while the call waits. */
+    size_t place;
+    struct loop_timer timer;
+    bool (*ready)(struct regional *x);
+    void (*then)(struct regional *x);
+    /* Used while the call is forwarded. */
+    struct region_forwarding *forwarding;
+    void (*answered)(struct regional *x);
+    struct span target, answerer; /* the destination region, and the region that responded */
+    enum err err;                 /* the error, if there is no response */
+    struct http_answer *answer;
+    struct span rest_of_command; /* local portion of a split command (delegate.c) */
+};
+
+/* ---- federation.c ---- */
+
+struct regional *regional_of(struct call *call);
+/* Calls then when ready returns true or after ms milliseconds, and synchronously if no wait is
+ * needed. */
+void regional_wait(struct regional *x, bool (*ready)(struct regional *x), int64_t ms,
+                   void (*then)(struct regional *x));
+/* Ends a call of any API with the error's text, followed by the formatted detail in parentheses. */
+__attribute__((format(printf, 3, 4))) void regional_refuse(struct call *call, enum err e,
+                                                           const char *format, ...);
+/* A response whose body is one JSON object. */
+struct json_answer {
+    struct buf body;
+    struct jsonw w;
+};
+struct jsonw *answer_begin(struct call *call, struct json_answer *a);
+void answer_end(struct call *call, struct json_answer *a);
+void answer_text(struct jsonw *w, const char *name, struct span value);
+void answer_number(struct jsonw *w, const char *name, int64_t value);
+void answer_bool(struct jsonw *w, const char *name, bool value);
+void answer_time(struct jsonw *w, const char *name, int64_t ms);
+
+/* ---- barrier.c ---- */
+
+bool barrier_may_be_needed(const struct call *call); /* a cheap precheck; false for most requests */
+/* Makes the call wait for a read index if needed. probe describes the request according to the
+ * current table (key, reads, forwardable). Returns true if the call has ended, or if resume will
+ * route it again once this member has applied the read index. */
+bool barrier_begin(const struct regional *probe, void (*resume)(struct call *call));
+void barrier_note_progress(struct node *n);
+void barrier_state_dropped(struct node *n);
+
+/* ---- session.c ---- */
+
+/* Records the groups that the key or range belongs to. */
+void session_touch(struct regional *x, struct span key, struct span range_end);
+void session_touch_request(struct regional *x, const struct request *r);
+/* True if this region has applied everything that the session has seen of the touched groups. */
+bool session_is_caught_up(struct regional *x);
+/* Returns false, and rejects the call, if this region cannot satisfy its session or
+ * max_staleness_ms. */
+bool session_check_freshness(struct regional *x);
+size_t session_headers(struct call *call, struct http_header *out);
+
+/* ---- forward.c ---- */
+
+/* Sends a request to x->target. x->answered is called later, with x->answer or x->err set. */
+void forward_request(struct regional *x, const struct http_request *r, struct span user,
+                     int64_t timeout_ms);
+/* Forwards the call's own request on behalf of its caller. The call may be rejected instead. */
+void forward_call(struct regional *x, struct span region, int64_t timeout_ms,
+                  void (*answered)(struct regional *x));
+void forward_finish(struct regional *x); /* sends the response or the error to the client */
+void forward_incoming(struct node *n, struct region_caller caller, struct span from,
+                      const struct feed_request *r);
+void forward_end_all(struct node *n);
+
+/* ---- quorum.c ---- */
+
+bool quorum_wanted(const struct call *call);
+bool quorum_applies_to(const struct request *r); /* true for requests on keys, users or roles */
+void quorum_compute_need(struct regional *x,
+                         const struct request *r); /* r is NULL for a REST call */
+void quorum_begin(struct regional *x);
+
+/* ---- delegate.c ---- */
+
+bool delegate_begin(struct call *call, const struct request *r);
+void delegate_run(struct call *call, enum err refusal);
+
+/* ---- merging.c ---- */
+
+/* True if the URL is allowed or empty. */
+bool merging_webhook_is_allowed(struct span webhook, struct arena *arena);
+
+/* ---- deletions.c ---- */
+
+bool deletions_admit(struct regional *x, struct span user, const struct region_verdict *v);
+void deletions_close(struct node *n);
+
+/* ---- admin.c, status.c, traffic.c, conflicts.c: REST handlers ---- */
+
+void regions_admin_handle(struct call *call);
+void regions_respond_status(struct call *call);
+void regions_respond_what_if_lost(struct call *call);
+void traffic_explain(struct call *call);
+void traffic_health(struct call *call);
+void conflicts_begin(struct call *call);

@@ -1,0 +1,71 @@
+/* Traffic steering endpoints: explains why GeoDNS sends an address to a region, and reports whether
+ * this region should receive traffic. */
+#include "core/geo/geo.h"
+#include "node/discovery/discovery.h"
+#include "node/routing/routing_int.h"
+
+static enum err may_read(struct call *call, struct span service)
+{
+    struct span key =
+        catalog_key(CATALOG_SERVICES, SPAN(CATALOG_NS), catalog_name_key(service, &call->arena),
+                    SPAN(""), SPAN(""), &call->arena);
+    key.len--; /* drop the slash that follows the empty agent name */
+    return call_authorize(call, call_prefix(CALL_READ, key, &call->arena));
+}
+
+void traffic_explain(struct call *call)
+{
+    static const char *const reasons[] = {
+        [CATALOG_FIT] = "serving",
+        [CATALOG_FIT_DEGRADED] = "serving, but degraded",
+        [CATALOG_FIT_AVOIDED] = "away, drained or catching up, or has just come back",
+        [CATALOG_FIT_FAILING] = "no instance is healthy",
+        [CATALOG_FIT_EMPTY] = "it has no instance",
+        [CATALOG_FIT_UNKNOWN] = "there is no region of this name",
+    };
+    const struct region_rest_request *ask = call->rest->regions;
+    const struct geo *map = discovery_geo(call->node);
+    struct catalog_region_query wish = { discovery_catalog(call->node),
+                                         discovery_regions(call->node), ask->service, SPAN_NONE };
+    enum err e = ask->service.len ? may_read(call, ask->service) : ERR_OK;
+    uint8_t address[16];
+    struct json_answer a;
+    if (!map || !geo_address_read(ask->address, address)) {
+        call_refuse_http(call, map ? ERR_BAD_REQUEST : ERR_NOT_FOUND,
+                         map ? "address must be an IP address" : "this member has no geo-map");
+        return;
+    }
+    if (e != ERR_OK || !wish.here || !wish.regions) {
+        call_end(call, e != ERR_OK ? e : ERR_UNHEALTHY);
+        return;
+    }
+    struct geo_answer found = geo_find(map, address);
+    struct catalog_choice best = catalog_choose_region(&wish, found.regions, found.n);
+    struct jsonw *w = answer_begin(call, &a);
+    answer_text(w, "region", best.fit < CATALOG_FIT_EMPTY ? best.region : SPAN_NONE);
+    answer_number(w, "line", geo_line_of(map, address));
+    answer_number(w, "scope", found.bits - (geo_is_ipv4(address) ? GEO_IPV4_BITS : 0));
+    jsonw_name(w, "candidates");
+    jsonw_array(w);
+    for (size_t i = 0; i < found.n; i++) {
+        jsonw_object(w);
+        answer_text(w, "region", found.regions[i]);
+        answer_text(w, "why",
+                    span_text(reasons[catalog_choose_region(&wish, &found.regions[i], 1).fit]));
+        jsonw_object_end(w);
+    }
+    jsonw_array_end(w);
+    answer_end(call, &a);
+}
+
+void traffic_health(struct call *call)
+{
+    const struct catalog_regions *regions = discovery_regions(call->node);
+    struct json_answer a;
+    if (!regions || regions->avoided || !replica_leader(call->node) || call->node->state.stopping) {
+        call_refuse_http(call, ERR_UNHEALTHY, "this member should get no traffic");
+        return;
+    }
+    answer_text(answer_begin(call, &a), "region", regions->self);
+    answer_end(call, &a);
+}
