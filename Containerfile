@@ -1,4 +1,4 @@
-# The server as a container image: docs/install.md.
+# The server as a container image: docs/start/install.md.
 ARG BASE=docker.io/library/debian:12-slim
 
 FROM $BASE AS build

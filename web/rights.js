@@ -31,7 +31,7 @@ export const mayBelow = (right, prefix) =>
 
 export const mayAll = all;
 
-// The verbs of an environment (docs/login.md), and which others lend each.
+// The verbs of an environment (docs/operate/login.md), and which others lend each.
 const LENT = {
   put: [["put"]],
   delete: [["delete"]],

@@ -1,4 +1,4 @@
-// Changes as they happen: one WebSocket a tab (docs/push.md), for all who want to hear.
+// Changes as they happen: one WebSocket a tab (docs/configs/push.md), for all who want to hear.
 import { exact, get } from "./http.js";
 
 const WAIT_MAX_MS = 15000;

@@ -200,7 +200,8 @@ static const struct command commands[] = {
     { "timeline", "[PREFIX]", "around minutes prefix environment by since until limit " COMMON,
       "everything that was changed, newest first: configs, flags, versions of secrets, schemas, "
       "guards, and without a PREFIX of their names also users, roles, members, alarms and quotas; "
-      "who did it, why, and the command that undoes it. How long that is kept: docs/history.md",
+      "who did it, why, and the command that undoes it. How long that is kept: "
+      "docs/configs/history.md",
       "confman timeline --around 03:12 --prefix payments/", 0, 1, run_timeline },
     { "import", "FILE|etcd|postgres URL|redis URL|consul URL|apollo URL|nacos URL|spring DIR",
       "follow until-caught-up overwrite source-prefix source-query source-namespace "
@@ -208,7 +209,7 @@ static const struct command commands[] = {
       "format below environment nested replace partial change-log dry-run confirm force now "
       "from-endpoint from-snapshot from-data-dir " SOURCE " " COMMON,
       "bring in configs of a YAML, JSON or .env file, whole or not at all; or those of another "
-      "system (docs/import.md); or (import etcd) "
+      "system (docs/migrate/import.md); or (import etcd) "
       "make a data directory of all that an etcd has, with its revisions: from a live one, its "
       "snapshot, or its data directory; with the server's --data-dir, --name, "
       "--initial-cluster, --initial-cluster-token. For a cluster take a snapshot once, and import "
@@ -252,7 +253,7 @@ static const struct command commands[] = {
     { "sink", "run NAME|list|delete NAME",
       "sink-to sink-file sink-set sink-overwrite resync sink-until runner " COMMON,
       "copy configs and flags to PostgreSQL, Redis, Kafka or a webhook as they change, in order "
-      "and exactly once; secrets are never copied. Settings: docs/sinks.md",
+      "and exactly once; secrets are never copied. Settings: docs/configs/sinks.md",
       "confman sink run cache --to redis://127.0.0.1:6379 --set environments=prod", 1, 2,
       run_sink },
     { "mirror", "SOURCE",

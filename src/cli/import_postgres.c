@@ -1,4 +1,4 @@
-/* Import reader for PostgreSQL. It reads the tables described in docs/sinks.md, or the rows of a
+/* Import reader for PostgreSQL. It reads the tables described in docs/configs/sinks.md, or the rows of a
  * user's query, in one snapshot. */
 #include "cli/import_int.h"
 #include "wire/http/http.h"

@@ -1,5 +1,5 @@
 /* Import reader for Redis. It reads strings and hashes or, with --format cache, the keys described
- * in docs/sinks.md. */
+ * in docs/configs/sinks.md. */
 #include "base/vec.h"
 #include "cli/import_int.h"
 

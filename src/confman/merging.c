@@ -1,5 +1,5 @@
 /* Values that merge between regions (CRDTs). For these, a PUT to /v1/keys/KEY is an operation on
- * the value (docs/merging.md).
+ * the value (docs/concepts/merging.md).
  *
  * A key with another policy would store the operation as its value, so the policy is looked up
  * first. The type of a prefix never changes, so the client can cache it. */

@@ -36,7 +36,7 @@ def crc32c(data, crc=0):
 
 
 def forge(path):
-    """Another digest in a checkpoint that is sound otherwise (docs/formats/disk.md)."""
+    """Another digest in a checkpoint that is sound otherwise (docs/internals/formats/disk.md)."""
     with open(path, "rb") as f:
         data = bytearray(f.read())
     at, inner = HEAD, 0

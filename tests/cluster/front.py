@@ -1,4 +1,4 @@
-"""HAProxy in front of three members, set up as docs/clusters.md says, and how old answers may be.
+"""HAProxy in front of three members, set up as docs/operate/clusters.md says, and how old answers may be.
 
 Writes through it go to the leader, also after that one was killed. Then two members are dead: the
 third answers with an age that grows, and refuses who wants a newer state.
@@ -34,7 +34,7 @@ def ask(url, method="GET", body=None):
 
 def settings(members, http, tcp):
     """The manual's, with our addresses."""
-    with open(os.path.join(ROOT, "docs", "clusters.md"), encoding="utf-8") as f:
+    with open(os.path.join(ROOT, "docs", "operate/clusters.md"), encoding="utf-8") as f:
         text = f.read().split("```haproxy\n")[1].split("```")[0]
     for m in members:
         text = text.replace("10.0.0.%d:2379" % m.number, m.endpoint)

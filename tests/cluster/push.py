@@ -4,7 +4,7 @@ under them: every subscriber must hear every publication, once, wherever it goes
     push.py [--clients N] [--rate N] [--seconds S] [--kills K]
     push.py --storm         2,000 subscribers are cut off at once: they come back paced by the
                             server, those that do as they are told and those that do not
-    push.py --measure       prints figures, for a quiet machine: see docs/performance.md
+    push.py --measure       prints figures, for a quiet machine: see docs/reference/performance.md
 
 The subscribers are those of tests/push. Then who runs what is asked of every node, by curl.
 """

@@ -76,12 +76,12 @@ class Restore(unittest.TestCase):
         cluster.close()
 
     def test_documented_restore_makes_one_cluster(self):
-        for page in ("operations.md", "kubernetes.md"):
+        for page in ("operate/operations.md", "migrate/kubernetes.md"):
             for words in documented(page, "snapshot restore backup.snap"):
                 self.follow_recipe(("snapshot", "restore", self.backup), words)
 
     def test_documented_import_makes_one_cluster(self):
-        for words in documented("kubernetes.md", "import etcd"):
+        for words in documented("migrate/kubernetes.md", "import etcd"):
             self.follow_recipe(("import", "etcd"), words)
 
     def test_a_cluster_of_one_does_not_start_as_one_of_three(self):

@@ -311,7 +311,7 @@ static void put_checksum(struct buf *b, size_t at, size_t from)
         b->data[at + i] = (uint8_t)(crc >> 8 * i);
 }
 
-/* A checkpoint's file as docs/formats/disk.md has it. */
+/* A checkpoint's file as docs/internals/formats/disk.md has it. */
 static void write_offer(struct buf *b)
 {
     uint64_t bytes = 0;

@@ -1,5 +1,5 @@
 /* raft: election and replication as src/core/raft does them, three nodes, small enough to try
- * every order of events. tests/formal/run says how it is checked, docs/testing.md what it covers.
+ * every order of events. tests/formal/run says how it is checked, docs/internals/testing.md what it covers.
  *
  * A step of the model is one event of one node, as in raft_step, and it is atomic. Where the code
  * decides when to do something (time-outs, what to send, how far back to probe), the model may do

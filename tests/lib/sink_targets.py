@@ -331,7 +331,7 @@ class Web(Server):
 
 
 class Receiver(Web):
-    """A webhook's receiver, as docs/sinks.md describes one."""
+    """A webhook's receiver, as docs/configs/sinks.md describes one."""
 
     def __init__(self, keeps_position=True):
         super().__init__()

@@ -104,8 +104,8 @@ class ClientTest(ServerTest):
     @unittest.skipIf("CONFMAN_DRIVER" in os.environ, "not of the library as installed")
     @pytest.mark.check
     def test_docs(self):
-        """What docs/client.md shows compiles, each piece behind those before it."""
-        with open(os.path.join(ROOT, "docs/client.md"), encoding="utf-8") as f:
+        """What docs/reference/client.md shows compiles, each piece behind those before it."""
+        with open(os.path.join(ROOT, "docs/reference/client.md"), encoding="utf-8") as f:
             pieces = re.findall("```c\n(.*?)```", f.read(), re.DOTALL)
         self.assertGreater(len(pieces), 4)
         known = ["struct confman *client;", "struct confman_copy *copy;",

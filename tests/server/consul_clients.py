@@ -1,7 +1,7 @@
 """Programs that find services through Consul's API, unmodified, on the door for Consul's clients;
 `make conformance` calls it. Each finds a service, hears of a change, and goes on through a restart.
 
-Set-ups are those of docs/proxies.md. tools/clients.sh installs what Debian does not have.
+Set-ups are those of docs/services/proxies.md. tools/clients.sh installs what Debian does not have.
 """
 import json
 import os
@@ -91,7 +91,7 @@ class ClientTest(unittest.TestCase):
 
     def test_traefik(self):
         port = free_port()
-        conf = setup("proxies.md", "traefik.yml", consul=self.node.consul_port, listen=port)
+        conf = setup("services/proxies.md", "traefik.yml", consul=self.node.consul_port, listen=port)
         conf += "global: {checkNewVersion: false, sendAnonymousUsage: false}\n"
         command = [program("traefik"), "--configfile", "%(folder)s/traefik.yml"]
         with Daemon(command, {"traefik.yml": conf}, lambda _: connects(port)):
@@ -102,7 +102,7 @@ class ClientTest(unittest.TestCase):
     def test_haproxy_by_consul_template(self):
         port = free_port()
         haproxy = ["/usr/sbin/haproxy", "-W", "-db", "-f", "%(folder)s/haproxy.cfg"]
-        files = {"haproxy.ctmpl": setup("proxies.md", "haproxy.ctmpl", listen=port),
+        files = {"haproxy.ctmpl": setup("services/proxies.md", "haproxy.ctmpl", listen=port),
                  "haproxy.cfg": "defaults\n  mode http\n  timeout connect 1s\n  timeout client 1s\n"
                                 "  timeout server 1s\nlisten none\n  bind 127.0.0.1:%d\n" % port}
         files = {name: text.replace("%", "%%") for name, text in files.items()}

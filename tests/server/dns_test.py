@@ -261,7 +261,7 @@ stub-zone:
   stub-addr: 127.0.0.1@%d
 """
 
-# Beside the set-up of docs/proxies.md: where it tells how it is, and where it may write.
+# Beside the set-up of docs/services/proxies.md: where it tells how it is, and where it may write.
 HAPROXY = "global\n  stats socket %(folder)s/stats level admin\n"
 NGINX = """daemon off;
 pid %(folder)s/pid;
@@ -317,7 +317,7 @@ class InFront(DnsTest):
         first = Backend("127.0.0.2")
         second = Backend("127.0.0.3", first.port)
         listen = free_port()
-        conf = setup("proxies.md", "nginx.conf", dns=self.port, listen=listen)
+        conf = setup("services/proxies.md", "nginx.conf", dns=self.port, listen=listen)
         conf = conf.replace("$shop:8000", "$shop:%d" % first.port)
         conf = NGINX + conf.replace("http {\n", NGINX_HTTP)
         command = ["/usr/sbin/nginx", "-p", "%(folder)s", "-c", "%(folder)s/conf"]
@@ -347,7 +347,7 @@ class Balancer(DnsTest):
 
         command = ["/usr/sbin/haproxy", "-db", "-f", "%(folder)s/conf"]
         listen = free_port()
-        conf = setup("proxies.md", "haproxy.cfg", dns=self.port, listen=listen)
+        conf = setup("services/proxies.md", "haproxy.cfg", dns=self.port, listen=listen)
         conf = HAPROXY + conf.replace(" 1s", " 100ms")
         with Daemon(command, dict(conf=conf), lambda _: connects(listen)) as daemon:
             for i in range(30):

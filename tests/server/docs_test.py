@@ -1,6 +1,6 @@
 """The pages for users say what is there: their commands are typed, their names are looked up.
 
-Blocks of docs/*.md and README.md that begin with one of these are run by bash, those of one page in
+Blocks of the pages in docs/ and README.md that begin with one of these are run by bash, those of one page in
 their order, in an empty folder, against a server of that page's own with nothing in it:
 
     ```sh            every command has to end with status 0; curl's with an answer below 400
@@ -184,7 +184,7 @@ class Names(unittest.TestCase):
         shipped = text_of(os.path.join(ROOT, "contrib/prometheus/alerts.yml"))
         names = re.findall(r"alert: (\w+)", shipped)
         self.assertTrue(names)
-        page = text_of(os.path.join(DOCS, "operations.md"))
+        page = text_of(os.path.join(DOCS, "operate/operations.md"))
         self.assertEqual([n for n in names if "`%s`" % n not in page], [])
 
     def test_every_page_is_found(self):

@@ -2,7 +2,7 @@
 
     eureka_differ.py http://127.0.0.1:8761/eureka http://127.0.0.1:2379/eureka
 
-The first is Netflix's server. Exit 1 when a difference is none of those that docs/eureka.md has.
+The first is Netflix's server. Exit 1 when a difference is none of those that docs/migrate/eureka.md has.
 """
 import json
 import re
@@ -47,7 +47,7 @@ STEPS = [
 ]
 FORMS = (("json", "full"), ("json", "compact"), ("xml", "full"), ("xml", "compact"))
 TIMES = re.compile(r"Timestamp$")
-# Where docs/eureka.md explains a difference: the step, and what differs.
+# Where docs/migrate/eureka.md explains a difference: the step, and what differs.
 KNOWN = (
     (r"lastDirtyTimestamp=x|status( |$)|value=bogus", r"status 500 / 400"),
     (r"apps/(BARE|XM)", r"instanceId: None / "),

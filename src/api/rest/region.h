@@ -76,7 +76,7 @@ enum err consistency_read(struct span word, bool has_bound, uint8_t *level) MUST
 bool query_remove_param(struct span *query, const char *name, struct arena *arena,
                         struct span *value);
 
-/* ---- session tokens (docs/regions.md) ---- */
+/* ---- session tokens (docs/concepts/regions.md) ---- */
 
 #define SESSION_HEADER "x-confman-session"
 #define REGION_HEADER "x-confman-region"

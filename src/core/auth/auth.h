@@ -168,7 +168,7 @@ void auth_role_export(const struct auth *a, struct span role, struct buf *out);
 bool auth_user_import(struct auth *a, struct span user, struct span all);
 bool auth_role_import(struct auth *a, struct span role, struct span all); /* true: it is new */
 
-/* ---- checkpoint: docs/formats/disk.md ---- */
+/* ---- checkpoint: docs/internals/formats/disk.md ---- */
 
 void auth_save(const struct auth *a, struct buf *out);
 /* Into an empty one. ERR_CORRUPT: auth_save did not write it; then only auth_close may follow. */

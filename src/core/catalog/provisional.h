@@ -6,7 +6,7 @@
  * Members copy each other's entries, and each member merges all the entries that it has; a second
  * merge changes nothing.
  *
- * Members exchange ages, never clock readings. See docs/partitions.md for the rules. This module
+ * Members exchange ages, never clock readings. See docs/services/partitions.md for the rules. This module
  * does no I/O. */
 #pragma once
 #include "core/catalog/catalog.h"

@@ -13,7 +13,7 @@ enum {
 
 _Static_assert(sizeof(struct kv_key) == 8 && sizeof(struct kv_version) == 16 &&
                    sizeof(struct kv_detail) == 40,
-               "the bytes a key that docs/performance.md tells");
+               "the bytes a key that docs/reference/performance.md tells");
 _Static_assert(KV_TYPE_COUNT <= 8 && (int)AUTHORS_MAX <= WRITER_MASK, "the bits of kv_version");
 
 /* ---- a version ---- */

@@ -429,7 +429,7 @@ void kv_written(const struct kv *kv, struct span key, struct span range_end, int
 
 /* A save in steps: pins the store at its newest revision, so that compaction waits (writes do not),
  * and appends, at each step, about budget_bytes of records to out, until it answers false (done).
- * Format: docs/formats/disk.md. */
+ * Format: docs/internals/formats/disk.md. */
 struct kv_save;
 struct kv_save *kv_save_open(struct kv *kv);
 bool kv_save_step(struct kv_save *save, size_t budget_bytes, struct buf *out);

@@ -1,7 +1,7 @@
 /* mesh: the configs of the service mesh, which hold traffic settings and caller authorization
  * rules.
  *
- * Both are JSON configs in the environment "mesh" (docs/mesh.md). The same parsers validate writes,
+ * Both are JSON configs in the environment "mesh" (docs/services/mesh.md). The same parsers validate writes,
  * feed the xDS server and run in libconfman, so all three agree on what a config means.
  *
  * This module does no I/O. Results live in the given arena and may point into the parsed text. */

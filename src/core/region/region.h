@@ -5,7 +5,7 @@
  * applies each record exactly once, in order, and after everything that the writer had seen. Equal
  * version vectors imply equal data.
  *
- * The encodings are permanent: see docs/formats/region.md. Pure and deterministic. */
+ * The encodings are permanent: see docs/internals/formats/region.md. Pure and deterministic. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>

@@ -1,4 +1,4 @@
-/* Saves and loads the replication state in a checkpoint (docs/formats/disk.md). */
+/* Saves and loads the replication state in a checkpoint (docs/internals/formats/disk.md). */
 #include "core/region/state_int.h"
 
 struct region_pin *region_save(struct region_state *s, struct buf *out)

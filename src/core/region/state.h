@@ -47,7 +47,7 @@ void region_write_end(struct region_state *s, const struct kv_change *changes, s
 void region_write_auth(struct region_state *s, enum region_space space, struct span name,
                        const struct region_write_info *about);
 
-/* ---- checkpoint: docs/formats/disk.md ---- */
+/* ---- checkpoint: docs/internals/formats/disk.md ---- */
 
 /* Appends everything except tombstones, users and roles. Returns a pinned snapshot from which
  * region_save_entries writes those in steps. */

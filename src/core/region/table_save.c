@@ -1,4 +1,4 @@
-/* Encodes the table state for checkpoints (docs/formats/disk.md), and the homes for comparisons. */
+/* Encodes the table state for checkpoints (docs/internals/formats/disk.md), and the homes for comparisons. */
 #include "core/region/table_int.h"
 #include "base/check.h"
 

@@ -20,7 +20,7 @@
  * Invariants: bounds never decrease; a rollout is in effect only while all its keys still have the
  * values that the plan was made for; a unit gets all configs of a rollout or none.
  *
- * Pure. The stored formats are in docs/formats/rollouts.md. */
+ * Pure. The stored formats are in docs/internals/formats/rollouts.md. */
 #pragma once
 #include "base/arena.h"
 #include "base/buf.h"

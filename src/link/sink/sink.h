@@ -1,5 +1,5 @@
 /* sink: a sink's settings, and the conversion of changes into statements, commands and messages for
- * its target. Pure; docs/sinks.md describes the formats. */
+ * its target. Pure; docs/configs/sinks.md describes the formats. */
 #pragma once
 #include "base/format.h"
 #include "base/map.h"

@@ -1,4 +1,4 @@
-/* The file of provisional writes: docs/formats/disk.md.
+/* The file of provisional writes: docs/internals/formats/disk.md.
  *
  * New entries are appended in batches that end at a block boundary, so a torn write cannot damage
  * an acknowledged one. After a merge the file is replaced by what remains, or removed. */

@@ -1,4 +1,4 @@
-/* mesh: a node's xDS server and certificate authority (docs/mesh.md).
+/* mesh: a node's xDS server and certificate authority (docs/services/mesh.md).
  *
  * Both serve from this member's applied state, so clients get their configuration and renew their
  * certificates without a quorum. */

@@ -445,7 +445,7 @@ void etcdflag_markdown(void)
 {
     printf(
         "# etcd's flags\n\nMade from `src/node/offline/etcdflag.def` by `make docs`; how to start: "
-        "[etcd.md](../etcd.md). A flag is a parameter of confman "
+        "[etcd.md](../migrate/etcd.md). A flag is a parameter of confman "
         "([parameters.md](parameters.md)), ignored with a log line, or refused.\n\n"
         "| etcd | confman | |\n|---|---|---|\n");
     for (int i = 0; i < ETCD_FLAGS; i++) {

@@ -2,7 +2,7 @@
  *
  * Every member dials every other member and sends only on the connection that it dialed. Frames
  * from A to B therefore stay in order, and a failed connection loses the frames in flight. See
- * docs/formats/peer.md.
+ * docs/internals/formats/peer.md.
  *
  * A node has one struct peers. A cluster of one may have none, and then these functions do nothing.
  * All of them run on the event loop thread. A callback may call any of them except peers_close. */

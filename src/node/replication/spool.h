@@ -3,7 +3,7 @@
  * Entries are collected in blocks, which a worker thread writes to segment files. Nothing is synced
  * before spool_sync; until then the entries can be rebuilt from the Raft log. Numbers may have
  * gaps, and a block that cannot be written or read becomes a gap. For the format, see
- * docs/formats/region-link.md. */
+ * docs/internals/formats/region-link.md. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>

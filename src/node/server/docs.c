@@ -11,7 +11,7 @@
 static void print_rest(void)
 {
     printf("# REST\n\nMade from `src/api/rest/route.def` by `make docs`; how to use it: "
-           "[the guide](../guide.md).\n\n| methods | path | what |\n|---|---|---|\n");
+           "[the guide](../start/guide.md).\n\n| methods | path | what |\n|---|---|---|\n");
 #define ROUTE(NAME, methods, path, if_match, read, plan, answer, text)                             \
     printf("| %s | `%s` | %s |\n", methods, path, text);
 #include "api/rest/route.def"
@@ -30,7 +30,7 @@ static void print_errors(void)
 static void print_peer_frames(void)
 {
     printf("# What members say to each other\n\nMade from `src/link/peer/peer.def` by `make docs`; "
-           "how they say it: [formats/peer.md](../formats/peer.md).\n\n"
+           "how they say it: [formats/peer.md](../internals/formats/peer.md).\n\n"
            "| type | name | what | fields |\n|---|---|---|---|\n");
 #define U8(x) " " #x " u8,"
 #define FLAG(x) " " #x " flag,"
@@ -57,9 +57,10 @@ static void print_peer_frames(void)
 
 static void print_region_frames(void)
 {
-    printf("# What regions say to each other\n\nMade from `src/link/region/region.def` by `make "
-           "docs`; how they say it: [formats/region-link.md](../formats/region-link.md).\n\n"
-           "| type | name | what | fields |\n|---|---|---|---|\n");
+    printf(
+        "# What regions say to each other\n\nMade from `src/link/region/region.def` by `make "
+        "docs`; how they say it: [formats/region-link.md](../internals/formats/region-link.md).\n\n"
+        "| type | name | what | fields |\n|---|---|---|---|\n");
 #define REFUSAL(number, NAME, name, text)
 #define FRAME(number, NAME, name, text, fields)                                                    \
     printf("| %d | %s | %s |%.*s |\n", number, #NAME, text, (int)sizeof(fields) - 2, fields);
@@ -77,7 +78,8 @@ static void print_region_frames(void)
 static void print_push_messages(void)
 {
     printf("# Messages of /v1/subscribe\n\nMade from `src/api/rest/push.def` by `make docs`; how "
-           "to use them: [push.md](../push.md). Each is one JSON object with a member `type` and "
+           "to use them: [push.md](../configs/push.md). Each is one JSON object with a member "
+           "`type` and "
            "those named here; `?` may be left out.\n");
 #define ASK(NAME, name, members, text) printf("| `%s` | %s | %s |\n", name, members, text);
 #define TELL(NAME, name, members, text)

@@ -1,5 +1,5 @@
 /* sim: whole regions, each the real state machine and leader loop over a list in Raft's place.
- * The properties P1 to P18 are those of docs/invariants.md. */
+ * The properties P1 to P18 are those of docs/internals/invariants.md. */
 #pragma once
 #include "base/check.h"
 #include "base/prng.h"
