@@ -1,5 +1,5 @@
-/* Import reader for PostgreSQL. It reads the tables described in docs/configs/sinks.md, or the rows of a
- * user's query, in one snapshot. */
+/* Import reader for PostgreSQL. It reads the tables described in docs/configs/sinks.md, or the rows
+ * of a user's query, in one snapshot. */
 #include "cli/import_int.h"
 #include "wire/http/http.h"
 

@@ -11,8 +11,9 @@ enum { HEALTH_CHECK_PATH_MAX = 1000 };
 /* A health check, and the state of its current probe. */
 struct look {
     struct loop *loop;
-    /* Reports the result; why is NULL or a human-readable reason. Called once for each health_check_start,
-     * possibly before that returns, unless health_check_cancel cancels the probe. */
+    /* Reports the result; why is NULL or a human-readable reason. Called once for each
+     * health_check_start, possibly before that returns, unless health_check_cancel cancels the
+     * probe. */
     void (*done)(void *context, enum confman_health health, const char *why);
     void *context;
     /* Set by health_check_parse: */

@@ -8,8 +8,8 @@ enum {
     UNHEALTHY_INTERVAL_MS = 200, /* probe interval while the process is unhealthy */
     HEALTHY_INTERVAL_MS = 2000,  /* probe interval while it is healthy */
     FAILURES_MAX = 3,            /* consecutive failed probes before it is reported as critical */
-    START_TIMEOUT_MS =
-        30000, /* a restart has failed after this time plus twice the slowest start */
+    /* A restart has failed after this time plus twice the slowest start. */
+    START_TIMEOUT_MS = 30000,
 };
 
 struct served {

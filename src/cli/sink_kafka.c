@@ -4,8 +4,8 @@
 
 enum {
     TAIL_OFFSETS = 1000,
-    GAP_CHECK_OFFSETS_MAX =
-        100000, /* a topic with more offsets is too costly to read at each connect */
+    /* A topic with more offsets is too costly to read at each connect. */
+    GAP_CHECK_OFFSETS_MAX = 100000,
 };
 
 struct position_search {

@@ -10,8 +10,8 @@
 
 enum {
     STRIPE_FLUSH_AT = 4, /* a stripe flushes its count to the shared total at this size */
-    TRIES_MASK =
-        15, /* mask for the low bits of confman_target.inside: the number of earlier tries */
+    /* Mask for the low bits of confman_target.inside: the number of earlier tries. */
+    TRIES_MASK = 15,
 };
 
 static struct stripe *stripe_of(struct confman_service *s)

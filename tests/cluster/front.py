@@ -1,4 +1,4 @@
-"""HAProxy in front of three members, set up as docs/operate/clusters.md says, and how old answers may be.
+"""HAProxy in front of three members, as in docs/operate/clusters.md, and stale reads.
 
 Writes through it go to the leader, also after that one was killed. Then two members are dead: the
 third answers with an age that grows, and refuses who wants a newer state.

@@ -255,7 +255,7 @@ def crc32c(data):
 
 
 def change_checkpoint(member, old, new):
-    """With good checksums, as if the bytes had changed in memory (docs/internals/formats/disk.md)."""
+    """With good checksums, as after a change in memory (docs/internals/formats/disk.md)."""
     with open(max(glob.glob(member.data + "/checkpoint-*")), "r+b") as f:
         f.seek(44)
         pieces = []

@@ -1,4 +1,4 @@
-"""Names, values and counts at and just past the limits in docs/reference/limits.md, and malformed records.
+"""Input at and just past the limits in docs/reference/limits.md, and malformed records.
 
 The sanitized server checks the buffers; closing the node checks that it is alive and exits cleanly.
 """

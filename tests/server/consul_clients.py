@@ -91,7 +91,8 @@ class ClientTest(unittest.TestCase):
 
     def test_traefik(self):
         port = free_port()
-        conf = setup("services/proxies.md", "traefik.yml", consul=self.node.consul_port, listen=port)
+        conf = setup("services/proxies.md", "traefik.yml", consul=self.node.consul_port,
+                     listen=port)
         conf += "global: {checkNewVersion: false, sendAnonymousUsage: false}\n"
         command = [program("traefik"), "--configfile", "%(folder)s/traefik.yml"]
         with Daemon(command, {"traefik.yml": conf}, lambda _: connects(port)):

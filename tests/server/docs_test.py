@@ -1,6 +1,6 @@
 """The pages for users say what is there: their commands are typed, their names are looked up.
 
-Blocks of the pages in docs/ and README.md that begin with one of these are run by bash, those of one page in
+Blocks in docs/ and README.md that begin with one of these are run by bash, those of one page in
 their order, in an empty folder, against a server of that page's own with nothing in it:
 
     ```sh            every command has to end with status 0; curl's with an answer below 400

@@ -2,7 +2,7 @@
 
     eureka_differ.py http://127.0.0.1:8761/eureka http://127.0.0.1:2379/eureka
 
-The first is Netflix's server. Exit 1 when a difference is none of those that docs/migrate/eureka.md has.
+The first is Netflix's server. Exit 1 on a difference that docs/migrate/eureka.md does not list.
 """
 import json
 import re

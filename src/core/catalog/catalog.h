@@ -301,9 +301,9 @@ static inline enum catalog_status catalog_check_status(const struct catalog_inst
 
 /* ---- heartbeats: tracked locally by each member, not replicated ----
  *
- * Times are milliseconds on the caller's monotonic clock, set by catalog_set_clock. Writing a record
- * counts as a heartbeat for all its checks. The caller defines the values of `via`, the source of
- * the last heartbeat; 0 means that only the record was seen. */
+ * Times are milliseconds on the caller's monotonic clock, set by catalog_set_clock. Writing a
+ * record counts as a heartbeat for all its checks. The caller defines the values of `via`, the
+ * source of the last heartbeat; 0 means that only the record was seen. */
 
 struct catalog_ttl {
     struct catalog_ttl *next;
@@ -333,8 +333,9 @@ void catalog_assume_heartbeat(struct catalog *c, int64_t at_ms);
 /* Returns the earliest time at which a TTL may expire, or INT64_MAX if no TTL is scheduled. */
 int64_t catalog_next_ttl_expiry(const struct catalog *c);
 /* Returns a check whose TTL has expired, which the caller must pass to catalog_timer_postpone or
- * catalog_timer_cancel (until its next heartbeat). After NULL, call again at catalog_next_ttl_expiry. That time
- * may be now, because one call examines a limited number of timers. */
+ * catalog_timer_cancel (until its next heartbeat). After NULL, call again at
+ * catalog_next_ttl_expiry. That time may be now, because one call examines a limited number of
+ * timers. */
 struct catalog_ttl *catalog_overdue(struct catalog *c);
 void catalog_timer_postpone(struct catalog *c, struct catalog_ttl *t, int64_t until_ms);
 void catalog_timer_cancel(struct catalog *c, struct catalog_ttl *t);
@@ -349,8 +350,8 @@ void catalog_timer_cancel(struct catalog *c, struct catalog_ttl *t);
 #define CATALOG_PROBERS "confman/probes"
 enum {
     CATALOG_PROBERS_MAX = 32,
-    CATALOG_HANDOVER_MS =
-        5000, /* how long a check may go unprobed while it moves between members */
+    /* How long a check may go unprobed while it moves between members. */
+    CATALOG_HANDOVER_MS = 5000,
     CATALOG_MEMBER_TEXT = 17,
 };
 
@@ -404,8 +405,8 @@ struct catalog_report {
     int64_t revision; /* revision of the record */
     enum catalog_status status;
     struct span output;
-    uint32_t
-        seen; /* catalog_check_state at the time of the probe, so that a resent result counts only once */
+    /* catalog_check_state at the time of the probe, so that a resent result counts only once. */
+    uint32_t seen;
     bool silent; /* the probe failed without any response */
     bool look;   /* a port probe of an instance whose heartbeat is overdue */
 };
@@ -445,8 +446,8 @@ typedef void catalog_visit(void *context, const struct catalog_instance *i);
 bool catalog_each(const struct catalog *c, struct buf *cursor, size_t budget, catalog_visit *visit,
                   void *context);
 
-/* catalog_deregistered_since visits the instances deregistered after the revision, oldest first, as long as
- * their tombstones are kept (CATALOG_TOMBSTONE_MS). ns is case-insensitive. */
+/* catalog_deregistered_since visits the instances deregistered after the revision, oldest first, as
+ * long as their tombstones are kept (CATALOG_TOMBSTONE_MS). ns is case-insensitive. */
 typedef void catalog_tombstone_visit(void *context, const struct catalog_key_parts *gone,
                                      const struct kv_version *tombstone);
 void catalog_deregistered_since(const struct catalog *c, struct span ns, int64_t revision,

@@ -6,8 +6,8 @@
  * Members copy each other's entries, and each member merges all the entries that it has; a second
  * merge changes nothing.
  *
- * Members exchange ages, never clock readings. See docs/services/partitions.md for the rules. This module
- * does no I/O. */
+ * Members exchange ages, never clock readings. See docs/services/partitions.md for the rules. This
+ * module does no I/O. */
 #pragma once
 #include "core/catalog/catalog.h"
 

@@ -185,8 +185,8 @@ struct cycles {
     struct arena *arena;
     struct read_set *seen;
     struct chain *chains;
-    struct visited_config
-        *places; /* visited configs, up to WALK_REFERENCES_MAX; the first is the start */
+    /* Visited configs, up to WALK_REFERENCES_MAX; the first is the start. */
+    struct visited_config *places;
     size_t n;
     const struct visited_config *at;
     size_t references, bytes; /* running totals for the whole request */

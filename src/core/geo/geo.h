@@ -32,8 +32,8 @@ struct geo *geo_open(struct alloc *alloc, struct span text, char why[GEO_WHY_MAX
 void geo_close(struct geo *g);
 bool geo_needs_database(const struct geo *g);
 bool geo_learning_enabled(const struct geo *g);
-/* Adds a measured network; call before geo_add_database_network. `regions` is sorted nearest first and may have
- * duplicates. It is ignored unless it has at least two of the default's regions. */
+/* Adds a measured network; call before geo_add_database_network. `regions` is sorted nearest first
+ * and may have duplicates. It is ignored unless it has at least two of the default's regions. */
 bool geo_learn(struct geo *g, const struct geo_network *n, const struct span *regions,
                size_t count);
 /* Adds a network from the GeoIP database, with two-letter codes or "". Like geo_finish, returns

@@ -55,7 +55,7 @@ struct span journal_pending_actor(const struct journal *j, int64_t *at_ms);
 uint64_t journal_cluster(const struct journal *j);
 void journal_set_cluster(struct journal *j, uint64_t cluster);
 
-/* The checkpoint encoding (docs/internals/formats/disk.md). Load needs an empty journal, and returns
- * ERR_CORRUPT for bad input. */
+/* The checkpoint encoding (docs/internals/formats/disk.md). Load needs an empty journal, and
+ * returns ERR_CORRUPT for bad input. */
 void journal_save(const struct journal *j, struct buf *out);
 enum err journal_load(struct journal *j, struct span *in) MUST_CHECK;

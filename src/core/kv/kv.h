@@ -48,8 +48,8 @@ void kv_close(struct kv *kv);
 
 int64_t kv_revision(const struct kv *kv);         /* newest; 1 when empty */
 int64_t kv_compact_revision(const struct kv *kv); /* oldest to be read; -1: all (as etcd says) */
-/* Its key's bytes. Those of our own keys (keys_is_reserved) stay where they are as long as the key has a
- * version; others may move in a compaction step. */
+/* Its key's bytes. Those of our own keys (keys_is_reserved) stay where they are as long as the key
+ * has a version; others may move in a compaction step. */
 struct span kv_key(const struct kv_version *v);
 bool kv_same_key(const struct kv_version *a, const struct kv_version *b); /* both of one store */
 void kv_prefetch_key(const struct kv_version *v);                         /* for kv_key, soon */

@@ -14,7 +14,8 @@
  * the torn end of the log: ERR_TORN, cut there. (A sync that failed ends the process, so a batch is
  * only ever written after the one before it is on disk.)
  *
- * Record types are for ever: append, never renumber. Layout, byte by byte: docs/internals/formats/disk.md. */
+ * Record types are for ever: append, never renumber. Layout, byte by byte:
+ * docs/internals/formats/disk.md. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>

@@ -27,10 +27,10 @@
 
 /* The level is what may stand in the log and in checkpoints: which commands, rules and formats. A
  * build knows all up to MACHINE_LEVEL; in force is what every member of the cluster knows, and it
- * only rises (LEVEL, proposed by the leader: node/replica/cluster_version.c). So a member of an older release
- * never meets what it does not know, and one that comes too late says so instead of guessing. The
- * number is the version of the peer protocol that came with it: a release has one for both. Only
- * tests build others (make DEFINES=...). */
+ * only rises (LEVEL, proposed by the leader: node/replica/cluster_version.c). So a member of an
+ * older release never meets what it does not know, and one that comes too late says so instead of
+ * guessing. The number is the version of the peer protocol that came with it: a release has one for
+ * both. Only tests build others (make DEFINES=...). */
 #ifndef MACHINE_LEVEL
 #define MACHINE_LEVEL 10
 #endif

@@ -1,8 +1,9 @@
 /* mesh: the configs of the service mesh, which hold traffic settings and caller authorization
  * rules.
  *
- * Both are JSON configs in the environment "mesh" (docs/services/mesh.md). The same parsers validate writes,
- * feed the xDS server and run in libconfman, so all three agree on what a config means.
+ * Both are JSON configs in the environment "mesh" (docs/services/mesh.md). The same parsers
+ * validate writes, feed the xDS server and run in libconfman, so all three agree on what a config
+ * means.
  *
  * This module does no I/O. Results live in the given arena and may point into the parsed text. */
 #pragma once

@@ -1,4 +1,5 @@
-/* Encodes and decodes replication records, and computes chain hashes (docs/internals/formats/region.md). */
+/* Encodes and decodes replication records, and computes chain hashes
+ * (docs/internals/formats/region.md). */
 #include "base/check.h"
 #include "base/siphash.h"
 #include "core/region/codec.h"

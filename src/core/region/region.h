@@ -199,8 +199,8 @@ enum { REGION_AHEAD_MS = 2000 };
 int64_t region_hold_ms(const struct region_state *s, uint64_t hlc, int64_t wall_ms);
 
 /* Returns a counter that increases when a vector changes other than by a record: a comparison
- * ended, or a branch was abandoned. Outboxes and subscriptions must then be reset to region_applied_vector
- * and region_last_chain. */
+ * ended, or a branch was abandoned. Outboxes and subscriptions must then be reset to
+ * region_applied_vector and region_last_chain. */
 uint64_t region_vector_jumps(const struct region_state *s);
 /* True while the group is catching up, so that its keys may not match its version vector. */
 bool region_is_catching_up(const struct region_state *s, uint32_t group);

@@ -62,6 +62,6 @@ enum region_admission {
     REGION_RESUBSCRIBE,  /* the record does not continue the applied stream */
 };
 
-/* Except for REGION_WAIT_CLOCK, this never holds back a record that region_check_record would apply.
- * Nothing else would deliver that record, so the stream would stall for good. */
+/* Except for REGION_WAIT_CLOCK, this never holds back a record that region_check_record would
+ * apply. Nothing else would deliver that record, so the stream would stall for good. */
 enum region_admission region_admit(const struct region_state *s, const struct region_arrival *a);

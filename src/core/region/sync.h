@@ -47,8 +47,8 @@ struct region_sync *region_sync_open(struct alloc *alloc, struct region_state *c
 void region_sync_close(struct region_sync *y);
 /* Pass true once this member is leader and has applied an entry of its term; false on step-down. */
 void region_sync_set_leader(struct region_sync *y, bool leads);
-/* Call every 100 ms, and after region_sync_on_applied or region_sync_on_reply. Returns true if it must
- * be called again in the next loop iteration. */
+/* Call every 100 ms, and after region_sync_on_applied or region_sync_on_reply. Returns true if it
+ * must be called again in the next loop iteration. */
 bool region_sync_step(struct region_sync *y, int64_t now_ms, int64_t wall_ms);
 /* Call when a proposed command was applied, or was rejected before it reached the log. */
 void region_sync_on_applied(struct region_sync *y);

@@ -52,8 +52,8 @@ struct peer {
     bool auth, drained, trusted, clock_ahead;
     uint64_t origin, proof;
     int64_t heard_ms, rtt_ms, ask_from_ms;
-    bool
-        timed; /* True if region_sync_set_beat_time has set the next two fields for the last beat. */
+    /* True if region_sync_set_beat_time has set the next two fields for the last beat. */
+    bool timed;
     int64_t state_ms, clock_base_ms;
     struct peer_group groups[REGION_GROUPS_MAX + 1];
 };

@@ -1,4 +1,5 @@
-/* Encodes and decodes the region table (docs/internals/formats/region.md), and looks up entries in it. */
+/* Encodes and decodes the region table (docs/internals/formats/region.md), and looks up entries in
+ * it. */
 #include "core/region/table_int.h"
 #include "base/crc.h"
 

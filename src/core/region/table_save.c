@@ -1,4 +1,5 @@
-/* Encodes the table state for checkpoints (docs/internals/formats/disk.md), and the homes for comparisons. */
+/* Encodes the table state for checkpoints (docs/internals/formats/disk.md), and the homes for
+ * comparisons. */
 #include "core/region/table_int.h"
 #include "base/check.h"
 

@@ -51,8 +51,8 @@ enum {
     ROLLOUT_WHY_MAX = 400,
     ROLLOUT_SHARE_SCALE = 10000,    /* 100%; shares are in hundredths of a percent */
     ROLLOUT_PENDING_MAX_MS = 30000, /* a gate pending this long holds the rollout */
-    ROLLOUT_RECONNECT_MS =
-        10000, /* time for the clients of a failed member to reconnect elsewhere */
+    /* Time for the clients of a failed member to reconnect elsewhere. */
+    ROLLOUT_RECONNECT_MS = 10000,
     ROLLOUT_OVERDUE_MS = 24 * 3600 * 1000, /* a rollout held or paused this long is reported */
     /* A rollout held or paused this long is rolled back. */
     ROLLOUT_ABANDONED_MS = 7 * 24 * 3600 * 1000,

@@ -12,8 +12,8 @@ enum {
     MOVE_MAX = 500,            /* watchers moved between indexes per step */
     INITIAL_STEP = 128,
     LONG_STEP = 2000, /* entries per step within one large revision */
-    STEP_EVENTS_MAX =
-        4096, /* if a step yields more events than this, the run reads less per step */
+    /* If a step yields more events than this, the run reads less per step. */
+    STEP_EVENTS_MAX = 4096,
 };
 
 /* ---- circular lists, in arrival order ---- */

@@ -35,9 +35,9 @@ struct slabs {
 
 void slabs_open(struct slabs *s);
 void slabs_close(struct slabs *s);
-/* Until slabs_prefault_stop is called, a background thread prefaults pages once the store grows beyond its
- * first 32 MiB. Meanwhile up to 64 MiB more are resident, and an allocation may wait for that
- * thread. */
+/* Until slabs_prefault_stop is called, a background thread prefaults pages once the store grows
+ * beyond its first 32 MiB. Meanwhile up to 64 MiB more are resident, and an allocation may wait for
+ * that thread. */
 void slabs_prefault_start(struct slabs *s, struct loop *loop);
 void slabs_prefault_stop(
     struct slabs *s); /* call before the loop closes; a no-op if prefaulting is off */

@@ -1,4 +1,5 @@
-/* peer: what members of a cluster say to each other, as bytes: docs/internals/formats/peer.md. Pure.
+/* peer: what members of a cluster say to each other, as bytes: docs/internals/formats/peer.md.
+ * Pure.
  *
  * A connection is a row of frames. Every frame has a head with its length and a checksum, since
  * TCP's own is weak and what raft says must not be changed on the way. */

@@ -1,4 +1,5 @@
-/* region: the protocol between members of two regions (docs/internals/formats/region-link.md). Pure.
+/* region: the protocol between members of two regions (docs/internals/formats/region-link.md).
+ * Pure.
  *
  * Each frame travels inside one REGION frame of link/peer, which supplies the length and checksum.
  * The member that opens a connection subscribes and receives records; both sides send

@@ -1,5 +1,6 @@
 /* The request pipeline; pipeline.h states its rules. advance() lists the steps for a request that a
- * protocol has described. call_dispatch(), at the end, lists them for a plain request to the store. */
+ * protocol has described. call_dispatch(), at the end, lists them for a plain request to the
+ * store. */
 #include "api/rest/region.h"
 #include "base/check.h"
 #include "base/hash.h"
@@ -608,7 +609,8 @@ static enum err store_authorize(struct call *call, const struct request *r)
     return e == ERR_OK && !keys ? request_check(r, &n->turn) : e;
 }
 
-/* Waits for a read index, and continues in call_on_read_index. A gRPC message is kept until then. */
+/* Waits for a read index, and continues in call_on_read_index. A gRPC message is kept until
+ * then. */
 static void store_barrier(struct call *call, struct span message)
 {
     if (call_lacks_leader(call)) {

@@ -20,12 +20,12 @@ extern const struct part config_part, batches_part;
 
 struct flagsets *config_flags(const struct node *n);
 struct rollout_index *config_rollouts(const struct node *n);
-/* config_fill_context fills in the node's schemas, references and rollouts, against which config requests
- * are validated. The caller sets the other fields. */
+/* config_fill_context fills in the node's schemas, references and rollouts, against which config
+ * requests are validated. The caller sets the other fields. */
 struct config_callbacks;
 void config_fill_context(const struct node *n, struct config_callbacks *world);
-/* Like config_fill_context, with permission checks against the user's current permissions. It is for work
- * that the leader does on that user's behalf. */
+/* Like config_fill_context, with permission checks against the user's current permissions. It is
+ * for work that the leader does on that user's behalf. */
 const struct config_callbacks *config_context_for_user(struct node *n, struct span user,
                                                        struct arena *arena);
 

@@ -75,9 +75,9 @@ enum { PROBES_MAX = 1000 }; /* concurrent probes */
 
 struct probe;
 struct tls_context;
-/* look: only whether its port takes connections. The outcome comes to probers_on_result, maybe at once.
- * Not when PROBES_MAX are under way. Returns false, with no outcome, while the first lookup of the
- * target's host name is running; a look needs no lookup. */
+/* look: only whether its port takes connections. The outcome comes to probers_on_result, maybe at
+ * once. Not when PROBES_MAX are under way. Returns false, with no outcome, while the first lookup
+ * of the target's host name is running; a look needs no lookup. */
 bool probe_begin(struct node *n, const struct catalog_instance *i, size_t at, bool look);
 void probe_end_all(struct node *n);
 void probe_close_tls(struct node *n);

@@ -50,7 +50,8 @@ static void on_registered(struct call *call, enum err e)
         finish(call, e);
 }
 
-/* Registers q->record. With `anew`, it replaces the old record entirely (catalog_register_overwrite). */
+/* Registers q->record. With `anew`, it replaces the old record entirely
+ * (catalog_register_overwrite). */
 static void rewrite(struct eureka_query *q, struct span agent, bool anew)
 {
     struct catalog_write ask = { .op = CATALOG_REGISTER,

@@ -10,8 +10,8 @@ enum {
     STEP_US = 2000, /* time budget per step of loading or publishing */
     UNSETTLED_MS = 120000,
     WRITES_MAX = 1000, /* maximum pieces published per second */
-    DISTANCE_STEP_US =
-        10000, /* round trips are rounded to this, so jitter rarely reorders regions */
+    /* Round trips are rounded to this, so jitter rarely reorders regions. */
+    DISTANCE_STEP_US = 10000,
 };
 
 struct standing {

@@ -23,8 +23,8 @@ struct shares {
     size_t bytes;
 };
 
-/* Returns the entry for the key `question`; response_cache_end must follow. Sets *old if the entry is new
- * or was built from another state, in which case the caller must write its empty body. */
+/* Returns the entry for the key `question`; response_cache_end must follow. Sets *old if the entry
+ * is new or was built from another state, in which case the caller must write its empty body. */
 struct share *response_cache_begin(struct shares *all, struct alloc *alloc, struct span question,
                                    const uint64_t state[2], bool *old);
 /* Completes an entry. Returns true if the caller should send s->zipped instead of s->body. */

@@ -1,11 +1,11 @@
 /* disk: a node's data directory: its identity, the log segments and the checkpoints.
  *
  * Threading: call storage_open and storage_recover before the threads start. Call storage_append
- * and storage_trim on the disk thread. Call storage_create_spare, storage_checkpoint_*, storage_stage_*
- * and the functions that open a source or a load on the writer thread. The two threads use
- * different files and different fields. The writer creates a spare segment, and the node passes its
- * number to the disk thread. Installing a checkpoint affects both sides, so it is a sequence of
- * steps, each on the thread that owns what it changes.
+ * and storage_trim on the disk thread. Call storage_create_spare, storage_checkpoint_*,
+ * storage_stage_* and the functions that open a source or a load on the writer thread. The two
+ * threads use different files and different fields. The writer creates a spare segment, and the
+ * node passes its number to the disk thread. Installing a checkpoint affects both sides, so it is a
+ * sequence of steps, each on the thread that owns what it changes.
  *
  * A failed sync is never retried: a caller that gets ERR_IO must end the process. */
 #pragma once

@@ -2,9 +2,9 @@
  * subsystems.
  *
  * A subsystem (struct part) is opened, run and closed with the node, and is notified of applied
- * commands. A table (server/subsystems.c) lists them in call order, so the caller of subsystems_on_changed
- * and similar functions need not know the receivers. A module's state is private: struct states
- * holds a pointer to a struct that only the module's own files define. */
+ * commands. A table (server/subsystems.c) lists them in call order, so the caller of
+ * subsystems_on_changed and similar functions need not know the receivers. A module's state is
+ * private: struct states holds a pointer to a struct that only the module's own files define. */
 #pragma once
 #include "api/etcd/etcd.h"
 #include "base/arena.h"

@@ -129,8 +129,8 @@ enum err login_check_body_size(const struct call *call, size_t bytes) MUST_CHECK
 bool login_is_revoked(struct call *call, struct span user);
 /* True if the call depends on a credential that another member may have revoked. */
 bool login_unconfirmed(const struct call *call);
-/* Rechecks the call's credential against the applied state. After ERR_AUTH_TOKEN, login_set_author fails
- * too. */
+/* Rechecks the call's credential against the applied state. After ERR_AUTH_TOKEN, login_set_author
+ * fails too. */
 enum err login_confirm(struct call *call) MUST_CHECK;
 void login_on_mesh_ca_changed(struct node *n); /* clears the cache of verified certificates */
 /* Revokes the token that the call presented. The call gets its reply once the revocation is
@@ -207,14 +207,14 @@ enum { CLIENT_TOKEN_GENERATIONS_MAX = 32 };
 
 /* ---- reconcile.c: brings a user or role to its desired state (struct auth_goal) ---- */
 
-/* auth_reconcile_begin proposes one log command at a time until the goal is met, and then resumes the call.
- * Each step takes concurrent changes into account. Other requests can see the intermediate states,
- * which permit less than the goal, never more.
+/* auth_reconcile_begin proposes one log command at a time until the goal is met, and then resumes
+ * the call. Each step takes concurrent changes into account. Other requests can see the
+ * intermediate states, which permit less than the goal, never more.
  *
  * It returns true if it finished at once; *e is then ERR_OK if the goal is met, or else the error
  * of the first step. If it returns false, done is called later with the result, which is
- * ERR_TOO_MANY_REQUESTS after RECONCILE_STEPS_MAX steps. The goal and its data must live as long as the
- * call. With by_node, the commands run as the node rather than as the caller. */
+ * ERR_TOO_MANY_REQUESTS after RECONCILE_STEPS_MAX steps. The goal and its data must live as long as
+ * the call. With by_node, the commands run as the node rather than as the caller. */
 enum { RECONCILE_STEPS_MAX = 1000 }; /* per goal; reached only if concurrent changes interfere */
 struct auth_goal;
 bool auth_reconcile_begin(struct call *call, const struct auth_goal *goal, bool by_node,

@@ -18,8 +18,8 @@
 
 enum {
     RECHECK_MS = 10000, /* interval between rechecks of all streams if nothing changes */
-    RECHECK_TIME_DIVISOR =
-        20, /* rechecking streams may use at most 1/RECHECK_TIME_DIVISOR of the time */
+    /* Rechecking streams may use at most 1/RECHECK_TIME_DIVISOR of the time. */
+    RECHECK_TIME_DIVISOR = 20,
 };
 
 /* ---- parameters ---- */

@@ -84,8 +84,8 @@ bool credential_is_trusted(struct node *n, const struct bearer_origin *o);
 void login_basic_done(struct call *call, struct span user, enum err e);
 void login_drop(struct login *l); /* abandons the work when its call has ended */
 
-/* Helpers for the other authentication methods. login_cache_on_conn caches a valid credential on the
- * connection. login_cache_key computes a credential's key in logins.seen. */
+/* Helpers for the other authentication methods. login_cache_on_conn caches a valid credential on
+ * the connection. login_cache_key computes a credential's key in logins.seen. */
 void login_cache_on_conn(struct call *call, struct span said, int64_t until_ms);
 void login_cache_key(struct node *n, struct span said, uint8_t out[TOKEN_HASH]);
 

@@ -171,8 +171,9 @@ void net_release(struct net_conn *c); /* call after gone; then c may be freed */
 
 /* ---- deferred.c: responses that a connection's network thread encodes ----
  *
- * Allocate the struct deferred, and the data that it points to, from net_deferred_arena. It may also
- * point to other memory that the caller leaves unchanged until net_drain_deferred returns true. */
+ * Allocate the struct deferred, and the data that it points to, from net_deferred_arena. It may
+ * also point to other memory that the caller leaves unchanged until net_drain_deferred returns
+ * true. */
 
 /* Only for a connection with a thread. The arena is valid for this loop iteration. */
 struct arena *net_deferred_arena(struct net_conn *c);

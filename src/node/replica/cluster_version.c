@@ -3,7 +3,8 @@
  * The leader has negotiated a peer protocol version with every member, and the cluster version is
  * the minimum of those. A disconnected member could come back with any release, so the leader waits
  * for it. A member that has applied a cluster version refuses connections from older releases
- * (peers_raise_min_version), and an older member that is already connected stops at that log entry. */
+ * (peers_raise_min_version), and an older member that is already connected stops at that log
+ * entry. */
 #include "node/replica/replica_int.h"
 #include "node/replica/peers.h"
 #include "base/check.h"

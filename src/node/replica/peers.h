@@ -79,8 +79,8 @@ void peers_set_members(struct node *n, const struct raft_member *members, size_t
  * ERR_BAD_REQUEST if url is not a valid address. */
 enum err peers_join(struct node *n, const char *url) MUST_CHECK;
 
-/* Queues a frame for peers_flush. Returns false and drops the frame if there is no connection or the
- * queue is full. A full queue also closes the connection. */
+/* Queues a frame for peers_flush. Returns false and drops the frame if there is no connection or
+ * the queue is full. A full queue also closes the connection. */
 bool peers_send(struct node *n, uint64_t to, const struct peer_frame *f);
 void peers_tick(struct node *n); /* called every second; reloads changed certificates */
 void peers_record_round_trips(struct node *n); /* called every second */

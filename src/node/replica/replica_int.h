@@ -151,8 +151,8 @@ bool restored_fits_flags(struct node *n, const struct raft_start *start);
 
 /* ---- proposer.c ---- */
 
-/* Like replica_propose, for a command that another member has forwarded. May also return ERR_NO_LEADER
- * or a validation error. */
+/* Like replica_propose, for a command that another member has forwarded. May also return
+ * ERR_NO_LEADER or a validation error. */
 enum err proposer_add_forwarded(struct node *n, struct span command, struct proposal p) MUST_CHECK;
 void proposal_failed(struct node *n, const struct proposal *p, enum err e);
 /* Passes an event to Raft with the current time, which Raft uses to check its leader lease.

@@ -1,8 +1,9 @@
 /* ticket: a waiter for a proposal's outcome, a read index, or the leader's response about a lease.
  *
  * The caller embeds a ticket in its own state and passes it with each request (replica_propose,
- * forward_await_read_index, leasing_renew, forward_get_lease_ttl). Every request is answered exactly once. The ticket
- * must stay allocated until all are answered, even if the results are no longer needed. */
+ * forward_await_read_index, leasing_renew, forward_get_lease_ttl). Every request is answered
+ * exactly once. The ticket must stay allocated until all are answered, even if the results are no
+ * longer needed. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>

@@ -1,5 +1,5 @@
-/* replication_int: declarations shared by the files of this module. All work is triggered by frames and
- * by one timer, so a server without regions spends no time on it. */
+/* replication_int: declarations shared by the files of this module. All work is triggered by frames
+ * and by one timer, so a server without regions spends no time on it. */
 #pragma once
 #include <stdio.h>
 #include "base/check.h"

@@ -5,8 +5,8 @@
 
 enum {
     RETRY_MS = 3000, /* how long a change is retried while another change is pending */
-    ADOPTION_WAIT_MS =
-        3000, /* how long a finished change waits for the other regions to adopt it */
+    /* How long a finished change waits for the other regions to adopt it. */
+    ADOPTION_WAIT_MS = 3000,
 };
 
 typedef void task_step(struct region *r, struct region_task_run *t);

@@ -1,5 +1,5 @@
-/* Implements consistency=GLOBAL_QUORUM. When node/replication signals that the request may run, it is
- * forwarded to this same member, so that its response can be held back regardless of which API
+/* Implements consistency=GLOBAL_QUORUM. When node/replication signals that the request may run, it
+ * is forwarded to this same member, so that its response can be held back regardless of which API
  * produces it. */
 #include "node/routing/routing_int.h"
 

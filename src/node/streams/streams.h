@@ -2,9 +2,9 @@
  * Election. It also reports which clients run which revision (/v1/deliveries).
  *
  * A watch stream has its own watchers. Subscribers to the same scope over /v1/subscribe
- * (docs/configs/push.md) share a view: its keys are watched once, each change is matched and encoded once,
- * and a subscriber costs only a copy into its connection. A client whose queue is full, or that
- * resumes from an old revision, is served from history until it has caught up. */
+ * (docs/configs/push.md) share a view: its keys are watched once, each change is matched and
+ * encoded once, and a subscriber costs only a copy into its connection. A client whose queue is
+ * full, or that resumes from an old revision, is served from history until it has caught up. */
 #pragma once
 #include <stdbool.h>
 #include <stddef.h>

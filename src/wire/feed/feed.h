@@ -1,4 +1,5 @@
-/* feed: pages of changes, as GET /v1/changes sends them to sinks (docs/internals/formats/feed.md). */
+/* feed: pages of changes, as GET /v1/changes sends them to sinks
+ * (docs/internals/formats/feed.md). */
 #pragma once
 #include "base/arena.h"
 #include "base/buf.h"
