@@ -1,6 +1,6 @@
 /* doors: callbacks through which serve passes calls to higher modules.
  *
- * server/parts.c fills in the process's single table, n->parts.doors, so serve does not depend on
+ * subsystems.c fills in the only such table, n->parts.doors, so node/call does not depend on
  * those modules. Their own headers describe each function (node/rest, node/secrets,
  * node/streams). */
 #pragma once
