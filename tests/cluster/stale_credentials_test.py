@@ -37,6 +37,18 @@ class AuthenticatedCluster(unittest.TestCase):
         return self.must("POST", "/v1/login", {"user": user, "password": password})["token"]
 
 
+class LogoutTest(AuthenticatedCluster):
+    def test_a_member_that_has_forgotten_the_token_revokes_it(self):
+        token = self.login("app", "pw")
+        self.must("PUT", "/v1/config/a", {"value": 1}, token, self.follower.port)
+        self.assertEqual(self.follower.stop(), 0)
+        self.follower.start().wait_ready()
+        self.must("PUT", "/v1/config/a", {"value": 2}, token)
+        self.must("POST", "/v1/logout", None, token, self.follower.port)
+        status, _ = Request(self.leader.port, "PUT", "/v1/config/a", {"value": 3}, token).result()
+        self.assertEqual(status, 401)
+
+
 class FrozenLeaderTest(AuthenticatedCluster):
     election_ms = "1000"
 

@@ -610,13 +610,29 @@ int64_t login_token_expiry_ms(struct node *n, struct span said)
     return (end_s && end_s + skew_s < last_s ? end_s + skew_s : last_s) * 1000;
 }
 
+/* Each member keeps its own table of simple tokens, and loses an entry at a restart or when the
+ * token is only used elsewhere. */
+static bool may_be_valid_elsewhere(struct node *n, struct span token)
+{
+    struct span letters;
+    uint64_t index;
+    return auth_enabled(n->machine.auth) && !replica_cluster(n)->alone &&
+           token_parse_simple(token, &letters, &index) && !revoke_is_revoked(n, token);
+}
+
 bool login_logout(struct call *call)
 {
     struct node *n = call->node;
     struct span said;
-    bool basic;
-    if (!call->caller.who || !find_credential(call, &call->http, &said, &basic) || basic)
+    bool basic, verified = call->caller.who;
+    if (!find_credential(call, &call->http, &said, &basic) || basic ||
+        (!verified && !may_be_valid_elsewhere(n, said)))
         return false;
+    /* Anyone can make up such tokens, so they get only a small share of the records. */
+    if (!verified && revoke_count(n) >= BEARER_REVOKED_MAX / 16) {
+        call->caller.ops->end(call, ERR_REVOKED_FULL);
+        return true;
+    }
     int64_t end_ms = login_token_expiry_ms(n, said);
     if (!end_ms)
         return false;
