@@ -17,7 +17,8 @@ struct given_service {
     const struct catalog_pair *meta;
     const struct catalog_tagged *tagged;
     size_t n_meta, n_tagged;
-    /* "Checks" precede "Check", whatever their order in the body. */
+    /* The checks in "Checks" are registered before the one in "Check", whatever the order of the
+     * two fields in the body. */
     const struct jdoc *check, *checks;
 };
 
@@ -121,7 +122,7 @@ static bool reject_connect(struct reading *r, const struct jdoc *v, void *into)
 
 static const struct member service_members[] = {
     { "Name", SHAPE_TEXT, SERVICE_AT(name), NULL },
-    /* The name used in responses and the catalog API. */
+    /* "Service" is the name of this field in responses and in the catalog API. */
     { "Service", SHAPE_TEXT, SERVICE_AT(name), NULL },
     { "ID", SHAPE_TEXT, SERVICE_AT(id), NULL },
     { "Tags", SHAPE_TEXTS, SERVICE_AT(tags), NULL },
@@ -201,8 +202,8 @@ static bool is_wildcard_address(struct span address)
     return span_is(address, "0.0.0.0") || span_is(address, "::") || span_is(address, "[::]");
 }
 
-/* Builds Consul's default ID or name for a check from `front`, `service` and `back`, followed by n
- * unless n is 0. */
+/* Builds Consul's default ID or name for a check by concatenating `front`, `service`, `back` and,
+ * unless it is 0, the number n. */
 static struct span default_name(struct reading *r, const char *front, struct span service,
                                 const char *back, size_t n)
 {

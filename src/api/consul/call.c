@@ -163,12 +163,13 @@ static bool is_default(struct span name)
     return !name.len || span_is(name, "default");
 }
 
-/* Notes a parameter that narrows the call, or asks for a guarantee, and is not implemented. */
+/* Records a query parameter that is not implemented and must not be ignored, because it narrows the
+ * request or asks for a guarantee. */
 static void note_unsupported(struct reading *r, struct span name, struct span value)
 {
     static const struct {
         const char *name;
-        enum consul_op op; /* CONSUL_OPS: every route */
+        enum consul_op op; /* the route that rejects the parameter, or CONSUL_OPS for all routes */
     } rows[] = {
         { "partition", CONSUL_OPS },      { "ap", CONSUL_OPS },
         { "peer", CONSUL_OPS },           { "sameness-group", CONSUL_OPS },
@@ -230,7 +231,8 @@ static bool read_blocking_parameters(struct reading *r)
     return true;
 }
 
-/* A call that ignored one of these would reach more than its caller meant. */
+/* Reads the namespace, and rejects partitions and other unsupported scopes. Ignoring them would
+ * make the request affect more than its caller intended. */
 static bool read_scope(struct reading *r)
 {
     struct consul_call *c = r->call;

@@ -8,7 +8,7 @@ enum optional_bool { OPTIONAL_UNSET, OPTIONAL_FALSE, OPTIONAL_TRUE };
 struct parsed_check {
     struct span id, name, notes, service_id, status;
     struct span http, tcp, udp, grpc, h2ping, script, alias,
-        alias_node; /* the target; only one of these is used */
+        alias_node; /* what to probe; only one of these fields is used */
     struct span method, body, server_name;
     struct texts args, headers;
     bool grpc_tls, tcp_tls, skip_verify;
@@ -19,9 +19,11 @@ struct parsed_check {
     const char *foreign;
 };
 
-/* The first two functions return false after storing an error response in r. */
+/* Reads the fields of a check definition. On error, stores the error response in r and returns
+ * false. */
 bool consul_read_check_fields(struct reading *r, const struct jdoc *v,
                               struct parsed_check *c) MUST_CHECK;
+/* Validates a check definition. On error, stores the error response in r and returns false. */
 bool consul_validate_check(struct reading *r, const struct parsed_check *c) MUST_CHECK;
 /* True if s is empty, "passing", "warning" or "critical". */
 bool good_status(struct span s);

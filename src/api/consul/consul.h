@@ -36,7 +36,7 @@ enum consul_op {
 };
 
 enum consul_kind {
-    CONSUL_LOCAL, /* answered immediately, without an index */
+    CONSUL_LOCAL, /* a read that is answered immediately, without X-Consul-Index or blocking */
     CONSUL_STATE, /* a catalog read; has an index and supports blocking queries */
     CONSUL_WRITE,
     CONSUL_KEYS, /* keys and sessions (core/coordinate) */
@@ -55,10 +55,12 @@ struct consul_external_check {
 struct consul_entry {
     struct span node;
     bool skips_node, has_service;
-    struct catalog_record facts; /* the node's record; its CONSUL_NODE_ID is in "more" */
+    /* The node's own record; its Consul node ID is stored in facts.more under CONSUL_NODE_ID. */
+    struct catalog_record facts;
     struct consul_external_check *checks;
     size_t n_checks;
-    struct span service_id, check_id; /* What to deregister. If both are empty, the whole node. */
+    /* The instance or check to deregister. If both are empty, the whole node is deregistered. */
+    struct span service_id, check_id;
 };
 #define CONSUL_NODE_ID "node-id"
 
@@ -84,17 +86,20 @@ struct consul_call {
     /* Fields for writes. */
     bool enable;
     struct span reason;
-    struct span status, output;   /* for a heartbeat */
+    struct span status, output;   /* the status and output that a TTL check's heartbeat reports */
     struct span id;               /* ID of the instance to register */
     struct catalog_record record; /* the registration; all its checks have IDs */
     bool replaces_checks;         /* remove existing checks that the record omits */
     struct catalog_check check;   /* a check that is registered on its own */
-    struct span service_id;       /* that check's instance; empty for an agent check */
-    struct consul_entry *entry;   /* only for catalog/register and catalog/deregister */
+    /* ID of the instance that the separately registered check belongs to; empty for a node
+     * check. */
+    struct span service_id;
+    struct consul_entry *entry; /* only for catalog/register and catalog/deregister */
     /* Fields for keys and sessions. */
-    const struct coordinate_op *ops; /* none for a GET, which reads the key or prefix in name */
+    /* The KV operations; none for a GET, which reads the key or prefix given in the path. */
+    const struct coordinate_op *ops;
     size_t n_ops;
-    bool recurse, keys, raw; /* for GET kv */
+    bool recurse, keys, raw; /* the query flags ?recurse, ?keys and ?raw of GET /v1/kv */
     struct span separator;   /* listed keys are cut after this separator */
     struct coordinate_session session;
     struct span node;  /* the session's node; empty for the caller's host */
@@ -154,10 +159,10 @@ void consul_json_response(struct span body,
                           struct http_answer *out); /* a 200 response with a JSON body */
 /* Encodes a user event. The same JSON is stored and returned to clients. */
 void consul_event(struct span id, struct span name, struct span payload, struct buf *out);
-/* False for a stored value that is not an event, which happens if it was not written by
- * event/fire. */
+/* True if a stored value is a well-formed user event. It may not be if it was written through
+ * another API than event/fire. */
 bool consul_event_is_valid(struct span event, struct alloc *alloc);
-/* Returns the index of an event list whose newest event is this one. */
+/* Returns the X-Consul-Index of an event list whose newest event is the given event. */
 uint64_t consul_event_index(struct span event);
 
 /* Parses a Go duration, such as "1h30m", "1.5s" or "-2ms". Returns false if it is invalid. */

@@ -7,8 +7,8 @@ struct jdoc;
 
 /* ---- call.c ---- */
 
-/* The state of parsing one request. The read functions return false after storing an error response
- * in refusal. */
+/* The state of parsing one request. On error, the functions that take it store an error response in
+ * *refusal and return false. */
 struct reading {
     const struct http_request *http;
     struct arena *arena;
@@ -18,7 +18,8 @@ struct reading {
     struct span cas, flags, acquire, release;
     struct span tags[CONSUL_TAGS_MAX];
     struct catalog_pair node_meta[CONSUL_TAGS_MAX];
-    const char *unsupported; /* the name of a query parameter that is refused */
+    /* The name of an unsupported query parameter in the request, or NULL. */
+    const char *unsupported;
     bool stale, consistent, has_wait, has_index, has_passing, has_enable;
     bool has_cas, has_flags, has_acquire, has_release;
 };

@@ -17,10 +17,12 @@ enum shape {
     SHAPE_BOOLEAN,
     SHAPE_TEXTS,
     SHAPE_DURATION, /* stored as milliseconds */
-    SHAPE_TARGET,   /* an unsupported check target; the field's name is stored */
-    SHAPE_EMPTY,    /* a known field that must be empty */
-    SHAPE_IGNORED,  /* a known field that is ignored */
-    SHAPE_CUSTOM,   /* decoded by the take callback */
+    /* A kind of check that is not supported; if the field is set, its name is stored for the error
+     * message. */
+    SHAPE_TARGET,
+    SHAPE_EMPTY,   /* a known field that must be empty */
+    SHAPE_IGNORED, /* a known field that is ignored */
+    SHAPE_CUSTOM,  /* decoded by the field's own callback (`take` in struct member) */
 };
 
 struct member {
@@ -30,8 +32,8 @@ struct member {
     bool (*take)(struct reading *r, const struct jdoc *v, void *into);
 };
 
-/* Decodes the object v into the struct at `into`, using a table that ends with a NULL name. Like
- * the other functions that take r, returns false after storing an error response in r. */
+/* Decodes the JSON object v into the struct at `into`, using a table of fields that ends with a
+ * NULL name. On error, stores the error response in r and returns false. */
 bool consul_decode_object(struct reading *r, const struct jdoc *v, const char *name,
                           const struct member *members, void *into) MUST_CHECK;
 /* Reads a signed integer. */

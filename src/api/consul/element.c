@@ -9,7 +9,7 @@
 
 enum { UUID_TEXT = 36 };
 
-/* A filter's budget grows with the data that it is applied to, so an ordinary filter works on a
+/* A filter's CPU budget grows with the data that it is applied to, so an ordinary filter works on a
  * catalog of any size, and no filter costs more than a small multiple of reading that data. */
 enum { STEPS_PER_ELEMENT = 2048, STEPS_PER_STORED_BYTE = 4 };
 
@@ -57,7 +57,8 @@ static const struct catalog_record *node_record(struct telling *t, const struct 
     if (t->node == a)
         return &t->node_record;
     size_t stored = a->itself ? stored_bytes(a->itself) : 0;
-    /* This route reads a node again for each service. */
+    /* /v1/catalog/services reads a node again for each service, so these reads must not increase
+     * the filter's budget. */
     bool repeats = t->call->op == CONSUL_CATALOG_SERVICES;
     grant_steps(t, repeats ? 0 : stored);
     (void)filter_spend(&t->run, stored);

@@ -22,7 +22,7 @@ struct telling {
     struct jsonw w;
     struct http_answer *out;
     bool named;        /* write checks as fields of an object, keyed by ID */
-    bool filters;      /* the filter applies to checks */
+    bool filters;      /* true if the request's ?filter is applied to each check */
     bool untyped;      /* write an empty "Type", as agent/health does */
     struct span state; /* write only checks with this status; empty for all */
 };
@@ -34,7 +34,8 @@ struct mark {
 
 /* An instance with its parsed record. */
 struct shown {
-    const struct catalog_instance *instance; /* if NULL, the other fields describe the agent */
+    /* NULL if this struct describes a node (agent) rather than a service instance. */
+    const struct catalog_instance *instance;
     const struct catalog_agent *agent;
     struct catalog_record record;
     struct span id;
@@ -59,9 +60,11 @@ void element_write_empty_object(struct telling *t, const char *name);
 bool element_node_meta_matches(struct telling *t, const struct catalog_agent *a);
 void element_write_node_fields(struct telling *t, const struct catalog_agent *a, const char *meta);
 void element_write_node(struct telling *t, const struct catalog_agent *a);
-/* These two functions enclose one array element or, if named is set, one field of an object. If it
- * fails the filter, element_end removes it and returns false. */
+/* Marks the start of one array element or object field in the output, so that element_end can
+ * remove it again. */
 struct mark element_begin(const struct telling *t);
+/* Ends the array element or, if named is set, the object field that began at mark. If it fails the
+ * request's filter, removes it from the output and returns false. */
 bool element_end(struct telling *t, struct mark mark, bool named);
 /* Parses an instance's record into *out. The record is valid until the next call. */
 void show(struct telling *t, const struct catalog_instance *i, struct shown *out);
@@ -70,13 +73,16 @@ void element_write_meta(struct telling *t, const char *name, const struct catalo
 void element_write_tagged_addresses(struct telling *t, const char *name,
                                     const struct catalog_record *r);
 void element_write_weights(struct telling *t, const char *name, const struct catalog_record *r);
-void element_write_service_fields(struct telling *t, const struct shown *s, bool registered);
-/* Writes an instance. If registered is set, writes it exactly as registered, because clients
- * compare the two. Otherwise an empty address is replaced by the agent's. */
-void element_write_service(struct telling *t, const struct shown *s, bool registered);
+void element_write_service_fields(struct telling *t, const struct shown *s, bool as_registered);
+/* Writes an instance. If as_registered is set, writes it exactly as it was registered, because
+ * clients compare the result with their registration. Otherwise an empty address is replaced by the
+ * agent's. */
+void element_write_service(struct telling *t, const struct shown *s, bool as_registered);
 /* Writes the instance's own checks, and a maintenance check if it is in maintenance. */
 void element_write_own_checks(struct telling *t, const struct shown *s);
-/* Writes the host's checks, which apply to all its instances. serf adds the "serfHealth" check. */
-void element_write_agent_checks(struct telling *t, const struct catalog_agent *a, bool serf);
+/* Writes the host's checks, which apply to all its instances, and optionally Consul's "serfHealth"
+ * check. */
+void element_write_agent_checks(struct telling *t, const struct catalog_agent *a,
+                                bool with_serf_health);
 /* Writes the field "Checks" with the host's and the instance's checks. */
-void tell_checks(struct telling *t, const struct shown *s, bool serf);
+void tell_checks(struct telling *t, const struct shown *s, bool with_serf_health);

@@ -2,7 +2,8 @@
 #include "api/consul/check.h"
 #include "base/check.h"
 
-/* Only the registering client updates such a check, so its instance is never hidden. */
+/* A check that is registered through the catalog API is updated only by the registering client, so
+ * its instance is never hidden for being critical. */
 #define NEVER_HIDE_MS (INT64_C(100) * 365 * 24 * 3600 * 1000)
 
 struct given_entry {
@@ -172,7 +173,8 @@ static bool read_datacenter(struct reading *r, const struct jdoc *v, void *into)
     (void)into;
     if (v->type != JDOC_STRING)
         return consul_type_error(r, v, "Datacenter", "string");
-    if (v->text.len) /* Go's client always sends the field, also beside ?dc= */
+    /* Go's client always sends this field, even if empty; that must not override ?dc=. */
+    if (v->text.len)
         r->call->datacenter = v->text;
     return true;
 }

@@ -23,13 +23,15 @@ struct filter {
     enum filter_type type; /* type of the selected field */
     /* Number of selector components up to and including a map key; 0 if there is no map. */
     size_t through_key;
-    /* Number of components up to a list of objects that the selector descends into. */
+    /* Number of selector components up to a list of objects that the selector descends into; 0 if
+     * there is no such list. */
     size_t through_list;
     struct span value;
     int64_t number; /* the parsed value for a NUMBER or BOOL field */
     const pcre2_code *pattern;
-    size_t item_steps; /* The cost of trying one item of the pattern. */
-    size_t item_reach; /* How many bytes one item may compare before it fails. */
+    size_t item_steps; /* budget steps charged for trying one item of the regular expression */
+    /* How many bytes one item of the regular expression may compare before it fails. */
+    size_t item_reach;
 };
 
 /* The tokens that a syntax error can list as expected, in the order of that list. */
@@ -525,9 +527,9 @@ static bool read_bool(struct span s, int64_t *out)
     return false;
 }
 
-/* Estimates the cost of one pattern item. Backtracking copies a frame for each item. PCRE2 does not
- * report how far a failing item read, but only a counted repetition or a back reference can read
- * far. */
+/* Estimates the cost of trying one item of a regular expression. Backtracking copies a frame for
+ * each item. PCRE2 does not report how far a failing item read, but only a counted repetition or a
+ * back reference can read far. */
 static void estimate_cost(struct filter *f)
 {
     size_t frame_bytes = 0, count = 0;
@@ -678,13 +680,14 @@ const struct filter *filter_compile(struct span text, const struct filter_field 
 /* ---- evaluation ---- */
 
 enum {
-    HEAP_KIB = 16 << 10,     /* for backtracking */
-    SCAN_BYTES_PER_STEP = 4, /* for a plain search or comparison */
+    HEAP_KIB = 16 << 10,     /* PCRE2's memory limit for backtracking */
+    SCAN_BYTES_PER_STEP = 4, /* bytes that a plain search or comparison covers per budget step */
     MATCH_STEPS = 8,         /* cost of starting a match */
 };
 
-/* PCRE2's own match limit restarts at each position of each text. Instead, PCRE2 calls count_item
- * before each pattern item, which charges the run's budget. */
+/* State for matching regular expressions. PCRE2's own match limit restarts at each position of each
+ * text, so it cannot limit the total cost. Instead, PCRE2 calls count_item before each pattern
+ * item, which charges the request's budget. */
 struct filter_matcher {
     pcre2_general_context *memory;
     pcre2_match_context *context;

@@ -13,11 +13,12 @@ enum filter_type {
     FILTER_TEXT,
     FILTER_NUMBER,
     FILTER_BOOL,
-    FILTER_TEXTS,      /* a list of strings */
-    FILTER_TEXT_MAP,   /* a map from any key to a string */
-    FILTER_OBJECT,     /* an object described by fields */
-    FILTER_OBJECTS,    /* a list of such objects */
-    FILTER_OBJECT_MAP, /* a map from any key to such an object */
+    FILTER_TEXTS,    /* a list of strings */
+    FILTER_TEXT_MAP, /* a map from any key to a string */
+    /* An object whose fields are described by another table of struct filter_field. */
+    FILTER_OBJECT,
+    FILTER_OBJECTS,    /* a list of objects, each described by a table of fields */
+    FILTER_OBJECT_MAP, /* a map from any key to an object that is described by a table of fields */
 };
 
 /* A table of fields ends with an entry whose name is NULL. */
@@ -33,7 +34,8 @@ enum {
     FILTER_DEPTH_MAX = 64,              /* nesting of parentheses and "not" */
     FILTER_PARTS_MAX = 8,               /* components in a selector */
     FILTER_PATTERN_BYTES_MAX = 1 << 20, /* memory for compiled patterns */
-    FILTER_STEPS = 16 << 20,            /* initial budget of a run */
+    /* Initial CPU budget for filtering one response, in steps of about one byte of JSON each. */
+    FILTER_STEPS = 16 << 20,
 };
 
 struct filter;
@@ -47,12 +49,14 @@ const struct filter *filter_compile(struct span text, const struct filter_field 
 struct filter_run {
     struct alloc *alloc;
     int64_t steps_left;
-    bool exhausted; /* Steps or pattern memory ran out, so the results are invalid. */
+    /* True if the CPU budget or the memory for patterns ran out, so the results are invalid. */
+    bool exhausted;
     struct filter_matcher *matcher;
 };
 
 void filter_run_open(struct filter_run *run, struct alloc *alloc);
 void filter_run_close(struct filter_run *run);
-/* Charges steps to the run's budget. Returns false if the run is exhausted. */
+/* Subtracts steps from the CPU budget for filtering this response. Returns false if the budget is
+ * exhausted. */
 bool filter_spend(struct filter_run *run, size_t steps);
 bool filter_matches(const struct filter *f, const struct jdoc *element, struct filter_run *run);
