@@ -30,15 +30,17 @@
 
 enum {
     ZONE_DOMAINS_MAX = 16,
-    /* In wire format. Leaves space for two 63-byte labels below the domain. */
+    /* Maximum size of a served domain in wire format. It leaves space for two 63-byte labels below
+     * the domain. */
     ZONE_DOMAIN_BYTES = 121,
     ZONE_GEO_TTL_S = 30,
-    ZONE_GEO_SHORT_TTL_S = 5, /* used while regions are failing or recovering */
-    ZONE_SERVERS_MAX = 3,     /* NS records */
+    ZONE_GEO_SHORT_TTL_S = 5, /* the DNS TTL used while regions are failing or recovering */
+    ZONE_SERVERS_MAX = 3,     /* maximum number of NS records in a response */
     ZONE_TEXTS_MAX = 32,      /* instances whose metadata a TXT response includes */
     ZONE_CNAMES_MAX = 3,      /* CNAMEs followed in one response */
-    ZONE_HOSTS_MAX = 100,     /* SRV targets that are host names; each needs its record parsed */
-    ZONE_SCAN_MAX = 10000,    /* instances examined for one response */
+    /* Limit on SRV targets that are host names, because each needs its registration parsed. */
+    ZONE_HOSTS_MAX = 100,
+    ZONE_SCAN_MAX = 10000, /* instances examined for one response */
 };
 
 struct zone;
@@ -53,13 +55,14 @@ struct zone_view {
     const struct catalog *catalog;         /* NULL if no state is loaded; gives SERVFAIL */
     const struct catalog_regions *regions; /* NULL if regions are not in use */
     const struct geo *geo;                 /* NULL if GeoDNS is off */
-    const uint8_t *from;                   /* with geo, the sender's address in 16 bytes */
-    int64_t revision;                      /* the SOA's serial */
-    struct arena *arena;                   /* exclusive scratch memory; empty after each response */
-    /* Whether a service may be shown, or the records of hosts if s is NULL. NULL: all may. */
+    const uint8_t *from; /* the sender's IP address in 16 bytes; needed only for GeoDNS */
+    int64_t revision;    /* the SOA's serial */
+    struct arena *arena; /* exclusive scratch memory; empty after each response */
+    /* Returns true if the client is allowed to see the service s or, if s is NULL, the records of
+     * hosts. If the callback is NULL, everything is visible. */
     bool (*may)(void *context, const struct catalog_service *s);
     void *context;
-    bool closed; /* nothing is visible; gives REFUSED */
+    bool closed; /* if true, every query is answered with REFUSED */
 };
 
 struct zone_outcome { /* the outcome of a query, for metrics */
@@ -67,7 +70,8 @@ struct zone_outcome { /* the outcome of a query, for metrics */
     bool cut;
 };
 
-/* Writes the response to a query into the buffer `room` of size `most`. Over UDP the size is also
- * limited to what the client accepts. Returns the length, or 0 if no response should be sent. */
+/* Writes the response to a DNS query into out, which holds out_size bytes. Over UDP the size is
+ * also limited to what the client accepts. Returns the length, or 0 if no response should be
+ * sent. */
 size_t zone_answer(struct zone *z, const struct zone_view *view, struct span message, bool udp,
-                   uint8_t *room, size_t most, struct zone_outcome *asked);
+                   uint8_t *out, size_t out_size, struct zone_outcome *outcome);

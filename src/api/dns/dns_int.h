@@ -4,7 +4,8 @@
 #include "base/prng.h"
 
 enum {
-    SEEN_SLOTS = 8192,           /* twice the address records that fit into the largest response */
+    /* Size of the hash set of addresses: twice the number that fit into the largest response. */
+    SEEN_SLOTS = 8192,
     SRV_MAX = 1500,              /* SRV records that fit into the largest response */
     TARGET_BYTES = DNS_NAME_MAX, /* size of a generated name */
 };
@@ -12,7 +13,7 @@ enum {
 struct domain {
     uint8_t name[ZONE_DOMAIN_BYTES]; /* wire format, lower case, including the root label */
     size_t len, labels;
-    bool brief;                  /* the label "service" is optional */
+    bool brief;                  /* true if names in this domain may omit the label "service" */
     uint8_t below[TARGET_BYTES]; /* "dc1.consul" in wire format, including the root label */
     size_t below_len;
 };
@@ -42,11 +43,11 @@ struct lookup {
     const struct domain *domain;   /* the domain that contains the name */
     size_t n;                      /* number of labels before the domain */
     const struct catalog *catalog; /* the named region's catalog, or the local catalog */
-    bool pinned;                   /* the name includes a region */
-    unsigned cnames;               /* CNAMEs followed so far */
+    bool pinned;     /* true if the queried name includes a region, which rules out failover */
+    unsigned cnames; /* CNAMEs followed so far */
 };
 
-/* zone.c: looks up l->name and writes its records. */
+/* Looks up l->name and writes its records into the response. */
 enum dns_code zone_lookup(struct lookup *l);
 bool zone_find_domain(struct lookup *l);
 /* True if the query asks for this type or for ANY. */
@@ -54,9 +55,9 @@ bool zone_wants(const struct lookup *l, enum dns_type type);
 /* Joins the name's first n labels with dots. */
 struct span zone_join_labels(const struct lookup *l, size_t n, char out[DNS_NAME_MAX]);
 
-/* service.c: looks up a service. The first n labels are "tag.name" or "_name._tag". */
+/* Looks up a service. The first n labels of the queried name are "tag.name" or "_name._tag". */
 enum dns_code zone_lookup_service(struct lookup *l, size_t n);
-/* Like zone_lookup_service, but in the best region for the client. */
+/* Looks up a service in the region that is best for the client's address (GeoDNS). */
 enum dns_code zone_lookup_geo(struct lookup *l, size_t n);
 
 /* record.c */
@@ -72,5 +73,6 @@ struct span zone_node_name(const struct domain *d, const struct catalog_agent *a
 void zone_put_soa(const struct lookup *l);
 void zone_put_servers(const struct lookup *l, enum dns_section section);
 enum dns_code zone_lookup_reverse(struct lookup *l);
-/* A host is shown if it runs a member or a visible service, or if its own record is readable. */
+/* True if the client may see the host: it runs a cluster member or a service that the client may
+ * see, or the client may read hosts' own records. */
 bool zone_shows_host(const struct lookup *l, const struct catalog_agent *a);

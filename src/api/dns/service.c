@@ -5,11 +5,12 @@
 
 enum { ADDRESS_RECORD = 12 }; /* size of an additional record without its address */
 
-/* Visits a list from a random start, with a stride coprime to its length. Each instance comes up
- * once, and the successor of a skipped instance varies between responses. */
+/* Visits a list of instances from a random start, with a stride coprime to its length. Each
+ * instance is visited once, and the instance that follows an unhealthy one varies between
+ * responses, which spreads the load evenly. */
 struct walk {
     const struct catalog_list *list;
-    struct span tag; /* empty matches any */
+    struct span tag; /* only instances with this tag are visited; empty for all */
     uint32_t at, step, left;
     enum catalog_status worst; /* the worst status to include */
 };
@@ -60,9 +61,9 @@ static uint32_t clear_seen(struct zone *z, uint32_t n)
     return slots;
 }
 
-/* Returns the slot in which to store the address's offset in the message, or NULL if the address is
- * already there. At most half of the slots are used. In the message, a record's data is preceded by
- * its length. */
+/* Returns the hash set slot in which to store the address's offset in the response, or NULL if the
+ * response already contains the address. At most half of the slots are used. In the response, a
+ * record's data is preceded by its length. */
 static uint16_t *find_free_slot(struct lookup *l, uint32_t slots, struct span address)
 {
     uint16_t *seen = l->zone->seen;
@@ -220,8 +221,8 @@ static void put_txt_records(struct lookup *l, struct walk *w)
 
 /* ---- names ---- */
 
-/* True if tag is a dotted suffix of a real tag. For a tag "v1.2", resolvers first query
- * "2.web.service". */
+/* True if tag is a dotted suffix of one of the service's tags. Such a name must not get NXDOMAIN:
+ * for a tag "v1.2", resolvers first query "2.web.service". */
 static bool is_tag_suffix(const struct catalog_service *s, struct span tag)
 {
     for (uint32_t i = 0; i < s->instances.n; i++)
@@ -282,8 +283,9 @@ enum dns_code zone_lookup_service(struct lookup *l, size_t n)
 {
     char room[DNS_NAME_MAX];
     struct span name, tag;
+    /* "_tcp.service" has names below it, so it gets an empty answer instead of NXDOMAIN. */
     if (n == 1 && dns_label(&l->name, 0).data[0] == '_')
-        return DNS_OK; /* "_tcp.service" has other names below it */
+        return DNS_OK;
     split(l, n, &name, &tag, room);
     const struct catalog_region *other = catalog_failover(
         l->catalog, l->pinned ? NULL : l->view->regions, SPAN(CATALOG_NS), name, &tag, tag.len > 0);

@@ -184,8 +184,9 @@ static enum dns_code below(struct lookup *l)
     l->catalog = other ? other->catalog : l->view->catalog;
     l->pinned = other || span_equal(last, l->zone->datacenter) ||
                 (regions && span_equal(last, regions->self));
+    /* A region's name has names below it, so it gets an empty answer instead of NXDOMAIN. */
     if (l->pinned && --n == 0)
-        return DNS_OK; /* a region's name has other names below it */
+        return DNS_OK;
     const struct kind *kind = kind_of(l, n - 1);
     if (kind && n > 1)
         return kind->look(l, n - 1);
