@@ -11,7 +11,8 @@ struct response_writer {
     struct arena scratch; /* reset for each instance */
     struct buf *b;
     struct jsonw w;
-    /* Instances per status: those written or, for a delta, all that exist. */
+    /* Number of instances per status, for apps__hashcode. A full response counts the instances that
+     * it lists; a delta counts all that exist. */
     size_t counts[EUREKA_STATUSES];
     bool open; /* an application element is open */
 };
@@ -310,9 +311,10 @@ static void end_app(struct response_writer *t)
     t->open = false;
 }
 
-/* Deleted instances come first, as a separate application. Java clients adopt an unknown
- * application as a whole, and npm clients identify instances by host and port, which a new instance
- * may reuse. */
+/* Writes a service. In a delta, its deleted instances come first, in an application element of
+ * their own. Otherwise Java clients, which copy an unknown application whole, would add them, and
+ * npm clients, which identify instances by host and port, could delete a new instance that reuses
+ * those. */
 static void write_service(struct response_writer *t, const struct catalog_service *s)
 {
     if (t->call->op == EUREKA_DELTA && s->revision > t->view->since) {
@@ -346,8 +348,9 @@ static void write_deleted(struct response_writer *t, struct eureka_info *info)
     end_app(t);
 }
 
-/* Reports a deletion whose last record has been compacted. It is built from the key and written
- * under each ID by which clients may know it; clients ignore unknown IDs. */
+/* Reports a deleted instance whose last record has been compacted away. The report is built from
+ * the key and written once for each ID by which clients may know the instance; clients ignore
+ * unknown IDs. */
 static void write_deleted_from_key(struct response_writer *t, const struct catalog_key_parts *p)
 {
     struct catalog_record plain = { .name = p->service };

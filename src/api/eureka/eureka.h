@@ -23,7 +23,7 @@ enum {
     EUREKA_TTL_S = 90,   /* default lease duration */
     EUREKA_TTL_MAX_S = 86400,
     EUREKA_META_MAX = 256,        /* metadata pairs; only the record's size limits their bytes */
-    EUREKA_DELTA_MS = 180 * 1000, /* a delta covers the changes of this period */
+    EUREKA_DELTA_MS = 180 * 1000, /* a response to /apps/delta covers the changes of this period */
 };
 
 enum eureka_op {
@@ -33,7 +33,7 @@ enum eureka_op {
     EUREKA_OPS,
 };
 
-/* In alphabetical order, as apps__hashcode lists them. */
+/* Instance statuses in alphabetical order, which is the order in Eureka's apps__hashcode field. */
 enum eureka_status {
     EUREKA_DOWN,
     EUREKA_OUT_OF_SERVICE,
@@ -67,7 +67,7 @@ enum eureka_text {
 struct eureka_info {
     struct span texts[EUREKA_TEXTS];
     enum eureka_status status; /* as reported by the client; in responses, the effective status */
-    enum eureka_status overridden; /* UNKNOWN if there is no override */
+    enum eureka_status overridden; /* the status override; EUREKA_UNKNOWN if there is none */
     uint16_t port, secure_port;
     bool port_on, secure_on;
     int64_t country, renew_s, ttl_s;
@@ -75,7 +75,7 @@ struct eureka_info {
     struct span center; /* "MyOwn", "Netflix" or "Amazon"; empty if not given */
     const struct catalog_pair *meta, *center_meta;
     size_t n_meta, n_center_meta;
-    /* Only in responses. */
+    /* These fields are set only when writing a response, not by a registration. */
     int64_t registered_ms, updated_ms, up_ms;
     const char *action;
 };
@@ -85,10 +85,10 @@ struct eureka_call {
     enum eureka_op op;
     struct span app, id; /* id is an instance ID or a VIP address */
     bool json, compact;
-    enum eureka_status status;        /* OVERRIDE */
-    int64_t dirty_ms;                 /* RENEW; 0 if not given */
-    struct eureka_info info;          /* REGISTER */
-    const struct catalog_pair *pairs; /* METADATA */
+    enum eureka_status status; /* for EUREKA_OVERRIDE: the status to set */
+    int64_t dirty_ms;        /* for EUREKA_RENEW: the client's lastDirtyTimestamp; 0 if not given */
+    struct eureka_info info; /* for EUREKA_REGISTER: the instance to register */
+    const struct catalog_pair *pairs; /* for EUREKA_METADATA: the pairs to add or update */
     size_t n_pairs;
 };
 
@@ -111,16 +111,18 @@ void eureka_info(const struct catalog_instance *i, struct arena *arena, struct e
 struct span eureka_instance_id(const struct eureka_info *info);
 /* Returns the status that the instance's client reported, ignoring overrides and checks. */
 enum eureka_status eureka_reported_status(const struct catalog_instance *i, struct arena *arena);
-/* Returns false if the client has a newer version than the record r, judging by lastDirtyTimestamp.
- * Sets *check to the ID of the heartbeat check, allocated in the arena, or to an empty span. */
+/* Returns false if the client's lastDirtyTimestamp shows that it has a newer registration than the
+ * stored record r. Sets *check to the ID of the heartbeat check, allocated in the arena, or to an
+ * empty span. */
 bool eureka_record_is_current(const struct catalog_record *r, int64_t dirty_ms, struct arena *arena,
                               struct span *check);
 /* Sets *out to the instance's record with the request's metadata merged in. Returns an error
  * message, or NULL. */
 const char *eureka_merge_metadata(const struct catalog_instance *i, const struct eureka_call *c,
                                   struct arena *arena, struct catalog_record *out);
-/* Finds an instance, even a hidden one, by its Eureka ID and sets *record. The requesting host,
- * agent, is searched first. Returns NULL if there is no such instance. */
+/* Finds an instance, even a hidden one, by its Eureka ID and sets *record. The instances of the
+ * requesting host, whose address is `agent`, are searched first. Returns NULL if there is no such
+ * instance. */
 const struct catalog_instance *eureka_find(const struct catalog *c, struct span app, struct span id,
                                            struct span agent, struct arena *arena,
                                            struct catalog_record *record);
@@ -129,9 +131,10 @@ const struct catalog_instance *eureka_find(const struct catalog *c, struct span 
 
 struct eureka_view {
     const struct catalog *catalog;
-    const struct kv *kv; /* DELTA: the store, for the records of deleted instances */
-    struct span agent;   /* the caller's IP address */
-    int64_t since;       /* DELTA: report the changes after this revision */
+    /* For delta requests: the store, from which the records of deleted instances are read. */
+    const struct kv *kv;
+    struct span agent; /* the caller's IP address */
+    int64_t since;     /* for delta requests: report the changes after this revision */
     /* True if the caller is allowed to read the service, given in its key form. If NULL, everything
      * is allowed. */
     bool (*may_read)(void *context, struct span ns, struct span service);

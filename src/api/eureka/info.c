@@ -69,7 +69,7 @@ static struct span catalog_id_of(struct span app, struct span id, struct arena *
     return names_app(id, app) ? id : joined(catalog_name_key(app, arena), id, arena);
 }
 
-/* ---- fields that the catalog lacks, stored as pairs in `more` ---- */
+/* ---- Eureka fields that the catalog lacks, stored in the record's extra pairs ---- */
 
 enum { MORE_MAX = EUREKA_TEXTS + 16 };
 
@@ -103,7 +103,8 @@ static void save_center(struct pair_list *s, const struct eureka_info *info)
     }
 }
 
-/* `id` is the catalog's ID for the instance, and `told` is the client's. */
+/* Stores the Eureka fields that the catalog lacks in the record's extra pairs. `id` is the
+ * catalog's ID for the instance, and `told` is the ID that the client gave. */
 static void save_more(const struct eureka_info *info, struct span id, struct span told,
                       struct arena *arena, struct catalog_record *out)
 {
@@ -266,8 +267,8 @@ static bool registered_via_eureka(const struct catalog_record *r)
     return find_pair(r->more, r->n_more, "hostName").len > 0;
 }
 
-/* Returns the ID that Eureka clients see. Consul clients name every instance after its service, so
- * the host is added to IDs from other APIs. */
+/* Returns the ID that Eureka clients see. Consul clients often use the service name as the ID on
+ * every host, so the host's address is prepended to IDs from other APIs. */
 static struct span name_of(const struct catalog_record *r, struct span agent, struct span id,
                            struct arena *arena)
 {
@@ -445,7 +446,8 @@ static bool may_have_name(const struct catalog_instance *i, struct span id)
            span_equal(span_from(id, agent.len + 1), own);
 }
 
-/* Returns the newest match, because several matches are one instance that has moved. */
+/* Finds an instance by its Eureka ID. If several match, the instance has moved between hosts, so
+ * the newest registration is returned. */
 static const struct catalog_instance *find_in_list(const struct catalog_list *l, struct span id,
                                                    struct arena *arena, struct catalog_record *out)
 {
