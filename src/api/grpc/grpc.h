@@ -25,9 +25,9 @@ enum grpc_kind {
 };
 
 struct grpc_method {
-    const char *path;    /* "/etcdserverpb.KV/Range" */
-    const char *service; /* "etcdserverpb.KV", for metrics */
-    const char *name;    /* "Range" */
+    const char *path;    /* such as "/etcdserverpb.KV/Range" */
+    const char *service; /* such as "etcdserverpb.KV"; used in metrics */
+    const char *name;    /* such as "Range" */
     enum grpc_api door;
     enum grpc_kind kind;
     int number; /* index from 0 to grpc_method_count() - 1, for arrays of counters */
