@@ -20,8 +20,10 @@ struct http_answer {
     enum err problem; /* the error that http_problem reported, otherwise ERR_OK */
     struct http_header headers[HTTP_ANSWER_HEADERS_MAX]; /* point into the arena or to constants */
     size_t header_count;
-    struct span body;                /* allocated in the arena */
-    const struct deferred *deferred; /* replaces body; only if the caller allows deferring */
+    struct span body; /* allocated in the arena */
+    /* A body that a network thread encodes later, used instead of `body`. Set only if the caller
+     * allows it. */
+    const struct deferred *deferred;
 };
 
 void http_answer_header(struct http_answer *a, const char *name, struct span value);
@@ -36,10 +38,10 @@ void http_answer_deferred(struct http_answer *a, int status, const char *type,
 /* Builds an error response. detail is a human-readable message, or NULL for the error's default
  * text. For ERR_METHOD_NOT_ALLOWED it is the list of allowed methods. */
 void http_problem(enum err e, const char *detail, struct arena *arena, struct http_answer *out);
-/* Like http_problem, and adds the resource's current version. */
+/* Builds an error response that also contains the resource's current version. */
 void http_problem_version(enum err e, const char *detail, int64_t version, struct arena *arena,
                           struct http_answer *out);
-/* Like http_problem, but the caller can write extra fields between the two calls. */
+/* Build an error response in two calls, between which the caller can write extra JSON fields. */
 void http_problem_begin(struct jsonw *w, struct buf *b, enum err e, const char *detail,
                         struct arena *arena);
 void http_problem_end(struct jsonw *w, struct buf *b, enum err e, const char *detail,
@@ -61,10 +63,10 @@ struct http_path_pattern {
     bool variable;
 };
 struct http_path_pattern http_path_pattern_parse(const char *text);
-/* True if the path matches the pattern. *part is the parameter, still percent-encoded. It can be
- * empty only at the end of the path. */
-bool http_path_pattern_match(const struct http_path_pattern *form, struct span path,
-                             struct span *part);
+/* True if the path matches the pattern. *parameter is still percent-encoded, and can be empty only
+ * at the end of the path. */
+bool http_path_pattern_match(const struct http_path_pattern *pattern, struct span path,
+                             struct span *parameter);
 /* True if the method is in a list such as "GET, HEAD". */
 bool http_method_is(const char *methods, struct span method);
 
