@@ -307,7 +307,8 @@ void mcp_result(const struct mcp_call *call, const struct http_answer *said, str
 {
     struct message m = { .arena = arena, .call = (struct mcp_call *)(uintptr_t)call, .out = out };
     struct buf b;
-    /* Pass it through: the MCP client must authenticate, not the model. */
+    /* A 401 is passed through as an HTTP error, because the MCP client, not the AI model, must
+     * authenticate. */
     if (said->status == 401) {
         *out = *said;
         return;

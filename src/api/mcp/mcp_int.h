@@ -7,4 +7,4 @@
 void mcp_tools_write(struct buf *out);
 /* Builds the REST request for a tool call; arguments may be NULL. On failure, sets *why. */
 bool mcp_tool_request(struct span name, const struct jdoc *arguments, struct arena *arena,
-                      struct mcp_call *call, struct http_request *ask, const char **why);
+                      struct mcp_call *call, struct http_request *rest_request, const char **why);

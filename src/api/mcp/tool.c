@@ -116,7 +116,7 @@ static const struct argument *argument_of(const struct tool *t, struct span name
     return NULL;
 }
 
-/* Formats an error message from `before`, the name in quotes, and `behind`. */
+/* Formats an error message: the text `before`, then the name in quotes, then the text `behind`. */
 static const char *error_message(struct arena *arena, const char *before, struct span name,
                                  const char *behind)
 {
