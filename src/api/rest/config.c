@@ -112,8 +112,8 @@ static void item_answer(const struct rest_call *call, const struct kv *kv,
     http_answer_header(out, "etag", tag);
 }
 
-/* The value depends on other configs, so the ETag is a hash of the response instead of a version. A
- * response that contains a secret has no ETag. */
+/* A value with resolved references depends on other configs, so the ETag is a hash of the response
+ * instead of a version. A response that contains a secret has no ETag. */
 static void resolved_answer(const struct rest_call *call, const struct kv *kv,
                             const struct rollout_view *view, const struct kv_version *v,
                             struct arena *arena, struct http_answer *out)
@@ -179,7 +179,7 @@ static void read_answer(const struct rest_call *call, const struct kv *kv,
     item_answer(call, kv, view, v, call->environment, tag, 200, arena, out);
 }
 
-/* Responds to a failed precondition. The key's current state shows which one failed. */
+/* Responds to a write whose precondition failed, with the key's current version. */
 static void refused_answer(const struct rest_call *call, const struct kv_range_result *now,
                            struct arena *arena, struct http_answer *out)
 {

@@ -27,7 +27,7 @@ static struct kv_range list_of(const struct rest_call *c, struct span environmen
                                struct arena *arena)
 {
     struct span prefix = config_key(arena, environment, c->prefix), from = prefix;
-    if (c->after.len) { /* start at the first key after it */
+    if (c->after.len) { /* start after the last key of the previous page */
         struct span after = config_key(arena, environment, c->after);
         uint8_t *next = arena_alloc(arena, after.len + 1);
         memcpy(next, after.data, after.len);
@@ -42,8 +42,8 @@ static struct kv_range list_of(const struct rest_call *c, struct span environmen
                               .kept = true };
 }
 
-/* Plans one range read per environment in the chain. The merged page is complete, because no
- * environment can contribute more than one page to it. */
+/* Plans one range read per environment in the inheritance chain. One page from each environment is
+ * enough to build a complete merged page. */
 enum err rest_plan_configs(struct rest_call *c, const struct kv *kv, struct arena *arena,
                            const char **detail)
 {
@@ -133,8 +133,8 @@ const struct kv_range_result *configs_found(const struct rest_call *call, const 
     return merged;
 }
 
-/* A page of resolved configs ends after this much work, even if it is not full.
- * The work is measured by resolve_reset_limits. */
+/* A page of configs with resolved references ends once resolving has processed this many bytes,
+ * even if the page is not full. */
 enum { RESOLVED_PAGE_BYTES = 4 << 20 };
 
 struct list_failure {

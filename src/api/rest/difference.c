@@ -3,7 +3,7 @@
 #include "base/check.h"
 #include "core/diff/diff.h"
 
-/* Parses one side's value. Returns NULL if our JSON parser rejects it. */
+/* Parses the old or new value of a change. Returns NULL if the JSON parser rejects it. */
 static const struct jdoc *tree_of(const struct change_side *s, struct arena *arena)
 {
     struct jdoc *v;
@@ -59,7 +59,7 @@ void change_diff(struct jsonw *w, const struct change_side *from, const struct c
                  size_t *ops_left, struct arena *arena)
 {
     if (!from->there || !to->there)
-        return; /* created or deleted: the values say it all */
+        return; /* a created or deleted value needs no diff */
     bool lines = config_is_text(from->value, from->type) && config_is_text(to->value, to->type) &&
                  (has_lines(from->value) || has_lines(to->value));
     if (lines) {

@@ -86,8 +86,9 @@ static int64_t time_of_revision(const struct change_set *c, const struct kv *kv)
     return after == INT64_MAX ? before : after - 1;
 }
 
-/* Converts a rollback's revision to a time. Responses to forwarded writes carry the home region's
- * revisions while reads carry local ones, so the caller must say which kind it means. */
+/* Converts a rollback's target revision to a time. Responses to forwarded writes carry the home
+ * region's revisions while reads carry local ones, so the caller must say which region's revision
+ * it gives. */
 static enum err rollback_by_time(const struct rest_call *c, const struct kv *kv,
                                  struct arena *arena, struct http_request *http,
                                  const char **detail)

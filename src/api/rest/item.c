@@ -5,7 +5,7 @@
 
 enum {
     ITEM_BYTES = 320,  /* maximum size of an encoded item, excluding its strings and value */
-    PAGE_BYTES = 96,   /* the same for the fields around a page of items */
+    PAGE_BYTES = 96,   /* maximum size of the JSON fields around a page of items */
     ESCAPED_BYTES = 6, /* maximum size of one byte after JSON escaping */
 };
 
@@ -115,8 +115,8 @@ static size_t max_encoded_size(const struct config_item *i)
            (escaped ? ESCAPED_BYTES : 1) * i->value.len;
 }
 
-/* Copies whatever x references outside the store into the arena. All items share one
- * environment. */
+/* Copies the strings of the response that do not live in the store into the arena. All items share
+ * one environment name. */
 static void detach(struct config_items *x, struct arena *arena)
 {
     struct span environment = x->n ? arena_copy(arena, x->items[0].environment) : SPAN_NONE;

@@ -13,7 +13,8 @@ struct config_item {
     bool has_birth;
 };
 
-/* Collects a config's value and metadata. view is the rollout view that served v, or NULL. */
+/* Collects a config's value and metadata. `view` is the caller's rollout view from which version v
+ * was selected, or NULL. */
 void config_item_load(const struct kv *kv, const struct rollout_view *view,
                       const struct kv_version *v, struct span environment, struct config_item *out);
 void config_item_encode(struct jsonw *w, const struct config_item *item);
@@ -32,8 +33,8 @@ struct config_items {
     struct config_item items[];
 };
 
-/* The caller fills in the items.
- * config_items_respond encodes them or defers that to a network thread. */
+/* items_open allocates a response for n configs, which the caller fills in. config_items_respond
+ * encodes them, or defers the encoding to a network thread. */
 struct config_items *items_open(const struct rest_call *call, size_t n, struct arena *arena);
 void config_items_respond(const struct rest_call *call, struct config_items *x, int status,
                           struct arena *arena, struct http_answer *out);

@@ -146,9 +146,9 @@ static void grant(struct request_parser *r, struct grant g, const char *verb, st
     CHECK(good);
 }
 
-/* Builds the role of an admitted service. Outside the default namespace it gets no configs or
- * secrets unless the request names them, since services with the same name would otherwise share
- * them. */
+/* Builds the role of a service that is admitted to the mesh. Outside the default namespace it gets
+ * no access to configs or secrets unless the request names them, since services with the same name
+ * in different namespaces would otherwise share them. */
 static enum err plan_role(struct request_parser *r)
 {
     struct mesh_rest_request *a = r->ask;

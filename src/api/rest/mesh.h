@@ -22,13 +22,15 @@ enum { MESH_TEXT_MAX = 8192 }; /* maximum length of any string in a request */
 /* A parsed request. Omitted fields are empty or 0. */
 struct mesh_rest_request {
     enum mesh_verb verb;
-    struct mesh_name name, caller; /* parsed from `service` and `from` */
+    struct mesh_name name, caller; /* the request's "service" and "from" fields, parsed */
     struct span ns, service, from, method, path, after;
     struct span csr, token, chain, signature; /* signature is already base64-decoded */
     struct span domain, root_key, serial;     /* serial is lower-case hex without colons */
     struct span environment, configs, secrets;
-    int64_t ttl_s, uses, version; /* version is `after` parsed as a number */
+    int64_t ttl_s, uses, version; /* version is the "after" parameter, parsed as a number */
     bool export_root, force;
-    bool local;            /* REVOKE, RENEW: act on this region's issuer without the home region */
-    struct auth_goal role; /* ADMIT: the service's permissions */
+    /* For MESH_REVOKE and MESH_RENEW: act on this region's issuing CA without involving the home
+     * region. */
+    bool local;
+    struct auth_goal role; /* for MESH_ADMIT: the permissions that the service gets */
 };

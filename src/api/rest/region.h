@@ -30,29 +30,33 @@ enum region_verb {
 };
 
 enum {
-    REGIONS_WAIT_MS = 30000, /* default ?wait_ms=: time for other regions to confirm a change */
+    /* Default of ?wait_ms=, the time to wait for other regions to confirm a change. */
+    REGIONS_WAIT_MS = 30000,
     REGIONS_WAIT_MAX_MS = 600000,
     REGIONS_DRILL_S = 10,
     REGIONS_DRILL_MAX_S = 300,
-    REGIONS_WRITES_MAX = 100000, /* writes listed by what-if-lost */
+    /* Maximum number of unreplicated writes that the what-if-lost report lists. */
+    REGIONS_WRITES_MAX = 100000,
 };
 
 enum conflict_policy { POLICY_NONE, POLICY_FIRST_WRITER, POLICY_HOME, POLICY_SIBLINGS };
 
 struct region_rest_request {
     enum region_verb verb;
-    struct span name;   /* a region name or a conflict id */
-    struct span prefix; /* SHARE, HOME: the key prefix; CONFLICTS: filter on keys */
-    struct span *list;  /* ADD: peer addresses; SHARE: region names */
+    struct span name; /* a region name or a conflict id */
+    /* The key prefix to share or move to another home, or by which conflicts are filtered. */
+    struct span prefix;
+    struct span *list; /* Peer addresses for REGIONS_ADD, or region names for REGIONS_SHARE. */
     size_t n_list;
-    uint8_t kind;                 /* SHARE: enum region_kind */
-    uint8_t type;                 /* SHARE: enum region_type */
-    struct span webhook;          /* used by SHARE */
-    struct span address, service; /* used by EXPLAIN */
+    uint8_t kind;                 /* enum region_kind; used by REGIONS_SHARE */
+    uint8_t type;                 /* enum region_type; used by REGIONS_SHARE */
+    struct span webhook;          /* conflict webhook URL; used by REGIONS_SHARE */
+    struct span address, service; /* used by REGIONS_EXPLAIN */
     bool force;
     int64_t limit, wait_ms, drill_s;
-    struct span after; /* CONFLICTS: the id at which the page starts */
-    /* CONFLICTS: policy to preview; for POLICY_HOME, name is the home region. */
+    struct span after; /* when listing conflicts, the id at which the page starts */
+    /* When listing conflicts, the resolution policy to preview. For POLICY_HOME, the `name` field
+     * is the home region. */
     enum conflict_policy preview;
 };
 
@@ -68,9 +72,10 @@ enum consistency {
     CONSISTENCY_GLOBAL,
 };
 
-/* Parses a consistency level, ignoring case. has_bound is true if the request has max_staleness_ms,
- * which "bounded" requires. Returns ERR_CONSISTENCY on failure. */
-enum err consistency_read(struct span word, bool has_bound, uint8_t *level) MUST_CHECK;
+/* Parses a consistency level, ignoring case. The level "bounded" requires that the request has
+ * max_staleness_ms. Returns ERR_CONSISTENCY on failure. */
+enum err consistency_read(struct span level_name, bool has_max_staleness,
+                          uint8_t *level) MUST_CHECK;
 
 /* Removes the first parameter with this name from a query. Returns false if there is none. */
 bool query_remove_param(struct span *query, const char *name, struct arena *arena,
@@ -91,14 +96,15 @@ struct session_token {
 };
 
 struct session {
-    struct session_token *items; /* at most one per group */
+    struct session_token *items; /* at most one token per replication group */
     size_t n;
 };
 
 /* Parses comma-separated tokens into the session. Returns ERR_SESSION_TOKEN on failure. */
 enum err session_read(struct span text, struct arena *arena, struct session *s) MUST_CHECK;
-/* Adds a copy of the token, merging it with the session's token for the same group. Returns false
- * if that gives more groups or origins than a federation can have. */
+/* Adds a copy of the token, merging it with the session's token for the same replication group.
+ * Returns false if the session would exceed the maximum number of groups or of version vector
+ * entries. */
 bool session_add(struct session *s, const struct session_token *t, struct arena *arena);
 struct span session_text(const struct session *s, struct arena *arena);
 
@@ -107,7 +113,7 @@ struct span session_text(const struct session *s, struct arena *arena);
 /* True if the route accesses data owned by the home region, such as configs, flags, secrets or
  * users. */
 bool rest_uses_home(const struct rest_call *c);
-/* True if the route accesses plain keys, which c->request names. */
+/* True if the route accesses plain key-value keys (/v1/keys). c->request then holds those keys. */
 bool rest_uses_keys(const struct rest_call *c);
 /* Load shedding: true if a degraded region rejects this request. Applications depend on config
  * lists, so those are limited to short pages instead. */

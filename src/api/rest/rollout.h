@@ -6,8 +6,8 @@
 struct rollout_rest_request {
     enum { ROLLOUTS_LIST, ROLLOUTS_GET, ROLLOUTS_CLIENTS, ROLLOUTS_START, ROLLOUTS_COMMAND } what;
     int64_t id, before, limit, offset;
-    unsigned phases;        /* LIST: bit mask of enum rollout_phase */
-    enum rollout_verb verb; /* used by COMMAND */
+    unsigned phases; /* when listing, the phases to include: a bit mask of enum rollout_phase */
+    enum rollout_verb verb; /* the command to run, for ROLLOUTS_COMMAND */
     int64_t wave;           /* precondition on the number of started waves; -1 for none */
     struct span why;
     struct rollout_start start;
@@ -15,20 +15,20 @@ struct rollout_rest_request {
 
 /* Runtime status of a rollout that is not stored in its keys. */
 struct rollout_live_status {
-    const struct rollout_census *census;         /* NULL if the clients were not counted */
-    struct span report;                          /* the leader's rollout_report; may be empty */
+    const struct rollout_census *census; /* NULL if the clients were not counted */
+    struct span report;                  /* the leader's gate status as JSON; may be empty */
     const struct rollout_region_report *regions; /* reports of the other regions */
     size_t n_regions;
     int status;
 };
 /* Responds with the details of one rollout. */
 void rest_rollout(const struct rest_call *call, const struct rollout *r,
-                  const struct rollout_live_status *told, const struct kv *kv, struct arena *arena,
-                  struct http_answer *out);
+                  const struct rollout_live_status *live_status, const struct kv *kv,
+                  struct arena *arena, struct http_answer *out);
 /* Responds with the list of rollouts that the caller is allowed to see. */
 void rest_rollouts(const struct rest_call *call, const struct kv *kv, struct arena *arena,
                    struct http_answer *out);
-void rest_rollout_clients(const struct rollout_rest_request *ask, const struct rollout *r,
+void rest_rollout_clients(const struct rollout_rest_request *request, const struct rollout *r,
                           const struct rollout_census *census, struct arena *arena,
                           struct http_answer *out);
 
@@ -36,9 +36,9 @@ void rest_rollout_clients(const struct rollout_rest_request *ask, const struct r
 
 /* True if a rollout in the set changes a key within the subscription's scope. */
 bool rest_push_scope_in_rollout(const struct delivery_scope *s, const struct rollout_set *set);
-/* Input of rest_push_step, which is rest_push_changes for a single subscriber. It encodes what
- * differs for that subscriber between two revisions, among these changes and the keys of rollouts.
- * If anew is set, the keys of rollouts are sent even if they are unchanged. */
+/* Input of rest_push_step, which encodes the update for one subscriber: what differs for that
+ * subscriber between two revisions, among the given changes and the keys of rollouts. If `anew` is
+ * set, the keys of rollouts are sent even if they are unchanged. */
 struct push_step {
     struct rollout_view before, after;
     const struct kv_change *const *changes;

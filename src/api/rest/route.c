@@ -60,8 +60,8 @@ static int route_of(struct span path, struct span *part)
     return found;
 }
 
-/* Network threads parse these routes, so their parsers must not use jansson (wire/json) or handle
- * secrets. */
+/* True for the frequently used routes, which network threads parse. Their parsers must therefore
+ * not use jansson (wire/json) or handle secrets. */
 bool rest_is_frequent(struct span path)
 {
     static const bool frequent[ROUTES] = {
@@ -161,8 +161,8 @@ static enum err extract_common_params(struct http_request *http, struct arena *a
     return e == ERR_CONSISTENCY ? ERR_BAD_REQUEST : e;
 }
 
-/* The session, home and global consistency levels are also linearizable within the serving
- * region. */
+/* The consistency levels "session", "home" and "global" also make a read linearizable within the
+ * serving region. */
 static void apply_consistency(struct rest_call *c)
 {
     if (c->consistency < CONSISTENCY_LINEARIZABLE || c->consistency == CONSISTENCY_BOUNDED)

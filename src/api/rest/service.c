@@ -11,7 +11,7 @@ struct request_parser {
     struct rest_call *call;
     struct service_ask *ask;
     const char **detail;
-    const char *why; /* a more specific error than the field's rule, or NULL */
+    const char *why; /* an error message that replaces the field's generic one, or NULL */
     bool in_change;  /* parsing a change of a transaction, which has a "kind" field */
 };
 
@@ -321,7 +321,7 @@ enum err rest_read_register(const struct http_request *http, struct arena *arena
     enum err e = read_body(http, arena, c, SERVICE_REGISTER, detail);
     if (e != ERR_OK || c->service->record.client.len || c->service->record.instance.len)
         return e;
-    /* The labels link the instance's health to a rollout client. */
+    /* The client and instance labels let rollouts find the health of this client. */
     e = labels_read(http, arena, c, detail);
     c->service->record.client = rollout_label(c->labels, SPAN("client"));
     c->service->record.instance = rollout_label(c->labels, SPAN("instance"));

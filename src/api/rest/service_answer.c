@@ -14,8 +14,8 @@ struct response_writer {
 
 /* ---- filtering ---- */
 
-/* True if the instance matches the query. Cluster members have no record and appear only in
- * Consul's API. */
+/* True if the instance matches the query. The entries for confman's own cluster members have no
+ * registration record and appear only in the Consul API. */
 static bool matches_query(const struct service_ask *a, const struct catalog_instance *i)
 {
     bool yes = i->record &&
@@ -197,8 +197,8 @@ static struct span explanation(struct response_writer *t, const struct catalog_i
     return arena_take(t->arena, &b);
 }
 
-/* Writes the earlier states of the instance's checks, oldest first. "checks" has the current
- * ones. */
+/* Writes the earlier states of the instance's checks, oldest first. The current states are in the
+ * JSON field "checks". */
 static void write_changes(struct response_writer *t, const struct catalog_instance *i)
 {
     struct jsonw *w = &t->w;

@@ -66,7 +66,7 @@ static size_t diff_instances(const struct catalog_service *s, const struct servi
     return news;
 }
 
-/* ---- unhealthy instances per zone, from which clients compute the healthy share ---- */
+/* ---- unhealthy instances per zone, from which clients compute each zone's healthy share ---- */
 
 struct unhealthy_zone {
     struct span name;

@@ -45,7 +45,7 @@ bool watch_token_read(struct span text, struct span *region, int64_t *revision)
 
 /* ---- session tokens ---- */
 
-/* Merges two version vectors, keeping the higher number for each origin. */
+/* Merges two version vectors, keeping the higher sequence number for each writing region. */
 static struct region_vector merged(const struct region_vector *a, const struct region_vector *b,
                                    struct arena *arena)
 {

@@ -49,8 +49,8 @@ static struct kv_range count_range(struct span prefix, struct arena *arena)
                               .count_only = true };
 }
 
-/* The request is a count of each scope, which checks the caller's permissions and gets a read
- * index. */
+/* Builds a request that counts the keys under each requested prefix. Running it checks the caller's
+ * permissions and obtains a read index. */
 enum err rest_read_feed(const struct http_request *http, struct arena *arena, struct rest_call *c,
                         const char **detail)
 {

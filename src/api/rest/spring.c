@@ -12,7 +12,7 @@
 #include "wire/protobuf/protobuf.h"
 
 enum {
-    NAMES_MAX = 4,    /* applications per request, and profiles per request */
+    NAMES_MAX = 4,    /* maximum applications, and separately profiles, per request */
     SOURCES_MAX = 16, /* property sources, each with up to ENVIRONMENT_LEVELS_MAX ranges */
     KEYS_MAX = 10000, /* keys per range */
     /* Limits the response size plus the work of resolving references. Flattening repeats a name for
@@ -22,7 +22,7 @@ enum {
 
 struct spring_source {
     struct span environment, application;
-    size_t first, levels; /* index and number of its ranges in the transaction */
+    size_t first, levels; /* index and number of this source's range reads in the transaction */
 };
 
 struct spring_ask {
@@ -107,7 +107,7 @@ enum err rest_read_spring(const struct http_request *http, struct arena *arena, 
     bool shared = false;
     for (size_t i = 0; i < a->n_applications; i++)
         shared = shared || span_is(a->applications[i], "application");
-    if (!shared) { /* put it first, since later names take precedence */
+    if (!shared) { /* add the shared "application" first, as later names override it */
         memmove(a->applications + 1, a->applications, a->n_applications * sizeof(struct span));
         a->applications[0] = SPAN("application");
         a->n_applications++;

@@ -157,7 +157,7 @@ static void write_event(struct jsonw *w, const struct timeline_change *c, size_t
     jsonw_put_text_if_set(w, "by", c->by);
     jsonw_put_text_if_set(w, "change_log", c->why);
     jsonw_put_array(w, "changes");
-    for (size_t i = n; i-- > 0 && n - i <= CHANGES_LISTED;) /* in the order they were made */
+    for (size_t i = n; i-- > 0 && n - i <= CHANGES_LISTED;) /* lists the changes oldest first */
         write_change(w, &c[i]);
     jsonw_array_end(w);
     if (n > CHANGES_LISTED)
