@@ -6,8 +6,9 @@
 enum { TYPE_EDS = 3 };
 enum { ROUND_ROBIN = 0, LEAST_REQUEST = 1, RING_HASH = 2, CLUSTER_PROVIDED = 6 };
 enum { CONNECT_MS = 2000, EJECT_INTERVAL_MS = 1000, DNS_V4_PREFERRED = 3 };
-/* Shorter than the 2 s after which some servers close an idle connection. A request that races with
- * such a close fails and is not safe to retry. */
+/* Idle timeout of connections to the application. It is shorter than the 2 s after which some
+ * servers close an idle connection, because a request that races with such a close fails and is not
+ * safe to retry. */
 enum { APP_IDLE_MS = 1000 };
 #define HTTP_OPTIONS "extensions.upstreams.http.v3.HttpProtocolOptions"
 
@@ -41,7 +42,8 @@ void xds_cluster_names(struct xds_builder *m, struct xds_list *out)
         xds_append(m->arena, out, SPAN(XDS_OUTSIDE));
     for (size_t i = 0; i < m->client->n_upstreams; i++) {
         const struct xds_service *v = xds_lookup(m, m->client->upstreams[i].name, true);
-        /* The cluster for the whole service is always kept, so its requests in flight survive. */
+        /* Always list the cluster for the whole service, so that its requests in flight survive a
+         * change of routes. */
         xds_append(m->arena, out, mesh_name_text("", v->name, m->arena));
         for (size_t r = 0; r < v->traffic.n_routes; r++) {
             const struct mesh_route *route = &v->traffic.routes[r];

@@ -4,7 +4,9 @@
 #include "base/hash.h"
 
 enum {
-    OVERPROVISION_PERCENT = 140, /* a zone keeps all its calls while 1 / 1.4 of it is healthy */
+    /* The client's zone gets all its calls while at least 1 / 1.4 (71%) of its instances are
+     * healthy. */
+    OVERPROVISION_PERCENT = 140,
     WEIGHT_PER_PERCENT = 10000,
 };
 
@@ -43,8 +45,8 @@ static uint64_t address_hash(const struct selection *c, const struct xds_instanc
                       port_of(c, i));
 }
 
-/* Selects the instances to use. gRPC rejects all endpoints if an address appears twice, so a
- * healthy instance wins, then the newest registration. */
+/* Selects the instances to use. gRPC rejects all endpoints if an address appears twice, so among
+ * duplicates a healthy instance is preferred, and then the newest registration. */
 static void select_instances(struct selection *c, struct xds_service *v, unsigned subset,
                              struct arena *a)
 {
@@ -67,8 +69,8 @@ static void select_instances(struct selection *c, struct xds_service *v, unsigne
     map_close(&newest);
 }
 
-/* Drops unhealthy instances. If none is healthy, keeps all, because the checks are then more likely
- * to be wrong. */
+/* Drops unhealthy instances. If none is healthy, keeps them all, because broken health checks are
+ * more likely than a total failure. */
 static void keep_healthy(struct selection *c)
 {
     size_t kept = 0, home = 0, home_kept = 0;
@@ -88,7 +90,8 @@ static void keep_healthy(struct selection *c)
     c->home_percent = home ? OVERPROVISION_PERCENT * home_kept / home : 0;
 }
 
-/* gRPC does not spill over between priorities, so a partial spill is expressed by weights. */
+/* Returns an endpoint's weight. gRPC cannot send part of the calls to a lower priority, so a
+ * partial overflow to other zones is expressed by weights instead. */
 static uint64_t weight_of(const struct selection *c, const struct xds_instance *i)
 {
     bool home = in_client_zone(c, i), spills = c->home_percent && c->home_percent < 100;
@@ -117,8 +120,8 @@ static struct span endpoint(struct arena *a, const struct selection *c,
                WRAPPED(load_balancing_weight, 4, weight_of(c, i)));
 }
 
-/* gRPC weights localities while Envoy weights endpoints, so instances of equal weight form a
- * locality. */
+/* Groups the endpoints into localities by zone and weight. gRPC balances only by the weights of
+ * localities, while Envoy uses those of endpoints. */
 static struct span localities(struct arena *a, const struct selection *c)
 {
     struct xds_list all = { 0 };

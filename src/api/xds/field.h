@@ -6,8 +6,8 @@
 #pragma once
 #include "api/xds/message.h"
 
-/* Concatenates n spans, stopping early at a span of length SIZE_MAX. Prepends a tag and a length
- * unless number is 0. */
+/* Concatenates n spans, stopping early at a span of length SIZE_MAX. Unless number is 0, wraps the
+ * result as a length-delimited protobuf field with that number. */
 struct span xds_join(struct arena *a, uint32_t number, const struct span *parts, size_t n);
 struct span xds_varint(struct arena *a, uint32_t number, uint64_t value);
 struct span xds_double(struct arena *a, uint32_t number, double value);

@@ -30,7 +30,7 @@ static struct span json_format(struct arena *a, bool tcp, bool inbound)
         { "time", "%START_TIME%" },
         { "direction", inbound ? "in" : "out" },
         { "method", "%REQ(:METHOD)%" },
-        { "path", "%PATH(NQ)%" }, /* a query may hold secrets */
+        { "path", "%PATH(NQ)%" }, /* without the query string, which may hold secrets */
         { "status", "%RESPONSE_CODE%" },
         { "detail", tcp ? "%CONNECTION_TERMINATION_DETAILS%" : "%RESPONSE_CODE_DETAILS%" },
         { "duration_ms", "%DURATION%" },
@@ -56,7 +56,8 @@ static struct span file_log(struct arena *a, bool tcp, struct span path, struct 
                    BYTES(path, 1, path), MSG(log_format, 5, format)));
 }
 
-/* The sidecar reads the second log to report the service's callers. */
+/* Configures the access log and the callers log. The sidecar reads the callers log to report who
+ * calls the service. */
 static struct span logs(struct xds_builder *m, bool tcp, bool inbound)
 {
     struct arena *a = m->arena;

@@ -10,7 +10,7 @@ enum {
     XDS_NAMES_MAX = 8192, /* subscribed resources per type and stream */
     XDS_NAME_MAX = 512,   /* bytes in a resource name */
     XDS_UPSTREAMS_MAX = 1024,
-    XDS_CALLERS_MAX = 64, /* lines in one caller report */
+    XDS_CALLERS_MAX = 64, /* maximum number of lines in a sidecar's report of its callers */
 };
 
 /* The first four types are in make-before-break order. XDS_CALLERS is a confman extension: a
@@ -55,13 +55,14 @@ struct xds_response {
     struct span version, nonce;
     struct xds_list resources; /* each a google.protobuf.Any */
 };
-/* These functions handle only the state-of-the-world variant. */
+/* Decodes a state-of-the-world DiscoveryResponse. Delta responses are not supported. */
 bool xds_response_read(struct span message, struct arena *arena, struct xds_response *out);
 struct span xds_response_write(const struct xds_response *r, struct arena *a);
 struct span xds_resource_name(struct span any);
 /* True if a response of this type lists all resources, so that omitting a resource deletes it. */
 bool xds_type_is_full_state(enum xds_type type);
 
-/* Build the secrets "identity" and "roots" from PEM texts. */
+/* Encodes the SDS secret "identity" from a certificate chain and its private key, both in PEM. */
 struct span xds_identity_secret(struct span chain, struct span key, struct arena *a);
+/* Encodes the SDS secret "roots" from the trusted roots and revocation lists, both in PEM. */
 struct span xds_roots_secret(struct span roots, struct span crl, struct arena *a);

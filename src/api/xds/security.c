@@ -11,9 +11,9 @@ struct span xds_matcher(struct arena *a, struct span pattern)
     return mesh_pattern_is_prefix(pattern, &text) ? BYTES(prefix, 2, text) : BYTES(exact, 1, text);
 }
 
-/* peer is a StringMatcher for the peer's URI; if empty, any mesh identity is accepted. gRPC
- * silently ignores typed SAN matchers and would then trust every service, so it gets the older
- * field. */
+/* Builds a CommonTlsContext. peer is a StringMatcher for the peer's URI; if empty, any mesh
+ * identity is accepted. gRPC silently ignores typed SAN matchers and would then trust every
+ * service, so it gets the deprecated field match_subject_alt_names. */
 static struct span common_tls(struct xds_builder *m, struct span peer, struct span protocols)
 {
     struct arena *a = m->arena;
@@ -73,7 +73,8 @@ static struct span principal(struct xds_builder *m, struct mesh_name from)
                MSG(authenticated, 4, MSG(principal_name, 2, xds_matcher(a, pattern))));
 }
 
-/* Envoy's normalization leaves "/..;/" alone, which servlet containers read as "/../". */
+/* Builds a rule that rejects paths such as "/..;/". Envoy does not normalize them, but servlet
+ * containers read them as "/../". */
 static struct span no_hidden_dots(struct arena *a)
 {
     struct span regex = MSG(safe_regex, 5, TEXT(regex, 2, ".*/(\\.|%2[eE]){1,2};.*"));

@@ -75,7 +75,8 @@ void xds_entries_prune(struct xds_session *s, enum xds_type type)
 static void subscribe(struct xds_watch *w, struct xds_entry *e, bool wanted)
 {
     e->subscribed = wanted;
-    /* The client cannot know whether the wildcard covers this name. */
+    /* Under a wildcard, respond even to an unsubscribe, because the client cannot know whether the
+     * wildcard still covers this name. */
     e->owed = wanted || w->wildcard;
     if (!e->owed)
         e->hash = 0;
@@ -131,8 +132,8 @@ static void apply_delta_request(struct xds_session *s, const struct xds_request 
         struct xds_entry *e = xds_entry_of(s, r->type, xds_find_field(r->initial.items[i], 1));
         if (!number_digits(xds_find_field(r->initial.items[i], 2), &e->hash) || !e->hash)
             e->hash = 1;
-        /* A cluster may have been warming when the last stream broke, and still waits for its
-         * endpoints. */
+        /* Always resend endpoints: a cluster may have been warming when the previous stream broke,
+         * and then it still waits for them. */
         e->owed = r->type == XDS_ENDPOINTS;
     }
 }
@@ -166,7 +167,8 @@ static void on_ack_or_nack(struct xds_session *s, const struct xds_request *r)
         bool was = e->rejected;
         if (e->in_flight || all)
             e->rejected = r->rejects && (named ? reason_mentions(reason, e) : e->in_flight || was);
-        /* It may have been dropped together with the rejected resource. */
+        /* Resend the other resources of a rejected response, because the client may have dropped
+         * them too. */
         if (e->in_flight && r->rejects && !e->rejected && !all)
             e->owed = w->dirty = true;
         s->xds->facts += was || e->rejected;

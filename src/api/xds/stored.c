@@ -1,6 +1,6 @@
 /* Finds the effective mesh configs. Writes through etcd's API are not validated, so configs are
- * validated again here. Falling back on the stored history rather than on cached values gives the
- * same result on every member. */
+ * validated again here. An invalid config falls back to its last valid version in the store's
+ * history, not to a cached value, so that every member gets the same result. */
 #include "api/xds/xds_int.h"
 #include "base/format.h"
 

@@ -93,12 +93,13 @@ static void drop_unused(struct xds_session *s)
 
 struct response {
     struct xds_list fields;
-    size_t bytes; /* total size of the resources built for it */
+    size_t bytes; /* total size of the resources built for this response */
     bool news;
 };
 
-/* If keep is set, keeps the clusters that the client has, because routes may still use them. After
- * a reconnect without delta, only the client's endpoint subscriptions reveal those clusters. */
+/* Determines the resources that a wildcard subscription covers. If keep is set, this includes the
+ * old clusters that the client has, because routes may still use them. After a state-of-the-world
+ * client reconnects, only its endpoint subscriptions reveal those clusters. */
 static void expand_wildcard(struct xds_builder *m, bool keep)
 {
     struct xds_session *s = m->session;
@@ -190,8 +191,8 @@ static void send(struct xds_builder *m, struct response *r)
     s->ops->send(s->context, LIST(r->fields));
 }
 
-/* A client that moves from another member must not lose instances while this member is still
- * resolving their host names. */
+/* True if the endpoints must wait for host names to be resolved. Otherwise a client that reconnects
+ * from another member would lose those instances in the meantime. */
 static bool is_resolving(struct xds_builder *m, const struct xds_entry *e)
 {
     struct xds_target t;
@@ -271,7 +272,8 @@ void xds_session_sync(struct xds_session *s, const struct xds_view *world)
         refresh_services(s, world);
     respond(&m, XDS_CLUSTER, true);
     respond(&m, XDS_ENDPOINTS, false);
-    /* Envoy acknowledges clusters once they are warm. gRPC requests them after it has the route. */
+    /* Listeners and routes wait until Envoy has acknowledged the clusters, which it does once they
+     * are warm. gRPC requests clusters only after it has the route, so it cannot wait. */
     if (!clusters->wildcard || is_acknowledged(clusters)) {
         respond(&m, XDS_LISTENER, false);
         respond(&m, XDS_ROUTES, false);

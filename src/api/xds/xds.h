@@ -16,7 +16,8 @@ enum {
     XDS_SERVICES_MAX = 4096, /* services per stream */
     /* Size of an endpoints response after which further services wait for the next response. */
     XDS_RESPONSE_BYTES = 1 << 20,
-    XDS_HISTORY_MAX = 16, /* versions of a config searched for a valid one */
+    /* How many past versions of an invalid config are searched for a valid version. */
+    XDS_HISTORY_MAX = 16,
     XDS_REASON_MAX = 600, /* bytes kept of a client's NACK message */
 };
 
@@ -27,10 +28,12 @@ struct xds_source {
     int64_t version;
     struct span text; /* points into the store; empty if no version is valid */
 };
-/* If a config bypassed validation and is invalid, its last valid version is used. Without one,
- * traffic gets the defaults and all callers are denied. */
+/* Loads the service's effective traffic config. If the stored config bypassed validation and is
+ * invalid, its last valid version is used, or else the defaults. */
 void xds_load_traffic(const struct kv *kv, struct mesh_name of, struct arena *arena,
                       struct mesh_traffic *out, struct xds_source *source);
+/* Loads the service's effective caller rules. If the stored config is invalid, its last valid
+ * version is used; without one, all callers are denied. */
 void xds_load_callers(const struct kv *kv, struct mesh_name of, struct arena *arena,
                       struct mesh_callers *out, struct xds_source sources[MESH_LISTS]);
 
@@ -63,8 +66,8 @@ void xds_invalidate_permissions(struct xds *x);
 
 struct xds_session_ops {
     void (*send)(void *context, struct span message);
-    /* True if the client is allowed to read the service's instances or, if rules is set, its caller
-     * rules. */
+    /* True if the client is allowed to read the service's instances or, if rules is set, the rules
+     * on who may call the service. */
     bool (*may)(void *context, struct mesh_name name, bool rules);
 };
 
@@ -77,7 +80,7 @@ void xds_session_close(struct xds_session *s);
 const char *xds_session_on_request(struct xds_session *s, struct span message,
                                    enum xds_type *rejected);
 /* Sends the updates that the client lacks and can receive now. Cheap when nothing has changed. */
-void xds_session_sync(struct xds_session *s, const struct xds_view *world);
+void xds_session_sync(struct xds_session *s, const struct xds_view *view);
 
 /* ---- information about a client ---- */
 
@@ -87,11 +90,15 @@ struct xds_upstream {
 };
 struct xds_client {
     struct span id, zone, agent;
-    struct mesh_name name; /* node.cluster; "default/unnamed" if that is not a valid name */
-    bool grpc;             /* gRPC supports only a subset of Envoy's features */
+    /* The client's own service, from node.cluster; "default/unnamed" if that is not a valid
+     * name. */
+    struct mesh_name name;
+    bool grpc; /* gRPC supports only a subset of Envoy's features */
     /* The remaining fields come from node.metadata.confman. */
-    bool identity;                   /* the client has a mesh certificate */
-    struct span app, inbound, proxy; /* addresses */
+    bool identity; /* the client has a mesh certificate */
+    /* The "IP:PORT" addresses of the application, the inbound listener and the HTTP proxy
+     * listener. */
+    struct span app, inbound, proxy;
     struct span access_log, callers_log;
     bool tracing;
     struct xds_upstream *upstreams;
@@ -104,10 +111,14 @@ enum xds_fact_kind { XDS_USES, XDS_DENIED, XDS_CALLED, XDS_REJECTED };
 struct xds_fact {
     enum xds_fact_kind kind;
     struct mesh_name service;
-    struct xds_source source; /* REJECTED: the config that the resource was built from */
-    struct span text;         /* REJECTED: the reason; CALLED: a line of an XDS_CALLERS report */
+    /* For XDS_REJECTED: the config that the rejected resource was built from. */
+    struct xds_source source;
+    /* The client's error message for XDS_REJECTED, or one line of its caller report for
+     * XDS_CALLED. */
+    struct span text;
 };
 typedef void xds_visit(void *context, const struct xds_client *client, const struct xds_fact *fact);
 void xds_session_facts(const struct xds_session *s, xds_visit *visit, void *context);
-/* Returns a counter that changes whenever any session's facts may have changed. */
+/* Returns a counter that changes whenever any session's reported status (the services that it uses,
+ * its callers, its rejected configs) may have changed. */
 uint64_t xds_facts_version(const struct xds *x);

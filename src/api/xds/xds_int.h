@@ -5,7 +5,8 @@
 #include "base/map.h"
 #include "base/vec.h"
 
-/* Names of the resources that belong to no upstream. Upstream resource names contain a slash. */
+/* Fixed names of the xDS resources that are not tied to an upstream service. They cannot collide
+ * with upstream resource names, which contain a slash. */
 #define XDS_INBOUND "in"
 #define XDS_APP "app"
 #define XDS_PROXY "proxy"
@@ -29,9 +30,10 @@ void xds_named_remove(struct tree *t, struct xds_named *n, size_t size, struct a
 /* ---- service.c ---- */
 
 struct xds_instance {
-    struct catalog_address address; /* CATALOG_HOST_NAME while being resolved */
+    /* Has the kind CATALOG_HOST_NAME while the instance's host name is being resolved. */
+    struct catalog_address address;
     uint16_t port, mesh_port, weight;
-    uint16_t subsets; /* one bit per subset */
+    uint16_t subsets; /* bitmap of the traffic subsets that the instance belongs to */
     bool healthy;
     struct span zone;
     uint64_t record; /* hash of the record, to avoid parsing it again if unchanged */
@@ -50,9 +52,10 @@ struct xds_service {
     struct xds_source source;
     struct xds_instance *instances; /* sorted by zone and weight */
     size_t n;
-    uint16_t live;             /* bitmap of the subsets that have a healthy instance */
-    bool meshed;               /* at least half of the instances use mutual TLS */
-    bool has_hosts, resolving; /* some instance has a host name; some lookup is pending */
+    uint16_t live; /* bitmap of the subsets that have a healthy instance */
+    bool meshed;   /* at least half of the instances use mutual TLS */
+    /* has_hosts: some instance has a host name; resolving: a lookup of such a name is pending. */
+    bool has_hosts, resolving;
     struct xds_assignment *assignments;
 };
 
@@ -71,20 +74,22 @@ void xds_service_refresh(struct xds *x, struct xds_service *v, const struct xds_
 
 struct xds_use {
     struct xds_service *service;
-    uint64_t version, shape; /* as last seen by this session */
+    uint64_t version, shape; /* the service's change counters as last seen by this session */
     bool permitted, permitted_rules;
     uint8_t types; /* one bit per resource type that was built from the service */
-    bool calls;    /* the service is an upstream, not only the client's own service */
+    /* True if the client calls this service, rather than only being an instance of it. */
+    bool calls;
 };
 
 struct xds_entry {
     struct xds_named named;
     struct xds_use *use; /* the service that the resource was built from, or NULL */
-    uint64_t version;    /* that service's version at the time */
+    uint64_t version;    /* the service's version when the resource was built */
     uint64_t hash;       /* hash of the client's copy; 0 if it has none */
     int64_t config_version;
-    bool subscribed, implied; /* subscribed by name; implied by the wildcard */
-    bool owed;                /* must be sent even if unchanged */
+    /* subscribed: requested by name; implied: covered by a wildcard subscription. */
+    bool subscribed, implied;
+    bool owed; /* true if the resource must be sent even if it is unchanged */
     bool in_flight, rejected;
     bool listed; /* temporary mark while handling one request */
 };
@@ -101,7 +106,7 @@ struct xds_session {
     struct xds *xds;
     const struct xds_session_ops *ops;
     void *context;
-    /* lingering: the client has old clusters that routes may still use. */
+    /* lingering is true while the client has obsolete clusters that its routes may still use. */
     bool delta, known, lingering;
     uint64_t nonce, touches, epoch;
     struct arena memory;
@@ -131,7 +136,8 @@ struct xds_builder {
     const struct xds_view *world;
     struct arena *arena;
     enum xds_type type;
-    struct xds_use *use;    /* the first service that was looked up */
+    /* The first service that was looked up while building the current resource. */
+    struct xds_use *use;
     int64_t config_version; /* version of the config behind the resource */
     uint64_t hash;          /* the resource's hash, if its builder already knows it */
 };
@@ -151,7 +157,7 @@ bool xds_target_read(struct span text, struct xds_target *out);
 struct span xds_cluster_name(struct xds_builder *m, const struct xds_service *v,
                              const struct mesh_share *share);
 
-/* Lists the names that a wildcard subscription covers. */
+/* Lists the names of the clusters that a wildcard subscription covers. */
 void xds_cluster_names(struct xds_builder *m, struct xds_list *out);
 void xds_listener_names(struct xds_builder *m, struct xds_list *out);
 struct span xds_build_cluster(struct xds_builder *m, struct span name);
@@ -159,7 +165,8 @@ struct span xds_build_endpoints(struct xds_builder *m, struct span name);
 struct span xds_build_listener(struct xds_builder *m, struct span name);
 struct span xds_build_routes(struct xds_builder *m, struct span name);
 
-/* Encodes the route's shares that currently get traffic, as the fields of a WeightedCluster. */
+/* Encodes those destinations of the route that currently get traffic, as the fields of a
+ * WeightedCluster message. */
 struct span xds_weighted_clusters(struct xds_builder *m, const struct xds_service *v,
                                   const struct mesh_route *route, bool tcp);
 struct span xds_matcher(struct arena *a, struct span pattern); /* encodes a StringMatcher */
@@ -167,7 +174,8 @@ struct span xds_dns_cache(struct arena *a);
 /* Encodes the metadata that marks an endpoint without mutual TLS. */
 struct span xds_plaintext_metadata(struct arena *a);
 
-/* security.c: encode the fields of a TransportSocket, and of an RBAC filter. */
+/* Encodes the fields of the TransportSocket with which a client connects to `server` by mutual
+ * TLS. */
 struct span xds_client_tls(struct xds_builder *m, struct mesh_name server,
                            enum mesh_protocol protocol);
 struct span xds_server_tls(struct xds_builder *m, bool tcp);
