@@ -14,13 +14,14 @@ struct take {
 };
 
 uint8_t take_byte(struct take *f, uint8_t max);
-uint64_t take_id(struct take *f);     /* Reads what buf_u64 wrote. */
+uint64_t take_id(struct take *f); /* Reads a fixed-width 64-bit integer, as buf_u64 writes it. */
 uint64_t take_number(struct take *f); /* Reads a varint, which must be in its shortest form. */
-struct span take_bytes(struct take *f, size_t max); /* Reads what buf_sized wrote. */
+/* Reads a length-prefixed byte string of at most max bytes. */
+struct span take_bytes(struct take *f, size_t max);
 /* Reads an item count. Fails if it exceeds max, or if the remaining input cannot hold that many
  * items of at least bytes_each bytes. */
 size_t take_count(struct take *f, size_t max, size_t bytes_each);
 bool take_over(const struct take *f); /* True if all input was consumed without error. */
 
-/* Like buf_sized, but asserts that s has at most max bytes. */
+/* Writes a length-prefixed byte string, and asserts that it has at most max bytes. */
 void put_bytes(struct buf *out, struct span s, size_t max);

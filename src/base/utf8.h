@@ -1,3 +1,3 @@
-/* utf8: the former place of utf8_prefix. */
+/* utf8: kept only for old includes; the UTF-8 functions are in base/text.h. */
 #pragma once
 #include "base/text.h"
