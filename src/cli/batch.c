@@ -6,8 +6,9 @@
 
 enum {
     POLL_MS = 200,
-    POLLS_PER_REPORT = 10,  /* polls between two progress lines */
-    SMALL_BYTES = 32 << 10, /* a file up to this size is imported without polling */
+    POLLS_PER_REPORT = 10, /* polls between two progress lines */
+    /* A file up to this size is imported in one blocking request, without polling for progress. */
+    SMALL_BYTES = 32 << 10,
 };
 
 static void print_summary(const json_t *answer)

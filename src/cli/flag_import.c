@@ -58,8 +58,9 @@ static size_t remove_named_flags(const json_t *problem, json_t *flags, json_t *g
     return n;
 }
 
-/* Moves the flags that the server rejects into gone. A response names only some of them, so the dry
- * run is repeated until it names none. Other errors are reported by the real write. */
+/* Moves the flags that the server rejects from the object `flags` to the object `gone`. A response
+ * names only some of them, so the dry run is repeated until it names none. Other errors are
+ * reported by the real write. */
 static void drop_rejected_flags(const struct options *o, struct arena *arena, json_t *flags,
                                 const json_t *shared, json_t *gone)
 {

@@ -199,8 +199,8 @@ static bool applies(const char *text, const char *command, const char *verb)
     return true;
 }
 
-/* True if any row of the verb accepts the option. If verb is NULL, all rows of the command
- * count. */
+/* True if any row of verb.def for this command and verb accepts the option. If verb is NULL, all
+ * rows of the command count. */
 static bool accepts_option(const char *command, const char *verb, const char *option)
 {
     for (size_t i = 0; verb_at(i); i++)
@@ -224,7 +224,7 @@ static const char *with_verbs(const char *command, const char *option, const cha
             continue;
         memcpy(previous, verb, sizeof(verb));
         if (!applies(text, command, verb))
-            return text; /* the text already lists its verbs */
+            return text; /* the help text already names the verbs that it applies to */
         if (accepts_option(command, verb, option))
             n += (size_t)snprintf(line + n, sizeof(line) - n, "%s%s", n ? ", " : "", verb);
         else

@@ -4,7 +4,9 @@
 #include "cli/cli_int.h"
 
 static const struct {
-    enum err err; /* matched by its text; ERR_OK: `said` is matched instead */
+    /* The hint applies if a message contains this error's text. If this is ERR_OK, the string in
+     * `said` is looked for instead. */
+    enum err err;
     const char *said, *hint;
 } hints[] = {
     { ERR_OK, "Connection refused",

@@ -31,8 +31,8 @@ static bool is_wanted(const struct import_collector *h, struct span *environment
            (!chosen || span_is(*environment, chosen));
 }
 
-/* Adds a value to its unit and closes the value buffer. A Redis SCAN may return a key twice, so a
- * duplicate with the same value is accepted. */
+/* Adds a value to the import request for its format and environment, and closes the value buffer. A
+ * Redis SCAN may return a key twice, so a duplicate with the same value is accepted. */
 static void add_value(struct import_collector *h, const char *format, struct span environment,
                       struct span name, struct buf *value)
 {

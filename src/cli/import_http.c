@@ -112,7 +112,8 @@ void import_read_consul(struct import_collector *h)
             collector_print_note(h, key, "is left out, because it is a lock");
         else if (base64->type == JDOC_STRING && !base64_decode_any(base64->text, &value))
             collector_fail(h, key, "its value is not base64");
-        else if (value.len || (key.len && key.data[key.len - 1] != '/')) /* not a folder */
+        /* Skips Consul's folder entries. */
+        else if (value.len || (key.len && key.data[key.len - 1] != '/'))
             collector_add_text(h, SPAN_NONE, key, buf_all(&value));
     }
     buf_close(&value);

@@ -10,19 +10,20 @@ struct import_collector {
     const char *address; /* the SOURCE argument, verbatim */
     struct sink_url url;
     const char *user, *password; /* "" if not given */
-    struct arena arena, scratch; /* live for one pass; for one value */
-    /* The collected data, keyed by "json/ENVIRONMENT" or "flags/ENVIRONMENT". Each such unit
-     * becomes one import request. A unit maps names to values, which are strings that contain
-     * JSON. */
+    /* arena is reset for each pass over the source, scratch for each value. */
+    struct arena arena, scratch;
+    /* The collected data, grouped by the key "json/ENVIRONMENT" or "flags/ENVIRONMENT". Each group
+     * (a "unit") becomes one import request, and maps names to strings that contain JSON. */
     json_t *units;
     size_t bytes;
-    bool quiet;              /* an earlier pass has already printed the notes */
+    /* Suppresses notes on stderr, because an earlier pass over the source has printed them. */
+    bool quiet;
     struct sink_fault fault; /* once an error is recorded, no more values are added */
 };
 
-/* These functions add one config. If environment is SPAN_NONE, the source has no environments and
- * --environment names the target; otherwise --environment is a filter. "${" in text is escaped,
- * because it is the application's placeholder and not a confman reference. */
+/* Each collector_add_* function adds one config. If environment is SPAN_NONE, the source has no
+ * environments and --environment names the target; otherwise --environment is a filter. "${" in
+ * text is escaped, because it is the application's placeholder and not a confman reference. */
 void collector_add_text(struct import_collector *h, struct span environment, struct span name,
                         struct span value);
 void collector_add_json(struct import_collector *h, struct span environment, struct span name,
@@ -31,17 +32,21 @@ void collector_add_jdoc(struct import_collector *h, struct span environment, str
                         const struct jdoc *value);
 void collector_add_bytes(struct import_collector *h, struct span environment, struct span name,
                          struct span base64);
-/* Adds an encrypted value as a reference to a secret, which the user then has to write. */
+/* Stands in for a value that is encrypted at the source: adds a config that refers to a confman
+ * secret, which the user must write separately. */
 void collector_add_secret(struct import_collector *h, struct span environment, struct span name);
 void collector_add_flag(struct import_collector *h, struct span environment, struct span name,
                         struct span json);
-/* Prints a note about a name to stderr, on the first pass only. */
+/* Prints a note about the named config to stderr, but only during the first pass over the
+ * source. */
 void collector_print_note(struct import_collector *h, struct span name, const char *text);
 /* Records the error; returns false. */
 bool collector_fail(struct import_collector *h, struct span name, const char *why);
-void collector_encode_unit(json_t *unit, struct buf *out); /* encodes the unit as a JSON object */
+/* Encodes one environment's collected values as a JSON object. */
+void collector_encode_unit(json_t *values, struct buf *out);
 
-/* The readers. If a reader cannot read the whole source, it records the reason in h->fault. */
+/* One reader for each kind of source system. A reader that cannot read the whole source records the
+ * reason in h->fault. */
 void import_read_postgres(struct import_collector *h);
 void import_read_redis(struct import_collector *h);
 void import_read_consul(struct import_collector *h);

@@ -14,7 +14,9 @@ enum { FILES_MAX = 20000, DEPTH_MAX = 8 };
 enum extension { YAML, YML, PROPERTIES, OTHER }; /* in increasing order of precedence */
 
 struct source_file {
-    const char *path, *folder; /* path relative to the root; innermost folder, or NULL */
+    /* path is relative to the repository root; folder is the name of the file's parent folder, or
+     * NULL. */
+    const char *path, *folder;
     const char *stem, *application, *profile; /* profile is NULL if the file has none */
     enum extension extension;
 };
@@ -203,7 +205,8 @@ static const char *parse_document(struct span text, bool yaml, json_t *document,
     return fault;
 }
 
-/* Adds a document to each profile that activates it. */
+/* Adds a YAML or properties document to each Spring profile that it applies to. Returns NULL, or an
+ * error message. */
 static const char *add_to_profiles(struct repository *r, const struct source_file *f,
                                    json_t *document)
 {
@@ -280,9 +283,9 @@ static void import_file(struct repository *r, const struct source_file *f)
 
 /* ---- converting properties to configs ---- */
 
-/* In Spring, a profile's shared value overrides an application's value that has no profile. In
- * confman the application would inherit its own value instead, so the shared value is copied to
- * it. */
+/* In Spring, a value in the shared application-PROFILE.yml overrides the one in an application's
+ * own file without a profile. In confman the application would inherit its own value instead, so
+ * the shared value is copied into the application's configs for that profile. */
 static void apply_shared(json_t *applications, json_t *defaults)
 {
     const char *application, *name;

@@ -16,7 +16,7 @@ enum { PAUSE_MIN_MS = 1000, PAUSE_FACTOR = 4, CATCH_UP_PASSES_MAX = 10 };
 enum { DRY = 1, REPLACE = 2, SHOW = 4 };
 
 static const struct kind {
-    /* options: the kind-specific options that this kind accepts. */
+    /* `options` lists the command-line options that only this kind of source accepts. */
     const char *name, *scheme, *example, *options;
     void (*read)(struct import_collector *h);
 } kinds[] = {
@@ -40,11 +40,14 @@ struct import_state {
     struct import_collector h;
     const char *below, *mark, *reason;
     bool mirrors;
-    json_t *owned;   /* value of the marker key: the units that mirror the source exactly */
-    json_t *written; /* the units as last imported, or NULL */
+    /* The sets of configs or flags ("FORMAT/ENVIRONMENT") that this import keeps identical to the
+     * source, as recorded in its marker key on the server. */
+    json_t *owned;
+    /* The data of the last successful pass, by format and environment; NULL if there is none. */
+    json_t *written;
 };
 
-/* ---- the marker key ---- */
+/* ---- the marker key, which records the environments that this import mirrors ---- */
 
 static int read_marker(struct import_state *m)
 {
@@ -84,7 +87,7 @@ static int write_marker(struct import_state *m, const char *id)
     return status;
 }
 
-/* ---- importing one unit ---- */
+/* ---- importing the configs or flags of one environment ---- */
 
 static const char *environment_of(const char *id)
 {
@@ -96,7 +99,8 @@ static bool has_flags(const char *id)
     return span_starts(span_text(id), SPAN("flags/"));
 }
 
-/* Sends one unit to /v1/import. Adds the number of changes to *changed, unless SHOW is set. */
+/* Sends one environment's configs or flags to /v1/import. Adds the number of changes to *changed,
+ * unless the SHOW bit in `how` asks to print them instead. */
 static int send_unit(struct import_state *m, const char *id, unsigned how, int64_t *changed)
 {
     struct buf path, body;
@@ -198,9 +202,10 @@ static int import_unit(struct import_state *m, const char *id, int64_t *changed)
     return send_unit(m, id, SHOW | replace_mode(m) | (m->o->dry_run ? DRY : 0), changed);
 }
 
-/* ---- importing all units ---- */
+/* ---- importing all environments ---- */
 
-/* Calls act for each unit. With --follow, units that have not changed at the source are skipped. */
+/* Calls act for each environment's set of configs or flags. With --follow, sets that have not
+ * changed at the source are skipped. */
 static int each_unit(struct import_state *m,
                      int (*act)(struct import_state *, const char *, int64_t *), int64_t *changed)
 {

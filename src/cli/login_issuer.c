@@ -23,9 +23,12 @@ enum {
 struct flow {
     const struct options *o;
     struct arena *arena;
-    const char *issuer, *client, *scopes; /* as reported by the server */
+    /* The OIDC issuer URL, client ID and scopes, as reported by the server. */
+    const char *issuer, *client, *scopes;
     struct oidc_discovery discovery;
-    bool by_server; /* the server did the discovery, and also redeems the code */
+    /* The confman server has done the OIDC discovery, and also exchanges the authorization code for
+     * a token. */
+    bool by_server;
     struct buf state, verifier, back;
     int listener;
     bool refused; /* the issuer redirected the browser with an error instead of a code */
@@ -202,7 +205,8 @@ static int read_token(const json_t *answer, struct arena *arena, struct span *to
     return EXIT_DONE;
 }
 
-/* Lets the server redeem the code, because the server has the client secret and the issuer's CA. */
+/* Has the confman server exchange the authorization code for a token, because the server has the
+ * client secret and the issuer's CA certificate. */
 static int exchange_by_server(struct flow *f, struct span code, struct span *token)
 {
     struct buf body;
@@ -342,7 +346,8 @@ int login_by_issuer(const struct options *o, const json_t *method, struct arena 
     if (!f.issuer || !f.client || !f.scopes)
         return cli_complain(EXIT_UNREACHABLE, "the answer makes no sense");
     const char *url = json_string_value(json_object_get(method, "login_url"));
-    /* A server at cluster version 4 leaves the whole flow to the client. */
+    /* A server at cluster version 4 sends no login_url; the client then talks to the issuer
+     * itself. */
     f.by_server = url != NULL;
     f.discovery.login_url = url ? span_text(url) : SPAN_NONE;
     bool device = jsonr_get_bool(method, "device");

@@ -161,7 +161,7 @@ static int explain(const struct options *o, struct buf *path, json_t **answer)
     return jsonr_get_bool(allow, "allowed") ? EXIT_DONE : EXIT_REFUSED;
 }
 
-/* ---- verbs that write ---- */
+/* ---- subcommands that change the mesh ---- */
 
 /* Builds the request body. Every given option is sent; the server rejects those that the verb does
  * not accept. */

@@ -1,5 +1,5 @@
-/* Prevents a range deletion from removing secrets and the seal's keys, which a rollback cannot
- * restore. */
+/* Prevents a range deletion from removing secrets and the keys that encrypt them, which a rollback
+ * cannot restore. */
 #include "cli/cli_int.h"
 
 /* The protected keys are adjacent: confman/seal, confman/seal-config, confman/secret/. */

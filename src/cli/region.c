@@ -143,7 +143,8 @@ static void print_route(const json_t *a)
 
 static const struct verb {
     const char *name, *method;
-    /* behind: suffix after the first argument; NULL if that argument is not in the path. */
+    /* `behind` is appended to the URL path after the first argument; it is NULL if that argument is
+     * not part of the path. */
     const char *path, *behind;
     int args_min, args_max;
     const char *members[2]; /* names of the body fields or query parameters for the arguments */

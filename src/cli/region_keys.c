@@ -6,7 +6,9 @@
 
 enum {
     SESSION_BYTES_MAX = 16 << 10,
-    DELETE_STEP_KEYS = 5000, /* half of a transaction's limit, since other clients may add keys */
+    /* Keys deleted per request. This is half of a transaction's limit, since other clients may add
+     * keys to the range meanwhile. */
+    DELETE_STEP_KEYS = 5000,
 };
 
 /* ---- the session token: kept between requests, and between commands with --session ---- */
@@ -53,7 +55,8 @@ static int delete_once(struct client *c, const struct pb_delete_range_request *m
     return status;
 }
 
-/* Shortens the range to one step. Sets *more if keys remain after the shortened range. */
+/* Shortens the range to at most DELETE_STEP_KEYS keys. Sets *more if keys remain after the
+ * shortened range. */
 static int limit_to_step(struct client *c, struct pb_delete_range_request *m, struct arena *arena,
                          bool *more)
 {

@@ -1,5 +1,6 @@
 /* `confman region restore-all` and `discard-all`: resolve the writes of one region that were set
- * aside for review, because the region was expelled or was no longer their home region. */
+ * aside for manual review, because that region had been expelled or was no longer the home region
+ * of their keys. */
 #include <string.h>
 #include "cli/cli_int.h"
 
@@ -10,7 +11,8 @@ static bool in_review(const json_t *c, const char *region)
             strcmp(jsonr_get_string(c, "why"), "moved") == 0);
 }
 
-/* Appends the region's conflicts under review to found, oldest first and without their values. */
+/* Appends the named region's writes that await manual review to the array `found`, oldest first and
+ * without their values. */
 static int fetch_conflicts(const struct options *o, json_t *found)
 {
     json_t *page = NULL;
@@ -52,8 +54,8 @@ static int resolve_conflict(const struct options *o, const json_t *c, bool resto
     return status;
 }
 
-/* Restores one write. Later writes to a key share the outcome of the first: they overwrite it if it
- * was restored, and stay in review if it was not. */
+/* Restores one write that was set aside. Later writes to the same key follow the first: they are
+ * restored over it if it succeeded, and stay set aside if it failed. */
 static bool restore_write(const struct options *o, const json_t *c, json_t *outcomes)
 {
     const json_t *key = json_object_get(c, "key");

@@ -5,10 +5,11 @@
 #include "base/text.h"
 
 enum {
-    VALUE_SHOWN_MAX = 40, /* bytes */
+    VALUE_SHOWN_MAX = 40, /* longer values are truncated to this many bytes when printed */
     BAR_WIDTH = 10,       /* width of a progress bar, in characters */
     POLL_US = 250000,
-    POLL_FAILURES_MAX = 120, /* consecutive failures, e.g. during a leader election */
+    /* Consecutive failed polls that are tolerated, for example during a leader election. */
+    POLL_FAILURES_MAX = 120,
     PAGE = 1000,
 };
 
@@ -168,7 +169,8 @@ static void print_clients(const json_t *answer)
 
 /* ---- requests ---- */
 
-/* Prints the log events after *last, and sets *last to the newest event. */
+/* Prints the rollout's log events that are newer than the event *last, and sets *last to the newest
+ * event. */
 static void print_new_events(const json_t *r, json_t **last)
 {
     const json_t *log = json_object_get(r, "log");
@@ -216,7 +218,9 @@ static int wait_for_rollout(const struct options *o, long long id, struct buf *p
 
 static int start(const struct options *o, struct buf *path, struct buf *body, struct arena *arena)
 {
-    struct options patient = *o; /* a start is slow: the server counts clients and tests gates */
+    /* Uses a long timeout, because the server counts clients and evaluates the gates before it
+     * starts a rollout. */
+    struct options patient = *o;
     bool waits = o->rollout.wait && !o->dry_run;
     json_t *r = NULL;
     patient.patient = true;

@@ -92,7 +92,8 @@ static int gates_put(struct jsonw *w, const struct rollout_options *r, struct ar
                                            "are numbers such as 0.01");
 }
 
-/* "90", "90s", "5m", "1h30m", "1d". */
+/* Parses a duration such as "90", "90s", "5m", "1h30m" or "1d", and writes it as a JSON field in
+ * seconds. Writes nothing if text is NULL. */
 static int seconds_put(struct jsonw *w, const char *name, const char *text)
 {
     int64_t seconds, ms;

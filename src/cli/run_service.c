@@ -8,7 +8,8 @@ enum {
     UNHEALTHY_INTERVAL_MS = 200, /* probe interval while the process is unhealthy */
     HEALTHY_INTERVAL_MS = 2000,  /* probe interval while it is healthy */
     FAILURES_MAX = 3,            /* consecutive failed probes before it is reported as critical */
-    /* A restart has failed after this time plus twice the slowest start. */
+    /* A restarted process counts as failed if it is not healthy after this time plus twice its
+     * slowest earlier startup. */
     START_TIMEOUT_MS = 30000,
 };
 
@@ -20,7 +21,8 @@ struct served {
     struct look look;
     struct loop_timer timer;
     int failures;
-    /* begun_ms: time of a start that is not yet healthy or timed out, else 0. */
+    /* begun_ms is when the process was started; it is reset to 0 once the process is healthy or its
+     * startup has timed out. */
     int64_t begun_ms, slowest_ms;
     served_ready *ready; /* NULL if no caller is waiting for readiness */
     void *context;

@@ -1,6 +1,7 @@
-/* `confman __pkcs11 wrap|unwrap MODULE TOKEN KEY PIN_FILE`: the seal command that a server runs for
- * a hardware security module. A wrapped key includes the label of its wrapping key, so the server
- * can be configured with a new label before `confman seal rewrap`. */
+/* `confman __pkcs11 wrap|unwrap MODULE TOKEN KEY PIN_FILE`: the helper command that a server runs
+ * to encrypt or decrypt its seal key with a hardware security module. A wrapped key includes the
+ * label of its wrapping key, so the server can be configured with a new label before `confman seal
+ * rewrap`. */
 #include "cli/cli_int.h"
 #include "io/cipher/cipher.h"
 #include "io/pkcs11/pkcs11.h"

@@ -19,7 +19,9 @@ enum {
 };
 
 struct import {
-    struct options options; /* quiet is set, because rejections go into the report */
+    /* A copy of the options with `quiet` set, because errors go into the final report instead of
+     * stderr. */
+    struct options options;
     struct arena *arena;
     struct client *client;
     struct fetch source;
@@ -46,7 +48,7 @@ static json_t *data_of(struct import *im, bool good, struct span body)
     bool read = !body.len || jsonr_read_file(body, true, &all, why) == ERR_OK;
     json_t *data = json_object_get(all, "data");
     const char *error = json_string_value(json_array_get(json_object_get(all, "errors"), 0));
-    /* Vault puts the reason after a tab and "* ". */
+    /* In Vault's error messages, the actual reason follows a tab and "* ". */
     const char *last = error ? strrchr(error, '\t') : NULL;
     error = last ? last + strspn(last, "\t* ") : error ? error : jsonr_get_string(all, "detail");
     im->why = read ? TEXT(im, "%.*s", (int)strcspn(error, "\n"), error) : "the answer is not JSON";
@@ -178,8 +180,8 @@ static bool is_unset(const json_t *v)
                    !json_object_size(v);
 }
 
-/* Copies Vault's settings (`there`) to confman and releases them. Settings that differ in confman
- * are kept, unless --overwrite is given. */
+/* Copies the Vault settings in the JSON object `there` to confman, and releases that object.
+ * Settings that differ in confman are kept, unless --overwrite is given. */
 static void sync_settings(struct import *im, const char *kind, const char *path, json_t *there)
 {
     json_t *here = request_confman(im, path, NULL), *value;

@@ -197,7 +197,8 @@ static bool has_sidecar_options(const struct options *o)
            o->join_file || o->exec || o->once;
 }
 
-/* Dispatches the long-running verbs, which are more than a single request. */
+/* Runs the subcommands that keep running instead of sending one request: watch, sidecar and
+ * certificate. */
 static int run_long_verb(const struct options *o, struct arena *arena)
 {
     if (strcmp(o->args[0], "watch") == 0 && o->n_args == 2)

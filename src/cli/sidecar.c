@@ -30,7 +30,9 @@ struct supervisor {
     struct sidecar sidecar;
     int signals;
     int relay, envoy, old_envoy, validator, program; /* process IDs; 0 if not running */
-    int verdict, status; /* the validator's exit status; the supervisor's own exit status */
+    /* verdict is the exit status of Envoy's config validation run; status is the supervisor's own
+     * exit status. */
+    int verdict, status;
     bool validating, serving, started, reload;
     int stops;                 /* number of stop requests received */
     unsigned base_id, restart; /* base ID and epoch for Envoy's hot restart */
@@ -166,7 +168,8 @@ static void start_program(struct supervisor *v)
     process_notify("READY=1");
 }
 
-/* Also tests a listener, because Envoy reports ready even if it has rejected its listeners. */
+/* True if Envoy reports ready and accepts a connection. Both are checked, because Envoy reports
+ * ready even if it has rejected its listeners. */
 static bool envoy_listens(const struct sidecar *s)
 {
     return sidecar_http(s->admin, "GET", "/ready", NULL) == 200 &&
@@ -195,7 +198,8 @@ static void supervise(struct supervisor *v)
 {
     struct keeper *k = &v->sidecar.keeper;
     for (; !v->stops; poll_events(v)) {
-        /* Slow members must not delay the start of Envoy. */
+        /* While Envoy is starting with a valid certificate, skips the renewal requests, so that
+         * slow cluster members cannot delay it. */
         bool starting = !v->serving && loop_lasting_ms() - v->envoy_ms < START_MS;
         int status = starting && renewer_has_valid_cert(k) ? EXIT_DONE : renewer_step(k);
         if (renewer_has_valid_cert(k) || v->started) {
@@ -274,8 +278,8 @@ static int check_options(const struct options *o)
     return EXIT_DONE;
 }
 
-/* Opens the pipe and the sockets in DIR. A socket path is limited to 107 bytes, so DIR is addressed
- * through its file descriptor. */
+/* Opens the access log pipe and the sockets in the sidecar's directory. A socket path is limited to
+ * 107 bytes, so the directory is addressed through its file descriptor. */
 static int open_channels(struct sidecar *s)
 {
     int dir = open(s->keeper.dir, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
@@ -302,7 +306,9 @@ int run_sidecar(const struct options *o, struct arena *arena)
         status = open_channels(s);
     if (status == EXIT_DONE)
         status = sidecar_prepare(s);
-    if (status == EXIT_DONE) /* validates first, so that a failure does not use up a join token */
+    /* Validates Envoy's bootstrap file before requesting a certificate, so that a failure does not
+     * use up a join token. */
+    if (status == EXIT_DONE)
         status = validate(&v);
     if (status == EXIT_DONE) {
         supervise(&v);

@@ -15,7 +15,7 @@ enum {
     PORT_FIRST = 20000,
     PORTS = 10000,
     PORT_TRIES = 100
-}; /* the range lies below the ephemeral ports */
+}; /* Ports are chosen from a range below the kernel's ephemeral ports. */
 #define HTTP_OPTIONS "envoy.extensions.upstreams.http.v3.HttpProtocolOptions"
 
 static const char *absolute(const char *path, struct arena *arena)
@@ -64,7 +64,7 @@ static int write_json(const char *dir, const char *name, json_t *value, uint64_t
     return good ? EXIT_DONE : EXIT_REFUSED;
 }
 
-/* ---- gRPC (proposals A27, A29, A36) ---- */
+/* ---- gRPC's xDS bootstrap file (gRPC proposals A27, A29, A36) ---- */
 
 int sidecar_grpc_bootstrap(const struct keeper *k, struct arena *arena)
 {
@@ -207,7 +207,8 @@ static void export_proxy(struct sidecar *s)
     export_variable(s, "NO_PROXY", direct);
 }
 
-/* ---- Envoy; it runs in DIR to keep socket paths short ---- */
+/* ---- Envoy's bootstrap file; Envoy runs in the sidecar's directory to keep socket paths short
+ * ---- */
 
 static json_t *grpc_cluster(const char *name, const char *type, json_t *address)
 {

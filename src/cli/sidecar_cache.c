@@ -40,8 +40,8 @@ void relay_cache_save(struct relay *r)
     buf_close(&file);
 }
 
-/* Builds a response with the named resources, taking each from `news` if it is there, else from the
- * cache. */
+/* Builds an xDS response with the named resources. Each is taken from the new response `news` if it
+ * is there, and otherwise from the cache. */
 static struct span merge_with_cache(struct relay *r, const struct xds_response *news,
                                     const struct xds_list *names)
 {

@@ -1,5 +1,6 @@
-/* Counts the application's callers from an access log that Envoy writes to a pipe. Each line is
- * "URI TRY METHOD PATH DETAILS" (api/xds/listener.c). */
+/* Counts the application's callers from an access log that Envoy writes to a pipe. Each line has
+ * the caller's SPIFFE URI, the result of the trial (shadow) RBAC rules, the method, the path and
+ * Envoy's response details (api/xds/listener.c). */
 #include <unistd.h>
 #include "base/format.h"
 #include "cli/sidecar.h"
@@ -24,7 +25,7 @@ static void count_call(struct relay *r, const char *result, const char *what)
         due = full ? due : now + REPORT_NEW_MS;
     }
     c->seen_ms = now;
-    /* allowed calls are not counted, so that steady traffic causes no writes. */
+    /* Allowed calls are not counted, so that steady traffic causes no writes to the cluster. */
     c->count += result != allowed;
     if ((!known || result != allowed) && (!r->report_ms || due < r->report_ms))
         r->report_ms = due;

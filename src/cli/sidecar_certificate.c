@@ -1,6 +1,6 @@
-/* `confman service certificate`: writes the mesh identity to files, for applications without Envoy.
- * It also runs the relay, because gRPC's xDS client does not fail over from a dead member, and
- * cannot log in under Node.js. */
+/* `confman service certificate`: writes the service's mesh certificate and key to files, for
+ * applications without Envoy. It also runs the local xDS relay, because gRPC's xDS client does not
+ * fail over from a dead cluster member, and cannot log in under Node.js. */
 #include <poll.h>
 #include <unistd.h>
 #include "cli/sidecar.h"
@@ -68,7 +68,9 @@ int run_certificate(const struct options *o, struct arena *arena)
         status = o->once ? renewer_renew(k) : renew_until_stopped(&s, &relay);
     if (status == EXIT_DONE && o->once && start_exec_hook(k))
         process_wait(&status);
-    if (relay) { /* the relay must exit too, because it shares the lock on the folder */
+    /* The relay process must exit too, because it has inherited the lock on the certificate
+     * directory. */
+    if (relay) {
         process_kill(relay);
         process_wait(&ignored);
     }

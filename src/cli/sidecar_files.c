@@ -113,7 +113,8 @@ bool credentials_store(const char *dir, const struct credentials *c, struct aren
         SIDECAR_LOG("cannot store the certificate in %s: %s", dir, strerror(errno));
         return false;
     }
-    /* Keeps the previous generation, which may still be in use. */
+    /* Deletes the certificate folder from two updates ago. The previous one is kept, because it may
+     * still be in use. */
     folder = folder_of(dir, c->generation - 2, arena);
     for (size_t i = 0; i < FILES; i++)
         unlink(arena_format(arena, "%s/%s", folder, names[i]));

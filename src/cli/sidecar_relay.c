@@ -1,6 +1,6 @@
-/* Relays the ADS streams of Envoy or gRPC to a member, and fails over to the next member without
- * the client noticing. The relay serves Envoy's secrets itself. While no member responds, it serves
- * all other resources from its cache. */
+/* Relays the xDS (ADS) streams of Envoy or gRPC to a cluster member, and fails over to the next
+ * member without the client noticing. The relay serves Envoy's TLS secrets itself. While no member
+ * responds, it serves all other resources from its cache. */
 #include <sys/mman.h>
 #include <sys/stat.h>
 #include "base/check.h"
@@ -20,7 +20,8 @@ enum {
     SILENCE_MS = 15000,
     RETRY_MS = 1000,          /* delay after all members have failed, plus up to as much jitter */
     CACHE_FALLBACK_MS = 3000, /* after this time a starting Envoy gets the cached configuration */
-    /* After this time the relay looks again for a member that has a leader. */
+    /* After this long on a cluster member that may have no leader, the relay looks again for a
+     * member that has one. */
     LEADERLESS_MS = 30000,
     GRPC_UNIMPLEMENTED = 12,
     MESSAGE_MAX = 64 << 20,
@@ -37,7 +38,8 @@ struct guest {
     bool broken;
 };
 
-/* One end of a link. It is the user data of its HTTP/2 stream. */
+/* One of the two HTTP/2 streams of a relayed xDS stream: the one from the local client or the one
+ * to the cluster member. It is that stream's user data. */
 struct side {
     struct link *link;
     struct h2_stream *stream;
@@ -52,7 +54,8 @@ struct subscription {
     bool owed;           /* the client waits for a response */
 };
 
-/* One stream of a client, with its own connection to a member. */
+/* One xDS stream of a local client, together with the connection that relays it to a cluster
+ * member. */
 struct link {
     struct link *next;
     struct relay *relay;
@@ -130,7 +133,9 @@ static void handle_ack(struct link *l, const struct xds_request *q)
         r->sidecar->shared->until_s = r->credentials.until_s;
     } else if (xds_response_read(buf_all(sent), &r->turn, &response) &&
                span_equal(response.nonce, q->nonce)) {
-        if (r->sidecar->admin) /* caches only for Envoy; gRPC has several streams that differ */
+        /* Only Envoy's configuration is cached; a gRPC client has several streams with different
+         * resources. */
+        if (r->sidecar->admin)
             relay_cache_merge(r, &response, &q->names);
         buf_reset(sent);
     }
@@ -201,7 +206,7 @@ static void respond_locally(struct link *l)
     }
 }
 
-/* ---- events of both sides ---- */
+/* ---- HTTP/2 events of the client's and the member's streams ---- */
 
 static void on_data(void *context, struct h2_stream *s, struct span data)
 {

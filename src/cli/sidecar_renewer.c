@@ -93,7 +93,8 @@ static int request_any_member(struct keeper *k, bool as_service, const char *pat
         jsonr_write(body, &text);
     json_decref(body);
     snprintf(k->why, sizeof(k->why), "no member answers");
-    /* While all members are unreachable, try only one: the caller has processes to supervise. */
+    /* While the whole cluster is unreachable, tries only one member per call, because the caller
+     * must keep supervising its child processes. */
     for (size_t tries = k->away && renewer_has_valid_cert(k) ? 1
                                                              : k->n_members + (k->client != NULL);
          tries && status == EXIT_UNREACHABLE; tries--) {
@@ -124,8 +125,8 @@ static void check_clock(const json_t *answer)
                         : "");
 }
 
-/* Stores the credentials in a response as a new generation. A response from a lagging member must
- * not bring back an older revocation list. */
+/* Writes the certificate, roots and revocation list from a response to a new folder on disk. A
+ * response from a lagging member must not bring back an older revocation list. */
 static bool store_credentials(struct keeper *k, const json_t *answer)
 {
     struct credentials next = k->held;
@@ -160,8 +161,9 @@ static int request_certificate(struct keeper *k, bool as_service, const char *pr
     return request_any_member(k, as_service, "/v1/mesh/certificate", body, answer);
 }
 
-/* Renews with the old certificate as proof. A listener may require a client certificate, or reject
- * this one as revoked, so the request is tried both with and without it. */
+/* Renews the certificate, signing the request with the old key as proof of identity. A server may
+ * require a TLS client certificate, or reject the old one as revoked, so the request is tried both
+ * with and without presenting it. */
 static int renew_with_old_cert(struct keeper *k, json_t **answer)
 {
     struct buf signature;
@@ -283,7 +285,8 @@ static int open_dir(struct keeper *k, struct arena *arena)
     struct stat s;
     if (file_make_dir(dir) != ERR_OK || !realpath(dir, absolute))
         return cli_complain(EXIT_USAGE, "--dir: %s", file_why());
-    /* The folder must be private: any process that can reach the relay's socket can get the key. */
+    /* The directory must be private, because any process that can reach the xDS socket in it can
+     * get the private key. */
     if (stat(absolute, &s) != 0 || s.st_uid != geteuid() || (s.st_mode & (S_IWGRP | S_IWOTH)))
         return cli_complain(
             EXIT_USAGE,

@@ -8,7 +8,7 @@
 
 enum { POSITION_MAX = 128, CLUSTER_TEXT_MAX = 18, PASSWORD_MAX = 1024 };
 
-/* ---- the target ---- */
+/* ---- the target: the external system that the sink writes to ---- */
 
 enum sink_phase { PHASE_CHANGES, PHASE_SNAPSHOT_BEGIN, PHASE_SNAPSHOT, PHASE_SNAPSHOT_END };
 
@@ -16,7 +16,8 @@ struct sink_batch {
     enum sink_phase phase;
     const struct feed_change *changes;
     size_t n;
-    char position[POSITION_MAX]; /* the position after this batch */
+    /* The change feed position to store at the target together with this batch. */
+    char position[POSITION_MAX];
 };
 
 struct target {
@@ -24,76 +25,97 @@ struct target {
     const char *name;
     char password[PASSWORD_MAX]; /* password, or a webhook's signing secret */
     struct alloc heap;
-    struct arena arena, scratch; /* reset when the target is closed; after each operation */
+    /* arena is reset when the target is closed, scratch after each operation. */
+    struct arena arena, scratch;
     struct sink_fault fault;
     void *connection;
-    char position[POSITION_MAX]; /* the position stored at the target; "" if none */
-    bool forgets; /* the target stores no position, so the server's status key holds it */
-    char cluster[CLUSTER_TEXT_MAX]; /* prefix of the positions that this cluster writes */
-    bool may_have_gaps;      /* set by open if data may be missing although a position exists */
-    bool definitions;        /* PostgreSQL: feature_flags has the column "definition" */
+    /* The change feed position that is stored at the target; "" if there is none. */
+    char position[POSITION_MAX];
+    /* The target cannot store the feed position, so the sink's status key on the server holds
+     * it. */
+    bool forgets;
+    /* This cluster's ID and a colon, with which all of its feed positions start. */
+    char cluster[CLUSTER_TEXT_MAX];
+    /* Set by the open operation if the target may have lost data although it still has a feed
+     * position. */
+    bool may_have_gaps;
+    /* PostgreSQL only: true if the table feature_flags has the column "definition". */
+    bool definitions;
     int64_t asked_ms;        /* Redis: when the sentinels were last queried */
-    struct sink_batch batch; /* input of write and refresh */
-    struct sink_set content; /* output of list */
+    struct sink_batch batch; /* The input of the write and refresh operations. */
+    /* The target's configs and flags, as returned by the list operation. */
+    struct sink_set content;
 };
 
 /* Target operations block, and run on a worker thread. After a failure only close is called. */
 typedef bool target_op(struct target *t);
 struct target_ops {
-    target_op *open; /* checks that the target can hold the data, and reads the position */
-    /* Writes the batch and its position atomically. Writes nothing if the target's position has
-     * changed. */
+    /* Connects, checks that the target can hold the data, and reads the stored feed position. */
+    target_op *open;
+    /* Writes the batch and its feed position atomically. Writes nothing if the position stored at
+     * the target is no longer the expected one. */
     target_op *write;
     /* The following operations may be NULL: */
     target_op *list;
-    target_op *check;   /* while idle, verifies that the target still has the position */
-    target_op *refresh; /* rewrites the batch before it expires, without notifying subscribers */
-    target_op *close;   /* called only if there is a connection */
-    bool large_batches; /* commits are slow, so a backlog is written several pages at a time */
+    /* Called while the sink is idle, to verify that the target still stores the expected feed
+     * position. */
+    target_op *check;
+    /* Rewrites the batch's entries before their TTL runs out, without notifying the target's
+     * subscribers. */
+    target_op *refresh;
+    target_op *close; /* called only if there is a connection */
+    /* The target's commits are slow, so several pages of a backlog are written in one batch. */
+    bool large_batches;
 };
 extern const struct target_ops postgres_target, redis_target, kafka_target, webhook_target;
 
 void position_set(char position[POSITION_MAX], struct span text);
-/* Records that the position is not the expected one; returns false. */
+/* Records the error that the feed position stored at the target is not the expected one. Returns
+ * false. */
 bool target_fail_position_changed(struct target *t);
-/* Returns false and records an error if another cluster wrote the position and overwrite is off. */
+/* Returns false and records an error if another cluster wrote the given feed position and the
+ * "overwrite" setting is off. */
 bool target_check_cluster(struct target *t, const char *position);
-/* Connects to the Redis at a URL. Imports use this function too. */
+/* Connects to the Redis server at a URL. `confman import` uses this function too. */
 struct redis *redis_open_url(const struct sink_url *url, const char *password, const char *ca_file,
                              int64_t timeout_s, struct alloc *alloc, struct sink_fault *fault);
 
-/* ---- the server ---- */
+/* ---- the session with the confman server ---- */
 
 struct sink_report {
     const char *state;
     char position[POSITION_MAX], error[SINK_WHY_MAX];
-    int64_t revision; /* the server does not compact past this revision */
+    /* The last revision written to the target; the server does not compact past it. */
+    int64_t revision;
     int64_t changes, retries, snapshots, skipped;
 };
 
 struct session {
     struct options options;
     const struct sink_settings *settings;
-    const char *name, *runner, *shown; /* shown: the target's address, for display */
-    char *endpoints;                   /* comma-separated; the first is tried next */
+    /* `shown` is the target's URL without credentials, for display. */
+    const char *name, *runner, *shown;
+    char *endpoints; /* Comma-separated server addresses; the first is tried next. */
     struct client *client;
-    struct arena arena; /* reset for each call */
+    struct arena arena; /* reset for each request to the server */
     uint64_t cluster;
     int64_t revision; /* the cluster's revision at the last transaction */
     int64_t lease, renewed_ms;
-    bool holds; /* the runner key is attached to this session's lease */
+    /* True while this process holds the lease that makes it the sink's only active runner. */
+    bool holds;
     struct sink_report report;
 };
 
-/* Returned in addition to exit statuses: the cursor is no longer in the server's history. */
+/* A result in addition to the exit statuses: the changes after the cursor have been compacted. */
 enum { SESSION_COMPACTED = 100 };
-/* Acquires the runner lease unless another runner holds it, then reads the last status report. */
+/* Tries to become the sink's active runner by attaching its runner key to a new lease. On success,
+ * reads the sink's last status report. */
 int session_acquire(struct session *s);
 int session_renew(struct session *s); /* renews the lease if a renewal is due */
 int session_report(struct session *s);
 void session_release(struct session *s);
-/* Reads the page of changes after the cursor. If `from` is given, reads a page of the snapshot at
- * the cursor instead (revision 0 means the newest). */
+/* Reads the next page of changes after the cursor. If `from` is not NULL, reads a page of the
+ * snapshot at the cursor's revision instead (0 means the newest), starting at that page token. */
 int session_page(struct session *s, const struct feed_cursor *cursor, const struct span *from,
                  struct arena *arena, struct feed_page *out);
 

@@ -1,10 +1,12 @@
-/* The Kafka sink target. Each batch is one transaction, which also writes the position to the topic
- * TOPIC.position. The broker fences earlier runners, so positions need not be compared. */
+/* The Kafka sink target. Each batch is one transaction, which also writes the change feed position
+ * to the topic TOPIC.position. The broker rejects earlier producers with the same transactional ID,
+ * so the stored position need not be compared before a write. */
 #include "cli/sink_int.h"
 
 enum {
     TAIL_OFFSETS = 1000,
-    /* A topic with more offsets is too costly to read at each connect. */
+    /* A topic with more offsets than this is not checked for lost records, because reading it at
+     * each connect would cost too much. */
     GAP_CHECK_OFFSETS_MAX = 100000,
 };
 
@@ -14,7 +16,8 @@ struct position_search {
     bool reached, foreign;
 };
 
-/* The key of a position is "position:" and the sink's name. */
+/* Handles a record of the position topic. A record that holds a feed position has the key
+ * "position:" followed by the sink's name. */
 static void on_position_record(void *context, struct span key, struct span value)
 {
     const struct span prefix = SPAN("position:");
@@ -32,8 +35,9 @@ static bool may_use_topic(struct target *t, const struct position_search *s)
            sink_fail(&t->fault, true, "the topic belongs to another sink; overwrite takes it over");
 }
 
-/* Starting transactions fences the topic's current owner, so a sink must first find out whether it
- * will be rejected. The position read here may be stale. */
+/* Checks that no other sink or cluster owns the topic. This comes before Kafka transactions are
+ * initialized, because that would lock out the current owner's producer. The feed position read
+ * here may be stale. */
 static bool check_owner(struct target *t)
 {
     struct position_search s = { .target = t };
@@ -41,8 +45,9 @@ static bool check_owner(struct target *t)
            may_use_topic(t, &s) && target_check_cluster(t, t->position);
 }
 
-/* A broker may report a partition end that lies before the last commit. This function therefore
- * commits a barrier record, and trusts the position only after reading up to that barrier. */
+/* Reads the stored feed position. A broker may report a partition end that lies before the last
+ * commit, so this function commits a marker record (the barrier), and trusts the position only
+ * after reading up to that record. */
 static bool read_position(struct target *t)
 {
     const char *barrier = arena_format(&t->scratch, "%llx", (unsigned long long)loop_random());
@@ -125,8 +130,8 @@ static void on_data_record(void *context, struct span key, struct span value)
     (void)sink_set_record(context, &c);
 }
 
-/* Calls read_position first, because its barrier transaction can begin only once the previous
- * transaction is visible in all partitions. */
+/* Reads all records of the data topic. It calls read_position first, whose own transaction can
+ * begin only once the previous transaction is visible in all partitions. */
 static bool list_kafka(struct target *t)
 {
     return read_position(t) &&

@@ -1,4 +1,5 @@
-/* The PostgreSQL sink target. Each batch is one transaction, which also updates the position. */
+/* The PostgreSQL sink target. Each batch is one transaction, which also updates the stored change
+ * feed position. */
 #include "base/number.h"
 #include "cli/sink_int.h"
 
@@ -26,8 +27,8 @@ static const char create_tables[] =
     "END $$";
 /* clang-format on */
 
-/* Returns a row for each column or encoding that cannot hold the data. Missing columns, constraints
- * and privileges are detected by the trial write. */
+/* This query returns a row for each column or database encoding that cannot hold the data. Missing
+ * columns, constraints and privileges are detected by the trial write in try_tables. */
 static const char find_misfits[] =
     "SELECT format('%s.%s is %s, but must hold %s', attrelid::regclass, attname, "
     "  format_type(atttypid, atttypmod), CASE WHEN size = 0 THEN 'an integer of 32 bits' "
@@ -46,8 +47,9 @@ static bool run_sql(struct target *t, const char *sql)
     return postgres_run(t->connection, &(struct postgres_query){ .sql = sql });
 }
 
-/* Begins a transaction. Deletions must use the index, even while the statistics say that a table is
- * empty. The timeouts keep a hung runner from locking out its successor. */
+/* Begins a transaction. The planner settings make deletions use the index, even while the
+ * statistics say that a table is empty. The timeouts keep a hung sink process from locking out its
+ * successor. */
 static bool begin_txn(struct target *t)
 {
     long long ms = (long long)t->settings->timeout_s * 1000;
@@ -131,7 +133,8 @@ static bool open_postgres(struct target *t)
         return t->fault.refused &&
                sink_fail(&t->fault, true, "the tables cannot hold the data: %s", t->fault.why);
     t->may_have_gaps = true; /* a table may have been dropped or truncated */
-    /* The upsert waits for a previous runner's transaction that is still committing. */
+    /* Reads the feed position with an upsert, which waits for any transaction of a previous sink
+     * process that is still committing. */
     return read_position(t,
                          "INSERT INTO confman_sink (name, position) VALUES ($1::text, '') "
                          "ON CONFLICT (name) DO UPDATE SET name = excluded.name RETURNING position",
@@ -175,7 +178,8 @@ static bool list_postgres(struct target *t)
     return postgres_run(t->connection, &q);
 }
 
-/* The casts fail if a table was dropped. */
+/* Checks that the stored feed position is unchanged. The regclass casts make the query fail if a
+ * table was dropped. */
 static bool check_postgres(struct target *t)
 {
     char now[POSITION_MAX] = "";

@@ -1,5 +1,5 @@
-/* The Redis sink target. Each batch is one MULTI transaction, guarded by a WATCH on the
- * position. */
+/* The Redis sink target. Each batch is one MULTI transaction, guarded by a WATCH on the key that
+ * stores the change feed position. */
 #include "cli/sink_int.h"
 
 struct redis *redis_open_url(const struct sink_url *url, const char *password, const char *ca_file,
@@ -56,8 +56,8 @@ static bool open_redis(struct target *t)
     return redis_follow_redirect(t->connection, position_key(t)) && watch_position(t, t->position);
 }
 
-/* Checks with the sentinels, because a former master that is cut off from them still accepts
- * writes. */
+/* Asks the sentinels whether the connected server is still the master, because a former master that
+ * is cut off from them still accepts writes. */
 static bool is_master(struct target *t)
 {
     enum { RECHECK_MS = 1000 };

@@ -28,46 +28,58 @@
 enum {
     TICK_MS = 250,
     REPORT_MS = 1000,
-    CHECK_MS = 1000,      /* interval for verifying an idle target's position */
-    CHECKPOINT_MS = 5000, /* interval for saving a position that advanced without changes */
+    /* Interval for checking that an idle target still stores the expected feed position. */
+    CHECK_MS = 1000,
+    /* Interval for saving a feed position that has advanced without any changes to write. */
+    CHECKPOINT_MS = 5000,
     RETRY_MIN_MS = 100,
     RETRY_MAX_MS = 5000,
-    YIELD_MS = 60000, /* after failing for this long, the runner releases its lease */
-    STOP_MS = 3000,   /* time for the target to finish after a signal */
+    /* After failing for this long, the process releases its lease, so that a standby can take over
+     * the sink. */
+    YIELD_MS = 60000,
+    STOP_MS = 3000, /* time for the target to finish after a signal */
     LARGE_BATCH_PAGES = 8,
-    /* Results of a step, in addition to exit statuses and SESSION_COMPACTED: */
+    /* Results of one step of the main loop, in addition to the exit statuses and
+     * SESSION_COMPACTED. */
     TARGET_FAILED = SESSION_COMPACTED + 1,
     CAUGHT_UP,
 };
 
 enum stage { CLOSED, SEEKS_GAPS, SNAPSHOT_BEGINS, SNAPSHOT_COPIES, SNAPSHOT_DELETES, FOLLOWS };
 
-/* The writer of a position, ordered from least to most closely related to this sink. */
+/* Who wrote the feed position found at the target, ordered from least to most closely related to
+ * this sink. */
 enum origin { NO_POSITION, OTHER_CLUSTER, OTHER_SCOPE, THIS_SINK };
 
-/* Replaces the position in the status key while the target belongs to an earlier cluster that had
- * the same ID. */
+/* Stored in the sink's status key in place of a feed position, while the target's data comes from
+ * an earlier cluster that had the same cluster ID. */
 #define POSITION_DISOWNED "disowned"
 
 struct runner {
     struct job job;
     target_op *op;
-    bool busy, good; /* the job is running; the job succeeded */
+    /* busy: a target operation is running on the worker thread. good: the last one succeeded. */
+    bool busy, good;
     struct loop *loop;
     struct worker *worker;
     const struct target_ops *ops;
     struct target target;
     struct session session;
     enum stage stage;
-    struct arena arena; /* backs the current page */
-    /* The changes after the cursor. With a backlog, they are read while the target is writing. */
+    struct arena arena; /* holds the page of changes that is being written */
+    /* The next page of changes. With a backlog, it is read while the previous page is being written
+     * to the target. */
     struct feed_page ahead;
     struct arena ahead_arena;
     bool has_ahead, reads_ahead;
     struct feed_cursor cursor;
-    struct buf from;           /* where the next page of a snapshot or refresh starts */
-    struct sink_entry *orphan; /* the next entry that a snapshot may have to delete */
-    bool permitted, started;   /* the runner has read changes; has written to the target */
+    struct buf from; /* Page token for the next page of a snapshot or TTL refresh. */
+    /* The next entry at the target that may no longer exist in the cluster, and that the snapshot
+     * may have to delete. */
+    struct sink_entry *orphan;
+    /* permitted: reading changes from the server has succeeded. started: the sink has written to
+     * the target or caught up with it. */
+    bool permitted, started;
     bool resync, waiting, unsaved, unreported;
     int64_t stop_ms, saved_ms, checked_ms, reported_ms, refresh_ms, failing_ms, delay_ms;
 };
@@ -180,8 +192,9 @@ static int run_target_op(struct runner *r, target_op *op)
 
 /* ---- positions and reports ---- */
 
-/* Opens `out` and writes "CLUSTER:SCOPE:". SCOPE is a checksum of the sink's scope, because a
- * change of scope requires a snapshot. */
+/* Opens the buffer `out` and writes the start of a feed position, "CLUSTER:SCOPE:". SCOPE is a
+ * checksum of the settings that select the data (prefix, environments, flags), because changing
+ * them requires a snapshot. */
 static void position_write_prefix(const struct runner *r, struct buf *out)
 {
     const struct sink_settings *s = r->target.settings;
@@ -192,8 +205,8 @@ static void position_write_prefix(const struct runner *r, struct buf *out)
     buf_format(out, "%s%08" PRIx32 ":", r->target.cluster, scope);
 }
 
-/* Parses a position. The cursor's revision is 0 if the position has no cursor into this cluster's
- * history. */
+/* Parses a feed position and returns who wrote it. cursor->revision is set to 0 if the position
+ * does not point into this cluster's history. */
 static enum origin position_read(const struct runner *r, const char *text,
                                  struct feed_cursor *cursor)
 {
@@ -225,8 +238,8 @@ static void set_state(struct runner *r, const char *state, const char *error)
     fflush(stdout);
 }
 
-/* Writes the status key. A full server may reject the write; the sink continues anyway, because
- * catching up lets the server compact its history. */
+/* Writes the sink's status key. A server that is out of space may reject the write; the sink
+ * continues anyway, because catching up lets the server compact its history. */
 static void report(struct runner *r, bool now)
 {
     if (!r->session.holds || !r->unreported ||
@@ -296,9 +309,10 @@ static int fail_permanently(struct runner *r, const char *why)
     return TARGET_FAILED;
 }
 
-/* A cluster that is recreated with the same members has the same ID. The new cluster is recognized
- * by having no record of the sink and not having reached the position's revision. The result is
- * stored in the status key, because the new cluster will eventually reach that revision. */
+/* True if the target was filled by an earlier cluster with the same ID, as happens when a cluster
+ * is recreated with the same members. The new cluster has no record of the sink and has not reached
+ * the revision stored at the target. The finding is saved in the sink's status key, because the new
+ * cluster will eventually reach that revision. */
 static bool is_from_earlier_cluster(struct runner *r)
 {
     char *recorded = r->session.report.position;
@@ -339,7 +353,8 @@ static int open_target(struct runner *r)
 
 /* ---- snapshots ---- */
 
-/* Without a TTL there is only one refresh per connection, which removes any earlier TTL. */
+/* Returns when the target's entries must next be rewritten to renew their TTL. Without a TTL they
+ * are rewritten only once per connection, which removes any earlier TTL. */
 static int64_t next_refresh_ms(const struct runner *r)
 {
     int64_t ttl_s = r->target.settings->ttl_s;
@@ -357,7 +372,8 @@ static struct feed_change deletion_of(const struct runner *r, const struct sink_
                                  .updated_ms = loop_wall_ms(r->loop) };
 }
 
-/* Returns the first entry, starting at e, that is present at the target and in the sink's scope. */
+/* Returns the first entry, starting at e, that is present at the target and is selected by the
+ * sink's settings. */
 static struct sink_entry *next_covered(const struct runner *r, struct sink_entry *e)
 {
     for (; e; e = e->next) {
@@ -422,9 +438,10 @@ static const struct sink_entry *first_unverified(const struct runner *r)
     return e;
 }
 
-/* Rejects a snapshot that would replace or delete another writer's data. After a change of scope or
- * the loss of the target's position, the sink's own data is recognized by its content: it equals
- * what the cluster had at the last position, or has now. */
+/* Fails if a snapshot would replace or delete data that this sink did not write. After a change of
+ * the sink's settings, or if the target has lost its feed position, the sink's own data is
+ * recognized by its content: it equals what the cluster had at the last known position, or has
+ * now. */
 static int check_ownership(struct runner *r)
 {
     struct target *t = &r->target;
@@ -457,8 +474,8 @@ static int list_target(struct runner *r)
     return run_target_op(r, r->ops->list);
 }
 
-/* Starts copying the state at the cursor (revision 0 means the newest). The write fails if another
- * runner has written since the target was listed. */
+/* Starts copying a snapshot of the cursor's revision (0 means the newest) to the target. This fails
+ * if another sink process has written to the target since its content was listed. */
 static int start_copying(struct runner *r)
 {
     r->refresh_ms = next_covered(r, r->target.content.first) ? 0 : next_refresh_ms(r);
@@ -468,8 +485,9 @@ static int start_copying(struct runner *r)
     return write_batch(r, PHASE_SNAPSHOT_BEGIN, NULL, 0);
 }
 
-/* A table or topic can be lost while the position survives. The snapshot that repairs it is taken
- * at the cursor, so that later changes still arrive one by one. */
+/* Starts a snapshot if the target lacks data, since a table or topic can be lost while the stored
+ * feed position survives. The snapshot is taken at that position, so that later changes still
+ * arrive one by one. */
 static int check_for_gaps(struct runner *r)
 {
     bool gaps = false;
@@ -488,8 +506,9 @@ static int check_for_gaps(struct runner *r)
     return start_copying(r);
 }
 
-/* A receiver that stores no position may hold another cluster's data, and an empty snapshot would
- * make it delete all of that data. A new sink with nothing to send therefore skips the snapshot. */
+/* Starts a snapshot. A webhook receiver that stores no feed position may hold another cluster's
+ * data, and an empty snapshot would make it delete all of that data. A new sink with nothing to
+ * send therefore skips the snapshot. */
 static int begin_snapshot(struct runner *r)
 {
     struct target *t = &r->target;
@@ -561,7 +580,7 @@ static int delete_orphans(struct runner *r)
     return status;
 }
 
-/* ---- following ---- */
+/* ---- following the change feed ---- */
 
 static bool refresh_due(const struct runner *r)
 {
@@ -569,8 +588,8 @@ static bool refresh_due(const struct runner *r)
            (r->from.len || loop_lasting_ms() >= r->refresh_ms);
 }
 
-/* Rewrites one page at the target. The page is read at the cursor, so it is exactly what the target
- * should contain. */
+/* Rewrites one page of entries at the target to renew their TTL. The page is read at the revision
+ * that the sink has reached, so it is exactly what the target should contain. */
 static int refresh_page(struct runner *r)
 {
     struct feed_page page;
@@ -626,10 +645,10 @@ static int follow(struct runner *r)
     return EXIT_DONE;
 }
 
-/* ---- the runner ---- */
+/* ---- the main loop ---- */
 
-/* Acquires the lease. A sink without read permission on its scope fails before it touches the
- * target. */
+/* Acquires the lease that makes this process the sink's active runner. It first tries a read, so
+ * that a sink without read permission fails before it touches the target. */
 static int acquire(struct runner *r)
 {
     struct feed_page page;
@@ -689,7 +708,7 @@ static void target_failed(struct runner *r)
 }
 
 /* The main loop. A sink started by a user exits at once on a permanent error. A sink started by a
- * member keeps retrying, and reports the error in its status. */
+ * cluster member keeps retrying, and reports the error in its status. */
 static int run(struct runner *r)
 {
     bool typed = strcmp(r->session.endpoints, CLIENT_PARENT) != 0;
@@ -711,7 +730,8 @@ static int run(struct runner *r)
         else if (status != EXIT_DONE && gives_up && !r->waiting &&
                  (status != EXIT_UNREACHABLE || !r->permitted))
             return status;
-        /* Prints only one line per outage. */
+        /* Suppresses further error messages while the server is failing, so that an outage is
+         * reported only once. */
         cli_hush(status != EXIT_DONE && status != TARGET_FAILED);
         if (status != EXIT_DONE)
             back_off(r);

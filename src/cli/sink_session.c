@@ -43,7 +43,8 @@ static int finish_call(struct session *s, int status)
     if (status == EXIT_DONE || status == SESSION_COMPACTED || !s->client)
         return status;
     if (strcmp(s->endpoints, CLIENT_PARENT) == 0) {
-        /* The parent member has exited, or will restart this process. */
+        /* This sink is a child process of a cluster member. If that member does not respond, the
+         * sink exits: the member has either exited or will restart it. */
         if (!client_answered(s->client))
             _exit(EXIT_UNREACHABLE);
         return status;
@@ -80,8 +81,8 @@ static struct span key_of(struct session *s, const char *suffix)
     return arena_format_span(&s->arena, FEED_SINKS "%s%s", s->name, suffix);
 }
 
-/* Runs op in a transaction if the runner key is attached to `lease`. Lease 0 matches if there is no
- * runner. */
+/* Runs op in a transaction, on condition that the sink's lock key (the runner key) is attached to
+ * the given lease. Lease 0 matches if no process holds that key. */
 static int txn_if_lease(struct session *s, int64_t lease, struct pb_request_op *op,
                         struct pb_txn_response *out)
 {
@@ -121,8 +122,8 @@ static int grant(struct session *s)
     return call(s, "/etcdserverpb.Lease/LeaseGrant", &request, &answer);
 }
 
-/* Distinguishes webhooks on the same host. Their path and query may contain a token, so only a
- * checksum is stored. */
+/* Returns a checksum of a webhook's URL path and query, to distinguish webhooks on the same host.
+ * They may contain a token, so only the checksum is stored. */
 static const char *path_checksum(struct session *s)
 {
     const struct sink_url *url = &s->settings->url;
@@ -192,7 +193,8 @@ int session_acquire(struct session *s)
 {
     struct pb_txn_response r;
     arena_reset(&s->arena);
-    /* read-only, so that a standby runner causes no writes. */
+    /* First checks with a read-only transaction that no other process runs the sink, so that a
+     * standby causes no writes. */
     int status = txn_if_lease(s, 0, NULL, &r);
     if (status != EXIT_DONE || !r.succeeded)
         return status;
@@ -239,7 +241,7 @@ void session_release(struct session *s)
     s->holds = false;
     buf_open(&request, &cli_heap);
     pb_lease_revoke_request_encode(&(struct pb_lease_revoke_request){ .id = s->lease }, &request);
-    /* On failure the lease expires. */
+    /* The result is ignored: if the revocation fails, the lease expires by itself. */
     (void)call(s, "/etcdserverpb.Lease/LeaseRevoke", &request, &answer);
 }
 
@@ -271,7 +273,7 @@ int session_report(struct session *s)
     return status;
 }
 
-/* ---- pages ---- */
+/* ---- reading pages of the change feed ---- */
 
 static int page_error_status(struct span answer)
 {

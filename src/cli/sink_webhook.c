@@ -68,8 +68,8 @@ static bool post(struct target *t, const char *body, struct span *answer)
                      "the receiver answered HTTP %d", f.status);
 }
 
-/* Queries the receiver's position, which it returns if it stores one. The nonce gives each query a
- * new webhook id. */
+/* Asks the webhook receiver for its change feed position, which it returns if it stores one. The
+ * nonce gives each query a new webhook id. */
 static bool open_webhook(struct target *t)
 {
     struct span answer;

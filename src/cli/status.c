@@ -104,7 +104,8 @@ static bool print_member(const struct options *o, const json_t *m)
     return up;
 }
 
-/* Prints the table of members. Returns false if the server is not confman or withholds the data. */
+/* Prints the table of members. Returns false if the server is not a confman server or refuses to
+ * return the cluster's status. */
 static bool print_cluster_table(const struct options *o)
 {
     json_t *seen = get_json(o, o->endpoint, "/v1/cluster"),

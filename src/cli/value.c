@@ -1,12 +1,14 @@
-/* `confman value`: operations on the counters, sets and siblings that are replicated between
- * regions. */
+/* `confman value`: operations on values that merge between regions (CRDTs): counters, sets and
+ * multi-value registers ("siblings"). */
 #include <string.h>
 #include "base/number.h"
 #include "cli/cli_int.h"
 #include "wire/jdoc/jdoc.h"
 
 static const struct verb {
-    const char *name, *policies; /* policies: space-separated, with a space at each end */
+    /* `policies` lists the merge policies that support the verb, separated by spaces and with a
+     * space at each end. */
+    const char *name, *policies;
     const char *member, *second; /* names of the operation's JSON fields */
     enum { READS, NUMBER, NEGATIVE, TEXTS, JSON } takes;
     int args_min, args_max; /* number of arguments after the key */
@@ -60,8 +62,8 @@ static int write_operation(const struct options *o, const struct verb *v, struct
     return EXIT_DONE;
 }
 
-/* Checks that the key's policy supports the verb. A plain key would store the operation as its new
- * value. */
+/* Checks that the key's merge policy supports the subcommand. An ordinary key would store the
+ * operation's JSON as its new value. */
 static int check_policy(const struct options *o, const struct verb *v, struct buf *path)
 {
     char policy[32] = " local ";

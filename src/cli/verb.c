@@ -1,4 +1,5 @@
-/* The table of verbs, and the check that a verb supports the options that restrict its write. */
+/* The table of subcommands (verbs), and the check that a subcommand supports the given options that
+ * limit what it writes, such as --dry-run. */
 #include <string.h>
 #include "cli/cli_int.h"
 
@@ -39,7 +40,8 @@ static bool matches(const char *usage, const struct options *o)
     return true;
 }
 
-/* A row without literal words (import FILE) matches when no other row does. */
+/* Returns the row of verb.def that matches the arguments. A row whose usage has no literal words,
+ * such as `import FILE`, matches when no other row does. */
 const struct cli_verb *verb_find(const struct options *o)
 {
     const struct cli_verb *fallback = NULL;
