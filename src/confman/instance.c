@@ -10,8 +10,9 @@
 enum {
     INSTANCE_TTL_MS = 30000,
     INSTANCE_TTL_MAX_MS = 86400000,
-    INSTANCE_RETRY_MS = 1000,    /* retry delay after a failure */
-    INSTANCE_REFUSED_MS = 10000, /* retry delay after a rejection, which an operator may fix */
+    INSTANCE_RETRY_MS = 1000, /* retry delay after a failure */
+    /* Retry delay after the server rejected the request, which only an operator can fix. */
+    INSTANCE_REFUSED_MS = 10000,
     INSTANCE_OUTPUT_MAX = 4096,
     INSTANCE_ID_MAX = 4096,
 };
@@ -28,7 +29,7 @@ struct confman_instance {
     enum confman_health health;
     char output[INSTANCE_OUTPUT_MAX + 1];
     bool health_unsent; /* the health changed, and has not been sent yet */
-    /* Used only by the client thread: */
+    /* The following fields are used only by the library's background thread. */
     char id[INSTANCE_ID_MAX + 1]; /* assigned by the server; "" if not registered */
     struct rpc *in_flight;
     int64_t due_ms;
@@ -94,7 +95,7 @@ static void write_heartbeat(struct confman_instance *i, struct buf *b)
     buf_text(b, "}");
 }
 
-/* ---- the client thread ---- */
+/* ---- functions that run on the library's background thread ---- */
 
 /* Reads "instance_id" from the response. */
 static bool read_id(const struct rpc *call, char out[INSTANCE_ID_MAX + 1])
@@ -129,7 +130,7 @@ static void on_response(struct confman *c, struct rpc *call)
     if (ok && !was && !read_id(call, i->id))
         error_set(&error, CONFMAN_PROTOCOL, "the answer makes no sense: is it a confman server?");
     if (was && error.code == CONFMAN_NOT_FOUND) {
-        i->id[0] = 0; /* deregistered while still alive, so it registers again */
+        i->id[0] = 0; /* The server no longer knows the instance, so it is registered again. */
         wait_ms = 0;
     }
     i->in_flight = NULL;
@@ -300,7 +301,9 @@ static void do_close(void *context)
         (void)client_wait(c, loop_clock_us() + 1000000);
     bool closed = i->closed;
     monitor_leave(c->monitor);
-    if (closed) /* otherwise the client thread broke while still using the instance */
+    /* If it is not closed, the background thread failed while still using the instance, so it is
+     * leaked. */
+    if (closed)
         free_instance(i);
 }
 

@@ -1,5 +1,5 @@
-/* Builds the X-Confman-Client header, which identifies this client for the waves of rollouts. It is
- * sent with every request. */
+/* Builds the X-Confman-Client header, whose labels let the server decide in which wave of a rollout
+ * this client gets a change. It is sent with every request. */
 #include <stdlib.h>
 #include "confman/confman_int.h"
 #include "wire/protobuf/protobuf.h"
@@ -41,7 +41,8 @@ static bool fits(struct span header)
     return labels <= LABELS_MAX && header.len <= LABELS_BYTES_MAX;
 }
 
-/* The order matters: if two labels have the same name, the server uses the first. */
+/* Builds the header's labels; returns NULL or an error message. The order matters: if two labels
+ * have the same name, the server uses the first. */
 const char *labels_make(struct confman *c, const char *given, const char *host)
 {
     path_escape(&c->labels, c->name[0] ? c->name : "program");

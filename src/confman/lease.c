@@ -1,5 +1,5 @@
-/* The public API for leases, locks and elections. Each of them is implemented by a struct
- * tenure. */
+/* The public API for leases, locks and elections. All three are thin wrappers around a lease that
+ * the client keeps alive (struct tenure). */
 #include "confman/tenure.h"
 
 static struct tenure *as_tenure(const void *what)
@@ -78,7 +78,8 @@ int64_t confman_lock_left_ms(struct confman_lock *lock)
     return tenure_left_ms(as_tenure(lock));
 }
 
-/* The key does not change while the lock is open, so it is read without the client's lock. */
+/* The key does not change while the distributed lock is open, so it is read without taking the
+ * client's mutex. */
 const char *confman_lock_key(const struct confman_lock *lock)
 {
     return lock ? (const char *)as_tenure(lock)->key.data : "";

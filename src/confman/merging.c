@@ -44,7 +44,7 @@ void confman_value_free(struct confman_value *value)
 static struct rpc *request(const char *method, const char *path, const char *key)
 {
     struct rpc *call = rpc_new(method);
-    CHECK(call != NULL); /* caught by work_run */
+    CHECK(call != NULL); /* out of memory; work_run turns the failed CHECK into an error */
     buf_text(&call->path, path);
     path_escape(&call->path, key);
     return call;
@@ -227,8 +227,8 @@ static void write_value(struct merging *m)
     }
     buf_text(&call->id, m->id ? m->id : "");
     call->writes = true;
-    /* Only the region that applied a write knows its id, so with fallback endpoints an id does not
-     * make a retry safe. */
+    /* Whether the write can be retried safely. Only the region that applied a write knows its
+     * idempotency id, so the id does not help if the client may fail over to another region. */
     call->repeats = m->write == write_number || (m->id && c->n_preferred == c->n_endpoints);
     if (call_succeeded(m, call))
         decode_value(m, call);

@@ -123,7 +123,7 @@ void service_unheard(struct confman *c, const struct confman_error *error)
     }
 }
 
-/* ---- the client thread ---- */
+/* ---- functions that run on the library's background thread ---- */
 
 static void finish_close(struct confman_service *s)
 {
@@ -306,7 +306,9 @@ enum confman_code confman_service_open(struct confman *c,
         *out = p.service;
         return CONFMAN_OK;
     }
-    if (code != CONFMAN_BUG) /* after a failed CHECK the state is unknown, so it is leaked */
+    /* After a failed CHECK the service's state is unknown, so its memory is leaked rather than
+     * freed. */
+    if (code != CONFMAN_BUG)
         free_service(p.service);
     return code;
 }
@@ -323,7 +325,9 @@ static void do_close(void *context)
         (void)client_wait(c, loop_clock_us() + 1000000);
     bool closed = s->closed;
     monitor_leave(c->monitor);
-    if (closed) /* otherwise the client thread broke while still using the service */
+    /* If it is not closed, the background thread failed while still using the service, so it is
+     * leaked. */
+    if (closed)
         free_service(s);
 }
 

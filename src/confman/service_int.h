@@ -7,16 +7,20 @@
 #include "core/mesh/mesh.h"
 
 enum {
-    STRIPES = 64, /* threads are spread over these; each has a bit in struct retired */
+    /* Threads are spread over this many counter sets; at most 64, to fit a bit mask. */
+    STRIPES = 64,
     ADDRESS_BYTES = 60,
     INSTANCES_MAX = 1 << 17, /* per service */
-    TARGET_GRACE_MS = 10,    /* interval between checks whether an old table can be freed */
+    /* Interval between checks of whether a replaced load-balancing table can be freed. */
+    TARGET_GRACE_MS = 10,
 };
 
-/* The destination of calls. It lives as long as a table or an unfinished call refers to it. */
+/* The address of one instance, as the load balancer picks it. It lives as long as a load-balancing
+ * table or an unfinished call refers to it. */
 struct target {
-    struct balance_target load; /* must be the first field: tables return pointers to it */
-    const char *identity;       /* expected TLS identity; NULL for plaintext */
+    /* Must be the first field, because the load balancer returns pointers to it. */
+    struct balance_target load;
+    const char *identity; /* expected TLS identity; NULL for plaintext */
     int port;
     char address[ADDRESS_BYTES];
     struct target *next; /* link in the list of removed targets */
@@ -25,24 +29,26 @@ _Static_assert(offsetof(struct target, address) <= BALANCE_CACHE_LINE,
                "a pick reads one cache line");
 _Static_assert(sizeof(struct target) % BALANCE_CACHE_LINE == 0, "as aligned_alloc demands");
 
-/* An instance as reported by the server. Only the client thread uses it. */
+/* A service instance as reported by the server. Only the library's background thread uses it. */
 struct seat {
     uint64_t key; /* hash of the ID */
     struct span id, host, json;
     int port;
     uint32_t weight;
-    uint32_t subsets; /* bit mask of the policy's subsets that it belongs to */
+    uint32_t subsets; /* Bit mask of the traffic policy's subsets that this instance belongs to. */
     const char *identity;
     bool home, seen;
     struct target *target; /* NULL until the host name is resolved */
     int64_t resolve_ms;    /* when to resolve the host again; 0 if it is an IP address */
 };
 
-/* The state that threads write while they pick a target. Each stripe has its own cache line, and
- * each thread uses one stripe, usually alone. */
+/* Counters that application threads update while they pick an instance. To avoid contention, each
+ * set (stripe) has its own cache line and is usually used by one thread. */
 struct stripe {
-    _Alignas(BALANCE_CACHE_LINE) _Atomic int32_t inside; /* threads that are reading a table now */
-    _Atomic int32_t calls, again; /* this stripe's part of the calls and retries in flight */
+    /* Number of this stripe's threads that are reading a load-balancing table now. */
+    _Alignas(BALANCE_CACHE_LINE) _Atomic int32_t inside;
+    /* This stripe's share of the number of calls and of retries in flight. */
+    _Atomic int32_t calls, again;
     _Atomic uint32_t turn;
     _Atomic uint64_t random;
 };
@@ -50,7 +56,8 @@ struct stripe {
 struct retired {
     struct retired *next;
     struct balance_table *table;
-    uint64_t left; /* bit mask of stripes not seen empty since the table was replaced */
+    /* Bit mask of the stripes whose threads may still be reading this replaced table. */
+    uint64_t left;
 };
 
 /* The service's mesh settings. They are replaced under the client's lock. */
@@ -66,14 +73,19 @@ struct policy {
 struct confman_service {
     struct stripe stripes[STRIPES];
     struct balance_table *_Atomic table; /* NULL until the instances are known */
-    _Atomic int32_t calls; /* calls in flight, excluding those counted in the stripes */
-    _Atomic bool alarm;    /* a target has reached the failure threshold */
+    /* Calls in flight, excluding those that are still counted in the per-thread stripes. */
+    _Atomic int32_t calls;
+    /* Set when an instance has failed often enough to be ejected from load balancing. */
+    _Atomic bool alarm;
     struct confman *client;
     struct confman_service *next;
-    _Atomic enum balance_policy way; /* these five combine the options and the policy */
+    /* This field and the next four are the effective settings, combined from the application's
+     * options and the mesh policy. */
+    _Atomic enum balance_policy way;
     _Atomic int32_t calls_max, again_percent;
     _Atomic uint32_t eject_failures, tries_max;
-    enum balance_policy own_way; /* as given in the options */
+    /* The balancing policy that the application gave in its options. */
+    enum balance_policy own_way;
     int32_t own_calls_max;
     bool mesh;
     struct policy *policy;
@@ -83,13 +95,15 @@ struct confman_service {
     /* Protected by the client's lock: */
     bool closing, closed, live;
     struct confman_error error;
-    /* Used only by the client thread: */
+    /* The following fields are used only by the library's background thread. */
     struct alloc alloc;
-    int64_t wait_ms; /* time until the service next needs work */
-    /* look_ms is the time at which to re-evaluate ejections. */
+    int64_t wait_ms; /* Time until the background thread must next work on this service. */
+    /* look_ms is the time at which to check again which failing instances are ejected from load
+     * balancing. */
     int64_t id, not_before_ms, look_ms, forget_ms, save_ms;
     int failures;
-    /* changed: the table must be rebuilt; known: instances have been received. */
+    /* changed: the load-balancing table must be rebuilt. known: the list of instances has been
+     * received. */
     bool watching, changed, known;
     size_t home_out; /* number of unavailable instances in the client's zone */
     struct map by_id;
@@ -99,22 +113,27 @@ struct confman_service {
 };
 
 /* Applies a server message to the instances. Returns false if the message is malformed. */
-bool service_apply_message(struct confman_service *s, const struct jdoc *told, struct arena *arena);
+bool service_apply_message(struct confman_service *s, const struct jdoc *message,
+                           struct arena *arena);
 void service_remove_instances(struct confman_service *s); /* removes all instances */
-/* Resolves at most one host name per call. Returns ms, or less if another lookup is due sooner. */
-int64_t service_resolve_hosts(struct confman_service *s, int64_t ms);
+/* Looks up at most one instance's host name that is due. Returns max_wait_ms, or the time until the
+ * next lookup if that is shorter. */
+int64_t service_resolve_hosts(struct confman_service *s, int64_t max_wait_ms);
 
-/* Replaces the policy. `told` is the "mesh" field of a full message, or NULL. */
-void service_set_policy(struct confman_service *s, const struct jdoc *told);
+/* Replaces the service's mesh policy. `message` is the "mesh" field of a server update that lists
+ * all instances, or NULL. */
+void service_set_policy(struct confman_service *s, const struct jdoc *message);
 void service_policy_close(struct policy *p);
 
-/* Updates ejections, and rebuilds the load-balancing table if anything has changed. */
+/* Ejects failing instances or readmits them, and rebuilds the load-balancing table if anything has
+ * changed. */
 void service_update_table(struct confman_service *s);
-/* Frees old tables and targets; true if tables remain. */
+/* Frees the replaced load-balancing tables and removed targets that no thread uses any more.
+ * Returns true if some tables must still wait. */
 bool service_free_retired(struct confman_service *s);
 void service_free_tables(
-    struct confman_service *s); /* call only when no thread can pick any more */
+    struct confman_service *s); /* Call this only when no thread can pick an instance any more. */
 
-/* Write and read the cache file (service_file.c). */
+/* These functions write and read the file that caches the service's instances (service_file.c). */
 void service_save_cache(struct confman_service *s);
 bool service_load_cache(struct confman_service *s, struct confman_error *error);

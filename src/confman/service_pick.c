@@ -9,8 +9,10 @@
 #include "confman/service_int.h"
 
 enum {
-    STRIPE_FLUSH_AT = 4, /* a stripe flushes its count to the shared total at this size */
-    /* Mask for the low bits of confman_target.inside: the number of earlier tries. */
+    /* A thread's local count of calls is added to the shared total when it reaches this size. */
+    STRIPE_FLUSH_AT = 4,
+    /* The low bits of the pointer confman_target.inside hold the number of earlier tries; this mask
+     * extracts them. */
     TRIES_MASK = 15,
 };
 
@@ -19,7 +21,8 @@ static struct stripe *stripe_of(struct confman_service *s)
     return &s->stripes[monitor_thread_place() % STRIPES];
 }
 
-/* A xorshift generator. Two threads on one stripe may get the same number, which is harmless. */
+/* A xorshift generator. Two threads that share its state may get the same number, which is
+ * harmless. */
 static uint64_t next_random(struct stripe *me)
 {
     uint64_t x = atomic_load_explicit(&me->random, memory_order_relaxed);
@@ -32,8 +35,8 @@ static uint64_t next_random(struct stripe *me)
 
 /* ---- counting calls in flight ---- */
 
-/* Adjusts the number of calls in flight. Small changes stay in the stripe, so that threads do not
- * contend for one counter. */
+/* Adjusts the number of calls in flight. Small changes stay in the thread's own counter (its
+ * stripe), so that threads do not contend for the shared one. */
 static void add_in_flight(struct confman_service *s, struct stripe *me, int32_t by)
 {
     int32_t now = atomic_fetch_add_explicit(&me->calls, by, memory_order_relaxed) + by;
@@ -112,12 +115,14 @@ static void record_failure(struct confman_service *s, struct target *t)
 static void record_success(const struct confman_service *s, struct target *t)
 {
     uint32_t failures = atomic_load_explicit(&t->load.failures, memory_order_relaxed);
-    /* Otherwise ejection is pending, so the count is kept. */
+    /* A success resets the failure count, unless the count has reached the threshold and the
+     * instance is about to be ejected. */
     if (failures && failures < s->eject_failures)
         atomic_store_explicit(&t->load.failures, 0, memory_order_relaxed);
 }
 
-/* The target may be freed as soon as its call count has been decremented, so that comes last. */
+/* Records the outcome of a call. The target may be freed as soon as its call count has been
+ * decremented, so the decrement comes last. */
 void confman_done(struct confman_service *s, const struct confman_target *t,
                   enum confman_outcome outcome, int64_t us)
 {
@@ -146,7 +151,8 @@ enum confman_code confman_pick_again(struct confman_service *s, struct confman_t
         return CONFMAN_MISUSE;
     struct stripe *me = stripe_of(s);
     uintptr_t tries = (uintptr_t)t->inside & TRIES_MASK;
-    /* The pointer is only compared, so the target may already be freed. */
+    /* The pointer to the failed target is only compared, never dereferenced, so it is safe even if
+     * that target has been freed. */
     draw.avoid = (struct balance_target *)((uintptr_t)t->inside & ~(uintptr_t)TRIES_MASK);
     draw.hash = next_random(me);
     confman_done(s, t, CONFMAN_FAILED, -1);

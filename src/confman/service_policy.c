@@ -8,8 +8,8 @@ static struct span string_field(const struct jdoc *told, const char *name, struc
     return jdoc_is(v, JDOC_STRING) ? arena_copy(arena, v->text) : SPAN_NONE;
 }
 
-/* Parses the settings. A config that this release cannot parse results in the default traffic
- * policy, and in no known callers. */
+/* Parses the service's mesh settings. If this release cannot parse the traffic policy, the default
+ * applies; if it cannot parse the allowed callers, they count as unknown. */
 static struct policy *read_policy(struct confman_service *s, const struct jdoc *told)
 {
     struct policy *p = mem_zero(&s->alloc, sizeof(*p));
@@ -45,13 +45,14 @@ void service_policy_close(struct policy *p)
     mem_free(alloc, p, sizeof(*p));
 }
 
-/* The application's options take precedence over the config. */
+/* The application's options take precedence over the mesh settings from the server. */
 void service_set_policy(struct confman_service *s, const struct jdoc *told)
 {
     static const enum balance_policy ways[] = { [MESH_PICK_LEAST] = BALANCE_LEAST,
                                                 [MESH_PICK_ROUND] = BALANCE_ROUND,
-                                                /* only the application knows whether it passes a
-                                              * hash */
+                                                /* Hashing falls back to least-loaded, because only
+                                                 * the application knows whether it passes a
+                                                 * hash. */
                                                 [MESH_PICK_HASH] = BALANCE_LEAST };
     struct policy *old = s->policy, *p = read_policy(s, told);
     const struct mesh_traffic *t = &p->traffic;
@@ -69,7 +70,7 @@ void service_set_policy(struct confman_service *s, const struct jdoc *told)
     service_policy_close(old);
 }
 
-struct call_validate_write {
+struct call_authorization {
     struct confman_service *service;
     struct span peer, method, path;
     enum confman_code code;
@@ -77,7 +78,7 @@ struct call_validate_write {
 
 static void authorize_call(void *context)
 {
-    struct call_validate_write *q = context;
+    struct call_authorization *q = context;
     struct mesh_name from;
     struct span domain;
     int rule;
@@ -99,8 +100,8 @@ enum confman_code confman_may_call(struct confman_service *s, const char *peer, 
     struct check_catch bug;
     if (!s || !peer || s->client->process != monitor_process())
         return CONFMAN_MISUSE;
-    struct call_validate_write q = { s, span_text(peer), span_text(method ? method : ""),
-                                     span_text(path ? path : ""), CONFMAN_BUG };
+    struct call_authorization q = { s, span_text(peer), span_text(method ? method : ""),
+                                    span_text(path ? path : ""), CONFMAN_BUG };
     (void)check_caught(authorize_call, &q, &bug);
     return q.code;
 }

@@ -4,7 +4,8 @@
 #include <stdlib.h>
 #include "confman/service_int.h"
 
-enum { RETIRED_MAX = 8 }; /* no table is built while this many wait to be freed */
+/* No new load-balancing table is built while this many replaced ones wait to be freed. */
+enum { RETIRED_MAX = 8 };
 
 /* ---- freeing old tables and targets ---- */
 
@@ -67,7 +68,8 @@ void service_free_tables(struct confman_service *s)
 
 /* ---- building the current table ---- */
 
-/* Collects the usable targets in a subset. `subset` is the subset's bit, or 0 for all instances. */
+/* Collects the usable instances of one subset of the traffic policy. `subset` is that subset's bit,
+ * or 0 for all instances. */
 static size_t targets_of(struct confman_service *s, uint32_t subset, struct balance_target **out)
 {
     size_t n = 0;
@@ -93,8 +95,9 @@ static struct balance_table *table_of(struct confman_service *s, uint32_t subset
     return balance_build(targets, n, zoned ? home : 0, s->way, &s->alloc);
 }
 
-/* Builds the table from the last route, because a pick has no path or headers to match. The traffic
- * shares of empty subsets and of other services are redistributed to the remaining subsets. */
+/* Builds the load-balancing table from the policy's last (default) route, because the application
+ * passes no path or headers to match. The traffic shares of empty subsets and of other services are
+ * redistributed to the remaining subsets. */
 static struct balance_table *build(struct confman_service *s, struct balance_target **targets)
 {
     const struct mesh_traffic *t = &s->policy->traffic;

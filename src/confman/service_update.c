@@ -30,8 +30,8 @@ static void retire_target(struct confman_service *s, struct seat *seat)
     s->changed = true;
 }
 
-/* Gives an instance a new target if its address changed. Calls in flight stay with the old
- * target. */
+/* Gives an instance a new load-balancing target if its address has changed. Calls in flight keep
+ * the old target. */
 static void set_target(struct confman_service *s, struct seat *seat, const char *address)
 {
     struct target *t = seat->target;
@@ -226,8 +226,8 @@ static void drop_unseen(struct confman_service *s)
     }
 }
 
-/* Reads how many instances in the client's zone are unavailable. Older servers send no "out" field;
- * then all count as healthy. */
+/* Reads how many instances in the client's zone are unavailable. Older servers do not send this
+ * number (the field "out"), and it then counts as 0. */
 static void update_unavailable(struct confman_service *s, const struct jdoc *out)
 {
     const struct jdoc *home =

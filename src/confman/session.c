@@ -6,8 +6,8 @@
 #include <stdio.h>
 #include "confman/confman_int.h"
 
-/* Drops the tokens before `position`, an offset into all token bytes ever stored. The caller holds
- * the lock. */
+/* Drops the session tokens before `position`, which counts all token bytes ever stored. The caller
+ * must hold the client's mutex. */
 static void drop_tokens_before(struct confman *c, uint64_t position)
 {
     if (position <= c->session_start)
@@ -17,8 +17,8 @@ static void drop_tokens_before(struct confman *c, uint64_t position)
     c->session_start = position;
 }
 
-/* Appends a token and a comma, dropping the oldest tokens if the buffer is full. The caller holds
- * the lock. */
+/* Appends a session token and a comma, dropping the oldest tokens if the buffer is full. The caller
+ * must hold the client's mutex. */
 static void append_token(struct confman *c, struct span token)
 {
     while (strlen(c->session) + token.len + 2 > sizeof(c->session))
@@ -51,7 +51,8 @@ void session_hear(struct channel *k, const struct rpc *call, const struct http_h
     if (span_is(h->name, "x-confman-session") && h->value.len && is_token(h->value)) {
         monitor_enter(c->monitor);
         drop_tokens_before(c, call->session_end);
-        /* An older request would restore the replaced session. */
+        /* Ignores the token if the request was sent before confman_session_set, because it would
+         * bring back the replaced session. */
         if (call->session_end >= c->session_set)
             append_token(c, h->value);
         monitor_leave(c->monitor);

@@ -10,8 +10,9 @@
 enum {
     TENURE_TTL_S = 30,
     TENURE_TTL_MAX_S = 86400,
-    TENURE_RETRY_MS = 500,     /* retry delay after a failure */
-    TENURE_REFUSED_MS = 10000, /* retry delay after a rejection, which an operator may fix */
+    TENURE_RETRY_MS = 500, /* retry delay after a failure */
+    /* Retry delay after the server rejected the request, which only an operator can fix. */
+    TENURE_REFUSED_MS = 10000,
 };
 #define FOREVER_MS (INT64_C(100) * 365 * 86400 * 1000)
 
@@ -195,9 +196,10 @@ static void send_lease_request(struct tenure *t)
     rpc_start(t->client, t->asking);
 }
 
-/* ---- the client thread ---- */
+/* ---- functions that run on the library's background thread ---- */
 
-/* Sends the requests that are due. Returns true once closing has finished. */
+/* Sends the lease and lock requests that are due. Returns true once the application has closed the
+ * lease and no request is left to send. */
 static bool step(struct tenure *t)
 {
     struct confman *c = t->client;
@@ -335,7 +337,9 @@ static void do_close(void *context)
         (void)client_wait(c, loop_clock_us() + 1000000);
     bool closed = t->closed;
     monitor_leave(c->monitor);
-    if (closed) /* otherwise the client thread broke while still using the struct */
+    /* If it is not closed, the background thread failed while still using the struct, so it is
+     * leaked. */
+    if (closed)
         free_tenure(t);
 }
 

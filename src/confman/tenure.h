@@ -13,22 +13,24 @@ struct tenure {
     int64_t ttl_s;
     /* Protected by the client's lock: */
     bool closing, closed;
-    bool held;        /* the server has confirmed the lock or leadership */
-    bool over;        /* the lease has expired, and will not be replaced */
-    int64_t lease;    /* lease ID, or 0 */
-    int64_t until_ms; /* the lease lasts at least until this loop_lasting_ms time */
-    struct buf key;   /* the lock's key */
+    bool held;     /* the server has confirmed the lock or leadership */
+    bool over;     /* the lease has expired, and will not be replaced */
+    int64_t lease; /* lease ID, or 0 */
+    /* The lease is valid at least until this time, on the clock of loop_lasting_ms. */
+    int64_t until_ms;
+    struct buf key; /* the lock's key */
     struct confman_error error;
-    /* Used only by the client thread: */
+    /* The following fields are used only by the library's background thread. */
     struct rpc *asking; /* the grant, renewal or revocation in flight */
-    /* The lock or campaign request; pending while another client is the holder. */
+    /* The Lock or Campaign request in flight. It stays pending while another client holds the lock
+     * or leadership. */
     struct rpc *taking;
     int64_t asked_ms, due_ms;
     bool leaving;
 };
 
-/* Validates the arguments and hands the new tenure to the client thread. name and value may be
- * NULL. */
+/* Validates the arguments, and has the library's background thread start acquiring the lease, lock
+ * or leadership. name and value may be NULL. */
 enum confman_code tenure_open(struct confman *c, enum tenure_kind kind, const char *name,
                               const char *value, int64_t ttl_ms, struct tenure **out,
                               struct confman_error *error);

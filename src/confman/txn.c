@@ -27,7 +27,7 @@ void confman_result_free(struct confman_result *result)
 static struct owned_result *new_result(void)
 {
     struct owned_result *k = calloc(1, sizeof(*k));
-    CHECK(k != NULL); /* caught by work_run */
+    CHECK(k != NULL); /* out of memory; work_run turns the failed CHECK into an error */
     alloc_heap(&k->alloc);
     arena_open(&k->arena, &k->alloc);
     return k;
@@ -37,7 +37,7 @@ static struct owned_result *new_result(void)
 
 static bool write_condition(const struct confman_condition *c, struct pb_compare *out)
 {
-    /* target_union field number for each property. */
+    /* The protobuf field number in etcd's Compare.target_union for each property of a key. */
     static const uint32_t fields[] = { 4, 5, 6, 7, 8 };
     if (!c->key || !c->key[0] || (unsigned)c->property > CONFMAN_KEY_LEASE ||
         (unsigned)c->relation > CONFMAN_NOT_EQUAL ||
@@ -78,7 +78,7 @@ static bool write_operation(const struct confman_operation *o, struct arena *are
         (o->value_size && !o->value))
         return false;
     if (!key.len)
-        key = span_of("", 1); /* all keys */
+        key = span_of("", 1); /* an empty prefix means all keys, whose range starts at "\0" */
     if (o->verb == CONFMAN_READ) {
         out->request_range = ARENA_NEW(arena, struct pb_range_request);
         *out->request_range = (struct pb_range_request){ .key = key, .range_end = end };
@@ -262,7 +262,7 @@ static void do_leader(void *context)
     buf_open(&body, &alloc);
     pb_leader_request_encode(&m, &body);
     call_grpc(a, "/v3electionpb.Election/Leader", &body, false, read_leader_response);
-    /* This error has no code of its own. */
+    /* etcd's "no leader" error has no status code of its own, so it is recognized by its text. */
     if (strcmp(a->work.error->text, "election: no leader") == 0)
         a->work.error->code = CONFMAN_NOT_FOUND;
     buf_close(&body);
