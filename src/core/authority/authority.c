@@ -104,7 +104,8 @@ void authority_trust(const struct authority *a, struct arena *arena, struct auth
 enum authority_task authority_next_task(const struct authority *a, int64_t now_s)
 {
     const struct authority_signer *s = &a->signers[0];
-    if (a->step != AUTHORITY_STEADY) /* No certificate outlives its issuer. */
+    /* Advance early if the old issuer has expired, because its certificates have expired too. */
+    if (a->step != AUTHORITY_STEADY)
         return now_s >= a->step_until_s || now_s >= s->issuer_until_s ? AUTHORITY_ADVANCE
                                                                       : AUTHORITY_WAIT;
     if (!s->root_key.len)
@@ -118,7 +119,7 @@ enum authority_task authority_next_task(const struct authority *a, int64_t now_s
 void authority_advance(struct authority *a, int64_t now_s, bool forced)
 {
     a->epoch++;
-    /* Keep a later deadline: older certificates may have a longer TTL. */
+    /* Never move the step's deadline earlier: certificates issued before may have a longer TTL. */
     if (a->step_until_s < now_s + a->ttl_s)
         a->step_until_s = now_s + a->ttl_s;
     if (a->step++ < AUTHORITY_SWITCHED)

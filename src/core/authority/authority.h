@@ -29,14 +29,17 @@ enum {
     AUTHORITY_GRACE_S = 7 * AUTHORITY_DAY_S,
     AUTHORITY_REVOKED_MAX = 1000,
     AUTHORITY_JOIN_S = 600,
-    AUTHORITY_JOIN_KEPT_S = 3600, /* an expired join token is kept this long, to explain refusals */
-    AUTHORITY_JOINS_MAX = 10000,  /* limit on join tokens, and on the uses of one token */
+    /* An expired join token is kept this long, so that using it reports "expired" rather than
+     * "unknown". */
+    AUTHORITY_JOIN_KEPT_S = 3600,
+    AUTHORITY_JOINS_MAX = 10000, /* limit on join tokens, and on the uses of one token */
 };
 
 enum authority_step { AUTHORITY_STEADY, AUTHORITY_ANNOUNCED, AUTHORITY_SWITCHED };
 
 struct authority_signer {
-    struct span root, root_key; /* root_key is empty if the operator holds the key */
+    /* root_key is the encrypted private key; empty if the operator keeps it outside the cluster. */
+    struct span root, root_key;
     struct span issuer, issuer_key, revocations;
     int64_t root_until_s, issuer_until_s;
 };
@@ -64,15 +67,15 @@ const struct authority_signer *authority_active_signer(const struct authority *a
 struct authority_trust {
     struct span roots, revocations, issuers;
     struct span renewers; /* issuers accepted for renewal, including the retired issuer */
-    int64_t version;      /* increases when the other fields change */
+    int64_t version;      /* increases whenever the roots, revocation lists or issuers change */
 };
 void authority_trust(const struct authority *a, struct arena *arena, struct authority_trust *out);
 
 enum authority_task { AUTHORITY_WAIT, AUTHORITY_ADVANCE, AUTHORITY_NEW_ISSUER, AUTHORITY_NEW_ROOT };
 enum authority_task authority_next_task(const struct authority *a, int64_t now_s);
-/* Moves to the next rotation step. When leaving STEADY, signers[1] must be filled in. forced means
- * that the old issuer may be compromised, so its certificates cannot be renewed once it is
- * removed. */
+/* Moves the CA to the next rotation step. When a rotation starts (the step is AUTHORITY_STEADY),
+ * the new signer must already be in signers[1]. forced means that the old issuer may be
+ * compromised, so its certificates cannot be renewed once it is removed. */
 void authority_advance(struct authority *a, int64_t now_s, bool forced);
 
 bool authority_is_revoked(const struct authority *a, struct span serial);
@@ -84,7 +87,8 @@ bool authority_revoke(struct authority *a, struct span serial, int64_t now_s);
 struct authority_join {
     struct span service; /* "NS/SERVICE" */
     int64_t uses, until_s;
-    struct span last; /* hash of the last request that used the token, which may be retried */
+    /* Hash of the last CSR that used the token, so that a retry does not use it up again. */
+    struct span last;
 };
 bool authority_join_read(struct span value, struct authority_join *out);
 void authority_join_write(const struct authority_join *j, struct buf *out);
@@ -98,27 +102,32 @@ void authority_join_write(const struct authority_join *j, struct buf *out);
  * Until then the shared issuer signs. */
 
 enum {
-    AUTHORITY_ISSUERS_MAX = 3, /* per region: one for each signer and for the retired issuer */
+    /* Issuers per region: one for each of the two shared signers, and one for the retired
+     * issuer. */
+    AUTHORITY_ISSUERS_MAX = 3,
     AUTHORITY_KNOWN_MAX = 64,
     AUTHORITY_REGION_REVOKED_MAX = 100,
 };
 
 struct authority_issuer {
-    int64_t parent; /* hash of the shared issuer */
+    /* Hash of the shared (all-region) issuer that this regional issuer belongs to. */
+    int64_t parent;
     struct span certificate, key, revocations;
-    int64_t from_s; /* when it may start signing; 0 while some region does not know it */
+    /* When this issuer may start signing; 0 until every region distributes its revocation list. */
+    int64_t from_s;
 };
 
-/* A region's own CA record. The fields named "mark" are hashes. */
+/* A region's own CA record. The fields whose names end in "_mark" are hashes. */
 struct authority_region {
     struct span name;
-    bool stored;          /* false if the region has no record, as with an older release */
-    int64_t version;      /* increases when lists_mark changes */
+    bool stored;     /* false if the region has no record, as with an older release */
+    int64_t version; /* increases when the revocation lists that this region distributes change */
     int64_t lists_mark;   /* hash of all the revocation lists that this region distributes */
     int64_t serials_mark; /* hash of the serials on this region's own lists */
-    /* The latest step seen here, and when this region's certificates from earlier steps expire. */
+    /* The latest rotation step that this region has seen, and the time at which its certificates
+     * from earlier steps expire. */
     int64_t epoch, epoch_until_s;
-    int64_t done_epoch; /* the latest step that all sidecars of the region have received */
+    int64_t done_epoch; /* the latest rotation step that all sidecars of the region have received */
     struct authority_issuer issuers[AUTHORITY_ISSUERS_MAX];
     /* Hashes of the issuers whose revocation lists this region distributes. */
     int64_t known[AUTHORITY_KNOWN_MAX];
@@ -135,12 +144,13 @@ struct authority_regions {
 bool authority_region_read(struct span value, struct authority_region *out);
 void authority_region_write(const struct authority_region *r, struct buf *out);
 
-/* Returns the regional issuer that belongs to this shared issuer, or NULL. */
+/* Returns the region's own issuer that corresponds to the given shared (all-region) issuer, or
+ * NULL. */
 const struct authority_issuer *authority_regional_issuer(const struct authority_region *r,
-                                                         struct span shared);
+                                                         struct span shared_issuer);
 /* Adds a regional issuer. Call authority_region_prune first to guarantee a free slot. */
-void authority_issuer_add(struct authority_region *r, struct span shared,
-                          const struct authority_signer *own);
+void authority_issuer_add(struct authority_region *r, struct span shared_issuer,
+                          const struct authority_signer *regional);
 /* Returns the regional issuer that signs now, or NULL if the shared issuer signs. */
 const struct authority_issuer *authority_region_signer(const struct authority *a,
                                                        const struct authority_regions *all,
@@ -162,11 +172,12 @@ struct authority_serials authority_regions_serials(const struct authority *a,
                                                    const struct authority_regions *all,
                                                    struct arena *arena);
 
-/* Drops the issuers whose shared issuer is gone, and the serials that the home region has
- * stored. */
-void authority_region_prune(const struct authority *a, struct authority_region *own);
-/* Updates the local region's record from the shared record and the other regions. Returns true if
- * the current step can be marked done here, provided that all sidecars have received it. */
+/* Removes from the region's record the issuers whose shared (all-region) issuer no longer exists,
+ * and the revoked serials that the home region has already stored. */
+void authority_region_prune(const struct authority *a, struct authority_region *regional);
+/* Updates the local region's CA record from the shared record and those of the other regions.
+ * Returns true if the current rotation step can be marked done in this region, provided that all
+ * its sidecars have received the step. */
 bool authority_region_update(const struct authority *a, struct authority_regions *all,
                              int64_t now_s);
 /* True if a rotation is waiting for this region. */
