@@ -21,20 +21,23 @@ enum balance_policy {
 };
 
 enum {
-    BALANCE_CACHE_LINE = 64, /* cache line size; data that many threads write gets its own line */
+    /* Data that many threads write is padded to this size, to avoid false sharing. */
+    BALANCE_CACHE_LINE = 64,
     BALANCE_WEIGHT_MAX = 65535,
     BALANCE_EJECT_FAILURES = 5, /* consecutive failures that eject a target */
-    BALANCE_EJECT_MS = 30000,   /* multiplied by the number of recent ejections */
+    /* Base duration of an ejection; multiplied by the target's number of recent ejections. */
+    BALANCE_EJECT_MS = 30000,
     BALANCE_EJECT_MAX_MS = 300000,
-    /* Each such period without ejection lowers the ejection count by 1. */
+    /* For each period of this length without an ejection, a target's ejection count drops by 1. */
     BALANCE_FORGET_MS = 10000,
     BALANCE_DECAY_MS = 10000, /* decay period of the mean latency */
-    BALANCE_RETRIES_MIN = 3,  /* concurrent retries that are allowed regardless of the budget */
+    /* Number of concurrent retries that is allowed even if the retry budget is used up. */
+    BALANCE_RETRIES_MIN = 3,
 };
 
 struct balance_target {
     /* Written by calls, on any thread. */
-    _Atomic int32_t calls;     /* in flight */
+    _Atomic int32_t calls;     /* number of calls in flight to this target */
     _Atomic uint32_t failures; /* consecutive failures; evaluated by balance_eject */
     _Atomic uint32_t mean_us;  /* mean latency; 0 if unknown */
     _Atomic uint32_t heard_ms; /* time of the last response; wraps around */
@@ -44,7 +47,8 @@ struct balance_target {
     uint32_t ejections; /* number of recent ejections */
     bool home;          /* in the caller's zone */
     bool out;           /* currently ejected */
-    int64_t turn_ms;    /* if ejected, when the ejection ends; otherwise when it ended */
+    /* If the target is ejected, when the ejection ends; otherwise when its last ejection ended. */
+    int64_t turn_ms;
 };
 
 struct balance_ejection {
@@ -54,7 +58,8 @@ struct balance_ejection {
 };
 
 /* Ejects failing targets and restores those whose ejection has ended. Returns true if any target
- * changed state, so that a new table is needed. Sets *next_ms to the time of the next call. */
+ * changed state, so that a new table is needed. Sets *next_ms to the time at which this function
+ * must be called again. */
 bool balance_eject(struct balance_target *const *targets, size_t n,
                    const struct balance_ejection *rules, int64_t now_ms, int64_t *next_ms);
 
@@ -63,12 +68,12 @@ void balance_decay_latencies(struct balance_target *const *targets, size_t n, in
 
 struct balance_table;
 
-/* Builds a table. home_known is the number of instances in the caller's zone, healthy or not. That
- * zone gets min(100%, 1.4 times its healthy fraction) of the calls, and the other zones get the
- * rest. If home_known is 0, zones are ignored. The targets are borrowed and must outlive the
- * table. */
+/* Builds a load-balancing table. local_zone_size is the number of instances in the caller's zone,
+ * healthy or not. That zone gets min(100%, 1.4 times its healthy fraction) of the calls, and the
+ * other zones get the rest. If local_zone_size is 0, zones are ignored. The targets are borrowed
+ * and must outlive the table. */
 struct balance_table *balance_build(struct balance_target *const *targets, size_t n,
-                                    size_t home_known, enum balance_policy way,
+                                    size_t local_zone_size, enum balance_policy policy,
                                     struct alloc *alloc);
 /* Builds a table that first picks one of several tables by their shares, and takes ownership of
  * them. Tables without targets are dropped. Returns NULL if none remains. */
@@ -78,7 +83,7 @@ void balance_close(struct balance_table *t);
 
 struct balance_pick_args {
     uint64_t random;
-    uint64_t hash; /* for BALANCE_HASH */
+    uint64_t hash; /* the request's hash key; used only by the policy BALANCE_HASH */
     uint32_t turn; /* for BALANCE_ROUND: a counter that increases with each pick */
     int32_t calls; /* for BALANCE_HASH: approximate calls in flight to all targets */
     const struct balance_target *avoid; /* a target to skip if another exists; may be NULL */
@@ -87,7 +92,8 @@ struct balance_pick_args {
 struct balance_target *balance_pick(const struct balance_table *t,
                                     const struct balance_pick_args *d);
 
-/* Records a response that took `us` microseconds. now_ms is any monotonic clock. If `slow` is set,
- * the sample counts only if it exceeds the mean, so that a target that fails quickly does not look
- * fast. */
-void balance_record_latency(struct balance_target *t, int64_t us, uint32_t now_ms, bool slow);
+/* Records a response that took `us` microseconds. now_ms is any monotonic clock. If only_if_slower
+ * is set, the sample counts only if it exceeds the mean, so that a target that fails quickly does
+ * not look fast. */
+void balance_record_latency(struct balance_target *t, int64_t us, uint32_t now_ms,
+                            bool only_if_slower);

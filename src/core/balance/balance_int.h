@@ -3,15 +3,16 @@
 #include "base/arena.h"
 #include "core/balance/balance.h"
 
-/* A hash is rounded down to the start of its sector of the ring, so a large ring can list the owner
- * of each sector. A pick then reads one 512 KB array instead of two with 3 MB, which miss the CPU
- * cache. */
+/* The hash ring is divided into 2^18 equal sectors, and a hash is rounded down to the start of its
+ * sector, so a large ring can store the target of each sector in an array. A pick then reads one
+ * 512 KB array instead of two arrays of 3 MB in total, which would miss the CPU cache. */
 enum { BALANCE_SECTOR_BITS = 18 };
 
 struct balance_slot {
     struct balance_target *target;
     uint32_t share; /* relative share of all calls */
-    /* Alias method: pick this slot below `threshold`, else slot `other`. */
+    /* Weighted random choice by the alias method: this slot is picked if a random number is below
+     * `threshold`, and otherwise the slot with index `other`. */
     uint32_t threshold, other;
 };
 
@@ -27,9 +28,11 @@ struct balance_table {
     struct balance_point *points; /* sorted; for BALANCE_HASH and BALANCE_ROUND */
     /* For BALANCE_HASH: the first point at or after the start of each bucket of the ring. */
     uint32_t *first;
-    int part_bits;    /* number of high bits of a position that select its bucket */
-    uint16_t *owners; /* the slot of each sector; NULL unless the ring is large */
-    struct balance_table *parts, *next_part; /* the child tables of a split, which has no slots */
+    int part_bits; /* number of high bits of a position that select its bucket */
+    /* For each sector of the hash ring, the index of its slot; NULL unless the ring is large. */
+    uint16_t *owners;
+    /* The child tables of a table that splits traffic; such a table has no slots of its own. */
+    struct balance_table *parts, *next_part;
     uint32_t part_share;
     uint64_t shares; /* sum of all shares */
 };

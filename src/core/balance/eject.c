@@ -37,7 +37,8 @@ bool balance_eject(struct balance_target *const *targets, size_t n,
         }
         out += targets[i]->out;
     }
-    for (; out > most; changed = true) { /* too many are ejected, because other targets have left */
+    /* Too many targets are ejected, because others have been removed. */
+    for (; out > most; changed = true) {
         struct balance_target *first = NULL;
         for (size_t i = 0; i < n; i++)
             if (targets[i]->out && (!first || targets[i]->turn_ms < first->turn_ms))

@@ -14,8 +14,8 @@ static uint32_t pick_by_weight(const struct balance_table *t, uint64_t random)
     return (uint32_t)random < t->slots[at].threshold ? at : t->slots[at].other;
 }
 
-/* True if b, relative to its weight, would be no more loaded than a even with this call. Idle
- * targets are therefore picked exactly by weight. */
+/* True if target b, relative to its weight, would be no more loaded than target a even after taking
+ * this call. Idle targets are therefore picked exactly by weight. */
 static bool is_less_loaded(const struct balance_slot *b, const struct balance_slot *a)
 {
     return (uint64_t)(calls_of(b) + 1) * a->share <= (uint64_t)calls_of(a) * b->share;
@@ -64,7 +64,8 @@ static bool has_capacity(const struct balance_table *t, uint32_t slot,
     return s->target != d->avoid && (uint64_t)calls_of(s) * 4 * t->shares < all * s->share;
 }
 
-/* Returns the slot of the first point after the hash whose target has spare capacity. */
+/* Returns the first target on the hash ring, starting at the request's hash, that has spare
+ * capacity. */
 static uint32_t pick_on_ring(const struct balance_table *t, const struct balance_pick_args *d)
 {
     uint32_t sector = (uint32_t)(balance_mix(d->hash) >> (64 - BALANCE_SECTOR_BITS));
@@ -82,8 +83,8 @@ static uint32_t pick_on_ring(const struct balance_table *t, const struct balance
     return t->points[low % t->n_points].slot;
 }
 
-/* Picks a child table of a split. The same hash always gets the same table. A retry skips a table
- * whose only target just failed. */
+/* Picks one of the child tables among which traffic is split. The same hash always gets the same
+ * table. A retry skips a table whose only target just failed. */
 static const struct balance_table *pick_child_table(const struct balance_table *t,
                                                     const struct balance_pick_args *d)
 {

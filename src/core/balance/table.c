@@ -3,11 +3,16 @@
 #include "core/balance/balance_int.h"
 
 enum {
-    RING_POINTS = 100,       /* ring points per unit of weight */
-    POINTS_MAX = 1 << 18,    /* per ring or cycle; beyond this, each target gets fewer */
-    POINTS_CACHED = 1 << 15, /* up to this many points, a ring is smaller than its owner list */
+    RING_POINTS = 100, /* ring points per unit of weight */
+    /* Limit on the points of a hash ring or round-robin cycle; beyond it, each target gets
+     * fewer. */
+    POINTS_MAX = 1 << 18,
+    /* A ring with more points than this also gets an array of each sector's target. */
+    POINTS_CACHED = 1 << 15,
     SHARE_ONE = 1 << 16,
-    SPILL_TENTHS = 14, /* the caller's zone gets all calls while 1 / 1.4 of it is healthy */
+    /* The caller's zone gets all calls while at least 1 / 1.4 (71%) of its instances are
+     * healthy. */
+    SPILL_TENTHS = 14,
 };
 
 /* ---- zones ---- */
@@ -30,7 +35,9 @@ static struct zones zone_multipliers(struct balance_target *const *targets, size
     uint64_t part = well * SPILL_TENTHS * SHARE_ONE / (10 * (known > well ? known : well));
     if (part >= SHARE_ONE)
         return (struct zones){ SHARE_ONE, 0 };
-    /* The multipliers are part / home and (1 - part) / away, scaled so that the larger is 1. */
+    /* `part` is the fraction of calls for the caller's zone, and `home` and `away` are the total
+     * weights inside and outside it. The multipliers are part / home and (1 - part) / away, scaled
+     * so that the larger is 1. */
     double h = (double)part * (double)away, a = (double)(SHARE_ONE - part) * (double)home;
     uint64_t less = (uint64_t)((h < a ? h / a : a / h) * SHARE_ONE);
     less = less ? less : 1;
@@ -44,7 +51,8 @@ static void make_alias(struct balance_table *t, struct alloc *alloc)
     /* Remaining share of each slot, times n. */
     uint64_t *left = mem_alloc(alloc, t->n * sizeof(*left));
     uint32_t *work = mem_alloc(alloc, t->n * sizeof(*work));
-    uint32_t small = 0, large = t->n; /* two stacks in one array */
+    /* `work` holds two stacks: small shares from the front, large ones from the back. */
+    uint32_t small = 0, large = t->n;
     for (uint32_t i = 0; i < t->n; i++) {
         left[i] = (uint64_t)t->slots[i].share * t->n;
         work[left[i] < t->shares ? small++ : --large] = i;
@@ -67,7 +75,7 @@ static void make_alias(struct balance_table *t, struct alloc *alloc)
     mem_free(alloc, work, t->n * sizeof(*work));
 }
 
-/* ---- points ---- */
+/* ---- points on the hash ring or in the round-robin cycle ---- */
 
 /* Sorts the points by position, with a stable radix sort. */
 static void sort_points(struct balance_table *t, struct alloc *alloc)
@@ -100,9 +108,9 @@ static uint64_t gcd(uint64_t a, uint64_t b)
     return a;
 }
 
-/* Returns the number of points for a share. On the ring it does not depend on the other shares, so
- * other targets keep their points. For round robin it is the smallest number that gives the exact
- * ratio. */
+/* Returns the number of points for a target with this share of the calls. On a hash ring the number
+ * does not depend on the other shares, so other targets keep their points. For round robin it is
+ * the smallest number that gives the exact ratio. */
 static uint64_t points_of(const struct balance_table *t, uint32_t share, uint64_t unit,
                           uint64_t sum)
 {
