@@ -346,8 +346,8 @@ static void touch_all(struct catalog *c, const struct catalog_key_parts *p, int6
         touch_service(c, a->instances.items[i]->service, revision);
 }
 
-/* Returns one key of an instance as seen through the overlay. Revisions and tombstones come from
- * the store alone, so they are the same on every member. */
+/* Returns one key of an instance, preferring an uncommitted value from the overlay. Revisions and
+ * tombstones come from the store alone, so they are the same on every member. */
 static const struct kv_version *read_version(struct catalog *c, const struct kv *kv,
                                              enum catalog_key_kind kind,
                                              const struct catalog_key_parts *p, int64_t *revision)
@@ -380,7 +380,8 @@ static void refresh(struct catalog *c, const struct kv *kv, const struct catalog
     if (l.record && catalog_record_read(kv_value(l.record), &c->spare, &r)) {
         set_instance(c, p, &l, &r);
     } else if (i && i->record) {
-        bool of_member = a->member != NULL; /* Any other agent may be freed with its instance. */
+        /* An agent that is not a cluster member may be freed with its last instance. */
+        bool of_member = a->member != NULL;
         catalog_instance_remove(c, i);
         if (of_member)
             catalog_member_instance_add(c, a);

@@ -49,7 +49,7 @@ enum {
     CATALOG_CHANGE_OUTPUT_MAX = 200, /* bytes of output kept per past status */
 };
 
-/* Ordered from best to worst. An instance has the status of its worst check. */
+/* Health statuses, ordered from best to worst. An instance has the status of its worst check. */
 enum catalog_status {
     CATALOG_PASSING,
     CATALOG_WARNING,
@@ -78,25 +78,31 @@ struct catalog_tagged { /* a named additional address */
 /* The reason why a check's status does not follow its latest result yet. */
 enum catalog_held {
     CATALOG_NOT_HELD,
-    CATALOG_UNCONFIRMED, /* mass failure: a second member must confirm the result */
-    CATALOG_DAMPED,      /* flapping: the check must keep passing for a while */
+    /* Many instances timed out at once, so a second member must confirm this failure. */
+    CATALOG_UNCONFIRMED,
+    /* The check is flapping, so it must pass for a while before it counts as recovered. */
+    CATALOG_DAMPED,
     CATALOG_HELDS
 };
 const char *catalog_hold_text(enum catalog_held h); /* for example "unconfirmed" */
 
 struct catalog_check {
-    struct span id, name, notes, type; /* type is "ttl" or a probe kind of link/probe */
-    struct span target; /* the probe target in link/probe's syntax; empty if not probed */
+    struct span id, name, notes, type; /* type is "ttl" or a probe kind, such as "http" */
+    /* What to probe, such as a URL or "host:port"; empty if members do not probe the check. */
+    struct span target;
     /* server_name is the TLS name to verify; if empty, the target's host is used. */
     struct span method, body, server_name;
     const struct span *headers; /* "Name: value" */
     size_t n_headers;
-    bool tls, skip_verify; /* tls applies to probe kinds whose target has no URL scheme */
-    /* Consecutive results needed to become critical, warning and passing. 0 means immediately for
-     * failures and successes, and never for warnings. */
+    /* tls turns on TLS for probe kinds whose target has no URL scheme, such as "tcp". */
+    bool tls, skip_verify;
+    /* The number of consecutive probe results needed before the check becomes critical (failures),
+     * warning (warnings) or passing (successes). 0 means at once for failures and successes, and
+     * never for warnings. */
     uint16_t failures, warnings, successes;
     int64_t interval_ms, timeout_ms; /* for checks that members probe */
-    int64_t ttl_ms, hide_after_ms;   /* 0 means no TTL, and the default delay before hiding */
+    /* A ttl_ms of 0 means no TTL; a hide_after_ms of 0 means the default, CATALOG_HIDE_MS. */
+    int64_t ttl_ms, hide_after_ms;
     enum catalog_status initial;
     /* catalog_read fills in the remaining fields from the health record. */
     enum catalog_status status;
@@ -104,8 +110,9 @@ struct catalog_check {
     int64_t since_ms; /* Unix time of the last status change; 0 if unchanged since registration */
     uint16_t failed, passed; /* consecutive results that have not changed the status yet */
     enum catalog_held held;
-    int64_t held_ms; /* Unix time at which the hold began */
-    uint64_t second; /* if UNCONFIRMED, the member that must confirm the failure */
+    int64_t held_ms; /* Unix time since which a change of status has been held back */
+    /* If held is CATALOG_UNCONFIRMED, the ID of the member that must confirm the failure. */
+    uint64_t second;
 };
 struct catalog_change { /* a past status of a check */
     struct span check, output;
@@ -113,18 +120,22 @@ struct catalog_change { /* a past status of a check */
     int64_t since_ms; /* when that status began; 0 means at registration */
 };
 struct catalog_record {
-    struct span name;    /* in the client's spelling, such as "Web" */
+    struct span name;    /* the service name as the client spelled it, such as "Web" */
     struct span address; /* empty means the agent's address */
     struct span kind, zone;
-    struct span client, instance; /* as in the X-Confman-Client header */
-    uint16_t port;                /* 0 if the instance has no port */
-    uint16_t passing, warning;    /* weights; 1 by default */
+    /* The registering client's identity, from its X-Confman-Client header. */
+    struct span client, instance;
+    uint16_t port; /* 0 if the instance has no port */
+    /* load-balancing weights while the instance is passing or warning; 1 by default. */
+    uint16_t passing, warning;
     bool tag_override;
     const struct span *tags;
     const struct catalog_pair *meta;
     const struct catalog_tagged *tagged;
     struct catalog_check *checks;
-    const struct catalog_pair *more; /* opaque fields that only one API interprets */
+    /* Extra fields that the catalog stores for one API, such as Eureka's, without interpreting
+     * them. */
+    const struct catalog_pair *more;
     size_t n_tags, n_meta, n_tagged, n_checks, n_more;
 };
 
@@ -142,30 +153,39 @@ struct catalog_tags { /* shared by all instances with the same tags */
 enum catalog_host { CATALOG_HOST_NAME, CATALOG_IPV4, CATALOG_IPV6 };
 struct catalog_address {
     uint8_t bytes[16]; /* IPv4 uses the first 4 bytes */
-    uint8_t host;      /* enum catalog_host; use catalog_read to get a host name */
+    /* An enum catalog_host; if it is CATALOG_HOST_NAME, catalog_read gives the name. */
+    uint8_t host;
 };
 
 struct catalog_instance {
-    struct catalog_service *service; /* NULL for the agent's own record */
+    /* NULL if this is not a service instance but the record of the host (agent) itself. */
+    struct catalog_service *service;
     struct catalog_agent *agent;
-    const struct kv_version *record; /* owned by the store; NULL for a member's built-in instance */
+    /* The registration, owned by the store; NULL for a cluster member's built-in "consul"
+     * instance. */
+    const struct kv_version *record;
     const struct kv_version *health, *maintenance; /* NULL if the key is absent */
     struct catalog_tags *tags;
-    uint64_t statuses; /* two bits per check, starting at the lowest bits */
+    uint64_t statuses; /* the status of each check, in two bits each, starting at the lowest bits */
     uint32_t ttls;     /* bitmap of the checks that have a TTL */
-    /* Bitmap of the checks whose next result must be stored even if it equals the status. */
+    /* Bitmap of the checks whose next probe result must be stored even if it equals the check's
+     * current status, for example because it resets a failure counter. */
     uint32_t open;
     struct catalog_address address; /* the agent's address if none was registered */
-    uint8_t own;                    /* the worst status of its own checks; see catalog_status_of */
+    /* The worst status of the instance's own checks, ignoring the checks of its host. */
+    uint8_t own;
     uint8_t n_checks;
     bool hidden;
-    uint8_t held;                    /* the highest enum catalog_held among its checks */
-    bool plain;                      /* true if its only check has the ID "service:ID" */
-    struct catalog_ttl *ttl;         /* linked list of the timers of its checks */
-    uint16_t port, passing, warning; /* passing and warning are weights */
+    uint8_t held;            /* the highest enum catalog_held value among the instance's checks */
+    bool plain;              /* true if its only check has the ID "service:ID" */
+    struct catalog_ttl *ttl; /* linked list of the timers of its checks */
+    /* passing and warning are the load-balancing weights for those two statuses. */
+    uint16_t port, passing, warning;
 };
 
-struct catalog_list { /* sorted by agent and ID; an agent's own list is sorted by ID */
+/* A sorted array of instances: by agent and ID in a service's list, and by ID in an agent's
+ * list. */
+struct catalog_list {
     struct catalog_instance **items;
     uint32_t n, cap;
 };
@@ -177,11 +197,14 @@ struct catalog_service {
     struct catalog_list instances; /* visible instances; may be empty */
     struct catalog_list hidden;
     int64_t revision;
-    uint64_t touched;      /* internal: avoids reporting the service twice for one change */
-    uint32_t n_tombstones; /* recently deregistered instances */
-    bool stale;            /* true if `listed`, its share of the service list hash, is outdated */
+    /* The last change that reported this service, so that one change never reports it twice. */
+    uint64_t touched;
+    uint32_t n_tombstones; /* number of recently deregistered instances */
+    /* True if `listed`, this service's contribution to the hash of the service list, must be
+     * recomputed. */
+    bool stale;
     uint64_t listed;
-    int64_t buried; /* revision of its newest tombstone */
+    int64_t buried; /* revision of the service's newest tombstone (deregistration) */
 };
 
 struct catalog_agent {
@@ -190,7 +213,8 @@ struct catalog_agent {
     struct span text; /* the IP address or, if `named` is set, the node name that a client chose */
     bool named;
     struct catalog_address address;
-    struct catalog_list instances; /* includes hidden instances, but not the agent's own record */
+    /* Includes hidden instances, but not the record of the host itself. */
+    struct catalog_list instances;
     /* The agent's own checks and maintenance; NULL if it has none. */
     struct catalog_instance *itself;
     const struct catalog_member *member; /* the cluster member on this host, or NULL */
@@ -217,15 +241,17 @@ bool catalog_ready(const struct catalog *c);
  * used. */
 void catalog_set_members(struct catalog *c, const struct catalog_member *members, size_t n);
 
-/* Describes responses that the last catalog_changed may have changed. */
+/* Identifies query responses that the last catalog_changed may have changed, so that blocking
+ * queries on them can be woken. */
 struct catalog_touch {
     struct span ns, service; /* as stored in keys; if service is empty, the flags below apply */
-    bool lists;              /* the namespace's list of services */
-    bool nodes;              /* the namespace's nodes and lists of checks */
-    bool missing;            /* responses for services that do not exist */
+    bool lists;              /* true if the namespace's list of services may have changed */
+    bool nodes;              /* true if the namespace's nodes or lists of checks may have changed */
+    bool missing;            /* true if responses for services that do not exist may have changed */
 };
 size_t catalog_touched(const struct catalog *c, const struct catalog_touch **out);
-/* Clears the list that catalog_touched returns. Call it before provisional changes. */
+/* Clears the list of changed responses that catalog_touched returns. Call it before applying
+ * provisional (uncommitted) writes. */
 void catalog_touched_reset(struct catalog *c);
 
 /* ---- queries; service and namespace names are unescaped and case-insensitive ---- */
@@ -269,7 +295,8 @@ const struct catalog_agent *catalog_next_agent(struct catalog_walk *w);
 const struct catalog_agent *catalog_agent(const struct catalog *c, struct span ns,
                                           struct span address);
 struct span catalog_ns_of(const struct catalog_agent *a); /* the namespace as stored in keys */
-/* A node is named after the cluster member on that host, or after its address: "ip-10-0-0-5". */
+/* Buffer size for a node's name. A node is named after the cluster member on that host, or else
+ * after its address, as in "ip-10-0-0-5". */
 enum { CATALOG_NODE_NAME = 256 };
 struct span catalog_node_name(const struct catalog_agent *a, char out[CATALOG_NODE_NAME]);
 const struct catalog_agent *catalog_node(const struct catalog *c, struct span ns, struct span name);
@@ -314,7 +341,7 @@ struct catalog_ttl {
     uint32_t hash;  /* hash of the check's ID */
     uint8_t at;     /* index of the check in its instance */
     uint8_t via;
-    bool active; /* true if members probe the check, false if it waits for heartbeats */
+    bool active; /* true if members probe the check, false if the check waits for heartbeats */
     bool soon;   /* an early probe is scheduled because the last result is not stored yet */
     bool busy;   /* set by the caller while a probe is in flight */
 };
@@ -322,8 +349,9 @@ struct catalog_ttl {
 void catalog_set_clock(struct catalog *c, int64_t now_ms);
 /* Sets the Unix time that corresponds to the last catalog_set_clock. */
 void catalog_set_wall_clock(struct catalog *c, int64_t wall_ms);
-/* While `replays` is true, changes come from log replay and records do not count as heartbeats. */
-void catalog_set_replaying(struct catalog *c, bool replays);
+/* Sets whether changes come from replaying the log. A replayed registration does not count as a
+ * heartbeat. */
+void catalog_set_replaying(struct catalog *c, bool is_replaying);
 /* Records a heartbeat, received `ms_ago`, for the instance's check at index `at`. Does nothing if a
  * newer heartbeat is known or the check has no TTL. */
 void catalog_on_heartbeat(struct catalog *c, const struct catalog_instance *i, size_t at,
@@ -332,10 +360,10 @@ void catalog_on_heartbeat(struct catalog *c, const struct catalog_instance *i, s
 void catalog_assume_heartbeat(struct catalog *c, int64_t at_ms);
 /* Returns the earliest time at which a TTL may expire, or INT64_MAX if no TTL is scheduled. */
 int64_t catalog_next_ttl_expiry(const struct catalog *c);
-/* Returns a check whose TTL has expired, which the caller must pass to catalog_timer_postpone or
- * catalog_timer_cancel (until its next heartbeat). After NULL, call again at
- * catalog_next_ttl_expiry. That time may be now, because one call examines a limited number of
- * timers. */
+/* Returns the timer of a check whose TTL has expired. The caller must pass it to
+ * catalog_timer_postpone, or to catalog_timer_cancel, which stops it until the check's next
+ * heartbeat. If NULL is returned, call again at the time given by catalog_next_ttl_expiry. That
+ * time may be now, because one call examines a limited number of timers. */
 struct catalog_ttl *catalog_overdue(struct catalog *c);
 void catalog_timer_postpone(struct catalog *c, struct catalog_ttl *t, int64_t until_ms);
 void catalog_timer_cancel(struct catalog *c, struct catalog_ttl *t);
@@ -358,11 +386,13 @@ enum {
 struct catalog_prober {
     uint64_t id;
     bool asks;
-    /* The agent address of the member's own registrations; CATALOG_HOST_NAME if unknown. */
+    /* The IP address under which services on the member's own host are registered. Its kind is
+     * CATALOG_HOST_NAME if the address is unknown. */
     struct catalog_address address;
 };
 struct catalog_probers {
-    int64_t revision; /* 0 if the key is absent; then only the leader probes */
+    /* revision of the CATALOG_PROBERS key; 0 if it is absent, and then only the leader probes. */
+    int64_t revision;
     size_t n;
     struct catalog_prober items[CATALOG_PROBERS_MAX];
 };
@@ -372,7 +402,7 @@ void catalog_probers_write(const struct catalog_probers *p, struct buf *out);
 void catalog_set_member_id(struct catalog *c, uint64_t member); /* sets this member's ID */
 /* Returns the ID of the member that probes the instance; 0 means the leader. */
 uint64_t catalog_prober_of(const struct catalog *c, const struct catalog_instance *i);
-/* True if the latest assignment moved the instance from another member to this member. */
+/* True if the latest assignment of probes moved the instance from another member to this member. */
 bool catalog_is_newly_assigned(const struct catalog *c, const struct catalog_instance *i);
 /* Schedules an early probe for each check of a newly assigned instance that is failing or whose
  * last probe may have been missed. */
@@ -389,11 +419,11 @@ struct catalog_ttl *catalog_probe_due(struct catalog *c);
 void catalog_schedule_probe(struct catalog *c, struct catalog_ttl *t);
 /* Schedules a probe within 2 seconds. */
 void catalog_retry_probe(struct catalog *c, struct catalog_ttl *t);
-/* True if a result must be stored, because it changes the check's status or counters. */
+/* True if a probe result must be stored, because it changes the check's status or counters. */
 bool catalog_result_matters(const struct catalog_instance *i, size_t at, enum catalog_status found);
 
-/* Returns the member that must confirm a timeout reported by member `first`. That is another
- * probing member, or `first` itself if there is no other. */
+/* Returns the member that must confirm a probe timeout reported by the member with ID `first`.
+ * Returns `first` itself only if no other member runs probes. */
 uint64_t catalog_confirming_prober(const struct catalog *c, const struct catalog_instance *i,
                                    uint64_t first);
 bool catalog_is_prober(const struct catalog *c, uint64_t member);
@@ -405,12 +435,15 @@ struct catalog_report {
     int64_t revision; /* revision of the record */
     enum catalog_status status;
     struct span output;
-    /* catalog_check_state at the time of the probe, so that a resent result counts only once. */
+    /* The check's state (from catalog_check_state) at the time of the probe. It ensures that a
+     * result that is sent twice counts only once. */
     uint32_t seen;
     bool silent; /* the probe failed without any response */
-    bool look;   /* a port probe of an instance whose heartbeat is overdue */
+    /* True if this probe only tested the port of an instance whose heartbeat is overdue. */
+    bool look;
 };
-/* Packs the check's status, hold and counters into one number, for comparison. */
+/* Packs the check's status, its enum catalog_held and its result counters into one number, so that
+ * two states can be compared. */
 uint32_t catalog_check_state(const struct catalog_check *c);
 void catalog_report_write(const struct catalog_report *f, struct buf *out);
 /* Decodes one result and advances *in. Returns false if the input is empty or malformed. */
@@ -422,11 +455,12 @@ struct catalog_guard;
 struct catalog_guard *catalog_guard_open(struct alloc *alloc);
 void catalog_guard_close(struct catalog_guard *g);
 void catalog_guard_tick(struct catalog_guard *g, int64_t now_ms); /* call periodically */
-/* True if one member's result is enough to mark this unresponsive instance critical. The instance
- * then counts against its service's limit. */
+/* True if a single member's probe is enough to mark this unresponsive instance critical. If so, the
+ * instance is counted against its service's limit on such unconfirmed failures. */
 bool catalog_guard_allows(struct catalog_guard *g, const struct catalog_instance *i, int64_t now_ms,
                           int64_t wall_ms);
-/* True if damping this instance would keep at most half of the service's instances damped. */
+/* True if the recovery of this flapping instance may be delayed. At most half of a service's
+ * instances are delayed at a time. */
 bool catalog_can_damp(const struct catalog_instance *i);
 
 struct span catalog_member_text(uint64_t id, char out[CATALOG_MEMBER_TEXT]); /* in hexadecimal */
@@ -457,10 +491,12 @@ void catalog_deregistered_since(const struct catalog *c, struct span ns, int64_t
 
 int64_t catalog_revision(const struct catalog *c, struct span ns, struct span service);
 int64_t catalog_revision_list(const struct catalog *c, struct span ns);
-/* Also for lists of checks. */
+/* Returns the revision of the namespace's list of nodes, which is also that of its lists of
+ * checks. */
 int64_t catalog_revision_nodes(const struct catalog *c, struct span ns);
-/* Returns the index (revision << 8 | member number) for a response that includes provisional
- * writes, or 0 if it includes none. An empty service means the whole namespace. */
+/* Returns the blocking-query index (revision << 8 | member number) for a response that includes
+ * provisional (uncommitted) writes, or 0 if it includes none. An empty service means the whole
+ * namespace. */
 uint64_t catalog_provisional_index(const struct catalog *c, struct span ns, struct span service);
 
 /* ---- keys ---- */
@@ -486,19 +522,19 @@ void catalog_record_write(const struct catalog_record *r, struct buf *out);
  * an agent's own record. */
 const char *catalog_record_error(const struct catalog_record *r, struct span id);
 
-/* ---- planning writes ----
+/* ---- building the transactions for writes ----
  *
- * Each function reads the current state and builds a transaction that fails if that state has
- * changed; the caller must then plan again. A transaction without operations means that nothing
- * needs to change. */
+ * Each function reads the current state and builds (plans) a transaction that fails if that state
+ * has changed by the time it commits; the caller must then build it again. A transaction without
+ * operations means that nothing needs to change. */
 
 struct catalog_scope {
     const struct catalog *catalog;
     const struct kv *kv;
-    struct span ns;      /* as stored in keys */
-    struct span agent;   /* in canonical form */
+    struct span ns;      /* the namespace as stored in keys: lower case, escaped */
+    struct span agent;   /* the registering host's IP address, in canonical form */
     int64_t now_ms;      /* wall clock */
-    struct arena *arena; /* holds the planned transaction */
+    struct arena *arena; /* holds the transaction that is built */
 };
 
 /* Registers or re-registers an instance. Existing checks that r omits are kept unless replace is
@@ -520,20 +556,24 @@ enum err catalog_register_overwrite(const struct catalog_scope *x, struct span i
  * given status. An empty id means the agent itself. */
 enum err catalog_put(const struct catalog_scope *x, struct span id, const struct catalog_record *r,
                      const struct catalog_check *checks, size_t n, struct txn *out) MUST_CHECK;
-/* This and the next two functions return ERR_INSTANCE_NOT_FOUND for an unknown id. An empty id
- * means the agent itself. */
+/* Builds the transaction that deregisters an instance, or the host's own record if id is empty.
+ * Returns ERR_INSTANCE_NOT_FOUND for an unknown id. */
 enum err catalog_deregister(const struct catalog_scope *x, struct span id,
                             struct txn *out) MUST_CHECK;
+/* Builds the transaction that turns maintenance on or off for an instance, or for the whole host if
+ * id is empty. Returns ERR_INSTANCE_NOT_FOUND for an unknown id. */
 enum err catalog_set_maintenance(const struct catalog_scope *x, struct span id, bool on,
                                  struct span reason, struct txn *out) MUST_CHECK;
-/* Adds a check, or replaces the definition of the check with the same ID. */
+/* Adds a check to an instance, or to the host if id is empty. Replaces the definition of a check
+ * with the same ID. Returns ERR_INSTANCE_NOT_FOUND for an unknown id. */
 enum err catalog_check_add(const struct catalog_scope *x, struct span id,
                            const struct catalog_check *check, struct txn *out) MUST_CHECK;
-/* This and the next two functions return ERR_CHECK_NOT_FOUND for an unknown check. */
+/* Builds the transaction that removes a check. Returns ERR_CHECK_NOT_FOUND for an unknown check. */
 enum err catalog_check_remove(const struct catalog_scope *x, struct span check,
                               struct txn *out) MUST_CHECK;
 /* Sets a check's status. The output is stored only if the status changes. If alive is set, the
- * update counts as a heartbeat and makes a hidden instance visible again. */
+ * update counts as a heartbeat and makes a hidden instance visible again. Returns
+ * ERR_CHECK_NOT_FOUND for an unknown check. */
 enum err catalog_check_update(const struct catalog_scope *x, struct span check,
                               enum catalog_status status, struct span output, bool alive,
                               struct txn *out) MUST_CHECK;
@@ -542,12 +582,13 @@ struct catalog_result {
     struct span check;
     enum catalog_status status;
     struct span output;
-    /* If too many instances are unresponsive, the member that must confirm this failure. 0 if the
-     * result counts at once. */
+    /* The ID of the member that must confirm this failure because too many instances are
+     * unresponsive, or 0 if the result counts at once. */
     uint64_t second;
-    bool damps;             /* true if the recovery of a flapping check may be delayed */
-    struct span assignment; /* if not empty, a key that must be unchanged at commit */
-    int64_t assigned;       /* the expected revision of the assignment key */
+    bool damps; /* true if the recovery of a flapping check may be delayed */
+    /* If not empty, the key that assigns probes to members; it must be unchanged at commit. */
+    struct span assignment;
+    int64_t assigned; /* the expected revision of the assignment key */
 };
 /* Applies a probe result, subject to the check's thresholds. */
 enum err catalog_check_probed(const struct catalog_scope *x, const struct catalog_result *r,
@@ -556,7 +597,8 @@ enum err catalog_check_probed(const struct catalog_scope *x, const struct catalo
  * registered there, only deletes the old keys. */
 enum err catalog_move(const struct catalog_scope *x, const struct catalog_instance *i,
                       struct span agent, struct txn *out) MUST_CHECK;
-/* Hides an instance that has been critical for too long. */
+/* Builds the transaction that hides an instance from service lookups, because it has been critical
+ * for too long. */
 enum err catalog_hide(const struct catalog_scope *x, const struct catalog_instance *i,
                       struct txn *out) MUST_CHECK;
 
@@ -565,7 +607,7 @@ enum err catalog_hide(const struct catalog_scope *x, const struct catalog_instan
 /* These values are stored in journals, so add new ones only at the end. */
 enum catalog_op {
     CATALOG_REGISTER,
-    CATALOG_PUT, /* see catalog_put */
+    CATALOG_PUT, /* registers on behalf of another host; see catalog_put */
     CATALOG_DEREGISTER,
     CATALOG_MAINTAIN,
     CATALOG_CHECK_ADD,
@@ -577,19 +619,30 @@ enum catalog_op {
 struct catalog_write {
     enum catalog_op op;
     struct span ns, agent; /* ns is in the client's spelling */
-    struct span id;        /* REGISTER to CHECK_ADD: the instance ID; empty for the agent itself */
-    struct span check_id;  /* CHECK_REMOVE, CHECK_UPDATE */
-    /* PUT, and REGISTER, for which it must pass catalog_record_error. */
+    /* For registering, deregistering, maintenance and adding a check: the instance ID, or empty for
+     * the host itself. */
+    struct span id;
+    /* The check that CATALOG_CHECK_REMOVE or CATALOG_CHECK_UPDATE applies to. */
+    struct span check_id;
+    /* The record to store, for CATALOG_PUT and CATALOG_REGISTER. For CATALOG_REGISTER it must
+     * already have been validated with catalog_record_error. */
     const struct catalog_record *record;
-    const struct catalog_check *check; /* CHECK_ADD: one check; PUT: n_checks checks */
+    /* One check for CATALOG_CHECK_ADD, or an array of n_checks for CATALOG_PUT. */
+    const struct catalog_check *check;
     size_t n_checks;
-    struct span service;        /* DEREGISTER: the service name, if the client gave it */
-    bool strict;                /* the write needs a quorum and is never provisional */
-    bool replace;               /* REGISTER: see catalog_register */
-    bool anew;                  /* REGISTER: use catalog_register_overwrite */
-    bool on;                    /* MAINTAIN */
-    enum catalog_status status; /* CHECK_UPDATE */
-    struct span text;           /* MAINTAIN: the reason; CHECK_UPDATE: the output */
+    struct span service; /* for CATALOG_DEREGISTER: the service name, if the client gave it */
+    /* True if the write must fail without a quorum instead of being accepted provisionally. */
+    bool strict;
+    /* For CATALOG_REGISTER: remove the existing checks that the record omits, and end
+     * maintenance. */
+    bool replace;
+    /* For CATALOG_REGISTER: overwrite the old record completely, including the statuses of its
+     * checks. */
+    bool anew;
+    bool on; /* for CATALOG_MAINTAIN: true turns maintenance on, false turns it off */
+    enum catalog_status status; /* for CATALOG_CHECK_UPDATE: the check's new status */
+    /* The reason for CATALOG_MAINTAIN, or the check's output for CATALOG_CHECK_UPDATE. */
+    struct span text;
 };
 
 /* Returns the instance that the write refers to, or NULL. For CHECK_REMOVE and CHECK_UPDATE, sets
@@ -605,17 +658,20 @@ enum err catalog_plan(const struct catalog_scope *x, const struct catalog_write 
 /* ---- periodic cleanup on the leader ---- */
 
 enum {
-    CATALOG_HIDE_MS = 24 * 3600 * 1000, /* default time from critical to hidden */
+    /* Default time for which an instance may be critical before it is hidden from lookups. */
+    CATALOG_HIDE_MS = 24 * 3600 * 1000,
     CATALOG_HIDE_MS_MIN = 60 * 1000,
 };
-#define CATALOG_FORGET_MS (INT64_C(7) * 24 * 3600 * 1000) /* time from hidden to deregistered */
-#define CATALOG_TOMBSTONE_MS (INT64_C(3600) * 1000)       /* minimum lifetime of a tombstone */
+/* Time after which a hidden instance is deregistered. */
+#define CATALOG_FORGET_MS (INT64_C(7) * 24 * 3600 * 1000)
+#define CATALOG_TOMBSTONE_MS (INT64_C(3600) * 1000) /* minimum lifetime of a tombstone */
 
 /* Hides an instance that has been critical for too long, or deregisters one that has been hidden
  * for too long. Otherwise the transaction is empty. */
 enum err catalog_expire_instance(const struct catalog_scope *x, const struct catalog_instance *i,
                                  struct txn *out) MUST_CHECK;
-/* Deletes a batch of old tombstones. Keeps those that determine the revision of a response. */
+/* Builds a transaction that deletes a batch of old tombstones. It keeps those from which a query's
+ * index is derived, so that the index never goes back. */
 void catalog_purge_tombstones(const struct catalog_scope *x, struct txn *out);
 /* Adds a write to the transaction for each namespace whose stored service list hash is outdated. */
 void catalog_write_list_hashes(struct catalog *c, struct txn *out);

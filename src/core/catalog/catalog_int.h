@@ -9,16 +9,17 @@ size_t catalog_escape(struct span name, uint8_t *out);
 
 /* The three keys of an instance. */
 enum catalog_key_kind {
+    /* The number of kinds; catalog_key_kind also returns it for a key that is none of them. */
     CATALOG_KEY_RECORD,
     CATALOG_KEY_HEALTH,
     CATALOG_KEY_MAINTENANCE,
-    CATALOG_KEY_KINDS /* also returned for any other key */
+    CATALOG_KEY_KINDS
 };
 extern const char *const catalog_prefixes[CATALOG_KEY_KINDS];
 enum catalog_key_kind catalog_key_kind(struct span key, struct catalog_key_parts *out);
 
-/* A value merged from a provisional write starts with this field: the time from the client's
- * request to the commit. */
+/* The JSON prefix of a value that was accepted without a quorum and committed later. The field
+ * holds the milliseconds from the client's request to the commit. */
 #define CATALOG_LATE "{\"late_ms\":"
 #define CATALOG_AGE_MS_MAX (INT64_C(1) << 48)
 /* Returns the value's late_ms, or 0 if it has none. Sets *rest to the remaining JSON fields and the
@@ -35,7 +36,7 @@ struct catalog_health {
     size_t n_changes;
 };
 
-/* status.c: applies results to a check. now_ms is wall clock time. */
+/* ---- status.c: applying probe results to a check; now_ms is wall clock time ---- */
 
 /* Changes the check's status and appends the old status to the history. */
 void catalog_change_status(struct catalog_check *c, struct catalog_health *h,
@@ -53,7 +54,7 @@ void catalog_health_write(const struct catalog_record *r, const struct catalog_h
                           struct buf *out);
 #define CATALOG_GONE "{\"gone\":true}" /* the value of a tombstone */
 bool catalog_is_tombstone(struct span value);
-/* Stored instead of deleting the key, to keep its revision. */
+/* The value stored when maintenance ends. The key is not deleted, so that it keeps a revision. */
 #define CATALOG_NOT_MAINTAINED "{\"on\":false}"
 void catalog_maintenance_write(struct span reason, struct buf *out);
 /* True if the value turns maintenance on. reason may be NULL. */
@@ -65,11 +66,13 @@ struct catalog_ns {
     struct tree_node node;
     struct span name;
     struct tree services, agents;
-    int64_t newest;  /* highest revision of any instance key */
-    int64_t missing; /* revision of the newest tombstone or hidden instance */
+    int64_t newest; /* highest revision of any instance key */
+    /* Revision reported for services that do not exist: that of the newest tombstone or hidden
+     * instance. */
+    int64_t missing;
     int64_t list;    /* revision of the key that holds the service list hash */
-    uint64_t told;   /* the stored service list hash */
-    uint64_t listed; /* the computed service list hash */
+    uint64_t told;   /* the hash of the service list as last written to the store */
+    uint64_t listed; /* the hash of the service list as computed from the index */
     int64_t buried;  /* revision of the newest tombstone */
 };
 
@@ -92,8 +95,9 @@ struct catalog_heap { /* min-heap by due time */
 
 struct catalog_shadow {
     struct tree_node node;
-    struct catalog_shadow *next; /* next shadow in the owner's list */
-    struct kv_version *version;  /* an empty value means that the key is deleted */
+    /* next overlay value that the same group of provisional writes owns. */
+    struct catalog_shadow *next;
+    struct kv_version *version; /* an empty value means that the key is deleted */
     int64_t late_ms;
 };
 
@@ -108,24 +112,28 @@ struct catalog_overlay {
 struct catalog {
     struct catalog_overlay overlay;
     struct alloc *alloc;
-    struct catalog_probers probers, before; /* the current and the previous assignment */
-    uint64_t self;                          /* this member's ID */
-    int64_t wall_ms;                        /* offset from now_ms to Unix time */
+    /* The current and the previous list of members that run probes. */
+    struct catalog_probers probers, before;
+    uint64_t self;   /* this member's ID */
+    int64_t wall_ms; /* offset from now_ms to Unix time */
     struct catalog_member_node *members;
     size_t n_members;
     struct tree namespaces, tombstones;
     struct catalog_heap dues[2]; /* [0]: TTL timers; [1]: probe timers */
-    int64_t now_ms, floor_ms;    /* see catalog_set_clock and catalog_assume_heartbeat */
-    struct map named;            /* struct catalog_named, by hash */
+    /* The caller's monotonic time, and the heartbeat time assumed for checks that have had none. */
+    int64_t now_ms, floor_ms;
+    /* Secondary index of checks and addresses: hash to a chain of struct catalog_named. */
+    struct map named;
     /* Services changed since the list hashes were last computed. */
     VEC(struct catalog_service *) stale;
-    uint64_t looks;             /* counts the scans of a service's tags */
+    /* Counts the scans of services' tags, so that one scan visits each shared tag set only once. */
+    uint64_t looks;
     struct catalog_tags **tags; /* hash table of shared tag sets */
     size_t n_tags, cap_tags;
     VEC(struct catalog_touch) touched;
-    struct arena told;  /* holds the names in touched */
+    struct arena told;  /* holds the names that the entries of the `touched` array point to */
     struct arena spare; /* scratch memory for parsing one record */
-    uint64_t turn;      /* incremented whenever touched is reset */
+    uint64_t turn;      /* incremented whenever the `touched` array is cleared */
     struct buf at;      /* the next key to scan during a rebuild */
     bool ready, replays;
 };
@@ -145,24 +153,26 @@ void catalog_instance_remove(struct catalog *c, struct catalog_instance *i);
 void catalog_overlay_open(struct catalog *c);
 void catalog_overlay_close(struct catalog *c);
 const struct kv_version *catalog_get(const struct catalog *c, const struct kv *kv, struct span key);
-/* Overrides a key in the overlay and adds the shadow to the owner's list. The index changes only in
- * catalog_shadows_reindex. */
+/* Overrides a key's committed value with an uncommitted value (a shadow), and adds the shadow to
+ * *list. The index does not change until catalog_shadows_reindex is called. */
 struct catalog_shadow *catalog_shadow_set(struct catalog *c, const struct catalog_scope *x,
                                           struct catalog_shadow **list, struct span key,
                                           struct span value);
 void catalog_shadows_reindex(struct catalog *c, const struct kv *kv,
                              const struct catalog_shadow *list);
-/* Removes the listed shadows. Pass a NULL kv if the index is empty or about to be closed. */
+/* Removes the uncommitted values in *list from the overlay. Pass a NULL kv if the index is empty or
+ * about to be closed. */
 void catalog_shadows_drop(struct catalog *c, const struct kv *kv, struct catalog_shadow **list);
 
-/* nodes.c: updates a named agent's address from its own record. r is NULL if it has no record. */
+/* Updates the address of an agent that is identified by a node name from the agent's own record r,
+ * which is NULL if it has none. */
 void catalog_agent_set_address(struct catalog_agent *a, const struct catalog_record *r);
 
-/* plan.c: returns a check's output, truncated to CATALOG_OUTPUT_MAX. */
+/* Returns a check's output, truncated to CATALOG_OUTPUT_MAX bytes. */
 struct span catalog_truncate_output(const struct catalog_scope *x, struct span output);
 
-/* secondary_index.c: indexes, by agent and check ID, the checks whose ID does not contain their
- * instance's ID. */
+/* Adds the instance's checks to the index by agent and check ID. Checks whose ID contains the
+ * instance's ID need no entry. */
 void catalog_check_index_add(struct catalog *c, struct catalog_instance *i,
                              const struct catalog_record *r);
 void catalog_check_index_remove(struct catalog *c, struct catalog_instance *i);
@@ -177,7 +187,7 @@ void catalog_address_set(struct catalog *c, struct catalog_instance *i,
 bool catalog_node_address(struct span name, struct catalog_address *out); /* parses "ip-10-0-0-5" */
 /* Returns NULL if the namespace is unknown. */
 const struct catalog_ns *catalog_ns_named(const struct catalog *c, struct span name);
-/* Like catalog_agent, but ns is already in its key form. */
+/* Finds an agent by its address, or returns NULL. ns must already be escaped as in keys. */
 const struct catalog_agent *catalog_agent_in(const struct catalog *c, struct span ns,
                                              struct span address);
 /* Sets *out to the agent's instances with this ID and returns their count. Concurrent writes can
@@ -185,7 +195,7 @@ const struct catalog_agent *catalog_agent_in(const struct catalog *c, struct spa
 size_t catalog_instances(const struct catalog_agent *a, struct span id,
                          const struct catalog_instance *const **out);
 
-/* expire.c */
+/* ---- expire.c ---- */
 /* This hash must be identical in every build, because it is stored and members must agree on it. */
 uint64_t catalog_hash(struct span s, uint64_t hash);
 void catalog_list_hash_invalidate(struct catalog *c, struct catalog_service *s);
@@ -202,9 +212,10 @@ void catalog_ttls_drop(struct catalog *c, struct catalog_instance *i);
 void catalog_probers_changed(struct catalog *c, const struct kv *kv);
 
 /* members.c */
-/* Adds the members to an index that was just emptied. */
+/* Adds the cluster members to an index that was just emptied. */
 void catalog_members_reindex(struct catalog *c);
-/* Adds the member's built-in instance to its agent, unless a registered one has taken its place. */
+/* Adds a cluster member's built-in "consul" instance to its agent, unless a client has registered
+ * an instance with the same service name and ID there. */
 void catalog_member_instance_add(struct catalog *c, struct catalog_agent *a);
 void catalog_members_close(struct catalog *c);
 

@@ -17,7 +17,8 @@ static bool should_hide(const struct catalog_instance *i, const struct catalog_r
         int64_t after = c->hide_after_ms ? c->hide_after_ms : CATALOG_HIDE_MS;
         int64_t since = c->since_ms ? c->since_ms : kv_updated_ms(i->record);
         after = after < CATALOG_HIDE_MS_MIN ? CATALOG_HIDE_MS_MIN : after;
-        /* A restored etcd-format backup has no timestamps, so the duration is unknown. */
+        /* A record restored from an etcd-format backup has no timestamp, so it is unknown for how
+         * long the check has been critical. */
         if (c->status == CATALOG_CRITICAL && since && now - since >= after)
             return true;
     }
@@ -70,7 +71,7 @@ void catalog_purge_tombstones(const struct catalog_scope *x, struct txn *out)
 
 /* ---- the service list hash: the sum of one hash per service ---- */
 
-/* FNV-1a */
+/* Computes the 64-bit FNV-1a hash of s, continuing from `hash`. */
 uint64_t catalog_hash(struct span s, uint64_t hash)
 {
     for (size_t i = 0; i < s.len; i++)
@@ -104,8 +105,8 @@ static bool set_add(struct set *set, struct arena *arena, uint64_t hash)
     return is_new;
 }
 
-/* Hashes the service's name and the union of its instances' tags. Returns 0 if it has only built-in
- * member instances, because those change without a write. */
+/* Hashes the service's name and the union of its instances' tags. Returns 0 if its only instances
+ * are the built-in ones of cluster members, because those change without a write. */
 static uint64_t service_hash(struct catalog *c, const struct catalog_service *s)
 {
     uint64_t name = catalog_hash(s->key, UINT64_C(0xcbf29ce484222325)), sum = name | 1;

@@ -1,8 +1,8 @@
 /* Protects against mass failure, because a network problem looks like many instances dying at once.
  *
- * An instance that refuses the connection or returns an error fails immediately. For instances that
- * do not respond at all, one member's result may fail a fifth of a service per burst: at least one
- * instance, but never the last. A second member must confirm any further failures. */
+ * An instance that refuses the connection or returns an error fails immediately. During a burst of
+ * timeouts, a single member's probes may mark only a fifth of a service's instances critical: at
+ * least one instance, but never the last. A second member must confirm any further timeouts. */
 #include "core/catalog/catalog_int.h"
 #include "base/check.h"
 
@@ -71,7 +71,8 @@ static bool failed_since(const struct catalog_instance *i, int64_t since_ms, str
     return false;
 }
 
-/* Initializes a burst from the stored recent failures, because a new leader has no burst state. */
+/* Initializes the counts of a burst of timeouts from the failures that were stored recently,
+ * because a new leader does not have the old leader's counts. */
 static void count_recent_failures(struct catalog_guard *g, const struct catalog_service *s,
                                   int64_t wall_ms, struct burst *b)
 {

@@ -74,10 +74,10 @@ void catalog_timer_postpone(struct catalog *c, struct catalog_ttl *t, int64_t un
     schedule(c, t, until_ms);
 }
 
-/* ---- probes: each check has a fixed phase within its interval ---- */
+/* ---- probes: each check is probed at a fixed offset within its interval ---- */
 
-/* Returns the time since the check's last scheduled probe. The phase is based on the wall clock, so
- * a member that takes over the check keeps the same schedule. */
+/* Returns the time since the check's last scheduled probe. The schedule is based on the wall clock,
+ * so it stays the same when another member takes over the check. */
 static int64_t phase_ago(const struct catalog *c, const struct catalog_ttl *t)
 {
     uint64_t phase = (catalog_hash(kv_key(t->instance->record), t->hash) >> 16) % t->ttl_ms;
@@ -147,7 +147,8 @@ static struct catalog_ttl *unlink_timer(struct catalog_instance *i, uint32_t has
     return t;
 }
 
-/* `heard` is true if the record was just written, which counts as a heartbeat. */
+/* Creates or updates the timers of the instance's checks. `heard` is true if the record was just
+ * written, which counts as a heartbeat. */
 void catalog_ttls_set(struct catalog *c, struct catalog_instance *i, const struct catalog_record *r,
                       bool heard)
 {
@@ -330,8 +331,8 @@ static uint32_t index_after(const struct catalog_agent *a, const struct catalog_
     return low;
 }
 
-/* Visits the agent's instances after `behind`, or starts with the agent's own record if `behind` is
- * NULL. Sets *last to the last instance visited. */
+/* Visits the agent's instances that sort after the key `behind`. If that key is NULL, starts with
+ * the agent's own record. Sets *last to the last instance visited. */
 static void visit_agent(struct visit *v, const struct catalog_agent *a,
                         const struct catalog_key_parts *behind,
                         const struct catalog_instance **last)

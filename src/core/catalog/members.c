@@ -22,7 +22,8 @@ static struct span copy(struct catalog *c, struct span s)
     return span_of(p, s.len);
 }
 
-/* The instance "consul" of the service "consul": the built-in one, or one that was registered. */
+/* Returns the agent's instance of the service "consul", which is either built in or registered by a
+ * client, or NULL. */
 static struct catalog_instance *instance_of(struct catalog *c, const struct catalog_agent *a)
 {
     struct catalog_key_parts p = { a->ns->name, SPAN(CATALOG_MEMBERS), a->text,

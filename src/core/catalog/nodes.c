@@ -26,7 +26,8 @@ void catalog_agent_read(const struct catalog_agent *a, struct arena *arena,
         out->address = a->text;
 }
 
-/* A named node gets its address from its own record. */
+/* An agent that is identified by a node name rather than an IP address gets its address from its
+ * own record. */
 void catalog_agent_set_address(struct catalog_agent *a, const struct catalog_record *r)
 {
     if (a->named && !(r && catalog_address_read(r->address, &a->address)))

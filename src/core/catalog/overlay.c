@@ -1,8 +1,8 @@
-/* The overlay holds uncommitted values (shadows) that the index and all planning functions see in
- * place of the store's values.
+/* The overlay holds uncommitted values (shadows). The index and the functions that build write
+ * transactions see them in place of the store's values.
  *
- * A transaction that depends on a shadow compares against an impossible revision, so it cannot
- * commit. */
+ * A transaction that depends on an uncommitted value compares against an impossible revision, so it
+ * cannot commit. */
 #include "base/check.h"
 #include "core/catalog/catalog_int.h"
 
@@ -46,7 +46,7 @@ bool catalog_is_provisional(const struct catalog_instance *i)
     return kv_is_detached(i->record) || kv_is_detached(i->health) || kv_is_detached(i->maintenance);
 }
 
-/* ---- tracking which responses differ ---- */
+/* ---- tracking which responses include uncommitted values ---- */
 
 #define ALL_SERVICES SPAN("/") /* stands for the whole namespace; no service has this key */
 

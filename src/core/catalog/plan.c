@@ -25,7 +25,9 @@ static void delete_if_present(struct txn *t, struct span key, const struct kv_ve
         txn_delete(t, key, SPAN_NONE);
 }
 
-/* True if one more instance and the final step fit. Each compares and writes at most three keys. */
+/* True if the transaction can still hold the changes to two instances: one more instance that is
+ * affected, and the instance that the request names. Each needs at most three compares and three
+ * writes. */
 static bool txn_has_capacity(const struct txn *t)
 {
     return t->n_ops + 6 <= TXN_MAX && t->n_compares + 6 <= TXN_MAX;
@@ -34,7 +36,7 @@ static bool txn_has_capacity(const struct txn *t)
 /* ---- an instance that is being changed ---- */
 
 struct draft {
-    struct span key[3]; /* record, health, maintenance */
+    struct span key[3]; /* the instance's record, health and maintenance keys */
     const struct kv_version *was[3];
     bool there; /* true if the instance is registered */
     struct catalog_record r;
@@ -55,7 +57,7 @@ static void open_draft(const struct catalog_scope *x, struct span service, struc
         catalog_health_read(kv_value(d->was[HEALTH]), x->arena, &d->r, &d->h);
 }
 
-/* Loads the instance into the draft, with capacity for one more check. */
+/* Loads the instance into the working copy d, with capacity for one more check. */
 static void open_instance(const struct catalog_scope *x, const struct catalog_instance *i,
                           struct draft *d)
 {
@@ -97,8 +99,8 @@ static bool stored_equals(const struct kv_version *was, struct span now)
     return was && catalog_value_equal(kv_value(was), now);
 }
 
-/* Writes the keys that changed. Both the record and the health key are guarded, because each new
- * value depends on both. */
+/* Writes the keys that changed. The transaction compares the revisions of both the record and the
+ * health key, because each new value depends on both. */
 static enum err save(const struct catalog_scope *x, const struct draft *d, struct txn *p)
 {
     struct span record = encode_draft(x, d, RECORD), health = encode_draft(x, d, HEALTH);
@@ -155,7 +157,7 @@ static bool has_content(const struct catalog_record *r)
     return r->n_checks || r->address.len || r->n_meta || r->n_more;
 }
 
-/* An agent's own record is deleted once it has no content. */
+/* Writes the changed instance. A host's own record is deleted once it has no content. */
 static enum err save_instance(const struct catalog_scope *x, const struct catalog_instance *i,
                               const struct draft *d, struct txn *p)
 {
@@ -165,7 +167,8 @@ static enum err save_instance(const struct catalog_scope *x, const struct catalo
     return ERR_OK;
 }
 
-/* Returns the instance that owns the check, or NULL if there is none or its ID is id. */
+/* Returns the instance that owns the check, or NULL if there is none or if the owner is the
+ * instance `id` itself. */
 static const struct catalog_instance *other_check_owner(const struct catalog_scope *x,
                                                         struct span check, struct span id)
 {
@@ -176,14 +179,14 @@ static const struct catalog_instance *other_check_owner(const struct catalog_sco
     return i && !span_equal(catalog_id(i), id) ? i : NULL;
 }
 
-/* The instances that lose a check to the instance being registered. */
+/* The instances that own a check ID which the instance being registered takes over. */
 struct previous_owners {
     const struct catalog_instance *items[CATALOG_CHECKS_MAX + 1];
     size_t n;
 };
 
-/* If another instance owns the check, copies the check's results and adds that instance to
- * others. */
+/* If another instance owns a check with this ID, copies that check's results into c and adds the
+ * instance to the list `others`. */
 static void adopt_check(const struct catalog_scope *x, struct span id, struct catalog_check *c,
                         struct previous_owners *others)
 {
@@ -329,7 +332,7 @@ enum err catalog_register_overwrite(const struct catalog_scope *x, struct span i
     apply_statuses(x, &old, &d);
     enum err e = deregister_duplicates(x, service, id, out);
     for (size_t i = 0; i < r->n_checks; i++) {
-        /* A copy: the previous owner's results are discarded. */
+        /* Pass a copy of the check, so that the results of its previous owner are discarded. */
         struct catalog_check found = r->checks[i];
         adopt_check(x, id, &found, &others);
     }
@@ -377,8 +380,8 @@ enum err catalog_move(const struct catalog_scope *x, const struct catalog_instan
     return ERR_OK;
 }
 
-/* Loads the instance into the draft. For the agent itself, starts an empty record if none
- * exists. */
+/* Loads the instance into the working copy d. An empty id means the host itself, for which an empty
+ * record is started if none exists. */
 static enum err open_target(const struct catalog_scope *x, struct span id, struct draft *d)
 {
     const struct catalog_instance *i = find_instance(x, id);
@@ -523,7 +526,9 @@ enum err catalog_check_probed(const struct catalog_scope *x, const struct catalo
     bool fails = r->status == CATALOG_CRITICAL, was_out = c->status == CATALOG_CRITICAL;
     int64_t alive = d.h.alive ? d.h.alive : catalog_modified(i);
     if (d.h.hidden && was_out && !fails && catalog_has_successor(x->catalog, i, alive)) {
-        write_tombstone(out, &d); /* The response came from the new owner of the address. */
+        /* A newer instance now has this address and answered the probe, so deregister the old
+         * one. */
+        write_tombstone(out, &d);
         return ERR_OK;
     }
     catalog_apply_result(c, &d.h, &found, x->now_ms, x->arena);

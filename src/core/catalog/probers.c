@@ -3,7 +3,7 @@
 #include <stdio.h>
 #include "wire/jdoc/jdoc.h"
 
-/* ---- the key: {"members":[{"id":"8e9e05c52164694d","address":"10.0.0.1","asks":true}]} ---- */
+/* ---- the stored list of probing members, in JSON with "id", "address" and "asks" ---- */
 
 struct span catalog_member_text(uint64_t id, char out[CATALOG_MEMBER_TEXT])
 {
@@ -86,7 +86,7 @@ void catalog_set_member_id(struct catalog *c, uint64_t member)
     c->self = member;
 }
 
-/* ---- assignment ---- */
+/* ---- assigning instances to probing members ---- */
 
 /* The finalizer of splitmix64, which maps similar IDs to very different numbers. */
 static uint64_t mix(uint64_t x)

@@ -114,8 +114,8 @@ static int64_t period_of(const struct catalog_write *w)
 }
 
 /* Removes the older entries that are superseded by the entry at index `at`. The first registration
- * stays, because later entries need the instance. A stamped entry also stays, because its proposal
- * may still commit. */
+ * stays, because later entries need the instance. An entry that was also proposed to Raft (stamp is
+ * set) stays, because that proposal may still commit. */
 static void supersede(struct provisional *p, struct provisional_group *g, size_t at)
 {
     const struct provisional_entry *e = g->entries.items[at];
@@ -140,8 +140,8 @@ static bool is_full(const struct provisional *p, const struct provisional_group 
     return p->stats.entries >= PROVISIONAL_ENTRIES_MAX || p->stats.bytes >= PROVISIONAL_BYTES_MAX;
 }
 
-/* True if the group already has this entry. If only the local copy's age is an estimate, removes
- * that copy and returns false. */
+/* True if the group already has this entry. If the local copy's age is an estimate and the new
+ * copy's age is exact, removes the local copy and returns false. */
 static bool is_known(struct provisional *p, struct provisional_group *g,
                      const struct provisional_entry *head)
 {
@@ -214,7 +214,8 @@ enum err provisional_add(struct provisional *p, const struct catalog_write *w,
     const struct catalog_instance *i = catalog_at(p->catalog, &b.place);
     if (w->op == CATALOG_CHECK_UPDATE) /* longer output would only fill the journal */
         b.write.text = utf8_prefix(w->text, CATALOG_OUTPUT_MAX);
-    /* A registration ends only a maintenance that was visible when it was accepted. */
+    /* A registration ends maintenance only if the instance was already in maintenance when the
+     * registration was accepted. */
     if (w->op == CATALOG_REGISTER)
         b.write.on = i && i->own == CATALOG_MAINTENANCE;
     return add(p, (struct provisional_entry){ .accepted_ms = o->accepted_ms, .stamp = o->stamp },
@@ -243,7 +244,8 @@ void provisional_on_heartbeat(struct provisional *p, const struct catalog_instan
     if (!g)
         return;
     g->alive_ms = p->now.clock_ms;
-    for (size_t k = g->entries.n; k-- > 0;) /* A heartbeat overrides a port probe. */
+    /* A heartbeat overrides the result of probing the instance's port. */
+    for (size_t k = g->entries.n; k-- > 0;)
         if (g->entries.items[k]->verdict && provisional_body(p, g->entries.items[k]).write.on)
             provisional_remove(p, g, k);
 }
@@ -283,7 +285,7 @@ void provisional_on_probe_result(struct provisional *p, const struct catalog_ins
     struct provisional_group *g = provisional_group(p, &b.place);
     const struct provisional_entry *old = find_verdict(g, slot_of(&b.write), &at);
     struct provisional_entry head = { .verdict = true, .accepted_ms = p->now.clock_ms };
-    /* An open port does not replace a heartbeat. */
+    /* A successful probe of the port does not make up for a missing heartbeat. */
     bool open_port = f->look && f->status != CATALOG_CRITICAL;
     if (open_port || f->status == c->status) {
         if (old && (open_port || old->failures))
@@ -347,7 +349,8 @@ struct provisional *provisional_open(struct catalog *c, uint64_t random)
     p->alloc = c->alloc;
     p->groups.type = &groups;
     p->prng.state = random;
-    /* A random start avoids repeating the response indexes from before a restart. */
+    /* The change counter starts at a random value, so that blocking-query indexes from before a
+     * restart are not repeated. */
     c->overlay.changes = prng_below(&p->prng, 1 << 20);
     map_open(&p->arrivals, p->alloc);
     buf_open(&p->round, p->alloc);

@@ -15,30 +15,32 @@ enum {
     PROVISIONAL_ENTRIES_MAX = 50000,
     PROVISIONAL_BYTES_MAX = 32 << 20,
     PROVISIONAL_GROUP_MAX = 80,  /* entries per instance */
-    PROVISIONAL_ROUND_MAX = 500, /* entries merged in one round */
+    PROVISIONAL_ROUND_MAX = 500, /* maximum number of entries merged in one batch */
 };
 
 struct provisional;
 
 struct provisional_now {
-    const struct kv *kv; /* NULL while the catalog is not ready */
+    const struct kv *kv; /* the committed store; NULL while the catalog is not ready */
     int64_t clock_ms;    /* monotonic, and keeps running during suspend */
     int64_t wall_ms;
 };
 
 /* The returned object must be closed before the catalog. */
-struct provisional *provisional_open(struct catalog *c, uint64_t random);
+struct provisional *provisional_open(struct catalog *c, uint64_t random_seed);
 void provisional_close(struct provisional *p);
 /* Sets the store and the clocks. Call it before any other function. */
 void provisional_set_now(struct provisional *p, struct provisional_now now);
 /* Sets this member's 1-based position in the member list. */
-void provisional_set_member_number(struct provisional *p, uint8_t place);
+void provisional_set_member_number(struct provisional *p, uint8_t member_number);
 
 struct provisional_stats {
-    size_t entries, bytes; /* excluding verdicts (local probe results) */
+    /* Count and size of the client writes; local probe results are not included. */
+    size_t entries, bytes;
     size_t groups;
-    uint64_t newest; /* number of the entry added last */
-    uint64_t merges; /* number of group merges completed */
+    uint64_t newest; /* sequence number of the entry that was added last */
+    /* Number of times that an instance's pending writes have been merged into the store. */
+    uint64_t merges;
 };
 const struct provisional_stats *provisional_stats(const struct provisional *p);
 
@@ -46,37 +48,40 @@ const struct provisional_stats *provisional_stats(const struct provisional *p);
 
 struct provisional_origin {
     struct span author;
-    int64_t accepted_ms; /* on the same clock as clock_ms */
-    int64_t stamp; /* wall clock time of the command that proposed this write; 0 if not proposed */
+    /* When this member accepted the write, on the monotonic clock of provisional_now. */
+    int64_t accepted_ms;
+    /* Wall clock time of the Raft command that proposed this write; 0 if it was not proposed. */
+    int64_t stamp;
 };
 /* Adds a client write. Returns ERR_JOURNAL_FULL if a limit is reached. */
 enum err provisional_add(struct provisional *p, const struct catalog_write *w,
                          const struct provisional_origin *o) MUST_CHECK;
-/* True if the write's instance already has entries. */
+/* True if the instance that this write refers to already has provisional writes pending. */
 bool provisional_has_entries(struct provisional *p, const struct catalog_write *w);
 /* Records a heartbeat or a passed check for the instance. Does not update the index. */
 void provisional_on_heartbeat(struct provisional *p, const struct catalog_instance *i);
-/* Records a verdict: a probe result of a member without a leader. A verdict is visible locally but
- * never stored, copied or merged. A failure counts only from the second consecutive one, and only
- * if trusted is set. */
+/* Records a probe result obtained while this member has no leader. Such a result (a verdict) is
+ * visible only on this member and is never stored, copied or merged. A failure counts only from the
+ * second consecutive one, and only if trusted is set. */
 void provisional_on_probe_result(struct provisional *p, const struct catalog_instance *i,
                                  const struct catalog_report *f, bool trusted);
 
 /* ---- tracking the committed state ---- */
 
-/* Call after catalog_changed. `fresh` is true if the command was just committed rather than
- * replayed. Appends to `ages` the write ages that only this member knows, to be sent to the
- * others. */
+/* Updates the pending writes after a commit; call it after catalog_changed. just_committed is false
+ * if the command is being replayed. For committed writes that this member accepted, appends to
+ * `ages` how long ago it accepted them, to be sent to the other members. */
 void provisional_changed(struct provisional *p, const struct kv_change *changes, size_t n,
-                         bool fresh, struct buf *ages);
+                         bool just_committed, struct buf *ages);
 void provisional_rebuild(struct provisional *p); /* call after catalog_rebuild */
-/* Updates the catalog to reflect the entries. Drops all verdicts if there is a leader. */
+/* Updates the catalog to show the pending writes. Drops all local probe results if there is a
+ * leader. */
 void provisional_update_catalog(struct provisional *p, bool has_leader);
 
 /* ---- encoding of entries, for the journal and for other members ---- */
 
-/* Appends the entries numbered above `after`, up to about max_bytes. Returns the value of `after`
- * for the next call. */
+/* Encodes the entries whose sequence number exceeds `after`, up to about max_bytes. Returns the
+ * value of `after` for the next call. */
 uint64_t provisional_save(const struct provisional *p, uint64_t after, size_t max_bytes,
                           struct buf *out);
 /* Adds the encoded entries that are not known yet. since_ms is the time since they were saved, and
@@ -85,27 +90,28 @@ uint64_t provisional_save(const struct provisional *p, uint64_t after, size_t ma
 enum err provisional_load(struct provisional *p, struct span in, int64_t since_ms,
                           bool estimated) MUST_CHECK;
 
-/* ---- ages of committed versions ---- */
+/* ---- ages of committed versions: how long ago the client write behind each was accepted ---- */
 
-/* Records when a write was accepted that has now committed or changed nothing. If out is not NULL,
- * appends the write's age for other members. */
+/* Records the time at which a client's write was accepted, once the write has committed or turned
+ * out to change nothing. If out is not NULL, appends the write's age for other members. */
 void provisional_confirm(struct provisional *p, enum catalog_op op,
                          const struct catalog_key_parts *at, int64_t accepted_ms, struct buf *out);
-/* Starts a round of merges. Appends a request for the ages of the committed versions that the
- * round's entries compete with. */
+/* Selects the next batch of pending writes to merge. Appends a request that asks other members for
+ * the ages of the committed versions that those writes conflict with. */
 void provisional_ages_request(struct provisional *p, struct buf *out);
-void provisional_ages_respond(const struct provisional *p, struct span question, struct buf *out);
-void provisional_ages_receive(struct provisional *p, struct span answer);
+void provisional_ages_respond(const struct provisional *p, struct span request, struct buf *out);
+void provisional_ages_receive(struct provisional *p, struct span response);
 
 /* ---- merging ---- */
 
 struct provisional_merge {
     struct span group, author;
-    uint64_t newest; /* the merge covers the group's entries up to this number */
+    uint64_t newest; /* the merge covers the instance's pending writes up to this sequence number */
     size_t losers;
     struct txn txn; /* has no operations if nothing needs to be written */
 };
-/* Plans the merge of the round's next group in the arena. Returns false if no group is left. */
+/* Builds the transaction that merges the next instance's pending writes in the current batch.
+ * Returns false if the batch is finished. */
 bool provisional_merge_next(struct provisional *p, struct arena *arena,
                             struct provisional_merge *out);
 /* Removes the merged entries. Call it after the transaction was applied, or if it was empty. */

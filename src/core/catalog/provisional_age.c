@@ -1,13 +1,14 @@
 /* Tracks when the client write behind each committed version was accepted.
  *
- * A member that applies a fresh command uses the current time minus the version's late_ms. That is
- * an estimate, because a proposal may commit long after it was made. Only the member that accepted
- * the write has the exact time. That member also records writes that changed nothing, which make
- * the version younger. */
+ * A member that applies a newly committed command uses the current time minus the delay stored in
+ * the value (late_ms). That is an estimate, because a proposal may commit long after it was made.
+ * Only the member that accepted the write has the exact time. That member also records writes that
+ * changed nothing, which move the version's time forward. */
 #include "base/take.h"
 #include "core/catalog/provisional_int.h"
 
-#define BIAS (INT64_C(1) << 56) /* Times are stored as map pointers, which must not be NULL. */
+/* Added to times, because they are stored as pointers in a map and must not be NULL. */
+#define BIAS (INT64_C(1) << 56)
 
 static uint64_t version_id(struct span key, int64_t revision)
 {
@@ -120,8 +121,9 @@ static bool same_but_checks(struct provisional *p, const struct kv_change *c)
     return same;
 }
 
-/* If the version results from an entry's original proposal, removes that entry and treats the later
- * entries as having seen this version. */
+/* If the committed version results from the Raft proposal of one of the pending entries, removes
+ * that entry. The later entries then count as written on top of this version, so they do not
+ * conflict with it. */
 static void match_own_proposal(struct provisional *p, struct provisional_group *g,
                                const struct kv_version *v, struct provisional_arrival *a)
 {

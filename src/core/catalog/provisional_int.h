@@ -9,19 +9,24 @@
 enum provisional_fate { PROVISIONAL_WINS, PROVISIONAL_LOSES, PROVISIONAL_WAITS };
 
 struct provisional_entry {
-    struct provisional_entry *before, *after; /* list by number of all entries except verdicts */
-    uint64_t id;                              /* the same on every member */
-    uint64_t number;                          /* sequence number, local to this member */
-    uint64_t slot;       /* a newer entry with the same slot supersedes this entry */
-    int64_t accepted_ms; /* on this member's clock */
+    /* Links all entries, except local probe results, in order of sequence number. */
+    struct provisional_entry *before, *after;
+    uint64_t id;     /* random ID that identifies this entry on every member */
+    uint64_t number; /* sequence number, local to this member */
+    /* Hash of the operation and its check IDs; a newer entry with an equal hash supersedes this
+     * one. */
+    uint64_t slot;
+    int64_t accepted_ms; /* when the write was accepted, on this member's monotonic clock */
     int64_t seen;        /* revision of the entry's key when the write was accepted */
     int64_t stamp;
-    int64_t period_ms; /* REGISTER: the longest TTL or interval of its checks */
+    int64_t period_ms; /* for a registration: the longest TTL or probe interval of its checks */
     enum catalog_op op;
     enum provisional_fate fate;
-    bool estimated; /* the age is based on the wall clock, because of a restart */
+    /* True if accepted_ms is only an estimate from the wall clock, because of a restart. */
+    bool estimated;
     bool verdict;
-    uint16_t failures; /* consecutive failures of a verdict that does not count yet */
+    /* For a local probe result: consecutive failures that have not changed the status yet. */
+    uint16_t failures;
     size_t size;
     uint8_t body[];
 };
@@ -38,7 +43,7 @@ struct provisional_group {
     struct catalog_shadow *shadows;
     int64_t alive_ms;   /* time of the last heartbeat or passed check */
     int64_t waiting_ms; /* when the merge started to wait for a heartbeat */
-    /* Wall and monotonic time at which the last merge was planned. */
+    /* Wall clock time and monotonic time at which the last merge transaction was built. */
     int64_t merge_stamp, merged_ms;
     bool stale; /* the catalog does not reflect the current entries */
     size_t size;
@@ -52,23 +57,26 @@ struct provisional {
     struct provisional_stats stats;
     struct tree groups;
     struct provisional_entry *last;
-    struct map arrivals; /* see provisional_age.c */
-    struct buf round;    /* names of the groups to merge */
+    /* For each committed version, when the client write behind it was accepted. */
+    struct map arrivals;
+    struct buf round; /* names of the groups (one per instance) in the current batch of merges */
     size_t round_at;
     struct prng prng;
-    struct arena scratch; /* valid during one public call */
+    /* Temporary memory, valid during one call of a function in provisional.h. */
+    struct arena scratch;
 };
 
 /* provisional.c */
 struct provisional_group *provisional_group(struct provisional *p,
                                             const struct catalog_key_parts *at);
-/* Adds a copy of head with this body. */
+/* Adds an entry with the fields of `head` and a copy of the encoded write `body`. */
 enum err provisional_insert(struct provisional *p, struct provisional_entry head,
                             struct span body) MUST_CHECK;
 void provisional_remove(struct provisional *p, struct provisional_group *g, size_t at);
-/* Updates the catalog to reflect the group. Frees the group if it is empty. */
+/* Updates the catalog to show one instance's pending writes. Frees the group if it has none. */
 void provisional_update_group(struct provisional *p, struct provisional_group *g);
-/* Returns the key that a write competes for. */
+/* Returns the store key that an operation writes, and on which it may conflict with a committed
+ * write. */
 struct span provisional_key(enum catalog_op op, const struct catalog_key_parts *at,
                             struct arena *arena);
 /* Returns the key's committed revision, or 0 if the key is absent. */
@@ -90,7 +98,9 @@ struct provisional_arrival {
 struct provisional_arrival provisional_arrival(const struct provisional *p, struct span key,
                                                int64_t revision);
 
-/* provisional_merge.c: applies the group's entries to the overlay; only the winners if merging. */
+/* Applies one instance's pending writes to the catalog's overlay. If merging is set, applies only
+ * the writes that win against the committed state. */
 void provisional_replay(struct provisional *p, struct provisional_group *g, bool merging);
-/* True if the group can be merged; false while it waits for a heartbeat or passed check. */
+/* True if the instance's pending writes can be merged now; false while they wait for a heartbeat or
+ * a passed check. */
 bool provisional_is_due(const struct provisional *p, const struct provisional_group *g);

@@ -5,7 +5,7 @@
 
 enum { GRACE_MS = 5000 }; /* added to two check periods when waiting for a heartbeat */
 
-/* ---- the rules ---- */
+/* ---- conflict resolution ---- */
 
 static enum provisional_fate fate_by_heartbeat(const struct provisional *p,
                                                const struct provisional_group *g,
@@ -19,8 +19,9 @@ static enum provisional_fate fate_by_heartbeat(const struct provisional *p,
     return over ? PROVISIONAL_LOSES : PROVISIONAL_WAITS;
 }
 
-/* Decides the entry's fate against the committed version of key. Sets *sure if the entry loses
- * whatever age another member may report. */
+/* Decides whether the entry wins, loses or must wait in a conflict with the committed version of
+ * key. Sets *sure if the entry loses regardless of what other members report about that version's
+ * age. */
 static enum provisional_fate compete(const struct provisional *p, const struct provisional_group *g,
                                      const struct provisional_entry *e, struct span key, bool *sure)
 {
@@ -40,8 +41,9 @@ static enum provisional_fate compete(const struct provisional *p, const struct p
     return unchanged ? PROVISIONAL_WINS : PROVISIONAL_LOSES;
 }
 
-/* Decides the fate of all entries and returns true if the group must wait for a heartbeat. Before
- * the merge, an entry stays visible unless it has certainly lost. */
+/* Decides for each entry whether it wins against the committed state, and returns true if the group
+ * must wait for a heartbeat. Until the merge, an entry stays visible unless it has certainly
+ * lost. */
 static bool decide(struct provisional *p, struct provisional_group *g, bool merging)
 {
     bool registered = false, waits = false, sure;
@@ -92,8 +94,8 @@ static struct catalog_scope scope_of(struct provisional *p, const struct provisi
                                    .arena = &p->scratch };
 }
 
-/* Copies the transaction's writes into the overlay. A group changes only its own instance's
- * keys. */
+/* Copies the transaction's writes into the overlay, skipping the keys of other instances than the
+ * group's own. */
 static void apply_to_overlay(struct provisional *p, struct provisional_group *g,
                              const struct catalog_scope *x, const struct catalog_write *w,
                              const struct txn *t)
@@ -110,8 +112,8 @@ static void apply_to_overlay(struct provisional *p, struct provisional_group *g,
     }
 }
 
-/* Rewrites a winner's key even if the value is unchanged, so that older entries on other members
- * lose to it. */
+/* Rewrites the key of an entry that won its conflict, even if the value is unchanged, so that older
+ * entries on other members lose to it. */
 static void rewrite_winner(struct provisional *p, struct provisional_group *g,
                            const struct catalog_scope *x, const struct provisional_entry *e,
                            struct span key)

@@ -56,8 +56,8 @@ static bool number_of(const struct jdoc *object, const char *name, int64_t absen
     return !v || (jdoc_count(v, out) && *out <= max);
 }
 
-/* A record written through etcd's API may hold any number. Times are capped at about 4,000 years,
- * so that sums of them cannot overflow. */
+/* Reads a time in milliseconds. It is capped at about 4,000 years so that sums cannot overflow,
+ * because a record written through etcd's API may hold any number. */
 static bool time_of(const struct jdoc *object, const char *name, int64_t *out)
 {
     const int64_t max_ms = INT64_C(1) << 47;

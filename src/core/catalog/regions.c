@@ -1,5 +1,5 @@
-/* Publishes this region's services as pieces, mirrors the pieces of other regions, and chooses a
- * region for failover. */
+/* Publishes this region's services in keys of about 64 instances each (pieces), keeps local copies
+ * of the catalogs that other regions publish, and chooses a region for failover. */
 #include "core/catalog/regions.h"
 #include "base/check.h"
 #include "base/crc.h"
@@ -62,9 +62,10 @@ static void write_instance(const struct catalog_instance *i, struct arena *scrat
     buf_close(&record);
 }
 
-/* Returns the number of pieces, or 0 if the service has no instance. It is a power of two and never
- * shrinks while the service exists. Instances therefore move only to higher pieces, which are
- * written first, so no instance is ever missing in between. */
+/* Returns the number of keys (pieces) over which the service is published, or 0 if it has no
+ * instance. The number is a power of two and never shrinks while the service exists. Instances
+ * therefore move only to higher-numbered pieces, which are written first, so no instance is ever
+ * missing in between. */
 static uint32_t count_pieces(const struct catalog_service *s, const struct kv *kv,
                              const struct catalog_piece *of, struct arena *arena)
 {
@@ -146,7 +147,8 @@ void catalog_mirror_close(struct catalog_mirror *m)
 }
 
 struct entry {
-    struct span key, record; /* key is the record's key in the mirror's store */
+    /* key is the record's key in the local copy of the remote region's catalog. */
+    struct span key, record;
     uint8_t status;
 };
 
@@ -165,8 +167,8 @@ static bool next_entry(struct take *f, const struct catalog_piece *p, struct ent
     return !f->bad && id.len;
 }
 
-/* Stores an instance with a single check that carries its health in its own region. The key's lease
- * field is reused to record which piece delivered the instance. */
+/* Stores a remote instance with a single check that carries its health in its own region. The key's
+ * lease field is reused to record which published key (piece) delivered the instance. */
 static void put_entry(struct kv *kv, const struct entry *e, int64_t piece, struct arena *arena)
 {
     struct catalog_check check = { .id = SPAN("region"), .name = SPAN("Health in its region") };
@@ -197,7 +199,8 @@ void catalog_mirror_apply(struct catalog_mirror *m, const struct catalog_piece *
     const struct kv_change *changes;
     struct entry e;
     size_t n;
-    /* Revisions follow those of the real store, so that members agree on Consul's indexes. */
+    /* The copy's revisions follow those of the replicated store, so that all members report the
+     * same X-Consul-Index. */
     CHECK(behind <= 0 || kv_skip(m->kv, behind) == ERR_OK);
     int64_t old = kv_revision(m->kv);
     kv_begin(m->kv, 0, SPAN(""));

@@ -13,9 +13,12 @@
 #define CATALOG_PIECES "confman/catalog/"
 
 enum {
-    CATALOG_PIECE_INSTANCES = 64,   /* limit on the average instances per piece */
-    CATALOG_PIECE_BYTES = 64 << 10, /* limit on the average size of a piece */
-    CATALOG_PIECES_MAX = 1 << 16,   /* pieces per service */
+    /* Limit on the average number of instances in one published key (piece) of a service. */
+    CATALOG_PIECE_INSTANCES = 64,
+    /* Limit on the average size of one published key (piece) of a service. */
+    CATALOG_PIECE_BYTES = 64 << 10,
+    /* Limit on the number of keys (pieces) over which one service is published. */
+    CATALOG_PIECES_MAX = 1 << 16,
     /* Responses about a region that has been silent for longer report the age of the data. */
     CATALOG_AWAY_MS = 3000,
 };
@@ -28,8 +31,9 @@ struct catalog_piece {
 };
 bool catalog_piece_key_read(struct span key, struct catalog_piece *out);
 
-/* Sets *out to the puts and deletes that update a service's published pieces, in the order in which
- * they must be written, and returns their count. of->number is ignored. */
+/* Sets *out to the puts and deletes that update the keys (pieces) in which a service is published
+ * to other regions, in the order in which they must be written. Returns their count. of->number is
+ * ignored. */
 size_t catalog_publish(const struct catalog *c, const struct kv *kv, const struct catalog_piece *of,
                        struct arena *arena, struct kv_op **out);
 
@@ -41,8 +45,9 @@ struct catalog_mirror {
 };
 void catalog_mirror_open(struct catalog_mirror *m, struct alloc *alloc);
 void catalog_mirror_close(struct catalog_mirror *m);
-/* Applies the change of a piece from `before` to `now` at the given revision; either value may be
- * empty. Malformed instances are skipped. Afterwards catalog_touched reports what changed. */
+/* Updates the local copy of a remote region's catalog after one of that region's published keys
+ * changed from `before` to `now` at the given revision. Either value may be empty. Malformed
+ * instances are skipped. Afterwards catalog_touched reports what changed. */
 void catalog_mirror_apply(struct catalog_mirror *m, const struct catalog_piece *p,
                           struct span before, struct span now, int64_t revision,
                           struct arena *arena);
@@ -62,15 +67,14 @@ struct catalog_regions {
     size_t n;
     bool avoided; /* the local region should receive no traffic */
     bool degraded;
-    bool unsettled; /* some region's avoided flag changed recently */
+    bool unsettled; /* true if traffic was recently turned off or on for some region */
 };
 
-/* Returns the remote region with this name, or NULL. r may be NULL, here and in
- * catalog_failover. */
+/* Returns the remote region with this name, or NULL. r may be NULL. */
 const struct catalog_region *catalog_region_named(const struct catalog_regions *r,
                                                   struct span name);
 /* Returns the first remote region that has a healthy instance with all these tags. Returns NULL if
- * the local region has such an instance, or if no region does. */
+ * the local region has such an instance, if no region does, or if r is NULL. */
 const struct catalog_region *catalog_failover(const struct catalog *here,
                                               const struct catalog_regions *r, struct span ns,
                                               struct span name, const struct span *tags,
@@ -88,14 +92,15 @@ enum catalog_fit {
 struct catalog_region_query {
     const struct catalog *here;
     const struct catalog_regions *regions;
-    /* In the default namespace. If service is empty, only the state of the regions matters. */
+    /* The service is looked up in the default namespace. If its name is empty, only the state of
+     * the regions matters. */
     struct span service, tag;
 };
 struct catalog_choice {
     enum catalog_fit fit;
     struct span region;
-    const struct catalog_service *service; /* may be NULL */
+    const struct catalog_service *service; /* the service in the chosen region, or NULL */
 };
-/* Returns the best fit among the named regions; the first region wins a tie. */
+/* Returns the named region that can serve the query best; the first region wins a tie. */
 struct catalog_choice catalog_choose_region(const struct catalog_region_query *w,
                                             const struct span *names, size_t n);

@@ -125,7 +125,8 @@ const struct catalog_instance *catalog_at_address(const struct catalog *c, struc
             continue;
         if (i->service)
             return i;
-        found = i; /* A named node, which counts only if no service has its address. */
+        /* A host's own record is returned only if no service instance has the address. */
+        found = i;
     }
     return found;
 }

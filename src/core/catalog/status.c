@@ -1,7 +1,8 @@
 /* Applies probe results to a check, with thresholds and flap damping.
  *
  * A check that became critical DAMP_FALLS times within DAMP_WITHIN_MS must pass for DAMP_MS before
- * it counts as passing. The delay doubles with each further failure. Only recovery is delayed. */
+ * it counts as passing. The delay doubles with each further failure. Failures themselves are never
+ * delayed by damping. */
 #include "core/catalog/catalog_int.h"
 #include "base/backoff.h"
 #include "base/text.h"
