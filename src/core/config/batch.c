@@ -3,7 +3,8 @@
 #include "base/check.h"
 #include "core/config/config_int.h"
 
-/* A transaction could hold more changes, but it would delay other requests for longer. */
+/* Maximum changes per step. A transaction could hold more, but would delay other requests for
+ * longer. */
 enum { STEP_CHANGES = 40 };
 enum { FORMAT = 1, DELETES = 0xff, ID_DIGITS = 10, STEP_DIGITS = 6 };
 
@@ -13,7 +14,8 @@ static const char *const places[] = {
     [BATCH_HEAD] = "head/", [BATCH_OPEN] = "open/", [BATCH_DONE_KEYS] = "done/"
 };
 
-/* If step < 0, the key ends with the id, followed by a slash unless it is a head key. */
+/* Returns the key of one step of a batch. If step < 0, the key ends with the batch id, followed by
+ * a slash unless it is the key of the batch's head record. */
 static struct span key_of(enum batch_place place, int64_t id, int64_t step, struct arena *arena)
 {
     struct buf b;
@@ -285,7 +287,7 @@ bool batch_apply_step_txn(const struct batch *b, const struct kv_version *next, 
         buf_u8(&done, x.deletes);
         buf_sized(&done, x.key);
     }
-    uint8_t *other = arena_alloc(arena, key.len); /* the "done" key of the same step */
+    uint8_t *other = arena_alloc(arena, key.len); /* the key that records this step as done */
     memcpy(other, key.data, key.len);
     memcpy(other + all.len, places[BATCH_DONE_KEYS], strlen(places[BATCH_DONE_KEYS]));
     ops[n_ops++] = (struct kv_op){ .type = KV_OP_DELETE, .del = { .key = key } };

@@ -65,8 +65,8 @@ struct kv_op change_log_put(struct span key, struct span why, struct arena *aren
     return (struct kv_op){ .type = KV_OP_PUT, .put = log };
 }
 
-/* A key that exceeds KEYS_BUFFER_BYTES is too long to be one of ours, so it never had a change
- * log. */
+/* A key whose change log key would exceed KEYS_BUFFER_BYTES is too long to be a config or flag, so
+ * it has no change log. */
 struct span change_log_of(const struct kv *kv, const struct kv_version *v)
 {
     uint8_t room[KEYS_BUFFER_BYTES];

@@ -21,7 +21,7 @@ struct validator {
     struct guard_counts deleted;
     struct resolving resolving;
     struct read_set seen; /* keys read while resolving references */
-    struct arena kept;    /* memory for `cycles`, which is opened on first use */
+    struct arena kept;    /* memory for the cycle finder, which is created on first use */
     struct cycles *cycles;
     struct dangling dangling;
 };
@@ -47,7 +47,7 @@ static void add_error(struct validator *c, enum err e, const struct config_fault
 /* ---- validating values against schemas ---- */
 
 struct config {
-    struct span full, environment, key; /* full is the complete key in the store */
+    struct span full, environment, key; /* `full` is the complete key in the store */
     struct span value;
     uint8_t type;
     struct jdoc *tree; /* NULL until the value is parsed */
@@ -105,8 +105,8 @@ static bool check_schema_match(struct validator *c, struct config *config, struc
     return e != ERR_SCHEMA_STEPS && !c->faults->more;
 }
 
-/* A reference cycle may exist only in an environment that inherits the config, so those are checked
- * too. */
+/* Checks for reference cycles, also in every environment that inherits the config, because a cycle
+ * may exist only there. */
 static bool check_cycles(struct validator *c, const struct config *config)
 {
     struct span by;
@@ -306,8 +306,9 @@ static void check_deleted(struct validator *c)
 
 /* ---- transactions ---- */
 
-/* Returns a compare that fails if any rule of this kind is written after the current revision. It
- * covers the whole prefix, so it detects new rules too; RULES_MAX limits its cost. */
+/* Returns a compare that fails if any schema (or any guard, as `rules` selects) is written after
+ * the current revision. It covers the whole prefix, so it detects new ones too; RULES_MAX limits
+ * its cost. */
 static struct kv_compare rules_unchanged_compare(const struct kv *kv, enum keys_name rules,
                                                  struct arena *arena)
 {
@@ -360,8 +361,8 @@ static bool check_change(struct validator *c, struct span key, struct span value
     return deletes || check_config(c, &config);
 }
 
-/* Writing a key that is being rolled out ends the rollout, so the caller must confirm it. A flag's
- * kill switch needs no confirmation. */
+/* Writing a key that is being rolled out ends the rollout, so the caller must confirm the write.
+ * Switching a feature flag off needs no confirmation. */
 static void check_active_rollout(struct validator *c, const struct kv_op *op, struct span key)
 {
     const struct config_write_options *meant = c->consent;
@@ -479,7 +480,7 @@ enum err review_step(struct review *r, const struct kv *kv, size_t budget, bool 
 
 void review_close(struct review *r)
 {
-    CHECK(r->at <= r->all->n_success); /* the arena owns its memory */
+    CHECK(r->at <= r->all->n_success); /* nothing to free: the arena owns the memory */
 }
 
 void config_check_request(const struct config_callbacks *world,
@@ -497,7 +498,7 @@ void config_check_request(const struct config_callbacks *world,
         may = world->would(world->context, r);
     if (may == ERR_PERMISSION_DENIED && consent->as_draft && set)
         may = draft_authorize_propose(set, SPAN_NONE);
-    out->kind = may != ERR_OK ? OUTCOME_REFUSED /* reveals nothing about schemas */
+    out->kind = may != ERR_OK ? OUTCOME_REFUSED /* denied callers see no schema errors */
                 : e != ERR_OK ? OUTCOME_RULE_VIOLATED
                               : OUTCOME_PLANNED;
     out->err = may != ERR_OK ? may : e;
@@ -506,9 +507,9 @@ void config_check_request(const struct config_callbacks *world,
 /* ---- checking existing configs against a new schema ---- */
 
 enum {
-    REPORT_VALUES_MAX = 1000, /* values examined */
+    REPORT_VALUES_MAX = 1000, /* maximum number of config values examined */
     REPORT_ENVIRONMENTS_MAX = 200,
-    REPORT_BYTES_MAX = 4 << 20, /* total size of those values */
+    REPORT_BYTES_MAX = 4 << 20, /* maximum total size of the examined values */
     REPORT_EXAMPLES_MAX = 10,
 };
 

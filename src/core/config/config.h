@@ -23,14 +23,14 @@
 struct mesh_name;
 
 enum {
-    /* Limits in bytes. They match the columns key, environment and updated_by of a relational
-     * copy. */
+    /* Length limits in bytes. They equal the widths of the columns key, environment and updated_by
+     * in the SQL table to which configs can be copied. */
     CONFIG_KEY_MAX = 256,
     ENVIRONMENT_NAME_MAX = 50,
     CONFIG_AUTHOR_MAX = 100,
     /* Length of an inheritance chain, including the environment itself. */
     ENVIRONMENT_LEVELS_MAX = 8,
-    ENVIRONMENTS_MAX = 200, /* environment records */
+    ENVIRONMENTS_MAX = 200, /* maximum number of environment records */
 };
 
 /* ---- keys and values ---- */
@@ -74,7 +74,8 @@ size_t environment_chain(const struct kv *kv, struct span name, int64_t revision
 /* Returns false if the chain's environment records at that revision have been compacted. */
 bool environment_chain_is_retained(const struct kv *kv, int64_t revision, struct arena *arena,
                                    const struct span *chain, size_t n);
-/* environment_chain at the current revision, in the form that core/flagset needs. */
+/* Fills out with the environment and its current ancestors, nearest first, and returns their
+ * number. core/flagset needs this signature. */
 size_t environment_current_chain(const struct kv *kv, struct span name, struct arena *arena,
                                  struct span out[ENVIRONMENT_LEVELS_MAX]);
 /* True if environment `name` inherits the key from its ancestor `from`, that is, no nearer
@@ -109,24 +110,27 @@ struct config_callbacks {
     const struct links *links; /* index of references; NULL is treated as empty */
     /* NULL if the cluster version does not support rollouts yet. */
     const struct rollout_index *rollouts;
-    bool reporters;     /* true if the cluster version allows "reporters" in a rollout plan */
-    bool mesh_before_9; /* see struct mesh_reader */
+    bool reporters; /* true if the cluster version allows "reporters" in a rollout plan */
+    /* True if the cluster version is below 9; passed on to the parser of mesh configs. */
+    bool mesh_before_9;
     /* Authorizes a request for the caller. If NULL, everything is allowed. */
     enum err (*permits)(void *context, struct request *r);
-    /* Authorizes a request against another user's current permissions. Set whenever permits is. */
+    /* Authorizes a request against the current permissions of the named user instead of the caller.
+     * Must be set if the `permits` callback is set. */
     enum err (*permits_user)(void *context, struct span user, struct request *r);
     /* Returns any other error that the write would hit: capacity, quotas or alarms. May be NULL. */
     enum err (*would)(void *context, const struct request *r);
     /* Returns the latest version of a secret, valid for this event loop iteration. The caller must
-     * wipe it after use. NULL if secrets are unavailable. Errors: those of permits,
-     * ERR_SECRET_NOT_FOUND, ERR_SEALED. */
+     * wipe it after use. The callback is NULL if secrets are unavailable. Errors: authorization
+     * errors, ERR_SECRET_NOT_FOUND, ERR_SEALED. */
     enum err (*secret)(void *context, struct span name_space, struct span path, struct span *data);
     /* True if the service has an instance with this tag (any instance if the tag is empty). If the
      * callback is NULL, the service is assumed to have one. */
     bool (*registered)(void *context, const struct mesh_name *name, struct span tag);
-    /* References to external providers. provides returns true if "${name:...}" names a provider on
-     * this member; it is NULL if there are none. provided works like secret, and returns a JSON
-     * object for "vault" and a JSON string for "env". */
+    /* Callbacks for references to external sources of values (Vault, environment variables).
+     * `provides` returns true if the name in "${name:...}" is a source configured on this member;
+     * it is NULL if there are none. `provided` fetches the value, which the caller must wipe: a
+     * JSON object for "vault" and a JSON string for "env". */
     bool (*provides)(void *context, struct span name);
     enum err (*provided)(void *context, struct span name, struct span path, struct span *data,
                          const char **why);
@@ -136,7 +140,8 @@ struct config_callbacks {
 };
 
 struct config_write_options {
-    /* Already validated as a batch, so references may point to steps not yet written. */
+    /* True if the write is one step of a batch that was validated in advance, so its references may
+     * point to configs that later steps will write. */
     bool judged;
     bool confirmed; /* the caller confirmed a mass deletion */
     bool forced;    /* the caller allows deleting keys that are still referenced */
@@ -152,10 +157,12 @@ enum { CONFIG_FAULTS_MAX = 50 /* errors reported per request */ };
 
 /* One validation error of a write. The spans are allocated in the request's arena. */
 struct config_fault {
-    /* The config; empty if it is the only one, or the error is in the body. */
+    /* The config that has the error. Both are empty if the request writes only one config, or if
+     * the error is in the request body. */
     struct span environment, key;
     struct span pointer; /* JSON Pointer to the invalid part */
-    /* Kind of rule that was violated ("schema" or "guard"), or NULL; name is its name. */
+    /* `by` is the kind of rule that was violated ("schema" or "guard"), or NULL. `name` is the name
+     * of that rule. */
     const char *by;
     struct span name;
     struct span schema_pointer; /* JSON Pointer to the violated keyword in the schema */
@@ -201,7 +208,7 @@ void schema_survey(const struct config_callbacks *world, const struct kv *kv, st
  * key, a key prefix that ends with a slash, or empty, which matches all configs. A config must
  * satisfy every rule whose name matches it. */
 
-enum { RULES_MAX = 1000 /* for schemas and for guards, each */ };
+enum { RULES_MAX = 1000 /* maximum number of schemas, and separately of guards */ };
 struct span rule_key(enum keys_name kind, struct span name, struct arena *arena);
 
 /* ---- references ----
@@ -219,7 +226,7 @@ struct resolving {
     struct read_set *seen;    /* records the keys that were read; may be NULL */
     const struct rollout_view *view; /* the rollout values that this reader gets, or NULL */
     bool secrets; /* true to decrypt secrets, false to leave their references unresolved */
-    /* Running totals and results. */
+    /* The remaining fields are outputs of resolving: running totals for the limits, and errors. */
     size_t n, bytes;
     size_t parsed; /* bytes of JSON parsed in referenced configs and secrets */
     bool revealed; /* true if a secret was decrypted */
@@ -261,18 +268,21 @@ void links_secret_referrers(const struct config_callbacks *world, struct span na
  * key. If a compare fails, the plan is rebuilt.
  *
  * The change log (the reason for a change) of "confman/X" is the key "confman/log/X", written in
- * the same transaction. It applies only to the version that has the same revision. */
+ * the same transaction. It describes only the version of the key that this transaction wrote. */
 
 enum {
     GUARD_APPROVALS_MAX = 10,
     /* Changes per transaction: KV_OPS_MAX minus a reserve for compares and extra operations. With a
      * change log, each change counts twice. */
     CHANGES_MAX = KV_OPS_MAX - 8,
-    /* Total size of values; a larger import or rollback becomes a batch. */
+    /* Maximum total size of the values in one transaction. A larger import or rollback is split
+     * into several transactions (a batch). */
     CHANGE_BYTES_MAX = 24 << 20,
-    CHANGE_LOG_MAX = 1000,        /* bytes of a change log */
-    CHANGE_FAULTS_MAX = 20,       /* errors reported per response */
-    CHANGE_KEYS_SCAN_MAX = 10000, /* keys scanned under a prefix, at each of the two revisions */
+    CHANGE_LOG_MAX = 1000,  /* bytes of a change log */
+    CHANGE_FAULTS_MAX = 20, /* errors reported per response */
+    /* Maximum number of keys scanned under a prefix, at each of the two revisions being
+     * compared. */
+    CHANGE_KEYS_SCAN_MAX = 10000,
     CHANGE_EXTRA_MAX = 4,
     CHANGE_GUARDS_MAX = CHANGE_EXTRA_MAX + GUARD_APPROVALS_MAX,
     CHANGE_SCOPES_MAX = 4,
@@ -310,38 +320,46 @@ struct change_set {
     int64_t now_ms;       /* Unix time */
     struct change *items; /* sorted by key after change_drop_unchanged */
     size_t n, cap;
-    size_t unchanged;           /* requested changes that would have no effect */
-    const struct change *given; /* the result of gather_step, if it fits in one transaction */
+    size_t unchanged; /* requested changes that would have no effect */
+    /* Changes computed in advance by the batch planner, if they fit in one transaction. */
+    const struct change *given;
     size_t n_given;
-    size_t so_before; /* no-op changes that were dropped from `given` before planning */
-    struct span log;  /* change log; empty if none was given */
+    /* Number of changes without effect that the batch planner has already dropped. */
+    size_t so_before;
+    struct span log; /* change log; empty if none was given */
     bool dry_run;
-    bool partial; /* the request asks for the unapplied remainder, which is always empty */
-    bool gathers; /* any number of changes is accepted; see "batches" */
-    bool large;   /* the changes may be too many for one transaction, so planning is skipped */
+    /* The request allows partial success. Changes are atomic, so the response always lists no
+     * unapplied changes. */
+    bool partial;
+    /* True if changes that exceed one transaction may be split into several (a batch). */
+    bool gathers;
+    bool large; /* the changes may be too many for one transaction, so planning is skipped */
     struct change_error faults[CHANGE_FAULTS_MAX];
     size_t n_faults;
-    /* Fills in items from the request. Errors: ERR_COMPACTED, ERR_REVISION_FUTURE,
-     * ERR_HISTORY_WIDE. */
+    /* Computes the list of changes (`items`) from the request. Errors: ERR_COMPACTED,
+     * ERR_REVISION_FUTURE, ERR_HISTORY_WIDE. */
     enum err (*plan)(struct change_set *c, const struct kv *kv, struct arena *arena);
-    /* The keys that a rollback covers: everything under the prefixes in scopes, or those in
-     * keys. */
+    /* The keys that a rollback covers: all keys under the prefixes in `scopes`, or the individual
+     * keys in `keys`. */
     struct span scopes[CHANGE_SCOPES_MAX];
     size_t n_scopes;
     struct span *keys;
     size_t n_keys;
-    int64_t revision;           /* target revision of a rollback */
-    bool has_time, has_version; /* the target revision is looked up from at_ms or from version */
-    int64_t at_ms, version;     /* version refers to the single key being rolled back */
-    int64_t undoes;             /* id of the batch being undone, or 0 */
-    int64_t batch;              /* id of the batch that this set was stored as, or 0 */
+    int64_t revision; /* target revision of a rollback */
+    /* True if the rollback's target is given as a time (at_ms) or as a key version. */
+    bool has_time, has_version;
+    /* The rollback's target: a Unix time, or a version of the single key being rolled back. */
+    int64_t at_ms, version;
+    int64_t undoes;          /* id of the batch being undone, or 0 */
+    int64_t batch;           /* id of the batch that this set was stored as, or 0 */
     const struct jdoc *list; /* the changes as given in the request, for changes_plan and drafts */
     const char *list_at;     /* JSON Pointer to `list` */
     struct span environment; /* default for changes that name no environment */
     struct import *import;   /* NULL unless this is an import */
     struct draft_request *draft; /* NULL unless this is a draft request */
-    /* Service registry changes in the list. They are parsed (api/rest) and planned elsewhere, and
-     * their operations end up in `more`. NULL if the request has none or accepts none. */
+    /* The service registrations, deregistrations and maintenance changes in the request, or NULL if
+     * it has none or allows none. Other modules parse and plan them, and put the resulting
+     * operations in the transaction `more`. */
     struct service_changes *services;
     struct kv_txn more;
     struct kv_op *ops;         /* extra operations, at most CHANGE_EXTRA_MAX */
@@ -354,7 +372,7 @@ struct change_set {
 struct outcome {
     enum {
         OUTCOME_WRITES,        /* the set's txn must be written */
-        OUTCOME_LARGE,         /* too large for one transaction; see "batches" */
+        OUTCOME_LARGE,         /* too large for one transaction; must be written as a batch */
         OUTCOME_PLANNED,       /* nothing to write: a dry run, or no change has an effect */
         OUTCOME_INVALID,       /* the set has errors, listed in set->faults */
         OUTCOME_RULE_VIOLATED, /* a schema, guard or reference is violated; see faults */
@@ -401,9 +419,10 @@ struct span change_log_of(const struct kv *kv, const struct kv_version *v);
  * which must start with "confman/". */
 struct kv_op change_log_put(struct span key, struct span why, struct arena *arena);
 
-/* One side of a merged scan over two sets of keys, at two revisions or under two prefixes.
- * change_walk_both calls `each` for every key on either side, matching keys by the part after the
- * prefix. It returns ERR_HISTORY_WIDE beyond CHANGE_KEYS_SCAN_MAX keys, or an error of kv_page. */
+/* One of the two key sets that change_walk_both compares: the keys under some prefixes at one
+ * revision. That function calls its callback for every key in either set, and pairs keys by the
+ * part after the prefix. It returns ERR_HISTORY_WIDE beyond CHANGE_KEYS_SCAN_MAX keys, or an error
+ * of kv_page. */
 struct change_walk {
     /* If a name exists under several prefixes, the first prefix wins. */
     struct span prefixes[ENVIRONMENT_LEVELS_MAX];
@@ -427,8 +446,8 @@ struct import {
     const struct jdoc *document; /* NULL until the file is parsed */
 };
 enum err import_plan(struct change_set *c, const struct kv *kv, struct arena *arena) MUST_CHECK;
-/* Returns the store prefix of the import. "replace" deletes the keys under it that the file
- * lacks. */
+/* Returns the key prefix that the import writes under. An import in "replace" mode deletes the keys
+ * under this prefix that are not in the file. */
 struct span import_scope(const struct change_set *c, struct arena *arena);
 /* Converts the file to items sorted by key, without reading the store. */
 void import_items(struct change_set *c, struct arena *arena);
@@ -469,7 +488,7 @@ struct batch {
     struct span environment, prefix, log;
     struct span why; /* the reason, if the batch is stopped */
     int64_t changes, unchanged;
-    int64_t undoes;                /* id of the batch that this one undoes, or 0 */
+    int64_t undoes;                /* id of the earlier batch that this batch undoes, or 0 */
     const struct kv_version *head; /* the stored head record */
 };
 /* The three kinds of keys of a batch. batch_range returns the range of one kind for one batch, or
@@ -505,9 +524,9 @@ bool batch_apply_step_txn(const struct batch *b, const struct kv_version *next, 
 /* Builds the transaction that deletes a batch and all its keys. */
 void batch_remove(const struct batch *b, struct arena *arena, struct kv_txn *out);
 
-/* An incremental planner for a change set of any size. The arena and callbacks of c must outlive
- * it, and an import's items must already be filled in. Results are copied into the arena and never
- * point into the store. */
+/* An incremental planner for a change set of any size. The change set's arena and callbacks must
+ * outlive the planner, and an import's items must already be filled in. Results are copied into the
+ * arena and never point into the store. */
 struct gather;
 struct gather *gather_open(struct change_set *c, struct arena *arena);
 /* Plans about `budget` more keys and sets *more if work remains. Errors: those of change_set.plan;
@@ -603,7 +622,9 @@ struct draft {
     int64_t id;
     const struct kv_version *record, *state_key; /* state_key is NULL while the draft is open */
     struct span title, log, environment, why;
-    const struct jdoc *marks; /* like base, but for keys replicated between regions; may be NULL */
+    /* For each change, the "<version>@<time>" that its key had when the draft was proposed. Used
+     * instead of revisions for keys replicated between regions. May be NULL. */
+    const struct jdoc *marks;
     const struct jdoc *changes, *base;
     enum draft_state state;
     int64_t at_ms;              /* scheduled publication time */
@@ -611,9 +632,9 @@ struct draft {
     size_t n_events;
 };
 
-/* True if a was written after b. */
+/* True if key version a was written after key version b. */
 bool draft_is_later(const struct kv_version *a, const struct kv_version *b);
-struct span draft_key(struct arena *arena, int64_t id, const char *below);
+struct span draft_key(struct arena *arena, int64_t id, const char *suffix);
 bool draft_find(const struct kv *kv, int64_t id, struct arena *arena, struct draft *out);
 /* Finds the requested draft and checks its preconditions. On false, out holds the error. */
 bool draft_find_requested(const struct change_set *c, const struct kv *kv, struct arena *arena,
@@ -634,9 +655,10 @@ enum err draft_not_found_error(const struct change_set *c, struct arena *arena) 
  * machine_permits. */
 enum err draft_authorize_view(const struct change_set *c, const struct draft *d,
                               struct arena *arena) MUST_CHECK;
-/* The approvals that a draft's configs require; c must hold the draft's items. draft_approvals
- * collects the valid approvals, one per reviewer who still has the permission, into `given`
- * (DRAFT_EVENTS_MAX entries) and returns their number. */
+/* The number of approvals that guards require for a draft's configs. The two functions below need a
+ * change set that holds the draft's changes. draft_approvals stores the valid approvals, one per
+ * reviewer who still has the permission, in an array of DRAFT_EVENTS_MAX entries and returns their
+ * number. */
 struct draft_required_approvals {
     int64_t approvals;
     bool author_too; /* true if the author's own approval counts */
@@ -646,9 +668,10 @@ struct draft_required_approvals draft_required_approvals(const struct change_set
 size_t draft_approvals(const struct change_set *c, const struct kv *kv, const struct draft *d,
                        bool author_too, const struct draft_event **given);
 
-/* Scheduled drafts. `due` is a key under "confman/draft-due/", and draft_due_at returns its time.
- * draft_publish_due returns NULL if c->txn publishes the draft, to be submitted as *author.
- * Otherwise it returns the reason, and draft_due_failed builds a c->txn that records the
+/* Functions for scheduled drafts, where `due` is the schedule entry, a key under
+ * "confman/draft-due/". draft_due_at returns its time. draft_publish_due builds the publishing
+ * transaction in c->txn, to be submitted as user *author, and returns NULL. If the draft cannot be
+ * published it returns the reason, and draft_due_failed builds a transaction that records the
  * failure. */
 int64_t draft_due_at(const struct kv_version *due); /* Unix time in ms; 0 if the key is malformed */
 const char *draft_publish_due(struct change_set *c, const struct kv *kv,

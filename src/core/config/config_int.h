@@ -6,13 +6,15 @@
 
 /* ---- environment.c ---- */
 
-/* Like environment_chain, but as if the transaction (which may be NULL) were applied. */
+/* Fills out with the environment and its ancestors, nearest first, as if the transaction (which may
+ * be NULL) were applied. Returns their number. */
 size_t environment_chain_after(const struct kv *kv, const struct kv_txn *txn, struct span name,
                                int64_t revision, struct arena *arena, struct span *out);
 
 /* ---- rule.c ---- */
 
-enum { CONFIG_RULE_COMPARES = 2 }; /* Compares added for schemas and guards; references add more. */
+/* Compares added to a write to detect changed schemas and guards; references add more. */
+enum { CONFIG_RULE_COMPARES = 2 };
 
 /* Iterates over the rule names that can match a config key: the key itself, then each prefix that
  * ends with a slash, longest first, and finally the empty name. rule_next returns false at the
@@ -40,7 +42,8 @@ struct guard {
     int64_t approvals;                            /* approvals that a change requires; 0 for none */
     bool author_may_approve;                      /* true if the author's own approval counts */
     const struct jdoc *rollout; /* JSON true or a rollout plan; NULL if no rollout is required */
-    /* The guard uses these fields, which older releases do not know. */
+    /* True if the guard's JSON contains "rollout" or "reporters", which older releases do not
+     * know. */
     bool names_rollout, names_reporters;
     const struct jdoc *environments; /* array of environment names; NULL for all */
 };
@@ -51,14 +54,14 @@ extern const struct guard guard_none;
 bool guard_read(struct span text, struct arena *arena, struct guard *out,
                 void (*tell)(void *context, struct span pointer, const char *why), void *context);
 bool guard_applies_to(const struct guard *g, struct span environment);
-/* Combines the approval requirements of all guards of a config. The other fields of out are those
- * of guard_none. */
+/* Combines the approval requirements of all guards that apply to a config. The other fields of out
+ * are set to "no restriction". */
 void guard_find(const struct kv *kv, struct span environment, struct span key, struct arena *arena,
                 struct guard *out);
 
 /* Returns the rollout plan of the most specific guard of this store key that has one. Otherwise
  * returns JSON true if a guard requires a rollout, or else NULL. The result is in the arena. */
-const struct jdoc *guard_rollout(const struct kv *kv, struct span full, struct arena *arena);
+const struct jdoc *guard_rollout(const struct kv *kv, struct span store_key, struct arena *arena);
 
 /* Counts the configs that a transaction deletes, per guard and environment. */
 struct guard_counts {
@@ -67,7 +70,8 @@ struct guard_counts {
 };
 void guard_count_deletion(struct guard_counts *all, const struct guard *g, struct span environment,
                           struct span name, struct arena *arena);
-/* True if count i exceeds its guard's limit. Deleting a single config is always allowed. */
+/* True if entry i of the deletion counts exceeds the percentage that its guard allows. Deleting a
+ * single config is always allowed. */
 bool guard_exceeded(const struct guard_counts *all, size_t i, const struct kv *kv,
                     struct arena *arena, struct span *environment, struct span *name,
                     const char **why);
@@ -90,7 +94,8 @@ bool reference_read(struct span text, struct reference *out);
 void references_each(struct span value, uint8_t type, struct arena *arena,
                      void (*tell)(void *context, const struct reference *r), void *context);
 
-/* A key that a check has read, and so depends on. */
+/* A key that was read while validating a write. The validation holds only while that key is
+ * unchanged. */
 struct read_key {
     struct span key;
     int64_t mod_revision; /* 0 if the key did not exist */
@@ -107,17 +112,17 @@ void read_set_add(struct read_set *s, struct span key, int64_t mod_revision);
  * read. If the keys do not fit, one range compare replaces them, which does not detect deletions.
  * Returns false if that is not possible either. */
 bool read_set_compares(const struct read_set *s, const struct config_callbacks *world,
-                       const struct kv *kv, struct kv_compare *out, size_t room, size_t *n);
+                       const struct kv *kv, struct kv_compare *out, size_t max_compares, size_t *n);
 
 /* Detects reference cycles in the state as it will be after the transaction. */
 struct cycles;
 struct cycles *cycles_open(const struct kv *kv, const struct kv_txn *txn, struct arena *arena,
                            struct read_set *seen);
 /* Checks whether a written config refers back to itself, in its environment or in one that inherits
- * from it, and sets *seen_by to that environment. Returns ERR_CYCLE, or ERR_REFERENCE_LIMIT if
- * there are too many references to follow. */
+ * from it, and stores the environment that has the cycle. Returns ERR_CYCLE, or ERR_REFERENCE_LIMIT
+ * if there are too many references to follow. */
 enum err cycles_find(struct cycles *r, struct span environment, struct span key,
-                     struct span *seen_by) MUST_CHECK;
+                     struct span *cycle_environment) MUST_CHECK;
 
 /* ---- resolve.c ---- */
 
@@ -132,17 +137,19 @@ struct found {
     struct span value;
     uint8_t type;
 };
-/* Looks up a key as if the transaction (which may be NULL) were applied. *fresh is set if the
- * transaction writes the key. Otherwise the read is recorded in seen, unless that is NULL. */
+/* Looks up a key as if the transaction (which may be NULL) were applied. Sets *written_by_txn if
+ * the transaction writes the key. Otherwise the read is recorded in the read set `seen`, unless
+ * that is NULL. */
 bool config_lookup_after_txn(const struct kv *kv, const struct kv_txn *txn, struct read_set *seen,
-                             struct span key, int64_t revision, bool *fresh, struct found *out);
+                             struct span key, int64_t revision, bool *written_by_txn,
+                             struct found *out);
 
 /* ---- links.c ---- */
 
 enum link_kind {
     LINK_CONFIG,
     LINK_FLAG, /* a flag that is a prerequisite of another flag */
-    LINK_RULE, /* one of the $evaluators that the flags of an environment share */
+    LINK_RULE, /* a named targeting rule ($evaluators) that an environment's flags share */
     LINK_SECRET,
 };
 /* Splits a config, flag or flagset key, and returns false for any other key. *name is empty for a
@@ -167,7 +174,7 @@ struct dangling {
     void (*tell)(void *context, enum link_kind kind, struct span key, struct span environment,
                  struct span name); /* called for each key whose reference would dangle */
     void *context;
-    struct parsed_flagset *flagsets; /* cached by dangling_rules, in its arena */
+    struct parsed_flagset *flagsets; /* parsed shared flag rules, cached in flagsets_arena */
     struct arena *flagsets_arena;
     size_t looked;                       /* referrers examined so far */
     struct span environment, name;       /* the deleted target that is being checked */
@@ -177,7 +184,8 @@ struct dangling {
 /* Reports the keys whose references would dangle if this target were deleted. */
 void dangling_find(struct dangling *m, enum link_kind kind, struct span environment,
                    struct span name);
-/* Checks the shared rules that are in before and not in after. Returns false if they are too many
+/* Reports the flags that still use a shared targeting rule that a write removes. before and after
+ * are the JSON of the environment's shared rules. Returns false if the removed rules are too many
  * to check in all environments. */
 bool dangling_rules(struct dangling *m, struct span environment, struct span before,
                     struct span after);
@@ -212,29 +220,31 @@ void draft_mark_rolling(struct change_set *c, struct draft *d, const struct kv *
 /* If the draft is rolling out, adds the operation that marks it as published (done) or failed. */
 void draft_mark_rollout_ended(struct change_set *c, const struct kv *kv, int64_t id, bool done,
                               struct span why, struct arena *arena);
-/* True if the caller has the explicit "approve" permission; write permission is not enough. */
+/* True if the caller has the explicit "approve" permission on the key; write permission is not
+ * enough. */
 bool draft_may_approve_key(const struct config_callbacks *world, struct span key);
 
-/* Checks that user `as` (empty for the caller) can read every key that c changes. */
-enum err draft_authorize_read(const struct change_set *c, struct span as,
+/* Checks that as_user (empty for the caller) can read every key that the change set changes. */
+enum err draft_authorize_read(const struct change_set *c, struct span as_user,
                               struct arena *arena) MUST_CHECK;
 /* Checks that, for every key, the caller can both put and delete it or has the "publish"
  * permission. */
 enum err draft_authorize_publish(const struct change_set *c) MUST_CHECK;
-/* Checks that user `as` (empty for the caller) can propose the changes. Each key needs one of put,
- * delete, "propose", "approve" or "publish". Write access to all of "confman/draft" (without the
- * trailing slash) also suffices. */
-enum err draft_authorize_propose(const struct change_set *c, struct span as) MUST_CHECK;
-/* Checks that, for every key, user `as` (empty for the caller) can both put and delete it or has
- * the "approve" permission. */
-enum err draft_authorize_review(const struct change_set *c, struct span as) MUST_CHECK;
+/* Checks that as_user (empty for the caller) can propose the changes. Each key needs one of the
+ * permissions put, delete, "propose", "approve" or "publish". Write access to the key
+ * "confman/draft" (without the trailing slash) also suffices. */
+enum err draft_authorize_propose(const struct change_set *c, struct span as_user) MUST_CHECK;
+/* Checks that, for every key, as_user (empty for the caller) can both put and delete it or has the
+ * "approve" permission. */
+enum err draft_authorize_review(const struct change_set *c, struct span as_user) MUST_CHECK;
 /* Checks that the caller can edit, delete or unschedule the draft: its author and reviewers can. */
 enum err draft_authorize_edit(const struct change_set *c, const struct kv *kv,
                               const struct draft *d, struct arena *arena) MUST_CHECK;
 
 /* ---- batch.c ---- */
 
-/* Calls the callback for each key that a completed step wrote. Returns false if it is malformed. */
+/* Calls the callback for each key that a completed batch step wrote. Returns false if the step's
+ * record is malformed. */
 bool batch_done_keys(const struct kv_version *done,
                      void (*tell)(void *context, struct span key, bool deleted), void *context);
 
@@ -253,17 +263,18 @@ struct span flag_key(enum keys_name keys, struct span environment, struct span n
 
 /* ---- import.c ---- */
 
-/* If x equals the stored value, keeps the stored type and number formatting, so that importing a
- * file twice changes nothing. */
+/* If the imported value of change x equals the stored value, keeps the stored type and number
+ * formatting, so that importing a file twice changes nothing. */
 void import_preserve_stored_form(const struct import *m, const struct kv *kv, struct change *x,
                                  struct arena *arena);
 
 /* ---- check.c: incremental validation, a limited number of changes per step ---- */
 
-/* An incremental config_check. `all` must be sorted by key and contain only puts and deletes. */
+/* Validates a large transaction against schemas, guards and references in small steps. The
+ * transaction must be sorted by key and contain only puts and deletes. */
 struct review;
 struct review *review_open(const struct config_callbacks *world,
-                           const struct config_write_options *consent, const struct kv_txn *all,
+                           const struct config_write_options *options, const struct kv_txn *all,
                            struct arena *arena, struct config_faults *faults);
 /* Validates `budget` more changes and sets *more if any remain. Each call has the same limits as a
  * single request. */

@@ -112,7 +112,7 @@ void draft_events(const struct kv *kv, struct draft *d, struct arena *arena)
     }
 }
 
-/* Returns the strictest requirement among the guards of all the draft's configs. */
+/* Returns the strictest approval requirement among the guards of all the draft's configs. */
 struct draft_required_approvals draft_required_approvals(const struct change_set *c,
                                                          const struct kv *kv, struct arena *arena)
 {
@@ -150,7 +150,8 @@ static struct span version_mark(const struct kv_version *v, char out[2 * NUMBER_
     return span_of(out, n + number_text(v ? (double)kv_updated_ms(v) : 0, out + n));
 }
 
-/* Keys replicated between regions can arrive in any order, so their HLC stamps decide. */
+/* Keys replicated between regions can arrive in any order, so they are ordered by their hybrid
+ * logical clock timestamps instead of their revisions. */
 bool draft_is_later(const struct kv_version *a, const struct kv_version *b)
 {
     struct kv_stamp of_a, of_b;
@@ -160,8 +161,8 @@ bool draft_is_later(const struct kv_version *a, const struct kv_version *b)
 }
 
 /* Returns a new draft id (if draft is 0) or a new event number for that draft. This is normally the
- * next revision. After the home moves to a region with lower revisions, it is the highest existing
- * number plus one. */
+ * next revision. After another region with lower revisions becomes the home region, it is the
+ * highest existing number plus one. */
 static int64_t next_number(const struct kv *kv, int64_t draft, struct arena *arena)
 {
     struct span end = draft ? draft_key(arena, draft, "/:") : draft_key(arena, NUMBER_END, "");
@@ -175,7 +176,8 @@ static int64_t next_number(const struct kv *kv, int64_t draft, struct arena *are
     return low;
 }
 
-/* The record holds the revision and the mark (see version_mark) that each key had when proposed. */
+/* The draft's record holds the revision, version and update time that each key had when the draft
+ * was proposed. */
 bool draft_key_changed(const struct draft *d, size_t i, const struct kv *kv, const struct change *x)
 {
     const struct kv_version *now = kv_get(kv, x->key, 0);
@@ -303,7 +305,8 @@ bool draft_find_requested(const struct change_set *c, const struct kv *kv, struc
     int64_t edit = kv_version(d->record), revision = d->record->mod_revision;
     if ((!ask->edit || ask->edit == edit) && (!ask->revision || ask->revision == revision))
         return true;
-    enum err e = draft_authorize_view(c, d, arena); /* the caller saw a different edit */
+    /* The draft was edited since the caller read it. */
+    enum err e = draft_authorize_view(c, d, arena);
     outcome_refuse(out, e, NULL);
     if (e == ERR_OK) {
         outcome_refuse(out, ERR_PRECONDITION,
@@ -392,8 +395,8 @@ static void add_approvals_error(struct change_set *c, size_t given,
 }
 
 /* Checks the approvals, and adds compares so that they still exist when the transaction is applied.
- * The draft's author must have permission to propose it. Otherwise an unprivileged user could
- * submit a reviewer's text as their own, and that reviewer's approval would count. */
+ * The draft's author must have permission to propose it. Otherwise a reviewer could have an
+ * unprivileged user submit the reviewer's own change, and then approve it. */
 static void check_approvals(struct change_set *c, struct draft *d, const struct kv *kv,
                             struct arena *arena)
 {

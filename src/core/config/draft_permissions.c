@@ -110,7 +110,7 @@ enum err draft_authorize_edit(const struct change_set *c, const struct kv *kv,
                               const struct draft *d, struct arena *arena)
 {
     struct request who = { .type = REQUEST_TXN };
-    enum err e = permits(c->world, SPAN_NONE, &who); /* also fills in who.author */
+    enum err e = permits(c->world, SPAN_NONE, &who); /* also sets the caller's name in who.author */
     if (e != ERR_OK || (who.author.len && span_equal(who.author, kv_author(kv, d->record))))
         return e;
     struct change_set items = items_of(c, d, arena);

@@ -5,7 +5,8 @@
 
 enum {
     CHILDREN_LISTED_MAX = 20,
-    /* Kept small, because a record is parsed for each read and each reference. */
+    /* Size limit of an environment record. It is small because the record is parsed for each config
+     * read and each reference. */
     RECORD_BYTES_MAX = 4096,
 };
 
@@ -196,7 +197,8 @@ static struct kv_compare *records_unchanged_compare(const struct kv *kv, const s
     return guard;
 }
 
-/* The depth is checked against all records, so the transaction requires that none has changed. */
+/* The inheritance depth is checked against all environment records, so the transaction requires
+ * that none of them has changed. */
 enum err environment_put(const struct kv *kv, struct span name, struct span parent,
                          struct arena *arena, struct kv_txn *out, const char **detail)
 {

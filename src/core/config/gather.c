@@ -11,9 +11,11 @@ struct gather {
     struct arena *arena, scratch;
     size_t at;        /* index of the next import item or rollback scope */
     struct span from; /* key at which the scan resumes; empty at the start */
-    struct buf place; /* storage for `from` */
-    bool walks;       /* the file has been compared; now scanning for keys that it lacks */
-    size_t n_given;   /* number of items in the file */
+    struct buf place; /* owns the bytes of the resume key `from` */
+    /* True once the import file has been compared and the store is being scanned for keys that the
+     * file lacks. */
+    bool walks;
+    size_t n_given; /* number of items in the file */
     size_t bytes;
     struct kv_txn all; /* all changes as one transaction, used only for validation */
     struct review *review;
@@ -254,7 +256,8 @@ enum err gather_step(struct gather *g, const struct kv *kv, size_t budget, bool 
 void gather_sort(struct gather *g)
 {
     struct change_set *c = g->c;
-    /* Has no change log, since those are not validated. */
+    /* An empty change set, used to build operations without change logs, which need no
+     * validation. */
     const struct change_set plain = { .n = 0 };
     size_t kept = 0;
     for (size_t i = 0; i < c->n; i++)
@@ -269,9 +272,9 @@ void gather_sort(struct gather *g)
     g->at = 0;
 }
 
-/* Permissions are checked first, so that an unauthorized caller learns nothing about schemas. The
- * plan of a flag import reveals the old flags, and read permission for them has not been checked
- * yet (see rest_read_import). */
+/* Checks permissions before schemas, so that an unauthorized caller learns nothing about schemas.
+ * For a flag import it also checks read permission, because the response reveals the old flags and
+ * the request parser has not checked that. */
 static enum err authorize_step(const struct gather *g, size_t budget)
 {
     const struct config_callbacks *world = g->c->world;

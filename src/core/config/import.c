@@ -89,7 +89,8 @@ static void import_value(struct importer *i, const struct jdoc *v)
     x->key = config_key(i->arena, c->environment, name);
 }
 
-/* With "nested", the key is the names of the nested objects joined by slashes. */
+/* Imports each field of an object. In a nested import, a config's key is the names of the enclosing
+ * objects joined by slashes. */
 static void import_object(struct importer *i, const struct jdoc *object)
 {
     size_t at = i->name.len;

@@ -6,7 +6,8 @@
 
 enum {
     REFERRERS_EXAMINED_MAX = 10000, /* referring keys examined per request */
-    /* Shared rules removed by one write, times the number of environments. */
+    /* Limit on the number of shared flag rules that one write removes, multiplied by the number of
+     * environments. */
     RULE_CHECKS_MAX = 100000,
 };
 
@@ -27,7 +28,8 @@ struct deleted_target {
     struct dangling *m;
     enum link_kind kind;
     struct environment_presence *levels;
-    /* Inheritance chain of the affected environment; `at` is the current index. */
+    /* Inheritance chain of the environment being checked; `at` is the current index in the
+     * chain. */
     const struct span *chain;
     size_t at;
 };
@@ -48,7 +50,8 @@ static struct span key_of(enum link_kind kind, struct span environment, struct s
     return arena_take(arena, &b);
 }
 
-/* Parses each text once, because it is searched for every rule that the write removes. */
+/* Parses an environment's shared flag rules and caches the result, because they are searched once
+ * for every rule that the write removes. */
 static const struct parsed_flagset *parse_flagset(struct dangling *m, struct span text)
 {
     struct parsed_flagset *p = m->flagsets;
@@ -71,7 +74,8 @@ static bool rule_in(struct dangling *m, struct span flagset, struct span name)
     return shared_rules_find(parse_flagset(m, flagset)->rules, name) >= 0;
 }
 
-/* True if the environment itself defines the target: after txn, or now if txn is NULL. */
+/* True if the environment itself (not a parent) defines the referenced config, flag or rule: after
+ * txn, or now if txn is NULL. */
 static bool defines_target(const struct deleted_target *t, struct span environment,
                            const struct kv_txn *txn)
 {
@@ -104,7 +108,8 @@ static bool written_too(const struct dangling *m, struct span key)
     return fresh;
 }
 
-/* True if a nearer environment overrides the referrer, which makes its reference irrelevant. */
+/* True if an inheriting environment overrides the referring config or flag, which makes its
+ * reference irrelevant. */
 static bool is_overridden(const struct deleted_target *t, enum link_kind kind, struct span name)
 {
     for (size_t i = 0; i < t->at; i++) {
@@ -208,7 +213,7 @@ bool dangling_rules(struct dangling *m, struct span environment, struct span bef
     return checks <= RULE_CHECKS_MAX;
 }
 
-/* ---- references to secrets, which the node deletes ---- */
+/* ---- references to a secret that is about to be deleted ---- */
 
 struct secret_referrers {
     const struct config_callbacks *world;

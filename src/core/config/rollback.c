@@ -52,7 +52,8 @@ static struct span cursor_key_suffix(const struct scan_cursor *s)
     return span_from(kv_key(s->page.items[s->at]), s->skip);
 }
 
-/* Advances all inheritance levels past this name, and returns its nearest version or NULL. */
+/* Advances the cursors of all environments in the chain past this key name. Returns the version in
+ * the nearest environment that has the key, or NULL. */
 static const struct kv_version *advance_levels(struct scan_cursor *levels, size_t n,
                                                struct span rest)
 {
@@ -100,8 +101,8 @@ struct rollback_context {
     struct arena *arena;
 };
 
-/* Adds the change that restores `was`, the version at the target revision. `is` is the current
- * one. */
+/* Adds the change that restores a key to `was`, its version at the target revision. The parameter
+ * `is` is its current version. */
 static void undo(struct rollback_context *u, struct span key, const struct kv_version *was,
                  const struct kv_version *is)
 {
@@ -137,8 +138,9 @@ static enum err undo_keys(struct rollback_context *u, const struct kv *kv)
     return e;
 }
 
-/* Converts a target time or version to a revision. For a time, this is the latest write up to then
- * among all affected keys. If there is none, it is revision 1, which may have been compacted. */
+/* Converts a rollback's target time or version to a revision. For a time, this is the latest write
+ * up to then among all affected keys. If there is no such write, the result is revision 1, which
+ * may have been compacted. */
 static enum err find_revision(struct change_set *c, const struct kv *kv, struct arena *arena)
 {
     if (c->has_version) {

@@ -169,8 +169,8 @@ static bool plan_changes(struct rollout_start *s, struct arena *arena, struct ou
     return true;
 }
 
-/* Sets *out to the plan that guards prescribe for these keys, or NULL. Returns false on a
- * conflict. */
+/* Sets *out to the rollout plan that guards prescribe for the changed keys, or NULL. Returns false
+ * if the guards prescribe different plans. */
 static bool guards_plan(struct rollout_plan *p, const struct kv *kv, struct arena *arena,
                         const struct jdoc **out)
 {
@@ -233,8 +233,8 @@ void rollout_start_validate(struct rollout_start *s, const struct kv *kv, struct
         outcome_refuse(out, ERR_ROLLOUTS, NULL);
 }
 
-/* Checks that the flags' old and new definitions can be mixed, in the second to last wave, where
- * the result is largest. Returns an error message, or NULL. */
+/* Checks that each flag's old and new definitions can be merged into one. It tries the second to
+ * last wave, where the merged definition is largest. Returns an error message, or NULL. */
 static const char *check_mixes(const struct rollout_start *s, struct arena *arena)
 {
     const struct rollout_plan *p = &s->rollout.plan;
@@ -255,7 +255,8 @@ static const char *check_mixes(const struct rollout_start *s, struct arena *aren
     return NULL;
 }
 
-/* The changed keys get no compares: a concurrent write to one of them supersedes the rollout. */
+/* The transaction has no compares on the changed keys, because a concurrent write to one of them
+ * voids the rollout anyway. */
 const char *rollout_start_txn(struct rollout_start *s, const struct kv *kv, struct arena *arena,
                               struct kv_txn *out)
 {
@@ -288,7 +289,7 @@ static const struct kv_version *staged_value(const struct rollout *r, struct spa
                                              const struct kv *kv, struct arena *arena)
 {
     const struct kv_version *v = kv_get(kv, staged_key(r->id, false, key, arena), 0);
-    CHECK(v); /* a rollout that lacks a staged value is already superseded */
+    CHECK(v); /* a rollout that lacks a new value is void and never gets here */
     return v;
 }
 
@@ -408,8 +409,8 @@ static bool reads_directly(const struct rollout_change *c, const struct rollout_
     return false;
 }
 
-/* True if resolving the config reads a key of the plan. Also true once *work, which is shared by
- * all configs of one environment, exceeds its limit. */
+/* True if resolving the config's references reads a key that the rollout changes. Also true once
+ * *work, the cost summed over all configs of one environment, exceeds its limit. */
 static bool refers_to_plan(const struct rollout_plan *p, const struct kv_version *v,
                            struct span environment, const struct kv *kv, struct arena *arena,
                            size_t *work)

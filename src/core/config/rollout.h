@@ -7,12 +7,13 @@
 #include "core/rollout/rollout.h"
 
 struct rollout_start {
-    /* Needs world and consent, and also list unless a draft is rolled out. */
+    /* The changes to roll out. The caller sets the set's callbacks and write options and, unless a
+     * draft is rolled out, its list of changes. */
     struct change_set *set;
     const struct jdoc *body; /* the request body */
     int64_t draft;           /* id of the draft to roll out, or 0 */
     int64_t draft_edit;      /* required edit number of the draft; 0 for any */
-    struct rollout rollout;  /* the result */
+    struct rollout rollout;  /* output: the rollout to be started */
 };
 
 /* Validates the changes as if they were written now, and builds the plan with the waves as
@@ -24,11 +25,11 @@ void rollout_start_validate(struct rollout_start *s, const struct kv *kv, struct
 const char *rollout_start_txn(struct rollout_start *s, const struct kv *kv, struct arena *arena,
                               struct kv_txn *out);
 
-/* Builds the transaction that moves a rollout to its next state. A forward step is authorized for
- * the caller in `world`, which must be the user who started the rollout. Returns an error message,
- * or NULL. Other steps never fail. */
+/* Builds the transaction that moves a rollout to its next state. A step that gives more clients the
+ * new values is authorized through the callbacks, which must act as the user who started the
+ * rollout. Only such a step can fail. Returns an error message, or NULL. */
 const char *rollout_step_txn(const struct rollout *r, const struct rollout_state *next,
-                             const struct config_callbacks *world, const struct kv *kv,
+                             const struct config_callbacks *callbacks, const struct kv *kv,
                              struct arena *arena, struct kv_txn *out);
 /* Fallback for aborting when the store accepts only deletions. Replaces the operations of a step's
  * transaction with the deletion of the staged values, without which a rollout has no effect. */
@@ -37,11 +38,13 @@ void rollout_drop_txn(const struct rollout *r, struct arena *arena, struct kv_tx
  * false if there are none. */
 bool rollout_prune_txn(const struct kv *kv, size_t keep, struct arena *arena, struct kv_txn *out);
 
-/* These two authorize the caller in `world`, and return the errors of machine_permits. */
-enum err rollout_authorize_view(const struct rollout *r, const struct config_callbacks *world,
+/* Check that the caller may view a rollout, or run a command on it. Both return the authorization
+ * errors of machine_permits. */
+enum err rollout_authorize_view(const struct rollout *r, const struct config_callbacks *callbacks,
                                 struct arena *arena) MUST_CHECK;
 enum err rollout_authorize(const struct rollout *r, enum rollout_verb verb,
-                           const struct config_callbacks *world, struct arena *arena) MUST_CHECK;
+                           const struct config_callbacks *callbacks,
+                           struct arena *arena) MUST_CHECK;
 
 /* Describes what a client reads: a key or a prefix, in a chain of environments, nearest first. */
 struct rollout_reader {
