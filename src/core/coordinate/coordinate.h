@@ -61,7 +61,8 @@ struct coordinate_entry {
     struct span key, value;
     uint64_t flags, lock_index;
     struct span session; /* the lock holder; empty if unlocked */
-    /* Revisions. modified is 0 if the planned transaction writes the key. */
+    /* The key's create and modify revisions. modified is 0 if the transaction being built writes
+     * the key, because its revision is not known yet. */
     int64_t created, modified;
 };
 
@@ -77,8 +78,8 @@ void coordinate_read(const struct kv *kv, const struct kv_version *v, struct are
 enum coordinate_verb {
     COORDINATE_SET,
     COORDINATE_CAS, /* index must equal the key's modify index; 0 requires that the key is absent */
-    COORDINATE_LOCK,   /* takes a session and a value */
-    COORDINATE_UNLOCK, /* takes a session and a value */
+    COORDINATE_LOCK,   /* acquires the key's lock for a session, and sets the value */
+    COORDINATE_UNLOCK, /* releases the session's lock on the key, and sets the value */
     COORDINATE_GET,
     COORDINATE_GET_OR_EMPTY,
     COORDINATE_GET_TREE,
@@ -103,8 +104,10 @@ struct coordinate_op {
 struct coordinate_result {
     struct coordinate_entry entry;
     bool with_value;
-    bool absent;    /* get-or-empty found no key, so the indexes are 0 */
-    bool unguarded; /* get-tree found it, and no compare notices if it is deleted. */
+    bool absent; /* get-or-empty found no key, so the indexes are 0 */
+    /* True if get-tree returned this key, so no compare fails if it is deleted before the
+     * commit. */
+    bool unguarded;
 };
 
 struct coordinate_error {
@@ -119,9 +122,10 @@ struct coordinate_plan {
     size_t n_compares, n_ops;
     struct coordinate_result *told; /* the entries that were read and written, in order */
     size_t n_told;
-    size_t result_bytes; /* total charged to the budget */
+    size_t result_bytes; /* estimated size of the results, as charged to the memory budget */
     const struct coordinate_error *faults;
-    /* If not 0, the transaction failed, and ops only release locks whose session is gone. */
+    /* The number of failed operations. If it is not 0, the transaction failed, and the writes in
+     * ops only release locks whose session is gone. */
     size_t n_faults;
 };
 
@@ -135,22 +139,25 @@ struct coordinate_budget {
     void *context;
 };
 
-/* Plans a transaction in the arena. now_ms is wall clock time, and budget may be NULL. Returns
- * ERR_TOO_MANY_OPS if the operations would write more keys than one transaction allows. */
+/* Translates Consul operations into the compares and writes of one store transaction, allocated in
+ * the arena. now_ms is wall clock time, and budget may be NULL. Returns ERR_TOO_MANY_OPS if the
+ * operations would write more keys than one transaction allows. */
 enum err coordinate_plan(const struct kv *kv, int64_t now_ms, const struct coordinate_op *ops,
                          size_t n, const struct coordinate_budget *budget, struct arena *arena,
                          struct coordinate_plan *out) MUST_CHECK;
 
-/* The plan as one transaction. Operations beyond KV_OPS_MAX are nested. */
+/* Returns the plan's compares and writes as one store transaction. If there are more than
+ * KV_OPS_MAX writes, they are grouped into nested transactions. */
 struct kv_txn coordinate_txn(const struct coordinate_plan *plan, struct arena *arena);
-/* Call this right after the transaction was applied with that result. It removes the entries of
- * get-tree that were deleted between planning and applying. */
+/* Removes from the results of get-tree the keys that were deleted between building the transaction
+ * and applying it. Call it right after the transaction was applied. */
 void coordinate_applied(struct coordinate_plan *plan, const struct kv *kv,
                         const struct kv_txn_result *result, struct arena *arena);
 
-/* Plans the release of a lock whose session is gone, which wakes blocking queries on the key. If
- * the key was deleted with its session, the lock delay is still stored: *free_ms is set to its end,
- * and its key is attached to lease, which the caller must grant. Otherwise *free_ms is 0. */
+/* Builds the transaction that releases a lock whose session is gone, which wakes blocking queries
+ * on the key. If the key was deleted with its session, the lock delay must still be stored:
+ * *free_ms is set to the time at which the delay ends, and the metadata key is attached to `lease`,
+ * which the caller must grant. Otherwise *free_ms is 0. */
 enum err coordinate_release(const struct kv *kv, int64_t now_ms, struct span key, int64_t lease,
                             struct arena *arena, struct coordinate_plan *out,
                             int64_t *free_ms) MUST_CHECK;

@@ -7,7 +7,7 @@
 struct coordinate_meta {
     uint64_t flags, lock_index;
     struct span session; /* the lock holder, which may no longer exist */
-    int64_t delay_ms;    /* that session's lock delay */
+    int64_t delay_ms;    /* the lock delay of the session that holds the lock */
     int64_t free_ms;     /* wall clock time before which the key cannot be locked */
 };
 

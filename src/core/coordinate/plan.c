@@ -4,16 +4,18 @@
 #include "base/format.h"
 #include "core/coordinate/coordinate_int.h"
 
-/* A shorter lock delay ends before another client could lock the key. */
+/* Lock delays below this need not be kept: they end before another client could lock the key. */
 enum { DELAY_MS_MIN = 100 };
 
 enum {
-    ENTRY_BYTES = 256, /* The JSON around the key and value of an entry. */
-    TREE_PAGE = 1000,  /* Keys that get-tree fetches at a time. */
-    WRITES_PER_OP = 5, /* Deletes and puts its key, its flags, and the old and the new lock. */
+    ENTRY_BYTES = 256, /* estimated bytes of JSON around the key and value of an entry */
+    TREE_PAGE = 1000,  /* number of keys that get-tree fetches at a time */
+    /* One operation may delete and put its key, write its metadata, delete the old lock key and put
+     * the new one. */
+    WRITES_PER_OP = 5,
     COMPARES_PER_OP = 4,
     NESTED_OPS_MAX = 32,
-    /* These two leave room for nested operations in KV_OPS_MAX. */
+    /* These two limits on compares leave enough of KV_OPS_MAX for nested operations. */
     BLIND_SLOTS_MAX = 8,
     SESSION_GUARDS_MAX = 16,
 };
@@ -23,12 +25,13 @@ struct slot {
     struct coordinate_entry entry;
     struct coordinate_meta about;
     const struct kv_version *was;
-    struct span locked_by;    /* the lock holder according to the store */
-    int64_t lease;            /* the lease that the key is attached to */
-    bool there, dirty, swept; /* swept: covered by a delete-tree */
-    bool removed;             /* A later write creates the key anew. */
-    bool read;                /* An operation depends on its value or index. */
-    bool outlives;            /* the key's metadata must survive the expiry of its lease */
+    struct span locked_by; /* the lock holder according to the store */
+    int64_t lease;         /* the lease that the key is attached to */
+    /* there: the key exists; dirty: it changed; swept: a delete-tree covers it. */
+    bool there, dirty, swept;
+    bool removed;  /* true if the key was deleted, so that a later write creates it anew */
+    bool read;     /* true if an operation depends on the key's value or index */
+    bool outlives; /* the key's metadata must survive the expiry of its lease */
 };
 
 struct plan {
@@ -41,8 +44,8 @@ struct plan {
     size_t n_slots, n_trees, n_session_guards;
     struct span trees[COORDINATE_OPS_MAX];
     struct coordinate_error *faults;
-    size_t ops_max; /* of out->ops */
-    size_t room;    /* capacity of out->told */
+    size_t ops_max; /* capacity of the array out->ops */
+    size_t room;    /* capacity of the result array out->told */
     size_t op;      /* index of the current operation */
 };
 
@@ -220,7 +223,8 @@ static bool set(struct plan *p, struct slot *s, const struct coordinate_op *op)
 {
     (void)p;
     write_slot(s, op);
-    if (s->entry.lock_index) { /* Consul resets it, even if the value stays the same. */
+    /* Consul resets LockIndex on a plain set, even if the value stays the same. */
+    if (s->entry.lock_index) {
         s->dirty = true;
         s->entry.modified = 0;
     }
@@ -228,7 +232,8 @@ static bool set(struct plan *p, struct slot *s, const struct coordinate_op *op)
     return true;
 }
 
-/* No index matches a key that this transaction has written: its revision is not known yet. */
+/* True if the key's modify index equals `index`. No index matches a key that this transaction has
+ * written, because its revision is not known yet. */
 static bool has_index(const struct slot *s, uint64_t index)
 {
     return s->entry.modified && (uint64_t)s->entry.modified == index;
@@ -324,7 +329,8 @@ enum coordinate_verb coordinate_verb_read(struct span text)
 
 /* ---- trees: all keys with a given prefix ---- */
 
-/* The slots below a prefix in key order, for merging with the stored keys. */
+/* The working copies of the keys with a given prefix, in key order, for merging with the stored
+ * keys. */
 struct overlay {
     struct slot *items[COORDINATE_OPS_MAX];
     size_t n, next;
@@ -352,8 +358,8 @@ static enum err add_next_slot(struct plan *p, struct overlay *o)
     return s->there ? add_result(p, &t) : ERR_OK;
 }
 
-/* Adds to the results the slots that sort before a stored key, then that key unless a slot or
- * delete-tree replaces it. */
+/* Adds to the results the working copies that sort before the stored key v, and then v itself
+ * unless this transaction has changed or deleted it. */
 static enum err add_stored(struct plan *p, struct overlay *o, const struct kv_version *v)
 {
     struct span key = span_from(kv_key(v), sizeof(COORDINATE_KEYS) - 1);
@@ -364,15 +370,16 @@ static enum err add_stored(struct plan *p, struct overlay *o, const struct kv_ve
         if (e != ERR_OK || order == 0)
             return e;
     }
+    /* Skipped keys are charged to the budget too, because scanning them takes time. */
     if (is_in_deleted_tree(p, key))
-        return charge(p, ENTRY_BYTES); /* Skipping keys is work, too. */
+        return charge(p, ENTRY_BYTES);
     coordinate_read(p->kv, v, p->arena, &t.entry);
     t.unguarded = true;
     return add_result(p, &t);
 }
 
-/* The transaction must fail if a key of the tree is written before it is applied. Otherwise
- * get-tree followed by delete-tree could delete a key that it did not report. */
+/* Makes the transaction fail if a key with the prefix is written before the transaction is applied.
+ * Otherwise get-tree followed by delete-tree could delete a key that it did not report. */
 static void guard_tree(struct plan *p, struct span key, struct span end)
 {
     p->out->compares[p->out->n_compares++] =
@@ -468,8 +475,9 @@ static void guard_key(struct plan *p, struct span key, const struct kv_version *
                              .number = was ? was->mod_revision : 0 };
 }
 
-/* A key that is only overwritten or deleted may get other values meanwhile, so concurrent plain
- * writes do not conflict. It must still be the same key, with the same lease, flags and lock. */
+/* Adds the compares for one key. If the key is only overwritten or deleted, its value is not
+ * compared, so that concurrent plain writes do not conflict. Its create revision, lease, flags and
+ * lock must still be unchanged. */
 static void guard_slot(struct plan *p, const struct slot *s, struct span key)
 {
     if (s->read || !s->dirty || p->n_slots > BLIND_SLOTS_MAX) {
@@ -493,7 +501,8 @@ static void guard_slot(struct plan *p, const struct slot *s, struct span key)
     }
 }
 
-/* A session that is not guarded fails the transaction all the same, because its lease is gone. */
+/* Makes the transaction fail if the session has ended. Beyond SESSION_GUARDS_MAX no compare is
+ * added; the transaction then still fails, because the session's lease is gone. */
 static void guard_session(struct plan *p, struct span id)
 {
     struct span place = coordinate_session_key(id, p->arena);
@@ -561,7 +570,8 @@ static bool write_all(struct plan *p)
     return true;
 }
 
-/* The results are reported after the write, when a compaction may have freed what they point at. */
+/* Copies the results into the arena, because they are reported after the write, when a compaction
+ * may have freed the versions that they point at. */
 static void copy_results(struct plan *p)
 {
     for (size_t i = 0; i < p->out->n_told; i++) {

@@ -49,7 +49,8 @@ static uint64_t number_of(const struct jdoc *object, const char *name)
     return n;
 }
 
-/* Capped, so that a record written through etcd's API cannot overflow nanoseconds or sums. */
+/* Reads a time in milliseconds. It is capped, so that a record written through etcd's API cannot
+ * cause an overflow in sums or in the conversion to nanoseconds. */
 static int64_t time_of(const struct jdoc *object, const char *name)
 {
     const uint64_t max_ms = INT64_MAX / 1000000;
@@ -105,7 +106,8 @@ bool coordinate_session_read(const struct kv_version *v, struct arena *arena,
         .deletes = span_is(jdoc_get_text(doc, "behavior"), "delete"),
         .lock_delay_ms = time_of(doc, "lock_delay_ms"),
         .ttl = jdoc_get_text(doc, "ttl"),
-        .lease = kv_lease(v), /* Not the JSON field, whose writer could name any lease. */
+        /* Use the key's actual lease, because a client could write any lease ID into the JSON. */
+        .lease = kv_lease(v),
         .created = kv_create_revision(v),
         .modified = v->mod_revision,
     };
