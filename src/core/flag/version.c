@@ -52,8 +52,8 @@ static int read_numbers(struct span *s, double out[3])
     return parts;
 }
 
-/* Parses like flagd's core (golang.org/x/mod/semver): 1 and 1.2 are valid, 01.2 is not, and 1.2-rc
- * is valid only if `brief` is set. */
+/* Parses a version as flagd does (golang.org/x/mod/semver): 1 and 1.2 are valid, 01.2 is not, and
+ * 1.2-rc is valid only if the parameter `brief` is set. */
 static bool read_version(struct span s, bool brief, struct version *out)
 {
     *out = (struct version){ .pre = SPAN_NONE };
