@@ -1,10 +1,13 @@
-/* Merges the old and new definitions of a flag into one flagd definition, so that every evaluator,
- * ours or third-party, assigns a user to the same side. */
+/* Merges the old and new definitions of a flag into one flagd definition, so that confman and
+ * third-party evaluators agree on whether a user gets the old or the new one. */
 #include "core/flagset/flagset_int.h"
 
 struct side {
-    struct fval stored, plain; /* plain has no shorthands, schedule or kill switch */
-    /* JSON text of the targeting rule (or empty) and of the default variant (or null). */
+    /* `plain` is the definition in standard flagd form, without confman's shorthands, schedule or
+     * kill switch. */
+    struct fval stored, plain;
+    /* JSON text of the targeting rule (`rule`, may be empty) and of the default variant (`first`,
+     * may be null). */
     struct span rule, first;
     const struct fval *variants;
 };
@@ -59,7 +62,8 @@ static bool field_is_equal(const struct side *a, const struct side *b, const cha
     return x && y ? fval_same(x, y) : x == y;
 }
 
-/* Writes the variants of both sides. Returns false if one name has two different values. */
+/* Writes the variants of the old and new definitions. Returns false if one name has two different
+ * values. */
 static bool variants_write(const struct side *sides, struct buf *out)
 {
     const char *separator = "{";
@@ -84,9 +88,9 @@ static bool variants_write(const struct side *sides, struct buf *out)
     return true;
 }
 
-/* Writes one side's rule, with a fallback to its own default variant if that differs from the
- * common default. "or" cannot be used if a variant is named "false", because a rule can select that
- * variant by returning the boolean false. */
+/* Writes the rule of the old or the new definition, with a fallback to its own default variant if
+ * that differs from the merged flag's default. The operator "or" cannot be used if a variant is
+ * named "false", because a rule can select that variant by returning the boolean false. */
 static void side_write(const struct side *s, struct span common, struct buf *out)
 {
     int rule_len = (int)s->rule.len, first_len = (int)s->first.len;
