@@ -52,11 +52,11 @@ struct geo {
     bool needs_database;
     uint32_t learn_line; /* line of the "learn" directive, or 0 */
     struct trie by_rule;
-    /* by_rule with equal region lists merged. `jumps` is indexed by the first 16 bits of an IPv4
-     * address. */
+    /* The lookup trie: by_rule with equal region lists merged, four levels per node. `jumps` is a
+     * shortcut into it, indexed by the first 16 bits of an IPv4 address. */
     VEC(struct stride) strides;
     uint32_t root, jumps[1 << JUMP_BITS];
-    uint8_t jump_bits[1 << JUMP_BITS]; /* address bits consumed to reach that link */
+    uint8_t jump_bits[1 << JUMP_BITS]; /* address bits consumed to reach each link in `jumps` */
 };
 
 bool geo_is_ipv4(const uint8_t address[16])
@@ -239,7 +239,8 @@ static const struct list *intern(struct geo *g, const struct span *names, size_t
     return l;
 }
 
-/* Adds a rule. The default's regions that the line omits are appended to its list. */
+/* Adds a rule for one line of the geo map. Regions of the "default" line that this line omits are
+ * appended to its list. */
 static void push_rule(struct geo *g, struct span names[GEO_REGIONS_MAX], size_t n, uint32_t line)
 {
     const struct list *rest = g->rules.n ? g->rules.items[0].list : NULL;
@@ -284,8 +285,8 @@ static bool network_read(struct span text, struct geo_network *out)
     return true;
 }
 
-/* Assigns the newest rule to a line's subject (its first word). Sets *before to the subject's
- * previous rule, or to the new rule if it had none. */
+/* Assigns the newest rule to the network, country or continent that a line of the geo map begins
+ * with. Sets *before to its previous rule, or to the new rule if it had none. */
 static bool assign_subject(struct geo *g, struct span word, struct map *seen, uint32_t *before)
 {
     struct listed l = { .rule = (uint32_t)g->rules.n - 1 };

@@ -32,15 +32,18 @@ struct geo *geo_open(struct alloc *alloc, struct span text, char why[GEO_WHY_MAX
 void geo_close(struct geo *g);
 bool geo_needs_database(const struct geo *g);
 bool geo_learning_enabled(const struct geo *g);
-/* Adds a measured network; call before geo_add_database_network. `regions` is sorted nearest first
- * and may have duplicates. It is ignored unless it has at least two of the default's regions. */
+/* Adds a client network whose round trips to the regions were measured; call before
+ * geo_add_database_network. `regions` is sorted nearest first and may have duplicates. The network
+ * is ignored unless at least two of them are on the map's "default" line. */
 bool geo_learn(struct geo *g, const struct geo_network *n, const struct span *regions,
                size_t count);
-/* Adds a network from the GeoIP database, with two-letter codes or "". Like geo_finish, returns
- * false if there are too many networks. */
+/* Adds a network from the GeoIP database, with two-letter codes or "". Returns false if there are
+ * too many networks. */
 bool geo_add_database_network(struct geo *g, const struct geo_network *n, const char *country,
                               const char *continent);
-bool geo_finish(struct geo *g); /* afterwards, only lookups are allowed */
+/* Compiles the map for lookups; no networks may be added afterwards. Returns false if there are too
+ * many networks. */
+bool geo_finish(struct geo *g);
 
 struct geo_answer {
     const struct span *regions;
@@ -48,5 +51,5 @@ struct geo_answer {
     uint8_t bits; /* all addresses with the same prefix of this length get the same list */
 };
 struct geo_answer geo_find(const struct geo *g, const uint8_t address[16]);
-/* Returns the number of the line that applies to an address, counting from 1. */
+/* Returns the number of the geo map's text line that applies to an address, counting from 1. */
 uint32_t geo_line_of(const struct geo *g, const uint8_t address[16]);
