@@ -32,7 +32,7 @@ struct journal_line {
     int64_t at_ms;    /* since 1970, by the clock of the member that received the request */
     int64_t revision; /* the store's revision then, which orders the line among key changes */
     struct span who;  /* the actor; empty if unauthenticated or the cluster itself */
-    struct span name; /* the subject of the change */
+    struct span name; /* the user, role, member or other object that was changed */
     struct span more; /* what was granted, revoked or set; may be empty */
 };
 
@@ -42,7 +42,8 @@ void journal_close(struct journal *j);
 
 void journal_add(struct journal *j, const struct journal_line *line);
 size_t journal_count(const struct journal *j);
-/* Returns line i, where 0 is the oldest. Its spans are valid until the next journal_add. */
+/* Returns journal entry i, where 0 is the oldest. Its spans are valid until the next
+ * journal_add. */
 struct journal_line journal_at(const struct journal *j, size_t i);
 const char *journal_kind(uint8_t what);   /* for example "user" */
 const char *journal_action(uint8_t what); /* for example "added" */
