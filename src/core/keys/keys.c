@@ -39,7 +39,7 @@ int keys_find(struct span key)
         return -1;
     for (int i = KEYS_COUNT - 1; i >= 0; i--) { /* backwards, because a longer prefix sorts later */
         struct span prefix = keys_rows[i].prefix;
-        size_t at = prefix.len - 2; /* one byte rules out most rows without a call */
+        size_t at = prefix.len - 2; /* comparing one byte rules out most prefixes without a call */
         if (key.len >= prefix.len && key.data[at] == prefix.data[at] && span_starts(key, prefix))
             return i;
     }
@@ -111,8 +111,8 @@ bool keys_range_keeps_history(struct span key, struct span end)
     const struct keys_row *row = row_of(key);
     if (!row || !row->history || span_starts(end, row->prefix))
         return row && row->history;
-    /* An end outside the prefix is acceptable only if it is the prefix's own end: the prefix with
-     * its slash incremented. */
+    /* A range end outside the prefix is acceptable only if it is the first key after the prefix,
+     * that is, the prefix with its final slash incremented. */
     size_t n = row->prefix.len - 1;
     return end.len == n + 1 && end.data[n] == '/' + 1 && memcmp(end.data, row->prefix.data, n) == 0;
 }

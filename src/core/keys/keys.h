@@ -35,8 +35,10 @@ enum keys_region {
 struct keys_row {
     struct span prefix;
     bool history;
-    uint8_t who, since; /* enum keys_who, and the cluster version from which it applies */
-    uint8_t region;     /* enum keys_region */
+    /* `who` is the access rule (enum keys_who); `since` is the cluster version from which it
+     * applies. */
+    uint8_t who, since;
+    uint8_t region; /* enum keys_region */
 };
 extern const struct keys_row keys_rows[KEYS_COUNT];
 
@@ -57,7 +59,7 @@ struct span keys_end(enum keys_name name);
 /* Returns the row with the longest prefix that matches the key, or -1. */
 int keys_find(struct span key);
 /* True if the access rule `who` applies to the key at the given cluster version. */
-bool keys_has_rule(struct span key, enum keys_who who, unsigned level);
+bool keys_has_rule(struct span key, enum keys_who who, unsigned cluster_version);
 
 /* ---- keys whose permissions derive from other keys ---- */
 
@@ -67,16 +69,20 @@ struct keys_buffer {
     struct span key; /* points into `bytes` */
 };
 
-/* Computes the keys that a user must be allowed to write to have permission `right` (a RIGHT row)
- * on [key, end), or on `key` alone if `end` is empty. The result goes into `from` and `to`. Returns
- * false if these keys have no such separate permission. */
-bool keys_permission_range(enum keys_name right, struct span key, struct span end, unsigned level,
-                           struct keys_buffer *from, struct keys_buffer *to);
+/* Computes the keys that a user must be allowed to write to have a special permission on [key,
+ * end), or on `key` alone if `end` is empty. `permission` is a row of keys.def with KEYS_WHO_RIGHT.
+ * The result goes into `from` and `to`. Returns false if these keys have no such separate
+ * permission. */
+bool keys_permission_range(enum keys_name permission, struct span key, struct span end,
+                           unsigned cluster_version, struct keys_buffer *from,
+                           struct keys_buffer *to);
 
-/* If the key holds a change reason, computes the key that it describes. Otherwise returns false. */
+/* If the key stores the reason (change log) for a change to another key, computes that other key.
+ * Otherwise returns false. */
 bool keys_reason_subject(struct span key, struct keys_buffer *out);
 
-/* True if writing the key marks the given draft as carried out. */
+/* True if `key` holds the state of the draft `proposal`, so that writing it marks the draft as
+ * applied. */
 bool keys_is_draft_state(struct span proposal, struct span key);
 
 /* ---- histories ---- */
