@@ -11,7 +11,7 @@
 #include "core/kv/kv_int.h"
 
 struct birth {
-    int64_t create_revision; /* identifies the life that the note describes */
+    int64_t create_revision; /* identifies which creation of the key this describes */
     int64_t at_ms;
     uint32_t author;
     bool known;
@@ -53,10 +53,10 @@ void kv_births_close(struct kv *kv)
     map_close(m);
 }
 
-/* Returns the first version of the life that v belongs to, or NULL if it was dropped. */
+/* Returns the version that created the key most recently before v, or NULL if it was dropped. */
 static const struct kv_version *first_of(const struct kv_key *key, const struct kv_version *v)
 {
-    /* Most keys have one life, which needs no search. */
+    /* Most keys were created only once, so try the oldest version before searching. */
     const struct kv_version *first = key_at(key, 0);
     if (first->tombstone || first->mod_revision != kv_create_revision(v) || !version_begins(first))
         first = key_last(key, kv_create_revision(v));

@@ -116,8 +116,8 @@ static void add_count_limit(struct kv_keeping *k, int64_t revision, int64_t vers
         gone++;
     r->n_cuts -= gone;
     memmove(r->cuts, r->cuts + gone, r->n_cuts * sizeof(*r->cuts));
-    /* The limit is hardly ever raised this many times in a row. If it is, the last cut is
-     * extended. */
+    /* The list of count limits fills up only if the limit is raised many times in a row. In that
+     * case, extend the last limit to this revision. */
     if (r->n_cuts == KV_CUTS_MAX)
         r->cuts[KV_CUTS_MAX - 1].revision = revision;
     else
@@ -127,7 +127,8 @@ static void add_count_limit(struct kv_keeping *k, int64_t revision, int64_t vers
     k->versions = versions;
 }
 
-/* Raises the floor to the start of the given day, but not beyond the compact revision. */
+/* Raises the oldest revision whose history is kept (the floor) to the start of the given day, but
+ * not beyond the compact revision. */
 static void raise_floor(struct kv *kv, int64_t day)
 {
     struct kv_keeping *k = &kv->keeping;
@@ -161,8 +162,8 @@ enum err kv_compact_keep(struct kv *kv, int64_t revision, const struct kv_keep *
     return ERR_OK;
 }
 
-/* All existing versions count as written on the day of the newest one, so they may be kept too long
- * but never too briefly. */
+/* Returns the day of the newest write. When retention is enabled, all existing versions count as
+ * written on that day, so they may be kept too long but never too briefly. */
 static int64_t newest_day(const struct kv *kv)
 {
     const struct kv_queue *q = &kv->history;
@@ -170,8 +171,8 @@ static int64_t newest_day(const struct kv *kv)
     return v && v->mod_revision >= kv->compact ? kv_updated_ms(v) / DAY_MS : 0;
 }
 
-/* Enables history retention. Versions compacted earlier stay gone. A deletion exactly at the
- * compact revision may or may not still have the version that it deleted, so its number is
+/* Enables history retention. Versions compacted earlier stay gone. For a deletion exactly at the
+ * compact revision, members may or may not still have the deleted version, so its version number is
  * ignored. */
 void kv_keep_begin(struct kv *kv)
 {

@@ -20,7 +20,7 @@ static const struct kv_key *first_key(const struct kv_ranging *x)
     const struct kv_bounds *b = &x->plan.bounds;
     struct kv_walk w = kv_keys_from(keys, b->begin, false);
     size_t n = (size_t)x->result.count;
-    /* Only the last keys are needed. */
+    /* A descending range with a limit needs only the last keys, so start there. */
     if (x->plan.early && x->plan.sorting.descend && n > x->plan.most)
         w = kv_keys_select(keys, kv_keys_rank(keys, b->begin) + n - x->plan.most);
     return kv_walk_key(&w);

@@ -17,8 +17,8 @@ struct kv_version {
     uint32_t type : 3; /* enum kv_type */
     bool tombstone : 1;
     bool leased : 1;
-    bool based : 1;        /* has a base, which kv_number adds to kv_version */
-    bool stamped : 1;      /* has a region stamp, as the key is replicated */
+    bool based : 1;        /* an offset is stored that turns etcd's version into the REST version */
+    bool stamped : 1;      /* a replication timestamp is stored, as the key is shared by regions */
     uint32_t embedded : 5; /* distance back to the key in words; 0 if it has a kv_detail */
     uint32_t writer : 20;  /* the author's id; if embedded, kv_sub is in the low KV_SUB_BITS */
     uint8_t value[];
