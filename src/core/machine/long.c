@@ -23,7 +23,7 @@ struct machine_long {
     bool began;                              /* a store transaction was begun */
     size_t looked;                           /* number of changes classified so far */
     VEC(struct kv_change) puts, own, leased; /* leased: deletions of keys that had a lease */
-    size_t tidied;                           /* number of `leased` entries already detached */
+    size_t tidied; /* how many keys in `leased` have been detached from their leases */
     VEC(size_t) runs;
     struct reply reply;
     struct machine_done done;
@@ -247,7 +247,8 @@ bool machine_long_tidy(struct machine *m, size_t budget)
         if (budget == 0)
             return true;
         const struct kv_version *now = l->puts.n ? kv_get(m->kv, kv_key(c->now), 0) : NULL;
-        /* Unless a later op put the key again with that lease. */
+        /* Detach the deleted key from its lease, unless a later operation put the key again with
+         * that lease. */
         if (!now || kv_lease(now) != lease)
             lease_detach(m->lease, lease, kv_key(c->now));
     }

@@ -9,10 +9,12 @@
 #pragma once
 #include "core/machine/command.h"
 
-/* Begins applying an admitted command in steps if it is long. Returns false if it is not. */
+/* Begins applying a validated command in steps if it deletes many keys. Returns false if it does
+ * not. */
 bool long_begin(struct machine *m, uint64_t index, uint64_t term, struct span command,
                 const struct request *r);
-/* Allowed at any time; afterwards the store may only be closed. */
+/* Frees the state of a command that is being applied in steps. Allowed at any time; if the command
+ * is unfinished, the store may only be closed afterwards. */
 void long_close(struct machine *m);
 
 /* False if the key was deleted or left the lease, but the lease table has not been cleaned up
@@ -21,7 +23,7 @@ bool long_key_has_lease(const struct machine *m, int64_t lease, struct span key)
 
 /* ---- defined in apply.c ---- */
 
-/* Detaches or attaches the key of a committed change to its lease. */
+/* Attaches the key of a committed change to its new lease, or detaches it from its old lease. */
 void apply_leases(struct machine *m, const struct request *r, const struct kv_change *c);
 int64_t apply_size(const struct kv_version *v); /* key plus value bytes; 0 for NULL */
 /* Marks the command at `index` as applied. */

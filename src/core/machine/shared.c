@@ -17,8 +17,9 @@ static bool changes_role(const struct request *r)
     return r->type >= REQUEST_ROLE_ADD && r->type <= REQUEST_ROLE_REVOKE;
 }
 
-/* Below that cluster version, members of the previous release apply an oversized write, so all
- * members must. The other regions then receive it through a comparison. */
+/* Rejects a write that is too large for one replication record, but only from cluster version
+ * MACHINE_LEVEL_RECORD_BYTES on. Before that, members of the previous release apply such a write,
+ * so all members must; other regions then receive it by anti-entropy. */
 static enum err check_record_size(const struct machine *m, const struct region_verdict *v)
 {
     return m->level >= MACHINE_LEVEL_RECORD_BYTES && v->bytes > REGION_OPS_BYTES_MAX

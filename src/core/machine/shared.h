@@ -8,7 +8,7 @@ void shared_open(struct machine *m); /* creates the replication state if there i
  * the earlier checks. Operations on CRDT keys in the request are replaced by their results. */
 enum err shared_admit(struct machine *m, struct request *r, enum err err, struct arena *arena,
                       uint32_t *group) MUST_CHECK;
-/* Writes the replication records of a successful command for which shared_admit returned a
- * group. */
+/* Writes the replication records of a successful command, if shared_admit returned a replication
+ * group for it. */
 void shared_applied(struct machine *m, const struct command *c, const struct kv_change *changes,
                     size_t n, struct arena *arena);
