@@ -19,18 +19,20 @@
 #define MESH_CONFIGS "confman/config/" MESH_ENVIRONMENT "/" /* key prefix in the store */
 #define MESH_USER "mesh:"          /* a certificate logs in as "mesh:NS/SERVICE" */
 #define MESH_PORT_META "mesh_port" /* instance metadata: the mutual TLS port */
-/* Instance metadata: the CA rotation step that the sidecar has received. */
+/* The instance metadata key in which a sidecar reports the latest step of a CA rotation that it has
+ * received. */
 #define MESH_TRUST_META "mesh_trust"
 
 enum {
     MESH_NAME_MAX = 128,        /* bytes in a namespace, service or subset name */
     MESH_CONFIG_MAX = 64 << 10, /* bytes in one config */
-    MESH_SUBSETS_MAX = 16,      /* also limits the shares and headers of a route */
+    /* Subsets per service; also the limit on a route's destinations and header matches. */
+    MESH_SUBSETS_MAX = 16,
     MESH_ROUTES_MAX = 64,
     MESH_LIST_MAX = 256, /* rules per config; callers, methods or paths per rule */
 };
 
-/* Former names. */
+/* Older aliases of SPAN_ARG and arena_format_span. */
 #define MESH_ARG SPAN_ARG
 #define mesh_format arena_format_span
 /* Returns the text before the first separator and advances *text past it. Returns all the text if
@@ -59,14 +61,15 @@ bool mesh_uri_read(struct span uri, struct span *domain, struct mesh_name *out);
 
 struct mesh_reader {
     struct arena *arena;
-    /* Optional; called for every error. `nowhere` is true if the config is valid, but a route has
-     * no registered target. */
+    /* Optional; called for every validation error. `nowhere` is true if the only problem is that a
+     * route points to a service or subset without registered instances. */
     void (*fault)(void *context, struct span pointer, struct span message, bool nowhere);
     /* Optional; returns true if the service has a registered instance, with the tag if one is
      * given. */
     bool (*registered)(void *context, struct mesh_name name, struct span tag);
     void *context;
-    /* The cluster version is below 9, so some members would ignore tls and connection_ms. */
+    /* True if the cluster version is below 9, so that some members would ignore the settings "tls"
+     * and "connection_ms". */
     bool before_9;
     struct span first; /* the first error with its JSON Pointer; empty if there is none */
 };
@@ -87,7 +90,7 @@ struct mesh_share {
     uint32_t percent;
 };
 struct mesh_route {
-    struct span path; /* a pattern; see mesh_matches */
+    struct span path; /* an exact path, or a prefix followed by "*" */
     struct mesh_pair *headers;
     struct mesh_share *shares, *mirrors;
     size_t n_headers, n_shares, n_mirrors;
@@ -125,7 +128,7 @@ struct mesh_rule {
     size_t n_from, n_methods, n_paths; /* an empty list of methods or paths matches all */
 };
 struct mesh_rules {
-    bool given; /* if false, every caller is allowed */
+    bool given; /* false if the config omits this list of rules; then every caller is allowed */
     struct mesh_rule *items;
     size_t n;
 };
@@ -134,12 +137,12 @@ struct mesh_callers {
     struct mesh_rules lists[MESH_LISTS];
 };
 
-/* Parses a callers config. ns is the namespace of the called service. If tcp is set, methods and
- * paths are errors. */
-bool mesh_callers_read(struct mesh_reader *r, struct span text, struct span ns, bool tcp,
+/* Parses the config that lists a service's allowed callers. ns is the namespace of the called
+ * service. If is_tcp is set, rules with methods or paths are errors. */
+bool mesh_callers_read(struct mesh_reader *r, struct span text, struct span ns, bool is_tcp,
                        struct mesh_callers *out);
-/* Three configs can hold a service's rules. Level 0 is NS/SERVICE, 1 is "any service in NS" and 2
- * is "any service". */
+/* A service's caller rules can come from three configs: level 0 is for NS/SERVICE itself, level 1
+ * for any service in NS, and level 2 for any service at all. */
 enum { MESH_LEVELS = 3 };
 struct span mesh_callers_key(struct mesh_name of, int level, struct arena *arena);
 /* True if the rules allow the call. Sets *rule to the index of the matching rule, or -1. A path
@@ -156,4 +159,4 @@ bool mesh_matches(struct span pattern, struct span text);
 enum mesh_kind { MESH_IS_OTHER, MESH_IS_TRAFFIC, MESH_IS_CALLERS, MESH_IS_MISNAMED };
 enum mesh_kind mesh_key_read(struct span key, struct mesh_name *out);
 /* Validates a config in the mesh environment. Returns false if it has errors. */
-bool mesh_validate_config(struct mesh_reader *r, struct span key, struct span text, bool tcp);
+bool mesh_validate_config(struct mesh_reader *r, struct span key, struct span text, bool is_tcp);

@@ -6,19 +6,20 @@
 #include "wire/jdoc/jdoc.h"
 
 void mesh_report_error(struct mesh_reader *r, const struct jdoc *at, struct span message,
-                       bool nowhere);
+                       bool is_missing_target);
 #define MESH_ERROR(r, at, ...)                                                                     \
     mesh_report_error(r, at, arena_format_span((r)->arena, __VA_ARGS__), false)
 #define MESH_WORDS(...) ((const char *const[]){ __VA_ARGS__, NULL })
 
 const struct jdoc *mesh_parse_json(struct mesh_reader *r, struct span text);
-void mesh_check_fields(struct mesh_reader *r, const struct jdoc *v, const char *const *members);
+void mesh_check_fields(struct mesh_reader *r, const struct jdoc *v,
+                       const char *const *allowed_fields);
 /* Returns the number of items in an array or object, or 0 after reporting an error. */
 size_t mesh_count_items(struct mesh_reader *r, const struct jdoc *v, enum jdoc_type type,
                         size_t min, size_t max);
 uint32_t mesh_read_number(struct mesh_reader *r, const struct jdoc *v, uint32_t min, uint32_t max,
-                          uint32_t otherwise);
-unsigned mesh_read_enum(struct mesh_reader *r, const struct jdoc *v, const char *const *words);
+                          uint32_t default_value);
+unsigned mesh_read_enum(struct mesh_reader *r, const struct jdoc *v, const char *const *choices);
 struct span mesh_read_string(struct mesh_reader *r,
                              const struct jdoc *v); /* empty after an error */
 struct span mesh_read_path(struct mesh_reader *r, const struct jdoc *v);

@@ -167,7 +167,8 @@ bool mesh_traffic_read(struct mesh_reader *r, struct span text, struct mesh_name
     out->zones = mesh_read_enum(r, jdoc_get(v, "zones"), MESH_WORDS("prefer", "only", "ignore"));
     out->pick = mesh_read_enum(r, jdoc_get(v, "pick"), MESH_WORDS("least", "round", "hash"));
     out->tls_only = mesh_read_enum(r, jdoc_get(v, "tls"), MESH_WORDS("prefer", "only"));
-    /* HTTP moves to a new connection between requests; a TCP connection would be cut. */
+    /* Only HTTP connections have a default age limit: an HTTP client reconnects between requests,
+     * but a TCP stream would be cut off. */
     out->connection_ms = mesh_read_number(r, jdoc_get(v, "connection_ms"), SECOND_MS, DAY_MS,
                                           out->protocol == MESH_TCP ? 0 : HOUR_MS);
     out->hash_header = hash ? header_name(r, hash, mesh_read_string(r, hash)) : SPAN("x-hash-key");
