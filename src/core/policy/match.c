@@ -82,7 +82,8 @@ static int compare(struct span a, struct span b)
 }
 
 /* Substitutes the {{name}} variables in a pattern. A wildcard or a slash in a value would extend
- * the rule to other paths, so such a rule grants nothing, but it still denies. */
+ * the rule to other paths, so a rule that grants access is then skipped. A deny rule still
+ * applies. */
 static bool expand_template(const struct policy_match *m, const char *text, bool denies,
                             struct span *out)
 {

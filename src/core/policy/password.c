@@ -1,4 +1,5 @@
-/* Vault's password policies. A parsed policy is a list that holds the alphabet of each position. */
+/* Vault's password policies. A parsed policy is a list that holds the allowed characters for each
+ * position of the password. */
 #include "core/policy/policy_int.h"
 
 enum { ALPHABET_MAX = 256 };

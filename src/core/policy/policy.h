@@ -9,7 +9,8 @@
 #include "wire/json/json.h"
 
 enum { POLICY_BYTES_MAX = 256 << 10, POLICY_WHY_MAX = 300, POLICY_PASSWORD_MAX = 100 };
-enum { POLICY_LIST_MAX = 1000 }; /* a longer list fails every constraint on its values */
+/* A list parameter with more items than this fails every constraint on its values. */
+enum { POLICY_LIST_MAX = 1000 };
 
 /* Capability bits. The name of bit i is policy_capabilities[i]. */
 enum {
@@ -29,8 +30,8 @@ extern const char policy_default[];             /* the initial text of the polic
  * and writes the reason to why. */
 json_t *policy_read(struct span text, char *why);
 
-/* The state of matching one path. Set the first four fields, then call policy_match for each
- * policy. */
+/* The state of matching one path against a token's policies. Set arena, path, variable and context,
+ * then call policy_match for each policy. */
 struct policy_match {
     struct arena *arena;
     struct span path;
@@ -42,15 +43,18 @@ struct policy_match {
     struct span pattern; /* the most specific matching pattern so far */
     unsigned capabilities;
     struct policy_rule *rules; /* all rules with that pattern; NULL if none matches */
-    bool below;                /* some rule grants access to a path that starts with this path */
+    bool below; /* true if some rule grants access to a path that starts with the requested path */
 };
 void policy_match(struct policy_match *m, json_t *policy);
-/* True if the deciding pattern has no wildcard. */
+/* True if the most specific matching pattern, which decides access, has no wildcard. */
 bool policy_is_exact(const struct policy_match *m);
-/* True if the matched rules allow these parameters, or this wrapping TTL (0 if not wrapped). */
+/* True if the matched rules allow a request with these parameters. */
 bool policy_allows_parameters(const struct policy_match *m, json_t *parameters);
+/* True if the matched rules allow this response-wrapping TTL. ttl_s is 0 if the response is not
+ * wrapped. */
 bool policy_allows_wrapping(const struct policy_match *m, int64_t ttl_s);
-/* Evaluates only the constraints that explicitly reject a parameter's value. */
+/* True if a matched rule explicitly rejects the value of a parameter. Missing required parameters
+ * and parameters that no rule names are not checked. */
 bool policy_denies_parameters(const struct policy_match *m, json_t *parameters);
 
 /* Matches text against a pattern in which "*" stands for any number of characters. */
@@ -60,7 +64,8 @@ bool policy_duration_read(struct span text, int64_t *seconds);
 
 /* ---- passwords ---- */
 
-/* Parses a password policy. The result and errors are as for policy_read. */
+/* Parses a password policy. The caller must json_decref the result. On error, returns NULL and
+ * writes the reason to why. */
 json_t *policy_password_read(struct span text, char *why);
 void policy_generate_password(json_t *policy, const uint64_t random[2 * POLICY_PASSWORD_MAX],
                               struct buf *out);

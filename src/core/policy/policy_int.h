@@ -4,7 +4,7 @@
 
 /* Formats an error message into why, and returns false. */
 __attribute__((format(printf, 2, 3))) bool policy_set_error(char *why, const char *format, ...);
-/* Parses HCL or JSON. keys lists the allowed top-level names, as for policy_check_keys. */
+/* Parses HCL or JSON. keys is a space-separated list of the allowed top-level names. */
 json_t *policy_parse(struct span text, const char *keys, char *why);
 /* True if the object has only the fields in keys, a space-separated list. */
 bool policy_check_keys(json_t *object, const char *keys, char *why);
