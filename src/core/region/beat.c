@@ -12,8 +12,8 @@ bool sync_is_source(const struct region_state *s, uint32_t group)
         return false;
     if (regions_joining(s->table, group))
         return g->applied.n > 0;
-    /* A comparison sends older versions of a key only along with a stamped version, so the founder
-     * cannot be a source until it has stamped its existing keys. */
+    /* Anti-entropy sends a key's older versions only along with a replicated version. So a region
+     * that shared a prefix cannot be a source until it has replicated its existing keys. */
     for (size_t i = 0; i < t->n_rules; i++)
         if (t->rules[i].group == group && table_founding(s->table, &t->rules[i]))
             return false;
@@ -232,8 +232,8 @@ bool region_sync_may_send(const struct region_sync *y, struct span region, uint3
     return shares_group(y, p, group) && !p->groups[group].forked;
 }
 
-/* A region that lacks records in the peer's stable vector was rolled back. It may have missed
- * deletions whose tombstones are gone, so it must not resume the stream. */
+/* A region that lacks records which the peer knows all regions had was rolled back. It may have
+ * missed deletions whose tombstones are gone, so it must not resume the stream. */
 bool region_sync_may_receive(const struct region_sync *y, struct span region, uint32_t group)
 {
     const struct region_state *s = *y->state;
@@ -275,7 +275,8 @@ struct region_peer_status region_sync_peer(const struct region_sync *y, struct s
     for (size_t i = 0; i < state_table(s)->n_ended; i++) {
         const struct region_ended *e = &state_table(s)->ended[i];
         uint64_t wrote = region_vector_at(&p->groups[e->group].wrote, e->origin);
-        /* After a rewind, the records were rewritten, not lost. */
+        /* Records discarded after a fork were written again under a new writer id, so they are not
+         * lost. */
         if (!e->rewinds && wrote > e->last)
             out.lost += wrote - e->last;
     }
@@ -284,8 +285,9 @@ struct region_peer_status region_sync_peer(const struct region_sync *y, struct s
 
 /* ---- the stable vector: records that every region has ---- */
 
-/* A beat may overtake the records that it names, so it counts only once they are applied here. One
- * of them could be an older write to a key whose tombstone the beat would allow us to drop. */
+/* A heartbeat may overtake the records that it reports, so its positions count only once those
+ * records are applied here. One of the records could be an older write to a key whose tombstone the
+ * heartbeat would allow us to drop. */
 static void count_pending_heads(struct region_sync *y, struct peer_group *g, uint32_t group)
 {
     const struct region_state *s = *y->state;
@@ -303,8 +305,8 @@ static void count_pending_heads(struct region_sync *y, struct peer_group *g, uin
     arena_close(&arena);
 }
 
-/* Lowers v to the minimum over all other regions of the group. Returns false if a region has not
- * reported in the current epoch. */
+/* Lowers the version vector v to the minimum over all other regions of the group. Returns false if
+ * a region has not reported under the current region table. */
 static bool lower_to_peer_minimum(struct region_sync *y, uint32_t group, struct region_vector *v)
 {
     const struct region_table *t = state_table(*y->state);

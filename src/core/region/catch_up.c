@@ -1,8 +1,9 @@
-/* Decides when the leader starts a comparison or a repair of a group, and picks the source
- * region. */
+/* Decides when the leader starts an anti-entropy comparison or repair of a replication group, and
+ * picks the source region. */
 #include "core/region/sync_int.h"
 
-/* How long to wait for streams to deliver, or for a source that has all of our records. */
+/* How long to delay anti-entropy, so that the streams can deliver the missing records or a source
+ * region appears that has all of our records. */
 enum { SOURCE_WAIT_MS = 3000 };
 
 void region_sync_repair(struct region_sync *y, struct span region)
@@ -21,8 +22,8 @@ void region_sync_trust(struct region_sync *y, struct span region)
         y->peers.items[i]->trusted = span_equal(region, name_of(&y->peers.items[i]->name));
 }
 
-/* True if this region lacks the last records of an ended origin. If v is not NULL, only origins
- * that v has up to their end are considered. */
+/* True if this region lacks the last records of a retired origin (writer id). If the vector v is
+ * not NULL, only origins whose final record is in v are considered. */
 static bool lacks_final_records(const struct region_state *s, uint32_t group,
                                 const struct region_vector *v)
 {
@@ -46,8 +47,8 @@ static int source_score(const struct region_sync *y, const struct peer_group *g,
     const struct region_state *s = *y->state;
     bool waited = y->needy_ms[group] && y->now_ms - y->needy_ms[group] > SOURCE_WAIT_MS;
     if (regions_joining(s->table, group)) {
-        /* A void entry may have overwritten any other entry, so prefer a source that has every
-         * record applied here. */
+        /* An entry that was discarded after a fork may have overwritten any other entry, so prefer
+         * a source that has every record applied here. */
         bool covers = region_vector_covers(&g->heads.applied, &s->groups[group].applied);
         return covers || waited || !s->groups[group].voids ? 1 + 2 * covers + !g->comparing : 0;
     }

@@ -50,8 +50,9 @@ static uint64_t last_chain_hash(void *state, uint32_t group, uint64_t origin)
     return region_last_chain(state, group, origin);
 }
 
-/* Records the cluster id and seal proof that the command carries. A cluster restored from backup
- * has a new id, and must not write any more records under its old origin. */
+/* Records the cluster id and the seal key's fingerprint that the command carries. A cluster
+ * restored from backup has a new id, and must not write any more records under its old origin
+ * (writer id). */
 static void record_cluster_identity(struct execution *x)
 {
     struct region_state *s = x->s;
@@ -119,7 +120,8 @@ static enum err do_move(struct execution *x)
     enum err err = regions_prepare_move(s->table, &m, &home, &group, &s->scratch);
     if (err)
         return err;
-    /* A comparison can deliver a HAND before the old home's last writes have arrived. */
+    /* Anti-entropy can deliver the handover of a home before the old home region's last writes have
+     * arrived. */
     if (m.kind == REGION_MOVE_TAKE && region_is_catching_up(s, group))
         return ERR_REGION_JOINING;
     struct region_op op = { .kind = home ? REGION_OP_HOME : REGION_OP_HAND,
@@ -151,8 +153,8 @@ static enum err do_record(struct execution *x)
     return receive_record(x->s, x->c, x->arena, &x->outcome);
 }
 
-/* Advances the stable vector. It was computed for one set of regions, so any change of the table
- * since then invalidates it. */
+/* Advances the vector of records that all regions have. It was computed for one set of regions, so
+ * any change of the region table since then invalidates it. */
 static enum err do_stable(struct execution *x)
 {
     struct region_state *s = x->s;
@@ -191,7 +193,7 @@ static enum err do_merge(struct execution *x)
     }
 }
 
-/* ---- origins ---- */
+/* ---- switching to a new origin (writer id), and leaving ---- */
 
 static enum err do_restamp(struct execution *x)
 {

@@ -9,39 +9,47 @@
 /* Stored in the log: append, never renumber. Each comment lists the fields of struct region_command
  * that the kind uses; the other fields are 0. */
 enum region_command_kind {
-    /* The node proposes the kinds up to REGION_DO_RESTAMP. The first three carry `cluster` and
-     * `proof`. */
-    REGION_DO_CHANGE = 1, /* Changes the table. bytes: from region_change_encode. */
-    /* Applies table gossip. bytes: the message; flag: adopt the sender's table after a split
-     * brain. */
+    /* node/replication proposes the kinds from here to REGION_DO_RESTAMP. CHANGE, GOSSIP and CLOCK
+     * also use the fields `cluster` and `proof`. */
+    REGION_DO_CHANGE = 1, /* Changes the region table. bytes: from region_change_encode. */
+    /* Applies another region's gossip about the region table. bytes: the message; flag: adopt the
+     * sender's table after a split brain. */
     REGION_DO_GOSSIP,
     REGION_DO_CLOCK, /* Sets the clock for write stamps to the leader's time in the command. */
-    /* Applies another region's record. group, origin; chain: the hash before it; bytes: the
-     * record. */
+    /* Applies another region's replication record. group, origin: its stream; chain: the stream's
+     * hash before the record; bytes: the record. */
     REGION_DO_RECORD,
-    REGION_DO_MOVE,  /* Moves a home. bytes: from region_move_encode. */
+    REGION_DO_MOVE,  /* Moves a prefix's home region. bytes: from region_move_encode. */
     REGION_DO_DRAIN, /* flag: true to refuse writes to shared keys, false to accept them again */
     /* Rewrites, with the corrected clock, the records that no other region has applied. */
     REGION_DO_RESTAMP,
-    /* The leader's replication loop (sync.h) proposes the remaining kinds. */
-    /* Advances the stable vector. group; number: regions_version; bytes: the vector. */
+    /* The leader's replication loop (sync.h) proposes the kinds from here on. */
+    /* Advances the vector of records that all regions have. group: the replication group; number:
+     * regions_version; bytes: the vector. */
     REGION_DO_STABLE,
     /* Rewrites a key in a new record. number: enum region_space; bytes: the key. */
     REGION_DO_REISSUE,
-    /* Begins a comparison. group; chain: its id, or 0 to abandon it; bytes: the source's heads. */
+    /* Begins an anti-entropy comparison of `group`. chain: the comparison's id, or 0 to abort it;
+     * bytes: the source region's stream positions. */
     REGION_DO_COMPARE,
-    /* Merges an entry from a comparison. group; chain: the comparison's id; bytes: the entry. */
+    /* Merges an entry of `group` received by anti-entropy. chain: the comparison's id; bytes: the
+     * entry. */
     REGION_DO_ENTRY,
-    /* Ends a comparison. group; chain: the comparison's id; number: how many entries it had. */
+    /* Ends an anti-entropy comparison of `group`. chain: the comparison's id; number: how many
+     * entries it merged. */
     REGION_DO_JOINED,
-    REGION_DO_REPAIR, /* Repairs an entry. group; number: the epoch; bytes: the entry. */
-    /* Reports a forked stream. group, origin; number: the peer's last record; flag: its chain hash
-     * differs. */
+    /* Repairs a damaged entry of `group`. number: the region table's epoch; bytes: the correct
+     * entry. */
+    REGION_DO_REPAIR,
+    /* Reports that a peer has a different history of the stream (`group`, `origin`). number: the
+     * peer's last record; flag: the peer's chain hash differs. */
     REGION_DO_FORKED,
-    /* Switches to a new origin. number: regions_version; bytes: where the old origin ends. */
+    /* Switches this region to a new origin (writer id). number: regions_version; bytes: the last
+     * records of the old origin. */
     REGION_DO_ORIGIN,
-    REGION_DO_RESUME, /* Resumes writes after all entries were rewritten. origin: the new origin. */
-    REGION_DO_PURGE,  /* Deletes a batch of shared keys after this region has left. */
+    /* Resumes writes after the switch to a new writer id, which is in `origin`. */
+    REGION_DO_RESUME,
+    REGION_DO_PURGE, /* Deletes a batch of shared keys after this region has left the federation. */
     REGION_DO_KINDS
 };
 

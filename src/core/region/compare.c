@@ -70,7 +70,7 @@ static void propose(struct region_sync *y, uint8_t kind, uint64_t number, struct
                                              .bytes = bytes });
 }
 
-/* True if there is room for another entry, which can need two commands. */
+/* True if the limit on in-flight proposals allows another entry, which can need two commands. */
 static bool window_open(const struct region_sync *y)
 {
     return y->pending + 1 < REGION_SYNC_WINDOW - REGION_GROUPS_MAX - 1;
@@ -99,7 +99,7 @@ void compare_open(struct region_sync *y, struct peer *p, uint32_t group, bool re
     map_open(&c->lacked, y->alloc);
     sync_begin_exchange(y, p);
     heads_write(*y->state, group, !p, sync_bytes(y));
-    if (!p) { /* alone in the group: only void entries need removing */
+    if (!p) { /* no other region is in the group: only remove discarded entries */
         propose(y, REGION_DO_COMPARE, 0, buf_all(&y->bytes));
         c->phase = BEGUN;
         return;
@@ -148,7 +148,8 @@ static enum progress step_opened(struct region_sync *y, struct comparison *c)
         return FAILED;
     c->theirs = h.applied;
     c->phase = BEGUN;
-    /* A source behind our stable vector could resurrect a key whose tombstone we have dropped. */
+    /* A source that lacks records which all regions had could resurrect a key whose tombstone we
+     * have dropped. */
     if (c->repair)
         return region_vector_covers(&h.applied, &s->groups[c->group].stable) ? CONTINUING : FAILED;
     p->clock_ahead = region_hold_ms(s, h.last_hlc, y->wall_ms) > 0;
@@ -209,7 +210,8 @@ static enum progress step_digested(struct region_sync *y, struct comparison *c)
 
 static enum progress step_send_hashes(struct region_sync *y, struct comparison *c)
 {
-    /* Wait for records that are still in transit, so that they are not mistaken for damage. */
+    /* Wait for records that are still in transit, so that a repair does not mistake their absence
+     * for corruption. */
     if (c->repair && !state_covers(*y->state, c->group, &c->theirs))
         return y->now_ms - y->exchange.asked_ms > SYNC_SILENT_MS ? FAILED : WAITING;
     if (c->sent == c->hashes.n)
@@ -237,8 +239,9 @@ static bool needs_command(const struct region_state *s, const struct comparison 
                       : !entry_covered(e, &s->groups[c->group].applied);
 }
 
-/* If a local void entry hides a value that beats the source's entry, restores that value first. The
- * source's entry then loses in the normal way, and becomes a conflict if it is new here. */
+/* If a discarded local entry overwrote a value that is newer than the source's entry, restores that
+ * value first. The source's entry then loses by last-writer-wins, and becomes a conflict if it is
+ * new here. */
 static void restore_hidden_winner(struct region_sync *y, const struct entry *theirs)
 {
     const struct region_state *s = *y->state;
@@ -296,9 +299,9 @@ static enum progress step_receive_lacks(struct region_sync *y, struct comparison
     return CONTINUING;
 }
 
-/* Returns the replacement for an entry that the source lacks. That is the valid value hidden under
- * it, unless the source has seen that value and has no void entry itself; otherwise it is
- * nothing. */
+/* Returns what replaces a local entry that the source region lacks: normally an empty entry, which
+ * removes the key. If the local entry was discarded, the value that it overwrote is restored
+ * instead, unless the source has seen that value and has since deleted the key. */
 static struct entry replacement_entry(struct region_sync *y, const struct entry *e)
 {
     const struct comparison *c = y->comparison;
@@ -344,7 +347,8 @@ static enum progress step_join(struct region_sync *y, struct comparison *c)
 
 /* ---- stepping ---- */
 
-/* Abandons our branch of an ended origin if the source has the branch that the table names. */
+/* Discards our history of a retired writer id, if it has diverged and the source has the history
+ * that the region table names. */
 static void abandon_branch(struct region_sync *y, uint32_t group)
 {
     const struct region_state *s = *y->state;
@@ -375,7 +379,7 @@ static void finish(struct region_sync *y, const struct comparison *c)
         return;
     }
     y->status.comparisons++;
-    if (c->voids) /* the source may have lacked an entry that a void entry overwrote */
+    if (c->voids) /* the source may have lacked a value that a discarded entry overwrote */
         region_sync_repair(y, SPAN_NONE);
     y->needy_ms[c->group] = 0;
     for (size_t i = 0; i < y->peers.n; i++) {

@@ -38,7 +38,8 @@ void conflict_copy(struct region_state *s, const struct entry *e)
     s->counts.conflicts++;
 }
 
-/* True if the two entries agree: both are deletions, or one is a rewritten copy of the other. */
+/* True if there is no real conflict: both entries are deletions, or one is a copy of the other that
+ * was replicated again after a fork. */
 static bool nothing_lost(const struct entry *lost, const struct entry *won)
 {
     if (lost->there != THERE_VALUE)

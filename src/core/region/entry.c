@@ -146,7 +146,8 @@ int entry_compare(const struct region_state *s, const struct entry *a, const str
 
 /* ---- writing ---- */
 
-/* Imports the users that mention the role again, since a user can arrive before its roles. */
+/* Imports again every user that has this role, since a replicated user can arrive before its
+ * roles. */
 static void reimport_users_of_role(struct region_state *s, struct span role)
 {
     for (const struct extra *x = s->groups[AUTH_LIST].first; x; x = x->next) {

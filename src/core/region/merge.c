@@ -1,4 +1,5 @@
-/* Executes the commands of a comparison, which merge another region's entries into this region.
+/* Executes the log commands of an anti-entropy comparison, which merge another region's entries
+ * into this region.
  *
  * The group's streams are paused meanwhile. Otherwise a record could resurrect a key whose deletion
  * the comparison then skips. */
@@ -6,7 +7,8 @@
 
 /* ---- heads: a region's positions in a group's streams ---- */
 
-/* If `whole` is false, the writers' vectors and the homes are omitted to keep heartbeats small. */
+/* Encodes this region's stream positions. If `whole` is false, each writer's version vector and the
+ * home regions are omitted, to keep heartbeats small. */
 void heads_write(const struct region_state *s, uint32_t group, bool whole, struct buf *out)
 {
     const struct group *g = &s->groups[group];
@@ -55,7 +57,7 @@ bool heads_read(struct span bytes, struct arena *arena, struct heads *out)
     return take_over(&in);
 }
 
-/* True if this region may accept all the records that the heads name. */
+/* True if this region may accept all records up to the peer's stream positions. */
 static bool heads_acceptable(const struct region_state *s, uint32_t group,
                              const struct heads *heads)
 {
@@ -69,7 +71,7 @@ static bool heads_acceptable(const struct region_state *s, uint32_t group,
     return true;
 }
 
-/* ---- beginning and end ---- */
+/* ---- beginning and ending a comparison ---- */
 
 /* True if merge_find_hidden_value may still need old versions from the store. */
 static bool has_unsettled_group(const struct region_state *s)
@@ -86,7 +88,8 @@ int64_t region_compaction_limit(const struct region_state *s)
 {
     if (!s || !has_unsettled_group(s))
         return INT64_MAX;
-    int64_t compacted = kv_compact_revision(s->kv); /* compacting to it again drops nothing */
+    /* Compacting to that revision again drops nothing. */
+    int64_t compacted = kv_compact_revision(s->kv);
     return compacted > s->settled_revision ? compacted : s->settled_revision;
 }
 
@@ -141,7 +144,8 @@ enum err merge_end(struct region_state *s, const struct region_command *c, struc
         row->chain = h->applied.chain;
         vector_copy(&row->seen, s->alloc, &h->seen);
     }
-    /* The source has dropped those tombstones, so this region will not get them either. */
+    /* The source region has dropped the tombstones that all regions had, so this region will not
+     * receive them either. */
     state_raise_stable(s, c->group, &heads.stable);
     merge_abandon(s, c->group);
     regions_mark_joined(s->table, c->group);
@@ -152,8 +156,8 @@ enum err merge_end(struct region_state *s, const struct region_command *c, struc
 
 /* ---- entries ---- */
 
-/* True if the local entry must yield to the source: it is void, or this region wrote it as a local
- * key before it knew that the prefix is shared. */
+/* True if the local entry must yield to the source region's: it was discarded after a fork, or this
+ * region wrote it as a local key before it knew that the prefix is shared. */
 bool merge_is_stray(const struct region_state *s, uint32_t group, const struct entry *here)
 {
     if (here->fate != FATE_UNSTAMPED)
@@ -176,8 +180,9 @@ static bool valid_before(const struct region_state *s, struct span key, int64_t 
     return false;
 }
 
-/* The store keeps only the first of two consecutive deletions, so time and author must show that a
- * void deletion is the stored one. Older deletions have no stamp and count as valid. */
+/* The store keeps only the first of two consecutive deletions, so the time and author must show
+ * that the discarded entry is the newest stored version. Older deletions have no replication
+ * timestamp and count as valid. */
 bool merge_find_hidden_value(const struct region_state *s, const struct entry *here,
                              struct entry *out)
 {
@@ -211,8 +216,8 @@ static void merge(struct region_state *s, uint32_t group, const struct entry *th
     } else if (here.fate) {
         replace(s, group, &here, theirs, false);
     } else if (!here.there) {
-        /* The key was deleted here, unless the deletion was on a branch that this region
-         * abandoned. */
+        /* The key has no entry here. If this region had applied the source's write, the key was
+         * deleted later and stays deleted, unless that deletion was discarded after a fork. */
         bool gave_up = g->voids && !theirs->past && region_vector_covers(&g->theirs, &g->applied);
         if (!known_here || gave_up)
             entry_store(s, group, theirs);
@@ -253,10 +258,10 @@ enum err merge_entry(struct region_state *s, const struct region_command *c)
 
 /* ---- repair ---- */
 
-/* True if the source's entry should replace ours. This region has applied the entry's record and
- * has dropped no tombstone since the source pinned it, so a lesser local entry is damage. If two
- * values have the same stamp, the right one is unknown: all regions keep the greater value, and the
- * other becomes a conflict. */
+/* True if the source region's entry should replace ours. This region has applied the entry's record
+ * and has dropped no tombstone since the source took its snapshot, so an older or missing local
+ * entry means corruption. If two different values have equal timestamps, all regions keep the
+ * greater value, and the other becomes a conflict. */
 bool merge_needs_repair(const struct region_state *s, const struct entry *theirs)
 {
     struct entry here = entry_find(s, theirs->space, theirs->key);

@@ -3,7 +3,8 @@
 #include "core/region/quorum.h"
 #include "core/region/state_int.h"
 
-/* True if the set operation has no "remove". Escapes are rejected, as they could hide the name. */
+/* True if the JSON operation on a CRDT set has no "remove" field. Text with escapes yields false,
+ * as an escape could hide the field's name. */
 static bool only_adds(struct span text)
 {
     return text.len && !memchr(text.data, '\\', text.len) &&

@@ -1,14 +1,14 @@
-/* Handles the end of an origin: abandoning a forked branch, switching to a new origin, and deleting
- * the shared keys after this region has left.
+/* Handles the retirement of an origin (a region's writer id): discarding records after a fork,
+ * switching to a new origin, and deleting the shared keys after this region has left.
  *
  * An (origin, number) pair must never identify two different records. So a region whose disk was
  * rolled back stops writing and proposes a table with a new origin. Each region that confirms
  * reports its last record of the old origin and accepts no more of them. The proposer then decides
- * which branch survives, and the table lists the regions that must rewind. */
+ * which history survives, and the table lists the regions that must discard records. */
 #include "core/region/state_int.h"
 
-/* Voids all of an origin's entries after the given record. The region must then run a
- * comparison. */
+/* Marks all entries that the writer `origin` wrote after the given record as discarded. This region
+ * must then catch up by anti-entropy. */
 static void rewind_to(struct region_state *s, uint32_t group, uint64_t origin, struct tail to,
                       enum fate fate)
 {
@@ -38,8 +38,9 @@ static void rewind_to(struct region_state *s, uint32_t group, uint64_t origin, s
     s->rewinds++;
 }
 
-/* Rewinds this region's own stream if the region was removed and has less of that stream than the
- * others. Its disk was then rolled back too, and its later writes may reuse record numbers. */
+/* Discards the unconfirmed end of this region's own stream, if the region was removed and has fewer
+ * of its own records than the other regions. Its disk was then rolled back too, and its later
+ * writes may reuse record numbers. */
 static void rewind_own_if_rolled_back(struct region_state *s, const struct region_ended *e,
                                       uint64_t applied)
 {
@@ -57,7 +58,7 @@ static void reconcile_row_with_table(struct region_state *s, struct row row)
     struct tail at = { region_vector_at(&s->groups[row.group].applied, row.origin), row.chain };
     int self = region_find(t, regions_self(s->table));
     bool ahead = row.ahead.number > at.number;
-    if (!e) { /* after a split brain, the winning table may lack this origin */
+    if (!e) { /* after a split brain, the winning table may lack this writer id */
         if (region_find_origin(t, row.origin) < 0 && (at.number || ahead))
             rewind_to(s, row.group, row.origin, (struct tail){ 0 }, FATE_REVIEW);
         return;
@@ -83,7 +84,8 @@ void origin_table_changed(struct region_state *s)
     for (size_t i = 0, n = s->rows.n; i < n; i++)
         if (!s->rows.items[i].fate)
             reconcile_row_with_table(s, s->rows.items[i]);
-    /* Entries that this region did not rewrite before losing its origin become conflicts. */
+    /* Discarded entries that this region had not yet replicated again when it lost its writer id
+     * become conflicts. */
     for (struct row *row = s->rows.items; row < s->rows.items + s->rows.n; row++)
         if (row->fate == FATE_REISSUE && !s->table->reissuing) {
             row->fate = FATE_REVIEW;
@@ -96,12 +98,14 @@ void origin_forked(struct region_state *s, const struct region_command *c, int64
     const struct group *g = &s->groups[c->group];
     uint64_t applied = region_vector_at(&g->applied, c->origin);
     if (c->origin == s->table->origin) {
-        /* Check again: the leader may merely have lagged behind the member that served the peer. */
+        /* Check for the fork again: the leader may merely have lagged behind the member that sent
+         * records to the peer. */
         if (!s->table->renewing && (c->flag || c->number > applied))
             table_freeze(s->table, REGION_END_FORKED, now_ms);
         return;
     }
-    /* This region has a branch of an ended origin that the proposer of the ending did not know. */
+    /* This region has a diverged history of a retired writer id, which was unknown when the id was
+     * retired. Discard that history. */
     if (region_ended_find(state_table(s), c->group, c->origin) &&
         c->chain == region_last_chain(s, c->group, c->origin) && s->rows.n < ROWS_MAX / 2)
         rewind_to(s, c->group, c->origin, (struct tail){ 0 }, FATE_REVIEW);
@@ -138,8 +142,8 @@ struct first_record {
     size_t n;
 };
 
-/* Builds the first record of the new origin: an ORIGIN op with the home generations that the old
- * origin held, followed by the home moves on the abandoned branch. */
+/* Builds the first record of a new origin (writer id): a REGION_OP_ORIGIN operation that lists the
+ * prefixes whose home was the old origin, followed by the home moves from the discarded records. */
 static struct first_record first_record(struct region_state *s, uint32_t group,
                                         const struct ending *end, struct arena *arena)
 {
@@ -197,7 +201,7 @@ enum err origin_renew(struct region_state *s, const struct region_command *c, in
                          &(struct region_write_info){ .time_ms = now_ms });
         for (size_t i = 0; i < first[group].n; i++)
             receive_home_op(s, &first[group].ops[i], mark);
-        /* It may have missed deletions whose tombstones are gone. */
+        /* This region must catch up, as it may have missed deletions whose tombstones are gone. */
         table_mark_joining(s->table, group);
     }
     return ERR_OK;
@@ -213,7 +217,7 @@ void origin_resume(struct region_state *s)
     s->table->version++;
 }
 
-/* ---- leaving ---- */
+/* ---- leaving the federation ---- */
 
 enum { PURGE_MAX = 1000 };
 

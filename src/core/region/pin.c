@@ -1,11 +1,11 @@
 /* Iterates over a pinned snapshot of all entries of a group. */
 #include "core/region/state_int.h"
 
-/* A step must stay short even with large entries. A member that stops sending heartbeats while it
- * hashes them is dropped as a source, and the comparison would never finish. */
+/* A step must stay short even with large entries. If hashing them delayed this member's heartbeats,
+ * the peer would drop it as an anti-entropy source and never catch up. */
 enum {
     PIN_STEP = 4096,       /* entries visited per step */
-    PIN_ENTRY_BYTES = 256, /* an entry costs one more for every this many bytes */
+    PIN_ENTRY_BYTES = 256, /* each this many bytes of an entry count as one more entry */
 };
 
 struct region_pin *pin_open(struct region_state *s, uint32_t group)

@@ -5,7 +5,7 @@
 
 enum {
     SILENT_MS = 3000,      /* a region that is silent for longer is not expected to vote */
-    CLOCK_LAG_MAX_MS = 10, /* how far a blind write's clock may lag behind the majority's */
+    CLOCK_LAG_MAX_MS = 10, /* allowed lag of a writer's clock behind the majority's */
     CLOCK_MARGIN_MS = 2 * CLOCK_LAG_MAX_MS, /* includes a margin for clock measurement error */
     LINGER_MAX_MS = REGION_FRESH_MS + 100,  /* includes a margin for clock drift */
 };
@@ -26,13 +26,15 @@ struct region_quorum {
     struct region_need need;
     uint8_t request[REGION_REQUEST_BYTES];
     enum phase phase;
-    bool has_request, has_run, early; /* early: the request runs without catching up first */
-    bool keeps_answer; /* the request catches up after it ran, and is not run again */
+    bool has_request, has_run, early; /* early: the request runs before this member has caught up */
+    bool keeps_answer; /* this member catches up after the request ran, and keeps its response */
     uint64_t id, epoch, turns;
     int64_t deadline_ms;
-    int64_t least_stamp_ms; /* lowest acceptable timestamp for a blind write that runs early */
-    /* The positions that a majority must reach, their newest timestamp, and when it reached
-     * them. */
+    /* Lowest acceptable timestamp for an unconditional write that runs before this member has
+     * caught up. */
+    int64_t least_stamp_ms;
+    /* The stream positions that a majority of regions must reach, the newest timestamp in those
+     * records, and when a majority reached them. */
     struct span heads;
     int64_t newest_ms, reached_ms;
     struct ballot ballots[REGIONS_MAX]; /* indexed by position in this epoch's table */
@@ -77,7 +79,8 @@ static bool has_heads(const struct region_sync *y, uint32_t group, struct span h
     return !in.bad;
 }
 
-/* True if heads has reached wanted. Both must be sorted by origin and be on the same branch. */
+/* True if the stream positions in `heads` have reached those in `wanted`. Both must be sorted by
+ * origin, and their histories must not have diverged. */
 static bool heads_cover(struct span heads, struct span wanted)
 {
     struct take has = { .rest = heads }, wants = { .rest = wanted };
@@ -169,7 +172,8 @@ static bool depends_on_home(const struct region_quorum *q)
     return q->need.kind != REGION_NEEDS_NOTHING;
 }
 
-/* Returns the sum of the group's home generations, which increases whenever a home moves. */
+/* Returns the sum of the generations of the group's home regions, which increases whenever a home
+ * moves. */
 static uint64_t sum_home_generations(const struct region_state *s, uint32_t group)
 {
     const struct region_table *t = state_table(s);
@@ -226,8 +230,8 @@ static struct tally tally(struct region_quorum *q, int64_t now_ms)
 
 /* ---- before the request runs ---- */
 
-/* True if this region took over a home and not all regions know yet. Until they do, the old home
- * may have accepted writes. */
+/* True if this region became the home of a prefix and not all regions know yet. Until they do, the
+ * old home region may have accepted writes. */
 static bool has_new_home(const struct region_state *s, uint32_t group)
 {
     const struct regions *r = s->table;
@@ -280,9 +284,9 @@ bool region_quorum_ran_early(const struct region_quorum *q)
 
 /* ---- after the request has run ---- */
 
-/* For a read of one key, writes only that entry's position as the heads to confirm. An entry
- * supersedes those it replaced. A key without an entry was never written, or all regions have its
- * deletion. */
+/* For a read of one key, writes the position of the record that wrote the key as the only position
+ * that a majority must confirm; older writes of the key do not matter. A key without an entry needs
+ * none: it was never written, or all regions have its deletion. */
 static bool write_single_key_head(struct region_quorum *q, struct buf *heads)
 {
     const struct region_state *s = *q->y->state;
@@ -312,14 +316,14 @@ static void begin_confirm_round(struct region_quorum *q, int64_t now_ms)
     begin_round(q, CONFIRMS, now_ms);
 }
 
-/* A member's vote for a new record holds for its whole region, because that region's log has the
- * record after everything committed earlier. So only a run that wrote a record can replace the
- * first round. */
+/* Starts the next round after the request has run. A member's vote for a new record holds for its
+ * whole region, because that region's log has the record after everything committed earlier. So the
+ * catch-up round can be skipped only if the request wrote a record. */
 void region_quorum_on_executed(struct region_quorum *q, bool whole, int64_t now_ms)
 {
     const struct region_state *s = *q->y->state;
     bool blind = q->need.kind == REGION_NEEDS_NOTHING;
-    if (!whole || !may_vote(s, q->group)) { /* the heads do not describe the local data */
+    if (!whole || !may_vote(s, q->group)) { /* the stream positions do not match the local data */
         q->phase = FAILED;
     } else if (q->early && !region_request_revision(s, q->request)) {
         q->keeps_answer = !blind;

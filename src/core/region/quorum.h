@@ -23,8 +23,8 @@ enum {
     REGION_FRESH_MS = 1500,
 };
 
-/* What a request must know before it runs. The zero value is the safe default: the request catches
- * up first and depends on the whole group. */
+/* How current a member must be before it runs a GLOBAL_QUORUM request. The zero value is the safe
+ * default: the member first catches up on all keys of the replication group. */
 struct region_need {
     enum { REGION_NEEDS_ALL, REGION_NEEDS_KEY, REGION_NEEDS_HOME, REGION_NEEDS_NOTHING } kind;
     struct span key; /* REGION_NEEDS_KEY: the only key that the request reads */
@@ -51,33 +51,36 @@ struct region_voters {
 
 struct region_moment {
     int64_t now_ms, wall_ms;
-    int64_t leader_wall_ms; /* the clock that timestamps writes; 0 if unknown */
+    int64_t leader_wall_ms; /* the leader's wall clock, which timestamps writes; 0 if unknown */
 };
 
 enum region_quorum_step {
     REGION_QUORUM_WAIT,   /* waiting for votes, records, or the request itself */
     REGION_QUORUM_LINGER, /* waiting for time to pass: step again within a few ms */
-    REGION_QUORUM_RUN,  /* run the request, then call region_quorum_on_executed; may occur twice */
-    REGION_QUORUM_DONE, /* return the response of the last run */
+    /* Run the request, then call region_quorum_on_executed. This step may be returned twice. */
+    REGION_QUORUM_RUN,
+    REGION_QUORUM_DONE,        /* return the response of the last run */
     REGION_QUORUM_UNREACHABLE, /* failed, and the request has not run */
     REGION_QUORUM_UNKNOWN,     /* failed after the request ran; do not return its response */
 };
 
-/* In region_quorum_open, `request` is the 16-byte id of a write, or NULL. The id and need.key are
- * copied. */
+/* In region_quorum_open, `request_id` is the 16-byte id of a write, or NULL. The id and need.key
+ * are copied. */
 struct region_quorum;
 struct region_quorum *region_quorum_open(struct region_sync *y, const struct region_voters *voters,
                                          uint32_t group, struct region_need need,
-                                         const uint8_t *request, int64_t now_ms);
+                                         const uint8_t *request_id, int64_t now_ms);
 void region_quorum_close(struct region_quorum *q); /* call before region_sync_close */
 enum region_quorum_step region_quorum_step(struct region_quorum *q, struct region_moment at);
-/* Reports that the request has run. `whole` is false while a checkpoint is replacing the state. */
-void region_quorum_on_executed(struct region_quorum *q, bool whole, int64_t now_ms);
-/* True if the last run skipped the first round. */
+/* Reports that the request has run. `state_is_loaded` is false while a checkpoint is replacing the
+ * state. */
+void region_quorum_on_executed(struct region_quorum *q, bool state_is_loaded, int64_t now_ms);
+/* True if the request last ran without first catching up with a majority of regions. */
 bool region_quorum_ran_early(const struct region_quorum *q);
 void region_quorum_on_vote(struct region_quorum *q, struct span from, uint64_t id,
                            struct span heads);
 
-/* Returns true if the poll can be answered now, and then appends this region's heads to out. */
+/* Returns true if another region's quorum poll can be answered now, and then appends this region's
+ * stream positions to `out`. */
 bool region_quorum_vote(const struct region_sync *y, struct span to, const struct region_poll *p,
                         struct buf *out);

@@ -24,7 +24,8 @@ enum region_outcome region_check_record(const struct region_state *s, uint32_t g
         return REGION_CHAIN;
     if (r->unknown)
         return REGION_KIND;
-    /* Earlier records may have arrived through a comparison, without all of their dependencies. */
+    /* Also check the dependencies of the writer's earlier records: anti-entropy may have delivered
+     * those records without them. */
     return state_covers(s, group, &r->deps) &&
                    state_covers(s, group, region_seen_by_origin(s, group, origin))
                ? REGION_APPLIED
@@ -52,7 +53,8 @@ enum region_admission region_admit(const struct region_state *s, const struct re
         return REGION_WAIT;
     if (region_hold_ms(s, a->record->hlc, a->wall_ms))
         return REGION_WAIT_CLOCK;
-    /* The other outcomes may change when the records that are already proposed are applied. */
+    /* While records are proposed but not yet applied, a missing record or a hash mismatch may still
+     * resolve itself, so check only the dependencies. */
     if (a->proposed)
         return deps_proposed(s, a) ? REGION_PROPOSE : REGION_WAIT;
     if (outcome == REGION_DEPS)
@@ -60,8 +62,9 @@ enum region_admission region_admit(const struct region_state *s, const struct re
     return outcome == REGION_APPLIED ? REGION_PROPOSE : REGION_RESUBSCRIBE;
 }
 
-/* True if the writer of op had seen the local entry. A record written before a forked origin ended
- * may refer to the abandoned branch, so it proves nothing beyond the common record. */
+/* True if the writer of `op` had seen the local entry. If the local entry's stream forked, a record
+ * written before the fork was resolved may refer to the discarded history, so it proves nothing
+ * beyond the fork point. */
 static bool had_seen(const struct region_state *s, uint32_t group, const struct entry *op,
                      const struct region_record *r, const struct entry *here)
 {
@@ -87,7 +90,8 @@ static void receive_entry(struct region_state *s, uint32_t group, const struct e
             conflict_add(s, group, &here, op, NULL);
         return;
     }
-    /* An entry that a comparison delivered early may have been written after this op. */
+    /* An entry that anti-entropy copied ahead of its stream may have been written after this
+     * operation, in which case there is no conflict. */
     bool came_ahead = !entry_covered(&here, &s->groups[group].applied) &&
                       op->number <= state_row(s, group, op->origin)->ahead.number;
     if (order < 0 && !came_ahead)

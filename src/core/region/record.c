@@ -4,7 +4,8 @@
 #include "base/siphash.h"
 #include "core/region/codec.h"
 
-enum { TYPES = 5, NAME_MAX = 63 }; /* number of value types (enum kv_type); longest region name */
+/* TYPES: the size of enum kv_type; NAME_MAX: longest region name. */
+enum { TYPES = 5, NAME_MAX = 63 };
 
 enum { MARK_AHEAD = 1 };
 
@@ -45,7 +46,7 @@ static void write_body(const struct region_op *op, struct buf *out)
     case REGION_OP_ORIGIN:
         write_origin(op, out);
         break;
-    default: /* HAND, HOME and unknown kinds */
+    default: /* REGION_OP_HAND, REGION_OP_HOME and unknown kinds */
         buf_span(out, op->body);
     }
 }
@@ -175,7 +176,7 @@ static bool read_op(struct span *in, struct arena *arena, struct region_op *op)
     case REGION_OP_ORIGIN:
         ok = read_origin(&body, arena, op);
         break;
-    default: /* HAND, HOME and unknown kinds */
+    default: /* REGION_OP_HAND, REGION_OP_HOME and unknown kinds */
         op->body = body;
         body.len = 0;
     }

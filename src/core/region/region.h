@@ -15,7 +15,7 @@
 #include "base/err.h"
 #include "base/span.h"
 
-/* ---- dots and version vectors ---- */
+/* ---- record ids and version vectors ---- */
 
 /* Identifies a record by its origin and its sequence number in that stream, starting at 1. */
 struct region_dot {
@@ -31,7 +31,8 @@ struct region_vector {
 enum { REGION_VECTOR_MAX = 4096 }; /* origins per vector */
 
 uint64_t region_vector_at(const struct region_vector *v, uint64_t origin); /* 0 if absent */
-/* Number 0 removes the origin. The vector must have been zeroed or built by this function. */
+/* Sets the origin's record number in the vector; 0 removes the origin. The vector must have been
+ * zeroed or built by this function. */
 void region_vector_set(struct region_vector *v, struct alloc *alloc, uint64_t origin,
                        uint64_t number);
 void region_vector_close(struct region_vector *v, struct alloc *alloc);
@@ -65,9 +66,9 @@ enum region_op_kind {
     REGION_OP_DELETE = 2,
     REGION_OP_USER = 3,
     REGION_OP_ROLE = 4,
-    REGION_OP_HAND = 5,   /* the home hands a prefix over and stops writing to it */
+    REGION_OP_HAND = 5,   /* the home region hands a prefix over and stops writing to it */
     REGION_OP_HOME = 6,   /* the writer is the home of a prefix from now on */
-    REGION_OP_ORIGIN = 7, /* the writer continues under this origin instead of an old one */
+    REGION_OP_ORIGIN = 7, /* the writing region has switched to a new writer id */
     REGION_OP_KINDS,
     REGION_OP_PART = 16, /* a part of a CRDT value; its name begins with the key */
 };
@@ -95,18 +96,18 @@ struct region_op {
             uint8_t type;            /* enum kv_type */
             int64_t number, version; /* version in REST (kv_number), and in etcd */
             struct span value;
-        } put; /* PUT; DELETE uses only the key */
+        } put; /* for REGION_OP_PUT; REGION_OP_DELETE uses only the key */
         struct {
             struct span name;
             struct span all; /* as exported by core/auth; empty if deleted */
-        } auth;              /* USER, ROLE, PART */
+        } auth;              /* for REGION_OP_USER, REGION_OP_ROLE and REGION_OP_PART */
         struct {
             struct span region;          /* the writer's region name */
-            uint64_t old, common, chain; /* chain: the hash after the common record */
+            uint64_t old, common, chain; /* chain: the old stream's hash after record `common` */
             const struct region_held *homes;
             size_t n_homes;
-        } origin;         /* ORIGIN */
-        struct span body; /* HAND and HOME (see table.h), and unknown kinds */
+        } origin;         /* for REGION_OP_ORIGIN */
+        struct span body; /* for REGION_OP_HAND, REGION_OP_HOME (table.h) and unknown kinds */
     };
 };
 
@@ -116,8 +117,8 @@ struct region_record {
     uint64_t epoch;  /* epoch of the writer's region table */
     uint64_t hlc;
     struct region_vector deps; /* changes in the writer's vector since its previous record */
-    /* True if written during a comparison. Then deps names everything that the writer may have
-     * read, and `applied` is what it had certainly seen. */
+    /* True if the record was written during anti-entropy. Then `deps` names all records that the
+     * writer may have read, and `applied` those that it had certainly seen. */
     bool ahead;
     struct region_vector applied;
     int64_t time_ms; /* wall-clock time shown to users */
@@ -148,7 +149,8 @@ struct region_state;
 /* Returns the last applied record of each origin in the group, including this region's own. The
  * vector is empty if the group is unknown or s is NULL (the machine has no region table). */
 const struct region_vector *region_applied_vector(const struct region_state *s, uint32_t group);
-/* Returns the records that every region of the group has. Tombstones up to there can be dropped. */
+/* Returns the version vector of the records that every region of the group has. Tombstones from
+ * those records can be dropped. */
 const struct region_vector *region_stable_vector(const struct region_state *s, uint32_t group);
 /* Returns the chain hash of the origin's last applied record, or 0 if none is applied. */
 uint64_t region_last_chain(const struct region_state *s, uint32_t group, uint64_t origin);
@@ -176,9 +178,9 @@ enum region_outcome {
     REGION_EPOCH, /* the writer had a newer region table */
     REGION_KIND,  /* the record has an op from a newer release; the stream stops */
     REGION_CHAIN, /* the record's chain hash does not match the applied stream */
-    REGION_ENDED, /* the record's origin has ended or is not in the group */
+    REGION_ENDED, /* the writer id is retired, or its region is not in the group */
     REGION_OWN,   /* this region lacks its own record: its disk was rolled back */
-    REGION_BUSY,  /* this region is in a comparison or is switching to a new origin */
+    REGION_BUSY,  /* this region is running anti-entropy or switching its writer id */
     REGION_OUTCOMES
 };
 
@@ -186,7 +188,8 @@ enum region_outcome {
 enum region_outcome region_check_record(const struct region_state *s, uint32_t group,
                                         uint64_t origin, uint64_t chain,
                                         const struct region_record *r);
-/* Returns the record number that satisfies a dependency, capped at the end of an ended origin. */
+/* Returns the record number that must be applied to satisfy a dependency. If the dependency's
+ * writer id is retired, the number is capped at its final record. */
 uint64_t region_required_number(const struct region_state *s, uint32_t group,
                                 struct region_dot dep);
 /* Returns how many of the records that the vector names are permanently lost. */
@@ -198,18 +201,18 @@ uint64_t region_count_lost_records(const struct region_state *s, uint32_t group,
 enum { REGION_AHEAD_MS = 2000 };
 int64_t region_hold_ms(const struct region_state *s, uint64_t hlc, int64_t wall_ms);
 
-/* Returns a counter that increases when a vector changes other than by a record: a comparison
- * ended, or a branch was abandoned. Outboxes and subscriptions must then be reset to
- * region_applied_vector and region_last_chain. */
+/* Returns a counter that increases when a version vector changes other than by applying a record:
+ * anti-entropy ended, or records were discarded after a fork. Outboxes and subscriptions must then
+ * be reset to region_applied_vector and region_last_chain. */
 uint64_t region_vector_jumps(const struct region_state *s);
 /* True while the group is catching up, so that its keys may not match its version vector. */
 bool region_is_catching_up(const struct region_state *s, uint32_t group);
-/* Returns the highest revision that may be compacted now, or INT64_MAX for no limit. Entries from a
- * comparison become void if their source is lost, and their keys then need the previous values. Use
- * it when proposing, not when applying: members may disagree on it. */
+/* Returns the highest revision that may be compacted now, or INT64_MAX for no limit. Entries copied
+ * by anti-entropy are discarded if their source region is lost, and their keys then need the
+ * previous values. Use the limit when proposing, not when applying: members may disagree on it. */
 int64_t region_compaction_limit(const struct region_state *s);
-/* Returns the users that another region's change, in the last command, deleted or gave a new
- * password. */
+/* Returns the users whose logins the last command invalidated, because another region deleted them
+ * or changed their password. */
 const struct span *region_logged_out_users(const struct region_state *s, size_t *n);
 
 struct region_counts { /* counted since this state was opened or loaded */
@@ -224,7 +227,8 @@ int64_t region_request_revision(const struct region_state *s, const uint8_t *id)
 
 /* ---- entries ---- */
 
-/* A key's current entry. Entries of one key are ordered by home generation, hlc, origin, number. */
+/* The replication metadata of a key's current value or tombstone. Competing writes are ordered by
+ * home generation, then timestamp (hlc), origin and record number. */
 struct region_entry {
     uint64_t hlc, origin, number; /* number is 0 if the key has no entry */
     bool tombstone;
@@ -241,7 +245,7 @@ size_t region_part_count(const struct region_state *s, struct span key);
 /* ---- conflicts: local keys below confman/conflict/, oldest first ---- */
 
 struct region_writer {
-    uint64_t hlc, origin, number; /* all 0 in a winner if the key has no entry */
+    uint64_t hlc, origin, number; /* all 0 for the winning side if the key has no entry */
     int64_t time_ms;
     struct span region, author;
     bool deleted; /* the write was a deletion */

@@ -1,5 +1,6 @@
-/* The leader rewrites entries, one record each: entries that existed before their prefix was
- * shared, and entries of an abandoned branch. It scans the group until a full pass finds none. */
+/* The leader replicates existing entries, in one new record each: entries written before their
+ * prefix was shared, and entries whose records were discarded after a fork. It scans the group
+ * until a full pass finds none. */
 #include "core/region/sync_int.h"
 
 void reissue_stop(struct region_sync *y)

@@ -2,8 +2,8 @@
 #include "core/region/relay.h"
 
 enum {
-    RELAY_AFTER_MS = 1000, /* wait this long for records that a third region already has */
-    RELAY_MS = 3000,       /* minimum time to stay with that third region */
+    RELAY_AFTER_MS = 1000, /* how long records may lag before a third region relays them */
+    RELAY_MS = 3000,       /* minimum time to keep receiving from a relaying region */
     RETRY_MS = 1000,       /* delay after a source could not continue the stream */
 };
 

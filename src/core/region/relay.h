@@ -20,11 +20,12 @@ struct region_offer {
 };
 
 struct region_choice {
-    const char *hubs;         /* region names, separated by commas or spaces */
-    struct span self, writer; /* writer is empty if the origin has ended */
+    const char *hubs; /* region names, separated by commas or spaces */
+    /* writer: the region that writes the stream; empty if none does any more. */
+    struct span self, writer;
     const struct region_offer *offers;
     int n, source;           /* source: index of the current source in offers, or -1 */
-    uint64_t received, last; /* last: the final record number of an ended origin */
+    uint64_t received, last; /* last: the stream's final record number, if its writer is retired */
     bool busy;               /* records are queued here or are arriving */
 };
 
@@ -47,21 +48,22 @@ struct region_arrival {
     uint64_t origin, chain; /* chain: the hash of the stream before the record */
     const struct region_record *record;
     int64_t wall_ms;
-    /* Returns the last number of an origin that is proposed or applied. NULL when no record is
-     * between proposal and apply. */
+    /* Returns the number of the origin's last record that is proposed or applied. The callback is
+     * NULL when no record is between proposal and apply. */
     uint64_t (*proposed)(const void *context, uint32_t group, uint64_t origin);
     const void *context;
 };
 
 enum region_admission {
     REGION_PROPOSE,
-    REGION_WAIT,         /* for other records, or for a comparison or table change to finish */
+    REGION_WAIT,         /* wait for other records, for anti-entropy or for a table change */
     REGION_WAIT_RELEASE, /* the record has an op that this release does not know */
     REGION_WAIT_EPOCH,   /* the record's writer had a newer region table */
     REGION_WAIT_CLOCK,   /* the record's timestamp is too far ahead of the local clock */
     REGION_RESUBSCRIBE,  /* the record does not continue the applied stream */
 };
 
-/* Except for REGION_WAIT_CLOCK, this never holds back a record that region_check_record would
- * apply. Nothing else would deliver that record, so the stream would stall for good. */
+/* Decides whether the leader may propose a received record now. Except for REGION_WAIT_CLOCK, it
+ * never holds back a record that region_check_record would apply: nothing else would deliver that
+ * record, so the stream would stall for good. */
 enum region_admission region_admit(const struct region_state *s, const struct region_arrival *a);

@@ -1,5 +1,6 @@
-/* The leader's side of switching to a new origin: it detects that a switch is needed and decides
- * where the old origin ends. origin.c executes the resulting commands. */
+/* The leader's side of switching this region to a new origin (writer id). It detects that a switch
+ * is needed and decides at which record the old stream ends. origin.c executes the resulting
+ * commands. */
 #include "core/region/sync_int.h"
 
 static bool detect_own_fork(struct region_sync *y, struct peer_group *g, uint32_t group)
@@ -48,7 +49,7 @@ bool renew_detect(struct region_sync *y)
     return false;
 }
 
-/* ---- choosing the surviving branch ---- */
+/* ---- choosing which of two diverged histories survives ---- */
 
 static struct tail own_tail(const struct region_sync *y, uint32_t group)
 {
@@ -76,7 +77,8 @@ static const struct report *furthest_report(const struct region_sync *y, uint32_
     return best;
 }
 
-/* If there is another branch, it survives, because only this region can rewrite its own branch. */
+/* Begins the search for the fork point in one group. If another region has a diverged history of
+ * our stream, that history survives, because only this region can write its own records again. */
 static void begin_group(struct region_sync *y, struct bisection *b)
 {
     const struct regions *t = (*y->state)->table;
@@ -112,14 +114,15 @@ static void end_group(struct region_sync *y, struct bisection *b)
     b->begun = false;
 }
 
-/* Probes the highest number first, because a region that wrote nothing new agrees there. */
+/* Returns the record number to compare next. The highest number comes first, because the histories
+ * agree there if nothing was written after the rollback. */
 static uint64_t next_probe(const struct bisection *b, uint64_t serial)
 {
     return serial == 1 ? b->high : b->low + (b->high - b->low + 1) / 2;
 }
 
-/* Narrows the search by one reply. If a chain hash is no longer stored, rewriting too many records
- * is the lesser harm. */
+/* Narrows the binary search for the fork point by one reply. If a chain hash is no longer stored,
+ * the records are assumed to differ, since writing too many again is the lesser harm. */
 static void narrow_bisection(struct region_sync *y, struct bisection *b)
 {
     const struct region_state *s = *y->state;

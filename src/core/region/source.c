@@ -1,8 +1,9 @@
-/* The source side of a comparison (see compare.c). All replies come from one pinned snapshot. */
+/* The serving side of an anti-entropy comparison (see compare.c). All replies come from one pinned
+ * snapshot. */
 #include "core/region/sync_int.h"
 
 enum {
-    IDLE_MS = 60000, /* the pin is released after this long without a request */
+    IDLE_MS = 60000, /* the snapshot is released after this long without a request */
     PAST_MAX = 1000, /* the most older versions that are sent with a key */
     PAST_BYTES_MAX = 16 << 20,
 };
@@ -20,7 +21,7 @@ struct region_source {
     bool repair;
     int64_t opened_ms, asked_ms;
     unsigned bits;
-    uint64_t *digests; /* the peer's XOR ours; 0 if the bucket is equal */
+    uint64_t *digests; /* per bucket: the peer's digest XOR ours; 0 if they are equal */
     struct map hashes; /* the peer's hashes that have not been found here yet */
     size_t lacks_at;   /* the next slot of `hashes` to send */
     const struct kv_version **past;
@@ -190,9 +191,9 @@ static bool visit_digest(void *context, const struct entry *e)
     return true;
 }
 
-/* Sends a key's older versions first, so that rollback still works after the home moves. Deletions
- * and versions from before the prefix was shared have no stamp; they get one just below the next
- * version's. */
+/* Sends a key's older versions first, so that rollback still works after the home region moves.
+ * Deletions and versions from before the prefix was shared have no replication timestamp; they get
+ * one just below the next version's. */
 static void send_older_versions(struct region_source *x, const struct entry *newest)
 {
     const struct region_state *s = x->pin->state;
@@ -226,8 +227,8 @@ static void send_older_versions(struct region_source *x, const struct entry *new
     VEC_CLOSE(&past, s->alloc);
 }
 
-/* True if the peer lacks one of the two writes. A region that has both has found the conflict
- * itself, and may have resolved it. */
+/* True if the peer lacks one of the conflict's two writes. A region that has both has found the
+ * conflict itself, and may have resolved it. */
 static bool conflict_missing(struct region_source *x, const struct entry *e)
 {
     struct region_conflict c;
@@ -243,12 +244,12 @@ static bool conflict_missing(struct region_source *x, const struct entry *e)
 
 static bool peer_lacks_entry(struct region_source *x, const struct entry *e)
 {
-    /* A conflict holds its key twice, encoded, so it can be too large for the other region's log.
-     * It then stays in this region's list only. */
+    /* A conflict record holds its key twice, encoded, so it can be too large for the other region's
+     * log. Such a conflict is not sent. */
     if (entry_is_conflict(e))
         return !x->repair && e->value.len <= REGION_OPS_BYTES_MAX && conflict_missing(x, e);
     if (!compare_is_hashed(e))
-        return true; /* a tombstone: older writes may still arrive from third regions */
+        return true; /* always send tombstones, as older writes may still reach the peer */
     uint64_t hash = compare_hash(x->id, e);
     return x->digests[compare_bucket(hash, x->bits)] && !map_remove(&x->hashes, hash);
 }
@@ -256,7 +257,8 @@ static bool peer_lacks_entry(struct region_source *x, const struct entry *e)
 static bool visit_entry(void *context, const struct entry *e)
 {
     struct region_source *x = context;
-    /* We do not know what a void entry overwrote, so the peer must keep its own entry. */
+    /* Our entry was discarded after a fork and we do not know what it overwrote, so the peer must
+     * keep its own entry. */
     if (e->fate && !entry_is_conflict(e)) {
         entry_encode(&(struct entry){ .key = e->key, .space = e->space }, &x->body);
         return x->body.len < x->sync->set.answer_bytes;

@@ -1,5 +1,5 @@
-/* The replication state of a region: opening and closing, stream rows, request ids and
- * accessors. */
+/* The replication state of a region: opening and closing, per-stream state, remembered request ids,
+ * and accessors. */
 #include "base/hash.h"
 #include "core/region/state_int.h"
 
@@ -71,7 +71,7 @@ void state_begin_txn(struct region_state *s, int64_t time_ms, struct span author
     s->began = true;
 }
 
-/* ---- rows and vectors ---- */
+/* ---- streams and version vectors ---- */
 
 struct row *state_row(const struct region_state *s, uint32_t group, uint64_t origin)
 {
@@ -89,7 +89,8 @@ uint32_t state_row_add(struct region_state *s, uint32_t group, uint64_t origin)
     const struct row *row = state_row(s, group, origin);
     if (row)
         return (uint32_t)(row - s->rows.items);
-    /* The table limits the number of origins, and origin_forked limits the branches. */
+    /* The rows cannot run out: the region table limits the number of writer ids, and origin_forked
+     * limits the forks. */
     CHECK(s->rows.n < ROWS_MAX);
     VEC_PUSH(&s->groups[group].rows, s->alloc, (uint32_t)s->rows.n);
     VEC_PUSH(&s->rows, s->alloc, ((struct row){ .origin = origin, .group = group }));

@@ -5,7 +5,8 @@
 #include "core/region/command.h"
 #include "core/region/region.h"
 
-#define REGION_OWN_RULE SPAN("confman/") /* this rule also covers users and roles */
+/* confman's own prefix; users and roles replicate like it. */
+#define REGION_OWN_RULE SPAN("confman/")
 
 struct region_state *region_open(struct alloc *alloc, struct kv *kv, struct auth *auth,
                                  struct regions **table);
@@ -28,8 +29,9 @@ struct region_done region_execute(struct region_state *s, const struct region_co
 void region_verdict(const struct region_state *s, const struct kv_op *op,
                     struct region_verdict *out);
 
-/* Replaces operations on CRDT keys with their results, in the branches that will run, and adds the
- * changed parts to v->ops and v->bytes. Returns an error if an operation is not possible. */
+/* Replaces operations on CRDT keys with puts of the merged values, in the transaction branches that
+ * will run, and adds the size of the changes to v->ops and v->bytes. Returns an error if an
+ * operation is invalid. */
 enum err region_plan_put(struct region_state *s, struct kv_put *put, struct region_verdict *v,
                          struct arena *arena) MUST_CHECK;
 enum err region_plan_txn(struct region_state *s, struct kv_txn *txn, struct region_verdict *v,
@@ -40,17 +42,18 @@ struct region_write_info {
     struct span author, request;
 };
 void region_write_begin(struct region_state *s, uint32_t group); /* call after kv_begin */
-/* Call after kv_end. Writes a record if any of the changed keys is shared. */
+/* Call after kv_end. Writes a replication record if any of the changed keys is shared with other
+ * regions. */
 void region_write_end(struct region_state *s, const struct kv_change *changes, size_t n,
-                      const struct region_write_info *about, struct arena *arena);
+                      const struct region_write_info *info, struct arena *arena);
 /* Writes a record for the user or role if it differs from its last replicated state. */
 void region_write_auth(struct region_state *s, enum region_space space, struct span name,
-                       const struct region_write_info *about);
+                       const struct region_write_info *info);
 
 /* ---- checkpoint: docs/internals/formats/disk.md ---- */
 
-/* Appends everything except tombstones, users and roles. Returns a pinned snapshot from which
- * region_save_entries writes those in steps. */
+/* Appends the replication state except tombstones, users and roles. Returns a pinned snapshot, from
+ * which region_save_entries writes the omitted items in steps. */
 struct region_pin *region_save(struct region_state *s, struct buf *out);
 /* Returns true if entries remain. */
 bool region_save_entries(struct region_pin *p, size_t budget_bytes, struct buf *out);

@@ -11,35 +11,39 @@ enum {
     NUMBER_BITS = 48,
     ROW_BITS = 16,
     ROWS_MAX = 1 << ROW_BITS,
-    AUTH_GROUP = 1, /* the group that replicates users and roles */
-    AUTH_LIST = 0,  /* index of the list that holds them; no real group has this id */
+    AUTH_GROUP = 1, /* the replication group that carries users and roles */
+    AUTH_LIST = 0,  /* index in `groups` of the list of users and roles; no real group has id 0 */
 };
 
-/* An entry is void if its record is on an abandoned branch. Clients can still read it, but
- * replication treats it as absent until it is replaced. Its fate says what happens to it next.
- * Stored: append, never renumber. */
+/* What happens to the entries (keys, users, roles) of an abandoned branch, that is, of records that
+ * were discarded after a region's history forked. Such entries are called void: clients can still
+ * read them, but replication treats them as absent until they are replaced. Stored: append, never
+ * renumber. */
 enum fate {
     FATE_VALID,
-    FATE_DROP,      /* void; the region that wrote the entry will rewrite it */
-    FATE_REVIEW,    /* void; the entry becomes a conflict */
-    FATE_REISSUE,   /* void; this region will rewrite the entry */
-    FATE_UNSTAMPED, /* written before its prefix was shared; never the fate of a row */
+    FATE_DROP,    /* discarded here; the region that wrote the entry will replicate it again */
+    FATE_REVIEW,  /* discarded here, and reported in the conflict list */
+    FATE_REISSUE, /* this region will replicate the entry again in a new record */
+    /* The key was written before its prefix was shared between regions. Used for entries only,
+     * never in struct row. */
+    FATE_UNSTAMPED,
 };
 
-/* One stream of one group; stamps refer to it by index. When a branch is abandoned, its row gets a
- * fate and the stream continues in a new row, which keeps equal numbers of the two branches
- * apart. */
+/* The state of one replication stream: the records of one origin (writer id) in one group of
+ * regions. A key's stamp refers to a row by index. When records are discarded after a fork, the row
+ * is kept with `cut` and `fate` set, and the stream continues in a new row, so that old and new
+ * records with equal numbers stay distinct. */
 struct row {
     uint64_t origin, chain;
     struct region_vector seen;
-    struct tail ahead; /* the furthest record from which a comparison has delivered entries */
-    uint64_t cut;      /* `fate` applies to entries after this record number */
+    struct tail ahead; /* the furthest record whose writes were copied here by anti-entropy */
+    uint64_t cut;      /* records after this number were discarded, if `fate` is nonzero */
     uint32_t group;
     uint8_t fate;
 };
 
-/* An entry that the key-value store does not hold: a tombstone, user, role or CRDT part
- * (typed.h). */
+/* A replicated item that is not in the key-value store: a tombstone, a user, a role, or a part of a
+ * CRDT value (typed.h). */
 struct extra {
     struct tree_node node;
     struct extra *prev, *next; /* the group's list, oldest first */
@@ -55,9 +59,11 @@ struct group {
     struct region_vector applied, stable;
     VEC(uint32_t) rows; /* indexes of the rows that are not abandoned */
     struct extra *first, *last;
-    bool unswept; /* some live tombstones may be stable and ready to drop */
-    bool voids;   /* some entries may be void, so this region cannot be a comparison source */
-    /* The comparison in progress. */
+    bool unswept; /* some tombstones may have reached all regions, and can be dropped */
+    /* Some entries may come from discarded records, so this region must not serve as an
+     * anti-entropy source. */
+    bool voids;
+    /* State of the running anti-entropy comparison with another region. */
     uint64_t comparison, entries;
     struct buf heads;
     struct region_vector theirs;
@@ -78,18 +84,19 @@ struct region_state {
     struct group groups[REGION_GROUPS_MAX + 1]; /* indexed by group id */
     uint64_t last_hlc, cluster, jumps, rewinds;
     int64_t clock_ms;
-    struct tree extras; /* live extras, ordered by space and key */
-    struct tree parts;  /* live CRDT parts are here instead, ordered by their key */
+    struct tree extras; /* tombstones, users and roles, ordered by namespace and key */
+    struct tree parts;  /* the live parts of CRDT values, ordered by the key they belong to */
     size_t tombstones;
     struct map memos;
     struct request_memo *memo_first, *memo_last;
 
-    /* Not replicated. */
+    /* The following fields are local to this member, and not replicated. */
     uint64_t tick;
     VEC(struct region_pin *) pins;
-    VEC(struct extra *) ended; /* removed extras that pins may still visit */
+    VEC(struct extra *) ended; /* removed entries that an open snapshot may still visit */
     struct region_counts counts;
-    int64_t settled_revision; /* revision before the unsettled comparisons began; 0 if unknown */
+    /* The store's revision before the unfinished anti-entropy comparisons began; 0 if unknown. */
+    int64_t settled_revision;
 
     /* State of the command that is being applied. */
     struct arena out;
@@ -105,17 +112,19 @@ struct region_state {
 
 /* ---- state.c ---- */
 
-/* Returns the stream's current row, or NULL. */
+/* Returns the current state of the origin's stream in the group, or NULL. */
 struct row *state_row(const struct region_state *s, uint32_t group, uint64_t origin);
 /* Returns the index of the stream's row, adding the row if needed. */
 uint32_t state_row_add(struct region_state *s, uint32_t group, uint64_t origin);
-/* True if this region is in the group. */
+/* True if this region is a member of the replication group. */
 bool state_in_group(const struct region_state *s, uint32_t group);
 /* True if all records that v names are applied here, except those that are permanently lost. */
 bool state_covers(const struct region_state *s, uint32_t group, const struct region_vector *v);
-/* True if incoming records have to wait. */
+/* True if records from other regions have to wait, because this region is catching up or switching
+ * to a new origin (writer id). */
 bool state_busy(const struct region_state *s, uint32_t group);
-/* True if a comparison has delivered entries beyond the applied vector. */
+/* True if anti-entropy has copied entries from records that the applied version vector does not
+ * include yet. */
 bool state_ahead(const struct region_state *s, uint32_t group);
 void state_raise_stable(struct region_state *s, uint32_t group, const struct region_vector *v);
 /* Begins a store transaction, unless this command already has one. */
@@ -139,13 +148,13 @@ enum there { THERE_NOTHING, THERE_VALUE, THERE_DELETED };
 struct entry {
     struct span key;
     uint8_t space, there;
-    bool past;    /* an older version that the source has since overwritten */
-    uint8_t fate; /* enum fate; local only, not encoded */
+    bool past;    /* an older version of the key, which the sending region has overwritten */
+    uint8_t fate; /* enum fate: nonzero if discarded or never replicated; not encoded */
     uint64_t hlc, origin, number;
     int64_t time_ms;
     struct span author;
     uint8_t type;
-    int64_t count, version; /* version in REST (kv_number), and in etcd */
+    int64_t count, version; /* count: the version in the REST API; version: etcd's version */
     struct span value;
 };
 
@@ -159,7 +168,7 @@ static inline bool entry_is_user_or_role(const struct entry *e)
     return e->space == REGION_USER || e->space == REGION_ROLE;
 }
 
-/* True if e is a value or tombstone that is neither void nor unstamped. */
+/* True if e is a replicated value or tombstone whose record has not been discarded. */
 static inline bool entry_is_valid(const struct entry *e)
 {
     return e->there && !e->fate;
@@ -170,7 +179,7 @@ void region_entry_read(struct take *in, struct entry *out);
 struct entry entry_of_version(const struct region_state *s, const struct kv_version *v);
 struct entry entry_of_extra(const struct region_state *s, const struct extra *x);
 struct entry entry_find(const struct region_state *s, uint8_t space, struct span key);
-/* 0 if the key is local. */
+/* Returns the id of the entry's replication group, or 0 if its key is local to this region. */
 uint32_t entry_group(const struct region_state *s, const struct entry *e);
 uint64_t entry_home_generation(const struct region_state *s, const struct entry *e);
 int entry_compare(const struct region_state *s, const struct entry *a, const struct entry *b);
@@ -185,11 +194,12 @@ void extras_close(struct region_state *s);
 struct extra *extra_find(const struct region_state *s, uint8_t space, struct span key);
 void extra_add(struct region_state *s, uint32_t group, const struct entry *e,
                struct kv_stamp stamp);
-/* Like extra_add, but overwrites x in place to save three searches. Returns false if it cannot. */
+/* Replaces the stored entry x with e in place, which saves the three tree searches of extra_add.
+ * Returns false if x cannot be reused. */
 bool extra_update(struct region_state *s, struct extra *x, const struct entry *e,
                   struct kv_stamp stamp);
 void extra_remove(struct region_state *s, struct extra *x); /* x may be NULL */
-void extras_free_removed(struct region_state *s);           /* does nothing while pins are open */
+void extras_free_removed(struct region_state *s); /* does nothing while a snapshot is open */
 /* Drops a batch of the tombstones that every region of the group has. */
 void extras_drop_tombstones(struct region_state *s, uint32_t group);
 
@@ -201,18 +211,21 @@ struct region_pin {
     uint32_t group;
     int64_t revision;
     uint64_t tick, epoch, rewinds;
-    /* The iterator's position: it visits the rules' keys first, then the lists of extras. */
+    /* The iterator's position. It visits the keys of the shared prefixes first, then the lists of
+     * tombstones, users, roles and CRDT parts. */
     size_t rule, list;
     struct buf at;
-    const struct extra *extra; /* the last extra visited */
+    const struct extra *extra; /* the last list entry visited */
 };
-/* Group 0 pins the extras of all groups, and no keys. */
+/* Opens a snapshot of a replication group. For group 0, the snapshot has the tombstones, users,
+ * roles and CRDT parts of all groups, and no keys. */
 struct region_pin *pin_open(struct region_state *s, uint32_t group);
-bool pin_valid(const struct region_pin *p); /* false after a table change or a rewind */
+/* False once the region table has changed or records were discarded. */
+bool pin_valid(const struct region_pin *p);
 void pin_restart(struct region_pin *p);
 const struct extra *pin_next_extra(struct region_pin *p);
-/* pin_step visits entries (including void ones) and conflicts until the visitor returns false or
- * the step's budget is used up. It returns true if more remain. */
+/* pin_step passes the snapshot's entries (including discarded ones) and conflicts to this callback,
+ * until it returns false or the step's budget is used up. pin_step returns true if more remain. */
 typedef bool pin_visit(void *context, const struct entry *e);
 bool pin_step(struct region_pin *p, pin_visit *visit, void *context);
 
@@ -233,20 +246,22 @@ void conflict_copy(struct region_state *s, const struct entry *e);
 uint64_t write_hlc(const struct region_state *s);
 struct region_mark write_record(struct region_state *s, uint32_t group, uint64_t hlc,
                                 const struct region_op *ops, size_t n,
-                                const struct region_write_info *about);
-/* Advances the origin's stream past a record, whether local or remote. */
+                                const struct region_write_info *info);
+/* Advances the origin's version vector entry and chain hash past a record, whether this region or
+ * another wrote it. */
 void write_advance(struct region_state *s, uint32_t group, uint64_t origin,
                    const struct region_record *r, struct span bytes);
-/* Rewrites an entry in a new record, if it predates its rule or is on an abandoned branch. */
+/* Replicates a key, user or role in a new record, if it was written before its prefix was shared or
+ * its record was discarded after a fork. */
 void write_reissued_entry(struct region_state *s, uint8_t space, struct span key, int64_t now_ms);
 
-/* ---- receive.c ---- */
+/* ---- receive.c: applying the records of other regions ---- */
 
 enum err receive_record(struct region_state *s, const struct region_command *c, struct arena *arena,
                         uint8_t *outcome);
 void receive_home_op(struct region_state *s, const struct region_op *op, struct region_mark mark);
 
-/* ---- merge.c: the commands of a comparison ---- */
+/* ---- merge.c: the log commands of an anti-entropy comparison ---- */
 
 struct head {
     uint64_t origin;
@@ -261,15 +276,16 @@ struct heads {
     struct region_vector applied, stable;
     struct span homes;
 };
-void heads_write(const struct region_state *s, uint32_t group, bool whole, struct buf *out);
+void heads_write(const struct region_state *s, uint32_t group, bool with_details, struct buf *out);
 bool heads_read(struct span bytes, struct arena *arena, struct heads *out);
 enum err merge_begin(struct region_state *s, const struct region_command *c, struct arena *arena);
 enum err merge_entry(struct region_state *s, const struct region_command *c);
 enum err merge_end(struct region_state *s, const struct region_command *c, struct arena *arena);
 void merge_abandon(struct region_state *s, uint32_t group);
 bool merge_needs_repair(const struct region_state *s, const struct entry *theirs);
-/* Finds the valid value that another region's void entry overwrote, if the store still has it. Such
- * void entries remain when a comparison is aborted because its source was lost. */
+/* If `here` is another region's entry that was discarded, finds the valid value that it overwrote,
+ * provided that the store still has it. Such entries remain when anti-entropy is aborted because
+ * its source region was lost. */
 bool merge_find_hidden_value(const struct region_state *s, const struct entry *here,
                              struct entry *out);
 bool merge_is_stray(const struct region_state *s, uint32_t group, const struct entry *here);
@@ -277,7 +293,8 @@ enum err merge_repair(struct region_state *s, const struct region_command *c);
 
 /* ---- origin.c ---- */
 
-void origin_table_changed(struct region_state *s); /* call when a new epoch takes effect */
+/* Call when a new version of the region table takes effect. */
+void origin_table_changed(struct region_state *s);
 void origin_forked(struct region_state *s, const struct region_command *c, int64_t now_ms);
 void origin_endings_write(const struct ending *endings, struct buf *out);
 enum err origin_renew(struct region_state *s, const struct region_command *c, int64_t now_ms,

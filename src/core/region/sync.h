@@ -20,47 +20,51 @@ struct region_io {
     void (*propose)(void *context, const struct region_command *c);
     /* Sends a request to the connected member of the region, which passes it to
      * region_source_on_request. */
-    void (*ask)(void *context, struct span region, struct span question);
-    /* Looks up the chain hash after a record in the outbox. Returns false if it is not stored. */
+    void (*ask)(void *context, struct span region, struct span request);
+    /* Looks up a stream's cumulative hash after a record in the on-disk replication log (outbox).
+     * Returns false if it is not stored. */
     bool (*chain)(void *context, uint32_t group, uint64_t origin, uint64_t number, uint64_t *out);
 };
 
 enum {
     REGION_SYNC_WINDOW = 2000,
     REGION_ANSWER_BYTES = 2 << 20, /* a reply ends with the first entry that exceeds this */
-    REGION_PIN_MS = 600000,        /* the longest that a comparison may hold back compaction */
+    REGION_PIN_MS = 600000,        /* the longest that anti-entropy may hold back compaction */
 };
 
 struct region_settings {
     uint64_t seed;          /* a random number */
     size_t tombstones_max;  /* expel silent regions at this many tombstones; 0 for never */
-    int64_t expel_after_ms; /* how long a region must be silent to be expelled then */
-    int64_t repair_ms;      /* interval between repairs; 0 for on demand only */
-    size_t answer_bytes;    /* 0 means REGION_ANSWER_BYTES */
+    int64_t expel_after_ms; /* minimum silence before a region is expelled for tombstones_max */
+    int64_t repair_ms;      /* interval between anti-entropy repairs; 0 for on demand only */
+    size_t answer_bytes;    /* size limit of a reply; 0 means REGION_ANSWER_BYTES */
 };
 
 /* In region_sync_open, `state` is &machine->region. It may point to NULL, and a checkpoint may
  * replace the state at any time. */
 struct region_sync;
 struct region_sync *region_sync_open(struct alloc *alloc, struct region_state *const *state,
-                                     const struct region_io *io, const struct region_settings *set);
+                                     const struct region_io *io,
+                                     const struct region_settings *settings);
 void region_sync_close(struct region_sync *y);
 /* Pass true once this member is leader and has applied an entry of its term; false on step-down. */
-void region_sync_set_leader(struct region_sync *y, bool leads);
+void region_sync_set_leader(struct region_sync *y, bool is_leader);
 /* Call every 100 ms, and after region_sync_on_applied or region_sync_on_reply. Returns true if it
  * must be called again in the next loop iteration. */
 bool region_sync_step(struct region_sync *y, int64_t now_ms, int64_t wall_ms);
 /* Call when a proposed command was applied, or was rejected before it reached the log. */
 void region_sync_on_applied(struct region_sync *y);
-void region_sync_on_reply(struct region_sync *y, struct span from, struct span answer);
+void region_sync_on_reply(struct region_sync *y, struct span from, struct span reply);
 
-/* ---- beats: sent in both directions on connect and with every heartbeat ---- */
+/* ---- beats: the heartbeat payloads with a region's replication positions, sent in both directions
+ * ---- */
 
 void region_beat_encode(const struct region_state *s, struct span to, struct buf *out);
 enum err region_sync_on_beat(struct region_sync *y, struct span from, struct span beat,
                              int64_t now_ms) MUST_CHECK; /* may return ERR_CORRUPT */
-/* Call right after a beat whose delay is known. The beat describes the sender's state at state_ms
- * or later, and the sender's wall clock equals our now_ms plus clock_base_ms. */
+/* Call right after region_sync_on_beat if the heartbeat's delay is known. The heartbeat describes
+ * the sender's state at state_ms or later, and the sender's wall clock equals our now_ms plus
+ * clock_base_ms. */
 void region_sync_set_beat_time(struct region_sync *y, struct span from, int64_t state_ms,
                                int64_t clock_base_ms);
 void region_sync_set_rtt(struct region_sync *y, struct span region, int64_t rtt_ms);
@@ -78,35 +82,36 @@ void region_sync_on_stream_gone(struct region_sync *y, struct span region, uint3
 
 /* ---- operator requests ---- */
 
-/* Schedules a repair from the region, or from every region if the name is empty. */
+/* Schedules an anti-entropy repair against the named region, or against every region if the name is
+ * empty. */
 void region_sync_repair(struct region_sync *y, struct span region);
-/* Allows catching up from this region even if it is still catching up itself. */
+/* Allows catching up from the named region even if that region is still catching up itself. */
 void region_sync_trust(struct region_sync *y, struct span region);
 
 struct region_sync_status {
     struct span source;            /* source region of the running comparison or repair, or empty */
     bool repairing;                /* a repair is running or scheduled */
     bool no_source;                /* this region must catch up, but no other region can serve it */
-    uint64_t comparisons, repairs; /* completed by this member */
-    uint64_t entries;              /* entries received in those comparisons and repairs */
+    uint64_t comparisons, repairs; /* anti-entropy runs that this member has completed */
+    uint64_t entries;              /* entries received by anti-entropy comparisons and repairs */
 };
 struct region_sync_status region_sync_status(const struct region_sync *y);
 
 struct region_peer_status {
-    bool forked;        /* the peer has different records under the same numbers */
-    bool clock_ahead;   /* a comparison with the peer is waiting for our clock to catch up */
+    bool forked;        /* the peer's history diverged: equal record numbers, other contents */
+    bool clock_ahead;   /* anti-entropy waits until our clock reaches the peer's timestamps */
     bool auth, drained; /* the peer has authentication enabled; the peer refuses writes */
     bool other_seal;    /* the peer has a different seal key */
-    uint64_t lost;      /* records that the peer reported beyond the end of their origin */
+    uint64_t lost;      /* records that the peer wrote and that no remaining region received */
 };
 struct region_peer_status region_sync_peer(const struct region_sync *y, struct span region);
 
-/* ---- serving comparisons: one source per incoming connection, on any member ---- */
+/* ---- serving anti-entropy requests: one source per incoming connection, on any member ---- */
 
 struct region_source;
 struct region_source *region_source_open(struct region_sync *y, struct span region);
 void region_source_close(struct region_source *x); /* call before region_sync_close */
-void region_source_on_request(struct region_source *x, struct span question, int64_t now_ms);
+void region_source_on_request(struct region_source *x, struct span request, int64_t now_ms);
 /* Call after each request and once a second. Appends a complete reply when one is ready. Returns
  * true if it must be called again in the next loop iteration. */
-bool region_source_step(struct region_source *x, int64_t now_ms, struct buf *answer);
+bool region_source_step(struct region_source *x, int64_t now_ms, struct buf *reply);

@@ -5,7 +5,9 @@
 #include "core/region/sync.h"
 
 enum {
-    SYNC_RETRY_MS = 1000,   /* interval between retries, and between STABLE commands */
+    /* Interval between retries, and between updates of the vector of records that all regions
+     * have. */
+    SYNC_RETRY_MS = 1000,
     SYNC_SILENT_MS = 5000,  /* a region that is silent for longer gets no requests */
     SYNC_ANSWER_MS = 30000, /* timeout for the reply to a request */
     /* Timeout for the first request, which is quick to answer but may have found no connection. */
@@ -13,7 +15,7 @@ enum {
     SYNC_RETURN_S = 60, /* how long a pending rejoin may block other table changes */
     BUCKET_KEYS = 16,
     BUCKET_BITS_MAX = 18,
-    HASHES_MAX = 1 << 26, /* the most hashes that a source stores per comparison */
+    HASHES_MAX = 1 << 26, /* limit on a peer's entry hashes stored per anti-entropy run */
 };
 
 /* Sent on the wire: append, never renumber. A message consists of its kind, the id of its exchange,
@@ -32,27 +34,30 @@ enum message_kind {
     MESSAGE_KINDS
 };
 
-/* What a peer's last beat reported about one group. */
+/* What a peer region's last heartbeat reported about one replication group. */
 struct peer_group {
     bool told, source, comparing;
     struct heads heads;
-    bool forked;        /* the peer's chain hash differs from ours for some origin */
-    bool forked_own;    /* the chain hash differs for this region's own origin */
-    bool gone, repair;  /* gone: a comparison is needed; repair: a repair is scheduled */
-    struct buf waiting; /* reported heads that count once this region has caught up with them */
+    bool forked;       /* the peer's history of some stream differs from ours */
+    bool forked_own;   /* the peer's history of this region's own stream differs from ours */
+    bool gone, repair; /* gone: a comparison is needed; repair: a repair is scheduled */
+    /* Stream positions that the peer reported. They count for tombstone removal once this region
+     * has applied those records too. */
+    struct buf waiting;
     struct region_vector counted;
     uint64_t counted_epoch;
-    struct region_vector wrote; /* the highest numbers that the peer reported for its own origins */
+    struct region_vector wrote; /* the last record numbers that the peer reported writing itself */
     int64_t covered_ms; /* everything the peer had at this time is applied here; 0 if unknown */
 };
 
 struct peer {
     struct region_name name;
-    struct arena arena; /* holds the last beat */
+    struct arena arena; /* holds the peer's last heartbeat */
     bool auth, drained, trusted, clock_ahead;
     uint64_t origin, proof;
     int64_t heard_ms, rtt_ms, ask_from_ms;
-    /* True if region_sync_set_beat_time has set the next two fields for the last beat. */
+    /* True if region_sync_set_beat_time has set state_ms and clock_base_ms for the peer's last
+     * heartbeat. */
     bool timed;
     int64_t state_ms, clock_base_ms;
     struct peer_group groups[REGION_GROUPS_MAX + 1];
@@ -69,7 +74,8 @@ struct exchange {
     struct take in; /* the unread rest of the reply */
 };
 
-/* The search for the last record that two branches of this region's origin have in common. */
+/* A binary search for the last record that two diverged histories of this region's stream have in
+ * common. */
 struct bisection {
     uint64_t version; /* table version when the search began; 0 if none is running */
     uint32_t group;
@@ -106,7 +112,7 @@ struct region_sync {
 
 void sync_propose(struct region_sync *y, struct region_command c);
 struct buf *sync_bytes(struct region_sync *y); /* clears and returns y->bytes */
-/* Proposes a table change, at most once per SYNC_RETRY_MS. */
+/* Proposes a change of the region table, at most once per SYNC_RETRY_MS. */
 void sync_propose_change(struct region_sync *y, struct region_change c);
 /* Starts a new exchange with p, or ends the current exchange if p is NULL. */
 void sync_begin_exchange(struct region_sync *y, struct peer *p);
@@ -120,7 +126,8 @@ void sync_message_head(struct buf *out, uint8_t kind, uint64_t id, uint64_t seri
 struct peer *sync_peer_find(const struct region_sync *y, struct span name);
 void sync_peers_follow_table(struct region_sync *y);
 void sync_peers_close(struct region_sync *y);
-/* True if the peer shares the group and recently sent a beat with this region's epoch. */
+/* True if the peer is in the replication group, and its recent heartbeat had our version of the
+ * region table. */
 bool sync_peer_current(const struct region_sync *y, const struct peer *p, uint32_t group);
 /* True if the peer can vote, and everything that it had at since_ms is applied here. */
 bool sync_peer_fresh(const struct region_sync *y, const struct peer *p, uint32_t group,
@@ -132,7 +139,8 @@ bool sync_lookup_chain(const struct region_sync *y, uint32_t group, uint64_t ori
  * unknown. */
 bool sync_chain_differs(const struct region_sync *y, uint32_t group, uint64_t origin,
                         struct tail tail);
-/* Returns an origin whose chain hash in h differs from ours, preferring our own origin, or 0. */
+/* Returns the origin (writer id) of a stream whose hash in `h` differs from ours, or 0. This
+ * region's own stream is preferred. */
 uint64_t sync_find_fork(const struct region_sync *y, uint32_t group, const struct heads *h);
 /* True if this region can serve the group to a region that is catching up. */
 bool sync_is_source(const struct region_state *s, uint32_t group);
@@ -151,7 +159,7 @@ void catch_up_step(struct region_sync *y);
 void compare_open(struct region_sync *y, struct peer *p, uint32_t group, bool repair);
 bool compare_step(struct region_sync *y);
 void compare_close(struct region_sync *y);
-/* Returns the group that is being repaired, or 0. */
+/* Returns the group that an anti-entropy repair is running for, or 0. */
 uint32_t compare_repair_group(const struct region_sync *y);
 /* Hashes an entry. The top bits depend only on the key, and select the bucket. */
 uint64_t compare_hash(uint64_t id, const struct entry *e);
@@ -161,7 +169,8 @@ static inline size_t compare_bucket(uint64_t hash, unsigned bits)
     return bits ? (size_t)(hash >> (64 - bits)) : 0;
 }
 
-/* True for valid values. Only those are hashed; tombstones are always sent. */
+/* True for the entries that anti-entropy compares by hash: values that are not discarded.
+ * Tombstones are always sent. */
 static inline bool compare_is_hashed(const struct entry *e)
 {
     return e->there == THERE_VALUE && !e->fate;

@@ -27,8 +27,8 @@
 #include "base/span.h"
 
 enum {
-    REGIONS_MAX = 32,        /* each region sends its changes to all others */
-    REGION_ENDED_MAX = 1000, /* ended origins; each counts once per group */
+    REGIONS_MAX = 32,        /* limited because each region replicates to all others */
+    REGION_ENDED_MAX = 1000, /* limit on retired writer ids; each counts once per group */
     REGION_GROUPS_MAX = 32,
     REGION_RULES_MAX = 1000,
     REGION_NAME_MAX = 63, /* a-z, 0-9 and -; the name is also a Consul datacenter and a DNS label */
@@ -79,40 +79,41 @@ struct region_rule {
     struct span prefix;
     uint8_t kind;        /* REGION_HOME or REGION_REPLICATED */
     uint32_t group;      /* group id */
-    struct span founder; /* the region that created the rule, and may already have had keys there */
+    struct span founder; /* the region that shared the prefix, and may have had keys there before */
     uint8_t type;        /* enum region_type */
-    struct span webhook; /* URL that merges siblings, or empty */
+    struct span webhook; /* URL of a webhook that merges concurrent values, or empty */
 };
 
-/* Why an origin has ended. Stored: append, never renumber. */
+/* Why an origin (a region's writer id) was retired. Stored: append, never renumber. */
 enum region_end {
     REGION_END_NONE,
     REGION_END_LEFT,     /* the region removed itself */
     REGION_END_REMOVED,  /* removed by an operator elsewhere; rejoins only on request */
     REGION_END_EXPELLED, /* removed automatically; the region rejoins by itself */
-    /* The region was restored from a backup. For this and the following reasons, it continues under
-     * a new origin. */
+    /* The region was restored from a backup. With RESTORED, FORKED and RESTAMPED, the region stays
+     * in the table and continues under a new origin (writer id). */
     REGION_END_RESTORED,
     REGION_END_FORKED,    /* the region's disk was rolled back */
     REGION_END_RESTAMPED, /* the region's clock was wrong */
     REGION_ENDS
 };
 
-/* An origin under which no region writes any more. */
+/* A retired origin (writer id): no region writes under it any more. */
 struct region_ended {
     uint64_t origin;
     uint32_t group;
-    uint64_t last;    /* the final record; later records are never accepted */
+    uint64_t last;    /* number of the final record; later records are never accepted */
     uint64_t chain;   /* chain hash after the final record */
     struct span name; /* name of the origin's region */
     uint8_t why;      /* enum region_end */
-    uint64_t epoch;   /* the epoch in which the origin ended */
-    /* The regions in `rewinds` (a bit mask of that epoch's indexes) abandoned their records after
-     * `common`. */
+    uint64_t epoch;   /* the version of the region table that retired the origin */
+    /* The regions in `rewinds` discarded their records after record number `common`. `rewinds` is a
+     * bit mask of indexes into the table that retired the origin. */
     uint32_t rewinds;
     uint64_t common, common_chain;
 };
-/* In a proposal: `last` is not known until the regions have confirmed. */
+/* Placeholder for region_ended.last in a proposed table. The final record is not known until all
+ * regions have confirmed. */
 #define REGION_LAST_OPEN UINT64_MAX
 
 struct region_table {
@@ -136,7 +137,8 @@ int region_find_origin(const struct region_table *t, uint64_t origin);
 /* Returns the group with this id, or NULL. */
 const struct region_group *region_group_find(const struct region_table *t, uint32_t id);
 bool region_in_group(const struct region_table *t, struct span name, uint32_t group);
-/* Returns NULL if the origin has not ended. Group 0 matches any group. */
+/* Looks up a retired origin (writer id). Returns NULL if the origin is not retired. Group 0 matches
+ * any group. */
 const struct region_ended *region_ended_find(const struct region_table *t, uint32_t group,
                                              uint64_t origin);
 /* Returns the name of the region that has or had the origin. */
@@ -150,27 +152,28 @@ struct regions;
 struct regions *regions_open(struct alloc *alloc); /* starts without a table */
 void regions_close(struct regions *r);             /* r may be NULL */
 
-const struct region_table *regions_table(const struct regions *r); /* in force, or NULL */
+const struct region_table *regions_table(const struct regions *r); /* the table in force, or NULL */
 /* Returns the proposal that this region has logged, or NULL. */
 const struct region_table *regions_proposed(const struct regions *r);
 struct span regions_self(const struct regions *r); /* this region's name, or empty */
 uint64_t regions_origin(const struct regions *r);  /* this region's writer id, or 0 */
 /* Returns why this region is not in the table, or REGION_END_NONE. */
 enum region_end regions_removal_reason(const struct regions *r);
-/* Returns why this region is switching to a new origin, or REGION_END_NONE. */
+/* Returns why this region is switching to a new origin (writer id), or REGION_END_NONE. */
 enum region_end regions_renewing(const struct regions *r);
-/* True if this region is the first of the group. That region does the tasks that only one may
- * do. */
+/* True if this region is listed first in the replication group. The first region does the tasks
+ * that must run in only one region. */
 bool regions_is_first_in_group(const struct regions *r, uint32_t group);
 bool regions_drained(const struct regions *r);
-/* Returns the regions that have not confirmed this region's proposal, as a mask of its indexes. */
+/* Returns the regions that have not confirmed this region's proposed table, as a bit mask of
+ * indexes into that table. */
 uint32_t regions_unconfirmed(const struct regions *r);
 /* Lists the origins that must have a tombstone before it can be dropped: the group's regions in the
  * current and the proposed table. Writes at most 2 * REGIONS_MAX origins to out. A region that has
  * not reported its origin yet is listed as 0, and has no records. */
 size_t regions_tombstone_origins(const struct regions *r, uint32_t group, uint64_t *out);
-/* True if the record may be accepted. False for records beyond the end of an origin, and while this
- * region has confirmed a proposal that ends the origin. */
+/* True if the record may be accepted. False for a record after the final record of a retired origin
+ * (writer id), and while this region has confirmed a proposal to retire the origin. */
 bool regions_accepts_record(const struct regions *r, uint32_t group, uint64_t origin,
                             uint64_t number);
 
@@ -179,7 +182,7 @@ bool regions_accepts_record(const struct regions *r, uint32_t group, uint64_t or
 enum region_access {
     REGION_WRITABLE,  /* this region may write the key */
     REGION_ELSEWHERE, /* another region is the key's home */
-    REGION_MOVING,    /* the prefix was handed to `home`, which has not taken it over yet */
+    REGION_MOVING,    /* the prefix's new home region has not taken over yet */
     REGION_ABSENT,    /* this region is not in the key's group, so it cannot store or read it */
     REGION_JOINING,   /* this region has not caught up yet */
     REGION_DRAINED,   /* an operator has stopped this region's writes */
@@ -187,7 +190,7 @@ enum region_access {
 
 struct region_place {
     uint8_t kind; /* enum region_kind; if LOCAL, the key is writable and the rest is 0 */
-    uint8_t may;  /* enum region_access */
+    uint8_t may;  /* enum region_access: whether this region may write the key */
     uint32_t group;
     struct span rule; /* the prefix of the matching rule */
     struct span home; /* name of the home region; only for REGION_HOME */
@@ -195,41 +198,45 @@ struct region_place {
 
 struct region_place region_place(const struct regions *r, struct span key);
 
-/* ---- homes: the HAND and HOME ops (kinds 5 and 6 of a record) ---- */
+/* ---- moving a prefix's home region: the HAND and HOME operations of a record ---- */
 
-struct region_mark { /* the stamp that decides between two home entries */
+struct region_mark { /* a timestamp that orders two changes of a home region */
     uint64_t hlc, origin, number;
 };
 
-/* These apply a HAND or HOME op from any region's record. `body` is the op's body. They return
- * ERR_CORRUPT if it is malformed. */
+/* These apply a home handover (REGION_OP_HAND) or takeover (REGION_OP_HOME) from any region's
+ * record. They return ERR_CORRUPT if the operation's body is malformed. */
 enum err regions_apply_hand_op(struct regions *r, struct span body,
                                struct region_mark mark) MUST_CHECK;
 enum err regions_apply_home_op(struct regions *r, struct span body,
                                struct region_mark mark) MUST_CHECK;
-/* The ways in which the leader or an operator moves a home. Stored in the log: never renumber. */
+/* The ways in which the leader or an operator moves a prefix's home region. Stored in the log:
+ * never renumber. */
 enum region_move_kind {
     /* Hand over to another region, which takes over once it has all our records. */
     REGION_MOVE_HAND = 1,
     REGION_MOVE_FORCE, /* take over without the current home's consent */
     REGION_MOVE_TAKE,  /* take over a home that was handed to this region */
-    REGION_MOVE_OPEN,  /* all keys that predate the rule are replicated, so others may write */
+    /* The keys that existed before the prefix was shared are replicated, so other regions may
+     * write. */
+    REGION_MOVE_OPEN,
     REGION_MOVE_KINDS
 };
 struct region_move {
     uint8_t kind;
     struct span prefix, to; /* to: the target region of REGION_MOVE_HAND */
 };
-/* Validates a move and appends the body of the op that this region must write: a HOME if *home is
- * set, else a HAND. Errors: ERR_REGION_RULE if no rule has the prefix, ERR_REGION_UNKNOWN,
- * ERR_REGION_ELSEWHERE, ERR_REGION_MOVING, ERR_REGION_ABSENT. */
+/* Validates a move of a home region, and appends the body of the operation that this region must
+ * write: REGION_OP_HOME if *home is set, else REGION_OP_HAND. Errors: ERR_REGION_RULE if no rule
+ * has the prefix, ERR_REGION_UNKNOWN, ERR_REGION_ELSEWHERE, ERR_REGION_MOVING,
+ * ERR_REGION_ABSENT. */
 enum err regions_prepare_move(const struct regions *r, const struct region_move *m, bool *home,
                               uint32_t *group, struct buf *body) MUST_CHECK;
-/* Returns true if the leader has a move to propose on its own: TAKE, or OPEN. OPEN must wait until
- * every key below the prefix has a stamp. */
+/* Returns true if the leader must propose a move by itself: REGION_MOVE_TAKE or REGION_MOVE_OPEN.
+ * The latter must wait until every key below the prefix has been replicated. */
 bool regions_next_due_move(const struct regions *r, struct region_move *out);
-/* Returns the home generation of an entry: how often the key's home had moved, as its writer
- * knew. */
+/* Returns how often the key's home region had moved when the given record was written, as far as
+ * the record's writer knew. */
 uint64_t regions_home_generation(const struct regions *r, struct span key, uint64_t origin,
                                  uint64_t number);
 
@@ -238,7 +245,7 @@ struct region_home {
     struct span region; /* the region that writes below the prefix */
     struct span handed; /* the region that is about to take over, or empty */
     uint64_t turn;
-    bool open; /* true once the prefix has a home entry, so that other regions may write */
+    bool open; /* true once the prefix's existing keys are replicated, so that others may write */
 };
 struct region_home regions_home_of(const struct regions *r, const struct region_rule *rule);
 
@@ -253,12 +260,12 @@ bool regions_joining(const struct regions *r, uint32_t group);
 /* Callbacks and values through which the table code learns about the surrounding state. */
 struct regions_context {
     void *context;
-    /* Returns true if keys exist below a prefix that is about to be shared. */
+    /* Returns true if keys exist below a prefix that is about to be shared between regions. */
     bool (*has_keys)(void *context, struct span prefix);
     /* Returns the number of the origin's last record that is applied here. */
     uint64_t (*last)(void *context, uint32_t group, uint64_t origin);
-    uint64_t cluster_id; /* from the command; becomes the origin of a region that has none */
-    /* Returns the chain hash after that last record. */
+    uint64_t cluster_id; /* from the command; becomes the writer id of a region that has none */
+    /* Returns the stream's chain hash after the origin's last record that is applied here. */
     uint64_t (*chain)(void *context, uint32_t group, uint64_t origin);
     int64_t now_ms; /* the command's time */
     bool yields;    /* after a split brain, the operator chose the other side's table */
@@ -273,12 +280,13 @@ enum region_change_kind {
     REGION_CHANGE_RULE,
     REGION_CHANGE_URLS,     /* replaces a region's peer addresses */
     REGION_CHANGE_WITHDRAW, /* withdraws this region's own proposal */
-    REGION_CHANGE_ACCEPT,   /* id: a time in ms; records stamped up to it are no longer held back */
-    REGION_CHANGE_REJOIN,   /* this region was removed and requests to rejoin */
-    REGION_CHANGE_EXPEL,    /* like REMOVE, but proposed by sync.h */
-    REGION_CHANGE_RENEW,    /* gives this region a new origin; proposed by sync.h */
-    /* Determines an ended origin's end again, as no region has its last records; proposed by
-     * sync.h. */
+    /* Accepts clock skew: records with timestamps up to `id` (in ms) are no longer held back. */
+    REGION_CHANGE_ACCEPT,
+    REGION_CHANGE_REJOIN, /* this region was removed and requests to rejoin */
+    REGION_CHANGE_EXPEL,  /* removes silent regions automatically; they rejoin by themselves */
+    REGION_CHANGE_RENEW,  /* gives this region a new writer id; proposed automatically */
+    /* Determines the final record of a retired writer id again, because no remaining region has the
+     * records up to the recorded end. Proposed automatically. */
     REGION_CHANGE_RECOUNT,
     REGION_CHANGE_KINDS
 };
@@ -289,10 +297,10 @@ struct region_change {
     struct span name;
     const struct span *urls;
     size_t n_urls;
-    bool force;         /* REMOVE: allow removing a home, or leaving only a minority */
-    struct span prefix; /* RULE: shared by the regions in `names`, or by all if it is empty */
+    bool force;         /* for a removal: allow removing a home region, or leaving a minority */
+    struct span prefix; /* for a new rule: shared by the regions in `names`, or by all if none */
     uint8_t rule_kind, rule_type;
-    struct span webhook; /* RULE: for an existing siblings prefix, replaces the webhook */
+    struct span webhook; /* for an existing siblings prefix: replaces its merge webhook */
     const struct span *names;
     size_t n_names;
 };
@@ -302,28 +310,30 @@ enum err region_change_decode(struct span bytes, struct arena *arena,
 void region_move_encode(const struct region_move *m, struct buf *out);
 enum err region_move_decode(struct span bytes, struct region_move *out) MUST_CHECK;
 
-/* Applies a change. It becomes this region's proposal, or takes effect at once if no other region
- * has to confirm it. Nothing changes on an error: ERR_REGION_NONE (no table), ERR_REGION_THERE,
- * ERR_REGION_UNKNOWN, ERR_REGION_PENDING, ERR_REGION_NAME, ERR_REGION_URLS, ERR_REGION_RULE. */
+/* Applies a change to the region table. It becomes this region's proposal, or takes effect at once
+ * if no other region has to confirm it. Nothing changes on an error: ERR_REGION_NONE (no table),
+ * ERR_REGION_THERE, ERR_REGION_UNKNOWN, ERR_REGION_PENDING, ERR_REGION_NAME, ERR_REGION_URLS,
+ * ERR_REGION_RULE. */
 enum err regions_change(struct regions *r, const struct region_change *c, struct arena *arena,
-                        const struct regions_context *around) MUST_CHECK;
+                        const struct regions_context *callbacks) MUST_CHECK;
 
 /* Encodes the gossip message for region `to`, with the current and the proposed table. Send it when
  * a connection opens, when regions_version changes, and every few seconds while a proposal is
  * pending. */
 void regions_gossip_encode(const struct regions *r, struct span to, struct buf *out);
 uint64_t regions_version(const struct regions *r); /* increases with each state change */
-/* Sets *news if applying the gossip message would change anything; only then does it need a log
- * command. r may be NULL. Errors: ERR_CORRUPT, ERR_FORMAT, ERR_REGION_FOREIGN (another federation,
- * or addressed to another region), ERR_REGION_SPLIT (two tables with the same epoch; the operator
- * must choose a side). */
-enum err regions_gossip_check(const struct regions *r, struct span word, struct arena *arena,
-                              bool *news) MUST_CHECK;
-/* Returns why another region refused this region's last proposal, and its name; or ERR_OK. */
+/* Sets *changes_state if applying the gossip message would change anything; only then does it need
+ * a log command. r may be NULL. Errors: ERR_CORRUPT, ERR_FORMAT, ERR_REGION_FOREIGN (another
+ * federation, or addressed to another region), ERR_REGION_SPLIT (two tables with the same epoch;
+ * the operator must choose a side). */
+enum err regions_gossip_check(const struct regions *r, struct span message, struct arena *arena,
+                              bool *changes_state) MUST_CHECK;
+/* Returns why another region refused this region's last proposed table, or ERR_OK. Sets *by to the
+ * refusing region's name. */
 enum err regions_last_refusal(const struct regions *r, struct span *by);
 /* Applies a gossip message from the log. Nothing changes on an error. */
-enum err regions_gossip_apply(struct regions *r, struct span word, struct arena *arena,
-                              const struct regions_context *around) MUST_CHECK;
+enum err regions_gossip_apply(struct regions *r, struct span message, struct arena *arena,
+                              const struct regions_context *callbacks) MUST_CHECK;
 
 /* ---- checkpoint ---- */
 

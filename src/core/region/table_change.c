@@ -109,7 +109,8 @@ static enum err found_federation(struct regions *r, const struct region_change *
     return ERR_OK;
 }
 
-/* A new region joins only the first group; the other groups are lists that an operator chose. */
+/* Adds a region to the table. It joins only the first replication group, which has all regions; an
+ * operator chooses the members of the other groups. */
 static enum err add_region(const struct region_change *c, struct draft *d)
 {
     struct region_table *t = &d->table;
@@ -126,7 +127,7 @@ static enum err add_region(const struct region_change *c, struct draft *d)
     return ERR_OK;
 }
 
-/* A removed region rejoins the groups that it was in before. */
+/* Adds this region to the table again after its removal, in the groups that it was in before. */
 static enum err rejoin(const struct regions *r, struct draft *d)
 {
     struct region_table *t = &d->table;
@@ -207,7 +208,8 @@ static enum err remove_regions(const struct regions *r, const struct region_chan
 {
     const struct region_table *was = &r->now.table;
     struct span returning = table_rejoining_region(r);
-    /* Cancel a pending rejoin, as that region may be gone again. If it is alive, it will retry. */
+    /* Cancel another region's pending rejoin, as that region may be gone again. If it is alive, it
+     * will retry. */
     if (returning.len && was->n_ended < REGION_ENDED_MAX) {
         d->ended[d->table.n_ended++] = (struct region_ended){ .origin = r->proposer,
                                                               .group = 1,
@@ -236,8 +238,8 @@ static enum err renew(const struct regions *r, struct draft *d, int64_t now_ms)
     return err;
 }
 
-/* Reopens the end of an ended origin, after the only region with its last records lost them or
- * left. */
+/* Marks the final record of a retired origin (writer id) as unknown again, after the only region
+ * that had its last records lost them or left. */
 static enum err reopen_ended_origins(const struct regions *r, struct draft *d,
                                      const struct regions_context *around)
 {
@@ -287,7 +289,8 @@ static enum err find_or_add_group(const struct regions *r, const struct region_c
     return ERR_OK;
 }
 
-/* Adds a rule. Rules cannot be nested, because a key's policy must never change. */
+/* Adds a replication rule for a key prefix. Prefixes cannot be nested, because a key's policy must
+ * never change. */
 static enum err add_rule(const struct regions *r, const struct region_change *c, struct draft *d)
 {
     struct region_table *t = &d->table;
@@ -361,8 +364,9 @@ static enum err build_draft(struct regions *r, const struct region_change *c, st
     }
 }
 
-/* True if a removal may replace the pending proposal. It replaces this region's own proposal, which
- * may be waiting for the lost region, and a proposal made by the region being removed. */
+/* True if a proposal to remove a region may replace the pending proposal. It may if the pending
+ * proposal is this region's own, which may be waiting for the lost region, or was made by the
+ * region being removed. */
 static bool replaces_proposal(const struct regions *r, const struct region_table *t)
 {
     return r->proposer == r->origin || region_ended_find(t, 0, r->proposer);

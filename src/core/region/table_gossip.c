@@ -158,7 +158,7 @@ static enum err check_addressing(const struct regions *r, const struct gossip *w
     int at = region_find(&w->now, w->to);
     if (at >= 0 && w->now.epoch > r->now.table.epoch &&
         !table_same_lineage(w->now.regions[at].origin, r->origin))
-        return ERR_REGION_FOREIGN; /* another cluster now has this region's name */
+        return ERR_REGION_FOREIGN; /* another cluster now uses this region's name */
     bool they = was_removed(&r->now.table, w->origin), we = was_removed(&w->now, r->origin);
     if (they || we)
         return they && we ? ERR_REGION_SPLIT : ERR_OK;
@@ -192,12 +192,14 @@ static bool rejoin_must_yield(const struct regions *r, const struct gossip *w)
 
 static bool sender_has_priority(const struct regions *r, const struct gossip *w)
 {
-    /* A removal has priority, because other proposals may be waiting for the lost region. */
+    /* A proposal to remove a region has priority, because other proposals may be waiting for the
+     * lost region. */
     size_t now = r->now.table.n_regions;
     size_t theirs = w->next.n_regions < now ? w->next.n_regions : now;
     size_t ours = r->next.table.n_regions < now ? r->next.table.n_regions : now;
     bool first = theirs != ours ? theirs < ours : w->origin < r->origin;
-    /* A rejoining region has priority too: it cannot confirm a table that omits it. */
+    /* The proposal of a rejoining region has priority, because that region cannot confirm a table
+     * that omits it. */
     return first ||
            (ours == now && region_find(&r->now.table, w->from) < 0 && !regions_removal_reason(r));
 }
@@ -229,7 +231,7 @@ static enum step evaluate_as_confirmer(const struct regions *r, const struct gos
 {
     bool stands = w->next.epoch && w->proposer == r->proposer && w->serial == r->serial;
     if (!r->now.table.epoch && w->now.epoch >= r->next.table.epoch)
-        return STEP_WITHDRAWN; /* the others have moved on without this cluster */
+        return STEP_WITHDRAWN; /* the federation has moved on without adding this cluster */
     if (w->origin == r->proposer)
         return stands || w->version <= r->seen  ? STEP_NOTHING
                : has_confirmable_proposal(r, w) ? STEP_CONFIRM
@@ -297,7 +299,7 @@ static void drop_next(struct regions *r)
         r->self.len = 0;
 }
 
-/* Records the last local position of each origin that the proposal ends. */
+/* Records this region's last applied record of each writer id that the proposed table retires. */
 static void record_last_positions(struct regions *r, const struct regions_context *around)
 {
     r->lasts.n = r->reports.n = 0;
@@ -341,7 +343,8 @@ static void confirm_proposal(struct regions *r, const struct gossip *w,
     r->version++;
     if (!r->origin)
         r->origin = around->cluster_id;
-    /* A cluster that is rebuilt from empty disks with the same flags gets the same id again. */
+    /* Avoid a retired writer id: a cluster that is rebuilt from empty disks with the same
+     * command-line flags gets its old cluster id again. */
     while (!r->now.table.epoch && region_ended_find(&w->next, 0, r->origin))
         r->origin = prng_next(&(struct prng){ r->origin });
     enum err why = refusal_reason(r, w, around);
@@ -373,7 +376,8 @@ bool table_renewal_confirmed(const struct regions *r)
     return proposes_new_origin(r) && !regions_unconfirmed(r);
 }
 
-/* Completes the proposal with what the confirmations reported: last records and new origins. */
+/* Completes the proposed table with what the confirming regions reported: the final records of
+ * retired writer ids, and the ids of new regions. */
 static struct region_ended *fill_in_proposal(const struct regions *r, struct arena *arena,
                                              struct region_table *t)
 {
@@ -395,8 +399,8 @@ static struct region_ended *fill_in_proposal(const struct regions *r, struct are
     return ended;
 }
 
-/* Activates the proposal once all have confirmed. A new origin waits for table_renew instead,
- * because the leader must first find where the branches diverge. */
+/* Activates the proposed table once all regions have confirmed it. A proposal for a new writer id
+ * is left to table_renew, because the leader must first find where the histories diverge. */
 static void activate_if_confirmed(struct regions *r, struct arena *arena, int64_t now_ms)
 {
     struct region_table t;

@@ -1,6 +1,6 @@
-/* Determines which region may write a key, from the rules and the HAND and HOME ops. The op with
- * the highest (generation, mark) wins. An op's body is the prefix, the new home region and the
- * generation. */
+/* Determines which region may write a key, from the prefix rules and the operations that move a
+ * home region (REGION_OP_HAND and REGION_OP_HOME). The operation with the highest generation, then
+ * timestamp, wins. Its body is the prefix, the new home region and the generation. */
 #include "core/region/table_int.h"
 #include "base/check.h"
 #include "core/keys/keys.h"
@@ -32,7 +32,8 @@ struct home *table_home(const struct regions *r, struct span prefix)
     return NULL;
 }
 
-/* Returns the highest home generation that the origin had taken over as of the given record. */
+/* Returns the highest generation in which the writer `origin` had been the prefix's home, as of the
+ * given record. The generation increases with each move of the home. */
 static uint64_t generation_at(const struct regions *r, const struct home *h, uint64_t origin,
                               uint64_t number)
 {
@@ -60,7 +61,8 @@ bool table_founding(const struct regions *r, const struct region_rule *rule)
     return span_equal(rule->founder, name_of(&r->self)) && !table_founded(r, rule);
 }
 
-/* True if this region is named as the home, but has not written HOME under its current origin. */
+/* True if this region is named as the prefix's home, but has not yet confirmed that with a
+ * REGION_OP_HOME record under its current writer id. */
 static bool must_take_over(const struct regions *r, const struct region_rule *rule)
 {
     const struct home *h = table_home(r, rule->prefix);
@@ -140,7 +142,8 @@ struct region_place region_place(const struct regions *r, struct span key)
         out.may = REGION_ABSENT;
     else if (out.kind == REGION_HOME)
         out.may = home_access(r, rule, own, &out);
-    /* A prefix that another region shared is read-only until the founder's keys have arrived. */
+    /* A prefix that another region shared is read-only until that region's existing keys have
+     * arrived. */
     else if (!span_equal(rule->founder, name_of(&r->self)) && !table_founded(r, rule))
         out.may = REGION_JOINING;
     if (out.may == REGION_WRITABLE && (r->renewing || regions_joining(r, rule->group)))
@@ -169,7 +172,7 @@ uint64_t regions_home_generation(const struct regions *r, struct span key, uint6
     return generation_at(r, h, origin, number);
 }
 
-/* ---- home entries ---- */
+/* ---- applying changes of home regions ---- */
 
 static bool read_body(struct span body, struct home *out, struct span *prefix, struct span *region)
 {
@@ -270,7 +273,7 @@ enum err regions_apply_home_op(struct regions *r, struct span body, struct regio
     return apply_home_op(r, body, mark, false);
 }
 
-/* ---- moves ---- */
+/* ---- validating and encoding moves of home regions ---- */
 
 static const struct region_rule *rule_find(const struct regions *r, struct span prefix)
 {

@@ -22,7 +22,8 @@ static inline struct span name_of(const struct region_name *n)
 }
 void region_name_set(struct region_name *n, struct span name);
 
-/* The current home of a prefix. Until the prefix's first HOME op, the founder is the home. */
+/* The home region of a key prefix: the only region that may write it. Until the home is first set,
+ * it is the region that shared the prefix. */
 struct home {
     uint8_t *prefix;
     size_t prefix_len;
@@ -38,7 +39,8 @@ static inline struct span home_prefix(const struct home *h)
     return span_of(h->prefix, h->prefix_len);
 }
 
-/* From record `number` on, the origin's writes below the prefix have home generation `turn`. */
+/* From record `number` on, the writer `origin` writes the prefix in home generation `turn`. The
+ * generation increases with each move of the home region. */
 struct turn {
     size_t home; /* index into regions.homes */
     uint64_t turn, origin, number;
@@ -49,13 +51,15 @@ struct tail {
     uint64_t number, chain;
 };
 
-/* A position that one region reported for an origin that this region's proposal ends. */
+/* The last record that another region reported having of this region's old writer id, which the
+ * proposed table retires. */
 struct report {
     uint32_t place, group;
     struct tail tail;
 };
 
-/* Where this region's old origin ends in one group: see struct region_ended. */
+/* Where the stream of this region's retired writer id ends in one group: see struct
+ * region_ended. */
 struct ending {
     struct tail last, common;
     uint32_t rewinds;
@@ -67,18 +71,19 @@ struct regions {
     struct region_name self;
     uint64_t origin, version;
     struct table_copy former; /* once removed: the last table that included this region */
-    uint8_t renewing;         /* enum region_end */
-    bool reissuing;           /* the new origin is in force, and entries are being rewritten */
+    uint8_t renewing;         /* enum region_end: why this region needs a new writer id, or 0 */
+    bool reissuing;           /* the new writer id is in use; discarded entries are being resent */
     bool drained, auth;       /* auth: authentication was enabled at the last table command */
     uint64_t proof;           /* fingerprint of the seal key */
 
-    /* For `next`: the proposer's origin, the proposal's serial, and the version of its gossip
-     * message. */
+    /* Identify the proposed table `next`: the proposer's writer id, the proposal's serial number,
+     * and the version of the gossip message that carried it. */
     uint64_t proposer, serial, seen;
     uint32_t confirmed; /* for our own proposal: mask of the regions in `next` that confirmed */
-    uint64_t origins[REGIONS_MAX]; /* the origins that those regions reported */
+    uint64_t origins[REGIONS_MAX]; /* the writer ids that the confirming regions reported */
     VEC(struct report) reports;
-    VEC(struct tail) lasts; /* the highest position reported for each ended origin in `next` */
+    /* The highest stream position reported for each retired writer id in the proposed table. */
+    VEC(struct tail) lasts;
 
     uint64_t refused, refused_serial; /* another region's proposal that this region refused */
     enum err refused_why;
@@ -102,41 +107,48 @@ const struct region_rule *table_rule(const struct regions *r, struct span key);
 /* Returns the key's group, or 0 if the key is local or is the computed value of a CRDT. */
 uint32_t table_group(const struct regions *r, struct span key);
 uint8_t table_type(const struct regions *r, struct span key);
-struct home *table_home(const struct regions *r, struct span prefix); /* NULL if it never moved */
+/* Returns the home region's state for the prefix, or NULL if none has been recorded. */
+struct home *table_home(const struct regions *r, struct span prefix);
 void table_activate(struct regions *r, const struct region_table *t, int64_t now_ms);
 void table_propose(struct regions *r, const struct region_table *t, struct arena *arena,
-                   const struct regions_context *around);
+                   const struct regions_context *callbacks);
 enum err table_withdraw(struct regions *r) MUST_CHECK;
 struct home *table_home_add(struct regions *r, struct span prefix);
 
-/* ---- new origins ---- */
+/* ---- switching to a new origin (writer id) ---- */
 
 uint64_t table_next_origin(const struct regions *r, int64_t now_ms);
-/* True if the two origins are close enough to have belonged to the same region. */
+/* True if two writer ids are numerically close enough to have belonged to one region. A region's
+ * new id is always slightly greater than its old id. */
 bool table_same_lineage(uint64_t a, uint64_t b);
-/* Stops writes to shared keys until this region has a new origin. `why` is the reason. */
+/* Stops writes to shared keys until this region has a new origin (writer id), for the reason
+ * `why`. */
 void table_freeze(struct regions *r, enum region_end why, int64_t now_ms);
 bool table_renewal_confirmed(const struct regions *r);
-/* Puts the confirmed proposal for a new origin into force. `endings` is indexed by group id. */
+/* Activates the confirmed table that gives this region a new origin (writer id). `endings` is
+ * indexed by group id. */
 void table_renew(struct regions *r, const struct ending *endings, struct arena *arena);
 /* Returns the removed region whose rejoin this region has confirmed, or an empty name. */
 struct span table_rejoining_region(const struct regions *r);
 /* Marks the group as one that this region has to catch up with. */
 void table_mark_joining(struct regions *r, uint32_t group);
 
-/* ---- homes ---- */
+/* ---- home regions of prefixes ---- */
 
-/* True once the founder has replicated all keys that predate the rule. */
+/* True once the region that shared the rule's prefix has replicated all keys that it already had
+ * there. */
 bool table_founded(const struct regions *r, const struct region_rule *rule);
-/* True if this region is the founder and still has to replicate those keys. */
+/* True if this region shared the rule's prefix, and has yet to replicate the keys that it already
+ * had there. */
 bool table_founding(const struct regions *r, const struct region_rule *rule);
 void table_add_generation(struct regions *r, struct span prefix, struct turn t);
-/* Drops the homes and home generations that an origin wrote after the given record number. */
+/* Undoes the home region changes that the writer `origin` made after the given record number. */
 void table_homes_rewind(struct regions *r, uint32_t group, uint64_t origin, uint64_t number);
-/* Encodes the homes of a group, or of all groups if group is 0. */
+/* Encodes the home regions of a group's prefixes, or of all prefixes if group is 0. */
 void table_homes_write(const struct regions *r, uint32_t group, struct buf *out);
 void table_homes_merge(struct regions *r, struct take *in); /* if r is NULL, only validates */
 void table_home_merge(struct regions *r, struct span prefix, const struct home *entry);
 bool table_home_in_group(const struct regions *r, const struct home *h, uint32_t group);
-/* True if the proposed table would share the key. Sets *ours if this region is the founder. */
-bool table_will_share(const struct regions *r, struct span key, bool *ours);
+/* True if the proposed region table would replicate the key. Sets *founded_here if this region is
+ * the one that shares the key's prefix. */
+bool table_will_share(const struct regions *r, struct span key, bool *founded_here);

@@ -1,5 +1,5 @@
-/* Encodes the table state for checkpoints (docs/internals/formats/disk.md), and the homes for
- * comparisons. */
+/* Encodes the region table's state for checkpoints (docs/internals/formats/disk.md), and the
+ * prefixes' home regions for anti-entropy. */
 #include "core/region/table_int.h"
 #include "base/check.h"
 
@@ -15,7 +15,8 @@ static void save_table(struct buf *out, const struct table_copy *c)
     buf_close(&bytes);
 }
 
-/* Each home and each generation is preceded by a byte 1. A byte 0 ends each of the two lists. */
+/* Writes two lists: the prefixes' home regions, then the history of their generations. A byte 1
+ * precedes each item, and a byte 0 ends each list. */
 void table_homes_write(const struct regions *r, uint32_t group, struct buf *out)
 {
     for (size_t i = 0; i < r->homes.n; i++) {

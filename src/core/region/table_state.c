@@ -20,7 +20,7 @@ void table_copy_set(struct table_copy *c, struct alloc *alloc, const struct regi
     buf_open(&bytes, alloc);
     region_table_encode(t, &bytes);
     enum err err = region_table_decode(buf_all(&bytes), &c->arena, &c->table);
-    CHECK(err == ERR_OK); /* the code that changed the table has validated it */
+    CHECK(err == ERR_OK); /* the code that built the table has already validated it */
     buf_close(&bytes);
     table_copy_clear(&old);
 }
@@ -202,9 +202,9 @@ void table_mark_joining(struct regions *r, uint32_t group)
 
 /* ---- origins ---- */
 
-/* A new origin is slightly greater than the old one. So a rewritten entry wins the same ties as
- * before, and a region can distinguish its own later origins from those of another cluster with the
- * same name. */
+/* A new origin (writer id) is slightly greater than the old one. So an entry that is written again
+ * wins the same ties as before, and a region can tell its own later ids from those of another
+ * cluster with its name. */
 enum { ORIGIN_STEP_BITS = 32, LINEAGE_BITS = 44 };
 
 uint64_t table_next_origin(const struct regions *r, int64_t now_ms)
@@ -218,8 +218,8 @@ bool table_same_lineage(uint64_t a, uint64_t b)
     return (a > b ? a - b : b - a) >> LINEAGE_BITS == 0;
 }
 
-/* The version jumps to the current time, because other regions may remember a higher version than
- * this disk has. */
+/* Stops writes to shared keys. The state's version number jumps to the current time, because other
+ * regions may remember a higher version than this rolled-back disk has. */
 void table_freeze(struct regions *r, enum region_end why, int64_t now_ms)
 {
     r->renewing = (uint8_t)why;
@@ -238,13 +238,15 @@ static void follow_origin(struct regions *r, const struct region_table *t, int64
         r->drained = false;
         table_freeze(r, REGION_END_NONE, now_ms);
     } else if (at >= 0 && t->regions[at].origin != r->origin) {
-        /* This disk predates the region's switch to that origin. */
+        /* The table has a newer writer id for this region than this disk does, so the disk was
+         * rolled back. */
         r->origin = t->regions[at].origin;
         table_freeze(r, REGION_END_FORKED, now_ms);
     }
 }
 
-/* A region has to catch up with each group that it enters, unless the group is new. */
+/* Puts a region table into force. This region has to catch up with each replication group that it
+ * enters, unless the group is new. */
 void table_activate(struct regions *r, const struct region_table *t, int64_t now_ms)
 {
     const struct region_table *was = &r->now.table;

@@ -6,18 +6,22 @@
 #pragma once
 #include "core/region/state_int.h"
 
-/* Upper bounds on what an operation adds to a record besides its key and value. A part also has
- * its text, the ids in its name, and up to two region names. */
+/* Upper bounds on the bytes that an operation adds to a replication record besides its key and
+ * value. A part of a CRDT value also carries a set element, two ids and up to two region names. */
 enum { OP_OVERHEAD_BYTES = 40, PART_OVERHEAD_BYTES = REGION_ELEMENT_MAX + 256 };
 
-/* Stored in the names of parts. */
+/* The kinds of part that a CRDT value consists of. Stored in the parts' names. */
 enum typed_tag {
-    TAG_EXISTS = 'e',   /* marks that a set exists, even if it is empty */
-    TAG_TRANSFER = 'g', /* a quota transfer; text: giver and receiver; amount: total so far */
-    TAG_MEMBER = 'm',   /* text: the element */
-    TAG_TOTAL = 'n',    /* amount: the sum of this origin's additions */
-    TAG_RESET = 'r',    /* id: the origin whose total was reset; amount, serial: that total */
-    TAG_VALUE = 'v',    /* a value that no later write has replaced */
+    TAG_EXISTS = 'e', /* marks that a set exists, even if it is empty */
+    /* A transfer of a bounded counter's share. `text` names the giving and the receiving region;
+     * `amount` is the total transferred so far. */
+    TAG_TRANSFER = 'g',
+    TAG_MEMBER = 'm', /* an element of a set, held in `text` */
+    TAG_TOTAL = 'n',  /* a counter's total: `amount` sums one writer's additions */
+    /* A counter reset. `id` is the writer whose total was reset; `amount` and `serial` are copied
+     * from that total. */
+    TAG_RESET = 'r',
+    TAG_VALUE = 'v', /* a value that no later write has replaced */
 };
 
 /* One part of a CRDT. The entry's name holds the key, tag, text, id and origin; its value holds the
@@ -25,12 +29,12 @@ enum typed_tag {
 struct typed_part {
     uint8_t tag;
     struct span text;
-    uint64_t id, origin; /* id: the hlc, for parts that are written only once */
+    uint64_t id, origin; /* id: the write's timestamp, for parts that are written only once */
     uint64_t serial;
     int64_t amount;
     struct span region, value;
     struct extra *stored; /* NULL if the part is new */
-    bool gone, changed;   /* set by the write that is being planned */
+    bool gone, changed;   /* set if the current command deletes or modifies the part */
 };
 
 struct typed {
@@ -39,7 +43,7 @@ struct typed {
     struct typed_part *parts;
     size_t n, cap;
     struct arena *arena;
-    struct typed *next; /* next in the current command's list of planned writes */
+    struct typed *next; /* the next CRDT key that the current command writes */
 };
 
 /* ---- typed_part.c ---- */
@@ -48,7 +52,8 @@ bool typed_part_read(const struct entry *e, struct span *key, struct typed_part 
 /* Encodes a part as an entry. The entry's name and value point into s->scratch. */
 struct entry typed_part_entry(struct region_state *s, struct span key, const struct typed_part *p);
 struct typed *typed_load(const struct region_state *s, struct span key, struct arena *arena);
-/* Finds or adds the part with this name, and marks it changed. Valid until another is added. */
+/* Finds or adds the CRDT part with this name, and marks it as changed. The pointer is valid until
+ * another part is added. */
 struct typed_part *typed_part_upsert(struct typed *t, struct typed_part name);
 
 /* ---- typed_view.c ---- */
@@ -59,9 +64,11 @@ int64_t typed_share(const struct typed *t, struct span region);
 /* Returns the winning part of a first-writer, max or min value, or NULL. */
 const struct typed_part *typed_winner(const struct typed *t);
 struct span typed_sibling_id(const struct typed *t, const struct typed_part *p);
-/* Computes the merged value and its type into the put. Returns false if the key does not exist. */
+/* Merges the parts of a CRDT key, and stores the resulting value and type in `out`. Returns false
+ * if the key does not exist. */
 bool typed_render(struct region_state *s, const struct typed *t, struct kv_put *out);
-/* Recomputes the key whose part was stored last, unless the next part belongs to that key too. */
+/* Call before storing a part of the CRDT key `next`, or with an empty span at the end of a command.
+ * Recomputes the merged value of the previous key, unless that key is `next`. */
 void typed_refresh(struct region_state *s, struct span next);
 /* Converts a losing part into the client write that would repeat it, for the conflict list. Returns
  * false if there is nothing to keep. */

@@ -84,9 +84,9 @@ struct typed_part *typed_part_upsert(struct typed *t, struct typed_part name)
     return &t->parts[at];
 }
 
-/* Counts the key's parts, and appends them to t in order unless t is NULL. A subtree that has a
- * part of the key both before and after it holds no other key, so long keys are compared only
- * along two paths of the tree. */
+/* Counts the parts of a CRDT key, and appends them to t in order unless t is NULL. A subtree that
+ * lies between two parts of the key holds no other key, so keys are compared only along two paths
+ * of the tree. */
 static size_t collect(struct tree_node *node, struct span key, bool before, bool after,
                       struct typed *t)
 {

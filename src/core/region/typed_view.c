@@ -16,8 +16,8 @@ bool typed_parse_integer(struct span text, int64_t *out)
 
 /* ---- counters ---- */
 
-/* Sums a counter. A reset subtracts the total that it saw of each origin, and only once, even if
- * several regions reset the same total. */
+/* Sums a counter's per-writer totals. A reset subtracts the total that it saw of each writer, and
+ * only once, even if several regions reset that total. */
 static bool sum_counter(const struct typed *t, int64_t *out)
 {
     uint64_t sum = 0;
@@ -38,8 +38,8 @@ static bool sum_counter(const struct typed *t, int64_t *out)
     return exists;
 }
 
-/* A total is credited to its region. So is a transfer, which is also debited from the region named
- * in its value. */
+/* Returns a region's share of a bounded counter: its own additions, plus the transfers that it
+ * received, minus the transfers that it gave. */
 int64_t typed_share(const struct typed *t, struct span region)
 {
     uint64_t sum = 0;
@@ -144,7 +144,7 @@ bool typed_render(struct region_state *s, const struct typed *t, struct kv_put *
     return exists;
 }
 
-/* ---- keeping views up to date ---- */
+/* ---- keeping the merged values in the store up to date ---- */
 
 static struct entry value_entry(struct region_state *s, const struct typed *t,
                                 const struct typed_part *p)
@@ -156,7 +156,8 @@ static struct entry value_entry(struct region_state *s, const struct typed *t,
     return e;
 }
 
-/* Later first-writer puts were acknowledged to their clients, so they are kept as conflicts. */
+/* On a first-writer-wins key, the losing puts were acknowledged to their clients, so they are kept
+ * as conflicts. */
 static void record_losing_writers(struct region_state *s, const struct typed *t)
 {
     for (size_t i = 1; i < t->n; i++) {
@@ -192,7 +193,8 @@ static void write_lost_operation(const struct typed_part *p, int64_t kept, bool 
 {
     jsonw_object(w);
     if (p->tag == TAG_TOTAL) {
-        /* It is unknown how much of the total two branches of one origin have in common. */
+        /* After a fork, it is unknown how much of the counter's total the two histories have in
+         * common. */
         jsonw_put_number(w, exact ? "add" : "total_of_lost_branch",
                          (int64_t)((uint64_t)p->amount - (exact ? (uint64_t)kept : 0)));
     } else if (p->tag == TAG_MEMBER) {
@@ -205,8 +207,8 @@ static void write_lost_operation(const struct typed_part *p, int64_t kept, bool 
     jsonw_object_end(w);
 }
 
-/* True if the part was deleted because a write replaced it. Repeating that deletion as a removal
- * would undo the write. */
+/* True if the CRDT part was deleted because a newer write replaced it. Offering that deletion as a
+ * removal in the conflict list would undo the write. */
 static bool was_replaced(struct region_state *s, struct span key, const struct typed_part *gone,
                          const struct entry *lost)
 {

@@ -1,6 +1,6 @@
-/* Plans writes to CRDT keys. The value of such a put is an operation. It is evaluated before the
- * transaction runs and replaced by the merged value, so that permissions, quotas, compares and
- * watches work as for any put. */
+/* Evaluates writes to CRDT keys. The value of such a put is an operation, such as {"add": 1}. It is
+ * evaluated before the transaction runs and replaced by the merged value, so that permissions,
+ * quotas, compares and watches work as for any put. */
 #include "core/region/typed.h"
 #include "wire/jdoc/jdoc.h"
 
@@ -66,8 +66,8 @@ static enum err transfer_share(struct operation *o, struct span from, struct spa
     return add_to_part(typed_part_upsert(o->t, gift), amount);
 }
 
-/* Only one region may reclaim a removed region's share, and only after all of that region's
- * surviving writes have arrived. */
+/* True if this region may reclaim a removed region's share of a bounded counter. Only the group's
+ * first region may, and only after all surviving writes of removed regions have arrived. */
 static bool may_reclaim(const struct region_state *s, uint32_t group, struct span from)
 {
     const struct region_table *t = state_table(s);
@@ -262,7 +262,8 @@ enum err region_plan_txn(struct region_state *s, struct kv_txn *txn, struct regi
     return err;
 }
 
-/* Deleting the key resets a counter. For other types it deletes all parts that are visible here. */
+/* Returns the CRDT parts that a write changes. Deleting the key resets a counter; for other types
+ * it deletes all parts that this region has. */
 const struct typed *typed_changes(struct region_state *s, const struct kv_version *v,
                                   struct arena *arena)
 {

@@ -25,8 +25,8 @@ static bool check_key(struct check *j, struct span key, bool lease)
     struct region_place place = region_place(j->state->table, key);
     bool ours;
     if (place.kind == REGION_LOCAL) {
-        /* By confirming a proposal, this region promised to have no keys below the new prefix, or,
-         * as its founder, no keys with a lease. */
+        /* By confirming a proposal to share a prefix, this region promised to have no keys below
+         * it. The region that proposed it promised to have no keys with a lease there. */
         if (table_will_share(j->state->table, key, &ours) && (lease || !ours))
             refuse(j, lease ? ERR_REGION_LEASE : ERR_REGION_JOINING, key);
         j->local = key;
@@ -52,8 +52,9 @@ static bool check_key(struct check *j, struct span key, bool lease)
     return true;
 }
 
-/* The record carries the stored value even if the request does not (ignore_value). The value of a
- * CRDT key is replicated as parts, which region_plan_put counts. */
+/* Checks a put and counts its bytes. The replication record carries the stored value even if the
+ * request does not (ignore_value). The bytes of a CRDT key are counted later, by
+ * region_plan_put. */
 static void check_put(struct check *j, const struct kv_put *put)
 {
     if (!check_key(j, put->key, put->lease != 0) || table_type(j->state->table, put->key))
@@ -130,7 +131,8 @@ static void check_delete(struct check *j, const struct kv_delete *d)
             kv_scan(j->state->kv, rule == &t->rules[i] ? d->key : j->prefix, 0, visit_shared, j);
     }
     bool within = rule && ends_within(d->range_end, rule->prefix);
-    /* The home may have keys in the range that have not arrived here yet. */
+    /* Check the range even if it is empty here: the home region may have keys in it that have not
+     * arrived yet. */
     if (j->out->ops == before && within)
         check_key(j, d->key, false);
     else if (j->out->ops == before)
@@ -199,7 +201,8 @@ struct search {
     bool leases, found;
 };
 
-/* Seal keys are ignored: a cluster creates root keys when unsealed, and the home's replace them. */
+/* Seal keys do not count as existing keys: every cluster creates root keys when it is unsealed, and
+ * the home region's keys replace them. */
 static bool search_key(void *context, struct span key, const struct kv_version *v)
 {
     struct search *x = context;

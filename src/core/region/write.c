@@ -30,8 +30,8 @@ void write_advance(struct region_state *s, uint32_t group, uint64_t origin,
         s->last_hlc = r->hlc;
 }
 
-/* Computes the record's dependencies. They include entries that a comparison delivered ahead of the
- * vector, because clients may have read those. */
+/* Computes the records that a new record depends on. They include records whose writes anti-entropy
+ * has copied ahead of the version vector, because clients may have read those writes. */
 static void find_deps(struct region_state *s, uint32_t group, struct region_vector *deps)
 {
     const struct group *g = &s->groups[group];
@@ -162,7 +162,7 @@ void region_write_auth(struct region_state *s, enum region_space space, struct s
     buf_close(&all);
 }
 
-/* ---- rewriting keys that predate their rule or are on an abandoned branch ---- */
+/* ---- replicating keys written before their prefix was shared, or discarded after a fork ---- */
 
 void write_reissued_entry(struct region_state *s, uint8_t space, struct span key, int64_t now_ms)
 {
