@@ -5,8 +5,8 @@
 
 enum { ERROR_MAX = 512, USER_SHIFT = 16, USER_MASK = 255 };
 
-/* Encodes the error as "USER: ERROR" and returns the length of USER, which is sent in the flags. An
- * older member that does not know this convention shows the whole text. */
+/* Encodes a client's error as "USER: ERROR" and returns the length of USER, which is sent in the
+ * client's flag bits. An older member that does not know this convention shows the whole text. */
 static size_t put_error(const struct rollout_client *c, struct buf *out)
 {
     uint8_t text[ERROR_MAX];

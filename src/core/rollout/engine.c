@@ -25,8 +25,8 @@ static bool is_remote_gate(enum rollout_gate_kind kind)
     return kind == ROLLOUT_QUERY || kind == ROLLOUT_HOOK;
 }
 
-/* Returns when the bake time ends, or INT64_MAX if it has not started. There is no bake time before
- * the first wave. */
+/* Returns when the bake time (the observation period after a wave) ends, or INT64_MAX if it has not
+ * started. There is no bake time before the first wave. */
 static int64_t bake_end_ms(const struct rollout *r, const struct rollout_leader_state *m)
 {
     if (!m->baking_ms)
@@ -59,7 +59,7 @@ void rollout_gate_record_result(const struct rollout *r, struct rollout_leader_s
     bool once = r->plan.gates[gate].kind == ROLLOUT_QUERY && !m->outside[gate];
     struct rollout_gate_result *kept = &m->gates[ROLLOUT_BUILTIN_GATES + gate];
     if (kept->verdict == ROLLOUT_BREAKS)
-        return; /* a failure is final */
+        return; /* a failed gate stays failed */
     if (bad && (once || !r->state.n_waves))
         answer.verdict = ROLLOUT_HOLDS;
     m->outside[gate] = bad;
@@ -105,8 +105,8 @@ static const char *rollback_reason(const struct step_context *x, struct span *ga
     return NULL;
 }
 
-/* Returns the effective verdict of gate i. Approval gates apply only after the bake time, and
- * cannot be skipped. */
+/* Returns the effective verdict of gate i. Approval gates apply only after the wave's observation
+ * period, and an operator cannot skip them. */
 static enum rollout_verdict verdict_at(const struct step_context *x, size_t i, bool baked)
 {
     enum rollout_verdict v = x->m->gates[i].verdict;
@@ -119,7 +119,8 @@ static enum rollout_verdict verdict_at(const struct step_context *x, size_t i, b
     return v;
 }
 
-/* True if a gate blocks progress. Sets *writes if that changed the state. */
+/* True if a gate blocks progress. Sets *writes if the rollout was put on hold, so that its state
+ * must be written. */
 static bool is_blocked(struct step_context *x, bool baked, bool *writes)
 {
     size_t n = ROLLOUT_BUILTIN_GATES + x->r->plan.n_gates, holds = n, pending = n;
@@ -148,7 +149,8 @@ static bool continue_rollout(struct step_context *x)
     return x->s->phase != ROLLOUT_GOING && enter_phase(x, ROLLOUT_GOING, "continued", "");
 }
 
-/* Raises the current wave's bound as far as restart pacing allows. */
+/* Adds clients to the current wave by raising its hash bound, as far as the limit on concurrent
+ * restarts allows. */
 static bool fill_wave(struct step_context *x)
 {
     struct rollout_state *s = x->s;
@@ -184,8 +186,8 @@ static bool open_wave(struct step_context *x)
     return true;
 }
 
-/* Resets the timers when the wave or its bound changes, because earlier observations say nothing
- * about the newly added units. */
+/* Resets the timers when a wave starts or grows, because earlier observations say nothing about the
+ * newly added clients. */
 static void sync_with_wave(const struct rollout *r, struct rollout_leader_state *m, int64_t now_ms)
 {
     if (m->seen_ms && m->n_waves == r->state.n_waves && m->bound == rollout_newest_bound(&r->state))

@@ -38,14 +38,15 @@ static int64_t duration_true_ms(int64_t *since_ms, bool holds, int64_t now_ms)
     return holds ? now_ms - *since_ms : -1;
 }
 
-/* True if units with the new values disconnect at a higher rate than the other units. */
+/* True if client groups with the new values disconnect at a higher rate than those with the old
+ * values. */
 static bool has_excess_disconnects(const struct rollout_state *s, const struct rollout_counts *k)
 {
     return s->others ? k->away * s->others > k->others_away * s->units : k->away * 10 > s->units;
 }
 
-/* The user name comes first, because it is the only authenticated part and long texts are
- * truncated. */
+/* Describes a client's error. The user name comes first, because it is the only authenticated part
+ * and long texts are truncated. */
 static struct rollout_gate_result client_error_result(const struct rollout_client *c)
 {
     return rollout_gate_result(ROLLOUT_BREAKS, "%s%.*s%s" CLIENT_FORMAT " reports: %.*s",
@@ -135,7 +136,8 @@ static bool is_identifier_char(uint8_t c)
     return c == '_' || (c >= '0' && c <= '9') || ((c | 32) >= 'a' && (c | 32) <= 'z');
 }
 
-/* Returns the length of a leading $in or $out, or 0 if s starts with neither. */
+/* Returns the length of the query variable $in or $out at the start of s, or 0 if there is
+ * neither. */
 static size_t variable_at(struct span s)
 {
     size_t len = span_starts(s, SPAN("$in")) ? 3 : span_starts(s, SPAN("$out")) ? 4 : 0;
@@ -196,7 +198,7 @@ bool rollout_query_fill(struct span query, const struct rollout_census *c, struc
     return all;
 }
 
-/* A sample is [time, "value"]. */
+/* Returns the value of a Prometheus sample, which has the form [time, "value"]. */
 static double sample_of(const struct jdoc *pair)
 {
     bool good = pair->n == 2 && pair->items[1].type == JDOC_STRING;

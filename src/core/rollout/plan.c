@@ -388,7 +388,8 @@ bool rollout_wave_is_all(const struct rollout_wave *w)
     return !w->where && !w->count && !w->share && !w->each.len;
 }
 
-/* A flag's users cannot be counted, so a wave with a count is treated as 1%. */
+/* The users of a feature flag cannot be counted, so a wave whose size is a count is treated as
+ * 1%. */
 int64_t rollout_wave_share(const struct rollout_wave *w)
 {
     return w->count ? ROLLOUT_SHARE_SCALE / 100 : w->share ? w->share : ROLLOUT_SHARE_SCALE;

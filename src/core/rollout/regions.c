@@ -79,8 +79,8 @@ struct span rollout_region_report_next(const struct rollout *shared,
     if (!is_current(own, s)) {
         if (f->census->silent.len && k.failed <= r->plan.errors_max)
             return SPAN_NONE;
-        /* Units that disappeared since the last report may have crashed because of the new
-         * values. */
+        /* Clients that disappeared since the last report may have crashed because of the new
+         * values, so they are counted as having had them. */
         s->units = k.in + (own->tally.units > k.units ? own->tally.units - k.units : 0);
         s->others = k.units - k.in;
         k = rollout_count(s, f->census);

@@ -32,35 +32,42 @@
 #include "wire/json/json.h"
 
 enum {
-    ROLLOUTS_MAX = 50, /* active at the same time */
+    ROLLOUTS_MAX = 50, /* maximum number of rollouts active at the same time */
     ROLLOUT_CHANGES_MAX = 120,
-    ROLLOUT_WAVES_MAX = 20,                        /* for configs, and the same number for flags */
-    ROLLOUT_ALL_WAVES_MAX = 2 * ROLLOUT_WAVES_MAX, /* in a stored plan */
+    ROLLOUT_WAVES_MAX = 20, /* maximum waves for configs, and separately for flags */
+    /* Config waves plus flag waves in a stored plan. */
+    ROLLOUT_ALL_WAVES_MAX = 2 * ROLLOUT_WAVES_MAX,
     ROLLOUT_GATES_MAX = 8,
-    ROLLOUT_BY_MAX = 8, /* labels that define a unit */
+    ROLLOUT_BY_MAX = 8, /* Maximum number of labels by which clients are grouped into units. */
     ROLLOUT_REPORTERS_MAX = 16,
     ROLLOUT_PLAN_BYTES_MAX = 64 << 10,
-    ROLLOUT_MIX_BYTES_MAX = 1 << 20, /* total size of a rollout's mixed flag definitions */
+    /* Maximum total size of the flag definitions that combine old and new values. */
+    ROLLOUT_MIX_BYTES_MAX = 1 << 20,
     ROLLOUT_LOG_MAX = 50,
     ROLLOUT_APPROVALS_MAX = 10,
-    ROLLOUT_QUERY_MAX = 2000,  /* bytes */
-    ROLLOUT_HOSTS_MAX = 100,   /* hosts substituted for $in, and for $out */
+    ROLLOUT_QUERY_MAX = 2000, /* bytes in a gate's Prometheus query */
+    /* Maximum number of hosts substituted for each of the query variables $in (hosts with the new
+     * values) and $out (the other hosts). */
+    ROLLOUT_HOSTS_MAX = 100,
     ROLLOUT_HEADER_MAX = 2048, /* bytes in the X-Confman-Client header */
     ROLLOUT_LABELS_MAX = 32,
     ROLLOUT_LABEL_MAX = 128, /* bytes in a label's name or value */
     ROLLOUT_WHY_MAX = 400,
-    ROLLOUT_SHARE_SCALE = 10000,    /* 100%; shares are in hundredths of a percent */
-    ROLLOUT_PENDING_MAX_MS = 30000, /* a gate pending this long holds the rollout */
+    ROLLOUT_SHARE_SCALE = 10000, /* 100%; shares are in hundredths of a percent */
+    /* A gate (a check between waves) that has no result for this long puts the rollout on hold. */
+    ROLLOUT_PENDING_MAX_MS = 30000,
     /* Time for the clients of a failed member to reconnect elsewhere. */
     ROLLOUT_RECONNECT_MS = 10000,
-    ROLLOUT_OVERDUE_MS = 24 * 3600 * 1000, /* a rollout held or paused this long is reported */
+    /* A rollout that is held or paused for this long is reported as overdue. */
+    ROLLOUT_OVERDUE_MS = 24 * 3600 * 1000,
     /* A rollout held or paused this long is rolled back. */
     ROLLOUT_ABANDONED_MS = 7 * 24 * 3600 * 1000,
 };
-#define ROLLOUT_BOUND_ALL (INT64_C(1) << 32) /* a bound that includes every bucket */
+/* A wave includes the clients whose hash is below its bound; this bound includes all. */
+#define ROLLOUT_BOUND_ALL (INT64_C(1) << 32)
 #define ROLLOUT_HEADER "x-confman-client"
 
-/* Former names. */
+/* Old names of arena_format and SPAN_ARG, kept as aliases. */
 #define rollout_format arena_format
 #define ROLLOUT_TEXT SPAN_ARG
 
@@ -82,15 +89,21 @@ struct span rollout_label(struct span labels, struct span name);
 struct rollout_change {
     struct span key; /* "confman/config/prod/app/timeout" */
     bool deletes, flag;
-    /* version and checksum of the old value; version is 0 if the key did not exist. */
+    /* Version number and checksum of the key's old value; the version is 0 if the key did not
+     * exist. */
     int64_t version, crc;
 };
 
 struct rollout_wave {
-    const struct jdoc *where; /* maps labels to a value or a list of values; NULL matches all */
-    int64_t count, share;     /* at most one is set; if neither is, the wave covers all matches */
-    struct span each;         /* in requests only: expands to one wave per value of this label */
-    bool flags;               /* true if the wave selects flag users instead of units */
+    /* Selects clients by label: maps each label to a value or a list of values. NULL selects
+     * all. */
+    const struct jdoc *where;
+    /* Size of the wave, as a number of client groups or a share of them. At most one is set; if
+     * neither is, the wave covers all matching clients. */
+    int64_t count, share;
+    struct span each; /* in requests only: expands to one wave per value of this label */
+    /* True if the wave selects end users of feature flags instead of client processes. */
+    bool flags;
 };
 
 enum rollout_gate_kind {
@@ -116,9 +129,10 @@ struct rollout_plan {
     const struct jdoc *reporters; /* users whose clients are counted; NULL for all users */
     int64_t bake_s, away_s, unhealthy_s, restarts_percent, errors_max;
     int64_t draft, approvals; /* id of the draft being published, and its number of approvals */
-    bool beside;              /* runs without waiting for overlapping rollouts */
-    bool guarded;             /* a guard requires this rollout */
-    bool confirmed, forced;   /* see struct config_write_options */
+    bool beside;  /* True if the rollout need not wait for older rollouts on related keys. */
+    bool guarded; /* a guard requires this rollout */
+    /* The caller confirmed a mass deletion, or allowed deleting keys that are still referenced. */
+    bool confirmed, forced;
 };
 
 void rollout_plan_defaults(struct rollout_plan *p);
@@ -126,10 +140,11 @@ void rollout_plan_defaults(struct rollout_plan *p);
  * are appended to the existing ones. Returns NULL, or an error that starts with a JSON Pointer. */
 const char *rollout_plan_parse_field(struct rollout_plan *p, const struct jdoc *member,
                                      struct arena *arena);
-/* Parse and encode the stored form. The parsed spans point into the text and the arena. */
+/* Parse and encode the stored JSON form of a plan. The parsed spans point into the text and the
+ * arena. */
 bool rollout_plan_read(struct span text, struct arena *arena, struct rollout_plan *out);
 struct span rollout_plan_text(const struct rollout_plan *p, struct arena *arena);
-/* These three write fields into an already open JSON object. */
+/* These three functions write their fields into a JSON object that the caller has opened. */
 void rollout_settings_write(struct jsonw *w, const struct rollout_plan *p);
 void rollout_wave_write(struct jsonw *w, const struct rollout_wave *wave);
 void rollout_gate_write(struct jsonw *w, const struct rollout_gate *g);
@@ -162,7 +177,8 @@ const char *rollout_phase_name(enum rollout_phase phase);
 
 struct rollout_event {
     int64_t at_ms, wave;
-    /* by is empty for the leader; what is "started", "wave", "held", ... */
+    /* `by` is the user, or empty for an automatic step. `what` names the event, such as "started",
+     * "wave" or "held", and `why` is the reason. */
     struct span by, what, why;
 };
 
@@ -170,12 +186,17 @@ struct rollout_state {
     enum rollout_phase phase;
     size_t n_waves; /* waves started so far */
     int64_t bounds[ROLLOUT_ALL_WAVES_MAX];
-    int64_t goal; /* target for the current wave's bound, which rises gradually if units restart */
-    /* Connected units with and without the new values when the bound last rose. */
+    /* Target for the current wave's hash bound. The bound rises to it gradually if clients restart
+     * to apply the new values. */
+    int64_t goal;
+    /* Numbers of connected client groups with the new values (units) and without them (others) when
+     * the current wave last grew. */
     int64_t units, others;
-    int64_t since_ms;      /* when the phase began */
-    struct span why, gate; /* gate names the gate that holds the rollout or rolled it back */
-    bool skip;             /* an operator asked to skip to the next wave */
+    int64_t since_ms; /* when the phase began */
+    /* The reason for the phase, and the name of the gate that holds the rollout or rolled it
+     * back. */
+    struct span why, gate;
+    bool skip;                                    /* an operator asked to skip to the next wave */
     struct span approvals[ROLLOUT_APPROVALS_MAX]; /* users who approved the next wave */
     struct rollout_event log[ROLLOUT_LOG_MAX];    /* oldest first */
     size_t n_approvals, n_log;
@@ -196,20 +217,24 @@ void rollout_enter_phase(struct rollout_state *s, enum rollout_phase phase,
 struct rollout {
     int64_t id, plan_revision, state_revision, started_ms;
     struct span author, text; /* text is the stored plan */
-    struct span overtaken; /* a key that was written directly, which voids the rollout; or empty */
-    bool stopped;          /* this region reverted to the old values on its own */
+    /* A key of the rollout that was written directly, which voids the rollout; empty if none. */
+    struct span overtaken;
+    bool stopped; /* this region reverted to the old values on its own */
     struct rollout_plan plan;
     struct rollout_state state;
 };
 
-/* Returns the key of a plan (KEYS_ROLLOUT) or of a state, with `below` appended. */
-struct span rollout_key(enum keys_name row, int64_t id, const char *below, struct arena *arena);
-/* Returns the key that holds the staged new value of a key, or the mixed definition of a flag. */
-struct span rollout_staged_key(int64_t id, bool mix, struct span key, struct keys_buffer *room);
-/* Returns 0 if the key is not a valid state key. */
+/* Returns the key of a rollout's plan (KEYS_ROLLOUT) or state (KEYS_ROLLOUT_STATE), with the suffix
+ * appended. */
+struct span rollout_key(enum keys_name row, int64_t id, const char *suffix, struct arena *arena);
+/* Returns the key that holds the not yet published new value of a key or, if mixed_flag is set, the
+ * flag definition that splits users between the old and new values. */
+struct span rollout_staged_key(int64_t id, bool mixed_flag, struct span key,
+                               struct keys_buffer *buffer);
+/* Returns the rollout id in a state record's key, or 0 if the key is malformed. */
 int64_t rollout_id_of(const struct kv_version *state);
-/* Returns the states of all rollouts, oldest first. Here and below, revision 0 means the current
- * one. */
+/* Returns the state records of all rollouts, oldest first. In all functions of this header,
+ * revision 0 means the current revision. */
 struct kv_range_result rollout_states(const struct kv *kv, int64_t revision, struct arena *arena);
 /* Loads a copy of a rollout into the arena. Returns NULL if it is missing or malformed. */
 struct rollout *rollout_load(const struct kv *kv, int64_t id, int64_t revision,
@@ -225,7 +250,7 @@ struct rollout_set {
 const struct rollout *rollout_set_find(const struct rollout_set *s, int64_t id);
 /* Returns the active rollout that changes this key, or NULL. */
 const struct rollout *rollout_of_key(const struct rollout_set *s, struct span key);
-/* True if a write to this key could change the set. */
+/* True if a write to this key could change the set of active rollouts. */
 bool rollout_set_depends_on(const struct rollout_set *s, struct span key);
 /* Returns the id of an older rollout that r must wait for, or 0. */
 int64_t rollout_blocked_by(const struct rollout_set *s, const struct rollout *r);
@@ -236,8 +261,8 @@ struct rollout_place {
     uint32_t bucket;
     uint64_t waves; /* bit mask of the waves that match the caller */
 };
-/* Computes a caller's bucket and waves. A caller without labels gets the highest bucket and matches
- * only the waves that cover all clients. */
+/* Computes a caller's hash bucket and the waves that match its labels. A caller without labels gets
+ * the highest bucket and matches only the waves that cover all clients. */
 struct rollout_place rollout_place(const struct rollout_plan *p, struct span labels,
                                    struct span region);
 /* Returns the first wave (counted from 1) that gives the caller the new values, or 0 if none
@@ -250,13 +275,13 @@ struct rollout_view {
     const struct kv *kv;
     int64_t revision;
     uint64_t in; /* bit i is set if the caller gets the new configs of set->items[i] */
-    bool stable; /* the caller gets only stored values, never staged ones */
+    bool stable; /* the caller opted out of rollouts and gets only published values */
 };
 struct rollout_view rollout_view(const struct rollout_set *s, const struct kv *kv, int64_t revision,
                                  struct span labels);
-/* Returns the version that the caller gets instead of the stored version of a config or flag. NULL,
- * as argument or result, means that the key does not exist. Here and below, the view may be NULL if
- * no rollout is active. */
+/* Returns the version that the caller gets instead of the stored version of a config or flag. A
+ * NULL version, as argument or result, means that the key does not exist. In all functions that
+ * take a view, it may be NULL if no rollout is active. */
 const struct kv_version *rollout_serve(const struct rollout_view *v, struct span key,
                                        const struct kv_version *stored);
 /* Applies rollout_serve to the result of a range read of configs. */
@@ -265,7 +290,7 @@ void rollout_serve_range(const struct rollout_view *v, const struct kv_range *ra
 /* Returns the maximum number of items that rollout_serve_range can remove. */
 size_t rollout_deletions(const struct rollout_view *v);
 
-/* Rollout metadata of a served version. */
+/* Says which rollout, if any, affects a config or flag version that is returned to a caller. */
 struct rollout_mark {
     struct span key; /* key of the config or flag itself */
     int64_t id;      /* the rollout that changes the key, or 0 */
@@ -276,7 +301,8 @@ struct rollout_mark rollout_mark(const struct rollout_view *v, const struct kv_v
 /* Extracts the environment and name from the key of a config or flag, or from its staged key. */
 void rollout_split_key(struct span key, struct span *environment, struct span *name);
 
-/* Builds the mixed definition of a flag, once its waves have started. Returns an error or NULL. */
+/* Builds one flag definition that gives the new definition to the users in the started waves and
+ * the old one to all others. Returns an error message, or NULL. */
 const char *rollout_mix_flag(const struct rollout_plan *p, const struct rollout_state *s,
                              struct span before, struct span after, struct arena *arena,
                              struct span *out);
@@ -292,11 +318,13 @@ void rollout_index_changed(struct rollout_index *x, const struct kv *kv, struct 
                            const struct kv_change *changes, size_t n);
 /* Returns the active rollouts. Valid until the next change. */
 const struct rollout_set *rollout_active_set(const struct rollout_index *x);
-/* Returns the set before the last rollout_index_changed; the same pointer if it did not change. */
+/* Returns the rollouts that were active before the last rollout_index_changed. The pointer equals
+ * that of rollout_active_set if they did not change. */
 const struct rollout_set *rollout_previous_set(const struct rollout_index *x);
-/* Returns the revision since which the set has not changed. */
+/* Returns the revision since which the set of active rollouts has not changed. */
 int64_t rollout_unchanged_since(const struct rollout_index *x);
-/* Returns the set at any revision. It is empty for a compacted revision. */
+/* Returns the rollouts that were active at a revision. The set is empty for a compacted
+ * revision. */
 const struct rollout_set *rollout_set_at(const struct rollout_index *x, const struct kv *kv,
                                          int64_t revision, struct arena *arena);
 /* Returns synthetic change events, without values, for the flags whose served definition was
@@ -315,7 +343,7 @@ struct span rollout_registry_labels(struct rollout_index *x, const struct kv *kv
 
 /* These values are sent between members and must never change. */
 enum rollout_client_flag {
-    /* Takes part in waves; unset if the client has no labels or reads only flags. */
+    /* The client takes part in waves. Unset if it has no labels or reads only feature flags. */
     ROLLOUT_IS_UNIT = 1,
     ROLLOUT_IS_GONE = 2,
     ROLLOUT_IS_SILENT = 4, /* the client does not send acknowledgements */
@@ -324,8 +352,9 @@ enum rollout_client_flag {
     ROLLOUT_ACKED = 32,     /* the client acknowledged the new values */
     ROLLOUT_FAILED = 64,
     ROLLOUT_REGISTERED = 128,
-    ROLLOUT_CRITICAL = 256,       /* health became critical after the client got the new values */
-    ROLLOUT_HEALTH_UNKNOWN = 512, /* bits 16 to 23 are reserved; see census.c */
+    ROLLOUT_CRITICAL = 256, /* health became critical after the client got the new values */
+    /* Bits 16 to 23 are reserved: on the wire they carry the length of the user name. */
+    ROLLOUT_HEALTH_UNKNOWN = 512,
 };
 struct rollout_client {
     struct span client, instance, host, error;
@@ -333,7 +362,7 @@ struct rollout_client {
     struct span zone; /* value of the zone label, or of the label named by a wave's "each" */
     struct rollout_place place;
     uint32_t flags;
-    int64_t critical_ms; /* how long the client has been critical */
+    int64_t critical_ms; /* how long the client's health check has been critical */
 };
 void rollout_client_write(const struct rollout_client *c, struct buf *out);
 
@@ -349,11 +378,16 @@ void rollout_census_sort(struct rollout_census *c, struct arena *arena);
 struct span rollout_zone_label(const struct rollout_plan *p);
 
 struct rollout_counts {
-    /* Counts of units; failed includes disconnected units. */
+    /* Numbers of units (groups of clients that switch together); `in` counts those with the new
+     * values, and `failed` includes disconnected units. */
     int64_t units, in, running, silent, pending, failed;
-    int64_t away, others_away; /* units lost, relative to the counts in the state */
-    int64_t unnamed, registered, health_unknown; /* counts of clients */
-    bool wave_silent; /* the current wave has units, but none of them sends acknowledgements */
+    /* Units with and without the new values that have disconnected since the current wave last
+     * grew. */
+    int64_t away, others_away;
+    /* These count individual clients, not groups of clients. */
+    int64_t unnamed, registered, health_unknown;
+    /* True if the current wave has clients, but none of them sends acknowledgements. */
+    bool wave_silent;
     const struct rollout_client *a_failed, *a_pending, *a_critical;
 };
 struct rollout_counts rollout_count(const struct rollout_state *s, const struct rollout_census *c);
@@ -400,9 +434,10 @@ struct rollout_gate_result {
 __attribute__((format(printf, 2, 3))) struct rollout_gate_result
 rollout_gate_result(enum rollout_verdict verdict, const char *format, ...);
 
-bool rollout_query_has_hosts(struct span query); /* True if the query contains $in or $out. */
-/* Appends the query with $in and $out replaced by host regexes. Returns false if one has no
- * hosts. */
+/* True if the Prometheus query uses the host list variables $in or $out. */
+bool rollout_query_has_hosts(struct span query);
+/* Appends the Prometheus query, with $in replaced by a regex of the hosts that have the new values
+ * and $out by a regex of the other hosts. Returns false if either list is empty. */
 bool rollout_query_fill(struct span query, const struct rollout_census *c, struct buf *out);
 /* Evaluates a response from Prometheus or from a hook. */
 struct rollout_gate_result rollout_gate_parse_response(const struct rollout_gate *g, int status,
@@ -415,10 +450,11 @@ enum {
 }; /* the built-in clients and health gates precede the plan's gates */
 
 /* The leader's in-memory state for a rollout, initially zero. Times are positive values of the
- * leader's monotonic clock, so a new leader restarts the bake time. */
+ * leader's monotonic clock, so a new leader restarts the bake time (the observation period after
+ * each wave). */
 struct rollout_leader_state {
-    size_t n_waves; /* the wave that these observations refer to */
-    int64_t bound;  /* that wave's bound when the observations began */
+    size_t n_waves; /* number of started waves when the timers below were last reset */
+    int64_t bound;  /* the current wave's hash bound when the timers below were last reset */
     int64_t seen_ms, unsettled_ms, baking_ms, pending_ms, away_ms, losing_ms;
     struct rollout_gate_result gates[ROLLOUT_BUILTIN_GATES + ROLLOUT_GATES_MAX];
     int64_t asked_ms[ROLLOUT_GATES_MAX]; /* when the latest result was requested */
@@ -428,14 +464,14 @@ struct rollout_leader_state {
 struct rollout_inputs {
     const struct rollout_census *census;
     int64_t now_ms, wall_ms;
-    int64_t ahead; /* see rollout_blocked_by */
+    int64_t ahead; /* id of an older rollout that must finish first, or 0 */
     /* Reports of the other regions, if this is the home region. */
     const struct rollout_region_report *regions;
     size_t n_regions;
 };
 
-/* Runs the engine once. Returns true if *next must be written. If its phase is ROLLOUT_DONE, the
- * new values must be written with it. */
+/* Evaluates the gates and computes the rollout's next state. Returns true if *next must be written.
+ * If its phase is ROLLOUT_DONE, the new values must be written in the same transaction. */
 bool rollout_step(const struct rollout *r, struct rollout_leader_state *m,
                   const struct rollout_inputs *f, struct arena *arena, struct rollout_state *next);
 /* Holds the rollout for the given gate and reason. Returns false if that gate already holds it. */
@@ -445,7 +481,7 @@ bool rollout_hold(struct rollout_state *s, const char *gate, struct span why, in
 bool rollout_gate_due(const struct rollout *r, const struct rollout_leader_state *m, size_t gate,
                       int64_t now_ms, int64_t interval_ms);
 void rollout_gate_record_result(const struct rollout *r, struct rollout_leader_state *m,
-                                size_t gate, int64_t asked_ms, struct rollout_gate_result answer);
+                                size_t gate, int64_t asked_ms, struct rollout_gate_result result);
 /* Returns a status report for operators: {"bake_left_ms", "gates": [{"verdict", "why"}]}. */
 struct span rollout_report(const struct rollout *r, const struct rollout_leader_state *m,
                            int64_t now_ms, struct arena *arena);
@@ -461,9 +497,11 @@ const char *rollout_command(const struct rollout *r, enum rollout_verb verb,
 struct rollout_region_report {
     struct rollout_tally tally; /* tally.name is the region */
     int64_t revision;           /* revision of the report; 0 if there is none */
-    int64_t wave, bound;        /* the wave and bound that the report refers to */
-    int64_t units, others;      /* as in struct rollout_state */
-    int64_t goal; /* target bound of the next wave in that region; 0 if it matches no client */
+    int64_t wave, bound;        /* the wave number and its hash bound at the time of the report */
+    /* Client groups of that region with and without the new values when the wave last grew. */
+    int64_t units, others;
+    /* Hash bound that the next wave needs in that region; 0 if the wave matches no client there. */
+    int64_t goal;
     enum rollout_verdict verdict;
     struct span why;
     bool silent; /* the region is not responding; set by the node */
@@ -472,8 +510,9 @@ struct span rollout_region_report_key(struct span region, int64_t id, struct are
 struct rollout_region_report rollout_region_report_load(const struct kv *kv, struct span region,
                                                         int64_t id, int64_t revision,
                                                         struct arena *arena);
-/* Replaces rollout_step outside the home region. Returns the report to write, or empty for none. */
+/* Evaluates the local clients in a region other than the home region, which alone advances the
+ * rollout. Returns the report to write, or an empty span if there is none. */
 struct span rollout_region_report_next(const struct rollout *r,
-                                       const struct rollout_region_report *own,
+                                       const struct rollout_region_report *last_local_report,
                                        struct rollout_leader_state *m,
                                        const struct rollout_inputs *f, struct arena *arena);

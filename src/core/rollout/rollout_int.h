@@ -10,10 +10,10 @@
 /* Parses text as a JSON object, or returns NULL. */
 const struct jdoc *rollout_parse_object(struct span text, struct arena *arena);
 bool rollout_int_in_range(const struct jdoc *v, int64_t min, int64_t max, int64_t *out);
-/* These getters return empty, 0 or false for a field that is missing or has another type. */
+/* These getters return 0 or an empty list for a field that is missing or has another type. */
 int64_t rollout_get_number(const struct jdoc *o, const char *name);
 const struct jdoc *rollout_get_list(const struct jdoc *o, const char *name);
-/* These writers omit a field that is empty, 0 or false. */
+/* Writes the JSON field only if the value is true. */
 void rollout_true_put(struct jsonw *w, const char *name, bool truth);
 /* Removes and returns the text before the next separator, or all of it if there is none. */
 struct span rollout_cut(struct span *rest, uint8_t separator);
@@ -28,7 +28,8 @@ void rollout_label_add_if_missing(struct span labels, struct span name, struct s
                                   size_t *count, struct buf *out);
 size_t rollout_labels_count(struct span labels);
 bool rollout_hours_valid(struct span hours);
-/* True if value matches `want`, a field of a wave's "where". */
+/* True if a client's label value matches `want`, the string or list of strings that a wave's
+ * "where" filter gives for that label. */
 bool rollout_label_matches(const struct jdoc *want, struct span value);
 bool rollout_wave_is_all(const struct rollout_wave *w);
 /* Returns the wave's share of users or hash buckets, out of ROLLOUT_SHARE_SCALE. */
@@ -36,7 +37,7 @@ int64_t rollout_wave_share(const struct rollout_wave *w);
 
 /* ---- census.c ---- */
 
-/* The connected clients of one bucket that take part in waves. */
+/* A unit: the connected clients that share a hash bucket and so get new values together. */
 struct rollout_unit {
     const struct rollout_client *first, *pending, *failed;
     struct rollout_place place;
@@ -49,11 +50,12 @@ bool rollout_unit_next(const struct rollout_state *s, const struct rollout_censu
 
 /* ---- waves.c ---- */
 
-/* Returns the bound that gives the next wave its planned number of units; 0 if no unit matches. */
+/* Returns the hash bound below which the next wave has its planned number of client groups, or 0 if
+ * no client matches the wave. */
 int64_t rollout_target_bound(const struct rollout_plan *p, const struct rollout_state *s,
                              const struct rollout_census *c);
-/* Returns how far the current bound can rise without restarting too many units of one
- * application. */
+/* Returns how far the current wave's hash bound can rise without restarting too many instances of
+ * one application at once. */
 int64_t rollout_paced_bound(const struct rollout_plan *p, const struct rollout_state *s,
                             const struct rollout_census *c, struct arena *arena);
 
@@ -69,11 +71,13 @@ static inline int64_t rollout_newest_bound(const struct rollout_state *s)
 {
     return s->n_waves ? s->bounds[s->n_waves - 1] : 0;
 }
-/* Applies the local region's own report to r: its stop flag and its unit counts. */
-void rollout_apply_local_report(struct rollout *r, const struct rollout_region_report *own);
-/* Replaces *a with `by` if that verdict is worse. */
-void rollout_keep_worse_result(struct rollout_gate_result *a, struct rollout_gate_result by);
-/* Combines the other regions' reports into one verdict. failed counts the local failed units. */
+/* Copies the stop flag and the client counts from this region's own report into the rollout. */
+void rollout_apply_local_report(struct rollout *r,
+                                const struct rollout_region_report *local_report);
+/* Replaces *a with the candidate if the candidate's verdict is worse. */
+void rollout_keep_worse_result(struct rollout_gate_result *a, struct rollout_gate_result candidate);
+/* Combines the other regions' reports into one verdict. `failed` is the number of client groups in
+ * this region that report errors. */
 struct rollout_gate_result rollout_evaluate_regions(const struct rollout *r,
                                                     const struct rollout_inputs *f, int64_t failed);
 

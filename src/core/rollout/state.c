@@ -59,7 +59,8 @@ struct span rollout_state_text(const struct rollout_state *s, struct arena *aren
     struct jsonw w = { &b, false };
     buf_open(&b, arena->alloc);
     jsonw_object(&w);
-    /* Must come first, for rollout_state_text_is_final. */
+    /* The "state" field must come first, because rollout_state_text_is_final checks only the start
+     * of the text. */
     jsonw_put_text_if_set(&w, "state", span_text(rollout_phase_name(s->phase)));
     jsonw_put_array(&w, "bounds");
     for (size_t i = 0; i < s->n_waves; i++)
@@ -104,8 +105,8 @@ int64_t rollout_stalled_ms(const struct rollout_state *s, int64_t wall_ms)
     return wall_ms > s->since_ms ? wall_ms - s->since_ms : 0;
 }
 
-/* If the log is full, drops the oldest "held" or "continued" event, which a flapping gate produces.
- * If there is none, drops the oldest event after the first. */
+/* Appends an event to the rollout's log. If the log is full, drops the oldest "held" or "continued"
+ * event, which a flapping gate produces, or else the oldest event after the first. */
 static void log_event(struct rollout_state *s, struct rollout_event event)
 {
     if (s->n_log == ROLLOUT_LOG_MAX) {

@@ -41,7 +41,8 @@ struct kv_range_result rollout_states(const struct kv *kv, int64_t revision, str
     return kv_range(kv, &all, arena, &found) == ERR_OK ? found : (struct kv_range_result){ 0 };
 }
 
-/* A key that did not exist also counts as changed if it was created and deleted after the start. */
+/* True if the key still has the value that the plan was made for. A key that did not exist counts
+ * as changed if it was created and deleted after the rollout started. */
 static bool is_unchanged(const struct kv *kv, const struct rollout_change *c, int64_t started,
                          int64_t revision)
 {
@@ -172,7 +173,8 @@ int64_t rollout_blocked_by(const struct rollout_set *s, const struct rollout *r)
 
 struct rollout_index {
     struct alloc *alloc;
-    struct arena arenas[2]; /* hold `now` and `before`, swapping on each reload */
+    /* One holds the current set and one the previous; they swap on reload. */
+    struct arena arenas[2];
     size_t current_arena;
     const struct rollout_set *now, *before;
     int64_t since;

@@ -5,7 +5,8 @@
 
 /* ---- which callers a wave includes ---- */
 
-/* Returns a label's value. "region" is the serving cluster's; "host" defaults to the instance. */
+/* Returns the value of a client's label. The label "region" is always the region of the serving
+ * cluster, and "host" defaults to the "instance" label. */
 static struct span value_of(struct span labels, struct span region, struct span name)
 {
     if (span_is(name, "region"))
@@ -84,7 +85,7 @@ struct rollout_view rollout_view(const struct rollout_set *s, const struct kv *k
     return v;
 }
 
-/* ---- which values they get ---- */
+/* ---- which values a caller gets ---- */
 
 static const struct kv_version *staged(const struct rollout_view *v, const struct rollout *r,
                                        const struct rollout_change *c)
@@ -209,7 +210,8 @@ void rollout_split_key(struct span key, struct span *environment, struct span *n
 
 /* ---- flags: one definition for all users, with a rule that picks old or new ---- */
 
-/* A user without a targeting key has no bucket, and matches only waves that have no percentage. */
+/* Writes the targeting rule that selects a wave's users. A user without a targeting key cannot be
+ * hashed, and matches only waves that have no percentage. */
 static void wave_rule(const struct rollout_plan *p, const struct rollout_wave *w, struct buf *out)
 {
     long long share = rollout_wave_share(w);

@@ -23,7 +23,8 @@ static bool is_region(const struct rollout_wave *w)
     return w->where && w->where->n == 1 && span_is(w->where->items->name, "region");
 }
 
-/* The wave grows until it has a unit that acknowledges, since silent units alone prove nothing. */
+/* The wave grows until it includes a client that sends acknowledgements, since other clients cannot
+ * confirm that the new values work. */
 int64_t rollout_target_bound(const struct rollout_plan *p, const struct rollout_state *s,
                              const struct rollout_census *c)
 {
@@ -47,11 +48,11 @@ int64_t rollout_target_bound(const struct rollout_plan *p, const struct rollout_
     return goal;
 }
 
-/* ---- units that restart ---- */
+/* ---- pacing clients that restart to apply new values ---- */
 
 struct application {
     int64_t units, down;
-    /* Bucket + 1 of the unit counted last, so that each unit is counted once. */
+    /* Hash bucket + 1 of the client group counted last, so that each group is counted once. */
     int64_t last, last_down;
 };
 
@@ -109,10 +110,11 @@ struct wave_builder {
     const struct rollout_census *census;
     struct arena *arena;
     struct rollout_regions regions;
-    struct span label; /* the label whose values are listed in zones */
+    struct span label; /* the client label whose distinct values fill the `zones` array */
     struct rollout_tally zones[ROLLOUT_WAVES_MAX];
     struct rollout_wave waves[ROLLOUT_ALL_WAVES_MAX];
-    size_t n_zones, n, end; /* end is the limit on n for the current kind of wave */
+    /* `end` is the limit on the wave count n for the current kind (config or flag). */
+    size_t n_zones, n, end;
     bool over;
 };
 
@@ -141,7 +143,7 @@ static void add_zones(struct wave_builder *x, struct rollout_wave w)
     }
 }
 
-/* Adds the default waves, omitting those that would add no units. */
+/* Adds the default waves, omitting those that would add no clients. */
 static void add_defaults(struct wave_builder *x, int64_t units)
 {
     add_wave(x, (struct rollout_wave){ .count = 1 });
@@ -219,8 +221,8 @@ static const char *add_for_configs(struct wave_builder *x)
     return NULL;
 }
 
-/* Adds the waves for flags. If the plan also changes configs, "where" and "each" select
- * applications and are not applied to flag users. */
+/* Adds the waves for flags. If the plan also changes configs, a wave's "where" and "each" filters
+ * select client applications and are not applied to the users of flags. */
 static const char *add_for_flags(struct wave_builder *x)
 {
     static const int64_t percents[] = { 1, 10, 50 };
