@@ -13,7 +13,8 @@ struct page_builder {
     struct feed_page page;
     struct buf *out;
     size_t looked;
-    /* Cached from the previous key, as the next usually shares them. */
+    /* The previous key's prefix and environment, cached because the next key usually shares
+     * them. */
     struct span folder, environment;
     bool flag;
 };
@@ -175,7 +176,7 @@ static enum err fill_history(struct page_builder *f)
     return ERR_OK;
 }
 
-/* Each snapshot page has keys from only one scope. */
+/* Fills a page of a snapshot. Each page has keys from only one of the query's key prefixes. */
 static enum err fill_snapshot(struct page_builder *f, struct arena *arena)
 {
     const struct sink_query *q = f->query;

@@ -27,7 +27,7 @@ struct sink_query {
     bool snapshot;
     bool created;              /* look up when each key was created, which doubles the cost */
     struct feed_cursor cursor; /* for a snapshot: its revision, or 0 for the newest */
-    struct span from;          /* for a snapshot: `next` of the previous page */
+    struct span from;          /* for a snapshot: the key at which the previous page stopped */
 };
 
 /* Adds an environment's configs, and optionally its flags. An empty name means all environments. */
@@ -56,5 +56,5 @@ struct sink_lag_limits {
 };
 /* Returns the highest revision that may be compacted, or INT64_MAX if no sink holds compaction
  * back. Sinks that lag by more than the limits are ignored. */
-int64_t sink_compaction_limit(const struct kv *kv, const struct sink_lag_limits *bounds,
+int64_t sink_compaction_limit(const struct kv *kv, const struct sink_lag_limits *limits,
                               int64_t now_ms, struct arena *arena);

@@ -12,8 +12,8 @@ struct span sink_key(struct span name, const char *suffix, struct arena *arena)
     return span_text(arena_format(arena, FEED_SINKS "%s%s", arena_text(arena, name), suffix));
 }
 
-/* Status writes use revisions too. They do not count as lag, or an idle sink would never catch
- * up. */
+/* Computes a sink's lag. Writes to the sinks' own status keys do not count, or an idle sink would
+ * never catch up. */
 static void measure_lag(const struct kv *kv, int64_t now_ms, struct sink_status *s)
 {
     struct kv_cursor at = { .revision = s->revision + 1 };
