@@ -5,7 +5,8 @@
 #include "core/rollout/rollout.h"
 #include "core/secret/secret.h"
 
-/* The kinds of key that the timeline reports, and whether their first path segment is a scope. */
+/* The kinds of key that the timeline reports, and whether their first path segment is an
+ * environment or namespace. */
 static const struct source {
     uint8_t row;
     bool scoped;
@@ -42,8 +43,8 @@ struct timeline {
     const struct timeline_query *ask;
     struct timeline_change *items; /* a heap with the oldest change on top */
     size_t n, cap;
-    size_t source;   /* index of the source being scanned */
-    struct buf from; /* the key to resume at; empty for the start of the source */
+    size_t source;   /* index into `sources`: the kind of key being scanned */
+    struct buf from; /* the key to resume at; empty to begin with the first key of its kind */
     bool cut;
 };
 

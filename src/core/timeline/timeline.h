@@ -28,7 +28,7 @@ struct timeline_change {
     int64_t version;                /* 0 if the change has no version */
     struct span scope; /* the environment of a config or flag, or a secret's namespace */
     struct span name;
-    struct span more; /* details of a journal line or rollout event */
+    struct span more; /* details of a journal entry or rollout event */
     struct span by;   /* the author; empty if unknown */
     struct span why;  /* the change_log text */
     uint8_t *bytes;   /* the allocation that holds these strings */
@@ -40,14 +40,14 @@ struct timeline_query {
     int64_t since_ms, until_ms; /* since_ms is inclusive, until_ms exclusive */
     bool has_before;
     struct timeline_position before; /* only older changes; this is where the previous page ended */
-    struct span prefix;              /* name prefix; a prefix or scope excludes journal lines */
+    struct span prefix; /* name prefix; setting a prefix or scope excludes journal entries */
     bool has_scope, has_by;
     struct span scope, by;
     int64_t limit; /* the most events to return; used by api/rest */
 };
 
 struct timeline;
-struct timeline *timeline_open(struct alloc *alloc, const struct timeline_query *ask);
+struct timeline *timeline_open(struct alloc *alloc, const struct timeline_query *query);
 void timeline_close(struct timeline *t);
 
 /* Returns true if the caller may see the key. */
@@ -60,12 +60,13 @@ struct timeline_callbacks {
     struct span (*why)(const struct kv *kv, const struct kv_version *v);
 };
 /* Scans the next keys. Returns false once all keys have been scanned. */
-bool timeline_step(struct timeline *t, const struct kv *kv, const struct timeline_callbacks *sight,
-                   struct arena *arena);
+bool timeline_step(struct timeline *t, const struct kv *kv,
+                   const struct timeline_callbacks *callbacks, struct arena *arena);
 void timeline_add_journal(struct timeline *t, const struct journal *j);
 
-/* Call after the last step. Returns the changes newest first, valid until the timeline is closed.
- * *cut is set if older changes were dropped; the last event may then be incomplete. */
-const struct timeline_change *timeline_sorted(struct timeline *t, size_t *n, bool *cut);
+/* Call after the last timeline_step. Returns the changes newest first, valid until the timeline is
+ * closed. *truncated is set if older changes were dropped; the oldest revision may then be
+ * incomplete. */
+const struct timeline_change *timeline_sorted(struct timeline *t, size_t *n, bool *truncated);
 const char *timeline_kind(const struct timeline_change *c);   /* for example "config" */
 const char *timeline_action(const struct timeline_change *c); /* for example "changed" */
