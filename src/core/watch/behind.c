@@ -8,11 +8,13 @@
 #include "core/watch/watch_int.h"
 
 enum {
-    JOIN_DISTANCE_MAX = 10000, /* rereading this many revisions is cheaper than a separate run */
-    MOVE_MAX = 500,            /* watchers moved between indexes per step */
+    /* A watcher joins a set that is up to this many revisions behind it, because waiting for that
+     * set is cheaper than reading history separately. */
+    JOIN_DISTANCE_MAX = 10000,
+    MOVE_MAX = 500, /* watchers moved between indexes per step */
     INITIAL_STEP = 128,
     LONG_STEP = 2000, /* entries per step within one large revision */
-    /* If a step yields more events than this, the run reads less per step. */
+    /* If a step yields more events than this, the next step reads less history. */
     STEP_EVENTS_MAX = 4096,
 };
 
@@ -155,7 +157,7 @@ int64_t watch_pending(const struct watch_hub *hub, int64_t revision_now)
 
 /* ---- catching up one watcher ---- */
 
-/* Reads the changes after the cursor. If the group watches a single key, reads only that key's. */
+/* Reads the changes after the cursor. If a single key is watched, reads only that key's changes. */
 static size_t read_history(const struct kv *kv, const struct group *g, struct kv_cursor *cursor,
                            struct kv_change *out, size_t max)
 {
@@ -224,7 +226,7 @@ void watch_catch_up(struct watch_hub *hub, const struct kv *kv, struct watcher *
     mark_synced(hub, entry_of(w), now);
 }
 
-/* ---- catching up runs of watchers ---- */
+/* ---- catching up sets of watchers that read history together ---- */
 
 static void reset_run_match(struct watch_hub *hub, struct run *r)
 {
@@ -279,8 +281,8 @@ bool watch_is_range(const struct watcher *w)
     return ((const struct entry *)(const void *)w)->group->kind != GROUP_SINGLE;
 }
 
-/* Removes a batch of watchers from a run that compaction has overtaken. Those whose own revision is
- * compacted are reported; the others go back to waiting. */
+/* Removes a batch of watchers from a set whose read position has been compacted. Watchers whose own
+ * revision is compacted are reported; the others go back to waiting. */
 static void evict_from_run(struct watch_hub *hub, struct run *r, int64_t compact,
                            struct watch_news *news)
 {
@@ -325,7 +327,7 @@ static void read_large_revision(struct watch_hub *hub, struct run *r, const stru
     r->next++;
 }
 
-/* Reads complete revisions, up to the run's limit for one step. */
+/* Reads complete revisions for a set of watchers, up to its limit for one step. */
 static void read_step(struct watch_hub *hub, struct run *r, const struct kv *kv,
                       struct arena *arena, struct watch_news *news)
 {

@@ -5,7 +5,7 @@
 
 enum {
     FILTERS = 4,      /* combinations of no_put and no_delete */
-    SEARCH_COST = 20, /* cost of one binary search in a sorted run, in index lookups */
+    SEARCH_COST = 20, /* cost of one binary search in sorted changes, in index lookups */
 };
 
 bool match_wanted(const struct watcher *w, const struct kv_change *c)
@@ -13,15 +13,15 @@ bool match_wanted(const struct watcher *w, const struct kv_change *c)
     return !(c->now->tombstone ? w->no_delete : w->no_put);
 }
 
-/* A sequence of consecutive changes that match a group. */
+/* Consecutive changes that match one watched key or range. */
 struct hit {
     const struct kv_change *changes;
     size_t n;
     struct hit *next;
 };
 
-/* A group that at least one change matches. Its watchers share one list of changes per combination
- * of filters, which is built when the first watcher needs it. */
+/* A watched key or range that at least one change matches. Its watchers share one list of changes
+ * per combination of filters, which is built when the first watcher needs it. */
 struct touched {
     struct group *group;
     struct hit *first, *last;
@@ -33,7 +33,8 @@ struct touched {
 struct match {
     struct index *index;
     struct arena *arena;
-    /* The current change; for history, NULL until it first matches. */
+    /* The change being matched. When reading history, it is NULL until the version matches a
+     * watcher. */
     const struct kv_change *change;
     const struct kv *kv;
     const struct kv_version *version;

@@ -3,15 +3,15 @@
 #include "core/watch/index.h"
 #include "core/watch/watch.h"
 
-/* Unsynced watchers that read history together. Each has received all events before `next`, or
- * before its own next_revision if that is greater. */
+/* A set of unsynced watchers that read history together. Each has received all events before
+ * revision `next`, or before its own next_revision if that is greater. */
 struct run {
     struct index index;
     struct entry *first; /* circular list; NULL if the run is free */
     int64_t next;
     size_t look; /* history entries per step; fewer if each matches many watchers */
-    /* State for a revision that takes several steps. No watcher joins the run until it is
-     * delivered. */
+    /* State for reading a revision that is too large for one step. No watcher joins this set until
+     * the revision is delivered. */
     struct match *match;     /* NULL if no such revision is in progress */
     struct kv_cursor cursor; /* where to continue reading */
     int64_t compact;         /* the store's compact revision at the start */
@@ -20,20 +20,22 @@ struct run {
 
 enum { RUNS = 4 };
 
-/* Each watcher is in exactly one index: the synced index, the waiting index, or that of its run. */
+/* Each watcher is in exactly one index: that of synced watchers, that of waiting watchers, or that
+ * of the set (struct run) it reads history with. */
 struct watch_hub {
     struct alloc *alloc;
-    struct index index;   /* synced watchers */
-    struct index waiting; /* unsynced watchers outside runs; their next_revision is exact */
-    struct entry *turn;   /* the next watcher to serve in the circular list of waiting ones */
+    struct index index; /* synced watchers */
+    /* Unsynced watchers that are not reading history now; their next_revision is exact. */
+    struct index waiting;
+    struct entry *turn; /* the next watcher to serve in the circular list of waiting ones */
     struct run runs[RUNS];
     size_t next_run;
     int64_t n, n_behind, n_waiting; /* n_behind includes n_waiting */
     uint64_t seq;
-    bool keeps; /* a run may still hold memory even though it has no watchers */
+    bool keeps; /* an element of `runs` may still hold memory though it has no watchers */
 };
 
-/* struct watcher is the first member. */
+/* Converts a watcher to the entry that contains it as its first member. */
 static inline struct entry *entry_of(struct watcher *w)
 {
     return (struct entry *)(void *)w;
@@ -56,7 +58,8 @@ void *match_grow(struct arena *arena, void *items, size_t n, size_t *cap, size_t
 struct match *match_open(struct index *x, struct arena *arena);
 void match_change(struct match *m, const struct kv_change *change);
 void match_version(struct match *m, const struct kv *kv, const struct kv_version *v);
-void match_forget(struct match *m, const struct group *g); /* call when the group becomes empty */
+/* Call when the last watcher of a key or range has been removed. */
+void match_forget(struct match *m, const struct group *g);
 void match_close(struct match *m, int64_t revision, struct watch_batch **out, size_t *n_out);
 /* True if the change passes the watcher's filters. */
 bool match_wanted(const struct watcher *w, const struct kv_change *c);
