@@ -13,7 +13,7 @@ struct crypto_type {
     const char *name; /* Vault's name for the type */
     int number;       /* the type's number in Vault's backups */
     enum crypto_family family;
-    const char *algorithm; /* the cipher or the curve */
+    const char *algorithm; /* OpenSSL's name of the cipher or the curve */
     size_t bytes;          /* size of the key, of a coordinate, or of the modulus */
 };
 /* Looks up a key type by name, or by number if name is NULL. Returns NULL if there is no such
@@ -24,16 +24,17 @@ const char *crypto_digest_name(const char *name);
 
 void crypto_digest(const char *digest, struct span data, struct buf *out);
 void crypto_hmac(const char *digest, struct span key, struct span data, struct buf *out);
-/* HKDF with SHA-256; the context has 1 to CRYPTO_CONTEXT_MAX bytes. */
+/* Derives a key of len bytes by HKDF with SHA-256. The context must have 1 to CRYPTO_CONTEXT_MAX
+ * bytes. */
 void crypto_derive(struct span key, struct span context, uint8_t *out, size_t len);
 bool crypto_equal(struct span a, struct span b); /* constant-time comparison */
 
-/* Authenticated encryption. The output (a "box") is nonce, ciphertext and tag. If nonce is NULL, a
+/* Encrypts with an AEAD cipher, and appends nonce, ciphertext and tag to out. If nonce is NULL, a
  * random nonce is used. */
 void crypto_seal(const struct crypto_type *t, const uint8_t *key, const uint8_t *nonce,
                  struct span associated, struct span plain, struct buf *out);
 bool crypto_open(const struct crypto_type *t, const uint8_t *key, struct span associated,
-                 struct span box, struct buf *out);
+                 struct span ciphertext, struct buf *out);
 
 /* ---- key pairs; these return false if the key or the input is invalid ---- */
 
@@ -44,7 +45,7 @@ bool crypto_private_pem(const struct crypto_type *t, struct span key, struct buf
 
 enum { CRYPTO_SALT_HASH = -1, CRYPTO_SALT_AUTO = 0 };
 struct crypto_options {
-    const char *digest; /* may be NULL for RSA with PKCS #1 v1.5 */
+    const char *digest; /* The digest's OpenSSL name; may be NULL for RSA with PKCS #1 v1.5. */
     bool prehashed;
     bool pkcs1; /* RSA: PKCS #1 v1.5 instead of PSS */
     bool flat;  /* ECDSA: r and s concatenated as in JWS, instead of DER */
@@ -58,10 +59,10 @@ bool crypto_verify(const struct crypto_type *t, struct span key, const struct cr
 bool crypto_rsa_oaep(const struct crypto_type *t, struct span key, bool encrypt, struct span in,
                      struct buf *out);
 
-/* Convert between a key and its components as decimal numbers: x, y, d for ECDSA; n, e, d, p, q,
- * dp, dq, qinv for RSA. */
+/* The next two functions convert between a private key and its components as decimal numbers: x, y,
+ * d for ECDSA; n, e, d, p, q, dp, dq, qinv for RSA. */
 enum { CRYPTO_NUMBERS_MAX = 8 };
-bool crypto_key_component(const struct crypto_type *t, struct span key, size_t which,
+bool crypto_key_component(const struct crypto_type *t, struct span key, size_t index,
                           struct buf *out);
 bool crypto_key_from_components(const struct crypto_type *t, const char *const *numbers,
                                 struct buf *out);

@@ -8,7 +8,7 @@
 #include "base/check.h"
 #include "io/key/key.h"
 
-enum { OUTPUT_MAX = 512 /* RSA-4096 */, DIGITS_MAX = 1300, COORDINATE_MAX = 66 };
+enum { OUTPUT_MAX = 512 /* bytes for RSA-4096 */, DIGITS_MAX = 1300, COORDINATE_MAX = 66 };
 
 static EVP_PKEY *load_key(const struct crypto_type *t, struct span key)
 {
@@ -103,8 +103,8 @@ static bool set_padding(EVP_PKEY_CTX *ctx, const struct crypto_options *o)
                         EVP_PKEY_CTX_set_rsa_pss_saltlen(ctx, salt) == 1);
 }
 
-/* If `signs` is set, writes the signature to sig and *len; otherwise verifies it. The next function
- * works the same way. */
+/* If `signs` is true, signs data and writes the signature to sig and *len. Otherwise verifies the
+ * signature given there. */
 static bool run_ed25519(EVP_PKEY *pkey, struct span data, bool signs, uint8_t *sig, size_t *len)
 {
     EVP_MD_CTX *md = EVP_MD_CTX_new();
