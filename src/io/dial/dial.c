@@ -82,7 +82,8 @@ void dial_send(struct dial *d, struct span bytes)
     flush(d);
 }
 
-/* ---- receiving: each function calls back at most once, as its last use of the dial ---- */
+/* ---- receiving; the callback may free the connection, so each function calls it once, last
+ * ---- */
 
 static void notify(struct dial *d, enum dial_state state, struct span in, const char *why)
 {

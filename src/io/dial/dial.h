@@ -28,18 +28,19 @@ enum dial_state {
 struct dial_event {
     enum dial_state state;
     struct span in;  /* received bytes; valid only during the callback */
-    const char *why; /* the reason for REFUSED and FAILED */
-    bool reached;    /* for FAILED: the connection had been established */
+    const char *why; /* The error message, if state is DIAL_REFUSED or DIAL_FAILED. */
+    /* With DIAL_FAILED: true if the connection had been established before it failed. */
+    bool reached;
 };
 
 /* Called for each event. No events follow DIAL_ENDED, DIAL_REFUSED or DIAL_FAILED. The callback may
  * close the connection. */
-typedef void dial_callback(void *context, const struct dial_event *news);
+typedef void dial_callback(void *context, const struct dial_event *event);
 
 /* Starts to connect. On immediate failure, returns NULL, writes the reason to why (TCP_WHY_MAX
  * bytes), and sets *refused if the connection was refused. */
 struct dial *dial_open(struct alloc *alloc, struct loop *loop, const struct dial_options *o,
-                       dial_callback *hear, void *context, bool *refused, char *why);
+                       dial_callback *callback, void *context, bool *refused, char *why);
 /* Sends bytes; allowed only after DIAL_OPEN. Bytes that the kernel does not accept at once are
  * buffered. */
 void dial_send(struct dial *d, struct span bytes);
