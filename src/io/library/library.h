@@ -3,8 +3,8 @@
 #include <stdbool.h>
 #include <stddef.h>
 
-/* For an X-macro list of functions, these generate the fields of a struct of function pointers, and
- * the matching names. */
+/* Given an X-macro list of function names, LIBRARY_POINTER generates the fields of a struct of
+ * function pointers, and LIBRARY_NAME the matching strings for library_load. */
 #define LIBRARY_POINTER(name) __typeof__(name) *(name);
 #define LIBRARY_NAME(name) #name,
 
