@@ -7,7 +7,8 @@ enum { PKCS11_WHY_MAX = 300, PKCS11_INPUT_MAX = 256 };
 #define PKCS11_WRONG_PIN "the PIN is wrong"
 
 struct pkcs11 {
-    const char *module, *token, *key, *pin; /* token and key are labels */
+    /* token and key are the PKCS #11 labels of the token and of the AES key. */
+    const char *module, *token, *key, *pin;
     char why[PKCS11_WHY_MAX];
 };
 
