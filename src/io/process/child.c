@@ -56,7 +56,8 @@ static const char *collect(struct process_filter *f, struct pollfd fds[3], struc
         }
         if (!fds[0].revents && !fds[1].revents)
             return NULL;
-        waited_ms++; /* so that a process that keeps writing also times out */
+        /* Counts time for each read, so that a process that keeps writing also times out. */
+        waited_ms++;
         for (int i = 0; i < 2; i++) {
             if (!fds[i].revents)
                 continue;
