@@ -25,7 +25,9 @@ static struct {
     FUNCTIONS(LIBRARY_POINTER)
 } rd;
 
-#define MESSAGE_BYTES "16777216" /* fits the largest value allowed by default, fully escaped */
+/* Largest Kafka message. It fits the largest config value allowed by default, even if fully
+ * escaped. */
+#define MESSAGE_BYTES "16777216"
 enum { TOPIC_POLL_MS = 100 };
 
 struct kafka {
@@ -36,7 +38,7 @@ struct kafka {
     rd_kafka_t *producer;
     rd_kafka_topic_t *topics[KAFKA_TOPICS];
     char cause[SINK_WHY_MAX / 2]; /* the last broker connection error */
-    bool denied;                  /* `cause` was an authentication error */
+    bool denied; /* true if that connection error (`cause`) was an authentication failure */
 };
 
 static void on_error(rd_kafka_t *handle, int code, const char *reason, void *context)

@@ -19,7 +19,7 @@ struct redis {
     struct tls_context *context;
     struct tls *tls;
     struct buf in, out, wire;
-    size_t taken; /* bytes of `in` that are already parsed */
+    size_t taken; /* bytes of the input buffer that are already parsed */
     bool cluster;
 };
 
@@ -217,7 +217,7 @@ static bool connect_and_log_in(struct redis *r)
     RESP_COMMAND(&r->out, SPAN("INFO"), SPAN("cluster"));
     if (!redis_skip(r, r->database[0] != 0))
         return false;
-    if (!redis_next(r, &info)) /* INFO is often forbidden */
+    if (!redis_next(r, &info)) /* An ACL often forbids INFO; that error is tolerated. */
         return span_starts(info.text, SPAN("NOPERM")) && info.type == RESP_ERROR;
     r->cluster = info.text.len && memmem(info.text.data, info.text.len, "cluster_enabled:1", 17);
     return true;

@@ -6,9 +6,11 @@
 
 enum { SINK_WHY_MAX = 500 };
 
-/* Passed when a connection is opened. Every function that fails stores its error here. */
+/* The error of a sink connection. The caller passes it when opening the connection, and every
+ * function that fails stores its error here. */
 struct sink_fault {
-    bool refused; /* permanent: a retry will not help until an operator changes something */
+    /* True if the error is permanent: a retry will not help until an operator changes something. */
+    bool refused;
     char why[SINK_WHY_MAX];
 };
 /* Records an error as a single line, and returns false. */
@@ -28,8 +30,9 @@ struct postgres *postgres_open(const struct postgres_options *o, struct alloc *a
                                struct sink_fault *fault);
 void postgres_close(struct postgres *p);
 struct postgres_query {
-    const char *sql;               /* may hold several statements only if there are no parameters */
-    const struct span *parameters; /* in binary format, which for text is the text itself */
+    const char *sql; /* may hold several statements only if there are no parameters */
+    /* Sent in PostgreSQL's binary format, which for a text value is the text itself. */
+    const struct span *parameters;
     size_t n;
     /* Optional; called for each row as it arrives. A SQL NULL is a span with NULL data. */
     void (*row)(void *context, const struct span *columns, size_t n);
@@ -48,14 +51,16 @@ struct redis_options { /* the components of the URL; they must outlive the conne
 struct redis *redis_open(const struct redis_options *o, struct alloc *alloc,
                          struct sink_fault *fault);
 void redis_close(struct redis *r);
-struct buf *redis_output(struct redis *r); /* append commands here; redis_next sends them */
-/* Reads the next item, which is valid until the next call. An error reply counts as a failure. */
+/* Returns the buffer to append commands to; redis_next sends them. */
+struct buf *redis_output(struct redis *r);
+/* Sends any buffered commands and reads the next RESP item, which is valid until the next call. An
+ * error reply counts as a failure. */
 bool redis_next(struct redis *r, struct resp_item *out);
 bool redis_skip(struct redis *r, size_t items);
 bool redis_is_cluster(const struct redis *r);
 /* In a Redis Cluster, reconnects to the node that owns the key. */
 bool redis_follow_redirect(struct redis *r, struct span key);
-/* Returns false if the sentinels now name another master. */
+/* Returns false if the Redis sentinels now report a master other than the connected server. */
 bool redis_still_master(struct redis *r);
 /* Called at least once for each key that starts with the prefix. value.data is NULL if the key's
  * value is not a string. */
@@ -68,17 +73,20 @@ struct kafka;
 enum kafka_topic { KAFKA_DATA, KAFKA_POSITION, KAFKA_TOPICS };
 struct kafka_options { /* the strings must outlive the connection */
     const char *brokers, *topics[KAFKA_TOPICS], *transactional_id, *password;
-    const char *const *properties; /* name, value, ..., NULL */
+    /* Librdkafka properties, as alternating names and values, ending with NULL. */
+    const char *const *properties;
     int64_t partitions, timeout_s;
 };
 /* Connects, and creates missing topics. */
 struct kafka *kafka_open(const struct kafka_options *o, struct alloc *alloc,
                          struct sink_fault *fault);
 void kafka_close(struct kafka *k);
-/* Fences every earlier producer with the transactional id. Call it once, before kafka_begin. */
+/* Initializes Kafka transactions, which makes the broker reject all earlier producers with the same
+ * transactional ID. Call it once, before kafka_begin. */
 bool kafka_fence(struct kafka *k);
 bool kafka_begin(struct kafka *k);
-/* A value with NULL data is a tombstone. Unless its data is NULL, revision is sent as a header. */
+/* Adds a record to the open transaction. A value with NULL data is a tombstone. revision is sent as
+ * a record header, unless its data is NULL. */
 bool kafka_produce(struct kafka *k, enum kafka_topic topic, struct span key, struct span value,
                    struct span revision);
 bool kafka_commit(struct kafka *k);
