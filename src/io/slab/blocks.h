@@ -13,7 +13,8 @@ struct block;
 
 /* A zeroed struct is an empty allocator. */
 struct blocks {
-    /* Circular lists; blocks that may have resident pages come first. */
+    /* Circular lists of free blocks, by size. Blocks whose pages may still be resident come
+     * first. */
     struct block *bins[BLOCK_BINS];
     VEC(void *) areas;
 };

@@ -9,9 +9,12 @@
 enum { MAPPING_SLABS = 512, MAPPING_BYTES = (MAPPING_SLABS + 1) * SLAB_BYTES };
 
 struct slab {
-    struct slab *next, **back; /* back is NULL while the slab is full */
-    void *freed;               /* free list; each free object holds the address of the next */
-    uint32_t live, unused;     /* unused: offset of the first byte never allocated */
+    /* Links in the list of slabs with free slots; back is NULL while the slab is full. */
+    struct slab *next, **back;
+    void *freed; /* free list; each free object holds the address of the next */
+    /* live: number of allocated objects. unused: offset of the first byte that was never
+     * allocated. */
+    uint32_t live, unused;
 };
 
 _Static_assert(sizeof(struct slab) % 16 == 0, "objects begin aligned");

@@ -15,7 +15,8 @@ enum { SLAB_BYTES = 64 << 10, SLAB_OBJECT_MAX = 2048, SLAB_SPARE = 64 };
 
 struct slab;
 
-/* The next mapping, which a background thread prefaults. */
+/* The memory mapping that the allocator will use next. A background thread faults its pages in
+ * beforehand. */
 struct slabs_ahead {
     struct job job;    /* must be the first field */
     struct loop *loop; /* NULL if prefaulting is off */
@@ -25,11 +26,12 @@ struct slabs_ahead {
 };
 
 struct slabs {
-    struct alloc alloc; /* the allocator interface for users */
+    struct alloc alloc; /* the generic allocator interface that callers use */
     struct alloc heap;
     struct blocks blocks;
     struct slab *partial[SLAB_OBJECT_MAX / 8 + 1]; /* per size, the slabs with free slots */
-    VEC(void *) empty, released, mappings; /* released: empty slabs without resident pages */
+    /* `released` holds the empty slabs whose pages were returned to the system. */
+    VEC(void *) empty, released, mappings;
     struct slabs_ahead ahead;
 };
 
@@ -41,6 +43,7 @@ void slabs_close(struct slabs *s);
 void slabs_prefault_start(struct slabs *s, struct loop *loop);
 void slabs_prefault_stop(
     struct slabs *s); /* call before the loop closes; a no-op if prefaulting is off */
-/* Returns the pages of up to `most` empty slabs to the system, keeping SLAB_SPARE. If no such slabs
- * are left, releases about the same amount from free blocks. True if more can be released. */
-bool slabs_release(struct slabs *s, size_t most);
+/* Returns the pages of up to max_slabs empty slabs to the system, keeping SLAB_SPARE slabs in
+ * reserve. If no more empty slabs can be released, releases about as many bytes from freed large
+ * objects. Returns true if more can be released. */
+bool slabs_release(struct slabs *s, size_t max_slabs);
