@@ -146,7 +146,8 @@ bool terminal_stdout_is_tty(void)
 
 size_t terminal_width(void)
 {
-    enum { USUAL = 80, LEAST = 40, MOST = 110 }; /* longer lines are hard to read */
+    /* The width is capped, because longer lines are hard to read. */
+    enum { USUAL = 80, LEAST = 40, MOST = 110 };
     struct winsize size;
     if (!guarded || ioctl(STDOUT_FILENO, TIOCGWINSZ, &size) != 0 || size.ws_col < LEAST)
         return USUAL;
@@ -162,7 +163,9 @@ static bool has_styles(void)
 void terminal_heading(const char *text)
 {
     bool bold = has_styles();
-    fflush(stdout); /* these escape sequences are written directly, bypassing the filter */
+    /* Flushes first, because the escape sequences for bold are written directly to the descriptor,
+     * bypassing stdout's escaping. */
+    fflush(stdout);
     if (bold)
         write_all(STDOUT_FILENO, SPAN("\x1b[1m"));
     fputs(text, stdout);

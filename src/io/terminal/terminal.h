@@ -9,8 +9,8 @@
 /* Makes stdout and stderr, if they are terminals, print control characters other than newline and
  * tab as \xNN or \uNNNN. Call it once, before any output. */
 void terminal_enable_escaping(void);
-/* Appends *bytes to out with the same escaping. An incomplete trailing character is left in *bytes
- * for the next call. */
+/* Appends *bytes to out, writing control characters other than newline and tab as \xNN or \uNNNN.
+ * An incomplete UTF-8 character at the end is left in *bytes for the next call. */
 void terminal_quote(struct span *bytes, struct buf *out);
 
 /* Prepares text for a table cell or a single line. If stdout is a terminal, newlines and tabs are
