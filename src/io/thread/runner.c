@@ -11,8 +11,8 @@
  * and the receiver takes the whole stack at once. Only a push onto an empty stack signals the
  * eventfd, so a busy receiver costs the sender no system call. */
 struct mailbox {
-    struct letter *_Atomic posted; /* newest first */
-    struct letter *taken;          /* owned by the receiver; oldest first */
+    struct letter *_Atomic posted; /* lock-free stack of posted messages, newest first */
+    struct letter *taken; /* messages that the receiver has taken off the stack, oldest first */
     int bell;
 };
 
@@ -31,8 +31,8 @@ static void wake_receiver(struct mailbox *m)
     CHECK(eventfd_write(m->bell, 1) == 0);
 }
 
-/* Resets the eventfd. This must happen before the stack is taken, so that a message posted in
- * between signals again. */
+/* Resets the eventfd. This must happen before the receiver takes the posted messages, so that a
+ * message posted in between wakes it again. */
 static void clear_wakeup(struct mailbox *m)
 {
     eventfd_t count;

@@ -20,21 +20,24 @@ struct runner_ops {
     /* Called on the new thread at the end of each loop iteration. A message in the inbox triggers
      * an iteration. */
     enum runner_next (*turn)(void *context);
-    /* Called on the home loop, like a loop_watch_patient callback, in each iteration while the
-     * outbox is not empty. */
+    /* Called on the event loop that opened the runner, in each iteration while the outbox is not
+     * empty. It is scheduled like a callback of loop_watch_patient. */
     void (*mail)(void *context);
 };
 
-struct runner *runner_open(struct alloc *alloc, struct loop *home, const char *name,
+struct runner *runner_open(struct alloc *alloc, struct loop *parent_loop, const char *name,
                            const struct runner_ops *ops, void *context);
-struct mailbox *runner_inbox(struct runner *r);  /* from the home loop to the thread */
-struct mailbox *runner_outbox(struct runner *r); /* from the thread to the home loop */
+/* Returns the mailbox for messages to the runner's thread. */
+struct mailbox *runner_inbox(struct runner *r);
+/* Returns the mailbox for messages from the runner's thread to the loop that opened it. */
+struct mailbox *runner_outbox(struct runner *r);
 /* Blocks the runner's own thread, without serving events, until the inbox has a message. Returns
  * false if this runner cannot block. */
 bool runner_wait(struct runner *r);
-void runner_join(struct runner *r);  /* waits until ops->turn has returned RUNNER_END */
+/* Waits for the thread to exit, which it does when its `turn` callback returns RUNNER_END. */
+void runner_join(struct runner *r);
 void runner_close(struct runner *r); /* call after runner_join, with both mailboxes empty */
 
-void mailbox_post(struct mailbox *m, struct letter *l);
+void mailbox_post(struct mailbox *m, struct letter *message);
 struct letter *mailbox_first(struct mailbox *m); /* peeks at the oldest message; NULL if empty */
 void mailbox_pop(struct mailbox *m);             /* removes the oldest message */

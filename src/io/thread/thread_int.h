@@ -1,4 +1,5 @@
-/* thread_int: code shared by workers and runners. */
+/* thread_int: code shared by worker threads (thread.c) and threads with their own event loop
+ * (runner.c). */
 #pragma once
 #include <pthread.h>
 
