@@ -31,8 +31,10 @@ bool tls_mesh_pem(X509 *cert, struct buf *out)
 static int verify(X509_STORE_CTX *store, void *context)
 {
     const struct tls_context *c = context;
+    /* Accepts for now: mesh certificates are verified after the handshake, and without a configured
+     * CA any other certificate identifies no user. */
     if (claims_mesh(X509_STORE_CTX_get0_cert(store)) || !(c->o.ca_file || c->o.ask))
-        return 1; /* the caller verifies mesh certificates; without a CA, others identify no user */
+        return 1;
     return X509_verify_cert(store);
 }
 

@@ -50,7 +50,8 @@ static SSL_TICKET_RETURN read_ticket(SSL *ssl, SSL_SESSION *session, const unsig
 
 void tls_resume_open(SSL_CTX *ctx)
 {
-    /* Resumes only by tickets, since only those are checked. */
+    /* Disables the session cache, so that sessions resume only by tickets, whose certificate expiry
+     * is checked. */
     SSL_CTX_set_session_cache_mode(ctx, SSL_SESS_CACHE_OFF);
     SSL_CTX_set_session_ticket_cb(ctx, write_ticket, read_ticket, NULL);
 }
