@@ -196,8 +196,8 @@ static void clear_interface(struct msghdr *m)
         ((struct in6_pktinfo *)(void *)CMSG_DATA(c))->ipi6_ifindex = 0;
 }
 
-/* Collects the responses with the same client and length as `first` into adjacent iovecs, and
- * returns their number. */
+/* Collects the responses that have the same client and length as the response at index `first` into
+ * adjacent iovecs, and returns their number. */
 static size_t gather(struct udp *u, size_t first, bool *taken)
 {
     const struct msghdr *to = &u->in[first].msg_hdr;
