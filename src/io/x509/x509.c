@@ -149,7 +149,8 @@ static bool describe(X509 *cert, X509 *signer, const struct x509_order *o)
 {
     uint8_t serial[X509_SERIAL_DIGITS / 2];
     CHECK(RAND_bytes(serial, sizeof(serial)) == 1);
-    serial[0] = (serial[0] & 0x3f) | 0x40; /* positive, and without a leading zero */
+    /* Makes the serial number positive and avoids a leading zero. */
+    serial[0] = (serial[0] & 0x3f) | 0x40;
     return X509_set_version(cert, X509_VERSION_3) &&
            ASN1_STRING_set(X509_get_serialNumber(cert), serial, sizeof(serial)) &&
            ASN1_TIME_set(X509_getm_notBefore(cert), o->from_s) &&

@@ -16,21 +16,25 @@ struct span x509_create_csr(struct span key, struct arena *arena);
 
 struct x509_order {
     enum x509_kind kind;
-    struct span request;            /* a CSR; only its public key is used */
-    const char *domain;             /* for ROOT and ISSUER */
-    const char *region;             /* for ISSUER: added to the subject; may be NULL */
-    const char *uri, *dns;          /* for SERVICE; dns may be NULL */
-    struct span signer, signer_key; /* for a root, signer is empty and signer_key is its own key */
+    struct span request; /* a CSR; only its public key is used */
+    /* The mesh's trust domain; used for root and intermediate CA certificates. */
+    const char *domain;
+    const char *region; /* Added to the subject of an intermediate CA certificate; may be NULL. */
+    /* Subject alternative names of a service certificate; dns may be NULL. */
+    const char *uri, *dns;
+    /* The signing CA's certificate and key. For a self-signed root, signer is empty and signer_key
+     * is the root's own key. */
+    struct span signer, signer_key;
     int64_t from_s, until_s;
 };
-struct span x509_issue(const struct x509_order *order, struct arena *arena);
+struct span x509_issue(const struct x509_order *spec, struct arena *arena);
 
 struct x509_facts {
     struct span uri, serial; /* serial is lower-case hexadecimal */
     int64_t from_s, until_s;
 };
-/* Parses the first certificate of the chain. Unless `signers` is empty, one of them must have
- * signed it. */
+/* Parses the first certificate of the chain. Unless `signers` is empty, one of the CA certificates
+ * in it must have signed that certificate. */
 bool x509_read(struct span chain, struct span signers, struct arena *arena, struct x509_facts *out);
 
 /* Creates a CRL that is valid as long as the issuer. Each serial has X509_SERIAL_DIGITS digits. */
