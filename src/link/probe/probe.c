@@ -8,7 +8,7 @@ struct probe_exchange {
     const struct probe_options *words;
     struct buf in;
     struct probe_rpc *rpc; /* NULL unless this is a gRPC check */
-    size_t looked;         /* H2PING: bytes of `in` already parsed */
+    size_t looked;         /* for an HTTP/2 ping: bytes of `in` already parsed */
     bool judged, passes;
 };
 

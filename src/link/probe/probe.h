@@ -14,7 +14,7 @@
 #include "base/span.h"
 
 enum {
-    PROBE_TARGET_MAX = 2048,  /* bytes */
+    PROBE_TARGET_MAX = 2048,  /* longest URL or address of a check, in bytes */
     PROBE_ANSWER_MAX = 16384, /* response bytes that are examined */
     PROBE_HEADERS_MAX = 32,
 };
@@ -61,13 +61,17 @@ const char *probe_options_error(const struct probe_options *w);
 
 struct probe_exchange;
 
-/* Starts a check on an established connection. `target` and `words` must outlive the check. */
+/* Starts a health check on an established connection, and appends the bytes to send to `out`.
+ * `target` and `options` must outlive the check. */
 struct probe_exchange *probe_exchange_open(struct alloc *alloc, const struct probe_target *target,
-                                           const struct probe_options *words, struct buf *out);
+                                           const struct probe_options *options, struct buf *out);
 void probe_exchange_close(struct probe_exchange *t);
-/* Feeds received bytes; `ended` means end of input. Returns true once the result is known. */
-bool probe_exchange_receive(struct probe_exchange *t, struct span in, bool ended, struct buf *out);
-/* Returns the result, and appends the check's output to `says`. For an HTTP redirect to the same
- * server, *moved is the new path, valid until the check is closed; otherwise it is empty. */
-enum probe_verdict probe_exchange_result(struct probe_exchange *t, struct buf *says,
-                                         struct span *moved);
+/* Feeds received bytes to the health check, and appends the bytes to send to `out`. Returns true
+ * once the result is known. */
+bool probe_exchange_receive(struct probe_exchange *t, struct span in, bool end_of_input,
+                            struct buf *out);
+/* Returns the health check's result, and appends its text to `check_output`. For an HTTP redirect
+ * to the checked server, *redirect_path is the new path, valid until the check is closed; otherwise
+ * it is empty. */
+enum probe_verdict probe_exchange_result(struct probe_exchange *t, struct buf *check_output,
+                                         struct span *redirect_path);

@@ -4,14 +4,15 @@
 
 /* ---- http.c: HTTP/1 ---- */
 
-void probe_http_write_request(const struct probe_target *t, const struct probe_options *w,
+void probe_http_write_request(const struct probe_target *t, const struct probe_options *options,
                               struct buf *out);
-/* True if the response is complete according to its headers. `head` is set for a HEAD request. */
-bool probe_http_is_complete(struct span answer, bool head);
+/* True if the response is complete according to its headers. The response to a HEAD request has no
+ * body. */
+bool probe_http_is_complete(struct span response, bool is_head_request);
 /* Evaluates a complete or truncated response, and appends its body to `output`. *status points into
  * the response ("200 OK"); it is empty if the response is not HTTP, which fails the check.
  * *location is set for a redirect. */
-enum probe_verdict probe_http_evaluate(struct span answer, struct span *status,
+enum probe_verdict probe_http_evaluate(struct span response, struct span *status,
                                        struct span *location, struct buf *output);
 
 /* ---- rpc.c: gRPC's health service ---- */
@@ -21,4 +22,4 @@ struct probe_rpc *probe_rpc_open(struct alloc *alloc, const struct probe_target 
                                  struct buf *out);
 void probe_rpc_close(struct probe_rpc *r);
 bool probe_rpc_receive(struct probe_rpc *r, struct span in, struct buf *out);
-enum probe_verdict probe_rpc_result(const struct probe_rpc *r, struct buf *says);
+enum probe_verdict probe_rpc_result(const struct probe_rpc *r, struct buf *check_output);
