@@ -1,4 +1,5 @@
-/* provider: paths and responses of an external Vault or OpenBao that references read from. Pure. */
+/* provider: validates the paths and parses the responses of an external Vault or OpenBao server,
+ * from which secret references in configs are resolved. Does no I/O. */
 #pragma once
 #include "base/arena.h"
 #include "base/buf.h"
