@@ -25,7 +25,7 @@ void feed_batch_compress(struct span records, struct feed_batch *b, struct buf *
     buf_reset(room);
     size_t got =
         ZSTD_compress(buf_room(room, records.len), records.len, records.data, records.len, LEVEL);
-    if (ZSTD_isError(got) || got >= records.len) /* compression did not make them smaller */
+    if (ZSTD_isError(got) || got >= records.len) /* compression did not make the records smaller */
         return;
     room->len = got;
     b->size = records.len;

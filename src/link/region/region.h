@@ -12,17 +12,19 @@
 #include "base/span.h"
 
 enum {
-    FEED_VERSION = 1, /* the newest version that this build speaks; the oldest follows */
+    FEED_VERSION = 1, /* the newest protocol version that this build supports */
     FEED_VERSION_MIN = 1,
     FEED_NAME_MAX = 63,
     FEED_TEXT_MAX = 512,
-    FEED_VECTOR_MAX = 128 << 10, /* output of region_vector_encode */
-    FEED_GOSSIP_MAX = 4 << 20,   /* output of regions_gossip_encode */
+    FEED_VECTOR_MAX = 128 << 10, /* limit in bytes for an encoded version vector */
+    FEED_GOSSIP_MAX = 4 << 20,   /* limit in bytes for a gossip message with the region table */
     FEED_KEY_MAX = 16,
     FEED_USER_MAX = 1024,
     FEED_PATH_MAX = 256 << 10,
     FEED_BODY_MAX = 72 << 20,
-    FEED_RECORDS_MAX = 72 << 20, /* per BATCH; a record is about as large as its command */
+    /* Limit in bytes for the records of one BATCH frame. A record is about as large as the Raft
+     * command that wrote it. */
+    FEED_RECORDS_MAX = 72 << 20,
 };
 
 enum feed_type {
@@ -34,7 +36,8 @@ enum feed_type {
     FEED_TYPES
 };
 
-/* Sent as a byte. A region with a later release may send reasons that are unknown here. */
+/* Why a region refuses a connection. Sent as a byte; a region that runs a later release may send
+ * reasons that this build does not know. */
 enum feed_refusal {
 #define REFUSAL(number, NAME, name, text) FEED_REFUSED_##NAME = number,
 #define FRAME(number, NAME, name, text, fields)
@@ -96,7 +99,7 @@ enum err feed_decode(struct span bytes, struct feed_frame *out) MUST_CHECK;
 const char *feed_type_name(enum feed_type type);
 const char *feed_refusal_text(unsigned reason); /* also accepts unknown reasons */
 
-/* ---- headers of REQUEST and ANSWER ---- */
+/* ---- HTTP headers within REQUEST and ANSWER frames ---- */
 
 void feed_header_write(struct span name, struct span value, struct buf *headers);
 /* Consumes the next header. Returns false at the end, or if the rest is corrupt. */
@@ -110,8 +113,9 @@ void feed_record_write(struct span record, struct buf *records);
 bool feed_record_read(struct span *records, struct span *out);
 
 /* Sets b->size and b->records. If compression makes the records smaller, they are compressed into
- * the buffer `room`. */
-void feed_batch_compress(struct span records, struct feed_batch *b, struct buf *room);
-/* Returns a batch's records, decompressed into the buffer `room` if needed; or ERR_CORRUPT. */
-enum err feed_batch_decompress(const struct feed_batch *b, struct buf *room,
+ * `scratch`. */
+void feed_batch_compress(struct span records, struct feed_batch *b, struct buf *scratch);
+/* Sets *records to a batch's records, decompressed into `scratch` if needed. Returns ERR_CORRUPT if
+ * decompression fails. */
+enum err feed_batch_decompress(const struct feed_batch *b, struct buf *scratch,
                                struct span *records) MUST_CHECK;
