@@ -1,4 +1,4 @@
-/* Formats a change as JSON. The format is the same for Redis, Kafka and webhooks. */
+/* Formats a config or flag change as JSON. Redis, Kafka and webhook sinks share this format. */
 #include "base/number.h"
 #include "link/sink/sink.h"
 #include "wire/json/json.h"
@@ -67,8 +67,9 @@ void sink_message_write(const struct feed_change *c, struct buf *out)
     buf_u8(out, '}');
 }
 
-/* The numeric fields follow the value, and only strings with escaped quotes follow them. So the
- * last occurrence of a field name is the real field, and the value need not be parsed. */
+/* Returns the number after the last occurrence of a field name in a JSON message. The numeric
+ * fields come after the config's value, and only strings with escaped quotes follow them, so the
+ * last occurrence is the real field. */
 static int64_t last_number(struct span text, struct span name)
 {
     uint64_t number = 0;

@@ -184,7 +184,8 @@ static void build_statement(const struct plan *p, const struct feed_change **row
     for (size_t k = 0; k < SINK_COLUMNS_MAX; k++) {
         bool time = k == UPDATED || (k == CREATED && !p->flags);
         uint64_t oid = time ? OID_TIMESTAMPTZ : k == VERSION ? OID_BIGINT : OID_TEXT;
-        /* Dimensions, has NULLs, type, length, lower bound. */
+        /* The header of a binary PostgreSQL array: dimensions, NULL flag, element type, length,
+         * lower bound. */
         const uint64_t head[] = { 1, 1, oid, n, 1 };
         buf_open(&columns[k], arena->alloc);
         for (size_t i = 0; i < sizeof(head) / sizeof(*head); i++)

@@ -21,8 +21,9 @@ static void begin_key(struct writer *w, const struct feed_change *c, struct span
     buf_span(&w->key, infix);
 }
 
-/* The value of the config "version:a" would overwrite the version of "a". So that colon is
- * percent-encoded, and so is a percent sign in the same position. */
+/* Appends the command that stores or deletes one Redis key. The value of a config named "version:a"
+ * would overwrite the version key of the config "a", so a colon or percent sign after a leading
+ * "version" is percent-encoded. */
 static void store(struct writer *w, const struct feed_change *c, struct span infix,
                   struct span value)
 {

@@ -1,5 +1,5 @@
-/* A set of configs and flags by name, used for the contents of a target or the changes in a
- * batch. */
+/* A hash set of configs and flags, keyed by environment and name. It tracks the contents of a
+ * sink's target, or the changes in a batch. */
 #include "base/hash.h"
 #include "link/sink/sink.h"
 

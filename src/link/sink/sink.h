@@ -54,7 +54,7 @@ void sink_message_read(struct span text, struct feed_change *out);
 void sink_id_write(const struct feed_change *c, struct buf *out);
 bool sink_id_read(struct span id, struct feed_change *out);
 
-/* ---- a set of configs and flags, by name ---- */
+/* ---- a hash set of configs and feature flags, keyed by environment and name ---- */
 
 struct sink_entry {
     struct sink_entry *next, *same_hash;
@@ -71,7 +71,8 @@ struct sink_set {
 void sink_set_open(struct sink_set *s, struct alloc *alloc);
 void sink_set_close(struct sink_set *s);
 struct sink_entry *sink_set_find(const struct sink_set *s, const struct feed_change *c);
-/* Records the change as the newest for its name. Returns true if the name is new. */
+/* Stores the change as the newest version of its config or flag. Returns true if the set had no
+ * entry for that config or flag. */
 bool sink_set_record(struct sink_set *s, const struct feed_change *c);
 
 /* ---- PostgreSQL ---- */
@@ -82,10 +83,11 @@ struct sink_statement {
     struct span parameters[SINK_COLUMNS_MAX]; /* arrays in PostgreSQL's binary format */
     size_t n;
 };
-/* Builds the statements that write the changes, and returns their number. `definitions` says that
- * the feature_flags table has a definition column. */
-size_t sink_postgres_statements(const struct feed_change *changes, size_t n, bool definitions,
-                                struct arena *arena, struct sink_statement out[SINK_STATEMENTS]);
+/* Builds the SQL statements that write the changes, and returns their number.
+ * `has_definition_column` refers to the feature_flags table. */
+size_t sink_postgres_statements(const struct feed_change *changes, size_t n,
+                                bool has_definition_column, struct arena *arena,
+                                struct sink_statement out[SINK_STATEMENTS]);
 
 /* ---- Redis ---- */
 
