@@ -63,7 +63,8 @@ enum { TXN_VISITS_MAX = 1000000 };
 
 struct visits {
     const struct kv *kv;
-    size_t deleted; /* share of the dead versions charged to each range at an old revision */
+    /* Estimated number of old versions that each range at a past revision also has to scan. */
+    size_t deleted;
     size_t ranges, compared, read;
 };
 
@@ -104,7 +105,8 @@ static bool visits_too_many(const struct call *call, const struct request *r)
     size_t max = TXN_VISITS_MAX + 2 * (size_t)stats.versions;
     if (v.ranges <= 2 || v.compared + v.read <= max)
         return false;
-    return v.compared > max || !long_range_is_large(call, r); /* long_range.c reads in steps */
+    /* Large read-only transactions are allowed, because long_range.c runs them in steps. */
+    return v.compared > max || !long_range_is_large(call, r);
 }
 
 enum err admit_rate(struct call *call, struct span user, const struct span *keys, size_t n_keys)

@@ -16,7 +16,7 @@ enum {
 /* Returns ERR_RATE_LIMITED, with the delay before a retry in call->retry_ms, or
  * ERR_TOO_MANY_REQUESTS if the node is overloaded. */
 enum err admit_request(struct call *call, const struct request *r) MUST_CHECK;
-/* The same for a request of this user about these keys. */
+/* Like admit_request, but takes the user's name and the accessed keys instead of a request. */
 enum err admit_keys(struct call *call, struct span user, const struct span *keys,
                     size_t n_keys) MUST_CHECK;
 
@@ -29,7 +29,7 @@ size_t admit_stream_queue_limit(const struct node *n);
  * ERR_ANSWER_TOO_LARGE or ERR_ANSWERS_FULL on failure. The request's write takes effect
  * regardless. */
 enum err admit_response(struct call *call, const struct reply *reply) MUST_CHECK;
-/* Counts a call whose answer is refused for its size, at most once. */
+/* Increments the metric answers_refused for a response that is too large, at most once per call. */
 void admit_count_refusal(struct call *call);
 /* Reserves more bytes for a response that is built incrementally or is already encoded. Returns the
  * same errors as admit_response. */

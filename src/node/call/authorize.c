@@ -12,7 +12,7 @@ struct call_resource call_prefix(enum call_verb verb, struct span prefix, struct
     return (struct call_resource){ verb, prefix, kv_prefix_end(prefix, arena) };
 }
 
-/* The request to the store that needs exactly the permission that the resource names. */
+/* Returns a key-value request that needs exactly the permission that the resource names. */
 static struct request equivalent(struct call_resource item)
 {
     switch (item.verb) {

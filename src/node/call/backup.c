@@ -108,7 +108,8 @@ static void backups_tick(struct node *n)
 
 /* ---- the overdue alarm ---- */
 
-/* A new leader with an old folder is not overdue until its own attempt fails or hangs. */
+/* True if the newest backup is older than two intervals. A new leader reports that only after its
+ * own attempt has failed or hung. */
 static bool is_overdue(const struct backups *b)
 {
     const struct node *n = b->node;

@@ -253,7 +253,8 @@ static const struct http_answer *reserve_or_refuse(struct call *call, const stru
     return refusal;
 }
 
-/* Protocols that have error texts of their own do not name the error. */
+/* Returns the error code of an HTTP error response. Protocols with their own error format do not
+ * set one, so it is derived from the status. */
 static enum err error_of(const struct http_answer *a)
 {
     if (a->problem != ERR_OK)
@@ -265,7 +266,7 @@ void call_answer_http(struct call *call, const struct http_answer *a)
 {
     struct conn *c = call->conn;
     struct http_answer refusal;
-    if (a->problem == ERR_ANSWER_TOO_LARGE) /* An encoder stopped at the limit. */
+    if (a->problem == ERR_ANSWER_TOO_LARGE) /* An encoder hit the response size limit. */
         admit_count_refusal(call);
     if (a->status >= 400)
         call_audit_refusal(call, error_of(a));
@@ -564,7 +565,8 @@ static void on_replied(struct ticket *t, const struct reply *reply)
         call->work->ops->late(call, reply);
     if (!is_still_open(call))
         return;
-    /* Later writes skip the credential check, since this write may have revoked the credential. */
+    /* After a successful write, the call's later writes skip the credential check, since this write
+     * may itself have revoked the credential. */
     call->caller.confirmed |= reply->err == ERR_OK;
     call->current |= reply->err == ERR_OK;
     if (call->reach)
@@ -666,7 +668,7 @@ static void reflect(struct call *call, struct span message)
 {
     struct buf answer;
     buf_open(&answer, &call->node->alloc);
-    /* The client is not reading. */
+    /* A full output queue means that the client is not reading. */
     enum err e = call_queued(call) < OUTPUT_BYTES ? ERR_OK : ERR_OVERLOADED;
     if (e == ERR_OK)
         e = etcd_reflect(message, &call->node->turn, &answer);

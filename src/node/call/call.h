@@ -40,44 +40,54 @@ struct call {
     struct node *node;
     struct work door, *work; /* bottom (protocol handler) and top of the work stack */
     struct ticket ticket;
-    struct call *next_free;           /* list of the calls to free after this iteration */
+    struct call *next_free;           /* links the calls to free after this loop iteration */
     struct conn *conn;                /* NULL after a disconnect; a proposal may be pending */
     struct origin *from;              /* the peer of conn; NULL if conn is NULL */
     struct net_stream *stream;        /* points to own_stream; NULL over HTTP/1.1 */
     const struct grpc_method *method; /* NULL for REST and the status pages */
     struct flagd_call *flagd;         /* NULL unless the method belongs to flagd */
-    struct gate *gate;                /* NULL unless the call uses the JSON gateway */
+    struct gate *gate;                /* JSON gateway state; NULL for other protocols */
     struct net_stream own_stream;
     struct arena arena; /* holds a REST request and its response */
     struct rest_call *rest;
-    struct net_preparsed *parcel; /* holds http and rest if a network thread parsed them */
-    struct mcp_call *mcp;         /* in the arena; NULL unless this is an MCP tool call */
-    void *protocol;               /* The state of the protocol in door.ops, in the arena. */
-    struct vault_work *vault;     /* in the arena; NULL unless this is a Consul call */
-    struct secret_work *secret;   /* in the arena; NULL until a secret operation begins */
-    struct reach *reach;          /* in the arena; NULL unless waiting for a user or role */
-    struct regional *regional;    /* in the arena; NULL unless regions are involved */
-    struct http_request http;     /* over HTTP/2, copied to the arena; its body is in `body` */
-    struct buf body;              /* the REST request body, or buffered gRPC messages */
+    /* The request as parsed by a network thread, which owns the memory of `http` and `rest`; NULL
+     * if the main thread parsed it. */
+    struct net_preparsed *parcel;
+    struct mcp_call *mcp; /* in the arena; NULL unless this is an MCP tool call */
+    /* Per-call state of the protocol handler (such as Consul or Eureka), in the call's arena. */
+    void *protocol;
+    struct vault_work *vault;   /* in the arena; NULL unless this is a Vault API call */
+    struct secret_work *secret; /* in the arena; NULL until a secret operation begins */
+    /* State of a multi-step update of a user or role, in the call's arena; NULL if none is
+     * running. */
+    struct reach *reach;
+    /* Cross-region routing state, in the call's arena; NULL unless regions are involved. */
+    struct regional *regional;
+    struct http_request http; /* over HTTP/2, copied to the arena; its body is in `body` */
+    struct buf body;          /* the REST request body, or buffered gRPC messages */
     struct watch_stream *watch;
     unsigned changing; /* number of transactions proposed so far (node/rest) */
     bool begun;        /* the response headers have been sent */
     bool ended;        /* the response is complete */
     bool input_over;
     bool watches_health;
-    bool asked;               /* a request message has been received */
-    bool provisional;         /* the call's registry write is not committed yet */
-    bool proposed;            /* a write was submitted and may still be committed */
-    bool writes;              /* It was submitted as a write, so a refusal is audited. */
-    bool audited;             /* The audit log has the outcome of its current attempt. */
-    bool admitted;            /* call_admit has counted it. */
-    bool current;             /* The state has all that was committed before it arrived. */
-    unsigned abandoned_reads; /* Read indexes under way that nobody waits for any more. */
-    bool head_only;           /* the HTTP method is HEAD */
-    bool answer_refused;      /* already counted in the metric answers_refused */
-    bool tells_age;           /* the response comes from local state and reports its age */
-    uint8_t consistency;      /* enum consistency, from gRPC metadata */
-    bool bounded;             /* the caller accepts state up to staleness_ms old */
+    bool asked;       /* a request message has been received */
+    bool provisional; /* the call's registry write is not committed yet */
+    bool proposed;    /* a write was submitted and may still be committed */
+    bool writes;      /* True if the request is a write, so its refusal goes to the audit log. */
+    bool audited;     /* True once the outcome of the current attempt is in the audit log. */
+    bool admitted;    /* True once the call has been counted against the rate limits. */
+    /* True if this member has applied every write that was committed before the call arrived. */
+    bool current;
+    /* Number of outstanding read index requests whose replies the call will ignore. */
+    unsigned abandoned_reads;
+    bool head_only;      /* the HTTP method is HEAD */
+    bool answer_refused; /* already counted in the metric answers_refused */
+    /* True if the response is served from this member's local state and reports how stale that
+     * state is. */
+    bool tells_age;
+    uint8_t consistency; /* enum consistency, from gRPC metadata */
+    bool bounded;        /* the caller accepts state up to staleness_ms old */
     int64_t staleness_ms;
     uint32_t place;             /* index in the node's list of all calls */
     uint32_t standing_place;    /* 1-based index in the list of long-lived calls; 0 if absent */
@@ -98,8 +108,8 @@ struct call {
 void call_dispatch(struct call *call, struct request *r, struct span message);
 /* Proposes a write. The call is answered when the write is applied. */
 void call_propose(struct call *call, const struct request *r);
-/* Proposes a transaction as the caller or, if by_node, as the node. The call's work receives the
- * reply, unless an error ends the call first. */
+/* Proposes a transaction with the caller's permissions or, if by_node is set, with the server's
+ * own. The call's top work item receives the reply, unless an error ends the call first. */
 void call_write(struct call *call, const struct txn *t, bool by_node);
 /* Gives call->rest the callbacks, limits and time that it needs from the node. */
 void call_prepare_rest(struct call *call);
@@ -130,8 +140,8 @@ void call_refuse_http(struct call *call, enum err e, const char *detail);
  * call_message_end. */
 struct buf *call_message_begin(struct call *call);
 void call_message_end(struct call *call);
-/* Returns an arena, valid for this iteration, for a deferred response that a network thread will
- * encode. Returns NULL if the core has to encode the response. */
+/* Returns an arena, valid for this loop iteration, for a response that a network thread will encode
+ * later. Returns NULL if the main thread has to encode the response itself. */
 struct arena *call_deferred_arena(struct call *call);
 /* Sends a deferred message, which must be allocated from call_deferred_arena. */
 void call_message_deferred(struct call *call, const struct deferred *d);
@@ -165,8 +175,8 @@ void conn_adopt(struct node *n, int fd);
 void conn_each_socket(struct node *n, size_t most, void (*visit)(void *context, int fd),
                       void *context);
 int64_t conn_count(const struct node *n);
-bool conn_any_sent(const struct node *n); /* true if anything was sent in this iteration */
-void conn_close_all(struct node *n);      /* closes without draining */
+bool conn_any_sent(const struct node *n); /* true if any bytes were sent in this loop iteration */
+void conn_close_all(struct node *n);      /* discards unsent output */
 void listen_close(struct node *n);        /* stops accepting connections */
 /* Returns the expiry time of a client certificate, or 0 if --client-crl-file revokes it. */
 int64_t listen_certificate_end_ms(struct node *n, struct span der);

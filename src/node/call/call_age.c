@@ -57,8 +57,8 @@ bool call_state_is_fresh(struct call *call)
 
 enum err call_apply_consistency(struct call *call, struct request *r)
 {
-    bool reads =
-        !request_writes(r) && !(call->rest && call->rest->secret); /* Secrets are strict. */
+    /* Reads of secrets are always linearizable. */
+    bool reads = !request_writes(r) && !(call->rest && call->rest->secret);
     if (call->consistency && reads)
         r->serializable = call->consistency == CONSISTENCY_SERIALIZABLE;
     if (call->bounded && reads) {

@@ -1,9 +1,9 @@
 /* Deferred responses, which a network thread encodes directly from versions in the store.
  *
- * The core must not free a version while a thread may read it. Before a compaction step, and before
- * a checkpoint replaces the state, it therefore waits for the threads to release their versions
- * (net_drain_deferred). Until that work is done the core encodes responses itself, so a compaction
- * waits for at most one exchange with the threads. */
+ * The main thread must not free a version while a network thread may read it. Before a compaction
+ * step, and before a checkpoint replaces the state, it therefore waits for the threads to release
+ * their versions (net_drain_deferred). Until that work is done the main thread encodes responses
+ * itself, so a compaction waits for at most one exchange with the threads. */
 #include "node/call/call_int.h"
 
 struct arena *call_deferred_arena(struct call *call)

@@ -14,7 +14,8 @@ struct gate {
     struct span rest;   /* unread remainder of the request body */
     size_t messages;
     bool feeding; /* inside call_gateway_resume, which then sends the final response */
-    bool due;     /* the call ended while feeding, so `answer` is still unsent */
+    /* True if the call ended inside call_gateway_resume, so its response is still unsent. */
+    bool due;
     struct http_answer answer;
 };
 

@@ -247,7 +247,7 @@ void call_open_rest(struct call *call, const struct http_request *r)
 static void open_watch(struct call *call)
 {
     struct node *n = call->node;
-    /* The client has to read the state again. */
+    /* The resume token is from another region, so the client has to read the full state again. */
     if (call_is_other_region(call, call->rest->token_region)) {
         enum rest_watch_form form =
             call_is_websocket(call) ? REST_WEBSOCKET : (enum rest_watch_form)call->rest->form;
@@ -318,8 +318,10 @@ void call_answer_rest(struct call *call, const struct reply *reply)
         call_catch_up(call, CALL_STRICT, read_again);
         return;
     }
+    /* A secret reference is being fetched from an external Vault; the request is rerun
+     * afterwards. */
     if (call->work != before)
-        return; /* a reference waits for an external Vault; the request is rerun afterwards */
+        return;
     audit_export(call, reply->err);
     call_answer_http(call, &a);
 }
@@ -411,9 +413,10 @@ static void plan_rest(struct call *call)
     }
 }
 
-/* Schemas, guards and references must be checked against every write that the caller has seen
- * acknowledged. A leader has them all. Routes that others answer have a barrier of their own, plain
- * keys are not validated, and a change of members is cancelled when there is no quorum. */
+/* True if a write must wait for a read index before it is validated. Schemas, guards and references
+ * must be checked against every write that the caller has seen acknowledged. No wait is needed on
+ * an up-to-date leader, for routes whose handlers wait themselves, for plain keys (which are not
+ * validated), or to cancel a membership change (which must work without a quorum). */
 static bool validates_on_old_state(const struct call *call)
 {
     const struct rest_call *rest = call->rest;

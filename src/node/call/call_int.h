@@ -42,15 +42,16 @@ struct serve {
     struct net *net;
     struct conn *conns; /* all connections, newest first */
     int64_t conn_count;
-    VEC(struct call *) calls;           /* all calls that are not freed yet */
-    struct call *calls_gone;            /* calls to free at the end of this iteration */
-    VEC(struct call_request *) waiting; /* in call_wait */
+    VEC(struct call *) calls; /* all calls that are not freed yet */
+    struct call *calls_gone;  /* calls to free at the end of this iteration */
+    /* Requests suspended in call_wait, such as blocking queries. */
+    VEC(struct call_request *) waiting;
     struct map retry_queues;
     VEC(struct hashing *) hashings;
     VEC(struct evaluation *) evaluations;
     VEC(struct long_range *) readings;
-    size_t readings_open; /* entries of `readings` that have started */
-    size_t reading_at;    /* round-robin position in `readings` */
+    size_t readings_open; /* number of large range reads that have started */
+    size_t reading_at;    /* round-robin position among the large range reads */
     VEC(struct export_stream *) exports;
     size_t export_at; /* round-robin position in `exports` */
     VEC(struct range_stream *) range_streams;
@@ -67,7 +68,8 @@ struct serve {
     char body_limit[200];                  /* the limit as text for error messages */
     struct ws_limits ws_limits, gate_ws_limits;
     struct gateway_access access;
-    /* The read whose answer is being encoded, and whether a secret was withheld from it. */
+    /* The call whose REST response is being encoded, and whether a secret was left out of that
+     * response because no read index has been obtained yet. */
     struct call *answering;
     bool secret_withheld;
     bool told_ready;
@@ -92,7 +94,9 @@ struct listener {
     struct tcp_address address; /* as configured */
     bool tls, local;            /* local is true for a unix socket */
     bool both;                  /* accepts TLS and plain text, told apart by the first byte */
-    bool asks;                  /* a non-loopback listener that only auth protects */
+    /* True for a non-loopback listener without client certificates, which is safe only while
+     * authentication is enabled. */
+    bool asks;
     unsigned serves;
     const struct part *own; /* the subsystem that owns this listener, or NULL */
 };
@@ -114,9 +118,10 @@ struct conn {
     unsigned serves;        /* SERVES_ bits of the listener */
     const struct part *own; /* the subsystem that owns the listener, or NULL */
     int64_t mesh_until_ms;  /* Unix time at which the mesh certificate is verified again */
-    struct relay *relay;    /* NULL unless the connection is a relay without a socket */
-    struct buf relayed;     /* the response message of a relayed gRPC call */
-    struct call *call;      /* the open call of an HTTP/1.1 or WebSocket connection */
+    /* NULL unless the call was forwarded by another region, in which case there is no socket. */
+    struct relay *relay;
+    struct buf relayed; /* the response message of a relayed gRPC call */
+    struct call *call;  /* the open call of an HTTP/1.1 or WebSocket connection */
     /* Handles WebSocket messages. If NULL, they are ignored. */
     void (*on_text)(struct call *call, struct span text);
     uint8_t client_version; /* 1-based index in metrics.clients; 0 if not reported */
@@ -146,7 +151,7 @@ void conn_recheck_mesh_certs(
 
 struct net_stream *call_on_stream(struct net_conn *c);
 void call_on_head(struct net_stream *s, const struct net_head *head);
-void call_on_preparsed(struct net_stream *s, struct net_preparsed *parcel);
+void call_on_preparsed(struct net_stream *s, struct net_preparsed *preparsed);
 void call_on_data(struct net_stream *s, struct span data);
 void call_on_message(struct net_stream *s, struct span message, struct request *decoded);
 void call_on_broken(struct net_stream *s, enum err e);
@@ -169,25 +174,27 @@ void call_on_disconnect(
 void call_notify_health(struct node *n); /* Sends a change of readiness to health watchers. */
 void call_stop_all(struct node *n);      /* ends all long-lived calls */
 
-/* A compaction is answered only when its memory is free. */
+/* Makes the response to a physical compaction wait until the compacted memory has been freed. */
 void call_physical_begin(struct call *call);
 /* Answers an authorized read of the store from the current state. */
 void call_read_now(struct call *call, const struct request *r, struct span message);
 
 /* ---- admit.c ---- */
 
-/* As admit_keys, without the check for overload. */
+/* Checks the rate limits of a user and of the key prefixes. Unlike admit_keys, it does not check
+ * for overload. */
 enum err admit_rate(struct call *call, struct span user, const struct span *keys,
                     size_t n_keys) MUST_CHECK;
 
 /* ---- pipeline.c ---- */
 
-/* Passes the read barrier for a call that is no call_request, and then calls resume. */
+/* Waits for a read index at the given consistency and then calls `resume`. For calls that do not
+ * use a struct call_request. */
 void call_catch_up(struct call *call, enum call_parse_consistency consistency,
                    void (*resume)(struct call *call));
 /* Refuses the requests in call_wait whose credential or permissions are gone. */
 void call_reauthorize_waiting(struct node *n);
-/* The call is being answered with an error. If it is a write, the audit log gets a line. */
+/* Called when a call is answered with an error. Writes an audit record if the call is a write. */
 void call_audit_refusal(struct call *call, enum err e);
 
 /* ---- status_pages.c: /metrics, /health/..., /version ---- */
@@ -260,7 +267,7 @@ void call_abort_all(struct node *n);
 void relay_answer(struct call *call, const struct http_answer *a);
 void relay_finish(struct call *call, int code, const char *text);
 
-/* ---- call_age.c ---- */
+/* ---- read consistency and the age of this member's state ---- */
 
 /* Writes the age, region and session headers (at most REGIONAL_HEADERS_MAX) and returns their
  * number. */
@@ -286,9 +293,11 @@ bool call_retry_if_stale(struct call *call, const struct reply *reply);
 /* ---- call_gateway.c: the JSON gateway ---- */
 
 void call_open_gateway(struct call *call, const struct http_request *r);
-struct buf *call_gateway_message_begin(struct call *call); /* like call_message_begin */
-void call_gateway_message_end(struct call *call);          /* like call_message_end */
-/* Like call_gateway_message_end, for one piece of a large Range response. */
+/* Returns the buffer for the next protobuf response. */
+struct buf *call_gateway_message_begin(struct call *call);
+/* Converts the buffered protobuf response to JSON. */
+void call_gateway_message_end(struct call *call);
+/* Converts one piece of a large Range response to JSON, and sends or buffers it. */
 void call_gateway_send_piece(struct call *call, enum gateway_part part);
 void call_gateway_finish(struct call *call, int code, const char *text);
 /* Continues after a wait: dispatches the next message or ends the call. */
@@ -328,4 +337,4 @@ bool assistant_unwrap_request(struct call *call, const struct http_request *r,
                               struct http_request *ask);
 /* Wraps a REST response as the tool's result, allocated in the call's arena. */
 const struct http_answer *assistant_wrap_response(struct call *call,
-                                                  const struct http_answer *said);
+                                                  const struct http_answer *rest_response);

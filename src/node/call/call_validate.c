@@ -22,8 +22,9 @@ static enum err dry_run(void *context, const struct request *r)
     return replica_dry_run(call->node, r);
 }
 
-/* A member that lags may not know that the caller's credential or permission is gone, so it reveals
- * no secret before a read barrier. call_answer_rest then discards the answer and waits. */
+/* True if secrets must be left out of the response for now. A lagging member may not know that the
+ * caller's credential or permission was revoked, so it reveals no secret before a read index.
+ * call_answer_rest then discards the response and waits for one. */
 static bool withholds_secret(struct call *call)
 {
     struct node *n = call->node;

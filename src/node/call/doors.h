@@ -1,8 +1,7 @@
-/* doors: callbacks through which serve passes calls to higher modules.
+/* doors: callbacks through which node/call passes requests to the API handlers in higher modules.
  *
- * subsystems.c fills in the only such table, n->parts.doors, so node/call does not depend on
- * those modules. Their own headers describe each function (node/rest, node/secrets,
- * node/streams). */
+ * subsystems.c fills in the only such table, n->parts.doors, so node/call does not depend on those
+ * modules. Their own headers describe each function (node/rest, node/secrets, node/streams). */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>
@@ -38,8 +37,9 @@ struct doors {
     bool (*watch_asked)(const struct watch_stream *s);
     int64_t (*watchers)(const struct node *n, struct span key);
 
-    void (*lock)(struct call *call, const struct request *r); /* REQUEST_LOCK to REQUEST_RESIGN */
-    /* REQUEST_LEADER and REQUEST_OBSERVE. */
+    /* Handles etcd's lock and election writes (REQUEST_LOCK to REQUEST_RESIGN). */
+    void (*lock)(struct call *call, const struct request *r);
+    /* Handles etcd's election reads (REQUEST_LEADER and REQUEST_OBSERVE). */
     void (*lock_read)(struct call *call, const struct request *r);
 
     void (*xds)(struct call *call, struct span message);

@@ -19,10 +19,10 @@ enum {
 
 /* Returns false if there are too many downloads or the node has no state yet. */
 bool download_begin(struct node *n, struct call *call);
-/* Opens the same checkpoint for a subsystem. The callback owns the source, which is NULL on
- * failure. */
+/* Opens an up-to-date checkpoint for an internal consumer, such as scheduled backups. The callback
+ * owns the source, which is NULL on failure. */
 struct storage_source;
 typedef void download_source_callback(struct node *n, struct storage_source *source);
-void download_open_source(struct node *n, download_source_callback *take);
+void download_open_source(struct node *n, download_source_callback *on_opened);
 void download_close(struct node *n);
 extern const struct checkpoint_readers downloads; /* registered by calls_part */

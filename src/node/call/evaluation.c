@@ -17,7 +17,7 @@ struct evaluation {
     struct span environment, text;
     struct fval context; /* parsed from text */
     int64_t now_ms, began_ms, steps;
-    uint64_t generation; /* generation of the flag set; 0 before the first step */
+    uint64_t generation; /* version counter of the flag set; 0 before the first step */
     size_t at;
     unsigned tries;
     bool done, over; /* over: the result exceeds the size limit */

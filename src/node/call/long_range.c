@@ -107,7 +107,8 @@ bool long_range_is_large_reply(const struct call *call, const struct reply *repl
 
 /* ---- scanning ---- */
 
-/* Opens nothing if the transaction now takes another branch that has ops other than ranges. */
+/* Starts a scan for each range of the request. Starts none if the transaction's compares now select
+ * a branch with operations other than ranges. */
 static enum err open_parts(struct long_range *x, const struct request *r)
 {
     struct node *n = x->call->node;

@@ -7,7 +7,8 @@
 #include "node/call/retry_queue.h"
 #include "node/call/call_int.h"
 
-enum { LEADERLESS_MS = 1000 }; /* From then on, available requests do not wait for a leader. */
+/* After this long without a leader, CALL_AVAILABLE requests stop waiting for one. */
+enum { LEADERLESS_MS = 1000 };
 
 static const struct work_ops busy_ops, waiting_ops;
 
@@ -22,7 +23,7 @@ static void set_timer(struct call_request *request, int64_t ms)
     loop_timer_set(loop, &request->timer, loop_now_ms(loop) + ms);
 }
 
-/* Ends whatever the request is waiting for. An answer that is still under way will be ignored. */
+/* Ends the request's current wait. A read index reply that arrives later is ignored. */
 static void stop_waiting(struct call_request *request)
 {
     struct serve *s = serve_of(request);
@@ -59,7 +60,8 @@ static enum err identify(struct call_request *request, struct request *who)
     if (e != ERR_OK || !auth_enabled(auth))
         return e;
     bool is_user = auth_who(auth, who->author) != NULL;
-    /* Lists are filtered, so a caller that became invalid would get an empty one. */
+    /* A revoked caller must get an error; otherwise permission filtering would give it an empty
+     * list. */
     if (again && (login_is_revoked(call, who->author) || (request->was_user && !is_user)))
         return ERR_AUTH_TOKEN;
     if (again && !request->auth_enabled && !is_user)
@@ -169,7 +171,8 @@ enum err call_admit(struct call_request *request)
 
 enum err call_admit_write(struct call_request *request, const struct request *r)
 {
-    /* The user was counted when the call was admitted, and no quota can have this name. */
+    /* A name too long for any user, so only prefix limits apply. The user's own rate limit was
+     * charged when the call was admitted. */
     static const uint8_t no_user[LIMIT_NAME_MAX + 1];
     struct request write = *r;
     write.author = span_of(no_user, sizeof(no_user));
@@ -203,7 +206,8 @@ static void advance(struct call_request *request)
         return;
     request->call->audited = false;
     enum err e = authenticate(request);
-    /* No newer state could give an anonymous caller a permission, so it need not wait for one. */
+    /* An anonymous caller is authorized before the read index, because no newer state could grant
+     * it a permission. */
     if (e == ERR_OK && request->auth_enabled && !request->user.len && !request->ops->describe)
         e = authorize(request);
     if (e == ERR_OK) {
@@ -258,7 +262,8 @@ static bool refuse_over_quota(struct call *call, const struct request *r)
     return true;
 }
 
-/* ERR_OK also if the call was taken over by another region, or refused for the quota. */
+/* Proposes a write. Also returns ERR_OK if the call was forwarded to another region or has already
+ * been refused for the storage quota. */
 static enum err propose(struct call *call, const struct request *r)
 {
     struct node *n = call->node;
@@ -331,8 +336,8 @@ bool call_may_retry(const struct call *call, unsigned attempts)
            (attempts < CALL_ATTEMPTS_MAX && attempts * call->http.body.len <= CALL_RETRY_BYTES_MAX);
 }
 
-/* The write that won has been applied here, so the next plan sees it. Most conflicts end with the
- * first retry, which therefore does not queue. */
+/* Retries a write whose compare failed. The conflicting write has been applied locally, so the
+ * retry sees it. Most conflicts end with the first retry, which therefore skips the retry queue. */
 static void retry(struct call_request *request)
 {
     if (!call_may_retry(request->call, ++request->conflicts)) {
@@ -349,8 +354,9 @@ static void retry(struct call_request *request)
 static void on_reply(struct call *call, const struct reply *reply)
 {
     struct call_request *request = (struct call_request *)call->work;
+    /* The reply belongs to a nested request that has already been removed from the call. */
     if (request->stage != CALL_COMMITTING)
-        return; /* The request above this one has left before its write came back. */
+        return;
     request->stage = CALL_RUNNING;
     if (reply->err != ERR_OK) {
         call_refuse(request, reply->err);
@@ -366,7 +372,8 @@ static void on_reply(struct call *call, const struct reply *reply)
 
 /* ---- audit ---- */
 
-/* A write that was proposed has its line from audit_begin. */
+/* Writes that were proposed already have an audit record from audit_begin, so this adds one only
+ * for the others. */
 void call_refuse(struct call_request *request, enum err e)
 {
     struct call *call = request->call;
@@ -381,7 +388,8 @@ void call_refuse(struct call_request *request, enum err e)
         call_end(call, e);
 }
 
-/* Acknowledgements and logins use POST too, but write nothing for the caller. */
+/* True if the REST call is a write for audit purposes. Acknowledgements and logins use POST too,
+ * but write nothing for the caller. */
 static bool is_rest_write(const struct call *call)
 {
     const struct rest_call *rest = call->rest;
@@ -403,8 +411,9 @@ static void on_read_index(struct call *call, enum err e)
     CHECK(request->stage == CALL_AT_BARRIER);
     request->stage = CALL_RUNNING;
     request->barrier_skipped = !call->current;
+    /* This authenticates again, which detects a credential revoked in the meantime. */
     if (call->current || request->barrier == CALL_AVAILABLE)
-        advance(request); /* It also finds a credential that the barrier has shown to be revoked. */
+        advance(request);
     else
         call_refuse(request, e);
 }
@@ -439,7 +448,8 @@ void call_resume(struct call_request *request)
         advance(request);
 }
 
-/* A request that is refused is replaced by the last one, which has been checked already. */
+/* Iterates backwards, because a refused request is replaced in the list by the last one, which has
+ * already been checked. */
 void call_reauthorize_waiting(struct node *n)
 {
     struct serve *s = n->state.serve;
@@ -485,7 +495,7 @@ void call_accept(struct call *call, const struct http_request *http,
         call_reject_oversized(call);
         return;
     }
-    call->http = *http; /* Its spans live as long as the call. */
+    call->http = *http; /* The request's buffers live as long as the call. */
     login_authenticate_head(call, &call->http);
     if (!login_waits(call))
         call_on_authenticated(call);
@@ -510,7 +520,8 @@ void call_submit(struct call *call, struct call_request *request)
     CHECK(request->ops && request->ops->run && !request->call);
     request->call = call;
     request->timer = (struct loop_timer){ .callback = on_timer, .context = request };
-    if (call->work->ops == &busy_ops) /* One call gives up on its read index only once. */
+    /* A nested request does not wait for a read index if its parent has already given up on one. */
+    if (call->work->ops == &busy_ops)
         request->barrier_skipped = ((struct call_request *)call->work)->barrier_skipped;
     call->writes |= request->writes;
     work_begin(call, &request->work, &busy_ops);
@@ -549,11 +560,11 @@ void call_catch_up(struct call *call, enum call_parse_consistency consistency,
     call_submit(call, &c->request);
 }
 
-/* ---- requests to the store ----
+/* ---- requests to the key-value store ----
  *
- * etcd's API, and most routes of REST, gRPC, OFREP and flagd, decode to a struct request. That is
- * its own description: it names its keys and its consistency, and the state machine authorizes it
- * on the state that it reads or changes. These requests are the hot path, so they take the steps
+ * etcd's API, and most routes of REST, gRPC, OFREP and flagd, decode to a struct request. It
+ * already names its keys and its consistency, and the state machine authorizes it on the state that
+ * it reads or changes. These requests are the hot path, so they go through the pipeline's steps
  * without a call_request. etcd's clients rely on the order of the errors. */
 
 static bool is_watch(const struct request *r)
@@ -578,7 +589,8 @@ static bool reads_state(const struct request *r)
            r->type == REQUEST_OBSERVE;
 }
 
-/* A request that waits for the leader anyway does not need the whole state yet. */
+/* True if this member can start the request. A request that goes through the leader does not need
+ * this member's state to be complete yet. */
 static bool store_is_ready(const struct node *n, const struct request *r)
 {
     if (r->type == REQUEST_STATUS || r->type == REQUEST_HEALTH)
@@ -604,8 +616,9 @@ static enum err store_authorize(struct call *call, const struct request *r)
         e = rest_author(call->rest, r->author);
     if (e == ERR_OK && !(later && r->auth_revision))
         e = machine_permits(&n->machine, r);
+    /* With auth disabled, the server would refuse to restart on its public address. */
     if (e == ERR_OK && r->type == REQUEST_AUTH_DISABLE && n->state.serve->auth_needed)
-        e = ERR_OPEN_ADDRESS; /* The next start would be refused. */
+        e = ERR_OPEN_ADDRESS;
     return e == ERR_OK && !keys ? request_check(r, &n->turn) : e;
 }
 
@@ -634,14 +647,15 @@ static void store_read(struct call *call, const struct request *r, struct span m
         store_barrier(call, message);
 }
 
-/* These changes are not proposed with the call's ticket, so the credential is confirmed first. */
+/* Membership changes bypass the credential check of ordinary proposals, so the credential is
+ * confirmed with a read index first. */
 static void change_members(struct call *call, const struct request *r, struct span message)
 {
     if (login_unconfirmed(call)) {
         store_barrier(call, message);
         return;
     }
-    audit_refused(call, r, ERR_OK); /* Its result is "asked". */
+    audit_refused(call, r, ERR_OK); /* With ERR_OK, the audit record's result is "asked". */
     call_change_members(call, r);
 }
 
@@ -656,7 +670,7 @@ enum err call_reload_request(struct call *call, struct request *r)
         *r = call->rest->request;
     } else {
         enum err e = etcd_decode(call->method, buf_all(&call->body), &n->turn, r);
-        CHECK(e == ERR_OK); /* It was decoded before. */
+        CHECK(e == ERR_OK); /* The same message was decoded successfully before. */
     }
     return login_set_author(call, r);
 }

@@ -32,28 +32,35 @@
 #include "node/call/call.h"
 
 enum {
-    CALL_CATCH_UP_MS = 250,  /* An available read waits this long for its read index. */
-    CALL_CONFIRM_MS = 1000,  /* An available write or call_read_barrier waits this long. */
-    CALL_ATTEMPTS_MAX = 200, /* A write that loses this many races gets ERR_TOO_MANY_REQUESTS. */
-    CALL_ATTEMPTS_MIN = 8,   /* Further attempts must stay within CALL_RETRY_BYTES_MAX. */
+    CALL_CATCH_UP_MS = 250, /* How long a CALL_AVAILABLE read waits for its read index. */
+    /* How long a CALL_AVAILABLE write or call_read_barrier waits for its read index. */
+    CALL_CONFIRM_MS = 1000,
+    /* A write fails with ERR_TOO_MANY_REQUESTS after this many conflicts. */
+    CALL_ATTEMPTS_MAX = 200,
+    /* Attempts beyond this many are allowed only while attempts times body size is within
+     * CALL_RETRY_BYTES_MAX. */
+    CALL_ATTEMPTS_MIN = 8,
     CALL_RETRY_BYTES_MAX = 16 << 20,
 };
 
-/* True if a write that has lost that many races may be planned again. */
+/* True if a write that has conflicted with other writes `attempts` times may be retried. */
 bool call_may_retry(const struct call *call, unsigned attempts);
 
 /* ---- describing a request ---- */
 
 enum call_parse_consistency {
-    CALL_STRICT,    /* Sees every acknowledged write, or fails. */
-    CALL_AVAILABLE, /* The same with a quorum; without one it uses this member's state. */
-    CALL_LOCAL,     /* Uses this member's state at once. */
+    CALL_STRICT, /* Sees every acknowledged write, or fails. */
+    /* Linearizable while there is a quorum; without one, reads this member's possibly stale
+     * state. */
+    CALL_AVAILABLE,
+    CALL_LOCAL, /* Uses this member's state at once. */
 };
 
-/* The first two verbs need no permission on their key, which only selects the rate limits. */
+/* The kind of access that a request needs. CALL_ANYONE and CALL_USER need no permission on the key,
+ * which only selects the rate limits. */
 enum call_verb {
-    CALL_ANYONE, /* Anonymous callers too. */
-    CALL_USER,   /* Any user. */
+    CALL_ANYONE, /* Allowed for every caller, even an anonymous one. */
+    CALL_USER,   /* Allowed for any authenticated user. */
     CALL_READ,
     CALL_PUT,
     CALL_DELETE,
@@ -71,15 +78,18 @@ struct call_resource call_prefix(enum call_verb verb, struct span prefix, struct
 
 struct call_request;
 
-/* Only run is required, and committed if the request calls call_commit. */
+/* The callbacks of a request. `run` is required, and so is `committed` if the request calls
+ * call_commit; the others may be NULL. */
 struct call_ops {
     /* Sets the resources if they depend on the state. Called before each authorization. A protocol
      * with permissions of its own checks them here. An error refuses the request. */
     enum err (*describe)(struct call_request *request);
     void (*run)(struct call_request *request);
-    /* The write was applied and its compares held. It may end in any of the ways of run. */
+    /* Called when the write was applied and its compares succeeded. It has the same options as the
+     * `run` callback: answer, refuse, commit again or wait. */
     void (*committed)(struct call_request *request, const struct reply *reply);
-    /* Encodes a refusal by any step. NULL: call_end, which uses the protocol's problem function. */
+    /* Encodes the error response when any pipeline step refuses the request. If NULL, call_end
+     * sends the protocol's default error response. */
     void (*refused)(struct call_request *request, enum err e);
     /* The call has ended, or call_leave was called: release what is outside the call's arena. */
     void (*gone)(struct call_request *request);
@@ -87,9 +97,12 @@ struct call_ops {
 
 enum call_stage { CALL_RUNNING, CALL_AT_BARRIER, CALL_COMMITTING, CALL_QUEUED, CALL_WAITING };
 
-/* Starts zeroed and lives as long as the call, usually in its arena. So do the resources. */
+/* A request in the pipeline. It must start zeroed. The request and its resources must live as long
+ * as the call, usually in the call's arena. */
 struct call_request {
-    struct work work; /* Private. It comes first, so that call->work leads to the request. */
+    /* Private to the pipeline. Must be the first field, because call->work is cast to the
+     * request. */
+    struct work work;
 
     /* The protocol sets these before call_submit. */
     const struct call_ops *ops;
@@ -97,41 +110,45 @@ struct call_request {
     const struct call_resource *resources;
     size_t n_resources;
     enum call_parse_consistency consistency;
-    bool writes;              /* Its refusal is audited. */
-    bool unmetered;           /* Heartbeats, renewals, status: see call_admit. */
+    bool writes; /* True for a write, whose refusal goes to the audit log. */
+    /* True if exempt from rate limits, as heartbeats, renewals and status requests are; see
+     * call_admit. */
+    bool unmetered;
     bool credential_optional; /* An invalid credential makes the caller anonymous. */
 
     /* The pipeline sets these before it calls ops. */
     struct call *call;
     struct span user;          /* The caller's name; empty if it is anonymous. */
-    bool auth_enabled;         /* If false, everything is allowed. */
+    bool auth_enabled;         /* If false, authentication is off and every access is allowed. */
     enum err credential_error; /* With credential_optional: why the caller is anonymous. */
     bool timed_out;            /* The time limit of the last call_wait has passed. */
-    bool barrier_skipped;      /* It is available, and gave up waiting for a read index. */
-    unsigned conflicts;        /* Commits whose compares have failed. */
+    bool barrier_skipped; /* True if a CALL_AVAILABLE request gave up waiting for a read index. */
+    unsigned conflicts;   /* Commits whose compares have failed. */
 
-    /* Private. */
+    /* The remaining fields are private to the pipeline. */
     enum call_stage stage;
-    enum call_parse_consistency barrier; /* Of the read barrier that it waits for. */
+    /* The consistency level of the pending wait for a read index. */
+    enum call_parse_consistency barrier;
     bool authenticated, was_user;
     uint64_t auth_revision;
     struct loop_timer timer;
     size_t waiting_place;
-    uint64_t queue;                                 /* retry_queue.h */
-    struct call_request *queue_next, *queue_before; /* NULL: it is in no queue. */
+    uint64_t queue; /* Hash of the compared key, which selects the retry queue (retry_queue.h). */
+    /* Links in the retry queue; NULL if the request is not queued. */
+    struct call_request *queue_next, *queue_before;
 };
 
 /* ---- running a request ---- */
 
-/* The entry of a protocol over HTTP: limits the body, authenticates the headers, which may take a
- * while, and then calls protocol->decode with call->http set. */
+/* The entry point for HTTP-based protocols. Checks the body size, authenticates the headers, which
+ * may be asynchronous, and then calls protocol->decode with call->http set. */
 void call_accept(struct call *call, const struct http_request *http,
                  const struct work_ops *protocol);
 
 /* Starts the pipeline. A request may submit another one on the same call, as a step of its own. */
 void call_submit(struct call *call, struct call_request *request);
-/* Takes a request off its call without answering, so that the one below it or the protocol can
- * continue. A request that answers need not call this. */
+/* Removes a request from its call without responding, so that the enclosing request or the protocol
+ * handler can continue. A request that responds need not call this. */
 void call_leave(struct call_request *request);
 /* Audits the refusal of a write, and calls ops->refused. */
 void call_refuse(struct call_request *request, enum err e);
@@ -141,9 +158,9 @@ void call_refuse(struct call_request *request, enum err e);
  * REQUEST_BY_NODE the node makes it for the caller, and only the resources were authorized. */
 void call_commit(struct call_request *request, const struct request *r);
 
-/* For a local or available request that must not answer from an old state after all, as before it
- * reports that something does not exist. True: go on, the barrier is behind it. False: return; the
- * request runs again or is refused. */
+/* Waits for a read index in a request that started without one, for example before it reports that
+ * something does not exist. Returns true if the state is recent enough to continue. On false the
+ * caller must return; the request is run again or refused. */
 bool call_read_barrier(struct call_request *request,
                        enum call_parse_consistency consistency) MUST_CHECK;
 
@@ -152,34 +169,38 @@ bool call_read_barrier(struct call_request *request,
  * strict request passes a new read barrier, so that a member that was cut off does not report that
  * nothing has changed. */
 void call_wait(struct call_request *request, int64_t timeout_ms);
-/* Runs the request again, from "ready". Does nothing during its read barrier or its commit. */
+/* Runs the request again from the first pipeline step. Does nothing while the request waits for a
+ * read index or for its commit. */
 void call_resume(struct call_request *request);
 
-/* Counts an unmetered request after all, as when a heartbeat turns out to change something.
- * ERR_RATE_LIMITED, ERR_TOO_MANY_REQUESTS. */
+/* Applies the rate limits to a request that was exempt from them, as when a heartbeat turns out to
+ * change something. Fails with ERR_RATE_LIMITED or ERR_TOO_MANY_REQUESTS. */
 enum err call_admit(struct call_request *request) MUST_CHECK;
-/* For a write whose keys were not known when the call was admitted: counts it, once, for the rates
- * of their prefixes. The same errors. */
+/* Applies the per-prefix rate limits, once, to a write whose keys were not known when the call was
+ * admitted. Fails with ERR_RATE_LIMITED or ERR_TOO_MANY_REQUESTS. */
 enum err call_admit_write(struct call_request *request, const struct request *r) MUST_CHECK;
-/* For a protocol with credentials of its own, whose request is credential_optional: it has named
- * the caller with login_set_identity, and the request now takes that identity. */
+/* Makes the request adopt the identity that login_set_identity has set. Used by protocols that
+ * check their own credentials and therefore set credential_optional. */
 void call_identify(struct call_request *request);
-/* Counts a call that is forwarded to another region against its user's rate. ERR_RATE_LIMITED. */
+/* Counts a call that is forwarded to another region against its user's rate limit. Fails with
+ * ERR_RATE_LIMITED. */
 enum err call_admit_forwarded(struct call *call) MUST_CHECK;
-/* Charges --answer-bytes-max for an answer that has grown to `bytes` in total.
- * ERR_ANSWER_TOO_LARGE, ERR_ANSWERS_FULL. */
+/* Reserves memory from the --answer-bytes-max budget for a response that has grown to `bytes` in
+ * total. Fails with ERR_ANSWER_TOO_LARGE or ERR_ANSWERS_FULL. */
 enum err call_charge(struct call *call, size_t bytes) MUST_CHECK;
 
 /* ---- authorizing single items (authorize.c) ---- */
 
 /* Whether the caller is allowed one item of a list. Cheap, since it does not authenticate again. */
 bool call_allows(const struct call_request *request, struct call_resource item);
-/* The same with the reason: ERR_PERMISSION_DENIED, or ERR_USER_EMPTY for an anonymous caller. */
+/* Like call_allows, but returns the reason for a denial: ERR_PERMISSION_DENIED, or ERR_USER_EMPTY
+ * for an anonymous caller. */
 enum err call_authorize_item(const struct call_request *request,
                              struct call_resource item) MUST_CHECK;
 /* Authenticates the call and authorizes one resource, for code that has no call_request at hand. */
 enum err call_authorize(struct call *call, struct call_resource resource) MUST_CHECK;
-/* The same for a request to the store. Fills in its author. */
+/* Authenticates the call and authorizes a request to the key-value store. Sets r->author to the
+ * caller. */
 enum err call_authorize_store(struct call *call, struct request *r) MUST_CHECK;
 /* Authorizes a request to the store whose author is filled in, on the current state. */
 enum err call_reauthorize_store(const struct call *call, const struct request *r) MUST_CHECK;

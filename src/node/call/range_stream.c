@@ -174,7 +174,7 @@ void range_stream_begin(struct call *call, const struct request *r)
         }
         if (r->range.count_only) {
             struct kv_page none = { .n = 0 };
-            s->sent = s->total; /* makes `more` false */
+            s->sent = s->total; /* so that the response does not report more keys */
             send_piece(s, &none, true);
             return;
         }

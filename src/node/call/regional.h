@@ -1,8 +1,8 @@
-/* regional: hooks through which a call interacts with other regions. node/routing implements
- * them.
+/* regional: hooks through which a call interacts with other regions. node/routing implements them.
  *
- * head, rest, message and moved are called in every cluster, because a lagging member cannot know
- * whether its cluster is a region. The other hooks need a region table or call->regional. */
+ * The hooks `head`, `rest`, `message` and `moved` are called in every cluster, because a lagging
+ * member cannot know whether its cluster is a region. The other hooks need a region table or
+ * call->regional. */
 #pragma once
 #include <stdbool.h>
 #include "base/err.h"
@@ -30,11 +30,14 @@ struct regional_hooks {
     bool (*propose)(struct call *call, struct request *r);
     /* Called when applying a write failed, possibly because its home region changed. */
     bool (*moved)(struct call *call, enum err e);
-    /* Forwards a login's write to the home region. The call's ticket receives the reply later. */
+    /* Forwards a write made during a login to the home region. The reply arrives later through
+     * call->ticket. */
     bool (*delegate)(struct call *call, const struct request *r);
     /* Called before a batch that deletes `count` configs or flags. */
     bool (*deletes)(struct call *call, size_t count);
-    bool (*distrusts)(const struct node *n); /* true if only root may be admitted */
+    /* True if this region's copy of the users and roles is too stale, so that only root is
+     * admitted. */
+    bool (*distrusts)(const struct node *n);
     /* Writes the extra response headers or trailers, including the age, and returns their
      * number. */
     size_t (*headers)(struct call *call, struct http_header *out);

@@ -8,7 +8,9 @@
 
 struct call_request;
 
-/* Appends the request unless it is queued already. True: it is the first, and may retry now. */
+/* Appends the request unless it is already queued. Returns true if it is at the head of the queue
+ * and may retry now. */
 bool retry_queue_join(struct map *queues, struct call_request *request);
-/* Removes the request if it is queued. Returns the one that has become the first, or NULL. */
+/* Removes the request if it is queued. Returns the request that has become the head of the queue,
+ * or NULL. */
 struct call_request *retry_queue_leave(struct map *queues, struct call_request *request);

@@ -17,8 +17,9 @@ struct reply;
  * handler, which also responds with other items on top. A callback that is never needed may be
  * NULL. */
 struct work_ops {
-    const char *protocol; /* Doors: the name in the audit log. */
-    /* Doors that use call_accept: decodes call->http, and submits or answers it. */
+    const char *protocol; /* Protocol handlers only: the protocol's name in the audit log. */
+    /* Protocol handlers that use call_accept: decodes call->http, and submits or answers the
+     * request. */
     void (*decode)(struct call *call);
     /* Protocol handlers only: authentication has finished, successfully or not, so input can be
      * processed. */
@@ -27,7 +28,8 @@ struct work_ops {
     void (*read)(struct call *call, enum err e);
     /* The request has been executed, or has failed with reply->err. */
     void (*replied)(struct call *call, const struct reply *reply);
-    /* Like replied, but for a call that has already ended. In that case gone is not called. */
+    /* Receives the reply to a request whose call has already ended. In that case the `gone`
+     * callback is not called. */
     void (*late)(struct call *call, const struct reply *reply);
     /* The call has ended. Releases everything outside the call's arena. */
     void (*gone)(struct call *call);
