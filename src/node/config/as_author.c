@@ -1,5 +1,6 @@
-/* Permission checks on behalf of the author of a draft or batch. The leader continues the work with
- * that user's current permissions. */
+/* Permission checks for work that the leader does in the background on behalf of a user, such as
+ * publishing a scheduled draft or continuing a large import. They use that user's current
+ * permissions. */
 #include "node/config/config_int.h"
 
 enum err authorize_as_user(void *context, struct span user, struct request *r)

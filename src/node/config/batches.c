@@ -1,19 +1,22 @@
-/* Batches: changes of any size, which the leader writes step by step (core/config, "batches").
+/* Batches: imports and rollbacks of any size, which the leader writes in steps of one transaction
+ * each (see "batches" in core/config).
  *
- * A new leader needs no state from the previous one, because the "open" keys record the remaining
- * work. Several steps are in flight at once; each is conditional on its own key, so none is written
- * twice. Batches are served round-robin, so that a small batch does not wait for a large one. */
+ * A new leader needs no state from the previous one, because each remaining step is stored under
+ * its own key. Several steps are in flight at once; each is conditional on its key, so none is
+ * written twice. Batches are served round-robin, so that a small batch does not wait for a large
+ * one. */
 #include <stddef.h>
 #include <stdio.h>
 #include "base/check.h"
 #include "node/config/config_int.h"
 
 enum {
-    IN_FLIGHT_MAX = 3,   /* steps in flight at once */
-    RUNNING_MAX = 64,    /* batches served round-robin; the others wait */
-    RETRY_MS = 300,      /* retry delay after a step could not be written */
-    STORING_MS = 600000, /* a batch that is not fully stored by then is abandoned */
-    PAUSE_MS = 2,        /* pause between steps while other clients are being served */
+    IN_FLIGHT_MAX = 3, /* most transactions of batches that are proposed but not yet applied */
+    RUNNING_MAX = 64,  /* batches served round-robin; the others wait */
+    RETRY_MS = 300,    /* retry delay after a step could not be written */
+    /* A batch whose steps have not all been stored after this long is abandoned. */
+    STORING_MS = 600000,
+    PAUSE_MS = 2, /* pause between steps while other clients are being served */
     CLEANUP_MS = 10000,
     ERROR_TEXT_MAX = 400,
 };
@@ -26,7 +29,7 @@ struct flight {
 
 struct running {
     int64_t id;
-    struct buf from; /* the first step key not yet examined */
+    struct buf from; /* The key at which the search for the batch's next stored step continues. */
     int flying;
     int64_t again_ms; /* the batch is skipped until this time */
 };
@@ -35,7 +38,7 @@ struct batches {
     struct flight flights[IN_FLIGHT_MAX];
     VEC(struct running) running;
     size_t turn;
-    bool looked;      /* running matches the store */
+    bool looked;      /* True if the list `running` is up to date with the store. */
     int64_t again_ms; /* no step is attempted until this time */
     int64_t tidy_ms;
     struct loop_timer rest;
@@ -96,9 +99,9 @@ static const char *rejection_text(struct node *n, const struct outcome *out)
     return arena_text(&n->turn, span_text(text));
 }
 
-/* Builds and validates the next step in r. Returns NULL on success, or the reason for rejecting it.
- * The last two operations, on the batch's own keys, are exempt from the author's permission
- * check. */
+/* Builds and validates the transaction for the batch's next step, in r. Returns NULL on success, or
+ * the reason for rejecting it. The last two operations, which update the batch's own bookkeeping
+ * keys, are exempt from the author's permission check. */
 static const char *make_step(struct node *n, const struct batch *b, const struct kv_version *next,
                              struct request *r)
 {

@@ -103,7 +103,8 @@ const struct part config_part = { .name = "config",
                                   .ours_alone = true,
                                   .dropped = on_state_dropped,
                                   .installed = on_state_installed,
-                                  .runs_while_loading = true, /* for the audit log */
+                                  /* The audit log must be written while loading too. */
+                                  .runs_while_loading = true,
                                   .turn = on_iteration,
                                   .sweep = on_tick,
                                   .measure = measure };

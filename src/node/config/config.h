@@ -23,23 +23,25 @@ struct rollout_index *config_rollouts(const struct node *n);
 /* config_fill_context fills in the node's schemas, references and rollouts, against which config
  * requests are validated. The caller sets the other fields. */
 struct config_callbacks;
-void config_fill_context(const struct node *n, struct config_callbacks *world);
-/* Like config_fill_context, with permission checks against the user's current permissions. It is
- * for work that the leader does on that user's behalf. */
+void config_fill_context(const struct node *n, struct config_callbacks *callbacks);
+/* Returns the context for validating a config write that the leader makes on a user's behalf. It
+ * has the node's schemas, references and rollouts, and checks the user's current permissions. */
 const struct config_callbacks *config_context_for_user(struct node *n, struct span user,
                                                        struct arena *arena);
 
 /* ---- throttling of imports and rollbacks ---- */
 
-bool pace_should_yield(struct node *n); /* true if other clients may be active, on any member */
-void pace_exclude_call(struct node *n); /* excludes the current call from other clients' load */
-/* Call this after a step. If other clients are active, it sets the timer, and the next step must
- * wait until the timer fires. */
-void pace_pause(struct node *n, struct loop_timer *rest, int64_t ms);
+/* True if a bulk write should pause, because other clients may be active on any member. */
+bool pace_should_yield(struct node *n);
+/* Keeps the current request from counting as load from other clients. */
+void pace_exclude_call(struct node *n);
+/* Call this after each step of a bulk write. If other clients are active, it sets the timer to ms,
+ * and the next step must wait until the timer fires. */
+void pace_pause(struct node *n, struct loop_timer *timer, int64_t ms);
 
 /* ---- the audit log ---- */
 
-/* The audit log (audit-log) records who changed what, as lines of JSON. Each write that this node
+/* The audit log (--audit-log) records who changed what, as lines of JSON. Each write that this node
  * received gets a line once its outcome is known here: the source address, API, user, request,
  * revision and changed keys. Values, passwords and tokens are never logged.
  *
@@ -47,10 +49,12 @@ void pace_pause(struct node *n, struct loop_timer *rest, int64_t ms);
  * or the disk fails, lines are dropped and counted. */
 
 enum {
-    AUDIT_WAITING_BYTES_MAX = 8 << 20, /* unwritten lines; any more are dropped */
-    AUDIT_KEYS_MAX = 100,              /* keys listed in one line */
-    AUDIT_KEY_BYTES_MAX = 1024,        /* longer keys are truncated */
-    AUDIT_NOBODY_MAX = 100,            /* anonymous failures logged per second */
+    /* Limit for log lines that wait to be written; further lines are dropped. */
+    AUDIT_WAITING_BYTES_MAX = 8 << 20,
+    AUDIT_KEYS_MAX = 100,       /* keys listed in one line */
+    AUDIT_KEY_BYTES_MAX = 1024, /* longer keys are truncated */
+    /* Most failed requests of unauthenticated callers that are logged per second. */
+    AUDIT_NOBODY_MAX = 100,
 };
 
 /* Reopens the file, for log rotation. If that fails, the old file stays in use. */
@@ -58,10 +62,12 @@ void audit_reopen(struct node *n);
 /* Starts the record of a write that is about to be proposed. Returns NULL if the audit log is
  * off. */
 struct note *audit_begin(struct call *call, const struct request *r);
-/* Logs a write that the node itself has just proposed (replica_propose), outside of any call. */
-void audit_node_write(struct node *n, const struct request *r, const char *door);
-/* Like audit_node_write, with count additional fields in the line. */
-void audit_node_write_fields(struct node *n, const struct request *r, const char *door,
+/* Logs a write that the node itself has just proposed, without a client request. api_name is logged
+ * as the API that the write came from. */
+void audit_node_write(struct node *n, const struct request *r, const char *api_name);
+/* Logs a write that the node itself has just proposed, and adds count fields, given by names and
+ * values, to the log line. */
+void audit_node_write_fields(struct node *n, const struct request *r, const char *api_name,
                              const char *const *names, const struct span *values, size_t count);
 /* Logs an attempt to read a secret, with the result e. */
 void audit_secret(struct call *call, const struct secret_ask *a, int64_t version, enum err e);
@@ -72,25 +78,27 @@ void audit_read(struct call *call, const char *request, const char *const *names
 void audit_export(struct call *call, enum err e); /* logs the call if it is an export */
 /* Logs a wrong password for this user. */
 void audit_login(struct call *call, struct span user, enum err e);
-/* Logs a call that is rejected with e, if it is a secret read that lacks permission. */
+/* Logs a call that is rejected with the error e, but only if it tried to read a secret without
+ * permission. */
 void audit_denied(struct call *call, enum err e);
 
-/* The result of a search, valid only during the done callback. If more is set, there are further
- * lines older than the timestamp in last. */
+/* The result of an audit log search, valid only during the completion callback. If `more` is set,
+ * further matching lines exist that are older than the timestamp in the field `last`. */
 struct audit_found {
     struct span lines;
     bool more;
     struct span last;
 };
 typedef void audit_done(void *context, const struct audit_found *f);
-/* audit_search_begin searches the log on the thread that writes it. ask must stay valid until done
- * is called. It fails with ERR_AUDIT_OFF or ERR_OVERLOADED. */
+/* audit_search_begin searches the audit log on the thread that writes it. The query must stay valid
+ * until the done callback is called. Fails with ERR_AUDIT_OFF or ERR_OVERLOADED. */
 struct audit_ask;
-enum err audit_search_begin(struct node *n, const struct audit_ask *ask, audit_done *done,
+enum err audit_search_begin(struct node *n, const struct audit_ask *query, audit_done *done,
                             void *context) MUST_CHECK;
 /* Logs a write that was rejected before it was proposed. */
 void audit_refused(struct call *call, const struct request *r, enum err e);
-/* A write was refused before it was proposed. Does nothing if call->audited is set. */
+/* audit_refused_write logs a write to these resources that was refused before it was proposed. It
+ * does nothing if the call has already been logged (call->audited). */
 struct call_resource;
 void audit_refused_write(struct call *call, const struct call_resource *resources, size_t count,
                          enum err e);

@@ -22,14 +22,17 @@ struct audit {
     struct job job;
     struct node *node;
     struct worker *worker;
-    struct buf lines;   /* owned by the event loop */
-    struct buf writing; /* owned by the worker while busy is set */
-    struct file *file;  /* owned by the worker; NULL if it must be opened */
+    struct buf lines; /* Log lines not yet handed to the writer thread; owned by the event loop. */
+    /* Log lines being written; owned by the writer thread while `busy` is set. */
+    struct buf writing;
+    struct file *file; /* owned by the worker; NULL if it must be opened */
     uint64_t size;
     uint64_t bytes_max;
     int files;
     enum err err;
-    int64_t nobody_ms; /* start of the second in which nobody_lines counts anonymous failures */
+    /* Start of the current one-second window, in which nobody_lines counts the logged failures of
+     * unauthenticated callers. */
+    int64_t nobody_ms;
     int nobody_lines;
     bool busy, failed;
     bool reopen_wanted;         /* owned by the event loop */
@@ -40,14 +43,17 @@ struct audit {
     char path[PARAM_TEXT_MAX];
 };
 
-/* Submits the queued searches. Call it after all pending lines have been submitted. */
+/* Hands the queued audit log searches to the writer thread. Call it after all pending log lines
+ * have been handed over, so that the searches see them. */
 void audit_search_submit(struct audit *a);
 
 struct batches;
 
 struct pace {
-    uint64_t own, others; /* requests for large changes, and other requests at the last count */
-    int64_t busy_ms;      /* other clients count as active until this time */
+    /* own: requests that belong to bulk writes. others: all other requests, as of the last
+     * check. */
+    uint64_t own, others;
+    int64_t busy_ms; /* other clients count as active until this time */
 };
 
 struct config {
@@ -59,8 +65,9 @@ struct config {
     struct schemas *schemas;
     struct rollout_index *rollouts;
     struct links *links;
-    int64_t tidied_ms, tidied; /* time and revision of the last scan for old drafts */
-    int64_t schedule_ms;       /* earliest time of the next scan for due drafts */
+    /* Time and store revision of the last scan for drafts that are past their retention. */
+    int64_t tidied_ms, tidied;
+    int64_t schedule_ms; /* Earliest time of the next scan for scheduled drafts that are due. */
 };
 
 /* ---- as_author.c ---- */
@@ -70,7 +77,8 @@ struct asker {
     struct span author;
 };
 
-/* Both functions set the request's author and check its permissions. context is a struct asker. */
+/* Both functions set the request's author and check that user's permissions for the request.
+ * context is a struct asker; authorize_as_author takes the user from it. */
 enum err authorize_as_author(void *context, struct request *r);
 enum err authorize_as_user(void *context, struct span user, struct request *r);
 

@@ -1,4 +1,5 @@
-/* Throttles large changes: while other clients are being served, they pause between steps.
+/* Throttles bulk writes such as imports and rollbacks: while other clients are being served, they
+ * pause between steps.
  *
  * A request that arrives during a step has to wait until the step ends. Steps must therefore be
  * short, and rare enough that most requests never wait. */
@@ -6,8 +7,8 @@
 
 enum { BUSY_MS = 250 }; /* after another client's request, more are expected for this long */
 
-/* In a cluster this always yields, because the leader cannot see the clients of other members,
- * which also apply each step. */
+/* In a cluster of several members this is always true, because the leader cannot see the clients of
+ * the other members, and those members also have to apply each step of the bulk write. */
 bool pace_should_yield(struct node *n)
 {
     struct pace *p = &n->state.config->pace;

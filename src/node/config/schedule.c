@@ -8,11 +8,14 @@
 #include "node/config/config_int.h"
 
 enum {
-    DUE_MAX = 16,             /* drafts proposed at once */
-    DUE_RETRY_MS = 2000,      /* by then, the proposals have been applied or lost */
-    OLD_MAX = 64,             /* old drafts removed at once */
-    OLD_SCAN_MS = 2000,       /* interval between scans for old drafts */
-    OLD_IDLE_SCAN_MS = 60000, /* the same interval if nothing was written meanwhile */
+    DUE_MAX = 16, /* drafts proposed at once */
+    /* Delay before due drafts are proposed again; by then the earlier proposals have been applied
+     * or lost. */
+    DUE_RETRY_MS = 2000,
+    OLD_MAX = 64,       /* old drafts removed at once */
+    OLD_SCAN_MS = 2000, /* interval between scans for old drafts */
+    /* Interval between scans for old drafts if the store has not changed since the last scan. */
+    OLD_IDLE_SCAN_MS = 60000,
 };
 
 /* Builds and authorizes the publishing request in r. Returns NULL on success, or the reason for
