@@ -1,4 +1,4 @@
-/* The resources that the APIs of service discovery authorize (see access.h). */
+/* Builds the key ranges on which the service discovery APIs check permissions (see access.h). */
 #include "node/discovery/access.h"
 #include "node/host/host.h"
 
@@ -6,7 +6,7 @@ struct call_resource discovery_service(enum call_verb verb, struct span ns, stru
                                        struct arena *arena)
 {
     struct span key = catalog_key(CATALOG_SERVICES, ns, service, SPAN_NONE, SPAN_NONE, arena);
-    key.len--; /* Drops the slash that follows the empty agent. */
+    key.len--; /* Drops the slash after the key's empty host component. */
     return call_prefix(verb, key, arena);
 }
 

@@ -1,4 +1,4 @@
-/* access: the resources that the APIs of service discovery authorize. */
+/* access: builds the key ranges on which the service discovery APIs check permissions. */
 #pragma once
 #include "core/catalog/catalog.h"
 #include "node/call/pipeline.h"
@@ -7,14 +7,17 @@
  * keys. */
 struct call_resource discovery_service(enum call_verb verb, struct span ns, struct span service,
                                        struct arena *arena);
-/* The permission to write one instance. ns and service are not escaped yet. */
+/* Returns the resource that a caller must be allowed to write in order to change one instance. ns
+ * and service are passed unescaped. */
 struct call_resource discovery_instance(struct span ns, struct span service, struct span agent,
                                         struct span id, struct arena *arena);
-/* What a lookup needs: to read the service if it names one, else to be a user. Lists are filtered
- * with discovery_authorize_read. ns and service are not escaped yet. */
+/* Returns the resource that a lookup needs: read access to the service if one is named, and
+ * otherwise just an authenticated user. Lists are filtered with discovery_authorize_read. ns and
+ * service are passed unescaped. */
 struct call_resource discovery_lookup(struct span ns, struct span service, struct arena *arena);
 bool discovery_authorize_read(const struct call_request *request, struct span ns,
                               struct span service);
-/* A write to the registry is proposed at once, so that it commits even if this member can only
- * send. With authentication it catches up first, since its proposal needs a read index anyway. */
+/* Returns the consistency level for a registry write. Normally the write is proposed without a read
+ * index, so that it commits even if this member can send but not receive. With authentication
+ * enabled it waits for a read index first, since its proposal needs one anyway. */
 enum call_parse_consistency discovery_write_consistency(const struct node *n);

@@ -242,7 +242,8 @@ static void wait_for_catalog(struct consul_query *q)
 static void look_at_catalog(struct consul_query *q)
 {
     const struct catalog *c = consul_catalog(q);
-    if (c && q->unready_ms) { /* that wait does not count as the client's wait time */
+    /* Time spent waiting for the catalog to be built does not count as the client's wait time. */
+    if (c && q->unready_ms) {
         q->unready_ms = 0;
         q->request.timed_out = false;
     }
@@ -283,7 +284,8 @@ static void gone(struct call_request *request)
 
 static const struct call_ops query_ops = { .run = run, .committed = committed, .gone = gone };
 
-/* A blocking query of the catalog needs no barrier: it waits for a change in any case. */
+/* Maps Consul's consistency mode to the pipeline's. A blocking catalog query needs no read index,
+ * because it waits for a change anyway. */
 static enum call_parse_consistency consistency_of(const struct consul_call *c)
 {
     if (c->kind == CONSUL_LOCAL || c->consistency == CONSUL_STALE)
@@ -313,8 +315,9 @@ static void describe_lookup(struct consul_query *q)
     q->request.unmetered = servers || op == CONSUL_STATUS_LEADER || op == CONSUL_STATUS_PEERS;
 }
 
-/* discovery_write authorizes and counts the write to each instance. catalog/register writes the
- * node first, so its service is counted here. */
+/* Sets the rate limiting of a registration. discovery_write authorizes and rate-limits the write to
+ * each instance. catalog/register writes the node first, so the service's rate limit is applied
+ * here, before any write. */
 static void describe_registration(struct consul_query *q)
 {
     bool service = q->call.entry && q->call.entry->has_service;

@@ -2,8 +2,8 @@
 #include "base/check.h"
 #include "node/discovery/consul_int.h"
 
-/* Marks a "follower": an instance without its own address, which uses the node's address and is
- * updated when that changes. */
+/* Marks an instance that has no address of its own (called a "follower" here). It uses its Consul
+ * node's address and is updated when that changes. */
 #define FOLLOWS "node-address"
 
 enum stage { NODE, SERVICE, CHECKS, FOLLOWERS, DONE };
@@ -12,7 +12,7 @@ enum stage { NODE, SERVICE, CHECKS, FOLLOWERS, DONE };
 struct consul_registration {
     enum stage stage;
     size_t next;       /* index of the next check to write */
-    uint32_t follower; /* where the search for the next follower starts */
+    uint32_t follower; /* Where to resume the search for instances that use their node's address. */
     struct span agent;
     struct catalog_record record;
     struct catalog_check checks[CATALOG_CHECKS_MAX];
@@ -93,7 +93,7 @@ static bool put_node(struct call *call)
     struct catalog_address a;
     size_t n = checks_of(q, SPAN_NONE);
     q->entering->record = entry->facts;
-    /* The agent is already named by its address. */
+    /* If the node is identified by an IP address, its record need not repeat the address. */
     if (catalog_address_read(q->entering->agent, &a))
         q->entering->record.address = SPAN_NONE;
     keep_id(call, &q->entering->record);
@@ -162,7 +162,8 @@ static bool has_old_address(struct call *call, const struct catalog_instance *i,
     return r.n_more && span_is(r.more[0].name, FOLLOWS) && !span_equal(r.address, address);
 }
 
-/* The search continues after the last follower and wraps around, since the list may change. */
+/* Updates the next instance that still has its node's old address. The search resumes where it
+ * stopped and wraps around, since the list may change. */
 static bool put_follower(struct call *call)
 {
     const struct catalog_agent *a = agent_of(call);

@@ -3,7 +3,8 @@
 #include "base/check.h"
 #include "node/discovery/consul_int.h"
 
-/* The spare slots hold events that are no longer listed. Concurrent writers pick different ones. */
+/* Each event name has a ring of SLOTS keys, of which the newest LISTED_MAX are listed. The spare
+ * keys let concurrent writers pick different slots. */
 enum { LISTED_MAX = 256, SLOTS = LISTED_MAX + 64 };
 
 /* Returns "confman/event/NAME/", or the prefix of all events if name is empty. */
@@ -38,7 +39,7 @@ void consul_events_describe(struct consul_query *q)
     q->request.writes = fires;
     if (fires)
         q->resource = call_key(CALL_PUT, event_prefix(q, q->call.name));
-    else /* The list of all names is filtered for any user. */
+    else /* Any user may list all events; the result is filtered by permission. */
         q->resource = call_prefix(q->call.event.len ? CALL_READ : CALL_USER,
                                   event_prefix(q, q->call.event), &q->owner->arena);
 }
@@ -53,7 +54,7 @@ static void on_fired(struct consul_query *q, const struct reply *reply)
     consul_respond(q->owner, &a);
 }
 
-/* A random slot that holds none of the listed events. */
+/* Returns the key of a random slot that holds none of the listed events. */
 static struct span free_slot(struct consul_query *q, struct span root,
                              const struct kv_range_result *listed)
 {

@@ -9,13 +9,15 @@
 #include "node/call/pipeline.h"
 
 enum {
-    CONSUL_CATCH_UP_MS = 250, /* A query waits this long for an index that is ahead of ours. */
+    /* How long a blocking query waits if the client's index is ahead of this member's. */
+    CONSUL_CATCH_UP_MS = 250,
     CONSUL_UNREADY_MS = 7000, /* how long a read waits for the catalog after a start */
     CONSUL_UNREADY_STEP_MS = 20,
     CONSUL_WAKE_US = 2000, /* time budget per loop iteration for waking queries */
 };
 
-#define CONSUL_EVENTS "confman/event/" /* keys NAME/SLOT, values from consul_event */
+/* Key prefix of user events. Keys continue with NAME/SLOT; consul_event encodes the values. */
+#define CONSUL_EVENTS "confman/event/"
 
 struct consul_topic;
 
@@ -25,14 +27,16 @@ struct consul_query {
     struct call *owner;
     struct span agent; /* the caller's host */
     struct call_request request;
-    struct call_resource resource; /* Of requests that have only one. */
-    struct consul_topic *topic;    /* NULL unless the query is blocked on a topic */
+    /* The resource to authorize, for requests that access only one. */
+    struct call_resource resource;
+    struct consul_topic *topic; /* NULL unless the query is blocked on a topic */
     struct consul_query *next, *prev;
     int unready_ms; /* time spent waiting for the catalog to be built */
     bool zips;      /* the client accepts gzip */
     struct consul_registration *entering;
     /* Used by key, session and event requests. */
-    size_t earlier_bytes; /* Results of earlier attempts, which the call's arena still holds. */
+    /* Bytes of the results of earlier attempts, which the call's arena still holds. */
+    size_t earlier_bytes;
     void (*step)(struct consul_query *q,
                  const struct reply *reply); /* Called with the reply to the query's proposal. */
     struct coordinate_plan plan;
@@ -73,22 +77,23 @@ struct consul_waits {
     uint32_t trees[CONSUL_TREE_MAX + 1];          /* number of topics for each prefix length */
     struct consul_deletion gone[CONSUL_GONE_MAX]; /* ring buffer */
     size_t gone_at;
-    int64_t gone_since; /* `gone` has every deletion after this revision */
+    int64_t gone_since; /* The ring buffer `gone` holds every deletion after this revision. */
 };
 
-/* Parks the query. It runs again when its answer may have changed, or when its time is over. */
-void consul_wait(struct consul_query *q, enum consul_topic_kind about, struct span ns,
+/* Suspends a blocking query. It runs again when its result may have changed, or after wait_ms. */
+void consul_wait(struct consul_query *q, enum consul_topic_kind kind, struct span ns,
                  struct span name, int64_t wait_ms);
 /* True if the key (CONSUL_OF_KEY), or any key with that prefix, was deleted after revision `since`.
  * Also true if that is no longer known. */
-bool consul_was_deleted(struct node *n, enum consul_topic_kind about, struct span key,
+bool consul_was_deleted(struct node *n, enum consul_topic_kind kind, struct span key,
                         int64_t since);
 void consul_stop_waiting(struct consul_query *q);
 void consul_waits_open(struct node *n, struct consul_waits *w);
 void consul_waits_close(struct node *n, struct consul_waits *w);
 void consul_changed(struct node *n, const struct machine_done *d);
-void consul_wake_affected(struct node *n,
-                          const struct catalog *c); /* wakes queries; c may be a mirror */
+/* Wakes the queries affected by the last change of `c`, which may be a copy of another region's
+ * catalog. */
+void consul_wake_affected(struct node *n, const struct catalog *c);
 /* Returns the catalog of the query's datacenter, or NULL if it is not ready. */
 const struct catalog *consul_catalog(const struct consul_query *q);
 /* Makes all blocked queries respond, a few in each loop iteration. */
@@ -129,7 +134,8 @@ struct consul_api {
 /* Encodes the part of the catalog that the caller may read. `body` must be open. */
 void consul_encode_catalog(struct consul_query *q, const struct catalog *c, struct buf *body,
                            struct http_answer *out);
-enum err consul_charge(void *query, size_t bytes) MUST_CHECK; /* see call_charge */
+/* Reserves memory for a response that has grown to `bytes`; see call_charge. */
+enum err consul_charge(void *query, size_t bytes) MUST_CHECK;
 void consul_respond(struct call *call, const struct http_answer *a);
 /* True if the result differs from what the client already has. */
 bool consul_result_changed(const struct consul_query *q, const struct catalog *c);
@@ -145,14 +151,16 @@ void consul_catalog_write(struct call *call); /* handles catalog/register and /d
 
 /* ---- keys and sessions ---- */
 
-void consul_keys_describe(struct consul_query *q); /* Fills in q->request. */
+/* Sets the resources and consistency in q->request. */
+void consul_keys_describe(struct consul_query *q);
 void consul_keys_run(struct consul_query *q);
 bool consul_keys_changed(const struct consul_query *q);
 
 /* Keeps the first `limit` keys that the caller may read. */
 void consul_filter_readable(struct consul_query *q, struct kv_range_result *found, size_t limit);
 struct span consul_uuid(struct arena *arena); /* returns a random UUID (RFC 9562, version 4) */
-/* Commits r as the node, since it also writes records of ours. step is called on success. */
+/* Commits r with the server's own permissions, since it also writes internal records. Calls `step`
+ * on success. */
 void consul_propose(struct consul_query *q, struct request *r,
                     void (*step)(struct consul_query *q, const struct reply *reply));
 

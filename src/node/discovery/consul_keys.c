@@ -80,7 +80,7 @@ static enum err read_range(const struct consul_query *q, struct kv_range_result 
     return e == ERR_OK && out->more ? ERR_ANSWER_TOO_LARGE : e;
 }
 
-/* Charges for the answer before it is built. */
+/* Reserves memory for the response before it is built. */
 static enum err charge_found(struct consul_query *q, const struct kv_range_result *found)
 {
     size_t bytes = 0;
@@ -134,7 +134,8 @@ static void respond_to_read(struct consul_query *q)
     struct call_resource all = q->resource;
     all.verb = CALL_READ;
     enum err allowed = call_authorize_item(&q->request, all);
-    /* A list has the keys that the caller may read. An anonymous caller may read none. */
+    /* A list is filtered to the keys that the caller may read. An anonymous caller may read
+     * none. */
     bool filtered = allowed != ERR_OK;
     enum err e = allowed == ERR_USER_EMPTY ? ERR_OK : read_range(q, &found);
     if (e == ERR_OK && filtered)

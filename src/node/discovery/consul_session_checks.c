@@ -11,9 +11,10 @@ enum {
 };
 
 struct session_check {
-    struct span agent, id; /* The bytes of both follow the struct. */
-    struct map leases;     /* The lease ID of each session, by the hash of its ID. */
-    enum { CHECK_IDLE, CHECK_DUE, CHECK_FAILED } state; /* The list that the check is on. */
+    struct span agent, id; /* Both strings are stored right after this struct. */
+    struct map leases;     /* Maps the hash of each session's ID to its lease ID. */
+    /* Whether the check is queued in `due` or `failed`. */
+    enum { CHECK_IDLE, CHECK_DUE, CHECK_FAILED } state;
 };
 
 static struct consul_session_checks *index_of(struct node *n)
@@ -145,7 +146,8 @@ static void set_checks_due(struct node *n, struct span agent, const struct kv_ve
         set_due(n, key_of(agent, r.checks[i].id));
 }
 
-/* A new record or health record affects the checks that the instance has now, and those it had. */
+/* When an instance's registration or health changes, schedules its current and previous checks for
+ * evaluation. */
 static void instance_changed(struct node *n, const struct kv_change *change)
 {
     struct arena *scratch = &index_of(n)->scratch;

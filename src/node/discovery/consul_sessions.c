@@ -1,5 +1,5 @@
-/* When a session ends, the leader writes the keys that it had locked once more, which wakes the
- * queries that wait for them. */
+/* When a Consul session ends, the leader rewrites the keys that the session had locked, which wakes
+ * the blocking queries on those keys. */
 #include "base/check.h"
 #include "node/discovery/consul_int.h"
 

@@ -8,7 +8,7 @@ struct consul_topic {
     uint64_t key;
     size_t tree; /* length of the watched prefix plus 1; 0 if it is not a prefix */
     struct consul_query *first, *last;
-    struct consul_query *at; /* the next query to check while the topic is due */
+    struct consul_query *at; /* the next query to check while waking this topic */
     struct consul_topic *next_due;
     bool due;
 };

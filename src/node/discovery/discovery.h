@@ -31,19 +31,20 @@ void discovery_resend_services(struct node *n, struct span ns, struct span servi
 
 /* ---- writing ---- */
 
-/* Writes to the registry. `done` is called once, either immediately or when the write is applied
- * here, but not if the call has ended by then. Its error is one from core/catalog's planning,
- * ERR_CONFLICT after five lost races, or a refusal of the write or of the caller. Whatever `ask`
- * points to must live as long as the call. */
+/* Writes to the service registry. `done` is called once, either immediately or when this member has
+ * applied the write, but not if the call has ended by then. It receives an error from catalog_plan,
+ * or the reason why the write or the caller was refused. Whatever `write` points to must live as
+ * long as the call. */
 typedef void discovery_done(struct call *call, enum err e);
-void discovery_write(struct call *call, const struct catalog_write *ask, discovery_done *done);
+void discovery_write(struct call *call, const struct catalog_write *write, discovery_done *done);
 
 /* Returns the IP address of the host that a caller acts for: the caller's own, this member's for a
  * local caller, or the one that a trusted proxy reports (--trusted-proxies). Allocated in the
  * call's arena. */
 struct span discovery_caller_host(struct call *call, const struct http_request *r);
 
-extern const struct part discovery_part, dns_part; /* dns_part must be listed second */
+/* dns_part must be listed after discovery_part. */
+extern const struct part discovery_part, dns_part;
 extern const struct part remote_catalogs_part, geo_part;
 extern const struct part services_part;  /* the REST API for services */
 extern const struct part partition_part; /* must directly follow discovery_part */

@@ -26,7 +26,8 @@ struct eureka_api;
 struct heartbeat_member {
     uint64_t id;
     int64_t seen_ms; /* when the member was last seen connected */
-    uint64_t asked;  /* the term in which its heartbeat ages were requested */
+    /* Raft term in which the leader last asked this member for its heartbeat ages. */
+    uint64_t asked;
     bool answered;
 };
 
@@ -36,14 +37,17 @@ struct heartbeats {
     int64_t clock_ms, looked_ms; /* a clock that skips stalls; see heartbeat_update_clock */
     int64_t began_ms;            /* no heartbeat from before this time is remembered */
     struct heartbeat_member members[RAFT_MEMBERS_MAX];
-    struct buf heard; /* heartbeats of this iteration, to send to other members */
-    /* A new leader's pending request for this member's heartbeat ages. */
-    uint64_t asker, question; /* asker is 0 if there is no request */
-    struct buf told;          /* catalog cursor: ages up to here were sent */
+    /* Heartbeats received in this loop iteration, to send to the other members. */
+    struct buf heard;
+    /* A new leader's pending request for the time since each heartbeat that this member has
+     * received. */
+    uint64_t asker, question; /* the leader's ID (0 if none asked), and the request ID */
+    /* Catalog cursor: the heartbeat ages of the instances before it have been sent. */
+    struct buf told;
     /* State while this member leads. */
     enum heartbeat_phase phase;
     uint64_t term;
-    int64_t since_ms; /* when the leader began to collect ages */
+    int64_t since_ms; /* when the leader began to collect heartbeat ages */
     int64_t known_ms; /* some member remembers every heartbeat since this time */
     struct loop_timer timer;
 };
@@ -75,10 +79,11 @@ enum { PROBES_MAX = 1000 }; /* concurrent probes */
 
 struct probe;
 struct tls_context;
-/* look: only whether its port takes connections. The outcome comes to probers_on_result, maybe at
- * once. Not when PROBES_MAX are under way. Returns false, with no outcome, while the first lookup
- * of the target's host name is running; a look needs no lookup. */
-bool probe_begin(struct node *n, const struct catalog_instance *i, size_t at, bool look);
+/* Starts the check at index `at` of an instance. With port_only, only tests whether the instance's
+ * port accepts connections. probers_on_result receives the outcome, possibly before this returns.
+ * Must not be called while PROBES_MAX probes are running. Returns false, with no outcome, while the
+ * first DNS lookup of the target's host name is running; port_only needs no lookup. */
+bool probe_begin(struct node *n, const struct catalog_instance *i, size_t at, bool port_only);
 void probe_end_all(struct node *n);
 void probe_close_tls(struct node *n);
 
@@ -91,9 +96,10 @@ struct contact { /* the leader's view of another member */
 
 struct probers {
     struct loop_timer timer;
-    struct buf found;    /* results of this iteration, to send to the leader */
-    int64_t taken;       /* revision of the last assignment fully adopted here */
-    struct buf taken_to; /* catalog cursor for adopting the next assignment */
+    struct buf found; /* results of this iteration, to send to the leader */
+    /* Revision of the last assignment of checks to members that this member has fully processed. */
+    int64_t taken;
+    struct buf taken_to; /* Catalog cursor for processing a new assignment of checks to members. */
     int64_t looked_ms;   /* when the leader last checked which members are alive */
     struct contact contacts[RAFT_MEMBERS_MAX];
 };
@@ -119,7 +125,9 @@ struct service_feeds {
 };
 void service_feeds_open(struct node *n);
 void service_feeds_close(struct node *n);
-void service_feeds_mark_changed(struct node *n, const struct catalog *c); /* c may be a mirror */
+/* Marks the subscriptions affected by the last change of `c`, which may be a copy of another
+ * region's catalog. */
+void service_feeds_mark_changed(struct node *n, const struct catalog *c);
 void service_feeds_changed(struct node *n);
 void service_feeds_installed(struct node *n);
 bool service_feeds_run(struct node *n);
@@ -145,13 +153,14 @@ struct discovery {
     struct catalog_guard *guard;
     /* Indexed by [any_protocol][skip_verify]; each is NULL until first needed. */
     struct tls_context *probe_tls[2][2];
-    struct networks probed; /* --probe-allow */
+    struct networks probed; /* networks that health checks may contact (--probe-allow) */
     struct catalog *catalog;
-    struct remote *remote; /* see regions.c; NULL if this is not a region */
+    /* Copies of the other regions' catalogs (regions.c); NULL if this cluster is not a region. */
+    struct remote *remote;
     struct geo_files *geo; /* NULL without --geo-map */
     struct consul_api *consul;
     struct eureka_api *eureka;
-    bool state;     /* true if the node has a state */
+    bool state;     /* false while a checkpoint replaces the store */
     bool lists_due; /* the hash of a service list may have changed */
     int64_t lists_again_ms;
     struct buf retired;      /* catalog cursor of housekeeping */

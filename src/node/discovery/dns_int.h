@@ -49,7 +49,7 @@ size_t dns_server_answer(struct dns_server *d, const uint8_t from[16], struct sp
 bool dns_server_allows(struct dns_server *d, const uint8_t address[16]);
 
 /* dns_stream.c */
-/* context is the struct dns_server. */
+/* Accepts TCP connections on a listening socket. `context` is the struct dns_server. */
 void dns_stream_accept(void *context, int listener, int events);
 void dns_stream_tick(struct dns_server *d);
 void dns_stream_close_all(struct dns_server *d);

@@ -80,8 +80,8 @@ static void write_cache_key(const struct eureka_query *q, struct buf *out)
     buf_span(out, q->request.user);
 }
 
-/* Returns the revision that identifies the cached list of all services. It is frozen until
- * until_ms. */
+/* Returns the revision that identifies the cached list of all services. It does not advance before
+ * until_ms, so a large list is not re-encoded too often. */
 static uint64_t list_revision(struct node *n, const struct catalog *c)
 {
     struct eureka_api *d = n->state.discovery->eureka;
@@ -149,8 +149,9 @@ static void run(struct call_request *request)
         read_list(q, c);
 }
 
-/* A write is authorized before its instance is looked up, so a refusal does not reveal whether it
- * exists. discovery_write counts it, and waits for the read index of a heartbeat. */
+/* Decodes and submits a Eureka request. A write is authorized before its instance is looked up, so
+ * a refusal does not reveal whether the instance exists. discovery_write applies the rate limits
+ * and, for a heartbeat, waits for the read index. */
 static void decode(struct call *call)
 {
     static const struct call_ops ops = { .run = run };
@@ -206,8 +207,8 @@ static void close(struct node *n)
     mem_free(&n->alloc, d, sizeof(*d));
 }
 
-/* Resets the cache and the marks when the state is replaced, since the age of its changes is
- * unknown. */
+/* Clears the response cache and the revision samples when a checkpoint replaces the state, since
+ * the age of its changes is unknown. */
 static void reset_cache(struct node *n)
 {
     struct eureka_api *d = n->state.discovery->eureka;

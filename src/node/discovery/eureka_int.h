@@ -6,9 +6,14 @@
 #include "node/call/pipeline.h"
 
 enum {
-    EUREKA_MARK_MS = 10 * 1000,  /* interval between marks, which date changes */
-    EUREKA_LONG_BYTES = 4 << 20, /* a list of all services above this size is frozen */
-    EUREKA_FREEZE_FACTOR = 20,   /* it stays frozen for this multiple of its encoding time */
+    /* Interval between samples of the store's revision, which tell how old a change is. */
+    EUREKA_MARK_MS = 10 * 1000,
+    /* A list of all services above this size is served from the cache for a while, even if it is
+     * stale. */
+    EUREKA_LONG_BYTES = 4 << 20,
+    /* A large list is served from the cache for this multiple of the time that it took to
+     * encode. */
+    EUREKA_FREEZE_FACTOR = 20,
     EUREKA_MARKS = EUREKA_DELTA_MS / EUREKA_MARK_MS + 1,
 };
 
@@ -17,8 +22,8 @@ struct eureka_api {
     /* Encoding thousands of instances is slow and delays Raft, so a large list stays frozen at
      * `revision` until until_ms. */
     int64_t revision, until_ms;
-    /* Samples of the store's revision, newest first. Changes before the last mark are not in a
-     * delta. */
+    /* Samples of the store's revision, newest first. Eureka's delta response omits the changes
+     * before the oldest sample. */
     struct {
         int64_t at_ms, revision;
     } marks[EUREKA_MARKS];
@@ -46,7 +51,8 @@ static inline struct eureka_query *eureka_of(const struct call *call)
 }
 
 void eureka_refuse(struct eureka_query *q, enum err e, const char *detail);
-/* Refuses with "not found", after a read barrier: it may just have been registered elsewhere. */
+/* Responds with "not found", but only after a read index, because the instance may just have been
+ * registered through another member. */
 void eureka_not_found(struct eureka_query *q);
 
 /* ---- eureka_write.c ---- */

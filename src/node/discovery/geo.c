@@ -9,7 +9,8 @@
 
 enum {
     GEO_FILE_BYTES_MAX = 512 << 20,
-    RELEARN_PAUSE_FACTOR = 50, /* compiling new measurements takes at most 1/50 of the time */
+    /* Limits recompiling the map for new measurements to 1/50 of the elapsed time. */
+    RELEARN_PAUSE_FACTOR = 50,
 };
 
 struct loaded {
@@ -21,12 +22,13 @@ struct geo_files {
     struct job job;
     struct node *node;
     struct worker *worker;
-    struct loaded slots[2], *now, *next; /* the thread owns `next` while busy */
-    uint64_t seen, tried;                /* file versions last seen and last loaded */
-    bool busy, learned;                  /* learned: new measurements since the last compile */
+    /* The loader thread owns `next` while a load is running. */
+    struct loaded slots[2], *now, *next;
+    uint64_t seen, tried; /* file versions last seen and last loaded */
+    bool busy, learned;   /* learned: new measurements since the last compile */
     int64_t began_ms, relearn_ms;
     struct geo_learner learner;
-    const char *file; /* the file that `why` refers to */
+    const char *file; /* the file that the last error message refers to */
     char why[GEO_WHY_MAX];
 };
 

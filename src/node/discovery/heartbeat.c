@@ -10,18 +10,20 @@
 #include "node/discovery/partition.h"
 
 enum {
-    HEARTBEAT_COLLECT_MS = 3000,        /* longest wait of a new leader for the members' ages */
+    /* How long a new leader waits for the members to report their heartbeat ages. */
+    HEARTBEAT_COLLECT_MS = 3000,
     HEARTBEAT_STALL_MS = 1000,          /* a longer gap between iterations means a process stall */
     HEARTBEAT_RETRY_MS = 1000,          /* delay before retrying an expiry that was not written */
-    HEARTBEAT_PROBE_MS = 2000,          /* a port probe has finished by then */
+    HEARTBEAT_PROBE_MS = 2000,          /* time allowed for a TCP probe of an instance's port */
     HEARTBEAT_HELD_MS = 10 * 60 * 1000, /* how long an open port can postpone expiry */
     HEARTBEAT_EXPIRE_US = 2000,         /* time budget per loop iteration for expiry */
-    HEARTBEAT_PAGE = 2000,              /* instances scanned for one page of ages */
+    HEARTBEAT_PAGE = 2000,              /* instances scanned per message of heartbeat ages */
     HEARTBEAT_QUEUE = 4 << 20,          /* maximum bytes queued for the requesting leader */
     HEARTBEAT_BYTES = 1 << 20,          /* frame size at which heartbeats are flushed early */
-    VIA_RECORD = 0,                     /* the last sign of life was the record's write */
+    VIA_RECORD = 0, /* The instance was last known to be alive when its record was written. */
     VIA_SELF = 1,
-    VIA_OTHERS = 2, /* plus the member's index in `members` */
+    /* VIA_OTHERS + i: the heartbeat came through the member at index i of heartbeats.members. */
+    VIA_OTHERS = 2,
 };
 
 /* ---- time ---- */
@@ -232,8 +234,8 @@ bool heartbeat_frame(struct node *n, uint64_t from, const struct peer_frame *f)
 
 /* ---- the leader: expiring checks ---- */
 
-/* True if the member that received the last heartbeat is reachable. Otherwise the client may merely
- * have lost its member. */
+/* True if the member that received the check's last heartbeat is reachable. If it is not, the
+ * client may be healthy and merely unable to reach that member. */
 static bool receiver_is_reachable(struct node *n, const struct catalog_ttl *t)
 {
     const struct heartbeats *h = &n->state.discovery->heartbeats;
@@ -270,9 +272,9 @@ static enum err propose_expiry(struct node *n, const struct catalog_ttl *t)
     return e == ERR_OK && txn.n_ops ? replica_propose_txn(n, &txn) : e;
 }
 
-/* True if the leader may expire the check without confirmation: its client has not just lost its
- * member, and few instances of its service are silent. A service's only instance is never a mass
- * failure. */
+/* True if the leader may expire the check without confirmation: the member that received its
+ * heartbeats is reachable, and few instances of its service are silent. The silence of a service's
+ * only instance never counts as a mass failure. */
 static bool may_expire_now(struct node *n, const struct catalog_ttl *t)
 {
     struct discovery *d = n->state.discovery;
@@ -322,7 +324,7 @@ static void handle_overdue(struct node *n, struct catalog_ttl *t)
         catalog_timer_cancel(d->catalog, t);
     } else if (held >= most || (!held && may_expire_now(n, t))) {
         n->metrics.heartbeats_missed += propose_expiry(n, t) == ERR_OK;
-        /* Retried unless the write has been applied by then. */
+        /* The expiry is proposed again unless it has been applied when this timer fires. */
         catalog_timer_postpone(d->catalog, t, now + HEARTBEAT_RETRY_MS);
     } else if (!i->port) {
         if (!held)

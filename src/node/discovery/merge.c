@@ -1,6 +1,6 @@
-/* Commits this member's provisional writes once it has a leader. A round takes a read index, asks
- * the members how old the competing versions are, and proposes one transaction for each instance.
- * Whatever fails stays for the next round. */
+/* Commits the registry writes that this member accepted without a quorum, once it has a leader
+ * again. Each round obtains a read index, asks the members how old the competing versions are, and
+ * proposes one transaction for each instance. Writes that fail are retried in the next round. */
 #include "node/discovery/partition.h"
 
 enum { MERGE_WAIT_MS = 3000 }; /* the longest wait for a member to reply or reconnect */
@@ -123,7 +123,7 @@ static void send_ages(struct node *n, uint64_t to, const struct peer_arrivals_as
 {
     struct peer_frame f = { .type = PEER_ARRIVALS };
     struct buf ages;
-    /* If behind, the requester retries. */
+    /* If this member has applied less than the requester, the requester asks again. */
     f.arrivals.behind = n->machine.applied_index < a->applied;
     buf_open(&ages, &n->alloc);
     provisional_ages_respond(partition_entries(n), a->versions, &ages);

@@ -5,8 +5,9 @@
 enum {
     COPY_BYTES = 128 << 10, /* entry bytes in one frame */
     QUEUE_BYTES = 1 << 20,  /* nothing more is sent to a member with this backlog */
-    HALF_LIFE_S = 10,       /* half-life of the good and bad counters, in seconds */
-    PORT_PROBES_MAX = 200,  /* port probes started per tick */
+    /* Half-life, in seconds, of the counts of healthy and unhealthy signals from instances. */
+    HALF_LIFE_S = 10,
+    PORT_PROBES_MAX = 200, /* port probes started per tick */
 };
 
 static struct partition *state(const struct node *n)
@@ -186,8 +187,9 @@ bool partition_on_probe_result(struct node *n, const struct catalog_instance *i,
     return true;
 }
 
-/* A missed heartbeat proves nothing here, since the client may use another member. A closed port
- * does, so this probes the ports of overdue instances. */
+/* Probes the ports of instances whose heartbeat is overdue. Without a quorum, a missed heartbeat
+ * proves nothing, since the client may be using another member; a closed port does prove a
+ * failure. */
 static void probe_overdue(struct node *n)
 {
     struct discovery *d = n->state.discovery;

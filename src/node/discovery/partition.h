@@ -1,6 +1,6 @@
-/* partition: the registry while this member has no quorum. core/catalog/provisional.h has the
- * logic; partition.c runs the timers and replicates entries, journal.c stores them, and merge.c
- * commits them. */
+/* partition: keeps the service registry writable while this member has no quorum, by accepting
+ * provisional writes. core/catalog/provisional.h has the logic; partition.c runs the timers and
+ * replicates entries, journal.c stores them, and merge.c commits them. */
 #pragma once
 #include "core/catalog/provisional.h"
 #include "node/discovery/discovery_int.h"
@@ -8,7 +8,8 @@
 enum {
     PARTITION_WAIT_MS = 1000, /* wait for a quorum before a write becomes provisional */
     PARTITION_TICK_MS = 200,
-    PARTITION_REPLY_MS = 1000, /* ages that took longer to arrive are requested again */
+    /* A peer's reply that takes longer than this is ignored and requested again. */
+    PARTITION_REPLY_MS = 1000,
 };
 
 /* ---- journal.c ---- */
@@ -24,8 +25,9 @@ struct registry_journal {
     struct node *node;
     struct worker *worker; /* NULL until something is written */
     struct journal_wait *waits;
-    uint64_t newest, merges; /* the file, or the running job, reflects these provisional_stats */
-    uint64_t size;           /* file size; 0 makes the next job replace the file */
+    /* The provisional_stats counters that the file reflects once the running job has finished. */
+    uint64_t newest, merges;
+    uint64_t size; /* file size; 0 makes the next job replace the file */
     struct buf batch;
     bool busy, failed, ended;
     enum err err;
@@ -46,8 +48,8 @@ struct merging {
     struct node *node;
     enum { MERGE_IDLE, MERGE_AWAITS_INDEX, MERGE_AWAITS_AGES } phase;
     struct buf question;
-    int64_t since_ms; /* when the request for ages started */
-    uint64_t applied; /* the applied index that the request refers to */
+    int64_t since_ms; /* when this member asked its peers how old the competing writes are */
+    uint64_t applied; /* this member's applied index when it asked its peers */
     size_t proposals; /* proposals in flight */
 };
 
@@ -59,7 +61,8 @@ bool merge_frame(struct node *n, uint64_t from, const struct peer_frame *f);
 struct partition_peer {
     uint64_t id;
     uint64_t process, copied; /* the peer's process ID, and the last entry copied from it */
-    int64_t answered_ms;      /* send time of the last age request that the peer answered */
+    /* When this member sent the last request for the ages of writes that the peer has answered. */
+    int64_t answered_ms;
 };
 
 struct partition {
@@ -68,7 +71,8 @@ struct partition {
     struct merging merging;
     struct partition_peer peers[RAFT_MEMBERS_MAX]; /* in the order of the cluster's members */
     struct loop_timer timer;
-    struct buf ages;      /* ages known only here, to send to the other members */
+    /* Ages of registry writes that only this member knows, to send to the other members. */
+    struct buf ages;
     uint64_t process;     /* random ID; entry numbers are valid within one process */
     int64_t no_leader_ms; /* when this member last had no leader */
     uint64_t good, bad;   /* recent healthy and unhealthy signals from instances */
@@ -88,8 +92,11 @@ bool partition_is_empty(const struct node *n);
 struct partition_peer *partition_peer(struct node *n, uint64_t id);
 void partition_send(struct node *n, uint64_t id, const struct peer_frame *f);
 void partition_broadcast(struct node *n, const struct peer_frame *f);
+/* Records when a registry write that succeeded with a quorum was accepted, so that a merge can
+ * order it against provisional writes. `unchanged` is true if the write changed nothing; its age is
+ * then sent to the other members. */
 void partition_confirm(struct node *n, enum catalog_op op, const struct catalog_key_parts *at,
-                       int64_t accepted_ms, bool repeat);
+                       int64_t accepted_ms, bool unchanged);
 void partition_on_heartbeat(struct node *n, const struct catalog_instance *i);
 /* Handles a probe's result. Returns true if it must not be sent to the leader; `i` may then be
  * invalid. */

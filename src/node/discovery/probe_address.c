@@ -68,7 +68,8 @@ static const char *check_probe_allow(struct probe *p, struct catalog_address *ou
     return networks_contain(networks, bytes) ? NULL : "probe-allow does not name this address";
 }
 
-/* The address of a client-named node is untrusted, so it must not be a special address. */
+/* A node that a client registered by name has an untrusted address, which must not be loopback,
+ * link-local or otherwise special. */
 static bool is_safe_address(const struct catalog_instance *i, const struct catalog_address *a)
 {
     return a->host != CATALOG_HOST_NAME && !(i->agent->named && probe_is_special(a));

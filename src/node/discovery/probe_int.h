@@ -24,8 +24,10 @@ struct probe {
     bool resolving;              /* the first lookup of the target's host name is running */
 };
 
-/* Reports the result and frees the probe. `says` is the error or the response text. */
-void probe_finish(struct probe *p, enum catalog_status status, bool silent, struct span says);
+/* Reports the result and frees the probe. `output` is the error or the response text. `no_response`
+ * is true if the target did not respond at all. */
+void probe_finish(struct probe *p, enum catalog_status status, bool no_response,
+                  struct span output);
 
 /* Sets p->address to the address to probe. Returns NULL, or the reason why the target is not
  * allowed. */
@@ -33,11 +35,12 @@ const char *probe_resolve_target(struct probe *p, const struct catalog_instance 
 /* True for loopback, link-local, multicast and unspecified addresses, and for IPv6 addresses that
  * embed an IPv4 address. */
 bool probe_is_special(const struct catalog_address *a);
-/* Resolves a check's host to one of the instance's own addresses. `home` is the address of the host
- * that registered it, and `told` the address in the registration. Returns false if `host` is
- * neither. */
-bool probe_own_address(const struct catalog_address *home, const struct catalog_address *told,
-                       struct span told_text, struct span host, struct catalog_address *out);
+/* Resolves a check's host to one of the instance's own addresses. `agent` is the address of the
+ * host that registered the instance, and `registered` is the address given in the registration.
+ * Returns false if `host` is neither. */
+bool probe_own_address(const struct catalog_address *agent,
+                       const struct catalog_address *registered, struct span registered_text,
+                       struct span host, struct catalog_address *out);
 
 /* Starts the check's script. Returns NULL, or the reason why it cannot run. */
 const char *script_begin(struct probe *p, const struct catalog_instance *i);

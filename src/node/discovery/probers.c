@@ -10,13 +10,17 @@
 enum {
     PROBERS_US = 2000,         /* time budget per loop iteration */
     PROBERS_LIVENESS_MS = 250, /* interval between checks of which members are alive */
-    PROBERS_SILENT_MS = 1750,  /* with that interval, a dead member is dropped after 2 s */
+    /* A member silent for this long loses its checks; with the polling interval, that takes at most
+     * 2 s. */
+    PROBERS_SILENT_MS = 1750,
     PROBERS_STEADY_MS = 10000, /* unbroken contact needed before a member probes again */
     PROBERS_BYTES = 1 << 20,   /* frame size at which results are flushed early */
     PROBERS_ADOPT_STEP = 2000, /* instances scanned per step when checks are reassigned */
-    PROBERS_HIDDEN_MS = 60000, /* probe interval of a hidden instance */
-    PROBERS_RETRY_MS = 1000,   /* too many are under way, or a name is being looked up */
-    PROBERS_MOVES_MAX = 100,   /* instances moved at once when a host's address changes */
+    /* Probe interval of an instance that is hidden because it has been critical for too long. */
+    PROBERS_HIDDEN_MS = 60000,
+    /* Retry delay when too many probes are running or a DNS lookup is pending. */
+    PROBERS_RETRY_MS = 1000,
+    PROBERS_MOVES_MAX = 100, /* instances moved at once when a host's address changes */
 };
 
 /* Until all members support sharing the checks, the leader runs all of them. */

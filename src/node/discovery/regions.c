@@ -9,7 +9,7 @@
 enum {
     STEP_US = 2000, /* time budget per step of loading or publishing */
     UNSETTLED_MS = 120000,
-    WRITES_MAX = 1000, /* maximum pieces published per second */
+    WRITES_MAX = 1000, /* maximum catalog records published per second */
     /* Round trips are rounded to this, so jitter rarely reorders regions. */
     DISTANCE_STEP_US = 10000,
 };
@@ -24,7 +24,7 @@ struct mirror {
     struct catalog_mirror of;
 };
 
-/* A service whose published pieces may be out of date. */
+/* A service whose records published for other regions may be out of date. */
 struct stale {
     struct tree_node node;
     struct span ns, service;
@@ -37,11 +37,11 @@ struct remote {
     struct catalog_region items[REGIONS_MAX];
     struct catalog_regions view; /* view.n is also the number of mirrors */
     char self[REGION_NAME_MAX + 1];
-    struct buf loading;  /* key of the next piece to load; empty when done */
+    struct buf loading;  /* Key of the next published catalog record to load; empty when done. */
     struct buf scanning; /* next key for a new leader to scan; empty when done */
     struct tree stale;   /* services to publish in the next second */
     struct tree due;     /* services to publish in this second */
-    size_t writes;       /* pieces published in this second */
+    size_t writes;       /* catalog records published in this second */
     bool leads;
     struct standing standing;
     int64_t settled_ms;
@@ -83,8 +83,8 @@ static void free_stale(struct tree_node *node, void *alloc)
     mem_free(alloc, s, sizeof(*s) + s->ns.len + s->service.len);
 }
 
-/* The service stays stale until a later pass finds nothing to write, so lost writes are
- * repeated. */
+/* Publishes one service to the other regions. The service stays marked as stale until a later pass
+ * finds nothing to write, so lost writes are repeated. */
 static void publish_one(struct remote *r)
 {
     struct node *n = r->node;

@@ -1,25 +1,28 @@
-/* Writes to the registry. A write is planned from this member's state and proposed with conditions
- * that fail if that state was stale. A write that finds no quorum in time becomes provisional
+/* Writes to the service registry. A transaction is built from this member's state, with compares
+ * that fail if that state was stale. A write that finds no quorum in time is accepted provisionally
  * (partition.h). */
 #include "node/discovery/access.h"
 #include "node/discovery/partition.h"
 
-/* In the call's arena. */
+/* The state of one registry write. Allocated in the call's arena. */
 struct registry_work {
     struct call *call;
-    struct call_request commit, provisional; /* The second takes over from the first. */
-    struct call_request *request;            /* Which of them runs. */
+    /* The `provisional` request replaces `commit` if no quorum is found. */
+    struct call_request commit, provisional;
+    /* Points to whichever of `commit` and `provisional` is running. */
+    struct call_request *request;
     struct call_resource instance;
     struct catalog_write ask;
-    struct catalog_key_parts place; /* of the last plan */
+    struct catalog_key_parts place; /* the instance's key, as of the last attempt */
     discovery_done *done;
     struct loop_timer timer;
     struct journal_wait stored;
     int64_t began_ms, accepted_ms, stamp;
 };
 
-/* The key only selects the rate limits, because an unknown instance has no service to authorize.
- * A write is authorized by what it changes, and by authorize_instance if it changes nothing. */
+/* Sets the request's resource. Its key only selects the rate limits, because an unknown instance
+ * has no service to check permissions on. A write is authorized on the keys that it changes, or by
+ * authorize_instance if it changes nothing. */
 static enum err describe(struct call_request *request)
 {
     struct registry_work *w = request->context;
@@ -107,7 +110,8 @@ static void add_to_journal(struct registry_work *w)
         stored(&w->stored, e);
 }
 
-/* The checks that the write would meet in the log. */
+/* Applies to a provisional write the checks that it would undergo if it were committed through
+ * Raft. */
 static enum err check_provisional(struct registry_work *w, const struct txn *t)
 {
     struct node *n = w->call->node;
@@ -163,7 +167,8 @@ static void submit(struct registry_work *w, struct call_request *request,
     call_submit(w->call, request);
 }
 
-/* A proposal that is under way may still be committed; the merge then finds nothing to do. */
+/* Falls back to a provisional write. The original proposal may still be committed; merging the
+ * provisional write then changes nothing. */
 static void accept_provisionally(void *context)
 {
     static const struct call_ops ops = { .describe = describe,
@@ -181,7 +186,8 @@ static bool may_be_provisional(const struct registry_work *w)
     return !w->ask.strict && partition_possible(w->call->node);
 }
 
-/* A write must never overtake the provisional writes of its instance. */
+/* True if the write must be provisional: there is no quorum, or its instance has earlier
+ * provisional writes, which it must not overtake. */
 static bool must_be_provisional(const struct registry_work *w)
 {
     struct node *n = w->call->node;
@@ -231,8 +237,9 @@ static void commit(struct registry_work *w, const struct txn *t)
     call_commit(&w->commit, &r);
 }
 
-/* A heartbeat counts at once, but another member may have changed the status that it repeats. Most
- * heartbeats repeat "passing", and a leader that is up to date spares them the read index. */
+/* True if a heartbeat can be handled on the current state. Otherwise records it at once and waits
+ * for a read index, because another member may have changed the check's status. Most heartbeats
+ * repeat "passing", and an up-to-date leader handles those without a read index. */
 static bool heartbeat_is_current(struct registry_work *w)
 {
     struct node *n = w->call->node;
@@ -260,7 +267,8 @@ static void run(struct call_request *request)
         commit(w, &t);
         return;
     }
-    /* No compare guards an answer that writes nothing. */
+    /* Without a transaction, no compare detects a stale state, so the response needs a read
+     * index. */
     if (!heartbeat &&
         !call_read_barrier(request, may_be_provisional(w) ? CALL_AVAILABLE : CALL_STRICT))
         return;

@@ -15,7 +15,8 @@ enum { FEED_BUDGET_US = 4000 };
 struct push_feed {
     struct feed *of;
     struct push_stream *stream;
-    /* next, prev: within the feed; sibling: within the stream. */
+    /* next and prev link the subscribers of one service; sibling links the subscriptions of one
+     * client stream. */
     struct push_feed *next, *prev, *sibling;
     int64_t id;
     bool behind;
@@ -26,7 +27,8 @@ struct feed {
     uint64_t hash;
     struct span ns, service; /* escaped as in keys */
     struct service_topic topic;
-    struct arena names, memory; /* `memory` holds the data of `told` */
+    /* `memory` holds the copy of the service that was last sent to subscribers. */
+    struct arena names, memory;
     struct service_told told;
     struct push_feed *first;
     size_t n;

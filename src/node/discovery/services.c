@@ -5,7 +5,7 @@
 #include "node/discovery/access.h"
 #include "node/discovery/partition.h"
 
-/* In the call's arena. */
+/* The state of one REST request for services. Allocated in the call's arena. */
 struct services_request {
     struct call_request request;
     struct call_resource resource;
@@ -32,8 +32,8 @@ static size_t host_bytes(const struct catalog_list *list)
     return bytes;
 }
 
-/* An explanation repeats the checks of a host for each of its instances, so it can be far larger
- * than what is stored. That part is charged before it is built. */
+/* Reserves memory for an "explain" response before it is built. That response repeats a host's
+ * checks for each of its instances, so it can be far larger than the stored data. */
 static enum err charge_explanation(struct call *call, const struct catalog *c)
 {
     const struct service_ask *a = call->rest->service;
@@ -135,8 +135,8 @@ static struct span heartbeat_of(struct call *call)
     return id;
 }
 
-/* True if a registration may drop the checks that it does not name. It may not during maintenance,
- * which that would end. */
+/* True if a registration may drop the checks that it does not name. That is not allowed in
+ * maintenance mode, because it would end the maintenance. */
 static bool may_replace_checks(struct call *call)
 {
     const struct service_ask *s = call->rest->service;
@@ -188,8 +188,9 @@ static const char *complete_registration(struct call *call, struct service_ask *
     return why ? why : checks_fault(call->node, &s->record);
 }
 
-/* A write is authorized before its instance is looked up, so a refusal does not reveal whether it
- * exists. discovery_write counts it, and waits for the read index of a heartbeat. */
+/* Handles a REST request for services. A write is authorized before its instance is looked up, so a
+ * refusal does not reveal whether the instance exists. discovery_write applies the rate limits and,
+ * for a heartbeat, waits for the read index. */
 static void handle_request(struct call *call)
 {
     struct service_ask *s = call->rest->service;
@@ -221,8 +222,9 @@ enum { SERVICES_COUNT_STEP = 50000 }; /* instances per second, which takes about
 static void count_one(void *context, const struct catalog_instance *i)
 {
     struct service_counts *c = context;
+    /* Skips entries that describe a cluster member or a host rather than a service instance. */
     if (!i->record || !i->service)
-        return; /* a cluster member, or the agent's own record */
+        return;
     if (i->hidden)
         c->hidden++;
     else
