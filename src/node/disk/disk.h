@@ -1,11 +1,11 @@
 /* disk: a node's data directory: its identity, the log segments and the checkpoints.
  *
  * Threading: call storage_open and storage_recover before the threads start. Call storage_append
- * and storage_trim on the disk thread. Call storage_create_spare, storage_checkpoint_*,
- * storage_stage_* and the functions that open a source or a load on the writer thread. The two
- * threads use different files and different fields. The writer creates a spare segment, and the
- * node passes its number to the disk thread. Installing a checkpoint affects both sides, so it is a
- * sequence of steps, each on the thread that owns what it changes.
+ * and storage_trim on the disk thread. Call storage_create_spare and the functions that write,
+ * receive or open a checkpoint on the writer thread. The two threads use different files and
+ * different fields. The writer creates a spare segment, and the node passes its number to the disk
+ * thread. Installing a checkpoint affects both sides, so it is a sequence of steps, each on the
+ * thread that owns what it changes.
  *
  * A failed sync is never retried: a caller that gets ERR_IO must end the process. */
 #pragma once
@@ -74,31 +74,32 @@ struct storage_reader {
 enum err storage_recover(struct storage *s, const struct storage_reader *reader,
                          char *why) MUST_CHECK;
 
-/* Appends records as one batch, which is durable on return. last is the index of the newest entry
- * after the append. spare is the number of a spare segment that may be used, or 0; *used reports
- * whether it was. ERR_DISK_FULL means that there is no space for another segment; nothing was
- * written, and the call may be retried. */
-enum err storage_append(struct storage *s, struct span records, uint64_t last, uint64_t spare,
-                        bool *used) MUST_CHECK;
+/* Appends records as one batch, which is durable on return. `last_index` is the index of the newest
+ * entry after the append. `spare_number` names a preallocated segment that may be used, or is 0;
+ * *spare_was_used reports whether it was. ERR_DISK_FULL means that there is no space for another
+ * segment; nothing was written, and the call may be retried. */
+enum err storage_append(struct storage *s, struct span records, uint64_t last_index,
+                        uint64_t spare_number, bool *spare_was_used) MUST_CHECK;
 
 /* Creates a zero-filled spare segment. Numbers start at 1 and must not be reused. May return
  * ERR_DISK_FULL. */
 enum err storage_create_spare(struct storage *s, uint64_t number) MUST_CHECK;
-/* Returns the number of a spare left by an earlier process, or 0. storage_open removes all but
- * one. */
+/* Returns the number of a preallocated log segment left by an earlier process, or 0. storage_open
+ * removes all but one. */
 uint64_t storage_spare_found(const struct storage *s);
 
-/* To write a checkpoint of the state at index, call begin, then piece repeatedly, then commit or
- * cancel. commit removes old checkpoints and sets *log_from to the first log index that is still
+/* To write a checkpoint of the state at index, call storage_checkpoint_begin, then
+ * storage_checkpoint_piece repeatedly, then storage_checkpoint_commit or storage_checkpoint_cancel.
+ * The commit removes old checkpoints and sets *log_from to the first log index that is still
  * needed. */
 enum err storage_checkpoint_begin(struct storage *s, uint64_t index, uint64_t term) MUST_CHECK;
 enum err storage_checkpoint_piece(struct storage *s, struct span piece) MUST_CHECK;
 enum err storage_checkpoint_commit(struct storage *s, uint64_t *log_from) MUST_CHECK;
 void storage_checkpoint_cancel(struct storage *s);
 
-/* Begins a checkpoint in memory, for when the state is needed and the disk is full. Continue with
- * piece and commit. storage_source_open and storage_load_newest use it until it is dropped or a
- * newer checkpoint is committed; files that they have opened stay readable. */
+/* Begins a checkpoint in memory, for when the state is needed and the disk is full. Continue as
+ * after storage_checkpoint_begin. storage_source_open and storage_load_newest use it until it is
+ * dropped or a newer checkpoint is committed; files that they have opened stay readable. */
 enum err storage_memory_checkpoint_begin(struct storage *s, uint64_t index,
                                          uint64_t term) MUST_CHECK;
 void storage_memory_checkpoint_drop(struct storage *s);
@@ -116,8 +117,8 @@ struct storage_load {
     char path[STORAGE_PATH_MAX];
 };
 
-/* Opens any checkpoint file. why is as for storage_open. After an error (ERR_NOT_FOUND, ERR_FORMAT,
- * ERR_CORRUPT, ERR_IO) there is nothing to close. */
+/* Opens the checkpoint file at path. On failure (ERR_NOT_FOUND, ERR_FORMAT, ERR_CORRUPT, ERR_IO),
+ * `why` (STORAGE_WHY_MAX bytes) gets a message and there is nothing to close. */
 enum err storage_load_open(struct storage_load *l, const char *path, char *why) MUST_CHECK;
 /* Opens the newest checkpoint. Returns ERR_NOT_FOUND if there is none, and ERR_FOREIGN if it
  * belongs to another cluster or member. */
@@ -176,7 +177,7 @@ void storage_stage_drop(struct storage *s);
  * last one has returned, nothing may be appended or staged and no checkpoint may be written. */
 struct storage_install_step {
     enum err (*run)(struct storage *s, const struct storage_offer *o);
-    bool on_disk_thread; /* otherwise on the writer thread */
+    bool on_disk_thread; /* false if the step runs on the checkpoint writer thread */
 };
 enum { STORAGE_INSTALL_STEPS = 4 };
 extern const struct storage_install_step storage_install_steps[STORAGE_INSTALL_STEPS];
@@ -202,20 +203,20 @@ uint64_t storage_free_bytes(const struct storage *s); /* free disk space; safe o
 struct place {
     char dir[STORAGE_PATH_MAX];
     char part[STORAGE_PATH_MAX]; /* the temporary directory to build in */
-    bool inside;                 /* dir exists, and part is inside it */
+    bool inside;                 /* the target exists, so the temporary directory is inside it */
 };
 
 /* Checks that a data directory can be created at dir: it must not exist, or contain only lost+found
- * and the leftovers of a restore. Changes nothing on disk. why is as for storage_open. Errors:
- * ERR_BAD_REQUEST, ERR_IO. */
+ * and the leftovers of a restore. Changes nothing on disk. On failure (ERR_BAD_REQUEST, ERR_IO),
+ * `why` (STORAGE_WHY_MAX bytes) gets a message. */
 enum err restore_dir_check(struct place *p, const char *dir, char *why) MUST_CHECK;
 /* Removes the leftovers of an earlier restore. Returns ERR_LOCKED if another restore is running
  * there. */
 enum err restore_dir_clear(const struct place *p, char *why) MUST_CHECK;
-/* Turns the completed p->part into the data directory, durably. */
+/* Durably turns the completed temporary directory (p->part) into the data directory. */
 enum err restore_dir_commit(const struct place *p, char *why) MUST_CHECK;
 
-/* Both write an error message to why (STORAGE_WHY_MAX bytes) and return e. The first describes a
- * problem with a path, the second the last system error. */
+/* These two functions write an error message to `why` (STORAGE_WHY_MAX bytes) and return e. The
+ * first describes a problem with a path, the second the last system error. */
 enum err restore_dir_path_error(enum err e, char *why, const char *path, const char *what);
 enum err restore_dir_system_error(enum err e, char *why);

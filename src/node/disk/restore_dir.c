@@ -42,7 +42,7 @@ static bool is_data(const char *name)
 static void classify_file(void *context, const char *name)
 {
     struct found *f = context;
-    if (strcmp(name, "identity") == 0) /* the other findings are irrelevant then */
+    if (strcmp(name, "identity") == 0) /* an identity file marks a complete data directory */
         f->identity = true;
     else if (has_prefix(name, RESTORE_PREFIX))
         f->unfinished = true;
@@ -77,7 +77,7 @@ enum err restore_dir_check(struct place *p, const char *dir, char *why)
 /* ---- moving and removing ---- */
 
 struct file_mover {
-    const char *from, *to; /* to is NULL to remove the files */
+    const char *from, *to; /* directories; `to` is NULL to remove the files */
     size_t n;
     enum err err;
 };
@@ -125,8 +125,9 @@ enum err restore_dir_clear(const struct place *p, char *why)
     } else if (e == ERR_NOT_FOUND) { /* no restore was started */
         e = ERR_OK;
     }
+    /* Also remove the files that an interrupted restore had already moved into the target. */
     if (e == ERR_OK && p->inside)
-        e = move_all(p->dir, NULL); /* files that were already moved up */
+        e = move_all(p->dir, NULL);
     return e == ERR_OK ? e : restore_dir_system_error(e, why);
 }
 

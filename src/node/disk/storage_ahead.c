@@ -8,17 +8,17 @@ enum { GROUP_BYTES = 1 << 20, GROUP_PIECES = 8 };
 
 /* A group of consecutive pieces. */
 struct piece_group {
-    struct job job; /* must be first */
+    struct job job; /* must be first, so that a cast recovers this struct */
     struct storage_load *load;
     uint32_t *crc; /* running checksum of all pieces read */
     struct buf bytes;
     struct {
-        size_t end;      /* end offset in bytes */
+        size_t end;      /* where the piece ends in the `bytes` buffer */
         uint64_t offset; /* end offset in the file */
         uint32_t crc;
     } pieces[GROUP_PIECES];
     size_t n;
-    enum err err; /* result of reading past these pieces */
+    enum err err; /* result of the last read; ERR_END after the file's last piece */
     char why[STORAGE_WHY_MAX];
 };
 

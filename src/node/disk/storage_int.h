@@ -14,7 +14,8 @@ enum {
     SYNCS_OF_A_SEGMENT = 8,
     RECYCLED_MAX = 2, /* old segments kept for reuse; the rest are removed */
 };
-#define SPARE_OF_DISK_THREAD (1ull << 63) /* marks the disk thread's spare numbers */
+/* This bit is set in the numbers of spare segments that the disk thread recycled. */
+#define SPARE_OF_DISK_THREAD (1ull << 63)
 
 struct numbered {
     uint64_t *items; /* in ascending order */
@@ -33,18 +34,18 @@ struct storage {
     uint64_t spare_found;
     struct numbered spares, parts, staged_found; /* files found by storage_open */
 
-    /* Owned by the disk thread, as is alloc while the threads run. */
+    /* While the threads run, only the disk thread may use the following fields and `alloc`. */
     struct file *file; /* the newest segment; NULL if there is none yet */
     struct log_writer writer;
     uint64_t offset, last;
     uint64_t term, vote; /* the latest hard state; every segment starts with it */
     struct buf batch;
     struct numbered segments;
-    struct numbered firsts;   /* index_first of each segment */
+    struct numbered firsts;   /* the first log index of each segment */
     struct numbered recycled; /* spares made from trimmed segments */
     struct prng salts;
 
-    /* Owned by the writer thread. */
+    /* Only the checkpoint writer thread may use the following fields. */
     struct file *part; /* the checkpoint being written */
     uint64_t part_index, part_offset, part_blocks, part_bytes;
     struct numbered checkpoints; /* checkpoint indexes; always has capacity for one more */
@@ -52,14 +53,15 @@ struct storage {
     struct file *aside;          /* the finished in-memory checkpoint, or NULL */
     uint64_t aside_index;
     struct file *stage;         /* the checkpoint being received, or NULL */
-    struct storage_offer offer; /* describes stage */
-    uint64_t stage_offset;      /* bytes of stage received so far */
+    struct storage_offer offer; /* index, term and size of the checkpoint being received */
+    uint64_t stage_offset;      /* bytes of the incoming checkpoint received so far */
     uint64_t staged;            /* id of the staged file on disk; 0 if none */
 };
 
 void storage_path(const struct storage *s, char out[PATH_BYTES], const char *name, uint64_t number);
 enum err storage_path_error(enum err e, char *why, const char *path, const char *what);
-enum err storage_system_error(enum err e, char *why); /* copies file_why to why */
+/* Copies the message of the last file system error to `why`, and returns e. */
+enum err storage_system_error(enum err e, char *why);
 #define STORAGE_NEWER "was written by a newer version of confman; run that one"
 
 /* Updates the last index and the hard state from a record that is on disk. */
@@ -72,14 +74,14 @@ enum {
     CHECKPOINT_PIECE_MAGIC = 0x50464e43, /* "CNFP" */
     CHECKPOINT_END_MAGIC = 0x45464e43,   /* "CNFE" */
     CHECKPOINT_FORMAT = 1,
-    CHECKPOINT_HEAD = 44,  /* magic, format, cluster, member, index, term, crc */
-    CHECKPOINT_PIECE = 16, /* magic, crc, size, number */
-    CHECKPOINT_END = 24,   /* magic, crc, pieces, bytes */
+    CHECKPOINT_HEAD = 44,  /* header size: magic, format, cluster, member, index, term, crc */
+    CHECKPOINT_PIECE = 16, /* size of a piece's header: magic, crc, size, number */
+    CHECKPOINT_END = 24,   /* trailer size: magic, crc, pieces, bytes */
 };
 
 /* Encodes a checkpoint header with the ids of s (storage_checkpoint.c). */
 void checkpoint_head(const struct storage *s, uint64_t index, uint64_t term,
-                     uint8_t room[CHECKPOINT_HEAD]);
+                     uint8_t out_header[CHECKPOINT_HEAD]);
 
 /* Opens the newest checkpoint and returns its index and path. An in-memory checkpoint gets a
  * descriptive name as its path. Returns ERR_NOT_FOUND if there is none, or ERR_IO. */

@@ -5,7 +5,7 @@
 
 /* A segment file read into memory. */
 struct segment_file {
-    struct job job; /* must be first */
+    struct job job; /* must be first, so that a cast recovers this struct */
     char path[PATH_BYTES];
     bool newest;
     size_t most;
@@ -22,9 +22,9 @@ struct recovery {
     size_t first;   /* the first segment that is read */
     char *why;
     char path[PATH_BYTES];
-    struct segment_file *ahead; /* the n_ahead segments from first on */
+    struct segment_file *ahead; /* the first n_ahead segments, read while the checkpoint loads */
     size_t n_ahead;
-    struct segment_file own; /* reused for each of the remaining segments */
+    struct segment_file own; /* buffer for each segment that was not read ahead */
 };
 
 static enum err damaged(struct recovery *r, size_t offset, const char *what)
