@@ -36,45 +36,53 @@ struct checkpoint_readers {
     bool (*want)(const struct node *n); /* true if a newer checkpoint is needed */
     /* Called when a checkpoint at this index was written, or has failed. */
     void (*made)(struct node *n, uint64_t index, bool ok);
-    bool (*busy)(const struct node *n);    /* true while its thread jobs are pending */
+    /* True while jobs of the readers are pending on other threads. */
+    bool (*busy)(const struct node *n);
     size_t (*count)(const struct node *n); /* readers that have or await a checkpoint */
 };
 
 /* The callbacks of a subsystem; any may be NULL. server/subsystems.c lists the subsystems in call
- * order, and end and close run in reverse order. */
+ * order. The `end` and `close` callbacks run in reverse order. */
 struct part {
     const char *name;
     /* Allocates memory, before the state is loaded. Logs the reason and returns false on
      * failure. */
     bool (*open)(struct node *n);
-    /* Called once the state is loaded, before serving begins. Fails like open. */
+    /* Called once the state is loaded, before serving begins. Logs the reason and returns false on
+     * failure. */
     bool (*begin)(struct node *n);
     void (*end)(struct node *n);   /* Stops connections and threads, and whatever waits for them. */
     void (*close)(struct node *n); /* Frees memory, after all subsystems have ended. */
     /* Called after a command has changed keys, before its client is answered. d is valid only
      * during the call. */
     void (*changed)(struct node *n, const struct machine_done *d);
-    bool ours_alone; /* call changed only if a reserved key changed (keys_is_reserved) */
-    /* Called when a provisional write has changed the catalog without a command; see
-     * catalog_touched. */
+    /* If true, the `changed` callback runs only when one of confman's own reserved keys has
+     * changed. */
+    bool ours_alone;
+    /* Called when the service catalog has changed outside the Raft log, through a registration that
+     * was accepted without a quorum. */
     void (*catalog)(struct node *n);
-    /* Handles the native REST requests whose enum rest_kind equals rest_kind. */
+    /* Handles the requests to confman's own REST API whose kind equals the rest_kind field. */
     void (*rest)(struct call *call);
     int rest_kind;
-    /* Adds a transaction's registry changes to the call's change set, before each attempt. Only for
-     * the subsystem whose rest_kind is REST_SERVICES. */
+    /* Adds the service registry changes of a transaction to the call's change set, before each
+     * attempt to write it. Only the subsystem whose rest_kind is REST_SERVICES has this
+     * callback. */
     void (*plans)(struct call *call);
-    /* Called after a command on users, roles or logins was applied, before changed. */
+    /* Called after a command on users, roles or logins was applied, and before the `changed`
+     * callback. */
     void (*authorized)(struct node *n, const struct reply *reply);
     void (*judge)(struct node *n); /* Called when users, roles or permissions have changed. */
-    /* Called before versions of the store are freed. Returns false if another thread may still read
+    /* Called before old key versions are freed. Returns false if another thread may still read
      * some; that thread wakes the loop later, and the call is repeated. */
     bool (*recall)(struct node *n);
-    /* The state is being discarded and must not be used any more. */
+    /* Called when a received checkpoint is about to replace the state, which must not be used any
+     * more. */
     void (*dropped)(struct node *n);
-    void (*installed)(struct node *n); /* a new state has replaced the dropped one */
-    /* Between dropped and installed, the node's state machine is empty. During that time turn,
-     * sweep, measure, series and health are called only for subsystems that set this flag. */
+    void (*installed)(struct node *n); /* called when a received checkpoint has been loaded */
+    /* While a received checkpoint is being loaded, the node's state machine is empty. The `turn`,
+     * `sweep`, `measure`, `series` and `health` callbacks then run only for subsystems that set
+     * this flag. */
     bool runs_while_loading;
     /* Does a limited step of long work on the state, once per loop iteration but not while the
      * state is being replaced. Returns true if more work is ready. */
@@ -90,12 +98,13 @@ struct part {
     void (*measure)(struct node *n, struct gauges *g); /* sets gauges for /metrics */
     void (*series)(struct node *n, struct buf *out);   /* writes labeled series for /metrics */
     void (*health)(struct node *n, struct buf *out);   /* may add lines to /health/ready */
-    /* Handles complete HTTP requests for an API that has its own listeners. listens is the offset
-     * of its address parameter in struct params, and serves is the API's name in the log. */
+    /* Handles complete HTTP requests for an API that has its own listeners. `listens` is the offset
+     * of its address parameter in struct params, and `serves` is the API's name in the log. */
     void (*request)(struct call *call, const struct http_request *r);
     size_t listens;
     const char *serves;
-    /* Encodes an error for the clients of that listener. If NULL, http_problem is used. */
+    /* Encodes an error for the clients of the subsystem's own listeners. If NULL, http_problem is
+     * used. */
     void (*problem)(enum err e, const char *detail, struct arena *arena, struct http_answer *out);
     const struct checkpoint_readers *readers; /* set by exactly one subsystem */
 };
@@ -104,20 +113,20 @@ struct parts {
     const struct part *const *table;
     size_t n;
     const struct checkpoint_readers *readers;
-    const struct doors *doors; /* see node/call/doors.h */
+    const struct doors *doors; /* entry points of the APIs (node/call/doors.h) */
     /* NULL-terminated lists of the frequent callbacks, so that subsystems without them cost nothing
-     * per iteration or command. foreign is used instead of changed when no reserved key has
-     * changed. */
+     * per iteration or command. The list `foreign` holds the `changed` callbacks that also want
+     * changes to keys that are not reserved. */
     void (*changed[PARTS_MAX + 1])(struct node *n, const struct machine_done *d);
     void (*foreign[PARTS_MAX + 1])(struct node *n, const struct machine_done *d);
     bool (*step[PARTS_MAX + 1])(struct node *n);
     bool (*turn[PARTS_MAX + 1])(struct node *n);
     uint64_t rest_kinds; /* bit set of the rest_kind values that have a handler */
-    bool loading;        /* between subsystems_on_state_dropped and subsystems_on_state_installed */
+    bool loading;        /* a received checkpoint is being loaded, and the state is empty */
     struct gauges before_load;
 };
 
-/* Registers the subsystem table. The table and doors must outlive the node. */
+/* Registers the table of subsystems and the APIs' entry points. Both must outlive the node. */
 void subsystems_register(struct node *n, const struct part *const *table, size_t count,
                          const struct doors *doors);
 bool subsystems_open(struct node *n);
@@ -131,8 +140,7 @@ void subsystems_on_auth_command(struct node *n, const struct reply *reply);
 void subsystems_on_catalog_changed(struct node *n);
 void subsystems_reauthorize(struct node *n);
 bool subsystems_unpin_versions(struct node *n); /* true if no subsystem pins a version any more */
-/* Saves the gauges. While a checkpoint is being loaded, the gauges of the state keep these
- * values. */
+/* Saves the current gauge values, which are reported while a checkpoint is being loaded. */
 void subsystems_save_gauges(struct node *n);
 void subsystems_on_state_dropped(struct node *n);
 void subsystems_on_state_installed(struct node *n);
@@ -173,12 +181,12 @@ struct states {
     struct discovery *discovery;
     struct mesh *mesh;
     bool stopping;
-    bool again; /* see node_request_iteration */
+    bool again; /* the next loop iteration must run without waiting */
     bool room;  /* output was sent, so waiters for send buffer space may proceed */
 };
 
-/* Special-purpose allocators; most code uses node->alloc. storage is used on the storage
- * threads. */
+/* Special-purpose allocators; most code uses node->alloc. The `storage` allocator is used on the
+ * disk and checkpoint threads. */
 struct memory {
     struct alloc own;    /* for struct node itself */
     struct alloc *store; /* for the state machine and the in-memory log */
