@@ -10,6 +10,6 @@ struct node;
 bool account_matches_token(struct span token); /* true if token has the prefix of an account key */
 /* True if token is a currently valid account key. */
 bool account_key_is_valid(struct node *n, struct span token);
-/* Authenticates the call against the applied state and sets call->caller.who. Returns
- * ERR_AUTH_TOKEN if the key is invalid. */
+/* Authenticates the call by a service account key, using this member's applied state, and sets the
+ * caller's user. Returns ERR_AUTH_TOKEN if the key is invalid. */
 enum err account_authenticate(struct call *call, struct span token) MUST_CHECK;

@@ -25,8 +25,9 @@ static bool is_marked_since(struct node *n, struct span root, struct span name, 
     return marker && marker->mod_revision > revision;
 }
 
-/* The store of the built-in auth method that issued the token, if one did. A confman user's login
- * by password belongs to none: like Vault's root token, it outlasts every auth method. */
+/* Returns the storage name of the built-in Vault auth method that issued the token, or an empty
+ * span if none did. A token from a confman user's password login belongs to no auth method: like
+ * Vault's root token, it stays valid when auth methods are disabled. */
 static struct span built_in_store(const struct bearer_token *t)
 {
     if (span_starts(t->role, SPAN(BEARER_ROLES)) ||
@@ -43,7 +44,8 @@ static bool mount_was_disabled(struct node *n, const struct bearer_token *t, int
            (store.len && is_marked_since(n, SPAN(BEARER_MOUNT_MARKERS), store, created));
 }
 
-/* While authentication is disabled, the user need not exist. */
+/* True if the token's user was deleted, or its service account's tokens were revoked, after the
+ * revision `created`. While authentication is disabled, the user need not exist. */
 static bool user_was_revoked(struct node *n, struct span user, int64_t created)
 {
     const struct auth *auth = n->machine.auth;
@@ -54,7 +56,8 @@ static bool user_was_revoked(struct node *n, struct span user, int64_t created)
            (!auth_who(auth, user) || deleted_users_since(n, user, created));
 }
 
-/* t is the token that v holds. */
+/* True if the token t, stored in the key version v, has expired or its auth mount or user is gone.
+ * Its parent tokens are not checked. */
 static bool has_expired_itself(struct node *n, const struct kv_version *v,
                                const struct bearer_token *t)
 {
@@ -63,8 +66,8 @@ static bool has_expired_itself(struct node *n, const struct kv_version *v,
            mount_was_disabled(n, t, created) || user_was_revoked(n, t->user, created);
 }
 
-/* True if the token, any of its ancestors, or the credential that created the first ancestor is no
- * longer valid. */
+/* True if the Vault token, any of its ancestor tokens, or the credential with which the oldest
+ * ancestor was obtained is no longer valid. */
 static bool has_expired(struct node *n, const struct kv_version *v, const struct bearer_token *t)
 {
     struct bearer_token above = *t;
@@ -99,7 +102,8 @@ struct span client_token_key(struct node *n, struct span text, uint64_t *index)
     return bearer_token_key(hash, &n->turn);
 }
 
-/* Replaces *t with its first ancestor, and returns the number of generations between them. */
+/* Replaces the token *t with its oldest ancestor, and returns the number of parent links
+ * followed. */
 static int find_first_ancestor(struct node *n, struct bearer_token *t)
 {
     struct span parent;
@@ -134,9 +138,9 @@ enum err client_token_authenticate(struct node *n, struct span text, struct span
     return e == ERR_OK ? ERR_OK : ERR_AUTH_TOKEN;
 }
 
-/* Gives a user's token from before cluster version 10 the closest origin that can still be
- * inferred. Returns false if the token needs none: AppRole logins and administrators' orphans stay
- * unchanged. */
+/* Tokens from before cluster version 10 do not record the credential that they were obtained with
+ * (their origin). This function fills in the closest one that can be inferred. Returns false if the
+ * token is left unchanged, as are AppRole logins and orphan tokens created by administrators. */
 static bool infer_origin(struct node *n, struct bearer_token *t)
 {
     const struct auth *auth = n->machine.auth;
@@ -164,17 +168,20 @@ struct bearer_origin client_token_origin(struct node *n, const struct bearer_tok
 {
     struct bearer_token first = *t;
     find_first_ancestor(n, &first);
-    infer_origin(n, &first); /* in case the periodic scan has not reached it yet */
+    /* In case the leader's periodic scan has not yet recorded this old token's credential. */
+    infer_origin(n, &first);
     if (first.origin.kind == BEARER_ORIGIN_KEY && !first.origin.id.len)
         first.origin.id = credential_key_id(n, &first);
     return first.origin;
 }
 
-/* Returns false if the write was not accepted. */
+/* Proposes the collected token deletions and updates, and empties txn. Returns false if the
+ * proposal was not accepted. */
 static bool flush(struct node *n, struct txn *txn)
 {
     bool accepted = !txn->n_ops || replica_propose_txn(n, txn) == ERR_OK;
-    if (accepted) /* a removal has one more op than compares; a rewrite does not */
+    /* Counts the deleted tokens: a deletion adds two ops and one compare, an update one of each. */
+    if (accepted)
         n->metrics.vault_tokens_ended += txn->n_ops - txn->n_compares;
     txn->n_ops = txn->n_compares = 0;
     return accepted;
@@ -217,7 +224,7 @@ void client_tokens_expire(struct node *n)
     for (size_t i = 0; i < page.n; i++) {
         clean_up_token(n, page.items[i], &txn);
         if ((txn.n_ops + 2 > TXN_MAX || i + 1 == page.n) && !flush(n, &txn))
-            return; /* the next tick repeats this page */
+            return; /* the next tick scans the same page of tokens again */
     }
     buf_reset(at);
     if (page.over)

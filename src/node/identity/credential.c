@@ -1,10 +1,11 @@
 /* Records which credential a caller presented, and checks later whether it is still valid. Vault
- * tokens and stream tickets carry such a record, so that they cannot outlive the credential. */
+ * tokens and signed event stream URLs carry such a record, so that they cannot outlive the
+ * credential that they were obtained with. */
 #include "node/identity/login_int.h"
 #include "wire/oidc/oidc.h"
 
-/* The fingerprint changes whenever a password is set, even to the same value, because bcrypt salts
- * its hash. */
+/* Returns a hash of the user's stored password hash, or an empty span if there is none. It changes
+ * whenever a password is set, even to the same value, because bcrypt salts its hash. */
 static struct span password_fingerprint(struct node *n, struct span user, struct arena *arena)
 {
     struct span hash;
@@ -37,7 +38,8 @@ static struct bearer_origin session_origin(struct call *call, struct span token,
     o.kind = simple ? BEARER_ORIGIN_SESSION : BEARER_ORIGIN_JWT;
     o.id = span_of(hash, TOKEN_HASH);
     o.ends_ms = login_token_expiry_ms(n, token);
-    /* Clock skew applies only to an OIDC issuer's tokens. */
+    /* Removes the allowance for clock skew from the expiry of confman's own JWTs; it applies only
+     * to an OIDC issuer's tokens. */
     if (ours && !simple && oidc_matches_token(n, token))
         o.ends_ms -= OIDC_SKEW_S * 1000;
     if (ours && unlimited)
@@ -86,8 +88,8 @@ static bool account_of(struct node *n, const struct bearer_token *t, struct acco
            account_load(n, span_from(t->user, prefix.len), out, &revision) == ERR_OK;
 }
 
-/* Returns the account key that the token's origin names, or else the longest-lived key that is
- * older than the token. */
+/* Returns the service account key with which the Vault token was obtained. If the token does not
+ * record a key, returns the longest-lived key that is older than the token. */
 static const struct account_key *key_of(const struct account *a, const struct bearer_token *t)
 {
     const struct account_key *best = NULL;
@@ -107,7 +109,9 @@ struct span credential_key_id(struct node *n, const struct bearer_token *t)
     return k ? arena_copy(&n->turn, span_of(k->id, ACCOUNT_ID)) : SPAN_NONE;
 }
 
-/* Disabling an account invalidates every token that acts in its name, whatever the origin. */
+/* Returns when the token's service account stops backing it: the expiry of its key, BEARER_ENDED if
+ * that has already happened, or 0 for never. Disabling an account invalidates every token that acts
+ * in its name, however the token was obtained. */
 static int64_t account_end_ms(struct node *n, const struct bearer_token *t)
 {
     struct account a;

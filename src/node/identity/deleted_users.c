@@ -1,8 +1,11 @@
+/* Tracks the store revision at which each user was last deleted; see deleted_users.h. */
 #include "node/identity/deleted_users.h"
 #include "base/hash.h"
 #include "node/identity/login_int.h"
 
-enum { DELETED_USERS_MAX = 2 * JOURNAL_LINES_MAX }; /* then only the journal's are kept */
+/* At this size the index is rebuilt, keeping only the deletions that are still in the journal of
+ * auth changes. */
+enum { DELETED_USERS_MAX = 2 * JOURNAL_LINES_MAX };
 
 static int64_t deleted_at(const struct node *n, struct span user)
 {
@@ -15,7 +18,8 @@ static void record(struct node *n, struct span user, int64_t revision)
         map_set(&n->state.identity->deleted_users, hash_bytes(user, 0), (void *)(intptr_t)revision);
 }
 
-/* Adding the name again counts too: a login that was under way can follow the deletion. */
+/* Records the journal entry i if it deletes a user. Re-creating a deleted user counts too, because
+ * a login that was in progress may have stored its token after the deletion. */
 static void record_line(struct node *n, size_t i)
 {
     struct journal_line line = journal_at(n->machine.journal, i);
@@ -30,7 +34,8 @@ void deleted_users_load(struct node *n)
         record_line(n, i);
 }
 
-/* Another region's deletion leaves no line in the journal, and is reported as a new password. */
+/* True if the applied command deleted a user. A deletion replicated from another region has no
+ * journal entry and arrives as a password change, so this checks whether the user still exists. */
 static bool is_deletion(const struct node *n, const struct reply *reply)
 {
     struct span hash;

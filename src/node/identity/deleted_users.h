@@ -1,8 +1,8 @@
-/* deleted_users: the store revision at which each user was last deleted, so that its Vault tokens
- * stay revoked when the name is used again.
+/* deleted_users: the store revision at which each user was last deleted, so that the user's Vault
+ * tokens stay revoked when the name is used again.
  *
- * This is an index of the replicated journal, so all members agree, also after a restart. It only
- * has to last until the sweep has removed those tokens. */
+ * This is an index of the replicated journal of auth changes, so all members agree, also after a
+ * restart. An entry is needed only until the periodic cleanup has removed those tokens. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>
@@ -11,7 +11,8 @@
 struct node;
 struct reply;
 
-void deleted_users_load(struct node *n); /* from the whole journal */
+/* Fills the index from the whole journal of auth changes. */
+void deleted_users_load(struct node *n);
 void deleted_users_applied(struct node *n, const struct reply *reply);
-/* Whether the user was deleted after the key with this creation revision was written. */
+/* True if the user was deleted after a key with the given creation revision was written. */
 bool deleted_users_since(const struct node *n, struct span user, int64_t revision);

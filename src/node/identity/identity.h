@@ -28,13 +28,16 @@ struct work_ops;
 
 extern const struct part identity_part;
 
-struct span principal_name(const struct principal *p); /* empty for NULL */
-void principal_drop(struct principal *p);              /* accepts NULL */
+struct span principal_name(const struct principal *p); /* returns an empty span if p is NULL */
+void principal_drop(struct principal *p);              /* releases one reference; p may be NULL */
 
 enum {
-    LOGIN_QUEUE_MAX = 1000,   /* passwords queued for a thread; more are rejected */
-    LOGIN_WAIT_MAX = 1000,    /* calls waiting for this node to apply their token */
-    LOGIN_CATCH_UP_MS = 1000, /* wait for the latest state if a service key is unknown */
+    /* Most password checks that may wait for a worker thread; more are rejected. */
+    LOGIN_QUEUE_MAX = 1000,
+    /* Most calls that may wait for this node to apply the log entry that issued their token. */
+    LOGIN_WAIT_MAX = 1000,
+    /* How long a call with an unknown service account key waits for this member to catch up. */
+    LOGIN_CATCH_UP_MS = 1000,
     LOGIN_THREADS_MAX = 64,
     LOGIN_TRIES = 5,       /* attempts of one password check while users or roles keep changing */
     LOGIN_TRUST_MS = 1000, /* lifetime of a connection's cached credential */
@@ -49,23 +52,27 @@ struct proven {
     int64_t until_ms;
 };
 
-/* A connection's peer and the credentials it has presented. */
+/* A client connection's peer, and the credentials that it has presented. */
 struct origin {
     int fd;
     bool tls;
-    bool local;              /* connected through a Unix socket */
-    bool relayed;            /* from another region, which has authenticated author */
-    bool child;              /* a child process of this member; it acts as root */
-    bool asks;               /* the listener rejects requests while auth is disabled */
-    bool mesh;               /* author is a service, authenticated by a mesh certificate */
-    bool mesh_changed;       /* the mesh CA has changed since the certificate was verified */
-    struct buf author;       /* common name of the client certificate */
-    struct buf certificate;  /* author's certificate: PEM for the mesh, else DER */
-    char peer[TCP_PEER_MAX]; /* cached tcp_peer of fd; empty until first needed */
+    bool local; /* connected through a Unix socket */
+    /* The requests were forwarded by another region, which has authenticated the user in
+     * `author`. */
+    bool relayed;
+    bool child; /* The peer is a child process of this member, and acts as the root user. */
+    bool asks;  /* the listener rejects requests while auth is disabled */
+    /* The peer is a service, authenticated by a mesh certificate; `author` holds its name. */
+    bool mesh;
+    bool mesh_changed; /* the mesh CA has changed since the certificate was verified */
+    struct buf author; /* common name of the client certificate */
+    /* The client certificate: PEM if it is a mesh certificate, otherwise DER. */
+    struct buf certificate;
+    char peer[TCP_PEER_MAX]; /* The peer's address as text, cached; empty until first needed. */
     struct proven proven;
 };
 
-/* Callbacks into the code that serves the call. */
+/* Callbacks from authentication into the API handler that serves the call. */
 struct caller_ops {
     void (*known)(struct call *call); /* authentication has finished, successfully or not */
     void (*answer)(struct call *call, const struct reply *reply);
@@ -79,45 +86,56 @@ struct caller_ops {
 /* The authentication state of one call. */
 struct caller {
     const struct caller_ops *ops;
-    struct principal *who; /* counted reference; NULL if unauthenticated */
-    uint64_t revision;     /* auth revision at which our token or the password was valid, or 0 */
-    enum err err;          /* why the credential was rejected, or ERR_OK */
-    bool basic;            /* the credential is a password, not a token */
-    bool certificate;      /* the client certificate may authenticate this call */
-    bool waits;            /* authentication is still in progress */
-    bool granted;          /* the API has already authorized the request (login_set_identity) */
-    bool lost;             /* a stream's credential was revoked (login_is_revoked) */
-    bool confirmed;        /* the credential was checked against up-to-date state */
-    bool for_keys;         /* waiting for the OIDC issuer's keys */
-    uint8_t issuer;        /* issuer index: 0 is oidc-issuer, others are in oidc-issuers-file */
-    bool has_waited;       /* has already waited once for the issuer's keys */
-    bool exchanged;        /* authenticated by an OIDC code exchange, not by a header */
-    bool by_login;         /* the issuer's token came from a login flow, not in the request */
-    bool ticket;           /* authenticated by a ticket in the URL */
-    bool informed;         /* the issuer's userinfo endpoint has been queried */
-    struct span said;      /* the credential, in the call's arena; kept if it may be rechecked */
-    uint64_t fence;        /* read fence awaited for an unknown service key, or 0 */
-    uint64_t index;        /* log index that must be applied before the call resumes */
-    int64_t until_ms;      /* deadline of the wait; 0 when waiting for a password check */
-    struct login *login;   /* the pending password check */
-    struct span nonce;     /* nonce of the OIDC login; empty if none */
-    struct span info;      /* the issuer's userinfo response; empty if none */
-    const char *why;       /* why the OIDC login was rejected, shown to the user */
-    int64_t session_ms;    /* expiry of the session, in Unix milliseconds */
-    struct span session;   /* name for back-channel logout (revoke.h); empty if unsupported */
-    struct span refresh;   /* OIDC refresh token; empty if none */
+    /* The authenticated user, as a counted reference; NULL if unauthenticated. */
+    struct principal *who;
+    /* The auth revision at which the confman token or the password was valid; 0 for other
+     * credentials. */
+    uint64_t revision;
+    enum err err;     /* why the credential was rejected, or ERR_OK */
+    bool basic;       /* the credential is a password, not a token */
+    bool certificate; /* the client certificate may authenticate this call */
+    bool waits;       /* authentication is still in progress */
+    bool granted;     /* the API has already authorized the request (login_set_identity) */
+    bool lost;        /* a stream's credential was revoked (login_is_revoked) */
+    bool confirmed;   /* the credential was checked against up-to-date state */
+    bool for_keys;    /* the call is waiting for the OIDC issuer's signing keys */
+    /* Index of the OIDC issuer: 0 is --oidc-issuer, the others come from --oidc-issuers-file. */
+    uint8_t issuer;
+    bool has_waited; /* has already waited once for the issuer's keys */
+    bool exchanged;  /* authenticated by an OIDC code exchange, not by a header */
+    /* The OIDC token was obtained by a login flow, rather than presented in the request. */
+    bool by_login;
+    bool ticket;      /* authenticated by a signed URL parameter (ticket.h) */
+    bool informed;    /* the issuer's userinfo endpoint has been queried */
+    struct span said; /* the credential, in the call's arena; kept if it may be rechecked */
+    /* The read index request that the call waits for because its service account key is unknown
+     * here; 0 if none. */
+    uint64_t fence;
+    uint64_t index; /* log index that must be applied before the call resumes */
+    /* When the call stops waiting to be authenticated; 0 while it waits for a password check. */
+    int64_t until_ms;
+    struct login *login; /* the pending password check */
+    struct span nonce;   /* nonce of the OIDC login; empty if none */
+    struct span info;    /* the issuer's userinfo response; empty if none */
+    const char *why;     /* why the OIDC login was rejected, shown to the user */
+    int64_t session_ms;  /* expiry of the session, in Unix milliseconds */
+    /* The session's name, by which the OIDC issuer's back-channel logout finds it (revoke.h); empty
+     * if the issuer has no such logout. */
+    struct span session;
+    struct span refresh; /* OIDC refresh token; empty if none */
     struct oidc_proof *proof;
     struct oidc_code *code;   /* the pending request to the issuer */
     struct revoke_find *ends; /* sessions that a back-channel logout revokes */
 };
 
-/* Starts authenticating the call from its request headers. If login_waits is true afterwards,
- * further input must be buffered until ops->known is called. */
+/* Starts authenticating the call from its request headers. If login_waits is true afterwards, the
+ * call's further input must be buffered until the callback caller_ops.known reports that
+ * authentication has finished. */
 void login_authenticate_head(struct call *call, const struct http_request *head);
 bool login_waits(const struct call *call);
 
-/* Larger bodies from unauthenticated callers are not parsed, because parsing JSON costs a hundred
- * times as much as sending it. */
+/* The largest request body that is parsed for an unauthenticated caller. It is limited because
+ * parsing JSON costs a hundred times as much as sending it. */
 enum { LOGIN_UNPROVEN_BYTES_MAX = 64 << 10 };
 /* Checks that the caller may send a body of this size. Call it only when login_waits is false.
  * Fails with ERR_USER_EMPTY, ERR_AUTH_TOKEN or ERR_AUTH_FAILED. */
@@ -127,10 +145,11 @@ enum err login_check_body_size(const struct call *call, size_t bytes) MUST_CHECK
  * Vault token was revoked or expired, a token was logged out, or the password changed, which also
  * revokes the tokens obtained with it. Once true, the result stays true. */
 bool login_is_revoked(struct call *call, struct span user);
-/* True if the call depends on a credential that another member may have revoked. */
+/* True if the call's credential must still be checked against up-to-date state, because another
+ * member may have revoked it. */
 bool login_unconfirmed(const struct call *call);
-/* Rechecks the call's credential against the applied state. After ERR_AUTH_TOKEN, login_set_author
- * fails too. */
+/* Rechecks the call's credential against this member's applied state. Returns ERR_AUTH_TOKEN if it
+ * was revoked; from then on login_set_author fails for this call too. */
 enum err login_confirm(struct call *call) MUST_CHECK;
 void login_on_mesh_ca_changed(struct node *n); /* clears the cache of verified certificates */
 /* Revokes the token that the call presented. The call gets its reply once the revocation is
@@ -141,16 +160,16 @@ bool login_logout(struct call *call);
  * anonymous caller. Returns ERR_AUTH_TOKEN or ERR_AUTH_FAILED if the credential is invalid. */
 enum err login_set_author(struct call *call, struct request *r) MUST_CHECK;
 
-/* True if r has a password that must be verified or hashed first. In that case pass r to
- * login_begin, which continues with call_propose or ends the call with an error. */
+/* True if the request has a password that must be verified or hashed before it is proposed. In that
+ * case pass it to login_begin, which later proposes the request or ends the call with an error. */
 bool login_has_password(const struct request *r);
 void login_begin(struct call *call, const struct request *r);
 void login_on_read_index(struct call *call); /* continues a login when its read index arrives */
 /* Issues a token to a user who was authenticated without a password; the call receives it as an
  * AUTHENTICATE reply. Fails with ERR_AUTH_NOT_ENABLED, ERR_AUTH_VERIFY_ONLY or ERR_LOGINS_FULL. */
 enum err login_issue_session(struct call *call, struct span user) MUST_CHECK;
-/* Handles the reply to a login's proposal and puts the token in *out. Returns false if the password
- * is being checked again. */
+/* Handles the reply to a login's Raft proposal, and writes the client's reply, with the token, to
+ * *out. Returns false if there is no reply yet because the password is being checked again. */
 bool login_on_reply(struct call *call, const struct reply *reply, struct reply *out);
 
 /* Releases the call's authentication state when the call ends. */
@@ -165,29 +184,31 @@ void login_secret_hash(struct span secret, uint8_t hash[BEARER_HASH]);
 /* Sets the identity of a caller that the API has authenticated itself. If granted is set, the API
  * has also authorized the request, so the user's roles are not checked. */
 void login_set_identity(struct call *call, struct span name, bool granted);
-/* Like login_basic, for a user that the API stores itself; hash is a bcrypt hash or empty. If
- * caller.said is empty, nothing is cached and the result is only in caller.err. */
+/* Starts checking a password against the given bcrypt hash, which may be empty, for a user that the
+ * API stores itself. If the call has no saved credential (caller.said), nothing is cached and the
+ * result is only in caller.err. */
 enum err login_basic_with_hash(struct call *call, struct span user, struct span password,
                                struct span hash) MUST_CHECK;
 
-/* Starts checking the password and calls ops->known when done. Fails with ERR_LOGINS_FULL. */
+/* Starts checking a user's password, and calls the callback caller_ops.known when done. Fails with
+ * ERR_LOGINS_FULL. */
 enum err login_basic(struct call *call, struct span user, struct span password) MUST_CHECK;
-/* Returns the token's natural expiry in Unix milliseconds, or 0 if this kind of token cannot be
- * logged out. */
+/* Returns the time at which the token expires by itself, in Unix milliseconds, or 0 if this kind of
+ * token cannot be logged out. */
 int64_t login_token_expiry_ms(struct node *n, struct span said);
-/* True if it looks like an OIDC token. */
+/* True if an OIDC issuer is configured and the token looks like a JWT. */
 bool login_is_oidc_token(const struct node *n, struct span token);
 int64_t login_ttl_ms(const struct node *n); /* lifetime of a token that a login issues */
 
 /* ---- credential.c ---- */
 
-/* Describes the credential that has just authenticated the call, in the call's arena. token is the
- * string that the caller presented. If unlimited is set, the lifetime of a confman session token
- * sets no deadline, though its logout still counts. */
-struct bearer_origin credential_of(struct call *call, struct span token, bool unlimited);
+/* Returns a record of the credential that has just authenticated the call, allocated in the call's
+ * arena. token is the string that the caller presented. If ignore_session_ttl is set, the record
+ * does not expire with a confman session token, though a logout still invalidates it. */
+struct bearer_origin credential_of(struct call *call, struct span token, bool ignore_session_ttl);
 struct bearer_origin credential_password(struct node *n, struct span user, struct arena *arena);
-/* Returns when the origin of t expires or expired, according to the replicated state; 0 means
- * never. */
+/* Returns when the credential with which the Vault token t was obtained expires or expired, in Unix
+ * milliseconds, according to the replicated state. 0 means never. */
 int64_t credential_end_ms(struct node *n, const struct bearer_token *t);
 
 /* ---- client_token.c: Vault tokens (core/bearer) ---- */
@@ -198,28 +219,32 @@ struct span client_token_key(struct node *n, struct span text, uint64_t *index);
 /* Reads the token stored at key. Returns ERR_AUTH_TOKEN unless it is currently valid. */
 enum err client_token_read_valid(struct node *n, struct span key,
                                  struct bearer_token *out) MUST_CHECK;
-/* Returns the number of t's ancestors. */
+/* Returns the number of ancestors (parent, grandparent and so on) of the Vault token t. */
 int client_token_generations(struct node *n, const struct bearer_token *t);
-/* Returns the origin that a token created by t inherits, which is the origin of t's first ancestor.
- * The result is valid for this loop iteration. */
+/* Returns the login credential that a child of the Vault token t depends on: the credential with
+ * which t's oldest ancestor was obtained. The result is valid for this event loop iteration. */
 struct bearer_origin client_token_origin(struct node *n, const struct bearer_token *t);
 enum { CLIENT_TOKEN_GENERATIONS_MAX = 32 };
 
 /* ---- reconcile.c: brings a user or role to its desired state (struct auth_goal) ---- */
 
-/* auth_reconcile_begin proposes one log command at a time until the goal is met, and then resumes
- * the call. Each step takes concurrent changes into account. Other requests can see the
- * intermediate states, which permit less than the goal, never more.
+/* auth_reconcile_begin changes a user or role, one Raft proposal at a time, until it has the
+ * desired state (the goal), and then resumes the call. Each step takes concurrent changes into
+ * account. Other requests can see the intermediate states, which permit less than the goal, never
+ * more.
  *
  * It returns true if it finished at once; *e is then ERR_OK if the goal is met, or else the error
  * of the first step. If it returns false, done is called later with the result, which is
  * ERR_TOO_MANY_REQUESTS after RECONCILE_STEPS_MAX steps. The goal and its data must live as long as
  * the call. With by_node, the commands run as the node rather than as the caller. */
-enum { RECONCILE_STEPS_MAX = 1000 }; /* per goal; reached only if concurrent changes interfere */
+/* Most auth commands proposed to reconcile one user or role; reached only if concurrent changes
+ * interfere. */
+enum { RECONCILE_STEPS_MAX = 1000 };
 struct auth_goal;
 bool auth_reconcile_begin(struct call *call, const struct auth_goal *goal, bool by_node,
                           void (*done)(struct call *call, enum err e), enum err *e);
-/* Handles the reply to one step. */
+/* Handles the reply to one auth command that auth_reconcile_begin proposed, and proposes the
+ * next. */
 void auth_reconcile_on_reply(struct call *call, const struct reply *reply);
 
 /* Returns a signed URL ticket (ticket.c) that lets a browser's EventSource receive an environment's
@@ -234,9 +259,9 @@ struct span ticket_sign_for_events(struct call *call, struct span environment);
 struct account;
 enum err account_load(struct node *n, struct span name, struct account *out,
                       int64_t *revision) MUST_CHECK;
-/* Schedules the revocation of a token at from_ms; using the token does not postpone that. The
- * record is deleted at expires_ms. The call either gets a reply or is ended with an error, unless
- * this returns ERR_REVOKED_FULL. */
+/* Schedules the token to be revoked at from_ms; using the token does not postpone that. The
+ * revocation record is deleted at expires_ms. The call either gets a reply or is ended with an
+ * error, unless this returns ERR_REVOKED_FULL. */
 enum err revoke_schedule(struct call *call, struct span token, int64_t from_ms,
                          int64_t expires_ms) MUST_CHECK;
 
@@ -254,8 +279,9 @@ void oidc_login_callback(struct call *call);
 /* POST /v1/login with a code: performs the code exchange for a native application (RFC 8252), which
  * therefore needs neither the client secret nor the issuer's CA certificate. */
 void oidc_login_code(struct call *call);
-/* POST /v1/login for the device flow (RFC 8628). The first function returns the code and URL to
- * show to the user; the second polls for the user's approval. */
+/* Handlers of POST /v1/login for the device flow (RFC 8628). oidc_login_device responds with the
+ * code and URL to show to the user; oidc_login_poll asks the issuer whether the user has
+ * approved. */
 void oidc_login_device(struct call *call);
 void oidc_login_poll(struct call *call);
 /* Completes a browser login: sets the session cookie to token and redirects to the web UI. */
@@ -272,7 +298,7 @@ void oidc_logout_redirect(struct call *call);
 /* Builds the issuer's logout URL, for clients that cannot use the redirect. *out is empty if the
  * issuer has none. hint is the login's ID token. */
 void oidc_logout_url(struct node *n, struct span hint, struct arena *arena, struct span *out);
-/* POST /v1/logout/oidc: the issuer's back-channel logout. The second function continues after each
- * batch of sessions has been revoked. */
+/* oidc_backchannel_logout handles POST /v1/logout/oidc, by which the issuer reports a logout.
+ * oidc_backchannel_continue is called after each batch of the user's sessions has been revoked. */
 void oidc_backchannel_logout(struct call *call);
 void oidc_backchannel_continue(struct call *call);

@@ -14,11 +14,16 @@
 #include "wire/oidc/oidc.h"
 
 #define REVOKED_LAST_MS (366LL * 24 * 3600 * 1000)
-#define NEVER_OUT_OF_DATE (UINT64_C(1) << 63) /* See revision_for. */
+/* Set in a request's auth revision so that later changes to users or roles do not make the request
+ * stale; see revision_for. */
+#define NEVER_OUT_OF_DATE (UINT64_C(1) << 63)
 
 enum {
-    RECHECK_MS = 10000, /* interval between rechecks of all streams if nothing changes */
-    /* Rechecking streams may use at most 1/RECHECK_TIME_DIVISOR of the time. */
+    /* Interval at which the credentials of all open streams are rechecked even if nothing
+     * changes. */
+    RECHECK_MS = 10000,
+    /* Rechecking the credentials of open streams may use at most 1/RECHECK_TIME_DIVISOR of the
+     * event loop's time. */
     RECHECK_TIME_DIVISOR = 20,
 };
 
@@ -135,7 +140,8 @@ void login_cache_on_conn(struct call *call, struct span said, int64_t until_ms)
 {
     struct node *n = call->node;
     struct proven *p = &call->from->proven;
-    /* Recheck often enough to refresh a simple token's TTL. */
+    /* The connection's cache entry lasts at most a quarter of the token TTL, so that a simple token
+     * in use is looked up often enough to extend its TTL. */
     int64_t quarter = n->state.identity->logins.ttl_ms / 4;
     int64_t trust = loop_now_ms(n->loop) + (quarter < LOGIN_TRUST_MS ? quarter : LOGIN_TRUST_MS);
     clear_conn_cache(p);
@@ -191,8 +197,8 @@ static enum err authenticate_simple(struct call *call, struct span said)
         login_cache_on_conn(call, said, p->until_ms);
         return ERR_OK;
     }
-    /* Another member may have issued the token before this member applied it. etcd waits in the
-     * same way. */
+    /* Another member may have issued the token at a log index that this member has not applied yet,
+     * so the call waits for that index, as in etcd. */
     call->caller.index = index > n->machine.applied_index && !replica_cluster(n)->alone ? index : 0;
     return ERR_AUTH_TOKEN;
 }
@@ -275,7 +281,8 @@ void login_basic_done(struct call *call, struct span user, enum err e)
     int64_t until_ms = loop_now_ms(n->loop) + LOGIN_SEEN_MS;
     c->waits = false;
     c->err = e;
-    /* said is empty for an API's own login, which must not be cached. */
+    /* The saved credential (`said`) is empty when an API checks the password of a user that it
+     * stores itself; such a result must not be cached. */
     if (e == ERR_OK && c->said.len) {
         login_cache_key(n, c->said, hash);
         tokens_add(&n->state.identity->logins.seen, hash, user, auth_revision(n->machine.auth),
@@ -376,8 +383,8 @@ static void wait_at_most(struct call *call, int64_t wait_ms)
     VEC_PUSH(&l->waiting, &n->alloc, call);
 }
 
-/* An unknown account key may have just been created on another member, so the call waits once for
- * the latest state. */
+/* An unknown service account key may have just been created on another member, so the call waits
+ * once for this member to catch up with the leader. */
 static enum err authenticate_account_key(struct call *call, struct span said, bool may_wait)
 {
     struct node *n = call->node;
@@ -520,8 +527,8 @@ static bool user_is_unchanged(const struct call *call)
                                                 principal_name(c->who), c->revision);
 }
 
-/* True if a non-admin request must be rejected because permissions may have been revoked in the
- * users' home region without this region knowing. */
+/* True if the request must be rejected because this region may have missed a revocation of
+ * permissions in the region that manages the users. Requests of administrators are exempt. */
 static bool is_distrusted(const struct node *n, const struct request *r)
 {
     return r->author.len && r->type != REQUEST_AUTHENTICATE && r->type != REQUEST_HEALTH &&
@@ -532,17 +539,17 @@ static bool is_distrusted(const struct node *n, const struct request *r)
 /* Returns the auth revision for a request. etcd rejects a request if users or roles have changed
  * since it was authenticated, and its clients retry. Other clients do not retry, so their revision
  * has the top bit set, which puts it beyond any real revision. Every check, including the one at
- * apply time, then uses the user's permissions at that moment. The other bits are for
- * login_check_forwarded. */
+ * apply time, then uses the user's permissions at that moment. The lower bits keep the real
+ * revision, which login_check_forwarded needs. */
 static uint64_t revision_for(const struct call *call)
 {
     bool etcd = call->method && call->method->door == GRPC_ETCD;
     return auth_revision(call->node->machine.auth) | (etcd ? 0 : NEVER_OUT_OF_DATE);
 }
 
-/* The follower has confirmed the credential on an up-to-date state, but may have stamped the
- * request before it caught up. So a revision from before this leader's start is no reason to
- * refuse it. */
+/* Rejects a forwarded write only if its author is known to have changed since the request's auth
+ * revision. A revision from before this leader started is accepted: the follower has checked the
+ * credential against up-to-date state, but may have recorded the revision before it caught up. */
 enum err login_check_forwarded(struct node *n, const struct request *r)
 {
     bool revoked = r->auth_revision >= NEVER_OUT_OF_DATE &&
@@ -556,7 +563,8 @@ enum err login_set_author(struct call *call, struct request *r)
     struct node *n = call->node;
     struct caller *c = &call->caller;
     r->auth_revision = 0;
-    if (!auth_enabled(n->machine.auth)) { /* the author is set only if another member supplied it */
+    /* With auth disabled, a request has an author only if the connection already supplies one. */
+    if (!auth_enabled(n->machine.auth)) {
         r->author = buf_all(&call->from->author);
         return call->from->asks && r->type != REQUEST_AUTH_STATUS && r->type != REQUEST_HEALTH
                    ? ERR_OPEN_ADDRESS
@@ -573,7 +581,9 @@ enum err login_set_author(struct call *call, struct request *r)
     }
     if (!c->who && c->err == ERR_OK)
         r->author = connection_user(call);
-    if (reconfigure_takes_back(n, r) && fence_is_unnecessary(n)) /* a read index would never come */
+    /* This request cancels a stuck membership change. Without a quorum no read index would arrive,
+     * so the credential is not rechecked. */
+    if (reconfigure_takes_back(n, r) && fence_is_unnecessary(n))
         c->confirmed = true;
     if (r->author.len)
         r->auth_revision = c->granted ? REQUEST_BY_NODE : revision_for(call);
@@ -592,8 +602,8 @@ void login_set_identity(struct call *call, struct span name, bool granted)
     principal_drop(before);
 }
 
-/* A signed token without an expiry is given REVOKED_LAST_MS, since users and roles will change
- * sooner than that. */
+/* A signed token without an expiry is treated as expiring after REVOKED_LAST_MS (a year), since
+ * users and roles will change sooner than that. */
 int64_t login_token_expiry_ms(struct node *n, struct span said)
 {
     struct span letters;
@@ -777,8 +787,8 @@ enum err login_confirm(struct call *call)
     return c->err;
 }
 
-/* True if the change can invalidate a credential. A newly created key cannot, unless it records a
- * logout. */
+/* True if this key-value change can invalidate a credential. Creating a key cannot, unless the key
+ * records a logout. */
 static bool may_revoke(const struct node *n, const struct kv_version *v)
 {
     struct span key = kv_key(v);

@@ -20,19 +20,27 @@
 
 /* The node's authentication state. */
 struct logins {
-    struct tokens simple;        /* keyed by SHA-256 of the letters; number is the log index */
-    struct tokens seen;          /* passwords and signed tokens; number is the auth revision */
-    struct tokens certificates;  /* recently verified certificates of Vault token origins */
+    /* etcd-style simple tokens, keyed by the SHA-256 of their random part. Each entry's number is
+     * the log index that issued the token. */
+    struct tokens simple;
+    /* Recently verified passwords and signed tokens. Each entry's number is the auth revision at
+     * which it was valid. */
+    struct tokens seen;
+    /* Recently verified client certificates with which Vault tokens were obtained. */
+    struct tokens certificates;
     struct user_ages ages;       /* invalidates signed tokens after a password change */
     struct login_throttle tries; /* failed password attempts */
-    uint8_t salt[32];            /* salts the hashes in seen, so that they are useless elsewhere */
+    /* Salt for the keys of the cache `seen`, so that its password hashes are useless outside this
+     * process. */
+    uint8_t salt[32];
     uint64_t generation; /* incremented on every auth change, to invalidate connection caches */
     struct key *key;     /* signing key; NULL for simple tokens */
     int64_t ttl_ms;      /* token lifetime */
-    int64_t looked_ms;   /* time of the last recheck of all streams */
-    int64_t look_us;     /* earliest time of the next recheck */
-    bool look;           /* a recheck is pending */
-    struct span changed; /* during a recheck, the user whose password has changed */
+    int64_t looked_ms;   /* When the credentials of all open streams were last rechecked. */
+    int64_t look_us; /* Earliest time at which the credentials of open streams may be rechecked. */
+    bool look;       /* the credentials of open streams must be rechecked */
+    /* While open streams are being rechecked, the user whose password has just changed. */
+    struct span changed;
     VEC(struct call *) waiting;
     struct login *first, **last; /* queue of password checks and hashes */
     struct login_thread *threads;
@@ -41,17 +49,20 @@ struct logins {
 
 struct identity {
     struct logins logins;
-    struct oidc *oidc;                      /* NULL if oidc-issuer is not set */
-    struct oidc *issuers[OIDC_ISSUERS_MAX]; /* oidc first, then those of oidc-issuers-file */
-    struct map deleted_users;               /* hash of the name -> store revision */
+    struct oidc *oidc; /* NULL if oidc-issuer is not set */
+    /* Index 0 is the primary issuer (the field `oidc`); the others come from
+     * --oidc-issuers-file. */
+    struct oidc *issuers[OIDC_ISSUERS_MAX];
+    /* Maps the hash of a deleted user's name to the store revision of the deletion. */
+    struct map deleted_users;
     /* Keys at which the periodic scans of revocations and of Vault tokens resume. */
     struct buf revoked_swept, clients_swept;
     /* The revisions at which the current scan and the last complete scan of Vault tokens began. */
     int64_t clients_sweep_revision, clients_swept_revision;
 };
 
-/* Initializes from the parameters. On failure, returns false and writes the reason to why
- * (KEY_WHY_MAX bytes). */
+/* Initializes authentication from the server's parameters. On failure, returns false and writes the
+ * reason to why (KEY_WHY_MAX bytes). */
 bool login_open(struct node *n, char *why);
 void login_close(struct node *n); /* call after all calls have ended */
 /* If the changes may have revoked account keys or tokens, ends the streams that depend on them.
@@ -61,11 +72,11 @@ void login_on_keys_changed(struct node *n, const struct kv_change *changes, size
 /* Updates tokens and caches after an auth command was applied. */
 void login_on_auth_applied(struct node *n, const struct reply *reply);
 void login_clear_caches(struct node *n); /* drops simple tokens and cached credentials */
-/* Returns ERR_AUTH_TOKEN if the author was deleted or got a new password after being
- * authenticated. */
+/* Checks a write that a follower forwarded. Returns ERR_AUTH_TOKEN if its author was deleted or got
+ * a new password after being authenticated. */
 enum err login_check_forwarded(struct node *n, const struct request *r);
-/* Resumes the calls whose wait for a token or for keys is over. Returns true if any call resumed,
- * since it may have proposed a write. */
+/* Resumes the calls that no longer need to wait for this member to catch up or for an OIDC issuer's
+ * keys. Returns true if any call resumed, since it may have proposed a write. */
 bool login_resume_waiting(struct node *n);
 void login_tick(struct node *n);
 
@@ -75,23 +86,24 @@ enum err client_token_authenticate(struct node *n, struct span text, struct span
                                    uint64_t *index) MUST_CHECK;
 void client_tokens_expire(struct node *n); /* on the leader, deletes expired tokens */
 
-/* Returns the ID of the service account key that t depends on, in the per-iteration arena. The
- * result is empty if no such key remains. */
+/* Returns the ID of the service account key that the Vault token t depends on, or an empty span if
+ * no such key remains. The result is valid for this event loop iteration. */
 struct span credential_key_id(struct node *n, const struct bearer_token *t);
-/* False if the origin is a certificate that this member no longer accepts. */
+/* False if the recorded credential is a client certificate that this member no longer accepts. */
 bool credential_is_trusted(struct node *n, const struct bearer_origin *o);
 
 void login_basic_done(struct call *call, struct span user, enum err e);
-void login_drop(struct login *l); /* abandons the work when its call has ended */
+void login_drop(struct login *l); /* Abandons a password check or hash whose call has ended. */
 
-/* Helpers for the other authentication methods. login_cache_on_conn caches a valid credential on
- * the connection. login_cache_key computes a credential's key in logins.seen. */
-void login_cache_on_conn(struct call *call, struct span said, int64_t until_ms);
-void login_cache_key(struct node *n, struct span said, uint8_t out[TOKEN_HASH]);
+/* login_cache_on_conn caches a valid credential on the call's connection. login_cache_key computes
+ * the salted hash under which the node caches a verified credential. */
+void login_cache_on_conn(struct call *call, struct span credential, int64_t until_ms);
+void login_cache_key(struct node *n, struct span credential, uint8_t out[TOKEN_HASH]);
 
 /* Finds a cookie in any of the headers. name includes the equals sign ("x="). */
 bool login_cookie(const struct http_request *head, const char *name, struct span *value);
 /* Resumes the call after an OIDC code exchange, authenticating it with the issuer's token. token is
  * empty if the exchange failed. */
 void login_on_code_exchanged(struct call *call, struct span token);
-void login_retry(struct call *call); /* checks the credential again after a wait */
+/* Authenticates the call again, after it has waited for this member or for an OIDC issuer. */
+void login_retry(struct call *call);

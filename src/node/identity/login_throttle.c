@@ -13,7 +13,7 @@ static struct login_throttle_place *find(const struct login_throttle_place (*pla
     return NULL;
 }
 
-/* Creates an entry for who, evicting the oldest entry of its set. */
+/* Creates an entry for the client hash `who`, evicting the oldest entry of its set. */
 static struct login_throttle_place *
 insert_entry(struct login_throttle_place (*places)[THROTTLE_WAYS], uint64_t who)
 {

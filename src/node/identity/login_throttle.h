@@ -11,7 +11,8 @@
 enum {
     THROTTLE_SETS = 1024,
     THROTTLE_WAYS = 8,
-    THROTTLE_WINDOW_MS = 60000,   /* the counting window, from the first failure */
+    /* Failed logins are counted for this long, starting at the first failure. */
+    THROTTLE_WINDOW_MS = 60000,
     THROTTLE_ADDRESS_FACTOR = 10, /* an address may fail this many times the per-user limit */
     THROTTLE_SUCCESS_MS = 24 * 3600 * 1000, /* how long a successful login is remembered */
 };
@@ -24,10 +25,12 @@ struct login_throttle {
     } places[THROTTLE_SETS][THROTTLE_WAYS], met[THROTTLE_SETS][THROTTLE_WAYS];
 };
 
-/* Returns how long the key who must wait if it has failed max times, or 0 if it may try now. */
+/* Returns how long a client must wait before its next login attempt if it has failed max times, or
+ * 0 if it may try now. The client is identified by a salted hash of its source address, with or
+ * without the user name. */
 int64_t login_throttle_wait_ms(const struct login_throttle *t, uint64_t who, uint32_t max,
                                int64_t now_ms);
 void login_throttle_record_failure(struct login_throttle *t, uint64_t who, int64_t now_ms);
-/* Clears the failures of the key who and records its successful login. */
+/* Records a successful login, and clears the failures counted under the same hash. */
 void login_throttle_record_success(struct login_throttle *t, uint64_t who, int64_t now_ms);
 bool login_throttle_has_succeeded(const struct login_throttle *t, uint64_t who, int64_t now_ms);

@@ -57,7 +57,8 @@ struct span oidc_user(const struct oidc *o, const struct oidc_claims *c, struct 
     return arena_take(arena, &b);
 }
 
-/* The cache entry for a verified token, held while its user and roles are reconciled. */
+/* The pending cache entry for a verified OIDC token, held while its user is created and the user's
+ * roles are updated. */
 struct oidc_proof {
     struct auth_goal goal;
     uint8_t hash[TOKEN_HASH];
@@ -92,7 +93,8 @@ static void make_goal(struct call *call, const struct oidc_claims *c, struct aut
         any = any || c->matched[i];
     }
     int64_t ends = (c->expires_s + OIDC_SKEW_S) * 1000;
-    if (any && ends > until) /* the margin avoids a write for each of a client's many tokens */
+    /* Records a later expiry than needed, to avoid a write for each of a client's many tokens. */
+    if (any && ends > until)
         revoke_set_roles_valid_until(n, out->user, ends + VOUCH_MORE_MS);
 }
 
@@ -189,8 +191,10 @@ bool oidc_verify_refreshed(struct node *n, struct span token, struct span info, 
         bool given = false;
         for (size_t k = 0; k < o->n_rules; k++)
             given = given || (c.matched[k] && span_equal(o->rules[k].role, o->rules[i].role));
+        /* The user has a role that the refreshed token no longer grants. The renewal fails, because
+         * only a new login can revoke the role. */
         if (!given && auth_has_role(n->machine.auth, user, o->rules[i].role))
-            return false; /* only a new login can revoke the role */
+            return false;
     }
     *ends_ms = (c.expires_s + OIDC_SKEW_S) * 1000;
     return true;
@@ -222,7 +226,8 @@ enum err oidc_authenticate(struct call *call, struct span token, bool may_wait)
     }
     if (again && !may_wait)
         return ERR_AUTH_TOKEN;
-    /* Waits only once; if the fresh keys do not match either, reject. */
+    /* Waits once for the issuer's keys to be fetched again. If they do not verify the token either,
+     * it is rejected. */
     if (again && oidc_wait_for_issuer(call)) {
         if (!call->caller.said.len)
             call->caller.said = arena_copy(&call->arena, token);

@@ -25,14 +25,17 @@ struct oidc_code;
 
 enum {
     OIDC_ISSUERS_MAX = 16,
-    OIDC_BYTES_MAX = 256 << 10,           /* size of one document from the issuer */
-    OIDC_FETCH_MS = 5000,                 /* timeout of one request to the issuer */
-    OIDC_KEYS_AGE_MS = 3600 * 1000,       /* older keys are refetched */
-    OIDC_KEYS_LAST_MS = 24 * 3600 * 1000, /* older keys are discarded */
-    OIDC_WAIT_MAX = 500,                  /* calls waiting for keys; more are rejected */
-    OIDC_CODES_MAX = 200,                 /* concurrent code exchanges */
-    OIDC_CODE_THREADS = 4,                /* threads for code exchanges */
-    OIDC_SESSIONS_MAX = 10000,            /* sessions that a member renews; others simply expire */
+    OIDC_BYTES_MAX = 256 << 10, /* size of one document from the issuer */
+    OIDC_FETCH_MS = 5000,       /* timeout of one request to the issuer */
+    /* An issuer's signing keys are fetched again when they reach this age. */
+    OIDC_KEYS_AGE_MS = 3600 * 1000,
+    /* An issuer's signing keys are discarded at this age if they could not be refreshed. */
+    OIDC_KEYS_LAST_MS = 24 * 3600 * 1000,
+    OIDC_WAIT_MAX = 500,   /* calls waiting for keys; more are rejected */
+    OIDC_CODES_MAX = 200,  /* concurrent code exchanges */
+    OIDC_CODE_THREADS = 4, /* threads for code exchanges */
+    /* Most OIDC sessions that one member renews; further sessions simply expire. */
+    OIDC_SESSIONS_MAX = 10000,
 };
 
 /* Sets up the issuers; n->state.identity->oidc is NULL if oidc-issuer is not set. On failure,
@@ -43,11 +46,13 @@ void oidc_tick(struct node *n);
 
 /* True if an issuer is configured and the token looks like a JWT. */
 bool oidc_matches_token(const struct node *n, struct span token);
-/* Authenticates the call with an issuer's token: fills in call->caller or returns ERR_AUTH_TOKEN.
- * If may_wait is set, the call may instead start waiting (caller.waits) for keys or for its user's
- * roles. */
+/* Authenticates the call with an OIDC token: fills in call->caller or returns ERR_AUTH_TOKEN. If
+ * may_wait is set, the call may instead be suspended (caller.waits) until the issuer's keys are
+ * fetched or the user's roles are updated. */
 enum err oidc_authenticate(struct call *call, struct span token, bool may_wait) MUST_CHECK;
 bool oidc_fetching(const struct call *call); /* true while the issuer's keys are being fetched */
 void oidc_stop_waiting(struct call *call);
 
-void oidc_code_detach(struct oidc_code *c); /* detaches the exchange from its ended call */
+/* Call this when a call ends while its request to the issuer is in flight; the response is then
+ * discarded. */
+void oidc_code_detach(struct oidc_code *c);

@@ -5,7 +5,9 @@
 #include "wire/json/json.h"
 
 enum {
-    INFO_MS = 2000,   /* timeout of a userinfo request for a bearer token, which is optional */
+    /* Timeout of the userinfo request for a bearer token; short, because authentication can
+     * continue without it. */
+    INFO_MS = 2000,
     QUIET_MS = 60000, /* pause in userinfo requests after the endpoint failed to respond */
 };
 
@@ -19,7 +21,8 @@ void oidc_code_detach(struct oidc_code *c)
     c->call = NULL;
 }
 
-/* Starts an exchange and makes the call wait for it. Returns NULL if too many are in progress. */
+/* Starts a request to the issuer and suspends the call until it completes. Returns NULL if too many
+ * are in progress. */
 static struct oidc_code *begin_exchange(struct call *call, void (*done)(struct oidc_exchange *x))
 {
     struct node *n = call->node;
@@ -77,7 +80,7 @@ static void on_code_exchanged(struct oidc_exchange *x)
     log_in((struct oidc_code *)x);
 }
 
-/* Discards any identity that the call had before. */
+/* Marks the call as an OIDC login, and discards any identity that it had before. */
 static void begin_login(struct call *call)
 {
     struct caller *c = &call->caller;
@@ -102,8 +105,8 @@ enum err oidc_begin_code(struct call *call, const struct oidc_return *back)
     return ERR_OK;
 }
 
-/* Returns false if the issuer's endpoints are known. Otherwise makes the call wait or rejects it,
- * and returns true. */
+/* Returns false if OIDC discovery has already found the issuer's endpoint (`known`). Otherwise
+ * suspends the call until discovery finishes, or rejects it, and returns true. */
 static bool wait_for_discovery(struct call *call, bool known)
 {
     struct node *n = call->node;

@@ -19,7 +19,8 @@ enum oidc_stage { OIDC_IDLE, OIDC_DISCOVERY, OIDC_KEYS };
 struct oidc_job {
     struct job job;
     struct fetch fetch;
-    struct alloc alloc; /* the worker thread's allocator, for body */
+    /* Allocates the buffers, including the response body, which the worker thread fills. */
+    struct alloc alloc;
     struct buf body, url, form, head;
     enum err err;
 };
@@ -36,29 +37,37 @@ struct oidc {
     struct arena texts; /* holds the strings of the settings */
     struct oidc_rule rules[OIDC_RULES_MAX];
     size_t n_rules;
-    char audiences[2 * PARAM_TEXT_MAX]; /* for bearer tokens: oidc-audience, oidc-client-id */
-    struct buf secret;                  /* client secret; empty if none */
-    bool in_head;                       /* send the secret in a Basic header, not in the form */
-    bool ending;                        /* shutting down; no new requests start */
+    /* The audiences accepted in bearer tokens: --oidc-audience and --oidc-client-id,
+     * comma-separated. */
+    char audiences[2 * PARAM_TEXT_MAX];
+    struct buf secret; /* client secret; empty if none */
+    bool in_head;      /* send the secret in a Basic header, not in the form */
+    bool ending;       /* shutting down; no new requests start */
 
     enum oidc_stage stage;
     struct worker *worker; /* fetches discovery and keys; NULL until first use */
     struct oidc_job job;
-    struct arena found, ids;         /* memory for the discovery document, and for key IDs */
-    struct oidc_discovery discovery; /* its issuer is empty until fetched */
+    struct arena found, ids; /* memory for the discovery document, and for key IDs */
+    /* The issuer's discovery document; its `issuer` field is empty until it has been fetched. */
+    struct oidc_discovery discovery;
     VEC(struct oidc_checker) keys;
-    size_t n_ids;              /* distinct keys; keys has an entry per key and algorithm */
+    /* Number of distinct signing keys; the vector `keys` has one entry for each key and
+     * algorithm. */
+    size_t n_ids;
     int64_t keys_ms, tried_ms; /* times of the last successful fetch and last attempt; 0 if never */
     bool due;                  /* fetch the keys as soon as the rate limit allows */
     size_t waiting;            /* calls waiting for the keys */
     int64_t fault_ms;          /* when a fetch failure was last logged; 0 after a success */
-    int64_t told_ms;           /* start of the window in which told counts rejections */
+    /* Start of the current log rate limit window, in which the field `told` counts rejected
+     * tokens. */
+    int64_t told_ms;
     unsigned told;
-    int64_t quiet_ms; /* no userinfo requests until then, after a failure */
+    int64_t quiet_ms; /* After a failed userinfo request, no more are sent until this time. */
     char why[400];    /* why the last fetch failed */
 
-    VEC(struct oidc_session *) sessions;       /* sessions being renewed (oidc_renew.c) */
-    struct worker *threads[OIDC_CODE_THREADS]; /* run the exchanges */
+    VEC(struct oidc_session *) sessions; /* sessions being renewed (oidc_renew.c) */
+    /* Worker threads that send the token and userinfo requests. */
+    struct worker *threads[OIDC_CODE_THREADS];
     size_t n_codes, next_thread;
 };
 
@@ -73,8 +82,9 @@ void oidc_select_issuer(struct call *call, struct span token);
 
 /* Starts fetching the discovery document and keys, if the rate limit allows. */
 void oidc_refresh(struct oidc *o);
-/* Makes the call wait, at most once, for the issuer's discovery document and keys; it resumes
- * through ops->known. Returns false if the call does not wait. */
+/* Suspends the call, at most once, until the issuer's discovery document and keys have been
+ * fetched; it resumes through the callback caller_ops.known. Returns false if the call was not
+ * suspended. */
 bool oidc_wait_for_issuer(struct call *call);
 void oidc_keys_tick(struct oidc *o);
 void oidc_keys_forget(struct oidc *o);
@@ -83,18 +93,21 @@ void oidc_job_open(struct oidc_job *j, const char *ca_file);
 void oidc_job_close(struct oidc_job *j);
 void oidc_job_run(struct job *job);
 
-/* Verifies the token's signature. On OIDC_FINE, *signer is the only issuer that the key signs for,
- * if it is restricted. Otherwise *why is the reason, and *again is true if freshly fetched keys
- * might verify the token. */
+/* Verifies the token's signature. On success (OIDC_FINE), *signer is the issuer that the signing
+ * key is restricted to, or empty. On failure, *why is the reason, and *refetch_keys is true if
+ * freshly fetched keys might verify the token. */
 enum oidc_fault oidc_verify_signature(struct oidc *o, struct span token, struct jwt_parts *parts,
-                                      struct span *signer, bool *again,
+                                      struct span *signer, bool *refetch_keys,
                                       const char **why) MUST_CHECK;
 
 /* ---- oidc.c: tokens ---- */
 
-/* Counts and logs a rejected token. call may be NULL; if it is a login, it receives the reason. */
+/* Counts and logs a rejected token. call may be NULL; if it is a login, the reason is saved in it
+ * to be shown to the user. */
 void oidc_refused(struct node *n, struct call *call, enum oidc_fault f, const char *why);
-struct oidc_wanted oidc_wanted(const struct oidc *o, bool of_login);
+/* Returns the issuer, audiences and time that a token's claims are checked against. A token from a
+ * login flow must name the client ID as its audience. */
+struct oidc_wanted oidc_wanted(const struct oidc *o, bool from_login_flow);
 /* Returns the user name "oidc:NAME". With several tenants it is "oidc:NAME@TENANT", because names
  * are unique only within a tenant. */
 struct span oidc_user(const struct oidc *o, const struct oidc_claims *c, struct arena *arena);
@@ -111,23 +124,28 @@ struct oidc_exchange {
     struct oidc_job job; /* must be first, because the job is cast to this struct */
     struct node *node;
     struct arena arena; /* holds the responses */
-    struct buf wanted;  /* the form body, without client credentials */
+    /* The form body of the request to the issuer, without the client credentials. */
+    struct buf wanted;
     void (*done)(struct oidc_exchange *x);
     bool in_head, retried;
     struct oidc_answer answer;
-    struct span info;      /* the userinfo response, or empty */
-    enum oidc_fault fault; /* OIDC_FINE if answer is valid */
-    struct span code;      /* on failure, the issuer's error code; may be empty */
-    const char *why;       /* on failure, a human-readable message */
+    struct span info; /* the userinfo response, or empty */
+    /* OIDC_FINE if the exchange succeeded and the field `answer` is valid. */
+    enum oidc_fault fault;
+    struct span code; /* on failure, the issuer's error code; may be empty */
+    const char *why;  /* on failure, a human-readable message */
 };
 
 void oidc_exchange_open(struct oidc_exchange *x, struct node *n,
                         void (*done)(struct oidc_exchange *x));
 void oidc_exchange_close(struct oidc_exchange *x);
-void oidc_exchange_tokens(struct oidc_exchange *x); /* x->wanted holds the grant */
-/* Queries only the userinfo endpoint. */
-void oidc_exchange_info(struct oidc_exchange *x, struct span access, int64_t timeout_ms);
-void oidc_exchange_device(struct oidc_exchange *x); /* the response is in job.body */
+/* Requests tokens from the issuer's token endpoint. x->wanted must hold the form fields of the
+ * grant. */
+void oidc_exchange_tokens(struct oidc_exchange *x);
+/* Sends a request to the issuer's userinfo endpoint with the given access token. */
+void oidc_exchange_info(struct oidc_exchange *x, struct span access_token, int64_t timeout_ms);
+/* Requests a device code from the issuer (RFC 8628). The response is left in x->job.body. */
+void oidc_exchange_device(struct oidc_exchange *x);
 void oidc_append_param(struct buf *out, const char *name,
                        struct span value); /* appends "&name=value" */
 
@@ -138,18 +156,21 @@ void oidc_append_param(struct buf *out, const char *name,
 struct oidc_return {
     struct span code, verifier, nonce, url;
 };
-/* Starts the code exchange; the call waits for its identity. Fails with ERR_LOGINS_FULL. */
-enum err oidc_begin_code(struct call *call, const struct oidc_return *back) MUST_CHECK;
+/* Starts exchanging an authorization code for tokens, and suspends the call until it is
+ * authenticated. Fails with ERR_LOGINS_FULL. */
+enum err oidc_begin_code(struct call *call, const struct oidc_return *authorization) MUST_CHECK;
 
-/* Makes the call wait for the userinfo of a bearer token. Returns false if userinfo is not
- * queried. */
+/* Asks the issuer's userinfo endpoint for claims that a bearer token lacks, and suspends the call.
+ * Returns false if no request is sent. */
 bool oidc_request_userinfo(struct call *call, struct span token);
 
 /* ---- oidc_logout.c ---- */
 
-/* Sets caller.session to the name by which the issuer identifies the new session. */
+/* Derives the new session's name from the token's subject and session ID, and stores it in
+ * caller.session for back-channel logout. */
 void oidc_session_name(struct call *call, const struct oidc_claims *c);
-/* Adds the cookie that lets the browser sign out at the issuer later. */
+/* Adds a cookie with the login's ID token, which a later logout sends to the issuer as
+ * id_token_hint. */
 void oidc_add_hint_cookie(struct call *call, bool secure, struct http_answer *out);
 
 /* ---- oidc_renew.c ---- */

@@ -47,8 +47,8 @@ void oidc_job_run(struct job *job)
 
 static void start_fetch(struct oidc *o, enum oidc_stage stage, struct span url, const char *more);
 
-/* Fetches are retried every few seconds, so only the first failure and then one per minute is a
- * warning. */
+/* Logs a failure to fetch the issuer's keys. Fetches are retried every few seconds, so only the
+ * first failure and then one per minute are logged as warnings. */
 static void log_fetch_error(struct oidc *o, const char *fault)
 {
     struct node *n = o->node;
@@ -58,7 +58,7 @@ static void log_fetch_error(struct oidc *o, const char *fault)
          slog_quote(o->is.issuer), slog_quote(fault));
     if (tell)
         o->fault_ms = o->tried_ms;
-    if (fault != o->why) /* shown to users who try to log in */
+    if (fault != o->why) /* The saved message is shown to users who try to log in. */
         snprintf(o->why, sizeof(o->why), "%s", fault);
 }
 
@@ -83,7 +83,8 @@ static const char *parse_discovery(struct oidc *o)
     if (oidc_discovery_read(buf_all(&o->job.body), &o->node->turn, &d) != ERR_OK)
         return "its configuration is not one of OpenID Connect";
     bool tenants = memmem(d.issuer.data, d.issuer.len, "{tenantid}", 10) != NULL;
-    if (!tenants && !span_equal(d.issuer, issuer)) { /* OpenID Connect Discovery 4.3 */
+    /* The document must name the configured issuer (OpenID Connect Discovery 4.3). */
+    if (!tenants && !span_equal(d.issuer, issuer)) {
         snprintf(o->why, sizeof(o->why), "it says that it is the issuer %.*s: set oidc-issuer so",
                  (int)(d.issuer.len < 300 ? d.issuer.len : 300), (const char *)d.issuer.data);
         return o->why;
@@ -222,7 +223,8 @@ bool oidc_wait_for_issuer(struct call *call)
     if (call->caller.has_waited)
         return false;
     oidc_refresh(oidc_caller_issuer(call));
-    /* A login waits until the rate limit allows the next fetch. */
+    /* If the rate limit prevents fetching the keys now, a login schedules the fetch and waits for
+     * it instead of failing. */
     if (!oidc_fetching(call) && call->caller.by_login && !n->state.stopping)
         oidc_caller_issuer(call)->due = true;
     return oidc_fetching(call) && wait_for_keys(call);

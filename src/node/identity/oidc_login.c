@@ -14,8 +14,9 @@
 enum {
     RANDOM_BYTES = 32,
     COOKIE_SECONDS = 600,
-    COOKIE_LETTERS = 8, /* characters of the state that go into the cookie's name */
-    COOKIES_MAX = 8,    /* pending logins per browser; older cookies are deleted */
+    /* This many characters of the OAuth state parameter go into the login cookie's name. */
+    COOKIE_LETTERS = 8,
+    COOKIES_MAX = 8, /* pending logins per browser; older cookies are deleted */
 };
 
 void oidc_facts(const struct node *n, struct oidc_facts *out)
@@ -120,8 +121,8 @@ static void delete_oldest_cookies(struct call *call, struct http_answer *a)
         cookie_header(call, names[i], SPAN_NONE, a);
 }
 
-/* The cookie must belong to the host of the redirect URI. If the browser used another host name,
- * this redirects it once to that host and returns true. */
+/* The login cookie must be set on the host of the redirect URI. If the browser used another host
+ * name, this function redirects it once to that host and returns true. */
 static bool redirect_to_callback_host(struct call *call)
 {
     struct span there = span_text(call->node->params.oidc_redirect_url), value;
@@ -205,8 +206,8 @@ static bool split_cookie(struct span cookie, struct span words[3])
     return true;
 }
 
-/* Finds the cookie of the login that the callback's state names. Returns false if there is none. An
- * earlier release used a single cookie for all logins, which is still accepted. */
+/* Finds the login cookie that matches the callback's OAuth state parameter. Returns false if there
+ * is none. An earlier release used a single cookie for all logins, which is still accepted. */
 static bool find_login(struct call *call, struct span words[3])
 {
     struct span state, cookie;

@@ -8,7 +8,9 @@
 #include "node/identity/oidc_int.h"
 
 enum {
-    NAME_BYTES = 16, /* bytes of each hash in a session's name */
+    /* A session's name has this many bytes of the subject's hash, and as many of the session ID's
+     * hash. */
+    NAME_BYTES = 16,
     BATCH_SESSIONS = TXN_MAX / 2,
 };
 

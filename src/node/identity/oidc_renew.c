@@ -39,8 +39,8 @@ static void session_free(struct oidc_session *s)
     mem_free(&n->alloc, s, sizeof(*s));
 }
 
-/* Schedules the renewal for when the issuer's token expires, which leaves the clock skew allowance
- * to complete it. */
+/* Schedules the session's renewal for the moment when the issuer's token expires. The session lasts
+ * OIDC_SKEW_S longer, which leaves time to complete the renewal. */
 static void set_due(struct oidc_session *s)
 {
     int64_t soonest = loop_wall_ms(s->node->loop) + MIN_DELAY_MS;

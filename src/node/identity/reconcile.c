@@ -41,7 +41,8 @@ static enum err propose(struct call *call, const struct auth_change *c)
     return e;
 }
 
-/* Proposes the next change. Returns true if reconciliation has finished, with the result in *e. */
+/* Proposes the next auth command that brings the user or role closer to its desired state. Returns
+ * true if none is left or an error occurred, with the result in *e. */
 static bool step(struct call *call, enum err *e)
 {
     struct auth_change change;

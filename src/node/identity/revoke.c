@@ -31,8 +31,9 @@ static struct span key_of(struct node *n, struct span token)
     return bearer_revoked_key(hash, &n->turn);
 }
 
-/* Parses a record's value, "EXPIRES FROM". Returns FROM if from is set, else EXPIRES; 0 if it is
- * absent. */
+/* Parses a revocation record's value: the token's expiry, optionally followed by a space and the
+ * time of revocation. Returns the time of revocation if `from` is true, else the expiry; 0 if that
+ * time is absent. */
 static int64_t time_of(const struct kv_version *v, bool from)
 {
     struct span s = kv_value(v), first = s;
@@ -97,12 +98,14 @@ void revoke_set_roles_valid_until(struct node *n, struct span user, int64_t unti
     buf_format(&b, "%lld", (long long)until_ms);
     txn_put(&t, vouch_key(n, user), &b);
     enum err e = replica_propose_txn(n, &t);
-    if (e != ERR_OK) /* another token may then revoke the roles that this one granted */
+    /* Without the record, another token of the user may revoke the roles that this token
+     * granted. */
+    if (e != ERR_OK)
         slog(SLOG_WARN, "it is not kept that a token gives roles", "error=%s",
              slog_quote(err_text(e)));
 }
 
-/* ---- sessions that the issuer can revoke ---- */
+/* ---- sessions that the OIDC issuer can revoke ---- */
 
 #define SESSIONS BEARER_REVOKED "session:"
 
@@ -202,8 +205,8 @@ bool revoke_is_in_effect(const struct node *n, const struct kv_version *v)
            time_of(v, true) <= loop_wall_ms(n->loop);
 }
 
-/* Drops revoked simple tokens, whose table uses the same hash, and invalidates the connections'
- * caches. */
+/* Removes newly revoked simple tokens from the token cache, which is keyed by the same hash as the
+ * revocation records, and invalidates the credentials cached on connections. */
 void revoke_on_keys_changed(struct node *n, const struct kv_change *changes, size_t count)
 {
     uint8_t hash[TOKEN_HASH];
@@ -220,8 +223,8 @@ void revoke_on_keys_changed(struct node *n, const struct kv_change *changes, siz
     }
 }
 
-/* True if the record can be deleted. A logout is kept until the session's Vault tokens have been
- * removed, or they would become valid again. */
+/* True if the revocation record can be deleted. It is kept until the Vault tokens that were
+ * obtained with the revoked token have been removed, or they would become valid again. */
 static bool is_deletable(const struct node *n, const struct kv_version *v)
 {
     return time_of(v, false) <= loop_wall_ms(n->loop) &&
@@ -244,6 +247,7 @@ void revoke_delete_expired(struct node *n)
         }
     enum err e = t.n_ops ? replica_propose_txn(n, &t) : ERR_OK;
     buf_reset(at);
-    if (e == ERR_OK && !page.over && t.n_ops < TXN_MAX) /* otherwise restart the scan */
+    /* Continues the scan at the next page; in all other cases it restarts from the first key. */
+    if (e == ERR_OK && !page.over && t.n_ops < TXN_MAX)
         buf_span(at, page.next);
 }

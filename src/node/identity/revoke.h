@@ -26,27 +26,29 @@ void revoke_hash(struct span token, uint8_t hash[TOKEN_HASH]);
 /* Returns the revocation time of the token with this hash, in Unix milliseconds, or 0 if none is
  * scheduled. */
 int64_t revoke_time_ms(struct node *n, const uint8_t hash[TOKEN_HASH]);
-/* Revokes the call's verified token, whose natural expiry is expires_ms (Unix milliseconds). The
- * call either gets a reply or is ended with an error, unless this returns ERR_REVOKED_FULL. */
+/* Revokes the call's verified token now. expires_ms is when the token would have expired by itself
+ * (Unix milliseconds). The call either gets a reply or is ended with an error, unless this returns
+ * ERR_REVOKED_FULL. */
 enum err revoke_begin(struct call *call, struct span token, int64_t expires_ms) MUST_CHECK;
 /* Postpones a scheduled revocation, unless the token has been revoked meanwhile. */
 void revoke_extend(struct node *n, struct span token, int64_t from_ms, int64_t expires_ms);
 
-/* ---- sessions that the issuer can revoke ---- */
+/* ---- sessions that the OIDC issuer can revoke ---- */
 
-/* Selects sessions by a prefix or a substring of their NAME. revoke_schedule records each session
- * (caller.session) under "confman/revoked/session:NAME" followed by its token's hash. NAME is
- * derived from the subject and the issuer's session ID (oidc_logout.c). */
+/* Selects OIDC sessions by a prefix or a substring of their name. Each session is stored under the
+ * key "confman/revoked/session:", followed by its name and its token's hash. The name is derived
+ * from the OIDC subject and the issuer's session ID (oidc_logout.c). */
 struct revoke_find {
-    struct span prefix, part; /* an empty part matches any name */
+    /* `part` is the substring to look for; if it is empty, any name matches. */
+    struct span prefix, part;
 };
 /* Proposes the revocation of up to max matching sessions; the call gets a reply unless *e is an
  * error. Returns false if no matching session is left. */
 bool revoke_matching_sessions(struct call *call, const struct revoke_find *f, size_t max,
                               enum err *e);
 
-/* Returns the time until which a token that granted the user roles is valid, or 0 if none is
- * recorded. */
+/* Returns the time, in Unix milliseconds, until which some OIDC token that granted roles to this
+ * user is valid, or 0 if none is recorded. */
 int64_t revoke_roles_valid_until(struct node *n, struct span user);
 void revoke_set_roles_valid_until(struct node *n, struct span user, int64_t until_ms);
 

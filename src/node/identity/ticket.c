@@ -36,8 +36,9 @@ static void append_origin(struct call *call, int64_t end_s, struct buf *ticket)
 {
     struct bearer_origin o = credential_of(call, call->caller.said, false);
     struct buf bytes;
-    /* An expiry that moves with the clock would change the ETag, so omit it; a session is looked up
-     * when the ticket is used. */
+    /* Omits the credential's expiry if it moves with the clock or lies after the ticket's own. A
+     * moving expiry would change the response's ETag; a session is looked up when the ticket is
+     * used instead. */
     if (o.kind == BEARER_ORIGIN_SESSION || o.ends_ms / 1000 > end_s)
         o.ends_ms = 0;
     buf_open(&bytes, call->arena.alloc);
@@ -81,8 +82,9 @@ static bool decode(struct arena *arena, struct span text, struct span *out)
     return good;
 }
 
-/* True if the ticket's credential is valid. Expiry of a session or signed token is checked only
- * when opening, because an open stream outlives it like any other stream. */
+/* True if the credential recorded in the ticket is still valid. The expiry of a session or signed
+ * token is checked only when a stream is being opened, because open streams are allowed to outlive
+ * their token. */
 static bool origin_is_valid(struct node *n, struct span user, struct span text, bool opening)
 {
     struct bearer_token t = { .user = user };

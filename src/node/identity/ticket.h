@@ -16,4 +16,5 @@ struct http_request;
 
 /* True if the request carries a valid ticket; call->caller.who is then the ticket's user. */
 bool ticket_authenticate(struct call *call, const struct http_request *head);
-bool ticket_is_revoked(struct call *call); /* true if an open stream's credential was revoked */
+/* True if the credential behind the URL ticket that opened this stream has been revoked. */
+bool ticket_is_revoked(struct call *call);

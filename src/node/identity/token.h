@@ -11,7 +11,8 @@
 #include "base/span.h"
 
 enum {
-    /* Letters in a simple token, before "." and the index (etcd simple_token.go). */
+    /* Number of random letters in an etcd simple token, which continues with "." and a log index
+     * (etcd's simple_token.go). */
     TOKEN_LETTERS = 16,
     TOKEN_SIMPLE_MAX = TOKEN_LETTERS + 1 + 20,
     TOKEN_HASH = 32,
@@ -27,10 +28,11 @@ struct principal {
     uint8_t name[];
 };
 
-struct principal *principal_new(struct alloc *alloc, struct span name); /* reference count 1 */
-struct principal *principal_hold(struct principal *u); /* accepts NULL, as does principal_drop */
+/* The reference count starts at 1. */
+struct principal *principal_new(struct alloc *alloc, struct span name);
+struct principal *principal_hold(struct principal *u); /* adds a reference; u may be NULL */
 void principal_drop(struct principal *u);
-struct span principal_name(const struct principal *u); /* empty for NULL */
+struct span principal_name(const struct principal *u); /* returns an empty span if u is NULL */
 
 struct proof {
     struct proof *older, *newer; /* LRU list */
@@ -63,7 +65,7 @@ void tokens_drop_all(struct tokens *t);
 /* Drops expired entries from the least recently used end, up to the first unexpired entry. */
 void tokens_drop_expired(struct tokens *t, int64_t now_ms);
 
-/* ---- simple tokens: letters "." index ---- */
+/* ---- etcd's simple tokens: random letters, a dot and a log index ---- */
 
 /* token_letters turns TOKEN_RANDOM random bytes into letters. It skips bytes of 208 and above,
  * which would bias the result, so it needs more bytes than letters. It returns false if too many

@@ -33,8 +33,8 @@ bool user_ages_has_changed(const struct user_ages *a, struct span user, uint64_t
     return revision < (uintptr_t)map_get(&a->changed, hash_bytes(user, 0));
 }
 
-/* If two names have the same hash, a token may be rejected too early, and its owner logs in
- * again. */
+/* Users are tracked by a hash of their name. After a collision a valid token may be rejected, and
+ * its owner has to log in again. */
 bool user_ages_is_current(const struct user_ages *a, struct span user, uint64_t revision)
 {
     return revision >= a->since && !user_ages_has_changed(a, user, revision);

@@ -10,18 +10,24 @@
 #include "base/map.h"
 #include "base/span.h"
 
-enum { USER_AGES_MAX = 10000 }; /* beyond this, the table resets and all older tokens are invalid */
+/* Most users tracked. Beyond this, the table is cleared and all tokens issued before then become
+ * invalid. */
+enum { USER_AGES_MAX = 10000 };
 
 struct user_ages {
-    struct map changed; /* hash of the name -> revision */
-    uint64_t since;     /* changes before this revision are unknown */
+    /* Maps the hash of a user name to the auth revision of the user's deletion or last password
+     * change. */
+    struct map changed;
+    uint64_t since; /* changes before this revision are unknown */
 };
 
 void user_ages_open(struct user_ages *a, struct alloc *alloc);
 void user_ages_close(struct user_ages *a);
-void user_ages_restart(struct user_ages *a, uint64_t revision); /* invalidates all older tokens */
+/* Clears the table, which invalidates all tokens issued before this auth revision. */
+void user_ages_restart(struct user_ages *a, uint64_t revision);
 void user_ages_changed(struct user_ages *a, struct span user, uint64_t revision);
 /* True if a credential of the user that was verified at this auth revision is still valid. */
 bool user_ages_is_current(const struct user_ages *a, struct span user, uint64_t revision);
-/* Whether the user is known to have changed after that revision. */
+/* True if the user is known to have been deleted or given a new password after the given auth
+ * revision. */
 bool user_ages_has_changed(const struct user_ages *a, struct span user, uint64_t revision);
