@@ -145,13 +145,14 @@ void mesh_join_tokens_expire(struct node *n)
 
 /* ---- Kubernetes projected service account tokens ---- */
 
-/* The files are read each time, so that a new key needs no restart. */
+/* The public key files are read on every call, so that a new key needs no restart. */
 static bool signed_by_kubernetes(struct mesh_call *c, const struct jwt_parts *parts)
 {
     struct span files = span_text(c->node->params.mesh_kubernetes_keys);
     bool good = false;
+    /* In particular, reject HMAC, because the public key would serve as its secret. */
     if (!span_is(parts->alg, "RS256") && !span_starts(parts->alg, SPAN("ES")))
-        return false; /* in particular no HMAC, whose secret would be the public key */
+        return false;
     while (files.len && !good) {
         char why[KEY_WHY_MAX];
         struct key *key;

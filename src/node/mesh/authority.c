@@ -29,7 +29,7 @@ void mesh_authority_load(struct node *n)
 
 struct ca_change {
     struct node *node;
-    struct arena *arena; /* wiped when freed */
+    struct arena *arena; /* zeroed when freed, because it holds private keys */
     struct authority authority;
     struct txn txn;
 };
@@ -326,7 +326,7 @@ void mesh_authority_write(struct mesh_call *c)
 
 /* ---- background work on the leader ---- */
 
-/* Adopts the revocations that regions have made locally. */
+/* Copies the revocations that regions have made locally into the shared CA record. */
 static void adopt_revocations(struct node *n, struct arena *arena)
 {
     const struct mesh *m = n->state.mesh;

@@ -181,8 +181,9 @@ static bool begin(struct node *n)
     return true;
 }
 
-/* Reloads the CA when the cluster version changes. A restore from an etcd-format backup starts at
- * the lowest cluster version but contains the keys of a later one. */
+/* Reloads the CA when the cluster version changes. A cluster restored from an etcd-format backup
+ * starts at the lowest cluster version, so its CA keys become usable only once the version
+ * rises. */
 static bool on_iteration(struct node *n)
 {
     if (n->state.mesh->level != n->machine.level)
@@ -194,7 +195,8 @@ static void on_tick(struct node *n)
 {
     n->state.mesh->logged = 0;
     follow_regions(n);
-    mesh_push_soon(n); /* pushes these changes, and retries streams that were backlogged */
+    /* Sends any change of the regions' order, and retries streams whose clients were too slow. */
+    mesh_push_soon(n);
     if (!cluster_has_state(n) || !discovery_catalog(n) || n->machine.level < MESH_LEVEL)
         return;
     mesh_seen_tick(n);

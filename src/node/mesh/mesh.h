@@ -19,6 +19,8 @@ int64_t mesh_login(struct node *n, struct span certificate, struct buf *user);
 /* True if the service has an instance in any region. If tag is not empty, the instance must have
  * that tag. */
 bool mesh_registered(struct node *n, const struct mesh_name *name, struct span tag);
-/* Appends "mesh":{...} and a comma for a service's subscribers, unless the mesh has no information
- * on the service. rules is true if the subscriber may read the service's caller rules. */
-void mesh_describe(struct node *n, const struct mesh_name *of, bool rules, struct buf *out);
+/* Appends the JSON field "mesh":{...} and a comma to a message for a service's subscribers, unless
+ * the service has no traffic config and the mesh has no CA. with_rules is true if the subscriber is
+ * allowed to read the service's caller rules. */
+void mesh_describe(struct node *n, const struct mesh_name *service, bool with_rules,
+                   struct buf *out);

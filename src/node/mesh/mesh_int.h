@@ -20,17 +20,19 @@ enum {
     MESH_LEVEL = 8,         /* cluster version from which only administrators can write CA keys */
     MESH_REGIONS_LEVEL = 9, /* cluster version from which regions have their own issuers */
     MESH_UPKEEP_MS = 3000,
-    MESH_WAITING_MAX = 20, /* instances that the status of a waiting rotation lists */
+    /* Maximum number of instances that the status lists as delaying a CA rotation. */
+    MESH_WAITING_MAX = 20,
 };
 
 struct mesh {
     struct xds *xds;
-    struct mesh_stream *streams, *cursor; /* cursor is the next stream of the current push */
+    /* cursor is the next stream to update in the current pass over all streams. */
+    struct mesh_stream *streams, *cursor;
     size_t n_streams;
     struct loop_timer push;
     int64_t pushed_ms;
-    bool due;        /* another push must follow */
-    unsigned logged; /* rejections logged in this second */
+    bool due;        /* true if another pass over all streams must follow the current one */
+    unsigned logged; /* number of warnings logged in the current second, for rate limiting */
 
     bool has_authority;
     uint8_t level;                    /* cluster version at which the CA was loaded */
@@ -41,11 +43,14 @@ struct mesh {
     struct arena memory;
     int64_t upkeep_ms, laggards_ms, warn_ms, tokens_ms; /* next due time of each periodic task */
 
-    uint64_t seen_version; /* version of the xDS facts last stored (seen.c) */
+    /* The value of xds_facts_version when the summary of this member's xDS clients was last
+     * stored. */
+    uint64_t seen_version;
     int64_t seen_ms;
     struct map invalid; /* invalid configs, by hash of their key */
 
-    uint64_t ranking; /* hash of the other regions, nearest first */
+    /* Hash of the other regions' names in order of distance, to detect a change of that order. */
+    uint64_t ranking;
 };
 
 /* ---- mesh.c ---- */
@@ -54,12 +59,12 @@ static inline int64_t mesh_now_s(const struct node *n)
 {
     return loop_wall_ms(n->loop) / 1000;
 }
-/* In the per-iteration arena. */
+/* Lists the keys with this prefix. The result is valid until the end of the event loop
+ * iteration. */
 void mesh_list(struct node *n, struct span prefix, struct kv_range_result *out);
 /* Returns the first validation error of a stored config, or an empty span if it is valid. */
 struct span mesh_config_error(const struct kv_version *v, struct arena *arena);
-/* The first function checks read permission on a service's instances, the second on a mesh
- * config. */
+/* True if the caller is allowed to read the service's instances. */
 bool mesh_may_read_service(const struct call_request *request, struct mesh_name name);
 bool mesh_may_read_config(const struct call_request *request, struct span config);
 bool mesh_may_write(const struct call_request *request, struct span key);
@@ -70,7 +75,7 @@ size_t mesh_count_healthy(struct node *n, struct mesh_name name, struct span tag
 /* ---- stream.c ---- */
 
 void mesh_push_soon(struct node *n);
-void mesh_streams_reauthorize(struct node *n); /* Permissions have changed. */
+void mesh_streams_reauthorize(struct node *n); /* call after permissions have changed */
 void mesh_streams_visit_facts(struct node *n, xds_visit *visit, void *context);
 
 /* ---- seen.c: what the xDS clients of all members use and reject ---- */
@@ -80,7 +85,7 @@ void mesh_seen_write(const struct call_request *request, struct jsonw *w);
 
 /* ---- rest.c ---- */
 
-/* State of a /v1/mesh request. The handler of its verb runs again after each read or write that it
+/* State of a /v1/mesh request. The request's handler runs again after each read or write that it
  * starts, until it responds. */
 struct mesh_call {
     struct call_request request;
@@ -93,8 +98,9 @@ struct mesh_call {
     struct buf answer;
     struct jsonw w; /* writes fields of the response object */
     const char *detail;
-    bool waits;      /* set by a handler that has no response yet */
-    bool committing; /* the response is sent unchanged once the write succeeds */
+    bool waits; /* set by a handler that has no response yet */
+    /* True if a write is in flight, after whose success the prepared response is sent. */
+    bool committing;
     unsigned stage;
     struct span serial; /* serial number of the issued certificate */
 };
@@ -119,9 +125,9 @@ void mesh_authority_write(struct mesh_call *c);
 /* Decrypts the stored private key of a certificate. */
 enum err mesh_decrypt_key(struct node *n, struct span certificate, struct span sealed,
                           struct arena *arena, struct span *key);
-/* Replaces the issuer of s and its key. region is empty for the shared issuer. If root_key is
- * empty, the stored root key is used. Returns ERR_BAD_REQUEST if root_key does not match the
- * root. */
+/* Generates a new issuing certificate and key in *s. region is empty for the issuer that all
+ * regions share. If root_key is empty, the stored root key is used. Returns ERR_BAD_REQUEST if
+ * root_key does not match the root. */
 enum err mesh_issuer_new(struct node *n, struct span domain, struct span region,
                          struct span root_key, struct arena *arena, struct authority_signer *s);
 bool mesh_has_lagging_sidecars(
@@ -135,7 +141,8 @@ enum err mesh_revoke(struct mesh_call *c);
 void mesh_regions_load(struct node *n); /* called by mesh_authority_load */
 void mesh_regions_tick(struct node *n);
 void mesh_regions_write(struct mesh_call *c);
-enum err mesh_change_region(struct mesh_call *c); /* MESH_REVOKE and MESH_RENEW with --local */
+/* Handles `confman mesh revoke --local` and `confman mesh renew --local`. */
+enum err mesh_change_region(struct mesh_call *c);
 
 /* ---- issue.c ---- */
 
@@ -147,8 +154,8 @@ enum err mesh_certificate(struct mesh_call *c);
 enum err mesh_admit(struct mesh_call *c);
 enum err mesh_remove(struct mesh_call *c);
 bool mesh_is_join_token(struct span token);
-/* Each function returns NULL if the request's token is valid, or else the reason. t receives the
- * write that consumes one use of a join token. */
+/* Returns NULL if the request's join token is valid, or else the reason. t receives the write that
+ * consumes one use of the token. */
 const char *mesh_check_join_token(struct mesh_call *c, struct txn *t);
 const char *mesh_check_pod_token(struct mesh_call *c);
 void mesh_join_tokens_expire(struct node *n);

@@ -106,8 +106,8 @@ enum err mesh_explain(struct mesh_call *c)
     return ERR_OK;
 }
 
-/* The configs are encoded as strings, because they may contain line breaks and a message must be
- * one line. */
+/* The configs are embedded as JSON strings, because they may contain line breaks and each message
+ * to a subscriber must be a single line of text. */
 void mesh_describe(struct node *n, const struct mesh_name *of, bool rules, struct buf *out)
 {
     const struct mesh *m = n->state.mesh;

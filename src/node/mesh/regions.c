@@ -76,8 +76,9 @@ void mesh_regions_load(struct node *n)
 
 struct region_update {
     struct node *node;
-    struct arena *arena;          /* wiped when freed */
-    struct authority_regions all; /* a copy; the first entry is this region's, and is modified */
+    struct arena *arena; /* zeroed when freed, because it holds private keys */
+    /* A copy of all regions' records; the first is this region's, which is modified. */
+    struct authority_regions all;
     struct txn txn;
 };
 
@@ -92,8 +93,8 @@ static struct authority_region *update_begin(struct region_update *u, struct nod
     return u->all.items;
 }
 
-/* Creates a regional issuer for each shared issuer that has none yet. If root_key is empty, the
- * stored root keys are used. */
+/* Creates this region's own issuer for each shared (all-region) issuer that has none yet. If
+ * root_key is empty, the stored root keys are used. */
 static enum err make_issuers(struct region_update *u, struct span root_key, size_t *made)
 {
     const struct authority *a = &u->node->state.mesh->authority;
@@ -103,7 +104,8 @@ static enum err make_issuers(struct region_update *u, struct span root_key, size
         if (authority_regional_issuer(own, s.issuer) || (!root_key.len && !s.root_key.len))
             continue;
         enum err e = mesh_issuer_new(u->node, a->domain, own->name, root_key, u->arena, &s);
-        if (e == ERR_BAD_REQUEST) /* root_key belongs to the other root */
+        /* During a rotation there are two roots, and root_key belongs to the other. */
+        if (e == ERR_BAD_REQUEST)
             continue;
         if (e != ERR_OK)
             return e;

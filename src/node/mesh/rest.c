@@ -1,4 +1,5 @@
-/* Passes the requests below /v1/mesh through the pipeline, and encodes their answers. */
+/* Submits the requests below /v1/mesh for authorization, dispatches them to their handlers, and
+ * encodes the responses. */
 #include "node/mesh/mesh_int.h"
 
 void mesh_json_text(struct jsonw *w, const char *name, struct span text)
@@ -76,8 +77,8 @@ void mesh_resume(struct call *call, enum err e)
         call_refuse(request, e);
 }
 
-/* The write runs as the node, since a joining service has no permissions yet. The audit log still
- * names the caller. */
+/* The write runs with the server's own permissions, because a joining service has none yet. The
+ * audit log still names the caller. */
 void mesh_commit(struct mesh_call *c, const struct txn *t)
 {
     struct request r = txn_request(t, true);
@@ -111,8 +112,9 @@ static const struct call_ops ops = {
     .run = run, .committed = committed, .refused = refused, .gone = on_call_gone
 };
 
-/* Roots are public, and a request for a certificate brings its own proof. Sidecars need both to
- * stay in the mesh, so neither is rate limited, and a renewal needs no quorum. */
+/* Fetching the root certificates needs no login, nor does requesting a certificate, which is
+ * authorized by a token or the old certificate. Sidecars need both requests to stay in the mesh, so
+ * neither is rate limited, and a renewal needs no quorum. */
 void mesh_rest(struct call *call)
 {
     struct mesh_call *c = ARENA_NEW(&call->arena, struct mesh_call);

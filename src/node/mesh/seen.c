@@ -7,7 +7,8 @@
 
 enum {
     SEEN_BYTES_MAX = 256 << 10,
-    SEEN_BYTES_PER_MS = 4, /* rate limit on the log writes that keep the key current */
+    /* Rate limit on the Raft writes that keep this member's summary current. */
+    SEEN_BYTES_PER_MS = 4,
 };
 
 static const char *const lists[] = { [XDS_USES] = "dependencies",
@@ -19,13 +20,14 @@ static const char *const lists[] = { [XDS_USES] = "dependencies",
 struct seen_line {
     struct tree_node node;
     int64_t kind, count;
-    struct span text; /* the line from NS onward */
+    struct span text; /* the line without its KIND and COUNT fields */
 };
 
 struct summary {
     struct arena *arena;
     struct tree lines;
-    struct map known; /* hashes of facts, since many clients report the same ones */
+    /* Hashes of the client reports already added, because many clients report the same. */
+    struct map known;
     struct buf text;
 };
 
@@ -114,7 +116,8 @@ static struct span key_of(struct node *n, uint64_t member)
     return mesh_format(&n->turn, "%.*s%016llx", MESH_ARG(prefix), (unsigned long long)member);
 }
 
-/* Rewrites the key until it matches the summary, since a write can be lost in a leader change. */
+/* Stores the summary of this member's xDS clients. The write is repeated until the stored key
+ * matches, because a proposal can be lost in a leader change. */
 void mesh_seen_tick(struct node *n)
 {
     struct mesh *m = n->state.mesh;

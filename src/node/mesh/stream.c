@@ -1,11 +1,11 @@
-/* xDS (ADS) streams. Requests and changes only mark work as pending; a push then visits all
- * streams, for a few milliseconds per loop iteration. Changes that arrive faster than pushes are
- * sent together. */
+/* xDS (ADS) streams. Requests and changes only mark work as pending. A timer then makes one pass (a
+ * push) over all streams, spending a few milliseconds per event loop iteration. Changes that arrive
+ * faster than these passes are sent together. */
 #include "node/mesh/mesh_int.h"
 #include "node/resolver/resolver.h"
 
 enum {
-    PUSH_GAP_MS = 10, /* minimum interval between the starts of two pushes */
+    PUSH_GAP_MS = 10, /* minimum interval between the starts of two passes over all streams */
     PUSH_SLICE_US = 4000,
     PUSH_QUEUED_MAX = 1 << 20, /* a client with this many unread bytes is skipped */
     LOGGED_MAX = 10,           /* rejections logged per second */
@@ -13,7 +13,8 @@ enum {
 };
 
 struct mesh_stream {
-    struct call_request request; /* First, so that call->work leads to the stream. */
+    /* Must be the first field, so that call->work can be cast to the stream. */
+    struct call_request request;
     struct call *call;
     struct mesh_stream *next, *prev;
     struct xds_session *session;
@@ -46,7 +47,8 @@ static const struct xds_session_ops session_ops = { .send = send, .may = is_allo
 
 /* ---- pushing ---- */
 
-/* A new client waits for a pending name, but not for a slow one. */
+/* Looks up a host name for xDS. A new client waits for a lookup that has just started, but not for
+ * one that has taken longer than RESOLVER_PENDING_MS. */
 static enum xds_host find_host(void *node, struct span name, struct catalog_address *out)
 {
     enum resolver_status status = resolver_find(discovery_resolver(node), RESOLVER_XDS, name, out);
@@ -109,7 +111,8 @@ static void on_call_gone(struct call_request *request)
     xds_session_close(s->session);
 }
 
-/* Runs once. The stream then waits in the pipeline, which ends it with its credential. */
+/* Opens the xDS session, once per stream. The request then stays pending, so that the stream is
+ * closed when its credential expires or is revoked. */
 static void open_session(struct call_request *request)
 {
     struct mesh_stream *s = request->context;
@@ -131,7 +134,8 @@ static void open_session(struct call_request *request)
     call_wait(request, 0);
 }
 
-/* A user that was deleted has lost its permissions; no new token would help it. */
+/* Ends a refused stream. A deleted user gets "permission denied" rather than "invalid token",
+ * because a new token would not help. */
 static void refused(struct call_request *request, enum err e)
 {
     struct call *call = request->call;
