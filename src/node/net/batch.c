@@ -23,7 +23,8 @@ struct batch *batch_open(struct batches *b)
 
 void batch_post(struct batches *b, struct mailbox *to)
 {
-    if (b->open) /* batch_open picks up a change of the wipe setting */
+    /* Calling batch_open again refreshes the batch's setting for wiping freed memory. */
+    if (b->open)
         mailbox_post(to, &batch_open(b)->letter);
     b->open = NULL;
 }

@@ -111,7 +111,9 @@ void net_await_drain(struct net_conn *c)
         transport_mark_dirty(c->transport);
     } else if (c->thread) {
         core_side_add_command(c, ORDER_AWAIT_DRAIN);
-        c->written++; /* a dummy last byte, so that the thread reports the drain */
+        /* Count one extra byte, so that the network thread reports the drain even if nothing is
+         * queued. */
+        c->written++;
     }
 }
 

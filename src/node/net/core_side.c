@@ -19,8 +19,8 @@ static struct net_preparsed *pop_preparsed(struct net_thread *t, struct batch *b
     return p;
 }
 
-/* The request returns to its thread with the next batch, which the periodic tick sends within a
- * second. */
+/* The pre-parsed request is handed back to its network thread with the next batch of commands. The
+ * periodic tick sends a batch at least once a second. */
 void net_preparsed_release(struct net_preparsed *p)
 {
     struct net *net = p->thread->net;
@@ -42,8 +42,8 @@ static void close_stream(struct net_thread *t, struct net_stream *s)
     t->net->options.events->closed(s);
 }
 
-/* Schedules a stream with a small response to be closed on the core. The thread makes the same
- * decision when it runs the command, and then sends no close event. */
+/* Schedules the core thread's half of a stream to be closed, if its response is small. The network
+ * thread applies the same size limit and then sends no close event. */
 void core_side_finish_stream(struct net_stream *s)
 {
     struct net_thread *t = s->conn->thread;
@@ -209,8 +209,8 @@ static void dispatch_event(struct net_thread *t, struct batch *b, const struct r
 
 /* ---- batches ---- */
 
-/* Dispatches the thread's events. Clients get the same time budget per iteration as without
- * threads, and the remaining events wait for the next one. */
+/* Dispatches the events from a network thread. The time budget per loop iteration is the one that
+ * applies without network threads; the remaining events wait for the next iteration. */
 static void on_mail(void *context)
 {
     struct net_thread *t = context;

@@ -53,8 +53,8 @@ void net_message_deferred(struct net_stream *s, bool respond, const struct defer
     queue_stream_deferred(s, ORDER_MESSAGE_DEFERRED, message)->second_flag = respond;
 }
 
-/* A thread runs commands in order, so it acknowledges ORDER_RECALL only after all earlier deferred
- * responses. */
+/* A network thread runs commands in order, so its acknowledgement of ORDER_RECALL proves that it
+ * has encoded all earlier deferred responses. */
 bool net_drain_deferred(struct net *net)
 {
     bool all = true;

@@ -89,7 +89,8 @@ static void run_stream_command(const struct batch *b, const struct record *r)
         io_thread_count_written(s, r->data.len);
     } else if (r->kind == ORDER_WRITE_DEFERRED || r->kind == ORDER_MESSAGE_DEFERRED) {
         send_deferred(&s->local, r);
-        io_thread_count_written(s, r->deferred->bytes); /* the size that the core counted */
+        /* Count the core thread's size estimate, not the encoded size. */
+        io_thread_count_written(s, r->deferred->bytes);
     } else if (r->kind == ORDER_GRPC_RESPOND) {
         net_grpc_respond(&s->local);
     } else if (r->kind == ORDER_GRPC_FINISH) {
@@ -181,7 +182,9 @@ static void run_commands(struct far *f)
         preparsed_list_recycle(&f->spares, &b->parcels);
         CHECK(f->unheard >= b->credit);
         f->unheard -= b->credit;
-        publish_memory_use(f); /* first, so that the core's total never omits these bytes */
+        /* Publish the memory use before subtracting the batch, so that the core thread's total
+         * never omits these bytes. */
+        publish_memory_use(f);
         atomic_fetch_sub(&f->unobeyed, batch_bytes(b));
         mailbox_pop(from);
         batch_recycle(&f->batches, b);

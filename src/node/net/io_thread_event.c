@@ -93,7 +93,9 @@ static struct net_stream *on_stream(struct net_conn *c)
 static void on_head(struct net_stream *s, const struct net_head *head)
 {
     s->id = h2_stream_id(s->h2);
-    s->reader.keeps_gzip = true; /* inflating one read could put hundreds of megabytes in a batch */
+    /* Leave decompression to the core thread: one read could inflate to hundreds of megabytes in a
+     * batch. */
+    s->reader.keeps_gzip = true;
     ((struct io_thread_stream *)s)->method = head->method;
     add_stream_event(s, EVENT_HEAD)->head = batch_head(batch_of(s->conn), head);
 }
@@ -192,8 +194,9 @@ const struct net_events io_thread_events = { .secured = on_secured,
 
 /* ---- back-pressure ----
  *
- * The core computes the queued bytes as written minus taken. That covers the bytes still in a batch
- * and those that were waiting here at the last report. */
+ * The core thread computes a connection's unsent output as the bytes that it has written minus the
+ * bytes that the network thread has reported as sent. That covers both the bytes still in a batch
+ * and those queued on the network thread. */
 
 void io_thread_count_written(struct io_thread_stream *s, size_t bytes)
 {

@@ -7,8 +7,8 @@
 
 enum { THREADS_FROM_PROCESSORS = 4, THREADS_DEFAULT_MAX = 8 };
 
-/* Threads increase the total CPU time, so by default they are used only if there are spare
- * processors. */
+/* Returns the number of network threads. They increase the total CPU time, so by default they are
+ * used only if there are spare processors. */
 static int thread_count(const struct params *p, int processors)
 {
     if (p->network_threads >= 0)
@@ -74,7 +74,7 @@ bool net_flush(struct net *net)
         net->threads_used += atomic_load(&net->threads[i].far->unobeyed);
         net->threads_used += atomic_load(&net->threads[i].far->used);
     }
-    /* Closing a stream can queue a response on another thread. */
+    /* Closing a stream can queue a response for a network thread that was already flushed. */
     for (int i = 0; i < net->n_threads; i++)
         more = more || net->threads[i].batches.open;
     atomic_store_explicit(&net->all_used, net_memory(net), memory_order_relaxed);

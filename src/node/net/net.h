@@ -30,11 +30,15 @@ struct net_conn {
     bool websocket;
     bool dropped, awaits_drain;
     struct transport *transport; /* set if this thread owns the socket */
-    struct net_thread *thread;   /* set if a network thread owns it; both NULL: no socket */
-    struct io_thread_conn *far;  /* the network thread's handle for the connection */
-    struct map streams;          /* with a thread: the streams by id */
-    int64_t written, taken;      /* with a thread: bytes passed to it, and bytes that it has sent */
-    struct net_conn *next, *prev; /* with a thread: list of that thread's connections */
+    /* Set if a network thread owns the socket. If this and `transport` are both NULL, there is no
+     * socket. */
+    struct net_thread *thread;
+    struct io_thread_conn *far; /* the network thread's handle for the connection */
+    struct map streams;         /* the HTTP/2 streams by id; only with a network thread */
+    /* Bytes passed to the network thread, and bytes that it has sent; only with a network
+     * thread. */
+    int64_t written, taken;
+    struct net_conn *next, *prev; /* list of the connections of one network thread */
 };
 
 /* An HTTP/2 stream. The caller allocates it. */
@@ -46,8 +50,9 @@ struct net_stream {
     bool finished;     /* the response is complete, or the input is malformed */
     struct grpc_reader reader;
     size_t message_start;
-    size_t finished_place;  /* with a thread: position in its finished list, from 1 */
-    int64_t written, taken; /* as in struct net_conn */
+    /* Position, from 1, in the network thread's list of streams to close; 0 if not listed. */
+    size_t finished_place;
+    int64_t written, taken; /* bytes passed to the network thread, and bytes that it has sent */
 };
 
 struct net_head {
@@ -60,7 +65,8 @@ struct net_head {
  * the first four fields, and owns the struct until net_preparsed_release. */
 struct net_preparsed {
     struct http_request http;
-    enum err err; /* err, detail and rest are the results of rest_call */
+    /* This field, `detail` and `rest` hold the results of parsing the request with rest_call. */
+    enum err err;
     const char *detail;
     struct rest_call *rest;
     struct net_thread *thread;
@@ -77,28 +83,31 @@ struct net_events {
      * client's certificate (buf_sized) followed by the certificate in DER. If the client claims a
      * mesh identity, peer is only the unverified PEM. */
     void (*secured)(struct net_conn *c, bool mesh, struct span peer);
-    void (*refused)(struct net_conn *c, const char *why); /* the handshake failed */
+    void (*refused)(struct net_conn *c, const char *why); /* the TLS handshake failed */
     /* Delivers an HTTP/1.1 request. Its spans stay valid, and no other request is delivered, until
-     * it is answered. parcel may be NULL. */
-    void (*request)(struct net_conn *c, const struct http_request *r, struct net_preparsed *parcel);
+     * it is answered. The last argument is the pre-parsed form of the request, or NULL. */
+    void (*request)(struct net_conn *c, const struct http_request *r,
+                    struct net_preparsed *preparsed);
     void (*input_over)(struct net_conn *c);             /* HTTP/1.1: the peer has half-closed */
     void (*text)(struct net_conn *c, struct span text); /* a WebSocket message */
-    void (*drained)(struct net_conn *c);                /* see net_await_drain */
-    /* The connection's last event, after closed for all its streams. The descriptor and the current
-     * request stay valid until net_release. */
+    void (*drained)(struct net_conn *c); /* all output is sent, as net_await_drain requested */
+    /* Called last for a connection, after the `closed` callback of all its streams. The descriptor
+     * and the current request stay valid until net_release. */
     void (*gone)(struct net_conn *c);
 
     struct net_stream *(*stream)(struct net_conn *c); /* allocates a zeroed stream */
     void (*head)(struct net_stream *s, const struct net_head *head);
-    /* Replaces the head, data and end events. */
-    void (*whole)(struct net_stream *s, struct net_preparsed *parcel);
+    /* Delivers a complete, pre-parsed HTTP/2 request instead of the `head`, `data` and `end`
+     * callbacks. */
+    void (*whole)(struct net_stream *s, struct net_preparsed *preparsed);
     void (*data)(struct net_stream *s, struct span data); /* body bytes of a non-gRPC request */
     /* Delivers a gRPC message. decoded is the result of etcd_decode if a network thread has run it,
      * else NULL. */
     void (*message)(struct net_stream *s, struct span message, struct request *decoded);
-    void (*broken)(struct net_stream *s, enum err e); /* e is from grpc_reader_next */
-    void (*end)(struct net_stream *s);                /* the peer has finished sending */
-    void (*closed)(struct net_stream *s);             /* the last event of a stream */
+    /* The gRPC framing is malformed; e says how. */
+    void (*broken)(struct net_stream *s, enum err e);
+    void (*end)(struct net_stream *s);    /* the peer has finished sending */
+    void (*closed)(struct net_stream *s); /* the last event of a stream */
 };
 
 struct net_options {
@@ -108,7 +117,7 @@ struct net_options {
     const struct net_events *events;
     struct h2_limits h2;
     struct http1_limits http1;
-    struct http1_large large; /* its used field is ignored */
+    struct http1_large large; /* limits for large request bodies; its `used` field is ignored */
     size_t message_bytes_max;
     const char *body_limit; /* error text that states the body size limit */
 };
@@ -135,7 +144,8 @@ void net_stop(struct net *net);                /* stops accepting new requests *
 void net_end(struct net *net);                 /* closes all connections and joins all threads */
 
 int64_t net_socket_count(const struct net *net); /* includes lingering sockets */
-size_t net_memory(const struct net *net);        /* bytes used by alloc and the network threads */
+/* Bytes used by the node's allocator and the network threads. */
+size_t net_memory(const struct net *net);
 void net_collect_metrics(const struct net *net, struct metrics *m, struct gauges *g);
 
 /* A cache for the Date header of HTTP responses (RFC 9110 6.6.1). */
@@ -143,31 +153,36 @@ struct net_date {
     int64_t s;
     char text[32];
 };
-struct http_header net_date(struct net_date *kept, int64_t wall_ms);
+struct http_header net_date(struct net_date *cache, int64_t wall_ms);
 
 /* ---- conn.c: connections, HTTP/1.1 and WebSocket ---- */
 
-/* Answers the current request. If keep is false, the connection is closed afterwards. */
+/* Answers the current HTTP/1.1 request. If keep_open is false, the connection is closed
+ * afterwards. */
 void net_answer(struct net_conn *c, int status, const struct http_header *headers, size_t n,
-                struct span body, bool keep);
-/* Answer the current request with a chunked 200, or upgrade it to a WebSocket. accept is the output
- * of ws_accept. */
+                struct span body, bool keep_open);
+/* These two functions answer the current request: the first with a chunked 200 response, the second
+ * with a WebSocket upgrade. `accept` is the output of ws_accept. */
 void net_begin_chunks(struct net_conn *c, const struct http_header *headers, size_t n);
 void net_begin_websocket(struct net_conn *c, struct span accept, const struct ws_limits *limits);
-void net_free_upgrade_request(struct net_conn *c); /* for a WebSocket */
-/* Sends head and tail as chunks, or as one WebSocket message. */
+/* Frees the HTTP request that was upgraded to a WebSocket. */
+void net_free_upgrade_request(struct net_conn *c);
+/* Sends the concatenation of head and tail, as HTTP chunks or as one WebSocket message. */
 void net_send_text(struct net_conn *c, struct span head, struct span tail);
-void net_end_texts(struct net_conn *c, bool leaving); /* leaving: the server is shutting down */
+/* Ends a chunked response, or sends a WebSocket close frame ("going away" if shutting_down is
+ * true). */
+void net_end_texts(struct net_conn *c, bool shutting_down);
 
 size_t net_queued(const struct net_conn *c); /* bytes not yet written to the socket */
-/* Requests a drained event once all output so far is sent. */
+/* Requests a call of the `drained` callback once all output so far is sent. */
 void net_await_drain(struct net_conn *c);
 /* Marks the connection as carrying a secret. Shared buffers are wiped at the end of the loop
  * iteration, and its own buffers whenever they are released. */
 void net_mark_sensitive(struct net_conn *c);
 void net_close_after_flush(struct net_conn *c);
-void net_drop(struct net_conn *c);    /* closes at once; no further request is delivered */
-void net_release(struct net_conn *c); /* call after gone; then c may be freed */
+void net_drop(struct net_conn *c); /* closes at once; no further request is delivered */
+/* Call after the connection's `gone` callback; then c may be freed. */
+void net_release(struct net_conn *c);
 
 /* ---- deferred.c: responses that a connection's network thread encodes ----
  *
@@ -175,18 +190,19 @@ void net_release(struct net_conn *c); /* call after gone; then c may be freed */
  * also point to other memory that the caller leaves unchanged until net_drain_deferred returns
  * true. */
 
-/* Only for a connection with a thread. The arena is valid for this loop iteration. */
+/* Returns the arena for deferred responses, which is valid for this loop iteration. The connection
+ * must belong to a network thread. */
 struct arena *net_deferred_arena(struct net_conn *c);
 void net_answer_deferred(struct net_conn *c, int status, const struct http_header *headers,
-                         size_t n, const struct deferred *body, bool keep);
+                         size_t n, const struct deferred *body, bool keep_open);
 void net_write_deferred(struct net_stream *s, const struct deferred *data, bool end);
-/* Sends a gRPC message. If respond is true, calls net_grpc_respond first. */
-void net_message_deferred(struct net_stream *s, bool respond, const struct deferred *message);
+/* Sends a gRPC message. If send_headers is true, the response headers are sent first. */
+void net_message_deferred(struct net_stream *s, bool send_headers, const struct deferred *message);
 /* Returns true if all deferred responses so far have been encoded or dropped. Otherwise the event
  * loop is woken when they have. */
 bool net_drain_deferred(struct net *net);
 
-/* ---- stream.c: counterparts of the functions in http2.h and grpc.h ---- */
+/* ---- stream.c: responses on an HTTP/2 stream ---- */
 
 void net_respond(struct net_stream *s, const struct http_header *headers, size_t n, bool end);
 void net_write(struct net_stream *s, struct span data, bool end);
@@ -200,7 +216,7 @@ struct buf *net_message_begin(struct net_stream *s);
 void net_message_end(struct net_stream *s);
 
 struct net_status {
-    bool begun; /* net_grpc_respond was called */
+    bool begun; /* the response headers have been sent */
     int code;
     const char *text;
     int64_t retry_ms;

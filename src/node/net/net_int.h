@@ -68,7 +68,8 @@ struct transport {
     int fd;
     int events; /* the poll events that are registered */
     enum protocol protocol;
-    /* closing: close once all is sent. gone: close at the end of the iteration. */
+    /* `closing`: close the socket once all output is sent. `gone`: close it at the end of the loop
+     * iteration. */
     bool dirty, closing, gone;
     bool local;       /* a unix socket */
     bool maybe_plain; /* no input yet, and the listener accepts TLS and plaintext */
@@ -80,8 +81,8 @@ struct transport {
     bool large;    /* has more output than one iteration sends */
     bool pinged;   /* HTTP/2, WebSocket: a ping is unanswered */
     bool unproven; /* sent data may still be unacknowledged */
-    /* Start of the current timeout: the accept or the end of the last request. For HTTP/2 and
-     * WebSocket, the last input, ping or close frame. */
+    /* When the current timeout period began. For HTTP/1.1 that is the accept or the end of the last
+     * request; for HTTP/2 and WebSocket, the last input, ping or close frame. */
     int64_t since_ms;
     struct tls *tls;             /* NULL without TLS */
     struct handshake *handshake; /* set while a handshake thread uses tls */
@@ -96,19 +97,19 @@ struct transport {
 
 /* ---- transport.c ---- */
 
-/* The caller must have set options, events, loop, the allocators and handshakers_wanted. used
- * points to the memory counter that limits large bodies. */
-void transports_open(struct net_loop *l, const size_t *used);
+/* The caller must have set l's options, events, loop, allocators and handshakers_wanted.
+ * memory_used points to the memory counter that limits large request bodies. */
+void transports_open(struct net_loop *l, const size_t *memory_used);
 bool transports_flush(struct net_loop *l); /* returns true if more work is ready */
 void transports_stop(struct net_loop *l);
-void transports_end(struct net_loop *l);   /* delivers gone for every transport */
+void transports_end(struct net_loop *l); /* Closes every connection and runs its `gone` callback. */
 void transports_close(struct net_loop *l); /* call after all transports are freed */
 
 void transport_open(struct net_loop *l, struct net_conn *c, const struct net_socket *socket);
-void transport_free(struct transport *t); /* call after its gone event */
+void transport_free(struct transport *t); /* call after the connection's `gone` callback */
 void transport_drop(struct transport *t);
-void transport_on_handshake_step(struct transport *t, enum err e, struct span clear,
-                                 struct span wire, bool ended);
+void transport_on_handshake_step(struct transport *t, enum err e, struct span plaintext,
+                                 struct span to_send, bool ended);
 
 /* Queues the transport for processing at the end of the loop iteration. */
 static inline void transport_mark_dirty(struct transport *t)
@@ -136,7 +137,8 @@ static inline struct buf *transport_output(struct transport *t)
 /* ---- protocol.c ---- */
 
 void protocol_feed(struct transport *t, struct span in);
-void protocol_feed_buffered(struct transport *t); /* parses input that waited for a response */
+/* Parses pipelined input that was buffered until the previous request was answered. */
+void protocol_feed_buffered(struct transport *t);
 void protocol_note_activity(struct transport *t); /* restarts the keepalive timeout */
 void protocol_refuse_http1(struct transport *t, enum err e);
 void protocol_begin_websocket(struct transport *t, const struct ws_limits *limits);

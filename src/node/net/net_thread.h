@@ -21,7 +21,8 @@ enum {
     NET_EARLY_CLOSE_BYTES_MAX = 16 << 10,
 };
 
-/* Events for the core. All but the last three correspond to callbacks of struct net_events. */
+/* Events that a network thread sends to the core thread. All but the last three correspond to
+ * callbacks of struct net_events. */
 enum event_kind {
     EVENT_SECURED,
     EVENT_REFUSED,
@@ -29,13 +30,13 @@ enum event_kind {
     EVENT_INPUT_OVER,
     EVENT_TEXT,
     EVENT_GONE,
-    EVENT_HEAD, /* with has_parcel, stands for the whole callback */
+    EVENT_HEAD, /* if has_parcel is set, carries a complete pre-parsed request */
     EVENT_DATA,
     EVENT_MESSAGE,
     EVENT_BROKEN,
     EVENT_END,
     EVENT_CLOSED,
-    EVENT_TAKEN, /* number is how many of the written bytes have been sent */
+    EVENT_TAKEN, /* the record's `number` is how many written bytes have been sent */
     EVENT_STREAM_TAKEN,
     EVENT_RECALLED, /* acknowledges ORDER_RECALL; has no connection */
 };
@@ -47,11 +48,11 @@ enum order_kind {
     ORDER_STOP,
     ORDER_END,
     ORDER_RECALL,
-    ORDER_ANSWER, /* second_flag: the body is deferred */
+    ORDER_ANSWER, /* the record's second_flag is set if the body is deferred */
     ORDER_BEGIN_CHUNKS,
     ORDER_BEGIN_WEBSOCKET,
     ORDER_FORGET_REQUEST,
-    ORDER_TEXT, /* the data is in the batch's bytes, at offset number */
+    ORDER_TEXT, /* the record's `number` is the text's offset in the batch's buffer */
     ORDER_END_TEXTS,
     ORDER_AWAIT_DRAIN,
     ORDER_SECRET,
@@ -59,9 +60,11 @@ enum order_kind {
     ORDER_DROP,
     ORDER_RELEASE,
     ORDER_RESPOND,
-    ORDER_WRITE, /* data as for ORDER_TEXT */
+    ORDER_WRITE, /* the record's `number` is the data's offset in the batch's buffer */
     ORDER_WRITE_DEFERRED,
-    ORDER_MESSAGE_DEFERRED, /* second_flag: send headers first. flag: then send status OK. */
+    /* If the record's second_flag is set, headers are sent first; if its flag is set, gRPC status
+     * OK follows. */
+    ORDER_MESSAGE_DEFERRED,
     ORDER_RESET,
     ORDER_GRPC_RESPOND,
     ORDER_GRPC_FINISH,
@@ -100,9 +103,12 @@ struct batch {
     VEC(struct record) records;
     size_t replayed;
     size_t copied; /* bytes copied into the arena, plus deferred bytes */
-    size_t credit; /* to the thread: cost of the batches that the core has processed */
-    const struct net_head *head; /* the latest request head; the next is often equal */
-    /* Pre-parsed requests: new ones to the core, used ones back to the thread. */
+    /* Flow-control credit for the network thread: the cost of its event batches that the core has
+     * processed. */
+    size_t credit;
+    const struct net_head *head; /* the last request head copied; reused if the next one is equal */
+    /* Pre-parsed requests: new ones travel to the core thread, and used ones back to the network
+     * thread. */
     struct parcels parcels;
     struct batch *next_spare;
 };
@@ -156,8 +162,8 @@ struct far {
     struct batches batches;
     struct parcels spares;
     struct io_thread_conn *conns; /* connections that are not released yet */
-    size_t unheard;               /* cost of posted events that the core has not credited yet */
-    size_t all_used;              /* net_memory as of the last iteration */
+    size_t unheard;  /* size (batch_cost) of the events that the core has yet to process */
+    size_t all_used; /* the node's total memory use as of the last iteration */
     bool ending;
     _Atomic size_t used;
     _Atomic size_t unobeyed; /* bytes of commands that the thread has not run yet */
@@ -172,11 +178,15 @@ struct net_thread {
     struct batches batches;
     struct net_conn *conns;
     int64_t conn_count;
-    bool lent;            /* deferred responses were queued since the last ORDER_RECALL */
+    /* Deferred responses were queued since the network thread was last asked to acknowledge them
+     * (ORDER_RECALL). */
+    bool lent;
     int recalls;          /* unacknowledged ORDER_RECALL commands */
-    size_t credit;        /* credit not yet sent to the thread */
+    size_t credit;        /* flow-control credit not yet sent to the network thread */
     struct parcels spent; /* used requests not yet returned to the thread */
-    VEC(struct net_stream *) finished; /* streams to close in this iteration; NULL if closed */
+    /* Streams to close at the end of this loop iteration; an entry is NULL if its stream is closed
+     * already. */
+    VEC(struct net_stream *) finished;
 };
 
 struct net {
@@ -185,7 +195,9 @@ struct net {
     struct net_thread *threads;
     int n_threads;
     int64_t adopted;
-    bool room, sent; /* room: a thread reported sent bytes. sent: room as of the last iteration. */
+    /* `room` is set when a network thread reports that it has sent output. `sent` is the value that
+     * `room` had at the last net_flush. */
+    bool room, sent;
     bool ended;
     size_t threads_used, parcel_bytes;
     uint64_t parcels, deferreds;
@@ -194,11 +206,12 @@ struct net {
 
 /* ---- core_side.c ---- */
 
-void core_side_open(struct net_thread *t, struct net *net, int handshakers);
+void core_side_open(struct net_thread *t, struct net *net, int tls_thread_count);
 void core_side_adopt(struct net_thread *t, struct net_conn *c, const struct net_socket *socket);
 void core_side_flush(struct net_thread *t);
-void core_side_drop_all(struct net_thread *t); /* drops its connections without waiting for it */
-void core_side_join(struct net_thread *t);     /* call after core_side_drop_all for all threads */
+/* Drops the network thread's connections without waiting for the thread. */
+void core_side_drop_all(struct net_thread *t);
+void core_side_join(struct net_thread *t); /* call after core_side_drop_all for all threads */
 void core_side_close(struct net_thread *t);
 void core_side_release(struct net_conn *c);
 void core_side_finish_stream(struct net_stream *s); /* called when the response is complete */
@@ -221,7 +234,7 @@ static inline struct record *core_side_last_command(struct net_stream *s, enum o
 /* ---- io_thread.c, io_thread_event.c ---- */
 
 struct io_thread_stream {
-    struct net_stream local; /* must be first */
+    struct net_stream local; /* must be first, so that a cast recovers this struct */
     const struct grpc_method *method;
     bool forgotten; /* the core has closed it and needs no more events */
     /* List of streams with written bytes not yet reported as sent. */
@@ -229,7 +242,7 @@ struct io_thread_stream {
 };
 
 struct io_thread_conn {
-    struct net_conn local; /* must be first */
+    struct net_conn local; /* must be first, so that a cast recovers this struct */
     struct net_conn *core;
     struct far *far;
     struct io_thread_conn *next, **link;

@@ -10,7 +10,7 @@ enum {
 };
 
 struct preparsed_block {
-    struct net_preparsed parcel; /* must be first */
+    struct net_preparsed parcel; /* must be first, so that a cast recovers this struct */
     struct rest_call rest;
 };
 

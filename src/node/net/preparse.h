@@ -14,11 +14,12 @@ struct parcels {
 void preparsed_list_push(struct parcels *list, struct net_preparsed *p);
 struct net_preparsed *preparsed_list_pop(struct parcels *list); /* NULL if the list is empty */
 void preparsed_list_free(struct parcels *list);
-void preparsed_list_recycle(struct parcels *spares, struct parcels *spent);
+void preparsed_list_recycle(struct parcels *free_list, struct parcels *finished);
 
-/* Returns NULL if the core must parse the request. If copy is false, the spans in r must outlive
- * the result. */
-struct net_preparsed *preparse_request(struct parcels *spares, const struct http_request *r,
-                                       bool copy, bool wipes);
-void preparsed_prefetch(const struct net_preparsed *p); /* useful because another CPU wrote it */
+/* Parses a REST request on a network thread. Returns NULL if the core thread must parse it. If
+ * copy_request is false, the spans in r must outlive the result. */
+struct net_preparsed *preparse_request(struct parcels *free_list, const struct http_request *r,
+                                       bool copy_request, bool wipe_on_free);
+/* Loads the request into this CPU's cache; another CPU wrote it. */
+void preparsed_prefetch(const struct net_preparsed *p);
 void preparsed_free(struct net_preparsed *p);

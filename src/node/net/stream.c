@@ -1,5 +1,5 @@
-/* Operations on an HTTP/2 stream. As in conn.c, each runs directly or is queued as a command for
- * the owning thread. */
+/* Operations on an HTTP/2 stream. Each runs directly if this thread owns the socket, and is
+ * otherwise queued as a command for the owning thread. */
 #include "base/check.h"
 #include "node/net/net_thread.h"
 
@@ -22,8 +22,8 @@ static void finish(struct net_stream *s)
         core_side_finish_stream(s);
 }
 
-/* Queues the batch's bytes from start on as output of the stream. Consecutive writes are merged
- * into one command. */
+/* Queues the bytes of the batch's buffer from offset `start` on as output of the stream.
+ * Consecutive writes are merged into one command. */
 static void queue_write(struct net_stream *s, size_t start, bool end)
 {
     struct batch *b = batch_of(s);

@@ -153,7 +153,7 @@ static void feed_tls(struct transport *t, struct span in)
     buf_open(&clear, t->on->alloc);
     enum err e = tls_feed(t->tls, in, &clear, &t->out, &ended);
     on_decrypted(t, e, buf_all(&clear), ended);
-    /* A network thread learns only later whether this was a secret. */
+    /* Always wipe the plaintext: a network thread learns only later whether it held a secret. */
     mem_wipe(clear.data, clear.len);
     buf_close(&clear);
 }
@@ -313,13 +313,14 @@ static void finish_close(struct transport *t)
     t->gone = true;
 }
 
-/* Runs once per iteration, or more often if there is much output and time is left. */
+/* Generates and sends one connection's output. Runs once per loop iteration, or more often if there
+ * is much output and time is left. */
 static void flush(struct transport *t)
 {
     if (t->in.len)
         protocol_feed_buffered(t);
-    /* When little else was sent, a large response goes out at once. Sent in parts, each response
-     * would need its own buffer. */
+    /* If little else was sent in this iteration, a large response goes out in one piece. If
+     * responses were sent in parts, each would need its own buffer. */
     size_t sent = t->on->sent_in_turn;
     size_t left = sent < OUTPUT_BYTES ? OUTPUT_BYTES - sent : 0;
     size_t most = t->large ? OUTPUT_BYTES : left > SMALL_BYTES ? left : SMALL_BYTES;
