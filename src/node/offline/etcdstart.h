@@ -8,5 +8,5 @@
  * or the flags conflict. */
 enum err etcdstart_params(const struct etcd_given *g, struct params *p, char *why) MUST_CHECK;
 
-/* Logs the given flags that confman ignores. */
+/* Logs each etcd command-line flag that was given but that confman ignores. */
 void etcdstart_log_ignored(const struct etcd_given *g);

@@ -126,8 +126,9 @@ enum err snapshot_restore(struct machine *m, const struct snapshot_restore *o, c
     if (e != ERR_OK)
         return e;
     buf_reset(&m->members); /* the old members are not part of the new cluster */
-    /* The timeline records a restore when the journal has another cluster's id. A backup from a
-     * cluster's first second has no id yet, so give it one that differs. */
+    /* The audit journal records a restore when it holds another cluster's id. A backup from a
+     * cluster's first second has no id there yet, so give it one that differs from the new
+     * cluster's. */
     if (m->level >= MACHINE_LEVEL_JOURNAL && !journal_cluster(m->journal))
         journal_set_cluster(m->journal, ~o->cluster);
     buf_span(&m->members, o->members);

@@ -14,8 +14,9 @@ struct snapshot_info {
     uint64_t size_bytes, pieces;
 };
 
-/* Loads and verifies the file into an empty machine. why is as for storage_open. After an error
- * (ERR_NOT_FOUND, ERR_CORRUPT, ERR_FORMAT, ERR_IO), only machine_close may be called. */
+/* Loads and verifies the file into an empty state machine. After an error (ERR_NOT_FOUND,
+ * ERR_CORRUPT, ERR_FORMAT, ERR_IO), `why` (STORAGE_WHY_MAX bytes) has a message and only
+ * machine_close may be called. */
 enum err snapshot_read(const char *file, struct machine *m, struct snapshot_info *out,
                        char *why) MUST_CHECK;
 
@@ -43,12 +44,14 @@ struct restore_options {
     const char *advertise; /* --initial-advertise-peer-urls; NULL if not given */
 };
 
-/* Parses these options and removes them from argv. On ERR_BAD_REQUEST, why says what is wrong. */
+/* Parses the options of struct restore_options and removes them from argv. On ERR_BAD_REQUEST,
+ * `why` says what is wrong. */
 enum err snapshot_parse_options(int *argc, char **argv, struct restore_options *out,
                                 char *why) MUST_CHECK;
 
-/* Restores according to the server parameters and prints the result. cluster is the id of the
- * source cluster, or 0 for an import. The new ids are derived from it, the state and the bump. why
- * is as for snapshot_read. */
+/* Restores the state into the data directory that the server parameters describe, and prints the
+ * result. `cluster` is the id of the source cluster, or 0 for an import. The new ids are derived
+ * from that id, the state and --bump-revision. On failure, `why` (STORAGE_WHY_MAX bytes) has a
+ * message. */
 enum err snapshot_restore_from_params(struct machine *m, struct params *p, uint64_t cluster,
-                                      const struct restore_options *words, char *why) MUST_CHECK;
+                                      const struct restore_options *options, char *why) MUST_CHECK;

@@ -179,7 +179,8 @@ enum err snapshot_parse_options(int *argc, char **argv, struct restore_options *
         wrong = "--mark-compacted and --skip-hash-check are true or false";
     else if (bump && !parse_bump(bump, &out->bump))
         wrong = "--bump-revision is how many revisions the restored store shall be ahead: a number";
-    /* With only one of them, watchers would silently miss events. */
+    /* With only one of --bump-revision and --mark-compacted, watchers would silently miss
+     * events. */
     else if ((out->bump > 0) != mark)
         wrong = "--bump-revision and --mark-compacted go together: give both, or neither";
     snprintf(why, STORAGE_WHY_MAX, "%s", wrong ? wrong : "");
