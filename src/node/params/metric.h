@@ -81,10 +81,10 @@ void histogram_add(struct histogram *h, int64_t us);
 
 struct grpc_method;
 struct http_request;
-/* Counts the start of a call. *client caches the client's version slot for the connection, and is 0
- * at first. */
+/* Counts the start of a gRPC call. *client_version_slot caches, for the connection, which counter
+ * the client's API version uses; it must be 0 at first. */
 void metric_grpc_begin(struct metrics *m, const struct grpc_method *method,
-                       const struct http_request *head, uint8_t *client);
+                       const struct http_request *head, uint8_t *client_version_slot);
 void metric_grpc_end(struct metrics *metrics, const struct grpc_method *method, int code,
                      int64_t ms);
 void metric_grpc_text(const struct metrics *m, bool extensive, struct buf *out);

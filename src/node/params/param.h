@@ -19,15 +19,15 @@ struct params {
 #undef PARAM_FIELD_FLAG
 };
 
-/* For param_read, argv excludes the program name and "server". On ERR_BAD_REQUEST, why (at least
- * PARAM_WHY_MAX bytes) gets one line with the problem, the file or flag, and the closest known
- * name. */
+/* Size of the buffer for the error messages of these functions. On ERR_BAD_REQUEST, `why` gets one
+ * line with the problem, the file or flag, and the closest known name. The argv of param_read
+ * excludes the program name and "server". */
 enum { PARAM_WHY_MAX = 1024 };
 enum err param_read(struct params *p, int argc, char **argv, char *why) MUST_CHECK;
 
-/* For other front ends, such as etcd's flags. param_init applies the defaults and the CONFMAN_
- * variables. param_set sets one parameter, which must exist; where names the source in error
- * messages. */
+/* These two functions serve other sources of parameters, such as etcd's flags. param_init applies
+ * the defaults and the CONFMAN_ variables. param_set sets one parameter, which must exist; `where`
+ * names the source in error messages. */
 enum err param_init(struct params *p, char *why) MUST_CHECK;
 enum err param_set(struct params *p, const char *name, const char *value, const char *where,
                    char *why) MUST_CHECK;

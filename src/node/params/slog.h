@@ -8,7 +8,7 @@ enum slog_level { SLOG_DEBUG, SLOG_INFO, SLOG_WARN, SLOG_ERROR };
 
 /* Parses "debug", "info", "warn" or "error". Returns -1 for anything else. */
 int slog_level_of(const char *word);
-void slog_level_set(enum slog_level least);
+void slog_level_set(enum slog_level min_level);
 
 /* For slog_open, format is "text" or "json" (shaped like the output of zap, etcd's logger). outputs
  * is a comma-separated list of up to SLOG_OUTPUTS_MAX of "stderr", "stdout" and paths. On failure
@@ -18,9 +18,9 @@ bool slog_open(const char *format, const char *outputs, char *why);
 /* Reopens the log files, for log rotation. If a file cannot be opened, the error is logged and the
  * old file stays in use. */
 void slog_reopen(void);
-/* Converts a=1 b="x y" to ,"a":1,"b":"x y". Writes at most room - 1 bytes and a NUL, truncating
+/* Converts a=1 b="x y" to ,"a":1,"b":"x y". Writes at most out_size - 1 bytes and a NUL, truncating
  * between fields, and returns the length. Exported for tests. */
-size_t slog_json(const char *fields, char *out, size_t room);
+size_t slog_json(const char *fields, char *out, size_t out_size);
 
 /* Logs a line. message is a fixed text, and format gives the fields, such as "revision=%ld
  * file=%s". Pass values that may contain spaces or quotes through slog_quote. Never log a secret or
