@@ -32,6 +32,8 @@ struct providers *vault_cache_open(struct node *n);
 void vault_cache_close(struct providers *p);
 void vault_cache_tick(struct providers *p);
 size_t vault_cache_count(const struct providers *p);
-/* Like provider_resolve. Sets *waits if the call was suspended and will run again. */
+/* Gets the JSON of the Vault secret at path from the cache. On a miss it queries Vault, suspends
+ * the call, sets *suspended and returns an error; the call then runs again. On failure, *why has
+ * the reason. */
 enum err vault_cache_get(struct call *call, struct span path, struct span *data, const char **why,
-                         bool *waits) MUST_CHECK;
+                         bool *suspended) MUST_CHECK;

@@ -23,7 +23,7 @@ struct entry {
     enum err err;
     char why[FETCH_WHY_MAX];
     int64_t lease_s; /* the lease duration that was first granted */
-    /* When to stop serving it, when to renew, and when the lease ends. */
+    /* When to stop serving the secret, when to renew its lease, and when the lease ends. */
     int64_t until_ms, renew_ms, ends_ms;
     struct vault_request *request; /* the request in flight, or NULL */
 };
@@ -66,7 +66,9 @@ static bool is_late(const struct call *call)
     return llabs(loop_wall_ms(call->node->loop) - call->rest->now_ms) > PROVIDER_WAIT_MS;
 }
 
-/* Requests run in order, so a call that misses several paths waits for the last one. */
+/* Suspends the call until Vault has answered for this entry; returns false if it cannot wait.
+ * Requests to Vault run in order, so a call that needs several uncached paths waits only for the
+ * last. */
 static bool wait_for(struct providers *p, struct call *call, const struct entry *e)
 {
     if (call->work->ops != &waiting) {
@@ -230,8 +232,8 @@ enum err vault_cache_get(struct call *call, struct span path, struct span *data,
     *why = "cannot be read: this member already caches 1,000 paths of Vault";
     if (!e)
         return ERR_REFERENCE_LIMIT;
-    /* Accepts an entry that was valid when the call began, because its other paths may have taken a
-     * while. */
+    /* Accept a cached secret that was valid when the call began, because fetching the call's other
+     * secrets may have taken a while. */
     int64_t waited_ms =
         is_late(call) ? PROVIDER_WAIT_MS : loop_wall_ms(n->loop) - call->rest->now_ms;
     if (e->until_ms && loop_lasting_ms() - waited_ms < e->until_ms) {
