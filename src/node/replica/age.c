@@ -2,8 +2,9 @@
  * to have applied every committed entry. */
 #include "node/replica/replica_int.h"
 
-/* Holds on to one commit index until it is applied, and only then picks up the newest. A member
- * that always lags slightly thus reports a small age instead of never appearing to catch up. */
+/* Updates the time at which this member was last up to date. It waits for one commit index to be
+ * applied before it tracks a newer one, so a member that always lags slightly reports a small age
+ * instead of never appearing to catch up. */
 void replica_age_update(struct node *n)
 {
     struct age *a = &n->state.replica->age;
@@ -42,7 +43,7 @@ int64_t replica_age_ms(struct node *n)
     replica_age_update(n);
     int64_t now = loop_lasting_ms();
     if (n->state.replica->cluster.alone && n->state.replica->update.role == RAFT_LEADER)
-        a->age_ms = 0; /* no client has seen an entry that is not applied yet */
+        a->age_ms = 0; /* a sole leader is never stale: no client has seen an unapplied entry */
     else if (!a->known_ms)
         a->age_ms = since_last_write(n);
     else

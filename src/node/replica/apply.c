@@ -156,7 +156,8 @@ static void apply_entry(struct node *n, const struct raft_entry *e)
 
 /* ---- entries that are applied in steps ---- */
 
-/* Runs one step of the long entry. Returns true if more work remains. */
+/* Runs one step of a log entry that deletes too many keys to apply at once. Returns true if more
+ * work remains. */
 static bool step_long_entry(struct node *n)
 {
     if (n->state.replica->long_done)
@@ -171,8 +172,8 @@ static bool step_long_entry(struct node *n)
     return true;
 }
 
-/* Works on the long entry for this iteration's time slice. Returns true if later entries must still
- * wait. */
+/* Continues applying a large delete for this loop iteration's time slice. Returns true if later log
+ * entries must still wait. */
 static bool continue_long_entry(struct node *n)
 {
     loop_spend(n->loop, LONG_US);

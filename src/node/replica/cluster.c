@@ -121,7 +121,9 @@ enum err cluster_propose_members(struct node *n, uint64_t base, const struct raf
         return ERR_NO_LEADER;
     if (raft_members_digest(n->state.replica->raft) != base)
         return ERR_CHANGE_PENDING;
-    size_t had; /* while a change can be cancelled, Raft accepts only its cancellation */
+    /* While an uncommitted membership change can be cancelled, Raft accepts only its cancellation,
+     * so the quorum check is skipped. */
+    size_t had;
     if (!raft_members_before(n->state.replica->raft, &had) &&
         !reconfigure_is_safe(n, members, count))
         return ERR_UNHEALTHY;
@@ -163,8 +165,8 @@ static bool merge_report(struct node *n, struct member *m)
         m->info.incarnation = t->incarnation;
         news = true;
     }
-    /* The incarnation is recorded only once. A peer with another incarnation is refused when it
-     * connects. */
+    /* A member's incarnation (the random id of its data directory) is recorded only once. A peer
+     * with another incarnation is refused when it connects. */
     if (!t->about || t->incarnation != m->info.incarnation)
         return news;
     news = news || !span_is(m->info.name, t->name) || !span_is(m->info.client_url, t->client_url);
@@ -205,9 +207,9 @@ static void report_self(struct node *n)
         peers_send(n, n->state.replica->update.leader, &f);
 }
 
-/* Records all newly reported details in one membership change. This is done at first contact,
- * because a disk that is replaced before its incarnation is recorded could be mistaken for the disk
- * that voted and acknowledged entries. */
+/* Records the names, URLs and data directory ids (incarnations) that members have newly reported,
+ * in one membership change. This is done at first contact, because a disk that is replaced before
+ * its id is recorded could be mistaken for the disk that voted and acknowledged entries. */
 void cluster_record_reports(struct node *n)
 {
     struct cluster *c = &n->state.replica->cluster;
@@ -230,7 +232,9 @@ void cluster_record_reports(struct node *n)
     if (news)
         e = cluster_propose_members(n, raft_members_digest(n->state.replica->raft), w.members, w.n,
                                     (struct proposal){ .ticket = NULL });
-    c->news = e != ERR_OK; /* the term has not begun yet: retry in a later iteration */
+    /* The proposal fails until the leader has begun its term; it is retried in a later loop
+     * iteration. */
+    c->news = e != ERR_OK;
     buf_close(&w.infos);
 }
 

@@ -21,12 +21,13 @@ struct member {
     struct peer_info info; /* points into Raft's memory; valid until the membership changes */
 };
 
-enum { LEADERLESS_ELECTIONS = 3 }; /* election timeouts, as in etcd */
+/* Election timeouts without a leader before the cluster counts as leaderless, as in etcd. */
+enum { LEADERLESS_ELECTIONS = 3 };
 
 /* The details that a member has reported about itself. */
 struct told {
     uint64_t id;          /* 0 if the slot is free */
-    uint64_t incarnation; /* from the first connection in either direction */
+    uint64_t incarnation; /* id of its data directory, learned at the first connection */
     bool about;
     char name[PEER_NAME_MAX + 1], client_url[PEER_URL_MAX + 1];
 };
@@ -41,7 +42,8 @@ struct cluster {
     bool handing_over;
     bool removals_wait; /* removed members have not been disconnected yet */
     uint64_t leader;
-    /* news: reports may need to be recorded. tell: our own report is due to the leader. */
+    /* `news` is true if members have reported details that the membership may lack. `tell` is true
+     * if this member must still send its own details to the leader. */
     bool news, tell;
     struct told told[RAFT_MEMBERS_MAX];
     struct priorities priorities;
@@ -54,10 +56,12 @@ bool cluster_is_learner(const struct node *n);
  * during one either, because it notices the loss of its leader late. */
 bool cluster_leaderless(const struct node *n);
 bool cluster_auth_is_loaded(const struct node *n); /* true if permissions can be checked */
-bool cluster_has_state(const struct node *n);      /* true if reads can also be served */
+/* True if permissions can be checked and the state is complete enough to serve reads. */
+bool cluster_has_state(const struct node *n);
 /* True if the member has joined but has not caught up yet, even if it restarted in between. Its
  * state may be very old, perhaps from before authentication was enabled. */
 bool cluster_awaits_state(const struct node *n);
+/* On the leader, returns how many log entries the slowest member is behind. */
 uint64_t cluster_lag_max(const struct node *n);
 /* Sends the update's messages and follows changes of membership and leader. */
 void cluster_on_raft_update(struct node *n, const struct raft_update *u);
@@ -68,10 +72,12 @@ void cluster_tick(struct node *n); /* called every second */
 /* Proposes a complete new membership on the leader. base is the raft_members_digest of the
  * membership that it was derived from. ERR_NO_LEADER and ERR_CHANGE_PENDING may be retried later.
  * ERR_UNHEALTHY means that too few of the resulting voters are up. */
-enum err cluster_propose_members(struct node *n, uint64_t base, const struct raft_member *members,
-                                 size_t count, struct proposal p) MUST_CHECK;
+enum err cluster_propose_members(struct node *n, uint64_t base_digest,
+                                 const struct raft_member *members, size_t count,
+                                 struct proposal p) MUST_CHECK;
 
-/* The callbacks of struct peers_events. */
+/* Callbacks of the peer transport: a frame arrived, a handshake completed, or a connection was
+ * lost. See struct peers_events. */
 void peers_on_frame(struct node *n, uint64_t from, const struct peer_frame *f);
 void peers_on_hello(struct node *n, uint64_t id, uint64_t incarnation);
 void peers_on_lost(struct node *n, uint64_t id, bool refused);

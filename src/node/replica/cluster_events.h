@@ -1,5 +1,5 @@
-/* cluster_events: journal entries that no command writes by itself: who changed the membership, and
- * that the cluster was restored. */
+/* cluster_events: writes the audit journal entries for membership changes (with their author) and
+ * for a restore from backup. No replicated command records these by itself. */
 #pragma once
 #include <stdint.h>
 #include "base/span.h"
@@ -10,4 +10,6 @@ struct request;
 /* Records a membership change that was requested on this node and has succeeded. */
 void cluster_event_member_changed(struct node *n, const struct request *r, uint64_t member,
                                   struct span name);
-void cluster_event_check_restore(struct node *n); /* called every second */
+/* Called every second. The leader adds a journal entry if the cluster was restored from a
+ * backup. */
+void cluster_event_check_restore(struct node *n);

@@ -11,8 +11,8 @@
 
 _Static_assert(MACHINE_LEVEL == PEER_VERSION, "a release has one number for both");
 
-/* How long to wait for an upgrade that may not happen, because another member may stay down, or
- * lead with hold-level set. */
+/* How long a starting member delays readiness while it waits for the cluster version to rise. It
+ * may never rise: another member may stay down, or the leader may run with --hold-level. */
 enum { UPGRADE_WAIT_MS = 2000 };
 
 bool cluster_version_allows(const struct node *n, const struct request *r)
@@ -57,9 +57,9 @@ bool replica_cluster_version_settled(const struct node *n)
     return n->state.replica->level_settled;
 }
 
-/* Decides whether the cluster version has settled. A starting member is not ready while it would
- * refuse requests that it can serve a moment later. Once ready it stays ready; otherwise all
- * members would leave the load balancer when the last one is upgraded. */
+/* Decides whether a starting member can stop waiting for the cluster version to rise. It is not
+ * ready while it would refuse requests that it can serve a moment later. Once ready it stays ready;
+ * otherwise all members would leave the load balancer when the last one is upgraded. */
 static void update_settled(struct node *n)
 {
     struct replica *r = n->state.replica;

@@ -99,8 +99,9 @@ const struct request *compactor_command(const struct node *n, const struct reque
     return out;
 }
 
-/* Lowers the revision to the position of the slowest sink that is within the hold limits. A nearly
- * full store does not wait for sinks, because a sink must never cause writes to be refused. */
+/* Lowers the compaction revision so that the slowest sink (an exporter of changes) keeps the
+ * history that it still needs, within the sink-hold limits. A nearly full store does not wait for
+ * sinks, because a sink must never cause writes to be refused. */
 static int64_t held_by_sinks(struct node *n, int64_t revision)
 {
     const struct sink_lag_limits bounds = { n->params.sink_hold_revisions,

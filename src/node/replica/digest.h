@@ -16,7 +16,7 @@ enum { DIGESTS_KEPT = 4096 }; /* length of the history in entries; a power of tw
 struct digests {
     uint32_t kept[DIGESTS_KEPT]; /* ring, by log index */
     uint64_t first, newest;      /* range of indexes in kept; empty if first > newest */
-    uint64_t told_index;         /* index of a leader's digest that is not reached yet; 0 if none */
+    uint64_t told_index; /* log index of a leader's digest that we have yet to apply; 0 if none */
     uint32_t told;
 };
 

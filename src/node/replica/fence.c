@@ -1,5 +1,6 @@
-/* Implements fences (see replica.h). They are numbered, and one read index request is in flight at
- * a time. */
+/* Implements read barriers (called fences in this file), which many waiters share. A barrier has
+ * passed once this member has applied everything that was committed before it was requested.
+ * Barriers are numbered, and one read index request is in flight at a time. */
 #include "node/replica/replica_int.h"
 
 static void on_read_index(struct ticket *t, enum err e)

@@ -29,16 +29,20 @@ enum {
 /* A proposed command and the parties that wait for its outcome. */
 struct proposal {
     struct ticket *ticket; /* the waiter; NULL if there is none, or it timed out */
-    bool own;              /* leader-only; dropped when this node loses leadership */
-    /* Lease whose expiry or note clearing must be retried if this proposal fails; else 0. */
+    bool own; /* only the leader may propose it; dropped when this node loses leadership */
+    /* If the command expires a lease or clears its TTL checkpoint: the lease's id, so that a
+     * failure can be retried. Otherwise 0. */
     int64_t lease;
     uint64_t peer, id; /* forwarding member and its request id; 0 if local */
     int64_t since_ms;
-    struct note *note; /* observer of the outcome; may be NULL */
-    uint64_t fence; /* Fence after which the waiter must confirm the credential; 0 if not needed. */
-    /* Term in which this member confirmed it as leader, without a fence. */
+    struct note *note; /* callback that is told the outcome; may be NULL */
+    /* Number of the read barrier (fence_request) after which the client's credential must be
+     * checked again; 0 if no check is needed. */
+    uint64_t fence;
+    /* The Raft term in which this member, as leader, checked the credential again without a read
+     * barrier. */
     uint64_t confirmed_term;
-    enum err refused; /* error from the waiter's confirm callback */
+    enum err refused; /* the error if the second check of the credential failed */
 };
 
 struct awaited {
@@ -59,7 +63,7 @@ void awaited_drop_first(struct awaited_queue *q);
 
 /* A request that was sent to the leader. */
 struct ask {
-    enum peer_type type; /* FORWARD, READ, RENEW, LOOK, CHANGE */
+    enum peer_type type; /* PEER_FORWARD, PEER_READ, PEER_RENEW, PEER_LOOK or PEER_CHANGE */
     bool done;
     uint64_t peer;
     struct proposal proposal;
@@ -76,13 +80,15 @@ struct reader {
 
 struct read_batch {
     uint64_t id;
-    bool known, here; /* known: index is set. here: requested from the local Raft instance. */
-    uint64_t index;   /* the readers are served once this index is applied */
+    /* `known` is true once the read index has arrived. `here` is true if it was requested from the
+     * local Raft instance and not from another member. */
+    bool known, here;
+    uint64_t index; /* the readers are served once this index is applied */
     VEC(struct reader) readers;
 };
 
 struct forward {
-    VEC(struct ask) asks; /* requests to the leader; the first has id ask_first + 1 */
+    VEC(struct ask) asks; /* requests sent to the leader, with consecutive ids from ask_first + 1 */
     size_t asks_head;
     uint64_t ask_first;
     VEC(struct reader) gathered; /* readers that are not in a batch yet */
@@ -98,7 +104,7 @@ void forward_fail_all(struct node *n); /* at shutdown, fails all pending request
 
 /* Sends a pending command to the leader. The outcome is reported to p. */
 void forward_command(struct node *n, struct span command, struct proposal p);
-void forward_change(struct node *n, uint64_t base, struct span members, struct proposal p);
+void forward_change(struct node *n, uint64_t base_digest, struct span members, struct proposal p);
 
 /* ---- responses, and requests from other members ---- */
 
@@ -110,5 +116,6 @@ void forward_process_reads(struct node *n);
 /* Handles the read indexes that Raft has confirmed or dropped. */
 void forward_on_raft_update(struct node *n, const struct raft_update *u);
 void forward_tick(struct node *n); /* fails the requests that have timed out */
+/* Sends the member that forwarded proposal p the entry's index and term, or the error. */
 void forward_reply(struct node *n, const struct proposal *p, enum err e, uint64_t index,
-                   uint64_t term); /* answers the forwarding member */
+                   uint64_t term);

@@ -91,15 +91,15 @@ void leasing_propose_notes(struct node *n)
     size_t count = n->state.replica->counting
                        ? lease_notes_due(n->machine.lease, loop_now_ms(n->loop), &n->turn, &notes)
                        : 0;
-    /* After a failure the notes are due again at the next tick. */
+    /* If the proposal fails, the next tick proposes the TTL checkpoints again. */
     if (count && propose_notes(n, notes, count, 0) == ERR_OK)
         n->metrics.lease_notes += count;
 }
 
-/* ---- renewals: these bypass the log unless the lease has a note ---- */
+/* ---- renewals: these bypass the log unless the lease has a TTL checkpoint to clear ---- */
 
-/* Tries to renew the lease. Returns false if the renewal was queued until the lease is revoked or
- * its note is cleared. */
+/* Tries to renew the lease. Returns false if the renewal was queued, because the lease's revocation
+ * or the removal of its TTL checkpoint must be applied first. */
 static bool try_renew(struct node *n, struct renewal r, enum err *e, int64_t *ttl_s)
 {
     *ttl_s = 0;

@@ -13,30 +13,33 @@ struct node;
 struct peer_out;
 
 struct line {
-    void *owner; /* set by the user of the line; NULL for a new incoming line */
+    void *owner; /* the caller's context; NULL for a newly accepted connection */
     struct link *link;
-    struct peer_out *out; /* NULL for an incoming line */
+    struct peer_out *out; /* NULL for an incoming connection */
 };
 
 struct lines_events {
-    /* Called when an outgoing line has connected. This side must send the first frame. */
+    /* Called when an outgoing connection to another region is established. This side must send the
+     * first frame. */
     void (*up)(struct node *n, struct line *l);
     void (*frame)(struct node *n, struct line *l, struct span frame);
-    /* Called when the connection fails or cannot be established. An incoming line is freed
-     * afterwards. */
+    /* Called when the connection fails or cannot be established. For an incoming connection, l is
+     * freed after the call. */
     void (*down)(struct node *n, struct line *l, const char *why);
 };
 
-/* Sets the callbacks. With NULL, events stop and incoming lines are rejected. */
+/* Sets the callbacks for connections to other regions. With NULL, events stop and incoming
+ * connections are rejected. */
 void lines_set_callbacks(struct node *n, const struct lines_events *events);
 bool lines_have_listener(const struct node *n); /* true if this member listens for peers */
 
-/* Opens an outgoing line. Returns NULL if url is not a valid address. */
+/* Opens an outgoing connection to a member of another region. Returns NULL if url is not a valid
+ * address. */
 struct line *line_open(struct node *n, const char *url, void *owner);
 /* Sets the address for the next connection attempt. Returns false if url is not valid. */
 bool line_set_address(struct line *l, const char *url);
-void line_close(struct line *l); /* no more events are delivered for the line */
-/* Completes the handshake: the line stays open and may carry full-size frames. */
+void line_close(struct line *l); /* no more callbacks run for this connection */
+/* Completes the handshake: the connection stays open and may carry full-size frames. */
 void line_accept(struct line *l);
 /* Queues a frame. It is sent by line_flush, or at the end of the loop iteration. */
 void line_send(struct line *l, struct span frame);
@@ -44,5 +47,7 @@ void line_flush(struct line *l);
 size_t line_queued(const struct line *l);
 /* True if a long frame is still arriving and delays the frames behind it. */
 bool line_receiving(const struct line *l);
-void line_disconnect(struct line *l, const char *why); /* why must outlive the connection */
-int64_t line_round_trip_us(const struct line *l);      /* -1 if unknown */
+/* Closes the socket; an outgoing connection then reconnects. The string `why` must outlive the
+ * connection. */
+void line_disconnect(struct line *l, const char *why);
+int64_t line_round_trip_us(const struct line *l); /* -1 if unknown */

@@ -22,7 +22,7 @@ enum {
     PEER_READ_BYTES = 64 << 10,      /* read from one connection per loop iteration */
     PEER_CALLERS_MAX = 128,          /* incoming connections; more are closed at once */
     PEER_GUESTS_MAX = 16,            /* connected nodes that are not in our membership */
-    PEER_GREETING_MS = 5000,         /* timeout from dialing to WELCOME */
+    PEER_GREETING_MS = 5000,         /* timeout from dialing until the peer's WELCOME frame */
     PEER_SILENCE_MS = 3000,          /* TCP timeout for unacknowledged data */
     PEER_RETRY_FIRST_MS = 50,        /* first reconnect delay; doubles each time */
     PEER_RETRY_MAX_MS = 2000,
@@ -31,13 +31,13 @@ enum {
 
 /* Callbacks of the transport. Any of them may be NULL. */
 struct peers_events {
-    /* Delivers a frame from a node that has identified itself as a member: RAFT or a later type in
-     * peer.def. Spans are valid only during the call. The sender and recipient of a Raft message
-     * have been verified. */
+    /* Delivers a frame from a node that has identified itself as a member. Its type is PEER_RAFT or
+     * one listed after it in peer.def, never a handshake frame. Spans are valid only during the
+     * call. The sender and recipient of a Raft message have been verified. */
     void (*frame)(struct node *n, uint64_t from, const struct peer_frame *f);
-    /* Reports that frames sent to the member since it last connected may be lost. refused means
-     * that nothing listens at its address, so its process has ended; this repeats for every refused
-     * attempt. */
+    /* Reports that frames sent to the member since it last connected may be lost. `refused` is true
+     * if nothing listens at its address, so its process has ended; the callback then repeats for
+     * every refused attempt. */
     void (*lost)(struct node *n, uint64_t id, bool refused);
     /* Reports that the dialed member rejected us; it will be dialed again. reason is an enum
      * peer_refusal, or a value unknown to this version. id is 0 for the response to peers_join. */
@@ -51,8 +51,8 @@ struct peers_events {
 };
 
 struct peers_options {
-    /* member is 0 while this node does not know its id. Then it does not listen, and only
-     * peers_join works. */
+    /* The ids of the cluster and of this node. `member` is 0 while this node does not know its id;
+     * it then does not listen, and only peers_join works. */
     uint64_t cluster, member;
     uint64_t incarnation;
     const char *peer_url; /* the address that other members dial */
@@ -70,13 +70,14 @@ void peers_close(struct node *n);
 
 /* Sets the current membership, which need not include this node. Dials new members, follows address
  * changes, and drops removed members. A removed member is refused until it is added again or this
- * process ends; after a restart it is treated as a member that we have not learned of yet. count is
- * 0 if the membership is not known yet. If all is false, the list may be incomplete and no member
- * is dropped. */
-void peers_set_members(struct node *n, const struct raft_member *members, size_t count, bool all);
+ * process ends; after a restart it is treated as a member that we have not learned of yet. `count`
+ * is 0 if the membership is not known yet. If `drop_unlisted` is false, the list may be incomplete
+ * and no member is dropped. */
+void peers_set_members(struct node *n, const struct raft_member *members, size_t count,
+                       bool drop_unlisted);
 
-/* Asks the member at url for this node's ids, and retries until the joined callback runs. Returns
- * ERR_BAD_REQUEST if url is not a valid address. */
+/* Asks the member at url for this node's cluster id and member id, and retries until the `joined`
+ * callback runs. Returns ERR_BAD_REQUEST if url is not a valid address. */
 enum err peers_join(struct node *n, const char *url) MUST_CHECK;
 
 /* Queues a frame for peers_flush. Returns false and drops the frame if there is no connection or

@@ -1,5 +1,5 @@
-/* peers_int: internals of the peer transport: a framed socket (link), outgoing connections (out)
- * and incoming connections (in). */
+/* peers_int: internals of the peer transport: framed sockets (struct link), outgoing connections
+ * (struct peer_out) and incoming connections (struct peer_in). */
 #pragma once
 #include "base/arena.h"
 #include "base/buf.h"
@@ -35,46 +35,52 @@ struct link {
     const char *why;      /* the reason, if broken */
     struct tls *tls;      /* NULL without TLS */
     struct peer_reader reader;
-    struct metric_peer *metrics; /* the remote member's; NULL until it is identified */
+    struct metric_peer *metrics; /* metrics of the remote member; NULL until it is identified */
     size_t frame_max;
-    int64_t read_ms;          /* when bytes last arrived */
-    struct queue plain, wire; /* plain: not encrypted yet (TLS only). wire: ready to send. */
+    int64_t read_ms; /* when bytes last arrived */
+    /* Send queues: `plain` holds bytes that TLS has yet to encrypt, `wire` those ready for the
+     * socket. */
+    struct queue plain, wire;
     void (*on_frame)(void *owner, const struct peer_frame *f);
     void *owner;
 };
 
 enum out_state { OUT_WAITING, OUT_RESOLVING, OUT_CONNECTING, OUT_GREETING, OUT_UP };
 
-/* An outgoing connection. It leads to a member, to a guest (a non-member that connected to us), to
- * a node that we ask to join (id 0), or to a member of another region (a line). */
+/* An outgoing connection. It leads to a member, to a non-member that connected to us, to a node of
+ * the cluster that we want to join (id 0), or to a member of another region. */
 struct peer_out {
     struct peers *p;
     uint64_t id;
-    uint64_t incarnation; /* from the membership or the first handshake; 0 if unknown */
+    /* Id of the peer's data directory, from the membership or the first handshake; 0 if unknown. */
+    uint64_t incarnation;
     bool member;
     bool gone; /* the next tick frees it */
     char url[PEER_URL_MAX + 1];
     struct tcp_address address;
     enum out_state state;
-    int64_t at_ms;    /* WAITING: time to dial. CONNECTING, GREETING: the deadline. */
-    int64_t again_ms; /* next reconnect delay */
-    int64_t up_ms;    /* when the state became UP */
-    int fd;           /* valid while CONNECTING */
+    /* In OUT_WAITING, when to dial. In OUT_CONNECTING and OUT_GREETING, the deadline. */
+    int64_t at_ms;
+    int64_t again_ms;                        /* next reconnect delay */
+    int64_t up_ms;                           /* when the state became OUT_UP */
+    int fd;                                  /* the socket, while the state is OUT_CONNECTING */
     struct tcp_address found[OUT_FOUND_MAX]; /* the addresses that the host name resolved to */
     size_t n_found, next_found;
     bool all_refused; /* every address tried in this round refused the connection */
     struct naming *naming;
-    struct link link;  /* open while GREETING or UP */
-    struct line *line; /* NULL for a peer in our own cluster */
+    struct link link;  /* open in the states OUT_GREETING and OUT_UP */
+    struct line *line; /* the connection to another region; NULL for a peer in our cluster */
     bool logged;       /* the failure to connect has been logged */
-    unsigned refused;  /* the peer's refusal reason; 0 after a WELCOME */
+    unsigned refused;  /* why the peer refused us; 0 after a successful handshake */
 };
 
 struct peer_in {
     struct peers *p;
-    uint64_t id;      /* 0 until HELLO arrives */
-    int64_t at_ms;    /* deadline for HELLO */
-    struct line line; /* line.link is NULL for a peer in our own cluster */
+    uint64_t id;   /* the peer's member id; 0 until its HELLO frame arrives */
+    int64_t at_ms; /* deadline for the peer's HELLO frame */
+    /* Used if the peer belongs to another region; line.link is NULL for a peer in our own
+     * cluster. */
+    struct line line;
     struct link link;
 };
 
@@ -130,10 +136,11 @@ void peer_out_free(struct peer_out *o);
 bool peer_out_change_address(struct peer_out *o, struct span url);
 void peer_out_tick(struct peer_out *o, int64_t now_ms);
 struct peer_out *peer_out_find(const struct peers *p, uint64_t id); /* NULL if not found */
-/* Sets a line's address for the next attempt and keeps the current connection. Returns false if url
- * is not valid. */
+/* Sets the address for the next connection attempt to another region, and keeps the current
+ * connection open. Returns false if url is not valid. */
 bool peer_out_set_next_address(struct peer_out *o, struct span url);
-void peer_out_mark_up(struct peer_out *o); /* called when a line's handshake has succeeded */
+/* Called when the handshake with a member of another region has succeeded. */
+void peer_out_mark_up(struct peer_out *o);
 
 /* ---- peers_in.c ---- */
 

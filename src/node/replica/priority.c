@@ -3,7 +3,8 @@
 #include "node/replica/replica_int.h"
 #include "node/replica/peers.h"
 
-/* Drops the reports of silent and removed members, which restarts their waiting period. */
+/* Drops the priorities reported by silent or removed members. Such a member must report for
+ * PRIORITY_STEADY_MS again before it can be made leader. */
 static void drop_stale_reports(struct node *n)
 {
     struct priorities *all = &n->state.replica->cluster.priorities;

@@ -9,7 +9,8 @@
 #include "core/raft/raft.h"
 
 enum {
-    PRIORITY_STEADY_MS = 5000, /* how long a member must report without a pause */
+    /* A member must report its priority this long, without a gap, before it is made leader. */
+    PRIORITY_STEADY_MS = 5000,
     PRIORITY_PAUSE_MS = 3000,
     PRIORITY_RETRY_MS = 30000, /* minimum time between transfer attempts */
 };

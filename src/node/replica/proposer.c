@@ -10,7 +10,8 @@
 #include "core/txn/txn.h"
 #include "node/replica/reconfigure.h"
 
-#define FENCE_DUE UINT64_MAX /* the proposal's fence has not been requested yet */
+/* Placeholder for a proposal that needs a read barrier but has not requested one yet. */
+#define FENCE_DUE UINT64_MAX
 
 /* ---- proposals ---- */
 
@@ -87,13 +88,14 @@ static bool is_leader_only(const struct request *r)
            r->type == REQUEST_LEVEL;
 }
 
-/* True if the proposer's credential needs no further check before the proposal enters the log. */
+/* True if the client's credential needs no further check before its proposal enters the log. */
 static bool is_confirmed(const struct node *n, const struct proposal *p)
 {
     return !p->fence || (replica_leads(n) && p->confirmed_term == n->state.replica->update.term);
 }
 
-/* Lets the waiter check its credential again, if the state is recent enough. */
+/* Checks the client's credential again once the local state is recent enough to show a
+ * revocation. */
 static void try_confirm(struct node *n, struct proposal *p)
 {
     if (is_confirmed(n, p))
@@ -366,8 +368,8 @@ void proposer_fail_all(struct node *n)
     reconfigure_close(n);
 }
 
-/* Returns a command with the leader's clock, which orders the writes that regions share. Returns an
- * empty span if no pending command needs it. */
+/* Returns a command that carries the leader's clock reading, which orders the writes that are
+ * replicated between regions. Returns an empty span if no pending command needs it. */
 static struct span clock_command(struct node *n, size_t count)
 {
     struct replica *r = n->state.replica;
@@ -426,14 +428,15 @@ static void forward_to_leader(struct node *n, size_t count)
         }
         forward_command(n, command_at(n, i), p);
         n->state.replica->submitted.items[i].ticket = NULL;
-        n->state.replica->submitted.items[i].note = NULL; /* the forwarded copy owns both now */
+        /* The forwarded copy now owns the waiter and the observer. */
+        n->state.replica->submitted.items[i].note = NULL;
     }
     submitted_drop(n, count);
     for (size_t i = 0; i < n_refused; i++)
         proposal_failed(n, &refused[i], ERR_NO_LEADER);
 }
 
-/* Fails the proposals that have waited too long for a leader or a fence. */
+/* Fails the proposals that have waited too long for a leader or a read barrier. */
 static void fail_timed_out(struct node *n)
 {
     int64_t before = loop_now_ms(n->loop) - REQUEST_TIMEOUT_MS;
@@ -473,8 +476,8 @@ static void fail_invalidated(struct node *n)
         proposal_failed(n, &voids[i], voids[i].refused ? voids[i].refused : ERR_NO_LEADER);
 }
 
-/* Submits or forwards the pending proposals. They keep their order, so a proposal that waits for
- * its fence delays those behind it. */
+/* Submits the pending proposals to Raft, or forwards them to the leader. They keep their order, so
+ * a proposal whose credential check waits for a read barrier delays those behind it. */
 static void submit(struct node *n)
 {
     struct replica *r = n->state.replica;
@@ -496,8 +499,8 @@ static void submit(struct node *n)
         fail_timed_out(n);
 }
 
-/* Requests fences for unconfirmed proposals. A failed fence is replaced by the next one that
- * passes. */
+/* Requests read barriers (fences) for the proposals whose credential must be checked again. If a
+ * barrier's read index request fails, any later barrier that passes releases the proposal too. */
 static void request_fences(struct node *n)
 {
     struct replica *r = n->state.replica;
@@ -570,7 +573,8 @@ static void start_disk_write(struct node *n)
     thread_submit(n->state.replica->disk, &d->job);
 }
 
-/* Proposals whose index the installed checkpoint covers fail with an unknown outcome. */
+/* A checkpoint from the leader has replaced the state. Proposals at or below its index fail with an
+ * unknown outcome, because their entries will never be applied here. */
 void proposer_on_checkpoint_installed(struct node *n)
 {
     struct awaited *first;
@@ -624,8 +628,8 @@ bool replica_can_read_now(struct node *n)
 {
     if (n->state.replica->update.role != RAFT_LEADER || !n->state.replica->cluster.alone)
         return false;
-    /* With no other member, no client has seen the entry that is being applied in steps, so the
-     * read can be ordered before it. */
+    /* In a cluster of one, no client can have seen the effects of the large delete that is being
+     * applied in steps, so the read can be ordered before that delete. */
     if (machine_at_work(&n->machine) && n->state.replica->counting)
         return true;
     struct raft_event event = { .type = RAFT_READ, .read_id = ++n->state.replica->forward.read_id };

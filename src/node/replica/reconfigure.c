@@ -29,9 +29,10 @@ struct reconfigure {
         STEP_READ_INDEX,
         STEP_TRANSFERRING,
         STEP_DONE
-    } step;                  /* progress of the request */
-    bool sent;               /* an attempt was sent and may have taken effect */
-    bool looked;             /* the local state is recent enough to reject the request */
+    } step;    /* progress of the request */
+    bool sent; /* an attempt was sent and may have taken effect */
+    /* A read index was applied, so the local membership is recent enough to reject the request. */
+    bool looked;
     int64_t since_ms, at_ms; /* at_ms: time of the next attempt, or when the transfer began. */
     enum err why;            /* the reason for waiting, or the final result */
 };
@@ -93,7 +94,8 @@ static enum err build_with_added(struct node *n, struct reconfigure *x, struct w
     x->name = r->member.name;
     if (!x->member)
         x->member = prng_next(&n->state.replica->prng) >> 1 | 1;
-    /* A voter that is never started must not cost the cluster its quorum (raft.h, RAFT_INVITED). */
+    /* A new voter that is never started must not cost the cluster its quorum, so it is added as
+     * RAFT_INVITED and votes only later (raft.h). */
     bool known = n->machine.level >= MACHINE_LEVEL_RECONFIGURE;
     if (!known && !r->member.learner && n->state.replica->cluster.alone && !n->params.hold_level)
         return ERR_CHANGE_PENDING; /* a new cluster records its version in a moment */
@@ -165,7 +167,7 @@ bool reconfigure_is_safe(const struct node *n, const struct raft_member *members
     bool adds = false;
     if (!voters_change(n, members, count, &adds))
         return true;
-    for (size_t i = 0; i < count; i++) { /* an invited member will become a voter */
+    for (size_t i = 0; i < count; i++) { /* a member added as RAFT_INVITED will become a voter */
         if (!(members[i].votes & (adds ? RAFT_VOTER | RAFT_INVITED : RAFT_VOTER)))
             continue;
         voters++;
@@ -231,7 +233,8 @@ static enum err cancel_change(struct node *n, struct reconfigure *x)
     const struct raft_member *before = raft_members_before(n->state.replica->raft, &count);
     if (n->state.replica->update.role != RAFT_LEADER)
         return n->state.replica->update.leader ? ERR_NOT_LEADER : ERR_NO_LEADER;
-    /* Older members could drop a member permanently. */
+    /* Members of an older release could permanently disconnect a member whose removal is
+     * cancelled. */
     if (n->machine.level < MACHINE_LEVEL_RECONFIGURE)
         return ERR_LEVEL;
     if (!before)

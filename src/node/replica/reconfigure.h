@@ -30,7 +30,8 @@ void membership_builder_add(struct wanted *w, uint64_t id, unsigned votes,
 void membership_builder_finish(
     struct wanted *w); /* call after the last add; makes members[].info valid */
 
-/* The result of a request. why is a detailed message or NULL, and member is the affected member. */
+/* The result of a membership request. `why` is a detailed error message or NULL, and `member` is
+ * the id of the affected member. */
 struct reconfigured {
     enum request_type type;
     enum err err;
@@ -43,7 +44,8 @@ typedef void reconfigure_done(void *context, const struct reconfigured *r);
  * in a later loop iteration. */
 struct reconfigure *reconfigure_begin(struct node *n, const struct request *r,
                                       reconfigure_done *done, void *context);
-void reconfigure_detach(struct reconfigure *x); /* done will not be called */
+/* The request's completion callback will not be called. */
+void reconfigure_detach(struct reconfigure *x);
 void reconfigure_poll(struct node *n);
 void reconfigure_on_timer(void *context); /* only wakes up the event loop */
 void reconfigure_close(struct node *n);   /* frees all requests without answering them */
@@ -54,6 +56,7 @@ void reconfigure_close(struct node *n);   /* frees all requests without answerin
  * not change. */
 bool reconfigure_is_safe(const struct node *n, const struct raft_member *members, size_t count);
 
-/* Whether r undoes this leader's uncommitted change: it cancels it, or removes a member that it
- * gave a vote. No read index may be required for that, because the change has no quorum. */
+/* True if r undoes this leader's uncommitted membership change, by cancelling it or by removing a
+ * voter that it added. Such a request must not wait for a read index, because the new membership
+ * may have no quorum. */
 bool reconfigure_takes_back(const struct node *n, const struct request *r);

@@ -28,8 +28,9 @@ enum {
 };
 
 /* Proposes a write, locally or through the leader. The waiter t, if not NULL, receives the outcome
- * later. lease is the subject of a leader-only expiry or note, else 0. After an error (ERR_STOPPED,
- * ERR_NOSPACE, ERR_TOO_MANY_REQUESTS, ...) nothing was proposed. */
+ * later. `lease` is the id of the lease that the leader expires or whose TTL checkpoint it clears,
+ * else 0. After an error (ERR_STOPPED, ERR_NOSPACE, ERR_TOO_MANY_REQUESTS, ...) nothing was
+ * proposed. */
 enum err replica_propose(struct node *n, const struct request *r, struct ticket *t,
                          int64_t lease) MUST_CHECK;
 /* Proposes a transaction as the node itself, without a waiter. Returns the errors of
@@ -44,11 +45,12 @@ bool replica_can_read_now(struct node *n);
 /* Serves a read from the local state, without a read index. */
 void replica_read(struct node *n, const struct request *r, struct arena *arena,
                   struct reply *reply);
-/* Attaches an observer to the latest proposal of this loop iteration. */
+/* Registers a callback for the outcome of the latest proposal of this loop iteration. */
 void replica_observe_last_proposal(struct node *n, struct note *note);
 /* True while a received checkpoint replaces the state. */
 bool transfer_loading(const struct node *n);
-/* True if versions are about to be freed, so none may be pinned for another thread. */
+/* True if compaction or a checkpoint install is about to free key versions, so that no other thread
+ * may be given a pointer to one. */
 bool upkeep_will_free_versions(const struct node *n);
 
 /* Returns an upper limit on staleness: the state has everything that was committed this long
@@ -63,28 +65,30 @@ void replica_record_commit(struct node *n);
 
 /* True if another member is the leader and is connected. */
 bool forward_possible(const struct node *n);
-/* Requests a read index. Once it is applied, calls the waiter's read callback. If lease is not 0,
- * renews that lease instead and calls renewed. */
+/* Requests a read index, and calls the waiter's `read` callback once that index is applied. If
+ * `lease` is not 0, renews that lease instead and calls the `renewed` callback. */
 void forward_await_read_index(struct node *n, struct ticket *t, int64_t lease);
-/* Asks the leader for the remaining TTL of a lease, and calls the waiter's looked callback. */
+/* Asks the leader for the remaining TTL of a lease, and passes it to the waiter's `looked`
+ * callback. */
 void forward_get_lease_ttl(struct node *n, struct ticket *t, int64_t lease);
-/* Renews a lease on the leader. The waiter's renewed callback may be called at once or later. */
+/* Renews a lease on the leader. The waiter's `renewed` callback may be called at once or later. */
 void leasing_renew(struct node *n, struct ticket *t, int64_t lease);
 
-/* A fence is a read index that many waiters share and poll. It has passed once this member has
- * applied everything that was committed before fence_request was called. It may never pass. */
+/* Requests a read barrier and returns its number (`fence`), which the caller polls with
+ * fence_passed. Many callers share one read index. The barrier has passed once this member has
+ * applied everything that was committed before this call. It may never pass. */
 uint64_t fence_request(struct node *n);
 bool fence_passed(const struct node *n, uint64_t fence);
-/* True if this member leads and has applied all that it knows to be committed. No fence is needed
- * then: if it was deposed without knowing, nothing that it appends in this term can be
- * committed. */
+/* True if this member leads and has applied all that it knows to be committed. A write then needs
+ * no read barrier: if the member was deposed without knowing, nothing that it appends in this term
+ * can be committed. */
 bool fence_is_unnecessary(const struct node *n);
 
 /* ---- cluster status ---- */
 
 bool replica_leads(const struct node *n);
 /* True if this is the home region, where configs, drafts, secrets and the like are written. Always
- * true without regions. A leader changes those on its own initiative only in the home region. */
+ * true without regions. Background tasks may change such data only in the home region. */
 bool replica_is_home(const struct node *n);
 bool replica_leads_home(const struct node *n);
 uint64_t replica_leader(const struct node *n); /* 0 if no leader is known */
@@ -105,9 +109,9 @@ void replica_set_client_url(struct node *n, const char *url); /* up to PEER_URL_
 
 /* ---- startup: the log on disk is applied before any client is served ---- */
 
-/* Call before replica_begin. segment_bytes is the size of a log segment. banned is called each time
- * a peer reports that this member was removed or that its data directory was replaced. */
-void replica_configure(struct node *n, uint32_t segment_bytes, void (*banned)(struct node *n));
+/* Call before replica_begin. `segment_bytes` is the size of a log segment. `on_banned` is called
+ * each time a peer reports that this member was removed or that its data directory was replaced. */
+void replica_configure(struct node *n, uint32_t segment_bytes, void (*on_banned)(struct node *n));
 
 enum replica_start_result {
     REPLICA_STARTED, /* the state is loaded */
@@ -115,39 +119,41 @@ enum replica_start_result {
     REPLICA_REFUSED, /* the reason has been logged */
 };
 enum replica_start_result replica_begin(struct node *n) MUST_CHECK;
-/* True once the id is known; then call replica_begin again. */
+/* True once the cluster has sent this joining node its member id; then call replica_begin again. */
 bool replica_poll_join(struct node *n);
 bool replica_connect_peers(struct node *n); /* logs the reason and returns false on failure */
 
 bool replica_nearly_full(const struct node *n);     /* true above 3/4 of the store's limit */
 uint64_t replica_ready_index(const struct node *n); /* last index of the log at startup */
-/* True once the cluster version has been as high as this member can expect, at any time since
- * startup. */
+/* True once this member has stopped waiting for the cluster version to rise after startup. It stays
+ * true from then on. */
 bool replica_cluster_version_settled(const struct node *n);
 /* Returns the index of the last auth change in the log at startup. Until it is applied, revoked
  * permissions would be valid again. */
 uint64_t replica_auth_index(const struct node *n);
-bool replica_auth_enabled_on_disk(
-    const struct node *n); /* according to the checkpoint and log at startup */
+/* True if the checkpoint and log that were read at startup leave authentication enabled. */
+bool replica_auth_enabled_on_disk(const struct node *n);
 
 /* The leader calls this for each forwarded command, because the follower that authenticated the
  * author may lag behind. An error refuses the command before it enters the log. */
 typedef enum err author_check(struct node *n, const struct request *r);
 void replica_set_author_check(struct node *n, author_check *check);
 
-/* ---- for node/replication: called only while the state has regions ---- */
+/* ---- hooks for replication between regions: called only if regions are configured ---- */
 
 struct replica_regions {
     /* Checks whether a command may be proposed. Sets *stamped if it needs the leader's clock. */
     enum err (*admit)(struct node *n, const struct request *r, bool *stamped);
-    /* Builds the clock command that precedes a batch with a stamped command. */
+    /* Builds the command that carries the leader's clock reading. It is proposed ahead of any batch
+     * in which a command needs a timestamp. */
     void (*clock)(struct node *n, struct request *out);
     /* Called for each applied command, before any other subsystem is notified. */
     void (*applied)(struct node *n, const struct reply *reply);
-    /* Called when a checkpoint begins. Jobs that are submitted to the writer now run before it. */
+    /* Called when a checkpoint begins. Jobs that the hook submits to the checkpoint writer thread
+     * run before the checkpoint is written. */
     void (*checkpoint)(struct node *n);
 };
-/* NULL removes them. */
+/* Sets the hooks for replication between regions; NULL removes them. */
 void replica_set_region_hooks(struct node *n, const struct replica_regions *hooks);
 const char *replica_peer_url(const struct node *n); /* the address that other members dial */
 

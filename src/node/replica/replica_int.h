@@ -19,11 +19,12 @@ enum {
     APPLY_PER_TURN = 20000, /* entries applied per loop iteration */
     LONG_KEYS = 5000,       /* an entry that deletes this many keys is applied in steps */
     LONG_STEP = 500,        /* keys per step */
-    LONG_US = 4000,         /* time per loop iteration for such steps */
+    LONG_US = 4000,         /* time per loop iteration for applying a large delete */
     LEARNERS_MAX = 8,
     CHECKPOINT_STEP_BYTES = 256 << 10,
-    SPACE_CHECK_MS = 500,    /* interval between checks of disk and memory */
-    PENDING_RESERVE = 10000, /* allowed beyond pending-max for lease expiries, revokes and notes */
+    SPACE_CHECK_MS = 500, /* interval between checks of disk and memory */
+    /* Proposals allowed beyond pending-max for lease expiries, revocations and TTL checkpoints. */
+    PENDING_RESERVE = 10000,
 };
 
 /* True if too much is pending to accept another proposal. Urgent proposals (lease revocations and
@@ -31,7 +32,7 @@ enum {
 bool replica_overloaded(struct node *n, bool urgent);
 
 /* A lease renewal from a local waiter or from another member. It is queued while the lease is being
- * revoked or its note is being cleared. */
+ * revoked or its TTL checkpoint is being cleared. */
 struct renewal {
     struct ticket *ticket;
     uint64_t peer, id;
@@ -62,7 +63,7 @@ struct compactor {
     size_t first, n;
 };
 
-/* See age.c. */
+/* Tracks how stale this member's state may be (age.c). */
 struct age {
     struct raft_known due;   /* a commit index that is not applied yet; at_ms is 0 if none */
     int64_t known_ms;        /* everything committed at this time is applied; 0 if unknown */
@@ -70,22 +71,23 @@ struct age {
 };
 
 struct fences {
-    struct ticket ticket; /* must be first */
+    struct ticket ticket; /* must be first, so that a cast recovers this struct */
     struct node *node;
     uint64_t wanted, asked, passed;
 };
 
-void fence_send_request(struct node *n); /* requests a read index if a fence is wanted */
+/* Sends a read index request if a read barrier is waiting and none is in flight. */
+void fence_send_request(struct node *n);
 
 struct replica {
     struct raft *raft;
     struct age age;
-    bool counting;             /* see replica_is_established_leader */
+    bool counting;             /* this node leads and has applied all entries of earlier terms */
     struct raft_update update; /* the latest update: role, term, leader, commit index */
     struct buf commands;       /* pending commands, concatenated */
     VEC(size_t) command_ends;
-    VEC(struct proposal) submitted; /* parallel to command_ends */
-    struct awaited_queue awaited;   /* proposals that wait for their log index */
+    VEC(struct proposal) submitted; /* the proposal of each pending command */
+    struct awaited_queue awaited;   /* proposals whose log entries are not applied yet */
     struct forward forward;
     struct fences fences;
     struct cluster cluster;
@@ -102,24 +104,28 @@ struct replica {
     struct worker *disk, *writer; /* the threads that write the log and the checkpoints */
     struct disk_job disk_job;
     bool disk_busy;
-    struct proposal long_proposal;        /* proposal of the entry being applied in steps */
-    const struct machine_done *long_done; /* that entry's result; NULL until it is complete */
-    size_t long_step;                     /* keys per step; smaller in tests */
-    bool taking;                          /* true inside proposer_handle_update */
-    bool level_news;          /* a member connected or changed, so the cluster version may rise */
-    bool level_settled;       /* see replica_cluster_version_settled */
-    int64_t level_awaited_ms; /* when the wait for level_settled began; 0 if not waiting */
-    bool recalling;           /* a compaction step waits for pinned versions */
+    struct proposal long_proposal; /* proposal of the entry being applied in steps */
+    /* Result of the entry that is being applied in steps; NULL until it is complete. */
+    const struct machine_done *long_done;
+    size_t long_step;   /* keys per step; smaller in tests */
+    bool taking;        /* true inside proposer_handle_update */
+    bool level_news;    /* a member connected or changed, so the cluster version may rise */
+    bool level_settled; /* startup no longer waits for the cluster version to rise */
+    /* When startup began to wait for the cluster version to rise; 0 if it is not waiting. */
+    int64_t level_awaited_ms;
+    /* Compaction is waiting for other threads to release the key versions that they use. */
+    bool recalling;
     bool nospace;
     int64_t store_bytes_max;
     struct upkeep *upkeep;
     uint64_t spare;          /* number of a preallocated segment; 0 if none */
-    uint64_t auth_index;     /* see replica_auth_index */
-    bool auth_asked;         /* see replica_auth_enabled_on_disk */
+    uint64_t auth_index;     /* index of the last auth change in the log at startup */
+    bool auth_asked;         /* the checkpoint and log at startup leave authentication enabled */
     uint64_t ready_index;    /* last index of the log at startup */
     uint64_t log_bytes_read; /* size of the entries after the checkpoint at startup */
     struct compactor compactor;
-    VEC(struct renewal) renewals;           /* waiting for a revoke, or for a note to be cleared */
+    /* Renewals that wait for a lease's revocation, or for its TTL checkpoint to be cleared. */
+    VEC(struct renewal) renewals;
     bool renewals_due;                      /* a waiting renewal may be able to proceed */
     VEC(struct reconfigure *) reconfigures; /* membership requests in progress */
     struct loop_timer reconfigure_timer;
@@ -128,7 +134,8 @@ struct replica {
     char client_url[PEER_URL_MAX + 1]; /* advertised client URLs, comma-separated */
     uint64_t incarnation;              /* random id of our data directory */
     uint32_t segment_bytes;            /* LOG_SEGMENT_BYTES, except in tests */
-    void (*banned)(struct node *n);    /* see replica_configure */
+    /* Called when a peer reports that this member was removed or its data directory replaced. */
+    void (*banned)(struct node *n);
     struct loop_timer lease_timer, space_timer, raft_timer;
 };
 
@@ -145,8 +152,8 @@ bool recovery_run(struct node *n, struct raft_member *members, size_t count);
 
 /* ---- restored.c ---- */
 
-/* Returns false if the data directory is freshly restored and the flags describe another cluster or
- * another member. The reason is logged. */
+/* Returns false, and logs the reason, if the data directory is freshly restored and the
+ * command-line options describe another cluster or another member. */
 bool restored_fits_flags(struct node *n, const struct raft_start *start);
 
 /* ---- proposer.c ---- */
@@ -180,7 +187,8 @@ void apply_committed_entries(struct node *n);
 /* Abandons the entry that is being applied in steps and fails its proposal with e. Used at shutdown
  * and before the state is replaced. */
 void apply_abort_long_entry(struct node *n, enum err e);
-/* Fails the long entry's waiter if it has waited since before before_ms. */
+/* If the client of the entry that is being applied in steps began to wait earlier than before_ms,
+ * answers it with ERR_TIMEOUT. */
 void apply_time_out_waiter(struct node *n, int64_t before_ms);
 void apply_count_txn(struct metrics *m, const struct kv_txn_result *t);
 
@@ -192,11 +200,12 @@ void leasing_on_raft_update(struct node *n, const struct raft_update *u);
 void leasing_before_apply(struct node *n, uint64_t term);
 void leasing_arm_timer(struct node *n); /* call when deadlines have changed */
 void leasing_on_timer(void *context);
-void leasing_propose_notes(struct node *n);  /* proposes the notes that are due */
+/* Proposes checkpoints of the remaining TTL for the leases that are due for one. */
+void leasing_propose_notes(struct node *n);
 void leasing_retry_renewals(struct node *n); /* retries the queued renewals */
 void leasing_fail_renewals(struct node *n);  /* at shutdown, fails the queued renewals */
-/* Proposes to clear the lease's note of its remaining TTL. ERR_STOPPED and ERR_TOO_MANY_REQUESTS
- * may be retried. */
+/* Proposes to remove the lease's checkpoint of its remaining TTL. ERR_STOPPED and
+ * ERR_TOO_MANY_REQUESTS may be retried. */
 enum err leasing_clear_note(struct node *n, int64_t lease) MUST_CHECK;
 void leasing_process_renewal(struct node *n, struct renewal r);
 
@@ -225,7 +234,7 @@ void upkeep_checkpoint_last(struct node *n); /* writes a checkpoint at a clean s
 bool compactor_open(struct node *n); /* logs the reason and returns false on failure */
 void compactor_close(struct node *n);
 void compactor_tick(struct node *n);
-/* Adds this node's history retention to a compaction request. Returns out, or r itself if the
- * cluster version does not support that. */
+/* Adds this node's history retention to a compaction request. Returns the copy in `out`, or r
+ * unchanged if the cluster version is too old for retention settings. */
 const struct request *compactor_command(const struct node *n, const struct request *r,
                                         struct request *out);

@@ -21,8 +21,8 @@ static bool decode(const struct raft_member *members, size_t count, struct membe
     return true;
 }
 
-/* Returns this member's entry if the cluster has never run, else NULL. A cluster's first leader
- * records the incarnations of the members, and a restore records none. */
+/* Returns this member's entry in the restored membership if the cluster has never run, else NULL. A
+ * restore records no data directory ids (incarnations); the first leader does. */
 static const struct peer_info *fresh_self(const struct raft_start *start, uint64_t self,
                                           struct membership *stored)
 {

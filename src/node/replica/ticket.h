@@ -27,9 +27,10 @@ struct ticket_ops {
     /* Optional. Returns an observer that gets the proposal's outcome even if the waiter times
      * out. */
     struct note *(*note)(struct ticket *t, const struct request *r);
-    /* Optional. unconfirmed returns true if the proposer's credential may have been revoked without
-     * this member knowing. The proposal then waits until the state is up to date, and an error from
-     * confirm rejects it. confirm must not propose anything. */
+    /* Optional. `unconfirmed` returns true if the client's credential may have been revoked without
+     * this member knowing. The proposal then waits until the state is up to date, and `confirm`
+     * checks the credential again; an error rejects the proposal. `confirm` must not propose
+     * anything. */
     bool (*unconfirmed)(struct ticket *t);
     enum err (*confirm)(struct ticket *t);
 };
@@ -40,14 +41,15 @@ struct ticket {
     bool needs_leader; /* fail if there has been no leader for a while (etcd's "hasleader") */
 };
 
-/* An observer of one proposal. end is called once, and the note is not used afterwards. done lists
- * the changes, or is NULL if nothing was applied. */
+/* An observer of one proposal's outcome. The `end` callback is called once, and the struct is not
+ * used afterwards. `done` lists the changes, or is NULL if nothing was applied. */
 struct note {
     void (*end)(struct node *n, struct note *note, enum err e, const struct reply *reply,
                 const struct machine_done *done);
 };
 
-bool ticket_lacks_leader(const struct node *n, const struct ticket *t); /* t may be NULL */
+/* True if the waiter requires a leader and the cluster has had none for a while. t may be NULL. */
+bool ticket_lacks_leader(const struct node *n, const struct ticket *t);
 void ticket_deliver_reply(struct ticket *t, const struct reply *reply);
 void ticket_deliver_error(struct node *n, struct ticket *t, enum err e);
 void ticket_deliver_read_index(struct ticket *t, enum err e);

@@ -15,7 +15,8 @@ struct sending {
     struct transfer_job job;
     uint64_t peer; /* 0 if the slot is free */
     enum { SEND_WAITING, SEND_CHECKPOINT, SEND_OPENING, SEND_OFFERED, SEND_OPEN } phase;
-    bool busy, ended; /* busy: a job is pending. ended: close when the job completes. */
+    /* `busy`: a thread job is pending. `ended`: close the transfer when that job completes. */
+    bool busy, ended;
     struct storage_source source;
     uint64_t asked, sent; /* the acknowledged offset and the sent offset */
     uint64_t begun;       /* offset of the first chunk; begun_ms is when it was requested */
@@ -42,7 +43,8 @@ struct receiving {
     int64_t heard_ms;
     struct transfer_job job;
     size_t install_step;
-    struct machine machine; /* being loaded; it becomes the node's only when it is complete */
+    /* The state machine being loaded. It replaces the node's only when it is complete. */
+    struct machine machine;
     struct storage_load load;
     struct span piece;
     char why[STORAGE_WHY_MAX];
@@ -50,7 +52,7 @@ struct receiving {
 
 struct transfer {
     struct sending sending[RAFT_MEMBERS_MAX];
-    size_t n_sending; /* slots of sending that are in use */
+    size_t n_sending; /* used slots of the sending[] array */
     struct receiving receiving;
     struct loop_timer pace;
 };

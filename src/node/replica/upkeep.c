@@ -30,8 +30,9 @@ struct upkeep {
     bool aside;                /* the checkpoint goes to memory because the disk is full */
     bool aside_kept;           /* an in-memory checkpoint exists */
     bool writer_busy, trimming;
-    /* The log byte counter at the newest checkpoint. It starts "negative" (wrapped) to count the
-     * log that was read at startup. */
+    /* Value of the log_bytes metric at the newest checkpoint. It starts below zero (wrapping
+     * around) by the size of the log that was read at startup, so that this log counts towards the
+     * next checkpoint. */
     uint64_t log_bytes_at;
     uint64_t spares_made;
     bool spare_failed; /* the disk had no space for a spare segment */
@@ -235,8 +236,8 @@ static void begin_checkpoint(struct node *n, bool aside)
     submit_job(n, aside ? BEGIN_IN_MEMORY : BEGIN);
 }
 
-/* The log must also be large relative to the state, or rewriting a large state would dominate disk
- * traffic. */
+/* True if a checkpoint should begin: one was requested, or enough log was written. The log must
+ * also be large relative to the state, or rewriting a large state would dominate disk traffic. */
 static bool checkpoint_due(const struct node *n)
 {
     const struct upkeep *u = n->state.replica->upkeep;
@@ -264,7 +265,7 @@ static void start_next_job(struct node *n)
     } else if (checkpoint_due(n)) {
         begin_checkpoint(n, false);
     } else if (u->aside_kept && !n->parts.readers->count(n)) {
-        /* Senders hold their own descriptors. */
+        /* Transfers that still send the in-memory checkpoint have their own file descriptors. */
         submit_job(n, DROP_IN_MEMORY);
     }
 }
@@ -287,8 +288,8 @@ void upkeep_checkpoint_last(struct node *n)
 
 /* ---- once per loop iteration ---- */
 
-/* Stays true if a revision is pinned while the step waits. Otherwise a series of pins could starve
- * compaction. */
+/* Stays true while compaction waits for other threads to release key versions, even if a reader
+ * pins an old revision meanwhile. Otherwise a series of readers could starve compaction. */
 bool upkeep_will_free_versions(const struct node *n)
 {
     return n->state.replica->recalling || transfer_installing(n) || kv_compact_due(n->machine.kv);
