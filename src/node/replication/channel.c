@@ -205,7 +205,7 @@ static bool dispatch(struct region *r, struct channel *c, const struct feed_fram
     if (!c->up)
         return on_hello_reply(r, c->remote, f);
     if (region_federation_id(r) && c->federation != region_federation_id(r))
-        return false; /* the handshake predates this cluster joining another federation */
+        return false; /* this cluster has joined another federation since the handshake */
     switch ((int)f->type) {
     case FEED_HEARTBEAT:
         heartbeat_on_frame(r, c, &f->heartbeat);

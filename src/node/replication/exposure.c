@@ -17,8 +17,8 @@ struct region_inquiry {
     void *context;
 };
 
-/* Returns the origin's highest record number that a region other than `lost` is known to have. A
- * region on a forked branch does not count, as it has different records under the same numbers. */
+/* Returns the origin's highest record number that a region other than the region named `lost` is
+ * known to have. A region whose history has diverged does not count, as its records differ. */
 static uint64_t highest_elsewhere(const struct region *r, struct span lost, uint32_t group,
                                   uint64_t origin)
 {

@@ -1,6 +1,7 @@
-/* The clock fence. A leader whose clock disagrees with a majority of its followers and the other
- * regions transfers leadership, or refuses writes to shared keys. Their clocks are stored relative
- * to our monotonic clock, so the very next write notices a jump of our wall clock. */
+/* Protects against clock skew. A leader whose clock disagrees with a majority of its followers and
+ * the other regions transfers leadership, or refuses writes to shared keys. The peers' clocks are
+ * stored relative to our monotonic clock, so the very next write notices a jump of our wall
+ * clock. */
 #include "node/replication/replication_int.h"
 
 enum {

@@ -4,7 +4,7 @@
 
 enum {
     DEGRADED_AFTER_MS = 3000,
-    BETTER_AFTER_MS = 10000, /* requires good observations for this long */
+    BETTER_AFTER_MS = 10000, /* health improves only after good observations for this long */
     DOWN_MS_MIN = 30000,     /* minimum time from "down" until traffic returns */
 };
 
@@ -88,7 +88,7 @@ static struct region_health_status observe_health(const struct region *r, const 
     return s;
 }
 
-/* ---- damping ---- */
+/* ---- smoothing, so that health does not flap ---- */
 
 void region_health_update(struct verdict *v, struct region_health_status found, int64_t now_ms)
 {
@@ -122,7 +122,8 @@ static void update_and_log(struct region *r, struct verdict *v, struct span name
              SPAN_ARG(name), names[v->standing.health], slog_quote(v->standing.reason));
 }
 
-/* True if a serving region is merely joining a newly shared prefix. It keeps its traffic then. */
+/* True if a healthy region is catching up only because a prefix was newly shared. Such a region
+ * keeps its client traffic. */
 static bool joins_a_prefix(const struct verdict *v, uint8_t state, struct region_health_status s)
 {
     return v->served && v->standing.health <= REGION_IS_DEGRADED && state == FEED_JOINING &&

@@ -7,7 +7,7 @@
 
 enum {
     CLOCK_ROUND_TRIP_MS_MAX = 1000, /* a slower heartbeat measures the clock too imprecisely */
-    BEHIND_MS_MAX = 60000,          /* a paused stream must not keep client traffic away forever */
+    BEHIND_MS_MAX = 60000, /* after this long, a restarted region gets traffic even if it lags */
     PREFERRED_MS = 3 * HEARTBEAT_MS,
 };
 
@@ -126,8 +126,9 @@ void heartbeat_send(struct region *r, struct channel *c)
 
 /* ---- receiving ---- */
 
-/* Returns the region that the channel represents, or NULL. Our outbound connection is preferred, so
- * that a region does not appear to flip between the states of its members. */
+/* Returns the region whose state this connection's heartbeats describe, or NULL if they are to be
+ * ignored. Our outbound connection is preferred, so that a region does not appear to flip between
+ * the states of its members. */
 static struct remote *represented_region(const struct region *r, const struct channel *c)
 {
     struct remote *x = c->member ? NULL : remote_find(r, span_text(c->name));
@@ -220,7 +221,7 @@ void heartbeat_on_frame(struct region *r, struct channel *c, const struct feed_h
     c->fresh_ms = region_now(r);
     struct remote *x = represented_region(r, c);
     if (!c->member && (h->drills || drill_active(r))) {
-        c->current = false; /* the connection stays open for the drill's report */
+        c->current = false; /* the connection stays open for the isolation drill's report */
         if (c->remote)
             snprintf(c->remote->error, sizeof(c->remote->error), "a drill is under way");
     } else if (x) {
@@ -286,8 +287,9 @@ static void evaluate_gossip(struct region *r, struct channel *c)
     if (c->word_err != ERR_OK || !news || !replica_leader(r->n))
         return;
     struct region_command word = { .kind = REGION_DO_GOSSIP, .bytes = buf_all(&c->word) };
+    /* A failed proposal is retried every second. */
     if (replica_leads(r->n) || !x || !x->channel.current)
-        region_propose_with_proof(r, word, c->federation, NULL); /* evaluated again every second */
+        region_propose_with_proof(r, word, c->federation, NULL);
 }
 
 void heartbeats_work(struct region *r)

@@ -33,7 +33,8 @@ struct outbox_limits {
     uint64_t group_bytes;
 };
 /* Drops the records that all regions have, and the oldest records that exceed the limits. */
-void outbox_trim(struct outbox *o, const struct region_state *state, const struct outbox_limits *b);
+void outbox_trim(struct outbox *o, const struct region_state *state,
+                 const struct outbox_limits *limits);
 
 /* Reads consecutive records starting at `from`, in the encoding of a BATCH frame. */
 enum spool_read outbox_records(struct outbox *o, uint32_t group, struct region_dot from,

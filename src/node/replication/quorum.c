@@ -105,7 +105,8 @@ static void on_read_index(struct ticket *t, enum err e)
     region_wake(p->reader.room, 0);
 }
 
-/* In the first round this member votes for its whole region, so it needs a read index. */
+/* Queues another region's quorum poll. In the catch-up round this member votes for its whole
+ * region, so it first needs a read index. */
 void quorum_on_poll(struct region *r, const struct channel *c, const struct feed_poll *f)
 {
     static const struct ticket_ops ops = { .read = on_read_index };

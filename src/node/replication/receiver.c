@@ -1,4 +1,5 @@
-/* Receives replication streams on the leader, with one subscription per stream of another origin.
+/* Receives replication streams on the leader, with one subscription for each stream that another
+ * region writes.
  *
  * Records wait here, limited by the flow-control credit, until their dependencies are in the log.
  * The state machine checks each record again; if it rejects one, all streams restart from the
@@ -16,10 +17,11 @@ enum {
 
 struct stream_receiver {
     uint32_t group;
-    uint64_t origin, last; /* last: the final record number of an ended origin */
+    uint64_t origin, last; /* last: the final record number if the writer id is retired */
     struct remote *source;
     uint64_t id;
-    /* From `head` on, for each record: the chain hash before it, its length, its bytes. */
+    /* The queued records, from offset `head` on. Each consists of the stream's hash before it, its
+     * length and its bytes. */
     struct buf queue;
     size_t head;
     uint64_t logged, received, chain; /* chain: the hash after the last received record */
@@ -192,8 +194,8 @@ void receiver_on_batch(struct region *r, struct remote *x, const struct feed_bat
         line_disconnect(x->channel.line, "it sent a batch that was not asked for");
         return;
     }
-    /* The source would send the same batch again, so only a comparison gets past it. Older
-     * releases send records of any size. */
+    /* A batch may be damaged, or too large if an older release sent it. The source would only send
+     * it again, so this region must catch up by anti-entropy. */
     bool usable = feed_batch_decompress(b, &r->scratch, &records) == ERR_OK &&
                   records.len <= REGION_RECORD_BYTES_MAX;
     if (!usable)
@@ -223,7 +225,7 @@ static void schedule_restart(struct region *r)
 static void on_record_applied(struct ticket *t, const struct reply *reply)
 {
     struct region *r = ((struct proposer *)t)->room;
-    /* The mean size is accurate enough. */
+    /* Subtract the mean size of the in-flight records, which is accurate enough. */
     r->intakes.logged_bytes -= r->intakes.logged_bytes / (t->waiting + 1);
     if (reply->err != ERR_OK ||
         (reply->outcome != REGION_APPLIED && reply->outcome != REGION_KNOWN))
@@ -296,7 +298,7 @@ static bool propose_next(struct region *r, struct stream_receiver *in)
     struct region_record rec;
     in->trouble = TROUBLE_NONE;
     if (!read_queued_record(r, &rest, &c, &rec) || rec.number != in->logged + 1) {
-        if (in->source) /* a comparison can get past the damaged record */
+        if (in->source) /* anti-entropy can get past the damaged record */
             region_sync_on_stream_gone(r->sync, in->source->name, in->group);
         return pause_for(in, TROUBLE_DAMAGED, 0);
     }

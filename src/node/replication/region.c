@@ -3,11 +3,12 @@
 #include "node/replication/replication_int.h"
 #include "node/secrets/secrets.h"
 
-enum { SYNC_US = 3000 }; /* time per loop iteration for comparisons and other long work */
+enum { SYNC_US = 3000 }; /* time per event loop iteration for anti-entropy and similar work */
 
 void region_wake(struct region *r, int64_t in_ms)
 {
-    /* At most once per loop iteration. */
+    /* While the work is running, delay by 1 ms, so that it runs at most once per event loop
+     * iteration. */
     int64_t at_ms = region_now(r) + (r->working && !in_ms ? 1 : in_ms);
     if (r->running && (!r->timer.place || at_ms < r->timer.at_ms))
         loop_timer_set(r->n->loop, &r->timer, at_ms);
@@ -39,7 +40,7 @@ void region_set_hooks(struct node *n, const struct region_hooks *hooks)
     n->state.region->hooks = hooks;
 }
 
-/* ---- callbacks for sync ---- */
+/* ---- callbacks for core/region/sync.h ---- */
 
 static void sync_replied(struct ticket *t, const struct reply *reply)
 {
@@ -112,7 +113,8 @@ static void step_down(struct region *r)
     receivers_clear(r);
 }
 
-/* A leader begins its term with a CLOCK command, whose cluster id reveals a restore from backup. */
+/* Starts or stops the leader's replication work. A leader begins its term with a REGION_DO_CLOCK
+ * command, whose cluster id reveals a restore from backup. */
 static void follow_leadership(struct region *r)
 {
     struct node *n = r->n;
@@ -187,7 +189,7 @@ static bool is_low_on_space(const struct node *n)
            replica_nearly_full(n);
 }
 
-/* Holds back a compaction while a comparison needs the history. A leader proposes a comparison's
+/* Holds back a compaction while anti-entropy needs the history. A leader proposes a comparison's
  * entries only after applying its start. So once it has applied the entries of earlier terms, it
  * knows every comparison that can precede the compaction in the log. History is not held if that
  * would cause writes to be refused for lack of space. */
@@ -219,7 +221,8 @@ static enum err admit_request(struct node *n, const struct request *q, bool *sta
         return ERR_OK;
     if (fence_blocks_writes(n->state.region))
         return e == ERR_OK ? ERR_REGION_CLOCK_SKEW : e;
-    /* Stamp it even if it would be refused now: the deciding check runs at apply time. */
+    /* Give the write a replication timestamp even if it would be refused now: the deciding check
+     * runs at apply time. */
     *stamped = true;
     return ERR_OK;
 }
@@ -360,7 +363,8 @@ static void disconnect_all(struct region *r)
         channel_remove(r, r->channels.items[0]);
 }
 
-/* The checkpoint that replaces the state may be on a different branch than the outbox. */
+/* Called when a checkpoint is about to replace the state. The outbox is emptied, because the
+ * checkpoint's history may have diverged from it. */
 static void dropped(struct node *n)
 {
     disconnect_all(n->state.region);

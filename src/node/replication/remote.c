@@ -5,8 +5,10 @@ enum {
     /* We keep connecting to a removed region until it learns of its removal, but at most this long.
      * If it has removed us as well, this is the only way to detect the split. */
     FORMER_MS = 7 * 24 * 3600 * 1000,
-    FAREWELL_MS = 30000, /* time to deliver the response to the request that made it leave */
-    SILENCE_MS = 10000,  /* a silent connection is closed after this, even if TCP is alive */
+    /* How long to stay connected to a region that knows it was removed, so that the response to its
+     * removal request can be delivered. */
+    FAREWELL_MS = 30000,
+    SILENCE_MS = 10000, /* a silent connection is closed after this, even if TCP is alive */
 };
 
 struct remote *remote_find(const struct region *r, struct span name)
@@ -102,7 +104,8 @@ static struct remote *remote_open(struct region *r, struct span name)
     channel_add(r, &x->channel, name);
     x->name = span_text(x->channel.name);
     x->heard_ms = region_now(r);
-    /* Spreads our members over its addresses. */
+    /* Start at an address that depends on the member id, to spread our members over the region's
+     * addresses. */
     x->next_url = (size_t)(r->n->header.member_id % REGION_URLS_MAX);
     return x;
 }

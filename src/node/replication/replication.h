@@ -22,8 +22,9 @@ extern const struct part region_part;
 
 /* ---- the other regions, as any member sees them ---- */
 
-enum { REGION_AWAY_MS = 3000 };       /* a region that is silent for longer counts as away */
-enum { REGION_NEVER_MS = INT32_MAX }; /* the staleness before the first catch-up */
+enum { REGION_AWAY_MS = 3000 }; /* a region that is silent for longer counts as away */
+/* The staleness reported until this member first catches up. */
+enum { REGION_NEVER_MS = INT32_MAX };
 
 /* Returns the time since the region's last heartbeat, or since this member began connecting to it.
  * Returns 0 for this region. */
@@ -32,11 +33,12 @@ int64_t region_silent_ms(const struct node *n, struct span name);
  * group. */
 int64_t region_staleness_ms(const struct node *n, struct span name, uint32_t group);
 int64_t region_round_trip_us(const struct node *n, struct span name); /* -1 if unknown */
-/* True if --region-trust-strict is set and the home of the users has been silent for longer than
- * --region-trust. */
+/* True if --region-trust-strict is set, and the home region of users and roles has been silent for
+ * longer than --region-trust. */
 bool region_auth_is_stale(const struct node *n);
 
-/* The damped health of a region, possibly this one. Only UP and DEGRADED regions get traffic. */
+/* The health of a region, smoothed so that it does not flap. Only regions that are up or degraded
+ * get traffic. */
 enum region_health {
     REGION_IS_UP,
     REGION_IS_DEGRADED,
@@ -54,8 +56,9 @@ const char *region_health_name(enum region_health health);
 
 /* ---- GLOBAL_QUORUM requests, on any member ---- */
 
-/* These functions drive core/region/quorum.h. The callback `next` is called for RUN, DONE,
- * UNREACHABLE and UNKNOWN, but never from inside these calls. */
+/* The region_quorum_request functions run the cross-region quorum protocol (core/region/quorum.h)
+ * for one request. They pass each step that needs action to this callback, but never from inside
+ * one of those functions. */
 typedef void region_quorum_callback(void *context, enum region_quorum_step step);
 struct region_rounds;
 struct region_rounds *region_rounds_open(struct node *n, uint32_t group, struct region_need need,
@@ -66,8 +69,8 @@ void region_rounds_close(struct node *n, struct region_rounds *q);
 
 /* ---- forwarded requests, on any member ---- */
 
-/* `a` is NULL on an error. ERR_REGION_UNREACHABLE means that nothing was sent; ERR_TIMEOUT means
- * that the outcome is unknown. */
+/* Receives the response to a forwarded request; `a` is NULL on an error. ERR_REGION_UNREACHABLE
+ * means that nothing was sent; ERR_TIMEOUT means that the outcome is unknown. */
 typedef void region_forward_callback(void *context, enum err e, const struct feed_answer *a);
 struct region_forwarding;
 /* Sends a request to a member of the named region. This region's name selects our leader, and an
@@ -98,19 +101,24 @@ void region_send_response(struct node *n, struct region_caller caller, const str
 /* ---- operator tasks, run on the leader ---- */
 
 enum region_task_kind {
-    REGION_TASK_CHANGE,       /* uses change; done when the new table is in force */
-    REGION_TASK_DRAIN,        /* stops writes here; done when the others have all our records */
-    REGION_TASK_HOME,         /* uses prefix, region, force; done when that region is the home */
-    REGION_TASK_REPAIR,       /* compares with `region`, or with all regions if it is empty */
+    REGION_TASK_CHANGE, /* applies the task's `change`; done when the new table is in force */
+    REGION_TASK_DRAIN,  /* stops writes here; done when the others have all our records */
+    REGION_TASK_HOME,   /* moves the home of `prefix` to `region`; done when that has taken over */
+    REGION_TASK_REPAIR, /* runs anti-entropy against `region`, or all regions if it is empty */
     REGION_TASK_ACCEPT_CLOCK, /* makes all regions accept records held back for clock skew */
-    REGION_TASK_RESTAMP,      /* rewrites our held-back records under a new origin */
-    REGION_TASK_DRILL,        /* isolates this region for drill_ms; detail is the report */
-    REGION_TASK_REJOIN,       /* rejoins after a drain, removal or split brain; uses region */
+    /* Rewrites, with corrected timestamps and a new writer id, our records that other regions hold
+     * back for clock skew. */
+    REGION_TASK_RESTAMP,
+    REGION_TASK_DRILL, /* cuts this region off for drill_ms, and returns a report */
+    /* Rejoins after a drain, removal or split brain. `region` optionally names the side to
+     * follow. */
+    REGION_TASK_REJOIN,
 };
 
 struct region_task {
     enum region_task_kind kind;
-    struct region_change change; /* for FOUND, the id and missing urls are filled in */
+    /* When creating a federation, its id and missing URLs are filled in. */
+    struct region_change change;
     struct span prefix, region;
     bool force;
     int64_t drill_ms;
@@ -121,13 +129,13 @@ struct region_result {
     enum err err;
     const char *detail; /* a sentence for the operator, or "" */
     uint64_t epoch;
-    uint64_t compared, mended; /* REPAIR: comparisons run, and entries that differed */
+    uint64_t compared, mended; /* for a repair: comparisons run, and entries that differed */
 };
 typedef void region_task_callback(void *context, const struct region_result *result);
 struct region_task_run;
 /* Starts a copy of the task. `done` is called once, never from inside this call. Fails with
- * ERR_NO_LEADER on a follower, except for FOUND. A planned HOME must run in the current home, and a
- * forced HOME in the new home. */
+ * ERR_NO_LEADER on a follower, unless the task creates a federation. A graceful move of a home must
+ * run in the current home region, and a forced move in the new one. */
 struct region_task_run *region_task_start(struct node *n, const struct region_task *task,
                                           region_task_callback *done, void *context);
 void region_task_cancel(struct node *n, struct region_task_run *r); /* done is not called */
@@ -152,7 +160,7 @@ struct region_overview {
     uint64_t behind;      /* the region's records that are not applied here */
     uint64_t unconfirmed; /* our records that the region has not confirmed */
     int64_t lag_ms;       /* the staleness; 0 if the region is reachable and nothing is behind */
-    int64_t compared_ms;  /* wall clock of the last finished comparison, or 0 */
+    int64_t compared_ms;  /* when anti-entropy with the region last finished (wall clock), or 0 */
 };
 
 struct region_status {
@@ -163,7 +171,7 @@ struct region_status {
 };
 void region_status(struct node *n, struct arena *arena, struct region_status *out);
 
-/* ---- what-if-lost, on any member ---- */
+/* ---- what-if-lost: the writes that would be lost with a region; works on any member ---- */
 
 struct region_exposed_write { /* one op of a record that only this region has */
     uint8_t kind;             /* enum region_op_kind: PUT, DELETE, USER or ROLE */
@@ -177,7 +185,8 @@ struct region_exposure {
     enum err err;     /* ERR_REGION_NONE, ERR_REGION_UNKNOWN */
     uint64_t records; /* number of transactions that no other region is known to have */
     int64_t age_ms;   /* for another region's count: time since its last heartbeat */
-    /* Oldest first; only a region's own members can list them. */
+    /* The writes that no other region has, oldest first. Only a region's own members can list
+     * them. */
     const struct region_exposed_write *writes;
     size_t n_writes;
     bool complete; /* true if `writes` lists all of them */

@@ -42,8 +42,8 @@ struct channel {
     uint64_t member; /* the peer's member id if it is in this cluster, else 0 */
     char name[REGION_NAME_MAX + 1];
     bool up;
-    /* From the peer's last heartbeat. current: its state was fresh, and its origin had not
-     * ended. */
+    /* From the peer's last heartbeat. `current` is true if the peer's state was fresh and its
+     * writer id was not retired. */
     bool current;
     bool drills;
     uint64_t refused;
@@ -53,9 +53,9 @@ struct channel {
     int64_t delay_ms; /* upper bound on the heartbeat's transit time */
     /* The peer's wall clock minus our monotonic clock, and when that was measured. */
     int64_t clock_base_ms, clock_ms;
-    struct buf word; /* the peer's last table gossip */
+    struct buf word; /* the last gossip message with the peer's region table */
     enum err word_err;
-    bool word_due;      /* the gossip has to be evaluated */
+    bool word_due;      /* the received gossip message has not been evaluated yet */
     uint64_t word_sent; /* regions_version + 1 when we last sent our gossip */
     VEC(struct stream_sender) supplies;
     struct region_source *source;
@@ -67,16 +67,17 @@ struct progress {
     uint32_t group;
     struct region_vector has;
     int64_t told_ms;
-    struct region_dot awaited; /* its own last record as of awaited_ms, not yet applied here */
+    /* The region's last own record as of awaited_ms; not yet applied here. */
+    struct region_dot awaited;
     int64_t awaited_ms;
-    int64_t complete_ms; /* everything it wrote before this time is applied here */
+    int64_t complete_ms; /* everything the region wrote before this time is applied here */
 };
 
 struct verdict {
     struct region_health_status standing;
-    enum region_health found; /* the undamped health, unchanged since found_ms */
+    enum region_health found; /* the health before smoothing, unchanged since found_ms */
     int64_t found_ms, not_before_ms;
-    bool served; /* the region has been up once; damping starts only then */
+    bool served; /* the region has been up once; smoothing starts only then */
 };
 
 struct remote {
@@ -87,20 +88,21 @@ struct remote {
     int64_t heard_ms;  /* last heartbeat; initially when we began connecting */
     int64_t listed_ms; /* when the table last listed the region */
     int64_t compared_ms, lost_ms;
-    uint64_t lost; /* number of its records that no region has */
+    uint64_t lost; /* number of the region's records that no remaining region has */
     bool ever_heard, takes_homes;
     uint8_t state; /* enum feed_state */
     uint8_t fault;
     struct verdict verdict;
     unsigned refusal;
     uint64_t epoch, origin;
-    /* Seconds since it heard from each region, indexed by its table. */
+    /* Seconds since this remote region last heard from each other region, indexed by position in
+     * its region table. */
     uint64_t silences_s[REGIONS_MAX];
     VEC(struct progress) groups;
     char error[FEED_TEXT_MAX + 1];
 };
 
-/* Tracks one sender's commands while they go through the log. */
+/* Tracks the commands that one component has proposed until they are applied. */
 struct proposer {
     struct ticket ticket;
     struct region *room;
@@ -116,7 +118,7 @@ struct intakes {
 };
 
 struct fence {
-    bool known;              /* enough clocks are known to outvote ours */
+    bool known;              /* enough peer clocks are known to form a majority against ours */
     int64_t low_ms, high_ms; /* allowed range of our wall clock minus our monotonic clock */
     int64_t handed_ms;
 };
@@ -133,7 +135,7 @@ struct region {
     struct outbox outbox;
     struct region_sync *sync;
     struct proposer sync_proposer;
-    size_t sync_refused; /* commands that did not reach the log, not yet reported to sync */
+    size_t sync_refused; /* proposals that failed; not yet reported to core/region/sync */
     struct region_sync_status synced;
     char sync_source[REGION_NAME_MAX + 1];
     VEC(struct remote *) remotes;
@@ -159,8 +161,9 @@ struct region {
     uint64_t last_id;
     uint64_t term; /* the term in which this member leads, or 0 */
     uint64_t proof;
-    uint64_t version, jumps, auth_revision, repaired; /* last seen values of the state */
-    uint8_t state;                                    /* enum feed_state */
+    /* Values at the last check, to detect changes. */
+    uint64_t version, jumps, auth_revision, repaired;
+    uint8_t state; /* enum feed_state */
     bool running, working, sync_due, advanced, vectors_due;
     struct buf frame, scratch;
     struct arena arena; /* for one record at a time */
@@ -192,7 +195,7 @@ static inline uint64_t region_last_applied(const struct region *r, uint32_t grou
 void region_wake(struct region *r, int64_t in_ms);
 uint64_t region_federation_id(const struct region *r); /* the federation id, or 0 */
 enum err region_propose(struct region *r, const struct region_command *c, struct ticket *t);
-/* Like region_propose, but adds this cluster's id and the proof of its seal key. */
+/* Proposes a region command with this cluster's id and a fingerprint of its seal key added. */
 enum err region_propose_with_proof(struct region *r, struct region_command c, uint64_t federation,
                                    struct ticket *t);
 
@@ -203,7 +206,8 @@ void channel_add(struct region *r, struct channel *c, struct span name);
 void channel_remove(struct region *r, struct channel *c); /* also frees an inbound channel */
 struct channel *channel_with_id(const struct region *r, uint64_t id); /* NULL if it has closed */
 void channel_send_frame(struct region *r, struct channel *c, const struct feed_frame *f);
-/* True if the peer is in the table with a live origin, or is a member of this cluster. */
+/* True if the peer is a member of this cluster, or its region is in the region table and its writer
+ * id is not retired. */
 bool channel_trusted(const struct region *r, const struct channel *c);
 
 /* ---- remote.c: outbound connections ---- */
@@ -226,7 +230,7 @@ void heartbeat_on_frame(struct region *r, struct channel *c, const struct feed_h
 void heartbeat_on_vector(struct region *r, struct channel *c, const struct feed_vector *v);
 void heartbeats_work(struct region *r);
 
-/* ---- sender.c: serving streams and comparisons ---- */
+/* ---- sender.c: sending replication streams and answering anti-entropy requests ---- */
 
 void stream_sender_on_frame(struct region *r, struct channel *c, const struct feed_frame *f);
 void stream_sender_work(struct region *r, struct channel *c);
@@ -246,7 +250,7 @@ size_t receivers_queued_bytes(const struct region *r);
 /* Returns the newest timestamp that is held back for clock skew, or 0. */
 int64_t receivers_newest_held_ms(struct region *r);
 
-/* ---- fence.c ---- */
+/* ---- fence.c: refusing writes while the leader's clock is wrong ---- */
 
 void fence_tick(struct region *r);
 /* True if this member is the leader and its clock is too far off to stamp writes. */

@@ -4,7 +4,7 @@
 
 enum {
     FORWARDINGS_MAX = 10000,
-    CONNECT_MS = 2500, /* how long a request waits for a connection to a region that is not away */
+    CONNECT_MS = 2500, /* how long a request waits for a connection to a live region */
 };
 
 #define THIS_MEMBER UINT64_MAX /* channel id for requests that run locally */
@@ -164,8 +164,9 @@ void forwarded_on_request(struct region *r, struct channel *c, const struct feed
     struct region_caller caller = { c->id, q->id };
     if (r->hooks && channel_trusted(r, c) && !r->n->state.stopping)
         r->hooks->request(r->n, caller, span_text(c->name), q);
+    /* Status 0 tells the sender that the request was not executed. */
     else
-        region_send_response(r->n, caller, &(struct feed_answer){ .status = 0 }); /* not executed */
+        region_send_response(r->n, caller, &(struct feed_answer){ .status = 0 });
 }
 
 void region_send_response(struct node *n, struct region_caller caller, const struct feed_answer *a)

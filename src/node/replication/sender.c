@@ -1,12 +1,12 @@
-/* Sends the records that other regions subscribe to, and answers their comparison requests. */
+/* Sends the records that other regions subscribe to, and answers their anti-entropy requests. */
 #include "node/replication/replication_int.h"
 
 enum {
     SUBSCRIPTIONS_MAX = 4096,     /* subscriptions per connection */
-    CREDIT_BYTES_MAX = 64 << 20,  /* credit beyond this is ignored */
+    CREDIT_BYTES_MAX = 64 << 20,  /* flow-control credit beyond this is ignored */
     QUEUED_BYTES_MAX = 256 << 10, /* limit on unsent bytes, so that heartbeats are not delayed */
     BATCHES_PER_ITERATION = 8,    /* per subscription and loop iteration */
-    SOURCE_US = 3000,             /* time per loop iteration for a comparison */
+    SOURCE_US = 3000,             /* time per event loop iteration for serving anti-entropy */
 };
 
 _Static_assert((int)REGION_RECORD_BYTES_MAX <= FEED_RECORDS_MAX, "a record fits into a batch");
@@ -67,7 +67,8 @@ static enum spool_read send_batch(struct region *r, struct channel *c, struct st
     enum spool_read got = outbox_records(&r->outbox, s->group, next, &records, &count);
     if (got != SPOOL_READY)
         return got;
-    /* Written at a cluster version below MACHINE_LEVEL_RECORD_BYTES. */
+    /* An oversized record can exist only if it was written before the cluster version reached
+     * MACHINE_LEVEL_RECORD_BYTES. */
     if (records.len > REGION_RECORD_BYTES_MAX) {
         slog(SLOG_WARN, "a record is too large to send; the region will catch up by comparison",
              "region=%s record=%llu bytes=%zu", c->name, (unsigned long long)next.number,

@@ -12,7 +12,7 @@ enum block_state { BLOCK_OPEN, BLOCK_WRITING, BLOCK_STORED, BLOCK_LOADING, BLOCK
 
 struct block {
     uint64_t first, segment, offset;
-    uint32_t count, size, crc; /* truncation lowers only count */
+    uint32_t count, size, crc; /* truncating a block lowers count, but not size or crc */
     enum block_state state;
     int64_t wall_ms;
     struct buf entries; /* empty if the entries are only on disk */
@@ -30,8 +30,9 @@ struct spool {
     VEC(struct block) blocks; /* sorted by number; blocks before `head` were dropped */
     size_t head;
     uint64_t bytes;
-    uint64_t oldest, segment, offset;     /* the oldest segment; where the next block is written */
-    uint64_t cached[SPOOL_CACHED_BLOCKS]; /* ring of the cached blocks' first numbers */
+    uint64_t oldest, segment, offset; /* the oldest segment; where the next block is written */
+    /* Ring buffer: the first entry number of each cached block. */
+    uint64_t cached[SPOOL_CACHED_BLOCKS];
     size_t cached_at;
     bool unsynced;
     struct segment_file writing, reading; /* used only by the worker thread */

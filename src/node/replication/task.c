@@ -62,7 +62,8 @@ static void propose(struct region *r, struct region_task_run *t, enum region_com
     set_step(r, t, next);
 }
 
-/* Waits until all regions have the change, so that the operator's next command sees it anywhere. */
+/* Waits until all regions have the table change, so that the operator's next command sees it in any
+ * region. */
 static void await_adoption(struct region *r, struct region_task_run *t)
 {
     bool settled = r->state != FEED_JOINING;
@@ -195,7 +196,7 @@ static bool explain_existing_key(void *task, struct span key, const struct kv_ve
     return false;
 }
 
-/* Explains to the operator what prevents a new rule. */
+/* Explains to the operator why a prefix cannot be shared. */
 static void explain_rule(struct region *r, struct region_task_run *t, enum err e)
 {
     const struct region_table *table = region_active_table(r);
@@ -398,7 +399,8 @@ static void home_begin(struct region *r, struct region_task_run *t)
         end_task(t, x || here ? ERR_REGION_RULE : ERR_REGION_UNKNOWN);
         return;
     }
-    /* No region could write after the move. */
+    /* Refuse to move the home to an unreachable or drained region, since no region could write
+     * afterwards. */
     if (!here && (!remote_is_alive(r, x) || x->state == FEED_DRAINED)) {
         end_task(t, remote_is_alive(r, x) ? ERR_REGION_DRAINED : ERR_REGION_UNREACHABLE);
         return;
@@ -438,7 +440,7 @@ static void repair_begin(struct region *r, struct region_task_run *t)
     set_step(r, t, repair_wait);
 }
 
-/* ---- drills ---- */
+/* ---- drills: cutting this region off on purpose ---- */
 
 static uint64_t count_own_records(const struct region *r)
 {

@@ -1,5 +1,5 @@
-/* Work that runs every second: trimming the outbox and the conflicts, taking over lost homes, and
- * updating the seal key's proof. */
+/* Work that runs every second: trimming the outbox and the conflict list, taking over from lost
+ * home regions, and updating the seal key's fingerprint. */
 #include "node/replication/replication_int.h"
 #include "core/keys/keys.h"
 #include "core/txn/txn.h"
@@ -41,9 +41,9 @@ static bool majority_lost_contact(const struct region *r, const struct region_ta
     return missing > t->n_regions / 2;
 }
 
-/* True if this region should take over a lost home. The successor is the first eligible region in
- * the table. It waits until it has caught up with the others, because one of them may already have
- * taken over, or may have the old home's last writes. */
+/* True if this region should take over from a lost home region. The successor is the first eligible
+ * region in the table. It waits until it has caught up with the other regions, because one of them
+ * may already have taken over, or may have the old home's last writes. */
 static bool is_successor(const struct region *r, uint32_t group, uint64_t old, bool removed)
 {
     const struct region_table *t = region_active_table(r);
