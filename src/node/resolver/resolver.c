@@ -1,3 +1,4 @@
+/* Caches the addresses of host names, and looks them up one at a time on a background thread. */
 #include "node/resolver/resolver.h"
 #include <stdio.h>
 #include "base/hash.h"
@@ -11,14 +12,18 @@ enum { FOUND_MAX = 16 };
 struct entry {
     struct catalog_address address; /* valid if status is RESOLVER_FOUND */
     enum resolver_status status;
-    int64_t due_ms;         /* of the next lookup; while pending, when it becomes slow */
-    unsigned users, recent; /* bit sets: used in this or the last period; in this one */
+    /* Time of the next lookup; during the first lookup, the time at which it counts as slow. */
+    int64_t due_ms;
+    /* Bitmaps of enum resolver_user: `users` has those that asked for the name in this period or
+     * the previous one, and `recent` only those in this period. */
+    unsigned users, recent;
     bool warned;
     char name[];
 };
 
 struct resolver {
-    struct job job; /* while it runs, the thread owns found, n_found and why */
+    /* While this job runs, only the lookup thread may access the fields found, n_found and why. */
+    struct job job;
     resolver_lookup *lookup;
     struct tcp_address question, found[FOUND_MAX];
     size_t n_found;
@@ -27,10 +32,12 @@ struct resolver {
     struct alloc *alloc;
     struct loop *loop;
     struct worker *worker; /* NULL until the first lookup */
-    struct entry *running; /* NULL: the thread is idle */
+    struct entry *running; /* the name being looked up; NULL if the thread is idle */
     struct map by_name;
-    VEC(struct entry *) all;   /* oldest first */
-    size_t next_new, next_old; /* in all: the first never looked up; the next to refresh */
+    VEC(struct entry *) all; /* all cached names, oldest first */
+    /* Indexes into the array `all`: the first name that was never looked up, and the next name to
+     * refresh. */
+    size_t next_new, next_old;
     int64_t swept_ms, period_end_ms;
     struct {
         size_t n_names;
@@ -147,7 +154,7 @@ void resolver_watch(struct resolver *r, enum resolver_user user, void (*callback
     r->users[user].context = context;
 }
 
-/* Drops the names that nobody has used in the period that ends. */
+/* Drops the names that were not used during the period that has just ended. */
 static void end_period(struct resolver *r)
 {
     size_t kept = 0;

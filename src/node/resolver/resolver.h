@@ -8,11 +8,13 @@
 #include "io/tcp/tcp.h"
 
 enum {
-    RESOLVER_NAMES_MAX = 16384, /* for each user, so that one cannot crowd out another */
-    RESOLVER_PENDING_MS = 2000, /* until a first lookup counts as slow */
+    /* Names per subsystem (enum resolver_user), so that none can crowd out another. */
+    RESOLVER_NAMES_MAX = 16384,
+    RESOLVER_PENDING_MS = 2000, /* time after which a name's first lookup counts as slow */
     RESOLVER_REFRESH_MS = 30000,
-    RESOLVER_RETRY_MS = 5000,   /* after a failed lookup */
-    RESOLVER_PERIOD_MS = 60000, /* a name that is not used for a whole period is dropped */
+    RESOLVER_RETRY_MS = 5000, /* delay before a failed lookup is retried */
+    /* A name that is not used for a whole period of this length is dropped from the cache. */
+    RESOLVER_PERIOD_MS = 60000,
 };
 
 enum resolver_user { RESOLVER_MEMBERS, RESOLVER_CHECKS, RESOLVER_XDS, RESOLVER_USERS };
@@ -20,29 +22,30 @@ enum resolver_user { RESOLVER_MEMBERS, RESOLVER_CHECKS, RESOLVER_XDS, RESOLVER_U
 enum resolver_status {
     RESOLVER_FOUND,
     RESOLVER_PENDING, /* the first lookup has not finished */
-    RESOLVER_SLOW,    /* the same, after RESOLVER_PENDING_MS */
+    RESOLVER_SLOW,    /* the first lookup has still not finished after RESOLVER_PENDING_MS */
     RESOLVER_FAILED,  /* the name is invalid, or every lookup has failed */
-    RESOLVER_FULL,    /* the user has RESOLVER_NAMES_MAX other names */
+    RESOLVER_FULL,    /* the calling subsystem already has RESOLVER_NAMES_MAX other names */
 };
 
 struct resolver;
 
-/* The type of tcp_resolve. Runs on the resolver's thread. */
+/* A blocking name lookup, normally tcp_resolve. It runs on the resolver's thread. */
 typedef size_t resolver_lookup(const struct tcp_address *name, struct tcp_address *out, size_t max,
                                char *why);
 
 struct resolver *resolver_open(struct alloc *alloc, struct loop *loop, resolver_lookup *lookup);
 void resolver_close(struct resolver *r); /* waits for the running lookup */
 
-/* Returns the lowest address of a name, IPv4 before IPv6, so that all members pick the same one.
- * An IP address and "localhost" need no lookup. */
+/* Sets *out to the numerically lowest address of a host name, IPv4 before IPv6, so that all members
+ * pick the same address. An IP address and "localhost" need no lookup. */
 enum resolver_status resolver_find(struct resolver *r, enum resolver_user user, struct span name,
                                    struct catalog_address *out);
-/* The callback tells the user to find its names again: a result has changed, or a new period has
- * begun. It must not call the resolver. NULL removes it. */
+/* Sets the callback that asks a subsystem to call resolver_find for its names again, because a
+ * result has changed or a new RESOLVER_PERIOD_MS period has begun. The callback must not call the
+ * resolver. Passing NULL removes it. */
 void resolver_watch(struct resolver *r, enum resolver_user user, void (*callback)(void *context),
                     void *context);
 /* Starts the refreshes that are due and drops unused names. Call it every second. */
 void resolver_sweep(struct resolver *r, int64_t now_ms);
-/* Counts the user's names that are RESOLVER_SLOW or RESOLVER_FAILED. */
+/* Counts the subsystem's host names whose status is RESOLVER_SLOW or RESOLVER_FAILED. */
 size_t resolver_unresolved(const struct resolver *r, enum resolver_user user);
