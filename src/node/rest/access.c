@@ -62,7 +62,8 @@ void access_handle_public(struct call *call)
     };
     struct access_facts f = { .token = SPAN_NONE };
     enum access_verb verb = call->rest->access->verb;
-    if (!cluster_has_state(call->node)) /* An empty state would say that no login is required. */
+    /* Without loaded state, the server would wrongly report that no login is required. */
+    if (!cluster_has_state(call->node))
         call_end(call, ERR_UNHEALTHY);
     else if (call->caller.exchanged)
         finish_oidc_login(call);

@@ -36,11 +36,11 @@ struct large {
     enum err err;
     const char *detail;
     struct batch batch;
-    int64_t revision; /* revision of the batch's head record; 0 until it is written */
+    int64_t revision; /* Revision of the batch's header record; 0 until it is written. */
     int64_t steps;    /* batch steps stored or in flight */
-    size_t at;        /* number of changes in those steps */
+    size_t at;        /* number of changes stored or in flight */
     int stores;       /* proposals in flight */
-    bool told;        /* the head that starts the batch has been proposed */
+    bool told;        /* True once the write that starts the batch has been proposed. */
 };
 
 struct larges {
@@ -229,7 +229,8 @@ static bool deletes_too_much(struct large *x)
         count += c->items[i].deletes;
     if (!count)
         return false;
-    /* Popped first, because the protocol decides when a refusal would end the work. */
+    /* The work item is popped first, because a refusal would otherwise free it at a time that
+     * depends on the protocol. */
     work_end(x->call, &x->work);
     bool refused = x->node->parts.doors->regions->deletes(x->call, count);
     if (refused)
@@ -301,8 +302,8 @@ static void begin_store(struct large *x)
     (void)propose(x, &txn);
 }
 
-/* Proposes the next step of the batch. After the last step, proposes the head that starts the
- * batch. */
+/* Proposes the next chunk of the batch's changes. After the last chunk, proposes the header record
+ * that starts the batch. */
 static bool store(struct large *x)
 {
     struct node *n = x->node;
@@ -532,8 +533,8 @@ static bool step(struct node *n)
 
 /* ---- GET /v1/batches ---- */
 
-/* A batch is accessible to its author and to users who may read its stored head. To resume it,
- * those users need write permission. */
+/* A batch is accessible to its author and to users who may read its header record. To resume the
+ * batch, those users need write permission. */
 static bool may_see(const struct call_request *request, const struct batch *b)
 {
     struct call *call = request->call;

@@ -7,7 +7,7 @@ struct call;
 struct part;
 struct work_ops;
 
-extern const struct work_ops access_handler; /* handles calls with call->rest->access */
+extern const struct work_ops access_handler; /* handles REST calls for users, roles and logins */
 /* Handles an access call that needs no authorization, that is, one whose request is
  * REQUEST_NONE. */
 void access_handle_public(struct call *call);
@@ -19,7 +19,7 @@ extern const struct work_ops transaction_handler;
 /* Handles changes that need more than one transaction, and /v1/batches. */
 extern const struct part large_part;
 
-extern const struct part figures_part;  /* /v1/figures */
-extern const struct part timeline_part; /* /v1/timeline */
+extern const struct part figures_part;  /* serves the web UI's time series at /v1/figures */
+extern const struct part timeline_part; /* serves the history of changes at /v1/timeline */
 
-extern const struct work_ops audit_handler; /* handles calls with call->rest->audit */
+extern const struct work_ops audit_handler; /* handles searches of the audit log */

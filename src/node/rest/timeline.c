@@ -10,7 +10,7 @@ enum {
 
 struct timeline_scan {
     struct call_request request;
-    struct timeline *timeline; /* NULL: the scan has not begun. */
+    struct timeline *timeline; /* NULL until the scan begins */
 };
 
 struct looks {
@@ -48,7 +48,7 @@ static void respond(struct timeline_scan *x)
     call_answer_http(call, &a);
 }
 
-/* Runs to begin the scan, and again when it is complete. */
+/* Called twice: to begin the scan, and to respond when the scan is complete. */
 static void run(struct call_request *request)
 {
     struct timeline_scan *x = request->context;

@@ -4,7 +4,9 @@
 
 struct transaction {
     struct call_request request;
-    bool keys_counted; /* The request names its keys, so its first read has counted their rates. */
+    /* True if the request lists its keys, so the initial read has already applied their rate
+     * limits. */
+    bool keys_counted;
 };
 
 static enum err authorize_write(struct call_request *request, struct request *r)
@@ -73,7 +75,8 @@ static bool names_keys(const struct request *read)
     return count > 0;
 }
 
-/* The first read has passed the read barrier, and was authorized and admitted. */
+/* Called with the result of the initial read, which has already obtained a read index and passed
+ * authorization and rate limiting. */
 static void on_read(struct call *call, const struct reply *reply)
 {
     static const struct call_ops ops = { .run = plan, .committed = committed };
