@@ -11,10 +11,11 @@ struct request_state {
     struct call *call;
     struct rollout_rest_request *ask;
     struct census *census;
-    bool over_limit; /* There were ROLLOUT_CALLS_MAX calls when it came. */
+    /* True if ROLLOUT_CALLS_MAX calls were already running when this call arrived. */
+    bool over_limit;
     /* The remaining fields are used only to start a rollout. */
-    struct span asked;           /* the plan before its waves were fixed */
-    struct rollout_plan settled; /* the plan after its waves were fixed */
+    struct span asked;           /* the encoded plan with its waves as requested */
+    struct rollout_plan settled; /* the plan with its waves expanded for the connected clients */
     struct rollout_gate_query gates[ROLLOUT_GATES_MAX];
     size_t gates_left;
     bool gates_passed;
@@ -29,7 +30,8 @@ static void on_call_gone(struct call_request *request)
         rollout_gate_cancel(&a->gates[i]);
 }
 
-/* Leaves at once, because an HTTP/2 call outlives its answer and other gates may still reply. */
+/* Sends the response and detaches this request from the call at once, because an HTTP/2 call
+ * outlives its response and other gate queries may still complete. */
 static void respond(struct request_state *a, const struct http_answer *out)
 {
     a->call->node->metrics.requests_refused += out->status >= 400;
@@ -151,8 +153,9 @@ static void pass_gates(struct request_state *a)
     call_resume(&a->request);
 }
 
-/* Checks a gate's trial result. A hook must only follow the protocol. A query must already be
- * within its limits, unless it refers to hosts, which are not known yet. */
+/* Checks the result of testing a gate before the rollout starts. A hook only has to send a
+ * well-formed response. A Prometheus query must already be within its thresholds, unless it refers
+ * to hosts, which are not known yet. */
 static void on_gate_trial(struct rollout_gate_query *g, struct rollout_gate_result said)
 {
     struct request_state *a = g->context;
@@ -324,7 +327,8 @@ void rollout_call_begin(struct call *call)
                                .resources = &any_user,
                                .n_resources = 1,
                                .consistency = needs_leader(n, ask) ? CALL_STRICT : CALL_LOCAL,
-                               /* A user who has used up their rate can still stop it. */
+                               /* A user who has exceeded their rate limit can still stop a
+                                * rollout. */
                                .unmetered = ask->what == ROLLOUTS_COMMAND,
                                .writes = ask->what >= ROLLOUTS_START && !call->rest->dry_run };
     call_submit(call, &a->request);

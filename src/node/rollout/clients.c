@@ -12,9 +12,10 @@ struct client_scan {
     const struct kv *kv;
     struct arena arena;
     struct rollout_plan plan;
-    const struct rollout *rollout; /* NULL if this member has not seen it start */
+    const struct rollout *rollout; /* NULL if this member has not seen the rollout start */
     struct span state_key, region;
-    struct map states, scopes; /* lookup caches, by state revision and by scope */
+    /* caches: rollout states by revision, and affected subscriptions by scope. */
+    struct map states, scopes;
     struct buf *out;
     /* State of the client whose subscriptions are being visited. */
     struct rollout_client client;

@@ -4,8 +4,8 @@
 #include "node/rollout/rollout_int.h"
 
 enum {
-    PROPOSE_RETRY_MS = 2000, /* by then, a proposed step has been applied or lost */
-    CLIENTS_PER_MS = 10,     /* lengthens the step interval for a large census */
+    PROPOSE_RETRY_MS = 2000, /* after this time, a proposed step has been applied or lost */
+    CLIENTS_PER_MS = 10,     /* each this many clients add 1 ms to the interval between steps */
 };
 
 struct driver {
@@ -15,7 +15,7 @@ struct driver {
     uint64_t term;
     bool home; /* false if this region only reports to the home region */
     struct rollout_leader_state memory;
-    struct census *census; /* the running census; if NULL, the timer is set */
+    struct census *census; /* the running client count; if NULL, the timer will start the next */
     struct loop_timer timer;
     struct rollout_gate_query asks[ROLLOUT_GATES_MAX];
     int64_t proposed_on, proposed_ms; /* state revision and time of the last proposal */

@@ -9,7 +9,7 @@
 #include "node/rollout/rollout_int.h"
 
 struct gate_pool {
-    struct worker *workers[GATE_WORKERS]; /* each starts on first use */
+    struct worker *workers[GATE_WORKERS]; /* each worker thread starts on first use */
     size_t jobs[GATE_WORKERS];
 };
 
@@ -146,8 +146,9 @@ static bool make_query(struct gate_job *j, struct span url, const struct rollout
     return hosts;
 }
 
-/* Returns the result for a query whose $in or $out is empty. That is expected for $in before the
- * first wave and for $out in the last wave; otherwise the gate holds the rollout. */
+/* Returns the result for a query in which $in (hosts with the new values) or $out (the other hosts)
+ * is empty. That is expected for $in before the first wave and for $out in the last wave; otherwise
+ * the gate holds the rollout. */
 static struct rollout_gate_result without_hosts(const struct rollout *r,
                                                 const struct rollout_census *clients)
 {

@@ -3,7 +3,8 @@
 #include "node/replication/replication.h"
 #include "node/rollout/rollout_int.h"
 
-enum { REPORTS_STALE_MS = 10000 }; /* a region whose writes are this stale counts as silent */
+/* A region whose replicated writes lag by this much counts as not responding. */
+enum { REPORTS_STALE_MS = 10000 };
 
 size_t rollout_load_region_reports(struct node *n, int64_t id, struct arena *arena,
                                    const struct rollout_region_report **out)
@@ -36,8 +37,8 @@ struct rollout_regions rollout_region_names(struct node *n, struct arena *arena)
     return (struct rollout_regions){ names, names[0].len ? count + 1 : 0 };
 }
 
-/* Proposes a write to this region's reports; a failure is retried with the next step. A report that
- * stops a rollout (stops) is audited. */
+/* Proposes a write to this region's rollout reports; a failed write is retried in the next step. If
+ * the report stops a rollout, `stops` is that rollout and the write is audited. */
 static void write_own(struct node *n, const struct txn *t, const struct rollout *stops,
                       const struct rollout_census *census)
 {

@@ -38,13 +38,14 @@ void rollout_clients_page(struct node *n, int64_t id, struct span plan, struct b
 
 /* ---- census.c ---- */
 
-/* Starts a census on all members. done is called once, in a later loop iteration, unless the census
- * is closed first. */
+/* Starts a census, which collects the rollout's clients from all members. The callback is called
+ * once, in a later loop iteration, unless the census is closed first. */
 struct census *census_open(struct node *n, int64_t id, struct span plan,
                            void (*done)(void *context), void *context);
 void census_close(struct census **c); /* accepts a NULL *c; sets *c to NULL */
 const struct rollout_census *census_clients(const struct census *c);
-struct span census_report(const struct census *c); /* the leader's report; empty if none arrived */
+/* Returns the leader's gate status as JSON; empty if none arrived. */
+struct span census_report(const struct census *c);
 bool census_on_peer_frame(struct node *n, uint64_t from, const struct peer_frame *f);
 
 /* ---- gate.c ---- */
@@ -56,7 +57,8 @@ struct rollout_gate_query {
     int64_t asked_ms;
     struct gate_job *job; /* NULL if no query is running */
 };
-bool gate_params_check(struct node *n); /* false, with the reason logged, if a URL is invalid */
+/* Returns false, and logs the reason, if a configured Prometheus or hook URL is invalid. */
+bool gate_params_check(struct node *n);
 /* Queries a gate. If the result is ROLLOUT_PENDING, a->heard is called later. trial is true if the
  * rollout has not started yet. */
 struct rollout_gate_result rollout_gate_query(struct node *n, struct rollout_gate_query *a,
@@ -67,16 +69,17 @@ void gate_pool_close(struct node *n);
 
 /* ---- driver.c ---- */
 
-void drivers_sync(struct node *n); /* keeps one driver per rollout on the leader, none elsewhere */
+/* Keeps one driver (control loop) per active rollout on the leader, and none on followers. */
+void drivers_sync(struct node *n);
 void drivers_close(struct node *n);
 struct span drivers_report(struct node *n, int64_t id, struct arena *arena);
-/* Builds the request for a step. Returns NULL on success, or the reason why a forward step is
- * rejected. */
+/* Builds the write request that moves a rollout to its next state. Returns NULL on success, or the
+ * reason why the rollout cannot advance. */
 const char *rollout_build_step_request(struct node *n, const struct rollout *r,
                                        const struct rollout_state *next, struct span author,
                                        struct arena *arena, struct request *out);
-/* Audits a step that was just proposed. If client errors stop the rollout, the line names one of
- * the reporters. */
+/* Writes the audit log entry for a rollout step that was just proposed. If client errors stop the
+ * rollout, the entry names one of the clients that reported an error. */
 void rollout_audit(struct node *n, const struct request *request, const struct rollout *r,
                    const struct rollout_census *census);
 
