@@ -6,7 +6,7 @@
 
 enum {
     FORWARD_TIMEOUT_MS = 2000
-}; /* after this timeout, status and what-if-lost use local knowledge */
+}; /* after this, read-only requests are answered from local knowledge */
 
 struct task {
     struct work work;
@@ -14,7 +14,8 @@ struct task {
     struct region_task_run *running;
 };
 
-/* The URL of a webhook may contain credentials, so a body that has one is left out. */
+/* Writes the request to the audit log. The body is omitted if it has a webhook URL, which may
+ * contain credentials. */
 static void audit(struct call *call, enum err e)
 {
     const struct region_rest_request *a = call->rest->regions;
@@ -187,8 +188,9 @@ static void run(struct call_request *request)
         call_end(call, ERR_REGION_NONE);
 }
 
-/* Operators need these routes most when a region is in trouble, so they need no quorum, and only
- * conflicts and explanations are counted. A restore is counted as the write that it makes. */
+/* Handles the routes below /v1/regions and /v1/conflicts. Operators need them most when a region is
+ * in trouble, so they need no quorum, and only the conflict and explain routes count against rate
+ * limits. Restoring a conflict counts as the write that it makes. */
 void regions_admin_handle(struct call *call)
 {
     static const struct call_ops ops = { .run = run };

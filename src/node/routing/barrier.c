@@ -62,12 +62,14 @@ static bool barrier_needed(const struct regional *probe)
         probe->forwardable && region_place(n->machine.regions, probe->key).may == REGION_ELSEWHERE;
     if (forwarded || (call->regional && call->regional->from_here))
         return false;
-    /* The home may have moved, or the group may have gained regions. */
+    /* A read needs the current region table here, as the key's home region may have moved or its
+     * group may have gained regions. */
     if (probe->reads && (level == CONSISTENCY_HOME || bounded_needs_leader(call)))
         return true;
     barrier_note_progress(n);
     bool starting = !n->state.federation->caught_up;
-    /* A quorum is confirmed after the request has run, using the table at that time. */
+    /* For a shared key, an outdated region table is mostly harmless: a global quorum is confirmed
+     * after the request has run, using the table at that time. */
     if (probe->key.len)
         return starting && level == CONSISTENCY_GLOBAL;
     /* The key looks local, but its prefix may be shared by now. */

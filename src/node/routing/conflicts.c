@@ -55,8 +55,9 @@ static void write_writer(struct jsonw *w, const char *name, const struct region_
     jsonw_object_end(w);
 }
 
-/* Returns which of the two writes the previewed policy would have kept. A home region keeps its own
- * write, and rejects the writes of regions that cannot reach it. */
+/* Returns which of a conflict's two writes would have been kept under the policy that the caller
+ * previews. Under the home policy, the home region keeps its own write and rejects the writes of
+ * regions that cannot reach it. */
 static const char *would_keep(const struct region_rest_request *a, const struct region_conflict *c)
 {
     if (a->preview == POLICY_SIBLINGS)

@@ -33,7 +33,7 @@ static struct kv_compare by_value(const struct kv *kv, struct kv_compare c)
     const struct kv_version *v = kv_get(kv, c.key, 0);
     if (c.target != KV_IF_MOD || !c.number)
         return c;
-    /* Always fails. */
+    /* If the comparison does not hold here, send a comparison that always fails. */
     if (c.range_end.len || c.result != KV_IF_EQUAL || !v || v->mod_revision != c.number)
         c = (struct kv_compare){ .key = c.key, .target = KV_IF_MOD, .number = -1 };
     else
@@ -41,8 +41,8 @@ static struct kv_compare by_value(const struct kv *kv, struct kv_compare c)
     return c;
 }
 
-/* Returns the comparisons and writes of r that belong to another region if remote is set, or else
- * the local ones. */
+/* Returns the comparisons and writes of the transaction that belong to another region if `remote`
+ * is set, or else the local ones. */
 static struct request split_txn(struct call *call, struct request r, bool remote)
 {
     const struct machine *m = &call->node->machine;
@@ -142,8 +142,9 @@ static void on_applied(struct call *call, const struct reply *reply)
 
 static const struct work_ops command_ops = { .replied = on_applied, .problem = write_error_code };
 
-/* Undoes by_value for the seal's keys: every writer of a secret may compare their revision, but
- * comparing their value takes the right to read them. */
+/* Converts value comparisons on the seal keys back into revision comparisons. Every writer of a
+ * secret may compare those keys' revisions, but comparing their values requires permission to read
+ * them. */
 static void seal_by_revision(struct call *call, struct kv_txn *t)
 {
     struct kv_compare *compares = ARENA_ARRAY(&call->arena, struct kv_compare, t->n_compares);
@@ -171,8 +172,8 @@ void delegate_run(struct call *call, enum err refusal)
         e = ERR_BAD_REQUEST;
     if (e == ERR_OK && r.type == REQUEST_TXN)
         seal_by_revision(call, &r.txn);
-    /* Another region's auth revision is meaningless here. Substitute one that is never out of
-     * date. */
+    /* Another region's auth revision is meaningless here. Substitute a revision that never counts
+     * as outdated. */
     if (e == ERR_OK && r.auth_revision && r.auth_revision != REQUEST_BY_NODE)
         r.auth_revision = REQUEST_BY_NODE - 1;
     if (e == ERR_OK)

@@ -18,7 +18,8 @@ struct deleter {
     uint32_t counts[WINDOW_S];
 };
 
-/* Finds or creates the entry for who, and clears the counts that are older than the window. */
+/* Finds or creates the deletion counters for `who`, a hash of user and group, and clears the counts
+ * that are older than the window. */
 static struct deleter *deleter_of(struct node *n, uint64_t who)
 {
     struct federation *f = n->state.federation;

@@ -1,6 +1,6 @@
-/* Forwards requests to another region and receives them from there. The sender asserts the caller's
- * name and does not send credentials. The receiver authorizes with its own permissions and plans
- * against its own state. */
+/* Forwards requests to another region and receives them from there. The sender passes the caller's
+ * name instead of credentials. The receiver authorizes and executes the request against its own
+ * state. */
 #include "base/number.h"
 #include "node/routing/routing_int.h"
 
@@ -87,7 +87,8 @@ void forward_request(struct regional *x, const struct http_request *r, struct sp
     put_number(&headers, AUTH_HEADER, auth_enabled(n->machine.auth));
     put_number(&headers, "confirm_deletions", x->confirm_deletions);
     put_header(&headers, SPAN(SESSION_HEADER), session_text(&x->session, &x->call->arena));
-    if (x->id_key.len && quorum_wanted(x->call)) /* the receiver quotes the key in error messages */
+    /* The receiver quotes the idempotency key in errors. */
+    if (x->id_key.len && quorum_wanted(x->call))
         put_header(&headers, SPAN(ID_HEADER), x->id_key);
     for (size_t i = 0; i < r->header_count; i++)
         if (!is_stripped_header(r->headers[i].name))
@@ -140,7 +141,7 @@ void forward_call(struct regional *x, struct span region, int64_t timeout_ms,
     if (e == ERR_OK && n->state.federation->n_forwarded >= CALLS_MAX)
         e = ERR_TOO_MANY_REQUESTS;
     if (e == ERR_OK && x->hops >= FORWARD_HOPS_MAX)
-        e = ERR_REGION_MOVING; /* regions briefly disagree about the home */
+        e = ERR_REGION_MOVING; /* the regions briefly disagree on which is the key's home */
     if (e != ERR_OK) {
         call_end(call, e);
         return;

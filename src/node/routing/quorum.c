@@ -80,9 +80,9 @@ static bool response_is(const struct regional *x, enum err e)
     return x->answer->status == (x->call->rest ? err_http(e) : RELAY_GRPC_OK + err_grpc(e));
 }
 
-/* A put that ran early and left no record is run again, and a rejection of that second run would
- * claim that nothing was written. The put therefore must not be rerun while its first proposal may
- * still commit. */
+/* True if an unconditional put timed out, so that its proposal may still commit. Such a put must
+ * not be run again, because a rejection of the second run would wrongly claim that nothing was
+ * written. */
 static bool may_yet_be_written(const struct regional *x)
 {
     return x->need.kind == REGION_NEEDS_NOTHING &&
@@ -121,7 +121,8 @@ void quorum_begin(struct regional *x)
         call_end(call, ERR_TOO_MANY_REQUESTS);
         return;
     }
-    /* It may be a retry of a request that another region accepted. */
+    /* A request with a client-supplied idempotency key may be a retry of one that another region
+     * accepted, so this member must catch up first. */
     if (x->need.kind == REGION_NEEDS_NOTHING && !x->id_is_new)
         x->need.kind = REGION_NEEDS_ALL;
     n->state.federation->n_forwarded++;

@@ -158,7 +158,7 @@ static enum err on_head(struct call *call, const struct http_request *r)
     return e;
 }
 
-/* A degraded region sheds bulk work first. Returns true if the call was rejected. */
+/* A degraded region rejects bulk requests to shed load. Returns true if the call was rejected. */
 static bool shed(struct call *call)
 {
     struct node *n = call->node;
@@ -179,9 +179,9 @@ static bool wants_home(const struct call *call)
            (call->rest && call->rest->consistency == CONSISTENCY_HOME);
 }
 
-/* Other regions may already share a prefix that this region has only confirmed. Its keys look local
- * here, so a request that needs the other regions' writes would find nothing. Returns true if the
- * call was rejected for that reason. */
+/* Rejects a consistent request for a prefix that is about to be shared, and returns true if it did.
+ * Other regions may already share the prefix while its keys still look local here, so the request
+ * would miss their writes. */
 static bool refuse_arriving(const struct regional *probe)
 {
     struct call *call = probe->call;
@@ -323,14 +323,15 @@ static bool on_message(struct call *call, struct request *r, struct span bytes)
     return true;
 }
 
-/* Restarts the call in the home region if it was planned here but its home is elsewhere or
- * moving. */
+/* Restarts the call in the key's home region, if the call began here but the home turned out to be
+ * elsewhere or moving. */
 static bool on_home_moved(struct call *call, enum err e)
 {
     if (e != ERR_REGION_ELSEWHERE && e != ERR_REGION_MOVING)
         return false;
     struct regional *x = regional_of(call);
-    if (call->rest && !call->vault && !x->go_on) { /* an outdated table made it look local */
+    /* An outdated region table made the key look local. */
+    if (call->rest && !call->vault && !x->go_on) {
         classify_rest(x);
         assign_request_id(x, &call->http);
     }
@@ -361,8 +362,9 @@ static bool on_propose(struct call *call, struct request *r)
         on_head(call, &call->http);
     session_touch(x, request_of_auth(r->type) ? HOME_KEY : v.key, SPAN_NONE);
     if ((e != ERR_OK || v.deletions) && call_reauthorize_store(call, r) != ERR_OK)
-        return false; /* the state machine rejects it without revealing the key count */
-    /* A range that will be deleted in steps is confirmed as a whole. */
+        return false; /* the state machine will deny the request without revealing the key count */
+    /* A range that is too large for one record is deleted in steps, but the mass-deletion guard
+     * checks its total key count. */
     bool steps = e == ERR_REGION_MANY && r->type == REQUEST_DELETE;
     v.deletions = steps ? count_range(call, &r->del) : v.deletions;
     if ((e == ERR_OK || steps) && !deletions_admit(x, r->author, &v))
@@ -372,7 +374,7 @@ static bool on_propose(struct call *call, struct request *r)
             reject_with_verdict(call, &v);
         return true;
     }
-    /* Only the first write of a call carries its id. */
+    /* Only the first write of a call carries the call's request id. */
     if (x->has_id && !(x->proposed && region_request_revision(m->region, x->id)))
         r->id = x->id;
     x->proposed = true;

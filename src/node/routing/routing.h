@@ -7,4 +7,5 @@
 
 extern const struct part federation_part;
 extern const struct regional_hooks federation_hooks;
-extern const struct part merging_part; /* sends conflicting siblings to merge webhooks */
+/* The subsystem that sends concurrent values to merge webhooks. */
+extern const struct part merging_part;

@@ -7,21 +7,24 @@
 #include "node/call/pipeline.h"
 
 enum {
-    SESSION_WAIT_MS = 2000,   /* wait for the records that a session has seen */
-    MOVE_WAIT_MS = 4000,      /* wait for a home that is moving */
+    SESSION_WAIT_MS = 2000,   /* how long to wait for the records that a session has seen */
+    MOVE_WAIT_MS = 4000,      /* how long to wait while a key's home region is moving */
     FORWARD_MS = 15000,       /* timeout of a request forwarded to the home region */
-    FORWARD_LONG_MS = 600000, /* the same timeout for imports and rollbacks */
+    FORWARD_LONG_MS = 600000, /* timeout of a forwarded import or rollback */
     SHED_RETRY_MS = 10000,
     FORWARD_HOPS_MAX = 3,
     CALLS_MAX = 10000, /* limit for each of waiting, forwarded and incoming calls */
 };
 
-#define HOME_KEY SPAN("confman/config/") /* represents all keys that have the same home region */
+/* Stands for all of confman's own keys when looking up their home region. */
+#define HOME_KEY SPAN("confman/config/")
 #define HOPS_HEADER "x-confman-hops"
 #define ID_HEADER "idempotency-key"
 #define AUTH_HEADER "x-confman-authenticated"
 #define METHOD_COMMAND "COMMAND" /* HTTP method of a forwarded command; see delegate.c */
-#define METHOD_RESTORE "RESTORE" /* a POST that carries a conflict, which the home may lack */
+/* HTTP method of a forwarded conflict restore. The body carries the conflict, because the home
+ * region may not have it. */
+#define METHOD_RESTORE "RESTORE"
 #define TEXT(s) (int)((s).len < 200 ? (s).len : 200), (s).len ? (const char *)(s).data : ""
 
 struct federation {
@@ -50,11 +53,12 @@ struct regional {
     bool from_here;       /* forwarded by a member of this region */
     struct span conflict; /* the conflict to restore in the home region */
     struct quorum_call *quorum;
-    struct region_need need; /* used with GLOBAL_QUORUM */
+    struct region_need need; /* how current this member must be for a GLOBAL_QUORUM request */
     bool forwardable;
     bool past_barrier;
-    void (*go_on)(struct call *call); /* runs the call here; NULL if it must start over */
-    struct span message;              /* the request message of a gRPC call */
+    /* Runs the call here; NULL if it must restart in the home region. */
+    void (*go_on)(struct call *call);
+    struct span message; /* the request message of a gRPC call */
     /* Used while the call waits. */
     size_t place;
     struct loop_timer timer;
@@ -66,14 +70,14 @@ struct regional {
     struct span target, answerer; /* the destination region, and the region that responded */
     enum err err;                 /* the error, if there is no response */
     struct http_answer *answer;
-    struct span rest_of_command; /* local portion of a split command (delegate.c) */
+    struct span rest_of_command; /* the local writes of a transaction split between regions */
 };
 
 /* ---- federation.c ---- */
 
 struct regional *regional_of(struct call *call);
-/* Calls then when ready returns true or after ms milliseconds, and synchronously if no wait is
- * needed. */
+/* Calls the callback `then` once `ready` returns true, or after `ms` milliseconds. Calls it
+ * synchronously if no wait is needed. */
 void regional_wait(struct regional *x, bool (*ready)(struct regional *x), int64_t ms,
                    void (*then)(struct regional *x));
 /* Ends a call of any API with the error's text, followed by the formatted detail in parentheses. */
@@ -94,19 +98,20 @@ void answer_time(struct jsonw *w, const char *name, int64_t ms);
 /* ---- barrier.c ---- */
 
 bool barrier_may_be_needed(const struct call *call); /* a cheap precheck; false for most requests */
-/* Makes the call wait for a read index if needed. probe describes the request according to the
- * current table (key, reads, forwardable). Returns true if the call has ended, or if resume will
- * route it again once this member has applied the read index. */
-bool barrier_begin(const struct regional *probe, void (*resume)(struct call *call));
+/* Makes the call wait for a read index if needed. `routing` describes the request according to the
+ * current region table (key, reads, forwardable). Returns true if the call has ended, or if
+ * `resume` will route it again once this member has applied the read index. */
+bool barrier_begin(const struct regional *routing, void (*resume)(struct call *call));
 void barrier_note_progress(struct node *n);
 void barrier_state_dropped(struct node *n);
 
 /* ---- session.c ---- */
 
-/* Records the groups that the key or range belongs to. */
+/* Records that the call accesses the replication groups of this key or range. */
 void session_touch(struct regional *x, struct span key, struct span range_end);
 void session_touch_request(struct regional *x, const struct request *r);
-/* True if this region has applied everything that the session has seen of the touched groups. */
+/* True if this region has applied everything that the client's session has seen in the groups that
+ * the call accesses. */
 bool session_is_caught_up(struct regional *x);
 /* Returns false, and rejects the call, if this region cannot satisfy its session or
  * max_staleness_ms. */
@@ -141,7 +146,7 @@ void delegate_run(struct call *call, enum err refusal);
 
 /* ---- merging.c ---- */
 
-/* True if the URL is allowed or empty. */
+/* True if the merge webhook's URL is empty, or is https, or is http to this machine. */
 bool merging_webhook_is_allowed(struct span webhook, struct arena *arena);
 
 /* ---- deletions.c ---- */

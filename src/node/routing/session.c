@@ -102,8 +102,8 @@ bool session_is_caught_up(struct regional *x)
     return cluster_has_state(x->call->node) && coverage(x) == ERR_OK;
 }
 
-/* Counts the records that the session has seen but no region has. The response's token omits them,
- * so the client is notified only once. */
+/* Counts the records that the session has seen but that were lost with their region, and removes
+ * them from the session token, so that the client is notified only once. */
 static uint64_t drop_lost(struct regional *x)
 {
     uint64_t all = 0;
@@ -122,8 +122,8 @@ static uint64_t drop_lost(struct regional *x)
 
 /* ---- staleness ---- */
 
-/* Returns the largest staleness among the other regions of the touched groups, and that region in
- * *worst. If only is set, considers just that region. */
+/* Returns the largest staleness among the other regions of the groups that the call accesses, and
+ * sets *worst to that region. If `only` names a region, the other regions are ignored. */
 static int64_t staleness_ms(const struct regional *x, struct span only, struct span *worst)
 {
     const struct region_table *t = table_of(x);
