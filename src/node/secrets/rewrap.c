@@ -23,8 +23,8 @@ struct rewrap_pass {
     bool open;                  /* true if unsealed, so that root_id is valid */
     int64_t left;               /* records that this tick may still write */
     size_t bytes;
-    /* stale counts the rings under an older root key. waiting counts those rings plus the namespace
-     * rings that still hold older keys. */
+    /* `stale` counts the key rings encrypted with an older root key. `waiting` counts those plus
+     * the namespace key rings that still hold older keys. */
     size_t stale, waiting;
     struct span first; /* first namespace that still holds older keys */
 };
@@ -37,9 +37,9 @@ static bool is_stale(const struct rewrap_pass *p, const struct secret_keys *keys
     return false;
 }
 
-/* Calls each for every ring that may need rewrapping. No ring may be skipped, because the old root
- * keys are dropped once no ring is found under them. Transit keys need work only after a root
- * rotation. */
+/* Calls the callback `each` for every key ring that may need rewrapping. No ring may be skipped,
+ * because the old root keys are dropped once no ring uses them. Transit keys need work only after a
+ * root key rotation. */
 static void each_ring(struct rewrap_pass *p,
                       void (*each)(struct rewrap_pass *p, const struct ring *r,
                                    const struct secret_keys *keys))

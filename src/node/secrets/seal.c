@@ -156,7 +156,7 @@ static void keys_put(struct node *n, struct txn *t, struct span at, const struct
     txn_put(t, at, &b);
 }
 
-/* Returns a copy of the keys in before, with spare capacity for `more` keys at the end. */
+/* Returns a copy of the key list `before`, with spare capacity for `more` keys at the end. */
 static struct secret_keys keys_copy(struct node *n, const struct secret_keys *before, size_t more)
 {
     struct secret_keys out = { ARENA_ARRAY(&n->turn, struct secret_key, before->n + more),

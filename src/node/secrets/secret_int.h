@@ -16,8 +16,8 @@
 #include "node/replica/replica.h"
 #include "node/call/pipeline.h"
 
-/* The current key file, the previous key file, and a key from Shamir shares or an external
- * server. */
+/* A node holds at most three seal keys: from the current key file, from the previous key file, and
+ * from Shamir shares or an external server. */
 enum { SEAL_KEYS = 3 };
 
 /* This node's seal state. It lives in dedicated memory pages (cipher_pages). */
@@ -68,11 +68,11 @@ struct ring ring_of_namespace(struct node *n, struct span name);
  * per-iteration arena. */
 struct span seal_build_aad(struct node *n, enum secret_purpose purpose, struct span name_space,
                            struct span path, int64_t number);
-/* Encrypts plain, with binding as associated data. The result is in the per-iteration arena. */
-struct span seal_encrypt(struct node *n, const uint8_t *key, struct span binding,
-                         struct span plain);
-/* Decrypts the wrapped key in box with the key `by`. Returns ERR_CORRUPT on failure. */
-enum err seal_unwrap_key(struct node *n, const uint8_t *by, struct span binding, struct span box,
+/* Encrypts `plain`, with `aad` as associated data. The result is in the per-iteration arena. */
+struct span seal_encrypt(struct node *n, const uint8_t *key, struct span aad, struct span plain);
+/* Decrypts a wrapped key, given as `ciphertext`, with the key `by`. Returns ERR_CORRUPT on
+ * failure. */
+enum err seal_unwrap_key(struct node *n, const uint8_t *by, struct span aad, struct span ciphertext,
                          uint8_t key[CIPHER_KEY]) MUST_CHECK;
 /* Reads the key ring stored under `at`; out->n is 0 if there is none yet. Fails with ERR_CORRUPT or
  * ERR_FORMAT. */
@@ -91,7 +91,8 @@ enum err ring_get_key(struct node *n, const struct ring *r, int64_t *number,
 const struct kv_version *secrets_store_get(struct node *n, struct span key);
 int64_t seal_revision_of(const struct kv_version *v); /* v's mod_revision; 0 if v is NULL */
 
-/* Commits for the request that is running on the call. by_node: the caller needs no permission. */
+/* Commits a transaction on behalf of the call's current request. With by_node, the caller's
+ * permissions are not checked. */
 void seal_commit(struct call *call, const struct txn *t, bool by_node);
 /* Adds to t a write of all root keys, encrypted with the seal key `by`. Creates the first root key
  * if there is none. */
@@ -121,10 +122,10 @@ void seal_state(struct node *n, struct secret_answer *out); /* the response to S
  * a wrong key, and ERR_SEAL_NONE if there is no seal yet. */
 enum err seal_unseal(struct node *n, const struct secret_ask *a) MUST_CHECK;
 /* Starts creating a Shamir seal. Returns ERR_SEAL_THERE if a seal exists and a->renew is not set.
- * The caller keeps the new key, `made`, for seal_on_initialized. */
+ * The caller keeps new_key for seal_on_initialized. */
 enum err seal_init(struct call *call, const struct secret_ask *a,
-                   uint8_t made[CIPHER_KEY]) MUST_CHECK;
-void seal_on_initialized(struct node *n, const struct secret_ask *a, uint8_t made[CIPHER_KEY],
+                   uint8_t new_key[CIPHER_KEY]) MUST_CHECK;
+void seal_on_initialized(struct node *n, const struct secret_ask *a, uint8_t new_key[CIPHER_KEY],
                          struct secret_answer *out);
 /* Installs a seal key that an external server has decrypted. Returns ERR_SHARE if the key does not
  * match the seal. */
@@ -205,24 +206,26 @@ const char *kms_validate_params(const struct params *p); /* an error message, or
 void kms_run(struct job *job);
 bool kms_refused_pin(const struct seal_job *j);
 
-/* The first function decrypts version v of the secret that a names, into the per-iteration arena.
- * The second encrypts data into v. */
+/* secrets_decrypt_version decrypts version `v` of the secret named in the request `a`, into the
+ * per-iteration arena. secrets_encrypt_version encrypts `data` into `v`. */
 enum err secrets_decrypt_version(struct node *n, const struct secret_ask *a,
                                  const struct secret_version *v, struct span *data) MUST_CHECK;
 enum err secrets_encrypt_version(struct node *n, const struct secret_ask *a, struct span data,
                                  struct secret_version *v) MUST_CHECK;
-/* Answers call->rest->secret from the current state, or commits for the running request. */
+/* Executes the secret operation in call->rest->secret: responds from the current state, or commits
+ * a write. */
 void secrets_run(struct call *call);
-/* Answers after that commit, or runs the request again if only a missing key was stored. */
+/* Called when a write by secrets_run has been applied. Responds, or runs the request again if the
+ * write only created a missing encryption key. */
 void secrets_committed(struct call_request *request);
 
 /* ---- seal_change.c: migration between seal types ---- */
 
-/* Starts a seal migration. On failure, *detail may name the parameters to set. The caller keeps the
- * new key, `made`, for seal_on_migrated. */
-enum err seal_migrate(struct call *call, const struct secret_ask *a, uint8_t made[CIPHER_KEY],
+/* Starts a seal migration. On failure, *detail may name the parameters to set. The caller keeps
+ * new_key for seal_on_migrated. */
+enum err seal_migrate(struct call *call, const struct secret_ask *a, uint8_t new_key[CIPHER_KEY],
                       const char **detail) MUST_CHECK;
-void seal_on_migrated(struct node *n, const struct secret_ask *a, uint8_t made[CIPHER_KEY]);
+void seal_on_migrated(struct node *n, const struct secret_ask *a, uint8_t new_key[CIPHER_KEY]);
 /* Re-encrypts the seal key with the newest key of the transit server or KMS. */
 enum err seal_rewrap(struct call *call, const char **detail) MUST_CHECK;
 /* Continues the call when its transit or KMS job has finished. call is NULL if it has ended. */

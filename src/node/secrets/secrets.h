@@ -36,14 +36,15 @@ extern const struct work_ops secrets_api_ops; /* handles calls that have call->r
 
 /* ---- lockbox.c: encrypts the private keys of the mesh CA ---- */
 
-/* Creates the sealing key if there is none. True: the call's running request has committed it, and
- * should call this again afterwards. Else *e: ERR_OK or ERR_SEALED. */
+/* Creates the key that encrypts the mesh CA's private keys, if it is missing. Returns true if it
+ * has started a write for that; the caller must call again once the write is applied. Otherwise
+ * sets *e to ERR_OK or ERR_SEALED. */
 bool lockbox_prepare(struct call *call, enum err *e);
-/* Both functions append to out. bound is the associated data, which must be the same for
- * decryption. They fail with ERR_SEALED or ERR_CORRUPT. */
-enum err lockbox_encrypt(struct node *n, struct span bound, struct span plain,
+/* Both functions append their result to `out`. `aad` is the associated data, which must be
+ * identical for encryption and decryption. They fail with ERR_SEALED or ERR_CORRUPT. */
+enum err lockbox_encrypt(struct node *n, struct span aad, struct span plain,
                          struct buf *out) MUST_CHECK;
-enum err lockbox_decrypt(struct node *n, struct span bound, struct span box,
+enum err lockbox_decrypt(struct node *n, struct span aad, struct span ciphertext,
                          struct buf *out) MUST_CHECK;
 
 /* ---- the Vault API ---- */

@@ -1,8 +1,8 @@
-/* token_counts: how many Vault tokens each owner has, so that one cannot fill the token table.
+/* token_counts: counts the Vault tokens of each owner, so that no owner can fill the token table.
  *
  * An owner is a user, or else an alias of an auth method. Tokens that record neither, such as
- * wrapping tokens, share one owner. The counts are a member's own. They are taken page by page once
- * the table is large, and then follow the changes of the store. */
+ * wrapping tokens, share one owner. Each member keeps its own counts. It builds them page by page
+ * once the table is large, and then updates them as the store changes. */
 #pragma once
 #include "base/map.h"
 #include "core/bearer/bearer.h"
@@ -17,16 +17,17 @@ struct token_counts {
 
 void token_counts_open(struct token_counts *c, struct alloc *alloc, uint64_t seed);
 void token_counts_close(struct token_counts *c);
-void token_counts_forget(struct token_counts *c); /* The store is about to be replaced. */
+void token_counts_forget(struct token_counts *c); /* called before the store is replaced */
 
 /* Begins to count if a quarter of the table's capacity is used. */
 void token_counts_tick(struct token_counts *c, const struct kv *kv, int64_t capacity,
                        struct arena *scratch);
 /* Counts the next page of tokens, if any. Returns whether there are more. */
-bool token_counts_step(struct token_counts *c, const struct kv *kv, size_t page,
+bool token_counts_step(struct token_counts *c, const struct kv *kv, size_t page_size,
                        struct arena *scratch);
 void token_counts_changed(struct token_counts *c, const struct kv_change *changes, size_t count);
 
-/* An owner gets a token only while it has fewer than the table has free places. So one owner takes
+/* True if the token's owner has fewer tokens than the table has free slots. One owner can thus use
  * at most half of the table, and the next at most half of the rest. */
-bool token_counts_allow(const struct token_counts *c, const struct bearer_token *t, int64_t places);
+bool token_counts_allow(const struct token_counts *c, const struct bearer_token *t,
+                        int64_t free_slots);

@@ -1,4 +1,5 @@
-/* Routes a Vault API request and drives its passes. vault_int.h describes the passes. */
+/* Routes a Vault API request and runs its handler, again after each wait or conflict. vault_int.h
+ * describes these repeated runs ("passes"). */
 #include "node/secrets/vault_int.h"
 
 static bool (*const handlers[VAULT_OPS])(struct vault_work *w) = {
@@ -149,12 +150,13 @@ static bool dispatch_request(struct vault_work *w)
     enum err e = find_route(w);
     if (w->judged && (w->route != judged || strcmp(store, w->mount.store) != 0))
         return VAULT_FAIL(w, 503, "the mount was changed during the request");
-    /* An open route has no verdict that could change, and may have replaced the caller. */
+    /* A route without authentication is authorized only once: the result cannot change, and a login
+     * may have replaced the caller's identity. */
     bool authorizes = !w->judged || !(w->begun || w->route->access & VAULT_OPEN);
     if (authorizes && !vault_authenticate(w))
         return false;
-    /* Otherwise a short-lived session could obtain a long-lived token, even on a server without
-     * vault-listen. */
+    /* Login and token creation are refused on the native listener. Otherwise a short-lived session
+     * could obtain a long-lived token, even on a server without --vault-listen. */
     if (e == ERR_OK && w->request.native && w->route->access & (VAULT_OPEN | VAULT_USER))
         return VAULT_FAIL(w, 404, "this route is served at the address of --vault-listen only");
     if (e != ERR_OK || w->request.help)
@@ -286,7 +288,8 @@ static void committed(struct call_request *request, const struct reply *reply)
     }
 }
 
-/* A credential that the read barrier shows to be revoked counts as invalid from the start. */
+/* Runs the request's handler. A credential found to be revoked after the read index is treated as
+ * if it had been invalid from the start. */
 static void run(struct call_request *request)
 {
     struct vault_work *w = request->context;
@@ -312,14 +315,16 @@ static bool is_local(struct vault_work *w)
            w->route->access & VAULT_LOCAL;
 }
 
-/* Outside the pipeline, so this must neither write nor wait. */
+/* Answers a status request directly, bypassing the request pipeline. The handler must therefore
+ * neither write nor wait. */
 static void answer_status(struct vault_work *w)
 {
     w->pipeline.context = w;
     vault_run_pass(w, dispatch_request);
 }
 
-/* The pipeline cannot tell who holds a Vault token, so vault_authorize has the call admitted. */
+/* Submits the request as exempt from rate limits, because the pipeline cannot tell who holds a
+ * Vault token. vault_authorize applies the limits later. */
 static void submit(struct vault_work *w, bool local)
 {
     w->resource.verb = CALL_ANYONE;
@@ -345,7 +350,8 @@ static void on_authenticated(struct call *call)
     w->unproven = c->err;
     if (c->said.len && !c->basic)
         w->caller.text = c->said;
-    /* Recorded now, because the password may change while the request waits for its read index. */
+    /* The caller's credential is recorded now, because the password may change while the request
+     * waits for its read index. */
     if (span_starts(span_text(w->request.path), SPAN(BEARER_MADE))) {
         bool admin = auth_has_role(w->node->machine.auth, principal_name(c->who), AUTH_ROOT);
         w->origin = credential_of(call, w->caller.text, admin);

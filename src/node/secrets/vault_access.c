@@ -126,7 +126,8 @@ bool vault_authenticate(struct vault_work *w)
     if (!(access & VAULT_LOCAL))
         w->unproven = authenticate(w);
     if (access & VAULT_OPEN) {
-        /* A login by password would otherwise be remembered as the meaning of this credential. */
+        /* Forgets the request's credential. Otherwise a password login would be cached as that
+         * credential's identity. */
         w->call->caller.said = SPAN_NONE;
         return w->call->http.body.len <= LOGIN_UNPROVEN_BYTES_MAX ||
                vault_check(w, ERR_BODY_TOO_LARGE);

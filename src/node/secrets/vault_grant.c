@@ -10,9 +10,9 @@ static int64_t min_limit(int64_t a, int64_t b)
     return a && (!b || a < b) ? a : b;
 }
 
-/* Until all members can read a token's origin, the token gets a fixed expiry instead. Tokens that
- * depend only on a password or on a parent get their origin from the periodic scan after the
- * upgrade. */
+/* Gives the token a fixed expiry while some members cannot yet read its origin (the credential that
+ * it was created with). Tokens that depend only on a password or on a parent token get their origin
+ * from the periodic scan after the upgrade. */
 static void replace_origin_by_deadline(struct vault_work *w, struct bearer_token *t)
 {
     enum bearer_origin_kind kind = t->origin.kind;
@@ -40,8 +40,9 @@ static bool check_origin(struct vault_work *w, struct bearer_token *t)
     return true;
 }
 
-/* Computes the token's lifetime, stores the token and adds it to the response. A token with a
- * user's roles is limited only by its origin and by a tuned mount. */
+/* Computes the token's lifetime, stores the token and adds it to the response. A token that carries
+ * a user's roles is limited only by the credential that created it and by the mount's
+ * max_lease_ttl, if set. */
 static bool issue_token(struct vault_work *w, struct vault_token_ref *h, int64_t ttl_s,
                         int64_t max_s)
 {
@@ -73,8 +74,8 @@ static bool issue_token(struct vault_work *w, struct vault_token_ref *h, int64_t
     return true;
 }
 
-/* An outer setting of "service" or "batch" overrides the inner setting; "default-..." yields to
- * it. */
+/* True if the token type is "batch". The mount's or role's setting (`outer`) wins if it is
+ * "service" or "batch"; with "default-...", the more specific setting (`inner`) wins. */
 static bool is_batch(const char *outer, const char *inner)
 {
     bool fixed = !strcmp(outer, "service") || !strcmp(outer, "batch");
@@ -116,8 +117,9 @@ static void assign_policies(struct vault_work *w, const struct vault_login *l,
         t->alias_meta = vault_dump(w, l->meta);
 }
 
-/* The guard repeats a login that a disabling overtakes. A transaction on local keys cannot compare
- * a key that regions share. */
+/* Ties a token to its auth method, so that disabling the method revokes it. For a built-in method,
+ * a compare makes the login retry if the method is disabled concurrently. That compare is skipped
+ * with regions, because a transaction on region-local keys cannot compare a replicated key. */
 static void bind_to_mount(struct vault_work *w, struct bearer_token *t)
 {
     if (w->mount.record)

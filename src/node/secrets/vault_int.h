@@ -1,12 +1,13 @@
-/* vault_int: what the files of the door for Vault's clients share.
+/* vault_int: declarations shared by the files of the Vault API.
  *
  * A request is served in passes, one for each run of the pipeline (node/call/pipeline.h). A pass
  * checks the caller's token and policies, and runs the route's handler on the current state. The
- * handler fills in an answer, and a transaction if it writes; the answer is sent once that is
- * applied. When a compare fails, or the handler waited for a step or a job, the next pass starts
- * over. JSON values live for one pass, everything in the arena as long as the call.
+ * handler fills in a response, and a transaction if it writes; the response is sent once that is
+ * applied. When a compare fails, or the handler waited for an intermediate write or a job, the next
+ * pass starts over. JSON values live for one pass, everything in the arena as long as the call.
  *
- * Functions that return bool return false when the pass has to end: it has failed, or it waits. */
+ * Functions that return bool return false when the pass has to end, because it has failed or must
+ * wait. */
 #pragma once
 #include "api/vault/vault.h"
 #include "core/policy/policy.h"
@@ -19,18 +20,19 @@ enum {
     VAULT_LEVEL = 8,
     VAULT_LIST_MAX = 100000,         /* names in one response */
     VAULT_RECORD_MAX = 256 << 10,    /* bytes of a role, a mount or a config */
-    VAULT_JOBS_MAX = 1000,           /* jobs queued for the threads of one lane */
-    VAULT_SECRET_IDS_MAX = 10000,    /* per AppRole */
+    VAULT_JOBS_MAX = 1000,           /* maximum jobs queued for one thread pool */
+    VAULT_SECRET_IDS_MAX = 10000,    /* maximum secret IDs per AppRole */
     VAULT_CACHE_BYTES_MAX = 4 << 20, /* source bytes of the cached parsed records */
 };
 
 #define VAULT_RECORDS "confman/vault/"
 #define VAULT_SECRET_IDS VAULT_RECORDS "secret-id/"
 
-/* Each lane has its own threads, so that neither a slow server nor RSA key generation delays
- * signatures. */
+/* The worker thread pools. They are separate so that neither a slow remote server nor RSA key
+ * generation delays signatures. */
 enum vault_lane { VAULT_LANE_CRYPTO, VAULT_LANE_SLOW, VAULT_LANE_NETWORK, VAULT_LANES };
-enum { VAULT_LANE_THREADS = 4 }; /* maximum per lane; a thread starts when the others are busy */
+/* Maximum threads per pool; a thread starts when the others are busy. */
+enum { VAULT_LANE_THREADS = 4 };
 
 struct vault_state {
     json_t *records, *policies; /* parse caches, keyed by source text */
@@ -63,27 +65,36 @@ struct vault_token_ref {
 
 struct vault_work {
     struct call_request pipeline;
-    struct call_resource resource; /* Only selects rate limits, and is named in the audit log. */
+    /* Only selects the rate limits and the key shown in the audit log. */
+    struct call_resource resource;
     struct call *call;
     struct node *node;
     struct arena *arena;
     struct vault_request request;
     struct rest_call rest;
     struct vault_token_ref caller;
-    struct bearer_origin origin; /* set if a caller without a Vault token creates one */
-    enum err unproven;           /* why authentication failed, or ERR_OK */
+    /* The credential that a new token depends on, if its creator did not use a Vault token. */
+    struct bearer_origin origin;
+    enum err unproven; /* why authentication failed, or ERR_OK */
     bool judged, used;
-    bool begun; /* It was authorized and has written a step, so the verdict holds to the end. */
-    bool by_policy, sudo; /* allowed by a policy; has sudo. Both are true for root */
+    /* True once an authorized request has made an intermediate write; it is then not authorized
+     * again. */
+    bool begun;
+    /* by_policy: a Vault policy allows the request. sudo: the caller has the sudo capability. Both
+     * are true for root. */
+    bool by_policy, sudo;
     bool delegated;
     /* Points to a flag to set when the pending write is applied. NULL if that write is the final
      * one. */
     bool *stepped;
     bool step_done;
     struct http_answer answer; /* sent when the last write is applied */
-    const char *new_token;     /* in the response; its trailing 0 is replaced by the log index */
+    /* The new token in the response. Its trailing "0" is replaced by the Raft index of its
+     * write. */
+    const char *new_token;
     const char *wrapped_accessor;
-    struct vault_reservation { /* a reservation of encryptions that is being written */
+    /* Quota of transit encryptions whose reservation is being written to the store. */
+    struct vault_reservation {
         const char *key;
         int64_t count;
         bool written;
@@ -92,7 +103,7 @@ struct vault_work {
     struct span scan_from;  /* key at which a scan of all tokens resumes */
     struct span job_result; /* data is NULL until a job is done */
 
-    /* The remaining fields are valid for one pass. */
+    /* The remaining fields are reset each time the request's handler runs. */
     struct vault_mount mount;
     const struct vault_route *route;
     struct vault_names names;
@@ -117,19 +128,21 @@ struct vault_work {
 
 /* ---- vault.c: passes ---- */
 
-/* No effect if the pass failed or waits. */
+/* Fails the request with this HTTP status and message. Has no effect if the request has already
+ * failed or is waiting. */
 void vault_fail(struct vault_work *w, int status, const char *text);
-bool vault_check(struct vault_work *w, enum err e); /* fails the pass unless e is ERR_OK */
-bool vault_fail_not_found(struct vault_work *w);    /* fails the pass with an empty 404 */
-bool vault_require_version(struct vault_work *w);   /* fails the pass below VAULT_LEVEL */
+bool vault_check(struct vault_work *w, enum err e); /* fails the request unless e is ERR_OK */
+bool vault_fail_not_found(struct vault_work *w);    /* fails the request with an empty 404 */
+/* Fails the request if the cluster version is below VAULT_LEVEL. */
+bool vault_require_version(struct vault_work *w);
 void vault_warn(struct vault_work *w, const char *text);
-json_t *vault_autorelease(struct vault_work *w,
-                          json_t *value); /* releases value when the pass ends */
+/* Releases `value` when the handler's current run ends. */
+json_t *vault_autorelease(struct vault_work *w, json_t *value);
 bool vault_respond_data(struct vault_work *w,
                         json_t *data); /* sets the response data; takes ownership */
 bool vault_respond_keys(struct vault_work *w, json_t *names); /* sets the response to a LIST */
-/* Ends the pass with an intermediate write of w->txn; another pass follows. Sets *done, unless done
- * is NULL, if the write is applied. */
+/* Commits w->txn as an intermediate write and then runs the request's handler again. Sets *done,
+ * unless `done` is NULL, if the write is applied. */
 bool vault_write_and_rerun(struct vault_work *w, bool *done);
 bool vault_ensure_root_key(
     struct vault_work *w); /* creates the root key if needed; fails if sealed */
@@ -137,11 +150,11 @@ void vault_run_pass(struct vault_work *w, bool (*handler)(struct vault_work *w))
 
 /* ---- vault_job.c ---- */
 
-/* Calls run on a worker thread; arguments must live in the call's arena. The bytes that run appends
- * to out are w->job_result in the next pass. */
+/* Calls `run` on a worker thread; `arguments` must live in the call's arena. The request's handler
+ * then runs again, with the job's output in w->job_result. */
 bool vault_job(struct vault_work *w, enum vault_lane lane,
                void (*run)(void *arguments, struct buf *out), void *arguments);
-bool vault_yield(struct vault_work *w); /* lets other requests run before the next pass */
+bool vault_yield(struct vault_work *w); /* lets other requests run, then reruns the handler */
 struct vault_state *vault_state(struct node *n);
 void vault_close(struct node *n);
 
@@ -152,15 +165,16 @@ int64_t vault_now_ms(const struct vault_work *w);
 bool vault_has_cluster_version(const struct vault_work *w);
 const struct kv_version *vault_store_get(struct vault_work *w, const char *key);
 int64_t vault_count(struct vault_work *w, const char *prefix);
-/* Returns the JSON record at key, or NULL if it is absent or unreadable (which fails the pass). The
- * record is shared, so modify only a vault_copy of it. */
+/* Returns the JSON record at `key`, or NULL if it is absent or unreadable (which fails the
+ * request). The record is shared, so modify only a copy made with vault_copy. */
 json_t *vault_record(struct vault_work *w, const char *key);
 json_t *vault_copy(struct vault_work *w, json_t *record);    /* an empty object if record is NULL */
 json_t *vault_parse(struct vault_work *w, struct span text); /* NULL if text is not JSON */
 json_t *vault_cached(struct vault_work *w, json_t *cache, struct span text,
                      json_t *(*read)(struct span text, char *why));
 struct span vault_dump(struct vault_work *w, json_t *value);
-/* The next four functions make the transaction conditional on the key being unchanged. */
+/* vault_guard_key makes the transaction conditional on the key being unchanged. vault_put,
+ * vault_save and vault_remove add that condition too. */
 void vault_guard_key(struct vault_work *w, const char *key);
 void vault_put(struct vault_work *w, const char *key, struct span value);
 bool vault_save(struct vault_work *w, const char *key, json_t *record);
@@ -229,7 +243,7 @@ bool vault_name_means_role(struct vault_work *w, const char *name);
 
 /* ---- vault_token.c, vault_grant.c ---- */
 
-/* Returns false if the token does not exist or has expired. This does not fail the pass. */
+/* Returns false, without failing the request, if the token does not exist or has expired. */
 bool vault_token_find(struct vault_work *w, struct span text, struct vault_token_ref *out);
 bool vault_accessor_find(struct vault_work *w, const char *accessor, struct vault_token_ref *out);
 struct span vault_token_key(struct vault_work *w, struct span text);
@@ -261,8 +275,10 @@ bool vault_check_role(struct vault_work *w, json_t *role); /* validates the VAUL
 
 bool vault_wrap_answer(struct vault_work *w); /* replaces w->answer with a wrapping token */
 void vault_expire_secret_ids(struct node *n);
-bool vault_was_imported(struct node *n, const struct secret_ask *a); /* the secret of a */
-/* Passes the request to secret.c, which completes it through one of the two functions below. */
+/* True if the secret that `a` names was imported from another Vault. */
+bool vault_was_imported(struct node *n, const struct secret_ask *a);
+/* Passes the request to secret.c, which completes it through vault_secret_on_result or
+ * vault_secret_on_error. */
 bool vault_delegate(struct vault_work *w, struct secret_ask *ask);
 void vault_secret_on_result(struct call *call, struct secret_answer *a);
 void vault_secret_on_error(struct call *call, enum err e, const char *detail);

@@ -11,9 +11,10 @@ struct vault_fetch {
     const char *token_file; /* read on the worker; if it exists, replaces the first header */
     enum err err;
 };
-/* Starts the request. The response body is w->job_result in the next pass. */
+/* Starts the HTTP request on a worker thread. The Vault handler then runs again, with the response
+ * body in w->job_result. */
 bool vault_fetch(struct vault_work *w, struct vault_fetch *f, const char *url, const char *ca_pem);
-/* Logs and returns the error. */
+/* Logs why an HTTP request failed, and returns that message. */
 const char *vault_fetch_error(struct vault_work *w, const struct vault_fetch *f);
 struct span vault_url_base(const char *url); /* url without a trailing slash */
 
@@ -23,7 +24,8 @@ bool vault_jwt_role(struct vault_work *w, const char *name, struct vault_login *
 json_t *vault_jwt_split(struct vault_work *w, struct jwt_parts *out);
 bool vault_jwt_check_keys(struct vault_work *w, json_t *pems);
 
-/* State of a signature check on a worker thread. It starts zeroed and persists across passes. */
+/* State of a signature check on a worker thread. It starts zeroed and persists across reruns of the
+ * request's handler. */
 struct vault_signature {
     struct jwt_parts parts;
     struct span *pems;

@@ -14,7 +14,7 @@
 
 enum { VAULT_HMAC_KEY = 32, VAULT_HMAC_KEY_MAX = 512 };
 
-/* Valid for one pass. */
+/* A loaded transit key. It is valid only during the current run of the request's handler. */
 struct vault_key {
     const char *name, *at;
     struct ring ring;
@@ -47,6 +47,7 @@ bool vault_key_define(struct vault_work *w, struct vault_key *k, json_t *setting
 bool vault_key_rotate(struct vault_work *w, struct vault_key *k);
 /* Rotates the key if its latest version is too old or has performed too many encryptions. */
 bool vault_key_rotate_if_due(struct vault_work *w, struct vault_key *k);
-/* Ensures that this member has reserved count encryptions. If takes is set, also consumes them. */
+/* Ensures that this member has reserved `count` encryptions of the key's usage limit. If `consume`
+ * is set, also uses them up. */
 bool vault_key_reserve_uses(struct vault_work *w, const struct vault_key *k, int64_t version,
-                            int64_t count, bool takes);
+                            int64_t count, bool consume);

@@ -428,7 +428,8 @@ static bool disable(struct vault_work *w, const struct vault_mount *m)
         vault_remove_all(w, VAULT_TEXT(w, SECRET_TRANSIT "~%s/", m->store));
         vault_remove(w, VAULT_TEXT(w, BEARER_MOUNTS "%s", vault_mount_accessor(w, m)));
     }
-    /* A built-in auth method needs no record, so its tokens may lack an accessor to end with. */
+    /* Tokens of a built-in auth method may have no mount accessor, so a marker key is written to
+     * revoke them. */
     if (!strcmp(m->store, "auth:approle") || !strcmp(m->store, "auth:userpass"))
         vault_put(w, VAULT_TEXT(w, BEARER_MOUNT_MARKERS "%s", m->store),
                   span_text(vault_uuid(w, NULL)));
@@ -447,7 +448,9 @@ bool vault_on_mount(struct vault_work *w)
         return VAULT_BAD(w, "auth methods are enabled and disabled at sys/auth");
     if (w->request.method == VAULT_POST)
         return enable(w, path);
-    if (w->request.method == VAULT_DEL) /* tokens outlive the last role of an auth method */
+    /* An auth method is disabled even if it has no roles left, because its tokens may still
+     * exist. */
+    if (w->request.method == VAULT_DEL)
         return !(auth ? found : there) || disable(w, &m);
     w->out.repeated = true;
     return there ? vault_respond_data(w, describe(w, &m, false))

@@ -35,7 +35,7 @@ bool vault_token_find(struct vault_work *w, struct span text, struct vault_token
     return load_token(w, vault_token_key(w, text), text, out);
 }
 
-/* One pass of a scan over the stored tokens. It covers one page, starting at w->scan_from. */
+/* One page of a scan over the stored tokens, starting at the key w->scan_from. */
 struct scan {
     struct kv_page page;
     struct span key;
@@ -132,7 +132,8 @@ void vault_token_remove(struct vault_work *w, struct span key)
     vault_remove_all(w, arena_text(w->arena, bearer_cubbyhole(key, w->arena)));
 }
 
-/* Root is exempt from the limit of one owner, so that it can still work when others are full. */
+/* True if there is space for another token. Root is exempt from the per-owner limit, so that it can
+ * still work when other owners have reached theirs. */
 static bool has_room_for(struct vault_work *w, const struct bearer_token *t)
 {
     int64_t places = BEARER_TOKENS_MAX - vault_count(w, BEARER_TOKENS);

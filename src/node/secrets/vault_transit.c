@@ -353,8 +353,8 @@ static bool versions_fit(struct vault_work *w, const struct operation *b)
     return true;
 }
 
-/* First reserves the encryptions of all items, which may take more passes, and then consumes
- * them. */
+/* Counts the batch's encryptions against the key's usage limit. Reserves them for all items first,
+ * which may need writes and reruns of the handler, and only then consumes them. */
 static bool count_encryptions(struct vault_work *w, const struct vault_key *k,
                               const struct operation *b)
 {

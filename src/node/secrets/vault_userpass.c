@@ -22,7 +22,8 @@ static bool serves_confman_users(const struct vault_work *w)
            strcmp(w->mount.path, "auth/userpass") == 0;
 }
 
-/* The name in the path is in lower case, and that of a confman user need not be. */
+/* True if the path names a confman user. The comparison ignores case, because the name in the path
+ * has been lowercased. */
 static bool names_confman_user(struct vault_work *w)
 {
     struct auth_names users;
