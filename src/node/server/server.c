@@ -81,7 +81,8 @@ static void on_hand_over_timeout(void *context)
         begin_stop(n);
 }
 
-/* A leader first hands leadership over. A second request stops waiting. */
+/* Starts a graceful shutdown. A leader first hands leadership over. A second call, such as a second
+ * SIGTERM, ends the wait for the handover or for open connections. */
 void server_stop(struct node *n)
 {
     if (n->state.stopping) {

@@ -8,8 +8,8 @@
  * once a member has told it its id. On failure, logs the reason and returns NULL; the process
  * should then exit, because nothing is freed. */
 struct node *node_open(const struct params *p, uint32_t segment_bytes);
-/* Runs until the node stops. Returns false if it never finished starting; treat that like a failed
- * node_open. */
+/* Runs until the node stops. Returns false if it never finished starting; the process should then
+ * exit without calling node_close. */
 bool node_serve(struct node *n);
 void node_close(struct node *n);
 void server_stop(struct node *n); /* stops gracefully, as SIGTERM does */

@@ -5,8 +5,9 @@
 #include "node/server/server.h"
 
 enum {
-    STOP_LEADERLESS_TICKS = 3, /* an election takes fewer ticks */
-    RELEASE_SLABS = 32,        /* slabs released at a time: 2 MiB */
+    /* A shutdown stops waiting after this many ticks without a leader; an election takes fewer. */
+    STOP_LEADERLESS_TICKS = 3,
+    RELEASE_SLABS = 32, /* slabs released at a time: 2 MiB */
     RELEASE_MS = 10,
 };
 
