@@ -173,7 +173,8 @@ static bool open_subsystem(struct node *n)
     return false;
 }
 
-/* A sink may be killed at any moment, because its position is stored in its target. */
+/* Kills the sink processes. That is safe at any moment, because a sink stores its position in the
+ * system that it writes to. */
 static void shut_down(struct node *n)
 {
     struct sinks *s = n->state.sinks;
