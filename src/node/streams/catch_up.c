@@ -7,7 +7,8 @@ enum {
     EXAMINED_PER_PASS = 256, /* waiting watchers examined per pass */
 };
 
-/* A single-key watcher reads its own history. */
+/* Sends a watcher of a single key its missed events. Unlike range watchers, it does not share a
+ * history read. */
 static void read_single_key(struct node *n, struct catch_up *c, struct watcher *w)
 {
     struct watch_batch batch;
@@ -62,7 +63,7 @@ static bool read_ranges(struct node *n, struct catch_up *c)
         c->lost(n, news.compacted[i]);
     c->told(n);
     arena_reset(&n->apply);
-    c->idle = 0; /* a shared history reader may be free now */
+    c->idle = 0; /* A waiting range watcher may be able to start reading history now. */
     return true;
 }
 

@@ -18,7 +18,8 @@ struct catch_up {
     void (*tell)(struct node *n, const struct watch_batch *batch);
     void (*level)(struct node *n, struct watcher *w); /* the watcher has caught up */
     void (*lost)(struct node *n, struct watcher *w);  /* compaction has overtaken the watcher */
-    void (*told)(struct node *n); /* a step is delivered; streams may now be ended */
+    /* Called after each round of deliveries, when it is safe to end streams. */
+    void (*told)(struct node *n);
 };
 
 /* Returns true if more work is ready. */

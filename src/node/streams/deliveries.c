@@ -1,5 +1,5 @@
-/* Implements /v1/deliveries: asks every member which revisions its clients run, and merges the
- * pages. */
+/* Implements /v1/deliveries: asks every member which config revisions its clients have applied, and
+ * merges the members' result pages. */
 #include "base/check.h"
 #include "node/streams/streams_int.h"
 
@@ -12,7 +12,7 @@ struct gathering {
     struct call_request request;
     struct call_resource resource;
     struct call *call;
-    uint64_t id;       /* 0: no member has been asked yet. */
+    uint64_t id;       /* id of the query to the other members; 0 until it is sent */
     size_t n, waiting; /* all members, and those that have not replied yet */
     struct rest_delivery_member members[RAFT_MEMBERS_MAX];
     struct delivery_page pages[RAFT_MEMBERS_MAX];
@@ -73,7 +73,8 @@ static void query_member(struct gathering *g, uint64_t id, struct span name, str
     buf_close(&b);
 }
 
-/* Runs to ask the members, and again when they have answered or the time is up. */
+/* Runs twice: first to query the members, then to respond once they have answered or the time is
+ * up. */
 static void run(struct call_request *request)
 {
     struct gathering *g = request->context;

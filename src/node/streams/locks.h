@@ -33,13 +33,16 @@ struct locks {
 void locks_open(struct node *n);
 void locks_close(struct node *n);
 
-void locks_begin(struct call *call, const struct request *r); /* REQUEST_LOCK to REQUEST_RESIGN */
+/* Handles the Lock and Election requests that write: the types from REQUEST_LOCK to
+ * REQUEST_RESIGN. */
+void locks_begin(struct call *call, const struct request *r);
 /* Handles REQUEST_LEADER and REQUEST_OBSERVE, once the state is recent enough to read. */
 void locks_read(struct call *call, const struct request *r);
 
 void locks_changed(struct node *n, const struct machine_done *d);
 /* Ends the waits of callers who have lost their credential or their permission. */
 void locks_reauthorize(struct node *n);
-void locks_installed(struct node *n); /* rechecks all contenders after a state replacement */
-/* Resumes the contenders on the due list. */
+/* Rechecks all waiting calls after a checkpoint has replaced the state. */
+void locks_installed(struct node *n);
+/* Resumes the waiting calls that are queued for a recheck. */
 void locks_run_due(struct node *n);

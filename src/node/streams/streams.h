@@ -23,14 +23,16 @@ extern const struct part streams_part;
 
 struct watch_stream;
 struct watch_stream *watch_stream_open(struct call *call);
-/* Handles a watch request. `e` is the result of authenticating the caller. A refused watch gets an
- * error response, and the stream's other watches continue. */
-void watch_stream_request(struct watch_stream *s, const struct request *r, enum err e);
+/* Handles a watch request. auth_result is the result of authenticating the caller. A refused watch
+ * gets an error response, and the stream's other watches continue. */
+void watch_stream_request(struct watch_stream *s, const struct request *r, enum err auth_result);
 bool watch_stream_has_request(const struct watch_stream *s); /* true once a request has arrived */
 
 /* ---- locks.c: Lock and Election ---- */
 
-void locks_begin(struct call *call, const struct request *r); /* REQUEST_LOCK to REQUEST_RESIGN */
+/* Handles the Lock and Election requests that write: the types from REQUEST_LOCK to
+ * REQUEST_RESIGN. */
+void locks_begin(struct call *call, const struct request *r);
 /* Handles REQUEST_LEADER and REQUEST_OBSERVE, once the state is recent enough to read. */
 void locks_read(struct call *call, const struct request *r);
 
@@ -48,13 +50,14 @@ void subscription_message(struct call *call, struct span text); /* handles WebSo
 /* Handles and answers a client message for an SSE stream, which arrives as a separate request. */
 void subscription_on_sse_post(struct call *call);
 
-/* ---- deliveries.c: /v1/deliveries, the revisions that the clients of all members run ---- */
+/* ---- deliveries.c: /v1/deliveries, which config revision each client has applied ---- */
 
 void deliveries_begin(struct call *call);
 
 /* ---- queries for other modules ---- */
 
-struct delivery_table *subscription_table(const struct node *n); /* this member's clients */
+/* Returns the table of this member's clients and the revisions that they have acknowledged. */
+struct delivery_table *subscription_table(const struct node *n);
 /* Returns the number of watch-stream watchers on a key. */
 int64_t streams_watchers(const struct node *n, struct span key);
 /* True if some watchers are lagging because their connection's queue is full. */

@@ -14,7 +14,7 @@
 #include "node/streams/streams.h"
 
 struct streams {
-    /* watch_stream.c */
+    /* State of the watch streams (watch_stream.c). */
     struct watch_hub *hub;
     struct catch_up behind;
     struct etcd_events alike; /* shared encodings of the history being sent */
@@ -25,7 +25,7 @@ struct streams {
     struct locks locks;
     struct subscriptions *subscriptions;
 
-    /* deliveries.c */
+    /* The /v1/deliveries requests that wait for other members (deliveries.c). */
     VEC(struct gathering *) gatherings;
     uint64_t gathering_id;
 
@@ -35,18 +35,20 @@ struct streams {
 
 /* ---- watch_stream.c ---- */
 
-void watch_stream_init(struct node *n); /* the hub must already exist */
-/* The user behind a stream or a wait; empty if it is anonymous or its credential was revoked. As in
- * etcd, a token may time out before the stream ends. *user keeps the name, in the call's arena. */
-struct span stream_user(struct call *call, struct span *user);
+void watch_stream_init(struct node *n); /* call after the watch hub has been created */
+/* Returns the name of the user who opened a long-lived call; empty if the call is anonymous or its
+ * credential was revoked. As in etcd, a token that merely times out does not end the stream.
+ * *cached_user keeps the name, in the call's arena. */
+struct span stream_user(struct call *call, struct span *cached_user);
 /* Ends the watches that are no longer permitted after an auth change. */
 void watch_stream_reauthorize(struct node *n);
 void watch_stream_deliver(struct node *n, const struct machine_done *d);
 /* Ends the flag streams that inherit from an environment whose parent has changed. */
 void watch_stream_on_env_change(struct node *n, const struct kv_change *changes, size_t count);
-void watch_stream_on_rollouts(struct node *n);    /* sends rollout changes to flag streams */
-bool watch_stream_catch_up(struct node *n);       /* returns true if more work is ready */
-void watch_stream_progress(struct node *n);       /* runs at each progress interval */
+void watch_stream_on_rollouts(struct node *n); /* sends rollout changes to flag streams */
+bool watch_stream_catch_up(struct node *n);    /* returns true if more work is ready */
+/* Sends the periodic progress notifications to idle watchers. */
+void watch_stream_progress(struct node *n);
 void watch_stream_end_leaderless(struct node *n); /* ends the streams that require a leader */
 /* Runs each second. Ends the streams that resume from a revision that the state does not have. */
 void watch_stream_check_future(struct node *n);
@@ -71,12 +73,14 @@ void subscription_open(struct node *n);
 void subscription_close(struct node *n); /* all calls must have ended */
 void summary_on_peer_reply(struct node *n, uint64_t from, const struct peer_delivered *d);
 void subscription_deliver(struct node *n, const struct kv_change *changes, size_t count);
-bool subscription_catch_up(struct node *n);      /* returns true if more work is ready */
-bool subscription_waiting(const struct node *n); /* true if some wait for queue space */
-void subscription_installed(struct node *n);     /* the store has been replaced */
+bool subscription_catch_up(struct node *n); /* returns true if more work is ready */
+/* True if any lagging subscription waits for space in its send queue. */
+bool subscription_waiting(const struct node *n);
+void subscription_installed(struct node *n); /* Called after a checkpoint has replaced the state. */
 /* Ends the subscriptions that are no longer permitted after an auth change. */
 void subscription_reauthorize(struct node *n);
-void subscription_progress(struct node *n); /* runs at each progress interval */
+/* Sends the periodic progress notifications to idle subscriptions. */
+void subscription_progress(struct node *n);
 void subscription_stop_all(struct node *n); /* redirects all clients to other members */
 void subscription_tick(struct node *n);     /* every second */
 void subscription_measure(const struct node *n, struct gauges *g);

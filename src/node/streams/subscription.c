@@ -394,8 +394,9 @@ static void revoke_identity(struct push_stream *s)
                 "another connection has this client and instance now: its acknowledgements count");
 }
 
-/* Only a rollout's reporters may take over a reporter's identity. Otherwise any user could make a
- * canary look disconnected or erase its error. */
+/* True if the client name in this hello is in use by a user whose acknowledgements count for a
+ * rollout (a "reporter"), and the caller is not such a user. Without this check, any user could
+ * make a canary look disconnected or erase its error. */
 static bool name_is_reserved(const struct push_stream *s, const struct push_message *m)
 {
     struct node *n = s->call->node;
@@ -563,7 +564,7 @@ void subscription_begin(struct call *call)
     rest_push_welcome(kv_revision(n->machine.kv), n->header.member_id, s->number ? name : NULL,
                       n->params.websocket_ping_interval_ms, missing, &place, b);
     push_send(s, PUSH_WELCOME, 0, buf_all(b), SPAN_NONE);
-    /* For deliveries, `client` is a filter instead. */
+    /* In a subscription to the deliveries topic, `client` is a filter and not the caller's name. */
     if (asked->client.len && asked->topic != PUSH_OF_DELIVERIES)
         hello(s, asked);
     if (asked->ask == PUSH_SUBSCRIBE)
@@ -592,7 +593,7 @@ static void on_call_ended(struct call *call)
     struct push_stream *s = (struct push_stream *)call->work;
     struct node *n = call->node;
     struct subscriptions *p = n->state.streams->subscriptions;
-    if (s->client) /* the client's delivery entry keeps its subscriptions */
+    if (s->client) /* The record of the disconnected client keeps listing its subscriptions. */
         delivery_gone(p->table, s->client, loop_wall_ms(n->loop));
     for (struct subscription *u = s->first; u; u = u->sibling)
         u->known = NULL;
@@ -665,7 +666,8 @@ void subscription_reauthorize(struct node *n)
             subscription_drop(u);
             push_refuse(s, PUSH_DENIED, &id, e, NULL);
         }
-        if (!stream_user(s->call, &s->user).len && s->user.len) /* Its credential has ended. */
+        /* The user's credential was revoked. */
+        if (!stream_user(s->call, &s->user).len && s->user.len)
             call_end(s->call, ERR_AUTH_TOKEN);
     }
 }

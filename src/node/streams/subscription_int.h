@@ -4,7 +4,7 @@
 #include "node/streams/streams_int.h"
 
 struct subscription; /* subscription.c: a subscription to configs, flags or drafts */
-struct summary;      /* subscription_summary.c: a shared summary of deliveries */
+struct summary;      /* subscription_summary.c: a count of clients by applied revision */
 struct summary_sub;
 struct push_feed; /* defined by the module that serves the services topic */
 
@@ -15,16 +15,19 @@ struct push_stream {
     struct subscription *first;
     struct summary_sub *sums;
     struct push_feed *feeds;
-    size_t n;                       /* number of subscriptions of all kinds */
-    struct delivery_client *client; /* NULL if unnamed, or if another stream took the name */
-    struct span user;               /* authenticated user, in the call's arena; empty if none */
-    struct span labels;             /* rollout labels, in the call's arena; empty if none */
-    bool named;                     /* a hello was received or derived from the labels */
-    uint64_t number;                /* identifies an SSE stream; 0 for a WebSocket */
-    bool spoke;                     /* a summary was sent since the last progress interval */
+    size_t n; /* number of subscriptions of all kinds */
+    /* The client's acknowledgement record; NULL if it gave no name, or another stream claimed the
+     * name. */
+    struct delivery_client *client;
+    struct span user;   /* authenticated user, in the call's arena; empty if none */
+    struct span labels; /* rollout labels, in the call's arena; empty if none */
+    bool named;         /* the client has identified itself, by a hello message or its labels */
+    uint64_t number;    /* identifies an SSE stream; 0 for a WebSocket */
+    bool spoke;         /* a delivery summary was sent since the last progress interval */
 };
 
-/* A topic that a higher module serves. That module owns s->feeds. */
+/* Callbacks for a subscription topic that another module implements (service discovery). That
+ * module owns each stream's `feeds` list. */
 struct push_topic_ops {
     void (*subscribe)(struct push_stream *s, const struct push_message *m);
     bool (*has)(const struct push_stream *s, int64_t id);
@@ -35,7 +38,8 @@ struct push_topic_ops {
 
 struct subscriptions {
     const struct push_topic_ops *services;
-    struct watch_hub *hub; /* watchers of views, and of lagging subscriptions (ID 1) */
+    /* Watchers of the shared views, and of the subscriptions that read history. */
+    struct watch_hub *hub;
     struct catch_up catching;
     uint64_t step; /* counts the catch-up steps */
     struct delivery_table *table;
@@ -45,8 +49,10 @@ struct subscriptions {
     int64_t progress; /* the store's revision at the last progress interval */
     bool ahead;       /* some subscription has seen a revision newer than the state */
     struct summary *summaries;
-    struct rest_call rest;     /* placeholder call->rest of all established WebSockets */
-    struct buf text, tail;     /* the message being built; the body shared by a view */
+    struct rest_call rest; /* placeholder call->rest of all established WebSockets */
+    /* `text` is the message being built; `tail` is the body that all subscribers of a view
+     * share. */
+    struct buf text, tail;
     int64_t next_us, queue_us; /* next admission time; retry time of the last refused client */
     struct said *said;         /* set while handling a POSTed SSE message, else NULL */
 };
@@ -61,15 +67,15 @@ struct said {
 /* ---- subscription.c ---- */
 
 bool push_has_queue_space(const struct push_stream *s);
-/* Sends head and tail as one message. moves_on is the revision after which a reconnecting client
- * resumes, or 0 if this message does not advance it. */
-void push_send(struct push_stream *s, enum push_tell what, int64_t moves_on, struct span head,
-               struct span tail);
+/* Sends the concatenation of head and tail as one message. resume_revision is the revision after
+ * which a reconnecting client resumes, or 0 if this message does not advance it. */
+void push_send(struct push_stream *s, enum push_tell message_type, int64_t resume_revision,
+               struct span head, struct span tail);
 /* Returns the shared message buffer, emptied. It is valid until the next call. */
 struct buf *push_message_buffer(struct push_stream *s);
-void push_send_notice(struct push_stream *s, enum push_tell what, const int64_t *id,
+void push_send_notice(struct push_stream *s, enum push_tell message_type, const int64_t *id,
                       int64_t revision);
-void push_refuse(struct push_stream *s, enum push_tell what, const int64_t *id, enum err e,
+void push_refuse(struct push_stream *s, enum push_tell message_type, const int64_t *id, enum err e,
                  const char *detail);
 /* Checks that the stream's user may read all the ranges. */
 enum err push_permits(struct push_stream *s, const struct push_range *ranges, size_t count);

@@ -20,8 +20,9 @@ static void send_own_changes(struct subscription *u, int64_t revision, struct sp
         delivery_due(u->known, revision);
 }
 
-/* A client may reconnect with other labels than it read with, so it is sent its values again for
- * the keys that were being rolled out at that revision. */
+/* A client may reconnect with different labels, which can put it in a different rollout wave. So it
+ * is sent its values again for the keys that were being rolled out at the revision it resumes
+ * from. */
 static void resend_rollout_values(struct subscription *u)
 {
     struct node *n = u->stream->call->node;
@@ -37,8 +38,8 @@ static void resend_rollout_values(struct subscription *u)
     u->relabeled = 0;
 }
 
-/* Marks a delivery as due if the client has read a wave's values but still runs the earlier
- * ones. */
+/* Marks the client as out of date if it has read values from a rollout wave but reports that it
+ * still uses the earlier ones. */
 static void note_due(struct subscription *u, int64_t runs)
 {
     struct node *n = u->stream->call->node;
@@ -211,8 +212,8 @@ static struct waves_step newest_step(const struct node *n)
                                 .revision = revision };
 }
 
-/* A rollout started while the subscription was lagging, so from its current position it also reads
- * the history of rollouts. */
+/* Restarts a lagging subscription's history read from its current position so that it includes
+ * rollout records, because a rollout has started meanwhile. */
 static void read_waves_too(struct subscription *u, int64_t revision)
 {
     int64_t next = u->behind->next_revision > u->seen ? u->behind->next_revision : u->seen + 1;
@@ -220,8 +221,8 @@ static void read_waves_too(struct subscription *u, int64_t revision)
     fall_behind(u, next < revision ? next : revision);
 }
 
-/* Sends each subscriber its own changes. Returns false, and sends nothing, if no rollout affects
- * the view. */
+/* Sends each subscriber the changes that apply to its rollout wave. Returns false, and sends
+ * nothing, if no rollout affects the view. */
 static bool send_per_subscriber(struct node *n, struct view *v, struct view_changes h)
 {
     struct waves_step w = newest_step(n);
@@ -286,7 +287,8 @@ void subscription_deliver(struct node *n, const struct kv_change *changes, size_
     struct waves_step w = newest_step(n);
     if (w.before == w.after)
         return;
-    /* A step of a rollout changes no key that a view watches. */
+    /* Advancing a rollout changes no key that a view watches, so the views that were not matched
+     * must be checked too. */
     for (struct push_stream *s = n->state.streams->subscriptions->streams; s; s = s->next)
         for (struct subscription *u = s->first; u; u = u->sibling)
             if (u->view->told != w.revision)
@@ -327,7 +329,8 @@ static const struct view_history *encode_history(struct node *n, struct view *v,
     return past;
 }
 
-/* Each revision is compared with the one before it, so that one must not be compacted. */
+/* Sends history to a subscription that a rollout affects. Each revision is compared with its
+ * predecessor, which therefore must not be compacted. */
 static void send_rollout_history(struct node *n, struct subscription *u,
                                  const struct watch_batch *batch)
 {

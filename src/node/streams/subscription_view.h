@@ -3,13 +3,15 @@
 #include "core/rollout/rollout.h"
 #include "node/streams/subscription_int.h"
 
-/* The state shared by all subscribers of one scope. It owns the scope while it has subscribers. */
+/* A view: the watchers and encoded changes that all subscribers to the same set of keys (scope)
+ * share. It owns the scope while it has subscribers. */
 struct view {
     struct delivery_scope *scope; /* holds a reference */
     struct watcher *watchers[PUSH_RANGES_MAX + 1];
     size_t n_watchers;
     struct subscription *first;
-    struct view_history *past; /* the history last encoded; valid while p->step equals past_step */
+    /* The history that was last encoded; valid only during catch-up step number past_step. */
+    struct view_history *past;
     uint64_t past_step;
     int64_t told; /* the last revision delivered to the view */
 };
@@ -27,15 +29,20 @@ struct subscription {
     struct subscription *next, *prev; /* list of the view's subscriptions */
     struct subscription *sibling;     /* list of the stream's subscriptions */
     int64_t id;
-    int64_t seen;               /* the client has everything up to this revision */
-    int64_t ahead_ms;           /* since when `seen` is newer than the state; 0 if it is not */
-    struct watcher *behind;     /* history watcher; NULL if served live by the view */
-    struct delivery_sub *known; /* NULL if the client has no name */
-    int64_t relabeled;          /* a revision possibly read under other labels, or 0 */
-    bool waves;                 /* while lagging, it also reads the history of rollouts */
+    int64_t seen; /* the client has everything up to this revision */
+    /* Since when the client's revision has been newer than the store's; 0 if it is not. */
+    int64_t ahead_ms;
+    struct watcher *behind; /* history watcher; NULL if served live by the view */
+    /* Where the client's acknowledgements are recorded; NULL if the client has no name. */
+    struct delivery_sub *known;
+    /* The revision that the client resumed from, if its labels (and so its rollout values) may have
+     * changed since; else 0. */
+    int64_t relabeled;
+    bool waves; /* while lagging, it also reads the history of rollouts */
 };
 
-enum { OF_VIEW, OF_SUBSCRIPTION }; /* values of a watcher's id */
+/* A watcher's id says whether its owner is a view or a lagging subscription. */
+enum { OF_VIEW, OF_SUBSCRIPTION };
 
 /* ---- subscription.c ---- */
 
@@ -50,4 +57,6 @@ enum err subscription_permitted(struct push_stream *s, const struct delivery_sco
 
 void subscription_init_catch_up(struct subscriptions *p);
 void subscription_resume(struct subscription *u, const struct push_message *m);
-void subscription_check_future(struct node *n); /* runs each second */
+/* Runs each second. Tells clients whose revision the store lacks, as after a restore, to read
+ * everything again. */
+void subscription_check_future(struct node *n);

@@ -9,8 +9,8 @@ struct waves_step {
     int64_t from, revision;
     const struct kv_change **changes; /* the changes made by `revision` */
     size_t n;
-    bool anew;                /* see struct push_step */
-    struct waves_text *texts; /* cache of the texts encoded so far */
+    bool anew;                /* resend the values under rollout even if they did not change */
+    struct waves_text *texts; /* cache of the message bodies encoded so far */
 };
 
 struct waves_step waves_between(const struct node *n, int64_t from, int64_t revision,

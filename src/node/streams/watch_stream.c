@@ -24,7 +24,8 @@ struct watch_stream {
     bool asked;           /* at least one request has arrived */
     bool ends;            /* end the stream once the current batches are delivered */
     enum err ends_with;
-    int64_t ahead, ahead_ms; /* a client's revision beyond the state's, and since when */
+    /* The client's revision if it is newer than the store's, and when that was noticed. */
+    int64_t ahead, ahead_ms;
 };
 
 static void on_call_ended(struct call *call);
@@ -247,8 +248,9 @@ static bool is_ofrep(const struct watch_stream *s)
     return !s->etcd && !s->call->flagd && form_of(s) == REST_REFETCH;
 }
 
-/* These changes are not in the history, so they are sent even if the queue is full; there is only
- * one per wave. Other watches see only stored values. */
+/* Sends flag streams the changes that a rollout causes. These are not in the history, so they are
+ * sent even if the queue is full; there is only one per rollout wave. Other watches see only stored
+ * values. */
 void watch_stream_on_rollouts(struct node *n)
 {
     struct kv_change *changes;
@@ -409,7 +411,8 @@ static void add_watcher(struct watch_stream *s, const struct request *request, e
     struct watch_spec spec = { r->key,    r->range_end, r->start_revision, id,          r->prev_kv,
                                r->no_put, r->no_delete, r->progress,       r->fragment, s };
     send_created(s, id);
-    /* The client may have missed a wave. */
+    /* The client may have missed a rollout wave, which is not in the history, so tell it to fetch
+     * again. */
     if (is_ofrep(s) && !s->first && r->start_revision > 0 &&
         r->start_revision <= rollout_unchanged_since(config_rollouts(n)))
         call_send_text(s->call,
