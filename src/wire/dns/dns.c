@@ -53,7 +53,8 @@ static size_t name_length(struct span s)
     return 0;
 }
 
-/* Like name_length, but allows compression. Used for records that are only skipped. */
+/* Returns the length of the name at the start of s, which may be compressed, or 0 if it is
+ * malformed. Used for records that are only skipped. */
 static size_t skip_name(struct span s)
 {
     size_t at = 0;
@@ -267,8 +268,9 @@ static uint8_t *put_ref(uint8_t *p, struct dns_ref r)
     return p + 2;
 }
 
-/* Writes a record's header and returns the space for its data, or NULL if it does not fit. That
- * marks the response as truncated only in the answer section (RFC 2181 9). */
+/* Writes a record's header and returns the space for its data, or NULL if it does not fit. The
+ * response is marked as truncated only if a record of the answer section does not fit (RFC 2181
+ * 9). */
 static uint8_t *put_record(struct dns_answer *a, struct dns_ref owner, enum dns_type type,
                            size_t len)
 {

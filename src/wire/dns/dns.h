@@ -63,9 +63,9 @@ struct dns_question {
 /* Parses a query; *out points into the message. Returns false if it must be dropped unanswered. */
 bool dns_read(struct span message, struct dns_question *out);
 
-/* Returns the client subnet's address, with IPv4 mapped to ::ffff:a.b.c.d. *front is the number of
- * prefix bits that this mapping adds. Returns false if the subnet is absent or has length 0. */
-bool dns_subnet(const struct dns_question *q, uint8_t address[16], unsigned *front);
+/* Returns the client subnet's address, with IPv4 mapped to ::ffff:a.b.c.d, and the number of prefix
+ * bits that this mapping adds. Returns false if the subnet is absent or has length 0. */
+bool dns_subnet(const struct dns_question *q, uint8_t address[16], unsigned *mapped_prefix_bits);
 
 /* A name split into labels and converted to lower case. */
 struct dns_name {
@@ -91,7 +91,8 @@ enum dns_section { DNS_ANSWERS, DNS_AUTHORITIES, DNS_ADDITIONALS, DNS_SECTIONS }
 struct dns_answer {
     const struct dns_question *question;
     uint8_t *data;
-    size_t len, most; /* most is the size limit, minus the space reserved for dns_end */
+    /* `most` is the size limit, minus the space reserved for the final OPT record. */
+    size_t len, most;
     enum dns_section section;
     uint16_t counts[DNS_SECTIONS];
     bool cut; /* truncated: an answer record did not fit */
@@ -115,13 +116,13 @@ static inline struct dns_ref dns_ref_to_name(size_t at, struct span name)
     return (struct dns_ref){ near ? SPAN_NONE : span_of(name.data, name.len - 1), near ? at : 0 };
 }
 
-/* Starts a response in the buffer `room`. most is the size limit and is at least DNS_UDP_BYTES. */
-void dns_begin(struct dns_answer *a, const struct dns_question *q, uint8_t *room, size_t most);
-/* Switches sections, in forward order only. */
+/* Starts a response in the buffer. `most` is the size limit in bytes, at least DNS_UDP_BYTES. */
+void dns_begin(struct dns_answer *a, const struct dns_question *q, uint8_t *buffer, size_t most);
+/* Selects the section that the next records go to. Sections must be written in order. */
 void dns_section(struct dns_answer *a, enum dns_section section);
 
-/* The dns_put functions each write one record. They return the offset of its data, or 0 if it does
- * not fit and nothing was written. */
+/* This function and the other record writers each append one record. They return the offset of its
+ * data, or 0 if it does not fit and nothing was written. */
 size_t dns_put(struct dns_answer *a, struct dns_ref owner, enum dns_type type, struct span data);
 size_t dns_put_name(struct dns_answer *a, struct dns_ref owner, enum dns_type type,
                     struct dns_ref name); /* For NS, CNAME and PTR records. */

@@ -159,19 +159,19 @@ static inline const char *dns_show(struct dns_text *t, struct span m)
 }
 
 /* Builds a query for a name such as "web.service.consul". opt is an additional record, or empty. */
-static inline struct span dns_build_query(uint8_t room[DNS_UDP_BYTES], const char *name,
+static inline struct span dns_build_query(uint8_t buffer[DNS_UDP_BYTES], const char *name,
                                           unsigned type, struct span opt)
 {
     const uint8_t head[] = { 0x12, 0x34, 1, 0, 0, 1, 0, 0, 0, 0, 0, opt.len > 0 };
     size_t len = sizeof(head);
-    memcpy(room, head, sizeof(head));
-    CHECK(dns_append_labels(span_text(name), room, DNS_UDP_BYTES - 100, &len));
-    room[len++] = 0;
+    memcpy(buffer, head, sizeof(head));
+    CHECK(dns_append_labels(span_text(name), buffer, DNS_UDP_BYTES - 100, &len));
+    buffer[len++] = 0;
     const uint8_t tail[] = { (uint8_t)(type >> 8), (uint8_t)type, 0, DNS_IN };
-    memcpy(room + len, tail, sizeof(tail));
+    memcpy(buffer + len, tail, sizeof(tail));
     len += sizeof(tail);
     if (opt.len)
-        memcpy(room + len, opt.data, opt.len);
-    return span_of(room, len + opt.len);
+        memcpy(buffer + len, opt.data, opt.len);
+    return span_of(buffer, len + opt.len);
 }
 #define DNS_EDNS(high, low) SPAN("\0\0\x29" high low "\0\0\0\0\0\0")
