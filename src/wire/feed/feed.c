@@ -5,7 +5,7 @@
 
 enum { TAG_END = 0, TAG_CHANGE = 1, TAG_FLAG = 2, TAG_DELETED = 4, TAG_ALL = 7 };
 enum { END_MORE = 1, END_MOVED = 2, CHANGE_BYTES_MIN = 11 };
-/* Maximum size without the strings: two bytes and nine varints. */
+/* Maximum size of an encoded change without its strings: two bytes and nine varints. */
 enum { CHANGE_FRAME_MAX = 2 + 9 * 10 };
 
 bool feed_name_good(struct span name)

@@ -6,7 +6,7 @@
 
 enum {
     SINKS_MAX = 64,
-    FEED_CHANGES_MAX = 4096, /* per page */
+    FEED_CHANGES_MAX = 4096, /* maximum changes per page */
     FEED_ENVIRONMENTS_MAX = 16,
     FEED_NAME_MAX = 64, /* length of a sink's name */
 };
@@ -21,7 +21,7 @@ bool feed_name_good(struct span name);
 /* A position in the change history. */
 struct feed_cursor {
     int64_t revision;
-    int64_t part;  /* writes of that revision already read; 0 means all */
+    int64_t part;  /* number of that revision's writes already read; 0 means all of them */
     int64_t stamp; /* the revision's write time, to detect a restored store; 0 if unknown */
 };
 /* Writes "revision.part.stamp". */
