@@ -3,6 +3,7 @@
 #include "base/buf.h"
 #include "base/span.h"
 
-/* Like jdoc_write_text, but each byte that is not valid UTF-8 becomes U+FFFD. One such byte would
- * make jdoc_read refuse the whole document. Not for names or values, which must stay exact. */
+/* Writes a JSON string in which each byte that is not valid UTF-8 becomes U+FFFD, because one such
+ * byte would make the parser reject the whole document. Not for names or values, which must stay
+ * exact. */
 void jdoc_write_lossy(struct span s, struct buf *out);
