@@ -7,7 +7,7 @@
 #include "wire/json/json_int.h"
 
 enum { MARK = 1, DIGITS_SAFE = 18 };
-static const char mark[] = "\\u0001"; /* the marker as jansson reads it and jsonw_text writes it */
+static const char mark[] = "\\u0001"; /* the marker character as a JSON escape */
 
 /* Returns the length of the number token at the start of s, or 0 if there is none. */
 static size_t number_at(struct span s)
