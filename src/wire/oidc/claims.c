@@ -17,7 +17,8 @@ bool oidc_cut(struct span *rest, uint8_t at, bool last, struct span *front)
     return true;
 }
 
-/* Like oidc_cut, at the first unescaped comma. */
+/* Splits *rest at its first unescaped comma and stores the part before it in *front. Returns false
+ * if there is no such comma. */
 static bool cut_rule(struct span *rest, struct span *front)
 {
     for (size_t i = 0; i < rest->len; i++) {

@@ -10,9 +10,9 @@ struct span oidc_member(const json_t *object, const char *name, struct arena *ar
 
 /* Splits *rest at the first (or last) occurrence of a byte, and stores the part before it in
  * *front. Returns false if the byte does not occur. */
-bool oidc_cut(struct span *rest, uint8_t at, bool last, struct span *front);
+bool oidc_cut(struct span *rest, uint8_t separator, bool last, struct span *front);
 
-static inline int oidc_clamp_length(struct span text, size_t max) /* a precision for %.*s */
+static inline int oidc_clamp_length(struct span text, size_t max) /* for printf's %.*s */
 {
     return (int)(text.len < max ? text.len : max);
 }
