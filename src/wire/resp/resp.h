@@ -5,7 +5,7 @@
 enum { RESP_LINE_MAX = 64 << 10, RESP_BULK_MAX = 512 << 20 };
 
 /* Appends a command. */
-void resp_command(struct buf *out, const struct span *words, size_t n);
+void resp_command(struct buf *out, const struct span *args, size_t n);
 #define RESP_COMMAND(out, ...)                                                                     \
     resp_command(out, (const struct span[]){ __VA_ARGS__ },                                        \
                  sizeof((const struct span[]){ __VA_ARGS__ }) / sizeof(struct span))
