@@ -17,7 +17,7 @@ struct converter {
     struct buf texts; /* the text of all open elements, concatenated */
     struct open_element levels[XML_DEPTH_MAX + 1];
     size_t depth;
-    const char *why; /* our own error message; NULL if there is none or expat has the error */
+    const char *why; /* our own error message; NULL if there is no error or expat reported it */
 };
 
 static void stop(struct converter *r, const char *why)
