@@ -189,7 +189,7 @@ grep -E '^src/node/.*\.c$' "$work/src" |
         while ((getline line < "tools/pipeline_exceptions") > 0)
             if (split(line, w, " ") >= 2 && line !~ /^#/) allowed["src/node/" w[1] " " w[2]] = w[1]
         steps = "machine_permits|auth_(may|admin|login)|admit_(request|keys|rate)|limit_take"
-        steps = "(" steps "|call_propose|call_write)\\("
+        steps = "(" steps "|call_propose|call_propose_txn)\\("
     }
     { seen[FILENAME] = 1 }
     /^[ \t]/ && match($0, steps) { found(substr($0, RSTART, RLENGTH - 1)) }

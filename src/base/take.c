@@ -45,7 +45,7 @@ size_t take_count(struct take *f, size_t max, size_t bytes_each)
     return f->bad ? 0 : (size_t)n;
 }
 
-bool take_over(const struct take *f)
+bool take_is_complete(const struct take *f)
 {
     return !f->bad && !f->rest.len;
 }

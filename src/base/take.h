@@ -21,7 +21,7 @@ struct span take_bytes(struct take *f, size_t max);
 /* Reads an item count. Fails if it exceeds max, or if the remaining input cannot hold that many
  * items of at least bytes_each bytes. */
 size_t take_count(struct take *f, size_t max, size_t bytes_each);
-bool take_over(const struct take *f); /* True if all input was consumed without error. */
+bool take_is_complete(const struct take *f); /* True if all input was consumed without error. */
 
 /* Writes a length-prefixed byte string, and asserts that it has at most max bytes. */
 void put_bytes(struct buf *out, struct span s, size_t max);

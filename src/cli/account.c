@@ -20,7 +20,7 @@ static void print_account(const json_t *a, bool whole)
 {
     const json_t *v, *keys = json_object_get(a, "keys");
     size_t i;
-    printf("%-30s %-8s %2zu keys ", terminal_cell(jsonr_get_string(a, "name")),
+    printf("%-30s %-8s %2zu keys ", terminal_escape(jsonr_get_string(a, "name")),
            jsonr_get_bool(a, "disabled") ? "disabled" : "enabled", json_array_size(keys));
     json_array_foreach(json_object_get(a, "roles"), i, v)
     {
@@ -84,7 +84,7 @@ static int read_account(const struct options *o, const char *name, json_t **out)
         status = EXIT_DONE;
     else
         cli_complain(status, "service account %s cannot be read%s%s", name, *out ? ": " : "",
-                     terminal_cell(jsonr_get_string(*out, "detail")));
+                     terminal_escape(jsonr_get_string(*out, "detail")));
     json_decref(*out);
     *out = NULL;
     return status;

@@ -41,7 +41,7 @@ static void print_answer(const json_t *a)
         if (!jsonr_get_bool(s, "changed"))
             continue;
         printf("%s %s\n", jsonr_get_string(s, "kind"),
-               terminal_cell(jsonr_get_string(s, "instance_id")));
+               terminal_escape(jsonr_get_string(s, "instance_id")));
         services++;
     }
     printf("%s: %lld", dry ? "would be changed" : "changed",
@@ -79,7 +79,8 @@ int run_apply(const struct options *o, struct arena *arena)
     buf_open(&room, arena->alloc);
     buf_open(&body, arena->alloc);
     int status = door_file(o->args[0], &file);
-    if (status == EXIT_DONE && text_read(buf_all(&file), &room, &text, &why, &line) != ERR_OK)
+    if (status == EXIT_DONE &&
+        text_normalize_file(buf_all(&file), &room, &text, &why, &line) != ERR_OK)
         status = cli_complain(EXIT_USAGE, "apply: %s, line %zu: %s", o->args[0], line, why);
     if (status == EXIT_DONE)
         status = build_body(o, text, &body);

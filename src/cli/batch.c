@@ -112,10 +112,10 @@ static void print_batch(const json_t *b)
         printf(" of %lld", jsonr_get_integer(b, "undoes"));
     printf("  %s%s%s  %lld of %lld  %s  by %s", jsonr_get_string(b, "environment"),
            jsonr_get_string(b, "prefix")[0] ? "/" : "",
-           terminal_cell(jsonr_get_string(b, "prefix")), n, n + left,
-           jsonr_get_string(b, "began_at"), terminal_cell(jsonr_get_string(b, "by")));
+           terminal_escape(jsonr_get_string(b, "prefix")), n, n + left,
+           jsonr_get_string(b, "began_at"), terminal_escape(jsonr_get_string(b, "by")));
     printf("%s%s\n", jsonr_get_string(b, "why")[0] ? "  " : "",
-           terminal_cell(jsonr_get_string(b, "why")));
+           terminal_escape(jsonr_get_string(b, "why")));
 }
 
 static int list_batches(const struct options *o)

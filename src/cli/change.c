@@ -55,7 +55,7 @@ static void print_item(const json_t *item)
     printf("%s %s%s", sign, kind[0] && strcmp(kind, "config") != 0 ? kind : "",
            kind[0] && strcmp(kind, "config") != 0 ? " " : "");
     printf("%s%s%s\n", environment, environment[0] ? "/" : "",
-           terminal_cell(jsonr_get_string(item, "key")));
+           terminal_escape(jsonr_get_string(item, "key")));
     if (json_object_get(item, "text")) {
         fputs(jsonr_get_string(item, "text"), stdout);
     } else if (ops) {
@@ -184,8 +184,8 @@ int run_rollback(const struct options *o, struct arena *arena)
 /* As the file's name ends; NULL: it says nothing. */
 static const char *format_of(const char *name)
 {
-    static const char *const ends[] = { ".json", "json", ".yaml", "yaml", ".yml", "yaml",
-                                        ".env",  "env" };
+    static const char *const ends[] = { ".json", "json", ".yaml", "yaml",
+                                        ".yml",  "yaml", ".env",  "env" };
     size_t len = strlen(name);
     for (size_t i = 0; i < sizeof(ends) / sizeof(ends[0]); i += 2) {
         size_t n = strlen(ends[i]);
@@ -225,8 +225,10 @@ int run_import(const struct options *o, struct arena *arena)
         return cli_complain(EXIT_USAGE, "import etcd: wants --from-endpoint, --from-snapshot or "
                                         "--from-data-dir; a file of that name is ./etcd");
     if (!format)
-        return cli_complain(EXIT_USAGE, "import: --format json, yaml or env? The name of %s does "
-                                        "not say", o->args[0]);
+        return cli_complain(EXIT_USAGE,
+                            "import: --format json, yaml or env? The name of %s does "
+                            "not say",
+                            o->args[0]);
     buf_open(&file, arena->alloc);
     int status = door_file(o->args[0], &file);
     if (status == EXIT_DONE && !file.len)

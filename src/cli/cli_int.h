@@ -308,7 +308,7 @@ void print_json(struct buf *b); /* with a newline; b is closed */
 /* To standard output; false: it cannot be written. */
 bool write_bytes(struct span s);
 void print_bytes(struct span s);
-/* Of a table, or a line of its own: see terminal_cell. print_name: with a line's end. */
+/* Of a table, or a line of its own: see terminal_escape. print_name: with a line's end. */
 void write_name(struct span s);
 void print_name(struct span s);
 void print_pair(const struct pb_key_value *kv, bool value_only, bool keys_only);

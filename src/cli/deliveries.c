@@ -5,7 +5,7 @@
 static const char *text_of(const json_t *object, const char *name)
 {
     const char *text = json_string_value(json_object_get(object, name));
-    return text ? terminal_cell(text) : "-";
+    return text ? terminal_escape(text) : "-";
 }
 
 static void print_subscription(const json_t *client, const json_t *s)
@@ -24,7 +24,7 @@ static void print_subscription(const json_t *client, const json_t *s)
             printf("%s:%s=%s", text_of(s, "environment"), kinds[i], text_of(s, kinds[i]));
     if (error)
         printf("  (failed at %lld: %s)", jsonr_get_integer(s, "failed_revision"),
-               terminal_cell(json_string_value(error)));
+               terminal_escape(json_string_value(error)));
     putchar('\n');
 }
 

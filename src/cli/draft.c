@@ -4,7 +4,7 @@
 
 static const char *text_in(const json_t *o, const char *name)
 {
-    return terminal_cell(jsonr_get_string(o, name));
+    return terminal_escape(jsonr_get_string(o, name));
 }
 
 static void print_line(const json_t *d)
@@ -38,8 +38,7 @@ static void print_draft(const json_t *d)
     }
     json_array_foreach(conflicts, i, r)
     {
-        printf("conflict: %s/%s was changed since\n", text_in(r, "environment"),
-               text_in(r, "key"));
+        printf("conflict: %s/%s was changed since\n", text_in(r, "environment"), text_in(r, "key"));
     }
     print_changes(d);
 }

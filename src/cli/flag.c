@@ -39,9 +39,9 @@ static int run_list(const struct options *o, struct arena *arena)
             const json_t *d = json_object_get(f, "definition");
             const char *state = jsonr_get_string(d, "state");
             const char *shown = jsonr_get_bool(d, "kill") ? "KILLED" : *state ? state : "ENABLED";
-            printf("%-32s %-8lld %-9s %s", terminal_cell(jsonr_get_string(f, "name")),
+            printf("%-32s %-8lld %-9s %s", terminal_escape(jsonr_get_string(f, "name")),
                    jsonr_get_integer(f, "version"), shown,
-                   terminal_cell(jsonr_get_string(d, "defaultVariant")));
+                   terminal_escape(jsonr_get_string(d, "defaultVariant")));
             printf(json_object_get(f, "from") ? "\t(from %s)\n" : "\n",
                    jsonr_get_string(f, "from"));
         }
@@ -268,14 +268,10 @@ static const struct verb {
     int (*run)(const struct options *o, struct arena *arena);
     int min, max; /* words, this one too */
 } verbs[] = {
-    { "list", run_list, 1, 1 },
-    { "get", run_get_one, 2, 2 },
-    { "set", run_set, 2, 3 },
-    { "delete", run_delete, 2, 2 },
-    { "eval", run_eval, 2, INT_MAX },
-    { "explain", run_explain, 2, INT_MAX },
-    { "enable", run_enable, 2, 2 },
-    { "disable", run_disable, 2, 2 },
+    { "list", run_list, 1, 1 },       { "get", run_get_one, 2, 2 },
+    { "set", run_set, 2, 3 },         { "delete", run_delete, 2, 2 },
+    { "eval", run_eval, 2, INT_MAX }, { "explain", run_explain, 2, INT_MAX },
+    { "enable", run_enable, 2, 2 },   { "disable", run_disable, 2, 2 },
     { "import", flag_import, 1, 2 },
 };
 

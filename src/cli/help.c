@@ -121,7 +121,7 @@ int cli_help(void)
             continue;
         }
         putchar('\n');
-        terminal_heading(overview[i].name);
+        terminal_print_heading(overview[i].name);
     }
     puts("\nconfman help COMMAND [VERB], or --help behind either, tells more.\n"
          "--endpoint HOST:PORT, or CONFMAN_ENDPOINT, chooses the server (127.0.0.1:2379).\n"
@@ -247,7 +247,7 @@ static void print_options(const struct command *c, const char *verb, bool common
             !accepts_option(c->name, verb, name))
             continue;
         if (!any)
-            terminal_heading(common ? "Options of every command" : "Options");
+            terminal_print_heading(common ? "Options of every command" : "Options");
         any = true;
         snprintf(left, sizeof(left), "--%s%s%s", name, value[0] ? " " : "", value);
         print_row(left, verb ? text : with_verbs(c->name, name, text), COLUMN);
@@ -268,20 +268,20 @@ void help_command(const struct command *c, const char *verb)
         }
     if (verb && n == 1) {
         snprintf(line, sizeof(line), "confman %s %s", c->name, verb_at(only)->usage);
-        terminal_heading(line);
+        terminal_print_heading(line);
         printf("  ");
         wrap(verb_at(only)->text, 2, 2);
         putchar('\n');
     } else {
         snprintf(line, sizeof(line), "confman %s%s%s", c->name, c->arguments[0] ? " " : "",
                  n ? "VERB" : c->arguments);
-        terminal_heading(line);
+        terminal_print_heading(line);
         printf("  ");
         wrap(c->text, 2, 2);
         printf("\n  %s\n\n", c->example);
     }
     if (n > 1) {
-        terminal_heading("Verbs");
+        terminal_print_heading("Verbs");
         for (size_t i = 0; verb_at(i); i++)
             if (is_verb(i, c->name, verb))
                 print_row(verb_at(i)->usage, verb_at(i)->text, COLUMN);

@@ -4,17 +4,17 @@
 #include "cli/import_int.h"
 #include "wire/protobuf/protobuf.h"
 
-bool collector_fail(struct import_collector *h, struct span name, const char *why)
+bool collector_set_error(struct import_collector *h, struct span name, const char *why)
 {
     if (!h->fault.why[0])
-        sink_fail(&h->fault, true, "%.200s: %s", arena_text(&h->arena, name), why);
+        sink_set_error(&h->fault, true, "%.200s: %s", arena_text(&h->arena, name), why);
     return false;
 }
 
 void collector_print_note(struct import_collector *h, struct span name, const char *text)
 {
     if (!h->quiet)
-        fprintf(stderr, "%s: %s\n", terminal_cell(arena_text(&h->arena, name)), text);
+        fprintf(stderr, "%s: %s\n", terminal_escape(arena_text(&h->arena, name)), text);
 }
 
 static struct span prefix_of(const struct import_collector *h)
@@ -46,11 +46,12 @@ static void add_value(struct import_collector *h, const char *format, struct spa
         json_t *unit = json_object_get(h->units, id), *before = json_object_get(unit, key);
         h->bytes += name.len + value->len;
         if (before && !json_equal(before, text))
-            collector_fail(h, name, "the source has two values for this name");
+            collector_set_error(h, name, "the source has two values for this name");
         else if (strlen(key) + prefix_of(h).len != name.len || json_object_set(unit, key, text))
-            collector_fail(h, name, "a name must be UTF-8 without zero bytes");
+            collector_set_error(h, name, "a name must be UTF-8 without zero bytes");
         else if (h->bytes > IMPORT_BYTES_MAX)
-            collector_fail(h, SPAN("the source"), "it has more than 256 MiB; see --source-prefix");
+            collector_set_error(h, SPAN("the source"),
+                                "it has more than 256 MiB; see --source-prefix");
         json_decref(text);
     }
     buf_close(value);
@@ -104,7 +105,7 @@ void collector_add_json(struct import_collector *h, struct span environment, str
     if (jdoc_read(json, &h->scratch, &value, &fault) == ERR_OK)
         collector_add_jdoc(h, environment, name, value);
     else
-        collector_fail(h, name, "its value is not JSON, though its type says so");
+        collector_set_error(h, name, "its value is not JSON, though its type says so");
 }
 
 void collector_add_bytes(struct import_collector *h, struct span environment, struct span name,
@@ -161,7 +162,7 @@ void collector_add_flag(struct import_collector *h, struct span environment, str
     add_value(h, "flags", environment, name, &b);
 }
 
-void collector_encode_unit(json_t *unit, struct buf *out)
+void collector_encode_values(json_t *unit, struct buf *out)
 {
     const char *name;
     json_t *value;

@@ -27,8 +27,9 @@ static const struct jdoc *field(const struct jdoc *v, const char *name)
 static bool expect(struct http_source *s, const struct jdoc *v, enum jdoc_type type)
 {
     return !s->h->fault.why[0] &&
-           (v->type == type || collector_fail(s->h, SPAN("the source"),
-                                              "its answer has another form; is the URL right?"));
+           (v->type == type ||
+            collector_set_error(s->h, SPAN("the source"),
+                                "its answer has another form; is the URL right?"));
 }
 
 static const char *text_of(struct http_source *s, const struct jdoc *v)
@@ -65,18 +66,19 @@ static const struct jdoc *request(struct http_source *s, const char *path, const
                        .body = &body };
     s->status = 0;
     if (s->header && strpbrk(s->header, "\r\n"))
-        collector_fail(h, SPAN("the token"), "it has a line break");
+        collector_set_error(h, SPAN("the token"), "it has a line break");
     if (h->fault.why[0])
         return &null_value;
     buf_open(&body, &cli_heap);
     if (fetch_do(&f) != ERR_OK)
-        sink_fail(&h->fault, false, "%s", f.why);
+        sink_set_error(&h->fault, false, "%s", f.why);
     else if ((s->status = f.status) != 200)
-        sink_fail(&h->fault, f.status < 500, "%.*s: HTTP %d%s", (int)strcspn(path, "?"), path,
-                  f.status, f.status == 401 || f.status == 403 ? "; check the credentials" : "");
+        sink_set_error(&h->fault, f.status < 500, "%.*s: HTTP %d%s", (int)strcspn(path, "?"), path,
+                       f.status,
+                       f.status == 401 || f.status == 403 ? "; check the credentials" : "");
     else if (body.len && jdoc_read_large(arena_copy(&h->arena, buf_all(&body)), &h->arena, &doc,
                                          &fault) != ERR_OK)
-        collector_fail(h, SPAN("the source"), "its answer is not JSON, or is too large");
+        collector_set_error(h, SPAN("the source"), "its answer is not JSON, or is too large");
     buf_close(&body);
     return doc && !h->fault.why[0] ? doc : &null_value;
 }
@@ -111,7 +113,7 @@ void import_read_consul(struct import_collector *h)
         if (session->type == JDOC_STRING && session->text.len)
             collector_print_note(h, key, "is left out, because it is a lock");
         else if (base64->type == JDOC_STRING && !base64_decode_any(base64->text, &value))
-            collector_fail(h, key, "its value is not base64");
+            collector_set_error(h, key, "its value is not base64");
         /* Skips Consul's folder entries. */
         else if (value.len || (key.len && key.data[key.len - 1] != '/'))
             collector_add_text(h, SPAN_NONE, key, buf_all(&value));
@@ -278,8 +280,8 @@ void import_read_nacos(struct import_collector *h)
                                 json_true());
     }
     if (total > NACOS_CONFIGS_MAX)
-        collector_fail(h, SPAN("the source"), "it has more than 500,000 configs");
+        collector_set_error(h, SPAN("the source"), "it has more than 500,000 configs");
     if (!h->fault.why[0] && (int64_t)json_object_size(names) != total)
-        sink_fail(&h->fault, false, "the list changed while it was read; try again");
+        sink_set_error(&h->fault, false, "the list changed while it was read; try again");
     json_decref(names);
 }

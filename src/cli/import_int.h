@@ -41,9 +41,9 @@ void collector_add_flag(struct import_collector *h, struct span environment, str
  * source. */
 void collector_print_note(struct import_collector *h, struct span name, const char *text);
 /* Records the error; returns false. */
-bool collector_fail(struct import_collector *h, struct span name, const char *why);
+bool collector_set_error(struct import_collector *h, struct span name, const char *why);
 /* Encodes one environment's collected values as a JSON object. */
-void collector_encode_unit(json_t *values, struct buf *out);
+void collector_encode_values(json_t *values, struct buf *out);
 
 /* One reader for each kind of source system. A reader that cannot read the whole source records the
  * reason in h->fault. */

@@ -19,7 +19,8 @@ static void on_config_row(void *context, const struct span *columns, size_t n)
 {
     struct import_collector *h = context;
     if (n < 2 || n > 4) {
-        collector_fail(h, SPAN("--source-query"), "it must give key, value[, environment[, type]]");
+        collector_set_error(h, SPAN("--source-query"),
+                            "it must give key, value[, environment[, type]]");
         return;
     }
     struct span name = columns[0], value = columns[1];
@@ -34,7 +35,7 @@ static void on_config_row(void *context, const struct span *columns, size_t n)
              http_is_word(type, "boolean"))
         collector_add_json(h, environment, name, value);
     else
-        collector_fail(h, name, "its type is none of string, number, boolean, json and bytes");
+        collector_set_error(h, name, "its type is none of string, number, boolean, json and bytes");
 }
 
 static void on_flag_row(void *context, const struct span *columns, size_t n)
@@ -56,13 +57,14 @@ void import_read_postgres(struct import_collector *h)
                                 .context = h };
     if (!p)
         return;
-    if (postgres_run(p, &begin) && postgres_run(p, &q) && begin.rows && !o->source_query) {
+    if (postgres_run_query(p, &begin) && postgres_run_query(p, &q) && begin.rows &&
+        !o->source_query) {
         q = (struct postgres_query){ .sql = newest_flags, .row = on_flag_row, .context = h };
         if (o->source_prefix || o->below)
             collector_print_note(h, SPAN("feature_flags"),
                                  "is left out, because flags have no prefix");
         else
-            (void)postgres_run(p, &q);
+            (void)postgres_run_query(p, &q);
     }
     postgres_close(p);
 }

@@ -32,7 +32,7 @@ static void on_cache_key(void *context, struct span key, struct span text)
         type = jdoc_member(doc, SPAN("type"));
     }
     if (!value)
-        collector_fail(h, key, "it is not a JSON object with the member \"value\"");
+        collector_set_error(h, key, "it is not a JSON object with the member \"value\"");
     else if (type && type->type == JDOC_STRING && span_is(type->text, "bytes") &&
              value->type == JDOC_STRING)
         collector_add_bytes(h, c.environment, c.key, value->text);
@@ -47,16 +47,17 @@ static bool import_hash(struct scan *s, struct span key)
     struct import_collector *h = s->h;
     struct resp_item head = { 0 }, item;
     struct buf name;
-    RESP_COMMAND(redis_output(s->redis), SPAN("HGETALL"), key);
-    bool good = redis_next(s->redis, &head);
+    RESP_COMMAND(redis_get_send_buffer(s->redis), SPAN("HGETALL"), key);
+    bool good = redis_read_item(s->redis, &head);
     if (head.type == RESP_ERROR && span_starts(head.text, SPAN("WRONGTYPE"))) {
         h->fault.why[0] = 0;
-        return collector_fail(h, key, "only strings and hashes are imported; see --source-prefix");
+        return collector_set_error(h, key,
+                                   "only strings and hashes are imported; see --source-prefix");
     }
     buf_open(&name, &cli_heap);
     buf_span(&name, key);
     buf_u8(&name, '/');
-    for (int64_t i = 0; good && i < head.n && (good = redis_next(s->redis, &item)); i++) {
+    for (int64_t i = 0; good && i < head.n && (good = redis_read_item(s->redis, &item)); i++) {
         if (i % 2) {
             collector_add_text(h, SPAN_NONE, buf_all(&name), item.text);
             name.len = key.len + 1;
@@ -73,7 +74,7 @@ void import_read_redis(struct import_collector *h)
     const struct options *o = h->o;
     struct scan s = { .h = h };
     if (o->format && strcmp(o->format, "cache") != 0)
-        collector_fail(h, SPAN("--format"), "the only one for Redis is cache");
+        collector_set_error(h, SPAN("--format"), "the only one for Redis is cache");
     else
         s.redis = redis_open_url(&h->url, h->password, o->source_cacert, IMPORT_TIMEOUT_S,
                                  &cli_heap, &h->fault);
@@ -81,7 +82,7 @@ void import_read_redis(struct import_collector *h)
         return;
     h->fault.why[0] = 0; /* clears the error from a host that was tried earlier */
     if (redis_is_cluster(s.redis))
-        collector_fail(h, SPAN("the source"), "importing from Redis Cluster is not supported");
+        collector_set_error(h, SPAN("the source"), "importing from Redis Cluster is not supported");
     else if (o->format)
         (void)redis_scan(s.redis, SPAN("config:"), on_cache_key, h);
     else

@@ -63,9 +63,10 @@ static void on_name(void *context, const char *name)
     if (name[0] == '.' || r->h->fault.why[0])
         return;
     if (r->depth > DEPTH_MAX || r->files.n == FILES_MAX) {
-        collector_fail(r->h, span_text(f.path), "at most 20,000 files, 8 folders deep, are read");
+        collector_set_error(r->h, span_text(f.path),
+                            "at most 20,000 files, 8 folders deep, are read");
     } else if (stat(arena_format(arena, "%s/%s", r->h->address, f.path), &about) != 0) {
-        collector_fail(r->h, span_text(f.path), "it cannot be read");
+        collector_set_error(r->h, span_text(f.path), "it cannot be read");
     } else if (S_ISDIR(about.st_mode)) {
         r->at = arena_format(arena, "%s/", f.path);
         r->folder = arena_text(arena, span_text(name));
@@ -86,7 +87,8 @@ static void list_folder(struct repository *r)
 {
     r->depth++;
     if (file_list(arena_format(&r->h->arena, "%s/%s", r->h->address, r->at), on_name, r) != ERR_OK)
-        collector_fail(r->h, SPAN("the source must be a folder, such as a git clone"), file_why());
+        collector_set_error(r->h, SPAN("the source must be a folder, such as a git clone"),
+                            file_why());
     r->depth--;
 }
 
@@ -188,7 +190,7 @@ static const char *parse_document(struct span text, bool yaml, json_t *document,
     buf_open(&value, &cli_heap);
     if (!yaml) {
         enum properties_result result;
-        while ((result = properties_next(&text, &name, &value)) == PROPERTIES_PAIR)
+        while ((result = properties_parse_next(&text, &name, &value)) == PROPERTIES_PAIR)
             set_property(document, buf_all(&name),
                          &(struct jdoc){ .type = JDOC_STRING, .text = buf_all(&value) });
         fault = result == PROPERTIES_END ? NULL : "a \\u is malformed; a backslash is written \\\\";
@@ -259,7 +261,7 @@ static void import_file(struct repository *r, const struct source_file *f)
     buf_open(&room, &cli_heap);
     if (door_file(arena_format(&h->scratch, "%s/%s", h->address, f->path), &file) != EXIT_DONE)
         fault = "it cannot be read";
-    else if (text_read(buf_all(&file), &room, &text, &why, &line) != ERR_OK)
+    else if (text_normalize_file(buf_all(&file), &room, &text, &why, &line) != ERR_OK)
         fault = arena_format(&h->scratch, "line %zu: %s", line, why);
     for (int n = 1; text.len && !fault; n++) {
         json_t *document = json_object();
@@ -271,7 +273,7 @@ static void import_file(struct repository *r, const struct source_file *f)
         json_decref(document);
     }
     if (fault)
-        collector_fail(h, span_text(f->path), fault);
+        collector_set_error(h, span_text(f->path), fault);
     else if (h->o->dry_run)
         collector_print_note(h, span_text(f->path),
                              arena_format(&h->scratch, "application %s, profile %s", f->application,
@@ -317,7 +319,8 @@ static void add_configs(struct import_collector *h, const char *profile, const c
         for (char *dot = key + strlen(application); (dot = strchr(dot, '.')) != NULL;)
             *dot = '/';
         if (cipher && (cipher != json || strchr(name, '/')))
-            collector_fail(h, span_text(key), "{cipher} inside a list or map cannot be imported");
+            collector_set_error(h, span_text(key),
+                                "{cipher} inside a list or map cannot be imported");
         else if (cipher)
             collector_add_secret(h, span_text(profile), span_text(key));
         else if (strchr(name, '/'))
@@ -332,7 +335,7 @@ static void add_configs(struct import_collector *h, const char *profile, const c
                 json_object_set_nocheck(slashed, name, value);
         }
         buf_open(&b, &cli_heap);
-        collector_encode_unit(slashed, &b);
+        collector_encode_values(slashed, &b);
         collector_add_json(h, span_text(profile),
                            span_text(arena_format(&h->arena, "%s/", application)), buf_all(&b));
         buf_close(&b);

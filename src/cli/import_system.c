@@ -117,7 +117,7 @@ static int send_unit(struct import_state *m, const char *id, unsigned how, int64
     path_query(&path, "confirm", m->o->confirm ? "true" : NULL);
     path_query(&path, "force", m->o->force ? "true" : NULL);
     buf_text(&body, flags ? "{\"flags\":" : "");
-    collector_encode_unit(json_object_get(m->h.units, id), &body);
+    collector_encode_values(json_object_get(m->h.units, id), &body);
     buf_text(&body, flags ? "}" : "");
     int status = how & SHOW ? change_many(m->o, &path, buf_all(&body))
                             : change_request(m->o, &path, buf_all(&body), false, &answer);
@@ -141,7 +141,8 @@ static int dry_run_unit(struct import_state *m, const char *id, int64_t *changed
     int status = send_unit(m, id, DRY | replace_mode(m), &all);
     *changed += all;
     if (status == EXIT_REFUSED)
-        cli_complain(status, "that is about the environment %s", terminal_cell(environment_of(id)));
+        cli_complain(status, "that is about the environment %s",
+                     terminal_escape(environment_of(id)));
     if (status != EXIT_DONE || !guarded || !all)
         return status;
     status = send_unit(m, id, DRY, &puts);
@@ -198,7 +199,7 @@ static int import_unit(struct import_state *m, const char *id, int64_t *changed)
     if (status != EXIT_DONE)
         return status;
     if (!m->o->json)
-        printf("%s of %s:\n", has_flags(id) ? "flags" : "configs", terminal_cell(environment));
+        printf("%s of %s:\n", has_flags(id) ? "flags" : "configs", terminal_escape(environment));
     return send_unit(m, id, SHOW | replace_mode(m) | (m->o->dry_run ? DRY : 0), changed);
 }
 
@@ -232,10 +233,10 @@ static int read_source(struct import_state *m)
     arena_reset(&h->arena);
     m->kind->read(h);
     if (!json_object_size(h->units))
-        collector_fail(h, SPAN("the source"), "it has nothing to import; nothing was changed");
+        collector_set_error(h, SPAN("the source"), "it has nothing to import; nothing was changed");
     if (h->fault.why[0])
         return cli_complain(h->fault.refused ? EXIT_REFUSED : EXIT_UNREACHABLE, "import %s: %s",
-                            m->kind->name, terminal_cell(h->fault.why));
+                            m->kind->name, terminal_escape(h->fault.why));
     for (void *at = json_object_iter(m->owned); at; at = json_object_iter_next(m->owned, at))
         if (!json_object_get(h->units, json_object_iter_key(at)))
             json_object_set_new(h->units, json_object_iter_key(at), json_object());
@@ -345,7 +346,7 @@ static int prepare(struct import_state *m, struct arena *arena)
                    strncmp(m->h.url.scheme, scheme, strlen(scheme)) != 0))
         return cli_complain(EXIT_USAGE, "import %s: wants a URL such as %s", m->kind->name,
                             m->kind->example);
-    const char *shown = scheme ? sink_url_redacted(&m->h.url, arena) : o->args[1];
+    const char *shown = scheme ? sink_url_format_redacted(&m->h.url, arena) : o->args[1];
     m->below = o->below ? o->below : o->source_prefix;
     const char *const scope[] = { shown,         m->below,        o->environment, o->source_prefix,
                                   o->name_space, o->source_query, o->tags };

@@ -208,7 +208,7 @@ int run_logout(const struct options *o, struct arena *arena)
     const char *there = json_string_value(json_object_get(answer, "issuer_logout_url"));
     if (there)
         fprintf(stderr, "The issuer still knows you. To sign out there, too, open\n%s\n",
-                terminal_cell(there));
+                terminal_escape(there));
     json_decref(answer);
     int kept = keep_session(o, SPAN_NONE); /* also when the server is away */
     return status == EXIT_DONE ? kept : status;

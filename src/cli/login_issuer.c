@@ -114,8 +114,8 @@ static void report_issuer_error(struct flow *f, struct span query)
         return;
     f->refused = true;
     (void)cli_complain(EXIT_REFUSED, "the issuer says: %s %s",
-                       terminal_cell(arena_text(f->arena, error)),
-                       terminal_cell(arena_text(f->arena, more)));
+                       terminal_escape(arena_text(f->arena, error)),
+                       terminal_escape(arena_text(f->arena, more)));
 }
 
 /* Extracts the code from "GET /callback?code=...&state=... HTTP/1.1". Returns false for any other
@@ -280,10 +280,11 @@ static int begin_device(const struct options *o, json_t **device)
         return status;
     if (!url || !code || !string_field(*device, "device_code"))
         return cli_complain(EXIT_UNREACHABLE, "the answer makes no sense");
-    fprintf(stderr, "Open this page on any device, and enter the code %s:\n", terminal_cell(code));
-    fprintf(stderr, "%s\n", terminal_cell(url));
+    fprintf(stderr, "Open this page on any device, and enter the code %s:\n",
+            terminal_escape(code));
+    fprintf(stderr, "%s\n", terminal_escape(url));
     if (whole)
-        fprintf(stderr, "With the code in it: %s\n", terminal_cell(whole));
+        fprintf(stderr, "With the code in it: %s\n", terminal_escape(whole));
     fflush(stderr);
     return EXIT_DONE;
 }

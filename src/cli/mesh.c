@@ -10,8 +10,8 @@
 static void show(const char *template, const json_t *object)
 {
     for (struct span rest = span_text(template); rest.len;) {
-        write_bytes(mesh_cut(&rest, '{'));
-        struct span name = mesh_cut(&rest, '}');
+        write_bytes(mesh_split_off_token(&rest, '{'));
+        struct span name = mesh_split_off_token(&rest, '}');
         const json_t *v = json_object_getn(object, (const char *)name.data, name.len);
         if (json_is_integer(v))
             printf("%lld", json_integer_value(v));
@@ -111,7 +111,7 @@ static int show_callers(const struct options *o, struct buf *path, struct arena 
     for (size_t i = 0; i < json_array_size(all); i++) {
         json_t *one = json_array_get(all, i);
         const char *service = json_string_value(json_object_get(one, "service"));
-        if (!service || !span_is(mesh_name_text("", name, arena), service))
+        if (!service || !span_is(mesh_format_name("", name, arena), service))
             continue;
         json_array_append(own, one);
         if (!o->json)
@@ -168,7 +168,7 @@ static int explain(const struct options *o, struct buf *path, json_t **answer)
 static int write_body(const struct options *o, struct arena *arena, struct buf *out)
 {
     struct span key = SPAN_NONE;
-    if (o->root_key && sidecar_read_text(o->root_key, arena, &key) != EXIT_DONE)
+    if (o->root_key && sidecar_read_trimmed_file(o->root_key, arena, &key) != EXIT_DONE)
         return EXIT_USAGE;
     json_t *body = json_pack(
         "{s:s*,s:s*,s:s*,s:s*,s:s*,s:s*,s:s*,s:o*,s:o*,s:o*,s:o*,s:o*}",

@@ -365,14 +365,14 @@ static int copy(struct mirror *m, int64_t revision)
     if (m->deleted.n || m->replaced.n)
         printf("deleted %" PRIu64 " keys of the target%s, and replaced the value of %" PRIu64
                "%s\n",
-               m->deleted.n, terminal_cell(m->deleted.example), m->replaced.n,
-               terminal_cell(m->replaced.example));
+               m->deleted.n, terminal_escape(m->deleted.example), m->replaced.n,
+               terminal_escape(m->replaced.example));
     fflush(stdout);
     if (m->kept.n)
         cli_complain(EXIT_DONE,
                      "kept %" PRIu64 " keys that only the target has%s, because another writer "
                      "may have stored them; --overwrite deletes them",
-                     m->kept.n, terminal_cell(m->kept.example));
+                     m->kept.n, terminal_escape(m->kept.example));
     return EXIT_DONE;
 }
 
@@ -521,8 +521,8 @@ static int refuse_to_overwrite(struct mirror *m, uint64_t others)
                         "the target has %" PRIu64 " keys there that are not of a mirror; "
                         "--overwrite would delete %" PRIu64 " of them%s, and replace the value of "
                         "%" PRIu64 "%s%s",
-                        others, m->deleted.n, terminal_cell(m->deleted.example), m->replaced.n,
-                        terminal_cell(m->replaced.example),
+                        others, m->deleted.n, terminal_escape(m->deleted.example), m->replaced.n,
+                        terminal_escape(m->replaced.example),
                         m->spares_own ? ". Keys below confman/ are left alone" : "");
 }
 
@@ -616,7 +616,7 @@ static int end_well(struct mirror *m)
                               "%" PRIu64 " keys differ%s; stop all writers to the source and the "
                               "target, then run again; --overwrite replaces or deletes what "
                               "differs at the target",
-                              m->differs.n, terminal_cell(m->differs.example));
+                              m->differs.n, terminal_escape(m->differs.example));
 }
 
 static int go_on(struct mirror *m)

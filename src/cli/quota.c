@@ -40,7 +40,7 @@ static void print_quota(const json_t *quota)
     print_max(quota, "max_bytes", "bytes");
     print_max(quota, "rate", NULL);
     print_max(quota, "burst", NULL);
-    printf(" %s%s\n", json_is_object(name) ? "base64:" : "", text ? terminal_cell(text) : "");
+    printf(" %s%s\n", json_is_object(name) ? "base64:" : "", text ? terminal_escape(text) : "");
 }
 
 static int print_list(struct span answer)

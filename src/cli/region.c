@@ -4,7 +4,7 @@
 
 static const char *cell(const json_t *o, const char *name)
 {
-    return terminal_cell(jsonr_get_string(o, name));
+    return terminal_escape(jsonr_get_string(o, name));
 }
 
 static void print_each(const json_t *a, const char *list, void (*print)(const json_t *item))
@@ -30,7 +30,7 @@ static void print_region(const json_t *r)
 
 static void print_word(const json_t *word)
 {
-    printf(" %s", terminal_cell(json_is_string(word) ? json_string_value(word) : ""));
+    printf(" %s", terminal_escape(json_is_string(word) ? json_string_value(word) : ""));
 }
 
 static void print_prefix(const json_t *p)

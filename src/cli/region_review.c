@@ -82,7 +82,7 @@ int run_region_review(const struct options *o, bool restore)
         const json_t *c = json_array_get(found, i);
         if (restore ? restore_write(o, c, outcomes) : resolve_conflict(o, c, false) == 0)
             continue;
-        fprintf(stderr, "left for review: %s\n", terminal_cell(jsonr_get_string(c, "key")));
+        fprintf(stderr, "left for review: %s\n", terminal_escape(jsonr_get_string(c, "key")));
         left++;
     }
     if (!status)

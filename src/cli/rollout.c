@@ -15,7 +15,7 @@ enum {
 
 static const char *cell(const json_t *o, const char *name)
 {
-    return terminal_cell(jsonr_get_string(o, name));
+    return terminal_escape(jsonr_get_string(o, name));
 }
 
 static bool has_state(const json_t *r, const char *state)
@@ -34,7 +34,7 @@ static void print_value(const json_t *value, const char *otherwise)
     else
         buf_text(&b, otherwise);
     if (b.len > VALUE_SHOWN_MAX) {
-        b.len = utf8_prefix(buf_all(&b), VALUE_SHOWN_MAX).len;
+        b.len = utf8_truncate(buf_all(&b), VALUE_SHOWN_MAX).len;
         buf_text(&b, "...");
     }
     write_name(buf_all(&b));

@@ -50,10 +50,10 @@ static int list(const struct options *o, const struct rule_kind *kind)
     {
         const json_t *whole = json_object_get(one, kind->member);
         printf("%s\tversion %lld\t%s\t%s",
-               terminal_cell(json_string_value(json_object_get(one, "key"))),
+               terminal_escape(json_string_value(json_object_get(one, "key"))),
                jsonr_get_integer(one, "version"),
                json_string_value(json_object_get(one, "updated_at")),
-               terminal_cell(json_string_value(json_object_get(one, "updated_by"))));
+               terminal_escape(json_string_value(json_object_get(one, "updated_by"))));
         if (whole) {
             putchar('\t');
             door_print(whole, false);
@@ -64,7 +64,7 @@ static int list(const struct options *o, const struct rule_kind *kind)
     return status;
 }
 
-static int delete(const struct options *o, const struct rule_kind *kind)
+static int delete (const struct options *o, const struct rule_kind *kind)
 {
     json_t *answer;
     int status = ask(o, "DELETE", kind, o->args[1], SPAN_NONE, false, &answer);
@@ -119,8 +119,10 @@ static int run(const struct options *o, const struct rule_kind *kind)
         int min, max; /* words, this one too */
         const struct rule_kind *only;
         int (*run)(const struct options *o, const struct rule_kind *kind);
-    } verbs[] = { { "get", 2, 2, NULL, get },       { "set", 2, 3, NULL, set },
-                  { "list", 1, 1, NULL, list },     { "delete", 2, 2, NULL, delete },
+    } verbs[] = { { "get", 2, 2, NULL, get },
+                  { "set", 2, 3, NULL, set },
+                  { "list", 1, 1, NULL, list },
+                  { "delete", 2, 2, NULL, delete },
                   { "check", 2, 3, &schemas, set } };
     for (size_t i = 0; i < sizeof(verbs) / sizeof(verbs[0]); i++) {
         if (strcmp(o->args[0], verbs[i].name) != 0 || (verbs[i].only && verbs[i].only != kind))

@@ -12,7 +12,9 @@
 enum {
     QUIET_MS = 500,  /* without a further change, before one is acted on */
     STOP_MS = 10000, /* that a program has to end when asked to */
-    GAP_MS = 1000, GAP_MAX_MS = 60000, CALM_MS = 30000, /* between restarts: doubles, until calm */
+    GAP_MS = 1000,
+    GAP_MAX_MS = 60000,
+    CALM_MS = 30000, /* between restarts: doubles, until calm */
 };
 
 enum action { ACTION_RESTART, ACTION_SIGNAL, ACTION_EXEC, ACTION_NONE };
@@ -127,7 +129,7 @@ static void stop_by(struct running *r, int number)
 static void restart(struct running *r)
 {
     int64_t now_ms = loop_clock_us() / 1000, calm = now_ms - r->started_ms;
-    r->gap_ms = backoff_next(calm > CALM_MS ? 0 : r->gap_ms, GAP_MS, GAP_MAX_MS);
+    r->gap_ms = backoff_next_delay_ms(calm > CALM_MS ? 0 : r->gap_ms, GAP_MS, GAP_MAX_MS);
     r->stopping = true;
     stop_by(r, SIGTERM);
 }
@@ -264,9 +266,11 @@ static int take_action(struct running *r)
     } else if (strncmp(what, "signal:", 7) == 0 && (r->signal = process_signal_of(what + 7)) != 0) {
         r->action = ACTION_SIGNAL;
     } else {
-        return cli_complain(EXIT_USAGE, "run: --on-change wants restart, signal:NAME (HUP, INT, "
-                                        "QUIT, TERM, USR1, USR2, or a number), exec:COMMAND or "
-                                        "none, not \"%s\"", what);
+        return cli_complain(EXIT_USAGE,
+                            "run: --on-change wants restart, signal:NAME (HUP, INT, "
+                            "QUIT, TERM, USR1, USR2, or a number), exec:COMMAND or "
+                            "none, not \"%s\"",
+                            what);
     }
     for (int i = 0; i < r->o->map.n + r->o->file.n; i++) {
         const struct option_list *list = i < r->o->map.n ? &r->o->map : &r->o->file;

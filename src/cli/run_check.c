@@ -10,7 +10,7 @@ enum {
     READ_BYTES = 4096,
 };
 
-int health_check_parse(struct look *l, const char *text, int64_t port)
+int health_check_parse_option(struct look *l, const char *text, int64_t port)
 {
     char place[TCP_ADDRESS_MAX], host[TCP_ADDRESS_MAX] = "127.0.0.1";
     const char *path = text;
@@ -134,7 +134,7 @@ static void spawn_command(struct look *l)
     finish_probe(l, CONFMAN_CRITICAL, "no process can be started for the check");
 }
 
-void health_check_on_exit(struct look *l, int id, int status)
+void health_check_on_child_exit(struct look *l, int id, int status)
 {
     char why[64];
     if (!l->child || id != l->child)

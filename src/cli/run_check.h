@@ -16,7 +16,7 @@ struct look {
      * cancelled. */
     void (*done)(void *context, enum confman_health health, const char *why);
     void *context;
-    /* What to probe; these fields are set by health_check_parse. */
+    /* What to probe; these fields are set by health_check_parse_option. */
     struct tcp_address place;
     const char *command;                     /* NULL for a TCP or HTTP probe */
     char request[2 * HEALTH_CHECK_PATH_MAX]; /* HTTP request; "" if connecting is enough */
@@ -30,8 +30,8 @@ struct look {
 
 /* Configures the probe from the value of --check, which may be NULL. On an invalid value, prints an
  * error and returns EXIT_USAGE. */
-int health_check_parse(struct look *check, const char *text, int64_t port);
+int health_check_parse_option(struct look *check, const char *text, int64_t port);
 void health_check_start(struct look *check);
 void health_check_cancel(struct look *check);
-void health_check_on_exit(struct look *check, int pid,
-                          int status); /* call when any child process exits */
+void health_check_on_child_exit(struct look *check, int pid,
+                                int status); /* call when any child process exits */

@@ -35,7 +35,7 @@ int served_check(const struct options *o)
     if (!o->service && !o->port && !o->host && !o->run_check)
         return EXIT_DONE;
     return o->service && o->service[0] && port
-               ? health_check_parse(&look, o->run_check, o->port)
+               ? health_check_parse_option(&look, o->run_check, o->port)
                : cli_complain(EXIT_USAGE, "run: --service NAME goes with --port N, 1 to 65535");
 }
 
@@ -106,7 +106,7 @@ struct served *served_open(const struct options *o, struct confman *client, stru
     *s = (struct served){ .o = o, .client = client, .loop = loop };
     s->timer = (struct loop_timer){ .callback = look, .context = s };
     s->look = (struct look){ .loop = loop, .done = on_probe_done, .context = s };
-    int status = health_check_parse(&s->look, o->run_check, o->port);
+    int status = health_check_parse_option(&s->look, o->run_check, o->port);
     CHECK(status == EXIT_DONE); /* served_check has validated the option */
     return s;
 }
@@ -128,7 +128,7 @@ void served_when_ready(struct served *s, served_ready *ready, void *context)
 void served_reaped(struct served *s, int id, int status)
 {
     if (s)
-        health_check_on_exit(&s->look, id, status);
+        health_check_on_child_exit(&s->look, id, status);
 }
 
 bool served_end(struct served *s)

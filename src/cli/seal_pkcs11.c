@@ -19,7 +19,7 @@ static const char *wrap_or_unwrap(struct pkcs11 *p, bool unwraps, struct span in
     else if (!span_sized(&in, LABEL_MAX, &label))
         return "the seal key was not wrapped by PKCS#11";
     p->key = arena_text(arena, label);
-    return pkcs11_crypt(p, unwraps, in, out) ? NULL : p->why;
+    return pkcs11_encrypt_or_decrypt(p, unwraps, in, out) ? NULL : p->why;
 }
 
 int cli_pkcs11(int argc, char **argv)

@@ -149,7 +149,7 @@ static void print_answer(const char *verb, const json_t *answer)
     } else if (strcmp(verb, "list") == 0) {
         json_array_foreach(json_object_get(answer, "names"), i, name)
         {
-            puts(terminal_cell(json_string_value(name)));
+            puts(terminal_escape(json_string_value(name)));
         }
     } else if (takes_data(verb)) {
         printf("version %lld\n", jsonr_get_integer(answer, "version"));

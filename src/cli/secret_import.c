@@ -240,8 +240,8 @@ static void copy_policy(struct import *im, const char *path)
     char why[POLICY_WHY_MAX];
     bool acl = strncmp(path, "sys/policies/acl/", strlen("sys/policies/acl/")) == 0;
     json_t *there = strcmp(path, "sys/policies/acl/root") ? read_or_skip(im, path) : NULL;
-    json_t *rules = (acl ? policy_read
-                         : policy_password_read)(span_text(jsonr_get_string(there, "policy")), why);
+    json_t *rules = (acl ? policy_parse_acl : policy_parse_password_policy)(
+        span_text(jsonr_get_string(there, "policy")), why);
     if (there && rules)
         sync_settings(im, "policies", path,
                       json_pack("{ss}", "policy", jsonr_get_string(there, "policy")));

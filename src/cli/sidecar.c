@@ -83,7 +83,7 @@ static void on_envoy_exit(struct supervisor *v, int status)
     if (v->stops)
         return;
     bool ran_long = loop_lasting_ms() - v->envoy_ms > RESTART_MAX_MS;
-    v->delay_ms = backoff_next(ran_long ? 0 : v->delay_ms, RESTART_MIN_MS, RESTART_MAX_MS);
+    v->delay_ms = backoff_next_delay_ms(ran_long ? 0 : v->delay_ms, RESTART_MIN_MS, RESTART_MAX_MS);
     v->envoy_ms = loop_lasting_ms() + v->delay_ms;
     v->sidecar.shared->restarts++;
     SIDECAR_LOG("Envoy ended with status %d; %s", status,
@@ -172,8 +172,8 @@ static void start_program(struct supervisor *v)
  * ready even if it has rejected its listeners. */
 static bool envoy_listens(const struct sidecar *s)
 {
-    return sidecar_http(s->admin, "GET", "/ready", NULL) == 200 &&
-           sidecar_http(s->inbound ? s->inbound : s->proxy, NULL, NULL, NULL);
+    return sidecar_send_http(s->admin, "GET", "/ready", NULL) == 200 &&
+           sidecar_send_http(s->inbound ? s->inbound : s->proxy, NULL, NULL, NULL);
 }
 
 static void step(struct supervisor *v)
@@ -201,7 +201,7 @@ static void supervise(struct supervisor *v)
         /* While Envoy is starting with a valid certificate, skips the renewal requests, so that
          * slow cluster members cannot delay it. */
         bool starting = !v->serving && loop_lasting_ms() - v->envoy_ms < START_MS;
-        int status = starting && renewer_has_valid_cert(k) ? EXIT_DONE : renewer_step(k);
+        int status = starting && renewer_has_valid_cert(k) ? EXIT_DONE : renewer_run_due_work(k);
         if (renewer_has_valid_cert(k) || v->started) {
             step(v);
         } else if (status != EXIT_DONE && status != EXIT_UNREACHABLE) {
@@ -223,7 +223,7 @@ static bool has_requests(const struct sidecar *s)
 {
     struct buf line;
     buf_open(&line, &cli_heap);
-    sidecar_http(s->admin, "GET", "/stats?filter=^http.in.downstream_rq_active$", &line);
+    sidecar_send_http(s->admin, "GET", "/stats?filter=^http.in.downstream_rq_active$", &line);
     bool any = line.len && !memmem(line.data, line.len, ": 0", 3);
     buf_close(&line);
     return any;
@@ -244,7 +244,8 @@ static void stop(struct supervisor *v)
     struct sidecar *s = &v->sidecar;
     if (sidecar_deregister(s)) {
         wait_unless_forced(v, PROPAGATE_MS);
-        sidecar_http(s->admin, "POST", "/drain_listeners?inboundonly&graceful&skip_exit", NULL);
+        sidecar_send_http(s->admin, "POST", "/drain_listeners?inboundonly&graceful&skip_exit",
+                          NULL);
         wait_unless_forced(v, DRAIN_MS);
         for (int64_t until = loop_lasting_ms() + STOP_MS;
              v->stops < 2 && loop_lasting_ms() < until && has_requests(s);)
@@ -288,7 +289,7 @@ static int open_channels(struct sidecar *s)
     if (s->callers_fd < 0)
         return cli_complain(EXIT_USAGE, "--dir %s: %s", s->keeper.dir, strerror(errno));
     s->admin = arena_format(s->arena, "unix:/proc/self/fd/%d/admin.sock", dir);
-    return relay_prepare(s, arena_format(s->arena, "/proc/self/fd/%d", dir));
+    return relay_open_listeners(s, arena_format(s->arena, "/proc/self/fd/%d", dir));
 }
 
 int run_sidecar(const struct options *o, struct arena *arena)
@@ -305,7 +306,7 @@ int run_sidecar(const struct options *o, struct arena *arena)
     if (status == EXIT_DONE)
         status = open_channels(s);
     if (status == EXIT_DONE)
-        status = sidecar_prepare(s);
+        status = sidecar_prepare_envoy(s);
     /* Validates Envoy's bootstrap file before requesting a certificate, so that a failure does not
      * use up a join token. */
     if (status == EXIT_DONE)

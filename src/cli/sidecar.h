@@ -21,7 +21,7 @@ struct span sidecar_read_file(const char *dir, const char *name, struct arena *a
  * reason and returns false. */
 bool sidecar_write_file(const char *dir, const char *name, struct span data);
 /* Reads a user-supplied text file and trims the surrounding white space. */
-int sidecar_read_text(const char *path, struct arena *arena, struct span *out);
+int sidecar_read_trimmed_file(const char *path, struct arena *arena, struct span *out);
 
 /* A service's certificate chain, private key, root certificates and revocation list, as stored in
  * the folder "now" of the sidecar's directory. */
@@ -59,7 +59,7 @@ struct keeper {
     bool away;     /* no member responded to the last request */
     char why[400]; /* the last error message */
     struct alloc wiping;
-    /* The memory arena holds the current credentials; scratch is reset by each renewer_step. */
+    /* The memory arena holds the current credentials; scratch is reset by each renewer_run_due_work. */
     struct arena memory, scratch;
     struct credentials held;
     /* The new private key and its signing request (CSR). They are kept until a certificate arrives,
@@ -74,11 +74,11 @@ void renewer_close(struct keeper *renewer);
 bool renewer_has_valid_cert(const struct keeper *renewer);
 /* Fetches new root certificates and revocation lists, and renews the certificate, each when it is
  * due. Returns the exit status of a failed renewal, else EXIT_DONE. */
-int renewer_step(struct keeper *renewer);
-int renewer_renew(struct keeper *renewer);
+int renewer_run_due_work(struct keeper *renewer);
+int renewer_renew_cert(struct keeper *renewer);
 /* Sends an HTTP request to the cluster, trying one member after another. It is a POST of body,
  * which this function releases, or a GET if body is NULL. The caller must json_decref *answer. */
-int renewer_request(struct keeper *renewer, const char *path, json_t *body, json_t **answer);
+int renewer_send_request(struct keeper *renewer, const char *path, json_t *body, json_t **answer);
 void renewer_disconnect(struct keeper *renewer);
 bool renewer_uses_tls(const struct keeper *renewer, const char *member);
 
@@ -115,13 +115,13 @@ struct sidecar {
 
 /* Chooses the ports, writes Envoy's bootstrap file and sets the application's environment variables
  * (sidecar_bootstrap.c). */
-int sidecar_prepare(struct sidecar *s);
-int sidecar_grpc_bootstrap(const struct keeper *renewer, struct arena *arena);
+int sidecar_prepare_envoy(struct sidecar *s);
+int sidecar_write_grpc_bootstrap(const struct keeper *renewer, struct arena *arena);
 
 /* ---- sidecar_instance.c ---- */
 /* Makes a blocking HTTP request and returns the status code, or 0 on failure. If method is NULL,
  * only connects. If body is not NULL, the response body is appended to it. */
-int sidecar_http(const char *address, const char *method, const char *path, struct buf *body);
+int sidecar_send_http(const char *address, const char *method, const char *path, struct buf *body);
 /* Checks the application's health, registers the instance and sends a heartbeat, each when it is
  * due. */
 void sidecar_report_health(struct sidecar *s, bool envoy_running);
@@ -161,16 +161,16 @@ struct relay {
 };
 
 /* Creates the shared memory and listens on the unix socket dir/xds.sock. */
-int relay_prepare(struct sidecar *s, const char *dir);
+int relay_open_listeners(struct sidecar *s, const char *dir);
 /* Forks the relay process if *pid is 0, and stores its process ID there. */
 void relay_ensure_running(struct sidecar *s, int *pid);
-void relay_cache_load(struct relay *r);
-void relay_cache_save(struct relay *r);
+void relay_load_xds_cache(struct relay *r);
+void relay_save_xds_cache(struct relay *r);
 /* Merges an xDS response that Envoy has acknowledged into the cache. `names` lists the resources
  * that Envoy subscribes to. */
-void relay_cache_merge(struct relay *r, const struct xds_response *response,
-                       const struct xds_list *names);
-struct span relay_cache_response(struct relay *r, const struct xds_request *request);
-void relay_callers_read(void *relay, int fd, int events);
-struct span relay_callers_report(struct relay *r);
-void relay_status_accept(void *relay, int fd, int events);
+void relay_merge_into_cache(struct relay *r, const struct xds_response *response,
+                            const struct xds_list *names);
+struct span relay_get_cached_response(struct relay *r, const struct xds_request *request);
+void relay_read_access_log(void *relay, int fd, int events);
+struct span relay_encode_caller_counts(struct relay *r);
+void relay_accept_status_conn(void *relay, int fd, int events);

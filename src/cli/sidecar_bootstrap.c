@@ -43,7 +43,7 @@ static json_t *node_of(const struct keeper *k, const char *id, json_t *settings,
     char host[HOST_NAME_MAX + 1] = "";
     gethostname(host, sizeof(host) - 1);
     return json_pack("{s:s,s:s,s:{s:s*},s:{s:o}}", "id", arena_format(arena, "%s@%s", id, host),
-                     "cluster", mesh_name_text("", k->name, arena).data, "locality", "zone",
+                     "cluster", mesh_format_name("", k->name, arena).data, "locality", "zone",
                      k->options->zone, "metadata", "confman", settings);
 }
 
@@ -66,7 +66,7 @@ static int write_json(const char *dir, const char *name, json_t *value, uint64_t
 
 /* ---- gRPC's xDS bootstrap file (gRPC proposals A27, A29, A36) ---- */
 
-int sidecar_grpc_bootstrap(const struct keeper *k, struct arena *arena)
+int sidecar_write_grpc_bootstrap(const struct keeper *k, struct arena *arena)
 {
     struct buf uri;
     uint64_t hash;
@@ -135,7 +135,7 @@ static const char *variable_of(struct sidecar *s, struct mesh_name name)
 {
     char *text = arena_text(s->arena, span_equal(name.ns, s->keeper.name.ns)
                                           ? name.service
-                                          : mesh_name_text("", name, s->arena));
+                                          : mesh_format_name("", name, s->arena));
     for (char *c = text; *c; c++)
         *c = isalnum((unsigned char)*c) ? (char)toupper(*c) : '_';
     return text;
@@ -143,7 +143,7 @@ static const char *variable_of(struct sidecar *s, struct mesh_name name)
 
 static int add_upstream(struct sidecar *s, struct ports *held, const char *option, json_t *all)
 {
-    struct span at = span_text(option), service = mesh_cut(&at, '=');
+    struct span at = span_text(option), service = mesh_split_off_token(&at, '=');
     struct tcp_address a = { .host = "127.0.0.1" };
     struct mesh_name name;
     if (!mesh_name_read(service, s->keeper.name.ns, s->arena, &name) ||
@@ -161,7 +161,7 @@ static int add_upstream(struct sidecar *s, struct ports *held, const char *optio
     const char *address = reserve_port(s, held, word, &a);
     if (!address)
         return EXIT_USAGE;
-    json_object_set_new(all, (const char *)mesh_name_text("", name, s->arena).data,
+    json_object_set_new(all, (const char *)mesh_format_name("", name, s->arena).data,
                         json_string(address));
     export_variable(s, variable, address);
     SIDECAR_LOG("%.*s is at %s", SPAN_ARG(service), address);
@@ -254,7 +254,7 @@ static json_t *envoy_bootstrap(struct sidecar *s, json_t *upstreams, const struc
                      "dynamic_resources", dynamic, "static_resources", "clusters", clusters);
 }
 
-int sidecar_prepare(struct sidecar *s)
+int sidecar_prepare_envoy(struct sidecar *s)
 {
     const struct options *o = s->options;
     struct ports held = { .n = 0 };

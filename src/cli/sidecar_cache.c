@@ -8,7 +8,7 @@
 #define CACHE_FILE "xds.cache"
 enum { SAVE_MS = 1000 };
 
-void relay_cache_load(struct relay *r)
+void relay_load_xds_cache(struct relay *r)
 {
     struct span file = sidecar_read_file(r->sidecar->keeper.dir, CACHE_FILE, &r->turn), one;
     uint64_t sum;
@@ -22,7 +22,7 @@ void relay_cache_load(struct relay *r)
     }
 }
 
-void relay_cache_save(struct relay *r)
+void relay_save_xds_cache(struct relay *r)
 {
     struct buf body, file;
     r->save_ms = 0;
@@ -58,7 +58,7 @@ static struct span merge_with_cache(struct relay *r, const struct xds_response *
     for (size_t i = 0; i < names->n; i++) {
         const struct span *found = map_get(&by_name, hash_bytes(names->items[i], 0));
         if (found)
-            xds_append(&r->turn, &out.resources, *found);
+            xds_list_append(&r->turn, &out.resources, *found);
     }
     map_close(&by_name);
     if (xds_type_is_full_state(news->type))
@@ -66,8 +66,8 @@ static struct span merge_with_cache(struct relay *r, const struct xds_response *
     return xds_response_write(&out, &r->turn);
 }
 
-void relay_cache_merge(struct relay *r, const struct xds_response *news,
-                       const struct xds_list *names)
+void relay_merge_into_cache(struct relay *r, const struct xds_response *news,
+                            const struct xds_list *names)
 {
     struct span all = merge_with_cache(r, news, names);
     buf_reset(&r->cache[news->type]);
@@ -76,7 +76,7 @@ void relay_cache_merge(struct relay *r, const struct xds_response *news,
         r->save_ms = loop_now_ms(r->loop) + SAVE_MS;
 }
 
-struct span relay_cache_response(struct relay *r, const struct xds_request *request)
+struct span relay_get_cached_response(struct relay *r, const struct xds_request *request)
 {
     struct span all = buf_all(&r->cache[request->type]);
     if (!all.len || xds_type_is_full_state(request->type))

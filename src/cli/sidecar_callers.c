@@ -34,15 +34,16 @@ static void count_call(struct relay *r, const char *result, const char *what)
 static void parse_log_line(struct relay *r, struct span line)
 {
     char what[sizeof(r->callers->what)];
-    struct span uri = mesh_cut(&line, ' '), trial = mesh_cut(&line, ' ');
-    struct span method = mesh_cut(&line, ' '), path = mesh_cut(&line, ' '), domain;
+    struct span uri = mesh_split_off_token(&line, ' '), trial = mesh_split_off_token(&line, ' ');
+    struct span method = mesh_split_off_token(&line, ' '), path = mesh_split_off_token(&line, ' '),
+                domain;
     struct mesh_name from;
     const char *result = span_is(trial, "denied") ? would_refuse : allowed;
     if (span_starts(line, SPAN("rbac_access_denied")))
         result = refused;
     else if (!span_is(method, "-") && !span_is(line, "via_upstream") && result == allowed)
         return; /* the call ended before authorization, or the application did not respond */
-    if (!mesh_uri_read(uri, &domain, &from))
+    if (!mesh_parse_spiffe_id(uri, &domain, &from))
         return;
     if (result == allowed)
         method = path = SPAN_NONE;
@@ -51,7 +52,7 @@ static void parse_log_line(struct relay *r, struct span line)
     count_call(r, result, what);
 }
 
-void relay_callers_read(void *relay, int fd, int events)
+void relay_read_access_log(void *relay, int fd, int events)
 {
     struct relay *r = relay;
     ssize_t n = read(fd, buf_room(&r->log, READ_BYTES), READ_BYTES);
@@ -59,16 +60,16 @@ void relay_callers_read(void *relay, int fd, int events)
     r->log.len += n > 0 ? (size_t)n : 0;
     struct span rest = buf_all(&r->log);
     while (memchr(rest.data, '\n', rest.len) || rest.len > READ_BYTES)
-        parse_log_line(r, mesh_cut(&rest, '\n'));
+        parse_log_line(r, mesh_split_off_token(&rest, '\n'));
     buf_consume(&r->log, r->log.len - rest.len);
 }
 
-struct span relay_callers_report(struct relay *r)
+struct span relay_encode_caller_counts(struct relay *r)
 {
     struct xds_request report = { .type = XDS_CALLERS };
     r->report_ms = 0;
     for (const struct caller_count *c = r->callers; c < r->callers + r->n_callers; c++)
-        xds_append(
+        xds_list_append(
             &r->turn, &report.names,
             arena_format_span(&r->turn, "%s %lld %s", c->result, (long long)c->count, c->what));
     return xds_request_write(&report, &r->turn);

@@ -26,7 +26,7 @@ static int renew_until_stopped(struct sidecar *s, int *relay)
     int64_t told = 0;
     int running = 0, id, status, number;
     for (bool typed, ended;;) {
-        status = renewer_step(k);
+        status = renewer_run_due_work(k);
         if (!k->held.chain.len && status != EXIT_DONE && status != EXIT_UNREACHABLE)
             return status;
         if (k->held.chain.len)
@@ -59,13 +59,13 @@ int run_certificate(const struct options *o, struct arena *arena)
             EXIT_USAGE, "--upstream, --status and ports are options of confman service sidecar");
     int status = renewer_open(k, o, arena);
     if (status == EXIT_DONE && !o->once)
-        status = relay_prepare(&s, k->dir);
+        status = relay_open_listeners(&s, k->dir);
     if (status == EXIT_DONE && !o->once)
-        status = sidecar_grpc_bootstrap(k, arena);
+        status = sidecar_write_grpc_bootstrap(k, arena);
     if (status == EXIT_DONE && !o->dir)
         SIDECAR_LOG("the files are in %s", k->dir);
     if (status == EXIT_DONE)
-        status = o->once ? renewer_renew(k) : renew_until_stopped(&s, &relay);
+        status = o->once ? renewer_renew_cert(k) : renew_until_stopped(&s, &relay);
     if (status == EXIT_DONE && o->once && start_exec_hook(k))
         process_wait(&status);
     /* The relay process must exit too, because it has inherited the lock on the certificate

@@ -26,7 +26,7 @@ struct span sidecar_read_file(const char *dir, const char *name, struct arena *a
     return out;
 }
 
-int sidecar_read_text(const char *path, struct arena *arena, struct span *out)
+int sidecar_read_trimmed_file(const char *path, struct arena *arena, struct span *out)
 {
     struct buf raw, room;
     struct span text = SPAN_NONE;
@@ -35,7 +35,8 @@ int sidecar_read_text(const char *path, struct arena *arena, struct span *out)
     buf_open(&raw, arena->alloc);
     buf_open(&room, arena->alloc);
     int status = door_file(path, &raw);
-    if (status == EXIT_DONE && text_read(buf_all(&raw), &room, &text, &why, &line) != ERR_OK)
+    if (status == EXIT_DONE &&
+        text_normalize_file(buf_all(&raw), &room, &text, &why, &line) != ERR_OK)
         status = cli_complain(EXIT_USAGE, "%s:%zu: %s", path, line, why);
     while (text.len && text.data[text.len - 1] <= ' ')
         text.len--;
@@ -74,16 +75,16 @@ bool credentials_load(const char *dir, struct arena *arena, struct credentials *
 {
     struct span state = sidecar_read_file(dir, "now/state", arena);
     struct span *texts[] = { &out->chain, &out->key, &out->roots, &out->crl };
-    struct x509_facts facts;
+    struct x509_cert_info facts;
     *out = (struct credentials){ 0 };
-    bool good = number_read(mesh_cut(&state, ' '), &out->generation) &&
-                number_read(mesh_cut(&state, ' '), &out->version) &&
-                number_read(mesh_cut(&state, '\n'), &out->epoch);
+    bool good = number_read(mesh_split_off_token(&state, ' '), &out->generation) &&
+                number_read(mesh_split_off_token(&state, ' '), &out->version) &&
+                number_read(mesh_split_off_token(&state, '\n'), &out->epoch);
     for (size_t i = 0; good && i < FILES - 1; i++) {
         *texts[i] = sidecar_read_file(folder_of(dir, out->generation, arena), names[i], arena);
         good = texts[i]->len > 0;
     }
-    if (!good || !x509_read(out->chain, SPAN_NONE, arena, &facts) ||
+    if (!good || !x509_parse_cert(out->chain, SPAN_NONE, arena, &facts) ||
         !x509_verify_signature(out->chain, out->chain, x509_sign(out->key, out->chain, arena))) {
         *out = (struct credentials){ .generation = out->generation };
         return false;

@@ -28,7 +28,7 @@ static void read_chunked_body(const struct buf *answer, struct buf *body)
     }
 }
 
-int sidecar_http(const char *address, const char *method, const char *path, struct buf *body)
+int sidecar_send_http(const char *address, const char *method, const char *path, struct buf *body)
 {
     struct tcp_address a;
     struct buf b;
@@ -63,14 +63,16 @@ static json_t *registration(struct sidecar *s, int64_t epoch)
     struct arena *arena = &s->keeper.scratch;
     json_t *metadata = json_object(), *tags = json_array();
     for (int i = 0; i < o->metadata.n; i++) {
-        struct span value = span_text(o->metadata.items[i]), name = mesh_cut(&value, '=');
+        struct span value = span_text(o->metadata.items[i]),
+                    name = mesh_split_off_token(&value, '=');
         json_object_set_new(metadata, arena_text(arena, name),
                             json_string((const char *)value.data));
     }
     json_object_set_new(metadata, MESH_PORT_META, json_sprintf("%d", s->mesh_port));
     json_object_set_new(metadata, MESH_TRUST_META, json_sprintf("%lld", (long long)epoch));
     for (struct span rest = span_text(o->tags ? o->tags : ""); rest.len;)
-        json_array_append_new(tags, json_string(arena_text(arena, mesh_cut(&rest, ','))));
+        json_array_append_new(tags,
+                              json_string(arena_text(arena, mesh_split_off_token(&rest, ','))));
     return json_pack("{s:s,s:s,s:s,s:s*,s:s*,s:i,s:i,s:o,s:o}", "ns",
                      arena_text(arena, s->keeper.name.ns), "service",
                      arena_text(arena, s->keeper.name.service), "id", s->id, "host", o->host,
@@ -82,7 +84,7 @@ static int register_instance(struct sidecar *s)
 {
     int64_t epoch = s->shared->epoch;
     json_t *answer;
-    int status = renewer_request(&s->keeper, "/v1/register", registration(s, epoch), &answer);
+    int status = renewer_send_request(&s->keeper, "/v1/register", registration(s, epoch), &answer);
     const char *id = json_string_value(json_object_get(answer, "instance_id"));
     if (id && !s->instance[0])
         SIDECAR_LOG("registered as %s, with mutual TLS on port %d", id, s->mesh_port);
@@ -101,7 +103,7 @@ static int send_heartbeat(struct sidecar *s, const char *fault)
 {
     json_t *answer, *body = json_pack("{s:s,s:s,s:s*}", "instance_id", s->instance, "status",
                                       fault ? "critical" : "passing", "output", fault);
-    int status = renewer_request(&s->keeper, "/v1/heartbeat", body, &answer);
+    int status = renewer_send_request(&s->keeper, "/v1/heartbeat", body, &answer);
     json_decref(answer);
     if (status == EXIT_REFUSED) /* the instance was deregistered in the meantime */
         s->instance[0] = 0;
@@ -115,7 +117,7 @@ static const char *unhealthy_reason(struct sidecar *s, bool envoy_runs)
         return "Envoy is not running";
     if (!renewer_has_valid_cert(&s->keeper))
         return "its certificate has expired";
-    if (s->app && sidecar_http(s->app, path ? "GET" : NULL, path, NULL) / 100 != 2)
+    if (s->app && sidecar_send_http(s->app, path ? "GET" : NULL, path, NULL) / 100 != 2)
         return path ? "the program does not answer its health check with 2xx"
                     : "the program takes no connection";
     return NULL;
@@ -145,8 +147,8 @@ bool sidecar_deregister(struct sidecar *s)
     s->shared->ready = false;
     if (!s->instance[0])
         return false;
-    if (renewer_request(&s->keeper, "/v1/deregister",
-                        json_pack("{s:s}", "instance_id", s->instance), &answer) != EXIT_DONE)
+    if (renewer_send_request(&s->keeper, "/v1/deregister",
+                             json_pack("{s:s}", "instance_id", s->instance), &answer) != EXIT_DONE)
         SIDECAR_LOG("cannot deregister: %s", s->keeper.why);
     json_decref(answer);
     return true;

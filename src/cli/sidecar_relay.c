@@ -136,7 +136,7 @@ static void handle_ack(struct link *l, const struct xds_request *q)
         /* Only Envoy's configuration is cached; a gRPC client has several streams with different
          * resources. */
         if (r->sidecar->admin)
-            relay_cache_merge(r, &response, &q->names);
+            relay_merge_into_cache(r, &response, &q->names);
         buf_reset(sent);
     }
 }
@@ -181,10 +181,10 @@ static struct span secrets_response(struct relay *r, const struct xds_request *q
                                      .version = secrets_nonce(r),
                                      .nonce = secrets_nonce(r) };
     for (size_t i = 0; i < q->names.n && c->chain.len; i++)
-        xds_append(&r->turn, &response.resources,
-                   span_is(q->names.items[i], "identity")
-                       ? xds_identity_secret(c->chain, c->key, &r->turn)
-                       : xds_roots_secret(c->roots, c->crl, &r->turn));
+        xds_list_append(&r->turn, &response.resources,
+                        span_is(q->names.items[i], "identity")
+                            ? xds_build_identity_secret(c->chain, c->key, &r->turn)
+                            : xds_build_root_ca_secret(c->roots, c->crl, &r->turn));
     return response.resources.n ? xds_response_write(&response, &r->turn) : SPAN_NONE;
 }
 
@@ -199,7 +199,7 @@ static void respond_locally(struct link *l)
         if (!s->owed || !xds_request_read(buf_all(&s->request), false, &r->turn, &q))
             continue;
         struct span message =
-            type == XDS_SECRET ? secrets_response(r, &q) : relay_cache_response(r, &q);
+            type == XDS_SECRET ? secrets_response(r, &q) : relay_get_cached_response(r, &q);
         s->owed = false;
         if (message.len)
             send_message(&l->client, message);
@@ -510,9 +510,9 @@ static void tick(void *context)
             l->subscriptions[XDS_SECRET].owed = true;
     }
     if (r->save_ms && now >= r->save_ms)
-        relay_cache_save(r);
+        relay_save_xds_cache(r);
     if (r->report_ms && now >= r->report_ms && r->links && r->links->live)
-        send_message(&r->links->member, relay_callers_report(r));
+        send_message(&r->links->member, relay_encode_caller_counts(r));
     loop_timer_set(r->loop, &r->tick, now + TICK_MS);
 }
 
@@ -537,16 +537,16 @@ static int relay_run(void *sidecar)
         buf_text(&r.token, s->options->token);
     else
         session_token(s->options, &r.token);
-    relay_cache_load(&r);
+    relay_load_xds_cache(&r);
     loop_on_signal(r.loop, on_signal, r.loop);
     loop_watch(r.loop, s->xds_fd, LOOP_READ, guest_open, &r);
     if (s->app)
-        loop_watch(r.loop, s->callers_fd, LOOP_READ, relay_callers_read, &r);
+        loop_watch(r.loop, s->callers_fd, LOOP_READ, relay_read_access_log, &r);
     if (s->options->status)
-        loop_watch(r.loop, s->status_fd, LOOP_READ, relay_status_accept, &r);
+        loop_watch(r.loop, s->status_fd, LOOP_READ, relay_accept_status_conn, &r);
     tick(&r);
     loop_run(r.loop, on_iteration, &r, 0);
-    relay_cache_save(&r);
+    relay_save_xds_cache(&r);
     return EXIT_DONE;
 }
 
@@ -561,7 +561,7 @@ static int listen_at(const char *address, int *fd)
     return EXIT_DONE;
 }
 
-int relay_prepare(struct sidecar *s, const char *dir)
+int relay_open_listeners(struct sidecar *s, const char *dir)
 {
     s->shared =
         mmap(NULL, sizeof(*s->shared), PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);

@@ -107,7 +107,7 @@ static int request_any_member(struct keeper *k, bool as_service, const char *pat
     return status;
 }
 
-int renewer_request(struct keeper *k, const char *path, json_t *body, json_t **answer)
+int renewer_send_request(struct keeper *k, const char *path, json_t *body, json_t **answer)
 {
     return request_any_member(k, renewer_has_valid_cert(k), path, body, answer);
 }
@@ -154,8 +154,9 @@ static bool store_credentials(struct keeper *k, const json_t *answer)
 static int request_certificate(struct keeper *k, bool as_service, const char *proof, json_t *value,
                                json_t **answer)
 {
-    json_t *body = json_pack("{s:s,s:s%}", "service", mesh_name_text("", k->name, &k->scratch).data,
-                             "csr", k->request.data, k->request.len);
+    json_t *body =
+        json_pack("{s:s,s:s%}", "service", mesh_format_name("", k->name, &k->scratch).data, "csr",
+                  k->request.data, k->request.len);
     if (value)
         json_object_set(body, proof, value);
     return request_any_member(k, as_service, "/v1/mesh/certificate", body, answer);
@@ -185,7 +186,7 @@ static int request_with_join_token(struct keeper *k, json_t **answer)
     struct span text = span_text(variable ? variable : "");
     snprintf(k->why, sizeof(k->why), "there is no join token");
     if (k->options->join_file &&
-        sidecar_read_text(k->options->join_file, &k->scratch, &text) != EXIT_DONE)
+        sidecar_read_trimmed_file(k->options->join_file, &k->scratch, &text) != EXIT_DONE)
         return EXIT_USAGE;
     json_t *token = text.len ? json_stringn((const char *)text.data, text.len) : NULL;
     int status = request_certificate(k, false, "token", token, answer);
@@ -206,7 +207,7 @@ static void log_renewal_failure(struct keeper *k, const char *before)
         SIDECAR_LOG("cannot get a certificate: %s%s", before, k->why);
 }
 
-int renewer_renew(struct keeper *k)
+int renewer_renew_cert(struct keeper *k)
 {
     json_t *answer = NULL;
     const char *before = "";
@@ -244,7 +245,7 @@ static void poll_trust(struct keeper *k)
         renewer_disconnect(k);
         k->member = (k->member + 1) % k->n_members;
     }
-    int status = renewer_request(k, path, NULL, &answer);
+    int status = renewer_send_request(k, path, NULL, &answer);
     if (status == EXIT_UNREACHABLE && renewer_has_valid_cert(k)) {
         status = request_any_member(k, false, path, NULL, &answer);
         if (status == EXIT_DONE && json_object_get(answer, "roots"))
@@ -259,12 +260,12 @@ static void poll_trust(struct keeper *k)
     k->poll_ms = loop_lasting_ms() + POLL_MS;
 }
 
-int renewer_step(struct keeper *k)
+int renewer_run_due_work(struct keeper *k)
 {
     arena_reset(&k->scratch);
     if (k->held.chain.len && loop_lasting_ms() >= k->poll_ms)
         poll_trust(k);
-    return loop_lasting_ms() >= k->renew_ms ? renewer_renew(k) : EXIT_DONE;
+    return loop_lasting_ms() >= k->renew_ms ? renewer_renew_cert(k) : EXIT_DONE;
 }
 
 /* ---- opening ---- */
@@ -275,7 +276,7 @@ static const char *default_dir(const struct keeper *k, struct arena *arena)
     if (!state || !state[0])
         state = arena_format(arena, "%s/.local/state", home ? home : ".");
     return arena_format(arena, "%s/confman/mesh/%s.%lld", state,
-                        mesh_name_text("", k->name, arena).data, (long long)k->options->port);
+                        mesh_format_name("", k->name, arena).data, (long long)k->options->port);
 }
 
 static int open_dir(struct keeper *k, struct arena *arena)
@@ -319,7 +320,7 @@ int renewer_open(struct keeper *k, const struct options *o, struct arena *arena)
     struct span rest = span_text(o->endpoint);
     do {
         struct tcp_address a;
-        const char *one = arena_text(arena, mesh_cut(&rest, ','));
+        const char *one = arena_text(arena, mesh_split_off_token(&rest, ','));
         if (k->n_members == RENEWER_MEMBERS_MAX || tcp_parse(one, &a, NULL) != ERR_OK)
             return cli_complain(EXIT_USAGE, "--endpoint takes up to %d of HOST:PORT or unix:PATH",
                                 RENEWER_MEMBERS_MAX);
@@ -329,7 +330,7 @@ int renewer_open(struct keeper *k, const struct options *o, struct arena *arena)
     int status = open_dir(k, arena);
     if (status != EXIT_DONE || !credentials_load(k->dir, &k->memory, &k->held))
         return status;
-    if (!mesh_uri_read(k->held.uri, &domain, &held) || !mesh_name_equal(held, k->name))
+    if (!mesh_parse_spiffe_id(k->held.uri, &domain, &held) || !mesh_name_equal(held, k->name))
         return cli_complain(EXIT_USAGE, "--dir %s holds the certificate of %.*s", k->dir,
                             SPAN_ARG(k->held.uri));
     /* With a valid certificate, startup does not wait for the members, but renews soon after. */

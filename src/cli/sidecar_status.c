@@ -25,8 +25,9 @@ static const char *write_page(struct relay *r, struct span request, struct buf *
 {
     const struct sidecar_shared *shared = r->sidecar->shared;
     int64_t now_s = loop_wall_ms(r->loop) / 1000;
-    bool get = span_is(mesh_cut(&request, ' '), "GET"), ready = shared->ready;
-    struct span target = mesh_cut(&request, ' '), path = mesh_cut(&target, '?');
+    bool get = span_is(mesh_split_off_token(&request, ' '), "GET"), ready = shared->ready;
+    struct span target = mesh_split_off_token(&request, ' '),
+                path = mesh_split_off_token(&target, '?');
     if (get && span_is(path, "/ready")) {
         buf_text(out, ready ? "ready\n" : "not ready\n");
         return ready ? "200 OK" : "503 Service Unavailable";
@@ -41,7 +42,7 @@ static const char *write_page(struct relay *r, struct span request, struct buf *
            now_s - r->current_s);
     metric(out, "rejected_total", "Responses that Envoy has rejected.", r->rejected);
     metric(out, "envoy_restarts_total", "How often Envoy has ended by itself.", shared->restarts);
-    sidecar_http(r->sidecar->admin, "GET", "/stats/prometheus?usedonly", out);
+    sidecar_send_http(r->sidecar->admin, "GET", "/stats/prometheus?usedonly", out);
     return "200 OK";
 }
 
@@ -92,7 +93,7 @@ static void on_ready(void *context, int fd, int events)
     }
 }
 
-void relay_status_accept(void *relay, int fd, int events)
+void relay_accept_status_conn(void *relay, int fd, int events)
 {
     struct relay *r = relay;
     int accepted = tcp_accept(fd);

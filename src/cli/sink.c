@@ -18,7 +18,7 @@ static int read_file(const char *path, struct sink_settings *s, struct arena *ar
     buf_open(&json, &cli_heap);
     int status = door_file(path, &file);
     if (status == EXIT_DONE) {
-        if (text_read(buf_all(&file), &room, &text, &fault, &line) != ERR_OK)
+        if (text_normalize_file(buf_all(&file), &room, &text, &fault, &line) != ERR_OK)
             fault = arena_format(arena, "line %zu: %s", line, fault);
         else if (yaml_json(text, &json, why) != ERR_OK)
             fault = why;
@@ -68,11 +68,11 @@ static void print_sink(const json_t *sink)
             printf("%-*lld", columns[i].width, (long long)json_integer_value(v));
         else
             printf("%-*s", columns[i].width,
-                   json_string_length(v) ? terminal_cell(json_string_value(v)) : "-");
+                   json_string_length(v) ? terminal_escape(json_string_value(v)) : "-");
         putchar(columns[i].width ? ' ' : '\n');
     }
     if (error && error[0])
-        printf("  %s\n", terminal_cell(error));
+        printf("  %s\n", terminal_escape(error));
 }
 
 int run_sink(const struct options *o, struct arena *arena)
@@ -82,7 +82,7 @@ int run_sink(const struct options *o, struct arena *arena)
     json_t *answer;
     if (o->n_args != (lists ? 1 : 2) || (!lists && !runs && strcmp(o->args[0], "delete") != 0))
         return cli_usage(o);
-    if (!lists && !feed_name_good(span_text(o->args[1])))
+    if (!lists && !feed_sink_name_is_valid(span_text(o->args[1])))
         return cli_complain(EXIT_USAGE, FEED_NAME_RULE);
     if (runs)
         return run(o, arena);

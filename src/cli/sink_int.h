@@ -69,13 +69,13 @@ struct target_ops {
 };
 extern const struct target_ops postgres_target, redis_target, kafka_target, webhook_target;
 
-void position_set(char position[POSITION_MAX], struct span text);
+void sink_set_position(char position[POSITION_MAX], struct span text);
 /* Records the error that the feed position stored at the target is not the expected one. Returns
  * false. */
-bool target_fail_position_changed(struct target *t);
+bool target_set_position_error(struct target *t);
 /* Returns false and records an error if another cluster wrote the given feed position and the
  * "overwrite" setting is off. */
-bool target_check_cluster(struct target *t, const char *position);
+bool target_check_same_cluster(struct target *t, const char *position);
 /* Connects to the Redis server at a URL. `confman import` uses this function too. */
 struct redis *redis_open_url(const struct sink_url *url, const char *password, const char *ca_file,
                              int64_t timeout_s, struct alloc *alloc, struct sink_fault *fault);
@@ -110,13 +110,13 @@ struct session {
 enum { SESSION_COMPACTED = 100 };
 /* Tries to become the sink's active runner by attaching its runner key to a new lease. On success,
  * reads the sink's last status report. */
-int session_acquire(struct session *s);
-int session_renew(struct session *s); /* renews the lease if a renewal is due */
-int session_report(struct session *s);
-void session_release(struct session *s);
+int session_acquire_lease(struct session *s);
+int session_renew_lease(struct session *s); /* renews the lease if a renewal is due */
+int session_write_status(struct session *s);
+void session_release_lease(struct session *s);
 /* Reads the next page of changes after the cursor. If `from` is not NULL, reads a page of the
  * snapshot at the cursor's revision instead (0 means the newest), starting at that page token. */
-int session_page(struct session *s, const struct feed_cursor *cursor, const struct span *from,
-                 struct arena *arena, struct feed_page *out);
+int session_read_feed_page(struct session *s, const struct feed_cursor *cursor,
+                           const struct span *from, struct arena *arena, struct feed_page *out);
 
 int sink_run(const struct options *o, const struct sink_settings *settings, struct arena *arena);

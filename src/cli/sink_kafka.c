@@ -23,7 +23,7 @@ static void on_position_record(void *context, struct span key, struct span value
     const struct span prefix = SPAN("position:");
     struct position_search *s = context;
     if (span_starts(key, prefix)) {
-        position_set(s->target->position, value);
+        sink_set_position(s->target->position, value);
         s->foreign = !span_is(span_from(key, prefix.len), s->target->name);
     }
     s->reached = s->reached || span_equal(value, s->barrier);
@@ -32,7 +32,8 @@ static void on_position_record(void *context, struct span key, struct span value
 static bool may_use_topic(struct target *t, const struct position_search *s)
 {
     return !s->foreign || t->settings->overwrite ||
-           sink_fail(&t->fault, true, "the topic belongs to another sink; overwrite takes it over");
+           sink_set_error(&t->fault, true,
+                          "the topic belongs to another sink; overwrite takes it over");
 }
 
 /* Checks that no other sink or cluster owns the topic. This comes before Kafka transactions are
@@ -41,8 +42,8 @@ static bool may_use_topic(struct target *t, const struct position_search *s)
 static bool check_owner(struct target *t)
 {
     struct position_search s = { .target = t };
-    return kafka_read(t->connection, KAFKA_POSITION, TAIL_OFFSETS, on_position_record, &s) &&
-           may_use_topic(t, &s) && target_check_cluster(t, t->position);
+    return kafka_read_topic(t->connection, KAFKA_POSITION, TAIL_OFFSETS, on_position_record, &s) &&
+           may_use_topic(t, &s) && target_check_same_cluster(t, t->position);
 }
 
 /* Reads the stored feed position. A broker may report a partition end that lies before the last
@@ -53,18 +54,18 @@ static bool read_position(struct target *t)
     const char *barrier = arena_format(&t->scratch, "%llx", (unsigned long long)loop_random());
     struct position_search s = { .target = t, .barrier = span_text(barrier) };
     struct kafka *k = t->connection;
-    if (!kafka_begin(k) ||
+    if (!kafka_begin_transaction(k) ||
         !kafka_produce(k, KAFKA_POSITION, SPAN("barrier"), s.barrier, SPAN_NONE) ||
-        !kafka_commit(k))
+        !kafka_commit_transaction(k))
         return false;
     for (int64_t end_ms = loop_lasting_ms() + t->settings->timeout_s * 1000; !s.reached;) {
         if (loop_lasting_ms() > end_ms)
-            return sink_fail(&t->fault, false, "an open transaction hides the position");
+            return sink_set_error(&t->fault, false, "an open transaction hides the position");
         t->position[0] = 0;
-        if (!kafka_read(k, KAFKA_POSITION, TAIL_OFFSETS, on_position_record, &s))
+        if (!kafka_read_topic(k, KAFKA_POSITION, TAIL_OFFSETS, on_position_record, &s))
             return false;
     }
-    if (!t->position[0] && !kafka_read(k, KAFKA_POSITION, 0, on_position_record, &s))
+    if (!t->position[0] && !kafka_read_topic(k, KAFKA_POSITION, 0, on_position_record, &s))
         return false;
     return may_use_topic(t, &s);
 }
@@ -83,9 +84,10 @@ static bool open_kafka(struct target *t)
     };
     int64_t first = 0, end = 0;
     t->connection = kafka_open(&o, &t->heap, &t->fault);
-    if (!t->connection || !check_owner(t) || !kafka_fence(t->connection) || !read_position(t))
+    if (!t->connection || !check_owner(t) || !kafka_init_transactions(t->connection) ||
+        !read_position(t))
         return false;
-    if (t->position[0] && !kafka_offsets(t->connection, &first, &end))
+    if (t->position[0] && !kafka_get_offset_range(t->connection, &first, &end))
         return false;
     /* The topic may have been deleted and recreated. Records removed by retention are not a gap. */
     t->may_have_gaps = first == 0 && end <= GAP_CHECK_OFFSETS_MAX;
@@ -96,7 +98,7 @@ static bool write_kafka(struct target *t)
 {
     struct kafka *k = t->connection;
     struct buf key, value;
-    bool good = kafka_begin(k) &&
+    bool good = kafka_begin_transaction(k) &&
                 kafka_produce(k, KAFKA_POSITION,
                               span_text(arena_format(&t->scratch, "position:%s", t->name)),
                               span_text(t->batch.position), SPAN_NONE);
@@ -117,7 +119,7 @@ static bool write_kafka(struct target *t)
     }
     buf_close(&key);
     buf_close(&value);
-    return good && kafka_commit(k);
+    return good && kafka_commit_transaction(k);
 }
 
 static void on_data_record(void *context, struct span key, struct span value)
@@ -127,7 +129,7 @@ static void on_data_record(void *context, struct span key, struct span value)
         return;
     c.deleted = !value.len;
     sink_message_read(value, &c);
-    (void)sink_set_record(context, &c);
+    (void)sink_set_put_change(context, &c);
 }
 
 /* Reads all records of the data topic. It calls read_position first, whose own transaction can
@@ -135,12 +137,12 @@ static void on_data_record(void *context, struct span key, struct span value)
 static bool list_kafka(struct target *t)
 {
     return read_position(t) &&
-           kafka_read(t->connection, KAFKA_DATA, 0, on_data_record, &t->content);
+           kafka_read_topic(t->connection, KAFKA_DATA, 0, on_data_record, &t->content);
 }
 
 static bool check_kafka(struct target *t)
 {
-    return kafka_reachable(t->connection);
+    return kafka_is_reachable(t->connection);
 }
 
 static bool close_kafka(struct target *t)

@@ -44,7 +44,7 @@ static const char find_misfits[] =
 
 static bool run_sql(struct target *t, const char *sql)
 {
-    return postgres_run(t->connection, &(struct postgres_query){ .sql = sql });
+    return postgres_run_query(t->connection, &(struct postgres_query){ .sql = sql });
 }
 
 /* Begins a transaction. The planner settings make deletions use the index, even while the
@@ -65,12 +65,12 @@ static bool begin_txn(struct target *t)
 static bool apply(struct target *t, const struct feed_change *changes, size_t n)
 {
     struct sink_statement all[SINK_STATEMENTS];
-    size_t count = sink_postgres_statements(changes, n, t->definitions, &t->scratch, all);
+    size_t count = sink_postgres_build_statements(changes, n, t->definitions, &t->scratch, all);
     for (size_t i = 0; i < count; i++) {
         struct postgres_query q = { .sql = all[i].sql,
                                     .parameters = all[i].parameters,
                                     .n = all[i].n };
-        if (!postgres_run(t->connection, &q))
+        if (!postgres_run_query(t->connection, &q))
             return false;
     }
     return true;
@@ -80,7 +80,7 @@ static void on_misfit_row(void *context, const struct span *columns, size_t n)
 {
     struct target *t = context;
     (void)n;
-    sink_fail(&t->fault, true, "%s", arena_text(&t->scratch, columns[0]));
+    sink_set_error(&t->fault, true, "%s", arena_text(&t->scratch, columns[0]));
 }
 
 /* Checks the tables by writing a config and a flag, and rolling both back. */
@@ -101,8 +101,8 @@ static bool try_tables(struct target *t)
                                          .key = SPAN("confman-trial"),
                                          .value = SPAN("{}"),
                                          .version = 1 };
-    if (!postgres_run(t->connection, &misfits) || misfits.rows ||
-        !postgres_run(t->connection, &definition))
+    if (!postgres_run_query(t->connection, &misfits) || misfits.rows ||
+        !postgres_run_query(t->connection, &definition))
         return false;
     t->definitions = definition.rows > 0;
     return run_sql(t, "SAVEPOINT trial") && apply(t, trial, s->flags ? 2 : 1) &&
@@ -112,14 +112,14 @@ static bool try_tables(struct target *t)
 static void on_position_row(void *context, const struct span *columns, size_t n)
 {
     (void)n;
-    position_set(context, columns[0]);
+    sink_set_position(context, columns[0]);
 }
 
 static bool read_position(struct target *t, const char *sql, char position[POSITION_MAX])
 {
     struct span name = span_text(t->name);
     struct postgres_query q = { sql, &name, 1, on_position_row, position, 0 };
-    return postgres_run(t->connection, &q);
+    return postgres_run_query(t->connection, &q);
 }
 
 static bool open_postgres(struct target *t)
@@ -131,7 +131,7 @@ static bool open_postgres(struct target *t)
         return false;
     if (!try_tables(t))
         return t->fault.refused &&
-               sink_fail(&t->fault, true, "the tables cannot hold the data: %s", t->fault.why);
+               sink_set_error(&t->fault, true, "the tables cannot hold the data: %s", t->fault.why);
     t->may_have_gaps = true; /* a table may have been dropped or truncated */
     /* Reads the feed position with an upsert, which waits for any transaction of a previous sink
      * process that is still committing. */
@@ -150,8 +150,8 @@ static bool write_postgres(struct target *t)
                                        "WHERE name = $1::text AND position = $2::text RETURNING 1",
                                 .parameters = move,
                                 .n = 3 };
-    return begin_txn(t) && postgres_run(t->connection, &q) &&
-           (q.rows == 1 || target_fail_position_changed(t)) &&
+    return begin_txn(t) && postgres_run_query(t->connection, &q) &&
+           (q.rows == 1 || target_set_position_error(t)) &&
            apply(t, t->batch.changes, t->batch.n) && run_sql(t, "COMMIT");
 }
 
@@ -163,7 +163,7 @@ static void on_content_row(void *context, const struct span *columns, size_t n)
     (void)n;
     if (!number_read(columns[3], &c.version) || !number_read(columns[4], &c.updated_ms))
         c.version = c.updated_ms = 0;
-    (void)sink_set_record(context, &c);
+    (void)sink_set_put_change(context, &c);
 }
 
 static bool list_postgres(struct target *t)
@@ -175,7 +175,7 @@ static bool list_postgres(struct target *t)
                                        " FROM feature_flags",
                                 .row = on_content_row,
                                 .context = &t->content };
-    return postgres_run(t->connection, &q);
+    return postgres_run_query(t->connection, &q);
 }
 
 /* Checks that the stored feed position is unchanged. The regclass casts make the query fail if a
@@ -187,7 +187,7 @@ static bool check_postgres(struct target *t)
                          "SELECT position, 'configurations'::regclass, 'feature_flags'::regclass "
                          "FROM confman_sink WHERE name = $1::text",
                          now) &&
-           (strcmp(now, t->position) == 0 || target_fail_position_changed(t));
+           (strcmp(now, t->position) == 0 || target_set_position_error(t));
 }
 
 static bool close_postgres(struct target *t)

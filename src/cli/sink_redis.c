@@ -24,13 +24,13 @@ static struct span position_key(struct target *t)
 
 static bool watch_position(struct target *t, char position[POSITION_MAX])
 {
-    struct buf *out = redis_output(t->connection);
+    struct buf *out = redis_get_send_buffer(t->connection);
     struct resp_item item;
     RESP_COMMAND(out, SPAN("WATCH"), position_key(t));
     RESP_COMMAND(out, SPAN("GET"), position_key(t));
-    if (!redis_skip(t->connection, 1) || !redis_next(t->connection, &item))
+    if (!redis_skip_items(t->connection, 1) || !redis_read_item(t->connection, &item))
         return false;
-    position_set(position, item.text);
+    sink_set_position(position, item.text);
     return true;
 }
 
@@ -38,7 +38,7 @@ static bool expect_position(struct target *t)
 {
     char now[POSITION_MAX];
     return watch_position(t, now) &&
-           (strcmp(now, t->position) == 0 || target_fail_position_changed(t));
+           (strcmp(now, t->position) == 0 || target_set_position_error(t));
 }
 
 static bool open_redis(struct target *t)
@@ -50,9 +50,9 @@ static bool open_redis(struct target *t)
     if (!t->connection)
         return false;
     if (redis_is_cluster(t->connection) && (!tag || tag[1] == '}' || !strchr(tag, '}')))
-        return sink_fail(&t->fault, true,
-                         "a transaction of Redis Cluster stays within one slot: "
-                         "set key_prefix to a hash tag, such as \"{confman}\"");
+        return sink_set_error(&t->fault, true,
+                              "a transaction of Redis Cluster stays within one slot: "
+                              "set key_prefix to a hash tag, such as \"{confman}\"");
     return redis_follow_redirect(t->connection, position_key(t)) && watch_position(t, t->position);
 }
 
@@ -63,7 +63,7 @@ static bool is_master(struct target *t)
     enum { RECHECK_MS = 1000 };
     if (loop_lasting_ms() - t->asked_ms < RECHECK_MS)
         return true;
-    bool still = redis_still_master(t->connection);
+    bool still = redis_is_still_master(t->connection);
     t->asked_ms = loop_lasting_ms();
     return still;
 }
@@ -75,18 +75,19 @@ static bool check_redis(struct target *t)
 
 static bool transact(struct target *t, bool news)
 {
-    struct buf *out = redis_output(t->connection);
+    struct buf *out = redis_get_send_buffer(t->connection);
     struct resp_item results;
     if (!check_redis(t))
         return false;
     RESP_COMMAND(out, SPAN("MULTI"));
-    size_t n = sink_redis_commands(t->settings, t->batch.changes, t->batch.n, news, out) + news;
+    size_t n =
+        sink_redis_write_commands(t->settings, t->batch.changes, t->batch.n, news, out) + news;
     if (news)
         RESP_COMMAND(out, SPAN("SET"), position_key(t), span_text(t->batch.position));
     RESP_COMMAND(out, SPAN("EXEC"));
-    return redis_skip(t->connection, 1 + n) && redis_next(t->connection, &results) &&
-           (results.type == RESP_ARRAY || target_fail_position_changed(t)) &&
-           redis_skip(t->connection, n);
+    return redis_skip_items(t->connection, 1 + n) && redis_read_item(t->connection, &results) &&
+           (results.type == RESP_ARRAY || target_set_position_error(t)) &&
+           redis_skip_items(t->connection, n);
 }
 
 static bool write_redis(struct target *t)
@@ -108,7 +109,7 @@ static void on_key(void *context, struct span key, struct span value)
         !sink_redis_key_read(span_from(key, prefix.len), &t->scratch, &c))
         return;
     sink_message_read(value, &c);
-    (void)sink_set_record(&t->content, &c);
+    (void)sink_set_put_change(&t->content, &c);
 }
 
 static bool list_below(struct target *t, const char *kind)

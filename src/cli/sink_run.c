@@ -84,23 +84,24 @@ struct runner {
     int64_t stop_ms, saved_ms, checked_ms, reported_ms, refresh_ms, failing_ms, delay_ms;
 };
 
-void position_set(char position[POSITION_MAX], struct span text)
+void sink_set_position(char position[POSITION_MAX], struct span text)
 {
     snprintf(position, POSITION_MAX, "%.*s", SPAN_ARG(text));
 }
 
-bool target_fail_position_changed(struct target *t)
+bool target_set_position_error(struct target *t)
 {
-    return sink_fail(&t->fault, false,
-                     "the target's position has changed: it lost writes, or another runner wrote");
+    return sink_set_error(
+        &t->fault, false,
+        "the target's position has changed: it lost writes, or another runner wrote");
 }
 
-bool target_check_cluster(struct target *t, const char *position)
+bool target_check_same_cluster(struct target *t, const char *position)
 {
     return !position[0] || span_starts(span_text(position), span_text(t->cluster)) ||
            t->settings->overwrite ||
-           sink_fail(&t->fault, true,
-                     "the target is filled by another cluster; overwrite takes it over");
+           sink_set_error(&t->fault, true,
+                          "the target is filled by another cluster; overwrite takes it over");
 }
 
 static int read_ahead(struct runner *r)
@@ -108,7 +109,7 @@ static int read_ahead(struct runner *r)
     struct feed_page *all = &r->ahead, page;
     struct arena *arena = &r->ahead_arena;
     arena_reset(arena);
-    int status = session_page(&r->session, &r->cursor, NULL, arena, all);
+    int status = session_read_feed_page(&r->session, &r->cursor, NULL, arena, all);
     r->has_ahead = status == EXIT_DONE;
     if (!r->has_ahead || !all->more || !r->ops->large_batches)
         return status;
@@ -116,7 +117,7 @@ static int read_ahead(struct runner *r)
     all->changes = memcpy(arena_alloc(arena, size * LARGE_BATCH_PAGES * FEED_CHANGES_MAX),
                           all->changes, size * all->n);
     for (int i = 1; i < LARGE_BATCH_PAGES && all->more; i++) {
-        if (session_page(&r->session, &all->cursor, NULL, arena, &page) != EXIT_DONE)
+        if (session_read_feed_page(&r->session, &all->cursor, NULL, arena, &page) != EXIT_DONE)
             break; /* the next read will report the same failure */
         memcpy(all->changes + all->n, page.changes, size * page.n);
         page.changes = all->changes;
@@ -147,7 +148,7 @@ static void on_signal(void *context, int number)
 static void tick(struct runner *r, int64_t ms)
 {
     loop_turn(r->loop, no_iteration_work, r, ms < TICK_MS ? ms : TICK_MS);
-    if (session_renew(&r->session) != EXIT_DONE)
+    if (session_renew_lease(&r->session) != EXIT_DONE)
         cli_hush(true);
 }
 
@@ -182,7 +183,7 @@ static int run_target_op(struct runner *r, target_op *op)
     while (r->busy) {
         tick(r, TICK_MS);
         if (r->busy && r->stop_ms && loop_lasting_ms() - r->stop_ms > STOP_MS) {
-            session_release(&r->session);
+            session_release_lease(&r->session);
             _exit(EXIT_DONE);
         }
     }
@@ -246,7 +247,7 @@ static void report(struct runner *r, bool now)
         (!now && loop_lasting_ms() - r->reported_ms < REPORT_MS))
         return;
     r->reported_ms = loop_lasting_ms();
-    r->unreported = session_report(&r->session) != EXIT_DONE;
+    r->unreported = session_write_status(&r->session) != EXIT_DONE;
 }
 
 static void note_position(struct runner *r, bool at_cursor)
@@ -269,7 +270,7 @@ static int write_batch(struct runner *r, enum sink_phase phase, const struct fee
     else
         buf_format(&position, "snapshot-%016" PRIx64, loop_random());
     t->batch = (struct sink_batch){ .phase = phase, .changes = changes, .n = n };
-    position_set(t->batch.position, buf_all(&position));
+    sink_set_position(t->batch.position, buf_all(&position));
     buf_close(&position);
     if (run_target_op(r, r->ops->write) != EXIT_DONE)
         return TARGET_FAILED;
@@ -305,7 +306,7 @@ static void close_target(struct runner *r)
 
 static int fail_permanently(struct runner *r, const char *why)
 {
-    sink_fail(&r->target.fault, true, "%s", why);
+    sink_set_error(&r->target.fault, true, "%s", why);
     return TARGET_FAILED;
 }
 
@@ -317,7 +318,7 @@ static bool is_from_earlier_cluster(struct runner *r)
 {
     char *recorded = r->session.report.position;
     if (!recorded[0] && r->cursor.revision > r->session.revision)
-        position_set(recorded, SPAN(POSITION_DISOWNED));
+        sink_set_position(recorded, SPAN(POSITION_DISOWNED));
     return r->target.position[0] && strcmp(recorded, POSITION_DISOWNED) == 0;
 }
 
@@ -336,7 +337,7 @@ static int open_target(struct runner *r)
     if (t->forgets)
         memcpy(t->position, r->session.report.position, POSITION_MAX);
     enum origin origin = position_read(r, t->position, &r->cursor);
-    if (!(t->forgets && r->resync) && !target_check_cluster(t, t->position))
+    if (!(t->forgets && r->resync) && !target_check_same_cluster(t, t->position))
         return TARGET_FAILED;
     if (!s->overwrite && !t->forgets && is_from_earlier_cluster(r))
         return fail_permanently(r, "the target is filled by another cluster that had the same ID; "
@@ -378,7 +379,7 @@ static struct sink_entry *next_covered(const struct runner *r, struct sink_entry
 {
     for (; e; e = e->next) {
         struct feed_change c = deletion_of(r, e);
-        if (e->present && sink_covers(r->target.settings, &c))
+        if (e->present && sink_exports_change(r->target.settings, &c))
             break;
     }
     return e;
@@ -388,7 +389,7 @@ static int snapshot_page(struct runner *r, struct feed_page *page)
 {
     struct span from = buf_all(&r->from);
     arena_reset(&r->arena);
-    int status = session_page(&r->session, &r->cursor, &from, &r->arena, page);
+    int status = session_read_feed_page(&r->session, &r->cursor, &from, &r->arena, page);
     if (status == EXIT_DONE) {
         buf_reset(&r->from);
         buf_span(&r->from, page->next);
@@ -460,11 +461,12 @@ static int check_ownership(struct runner *r)
     const struct sink_entry *e = first_unverified(r);
     if (!e)
         return EXIT_DONE;
-    sink_fail(&t->fault, true,
-              "the target has configs or flags that this sink can no longer verify or did not "
-              "write, such as %.256s in environment %.50s; overwrite replaces them, and confman "
-              "import reads them",
-              arena_text(&r->arena, e->key), arena_text(&r->arena, e->environment));
+    sink_set_error(
+        &t->fault, true,
+        "the target has configs or flags that this sink can no longer verify or did not "
+        "write, such as %.256s in environment %.50s; overwrite replaces them, and confman "
+        "import reads them",
+        arena_text(&r->arena, e->key), arena_text(&r->arena, e->environment));
     return TARGET_FAILED;
 }
 
@@ -654,12 +656,12 @@ static int acquire(struct runner *r)
     struct feed_page page;
     close_target(r);
     r->unreported = false;
-    int status = r->permitted
-                     ? EXIT_DONE
-                     : session_page(&r->session, &r->cursor, &SPAN("\xff"), &r->arena, &page);
+    int status = r->permitted ? EXIT_DONE
+                              : session_read_feed_page(&r->session, &r->cursor, &SPAN("\xff"),
+                                                       &r->arena, &page);
     r->permitted = status == EXIT_DONE;
     if (r->permitted)
-        status = session_acquire(&r->session);
+        status = session_acquire_lease(&r->session);
     if (status != EXIT_DONE)
         return status;
     if (!r->session.holds && !r->waiting)
@@ -675,7 +677,7 @@ static int step(struct runner *r)
     static int (*const stages[])(struct runner *) = { open_target, check_for_gaps, begin_snapshot,
                                                       copy_page,   delete_orphans, follow };
     loop_turn(r->loop, no_iteration_work, r, 0);
-    int status = session_renew(&r->session);
+    int status = session_renew_lease(&r->session);
     if (status == EXIT_DONE)
         status = r->session.holds ? stages[r->stage](r) : acquire(r);
     if (status == SESSION_COMPACTED) {
@@ -688,7 +690,7 @@ static int step(struct runner *r)
 
 static void back_off(struct runner *r)
 {
-    r->delay_ms = backoff_next(r->delay_ms, RETRY_MIN_MS, RETRY_MAX_MS);
+    r->delay_ms = backoff_next_delay_ms(r->delay_ms, RETRY_MIN_MS, RETRY_MAX_MS);
     sleep_ms(r, r->delay_ms / 2 + (int64_t)(loop_random() % (uint64_t)(r->delay_ms / 2)));
 }
 
@@ -702,7 +704,7 @@ static void target_failed(struct runner *r)
     if (!r->failing_ms) {
         r->failing_ms = loop_lasting_ms();
     } else if (loop_lasting_ms() - r->failing_ms > YIELD_MS) {
-        session_release(&r->session);
+        session_release_lease(&r->session);
         r->failing_ms = 0;
     }
 }
@@ -755,7 +757,7 @@ int sink_run(const struct options *o, const struct sink_settings *settings, stru
         .settings = settings,
         .name = o->args[1],
         .runner = o->run_client ? o->run_client : arena_format(arena, "%s:%d", host, getpid()),
-        .shown = sink_url_redacted(&settings->url, arena),
+        .shown = sink_url_format_redacted(&settings->url, arena),
         .endpoints = arena_text(arena, span_text(o->endpoint)),
     };
     r->session.options.quiet = true;
@@ -780,7 +782,7 @@ int sink_run(const struct options *o, const struct sink_settings *settings, stru
 
     if (r->started)
         report(r, true);
-    session_release(&r->session);
+    session_release_lease(&r->session);
     close_target(r);
     thread_close(r->worker);
     loop_close(r->loop);

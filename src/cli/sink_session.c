@@ -145,7 +145,7 @@ static void load_report(struct session *s, struct span text)
     if (json_unpack(report, "{ss ss s?s}", "target", &target, "position", &position,
                     "path_checksum", &path) == 0 &&
         strcmp(target, s->shown) == 0 && (!path || strcmp(path, path_checksum(s)) == 0)) {
-        position_set(s->report.position, span_text(position));
+        sink_set_position(s->report.position, span_text(position));
         for (size_t i = 0; i < NUMBERS; i++)
             *number_at(&s->report, i) = jsonr_get_integer(report, numbers[i].name);
     }
@@ -189,7 +189,7 @@ static int check_sink_limit(struct session *s)
                                                            "confman sink delete forgets one");
 }
 
-int session_acquire(struct session *s)
+int session_acquire_lease(struct session *s)
 {
     struct pb_txn_response r;
     arena_reset(&s->arena);
@@ -210,7 +210,7 @@ int session_acquire(struct session *s)
     return status == EXIT_DONE && r.succeeded ? read_report(s) : status;
 }
 
-int session_renew(struct session *s)
+int session_renew_lease(struct session *s)
 {
     struct pb_lease_keep_alive_response r;
     struct buf request;
@@ -232,7 +232,7 @@ int session_renew(struct session *s)
     return EXIT_DONE;
 }
 
-void session_release(struct session *s)
+void session_release_lease(struct session *s)
 {
     struct buf request;
     struct span answer;
@@ -245,7 +245,7 @@ void session_release(struct session *s)
     (void)call(s, "/etcdserverpb.Lease/LeaseRevoke", &request, &answer);
 }
 
-int session_report(struct session *s)
+int session_write_status(struct session *s)
 {
     arena_reset(&s->arena);
     const char *const texts[][2] = { { "type", sink_type_name(s->settings->type) },
@@ -290,8 +290,8 @@ static int page_error_status(struct span answer)
     return status;
 }
 
-int session_page(struct session *s, const struct feed_cursor *cursor, const struct span *from,
-                 struct arena *arena, struct feed_page *out)
+int session_read_feed_page(struct session *s, const struct feed_cursor *cursor,
+                           const struct span *from, struct arena *arena, struct feed_page *out)
 {
     struct buf path;
     struct span answer = SPAN_NONE;
@@ -316,7 +316,7 @@ int session_page(struct session *s, const struct feed_cursor *cursor, const stru
     buf_close(&path);
     if (status == EXIT_REFUSED && answer.len)
         status = page_error_status(answer);
-    if (status == EXIT_DONE && !feed_read(arena_copy(arena, answer), arena, out))
+    if (status == EXIT_DONE && !feed_decode_page(arena_copy(arena, answer), arena, out))
         status = malformed();
     for (size_t i = 0; status == EXIT_DONE && i < out->n; i++)
         sink_infer_type(&out->changes[i], arena);

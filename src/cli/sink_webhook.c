@@ -36,9 +36,9 @@ static bool sign(struct target *t, struct span body, struct fetch *f)
     }
     buf_close(&key);
     buf_close(&text);
-    return good || sink_fail(&t->fault, true,
-                             "secret_file must hold at least 24 bytes in base64, as "
-                             "\"openssl rand -base64 32\" prints them");
+    return good || sink_set_error(&t->fault, true,
+                                  "secret_file must hold at least 24 bytes in base64, as "
+                                  "\"openssl rand -base64 32\" prints them");
 }
 
 static bool post(struct target *t, const char *body, struct span *answer)
@@ -58,14 +58,15 @@ static bool post(struct target *t, const char *body, struct span *answer)
     enum err e = fetch_do(&f);
     *answer = arena_take(&t->scratch, &received);
     if (e == ERR_BAD_REQUEST)
-        return sink_fail(&t->fault, true, "a webhook needs https://, unless it is on this machine");
+        return sink_set_error(&t->fault, true,
+                              "a webhook needs https://, unless it is on this machine");
     if (e != ERR_OK)
-        return sink_fail(&t->fault, false, "%s", f.why);
+        return sink_set_error(&t->fault, false, "%s", f.why);
     if (f.status == 409)
-        return target_fail_position_changed(t);
+        return target_set_position_error(t);
     return f.status / 100 == 2 ||
-           sink_fail(&t->fault, f.status < 500 && f.status != 408 && f.status != 429,
-                     "the receiver answered HTTP %d", f.status);
+           sink_set_error(&t->fault, f.status < 500 && f.status != 408 && f.status != 429,
+                          "the receiver answered HTTP %d", f.status);
 }
 
 /* Asks the webhook receiver for its change feed position, which it returns if it stores one. The
@@ -85,7 +86,7 @@ static bool open_webhook(struct target *t)
         position = jdoc_member(doc, SPAN("position"));
     t->forgets = !position;
     if (position && position->type == JDOC_STRING)
-        position_set(t->position, position->text);
+        sink_set_position(t->position, position->text);
     return true;
 }
 

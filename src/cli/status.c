@@ -95,10 +95,10 @@ static bool print_member(const struct options *o, const json_t *m)
                           : NULL;
     if (version && json_object_get(m, "lag"))
         snprintf(behind, sizeof(behind), "%lld", jsonr_get_integer(m, "lag"));
-    printf("%-12s %-8s %-7s %-8s %-8s %s\n", terminal_cell(jsonr_get_string(m, "name")),
+    printf("%-12s %-8s %-7s %-8s %-8s %s\n", terminal_escape(jsonr_get_string(m, "name")),
            jsonr_get_string(m, "role"), version ? "up" : "away", behind,
            version ? jsonr_get_string(version, "confman") : "-",
-           terminal_cell(jsonr_get_string(m, "client")));
+           terminal_escape(jsonr_get_string(m, "client")));
     bool up = version != NULL;
     json_decref(version);
     return up;
@@ -114,7 +114,7 @@ static bool print_cluster_table(const struct options *o)
     const json_t *members = json_object_get(leader ? leader : seen, "members"), *m;
     size_t i, up = 0, n = json_array_size(members);
     if (store && n) {
-        terminal_heading("NAME         ROLE     STATE   BEHIND   CONFMAN  CLIENTS");
+        terminal_print_heading("NAME         ROLE     STATE   BEHIND   CONFMAN  CLIENTS");
         json_array_foreach(members, i, m) up += print_member(o, m);
         printf("\n%zu of %zu members are up%s; revision %lld, %.1f MB stored%s\n", up, n,
                jsonr_get_string(seen, "leader")[0] ? "" : ", and none leads",

@@ -42,7 +42,7 @@ static void print_time(const char *utc)
     struct tm here;
     if (sscanf(utc, "%4d-%2d-%2dT%2d:%2d:%2d", &t.tm_year, &t.tm_mon, &t.tm_mday, &t.tm_hour,
                &t.tm_min, &t.tm_sec) != 6) {
-        printf("%-19s", terminal_cell(utc));
+        printf("%-19s", terminal_escape(utc));
         return;
     }
     t.tm_year -= 1900;
@@ -59,12 +59,12 @@ static void print_change(const json_t *c)
     scope = scope[0] ? scope : jsonr_get_string(c, "namespace");
     printf("%s ", jsonr_get_string(c, "kind"));
     if (scope[0])
-        printf("%s/", terminal_cell(scope));
+        printf("%s/", terminal_escape(scope));
     if (jsonr_get_string(c, "name")[0])
-        printf("%s ", terminal_cell(jsonr_get_string(c, "name")));
+        printf("%s ", terminal_escape(jsonr_get_string(c, "name")));
     fputs(jsonr_get_string(c, "action"), stdout);
     if (about[0])
-        printf(": %s", terminal_cell(about));
+        printf(": %s", terminal_escape(about));
     if (version)
         printf(", version %lld", (long long)json_integer_value(version));
 }
@@ -130,9 +130,9 @@ static void print_event(const json_t *e)
         printf(i ? "%21s" : "%2s", "");
         print_change(c);
         if (i == 0 && by[0])
-            printf("  by %s", terminal_cell(by));
+            printf("  by %s", terminal_escape(by));
         if (i == 0 && why[0])
-            printf("  (%s)", terminal_cell(why));
+            printf("  (%s)", terminal_escape(why));
         putchar('\n');
     }
     if (json_object_get(e, "more"))

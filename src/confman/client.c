@@ -6,8 +6,8 @@
 #include "confman/confman_int.h"
 #include "wire/protobuf/etcd_pb.h"
 
-enum confman_code error_set(struct confman_error *error, enum confman_code code,
-                            const char *format, ...)
+enum confman_code error_set(struct confman_error *error, enum confman_code code, const char *format,
+                            ...)
 {
     va_list list;
     if (!error)
@@ -40,7 +40,7 @@ static int64_t jitter(struct confman *c, int64_t ms)
 
 static int64_t backoff(struct confman *c, int tries)
 {
-    return jitter(c, backoff_after(tries - 1, BACKOFF_MS, BACKOFF_MAX_MS));
+    return jitter(c, backoff_nth_delay_ms(tries - 1, BACKOFF_MS, BACKOFF_MAX_MS));
 }
 
 /* ---- calls ---- */
@@ -133,10 +133,12 @@ static void give_up(struct confman *c, struct rpc *call)
     struct confman_error was = call->error;
     if (call->doubt && call->writes)
         error_set(&call->error, CONFMAN_UNKNOWN, "the write was sent and no answer came: %.180s",
-             was.text[0] ? was.text : c->why);
+                  was.text[0] ? was.text : c->why);
     else if (was.code == CONFMAN_OK || was.code == CONFMAN_UNKNOWN)
         error_set(&call->error, CONFMAN_UNAVAILABLE, "no server answered in time: %.200s",
-             was.text[0] ? was.text : c->why[0] ? c->why : "none could be reached");
+                  was.text[0] ? was.text
+                  : c->why[0] ? c->why
+                              : "none could be reached");
     call->error.http = was.http;
     finish(c, call);
 }
@@ -188,16 +190,17 @@ static void weigh(struct confman *c, struct rpc *call)
 
 static void read_grpc(struct rpc *call)
 {
-    static const enum confman_code codes[] = { [3] = CONFMAN_INVALID,  [5] = CONFMAN_NOT_FOUND,
-                                               [7] = CONFMAN_DENIED,   [8] = CONFMAN_BUSY,
-                                               [14] = CONFMAN_UNKNOWN, [16] = CONFMAN_LOGIN };
+    static const enum confman_code codes[] = {
+        [3] = CONFMAN_INVALID, [5] = CONFMAN_NOT_FOUND, [7] = CONFMAN_DENIED,
+        [8] = CONFMAN_BUSY,    [14] = CONFMAN_UNKNOWN,  [16] = CONFMAN_LOGIN
+    };
     enum confman_code code = CONFMAN_SERVER;
     if (call->status == 0)
         return;
     if (call->status > 0 && call->status <= 16 && codes[call->status])
         code = codes[call->status];
     error_set(&call->error, code, "%.*s", (int)(call->text.len < 200 ? call->text.len : 200),
-         (const char *)call->text.data);
+              (const char *)call->text.data);
 }
 
 void rpc_over(struct confman *c, struct rpc *call, bool whole, uint32_t h2_code)
@@ -210,7 +213,7 @@ void rpc_over(struct confman *c, struct rpc *call, bool whole, uint32_t h2_code)
     if (!whole || !call->http) {
         bool sent = h2_code != REFUSED_STREAM;
         error_set(&call->error, sent ? CONFMAN_UNKNOWN : CONFMAN_UNAVAILABLE, "%.200s",
-             c->why[0] ? c->why : "the server broke the answer off");
+                  c->why[0] ? c->why : "the server broke the answer off");
         if (call->stream)
             finish(c, call);
         else
@@ -254,8 +257,7 @@ static void logged_in(struct confman *c, struct rpc *call)
             buf_span(&c->token, r.token);
         else
             error_set(&call->error, CONFMAN_PROTOCOL, "the answer to the login makes no sense");
-    } else if (call->status == 9 && span_is(buf_all(&call->text),
-                                            err_text(ERR_AUTH_NOT_ENABLED))) {
+    } else if (call->status == 9 && span_is(buf_all(&call->text), err_text(ERR_AUTH_NOT_ENABLED))) {
         c->auth_off = true; /* nobody asks who we are */
         call->error = (struct confman_error){ .code = CONFMAN_OK };
     }
@@ -358,7 +360,7 @@ static struct channel *for_write(struct confman *c)
             c->leader_not_before_ms = client_now(c) + PROBE_MS;
     }
     return c->leader && c->leader->state == CHANNEL_READY && !c->leader->broken ? c->leader
-                                                                             : c->home;
+                                                                                : c->home;
 }
 
 static void probed(struct confman *c, struct rpc *call)

@@ -37,7 +37,7 @@ void copy_failed(struct confman_copy *copy, const struct confman_error *error)
     follow_cancel(copy);
     copy->phase = COPY_LOAD;
     copy->not_before_ms =
-        client_now(c) + backoff_after(copy->failures++, BACKOFF_MS, BACKOFF_MAX_MS);
+        client_now(c) + backoff_nth_delay_ms(copy->failures++, BACKOFF_MS, BACKOFF_MAX_MS);
     set_state(copy, copy->configs || copy->flags ? CONFMAN_STALE : CONFMAN_EMPTY);
     monitor_enter(c->monitor);
     copy->error = *error;
@@ -72,7 +72,7 @@ static bool same_flags(const struct part *a, const struct part *b)
 static void report(struct confman_copy *copy, int64_t revision, const char *problem)
 {
     if (problem) {
-        struct span text = utf8_prefix(span_text(problem), PROBLEM_MAX);
+        struct span text = utf8_truncate(span_text(problem), PROBLEM_MAX);
         snprintf(copy->problem, sizeof(copy->problem), "%.*s", SPAN_ARG(text));
     } else {
         copy->runs = revision;
@@ -281,8 +281,7 @@ struct copying {
 /* Into paths and keys, so as servers have it. */
 static bool is_environment(const char *text)
 {
-    static const char good[] =
-        "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_.";
+    static const char good[] = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_.";
     return text[0] && strlen(text) <= 50 && strspn(text, good) == strlen(text);
 }
 
@@ -310,8 +309,9 @@ static void do_open(void *context)
     }
     if (!is_environment(copy->environment) || strlen(copy->prefix) > 256 ||
         (copy->cache_file && strlen(copy->cache_file) > 4000)) {
-        error_set(p->work.error, CONFMAN_INVALID, "no name of an environment, or a path or prefix "
-                                             "that is too long");
+        error_set(p->work.error, CONFMAN_INVALID,
+                  "no name of an environment, or a path or prefix "
+                  "that is too long");
         return;
     }
     alloc_heap(&copy->alloc);

@@ -288,7 +288,7 @@ static enum confman_code code_of(int http, struct span reason)
 /* Texts are cut to what there is room for, at a whole character. */
 static void take_text(char *out, size_t size, struct span s)
 {
-    size_t n = utf8_prefix(s, size - 1).len;
+    size_t n = utf8_truncate(s, size - 1).len;
     for (size_t i = 0; i < n; i++)
         out[i] = s.data[i] < 0x20 ? ' ' : (char)s.data[i];
     out[n] = 0;

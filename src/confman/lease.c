@@ -12,13 +12,13 @@ static enum confman_code open_and_wait(struct confman *c, enum tenure_kind kind,
                                        int64_t ttl_ms, int64_t wait_ms, struct tenure **out,
                                        struct confman_error *error)
 {
-    enum confman_code code = tenure_open(c, kind, name, NULL, ttl_ms, out, error);
+    enum confman_code code = lease_holder_open(c, kind, name, NULL, ttl_ms, out, error);
     if (code != CONFMAN_OK)
         return code;
-    code = tenure_wait(*out, wait_ms, error);
+    code = lease_holder_wait_acquired(*out, wait_ms, error);
     if (code == CONFMAN_OK)
         return code;
-    tenure_close(*out);
+    lease_holder_close(*out);
     *out = NULL;
     return code;
 }
@@ -37,7 +37,7 @@ enum confman_code confman_lease_open(struct confman *c, int64_t ttl_ms, struct c
 
 void confman_lease_close(struct confman_lease *lease)
 {
-    tenure_close(as_tenure(lease));
+    lease_holder_close(as_tenure(lease));
 }
 
 int64_t confman_lease_id(const struct confman_lease *lease)
@@ -53,7 +53,7 @@ int64_t confman_lease_id(const struct confman_lease *lease)
 
 int64_t confman_lease_left_ms(struct confman_lease *lease)
 {
-    return tenure_left_ms(as_tenure(lease));
+    return lease_holder_remaining_ms(as_tenure(lease));
 }
 
 enum confman_code confman_lock_open(struct confman *c, const char *name, int64_t ttl_ms,
@@ -70,12 +70,12 @@ enum confman_code confman_lock_open(struct confman *c, const char *name, int64_t
 
 void confman_lock_close(struct confman_lock *lock)
 {
-    tenure_close(as_tenure(lock));
+    lease_holder_close(as_tenure(lock));
 }
 
 int64_t confman_lock_left_ms(struct confman_lock *lock)
 {
-    return tenure_left_ms(as_tenure(lock));
+    return lease_holder_remaining_ms(as_tenure(lock));
 }
 
 /* The key does not change while the distributed lock is open, so it is read without taking the
@@ -92,23 +92,23 @@ enum confman_code confman_election_open(struct confman *c, const char *name, con
     struct tenure *t = NULL;
     if (!out)
         return error_set(error, CONFMAN_MISUSE, "out is NULL");
-    enum confman_code code = tenure_open(c, TENURE_ELECTION, name, value, ttl_ms, &t, error);
+    enum confman_code code = lease_holder_open(c, TENURE_ELECTION, name, value, ttl_ms, &t, error);
     *out = (struct confman_election *)t;
     return code;
 }
 
 void confman_election_close(struct confman_election *election)
 {
-    tenure_close(as_tenure(election));
+    lease_holder_close(as_tenure(election));
 }
 
 enum confman_code confman_election_wait(struct confman_election *election, int64_t timeout_ms,
                                         struct confman_error *error)
 {
-    return tenure_wait(as_tenure(election), timeout_ms, error);
+    return lease_holder_wait_acquired(as_tenure(election), timeout_ms, error);
 }
 
 int64_t confman_election_left_ms(struct confman_election *election)
 {
-    return tenure_left_ms(as_tenure(election));
+    return lease_holder_remaining_ms(as_tenure(election));
 }

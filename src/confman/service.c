@@ -57,7 +57,7 @@ static void set_live(struct confman_service *s, bool live, const struct confman_
 
 static void back_off(struct confman_service *s, const struct confman_error *error)
 {
-    int64_t ms = backoff_after(s->failures++, BACKOFF_MS, BACKOFF_MAX_MS);
+    int64_t ms = backoff_nth_delay_ms(s->failures++, BACKOFF_MS, BACKOFF_MAX_MS);
     s->watching = false;
     s->not_before_ms = client_now(s->client) + ms;
     set_live(s, false, error);
@@ -89,7 +89,7 @@ bool service_told(struct confman *c, const struct told *t, struct arena *arena)
     s->failures = 0;
     if (s->cache_file && !s->save_ms)
         s->save_ms = client_now(c) + SAVE_MS;
-    service_update_table(s);
+    service_update_balancer(s);
     set_live(s, true, NULL);
     return true;
 }
@@ -156,8 +156,8 @@ static void step(struct confman_service *s)
     if (s->save_ms && s->save_ms <= client_now(c))
         service_save_cache(s);
     s->wait_ms = service_resolve_hosts(s, s->watching ? INT64_MAX : 2 * BACKOFF_MS);
-    service_update_table(s);
-    if (service_free_retired(s) && s->wait_ms > TARGET_GRACE_MS)
+    service_update_balancer(s);
+    if (service_free_unused_tables(s) && s->wait_ms > TARGET_GRACE_MS)
         s->wait_ms = TARGET_GRACE_MS;
     int64_t look_ms = s->look_ms - client_now(c);
     if (look_ms < s->wait_ms)
@@ -263,7 +263,7 @@ static void do_open(void *context)
         s->stripes[i].turn = (uint32_t)loop_random();
     }
     if (s->cache_file && service_load_cache(s, p->work.error))
-        service_update_table(s);
+        service_update_balancer(s);
     monitor_enter(c->monitor);
     s->next = c->serving;
     c->serving = s;
@@ -276,7 +276,7 @@ static void free_service(struct confman_service *s)
 {
     char *texts[] = { s->service, s->ns, s->tag, s->zone, s->cache_file };
     service_remove_instances(s);
-    service_free_tables(s);
+    service_free_balancer(s);
     service_policy_close(s->policy);
     if (s->client)
         arena_close(&s->identities);

@@ -127,11 +127,11 @@ void service_policy_close(struct policy *p);
 
 /* Ejects failing instances or readmits them, and rebuilds the load-balancing table if anything has
  * changed. */
-void service_update_table(struct confman_service *s);
+void service_update_balancer(struct confman_service *s);
 /* Frees the replaced load-balancing tables and removed targets that no thread uses any more.
  * Returns true if some tables must still wait. */
-bool service_free_retired(struct confman_service *s);
-void service_free_tables(
+bool service_free_unused_tables(struct confman_service *s);
+void service_free_balancer(
     struct confman_service *s); /* Call this only when no thread can pick an instance any more. */
 
 /* These functions write and read the file that caches the service's instances (service_file.c). */

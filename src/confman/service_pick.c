@@ -80,7 +80,7 @@ static enum confman_code pick(struct confman_service *s, struct stripe *me,
     atomic_fetch_add(&me->inside, 1);
     const struct balance_table *table = atomic_load(&s->table);
     if (table)
-        t = (struct target *)balance_pick(table, draw);
+        t = (struct target *)balance_pick_target(table, draw);
     if (t)
         atomic_fetch_add_explicit(&t->load.calls, 1, memory_order_relaxed);
     atomic_fetch_sub(&me->inside, 1);

@@ -26,13 +26,14 @@ static struct policy *read_policy(struct confman_service *s, const struct jdoc *
     p->domain = string_field(told, "domain", arena);
     struct span traffic = string_field(told, "traffic", arena),
                 callers = string_field(told, "callers", arena);
-    p->has_traffic = traffic.len && mesh_traffic_read(&(struct mesh_reader){ .arena = arena },
-                                                      traffic, p->name, &p->traffic);
+    p->has_traffic =
+        traffic.len && mesh_parse_traffic_config(&(struct mesh_reader){ .arena = arena }, traffic,
+                                                 p->name, &p->traffic);
     if (!p->has_traffic)
-        mesh_traffic_default(p->name, arena, &p->traffic);
+        mesh_default_traffic_config(p->name, arena, &p->traffic);
     p->has_callers = callers.len && p->domain.len &&
-                     mesh_callers_read(&(struct mesh_reader){ .arena = arena }, callers, p->name.ns,
-                                       false, &p->callers);
+                     mesh_parse_caller_rules(&(struct mesh_reader){ .arena = arena }, callers,
+                                             p->name.ns, false, &p->callers);
     return p;
 }
 
@@ -65,7 +66,7 @@ void service_set_policy(struct confman_service *s, const struct jdoc *told)
     s->eject_failures = t->eject_failures;
     s->tries_max = p->has_traffic ? t->retries : UINT32_MAX;
     if (s->mesh && p->domain.len && !(old && span_equal(old->domain, p->domain)))
-        s->identity = (const char *)mesh_uri(p->domain, p->name, &s->identities).data;
+        s->identity = (const char *)mesh_format_spiffe_id(p->domain, p->name, &s->identities).data;
     s->changed = s->changed || (old && !span_equal(old->json, p->json));
     service_policy_close(old);
 }
@@ -86,7 +87,7 @@ static void authorize_call(void *context)
     const struct policy *p = q->service->policy;
     if (!p->has_callers)
         q->code = CONFMAN_UNAVAILABLE;
-    else if (mesh_uri_read(q->peer, &domain, &from) && span_equal(domain, p->domain) &&
+    else if (mesh_parse_spiffe_id(q->peer, &domain, &from) && span_equal(domain, p->domain) &&
              mesh_allows_call(&p->callers.lists[MESH_ALLOW], from, q->method, q->path, &rule))
         q->code = CONFMAN_OK;
     else

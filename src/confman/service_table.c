@@ -32,7 +32,7 @@ static void clear_targets(struct confman_service *s)
     }
 }
 
-bool service_free_retired(struct confman_service *s)
+bool service_free_unused_tables(struct confman_service *s)
 {
     struct retired **at = &s->retired;
     uint64_t empty = s->retired ? empty_stripes(s) : 0;
@@ -44,7 +44,7 @@ bool service_free_retired(struct confman_service *s)
             continue;
         }
         *at = r->next;
-        balance_close(r->table);
+        balance_free_table(r->table);
         mem_free(&s->alloc, r, sizeof(*r));
     }
     if (!s->retired && !s->changed)
@@ -52,12 +52,12 @@ bool service_free_retired(struct confman_service *s)
     return s->retired != NULL;
 }
 
-void service_free_tables(struct confman_service *s)
+void service_free_balancer(struct confman_service *s)
 {
     for (int i = 0; i < STRIPES; i++)
         s->stripes[i].inside = 0;
-    (void)service_free_retired(s);
-    balance_close(s->table);
+    (void)service_free_unused_tables(s);
+    balance_free_table(s->table);
     s->table = NULL;
     while (s->gone) {
         struct target *t = s->gone;
@@ -92,7 +92,7 @@ static struct balance_table *table_of(struct confman_service *s, uint32_t subset
     bool zoned = s->zone && s->policy->traffic.zones != MESH_ZONES_IGNORE;
     for (size_t i = 0; i < n; i++)
         home += targets[i]->home;
-    return balance_build(targets, n, zoned ? home : 0, s->way, &s->alloc);
+    return balance_build_table(targets, n, zoned ? home : 0, s->way, &s->alloc);
 }
 
 /* Builds the load-balancing table from the policy's last (default) route, because the application
@@ -112,7 +112,7 @@ static struct balance_table *build(struct confman_service *s, struct balance_tar
         parts[n] = table_of(s, share->subset < 0 ? 0 : 1U << share->subset, targets);
         shares[n++] = share->percent;
     }
-    struct balance_table *split = balance_split(parts, shares, n, &s->alloc);
+    struct balance_table *split = balance_build_split_table(parts, shares, n, &s->alloc);
     return split ? split : table_of(s, 0, targets);
 }
 
@@ -126,7 +126,7 @@ static void replace(struct confman_service *s, struct balance_table *table)
     s->retired = r;
 }
 
-void service_update_table(struct confman_service *s)
+void service_update_balancer(struct confman_service *s)
 {
     int64_t now_ms = loop_clock_us() / 1000;
     size_t size = (s->seats.n + 1) * sizeof(struct balance_target *);
@@ -138,7 +138,7 @@ void service_update_table(struct confman_service *s)
         return;
     struct balance_target **targets = mem_alloc(&s->alloc, size);
     size_t n = targets_of(s, 0, targets);
-    s->changed = balance_eject(targets, n, &rules, now_ms, &s->look_ms) || s->changed;
+    s->changed = balance_update_ejections(targets, n, &rules, now_ms, &s->look_ms) || s->changed;
     if (forgets) {
         balance_decay_latencies(targets, n, now_ms);
         s->forget_ms = now_ms + BALANCE_DECAY_MS / 10;

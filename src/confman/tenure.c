@@ -304,9 +304,9 @@ static void free_tenure(struct tenure *t)
     free(t);
 }
 
-enum confman_code tenure_open(struct confman *c, enum tenure_kind kind, const char *name,
-                              const char *value, int64_t ttl_ms, struct tenure **out,
-                              struct confman_error *error)
+enum confman_code lease_holder_open(struct confman *c, enum tenure_kind kind, const char *name,
+                                    const char *value, int64_t ttl_ms, struct tenure **out,
+                                    struct confman_error *error)
 {
     struct open_args p = { .name = name, .value = value, .ttl_ms = ttl_ms };
     p.tenure = calloc(1, sizeof(*p.tenure));
@@ -343,7 +343,7 @@ static void do_close(void *context)
         free_tenure(t);
 }
 
-void tenure_close(struct tenure *t)
+void lease_holder_close(struct tenure *t)
 {
     struct check_catch bug;
     if (t && t->client->process == monitor_process() && !client_inside(t->client))
@@ -355,7 +355,8 @@ static bool is_acquired(const struct tenure *t)
     return t->lease && (t->kind == TENURE_LEASE || t->held);
 }
 
-enum confman_code tenure_wait(struct tenure *t, int64_t timeout_ms, struct confman_error *error)
+enum confman_code lease_holder_wait_acquired(struct tenure *t, int64_t timeout_ms,
+                                             struct confman_error *error)
 {
     struct confman_error own;
     struct confman_error *e = error ? error : &own;
@@ -382,7 +383,7 @@ enum confman_code tenure_wait(struct tenure *t, int64_t timeout_ms, struct confm
     return e->code;
 }
 
-int64_t tenure_left_ms(struct tenure *t)
+int64_t lease_holder_remaining_ms(struct tenure *t)
 {
     if (!t)
         return 0;

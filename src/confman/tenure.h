@@ -31,12 +31,13 @@ struct tenure {
 
 /* Validates the arguments, and has the library's background thread start acquiring the lease, lock
  * or leadership. name and value may be NULL. */
-enum confman_code tenure_open(struct confman *c, enum tenure_kind kind, const char *name,
-                              const char *value, int64_t ttl_ms, struct tenure **out,
-                              struct confman_error *error);
-void tenure_close(struct tenure *t);
+enum confman_code lease_holder_open(struct confman *c, enum tenure_kind kind, const char *name,
+                                    const char *value, int64_t ttl_ms, struct tenure **out,
+                                    struct confman_error *error);
+void lease_holder_close(struct tenure *t);
 /* Waits until the lease, lock or leadership is acquired. Fails with CONFMAN_BUSY,
  * CONFMAN_UNAVAILABLE, or the server's error. */
-enum confman_code tenure_wait(struct tenure *t, int64_t timeout_ms, struct confman_error *error);
+enum confman_code lease_holder_wait_acquired(struct tenure *t, int64_t timeout_ms,
+                                             struct confman_error *error);
 /* Returns how long the lease, lock or leadership is certain to last; 0 if it is not held. */
-int64_t tenure_left_ms(struct tenure *t);
+int64_t lease_holder_remaining_ms(struct tenure *t);

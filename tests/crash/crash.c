@@ -290,7 +290,7 @@ static void checkpoint(struct work *w)
         for (uint64_t n = 1 + prng_below(&prng, 60); n > 0 && w->written < w->checkpoint; n--) {
             put_entry(&piece, &w->snapshot, ++w->written);
         }
-        e = storage_checkpoint_piece(w->s, buf_all(&piece));
+        e = storage_checkpoint_write_piece(w->s, buf_all(&piece));
         buf_close(&piece);
     } else {
         e = storage_checkpoint_commit(w->s, &w->trim_from);
@@ -378,14 +378,14 @@ static enum err check_staged(struct work *w)
     struct storage_load l;
     struct span piece;
     char why[STORAGE_WHY_MAX];
-    enum err e = storage_stage_load(w->s, &l, why);
+    enum err e = storage_open_incoming_checkpoint(w->s, &l, why);
     if (e != ERR_OK)
         return e;
     seen = (struct model){ .last = 0 };
-    while ((e = storage_load_next(&l, &piece, why)) == ERR_OK)
+    while ((e = storage_read_checkpoint_piece(&l, &piece, why)) == ERR_OK)
         if (take_piece(&l, piece, 0) != ERR_OK)
             break;
-    storage_load_close(&l);
+    storage_close_checkpoint(&l);
     seen.hard_term = offered.hard_term;
     seen.hard_vote = offered.hard_vote;
     return e == ERR_END && same(&seen, &offered) ? ERR_OK : e == ERR_IO ? e : ERR_CORRUPT;
@@ -445,19 +445,19 @@ static void stage(struct work *w)
 {
     enum err e;
     if (!w->staging) {
-        e = storage_stage_begin(w->s, &offer, &w->staged);
+        e = storage_begin_incoming_checkpoint(w->s, &offer, &w->staged);
         resumes += e == ERR_OK && w->staged > 0;
     } else {
         uint64_t len = 1 + prng_below(&prng, CHUNK_MAX), rest = offer.size - w->staged;
         struct span chunk = span_of(offered_bytes.data + w->staged, len < rest ? len : rest);
-        CHECK(storage_stage_chunk(w->s, w->staged + 1, chunk) == ERR_BAD_REQUEST);
-        e = storage_stage_chunk(w->s, w->staged, chunk);
+        CHECK(storage_append_incoming_checkpoint(w->s, w->staged + 1, chunk) == ERR_BAD_REQUEST);
+        e = storage_append_incoming_checkpoint(w->s, w->staged, chunk);
         w->staged += chunk.len;
     }
     w->staging = e == ERR_OK && prng_below(&prng, 10);
     spoiled = spoiled || (e != ERR_OK && !disk_dead());
     if (e != ERR_OK)
-        storage_stage_drop(w->s);
+        storage_drop_incoming_checkpoint(w->s);
 }
 
 /* False: the process ends here. */
@@ -479,7 +479,7 @@ static bool receive(struct work *w, bool *good)
         *good = failed("what was received is damaged", "");
     if (!wanted() || prng_below(&prng, 2))
         offer.index = 0;
-    storage_stage_drop(w->s);
+    storage_drop_incoming_checkpoint(w->s);
     w->staging = false;
     return true;
 }
@@ -492,7 +492,7 @@ static enum err read_source(struct work *w, struct buf *out)
     buf_reset(out);
     while (e == ERR_OK && out->len < w->source.offer.size) {
         size_t rest = w->source.offer.size - out->len, n = rest < CHUNK_MAX ? rest : CHUNK_MAX;
-        e = storage_source_read(&w->source, out->len, buf_room(out, n), n);
+        e = storage_read_outgoing_checkpoint(&w->source, out->len, buf_room(out, n), n);
         out->len += n;
     }
     return e;
@@ -503,10 +503,11 @@ static bool send(struct work *w)
 {
     struct buf again;
     if (!w->source.file) {
-        if (prng_below(&prng, 8) == 0 && storage_source_open(w->s, &w->source) != ERR_OK)
+        if (prng_below(&prng, 8) == 0 &&
+            storage_open_outgoing_checkpoint(w->s, &w->source) != ERR_OK)
             w->source.file = NULL;
         if (w->source.file && read_source(w, &w->sent) != ERR_OK)
-            storage_source_close(&w->source);
+            storage_close_outgoing_checkpoint(&w->source);
         return true;
     }
     if (prng_below(&prng, 16))
@@ -515,7 +516,7 @@ static bool send(struct work *w)
     enum err e = read_source(w, &again);
     bool good = e == ERR_OK ? span_equal(buf_all(&again), buf_all(&w->sent)) : disk_hit();
     buf_close(&again);
-    storage_source_close(&w->source);
+    storage_close_outgoing_checkpoint(&w->source);
     sent++;
     return good || failed("an open source has changed", "");
 }
@@ -527,11 +528,11 @@ static bool work(struct work *w, int steps, bool *good)
             return false;
         if (!w->spare && prng_below(&prng, 2)) {
             w->spares_made++;
-            if (storage_create_spare(w->s, w->spares_made) == ERR_OK)
+            if (storage_preallocate_segment(w->s, w->spares_made) == ERR_OK)
                 w->spare = w->spares_made;
         }
         checkpoint(w);
-        if (w->trim_from && storage_trim(w->s, w->trim_from) == ERR_OK)
+        if (w->trim_from && storage_trim_log(w->s, w->trim_from) == ERR_OK)
             w->trim_from = 0;
         if (!receive(w, good) || !*good)
             return false;
@@ -571,22 +572,22 @@ static bool live(int steps)
         bool excused = disk_hit() && (e == ERR_IO || e == ERR_DISK_FULL);
         return excused || failed("refused to open", why);
     }
-    if (incarnation && incarnation != storage_incarnation(w.s))
+    if (incarnation && incarnation != storage_data_dir_id(w.s))
         return failed("the directory has changed its incarnation", "");
-    incarnation = storage_incarnation(w.s);
+    incarnation = storage_data_dir_id(w.s);
     bool fresh = !seen.last && !seen.hard_term;
     if (storage_is_new(w.s) != fresh)
         return failed(fresh ? "a new directory passes for a used one"
                             : "a used directory passes for a new one",
                       "");
-    w.spare = storage_spare_found(w.s);
+    w.spare = storage_leftover_spare_segment(w.s);
     w.spares_made = w.spare;
     buf_open(&w.sent, &heap);
     bool good = check_seen();
     bool alive = good && work(&w, steps, &good);
     faulty = faulty || disk_hit();
     if (w.source.file)
-        storage_source_close(&w.source);
+        storage_close_outgoing_checkpoint(&w.source);
     buf_close(&w.sent);
     storage_close(w.s);
     if (good && !alive && !disk_hit())

@@ -18,7 +18,7 @@ static void put_version(struct buf *out, const struct kv_version *v)
         buf_u8(out, '=');
         story_put_bytes(out, kv_value(v));
     }
-    buf_format(out, " mod=%d.%u", (int)v->mod_revision, kv_sub(v));
+    buf_format(out, " mod=%d.%u", (int)v->mod_revision, kv_sub_revision(v));
     if (!v->tombstone)
         buf_format(out, " create=%d version=%d", (int)kv_create_revision(v), (int)kv_version(v));
     if (kv_lease(v))
@@ -228,7 +228,7 @@ static void full(struct story *s, struct words *w)
     }
 }
 
-static void catch(struct story *s, struct words *w)
+static void catch (struct story *s, struct words *w)
 {
     words_next(w);
     struct watcher *x = watch_next_behind(s->hub);
@@ -386,17 +386,15 @@ static void load(struct story *s, struct words *w)
 static void digest(struct story *s, struct words *w)
 {
     words_next(w);
-    buf_format(s->out, "index=%d digest=%08x\n", (int)s->machine.applied_index,
-               s->machine.digest);
+    buf_format(s->out, "index=%d digest=%08x\n", (int)s->machine.applied_index, s->machine.digest);
 }
 
 const struct story_command machine_commands[] = {
-    { "put", request },      { "del", request },    { "range", request },  { "txn", request },
-    { "compact", request },  { "grant", request },  { "revoke", request }, { "lease", request },
-    { "leases", request },   { "hash", request },   { "watch", watch },    { "unwatch", unwatch },
-    { "full", full },        { "catch", catch },    { "sweep", sweep },    { "time", time },
-    { "restart", restart },  { "renew", renew },    { "expire", expire },  { "save", save },
-    { "load", load },        { "digest", digest },  { "notes", notes },    { "clear", clear },
-    { "together", together },
-    { NULL, NULL },
+    { "put", request },       { "del", request },   { "range", request },  { "txn", request },
+    { "compact", request },   { "grant", request }, { "revoke", request }, { "lease", request },
+    { "leases", request },    { "hash", request },  { "watch", watch },    { "unwatch", unwatch },
+    { "full", full },         { "catch", catch },   { "sweep", sweep },    { "time", time },
+    { "restart", restart },   { "renew", renew },   { "expire", expire },  { "save", save },
+    { "load", load },         { "digest", digest }, { "notes", notes },    { "clear", clear },
+    { "together", together }, { NULL, NULL },
 };

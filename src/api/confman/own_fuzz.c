@@ -9,11 +9,11 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 static const struct grpc_method *method_of(unsigned n)
 {
     int first = 0, count = 0;
-    while (grpc_method_at(first)->door != GRPC_CONFMAN)
+    while (grpc_method_by_index(first)->door != GRPC_CONFMAN)
         first++;
-    while (grpc_method_at(first + count)->door == GRPC_CONFMAN)
+    while (grpc_method_by_index(first + count)->door == GRPC_CONFMAN)
         count++;
-    return grpc_method_at(first + (int)n % count);
+    return grpc_method_by_index(first + (int)n % count);
 }
 
 /* Checks that no field of the message can break out of its place in the path or the query. */

@@ -15,7 +15,7 @@ enum { INDEX_SHIFT = 8 };
  * allowed to read. */
 static bool is_visible(const struct telling *t, const struct catalog_instance *i)
 {
-    return i->record && !i->hidden && element_can_read(t, i->service->key);
+    return i->record && !i->hidden && element_may_read_service(t, i->service->key);
 }
 
 static const struct catalog_agent *caller_agent(const struct telling *t)
@@ -28,7 +28,7 @@ static void answer_agent_services(struct telling *t)
     struct shown s;
     const struct catalog_agent *a = caller_agent(t);
     jsonw_object(&t->w);
-    for (uint32_t i = 0; a && i < a->instances.n && element_can_continue(t); i++) {
+    for (uint32_t i = 0; a && i < a->instances.n && element_within_budget(t); i++) {
         if (!is_visible(t, a->instances.items[i]))
             continue;
         show(t, a->instances.items[i], &s);
@@ -46,13 +46,13 @@ static void answer_agent_checks(struct telling *t)
     const struct catalog_agent *a = caller_agent(t);
     t->named = t->filters = true;
     jsonw_object(&t->w);
-    if (a && element_can_read(t, SPAN_NONE))
+    if (a && element_may_read_service(t, SPAN_NONE))
         element_write_agent_checks(t, a, false);
-    for (uint32_t i = 0; a && i < a->instances.n && element_can_continue(t); i++) {
+    for (uint32_t i = 0; a && i < a->instances.n && element_within_budget(t); i++) {
         if (!is_visible(t, a->instances.items[i]))
             continue;
         show(t, a->instances.items[i], &s);
-        element_write_own_checks(t, &s);
+        element_write_instance_checks(t, &s);
     }
     jsonw_object_end(&t->w);
 }
@@ -89,7 +89,7 @@ static void answer_agent_service(struct telling *t)
     struct span hash = hex(t, hash_bytes(span_from(buf_all(t->w.out), from), 0));
     element_write_text(t, "ContentHash", hash);
     jsonw_object_end(&t->w);
-    http_answer_header(t->out, "x-consul-contenthash", hash);
+    http_answer_add_header(t->out, "x-consul-contenthash", hash);
 }
 
 static void write_instance_health(struct telling *t, const struct catalog_instance *i)
@@ -97,10 +97,11 @@ static void write_instance_health(struct telling *t, const struct catalog_instan
     struct shown s;
     show(t, i, &s);
     jsonw_object(&t->w);
-    element_write_text(t, "AggregatedStatus", span_text(catalog_status_text(catalog_status_of(i))));
+    element_write_text(t, "AggregatedStatus",
+                       span_text(catalog_status_text(catalog_instance_status(i))));
     jsonw_name(&t->w, "Service");
     element_write_service(t, &s, true);
-    tell_checks(t, &s, false);
+    element_write_all_checks(t, &s, false);
     jsonw_object_end(&t->w);
 }
 
@@ -109,7 +110,7 @@ static void set_health_status(struct telling *t, enum catalog_status status)
     static const int codes[CATALOG_STATUSES] = { 200, 429, 503, 503 };
     struct span reason = span_text(catalog_status_text(status));
     t->out->status = codes[status];
-    http_answer_header(t->out, "x-consul-reason", reason);
+    http_answer_add_header(t->out, "x-consul-reason", reason);
     if (!t->call->text)
         return;
     t->out->headers[0].value = SPAN("text/plain");
@@ -129,7 +130,7 @@ static void set_health_not_found(struct telling *t, const char *kind, const char
     buf_text(&b, found);
     struct span reason = arena_take(t->arena, &b);
     t->out->status = 404;
-    http_answer_header(t->out, "x-consul-reason", reason);
+    http_answer_add_header(t->out, "x-consul-reason", reason);
     t->w.out->len = 0;
     if (t->call->text) {
         t->out->headers[0].value = SPAN("text/plain");
@@ -151,7 +152,7 @@ static void answer_health_id(struct telling *t)
         return;
     }
     write_instance_health(t, i);
-    set_health_status(t, catalog_status_of(i));
+    set_health_status(t, catalog_instance_status(i));
 }
 
 static void answer_health_name(struct telling *t)
@@ -163,14 +164,14 @@ static void answer_health_name(struct telling *t)
     size_t n = 0;
     t->untyped = true;
     jsonw_array(&t->w);
-    for (uint32_t i = 0;
-         a && s && element_can_read(t, s->key) && i < a->instances.n && element_can_continue(t);
+    for (uint32_t i = 0; a && s && element_may_read_service(t, s->key) && i < a->instances.n &&
+                         element_within_budget(t);
          i++) {
         const struct catalog_instance *one = a->instances.items[i];
         if (one->service != s || one->hidden)
             continue;
         write_instance_health(t, one);
-        worst = catalog_status_of(one) > worst ? catalog_status_of(one) : worst;
+        worst = catalog_instance_status(one) > worst ? catalog_instance_status(one) : worst;
         n++;
     }
     jsonw_array_end(&t->w);
@@ -194,7 +195,7 @@ static struct instance_iterator each_instance(const struct telling *t)
     const struct consul_call *c = t->call;
     struct instance_iterator e = { .service =
                                        catalog_service(t->view->catalog, c->name_space, c->name) };
-    if (e.service && !element_can_read(t, e.service->key))
+    if (e.service && !element_may_read_service(t, e.service->key))
         e.service = NULL;
     return e;
 }
@@ -204,12 +205,12 @@ static bool matches_query(struct telling *t, const struct catalog_instance *i)
     bool has = element_node_meta_matches(t, i->agent);
     for (size_t k = 0; has && k < t->call->n_tags; k++)
         has = catalog_has_tag(i, t->call->tags[k]);
-    return has && (!t->call->passing || catalog_status_of(i) == CATALOG_PASSING);
+    return has && (!t->call->passing || catalog_instance_status(i) == CATALOG_PASSING);
 }
 
 static bool next_instance(struct telling *t, struct instance_iterator *e, struct shown *out)
 {
-    while (e->service && e->next < e->service->instances.n && element_can_continue(t)) {
+    while (e->service && e->next < e->service->instances.n && element_within_budget(t)) {
         const struct catalog_instance *i = e->service->instances.items[e->next++];
         if (!matches_query(t, i))
             continue;
@@ -231,7 +232,7 @@ static void answer_health_service(struct telling *t)
         element_write_node(t, s.agent);
         jsonw_name(&t->w, "Service");
         element_write_service(t, &s, false);
-        tell_checks(t, &s, true);
+        element_write_all_checks(t, &s, true);
         jsonw_object_end(&t->w);
         (void)element_end(t, mark, false);
     }
@@ -277,7 +278,7 @@ static void answer_health_checks(struct telling *t)
     t->filters = true;
     jsonw_array(&t->w);
     while (next_instance(t, &e, &s))
-        element_write_own_checks(t, &s);
+        element_write_instance_checks(t, &s);
     jsonw_array_end(&t->w);
 }
 
@@ -334,7 +335,7 @@ static bool has_matching_instance(struct telling *t, const struct catalog_servic
 {
     struct shown one;
     bool all = !t->call->filter && !t->call->n_node_meta;
-    for (uint32_t i = 0; !all && i < s->instances.n && element_can_continue(t); i++) {
+    for (uint32_t i = 0; !all && i < s->instances.n && element_within_budget(t); i++) {
         if (!element_node_meta_matches(t, s->instances.items[i]->agent))
             continue;
         if (!t->call->filter)
@@ -356,9 +357,9 @@ static void answer_services(struct telling *t)
     struct catalog_walk walk;
     const struct catalog_service *s;
     jsonw_object(&t->w);
-    catalog_services(t->view->catalog, t->call->name_space, &walk);
-    while (element_can_continue(t) && (s = catalog_next_service(&walk)) != NULL) {
-        if (!element_can_read(t, s->key) || !has_matching_instance(t, s))
+    catalog_iterate_services(t->view->catalog, t->call->name_space, &walk);
+    while (element_within_budget(t) && (s = catalog_next_service(&walk)) != NULL) {
+        if (!element_may_read_service(t, s->key) || !has_matching_instance(t, s))
             continue;
         arena_reset(&t->record);
         jsonw_key(&t->w, catalog_service_name(s, &t->record));
@@ -372,11 +373,11 @@ static void answer_services(struct telling *t)
 static bool can_read_node(const struct telling *t, const struct catalog_agent *a)
 {
     const struct catalog_service *last = NULL;
-    if (!t->view->may_read || element_can_read(t, SPAN_NONE))
+    if (!t->view->may_read || element_may_read_service(t, SPAN_NONE))
         return true;
     for (uint32_t i = 0; i < a->instances.n; i++) {
         const struct catalog_service *s = a->instances.items[i]->service;
-        if (s != last && element_can_read(t, s->key))
+        if (s != last && element_may_read_service(t, s->key))
             return true;
         last = s;
     }
@@ -395,7 +396,7 @@ static const struct catalog_agent *next_node(struct telling *t, struct catalog_w
 {
     const struct catalog_agent *a;
     do
-        a = element_can_continue(t) ? catalog_next_agent(walk) : NULL;
+        a = element_within_budget(t) ? catalog_next_agent(walk) : NULL;
     while (a && !(node_has_content(a) && can_read_node(t, a) && element_node_meta_matches(t, a)));
     return a;
 }
@@ -405,7 +406,7 @@ static void answer_nodes(struct telling *t)
     struct catalog_walk walk;
     const struct catalog_agent *a;
     jsonw_array(&t->w);
-    catalog_agents(t->view->catalog, t->call->name_space, &walk);
+    catalog_iterate_agents(t->view->catalog, t->call->name_space, &walk);
     while ((a = next_node(t, &walk)) != NULL) {
         struct mark mark = element_begin(t);
         element_write_node(t, a);
@@ -435,9 +436,9 @@ static void answer_catalog_node(struct telling *t)
     element_write_node(t, a);
     jsonw_name(&t->w, "Services");
     (named ? jsonw_object : jsonw_array)(&t->w);
-    for (uint32_t i = 0; i < a->instances.n && element_can_continue(t); i++) {
+    for (uint32_t i = 0; i < a->instances.n && element_within_budget(t); i++) {
         if (a->instances.items[i]->hidden ||
-            !element_can_read(t, a->instances.items[i]->service->key))
+            !element_may_read_service(t, a->instances.items[i]->service->key))
             continue;
         show(t, a->instances.items[i], &s);
         struct mark mark = element_begin(t);
@@ -454,12 +455,12 @@ static void write_node_checks(struct telling *t, const struct catalog_agent *a)
 {
     struct shown s;
     element_write_agent_checks(t, a, true);
-    for (uint32_t i = 0; i < a->instances.n && element_can_continue(t); i++) {
+    for (uint32_t i = 0; i < a->instances.n && element_within_budget(t); i++) {
         if (a->instances.items[i]->hidden ||
-            !element_can_read(t, a->instances.items[i]->service->key))
+            !element_may_read_service(t, a->instances.items[i]->service->key))
             continue;
         show(t, a->instances.items[i], &s);
-        element_write_own_checks(t, &s);
+        element_write_instance_checks(t, &s);
     }
 }
 
@@ -480,7 +481,7 @@ static void answer_health_state(struct telling *t)
     t->filters = true;
     t->state = span_is(t->call->name, "any") ? SPAN_NONE : t->call->name;
     jsonw_array(&t->w);
-    catalog_agents(t->view->catalog, t->call->name_space, &walk);
+    catalog_iterate_agents(t->view->catalog, t->call->name_space, &walk);
     while ((a = next_node(t, &walk)) != NULL)
         write_node_checks(t, a);
     jsonw_array_end(&t->w);
@@ -599,24 +600,26 @@ static void (*const answers[])(struct telling *t) = {
 #undef CONSUL
 };
 
-void consul_indent(struct span json, struct buf *out)
+void consul_indent_json(struct span json, struct buf *out)
 {
     jsonw_indent(json, 4, out);
 }
 
-uint64_t consul_index(const struct consul_call *c, const struct catalog *catalog)
+uint64_t consul_compute_response_index(const struct consul_call *c, const struct catalog *catalog)
 {
     bool service = c->op == CONSUL_HEALTH_SERVICE || c->op == CONSUL_HEALTH_CHECKS ||
                    c->op == CONSUL_CATALOG_SERVICE;
-    int64_t r = service ? catalog_revision(catalog, c->name_space, c->name)
-                : c->op == CONSUL_CATALOG_SERVICES ? catalog_revision_list(catalog, c->name_space)
-                                                   : catalog_revision_nodes(catalog, c->name_space);
-    uint64_t own = catalog_provisional_index(catalog, c->name_space, service ? c->name : SPAN_NONE);
+    int64_t r = service ? catalog_service_revision(catalog, c->name_space, c->name)
+                : c->op == CONSUL_CATALOG_SERVICES
+                    ? catalog_service_list_revision(catalog, c->name_space)
+                    : catalog_node_list_revision(catalog, c->name_space);
+    uint64_t own =
+        catalog_uncommitted_query_index(catalog, c->name_space, service ? c->name : SPAN_NONE);
     return own ? own : (uint64_t)r << INDEX_SHIFT;
 }
 
-void consul_answer(const struct consul_call *c, const struct consul_view *view, struct buf *body,
-                   struct arena *arena, struct http_answer *out)
+void consul_write_read_response(const struct consul_call *c, const struct consul_view *view,
+                                struct buf *body, struct arena *arena, struct http_answer *out)
 {
     struct telling t = { .call = c, .view = view, .arena = arena, .out = out };
     CHECK(c->kind == CONSUL_LOCAL || c->kind == CONSUL_STATE);
@@ -627,7 +630,7 @@ void consul_answer(const struct consul_call *c, const struct consul_view *view, 
     filter_run_open(&t.run, arena->alloc);
     jsonw_open(&t.w, body);
     *out = (struct http_answer){ .status = 200 };
-    http_answer_header(t.out, "content-type", SPAN("application/json"));
+    http_answer_add_header(t.out, "content-type", SPAN("application/json"));
     answers[c->op](&t);
     if (t.err != ERR_OK)
         consul_error_response(t.err, NULL, arena, out);

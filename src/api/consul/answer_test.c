@@ -31,7 +31,7 @@ static void put(const char *key, const char *value)
     if (kv_put(w.kv, &p, &result) != ERR_OK)
         return;
     kv_end(w.kv, &changes, &n);
-    catalog_changed(w.catalog, w.kv, changes, n);
+    catalog_apply_kv_changes(w.catalog, w.kv, changes, n);
 }
 
 #define ROOT "confman/service/default/"
@@ -82,7 +82,7 @@ static struct span get(const char *target)
     buf_reset(&w.body);
     if (!consul_call(&r, &w.arena, &w.call, &w.answer))
         return w.answer.body;
-    consul_answer(&w.call, &w.view, &w.body, &w.arena, &w.answer);
+    consul_write_read_response(&w.call, &w.view, &w.body, &w.arena, &w.answer);
     return w.answer.body;
 }
 
@@ -238,7 +238,7 @@ TEST(consul_answer_of_the_agent)
 TEST(consul_indents_for_people)
 {
     setup();
-    consul_indent(SPAN("{\"a\":[],\"b\":[1,{\"c\":\"x\\\",{\"}],\"d\":{}}"), &w.body);
+    consul_indent_json(SPAN("{\"a\":[],\"b\":[1,{\"c\":\"x\\\",{\"}],\"d\":{}}"), &w.body);
     EXPECT(span_is(buf_all(&w.body), "{\n    \"a\": [],\n    \"b\": [\n        1,\n        {\n"
                                      "            \"c\": \"x\\\",{\"\n        }\n    ],\n"
                                      "    \"d\": {}\n}\n"));
@@ -251,11 +251,12 @@ TEST(consul_index_moves_with_its_answer)
     setup();
     get("/v1/health/service/db");
     struct consul_call db = w.call;
-    uint64_t before = consul_index(&db, w.catalog);
+    uint64_t before = consul_compute_response_index(&db, w.catalog);
     get("/v1/health/service/web");
-    uint64_t web = consul_index(&w.call, w.catalog);
+    uint64_t web = consul_compute_response_index(&w.call, w.catalog);
     put(HEALTH "web/10.0.0.1/web-1", "{\"checks\":{\"service:web-1\":{\"status\":\"critical\"}}}");
-    EXPECT(consul_index(&w.call, w.catalog) > web && consul_index(&db, w.catalog) == before);
+    EXPECT(consul_compute_response_index(&w.call, w.catalog) > web &&
+           consul_compute_response_index(&db, w.catalog) == before);
     EXPECT((before & 255) == 0 && before > 0);
     EXPECT(teardown());
 }

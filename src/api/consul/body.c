@@ -270,7 +270,7 @@ static bool check_service(struct reading *r, const struct given_service *s)
     return check_port(r, s->port) && check_weights(r, s) && check_meta(r, s);
 }
 
-bool take_service(struct reading *r, const struct jdoc *doc)
+bool consul_decode_service(struct reading *r, const struct jdoc *doc)
 {
     struct parsed_check *checks = NULL;
     struct given_service s = { .passing = 1, .warning = 1 };
@@ -308,7 +308,7 @@ bool take_service(struct reading *r, const struct jdoc *doc)
 bool read_service(struct reading *r)
 {
     const struct jdoc *doc = NULL;
-    return read_body(r, &doc) && take_service(r, doc);
+    return read_body(r, &doc) && consul_decode_service(r, doc);
 }
 
 bool read_check(struct reading *r)
@@ -342,7 +342,7 @@ static const struct member update_members[] = {
     { NULL, SHAPE_EMPTY, 0, NULL },
 };
 
-bool read_update(struct reading *r)
+bool consul_read_check_update(struct reading *r)
 {
     const struct jdoc *doc = NULL;
     struct update u = { SPAN_NONE, SPAN_NONE };

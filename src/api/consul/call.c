@@ -315,7 +315,7 @@ static bool read_heartbeat(struct reading *r)
     c->status = c->op == CONSUL_CHECK_WARN   ? SPAN("warning")
                 : c->op == CONSUL_CHECK_FAIL ? SPAN("critical")
                                              : SPAN("passing");
-    return read_id(r) && (c->op != CONSUL_CHECK_UPDATE || read_update(r));
+    return read_id(r) && (c->op != CONSUL_CHECK_UPDATE || consul_read_check_update(r));
 }
 
 static bool read_filter(struct reading *r, const struct filter_field *fields)
@@ -405,7 +405,7 @@ static bool refuse_method(struct reading *r, const char *methods)
     buf_close(&b);
     refuse(r, 405, "method %.*s not allowed", (int)r->http->method.len,
            (const char *)r->http->method.data);
-    http_answer_header(r->refusal, "allow", allow);
+    http_answer_add_header(r->refusal, "allow", allow);
     return false;
 }
 
@@ -423,7 +423,7 @@ static bool redirect(struct reading *r)
         buf_span(&b, r->http->query);
     }
     consul_text_response(301, SPAN("Moved Permanently"), r->refusal);
-    http_answer_header(r->refusal, "location", arena_copy(r->arena, buf_all(&b)));
+    http_answer_add_header(r->refusal, "location", arena_copy(r->arena, buf_all(&b)));
     buf_close(&b);
     return false;
 }
@@ -448,7 +448,7 @@ static bool read_path(struct reading *r)
         return refuse(r, 501, "/v1/%.*s is not offered by this server", (int)path.len,
                       (const char *)path.data);
     const char *methods = rows[c->op].methods;
-    return http_method_is(methods, r->http->method) || refuse_method(r, methods);
+    return http_method_in_list(methods, r->http->method) || refuse_method(r, methods);
 }
 
 static void append_sized(struct buf *out, struct span s)
@@ -457,7 +457,7 @@ static void append_sized(struct buf *out, struct span s)
     buf_span(out, s);
 }
 
-void consul_cache_key(const struct consul_call *c, struct buf *out)
+void consul_append_cache_key(const struct consul_call *c, struct buf *out)
 {
     buf_u8(out, (uint8_t)c->op);
     buf_u8(out, (uint8_t)(c->passing | c->pretty << 1 | c->text << 2));
@@ -486,7 +486,7 @@ bool consul_call(const struct http_request *http, struct arena *arena, struct co
 void consul_text_response(int status, struct span text, struct http_answer *out)
 {
     *out = (struct http_answer){ .status = status, .body = text };
-    http_answer_header(out, "content-type", SPAN("text/plain; charset=utf-8"));
+    http_answer_add_header(out, "content-type", SPAN("text/plain; charset=utf-8"));
 }
 
 void consul_format_response(struct arena *arena, int status, struct http_answer *out,

@@ -1,5 +1,5 @@
 /* consul: translates HashiCorp Consul's HTTP API, without I/O. A request becomes a struct
- * consul_call, and consul_answer writes the response from the state. Errors use Consul's status
+ * consul_call, and consul_write_read_response writes the response from the state. Errors use Consul's status
  * codes and texts, because clients compare them.
  *
  * The routes are listed in route.def. JSON field names are accepted in any case and with
@@ -136,34 +136,34 @@ struct consul_view {
 };
 
 /* Returns the X-Consul-Index of a response. It changes whenever the response may have changed. */
-uint64_t consul_index(const struct consul_call *c, const struct catalog *catalog);
+uint64_t consul_compute_response_index(const struct consul_call *c, const struct catalog *catalog);
 /* Writes the response to a read into body. *out points into body. */
-void consul_answer(const struct consul_call *c, const struct consul_view *view, struct buf *body,
-                   struct arena *arena, struct http_answer *out);
-void consul_indent(struct span json, struct buf *out); /* indents JSON for ?pretty */
+void consul_write_read_response(const struct consul_call *c, const struct consul_view *view,
+                                struct buf *body, struct arena *arena, struct http_answer *out);
+void consul_indent_json(struct span json, struct buf *out); /* indents JSON for ?pretty */
 /* Appends a cache key. Requests with equal keys get the same response from the same state. */
-void consul_cache_key(const struct consul_call *c, struct buf *out);
+void consul_append_cache_key(const struct consul_call *c, struct buf *out);
 
 /* ---- keys and sessions ---- */
 
 /* Builds the response to GET kv. */
-void consul_kv_response(const struct consul_call *c, const struct coordinate_entry *entries,
-                        size_t n, struct arena *arena, struct http_answer *out);
+void consul_build_kv_response(const struct consul_call *c, const struct coordinate_entry *entries,
+                              size_t n, struct arena *arena, struct http_answer *out);
 /* Builds a transaction's response. revision is the index reported for the keys that it wrote. */
-void consul_txn_response(const struct coordinate_plan *plan, int64_t revision, struct arena *arena,
-                         struct http_answer *out);
+void consul_build_txn_response(const struct coordinate_plan *plan, int64_t revision,
+                               struct arena *arena, struct http_answer *out);
 /* Builds a list of sessions. nodes[i] is the node name of sessions[i]. */
 void consul_sessions(const struct coordinate_session *sessions, const struct span *nodes, size_t n,
                      struct arena *arena, struct http_answer *out);
 void consul_json_response(struct span body,
                           struct http_answer *out); /* a 200 response with a JSON body */
 /* Encodes a user event. The same JSON is stored and returned to clients. */
-void consul_event(struct span id, struct span name, struct span payload, struct buf *out);
+void consul_encode_event(struct span id, struct span name, struct span payload, struct buf *out);
 /* True if a stored value is a well-formed user event. It may not be if it was written through
  * another API than event/fire. */
 bool consul_event_is_valid(struct span event, struct alloc *alloc);
 /* Returns the X-Consul-Index of an event list whose newest event is the given event. */
-uint64_t consul_event_index(struct span event);
+uint64_t consul_event_list_index(struct span event);
 
 /* Parses a Go duration, such as "1h30m", "1.5s" or "-2ms". Returns false if it is invalid. */
 bool consul_duration_read(struct span s, int64_t *ns) MUST_CHECK;

@@ -32,9 +32,9 @@ bool read_whole(struct span s, uint64_t *out) MUST_CHECK;
 /* ---- body.c: JSON bodies ---- */
 
 bool read_service(struct reading *r) MUST_CHECK;
-bool take_service(struct reading *r, const struct jdoc *doc) MUST_CHECK;
+bool consul_decode_service(struct reading *r, const struct jdoc *doc) MUST_CHECK;
 bool read_check(struct reading *r) MUST_CHECK;
-bool read_update(struct reading *r) MUST_CHECK;
+bool consul_read_check_update(struct reading *r) MUST_CHECK;
 
 /* ---- keys.c, session.c, event.c ---- */
 

@@ -27,7 +27,7 @@ static void grant_steps(struct telling *t, size_t stored)
     t->run.steps_left += (int64_t)(STEPS_PER_ELEMENT + STEPS_PER_STORED_BYTE * stored);
 }
 
-bool element_can_continue(struct telling *t)
+bool element_within_budget(struct telling *t)
 {
     if (t->err == ERR_OK && t->view->charge)
         t->err = t->view->charge(t->view->context, t->w.out->len);
@@ -44,7 +44,7 @@ void element_write_number(struct telling *t, const char *name, int64_t value)
     jsonw_put_number(&t->w, name, value);
 }
 
-bool element_can_read(const struct telling *t, struct span service)
+bool element_may_read_service(const struct telling *t, struct span service)
 {
     const struct consul_view *v = t->view;
     return !v->may_read || v->may_read(v->context, t->call->name_space, service);
@@ -61,7 +61,7 @@ static const struct catalog_record *node_record(struct telling *t, const struct 
      * the filter's budget. */
     bool repeats = t->call->op == CONSUL_CATALOG_SERVICES;
     grant_steps(t, repeats ? 0 : stored);
-    (void)filter_spend(&t->run, stored);
+    (void)filter_charge_budget(&t->run, stored);
     arena_reset(&t->node_arena);
     catalog_agent_read(a, &t->node_arena, &t->node_record);
     t->node = a;
@@ -177,7 +177,7 @@ static bool passes_filter(struct telling *t, struct span element, bool named)
     struct jdoc *doc;
     struct buf b;
     grant_steps(t, 0);
-    if (!filter_spend(&t->run, element.len))
+    if (!filter_charge_budget(&t->run, element.len))
         return false;
     buf_open(&b, t->parse.alloc);
     buf_text(&b, named ? "{" : "");
@@ -208,10 +208,10 @@ bool element_end(struct telling *t, struct mark mark, bool named)
 static void describe(const struct catalog_instance *i, struct shown *out)
 {
     *out = (struct shown){ .instance = i,
-                           .id = catalog_id(i),
+                           .id = catalog_instance_id(i),
                            .agent = i->agent,
-                           .created = catalog_created(i),
-                           .modified = catalog_modified(i) };
+                           .created = catalog_create_revision(i),
+                           .modified = catalog_mod_revision(i) };
 }
 
 void show(struct telling *t, const struct catalog_instance *i, struct shown *out)
@@ -219,7 +219,7 @@ void show(struct telling *t, const struct catalog_instance *i, struct shown *out
     grant_steps(t, stored_bytes(i));
     describe(i, out);
     arena_reset(&t->record);
-    catalog_read(i, &t->record, &out->record);
+    catalog_read_instance(i, &t->record, &out->record);
 }
 
 void element_write_tags(struct telling *t, const char *name, const struct catalog_record *r)
@@ -376,7 +376,7 @@ static void write_maintenance_check(struct telling *t, const struct shown *s)
     write_check(t, s, &c);
 }
 
-void element_write_own_checks(struct telling *t, const struct shown *s)
+void element_write_instance_checks(struct telling *t, const struct shown *s)
 {
     const struct kv_version *health = s->instance->health;
     write_maintenance_check(t, s);
@@ -406,13 +406,13 @@ void element_write_agent_checks(struct telling *t, const struct catalog_agent *a
         return;
     describe(a->itself, &s);
     s.record = *node_record(t, a);
-    element_write_own_checks(t, &s);
+    element_write_instance_checks(t, &s);
 }
 
-void tell_checks(struct telling *t, const struct shown *s, bool serf)
+void element_write_all_checks(struct telling *t, const struct shown *s, bool serf)
 {
     jsonw_put_array(&t->w, "Checks");
     element_write_agent_checks(t, s->agent, serf);
-    element_write_own_checks(t, s);
+    element_write_instance_checks(t, s);
     jsonw_array_end(&t->w);
 }

@@ -44,7 +44,7 @@ struct shown {
 
 /* Returns false if the response is too large or its filter too expensive. The caller must then stop
  * its loop. */
-bool element_can_continue(struct telling *t);
+bool element_within_budget(struct telling *t);
 
 /* ---- fields and elements ---- */
 
@@ -53,7 +53,7 @@ void element_write_number(struct telling *t, const char *name, int64_t value);
 void element_write_indexes(struct telling *t, int64_t create, int64_t modify);
 /* True if the caller is allowed to read the service. service is in its key form; "" stands for the
  * agents' own checks. */
-bool element_can_read(const struct telling *t, struct span service);
+bool element_may_read_service(const struct telling *t, struct span service);
 void element_write_node_id(struct telling *t, const char *name, struct span address);
 void element_write_empty_object(struct telling *t, const char *name);
 /* True if the node has all the metadata pairs in the query. */
@@ -79,10 +79,10 @@ void element_write_service_fields(struct telling *t, const struct shown *s, bool
  * agent's. */
 void element_write_service(struct telling *t, const struct shown *s, bool as_registered);
 /* Writes the instance's own checks, and a maintenance check if it is in maintenance. */
-void element_write_own_checks(struct telling *t, const struct shown *s);
+void element_write_instance_checks(struct telling *t, const struct shown *s);
 /* Writes the host's checks, which apply to all its instances, and optionally Consul's "serfHealth"
  * check. */
 void element_write_agent_checks(struct telling *t, const struct catalog_agent *a,
                                 bool with_serf_health);
 /* Writes the field "Checks" with the host's and the instance's checks. */
-void tell_checks(struct telling *t, const struct shown *s, bool with_serf_health);
+void element_write_all_checks(struct telling *t, const struct shown *s, bool with_serf_health);

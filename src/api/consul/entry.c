@@ -239,11 +239,11 @@ static bool read_registration(struct reading *r, struct given_entry *g, struct c
         out->facts.more = id;
         out->facts.n_more = 1;
     }
-    const char *fault = catalog_record_error(&out->facts, SPAN_NONE);
+    const char *fault = catalog_validate_record(&out->facts, SPAN_NONE);
     if (fault)
         return refuse(r, 400, "Invalid node: %s", fault);
     out->has_service = g->service && g->service->type != JDOC_NULL;
-    return (!out->has_service || take_service(r, g->service)) && read_checks(r, g, out);
+    return (!out->has_service || consul_decode_service(r, g->service)) && read_checks(r, g, out);
 }
 
 bool read_entry_register(struct reading *r)

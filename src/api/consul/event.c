@@ -16,7 +16,7 @@ bool read_event(struct reading *r)
     return true;
 }
 
-void consul_event(struct span id, struct span name, struct span payload, struct buf *out)
+void consul_encode_event(struct span id, struct span name, struct span payload, struct buf *out)
 {
     struct jsonw w;
     jsonw_open(&w, out);
@@ -51,7 +51,7 @@ bool consul_event_is_valid(struct span event, struct alloc *alloc)
 
 /* Computes the index as clients do (IDToIndex in Consul's api package): the XOR of the two halves
  * of the event's UUID. */
-uint64_t consul_event_index(struct span event)
+uint64_t consul_event_list_index(struct span event)
 {
     uint64_t halves[2] = { 0, 0 };
     size_t front = sizeof("{\"ID\":\"") - 1;

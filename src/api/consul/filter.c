@@ -695,7 +695,7 @@ struct filter_matcher {
     size_t item_steps, position; /* state of the current match */
 };
 
-bool filter_spend(struct filter_run *run, size_t steps)
+bool filter_charge_budget(struct filter_run *run, size_t steps)
 {
     run->steps_left -= (int64_t)steps;
     run->exhausted = run->exhausted || run->steps_left < 0;
@@ -708,7 +708,9 @@ static int count_item(pcre2_callout_block *block, void *context)
     struct filter_matcher *m = run->matcher;
     size_t at = block->current_position, read = at > m->position ? at - m->position : 0;
     m->position = at;
-    return filter_spend(run, m->item_steps + read / SCAN_BYTES_PER_STEP) ? 0 : PCRE2_ERROR_CALLOUT;
+    return filter_charge_budget(run, m->item_steps + read / SCAN_BYTES_PER_STEP)
+               ? 0
+               : PCRE2_ERROR_CALLOUT;
 }
 
 static void *matcher_alloc(size_t size, void *alloc)
@@ -758,7 +760,7 @@ static bool matches_pattern(const struct filter *f, struct span text, struct fil
     size_t reach = f->item_reach < text.len ? f->item_reach : text.len;
     m->item_steps = f->item_steps + reach / SCAN_BYTES_PER_STEP;
     m->position = 0;
-    if (!filter_spend(run, MATCH_STEPS))
+    if (!filter_charge_budget(run, MATCH_STEPS))
         return false;
     int found = pcre2_match(f->pattern, text.len ? text.data : (const uint8_t *)"", text.len, 0, 0,
                             m->data, m->context);
@@ -799,7 +801,7 @@ static bool matches_value(const struct filter *f, const struct jdoc *v, struct f
     bool found = false;
     bool scans = f->match == MATCH_IN || f->match == MATCH_PATTERN;
     size_t size = v->type == JDOC_STRING ? v->text.len : v->n;
-    if (!filter_spend(run, 1 + (scans ? size / SCAN_BYTES_PER_STEP : 0)))
+    if (!filter_charge_budget(run, 1 + (scans ? size / SCAN_BYTES_PER_STEP : 0)))
         return false;
     switch (f->match) {
     case MATCH_EQUAL:

@@ -58,5 +58,5 @@ void filter_run_open(struct filter_run *run, struct alloc *alloc);
 void filter_run_close(struct filter_run *run);
 /* Subtracts steps from the CPU budget for filtering this response. Returns false if the budget is
  * exhausted. */
-bool filter_spend(struct filter_run *run, size_t steps);
+bool filter_charge_budget(struct filter_run *run, size_t steps);
 bool filter_matches(const struct filter *f, const struct jdoc *element, struct filter_run *run);

@@ -225,8 +225,8 @@ static void write_names(struct jsonw *w, const struct consul_call *c,
     }
 }
 
-void consul_kv_response(const struct consul_call *c, const struct coordinate_entry *entries,
-                        size_t n, struct arena *arena, struct http_answer *out)
+void consul_build_kv_response(const struct consul_call *c, const struct coordinate_entry *entries,
+                              size_t n, struct arena *arena, struct http_answer *out)
 {
     struct buf b;
     struct jsonw w;
@@ -249,8 +249,8 @@ void consul_kv_response(const struct consul_call *c, const struct coordinate_ent
     finish_json(&b, arena, out);
 }
 
-void consul_txn_response(const struct coordinate_plan *plan, int64_t revision, struct arena *arena,
-                         struct http_answer *out)
+void consul_build_txn_response(const struct coordinate_plan *plan, int64_t revision,
+                               struct arena *arena, struct http_answer *out)
 {
     struct buf b;
     struct jsonw w;

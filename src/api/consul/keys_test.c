@@ -148,19 +148,19 @@ TEST(consul_entries_as_clients_want_them)
     };
     setup();
     EXPECT(parse_request("GET /v1/kv/a?recurse", ""));
-    consul_kv_response(&call, list, 2, &arena, &answer);
+    consul_build_kv_response(&call, list, 2, &arena, &answer);
     EXPECT(span_is(answer.body,
                    "[{\"LockIndex\":0,\"Key\":\"a/b\",\"Flags\":18446744073709551615,"
                    "\"Value\":\"b25l\",\"CreateIndex\":3,\"ModifyIndex\":4},"
                    "{\"LockIndex\":1,\"Key\":\"a/b/c\",\"Flags\":0,\"Value\":null,\"Session\":"
                    "\"" UUID "\",\"CreateIndex\":5,\"ModifyIndex\":5}]"));
     EXPECT(parse_request("GET /v1/kv/a/?keys&separator=/", ""));
-    consul_kv_response(&call, list, 4, &arena, &answer);
+    consul_build_kv_response(&call, list, 4, &arena, &answer);
     EXPECT(span_is(answer.body, "[\"a/b\",\"a/b/\",\"a/e\"]"));
     EXPECT(parse_request("GET /v1/kv/a/b?raw", ""));
-    consul_kv_response(&call, list, 1, &arena, &answer);
+    consul_build_kv_response(&call, list, 1, &arena, &answer);
     EXPECT(span_is(answer.body, "one"));
-    consul_kv_response(&call, list, 0, &arena, &answer);
+    consul_build_kv_response(&call, list, 0, &arena, &answer);
     EXPECT(answer.status == 404 && !answer.body.len);
     EXPECT(teardown());
 }

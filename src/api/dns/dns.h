@@ -73,5 +73,5 @@ struct zone_outcome { /* the outcome of a query, for metrics */
 /* Writes the response to a DNS query into out, which holds out_size bytes. Over UDP the size is
  * also limited to what the client accepts. Returns the length, or 0 if no response should be
  * sent. */
-size_t zone_answer(struct zone *z, const struct zone_view *view, struct span message, bool udp,
-                   uint8_t *out, size_t out_size, struct zone_outcome *outcome);
+size_t zone_answer_query(struct zone *z, const struct zone_view *view, struct span message,
+                         bool udp, uint8_t *out, size_t out_size, struct zone_outcome *outcome);

@@ -51,7 +51,7 @@ struct lookup {
 enum dns_code zone_lookup(struct lookup *l);
 bool zone_find_domain(struct lookup *l);
 /* True if the query asks for this type or for ANY. */
-bool zone_wants(const struct lookup *l, enum dns_type type);
+bool zone_query_wants_type(const struct lookup *l, enum dns_type type);
 /* Joins the name's first n labels with dots. */
 struct span zone_join_labels(const struct lookup *l, size_t n, char out[DNS_NAME_MAX]);
 
@@ -64,15 +64,15 @@ enum dns_code zone_lookup_geo(struct lookup *l, size_t n);
 bool zone_put_address(const struct lookup *l, struct dns_ref owner,
                       const struct catalog_address *a);
 /* Builds "0a000005.addr.dc1.consul" in wire format. */
-struct span zone_address_name(const struct domain *d, const struct catalog_address *a,
-                              uint8_t out[TARGET_BYTES]);
+struct span zone_build_address_name(const struct domain *d, const struct catalog_address *a,
+                                    uint8_t out[TARGET_BYTES]);
 /* Builds "ip-10-0-0-5.node.dc1.consul". Uses the addr form if the node's name is not a valid
  * label. */
-struct span zone_node_name(const struct domain *d, const struct catalog_agent *a,
-                           uint8_t out[TARGET_BYTES]);
+struct span zone_build_node_name(const struct domain *d, const struct catalog_agent *a,
+                                 uint8_t out[TARGET_BYTES]);
 void zone_put_soa(const struct lookup *l);
-void zone_put_servers(const struct lookup *l, enum dns_section section);
+void zone_put_ns_records(const struct lookup *l, enum dns_section section);
 enum dns_code zone_lookup_reverse(struct lookup *l);
 /* True if the client may see the host: it runs a cluster member or a service that the client may
  * see, or the client may read hosts' own records. */
-bool zone_shows_host(const struct lookup *l, const struct catalog_agent *a);
+bool zone_is_host_visible(const struct lookup *l, const struct catalog_agent *a);

@@ -32,7 +32,7 @@ static void put(struct fixture *w, const char *key, const char *value)
     kv_begin(w->kv, 1, SPAN_NONE);
     CHECK(kv_put(w->kv, &p, &result) == ERR_OK);
     kv_end(w->kv, &changes, &n);
-    catalog_changed(w->c, w->kv, changes, n);
+    catalog_apply_kv_changes(w->c, w->kv, changes, n);
 }
 
 #define S "service/default/"
@@ -96,9 +96,9 @@ static const char *query(struct fixture *w, unsigned type, const char *name, str
     uint8_t question[DNS_UDP_BYTES];
     size_t n = 0, at = 0;
     struct span message = dns_build_query(question, name, type, opt);
-    size_t len =
-        zone_answer(w->zone, &w->view, message, w->most < DNS_TCP_BYTES, room, w->most, &w->asked);
-    dns_show(&text, span_of(room, len));
+    size_t len = zone_answer_query(w->zone, &w->view, message, w->most < DNS_TCP_BYTES, room,
+                                   w->most, &w->asked);
+    dns_format_response(&text, span_of(room, len));
     char *rest = strstr(text.text, "; ");
     for (char *next; rest && n < PARTS_MAX; rest = next) {
         rest += 2;

@@ -6,15 +6,15 @@ enum { REFRESH_S = 3600, RETRY_S = 600, EXPIRE_S = 86400 };
 
 bool zone_put_address(const struct lookup *l, struct dns_ref owner, const struct catalog_address *a)
 {
-    if (a->host == CATALOG_IPV4 && zone_wants(l, DNS_A))
-        return dns_put(l->answer, owner, DNS_A, span_of(a->bytes, 4)) != 0;
-    if (a->host == CATALOG_IPV6 && zone_wants(l, DNS_AAAA))
-        return dns_put(l->answer, owner, DNS_AAAA, span_of(a->bytes, 16)) != 0;
+    if (a->host == CATALOG_IPV4 && zone_query_wants_type(l, DNS_A))
+        return dns_put_record(l->answer, owner, DNS_A, span_of(a->bytes, 4)) != 0;
+    if (a->host == CATALOG_IPV6 && zone_query_wants_type(l, DNS_AAAA))
+        return dns_put_record(l->answer, owner, DNS_AAAA, span_of(a->bytes, 16)) != 0;
     return false;
 }
 
-struct span zone_address_name(const struct domain *d, const struct catalog_address *a,
-                              uint8_t out[TARGET_BYTES])
+struct span zone_build_address_name(const struct domain *d, const struct catalog_address *a,
+                                    uint8_t out[TARGET_BYTES])
 {
     static const char digits[] = "0123456789abcdef";
     size_t bytes = a->host == CATALOG_IPV4 ? 4 : 16, len = 1;
@@ -36,14 +36,14 @@ static struct span build_name(const struct domain *d, struct span name, const ch
     if (memchr(name.data, '.', name.len) ||
         !dns_append_labels(name, out, DNS_LABEL_MAX + 1, &len) ||
         len + more + d->below_len > TARGET_BYTES)
-        return zone_address_name(d, a, out);
+        return zone_build_address_name(d, a, out);
     memcpy(out + len, kind, more);
     memcpy(out + len + more, d->below, d->below_len);
     return span_of(out, len + more + d->below_len);
 }
 
-struct span zone_node_name(const struct domain *d, const struct catalog_agent *a,
-                           uint8_t out[TARGET_BYTES])
+struct span zone_build_node_name(const struct domain *d, const struct catalog_agent *a,
+                                 uint8_t out[TARGET_BYTES])
 {
     char text[CATALOG_NODE_NAME];
     return build_name(d, catalog_node_name(a, text), "\4node", &a->address, out);
@@ -78,7 +78,7 @@ void zone_put_soa(const struct lookup *l)
     dns_put_soa(l->answer, owner, &soa);
 }
 
-void zone_put_servers(const struct lookup *l, enum dns_section section)
+void zone_put_ns_records(const struct lookup *l, enum dns_section section)
 {
     const struct catalog_service *s =
         catalog_service(l->view->catalog, SPAN(CATALOG_NS), SPAN(CATALOG_MEMBERS));
@@ -91,16 +91,17 @@ void zone_put_servers(const struct lookup *l, enum dns_section section)
         return;
     dns_section(l->answer, section);
     for (uint32_t i = 0; i < n; i++) {
-        names[i] = zone_node_name(l->domain, s->instances.items[i]->agent, bytes[i]);
-        places[i] = dns_put_name(l->answer, domain_of(l), DNS_NS, uncompressed_name(names[i]));
+        names[i] = zone_build_node_name(l->domain, s->instances.items[i]->agent, bytes[i]);
+        places[i] =
+            dns_put_name_record(l->answer, domain_of(l), DNS_NS, uncompressed_name(names[i]));
     }
     dns_section(l->answer, DNS_ADDITIONALS);
     for (uint32_t i = 0; i < n; i++) {
         const struct catalog_address *a = &s->instances.items[i]->agent->address;
         if (places[i])
-            dns_put(l->answer, dns_ref_to_name(places[i], names[i]),
-                    a->host == CATALOG_IPV4 ? DNS_A : DNS_AAAA,
-                    span_of(a->bytes, a->host == CATALOG_IPV4 ? 4 : 16));
+            dns_put_record(l->answer, dns_ref_to_name(places[i], names[i]),
+                           a->host == CATALOG_IPV4 ? DNS_A : DNS_AAAA,
+                           span_of(a->bytes, a->host == CATALOG_IPV4 ? 4 : 16));
     }
 }
 
@@ -120,18 +121,18 @@ static bool read_byte(struct span label, uint8_t *out)
 static bool read_reverse(const struct dns_name *name, struct catalog_address *out)
 {
     *out = (struct catalog_address){ .host = CATALOG_IPV4 };
-    if (name->n < 3 || !span_is(dns_label(name, name->n - 1), "arpa"))
+    if (name->n < 3 || !span_is(dns_name_label_at(name, name->n - 1), "arpa"))
         return false;
-    struct span kind = dns_label(name, name->n - 2);
+    struct span kind = dns_name_label_at(name, name->n - 2);
     bool good = true;
     if (name->n == 6 && span_is(kind, "in-addr")) {
         for (size_t i = 0; good && i < 4; i++)
-            good = read_byte(dns_label(name, i), &out->bytes[3 - i]);
+            good = read_byte(dns_name_label_at(name, i), &out->bytes[3 - i]);
         return good;
     }
     out->host = CATALOG_IPV6;
     for (size_t i = 0; good && i < 32 && name->n == 34; i++) {
-        struct span label = dns_label(name, i);
+        struct span label = dns_name_label_at(name, i);
         const char *digits = "0123456789abcdef", *at = memchr(digits, label.data[0], 16);
         good = label.len == 1 && at;
         if (good)
@@ -147,21 +148,21 @@ enum dns_code zone_lookup_reverse(struct lookup *l)
     char text[CATALOG_ADDRESS_TEXT];
     uint8_t bytes[TARGET_BYTES];
     struct catalog_address a;
-    if (!zone_wants(l, DNS_PTR) || !read_reverse(&l->name, &a))
+    if (!zone_query_wants_type(l, DNS_PTR) || !read_reverse(&l->name, &a))
         return DNS_REFUSED;
     const struct catalog_agent *agent = catalog_agent(
         l->view->catalog, SPAN(CATALOG_NS), span_of(text, catalog_address_text(&a, text)));
     const struct domain *d = &l->zone->domains[0];
     const struct catalog_instance *i =
-        agent ? NULL : catalog_at_address(l->view->catalog, SPAN(CATALOG_NS), &a);
+        agent ? NULL : catalog_find_by_address(l->view->catalog, SPAN(CATALOG_NS), &a);
     if (i && !i->service)
         agent = i->agent;
-    if (agent && !zone_shows_host(l, agent))
+    if (agent && !zone_is_host_visible(l, agent))
         return DNS_REFUSED;
     if (!agent && (!i || (l->view->may && !l->view->may(l->view->context, i->service))))
         return DNS_REFUSED;
-    struct span name = agent ? zone_node_name(d, agent, bytes)
+    struct span name = agent ? zone_build_node_name(d, agent, bytes)
                              : build_name(d, i->service->key, "\7service", &a, bytes);
-    dns_put_name(l->answer, l->owner, DNS_PTR, uncompressed_name(name));
+    dns_put_name_record(l->answer, l->owner, DNS_PTR, uncompressed_name(name));
     return DNS_OK;
 }

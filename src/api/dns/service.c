@@ -39,7 +39,7 @@ static const struct catalog_instance *walk_next(struct walk *w)
         w->left--;
         w->at += w->step;
         w->at -= w->at >= w->list->n ? w->list->n : 0;
-        if (catalog_status_of(i) <= w->worst && (!w->tag.len || catalog_has_tag(i, w->tag)))
+        if (catalog_instance_status(i) <= w->worst && (!w->tag.len || catalog_has_tag(i, w->tag)))
             return i;
     }
     return NULL;
@@ -79,8 +79,8 @@ static uint16_t *find_free_slot(struct lookup *l, uint32_t slots, struct span ad
 
 static bool wants_address(const struct lookup *l, const struct catalog_address *a)
 {
-    return (a->host == CATALOG_IPV4 && zone_wants(l, DNS_A)) ||
-           (a->host == CATALOG_IPV6 && zone_wants(l, DNS_AAAA));
+    return (a->host == CATALOG_IPV4 && zone_query_wants_type(l, DNS_A)) ||
+           (a->host == CATALOG_IPV6 && zone_query_wants_type(l, DNS_AAAA));
 }
 
 /* Writes A and AAAA records. If no instance has an IP address, sets *other to an instance with a
@@ -100,8 +100,8 @@ static void put_addresses(struct lookup *l, struct walk *w, const struct catalog
         struct span bytes = span_of(a->bytes, address_bytes(a));
         uint16_t *place = find_free_slot(l, slots, bytes);
         if (place)
-            *place = (uint16_t)dns_put(l->answer, l->owner,
-                                       a->host == CATALOG_IPV4 ? DNS_A : DNS_AAAA, bytes);
+            *place = (uint16_t)dns_put_record(l->answer, l->owner,
+                                              a->host == CATALOG_IPV4 ? DNS_A : DNS_AAAA, bytes);
     }
     if (any)
         *other = NULL;
@@ -114,7 +114,7 @@ static struct span host_name(const struct lookup *l, const struct catalog_instan
 {
     struct catalog_record r;
     size_t len = 0;
-    catalog_read(i, l->view->arena, &r);
+    catalog_read_instance(i, l->view->arena, &r);
     if (r.address.len && r.address.data[r.address.len - 1] == '.')
         r.address.len--;
     bool good = r.address.len && dns_append_labels(r.address, out, DNS_NAME_MAX - 1, &len);
@@ -132,11 +132,11 @@ static void put_cname(struct lookup *l, const struct catalog_instance *i)
     uint8_t bytes[DNS_NAME_MAX];
     struct span name = host_name(l, i, bytes);
     struct dns_ref target = { span_of(name.data, name.len ? name.len - 1 : 0), 0 };
-    size_t place = name.len ? dns_put_name(l->answer, l->owner, DNS_CNAME, target) : 0;
+    size_t place = name.len ? dns_put_name_record(l->answer, l->owner, DNS_CNAME, target) : 0;
     if (!place || l->type == DNS_CNAME || ++l->cnames > ZONE_CNAMES_MAX)
         return;
     struct lookup further = *l;
-    dns_split(name, &further.name);
+    dns_split_name(name, &further.name);
     further.owner = dns_ref_to_name(place, name);
     if (zone_find_domain(&further) && further.n)
         (void)zone_lookup(&further); /* A missing target does not change the response code. */
@@ -148,8 +148,8 @@ static size_t put_srv(struct lookup *l, const struct catalog_instance *i, size_t
     uint8_t bytes[TARGET_BYTES];
     struct span target = i->address.host == CATALOG_HOST_NAME
                              ? host_name(l, i, bytes)
-                             : zone_address_name(l->domain, &i->address, bytes);
-    struct dns_srv srv = { 1, catalog_weight(i), i->port };
+                             : zone_build_address_name(l->domain, &i->address, bytes);
+    struct dns_srv srv = { 1, catalog_instance_weight(i), i->port };
     struct dns_answer *a = l->answer;
     if (!target.len)
         return 0;
@@ -184,10 +184,11 @@ static void put_srv_records(struct lookup *l, struct walk *w)
         const struct catalog_address *address = &l->zone->srv[k].instance->address;
         struct span data = span_of(address->bytes, address_bytes(address));
         uint16_t *place = find_free_slot(l, slots, data);
-        struct span target = zone_address_name(l->domain, address, bytes);
+        struct span target = zone_build_address_name(l->domain, address, bytes);
         if (place)
-            *place = (uint16_t)dns_put(a, dns_ref_to_name(l->zone->srv[k].target, target),
-                                       address->host == CATALOG_IPV4 ? DNS_A : DNS_AAAA, data);
+            *place =
+                (uint16_t)dns_put_record(a, dns_ref_to_name(l->zone->srv[k].target, target),
+                                         address->host == CATALOG_IPV4 ? DNS_A : DNS_AAAA, data);
     }
 }
 
@@ -200,7 +201,7 @@ static void put_txt_records(struct lookup *l, struct walk *w)
     size_t n = 0;
     for (int looked = 0; looked < ZONE_TEXTS_MAX && (i = walk_next(w)) != NULL; looked++) {
         struct catalog_record r;
-        catalog_read(i, arena, &r);
+        catalog_read_instance(i, arena, &r);
         for (size_t k = 0; k < r.n_meta && n < sizeof(told) / sizeof(told[0]); k++) {
             size_t len = r.meta[k].name.len + 1 + r.meta[k].value.len, same = 0;
             char *text = arena_alloc(arena, len);
@@ -213,7 +214,7 @@ static void put_txt_records(struct lookup *l, struct walk *w)
             if (same < n)
                 continue;
             told[n++] = span_of(text, len);
-            dns_put_text(l->answer, l->owner, told[same]);
+            dns_put_txt_record(l->answer, l->owner, told[same]);
         }
     }
     arena_reset(arena);
@@ -250,7 +251,7 @@ static bool has_tag(const struct catalog_service *s, struct span tag)
 static void split(const struct lookup *l, size_t n, struct span *name, struct span *tag,
                   char out[DNS_NAME_MAX])
 {
-    struct span first = dns_label(&l->name, 0), last = dns_label(&l->name, n - 1);
+    struct span first = dns_name_label_at(&l->name, 0), last = dns_name_label_at(&l->name, n - 1);
     *name = last;
     *tag = SPAN_NONE;
     if (n == 2 && first.data[0] == '_' && last.data[0] == '_') {
@@ -272,7 +273,7 @@ static void put_records(struct lookup *l, const struct catalog_service *s, struc
         put_srv_records(l, &w);
     } else if (l->type == DNS_TXT) {
         put_txt_records(l, &w);
-    } else if (zone_wants(l, DNS_A) || l->type == DNS_AAAA || l->type == DNS_CNAME) {
+    } else if (zone_query_wants_type(l, DNS_A) || l->type == DNS_AAAA || l->type == DNS_CNAME) {
         put_addresses(l, &w, &other);
         if (other)
             put_cname(l, other);
@@ -284,10 +285,10 @@ enum dns_code zone_lookup_service(struct lookup *l, size_t n)
     char room[DNS_NAME_MAX];
     struct span name, tag;
     /* "_tcp.service" has names below it, so it gets an empty answer instead of NXDOMAIN. */
-    if (n == 1 && dns_label(&l->name, 0).data[0] == '_')
+    if (n == 1 && dns_name_label_at(&l->name, 0).data[0] == '_')
         return DNS_OK;
     split(l, n, &name, &tag, room);
-    const struct catalog_region *other = catalog_failover(
+    const struct catalog_region *other = catalog_find_failover_region(
         l->catalog, l->pinned ? NULL : l->view->regions, SPAN(CATALOG_NS), name, &tag, tag.len > 0);
     const struct catalog_service *s =
         catalog_service(other ? other->catalog : l->catalog, SPAN(CATALOG_NS), name);
@@ -307,9 +308,9 @@ static struct geo_answer locate(struct lookup *l)
 {
     uint8_t address[16];
     unsigned front;
-    if (!dns_subnet(l->answer->question, address, &front))
-        return geo_find(l->view->geo, l->view->from);
-    struct geo_answer found = geo_find(l->view->geo, address);
+    if (!dns_get_client_subnet(l->answer->question, address, &front))
+        return geo_find_regions(l->view->geo, l->view->from);
+    struct geo_answer found = geo_find_regions(l->view->geo, address);
     l->answer->scope = (uint8_t)(found.bits - front);
     return found;
 }
@@ -320,7 +321,7 @@ enum dns_code zone_lookup_geo(struct lookup *l, size_t n)
     struct catalog_region_query wish = { .here = l->view->catalog, .regions = l->view->regions };
     if (!wish.regions)
         return DNS_SERVFAIL;
-    if (n == 1 && dns_label(&l->name, 0).data[0] == '_')
+    if (n == 1 && dns_name_label_at(&l->name, 0).data[0] == '_')
         return DNS_OK;
     split(l, n, &wish.service, &wish.tag, room);
     struct geo_answer found = locate(l);

@@ -82,7 +82,7 @@ bool zone_find_domain(struct lookup *l)
     return l->domain != NULL;
 }
 
-bool zone_wants(const struct lookup *l, enum dns_type type)
+bool zone_query_wants_type(const struct lookup *l, enum dns_type type)
 {
     return l->type == type || l->type == DNS_ANY;
 }
@@ -91,14 +91,14 @@ bool zone_wants(const struct lookup *l, enum dns_type type)
 
 static bool label_is(const struct lookup *l, size_t i, const char *text)
 {
-    return span_is(dns_label(&l->name, i), text);
+    return span_is(dns_name_label_at(&l->name, i), text);
 }
 
 struct span zone_join_labels(const struct lookup *l, size_t n, char out[DNS_NAME_MAX])
 {
     size_t len = 0;
     for (size_t i = 0; i < n; i++) {
-        struct span label = dns_label(&l->name, i);
+        struct span label = dns_name_label_at(&l->name, i);
         if (i)
             out[len++] = '.';
         memcpy(out + len, label.data, label.len);
@@ -107,7 +107,7 @@ struct span zone_join_labels(const struct lookup *l, size_t n, char out[DNS_NAME
     return span_of(out, len);
 }
 
-bool zone_shows_host(const struct lookup *l, const struct catalog_agent *a)
+bool zone_is_host_visible(const struct lookup *l, const struct catalog_agent *a)
 {
     const struct zone_view *v = l->view;
     if (!v->may || a->member || v->may(v->context, NULL))
@@ -123,7 +123,7 @@ static enum dns_code lookup_node(struct lookup *l, size_t n)
     char text[DNS_NAME_MAX];
     const struct catalog_agent *a =
         catalog_node(l->catalog, SPAN(CATALOG_NS), zone_join_labels(l, n, text));
-    if (!a || !zone_shows_host(l, a))
+    if (!a || !zone_is_host_visible(l, a))
         return DNS_NXDOMAIN;
     if (a->address.host != CATALOG_HOST_NAME)
         zone_put_address(l, l->owner, &a->address);
@@ -138,7 +138,7 @@ static int digit(uint8_t c)
 static enum dns_code lookup_address(struct lookup *l, size_t n)
 {
     struct catalog_address a = { .host = CATALOG_IPV4 };
-    struct span label = dns_label(&l->name, n - 1);
+    struct span label = dns_name_label_at(&l->name, n - 1);
     if (n != 1 || (label.len != 8 && label.len != 32))
         return DNS_NXDOMAIN;
     for (size_t i = 0; i < label.len; i += 2) {
@@ -172,15 +172,16 @@ static const struct kind *kind_of(const struct lookup *l, size_t i)
 
 static bool is_srv_name(const struct lookup *l, size_t n)
 {
-    return n == 2 && dns_label(&l->name, 0).data[0] == '_' && dns_label(&l->name, 1).data[0] == '_';
+    return n == 2 && dns_name_label_at(&l->name, 0).data[0] == '_' &&
+           dns_name_label_at(&l->name, 1).data[0] == '_';
 }
 
 static enum dns_code below(struct lookup *l)
 {
     size_t n = l->n;
     const struct catalog_regions *regions = l->view->regions;
-    struct span last = dns_label(&l->name, n - 1);
-    const struct catalog_region *other = catalog_region_named(regions, last);
+    struct span last = dns_name_label_at(&l->name, n - 1);
+    const struct catalog_region *other = catalog_find_region(regions, last);
     l->catalog = other ? other->catalog : l->view->catalog;
     l->pinned = other || span_equal(last, l->zone->datacenter) ||
                 (regions && span_equal(last, regions->self));
@@ -193,18 +194,18 @@ static enum dns_code below(struct lookup *l)
     enum dns_code code = DNS_NXDOMAIN;
     if (l->domain->brief || is_srv_name(l, n))
         code = zone_lookup_service(l, n);
-    bool between = kind || (n == 1 && dns_label(&l->name, 0).data[0] == '_');
+    bool between = kind || (n == 1 && dns_name_label_at(&l->name, 0).data[0] == '_');
     return code == DNS_NXDOMAIN && between ? DNS_OK : code;
 }
 
 static enum dns_code lookup_apex(struct lookup *l)
 {
-    if (zone_wants(l, DNS_SOA))
+    if (zone_query_wants_type(l, DNS_SOA))
         zone_put_soa(l);
-    if (zone_wants(l, DNS_NS))
-        zone_put_servers(l, DNS_ANSWERS);
+    if (zone_query_wants_type(l, DNS_NS))
+        zone_put_ns_records(l, DNS_ANSWERS);
     else if (l->type == DNS_SOA)
-        zone_put_servers(l, DNS_AUTHORITIES);
+        zone_put_ns_records(l, DNS_AUTHORITIES);
     return DNS_OK;
 }
 
@@ -219,7 +220,7 @@ static enum dns_code look(struct lookup *l, const struct dns_question *q)
 {
     if (q->class != DNS_IN && q->class != DNS_ANY)
         return DNS_REFUSED;
-    dns_split(q->name, &l->name);
+    dns_split_name(q->name, &l->name);
     bool ours = zone_find_domain(l);
     if (ours && (q->type == DNS_AXFR || q->type == DNS_IXFR))
         return DNS_NOTIMP;
@@ -230,15 +231,15 @@ static enum dns_code look(struct lookup *l, const struct dns_question *q)
     return ours ? zone_lookup(l) : zone_lookup_reverse(l);
 }
 
-size_t zone_answer(struct zone *z, const struct zone_view *view, struct span message, bool udp,
-                   uint8_t *room, size_t most, struct zone_outcome *asked)
+size_t zone_answer_query(struct zone *z, const struct zone_view *view, struct span message,
+                         bool udp, uint8_t *room, size_t most, struct zone_outcome *asked)
 {
     struct dns_question q;
     struct dns_answer a;
     struct lookup l;
-    if (!dns_read(message, &q))
+    if (!dns_parse_query(message, &q))
         return 0;
-    dns_begin(&a, &q, room, udp && q.offered < most ? q.offered : most);
+    dns_begin_response(&a, &q, room, udp && q.offered < most ? q.offered : most);
     enum dns_code code = q.code;
     if (code == DNS_OK) {
         l.zone = z;
@@ -254,5 +255,5 @@ size_t zone_answer(struct zone *z, const struct zone_view *view, struct span mes
             zone_put_soa(&l);
     }
     *asked = (struct zone_outcome){ code, a.cut };
-    return dns_end(&a, code);
+    return dns_finish_response(&a, code);
 }

@@ -17,7 +17,7 @@ static void put(struct kv *kv, struct catalog *c, const char *key, const char *v
     kv_begin(kv, 1, SPAN_NONE);
     CHECK(kv_put(kv, &p, &result) == ERR_OK);
     kv_end(kv, &changes, &n);
-    catalog_changed(c, kv, changes, n);
+    catalog_apply_kv_changes(c, kv, changes, n);
 }
 
 static struct zone *open_fixture(struct alloc *heap, struct zone_view *view)
@@ -53,10 +53,10 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     view.arena = &arena;
     for (int udp = 0; udp < 2; udp++) {
         size_t most = udp ? 4096 : DNS_TCP_BYTES;
-        size_t len = zone_answer(zone, &view, span_of(data, size), udp, room, most, &asked);
+        size_t len = zone_answer_query(zone, &view, span_of(data, size), udp, room, most, &asked);
         CHECK(len <= most);
         if (len)
-            dns_show(&text, span_of(room, len));
+            dns_format_response(&text, span_of(room, len));
     }
     arena_close(&arena);
     return 0;

@@ -12,9 +12,9 @@ static bool next(struct span *s, const struct grpc_method **method, struct span 
     if (!span_u8(s, &number) || !span_u8(s, &low) || !span_u8(s, &high) ||
         !span_take(s, (size_t)low | (size_t)high << 8, message))
         return false;
-    *method = grpc_method_at(number % grpc_method_count());
+    *method = grpc_method_by_index(number % grpc_method_count());
     if ((*method)->door != GRPC_ETCD)
-        *method = grpc_method_at(0); /* theirs are another target's */
+        *method = grpc_method_by_index(0); /* theirs are another target's */
     return true;
 }
 

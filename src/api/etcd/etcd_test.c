@@ -35,7 +35,7 @@ static enum err put(struct drive *d, const char *key, const char *value)
 TEST(etcd_methods)
 {
     for (int i = 0; i < grpc_method_count(); i++) {
-        const struct grpc_method *m = grpc_method_at(i);
+        const struct grpc_method *m = grpc_method_by_index(i);
         EXPECT(m->number == i && grpc_method_find(span_text(m->path)) == m);
         EXPECT(span_starts(span_from(span_text(m->path), 1), span_text(m->service)));
         EXPECT((etcd_type(m) == REQUEST_NONE) ==
@@ -45,8 +45,12 @@ TEST(etcd_methods)
     EXPECT(drive_method(PATH_LEASE "LeaseKeepAlive")->kind == GRPC_KEEP_ALIVE);
     EXPECT(drive_method(PATH_HEALTH "Watch")->kind == GRPC_HEALTH_WATCH);
     EXPECT(drive_method(PATH_HEALTH "Check")->kind == GRPC_UNARY);
-    static const char *const unknown[] = { "", "/", "/etcdserverpb.KV", "/etcdserverpb.KV/",
-                                           "/etcdserverpb.KV/range", "/etcdserverpb.KV/Range2",
+    static const char *const unknown[] = { "",
+                                           "/",
+                                           "/etcdserverpb.KV",
+                                           "/etcdserverpb.KV/",
+                                           "/etcdserverpb.KV/range",
+                                           "/etcdserverpb.KV/Range2",
                                            "etcdserverpb.KV/Range" };
     for (size_t i = 0; i < sizeof(unknown) / sizeof(unknown[0]); i++)
         EXPECT(!grpc_method_find(span_text(unknown[i])));
@@ -80,7 +84,7 @@ TEST(etcd_decode_what_is_no_message)
     struct request r;
     drive_open(&d);
     for (int i = 0; i < grpc_method_count(); i++) {
-        const struct grpc_method *m = grpc_method_at(i);
+        const struct grpc_method *m = grpc_method_by_index(i);
         if (etcd_type(m) == REQUEST_NONE)
             continue;
         EXPECT(etcd_decode(m, SPAN("\x0a\x05"), &d.arena, &r) == ERR_MESSAGE_MALFORMED);
@@ -128,8 +132,8 @@ TEST(etcd_decode_put_and_delete)
                   .range_end = SPAN("\0"), .prev_kv = true) == ERR_OK);
     EXPECT(r.type == REQUEST_DELETE && span_is(r.del.key, "k") && r.del.prev_kv);
     EXPECT(span_equal(r.del.range_end, SPAN("\0")));
-    EXPECT(DECODE(&d, PATH_KV "Compact", &r, compaction_request, .revision = 9,
-                  .physical = true) == ERR_OK);
+    EXPECT(DECODE(&d, PATH_KV "Compact", &r, compaction_request, .revision = 9, .physical = true) ==
+           ERR_OK);
     EXPECT(r.type == REQUEST_COMPACT && r.compact.revision == 9 && r.compact.physical);
     EXPECT(drive_close(&d));
 }
@@ -143,11 +147,16 @@ TEST(etcd_decode_compares)
         int64_t number;
         bool value;
     } table[] = {
-        { KV_IF_VERSION, 4, 14, false }, { KV_IF_CREATE, 5, 15, false },
-        { KV_IF_MOD, 6, 16, false },     { KV_IF_VALUE, 7, 0, true },
-        { KV_IF_LEASE, 8, 18, false },   { KV_IF_VERSION, 5, 0, false },
-        { KV_IF_VALUE, 4, 0, false },    { KV_IF_LEASE, 0, 0, false },
-        { 5, 8, 0, false },              { -1, 4, 0, false },
+        { KV_IF_VERSION, 4, 14, false },
+        { KV_IF_CREATE, 5, 15, false },
+        { KV_IF_MOD, 6, 16, false },
+        { KV_IF_VALUE, 7, 0, true },
+        { KV_IF_LEASE, 8, 18, false },
+        { KV_IF_VERSION, 5, 0, false },
+        { KV_IF_VALUE, 4, 0, false },
+        { KV_IF_LEASE, 0, 0, false },
+        { 5, 8, 0, false },
+        { -1, 4, 0, false },
     };
     struct drive d;
     struct request r;
@@ -163,7 +172,7 @@ TEST(etcd_decode_compares)
                                 .mod_revision = 16,
                                 .value = SPAN("17"),
                                 .lease = 18 };
-        EXPECT(DECODE(&d, PATH_KV "Txn", &r, txn_request, .compare = &c, .n_compare = 1) ==
+        EXPECT(DECODE(&d, PATH_KV "Txn", &r, txn_to_request, .compare = &c, .n_compare = 1) ==
                ERR_OK);
         const struct kv_compare *got = &r.txn.compares[0];
         EXPECT(r.txn.n_compares == 1 && got->target == table[i].target && got->result == 2);
@@ -189,7 +198,7 @@ TEST(etcd_decode_ops)
                                     { .which_request = 3, .request_delete_range = &del },
                                     { .which_request = 4, .request_txn = &inner },
                                     { .which_request = 0 } };
-    EXPECT(DECODE(&d, PATH_KV "Txn", &r, txn_request, .success = ops, .n_success = 5,
+    EXPECT(DECODE(&d, PATH_KV "Txn", &r, txn_to_request, .success = ops, .n_success = 5,
                   .failure = ops, .n_failure = 2) == ERR_OK);
     const struct kv_op *got = r.txn.success;
     EXPECT(r.type == REQUEST_TXN && r.txn.n_success == 5 && r.txn.n_failure == 2);
@@ -210,13 +219,13 @@ TEST(etcd_decode_nested_transactions_are_bounded)
     struct pb_txn_request txns[ETCD_TXN_DEPTH_MAX + 1] = { 0 };
     struct pb_request_op ops[ETCD_TXN_DEPTH_MAX + 1];
     for (int depth = 1; depth <= ETCD_TXN_DEPTH_MAX; depth++) {
-        EXPECT(DECODE(&d, PATH_KV "Txn", &r, txn_request, .success = txns[depth - 1].success,
+        EXPECT(DECODE(&d, PATH_KV "Txn", &r, txn_to_request, .success = txns[depth - 1].success,
                       .n_success = txns[depth - 1].n_success) == ERR_OK);
         ops[depth] = (struct pb_request_op){ .which_request = 4, .request_txn = &txns[depth - 1] };
         txns[depth].success = &ops[depth];
         txns[depth].n_success = 1;
     }
-    EXPECT(DECODE(&d, PATH_KV "Txn", &r, txn_request, .failure = &ops[ETCD_TXN_DEPTH_MAX],
+    EXPECT(DECODE(&d, PATH_KV "Txn", &r, txn_to_request, .failure = &ops[ETCD_TXN_DEPTH_MAX],
                   .n_failure = 1) == ERR_TOO_MANY_OPS);
     EXPECT(drive_close(&d));
 }
@@ -233,13 +242,13 @@ TEST(etcd_decode_serializable_transactions)
     struct pb_request_op ops[] = { { .which_request = 1, .request_range = &loose },
                                    { .which_request = 1, .request_range = &strict },
                                    { .which_request = 2, .request_put = &write } };
-    EXPECT(DECODE(&d, PATH_KV "Txn", &r, txn_request, .n_success = 0) == ERR_OK);
+    EXPECT(DECODE(&d, PATH_KV "Txn", &r, txn_to_request, .n_success = 0) == ERR_OK);
     EXPECT(r.serializable);
     for (size_t i = 0; i < 3; i++) {
-        EXPECT(DECODE(&d, PATH_KV "Txn", &r, txn_request, .success = &ops[i], .n_success = 1) ==
+        EXPECT(DECODE(&d, PATH_KV "Txn", &r, txn_to_request, .success = &ops[i], .n_success = 1) ==
                ERR_OK);
         EXPECT(r.serializable == (i == 0));
-        EXPECT(DECODE(&d, PATH_KV "Txn", &r, txn_request, .success = ops, .n_success = 1,
+        EXPECT(DECODE(&d, PATH_KV "Txn", &r, txn_to_request, .success = ops, .n_success = 1,
                       .failure = &ops[i], .n_failure = 1) == ERR_OK);
         EXPECT(r.serializable == (i == 0));
     }
@@ -335,7 +344,7 @@ TEST(etcd_answers_of_transactions)
                                     { .which_request = 1, .request_range = &read },
                                     { .which_request = 4, .request_txn = &inner } };
     EXPECT(put(&d, "gone", "1") == ERR_OK);
-    EXPECT(ASK(&d, PATH_KV "Txn", txn_request, .success = ops, .n_success = 3) == ERR_OK);
+    EXPECT(ASK(&d, PATH_KV "Txn", txn_to_request, .success = ops, .n_success = 3) == ERR_OK);
     EXPECT(ANSWER(&d, txn_response, &t) && t.succeeded && t.n_responses == 3);
     EXPECT(t.header->revision == 3 && t.header->cluster_id == 7);
     const struct pb_put_response *p = t.responses[0].response_put;
@@ -347,7 +356,7 @@ TEST(etcd_answers_of_transactions)
     EXPECT(i->succeeded && i->n_responses == 1 && i->header->revision == 0);
     EXPECT(i->responses[0].response_delete_range->deleted == 1);
     struct pb_compare never = { .key = SPAN("k"), .result = KV_IF_LESS, .target = KV_IF_VERSION };
-    EXPECT(ASK(&d, PATH_KV "Txn", txn_request, .compare = &never, .n_compare = 1, .success = ops,
+    EXPECT(ASK(&d, PATH_KV "Txn", txn_to_request, .compare = &never, .n_compare = 1, .success = ops,
                .n_success = 3) == ERR_OK);
     EXPECT(ANSWER(&d, txn_response, &t) && !t.succeeded && t.n_responses == 0);
     EXPECT(drive_close(&d));
@@ -383,8 +392,7 @@ TEST(etcd_answers_of_leases)
     EXPECT(ASK(&d, PATH_LEASE "LeaseKeepAlive", lease_keep_alive_request, .id = 9) == ERR_OK);
     EXPECT(ANSWER(&d, lease_keep_alive_response, &alive) && alive.id == 9 && alive.ttl == 0);
     EXPECT(ASK(&d, PATH_LEASE "LeaseRevoke", lease_revoke_request, .id = 5) == ERR_OK);
-    EXPECT(ASK(&d, PATH_LEASE "LeaseRevoke", lease_revoke_request, .id = 5) ==
-           ERR_LEASE_NOT_FOUND);
+    EXPECT(ASK(&d, PATH_LEASE "LeaseRevoke", lease_revoke_request, .id = 5) == ERR_LEASE_NOT_FOUND);
     EXPECT(drive_close(&d));
 }
 
@@ -565,7 +573,7 @@ TEST(etcd_watch_fragments)
                                                .value = span_of(bytes, i == 7 ? 200 : i) };
             ops[i] = (struct pb_request_op){ .which_request = 2, .request_put = &puts[i] };
         }
-        EXPECT(ASK(&d, PATH_KV "Txn", txn_request, .success = ops, .n_success = 40) == ERR_OK);
+        EXPECT(ASK(&d, PATH_KV "Txn", txn_to_request, .success = ops, .n_success = 40) == ERR_OK);
         EXPECT(d.events == 40);
         struct pb_watch_create_request create = { .range_end = SPAN("\0"),
                                                   .start_revision = 1,
@@ -632,16 +640,14 @@ TEST(etcd_random_calls)
     }
     for (int i = 0; i < 3000; i++) {
         struct pb_request_op op = random_op(&p, &d.arena, 0);
-        enum err e = op.which_request == 1   ? ASK(&d, PATH_KV "Range", range_request,
-                                                   .key = op.request_range->key,
-                                                   .range_end = op.request_range->range_end,
-                                                   .limit = op.request_range->limit)
-                     : op.which_request == 2 ? ASK(&d, PATH_KV "Put", put_request,
-                                                   .key = op.request_put->key,
-                                                   .value = op.request_put->value,
-                                                   .prev_kv = op.request_put->prev_kv)
-                                             : ASK(&d, PATH_KV "Txn", txn_request, .success = &op,
-                                                   .n_success = 1);
+        enum err e =
+            op.which_request == 1
+                ? ASK(&d, PATH_KV "Range", range_request, .key = op.request_range->key,
+                      .range_end = op.request_range->range_end, .limit = op.request_range->limit)
+            : op.which_request == 2
+                ? ASK(&d, PATH_KV "Put", put_request, .key = op.request_put->key,
+                      .value = op.request_put->value, .prev_kv = op.request_put->prev_kv)
+                : ASK(&d, PATH_KV "Txn", txn_to_request, .success = &op, .n_success = 1);
         done += e == ERR_OK;
         EXPECT(e == ERR_OK || e == ERR_KEY_EMPTY || e == ERR_KEY_DUPLICATE);
         arena_reset(&d.arena);

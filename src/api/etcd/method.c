@@ -73,7 +73,7 @@ __attribute__((constructor)) static void fill(void)
     CHECK(grpc_method_count() <= METHODS_MAX);
     for (int i = 0; i < grpc_method_count(); i++)
         for (size_t k = 0; k < sizeof(built) / sizeof(built[0]); k++)
-            if (strcmp(grpc_method_at(i)->path, built[k].path) == 0)
+            if (strcmp(grpc_method_by_index(i)->path, built[k].path) == 0)
                 types[i] = built[k].type;
 }
 

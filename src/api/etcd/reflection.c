@@ -68,10 +68,10 @@ static struct pb_list_service_response *all_services(struct arena *arena)
     int count = grpc_method_count();
     m->service = ARENA_ARRAY(arena, struct pb_service_response, (size_t)count + 1);
     for (int i = 0; i < count; i++) {
-        const char *service = grpc_method_at(i)->service;
+        const char *service = grpc_method_by_index(i)->service;
         if (!file_with(span_text(service)))
             continue; /* xDS has no descriptors here, and tools describe all that is listed */
-        if (i == 0 || strcmp(service, grpc_method_at(i - 1)->service) != 0)
+        if (i == 0 || strcmp(service, grpc_method_by_index(i - 1)->service) != 0)
             m->service[m->n_service++].name = span_text(service);
     }
     return m;

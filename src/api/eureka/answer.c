@@ -280,7 +280,7 @@ static void write_instance(struct response_writer *t, const struct catalog_insta
     if (!within_budget(t))
         return;
     arena_reset(&t->scratch);
-    bool there = eureka_status_of(i, &t->scratch, &status);
+    bool there = eureka_get_effective_status(i, &t->scratch, &status);
     bool delta = t->call->op == EUREKA_DELTA;
     if (delta && there && !deleted)
         t->counts[status]++;
@@ -335,9 +335,9 @@ static void write_deleted(struct response_writer *t, struct eureka_info *info)
     enum eureka_status status;
     struct catalog_record r;
     const struct catalog_instance *i =
-        eureka_find(t->view->catalog, info->texts[EUREKA_APP_NAME], info->texts[EUREKA_ID],
-                    SPAN_NONE, &t->scratch, &r);
-    if (i && eureka_status_of(i, &t->scratch, &status))
+        eureka_find_instance(t->view->catalog, info->texts[EUREKA_APP_NAME], info->texts[EUREKA_ID],
+                             SPAN_NONE, &t->scratch, &r);
+    if (i && eureka_get_effective_status(i, &t->scratch, &status))
         return; /* it was registered again from another host */
     info->action = "DELETED";
     item(t, "application");
@@ -394,7 +394,7 @@ static void visit_tombstone(void *context, const struct catalog_key_parts *p,
 static bool may_read(const struct response_writer *t, const struct catalog_service *s)
 {
     return !t->view->may_read ||
-           t->view->may_read(t->view->context, catalog_name_key(SPAN(CATALOG_NS), t->arena),
+           t->view->may_read(t->view->context, catalog_escape_name(SPAN(CATALOG_NS), t->arena),
                              s->key);
 }
 
@@ -418,9 +418,9 @@ static void write_apps(struct response_writer *t)
     object(t, "applications");
     list(t, "application");
     if (t->call->op == EUREKA_DELTA)
-        catalog_deregistered_since(t->view->catalog, SPAN(CATALOG_NS), t->view->since,
-                                   visit_tombstone, t);
-    catalog_services(t->view->catalog, SPAN(CATALOG_NS), &walk);
+        catalog_visit_deregistered_since(t->view->catalog, SPAN(CATALOG_NS), t->view->since,
+                                         visit_tombstone, t);
+    catalog_iterate_services(t->view->catalog, SPAN(CATALOG_NS), &walk);
     while ((s = catalog_next_service(&walk)) != NULL)
         if (may_read(t, s)) {
             write_service(t, s);
@@ -451,11 +451,11 @@ static const struct catalog_instance *find_anywhere(const struct response_writer
     const struct catalog_instance *i = NULL;
     struct catalog_record r;
     struct catalog_walk walk;
-    catalog_services(t->view->catalog, SPAN(CATALOG_NS), &walk);
+    catalog_iterate_services(t->view->catalog, SPAN(CATALOG_NS), &walk);
     while (!i && (s = catalog_next_service(&walk)) != NULL)
         if (may_read(t, s))
-            i = eureka_find(t->view->catalog, catalog_service_name(s, t->arena), t->call->id,
-                            SPAN_NONE, t->arena, &r);
+            i = eureka_find_instance(t->view->catalog, catalog_service_name(s, t->arena),
+                                     t->call->id, SPAN_NONE, t->arena, &r);
     return i;
 }
 
@@ -466,10 +466,10 @@ static bool write_single_instance(struct response_writer *t)
     const struct catalog_instance *i =
         c->op == EUREKA_ANY_APP
             ? find_anywhere(t)
-            : eureka_find(t->view->catalog, c->app, c->id, t->view->agent, t->arena, &r);
+            : eureka_find_instance(t->view->catalog, c->app, c->id, t->view->agent, t->arena, &r);
     struct eureka_info info;
     enum eureka_status status;
-    if (!i || !eureka_status_of(i, t->arena, &status))
+    if (!i || !eureka_get_effective_status(i, t->arena, &status))
         return false;
     eureka_info(i, t->arena, &info);
     object(t, "instance");
@@ -478,8 +478,8 @@ static bool write_single_instance(struct response_writer *t)
     return true;
 }
 
-bool eureka_answer(const struct eureka_call *c, const struct eureka_view *view, struct arena *arena,
-                   struct buf *body)
+bool eureka_write_read_response(const struct eureka_call *c, const struct eureka_view *view,
+                                struct arena *arena, struct buf *body)
 {
     struct response_writer t = { .call = c, .view = view, .arena = arena, .b = body };
     bool found = true;

@@ -66,7 +66,7 @@ static enum eureka_op route_of(struct span method, const struct span *segments, 
     for (int op = 0; op < EUREKA_OPS; op++) {
         if (!route_matches(routes[op].path, segments, n))
             continue;
-        if (http_method_is(routes[op].methods, method))
+        if (http_method_in_list(routes[op].methods, method))
             return (enum eureka_op)op;
         buf_format(allow, "%s%s", allow->len ? " " : "", routes[op].methods);
     }
@@ -186,7 +186,7 @@ enum err eureka_call(const struct http_request *http, struct arena *arena, struc
     if (e == ERR_OK)
         e = read_query(http, arena, out, detail);
     if (e == ERR_OK && out->op == EUREKA_REGISTER)
-        e = eureka_read_info(http, arena, &out->info, detail);
+        e = eureka_parse_instance_info(http, arena, &out->info, detail);
     if (e == ERR_OK && out->op == EUREKA_REGISTER &&
         !eureka_equal_ignoring_case(out->app, out->info.texts[EUREKA_APP_NAME])) {
         *detail = "the path and the instance name different apps";
@@ -197,7 +197,7 @@ enum err eureka_call(const struct http_request *http, struct arena *arena, struc
     return e;
 }
 
-void eureka_cache_key(const struct eureka_call *c, struct buf *out)
+void eureka_append_cache_key(const struct eureka_call *c, struct buf *out)
 {
     buf_u8(out, (uint8_t)c->op);
     buf_u8(out, (uint8_t)(c->json | c->compact << 1));

@@ -104,8 +104,8 @@ enum err eureka_call(const struct http_request *http, struct arena *arena, struc
 
 /* Converts a registration to a catalog record, which starts out passing if the status is UP. Sets
  * *id to its catalog ID. Returns an error message, or NULL. */
-const char *eureka_to_record(const struct eureka_info *info, struct arena *arena,
-                             struct catalog_record *out, struct span *id);
+const char *eureka_info_to_catalog_record(const struct eureka_info *info, struct arena *arena,
+                                          struct catalog_record *out, struct span *id);
 void eureka_info(const struct catalog_instance *i, struct arena *arena, struct eureka_info *out);
 /* Returns the ID by which Eureka clients know the instance. */
 struct span eureka_instance_id(const struct eureka_info *info);
@@ -123,9 +123,10 @@ const char *eureka_merge_metadata(const struct catalog_instance *i, const struct
 /* Finds an instance, even a hidden one, by its Eureka ID and sets *record. The instances of the
  * requesting host, whose address is `agent`, are searched first. Returns NULL if there is no such
  * instance. */
-const struct catalog_instance *eureka_find(const struct catalog *c, struct span app, struct span id,
-                                           struct span agent, struct arena *arena,
-                                           struct catalog_record *record);
+const struct catalog_instance *eureka_find_instance(const struct catalog *c, struct span app,
+                                                    struct span id, struct span agent,
+                                                    struct arena *arena,
+                                                    struct catalog_record *record);
 
 /* ---- responses ---- */
 
@@ -146,7 +147,7 @@ struct eureka_view {
 
 /* Writes the response to a read. Returns false if the requested application or instance does not
  * exist. */
-bool eureka_answer(const struct eureka_call *c, const struct eureka_view *view, struct arena *arena,
-                   struct buf *body);
+bool eureka_write_read_response(const struct eureka_call *c, const struct eureka_view *view,
+                                struct arena *arena, struct buf *body);
 /* Appends a cache key. Requests with equal keys get the same response from the same state. */
-void eureka_cache_key(const struct eureka_call *c, struct buf *out);
+void eureka_append_cache_key(const struct eureka_call *c, struct buf *out);

@@ -36,7 +36,7 @@ static bool add(struct fixture *w, struct span id, const struct catalog_record *
     kv_begin(w->kv, 1, SPAN_NONE);
     CHECK(kv_txn(w->kv, &txn, NULL, NULL, &w->arena, &result) == ERR_OK && result.succeeded);
     kv_end(w->kv, &changes, &n);
-    catalog_changed(w->c, w->kv, changes, n);
+    catalog_apply_kv_changes(w->c, w->kv, changes, n);
     return true;
 }
 
@@ -51,7 +51,7 @@ static void check_response(struct fixture *w, struct eureka_call *c, enum eureka
     buf_open(&other, &w->heap);
     c->op = op;
     c->json = json;
-    CHECK(eureka_answer(c, &view, &w->arena, &body));
+    CHECK(eureka_write_read_response(c, &view, &w->arena, &body));
     if (json)
         CHECK(jdoc_read(buf_all(&body), &w->arena, &doc, &fault) == ERR_OK);
     else
@@ -64,10 +64,10 @@ static void check_registration(struct fixture *w, struct eureka_call *c)
 {
     struct catalog_record r;
     struct span id;
-    if (eureka_to_record(&c->info, &w->arena, &r, &id) || !add(w, id, &r))
+    if (eureka_info_to_catalog_record(&c->info, &w->arena, &r, &id) || !add(w, id, &r))
         return;
     c->id = eureka_instance_id(&c->info);
-    CHECK(eureka_find(w->c, c->app, c->id, SPAN_NONE, &w->arena, &r));
+    CHECK(eureka_find_instance(w->c, c->app, c->id, SPAN_NONE, &w->arena, &r));
     for (int json = 0; json < 2; json++) {
         check_response(w, c, EUREKA_APPS, json);
         check_response(w, c, EUREKA_DELTA, json);

@@ -7,9 +7,9 @@ extern const char *const eureka_text_names[EUREKA_TEXTS]; /* such as "instanceId
 /* ---- info.c ---- */
 
 /* Parses the body of a registration. */
-enum err eureka_read_info(const struct http_request *http, struct arena *arena,
-                          struct eureka_info *out, const char **detail) MUST_CHECK;
-struct span eureka_upper(struct span s, struct arena *arena);
+enum err eureka_parse_instance_info(const struct http_request *http, struct arena *arena,
+                                    struct eureka_info *out, const char **detail) MUST_CHECK;
+struct span eureka_to_upper_case(struct span s, struct arena *arena);
 bool eureka_equal_ignoring_case(struct span a, struct span b);
 /* Fills in an InstanceInfo from a record registered through any API, except for the status and
  * timestamps. The strings point into the record. */
@@ -17,5 +17,5 @@ void eureka_info_from_record(const struct catalog_record *r, struct span agent, 
                              struct arena *arena, struct eureka_info *out);
 /* Computes the instance's effective status. Returns false if Eureka clients should no longer see
  * it, as after an eviction. */
-bool eureka_status_of(const struct catalog_instance *i, struct arena *arena,
-                      enum eureka_status *out);
+bool eureka_get_effective_status(const struct catalog_instance *i, struct arena *arena,
+                                 enum eureka_status *out);

@@ -75,7 +75,7 @@ TEST(eureka_registrations)
                "\"shop\","
                "\"ipAddr\":\"10.0.0.5\",\"port\":{\"$\":\"80\",\"@enabled\":true},"
                "\"unknown\":[1]," CENTER "}}") == ERR_OK);
-    EXPECT(!eureka_to_record(&w.call.info, &w.arena, &r, &id));
+    EXPECT(!eureka_info_to_catalog_record(&w.call.info, &w.arena, &r, &id));
     /* The name takes the VIP address's spelling. The ID includes the app, to distinguish the apps
      * of one host. */
     EXPECT(span_is(r.name, "shop") && span_is(id, "shop:h") && r.port == 80);
@@ -87,7 +87,7 @@ TEST(eureka_registrations)
                "<ipAddr>h.local</ipAddr><status>weird</status><port enabled=\"false\">80</port>"
                "<dataCenterInfo class=\"x\"><name>MyOwn</name></dataCenterInfo>"
                "<metadata class=\"java.util.Collections$EmptyMap\"/></instance>") == ERR_OK);
-    EXPECT(!eureka_to_record(&w.call.info, &w.arena, &r, &id));
+    EXPECT(!eureka_info_to_catalog_record(&w.call.info, &w.arena, &r, &id));
     EXPECT(span_is(id, "h:Shop:80") && r.port == 0 && r.n_meta == 0 && r.n_checks == 2);
     EXPECT(w.call.info.status == EUREKA_UNKNOWN);
     EXPECT(parse_request(&w, "POST", "/eureka/apps/a", "[]") == ERR_BAD_REQUEST);

@@ -30,7 +30,7 @@ bool eureka_status_read(struct span text, enum eureka_status *out)
     return false;
 }
 
-struct span eureka_upper(struct span s, struct arena *arena)
+struct span eureka_to_upper_case(struct span s, struct arena *arena)
 {
     uint8_t *out = arena_alloc(arena, s.len + 1);
     for (size_t i = 0; i < s.len; i++)
@@ -66,7 +66,7 @@ static bool names_app(struct span id, struct span app)
 
 static struct span catalog_id_of(struct span app, struct span id, struct arena *arena)
 {
-    return names_app(id, app) ? id : joined(catalog_name_key(app, arena), id, arena);
+    return names_app(id, app) ? id : joined(catalog_escape_name(app, arena), id, arena);
 }
 
 /* ---- Eureka fields that the catalog lacks, stored in the record's extra pairs ---- */
@@ -176,7 +176,7 @@ static const char *validate_record(const struct eureka_info *info, const struct 
     for (size_t i = 0; i < host.len && !catalog_address_read(host, &a); i++)
         if (host.data[i] <= ' ' || strchr(":/@\x7f", host.data[i]))
             return "ipAddr must be an IP address, or a host name";
-    return catalog_record_error(&plain, id);
+    return catalog_validate_record(&plain, id);
 }
 
 struct span eureka_instance_id(const struct eureka_info *info)
@@ -187,8 +187,8 @@ struct span eureka_instance_id(const struct eureka_info *info)
                                       : info->texts[EUREKA_HOST];
 }
 
-const char *eureka_to_record(const struct eureka_info *info, struct arena *arena,
-                             struct catalog_record *out, struct span *id)
+const char *eureka_info_to_catalog_record(const struct eureka_info *info, struct arena *arena,
+                                          struct catalog_record *out, struct span *id)
 {
     struct span app = info->texts[EUREKA_APP_NAME], vip = info->texts[EUREKA_VIP_NAME];
     struct span told = eureka_instance_id(info);
@@ -315,7 +315,7 @@ static enum eureka_status overridden(const struct catalog_instance *i,
 static bool is_evicted(const struct catalog_instance *i)
 {
     for (unsigned k = 0; k < i->n_checks; k++)
-        if (i->ttls >> k & 1 && catalog_check_status(i, k) == CATALOG_CRITICAL)
+        if (i->ttls >> k & 1 && catalog_get_check_status(i, k) == CATALOG_CRITICAL)
             return true;
     return i->hidden;
 }
@@ -325,7 +325,7 @@ static enum eureka_status status_of(const struct catalog_instance *i,
                                     const struct catalog_record *r, struct arena *arena)
 {
     enum eureka_status own = EUREKA_UP, over = overridden(i, r, arena);
-    enum catalog_status now = catalog_status_of(i);
+    enum catalog_status now = catalog_instance_status(i);
     struct span reason;
     (void)eureka_status_read(find_pair(r->more, r->n_more, "status"), &own);
     if (own == EUREKA_DOWN || own == EUREKA_STARTING)
@@ -339,16 +339,16 @@ static enum eureka_status status_of(const struct catalog_instance *i,
     return own == EUREKA_UP || over == EUREKA_UP ? EUREKA_DOWN : own;
 }
 
-bool eureka_status_of(const struct catalog_instance *i, struct arena *arena,
-                      enum eureka_status *out)
+bool eureka_get_effective_status(const struct catalog_instance *i, struct arena *arena,
+                                 enum eureka_status *out)
 {
     struct catalog_record r;
     *out = EUREKA_UP;
     if (!i->record || is_evicted(i))
         return false;
-    if (catalog_status_of(i) <= CATALOG_WARNING)
+    if (catalog_instance_status(i) <= CATALOG_WARNING)
         return true; /* the common case, which needs no record parsing */
-    catalog_read(i, arena, &r);
+    catalog_read_instance(i, arena, &r);
     *out = status_of(i, &r, arena);
     return true;
 }
@@ -365,7 +365,7 @@ void eureka_info_from_record(const struct catalog_record *r, struct span agent, 
     if (!out->texts[EUREKA_COORDINATES].len)
         out->texts[EUREKA_COORDINATES] = SPAN("false");
     out->texts[EUREKA_ID] = arena_copy(arena, name_of(r, agent, id, arena));
-    out->texts[EUREKA_APP_NAME] = eureka_upper(r->name, arena);
+    out->texts[EUREKA_APP_NAME] = eureka_to_upper_case(r->name, arena);
     for (size_t k = 0; k < r->n_checks; k++)
         if (r->checks[k].ttl_ms)
             out->ttl_s = r->checks[k].ttl_ms / 1000;
@@ -375,7 +375,7 @@ void eureka_info(const struct catalog_instance *i, struct arena *arena, struct e
 {
     struct catalog_record r;
     read_record_copy(i, arena, &r);
-    eureka_info_from_record(&r, i->agent->text, catalog_id(i), arena, out);
+    eureka_info_from_record(&r, i->agent->text, catalog_instance_id(i), arena, out);
     out->status = status_of(i, &r, arena);
     out->overridden = overridden(i, &r, arena);
     load_times(i, out);
@@ -387,7 +387,7 @@ enum eureka_status eureka_reported_status(const struct catalog_instance *i, stru
 {
     enum eureka_status s = EUREKA_UP;
     struct catalog_record r;
-    catalog_read(i, arena, &r);
+    catalog_read_instance(i, arena, &r);
     (void)eureka_status_read(find_pair(r.more, r.n_more, "status"), &s);
     return s;
 }
@@ -431,15 +431,15 @@ static bool has_name(const struct catalog_instance *i, struct span id, struct ar
 {
     if (!i->record)
         return false;
-    catalog_read(i, arena, r);
-    return span_equal(name_of(r, i->agent->text, catalog_id(i), arena), id);
+    catalog_read_instance(i, arena, r);
+    return span_equal(name_of(r, i->agent->text, catalog_instance_id(i), arena), id);
 }
 
 /* Rules out most instances without parsing their records. Clients know an instance by its own ID,
  * by that ID without the "app:" prefix, or as "agent:ID". */
 static bool may_have_name(const struct catalog_instance *i, struct span id)
 {
-    struct span own = catalog_id(i), agent = i->agent->text;
+    struct span own = catalog_instance_id(i), agent = i->agent->text;
     if (id.len <= own.len)
         return span_equal(span_from(own, own.len - id.len), id);
     return id.len == agent.len + 1 + own.len && span_starts(id, agent) &&
@@ -456,7 +456,7 @@ static const struct catalog_instance *find_in_list(const struct catalog_list *l,
     for (uint32_t k = 0; k < l->n; k++) {
         const struct catalog_instance *i = l->items[k];
         if (!may_have_name(i, id) || !has_name(i, id, arena, &r) ||
-            (best && catalog_modified(best) > catalog_modified(i)))
+            (best && catalog_mod_revision(best) > catalog_mod_revision(i)))
             continue;
         best = i;
         *out = r;
@@ -464,11 +464,12 @@ static const struct catalog_instance *find_in_list(const struct catalog_list *l,
     return best;
 }
 
-const struct catalog_instance *eureka_find(const struct catalog *c, struct span app, struct span id,
-                                           struct span agent, struct arena *arena,
-                                           struct catalog_record *record)
+const struct catalog_instance *eureka_find_instance(const struct catalog *c, struct span app,
+                                                    struct span id, struct span agent,
+                                                    struct arena *arena,
+                                                    struct catalog_record *record)
 {
-    struct span ns = SPAN(CATALOG_NS), key = catalog_name_key(app, arena);
+    struct span ns = SPAN(CATALOG_NS), key = catalog_escape_name(app, arena);
     const struct catalog_agent *a = agent.len ? catalog_agent(c, ns, agent) : NULL;
     const struct catalog_instance *i =
         a ? catalog_instance(a, catalog_id_of(app, id, arena)) : NULL;

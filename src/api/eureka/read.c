@@ -189,7 +189,7 @@ static enum err read_document(const struct http_request *http, struct arena *are
         text = arena_take(arena, &json);
         if (e == ERR_BAD_REQUEST)
             *detail = arena_text(arena, span_text(why));
-    } else if (!http_is_json(http)) {
+    } else if (!http_body_is_json(http)) {
         return ERR_MEDIA_TYPE;
     }
     if (e != ERR_OK)
@@ -200,8 +200,8 @@ static enum err read_document(const struct http_request *http, struct arena *are
     return e;
 }
 
-enum err eureka_read_info(const struct http_request *http, struct arena *arena,
-                          struct eureka_info *out, const char **detail)
+enum err eureka_parse_instance_info(const struct http_request *http, struct arena *arena,
+                                    struct eureka_info *out, const char **detail)
 {
     struct info_reader r = { .arena = arena, .info = out, .detail = detail };
     struct jdoc *doc = NULL;

@@ -33,12 +33,12 @@ struct grpc_method {
     int number; /* index from 0 to grpc_method_count() - 1, for arrays of counters */
 };
 
-static inline bool grpc_method_unary(const struct grpc_method *m)
+static inline bool grpc_method_is_unary(const struct grpc_method *m)
 {
     return m->kind == GRPC_UNARY || m->kind == GRPC_OWN_UNARY || m->kind == GRPC_FLAGD_UNARY;
 }
 
 /* Returns NULL if no API has this method. */
 const struct grpc_method *grpc_method_find(struct span path);
-const struct grpc_method *grpc_method_at(int number);
+const struct grpc_method *grpc_method_by_index(int number);
 int grpc_method_count(void);

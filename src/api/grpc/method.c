@@ -57,7 +57,7 @@ const struct grpc_method *grpc_method_find(struct span path)
     return NULL;
 }
 
-const struct grpc_method *grpc_method_at(int number)
+const struct grpc_method *grpc_method_by_index(int number)
 {
     return &table[number];
 }

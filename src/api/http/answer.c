@@ -2,29 +2,29 @@
 #include "api/http/http.h"
 #include "base/check.h"
 
-void http_answer_header(struct http_answer *a, const char *name, struct span value)
+void http_answer_add_header(struct http_answer *a, const char *name, struct span value)
 {
     CHECK(a->header_count < HTTP_ANSWER_HEADERS_MAX);
     a->headers[a->header_count++] = (struct http_header){ span_text(name), value };
 }
 
-void http_answer_body(struct http_answer *a, int status, const char *type, struct buf *b,
-                      struct arena *arena)
+void http_answer_set_body(struct http_answer *a, int status, const char *type, struct buf *b,
+                          struct arena *arena)
 {
     *a = (struct http_answer){ .status = status, .body = arena_copy(arena, buf_all(b)) };
-    http_answer_header(a, "content-type", span_text(type));
+    http_answer_add_header(a, "content-type", span_text(type));
     buf_close(b);
 }
 
-void http_answer_deferred(struct http_answer *a, int status, const char *type,
-                          const struct deferred *body)
+void http_answer_set_deferred(struct http_answer *a, int status, const char *type,
+                              const struct deferred *body)
 {
     *a = (struct http_answer){ .status = status, .deferred = body };
-    http_answer_header(a, "content-type", span_text(type));
+    http_answer_add_header(a, "content-type", span_text(type));
 }
 
-void http_problem_begin(struct jsonw *w, struct buf *b, enum err e, const char *detail,
-                        struct arena *arena)
+void http_build_error_begin(struct jsonw *w, struct buf *b, enum err e, const char *detail,
+                            struct arena *arena)
 {
     struct buf urn;
     buf_open(b, arena->alloc);
@@ -43,32 +43,32 @@ void http_problem_begin(struct jsonw *w, struct buf *b, enum err e, const char *
     buf_close(&urn);
 }
 
-void http_problem_end(struct jsonw *w, struct buf *b, enum err e, const char *detail,
-                      struct arena *arena, struct http_answer *out)
+void http_build_error_end(struct jsonw *w, struct buf *b, enum err e, const char *detail,
+                          struct arena *arena, struct http_answer *out)
 {
     jsonw_object_end(w);
-    http_answer_body(out, err_http(e), "application/problem+json", b, arena);
+    http_answer_set_body(out, err_http(e), "application/problem+json", b, arena);
     out->problem = e;
     if (err_http(e) == 401) /* required by RFC 9110 15.5.2 */
-        http_answer_header(out, "www-authenticate", SPAN("Basic realm=\"confman\", Bearer"));
+        http_answer_add_header(out, "www-authenticate", SPAN("Basic realm=\"confman\", Bearer"));
     if (e == ERR_METHOD_NOT_ALLOWED && detail)
-        http_answer_header(out, "allow", span_text(detail));
+        http_answer_add_header(out, "allow", span_text(detail));
 }
 
-void http_problem(enum err e, const char *detail, struct arena *arena, struct http_answer *out)
+void http_build_error(enum err e, const char *detail, struct arena *arena, struct http_answer *out)
 {
     struct buf b;
     struct jsonw w;
-    http_problem_begin(&w, &b, e, detail, arena);
-    http_problem_end(&w, &b, e, detail, arena, out);
+    http_build_error_begin(&w, &b, e, detail, arena);
+    http_build_error_end(&w, &b, e, detail, arena, out);
 }
 
-void http_problem_version(enum err e, const char *detail, int64_t version, struct arena *arena,
-                          struct http_answer *out)
+void http_error_with_version(enum err e, const char *detail, int64_t version, struct arena *arena,
+                             struct http_answer *out)
 {
     struct buf b;
     struct jsonw w;
-    http_problem_begin(&w, &b, e, detail, arena);
+    http_build_error_begin(&w, &b, e, detail, arena);
     jsonw_put_number(&w, "version", version);
-    http_problem_end(&w, &b, e, detail, arena, out);
+    http_build_error_end(&w, &b, e, detail, arena, out);
 }

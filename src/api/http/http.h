@@ -17,7 +17,7 @@ enum { HTTP_ANSWER_HEADERS_MAX = 12 };
 
 struct http_answer {
     int status;
-    enum err problem; /* the error that http_problem reported, otherwise ERR_OK */
+    enum err problem; /* the error that http_build_error reported, otherwise ERR_OK */
     struct http_header headers[HTTP_ANSWER_HEADERS_MAX]; /* point into the arena or to constants */
     size_t header_count;
     struct span body; /* allocated in the arena */
@@ -26,26 +26,26 @@ struct http_answer {
     const struct deferred *deferred;
 };
 
-void http_answer_header(struct http_answer *a, const char *name, struct span value);
+void http_answer_add_header(struct http_answer *a, const char *name, struct span value);
 /* Builds a response with a copy of b as its body, and closes b. */
-void http_answer_body(struct http_answer *a, int status, const char *type, struct buf *b,
-                      struct arena *arena);
-void http_answer_deferred(struct http_answer *a, int status, const char *type,
-                          const struct deferred *body);
+void http_answer_set_body(struct http_answer *a, int status, const char *type, struct buf *b,
+                          struct arena *arena);
+void http_answer_set_deferred(struct http_answer *a, int status, const char *type,
+                              const struct deferred *body);
 
 /* ---- error responses ---- */
 
 /* Builds an error response. detail is a human-readable message, or NULL for the error's default
  * text. For ERR_METHOD_NOT_ALLOWED it is the list of allowed methods. */
-void http_problem(enum err e, const char *detail, struct arena *arena, struct http_answer *out);
+void http_build_error(enum err e, const char *detail, struct arena *arena, struct http_answer *out);
 /* Builds an error response that also contains the resource's current version. */
-void http_problem_version(enum err e, const char *detail, int64_t version, struct arena *arena,
-                          struct http_answer *out);
+void http_error_with_version(enum err e, const char *detail, int64_t version, struct arena *arena,
+                             struct http_answer *out);
 /* Build an error response in two calls, between which the caller can write extra JSON fields. */
-void http_problem_begin(struct jsonw *w, struct buf *b, enum err e, const char *detail,
-                        struct arena *arena);
-void http_problem_end(struct jsonw *w, struct buf *b, enum err e, const char *detail,
-                      struct arena *arena, struct http_answer *out);
+void http_build_error_begin(struct jsonw *w, struct buf *b, enum err e, const char *detail,
+                            struct arena *arena);
+void http_build_error_end(struct jsonw *w, struct buf *b, enum err e, const char *detail,
+                          struct arena *arena, struct http_answer *out);
 
 /* ---- requests ---- */
 
@@ -68,11 +68,11 @@ struct http_path_pattern http_path_pattern_parse(const char *text);
 bool http_path_pattern_match(const struct http_path_pattern *pattern, struct span path,
                              struct span *parameter);
 /* True if the method is in a list such as "GET, HEAD". */
-bool http_method_is(const char *methods, struct span method);
+bool http_method_in_list(const char *methods, struct span method);
 
 /* True if the Content-Type is JSON or absent. curl sends the form type by default, so that is
  * accepted too for PUT, which an HTML form cannot send. */
-bool http_is_json(const struct http_request *r);
+bool http_body_is_json(const struct http_request *r);
 /* True if the body has a form's Content-Type or none, so that any web page could send it without a
  * CORS preflight (HTML 4.10.21, Fetch 2.2.2). */
-bool http_is_form(const struct http_request *r);
+bool http_body_is_form(const struct http_request *r);

@@ -30,9 +30,11 @@ TEST(http_paths_with_a_variable_part)
 
 TEST(http_methods_of_a_list)
 {
-    EXPECT(http_method_is("GET, HEAD", SPAN("GET")) && http_method_is("GET, HEAD", SPAN("HEAD")));
-    EXPECT(!http_method_is("GET, HEAD", SPAN("HEA")) && !http_method_is("GET, HEAD", SPAN("")));
-    EXPECT(!http_method_is("GET, HEAD", SPAN("GET, HEAD")));
+    EXPECT(http_method_in_list("GET, HEAD", SPAN("GET")) &&
+           http_method_in_list("GET, HEAD", SPAN("HEAD")));
+    EXPECT(!http_method_in_list("GET, HEAD", SPAN("HEA")) &&
+           !http_method_in_list("GET, HEAD", SPAN("")));
+    EXPECT(!http_method_in_list("GET, HEAD", SPAN("GET, HEAD")));
 }
 
 static struct http_request put_of(struct http_header *type, const char *value)
@@ -47,13 +49,13 @@ TEST(http_types_of_bodies)
 {
     struct http_header type;
     struct http_request r = put_of(&type, "Application/JSON; charset=utf-8");
-    EXPECT(http_is_json(&r) && !http_is_form(&r));
+    EXPECT(http_body_is_json(&r) && !http_body_is_form(&r));
     r = put_of(&type, "application/x-www-form-urlencoded");
-    EXPECT(http_is_json(&r) && http_is_form(&r));
+    EXPECT(http_body_is_json(&r) && http_body_is_form(&r));
     r.method = SPAN("POST");
-    EXPECT(!http_is_json(&r));
+    EXPECT(!http_body_is_json(&r));
     r.header_count = 0;
-    EXPECT(http_is_json(&r) && http_is_form(&r));
+    EXPECT(http_body_is_json(&r) && http_body_is_form(&r));
 }
 
 static bool ends_with(struct span s, const char *end)
@@ -69,10 +71,10 @@ TEST(http_problems)
     struct http_answer a;
     alloc_heap(&alloc);
     arena_open(&arena, &alloc);
-    http_problem_version(ERR_PRECONDITION, "why", 7, &arena, &a);
+    http_error_with_version(ERR_PRECONDITION, "why", 7, &arena, &a);
     EXPECT(a.status == 412 && span_is(a.headers[0].value, "application/problem+json"));
     EXPECT(ends_with(a.body, "\"detail\":\"why\",\"version\":7}"));
-    http_problem(ERR_METHOD_NOT_ALLOWED, "GET, HEAD", &arena, &a);
+    http_build_error(ERR_METHOD_NOT_ALLOWED, "GET, HEAD", &arena, &a);
     EXPECT(a.status == 405 && a.header_count == 2 && span_is(a.headers[1].value, "GET, HEAD"));
     arena_close(&arena);
 }

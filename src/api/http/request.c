@@ -26,7 +26,7 @@ bool http_path_pattern_match(const struct http_path_pattern *f, struct span path
     return span_equal(span_from(path, path.len - f->behind.len), f->behind);
 }
 
-bool http_method_is(const char *methods, struct span method)
+bool http_method_in_list(const char *methods, struct span method)
 {
     for (const char *m = methods; *m;) {
         size_t n = strcspn(m, ", ");
@@ -47,14 +47,14 @@ static bool is_type(struct span type, const char *name)
     return http_is_word(span_of(type.data, n), name);
 }
 
-bool http_is_json(const struct http_request *r)
+bool http_body_is_json(const struct http_request *r)
 {
     struct span type;
     return !http_header_find(r, "content-type", &type) || is_type(type, "application/json") ||
            (span_is(r->method, "PUT") && is_type(type, "application/x-www-form-urlencoded"));
 }
 
-bool http_is_form(const struct http_request *r)
+bool http_body_is_form(const struct http_request *r)
 {
     struct span type;
     if (!http_header_find(r, "content-type", &type) || !type.len)

@@ -57,7 +57,7 @@ static void respond_error(const struct message *m, int status, int code, const c
     buf_format(&b, ",\"error\":{\"code\":%d,\"message\":", code);
     jdoc_write_text(span_text(why), &b);
     buf_format(&b, "%s%s}}", data ? ",\"data\":" : "", data ? data : "");
-    http_answer_body(m->out, status, "application/json", &b, m->arena);
+    http_answer_set_body(m->out, status, "application/json", &b, m->arena);
 }
 
 /* Writes a success response. result is the JSON text of the result object's fields. */
@@ -70,7 +70,7 @@ static void respond_result(const struct message *m, struct span result)
     buf_text(&b, m->call->modern && result.len ? "," : "");
     buf_span(&b, result);
     buf_text(&b, "}}");
-    http_answer_body(m->out, 200, "application/json", &b, m->arena);
+    http_answer_set_body(m->out, 200, "application/json", &b, m->arena);
 }
 
 #define SERVER_INFO "{\"name\":\"confman\",\"version\":\"" CONFMAN_VERSION "\"}"
@@ -114,7 +114,7 @@ static void list_tools(const struct message *m)
 {
     struct buf b;
     buf_open(&b, m->arena->alloc);
-    mcp_tools_write(&b);
+    mcp_write_tool_list(&b);
     buf_text(&b, m->call->modern ? ",\"ttlMs\":3600000,\"cacheScope\":\"public\"" : "");
     respond_result(m, buf_all(&b));
     buf_close(&b);
@@ -201,7 +201,7 @@ static bool call_tool(struct message *m, struct http_request *ask)
         return false;
     }
     *ask = *m->http;
-    if (mcp_tool_request(text_of(m->params, "name"), arguments, m->arena, m->call, ask, &why))
+    if (mcp_tool_call_to_rest(text_of(m->params, "name"), arguments, m->arena, m->call, ask, &why))
         return true;
     respond_error(m, 200, INVALID_PARAMS, why, NULL);
     return false;
@@ -250,8 +250,8 @@ static bool parse_id(const struct message *m, const struct jdoc *root, bool *not
     return true;
 }
 
-bool mcp_read(const struct http_request *http, struct arena *arena, struct mcp_call *call,
-              struct http_request *ask, struct http_answer *out)
+bool mcp_parse_message(const struct http_request *http, struct arena *arena, struct mcp_call *call,
+                       struct http_request *ask, struct http_answer *out)
 {
     struct message m = { .http = http, .arena = arena, .call = call, .out = out };
     struct jdoc_fault fault;
@@ -259,7 +259,7 @@ bool mcp_read(const struct http_request *http, struct arena *arena, struct mcp_c
     bool notifies = false;
     *call = (struct mcp_call){ .tool = NULL };
     if (!span_is(http->method, "POST")) { /* no SSE streams (GET) or sessions (DELETE) */
-        http_problem(ERR_METHOD_NOT_ALLOWED, "POST", arena, out);
+        http_build_error(ERR_METHOD_NOT_ALLOWED, "POST", arena, out);
         return false;
     }
     if (jdoc_read(http->body, arena, &root, &fault) != ERR_OK) {
@@ -302,8 +302,8 @@ static void result_write(const struct http_answer *said, struct arena *arena, st
     }
 }
 
-void mcp_result(const struct mcp_call *call, const struct http_answer *said, struct arena *arena,
-                struct http_answer *out)
+void mcp_encode_tool_result(const struct mcp_call *call, const struct http_answer *said,
+                            struct arena *arena, struct http_answer *out)
 {
     struct message m = { .arena = arena, .call = (struct mcp_call *)(uintptr_t)call, .out = out };
     struct buf b;

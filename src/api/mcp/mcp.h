@@ -24,8 +24,8 @@ bool mcp_handles_path(struct span path);
 
 /* Parses a message. Returns true for a tool call, with the REST request to run in *rest_request,
  * allocated in the arena. Otherwise returns false, with the response in *out. */
-bool mcp_read(const struct http_request *http, struct arena *arena, struct mcp_call *call,
-              struct http_request *rest_request, struct http_answer *out);
+bool mcp_parse_message(const struct http_request *http, struct arena *arena, struct mcp_call *call,
+                       struct http_request *rest_request, struct http_answer *out);
 /* Wraps the REST response to a tool's request as the tool's result. */
-void mcp_result(const struct mcp_call *call, const struct http_answer *rest_response,
-                struct arena *arena, struct http_answer *out);
+void mcp_encode_tool_result(const struct mcp_call *call, const struct http_answer *rest_response,
+                            struct arena *arena, struct http_answer *out);

@@ -36,10 +36,10 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     r.body = line ? span_from(span_of(data, size), (size_t)(line - data) + 1) : span_of(data, size);
     alloc_heap(&heap);
     arena_open(&arena, &heap);
-    if (mcp_read(&r, &arena, &call, &ask, &out)) {
+    if (mcp_parse_message(&r, &arena, &call, &ask, &out)) {
         CHECK(span_starts(ask.path, SPAN("/v1/")));
         struct http_answer said = { .status = size % 2 ? 200 : 409, .body = r.body };
-        mcp_result(&call, &said, &arena, &out);
+        mcp_encode_tool_result(&call, &said, &arena, &out);
     }
     check_json(&out, &arena);
     arena_close(&arena);

@@ -4,7 +4,8 @@
 #include "wire/jdoc/jdoc.h"
 
 /* Writes the "tools" field of a tools/list result. */
-void mcp_tools_write(struct buf *out);
+void mcp_write_tool_list(struct buf *out);
 /* Builds the REST request for a tool call; arguments may be NULL. On failure, sets *why. */
-bool mcp_tool_request(struct span name, const struct jdoc *arguments, struct arena *arena,
-                      struct mcp_call *call, struct http_request *rest_request, const char **why);
+bool mcp_tool_call_to_rest(struct span name, const struct jdoc *arguments, struct arena *arena,
+                           struct mcp_call *call, struct http_request *rest_request,
+                           const char **why);

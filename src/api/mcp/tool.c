@@ -75,7 +75,7 @@ static void write_arguments(const struct tool *t, struct buf *out)
     buf_text(out, "],\"additionalProperties\":false}");
 }
 
-void mcp_tools_write(struct buf *out)
+void mcp_write_tool_list(struct buf *out)
 {
     buf_text(out, "\"tools\":[");
     for (int i = 0; i < TOOLS; i++) {
@@ -122,7 +122,7 @@ static const char *error_message(struct arena *arena, const char *before, struct
 {
     struct buf b;
     buf_open(&b, arena->alloc);
-    buf_format(&b, "%s \"%.*s\"%s", before, (int)utf8_prefix(name, 100).len,
+    buf_format(&b, "%s \"%.*s\"%s", before, (int)utf8_truncate(name, 100).len,
                (const char *)name.data, behind);
     const char *text = arena_text(arena, buf_all(&b));
     buf_close(&b);
@@ -207,8 +207,8 @@ write_to_arena(const struct tool *t, const struct jdoc *given, struct arena *are
     return out;
 }
 
-bool mcp_tool_request(struct span name, const struct jdoc *given, struct arena *arena,
-                      struct mcp_call *call, struct http_request *ask, const char **why)
+bool mcp_tool_call_to_rest(struct span name, const struct jdoc *given, struct arena *arena,
+                           struct mcp_call *call, struct http_request *ask, const char **why)
 {
     const struct tool *t = tools;
     while (t < tools + TOOLS && !span_is(name, t->name))

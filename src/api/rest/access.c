@@ -91,9 +91,9 @@ static void name_services(struct reading *r, struct grant *g)
     struct buf b;
     name.len -= alone;
     buf_open(&b, r->arena->alloc);
-    buf_span(&b, catalog_name_key(name, r->arena));
+    buf_span(&b, catalog_escape_name(name, r->arena));
     buf_text(&b, alone ? "/" : "");
-    g->place = catalog_name_key(g->place, r->arena);
+    g->place = catalog_escape_name(g->place, r->arena);
     g->prefix = arena_take(r->arena, &b);
 }
 
@@ -409,7 +409,7 @@ enum err rest_read_access(const struct http_request *http, struct arena *arena, 
     a->rotates = span_is(r.action, "rotate");
     if (a->verb == ACCESS_ACCOUNT_DELETE && a->key_id.len)
         a->verb = ACCESS_ACCOUNT_DROP;
-    if (verbs[i].body && !http_is_json(http))
+    if (verbs[i].body && !http_body_is_json(http))
         return ERR_MEDIA_TYPE;
     e = verbs[i].body ? read_body(&r) : ERR_OK;
     if (e == ERR_OK && a->verb >= ACCESS_ROLE_SET && span_is(a->name, "root"))
@@ -577,7 +577,7 @@ void rest_cookies(struct span token, bool secure, struct arena *arena, struct ht
         buf_span(&b, token);
         buf_format(&b, "; Path=%s; HttpOnly; SameSite=Strict%s%s", paths[i],
                    secure ? "; Secure" : "", token.len ? "" : "; Max-Age=0");
-        http_answer_header(out, "set-cookie", arena_take(arena, &b));
+        http_answer_add_header(out, "set-cookie", arena_take(arena, &b));
     }
 }
 
@@ -670,8 +670,8 @@ void rest_access(const struct rest_call *call, const struct access_facts *f, str
         role_write(&w, f->auth, a->name, arena);
         break;
     }
-    http_answer_body(out, 200, "application/json", &b, arena);
-    http_answer_header(out, "cache-control", SPAN("no-store"));
+    http_answer_set_body(out, 200, "application/json", &b, arena);
+    http_answer_add_header(out, "cache-control", SPAN("no-store"));
     if (a->verb == ACCESS_LOGOUT || (a->verb == ACCESS_LOGIN && a->cookie))
         rest_cookies(f->token, f->secure, arena, out);
 }

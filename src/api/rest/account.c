@@ -83,7 +83,7 @@ void rest_accounts(const struct rest_call *call, const struct kv_range_result *f
     struct buf b;
     struct jsonw w;
     if (one && !found->n) {
-        http_problem(ERR_NOT_FOUND, "there is no such service account", arena, out);
+        http_build_error(ERR_NOT_FOUND, "there is no such service account", arena, out);
         return;
     }
     buf_open(&b, arena->alloc);
@@ -98,5 +98,5 @@ void rest_accounts(const struct rest_call *call, const struct kv_range_result *f
         jsonw_array_end(&w);
         jsonw_object_end(&w);
     }
-    http_answer_body(out, 200, "application/json", &b, arena);
+    http_answer_set_body(out, 200, "application/json", &b, arena);
 }

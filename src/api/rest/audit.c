@@ -93,7 +93,7 @@ void rest_audit(const struct audit_ask *ask, struct span lines, bool more, struc
     buf_open(&b, arena->alloc);
     if (ask->as_lines) {
         buf_span(&b, lines.len ? lines : SPAN("\n"));
-        http_answer_body(out, 200, "application/x-ndjson", &b, arena);
+        http_answer_set_body(out, 200, "application/x-ndjson", &b, arena);
         return;
     }
     jsonw_open(&w, &b);
@@ -103,5 +103,5 @@ void rest_audit(const struct audit_ask *ask, struct span lines, bool more, struc
     if (more)
         jsonw_put_text(&w, "next_until", last);
     jsonw_object_end(&w);
-    http_answer_body(out, 200, "application/json", &b, arena);
+    http_answer_set_body(out, 200, "application/json", &b, arena);
 }

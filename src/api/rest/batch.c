@@ -92,7 +92,7 @@ void rest_batches(const struct batch *items, size_t n, bool list, const struct k
         jsonw_array_end(&w);
         jsonw_object_end(&w);
     }
-    http_answer_body(out, 200, "application/json", &b, arena);
+    http_answer_set_body(out, 200, "application/json", &b, arena);
 }
 
 /* Writes the response to a request that resumes a batch. */
@@ -101,9 +101,9 @@ void rest_answer_batch(const struct rest_call *call, const struct kv *kv, const 
 {
     struct batch b;
     if (!reply->txn.succeeded)
-        http_problem(ERR_CONFLICT, NULL, arena, out);
+        http_build_error(ERR_CONFLICT, NULL, arena, out);
     else if (!batch_find(kv, call->batch->id, arena, &b))
-        http_problem(ERR_BATCH_NOT_FOUND, NULL, arena, out);
+        http_build_error(ERR_BATCH_NOT_FOUND, NULL, arena, out);
     else
         rest_batches(&b, 1, false, kv, arena, out);
 }

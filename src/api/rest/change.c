@@ -22,14 +22,14 @@ static void sides_write(struct jsonw *w, const struct change *x, size_t *ops_lef
         from.value = kv_value(x->before);
         from.type = x->before->type;
         jsonw_put_object(w, "from");
-        config_value_write(w, from.value, from.type);
+        config_write_value_and_type(w, from.value, from.type);
         jsonw_put_number(w, "version", kv_number(x->before));
         jsonw_put_number(w, "revision", x->before->mod_revision);
         jsonw_object_end(w);
     }
     if (!x->deletes) {
         jsonw_put_object(w, "to");
-        config_value_write(w, to.value, to.type);
+        config_write_value_and_type(w, to.value, to.type);
         jsonw_object_end(w);
     }
     change_diff(w, &from, &to, ops_left, arena);
@@ -91,7 +91,7 @@ void change_plan_answer(const struct change_set *c, const struct kv *kv, struct 
     change_write(&w, c, arena);
     service_changes_write(&w, c, arena);
     jsonw_object_end(&w);
-    http_answer_body(out, 200, "application/json", &b, arena);
+    http_answer_set_body(out, 200, "application/json", &b, arena);
 }
 
 void change_answer(const struct rest_call *call, const struct kv *kv, const struct reply *reply,
@@ -117,7 +117,7 @@ void change_answer(const struct rest_call *call, const struct kv *kv, const stru
         jsonw_put_bool(&w, "truncated", true);
     service_changes_write(&w, c, arena);
     jsonw_object_end(&w);
-    http_answer_body(out, 200, "application/json", &b, arena);
+    http_answer_set_body(out, 200, "application/json", &b, arena);
 }
 
 void change_problem(const struct change_set *c, struct arena *arena, struct http_answer *out)
@@ -130,7 +130,7 @@ void change_problem(const struct change_set *c, struct arena *arena, struct http
     buf_span(&b, first->pointer);
     buf_format(&b, "%s%s", first->pointer.len ? ": " : "", first->detail);
     const char *detail = arena_take_text(arena, &b);
-    http_problem_begin(&w, &b, first->err, detail, arena);
+    http_build_error_begin(&w, &b, first->err, detail, arena);
     jsonw_put_array(&w, "errors");
     for (size_t i = 0; i < c->n_faults; i++) {
         jsonw_object(&w);
@@ -141,7 +141,7 @@ void change_problem(const struct change_set *c, struct arena *arena, struct http
         jsonw_object_end(&w);
     }
     jsonw_array_end(&w);
-    http_problem_end(&w, &b, first->err, detail, arena, out);
+    http_build_error_end(&w, &b, first->err, detail, arena, out);
 }
 
 /* ---- for the node ---- */
@@ -171,7 +171,7 @@ void rest_change(struct rest_call *call, const struct kv *kv, struct arena *aren
     c->large = c->large || (c->gathers && wide(c, kv, arena));
     if (c->large)
         return;
-    change_build(c, kv, arena, &o);
+    change_set_plan_and_build_txn(c, kv, arena, &o);
     c->large = o.kind == OUTCOME_LARGE;
     if (c->large)
         return;

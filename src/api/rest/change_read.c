@@ -185,9 +185,9 @@ static enum err read_txn(const struct http_request *http, struct arena *arena,
     *detail = "one transaction takes 120 changes, or 60 with a change_log";
     if (c->list->n > CHANGES_MAX)
         return ERR_CHANGES;
-    c->plan = changes_plan;
+    c->plan = change_set_plan_from_list;
     service_changes_read(c, arena);
-    change_items_read(c, arena);
+    change_set_parse_items(c, arena);
     change_read_first(call, arena);
     return ERR_OK;
 }
@@ -195,7 +195,7 @@ static enum err read_txn(const struct http_request *http, struct arena *arena,
 struct change_set *change_begin(struct rest_call *call, struct arena *arena)
 {
     call->change = ARENA_NEW(arena, struct change_set);
-    change_open(call->change, arena);
+    change_set_init(call->change, arena);
     return call->change;
 }
 

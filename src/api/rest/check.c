@@ -55,9 +55,9 @@ void faults_answer(enum err e, const char *detail, const struct config_faults *f
 {
     struct buf b;
     struct jsonw w;
-    http_problem_begin(&w, &b, e, detail, arena);
+    http_build_error_begin(&w, &b, e, detail, arena);
     faults_write(&w, faults);
-    http_problem_end(&w, &b, e, detail, arena, out);
+    http_build_error_end(&w, &b, e, detail, arena, out);
 }
 
 void rest_refusal(const struct rest_call *call, enum err e, const char *detail, struct arena *arena,
@@ -66,7 +66,7 @@ void rest_refusal(const struct rest_call *call, enum err e, const char *detail, 
     if (call->faults.n)
         faults_answer(e, detail, &call->faults, arena, out);
     else if (!call->flag || !flag_refusal(call->flag, e, detail, arena, out))
-        http_problem(e, detail, arena, out);
+        http_build_error(e, detail, arena, out);
 }
 
 void outcome_answer(const struct outcome *o, const struct kv *kv, struct arena *arena,
@@ -80,9 +80,9 @@ void outcome_answer(const struct outcome *o, const struct kv *kv, struct arena *
     else if (o->kind == OUTCOME_RULE_VIOLATED)
         faults_answer(o->err, o->detail, &o->faults, arena, out);
     else if (o->version >= 0)
-        http_problem_version(o->err, o->detail, o->version, arena, out);
+        http_error_with_version(o->err, o->detail, o->version, arena, out);
     else
-        http_problem(o->err, o->detail, arena, out);
+        http_build_error(o->err, o->detail, arena, out);
 }
 
 void rest_outcome(const struct outcome *o, const struct kv *kv, struct arena *arena,
@@ -98,15 +98,15 @@ bool rest_check(struct rest_call *call, const struct kv *kv, struct arena *arena
     struct outcome o;
     CHECK(call->world);
     if (r->type != REQUEST_TXN && call->dry_run) {
-        http_problem(ERR_NOT_BUILT, "this has no dry run", arena, refusal);
+        http_build_error(ERR_NOT_BUILT, "this has no dry run", arena, refusal);
         return false;
     }
     if (r->type != REQUEST_TXN)
         return true;
     call->asked = *r;
     bool dry = call->dry_run || (call->change && call->change->dry_run);
-    config_check_request(call->world, &call->consent, call->change, dry, kv, r, arena,
-                         &call->guards, &o);
+    config_validate_request(call->world, &call->consent, call->change, dry, kv, r, arena,
+                            &call->guards, &o);
     if (o.kind == OUTCOME_PLANNED && !call->change)
         dry_answer(call, kv, arena, refusal);
     else if (o.kind != OUTCOME_WRITES)

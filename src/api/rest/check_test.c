@@ -27,7 +27,7 @@ static enum err check(struct drive *d, const struct wanted *w, size_t n,
 {
     struct kv_txn txn = txn_of(d, w, n), guards = { 0 };
     *faults = (struct config_faults){ 0 };
-    enum err e = config_check(&d->world, consent, d->m.kv, &txn, &d->arena, &guards, faults);
+    enum err e = config_validate_txn(&d->world, consent, d->m.kv, &txn, &d->arena, &guards, faults);
     CHECK(e != ERR_OK ||
           (guards.n_compares == 2 && txn.n_compares == 2 && kv_compares_hold(d->m.kv, &guards)));
     return e;

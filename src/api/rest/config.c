@@ -11,7 +11,7 @@ static enum err read_put(const struct http_request *http, struct arena *arena, s
                          struct span key, const char **detail)
 {
     struct kv_op put = { .type = KV_OP_PUT };
-    if (!http_is_json(http))
+    if (!http_body_is_json(http))
         return ERR_MEDIA_TYPE;
     enum err e = conditions_read(http, c, detail);
     if (e == ERR_OK)
@@ -39,7 +39,7 @@ enum err config_key_read(struct rest_call *c, struct arena *arena, const char **
     enum err e = part_read(c, arena, &c->key, detail);
     if (e != ERR_OK)
         return e;
-    *detail = config_key_error(c->key);
+    *detail = config_key_validation_error(c->key);
     return *detail ? ERR_BAD_REQUEST : ERR_OK;
 }
 
@@ -67,7 +67,7 @@ enum err rest_read_config(const struct http_request *http, struct arena *arena, 
 size_t config_levels(struct rest_call *c, const struct kv *kv, struct arena *arena)
 {
     c->chain[0] = c->environment;
-    return c->own ? 1 : environment_chain(kv, c->environment, c->revision, arena, c->chain);
+    return c->own ? 1 : environment_load_chain(kv, c->environment, c->revision, arena, c->chain);
 }
 
 /* Reads from the nearest environment that has the config. If none has it, reads from the requested
@@ -83,14 +83,14 @@ enum err rest_plan_config(struct rest_call *c, const struct kv *kv, struct arena
     const struct kv_version *v;
     enum err e = kv_get_kept(kv, own, c->revision, &v);
     const struct rollout_view *view = view_of_call(c, kv, arena);
-    v = rollout_serve(view, own, v);
+    v = rollout_select_version(view, own, v);
     size_t levels = e != ERR_OK || v ? 1 : config_levels(c, kv, arena);
     if (levels > 1 && !environment_chain_is_retained(kv, c->revision, arena, c->chain, levels))
         return ERR_COMPACTED;
     for (size_t i = 1; i < levels && e == ERR_OK && !v; i++) {
         key = config_key(arena, c->chain[i], c->key);
         e = kv_get_kept(kv, key, c->revision, &v);
-        v = rollout_serve(view, key, v);
+        v = rollout_select_version(view, key, v);
     }
     c->request.type = REQUEST_RANGE;
     c->request.range = (struct kv_range){ .key = e == ERR_OK && !v ? own : key,
@@ -106,10 +106,10 @@ static void item_answer(const struct rest_call *call, const struct kv *kv,
                         struct span environment, struct span tag, int status, struct arena *arena,
                         struct http_answer *out)
 {
-    struct config_items *x = items_open(call, 1, arena);
+    struct config_items *x = config_items_alloc(call, 1, arena);
     config_item_load(kv, view, v, environment, &x->items[0]);
     config_items_respond(call, x, status, arena, out);
-    http_answer_header(out, "etag", tag);
+    http_answer_add_header(out, "etag", tag);
 }
 
 /* A value with resolved references depends on other configs, so the ETag is a hash of the response
@@ -130,7 +130,7 @@ static void resolved_answer(const struct rest_call *call, const struct kv *kv,
     config_item_load(kv, view, v, call->environment, &item);
     enum err e = resolve(&r, item.mark.key, call->environment, kv_value(v), v->type, &item.value);
     if (e != ERR_OK) {
-        http_problem(e, r.detail, arena, out);
+        http_build_error(e, r.detail, arena, out);
         return;
     }
     buf_open(&b, arena->alloc);
@@ -143,12 +143,12 @@ static void resolved_answer(const struct rest_call *call, const struct kv *kv,
         buf_close(&b);
         *out = (struct http_answer){ .status = 304 };
     } else {
-        http_answer_body(out, 200, "application/json", &b, arena);
+        http_answer_set_body(out, 200, "application/json", &b, arena);
     }
     if (r.revealed)
-        http_answer_header(out, "cache-control", SPAN("no-store"));
+        http_answer_add_header(out, "cache-control", SPAN("no-store"));
     else
-        http_answer_header(out, "etag", etag);
+        http_answer_add_header(out, "etag", etag);
 }
 
 static void read_answer(const struct rest_call *call, const struct kv *kv,
@@ -157,9 +157,9 @@ static void read_answer(const struct rest_call *call, const struct kv *kv,
 {
     const struct rollout_view *view = view_of_call(call, kv, arena);
     const struct kv_version *v =
-        rollout_serve(view, call->request.range.key, r->n ? r->items[0] : NULL);
+        rollout_select_version(view, call->request.range.key, r->n ? r->items[0] : NULL);
     if (!v) {
-        http_problem(ERR_CONFIG_NOT_FOUND, NULL, arena, out);
+        http_build_error(ERR_CONFIG_NOT_FOUND, NULL, arena, out);
         return;
     }
     struct span from, key;
@@ -168,12 +168,12 @@ static void read_answer(const struct rest_call *call, const struct kv *kv,
         return;
     }
     struct rollout_mark mark = rollout_mark(view, v);
-    config_split(mark.key, &from, &key);
+    config_split_key(mark.key, &from, &key);
     from = span_equal(from, call->environment) ? SPAN_NONE : from;
     struct span tag = served_tag(mark, from, arena);
     if (call->has_tag && (span_equal(call->tag, tag) || span_is(call->tag, "*"))) {
         *out = (struct http_answer){ .status = 304 };
-        http_answer_header(out, "etag", tag);
+        http_answer_add_header(out, "etag", tag);
         return;
     }
     item_answer(call, kv, view, v, call->environment, tag, 200, arena, out);
@@ -186,11 +186,11 @@ static void refused_answer(const struct rest_call *call, const struct kv_range_r
     int64_t version = now->n ? kv_number(now->items[0]) : 0;
     bool asked = call->has_version || call->must_exist || call->create_only;
     if (!asked) { /* an unconditional delete of a missing key */
-        http_problem(ERR_CONFIG_NOT_FOUND, NULL, arena, out);
+        http_build_error(ERR_CONFIG_NOT_FOUND, NULL, arena, out);
         return;
     }
-    http_problem_version(ERR_PRECONDITION, VERSION_NOW, version, arena, out);
-    http_answer_header(out, "etag", version_tag(version, SPAN_NONE, arena));
+    http_error_with_version(ERR_PRECONDITION, VERSION_NOW, version, arena, out);
+    http_answer_add_header(out, "etag", version_tag(version, SPAN_NONE, arena));
 }
 
 static void written_answer(const struct rest_call *call, const struct kv *kv,

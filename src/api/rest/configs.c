@@ -59,7 +59,7 @@ enum err rest_plan_configs(struct rest_call *c, const struct kv *kv, struct aren
         ops[i].type = KV_OP_RANGE;
         ops[i].range = list_of(c, c->chain[i], arena);
         ops[i].range.limit += merges; /* one extra item shows whether more follow */
-        ops[i].range.limit += (int64_t)rollout_deletions(view);
+        ops[i].range.limit += (int64_t)rollout_count_staged_deletes(view);
     }
     if (!merges) {
         c->request.type = REQUEST_RANGE;
@@ -117,7 +117,8 @@ struct kv_txn_result configs_served(const struct rest_call *call, const struct r
     out.ops = ARENA_ARRAY(arena, struct kv_op_result, found->n_ops);
     for (size_t i = 0; i < found->n_ops; i++) {
         out.ops[i] = found->ops[i];
-        rollout_serve_range(view, &call->request.txn.success[i].range, arena, &out.ops[i].range);
+        rollout_apply_view_to_range(view, &call->request.txn.success[i].range, arena,
+                                    &out.ops[i].range);
     }
     return out;
 }
@@ -189,7 +190,7 @@ void rest_answer_configs(const struct rest_call *call, const struct kv *kv,
     if (reply->type == REQUEST_TXN)
         served.txn = configs_served(call, view, &reply->txn, arena);
     const struct kv_range_result *r = configs_found(call, &served, arena);
-    struct config_items *x = items_open(call, r->n, arena);
+    struct config_items *x = config_items_alloc(call, r->n, arena);
     struct list_failure failure = { ERR_OK, NULL };
     bool revealed = items_gather(call, kv, view, r, arena, x, &failure);
     x->is_page = true;
@@ -198,7 +199,7 @@ void rest_answer_configs(const struct rest_call *call, const struct kv *kv,
         x->next_page_token = page_token(revision, own_key(r->items[x->n - 1]), arena);
     config_items_respond(call, x, 200, arena, out);
     if (failure.err != ERR_OK)
-        http_problem(failure.err, failure.detail, arena, out);
+        http_build_error(failure.err, failure.detail, arena, out);
     if (revealed)
-        http_answer_header(out, "cache-control", SPAN("no-store"));
+        http_answer_add_header(out, "cache-control", SPAN("no-store"));
 }

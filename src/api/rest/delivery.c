@@ -131,7 +131,7 @@ static enum err say_call(struct asking *a)
     c->push = a->push;
     c->request.type = REQUEST_STATUS; /* whose stream it is the node knows */
     c->key = c->part;
-    if (!http_is_json(a->http))
+    if (!http_body_is_json(a->http))
         return ERR_MEDIA_TYPE;
     if (a->http->body.len > PUSH_SAY_MAX)
         return ERR_BODY_TOO_LARGE;
@@ -386,5 +386,5 @@ void rest_deliveries(const struct delivery_page *page, const struct rest_deliver
     if (page->more && page->n)
         jsonw_put_text(&w, "next_page_token", make_token(&page->entries[page->n - 1], arena));
     jsonw_object_end(&w);
-    http_answer_body(out, 200, "application/json", &b, arena);
+    http_answer_set_body(out, 200, "application/json", &b, arena);
 }

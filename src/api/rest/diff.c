@@ -102,7 +102,7 @@ enum err rest_read_diff(const struct http_request *http, struct arena *arena, st
     *detail = "give either key or prefix (an empty prefix is the whole environment)";
     if (d->key == d->prefix)
         return ERR_BAD_REQUEST;
-    *detail = d->key ? config_key_error(d->name) : NULL;
+    *detail = d->key ? config_key_validation_error(d->name) : NULL;
     if (*detail)
         return ERR_BAD_REQUEST;
     c->request.type = REQUEST_TXN;
@@ -122,8 +122,9 @@ enum err rest_plan_diff(struct rest_call *c, const struct kv *kv, struct arena *
         struct diff_side *s = k ? &d->to : &d->from;
         struct span chain[ENVIRONMENT_LEVELS_MAX] = { s->environment };
         s->walk.revision = s->revision;
-        s->walk.n =
-            d->inherited ? environment_chain(kv, s->environment, s->revision, arena, chain) : 1;
+        s->walk.n = d->inherited
+                        ? environment_load_chain(kv, s->environment, s->revision, arena, chain)
+                        : 1;
         if (d->inherited &&
             !environment_chain_is_retained(kv, s->revision, arena, chain, s->walk.n))
             return ERR_COMPACTED;
@@ -150,9 +151,9 @@ struct writing {
 static void version_write(struct writing *g, const char *name, const struct kv_version *v)
 {
     struct jsonw *w = &g->w;
-    struct span by = kv_author(g->kv, v), why = change_log_of(g->kv, v);
+    struct span by = kv_author(g->kv, v), why = change_log_of_version(g->kv, v);
     jsonw_put_object(w, name);
-    config_value_write(w, kv_value(v), v->type);
+    config_write_value_and_type(w, kv_value(v), v->type);
     jsonw_put_number(w, "version", kv_number(v));
     jsonw_put_number(w, "revision", v->mod_revision);
     jsonw_put_time(w, "updated_at", kv_updated_ms(v));
@@ -181,7 +182,7 @@ static void item(void *context, struct span rest, const struct kv_version *from,
         g->truncated = true;
         return;
     }
-    config_split(kv_key(from ? from : to), &environment, &key);
+    config_split_key(kv_key(from ? from : to), &environment, &key);
     jsonw_object(w);
     jsonw_put_text(w, "key", key);
     jsonw_put_text(w, "change", !from ? SPAN("added") : !to ? SPAN("removed") : SPAN("changed"));
@@ -216,7 +217,7 @@ static enum err items_write(struct writing *g)
     const struct diff_call *d = g->d;
     const struct kv_version *x, *y;
     if (!d->key)
-        return change_walk_both(g->kv, &d->from.walk, &d->to.walk, g->arena, item, g);
+        return change_scan_two_key_sets(g->kv, &d->from.walk, &d->to.walk, g->arena, item, g);
     enum err e = nearest(g->kv, &d->from.walk, &x);
     if (e == ERR_OK)
         e = nearest(g->kv, &d->to.walk, &y);
@@ -245,9 +246,9 @@ void rest_answer_diff(const struct rest_call *call, const struct kv *kv, const s
         jsonw_put_bool(&g.w, "truncated", true);
     jsonw_object_end(&g.w);
     if (e == ERR_OK) {
-        http_answer_body(out, 200, "application/json", &b, arena);
+        http_answer_set_body(out, 200, "application/json", &b, arena);
         return;
     }
     buf_close(&b);
-    http_problem(e, NULL, arena, out);
+    http_build_error(e, NULL, arena, out);
 }

@@ -12,7 +12,7 @@ static const struct jdoc *tree_of(const struct change_side *s, struct arena *are
     struct jsonw w;
     buf_open(&b, arena->alloc);
     jsonw_open(&w, &b);
-    config_plain_write(&w, s->value, s->type);
+    config_write_bare_value(&w, s->value, s->type);
     struct span text = arena_take(arena, &b);
     return jdoc_read(text, arena, &v, &fault) == ERR_OK ? v : NULL;
 }
@@ -60,7 +60,8 @@ void change_diff(struct jsonw *w, const struct change_side *from, const struct c
 {
     if (!from->there || !to->there)
         return; /* a created or deleted value needs no diff */
-    bool lines = config_is_text(from->value, from->type) && config_is_text(to->value, to->type) &&
+    bool lines = config_value_is_text(from->value, from->type) &&
+                 config_value_is_text(to->value, to->type) &&
                  (has_lines(from->value) || has_lines(to->value));
     if (lines) {
         struct buf b;

@@ -102,7 +102,7 @@ static void ask_first(struct rest_call *call, struct arena *arena)
     const struct draft_request *d = call->change->draft;
     struct kv_range *r = &call->request.range;
     if (d->verb == DRAFT_PROPOSE || d->verb == DRAFT_EDIT) {
-        change_items_read(call->change, arena);
+        change_set_parse_items(call->change, arena);
         change_read_first(call, arena);
         return;
     }

@@ -48,7 +48,7 @@ static void approvals_write(struct jsonw *w, const struct change_set *c, const s
     const struct draft_event *given[DRAFT_EVENTS_MAX];
     struct draft_required_approvals g = draft_required_approvals(c, kv, arena);
     bool author_too = g.author_too || !g.approvals;
-    size_t n = draft_approvals(c, kv, d, author_too, given);
+    size_t n = draft_collect_approvals(c, kv, d, author_too, given);
     jsonw_put_object(w, "approvals");
     jsonw_put_number(w, "needed", g.approvals);
     jsonw_put_bool(w, "author_may_approve", author_too);
@@ -64,7 +64,7 @@ static void conflicts_write(struct jsonw *w, const struct change_set *c, const s
 {
     jsonw_put_array(w, "conflicts");
     for (size_t i = 0; i < c->n && i < d->base->n && d->state != DRAFT_PUBLISHED; i++) {
-        if (!draft_key_changed(d, i, kv, &c->items[i]))
+        if (!draft_base_key_was_modified(d, i, kv, &c->items[i]))
             continue;
         jsonw_object(w);
         change_name_write(w, c->items[i].key);
@@ -80,8 +80,8 @@ static void whole_write(struct jsonw *w, const struct rest_call *call, const str
     struct change_set c = *call->change;
     c.items = NULL;
     c.n = c.cap = 0;
-    draft_items(&c, d, arena);
-    draft_events(kv, d, arena);
+    draft_parse_changes(&c, d, arena);
+    draft_load_events(kv, d, arena);
     head_write(w, kv, d);
     approvals_write(w, &c, kv, d, arena);
     events_write(w, d);
@@ -102,12 +102,12 @@ static void answer(const struct rest_call *call, const struct kv *kv, int status
     struct buf b;
     struct jsonw w;
     if (!draft_find(kv, call->change->draft->id, arena, &d)) {
-        http_problem(draft_not_found_error(call->change, arena), NULL, arena, out);
+        http_build_error(draft_not_found_error(call->change, arena), NULL, arena, out);
         return;
     }
     enum err e = draft_authorize_view(call->change, &d, arena);
     if (e != ERR_OK) { /* what it would write is no more to be seen than what is there */
-        http_problem(e, NULL, arena, out);
+        http_build_error(e, NULL, arena, out);
         return;
     }
     buf_open(&b, arena->alloc);
@@ -115,7 +115,7 @@ static void answer(const struct rest_call *call, const struct kv *kv, int status
     jsonw_object(&w);
     whole_write(&w, call, kv, &d, arena);
     jsonw_object_end(&w);
-    http_answer_body(out, status, "application/json", &b, arena);
+    http_answer_set_body(out, status, "application/json", &b, arena);
 }
 
 void draft_changed(const struct rest_call *call, const struct kv *kv, struct arena *arena,
@@ -129,7 +129,7 @@ void draft_changed(const struct rest_call *call, const struct kv *kv, struct are
     }
     buf_open(&b, arena->alloc);
     buf_text(&b, "{\"deleted\":true}");
-    http_answer_body(out, 200, "application/json", &b, arena);
+    http_answer_set_body(out, 200, "application/json", &b, arena);
 }
 
 /* ---- lists: newest first ---- */
@@ -185,7 +185,7 @@ static void list(const struct rest_call *call, const struct kv *kv, struct arena
     if (i > 0 && last)
         jsonw_put_number(&w, "next_before", last);
     jsonw_object_end(&w);
-    http_answer_body(out, 200, "application/json", &b, arena);
+    http_answer_set_body(out, 200, "application/json", &b, arena);
 }
 
 void draft_told(const struct rest_call *call, const struct kv *kv, struct arena *arena,

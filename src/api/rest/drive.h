@@ -36,8 +36,8 @@ static inline void drive_open(struct drive *d)
     machine_open(&d->m, &d->heap);
     d->hub = watch_open(&d->heap);
     struct flagset_counts counts = { &d->counted, &d->counted, &d->counted };
-    d->flags = flagsets_open(&d->heap, 1 << 20, counts, environment_current_chain);
-    d->world.schemas = schemas_open(&d->heap);
+    d->flags = flagsets_open(&d->heap, 1 << 20, counts, environment_load_current_chain);
+    d->world.schemas = schema_cache_open(&d->heap);
     d->links = links_open(&d->heap);
     d->world.links = d->links;
     buf_open(&d->command, &d->heap);
@@ -49,7 +49,7 @@ static inline bool drive_close(struct drive *d)
 {
     watch_close(d->hub);
     flagsets_close(d->flags);
-    schemas_close(d->world.schemas);
+    schema_cache_close(d->world.schemas);
     links_close(d->links);
     machine_close(&d->m);
     arena_close(&d->arena);
@@ -161,7 +161,7 @@ static inline void drive_apply(struct drive *d, const struct request *r, struct 
     if (!n)
         return;
     flagsets_changed(d->flags, changes, n);
-    links_changed(d->links, changes, n);
+    links_apply_changes(d->links, changes, n);
     watch_match(d->hub, changes, n, &d->arena, &batches, &count);
     for (size_t i = 0; i < count; i++)
         drive_batch(d, &batches[i]);
@@ -175,7 +175,7 @@ static inline void drive_change(struct drive *d)
     bool writes;
     rest_change(c, d->m.kv, &d->arena, &d->answer, &writes);
     if (c->change->large) /* the node takes its time for it */
-        http_problem(ERR_CHANGES, NULL, &d->arena, &d->answer);
+        http_build_error(ERR_CHANGES, NULL, &d->arena, &d->answer);
     if (!writes || !rest_check(c, d->m.kv, &d->arena, &d->answer))
         return;
     CHECK(request_check(&c->request, &d->arena) == ERR_OK);

@@ -23,14 +23,14 @@ static void sides_write(struct jsonw *w, const struct kv_op *op, const struct kv
     if (now) {
         from = (struct change_side){ kv_value(now), now->type, true };
         jsonw_put_object(w, "from");
-        config_value_write(w, from.value, from.type);
+        config_write_value_and_type(w, from.value, from.type);
         jsonw_put_number(w, "version", kv_number(now));
         jsonw_object_end(w);
     }
     if (to.there) {
         to = (struct change_side){ op->put.value, op->put.type, true };
         jsonw_put_object(w, "to");
-        config_value_write(w, to.value, to.type);
+        config_write_value_and_type(w, to.value, to.type);
         jsonw_object_end(w);
     }
     change_diff(w, &from, &to, &ops, arena);
@@ -47,7 +47,7 @@ static void heirs_write(struct jsonw *w, const struct rest_call *call, const str
     jsonw_put_array(w, "inherited_by");
     for (size_t i = 0; i < r.n; i++) {
         struct span name = span_from(kv_key(r.items[i]), keys_prefix(KEYS_ENV).len);
-        if (environment_inherits(kv, name, call->environment, call->key, arena))
+        if (environment_inherits_key(kv, name, call->environment, call->key, arena))
             jsonw_text(w, name);
     }
     jsonw_array_end(w);
@@ -75,10 +75,10 @@ void dry_answer(const struct rest_call *call, const struct kv *kv, struct arena 
     if (!kv_compares_hold(kv, &call->request.txn) || (!puts && !now)) {
         bool asked = call->has_version || call->must_exist || call->create_only;
         if (asked)
-            http_problem_version(ERR_PRECONDITION, VERSION_NOW, version, arena, out);
+            http_error_with_version(ERR_PRECONDITION, VERSION_NOW, version, arena, out);
         else
-            http_problem(call->route == ROUTE_CONFIG ? ERR_CONFIG_NOT_FOUND : ERR_NOT_FOUND, NULL,
-                         arena, out);
+            http_build_error(call->route == ROUTE_CONFIG ? ERR_CONFIG_NOT_FOUND : ERR_NOT_FOUND,
+                             NULL, arena, out);
         return;
     }
     buf_open(&b, arena->alloc);
@@ -93,5 +93,5 @@ void dry_answer(const struct rest_call *call, const struct kv *kv, struct arena 
     if (call->route == ROUTE_SCHEMA && puts)
         schema_report_write(call, kv, op->put.value, arena, &w);
     jsonw_object_end(&w);
-    http_answer_body(out, 200, "application/json", &b, arena);
+    http_answer_set_body(out, 200, "application/json", &b, arena);
 }

@@ -58,7 +58,7 @@ enum err rest_plan_environments(struct rest_call *c, const struct kv *kv, struct
 {
     (void)kv, (void)detail;
     c->request.type = REQUEST_RANGE;
-    c->request.range = environment_records(arena);
+    c->request.range = environment_records_range(arena);
     return ERR_OK;
 }
 
@@ -68,9 +68,9 @@ enum err rest_plan_environment(struct rest_call *c, const struct kv *kv, struct 
     struct kv_txn txn;
     enum err e = ERR_OK;
     if (c->writes)
-        e = environment_put(kv, c->key, c->parent, arena, &txn, detail);
+        e = environment_build_put_txn(kv, c->key, c->parent, arena, &txn, detail);
     else if (c->deletes)
-        e = environment_delete(kv, c->key, c->consent.forced, arena, &txn, detail);
+        e = environment_build_delete_txn(kv, c->key, c->consent.forced, arena, &txn, detail);
     c->request.type = c->writes || c->deletes ? REQUEST_TXN : REQUEST_RANGE;
     if (c->request.type == REQUEST_RANGE)
         c->request.range = (struct kv_range){ .key = environment_key(arena, c->key) };
@@ -83,7 +83,7 @@ enum err rest_plan_environment(struct rest_call *c, const struct kv *kv, struct 
 
 static void record_write(struct jsonw *w, const struct kv_version *v, struct arena *arena)
 {
-    struct span parent = environment_parent(kv_value(v), arena);
+    struct span parent = environment_parse_parent(kv_value(v), arena);
     jsonw_object(w);
     jsonw_put_text(w, "name", span_from(kv_key(v), keys_prefix(KEYS_ENV).len));
     jsonw_name(w, "parent");
@@ -102,7 +102,7 @@ enum { LOOKED_AT_MAX = 5000 };
 static bool others_write(struct jsonw *w, const struct kv *kv, struct arena *arena)
 {
     struct span name, from = SPAN_NONE;
-    for (int i = 0; environment_next(kv, &from, arena, &name); i++) {
+    for (int i = 0; environment_iterate_names(kv, &from, arena, &name); i++) {
         if (i == LOOKED_AT_MAX)
             return false;
         if (!environment_name_is_valid(name) || kv_get(kv, environment_key(arena, name), 0))
@@ -133,7 +133,7 @@ void rest_answer_environments(const struct rest_call *call, const struct kv *kv,
     if (!all)
         jsonw_put_bool(&w, "more", true);
     jsonw_object_end(&w);
-    http_answer_body(out, 200, "application/json", &b, arena);
+    http_answer_set_body(out, 200, "application/json", &b, arena);
 }
 
 /* ERR_CONFLICT: records have changed since the write was planned. */
@@ -156,7 +156,7 @@ void rest_answer_environment(const struct rest_call *call, const struct kv *kv,
     enum err e = find_outcome(call, reply);
     (void)kv;
     if (e != ERR_OK) {
-        http_problem(e, NULL, arena, out);
+        http_build_error(e, NULL, arena, out);
         return;
     }
     buf_open(&b, arena->alloc);
@@ -166,5 +166,5 @@ void rest_answer_environment(const struct rest_call *call, const struct kv *kv,
     else
         record_write(&w, (call->writes ? &reply->txn.ops[1].range : &reply->range)->items[0],
                      arena);
-    http_answer_body(out, 200, "application/json", &b, arena);
+    http_answer_set_body(out, 200, "application/json", &b, arena);
 }

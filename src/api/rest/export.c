@@ -105,7 +105,7 @@ static void json_value(struct jsonw *w, const struct kv_version *v)
 static struct span name_of(const struct rest_call *c, const struct kv_version *v)
 {
     struct span environment, key;
-    config_split(kv_key(v), &environment, &key);
+    config_split_key(kv_key(v), &environment, &key);
     return span_from(key, c->prefix.len);
 }
 
@@ -413,7 +413,7 @@ enum err rest_export_step(struct rest_export *x, const struct kv *kv, struct are
     x->checks = x->checks && more;
     buf_reset(&x->after);
     if (more) {
-        config_split(kv_key(r->items[done - 1]), &environment, &last);
+        config_split_key(kv_key(r->items[done - 1]), &environment, &last);
         buf_span(&x->after, last);
     }
     x->call->after = buf_all(&x->after);
@@ -467,9 +467,9 @@ void rest_answer_export(const struct rest_call *call, const struct kv *kv,
         }
     }
     if (e == ERR_OK)
-        http_answer_body(out, 200, (const char *)rest_export_type(call).data, &b, arena);
+        http_answer_set_body(out, 200, (const char *)rest_export_type(call).data, &b, arena);
     else
-        http_problem(e, x->detail, arena, out);
+        http_build_error(e, x->detail, arena, out);
     if (e != ERR_OK)
         buf_close(&b);
     rest_export_close(x);

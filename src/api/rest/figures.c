@@ -50,5 +50,5 @@ void rest_figures_end(struct rest_figures *f, struct http_answer *out)
 {
     jsonw_object_end(&f->w);
     jsonw_object_end(&f->w);
-    http_answer_body(out, 200, "application/json", &f->out, f->arena);
+    http_answer_set_body(out, 200, "application/json", &f->out, f->arena);
 }

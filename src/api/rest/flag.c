@@ -307,7 +307,7 @@ enum err rest_plan_flag(struct rest_call *c, const struct kv *kv, struct arena *
         return ERR_OK;
     f->levels[0] = f->environment;
     f->n_levels =
-        f->own || f->history ? 1 : environment_chain(kv, f->environment, 0, arena, f->levels);
+        f->own || f->history ? 1 : environment_load_chain(kv, f->environment, 0, arena, f->levels);
     c->n_also = 0;
     /* A definition can name any flag as a prerequisite, so trying one takes the right to all. */
     if (f->ask == FLAG_LIST || f->ask == OFREP_ALL || f->definition.len)
@@ -426,7 +426,7 @@ static void ofrep_missing(struct answering *a, struct http_answer *out)
     jsonw_put_text(&w, "errorCode", SPAN("FLAG_NOT_FOUND"));
     jsonw_put_string(&w, "errorDetails", err_text(ERR_FLAG_NOT_FOUND));
     jsonw_object_end(&w);
-    http_answer_body(out, 404, "application/json", &b, a->arena);
+    http_answer_set_body(out, 404, "application/json", &b, a->arena);
 }
 
 /* OFREP's bulkEvaluationFailure and evaluationFailure: providers look at the code. */
@@ -443,7 +443,7 @@ bool flag_refusal(const struct flag_call *f, enum err e, const char *detail, str
                    e == ERR_BODY_NOT_JSON ? SPAN("PARSE_ERROR") : SPAN("INVALID_CONTEXT"));
     jsonw_put_string(&w, "errorDetails", detail ? detail : err_text(e));
     jsonw_object_end(&w);
-    http_answer_body(out, 400, "application/json", &b, arena);
+    http_answer_set_body(out, 400, "application/json", &b, arena);
     return true;
 }
 
@@ -490,7 +490,7 @@ static void one_answer(struct answering *a, const struct kv_range_result *r,
         if (ofrep)
             ofrep_missing(a, out);
         else
-            http_problem(ERR_FLAG_NOT_FOUND, NULL, a->arena, out);
+            http_build_error(ERR_FLAG_NOT_FOUND, NULL, a->arena, out);
         buf_close(&trace);
         return;
     }
@@ -507,7 +507,7 @@ static void one_answer(struct answering *a, const struct kv_range_result *r,
     jsonw_object_end(&w);
     buf_close(&trace);
     bool failed = result.reason == FLAG_FAILED && ofrep;
-    http_answer_body(out, failed ? 400 : 200, "application/json", &b, a->arena);
+    http_answer_set_body(out, failed ? 400 : 200, "application/json", &b, a->arena);
 }
 
 static void unsaved_answer(struct answering *a, struct http_answer *out)
@@ -524,7 +524,7 @@ static void unsaved_answer(struct answering *a, struct http_answer *out)
     trace_write(&w, buf_all(&trace));
     jsonw_object_end(&w);
     buf_close(&trace);
-    http_answer_body(out, 200, "application/json", &b, a->arena);
+    http_answer_set_body(out, 200, "application/json", &b, a->arena);
 }
 
 void rest_values_head(struct buf *out)
@@ -579,7 +579,7 @@ void rest_values_answer(const struct rest_call *call, struct span body, struct a
                         struct http_answer *out)
 {
     if (!body.len) {
-        http_problem(ERR_ANSWER_TOO_LARGE, NULL, arena, out);
+        http_build_error(ERR_ANSWER_TOO_LARGE, NULL, arena, out);
         return;
     }
     uint64_t seed = call->ticket.len ? hash_bytes(call->ticket, 0) : 0;
@@ -590,9 +590,9 @@ void rest_values_answer(const struct rest_call *call, struct span body, struct a
         if (call->ticket.len)
             body = with_ticket(body, call->ticket, arena);
         *out = (struct http_answer){ .status = 200, .body = body };
-        http_answer_header(out, "content-type", SPAN("application/json"));
+        http_answer_add_header(out, "content-type", SPAN("application/json"));
     }
-    http_answer_header(out, "etag", etag);
+    http_answer_add_header(out, "etag", etag);
 }
 
 static void all_answer(struct answering *a, struct http_answer *out)
@@ -646,7 +646,7 @@ static void definition_write(const struct answering *a, struct jsonw *w, const s
 {
     jsonw_put_text(w, "name", name_of(v));
     from_write(w, from_of(a, v));
-    flag_definition_write(w, a->kv, a->view, rollout_serve(a->view, kv_key(v), v));
+    flag_definition_write(w, a->kv, a->view, rollout_select_version(a->view, kv_key(v), v));
 }
 
 static void item(struct answering *a, const struct kv_version *v, int status,
@@ -657,9 +657,9 @@ static void item(struct answering *a, const struct kv_version *v, int status,
     open_body(&b, &w, a->arena);
     definition_write(a, &w, v);
     jsonw_object_end(&w);
-    http_answer_body(out, status, "application/json", &b, a->arena);
-    struct rollout_mark mark = rollout_mark(a->view, rollout_serve(a->view, kv_key(v), v));
-    http_answer_header(out, "etag", served_tag(mark, from_of(a, v), a->arena));
+    http_answer_set_body(out, status, "application/json", &b, a->arena);
+    struct rollout_mark mark = rollout_mark(a->view, rollout_select_version(a->view, kv_key(v), v));
+    http_answer_add_header(out, "etag", served_tag(mark, from_of(a, v), a->arena));
 }
 
 /* The versions that the environment itself has had, newest first. */
@@ -673,7 +673,7 @@ static void history_answer(struct answering *a, struct http_answer *out)
     open_body(&b, &w, a->arena);
     jsonw_put_array(&w, "items");
     for (size_t i = 0; i < n && b.len < FLAG_HISTORY_BYTES; i++) {
-        struct span why = change_log_of(a->kv, items[i]);
+        struct span why = change_log_of_version(a->kv, items[i]);
         jsonw_object(&w);
         flag_definition_write(&w, a->kv, NULL, items[i]);
         jsonw_put_bool(&w, "deleted", items[i]->tombstone);
@@ -682,7 +682,7 @@ static void history_answer(struct answering *a, struct http_answer *out)
     }
     jsonw_array_end(&w);
     jsonw_object_end(&w);
-    http_answer_body(out, 200, "application/json", &b, a->arena);
+    http_answer_set_body(out, 200, "application/json", &b, a->arena);
 }
 
 static void usage_write(struct answering *a, struct jsonw *w, struct span name)
@@ -713,9 +713,9 @@ static void written(struct answering *a, const struct kv_txn_result *t, int64_t 
         enum err e = a->flag->create_only ? ERR_PRECONDITION : ERR_FLAG_NOT_FOUND;
         int64_t version = t->ops[0].range.n ? kv_number(t->ops[0].range.items[0]) : 0;
         if (a->flag->create_only)
-            http_problem_version(e, NULL, version, a->arena, out);
+            http_error_with_version(e, NULL, version, a->arena, out);
         else
-            http_problem(e, NULL, a->arena, out);
+            http_build_error(e, NULL, a->arena, out);
         return;
     }
     if (a->flag->ask == FLAG_PUT) {
@@ -729,7 +729,7 @@ static void written(struct answering *a, const struct kv_txn_result *t, int64_t 
     jsonw_put_number(&w, "revision", revision);
     jsonw_put_bool(&w, "deleted", true);
     jsonw_object_end(&w);
-    http_answer_body(out, 200, "application/json", &b, a->arena);
+    http_answer_set_body(out, 200, "application/json", &b, a->arena);
 }
 
 /* The next flag by name, from the nearest environment that has it; NULL: the lists are over. */
@@ -777,7 +777,7 @@ static void list(struct answering *a, const struct reply *reply, struct http_ans
         fval_write(flagset_shared(a->set), &b);
     }
     jsonw_object_end(&w);
-    http_answer_body(out, 200, "application/json", &b, a->arena);
+    http_answer_set_body(out, 200, "application/json", &b, a->arena);
 }
 
 void rest_answer_flag(const struct rest_call *call, const struct kv *kv, const struct reply *reply,
@@ -801,7 +801,7 @@ void rest_answer_flag(const struct rest_call *call, const struct kv *kv, const s
     else if (reply->range.n)
         item(&a, reply->range.items[0], 200, out);
     else
-        http_problem(ERR_FLAG_NOT_FOUND, NULL, arena, out);
+        http_build_error(ERR_FLAG_NOT_FOUND, NULL, arena, out);
 }
 
 /* ---- OFREP's stream: what came asks to evaluate anew (OpenFeature protocol, ADR 0008) ---- */

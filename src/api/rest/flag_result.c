@@ -62,6 +62,6 @@ bool flag_result_defer(const struct rest_call *call, struct span name, const str
     for (size_t i = 0; i < sizeof(texts) / sizeof(texts[0]); to += texts[i++]->len)
         if (texts[i]->len)
             texts[i]->data = memcpy(to, texts[i]->data, texts[i]->len);
-    http_answer_deferred(out, 200, "application/json", &x->deferred);
+    http_answer_set_deferred(out, 200, "application/json", &x->deferred);
     return true;
 }

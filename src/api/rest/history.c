@@ -23,8 +23,8 @@ enum err rest_read_history(const struct http_request *http, struct arena *arena,
 
 static void deletion_write(struct jsonw *w, const struct kv *kv, const struct kv_version *v)
 {
-    struct span by = kv_author(kv, v), why = change_log_of(kv, v), environment, key;
-    config_split(kv_key(v), &environment, &key);
+    struct span by = kv_author(kv, v), why = change_log_of_version(kv, v), environment, key;
+    config_split_key(kv_key(v), &environment, &key);
     jsonw_object(w);
     jsonw_put_text(w, "key", key);
     jsonw_put_text(w, "environment", environment);
@@ -58,7 +58,7 @@ void rest_answer_history(const struct rest_call *call, const struct kv *kv,
         if (items[i]->tombstone)
             deletion_write(&w, kv, items[i]);
         else
-            item_write(&w, kv, NULL, items[i], SPAN_NONE);
+            config_item_load_and_encode(&w, kv, NULL, items[i], SPAN_NONE);
     }
     jsonw_array_end(&w);
     jsonw_put_number(&w, "compact_revision",
@@ -66,5 +66,5 @@ void rest_answer_history(const struct rest_call *call, const struct kv *kv,
     if (end < n)
         jsonw_put_number(&w, "next_revision", items[end]->mod_revision);
     jsonw_object_end(&w);
-    http_answer_body(out, 200, "application/json", &b, arena);
+    http_answer_set_body(out, 200, "application/json", &b, arena);
 }

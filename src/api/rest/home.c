@@ -3,7 +3,7 @@
 #include "api/rest/mesh.h"
 #include "api/rest/region.h"
 
-bool rest_uses_home(const struct rest_call *c)
+bool rest_needs_home_region(const struct rest_call *c)
 {
     static const enum rest_route routes[] = {
         ROUTE_CONFIG_LIST, ROUTE_CONFIG, ROUTE_ENVIRONMENTS, ROUTE_ENVIRONMENT, ROUTE_HISTORY,
@@ -25,23 +25,23 @@ bool rest_uses_home(const struct rest_call *c)
     return c->flag || c->rollout;
 }
 
-bool rest_uses_keys(const struct rest_call *c)
+bool rest_accesses_plain_keys(const struct rest_call *c)
 {
     return c->route == ROUTE_KEY || c->route == ROUTE_KEYS;
 }
 
-bool rest_should_shed(struct rest_call *c)
+bool rest_should_shed_request(struct rest_call *c)
 {
     if (c->route == ROUTE_CONFIG_LIST && c->limit > REST_PAGE_DEFAULT)
         c->limit = REST_PAGE_DEFAULT;
     return c->route == ROUTE_EXPORT || (c->change && c->change->import);
 }
 
-bool rest_modifies(const struct rest_call *c, const struct http_request *http)
+bool rest_request_modifies_state(const struct rest_call *c, const struct http_request *http)
 {
     if (c->flag || c->trial)
         return c->writes || c->deletes;
-    return !http_method_is("GET, HEAD, LIST", http->method);
+    return !http_method_in_list("GET, HEAD, LIST", http->method);
 }
 
 /* Converts a draft's ?revision= to If-Match with its edit number, which is the same in all
@@ -112,8 +112,9 @@ static enum err rollback_by_time(const struct rest_call *c, const struct kv *kv,
     return e;
 }
 
-enum err rest_rewrite_for_home(const struct rest_call *c, const struct kv *kv, struct arena *arena,
-                               struct http_request *http, const char **detail)
+enum err rest_rewrite_for_home_region(const struct rest_call *c, const struct kv *kv,
+                                      struct arena *arena, struct http_request *http,
+                                      const char **detail)
 {
     if (!c->change || c->consistency == CONSISTENCY_HOME)
         return ERR_OK;

@@ -167,7 +167,7 @@ static enum err read_document(enum rest_format format, struct span body, struct 
     struct buf b, room;
     buf_open(&b, arena->alloc);
     buf_open(&room, arena->alloc);
-    enum err e = text_read(body, &room, &body, &wrong, &line);
+    enum err e = text_normalize_file(body, &room, &body, &wrong, &line);
     if (e != ERR_OK) {
         at_line(line, wrong, SPAN_NONE, arena, detail);
     } else if (format == FORMAT_YAML) {
@@ -193,14 +193,15 @@ static void read_first(struct rest_call *c, struct arena *arena)
     const struct import *m = c->change->import;
     if (m->flags && !m->replace) {
         if (m->document)
-            import_items(c->change, arena);
+            import_convert_to_changes(c->change, arena);
         change_read_first(c, arena);
         return;
     }
     struct kv_op *look = ARENA_NEW(arena, struct kv_op);
     look->type = KV_OP_RANGE;
-    look->range =
-        (struct kv_range){ .key = import_scope(c->change, arena), .limit = 1, .keys_only = true };
+    look->range = (struct kv_range){ .key = import_key_prefix(c->change, arena),
+                                     .limit = 1,
+                                     .keys_only = true };
     look->range.range_end = kv_prefix_end(look->range.key, arena);
     c->request.type = REQUEST_TXN;
     c->request.txn = (struct kv_txn){ .success = look, .n_success = 1 };
@@ -232,7 +233,7 @@ enum err rest_read_import(const struct http_request *http, struct arena *arena, 
         e = read_document(a.format, http->body, arena, &document, detail);
         m->document = document;
     }
-    x->plan = import_plan;
+    x->plan = change_set_plan_import;
     read_first(c, arena);
     return e;
 }
@@ -246,7 +247,7 @@ enum err rest_import_read(const struct rest_call *call, struct span file, struct
     if (e != ERR_OK)
         return e;
     c->import->document = document;
-    import_items(c, arena);
+    import_convert_to_changes(c, arena);
     for (size_t i = 1; i < c->n && !c->n_faults; i++)
         if (span_equal(c->items[i - 1].key, c->items[i].key))
             change_error(c, ERR_KEY_DUPLICATE, c->items[i].pointer, "this key is changed twice");

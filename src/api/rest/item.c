@@ -22,7 +22,7 @@ void config_item_load(const struct kv *kv, const struct rollout_view *view,
                                  .updated_by = kv_author(kv, v) };
     if (out->mark.staged)
         return;
-    out->why = change_log_of(kv, v);
+    out->why = change_log_of_version(kv, v);
     out->has_birth = kv_born(kv, v, &out->created_ms, &out->created_by);
 }
 
@@ -38,13 +38,13 @@ void mark_write(struct jsonw *w, struct rollout_mark mark)
 void config_item_encode(struct jsonw *w, const struct config_item *i)
 {
     struct span own, key;
-    config_split(i->mark.key, &own, &key);
+    config_split_key(i->mark.key, &own, &key);
     jsonw_object(w);
     jsonw_put_text(w, "key", key);
     jsonw_put_text(w, "environment", i->environment.len ? i->environment : own);
     if (i->environment.len && !span_equal(i->environment, own))
         jsonw_put_text(w, "from", own);
-    config_value_write(w, i->value, i->type);
+    config_write_value_and_type(w, i->value, i->type);
     jsonw_put_string_if_set(w, "unresolved", i->unresolved);
     mark_write(w, i->mark);
     jsonw_put_number(w, "revision", i->revision);
@@ -58,8 +58,9 @@ void config_item_encode(struct jsonw *w, const struct config_item *i)
     jsonw_object_end(w);
 }
 
-void item_write(struct jsonw *w, const struct kv *kv, const struct rollout_view *view,
-                const struct kv_version *v, struct span environment)
+void config_item_load_and_encode(struct jsonw *w, const struct kv *kv,
+                                 const struct rollout_view *view, const struct kv_version *v,
+                                 struct span environment)
 {
     struct config_item item;
     config_item_load(kv, view, v, environment, &item);
@@ -97,7 +98,7 @@ static struct arena *deferred_arena(const struct rest_call *call)
     return call->resolve ? NULL : call->outbound;
 }
 
-struct config_items *items_open(const struct rest_call *call, size_t n, struct arena *arena)
+struct config_items *config_items_alloc(const struct rest_call *call, size_t n, struct arena *arena)
 {
     struct config_items *x = arena_alloc(deferred_arena(call) ? deferred_arena(call) : arena,
                                          sizeof(*x) + n * sizeof(x->items[0]));
@@ -131,15 +132,15 @@ static void detach(struct config_items *x, struct arena *arena)
     }
 }
 
-void page_respond_if_fits(const struct rest_call *call, struct buf *body, struct arena *arena,
-                          struct http_answer *out)
+void rest_respond_page_if_fits(const struct rest_call *call, struct buf *body, struct arena *arena,
+                               struct http_answer *out)
 {
     if (body->len <= call->answer_bytes_max) {
-        http_answer_body(out, 200, "application/json", body, arena);
+        http_answer_set_body(out, 200, "application/json", body, arena);
         return;
     }
     buf_close(body);
-    http_problem(ERR_ANSWER_TOO_LARGE, NULL, arena, out);
+    http_build_error(ERR_ANSWER_TOO_LARGE, NULL, arena, out);
 }
 
 void config_items_respond(const struct rest_call *call, struct config_items *x, int status,
@@ -148,7 +149,7 @@ void config_items_respond(const struct rest_call *call, struct config_items *x, 
     if (deferred_arena(call))
         detach(x, deferred_arena(call));
     if (deferred_arena(call) && x->deferred.bytes <= call->outbound_bytes_max) {
-        http_answer_deferred(out, status, "application/json", &x->deferred);
+        http_answer_set_deferred(out, status, "application/json", &x->deferred);
         return;
     }
     struct buf b;
@@ -156,7 +157,7 @@ void config_items_respond(const struct rest_call *call, struct config_items *x, 
     x->bytes_max = call->answer_bytes_max;
     write_items(&x->deferred, arena, &b);
     if (x->is_page)
-        page_respond_if_fits(call, &b, arena, out);
+        rest_respond_page_if_fits(call, &b, arena, out);
     else
-        http_answer_body(out, status, "application/json", &b, arena);
+        http_answer_set_body(out, status, "application/json", &b, arena);
 }

@@ -19,8 +19,9 @@ void config_item_load(const struct kv *kv, const struct rollout_view *view,
                       const struct kv_version *v, struct span environment, struct config_item *out);
 void config_item_encode(struct jsonw *w, const struct config_item *item);
 /* Calls config_item_load and then config_item_encode. */
-void item_write(struct jsonw *w, const struct kv *kv, const struct rollout_view *view,
-                const struct kv_version *v, struct span environment);
+void config_item_load_and_encode(struct jsonw *w, const struct kv *kv,
+                                 const struct rollout_view *view, const struct kv_version *v,
+                                 struct span environment);
 
 /* The body of a response: one config, or a page of a list. */
 struct config_items {
@@ -33,12 +34,13 @@ struct config_items {
     struct config_item items[];
 };
 
-/* items_open allocates a response for n configs, which the caller fills in. config_items_respond
+/* config_items_alloc allocates a response for n configs, which the caller fills in. config_items_respond
  * encodes them, or defers the encoding to a network thread. */
-struct config_items *items_open(const struct rest_call *call, size_t n, struct arena *arena);
+struct config_items *config_items_alloc(const struct rest_call *call, size_t n,
+                                        struct arena *arena);
 void config_items_respond(const struct rest_call *call, struct config_items *x, int status,
                           struct arena *arena, struct http_answer *out);
 /* Responds with a list's body, or with an error if it exceeds call->answer_bytes_max. Closes
  * body. */
-void page_respond_if_fits(const struct rest_call *call, struct buf *body, struct arena *arena,
-                          struct http_answer *out);
+void rest_respond_page_if_fits(const struct rest_call *call, struct buf *body, struct arena *arena,
+                               struct http_answer *out);

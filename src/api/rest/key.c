@@ -30,7 +30,7 @@ static bool lease_read(struct span s, int64_t *out)
     uint64_t id;
     if (s.len > 16)
         return number_read(s, out) && *out > 0;
-    if (!hex_number(s, &id))
+    if (!hex_parse_u64(s, &id))
         return false;
     *out = (int64_t)id;
     return *out > 0;
@@ -155,9 +155,9 @@ static void written_answer(const struct rest_call *call, const struct kv *kv,
         const struct kv_range_result *now = &t->ops[0].range;
         int64_t version = now->n ? kv_version(now->items[0]) : 0;
         if (call->has_version || call->must_exist || call->create_only)
-            http_problem_version(ERR_PRECONDITION, VERSION_NOW, version, arena, out);
+            http_error_with_version(ERR_PRECONDITION, VERSION_NOW, version, arena, out);
         else
-            http_problem(ERR_NOT_FOUND, "there is no such key", arena, out);
+            http_build_error(ERR_NOT_FOUND, "there is no such key", arena, out);
         return;
     }
     if (call->deletes) {
@@ -170,11 +170,11 @@ static void written_answer(const struct rest_call *call, const struct kv *kv,
     jsonw_object(&w);
     jsonw_put_text(&w, "key", call->key);
     if (v->type != KV_BYTES) /* the body was an operation on a typed key; return its result */
-        config_value_write(&w, kv_value(v), v->type);
+        config_write_value_and_type(&w, kv_value(v), v->type);
     write_metadata(&w, kv, v);
     jsonw_object_end(&w);
-    http_answer_body(out, kv_version(v) == 1 ? 201 : 200, "application/json", &b, arena);
-    http_answer_header(out, "etag", version_tag(kv_version(v), SPAN_NONE, arena));
+    http_answer_set_body(out, kv_version(v) == 1 ? 201 : 200, "application/json", &b, arena);
+    http_answer_add_header(out, "etag", version_tag(kv_version(v), SPAN_NONE, arena));
 }
 
 static struct span decimal(int64_t v, struct arena *arena)
@@ -190,21 +190,21 @@ void rest_answer_key(const struct rest_call *call, const struct kv *kv, const st
         return;
     }
     if (!reply->range.n) {
-        http_problem(ERR_NOT_FOUND, "there is no such key", arena, out);
+        http_build_error(ERR_NOT_FOUND, "there is no such key", arena, out);
         return;
     }
     const struct kv_version *v = reply->range.items[0];
     struct span tag = version_tag(kv_version(v), SPAN_NONE, arena);
     bool same = call->has_tag && (span_equal(call->tag, tag) || span_is(call->tag, "*"));
     *out = (struct http_answer){ .status = same ? 304 : 200 };
-    http_answer_header(out, "etag", tag);
-    http_answer_header(out, "x-confman-revision", decimal(v->mod_revision, arena));
+    http_answer_add_header(out, "etag", tag);
+    http_answer_add_header(out, "x-confman-revision", decimal(v->mod_revision, arena));
     if (same)
         return;
     out->body = arena_copy(arena, kv_value(v));
-    http_answer_header(out, "content-type",
-                       utf8_valid(out->body) ? SPAN("text/plain; charset=utf-8")
-                                             : SPAN("application/octet-stream"));
+    http_answer_add_header(out, "content-type",
+                           utf8_valid(out->body) ? SPAN("text/plain; charset=utf-8")
+                                                 : SPAN("application/octet-stream"));
 }
 
 void rest_answer_keys(const struct rest_call *call, const struct kv *kv, const struct reply *reply,
@@ -227,7 +227,7 @@ void rest_answer_keys(const struct rest_call *call, const struct kv *kv, const s
             last = r->items[k];
             jsonw_object(&w);
             jsonw_put_text(&w, "key", kv_key(last));
-            config_value_write(&w, kv_value(last), last->type);
+            config_write_value_and_type(&w, kv_value(last), last->type);
             write_metadata(&w, kv, last);
             jsonw_object_end(&w);
         }
@@ -238,5 +238,5 @@ void rest_answer_keys(const struct rest_call *call, const struct kv *kv, const s
     if (more && last)
         jsonw_put_text(&w, "next_page_token", page_token(revision, kv_key(last), arena));
     jsonw_object_end(&w);
-    page_respond_if_fits(call, &b, arena, out);
+    rest_respond_page_if_fits(call, &b, arena, out);
 }

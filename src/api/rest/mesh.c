@@ -96,7 +96,7 @@ static enum err parse_body(struct request_parser *r, const struct http_request *
     struct jdoc *body;
     if (http->query.len)
         return REFUSE(r, "this route takes a JSON body and no query");
-    if (!http_is_json(http))
+    if (!http_body_is_json(http))
         return ERR_MEDIA_TYPE;
     enum err e = change_body(http->body, r->arena, &body, r->detail);
     if (e == ERR_OK && body->type != JDOC_OBJECT)
@@ -154,7 +154,7 @@ static enum err plan_role(struct request_parser *r)
     struct mesh_rest_request *a = r->ask;
     struct grants *all = ARENA_NEW(r->arena, struct grants);
     struct span own = arena_format_span(r->arena, "%.*s/", SPAN_ARG(a->name.service));
-    struct span secrets = a->secrets, space = mesh_cut(&secrets, '/');
+    struct span secrets = a->secrets, space = mesh_split_off_token(&secrets, '/');
     bool plain = span_is(a->name.ns, "default");
     if (a->secrets.len && (!space.len || space.len == a->secrets.len))
         return REFUSE(r, "secrets must be NAMESPACE/PREFIX");
@@ -183,8 +183,8 @@ static enum err plan_role(struct request_parser *r)
     static const enum keys_name registry[] = { KEYS_SERVICE, KEYS_HEALTH, KEYS_MAINTENANCE };
     for (size_t i = 0; i < sizeof(registry) / sizeof(*registry); i++)
         grants_add(all, (struct auth_permission){ AUTH_READ, keys_prefix(registry[i]),
-                                                  keys_end(registry[i]) });
-    a->role = (struct auth_goal){ .role = mesh_name_text(MESH_USER, a->name, r->arena),
+                                                  keys_prefix_end(registry[i]) });
+    a->role = (struct auth_goal){ .role = mesh_format_name(MESH_USER, a->name, r->arena),
                                   .permissions = all->items,
                                   .n_permissions = all->n };
     return ERR_OK;

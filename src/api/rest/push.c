@@ -310,7 +310,7 @@ size_t rest_push_levels(const struct kv *kv, const struct delivery_scope *s, int
                         struct arena *arena, struct span *out)
 {
     out[0] = s->environment;
-    return s->own ? 1 : environment_chain(kv, s->environment, revision, arena, out);
+    return s->own ? 1 : environment_load_chain(kv, s->environment, revision, arena, out);
 }
 
 size_t rest_push_ranges(const struct delivery_scope *s, struct arena *arena, struct push_range *out)
@@ -318,7 +318,7 @@ size_t rest_push_ranges(const struct delivery_scope *s, struct arena *arena, str
     size_t n = 0;
     bool flags = s->kind == DELIVERY_FLAGS;
     if (s->kind == DELIVERY_DRAFTS) {
-        out[0] = (struct push_range){ keys_prefix(KEYS_DRAFT), keys_end(KEYS_DRAFT) };
+        out[0] = (struct push_range){ keys_prefix(KEYS_DRAFT), keys_prefix_end(KEYS_DRAFT) };
         return 1;
     }
     for (size_t i = 0; i < s->n_levels; i++) {
@@ -337,7 +337,7 @@ struct push_range rest_push_whole(const struct delivery_scope *s)
     CHECK(s->kind != DELIVERY_DRAFTS); /* that is one range */
     if (s->kind == DELIVERY_FLAGS)
         return (struct push_range){ SPAN("confman/flag"), SPAN("confman/flah") };
-    return (struct push_range){ keys_prefix(KEYS_CONFIG), keys_end(KEYS_CONFIG) };
+    return (struct push_range){ keys_prefix(KEYS_CONFIG), keys_prefix_end(KEYS_CONFIG) };
 }
 
 bool rest_push_of_environments(struct span key)
@@ -347,7 +347,7 @@ bool rest_push_of_environments(struct span key)
 
 struct push_range rest_push_environments(void)
 {
-    return (struct push_range){ keys_prefix(KEYS_ENV), keys_end(KEYS_ENV) };
+    return (struct push_range){ keys_prefix(KEYS_ENV), keys_prefix_end(KEYS_ENV) };
 }
 
 /* ---- what changed for a scope: of a key that several of its environments have, the nearest one
@@ -411,7 +411,7 @@ static bool config_change(struct jsonw *w, const struct kv *kv, const struct del
     if (!effective(kv, s, KEYS_CONFIG, now, arena, &key, &v, &from))
         return false;
     if (v)
-        item_write(w, kv, NULL, v, s->environment);
+        config_item_load_and_encode(w, kv, NULL, v, s->environment);
     else
         gone_write(w, "key", key, s->environment);
     return true;
@@ -507,7 +507,7 @@ static bool looks_at(const struct delivery_scope *s, struct span key, struct spa
     return wants(s, *name) && level_of(s, environment) < s->n_levels;
 }
 
-bool rest_push_scope_in_rollout(const struct delivery_scope *s, const struct rollout_set *set)
+bool rest_subscription_in_rollout(const struct delivery_scope *s, const struct rollout_set *set)
 {
     struct span name;
     for (size_t i = 0; i < set->n; i++)
@@ -532,7 +532,7 @@ static const struct kv_version *served(struct stepping *x, const struct rollout_
     for (*level = 0; *level < x->scope->n_levels; ++*level) {
         struct span key = join(x->arena, keys_of(x->scope), x->scope->levels[*level], "/", name);
         const struct kv_version *v =
-            rollout_serve(view, key, kv_get(view->kv, key, view->revision));
+            rollout_select_version(view, key, kv_get(view->kv, key, view->revision));
         if (v)
             return v;
     }
@@ -561,7 +561,7 @@ static void step_key(struct stepping *x, struct span key)
     else if (s->kind == DELIVERY_FLAGS)
         flag_write(&x->w, after->kv, after, s, *name, level, v);
     else
-        item_write(&x->w, after->kv, after, v, s->environment);
+        config_item_load_and_encode(&x->w, after->kv, after, v, s->environment);
 }
 
 static void step_set(struct stepping *x, const struct rollout_set *set)
@@ -571,8 +571,8 @@ static void step_set(struct stepping *x, const struct rollout_set *set)
             step_key(x, set->items[i]->plan.changes[k].key);
 }
 
-bool rest_push_step(const struct delivery_scope *s, const struct push_step *step,
-                    struct arena *arena, struct buf *out)
+bool rest_encode_rollout_update(const struct delivery_scope *s, const struct push_step *step,
+                                struct arena *arena, struct buf *out)
 {
     struct stepping x = { .scope = s, .step = step, .arena = arena, .w = { out, false } };
     map_open(&x.seen, arena->alloc);

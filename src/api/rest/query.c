@@ -155,7 +155,7 @@ enum err json_query_read(const struct http_request *http, struct arena *arena,
                          struct rest_call *call, struct query *out, const char **detail)
 {
     enum err e = query_read(http, arena, call, out, detail);
-    return e == ERR_OK && !http_is_json(http) ? ERR_MEDIA_TYPE : e;
+    return e == ERR_OK && !http_body_is_json(http) ? ERR_MEDIA_TYPE : e;
 }
 
 enum err part_read(const struct rest_call *call, struct arena *arena, struct span *out,
@@ -217,7 +217,7 @@ void conditions_txn(struct rest_call *c, struct span key, struct kv_op write, st
     success[0] = write;
     success[1] = get;
     if (c->why.len)
-        success[2] = change_log_put(key, c->why, arena);
+        success[2] = change_log_build_put_op(key, c->why, arena);
     *failure = get;
     c->request.type = REQUEST_TXN;
     c->request.txn = (struct kv_txn){ compares, success, failure, n, 2 + (c->why.len > 0), 1 };

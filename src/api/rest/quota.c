@@ -154,5 +154,5 @@ void rest_answer_quota(const struct rest_call *call, const struct kv *kv, const 
         jsonw_put_bool(&w, "deleted", true);
     }
     jsonw_object_end(&w);
-    http_answer_body(out, 200, "application/json", &b, arena);
+    http_answer_set_body(out, 200, "application/json", &b, arena);
 }

@@ -55,7 +55,7 @@ static const struct action *action_of(const struct rest_call *c, struct span met
     }
     for (size_t i = 0; i < sizeof(actions) / sizeof(*actions); i++)
         if ((int)actions[i].route == c->route && span_is(suffix, actions[i].suffix) &&
-            http_method_is(actions[i].methods, method))
+            http_method_in_list(actions[i].methods, method))
             return &actions[i];
     return NULL;
 }
@@ -203,8 +203,8 @@ enum err rest_read_regions(const struct http_request *http, struct arena *arena,
     a->wait_ms = REGIONS_WAIT_MS;
     a->drill_s = a->verb == REGIONS_DRILL ? REGIONS_DRILL_S : 0;
     *detail = NULL;
-    e = http_is_json(http) ? http_query_each(http->query, arena, parse_query_param, &r)
-                           : ERR_MEDIA_TYPE;
+    e = http_body_is_json(http) ? http_query_each(http->query, arena, parse_query_param, &r)
+                                : ERR_MEDIA_TYPE;
     if (e == ERR_OK)
         e = change_body(http->body.len ? http->body : SPAN("{}"), arena, &body, detail);
     if (e == ERR_OK)

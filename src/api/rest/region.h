@@ -74,8 +74,8 @@ enum consistency {
 
 /* Parses a consistency level, ignoring case. The level "bounded" requires that the request has
  * max_staleness_ms. Returns ERR_CONSISTENCY on failure. */
-enum err consistency_read(struct span level_name, bool has_max_staleness,
-                          uint8_t *level) MUST_CHECK;
+enum err consistency_parse_level(struct span level_name, bool has_max_staleness,
+                                 uint8_t *level) MUST_CHECK;
 
 /* Removes the first parameter with this name from a query. Returns false if there is none. */
 bool query_remove_param(struct span *query, const char *name, struct arena *arena,
@@ -101,27 +101,28 @@ struct session {
 };
 
 /* Parses comma-separated tokens into the session. Returns ERR_SESSION_TOKEN on failure. */
-enum err session_read(struct span text, struct arena *arena, struct session *s) MUST_CHECK;
+enum err session_parse_tokens(struct span text, struct arena *arena, struct session *s) MUST_CHECK;
 /* Adds a copy of the token, merging it with the session's token for the same replication group.
  * Returns false if the session would exceed the maximum number of groups or of version vector
  * entries. */
-bool session_add(struct session *s, const struct session_token *t, struct arena *arena);
-struct span session_text(const struct session *s, struct arena *arena);
+bool session_add_token(struct session *s, const struct session_token *t, struct arena *arena);
+struct span session_encode_tokens(const struct session *s, struct arena *arena);
 
 /* ---- home regions ---- */
 
 /* True if the route accesses data owned by the home region, such as configs, flags, secrets or
  * users. */
-bool rest_uses_home(const struct rest_call *c);
+bool rest_needs_home_region(const struct rest_call *c);
 /* True if the route accesses plain key-value keys (/v1/keys). c->request then holds those keys. */
-bool rest_uses_keys(const struct rest_call *c);
+bool rest_accesses_plain_keys(const struct rest_call *c);
 /* Load shedding: true if a degraded region rejects this request. Applications depend on config
  * lists, so those are limited to short pages instead. */
-bool rest_should_shed(struct rest_call *c);
+bool rest_should_shed_request(struct rest_call *c);
 /* True if the request changes state. POSTs that only evaluate or validate do not. */
-bool rest_modifies(const struct rest_call *c, const struct http_request *http);
+bool rest_request_modifies_state(const struct rest_call *c, const struct http_request *http);
 /* Rewrites local revisions in a request as versions or times, which are also valid in the home
  * region. If that is impossible, returns ERR_PRECONDITION or ERR_REGION_ELSEWHERE and sets
  * *detail. */
-enum err rest_rewrite_for_home(const struct rest_call *c, const struct kv *kv, struct arena *arena,
-                               struct http_request *http, const char **detail) MUST_CHECK;
+enum err rest_rewrite_for_home_region(const struct rest_call *c, const struct kv *kv,
+                                      struct arena *arena, struct http_request *http,
+                                      const char **detail) MUST_CHECK;

@@ -432,8 +432,9 @@ TEST(rest_item_tells_who_made_it_and_why)
     EXPECT(ask(&d, "PUT", "/v1/config/k?change_log=a", "{\"value\":4,\"change_log\":\"\"}") == 400);
     EXPECT(ask(&d, "PUT", "/v1/config/k", "{\"value\":4,\"change_log\":5}") == 400);
     EXPECT(ask(&d, "GET", "/v1/config/k?change_log=a", "") == 400 && told(&d, "for writes"));
-    EXPECT(ask(&d, "PUT", "/v1/flags/f", "{\"state\":\"ENABLED\",\"variants\":{\"on\":true},"
-                                         "\"defaultVariant\":\"on\"}") == 201);
+    EXPECT(ask(&d, "PUT", "/v1/flags/f",
+               "{\"state\":\"ENABLED\",\"variants\":{\"on\":true},"
+               "\"defaultVariant\":\"on\"}") == 201);
     EXPECT(told(&d, "\"updated_at\":\"2000-02-29T00:00:01.123Z\",\"updated_by\":\"anonymous\""));
     EXPECT(drive_close(&d));
 }
@@ -535,14 +536,14 @@ TEST(rest_problems)
     struct drive d;
     struct http_answer a;
     drive_open(&d);
-    http_problem(ERR_OVERLOADED, NULL, &d.arena, &a);
+    http_build_error(ERR_OVERLOADED, NULL, &d.arena, &a);
     EXPECT(a.status == 503 && a.header_count == 1);
     EXPECT(span_is(a.body, "{\"type\":\"urn:confman:error:overloaded\","
                            "\"title\":\"Service Unavailable\",\"status\":503,"
                            "\"code\":\"overloaded\",\"detail\":"
                            "\"the server has more work than it takes at once\"}"));
     for (int e = ERR_OK + 1; e < ERR_COUNT; e++) {
-        http_problem((enum err)e, "\xff\"", &d.arena, &a);
+        http_build_error((enum err)e, "\xff\"", &d.arena, &a);
         if (e != ERR_METHOD_NOT_ALLOWED) /* whose detail is the header */
             drive_check_answer(&a);
         EXPECT(a.status == err_http((enum err)e));

@@ -17,7 +17,8 @@ static enum err read_keys(struct change_set *c, const struct jdoc *keys, enum ke
     c->keys = ARENA_ARRAY(arena, struct span, keys->n);
     for (uint32_t i = 0; i < keys->n; i++) {
         const struct jdoc *k = &keys->items[i];
-        *detail = k->type == JDOC_STRING ? config_key_error(k->text) : "/keys: must be strings";
+        *detail = k->type == JDOC_STRING ? config_key_validation_error(k->text)
+                                         : "/keys: must be strings";
         if (*detail)
             return ERR_BAD_REQUEST;
         c->keys[c->n_keys++] = scope(arena, root, c->environment, k->text);
@@ -136,7 +137,7 @@ enum err rollback_call(const struct http_request *http, struct arena *arena, str
                                            "batch",    "environment", "change_log", NULL };
     struct change_set *c = call->change;
     struct jdoc *body;
-    c->plan = rollback_plan;
+    c->plan = change_set_plan_rollback;
     enum err e = change_body(arena_copy(arena, http->body), arena, &body, detail);
     if (e == ERR_OK)
         e = change_members(body, members, arena, detail);

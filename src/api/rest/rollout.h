@@ -22,21 +22,21 @@ struct rollout_live_status {
     int status;
 };
 /* Responds with the details of one rollout. */
-void rest_rollout(const struct rest_call *call, const struct rollout *r,
-                  const struct rollout_live_status *live_status, const struct kv *kv,
-                  struct arena *arena, struct http_answer *out);
+void rest_respond_rollout(const struct rest_call *call, const struct rollout *r,
+                          const struct rollout_live_status *live_status, const struct kv *kv,
+                          struct arena *arena, struct http_answer *out);
 /* Responds with the list of rollouts that the caller is allowed to see. */
-void rest_rollouts(const struct rest_call *call, const struct kv *kv, struct arena *arena,
-                   struct http_answer *out);
-void rest_rollout_clients(const struct rollout_rest_request *request, const struct rollout *r,
-                          const struct rollout_census *census, struct arena *arena,
-                          struct http_answer *out);
+void rest_respond_rollout_list(const struct rest_call *call, const struct kv *kv,
+                               struct arena *arena, struct http_answer *out);
+void rest_respond_rollout_clients(const struct rollout_rest_request *request,
+                                  const struct rollout *r, const struct rollout_census *census,
+                                  struct arena *arena, struct http_answer *out);
 
 /* ---- subscriptions ---- */
 
 /* True if a rollout in the set changes a key within the subscription's scope. */
-bool rest_push_scope_in_rollout(const struct delivery_scope *s, const struct rollout_set *set);
-/* Input of rest_push_step, which encodes the update for one subscriber: what differs for that
+bool rest_subscription_in_rollout(const struct delivery_scope *s, const struct rollout_set *set);
+/* Input of rest_encode_rollout_update, which encodes the update for one subscriber: what differs for that
  * subscriber between two revisions, among the given changes and the keys of rollouts. If `anew` is
  * set, the keys of rollouts are sent even if they are unchanged. */
 struct push_step {
@@ -45,5 +45,5 @@ struct push_step {
     size_t n;
     bool anew;
 };
-bool rest_push_step(const struct delivery_scope *s, const struct push_step *step,
-                    struct arena *arena, struct buf *out);
+bool rest_encode_rollout_update(const struct delivery_scope *s, const struct push_step *step,
+                                struct arena *arena, struct buf *out);

@@ -70,7 +70,7 @@ static enum err read_start(struct request_parser *a, const struct jdoc *body, st
 {
     struct rollout_start *s = &a->ask->start;
     struct change_set *c = s->set = ARENA_NEW(arena, struct change_set);
-    change_open(c, arena);
+    change_set_init(c, arena);
     s->body = body;
     c->consent = &a->call->consent;
     c->environment = a->call->environment;
@@ -107,7 +107,7 @@ static enum err read_query_and_body(const struct http_request *http, struct aren
     enum err e = http_query_each(http->query, arena, parse_query_param, a);
     if (e != ERR_OK || a->ask->what < ROLLOUTS_START)
         return e;
-    if (!http_is_json(http))
+    if (!http_body_is_json(http))
         return http_refuse(a->detail, ERR_MEDIA_TYPE, NULL);
     e = change_body(http->body.len ? arena_copy(arena, http->body) : SPAN("{}"), arena, &body,
                     a->detail);
@@ -175,7 +175,7 @@ enum err labels_read(const struct http_request *http, struct arena *arena, struc
     struct span header;
     if (!http_header_find(http, ROLLOUT_HEADER, &header))
         return ERR_OK;
-    *detail = rollout_labels_read(header, arena, &c->labels);
+    *detail = rollout_parse_labels_header(header, arena, &c->labels);
     return *detail ? ERR_BAD_REQUEST : ERR_OK;
 }
 
@@ -184,7 +184,8 @@ const struct rollout_view *view_of_call(const struct rest_call *c, const struct 
 {
     if (!c->world || !c->world->rollouts || c->route == ROUTE_EXPORT)
         return NULL;
-    const struct rollout_set *set = rollout_set_at(c->world->rollouts, kv, c->revision, arena);
+    const struct rollout_set *set =
+        rollout_load_set_at_revision(c->world->rollouts, kv, c->revision, arena);
     if (!set->n)
         return NULL;
     struct rollout_view *v = ARENA_NEW(arena, struct rollout_view);

@@ -21,7 +21,7 @@ static void response_open(struct response_writer *x, struct arena *arena)
 static void response_close(struct response_writer *x, int status, struct http_answer *out)
 {
     jsonw_object_end(&x->w);
-    http_answer_body(out, status, "application/json", &x->b, x->arena);
+    http_answer_set_body(out, status, "application/json", &x->b, x->arena);
 }
 
 static struct jsonw *field(struct response_writer *x, const char *name)
@@ -55,7 +55,7 @@ static void value_write(struct response_writer *x, const char *name, struct span
                         uint8_t type)
 {
     if (x->b.len + value.len <= CHANGE_ANSWER_BYTES_MAX)
-        config_plain_write(field(x, name), value, type);
+        config_write_bare_value(field(x, name), value, type);
 }
 
 /* Writes the old and new values; the old one only while the key's history has it. For a dry run,
@@ -67,7 +67,7 @@ static void values_write(struct response_writer *x, const struct rollout *r,
     struct keys_buffer room;
     const struct kv_version *v = NULL;
     int64_t revision = c->version ? kv_revision_of(kv, c->key, c->version) : 0;
-    if (revision && kv_versions(kv, c->key, revision, &v, 1) && rollout_crc(v) == c->crc)
+    if (revision && kv_versions(kv, c->key, revision, &v, 1) && rollout_value_checksum(v) == c->crc)
         value_write(x, "from", kv_value(v), v->type);
     v = kv_get(kv, rollout_staged_key(r->id, false, c->key, &room), 0);
     if (unstored && !c->deletes)
@@ -107,7 +107,7 @@ static void waves_write(struct response_writer *x, const struct rollout *r,
 {
     struct rollout_tally tallies[ROLLOUT_ALL_WAVES_MAX];
     if (c)
-        rollout_forecast(&r->plan, &r->state, c, tallies);
+        rollout_count_units_per_wave(&r->plan, &r->state, c, tallies);
     jsonw_put_array(&x->w, "waves");
     for (size_t i = 0; i < r->plan.n_waves; i++) {
         jsonw_object(&x->w);
@@ -124,9 +124,9 @@ static void waves_write(struct response_writer *x, const struct rollout *r,
 static void clients_write(struct response_writer *x, const struct rollout *r,
                           const struct rollout_census *c)
 {
-    struct rollout_counts k = rollout_count(&r->state, c);
+    struct rollout_counts k = rollout_count_units(&r->state, c);
     struct rollout_tally zones[ZONES_LISTED_MAX];
-    size_t n = rollout_zones(&r->state, c, zones, ZONES_LISTED_MAX);
+    size_t n = rollout_count_units_per_zone(&r->state, c, zones, ZONES_LISTED_MAX);
     jsonw_put_object(&x->w, "clients");
     tally_write(x, &(struct rollout_tally){ SPAN_NONE, k.units, k.in, k.running, k.failed });
     jsonw_put_number(&x->w, "silent", k.silent);
@@ -207,9 +207,9 @@ static void log_write(struct response_writer *x, const struct rollout_state *s)
 }
 
 /* A caller who can stop a rollout but cannot read all its keys gets only its id and state. */
-void rest_rollout(const struct rest_call *call, const struct rollout *r,
-                  const struct rollout_live_status *told, const struct kv *kv, struct arena *arena,
-                  struct http_answer *out)
+void rest_respond_rollout(const struct rest_call *call, const struct rollout *r,
+                          const struct rollout_live_status *told, const struct kv *kv,
+                          struct arena *arena, struct http_answer *out)
 {
     struct response_writer x;
     response_open(&x, arena);
@@ -235,11 +235,11 @@ void rest_rollout(const struct rest_call *call, const struct rollout *r,
 
 /* ---- lists ---- */
 
-void rest_rollouts(const struct rest_call *call, const struct kv *kv, struct arena *arena,
-                   struct http_answer *out)
+void rest_respond_rollout_list(const struct rest_call *call, const struct kv *kv,
+                               struct arena *arena, struct http_answer *out)
 {
     const struct rollout_rest_request *ask = call->rollout;
-    struct kv_range_result all = rollout_states(kv, 0, arena);
+    struct kv_range_result all = rollout_list_state_records(kv, 0, arena);
     struct arena scratch;
     struct response_writer x;
     int64_t told = 0, id = 0;
@@ -249,7 +249,7 @@ void rest_rollouts(const struct rest_call *call, const struct kv *kv, struct are
     jsonw_put_array(&x.w, "items");
     while (all.n && told < ask->limit && bytes < DRAFT_PAGE_BYTES) {
         const struct kv_version *state = all.items[--all.n];
-        id = rollout_id_of(state);
+        id = rollout_id_from_state_key(state);
         if (id >= ask->before ||
             (!(ask->phases >> ROLLOUT_DONE) && rollout_state_text_is_final(kv_value(state))))
             continue;
@@ -282,9 +282,9 @@ static const char *client_state(uint32_t flags)
                                           : "behind";
 }
 
-void rest_rollout_clients(const struct rollout_rest_request *ask, const struct rollout *r,
-                          const struct rollout_census *census, struct arena *arena,
-                          struct http_answer *out)
+void rest_respond_rollout_clients(const struct rollout_rest_request *ask, const struct rollout *r,
+                                  const struct rollout_census *census, struct arena *arena,
+                                  struct http_answer *out)
 {
     struct response_writer x;
     response_open(&x, arena);

@@ -156,7 +156,7 @@ static enum err extract_common_params(struct http_request *http, struct arena *a
         return ERR_OK;
     if (!span_is(value, "linearizable") && !span_is(value, "serializable"))
         http->query = rest;
-    enum err e = consistency_read(value, out->bounded, &out->consistency);
+    enum err e = consistency_parse_level(value, out->bounded, &out->consistency);
     *detail = err_text(e);
     return e == ERR_CONSISTENCY ? ERR_BAD_REQUEST : e;
 }
@@ -194,7 +194,7 @@ enum err rest_call(const struct http_request *http, struct arena *arena, struct 
         return ERR_NOT_FOUND;
     const struct route *r = &routes[out->route];
     *detail = r->methods;
-    if (!http_method_is(r->methods, http->method))
+    if (!http_method_in_list(r->methods, http->method))
         return ERR_METHOD_NOT_ALLOWED;
     out->head = span_is(http->method, "HEAD");
     out->writes = span_is(http->method, "PUT");
@@ -246,7 +246,7 @@ void rest_answer(const struct rest_call *call, const struct kv *kv, const struct
 {
     CHECK(call->route >= 0);
     if (reply->err != ERR_OK)
-        http_problem(reply->err, NULL, arena, out);
+        http_build_error(reply->err, NULL, arena, out);
     else
         routes[call->route].answer(call, kv, reply, arena, out);
 }

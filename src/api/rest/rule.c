@@ -70,7 +70,7 @@ enum err rest_read_rule(const struct http_request *http, struct arena *arena, st
         e = read_name(c, arena, detail);
     if (e != ERR_OK)
         return e;
-    struct span key = rule_key(kind_of(c)->keys, c->key, arena);
+    struct span key = config_rule_key(kind_of(c)->keys, c->key, arena);
     if (c->writes || c->deletes)
         return read_write(http, c, key, arena, detail);
     c->request.type = REQUEST_RANGE;
@@ -123,7 +123,7 @@ void rest_answer_rules(const struct rest_call *call, const struct kv *kv, const 
     jsonw_array_end(&w);
     jsonw_put_number(&w, "revision", reply->revision);
     jsonw_object_end(&w);
-    http_answer_body(out, 200, "application/json", &b, arena);
+    http_answer_set_body(out, 200, "application/json", &b, arena);
 }
 
 static void one_answer(const struct rest_call *call, const struct kv *kv,
@@ -135,7 +135,7 @@ static void one_answer(const struct rest_call *call, const struct kv *kv,
     struct span tag = version_tag(kv_number(v), SPAN_NONE, arena);
     if (call->has_tag && (span_equal(call->tag, tag) || span_is(call->tag, "*"))) {
         *out = (struct http_answer){ .status = 304 };
-        http_answer_header(out, "etag", tag);
+        http_answer_add_header(out, "etag", tag);
         return;
     }
     buf_open(&b, arena->alloc);
@@ -144,8 +144,8 @@ static void one_answer(const struct rest_call *call, const struct kv *kv,
     if (call->route == ROUTE_SCHEMA && call->writes)
         schema_report_write(call, kv, kv_value(v), arena, &w);
     jsonw_object_end(&w);
-    http_answer_body(out, status, "application/json", &b, arena);
-    http_answer_header(out, "etag", tag);
+    http_answer_set_body(out, status, "application/json", &b, arena);
+    http_answer_add_header(out, "etag", tag);
 }
 
 static void written_answer(const struct rest_call *call, const struct kv *kv,
@@ -157,9 +157,9 @@ static void written_answer(const struct rest_call *call, const struct kv *kv,
         int64_t version = now->n ? kv_number(now->items[0]) : 0;
         bool asked = call->has_version || call->must_exist || call->create_only;
         if (asked)
-            http_problem_version(ERR_PRECONDITION, VERSION_NOW, version, arena, out);
+            http_error_with_version(ERR_PRECONDITION, VERSION_NOW, version, arena, out);
         else
-            http_problem(kind_of(call)->missing, NULL, arena, out);
+            http_build_error(kind_of(call)->missing, NULL, arena, out);
     } else if (call->deletes) {
         deletion_answer(call->key, reply->revision, arena, out);
     } else {
@@ -177,7 +177,7 @@ void rest_answer_rule(const struct rest_call *call, const struct kv *kv, const s
     else if (call->trial)
         trial_answer(call, arena, out);
     else if (!reply->range.n)
-        http_problem(kind_of(call)->missing, NULL, arena, out);
+        http_build_error(kind_of(call)->missing, NULL, arena, out);
     else
         one_answer(call, kv, reply->range.items[0], 200, arena, out);
 }

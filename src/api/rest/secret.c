@@ -442,7 +442,7 @@ bool rest_secret_free(const struct rest_call *call, struct arena *arena, struct 
     struct config_faults faults;
     if (call->consent.forced || call->door != REST_NATIVE)
         return true;
-    links_secret_referrers(call->world, a->name_space, a->path, arena, &faults);
+    links_find_secret_referrers(call->world, a->name_space, a->path, arena, &faults);
     if (faults.n)
         faults_answer(ERR_REFERRED, NULL, &faults, arena, out);
     return !faults.n;

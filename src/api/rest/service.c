@@ -146,7 +146,7 @@ static bool parse_checks(struct request_parser *r, const struct jdoc *v)
         return false;
     a->checks = ARENA_ARRAY(r->arena, struct catalog_check, v->n + 1);
     for (uint32_t i = 0; i < v->n && !r->why; i++)
-        r->why = service_check_read(&v->items[i], r->arena, &a->checks[i]);
+        r->why = service_parse_health_check(&v->items[i], r->arena, &a->checks[i]);
     a->n_checks = v->n;
     return !r->why;
 }
@@ -286,7 +286,7 @@ static enum err read_body(const struct http_request *http, struct arena *arena, 
     *detail = "this route takes no query: what it wants stands in the body";
     if (http->query.len)
         return ERR_BAD_REQUEST;
-    if (!http_is_json(http))
+    if (!http_body_is_json(http))
         return ERR_MEDIA_TYPE;
     enum err e = change_body(http->body, arena, &body, detail);
     if (e != ERR_OK)
@@ -323,8 +323,8 @@ enum err rest_read_register(const struct http_request *http, struct arena *arena
         return e;
     /* The client and instance labels let rollouts find the health of this client. */
     e = labels_read(http, arena, c, detail);
-    c->service->record.client = rollout_label(c->labels, SPAN("client"));
-    c->service->record.instance = rollout_label(c->labels, SPAN("instance"));
+    c->service->record.client = rollout_get_label(c->labels, SPAN("client"));
+    c->service->record.instance = rollout_get_label(c->labels, SPAN("instance"));
     return e;
 }
 
@@ -485,11 +485,11 @@ const char *rest_service_from(struct service_ask *a, struct span agent, struct a
     if (a->n_checks && !a->has_ttl)
         a->check.ttl_ms = 0; /* cluster members run the checks, so no heartbeat is needed */
     name_checks(a, arena);
-    return catalog_record_error(&a->record, a->id);
+    return catalog_validate_record(&a->record, a->id);
 }
 
 struct span rest_service_id(const struct service_ask *a, struct arena *arena)
 {
-    return catalog_key("", catalog_name_key(a->ns, arena), catalog_name_key(a->name, arena),
-                       a->agent, a->id, arena);
+    return catalog_build_key("", catalog_escape_name(a->ns, arena),
+                             catalog_escape_name(a->name, arena), a->agent, a->id, arena);
 }

@@ -18,8 +18,8 @@ struct response_writer {
  * registration record and appear only in the Consul API. */
 static bool matches_query(const struct service_ask *a, const struct catalog_instance *i)
 {
-    bool yes = i->record &&
-               (a->any || a->verb != SERVICE_INSTANCES || catalog_status_of(i) <= CATALOG_WARNING);
+    bool yes = i->record && (a->any || a->verb != SERVICE_INSTANCES ||
+                             catalog_instance_status(i) <= CATALOG_WARNING);
     for (size_t k = 0; k < a->n_tags && yes; k++)
         yes = catalog_has_tag(i, a->tags[k]);
     return yes;
@@ -27,7 +27,7 @@ static bool matches_query(const struct service_ask *a, const struct catalog_inst
 
 static bool may_read(const struct response_writer *t, const struct catalog_service *s)
 {
-    struct span ns = catalog_name_key(t->ask->ns, t->arena);
+    struct span ns = catalog_escape_name(t->ask->ns, t->arena);
     return !t->view->may_read || t->view->may_read(t->view->context, ns, s->key);
 }
 
@@ -44,8 +44,8 @@ const char *service_id_prefix(struct span region, struct arena *arena)
 
 static struct span id_of(const struct catalog_instance *i, struct span region, struct arena *arena)
 {
-    return catalog_key(service_id_prefix(region, arena), catalog_ns_of(i->agent), i->service->key,
-                       i->agent->text, catalog_id(i), arena);
+    return catalog_build_key(service_id_prefix(region, arena), catalog_agent_namespace(i->agent),
+                             i->service->key, i->agent->text, catalog_instance_id(i), arena);
 }
 
 /* Returns the registered address or, if there is none, the host that registered the instance. */
@@ -109,8 +109,8 @@ static void write_instance(struct jsonw *w, const struct catalog_instance *i,
         jsonw_put_number(w, "age_ms", from->age_ms);
     jsonw_put_text(w, "host", host_of(i, r));
     jsonw_put_number(w, "port", i->port);
-    jsonw_put_string(w, "health", catalog_status_text(catalog_status_of(i)));
-    jsonw_put_number(w, "weight", catalog_weight(i));
+    jsonw_put_string(w, "health", catalog_status_text(catalog_instance_status(i)));
+    jsonw_put_number(w, "weight", catalog_instance_weight(i));
     write_tags(w, r->tags, r->n_tags);
     write_pairs(w, "metadata", r->meta, r->n_meta);
     jsonw_put_text(w, "zone", r->zone);
@@ -125,7 +125,7 @@ void service_instance_write(struct jsonw *w, const struct catalog_instance *i, s
                             struct arena *arena)
 {
     struct catalog_record r;
-    catalog_read(i, arena, &r);
+    catalog_read_instance(i, arena, &r);
     write_instance(w, i, &r, &(struct catalog_region){ .name = region }, arena);
 }
 
@@ -150,7 +150,7 @@ static void write_check(struct jsonw *w, const struct catalog_check *c, bool of_
         jsonw_put_number(w, "failures", c->failures ? c->failures : 1);
     }
     if (c->held)
-        jsonw_put_string(w, "held", catalog_hold_text(c->held));
+        jsonw_put_string(w, "held", catalog_hold_reason_text(c->held));
     if (of_host)
         jsonw_put_bool(w, "of_host", true);
     jsonw_object_end(w);
@@ -203,7 +203,7 @@ static void write_changes(struct response_writer *t, const struct catalog_instan
 {
     struct jsonw *w = &t->w;
     const struct catalog_change *changes;
-    size_t n = catalog_check_history(i, t->arena, &changes);
+    size_t n = catalog_get_status_history(i, t->arena, &changes);
     jsonw_put_array(w, "changes");
     for (size_t k = 0; k < n; k++) {
         jsonw_object(w);
@@ -222,14 +222,14 @@ static void explain(struct response_writer *t, const struct catalog_instance *i)
     const struct catalog_instance *itself = i->agent->itself;
     struct catalog_record r, host = { .n_checks = 0 };
     struct jsonw *w = &t->w;
-    catalog_read(i, t->arena, &r);
+    catalog_read_instance(i, t->arena, &r);
     if (itself)
-        catalog_read(itself, t->arena, &host);
+        catalog_read_instance(itself, t->arena, &host);
     jsonw_object(w);
     write_instance(w, i, &r, &t->from, t->arena);
     jsonw_put_text(w, "why", explanation(t, i, &r, &host));
     jsonw_put_bool(w, "hidden", i->hidden);
-    jsonw_put_number(w, "registered_revision", catalog_modified(i));
+    jsonw_put_number(w, "registered_revision", catalog_mod_revision(i));
     jsonw_put_array(w, "checks");
     for (size_t k = 0; k < r.n_checks; k++)
         write_check(w, &r.checks[k], false);
@@ -254,7 +254,7 @@ static void write_instances(struct response_writer *t, const struct catalog_serv
             explain(t, one);
             continue;
         }
-        catalog_read(one, t->arena, &r);
+        catalog_read_instance(one, t->arena, &r);
         jsonw_object(&t->w);
         write_instance(&t->w, one, &r, &t->from, t->arena);
         jsonw_object_end(&t->w);
@@ -292,7 +292,7 @@ static void write_name(struct response_writer *t, const struct catalog_service *
     for (uint32_t i = 0; i < s->instances.n; i++) {
         if (!matches_query(t->ask, s->instances.items[i]))
             continue;
-        by_health[catalog_status_of(s->instances.items[i])]++;
+        by_health[catalog_instance_status(s->instances.items[i])]++;
         n++;
     }
     if (!n)
@@ -351,7 +351,7 @@ static void write_target(struct response_writer *t, const struct catalog_instanc
     struct jsonw *w = &t->w;
     struct catalog_record r;
     struct buf b;
-    catalog_read(i, t->arena, &r);
+    catalog_read_instance(i, t->arena, &r);
     struct span host = host_of(i, &r);
     bool v6 = memchr(host.data, ':', host.len) != NULL;
     buf_open(&b, t->arena->alloc);
@@ -363,9 +363,9 @@ static void write_target(struct response_writer *t, const struct catalog_instanc
     buf_close(&b);
     jsonw_put_object(w, "labels");
     jsonw_put_text(w, "__meta_confman_service", r.name);
-    jsonw_put_text(w, "__meta_confman_ns", catalog_ns_of(i->agent));
+    jsonw_put_text(w, "__meta_confman_ns", catalog_agent_namespace(i->agent));
     jsonw_put_text(w, "__meta_confman_id", id_of(i, t->from.name, t->arena));
-    jsonw_put_string(w, "__meta_confman_health", catalog_status_text(catalog_status_of(i)));
+    jsonw_put_string(w, "__meta_confman_health", catalog_status_text(catalog_instance_status(i)));
     jsonw_put_text_if_set(w, "__meta_confman_zone", r.zone);
     jsonw_put_text_if_set(w, "__meta_confman_region", t->from.name);
     tags_label(t, &r);
@@ -394,7 +394,7 @@ static void write_services(struct response_writer *t,
         write_service(t, catalog_service(t->from.catalog, t->ask->ns, t->ask->name));
         return;
     }
-    catalog_services(t->from.catalog, t->ask->ns, &walk);
+    catalog_iterate_services(t->from.catalog, t->ask->ns, &walk);
     while ((s = catalog_next_service(&walk)) != NULL)
         if (may_read(t, s))
             write_service(t, s);
@@ -405,9 +405,10 @@ static bool choose_region(struct response_writer *t)
 {
     const struct service_ask *a = t->ask;
     const struct catalog_regions *all = t->view->regions;
-    const struct catalog_region *other = catalog_region_named(all, a->region);
+    const struct catalog_region *other = catalog_find_region(all, a->region);
     if (!a->region.len && a->verb == SERVICE_INSTANCES && !a->any)
-        other = catalog_failover(t->view->catalog, all, a->ns, a->name, a->tags, a->n_tags);
+        other =
+            catalog_find_failover_region(t->view->catalog, all, a->ns, a->name, a->tags, a->n_tags);
     t->from = other ? *other : (struct catalog_region){ .catalog = t->view->catalog };
     return other || !a->region.len || span_is(a->region, "*") ||
            (all && span_equal(a->region, all->self));
@@ -420,7 +421,7 @@ void rest_services(const struct service_ask *ask, const struct service_view *vie
     struct buf b;
     size_t others = view->regions && span_is(ask->region, "*") ? view->regions->n : 0;
     if (!choose_region(&t)) {
-        http_problem(ERR_REGION_UNKNOWN, NULL, arena, out);
+        http_build_error(ERR_REGION_UNKNOWN, NULL, arena, out);
         return;
     }
     buf_open(&b, arena->alloc);
@@ -434,7 +435,7 @@ void rest_services(const struct service_ask *ask, const struct service_view *vie
                                                           : write_instances);
     }
     jsonw_array_end(&t.w);
-    http_answer_body(out, 200, "application/json", &b, arena);
+    http_answer_set_body(out, 200, "application/json", &b, arena);
 }
 
 void rest_service_registered(const struct service_ask *ask, struct arena *arena,
@@ -450,5 +451,5 @@ void rest_service_registered(const struct service_ask *ask, struct arena *arena,
     jsonw_put_text(&w, "lease_id", id);
     jsonw_put_number(&w, "ttl_s", ask->check.ttl_ms / 1000);
     jsonw_object_end(&w);
-    http_answer_body(out, 200, "application/json", &b, arena);
+    http_answer_set_body(out, 200, "application/json", &b, arena);
 }

@@ -29,7 +29,8 @@ static void save_errors(struct change_set *c, size_t at, const struct config_fau
         /* Skips the leading slash. */
         const char *member = arena_text(arena, span_from(faults->items[i].pointer, 1));
         s->faults[s->n_faults++] =
-            (struct change_error){ ERR_BAD_REQUEST, change_pointer(c, at, member, arena),
+            (struct change_error){ ERR_BAD_REQUEST,
+                                   change_format_json_pointer(c, at, member, arena),
                                    arena_text(arena, faults->items[i].message), -1 };
     }
 }
@@ -37,7 +38,7 @@ static void save_errors(struct change_set *c, size_t at, const struct config_fau
 static enum err plan(struct change_set *c, const struct kv *kv, struct arena *arena)
 {
     const struct service_changes *s = c->services;
-    enum err e = changes_plan(c, kv, arena);
+    enum err e = change_set_plan_from_list(c, kv, arena);
     for (size_t i = 0; i < s->n_faults; i++)
         change_error(c, s->faults[i].err, s->faults[i].pointer, s->faults[i].detail);
     for (size_t i = 0; i < s->n; i++)
@@ -62,9 +63,10 @@ void service_changes_read(struct change_set *c, struct arena *arena)
         struct config_faults faults = { .n = 0 };
         if (!change_is_service(item))
             continue;
-        s->items[s->n++] = (struct service_change){ .ask = service_change_read(item, verb_of(item),
-                                                                               arena, &faults),
-                                                    .pointer = change_pointer(c, i, NULL, arena) };
+        s->items[s->n++] =
+            (struct service_change){ .ask =
+                                         service_change_read(item, verb_of(item), arena, &faults),
+                                     .pointer = change_format_json_pointer(c, i, NULL, arena) };
         save_errors(c, i, &faults, arena);
     }
 }

@@ -101,7 +101,8 @@ static const char *parse_field(const struct jdoc *v, struct check_parser *g)
     return v->type == JDOC_BOOL ? NULL : "tls and skip_verify must be true or false";
 }
 
-const char *service_check_read(const struct jdoc *v, struct arena *arena, struct catalog_check *c)
+const char *service_parse_health_check(const struct jdoc *v, struct arena *arena,
+                                       struct catalog_check *c)
 {
     struct check_parser g = { .check = c,
                               .timeout_s = SERVICE_TIMEOUT_S,

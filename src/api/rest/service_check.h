@@ -4,4 +4,5 @@
 #include "wire/jdoc/jdoc.h"
 
 /* Returns an error message, or NULL on success. */
-const char *service_check_read(const struct jdoc *v, struct arena *arena, struct catalog_check *c);
+const char *service_parse_health_check(const struct jdoc *v, struct arena *arena,
+                                       struct catalog_check *c);

@@ -49,11 +49,12 @@ static size_t diff_instances(const struct catalog_service *s, const struct servi
     now->n = 0;
     for (size_t i = 0; i < n; i++) {
         const struct catalog_instance *one = s->instances.items[i];
-        if (!one->record || catalog_status_of(one) > CATALOG_WARNING)
+        if (!one->record || catalog_instance_status(one) > CATALOG_WARNING)
             continue;
         struct service_line *l = &now->items[now->n];
         *l = (struct service_line){ arena_copy(arena, one->agent->text),
-                                    arena_copy(arena, catalog_id(one)), hash_of(one, scratch) };
+                                    arena_copy(arena, catalog_instance_id(one)),
+                                    hash_of(one, scratch) };
         while (before && at < before->n && compare(&before->items[at], l) < 0)
             at++;
         bool was = before && at < before->n && compare(&before->items[at], l) == 0;
@@ -81,9 +82,9 @@ static size_t count_unhealthy(const struct catalog_service *s, struct arena *scr
         const struct catalog_instance *one = s->instances.items[i];
         struct catalog_record r;
         size_t at = 0;
-        if (!one->record || catalog_status_of(one) <= CATALOG_WARNING)
+        if (!one->record || catalog_instance_status(one) <= CATALOG_WARNING)
             continue;
-        catalog_read(one, scratch, &r);
+        catalog_read_instance(one, scratch, &r);
         while (at < n && !span_equal(zones[at].name, r.zone))
             at++;
         if (at == n && n < ZONES_LISTED_MAX)
@@ -137,7 +138,7 @@ static size_t write_gone(struct jsonw *w, const char *prefix, struct span ns, st
             continue;
         gone++;
         if (w)
-            jsonw_text(w, catalog_key(prefix, ns, service, l->agent, l->id, scratch));
+            jsonw_text(w, catalog_build_key(prefix, ns, service, l->agent, l->id, scratch));
     }
     return gone;
 }
@@ -147,7 +148,7 @@ bool rest_push_service(const struct catalog *c, const struct service_topic *t, i
                        struct arena *arena, struct service_told *now, struct buf *out)
 {
     const struct catalog_region *other =
-        catalog_failover(c, t->regions, t->ns, t->service, NULL, 0);
+        catalog_find_failover_region(c, t->regions, t->ns, t->service, NULL, 0);
     struct span region = other ? other->name : SPAN_NONE;
     now->region = other ? hash_bytes(region, 1) : 0;
     if (before && before->region != now->region)
@@ -156,7 +157,8 @@ bool rest_push_service(const struct catalog *c, const struct service_topic *t, i
         catalog_service(other ? other->catalog : c, t->ns, t->service);
     struct instance_change *lines =
         ARENA_ARRAY(scratch, struct instance_change, (s ? s->instances.n : 0) + 1);
-    struct span ns = catalog_name_key(t->ns, scratch), key = catalog_name_key(t->service, scratch);
+    struct span ns = catalog_escape_name(t->ns, scratch),
+                key = catalog_escape_name(t->service, scratch);
     struct unhealthy_zone out_zones[ZONES_LISTED_MAX];
     struct jsonw w;
     size_t n_out = count_unhealthy(s, scratch, out_zones);

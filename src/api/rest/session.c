@@ -9,7 +9,7 @@
 
 enum { TOKEN_VERSION = 1 };
 
-enum err consistency_read(struct span word, bool has_bound, uint8_t *level)
+enum err consistency_parse_level(struct span word, bool has_bound, uint8_t *level)
 {
     static const struct {
         const char *word;
@@ -61,7 +61,7 @@ static struct region_vector merged(const struct region_vector *a, const struct r
     return out;
 }
 
-bool session_add(struct session *s, const struct session_token *t, struct arena *arena)
+bool session_add_token(struct session *s, const struct session_token *t, struct arena *arena)
 {
     size_t at = 0;
     while (at < s->n && s->items[at].group != t->group)
@@ -100,7 +100,7 @@ static bool token_read(struct span text, struct arena *arena, struct session_tok
            !f.rest.len && crc == crc32c(0, bytes.data, bytes.len - sizeof(crc));
 }
 
-enum err session_read(struct span text, struct arena *arena, struct session *s)
+enum err session_parse_tokens(struct span text, struct arena *arena, struct session *s)
 {
     if (text.len > SESSION_BYTES_MAX)
         return ERR_SESSION_TOKEN;
@@ -109,14 +109,14 @@ enum err session_read(struct span text, struct arena *arena, struct session *s)
         size_t len = comma ? (size_t)(comma - text.data) : text.len;
         struct span one = http_trim(span_of(text.data, len));
         struct session_token t;
-        if (one.len && !(token_read(one, arena, &t) && session_add(s, &t, arena)))
+        if (one.len && !(token_read(one, arena, &t) && session_add_token(s, &t, arena)))
             return ERR_SESSION_TOKEN;
         text = span_from(text, len + (comma != NULL));
     }
     return ERR_OK;
 }
 
-struct span session_text(const struct session *s, struct arena *arena)
+struct span session_encode_tokens(const struct session *s, struct arena *arena)
 {
     struct buf bytes, text;
     buf_open(&bytes, arena->alloc);

@@ -61,7 +61,7 @@ enum err rest_read_feed(const struct http_request *http, struct arena *arena, st
     if (e != ERR_OK)
         return e;
     for (size_t i = 0; i == 0 || i < r.n_environments; i++)
-        sink_query_add(q, r.environments[i], r.flags, arena);
+        sink_query_add_environment(q, r.environments[i], r.flags, arena);
     struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, q->n_scopes);
     for (size_t i = 0; i < q->n_scopes; i++)
         ops[i] = (struct kv_op){ .type = KV_OP_RANGE, .range = count_range(q->scopes[i], arena) };
@@ -78,12 +78,12 @@ void rest_answer_feed(const struct rest_call *c, const struct kv *kv, const stru
     buf_open(&b, arena->alloc);
     enum err e = sink_write_page(kv, c->changes, arena, &b);
     if (e == ERR_OK) {
-        http_answer_body(out, 200, "application/octet-stream", &b, arena);
+        http_answer_set_body(out, 200, "application/octet-stream", &b, arena);
         return;
     }
     buf_close(&b);
-    http_problem(e, "the cursor was compacted, or the store was restored; read a snapshot", arena,
-                 out);
+    http_build_error(e, "the cursor was compacted, or the store was restored; read a snapshot",
+                     arena, out);
 }
 
 /* ---- listing sinks ---- */
@@ -123,7 +123,7 @@ void rest_answer_sinks(const struct rest_call *c, const struct kv *kv, const str
                        struct arena *arena, struct http_answer *out)
 {
     struct sink_status all[SINKS_MAX];
-    size_t n = sink_list(kv, c->now_ms, arena, all);
+    size_t n = sink_list_statuses(kv, c->now_ms, arena, all);
     struct buf b;
     struct jsonw w;
     buf_open(&b, arena->alloc);
@@ -135,7 +135,7 @@ void rest_answer_sinks(const struct rest_call *c, const struct kv *kv, const str
         write_status(&w, &all[i]);
     jsonw_array_end(&w);
     jsonw_object_end(&w);
-    http_answer_body(out, 200, "application/json", &b, arena);
+    http_answer_set_body(out, 200, "application/json", &b, arena);
 }
 
 /* ---- deleting a sink ---- */
@@ -145,13 +145,15 @@ enum err rest_read_sink(const struct http_request *http, struct arena *arena, st
 {
     if (http->query.len)
         return http_refuse(detail, ERR_BAD_REQUEST, "this route has no parameters");
-    if (!feed_name_good(c->part))
+    if (!feed_sink_name_is_valid(c->part))
         return http_refuse(detail, ERR_BAD_REQUEST, FEED_NAME_RULE);
     struct kv_compare *idle = ARENA_NEW(arena, struct kv_compare);
     struct kv_op *op = ARENA_NEW(arena, struct kv_op);
     c->key = arena_copy(arena, c->part);
-    *idle = (struct kv_compare){ .key = sink_key(c->key, FEED_RUNNER, arena), .target = KV_IF_MOD };
-    *op = (struct kv_op){ .type = KV_OP_DELETE, .del.key = sink_key(c->key, FEED_STATUS, arena) };
+    *idle = (struct kv_compare){ .key = sink_format_key(c->key, FEED_RUNNER, arena),
+                                 .target = KV_IF_MOD };
+    *op = (struct kv_op){ .type = KV_OP_DELETE,
+                          .del.key = sink_format_key(c->key, FEED_STATUS, arena) };
     c->request.type = REQUEST_TXN;
     c->request.txn =
         (struct kv_txn){ .compares = idle, .n_compares = 1, .success = op, .n_success = 1 };
@@ -163,9 +165,10 @@ void rest_answer_sink(const struct rest_call *c, const struct kv *kv, const stru
 {
     (void)kv;
     if (!reply->txn.succeeded)
-        http_problem(ERR_CONFLICT, "the sink is running; stop it, or remove its file", arena, out);
+        http_build_error(ERR_CONFLICT, "the sink is running; stop it, or remove its file", arena,
+                         out);
     else if (!reply->txn.ops[0].del.deleted)
-        http_problem(ERR_NOT_FOUND, "there is no such sink", arena, out);
+        http_build_error(ERR_NOT_FOUND, "there is no such sink", arena, out);
     else
         deletion_answer(c->key, reply->revision, arena, out);
 }

@@ -294,7 +294,7 @@ static bool source_write(const struct rest_call *c, const struct spring_source *
         const struct kv_version *v = found.items[i];
         struct span environment, key, value;
         struct span full = rollout_mark(x->view, v).key;
-        config_split(full, &environment, &key);
+        config_split_key(full, &environment, &key);
         enum err e = resolve(&r, full, s->environment, kv_value(v), v->type, &value);
         x->work += resolve_reset_limits(&r);
         if (e == ERR_OK) {
@@ -361,11 +361,11 @@ void rest_answer_spring(const struct rest_call *c, const struct kv *kv, const st
     buf_close(&x.name);
     buf_close(&name);
     if (may_continue(&x) && x.err == ERR_OK) {
-        http_answer_body(out, 200, "application/json", &b, arena);
+        http_answer_set_body(out, 200, "application/json", &b, arena);
     } else {
         buf_close(&b);
-        http_problem(x.err, x.detail, arena, out);
+        http_build_error(x.err, x.detail, arena, out);
     }
     if (revealed)
-        http_answer_header(out, "cache-control", SPAN("no-store"));
+        http_answer_add_header(out, "cache-control", SPAN("no-store"));
 }

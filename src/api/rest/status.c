@@ -67,7 +67,7 @@ void rest_answer_status(const struct rest_call *call, const struct kv *kv,
     jsonw_put_bool(&w, "has_leader", reply->status.leader != 0);
     jsonw_put_bool(&w, "nospace", reply->status.nospace);
     jsonw_object_end(&w);
-    http_answer_body(out, 200, "application/json", &b, arena);
+    http_answer_set_body(out, 200, "application/json", &b, arena);
 }
 
 void write_id(struct jsonw *w, const char *name, uint64_t id)
@@ -135,5 +135,5 @@ void rest_answer_cluster(const struct rest_call *call, const struct kv *kv,
         member_write(&w, reply, &reply->members.items[i]);
     jsonw_array_end(&w);
     jsonw_object_end(&w);
-    http_answer_body(out, 200, "application/json", &b, arena);
+    http_answer_set_body(out, 200, "application/json", &b, arena);
 }

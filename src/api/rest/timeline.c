@@ -116,7 +116,7 @@ static const char *scope_name(const struct timeline_change *c)
 static void write_change(struct jsonw *w, const struct timeline_change *c)
 {
     jsonw_object(w);
-    jsonw_put_text_if_set(w, "kind", span_text(timeline_kind(c)));
+    jsonw_put_text_if_set(w, "kind", span_text(timeline_kind_name(c)));
     jsonw_put_text_if_set(w, "action", span_text(timeline_action(c)));
     jsonw_put_text_if_set(w, scope_name(c), c->scope);
     jsonw_put_text_if_set(w, "name", c->name);
@@ -139,7 +139,7 @@ static bool undoable(const struct timeline_change *c, size_t n)
 static void write_undo(struct jsonw *w, const struct timeline_change *c, size_t n)
 {
     jsonw_put_object(w, "undo");
-    jsonw_put_text_if_set(w, "kind", span_text(timeline_kind(c)));
+    jsonw_put_text_if_set(w, "kind", span_text(timeline_kind_name(c)));
     jsonw_put_text_if_set(w, "environment", c->scope);
     jsonw_put_number(w, "revision", c->place.revision - 1);
     jsonw_put_array(w, "keys");
@@ -184,7 +184,7 @@ void rest_timeline(const struct timeline_query *ask, struct timeline *t, struct 
     struct jsonw w;
     size_t n, at = 0, told = 0;
     bool cut;
-    const struct timeline_change *c = timeline_sorted(t, &n, &cut);
+    const struct timeline_change *c = timeline_get_sorted_changes(t, &n, &cut);
     buf_open(&b, arena->alloc);
     jsonw_open(&w, &b);
     jsonw_object(&w);
@@ -204,5 +204,5 @@ void rest_timeline(const struct timeline_query *ask, struct timeline *t, struct 
         jsonw_put_text_if_set(&w, "next_before", span_text(next));
     }
     jsonw_object_end(&w);
-    http_answer_body(out, 200, "application/json", &b, arena);
+    http_answer_set_body(out, 200, "application/json", &b, arena);
 }

@@ -59,14 +59,14 @@ void trial_answer(const struct rest_call *call, struct arena *arena, struct http
     struct jdoc *tree;
     struct jdoc_fault fault;
     report->arena = arena;
-    enum err e = schemas_check(call->world->schemas, t->schema, report);
+    enum err e = schemas_validate_definition(call->world->schemas, t->schema, report);
     if (e != ERR_OK) {
         tell(e, report, err_text(e), call->key, arena, out);
         return;
     }
     e = config_value_parse(t->value, t->type, arena, &tree, &fault);
     if (e != ERR_OK) { /* The stored form can be longer than the request's: it escapes DEL. */
-        http_problem(e, "/value: is larger than 8 MiB as it would be stored", arena, out);
+        http_build_error(e, "/value: is larger than 8 MiB as it would be stored", arena, out);
         return;
     }
     *report = (struct schema_report){ .arena = arena };
@@ -85,5 +85,5 @@ void trial_answer(const struct rest_call *call, struct arena *arena, struct http
     jsonw_object(&w);
     jsonw_put_bool(&w, "valid", true);
     jsonw_object_end(&w);
-    http_answer_body(out, 200, "application/json", &b, arena);
+    http_answer_set_body(out, 200, "application/json", &b, arena);
 }

@@ -100,7 +100,7 @@ void deletion_answer(struct span key, int64_t revision, struct arena *arena,
     jsonw_put_number(&w, "revision", revision);
     jsonw_put_bool(&w, "deleted", true);
     jsonw_object_end(&w);
-    http_answer_body(out, 200, "application/json", &b, arena);
+    http_answer_set_body(out, 200, "application/json", &b, arena);
 }
 
 enum { PAGE_TOKEN_MAX = 8192 }; /* characters: of keys of any length that people type */

@@ -28,7 +28,7 @@ enum err rest_read_watch(const struct http_request *http, struct arena *arena, s
     if (q.has_prefix)
         w->range_end = kv_prefix_end(w->key, arena);
     w->start_revision = q.has_revision ? q.revision + 1 : 0;
-    *detail = q.has_key ? config_key_error(q.key) : NULL;
+    *detail = q.has_key ? config_key_validation_error(q.key) : NULL;
     return *detail ? ERR_BAD_REQUEST : ERR_OK;
 }
 
@@ -60,14 +60,14 @@ static struct span event_text(const char *type, int64_t revision, const struct k
             b.len--, w.comma = false; /* drop the "{": the item itself is the data */
         if (v->tombstone) {
             struct span environment, key;
-            config_split(kv_key(v), &environment, &key);
+            config_split_key(kv_key(v), &environment, &key);
             jsonw_object(&w);
             jsonw_put_text(&w, "key", key);
             jsonw_put_text(&w, "environment", environment);
             jsonw_put_number(&w, "revision", revision);
             jsonw_object_end(&w);
         } else {
-            item_write(&w, kv, NULL, v, SPAN_NONE);
+            config_item_load_and_encode(&w, kv, NULL, v, SPAN_NONE);
         }
     } else if (form == REST_SSE) {
         jsonw_put_number(&w, "revision", revision);

@@ -5,8 +5,8 @@ static void finish(int status, struct buf *b, struct arena *arena, struct http_a
 {
     buf_u8(b, '\n');
     *out = (struct http_answer){ .status = status, .body = vault_keep(arena, b) };
-    http_answer_header(out, "content-type", SPAN("application/json"));
-    http_answer_header(out, "cache-control", SPAN("no-store"));
+    http_answer_add_header(out, "content-type", SPAN("application/json"));
+    http_answer_add_header(out, "cache-control", SPAN("no-store"));
 }
 
 static void write_value(struct buf *b, const char *before, json_t *value)
@@ -38,7 +38,7 @@ static void write_envelope(const struct vault_answer *a, struct buf *b)
     jsonw_put_string(&w, "mount_type", a->mount_type);
     json_object_foreach(repeated, name, value)
     {
-        if (http_method_is(own, span_text(name)))
+        if (http_method_in_list(own, span_text(name)))
             continue;
         w.comma = true;
         jsonw_key(&w, span_text(name));

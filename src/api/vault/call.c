@@ -79,7 +79,7 @@ enum err vault_route_find(enum vault_engine engine, enum vault_method method, co
         if (r->engine != engine || !fits(span_text(r->path), span_text(path), found))
             continue;
         e = ERR_METHOD_NOT_ALLOWED;
-        if (!http_method_is(r->methods, span_text(methods[method])))
+        if (!http_method_in_list(r->methods, span_text(methods[method])))
             continue;
         char *name = arena_text(arena, found[0]);
         *names = (struct vault_names){ r->access & VAULT_FOLDS ? vault_lower(name) : name,

@@ -91,7 +91,7 @@ static struct span copy_truncated(struct arena *arena, struct span text)
     return arena_copy(arena, span_of(text.data, text.len < XDS_NAME_MAX ? text.len : XDS_NAME_MAX));
 }
 
-const char *xds_client_read(struct span node, struct arena *arena, struct xds_client *out)
+const char *xds_parse_client_node(struct span node, struct arena *arena, struct xds_client *out)
 {
     struct span metadata = xds_find_field(node, 3), ours = SPAN_NONE, name, value;
     const char *why = NULL;

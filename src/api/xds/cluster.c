@@ -12,11 +12,11 @@ enum { CONNECT_MS = 2000, EJECT_INTERVAL_MS = 1000, DNS_V4_PREFERRED = 3 };
 enum { APP_IDLE_MS = 1000 };
 #define HTTP_OPTIONS "extensions.upstreams.http.v3.HttpProtocolOptions"
 
-bool xds_target_read(struct span text, struct xds_target *out)
+bool xds_parse_cluster_name(struct span text, struct xds_target *out)
 {
-    out->subset = mesh_cut(&text, '@');
-    out->name.service = mesh_cut(&out->subset, '#');
-    out->name.ns = mesh_cut(&out->name.service, '/');
+    out->subset = mesh_split_off_token(&text, '@');
+    out->name.service = mesh_split_off_token(&out->subset, '#');
+    out->name.ns = mesh_split_off_token(&out->name.service, '/');
     out->tls = span_is(text, "tls");
     return mesh_is_valid_name(out->name.ns) && mesh_is_valid_name(out->name.service) &&
            (out->tls || !text.len) && (!out->subset.len || mesh_is_valid_name(out->subset));
@@ -24,43 +24,44 @@ bool xds_target_read(struct span text, struct xds_target *out)
 
 /* gRPC cannot mix TLS and plaintext endpoints in one cluster, so it switches between two
  * clusters. */
-struct span xds_cluster_name(struct xds_builder *m, const struct xds_service *v,
-                             const struct mesh_share *share)
+struct span xds_format_cluster_name(struct xds_builder *m, const struct xds_service *v,
+                                    const struct mesh_share *share)
 {
     struct span subset = WHEN(share->subset >= 0, v->traffic.subsets[share->subset].name);
-    bool tls = m->client->grpc && m->client->identity && xds_lookup(m, share->to, true)->meshed;
+    bool tls =
+        m->client->grpc && m->client->identity && xds_lookup_service(m, share->to, true)->meshed;
     return arena_format_span(m->arena, "%.*s/%.*s%s%.*s%s", SPAN_ARG(share->to.ns),
                              SPAN_ARG(share->to.service), subset.len ? "#" : "", SPAN_ARG(subset),
                              tls ? "@tls" : "");
 }
 
-void xds_cluster_names(struct xds_builder *m, struct xds_list *out)
+void xds_list_cluster_names(struct xds_builder *m, struct xds_list *out)
 {
     if (m->client->inbound.len)
-        xds_append(m->arena, out, SPAN(XDS_APP));
+        xds_list_append(m->arena, out, SPAN(XDS_APP));
     if (m->client->proxy.len)
-        xds_append(m->arena, out, SPAN(XDS_OUTSIDE));
+        xds_list_append(m->arena, out, SPAN(XDS_OUTSIDE));
     for (size_t i = 0; i < m->client->n_upstreams; i++) {
-        const struct xds_service *v = xds_lookup(m, m->client->upstreams[i].name, true);
+        const struct xds_service *v = xds_lookup_service(m, m->client->upstreams[i].name, true);
         /* Always list the cluster for the whole service, so that its requests in flight survive a
          * change of routes. */
-        xds_append(m->arena, out, mesh_name_text("", v->name, m->arena));
+        xds_list_append(m->arena, out, mesh_format_name("", v->name, m->arena));
         for (size_t r = 0; r < v->traffic.n_routes; r++) {
             const struct mesh_route *route = &v->traffic.routes[r];
             for (size_t k = 0; k < route->n_shares; k++)
-                xds_append(m->arena, out, xds_cluster_name(m, v, &route->shares[k]));
+                xds_list_append(m->arena, out, xds_format_cluster_name(m, v, &route->shares[k]));
             for (size_t k = 0; k < route->n_mirrors; k++)
-                xds_append(m->arena, out, xds_cluster_name(m, v, &route->mirrors[k]));
+                xds_list_append(m->arena, out, xds_format_cluster_name(m, v, &route->mirrors[k]));
         }
     }
 }
 
-struct span xds_plaintext_metadata(struct arena *a)
+struct span xds_encode_plaintext_metadata(struct arena *a)
 {
     return MSG(fields, 1, TEXT(key, 1, "plain"), MSG(value, 2, INT(bool_value, 4, true)));
 }
 
-struct span xds_dns_cache(struct arena *a)
+struct span xds_encode_dns_cache_config(struct arena *a)
 {
     return MSG(dns_cache_config, 1, TEXT(name, 1, XDS_OUTSIDE),
                INT(dns_lookup_family, 2, DNS_V4_PREFERRED));
@@ -106,7 +107,7 @@ static struct span ejection(struct arena *a, const struct mesh_traffic *t, bool 
 static struct span app_cluster(struct xds_builder *m)
 {
     struct arena *a = m->arena;
-    const struct mesh_traffic *t = &xds_lookup(m, m->client->name, false)->traffic;
+    const struct mesh_traffic *t = &xds_lookup_service(m, m->client->name, false)->traffic;
     struct span endpoint = MSG(endpoint, 1, MSG(address, 1, xds_encode_address(a, m->client->app)));
     return ALL(TEXT(name, 1, XDS_APP), DURATION(connect_timeout, 4, CONNECT_MS), breaker(a, t),
                MSG(load_assignment, 33, TEXT(cluster_name, 1, XDS_APP),
@@ -121,7 +122,7 @@ static struct span outside_cluster(struct arena *a)
         TEXT(name, 1, XDS_OUTSIDE), INT(lb_policy, 6, CLUSTER_PROVIDED),
         MSG(cluster_type, 38, TEXT(name, 1, "envoy.clusters.dynamic_forward_proxy"),
             ANY(typed_config, 2, "extensions.clusters.dynamic_forward_proxy.v3.ClusterConfig",
-                xds_dns_cache(a))));
+                xds_encode_dns_cache_config(a))));
 }
 
 static struct span envoy_settings(struct xds_builder *m, const struct mesh_traffic *t)
@@ -134,7 +135,7 @@ static struct span envoy_settings(struct xds_builder *m, const struct mesh_traff
         DURATION(connect_timeout, 4, CONNECT_MS), http_options(a, t->protocol, false),
         MSG(common_lb_config, 27, EMPTY(healthy_panic_threshold, 1), EMPTY(update_merge_window, 4)),
         WHEN(m->client->identity, MSG(transport_socket_matches, 43, TEXT(name, 1, "plain"),
-                                      MSG(match, 2, xds_plaintext_metadata(a)), raw)));
+                                      MSG(match, 2, xds_encode_plaintext_metadata(a)), raw)));
 }
 
 struct span xds_build_cluster(struct xds_builder *m, struct span name)
@@ -146,9 +147,9 @@ struct span xds_build_cluster(struct xds_builder *m, struct span name)
         return app_cluster(m);
     if (span_is(name, XDS_OUTSIDE))
         return outside_cluster(a);
-    if (!xds_target_read(name, &target))
+    if (!xds_parse_cluster_name(name, &target))
         return SPAN_NONE;
-    const struct mesh_traffic *t = &xds_lookup(m, target.name, true)->traffic;
+    const struct mesh_traffic *t = &xds_lookup_service(m, target.name, true)->traffic;
     unsigned policy = t->pick == MESH_PICK_HASH ? RING_HASH : ROUND_ROBIN;
     if (t->pick == MESH_PICK_LEAST && !grpc)
         policy = LEAST_REQUEST;
@@ -156,5 +157,5 @@ struct span xds_build_cluster(struct xds_builder *m, struct span name)
                MSG(eds_cluster_config, 3, BY_ADS(eds_config, 1)), INT(lb_policy, 6, policy),
                breaker(a, t), ejection(a, t, grpc), WHEN(!grpc, envoy_settings(m, t)),
                WHEN(grpc ? target.tls : m->client->identity,
-                    MSG(transport_socket, 24, xds_client_tls(m, target.name, t->protocol))));
+                    MSG(transport_socket, 24, xds_encode_client_tls(m, target.name, t->protocol))));
 }

@@ -114,7 +114,7 @@ static struct span endpoint(struct arena *a, const struct selection *c,
     if (c->ports == EITHER_PORT && !i->mesh_port)
         mark = MSG(metadata, 3,
                    MSG(filter_metadata, 1, TEXT(key, 1, "envoy.transport_socket_match"),
-                       MSG(value, 2, xds_plaintext_metadata(a))));
+                       MSG(value, 2, xds_encode_plaintext_metadata(a))));
     return MSG(lb_endpoints, 2, MSG(endpoint, 1, MSG(address, 1, socket)),
                INT(health_status, 2, i->healthy), mark,
                WRAPPED(load_balancing_weight, 4, weight_of(c, i)));
@@ -130,14 +130,15 @@ static struct span localities(struct arena *a, const struct selection *c)
         struct xds_list endpoints = { 0 };
         while (k < c->n && c->items[k]->weight == first->weight &&
                span_equal(c->items[k]->zone, first->zone))
-            xds_append(a, &endpoints, endpoint(a, c, c->items[k++]));
+            xds_list_append(a, &endpoints, endpoint(a, c, c->items[k++]));
         struct span sub_zone = arena_format_span(a, "weight-%u", first->weight);
-        xds_append(a, &all,
-                   MSG(endpoints, 2,
-                       MSG(locality, 1, BYTES(zone, 2, first->zone), BYTES(sub_zone, 3, sub_zone)),
-                       LIST(endpoints),
-                       WRAPPED(load_balancing_weight, 3, endpoints.n * weight_of(c, first)),
-                       INT(priority, 5, c->home_percent >= 100 && !in_client_zone(c, first))));
+        xds_list_append(
+            a, &all,
+            MSG(endpoints, 2,
+                MSG(locality, 1, BYTES(zone, 2, first->zone), BYTES(sub_zone, 3, sub_zone)),
+                LIST(endpoints),
+                WRAPPED(load_balancing_weight, 3, endpoints.n * weight_of(c, first)),
+                INT(priority, 5, c->home_percent >= 100 && !in_client_zone(c, first))));
     }
     return LIST(all);
 }
@@ -147,9 +148,9 @@ struct span xds_build_endpoints(struct xds_builder *m, struct span name)
     struct arena *a = m->arena;
     struct xds_target t;
     size_t kept = 0;
-    if (!xds_target_read(name, &t))
+    if (!xds_parse_cluster_name(name, &t))
         return SPAN_NONE;
-    struct xds_service *v = xds_lookup(m, t.name, true);
+    struct xds_service *v = xds_lookup_service(m, t.name, true);
     struct selection c = { .ports = t.tls ? MESH_PORTS : PLAIN_PORTS,
                            .zone = WHEN(v->traffic.zones != MESH_ZONES_IGNORE, m->client->zone) };
     if (m->client->identity && !m->client->grpc)

@@ -8,25 +8,27 @@
 
 /* Concatenates n spans, stopping early at a span of length SIZE_MAX. Unless number is 0, wraps the
  * result as a length-delimited protobuf field with that number. */
-struct span xds_join(struct arena *a, uint32_t number, const struct span *parts, size_t n);
-struct span xds_varint(struct arena *a, uint32_t number, uint64_t value);
-struct span xds_double(struct arena *a, uint32_t number, double value);
-struct span xds_duration(struct arena *a, uint32_t number, uint64_t ms);
+struct span xds_encode_nested_field(struct arena *a, uint32_t number, const struct span *parts,
+                                    size_t n);
+struct span xds_encode_varint(struct arena *a, uint32_t number, uint64_t value);
+struct span xds_encode_double(struct arena *a, uint32_t number, double value);
+struct span xds_encode_duration(struct arena *a, uint32_t number, uint64_t ms);
 /* Returns the last length-delimited field with this number, or an empty span. */
 struct span xds_find_field(struct span message, uint32_t number);
 const char *xds_type_url(enum xds_type type);
 
 #define MSG(name, number, ...)                                                                     \
-    xds_join(a, number, (const struct span[]){ __VA_ARGS__, { NULL, SIZE_MAX } }, SIZE_MAX)
+    xds_encode_nested_field(a, number, (const struct span[]){ __VA_ARGS__, { NULL, SIZE_MAX } },   \
+                            SIZE_MAX)
 #define ALL(...) MSG(, 0, __VA_ARGS__)
-#define LIST(list) xds_join(a, 0, (list).items, (list).n)
+#define LIST(list) xds_encode_nested_field(a, 0, (list).items, (list).n)
 #define EMPTY(name, number) MSG(name, number, SPAN_NONE)
 #define BYTES(name, number, span) MSG(name, number, span)
 #define TEXT(name, number, text) MSG(name, number, span_text(text))
-#define INT(name, number, value) xds_varint(a, number, value)
-#define WRAPPED(name, number, value) MSG(name, number, xds_varint(a, 1, value))
-#define PERCENT(name, number, value) MSG(name, number, xds_double(a, 1, value))
-#define DURATION(name, number, ms) xds_duration(a, number, ms)
+#define INT(name, number, value) xds_encode_varint(a, number, value)
+#define WRAPPED(name, number, value) MSG(name, number, xds_encode_varint(a, 1, value))
+#define PERCENT(name, number, value) MSG(name, number, xds_encode_double(a, 1, value))
+#define DURATION(name, number, ms) xds_encode_duration(a, number, ms)
 #define ANY(name, number, type, ...)                                                               \
     MSG(name, number, TEXT(type_url, 1, "type.googleapis.com/envoy." type),                        \
         MSG(value, 2, __VA_ARGS__))

@@ -7,14 +7,15 @@ enum { SANITIZE_SET = 3, UNESCAPE_AND_REDIRECT = 3, PASS_THROUGH = 2 };
 #define TRY_HTTP "%DYNAMIC_METADATA(envoy.filters.http.rbac:shadow_engine_result)%"
 #define TRY_TCP "%DYNAMIC_METADATA(envoy.filters.network.rbac:shadow_engine_result)%"
 
-void xds_listener_names(struct xds_builder *m, struct xds_list *out)
+void xds_list_listener_names(struct xds_builder *m, struct xds_list *out)
 {
     if (m->client->inbound.len)
-        xds_append(m->arena, out, SPAN(XDS_INBOUND));
+        xds_list_append(m->arena, out, SPAN(XDS_INBOUND));
     if (m->client->proxy.len)
-        xds_append(m->arena, out, SPAN(XDS_PROXY));
+        xds_list_append(m->arena, out, SPAN(XDS_PROXY));
     for (size_t i = 0; i < m->client->n_upstreams; i++)
-        xds_append(m->arena, out, mesh_name_text("", m->client->upstreams[i].name, m->arena));
+        xds_list_append(m->arena, out,
+                        mesh_format_name("", m->client->upstreams[i].name, m->arena));
 }
 
 /* ---- logs and traces ---- */
@@ -43,9 +44,9 @@ static struct span json_format(struct arena *a, bool tcp, bool inbound)
     };
     struct xds_list fields = { 0 };
     for (size_t i = 0; i < sizeof(members) / sizeof(*members); i++)
-        xds_append(a, &fields,
-                   MSG(fields, 1, TEXT(key, 1, members[i][0]),
-                       MSG(value, 2, TEXT(string_value, 3, members[i][1]))));
+        xds_list_append(a, &fields,
+                        MSG(fields, 1, TEXT(key, 1, members[i][0]),
+                            MSG(value, 2, TEXT(string_value, 3, members[i][1]))));
     return MSG(json_format, 2, LIST(fields));
 }
 
@@ -160,9 +161,9 @@ static struct span inbound_http(struct xds_builder *m, uint32_t connection_ms)
 static struct span inbound_chain(struct xds_builder *m)
 {
     struct arena *a = m->arena;
-    const struct mesh_traffic *t = &xds_lookup(m, m->client->name, false)->traffic;
+    const struct mesh_traffic *t = &xds_lookup_service(m, m->client->name, false)->traffic;
     bool tcp = t->protocol == MESH_TCP && !m->client->grpc;
-    struct span tls = MSG(transport_socket, 6, xds_server_tls(m, tcp));
+    struct span tls = MSG(transport_socket, 6, xds_encode_server_tls(m, tcp));
     if (!tcp)
         return ALL(inbound_http(m, t->connection_ms), tls);
     struct span to = ALL(
@@ -170,32 +171,32 @@ static struct span inbound_chain(struct xds_builder *m)
         WHEN(t->connection_ms, DURATION(max_downstream_connection_duration, 13, t->connection_ms)));
     return ALL(MSG(filters, 3, TEXT(name, 1, "envoy.filters.network.rbac"),
                    ANY(typed_config, 4, "extensions.filters.network.rbac.v3.RBAC",
-                       xds_rbac(m, true), TEXT(stat_prefix, 3, XDS_INBOUND))),
+                       xds_encode_rbac(m, true), TEXT(stat_prefix, 3, XDS_INBOUND))),
                tcp_filter(m, SPAN(XDS_INBOUND), to), tls);
 }
 
 static struct span outbound_chain(struct xds_builder *m, struct mesh_name to)
 {
     struct arena *a = m->arena;
-    const struct xds_service *v = xds_lookup(m, to, true);
-    struct span name = mesh_name_text("", to, a);
+    const struct xds_service *v = xds_lookup_service(m, to, true);
+    struct span name = mesh_format_name("", to, a);
     if (v->traffic.protocol != MESH_TCP)
         return http_filter(m, name, SPAN_NONE);
     return tcp_filter(
         m, name,
-        ALL(MSG(weighted_clusters, 10, xds_weighted_clusters(m, v, v->traffic.routes, true)),
+        ALL(MSG(weighted_clusters, 10, xds_encode_weighted_clusters(m, v, v->traffic.routes, true)),
             WRAPPED(max_connect_attempts, 7, v->traffic.retries + 1)));
 }
 
 static struct span proxy_chain(struct xds_builder *m)
 {
     struct arena *a = m->arena;
-    xds_lookup(m, m->client->name, false);
+    xds_lookup_service(m, m->client->name, false);
     return http_filter(
         m, SPAN(XDS_PROXY),
         MSG(http_filters, 5, TEXT(name, 1, "envoy.filters.http.dynamic_forward_proxy"),
             ANY(typed_config, 4, "extensions.filters.http.dynamic_forward_proxy.v3.FilterConfig",
-                xds_dns_cache(a))));
+                xds_encode_dns_cache_config(a))));
 }
 
 /* ---- listeners ---- */
@@ -215,17 +216,17 @@ static struct span listener(struct arena *a, struct span name, struct span at, u
 static struct span grpc_listener(struct xds_builder *m, struct span name)
 {
     struct arena *a = m->arena;
-    struct span port = name, host = mesh_cut(&port, ':');
+    struct span port = name, host = mesh_split_off_token(&port, ':');
     struct mesh_name to;
     if (span_starts(name, SPAN(XDS_SERVER_LISTENER)) && m->client->identity)
         return listener(a, name, span_from(name, strlen(XDS_SERVER_LISTENER)), INBOUND,
                         inbound_chain(m));
     if (!mesh_name_read(host, m->client->name.ns, a, &to))
         return SPAN_NONE;
-    xds_lookup(m, to, true);
+    xds_lookup_service(m, to, true);
     return ALL(BYTES(name, 1, name), MSG(api_listener, 19,
                                          ANY(api_listener, 1, MANAGER,
-                                             manager(a, mesh_name_text("", to, a), SPAN_NONE))));
+                                             manager(a, mesh_format_name("", to, a), SPAN_NONE))));
 }
 
 struct span xds_build_listener(struct xds_builder *m, struct span name)
@@ -238,7 +239,7 @@ struct span xds_build_listener(struct xds_builder *m, struct span name)
         return listener(m->arena, name, c->inbound, INBOUND, inbound_chain(m));
     if (span_is(name, XDS_PROXY))
         return listener(m->arena, name, c->proxy, OUTBOUND, proxy_chain(m));
-    if (!xds_target_read(name, &t))
+    if (!xds_parse_cluster_name(name, &t))
         return SPAN_NONE;
     for (size_t i = 0; i < c->n_upstreams; i++)
         if (mesh_name_equal(c->upstreams[i].name, t.name))

@@ -5,7 +5,8 @@
 
 enum { HEAD_MAX = 16 }; /* a tag and a varint */
 
-struct span xds_join(struct arena *a, uint32_t number, const struct span *parts, size_t n)
+struct span xds_encode_nested_field(struct arena *a, uint32_t number, const struct span *parts,
+                                    size_t n)
 {
     size_t len = 0, count = 0;
     while (count < n && parts[count].len != SIZE_MAX)
@@ -19,24 +20,24 @@ struct span xds_join(struct arena *a, uint32_t number, const struct span *parts,
     return span_of(out, (size_t)(p - out));
 }
 
-struct span xds_varint(struct arena *a, uint32_t number, uint64_t value)
+struct span xds_encode_varint(struct arena *a, uint32_t number, uint64_t value)
 {
     uint8_t *out = arena_alloc(a, HEAD_MAX);
     return span_of(out, (size_t)(pb_put_varint(pb_put_varint(out, number << 3), value) - out));
 }
 
-struct span xds_double(struct arena *a, uint32_t number, double value)
+struct span xds_encode_double(struct arena *a, uint32_t number, double value)
 {
     uint8_t *out = arena_alloc(a, HEAD_MAX);
     return span_of(out, (size_t)(pb_put_double(out, number << 3 | PB_FIXED64, value) - out));
 }
 
-struct span xds_duration(struct arena *a, uint32_t number, uint64_t ms)
+struct span xds_encode_duration(struct arena *a, uint32_t number, uint64_t ms)
 {
     return MSG(, number, INT(seconds, 1, ms / 1000), INT(nanos, 2, ms % 1000 * 1000000));
 }
 
-void xds_append(struct arena *a, struct xds_list *list, struct span item)
+void xds_list_append(struct arena *a, struct xds_list *list, struct span item)
 {
     if (!(list->n & (list->n - 1))) { /* the array is full at each power of two */
         struct span *more = arena_alloc(a, (2 * list->n + 1) * sizeof(*more));
@@ -92,7 +93,7 @@ static bool read_list(struct span message, uint32_t number, size_t bytes_max, st
             continue;
         if (out->n == XDS_NAMES_MAX || f.bytes.len > bytes_max)
             return false;
-        xds_append(arena, out, f.bytes);
+        xds_list_append(arena, out, f.bytes);
     }
     return true;
 }
@@ -114,7 +115,7 @@ static struct span repeated(struct arena *a, uint32_t number, const struct xds_l
 {
     struct xds_list fields = { 0 };
     for (size_t i = 0; i < list->n; i++)
-        xds_append(a, &fields, BYTES(, number, list->items[i]));
+        xds_list_append(a, &fields, BYTES(, number, list->items[i]));
     return LIST(fields);
 }
 
@@ -150,14 +151,14 @@ static struct span secret(struct arena *a, const char *name, struct span body)
                MSG(value, 2, TEXT(name, 1, name), body));
 }
 
-struct span xds_identity_secret(struct span chain, struct span key, struct arena *a)
+struct span xds_build_identity_secret(struct span chain, struct span key, struct arena *a)
 {
     return secret(a, "identity",
                   MSG(tls_certificate, 2, MSG(certificate_chain, 1, BYTES(inline_bytes, 2, chain)),
                       MSG(private_key, 2, BYTES(inline_bytes, 2, key))));
 }
 
-struct span xds_roots_secret(struct span roots, struct span crl, struct arena *a)
+struct span xds_build_root_ca_secret(struct span roots, struct span crl, struct arena *a)
 {
     return secret(a, "roots",
                   MSG(validation_context, 4, MSG(trusted_ca, 1, BYTES(inline_bytes, 2, roots)),

@@ -31,7 +31,7 @@ struct xds_list {
     size_t n;
 };
 
-void xds_append(struct arena *a, struct xds_list *list, struct span item);
+void xds_list_append(struct arena *a, struct xds_list *list, struct span item);
 
 struct xds_request {
     enum xds_type type; /* XDS_TYPES for an unknown type */
@@ -63,6 +63,6 @@ struct span xds_resource_name(struct span any);
 bool xds_type_is_full_state(enum xds_type type);
 
 /* Encodes the SDS secret "identity" from a certificate chain and its private key, both in PEM. */
-struct span xds_identity_secret(struct span chain, struct span key, struct arena *a);
+struct span xds_build_identity_secret(struct span chain, struct span key, struct arena *a);
 /* Encodes the SDS secret "roots" from the trusted roots and revocation lists, both in PEM. */
-struct span xds_roots_secret(struct span roots, struct span crl, struct arena *a);
+struct span xds_build_root_ca_secret(struct span roots, struct span crl, struct arena *a);

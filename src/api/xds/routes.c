@@ -9,8 +9,8 @@ static bool gets_calls(const struct xds_service *v, const struct mesh_share *s)
     return s->percent && (s->subset < 0 || (v->live >> s->subset & 1));
 }
 
-struct span xds_weighted_clusters(struct xds_builder *m, const struct xds_service *v,
-                                  const struct mesh_route *route, bool tcp)
+struct span xds_encode_weighted_clusters(struct xds_builder *m, const struct xds_service *v,
+                                         const struct mesh_route *route, bool tcp)
 {
     struct arena *a = m->arena;
     struct xds_list clusters = { 0 };
@@ -19,9 +19,9 @@ struct span xds_weighted_clusters(struct xds_builder *m, const struct xds_servic
         total += gets_calls(v, &route->shares[i]) ? route->shares[i].percent : 0;
     for (const struct mesh_share *s = route->shares; s < route->shares + route->n_shares; s++)
         if (total ? gets_calls(v, s) : s->percent > 0)
-            xds_append(a, &clusters,
-                       MSG(clusters, 1, BYTES(name, 1, xds_cluster_name(m, v, s)),
-                           tcp ? INT(weight, 2, s->percent) : WRAPPED(weight, 2, s->percent)));
+            xds_list_append(a, &clusters,
+                            MSG(clusters, 1, BYTES(name, 1, xds_format_cluster_name(m, v, s)),
+                                tcp ? INT(weight, 2, s->percent) : WRAPPED(weight, 2, s->percent)));
     /* Older gRPC releases require the total weight, but Envoy warns about it. */
     return ALL(LIST(clusters),
                WHEN(m->client->grpc, WRAPPED(total_weight, 3, total ? total : 100)));
@@ -57,12 +57,13 @@ static struct span match(struct arena *a, const struct mesh_route *route)
     struct xds_list fields = { 0 };
     struct span path;
     bool prefix = mesh_pattern_is_prefix(route->path, &path);
-    xds_append(a, &fields, prefix ? BYTES(prefix, 1, path) : BYTES(path, 2, path));
+    xds_list_append(a, &fields, prefix ? BYTES(prefix, 1, path) : BYTES(path, 2, path));
     for (const struct mesh_pair *h = route->headers; h < route->headers + route->n_headers; h++)
-        xds_append(a, &fields,
-                   MSG(headers, 6, BYTES(name, 1, h->name),
-                       span_is(h->value, "*") ? INT(present_match, 7, true)
-                                              : MSG(string_match, 13, xds_matcher(a, h->value))));
+        xds_list_append(a, &fields,
+                        MSG(headers, 6, BYTES(name, 1, h->name),
+                            span_is(h->value, "*")
+                                ? INT(present_match, 7, true)
+                                : MSG(string_match, 13, xds_encode_string_matcher(a, h->value))));
     return MSG(match, 1, LIST(fields));
 }
 
@@ -73,25 +74,25 @@ static struct span action(struct xds_builder *m, const struct xds_service *v,
     const struct mesh_traffic *t = &v->traffic;
     struct xds_list more = { 0 };
     if (t->pick == MESH_PICK_HASH)
-        xds_append(a, &more,
-                   MSG(hash_policy, 15, MSG(header, 1, BYTES(header_name, 1, t->hash_header))));
+        xds_list_append(
+            a, &more, MSG(hash_policy, 15, MSG(header, 1, BYTES(header_name, 1, t->hash_header))));
     if (!m->client->grpc) /* 0 disables Envoy's default timeout of 15 s */
-        xds_append(a, &more, DURATION(timeout, 8, route->timeout_ms));
+        xds_list_append(a, &more, DURATION(timeout, 8, route->timeout_ms));
     else if (route->timeout_ms)
-        xds_append(
+        xds_list_append(
             a, &more,
             MSG(max_stream_duration, 36, DURATION(max_stream_duration, 1, route->timeout_ms)));
     for (const struct mesh_share *s = route->mirrors; s < route->mirrors + route->n_mirrors; s++)
         if (!m->client->grpc && gets_calls(v, s))
-            xds_append(a, &more,
-                       MSG(request_mirror_policies, 30,
-                           BYTES(cluster, 1, xds_cluster_name(m, v, s)),
-                           MSG(runtime_fraction, 3,
-                               MSG(default_value, 1, INT(numerator, 1, s->percent)))));
+            xds_list_append(a, &more,
+                            MSG(request_mirror_policies, 30,
+                                BYTES(cluster, 1, xds_format_cluster_name(m, v, s)),
+                                MSG(runtime_fraction, 3,
+                                    MSG(default_value, 1, INT(numerator, 1, s->percent)))));
     return MSG(route, 2,
                route->n_shares == 1
-                   ? BYTES(cluster, 1, xds_cluster_name(m, v, route->shares))
-                   : MSG(weighted_clusters, 3, xds_weighted_clusters(m, v, route, false)),
+                   ? BYTES(cluster, 1, xds_format_cluster_name(m, v, route->shares))
+                   : MSG(weighted_clusters, 3, xds_encode_weighted_clusters(m, v, route, false)),
                retry_policy(m, t), LIST(more));
 }
 
@@ -100,14 +101,14 @@ static struct span action(struct xds_builder *m, const struct xds_service *v,
 static struct span virtual_host(struct xds_builder *m, struct mesh_name name, struct span domains)
 {
     struct arena *a = m->arena;
-    const struct xds_service *v = xds_lookup(m, name, true);
+    const struct xds_service *v = xds_lookup_service(m, name, true);
     struct xds_list routes = { 0 };
     for (size_t i = 0; i < v->traffic.n_routes; i++)
-        xds_append(
+        xds_list_append(
             a, &routes,
             MSG(routes, 3, match(a, &v->traffic.routes[i]), action(m, v, &v->traffic.routes[i])));
-    return MSG(virtual_hosts, 2, BYTES(name, 1, mesh_name_text("", name, a)), domains, LIST(routes),
-               TEXT(response_headers_to_remove, 11, XDS_UNREACHED));
+    return MSG(virtual_hosts, 2, BYTES(name, 1, mesh_format_name("", name, a)), domains,
+               LIST(routes), TEXT(response_headers_to_remove, 11, XDS_UNREACHED));
 }
 
 /* Envoy rejects a duplicate domain, and names with dots can collide. The first service to claim a
@@ -129,7 +130,7 @@ static struct span proxy_routes(struct xds_builder *m)
     struct arena *a = m->arena;
     struct xds_list hosts = { 0 };
     struct tree taken = { .type = &xds_by_name };
-    xds_lookup(m, m->client->name, false);
+    xds_lookup_service(m, m->client->name, false);
     for (size_t i = 0; i < m->client->n_upstreams; i++) {
         struct mesh_name name = m->client->upstreams[i].name;
         struct span domains = domain(a, &taken, ALL(name.service, SPAN("."), name.ns));
@@ -138,7 +139,7 @@ static struct span proxy_routes(struct xds_builder *m)
         if (span_is(name.ns, "default"))
             domains = ALL(domains, domain(a, &taken, ALL(name.service, SPAN(".svc"))));
         if (domains.len)
-            xds_append(a, &hosts, virtual_host(m, name, domains));
+            xds_list_append(a, &hosts, virtual_host(m, name, domains));
     }
     struct span outside = ALL(TEXT(cluster, 1, XDS_OUTSIDE), EMPTY(timeout, 8));
     struct span tunnel =
@@ -158,7 +159,7 @@ static struct span inbound_routes(struct xds_builder *m)
     struct span to = m->client->grpc ? EMPTY(non_forwarding_action, 18)
                                      : MSG(route, 2, TEXT(cluster, 1, XDS_APP), EMPTY(timeout, 8));
     struct span rules = ANY(value, 2, "extensions.filters.http.rbac.v3.RBACPerRoute",
-                            MSG(rbac, 2, xds_rbac(m, false)));
+                            MSG(rbac, 2, xds_encode_rbac(m, false)));
     return MSG(
         virtual_hosts, 2, TEXT(name, 1, XDS_INBOUND), TEXT(domains, 2, "*"),
         MSG(routes, 3, MSG(match, 1, TEXT(prefix, 1, "/")), to,
@@ -174,7 +175,7 @@ struct span xds_build_routes(struct xds_builder *m, struct span name)
         hosts = inbound_routes(m);
     else if (span_is(name, XDS_PROXY))
         hosts = proxy_routes(m);
-    else if (xds_target_read(name, &t) && !t.subset.len)
+    else if (xds_parse_cluster_name(name, &t) && !t.subset.len)
         hosts = virtual_host(m, t.name, TEXT(domains, 2, "*"));
     return WHEN(hosts.len, ALL(BYTES(name, 1, name), hosts));
 }

@@ -5,7 +5,7 @@
 
 enum { TLS_1_3 = 4, SAN_URI = 3 };
 
-struct span xds_matcher(struct arena *a, struct span pattern)
+struct span xds_encode_string_matcher(struct arena *a, struct span pattern)
 {
     struct span text;
     return mesh_pattern_is_prefix(pattern, &text) ? BYTES(prefix, 2, text) : BYTES(exact, 1, text);
@@ -37,11 +37,12 @@ static struct span common_tls(struct xds_builder *m, struct span peer, struct sp
 }
 
 /* TLS sessions are not resumed, because resumption skips the expiry and revocation checks. */
-struct span xds_client_tls(struct xds_builder *m, struct mesh_name server,
-                           enum mesh_protocol protocol)
+struct span xds_encode_client_tls(struct xds_builder *m, struct mesh_name server,
+                                  enum mesh_protocol protocol)
 {
     struct arena *a = m->arena;
-    struct span peer = xds_matcher(a, mesh_uri(m->world->domain, server, a));
+    struct span peer =
+        xds_encode_string_matcher(a, mesh_format_spiffe_id(m->world->domain, server, a));
     struct span alpn = TEXT(alpn_protocols, 4, protocol == MESH_HTTP ? "http/1.1" : "h2");
     return ALL(TEXT(name, 1, "envoy.transport_sockets.tls"),
                ANY(typed_config, 3, "extensions.transport_sockets.tls.v3.UpstreamTlsContext",
@@ -49,7 +50,7 @@ struct span xds_client_tls(struct xds_builder *m, struct mesh_name server,
                    WRAPPED(max_session_keys, 4, 0)));
 }
 
-struct span xds_server_tls(struct xds_builder *m, bool tcp)
+struct span xds_encode_server_tls(struct xds_builder *m, bool tcp)
 {
     struct arena *a = m->arena;
     struct span alpn = ALL(TEXT(alpn_protocols, 4, "h2"), TEXT(alpn_protocols, 4, "http/1.1"));
@@ -68,9 +69,10 @@ static struct span principal(struct xds_builder *m, struct mesh_name from)
     struct span domain = m->world->domain;
     struct span pattern = span_is(from.ns, "*")
                               ? arena_format_span(a, "spiffe://%.*s/*", SPAN_ARG(domain))
-                              : mesh_uri(domain, from, a);
-    return MSG(principals, 2,
-               MSG(authenticated, 4, MSG(principal_name, 2, xds_matcher(a, pattern))));
+                              : mesh_format_spiffe_id(domain, from, a);
+    return MSG(
+        principals, 2,
+        MSG(authenticated, 4, MSG(principal_name, 2, xds_encode_string_matcher(a, pattern))));
 }
 
 /* Builds a rule that rejects paths such as "/..;/". Envoy does not normalize them, but servlet
@@ -86,15 +88,18 @@ static struct span policy(struct xds_builder *m, const struct mesh_rule *rule)
     struct arena *a = m->arena;
     struct xds_list methods = { 0 }, paths = { 0 }, principals = { 0 };
     for (size_t i = 0; i < rule->n_methods; i++)
-        xds_append(a, &methods,
-                   MSG(rules, 1,
-                       MSG(header, 4, TEXT(name, 1, ":method"),
-                           MSG(string_match, 13, xds_matcher(a, rule->methods[i])))));
+        xds_list_append(
+            a, &methods,
+            MSG(rules, 1,
+                MSG(header, 4, TEXT(name, 1, ":method"),
+                    MSG(string_match, 13, xds_encode_string_matcher(a, rule->methods[i])))));
     for (size_t i = 0; i < rule->n_paths; i++)
-        xds_append(a, &paths,
-                   MSG(rules, 1, MSG(url_path, 10, MSG(path, 1, xds_matcher(a, rule->paths[i])))));
+        xds_list_append(
+            a, &paths,
+            MSG(rules, 1,
+                MSG(url_path, 10, MSG(path, 1, xds_encode_string_matcher(a, rule->paths[i])))));
     for (size_t i = 0; i < rule->n_from; i++)
-        xds_append(a, &principals, principal(m, rule->from[i]));
+        xds_list_append(a, &principals, principal(m, rule->from[i]));
     struct span all = ALL(MSG(rules, 1, INT(any, 3, true)),
                           WHEN(methods.n, MSG(rules, 1, MSG(or_rules, 2, LIST(methods)))),
                           WHEN(paths.n, MSG(rules, 1, MSG(or_rules, 2, LIST(paths)))),
@@ -109,23 +114,23 @@ static struct span policies(struct xds_builder *m, const struct mesh_rules *rule
     struct xds_list all = { 0 };
     for (size_t i = 0; i < rules->n; i++)
         if (!tcp || (!rules->items[i].n_methods && !rules->items[i].n_paths))
-            xds_append(a, &all,
-                       MSG(policies, 2, BYTES(key, 1, arena_format_span(a, "rule-%zu", i)),
-                           MSG(value, 2, policy(m, &rules->items[i]))));
+            xds_list_append(a, &all,
+                            MSG(policies, 2, BYTES(key, 1, arena_format_span(a, "rule-%zu", i)),
+                                MSG(value, 2, policy(m, &rules->items[i]))));
     return LIST(all);
 }
 
-struct span xds_rbac(struct xds_builder *m, bool tcp)
+struct span xds_encode_rbac(struct xds_builder *m, bool tcp)
 {
     struct arena *a = m->arena;
     struct mesh_name anybody = { SPAN("*"), SPAN("*") };
     struct mesh_rule open = { .from = &anybody, .n_from = 1 };
     struct mesh_callers callers;
     struct xds_source sources[MESH_LISTS];
-    xds_lookup(m, m->client->name, false);
+    xds_lookup_service(m, m->client->name, false);
     if (!m->use || !m->use->permitted_rules)
         return EMPTY(rules, 1); /* denies all callers */
-    xds_load_callers(m->world->kv, m->client->name, a, &callers, sources);
+    xds_load_caller_rules(m->world->kv, m->client->name, a, &callers, sources);
     m->config_version = sources[MESH_ALLOW].version;
     if (!callers.lists[MESH_ALLOW].given)
         callers.lists[MESH_ALLOW] = (struct mesh_rules){ true, &open, 1 };

@@ -12,7 +12,7 @@ static int compare_name(const void *key, const struct tree_node *node)
 
 const struct tree_type xds_by_name = { .compare = compare_name };
 
-void *xds_named_add(struct tree *t, struct span name, size_t size, struct alloc *alloc)
+void *xds_tree_add_named(struct tree *t, struct span name, size_t size, struct alloc *alloc)
 {
     struct xds_named *n = mem_zero(alloc, size + name.len);
     if (name.len)
@@ -22,7 +22,7 @@ void *xds_named_add(struct tree *t, struct span name, size_t size, struct alloc 
     return n;
 }
 
-void xds_named_remove(struct tree *t, struct xds_named *n, size_t size, struct alloc *alloc)
+void xds_tree_remove_named(struct tree *t, struct xds_named *n, size_t size, struct alloc *alloc)
 {
     tree_remove(t, &n->name);
     mem_free(alloc, n, size + n->name.len);
@@ -44,14 +44,14 @@ void xds_close(struct xds *x)
     mem_free(x->alloc, x, sizeof(*x));
 }
 
-uint64_t xds_facts_version(const struct xds *x)
+uint64_t xds_session_status_version(const struct xds *x)
 {
     return x->facts;
 }
 
 bool xds_invalidate_service(struct xds *x, struct mesh_name name, bool config)
 {
-    struct span text = mesh_name_text("", name, &x->scratch);
+    struct span text = mesh_format_name("", name, &x->scratch);
     struct xds_service *v = (void *)tree_find(&x->services, &text);
     arena_reset(&x->scratch);
     if (!v)
@@ -86,13 +86,13 @@ void xds_invalidate_permissions(struct xds *x)
     x->epoch++;
 }
 
-struct xds_service *xds_service_hold(struct xds *x, struct span name)
+struct xds_service *xds_acquire_service(struct xds *x, struct span name)
 {
     struct xds_service *v = (void *)tree_find(&x->services, &name);
     if (!v) {
-        v = xds_named_add(&x->services, name, sizeof(*v), x->alloc);
+        v = xds_tree_add_named(&x->services, name, sizeof(*v), x->alloc);
         v->name.service = v->named.name;
-        v->name.ns = mesh_cut(&v->name.service, '/');
+        v->name.ns = mesh_split_off_token(&v->name.service, '/');
         v->stale = v->config_stale = true;
         arena_open_small(&v->config_memory, x->alloc);
         arena_open_small(&v->memory, x->alloc);
@@ -101,13 +101,13 @@ struct xds_service *xds_service_hold(struct xds *x, struct span name)
     return v;
 }
 
-void xds_service_drop(struct xds *x, struct xds_service *v)
+void xds_release_service(struct xds *x, struct xds_service *v)
 {
     if (--v->users)
         return;
     arena_close(&v->config_memory);
     arena_close(&v->memory);
-    xds_named_remove(&x->services, &v->named, sizeof(*v), x->alloc);
+    xds_tree_remove_named(&x->services, &v->named, sizeof(*v), x->alloc);
 }
 
 /* ---- instances ---- */
@@ -137,7 +137,7 @@ static void read_record(const struct catalog_instance *i, const struct map *befo
         out->mesh_port = same->mesh_port;
         return;
     }
-    catalog_read(i, scratch, &record);
+    catalog_read_instance(i, scratch, &record);
     out->zone = record.zone;
     for (size_t k = 0; k < record.n_meta; k++)
         if (span_is(record.meta[k].name, MESH_PORT_META) &&
@@ -155,7 +155,7 @@ static bool resolve_address(struct xds_service *v, const struct xds_view *world,
     *out = i->address;
     if (out->host != CATALOG_HOST_NAME)
         return true;
-    catalog_read(i, scratch, &record);
+    catalog_read_instance(i, scratch, &record);
     if (!record.address.len)
         catalog_agent_read(i->agent, scratch, &record);
     if (!record.address.len || !world->resolve)
@@ -175,18 +175,18 @@ static void collect_instances(struct xds *x, struct xds_service *v, const struct
         map_set(&before, v->instances[k].record, &v->instances[k]);
     for (size_t k = 0; k < list->n; k++) {
         const struct catalog_instance *i = list->items[k];
-        enum catalog_status status = catalog_status_of(i);
+        enum catalog_status status = catalog_instance_status(i);
         struct catalog_address address;
         if (!i->record || status == CATALOG_MAINTENANCE ||
             !resolve_address(v, world, i, &x->scratch, &address))
             continue;
         struct sorted *one = ARENA_NEW(&x->scratch, struct sorted);
-        bool healthy = status <= CATALOG_WARNING && catalog_weight(i);
+        bool healthy = status <= CATALOG_WARNING && catalog_instance_weight(i);
         one->instance = (struct xds_instance){ .address = address,
                                                .port = v->traffic.tls_only ? 0 : i->port,
                                                .healthy = healthy,
-                                               .weight = healthy ? catalog_weight(i) : 1,
-                                               .modified = catalog_modified(i) };
+                                               .weight = healthy ? catalog_instance_weight(i) : 1,
+                                               .modified = catalog_mod_revision(i) };
         read_record(i, &before, &x->scratch, &one->instance);
         for (size_t s = 0; s < v->traffic.n_subsets; s++)
             if (catalog_has_tag(i, v->traffic.subsets[s].value))
@@ -202,8 +202,8 @@ static void collect_instances(struct xds *x, struct xds_service *v, const struct
 static void read_instances(struct xds *x, struct xds_service *v, const struct xds_view *world)
 {
     static const struct tree_type by_locality = { .compare = compare_locality };
-    const struct catalog_region *other =
-        catalog_failover(world->catalog, world->regions, v->name.ns, v->name.service, NULL, 0);
+    const struct catalog_region *other = catalog_find_failover_region(
+        world->catalog, world->regions, v->name.ns, v->name.service, NULL, 0);
     const struct catalog_service *found =
         catalog_service(other ? other->catalog : world->catalog, v->name.ns, v->name.service);
     struct tree sorted = { .type = &by_locality };
@@ -238,7 +238,7 @@ void xds_service_refresh(struct xds *x, struct xds_service *v, const struct xds_
         return;
     if (v->config_stale) {
         arena_reset(&v->config_memory);
-        xds_load_traffic(world->kv, v->name, &v->config_memory, &v->traffic, &v->source);
+        xds_load_traffic_config(world->kv, v->name, &v->config_memory, &v->traffic, &v->source);
     }
     read_instances(x, v, world);
     v->version++;

@@ -20,10 +20,10 @@ struct xds_session *xds_session_open(struct xds *x, bool delta, uint64_t seed,
     return s;
 }
 
-void xds_use_free(struct xds_session *s, struct xds_use *u)
+void xds_free_service_use(struct xds_session *s, struct xds_use *u)
 {
     map_remove(&s->use_of, (uintptr_t)u->service);
-    xds_service_drop(s->xds, u->service);
+    xds_release_service(s->xds, u->service);
     mem_free(s->xds->alloc, u, sizeof(*u));
     s->xds->facts++;
 }
@@ -33,11 +33,12 @@ void xds_session_close(struct xds_session *s)
     struct alloc *alloc = s->xds->alloc;
     for (struct xds_watch *w = s->watches; w < s->watches + XDS_SERVED; w++) {
         while (w->entries.root)
-            xds_named_remove(&w->entries, (void *)w->entries.root, sizeof(struct xds_entry), alloc);
+            xds_tree_remove_named(&w->entries, (void *)w->entries.root, sizeof(struct xds_entry),
+                                  alloc);
         buf_close(&w->reason);
     }
     for (size_t i = 0; i < s->uses.n; i++)
-        xds_use_free(s, s->uses.items[i]);
+        xds_free_service_use(s, s->uses.items[i]);
     VEC_CLOSE(&s->uses, alloc);
     map_close(&s->use_of);
     buf_close(&s->callers);
@@ -45,16 +46,17 @@ void xds_session_close(struct xds_session *s)
     mem_free(alloc, s, sizeof(*s));
 }
 
-struct xds_entry *xds_entry_of(struct xds_session *s, enum xds_type type, struct span name)
+struct xds_entry *xds_find_or_add_resource(struct xds_session *s, enum xds_type type,
+                                           struct span name)
 {
     struct xds_watch *w = &s->watches[type];
     struct xds_entry *e = (void *)tree_find(&w->entries, &name);
     w->n += !e;
-    return e ? e : xds_named_add(&w->entries, name, sizeof(*e), s->xds->alloc);
+    return e ? e : xds_tree_add_named(&w->entries, name, sizeof(*e), s->xds->alloc);
 }
 
 /* Removes the entries that the client neither wants nor has. */
-void xds_entries_prune(struct xds_session *s, enum xds_type type)
+void xds_prune_unused_resources(struct xds_session *s, enum xds_type type)
 {
     struct xds_watch *w = &s->watches[type];
     struct xds_list gone = { 0 };
@@ -62,11 +64,11 @@ void xds_entries_prune(struct xds_session *s, enum xds_type type)
     struct tree_path path;
     XDS_EACH (e, path, w) {
         if (!e->subscribed && !e->implied && !e->hash && !e->owed)
-            xds_append(&s->xds->scratch, &gone, e->named.name);
+            xds_list_append(&s->xds->scratch, &gone, e->named.name);
     }
     for (size_t i = 0; i < gone.n; i++)
-        xds_named_remove(&w->entries, (void *)tree_find(&w->entries, &gone.items[i]), sizeof(*e),
-                         s->xds->alloc);
+        xds_tree_remove_named(&w->entries, (void *)tree_find(&w->entries, &gone.items[i]),
+                              sizeof(*e), s->xds->alloc);
     w->n -= gone.n;
 }
 
@@ -95,7 +97,7 @@ static void set_subscriptions(struct xds_session *s, const struct xds_request *r
         if (span_is(r->names.items[i], "*"))
             wildcard = true;
         else
-            xds_entry_of(s, r->type, r->names.items[i])->listed = true;
+            xds_find_or_add_resource(s, r->type, r->names.items[i])->listed = true;
     wildcard &= xds_type_is_full_state(r->type);
     w->dirty |= wildcard != w->wildcard;
     w->wildcard = wildcard;
@@ -115,7 +117,7 @@ static void update_subscriptions(struct xds_session *s, enum xds_type type,
         if (span_is(names->items[i], "*"))
             w->wildcard = wanted && xds_type_is_full_state(type);
         else
-            subscribe(w, xds_entry_of(s, type, names->items[i]), wanted);
+            subscribe(w, xds_find_or_add_resource(s, type, names->items[i]), wanted);
     }
 }
 
@@ -129,7 +131,8 @@ static void apply_delta_request(struct xds_session *s, const struct xds_request 
     update_subscriptions(s, r->type, &r->dropped, false);
     update_subscriptions(s, r->type, &r->names, true);
     for (size_t i = 0; i < r->initial.n && !w->asked; i++) {
-        struct xds_entry *e = xds_entry_of(s, r->type, xds_find_field(r->initial.items[i], 1));
+        struct xds_entry *e =
+            xds_find_or_add_resource(s, r->type, xds_find_field(r->initial.items[i], 1));
         if (!number_digits(xds_find_field(r->initial.items[i], 2), &e->hash) || !e->hash)
             e->hash = 1;
         /* Always resend endpoints: a cluster may have been warming when the previous stream broke,
@@ -187,7 +190,7 @@ static void save_callers(struct xds_session *s, const struct xds_list *lines)
 static const char *handle_request(struct xds_session *s, const struct xds_request *r,
                                   enum xds_type *rejected)
 {
-    const char *why = s->known ? NULL : xds_client_read(r->node, &s->memory, &s->client);
+    const char *why = s->known ? NULL : xds_parse_client_node(r->node, &s->memory, &s->client);
     s->known = true;
     if (r->type == XDS_CALLERS)
         save_callers(s, &r->names);
@@ -208,7 +211,7 @@ static const char *handle_request(struct xds_session *s, const struct xds_reques
     w->dirty |= !w->asked;
     w->asked = true;
     if (w->dirty)
-        xds_entries_prune(s, r->type);
+        xds_prune_unused_resources(s, r->type);
     return w->n > XDS_NAMES_MAX ? "a stream subscribes to at most 8192 resources of a type" : NULL;
 }
 
@@ -250,13 +253,13 @@ static void visit_rejected(const struct xds_session *s, const struct xds_watch *
                               .service = e->use->service->name,
                               .text = buf_all(&w->reason) };
         f.source.key =
-            mesh_name_text(rules ? MESH_CALLERS : MESH_TRAFFIC, f.service, &s->xds->scratch);
+            mesh_format_name(rules ? MESH_CALLERS : MESH_TRAFFIC, f.service, &s->xds->scratch);
         f.source.version = e->config_version;
         visit(context, &s->client, &f);
     }
 }
 
-void xds_session_facts(const struct xds_session *s, xds_visit *visit, void *context)
+void xds_session_visit_status(const struct xds_session *s, xds_visit *visit, void *context)
 {
     for (size_t i = 0; i < s->uses.n; i++) {
         const struct xds_use *u = s->uses.items[i];

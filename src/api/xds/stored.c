@@ -25,32 +25,32 @@ static const struct kv_version *last_valid(const struct kv *kv, struct span key,
     return v;
 }
 
-void xds_load_traffic(const struct kv *kv, struct mesh_name of, struct arena *arena,
-                      struct mesh_traffic *out, struct xds_source *source)
+void xds_load_traffic_config(const struct kv *kv, struct mesh_name of, struct arena *arena,
+                             struct mesh_traffic *out, struct xds_source *source)
 {
     struct mesh_reader r = { .arena = arena };
-    struct span key = mesh_name_text(MESH_TRAFFIC, of, arena);
+    struct span key = mesh_format_name(MESH_TRAFFIC, of, arena);
     bool exists;
     const struct kv_version *v = last_valid(kv, key, arena->alloc, &exists);
     *source = (struct xds_source){ 0 };
-    if (v && mesh_traffic_read(&r, arena_copy(arena, kv_value(v)), of, out))
+    if (v && mesh_parse_traffic_config(&r, arena_copy(arena, kv_value(v)), of, out))
         *source = (struct xds_source){ key, kv_number(v), kv_value(v) };
     else
-        mesh_traffic_default(of, arena, out);
+        mesh_default_traffic_config(of, arena, out);
 }
 
-void xds_load_callers(const struct kv *kv, struct mesh_name of, struct arena *arena,
-                      struct mesh_callers *out, struct xds_source sources[MESH_LISTS])
+void xds_load_caller_rules(const struct kv *kv, struct mesh_name of, struct arena *arena,
+                           struct mesh_callers *out, struct xds_source sources[MESH_LISTS])
 {
     memset(out, 0, sizeof(*out));
     memset(sources, 0, MESH_LISTS * sizeof(*sources));
     for (int level = 0; level < MESH_LEVELS; level++) {
         struct mesh_reader r = { .arena = arena };
         struct mesh_callers one;
-        struct span key = mesh_callers_key(of, level, arena);
+        struct span key = mesh_build_caller_rules_key(of, level, arena);
         bool exists;
         const struct kv_version *v = last_valid(kv, key, arena->alloc, &exists);
-        if (!v || !mesh_callers_read(&r, kv_value(v), of.ns, false, &one))
+        if (!v || !mesh_parse_caller_rules(&r, kv_value(v), of.ns, false, &one))
             one = (struct mesh_callers){ .lists[MESH_ALLOW].given = exists };
         for (int k = 0; k < MESH_LISTS; k++)
             if (one.lists[k].given && !out->lists[k].given) {

@@ -21,10 +21,10 @@ static bool update_permissions(struct xds_session *s, struct xds_use *u)
 static struct xds_use *use_of(struct xds_builder *m, struct mesh_name name)
 {
     struct xds_session *s = m->session;
-    struct xds_service *v = xds_service_hold(s->xds, mesh_name_text("", name, m->arena));
+    struct xds_service *v = xds_acquire_service(s->xds, mesh_format_name("", name, m->arena));
     struct xds_use *u = map_get(&s->use_of, (uintptr_t)v);
     if (u || s->uses.n == XDS_SERVICES_MAX) {
-        xds_service_drop(s->xds, v);
+        xds_release_service(s->xds, v);
         return u;
     }
     xds_service_refresh(s->xds, v, m->world);
@@ -36,7 +36,7 @@ static struct xds_use *use_of(struct xds_builder *m, struct mesh_name name)
     return u;
 }
 
-struct xds_service *xds_lookup(struct xds_builder *m, struct mesh_name name, bool calls)
+struct xds_service *xds_lookup_service(struct xds_builder *m, struct mesh_name name, bool calls)
 {
     struct xds_use *u = use_of(m, name);
     if (u) {
@@ -52,7 +52,7 @@ struct xds_service *xds_lookup(struct xds_builder *m, struct mesh_name name, boo
         return u->service;
     struct xds_service *none = ARENA_NEW(m->arena, struct xds_service);
     none->name = name;
-    mesh_traffic_default(name, m->arena, &none->traffic);
+    mesh_default_traffic_config(name, m->arena, &none->traffic);
     return none;
 }
 
@@ -85,7 +85,7 @@ static void drop_unused(struct xds_session *s)
         if (s->uses.items[i]->types)
             s->uses.items[kept++] = s->uses.items[i];
         else
-            xds_use_free(s, s->uses.items[i]);
+            xds_free_service_use(s, s->uses.items[i]);
     s->uses.n = kept;
 }
 
@@ -108,15 +108,15 @@ static void expand_wildcard(struct xds_builder *m, bool keep)
     struct xds_entry *e;
     struct tree_path path;
     if (w->wildcard)
-        (m->type == XDS_CLUSTER ? xds_cluster_names : xds_listener_names)(m, &names);
+        (m->type == XDS_CLUSTER ? xds_list_cluster_names : xds_list_listener_names)(m, &names);
     keep &= w->wildcard;
     if (keep && !w->answered && !s->delta) {
         XDS_EACH (e, path, &s->watches[XDS_ENDPOINTS]) {
-            xds_entry_of(s, XDS_CLUSTER, e->named.name)->hash = 1;
+            xds_find_or_add_resource(s, XDS_CLUSTER, e->named.name)->hash = 1;
         }
     }
     for (size_t i = 0; i < names.n; i++)
-        xds_entry_of(s, m->type, names.items[i])->listed = true;
+        xds_find_or_add_resource(s, m->type, names.items[i])->listed = true;
     XDS_EACH (e, path, w) {
         e->implied = e->listed || (keep && e->hash);
         s->lingering |= e->implied && !e->listed;
@@ -164,7 +164,7 @@ static void add_entry(struct xds_builder *m, struct xds_entry *e, struct respons
         r->news |= delta || all || bytes.len;
     }
     if (news && delta && !bytes.len)
-        xds_append(a, &r->fields, BYTES(removed_resources, 6, name));
+        xds_list_append(a, &r->fields, BYTES(removed_resources, 6, name));
     if (!bytes.len || !(news || all))
         return;
     if (news && m->type == XDS_CLUSTER)
@@ -174,7 +174,7 @@ static void add_entry(struct xds_builder *m, struct xds_entry *e, struct respons
         bytes = MSG(resources, 2,
                     BYTES(version, 1, arena_format_span(a, "%llu", (unsigned long long)e->hash)),
                     bytes, BYTES(name, 3, name));
-    xds_append(a, &r->fields, bytes);
+    xds_list_append(a, &r->fields, bytes);
 }
 
 static void send(struct xds_builder *m, struct response *r)
@@ -183,10 +183,10 @@ static void send(struct xds_builder *m, struct response *r)
     struct xds_session *s = m->session;
     struct xds_watch *w = &s->watches[m->type];
     snprintf(w->nonce, sizeof(w->nonce), "%llx", (unsigned long long)++s->nonce);
-    xds_append(a, &r->fields,
-               ALL(BYTES(version_info, 1,
-                         arena_format_span(a, "%lld", (long long)kv_revision(m->world->kv))),
-                   TEXT(type_url, 4, xds_type_url(m->type)), TEXT(nonce, 5, w->nonce)));
+    xds_list_append(a, &r->fields,
+                    ALL(BYTES(version_info, 1,
+                              arena_format_span(a, "%lld", (long long)kv_revision(m->world->kv))),
+                        TEXT(type_url, 4, xds_type_url(m->type)), TEXT(nonce, 5, w->nonce)));
     w->in_flight = w->answered = true;
     s->ops->send(s->context, LIST(r->fields));
 }
@@ -196,8 +196,8 @@ static void send(struct xds_builder *m, struct response *r)
 static bool is_resolving(struct xds_builder *m, const struct xds_entry *e)
 {
     struct xds_target t;
-    return !e->use && e->subscribed && xds_target_read(e->named.name, &t) &&
-           xds_lookup(m, t.name, true)->resolving;
+    return !e->use && e->subscribed && xds_parse_cluster_name(e->named.name, &t) &&
+           xds_lookup_service(m, t.name, true)->resolving;
 }
 
 /* True if the entry should be skipped. Endpoints are rebuilt only when their service has changed,
@@ -237,7 +237,7 @@ static void respond(struct xds_builder *m, enum xds_type type, bool keep)
     if (r.news)
         send(m, &r);
     if (unwanted)
-        xds_entries_prune(s, type);
+        xds_prune_unused_resources(s, type);
     drop_unused(s);
     arena_reset(m->arena);
 }
@@ -261,7 +261,7 @@ static bool has_rejected(const struct xds_watch *w)
     return false;
 }
 
-void xds_session_sync(struct xds_session *s, const struct xds_view *world)
+void xds_session_send_updates(struct xds_session *s, const struct xds_view *world)
 {
     struct xds_builder m = {
         .session = s, .client = &s->client, .world = world, .arena = &s->xds->scratch

@@ -30,12 +30,12 @@ struct xds_source {
 };
 /* Loads the service's effective traffic config. If the stored config bypassed validation and is
  * invalid, its last valid version is used, or else the defaults. */
-void xds_load_traffic(const struct kv *kv, struct mesh_name of, struct arena *arena,
-                      struct mesh_traffic *out, struct xds_source *source);
+void xds_load_traffic_config(const struct kv *kv, struct mesh_name of, struct arena *arena,
+                             struct mesh_traffic *out, struct xds_source *source);
 /* Loads the service's effective caller rules. If the stored config is invalid, its last valid
  * version is used; without one, all callers are denied. */
-void xds_load_callers(const struct kv *kv, struct mesh_name of, struct arena *arena,
-                      struct mesh_callers *out, struct xds_source sources[MESH_LISTS]);
+void xds_load_caller_rules(const struct kv *kv, struct mesh_name of, struct arena *arena,
+                           struct mesh_callers *out, struct xds_source sources[MESH_LISTS]);
 
 /* ---- the server ---- */
 
@@ -80,7 +80,7 @@ void xds_session_close(struct xds_session *s);
 const char *xds_session_on_request(struct xds_session *s, struct span message,
                                    enum xds_type *rejected);
 /* Sends the updates that the client lacks and can receive now. Cheap when nothing has changed. */
-void xds_session_sync(struct xds_session *s, const struct xds_view *view);
+void xds_session_send_updates(struct xds_session *s, const struct xds_view *view);
 
 /* ---- information about a client ---- */
 
@@ -118,7 +118,7 @@ struct xds_fact {
     struct span text;
 };
 typedef void xds_visit(void *context, const struct xds_client *client, const struct xds_fact *fact);
-void xds_session_facts(const struct xds_session *s, xds_visit *visit, void *context);
+void xds_session_visit_status(const struct xds_session *s, xds_visit *visit, void *context);
 /* Returns a counter that changes whenever any session's reported status (the services that it uses,
  * its callers, its rejected configs) may have changed. */
-uint64_t xds_facts_version(const struct xds *x);
+uint64_t xds_session_status_version(const struct xds *x);

@@ -44,7 +44,7 @@ static void store(struct kv *kv, struct catalog *catalog, unsigned kind, struct 
     CHECK(kv_put(kv, &(struct kv_put){ .key = span_text(keys[kind % 4]), .value = value },
                  &(struct kv_put_result){ 0 }) == ERR_OK);
     kv_end(kv, &changes, &n);
-    catalog_changed(catalog, kv, changes, n);
+    catalog_apply_kv_changes(catalog, kv, changes, n);
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
@@ -70,8 +70,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         } else if (xds_session_on_request(s, piece, &rejected)) {
             break;
         }
-        xds_session_facts(s, visit, NULL);
-        xds_session_sync(
+        xds_session_visit_status(s, visit, NULL);
+        xds_session_send_updates(
             s, &(struct xds_view){
                    .kv = kv, .catalog = catalog, .domain = SPAN("test"), .resolve = resolve });
     }

@@ -24,8 +24,8 @@ struct xds_named {
 };
 extern const struct tree_type xds_by_name;
 /* Allocates a zeroed struct of the given size and inserts it under name. */
-void *xds_named_add(struct tree *t, struct span name, size_t size, struct alloc *alloc);
-void xds_named_remove(struct tree *t, struct xds_named *n, size_t size, struct alloc *alloc);
+void *xds_tree_add_named(struct tree *t, struct span name, size_t size, struct alloc *alloc);
+void xds_tree_remove_named(struct tree *t, struct xds_named *n, size_t size, struct alloc *alloc);
 
 /* ---- service.c ---- */
 
@@ -66,8 +66,8 @@ struct xds {
     uint64_t touches, epoch, facts; /* epoch counts the calls of xds_invalidate_permissions */
 };
 
-struct xds_service *xds_service_hold(struct xds *x, struct span name);
-void xds_service_drop(struct xds *x, struct xds_service *v);
+struct xds_service *xds_acquire_service(struct xds *x, struct span name);
+void xds_release_service(struct xds *x, struct xds_service *v);
 void xds_service_refresh(struct xds *x, struct xds_service *v, const struct xds_view *world);
 
 /* ---- session.c, sync.c ---- */
@@ -117,14 +117,15 @@ struct xds_session {
     struct buf callers; /* the last caller report, as length-prefixed strings */
 };
 
-struct xds_entry *xds_entry_of(struct xds_session *s, enum xds_type type, struct span name);
-void xds_entries_prune(struct xds_session *s, enum xds_type type);
-void xds_use_free(struct xds_session *s, struct xds_use *u);
+struct xds_entry *xds_find_or_add_resource(struct xds_session *s, enum xds_type type,
+                                           struct span name);
+void xds_prune_unused_resources(struct xds_session *s, enum xds_type type);
+void xds_free_service_use(struct xds_session *s, struct xds_use *u);
 #define XDS_EACH(e, path, watch)                                                                   \
     for (tree_path_open(&(watch)->entries, &(path));                                               \
          ((e) = (void *)tree_path_next(&(path))) != NULL;)
 
-const char *xds_client_read(struct span node, struct arena *arena, struct xds_client *out);
+const char *xds_parse_client_node(struct span node, struct arena *arena, struct xds_client *out);
 /* Encodes "IP:PORT" as an Address message. Returns an empty span if the text is invalid. */
 struct span xds_encode_address(struct arena *a, struct span text);
 
@@ -144,7 +145,7 @@ struct xds_builder {
 
 /* Looks up a service and records that the session uses it. A service that the client is not allowed
  * to read appears to have no instances and no config. */
-struct xds_service *xds_lookup(struct xds_builder *m, struct mesh_name name, bool calls);
+struct xds_service *xds_lookup_service(struct xds_builder *m, struct mesh_name name, bool calls);
 
 /* A parsed cluster name: "NS/SERVICE", then an optional "#SUBSET", then "@tls" if a gRPC client
  * must use mutual TLS. */
@@ -153,13 +154,13 @@ struct xds_target {
     struct span subset;
     bool tls;
 };
-bool xds_target_read(struct span text, struct xds_target *out);
-struct span xds_cluster_name(struct xds_builder *m, const struct xds_service *v,
-                             const struct mesh_share *share);
+bool xds_parse_cluster_name(struct span text, struct xds_target *out);
+struct span xds_format_cluster_name(struct xds_builder *m, const struct xds_service *v,
+                                    const struct mesh_share *share);
 
 /* Lists the names of the clusters that a wildcard subscription covers. */
-void xds_cluster_names(struct xds_builder *m, struct xds_list *out);
-void xds_listener_names(struct xds_builder *m, struct xds_list *out);
+void xds_list_cluster_names(struct xds_builder *m, struct xds_list *out);
+void xds_list_listener_names(struct xds_builder *m, struct xds_list *out);
 struct span xds_build_cluster(struct xds_builder *m, struct span name);
 struct span xds_build_endpoints(struct xds_builder *m, struct span name);
 struct span xds_build_listener(struct xds_builder *m, struct span name);
@@ -167,16 +168,17 @@ struct span xds_build_routes(struct xds_builder *m, struct span name);
 
 /* Encodes those destinations of the route that currently get traffic, as the fields of a
  * WeightedCluster message. */
-struct span xds_weighted_clusters(struct xds_builder *m, const struct xds_service *v,
-                                  const struct mesh_route *route, bool tcp);
-struct span xds_matcher(struct arena *a, struct span pattern); /* encodes a StringMatcher */
-struct span xds_dns_cache(struct arena *a);
+struct span xds_encode_weighted_clusters(struct xds_builder *m, const struct xds_service *v,
+                                         const struct mesh_route *route, bool tcp);
+struct span xds_encode_string_matcher(struct arena *a,
+                                      struct span pattern); /* encodes a StringMatcher */
+struct span xds_encode_dns_cache_config(struct arena *a);
 /* Encodes the metadata that marks an endpoint without mutual TLS. */
-struct span xds_plaintext_metadata(struct arena *a);
+struct span xds_encode_plaintext_metadata(struct arena *a);
 
 /* Encodes the fields of the TransportSocket with which a client connects to `server` by mutual
  * TLS. */
-struct span xds_client_tls(struct xds_builder *m, struct mesh_name server,
-                           enum mesh_protocol protocol);
-struct span xds_server_tls(struct xds_builder *m, bool tcp);
-struct span xds_rbac(struct xds_builder *m, bool tcp);
+struct span xds_encode_client_tls(struct xds_builder *m, struct mesh_name server,
+                                  enum mesh_protocol protocol);
+struct span xds_encode_server_tls(struct xds_builder *m, bool tcp);
+struct span xds_encode_rbac(struct xds_builder *m, bool tcp);

@@ -55,14 +55,14 @@ static void join_layout(struct codec *c, struct authority_join *j)
     text(c, &j->last);
 }
 
-bool authority_join_read(struct span value, struct authority_join *out)
+bool authority_decode_join_token(struct span value, struct authority_join *out)
 {
     struct codec c = { .in = value };
     join_layout(&c, out);
     return !c.bad && !c.in.len;
 }
 
-void authority_join_write(const struct authority_join *j, struct buf *out)
+void authority_encode_join_token(const struct authority_join *j, struct buf *out)
 {
     struct authority_join copy = *j;
     join_layout(&(struct codec){ .out = out }, &copy);
@@ -101,7 +101,7 @@ void authority_trust(const struct authority *a, struct arena *arena, struct auth
     out->renewers = authority_concat_pem(out->issuers, a->retired, arena);
 }
 
-enum authority_task authority_next_task(const struct authority *a, int64_t now_s)
+enum authority_task authority_next_rotation_task(const struct authority *a, int64_t now_s)
 {
     const struct authority_signer *s = &a->signers[0];
     /* Advance early if the old issuer has expired, because its certificates have expired too. */
@@ -116,7 +116,7 @@ enum authority_task authority_next_task(const struct authority *a, int64_t now_s
                                                               : AUTHORITY_WAIT;
 }
 
-void authority_advance(struct authority *a, int64_t now_s, bool forced)
+void authority_advance_rotation(struct authority *a, int64_t now_s, bool forced)
 {
     a->epoch++;
     /* Never move the step's deadline earlier: certificates issued before may have a longer TTL. */
@@ -138,7 +138,7 @@ bool authority_is_revoked(const struct authority *a, struct span serial)
     return false;
 }
 
-bool authority_revoke(struct authority *a, struct span serial, int64_t now_s)
+bool authority_revoke_serial(struct authority *a, struct span serial, int64_t now_s)
 {
     size_t kept = 0;
     for (size_t i = 0; i < a->n_revoked; i++)

@@ -72,16 +72,16 @@ struct authority_trust {
 void authority_trust(const struct authority *a, struct arena *arena, struct authority_trust *out);
 
 enum authority_task { AUTHORITY_WAIT, AUTHORITY_ADVANCE, AUTHORITY_NEW_ISSUER, AUTHORITY_NEW_ROOT };
-enum authority_task authority_next_task(const struct authority *a, int64_t now_s);
+enum authority_task authority_next_rotation_task(const struct authority *a, int64_t now_s);
 /* Moves the CA to the next rotation step. When a rotation starts (the step is AUTHORITY_STEADY),
  * the new signer must already be in signers[1]. forced means that the old issuer may be
  * compromised, so its certificates cannot be renewed once it is removed. */
-void authority_advance(struct authority *a, int64_t now_s, bool forced);
+void authority_advance_rotation(struct authority *a, int64_t now_s, bool forced);
 
 bool authority_is_revoked(const struct authority *a, struct span serial);
 /* Revokes a serial, and drops the serials of certificates that have expired. Returns false if
  * AUTHORITY_REVOKED_MAX is reached. */
-bool authority_revoke(struct authority *a, struct span serial, int64_t now_s);
+bool authority_revoke_serial(struct authority *a, struct span serial, int64_t now_s);
 
 /* A join token's record. */
 struct authority_join {
@@ -90,8 +90,8 @@ struct authority_join {
     /* Hash of the last CSR that used the token, so that a retry does not use it up again. */
     struct span last;
 };
-bool authority_join_read(struct span value, struct authority_join *out);
-void authority_join_write(const struct authority_join *j, struct buf *out);
+bool authority_decode_join_token(struct span value, struct authority_join *out);
+void authority_encode_join_token(const struct authority_join *j, struct buf *out);
 
 /* ---- regions ----
  *
@@ -146,39 +146,39 @@ void authority_region_write(const struct authority_region *r, struct buf *out);
 
 /* Returns the region's own issuer that corresponds to the given shared (all-region) issuer, or
  * NULL. */
-const struct authority_issuer *authority_regional_issuer(const struct authority_region *r,
-                                                         struct span shared_issuer);
-/* Adds a regional issuer. Call authority_region_prune first to guarantee a free slot. */
-void authority_issuer_add(struct authority_region *r, struct span shared_issuer,
-                          const struct authority_signer *regional);
+const struct authority_issuer *authority_find_regional_issuer(const struct authority_region *r,
+                                                              struct span shared_issuer);
+/* Adds a regional issuer. Call authority_prune_region_record first to guarantee a free slot. */
+void authority_add_regional_issuer(struct authority_region *r, struct span shared_issuer,
+                                   const struct authority_signer *regional);
 /* Returns the regional issuer that signs now, or NULL if the shared issuer signs. */
-const struct authority_issuer *authority_region_signer(const struct authority *a,
-                                                       const struct authority_regions *all,
-                                                       int64_t now_s);
+const struct authority_issuer *authority_active_regional_issuer(const struct authority *a,
+                                                                const struct authority_regions *all,
+                                                                int64_t now_s);
 /* Adds the regional issuers and their revocation lists to the result of authority_trust. */
-void authority_regions_trust(const struct authority *a, const struct authority_regions *all,
-                             struct arena *arena, struct authority_trust *trust);
+void authority_add_regional_trust(const struct authority *a, const struct authority_regions *all,
+                                  struct arena *arena, struct authority_trust *trust);
 
 /* Returns false if the region's list of revoked serials is full. */
-bool authority_region_revoke(struct authority_region *r, struct span serial);
-bool authority_regions_revoked(const struct authority *a, const struct authority_regions *all,
-                               struct span serial);
+bool authority_revoke_in_region(struct authority_region *r, struct span serial);
+bool authority_is_revoked_anywhere(const struct authority *a, const struct authority_regions *all,
+                                   struct span serial);
 struct authority_serials {
     struct span *items; /* revoked in any region, without duplicates */
     size_t n;
     int64_t mark; /* hash of the serials, independent of their order */
 };
-struct authority_serials authority_regions_serials(const struct authority *a,
-                                                   const struct authority_regions *all,
-                                                   struct arena *arena);
+struct authority_serials authority_list_revoked_serials(const struct authority *a,
+                                                        const struct authority_regions *all,
+                                                        struct arena *arena);
 
 /* Removes from the region's record the issuers whose shared (all-region) issuer no longer exists,
  * and the revoked serials that the home region has already stored. */
-void authority_region_prune(const struct authority *a, struct authority_region *regional);
+void authority_prune_region_record(const struct authority *a, struct authority_region *regional);
 /* Updates the local region's CA record from the shared record and those of the other regions.
  * Returns true if the current rotation step can be marked done in this region, provided that all
  * its sidecars have received the step. */
-bool authority_region_update(const struct authority *a, struct authority_regions *all,
-                             int64_t now_s);
+bool authority_update_region_record(const struct authority *a, struct authority_regions *all,
+                                    int64_t now_s);
 /* True if a rotation is waiting for this region. */
-bool authority_region_is_behind(const struct authority *a, const struct authority_region *r);
+bool authority_rotation_awaits_region(const struct authority *a, const struct authority_region *r);

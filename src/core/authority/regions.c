@@ -60,8 +60,8 @@ void authority_region_write(const struct authority_region *r, struct buf *out)
 
 /* ---- issuers ---- */
 
-const struct authority_issuer *authority_regional_issuer(const struct authority_region *r,
-                                                         struct span shared)
+const struct authority_issuer *authority_find_regional_issuer(const struct authority_region *r,
+                                                              struct span shared)
 {
     for (size_t i = 0; shared.len && i < r->n_issuers; i++)
         if (r->issuers[i].parent == hash_of(shared))
@@ -69,10 +69,10 @@ const struct authority_issuer *authority_regional_issuer(const struct authority_
     return NULL;
 }
 
-void authority_issuer_add(struct authority_region *r, struct span shared,
-                          const struct authority_signer *own)
+void authority_add_regional_issuer(struct authority_region *r, struct span shared,
+                                   const struct authority_signer *own)
 {
-    CHECK(r->n_issuers < AUTHORITY_ISSUERS_MAX && !authority_regional_issuer(r, shared));
+    CHECK(r->n_issuers < AUTHORITY_ISSUERS_MAX && !authority_find_regional_issuer(r, shared));
     r->issuers[r->n_issuers++] = (struct authority_issuer){ hash_of(shared), own->issuer,
                                                             own->issuer_key, own->revocations, 0 };
 }
@@ -90,25 +90,26 @@ static bool others_know(const struct authority_regions *all, const struct author
     return true;
 }
 
-const struct authority_issuer *authority_region_signer(const struct authority *a,
-                                                       const struct authority_regions *all,
-                                                       int64_t now_s)
+const struct authority_issuer *authority_active_regional_issuer(const struct authority *a,
+                                                                const struct authority_regions *all,
+                                                                int64_t now_s)
 {
     const struct authority_issuer *own =
-        all->n ? authority_regional_issuer(all->items, authority_active_signer(a)->issuer) : NULL;
+        all->n ? authority_find_regional_issuer(all->items, authority_active_signer(a)->issuer)
+               : NULL;
     return own && own->from_s && now_s >= own->from_s && others_know(all, own) ? own : NULL;
 }
 
-void authority_regions_trust(const struct authority *a, const struct authority_regions *all,
-                             struct arena *arena, struct authority_trust *trust)
+void authority_add_regional_trust(const struct authority *a, const struct authority_regions *all,
+                                  struct arena *arena, struct authority_trust *trust)
 {
     struct span issuers = SPAN_NONE, retired = SPAN_NONE;
     for (const struct authority_region *r = all->items; r < all->items + all->n; r++) {
-        const struct authority_issuer *one = authority_regional_issuer(r, a->retired);
+        const struct authority_issuer *one = authority_find_regional_issuer(r, a->retired);
         if (one)
             retired = authority_concat_pem(retired, one->certificate, arena);
         for (size_t s = 0; s < authority_signer_count(a); s++) {
-            one = authority_regional_issuer(r, a->signers[s].issuer);
+            one = authority_find_regional_issuer(r, a->signers[s].issuer);
             if (!one)
                 continue;
             issuers = authority_concat_pem(issuers, one->certificate, arena);
@@ -132,8 +133,8 @@ static bool has_revoked(const struct authority_region *r, struct span serial)
     return false;
 }
 
-bool authority_regions_revoked(const struct authority *a, const struct authority_regions *all,
-                               struct span serial)
+bool authority_is_revoked_anywhere(const struct authority *a, const struct authority_regions *all,
+                                   struct span serial)
 {
     for (size_t i = 0; i < all->n; i++)
         if (has_revoked(&all->items[i], serial))
@@ -141,7 +142,7 @@ bool authority_regions_revoked(const struct authority *a, const struct authority
     return authority_is_revoked(a, serial);
 }
 
-bool authority_region_revoke(struct authority_region *r, struct span serial)
+bool authority_revoke_in_region(struct authority_region *r, struct span serial)
 {
     if (has_revoked(r, serial))
         return true;
@@ -151,9 +152,9 @@ bool authority_region_revoke(struct authority_region *r, struct span serial)
     return true;
 }
 
-struct authority_serials authority_regions_serials(const struct authority *a,
-                                                   const struct authority_regions *all,
-                                                   struct arena *arena)
+struct authority_serials authority_list_revoked_serials(const struct authority *a,
+                                                        const struct authority_regions *all,
+                                                        struct arena *arena)
 {
     struct authority_serials out = {
         .items = ARENA_ARRAY(arena, struct span,
@@ -164,7 +165,7 @@ struct authority_serials authority_regions_serials(const struct authority *a,
     for (struct authority_regions before = { all->items, 0 }; before.n < all->n; before.n++) {
         const struct authority_region *r = &all->items[before.n];
         for (size_t i = 0; i < r->n_revoked; i++)
-            if (!authority_regions_revoked(a, &before, r->revoked[i]))
+            if (!authority_is_revoked_anywhere(a, &before, r->revoked[i]))
                 out.items[out.n++] = r->revoked[i];
     }
     for (size_t i = 0; i < out.n; i++)
@@ -174,7 +175,7 @@ struct authority_serials authority_regions_serials(const struct authority *a,
 
 /* ---- periodic updates by a region's leader ---- */
 
-void authority_region_prune(const struct authority *a, struct authority_region *own)
+void authority_prune_region_record(const struct authority *a, struct authority_region *own)
 {
     const struct span shared[AUTHORITY_ISSUERS_MAX] = {
         a->signers[0].issuer, a->step == AUTHORITY_STEADY ? SPAN_NONE : a->signers[1].issuer,
@@ -183,8 +184,8 @@ void authority_region_prune(const struct authority *a, struct authority_region *
     const struct authority_region before = *own;
     own->n_issuers = own->n_revoked = 0;
     for (size_t i = 0; i < AUTHORITY_ISSUERS_MAX; i++) {
-        const struct authority_issuer *one = authority_regional_issuer(&before, shared[i]);
-        if (one && !authority_regional_issuer(own, shared[i]))
+        const struct authority_issuer *one = authority_find_regional_issuer(&before, shared[i]);
+        if (one && !authority_find_regional_issuer(own, shared[i]))
             own->issuers[own->n_issuers++] = *one;
     }
     for (size_t i = 0; i < before.n_revoked; i++)
@@ -199,7 +200,8 @@ static void note_issuers(const struct authority *a, struct authority_regions *al
     own->n_known = 0;
     for (const struct authority_region *r = all->items; r < all->items + all->n; r++)
         for (size_t s = 0; s < authority_signer_count(a); s++) {
-            const struct authority_issuer *one = authority_regional_issuer(r, a->signers[s].issuer);
+            const struct authority_issuer *one =
+                authority_find_regional_issuer(r, a->signers[s].issuer);
             if (!one || own->n_known == AUTHORITY_KNOWN_MAX)
                 continue;
             own->known[own->n_known++] = hash_of(one->certificate);
@@ -212,8 +214,8 @@ static void note_issuers(const struct authority *a, struct authority_regions *al
     own->lists_mark = mark;
 }
 
-bool authority_region_update(const struct authority *a, struct authority_regions *all,
-                             int64_t now_s)
+bool authority_update_region_record(const struct authority *a, struct authority_regions *all,
+                                    int64_t now_s)
 {
     struct authority_region *own = all->items;
     CHECK(all->n > 0);
@@ -230,7 +232,7 @@ bool authority_region_update(const struct authority *a, struct authority_regions
     return own->done_epoch != a->epoch && now_s >= until_s;
 }
 
-bool authority_region_is_behind(const struct authority *a, const struct authority_region *r)
+bool authority_rotation_awaits_region(const struct authority *a, const struct authority_region *r)
 {
     return r->stored && a->step != AUTHORITY_STEADY && r->done_epoch < a->epoch;
 }

@@ -38,7 +38,7 @@ enum {
 struct balance_target {
     /* Written by calls, on any thread. */
     _Atomic int32_t calls;     /* number of calls in flight to this target */
-    _Atomic uint32_t failures; /* consecutive failures; evaluated by balance_eject */
+    _Atomic uint32_t failures; /* consecutive failures; evaluated by balance_update_ejections */
     _Atomic uint32_t mean_us;  /* mean latency; 0 if unknown */
     _Atomic uint32_t heard_ms; /* time of the last response; wraps around */
     /* Written by the thread that builds tables. */
@@ -60,8 +60,9 @@ struct balance_ejection {
 /* Ejects failing targets and restores those whose ejection has ended. Returns true if any target
  * changed state, so that a new table is needed. Sets *next_ms to the time at which this function
  * must be called again. */
-bool balance_eject(struct balance_target *const *targets, size_t n,
-                   const struct balance_ejection *rules, int64_t now_ms, int64_t *next_ms);
+bool balance_update_ejections(struct balance_target *const *targets, size_t n,
+                              const struct balance_ejection *rules, int64_t now_ms,
+                              int64_t *next_ms);
 
 /* Decays the mean latency of idle targets, so that they are tried again. */
 void balance_decay_latencies(struct balance_target *const *targets, size_t n, int64_t now_ms);
@@ -72,14 +73,15 @@ struct balance_table;
  * healthy or not. That zone gets min(100%, 1.4 times its healthy fraction) of the calls, and the
  * other zones get the rest. If local_zone_size is 0, zones are ignored. The targets are borrowed
  * and must outlive the table. */
-struct balance_table *balance_build(struct balance_target *const *targets, size_t n,
-                                    size_t local_zone_size, enum balance_policy policy,
-                                    struct alloc *alloc);
+struct balance_table *balance_build_table(struct balance_target *const *targets, size_t n,
+                                          size_t local_zone_size, enum balance_policy policy,
+                                          struct alloc *alloc);
 /* Builds a table that first picks one of several tables by their shares, and takes ownership of
  * them. Tables without targets are dropped. Returns NULL if none remains. */
-struct balance_table *balance_split(struct balance_table *const *parts, const uint32_t *shares,
-                                    size_t n, struct alloc *alloc);
-void balance_close(struct balance_table *t);
+struct balance_table *balance_build_split_table(struct balance_table *const *parts,
+                                                const uint32_t *shares, size_t n,
+                                                struct alloc *alloc);
+void balance_free_table(struct balance_table *t);
 
 struct balance_pick_args {
     uint64_t random;
@@ -89,8 +91,8 @@ struct balance_pick_args {
     const struct balance_target *avoid; /* a target to skip if another exists; may be NULL */
 };
 /* Returns NULL if the table has no targets. */
-struct balance_target *balance_pick(const struct balance_table *t,
-                                    const struct balance_pick_args *d);
+struct balance_target *balance_pick_target(const struct balance_table *t,
+                                           const struct balance_pick_args *d);
 
 /* Records a response that took `us` microseconds. now_ms is any monotonic clock. If only_if_slower
  * is set, the sample counts only if it exceeds the mean, so that a target that fails quickly does

@@ -38,7 +38,7 @@ struct balance_table {
 };
 
 /* Spreads similar numbers, such as user IDs, far apart on the ring. */
-static inline uint64_t balance_mix(uint64_t x)
+static inline uint64_t balance_mix_hash(uint64_t x)
 {
     x ^= x >> 30;
     x *= UINT64_C(0xbf58476d1ce4e5b9);

@@ -24,8 +24,9 @@ static void restore_target(struct balance_target *t, int64_t now_ms)
     t->failures = 0;
 }
 
-bool balance_eject(struct balance_target *const *targets, size_t n,
-                   const struct balance_ejection *rules, int64_t now_ms, int64_t *next_ms)
+bool balance_update_ejections(struct balance_target *const *targets, size_t n,
+                              const struct balance_ejection *rules, int64_t now_ms,
+                              int64_t *next_ms)
 {
     size_t out = 0, most = n * rules->percent / 100;
     bool changed = false;

@@ -68,7 +68,7 @@ static bool has_capacity(const struct balance_table *t, uint32_t slot,
  * capacity. */
 static uint32_t pick_on_ring(const struct balance_table *t, const struct balance_pick_args *d)
 {
-    uint32_t sector = (uint32_t)(balance_mix(d->hash) >> (64 - BALANCE_SECTOR_BITS));
+    uint32_t sector = (uint32_t)(balance_mix_hash(d->hash) >> (64 - BALANCE_SECTOR_BITS));
     if (t->owners && has_capacity(t, t->owners[sector], d))
         return t->owners[sector];
     uint32_t hash = sector << (32 - BALANCE_SECTOR_BITS);
@@ -88,7 +88,7 @@ static uint32_t pick_on_ring(const struct balance_table *t, const struct balance
 static const struct balance_table *pick_child_table(const struct balance_table *t,
                                                     const struct balance_pick_args *d)
 {
-    uint64_t lot = (uint32_t)balance_mix(t->way == BALANCE_HASH ? d->hash : d->random);
+    uint64_t lot = (uint32_t)balance_mix_hash(t->way == BALANCE_HASH ? d->hash : d->random);
     const struct balance_table *part = t->parts;
     for (lot = lot * t->shares >> 32; lot >= part->part_share; part = part->next_part)
         lot -= part->part_share;
@@ -97,8 +97,8 @@ static const struct balance_table *pick_child_table(const struct balance_table *
     return part;
 }
 
-struct balance_target *balance_pick(const struct balance_table *t,
-                                    const struct balance_pick_args *d)
+struct balance_target *balance_pick_target(const struct balance_table *t,
+                                           const struct balance_pick_args *d)
 {
     if (t->parts)
         t = pick_child_table(t, d);

@@ -135,8 +135,9 @@ static void make_points(struct balance_table *t, struct alloc *alloc)
     for (uint32_t i = 0; i < t->n; i++) {
         uint64_t own = points_of(t, t->slots[i].share, unit, sum);
         for (uint64_t k = 0; k < own; k++) {
-            uint64_t at = t->way == BALANCE_HASH ? balance_mix(t->slots[i].target->name + k) >> 32
-                                                 : ((2 * k + 1) << 31) / own;
+            uint64_t at = t->way == BALANCE_HASH
+                              ? balance_mix_hash(t->slots[i].target->name + k) >> 32
+                              : ((2 * k + 1) << 31) / own;
             t->points[t->n_points++] = (struct balance_point){ (uint32_t)at, i };
         }
     }
@@ -172,8 +173,9 @@ static void make_owners(struct balance_table *t)
 
 /* ---- building and freeing tables ---- */
 
-struct balance_table *balance_build(struct balance_target *const *targets, size_t n,
-                                    size_t home_known, enum balance_policy way, struct alloc *alloc)
+struct balance_table *balance_build_table(struct balance_target *const *targets, size_t n,
+                                          size_t home_known, enum balance_policy way,
+                                          struct alloc *alloc)
 {
     struct balance_table *t = mem_zero(alloc, sizeof(*t));
     struct zones zones = zone_multipliers(targets, n, home_known);
@@ -200,16 +202,17 @@ struct balance_table *balance_build(struct balance_target *const *targets, size_
     return t;
 }
 
-struct balance_table *balance_split(struct balance_table *const *parts, const uint32_t *shares,
-                                    size_t n, struct alloc *alloc)
+struct balance_table *balance_build_split_table(struct balance_table *const *parts,
+                                                const uint32_t *shares, size_t n,
+                                                struct alloc *alloc)
 {
     struct balance_table *t = NULL;
     for (size_t i = 0; i < n; i++) {
         if (!parts[i]->n || !shares[i]) {
-            balance_close(parts[i]);
+            balance_free_table(parts[i]);
             continue;
         }
-        t = t ? t : balance_build(NULL, 0, 0, parts[i]->way, alloc);
+        t = t ? t : balance_build_table(NULL, 0, 0, parts[i]->way, alloc);
         parts[i]->part_share = shares[i];
         parts[i]->next_part = t->parts;
         t->parts = parts[i];
@@ -218,7 +221,7 @@ struct balance_table *balance_split(struct balance_table *const *parts, const ui
     return t;
 }
 
-void balance_close(struct balance_table *t)
+void balance_free_table(struct balance_table *t)
 {
     for (struct balance_table *next; t; t = next) {
         struct alloc *alloc = t->arena.alloc;

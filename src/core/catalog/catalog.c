@@ -22,7 +22,7 @@ static int compare_tombstone(const void *key, const struct tree_node *node)
     const struct kv_version *a = key, *b = ((const struct catalog_tombstone *)node)->record;
     if (a->mod_revision != b->mod_revision)
         return a->mod_revision < b->mod_revision ? -1 : 1;
-    return (kv_sub(a) > kv_sub(b)) - (kv_sub(a) < kv_sub(b));
+    return (kv_sub_revision(a) > kv_sub_revision(b)) - (kv_sub_revision(a) < kv_sub_revision(b));
 }
 static const struct tree_type namespaces = { .compare = compare_ns };
 static const struct tree_type services = { .compare = compare_service };
@@ -44,7 +44,7 @@ static struct catalog_ns *ns_find(const struct catalog *c, struct span name)
     return (struct catalog_ns *)tree_find(&c->namespaces, &name);
 }
 
-struct catalog_ns *catalog_ns_get(struct catalog *c, struct span name)
+struct catalog_ns *catalog_find_or_add_namespace(struct catalog *c, struct span name)
 {
     struct catalog_ns *ns = ns_find(c, name);
     struct span copy;
@@ -58,8 +58,8 @@ struct catalog_ns *catalog_ns_get(struct catalog *c, struct span name)
     return ns;
 }
 
-struct catalog_service *catalog_service_get(struct catalog *c, struct catalog_ns *ns,
-                                            struct span key)
+struct catalog_service *catalog_find_or_add_service(struct catalog *c, struct catalog_ns *ns,
+                                                    struct span key)
 {
     struct catalog_service *s = (struct catalog_service *)tree_find(&ns->services, &key);
     struct span copy;
@@ -72,7 +72,7 @@ struct catalog_service *catalog_service_get(struct catalog *c, struct catalog_ns
     return s;
 }
 
-void catalog_service_drop(struct catalog *c, struct catalog_service *s)
+void catalog_free_service_if_unused(struct catalog *c, struct catalog_service *s)
 {
     if (s->instances.n || s->hidden.n || s->n_tombstones)
         return;
@@ -81,7 +81,8 @@ void catalog_service_drop(struct catalog *c, struct catalog_service *s)
     mem_free(c->alloc, s, sizeof(*s) + s->key.len);
 }
 
-struct catalog_agent *catalog_agent_get(struct catalog *c, struct catalog_ns *ns, struct span text)
+struct catalog_agent *catalog_find_or_add_agent(struct catalog *c, struct catalog_ns *ns,
+                                                struct span text)
 {
     struct catalog_agent *a = (struct catalog_agent *)tree_find(&ns->agents, &text);
     struct span copy;
@@ -95,7 +96,7 @@ struct catalog_agent *catalog_agent_get(struct catalog *c, struct catalog_ns *ns
     return a;
 }
 
-void catalog_agent_drop(struct catalog *c, struct catalog_agent *a)
+void catalog_free_agent_if_unused(struct catalog *c, struct catalog_agent *a)
 {
     if (a->instances.n || a->itself || a->member)
         return;
@@ -164,7 +165,7 @@ static struct catalog_instance *find_instance(const struct catalog_agent *a, str
     while (low < high) {
         uint32_t middle = (low + high) / 2;
         const struct catalog_instance *i = a->instances.items[middle];
-        int order = span_compare(catalog_id(i), id);
+        int order = span_compare(catalog_instance_id(i), id);
         order = order ? order : span_compare(i->service->key, service);
         if (order == 0)
             return a->instances.items[middle];
@@ -178,7 +179,7 @@ static struct catalog_instance *find_instance(const struct catalog_agent *a, str
 
 static void free_instance(struct catalog *c, struct catalog_instance *i)
 {
-    catalog_ttls_drop(c, i);
+    catalog_free_check_timers(c, i);
     catalog_tags_release(c, i->tags);
     mem_free(c->alloc, i, sizeof(*i));
 }
@@ -187,31 +188,31 @@ void catalog_instance_remove(struct catalog *c, struct catalog_instance *i)
 {
     struct catalog_agent *a = i->agent;
     if (i->record)
-        catalog_check_index_remove(c, i);
+        catalog_unindex_checks(c, i);
     /* An instance whose address is a host name has no entry in the address index. */
-    catalog_address_set(c, i, &(struct catalog_address){ .host = CATALOG_HOST_NAME });
+    catalog_set_instance_address(c, i, &(struct catalog_address){ .host = CATALOG_HOST_NAME });
     if (i->service) {
         struct catalog_service *s = i->service;
         catalog_list_remove(i->hidden ? &s->hidden : &s->instances, c->alloc, i,
                             catalog_compare_by_agent);
         catalog_list_remove(&a->instances, c->alloc, i, catalog_compare_by_id);
         catalog_list_hash_invalidate(c, s);
-        catalog_service_drop(c, s);
+        catalog_free_service_if_unused(c, s);
     } else {
         a->itself = NULL;
         catalog_agent_set_address(a, NULL);
     }
-    catalog_agent_drop(c, a);
+    catalog_free_agent_if_unused(c, a);
     free_instance(c, i);
 }
 
 static void index_record(struct catalog *c, struct catalog_instance *i,
                          const struct catalog_record *r, bool heard)
 {
-    catalog_ttls_set(c, i, r, heard);
+    catalog_set_check_timers(c, i, r, heard);
     const struct catalog_tags *before = i->tags;
-    catalog_check_index_add(c, i, r);
-    i->tags = catalog_tags_get(c, r->tags, r->n_tags);
+    catalog_index_checks(c, i, r);
+    i->tags = catalog_intern_tags(c, r->tags, r->n_tags);
     if (before)
         catalog_tags_release(c, before);
     i->port = r->port;
@@ -220,7 +221,7 @@ static void index_record(struct catalog *c, struct catalog_instance *i,
     struct catalog_address address = i->agent->address;
     if (r->address.len)
         (void)catalog_address_read(r->address, &address);
-    catalog_address_set(c, i, &address);
+    catalog_set_instance_address(c, i, &address);
     i->n_checks = (uint8_t)r->n_checks;
     i->own = CATALOG_PASSING;
     i->statuses = 0;
@@ -229,7 +230,7 @@ static void index_record(struct catalog *c, struct catalog_instance *i,
     for (size_t k = 0; k < r->n_checks; k++) {
         i->statuses |= (uint64_t)r->checks[k].status << 2 * k;
         i->ttls |= (uint32_t)(r->checks[k].ttl_ms > 0) << k;
-        i->open |= (uint32_t)catalog_needs_result(&r->checks[k]) << k;
+        i->open |= (uint32_t)catalog_must_store_next_result(&r->checks[k]) << k;
         if (i->held < r->checks[k].held)
             i->held = (uint8_t)r->checks[k].held;
         if (i->own < r->checks[k].status)
@@ -257,9 +258,9 @@ static void place_instance(struct catalog *c, struct catalog_instance *i, struct
 static void set_instance(struct catalog *c, const struct catalog_key_parts *p,
                          const struct instance_versions *l, struct catalog_record *r)
 {
-    struct catalog_ns *ns = catalog_ns_get(c, p->ns);
-    struct catalog_agent *a = catalog_agent_get(c, ns, p->agent);
-    struct catalog_service *s = p->id.len ? catalog_service_get(c, ns, p->service) : NULL;
+    struct catalog_ns *ns = catalog_find_or_add_namespace(c, p->ns);
+    struct catalog_agent *a = catalog_find_or_add_agent(c, ns, p->agent);
+    struct catalog_service *s = p->id.len ? catalog_find_or_add_service(c, ns, p->service) : NULL;
     struct catalog_instance *i = find_instance(a, p->service, p->id);
     struct catalog_health h = { .hidden = false };
     bool fresh = !i;
@@ -270,7 +271,7 @@ static void set_instance(struct catalog *c, const struct catalog_key_parts *p,
         i->agent = a;
         i->service = s;
     } else {
-        catalog_check_index_remove(c, i);
+        catalog_unindex_checks(c, i);
     }
     bool heard = c->ready && !c->replays && i->record != l->record;
     i->record = l->record;
@@ -296,13 +297,13 @@ static void set_instance(struct catalog *c, const struct catalog_key_parts *p,
 static void add_tombstone(struct catalog *c, const struct catalog_key_parts *p,
                           const struct kv_version *record)
 {
-    struct catalog_ns *ns = catalog_ns_get(c, p->ns);
+    struct catalog_ns *ns = catalog_find_or_add_namespace(c, p->ns);
     if (tree_find(&c->tombstones, record))
         return;
     struct catalog_tombstone *t = mem_zero(c->alloc, sizeof(*t));
     t->record = record;
     t->ns = ns;
-    t->service = p->id.len ? catalog_service_get(c, ns, p->service) : NULL;
+    t->service = p->id.len ? catalog_find_or_add_service(c, ns, p->service) : NULL;
     if (ns->buried < record->mod_revision)
         ns->buried = record->mod_revision;
     if (t->service) {
@@ -323,7 +324,7 @@ static bool remove_tombstone(struct catalog *c, const struct kv_version *record)
         return false;
     if (t->service) {
         t->service->n_tombstones--;
-        catalog_service_drop(c, t->service);
+        catalog_free_service_if_unused(c, t->service);
     }
     mem_free(c->alloc, t, sizeof(*t));
     return true;
@@ -333,12 +334,12 @@ static bool remove_tombstone(struct catalog *c, const struct kv_version *record)
 
 static void touch_all(struct catalog *c, const struct catalog_key_parts *p, int64_t revision)
 {
-    struct catalog_ns *ns = catalog_ns_get(c, p->ns);
+    struct catalog_ns *ns = catalog_find_or_add_namespace(c, p->ns);
     touch_nodes(c, ns, revision);
     if (p->id.len) {
-        struct catalog_service *s = catalog_service_get(c, ns, p->service);
+        struct catalog_service *s = catalog_find_or_add_service(c, ns, p->service);
         touch_service(c, s, revision);
-        catalog_service_drop(c, s);
+        catalog_free_service_if_unused(c, s);
         return;
     }
     struct catalog_agent *a = (struct catalog_agent *)tree_find(&ns->agents, &p->agent);
@@ -353,13 +354,13 @@ static const struct kv_version *read_version(struct catalog *c, const struct kv 
                                              const struct catalog_key_parts *p, int64_t *revision)
 {
     struct span key =
-        catalog_key(catalog_prefixes[kind], p->ns, p->service, p->agent, p->id, &c->spare);
+        catalog_build_key(catalog_prefixes[kind], p->ns, p->service, p->agent, p->id, &c->spare);
     const struct kv_version *v = kv_get(kv, key, 0);
     if (v && v->mod_revision > *revision)
         *revision = v->mod_revision;
     if (v && kind == CATALOG_KEY_RECORD && catalog_is_tombstone(kv_value(v)))
         add_tombstone(c, p, v);
-    return c->overlay.shadows.root ? catalog_get(c, kv, key) : v;
+    return c->overlay.shadows.root ? catalog_get_through_overlay(c, kv, key) : v;
 }
 
 /* Re-indexes one instance. revision is the revision of a change that the store's current versions
@@ -389,14 +390,15 @@ static void refresh(struct catalog *c, const struct kv *kv, const struct catalog
     touch_all(c, p, l.revision);
 }
 
-void catalog_refresh(struct catalog *c, const struct kv *kv, const struct catalog_key_parts *p)
+void catalog_reindex_instance(struct catalog *c, const struct kv *kv,
+                              const struct catalog_key_parts *p)
 {
     refresh(c, kv, p, 0);
-    touch_ns(c, catalog_ns_get(c, p->ns))->lists = true;
+    touch_ns(c, catalog_find_or_add_namespace(c, p->ns))->lists = true;
     arena_reset(&c->spare);
 }
 
-void catalog_touched_reset(struct catalog *c)
+void catalog_clear_changed_queries(struct catalog *c)
 {
     c->touched.n = 0;
     c->turn++;
@@ -405,25 +407,25 @@ void catalog_touched_reset(struct catalog *c)
 
 static void list_changed(struct catalog *c, struct span name, const struct kv_version *now)
 {
-    struct catalog_ns *ns = catalog_ns_get(c, name);
+    struct catalog_ns *ns = catalog_find_or_add_namespace(c, name);
     ns->list = now->mod_revision;
     ns->told = catalog_list_hash_read(kv_value(now));
     if (c->ready)
         touch_ns(c, ns)->lists = true;
 }
 
-void catalog_changed(struct catalog *c, const struct kv *kv, const struct kv_change *changes,
-                     size_t n)
+void catalog_apply_kv_changes(struct catalog *c, const struct kv *kv,
+                              const struct kv_change *changes, size_t n)
 {
     struct span lists = SPAN(CATALOG_LISTS);
     struct catalog_key_parts p;
-    catalog_touched_reset(c);
+    catalog_clear_changed_queries(c);
     for (size_t i = 0; i < n; i++) {
         struct span key = kv_key(changes[i].now);
         if (span_starts(key, lists))
             list_changed(c, span_from(key, lists.len), changes[i].now);
         else if (span_is(key, CATALOG_PROBERS))
-            catalog_probers_changed(c, kv);
+            catalog_reload_prober_list(c, kv);
         enum catalog_key_kind kind = catalog_key_kind(key, &p);
         if (kind == CATALOG_KEY_KINDS)
             continue;
@@ -435,7 +437,7 @@ void catalog_changed(struct catalog *c, const struct kv *kv, const struct kv_cha
     }
 }
 
-size_t catalog_touched(const struct catalog *c, const struct catalog_touch **out)
+size_t catalog_get_changed_queries(const struct catalog *c, const struct catalog_touch **out)
 {
     *out = c->touched.items;
     return c->touched.n;
@@ -501,7 +503,7 @@ static void clear(struct catalog *c)
     tree_walk(&c->namespaces, free_ns, c);
     c->tombstones.root = c->namespaces.root = NULL;
     catalog_tags_close(c);
-    catalog_check_index_close(c);
+    catalog_free_secondary_index(c);
     map_open(&c->named, c->alloc);
     c->touched.n = 0;
     c->stale.n = 0;
@@ -525,7 +527,7 @@ void catalog_close(struct catalog *c)
 
 /* ---- rebuilding ---- */
 
-void catalog_rebuild(struct catalog *c)
+void catalog_begin_rebuild(struct catalog *c)
 {
     clear(c);
     c->ready = false;
@@ -534,7 +536,7 @@ void catalog_rebuild(struct catalog *c)
     buf_text(&c->at, CATALOG_SERVICES);
 }
 
-bool catalog_ready(const struct catalog *c)
+bool catalog_is_ready(const struct catalog *c)
 {
     return c->ready;
 }
@@ -559,7 +561,7 @@ bool catalog_rebuild_step(struct catalog *c, const struct kv *kv, size_t budget)
     buf_span(&c->at, page.next);
     c->ready = page.over;
     if (c->ready)
-        catalog_probers_changed(c, kv);
+        catalog_reload_prober_list(c, kv);
     arena_reset(&c->spare);
     return !c->ready;
 }

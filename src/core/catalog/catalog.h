@@ -8,13 +8,13 @@
  *
  * The index is updated before any other subsystem learns of a change. It does not copy records but
  * points at the store's newest versions. Frequently used fields (address, port, status, tags) are
- * cached in struct catalog_instance; catalog_read parses the rest on demand. Malformed records are
+ * cached in struct catalog_instance; catalog_read_instance parses the rest on demand. Malformed records are
  * ignored, and hidden instances are left out of service lookups.
  *
  * Cluster members appear as agents in the namespace "default", each with an instance of the service
  * "consul", because Consul clients wait for that service. These instances have no keys.
  *
- * Returned pointers are valid until the next catalog_changed or catalog_rebuild.
+ * Returned pointers are valid until the next catalog_apply_kv_changes or catalog_begin_rebuild.
  *
  * This module does no I/O and is not thread-safe. */
 #pragma once
@@ -84,7 +84,7 @@ enum catalog_held {
     CATALOG_DAMPED,
     CATALOG_HELDS
 };
-const char *catalog_hold_text(enum catalog_held h); /* for example "unconfirmed" */
+const char *catalog_hold_reason_text(enum catalog_held h); /* for example "unconfirmed" */
 
 struct catalog_check {
     struct span id, name, notes, type; /* type is "ttl" or a probe kind, such as "http" */
@@ -104,7 +104,7 @@ struct catalog_check {
     /* A ttl_ms of 0 means no TTL; a hide_after_ms of 0 means the default, CATALOG_HIDE_MS. */
     int64_t ttl_ms, hide_after_ms;
     enum catalog_status initial;
-    /* catalog_read fills in the remaining fields from the health record. */
+    /* catalog_read_instance fills in the remaining fields from the health record. */
     enum catalog_status status;
     struct span output;
     int64_t since_ms; /* Unix time of the last status change; 0 if unchanged since registration */
@@ -153,7 +153,7 @@ struct catalog_tags { /* shared by all instances with the same tags */
 enum catalog_host { CATALOG_HOST_NAME, CATALOG_IPV4, CATALOG_IPV6 };
 struct catalog_address {
     uint8_t bytes[16]; /* IPv4 uses the first 4 bytes */
-    /* An enum catalog_host; if it is CATALOG_HOST_NAME, catalog_read gives the name. */
+    /* An enum catalog_host; if it is CATALOG_HOST_NAME, catalog_read_instance gives the name. */
     uint8_t host;
 };
 
@@ -229,19 +229,19 @@ struct catalog *catalog_open(struct alloc *alloc);
 void catalog_close(struct catalog *c);
 
 /* Updates the index. Call it right after the changes are applied, before kv changes again. */
-void catalog_changed(struct catalog *c, const struct kv *kv, const struct kv_change *changes,
-                     size_t n);
+void catalog_apply_kv_changes(struct catalog *c, const struct kv *kv,
+                              const struct kv_change *changes, size_t n);
 /* Empties the index after the store was replaced. Each catalog_rebuild_step then scans about
  * `budget` records and returns true while more remain. */
-void catalog_rebuild(struct catalog *c);
+void catalog_begin_rebuild(struct catalog *c);
 bool catalog_rebuild_step(struct catalog *c, const struct kv *kv, size_t budget);
-bool catalog_ready(const struct catalog *c);
+bool catalog_is_ready(const struct catalog *c);
 
 /* Sets the list of cluster members, in any order. If several share an address, the first is
  * used. */
 void catalog_set_members(struct catalog *c, const struct catalog_member *members, size_t n);
 
-/* Identifies query responses that the last catalog_changed may have changed, so that blocking
+/* Identifies query responses that the last catalog_apply_kv_changes may have changed, so that blocking
  * queries on them can be woken. */
 struct catalog_touch {
     struct span ns, service; /* as stored in keys; if service is empty, the flags below apply */
@@ -249,10 +249,10 @@ struct catalog_touch {
     bool nodes;              /* true if the namespace's nodes or lists of checks may have changed */
     bool missing;            /* true if responses for services that do not exist may have changed */
 };
-size_t catalog_touched(const struct catalog *c, const struct catalog_touch **out);
-/* Clears the list of changed responses that catalog_touched returns. Call it before applying
+size_t catalog_get_changed_queries(const struct catalog *c, const struct catalog_touch **out);
+/* Clears the list of changed responses that catalog_get_changed_queries returns. Call it before applying
  * provisional (uncommitted) writes. */
-void catalog_touched_reset(struct catalog *c);
+void catalog_clear_changed_queries(struct catalog *c);
 
 /* ---- queries; service and namespace names are unescaped and case-insensitive ---- */
 
@@ -261,22 +261,24 @@ const struct catalog_service *catalog_service(const struct catalog *c, struct sp
                                               struct span name);
 /* Returns the name in the client's spelling, such as "Web". */
 struct span catalog_service_name(const struct catalog_service *s, struct arena *arena);
-struct span catalog_id(const struct catalog_instance *i);
-int64_t catalog_created(const struct catalog_instance *i); /* the record's create revision */
-int64_t catalog_modified(const struct catalog_instance *i);
+struct span catalog_instance_id(const struct catalog_instance *i);
+int64_t
+catalog_create_revision(const struct catalog_instance *i); /* the record's create revision */
+int64_t catalog_mod_revision(const struct catalog_instance *i);
 /* Returns the worse of the instance's own status and its agent's status. */
-enum catalog_status catalog_status_of(const struct catalog_instance *i);
+enum catalog_status catalog_instance_status(const struct catalog_instance *i);
 /* True if any key of the instance has an uncommitted value. */
 bool catalog_is_provisional(const struct catalog_instance *i);
 bool catalog_has_tag(const struct catalog_instance *i, struct span tag);
-uint16_t catalog_weight(const struct catalog_instance *i); /* the weight for its current status */
+uint16_t
+catalog_instance_weight(const struct catalog_instance *i); /* the weight for its current status */
 /* Parses the instance's record and check results. The spans point into the store or the arena. */
-void catalog_read(const struct catalog_instance *i, struct arena *arena,
-                  struct catalog_record *out);
+void catalog_read_instance(const struct catalog_instance *i, struct arena *arena,
+                           struct catalog_record *out);
 /* Sets *out to the past statuses of the instance's checks, oldest first, and returns their
  * count. */
-size_t catalog_check_history(const struct catalog_instance *i, struct arena *arena,
-                             const struct catalog_change **out);
+size_t catalog_get_status_history(const struct catalog_instance *i, struct arena *arena,
+                                  const struct catalog_change **out);
 /* True if the instance itself, rather than its agent, is in maintenance. Sets *reason. */
 bool catalog_in_maintenance(const struct catalog_instance *i, struct arena *arena,
                             struct span *reason);
@@ -286,15 +288,16 @@ struct catalog_walk {
 };
 /* Iterates in key order over the services with a visible instance. catalog_next_service returns
  * NULL at the end. */
-void catalog_services(const struct catalog *c, struct span ns, struct catalog_walk *out);
+void catalog_iterate_services(const struct catalog *c, struct span ns, struct catalog_walk *out);
 const struct catalog_service *catalog_next_service(struct catalog_walk *w);
 /* Iterates over the agents that have an instance, or checks or maintenance of their own. */
-void catalog_agents(const struct catalog *c, struct span ns, struct catalog_walk *out);
+void catalog_iterate_agents(const struct catalog *c, struct span ns, struct catalog_walk *out);
 const struct catalog_agent *catalog_next_agent(struct catalog_walk *w);
 
 const struct catalog_agent *catalog_agent(const struct catalog *c, struct span ns,
                                           struct span address);
-struct span catalog_ns_of(const struct catalog_agent *a); /* the namespace as stored in keys */
+struct span
+catalog_agent_namespace(const struct catalog_agent *a); /* the namespace as stored in keys */
 /* Buffer size for a node's name. A node is named after the cluster member on that host, or else
  * after its address, as in "ip-10-0-0-5". */
 enum { CATALOG_NODE_NAME = 256 };
@@ -302,8 +305,8 @@ struct span catalog_node_name(const struct catalog_agent *a, char out[CATALOG_NO
 const struct catalog_agent *catalog_node(const struct catalog *c, struct span ns, struct span name);
 /* Returns the AGENT key component for a node name, whether or not the node exists. The name must
  * not contain a slash. */
-struct span catalog_node_agent(const struct catalog *c, struct span ns, struct span name,
-                               struct arena *arena);
+struct span catalog_agent_key_for_node(const struct catalog *c, struct span ns, struct span name,
+                                       struct arena *arena);
 /* Reads the host's own record: address, metadata, tagged addresses and checks. */
 void catalog_agent_read(const struct catalog_agent *a, struct arena *arena,
                         struct catalog_record *out);
@@ -311,17 +314,18 @@ void catalog_agent_read(const struct catalog_agent *a, struct arena *arena,
 const struct catalog_instance *catalog_instance(const struct catalog_agent *a, struct span id);
 
 /* Returns any instance with this address, whichever agent registered it, or NULL. */
-const struct catalog_instance *catalog_at_address(const struct catalog *c, struct span ns,
-                                                  const struct catalog_address *address);
+const struct catalog_instance *catalog_find_by_address(const struct catalog *c, struct span ns,
+                                                       const struct catalog_address *address);
 /* Returns the instance with these key components, or NULL. */
-const struct catalog_instance *catalog_at(const struct catalog *c,
-                                          const struct catalog_key_parts *p);
+const struct catalog_instance *catalog_find_by_key(const struct catalog *c,
+                                                   const struct catalog_key_parts *p);
 /* Finds a check by ID among the agent's own checks and those of its instances. Returns the check's
  * owner and sets *at to the check's index, or returns NULL. */
-const struct catalog_instance *catalog_check_find(const struct catalog *c,
+const struct catalog_instance *catalog_find_check(const struct catalog *c,
                                                   const struct catalog_agent *a, struct span id,
                                                   size_t *at, struct arena *arena);
-static inline enum catalog_status catalog_check_status(const struct catalog_instance *i, size_t at)
+static inline enum catalog_status catalog_get_check_status(const struct catalog_instance *i,
+                                                           size_t at)
 {
     return (enum catalog_status)(i->statuses >> 2 * at & 3);
 }
@@ -357,14 +361,14 @@ void catalog_set_replaying(struct catalog *c, bool is_replaying);
 void catalog_on_heartbeat(struct catalog *c, const struct catalog_instance *i, size_t at,
                           int64_t ms_ago, uint8_t via);
 /* Sets the time of the last heartbeat to assume for checks that have never received one. */
-void catalog_assume_heartbeat(struct catalog *c, int64_t at_ms);
+void catalog_set_default_heartbeat_time(struct catalog *c, int64_t at_ms);
 /* Returns the earliest time at which a TTL may expire, or INT64_MAX if no TTL is scheduled. */
 int64_t catalog_next_ttl_expiry(const struct catalog *c);
 /* Returns the timer of a check whose TTL has expired. The caller must pass it to
  * catalog_timer_postpone, or to catalog_timer_cancel, which stops it until the check's next
  * heartbeat. If NULL is returned, call again at the time given by catalog_next_ttl_expiry. That
  * time may be now, because one call examines a limited number of timers. */
-struct catalog_ttl *catalog_overdue(struct catalog *c);
+struct catalog_ttl *catalog_next_expired_ttl(struct catalog *c);
 void catalog_timer_postpone(struct catalog *c, struct catalog_ttl *t, int64_t until_ms);
 void catalog_timer_cancel(struct catalog *c, struct catalog_ttl *t);
 
@@ -398,15 +402,15 @@ struct catalog_probers {
 };
 
 const struct catalog_probers *catalog_probers(const struct catalog *c);
-void catalog_probers_write(const struct catalog_probers *p, struct buf *out);
+void catalog_encode_prober_list(const struct catalog_probers *p, struct buf *out);
 void catalog_set_member_id(struct catalog *c, uint64_t member); /* sets this member's ID */
 /* Returns the ID of the member that probes the instance; 0 means the leader. */
-uint64_t catalog_prober_of(const struct catalog *c, const struct catalog_instance *i);
+uint64_t catalog_get_probing_member(const struct catalog *c, const struct catalog_instance *i);
 /* True if the latest assignment of probes moved the instance from another member to this member. */
 bool catalog_is_newly_assigned(const struct catalog *c, const struct catalog_instance *i);
 /* Schedules an early probe for each check of a newly assigned instance that is failing or whose
  * last probe may have been missed. */
-void catalog_on_assigned(struct catalog *c, const struct catalog_instance *i);
+void catalog_schedule_takeover_probes(struct catalog *c, const struct catalog_instance *i);
 /* True if any instance has been registered, so that there is probing work to assign. */
 bool catalog_has_records(const struct catalog *c);
 
@@ -414,18 +418,19 @@ bool catalog_has_records(const struct catalog *c);
 int64_t catalog_next_probe_ms(const struct catalog *c);
 /* Returns a check that is due for a probe, or NULL. The caller must reschedule the check with
  * catalog_schedule_probe or catalog_retry_probe. */
-struct catalog_ttl *catalog_probe_due(struct catalog *c);
+struct catalog_ttl *catalog_next_due_probe(struct catalog *c);
 /* Schedules the check's next regular probe. */
 void catalog_schedule_probe(struct catalog *c, struct catalog_ttl *t);
 /* Schedules a probe within 2 seconds. */
 void catalog_retry_probe(struct catalog *c, struct catalog_ttl *t);
 /* True if a probe result must be stored, because it changes the check's status or counters. */
-bool catalog_result_matters(const struct catalog_instance *i, size_t at, enum catalog_status found);
+bool catalog_must_store_probe_result(const struct catalog_instance *i, size_t at,
+                                     enum catalog_status found);
 
 /* Returns the member that must confirm a probe timeout reported by the member with ID `first`.
  * Returns `first` itself only if no other member runs probes. */
-uint64_t catalog_confirming_prober(const struct catalog *c, const struct catalog_instance *i,
-                                   uint64_t first);
+uint64_t catalog_pick_confirming_member(const struct catalog *c, const struct catalog_instance *i,
+                                        uint64_t first);
 bool catalog_is_prober(const struct catalog *c, uint64_t member);
 
 /* A member's probe result for one check. When decoded, the spans point into the input. */
@@ -435,7 +440,7 @@ struct catalog_report {
     int64_t revision; /* revision of the record */
     enum catalog_status status;
     struct span output;
-    /* The check's state (from catalog_check_state) at the time of the probe. It ensures that a
+    /* The check's state (from catalog_pack_check_state) at the time of the probe. It ensures that a
      * result that is sent twice counts only once. */
     uint32_t seen;
     bool silent; /* the probe failed without any response */
@@ -444,27 +449,28 @@ struct catalog_report {
 };
 /* Packs the check's status, its enum catalog_held and its result counters into one number, so that
  * two states can be compared. */
-uint32_t catalog_check_state(const struct catalog_check *c);
-void catalog_report_write(const struct catalog_report *f, struct buf *out);
+uint32_t catalog_pack_check_state(const struct catalog_check *c);
+void catalog_encode_probe_report(const struct catalog_report *f, struct buf *out);
 /* Decodes one result and advances *in. Returns false if the input is empty or malformed. */
-bool catalog_report_read(struct span *in, struct catalog_report *f);
+bool catalog_decode_probe_report(struct span *in, struct catalog_report *f);
 
 /* ---- protection against mass failure; see guard.c ---- */
 
 struct catalog_guard;
-struct catalog_guard *catalog_guard_open(struct alloc *alloc);
-void catalog_guard_close(struct catalog_guard *g);
-void catalog_guard_tick(struct catalog_guard *g, int64_t now_ms); /* call periodically */
+struct catalog_guard *catalog_failure_guard_open(struct alloc *alloc);
+void catalog_failure_guard_close(struct catalog_guard *g);
+void catalog_failure_guard_tick(struct catalog_guard *g, int64_t now_ms); /* call periodically */
 /* True if a single member's probe is enough to mark this unresponsive instance critical. If so, the
  * instance is counted against its service's limit on such unconfirmed failures. */
-bool catalog_guard_allows(struct catalog_guard *g, const struct catalog_instance *i, int64_t now_ms,
-                          int64_t wall_ms);
+bool catalog_may_mark_critical(struct catalog_guard *g, const struct catalog_instance *i,
+                               int64_t now_ms, int64_t wall_ms);
 /* True if the recovery of this flapping instance may be delayed. At most half of a service's
  * instances are delayed at a time. */
-bool catalog_can_damp(const struct catalog_instance *i);
+bool catalog_can_delay_recovery(const struct catalog_instance *i);
 
-struct span catalog_member_text(uint64_t id, char out[CATALOG_MEMBER_TEXT]); /* in hexadecimal */
-uint64_t catalog_member_read(struct span text); /* returns 0 if the text is invalid */
+struct span catalog_format_member_id(uint64_t id,
+                                     char out[CATALOG_MEMBER_TEXT]); /* in hexadecimal */
+uint64_t catalog_parse_member_id(struct span text); /* returns 0 if the text is invalid */
 
 /* Encodes, for other members, the age of the last heartbeat of the check at index `at`. */
 void catalog_heartbeat_write(const struct catalog_instance *i, size_t at, int64_t ms_ago,
@@ -473,39 +479,40 @@ void catalog_heartbeat_write(const struct catalog_instance *i, size_t at, int64_
 bool catalog_heartbeat_read(struct span *in, struct catalog_key_parts *place, size_t *at,
                             int64_t *ms_ago);
 
-/* catalog_each visits up to budget instances per call, including hidden ones and agents' own
+/* catalog_visit_instances visits up to budget instances per call, including hidden ones and agents' own
  * records, and returns true while more remain. Start with an empty cursor. Instances that are added
  * or removed between calls may be skipped. */
 typedef void catalog_visit(void *context, const struct catalog_instance *i);
-bool catalog_each(const struct catalog *c, struct buf *cursor, size_t budget, catalog_visit *visit,
-                  void *context);
+bool catalog_visit_instances(const struct catalog *c, struct buf *cursor, size_t budget,
+                             catalog_visit *visit, void *context);
 
-/* catalog_deregistered_since visits the instances deregistered after the revision, oldest first, as
+/* catalog_visit_deregistered_since visits the instances deregistered after the revision, oldest first, as
  * long as their tombstones are kept (CATALOG_TOMBSTONE_MS). ns is case-insensitive. */
 typedef void catalog_tombstone_visit(void *context, const struct catalog_key_parts *gone,
                                      const struct kv_version *tombstone);
-void catalog_deregistered_since(const struct catalog *c, struct span ns, int64_t revision,
-                                catalog_tombstone_visit *visit, void *context);
+void catalog_visit_deregistered_since(const struct catalog *c, struct span ns, int64_t revision,
+                                      catalog_tombstone_visit *visit, void *context);
 
 /* ---- revisions of responses; they depend only on the replicated state ---- */
 
-int64_t catalog_revision(const struct catalog *c, struct span ns, struct span service);
-int64_t catalog_revision_list(const struct catalog *c, struct span ns);
+int64_t catalog_service_revision(const struct catalog *c, struct span ns, struct span service);
+int64_t catalog_service_list_revision(const struct catalog *c, struct span ns);
 /* Returns the revision of the namespace's list of nodes, which is also that of its lists of
  * checks. */
-int64_t catalog_revision_nodes(const struct catalog *c, struct span ns);
+int64_t catalog_node_list_revision(const struct catalog *c, struct span ns);
 /* Returns the blocking-query index (revision << 8 | member number) for a response that includes
  * provisional (uncommitted) writes, or 0 if it includes none. An empty service means the whole
  * namespace. */
-uint64_t catalog_provisional_index(const struct catalog *c, struct span ns, struct span service);
+uint64_t catalog_uncommitted_query_index(const struct catalog *c, struct span ns,
+                                         struct span service);
 
 /* ---- keys ---- */
 
 /* Returns a name in the form used in keys: lower case and escaped. */
-struct span catalog_name_key(struct span name, struct arena *arena);
+struct span catalog_escape_name(struct span name, struct arena *arena);
 /* Builds a key. prefix is CATALOG_SERVICES, CATALOG_HEALTH or CATALOG_MAINTENANCES. */
-struct span catalog_key(const char *prefix, struct span ns, struct span service, struct span agent,
-                        struct span id, struct arena *arena);
+struct span catalog_build_key(const char *prefix, struct span ns, struct span service,
+                              struct span agent, struct span id, struct arena *arena);
 bool catalog_key_read(struct span key, const char *prefix, struct catalog_key_parts *out);
 /* Parses an IP address; an IPv4-mapped IPv6 address becomes IPv4. Returns false for a host name or
  * empty text. */
@@ -520,7 +527,7 @@ bool catalog_record_read(struct span value, struct arena *arena, struct catalog_
 void catalog_record_write(const struct catalog_record *r, struct buf *out);
 /* Validates a registration. Returns an error message, or NULL if it is valid. The ID is empty for
  * an agent's own record. */
-const char *catalog_record_error(const struct catalog_record *r, struct span id);
+const char *catalog_validate_record(const struct catalog_record *r, struct span id);
 
 /* ---- building the transactions for writes ----
  *
@@ -554,8 +561,10 @@ enum err catalog_register_overwrite(const struct catalog_scope *x, struct span i
 /* Registers on behalf of another host, as Consul's catalog API does. Stores r, or keeps the current
  * record if r is NULL. Existing checks stay, and the given checks are added or replaced with their
  * given status. An empty id means the agent itself. */
-enum err catalog_put(const struct catalog_scope *x, struct span id, const struct catalog_record *r,
-                     const struct catalog_check *checks, size_t n, struct txn *out) MUST_CHECK;
+enum err catalog_register_external(const struct catalog_scope *x, struct span id,
+                                   const struct catalog_record *r,
+                                   const struct catalog_check *checks, size_t n,
+                                   struct txn *out) MUST_CHECK;
 /* Builds the transaction that deregisters an instance, or the host's own record if id is empty.
  * Returns ERR_INSTANCE_NOT_FOUND for an unknown id. */
 enum err catalog_deregister(const struct catalog_scope *x, struct span id,
@@ -566,15 +575,15 @@ enum err catalog_set_maintenance(const struct catalog_scope *x, struct span id, 
                                  struct span reason, struct txn *out) MUST_CHECK;
 /* Adds a check to an instance, or to the host if id is empty. Replaces the definition of a check
  * with the same ID. Returns ERR_INSTANCE_NOT_FOUND for an unknown id. */
-enum err catalog_check_add(const struct catalog_scope *x, struct span id,
+enum err catalog_add_check(const struct catalog_scope *x, struct span id,
                            const struct catalog_check *check, struct txn *out) MUST_CHECK;
 /* Builds the transaction that removes a check. Returns ERR_CHECK_NOT_FOUND for an unknown check. */
-enum err catalog_check_remove(const struct catalog_scope *x, struct span check,
+enum err catalog_remove_check(const struct catalog_scope *x, struct span check,
                               struct txn *out) MUST_CHECK;
 /* Sets a check's status. The output is stored only if the status changes. If alive is set, the
  * update counts as a heartbeat and makes a hidden instance visible again. Returns
  * ERR_CHECK_NOT_FOUND for an unknown check. */
-enum err catalog_check_update(const struct catalog_scope *x, struct span check,
+enum err catalog_update_check(const struct catalog_scope *x, struct span check,
                               enum catalog_status status, struct span output, bool alive,
                               struct txn *out) MUST_CHECK;
 /* The result of a member's probe. */
@@ -591,23 +600,23 @@ struct catalog_result {
     int64_t assigned; /* the expected revision of the assignment key */
 };
 /* Applies a probe result, subject to the check's thresholds. */
-enum err catalog_check_probed(const struct catalog_scope *x, const struct catalog_result *r,
-                              struct txn *out) MUST_CHECK;
+enum err catalog_store_probe_result(const struct catalog_scope *x, const struct catalog_result *r,
+                                    struct txn *out) MUST_CHECK;
 /* Moves all keys of an instance to another agent address of its host. If the instance is already
  * registered there, only deletes the old keys. */
-enum err catalog_move(const struct catalog_scope *x, const struct catalog_instance *i,
-                      struct span agent, struct txn *out) MUST_CHECK;
+enum err catalog_move_instance(const struct catalog_scope *x, const struct catalog_instance *i,
+                               struct span agent, struct txn *out) MUST_CHECK;
 /* Builds the transaction that hides an instance from service lookups, because it has been critical
  * for too long. */
-enum err catalog_hide(const struct catalog_scope *x, const struct catalog_instance *i,
-                      struct txn *out) MUST_CHECK;
+enum err catalog_hide_instance(const struct catalog_scope *x, const struct catalog_instance *i,
+                               struct txn *out) MUST_CHECK;
 
 /* ---- a client's write, independent of the API ---- */
 
 /* These values are stored in journals, so add new ones only at the end. */
 enum catalog_op {
     CATALOG_REGISTER,
-    CATALOG_PUT, /* registers on behalf of another host; see catalog_put */
+    CATALOG_PUT, /* registers on behalf of another host; see catalog_register_external */
     CATALOG_DEREGISTER,
     CATALOG_MAINTAIN,
     CATALOG_CHECK_ADD,
@@ -625,7 +634,7 @@ struct catalog_write {
     /* The check that CATALOG_CHECK_REMOVE or CATALOG_CHECK_UPDATE applies to. */
     struct span check_id;
     /* The record to store, for CATALOG_PUT and CATALOG_REGISTER. For CATALOG_REGISTER it must
-     * already have been validated with catalog_record_error. */
+     * already have been validated with catalog_validate_record. */
     const struct catalog_record *record;
     /* One check for CATALOG_CHECK_ADD, or an array of n_checks for CATALOG_PUT. */
     const struct catalog_check *check;
@@ -647,13 +656,14 @@ struct catalog_write {
 
 /* Returns the instance that the write refers to, or NULL. For CHECK_REMOVE and CHECK_UPDATE, sets
  * *at to the check's index. */
-const struct catalog_instance *catalog_target(const struct catalog *c,
-                                              const struct catalog_write *w, size_t *at,
-                                              struct arena *arena);
-struct catalog_key_parts catalog_key_parts_of(const struct catalog *c,
-                                              const struct catalog_write *w, struct arena *arena);
-enum err catalog_plan(const struct catalog_scope *x, const struct catalog_write *w,
-                      struct txn *out) MUST_CHECK;
+const struct catalog_instance *catalog_find_write_target(const struct catalog *c,
+                                                         const struct catalog_write *w, size_t *at,
+                                                         struct arena *arena);
+struct catalog_key_parts catalog_key_parts_for_write(const struct catalog *c,
+                                                     const struct catalog_write *w,
+                                                     struct arena *arena);
+enum err catalog_build_write_txn(const struct catalog_scope *x, const struct catalog_write *w,
+                                 struct txn *out) MUST_CHECK;
 
 /* ---- periodic cleanup on the leader ---- */
 
@@ -674,4 +684,4 @@ enum err catalog_expire_instance(const struct catalog_scope *x, const struct cat
  * index is derived, so that the index never goes back. */
 void catalog_purge_tombstones(const struct catalog_scope *x, struct txn *out);
 /* Adds a write to the transaction for each namespace whose stored service list hash is outdated. */
-void catalog_write_list_hashes(struct catalog *c, struct txn *out);
+void catalog_put_service_list_hashes(struct catalog *c, struct txn *out);

@@ -31,7 +31,7 @@ static void put(struct kv *kv, struct catalog *c, struct span key, struct span v
     enum err e = kv_put(kv, &p, &result);
     CHECK(e == ERR_OK);
     kv_end(kv, &changes, &n);
-    catalog_changed(c, kv, changes, n);
+    catalog_apply_kv_changes(c, kv, changes, n);
 }
 
 static size_t count(const struct catalog *c, struct arena *arena)
@@ -39,10 +39,10 @@ static size_t count(const struct catalog *c, struct arena *arena)
     struct catalog_walk w;
     struct catalog_record r;
     size_t n = 0;
-    catalog_services(c, SPAN("default"), &w);
+    catalog_iterate_services(c, SPAN("default"), &w);
     for (const struct catalog_service *s; (s = catalog_next_service(&w));)
         for (uint32_t i = 0; i < s->instances.n; i++, n++)
-            catalog_read(s->instances.items[i], arena, &r);
+            catalog_read_instance(s->instances.items[i], arena, &r);
     return n;
 }
 
@@ -80,9 +80,9 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     int64_t ago;
     rest = span_of(data, size);
     while (catalog_heartbeat_read(&rest, &place, &at, &ago))
-        if (catalog_at(c, &place))
-            catalog_on_heartbeat(c, catalog_at(c, &place), at, ago, 1);
-    catalog_rebuild(c);
+        if (catalog_find_by_key(c, &place))
+            catalog_on_heartbeat(c, catalog_find_by_key(c, &place), at, ago, 1);
+    catalog_begin_rebuild(c);
     while (catalog_rebuild_step(c, kv, 10))
         ;
     CHECK(count(c, &arena) == n);

@@ -5,7 +5,7 @@
 #include "base/vec.h"
 
 /* Writes a name in its key form and returns the length. out must hold 3 * name.len bytes. */
-size_t catalog_escape(struct span name, uint8_t *out);
+size_t catalog_escape_name_into(struct span name, uint8_t *out);
 
 /* The three keys of an instance. */
 enum catalog_key_kind {
@@ -24,7 +24,7 @@ enum catalog_key_kind catalog_key_kind(struct span key, struct catalog_key_parts
 #define CATALOG_AGE_MS_MAX (INT64_C(1) << 48)
 /* Returns the value's late_ms, or 0 if it has none. Sets *rest to the remaining JSON fields and the
  * closing brace. */
-int64_t catalog_late_ms(struct span value, struct span *rest);
+int64_t catalog_parse_commit_delay_ms(struct span value, struct span *rest);
 /* Compares two values, ignoring the late_ms field of the stored value. */
 bool catalog_value_equal(struct span stored, struct span value);
 
@@ -39,13 +39,14 @@ struct catalog_health {
 /* ---- status.c: applying probe results to a check; now_ms is wall clock time ---- */
 
 /* Changes the check's status and appends the old status to the history. */
-void catalog_change_status(struct catalog_check *c, struct catalog_health *h,
-                           enum catalog_status status, struct span output, int64_t now_ms,
-                           struct arena *arena);
-void catalog_apply_result(struct catalog_check *c, struct catalog_health *h,
-                          const struct catalog_result *r, int64_t now_ms, struct arena *arena);
+void catalog_change_check_status(struct catalog_check *c, struct catalog_health *h,
+                                 enum catalog_status status, struct span output, int64_t now_ms,
+                                 struct arena *arena);
+void catalog_apply_probe_result(struct catalog_check *c, struct catalog_health *h,
+                                const struct catalog_result *r, int64_t now_ms,
+                                struct arena *arena);
 /* True if the check's next result must be stored even if it equals the current status. */
-bool catalog_needs_result(const struct catalog_check *c);
+bool catalog_must_store_next_result(const struct catalog_check *c);
 
 /* Parses a health record and copies its results into the matching checks of r. */
 void catalog_health_read(struct span value, struct arena *arena, struct catalog_record *r,
@@ -139,30 +140,34 @@ struct catalog {
 };
 
 /* catalog.c */
-void catalog_refresh(struct catalog *c, const struct kv *kv, const struct catalog_key_parts *p);
-struct catalog_agent *catalog_agent_get(struct catalog *c, struct catalog_ns *ns, struct span text);
+void catalog_reindex_instance(struct catalog *c, const struct kv *kv,
+                              const struct catalog_key_parts *p);
+struct catalog_agent *catalog_find_or_add_agent(struct catalog *c, struct catalog_ns *ns,
+                                                struct span text);
 /* Frees the agent if it has no instance, record or member. */
-void catalog_agent_drop(struct catalog *c, struct catalog_agent *a);
-struct catalog_ns *catalog_ns_get(struct catalog *c, struct span name);
-struct catalog_service *catalog_service_get(struct catalog *c, struct catalog_ns *ns,
-                                            struct span key);
-void catalog_service_drop(struct catalog *c, struct catalog_service *s); /* frees it if unused */
+void catalog_free_agent_if_unused(struct catalog *c, struct catalog_agent *a);
+struct catalog_ns *catalog_find_or_add_namespace(struct catalog *c, struct span name);
+struct catalog_service *catalog_find_or_add_service(struct catalog *c, struct catalog_ns *ns,
+                                                    struct span key);
+void catalog_free_service_if_unused(struct catalog *c,
+                                    struct catalog_service *s); /* frees it if unused */
 void catalog_instance_remove(struct catalog *c, struct catalog_instance *i);
 
 /* overlay.c */
 void catalog_overlay_open(struct catalog *c);
 void catalog_overlay_close(struct catalog *c);
-const struct kv_version *catalog_get(const struct catalog *c, const struct kv *kv, struct span key);
+const struct kv_version *catalog_get_through_overlay(const struct catalog *c, const struct kv *kv,
+                                                     struct span key);
 /* Overrides a key's committed value with an uncommitted value (a shadow), and adds the shadow to
- * *list. The index does not change until catalog_shadows_reindex is called. */
-struct catalog_shadow *catalog_shadow_set(struct catalog *c, const struct catalog_scope *x,
-                                          struct catalog_shadow **list, struct span key,
-                                          struct span value);
-void catalog_shadows_reindex(struct catalog *c, const struct kv *kv,
+ * *list. The index does not change until catalog_overlay_reindex is called. */
+struct catalog_shadow *catalog_overlay_put(struct catalog *c, const struct catalog_scope *x,
+                                           struct catalog_shadow **list, struct span key,
+                                           struct span value);
+void catalog_overlay_reindex(struct catalog *c, const struct kv *kv,
                              const struct catalog_shadow *list);
 /* Removes the uncommitted values in *list from the overlay. Pass a NULL kv if the index is empty or
  * about to be closed. */
-void catalog_shadows_drop(struct catalog *c, const struct kv *kv, struct catalog_shadow **list);
+void catalog_overlay_remove(struct catalog *c, const struct kv *kv, struct catalog_shadow **list);
 
 /* Updates the address of an agent that is identified by a node name from the agent's own record r,
  * which is NULL if it has none. */
@@ -173,27 +178,28 @@ struct span catalog_truncate_output(const struct catalog_scope *x, struct span o
 
 /* Adds the instance's checks to the index by agent and check ID. Checks whose ID contains the
  * instance's ID need no entry. */
-void catalog_check_index_add(struct catalog *c, struct catalog_instance *i,
-                             const struct catalog_record *r);
-void catalog_check_index_remove(struct catalog *c, struct catalog_instance *i);
+void catalog_index_checks(struct catalog *c, struct catalog_instance *i,
+                          const struct catalog_record *r);
+void catalog_unindex_checks(struct catalog *c, struct catalog_instance *i);
 /* True if another instance with the same address and port was created after the revision. */
-bool catalog_has_successor(const struct catalog *c, const struct catalog_instance *i,
-                           int64_t revision);
-void catalog_check_index_close(struct catalog *c);
-void catalog_address_set(struct catalog *c, struct catalog_instance *i,
-                         const struct catalog_address *address);
+bool catalog_is_address_reused(const struct catalog *c, const struct catalog_instance *i,
+                               int64_t revision);
+void catalog_free_secondary_index(struct catalog *c);
+void catalog_set_instance_address(struct catalog *c, struct catalog_instance *i,
+                                  const struct catalog_address *address);
 
 /* query.c */
-bool catalog_node_address(struct span name, struct catalog_address *out); /* parses "ip-10-0-0-5" */
+bool catalog_parse_node_name_address(struct span name,
+                                     struct catalog_address *out); /* parses "ip-10-0-0-5" */
 /* Returns NULL if the namespace is unknown. */
-const struct catalog_ns *catalog_ns_named(const struct catalog *c, struct span name);
+const struct catalog_ns *catalog_find_namespace(const struct catalog *c, struct span name);
 /* Finds an agent by its address, or returns NULL. ns must already be escaped as in keys. */
-const struct catalog_agent *catalog_agent_in(const struct catalog *c, struct span ns,
-                                             struct span address);
+const struct catalog_agent *catalog_find_agent_in_ns(const struct catalog *c, struct span ns,
+                                                     struct span address);
 /* Sets *out to the agent's instances with this ID and returns their count. Concurrent writes can
  * leave the same ID under several services. */
-size_t catalog_instances(const struct catalog_agent *a, struct span id,
-                         const struct catalog_instance *const **out);
+size_t catalog_find_instances_by_id(const struct catalog_agent *a, struct span id,
+                                    const struct catalog_instance *const **out);
 
 /* ---- expire.c ---- */
 /* This hash must be identical in every build, because it is stored and members must agree on it. */
@@ -204,12 +210,12 @@ void catalog_list_hash_remove(struct catalog *c, struct catalog_service *s);
 uint64_t catalog_list_hash_read(struct span value);
 
 /* heartbeat.c */
-void catalog_ttls_set(struct catalog *c, struct catalog_instance *i, const struct catalog_record *r,
-                      bool heard);
-void catalog_ttls_drop(struct catalog *c, struct catalog_instance *i);
+void catalog_set_check_timers(struct catalog *c, struct catalog_instance *i,
+                              const struct catalog_record *r, bool heard);
+void catalog_free_check_timers(struct catalog *c, struct catalog_instance *i);
 
 /* probers.c */
-void catalog_probers_changed(struct catalog *c, const struct kv *kv);
+void catalog_reload_prober_list(struct catalog *c, const struct kv *kv);
 
 /* members.c */
 /* Adds the cluster members to an index that was just emptied. */
@@ -228,6 +234,6 @@ void catalog_list_add(struct catalog_list *l, struct alloc *alloc, struct catalo
 void catalog_list_remove(struct catalog_list *l, struct alloc *alloc, struct catalog_instance *i,
                          catalog_order *order);
 void catalog_list_close(struct catalog_list *l, struct alloc *alloc);
-struct catalog_tags *catalog_tags_get(struct catalog *c, const struct span *tags, size_t n);
+struct catalog_tags *catalog_intern_tags(struct catalog *c, const struct span *tags, size_t n);
 void catalog_tags_release(struct catalog *c, const struct catalog_tags *tags);
 void catalog_tags_close(struct catalog *c);

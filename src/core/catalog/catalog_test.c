@@ -33,8 +33,8 @@ static void apply_changes(struct fixture *w)
     const struct kv_change *changes;
     size_t n;
     kv_end(w->kv, &changes, &n);
-    catalog_changed(w->c, w->kv, changes, n);
-    w->n_touched = catalog_touched(w->c, &w->touched);
+    catalog_apply_kv_changes(w->c, w->kv, changes, n);
+    w->n_touched = catalog_get_changed_queries(w->c, &w->touched);
 }
 
 static void put(struct fixture *w, const char *key, const char *value)
@@ -81,20 +81,20 @@ TEST(catalog_finds_instances)
     const struct catalog_service *s = service(&w, "WEB");
     EXPECT(s && s->instances.n == 2 && was_touched(&w, "web") && !was_touched(&w, "other"));
     const struct catalog_instance *i = s->instances.items[1];
-    EXPECT(span_is(catalog_id(i), "web-1") && i->port == 80 && i->passing == 1);
+    EXPECT(span_is(catalog_instance_id(i), "web-1") && i->port == 80 && i->passing == 1);
     EXPECT(i->address.host == CATALOG_IPV4 && i->address.bytes[0] == 10);
     EXPECT(catalog_has_tag(i, SPAN("blue")) && !catalog_has_tag(i, SPAN("v2")));
     EXPECT(s->instances.items[0]->address.bytes[3] == 4);
     struct catalog_address at;
     EXPECT(catalog_address_read(SPAN("1.2.3.4"), &at));
-    EXPECT(catalog_at_address(w.c, SPAN("Default"), &at) == s->instances.items[0]);
+    EXPECT(catalog_find_by_address(w.c, SPAN("Default"), &at) == s->instances.items[0]);
     EXPECT(catalog_address_read(SPAN("10.0.0.5"), &at));
-    EXPECT(catalog_at_address(w.c, SPAN("default"), &at) == i);
+    EXPECT(catalog_find_by_address(w.c, SPAN("default"), &at) == i);
     EXPECT(catalog_address_read(SPAN("10.0.0.6"), &at));
-    EXPECT(!catalog_at_address(w.c, SPAN("default"), &at));
-    EXPECT(catalog_status_of(i) == CATALOG_PASSING);
+    EXPECT(!catalog_find_by_address(w.c, SPAN("default"), &at));
+    EXPECT(catalog_instance_status(i) == CATALOG_PASSING);
     struct catalog_record r;
-    catalog_read(i, &w.arena, &r);
+    catalog_read_instance(i, &w.arena, &r);
     EXPECT(r.n_meta == 1 && span_is(r.meta[0].value, "b") && span_is(r.name, "Web"));
     const struct catalog_agent *a = catalog_agent(w.c, SPAN("default"), SPAN("10.0.0.5"));
     EXPECT(a && catalog_instance(a, SPAN("a/b")) == s->instances.items[0]);
@@ -127,26 +127,27 @@ TEST(catalog_status_is_the_worst)
     setup(&w);
     put(&w, ROOT "web/10.0.0.5/1", "{\"checks\":[{\"id\":\"a\"},{\"id\":\"b\"}]}");
     const struct catalog_instance *i = service(&w, "web")->instances.items[0];
-    EXPECT(catalog_status_of(i) == CATALOG_CRITICAL);
+    EXPECT(catalog_instance_status(i) == CATALOG_CRITICAL);
     put(&w, HEALTH "web/10.0.0.5/1",
         "{\"checks\":{\"a\":{\"status\":\"passing\"},\"b\":{\"status\":\"warning\"}}}");
-    EXPECT(catalog_status_of(i) == CATALOG_WARNING && i->statuses == 4 && was_touched(&w, "web"));
+    EXPECT(catalog_instance_status(i) == CATALOG_WARNING && i->statuses == 4 &&
+           was_touched(&w, "web"));
     put(&w, ROOT "/10.0.0.5/", "{\"checks\":[{\"id\":\"disk\"}]}");
-    EXPECT(catalog_status_of(i) == CATALOG_CRITICAL && was_touched(&w, "web"));
-    EXPECT(catalog_revision(w.c, SPAN("default"), SPAN("web")) == kv_revision(w.kv));
+    EXPECT(catalog_instance_status(i) == CATALOG_CRITICAL && was_touched(&w, "web"));
+    EXPECT(catalog_service_revision(w.c, SPAN("default"), SPAN("web")) == kv_revision(w.kv));
     put(&w, ROOT "web/10.0.0.5/1", "{\"weights\":{\"passing\":9,\"warning\":2}}");
     put(&w, HEALTH "/10.0.0.5/", "{\"checks\":{\"disk\":{\"status\":\"passing\"}}}");
-    EXPECT(catalog_weight(service(&w, "web")->instances.items[0]) == 9);
+    EXPECT(catalog_instance_weight(service(&w, "web")->instances.items[0]) == 9);
     put(&w, HEALTH "/10.0.0.5/", "{\"checks\":{\"disk\":{\"status\":\"warning\"}}}");
     i = service(&w, "web")->instances.items[0];
-    EXPECT(catalog_weight(i) == 2); /* The agent's status applies to all its instances. */
+    EXPECT(catalog_instance_weight(i) == 2); /* The agent's status applies to all its instances. */
     put(&w, "confman/maintenance/default/web/10.0.0.5/1", "{\"on\":true,\"reason\":\"rack\"}");
     struct span reason;
-    EXPECT(catalog_status_of(i) == CATALOG_MAINTENANCE);
+    EXPECT(catalog_instance_status(i) == CATALOG_MAINTENANCE);
     EXPECT(catalog_in_maintenance(i, &w.arena, &reason) && span_is(reason, "rack"));
     put(&w, HEALTH "web/10.0.0.5/1", "{\"hidden\":true}");
     EXPECT(!service(&w, "web"));
-    EXPECT(catalog_revision(w.c, SPAN("default"), SPAN("web")) == kv_revision(w.kv));
+    EXPECT(catalog_service_revision(w.c, SPAN("default"), SPAN("web")) == kv_revision(w.kv));
     EXPECT(teardown(&w));
 }
 
@@ -163,23 +164,23 @@ TEST(catalog_rebuilt_is_the_same)
     int64_t before[8];
     for (int i = 0; i < 7; i++) {
         snprintf(key, sizeof(key), "s%d", i);
-        before[i] = catalog_revision(w.c, SPAN("default"), span_text(key));
+        before[i] = catalog_service_revision(w.c, SPAN("default"), span_text(key));
     }
-    before[7] = catalog_revision(w.c, SPAN("default"), SPAN("none"));
+    before[7] = catalog_service_revision(w.c, SPAN("default"), SPAN("none"));
     EXPECT(before[7] == kv_revision(w.kv) - 5);
-    catalog_rebuild(w.c);
+    catalog_begin_rebuild(w.c);
     int steps = 1;
     while (catalog_rebuild_step(w.c, w.kv, 10))
         steps++;
-    EXPECT(steps > 50 && catalog_ready(w.c));
+    EXPECT(steps > 50 && catalog_is_ready(w.c));
     for (int i = 0; i < 7; i++) {
         snprintf(key, sizeof(key), "s%d", i);
-        EXPECT(before[i] == catalog_revision(w.c, SPAN("default"), span_text(key)));
+        EXPECT(before[i] == catalog_service_revision(w.c, SPAN("default"), span_text(key)));
     }
-    EXPECT(before[7] == catalog_revision(w.c, SPAN("default"), SPAN("none")));
-    EXPECT(catalog_revision_list(w.c, SPAN("default")) == kv_revision(w.kv));
+    EXPECT(before[7] == catalog_service_revision(w.c, SPAN("default"), SPAN("none")));
+    EXPECT(catalog_service_list_revision(w.c, SPAN("default")) == kv_revision(w.kv));
     struct catalog_walk walk;
-    catalog_services(w.c, SPAN("default"), &walk);
+    catalog_iterate_services(w.c, SPAN("default"), &walk);
     size_t n = 0, instances = 0;
     for (const struct catalog_service *s; (s = catalog_next_service(&walk)); n++)
         instances += s->instances.n;
@@ -210,7 +211,7 @@ TEST(catalog_members_are_nodes)
     a = catalog_node(w.c, ns, SPAN("ip-2001-db8-0-0-0-0-0-5"));
     EXPECT(a && span_is(catalog_node_name(a, out), "ip-2001-db8-0-0-0-0-0-5"));
     EXPECT(!catalog_node(w.c, ns, SPAN("ip-10-0-0-1")) && !catalog_node(w.c, ns, SPAN("ip-")));
-    catalog_rebuild(w.c);
+    catalog_begin_rebuild(w.c);
     while (catalog_rebuild_step(w.c, w.kv, 10))
         ;
     EXPECT(service(&w, "consul")->instances.n == 2);
@@ -228,12 +229,12 @@ TEST(catalog_address_index_forgets_instances_of_named_nodes)
     put(&w, ROOT "/db/", "{\"address\":\"10.0.0.7\"}");
     put(&w, ROOT "pg/db/pg", "{\"name\":\"pg\"}");
     EXPECT(catalog_address_read(SPAN("10.0.0.7"), &at));
-    EXPECT(catalog_at_address(w.c, SPAN("default"), &at));
+    EXPECT(catalog_find_by_address(w.c, SPAN("default"), &at));
     delete_key(&w, ROOT "pg/db/pg");
-    const struct catalog_instance *node = catalog_at_address(w.c, SPAN("default"), &at);
+    const struct catalog_instance *node = catalog_find_by_address(w.c, SPAN("default"), &at);
     EXPECT(node && !node->service);
     delete_key(&w, ROOT "/db/");
-    EXPECT(!catalog_at_address(w.c, SPAN("default"), &at));
+    EXPECT(!catalog_find_by_address(w.c, SPAN("default"), &at));
     EXPECT(teardown(&w));
 }
 

@@ -34,12 +34,12 @@ enum err catalog_expire_instance(const struct catalog_scope *x, const struct cat
         return ERR_OK;
     if (i->hidden)
         return x->now_ms - kv_updated_ms(i->health) >= CATALOG_FORGET_MS
-                   ? catalog_deregister(x, catalog_id(i), out)
+                   ? catalog_deregister(x, catalog_instance_id(i), out)
                    : ERR_OK;
     if (i->own < CATALOG_CRITICAL)
         return ERR_OK;
-    catalog_read(i, x->arena, &r);
-    return should_hide(i, &r, x->now_ms) ? catalog_hide(x, i, out) : ERR_OK;
+    catalog_read_instance(i, x->arena, &r);
+    return should_hide(i, &r, x->now_ms) ? catalog_hide_instance(x, i, out) : ERR_OK;
 }
 
 /* ---- tombstones ---- */
@@ -165,7 +165,7 @@ static void write_list(const struct catalog_ns *ns, struct txn *out)
     txn_put(out, arena_take(out->arena, &key), &value);
 }
 
-void catalog_write_list_hashes(struct catalog *c, struct txn *out)
+void catalog_put_service_list_hashes(struct catalog *c, struct txn *out)
 {
     struct tree_path path;
     for (; c->stale.n; c->stale.n--) {

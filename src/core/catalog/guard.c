@@ -22,7 +22,7 @@ struct catalog_guard {
     struct burst *first;
 };
 
-struct catalog_guard *catalog_guard_open(struct alloc *alloc)
+struct catalog_guard *catalog_failure_guard_open(struct alloc *alloc)
 {
     struct catalog_guard *g = mem_zero(alloc, sizeof(*g));
     g->alloc = alloc;
@@ -45,14 +45,14 @@ static void end_bursts(struct catalog_guard *g, int64_t before_ms)
     }
 }
 
-void catalog_guard_close(struct catalog_guard *g)
+void catalog_failure_guard_close(struct catalog_guard *g)
 {
     end_bursts(g, INT64_MAX);
     map_close(&g->bursts);
     mem_free(g->alloc, g, sizeof(*g));
 }
 
-void catalog_guard_tick(struct catalog_guard *g, int64_t now_ms)
+void catalog_failure_guard_tick(struct catalog_guard *g, int64_t now_ms)
 {
     end_bursts(g, now_ms - BURST_MS);
 }
@@ -63,7 +63,7 @@ static bool failed_since(const struct catalog_instance *i, int64_t since_ms, str
     struct catalog_record r;
     if (i->own != CATALOG_CRITICAL || !i->record)
         return false;
-    catalog_read(i, arena, &r);
+    catalog_read_instance(i, arena, &r);
     for (size_t k = 0; k < r.n_checks; k++)
         if (r.checks[k].status == CATALOG_CRITICAL && r.checks[k].since_ms >= since_ms &&
             r.checks[k].since_ms)
@@ -81,7 +81,7 @@ static void count_recent_failures(struct catalog_guard *g, const struct catalog_
     for (uint32_t i = 0; i < s->instances.n; i++) {
         const struct catalog_instance *one = s->instances.items[i];
         bool lately = failed_since(one, wall_ms - BURST_MS, &arena);
-        b->passed += lately || catalog_status_of(one) < CATALOG_CRITICAL;
+        b->passed += lately || catalog_instance_status(one) < CATALOG_CRITICAL;
         if (lately)
             VEC_PUSH(&b->out, g->alloc, catalog_hash(kv_key(one->record), 0));
         arena_reset(&arena);
@@ -104,8 +104,8 @@ static struct burst *burst_of(struct catalog_guard *g, const struct catalog_serv
     return b;
 }
 
-bool catalog_guard_allows(struct catalog_guard *g, const struct catalog_instance *i, int64_t now_ms,
-                          int64_t wall_ms)
+bool catalog_may_mark_critical(struct catalog_guard *g, const struct catalog_instance *i,
+                               int64_t now_ms, int64_t wall_ms)
 {
     if (!i->service)
         return true;
@@ -122,7 +122,7 @@ bool catalog_guard_allows(struct catalog_guard *g, const struct catalog_instance
     return true;
 }
 
-bool catalog_can_damp(const struct catalog_instance *i)
+bool catalog_can_delay_recovery(const struct catalog_instance *i)
 {
     size_t n = 1;
     if (!i->service)

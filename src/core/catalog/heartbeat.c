@@ -5,7 +5,7 @@
 #include "base/hash.h"
 
 enum {
-    TIMERS_PER_CALL = 1000, /* timers examined per call of catalog_overdue */
+    TIMERS_PER_CALL = 1000, /* timers examined per call of catalog_next_expired_ttl */
     SPREAD_MS = 2000,
 };
 
@@ -115,10 +115,10 @@ static void set_probe_timer(struct catalog *c, struct catalog_ttl *t,
         catalog_schedule_probe(c, t);
 }
 
-void catalog_on_assigned(struct catalog *c, const struct catalog_instance *i)
+void catalog_schedule_takeover_probes(struct catalog *c, const struct catalog_instance *i)
 {
     for (struct catalog_ttl *t = i->ttl; t; t = t->next)
-        if (t->active && (catalog_check_status(i, t->at) == CATALOG_CRITICAL || i->open ||
+        if (t->active && (catalog_get_check_status(i, t->at) == CATALOG_CRITICAL || i->open ||
                           phase_ago(c, t) < CATALOG_HANDOVER_MS))
             probe_soon(c, t);
 }
@@ -129,7 +129,7 @@ int64_t catalog_next_probe_ms(const struct catalog *c)
     return h->v.n ? h->v.items[0]->due_ms : INT64_MAX;
 }
 
-struct catalog_ttl *catalog_probe_due(struct catalog *c)
+struct catalog_ttl *catalog_next_due_probe(struct catalog *c)
 {
     return catalog_next_probe_ms(c) <= c->now_ms ? c->dues[true].v.items[0] : NULL;
 }
@@ -149,8 +149,8 @@ static struct catalog_ttl *unlink_timer(struct catalog_instance *i, uint32_t has
 
 /* Creates or updates the timers of the instance's checks. `heard` is true if the record was just
  * written, which counts as a heartbeat. */
-void catalog_ttls_set(struct catalog *c, struct catalog_instance *i, const struct catalog_record *r,
-                      bool heard)
+void catalog_set_check_timers(struct catalog *c, struct catalog_instance *i,
+                              const struct catalog_record *r, bool heard)
 {
     struct catalog_ttl *first = NULL;
     for (size_t k = r->n_checks; k-- > 0;) {
@@ -183,11 +183,11 @@ void catalog_ttls_set(struct catalog *c, struct catalog_instance *i, const struc
         if (heard || !t->place)
             schedule(c, t, t->heard_ms + t->ttl_ms);
     }
-    catalog_ttls_drop(c, i);
+    catalog_free_check_timers(c, i);
     i->ttl = first;
 }
 
-void catalog_ttls_drop(struct catalog *c, struct catalog_instance *i)
+void catalog_free_check_timers(struct catalog *c, struct catalog_instance *i)
 {
     for (struct catalog_ttl *t = i->ttl, *next; t; t = next) {
         next = t->next;
@@ -230,7 +230,7 @@ void catalog_on_heartbeat(struct catalog *c, const struct catalog_instance *i, s
         schedule(c, t, at_ms + t->ttl_ms);
 }
 
-void catalog_assume_heartbeat(struct catalog *c, int64_t at_ms)
+void catalog_set_default_heartbeat_time(struct catalog *c, int64_t at_ms)
 {
     c->floor_ms = at_ms;
 }
@@ -241,7 +241,7 @@ int64_t catalog_next_ttl_expiry(const struct catalog *c)
     return h->v.n ? h->v.items[0]->due_ms : INT64_MAX;
 }
 
-struct catalog_ttl *catalog_overdue(struct catalog *c)
+struct catalog_ttl *catalog_next_expired_ttl(struct catalog *c)
 {
     for (int i = 0; i < TIMERS_PER_CALL && catalog_next_ttl_expiry(c) <= c->now_ms; i++) {
         struct catalog_ttl *t = c->dues[false].v.items[0];
@@ -259,7 +259,7 @@ void catalog_heartbeat_write(const struct catalog_instance *i, size_t at, int64_
                              struct buf *out)
 {
     const struct span parts[] = { i->agent->ns->name, i->service ? i->service->key : SPAN_NONE,
-                                  i->agent->text, catalog_id(i) };
+                                  i->agent->text, catalog_instance_id(i) };
     buf_varint(out, parts[0].len + parts[1].len + parts[2].len + parts[3].len + 3);
     for (int k = 0; k < 4; k++) {
         buf_span(out, parts[k]);
@@ -321,7 +321,7 @@ static uint32_t index_after(const struct catalog_agent *a, const struct catalog_
     while (low < high) {
         uint32_t middle = (low + high) / 2;
         const struct catalog_instance *i = a->instances.items[middle];
-        int order = span_compare(catalog_id(i), p->id);
+        int order = span_compare(catalog_instance_id(i), p->id);
         order = order ? order : span_compare(i->service->key, p->service);
         if (order <= 0)
             low = middle + 1;
@@ -361,13 +361,13 @@ static void save_cursor(struct buf *cursor, const struct catalog_agent *a,
     buf_span(&now, a->text);
     buf_u8(&now, '/');
     if (last)
-        buf_span(&now, catalog_id(last));
+        buf_span(&now, catalog_instance_id(last));
     buf_close(cursor);
     *cursor = now;
 }
 
-bool catalog_each(const struct catalog *c, struct buf *cursor, size_t budget, catalog_visit *visit,
-                  void *context)
+bool catalog_visit_instances(const struct catalog *c, struct buf *cursor, size_t budget,
+                             catalog_visit *visit, void *context)
 {
     struct catalog_key_parts p = { .ns = SPAN_NONE };
     struct visit v = { visit, context, budget };

@@ -39,16 +39,17 @@ static const struct catalog_instance *add(struct fixture *w, const char *id, int
     if (kv_put(w->kv, &p, &result) != ERR_OK)
         return NULL;
     kv_end(w->kv, &changes, &n);
-    catalog_changed(w->c, w->kv, changes, n);
+    catalog_apply_kv_changes(w->c, w->kv, changes, n);
     struct catalog_key_parts place;
-    return catalog_key_read(p.key, CATALOG_SERVICES, &place) ? catalog_at(w->c, &place) : NULL;
+    return catalog_key_read(p.key, CATALOG_SERVICES, &place) ? catalog_find_by_key(w->c, &place)
+                                                             : NULL;
 }
 
 /* Returns an instance whose TTL has expired at now_ms, and cancels its timer. */
 static const struct catalog_instance *expired_at(struct fixture *w, int64_t now_ms)
 {
     catalog_set_clock(w->c, now_ms);
-    struct catalog_ttl *t = catalog_overdue(w->c);
+    struct catalog_ttl *t = catalog_next_expired_ttl(w->c);
     if (t)
         catalog_timer_cancel(w->c, t);
     return t ? t->instance : NULL;
@@ -74,10 +75,10 @@ TEST(catalog_ttl_runs_out)
     add(&w, "1", 50);
     EXPECT(!expired_at(&w, 9149) && expired_at(&w, 9150) == one);
     /* After a restart no heartbeats are known. */
-    catalog_rebuild(w.c);
+    catalog_begin_rebuild(w.c);
     while (catalog_rebuild_step(w.c, w.kv, 10))
         ;
-    catalog_assume_heartbeat(w.c, 9140);
+    catalog_set_default_heartbeat_time(w.c, 9140);
     EXPECT(!expired_at(&w, 9189) && expired_at(&w, 9190)->ttl->ttl_ms == 50);
     EXPECT(teardown(&w));
 }
@@ -96,7 +97,7 @@ TEST(catalog_ttls_of_many_in_order)
     int found = 0, looks = 0;
     for (int64_t now = 1; now < 1600; looks++) {
         catalog_set_clock(w.c, now);
-        struct catalog_ttl *t = catalog_overdue(w.c);
+        struct catalog_ttl *t = catalog_next_expired_ttl(w.c);
         if (t) {
             EXPECT(t->due_ms >= last);
             last = t->due_ms;
@@ -112,7 +113,7 @@ TEST(catalog_ttls_of_many_in_order)
 
 static void count(void *context, const struct catalog_instance *i)
 {
-    *(int *)context += (int)catalog_id(i).len;
+    *(int *)context += (int)catalog_instance_id(i).len;
 }
 
 TEST(catalog_each_once)
@@ -123,13 +124,13 @@ TEST(catalog_each_once)
     int sum = 0, seen = 0, steps = 1;
     setup(&w);
     buf_open(&cursor, &w.heap);
-    EXPECT(!catalog_each(w.c, &cursor, 7, count, &seen));
+    EXPECT(!catalog_visit_instances(w.c, &cursor, 7, count, &seen));
     for (int i = 1; i < 300; i++) {
         snprintf(id, sizeof(id), "%d", i);
         add(&w, id, 100);
         sum += (int)strlen(id);
     }
-    while (catalog_each(w.c, &cursor, 7, count, &seen))
+    while (catalog_visit_instances(w.c, &cursor, 7, count, &seen))
         steps++;
     EXPECT(seen == sum && steps == 299 / 7 + 1);
     buf_close(&cursor);

@@ -9,7 +9,7 @@ static bool is_unescaped(uint8_t c)
     return (c >= 'a' && c <= 'z') || (c >= '0' && c <= '9') || c == '.' || c == '_' || c == '-';
 }
 
-size_t catalog_escape(struct span name, uint8_t *out)
+size_t catalog_escape_name_into(struct span name, uint8_t *out)
 {
     static const char hex[] = "0123456789ABCDEF";
     size_t n = 0;
@@ -28,14 +28,14 @@ size_t catalog_escape(struct span name, uint8_t *out)
     return n;
 }
 
-struct span catalog_name_key(struct span name, struct arena *arena)
+struct span catalog_escape_name(struct span name, struct arena *arena)
 {
     uint8_t *out = arena_alloc(arena, name.len * 3 + 1);
-    return span_of(out, catalog_escape(name, out));
+    return span_of(out, catalog_escape_name_into(name, out));
 }
 
-struct span catalog_key(const char *prefix, struct span ns, struct span service, struct span agent,
-                        struct span id, struct arena *arena)
+struct span catalog_build_key(const char *prefix, struct span ns, struct span service,
+                              struct span agent, struct span id, struct arena *arena)
 {
     const struct span parts[] = { span_text(prefix), ns, service, agent, id };
     size_t len = 3;

@@ -8,12 +8,12 @@
 int catalog_compare_by_agent(const struct catalog_instance *a, const struct catalog_instance *b)
 {
     int c = a->agent == b->agent ? 0 : span_compare(a->agent->text, b->agent->text);
-    return c ? c : span_compare(catalog_id(a), catalog_id(b));
+    return c ? c : span_compare(catalog_instance_id(a), catalog_instance_id(b));
 }
 
 int catalog_compare_by_id(const struct catalog_instance *a, const struct catalog_instance *b)
 {
-    int c = span_compare(catalog_id(a), catalog_id(b));
+    int c = span_compare(catalog_instance_id(a), catalog_instance_id(b));
     return c || a->service == b->service ? c : span_compare(a->service->key, b->service->key);
 }
 
@@ -111,7 +111,7 @@ static void grow(struct catalog *c)
     c->cap_tags = cap;
 }
 
-struct catalog_tags *catalog_tags_get(struct catalog *c, const struct span *tags, size_t n)
+struct catalog_tags *catalog_intern_tags(struct catalog *c, const struct span *tags, size_t n)
 {
     uint64_t hash = hash_of(tags, n);
     if (c->n_tags >= c->cap_tags)

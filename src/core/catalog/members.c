@@ -28,18 +28,18 @@ static struct catalog_instance *instance_of(struct catalog *c, const struct cata
 {
     struct catalog_key_parts p = { a->ns->name, SPAN(CATALOG_MEMBERS), a->text,
                                    SPAN(CATALOG_MEMBERS) };
-    return (struct catalog_instance *)(uintptr_t)catalog_at(c, &p);
+    return (struct catalog_instance *)(uintptr_t)catalog_find_by_key(c, &p);
 }
 
 void catalog_member_instance_add(struct catalog *c, struct catalog_agent *a)
 {
     if (instance_of(c, a))
         return;
-    struct catalog_service *s = catalog_service_get(c, a->ns, SPAN(CATALOG_MEMBERS));
+    struct catalog_service *s = catalog_find_or_add_service(c, a->ns, SPAN(CATALOG_MEMBERS));
     struct catalog_instance *i = mem_zero(c->alloc, sizeof(*i));
     *i = (struct catalog_instance){ .service = s,
                                     .agent = a,
-                                    .tags = catalog_tags_get(c, NULL, 0),
+                                    .tags = catalog_intern_tags(c, NULL, 0),
                                     .address = a->address,
                                     .port = a->member->port,
                                     .passing = 1,
@@ -50,8 +50,8 @@ void catalog_member_instance_add(struct catalog *c, struct catalog_agent *a)
 
 static void index_member(struct catalog *c, struct catalog_member_node *m)
 {
-    struct catalog_ns *ns = catalog_ns_get(c, SPAN(CATALOG_NS));
-    struct catalog_agent *a = catalog_agent_get(c, ns, m->member.address);
+    struct catalog_ns *ns = catalog_find_or_add_namespace(c, SPAN(CATALOG_NS));
+    struct catalog_agent *a = catalog_find_or_add_agent(c, ns, m->member.address);
     m->agent = a->member ? NULL : a;
     if (!m->agent)
         return;

@@ -3,15 +3,15 @@
 /* External nodes, which a client registers on behalf of another host. Their agent is identified by
  * a name instead of an IP address. */
 
-struct span catalog_node_agent(const struct catalog *c, struct span ns, struct span name,
-                               struct arena *arena)
+struct span catalog_agent_key_for_node(const struct catalog *c, struct span ns, struct span name,
+                                       struct arena *arena)
 {
     char text[CATALOG_ADDRESS_TEXT];
     struct catalog_address a;
     const struct catalog_agent *known = catalog_node(c, ns, name);
     if (known)
         return arena_copy(arena, known->text);
-    if (!catalog_node_address(name, &a) && !catalog_address_read(name, &a))
+    if (!catalog_parse_node_name_address(name, &a) && !catalog_address_read(name, &a))
         return name;
     return arena_copy(arena, span_of(text, catalog_address_text(&a, text)));
 }
@@ -21,7 +21,7 @@ void catalog_agent_read(const struct catalog_agent *a, struct arena *arena,
 {
     *out = (struct catalog_record){ .passing = 1, .warning = 1 };
     if (a->itself)
-        catalog_read(a->itself, arena, out);
+        catalog_read_instance(a->itself, arena, out);
     if (!a->named)
         out->address = a->text;
 }
@@ -53,15 +53,16 @@ static void put_check(const struct catalog_scope *x, struct catalog_record *r,
     *(old ? old : &r->checks[r->n_checks++]) = c;
 }
 
-enum err catalog_put(const struct catalog_scope *x, struct span id, const struct catalog_record *r,
-                     const struct catalog_check *checks, size_t n, struct txn *out)
+enum err catalog_register_external(const struct catalog_scope *x, struct span id,
+                                   const struct catalog_record *r,
+                                   const struct catalog_check *checks, size_t n, struct txn *out)
 {
-    const struct catalog_agent *a = catalog_agent_in(x->catalog, x->ns, x->agent);
+    const struct catalog_agent *a = catalog_find_agent_in_ns(x->catalog, x->ns, x->agent);
     const struct catalog_instance *i = !a ? NULL : id.len ? catalog_instance(a, id) : a->itself;
     struct catalog_record old = { .passing = 1, .warning = 1 };
     *out = (struct txn){ .arena = x->arena };
     if (i && i->record)
-        catalog_read(i, x->arena, &old);
+        catalog_read_instance(i, x->arena, &old);
     else if (!r && id.len)
         return ERR_INSTANCE_NOT_FOUND;
     struct catalog_record now = r ? *r : old;

@@ -33,7 +33,8 @@ void catalog_overlay_close(struct catalog *c)
     VEC_CLOSE(&c->overlay.retired, c->alloc);
 }
 
-const struct kv_version *catalog_get(const struct catalog *c, const struct kv *kv, struct span key)
+const struct kv_version *catalog_get_through_overlay(const struct catalog *c, const struct kv *kv,
+                                                     struct span key)
 {
     const struct catalog_shadow *s = (struct catalog_shadow *)tree_find(&c->overlay.shadows, &key);
     if (!s)
@@ -72,15 +73,17 @@ static void mark(struct catalog *c, struct span key, int more)
     }
 }
 
-uint64_t catalog_provisional_index(const struct catalog *c, struct span ns, struct span service)
+uint64_t catalog_uncommitted_query_index(const struct catalog *c, struct span ns,
+                                         struct span service)
 {
     uint8_t bytes[3 * CATALOG_NAME_MAX];
-    const struct catalog_ns *in = c->overlay.marks.n ? catalog_ns_named(c, ns) : NULL;
+    const struct catalog_ns *in = c->overlay.marks.n ? catalog_find_namespace(c, ns) : NULL;
     if (!in || service.len > CATALOG_NAME_MAX)
         return 0;
     /* An agent's own checks or maintenance can affect any service. */
     bool whole = !service.len || map_get(&c->overlay.marks, mark_key(in->name, SPAN_NONE));
-    struct span key = whole ? ALL_SERVICES : span_of(bytes, catalog_escape(service, bytes));
+    struct span key =
+        whole ? ALL_SERVICES : span_of(bytes, catalog_escape_name_into(service, bytes));
     const struct mark *m = map_get(&c->overlay.marks, mark_key(in->name, key));
     int64_t revision = in->newest > in->list ? in->newest : in->list;
     return m ? ((uint64_t)revision + 1 + m->changed) << 8 | c->overlay.place : 0;
@@ -88,9 +91,9 @@ uint64_t catalog_provisional_index(const struct catalog *c, struct span ns, stru
 
 /* ---- changing the overlay ---- */
 
-struct catalog_shadow *catalog_shadow_set(struct catalog *c, const struct catalog_scope *x,
-                                          struct catalog_shadow **list, struct span key,
-                                          struct span value)
+struct catalog_shadow *catalog_overlay_put(struct catalog *c, const struct catalog_scope *x,
+                                           struct catalog_shadow **list, struct span key,
+                                           struct span value)
 {
     struct catalog_shadow *s = (struct catalog_shadow *)tree_find(&c->overlay.shadows, &key);
     const struct kv_version *stored = kv_get(x->kv, key, 0);
@@ -116,10 +119,10 @@ static void refresh(struct catalog *c, const struct kv *kv, const struct kv_vers
     struct catalog_key_parts p;
     CHECK(catalog_key_kind(kv_key(v), &p) != CATALOG_KEY_KINDS);
     if (kv)
-        catalog_refresh(c, kv, &p);
+        catalog_reindex_instance(c, kv, &p);
 }
 
-void catalog_shadows_reindex(struct catalog *c, const struct kv *kv,
+void catalog_overlay_reindex(struct catalog *c, const struct kv *kv,
                              const struct catalog_shadow *list)
 {
     for (; list; list = list->next)
@@ -130,7 +133,7 @@ void catalog_shadows_reindex(struct catalog *c, const struct kv *kv,
         kv_detached_close(c->alloc, c->overlay.retired.items[--c->overlay.retired.n]);
 }
 
-void catalog_shadows_drop(struct catalog *c, const struct kv *kv, struct catalog_shadow **list)
+void catalog_overlay_remove(struct catalog *c, const struct kv *kv, struct catalog_shadow **list)
 {
     while (*list) {
         struct catalog_shadow *s = *list;
@@ -141,5 +144,5 @@ void catalog_shadows_drop(struct catalog *c, const struct kv *kv, struct catalog
         VEC_PUSH(&c->overlay.retired, c->alloc, s->version);
         mem_free(c->alloc, s, sizeof(*s));
     }
-    catalog_shadows_reindex(c, kv, NULL);
+    catalog_overlay_reindex(c, kv, NULL);
 }

@@ -49,8 +49,8 @@ static void open_draft(const struct catalog_scope *x, struct span service, struc
 {
     *d = (struct draft){ .there = false };
     for (int i = 0; i < 3; i++) {
-        d->key[i] = catalog_key(catalog_prefixes[i], x->ns, service, x->agent, id, x->arena);
-        d->was[i] = catalog_get(x->catalog, x->kv, d->key[i]);
+        d->key[i] = catalog_build_key(catalog_prefixes[i], x->ns, service, x->agent, id, x->arena);
+        d->was[i] = catalog_get_through_overlay(x->catalog, x->kv, d->key[i]);
     }
     d->there = d->was[RECORD] && catalog_record_read(kv_value(d->was[RECORD]), x->arena, &d->r);
     if (d->there && d->was[HEALTH])
@@ -61,7 +61,7 @@ static void open_draft(const struct catalog_scope *x, struct span service, struc
 static void open_instance(const struct catalog_scope *x, const struct catalog_instance *i,
                           struct draft *d)
 {
-    open_draft(x, i->service ? i->service->key : SPAN_NONE, catalog_id(i), d);
+    open_draft(x, i->service ? i->service->key : SPAN_NONE, catalog_instance_id(i), d);
     CHECK(d->there);
     struct catalog_check *checks = ARENA_ARRAY(x->arena, struct catalog_check, d->r.n_checks + 1);
     if (d->r.n_checks)
@@ -173,10 +173,10 @@ static const struct catalog_instance *other_check_owner(const struct catalog_sco
                                                         struct span check, struct span id)
 {
     size_t at;
-    const struct catalog_agent *a = catalog_agent_in(x->catalog, x->ns, x->agent);
+    const struct catalog_agent *a = catalog_find_agent_in_ns(x->catalog, x->ns, x->agent);
     const struct catalog_instance *i =
-        a ? catalog_check_find(x->catalog, a, check, &at, x->arena) : NULL;
-    return i && !span_equal(catalog_id(i), id) ? i : NULL;
+        a ? catalog_find_check(x->catalog, a, check, &at, x->arena) : NULL;
+    return i && !span_equal(catalog_instance_id(i), id) ? i : NULL;
 }
 
 /* The instances that own a check ID which the instance being registered takes over. */
@@ -194,7 +194,7 @@ static void adopt_check(const struct catalog_scope *x, struct span id, struct ca
     struct catalog_record r;
     if (!i || others->n > CATALOG_CHECKS_MAX)
         return;
-    catalog_read(i, x->arena, &r);
+    catalog_read_instance(i, x->arena, &r);
     copy_results(c, check_of(&r, c->id));
     for (size_t k = 0; k < others->n; k++)
         if (others->items[k] == i)
@@ -227,9 +227,9 @@ static enum err deregister_duplicates(const struct catalog_scope *x, struct span
                                       struct span id, struct txn *p)
 {
     struct draft d;
-    const struct catalog_agent *a = catalog_agent_in(x->catalog, x->ns, x->agent);
+    const struct catalog_agent *a = catalog_find_agent_in_ns(x->catalog, x->ns, x->agent);
     const struct catalog_instance *const *all;
-    size_t n = a ? catalog_instances(a, id, &all) : 0;
+    size_t n = a ? catalog_find_instances_by_id(a, id, &all) : 0;
     for (size_t i = 0; i < n; i++) {
         if (!all[i]->record || span_equal(all[i]->service->key, service))
             continue;
@@ -277,7 +277,7 @@ static bool is_valid_name_and_id(struct span service, struct span id)
 enum err catalog_register(const struct catalog_scope *x, struct span id,
                           const struct catalog_record *r, bool replace, struct txn *out)
 {
-    struct span service = catalog_name_key(r->name, x->arena);
+    struct span service = catalog_escape_name(r->name, x->arena);
     struct draft d;
     *out = (struct txn){ .arena = x->arena };
     if (!is_valid_name_and_id(service, id))
@@ -309,8 +309,8 @@ static void apply_statuses(const struct catalog_scope *x, struct catalog_record 
         if (before)
             copy_results(&checks[i], before);
         if (before && before->status != told->status)
-            catalog_change_status(&checks[i], &d->h, told->status, told->output, x->now_ms,
-                                  x->arena);
+            catalog_change_check_status(&checks[i], &d->h, told->status, told->output, x->now_ms,
+                                        x->arena);
     }
     d->r.checks = checks;
 }
@@ -318,7 +318,7 @@ static void apply_statuses(const struct catalog_scope *x, struct catalog_record 
 enum err catalog_register_overwrite(const struct catalog_scope *x, struct span id,
                                     const struct catalog_record *r, struct txn *out)
 {
-    struct span service = catalog_name_key(r->name, x->arena);
+    struct span service = catalog_escape_name(r->name, x->arena);
     struct previous_owners others = { .n = 0 };
     struct draft d;
     *out = (struct txn){ .arena = x->arena };
@@ -343,7 +343,7 @@ enum err catalog_register_overwrite(const struct catalog_scope *x, struct span i
 
 static const struct catalog_instance *find_instance(const struct catalog_scope *x, struct span id)
 {
-    const struct catalog_agent *a = catalog_agent_in(x->catalog, x->ns, x->agent);
+    const struct catalog_agent *a = catalog_find_agent_in_ns(x->catalog, x->ns, x->agent);
     const struct catalog_instance *i = !a ? NULL : id.len ? catalog_instance(a, id) : a->itself;
     return i && i->record ? i : NULL;
 }
@@ -360,16 +360,16 @@ enum err catalog_deregister(const struct catalog_scope *x, struct span id, struc
     return ERR_OK;
 }
 
-enum err catalog_move(const struct catalog_scope *x, const struct catalog_instance *i,
-                      struct span agent, struct txn *out)
+enum err catalog_move_instance(const struct catalog_scope *x, const struct catalog_instance *i,
+                               struct span agent, struct txn *out)
 {
     struct catalog_scope there = *x;
     struct draft from, to;
     struct span service = i->service ? i->service->key : SPAN_NONE;
     there.agent = agent;
     *out = (struct txn){ .arena = x->arena };
-    open_draft(x, service, catalog_id(i), &from);
-    open_draft(&there, service, catalog_id(i), &to);
+    open_draft(x, service, catalog_instance_id(i), &from);
+    open_draft(&there, service, catalog_instance_id(i), &to);
     for (int k = 0; k < 3; k++) {
         guard_key(out, from.key[k], from.was[k]);
         guard_key(out, to.key[k], to.was[k]);
@@ -429,7 +429,7 @@ enum err catalog_set_maintenance(const struct catalog_scope *x, struct span id, 
     return ERR_OK;
 }
 
-enum err catalog_check_add(const struct catalog_scope *x, struct span id,
+enum err catalog_add_check(const struct catalog_scope *x, struct span id,
                            const struct catalog_check *check, struct txn *out)
 {
     struct previous_owners others = { .n = 0 };
@@ -456,8 +456,8 @@ static bool open_check(const struct catalog_scope *x, struct span check, struct 
                        const struct catalog_instance **of, struct catalog_check **out)
 {
     size_t at;
-    const struct catalog_agent *a = catalog_agent_in(x->catalog, x->ns, x->agent);
-    *of = a ? catalog_check_find(x->catalog, a, check, &at, x->arena) : NULL;
+    const struct catalog_agent *a = catalog_find_agent_in_ns(x->catalog, x->ns, x->agent);
+    *of = a ? catalog_find_check(x->catalog, a, check, &at, x->arena) : NULL;
     if (!*of)
         return false;
     open_instance(x, *of, d);
@@ -466,7 +466,7 @@ static bool open_check(const struct catalog_scope *x, struct span check, struct 
     return true;
 }
 
-enum err catalog_check_remove(const struct catalog_scope *x, struct span check, struct txn *out)
+enum err catalog_remove_check(const struct catalog_scope *x, struct span check, struct txn *out)
 {
     const struct catalog_instance *i;
     struct catalog_check *c;
@@ -483,13 +483,13 @@ struct span catalog_truncate_output(const struct catalog_scope *x, struct span o
 {
     if (output.len <= CATALOG_OUTPUT_MAX)
         return output;
-    struct span kept = utf8_prefix(output, CATALOG_OUTPUT_MAX);
+    struct span kept = utf8_truncate(output, CATALOG_OUTPUT_MAX);
     struct span note =
         arena_format_span(x->arena, " ... (captured %zu of %zu bytes)", kept.len, output.len);
     return ARENA_JOIN(x->arena, kept, note);
 }
 
-enum err catalog_check_update(const struct catalog_scope *x, struct span check,
+enum err catalog_update_check(const struct catalog_scope *x, struct span check,
                               enum catalog_status status, struct span output, bool alive,
                               struct txn *out)
 {
@@ -503,8 +503,8 @@ enum err catalog_check_update(const struct catalog_scope *x, struct span check,
     if (c->status == status && !shows && !c->held)
         return ERR_OK;
     if (c->status != status)
-        catalog_change_status(c, &d.h, status, catalog_truncate_output(x, output), x->now_ms,
-                              x->arena);
+        catalog_change_check_status(c, &d.h, status, catalog_truncate_output(x, output), x->now_ms,
+                                    x->arena);
     c->held = CATALOG_NOT_HELD;
     c->held_ms = 0;
     c->second = 0;
@@ -512,8 +512,8 @@ enum err catalog_check_update(const struct catalog_scope *x, struct span check,
     return save(x, &d, out);
 }
 
-enum err catalog_check_probed(const struct catalog_scope *x, const struct catalog_result *r,
-                              struct txn *out)
+enum err catalog_store_probe_result(const struct catalog_scope *x, const struct catalog_result *r,
+                                    struct txn *out)
 {
     const struct catalog_instance *i;
     struct catalog_check *c;
@@ -524,14 +524,14 @@ enum err catalog_check_probed(const struct catalog_scope *x, const struct catalo
         return ERR_CHECK_NOT_FOUND;
     found.output = catalog_truncate_output(x, r->output);
     bool fails = r->status == CATALOG_CRITICAL, was_out = c->status == CATALOG_CRITICAL;
-    int64_t alive = d.h.alive ? d.h.alive : catalog_modified(i);
-    if (d.h.hidden && was_out && !fails && catalog_has_successor(x->catalog, i, alive)) {
+    int64_t alive = d.h.alive ? d.h.alive : catalog_mod_revision(i);
+    if (d.h.hidden && was_out && !fails && catalog_is_address_reused(x->catalog, i, alive)) {
         /* A newer instance now has this address and answered the probe, so deregister the old
          * one. */
         write_tombstone(out, &d);
         return ERR_OK;
     }
-    catalog_apply_result(c, &d.h, &found, x->now_ms, x->arena);
+    catalog_apply_probe_result(c, &d.h, &found, x->now_ms, x->arena);
     if (!was_out && c->status == CATALOG_CRITICAL)
         d.h.alive = kv_revision(x->kv);
     d.h.hidden = d.h.hidden && fails;
@@ -541,8 +541,8 @@ enum err catalog_check_probed(const struct catalog_scope *x, const struct catalo
     return e;
 }
 
-enum err catalog_hide(const struct catalog_scope *x, const struct catalog_instance *i,
-                      struct txn *out)
+enum err catalog_hide_instance(const struct catalog_scope *x, const struct catalog_instance *i,
+                               struct txn *out)
 {
     struct draft d;
     *out = (struct txn){ .arena = x->arena };

@@ -52,7 +52,7 @@ static bool commit(struct fixture *w, enum err e)
     if (w->err == ERR_OK)
         w->err = kv_txn(w->kv, &txn, NULL, NULL, &w->arena, &result);
     kv_end(w->kv, &changes, &n);
-    catalog_changed(w->c, w->kv, changes, n);
+    catalog_apply_kv_changes(w->c, w->kv, changes, n);
     return w->err == ERR_OK && result.succeeded;
 }
 
@@ -74,7 +74,7 @@ static bool add(struct fixture *w, const char *name, const char *id, const char 
 static bool update_check(struct fixture *w, const char *check, enum catalog_status status)
 {
     return commit(
-        w, catalog_check_update(&w->x, span_text(check), status, SPAN("words"), true, &w->plan));
+        w, catalog_update_check(&w->x, span_text(check), status, SPAN("words"), true, &w->plan));
 }
 
 static const struct catalog_instance *get(const struct fixture *w, const char *id)
@@ -86,7 +86,7 @@ static const struct catalog_instance *get(const struct fixture *w, const char *i
 static struct catalog_check check_at(struct fixture *w, const char *id, size_t at)
 {
     struct catalog_record r;
-    catalog_read(get(w, id), &w->arena, &r);
+    catalog_read_instance(get(w, id), &w->arena, &r);
     return at < r.n_checks ? r.checks[at] : (struct catalog_check){ .ttl_ms = -1 };
 }
 
@@ -99,17 +99,17 @@ TEST(catalog_registers_again_without_a_write)
     EXPECT(update_check(&w, "service:web-1", CATALOG_PASSING));
     EXPECT(!update_check(&w, "service:web-1", CATALOG_PASSING) && w.err == ERR_OK);
     EXPECT(!add(&w, "Web", "web-1", "service:web-1") && w.err == ERR_OK);
-    EXPECT(catalog_status_of(get(&w, "web-1")) == CATALOG_PASSING);
+    EXPECT(catalog_instance_status(get(&w, "web-1")) == CATALOG_PASSING);
     struct catalog_check c = check_at(&w, "web-1", 0);
     EXPECT(span_is(c.output, "words") && c.since_ms == 1000 && c.ttl_ms == 30000);
     /* A check that a new registration omits is kept, unless replace is set. */
     EXPECT(add(&w, "Web", "web-1", "more") && get(&w, "web-1")->n_checks == 2);
     struct catalog_record r = { .name = SPAN("Web"), .passing = 1, .warning = 1 };
     EXPECT(commit(&w, catalog_set_maintenance(&w.x, SPAN("web-1"), true, SPAN("rack"), &w.plan)));
-    EXPECT(catalog_status_of(get(&w, "web-1")) == CATALOG_MAINTENANCE);
+    EXPECT(catalog_instance_status(get(&w, "web-1")) == CATALOG_MAINTENANCE);
     EXPECT(commit(&w, catalog_register(&w.x, SPAN("web-1"), &r, true, &w.plan)));
     EXPECT(get(&w, "web-1")->n_checks == 0);
-    EXPECT(catalog_status_of(get(&w, "web-1")) == CATALOG_PASSING);
+    EXPECT(catalog_instance_status(get(&w, "web-1")) == CATALOG_PASSING);
     EXPECT(teardown(&w));
 }
 
@@ -123,7 +123,7 @@ TEST(catalog_moves_an_id_to_another_service)
     /* A check moves to another instance too, together with its results. */
     EXPECT(add(&w, "web", "2", "disk") && update_check(&w, "disk", CATALOG_WARNING));
     EXPECT(add(&w, "web", "3", "disk") && get(&w, "2")->n_checks == 0);
-    EXPECT(catalog_status_of(get(&w, "3")) == CATALOG_WARNING);
+    EXPECT(catalog_instance_status(get(&w, "3")) == CATALOG_WARNING);
     EXPECT(add(&w, "web", "3", "cpu"));
     struct catalog_check two[] = { { .id = SPAN("cpu") }, { .id = SPAN("disk") } };
     struct catalog_record r = { .name = SPAN("web"), .passing = 1, .warning = 1, .checks = two };
@@ -149,7 +149,7 @@ TEST(catalog_deregisters)
     EXPECT(!commit(&w, ERR_OK) && !get(&w, "1"));
     EXPECT(kv_get(w.kv, SPAN("confman/service/default/web/10.0.0.5/1"), 0));
     EXPECT(!kv_get(w.kv, SPAN("confman/health/default/web/10.0.0.5/1"), 0));
-    EXPECT(add(&w, "web", "1", "a") && catalog_status_of(get(&w, "1")) == CATALOG_CRITICAL);
+    EXPECT(add(&w, "web", "1", "a") && catalog_instance_status(get(&w, "1")) == CATALOG_CRITICAL);
     EXPECT(teardown(&w));
 }
 
@@ -159,16 +159,16 @@ TEST(catalog_checks_of_an_agent_itself)
     setup(&w);
     struct catalog_check disk = { .id = SPAN("disk"), .ttl_ms = 1000, .initial = CATALOG_PASSING };
     EXPECT(add(&w, "web", "1", ""));
-    EXPECT(commit(&w, catalog_check_add(&w.x, SPAN_NONE, &disk, &w.plan)));
+    EXPECT(commit(&w, catalog_add_check(&w.x, SPAN_NONE, &disk, &w.plan)));
     EXPECT(update_check(&w, "disk", CATALOG_CRITICAL) && get(&w, "")->ttls == 1);
-    EXPECT(catalog_status_of(get(&w, "1")) == CATALOG_CRITICAL);
-    EXPECT(commit(&w, catalog_check_remove(&w.x, SPAN("disk"), &w.plan)) && !get(&w, ""));
-    EXPECT(!commit(&w, catalog_check_remove(&w.x, SPAN("disk"), &w.plan)));
+    EXPECT(catalog_instance_status(get(&w, "1")) == CATALOG_CRITICAL);
+    EXPECT(commit(&w, catalog_remove_check(&w.x, SPAN("disk"), &w.plan)) && !get(&w, ""));
+    EXPECT(!commit(&w, catalog_remove_check(&w.x, SPAN("disk"), &w.plan)));
     EXPECT(w.err == ERR_CHECK_NOT_FOUND);
     EXPECT(commit(&w, catalog_set_maintenance(&w.x, SPAN_NONE, true, SPAN_NONE, &w.plan)));
-    EXPECT(catalog_status_of(get(&w, "1")) == CATALOG_MAINTENANCE);
+    EXPECT(catalog_instance_status(get(&w, "1")) == CATALOG_MAINTENANCE);
     EXPECT(commit(&w, catalog_set_maintenance(&w.x, SPAN_NONE, false, SPAN_NONE, &w.plan)));
-    EXPECT(!get(&w, "") && catalog_status_of(get(&w, "1")) == CATALOG_PASSING);
+    EXPECT(!get(&w, "") && catalog_instance_status(get(&w, "1")) == CATALOG_PASSING);
     EXPECT(!commit(&w, catalog_set_maintenance(&w.x, SPAN_NONE, false, SPAN_NONE, &w.plan)) &&
            !w.err);
     EXPECT(teardown(&w));
@@ -179,10 +179,10 @@ TEST(catalog_hides_until_a_sign_of_life)
     struct fixture w;
     setup(&w);
     EXPECT(add(&w, "web", "1", "a"));
-    EXPECT(commit(&w, catalog_hide(&w.x, get(&w, "1"), &w.plan)));
+    EXPECT(commit(&w, catalog_hide_instance(&w.x, get(&w, "1"), &w.plan)));
     EXPECT(!catalog_service(w.c, SPAN("default"), SPAN("web")) && get(&w, "1"));
     EXPECT(update_check(&w, "a", CATALOG_CRITICAL) && !get(&w, "1")->hidden);
-    EXPECT(commit(&w, catalog_hide(&w.x, get(&w, "1"), &w.plan)));
+    EXPECT(commit(&w, catalog_hide_instance(&w.x, get(&w, "1"), &w.plan)));
     EXPECT(add(&w, "web", "1", "a") && !get(&w, "1")->hidden);
     EXPECT(teardown(&w));
 }
@@ -195,11 +195,11 @@ TEST(catalog_hidden_instance_goes_when_its_address_has_a_new_owner)
         struct fixture w;
         setup(&w);
         EXPECT(add(&w, "web", "1", "a") && add(&w, "same-process", "2", ""));
-        EXPECT(commit(&w, catalog_check_probed(&w.x, &good, &w.plan)));
-        EXPECT(commit(&w, catalog_check_probed(&w.x, &bad, &w.plan)));
-        EXPECT(commit(&w, catalog_hide(&w.x, get(&w, "1"), &w.plan)));
+        EXPECT(commit(&w, catalog_store_probe_result(&w.x, &good, &w.plan)));
+        EXPECT(commit(&w, catalog_store_probe_result(&w.x, &bad, &w.plan)));
+        EXPECT(commit(&w, catalog_hide_instance(&w.x, get(&w, "1"), &w.plan)));
         EXPECT(!taken_over || add(&w, "shop", "3", ""));
-        EXPECT(commit(&w, catalog_check_probed(&w.x, &good, &w.plan)));
+        EXPECT(commit(&w, catalog_store_probe_result(&w.x, &good, &w.plan)));
         EXPECT(taken_over ? !get(&w, "1") : !get(&w, "1")->hidden);
         EXPECT(teardown(&w));
     }
@@ -217,7 +217,7 @@ TEST(catalog_refuses_what_is_too_much)
     r.address = SPAN("\xff");
     EXPECT(catalog_register(&w.x, SPAN("1"), &r, false, &w.plan) == ERR_BAD_REQUEST);
     r.address = SPAN_NONE;
-    EXPECT(!catalog_record_error(&r, SPAN("1")));
+    EXPECT(!catalog_validate_record(&r, SPAN("1")));
     struct catalog_check checks[CATALOG_CHECKS_MAX + 1] = { { .ttl_ms = 1 } };
     char names[CATALOG_CHECKS_MAX + 1][3];
     for (size_t i = 0; i <= CATALOG_CHECKS_MAX; i++) {
@@ -226,34 +226,34 @@ TEST(catalog_refuses_what_is_too_much)
     }
     r.checks = checks;
     r.n_checks = CATALOG_CHECKS_MAX + 1;
-    EXPECT(catalog_record_error(&r, SPAN("1")));
+    EXPECT(catalog_validate_record(&r, SPAN("1")));
     r.n_checks--;
-    EXPECT(!catalog_record_error(&r, SPAN("1")));
+    EXPECT(!catalog_validate_record(&r, SPAN("1")));
     EXPECT(commit(&w, catalog_register(&w.x, SPAN("1"), &r, false, &w.plan)));
-    EXPECT(catalog_check_add(&w.x, SPAN("1"), &checks[CATALOG_CHECKS_MAX], &w.plan) ==
+    EXPECT(catalog_add_check(&w.x, SPAN("1"), &checks[CATALOG_CHECKS_MAX], &w.plan) ==
            ERR_BAD_REQUEST);
     checks[1].id = checks[0].id;
-    EXPECT(catalog_record_error(&r, SPAN("1")));
+    EXPECT(catalog_validate_record(&r, SPAN("1")));
     r.n_checks = 0;
-    EXPECT(catalog_record_error(&r, span_of(many, CATALOG_ID_MAX + 1)));
+    EXPECT(catalog_validate_record(&r, span_of(many, CATALOG_ID_MAX + 1)));
     r.name = span_of(many, CATALOG_NAME_MAX + 1);
-    EXPECT(catalog_record_error(&r, SPAN("1")));
+    EXPECT(catalog_validate_record(&r, SPAN("1")));
     r.name.len = CATALOG_NAME_MAX;
-    EXPECT(!catalog_record_error(&r, SPAN("1")));
+    EXPECT(!catalog_validate_record(&r, SPAN("1")));
     struct catalog_pair meta[] = { { SPAN("a b"), SPAN_NONE } };
     r.meta = meta;
     r.n_meta = 1;
-    EXPECT(catalog_record_error(&r, SPAN("1")));
+    EXPECT(catalog_validate_record(&r, SPAN("1")));
     meta[0] = (struct catalog_pair){ span_of(many, CATALOG_META_NAME_MAX + 1), SPAN_NONE };
-    EXPECT(catalog_record_error(&r, SPAN("1")));
+    EXPECT(catalog_validate_record(&r, SPAN("1")));
     meta[0] = (struct catalog_pair){ SPAN("a"), span_of(many, CATALOG_META_VALUE_MAX + 1) };
-    EXPECT(catalog_record_error(&r, SPAN("1")));
+    EXPECT(catalog_validate_record(&r, SPAN("1")));
     /* Output is truncated at a character boundary. */
     memset(many, 0xc3, sizeof(many));
     for (size_t i = 2; i < sizeof(many); i += 2)
         many[i] = 0xa4;
     many[0] = 'a';
-    EXPECT(commit(&w, catalog_check_update(&w.x, SPAN("00"), CATALOG_WARNING, span_of(many, 5001),
+    EXPECT(commit(&w, catalog_update_check(&w.x, SPAN("00"), CATALOG_WARNING, span_of(many, 5001),
                                            true, &w.plan)));
     EXPECT(check_at(&w, "1", 0).output.len > CATALOG_OUTPUT_MAX - 2);
     EXPECT(teardown(&w));
@@ -264,7 +264,7 @@ TEST(catalog_refuses_what_is_too_much)
 static struct span update_list_hash(struct fixture *w)
 {
     struct txn t = { .arena = &w->arena };
-    catalog_write_list_hashes(w->c, &t);
+    catalog_put_service_list_hashes(w->c, &t);
     struct span value = t.n_ops ? t.ops[0].put.value : SPAN_NONE;
     w->plan = t;
     (void)commit(w, ERR_OK);
@@ -295,7 +295,7 @@ TEST(catalog_hash_of_a_list)
            update_list_hash(&w).len);
     EXPECT(commit(&w, catalog_deregister(&w.x, SPAN("2"), &w.plan)));
     EXPECT(span_equal(update_list_hash(&w), one));
-    catalog_rebuild(w.c);
+    catalog_begin_rebuild(w.c);
     while (catalog_rebuild_step(w.c, w.kv, 10))
         ;
     EXPECT(!update_list_hash(&w).len);
@@ -336,7 +336,7 @@ TEST(catalog_retires)
      * overall. */
     EXPECT(commit(&w, catalog_deregister(&w.x, SPAN("3"), &w.plan)));
     EXPECT(add(&w, "shop", "4", "") && commit(&w, catalog_deregister(&w.x, SPAN("4"), &w.plan)));
-    int64_t revision = catalog_revision(w.c, SPAN("default"), SPAN("web"));
+    int64_t revision = catalog_service_revision(w.c, SPAN("default"), SPAN("web"));
     w.x.now_ms += CATALOG_TOMBSTONE_MS - 1;
     catalog_purge_tombstones(&w.x, &w.plan);
     EXPECT(!w.plan.n_ops);
@@ -347,7 +347,7 @@ TEST(catalog_retires)
     EXPECT(kv_get(w.kv, SPAN("confman/service/default/web/10.0.0.5/3"), 0));
     catalog_purge_tombstones(&w.x, &w.plan);
     EXPECT(!w.plan.n_ops);
-    EXPECT(catalog_revision(w.c, SPAN("default"), SPAN("web")) == revision);
+    EXPECT(catalog_service_revision(w.c, SPAN("default"), SPAN("web")) == revision);
     EXPECT(teardown(&w));
 }
 
@@ -379,9 +379,9 @@ TEST(catalog_registers_anew)
     struct catalog_check now = check_at(&w, "w2", 0);
     EXPECT(get(&w, "w2")->n_checks == 1 && now.status == CATALOG_WARNING);
     EXPECT(span_is(now.output, "said so") && now.since_ms == 1000);
-    EXPECT(catalog_status_of(get(&w, "w2")) == CATALOG_MAINTENANCE);
+    EXPECT(catalog_instance_status(get(&w, "w2")) == CATALOG_MAINTENANCE);
     struct catalog_record back;
-    catalog_read(get(&w, "w2"), &w.arena, &back);
+    catalog_read_instance(get(&w, "w2"), &w.arena, &back);
     EXPECT(back.n_more == 1 && span_is(back.more[0].value, "h"));
     EXPECT(!commit(&w, catalog_register_overwrite(&w.x, SPAN("w2"), &r, &w.plan)) &&
            w.err == ERR_OK);
@@ -389,9 +389,9 @@ TEST(catalog_registers_anew)
     int64_t before = kv_revision(w.kv);
     struct span last = SPAN_NONE;
     EXPECT(commit(&w, catalog_deregister(&w.x, SPAN("w2"), &w.plan)));
-    catalog_deregistered_since(w.c, SPAN("default"), before + 1, save_id_length, &last);
+    catalog_visit_deregistered_since(w.c, SPAN("default"), before + 1, save_id_length, &last);
     EXPECT(last.len == 0);
-    catalog_deregistered_since(w.c, SPAN("default"), before, save_id_length, &last);
+    catalog_visit_deregistered_since(w.c, SPAN("default"), before, save_id_length, &last);
     EXPECT(last.len == 2);
     EXPECT(teardown(&w));
 }
@@ -410,28 +410,31 @@ TEST(catalog_nodes_by_name)
         .name = SPAN("web"), .address = SPAN("10.7.0.1"), .passing = 1, .warning = 1
     };
     EXPECT(catalog_address_read(host.address, &at));
-    EXPECT(span_is(catalog_node_agent(w.c, w.x.ns, SPAN("ip-10-0-0-5"), &w.arena), "10.0.0.5"));
-    EXPECT(span_is(catalog_node_agent(w.c, w.x.ns, SPAN("far"), &w.arena), "far"));
+    EXPECT(span_is(catalog_agent_key_for_node(w.c, w.x.ns, SPAN("ip-10-0-0-5"), &w.arena),
+                   "10.0.0.5"));
+    EXPECT(span_is(catalog_agent_key_for_node(w.c, w.x.ns, SPAN("far"), &w.arena), "far"));
     w.x.agent = SPAN("far");
-    EXPECT(catalog_put(&w.x, SPAN("w1"), NULL, &up, 1, &w.plan) == ERR_INSTANCE_NOT_FOUND);
-    EXPECT(commit(&w, catalog_put(&w.x, SPAN("w1"), &r, NULL, 0, &w.plan)));
-    EXPECT(commit(&w, catalog_put(&w.x, SPAN_NONE, &host, NULL, 0, &w.plan)));
+    EXPECT(catalog_register_external(&w.x, SPAN("w1"), NULL, &up, 1, &w.plan) ==
+           ERR_INSTANCE_NOT_FOUND);
+    EXPECT(commit(&w, catalog_register_external(&w.x, SPAN("w1"), &r, NULL, 0, &w.plan)));
+    EXPECT(commit(&w, catalog_register_external(&w.x, SPAN_NONE, &host, NULL, 0, &w.plan)));
     const struct catalog_agent *a = catalog_node(w.c, w.x.ns, SPAN("far"));
     EXPECT(a && a->named && memcmp(&a->address, &at, sizeof(at)) == 0);
-    const struct catalog_instance *i = catalog_at_address(w.c, w.x.ns, &at);
-    EXPECT(i && i->service && catalog_status_of(i) == CATALOG_PASSING);
+    const struct catalog_instance *i = catalog_find_by_address(w.c, w.x.ns, &at);
+    EXPECT(i && i->service && catalog_instance_status(i) == CATALOG_PASSING);
     /* A host's check applies to all its instances, and survives a re-registration of the host. */
-    EXPECT(commit(&w, catalog_put(&w.x, SPAN_NONE, NULL, &up, 1, &w.plan)));
-    EXPECT(catalog_status_of(i) == CATALOG_CRITICAL);
+    EXPECT(commit(&w, catalog_register_external(&w.x, SPAN_NONE, NULL, &up, 1, &w.plan)));
+    EXPECT(catalog_instance_status(i) == CATALOG_CRITICAL);
     host.address = SPAN("far.example");
-    EXPECT(commit(&w, catalog_put(&w.x, SPAN_NONE, &host, NULL, 0, &w.plan)));
-    EXPECT(a->address.host == CATALOG_HOST_NAME && catalog_status_of(i) == CATALOG_CRITICAL);
-    EXPECT(!commit(&w, catalog_put(&w.x, SPAN_NONE, &host, &up, 1, &w.plan)) && w.err == ERR_OK);
-    EXPECT(commit(&w, catalog_check_remove(&w.x, SPAN("up"), &w.plan)));
+    EXPECT(commit(&w, catalog_register_external(&w.x, SPAN_NONE, &host, NULL, 0, &w.plan)));
+    EXPECT(a->address.host == CATALOG_HOST_NAME && catalog_instance_status(i) == CATALOG_CRITICAL);
+    EXPECT(!commit(&w, catalog_register_external(&w.x, SPAN_NONE, &host, &up, 1, &w.plan)) &&
+           w.err == ERR_OK);
+    EXPECT(commit(&w, catalog_remove_check(&w.x, SPAN("up"), &w.plan)));
     catalog_agent_read(a, &w.arena, &r);
     EXPECT(r.n_checks == 0 && r.n_meta == 1 && span_is(r.address, "far.example"));
     EXPECT(commit(&w, catalog_deregister(&w.x, SPAN("w1"), &w.plan)));
     EXPECT(commit(&w, catalog_deregister(&w.x, SPAN_NONE, &w.plan)));
-    EXPECT(!catalog_node(w.c, w.x.ns, SPAN("far")) && !catalog_at_address(w.c, w.x.ns, &at));
+    EXPECT(!catalog_node(w.c, w.x.ns, SPAN("far")) && !catalog_find_by_address(w.c, w.x.ns, &at));
     EXPECT(teardown(&w));
 }

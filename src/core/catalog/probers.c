@@ -5,13 +5,13 @@
 
 /* ---- the stored list of probing members, in JSON with "id", "address" and "asks" ---- */
 
-struct span catalog_member_text(uint64_t id, char out[CATALOG_MEMBER_TEXT])
+struct span catalog_format_member_id(uint64_t id, char out[CATALOG_MEMBER_TEXT])
 {
     int n = snprintf(out, CATALOG_MEMBER_TEXT, "%llx", (unsigned long long)id);
     return span_of(out, (size_t)n);
 }
 
-uint64_t catalog_member_read(struct span text)
+uint64_t catalog_parse_member_id(struct span text)
 {
     uint64_t id = 0;
     if (text.len >= CATALOG_MEMBER_TEXT)
@@ -25,14 +25,14 @@ uint64_t catalog_member_read(struct span text)
     return id;
 }
 
-void catalog_probers_write(const struct catalog_probers *p, struct buf *out)
+void catalog_encode_prober_list(const struct catalog_probers *p, struct buf *out)
 {
     char id[CATALOG_MEMBER_TEXT], address[CATALOG_ADDRESS_TEXT];
     buf_text(out, "{\"members\":[");
     for (size_t i = 0; i < p->n; i++) {
         const struct catalog_prober *m = &p->items[i];
         buf_format(out, "%s{\"id\":\"%s\"", i ? "," : "",
-                   (const char *)catalog_member_text(m->id, id).data);
+                   (const char *)catalog_format_member_id(m->id, id).data);
         if (m->address.host != CATALOG_HOST_NAME)
             buf_format(out, ",\"address\":\"%.*s\"",
                        (int)catalog_address_text(&m->address, address), address);
@@ -45,7 +45,7 @@ static void read_prober(const struct jdoc *v, struct catalog_probers *out)
 {
     const struct jdoc *id = jdoc_member(v, SPAN("id")), *asks = jdoc_member(v, SPAN("asks")),
                       *address = jdoc_member(v, SPAN("address"));
-    struct catalog_prober m = { .id = id ? catalog_member_read(id->text) : 0,
+    struct catalog_prober m = { .id = id ? catalog_parse_member_id(id->text) : 0,
                                 .asks = asks && asks->truth };
     if (address)
         (void)catalog_address_read(address->text, &m.address);
@@ -65,7 +65,7 @@ static void read_probers(struct span value, struct arena *arena, struct catalog_
             read_prober(&members->items[i], out);
 }
 
-void catalog_probers_changed(struct catalog *c, const struct kv *kv)
+void catalog_reload_prober_list(struct catalog *c, const struct kv *kv)
 {
     const struct kv_version *v = kv_get(kv, SPAN(CATALOG_PROBERS), 0);
     if (v && v->mod_revision == c->probers.revision)
@@ -109,7 +109,7 @@ static uint64_t owner(const struct catalog_probers *p, const struct catalog_inst
     return id;
 }
 
-uint64_t catalog_prober_of(const struct catalog *c, const struct catalog_instance *i)
+uint64_t catalog_get_probing_member(const struct catalog *c, const struct catalog_instance *i)
 {
     return owner(&c->probers, i);
 }
@@ -119,9 +119,10 @@ bool catalog_is_newly_assigned(const struct catalog *c, const struct catalog_ins
     return i->record && owner(&c->probers, i) == c->self && owner(&c->before, i) != c->self;
 }
 
-bool catalog_result_matters(const struct catalog_instance *i, size_t at, enum catalog_status found)
+bool catalog_must_store_probe_result(const struct catalog_instance *i, size_t at,
+                                     enum catalog_status found)
 {
-    return catalog_check_status(i, at) != found || i->open >> at & 1 ||
+    return catalog_get_check_status(i, at) != found || i->open >> at & 1 ||
            (i->hidden && found != CATALOG_CRITICAL);
 }
 
@@ -138,8 +139,8 @@ bool catalog_has_records(const struct catalog *c)
 
 /* ---- confirmation by a second member ---- */
 
-uint64_t catalog_confirming_prober(const struct catalog *c, const struct catalog_instance *i,
-                                   uint64_t first)
+uint64_t catalog_pick_confirming_member(const struct catalog *c, const struct catalog_instance *i,
+                                        uint64_t first)
 {
     struct catalog_probers others = c->probers;
     for (size_t k = 0; k < others.n; k++)
@@ -158,13 +159,13 @@ bool catalog_is_prober(const struct catalog *c, uint64_t member)
 
 /* ---- results that members send to the leader ---- */
 
-uint32_t catalog_check_state(const struct catalog_check *c)
+uint32_t catalog_pack_check_state(const struct catalog_check *c)
 {
     return (uint32_t)c->status | (uint32_t)c->held << 2 | (uint32_t)(c->failed & 0x3fff) << 4 |
            (uint32_t)c->passed << 18;
 }
 
-void catalog_report_write(const struct catalog_report *f, struct buf *out)
+void catalog_encode_probe_report(const struct catalog_report *f, struct buf *out)
 {
     buf_sized(out, f->key);
     buf_u8(out, (uint8_t)f->at);
@@ -174,7 +175,7 @@ void catalog_report_write(const struct catalog_report *f, struct buf *out)
     buf_sized(out, f->output);
 }
 
-bool catalog_report_read(struct span *in, struct catalog_report *f)
+bool catalog_decode_probe_report(struct span *in, struct catalog_report *f)
 {
     uint8_t at, what;
     uint64_t seen, revision;

@@ -20,7 +20,7 @@ static void put(struct fixture *w, const char *key, const char *value)
     enum err e = kv_put(w->kv, &p, &result);
     kv_end(w->kv, &changes, &n);
     if (e == ERR_OK)
-        catalog_changed(w->c, w->kv, changes, n);
+        catalog_apply_kv_changes(w->c, w->kv, changes, n);
 }
 
 static void setup(struct fixture *w, int instances, const char *status)
@@ -59,7 +59,7 @@ static void assign(struct fixture *w, bool a, bool b, bool c)
     };
     struct buf value;
     buf_open(&value, &w->heap);
-    catalog_probers_write(&p, &value);
+    catalog_encode_prober_list(&p, &value);
     buf_u8(&value, 0);
     put(w, CATALOG_PROBERS, (const char *)value.data);
     buf_close(&value);
@@ -75,22 +75,23 @@ TEST(catalog_probers_share)
     size_t count[4] = { 0 }, moved = 0, more[4] = { 0 };
     setup(&w, N, "passing");
     const struct catalog_service *s = catalog_service(w.c, SPAN("default"), SPAN("web"));
-    EXPECT(catalog_prober_of(w.c, s->instances.items[0]) == 0 && !catalog_probers(w.c)->revision);
+    EXPECT(catalog_get_probing_member(w.c, s->instances.items[0]) == 0 &&
+           !catalog_probers(w.c)->revision);
     catalog_set_member_id(w.c, 2);
     assign(&w, true, true, true);
     EXPECT(catalog_probers(w.c)->revision > 0 && catalog_is_prober(w.c, 0xa1) &&
            !catalog_is_prober(w.c, 9));
     for (int i = 0; i < N; i++) {
-        before[i] = catalog_prober_of(w.c, s->instances.items[i]);
+        before[i] = catalog_get_probing_member(w.c, s->instances.items[i]);
         count[before[i] & 3]++;
-        uint64_t second = catalog_confirming_prober(w.c, s->instances.items[i], before[i]);
+        uint64_t second = catalog_pick_confirming_member(w.c, s->instances.items[i], before[i]);
         EXPECT(second != before[i] && catalog_is_prober(w.c, second));
     }
     for (int i = 1; i < 4; i++)
         EXPECT(count[i] > N / 4 && count[i] < N * 5 / 12);
     assign(&w, true, true, false);
     for (int i = 0; i < N; i++) {
-        uint64_t now = catalog_prober_of(w.c, s->instances.items[i]);
+        uint64_t now = catalog_get_probing_member(w.c, s->instances.items[i]);
         EXPECT(before[i] == 3 ? now != 3 : now == before[i]);
         EXPECT(catalog_is_newly_assigned(w.c, s->instances.items[i]) ==
                (before[i] == 3 && now == 2));
@@ -99,7 +100,7 @@ TEST(catalog_probers_share)
     }
     EXPECT(moved == count[3] && more[1] > moved / 3 && more[2] > moved / 3);
     assign(&w, false, true, false);
-    EXPECT(catalog_confirming_prober(w.c, s->instances.items[0], 2) ==
+    EXPECT(catalog_pick_confirming_member(w.c, s->instances.items[0], 2) ==
            2); /* No other member probes. */
     EXPECT(teardown(&w));
 }
@@ -116,7 +117,7 @@ TEST(catalog_asks_at_fixed_times)
     for (; now < 110000; now += 10) {
         catalog_set_clock(w.c, now);
         catalog_set_wall_clock(w.c, now + 4900000);
-        for (struct catalog_ttl *t; (t = catalog_probe_due(w.c)) != NULL; asked++) {
+        for (struct catalog_ttl *t; (t = catalog_next_due_probe(w.c)) != NULL; asked++) {
             in_second[(now - 100000) / 1000]++;
             catalog_schedule_probe(w.c, t);
             one = one ? one : t;
@@ -133,8 +134,8 @@ TEST(catalog_asks_at_fixed_times)
     EXPECT(teardown(&w));
     setup(&w, N, "critical");
     catalog_set_clock(w.c, 102000);
-    for (asked = 0; catalog_probe_due(w.c); asked++)
-        catalog_schedule_probe(w.c, catalog_probe_due(w.c));
+    for (asked = 0; catalog_next_due_probe(w.c); asked++)
+        catalog_schedule_probe(w.c, catalog_next_due_probe(w.c));
     EXPECT(asked == N);
     EXPECT(teardown(&w));
 }
@@ -144,28 +145,28 @@ TEST(catalog_guard_lets_a_fifth_go)
     struct fixture w;
     setup(&w, 20, "passing");
     const struct catalog_service *s = catalog_service(w.c, SPAN("default"), SPAN("web"));
-    struct catalog_guard *g = catalog_guard_open(&w.heap);
+    struct catalog_guard *g = catalog_failure_guard_open(&w.heap);
     int out = 0;
     for (uint32_t i = 0; i < 20; i++)
-        out += catalog_guard_allows(g, s->instances.items[i], 1000, 9000000);
+        out += catalog_may_mark_critical(g, s->instances.items[i], 1000, 9000000);
     EXPECT(out == 4);
     /* This instance was already allowed to fail. */
-    EXPECT(catalog_guard_allows(g, s->instances.items[0], 50000, 9000000));
-    catalog_guard_tick(g, 110000);
-    EXPECT(!catalog_guard_allows(g, s->instances.items[10], 110000, 9000000));
-    catalog_guard_tick(g, 170001); /* a minute without timeouts */
-    EXPECT(catalog_guard_allows(g, s->instances.items[10], 170001, 9000000));
-    catalog_guard_close(g);
+    EXPECT(catalog_may_mark_critical(g, s->instances.items[0], 50000, 9000000));
+    catalog_failure_guard_tick(g, 110000);
+    EXPECT(!catalog_may_mark_critical(g, s->instances.items[10], 110000, 9000000));
+    catalog_failure_guard_tick(g, 170001); /* a minute without timeouts */
+    EXPECT(catalog_may_mark_critical(g, s->instances.items[10], 170001, 9000000));
+    catalog_failure_guard_close(g);
     EXPECT(teardown(&w));
     for (int n = 1; n < 4; n++) { /* one instance may fail, but never the last */
         setup(&w, n, "passing");
         s = catalog_service(w.c, SPAN("default"), SPAN("web"));
-        g = catalog_guard_open(&w.heap);
+        g = catalog_failure_guard_open(&w.heap);
         out = 0;
         for (int i = 0; i < n; i++)
-            out += catalog_guard_allows(g, s->instances.items[i], 1000, 9000000);
+            out += catalog_may_mark_critical(g, s->instances.items[i], 1000, 9000000);
         EXPECT(out == (n > 1));
-        catalog_guard_close(g);
+        catalog_failure_guard_close(g);
         EXPECT(teardown(&w));
     }
 }
@@ -184,17 +185,17 @@ TEST(catalog_found_both_ways)
                           back;
     alloc_heap(&heap);
     buf_open(&b, &heap);
-    catalog_report_write(&f, &b);
-    catalog_report_write(&f, &b);
+    catalog_encode_probe_report(&f, &b);
+    catalog_encode_probe_report(&f, &b);
     struct span in = buf_all(&b);
     for (int i = 0; i < 2; i++)
-        EXPECT(catalog_report_read(&in, &back) && span_equal(back.key, f.key) && back.at == 3 &&
-               back.revision == f.revision && back.status == f.status && back.silent &&
-               back.seen == f.seen && span_is(back.output, "refused"));
-    EXPECT(!in.len && !catalog_report_read(&in, &back));
+        EXPECT(catalog_decode_probe_report(&in, &back) && span_equal(back.key, f.key) &&
+               back.at == 3 && back.revision == f.revision && back.status == f.status &&
+               back.silent && back.seen == f.seen && span_is(back.output, "refused"));
+    EXPECT(!in.len && !catalog_decode_probe_report(&in, &back));
     for (size_t len = 0; len < b.len / 2; len++) {
         in = span_of(b.data, len);
-        EXPECT(!catalog_report_read(&in, &back));
+        EXPECT(!catalog_decode_probe_report(&in, &back));
     }
     buf_close(&b);
     EXPECT(heap.used == 0);

@@ -16,16 +16,16 @@ bool provisional_is_last_writer_wins(enum catalog_op op)
     return op == CATALOG_REGISTER || op == CATALOG_DEREGISTER || op == CATALOG_MAINTAIN;
 }
 
-struct span provisional_key(enum catalog_op op, const struct catalog_key_parts *at,
-                            struct arena *arena)
+struct span provisional_key_for_op(enum catalog_op op, const struct catalog_key_parts *at,
+                                   struct arena *arena)
 {
     const char *prefix = op == CATALOG_MAINTAIN       ? CATALOG_MAINTENANCES
                          : op == CATALOG_CHECK_UPDATE ? CATALOG_HEALTH
                                                       : CATALOG_SERVICES;
-    return catalog_key(prefix, at->ns, at->service, at->agent, at->id, arena);
+    return catalog_build_key(prefix, at->ns, at->service, at->agent, at->id, arena);
 }
 
-int64_t provisional_revision(const struct provisional *p, struct span key)
+int64_t provisional_committed_revision(const struct provisional *p, struct span key)
 {
     const struct kv_version *v = kv_get(p->now.kv, key, 0);
     return v ? v->mod_revision : 0;
@@ -35,7 +35,7 @@ int64_t provisional_revision(const struct provisional *p, struct span key)
 
 static struct span name_of(struct provisional *p, const struct catalog_key_parts *at)
 {
-    return catalog_key("", at->ns, SPAN_NONE, at->agent, at->id, &p->scratch);
+    return catalog_build_key("", at->ns, SPAN_NONE, at->agent, at->id, &p->scratch);
 }
 
 struct provisional_group *provisional_group(struct provisional *p,
@@ -65,10 +65,10 @@ void provisional_update_group(struct provisional *p, struct provisional_group *g
     if (g->entries.n) {
         g->stale = !p->now.kv;
         if (p->now.kv)
-            provisional_replay(p, g, false);
+            provisional_replay_group(p, g, false);
         return;
     }
-    catalog_shadows_drop(p->catalog, p->now.kv, &g->shadows);
+    catalog_overlay_remove(p->catalog, p->now.kv, &g->shadows);
     tree_remove(&p->groups, &name);
     VEC_CLOSE(&g->entries, p->alloc);
     mem_free(p->alloc, g, sizeof(*g) + g->size);
@@ -77,7 +77,7 @@ void provisional_update_group(struct provisional *p, struct provisional_group *g
 
 /* ---- entries ---- */
 
-void provisional_remove(struct provisional *p, struct provisional_group *g, size_t at)
+void provisional_remove_entry(struct provisional *p, struct provisional_group *g, size_t at)
 {
     struct provisional_entry *e = g->entries.items[at];
     for (g->entries.n--; at < g->entries.n; at++)
@@ -127,7 +127,7 @@ static void supersede(struct provisional *p, struct provisional_group *g, size_t
         bool needless = e->op == CATALOG_DEREGISTER || (old->slot == e->slot && at != first);
         if (old->verdict ? needless || e->op == CATALOG_REGISTER
                          : needless && !old->stamp && !e->verdict)
-            provisional_remove(p, g, at);
+            provisional_remove_entry(p, g, at);
     }
 }
 
@@ -151,13 +151,14 @@ static bool is_known(struct provisional *p, struct provisional_group *g,
             continue;
         if (!e->estimated || head->estimated)
             return true;
-        provisional_remove(p, g, i);
+        provisional_remove_entry(p, g, i);
         break;
     }
     return false;
 }
 
-enum err provisional_insert(struct provisional *p, struct provisional_entry head, struct span body)
+enum err provisional_insert_entry(struct provisional *p, struct provisional_entry head,
+                                  struct span body)
 {
     struct provisional_body b;
     if (!provisional_body_read(body, &p->scratch, &b))
@@ -201,19 +202,21 @@ static enum err add(struct provisional *p, struct provisional_entry head,
     buf_open(&body, p->alloc);
     provisional_body_write(b, &body);
     head.id = prng_next(&p->prng);
-    head.seen = provisional_revision(p, provisional_key(b->write.op, &b->place, &p->scratch));
-    enum err e = provisional_insert(p, head, buf_all(&body));
+    head.seen = provisional_committed_revision(
+        p, provisional_key_for_op(b->write.op, &b->place, &p->scratch));
+    enum err e = provisional_insert_entry(p, head, buf_all(&body));
     buf_close(&body);
     return e == ERR_CORRUPT ? ERR_BAD_REQUEST : e;
 }
 
-enum err provisional_add(struct provisional *p, const struct catalog_write *w,
-                         const struct provisional_origin *o)
+enum err provisional_add_write(struct provisional *p, const struct catalog_write *w,
+                               const struct provisional_origin *o)
 {
-    struct provisional_body b = { *w, catalog_key_parts_of(p->catalog, w, &p->scratch), o->author };
-    const struct catalog_instance *i = catalog_at(p->catalog, &b.place);
+    struct provisional_body b = { *w, catalog_key_parts_for_write(p->catalog, w, &p->scratch),
+                                  o->author };
+    const struct catalog_instance *i = catalog_find_by_key(p->catalog, &b.place);
     if (w->op == CATALOG_CHECK_UPDATE) /* longer output would only fill the journal */
-        b.write.text = utf8_prefix(w->text, CATALOG_OUTPUT_MAX);
+        b.write.text = utf8_truncate(w->text, CATALOG_OUTPUT_MAX);
     /* A registration ends maintenance only if the instance was already in maintenance when the
      * registration was accepted. */
     if (w->op == CATALOG_REGISTER)
@@ -224,7 +227,7 @@ enum err provisional_add(struct provisional *p, const struct catalog_write *w,
 
 bool provisional_has_entries(struct provisional *p, const struct catalog_write *w)
 {
-    struct catalog_key_parts at = catalog_key_parts_of(p->catalog, w, &p->scratch);
+    struct catalog_key_parts at = catalog_key_parts_for_write(p->catalog, w, &p->scratch);
     return provisional_group(p, &at) != NULL;
 }
 
@@ -232,9 +235,9 @@ bool provisional_has_entries(struct provisional *p, const struct catalog_write *
 
 static struct catalog_key_parts place_of(const struct catalog_instance *i)
 {
-    return (struct catalog_key_parts){ catalog_ns_of(i->agent),
+    return (struct catalog_key_parts){ catalog_agent_namespace(i->agent),
                                        i->service ? i->service->key : SPAN_NONE, i->agent->text,
-                                       catalog_id(i) };
+                                       catalog_instance_id(i) };
 }
 
 void provisional_on_heartbeat(struct provisional *p, const struct catalog_instance *i)
@@ -247,14 +250,14 @@ void provisional_on_heartbeat(struct provisional *p, const struct catalog_instan
     /* A heartbeat overrides the result of probing the instance's port. */
     for (size_t k = g->entries.n; k-- > 0;)
         if (g->entries.items[k]->verdict && provisional_body(p, g->entries.items[k]).write.on)
-            provisional_remove(p, g, k);
+            provisional_remove_entry(p, g, k);
 }
 
 static bool is_last_healthy(const struct catalog_instance *i)
 {
     for (uint32_t k = 0; i->service && k < i->service->instances.n; k++) {
         const struct catalog_instance *other = i->service->instances.items[k];
-        if (other != i && catalog_status_of(other) < CATALOG_CRITICAL)
+        if (other != i && catalog_instance_status(other) < CATALOG_CRITICAL)
             return false;
     }
     return true;
@@ -274,7 +277,7 @@ void provisional_on_probe_result(struct provisional *p, const struct catalog_ins
 {
     struct catalog_record r;
     size_t at;
-    catalog_read(i, &p->scratch, &r);
+    catalog_read_instance(i, &p->scratch, &r);
     const struct catalog_check *c = &r.checks[f->at];
     struct provisional_body b = { .place = place_of(i),
                                   .write = { .op = CATALOG_CHECK_UPDATE,
@@ -289,7 +292,7 @@ void provisional_on_probe_result(struct provisional *p, const struct catalog_ins
     bool open_port = f->look && f->status != CATALOG_CRITICAL;
     if (open_port || f->status == c->status) {
         if (old && (open_port || old->failures))
-            provisional_remove(p, g, at);
+            provisional_remove_entry(p, g, at);
         return;
     }
     if (f->status == CATALOG_CRITICAL) {
@@ -312,7 +315,7 @@ void provisional_update_catalog(struct provisional *p, bool has_leader)
     for (struct provisional_group *g; (g = (struct provisional_group *)tree_path_next(&path));) {
         for (size_t k = g->entries.n; has_leader && k-- > 0;)
             if (g->entries.items[k]->verdict)
-                provisional_remove(p, g, k);
+                provisional_remove_entry(p, g, k);
         if (!has_leader)
             g->waiting_ms = PROVISIONAL_NEVER;
         if (g->stale)
@@ -328,11 +331,11 @@ void provisional_update_catalog(struct provisional *p, bool has_leader)
 static void drop_shadows(struct tree_node *node, void *context)
 {
     struct provisional_group *g = (struct provisional_group *)node;
-    catalog_shadows_drop(context, NULL, &g->shadows);
+    catalog_overlay_remove(context, NULL, &g->shadows);
     g->stale = true;
 }
 
-void provisional_rebuild(struct provisional *p)
+void provisional_on_catalog_rebuild(struct provisional *p)
 {
     tree_walk(&p->groups, drop_shadows, p->catalog);
     map_close(&p->arrivals);
@@ -364,7 +367,7 @@ void provisional_close(struct provisional *p)
     while (p->groups.root) {
         struct provisional_group *g = (struct provisional_group *)p->groups.root;
         while (g->entries.n)
-            provisional_remove(p, g, g->entries.n - 1);
+            provisional_remove_entry(p, g, g->entries.n - 1);
         provisional_update_group(p, g);
     }
     map_close(&p->arrivals);

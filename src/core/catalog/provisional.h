@@ -54,8 +54,8 @@ struct provisional_origin {
     int64_t stamp;
 };
 /* Adds a client write. Returns ERR_JOURNAL_FULL if a limit is reached. */
-enum err provisional_add(struct provisional *p, const struct catalog_write *w,
-                         const struct provisional_origin *o) MUST_CHECK;
+enum err provisional_add_write(struct provisional *p, const struct catalog_write *w,
+                               const struct provisional_origin *o) MUST_CHECK;
 /* True if the instance that this write refers to already has provisional writes pending. */
 bool provisional_has_entries(struct provisional *p, const struct catalog_write *w);
 /* Records a heartbeat or a passed check for the instance. Does not update the index. */
@@ -68,12 +68,12 @@ void provisional_on_probe_result(struct provisional *p, const struct catalog_ins
 
 /* ---- tracking the committed state ---- */
 
-/* Updates the pending writes after a commit; call it after catalog_changed. just_committed is false
+/* Updates the pending writes after a commit; call it after catalog_apply_kv_changes. just_committed is false
  * if the command is being replayed. For committed writes that this member accepted, appends to
  * `ages` how long ago it accepted them, to be sent to the other members. */
-void provisional_changed(struct provisional *p, const struct kv_change *changes, size_t n,
-                         bool just_committed, struct buf *ages);
-void provisional_rebuild(struct provisional *p); /* call after catalog_rebuild */
+void provisional_on_kv_changes(struct provisional *p, const struct kv_change *changes, size_t n,
+                               bool just_committed, struct buf *ages);
+void provisional_on_catalog_rebuild(struct provisional *p); /* call after catalog_begin_rebuild */
 /* Updates the catalog to show the pending writes. Drops all local probe results if there is a
  * leader. */
 void provisional_update_catalog(struct provisional *p, bool has_leader);
@@ -82,25 +82,27 @@ void provisional_update_catalog(struct provisional *p, bool has_leader);
 
 /* Encodes the entries whose sequence number exceeds `after`, up to about max_bytes. Returns the
  * value of `after` for the next call. */
-uint64_t provisional_save(const struct provisional *p, uint64_t after, size_t max_bytes,
-                          struct buf *out);
+uint64_t provisional_encode_entries(const struct provisional *p, uint64_t after, size_t max_bytes,
+                                    struct buf *out);
 /* Adds the encoded entries that are not known yet. since_ms is the time since they were saved, and
  * estimated is true if that time comes from a wall clock. On ERR_CORRUPT or ERR_JOURNAL_FULL, the
  * entries before the error are kept. */
-enum err provisional_load(struct provisional *p, struct span in, int64_t since_ms,
-                          bool estimated) MUST_CHECK;
+enum err provisional_load_entries(struct provisional *p, struct span in, int64_t since_ms,
+                                  bool estimated) MUST_CHECK;
 
 /* ---- ages of committed versions: how long ago the client write behind each was accepted ---- */
 
 /* Records the time at which a client's write was accepted, once the write has committed or turned
  * out to change nothing. If out is not NULL, appends the write's age for other members. */
-void provisional_confirm(struct provisional *p, enum catalog_op op,
-                         const struct catalog_key_parts *at, int64_t accepted_ms, struct buf *out);
+void provisional_record_accept_time(struct provisional *p, enum catalog_op op,
+                                    const struct catalog_key_parts *at, int64_t accepted_ms,
+                                    struct buf *out);
 /* Selects the next batch of pending writes to merge. Appends a request that asks other members for
  * the ages of the committed versions that those writes conflict with. */
-void provisional_ages_request(struct provisional *p, struct buf *out);
-void provisional_ages_respond(const struct provisional *p, struct span request, struct buf *out);
-void provisional_ages_receive(struct provisional *p, struct span response);
+void provisional_request_write_ages(struct provisional *p, struct buf *out);
+void provisional_report_write_ages(const struct provisional *p, struct span request,
+                                   struct buf *out);
+void provisional_receive_write_ages(struct provisional *p, struct span response);
 
 /* ---- merging ---- */
 
@@ -112,7 +114,7 @@ struct provisional_merge {
 };
 /* Builds the transaction that merges the next instance's pending writes in the current batch.
  * Returns false if the batch is finished. */
-bool provisional_merge_next(struct provisional *p, struct arena *arena,
-                            struct provisional_merge *out);
+bool provisional_build_next_merge(struct provisional *p, struct arena *arena,
+                                  struct provisional_merge *out);
 /* Removes the merged entries. Call it after the transaction was applied, or if it was empty. */
-void provisional_merged(struct provisional *p, struct span group, uint64_t newest);
+void provisional_remove_merged(struct provisional *p, struct span group, uint64_t newest);

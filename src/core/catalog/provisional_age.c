@@ -49,32 +49,33 @@ static void write_age(const struct provisional *p, uint64_t id, struct buf *out)
     buf_u8(out, a.exact);
 }
 
-void provisional_confirm(struct provisional *p, enum catalog_op op,
-                         const struct catalog_key_parts *at, int64_t accepted_ms, struct buf *out)
+void provisional_record_accept_time(struct provisional *p, enum catalog_op op,
+                                    const struct catalog_key_parts *at, int64_t accepted_ms,
+                                    struct buf *out)
 {
     if (!provisional_is_last_writer_wins(op))
         return;
-    struct span key = provisional_key(op, at, &p->scratch);
-    uint64_t id = version_id(key, provisional_revision(p, key));
+    struct span key = provisional_key_for_op(op, at, &p->scratch);
+    uint64_t id = version_id(key, provisional_committed_revision(p, key));
     note_arrival(p, id, (struct provisional_arrival){ accepted_ms, true });
     if (out)
         write_age(p, id, out);
 }
 
-void provisional_ages_request(struct provisional *p, struct buf *out)
+void provisional_request_write_ages(struct provisional *p, struct buf *out)
 {
     struct tree_path path;
     buf_reset(&p->round);
     p->round_at = 0;
     tree_path_open(&p->groups, &path);
     for (struct provisional_group *g; (g = (struct provisional_group *)tree_path_next(&path));) {
-        if (!provisional_is_due(p, g))
+        if (!provisional_is_ready_to_merge(p, g))
             continue;
         buf_sized(&p->round, span_of(g->name, g->size));
         for (size_t i = 0; i < g->entries.n; i++) {
             struct provisional_body b = provisional_body(p, g->entries.items[i]);
-            struct span key = provisional_key(b.write.op, &b.place, &p->scratch);
-            buf_u64(out, version_id(key, provisional_revision(p, key)));
+            struct span key = provisional_key_for_op(b.write.op, &b.place, &p->scratch);
+            buf_u64(out, version_id(key, provisional_committed_revision(p, key)));
         }
         arena_reset(&p->scratch);
         if (out->len >= PROVISIONAL_ROUND_MAX * sizeof(uint64_t))
@@ -82,13 +83,14 @@ void provisional_ages_request(struct provisional *p, struct buf *out)
     }
 }
 
-void provisional_ages_respond(const struct provisional *p, struct span question, struct buf *out)
+void provisional_report_write_ages(const struct provisional *p, struct span question,
+                                   struct buf *out)
 {
     for (uint64_t id; span_u64(&question, &id);)
         write_age(p, id, out);
 }
 
-void provisional_ages_receive(struct provisional *p, struct span answer)
+void provisional_receive_write_ages(struct provisional *p, struct span answer)
 {
     struct take t = { .rest = answer };
     while (t.rest.len) {
@@ -132,7 +134,7 @@ static void match_own_proposal(struct provisional *p, struct provisional_group *
         struct provisional_entry *e = g->entries.items[i];
         struct provisional_body b = provisional_body(p, e);
         if (!provisional_is_last_writer_wins(e->op) ||
-            !span_equal(provisional_key(e->op, &b.place, &p->scratch), kv_key(v)))
+            !span_equal(provisional_key_for_op(e->op, &b.place, &p->scratch), kv_key(v)))
             continue;
         if (done != SIZE_MAX)
             e->seen = v->mod_revision;
@@ -142,7 +144,7 @@ static void match_own_proposal(struct provisional *p, struct provisional_group *
     if (done == SIZE_MAX)
         return;
     *a = (struct provisional_arrival){ g->entries.items[done]->accepted_ms, true };
-    provisional_remove(p, g, done);
+    provisional_remove_entry(p, g, done);
     p->stats.merges++;
 }
 
@@ -151,7 +153,7 @@ static void on_new_version(struct provisional *p, struct provisional_group *g,
 {
     struct span key = kv_key(c->now), rest;
     uint64_t old = version_id(key, c->replaced ? c->replaced->mod_revision : 0);
-    int64_t late_ms = catalog_late_ms(kv_value(c->now), &rest);
+    int64_t late_ms = catalog_parse_commit_delay_ms(kv_value(c->now), &rest);
     struct provisional_arrival a = { fresh ? p->now.clock_ms - late_ms : PROVISIONAL_NEVER, false };
     if (is_record && c->replaced && !late_ms && same_but_checks(p, c))
         a = get_arrival(p, old);
@@ -167,8 +169,8 @@ static void on_new_version(struct provisional *p, struct provisional_group *g,
         write_age(p, version_id(key, c->now->mod_revision), ages);
 }
 
-void provisional_changed(struct provisional *p, const struct kv_change *changes, size_t n,
-                         bool fresh, struct buf *ages)
+void provisional_on_kv_changes(struct provisional *p, const struct kv_change *changes, size_t n,
+                               bool fresh, struct buf *ages)
 {
     for (size_t i = 0; i < n; i++) {
         struct catalog_key_parts at;
@@ -180,7 +182,7 @@ void provisional_changed(struct provisional *p, const struct kv_change *changes,
             on_new_version(p, g, &changes[i], kind == CATALOG_KEY_RECORD, fresh, ages);
         if (kind == CATALOG_KEY_RECORD && changes[i].now->tombstone)
             map_remove(&p->arrivals,
-                       version_id(provisional_key(CATALOG_MAINTAIN, &at, &p->scratch), 0));
+                       version_id(provisional_key_for_op(CATALOG_MAINTAIN, &at, &p->scratch), 0));
         if (g)
             provisional_update_group(p, g);
         arena_reset(&p->scratch);

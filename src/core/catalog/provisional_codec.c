@@ -54,14 +54,14 @@ static bool read_record(struct take *t, struct provisional_body *b)
     b->write.check = r->checks;
     if (b->write.op == CATALOG_CHECK_ADD)
         return r->n_checks == 1;
-    return b->place.id.len && span_equal(catalog_name_key(r->name, t->arena), b->place.service);
+    return b->place.id.len && span_equal(catalog_escape_name(r->name, t->arena), b->place.service);
 }
 
 static bool is_valid_key(const struct catalog_key_parts *at, struct arena *arena)
 {
     struct catalog_key_parts back;
-    return catalog_key_read(catalog_key("", at->ns, at->service, at->agent, at->id, arena), "",
-                            &back) &&
+    return catalog_key_read(catalog_build_key("", at->ns, at->service, at->agent, at->id, arena),
+                            "", &back) &&
            span_equal(back.id, at->id);
 }
 
@@ -83,7 +83,7 @@ bool provisional_body_read(struct span in, struct arena *arena, struct provision
     w->id = out->place.id;
     if ((w->op == CATALOG_REGISTER || w->op == CATALOG_CHECK_ADD) && !read_record(&t, out))
         return false;
-    return take_over(&t) && w->op != CATALOG_PUT && is_valid_key(&out->place, arena);
+    return take_is_complete(&t) && w->op != CATALOG_PUT && is_valid_key(&out->place, arena);
 }
 
 struct provisional_body provisional_body(struct provisional *p, const struct provisional_entry *e)
@@ -93,8 +93,8 @@ struct provisional_body provisional_body(struct provisional *p, const struct pro
     return b;
 }
 
-uint64_t provisional_save(const struct provisional *p, uint64_t after, size_t max_bytes,
-                          struct buf *out)
+uint64_t provisional_encode_entries(const struct provisional *p, uint64_t after, size_t max_bytes,
+                                    struct buf *out)
 {
     const struct provisional_entry *e = NULL;
     for (const struct provisional_entry *x = p->last; x && x->number > after; x = x->before)
@@ -110,7 +110,8 @@ uint64_t provisional_save(const struct provisional *p, uint64_t after, size_t ma
     return e ? e->number - 1 : p->stats.newest;
 }
 
-enum err provisional_load(struct provisional *p, struct span in, int64_t since_ms, bool estimated)
+enum err provisional_load_entries(struct provisional *p, struct span in, int64_t since_ms,
+                                  bool estimated)
 {
     struct take t = { .rest = in };
     enum err e = ERR_OK;
@@ -124,7 +125,7 @@ enum err provisional_load(struct provisional *p, struct span in, int64_t since_m
         if (t.bad || age > CATALOG_AGE_MS_MAX)
             return ERR_CORRUPT;
         head.accepted_ms = p->now.clock_ms - since_ms - (int64_t)age;
-        e = provisional_insert(p, head, body);
+        e = provisional_insert_entry(p, head, body);
         arena_reset(&p->scratch);
     }
     return e;

@@ -17,16 +17,16 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     struct catalog *c = catalog_open(&heap);
     struct provisional *p = provisional_open(c, 1);
     provisional_set_now(p, (struct provisional_now){ kv, 1000, 1000 });
-    enum err e = provisional_load(p, span_of(data, size), 0, false);
+    enum err e = provisional_load_entries(p, span_of(data, size), 0, false);
     CHECK(e == ERR_OK || e == ERR_CORRUPT || e == ERR_JOURNAL_FULL);
-    provisional_save(p, 0, SIZE_MAX, &saved);
-    CHECK(provisional_load(p, buf_all(&saved), 0, false) != ERR_CORRUPT);
-    provisional_ages_receive(p, span_of(data, size));
-    provisional_ages_respond(p, span_of(data, size), &saved);
+    provisional_encode_entries(p, 0, SIZE_MAX, &saved);
+    CHECK(provisional_load_entries(p, buf_all(&saved), 0, false) != ERR_CORRUPT);
+    provisional_receive_write_ages(p, span_of(data, size));
+    provisional_report_write_ages(p, span_of(data, size), &saved);
     buf_reset(&saved);
-    provisional_ages_request(p, &saved);
-    while (provisional_merge_next(p, &arena, &m))
-        provisional_merged(p, m.group, m.newest);
+    provisional_request_write_ages(p, &saved);
+    while (provisional_build_next_merge(p, &arena, &m))
+        provisional_remove_merged(p, m.group, m.newest);
     provisional_close(p);
     catalog_close(c);
     kv_close(kv);

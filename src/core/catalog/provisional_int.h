@@ -70,17 +70,17 @@ struct provisional {
 struct provisional_group *provisional_group(struct provisional *p,
                                             const struct catalog_key_parts *at);
 /* Adds an entry with the fields of `head` and a copy of the encoded write `body`. */
-enum err provisional_insert(struct provisional *p, struct provisional_entry head,
-                            struct span body) MUST_CHECK;
-void provisional_remove(struct provisional *p, struct provisional_group *g, size_t at);
+enum err provisional_insert_entry(struct provisional *p, struct provisional_entry head,
+                                  struct span body) MUST_CHECK;
+void provisional_remove_entry(struct provisional *p, struct provisional_group *g, size_t at);
 /* Updates the catalog to show one instance's pending writes. Frees the group if it has none. */
 void provisional_update_group(struct provisional *p, struct provisional_group *g);
 /* Returns the store key that an operation writes, and on which it may conflict with a committed
  * write. */
-struct span provisional_key(enum catalog_op op, const struct catalog_key_parts *at,
-                            struct arena *arena);
+struct span provisional_key_for_op(enum catalog_op op, const struct catalog_key_parts *at,
+                                   struct arena *arena);
 /* Returns the key's committed revision, or 0 if the key is absent. */
-int64_t provisional_revision(const struct provisional *p, struct span key);
+int64_t provisional_committed_revision(const struct provisional *p, struct span key);
 /* True for operations that are resolved by last-writer-wins. The other operations edit whichever
  * record exists. */
 bool provisional_is_last_writer_wins(enum catalog_op op);
@@ -100,7 +100,7 @@ struct provisional_arrival provisional_arrival(const struct provisional *p, stru
 
 /* Applies one instance's pending writes to the catalog's overlay. If merging is set, applies only
  * the writes that win against the committed state. */
-void provisional_replay(struct provisional *p, struct provisional_group *g, bool merging);
+void provisional_replay_group(struct provisional *p, struct provisional_group *g, bool merging);
 /* True if the instance's pending writes can be merged now; false while they wait for a heartbeat or
  * a passed check. */
-bool provisional_is_due(const struct provisional *p, const struct provisional_group *g);
+bool provisional_is_ready_to_merge(const struct provisional *p, const struct provisional_group *g);

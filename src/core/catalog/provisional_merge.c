@@ -25,7 +25,7 @@ static enum provisional_fate fate_by_heartbeat(const struct provisional *p,
 static enum provisional_fate compete(const struct provisional *p, const struct provisional_group *g,
                                      const struct provisional_entry *e, struct span key, bool *sure)
 {
-    int64_t revision = provisional_revision(p, key);
+    int64_t revision = provisional_committed_revision(p, key);
     struct provisional_arrival a = provisional_arrival(p, key, revision);
     bool unchanged = revision == e->seen;
     bool recent = !e->estimated && p->now.clock_ms - e->accepted_ms < CATALOG_TOMBSTONE_MS;
@@ -50,10 +50,10 @@ static bool decide(struct provisional *p, struct provisional_group *g, bool merg
     for (size_t i = 0; i < g->entries.n; i++) {
         struct provisional_entry *e = g->entries.items[i];
         struct provisional_body b = provisional_body(p, e);
-        struct span key = provisional_key(e->op, &b.place, &p->scratch);
+        struct span key = provisional_key_for_op(e->op, &b.place, &p->scratch);
         e->fate = PROVISIONAL_WINS;
         if (e->op == CATALOG_CHECK_UPDATE && merging) {
-            bool current = !e->estimated && provisional_revision(p, key) == e->seen;
+            bool current = !e->estimated && provisional_committed_revision(p, key) == e->seen;
             if (e->verdict || !(registered || current))
                 e->fate = PROVISIONAL_LOSES;
         }
@@ -69,7 +69,7 @@ static bool decide(struct provisional *p, struct provisional_group *g, bool merg
     return waits;
 }
 
-bool provisional_is_due(const struct provisional *p, const struct provisional_group *g)
+bool provisional_is_ready_to_merge(const struct provisional *p, const struct provisional_group *g)
 {
     if (g->waiting_ms == PROVISIONAL_NEVER)
         return true;
@@ -108,7 +108,7 @@ static void apply_to_overlay(struct provisional *p, struct provisional_group *g,
         bool maintenance = catalog_key_kind(key, &at) == CATALOG_KEY_MAINTENANCE;
         if (span_equal(at.id, w->id) &&
             !(maintenance && puts && w->op == CATALOG_REGISTER && !w->on))
-            catalog_shadow_set(p->catalog, x, &g->shadows, key, puts ? op->put.value : SPAN_NONE);
+            catalog_overlay_put(p->catalog, x, &g->shadows, key, puts ? op->put.value : SPAN_NONE);
     }
 }
 
@@ -118,11 +118,11 @@ static void rewrite_winner(struct provisional *p, struct provisional_group *g,
                            const struct catalog_scope *x, const struct provisional_entry *e,
                            struct span key)
 {
-    const struct kv_version *v = catalog_get(p->catalog, x->kv, key);
+    const struct kv_version *v = catalog_get_through_overlay(p->catalog, x->kv, key);
     struct span value = v                           ? kv_value(v)
                         : e->op == CATALOG_MAINTAIN ? SPAN(CATALOG_NOT_MAINTAINED)
                                                     : SPAN(CATALOG_GONE);
-    struct catalog_shadow *s = catalog_shadow_set(p->catalog, x, &g->shadows, key, value);
+    struct catalog_shadow *s = catalog_overlay_put(p->catalog, x, &g->shadows, key, value);
     s->late_ms = p->now.clock_ms > e->accepted_ms ? p->now.clock_ms - e->accepted_ms : 1;
 }
 
@@ -133,14 +133,14 @@ static void apply(struct provisional *p, struct provisional_group *g,
     struct catalog_scope x = scope_of(p, e, &b->place);
     struct txn t;
     enum err err = e->op == CATALOG_CHECK_UPDATE
-                       ? catalog_check_update(&x, w->check_id, w->status, w->text,
+                       ? catalog_update_check(&x, w->check_id, w->status, w->text,
                                               !e->verdict || w->status != CATALOG_CRITICAL, &t)
-                       : catalog_plan(&x, w, &t);
+                       : catalog_build_write_txn(&x, w, &t);
     if (err == ERR_OK)
         apply_to_overlay(p, g, &x, w, &t);
     if (provisional_is_last_writer_wins(e->op) && (err == ERR_OK || e->op == CATALOG_DEREGISTER))
-        rewrite_winner(p, g, &x, e, provisional_key(e->op, &b->place, x.arena));
-    catalog_shadows_reindex(p->catalog, x.kv, g->shadows);
+        rewrite_winner(p, g, &x, e, provisional_key_for_op(e->op, &b->place, x.arena));
+    catalog_overlay_reindex(p->catalog, x.kv, g->shadows);
 }
 
 /* Hides a registration that waits for a heartbeat. It stays in the index so that a heartbeat can
@@ -150,22 +150,22 @@ static void hide(struct provisional *p, struct provisional_group *g,
 {
     struct provisional_body b = provisional_body(p, e);
     struct catalog_scope x = scope_of(p, e, &b.place);
-    const struct catalog_instance *i = catalog_at(p->catalog, &b.place);
+    const struct catalog_instance *i = catalog_find_by_key(p->catalog, &b.place);
     struct txn t;
-    if (i && i->record && catalog_hide(&x, i, &t) == ERR_OK)
+    if (i && i->record && catalog_hide_instance(&x, i, &t) == ERR_OK)
         apply_to_overlay(p, g, &x, &b.write, &t);
-    catalog_shadows_reindex(p->catalog, x.kv, g->shadows);
+    catalog_overlay_reindex(p->catalog, x.kv, g->shadows);
 }
 
-void provisional_replay(struct provisional *p, struct provisional_group *g, bool merging)
+void provisional_replay_group(struct provisional *p, struct provisional_group *g, bool merging)
 {
     const struct provisional_entry *silent = NULL;
     bool waits = decide(p, g, merging) && g->waiting_ms != PROVISIONAL_NEVER;
-    catalog_shadows_drop(p->catalog, p->now.kv, &g->shadows);
+    catalog_overlay_remove(p->catalog, p->now.kv, &g->shadows);
     for (size_t k = 0; k < g->entries.n; k++) {
         const struct provisional_entry *e = g->entries.items[k];
         struct provisional_body b = provisional_body(p, e);
-        const struct catalog_instance *i = catalog_at(p->catalog, &b.place);
+        const struct catalog_instance *i = catalog_find_by_key(p->catalog, &b.place);
         if (e->fate == PROVISIONAL_LOSES || (merging && e->fate == PROVISIONAL_WAITS))
             continue;
         if (waits && e->fate == PROVISIONAL_WAITS && g->alive_ms + e->period_ms < p->now.clock_ms) {
@@ -200,15 +200,16 @@ static bool write_shadow(const struct provisional *p, const struct catalog_shado
     struct buf value;
     CHECK(catalog_key_kind(key, &at) != CATALOG_KEY_KINDS);
     for (int k = 0; k < CATALOG_KEY_KINDS; k++)
-        if (!guard_key(
-                p, catalog_key(catalog_prefixes[k], at.ns, at.service, at.agent, at.id, t->arena),
-                t))
+        if (!guard_key(p,
+                       catalog_build_key(catalog_prefixes[k], at.ns, at.service, at.agent, at.id,
+                                         t->arena),
+                       t))
             return false;
     if (!s->version->value_size) {
         txn_delete(t, key, SPAN_NONE);
         return true;
     }
-    catalog_late_ms(kv_value(s->version), &rest);
+    catalog_parse_commit_delay_ms(kv_value(s->version), &rest);
     buf_open(&value, t->arena->alloc);
     if (s->late_ms && rest.len > 1)
         buf_format(&value, CATALOG_LATE "%lld,", (long long)s->late_ms);
@@ -226,7 +227,7 @@ static void plan(struct provisional *p, struct provisional_group *g, struct aren
     *out = (struct provisional_merge){ .group = arena_copy(arena, span_of(g->name, g->size)),
                                        .newest = p->stats.newest,
                                        .txn.arena = arena };
-    provisional_replay(p, g, true);
+    provisional_replay_group(p, g, true);
     g->merge_stamp = p->now.wall_ms;
     g->merged_ms = p->now.clock_ms;
     for (const struct catalog_shadow *s = g->shadows; s && fits; s = s->next)
@@ -242,8 +243,8 @@ static void plan(struct provisional *p, struct provisional_group *g, struct aren
     }
 }
 
-bool provisional_merge_next(struct provisional *p, struct arena *arena,
-                            struct provisional_merge *out)
+bool provisional_build_next_merge(struct provisional *p, struct arena *arena,
+                                  struct provisional_merge *out)
 {
     struct span rest = span_from(buf_all(&p->round), p->round_at), name;
     while (span_sized(&rest, SIZE_MAX, &name)) {
@@ -262,14 +263,14 @@ bool provisional_merge_next(struct provisional *p, struct arena *arena,
     return false;
 }
 
-void provisional_merged(struct provisional *p, struct span group, uint64_t newest)
+void provisional_remove_merged(struct provisional *p, struct span group, uint64_t newest)
 {
     struct provisional_group *g = (struct provisional_group *)tree_find(&p->groups, &group);
     if (!g)
         return;
     for (size_t i = g->entries.n; i-- > 0;)
         if (g->entries.items[i]->number <= newest)
-            provisional_remove(p, g, i);
+            provisional_remove_entry(p, g, i);
     g->waiting_ms = PROVISIONAL_NEVER;
     p->stats.merges++;
     provisional_update_group(p, g);

@@ -5,7 +5,7 @@
 
 /* ---- one instance ---- */
 
-struct span catalog_id(const struct catalog_instance *i)
+struct span catalog_instance_id(const struct catalog_instance *i)
 {
     if (!i->record)
         return SPAN(CATALOG_MEMBERS);
@@ -14,17 +14,17 @@ struct span catalog_id(const struct catalog_instance *i)
     return span_from(kv_key(i->record), front);
 }
 
-int64_t catalog_created(const struct catalog_instance *i)
+int64_t catalog_create_revision(const struct catalog_instance *i)
 {
     return i->record ? kv_create_revision(i->record) : 1;
 }
 
-int64_t catalog_modified(const struct catalog_instance *i)
+int64_t catalog_mod_revision(const struct catalog_instance *i)
 {
     return i->record ? i->record->mod_revision : 1;
 }
 
-enum catalog_status catalog_status_of(const struct catalog_instance *i)
+enum catalog_status catalog_instance_status(const struct catalog_instance *i)
 {
     const struct catalog_instance *itself = i->agent->itself;
     return itself && itself->own > i->own ? itself->own : i->own;
@@ -51,12 +51,13 @@ bool catalog_has_tag(const struct catalog_instance *i, struct span tag)
     return has;
 }
 
-uint16_t catalog_weight(const struct catalog_instance *i)
+uint16_t catalog_instance_weight(const struct catalog_instance *i)
 {
-    return catalog_status_of(i) == CATALOG_WARNING ? i->warning : i->passing;
+    return catalog_instance_status(i) == CATALOG_WARNING ? i->warning : i->passing;
 }
 
-void catalog_read(const struct catalog_instance *i, struct arena *arena, struct catalog_record *out)
+void catalog_read_instance(const struct catalog_instance *i, struct arena *arena,
+                           struct catalog_record *out)
 {
     struct catalog_health h;
     if (!i->record) {
@@ -70,8 +71,8 @@ void catalog_read(const struct catalog_instance *i, struct arena *arena, struct 
         catalog_health_read(kv_value(i->health), arena, out, &h);
 }
 
-size_t catalog_check_history(const struct catalog_instance *i, struct arena *arena,
-                             const struct catalog_change **out)
+size_t catalog_get_status_history(const struct catalog_instance *i, struct arena *arena,
+                                  const struct catalog_change **out)
 {
     struct catalog_record r = { .n_checks = 0 };
     struct catalog_health h = { .n_changes = 0 };
@@ -99,7 +100,7 @@ static const struct catalog_ns *ns_of(const struct catalog *c, struct span name)
 enum { KEY_BYTES = CATALOG_NAME_MAX * 3 };
 static bool escape_name(struct span name, uint8_t out[KEY_BYTES], struct span *key)
 {
-    *key = span_of(out, name.len > CATALOG_NAME_MAX ? 0 : catalog_escape(name, out));
+    *key = span_of(out, name.len > CATALOG_NAME_MAX ? 0 : catalog_escape_name_into(name, out));
     return key->len > 0;
 }
 
@@ -110,7 +111,7 @@ static const struct catalog_ns *named_ns(const struct catalog *c, struct span na
     return escape_name(name, bytes, &key) ? ns_of(c, key) : NULL;
 }
 
-const struct catalog_ns *catalog_ns_named(const struct catalog *c, struct span name)
+const struct catalog_ns *catalog_find_namespace(const struct catalog *c, struct span name)
 {
     return named_ns(c, name);
 }
@@ -132,18 +133,18 @@ struct span catalog_service_name(const struct catalog_service *s, struct arena *
 {
     struct catalog_record r;
     CHECK(s->instances.n);
-    catalog_read(s->instances.items[0], arena, &r);
+    catalog_read_instance(s->instances.items[0], arena, &r);
     return r.name.len ? r.name : s->key;
 }
 
-const struct catalog_agent *catalog_agent_in(const struct catalog *c, struct span ns,
-                                             struct span address)
+const struct catalog_agent *catalog_find_agent_in_ns(const struct catalog *c, struct span ns,
+                                                     struct span address)
 {
     const struct catalog_ns *in = ns_of(c, ns);
     return in ? (const struct catalog_agent *)tree_find(&in->agents, &address) : NULL;
 }
 
-struct span catalog_ns_of(const struct catalog_agent *a)
+struct span catalog_agent_namespace(const struct catalog_agent *a)
 {
     return a->ns->name;
 }
@@ -174,7 +175,7 @@ struct span catalog_node_name(const struct catalog_agent *a, char out[CATALOG_NO
 }
 
 /* Parses the address out of a generated node name, such as "ip-10-0-0-5". */
-bool catalog_node_address(struct span name, struct catalog_address *out)
+bool catalog_parse_node_name_address(struct span name, struct catalog_address *out)
 {
     char text[CATALOG_ADDRESS_TEXT];
     size_t dashes = 0;
@@ -195,7 +196,7 @@ const struct catalog_agent *catalog_node(const struct catalog *c, struct span ns
     for (size_t i = 0; i < c->n_members; i++)
         if (c->members[i].agent && equal_ignoring_case(c->members[i].member.name, name))
             return catalog_agent(c, ns, c->members[i].member.address);
-    if (!catalog_node_address(name, &address)) {
+    if (!catalog_parse_node_name_address(name, &address)) {
         const struct catalog_agent *other = catalog_agent(c, ns, name);
         return other && other->named ? other : NULL;
     }
@@ -204,19 +205,19 @@ const struct catalog_agent *catalog_node(const struct catalog *c, struct span ns
     return a && a->member && a->member->name.len ? NULL : a;
 }
 
-size_t catalog_instances(const struct catalog_agent *a, struct span id,
-                         const struct catalog_instance *const **out)
+size_t catalog_find_instances_by_id(const struct catalog_agent *a, struct span id,
+                                    const struct catalog_instance *const **out)
 {
     uint32_t low = 0, high = a->instances.n;
     while (low < high) {
         uint32_t middle = (low + high) / 2;
-        if (span_compare(catalog_id(a->instances.items[middle]), id) < 0)
+        if (span_compare(catalog_instance_id(a->instances.items[middle]), id) < 0)
             low = middle + 1;
         else
             high = middle;
     }
     uint32_t end = low;
-    while (end < a->instances.n && span_equal(catalog_id(a->instances.items[end]), id))
+    while (end < a->instances.n && span_equal(catalog_instance_id(a->instances.items[end]), id))
         end++;
     *out = (const struct catalog_instance *const *)a->instances.items + low;
     return end - low;
@@ -225,15 +226,15 @@ size_t catalog_instances(const struct catalog_agent *a, struct span id,
 const struct catalog_instance *catalog_instance(const struct catalog_agent *a, struct span id)
 {
     const struct catalog_instance *const *all, *found = NULL;
-    size_t n = catalog_instances(a, id, &all);
+    size_t n = catalog_find_instances_by_id(a, id, &all);
     for (size_t i = 0; i < n; i++)
-        if (!found || catalog_modified(found) < catalog_modified(all[i]))
+        if (!found || catalog_mod_revision(found) < catalog_mod_revision(all[i]))
             found = all[i];
     return found;
 }
 
-const struct catalog_instance *catalog_at(const struct catalog *c,
-                                          const struct catalog_key_parts *p)
+const struct catalog_instance *catalog_find_by_key(const struct catalog *c,
+                                                   const struct catalog_key_parts *p)
 {
     const struct catalog_ns *ns = ns_of(c, p->ns);
     const struct catalog_agent *a =
@@ -241,7 +242,7 @@ const struct catalog_instance *catalog_at(const struct catalog *c,
     if (!a || !p->id.len)
         return a ? a->itself : NULL;
     const struct catalog_instance *const *all;
-    size_t n = catalog_instances(a, p->id, &all);
+    size_t n = catalog_find_instances_by_id(a, p->id, &all);
     for (size_t i = 0; i < n; i++)
         if (span_equal(all[i]->service->key, p->service))
             return all[i];
@@ -257,7 +258,7 @@ static void open_walk(const struct tree *t, struct catalog_walk *out)
     tree_path_open(t ? t : &empty, &out->path);
 }
 
-void catalog_services(const struct catalog *c, struct span ns, struct catalog_walk *out)
+void catalog_iterate_services(const struct catalog *c, struct span ns, struct catalog_walk *out)
 {
     const struct catalog_ns *in = named_ns(c, ns);
     open_walk(in ? &in->services : NULL, out);
@@ -272,7 +273,7 @@ const struct catalog_service *catalog_next_service(struct catalog_walk *w)
     return s;
 }
 
-void catalog_agents(const struct catalog *c, struct span ns, struct catalog_walk *out)
+void catalog_iterate_agents(const struct catalog *c, struct span ns, struct catalog_walk *out)
 {
     const struct catalog_ns *in = named_ns(c, ns);
     open_walk(in ? &in->agents : NULL, out);
@@ -290,20 +291,20 @@ static int64_t at_least_one(int64_t revision)
     return revision ? revision : 1;
 }
 
-int64_t catalog_revision(const struct catalog *c, struct span ns, struct span service)
+int64_t catalog_service_revision(const struct catalog *c, struct span ns, struct span service)
 {
     const struct catalog_service *s = catalog_service(c, ns, service);
     const struct catalog_ns *in = named_ns(c, ns);
     return at_least_one(s ? s->revision : in ? in->missing : 0);
 }
 
-int64_t catalog_revision_list(const struct catalog *c, struct span ns)
+int64_t catalog_service_list_revision(const struct catalog *c, struct span ns)
 {
     const struct catalog_ns *in = named_ns(c, ns);
     return at_least_one(in ? in->list : 0);
 }
 
-int64_t catalog_revision_nodes(const struct catalog *c, struct span ns)
+int64_t catalog_node_list_revision(const struct catalog *c, struct span ns)
 {
     const struct catalog_ns *in = named_ns(c, ns);
     return at_least_one(in ? in->newest : 0);

@@ -10,7 +10,7 @@ static const char *const statuses[CATALOG_STATUSES] = { "passing", "warning", "c
 
 static const char *const helds[CATALOG_HELDS] = { "", "unconfirmed", "damped" };
 
-const char *catalog_hold_text(enum catalog_held h)
+const char *catalog_hold_reason_text(enum catalog_held h)
 {
     CHECK(h < CATALOG_HELDS);
     return helds[h];
@@ -183,7 +183,7 @@ static const struct jdoc *object_of(struct span value, struct arena *arena)
     return v->type == JDOC_OBJECT ? v : NULL;
 }
 
-int64_t catalog_late_ms(struct span value, struct span *rest)
+int64_t catalog_parse_commit_delay_ms(struct span value, struct span *rest)
 {
     size_t from = sizeof(CATALOG_LATE) - 1;
     const uint8_t *comma =
@@ -201,8 +201,8 @@ int64_t catalog_late_ms(struct span value, struct span *rest)
 bool catalog_value_equal(struct span stored, struct span value)
 {
     struct span rest;
-    return catalog_late_ms(stored, &rest) ? span_equal(rest, span_from(value, 1))
-                                          : span_equal(stored, value);
+    return catalog_parse_commit_delay_ms(stored, &rest) ? span_equal(rest, span_from(value, 1))
+                                                        : span_equal(stored, value);
 }
 
 bool catalog_is_tombstone(struct span value)
@@ -246,7 +246,7 @@ static void read_results(const struct jdoc *v, struct catalog_check *c)
             c->held = (enum catalog_held)i;
     if (!time_of(v, "held_ms", &c->held_ms))
         c->held_ms = 0;
-    c->second = second && second->type == JDOC_STRING ? catalog_member_read(second->text) : 0;
+    c->second = second && second->type == JDOC_STRING ? catalog_parse_member_id(second->text) : 0;
 }
 
 static void read_history(const struct jdoc *v, struct arena *arena, struct catalog_health *out)
@@ -326,7 +326,7 @@ static void output_put(struct writer *o, struct span output)
 {
     if (output.len) {
         name_put(o, SPAN("output"));
-        jdoc_write_lossy(output, o->b);
+        jdoc_write_text_lossy(output, o->b);
     }
 }
 
@@ -478,11 +478,11 @@ static void results_put(struct writer *o, const struct catalog_check *c)
     number_put(&in, "since_ms", c->since_ms, 0);
     number_put(&in, "failed", c->failed, 0);
     number_put(&in, "passed", c->passed, 0);
-    text_put(&in, "held", span_text(catalog_hold_text(c->held)));
+    text_put(&in, "held", span_text(catalog_hold_reason_text(c->held)));
     number_put(&in, "held_ms", c->held_ms, 0);
     if (c->second) {
         char id[CATALOG_MEMBER_TEXT];
-        text_put(&in, "second", catalog_member_text(c->second, id));
+        text_put(&in, "second", catalog_format_member_id(c->second, id));
     }
     buf_u8(o->b, '}');
 }

@@ -38,7 +38,7 @@ static struct span piece_key(const struct catalog_piece *p, uint32_t number, str
 {
     char text[NUMBER_TEXT_MAX];
     struct span digits = span_of(text, number_text(number, text));
-    return catalog_key(CATALOG_PIECES, p->region, p->ns, p->service, digits, arena);
+    return catalog_build_key(CATALOG_PIECES, p->region, p->ns, p->service, digits, arena);
 }
 
 /* ---- publishing ---- */
@@ -47,7 +47,7 @@ static void write_instance(const struct catalog_instance *i, struct arena *scrat
 {
     struct catalog_record r, host;
     struct buf record;
-    catalog_read(i, scratch, &r);
+    catalog_read_instance(i, scratch, &r);
     r.n_checks = 0;
     if (!r.address.len && i->agent->named) { /* Other regions do not know the node's address. */
         catalog_agent_read(i->agent, scratch, &host);
@@ -56,8 +56,8 @@ static void write_instance(const struct catalog_instance *i, struct arena *scrat
     buf_open(&record, out->alloc);
     catalog_record_write(&r, &record);
     buf_sized(out, i->agent->text);
-    buf_sized(out, catalog_id(i));
-    buf_u8(out, (uint8_t)catalog_status_of(i));
+    buf_sized(out, catalog_instance_id(i));
+    buf_u8(out, (uint8_t)catalog_instance_status(i));
     buf_sized(out, buf_all(&record));
     buf_close(&record);
 }
@@ -94,7 +94,7 @@ static void fill_pieces(const struct catalog_service *s, struct buf *pieces, uin
     }
     for (uint32_t k = 0; k < s->instances.n; k++) {
         const struct catalog_instance *i = s->instances.items[k];
-        struct span id = catalog_id(i), agent = i->agent->text;
+        struct span id = catalog_instance_id(i), agent = i->agent->text;
         uint32_t hash = crc32c(crc32c(0, agent.data, agent.len), id.data, id.len);
         if (i->record)
             write_instance(i, &scratch, &pieces[hash & (n - 1)]);
@@ -103,8 +103,9 @@ static void fill_pieces(const struct catalog_service *s, struct buf *pieces, uin
     arena_close(&scratch);
 }
 
-size_t catalog_publish(const struct catalog *c, const struct kv *kv, const struct catalog_piece *of,
-                       struct arena *arena, struct kv_op **out)
+size_t catalog_build_publish_ops(const struct catalog *c, const struct kv *kv,
+                                 const struct catalog_piece *of, struct arena *arena,
+                                 struct kv_op **out)
 {
     const struct catalog_ns *ns = (const struct catalog_ns *)tree_find(&c->namespaces, &of->ns);
     const struct catalog_service *s =
@@ -115,7 +116,7 @@ size_t catalog_publish(const struct catalog *c, const struct kv *kv, const struc
     if (!n) {
         ops->type = KV_OP_DELETE;
         ops->del.key =
-            catalog_key(CATALOG_PIECES, of->region, of->ns, of->service, SPAN(""), arena);
+            catalog_build_key(CATALOG_PIECES, of->region, of->ns, of->service, SPAN(""), arena);
         ops->del.range_end = kv_prefix_end(ops->del.key, arena);
         return kv_count(kv, ops->del.key, ops->del.range_end) > 0;
     }
@@ -163,7 +164,7 @@ static bool next_entry(struct take *f, const struct catalog_piece *p, struct ent
     struct span agent = take_bytes(f, CATALOG_ID_MAX), id = take_bytes(f, CATALOG_ID_MAX);
     out->status = take_byte(f, CATALOG_STATUSES - 1);
     out->record = take_bytes(f, 2 * CATALOG_RECORD_MAX);
-    out->key = catalog_key(CATALOG_SERVICES, p->ns, p->service, agent, id, f->arena);
+    out->key = catalog_build_key(CATALOG_SERVICES, p->ns, p->service, agent, id, f->arena);
     return !f->bad && id.len;
 }
 
@@ -187,12 +188,12 @@ static void put_entry(struct kv *kv, const struct entry *e, int64_t piece, struc
     buf_close(&value);
 }
 
-void catalog_mirror_apply(struct catalog_mirror *m, const struct catalog_piece *p,
-                          struct span before, struct span now, int64_t revision,
-                          struct arena *arena)
+void catalog_mirror_apply_change(struct catalog_mirror *m, const struct catalog_piece *p,
+                                 struct span before, struct span now, int64_t revision,
+                                 struct arena *arena)
 {
-    struct kv_put list = { .key = catalog_key(CATALOG_LISTS, p->ns, SPAN(""), SPAN(""), SPAN(""),
-                                              arena) };
+    struct kv_put list = { .key = catalog_build_key(CATALOG_LISTS, p->ns, SPAN(""), SPAN(""),
+                                                    SPAN(""), arena) };
     int64_t piece = (int64_t)p->number + 1, behind = revision - 1 - kv_revision(m->kv);
     struct kv_delete_result deleted;
     struct kv_put_result listed;
@@ -214,7 +215,7 @@ void catalog_mirror_apply(struct catalog_mirror *m, const struct catalog_piece *
     list.key.len = sizeof(CATALOG_LISTS) - 1 + p->ns.len;
     CHECK(kv_put(m->kv, &list, &listed) == ERR_OK);
     kv_end(m->kv, &changes, &n);
-    catalog_changed(m->catalog, m->kv, changes, n);
+    catalog_apply_kv_changes(m->catalog, m->kv, changes, n);
     CHECK(kv_compact(m->kv, old + 1) == ERR_OK);
     while (kv_compact_step(m->kv, KV_PAGE_LOOK_MAX))
         continue;
@@ -222,7 +223,7 @@ void catalog_mirror_apply(struct catalog_mirror *m, const struct catalog_piece *
 
 /* ---- choosing a region ---- */
 
-const struct catalog_region *catalog_region_named(const struct catalog_regions *r, struct span name)
+const struct catalog_region *catalog_find_region(const struct catalog_regions *r, struct span name)
 {
     for (size_t i = 0; r && i < r->n; i++)
         if (span_equal(r->items[i].name, name))
@@ -234,7 +235,7 @@ static bool has_healthy_instance(const struct catalog_service *s, const struct s
                                  size_t n_tags)
 {
     for (uint32_t i = 0; s && i < s->instances.n; i++) {
-        bool fits = catalog_status_of(s->instances.items[i]) <= CATALOG_WARNING;
+        bool fits = catalog_instance_status(s->instances.items[i]) <= CATALOG_WARNING;
         for (size_t k = 0; fits && k < n_tags; k++)
             fits = catalog_has_tag(s->instances.items[i], tags[k]);
         if (fits)
@@ -243,10 +244,10 @@ static bool has_healthy_instance(const struct catalog_service *s, const struct s
     return false;
 }
 
-const struct catalog_region *catalog_failover(const struct catalog *here,
-                                              const struct catalog_regions *r, struct span ns,
-                                              struct span name, const struct span *tags,
-                                              size_t n_tags)
+const struct catalog_region *catalog_find_failover_region(const struct catalog *here,
+                                                          const struct catalog_regions *r,
+                                                          struct span ns, struct span name,
+                                                          const struct span *tags, size_t n_tags)
 {
     if (!r || has_healthy_instance(catalog_service(here, ns, name), tags, n_tags))
         return NULL;
@@ -258,7 +259,7 @@ const struct catalog_region *catalog_failover(const struct catalog *here,
 
 static struct catalog_choice fit_of(const struct catalog_region_query *w, struct span name)
 {
-    const struct catalog_region *other = catalog_region_named(w->regions, name);
+    const struct catalog_region *other = catalog_find_region(w->regions, name);
     struct catalog_choice c = { CATALOG_FIT_UNKNOWN, name, NULL };
     if (!other && !span_equal(name, w->regions->self))
         return c;

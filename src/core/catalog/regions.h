@@ -34,8 +34,9 @@ bool catalog_piece_key_read(struct span key, struct catalog_piece *out);
 /* Sets *out to the puts and deletes that update the keys (pieces) in which a service is published
  * to other regions, in the order in which they must be written. Returns their count. of->number is
  * ignored. */
-size_t catalog_publish(const struct catalog *c, const struct kv *kv, const struct catalog_piece *of,
-                       struct arena *arena, struct kv_op **out);
+size_t catalog_build_publish_ops(const struct catalog *c, const struct kv *kv,
+                                 const struct catalog_piece *of, struct arena *arena,
+                                 struct kv_op **out);
 
 /* ---- mirrors ---- */
 
@@ -47,10 +48,10 @@ void catalog_mirror_open(struct catalog_mirror *m, struct alloc *alloc);
 void catalog_mirror_close(struct catalog_mirror *m);
 /* Updates the local copy of a remote region's catalog after one of that region's published keys
  * changed from `before` to `now` at the given revision. Either value may be empty. Malformed
- * instances are skipped. Afterwards catalog_touched reports what changed. */
-void catalog_mirror_apply(struct catalog_mirror *m, const struct catalog_piece *p,
-                          struct span before, struct span now, int64_t revision,
-                          struct arena *arena);
+ * instances are skipped. Afterwards catalog_get_changed_queries reports what changed. */
+void catalog_mirror_apply_change(struct catalog_mirror *m, const struct catalog_piece *p,
+                                 struct span before, struct span now, int64_t revision,
+                                 struct arena *arena);
 
 /* ---- choosing a region ---- */
 
@@ -71,14 +72,13 @@ struct catalog_regions {
 };
 
 /* Returns the remote region with this name, or NULL. r may be NULL. */
-const struct catalog_region *catalog_region_named(const struct catalog_regions *r,
-                                                  struct span name);
+const struct catalog_region *catalog_find_region(const struct catalog_regions *r, struct span name);
 /* Returns the first remote region that has a healthy instance with all these tags. Returns NULL if
  * the local region has such an instance, if no region does, or if r is NULL. */
-const struct catalog_region *catalog_failover(const struct catalog *here,
-                                              const struct catalog_regions *r, struct span ns,
-                                              struct span name, const struct span *tags,
-                                              size_t n_tags);
+const struct catalog_region *catalog_find_failover_region(const struct catalog *here,
+                                                          const struct catalog_regions *r,
+                                                          struct span ns, struct span name,
+                                                          const struct span *tags, size_t n_tags);
 
 /* How well a region can serve a service, best first. */
 enum catalog_fit {

@@ -39,8 +39,8 @@ static bool parse_numbered_id(struct span check, struct span *id)
 static bool needs_index_entry(const struct catalog_instance *i, struct span check)
 {
     struct span id;
-    return !(parse_instance_id(check, &id) && span_equal(id, catalog_id(i))) &&
-           !(parse_numbered_id(check, &id) && span_equal(id, catalog_id(i)));
+    return !(parse_instance_id(check, &id) && span_equal(id, catalog_instance_id(i))) &&
+           !(parse_numbered_id(check, &id) && span_equal(id, catalog_instance_id(i)));
 }
 
 static void index_add(struct catalog *c, uint64_t hash, struct catalog_instance *i)
@@ -50,12 +50,12 @@ static void index_add(struct catalog *c, uint64_t hash, struct catalog_instance 
     map_set(&c->named, hash, n);
 }
 
-void catalog_check_index_add(struct catalog *c, struct catalog_instance *i,
-                             const struct catalog_record *r)
+void catalog_index_checks(struct catalog *c, struct catalog_instance *i,
+                          const struct catalog_record *r)
 {
     struct span id;
     i->plain = r->n_checks == 1 && parse_instance_id(r->checks[0].id, &id) &&
-               span_equal(id, catalog_id(i));
+               span_equal(id, catalog_instance_id(i));
     for (size_t k = 0; k < r->n_checks; k++) {
         if (needs_index_entry(i, r->checks[k].id))
             index_add(c, hash_of(i->agent, r->checks[k].id), i);
@@ -94,8 +94,8 @@ static bool needs_address_entry(const struct catalog_instance *i)
            (i->agent->named || (i->service && !same_address(&i->address, &i->agent->address)));
 }
 
-void catalog_address_set(struct catalog *c, struct catalog_instance *i,
-                         const struct catalog_address *address)
+void catalog_set_instance_address(struct catalog *c, struct catalog_instance *i,
+                                  const struct catalog_address *address)
 {
     if (needs_address_entry(i))
         index_remove(c, hash_of_address(i->agent->ns->name, &i->address), i);
@@ -104,8 +104,8 @@ void catalog_address_set(struct catalog *c, struct catalog_instance *i,
         index_add(c, hash_of_address(i->agent->ns->name, &i->address), i);
 }
 
-const struct catalog_instance *catalog_at_address(const struct catalog *c, struct span ns,
-                                                  const struct catalog_address *address)
+const struct catalog_instance *catalog_find_by_address(const struct catalog *c, struct span ns,
+                                                       const struct catalog_address *address)
 {
     char text[CATALOG_ADDRESS_TEXT];
     if (address->host == CATALOG_HOST_NAME)
@@ -116,7 +116,8 @@ const struct catalog_instance *catalog_at_address(const struct catalog *c, struc
         if (same_address(&a->instances.items[i]->address, address))
             return a->instances.items[i];
     uint8_t key[CATALOG_NAME_MAX * 3];
-    struct span name = span_of(key, ns.len > CATALOG_NAME_MAX ? 0 : catalog_escape(ns, key));
+    struct span name =
+        span_of(key, ns.len > CATALOG_NAME_MAX ? 0 : catalog_escape_name_into(ns, key));
     const struct catalog_named *n = map_get(&c->named, hash_of_address(name, address));
     const struct catalog_instance *found = NULL;
     for (; n; n = n->next) {
@@ -135,18 +136,18 @@ static bool is_successor(const struct catalog_instance *other, const struct cata
                          int64_t revision)
 {
     return other != i && other->agent->ns == i->agent->ns && other->port == i->port &&
-           same_address(&other->address, &i->address) && catalog_created(other) > revision;
+           same_address(&other->address, &i->address) && catalog_create_revision(other) > revision;
 }
 
-bool catalog_has_successor(const struct catalog *c, const struct catalog_instance *i,
-                           int64_t revision)
+bool catalog_is_address_reused(const struct catalog *c, const struct catalog_instance *i,
+                               int64_t revision)
 {
     char text[CATALOG_ADDRESS_TEXT];
     struct span ns = i->agent->ns->name;
     if (i->address.host == CATALOG_HOST_NAME || !i->port)
         return false;
     const struct catalog_agent *a =
-        catalog_agent_in(c, ns, span_of(text, catalog_address_text(&i->address, text)));
+        catalog_find_agent_in_ns(c, ns, span_of(text, catalog_address_text(&i->address, text)));
     for (uint32_t k = 0; a && k < a->instances.n; k++)
         if (is_successor(a->instances.items[k], i, revision))
             return true;
@@ -157,7 +158,7 @@ bool catalog_has_successor(const struct catalog *c, const struct catalog_instanc
 }
 
 /* Finds the index entries by parsing i->record, which must still be the record that was indexed. */
-void catalog_check_index_remove(struct catalog *c, struct catalog_instance *i)
+void catalog_unindex_checks(struct catalog *c, struct catalog_instance *i)
 {
     struct catalog_record r;
     if (!i->n_checks || i->plain || !catalog_record_read(kv_value(i->record), &c->spare, &r))
@@ -167,7 +168,7 @@ void catalog_check_index_remove(struct catalog *c, struct catalog_instance *i)
             index_remove(c, hash_of(i->agent, r.checks[k].id), i);
 }
 
-void catalog_check_index_close(struct catalog *c)
+void catalog_free_secondary_index(struct catalog *c)
 {
     for (size_t i = 0; i < c->named.cap; i++)
         for (struct catalog_named *n = c->named.slots[i].value, *next; n; n = next) {
@@ -184,14 +185,14 @@ static bool has(const struct catalog_instance *i, struct span id, size_t *at, st
     struct catalog_record r;
     if (!i || !i->n_checks)
         return false;
-    catalog_read(i, arena, &r);
+    catalog_read_instance(i, arena, &r);
     for (*at = 0; *at < r.n_checks; ++*at)
         if (span_equal(r.checks[*at].id, id))
             return true;
     return false;
 }
 
-const struct catalog_instance *catalog_check_find(const struct catalog *c,
+const struct catalog_instance *catalog_find_check(const struct catalog *c,
                                                   const struct catalog_agent *a, struct span id,
                                                   size_t *at, struct arena *arena)
 {

@@ -14,7 +14,7 @@ enum {
     DAMP_MS_MAX = 5 * 60 * 1000,
 };
 
-bool catalog_needs_result(const struct catalog_check *c)
+bool catalog_must_store_next_result(const struct catalog_check *c)
 {
     bool unexplained = c->target.len && c->status == CATALOG_CRITICAL && !c->since_ms;
     return c->failed || c->passed || c->held || unexplained;
@@ -30,7 +30,7 @@ static void append_history(const struct catalog_check *c, struct catalog_health 
     if (n)
         memcpy(all, h->changes + (h->n_changes - n), n * sizeof(*all));
     all[n] = (struct catalog_change){ .check = c->id,
-                                      .output = utf8_prefix(c->output, CATALOG_CHANGE_OUTPUT_MAX),
+                                      .output = utf8_truncate(c->output, CATALOG_CHANGE_OUTPUT_MAX),
                                       .status = c->status,
                                       .since_ms = c->since_ms };
     h->changes = all;
@@ -45,9 +45,9 @@ static void reset_pending(struct catalog_check *c)
     c->second = 0;
 }
 
-void catalog_change_status(struct catalog_check *c, struct catalog_health *h,
-                           enum catalog_status status, struct span output, int64_t now_ms,
-                           struct arena *arena)
+void catalog_change_check_status(struct catalog_check *c, struct catalog_health *h,
+                                 enum catalog_status status, struct span output, int64_t now_ms,
+                                 struct arena *arena)
 {
     /* An initial critical status is not recorded in the history. */
     if (c->since_ms || c->status < CATALOG_CRITICAL)
@@ -81,7 +81,7 @@ static unsigned count_recent_failures(const struct catalog_check *c, const struc
 
 static int64_t damping_ms(unsigned falls)
 {
-    return falls < DAMP_FALLS ? 0 : backoff_after(falls - DAMP_FALLS, DAMP_MS, DAMP_MS_MAX);
+    return falls < DAMP_FALLS ? 0 : backoff_nth_delay_ms(falls - DAMP_FALLS, DAMP_MS, DAMP_MS_MAX);
 }
 
 /* True if the check must keep passing before it recovers. A wall clock that jumps back does not
@@ -115,26 +115,26 @@ static void apply_failure(struct catalog_check *c, struct catalog_health *h,
         reset_pending(c);
     if (c->status == CATALOG_CRITICAL) {
         if (!c->since_ms)
-            catalog_change_status(c, h, CATALOG_CRITICAL, r->output, now_ms, arena);
+            catalog_change_check_status(c, h, CATALOG_CRITICAL, r->output, now_ms, arena);
         return;
     }
     increment_up_to(&c->failed, enough);
     if (c->failed < enough) {
         uint16_t failed = c->failed;
         if (c->warnings && failed >= c->warnings && c->status == CATALOG_PASSING)
-            catalog_change_status(c, h, CATALOG_WARNING, r->output, now_ms, arena);
+            catalog_change_check_status(c, h, CATALOG_WARNING, r->output, now_ms, arena);
         c->failed = failed;
     } else if (r->second) {
         c->held_ms = c->held == CATALOG_UNCONFIRMED ? c->held_ms : now_ms;
         c->held = CATALOG_UNCONFIRMED;
         c->second = r->second;
     } else {
-        catalog_change_status(c, h, CATALOG_CRITICAL, r->output, now_ms, arena);
+        catalog_change_check_status(c, h, CATALOG_CRITICAL, r->output, now_ms, arena);
     }
 }
 
-void catalog_apply_result(struct catalog_check *c, struct catalog_health *h,
-                          const struct catalog_result *r, int64_t now_ms, struct arena *arena)
+void catalog_apply_probe_result(struct catalog_check *c, struct catalog_health *h,
+                                const struct catalog_result *r, int64_t now_ms, struct arena *arena)
 {
     if (r->status == CATALOG_CRITICAL) {
         apply_failure(c, h, r, now_ms, arena);
@@ -151,5 +151,5 @@ void catalog_apply_result(struct catalog_check *c, struct catalog_health *h,
             (c->status == CATALOG_CRITICAL && r->damps && delay_recovery(c, h, now_ms)))
             return;
     }
-    catalog_change_status(c, h, r->status, r->output, now_ms, arena);
+    catalog_change_check_status(c, h, r->status, r->output, now_ms, arena);
 }

@@ -27,10 +27,10 @@ static void walk(const struct tree_node *node, const struct tombstone_query *m)
     walk(node->child[1], m);
 }
 
-void catalog_deregistered_since(const struct catalog *c, struct span ns, int64_t revision,
-                                catalog_tombstone_visit *visit, void *context)
+void catalog_visit_deregistered_since(const struct catalog *c, struct span ns, int64_t revision,
+                                      catalog_tombstone_visit *visit, void *context)
 {
-    struct tombstone_query m = { catalog_ns_named(c, ns), revision, visit, context };
+    struct tombstone_query m = { catalog_find_namespace(c, ns), revision, visit, context };
     if (m.ns)
         walk(c->tombstones.root, &m);
 }

@@ -44,7 +44,7 @@ static const char *checks_error(const struct catalog_record *r)
     return NULL;
 }
 
-const char *catalog_record_error(const struct catalog_record *r, struct span id)
+const char *catalog_validate_record(const struct catalog_record *r, struct span id)
 {
     const char *why = checks_error(r);
     if (!why)

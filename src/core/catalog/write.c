@@ -2,32 +2,33 @@
 #include "base/check.h"
 #include "core/catalog/catalog_int.h"
 
-const struct catalog_instance *catalog_target(const struct catalog *c,
-                                              const struct catalog_write *w, size_t *at,
-                                              struct arena *arena)
+const struct catalog_instance *catalog_find_write_target(const struct catalog *c,
+                                                         const struct catalog_write *w, size_t *at,
+                                                         struct arena *arena)
 {
     const struct catalog_agent *agent = catalog_agent(c, w->ns, w->agent);
     if (!agent)
         return NULL;
     if (w->op == CATALOG_CHECK_REMOVE || w->op == CATALOG_CHECK_UPDATE)
-        return catalog_check_find(c, agent, w->check_id, at, arena);
+        return catalog_find_check(c, agent, w->check_id, at, arena);
     return w->id.len ? catalog_instance(agent, w->id) : agent->itself;
 }
 
-struct catalog_key_parts catalog_key_parts_of(const struct catalog *c,
-                                              const struct catalog_write *w, struct arena *arena)
+struct catalog_key_parts catalog_key_parts_for_write(const struct catalog *c,
+                                                     const struct catalog_write *w,
+                                                     struct arena *arena)
 {
     size_t at;
-    const struct catalog_instance *i = catalog_target(c, w, &at, arena);
-    struct catalog_key_parts p = { catalog_name_key(w->ns, arena), SPAN_NONE, w->agent, w->id };
+    const struct catalog_instance *i = catalog_find_write_target(c, w, &at, arena);
+    struct catalog_key_parts p = { catalog_escape_name(w->ns, arena), SPAN_NONE, w->agent, w->id };
     if (w->op == CATALOG_REGISTER || (w->op == CATALOG_PUT && w->record))
-        p.service = catalog_name_key(w->record->name, arena);
+        p.service = catalog_escape_name(w->record->name, arena);
     else if (!i)
-        p.service = catalog_name_key(w->service, arena);
+        p.service = catalog_escape_name(w->service, arena);
     else if (i->service)
         p.service = arena_copy(arena, i->service->key);
     if (i)
-        p.id = arena_copy(arena, catalog_id(i));
+        p.id = arena_copy(arena, catalog_instance_id(i));
     return p;
 }
 
@@ -36,31 +37,32 @@ static enum err plan_check_update(const struct catalog_scope *x, const struct ca
                                   struct txn *out)
 {
     size_t at = 0;
-    const struct catalog_instance *i = catalog_target(x->catalog, w, &at, x->arena);
+    const struct catalog_instance *i = catalog_find_write_target(x->catalog, w, &at, x->arena);
     out->n_ops = out->n_compares = 0;
     if (!i || !(i->ttls >> at & 1))
         return ERR_CHECK_NOT_FOUND;
-    if (!i->hidden && !i->held && catalog_check_status(i, at) == w->status)
+    if (!i->hidden && !i->held && catalog_get_check_status(i, at) == w->status)
         return ERR_OK;
-    return catalog_check_update(x, w->check_id, w->status, w->text, true, out);
+    return catalog_update_check(x, w->check_id, w->status, w->text, true, out);
 }
 
-enum err catalog_plan(const struct catalog_scope *x, const struct catalog_write *w, struct txn *out)
+enum err catalog_build_write_txn(const struct catalog_scope *x, const struct catalog_write *w,
+                                 struct txn *out)
 {
     switch (w->op) {
     case CATALOG_REGISTER:
         return w->anew ? catalog_register_overwrite(x, w->id, w->record, out)
                        : catalog_register(x, w->id, w->record, w->replace, out);
     case CATALOG_PUT:
-        return catalog_put(x, w->id, w->record, w->check, w->n_checks, out);
+        return catalog_register_external(x, w->id, w->record, w->check, w->n_checks, out);
     case CATALOG_DEREGISTER:
         return catalog_deregister(x, w->id, out);
     case CATALOG_MAINTAIN:
         return catalog_set_maintenance(x, w->id, w->on, w->text, out);
     case CATALOG_CHECK_ADD:
-        return catalog_check_add(x, w->id, w->check, out);
+        return catalog_add_check(x, w->id, w->check, out);
     case CATALOG_CHECK_REMOVE:
-        return catalog_check_remove(x, w->check_id, out);
+        return catalog_remove_check(x, w->check_id, out);
     case CATALOG_CHECK_UPDATE:
         return plan_check_update(x, w, out);
     }

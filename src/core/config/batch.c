@@ -29,7 +29,7 @@ static struct span key_of(enum batch_place place, int64_t id, int64_t step, stru
     return arena_take(arena, &b);
 }
 
-struct kv_range batch_range(enum batch_place place, int64_t id, struct arena *arena)
+struct kv_range batch_key_range(enum batch_place place, int64_t id, struct arena *arena)
 {
     struct kv_range r = { .key = key_of(place, id, -1, arena) };
     if (place != BATCH_HEAD || !id)
@@ -89,7 +89,7 @@ bool batch_find(const struct kv *kv, int64_t id, struct arena *arena, struct bat
 size_t batch_list(const struct kv *kv, int64_t before, size_t limit, struct arena *arena,
                   struct batch *out)
 {
-    struct kv_range all = batch_range(BATCH_HEAD, 0, arena);
+    struct kv_range all = batch_key_range(BATCH_HEAD, 0, arena);
     struct kv_range_result r;
     size_t n = 0;
     if (before > 0)
@@ -147,7 +147,7 @@ static void build_txn(struct arena *arena, struct kv_compare compare, const stru
     *out = (struct kv_txn){ .compares = one, .n_compares = 1, .success = ops, .n_success = n };
 }
 
-void batch_put(const struct batch *b, struct arena *arena, struct kv_txn *out)
+void batch_build_put_head_txn(const struct batch *b, struct arena *arena, struct kv_txn *out)
 {
     struct kv_op *op = ARENA_NEW(arena, struct kv_op);
     struct span key = key_of(BATCH_HEAD, b->id, -1, arena);
@@ -156,11 +156,11 @@ void batch_put(const struct batch *b, struct arena *arena, struct kv_txn *out)
     build_txn(arena, mod_revision_equals(key, b->head ? b->head->mod_revision : 0), op, 1, out);
 }
 
-void batch_remove(const struct batch *b, struct arena *arena, struct kv_txn *out)
+void batch_build_delete_txn(const struct batch *b, struct arena *arena, struct kv_txn *out)
 {
     struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, 3);
     for (enum batch_place p = BATCH_HEAD; p <= BATCH_DONE_KEYS; p++) {
-        struct kv_range r = batch_range(p, b->id, arena);
+        struct kv_range r = batch_key_range(p, b->id, arena);
         ops[p] = (struct kv_op){ .type = KV_OP_DELETE,
                                  .del = { .key = r.key, .range_end = r.range_end } };
     }
@@ -181,9 +181,9 @@ static size_t step_size(const struct change *items, size_t n)
     return i;
 }
 
-size_t batch_store_step_txn(const struct batch *b, int64_t revision, int64_t step,
-                            const struct change *items, size_t n, struct arena *arena,
-                            struct kv_txn *out)
+size_t batch_build_store_step_txn(const struct batch *b, int64_t revision, int64_t step,
+                                  const struct change *items, size_t n, struct arena *arena,
+                                  struct kv_txn *out)
 {
     struct kv_op *op = ARENA_NEW(arena, struct kv_op);
     struct buf data;
@@ -220,7 +220,7 @@ static bool read_step_header(struct span *data, size_t *n)
 size_t batch_steps(const struct kv *kv, int64_t id, struct span from, size_t max,
                    struct arena *arena, const struct kv_version **out)
 {
-    struct kv_range all = batch_range(BATCH_OPEN, id, arena);
+    struct kv_range all = batch_key_range(BATCH_OPEN, id, arena);
     struct kv_range_result r;
     all.key = from.len ? from : all.key;
     all.limit = (int64_t)max;
@@ -233,7 +233,7 @@ size_t batch_steps(const struct kv *kv, int64_t id, struct span from, size_t max
 
 int64_t batch_changes_remaining(const struct kv *kv, int64_t id, struct arena *arena)
 {
-    struct kv_range all = batch_range(BATCH_OPEN, id, arena);
+    struct kv_range all = batch_key_range(BATCH_OPEN, id, arena);
     struct kv_range_result r;
     int64_t left = 0;
     enum err e = kv_range(kv, &all, arena, &r);
@@ -264,8 +264,8 @@ static bool read_change(struct span *data, struct change *x)
     return x->deletes || (x->type < KV_TYPE_COUNT && span_sized(data, data->len, &x->value));
 }
 
-bool batch_apply_step_txn(const struct batch *b, const struct kv_version *next, const struct kv *kv,
-                          struct arena *arena, struct kv_txn *out)
+bool batch_build_apply_step_txn(const struct batch *b, const struct kv_version *next,
+                                const struct kv *kv, struct arena *arena, struct kv_txn *out)
 {
     struct span data = kv_value(next), key = kv_key(next), all = keys_prefix(KEYS_BATCH);
     struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, KV_OPS_MAX);
@@ -283,7 +283,7 @@ bool batch_apply_step_txn(const struct batch *b, const struct kv_version *next, 
         good = read_change(&data, &x) && n_ops + 4 <= KV_OPS_MAX;
         if (!good)
             break;
-        n_ops += change_ops(&c, &x, arena, ops + n_ops);
+        n_ops += change_append_kv_ops(&c, &x, arena, ops + n_ops);
         buf_u8(&done, x.deletes);
         buf_sized(&done, x.key);
     }
@@ -298,8 +298,9 @@ bool batch_apply_step_txn(const struct batch *b, const struct kv_version *next, 
     return good;
 }
 
-bool batch_done_keys(const struct kv_version *done,
-                     void (*visit)(void *context, struct span key, bool deleted), void *context)
+bool batch_for_each_written_key(const struct kv_version *done,
+                                void (*visit)(void *context, struct span key, bool deleted),
+                                void *context)
 {
     struct span data = kv_value(done), key;
     size_t n;

@@ -57,11 +57,11 @@ static bool store(struct batch *b, bool deletes)
     *b = (struct batch){
         .id = batch_next_id(kv, &arena), .kind = SPAN("import"), .log = SPAN("why"), .changes = MANY
     };
-    batch_put(b, &arena, &txn);
+    batch_build_put_head_txn(b, &arena, &txn);
     bool good = write(&txn, "ann");
     int64_t revision = kv_revision(kv);
     for (size_t at = 0; good && at < MANY;) {
-        at += batch_store_step_txn(b, revision, step++, items + at, MANY - at, &arena, &txn);
+        at += batch_build_store_step_txn(b, revision, step++, items + at, MANY - at, &arena, &txn);
         good = write(&txn, "ann");
     }
     return good && batch_find(kv, b->id, &arena, b) &&
@@ -77,7 +77,8 @@ TEST(batch_is_written_step_by_step)
     setup();
     EXPECT(store(&b, false) && b.id == 1 && b.state == BATCH_STORING && b.changes == MANY);
     while (batch_steps(kv, b.id, SPAN_NONE, 1, &arena, &next)) {
-        EXPECT(batch_apply_step_txn(&b, next, kv, &arena, &txn) && txn.n_success <= KV_OPS_MAX);
+        EXPECT(batch_build_apply_step_txn(&b, next, kv, &arena, &txn) &&
+               txn.n_success <= KV_OPS_MAX);
         EXPECT(write(&txn, "ann"));
         EXPECT(!write(&txn, "ann")); /* a step cannot be applied twice */
         steps++;
@@ -85,7 +86,7 @@ TEST(batch_is_written_step_by_step)
     EXPECT(steps > MANY / CHANGES_MAX);
     EXPECT(batch_changes_remaining(kv, b.id, &arena) == 0 && kv_get(kv, key_at(MANY - 1), 0));
     EXPECT(kv_count(kv, key_at(0), key_at(MANY)) == MANY && batch_next_id(kv, &arena) == 2);
-    batch_remove(&b, &arena, &txn);
+    batch_build_delete_txn(&b, &arena, &txn);
     EXPECT(write(&txn, "ann") && !batch_find(kv, 1, &arena, &b));
     EXPECT(teardown());
 }
@@ -103,12 +104,12 @@ TEST(batch_step_of_another)
                         .put = { .key = kv_key(next), .value = kv_value(next) } };
     EXPECT(write(&(struct kv_txn){ .success = &op, .n_success = 1 }, "eve"));
     EXPECT(batch_steps(kv, b.id, SPAN_NONE, 1, &arena, &next) == 1);
-    EXPECT(!batch_apply_step_txn(&b, next, kv, &arena, &txn));
+    EXPECT(!batch_build_apply_step_txn(&b, next, kv, &arena, &txn));
     op.put.value = SPAN("\x01\x01\x01\x05"
                         "users\x01x");
     EXPECT(write(&(struct kv_txn){ .success = &op, .n_success = 1 }, "ann"));
     EXPECT(batch_steps(kv, b.id, SPAN_NONE, 1, &arena, &next) == 1);
-    EXPECT(!batch_apply_step_txn(&b, next, kv, &arena,
-                                 &txn)); /* batches are not allowed to write this key */
+    EXPECT(!batch_build_apply_step_txn(&b, next, kv, &arena,
+                                       &txn)); /* batches are not allowed to write this key */
     EXPECT(teardown());
 }

@@ -3,13 +3,13 @@
 #include "base/format.h"
 #include "core/config/config_int.h"
 
-void change_open(struct change_set *c, struct arena *arena)
+void change_set_init(struct change_set *c, struct arena *arena)
 {
     c->ops = ARENA_ARRAY(arena, struct kv_op, CHANGE_EXTRA_MAX);
     c->guards = ARENA_ARRAY(arena, struct kv_compare, CHANGE_GUARDS_MAX);
 }
 
-struct change *change_add(struct change_set *c, struct arena *arena)
+struct change *change_set_add_item(struct change_set *c, struct arena *arena)
 {
     if (c->n == c->cap) {
         size_t cap = c->cap ? 2 * c->cap : 16;
@@ -37,8 +37,8 @@ void change_error(struct change_set *c, enum err e, struct span pointer, const c
     (void)add_error(c, e, pointer, detail);
 }
 
-struct span change_pointer(const struct change_set *c, size_t at, const char *member,
-                           struct arena *arena)
+struct span change_format_json_pointer(const struct change_set *c, size_t at, const char *member,
+                                       struct arena *arena)
 {
     return arena_format_span(arena, "%s/%zu%s%s", c->list_at, at, member ? "/" : "",
                              member ? member : "");
@@ -58,7 +58,7 @@ static struct span log_key(struct span key, struct arena *arena)
     return span_of(p, len);
 }
 
-struct kv_op change_log_put(struct span key, struct span why, struct arena *arena)
+struct kv_op change_log_build_put_op(struct span key, struct span why, struct arena *arena)
 {
     struct kv_put log = { .key = log_key(key, arena), .value = why, .type = KV_STRING };
     CHECK(log.key.len > 0);
@@ -67,7 +67,7 @@ struct kv_op change_log_put(struct span key, struct span why, struct arena *aren
 
 /* A key whose change log key would exceed KEYS_BUFFER_BYTES is too long to be a config or flag, so
  * it has no change log. */
-struct span change_log_of(const struct kv *kv, const struct kv_version *v)
+struct span change_log_of_version(const struct kv *kv, const struct kv_version *v)
 {
     uint8_t room[KEYS_BUFFER_BYTES];
     struct span key = kv_key(v), own = SPAN("confman/"), root = keys_prefix(KEYS_LOG);
@@ -92,7 +92,7 @@ static void merge(const struct change *from, size_t low, size_t mid, size_t high
 }
 
 /* Merge sort. Items usually arrive sorted, which a single pass detects. */
-void change_sort(struct change_set *c, struct arena *arena)
+void change_set_sort_by_key(struct change_set *c, struct arena *arena)
 {
     bool sorted = true;
     for (size_t i = 1; i < c->n && sorted; i++)
@@ -142,7 +142,7 @@ void change_drop_unchanged(struct change_set *c, const struct kv *kv, struct are
     c->unchanged = c->so_before;
     if (c->n_faults)
         return;
-    change_sort(c, arena);
+    change_set_sort_by_key(c, arena);
     for (size_t i = 0; i < c->n; i++) {
         struct change *x = &c->items[i];
         x->before = kv_get(kv, x->key, 0);
@@ -173,8 +173,8 @@ static const char *too_many_changes_message(const struct change_set *c, struct a
                         c->n, CHANGES_MAX, CHANGES_MAX / 2);
 }
 
-size_t change_ops(const struct change_set *c, const struct change *x, struct arena *arena,
-                  struct kv_op *ops)
+size_t change_append_kv_ops(const struct change_set *c, const struct change *x, struct arena *arena,
+                            struct kv_op *ops)
 {
     size_t n = 0;
     ops[n++] = x->deletes
@@ -183,7 +183,7 @@ size_t change_ops(const struct change_set *c, const struct change *x, struct are
                                      .put = { .key = x->key, .value = x->value, .type = x->type } };
     if (!c->log.len)
         return n;
-    ops[n++] = change_log_put(x->key, c->log, arena);
+    ops[n++] = change_log_build_put_op(x->key, c->log, arena);
     return n;
 }
 
@@ -203,7 +203,7 @@ static void make_txn(struct change_set *c, struct arena *arena)
                                            .target = KV_IF_MOD,
                                            .result = KV_IF_EQUAL,
                                            .number = x->before ? x->before->mod_revision : 0 };
-        n_ops += change_ops(c, x, arena, ops + n_ops);
+        n_ops += change_append_kv_ops(c, x, arena, ops + n_ops);
     }
     memcpy(compares + n, c->guards, c->n_guards * sizeof(*compares));
     memcpy(ops + n_ops, c->ops, c->n_ops * sizeof(*ops));
@@ -219,7 +219,7 @@ static void make_txn(struct change_set *c, struct arena *arena)
 }
 
 /* True if the service registry changes fit in the transaction too, leaving space for the compares
- * that config_check adds for schemas and guards. */
+ * that config_validate_txn adds for schemas and guards. */
 static bool fits_in_txn(const struct change_set *c)
 {
     size_t ops = c->n * (c->log.len ? 2 : 1) + c->n_ops + c->more.n_success;
@@ -227,7 +227,7 @@ static bool fits_in_txn(const struct change_set *c)
     return !c->more.n_success || (ops <= KV_OPS_MAX && compares <= KV_OPS_MAX);
 }
 
-bool change_is_large(const struct change_set *c)
+bool change_set_exceeds_one_txn(const struct change_set *c)
 {
     size_t bytes = 0;
     for (size_t i = 0; i < c->n; i++)
@@ -235,7 +235,7 @@ bool change_is_large(const struct change_set *c)
     return c->n > (c->log.len ? CHANGES_MAX / 2 : CHANGES_MAX) || bytes > CHANGE_BYTES_MAX;
 }
 
-/* A dry run builds the same transaction; config_check_request then stops it from being written. */
+/* A dry run builds the same transaction; config_validate_request then stops it from being written. */
 void change_build_txn(struct change_set *c, struct arena *arena, struct outcome *out)
 {
     size_t max = c->log.len ? CHANGES_MAX / 2 : CHANGES_MAX;
@@ -244,7 +244,7 @@ void change_build_txn(struct change_set *c, struct arena *arena, struct outcome 
         out->kind = OUTCOME_INVALID;
     } else if (!c->n && !c->n_ops && !c->more.n_success) {
         out->kind = OUTCOME_PLANNED;
-    } else if (c->gathers && change_is_large(c)) {
+    } else if (c->gathers && change_set_exceeds_one_txn(c)) {
         out->kind = OUTCOME_LARGE;
     } else if (c->n > max) {
         outcome_refuse(out, ERR_CHANGES, too_many_changes_message(c, arena));
@@ -257,8 +257,8 @@ void change_build_txn(struct change_set *c, struct arena *arena, struct outcome 
     }
 }
 
-void change_build(struct change_set *c, const struct kv *kv, struct arena *arena,
-                  struct outcome *out)
+void change_set_plan_and_build_txn(struct change_set *c, const struct kv *kv, struct arena *arena,
+                                   struct outcome *out)
 {
     if (c->draft) {
         draft_perform_action(c, kv, arena, out);

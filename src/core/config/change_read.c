@@ -15,7 +15,8 @@ struct change_parser {
 
 static void add_field_error(struct change_parser *r, const char *member, const char *detail)
 {
-    change_error(r->c, ERR_BAD_REQUEST, change_pointer(r->c, r->at, member, r->arena), detail);
+    change_error(r->c, ERR_BAD_REQUEST, change_format_json_pointer(r->c, r->at, member, r->arena),
+                 detail);
 }
 
 /* Returns a string field, or `otherwise` if the field is missing or is not a string. */
@@ -115,7 +116,7 @@ static void read_reference(struct change_parser *r)
 
 enum { FLAG_NAME_MAX = 100 };
 
-const char *flag_name_error(struct span s)
+const char *flag_name_validation_error(struct span s)
 {
     bool good = s.len > 0 && s.len <= FLAG_NAME_MAX;
     for (size_t i = 0; i < s.len; i++)
@@ -176,7 +177,7 @@ static void read_item(struct change_parser *r)
                 kind = string_field(r, "kind", SPAN("config"));
     const struct kind *k = NULL;
     const char *detail;
-    r->x->pointer = change_pointer(r->c, r->at, NULL, r->arena);
+    r->x->pointer = change_format_json_pointer(r->c, r->at, NULL, r->arena);
     r->x->deletes = span_is(op, "delete");
     r->x->must_exist = r->x->deletes;
     for (size_t i = 0; i < sizeof(kinds) / sizeof(kinds[0]); i++)
@@ -197,7 +198,9 @@ static void read_item(struct change_parser *r)
     r->name = string_field(r, "key", SPAN_NONE);
     if (!environment_name_is_valid(r->environment))
         add_field_error(r, "environment", ENVIRONMENT_RULE);
-    detail = k->flagset ? NULL : k->flag ? flag_name_error(r->name) : config_key_error(r->name);
+    detail = k->flagset ? NULL
+             : k->flag  ? flag_name_validation_error(r->name)
+                        : config_key_validation_error(r->name);
     if (detail)
         add_field_error(r, "key", detail);
     r->x->key = k->flagset ? flag_key(KEYS_FLAGSET, r->environment, SPAN_NONE, r->arena)
@@ -215,7 +218,7 @@ bool change_is_service(const struct jdoc *item)
            span_is(kind, CHANGE_MAINTENANCE);
 }
 
-void change_items_read(struct change_set *c, struct arena *arena)
+void change_set_parse_items(struct change_set *c, struct arena *arena)
 {
     c->n = 0;
     c->n_faults = 0;
@@ -227,14 +230,14 @@ void change_items_read(struct change_set *c, struct arena *arena)
             add_field_error(&r, NULL, "must be an object");
             continue;
         }
-        r.x = change_add(c, arena);
+        r.x = change_set_add_item(c, arena);
         read_item(&r);
     }
 }
 
-enum err changes_plan(struct change_set *c, const struct kv *kv, struct arena *arena)
+enum err change_set_plan_from_list(struct change_set *c, const struct kv *kv, struct arena *arena)
 {
     (void)kv;
-    change_items_read(c, arena);
+    change_set_parse_items(c, arena);
     return ERR_OK;
 }

@@ -111,8 +111,9 @@ static bool check_cycles(struct validator *c, const struct config *config)
 {
     struct span by;
     if (!c->cycles)
-        c->cycles = cycles_open(c->kv, c->resolving.txn, &c->kept, c->resolving.seen);
-    enum err e = cycles_find(c->cycles, config->environment, config->key, &by);
+        c->cycles =
+            reference_cycle_finder_open(c->kv, c->resolving.txn, &c->kept, c->resolving.seen);
+    enum err e = reference_find_cycle(c->cycles, config->environment, config->key, &by);
     if (e == ERR_OK)
         return true;
     struct config_fault f = {
@@ -155,7 +156,7 @@ static void on_dangling_reference(void *context, enum link_kind kind, struct spa
     struct validator *c = context;
     struct config_fault f = { .environment = c->dangling.environment,
                               .key = arena_copy(c->arena, c->dangling.name) };
-    dangling_error(c->world, kind, key, environment, name, c->arena, &f);
+    dangling_build_error(c->world, kind, key, environment, name, c->arena, &f);
     add_error(c, ERR_REFERRED, &f);
 }
 
@@ -165,15 +166,15 @@ static void check_still_referenced(struct validator *c, struct span key, struct 
     const struct kv_version *now = kv_get(c->kv, key, 0);
     enum link_kind kind;
     struct span environment, name;
-    if (c->consent->forced || !now || !link_of_key(key, &kind, &environment, &name))
+    if (c->consent->forced || !now || !link_parse_store_key(key, &kind, &environment, &name))
         return;
     c->dangling.scratch = c->scratch;
     struct config_fault f = { .message =
                                   SPAN("too many shared rules are removed to check which flags use "
                                        "them: remove fewer at once, or use force=true") };
     if (kind != LINK_RULE)
-        dangling_find(&c->dangling, kind, environment, name);
-    else if (!dangling_rules(&c->dangling, environment, kv_value(now), after))
+        dangling_find_references(&c->dangling, kind, environment, name);
+    else if (!dangling_check_removed_rules(&c->dangling, environment, kv_value(now), after))
         add_error(c, ERR_REFERENCE_LIMIT, &f);
 }
 
@@ -187,9 +188,9 @@ static bool check_config(struct validator *c, struct config *config)
         return true;
     if (!check_references(c, config))
         return true; /* continue, to report errors in other configs */
-    while (c->schemas && rule_next(&walk)) {
-        const struct kv_version *v = rule_at(c->kv, KEYS_SCHEMA, walk.name, c->scratch);
-        if (v && !check_schema_match(c, config, walk.name, schemas_get(c->world->schemas, v)))
+    while (c->schemas && config_rule_walk_next_name(&walk)) {
+        const struct kv_version *v = config_rule_find(c->kv, KEYS_SCHEMA, walk.name, c->scratch);
+        if (v && !check_schema_match(c, config, walk.name, schema_cache_get(c->world->schemas, v)))
             return false;
     }
     return true;
@@ -200,7 +201,7 @@ static bool check_config(struct validator *c, struct config *config)
 static void check_count(struct validator *c, enum keys_name rules, struct span key)
 {
     struct config_fault f = { .message = span_text(err_text(ERR_RULES_TOO_MANY)) };
-    if (!kv_get(c->kv, key, 0) && rule_count(c->kv, rules, c->scratch) >= RULES_MAX)
+    if (!kv_get(c->kv, key, 0) && config_rule_count(c->kv, rules, c->scratch) >= RULES_MAX)
         add_error(c, ERR_RULES_TOO_MANY, &f);
 }
 
@@ -209,7 +210,7 @@ static void check_schema(struct validator *c, const struct kv_put *put)
     struct schema_report *report = ARENA_NEW(c->scratch, struct schema_report);
     report->arena = c->arena;
     check_count(c, KEYS_SCHEMA, put->key);
-    enum err e = schemas_check(c->world->schemas, put->value, report);
+    enum err e = schemas_validate_definition(c->world->schemas, put->value, report);
     for (size_t i = 0; i < report->n; i++) {
         struct config_fault f = { .pointer = report->items[i].pointer,
                                   .message = report->items[i].message };
@@ -285,8 +286,8 @@ static void enforce_guard(struct validator *c, const struct config *config, bool
 static void enforce_guards(struct validator *c, const struct config *config, bool deletes)
 {
     struct rule_walk walk = { .key = config->key };
-    while (rule_next(&walk)) {
-        const struct kv_version *v = rule_at(c->kv, KEYS_GUARD, walk.name, c->scratch);
+    while (config_rule_walk_next_name(&walk)) {
+        const struct kv_version *v = config_rule_find(c->kv, KEYS_GUARD, walk.name, c->scratch);
         if (v)
             enforce_guard(c, config, deletes, walk.name, v);
     }
@@ -297,7 +298,8 @@ static void check_deleted(struct validator *c)
     for (size_t i = 0; i < c->deleted.n; i++) {
         struct config_fault f = { .by = "guard" };
         const char *why;
-        if (!guard_exceeded(&c->deleted, i, c->kv, c->arena, &f.environment, &f.name, &why))
+        if (!guard_deletion_limit_exceeded(&c->deleted, i, c->kv, c->arena, &f.environment, &f.name,
+                                           &why))
             continue;
         f.message = span_text(why);
         add_error(c, ERR_GUARD_DELETES, &f);
@@ -333,8 +335,8 @@ static enum err add_compares(struct validator *c, struct kv_txn *txn, struct kv_
         memcpy(all, txn->compares, n * sizeof(*all));
     all[n] = rules_unchanged_compare(c->kv, KEYS_SCHEMA, c->arena);
     all[n + 1] = rules_unchanged_compare(c->kv, KEYS_GUARD, c->arena);
-    if (!read_set_compares(&c->seen, c->world, c->kv, all + n + CONFIG_RULE_COMPARES, room,
-                           &more)) {
+    if (!read_set_build_compares(&c->seen, c->world, c->kv, all + n + CONFIG_RULE_COMPARES, room,
+                                 &more)) {
         struct config_fault f = { .message =
                                       SPAN("what it refers to is too much to be watched while "
                                            "it is written: write fewer configs at once") };
@@ -353,7 +355,7 @@ static bool check_change(struct validator *c, struct span key, struct span value
                          bool deletes)
 {
     struct config config = { .full = key, .value = value, .type = type };
-    config_split(key, &config.environment, &config.key);
+    config_split_key(key, &config.environment, &config.key);
     if (c->guards)
         enforce_guards(c, &config, deletes);
     if (deletes && !c->consent->forced)
@@ -369,7 +371,8 @@ static void check_active_rollout(struct validator *c, const struct kv_op *op, st
     struct config_fault f = { .by = NULL };
     if (!c->world->rollouts || meant->now || meant->rollout || meant->as_draft || meant->judged)
         return;
-    const struct rollout *r = rollout_of_key(rollout_active_set(c->world->rollouts), key);
+    const struct rollout *r =
+        rollout_find_by_changed_key(rollout_active_set(c->world->rollouts), key);
     if (!r || (op->type == KV_OP_PUT && span_starts(key, keys_prefix(KEYS_FLAG)) &&
                flagset_kills(op->put.value, c->scratch)))
         return;
@@ -413,8 +416,8 @@ static void validator_open(struct validator *c, const struct kv *kv, const struc
     c->steps = 0;
     arena_open(scratch, c->arena->alloc);
     arena_open(&c->kept, c->arena->alloc);
-    c->schemas = rule_count(kv, KEYS_SCHEMA, scratch) > 0;
-    c->guards = rule_count(kv, KEYS_GUARD, scratch) > 0;
+    c->schemas = config_rule_count(kv, KEYS_SCHEMA, scratch) > 0;
+    c->guards = config_rule_count(kv, KEYS_GUARD, scratch) > 0;
 }
 
 static void validator_close(struct validator *c)
@@ -423,10 +426,10 @@ static void validator_close(struct validator *c)
     arena_close(&c->kept);
 }
 
-enum err config_check(const struct config_callbacks *world,
-                      const struct config_write_options *consent, const struct kv *kv,
-                      struct kv_txn *txn, struct arena *arena, struct kv_txn *guards,
-                      struct config_faults *faults)
+enum err config_validate_txn(const struct config_callbacks *world,
+                             const struct config_write_options *consent, const struct kv *kv,
+                             struct kv_txn *txn, struct arena *arena, struct kv_txn *guards,
+                             struct config_faults *faults)
 {
     struct arena scratch;
     struct validator c = { .world = world, .consent = consent, .arena = arena, .faults = faults };
@@ -449,9 +452,10 @@ struct review {
     size_t at;
 };
 
-struct review *review_open(const struct config_callbacks *world,
-                           const struct config_write_options *consent, const struct kv_txn *all,
-                           struct arena *arena, struct config_faults *faults)
+struct review *config_validator_open(const struct config_callbacks *world,
+                                     const struct config_write_options *consent,
+                                     const struct kv_txn *all, struct arena *arena,
+                                     struct config_faults *faults)
 {
     struct review *r = ARENA_NEW(arena, struct review);
     r->checking =
@@ -460,7 +464,8 @@ struct review *review_open(const struct config_callbacks *world,
     return r;
 }
 
-enum err review_step(struct review *r, const struct kv *kv, size_t budget, bool *more)
+enum err config_validator_check_next(struct review *r, const struct kv *kv, size_t budget,
+                                     bool *more)
 {
     struct validator *c = &r->checking;
     struct arena scratch;
@@ -478,19 +483,20 @@ enum err review_step(struct review *r, const struct kv *kv, size_t budget, bool 
     return c->err == ERR_OK || *more ? ERR_OK : c->err;
 }
 
-void review_close(struct review *r)
+void config_validator_close(struct review *r)
 {
     CHECK(r->at <= r->all->n_success); /* nothing to free: the arena owns the memory */
 }
 
-void config_check_request(const struct config_callbacks *world,
-                          const struct config_write_options *consent, const struct change_set *set,
-                          bool dry_run, const struct kv *kv, struct request *r, struct arena *arena,
-                          struct kv_txn *guards, struct outcome *out)
+void config_validate_request(const struct config_callbacks *world,
+                             const struct config_write_options *consent,
+                             const struct change_set *set, bool dry_run, const struct kv *kv,
+                             struct request *r, struct arena *arena, struct kv_txn *guards,
+                             struct outcome *out)
 {
     *out = (struct outcome){ .kind = OUTCOME_WRITES, .version = -1, .set = set };
     *guards = (struct kv_txn){ 0 };
-    enum err e = config_check(world, consent, kv, &r->txn, arena, guards, &out->faults);
+    enum err e = config_validate_txn(world, consent, kv, &r->txn, arena, guards, &out->faults);
     if (e == ERR_OK && !dry_run)
         return;
     enum err may = world->permits ? world->permits(world->context, r) : ERR_OK;
@@ -533,7 +539,7 @@ static void survey_value(struct survey_state *f, const struct kv_version *v,
     struct config_faults *faults = c->faults;
     struct config config = { .value = kv_value(v), .type = v->type };
     size_t before = faults->n;
-    config_split(kv_key(v), &config.environment, &config.key);
+    config_split_key(kv_key(v), &config.environment, &config.key);
     c->err = ERR_OK;
     f->looked++;
     f->bytes += v->value_size;
@@ -574,7 +580,8 @@ static void survey_all_environments(struct survey_state *f, const struct schema 
 {
     struct validator *c = &f->checking;
     struct span environment, from = SPAN_NONE;
-    for (int i = 0; f->complete && environment_next(c->kv, &from, c->arena, &environment); i++) {
+    for (int i = 0; f->complete && environment_iterate_names(c->kv, &from, c->arena, &environment);
+         i++) {
         if (i == REPORT_ENVIRONMENTS_MAX)
             f->complete = false;
         else

@@ -35,15 +35,16 @@ enum {
 
 /* ---- keys and values ---- */
 
-const char *config_key_error(struct span key); /* Returns why the key is invalid, or NULL. */
+const char *
+config_key_validation_error(struct span key); /* Returns why the key is invalid, or NULL. */
 struct span config_key(struct arena *arena, struct span environment, struct span key);
 /* Splits a full store key into the environment and the config's key. */
-void config_split(struct span full, struct span *environment, struct span *key);
+void config_split_key(struct span full, struct span *environment, struct span *key);
 
 #define CONFIG_TYPE_RULE "must be string, number, boolean, json or bytes"
 /* Parses a type name. Returns false if there is no such type. */
 bool config_type_parse(const struct jdoc *name, uint8_t *type);
-bool config_is_text(struct span value, uint8_t type);
+bool config_value_is_text(struct span value, uint8_t type);
 /* Converts a JSON value to the bytes and the type to store. If type is NULL, it is inferred from
  * the value. On failure, *member names the bad field ("value" or "type") and *detail says why. */
 bool config_value_from_json(const struct jdoc *value, const struct jdoc *type, struct arena *arena,
@@ -51,9 +52,9 @@ bool config_value_from_json(const struct jdoc *value, const struct jdoc *type, s
                             const char **detail);
 void config_write_json(struct jsonw *w, const struct jdoc *v); /* Writes a parsed tree as JSON. */
 /* Writes a stored value as JSON. Bytes that are not valid UTF-8 are written in base64. */
-void config_plain_write(struct jsonw *w, struct span value, uint8_t type);
+void config_write_bare_value(struct jsonw *w, struct span value, uint8_t type);
 /* Writes the two fields "value" and "type". */
-void config_value_write(struct jsonw *w, struct span value, uint8_t type);
+void config_write_value_and_type(struct jsonw *w, struct span value, uint8_t type);
 /* Parses a stored value into the tree that schemas validate, allocated in the arena. Errors:
  * ERR_BODY_NOT_JSON, ERR_BODY_TOO_LARGE. */
 enum err config_value_parse(struct span value, uint8_t type, struct arena *arena, struct jdoc **out,
@@ -69,35 +70,37 @@ enum err config_value_parse(struct span value, uint8_t type, struct arena *arena
 bool environment_name_is_valid(struct span s);
 /* Fills out with the environment and its ancestors, nearest first, as of a revision (0 for the
  * current one). out must hold ENVIRONMENT_LEVELS_MAX entries. Returns their number. */
-size_t environment_chain(const struct kv *kv, struct span name, int64_t revision,
-                         struct arena *arena, struct span *out);
+size_t environment_load_chain(const struct kv *kv, struct span name, int64_t revision,
+                              struct arena *arena, struct span *out);
 /* Returns false if the chain's environment records at that revision have been compacted. */
 bool environment_chain_is_retained(const struct kv *kv, int64_t revision, struct arena *arena,
                                    const struct span *chain, size_t n);
 /* Fills out with the environment and its current ancestors, nearest first, and returns their
  * number. core/flagset needs this signature. */
-size_t environment_current_chain(const struct kv *kv, struct span name, struct arena *arena,
-                                 struct span out[ENVIRONMENT_LEVELS_MAX]);
+size_t environment_load_current_chain(const struct kv *kv, struct span name, struct arena *arena,
+                                      struct span out[ENVIRONMENT_LEVELS_MAX]);
 /* True if environment `name` inherits the key from its ancestor `from`, that is, no nearer
  * environment defines the key. */
-bool environment_inherits(const struct kv *kv, struct span name, struct span from, struct span key,
-                          struct arena *arena);
+bool environment_inherits_key(const struct kv *kv, struct span name, struct span from,
+                              struct span key, struct arena *arena);
 /* Returns the key of the environment's record. */
 struct span environment_key(struct arena *arena, struct span name);
 /* Returns SPAN_NONE if the record names no parent. */
-struct span environment_parent(struct span record, struct arena *arena);
-struct kv_range environment_records(struct arena *arena);
+struct span environment_parse_parent(struct span record, struct arena *arena);
+struct kv_range environment_records_range(struct arena *arena);
 /* Iterates over the environments that have configs. *from is the cursor and starts empty. */
-bool environment_next(const struct kv *kv, struct span *from, struct arena *arena,
-                      struct span *name);
+bool environment_iterate_names(const struct kv *kv, struct span *from, struct arena *arena,
+                               struct span *name);
 /* Builds the transaction that sets an environment's parent (empty for none). Errors:
  * ERR_ENVIRONMENTS, ERR_CYCLE. */
-enum err environment_put(const struct kv *kv, struct span name, struct span parent,
-                         struct arena *arena, struct kv_txn *out, const char **detail) MUST_CHECK;
+enum err environment_build_put_txn(const struct kv *kv, struct span name, struct span parent,
+                                   struct arena *arena, struct kv_txn *out,
+                                   const char **detail) MUST_CHECK;
 /* Builds the transaction that deletes an environment's record. Returns ERR_REFERRED if other
  * environments inherit from it and forced is false. */
-enum err environment_delete(const struct kv *kv, struct span name, bool forced, struct arena *arena,
-                            struct kv_txn *out, const char **detail) MUST_CHECK;
+enum err environment_build_delete_txn(const struct kv *kv, struct span name, bool forced,
+                                      struct arena *arena, struct kv_txn *out,
+                                      const char **detail) MUST_CHECK;
 
 /* ---- callbacks and options supplied by the caller ---- */
 
@@ -180,16 +183,16 @@ void config_error_add(struct config_faults *faults, const struct config_fault *f
 
 /* Limits of the cache of compiled schemas. */
 enum { SCHEMAS_MAX = 256, SCHEMAS_BYTES_MAX = 64 << 20 };
-struct schemas *schemas_open(struct alloc *alloc);
-void schemas_close(struct schemas *s);
+struct schemas *schema_cache_open(struct alloc *alloc);
+void schema_cache_close(struct schemas *s);
 struct schemas_stats {
     size_t n, bytes;
     uint64_t compiled, evicted;
 };
 void schemas_stats(const struct schemas *s, struct schemas_stats *out);
 /* Checks that the text is a valid schema. Returns the errors of schema_compile. */
-enum err schemas_check(struct schemas *s, struct span text,
-                       struct schema_report *report) MUST_CHECK;
+enum err schemas_validate_definition(struct schemas *s, struct span text,
+                                     struct schema_report *report) MUST_CHECK;
 /* Compiles a schema without caching it; free it with schema_free. Returns NULL if it is invalid. */
 struct schema *schemas_compile_uncached(struct schemas *s, struct span text);
 
@@ -209,7 +212,7 @@ void schema_survey(const struct config_callbacks *world, const struct kv *kv, st
  * satisfy every rule whose name matches it. */
 
 enum { RULES_MAX = 1000 /* maximum number of schemas, and separately of guards */ };
-struct span rule_key(enum keys_name kind, struct span name, struct arena *arena);
+struct span config_rule_key(enum keys_name kind, struct span name, struct arena *arena);
 
 /* ---- references ----
  *
@@ -249,17 +252,17 @@ const char *resolve_error_message(const struct resolving *r, struct span key,
                                   struct span environment, struct arena *arena);
 
 /* An in-memory index of references: from configs to configs and secrets, and from flags to flags
- * and shared rules. Every applied change must be passed to links_changed. */
+ * and shared rules. Every applied change must be passed to links_apply_changes. */
 struct links *links_open(struct alloc *alloc);
 void links_close(struct links *l);
 /* Rebuilds the index after the store is loaded. Scans every config and flag. */
 void links_rebuild(struct links *l, const struct kv *kv);
-void links_changed(struct links *l, const struct kv_change *changes, size_t n);
+void links_apply_changes(struct links *l, const struct kv_change *changes, size_t n);
 size_t links_count(const struct links *l);
 /* Returns one error for each config that refers to the secret and would break if it were
  * deleted. */
-void links_secret_referrers(const struct config_callbacks *world, struct span name_space,
-                            struct span path, struct arena *arena, struct config_faults *out);
+void links_find_secret_referrers(const struct config_callbacks *world, struct span name_space,
+                                 struct span path, struct arena *arena, struct config_faults *out);
 
 /* ---- multi-key changes ----
  *
@@ -350,12 +353,13 @@ struct change_set {
     bool has_time, has_version;
     /* The rollback's target: a Unix time, or a version of the single key being rolled back. */
     int64_t at_ms, version;
-    int64_t undoes;          /* id of the batch being undone, or 0 */
-    int64_t batch;           /* id of the batch that this set was stored as, or 0 */
-    const struct jdoc *list; /* the changes as given in the request, for changes_plan and drafts */
-    const char *list_at;     /* JSON Pointer to `list` */
-    struct span environment; /* default for changes that name no environment */
-    struct import *import;   /* NULL unless this is an import */
+    int64_t undoes; /* id of the batch being undone, or 0 */
+    int64_t batch;  /* id of the batch that this set was stored as, or 0 */
+    const struct jdoc
+        *list; /* the changes as given in the request, for change_set_plan_from_list and drafts */
+    const char *list_at;         /* JSON Pointer to `list` */
+    struct span environment;     /* default for changes that name no environment */
+    struct import *import;       /* NULL unless this is an import */
     struct draft_request *draft; /* NULL unless this is a draft request */
     /* The service registrations, deregistrations and maintenance changes in the request, or NULL if
      * it has none or allows none. Other modules parse and plan them, and put the resulting
@@ -386,40 +390,42 @@ struct outcome {
     const struct change_set *set;
 };
 
-void change_open(struct change_set *c, struct arena *arena);
+void change_set_init(struct change_set *c, struct arena *arena);
 /* Records an error. Errors beyond CHANGE_FAULTS_MAX are dropped. */
 void change_error(struct change_set *c, enum err e, struct span pointer, const char *detail);
 /* Returns the JSON Pointer "<list_at>/<at>/<member>". The last part is omitted if member is
  * NULL. */
-struct span change_pointer(const struct change_set *c, size_t at, const char *member,
-                           struct arena *arena);
+struct span change_format_json_pointer(const struct change_set *c, size_t at, const char *member,
+                                       struct arena *arena);
 /* Parses c->list into items. Invalid items are recorded as errors, which are reported after the
  * keys have been read. */
-void change_items_read(struct change_set *c, struct arena *arena);
+void change_set_parse_items(struct change_set *c, struct arena *arena);
 /* The values of "kind" that change the service registry; change_is_service tests for them. */
 #define CHANGE_REGISTER "register"
 #define CHANGE_DEREGISTER "deregister"
 #define CHANGE_MAINTENANCE "maintenance"
 bool change_is_service(const struct jdoc *item);
-enum err changes_plan(struct change_set *c, const struct kv *kv, struct arena *arena) MUST_CHECK;
-enum err rollback_plan(struct change_set *c, const struct kv *kv, struct arena *arena) MUST_CHECK;
+enum err change_set_plan_from_list(struct change_set *c, const struct kv *kv,
+                                   struct arena *arena) MUST_CHECK;
+enum err change_set_plan_rollback(struct change_set *c, const struct kv *kv,
+                                  struct arena *arena) MUST_CHECK;
 /* Looks up the current versions, drops changes that have no effect, and sorts by key. Records an
  * error for a version mismatch and for a duplicate key. */
 void change_drop_unchanged(struct change_set *c, const struct kv *kv, struct arena *arena);
 /* True if the changes are too many or too large for one transaction. */
-bool change_is_large(const struct change_set *c);
+bool change_set_exceeds_one_txn(const struct change_set *c);
 /* Runs all stages: plans the changes (or performs the draft action), drops those that have no
  * effect, and builds the transaction. */
-void change_build(struct change_set *c, const struct kv *kv, struct arena *arena,
-                  struct outcome *out);
+void change_set_plan_and_build_txn(struct change_set *c, const struct kv *kv, struct arena *arena,
+                                   struct outcome *out);
 
 /* Returns the change log of this version, or an empty span if none was given. */
-struct span change_log_of(const struct kv *kv, const struct kv_version *v);
+struct span change_log_of_version(const struct kv *kv, const struct kv_version *v);
 /* Returns the put that records a change log. It belongs in the transaction that changes the key,
  * which must start with "confman/". */
-struct kv_op change_log_put(struct span key, struct span why, struct arena *arena);
+struct kv_op change_log_build_put_op(struct span key, struct span why, struct arena *arena);
 
-/* One of the two key sets that change_walk_both compares: the keys under some prefixes at one
+/* One of the two key sets that change_scan_two_key_sets compares: the keys under some prefixes at one
  * revision. That function calls its callback for every key in either set, and pairs keys by the
  * part after the prefix. It returns ERR_HISTORY_WIDE beyond CHANGE_KEYS_SCAN_MAX keys, or an error
  * of kv_page. */
@@ -429,11 +435,12 @@ struct change_walk {
     size_t n;
     int64_t revision; /* 0 for the current revision */
 };
-enum err change_walk_both(const struct kv *kv, const struct change_walk *a,
-                          const struct change_walk *b, struct arena *arena,
-                          void (*each)(void *context, struct span rest, const struct kv_version *x,
-                                       const struct kv_version *y),
-                          void *context) MUST_CHECK;
+enum err change_scan_two_key_sets(const struct kv *kv, const struct change_walk *a,
+                                  const struct change_walk *b, struct arena *arena,
+                                  void (*each)(void *context, struct span rest,
+                                               const struct kv_version *x,
+                                               const struct kv_version *y),
+                                  void *context) MUST_CHECK;
 
 /* An import of a file of names and values into an environment's configs, or into its flags if the
  * file is {"flags": {name: definition}, "$evaluators": {name: rule}}. Values that are already in
@@ -445,12 +452,13 @@ struct import {
     bool texts;                  /* the file format has only string values */
     const struct jdoc *document; /* NULL until the file is parsed */
 };
-enum err import_plan(struct change_set *c, const struct kv *kv, struct arena *arena) MUST_CHECK;
+enum err change_set_plan_import(struct change_set *c, const struct kv *kv,
+                                struct arena *arena) MUST_CHECK;
 /* Returns the key prefix that the import writes under. An import in "replace" mode deletes the keys
  * under this prefix that are not in the file. */
-struct span import_scope(const struct change_set *c, struct arena *arena);
+struct span import_key_prefix(const struct change_set *c, struct arena *arena);
 /* Converts the file to items sorted by key, without reading the store. */
-void import_items(struct change_set *c, struct arena *arena);
+void import_convert_to_changes(struct change_set *c, struct arena *arena);
 
 /* ---- batches ----
  *
@@ -491,10 +499,10 @@ struct batch {
     int64_t undoes;                /* id of the earlier batch that this batch undoes, or 0 */
     const struct kv_version *head; /* the stored head record */
 };
-/* The three kinds of keys of a batch. batch_range returns the range of one kind for one batch, or
+/* The three kinds of keys of a batch. batch_key_range returns the range of one kind for one batch, or
  * the range of all heads for BATCH_HEAD with id 0. */
 enum batch_place { BATCH_HEAD, BATCH_OPEN, BATCH_DONE_KEYS };
-struct kv_range batch_range(enum batch_place place, int64_t id, struct arena *arena);
+struct kv_range batch_key_range(enum batch_place place, int64_t id, struct arena *arena);
 bool batch_find(const struct kv *kv, int64_t id, struct arena *arena, struct batch *out);
 /* Lists up to limit batches with an id below `before` (0 for all), newest first. Returns the
  * count. */
@@ -507,39 +515,40 @@ struct span batch_state_name(enum batch_state state);
 
 /* Builds the transaction that stores b as the batch's head, provided that the stored head is still
  * b->head (or does not exist, if b->head is NULL). */
-void batch_put(const struct batch *b, struct arena *arena, struct kv_txn *out);
+void batch_build_put_head_txn(const struct batch *b, struct arena *arena, struct kv_txn *out);
 /* Builds the transaction that stores the next step from the start of items, and returns how many
  * items it used. The transaction fails if the head is no longer at `revision`. */
-size_t batch_store_step_txn(const struct batch *b, int64_t revision, int64_t step,
-                            const struct change *items, size_t n, struct arena *arena,
-                            struct kv_txn *out);
+size_t batch_build_store_step_txn(const struct batch *b, int64_t revision, int64_t step,
+                                  const struct change *items, size_t n, struct arena *arena,
+                                  struct kv_txn *out);
 /* Lists up to max pending steps, starting at key `from` (empty for the first). Returns the
  * count. */
 size_t batch_steps(const struct kv *kv, int64_t id, struct span from, size_t max,
                    struct arena *arena, const struct kv_version **out);
 /* Builds the transaction that applies a step. Returns false if the step is malformed or was not
  * stored by the batch's author. */
-bool batch_apply_step_txn(const struct batch *b, const struct kv_version *next, const struct kv *kv,
-                          struct arena *arena, struct kv_txn *out);
+bool batch_build_apply_step_txn(const struct batch *b, const struct kv_version *next,
+                                const struct kv *kv, struct arena *arena, struct kv_txn *out);
 /* Builds the transaction that deletes a batch and all its keys. */
-void batch_remove(const struct batch *b, struct arena *arena, struct kv_txn *out);
+void batch_build_delete_txn(const struct batch *b, struct arena *arena, struct kv_txn *out);
 
 /* An incremental planner for a change set of any size. The change set's arena and callbacks must
  * outlive the planner, and an import's items must already be filled in. Results are copied into the
  * arena and never point into the store. */
 struct gather;
-struct gather *gather_open(struct change_set *c, struct arena *arena);
+struct gather *batch_planner_open(struct change_set *c, struct arena *arena);
 /* Plans about `budget` more keys and sets *more if work remains. Errors: those of change_set.plan;
  * ERR_CHANGES beyond BATCH_CHANGES_MAX changes; ERR_CONFLICT if a key to undo was changed since and
  * the undo is not forced. The details are in the change set's faults. */
-enum err gather_step(struct gather *g, const struct kv *kv, size_t budget, bool *more) MUST_CHECK;
+enum err batch_planner_plan_keys(struct gather *g, const struct kv *kv, size_t budget,
+                                 bool *more) MUST_CHECK;
 /* Sorts the items. This is slow but does not read the store, so it can run on another thread. */
-void gather_sort(struct gather *g);
+void batch_planner_sort_changes(struct gather *g);
 /* Validates `budget` more items, each as if the whole set were applied, and sets *more if items
- * remain. Returns the errors of config_check and of the permits callback. */
-enum err gather_validate(struct gather *g, const struct kv *kv, size_t budget,
-                         struct config_faults *faults, bool *more) MUST_CHECK;
-void gather_close(struct gather *g);
+ * remain. Returns the errors of config_validate_txn and of the permits callback. */
+enum err batch_planner_validate(struct gather *g, const struct kv *kv, size_t budget,
+                                struct config_faults *faults, bool *more) MUST_CHECK;
+void batch_planner_close(struct gather *g);
 
 /* ---- validating a write ---- */
 
@@ -550,16 +559,17 @@ void gather_close(struct gather *g);
  * Errors: ERR_SCHEMA_VIOLATED, ERR_SCHEMA_STEPS, ERR_SCHEMA_INVALID, ERR_GUARD_INVALID,
  * ERR_RULES_TOO_MANY, ERR_BODY_NOT_JSON, ERR_BODY_TOO_LARGE, ERR_GUARD_SIZE, ERR_GUARD_DELETES,
  * ERR_GUARD_APPROVALS, ERR_REFERRED, and reference errors. The details are in faults. */
-enum err config_check(const struct config_callbacks *world,
-                      const struct config_write_options *consent, const struct kv *kv,
-                      struct kv_txn *txn, struct arena *arena, struct kv_txn *guards,
-                      struct config_faults *faults) MUST_CHECK;
-/* Runs config_check on a request before it is proposed. set is the request's change set, or NULL.
+enum err config_validate_txn(const struct config_callbacks *world,
+                             const struct config_write_options *consent, const struct kv *kv,
+                             struct kv_txn *txn, struct arena *arena, struct kv_txn *guards,
+                             struct config_faults *faults) MUST_CHECK;
+/* Runs config_validate_txn on a request before it is proposed. set is the request's change set, or NULL.
  * For a dry run it also checks permissions and quotas. */
-void config_check_request(const struct config_callbacks *world,
-                          const struct config_write_options *consent, const struct change_set *set,
-                          bool dry_run, const struct kv *kv, struct request *r, struct arena *arena,
-                          struct kv_txn *guards, struct outcome *out);
+void config_validate_request(const struct config_callbacks *world,
+                             const struct config_write_options *consent,
+                             const struct change_set *set, bool dry_run, const struct kv *kv,
+                             struct request *r, struct arena *arena, struct kv_txn *guards,
+                             struct outcome *out);
 
 /* ---- drafts ----
  *
@@ -628,26 +638,26 @@ struct draft {
     const struct jdoc *changes, *base;
     enum draft_state state;
     int64_t at_ms;              /* scheduled publication time */
-    struct draft_event *events; /* filled in by draft_events */
+    struct draft_event *events; /* filled in by draft_load_events */
     size_t n_events;
 };
 
 /* True if key version a was written after key version b. */
-bool draft_is_later(const struct kv_version *a, const struct kv_version *b);
+bool draft_key_is_newer(const struct kv_version *a, const struct kv_version *b);
 struct span draft_key(struct arena *arena, int64_t id, const char *suffix);
 bool draft_find(const struct kv *kv, int64_t id, struct arena *arena, struct draft *out);
 /* Finds the requested draft and checks its preconditions. On false, out holds the error. */
 bool draft_find_requested(const struct change_set *c, const struct kv *kv, struct arena *arena,
                           struct draft *found, struct outcome *out);
 /* Loads the draft's comments and reviews, oldest first. */
-void draft_events(const struct kv *kv, struct draft *d, struct arena *arena);
+void draft_load_events(const struct kv *kv, struct draft *d, struct arena *arena);
 struct span draft_author(const struct kv *kv, const struct kv_version *v);
 struct span draft_state_name(enum draft_state s);
 /* Parses the draft's changes into c's items, in their original order. */
-void draft_items(struct change_set *c, const struct draft *d, struct arena *arena);
+void draft_parse_changes(struct change_set *c, const struct draft *d, struct arena *arena);
 /* True if the key of change i was modified after the draft was proposed. */
-bool draft_key_changed(const struct draft *d, size_t i, const struct kv *kv,
-                       const struct change *x);
+bool draft_base_key_was_modified(const struct draft *d, size_t i, const struct kv *kv,
+                                 const struct change *x);
 /* Returns the error for a missing draft. Callers who cannot read draft keys get the same error as
  * for a draft they are not allowed to see, so that its existence is not revealed. */
 enum err draft_not_found_error(const struct change_set *c, struct arena *arena) MUST_CHECK;
@@ -656,7 +666,7 @@ enum err draft_not_found_error(const struct change_set *c, struct arena *arena) 
 enum err draft_authorize_view(const struct change_set *c, const struct draft *d,
                               struct arena *arena) MUST_CHECK;
 /* The number of approvals that guards require for a draft's configs. The two functions below need a
- * change set that holds the draft's changes. draft_approvals stores the valid approvals, one per
+ * change set that holds the draft's changes. draft_collect_approvals stores the valid approvals, one per
  * reviewer who still has the permission, in an array of DRAFT_EVENTS_MAX entries and returns their
  * number. */
 struct draft_required_approvals {
@@ -665,21 +675,24 @@ struct draft_required_approvals {
 };
 struct draft_required_approvals draft_required_approvals(const struct change_set *c,
                                                          const struct kv *kv, struct arena *arena);
-size_t draft_approvals(const struct change_set *c, const struct kv *kv, const struct draft *d,
-                       bool author_too, const struct draft_event **given);
+size_t draft_collect_approvals(const struct change_set *c, const struct kv *kv,
+                               const struct draft *d, bool author_too,
+                               const struct draft_event **given);
 
 /* Functions for scheduled drafts, where `due` is the schedule entry, a key under
- * "confman/draft-due/". draft_due_at returns its time. draft_publish_due builds the publishing
+ * "confman/draft-due/". draft_scheduled_time_ms returns its time. draft_build_publish_due_txn builds the publishing
  * transaction in c->txn, to be submitted as user *author, and returns NULL. If the draft cannot be
- * published it returns the reason, and draft_due_failed builds a transaction that records the
+ * published it returns the reason, and draft_build_due_failure_txn builds a transaction that records the
  * failure. */
-int64_t draft_due_at(const struct kv_version *due); /* Unix time in ms; 0 if the key is malformed */
-const char *draft_publish_due(struct change_set *c, const struct kv *kv,
-                              const struct kv_version *due, struct arena *arena,
-                              struct span *author);
-void draft_due_failed(struct change_set *c, const struct kv *kv, const struct kv_version *due,
-                      const char *why, struct arena *arena);
+int64_t draft_scheduled_time_ms(
+    const struct kv_version *due); /* Unix time in ms; 0 if the key is malformed */
+const char *draft_build_publish_due_txn(struct change_set *c, const struct kv *kv,
+                                        const struct kv_version *due, struct arena *arena,
+                                        struct span *author);
+void draft_build_due_failure_txn(struct change_set *c, const struct kv *kv,
+                                 const struct kv_version *due, const char *why,
+                                 struct arena *arena);
 /* Builds up to max transactions that delete published or rejected drafts: those beyond the newest
  * `keep`, and those finished before before_ms. Returns the number of transactions. */
-size_t draft_retention_txns(const struct kv *kv, int64_t before_ms, size_t keep,
-                            struct arena *arena, struct request *out, size_t max);
+size_t draft_build_retention_txns(const struct kv *kv, int64_t before_ms, size_t keep,
+                                  struct arena *arena, struct request *out, size_t max);

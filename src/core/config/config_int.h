@@ -17,22 +17,22 @@ size_t environment_chain_after(const struct kv *kv, const struct kv_txn *txn, st
 enum { CONFIG_RULE_COMPARES = 2 };
 
 /* Iterates over the rule names that can match a config key: the key itself, then each prefix that
- * ends with a slash, longest first, and finally the empty name. rule_next returns false at the
+ * ends with a slash, longest first, and finally the empty name. config_rule_walk_next_name returns false at the
  * end. */
 struct rule_walk {
-    struct span key, name; /* name is set by rule_next */
+    struct span key, name; /* name is set by config_rule_walk_next_name */
     bool begun, over;
 };
-bool rule_next(struct rule_walk *w);
+bool config_rule_walk_next_name(struct rule_walk *w);
 /* Returns the rule with this name, or NULL. kind is KEYS_SCHEMA or KEYS_GUARD. */
-const struct kv_version *rule_at(const struct kv *kv, enum keys_name kind, struct span name,
-                                 struct arena *arena);
-int64_t rule_count(const struct kv *kv, enum keys_name kind, struct arena *arena);
+const struct kv_version *config_rule_find(const struct kv *kv, enum keys_name kind,
+                                          struct span name, struct arena *arena);
+int64_t config_rule_count(const struct kv *kv, enum keys_name kind, struct arena *arena);
 
 /* ---- schemas.c ---- */
 
 /* Returns the compiled schema stored in v, or NULL if it is invalid. Valid until the next call. */
-const struct schema *schemas_get(struct schemas *s, const struct kv_version *v);
+const struct schema *schema_cache_get(struct schemas *s, const struct kv_version *v);
 
 /* ---- guard.c ---- */
 
@@ -56,12 +56,13 @@ bool guard_read(struct span text, struct arena *arena, struct guard *out,
 bool guard_applies_to(const struct guard *g, struct span environment);
 /* Combines the approval requirements of all guards that apply to a config. The other fields of out
  * are set to "no restriction". */
-void guard_find(const struct kv *kv, struct span environment, struct span key, struct arena *arena,
-                struct guard *out);
+void guard_find_approval_rules(const struct kv *kv, struct span environment, struct span key,
+                               struct arena *arena, struct guard *out);
 
 /* Returns the rollout plan of the most specific guard of this store key that has one. Otherwise
  * returns JSON true if a guard requires a rollout, or else NULL. The result is in the arena. */
-const struct jdoc *guard_rollout(const struct kv *kv, struct span store_key, struct arena *arena);
+const struct jdoc *guard_find_rollout_plan(const struct kv *kv, struct span store_key,
+                                           struct arena *arena);
 
 /* Counts the configs that a transaction deletes, per guard and environment. */
 struct guard_counts {
@@ -72,9 +73,9 @@ void guard_count_deletion(struct guard_counts *all, const struct guard *g, struc
                           struct span name, struct arena *arena);
 /* True if entry i of the deletion counts exceeds the percentage that its guard allows. Deleting a
  * single config is always allowed. */
-bool guard_exceeded(const struct guard_counts *all, size_t i, const struct kv *kv,
-                    struct arena *arena, struct span *environment, struct span *name,
-                    const char **why);
+bool guard_deletion_limit_exceeded(const struct guard_counts *all, size_t i, const struct kv *kv,
+                                   struct arena *arena, struct span *environment, struct span *name,
+                                   const char **why);
 
 /* ---- reference.c ---- */
 
@@ -91,8 +92,9 @@ struct reference {
 bool reference_read(struct span text, struct reference *out);
 /* Calls the callback for each valid reference in a value. type is an enum kv_type. The spans point
  * into the value or the arena. */
-void references_each(struct span value, uint8_t type, struct arena *arena,
-                     void (*tell)(void *context, const struct reference *r), void *context);
+void config_for_each_reference(struct span value, uint8_t type, struct arena *arena,
+                               void (*tell)(void *context, const struct reference *r),
+                               void *context);
 
 /* A key that was read while validating a write. The validation holds only while that key is
  * unchanged. */
@@ -111,18 +113,19 @@ void read_set_add(struct read_set *s, struct span key, int64_t mod_revision);
 /* Builds compares that fail if a key of the set changes, except for keys that the caller cannot
  * read. If the keys do not fit, one range compare replaces them, which does not detect deletions.
  * Returns false if that is not possible either. */
-bool read_set_compares(const struct read_set *s, const struct config_callbacks *world,
-                       const struct kv *kv, struct kv_compare *out, size_t max_compares, size_t *n);
+bool read_set_build_compares(const struct read_set *s, const struct config_callbacks *world,
+                             const struct kv *kv, struct kv_compare *out, size_t max_compares,
+                             size_t *n);
 
 /* Detects reference cycles in the state as it will be after the transaction. */
 struct cycles;
-struct cycles *cycles_open(const struct kv *kv, const struct kv_txn *txn, struct arena *arena,
-                           struct read_set *seen);
+struct cycles *reference_cycle_finder_open(const struct kv *kv, const struct kv_txn *txn,
+                                           struct arena *arena, struct read_set *seen);
 /* Checks whether a written config refers back to itself, in its environment or in one that inherits
  * from it, and stores the environment that has the cycle. Returns ERR_CYCLE, or ERR_REFERENCE_LIMIT
  * if there are too many references to follow. */
-enum err cycles_find(struct cycles *r, struct span environment, struct span key,
-                     struct span *cycle_environment) MUST_CHECK;
+enum err reference_find_cycle(struct cycles *r, struct span environment, struct span key,
+                              struct span *cycle_environment) MUST_CHECK;
 
 /* ---- resolve.c ---- */
 
@@ -154,14 +157,14 @@ enum link_kind {
 };
 /* Splits a config, flag or flagset key, and returns false for any other key. *name is empty for a
  * flagset (LINK_RULE). */
-bool link_of_key(struct span key, enum link_kind *kind, struct span *environment,
-                 struct span *name);
+bool link_parse_store_key(struct span key, enum link_kind *kind, struct span *environment,
+                          struct span *name);
 /* Calls the callback for each key that refers to the target, until it returns false. place is the
  * referrers' own environment or, if `exactly` is set, the environment named in their reference. For
  * a secret, place is the namespace. */
-size_t links_each(const struct links *l, enum link_kind kind, bool exactly, struct span place,
-                  struct span name, struct arena *arena,
-                  bool (*tell)(void *context, struct span key), void *context);
+size_t links_for_each_referrer(const struct links *l, enum link_kind kind, bool exactly,
+                               struct span place, struct span name, struct arena *arena,
+                               bool (*tell)(void *context, struct span key), void *context);
 
 /* ---- referrers.c ---- */
 
@@ -182,30 +185,31 @@ struct dangling {
     size_t n_told;
 };
 /* Reports the keys whose references would dangle if this target were deleted. */
-void dangling_find(struct dangling *m, enum link_kind kind, struct span environment,
-                   struct span name);
+void dangling_find_references(struct dangling *m, enum link_kind kind, struct span environment,
+                              struct span name);
 /* Reports the flags that still use a shared targeting rule that a write removes. before and after
  * are the JSON of the environment's shared rules. Returns false if the removed rules are too many
  * to check in all environments. */
-bool dangling_rules(struct dangling *m, struct span environment, struct span before,
-                    struct span after);
+bool dangling_check_removed_rules(struct dangling *m, struct span environment, struct span before,
+                                  struct span after);
 /* Fills in the error for a dangling reference. It names the referring key only if the caller is
  * allowed to read that key. */
-void dangling_error(const struct config_callbacks *world, enum link_kind kind, struct span key,
-                    struct span environment, struct span name, struct arena *arena,
-                    struct config_fault *out);
+void dangling_build_error(const struct config_callbacks *world, enum link_kind kind,
+                          struct span key, struct span environment, struct span name,
+                          struct arena *arena, struct config_fault *out);
 
 /* ---- change.c ---- */
 
-struct change *change_add(struct change_set *c, struct arena *arena);
-void change_sort(struct change_set *c, struct arena *arena); /* Sorts the items by key. */
+struct change *change_set_add_item(struct change_set *c, struct arena *arena);
+void change_set_sort_by_key(struct change_set *c,
+                            struct arena *arena); /* Sorts the items by key. */
 /* Builds the transaction, unless the set has errors, is empty or is too large.
  * Call change_drop_unchanged first. */
 void change_build_txn(struct change_set *c, struct arena *arena, struct outcome *out);
 /* Appends the operation for one change to ops, and another for the change log if there is one.
  * Returns the number of operations. */
-size_t change_ops(const struct change_set *c, const struct change *x, struct arena *arena,
-                  struct kv_op *ops);
+size_t change_append_kv_ops(const struct change_set *c, const struct change *x, struct arena *arena,
+                            struct kv_op *ops);
 void outcome_refuse(struct outcome *out, enum err e, const char *detail);
 
 /* ---- draft.c, draft_permissions.c: authorization returns the errors of machine_permits ---- */
@@ -245,8 +249,9 @@ enum err draft_authorize_edit(const struct change_set *c, const struct kv *kv,
 
 /* Calls the callback for each key that a completed batch step wrote. Returns false if the step's
  * record is malformed. */
-bool batch_done_keys(const struct kv_version *done,
-                     void (*tell)(void *context, struct span key, bool deleted), void *context);
+bool batch_for_each_written_key(const struct kv_version *done,
+                                void (*tell)(void *context, struct span key, bool deleted),
+                                void *context);
 
 /* ---- change_read.c ---- */
 
@@ -256,7 +261,7 @@ const char *change_parse_flag(struct span name, const struct jdoc *value, struct
                               struct change *x);
 /* Validates the rules shared by an environment's flags. Returns an error message, or NULL. */
 const char *flagset_validation_error(struct span text, struct arena *arena);
-const char *flag_name_error(struct span name);
+const char *flag_name_validation_error(struct span name);
 /* Returns "<prefix><environment>", followed by "/<name>" if name is not empty. */
 struct span flag_key(enum keys_name keys, struct span environment, struct span name,
                      struct arena *arena);
@@ -273,13 +278,15 @@ void import_preserve_stored_form(const struct import *m, const struct kv *kv, st
 /* Validates a large transaction against schemas, guards and references in small steps. The
  * transaction must be sorted by key and contain only puts and deletes. */
 struct review;
-struct review *review_open(const struct config_callbacks *world,
-                           const struct config_write_options *options, const struct kv_txn *all,
-                           struct arena *arena, struct config_faults *faults);
+struct review *config_validator_open(const struct config_callbacks *world,
+                                     const struct config_write_options *options,
+                                     const struct kv_txn *all, struct arena *arena,
+                                     struct config_faults *faults);
 /* Validates `budget` more changes and sets *more if any remain. Each call has the same limits as a
  * single request. */
-enum err review_step(struct review *r, const struct kv *kv, size_t budget, bool *more) MUST_CHECK;
-void review_close(struct review *r);
+enum err config_validator_check_next(struct review *r, const struct kv *kv, size_t budget,
+                                     bool *more) MUST_CHECK;
+void config_validator_close(struct review *r);
 
 /* mesh.c: validates a service mesh config; other configs always pass. Errors: ERR_SCHEMA_VIOLATED,
  * ERR_ROUTE_NOWHERE. */

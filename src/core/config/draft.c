@@ -90,7 +90,7 @@ struct span draft_author(const struct kv *kv, const struct kv_version *v)
     return by.len ? by : SPAN("anonymous");
 }
 
-void draft_events(const struct kv *kv, struct draft *d, struct arena *arena)
+void draft_load_events(const struct kv *kv, struct draft *d, struct arena *arena)
 {
     struct kv_range r = { .key = draft_key(arena, d->id, "/0"),
                           .range_end = draft_key(arena, d->id, "/:"),
@@ -122,8 +122,8 @@ struct draft_required_approvals draft_required_approvals(const struct change_set
         struct guard g;
         if (!span_starts(c->items[i].key, keys_prefix(KEYS_CONFIG)))
             continue;
-        config_split(c->items[i].key, &environment, &key);
-        guard_find(kv, environment, key, arena, &g);
+        config_split_key(c->items[i].key, &environment, &key);
+        guard_find_approval_rules(kv, environment, key, arena, &g);
         if (!g.approvals)
             continue;
         all.author_too = (!all.approvals || all.author_too) && g.author_may_approve;
@@ -132,13 +132,13 @@ struct draft_required_approvals draft_required_approvals(const struct change_set
     return all;
 }
 
-void draft_items(struct change_set *c, const struct draft *d, struct arena *arena)
+void draft_parse_changes(struct change_set *c, const struct draft *d, struct arena *arena)
 {
     c->list = d->changes;
     c->list_at = "/changes";
     c->environment = d->environment;
     c->log = d->log;
-    change_items_read(c, arena);
+    change_set_parse_items(c, arena);
 }
 
 /* Returns "<version>@<time>", which identifies a version in every region, even after it is
@@ -152,7 +152,7 @@ static struct span version_mark(const struct kv_version *v, char out[2 * NUMBER_
 
 /* Keys replicated between regions can arrive in any order, so they are ordered by their hybrid
  * logical clock timestamps instead of their revisions. */
-bool draft_is_later(const struct kv_version *a, const struct kv_version *b)
+bool draft_key_is_newer(const struct kv_version *a, const struct kv_version *b)
 {
     struct kv_stamp of_a, of_b;
     if (kv_stamp_of(a, &of_a) && kv_stamp_of(b, &of_b))
@@ -178,7 +178,8 @@ static int64_t next_number(const struct kv *kv, int64_t draft, struct arena *are
 
 /* The draft's record holds the revision, version and update time that each key had when the draft
  * was proposed. */
-bool draft_key_changed(const struct draft *d, size_t i, const struct kv *kv, const struct change *x)
+bool draft_base_key_was_modified(const struct draft *d, size_t i, const struct kv *kv,
+                                 const struct change *x)
 {
     const struct kv_version *now = kv_get(kv, x->key, 0);
     const struct jdoc *base = &d->base->items[i];
@@ -345,7 +346,7 @@ static bool validate_proposal(const struct change_set *c, const struct kv *kv, s
     if (out->kind != OUTCOME_WRITES)
         return false;
     struct request r = { .type = REQUEST_TXN, .txn = tried->txn };
-    config_check_request(c->world, &consent, tried, c->dry_run, kv, &r, arena, &guards, out);
+    config_validate_request(c->world, &consent, tried, c->dry_run, kv, &r, arena, &guards, out);
     return out->kind == OUTCOME_WRITES;
 }
 
@@ -356,7 +357,7 @@ static void propose(struct change_set *c, const struct draft *old, const struct 
     struct kv_range_result r;
     int64_t id = old ? old->id : next_number(kv, 0, arena);
     all.range_end = kv_prefix_end(all.key, arena);
-    change_items_read(c, arena);
+    change_set_parse_items(c, arena);
     add_error_if_failed(c, draft_authorize_propose(c, SPAN_NONE));
     if (!c->n && !c->n_faults)
         add_error(c, ERR_BAD_REQUEST, "a draft wants something to change");
@@ -403,7 +404,7 @@ static void check_approvals(struct change_set *c, struct draft *d, const struct 
     const struct draft_event *approvals[DRAFT_EVENTS_MAX];
     struct draft_required_approvals g = draft_required_approvals(c, kv, arena);
     struct span author = draft_author(kv, d->record);
-    size_t given = draft_approvals(c, kv, d, g.author_too, approvals);
+    size_t given = draft_collect_approvals(c, kv, d, g.author_too, approvals);
     c->consent->approvals = (int64_t)given;
     if ((int64_t)given < g.approvals)
         add_approvals_error(c, given, &g, arena);
@@ -420,13 +421,13 @@ static void check_approvals(struct change_set *c, struct draft *d, const struct 
 static void check_publishable(struct change_set *c, struct draft *d, const struct kv *kv,
                               struct arena *arena)
 {
-    draft_items(c, d, arena);
-    draft_events(kv, d, arena);
+    draft_parse_changes(c, d, arena);
+    draft_load_events(kv, d, arena);
     add_error_if_failed(c, draft_authorize_publish(c));
     if (d->state == DRAFT_PUBLISHED || d->state == DRAFT_REJECTED)
         add_error(c, ERR_DRAFT_STATE, "it is published, or rejected: it can be proposed anew");
     for (size_t i = 0; i < c->n && i < d->base->n; i++)
-        if (draft_key_changed(d, i, kv, &c->items[i]))
+        if (draft_base_key_was_modified(d, i, kv, &c->items[i]))
             change_error(c, ERR_CONFLICT, c->items[i].pointer,
                          "it was changed since this was proposed");
     check_approvals(c, d, kv, arena);
@@ -482,7 +483,7 @@ static void schedule(struct change_set *c, struct draft *d, const struct kv *kv,
 static void review(struct change_set *c, struct draft *d, const struct kv *kv, bool good,
                    struct arena *arena)
 {
-    draft_items(c, d, arena);
+    draft_parse_changes(c, d, arena);
     if (d->state != DRAFT_OPEN && d->state != DRAFT_FAILED && d->state != DRAFT_SCHEDULED)
         add_error(c, ERR_DRAFT_STATE, "it is published or rejected already");
     add_error_if_failed(c, draft_authorize_review(c, SPAN_NONE));
@@ -495,7 +496,7 @@ static void review(struct change_set *c, struct draft *d, const struct kv *kv, b
 
 static void comment(struct change_set *c, struct draft *d, struct arena *arena)
 {
-    draft_items(c, d, arena);
+    draft_parse_changes(c, d, arena);
     add_error_if_failed(c, draft_authorize_read(c, SPAN_NONE, arena));
     c->n = 0;
 }
@@ -529,14 +530,14 @@ static void change_draft(struct change_set *c, struct draft *d, const struct kv 
     switch (c->draft->verb) {
     case DRAFT_COMMENT:
         comment(c, d, arena);
-        draft_events(kv, d, arena);
+        draft_load_events(kv, d, arena);
         events = d->n_events;
         require_draft_unchanged(c, d, arena);
         put_event(c, d, kv, "comment", c->draft->text, arena);
         break;
     case DRAFT_APPROVE:
     case DRAFT_REJECT:
-        draft_events(kv, d, arena);
+        draft_load_events(kv, d, arena);
         events = d->n_events;
         review(c, d, kv, c->draft->verb == DRAFT_APPROVE, arena);
         break;
@@ -601,15 +602,15 @@ static bool due_read(struct span key, int64_t *at_ms, int64_t *id)
            number_read(span_from(s, 17), id);
 }
 
-int64_t draft_due_at(const struct kv_version *due)
+int64_t draft_scheduled_time_ms(const struct kv_version *due)
 {
     int64_t at_ms, id;
     return due_read(kv_key(due), &at_ms, &id) ? at_ms : 0;
 }
 
-const char *draft_publish_due(struct change_set *c, const struct kv *kv,
-                              const struct kv_version *due, struct arena *arena,
-                              struct span *author)
+const char *draft_build_publish_due_txn(struct change_set *c, const struct kv *kv,
+                                        const struct kv_version *due, struct arena *arena,
+                                        struct span *author)
 {
     struct outcome out;
     struct draft d;
@@ -620,7 +621,7 @@ const char *draft_publish_due(struct change_set *c, const struct kv *kv,
         return "there is no draft that is scheduled for this time";
     /* Edits through this API reset the state. A record that is newer than its state was written
      * through another API, so the user who scheduled the draft has not seen it. */
-    if (draft_is_later(d.record, d.state_key))
+    if (draft_key_is_newer(d.record, d.state_key))
         return "it was edited after it was scheduled";
     *author = kv_author(kv, d.state_key);
     publish(c, &d, kv, arena);
@@ -630,8 +631,8 @@ const char *draft_publish_due(struct change_set *c, const struct kv *kv,
     return out.kind == OUTCOME_WRITES ? NULL : "it cannot be written as one transaction";
 }
 
-void draft_due_failed(struct change_set *c, const struct kv *kv, const struct kv_version *due,
-                      const char *why, struct arena *arena)
+void draft_build_due_failure_txn(struct change_set *c, const struct kv *kv,
+                                 const struct kv_version *due, const char *why, struct arena *arena)
 {
     struct outcome out;
     struct draft d;

@@ -36,7 +36,7 @@ static bool has_permission(const struct change_set *c, struct span as, struct sp
                            enum keys_name right)
 {
     struct keys_buffer from, to;
-    return keys_permission_range(right, key, SPAN_NONE, UINT32_MAX, &from, &to) &&
+    return keys_get_permission_range(right, key, SPAN_NONE, UINT32_MAX, &from, &to) &&
            may_put(c, as, from.key);
 }
 
@@ -87,7 +87,7 @@ static struct change_set items_of(const struct change_set *set, const struct dra
     struct change_set c = *set;
     c.items = NULL;
     c.n = c.cap = 0;
-    draft_items(&c, d, arena);
+    draft_parse_changes(&c, d, arena);
     return c;
 }
 
@@ -122,11 +122,12 @@ enum err draft_authorize_edit(const struct change_set *c, const struct kv *kv,
  * approval must also be newer than the record. */
 static bool is_for_current_edit(const struct draft_event *v, const struct draft *d)
 {
-    return v->edit == kv_version(d->record) && draft_is_later(v->stands, d->record);
+    return v->edit == kv_version(d->record) && draft_key_is_newer(v->stands, d->record);
 }
 
-size_t draft_approvals(const struct change_set *c, const struct kv *kv, const struct draft *d,
-                       bool author_too, const struct draft_event **given)
+size_t draft_collect_approvals(const struct change_set *c, const struct kv *kv,
+                               const struct draft *d, bool author_too,
+                               const struct draft_event **given)
 {
     size_t n = 0;
     struct span author = draft_author(kv, d->record);

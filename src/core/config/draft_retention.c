@@ -41,8 +41,8 @@ static void remove_txn(const struct kv_version *state, struct arena *arena, stru
     out->txn = (struct kv_txn){ .compares = same, .success = all, .n_compares = 1, .n_success = 1 };
 }
 
-size_t draft_retention_txns(const struct kv *kv, int64_t before_ms, size_t keep,
-                            struct arena *arena, struct request *out, size_t max)
+size_t draft_build_retention_txns(const struct kv *kv, int64_t before_ms, size_t keep,
+                                  struct arena *arena, struct request *out, size_t max)
 {
     struct kv_range range = { .key = keys_prefix(KEYS_DRAFT), .limit = 2 * DRAFT_KEYS_MAX };
     struct kv_range_result found;

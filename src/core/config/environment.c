@@ -24,7 +24,7 @@ bool environment_name_is_valid(struct span s)
     return s.len > 0 && s.len <= ENVIRONMENT_NAME_MAX;
 }
 
-const char *config_key_error(struct span key)
+const char *config_key_validation_error(struct span key)
 {
     if (!key.len)
         return "the key is empty";
@@ -47,7 +47,7 @@ struct span config_key(struct arena *arena, struct span environment, struct span
     return join(arena, keys_prefix(KEYS_CONFIG), environment, "/", key);
 }
 
-void config_split(struct span full, struct span *environment, struct span *key)
+void config_split_key(struct span full, struct span *environment, struct span *key)
 {
     struct span s = span_from(full, keys_prefix(KEYS_CONFIG).len);
     const uint8_t *slash = s.len ? memchr(s.data, '/', s.len) : NULL;
@@ -64,7 +64,7 @@ struct span environment_key(struct arena *arena, struct span name)
 /* ---- parents ---- */
 
 /* Clients can write this key through other APIs, so a malformed record means no parent. */
-struct span environment_parent(struct span record, struct arena *arena)
+struct span environment_parse_parent(struct span record, struct arena *arena)
 {
     char why[JSONR_WHY_MAX];
     struct span out = SPAN_NONE;
@@ -86,7 +86,7 @@ static struct span parent_after(const struct kv *kv, const struct kv_txn *txn, s
     bool fresh;
     return config_lookup_after_txn(kv, txn, NULL, environment_key(arena, name), revision, &fresh,
                                    &record)
-               ? environment_parent(record.value, arena)
+               ? environment_parse_parent(record.value, arena)
                : SPAN_NONE;
 }
 
@@ -96,8 +96,8 @@ static struct span parent_of(const struct kv *kv, struct span name, int64_t revi
     return parent_after(kv, NULL, name, revision, arena);
 }
 
-size_t environment_chain(const struct kv *kv, struct span name, int64_t revision,
-                         struct arena *arena, struct span *out)
+size_t environment_load_chain(const struct kv *kv, struct span name, int64_t revision,
+                              struct arena *arena, struct span *out)
 {
     return environment_chain_after(kv, NULL, name, revision, arena, out);
 }
@@ -129,17 +129,17 @@ bool environment_chain_is_retained(const struct kv *kv, int64_t revision, struct
     return known;
 }
 
-size_t environment_current_chain(const struct kv *kv, struct span name, struct arena *arena,
-                                 struct span out[ENVIRONMENT_LEVELS_MAX])
+size_t environment_load_current_chain(const struct kv *kv, struct span name, struct arena *arena,
+                                      struct span out[ENVIRONMENT_LEVELS_MAX])
 {
-    return environment_chain(kv, name, 0, arena, out);
+    return environment_load_chain(kv, name, 0, arena, out);
 }
 
-bool environment_inherits(const struct kv *kv, struct span name, struct span from, struct span key,
-                          struct arena *arena)
+bool environment_inherits_key(const struct kv *kv, struct span name, struct span from,
+                              struct span key, struct arena *arena)
 {
     struct span chain[ENVIRONMENT_LEVELS_MAX];
-    size_t n = environment_chain(kv, name, 0, arena, chain);
+    size_t n = environment_load_chain(kv, name, 0, arena, chain);
     for (size_t i = 0; i < n; i++) {
         if (span_equal(chain[i], from))
             return i > 0;
@@ -149,8 +149,8 @@ bool environment_inherits(const struct kv *kv, struct span name, struct span fro
     return false;
 }
 
-bool environment_next(const struct kv *kv, struct span *from, struct arena *arena,
-                      struct span *name)
+bool environment_iterate_names(const struct kv *kv, struct span *from, struct arena *arena,
+                               struct span *name)
 {
     struct span root = keys_prefix(KEYS_CONFIG), key;
     struct kv_range r = { .key = from->len ? *from : root, .limit = 1, .keys_only = true };
@@ -160,7 +160,7 @@ bool environment_next(const struct kv *kv, struct span *from, struct arena *aren
     CHECK(e == ERR_OK);
     if (!found.n)
         return false;
-    config_split(kv_key(found.items[0]), name, &key);
+    config_split_key(kv_key(found.items[0]), name, &key);
     *from = kv_prefix_end(config_key(arena, *name, SPAN_NONE), arena);
     return true;
 }
@@ -177,7 +177,7 @@ static bool too_deep(const struct kv *kv, struct span from, struct span name, st
     return n > ENVIRONMENT_LEVELS_MAX + 1;
 }
 
-struct kv_range environment_records(struct arena *arena)
+struct kv_range environment_records_range(struct arena *arena)
 {
     struct kv_range all = { .key = keys_prefix(KEYS_ENV), .limit = ENVIRONMENTS_MAX };
     all.range_end = kv_prefix_end(all.key, arena);
@@ -199,10 +199,10 @@ static struct kv_compare *records_unchanged_compare(const struct kv *kv, const s
 
 /* The inheritance depth is checked against all environment records, so the transaction requires
  * that none of them has changed. */
-enum err environment_put(const struct kv *kv, struct span name, struct span parent,
-                         struct arena *arena, struct kv_txn *out, const char **detail)
+enum err environment_build_put_txn(const struct kv *kv, struct span name, struct span parent,
+                                   struct arena *arena, struct kv_txn *out, const char **detail)
 {
-    struct kv_range all = environment_records(arena);
+    struct kv_range all = environment_records_range(arena);
     struct kv_range_result r;
     struct span key = environment_key(arena, name);
     enum err e = kv_range(kv, &all, arena, &r);
@@ -244,7 +244,7 @@ static const char *children_message(struct span name, const struct kv_range_resu
     size_t n = 0;
     buf_open(&b, arena->alloc);
     for (size_t i = 0; i < r->n; i++) {
-        if (!span_equal(environment_parent(kv_value(r->items[i]), arena), name))
+        if (!span_equal(environment_parse_parent(kv_value(r->items[i]), arena), name))
             continue;
         if (n++ < CHILDREN_LISTED_MAX) {
             buf_text(&b, n > 1 ? ", " : "");
@@ -260,10 +260,10 @@ static const char *children_message(struct span name, const struct kv_range_resu
     return out;
 }
 
-enum err environment_delete(const struct kv *kv, struct span name, bool forced, struct arena *arena,
-                            struct kv_txn *out, const char **detail)
+enum err environment_build_delete_txn(const struct kv *kv, struct span name, bool forced,
+                                      struct arena *arena, struct kv_txn *out, const char **detail)
 {
-    struct kv_range all = environment_records(arena);
+    struct kv_range all = environment_records_range(arena);
     struct kv_range_result r;
     struct kv_op *ops = ARENA_NEW(arena, struct kv_op);
     enum err e = kv_range(kv, &all, arena, &r);

@@ -45,10 +45,10 @@ TEST(environment_inherits_from_the_nearest)
     for (int nearest = 3; nearest >= 0; nearest--) {
         put(kv, config_key(&arena, span_text(chain[nearest]), SPAN("k")), "1");
         for (int from = 0; from < 4; from++)
-            EXPECT(environment_inherits(kv, SPAN("a"), span_text(chain[from]), SPAN("k"), &arena) ==
-                   (from > 0 && from <= nearest));
+            EXPECT(environment_inherits_key(kv, SPAN("a"), span_text(chain[from]), SPAN("k"),
+                                            &arena) == (from > 0 && from <= nearest));
     }
-    EXPECT(!environment_inherits(kv, SPAN("a"), SPAN("x"), SPAN("k"), &arena));
+    EXPECT(!environment_inherits_key(kv, SPAN("a"), SPAN("x"), SPAN("k"), &arena));
     kv_close(kv);
     arena_close(&arena);
     EXPECT(heap.used == 0 && json.used == 0);

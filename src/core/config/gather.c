@@ -24,7 +24,7 @@ struct gather {
     enum err err;
 };
 
-struct gather *gather_open(struct change_set *c, struct arena *arena)
+struct gather *batch_planner_open(struct change_set *c, struct arena *arena)
 {
     struct gather *g = ARENA_NEW(arena, struct gather);
     g->c = c;
@@ -36,10 +36,10 @@ struct gather *gather_open(struct change_set *c, struct arena *arena)
     return g;
 }
 
-void gather_close(struct gather *g)
+void batch_planner_close(struct gather *g)
 {
     if (g->review)
-        review_close(g->review);
+        config_validator_close(g->review);
     arena_close(&g->scratch);
     buf_close(&g->place);
 }
@@ -53,7 +53,7 @@ static void set_cursor(struct gather *g, struct span key)
 
 static void add_change(struct gather *g, struct span key, const struct kv_version *was, bool there)
 {
-    struct change *x = change_add(g->c, g->arena);
+    struct change *x = change_set_add_item(g->c, g->arena);
     x->key = arena_copy(g->arena, key);
     x->deletes = was == NULL;
     x->there = there;
@@ -104,7 +104,7 @@ static size_t find_file_item(const struct gather *g, struct span key)
 
 static bool remove_missing_step(struct gather *g)
 {
-    struct span all = import_scope(g->c, &g->scratch);
+    struct span all = import_key_prefix(g->c, &g->scratch);
     struct kv_page page;
     g->err = kv_page(g->kv, g->from.len ? g->from : all, kv_prefix_end(all, &g->scratch),
                      kv_revision(g->kv), PAGE_KEYS, &g->scratch, &page);
@@ -182,7 +182,7 @@ static void add_conflict_error(struct gather *g, struct span key)
     struct span environment = SPAN_NONE, name;
     enum link_kind kind = LINK_CONFIG;
     char text[MESSAGE_MAX];
-    bool known = link_of_key(key, &kind, &environment, &name);
+    bool known = link_parse_store_key(key, &kind, &environment, &name);
     if (!known || !name.len)
         name = key;
     snprintf(text, sizeof(text), "%s%.*s%s%.*s was changed since: force=true takes that back too",
@@ -221,7 +221,7 @@ static bool may_undo(struct gather *g)
 
 static bool undo_step(struct gather *g)
 {
-    struct kv_range all = batch_range(BATCH_DONE_KEYS, g->c->undoes, &g->scratch);
+    struct kv_range all = batch_key_range(BATCH_DONE_KEYS, g->c->undoes, &g->scratch);
     struct kv_page page;
     if (!may_undo(g))
         return false;
@@ -229,7 +229,7 @@ static bool undo_step(struct gather *g)
                      &g->scratch, &page);
     for (size_t i = 0; g->err == ERR_OK && i < page.n; i++) {
         g->undone_revision = page.items[i]->mod_revision;
-        if (!batch_done_keys(page.items[i], undo_key, g))
+        if (!batch_for_each_written_key(page.items[i], undo_key, g))
             g->err = ERR_CONFLICT;
     }
     if (g->err != ERR_OK)
@@ -240,7 +240,7 @@ static bool undo_step(struct gather *g)
 
 /* ---- running the steps ---- */
 
-enum err gather_step(struct gather *g, const struct kv *kv, size_t budget, bool *more)
+enum err batch_planner_plan_keys(struct gather *g, const struct kv *kv, size_t budget, bool *more)
 {
     const struct change_set *c = g->c;
     g->kv = kv;
@@ -253,7 +253,7 @@ enum err gather_step(struct gather *g, const struct kv *kv, size_t budget, bool 
     return g->err == ERR_OK && many ? ERR_CHANGES : g->err;
 }
 
-void gather_sort(struct gather *g)
+void batch_planner_sort_changes(struct gather *g)
 {
     struct change_set *c = g->c;
     /* An empty change set, used to build operations without change logs, which need no
@@ -264,10 +264,10 @@ void gather_sort(struct gather *g)
         if (!c->items[i].same)
             c->items[kept++] = c->items[i];
     c->n = kept;
-    change_sort(c, g->arena);
+    change_set_sort_by_key(c, g->arena);
     struct kv_op *ops = ARENA_ARRAY(g->arena, struct kv_op, c->n + 1);
     for (size_t i = 0; i < c->n; i++)
-        (void)change_ops(&plain, &c->items[i], g->arena, &ops[i]);
+        (void)change_append_kv_ops(&plain, &c->items[i], g->arena, &ops[i]);
     g->all = (struct kv_txn){ .success = ops, .n_success = c->n };
     g->at = 0;
 }
@@ -293,15 +293,15 @@ static enum err authorize_step(const struct gather *g, size_t budget)
     return e;
 }
 
-enum err gather_validate(struct gather *g, const struct kv *kv, size_t budget,
-                         struct config_faults *faults, bool *more)
+enum err batch_planner_validate(struct gather *g, const struct kv *kv, size_t budget,
+                                struct config_faults *faults, bool *more)
 {
     enum err e = authorize_step(g, budget);
     *more = false;
     if (e != ERR_OK)
         return e;
     if (!g->review)
-        g->review = review_open(g->c->world, g->c->consent, &g->all, g->arena, faults);
+        g->review = config_validator_open(g->c->world, g->c->consent, &g->all, g->arena, faults);
     g->at += budget;
-    return review_step(g->review, kv, budget, more);
+    return config_validator_check_next(g->review, kv, budget, more);
 }

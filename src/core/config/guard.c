@@ -67,7 +67,7 @@ static void parse_environments(struct guard_parser *r, const struct jdoc *v, str
 static void parse_rollout(struct guard_parser *r, const struct jdoc *v, struct guard *out)
 {
     struct rollout_plan plan;
-    rollout_plan_defaults(&plan);
+    rollout_plan_set_defaults(&plan);
     out->names_rollout = true;
     out->rollout = v->type == JDOC_OBJECT || v->truth ? v : NULL;
     if (v->type != JDOC_OBJECT && v->type != JDOC_BOOL)
@@ -137,14 +137,14 @@ static void ignore_error(void *context, struct span pointer, const char *why)
     (void)context, (void)pointer, (void)why;
 }
 
-void guard_find(const struct kv *kv, struct span environment, struct span key, struct arena *arena,
-                struct guard *out)
+void guard_find_approval_rules(const struct kv *kv, struct span environment, struct span key,
+                               struct arena *arena, struct guard *out)
 {
     struct rule_walk walk = { .key = key };
     *out = guard_none;
-    while (rule_next(&walk)) {
+    while (config_rule_walk_next_name(&walk)) {
         struct guard g;
-        const struct kv_version *v = rule_at(kv, KEYS_GUARD, walk.name, arena);
+        const struct kv_version *v = config_rule_find(kv, KEYS_GUARD, walk.name, arena);
         if (!v || !guard_read(kv_value(v), arena, &g, ignore_error, NULL) ||
             !guard_applies_to(&g, environment) || !g.approvals)
             continue;
@@ -154,15 +154,16 @@ void guard_find(const struct kv *kv, struct span environment, struct span key, s
     }
 }
 
-const struct jdoc *guard_rollout(const struct kv *kv, struct span full, struct arena *arena)
+const struct jdoc *guard_find_rollout_plan(const struct kv *kv, struct span full,
+                                           struct arena *arena)
 {
     const struct jdoc *found = NULL;
     struct rule_walk walk = { .begun = false };
     struct span environment;
-    config_split(full, &environment, &walk.key);
-    while (!jdoc_is(found, JDOC_OBJECT) && rule_next(&walk)) {
+    config_split_key(full, &environment, &walk.key);
+    while (!jdoc_is(found, JDOC_OBJECT) && config_rule_walk_next_name(&walk)) {
         struct guard g;
-        const struct kv_version *v = rule_at(kv, KEYS_GUARD, walk.name, arena);
+        const struct kv_version *v = config_rule_find(kv, KEYS_GUARD, walk.name, arena);
         if (v && guard_read(arena_copy(arena, kv_value(v)), arena, &g, ignore_error, NULL) &&
             guard_applies_to(&g, environment) && g.rollout)
             found = g.rollout;
@@ -204,9 +205,9 @@ void guard_count_deletion(struct guard_counts *all, const struct guard *g, struc
     c->deleted++;
 }
 
-bool guard_exceeded(const struct guard_counts *all, size_t i, const struct kv *kv,
-                    struct arena *arena, struct span *environment, struct span *name,
-                    const char **why)
+bool guard_deletion_limit_exceeded(const struct guard_counts *all, size_t i, const struct kv *kv,
+                                   struct arena *arena, struct span *environment, struct span *name,
+                                   const char **why)
 {
     const struct guard_count *c = &all->items[i];
     struct kv_range range = { .key = config_key(arena, c->environment, c->name),

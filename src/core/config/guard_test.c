@@ -5,7 +5,7 @@
 
 static void put(struct kv *kv, struct arena *arena, const char *name, const char *value)
 {
-    struct kv_put p = { .key = rule_key(KEYS_GUARD, span_text(name), arena),
+    struct kv_put p = { .key = config_rule_key(KEYS_GUARD, span_text(name), arena),
                         .value = span_text(value) };
     struct kv_put_result result;
     const struct kv_change *changes;
@@ -26,17 +26,17 @@ TEST(guard_strictest_of_all_holds)
     arena_open(&arena, &heap);
     struct kv *kv = kv_open(&heap);
     put(kv, &arena, "a/", "{\"approvals\":1,\"author_may_approve\":true}");
-    guard_find(kv, SPAN("e"), SPAN("a/b"), &arena, &g);
+    guard_find_approval_rules(kv, SPAN("e"), SPAN("a/b"), &arena, &g);
     EXPECT(g.approvals == 1 && g.author_may_approve);
     put(kv, &arena, "a/b", "{\"approvals\":2}");
-    guard_find(kv, SPAN("e"), SPAN("a/b"), &arena, &g);
+    guard_find_approval_rules(kv, SPAN("e"), SPAN("a/b"), &arena, &g);
     EXPECT(g.approvals == 2 && !g.author_may_approve);
     put(kv, &arena, "a/b", "{\"approvals\":2,\"author_may_approve\":true}");
     put(kv, &arena, "a/", "{\"approvals\":1}");
-    guard_find(kv, SPAN("e"), SPAN("a/b"), &arena, &g);
+    guard_find_approval_rules(kv, SPAN("e"), SPAN("a/b"), &arena, &g);
     EXPECT(g.approvals == 2 && !g.author_may_approve);
     put(kv, &arena, "a/b", "{\"approvals\":9,\"environments\":[\"prod\"]}");
-    guard_find(kv, SPAN("e"), SPAN("a/b"), &arena, &g);
+    guard_find_approval_rules(kv, SPAN("e"), SPAN("a/b"), &arena, &g);
     EXPECT(g.approvals == 1);
     kv_close(kv);
     arena_close(&arena);

@@ -75,8 +75,8 @@ static void import_value(struct importer *i, const struct jdoc *v)
                                           .text = { (const uint8_t *)"bytes", 5 } };
     struct change_set *c = i->c;
     const struct jdoc *bytes = bytes_in(v);
-    struct change *x = change_add(c, i->arena);
-    const char *at, *detail = config_key_error(buf_all(&i->name));
+    struct change *x = change_set_add_item(c, i->arena);
+    const char *at, *detail = config_key_validation_error(buf_all(&i->name));
     /* An overlong name is truncated, because every value nested under it would hold a copy. */
     struct span name =
         span_of(i->name.data, i->name.len > CONFIG_KEY_MAX ? CONFIG_KEY_MAX : i->name.len);
@@ -111,8 +111,8 @@ static void import_object(struct importer *i, const struct jdoc *object)
 
 static void import_flag(struct importer *i, const struct jdoc *v, struct arena *scratch)
 {
-    struct change *x = change_add(i->c, i->arena);
-    const char *detail = flag_name_error(v->name);
+    struct change *x = change_set_add_item(i->c, i->arena);
+    const char *detail = flag_name_validation_error(v->name);
     x->pointer = pointer_of(i, v);
     x->key = flag_key(KEYS_FLAG, i->c->environment, v->name, i->arena);
     if (!detail)
@@ -124,7 +124,7 @@ static void import_flag(struct importer *i, const struct jdoc *v, struct arena *
 
 static void import_shared_rules(struct importer *i, const struct jdoc *v, struct arena *scratch)
 {
-    struct change *x = change_add(i->c, i->arena);
+    struct change *x = change_set_add_item(i->c, i->arena);
     struct jsonw w;
     struct buf b;
     buf_open(&b, scratch->alloc);
@@ -164,28 +164,28 @@ static void import_flags(struct importer *i)
 
 /* ---- whole files ---- */
 
-struct span import_scope(const struct change_set *c, struct arena *arena)
+struct span import_key_prefix(const struct change_set *c, struct arena *arena)
 {
     if (!c->import->flags)
         return config_key(arena, c->environment, c->import->prefix);
     return ARENA_JOIN(arena, flag_key(KEYS_FLAG, c->environment, SPAN_NONE, arena), SPAN("/"));
 }
 
-void import_items(struct change_set *c, struct arena *arena)
+void import_convert_to_changes(struct change_set *c, struct arena *arena)
 {
     struct importer i = { .c = c, .m = c->import, .arena = arena };
     CHECK(i.m->document);
     c->n = c->n_faults = 0;
     if (i.m->flags) {
         import_flags(&i);
-        change_sort(c, arena);
+        change_set_sort_by_key(c, arena);
         return;
     }
     buf_open(&i.name, arena->alloc);
     buf_span(&i.name, i.m->prefix);
     import_object(&i, i.m->document);
     buf_close(&i.name);
-    change_sort(c, arena);
+    change_set_sort_by_key(c, arena);
 }
 
 struct removal_scan {
@@ -205,20 +205,20 @@ static void remove_missing(void *context, struct span rest, const struct kv_vers
         r->at++;
     if (r->at < r->n && span_equal(c->items[r->at].key, kv_key(v)))
         return;
-    struct change *x = change_add(c, r->arena);
+    struct change *x = change_set_add_item(c, r->arena);
     x->key = arena_copy(r->arena, kv_key(v));
     x->deletes = true;
 }
 
-enum err import_plan(struct change_set *c, const struct kv *kv, struct arena *arena)
+enum err change_set_plan_import(struct change_set *c, const struct kv *kv, struct arena *arena)
 {
     const struct import *m = c->import;
-    import_items(c, arena);
+    import_convert_to_changes(c, arena);
     for (size_t i = 0; i < c->n; i++)
         import_preserve_stored_form(m, kv, &c->items[i], arena);
     if (!m->replace || c->n_faults)
         return ERR_OK;
-    struct change_walk all = { .prefixes = { import_scope(c, arena) }, .n = 1 };
+    struct change_walk all = { .prefixes = { import_key_prefix(c, arena) }, .n = 1 };
     struct removal_scan r = { .c = c, .arena = arena, .n = c->n };
-    return change_walk_both(kv, &all, &all, arena, remove_missing, &r);
+    return change_scan_two_key_sets(kv, &all, &all, arena, remove_missing, &r);
 }

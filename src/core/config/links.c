@@ -221,7 +221,8 @@ static void index_flag(const struct link_scan *g, struct span value)
     index_rule_references(g, &all);
 }
 
-bool link_of_key(struct span key, enum link_kind *kind, struct span *environment, struct span *name)
+bool link_parse_store_key(struct span key, enum link_kind *kind, struct span *environment,
+                          struct span *name)
 {
     static const struct {
         enum keys_name keys;
@@ -248,13 +249,13 @@ static void index_key(struct links *l, struct span key, const struct kv_version 
     struct link_scan g = { .l = l, .key = key };
     enum link_kind kind;
     struct span name;
-    if (!link_of_key(key, &kind, &g.environment, &name))
+    if (!link_parse_store_key(key, &kind, &g.environment, &name))
         return;
     source_drop(l, key);
     if (now->tombstone)
         return;
     if (kind == LINK_CONFIG)
-        references_each(kv_value(now), now->type, &l->arena, index_reference, &g);
+        config_for_each_reference(kv_value(now), now->type, &l->arena, index_reference, &g);
     else
         index_flag(&g, kv_value(now));
     arena_reset(&l->arena);
@@ -262,7 +263,7 @@ static void index_key(struct links *l, struct span key, const struct kv_version 
 
 /* ---- maintaining the index ---- */
 
-void links_changed(struct links *l, const struct kv_change *changes, size_t n)
+void links_apply_changes(struct links *l, const struct kv_change *changes, size_t n)
 {
     for (size_t i = 0; i < n; i++)
         index_key(l, kv_key(changes[i].now), changes[i].now);
@@ -320,9 +321,9 @@ void links_rebuild(struct links *l, const struct kv *kv)
     index_prefix(l, kv, KEYS_FLAGSET);
 }
 
-size_t links_each(const struct links *l, enum link_kind kind, bool exactly, struct span place,
-                  struct span name, struct arena *arena,
-                  bool (*visit)(void *context, struct span key), void *context)
+size_t links_for_each_referrer(const struct links *l, enum link_kind kind, bool exactly,
+                               struct span place, struct span name, struct arena *arena,
+                               bool (*visit)(void *context, struct span key), void *context)
 {
     struct span full = link_name(kind, exactly, place, name, arena);
     struct tree_node *node = tree_find(&l->targets, &full);

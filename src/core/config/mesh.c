@@ -32,7 +32,7 @@ static bool registered(void *context, struct mesh_name name, struct span tag)
 /* True if the service's traffic config, as it will be after the transaction, selects TCP. */
 static bool speaks_tcp(const struct resolving *scope, struct mesh_name name, struct arena *arena)
 {
-    struct span key = mesh_name_text(MESH_CONFIGS MESH_TRAFFIC, name, arena);
+    struct span key = mesh_format_name(MESH_CONFIGS MESH_TRAFFIC, name, arena);
     const struct kv_version *v = kv_get(scope->kv, key, 0);
     struct span text = v ? kv_value(v) : SPAN("{}");
     struct mesh_reader r = { .arena = arena };
@@ -44,7 +44,7 @@ static bool speaks_tcp(const struct resolving *scope, struct mesh_name name, str
         if (op->type == KV_OP_DELETE && span_equal(op->del.key, key))
             return false;
     }
-    return mesh_traffic_read(&r, text, name, &t) && t.protocol == MESH_TCP;
+    return mesh_parse_traffic_config(&r, text, name, &t) && t.protocol == MESH_TCP;
 }
 
 enum err config_check_mesh(const struct resolving *scope, bool forced, struct span key,
@@ -61,7 +61,8 @@ enum err config_check_mesh(const struct resolving *scope, bool forced, struct sp
     if (!forced && scope->world->registered)
         r.registered = registered;
     arena_open(&scratch, arena->alloc);
-    bool tcp = mesh_key_read(j.key, &name) == MESH_IS_CALLERS && speaks_tcp(scope, name, &scratch);
+    bool tcp =
+        mesh_parse_config_key(j.key, &name) == MESH_IS_CALLERS && speaks_tcp(scope, name, &scratch);
     mesh_validate_config(&r, j.key, value, tcp);
     arena_close(&scratch);
     return j.err;

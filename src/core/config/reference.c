@@ -1,7 +1,7 @@
 /* References in configs: parsing them, listing those in a value, and detecting cycles.
  *
  * Two concurrent writes can form a cycle that neither forms alone. So each write carries compares
- * on all keys that its check read (read_set_compares). The later write then fails and is checked
+ * on all keys that its check read (read_set_build_compares). The later write then fails and is checked
  * again. */
 #include "base/check.h"
 #include "base/hash.h"
@@ -77,8 +77,9 @@ static void each_in_tree(const struct reference_visitor *e, const struct jdoc *v
         each_in_tree(e, &v->items[i]);
 }
 
-void references_each(struct span value, uint8_t type, struct arena *arena,
-                     void (*visit)(void *context, const struct reference *r), void *context)
+void config_for_each_reference(struct span value, uint8_t type, struct arena *arena,
+                               void (*visit)(void *context, const struct reference *r),
+                               void *context)
 {
     struct reference_visitor e = { visit, context };
     struct jdoc *doc;
@@ -142,8 +143,8 @@ static bool may_compare(const struct config_callbacks *world, const struct kv_co
     return !world->permits || world->permits(world->context, &r) == ERR_OK;
 }
 
-bool read_set_compares(const struct read_set *s, const struct config_callbacks *world,
-                       const struct kv *kv, struct kv_compare *out, size_t room, size_t *n)
+bool read_set_build_compares(const struct read_set *s, const struct config_callbacks *world,
+                             const struct kv *kv, struct kv_compare *out, size_t room, size_t *n)
 {
     *n = 0;
     if (s->n > room || s->over) {
@@ -193,8 +194,8 @@ struct cycles {
     bool back;
 };
 
-struct cycles *cycles_open(const struct kv *kv, const struct kv_txn *txn, struct arena *arena,
-                           struct read_set *seen)
+struct cycles *reference_cycle_finder_open(const struct kv *kv, const struct kv_txn *txn,
+                                           struct arena *arena, struct read_set *seen)
 {
     struct cycles *r = ARENA_NEW(arena, struct cycles);
     *r = (struct cycles){ .kv = kv, .txn = txn, .arena = arena, .seen = seen };
@@ -264,13 +265,14 @@ static bool leads_back(struct cycles *r, const struct visited_config *start)
         r->bytes += resolve_has_references(r->at->found.value) ? r->at->found.value.len : 0;
         if (r->bytes > WALK_BYTES_MAX || r->references > WALK_REFERENCES_MAX)
             return false;
-        references_each(r->at->found.value, r->at->found.type, r->arena, follow_reference, r);
+        config_for_each_reference(r->at->found.value, r->at->found.type, r->arena, follow_reference,
+                                  r);
     }
     return r->back;
 }
 
-enum err cycles_find(struct cycles *r, struct span environment, struct span key,
-                     struct span *seen_by)
+enum err reference_find_cycle(struct cycles *r, struct span environment, struct span key,
+                              struct span *seen_by)
 {
     struct kv_range all = { .key = keys_prefix(KEYS_ENV), .limit = ENVIRONMENTS_MAX };
     struct kv_range_result found;

@@ -42,7 +42,8 @@ TEST(reference_is_found_where_it_is_resolved)
     for (size_t i = 0; i < sizeof(table) / sizeof(table[0]); i++) {
         struct buf b;
         buf_open(&b, &heap);
-        references_each(span_text(table[i].value), table[i].type, &arena, append_reference, &b);
+        config_for_each_reference(span_text(table[i].value), table[i].type, &arena,
+                                  append_reference, &b);
         EXPECT(span_is(buf_all(&b), table[i].found));
         buf_close(&b);
     }
@@ -83,18 +84,18 @@ TEST(reference_guards_are_few_or_one)
     }
     read_set_add(&s, SPAN(CONFIGS "none"), 0);
     EXPECT(s.n == 5);
-    EXPECT(read_set_compares(&s, &world, kv, out, 8, &n) && n == 5);
-    EXPECT(read_set_compares(&s, &world, kv, out, 4, &n) && n == 1 && out[0].range_end.len);
-    EXPECT(!read_set_compares(&s, &world, kv, out, 0, &n));
+    EXPECT(read_set_build_compares(&s, &world, kv, out, 8, &n) && n == 5);
+    EXPECT(read_set_build_compares(&s, &world, kv, out, 4, &n) && n == 1 && out[0].range_end.len);
+    EXPECT(!read_set_build_compares(&s, &world, kv, out, 0, &n));
     put(kv, CONFIGS "h"); /* sorts between the last two keys of the set */
     struct kv_txn one = { .compares = out, .n_compares = 1 };
     EXPECT(!kv_compares_hold(kv, &one));
-    EXPECT(read_set_compares(&s, &world, kv, out, 4, &n) && kv_compares_hold(kv, &one));
+    EXPECT(read_set_build_compares(&s, &world, kv, out, 4, &n) && kv_compares_hold(kv, &one));
     for (int i = 0; i < 2000; i++) {
         snprintf(key, sizeof(key), "many%d", i);
         read_set_add(&s, span_text(key), 0);
     }
-    EXPECT(s.over && !read_set_compares(&s, &world, kv, out, 8, &n));
+    EXPECT(s.over && !read_set_build_compares(&s, &world, kv, out, 8, &n));
     kv_close(kv);
     arena_close(&arena);
     EXPECT(heap.used == 0);

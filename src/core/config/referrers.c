@@ -134,7 +134,7 @@ static bool report_referrer(void *context, struct span key)
     for (size_t i = 0; i < m->n_told; i++)
         if (span_equal(m->told[i], key))
             return true;
-    CHECK(link_of_key(key, &kind, &environment, &name));
+    CHECK(link_parse_store_key(key, &kind, &environment, &name));
     if (written_too(m, key) || (t->chain && is_overridden(t, kind, name)))
         return true;
     m->told[m->n_told++] = key;
@@ -146,7 +146,7 @@ static void check_environment(struct deleted_target *t, struct span environment)
 {
     struct dangling *m = t->m;
     struct span chain[ENVIRONMENT_LEVELS_MAX];
-    size_t n = environment_chain(m->kv, environment, 0, m->scratch, chain);
+    size_t n = environment_load_chain(m->kv, environment, 0, m->scratch, chain);
     bool concerned = false, before = false, after = false;
     for (size_t i = 0; i < n; i++) {
         concerned = concerned || span_equal(chain[i], m->environment);
@@ -157,16 +157,16 @@ static void check_environment(struct deleted_target *t, struct span environment)
         return;
     t->chain = chain;
     for (t->at = 0; t->at < n; t->at++)
-        links_each(m->world->links, t->kind, false, chain[t->at], m->name, m->scratch,
-                   report_referrer, t);
+        links_for_each_referrer(m->world->links, t->kind, false, chain[t->at], m->name, m->scratch,
+                                report_referrer, t);
     t->chain = NULL;
     if (t->kind == LINK_CONFIG)
-        links_each(m->world->links, t->kind, true, environment, m->name, m->scratch,
-                   report_referrer, t);
+        links_for_each_referrer(m->world->links, t->kind, true, environment, m->name, m->scratch,
+                                report_referrer, t);
 }
 
-void dangling_find(struct dangling *m, enum link_kind kind, struct span environment,
-                   struct span name)
+void dangling_find_references(struct dangling *m, enum link_kind kind, struct span environment,
+                              struct span name)
 {
     struct deleted_target t = { .m = m, .kind = kind };
     struct kv_range all = { .key = keys_prefix(KEYS_ENV), .limit = ENVIRONMENTS_MAX };
@@ -187,12 +187,12 @@ void dangling_find(struct dangling *m, enum link_kind kind, struct span environm
     }
 }
 
-bool dangling_rules(struct dangling *m, struct span environment, struct span before,
-                    struct span after)
+bool dangling_check_removed_rules(struct dangling *m, struct span environment, struct span before,
+                                  struct span after)
 {
     if (!m->world->links || !links_count(m->world->links))
         return true;
-    int64_t environments = 1 + kv_count(m->kv, keys_prefix(KEYS_ENV), keys_end(KEYS_ENV)),
+    int64_t environments = 1 + kv_count(m->kv, keys_prefix(KEYS_ENV), keys_prefix_end(KEYS_ENV)),
             checks = 0;
     struct arena scratch;
     arena_open(&scratch, m->scratch->alloc);
@@ -205,7 +205,7 @@ bool dangling_rules(struct dangling *m, struct span environment, struct span bef
         if (rule_in(m, after, rules->members[i].name))
             continue;
         checks += environments;
-        dangling_find(m, LINK_RULE, environment, rules->members[i].name);
+        dangling_find_references(m, LINK_RULE, environment, rules->members[i].name);
         arena_reset(&scratch);
     }
     m->scratch = m->flagsets_arena;
@@ -230,9 +230,9 @@ static const char *link_kind_name(enum link_kind kind)
     return words[kind];
 }
 
-void dangling_error(const struct config_callbacks *world, enum link_kind kind, struct span key,
-                    struct span environment, struct span name, struct arena *arena,
-                    struct config_fault *out)
+void dangling_build_error(const struct config_callbacks *world, enum link_kind kind,
+                          struct span key, struct span environment, struct span name,
+                          struct arena *arena, struct config_fault *out)
 {
     struct request r = { .type = REQUEST_RANGE, .range = { .key = key } };
     bool may = !world->permits || world->permits(world->context, &r) == ERR_OK;
@@ -258,18 +258,18 @@ static bool report_secret_referrer(void *context, struct span key)
     struct config_fault f = { 0 };
     enum link_kind kind;
     struct span environment, name;
-    CHECK(link_of_key(key, &kind, &environment, &name));
-    dangling_error(l->world, kind, key, environment, name, l->arena, &f);
+    CHECK(link_parse_store_key(key, &kind, &environment, &name));
+    dangling_build_error(l->world, kind, key, environment, name, l->arena, &f);
     config_error_add(&l->faults, &f, l->arena);
     return !l->faults.more;
 }
 
-void links_secret_referrers(const struct config_callbacks *world, struct span name_space,
-                            struct span path, struct arena *arena, struct config_faults *out)
+void links_find_secret_referrers(const struct config_callbacks *world, struct span name_space,
+                                 struct span path, struct arena *arena, struct config_faults *out)
 {
     struct secret_referrers l = { .world = world, .arena = arena };
     if (world->links)
-        links_each(world->links, LINK_SECRET, false, name_space, path, arena,
-                   report_secret_referrer, &l);
+        links_for_each_referrer(world->links, LINK_SECRET, false, name_space, path, arena,
+                                report_secret_referrer, &l);
     *out = l.faults;
 }

@@ -31,7 +31,7 @@ bool resolve_has_references(struct span value)
 static void write_config_name(struct buf *b, struct span key)
 {
     struct span environment, own;
-    config_split(key, &environment, &own);
+    config_split_key(key, &environment, &own);
     buf_span(b, environment);
     buf_u8(b, ':');
     buf_span(b, own);
@@ -174,7 +174,7 @@ static bool resolve_config(struct resolving *r, const struct frame *at, struct s
         full = config_key(r->arena, chain[i], key);
         known = kv_get_kept(r->kv, full, r->revision, &v) != ERR_COMPACTED;
         there = config_lookup_after_txn(r->kv, r->txn, r->seen, full, r->revision, &fresh, &found);
-        const struct kv_version *served = rollout_serve(r->view, full, v);
+        const struct kv_version *served = rollout_select_version(r->view, full, v);
         if (served != v && (there = served != NULL))
             found = (struct found){ kv_value(served), served->type };
     }
@@ -264,7 +264,7 @@ static bool resolve_external(struct resolving *r, struct reference *ref, struct 
         ref->member = span_from(ref->key, (size_t)(hash - ref->key.data) + 1);
         ref->key.len -= ref->member.len + 1;
     }
-    if (config_key_error(ref->key) || (hash && !ref->member.len) ||
+    if (config_key_validation_error(ref->key) || (hash && !ref->member.len) ||
         (hash && span_is(ref->environment, "env")))
         return fail_reference(r, ERR_REFERENCE_INVALID,
                               "is neither ${vault:path#field} nor ${env:NAME}", ref->text);
@@ -374,7 +374,7 @@ static bool expand_string(struct resolving *r, const struct frame *at, struct sp
         if (!resolve_reference(r, at, reference, &found) ||
             !charge_output(r, found.value.len, reference))
             return false;
-        config_plain_write(w, found.value, found.type);
+        config_write_bare_value(w, found.value, found.type);
         return true;
     }
     buf_open(&b, r->arena->alloc);
@@ -482,7 +482,7 @@ const char *resolve_error_message(const struct resolving *r, struct span key,
 {
     struct span own, name;
     struct buf b;
-    config_split(key, &own, &name);
+    config_split_key(key, &own, &name);
     buf_open(&b, arena->alloc);
     buf_text(&b, "config ");
     buf_span(&b, name);

@@ -64,11 +64,12 @@ static const struct kv_version *advance_levels(struct scan_cursor *levels, size_
     return nearest;
 }
 
-enum err change_walk_both(const struct kv *kv, const struct change_walk *a,
-                          const struct change_walk *b, struct arena *arena,
-                          void (*each)(void *context, struct span rest, const struct kv_version *x,
-                                       const struct kv_version *y),
-                          void *context)
+enum err change_scan_two_key_sets(const struct kv *kv, const struct change_walk *a,
+                                  const struct change_walk *b, struct arena *arena,
+                                  void (*each)(void *context, struct span rest,
+                                               const struct kv_version *x,
+                                               const struct kv_version *y),
+                                  void *context)
 {
     struct scan_cursor *sides = ARENA_ARRAY(arena, struct scan_cursor, a->n + b->n);
     for (size_t i = 0; i < a->n; i++)
@@ -110,7 +111,7 @@ static void undo(struct rollback_context *u, struct span key, const struct kv_ve
                 (was && is && was->type == is->type && span_equal(kv_value(was), kv_value(is)));
     if (same)
         return;
-    struct change *x = change_add(u->c, u->arena);
+    struct change *x = change_set_add_item(u->c, u->arena);
     x->key = arena_copy(u->arena, key);
     x->deletes = was == NULL;
     if (was) { /* no copy needed: the transaction is built before any compaction can run */
@@ -159,7 +160,7 @@ static enum err find_revision(struct change_set *c, const struct kv *kv, struct 
     return ERR_OK;
 }
 
-enum err rollback_plan(struct change_set *c, const struct kv *kv, struct arena *arena)
+enum err change_set_plan_rollback(struct change_set *c, const struct kv *kv, struct arena *arena)
 {
     struct rollback_context u = { c, arena };
     c->n = 0;
@@ -169,7 +170,7 @@ enum err rollback_plan(struct change_set *c, const struct kv *kv, struct arena *
     for (size_t i = 0; i < c->n_scopes && e == ERR_OK; i++) {
         struct change_walk then = { { c->scopes[i] }, 1, c->revision };
         struct change_walk now = { { c->scopes[i] }, 1, 0 };
-        e = change_walk_both(kv, &then, &now, arena, undo_each, &u);
+        e = change_scan_two_key_sets(kv, &then, &now, arena, undo_each, &u);
     }
     return e;
 }

@@ -21,7 +21,7 @@ static struct kv_op delete_op(int64_t id, const char *from, const char *to, stru
 
 static struct kv_op state_op(int64_t id, const struct rollout_state *s, struct arena *arena)
 {
-    return put_op(rollout_key(KEYS_ROLLOUT_STATE, id, "", arena), rollout_state_text(s, arena),
+    return put_op(rollout_key(KEYS_ROLLOUT_STATE, id, "", arena), rollout_state_encode(s, arena),
                   KV_JSON);
 }
 
@@ -44,10 +44,10 @@ static struct change_set *items_of(const struct rollout *r, const struct config_
                                    struct arena *arena)
 {
     struct change_set *c = ARENA_NEW(arena, struct change_set);
-    change_open(c, arena);
+    change_set_init(c, arena);
     c->world = world;
     for (size_t i = 0; i < r->plan.n_changes; i++)
-        *change_add(c, arena) =
+        *change_set_add_item(c, arena) =
             (struct change){ .key = r->plan.changes[i].key, .deletes = r->plan.changes[i].deletes };
     return c;
 }
@@ -59,7 +59,7 @@ static enum err authorize_write(const struct change_set *c, bool draft, struct a
     if (draft)
         return draft_authorize_publish(c);
     for (size_t i = 0; i < c->n; i++)
-        r.txn.n_success += change_ops(c, &c->items[i], arena, ops + r.txn.n_success);
+        r.txn.n_success += change_append_kv_ops(c, &c->items[i], arena, ops + r.txn.n_success);
     return c->world->permits ? c->world->permits(c->world->context, &r) : ERR_OK;
 }
 
@@ -81,8 +81,8 @@ static enum err authorize_stop(const struct change_set *all, bool draft, struct 
     return ERR_PERMISSION_DENIED;
 }
 
-enum err rollout_authorize(const struct rollout *r, enum rollout_verb verb,
-                           const struct config_callbacks *world, struct arena *arena)
+enum err rollout_authorize_command(const struct rollout *r, enum rollout_verb verb,
+                                   const struct config_callbacks *world, struct arena *arena)
 {
     const struct change_set *c = items_of(r, world, arena);
     if (verb == ROLLOUT_PAUSE || verb == ROLLOUT_ABORT)
@@ -118,7 +118,7 @@ static bool read_items(struct rollout_start *s, const struct kv *kv, struct aren
             return false;
         draft_mark_rolling(c, &d, kv, s->rollout.id, arena);
     } else {
-        change_items_read(c, arena);
+        change_set_parse_items(c, arena);
     }
     enum err e = c->n_faults && !s->draft ? ERR_OK : draft_authorize_read(c, SPAN_NONE, arena);
     if (e == ERR_OK && !c->n_faults)
@@ -139,7 +139,7 @@ static bool plan_changes(struct rollout_start *s, struct arena *arena, struct ou
     p->changes = ARENA_ARRAY(arena, struct rollout_change, c->n);
     for (const struct change *x = c->items; x < c->items + c->n; x++) {
         const struct rollout *other =
-            rollout_of_key(rollout_active_set(c->world->rollouts), x->key);
+            rollout_find_by_changed_key(rollout_active_set(c->world->rollouts), x->key);
         bool flag = span_starts(x->key, keys_prefix(KEYS_FLAG));
         if (!flag && !span_starts(x->key, keys_prefix(KEYS_CONFIG)))
             return refuse(out, ERR_ROLLOUT_INVALID, "rules that flags share cannot be rolled out");
@@ -158,7 +158,7 @@ static bool plan_changes(struct rollout_start *s, struct arena *arena, struct ou
                                             arena));
         p->changes[p->n_changes++] =
             (struct rollout_change){ x->key, x->deletes, flag, x->before ? kv_number(x->before) : 0,
-                                     rollout_crc(x->before) };
+                                     rollout_value_checksum(x->before) };
     }
     p->seed = span_from(p->changes[0].key, SPAN("confman/").len);
     p->change_log = arena_copy(arena, c->log);
@@ -176,7 +176,7 @@ static bool guards_plan(struct rollout_plan *p, const struct kv *kv, struct aren
 {
     *out = NULL;
     for (size_t i = 0; i < p->n_changes && !p->changes[i].flag; i++) {
-        const struct jdoc *plan = guard_rollout(kv, p->changes[i].key, arena);
+        const struct jdoc *plan = guard_find_rollout_plan(kv, p->changes[i].key, arena);
         uint64_t steps = 0;
         p->guarded = p->guarded || plan;
         if (!jdoc_is(plan, JDOC_OBJECT))
@@ -213,20 +213,20 @@ static bool plan_settings(struct rollout_start *s, const struct kv *kv, struct a
     return !why || refuse(out, ERR_BAD_REQUEST, why);
 }
 
-void rollout_start_validate(struct rollout_start *s, const struct kv *kv, struct arena *arena,
-                            struct outcome *out)
+void rollout_validate_start_request(struct rollout_start *s, const struct kv *kv,
+                                    struct arena *arena, struct outcome *out)
 {
     struct change_set *c = s->set;
-    struct kv_range_result all = rollout_states(kv, 0, arena);
-    int64_t last = all.n ? rollout_id_of(all.items[all.n - 1]) : 0;
+    struct kv_range_result all = rollout_list_state_records(kv, 0, arena);
+    int64_t last = all.n ? rollout_id_from_state_key(all.items[all.n - 1]) : 0;
     struct kv_txn guards;
     s->rollout = (struct rollout){ .id = (last > kv_revision(kv) ? last : kv_revision(kv)) + 1 };
-    rollout_plan_defaults(&s->rollout.plan);
+    rollout_plan_set_defaults(&s->rollout.plan);
     c->consent->rollout = true;
     if (!read_items(s, kv, arena, out) || !plan_changes(s, arena, out) ||
         !plan_settings(s, kv, arena, out))
         return;
-    out->err = config_check(c->world, c->consent, kv, &c->txn, arena, &guards, &out->faults);
+    out->err = config_validate_txn(c->world, c->consent, kv, &c->txn, arena, &guards, &out->faults);
     if (out->err != ERR_OK)
         out->kind = OUTCOME_RULE_VIOLATED;
     else if (rollout_active_set(c->world->rollouts)->n == ROLLOUTS_MAX)
@@ -240,12 +240,13 @@ static const char *check_mixes(const struct rollout_start *s, struct arena *aren
     const struct rollout_plan *p = &s->rollout.plan;
     struct rollout_state largest = { .n_waves = p->n_waves - 1 };
     size_t bytes = 0;
-    for (size_t i = 0; i < p->n_changes && rollout_flags_begun(p, &largest); i++) {
+    for (size_t i = 0; i < p->n_changes && rollout_flag_waves_started(p, &largest); i++) {
         const struct change *x = &s->set->items[i];
         struct span mix;
         if (!p->changes[i].flag)
             continue;
-        const char *why = rollout_mix_flag(p, &largest, kv_value(x->before), x->value, arena, &mix);
+        const char *why =
+            rollout_merge_flag_versions(p, &largest, kv_value(x->before), x->value, arena, &mix);
         if (why)
             return key_error_message(x->key, why, arena);
         bytes += mix.len;
@@ -257,14 +258,14 @@ static const char *check_mixes(const struct rollout_start *s, struct arena *aren
 
 /* The transaction has no compares on the changed keys, because a concurrent write to one of them
  * voids the rollout anyway. */
-const char *rollout_start_txn(struct rollout_start *s, const struct kv *kv, struct arena *arena,
-                              struct kv_txn *out)
+const char *rollout_build_start_txn(struct rollout_start *s, const struct kv *kv,
+                                    struct arena *arena, struct kv_txn *out)
 {
     struct change_set *c = s->set;
     struct rollout *r = &s->rollout;
     struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, c->n + c->n_ops + 2);
     size_t n = c->n_ops;
-    r->text = rollout_plan_text(&r->plan, arena);
+    r->text = rollout_plan_encode(&r->plan, arena);
     if (r->text.len > ROLLOUT_PLAN_BYTES_MAX)
         return "the plan has more than 64 KiB";
     memcpy(ops, c->ops, n * sizeof(*ops));
@@ -275,7 +276,7 @@ const char *rollout_start_txn(struct rollout_start *s, const struct kv *kv, stru
             ops[n++] = put_op(staged_key(r->id, false, x->key, arena), x->value, x->type);
     CHECK(c->n_guards < CHANGE_GUARDS_MAX);
     c->guards[c->n_guards] = (struct kv_compare){ .key = keys_prefix(KEYS_ROLLOUT_STATE),
-                                                  .range_end = keys_end(KEYS_ROLLOUT_STATE),
+                                                  .range_end = keys_prefix_end(KEYS_ROLLOUT_STATE),
                                                   .target = KV_IF_CREATE,
                                                   .result = KV_IF_LESS,
                                                   .number = kv_revision(kv) + 1 };
@@ -316,7 +317,7 @@ static const char *build_final_txn(const struct rollout *r, struct change_set *c
     if (out.kind != OUTCOME_WRITES)
         return "it cannot be written as one transaction";
     *txn = c->txn;
-    enum err e = config_check(c->world, &consent, kv, txn, arena, &guards, &out.faults);
+    enum err e = config_validate_txn(c->world, &consent, kv, txn, arena, &guards, &out.faults);
     if (e == ERR_OK || !out.faults.n)
         return e == ERR_OK ? NULL : err_text(e);
     return arena_format(arena, "%.*s cannot be written: %.*s", SPAN_ARG(out.faults.items->key),
@@ -332,8 +333,9 @@ static const char *add_mixes(const struct rollout *r, const struct rollout_state
         struct span key = r->plan.changes[i].key, mix;
         if (!r->plan.changes[i].flag)
             continue;
-        const char *why = rollout_mix_flag(&r->plan, next, kv_value(kv_get(kv, key, 0)),
-                                           kv_value(staged_value(r, key, kv, arena)), arena, &mix);
+        const char *why =
+            rollout_merge_flag_versions(&r->plan, next, kv_value(kv_get(kv, key, 0)),
+                                        kv_value(staged_value(r, key, kv, arena)), arena, &mix);
         if (why)
             return key_error_message(key, why, arena);
         ops[txn->n_success++] = put_op(staged_key(r->id, true, key, arena), mix, KV_JSON);
@@ -341,9 +343,9 @@ static const char *add_mixes(const struct rollout *r, const struct rollout_state
     return NULL;
 }
 
-const char *rollout_step_txn(const struct rollout *r, const struct rollout_state *next,
-                             const struct config_callbacks *world, const struct kv *kv,
-                             struct arena *arena, struct kv_txn *out)
+const char *rollout_build_step_txn(const struct rollout *r, const struct rollout_state *next,
+                                   const struct config_callbacks *world, const struct kv *kv,
+                                   struct arena *arena, struct kv_txn *out)
 {
     struct change_set *c = items_of(r, world, arena);
     bool done = next->phase == ROLLOUT_DONE, opens = next->n_waves > r->state.n_waves;
@@ -363,10 +365,11 @@ const char *rollout_step_txn(const struct rollout *r, const struct rollout_state
     if (done)
         return build_final_txn(r, c, kv, arena, out);
     *out = (struct kv_txn){ c->guards, c->ops, NULL, c->n_guards, c->n_ops, 0 };
-    return opens && rollout_flags_begun(&r->plan, next) ? add_mixes(r, next, kv, arena, out) : NULL;
+    return opens && rollout_flag_waves_started(&r->plan, next) ? add_mixes(r, next, kv, arena, out)
+                                                               : NULL;
 }
 
-void rollout_drop_txn(const struct rollout *r, struct arena *arena, struct kv_txn *txn)
+void rollout_build_discard_txn(const struct rollout *r, struct arena *arena, struct kv_txn *txn)
 {
     struct kv_op *op = ARENA_NEW(arena, struct kv_op);
     *op = delete_op(r->id, "/", "0", arena);
@@ -374,16 +377,17 @@ void rollout_drop_txn(const struct rollout *r, struct arena *arena, struct kv_tx
     txn->n_success = 1;
 }
 
-bool rollout_prune_txn(const struct kv *kv, size_t keep, struct arena *arena, struct kv_txn *out)
+bool rollout_build_prune_txn(const struct kv *kv, size_t keep, struct arena *arena,
+                             struct kv_txn *out)
 {
-    struct kv_range_result all = rollout_states(kv, 0, arena);
+    struct kv_range_result all = rollout_list_state_records(kv, 0, arena);
     struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, 2 * PRUNE_MAX);
     size_t n = 0, ended = 0;
     for (size_t i = all.n; i-- > 0 && n < 2 * PRUNE_MAX;) {
         if (!rollout_state_text_is_final(kv_value(all.items[i])) || ++ended <= keep)
             continue;
         ops[n++] = (struct kv_op){ .type = KV_OP_DELETE, .del = { .key = kv_key(all.items[i]) } };
-        ops[n++] = delete_op(rollout_id_of(all.items[i]), "", "0", arena);
+        ops[n++] = delete_op(rollout_id_from_state_key(all.items[i]), "", "0", arena);
     }
     *out = (struct kv_txn){ .success = ops, .n_success = n };
     return n > 0;
@@ -425,7 +429,7 @@ static bool refers_to_plan(const struct rollout_plan *p, const struct kv_version
     *work += resolve_reset_limits(&r);
     does = does || *work > WORK_BYTES_MAX;
     for (size_t i = 0; i < seen.n && !does; i++)
-        does = rollout_change_of(p, seen.items[i].key) != NULL;
+        does = rollout_plan_find_change(p, seen.items[i].key) != NULL;
     return does;
 }
 

@@ -18,33 +18,34 @@ struct rollout_start {
 
 /* Validates the changes as if they were written now, and builds the plan with the waves as
  * requested. The rollout can start if the outcome is OUTCOME_WRITES. */
-void rollout_start_validate(struct rollout_start *s, const struct kv *kv, struct arena *arena,
-                            struct outcome *out);
+void rollout_validate_start_request(struct rollout_start *s, const struct kv *kv,
+                                    struct arena *arena, struct outcome *out);
 /* Builds the transaction that stores the rollout. Call it in the same event loop iteration as
- * rollout_start_validate, once the waves are final. Returns an error message, or NULL. */
-const char *rollout_start_txn(struct rollout_start *s, const struct kv *kv, struct arena *arena,
-                              struct kv_txn *out);
+ * rollout_validate_start_request, once the waves are final. Returns an error message, or NULL. */
+const char *rollout_build_start_txn(struct rollout_start *s, const struct kv *kv,
+                                    struct arena *arena, struct kv_txn *out);
 
 /* Builds the transaction that moves a rollout to its next state. A step that gives more clients the
  * new values is authorized through the callbacks, which must act as the user who started the
  * rollout. Only such a step can fail. Returns an error message, or NULL. */
-const char *rollout_step_txn(const struct rollout *r, const struct rollout_state *next,
-                             const struct config_callbacks *callbacks, const struct kv *kv,
-                             struct arena *arena, struct kv_txn *out);
+const char *rollout_build_step_txn(const struct rollout *r, const struct rollout_state *next,
+                                   const struct config_callbacks *callbacks, const struct kv *kv,
+                                   struct arena *arena, struct kv_txn *out);
 /* Fallback for aborting when the store accepts only deletions. Replaces the operations of a step's
  * transaction with the deletion of the staged values, without which a rollout has no effect. */
-void rollout_drop_txn(const struct rollout *r, struct arena *arena, struct kv_txn *txn);
+void rollout_build_discard_txn(const struct rollout *r, struct arena *arena, struct kv_txn *txn);
 /* Builds a transaction that deletes some of the ended rollouts beyond the newest `keep`. Returns
  * false if there are none. */
-bool rollout_prune_txn(const struct kv *kv, size_t keep, struct arena *arena, struct kv_txn *out);
+bool rollout_build_prune_txn(const struct kv *kv, size_t keep, struct arena *arena,
+                             struct kv_txn *out);
 
 /* Check that the caller may view a rollout, or run a command on it. Both return the authorization
  * errors of machine_permits. */
 enum err rollout_authorize_view(const struct rollout *r, const struct config_callbacks *callbacks,
                                 struct arena *arena) MUST_CHECK;
-enum err rollout_authorize(const struct rollout *r, enum rollout_verb verb,
-                           const struct config_callbacks *callbacks,
-                           struct arena *arena) MUST_CHECK;
+enum err rollout_authorize_command(const struct rollout *r, enum rollout_verb verb,
+                                   const struct config_callbacks *callbacks,
+                                   struct arena *arena) MUST_CHECK;
 
 /* Describes what a client reads: a key or a prefix, in a chain of environments, nearest first. */
 struct rollout_reader {

@@ -2,7 +2,7 @@
 #include "base/check.h"
 #include "core/config/config_int.h"
 
-bool rule_next(struct rule_walk *w)
+bool config_rule_walk_next_name(struct rule_walk *w)
 {
     if (!w->begun) {
         w->begun = true;
@@ -20,7 +20,7 @@ bool rule_next(struct rule_walk *w)
     return true;
 }
 
-struct span rule_key(enum keys_name kind, struct span name, struct arena *arena)
+struct span config_rule_key(enum keys_name kind, struct span name, struct arena *arena)
 {
     struct span root = keys_prefix(kind);
     uint8_t *p = arena_alloc(arena, root.len + name.len);
@@ -30,13 +30,13 @@ struct span rule_key(enum keys_name kind, struct span name, struct arena *arena)
     return span_of(p, root.len + name.len);
 }
 
-const struct kv_version *rule_at(const struct kv *kv, enum keys_name kind, struct span name,
-                                 struct arena *arena)
+const struct kv_version *config_rule_find(const struct kv *kv, enum keys_name kind,
+                                          struct span name, struct arena *arena)
 {
-    return kv_get(kv, rule_key(kind, name, arena), 0);
+    return kv_get(kv, config_rule_key(kind, name, arena), 0);
 }
 
-int64_t rule_count(const struct kv *kv, enum keys_name kind, struct arena *arena)
+int64_t config_rule_count(const struct kv *kv, enum keys_name kind, struct arena *arena)
 {
     struct kv_range all = { .key = keys_prefix(kind), .count_only = true };
     struct kv_range_result r;

@@ -19,7 +19,7 @@ struct schemas {
 /* "format" is enforced, not just an annotation: that is what authors of config schemas expect. */
 static const struct schema_options options = { .draft = DRAFT_2020_12, .formats = true };
 
-struct schemas *schemas_open(struct alloc *alloc)
+struct schemas *schema_cache_open(struct alloc *alloc)
 {
     struct schemas *s = mem_zero(alloc, sizeof(*s));
     s->alloc = alloc;
@@ -41,7 +41,7 @@ static void remove_entry(struct schemas *s, size_t i)
     *k = s->items[--s->n];
 }
 
-void schemas_close(struct schemas *s)
+void schema_cache_close(struct schemas *s)
 {
     if (!s)
         return;
@@ -68,7 +68,8 @@ static void evict_if_full(struct schemas *s)
     }
 }
 
-enum err schemas_check(struct schemas *s, struct span text, struct schema_report *report)
+enum err schemas_validate_definition(struct schemas *s, struct span text,
+                                     struct schema_report *report)
 {
     struct schema *schema;
     enum err e = schema_compile(text, &options, s->alloc, &schema, report);
@@ -91,7 +92,7 @@ struct schema *schemas_compile_uncached(struct schemas *s, struct span text)
     return schema;
 }
 
-const struct schema *schemas_get(struct schemas *s, const struct kv_version *v)
+const struct schema *schema_cache_get(struct schemas *s, const struct kv_version *v)
 {
     struct span key = kv_key(v);
     size_t i = 0;

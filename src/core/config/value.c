@@ -118,14 +118,14 @@ void config_write_json(struct jsonw *w, const struct jdoc *v)
     UNREACHABLE("a type of JSON");
 }
 
-bool config_is_text(struct span value, uint8_t type)
+bool config_value_is_text(struct span value, uint8_t type)
 {
     return type == KV_STRING || (type == KV_BYTES && utf8_valid(value));
 }
 
-void config_plain_write(struct jsonw *w, struct span value, uint8_t type)
+void config_write_bare_value(struct jsonw *w, struct span value, uint8_t type)
 {
-    if (config_is_text(value, type)) {
+    if (config_value_is_text(value, type)) {
         jsonw_text(w, value);
     } else if (type == KV_BYTES) {
         struct buf b;
@@ -138,11 +138,12 @@ void config_plain_write(struct jsonw *w, struct span value, uint8_t type)
     }
 }
 
-void config_value_write(struct jsonw *w, struct span value, uint8_t type)
+void config_write_value_and_type(struct jsonw *w, struct span value, uint8_t type)
 {
     CHECK(type < KV_TYPE_COUNT);
     jsonw_name(w, "value");
-    config_plain_write(w, value, type);
+    config_write_bare_value(w, value, type);
     jsonw_put_text(w, "type",
-                   config_is_text(value, type) ? SPAN("string") : span_text(type_names[type]));
+                   config_value_is_text(value, type) ? SPAN("string")
+                                                     : span_text(type_names[type]));
 }

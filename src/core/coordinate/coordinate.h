@@ -66,12 +66,12 @@ struct coordinate_entry {
     int64_t created, modified;
 };
 
-struct span coordinate_key(struct span key, struct arena *arena);
+struct span coordinate_build_store_key(struct span key, struct arena *arena);
 /* Returns false if the key does not exist. */
-bool coordinate_get(const struct kv *kv, struct span key, struct arena *arena,
-                    struct coordinate_entry *out);
-void coordinate_read(const struct kv *kv, const struct kv_version *v, struct arena *arena,
-                     struct coordinate_entry *out);
+bool coordinate_get_entry(const struct kv *kv, struct span key, struct arena *arena,
+                          struct coordinate_entry *out);
+void coordinate_read_entry(const struct kv *kv, const struct kv_version *v, struct arena *arena,
+                           struct coordinate_entry *out);
 
 /* ---- transactions ---- */
 
@@ -130,7 +130,7 @@ struct coordinate_plan {
 };
 
 /* Returns an upper estimate of one entry's size in a response. */
-size_t coordinate_entry_bytes(struct span key, size_t value_bytes);
+size_t coordinate_estimate_entry_bytes(struct span key, size_t value_bytes);
 
 /* charge is called with the total size of the results as they grow. An error from it aborts
  * planning. */
@@ -148,19 +148,19 @@ enum err coordinate_plan(const struct kv *kv, int64_t now_ms, const struct coord
 
 /* Returns the plan's compares and writes as one store transaction. If there are more than
  * KV_OPS_MAX writes, they are grouped into nested transactions. */
-struct kv_txn coordinate_txn(const struct coordinate_plan *plan, struct arena *arena);
+struct kv_txn coordinate_plan_to_txn(const struct coordinate_plan *plan, struct arena *arena);
 /* Removes from the results of get-tree the keys that were deleted between building the transaction
  * and applying it. Call it right after the transaction was applied. */
-void coordinate_applied(struct coordinate_plan *plan, const struct kv *kv,
-                        const struct kv_txn_result *result, struct arena *arena);
+void coordinate_drop_deleted_results(struct coordinate_plan *plan, const struct kv *kv,
+                                     const struct kv_txn_result *result, struct arena *arena);
 
 /* Builds the transaction that releases a lock whose session is gone, which wakes blocking queries
  * on the key. If the key was deleted with its session, the lock delay must still be stored:
  * *free_ms is set to the time at which the delay ends, and the metadata key is attached to `lease`,
  * which the caller must grant. Otherwise *free_ms is 0. */
-enum err coordinate_release(const struct kv *kv, int64_t now_ms, struct span key, int64_t lease,
-                            struct arena *arena, struct coordinate_plan *out,
-                            int64_t *free_ms) MUST_CHECK;
+enum err coordinate_plan_lock_release(const struct kv *kv, int64_t now_ms, struct span key,
+                                      int64_t lease, struct arena *arena,
+                                      struct coordinate_plan *out, int64_t *free_ms) MUST_CHECK;
 /* Splits a key under COORDINATE_LOCKS into session ID and locked key. Returns false for any other
  * key. */
-bool coordinate_lock_read(struct span lock, struct span *session, struct span *key);
+bool coordinate_parse_lock_key(struct span lock, struct span *session, struct span *key);

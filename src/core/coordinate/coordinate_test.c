@@ -97,7 +97,7 @@ static const char *run_one(enum coordinate_verb verb, const char *value, const c
 static struct coordinate_entry entry(const char *key)
 {
     struct coordinate_entry e = { .modified = -1 };
-    (void)coordinate_get(w.kv, span_text(key), &w.arena, &e);
+    (void)coordinate_get_entry(w.kv, span_text(key), &w.arena, &e);
     return e;
 }
 
@@ -153,7 +153,8 @@ TEST(coordinate_locks_are_of_one_session)
 static int64_t release_k(int64_t lease)
 {
     int64_t free_ms = -1;
-    enum err e = coordinate_release(w.kv, w.now_ms, SPAN("k"), lease, &w.arena, &w.plan, &free_ms);
+    enum err e =
+        coordinate_plan_lock_release(w.kv, w.now_ms, SPAN("k"), lease, &w.arena, &w.plan, &free_ms);
     return e == ERR_OK ? free_ms : -1;
 }
 
@@ -283,7 +284,7 @@ TEST(coordinate_transactions_see_their_own_writes)
 
 static bool holds(const struct coordinate_plan *plan)
 {
-    struct kv_txn txn = coordinate_txn(plan, &w.arena);
+    struct kv_txn txn = coordinate_plan_to_txn(plan, &w.arena);
     return kv_compares_hold(w.kv, &txn);
 }
 
@@ -321,7 +322,8 @@ TEST(coordinate_get_tree_omits_a_key_deleted_before_the_commit)
     EXPECT_ERROR(run_one(COORDINATE_DELETE, "", "", 0), "");
     EXPECT(plan.n_told == 2 && holds(&plan));
     write_ops(plan.ops, plan.n_ops);
-    coordinate_applied(&plan, w.kv, &(struct kv_txn_result){ true, &deleted, 1 }, &w.arena);
+    coordinate_drop_deleted_results(&plan, w.kv, &(struct kv_txn_result){ true, &deleted, 1 },
+                                    &w.arena);
     EXPECT(plan.n_told == 1 && span_is(plan.told[0].entry.key, "other"));
     EXPECT(teardown());
 }

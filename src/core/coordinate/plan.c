@@ -59,7 +59,7 @@ __attribute__((format(printf, 2, 3))) static bool fail(struct plan *p, const cha
     return false;
 }
 
-size_t coordinate_entry_bytes(struct span key, size_t value_bytes)
+size_t coordinate_estimate_entry_bytes(struct span key, size_t value_bytes)
 {
     size_t bytes = ENTRY_BYTES + (value_bytes + 2) / 3 * 4; /* Values are in base64. */
     for (size_t i = 0; i < key.len; i++)
@@ -75,8 +75,8 @@ static enum err charge(struct plan *p, size_t bytes)
 
 static enum err add_result(struct plan *p, const struct coordinate_result *t)
 {
-    enum err e =
-        charge(p, coordinate_entry_bytes(t->entry.key, t->with_value ? t->entry.value.len : 0));
+    enum err e = charge(
+        p, coordinate_estimate_entry_bytes(t->entry.key, t->with_value ? t->entry.value.len : 0));
     if (e != ERR_OK)
         return e;
     struct coordinate_plan *out = p->out;
@@ -120,11 +120,11 @@ static struct slot *slot_of(struct plan *p, struct span key)
     struct slot *s = ARENA_NEW(p->arena, struct slot);
     CHECK(p->n_slots <= COORDINATE_OPS_MAX);
     p->slots[p->n_slots++] = s;
-    s->was = kv_get(p->kv, coordinate_key(key, p->arena), 0);
+    s->was = kv_get(p->kv, coordinate_build_store_key(key, p->arena), 0);
     s->swept = is_in_deleted_tree(p, key);
     s->there = s->was != NULL;
     if (s->there) {
-        coordinate_read(p->kv, s->was, p->arena, &s->entry);
+        coordinate_read_entry(p->kv, s->was, p->arena, &s->entry);
         s->lease = kv_lease(s->was);
     }
     s->entry.key = key;
@@ -373,7 +373,7 @@ static enum err add_stored(struct plan *p, struct overlay *o, const struct kv_ve
     /* Skipped keys are charged to the budget too, because scanning them takes time. */
     if (is_in_deleted_tree(p, key))
         return charge(p, ENTRY_BYTES);
-    coordinate_read(p->kv, v, p->arena, &t.entry);
+    coordinate_read_entry(p->kv, v, p->arena, &t.entry);
     t.unguarded = true;
     return add_result(p, &t);
 }
@@ -393,7 +393,7 @@ static void guard_tree(struct plan *p, struct span key, struct span end)
 static enum err get_tree(struct plan *p, struct span prefix)
 {
     struct overlay o;
-    struct kv_page page = { .next = coordinate_key(prefix, p->arena),
+    struct kv_page page = { .next = coordinate_build_store_key(prefix, p->arena),
                             .over = is_in_deleted_tree(p, prefix) };
     struct span end = kv_prefix_end(page.next, p->arena);
     enum err e = ERR_OK;
@@ -548,7 +548,7 @@ static bool write_meta(struct plan *p, const struct slot *s)
 static bool write_all(struct plan *p)
 {
     for (size_t i = 0; i < p->n_trees; i++) {
-        struct span keys = coordinate_key(p->trees[i], p->arena);
+        struct span keys = coordinate_build_store_key(p->trees[i], p->arena);
         struct span about = coordinate_concat(COORDINATE_ABOUT, p->trees[i], SPAN_NONE, p->arena);
         if (!add_delete(p, keys, kv_prefix_end(keys, p->arena)) ||
             !add_delete(p, about, kv_prefix_end(about, p->arena)))
@@ -556,7 +556,7 @@ static bool write_all(struct plan *p)
     }
     for (size_t i = 0; i < p->n_slots; i++) {
         struct slot *s = p->slots[i];
-        struct span key = coordinate_key(s->entry.key, p->arena);
+        struct span key = coordinate_build_store_key(s->entry.key, p->arena);
         guard_slot(p, s, key);
         if (!s->dirty)
             continue;
@@ -631,7 +631,7 @@ enum err coordinate_plan(const struct kv *kv, int64_t now_ms, const struct coord
     return ERR_OK;
 }
 
-struct kv_txn coordinate_txn(const struct coordinate_plan *plan, struct arena *arena)
+struct kv_txn coordinate_plan_to_txn(const struct coordinate_plan *plan, struct arena *arena)
 {
     struct kv_txn txn = { .compares = plan->compares,
                           .n_compares = plan->n_compares,
@@ -665,21 +665,22 @@ static bool changes_something(const struct kv_txn_result *result)
     return false;
 }
 
-void coordinate_applied(struct coordinate_plan *plan, const struct kv *kv,
-                        const struct kv_txn_result *result, struct arena *arena)
+void coordinate_drop_deleted_results(struct coordinate_plan *plan, const struct kv *kv,
+                                     const struct kv_txn_result *result, struct arena *arena)
 {
     int64_t before = kv_revision(kv) - changes_something(result);
     size_t kept = 0;
     for (size_t i = 0; i < plan->n_told; i++) {
         const struct coordinate_result *t = &plan->told[i];
-        if (!t->unguarded || kv_get(kv, coordinate_key(t->entry.key, arena), before))
+        if (!t->unguarded || kv_get(kv, coordinate_build_store_key(t->entry.key, arena), before))
             plan->told[kept++] = *t;
     }
     plan->n_told = kept;
 }
 
-enum err coordinate_release(const struct kv *kv, int64_t now_ms, struct span key, int64_t lease,
-                            struct arena *arena, struct coordinate_plan *out, int64_t *free_ms)
+enum err coordinate_plan_lock_release(const struct kv *kv, int64_t now_ms, struct span key,
+                                      int64_t lease, struct arena *arena,
+                                      struct coordinate_plan *out, int64_t *free_ms)
 {
     struct plan p;
     plan_open(&p, kv, now_ms, 1, arena, out);

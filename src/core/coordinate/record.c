@@ -15,7 +15,7 @@ struct span coordinate_concat(const char *prefix, struct span a, struct span b, 
     return span_of(out, front + a.len + b.len);
 }
 
-struct span coordinate_key(struct span key, struct arena *arena)
+struct span coordinate_build_store_key(struct span key, struct arena *arena)
 {
     return coordinate_concat(COORDINATE_KEYS, key, SPAN_NONE, arena);
 }
@@ -30,7 +30,7 @@ bool coordinate_is_uuid(struct span id)
     for (size_t i = 0; i < id.len && i < COORDINATE_UUID; i++) {
         uint8_t c = id.data[i];
         bool dash = i == 8 || i == 13 || i == 18 || i == 23;
-        if (dash ? c != '-' : hex_digit(c) < 0)
+        if (dash ? c != '-' : hex_digit_value(c) < 0)
             return false;
     }
     return id.len == COORDINATE_UUID;
@@ -124,8 +124,8 @@ bool coordinate_session_get(const struct kv *kv, struct span id, struct arena *a
 }
 
 /* A lock whose session is gone counts as released. */
-void coordinate_read(const struct kv *kv, const struct kv_version *v, struct arena *arena,
-                     struct coordinate_entry *out)
+void coordinate_read_entry(const struct kv *kv, const struct kv_version *v, struct arena *arena,
+                           struct coordinate_entry *out)
 {
     struct coordinate_meta about;
     struct span key = span_from(kv_key(v), sizeof(COORDINATE_KEYS) - 1);
@@ -140,16 +140,16 @@ void coordinate_read(const struct kv *kv, const struct kv_version *v, struct are
                                       .modified = v->mod_revision };
 }
 
-bool coordinate_get(const struct kv *kv, struct span key, struct arena *arena,
-                    struct coordinate_entry *out)
+bool coordinate_get_entry(const struct kv *kv, struct span key, struct arena *arena,
+                          struct coordinate_entry *out)
 {
-    const struct kv_version *v = kv_get(kv, coordinate_key(key, arena), 0);
+    const struct kv_version *v = kv_get(kv, coordinate_build_store_key(key, arena), 0);
     if (v)
-        coordinate_read(kv, v, arena, out);
+        coordinate_read_entry(kv, v, arena, out);
     return v != NULL;
 }
 
-bool coordinate_lock_read(struct span lock, struct span *session, struct span *key)
+bool coordinate_parse_lock_key(struct span lock, struct span *session, struct span *key)
 {
     struct span front = SPAN(COORDINATE_LOCKS);
     if (!span_starts(lock, front) || lock.len <= front.len + COORDINATE_UUID + 1)

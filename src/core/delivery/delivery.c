@@ -297,7 +297,7 @@ void delivery_acknowledge(struct delivery_table *t, struct delivery_sub *sub, in
     if (revision < sub->revision || revision < sub->failed)
         return;
     if (error.len) {
-        size_t size = utf8_prefix(error, DELIVERY_ERROR_MAX).len;
+        size_t size = utf8_truncate(error, DELIVERY_ERROR_MAX).len;
         forget(t->alloc, &sub->memory);
         sub->memory = get(t->alloc, size);
         memcpy(sub->memory.data, error.data, size);

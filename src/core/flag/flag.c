@@ -28,7 +28,7 @@ struct flag {
     uint32_t n_needs;
     int64_t from_ms, until_ms;
     bool impossible_date; /* such as February 30, in the schedule */
-    size_t bytes; /* of its definition */
+    size_t bytes;         /* of its definition */
 };
 
 void why_put(char *why, const char *text, int64_t place)
@@ -220,7 +220,7 @@ bool flag_time_read(const struct fval *v, int64_t *out)
         y < 1970 || mo < 1 || mo > 12 || d < 1 || d > 31 || h < 0 || h > 23 || mi < 0 || mi > 59 ||
         s < 0 || s > 60)
         return false;
-    *out = (((date_days(y, mo, d) * 24 + h) * 60 + mi) * 60 + s) * 1000;
+    *out = (((date_to_epoch_days(y, mo, d) * 24 + h) * 60 + mi) * 60 + s) * 1000;
     return true;
 }
 

@@ -27,7 +27,7 @@ static bool fail(struct reader *r, const char *why)
 static int hex4(const uint8_t *p)
 {
     uint64_t code;
-    return hex_number(span_of(p, 4), &code) ? (int)code : -1;
+    return hex_parse_u64(span_of(p, 4), &code) ? (int)code : -1;
 }
 
 /* At the backslash; one escape, a pair of surrogates taken together. */

@@ -47,7 +47,7 @@ struct geo {
     struct arena arena;
     struct map lists;
     VEC(struct rule) rules;           /* the first rule is the default */
-    VEC(struct listed) networks[129]; /* indexed by prefix length; used until geo_finish */
+    VEC(struct listed) networks[129]; /* indexed by prefix length; used until geo_compile_map */
     uint32_t countries[CODES], continents[CODES];
     bool needs_database;
     uint32_t learn_line; /* line of the "learn" directive, or 0 */
@@ -161,7 +161,7 @@ static uint32_t stride_down(const struct geo *g, uint32_t link, const uint8_t ad
     return link;
 }
 
-struct geo_answer geo_find(const struct geo *g, const uint8_t address[16])
+struct geo_answer geo_find_regions(const struct geo *g, const uint8_t address[16])
 {
     uint32_t link = g->root;
     unsigned bits = 0, least = 0;
@@ -177,7 +177,7 @@ struct geo_answer geo_find(const struct geo *g, const uint8_t address[16])
     return (struct geo_answer){ l->regions, l->n, (uint8_t)(bits > least ? bits : least) };
 }
 
-uint32_t geo_line_of(const struct geo *g, const uint8_t address[16])
+uint32_t geo_find_source_line(const struct geo *g, const uint8_t address[16])
 {
     unsigned bits = 0;
     return g->rules.items[descend(&g->by_rule, g->by_rule.root, address, &bits, 128) & ~LEAF].line;
@@ -417,7 +417,7 @@ static void fill_jumps(struct geo *g)
     }
 }
 
-bool geo_finish(struct geo *g)
+bool geo_compile_map(struct geo *g)
 {
     struct trie merged = { 0 }, by_list = { 0 };
     for (size_t bits = 0; bits <= 128; bits++) { /* longer prefixes overwrite shorter ones */

@@ -43,13 +43,13 @@ bool geo_add_database_network(struct geo *g, const struct geo_network *n, const 
                               const char *continent);
 /* Compiles the map for lookups; no networks may be added afterwards. Returns false if there are too
  * many networks. */
-bool geo_finish(struct geo *g);
+bool geo_compile_map(struct geo *g);
 
 struct geo_answer {
     const struct span *regions;
     size_t n;
     uint8_t bits; /* all addresses with the same prefix of this length get the same list */
 };
-struct geo_answer geo_find(const struct geo *g, const uint8_t address[16]);
+struct geo_answer geo_find_regions(const struct geo *g, const uint8_t address[16]);
 /* Returns the number of the geo map's text line that applies to an address, counting from 1. */
-uint32_t geo_line_of(const struct geo *g, const uint8_t address[16]);
+uint32_t geo_find_source_line(const struct geo *g, const uint8_t address[16]);

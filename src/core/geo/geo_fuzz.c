@@ -13,8 +13,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     alloc_heap(&heap);
     struct geo *g = geo_open(&heap, span_of(data, size), why);
     if (g) {
-        CHECK(geo_add_database_network(g, &n, "DE", "EU") && geo_finish(g));
-        CHECK(geo_find(g, n.bytes).n > 0 && geo_line_of(g, n.bytes) > 0);
+        CHECK(geo_add_database_network(g, &n, "DE", "EU") && geo_compile_map(g));
+        CHECK(geo_find_regions(g, n.bytes).n > 0 && geo_find_source_line(g, n.bytes) > 0);
         geo_close(g);
     }
     CHECK(heap.used == 0);

@@ -105,7 +105,7 @@ void journal_add(struct journal *j, const struct journal_line *line)
 {
     CHECK(line->what > 0 && line->what < JOURNAL_WHAT_END && line->at_ms >= 0);
     while (j->n == JOURNAL_LINES_MAX ||
-           (j->n && journal_at(j, 0).at_ms < line->at_ms - JOURNAL_DAYS_MAX * DAY_MS))
+           (j->n && journal_get_entry(j, 0).at_ms < line->at_ms - JOURNAL_DAYS_MAX * DAY_MS))
         drop_oldest(j);
     append(j, line);
 }
@@ -115,7 +115,7 @@ size_t journal_count(const struct journal *j)
     return j->n;
 }
 
-struct journal_line journal_at(const struct journal *j, size_t i)
+struct journal_line journal_get_entry(const struct journal *j, size_t i)
 {
     struct journal_line out = { 0 };
     CHECK(i < j->n);
@@ -125,13 +125,13 @@ struct journal_line journal_at(const struct journal *j, size_t i)
     return out;
 }
 
-const char *journal_kind(uint8_t what)
+const char *journal_kind_name(uint8_t what)
 {
     CHECK(what > 0 && what < JOURNAL_WHAT_END);
     return names[what].kind;
 }
 
-const char *journal_action(uint8_t what)
+const char *journal_action_name(uint8_t what)
 {
     CHECK(what > 0 && what < JOURNAL_WHAT_END);
     return names[what].action;
@@ -150,12 +150,12 @@ struct span journal_pending_actor(const struct journal *j, int64_t *at_ms)
     return buf_all(&j->expected);
 }
 
-uint64_t journal_cluster(const struct journal *j)
+uint64_t journal_get_cluster_id(const struct journal *j)
 {
     return j->cluster;
 }
 
-void journal_set_cluster(struct journal *j, uint64_t cluster)
+void journal_set_cluster_id(struct journal *j, uint64_t cluster)
 {
     j->cluster = cluster;
 }

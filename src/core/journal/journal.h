@@ -44,17 +44,17 @@ void journal_add(struct journal *j, const struct journal_line *line);
 size_t journal_count(const struct journal *j);
 /* Returns journal entry i, where 0 is the oldest. Its spans are valid until the next
  * journal_add. */
-struct journal_line journal_at(const struct journal *j, size_t i);
-const char *journal_kind(uint8_t what);   /* for example "user" */
-const char *journal_action(uint8_t what); /* for example "added" */
+struct journal_line journal_get_entry(const struct journal *j, size_t i);
+const char *journal_kind_name(uint8_t what);   /* for example "user" */
+const char *journal_action_name(uint8_t what); /* for example "added" */
 
 /* Records who requested the next membership change, since its log entry does not name the actor. */
 void journal_set_pending_actor(struct journal *j, int64_t at_ms, struct span who);
 struct span journal_pending_actor(const struct journal *j, int64_t *at_ms);
 
 /* Returns the id of the cluster that this state belongs to, or 0 if it is not recorded yet. */
-uint64_t journal_cluster(const struct journal *j);
-void journal_set_cluster(struct journal *j, uint64_t cluster);
+uint64_t journal_get_cluster_id(const struct journal *j);
+void journal_set_cluster_id(struct journal *j, uint64_t cluster);
 
 /* The checkpoint encoding (docs/internals/formats/disk.md). Load needs an empty journal, and
  * returns ERR_CORRUPT for bad input. */

@@ -17,11 +17,12 @@ static struct journal_line line(uint8_t what, int64_t at_ms, const char *name)
 static bool equal(const struct journal *a, const struct journal *b)
 {
     int64_t at_a, at_b;
-    bool same = journal_count(a) == journal_count(b) && journal_cluster(a) == journal_cluster(b) &&
+    bool same = journal_count(a) == journal_count(b) &&
+                journal_get_cluster_id(a) == journal_get_cluster_id(b) &&
                 span_equal(journal_pending_actor(a, &at_a), journal_pending_actor(b, &at_b)) &&
                 at_a == at_b;
     for (size_t i = 0; same && i < journal_count(a); i++) {
-        struct journal_line x = journal_at(a, i), y = journal_at(b, i);
+        struct journal_line x = journal_get_entry(a, i), y = journal_get_entry(b, i);
         same = x.what == y.what && x.at_ms == y.at_ms && x.revision == y.revision &&
                span_equal(x.who, y.who) && span_equal(x.name, y.name) && span_equal(x.more, y.more);
     }
@@ -47,11 +48,11 @@ TEST(journal_keeps_the_newest_and_saves_them)
         struct journal_line l =
             line((uint8_t)(1 + prng_next(&prng) % (JOURNAL_WHAT_END - 1)), at, "x");
         journal_add(j, &l);
-        struct journal_line last = journal_at(j, journal_count(j) - 1);
+        struct journal_line last = journal_get_entry(j, journal_count(j) - 1);
         EXPECT(journal_count(j) <= JOURNAL_LINES_MAX && last.what == l.what && last.at_ms == at);
-        EXPECT(journal_at(j, 0).at_ms >= at - JOURNAL_DAYS_MAX * DAY_MS);
+        EXPECT(journal_get_entry(j, 0).at_ms >= at - JOURNAL_DAYS_MAX * DAY_MS);
     }
-    journal_set_cluster(j, 77);
+    journal_set_cluster_id(j, 77);
     journal_save(j, &saved);
     struct journal *again = journal_open(&heap);
     struct span in = buf_all(&saved);
@@ -74,7 +75,7 @@ TEST(journal_refuses_what_it_did_not_save)
     struct journal *j = journal_open(&heap);
     struct journal_line l = line(JOURNAL_USER_ADD, 5, text);
     journal_add(j, &l);
-    EXPECT(journal_at(j, 0).name.len == JOURNAL_TEXT_MAX);
+    EXPECT(journal_get_entry(j, 0).name.len == JOURNAL_TEXT_MAX);
     journal_save(j, &saved);
     for (size_t cut = 0; cut < saved.len; cut++) {
         struct journal *k = journal_open(&heap);

@@ -28,12 +28,12 @@ __attribute__((constructor)) static void fill_prefix_ends(void)
     }
 }
 
-struct span keys_end(enum keys_name name)
+struct span keys_prefix_end(enum keys_name name)
 {
     return span_of(ends[name].bytes, keys_rows[name].prefix.len);
 }
 
-int keys_find(struct span key)
+int keys_find_reserved_prefix(struct span key)
 {
     if (!keys_is_reserved(key))
         return -1;
@@ -48,11 +48,11 @@ int keys_find(struct span key)
 
 static const struct keys_row *row_of(struct span key)
 {
-    int i = keys_find(key);
+    int i = keys_find_reserved_prefix(key);
     return i < 0 ? NULL : &keys_rows[i];
 }
 
-bool keys_has_rule(struct span key, enum keys_who who, unsigned level)
+bool keys_has_access_rule(struct span key, enum keys_who who, unsigned level)
 {
     const struct keys_row *row = row_of(key);
     return row && row->who == who && level >= row->since;
@@ -74,8 +74,8 @@ static bool replace_prefix(struct span key, struct span from, struct span to,
     return true;
 }
 
-bool keys_permission_range(enum keys_name right, struct span key, struct span end, unsigned level,
-                           struct keys_buffer *from, struct keys_buffer *to)
+bool keys_get_permission_range(enum keys_name right, struct span key, struct span end,
+                               unsigned level, struct keys_buffer *from, struct keys_buffer *to)
 {
     const struct keys_row *row = row_of(key);
     CHECK(keys_rows[right].who == KEYS_WHO_RIGHT);
@@ -85,7 +85,7 @@ bool keys_permission_range(enum keys_name right, struct span key, struct span en
            (!end.len || replace_prefix(end, row->prefix, keys_prefix(right), to));
 }
 
-bool keys_reason_subject(struct span key, struct keys_buffer *out)
+bool keys_get_key_for_change_reason(struct span key, struct keys_buffer *out)
 {
     const struct keys_row *row = row_of(key);
     return row && row->who == KEYS_WHO_REASONS &&
@@ -94,8 +94,8 @@ bool keys_reason_subject(struct span key, struct keys_buffer *out)
 
 bool keys_is_draft_state(struct span proposal, struct span key)
 {
-    return keys_has_rule(proposal, KEYS_WHO_PROPOSALS, UINT32_MAX) && span_starts(key, proposal) &&
-           span_is(span_from(key, proposal.len), "/state");
+    return keys_has_access_rule(proposal, KEYS_WHO_PROPOSALS, UINT32_MAX) &&
+           span_starts(key, proposal) && span_is(span_from(key, proposal.len), "/state");
 }
 
 /* ---- histories ---- */

@@ -54,12 +54,12 @@ static inline bool keys_is_reserved(struct span key)
 }
 
 /* Returns the first key after all keys with the prefix. */
-struct span keys_end(enum keys_name name);
+struct span keys_prefix_end(enum keys_name name);
 
 /* Returns the row with the longest prefix that matches the key, or -1. */
-int keys_find(struct span key);
+int keys_find_reserved_prefix(struct span key);
 /* True if the access rule `who` applies to the key at the given cluster version. */
-bool keys_has_rule(struct span key, enum keys_who who, unsigned cluster_version);
+bool keys_has_access_rule(struct span key, enum keys_who who, unsigned cluster_version);
 
 /* ---- keys whose permissions derive from other keys ---- */
 
@@ -73,13 +73,13 @@ struct keys_buffer {
  * end), or on `key` alone if `end` is empty. `permission` is a row of keys.def with KEYS_WHO_RIGHT.
  * The result goes into `from` and `to`. Returns false if these keys have no such separate
  * permission. */
-bool keys_permission_range(enum keys_name permission, struct span key, struct span end,
-                           unsigned cluster_version, struct keys_buffer *from,
-                           struct keys_buffer *to);
+bool keys_get_permission_range(enum keys_name permission, struct span key, struct span end,
+                               unsigned cluster_version, struct keys_buffer *from,
+                               struct keys_buffer *to);
 
 /* If the key stores the reason (change log) for a change to another key, computes that other key.
  * Otherwise returns false. */
-bool keys_reason_subject(struct span key, struct keys_buffer *out);
+bool keys_get_key_for_change_reason(struct span key, struct keys_buffer *out);
 
 /* True if `key` holds the state of the draft `proposal`, so that writing it marks the draft as
  * applied. */

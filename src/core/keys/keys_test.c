@@ -49,35 +49,37 @@ TEST(keys_rows_are_in_order_and_apart)
 {
     for (int i = 0; i < KEYS_COUNT; i++) {
         EXPECT(!i || span_compare(keys_rows[i - 1].prefix, keys_rows[i].prefix) < 0);
-        EXPECT(keys_find(keys_rows[i].prefix) == i);
-        EXPECT(keys_find(keys_end((enum keys_name)i)) != i);
+        EXPECT(keys_find_reserved_prefix(keys_rows[i].prefix) == i);
+        EXPECT(keys_find_reserved_prefix(keys_prefix_end((enum keys_name)i)) != i);
     }
-    EXPECT(keys_find(SPAN("confman/")) < 0 && keys_find(SPAN("/registry/a")) < 0);
+    EXPECT(keys_find_reserved_prefix(SPAN("confman/")) < 0 &&
+           keys_find_reserved_prefix(SPAN("/registry/a")) < 0);
 }
 
 TEST(keys_that_stand_for_rights)
 {
     struct keys_buffer from, to;
-    EXPECT(
-        keys_permission_range(KEYS_PUT, SPAN("confman/config/prod/a"), SPAN_NONE, 4, &from, &to));
+    EXPECT(keys_get_permission_range(KEYS_PUT, SPAN("confman/config/prod/a"), SPAN_NONE, 4, &from,
+                                     &to));
     EXPECT(span_is(from.key, "confman/put/prod/a") && !to.key.len);
-    EXPECT(keys_permission_range(KEYS_DELETE, SPAN("confman/flag/p/"), SPAN("confman/flag/p0"), 4,
-                                 &from, &to));
+    EXPECT(keys_get_permission_range(KEYS_DELETE, SPAN("confman/flag/p/"), SPAN("confman/flag/p0"),
+                                     4, &from, &to));
     EXPECT(span_is(from.key, "confman/delete/p/") && span_is(to.key, "confman/delete/p0"));
+    EXPECT(!keys_get_permission_range(KEYS_PUT, SPAN("confman/config/prod/a"), SPAN_NONE, 3, &from,
+                                      &to));
+    EXPECT(!keys_get_permission_range(KEYS_PUT, SPAN("confman/config/a"), SPAN("confman/config0"),
+                                      4, &from, &to));
     EXPECT(
-        !keys_permission_range(KEYS_PUT, SPAN("confman/config/prod/a"), SPAN_NONE, 3, &from, &to));
-    EXPECT(!keys_permission_range(KEYS_PUT, SPAN("confman/config/a"), SPAN("confman/config0"), 4,
-                                  &from, &to));
-    EXPECT(!keys_permission_range(KEYS_PUT, SPAN("confman/env/prod"), SPAN_NONE, 4, &from, &to));
-    EXPECT(!keys_permission_range(KEYS_PUT, SPAN("confman/config/"), SPAN_NONE, 4, &from, &to));
+        !keys_get_permission_range(KEYS_PUT, SPAN("confman/env/prod"), SPAN_NONE, 4, &from, &to));
+    EXPECT(!keys_get_permission_range(KEYS_PUT, SPAN("confman/config/"), SPAN_NONE, 4, &from, &to));
 }
 
 TEST(keys_that_tell_of_others)
 {
     struct keys_buffer of;
-    EXPECT(keys_reason_subject(SPAN("confman/log/config/prod/a"), &of));
+    EXPECT(keys_get_key_for_change_reason(SPAN("confman/log/config/prod/a"), &of));
     EXPECT(span_is(of.key, "confman/config/prod/a") &&
-           !keys_reason_subject(SPAN("confman/env/a"), &of));
+           !keys_get_key_for_change_reason(SPAN("confman/env/a"), &of));
     EXPECT(keys_is_draft_state(SPAN("confman/draft/07"), SPAN("confman/draft/07/state")));
     EXPECT(!keys_is_draft_state(SPAN("confman/draft/07"), SPAN("confman/draft/08/state")));
     EXPECT(!keys_is_draft_state(SPAN("confman/config/a"), SPAN("confman/config/a/state")));
@@ -107,7 +109,7 @@ TEST(keys_of_other_regions)
         { "confman/catalog/eu/default/web/0", KEYS_REGION_OWN },
     };
     for (size_t i = 0; i < sizeof(rows) / sizeof(*rows); i++) {
-        int row = keys_find(span_text(rows[i].key));
+        int row = keys_find_reserved_prefix(span_text(rows[i].key));
         EXPECT(row >= 0 && keys_rows[row].region == rows[i].region);
     }
 }

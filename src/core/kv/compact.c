@@ -80,7 +80,7 @@ bool kv_compact_step(struct kv *kv, size_t budget)
             kv->looked++;
         struct kv_key *key = key_of(v);
         if (kv->keeping.rules.on && keys_keep_history(key_span(key))) {
-            kv_trim(kv, key, key_before(key, v->mod_revision, kv_sub(v) + old));
+            kv_trim(kv, key, key_before(key, v->mod_revision, kv_sub_revision(v) + old));
             continue;
         }
         while ((oldest = key_at(key, 0)) != v && oldest->mod_revision < kv->compact)

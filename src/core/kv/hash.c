@@ -18,7 +18,8 @@ typedef VEC(struct item) items;
 
 static bool is_before(const struct item *a, const struct item *b)
 {
-    return a->revision < b->revision || (a->revision == b->revision && kv_sub(a->v) < kv_sub(b->v));
+    return a->revision < b->revision ||
+           (a->revision == b->revision && kv_sub_revision(a->v) < kv_sub_revision(b->v));
 }
 
 struct sorting {
@@ -74,7 +75,7 @@ static void revision_bytes(struct buf *b, const struct kv_version *v)
         buf_u8(b, (uint8_t)((uint64_t)v->mod_revision >> shift));
     buf_u8(b, '_');
     for (int shift = 56; shift >= 0; shift -= 8)
-        buf_u8(b, (uint8_t)((uint64_t)kv_sub(v) >> shift));
+        buf_u8(b, (uint8_t)((uint64_t)kv_sub_revision(v) >> shift));
     if (v->tombstone)
         buf_u8(b, 't');
 }

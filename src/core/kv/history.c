@@ -13,7 +13,7 @@ struct kv_change kv_change_of(const struct kv *kv, const struct kv_version *v)
 static size_t finish(struct kv_cursor *cursor, const struct kv_version *last, size_t n)
 {
     if (n)
-        *cursor = (struct kv_cursor){ last->mod_revision, kv_sub(last) + 1 };
+        *cursor = (struct kv_cursor){ last->mod_revision, kv_sub_revision(last) + 1 };
     return n;
 }
 

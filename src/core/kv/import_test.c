@@ -27,7 +27,7 @@ static void import_one(struct kv *to, const struct kv_version *v)
 {
     struct kv_record r = { .letter = v->tombstone ? 'T' : 'V',
                            .mod_revision = v->mod_revision,
-                           .sub = kv_sub(v),
+                           .sub = kv_sub_revision(v),
                            .create_revision = kv_create_revision(v),
                            .version = kv_version(v),
                            .bytes = v->tombstone ? SPAN_NONE : kv_value(v) };
@@ -40,12 +40,12 @@ static void import_old(struct kv *to, const struct kv *from, int64_t revision, u
     const struct kv_version *first = from->history.n ? kv_queue_at(&from->history, 0) : NULL;
     const struct kv_key *key;
     if (first && (revision > first->mod_revision ||
-                  (revision == first->mod_revision && sub >= kv_sub(first))))
+                  (revision == first->mod_revision && sub >= kv_sub_revision(first))))
         return;
     for (struct kv_walk w = kv_keys_from(&from->keys, SPAN_NONE, false);
          (key = kv_walk_key(&w)) != NULL; kv_walk_next(&w))
         for (size_t i = 0; i < key_count(key); i++)
-            if (key_at(key, i)->mod_revision == revision && kv_sub(key_at(key, i)) == sub)
+            if (key_at(key, i)->mod_revision == revision && kv_sub_revision(key_at(key, i)) == sub)
                 import_one(to, key_at(key, i));
 }
 
@@ -140,7 +140,7 @@ TEST(kv_import_with_holes_at_the_compact_revision)
         ok = ok && kv_load(again, buf_all(&bytes)) == ERR_OK && kv_load_end(again) == ERR_OK &&
              kv_hash(kv, 0, &a) == ERR_OK && kv_hash(again, 0, &b) == ERR_OK && a == b &&
              again->history.n == (nothing ? 0 : 2);
-        ok = ok && (nothing || kv_sub((kv_queue_at(&again->history, 0))) == 5);
+        ok = ok && (nothing || kv_sub_revision((kv_queue_at(&again->history, 0))) == 5);
         buf_close(&bytes);
         kv_close(kv);
         kv_close(again);

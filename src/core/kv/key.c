@@ -296,7 +296,7 @@ size_t key_before(const struct kv_key *key, int64_t revision, uint32_t sub)
     while (low < high) {
         size_t middle = low + (high - low) / 2;
         const struct kv_version *v = key_at(key, middle);
-        if (v->mod_revision < revision || (v->mod_revision == revision && kv_sub(v) < sub))
+        if (v->mod_revision < revision || (v->mod_revision == revision && kv_sub_revision(v) < sub))
             low = middle + 1;
         else
             high = middle;

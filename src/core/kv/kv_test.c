@@ -131,7 +131,7 @@ TEST(kv_counts_revisions_as_etcd)
     bool mine = span_is(kv_author(b.kv, v), "me");
     put(&b, SPAN("b"), SPAN("1"));
     int64_t two = del(&b, SPAN("\0"), SPAN("\0")), after = kv_revision(b.kv);
-    uint32_t sub = kv_sub(b.changes[1].now);
+    uint32_t sub = kv_sub_revision(b.changes[1].now);
     bool unknown = kv_author(b.kv, b.changes[1].now).len == 0 && b.n == 2;
     enum err at_zero = kv_compact(b.kv, 0), twice = kv_compact(b.kv, 0);
     EXPECT(down(&b));
@@ -245,15 +245,27 @@ static enum err check(struct bench *b, const char *text)
 TEST(kv_check_txn_finds_duplicates_as_etcd)
 {
     static const char *const good[] = {
-        "", "papb", "dada", "rabpb", "rbapb", "da(pb|)", "(pa|pa)", "(pa|da)", "(da|pa)",
-        "(pa|)(da|)",      /* etcd sees the deletes of earlier inner transactions alone */
-        "fapb",            /* and not those that have no end */
-        "(pa|)(pb|pc)pd", "rac(pc|)", "((pa|pa)|(pa|))",
+        "",
+        "papb",
+        "dada",
+        "rabpb",
+        "rbapb",
+        "da(pb|)",
+        "(pa|pa)",
+        "(pa|da)",
+        "(da|pa)",
+        "(pa|)(da|)", /* etcd sees the deletes of earlier inner transactions alone */
+        "fapb",       /* and not those that have no end */
+        "(pa|)(pb|pc)pd",
+        "rac(pc|)",
+        "((pa|pa)|(pa|))",
     };
     static const char *const bad[] = {
-        "papa", "pada", "dapa", "racpb", "pbrac", "(papa|)", "(|papa)", "pa(pa|)", "pa(|pa)",
-        "(pa|)(pa|)", "(pa|)(|pa)", "(da|)(pa|)", "(|da)(pa|)", "(da|)pa", "da((pa|)|)",
-        "((pa|)|)((|pa)|)", "rac(|(|pb))", "(rac|)pb", "rabracpb",
+        "papa",        "pada",       "dapa",       "racpb",
+        "pbrac",       "(papa|)",    "(|papa)",    "pa(pa|)",
+        "pa(|pa)",     "(pa|)(pa|)", "(pa|)(|pa)", "(da|)(pa|)",
+        "(|da)(pa|)",  "(da|)pa",    "da((pa|)|)", "((pa|)|)((|pa)|)",
+        "rac(|(|pb))", "(rac|)pb",   "rabracpb",
     };
     struct bench b;
     up(&b);

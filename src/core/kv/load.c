@@ -65,7 +65,7 @@ static bool in_order(const struct kv *kv, const struct kv_version *prev, const s
     if (!kept && prev->mod_revision < kv->compact && v->mod_revision <= kv->compact)
         return false;
     return prev->mod_revision < v->mod_revision ||
-           (prev->mod_revision == v->mod_revision && kv_sub(prev) < v->sub);
+           (prev->mod_revision == v->mod_revision && kv_sub_revision(prev) < v->sub);
 }
 
 /* A copy from another region has its writer's version, whatever came before it here. */
@@ -238,7 +238,7 @@ static bool count(const struct kv *kv, struct sorting *s, struct kv_version *v)
 static bool place(const struct kv *kv, struct sorting *s, struct kv_version *v)
 {
     const size_t *start = &s->starts[v->mod_revision - s->first];
-    size_t at = start[0] + (v->mod_revision == kv->compact ? s->partial++ : kv_sub(v));
+    size_t at = start[0] + (v->mod_revision == kv->compact ? s->partial++ : kv_sub_revision(v));
     if (at >= start[1] || s->order[at])
         return false;
     s->order[at] = v;
@@ -264,9 +264,9 @@ static inline bool each(const struct kv *kv, struct sorting *s,
 static void sink(struct kv_version **heap, size_t at, size_t n)
 {
     for (size_t child; (child = 2 * at + 1) < n; at = child) {
-        if (child + 1 < n && kv_sub(heap[child + 1]) > kv_sub(heap[child]))
+        if (child + 1 < n && kv_sub_revision(heap[child + 1]) > kv_sub_revision(heap[child]))
             child++;
-        if (kv_sub(heap[at]) >= kv_sub(heap[child]))
+        if (kv_sub_revision(heap[at]) >= kv_sub_revision(heap[child]))
             return;
         struct kv_version *v = heap[at];
         heap[at] = heap[child];
@@ -285,7 +285,7 @@ static enum err sort_by_sub(struct kv_version **items, size_t n)
         sink(items, 0, end);
     }
     for (size_t i = 1; i < n; i++)
-        if (kv_sub(items[i - 1]) == kv_sub(items[i]))
+        if (kv_sub_revision(items[i - 1]) == kv_sub_revision(items[i]))
             return ERR_CORRUPT;
     return ERR_OK;
 }

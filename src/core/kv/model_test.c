@@ -5,9 +5,9 @@
 
 enum { EVENTS = 3000, OPS_DEEP = 3, OPS_WIDE = 4, HISTORY = 40, VALUE = 8 };
 
-static const char *const NAMES[] = { "\1",  "a",   "aa",   "aaa", "ab",  "b",       "b/",   "b/1",
-                                     "b/10", "b/2", "c",    "ca",  "d",   "dd",      "e",    "f",
-                                     "foo", "foo/", "foo/x", "foo0", "g", "z", "zz", "\xff" };
+static const char *const NAMES[] = { "\1",   "a",    "aa",    "aaa",  "ab", "b",  "b/", "b/1",
+                                     "b/10", "b/2",  "c",     "ca",   "d",  "dd", "e",  "f",
+                                     "foo",  "foo/", "foo/x", "foo0", "g",  "z",  "zz", "\xff" };
 enum { KEYS = sizeof(NAMES) / sizeof(NAMES[0]) };
 
 struct event {
@@ -80,8 +80,9 @@ static bool same(const struct kv_version *v, const struct event *e)
     if (!v || !e)
         return !v && !e;
     return span_is(kv_key(v), NAMES[e->key]) && span_equal(kv_value(v), event_value(e)) &&
-           v->mod_revision == e->mod && kv_sub(v) == e->sub && kv_create_revision(v) == e->create &&
-           kv_version(v) == e->version && kv_lease(v) == e->lease && v->tombstone == e->tombstone &&
+           v->mod_revision == e->mod && kv_sub_revision(v) == e->sub &&
+           kv_create_revision(v) == e->create && kv_version(v) == e->version &&
+           kv_lease(v) == e->lease && v->tombstone == e->tombstone &&
            kv_updated_ms(v) == e->at_ms && (v->tombstone || v->type == e->type);
 }
 
@@ -166,7 +167,8 @@ static struct kv_txn *some_txn(struct world *w, int deep)
     t->n_compares = below(w, 3);
     struct kv_compare *c = ARENA_ARRAY(&w->arena, struct kv_compare, t->n_compares);
     for (size_t i = 0; i < t->n_compares; i++) {
-        c[i] = (struct kv_compare){ .key = some_key(w), .target = (int32_t)below(w, 6),
+        c[i] = (struct kv_compare){ .key = some_key(w),
+                                    .target = (int32_t)below(w, 6),
                                     .result = (int32_t)below(w, 5) };
         if (below(w, 3) == 0)
             c[i].range_end = some_end(w);
@@ -188,10 +190,10 @@ static int64_t by(const struct event *e, int target)
 
 static bool goes_after(const struct event *a, const struct event *b, const struct kv_range *r)
 {
-    int c = r->target == KV_BY_KEY     ? (a->key > b->key) - (a->key < b->key)
-            : r->target == KV_BY_VALUE ? span_compare(event_value(a), event_value(b))
-                                       : (by(a, r->target) > by(b, r->target)) -
-                                             (by(a, r->target) < by(b, r->target));
+    int c = r->target == KV_BY_KEY ? (a->key > b->key) - (a->key < b->key)
+            : r->target == KV_BY_VALUE
+                ? span_compare(event_value(a), event_value(b))
+                : (by(a, r->target) > by(b, r->target)) - (by(a, r->target) < by(b, r->target));
     return r->order == KV_ORDER_DESCEND ? c < 0 : c > 0;
 }
 
@@ -257,8 +259,9 @@ static struct event *append(struct world *w, int key)
     struct model *m = &w->m;
     CHECK(m->n < EVENTS);
     struct event *e = &m->events[m->n++];
-    *e = (struct event){ .key = key, .mod = m->revision + 1, .sub = m->written++,
-                         .at_ms = w->now_ms };
+    *e = (struct event){
+        .key = key, .mod = m->revision + 1, .sub = m->written++, .at_ms = w->now_ms
+    };
     return e;
 }
 
@@ -346,12 +349,11 @@ static enum err model_check(const struct model *m, const struct kv_txn *t, bool 
         if (ops[i].type == KV_OP_TXN)
             e = model_check(m, ops[i].txn, path, n);
         else if (ops[i].type == KV_OP_RANGE)
-            e = r->revision > m->revision                        ? ERR_REVISION_FUTURE
+            e = r->revision > m->revision                     ? ERR_REVISION_FUTURE
                 : r->revision > 0 && r->revision < m->compact ? ERR_COMPACTED
                                                               : ERR_OK;
         else if (ops[i].type == KV_OP_PUT)
-            e = (p->ignore_value || p->ignore_lease) &&
-                        !seen(m, key_number(p->key), m->revision)
+            e = (p->ignore_value || p->ignore_lease) && !seen(m, key_number(p->key), m->revision)
                     ? ERR_KEY_NOT_FOUND
                 : p->lease < 0 ? ERR_LEASE_NOT_FOUND
                                : ERR_OK;
@@ -434,7 +436,7 @@ static uint32_t model_hash(const struct model *m, int64_t revision)
     uint32_t crc = 0;
     bool any = false;
     for (int i = 0; i < 3; i++)
-        crc = crc_byte(crc, (uint64_t)"key"[i]);
+        crc = crc_byte(crc, (uint64_t) "key"[i]);
     for (int k = 0; k < KEYS; k++)
         any = any || seen(m, k, revision);
     for (size_t i = 0; i < m->n && m->events[i].mod <= revision; i++) {

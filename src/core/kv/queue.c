@@ -98,7 +98,7 @@ size_t kv_queue_find(const struct kv_queue *q, int64_t revision, uint32_t sub)
     while (low < high) {
         size_t middle = low + (high - low) / 2;
         const struct kv_version *v = kv_queue_at(q, middle);
-        if (v->mod_revision < revision || (v->mod_revision == revision && kv_sub(v) < sub))
+        if (v->mod_revision < revision || (v->mod_revision == revision && kv_sub_revision(v) < sub))
             low = middle + 1;
         else
             high = middle;

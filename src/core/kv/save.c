@@ -38,7 +38,7 @@ struct kv_save {
     bool kept;          /* it keeps its history */
     bool births;
     struct kv_rules rules;
-    struct buf head;    /* the record B: as it was at the beginning */
+    struct buf head; /* the record B: as it was at the beginning */
     bool begun, ended;
     uint64_t n_keys, n_versions;
 };
@@ -54,9 +54,7 @@ static void write_head(struct kv_save *s)
     struct buf rules;
     buf_open(&s->head, s->kv->alloc);
     buf_u8(&s->head, 'B');
-    buf_varint(&s->head, s->births     ? KV_FORMAT_BIRTHS
-                         : s->rules.on ? KV_FORMAT_KEEPS
-                                       : KV_FORMAT);
+    buf_varint(&s->head, s->births ? KV_FORMAT_BIRTHS : s->rules.on ? KV_FORMAT_KEEPS : KV_FORMAT);
     buf_varint(&s->head, (uint64_t)s->revision);
     buf_varint(&s->head, (uint64_t)(s->compact + 1));
     buf_varint(&s->head, s->n_authors);
@@ -107,7 +105,7 @@ static void save_version(struct kv_save *s, const struct kv_version *v, struct b
     s->n_versions++;
     buf_u8(out, v->tombstone ? 'T' : v->stamped ? 'S' : 'V');
     buf_varint(out, (uint64_t)v->mod_revision);
-    buf_varint(out, kv_sub(v));
+    buf_varint(out, kv_sub_revision(v));
     if (!v->tombstone) {
         buf_varint(out, (uint64_t)(v->mod_revision - kv_create_revision(v)));
         buf_varint(out, (uint64_t)kv_version(v));

@@ -20,7 +20,8 @@ struct kv_version {
     bool based : 1;        /* an offset is stored that turns etcd's version into the REST version */
     bool stamped : 1;      /* a replication timestamp is stored, as the key is shared by regions */
     uint32_t embedded : 5; /* distance back to the key in words; 0 if it has a kv_detail */
-    uint32_t writer : 20;  /* the author's id; if embedded, kv_sub is in the low KV_SUB_BITS */
+    uint32_t
+        writer : 20; /* the author's id; if embedded, kv_sub_revision is in the low KV_SUB_BITS */
     uint8_t value[];
 };
 
@@ -56,7 +57,7 @@ static inline int64_t kv_version(const struct kv_version *v)
 }
 
 /* Returns the position of this write within its revision. */
-static inline uint32_t kv_sub(const struct kv_version *v)
+static inline uint32_t kv_sub_revision(const struct kv_version *v)
 {
     return v->embedded ? v->writer & ((1u << KV_SUB_BITS) - 1) : kv_detail(v)->sub;
 }

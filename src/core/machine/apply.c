@@ -29,12 +29,12 @@ static void begin(struct apply *a)
         region_write_begin(a->machine->region, a->group);
 }
 
-int64_t apply_size(const struct kv_version *v)
+int64_t version_size_bytes(const struct kv_version *v)
 {
     return v ? (int64_t)(kv_key(v).len + v->value_size) : 0;
 }
 
-void apply_leases(struct machine *m, const struct request *r, const struct kv_change *c)
+void apply_update_key_lease(struct machine *m, const struct request *r, const struct kv_change *c)
 {
     const struct kv_version *now = c->now, *was = c->replaced;
     int64_t lease_was = was ? kv_lease(was) : 0, lease_is = now->tombstone ? 0 : kv_lease(now);
@@ -58,8 +58,8 @@ static void end(struct apply *a)
         const struct kv_version *now = a->changes[i].now, *was = a->changes[i].replaced;
         if (counted)
             limit_change(a->machine->limit, kv_key(now), !now->tombstone - (was != NULL),
-                         apply_size(now->tombstone ? NULL : now) - apply_size(was));
-        apply_leases(a->machine, a->request, &a->changes[i]);
+                         version_size_bytes(now->tombstone ? NULL : now) - version_size_bytes(was));
+        apply_update_key_lease(a->machine, a->request, &a->changes[i]);
     }
 }
 
@@ -300,7 +300,7 @@ static void count_prefix(struct apply *a, struct span prefix)
         enum err err = kv_range(m->kv, &range, a->arena, &found);
         CHECK(err == ERR_OK);
         for (size_t i = 0; i < found.n; i++)
-            bytes += apply_size(found.items[i]);
+            bytes += version_size_bytes(found.items[i]);
         limit_counted(m->limit, prefix, (int64_t)found.n, bytes);
         if (!found.n)
             return;
@@ -354,9 +354,9 @@ static enum err apply_tell(struct apply *a)
 
 static enum err apply_region(struct apply *a)
 {
-    shared_open(a->machine);
-    struct region_done done =
-        region_execute(a->machine->region, &a->request->region, a->command->now_ms, a->arena);
+    shared_keys_open_state(a->machine);
+    struct region_done done = region_execute_command(a->machine->region, &a->request->region,
+                                                     a->command->now_ms, a->arena);
     if (done.began)
         end(a);
     a->reply->outcome = done.outcome;
@@ -382,8 +382,8 @@ static uint32_t roll(uint32_t digest, uint64_t index, struct span bytes, const c
     return crc32c(digest, numbers, sizeof(numbers));
 }
 
-void apply_end(struct machine *m, uint64_t index, uint64_t term, struct span command,
-               struct reply *reply)
+void apply_finish_command(struct machine *m, uint64_t index, uint64_t term, struct span command,
+                          struct reply *reply)
 {
     reply->revision = kv_revision(m->kv);
     m->digest = roll(m->digest, index, command, err_code(reply->err), reply->revision);
@@ -406,20 +406,20 @@ enum err machine_apply(struct machine *m, uint64_t index, uint64_t term, struct 
     if (reply->err == ERR_OK)
         reply->err = request_barred(&m->alarms, &c.request);
     if (m->region)
-        reply->err = shared_admit(m, &c.request, reply->err, arena, &a.group);
+        reply->err = shared_keys_validate_request(m, &c.request, reply->err, arena, &a.group);
     *changes = NULL;
     *n_changes = 0;
-    if (reply->err == ERR_OK && !a.group && long_begin(m, index, term, command, &c.request))
+    if (reply->err == ERR_OK && !a.group && long_command_begin(m, index, term, command, &c.request))
         return ERR_OK;
     struct journaling_before before = journaling_before(m);
     if (reply->err == ERR_OK) {
         reply->err = handlers[c.number](&a);
         if (reply->err == ERR_OK && a.group)
-            shared_applied(m, &c, a.changes, a.n_changes, arena);
+            shared_keys_replicate_changes(m, &c, a.changes, a.n_changes, arena);
         if (reply->err == ERR_OK && c.number > COMMAND_TXN)
             journaling_on_applied(m, &c, before, arena);
     }
-    apply_end(m, index, term, command, reply);
+    apply_finish_command(m, index, term, command, reply);
     CHECK(reply->revision == revision + (a.n_changes > 0) && (!reply->err || !a.n_changes));
     *changes = a.changes;
     *n_changes = a.n_changes;

@@ -103,9 +103,9 @@ static void describe_other(const struct machine *m, const struct request *r,
  * yields none. */
 static void describe_event(struct machine *m, const struct request *r, struct journal_line *out)
 {
-    uint64_t was = journal_cluster(m->journal);
+    uint64_t was = journal_get_cluster_id(m->journal);
     if (r->tell.what == JOURNAL_RESTORE) {
-        journal_set_cluster(m->journal, r->tell.cluster);
+        journal_set_cluster_id(m->journal, r->tell.cluster);
         if (!was || was == r->tell.cluster)
             return;
     }

@@ -45,7 +45,7 @@ static bool last_entry_is(struct fixture *t, size_t n, uint8_t what, const char 
 {
     if (journal_count(t->m.journal) != n)
         return false;
-    struct journal_line l = journal_at(t->m.journal, n - 1);
+    struct journal_line l = journal_get_entry(t->m.journal, n - 1);
     return l.what == what && span_is(l.name, name) && span_is(l.more, more) &&
            l.at_ms == 1700000000000 && l.revision == kv_revision(t->m.kv);
 }
@@ -59,7 +59,7 @@ TEST(machine_leaves_a_line_for_what_is_no_key)
     EXPECT(apply(&t, user) == ERR_OK && journal_count(t.m.journal) == 0);
     struct request level = { .type = REQUEST_LEVEL, .level = MACHINE_LEVEL };
     EXPECT(apply(&t, level) == ERR_OK && journal_count(t.m.journal) == 1);
-    EXPECT(!journal_at(t.m.journal, 0).who.len);
+    EXPECT(!journal_get_entry(t.m.journal, 0).who.len);
     EXPECT(apply(&t, level) == ERR_OK && journal_count(t.m.journal) == 1);
     struct request role = { .type = REQUEST_ROLE_ADD, .auth = { .role = SPAN("dev") } };
     EXPECT(apply(&t, role) == ERR_OK && last_entry_is(&t, 2, JOURNAL_ROLE_ADD, "dev", ""));
@@ -67,7 +67,7 @@ TEST(machine_leaves_a_line_for_what_is_no_key)
     struct request grant = { .type = REQUEST_USER_GRANT,
                              .auth = { .user = SPAN("bob"), .role = SPAN("dev") } };
     EXPECT(apply(&t, grant) == ERR_OK && last_entry_is(&t, 3, JOURNAL_USER_GRANT, "bob", "dev"));
-    EXPECT(span_is(journal_at(t.m.journal, 2).who, "ann"));
+    EXPECT(span_is(journal_get_entry(t.m.journal, 2).who, "ann"));
     struct request may = { .type = REQUEST_ROLE_GRANT,
                            .auth = { .role = SPAN("dev"),
                                      .has_permission = true,

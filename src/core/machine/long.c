@@ -77,8 +77,8 @@ static size_t count_keys(const struct machine *m, const struct request *r)
 
 /* ---- planning and writing ---- */
 
-bool long_begin(struct machine *m, uint64_t index, uint64_t term, struct span command,
-                const struct request *r)
+bool long_command_begin(struct machine *m, uint64_t index, uint64_t term, struct span command,
+                        const struct request *r)
 {
     if (!m->long_keys || count_keys(m, r) < m->long_keys)
         return false;
@@ -162,7 +162,8 @@ static void classify_changes(struct machine *m, struct machine_long *l)
             VEC_PUSH(&l->own, m->alloc, *c);
         if (counted)
             limit_hold(m->limit, key, !c->now->tombstone - (c->replaced != NULL),
-                       apply_size(c->now->tombstone ? NULL : c->now) - apply_size(c->replaced));
+                       version_size_bytes(c->now->tombstone ? NULL : c->now) -
+                           version_size_bytes(c->replaced));
         if (!c->now->tombstone)
             VEC_PUSH(&l->puts, m->alloc, *c);
         else if (c->replaced && kv_lease(c->replaced) &&
@@ -179,14 +180,14 @@ static void commit_command(struct machine *m, struct machine_long *l)
         kv_end(m->kv, &d->changes, &d->n_changes);
     limit_change_held(m->limit);
     for (size_t i = 0; i < l->puts.n; i++)
-        apply_leases(m, &l->command.request, &l->puts.items[i]);
+        apply_update_key_lease(m, &l->command.request, &l->puts.items[i]);
     if (l->lease)
         lease_drop(m->lease, l->lease);
     if (l->reply.type == REQUEST_TXN)
         l->reply.txn = l->result;
     else if (l->reply.type == REQUEST_DELETE)
         l->reply.del = l->result.ops[0].del;
-    apply_end(m, l->index, l->term, buf_all(&l->bytes), &l->reply);
+    apply_finish_command(m, l->index, l->term, buf_all(&l->bytes), &l->reply);
     d->reply = &l->reply;
     d->puts = l->puts.items;
     d->n_puts = l->puts.n;
@@ -254,11 +255,11 @@ bool machine_long_tidy(struct machine *m, size_t budget)
     }
     if (l->began)
         kv_let_go(m->kv);
-    long_close(m);
+    long_command_close(m);
     return false;
 }
 
-void long_close(struct machine *m)
+void long_command_close(struct machine *m)
 {
     struct machine_long *l = m->at_work;
     if (!l)

@@ -11,11 +11,11 @@
 
 /* Begins applying a validated command in steps if it deletes many keys. Returns false if it does
  * not. */
-bool long_begin(struct machine *m, uint64_t index, uint64_t term, struct span command,
-                const struct request *r);
+bool long_command_begin(struct machine *m, uint64_t index, uint64_t term, struct span command,
+                        const struct request *r);
 /* Frees the state of a command that is being applied in steps. Allowed at any time; if the command
  * is unfinished, the store may only be closed afterwards. */
-void long_close(struct machine *m);
+void long_command_close(struct machine *m);
 
 /* False if the key was deleted or left the lease, but the lease table has not been cleaned up
  * yet. */
@@ -24,8 +24,8 @@ bool long_key_has_lease(const struct machine *m, int64_t lease, struct span key)
 /* ---- defined in apply.c ---- */
 
 /* Attaches the key of a committed change to its new lease, or detaches it from its old lease. */
-void apply_leases(struct machine *m, const struct request *r, const struct kv_change *c);
-int64_t apply_size(const struct kv_version *v); /* key plus value bytes; 0 for NULL */
+void apply_update_key_lease(struct machine *m, const struct request *r, const struct kv_change *c);
+int64_t version_size_bytes(const struct kv_version *v); /* key plus value bytes; 0 for NULL */
 /* Marks the command at `index` as applied. */
-void apply_end(struct machine *m, uint64_t index, uint64_t term, struct span command,
-               struct reply *reply);
+void apply_finish_command(struct machine *m, uint64_t index, uint64_t term, struct span command,
+                          struct reply *reply);

@@ -216,10 +216,11 @@ static bool same_checkpoint(struct pair *w)
 
 static bool same_version(const struct kv_version *a, const struct kv_version *b)
 {
-    return !a || !b ? a == b
-                    : a->mod_revision == b->mod_revision && kv_sub(a) == kv_sub(b) &&
-                          a->tombstone == b->tombstone && span_equal(kv_key(a), kv_key(b)) &&
-                          span_equal(kv_value(a), kv_value(b));
+    return !a || !b
+               ? a == b
+               : a->mod_revision == b->mod_revision && kv_sub_revision(a) == kv_sub_revision(b) &&
+                     a->tombstone == b->tombstone && span_equal(kv_key(a), kv_key(b)) &&
+                     span_equal(kv_value(a), kv_value(b));
 }
 
 static bool same_changes(const struct kv_change *a, size_t n_a, const struct kv_change *b,

@@ -15,8 +15,8 @@ void machine_open(struct machine *m, struct alloc *alloc)
 
 void machine_close(struct machine *m)
 {
-    long_close(m);
-    region_close(m->region);
+    long_command_close(m);
+    region_state_close(m->region);
     kv_close(m->kv);
     lease_close(m->lease);
     auth_close(m->auth);

@@ -49,8 +49,8 @@ static enum err apply(struct bench *b, const struct request *r)
 static enum err put(struct bench *b, const char *key, const char *value, int64_t lease)
 {
     struct request r = { .type = REQUEST_PUT,
-                         .put = { .key = span_text(key), .value = span_text(value),
-                                  .lease = lease } };
+                         .put = {
+                             .key = span_text(key), .value = span_text(value), .lease = lease } };
     return apply(b, &r);
 }
 
@@ -63,9 +63,8 @@ static enum err grant(struct bench *b, int64_t id, int64_t ttl_s)
 static enum err quota(struct bench *b, const char *prefix, int64_t keys)
 {
     struct request r = { .type = REQUEST_LIMIT_SET,
-                         .limit = { .kind = LIMIT_PREFIX,
-                                    .name = span_text(prefix),
-                                    .keys_max = keys } };
+                         .limit = {
+                             .kind = LIMIT_PREFIX, .name = span_text(prefix), .keys_max = keys } };
     return apply(b, &r);
 }
 
@@ -92,7 +91,8 @@ TEST(machine_reads_foreign_commands)
 {
     struct bench b;
     bench_open(&b);
-    struct request r, put = { .type = REQUEST_PUT, .author = SPAN("me"),
+    struct request r, put = { .type = REQUEST_PUT,
+                              .author = SPAN("me"),
                               .put = { .key = SPAN("k"), .value = SPAN("v") } };
     machine_command(&put, 1, 0, &b.bytes);
     EXPECT(machine_command_read(buf_all(&b.bytes), &b.arena, &r) == ERR_OK);
@@ -119,7 +119,7 @@ TEST(machine_puts_and_leases)
     EXPECT(put(&b, "a", "3", 0) == ERR_OK && lease_keys(&b, 99) == 0);
     EXPECT(put(&b, "a", "4", 5) == ERR_OK && b.reply.revision == 6);
     EXPECT(revoke(&b, 5) == ERR_OK && b.reply.revision == 7 && b.n == 2);
-    EXPECT(span_is(kv_key(b.changes[0].now), "a") && kv_sub(b.changes[1].now) == 1);
+    EXPECT(span_is(kv_key(b.changes[0].now), "a") && kv_sub_revision(b.changes[1].now) == 1);
     EXPECT(revoke(&b, 5) == ERR_LEASE_NOT_FOUND && revoke(&b, 99) == ERR_OK);
     EXPECT(b.reply.revision == 7 && lease_count(b.m.lease) == 0 && b.m.applied_index == 12);
     EXPECT(bench_close(&b));
@@ -130,7 +130,8 @@ TEST(machine_delete_takes_keys_off_their_lease)
     struct bench b;
     bench_open(&b);
     EXPECT(grant(&b, 7, 60) == ERR_OK && put(&b, "k", "v", 7) == ERR_OK);
-    struct request del = { .type = REQUEST_DELETE, .author = SPAN("alice"),
+    struct request del = { .type = REQUEST_DELETE,
+                           .author = SPAN("alice"),
                            .del = { .key = SPAN("k"), .prev_kv = true } };
     EXPECT(apply(&b, &del) == ERR_OK && b.reply.del.deleted == 1 && b.reply.del.n_prev == 1);
     EXPECT(lease_keys(&b, 7) == 0 && kv_updated_ms(b.changes[0].now) == 1700000000000);
@@ -146,8 +147,9 @@ TEST(machine_transactions)
     struct kv_op put_x = { .type = KV_OP_PUT, .put = { .key = SPAN("x"), .value = SPAN("1") } };
     struct kv_op bad = { .type = KV_OP_PUT, .put = { .key = SPAN("y"), .lease = 3 } };
     struct kv_compare absent = { .key = SPAN("x"), .target = KV_IF_CREATE };
-    struct kv_txn inner = { .compares = &absent, .n_compares = 1, .success = &put_x,
-                            .n_success = 1 };
+    struct kv_txn inner = {
+        .compares = &absent, .n_compares = 1, .success = &put_x, .n_success = 1
+    };
     struct kv_op ops[] = { { .type = KV_OP_TXN, .txn = &inner },
                            { .type = KV_OP_RANGE, .range = { .key = SPAN("x") } } };
     struct request r = { .type = REQUEST_TXN, .txn = { .success = ops, .n_success = 2 } };
@@ -159,8 +161,12 @@ TEST(machine_transactions)
     struct kv_op both[] = { put_x, bad };
     r.txn = (struct kv_txn){ .success = both, .n_success = 2 };
     EXPECT(apply(&b, &r) == ERR_LEASE_NOT_FOUND && b.reply.revision == 2 && b.n == 0);
-    r.txn = (struct kv_txn){ .compares = &absent, .n_compares = 1, .success = &ops[1],
-                             .n_success = 1, .failure = &ops[1], .n_failure = 1 };
+    r.txn = (struct kv_txn){ .compares = &absent,
+                             .n_compares = 1,
+                             .success = &ops[1],
+                             .n_success = 1,
+                             .failure = &ops[1],
+                             .n_failure = 1 };
     EXPECT(!request_writes(&r));
     machine_read(&b.m, &r, 0, &b.arena, &b.reply);
     EXPECT(b.reply.err == ERR_OK && !b.reply.txn.succeeded && b.reply.txn.ops[0].range.n == 1);
@@ -220,9 +226,10 @@ TEST(machine_refuses_bytes_that_nobody_wrote)
                            { .type = KV_OP_RANGE, .range = { .key = SPAN("r"), .min_mod = 4 } } };
     struct kv_compare ifs[] = { { .key = SPAN("k"), .target = KV_IF_VALUE, .value = SPAN("v") },
                                 { .key = SPAN("k"), .target = -1, .result = INT32_MIN } };
-    struct request r = { .type = REQUEST_TXN, .author = SPAN("me"),
-                         .txn = { .compares = ifs, .n_compares = 2, .success = ops,
-                                  .n_success = 3 } };
+    struct request r = { .type = REQUEST_TXN,
+                         .author = SPAN("me"),
+                         .txn = {
+                             .compares = ifs, .n_compares = 2, .success = ops, .n_success = 3 } };
     machine_command(&r, 1700000000000, 0, &b.bytes);
     uint32_t digest = b.m.digest;
     struct command c;
@@ -515,9 +522,8 @@ TEST(machine_level_only_rises)
 static enum err compact(struct bench *b, int64_t revision, int64_t versions, int64_t days)
 {
     struct request r = { .type = REQUEST_COMPACT,
-                         .compact = { .revision = revision,
-                                      .keep_versions = versions,
-                                      .keep_days = days } };
+                         .compact = {
+                             .revision = revision, .keep_versions = versions, .keep_days = days } };
     enum err err = apply(b, &r);
     while (kv_compact_step(b->m.kv, 3))
         ;
@@ -557,8 +563,8 @@ TEST(machine_compaction_keeps_history)
     EXPECT(all.data[1] == 10 && load_pieces(&c.m, &all, ends, n) == ERR_OK && kv_keeps(c.m.kv));
     EXPECT(history(&c, config) == 3 && kv_kept_revision(c.m.kv) == 3);
     /* The bytes say it all: whoever forwards them, nothing is lost. */
-    machine_command(&(struct request){ .type = REQUEST_COMPACT,
-                                       .compact = { 9, false, 100, 365 } }, 1, 0, &c.bytes);
+    machine_command(&(struct request){ .type = REQUEST_COMPACT, .compact = { 9, false, 100, 365 } },
+                    1, 0, &c.bytes);
     EXPECT(machine_command_read(buf_all(&c.bytes), &c.arena, &read) == ERR_OK);
     EXPECT(read.type == REQUEST_COMPACT && read.compact.revision == 9 &&
            read.compact.keep_versions == 100 && read.compact.keep_days == 365);

@@ -14,7 +14,7 @@ static bool lent(const struct machine *m, const struct request *r, enum keys_nam
                  struct span key, struct span range_end)
 {
     struct keys_buffer from, to;
-    return keys_permission_range(right, key, range_end, m->level, &from, &to) &&
+    return keys_get_permission_range(right, key, range_end, m->level, &from, &to) &&
            auth_may(m->auth, r->author, r->auth_revision, AUTH_WRITE, from.key, to.key) == ERR_OK;
 }
 
@@ -81,7 +81,7 @@ static enum err may(const struct machine *m, const struct request *r, enum verb 
 {
     struct keys_buffer of;
     enum err e = may_key(m, r, verb, key, range_end);
-    if (e != ERR_PERMISSION_DENIED || range_end.len || !keys_reason_subject(key, &of))
+    if (e != ERR_PERMISSION_DENIED || range_end.len || !keys_get_key_for_change_reason(key, &of))
         return e;
     e = may_key(m, r, verb, of.key, SPAN_NONE);
     if (e != ERR_PERMISSION_DENIED || verb == VERB_READ)
@@ -166,11 +166,11 @@ static bool is_reserved(const struct machine *m, struct span key, struct span ra
 {
     bool on = range_end.len == 1 && !range_end.data[0]; /* from key on */
     if (!range_end.len)
-        return keys_has_rule(key, KEYS_WHO_IDENTITY, m->level);
+        return keys_has_access_rule(key, KEYS_WHO_IDENTITY, m->level);
     for (enum keys_name i = 0; i < KEYS_COUNT; i++) {
         if (keys_rows[i].who != KEYS_WHO_IDENTITY || m->level < keys_rows[i].since)
             continue;
-        struct span from = keys_prefix(i), to = keys_end(i);
+        struct span from = keys_prefix(i), to = keys_prefix_end(i);
         if (span_compare(key, from) > 0)
             from = key;
         if (!on && span_compare(range_end, to) < 0)
@@ -243,9 +243,11 @@ static bool open_to_all(const struct machine *m, const struct request *r,
         return false;
     if (!c->range_end.len && of_seal(c))
         return !r->plain;
-    int name = keys_has_rule(c->key, KEYS_WHO_RULES, m->level) ? keys_find(c->key) : -1;
+    int name = keys_has_access_rule(c->key, KEYS_WHO_RULES, m->level)
+                   ? keys_find_reserved_prefix(c->key)
+                   : -1;
     return name >= 0 && span_equal(c->key, keys_prefix((enum keys_name)name)) &&
-           span_equal(c->range_end, keys_end((enum keys_name)name));
+           span_equal(c->range_end, keys_prefix_end((enum keys_name)name));
 }
 
 /* Both branches: which one is taken would already tell of keys. The depth is bounded where the

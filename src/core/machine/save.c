@@ -8,7 +8,7 @@
  *   7 ALARMS   as alarm_save; not before format 5                                      the fifth
  *   8 LIMITS   as limit_save; not before format 6                                      the sixth
  *   9 JOURNAL  as journal_save; not before format 10                                   the seventh
- *  10 REGION   as region_save; from format 10 on, and only of a region                 the eighth
+ *  10 REGION   as region_state_save; from format 10 on, and only of a region                 the eighth
  *  11 ENTRIES  as region_save_entries: tombstones, users and roles; behind REGION      any number
  *   3 STORE    as kv_save_step                                                         any number
  *   4 END      u64 pieces before it, u64 bytes in them, u32 CRC-32C over those         the last
@@ -100,7 +100,7 @@ struct machine_save *machine_save_open(struct machine *m, struct alloc *alloc)
     if (m->level >= MACHINE_LEVEL_JOURNAL)
         journal_save(m->journal, begin_piece(s, PIECE_JOURNAL));
     if (m->region)
-        s->entries = region_save(m->region, begin_piece(s, PIECE_REGION));
+        s->entries = region_state_save(m->region, begin_piece(s, PIECE_REGION));
     s->kv = kv_save_open(m->kv);
     return s;
 }
@@ -221,8 +221,8 @@ static enum err load_journal(struct machine *m, struct span *s)
 
 static enum err load_region(struct machine *m, struct span *s)
 {
-    shared_open(m);
-    return region_load(m->region, s);
+    shared_keys_open_state(m);
+    return region_state_load(m->region, s);
 }
 
 static enum err load_entries(struct machine *m, struct span *s)

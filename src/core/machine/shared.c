@@ -1,10 +1,10 @@
 /* Checks and replicates commands that write keys, users or roles shared between regions. */
 #include "core/machine/shared.h"
 
-void shared_open(struct machine *m)
+void shared_keys_open_state(struct machine *m)
 {
     if (!m->region)
-        m->region = region_open(m->alloc, m->kv, m->auth, &m->regions);
+        m->region = region_state_open(m->alloc, m->kv, m->auth, &m->regions);
 }
 
 static bool changes_user(const struct request *r)
@@ -52,26 +52,26 @@ enum err machine_region_verdict(const struct machine *m, const struct request *r
     return out->err;
 }
 
-enum err shared_admit(struct machine *m, struct request *r, enum err err, struct arena *arena,
-                      uint32_t *group)
+enum err shared_keys_validate_request(struct machine *m, struct request *r, enum err err,
+                                      struct arena *arena, uint32_t *group)
 {
     struct region_verdict v;
     region_command_begin(m->region);
     if (err)
         return err;
-    if (r->id && region_request_revision(m->region, r->id))
+    if (r->id && region_find_request_revision(m->region, r->id))
         return ERR_REGION_REPEATED;
     err = machine_region_verdict(m, r, &v);
     *group = v.group;
     if (err || !v.typed || (r->type != REQUEST_PUT && r->type != REQUEST_TXN))
         return err;
-    err = r->type == REQUEST_PUT ? region_plan_put(m->region, &r->put, &v, arena)
-                                 : region_plan_txn(m->region, &r->txn, &v, arena);
+    err = r->type == REQUEST_PUT ? region_resolve_crdt_put(m->region, &r->put, &v, arena)
+                                 : region_resolve_crdt_txn(m->region, &r->txn, &v, arena);
     return err ? err : check_record_size(m, &v);
 }
 
-void shared_applied(struct machine *m, const struct command *c, const struct kv_change *changes,
-                    size_t n, struct arena *arena)
+void shared_keys_replicate_changes(struct machine *m, const struct command *c,
+                                   const struct kv_change *changes, size_t n, struct arena *arena)
 {
     const struct request *r = &c->request;
     struct region_write_info about = { c->now_ms, r->author,
@@ -80,11 +80,11 @@ void shared_applied(struct machine *m, const struct command *c, const struct kv_
     if (r->type == REQUEST_ROLE_DELETE) /* deleting a role also changes its users */
         auth_users(m->auth, arena, &users);
     for (size_t i = 0; i < users.n; i++)
-        region_write_auth(m->region, REGION_USER, users.items[i], &about);
+        region_replicate_auth_change(m->region, REGION_USER, users.items[i], &about);
     if (changes_user(r))
-        region_write_auth(m->region, REGION_USER, r->auth.user, &about);
+        region_replicate_auth_change(m->region, REGION_USER, r->auth.user, &about);
     else if (changes_role(r))
-        region_write_auth(m->region, REGION_ROLE, r->auth.role, &about);
+        region_replicate_auth_change(m->region, REGION_ROLE, r->auth.role, &about);
     else
         region_write_end(m->region, changes, n, &about, arena);
 }

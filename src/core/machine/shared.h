@@ -3,12 +3,12 @@
 #include "core/machine/command.h"
 #include "core/region/state.h"
 
-void shared_open(struct machine *m); /* creates the replication state if there is none */
+void shared_keys_open_state(struct machine *m); /* creates the replication state if there is none */
 /* Call at the start of each command if the machine has a replication state. `err` is the result of
  * the earlier checks. Operations on CRDT keys in the request are replaced by their results. */
-enum err shared_admit(struct machine *m, struct request *r, enum err err, struct arena *arena,
-                      uint32_t *group) MUST_CHECK;
-/* Writes the replication records of a successful command, if shared_admit returned a replication
+enum err shared_keys_validate_request(struct machine *m, struct request *r, enum err err,
+                                      struct arena *arena, uint32_t *group) MUST_CHECK;
+/* Writes the replication records of a successful command, if shared_keys_validate_request returned a replication
  * group for it. */
-void shared_applied(struct machine *m, const struct command *c, const struct kv_change *changes,
-                    size_t n, struct arena *arena);
+void shared_keys_replicate_changes(struct machine *m, const struct command *c,
+                                   const struct kv_change *changes, size_t n, struct arena *arena);

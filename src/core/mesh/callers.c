@@ -47,8 +47,8 @@ static void read_rule(struct mesh_reader *r, const struct jdoc *v, struct span n
         MESH_ERROR(r, v, "the service's protocol is tcp, which has no methods or paths");
 }
 
-bool mesh_callers_read(struct mesh_reader *r, struct span text, struct span ns, bool tcp,
-                       struct mesh_callers *out)
+bool mesh_parse_caller_rules(struct mesh_reader *r, struct span text, struct span ns, bool tcp,
+                             struct mesh_callers *out)
 {
     static const char *const names[MESH_LISTS + 1] = { "allow", "try" };
     const struct jdoc *root = mesh_parse_json(r, text);
@@ -65,17 +65,17 @@ bool mesh_callers_read(struct mesh_reader *r, struct span text, struct span ns, 
     return !r->first.len;
 }
 
-struct span mesh_callers_key(struct mesh_name of, int level, struct arena *arena)
+struct span mesh_build_caller_rules_key(struct mesh_name of, int level, struct arena *arena)
 {
     if (level == 1)
         of.service = SPAN("*");
-    return level == 2 ? SPAN(MESH_CALLERS "*") : mesh_name_text(MESH_CALLERS, of, arena);
+    return level == 2 ? SPAN(MESH_CALLERS "*") : mesh_format_name(MESH_CALLERS, of, arena);
 }
 
 static bool any_matches(const struct span *patterns, size_t n, struct span text)
 {
     for (size_t i = 0; i < n; i++)
-        if (mesh_matches(patterns[i], text))
+        if (mesh_pattern_matches(patterns[i], text))
             return true;
     return n == 0;
 }
@@ -83,7 +83,7 @@ static bool any_matches(const struct span *patterns, size_t n, struct span text)
 bool mesh_allows_call(const struct mesh_rules *rules, struct mesh_name from, struct span method,
                       struct span path, int *rule)
 {
-    path = mesh_cut(&path, '?');
+    path = mesh_split_off_token(&path, '?');
     if (!mesh_path_is_normal(path))
         path = SPAN_NONE;
     *rule = -1;
@@ -93,8 +93,8 @@ bool mesh_allows_call(const struct mesh_rules *rules, struct mesh_name from, str
             !any_matches(one->paths, one->n_paths, path))
             continue;
         for (size_t k = 0; k < one->n_from; k++)
-            if (mesh_matches(one->from[k].ns, from.ns) &&
-                mesh_matches(one->from[k].service, from.service))
+            if (mesh_pattern_matches(one->from[k].ns, from.ns) &&
+                mesh_pattern_matches(one->from[k].service, from.service))
                 *rule = (int)i;
     }
     return !rules->given || *rule >= 0;

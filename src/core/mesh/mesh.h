@@ -37,7 +37,7 @@ enum {
 #define mesh_format arena_format_span
 /* Returns the text before the first separator and advances *text past it. Returns all the text if
  * there is no separator. */
-struct span mesh_cut(struct span *text, char separator);
+struct span mesh_split_off_token(struct span *text, char separator);
 
 /* ---- names ---- */
 
@@ -52,10 +52,10 @@ bool mesh_is_host_name(struct span word); /* True if the name has no empty label
  * "default". */
 bool mesh_name_read(struct span text, struct span ns, struct arena *arena, struct mesh_name *out);
 bool mesh_name_equal(struct mesh_name a, struct mesh_name b);
-struct span mesh_name_text(const char *prefix, struct mesh_name name, struct arena *arena);
+struct span mesh_format_name(const char *prefix, struct mesh_name name, struct arena *arena);
 /* Returns "spiffe://DOMAIN/ns/NS/svc/SERVICE". */
-struct span mesh_uri(struct span domain, struct mesh_name name, struct arena *arena);
-bool mesh_uri_read(struct span uri, struct span *domain, struct mesh_name *out);
+struct span mesh_format_spiffe_id(struct span domain, struct mesh_name name, struct arena *arena);
+bool mesh_parse_spiffe_id(struct span uri, struct span *domain, struct mesh_name *out);
 
 /* ---- validation errors ---- */
 
@@ -114,9 +114,10 @@ struct mesh_traffic {
 
 /* Parses a traffic config; "{}" gives the defaults. Returns false on a validation error, and then
  * *out must not be used. */
-bool mesh_traffic_read(struct mesh_reader *r, struct span text, struct mesh_name of,
-                       struct mesh_traffic *out);
-void mesh_traffic_default(struct mesh_name of, struct arena *arena, struct mesh_traffic *out);
+bool mesh_parse_traffic_config(struct mesh_reader *r, struct span text, struct mesh_name of,
+                               struct mesh_traffic *out);
+void mesh_default_traffic_config(struct mesh_name of, struct arena *arena,
+                                 struct mesh_traffic *out);
 /* Returns the subset's index, or -1. */
 int mesh_subset_index(const struct mesh_traffic *t, struct span name);
 
@@ -139,12 +140,12 @@ struct mesh_callers {
 
 /* Parses the config that lists a service's allowed callers. ns is the namespace of the called
  * service. If is_tcp is set, rules with methods or paths are errors. */
-bool mesh_callers_read(struct mesh_reader *r, struct span text, struct span ns, bool is_tcp,
-                       struct mesh_callers *out);
+bool mesh_parse_caller_rules(struct mesh_reader *r, struct span text, struct span ns, bool is_tcp,
+                             struct mesh_callers *out);
 /* A service's caller rules can come from three configs: level 0 is for NS/SERVICE itself, level 1
  * for any service in NS, and level 2 for any service at all. */
 enum { MESH_LEVELS = 3 };
-struct span mesh_callers_key(struct mesh_name of, int level, struct arena *arena);
+struct span mesh_build_caller_rules_key(struct mesh_name of, int level, struct arena *arena);
 /* True if the rules allow the call. Sets *rule to the index of the matching rule, or -1. A path
  * that is not normalized ("/a/../b", "//", "%2f") matches no rule that lists paths. */
 bool mesh_allows_call(const struct mesh_rules *rules, struct mesh_name from, struct span method,
@@ -152,11 +153,11 @@ bool mesh_allows_call(const struct mesh_rules *rules, struct mesh_name from, str
 /* A pattern is an exact text, or a prefix followed by "*". Returns true for a prefix, and sets
  * *text to the pattern without the star. */
 bool mesh_pattern_is_prefix(struct span pattern, struct span *text);
-bool mesh_matches(struct span pattern, struct span text);
+bool mesh_pattern_matches(struct span pattern, struct span text);
 
 /* ---- identifying a config by its key ---- */
 
 enum mesh_kind { MESH_IS_OTHER, MESH_IS_TRAFFIC, MESH_IS_CALLERS, MESH_IS_MISNAMED };
-enum mesh_kind mesh_key_read(struct span key, struct mesh_name *out);
+enum mesh_kind mesh_parse_config_key(struct span key, struct mesh_name *out);
 /* Validates a config in the mesh environment. Returns false if it has errors. */
 bool mesh_validate_config(struct mesh_reader *r, struct span key, struct span text, bool is_tcp);

@@ -23,5 +23,5 @@ unsigned mesh_read_enum(struct mesh_reader *r, const struct jdoc *v, const char 
 struct span mesh_read_string(struct mesh_reader *r,
                              const struct jdoc *v); /* empty after an error */
 struct span mesh_read_path(struct mesh_reader *r, const struct jdoc *v);
-struct span mesh_lower(struct span text, struct arena *arena);
+struct span mesh_to_lower_case(struct span text, struct arena *arena);
 bool mesh_path_is_normal(struct span path);

@@ -3,7 +3,7 @@
 #include "base/format.h"
 #include "core/mesh/mesh_int.h"
 
-struct span mesh_cut(struct span *text, char separator)
+struct span mesh_split_off_token(struct span *text, char separator)
 {
     const uint8_t *at = text->len ? memchr(text->data, separator, text->len) : NULL;
     struct span first = span_of(text->data, at ? (size_t)(at - text->data) : text->len);
@@ -11,7 +11,7 @@ struct span mesh_cut(struct span *text, char separator)
     return first;
 }
 
-struct span mesh_lower(struct span text, struct arena *arena)
+struct span mesh_to_lower_case(struct span text, struct arena *arena)
 {
     char *out = arena_text(arena, text);
     for (size_t i = 0; i < text.len; i++)
@@ -38,10 +38,10 @@ bool mesh_is_host_name(struct span word)
 
 bool mesh_name_read(struct span text, struct span ns, struct arena *arena, struct mesh_name *out)
 {
-    out->service = mesh_lower(text, arena);
-    out->ns = ns.len ? mesh_lower(ns, arena) : SPAN("default");
+    out->service = mesh_to_lower_case(text, arena);
+    out->ns = ns.len ? mesh_to_lower_case(ns, arena) : SPAN("default");
     if (memchr(out->service.data, '/', text.len))
-        out->ns = mesh_cut(&out->service, '/');
+        out->ns = mesh_split_off_token(&out->service, '/');
     return mesh_is_valid_name(out->ns) && mesh_is_valid_name(out->service);
 }
 
@@ -50,27 +50,27 @@ bool mesh_name_equal(struct mesh_name a, struct mesh_name b)
     return span_equal(a.ns, b.ns) && span_equal(a.service, b.service);
 }
 
-struct span mesh_name_text(const char *prefix, struct mesh_name name, struct arena *arena)
+struct span mesh_format_name(const char *prefix, struct mesh_name name, struct arena *arena)
 {
     return arena_format_span(arena, "%s%.*s/%.*s", prefix, SPAN_ARG(name.ns),
                              SPAN_ARG(name.service));
 }
 
-struct span mesh_uri(struct span domain, struct mesh_name name, struct arena *arena)
+struct span mesh_format_spiffe_id(struct span domain, struct mesh_name name, struct arena *arena)
 {
     return arena_format_span(arena, "spiffe://%.*s/ns/%.*s/svc/%.*s", SPAN_ARG(domain),
                              SPAN_ARG(name.ns), SPAN_ARG(name.service));
 }
 
-bool mesh_uri_read(struct span uri, struct span *domain, struct mesh_name *out)
+bool mesh_parse_spiffe_id(struct span uri, struct span *domain, struct mesh_name *out)
 {
     if (!span_starts(uri, SPAN("spiffe://")))
         return false;
     uri = span_from(uri, strlen("spiffe://"));
-    *domain = mesh_cut(&uri, '/');
-    bool good = span_is(mesh_cut(&uri, '/'), "ns");
-    out->ns = mesh_cut(&uri, '/');
-    good = span_is(mesh_cut(&uri, '/'), "svc") && good;
+    *domain = mesh_split_off_token(&uri, '/');
+    bool good = span_is(mesh_split_off_token(&uri, '/'), "ns");
+    out->ns = mesh_split_off_token(&uri, '/');
+    good = span_is(mesh_split_off_token(&uri, '/'), "svc") && good;
     out->service = uri;
     return good && mesh_is_valid_name(*domain) && mesh_is_valid_name(out->ns) &&
            mesh_is_valid_name(uri);
@@ -83,7 +83,7 @@ bool mesh_pattern_is_prefix(struct span pattern, struct span *text)
     return prefix;
 }
 
-bool mesh_matches(struct span pattern, struct span text)
+bool mesh_pattern_matches(struct span pattern, struct span text)
 {
     return mesh_pattern_is_prefix(pattern, &pattern) ? span_starts(text, pattern)
                                                      : span_equal(text, pattern);
@@ -96,15 +96,15 @@ bool mesh_path_is_normal(struct span path)
         if (memmem(path.data, path.len, tricks[i], strlen(tricks[i])))
             return false;
     while (path.len) {
-        struct span segment = mesh_cut(&path, '/');
-        segment = mesh_cut(&segment, ';'); /* servlet containers read "..;x" as ".." */
+        struct span segment = mesh_split_off_token(&path, '/');
+        segment = mesh_split_off_token(&segment, ';'); /* servlet containers read "..;x" as ".." */
         if (span_is(segment, ".") || span_is(segment, ".."))
             return false;
     }
     return true;
 }
 
-enum mesh_kind mesh_key_read(struct span key, struct mesh_name *out)
+enum mesh_kind mesh_parse_config_key(struct span key, struct mesh_name *out)
 {
     bool traffic = span_starts(key, SPAN(MESH_TRAFFIC));
     if (!traffic && !span_starts(key, SPAN(MESH_CALLERS)))
@@ -112,7 +112,7 @@ enum mesh_kind mesh_key_read(struct span key, struct mesh_name *out)
     out->ns = out->service = span_from(key, strlen(traffic ? MESH_TRAFFIC : MESH_CALLERS));
     if (!traffic && span_is(out->ns, "*"))
         return MESH_IS_CALLERS;
-    out->ns = mesh_cut(&out->service, '/');
+    out->ns = mesh_split_off_token(&out->service, '/');
     if (!mesh_is_valid_name(out->ns) ||
         !(mesh_is_valid_name(out->service) || (!traffic && span_is(out->service, "*"))))
         return MESH_IS_MISNAMED;

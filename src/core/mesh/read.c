@@ -115,11 +115,11 @@ bool mesh_validate_config(struct mesh_reader *r, struct span key, struct span te
     struct mesh_name of;
     struct mesh_traffic traffic;
     struct mesh_callers callers;
-    enum mesh_kind kind = mesh_key_read(key, &of);
+    enum mesh_kind kind = mesh_parse_config_key(key, &of);
     if (kind == MESH_IS_TRAFFIC)
-        return mesh_traffic_read(r, text, of, &traffic);
+        return mesh_parse_traffic_config(r, text, of, &traffic);
     if (kind == MESH_IS_CALLERS)
-        return mesh_callers_read(r, text, SPAN_NONE, tcp, &callers);
+        return mesh_parse_caller_rules(r, text, SPAN_NONE, tcp, &callers);
     if (kind == MESH_IS_MISNAMED)
         MESH_ERROR(r, NULL,
                    "the key must end with NAMESPACE/SERVICE in lower case, such as "

@@ -41,7 +41,7 @@ static void check_target(struct mesh_reader *r, const struct jdoc *at, const str
     struct span tag = s->subset < 0 ? SPAN_NONE : t->subsets[s->subset].value;
     if (!s->percent || !r->registered || r->registered(r->context, s->to, tag))
         return;
-    struct span name = mesh_name_text("", s->to, r->arena);
+    struct span name = mesh_format_name("", s->to, r->arena);
     mesh_report_error(
         r, at,
         tag.len ? arena_format_span(r->arena, "no instance of %s has the tag %.*s", name.data,
@@ -73,7 +73,7 @@ static size_t read_shares(struct mesh_reader *r, const struct jdoc *v, struct me
 
 static struct span header_name(struct mesh_reader *r, const struct jdoc *at, struct span name)
 {
-    name = mesh_lower(name, r->arena);
+    name = mesh_to_lower_case(name, r->arena);
     if (!mesh_is_valid_name(name))
         MESH_ERROR(r, at, "a header's name consists of letters, digits and . _ -");
     return span_is(name, "host") ? SPAN(":authority") : name;
@@ -114,7 +114,8 @@ static void read_routes(struct mesh_reader *r, const struct jdoc *v, struct mesh
     for (size_t i = 0; i < t->n_routes; i++) {
         read_route(r, &v->items[i], of, t, &t->routes[i]);
         for (size_t k = 0; k < i; k++)
-            if (!t->routes[k].n_headers && mesh_matches(t->routes[k].path, t->routes[i].path)) {
+            if (!t->routes[k].n_headers &&
+                mesh_pattern_matches(t->routes[k].path, t->routes[i].path)) {
                 MESH_ERROR(r, &v->items[i], "is never reached: route %zu takes all its requests",
                            k);
                 break;
@@ -152,8 +153,8 @@ static void read_resilience(struct mesh_reader *r, const struct jdoc *root, stru
     t->eject_percent = mesh_read_number(r, jdoc_get(v, "max_percent"), 0, 99, 50);
 }
 
-bool mesh_traffic_read(struct mesh_reader *r, struct span text, struct mesh_name of,
-                       struct mesh_traffic *out)
+bool mesh_parse_traffic_config(struct mesh_reader *r, struct span text, struct mesh_name of,
+                               struct mesh_traffic *out)
 {
     const struct jdoc *v = mesh_parse_json(r, text), *hash = jdoc_get(v, "hash_header");
     mesh_check_fields(r, v,
@@ -182,9 +183,9 @@ bool mesh_traffic_read(struct mesh_reader *r, struct span text, struct mesh_name
     return !r->first.len;
 }
 
-void mesh_traffic_default(struct mesh_name of, struct arena *arena, struct mesh_traffic *out)
+void mesh_default_traffic_config(struct mesh_name of, struct arena *arena, struct mesh_traffic *out)
 {
     struct mesh_reader r = { .arena = arena };
-    bool good = mesh_traffic_read(&r, SPAN("{}"), of, out);
+    bool good = mesh_parse_traffic_config(&r, SPAN("{}"), of, out);
     CHECK(good);
 }

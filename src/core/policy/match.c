@@ -8,7 +8,7 @@ struct policy_rule {
     struct policy_rule *next;
 };
 
-bool policy_glob(const char *pattern, const char *text)
+bool policy_glob_matches(const char *pattern, const char *text)
 {
     const char *star = NULL, *retry = NULL;
     while (*text) {
@@ -128,7 +128,7 @@ void policy_match(struct policy_match *m, json_t *policy)
     }
 }
 
-bool policy_is_exact(const struct policy_match *m)
+bool policy_is_exact_match(const struct policy_match *m)
 {
     return m->rules && span_equal(m->pattern, m->path) && !is_prefix(m->pattern);
 }

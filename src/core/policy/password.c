@@ -36,12 +36,12 @@ static bool read_rule(json_t *rule, json_t *all, json_t *positions, int64_t leng
     return good;
 }
 
-json_t *policy_password_read(struct span text, char *why)
+json_t *policy_parse_password_policy(struct span text, char *why)
 {
-    json_t *root = policy_parse(text, "length rule", why);
+    json_t *root = policy_parse_document(text, "length rule", why);
     json_t *rules = json_array(), *all = json_object(), *positions = json_array();
     int64_t length = jsonr_get_integer(root, "length");
-    bool good = root && policy_blocks(json_object_get(root, "rule"), rules, why);
+    bool good = root && policy_collect_hcl_blocks(json_object_get(root, "rule"), rules, why);
     if (good && (length < 4 || length > POLICY_PASSWORD_MAX || !json_array_size(rules)))
         good = policy_set_error(why, "it needs a length from 4 to %d and a charset rule",
                                 POLICY_PASSWORD_MAX);

@@ -28,7 +28,7 @@ extern const char policy_default[];             /* the initial text of the polic
 
 /* Parses a policy in HCL or JSON. The caller must json_decref the result. On error, returns NULL
  * and writes the reason to why. */
-json_t *policy_read(struct span text, char *why);
+json_t *policy_parse_acl(struct span text, char *why);
 
 /* The state of matching one path against a token's policies. Set arena, path, variable and context,
  * then call policy_match for each policy. */
@@ -47,7 +47,7 @@ struct policy_match {
 };
 void policy_match(struct policy_match *m, json_t *policy);
 /* True if the most specific matching pattern, which decides access, has no wildcard. */
-bool policy_is_exact(const struct policy_match *m);
+bool policy_is_exact_match(const struct policy_match *m);
 /* True if the matched rules allow a request with these parameters. */
 bool policy_allows_parameters(const struct policy_match *m, json_t *parameters);
 /* True if the matched rules allow this response-wrapping TTL. ttl_s is 0 if the response is not
@@ -58,7 +58,7 @@ bool policy_allows_wrapping(const struct policy_match *m, int64_t ttl_s);
 bool policy_denies_parameters(const struct policy_match *m, json_t *parameters);
 
 /* Matches text against a pattern in which "*" stands for any number of characters. */
-bool policy_glob(const char *pattern, const char *text);
+bool policy_glob_matches(const char *pattern, const char *text);
 /* Parses "90", "1h30m", "1.5h" or "7d" into seconds, rounded up. The limit is 100 years. */
 bool policy_duration_read(struct span text, int64_t *seconds);
 
@@ -66,6 +66,6 @@ bool policy_duration_read(struct span text, int64_t *seconds);
 
 /* Parses a password policy. The caller must json_decref the result. On error, returns NULL and
  * writes the reason to why. */
-json_t *policy_password_read(struct span text, char *why);
+json_t *policy_parse_password_policy(struct span text, char *why);
 void policy_generate_password(json_t *policy, const uint64_t random[2 * POLICY_PASSWORD_MAX],
                               struct buf *out);

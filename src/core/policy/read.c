@@ -59,13 +59,13 @@ bool policy_check_keys(json_t *object, const char *keys, char *why)
     return true;
 }
 
-json_t *policy_parse(struct span text, const char *keys, char *why)
+json_t *policy_parse_document(struct span text, const char *keys, char *why)
 {
     if (text.len > POLICY_BYTES_MAX) {
         policy_set_error(why, "a policy has at most %d bytes", POLICY_BYTES_MAX);
         return NULL;
     }
-    json_t *root = hcl_read(text, why);
+    json_t *root = hcl_parse_to_json(text, why);
     if (root && policy_check_keys(root, keys, why))
         return root;
     json_decref(root);
@@ -78,7 +78,7 @@ static json_t *item(json_t *value, size_t i)
     return json_is_array(value) ? json_array_get(value, i) : i ? NULL : value;
 }
 
-bool policy_blocks(json_t *blocks, json_t *out, char *why)
+bool policy_collect_hcl_blocks(json_t *blocks, json_t *out, char *why)
 {
     const char *label;
     json_t *block, *bodies, *body;
@@ -168,8 +168,8 @@ static bool check_pattern(const char *pattern, char *why)
         if (sscanf(at, "{{ %199[^{} ] }}%n", name, &end) != 1 || !end)
             return policy_set_error(why, "unbalanced templating characters");
         if (strcmp(name, "identity.entity.id") != 0 && strcmp(name, "identity.entity.name") != 0 &&
-            !policy_glob("identity.entity.aliases.*.name", name) &&
-            !policy_glob("identity.entity.aliases.*.metadata.*", name))
+            !policy_glob_matches("identity.entity.aliases.*.name", name) &&
+            !policy_glob_matches("identity.entity.aliases.*.metadata.*", name))
             return policy_set_error(why, "the template {{%s}} is not supported", name);
     }
     return true;
@@ -193,10 +193,10 @@ static bool read_rule(json_t *rule, char *why)
     return policy_set_error(why, "path \"%.100s\": %s", pattern, inner);
 }
 
-json_t *policy_read(struct span text, char *why)
+json_t *policy_parse_acl(struct span text, char *why)
 {
-    json_t *root = policy_parse(text, "name path", why), *rules = json_array();
-    bool good = root && policy_blocks(json_object_get(root, "path"), rules, why);
+    json_t *root = policy_parse_document(text, "name path", why), *rules = json_array();
+    bool good = root && policy_collect_hcl_blocks(json_object_get(root, "path"), rules, why);
     for (size_t i = 0; good && i < json_array_size(rules); i++)
         good = read_rule(json_array_get(rules, i), why);
     json_decref(root);

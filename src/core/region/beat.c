@@ -4,18 +4,18 @@
 
 enum { BEAT_FORMAT = 1 };
 
-bool sync_is_source(const struct region_state *s, uint32_t group)
+bool sync_can_serve_catch_up(const struct region_state *s, uint32_t group)
 {
     const struct region_table *t = state_table(s);
     const struct group *g = &s->groups[group];
     if (g->voids || s->table->renewing)
         return false;
-    if (regions_joining(s->table, group))
+    if (regions_is_joining(s->table, group))
         return g->applied.n > 0;
     /* Anti-entropy sends a key's older versions only along with a replicated version. So a region
      * that shared a prefix cannot be a source until it has replicated its existing keys. */
     for (size_t i = 0; i < t->n_rules; i++)
-        if (t->rules[i].group == group && table_founding(s->table, &t->rules[i]))
+        if (t->rules[i].group == group && table_owes_initial_sync(s->table, &t->rules[i]))
             return false;
     return true;
 }
@@ -34,10 +34,10 @@ void region_beat_encode(const struct region_state *s, struct span to, struct buf
         if (!state_in_group(s, group) || !region_in_group(state_table(s), to, group))
             continue;
         buf_u8(out, (uint8_t)group);
-        buf_u8(out, sync_is_source(s, group));
+        buf_u8(out, sync_can_serve_catch_up(s, group));
         buf_u8(out, region_is_catching_up(s, group));
         buf_reset(&heads);
-        heads_write(s, group, false, &heads);
+        stream_positions_write(s, group, false, &heads);
         buf_sized(out, buf_all(&heads));
     }
     buf_close(&heads);
@@ -55,12 +55,12 @@ struct peer *sync_peer_find(const struct region_sync *y, struct span name)
 
 /* Adds a peer for each new region. Peers are kept after they leave the table, because status
  * requests still report how many of their records were lost. */
-void sync_peers_follow_table(struct region_sync *y)
+void sync_add_peers_from_table(struct region_sync *y)
 {
     const struct region_state *s = *y->state;
     for (size_t i = 0; s && i < state_table(s)->n_regions; i++) {
         struct span name = state_table(s)->regions[i].name;
-        if (sync_peer_find(y, name) || span_equal(name, regions_self(s->table)))
+        if (sync_peer_find(y, name) || span_equal(name, regions_own_name(s->table)))
             continue;
         struct peer *p = mem_zero(y->alloc, sizeof(*p));
         region_name_set(&p->name, name);
@@ -94,7 +94,7 @@ static bool shares_group(const struct region_sync *y, const struct peer *p, uint
            state_in_group(s, group) && region_in_group(state_table(s), name_of(&p->name), group);
 }
 
-bool sync_peer_current(const struct region_sync *y, const struct peer *p, uint32_t group)
+bool sync_peer_is_current(const struct region_sync *y, const struct peer *p, uint32_t group)
 {
     return shares_group(y, p, group) && y->now_ms - p->heard_ms <= SYNC_SILENT_MS &&
            p->groups[group].heads.epoch == state_table(*y->state)->epoch;
@@ -104,16 +104,16 @@ static int64_t covered_ms(const struct region_sync *y, const struct peer *p, uin
 {
     const struct peer_group *g = &p->groups[group];
     bool covered = p->timed && shares_group(y, p, group) && !g->forked && !g->comparing &&
-                   state_covers(*y->state, group, &g->heads.applied);
+                   state_has_applied_vector(*y->state, group, &g->heads.applied);
     return covered && p->state_ms > g->covered_ms ? p->state_ms : g->covered_ms;
 }
 
-bool sync_peer_fresh(const struct region_sync *y, const struct peer *p, uint32_t group,
-                     int64_t since_ms)
+bool sync_caught_up_with_peer(const struct region_sync *y, const struct peer *p, uint32_t group,
+                              int64_t since_ms)
 {
     const struct peer_group *g = &p->groups[group];
     int64_t at_ms = covered_ms(y, p, group);
-    return p->timed && sync_peer_current(y, p, group) && !g->forked && !g->comparing && at_ms &&
+    return p->timed && sync_peer_is_current(y, p, group) && !g->forked && !g->comparing && at_ms &&
            at_ms >= since_ms;
 }
 
@@ -122,8 +122,8 @@ bool sync_peer_fresh(const struct region_sync *y, const struct peer *p, uint32_t
 bool sync_lookup_chain(const struct region_sync *y, uint32_t group, uint64_t origin,
                        uint64_t number, uint64_t *out)
 {
-    const struct row *row = state_row(*y->state, group, origin);
-    uint64_t applied = region_vector_at(region_applied_vector(*y->state, group), origin);
+    const struct row *row = state_find_stream(*y->state, group, origin);
+    uint64_t applied = region_vector_get(region_applied_vector(*y->state, group), origin);
     *out = 0;
     if (!row || !number)
         return false;
@@ -164,23 +164,23 @@ static void receive_group_heads(struct region_sync *y, struct peer *p, struct ta
     g->source = take_byte(in, 1);
     g->comparing = take_byte(in, 1);
     struct span bytes = take_bytes(in, INT32_MAX);
-    in->bad = in->bad || !group || g->told || !heads_read(bytes, &p->arena, &g->heads);
+    in->bad = in->bad || !group || g->told || !stream_positions_read(bytes, &p->arena, &g->heads);
     g->told = !in->bad;
     if (!shares_group(y, p, group))
         return;
     uint64_t fork = sync_find_fork(y, group, &g->heads);
-    uint64_t wrote = region_vector_at(&g->heads.applied, p->origin);
+    uint64_t wrote = region_vector_get(&g->heads.applied, p->origin);
     g->forked = fork != 0;
     g->forked_own = fork && fork == (*y->state)->table->origin;
     if (region_find_origin(state_table(*y->state), p->origin) >= 0 &&
-        wrote > region_vector_at(&g->wrote, p->origin))
+        wrote > region_vector_get(&g->wrote, p->origin))
         region_vector_set(&g->wrote, y->alloc, p->origin, wrote);
     /* The peer may have been rolled back, in which case its earlier positions are no longer
      * valid. */
     if (g->comparing || g->forked || !region_vector_covers(&g->heads.applied, &g->counted)) {
         g->counted_epoch = g->counted.n = 0;
         buf_reset(&g->waiting);
-    } else if (!g->waiting.len || state_covers(*y->state, group, &g->heads.applied)) {
+    } else if (!g->waiting.len || state_has_applied_vector(*y->state, group, &g->heads.applied)) {
         buf_reset(&g->waiting);
         buf_span(&g->waiting, bytes);
     }
@@ -190,7 +190,7 @@ enum err region_sync_on_beat(struct region_sync *y, struct span from, struct spa
                              int64_t now_ms)
 {
     y->now_ms = now_ms;
-    sync_peers_follow_table(y);
+    sync_add_peers_from_table(y);
     struct peer *p = sync_peer_find(y, from);
     if (!p)
         return ERR_OK;
@@ -237,12 +237,12 @@ bool region_sync_may_send(const struct region_sync *y, struct span region, uint3
 bool region_sync_may_receive(const struct region_sync *y, struct span region, uint32_t group)
 {
     const struct region_state *s = *y->state;
-    if (!region_sync_may_send(y, region, group) || state_busy(s, group))
+    if (!region_sync_may_send(y, region, group) || state_pauses_streams(s, group))
         return false;
     const struct heads *h = &sync_peer_find(y, region)->groups[group].heads;
     uint64_t own = s->table->origin;
-    return state_covers(s, group, &h->stable) &&
-           region_vector_at(&h->applied, own) <= region_vector_at(&s->groups[group].applied, own);
+    return state_has_applied_vector(s, group, &h->stable) &&
+           region_vector_get(&h->applied, own) <= region_vector_get(&s->groups[group].applied, own);
 }
 
 void region_sync_on_stream_gone(struct region_sync *y, struct span region, uint32_t group)
@@ -259,7 +259,8 @@ void region_sync_set_rtt(struct region_sync *y, struct span region, int64_t rtt_
         p->rtt_ms = rtt_ms;
 }
 
-struct region_peer_status region_sync_peer(const struct region_sync *y, struct span region)
+struct region_peer_status region_sync_get_peer_status(const struct region_sync *y,
+                                                      struct span region)
 {
     const struct region_state *s = *y->state;
     const struct peer *p = sync_peer_find(y, region);
@@ -274,7 +275,7 @@ struct region_peer_status region_sync_peer(const struct region_sync *y, struct s
         out.forked = out.forked || p->groups[group].forked;
     for (size_t i = 0; i < state_table(s)->n_ended; i++) {
         const struct region_ended *e = &state_table(s)->ended[i];
-        uint64_t wrote = region_vector_at(&p->groups[e->group].wrote, e->origin);
+        uint64_t wrote = region_vector_get(&p->groups[e->group].wrote, e->origin);
         /* Records discarded after a fork were written again under a new writer id, so they are not
          * lost. */
         if (!e->rewinds && wrote > e->last)
@@ -294,8 +295,9 @@ static void count_pending_heads(struct region_sync *y, struct peer_group *g, uin
     struct arena arena;
     struct heads h;
     arena_open_small(&arena, y->alloc);
-    bool good = heads_read(buf_all(&g->waiting), &arena, &h) && h.epoch == state_table(s)->epoch;
-    bool arrived = good && state_covers(s, group, &h.applied);
+    bool good =
+        stream_positions_read(buf_all(&g->waiting), &arena, &h) && h.epoch == state_table(s)->epoch;
+    bool arrived = good && state_has_applied_vector(s, group, &h.applied);
     if (arrived && !sync_find_fork(y, group, &h)) {
         vector_copy(&g->counted, y->alloc, &h.applied);
         g->counted_epoch = h.epoch;
@@ -319,7 +321,7 @@ static bool lower_to_peer_minimum(struct region_sync *y, uint32_t group, struct 
             count_pending_heads(y, g, group);
         all = all && g->counted_epoch == t->epoch;
         for (size_t j = v->n; j-- > 0;) {
-            uint64_t has = region_vector_at(&g->counted, v->items[j].origin);
+            uint64_t has = region_vector_get(&g->counted, v->items[j].origin);
             if (has < v->items[j].number)
                 region_vector_set(v, y->alloc, v->items[j].origin, has);
         }
@@ -327,13 +329,13 @@ static bool lower_to_peer_minimum(struct region_sync *y, uint32_t group, struct 
     return all;
 }
 
-void sync_stable_step(struct region_sync *y, uint32_t group)
+void sync_advance_stable_vector(struct region_sync *y, uint32_t group)
 {
     const struct region_state *s = *y->state;
     const struct group *g = &s->groups[group];
     struct region_vector v = { 0 };
     if (!state_in_group(s, group) || region_is_catching_up(s, group) ||
-        compare_repair_group(y) == group)
+        comparison_group_in_repair(y) == group)
         return;
     vector_copy(&v, y->alloc, &g->applied);
     if (lower_to_peer_minimum(y, group, &v) &&

@@ -6,7 +6,7 @@
  * region appears that has all of our records. */
 enum { SOURCE_WAIT_MS = 3000 };
 
-void region_sync_repair(struct region_sync *y, struct span region)
+void region_sync_schedule_repair(struct region_sync *y, struct span region)
 {
     for (size_t i = 0; i < y->peers.n; i++) {
         struct peer *p = y->peers.items[i];
@@ -16,7 +16,7 @@ void region_sync_repair(struct region_sync *y, struct span region)
     }
 }
 
-void region_sync_trust(struct region_sync *y, struct span region)
+void region_sync_trust_source(struct region_sync *y, struct span region)
 {
     for (size_t i = 0; i < y->peers.n; i++)
         y->peers.items[i]->trusted = span_equal(region, name_of(&y->peers.items[i]->name));
@@ -29,8 +29,9 @@ static bool lacks_final_records(const struct region_state *s, uint32_t group,
 {
     const struct region_table *t = state_table(s);
     for (const struct region_ended *e = t->ended; e < t->ended + t->n_ended; e++)
-        if (e->group == group && region_vector_at(&s->groups[group].applied, e->origin) < e->last &&
-            (!v || region_vector_at(v, e->origin) == e->last))
+        if (e->group == group &&
+            region_vector_get(&s->groups[group].applied, e->origin) < e->last &&
+            (!v || region_vector_get(v, e->origin) == e->last))
             return true;
     return false;
 }
@@ -38,7 +39,7 @@ static bool lacks_final_records(const struct region_state *s, uint32_t group,
 static bool is_usable_source(const struct region_sync *y, const struct peer *p, uint32_t group)
 {
     const struct peer_group *g = &p->groups[group];
-    return sync_peer_current(y, p, group) && (g->source || p->trusted) && !g->forked;
+    return sync_peer_is_current(y, p, group) && (g->source || p->trusted) && !g->forked;
 }
 
 /* Scores a peer as a source for the missing records. Higher is better; 0 means do not use it. */
@@ -46,15 +47,15 @@ static int source_score(const struct region_sync *y, const struct peer_group *g,
 {
     const struct region_state *s = *y->state;
     bool waited = y->needy_ms[group] && y->now_ms - y->needy_ms[group] > SOURCE_WAIT_MS;
-    if (regions_joining(s->table, group)) {
+    if (regions_is_joining(s->table, group)) {
         /* An entry that was discarded after a fork may have overwritten any other entry, so prefer
          * a source that has every record applied here. */
         bool covers = region_vector_covers(&g->heads.applied, &s->groups[group].applied);
         return covers || waited || !s->groups[group].voids ? 1 + 2 * covers + !g->comparing : 0;
     }
-    if (state_covers(s, group, &g->heads.applied))
+    if (state_has_applied_vector(s, group, &g->heads.applied))
         return 0;
-    return g->gone || !state_covers(s, group, &g->heads.stable) ||
+    return g->gone || !state_has_applied_vector(s, group, &g->heads.stable) ||
            (waited && lacks_final_records(s, group, &g->heads.applied));
 }
 
@@ -70,13 +71,13 @@ static void handle_no_source(struct region_sync *y, uint32_t group)
         if (!region_in_group(state_table(s), name_of(&p->name), group))
             continue;
         alone = false;
-        all = all && sync_peer_current(y, p, group) && p->groups[group].comparing;
+        all = all && sync_peer_is_current(y, p, group) && p->groups[group].comparing;
         if (all && y->now_ms >= p->ask_from_ms &&
             (p->groups[group].heads.applied.n || !s->groups[group].applied.n))
             chosen = p;
     }
     if (alone || (all && waited && chosen))
-        compare_open(y, chosen, group, false);
+        comparison_start(y, chosen, group, false);
     else if (waited)
         y->status.no_source = true;
 }
@@ -84,7 +85,7 @@ static void handle_no_source(struct region_sync *y, uint32_t group)
 static void compare_if_needed(struct region_sync *y, uint32_t group)
 {
     const struct region_state *s = *y->state;
-    bool joining = regions_joining(s->table, group), source = false;
+    bool joining = regions_is_joining(s->table, group), source = false;
     struct peer *best = NULL;
     int most = 0;
     if (!joining && !lacks_final_records(s, group, NULL))
@@ -103,7 +104,7 @@ static void compare_if_needed(struct region_sync *y, uint32_t group)
         }
     }
     if (best)
-        compare_open(y, best, group, false);
+        comparison_start(y, best, group, false);
     else if (joining && !source)
         handle_no_source(y, group);
 }
@@ -115,22 +116,22 @@ static void repair_if_due(struct region_sync *y, uint32_t group)
         if (p->groups[group].repair && is_usable_source(y, p, group) &&
             !p->groups[group].comparing && y->now_ms >= p->ask_from_ms &&
             !region_is_catching_up(*y->state, group))
-            compare_open(y, p, group, true);
+            comparison_start(y, p, group, true);
     }
 }
 
-void catch_up_step(struct region_sync *y)
+void catch_up_start_if_needed(struct region_sync *y)
 {
     const struct region_state *s = *y->state;
     const struct region_table *t = state_table(s);
     if (y->set.repair_ms && y->now_ms >= y->repair_ms) {
         if (y->repair_ms)
-            region_sync_repair(y, SPAN_NONE);
+            region_sync_schedule_repair(y, SPAN_NONE);
         y->repair_ms = y->now_ms + y->set.repair_ms;
     }
     y->status.no_source = false;
     for (size_t i = 0;
-         i < t->n_groups && !y->pending && (!y->comparison || compare_repair_group(y)); i++) {
+         i < t->n_groups && !y->pending && (!y->comparison || comparison_group_in_repair(y)); i++) {
         uint32_t group = t->groups[i].id;
         /* Abandon a comparison that failed or that a previous leader began. */
         if (s->groups[group].comparison)

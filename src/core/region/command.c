@@ -42,12 +42,12 @@ struct execution {
 
 static uint64_t last_applied_number(void *state, uint32_t group, uint64_t origin)
 {
-    return region_vector_at(region_applied_vector(state, group), origin);
+    return region_vector_get(region_applied_vector(state, group), origin);
 }
 
 static uint64_t last_chain_hash(void *state, uint32_t group, uint64_t origin)
 {
-    return region_last_chain(state, group, origin);
+    return region_last_chain_hash(state, group, origin);
 }
 
 /* Records the cluster id and the seal key's fingerprint that the command carries. A cluster
@@ -62,7 +62,7 @@ static void record_cluster_identity(struct execution *x)
     if (!x->c->cluster)
         return;
     if (s->cluster != x->c->cluster && s->cluster && state_in_group(s, AUTH_GROUP))
-        table_freeze(s->table, REGION_END_RESTORED, x->now_ms);
+        table_freeze_writes(s->table, REGION_END_RESTORED, x->now_ms);
     s->cluster = x->c->cluster;
 }
 
@@ -70,7 +70,7 @@ static bool all_delivered(const struct region_state *s)
 {
     uint64_t origin = s->table->origin;
     for (const struct group *g = s->groups; g <= s->groups + REGION_GROUPS_MAX; g++)
-        if (region_vector_at(&g->stable, origin) < region_vector_at(&g->applied, origin))
+        if (region_vector_get(&g->stable, origin) < region_vector_get(&g->applied, origin))
             return false;
     return !s->table->renewing;
 }
@@ -82,14 +82,15 @@ static enum err apply_table_change(struct execution *x, const struct regions_con
         return ERR_BAD_REQUEST;
     if (c.kind == REGION_CHANGE_FOUND)
         c.prefix = REGION_OWN_RULE;
-    if (c.rule_type && !table_rule(x->s->table, c.prefix) && verdict_has_keys(x->s, c.prefix))
+    if (c.rule_type && !table_find_rule(x->s->table, c.prefix) &&
+        region_prefix_has_keys(x->s, c.prefix))
         return ERR_REGION_TYPE_KEYS;
-    if (c.prefix.len && verdict_has_leases(x->s, c.prefix))
+    if (c.prefix.len && region_prefix_has_leases(x->s, c.prefix))
         return ERR_REGION_LEASE;
-    if (c.kind == REGION_CHANGE_REMOVE && span_equal(c.name, regions_self(x->s->table)) &&
+    if (c.kind == REGION_CHANGE_REMOVE && span_equal(c.name, regions_own_name(x->s->table)) &&
         !all_delivered(x->s))
         return ERR_REGION_SELF;
-    return regions_change(x->s->table, &c, x->arena, around);
+    return regions_apply_change(x->s->table, &c, x->arena, around);
 }
 
 static enum err do_table(struct execution *x)
@@ -97,14 +98,14 @@ static enum err do_table(struct execution *x)
     struct region_state *s = x->s;
     uint64_t epoch = state_table(s)->epoch, origin = s->table->origin;
     record_cluster_identity(x);
-    struct regions_context around = { s,          verdict_has_keys, last_applied_number,
-                                      s->cluster, last_chain_hash,  x->now_ms,
+    struct regions_context around = { s,          region_prefix_has_keys, last_applied_number,
+                                      s->cluster, last_chain_hash,        x->now_ms,
                                       x->c->flag };
     enum err err = x->c->kind == REGION_DO_CHANGE
                        ? apply_table_change(x, &around)
                        : regions_gossip_apply(s->table, x->c->bytes, x->arena, &around);
     if (epoch != state_table(s)->epoch || origin != s->table->origin)
-        origin_table_changed(s);
+        origin_on_table_changed(s);
     return err;
 }
 
@@ -114,10 +115,10 @@ static enum err do_move(struct execution *x)
     struct region_move m;
     uint32_t group;
     bool home;
-    if (region_move_decode(x->c->bytes, &m) != ERR_OK)
+    if (region_home_move_decode(x->c->bytes, &m) != ERR_OK)
         return ERR_BAD_REQUEST;
     buf_reset(&s->scratch);
-    enum err err = regions_prepare_move(s->table, &m, &home, &group, &s->scratch);
+    enum err err = regions_prepare_home_move(s->table, &m, &home, &group, &s->scratch);
     if (err)
         return err;
     /* Anti-entropy can deliver the handover of a home before the old home region's last writes have
@@ -127,7 +128,7 @@ static enum err do_move(struct execution *x)
     struct region_op op = { .kind = home ? REGION_OP_HOME : REGION_OP_HAND,
                             .body = arena_copy(x->arena, buf_all(&s->scratch)) };
     struct region_write_info about = { .time_ms = x->now_ms };
-    receive_home_op(s, &op, write_record(s, group, write_hlc(s), &op, 1, &about));
+    receive_apply_home_op(s, &op, write_record(s, group, write_next_timestamp(s), &op, 1, &about));
     return ERR_OK;
 }
 
@@ -162,10 +163,10 @@ static enum err do_stable(struct execution *x)
     struct take in = { x->c->bytes, x->arena, false };
     struct region_vector v;
     region_vector_read(&in, &v);
-    if (!take_over(&in) || x->c->number != s->table->version ||
+    if (!take_is_complete(&in) || x->c->number != s->table->version ||
         region_is_catching_up(s, x->c->group) || !region_vector_covers(&g->applied, &v))
         return ERR_REGION_PENDING;
-    state_raise_stable(s, x->c->group, &v);
+    state_advance_stable_vector(s, x->c->group, &v);
     extras_drop_tombstones(s, x->c->group);
     state_forget_requests(s, x->now_ms - REGION_REQUEST_MS);
     return ERR_OK;
@@ -183,13 +184,13 @@ static enum err do_merge(struct execution *x)
 {
     switch (x->c->kind) {
     case REGION_DO_COMPARE:
-        return merge_begin(x->s, x->c, x->arena);
+        return merge_begin_comparison(x->s, x->c, x->arena);
     case REGION_DO_ENTRY:
         return merge_entry(x->s, x->c);
     case REGION_DO_JOINED:
-        return merge_end(x->s, x->c, x->arena);
+        return merge_end_comparison(x->s, x->c, x->arena);
     default:
-        return merge_repair(x->s, x->c);
+        return merge_apply_repair_command(x->s, x->c);
     }
 }
 
@@ -199,26 +200,26 @@ static enum err do_restamp(struct execution *x)
 {
     if (x->s->table->renewing)
         return ERR_REGION_PENDING;
-    table_freeze(x->s->table, REGION_END_RESTAMPED, x->now_ms);
+    table_freeze_writes(x->s->table, REGION_END_RESTAMPED, x->now_ms);
     return ERR_OK;
 }
 
 static enum err do_forked(struct execution *x)
 {
-    origin_forked(x->s, x->c, x->now_ms);
+    origin_on_fork_detected(x->s, x->c, x->now_ms);
     return ERR_OK;
 }
 
 static enum err do_origin(struct execution *x)
 {
-    return origin_renew(x->s, x->c, x->now_ms, x->arena);
+    return origin_switch_to_new_id(x->s, x->c, x->now_ms, x->arena);
 }
 
 static enum err do_resume(struct execution *x)
 {
     if (!x->s->table->reissuing || x->c->origin != x->s->table->origin)
         return ERR_REGION_PENDING;
-    origin_resume(x->s);
+    origin_resume_writes(x->s);
     return ERR_OK;
 }
 
@@ -226,12 +227,12 @@ static enum err do_purge(struct execution *x)
 {
     if (regions_removal_reason(x->s->table) != REGION_END_LEFT)
         return ERR_REGION_PENDING;
-    origin_purge(x->s, x->now_ms, x->arena);
+    origin_purge_shared_keys(x->s, x->now_ms, x->arena);
     return ERR_OK;
 }
 
-struct region_done region_execute(struct region_state *s, const struct region_command *c,
-                                  int64_t now_ms, struct arena *arena)
+struct region_done region_execute_command(struct region_state *s, const struct region_command *c,
+                                          int64_t now_ms, struct arena *arena)
 {
     enum { ANYWHERE, IN_TABLE, IN_GROUP };
     static const struct {
@@ -259,9 +260,9 @@ struct region_done region_execute(struct region_state *s, const struct region_co
     struct execution x = { s, c, now_ms, arena, REGION_APPLIED };
     uint8_t needs = kinds[c->kind].needs;
     if (needs != ANYWHERE && !state_in_group(s, needs == IN_GROUP ? c->group : AUTH_GROUP))
-        return (struct region_done){ .err = regions_table(s->table) ? ERR_REGION_ABSENT
-                                                                    : ERR_REGION_NONE };
+        return (struct region_done){ .err = regions_current_table(s->table) ? ERR_REGION_ABSENT
+                                                                            : ERR_REGION_NONE };
     enum err err = kinds[c->kind].run(&x);
-    typed_refresh(s, SPAN_NONE);
+    typed_flush_merged_value(s, SPAN_NONE);
     return (struct region_done){ err, x.outcome, s->began };
 }

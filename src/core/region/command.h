@@ -19,7 +19,7 @@ enum region_command_kind {
     /* Applies another region's replication record. group, origin: its stream; chain: the stream's
      * hash before the record; bytes: the record. */
     REGION_DO_RECORD,
-    REGION_DO_MOVE,  /* Moves a prefix's home region. bytes: from region_move_encode. */
+    REGION_DO_MOVE,  /* Moves a prefix's home region. bytes: from region_home_move_encode. */
     REGION_DO_DRAIN, /* flag: true to refuse writes to shared keys, false to accept them again */
     /* Rewrites, with the corrected clock, the records that no other region has applied. */
     REGION_DO_RESTAMP,

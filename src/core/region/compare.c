@@ -79,16 +79,16 @@ static bool window_open(const struct region_sync *y)
 static enum progress send_request(struct region_sync *y, enum message_kind kind, enum phase next)
 {
     sync_begin_request(y, kind);
-    sync_send(y);
+    sync_send_exchange_request(y);
     y->comparison->phase = next;
     return WAITING;
 }
 
 /* ---- opening and closing ---- */
 
-void compare_open(struct region_sync *y, struct peer *p, uint32_t group, bool repair)
+void comparison_start(struct region_sync *y, struct peer *p, uint32_t group, bool repair)
 {
-    compare_close(y);
+    comparison_close(y);
     struct comparison *c = y->comparison = mem_zero(y->alloc, sizeof(*c));
     c->group = group;
     c->repair = repair;
@@ -98,7 +98,7 @@ void compare_open(struct region_sync *y, struct peer *p, uint32_t group, bool re
     map_open(&c->received, y->alloc);
     map_open(&c->lacked, y->alloc);
     sync_begin_exchange(y, p);
-    heads_write(*y->state, group, !p, sync_bytes(y));
+    stream_positions_write(*y->state, group, !p, sync_bytes(y));
     if (!p) { /* no other region is in the group: only remove discarded entries */
         propose(y, REGION_DO_COMPARE, 0, buf_all(&y->bytes));
         c->phase = BEGUN;
@@ -109,10 +109,10 @@ void compare_open(struct region_sync *y, struct peer *p, uint32_t group, bool re
     buf_u8(q, repair);
     buf_u8(q, !p->groups[group].source);
     buf_span(q, buf_all(&y->bytes));
-    sync_send(y);
+    sync_send_exchange_request(y);
 }
 
-void compare_close(struct region_sync *y)
+void comparison_close(struct region_sync *y)
 {
     struct comparison *c = y->comparison;
     if (!c)
@@ -131,7 +131,7 @@ void compare_close(struct region_sync *y)
     y->comparison = NULL;
 }
 
-uint32_t compare_repair_group(const struct region_sync *y)
+uint32_t comparison_group_in_repair(const struct region_sync *y)
 {
     return y->comparison && y->comparison->repair ? y->comparison->group : 0;
 }
@@ -143,8 +143,8 @@ static enum progress step_opened(struct region_sync *y, struct comparison *c)
     const struct region_state *s = *y->state;
     struct peer *p = y->exchange.peer;
     struct heads h;
-    if (!heads_read(y->exchange.in.rest, &c->arena, &h) || h.epoch != state_table(s)->epoch ||
-        sync_find_fork(y, c->group, &h))
+    if (!stream_positions_read(y->exchange.in.rest, &c->arena, &h) ||
+        h.epoch != state_table(s)->epoch || sync_find_fork(y, c->group, &h))
         return FAILED;
     c->theirs = h.applied;
     c->phase = BEGUN;
@@ -152,7 +152,7 @@ static enum progress step_opened(struct region_sync *y, struct comparison *c)
      * have dropped. */
     if (c->repair)
         return region_vector_covers(&h.applied, &s->groups[c->group].stable) ? CONTINUING : FAILED;
-    p->clock_ahead = region_hold_ms(s, h.last_hlc, y->wall_ms) > 0;
+    p->clock_ahead = region_skew_wait_ms(s, h.last_hlc, y->wall_ms) > 0;
     if (p->clock_ahead)
         return FAILED;
     propose(y, REGION_DO_COMPARE, 0, y->exchange.in.rest);
@@ -170,7 +170,7 @@ static enum progress step_begun(struct region_sync *y, struct comparison *c)
 static bool visit_hash(void *context, const struct entry *e)
 {
     struct region_sync *y = context;
-    if (compare_is_hashed(e))
+    if (comparison_uses_hash_for(e))
         VEC_PUSH(&y->comparison->hashes, y->alloc, compare_hash(y->exchange.id, e));
     return true;
 }
@@ -182,12 +182,12 @@ static enum progress send_digests(struct region_sync *y, struct comparison *c, b
     size_t n = (size_t)1 << c->bits;
     uint64_t *digests = ARENA_ARRAY(&c->arena, uint64_t, n);
     for (size_t i = 0; i < c->hashes.n; i++)
-        digests[compare_bucket(c->hashes.items[i], c->bits)] ^= c->hashes.items[i];
+        digests[comparison_bucket_index(c->hashes.items[i], c->bits)] ^= c->hashes.items[i];
     struct buf *q = sync_begin_request(y, MESSAGE_DIGESTS);
     buf_u8(q, (uint8_t)c->bits);
     for (size_t i = 0; i < n; i++)
         buf_u64(q, digests[i]);
-    sync_send(y);
+    sync_send_exchange_request(y);
     c->phase = DIGESTED;
     return WAITING;
 }
@@ -212,16 +212,16 @@ static enum progress step_send_hashes(struct region_sync *y, struct comparison *
 {
     /* Wait for records that are still in transit, so that a repair does not mistake their absence
      * for corruption. */
-    if (c->repair && !state_covers(*y->state, c->group, &c->theirs))
+    if (c->repair && !state_has_applied_vector(*y->state, c->group, &c->theirs))
         return y->now_ms - y->exchange.asked_ms > SYNC_SILENT_MS ? FAILED : WAITING;
     if (c->sent == c->hashes.n)
         return send_request(y, MESSAGE_ENTRIES, RECEIVING);
     struct buf *q = sync_begin_request(y, MESSAGE_HASHES);
     for (size_t end = q->len + y->set.answer_bytes; c->sent < c->hashes.n && q->len < end;
          c->sent++)
-        if (c->differs.data[compare_bucket(c->hashes.items[c->sent], c->bits)])
+        if (c->differs.data[comparison_bucket_index(c->hashes.items[c->sent], c->bits)])
             buf_u64(q, c->hashes.items[c->sent]);
-    sync_send(y);
+    sync_send_exchange_request(y);
     return WAITING;
 }
 
@@ -231,12 +231,12 @@ static bool needs_command(const struct region_state *s, const struct comparison 
                           const struct entry *e)
 {
     if (c->repair)
-        return merge_needs_repair(s, e);
+        return merge_entry_needs_repair(s, e);
     if (e->there != THERE_DELETED || e->past || s->groups[c->group].voids)
         return true;
     struct entry here = entry_find(s, e->space, e->key);
     return here.there ? here.fate || entry_compare(s, e, &here) != 0
-                      : !entry_covered(e, &s->groups[c->group].applied);
+                      : !entry_is_in_vector(e, &s->groups[c->group].applied);
 }
 
 /* If a discarded local entry overwrote a value that is newer than the source's entry, restores that
@@ -246,7 +246,7 @@ static void restore_hidden_winner(struct region_sync *y, const struct entry *the
 {
     const struct region_state *s = *y->state;
     struct entry here = entry_find(s, theirs->space, theirs->key), buried;
-    if (!merge_find_hidden_value(s, &here, &buried) || entry_compare(s, &buried, theirs) <= 0)
+    if (!merge_find_overwritten_value(s, &here, &buried) || entry_compare(s, &buried, theirs) <= 0)
         return;
     entry_encode(&buried, sync_bytes(y));
     y->comparison->entries++;
@@ -290,7 +290,7 @@ static enum progress step_receive_lacks(struct region_sync *y, struct comparison
     while (in->rest.len > sizeof(uint64_t))
         map_set(&c->lacked, take_id(in), c);
     bool more = take_byte(in, 1);
-    if (!take_over(in) || c->lacked.n > c->hashes.n)
+    if (!take_is_complete(in) || c->lacked.n > c->hashes.n)
         return FAILED;
     if (more)
         return send_request(y, MESSAGE_LACKS, LISTING_LACKS);
@@ -306,8 +306,8 @@ static struct entry replacement_entry(struct region_sync *y, const struct entry 
 {
     const struct comparison *c = y->comparison;
     struct entry here = entry_find(*y->state, e->space, e->key), buried;
-    if (merge_find_hidden_value(*y->state, &here, &buried) &&
-        (!entry_covered(&buried, &c->theirs) || map_get(&c->received, key_hash(y, e))))
+    if (merge_find_overwritten_value(*y->state, &here, &buried) &&
+        (!entry_is_in_vector(&buried, &c->theirs) || map_get(&c->received, key_hash(y, e))))
         return buried;
     return (struct entry){ .key = e->key, .space = e->space, .time_ms = y->wall_ms };
 }
@@ -317,10 +317,10 @@ static bool visit_prune(void *context, const struct entry *e)
     struct region_sync *y = context;
     const struct region_state *s = *y->state;
     struct comparison *c = y->comparison;
-    bool goes = compare_is_hashed(e) && c->lacked.n &&
+    bool goes = comparison_uses_hash_for(e) && c->lacked.n &&
                 map_get(&c->lacked, compare_hash(y->exchange.id, e)) &&
                 !map_get(&c->received, key_hash(y, e));
-    if (e->fate && merge_is_stray(s, c->group, e))
+    if (e->fate && merge_must_discard_entry(s, c->group, e))
         goes = entry_find(s, e->space, e->key).fate != FATE_VALID;
     if (goes) {
         struct entry next = replacement_entry(y, e);
@@ -353,19 +353,20 @@ static void abandon_branch(struct region_sync *y, uint32_t group)
 {
     const struct region_state *s = *y->state;
     uint64_t origin = take_id(&y->exchange.in), theirs = take_id(&y->exchange.in);
-    const struct region_ended *e = region_ended_find(state_table(s), group, origin);
+    const struct region_ended *e = region_find_retired_origin(state_table(s), group, origin);
     if (e && theirs == e->chain)
-        sync_propose(y, (struct region_command){ .kind = REGION_DO_FORKED,
-                                                 .group = group,
-                                                 .origin = origin,
-                                                 .chain = region_last_chain(s, group, origin) });
+        sync_propose(y,
+                     (struct region_command){ .kind = REGION_DO_FORKED,
+                                              .group = group,
+                                              .origin = origin,
+                                              .chain = region_last_chain_hash(s, group, origin) });
 }
 
 static bool still_valid(const struct region_sync *y, const struct comparison *c)
 {
     const struct exchange *x = &y->exchange;
     bool logged = !c->repair && c->phase != OPENED && c->phase != JOINING;
-    return (x->waits || x->answered == x->asked) && (!c->pin || pin_valid(c->pin)) &&
+    return (x->waits || x->answered == x->asked) && (!c->pin || pin_is_valid(c->pin)) &&
            (!logged || (*y->state)->groups[c->group].comparison == x->id) &&
            y->now_ms - c->began_ms < REGION_PIN_MS;
 }
@@ -380,7 +381,7 @@ static void finish(struct region_sync *y, const struct comparison *c)
     }
     y->status.comparisons++;
     if (c->voids) /* the source may have lacked a value that a discarded entry overwrote */
-        region_sync_repair(y, SPAN_NONE);
+        region_sync_schedule_repair(y, SPAN_NONE);
     y->needy_ms[c->group] = 0;
     for (size_t i = 0; i < y->peers.n; i++) {
         struct peer *p = y->peers.items[i];
@@ -389,7 +390,7 @@ static void finish(struct region_sync *y, const struct comparison *c)
     }
 }
 
-bool compare_step(struct region_sync *y)
+bool comparison_run_step(struct region_sync *y)
 {
     static enum progress (*const phases[PHASES])(struct region_sync *, struct comparison *) = {
         step_opened,          step_begun,         step_hashing, step_digested, step_send_hashes,
@@ -407,6 +408,6 @@ bool compare_step(struct region_sync *y)
     if (progress == FAILED && x->peer)
         x->peer->ask_from_ms = y->now_ms + SYNC_RETRY_MS;
     if (progress >= FAILED)
-        compare_close(y);
+        comparison_close(y);
     return progress == CONTINUING || progress == DONE;
 }

@@ -27,7 +27,7 @@ static void write_writer(const struct region_state *s, struct jsonw *w, const ch
     jsonw_object_end(w);
 }
 
-void conflict_copy(struct region_state *s, const struct entry *e)
+void conflict_store_encoded(struct region_state *s, const struct entry *e)
 {
     struct kv_put_result result;
     if (kv_get(s->kv, e->key, 0))
@@ -84,10 +84,10 @@ void conflict_add(struct region_state *s, uint32_t group, const struct entry *lo
     buf_span(&name, keys_prefix(KEYS_CONFLICT));
     buf_format(&name, "%016" PRIx64 "-%016" PRIx64 "-%" PRIx64 "-%016" PRIx64, lost->hlc,
                lost->origin, lost->number, hash);
-    conflict_copy(s, &(struct entry){ .key = buf_all(&name),
-                                      .value = buf_all(&body),
-                                      .time_ms = won->time_ms,
-                                      .author = won->author });
+    conflict_store_encoded(s, &(struct entry){ .key = buf_all(&name),
+                                               .value = buf_all(&body),
+                                               .time_ms = won->time_ms,
+                                               .author = won->author });
     buf_close(&name);
     buf_close(&body);
 }

@@ -57,12 +57,13 @@ static void read_stamp(const struct region_state *s, struct kv_stamp stamp, stru
     e->fate = e->number > row->cut ? row->fate : FATE_VALID;
 }
 
-struct kv_stamp entry_stamp(struct region_state *s, uint32_t group, const struct entry *e)
+struct kv_stamp entry_make_stamp(struct region_state *s, uint32_t group, const struct entry *e)
 {
-    return (struct kv_stamp){ e->hlc, e->number << ROW_BITS | state_row_add(s, group, e->origin) };
+    return (struct kv_stamp){ e->hlc,
+                              e->number << ROW_BITS | state_add_stream(s, group, e->origin) };
 }
 
-struct entry entry_of_version(const struct region_state *s, const struct kv_version *v)
+struct entry entry_from_version(const struct region_state *s, const struct kv_version *v)
 {
     struct kv_stamp stamp = { 0 };
     struct entry e = { .key = kv_key(v),
@@ -79,7 +80,7 @@ struct entry entry_of_version(const struct region_state *s, const struct kv_vers
     return e;
 }
 
-struct entry entry_of_extra(const struct region_state *s, const struct extra *x)
+struct entry entry_from_extra(const struct region_state *s, const struct extra *x)
 {
     struct entry e = { .key = span_of(x->bytes, x->key_len),
                        .space = x->space,
@@ -97,14 +98,15 @@ struct entry entry_find(const struct region_state *s, uint8_t space, struct span
 {
     const struct kv_version *v = space == REGION_KEY ? kv_get(s->kv, key, 0) : NULL;
     if (v)
-        return entry_of_version(s, v);
+        return entry_from_version(s, v);
     const struct extra *x = extra_find(s, space, key);
-    return x ? entry_of_extra(s, x) : (struct entry){ .key = key, .space = space };
+    return x ? entry_from_extra(s, x) : (struct entry){ .key = key, .space = space };
 }
 
-struct region_entry region_entry_of(const struct region_state *s, const struct kv_version *v)
+struct region_entry region_entry_from_version(const struct region_state *s,
+                                              const struct kv_version *v)
 {
-    struct entry e = s && v ? entry_of_version(s, v) : (struct entry){ 0 };
+    struct entry e = s && v ? entry_from_version(s, v) : (struct entry){ 0 };
     return (struct region_entry){ e.hlc, e.origin, e.number, false, v };
 }
 
@@ -120,10 +122,10 @@ struct region_entry region_entry(const struct region_state *s, struct span key)
 uint32_t entry_group(const struct region_state *s, const struct entry *e)
 {
     if (e->space == REGION_PART) {
-        const struct region_rule *rule = table_rule(s->table, region_part_key(e->key));
+        const struct region_rule *rule = table_find_rule(s->table, region_crdt_part_key(e->key));
         return rule && rule->type ? rule->group : 0;
     }
-    return e->space == REGION_KEY ? table_group(s->table, e->key) : AUTH_GROUP;
+    return e->space == REGION_KEY ? table_key_group_id(s->table, e->key) : AUTH_GROUP;
 }
 
 uint64_t entry_home_generation(const struct region_state *s, const struct entry *e)
@@ -151,7 +153,7 @@ int entry_compare(const struct region_state *s, const struct entry *a, const str
 static void reimport_users_of_role(struct region_state *s, struct span role)
 {
     for (const struct extra *x = s->groups[AUTH_LIST].first; x; x = x->next) {
-        struct entry user = entry_of_extra(s, x);
+        struct entry user = entry_from_extra(s, x);
         if (!x->until && x->space == REGION_USER &&
             memmem(user.value.data, user.value.len, role.data, role.len))
             auth_user_import(s->auth, user.key, user.value);
@@ -171,7 +173,7 @@ static void store_key(struct region_state *s, uint32_t group, const struct entry
     struct kv_delete_result gone;
     state_begin_txn(s, e->time_ms, e->author);
     if (e->there == THERE_VALUE) {
-        struct kv_stamp stamp = entry_stamp(s, group, e);
+        struct kv_stamp stamp = entry_make_stamp(s, group, e);
         struct kv_put put = { .key = e->key, .value = e->value, .type = e->type };
         kv_put_copy(s->kv, &put, e->count, e->version, &stamp);
         return;
@@ -183,7 +185,7 @@ static void store_key(struct region_state *s, uint32_t group, const struct entry
 static void store_part(struct region_state *s, const struct entry *e)
 {
     state_begin_txn(s, e->time_ms, e->author);
-    typed_refresh(s, region_part_key(e->key));
+    typed_flush_merged_value(s, region_crdt_part_key(e->key));
 }
 
 void entry_store(struct region_state *s, uint32_t group, const struct entry *e)
@@ -197,7 +199,7 @@ void entry_store(struct region_state *s, uint32_t group, const struct entry *e)
     if (e->there == THERE_NOTHING || (e->there == THERE_VALUE && e->space == REGION_KEY))
         extra_remove(s, extra_find(s, e->space, e->key));
     else
-        extra_add(s, group, e, entry_stamp(s, group, e));
-    if (e->there == THERE_DELETED && entry_covered(e, &s->groups[group].stable))
+        extra_add(s, group, e, entry_make_stamp(s, group, e));
+    if (e->there == THERE_DELETED && entry_is_in_vector(e, &s->groups[group].stable))
         s->groups[group].unswept = true;
 }

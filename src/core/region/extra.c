@@ -22,8 +22,8 @@ static int compare_parts(const void *key, const struct tree_node *node)
 {
     const struct extra_name *name = key;
     const struct extra *x = (const struct extra *)(const void *)node;
-    int order =
-        span_compare(region_part_key(name->key), region_part_key(span_of(x->bytes, x->key_len)));
+    int order = span_compare(region_crdt_part_key(name->key),
+                             region_crdt_part_key(span_of(x->bytes, x->key_len)));
     return order ? order : compare(key, node);
 }
 
@@ -136,8 +136,8 @@ static void collect_tombstones(struct region_state *s, struct extra *x,
     for (; x && *budget; x = x->next) {
         if (x->until || x->value_len)
             continue;
-        struct entry e = entry_of_extra(s, x);
-        if (!e.fate && entry_covered(&e, stable)) {
+        struct entry e = entry_from_extra(s, x);
+        if (!e.fate && entry_is_in_vector(&e, stable)) {
             extra_remove(s, x);
             --*budget;
         }

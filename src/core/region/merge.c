@@ -9,7 +9,8 @@
 
 /* Encodes this region's stream positions. If `whole` is false, each writer's version vector and the
  * home regions are omitted, to keep heartbeats small. */
-void heads_write(const struct region_state *s, uint32_t group, bool whole, struct buf *out)
+void stream_positions_write(const struct region_state *s, uint32_t group, bool whole,
+                            struct buf *out)
 {
     const struct group *g = &s->groups[group];
     buf_varint(out, state_table(s)->epoch);
@@ -19,7 +20,7 @@ void heads_write(const struct region_state *s, uint32_t group, bool whole, struc
     buf_varint(out, g->rows.n);
     for (size_t i = 0; i < g->rows.n; i++) {
         const struct row *row = &s->rows.items[g->rows.items[i]];
-        bool ahead = row->ahead.number > region_vector_at(&g->applied, row->origin);
+        bool ahead = row->ahead.number > region_vector_get(&g->applied, row->origin);
         buf_u64(out, row->origin);
         buf_u64(out, row->chain);
         buf_varint(out, ahead ? row->ahead.number : 0);
@@ -30,7 +31,7 @@ void heads_write(const struct region_state *s, uint32_t group, bool whole, struc
     table_homes_write(s->table, whole ? group : UINT32_MAX, out);
 }
 
-bool heads_read(struct span bytes, struct arena *arena, struct heads *out)
+bool stream_positions_read(struct span bytes, struct arena *arena, struct heads *out)
 {
     enum { HEAD_MIN = 18 };
     struct take in = { bytes, arena, false };
@@ -42,7 +43,7 @@ bool heads_read(struct span bytes, struct arena *arena, struct heads *out)
     out->items = ARENA_ARRAY(arena, struct head, out->n);
     for (struct head *h = out->items; h < out->items + out->n; h++) {
         h->origin = take_id(&in);
-        h->applied = (struct tail){ region_vector_at(&out->applied, h->origin), take_id(&in) };
+        h->applied = (struct tail){ region_vector_get(&out->applied, h->origin), take_id(&in) };
         h->ahead.number = take_number(&in);
         if (h->ahead.number)
             h->ahead.chain = take_id(&in);
@@ -54,7 +55,7 @@ bool heads_read(struct span bytes, struct arena *arena, struct heads *out)
     }
     out->homes = in.rest;
     table_homes_merge(NULL, &in);
-    return take_over(&in);
+    return take_is_complete(&in);
 }
 
 /* True if this region may accept all records up to the peer's stream positions. */
@@ -64,7 +65,7 @@ static bool heads_acceptable(const struct region_state *s, uint32_t group,
     if (heads->epoch != state_table(s)->epoch || s->table->renewing)
         return false;
     for (const struct head *h = heads->items; h < heads->items + heads->n; h++)
-        if (h->ahead.number > region_vector_at(&s->groups[group].applied, h->origin) &&
+        if (h->ahead.number > region_vector_get(&s->groups[group].applied, h->origin) &&
             (h->origin == s->table->origin ||
              !regions_accepts_record(s->table, group, h->origin, h->ahead.number)))
             return false;
@@ -73,12 +74,13 @@ static bool heads_acceptable(const struct region_state *s, uint32_t group,
 
 /* ---- beginning and ending a comparison ---- */
 
-/* True if merge_find_hidden_value may still need old versions from the store. */
+/* True if merge_find_overwritten_value may still need old versions from the store. */
 static bool has_unsettled_group(const struct region_state *s)
 {
     for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++) {
         const struct group *g = &s->groups[group];
-        if ((g->comparison || g->voids || state_ahead(s, group)) && state_in_group(s, group))
+        if ((g->comparison || g->voids || state_is_ahead_of_vector(s, group)) &&
+            state_in_group(s, group))
             return true;
     }
     return false;
@@ -93,7 +95,7 @@ int64_t region_compaction_limit(const struct region_state *s)
     return compacted > s->settled_revision ? compacted : s->settled_revision;
 }
 
-void merge_abandon(struct region_state *s, uint32_t group)
+void merge_abort_comparison(struct region_state *s, uint32_t group)
 {
     struct group *g = &s->groups[group];
     g->comparison = g->entries = 0;
@@ -101,16 +103,17 @@ void merge_abandon(struct region_state *s, uint32_t group)
     buf_shrink(&g->heads, 0);
 }
 
-enum err merge_begin(struct region_state *s, const struct region_command *c, struct arena *arena)
+enum err merge_begin_comparison(struct region_state *s, const struct region_command *c,
+                                struct arena *arena)
 {
     struct group *g = &s->groups[c->group];
     struct heads heads;
     if (c->chain &&
-        (!heads_read(c->bytes, arena, &heads) || !heads_acceptable(s, c->group, &heads)))
+        (!stream_positions_read(c->bytes, arena, &heads) || !heads_acceptable(s, c->group, &heads)))
         return ERR_REGION_PENDING;
     if (!has_unsettled_group(s))
         s->settled_revision = kv_revision(s->kv);
-    merge_abandon(s, c->group);
+    merge_abort_comparison(s, c->group);
     if (!c->chain)
         return ERR_OK;
     g->comparison = c->chain;
@@ -119,7 +122,7 @@ enum err merge_begin(struct region_state *s, const struct region_command *c, str
     for (const struct head *h = heads.items; h < heads.items + heads.n; h++) {
         if (!h->ahead.number)
             continue;
-        uint32_t index = state_row_add(s, c->group, h->origin);
+        uint32_t index = state_add_stream(s, c->group, h->origin);
         if (h->ahead.number > s->rows.items[index].ahead.number)
             s->rows.items[index].ahead = h->ahead;
     }
@@ -129,16 +132,18 @@ enum err merge_begin(struct region_state *s, const struct region_command *c, str
     return ERR_OK;
 }
 
-enum err merge_end(struct region_state *s, const struct region_command *c, struct arena *arena)
+enum err merge_end_comparison(struct region_state *s, const struct region_command *c,
+                              struct arena *arena)
 {
     struct group *g = &s->groups[c->group];
     struct heads heads;
     if (!c->chain || c->chain != g->comparison || c->number != g->entries ||
-        !heads_read(buf_all(&g->heads), arena, &heads) || !heads_acceptable(s, c->group, &heads))
+        !stream_positions_read(buf_all(&g->heads), arena, &heads) ||
+        !heads_acceptable(s, c->group, &heads))
         return ERR_REGION_PENDING;
     for (const struct head *h = heads.items; h < heads.items + heads.n; h++) {
-        struct row *row = state_row(s, c->group, h->origin);
-        if (!row || h->applied.number < region_vector_at(&g->applied, h->origin))
+        struct row *row = state_find_stream(s, c->group, h->origin);
+        if (!row || h->applied.number < region_vector_get(&g->applied, h->origin))
             continue;
         region_vector_set(&g->applied, s->alloc, h->origin, h->applied.number);
         row->chain = h->applied.chain;
@@ -146,8 +151,8 @@ enum err merge_end(struct region_state *s, const struct region_command *c, struc
     }
     /* The source region has dropped the tombstones that all regions had, so this region will not
      * receive them either. */
-    state_raise_stable(s, c->group, &heads.stable);
-    merge_abandon(s, c->group);
+    state_advance_stable_vector(s, c->group, &heads.stable);
+    merge_abort_comparison(s, c->group);
     regions_mark_joined(s->table, c->group);
     g->voids = false;
     s->jumps++;
@@ -158,12 +163,13 @@ enum err merge_end(struct region_state *s, const struct region_command *c, struc
 
 /* True if the local entry must yield to the source region's: it was discarded after a fork, or this
  * region wrote it as a local key before it knew that the prefix is shared. */
-bool merge_is_stray(const struct region_state *s, uint32_t group, const struct entry *here)
+bool merge_must_discard_entry(const struct region_state *s, uint32_t group,
+                              const struct entry *here)
 {
     if (here->fate != FATE_UNSTAMPED)
         return here->fate != FATE_VALID;
-    return !keys_is_reserved(here->key) && regions_joining(s->table, group) &&
-           table_founded(s->table, table_rule(s->table, here->key));
+    return !keys_is_reserved(here->key) && regions_is_joining(s->table, group) &&
+           table_initial_sync_done(s->table, table_find_rule(s->table, here->key));
 }
 
 /* Finds the newest valid value before the revision. Fails if a deletion lies in between. */
@@ -172,7 +178,7 @@ static bool valid_before(const struct region_state *s, struct span key, int64_t 
 {
     const struct kv_version *v;
     while (revision > 1 && kv_versions(s->kv, key, revision - 1, &v, 1) && !v->tombstone) {
-        *out = entry_of_version(s, v);
+        *out = entry_from_version(s, v);
         if (!out->fate)
             return true;
         revision = v->mod_revision;
@@ -183,15 +189,15 @@ static bool valid_before(const struct region_state *s, struct span key, int64_t 
 /* The store keeps only the first of two consecutive deletions, so the time and author must show
  * that the discarded entry is the newest stored version. Older deletions have no replication
  * timestamp and count as valid. */
-bool merge_find_hidden_value(const struct region_state *s, const struct entry *here,
-                             struct entry *out)
+bool merge_find_overwritten_value(const struct region_state *s, const struct entry *here,
+                                  struct entry *out)
 {
     const struct kv_version *v;
     if (here->space != REGION_KEY || here->fate != FATE_REVIEW ||
-        table_same_lineage(here->origin, s->table->origin) ||
+        table_origins_same_region(here->origin, s->table->origin) ||
         !kv_versions(s->kv, here->key, 0, &v, 1))
         return false;
-    struct entry newest = entry_of_version(s, v);
+    struct entry newest = entry_from_version(s, v);
     return newest.time_ms == here->time_ms && span_equal(newest.author, here->author) &&
            valid_before(s, here->key, v->mod_revision, out);
 }
@@ -200,7 +206,7 @@ static void replace(struct region_state *s, uint32_t group, const struct entry *
                     const struct entry *theirs, bool conflict)
 {
     entry_store(s, group, theirs);
-    if (conflict || (here->fate > FATE_DROP && merge_is_stray(s, group, here)))
+    if (conflict || (here->fate > FATE_DROP && merge_must_discard_entry(s, group, here)))
         conflict_add(s, group, here, theirs, NULL);
 }
 
@@ -208,10 +214,11 @@ static void merge(struct region_state *s, uint32_t group, const struct entry *th
 {
     const struct group *g = &s->groups[group];
     struct entry here = entry_find(s, theirs->space, theirs->key);
-    bool known_here = entry_covered(theirs, &g->applied);
-    bool known_there = entry_covered(&here, &g->theirs);
+    bool known_here = entry_is_in_vector(theirs, &g->applied);
+    bool known_there = entry_is_in_vector(&here, &g->theirs);
     if (!theirs->there) {
-        if (here.fate ? merge_is_stray(s, group, &here) : here.there == THERE_VALUE && known_there)
+        if (here.fate ? merge_must_discard_entry(s, group, &here)
+                      : here.there == THERE_VALUE && known_there)
             replace(s, group, &here, theirs, false);
     } else if (here.fate) {
         replace(s, group, &here, theirs, false);
@@ -235,9 +242,9 @@ static bool read_entry(const struct region_state *s, const struct region_command
 {
     struct take in = { .rest = c->bytes };
     region_entry_read(&in, e);
-    return take_over(&in) &&
-           (entry_is_conflict(e) ||
-            (entry_group(s, e) == c->group && (!e->there || state_row(s, c->group, e->origin))));
+    return take_is_complete(&in) &&
+           (entry_is_conflict(e) || (entry_group(s, e) == c->group &&
+                                     (!e->there || state_find_stream(s, c->group, e->origin))));
 }
 
 enum err merge_entry(struct region_state *s, const struct region_command *c)
@@ -250,7 +257,7 @@ enum err merge_entry(struct region_state *s, const struct region_command *c)
         return ERR_CORRUPT;
     g->entries++;
     if (entry_is_conflict(&e))
-        conflict_copy(s, &e);
+        conflict_store_encoded(s, &e);
     else
         merge(s, c->group, &e);
     return ERR_OK;
@@ -262,10 +269,11 @@ enum err merge_entry(struct region_state *s, const struct region_command *c)
  * and has dropped no tombstone since the source took its snapshot, so an older or missing local
  * entry means corruption. If two different values have equal timestamps, all regions keep the
  * greater value, and the other becomes a conflict. */
-bool merge_needs_repair(const struct region_state *s, const struct entry *theirs)
+bool merge_entry_needs_repair(const struct region_state *s, const struct entry *theirs)
 {
     struct entry here = entry_find(s, theirs->space, theirs->key);
-    if (!theirs->there || !entry_covered(theirs, region_applied_vector(s, entry_group(s, theirs))))
+    if (!theirs->there ||
+        !entry_is_in_vector(theirs, region_applied_vector(s, entry_group(s, theirs))))
         return false;
     if (!entry_is_valid(&here))
         return theirs->there == THERE_VALUE;
@@ -273,14 +281,14 @@ bool merge_needs_repair(const struct region_state *s, const struct entry *theirs
     return order ? order > 0 : span_compare(theirs->value, here.value) > 0;
 }
 
-enum err merge_repair(struct region_state *s, const struct region_command *c)
+enum err merge_apply_repair_command(struct region_state *s, const struct region_command *c)
 {
     struct entry theirs;
     if (c->number != state_table(s)->epoch || region_is_catching_up(s, c->group))
         return ERR_REGION_PENDING;
     if (!read_entry(s, c, &theirs) || entry_is_conflict(&theirs))
         return ERR_CORRUPT;
-    if (!merge_needs_repair(s, &theirs))
+    if (!merge_entry_needs_repair(s, &theirs))
         return ERR_OK;
     struct entry here = entry_find(s, theirs.space, theirs.key);
     entry_store(s, c->group, &theirs);

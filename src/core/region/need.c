@@ -18,7 +18,7 @@ static bool is_blind_put(const struct region_state *s, const struct kv_op *op)
     if (op->type != KV_OP_PUT || op->put.prev_kv || op->put.ignore_value || op->put.ignore_lease ||
         region_place(s->table, op->put.key).kind != REGION_REPLICATED)
         return false;
-    uint8_t type = table_type(s->table, op->put.key);
+    uint8_t type = table_key_crdt_type(s->table, op->put.key);
     if (type == REGION_TYPE_SET)
         return only_adds(op->put.value);
     return type != REGION_TYPE_SIBLINGS && type != REGION_TYPE_FIRST;
@@ -69,7 +69,7 @@ static bool is_homed_here(const struct region_state *s, const struct kv_op *op)
     return ours;
 }
 
-struct region_need region_quorum_need_for_op(const struct region_state *s, const struct kv_op *op)
+struct region_need region_quorum_classify_op(const struct region_state *s, const struct kv_op *op)
 {
     struct region_need need = { REGION_NEEDS_ALL, SPAN_NONE };
     if (!s)
@@ -79,7 +79,7 @@ struct region_need region_quorum_need_for_op(const struct region_state *s, const
                     : is_homed_here(s, op) ? REGION_NEEDS_HOME
                                            : REGION_NEEDS_ALL;
     else if (!op->range.range_end.len && !op->range.revision &&
-             !table_type(s->table, op->range.key))
+             !table_key_crdt_type(s->table, op->range.key))
         need = (struct region_need){ REGION_NEEDS_KEY, op->range.key };
     return need;
 }

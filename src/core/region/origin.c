@@ -13,7 +13,7 @@ static void rewind_to(struct region_state *s, uint32_t group, uint64_t origin, s
                       enum fate fate)
 {
     struct group *g = &s->groups[group];
-    uint32_t old = state_row_add(s, group, origin);
+    uint32_t old = state_add_stream(s, group, origin);
     size_t kept = 0;
     for (struct row *row = s->rows.items; row < s->rows.items + s->rows.n; row++)
         if (row->group == group && row->origin == origin && (!row->fate || row->cut > to.number)) {
@@ -24,15 +24,15 @@ static void rewind_to(struct region_state *s, uint32_t group, uint64_t origin, s
         if (g->rows.items[i] != old)
             g->rows.items[kept++] = g->rows.items[i];
     g->rows.n = kept;
-    uint32_t index = state_row_add(s, group, origin);
+    uint32_t index = state_add_stream(s, group, origin);
     s->rows.items[index].chain = to.chain;
     region_vector_close(&s->rows.items[old].seen, s->alloc);
     region_vector_set(&g->applied, s->alloc, origin, to.number);
-    if (region_vector_at(&g->stable, origin) > to.number)
+    if (region_vector_get(&g->stable, origin) > to.number)
         region_vector_set(&g->stable, s->alloc, origin, to.number);
     table_homes_rewind(s->table, group, origin, to.number);
     table_mark_joining(s->table, group);
-    merge_abandon(s, group);
+    merge_abort_comparison(s, group);
     g->voids = g->voids || fate != FATE_REISSUE;
     s->jumps++;
     s->rewinds++;
@@ -44,8 +44,8 @@ static void rewind_to(struct region_state *s, uint32_t group, uint64_t origin, s
 static void rewind_own_if_rolled_back(struct region_state *s, const struct region_ended *e,
                                       uint64_t applied)
 {
-    struct tail stable = { region_vector_at(&s->groups[e->group].stable, e->origin), 0 };
-    if (e->why <= REGION_END_EXPELLED && table_same_lineage(e->origin, s->table->origin) &&
+    struct tail stable = { region_vector_get(&s->groups[e->group].stable, e->origin), 0 };
+    if (e->why <= REGION_END_EXPELLED && table_origins_same_region(e->origin, s->table->origin) &&
         (regions_removal_reason(s->table) || s->table->renewing) && applied < e->last &&
         applied > stable.number)
         rewind_to(s, e->group, e->origin, stable, FATE_REVIEW);
@@ -54,9 +54,9 @@ static void rewind_own_if_rolled_back(struct region_state *s, const struct regio
 static void reconcile_row_with_table(struct region_state *s, struct row row)
 {
     const struct region_table *t = state_table(s);
-    const struct region_ended *e = region_ended_find(t, row.group, row.origin);
-    struct tail at = { region_vector_at(&s->groups[row.group].applied, row.origin), row.chain };
-    int self = region_find(t, regions_self(s->table));
+    const struct region_ended *e = region_find_retired_origin(t, row.group, row.origin);
+    struct tail at = { region_vector_get(&s->groups[row.group].applied, row.origin), row.chain };
+    int self = region_find(t, regions_own_name(s->table));
     bool ahead = row.ahead.number > at.number;
     if (!e) { /* after a split brain, the winning table may lack this writer id */
         if (region_find_origin(t, row.origin) < 0 && (at.number || ahead))
@@ -64,9 +64,9 @@ static void reconcile_row_with_table(struct region_state *s, struct row row)
         return;
     }
     bool forked = e->epoch == t->epoch && (e->rewinds || e->why == REGION_END_FORKED) && self >= 0;
-    enum fate fate = !span_equal(e->name, regions_self(s->table)) ? FATE_DROP
-                     : s->table->reissuing                        ? FATE_REISSUE
-                                                                  : FATE_REVIEW;
+    enum fate fate = !span_equal(e->name, regions_own_name(s->table)) ? FATE_DROP
+                     : s->table->reissuing                            ? FATE_REISSUE
+                                                                      : FATE_REVIEW;
     if (forked && e->rewinds >> self & 1 && at.number > e->common)
         rewind_to(s, row.group, row.origin, (struct tail){ e->common, e->common_chain }, fate);
     else if (at.number > e->last)
@@ -77,10 +77,10 @@ static void reconcile_row_with_table(struct region_state *s, struct row row)
         rewind_own_if_rolled_back(s, e, at.number);
 }
 
-void origin_table_changed(struct region_state *s)
+void origin_on_table_changed(struct region_state *s)
 {
     for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++)
-        merge_abandon(s, group);
+        merge_abort_comparison(s, group);
     for (size_t i = 0, n = s->rows.n; i < n; i++)
         if (!s->rows.items[i].fate)
             reconcile_row_with_table(s, s->rows.items[i]);
@@ -93,27 +93,27 @@ void origin_table_changed(struct region_state *s)
         }
 }
 
-void origin_forked(struct region_state *s, const struct region_command *c, int64_t now_ms)
+void origin_on_fork_detected(struct region_state *s, const struct region_command *c, int64_t now_ms)
 {
     const struct group *g = &s->groups[c->group];
-    uint64_t applied = region_vector_at(&g->applied, c->origin);
+    uint64_t applied = region_vector_get(&g->applied, c->origin);
     if (c->origin == s->table->origin) {
         /* Check for the fork again: the leader may merely have lagged behind the member that sent
          * records to the peer. */
         if (!s->table->renewing && (c->flag || c->number > applied))
-            table_freeze(s->table, REGION_END_FORKED, now_ms);
+            table_freeze_writes(s->table, REGION_END_FORKED, now_ms);
         return;
     }
     /* This region has a diverged history of a retired writer id, which was unknown when the id was
      * retired. Discard that history. */
-    if (region_ended_find(state_table(s), c->group, c->origin) &&
-        c->chain == region_last_chain(s, c->group, c->origin) && s->rows.n < ROWS_MAX / 2)
+    if (region_find_retired_origin(state_table(s), c->group, c->origin) &&
+        c->chain == region_last_chain_hash(s, c->group, c->origin) && s->rows.n < ROWS_MAX / 2)
         rewind_to(s, c->group, c->origin, (struct tail){ 0 }, FATE_REVIEW);
 }
 
 /* ---- the new origin ---- */
 
-void origin_endings_write(const struct ending *endings, struct buf *out)
+void origin_encode_end_positions(const struct ending *endings, struct buf *out)
 {
     for (const struct ending *e = endings + 1; e <= endings + REGION_GROUPS_MAX; e++) {
         buf_varint(out, e->last.number);
@@ -134,7 +134,7 @@ static bool endings_read(struct span bytes, struct ending *endings)
         e->common.chain = take_id(&in);
         e->rewinds = (uint32_t)take_number(&in);
     }
-    return take_over(&in);
+    return take_is_complete(&in);
 }
 
 struct first_record {
@@ -157,7 +157,7 @@ static struct first_record first_record(struct region_state *s, uint32_t group,
             held[n++] = (struct region_held){ home_prefix(&r->homes.items[t->home]), t->turn };
     }
     out.ops[0] = (struct region_op){ .kind = REGION_OP_ORIGIN,
-                                     .origin = { regions_self(r), r->origin, end->common.number,
+                                     .origin = { regions_own_name(r), r->origin, end->common.number,
                                                  end->common.chain, held, n } };
     for (size_t i = 0; i < r->homes.n && out.n < REGION_OPS_MAX; i++) {
         const struct home *h = &r->homes.items[i];
@@ -174,20 +174,20 @@ static struct first_record first_record(struct region_state *s, uint32_t group,
     return out;
 }
 
-enum err origin_renew(struct region_state *s, const struct region_command *c, int64_t now_ms,
-                      struct arena *arena)
+enum err origin_switch_to_new_id(struct region_state *s, const struct region_command *c,
+                                 int64_t now_ms, struct arena *arena)
 {
     struct ending endings[REGION_GROUPS_MAX + 1];
     struct first_record first[REGION_GROUPS_MAX + 1] = { 0 };
-    if (c->number != s->table->version || !table_renewal_confirmed(s->table))
+    if (c->number != s->table->version || !table_new_origin_is_confirmed(s->table))
         return ERR_REGION_PENDING;
     if (!endings_read(c->bytes, endings))
         return ERR_CORRUPT;
     for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++)
         if (state_in_group(s, group))
             first[group] = first_record(s, group, &endings[group], arena);
-    table_renew(s->table, endings, arena);
-    origin_table_changed(s);
+    table_activate_new_origin(s->table, endings, arena);
+    origin_on_table_changed(s);
     s->clock_ms = now_ms;
     if (s->table->renewing == REGION_END_RESTAMPED) {
         int64_t accepted_ms = state_table(s)->accepted_ms;
@@ -197,17 +197,17 @@ enum err origin_renew(struct region_state *s, const struct region_command *c, in
         if (!first[group].n)
             continue;
         struct region_mark mark =
-            write_record(s, group, write_hlc(s), first[group].ops, first[group].n,
+            write_record(s, group, write_next_timestamp(s), first[group].ops, first[group].n,
                          &(struct region_write_info){ .time_ms = now_ms });
         for (size_t i = 0; i < first[group].n; i++)
-            receive_home_op(s, &first[group].ops[i], mark);
+            receive_apply_home_op(s, &first[group].ops[i], mark);
         /* This region must catch up, as it may have missed deletions whose tombstones are gone. */
         table_mark_joining(s->table, group);
     }
     return ERR_OK;
 }
 
-void origin_resume(struct region_state *s)
+void origin_resume_writes(struct region_state *s)
 {
     for (size_t i = 0; i < s->rows.n; i++)
         if (s->rows.items[i].fate == FATE_REISSUE)
@@ -236,7 +236,7 @@ static bool collect_shared_key(void *context, struct span key, const struct kv_v
     return true;
 }
 
-bool origin_has_copies(const struct region_state *s)
+bool origin_has_replicated_data(const struct region_state *s)
 {
     for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++)
         if (s->groups[group].applied.n)
@@ -246,7 +246,7 @@ bool origin_has_copies(const struct region_state *s)
 
 /* Deletes shared keys locally, without writing records. Users and roles are kept so that operators
  * can still log in. */
-void origin_purge(struct region_state *s, int64_t now_ms, struct arena *arena)
+void origin_purge_shared_keys(struct region_state *s, int64_t now_ms, struct arena *arena)
 {
     const struct region_table *t = state_table(s);
     struct purge p = { .keys = ARENA_ARRAY(arena, struct span, PURGE_MAX) };

@@ -38,7 +38,7 @@ void region_pin_close(struct region_pin *p)
     mem_free(p->alloc, p, sizeof(*p));
 }
 
-bool pin_valid(const struct region_pin *p)
+bool pin_is_valid(const struct region_pin *p)
 {
     return p->state && p->epoch == state_table(p->state)->epoch && p->rewinds == p->state->rewinds;
 }
@@ -91,16 +91,16 @@ static bool visit_key(void *context, struct span key, const struct kv_version *v
         return false;
     }
     w->budget--;
-    if (!v || !(w->conflicts || v->stamped || table_group(s->table, key)))
+    if (!v || !(w->conflicts || v->stamped || table_key_group_id(s->table, key)))
         return true;
-    struct entry e = entry_of_version(s, v);
+    struct entry e = entry_from_version(s, v);
     visit_and_charge(w, &e);
     return true;
 }
 
 bool pin_step(struct region_pin *p, pin_visit *visit, void *context)
 {
-    CHECK(pin_valid(p));
+    CHECK(pin_is_valid(p));
     const struct region_table *t = state_table(p->state);
     struct pin_walk w = { .pin = p, .visit = visit, .context = context, .budget = PIN_STEP };
     for (; p->rule <= t->n_rules; p->rule++, buf_reset(&p->at)) {
@@ -116,7 +116,7 @@ bool pin_step(struct region_pin *p, pin_visit *visit, void *context)
         const struct extra *x = pin_next_extra(p);
         if (!x)
             return false;
-        struct entry e = entry_of_extra(p->state, x);
+        struct entry e = entry_from_extra(p->state, x);
         w.budget--;
         visit_and_charge(&w, &e);
     }

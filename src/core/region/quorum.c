@@ -63,9 +63,9 @@ static void write_own_heads(const struct region_state *s, uint32_t group, struct
 {
     const struct region_vector *v = region_applied_vector(s, group);
     for (const struct region_dot *d = v->items; d < v->items + v->n; d++)
-        head_write(
-            out, d->origin,
-            (struct tail){ .number = d->number, .chain = region_last_chain(s, group, d->origin) });
+        head_write(out, d->origin,
+                   (struct tail){ .number = d->number,
+                                  .chain = region_last_chain_hash(s, group, d->origin) });
 }
 
 static bool has_heads(const struct region_sync *y, uint32_t group, struct span heads)
@@ -73,7 +73,7 @@ static bool has_heads(const struct region_sync *y, uint32_t group, struct span h
     struct take in = { .rest = heads };
     struct tail tail;
     for (uint64_t origin; head_read(&in, &origin, &tail);)
-        if (region_vector_at(region_applied_vector(*y->state, group), origin) < tail.number ||
+        if (region_vector_get(region_applied_vector(*y->state, group), origin) < tail.number ||
             sync_chain_differs(y, group, origin, tail))
             return false;
     return !in.bad;
@@ -97,12 +97,12 @@ static bool heads_cover(struct span heads, struct span wanted)
 static bool may_vote(const struct region_state *s, uint32_t group)
 {
     return s && group <= REGION_GROUPS_MAX && state_in_group(s, group) &&
-           !regions_renewing(s->table) && !regions_joining(s->table, group) &&
+           !regions_renewal_reason(s->table) && !regions_is_joining(s->table, group) &&
            !region_is_catching_up(s, group);
 }
 
-bool region_quorum_vote(const struct region_sync *y, struct span to, const struct region_poll *p,
-                        struct buf *out)
+bool region_quorum_try_vote(const struct region_sync *y, struct span to,
+                            const struct region_poll *p, struct buf *out)
 {
     const struct region_state *s = *y->state;
     if (!may_vote(s, p->group) || state_table(s)->epoch != p->epoch ||
@@ -159,7 +159,7 @@ static const struct peer *voter_at(const struct region_quorum *q, size_t place)
     const struct region_table *t = state_table(*q->y->state);
     struct span name = t->regions[place].name;
     return region_in_group(t, name, q->group) &&
-                   !span_equal(name, regions_self((*q->y->state)->table))
+                   !span_equal(name, regions_own_name((*q->y->state)->table))
                ? sync_peer_find(q->y, name)
                : NULL;
 }
@@ -179,7 +179,7 @@ static uint64_t sum_home_generations(const struct region_state *s, uint32_t grou
     const struct region_table *t = state_table(s);
     uint64_t sum = 0;
     for (const struct region_rule *rule = t->rules; rule < t->rules + t->n_rules; rule++)
-        sum += rule->group == group ? regions_home_of(s->table, rule).turn : 0;
+        sum += rule->group == group ? regions_get_home(s->table, rule).turn : 0;
     return sum;
 }
 
@@ -237,7 +237,7 @@ static bool has_new_home(const struct region_state *s, uint32_t group)
     const struct regions *r = s->table;
     for (const struct home *h = r->homes.items; h < r->homes.items + r->homes.n; h++)
         if (h->turn && h->mark.origin == r->origin && table_home_in_group(r, h, group) &&
-            h->mark.number > region_vector_at(region_stable_vector(s, group), r->origin))
+            h->mark.number > region_vector_get(region_stable_vector(s, group), r->origin))
             return true;
     return false;
 }
@@ -250,13 +250,13 @@ static bool may_run_early(struct region_quorum *q, struct region_moment at)
     int64_t stamp_ms = at.leader_wall_ms < at.wall_ms ? at.leader_wall_ms : at.wall_ms;
     size_t all = 1, good = 1;
     if (q->need.kind < REGION_NEEDS_HOME || !q->has_request ||
-        region_request_revision(s, q->request) || (!blind && has_new_home(s, q->group)))
+        region_find_request_revision(s, q->request) || (!blind && has_new_home(s, q->group)))
         return false;
     for (size_t i = 0; i < t->n_regions; i++) {
         const struct peer *p = voter_at(q, i);
         all += p != NULL;
         if (!p || !q->voters.line(q->voters.context, t->regions[i].name) ||
-            !sync_peer_fresh(q->y, p, q->group, at.now_ms - REGION_FRESH_MS))
+            !sync_caught_up_with_peer(q->y, p, q->group, at.now_ms - REGION_FRESH_MS))
             continue;
         int64_t least_ms = at.now_ms + p->clock_base_ms - CLOCK_LAG_MAX_MS;
         if (blind && stamp_ms < least_ms)
@@ -277,7 +277,7 @@ static enum region_quorum_step begin_run(struct region_quorum *q, bool early)
     return REGION_QUORUM_RUN;
 }
 
-bool region_quorum_ran_early(const struct region_quorum *q)
+bool region_quorum_skipped_catch_up(const struct region_quorum *q)
 {
     return q->early;
 }
@@ -325,7 +325,7 @@ void region_quorum_on_executed(struct region_quorum *q, bool whole, int64_t now_
     bool blind = q->need.kind == REGION_NEEDS_NOTHING;
     if (!whole || !may_vote(s, q->group)) { /* the stream positions do not match the local data */
         q->phase = FAILED;
-    } else if (q->early && !region_request_revision(s, q->request)) {
+    } else if (q->early && !region_find_request_revision(s, q->request)) {
         q->keeps_answer = !blind;
         begin_round(q, CATCHES_UP, now_ms);
     } else if (q->early && s->clock_ms < q->least_stamp_ms) {
@@ -366,7 +366,7 @@ enum region_quorum_step region_quorum_step(struct region_quorum *q, struct regio
     if (!may_vote(*q->y->state, q->group))
         return REGION_QUORUM_WAIT;
     q->y->now_ms = at.now_ms;
-    sync_peers_follow_table(q->y);
+    sync_add_peers_from_table(q->y);
     if (q->phase == BEGINS && may_run_early(q, at))
         return begin_run(q, true);
     if (q->phase == CONFIRMS)

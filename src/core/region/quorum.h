@@ -29,7 +29,7 @@ struct region_need {
     enum { REGION_NEEDS_ALL, REGION_NEEDS_KEY, REGION_NEEDS_HOME, REGION_NEEDS_NOTHING } kind;
     struct span key; /* REGION_NEEDS_KEY: the only key that the request reads */
 };
-struct region_need region_quorum_need_for_op(const struct region_state *s, const struct kv_op *op);
+struct region_need region_quorum_classify_op(const struct region_state *s, const struct kv_op *op);
 
 /* A poll requests a vote as soon as the receiver has applied the given stream positions (heads).
  * With empty heads, the receiver votes once it has applied everything that its region has
@@ -76,11 +76,11 @@ enum region_quorum_step region_quorum_step(struct region_quorum *q, struct regio
  * state. */
 void region_quorum_on_executed(struct region_quorum *q, bool state_is_loaded, int64_t now_ms);
 /* True if the request last ran without first catching up with a majority of regions. */
-bool region_quorum_ran_early(const struct region_quorum *q);
+bool region_quorum_skipped_catch_up(const struct region_quorum *q);
 void region_quorum_on_vote(struct region_quorum *q, struct span from, uint64_t id,
                            struct span heads);
 
 /* Returns true if another region's quorum poll can be answered now, and then appends this region's
  * stream positions to `out`. */
-bool region_quorum_vote(const struct region_sync *y, struct span to, const struct region_poll *p,
-                        struct buf *out);
+bool region_quorum_try_vote(const struct region_sync *y, struct span to,
+                            const struct region_poll *p, struct buf *out);

@@ -7,7 +7,7 @@ enum region_outcome region_check_record(const struct region_state *s, uint32_t g
                                         uint64_t origin, uint64_t chain,
                                         const struct region_record *r)
 {
-    uint64_t applied = region_vector_at(region_applied_vector(s, group), origin);
+    uint64_t applied = region_vector_get(region_applied_vector(s, group), origin);
     if (r->number <= applied)
         return REGION_KNOWN;
     if (!s || r->epoch > state_table(s)->epoch)
@@ -16,18 +16,18 @@ enum region_outcome region_check_record(const struct region_state *s, uint32_t g
         return REGION_OWN;
     if (!state_in_group(s, group) || !regions_accepts_record(s->table, group, origin, r->number))
         return REGION_ENDED;
-    if (state_busy(s, group))
+    if (state_pauses_streams(s, group))
         return REGION_BUSY;
     if (r->number > applied + 1)
         return REGION_GAP;
-    if (chain != region_last_chain(s, group, origin))
+    if (chain != region_last_chain_hash(s, group, origin))
         return REGION_CHAIN;
     if (r->unknown)
         return REGION_KIND;
     /* Also check the dependencies of the writer's earlier records: anti-entropy may have delivered
      * those records without them. */
-    return state_covers(s, group, &r->deps) &&
-                   state_covers(s, group, region_seen_by_origin(s, group, origin))
+    return state_has_applied_vector(s, group, &r->deps) &&
+                   state_has_applied_vector(s, group, region_vector_seen_by(s, group, origin))
                ? REGION_APPLIED
                : REGION_DEPS;
 }
@@ -36,13 +36,14 @@ static bool deps_proposed(const struct region_state *s, const struct region_arri
 {
     const struct region_vector *deps = &a->record->deps;
     for (size_t i = 0; i < deps->n; i++)
-        if (region_required_number(s, a->group, deps->items[i]) >
+        if (region_required_record(s, a->group, deps->items[i]) >
             a->proposed(a->context, a->group, deps->items[i].origin))
             return false;
     return true;
 }
 
-enum region_admission region_admit(const struct region_state *s, const struct region_arrival *a)
+enum region_admission region_admit_record(const struct region_state *s,
+                                          const struct region_arrival *a)
 {
     enum region_outcome outcome = region_check_record(s, a->group, a->origin, a->chain, a->record);
     if (a->record->unknown)
@@ -51,7 +52,7 @@ enum region_admission region_admit(const struct region_state *s, const struct re
         return REGION_WAIT_EPOCH;
     if (outcome == REGION_OWN || outcome == REGION_ENDED || outcome == REGION_BUSY)
         return REGION_WAIT;
-    if (region_hold_ms(s, a->record->hlc, a->wall_ms))
+    if (region_skew_wait_ms(s, a->record->hlc, a->wall_ms))
         return REGION_WAIT_CLOCK;
     /* While records are proposed but not yet applied, a missing record or a hash mismatch may still
      * resolve itself, so check only the dependencies. */
@@ -70,11 +71,11 @@ static bool had_seen(const struct region_state *s, uint32_t group, const struct 
 {
     if (here->origin == op->origin)
         return true;
-    const struct region_ended *e = region_ended_find(state_table(s), group, here->origin);
+    const struct region_ended *e = region_find_retired_origin(state_table(s), group, here->origin);
     if (e && e->rewinds && r->epoch < e->epoch && here->number > e->common)
         return false;
-    return entry_covered(here,
-                         r->ahead ? &r->applied : region_seen_by_origin(s, group, op->origin));
+    return entry_is_in_vector(here,
+                              r->ahead ? &r->applied : region_vector_seen_by(s, group, op->origin));
 }
 
 static void receive_entry(struct region_state *s, uint32_t group, const struct entry *op,
@@ -92,23 +93,24 @@ static void receive_entry(struct region_state *s, uint32_t group, const struct e
     }
     /* An entry that anti-entropy copied ahead of its stream may have been written after this
      * operation, in which case there is no conflict. */
-    bool came_ahead = !entry_covered(&here, &s->groups[group].applied) &&
-                      op->number <= state_row(s, group, op->origin)->ahead.number;
+    bool came_ahead = !entry_is_in_vector(&here, &s->groups[group].applied) &&
+                      op->number <= state_find_stream(s, group, op->origin)->ahead.number;
     if (order < 0 && !came_ahead)
         conflict_add(s, group, op, &here, NULL);
 }
 
-void receive_home_op(struct region_state *s, const struct region_op *op, struct region_mark mark)
+void receive_apply_home_op(struct region_state *s, const struct region_op *op,
+                           struct region_mark mark)
 {
     if (op->kind == REGION_OP_HAND)
-        (void)!regions_apply_hand_op(s->table, op->body, mark);
+        (void)!regions_apply_home_handover(s->table, op->body, mark);
     if (op->kind == REGION_OP_HOME)
-        (void)!regions_apply_home_op(s->table, op->body, mark);
+        (void)!regions_apply_home_takeover(s->table, op->body, mark);
     for (size_t i = 0; op->kind == REGION_OP_ORIGIN && i < op->origin.n_homes; i++) {
         const struct region_held *held = &op->origin.homes[i];
         if (held->prefix.len && held->prefix.len <= REGION_PREFIX_MAX)
-            table_add_generation(s->table, held->prefix,
-                                 (struct turn){ 0, held->turn, mark.origin, mark.number });
+            table_add_home_generation(s->table, held->prefix,
+                                      (struct turn){ 0, held->turn, mark.origin, mark.number });
     }
 }
 
@@ -139,7 +141,7 @@ static void receive_op(struct region_state *s, const struct region_command *c,
         e.value = op->auth.all;
         e.there = e.value.len ? THERE_VALUE : THERE_DELETED;
     } else {
-        receive_home_op(s, op, (struct region_mark){ e.hlc, e.origin, e.number });
+        receive_apply_home_op(s, op, (struct region_mark){ e.hlc, e.origin, e.number });
         return;
     }
     receive_entry(s, c->group, &e, r);
@@ -156,7 +158,7 @@ enum err receive_record(struct region_state *s, const struct region_command *c, 
         return ERR_OK;
     state_remember_request(s, r.request, kv_revision(s->kv) + 1, r.time_ms);
     state_begin_txn(s, r.time_ms, r.author);
-    write_advance(s, c->group, c->origin, &r, c->bytes);
+    write_advance_stream(s, c->group, c->origin, &r, c->bytes);
     for (size_t i = 0; i < r.n_ops; i++)
         receive_op(s, c, &r, &r.ops[i]);
     return ERR_OK;

@@ -79,7 +79,7 @@ TEST(region_record_bytes_stay)
     EXPECT(span_is(buf_all(&text), golden));
     EXPECT(region_record_decode(buf_all(&bytes), &arena, &back) == ERR_OK);
     EXPECT(back.number == 300 && back.unknown == 17 && back.n_ops == r.n_ops);
-    EXPECT(back.deps.n == 2 && region_vector_at(&back.deps, 9) == 1 && back.time_ms == -1);
+    EXPECT(back.deps.n == 2 && region_vector_get(&back.deps, 9) == 1 && back.time_ms == -1);
     EXPECT(span_is(back.ops[0].put.value, "30") && back.ops[0].put.number == 4);
     EXPECT(back.ops[6].origin.common == 90 &&
            span_is(back.ops[6].origin.homes[0].prefix, "confman/"));
@@ -137,14 +137,14 @@ TEST(region_vectors)
     region_vector_set(&a, &heap, 5, 2);
     region_vector_set(&a, &heap, 3, 1);
     region_vector_set(&a, &heap, 9, 4);
-    EXPECT(a.n == 3 && a.items[0].origin == 3 && region_vector_at(&a, 5) == 2);
+    EXPECT(a.n == 3 && a.items[0].origin == 3 && region_vector_get(&a, 5) == 2);
     EXPECT(region_vector_covers(&a, &b) && !region_vector_covers(&b, &a));
     region_vector_set(&b, &heap, 9, 4);
     EXPECT(region_vector_covers(&a, &b));
     region_vector_set(&b, &heap, 9, 5);
     EXPECT(!region_vector_covers(&a, &b));
     region_vector_set(&b, &heap, 9, 0);
-    EXPECT(b.n == 0 && region_vector_at(&b, 9) == 0);
+    EXPECT(b.n == 0 && region_vector_get(&b, 9) == 0);
     region_vector_set(&b, &heap, 4, 1);
     EXPECT(!region_vector_covers(&a, &b));
     region_vector_close(&a, &heap);

@@ -30,7 +30,7 @@ struct region_vector {
 
 enum { REGION_VECTOR_MAX = 4096 }; /* origins per vector */
 
-uint64_t region_vector_at(const struct region_vector *v, uint64_t origin); /* 0 if absent */
+uint64_t region_vector_get(const struct region_vector *v, uint64_t origin); /* 0 if absent */
 /* Sets the origin's record number in the vector; 0 removes the origin. The vector must have been
  * zeroed or built by this function. */
 void region_vector_set(struct region_vector *v, struct alloc *alloc, uint64_t origin,
@@ -153,9 +153,9 @@ const struct region_vector *region_applied_vector(const struct region_state *s, 
  * those records can be dropped. */
 const struct region_vector *region_stable_vector(const struct region_state *s, uint32_t group);
 /* Returns the chain hash of the origin's last applied record, or 0 if none is applied. */
-uint64_t region_last_chain(const struct region_state *s, uint32_t group, uint64_t origin);
+uint64_t region_last_chain_hash(const struct region_state *s, uint32_t group, uint64_t origin);
 /* Returns what the origin had seen of other origins when it wrote its last applied record. */
-const struct region_vector *region_seen_by_origin(const struct region_state *s, uint32_t group,
+const struct region_vector *region_vector_seen_by(const struct region_state *s, uint32_t group,
                                                   uint64_t origin);
 uint64_t region_last_hlc(const struct region_state *s);
 size_t region_tombstones(const struct region_state *s); /* number kept in memory */
@@ -167,7 +167,7 @@ struct region_written {
     struct span bytes;
 };
 /* Returns the last command's records in order. They are valid until the next command. */
-const struct region_written *region_last_records(const struct region_state *s, size_t *n);
+const struct region_written *region_get_applied_records(const struct region_state *s, size_t *n);
 
 /* The result of applying another region's record. Only REGION_APPLIED changes the state. */
 enum region_outcome {
@@ -190,21 +190,21 @@ enum region_outcome region_check_record(const struct region_state *s, uint32_t g
                                         const struct region_record *r);
 /* Returns the record number that must be applied to satisfy a dependency. If the dependency's
  * writer id is retired, the number is capped at its final record. */
-uint64_t region_required_number(const struct region_state *s, uint32_t group,
+uint64_t region_required_record(const struct region_state *s, uint32_t group,
                                 struct region_dot dep);
 /* Returns how many of the records that the vector names are permanently lost. */
 uint64_t region_count_lost_records(const struct region_state *s, uint32_t group,
                                    const struct region_vector *v);
 
-/* A record may be timestamped this far in the future. region_hold_ms returns how long a record must
+/* A record may be timestamped this far in the future. region_skew_wait_ms returns how long a record must
  * wait before it may enter the log, or 0. */
 enum { REGION_AHEAD_MS = 2000 };
-int64_t region_hold_ms(const struct region_state *s, uint64_t hlc, int64_t wall_ms);
+int64_t region_skew_wait_ms(const struct region_state *s, uint64_t hlc, int64_t wall_ms);
 
 /* Returns a counter that increases when a version vector changes other than by applying a record:
  * anti-entropy ended, or records were discarded after a fork. Outboxes and subscriptions must then
- * be reset to region_applied_vector and region_last_chain. */
-uint64_t region_vector_jumps(const struct region_state *s);
+ * be reset to region_applied_vector and region_last_chain_hash. */
+uint64_t region_vector_reset_count(const struct region_state *s);
 /* True while the group is catching up, so that its keys may not match its version vector. */
 bool region_is_catching_up(const struct region_state *s, uint32_t group);
 /* Returns the highest revision that may be compacted now, or INT64_MAX for no limit. Entries copied
@@ -220,10 +220,10 @@ struct region_counts { /* counted since this state was opened or loaded */
 };
 struct region_counts region_counts(const struct region_state *s);
 
-/* Request ids are remembered within these limits. region_request_revision returns the local
+/* Request ids are remembered within these limits. region_find_request_revision returns the local
  * revision of the write with the given id, or 0 if the id is unknown. */
 enum { REGION_REQUEST_MS = 600000, REGION_REQUESTS_MAX = 100000 };
-int64_t region_request_revision(const struct region_state *s, const uint8_t *id);
+int64_t region_find_request_revision(const struct region_state *s, const uint8_t *id);
 
 /* ---- entries ---- */
 
@@ -235,12 +235,14 @@ struct region_entry {
     const struct kv_version *version; /* NULL for a tombstone or no entry */
 };
 struct region_entry region_entry(const struct region_state *s, struct span key);
-struct region_entry region_entry_of(const struct region_state *s, const struct kv_version *v);
+struct region_entry region_entry_from_version(const struct region_state *s,
+                                              const struct kv_version *v);
 
 /* The namespace of an entry's name. Stored: append, never renumber. */
 enum region_space { REGION_KEY, REGION_USER, REGION_ROLE, REGION_PART, REGION_SPACES };
-struct span region_part_key(struct span name); /* Returns the key that a CRDT part belongs to. */
-size_t region_part_count(const struct region_state *s, struct span key);
+struct span
+region_crdt_part_key(struct span name); /* Returns the key that a CRDT part belongs to. */
+size_t region_count_crdt_parts(const struct region_state *s, struct span key);
 
 /* ---- conflicts: local keys below confman/conflict/, oldest first ---- */
 
@@ -266,7 +268,7 @@ enum err region_conflict_decode(struct span bytes, struct arena *arena,
 /* ---- where a request may write: machine_region_verdict ---- */
 
 /* True if the key is below a prefix that another region has proposed to share. */
-bool region_key_pending_share(const struct region_state *s, struct span key);
+bool region_key_will_be_shared(const struct region_state *s, struct span key);
 
 struct region_verdict {
     /* ERR_REGION_ELSEWHERE if all keys have the same remote home, so that the request can be

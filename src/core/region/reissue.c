@@ -3,7 +3,7 @@
  * until a full pass finds none. */
 #include "core/region/sync_int.h"
 
-void reissue_stop(struct region_sync *y)
+void reissue_entries_stop(struct region_sync *y)
 {
     region_pin_close(y->reissuing);
     y->reissuing = NULL;
@@ -23,7 +23,7 @@ static bool visit_entry(void *context, const struct entry *e)
     const struct regions *t = (*y->state)->table;
     if (t->reissuing ? e->fate == FATE_REISSUE
                      : e->fate == FATE_UNSTAMPED && !entry_is_conflict(e) &&
-                           table_founding(t, table_rule(t, e->key)))
+                           table_owes_initial_sync(t, table_find_rule(t, e->key)))
         reissue(y, e->space, e->key);
     return y->pending < REGION_SYNC_WINDOW - REGION_GROUPS_MAX - 1;
 }
@@ -67,25 +67,25 @@ static bool reissue_abandoned_branch(struct region_sync *y, const struct region_
     return false;
 }
 
-bool reissue_step(struct region_sync *y)
+bool reissue_entries_step(struct region_sync *y)
 {
     const struct region_state *s = *y->state;
     struct region_move move;
-    if (y->reissue_version != s->table->version || (y->reissuing && !pin_valid(y->reissuing)))
-        reissue_stop(y);
+    if (y->reissue_version != s->table->version || (y->reissuing && !pin_is_valid(y->reissuing)))
+        reissue_entries_stop(y);
     y->reissue_version = s->table->version;
     if (s->table->reissuing)
         return reissue_abandoned_branch(y, s);
-    if (!regions_next_due_move(s->table, &move))
+    if (!regions_find_due_home_move(s->table, &move))
         return false;
-    uint32_t group = table_rule(s->table, move.prefix)->group;
+    uint32_t group = table_find_rule(s->table, move.prefix)->group;
     if (move.kind == REGION_MOVE_TAKE && region_is_catching_up(s, group))
         return false;
     if (move.kind == REGION_MOVE_OPEN && !y->reissuing && span_equal(move.prefix, REGION_OWN_RULE))
         reissue_users_and_roles(y);
     if (y->pending || (move.kind == REGION_MOVE_OPEN && !scan_group(y, group)))
         return true;
-    region_move_encode(&move, sync_bytes(y));
+    region_home_move_encode(&move, sync_bytes(y));
     sync_propose(y, (struct region_command){ .kind = REGION_DO_MOVE, .bytes = buf_all(&y->bytes) });
     return false;
 }

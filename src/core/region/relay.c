@@ -65,7 +65,8 @@ static int choose(struct region_relay *r, const struct region_choice *c, int64_t
     return first >= 0 ? first : source >= 0 ? source : other;
 }
 
-int region_relay_choose(struct region_relay *r, const struct region_choice *c, int64_t now_ms)
+int region_relay_choose_source(struct region_relay *r, const struct region_choice *c,
+                               int64_t now_ms)
 {
     int chosen = choose(r, c, now_ms);
     if (chosen != c->source)

@@ -35,7 +35,8 @@ struct region_relay {
 };
 
 /* Call every 100 ms. Returns the index of the offer to receive the stream from, or -1. */
-int region_relay_choose(struct region_relay *r, const struct region_choice *c, int64_t now_ms);
+int region_relay_choose_source(struct region_relay *r, const struct region_choice *c,
+                               int64_t now_ms);
 void region_relay_on_records(struct region_relay *r); /* Call when records have arrived. */
 /* Call when the source cannot continue the stream. */
 void region_relay_on_source_gone(struct region_relay *r, int64_t now_ms);
@@ -66,4 +67,5 @@ enum region_admission {
 /* Decides whether the leader may propose a received record now. Except for REGION_WAIT_CLOCK, it
  * never holds back a record that region_check_record would apply: nothing else would deliver that
  * record, so the stream would stall for good. */
-enum region_admission region_admit(const struct region_state *s, const struct region_arrival *a);
+enum region_admission region_admit_record(const struct region_state *s,
+                                          const struct region_arrival *a);

@@ -11,7 +11,7 @@ static bool detect_own_fork(struct region_sync *y, struct peer_group *g, uint32_
         if (g->heads.items[i].origin == own)
             has = g->heads.items[i].ahead.number;
     g->forked_own = g->forked_own && sync_find_fork(y, group, &g->heads) == own;
-    if (!g->forked_own && has <= region_vector_at(&s->groups[group].applied, own))
+    if (!g->forked_own && has <= region_vector_get(&s->groups[group].applied, own))
         return false;
     sync_propose(y, (struct region_command){ .kind = REGION_DO_FORKED,
                                              .flag = g->forked_own,
@@ -21,7 +21,7 @@ static bool detect_own_fork(struct region_sync *y, struct peer_group *g, uint32_
     return true;
 }
 
-bool renew_detect(struct region_sync *y)
+bool renew_detect_fork(struct region_sync *y)
 {
     const struct region_state *s = *y->state;
     const struct region_table *t = state_table(s);
@@ -36,7 +36,7 @@ bool renew_detect(struct region_sync *y)
                 return true;
         }
     for (const struct region_ended *e = t->ended; e < t->ended + t->n_ended; e++) {
-        uint64_t chain = region_last_chain(s, e->group, e->origin);
+        uint64_t chain = region_last_chain_hash(s, e->group, e->origin);
         if (state_in_group(s, e->group) &&
             sync_chain_differs(y, e->group, e->origin, (struct tail){ e->last, e->chain })) {
             sync_propose(y, (struct region_command){ .kind = REGION_DO_FORKED,
@@ -54,8 +54,8 @@ bool renew_detect(struct region_sync *y)
 static struct tail own_tail(const struct region_sync *y, uint32_t group)
 {
     const struct region_state *s = *y->state;
-    return (struct tail){ region_vector_at(&s->groups[group].applied, s->table->origin),
-                          region_last_chain(s, group, s->table->origin) };
+    return (struct tail){ region_vector_get(&s->groups[group].applied, s->table->origin),
+                          region_last_chain_hash(s, group, s->table->origin) };
 }
 
 static bool on_our_branch(const struct region_sync *y, const struct report *r)
@@ -104,7 +104,7 @@ static void end_group(struct region_sync *y, struct bisection *b)
     if (b->low != e->last.number)
         sync_lookup_chain(y, b->group, t->origin, b->low, &e->common.chain);
     if (own_tail(y, b->group).number > b->low)
-        e->rewinds = UINT32_C(1) << region_find(&t->next.table, regions_self(t));
+        e->rewinds = UINT32_C(1) << region_find(&t->next.table, regions_own_name(t));
     for (size_t i = 0; i < t->reports.n; i++) {
         const struct report *r = &t->reports.items[i];
         if (r->group == b->group && r->tail.number > b->low && on_our_branch(y, r))
@@ -128,7 +128,7 @@ static void narrow_bisection(struct region_sync *y, struct bisection *b)
     const struct region_state *s = *y->state;
     uint64_t number = next_probe(b, y->exchange.serial), theirs = take_id(&y->exchange.in), ours;
     bool same = s->table->renewing == REGION_END_RESTORED ||
-                number <= region_vector_at(&s->groups[b->group].stable, s->table->origin);
+                number <= region_vector_get(&s->groups[b->group].stable, s->table->origin);
     if (sync_lookup_chain(y, b->group, s->table->origin, number, &ours) && theirs)
         same = ours == theirs;
     if (same)
@@ -155,10 +155,10 @@ static void bisect(struct region_sync *y, struct bisection *b)
         buf_u8(q, (uint8_t)b->group);
         buf_u64(q, (*y->state)->table->origin);
         buf_varint(q, next_probe(b, x->serial));
-        sync_send(y);
+        sync_send_exchange_request(y);
         return;
     }
-    origin_endings_write(b->endings, sync_bytes(y));
+    origin_encode_end_positions(b->endings, sync_bytes(y));
     if (b->group > REGION_GROUPS_MAX)
         sync_propose(y, (struct region_command){ .kind = REGION_DO_ORIGIN,
                                                  .number = b->version,
@@ -167,17 +167,17 @@ static void bisect(struct region_sync *y, struct bisection *b)
     y->duty_ms = y->now_ms + SYNC_RETRY_MS;
 }
 
-bool renew_step(struct region_sync *y)
+bool renew_origin_step(struct region_sync *y)
 {
     const struct regions *t = (*y->state)->table;
     struct bisection *b = &y->bisection;
-    compare_close(y);
+    comparison_close(y);
     if (t->reissuing)
-        return reissue_step(y);
-    reissue_stop(y);
-    if (!regions_proposed(t))
+        return reissue_entries_step(y);
+    reissue_entries_stop(y);
+    if (!regions_proposed_table(t))
         sync_propose_change(y, (struct region_change){ .kind = REGION_CHANGE_RENEW });
-    if (!table_renewal_confirmed(t) || y->exchange.waits || y->now_ms < y->duty_ms)
+    if (!table_new_origin_is_confirmed(t) || y->exchange.waits || y->now_ms < y->duty_ms)
         return false;
     if (b->version != t->version)
         *b = (struct bisection){ .version = t->version, .group = 1 };

@@ -1,7 +1,7 @@
 /* Saves and loads the replication state in a checkpoint (docs/internals/formats/disk.md). */
 #include "core/region/state_int.h"
 
-struct region_pin *region_save(struct region_state *s, struct buf *out)
+struct region_pin *region_state_save(struct region_state *s, struct buf *out)
 {
     regions_save(s->table, out);
     buf_u64(out, s->last_hlc);
@@ -45,7 +45,7 @@ bool region_save_entries(struct region_pin *p, size_t budget_bytes, struct buf *
         const struct extra *x = pin_next_extra(p);
         if (!x)
             return false;
-        struct entry e = entry_of_extra(p->state, x);
+        struct entry e = entry_from_extra(p->state, x);
         buf_varint(out, x->stamp.dot % ROWS_MAX);
         entry_encode(&e, out);
     }
@@ -71,13 +71,13 @@ static void load_row(struct region_state *s, struct take *in)
     row.ahead.number = take_number(in);
     row.ahead.chain = take_id(in);
     load_vector(s, in, &row.seen);
-    in->bad = in->bad || !row.group || state_row(s, row.group, row.origin);
+    in->bad = in->bad || !row.group || state_find_stream(s, row.group, row.origin);
     if (!row.fate)
         VEC_PUSH(&s->groups[row.group].rows, s->alloc, (uint32_t)s->rows.n);
     VEC_PUSH(&s->rows, s->alloc, row);
 }
 
-enum err region_load(struct region_state *s, struct span *bytes)
+enum err region_state_load(struct region_state *s, struct span *bytes)
 {
     enum err err = regions_load(s->table, bytes);
     if (err)

@@ -71,7 +71,7 @@ static bool handle_chain(struct region_source *x, struct take *in)
 {
     uint32_t group = take_byte(in, REGION_GROUPS_MAX);
     uint64_t origin = take_id(in), number = take_number(in), chain;
-    if (!take_over(in) || !peer_may_read(x, group))
+    if (!take_is_complete(in) || !peer_may_read(x, group))
         return false;
     sync_lookup_chain(x->sync, group, origin, number, &chain);
     buf_u64(&x->body, chain);
@@ -86,22 +86,22 @@ static bool handle_open(struct region_source *x, struct take *in)
     x->repair = take_byte(in, 1);
     bool trusted = take_byte(in, 1);
     if (in->bad || !peer_may_read(x, group) ||
-        !(sync_is_source(s, group) || (trusted && !s->table->renewing)))
+        !(sync_can_serve_catch_up(s, group) || (trusted && !s->table->renewing)))
         return false;
     x->pin = pin_open(s, group);
     x->opened_ms = x->asked_ms;
     arena_open(&x->arena, s->alloc);
     map_open(&x->hashes, s->alloc);
-    if (!heads_read(in->rest, &x->arena, &theirs) || theirs.epoch != x->pin->epoch)
+    if (!stream_positions_read(in->rest, &x->arena, &theirs) || theirs.epoch != x->pin->epoch)
         return false;
     x->theirs = theirs.applied;
     uint64_t fork = sync_find_fork(x->sync, group, &theirs);
     if (fork) {
         x->kind = MESSAGE_FORKED;
         buf_u64(&x->body, fork);
-        buf_u64(&x->body, region_last_chain(s, group, fork));
+        buf_u64(&x->body, region_last_chain_hash(s, group, fork));
     } else {
-        heads_write(s, group, true, &x->body);
+        stream_positions_write(s, group, true, &x->body);
     }
     return true;
 }
@@ -124,7 +124,7 @@ static bool handle_hashes(struct region_source *x, struct take *in)
 {
     while (in->rest.len >= sizeof(uint64_t) && x->hashes.n < HASHES_MAX)
         map_set(&x->hashes, take_id(in), x);
-    return take_over(in);
+    return take_is_complete(in);
 }
 
 static bool handle_lacks(struct region_source *x)
@@ -184,9 +184,9 @@ void region_source_on_request(struct region_source *x, struct span question, int
 static bool visit_digest(void *context, const struct entry *e)
 {
     struct region_source *x = context;
-    if (compare_is_hashed(e)) {
+    if (comparison_uses_hash_for(e)) {
         uint64_t hash = compare_hash(x->id, e);
-        x->digests[compare_bucket(hash, x->bits)] ^= hash;
+        x->digests[comparison_bucket_index(hash, x->bits)] ^= hash;
     }
     return true;
 }
@@ -203,7 +203,7 @@ static void send_older_versions(struct region_source *x, const struct entry *new
         x->past = ARENA_ARRAY(&x->arena, const struct kv_version *, PAST_MAX);
     size_t n = kv_versions(s->kv, newest->key, x->pin->revision, x->past, PAST_MAX), bytes = 0;
     for (size_t i = 1; i < n && next.hlc; i++) {
-        struct entry e = entry_of_version(s, x->past[i]);
+        struct entry e = entry_from_version(s, x->past[i]);
         if (e.fate == FATE_UNSTAMPED) {
             e.hlc = next.hlc - 1;
             e.origin = next.origin;
@@ -211,7 +211,7 @@ static void send_older_versions(struct region_source *x, const struct entry *new
         } else if (e.fate) {
             continue;
         }
-        if (entry_covered(&e, &x->theirs))
+        if (entry_is_in_vector(&e, &x->theirs))
             break;
         if (entry_compare(s, &e, &next) >= 0 || (e.there == next.there && e.count == next.count))
             continue;
@@ -236,8 +236,8 @@ static bool conflict_missing(struct region_source *x, const struct entry *e)
     arena_open_small(&arena, x->sync->alloc);
     bool missing = region_conflict_decode(e->value, &arena, &c) == ERR_OK &&
                    c.group == x->pin->group &&
-                   (c.lost.number > region_vector_at(&x->theirs, c.lost.origin) ||
-                    c.won.number > region_vector_at(&x->theirs, c.won.origin));
+                   (c.lost.number > region_vector_get(&x->theirs, c.lost.origin) ||
+                    c.won.number > region_vector_get(&x->theirs, c.won.origin));
     arena_close(&arena);
     return missing;
 }
@@ -248,10 +248,10 @@ static bool peer_lacks_entry(struct region_source *x, const struct entry *e)
      * log. Such a conflict is not sent. */
     if (entry_is_conflict(e))
         return !x->repair && e->value.len <= REGION_OPS_BYTES_MAX && conflict_missing(x, e);
-    if (!compare_is_hashed(e))
+    if (!comparison_uses_hash_for(e))
         return true; /* always send tombstones, as older writes may still reach the peer */
     uint64_t hash = compare_hash(x->id, e);
-    return x->digests[compare_bucket(hash, x->bits)] && !map_remove(&x->hashes, hash);
+    return x->digests[comparison_bucket_index(hash, x->bits)] && !map_remove(&x->hashes, hash);
 }
 
 static bool visit_entry(void *context, const struct entry *e)
@@ -273,7 +273,7 @@ static bool visit_entry(void *context, const struct entry *e)
 
 bool region_source_step(struct region_source *x, int64_t now_ms, struct buf *answer)
 {
-    if (x->pin && (!pin_valid(x->pin) || now_ms - x->opened_ms > REGION_PIN_MS ||
+    if (x->pin && (!pin_is_valid(x->pin) || now_ms - x->opened_ms > REGION_PIN_MS ||
                    now_ms - x->asked_ms > IDLE_MS))
         refuse(x);
     if (x->kind == MESSAGE_DIGESTS) {
@@ -289,7 +289,7 @@ bool region_source_step(struct region_source *x, int64_t now_ms, struct buf *ans
         buf_u8(&x->body, more);
     }
     if (x->kind) {
-        sync_message_head(answer, x->kind, x->id, x->serial);
+        sync_write_message_header(answer, x->kind, x->id, x->serial);
         buf_span(answer, buf_all(&x->body));
         buf_shrink(&x->body, 0);
     }

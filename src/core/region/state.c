@@ -3,8 +3,8 @@
 #include "base/hash.h"
 #include "core/region/state_int.h"
 
-struct region_state *region_open(struct alloc *alloc, struct kv *kv, struct auth *auth,
-                                 struct regions **table)
+struct region_state *region_state_open(struct alloc *alloc, struct kv *kv, struct auth *auth,
+                                       struct regions **table)
 {
     struct region_state *s = mem_zero(alloc, sizeof(*s));
     s->alloc = alloc;
@@ -20,7 +20,7 @@ struct region_state *region_open(struct alloc *alloc, struct kv *kv, struct auth
     return s;
 }
 
-void region_close(struct region_state *s)
+void region_state_close(struct region_state *s)
 {
     if (!s)
         return;
@@ -73,7 +73,7 @@ void state_begin_txn(struct region_state *s, int64_t time_ms, struct span author
 
 /* ---- streams and version vectors ---- */
 
-struct row *state_row(const struct region_state *s, uint32_t group, uint64_t origin)
+struct row *state_find_stream(const struct region_state *s, uint32_t group, uint64_t origin)
 {
     if (!s || group > REGION_GROUPS_MAX)
         return NULL;
@@ -84,12 +84,12 @@ struct row *state_row(const struct region_state *s, uint32_t group, uint64_t ori
     return NULL;
 }
 
-uint32_t state_row_add(struct region_state *s, uint32_t group, uint64_t origin)
+uint32_t state_add_stream(struct region_state *s, uint32_t group, uint64_t origin)
 {
-    const struct row *row = state_row(s, group, origin);
+    const struct row *row = state_find_stream(s, group, origin);
     if (row)
         return (uint32_t)(row - s->rows.items);
-    /* The rows cannot run out: the region table limits the number of writer ids, and origin_forked
+    /* The rows cannot run out: the region table limits the number of writer ids, and origin_on_fork_detected
      * limits the forks. */
     CHECK(s->rows.n < ROWS_MAX);
     VEC_PUSH(&s->groups[group].rows, s->alloc, (uint32_t)s->rows.n);
@@ -99,38 +99,40 @@ uint32_t state_row_add(struct region_state *s, uint32_t group, uint64_t origin)
 
 bool state_in_group(const struct region_state *s, uint32_t group)
 {
-    return s && region_in_group(state_table(s), regions_self(s->table), group);
+    return s && region_in_group(state_table(s), regions_own_name(s->table), group);
 }
 
-bool state_covers(const struct region_state *s, uint32_t group, const struct region_vector *v)
+bool state_has_applied_vector(const struct region_state *s, uint32_t group,
+                              const struct region_vector *v)
 {
     for (size_t i = 0; i < v->n; i++)
-        if (region_vector_at(&s->groups[group].applied, v->items[i].origin) <
-            region_required_number(s, group, v->items[i]))
+        if (region_vector_get(&s->groups[group].applied, v->items[i].origin) <
+            region_required_record(s, group, v->items[i]))
             return false;
     return true;
 }
 
-bool state_busy(const struct region_state *s, uint32_t group)
+bool state_pauses_streams(const struct region_state *s, uint32_t group)
 {
-    return s->groups[group].comparison || s->table->renewing || regions_joining(s->table, group);
+    return s->groups[group].comparison || s->table->renewing || regions_is_joining(s->table, group);
 }
 
-void state_raise_stable(struct region_state *s, uint32_t group, const struct region_vector *v)
+void state_advance_stable_vector(struct region_state *s, uint32_t group,
+                                 const struct region_vector *v)
 {
     struct group *g = &s->groups[group];
     for (size_t i = 0; i < v->n; i++)
-        if (v->items[i].number > region_vector_at(&g->stable, v->items[i].origin))
+        if (v->items[i].number > region_vector_get(&g->stable, v->items[i].origin))
             region_vector_set(&g->stable, s->alloc, v->items[i].origin, v->items[i].number);
     g->unswept = true;
 }
 
-bool state_ahead(const struct region_state *s, uint32_t group)
+bool state_is_ahead_of_vector(const struct region_state *s, uint32_t group)
 {
     const struct group *g = &s->groups[group];
     for (size_t i = 0; i < g->rows.n; i++) {
         const struct row *row = &s->rows.items[g->rows.items[i]];
-        if (row->ahead.number > region_vector_at(&g->applied, row->origin))
+        if (row->ahead.number > region_vector_get(&g->applied, row->origin))
             return true;
     }
     return false;
@@ -181,7 +183,7 @@ void state_remember_request(struct region_state *s, struct span id, int64_t revi
     state_forget_requests(s, INT64_MIN);
 }
 
-int64_t region_request_revision(const struct region_state *s, const uint8_t *id)
+int64_t region_find_request_revision(const struct region_state *s, const uint8_t *id)
 {
     const struct request_memo *m = s ? map_get(&s->memos, memo_key(id)) : NULL;
     return m && !memcmp(m->id, id, REGION_REQUEST_BYTES) ? m->revision : 0;
@@ -201,16 +203,16 @@ const struct region_vector *region_stable_vector(const struct region_state *s, u
     return s && group <= REGION_GROUPS_MAX ? &s->groups[group].stable : &empty;
 }
 
-uint64_t region_last_chain(const struct region_state *s, uint32_t group, uint64_t origin)
+uint64_t region_last_chain_hash(const struct region_state *s, uint32_t group, uint64_t origin)
 {
-    const struct row *row = state_row(s, group, origin);
+    const struct row *row = state_find_stream(s, group, origin);
     return row ? row->chain : 0;
 }
 
-const struct region_vector *region_seen_by_origin(const struct region_state *s, uint32_t group,
+const struct region_vector *region_vector_seen_by(const struct region_state *s, uint32_t group,
                                                   uint64_t origin)
 {
-    const struct row *row = state_row(s, group, origin);
+    const struct row *row = state_find_stream(s, group, origin);
     return row ? &row->seen : &empty;
 }
 
@@ -224,7 +226,7 @@ size_t region_tombstones(const struct region_state *s)
     return s ? s->tombstones : 0;
 }
 
-uint64_t region_vector_jumps(const struct region_state *s)
+uint64_t region_vector_reset_count(const struct region_state *s)
 {
     return s ? s->jumps : 0;
 }
@@ -234,7 +236,7 @@ struct region_counts region_counts(const struct region_state *s)
     return s ? s->counts : (struct region_counts){ 0 };
 }
 
-const struct region_written *region_last_records(const struct region_state *s, size_t *n)
+const struct region_written *region_get_applied_records(const struct region_state *s, size_t *n)
 {
     *n = s ? s->written.n : 0;
     return s ? s->written.items : NULL;
@@ -248,12 +250,14 @@ const struct span *region_logged_out_users(const struct region_state *s, size_t 
 
 bool region_is_catching_up(const struct region_state *s, uint32_t group)
 {
-    return s && group <= REGION_GROUPS_MAX && (state_busy(s, group) || state_ahead(s, group));
+    return s && group <= REGION_GROUPS_MAX &&
+           (state_pauses_streams(s, group) || state_is_ahead_of_vector(s, group));
 }
 
-uint64_t region_required_number(const struct region_state *s, uint32_t group, struct region_dot dep)
+uint64_t region_required_record(const struct region_state *s, uint32_t group, struct region_dot dep)
 {
-    const struct region_ended *e = s ? region_ended_find(state_table(s), group, dep.origin) : NULL;
+    const struct region_ended *e =
+        s ? region_find_retired_origin(state_table(s), group, dep.origin) : NULL;
     return e && e->last < dep.number ? e->last : dep.number;
 }
 
@@ -262,11 +266,11 @@ uint64_t region_count_lost_records(const struct region_state *s, uint32_t group,
 {
     uint64_t lost = 0;
     for (size_t i = 0; i < v->n; i++)
-        lost += v->items[i].number - region_required_number(s, group, v->items[i]);
+        lost += v->items[i].number - region_required_record(s, group, v->items[i]);
     return lost;
 }
 
-int64_t region_hold_ms(const struct region_state *s, uint64_t hlc, int64_t wall_ms)
+int64_t region_skew_wait_ms(const struct region_state *s, uint64_t hlc, int64_t wall_ms)
 {
     int64_t due = region_hlc_ms(hlc) - REGION_AHEAD_MS;
     return due <= wall_ms || (s && due <= state_table(s)->accepted_ms) ? 0 : due - wall_ms;

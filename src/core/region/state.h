@@ -8,9 +8,9 @@
 /* confman's own prefix; users and roles replicate like it. */
 #define REGION_OWN_RULE SPAN("confman/")
 
-struct region_state *region_open(struct alloc *alloc, struct kv *kv, struct auth *auth,
-                                 struct regions **table);
-void region_close(struct region_state *s); /* also closes its table; s may be NULL */
+struct region_state *region_state_open(struct alloc *alloc, struct kv *kv, struct auth *auth,
+                                       struct regions **table);
+void region_state_close(struct region_state *s); /* also closes its table; s may be NULL */
 /* Releases the output of the previous command. */
 void region_command_begin(struct region_state *s);
 
@@ -19,8 +19,8 @@ struct region_done {
     uint8_t outcome; /* enum region_outcome, if the command was a record */
     bool began;      /* a store transaction is open, and the caller must end it */
 };
-struct region_done region_execute(struct region_state *s, const struct region_command *c,
-                                  int64_t now_ms, struct arena *arena);
+struct region_done region_execute_command(struct region_state *s, const struct region_command *c,
+                                          int64_t now_ms, struct arena *arena);
 
 /* ---- local writes ---- */
 
@@ -32,10 +32,10 @@ void region_verdict(const struct region_state *s, const struct kv_op *op,
 /* Replaces operations on CRDT keys with puts of the merged values, in the transaction branches that
  * will run, and adds the size of the changes to v->ops and v->bytes. Returns an error if an
  * operation is invalid. */
-enum err region_plan_put(struct region_state *s, struct kv_put *put, struct region_verdict *v,
-                         struct arena *arena) MUST_CHECK;
-enum err region_plan_txn(struct region_state *s, struct kv_txn *txn, struct region_verdict *v,
-                         struct arena *arena) MUST_CHECK;
+enum err region_resolve_crdt_put(struct region_state *s, struct kv_put *put,
+                                 struct region_verdict *v, struct arena *arena) MUST_CHECK;
+enum err region_resolve_crdt_txn(struct region_state *s, struct kv_txn *txn,
+                                 struct region_verdict *v, struct arena *arena) MUST_CHECK;
 
 struct region_write_info {
     int64_t time_ms;
@@ -47,16 +47,16 @@ void region_write_begin(struct region_state *s, uint32_t group); /* call after k
 void region_write_end(struct region_state *s, const struct kv_change *changes, size_t n,
                       const struct region_write_info *info, struct arena *arena);
 /* Writes a record for the user or role if it differs from its last replicated state. */
-void region_write_auth(struct region_state *s, enum region_space space, struct span name,
-                       const struct region_write_info *info);
+void region_replicate_auth_change(struct region_state *s, enum region_space space, struct span name,
+                                  const struct region_write_info *info);
 
 /* ---- checkpoint: docs/internals/formats/disk.md ---- */
 
 /* Appends the replication state except tombstones, users and roles. Returns a pinned snapshot, from
  * which region_save_entries writes the omitted items in steps. */
-struct region_pin *region_save(struct region_state *s, struct buf *out);
+struct region_pin *region_state_save(struct region_state *s, struct buf *out);
 /* Returns true if entries remain. */
 bool region_save_entries(struct region_pin *p, size_t budget_bytes, struct buf *out);
-void region_pin_close(struct region_pin *p);                              /* p may be NULL */
-enum err region_load(struct region_state *s, struct span *in) MUST_CHECK; /* s must be new */
+void region_pin_close(struct region_pin *p);                                    /* p may be NULL */
+enum err region_state_load(struct region_state *s, struct span *in) MUST_CHECK; /* s must be new */
 enum err region_load_entries(struct region_state *s, struct span *in) MUST_CHECK;

@@ -113,20 +113,22 @@ struct region_state {
 /* ---- state.c ---- */
 
 /* Returns the current state of the origin's stream in the group, or NULL. */
-struct row *state_row(const struct region_state *s, uint32_t group, uint64_t origin);
+struct row *state_find_stream(const struct region_state *s, uint32_t group, uint64_t origin);
 /* Returns the index of the stream's row, adding the row if needed. */
-uint32_t state_row_add(struct region_state *s, uint32_t group, uint64_t origin);
+uint32_t state_add_stream(struct region_state *s, uint32_t group, uint64_t origin);
 /* True if this region is a member of the replication group. */
 bool state_in_group(const struct region_state *s, uint32_t group);
 /* True if all records that v names are applied here, except those that are permanently lost. */
-bool state_covers(const struct region_state *s, uint32_t group, const struct region_vector *v);
+bool state_has_applied_vector(const struct region_state *s, uint32_t group,
+                              const struct region_vector *v);
 /* True if records from other regions have to wait, because this region is catching up or switching
  * to a new origin (writer id). */
-bool state_busy(const struct region_state *s, uint32_t group);
+bool state_pauses_streams(const struct region_state *s, uint32_t group);
 /* True if anti-entropy has copied entries from records that the applied version vector does not
  * include yet. */
-bool state_ahead(const struct region_state *s, uint32_t group);
-void state_raise_stable(struct region_state *s, uint32_t group, const struct region_vector *v);
+bool state_is_ahead_of_vector(const struct region_state *s, uint32_t group);
+void state_advance_stable_vector(struct region_state *s, uint32_t group,
+                                 const struct region_vector *v);
 /* Begins a store transaction, unless this command already has one. */
 void state_begin_txn(struct region_state *s, int64_t time_ms, struct span author);
 void state_remember_request(struct region_state *s, struct span id, int64_t revision,
@@ -158,9 +160,9 @@ struct entry {
     struct span value;
 };
 
-static inline bool entry_covered(const struct entry *e, const struct region_vector *v)
+static inline bool entry_is_in_vector(const struct entry *e, const struct region_vector *v)
 {
-    return e->number <= region_vector_at(v, e->origin);
+    return e->number <= region_vector_get(v, e->origin);
 }
 
 static inline bool entry_is_user_or_role(const struct entry *e)
@@ -176,14 +178,14 @@ static inline bool entry_is_valid(const struct entry *e)
 
 void entry_encode(const struct entry *e, struct buf *out);
 void region_entry_read(struct take *in, struct entry *out);
-struct entry entry_of_version(const struct region_state *s, const struct kv_version *v);
-struct entry entry_of_extra(const struct region_state *s, const struct extra *x);
+struct entry entry_from_version(const struct region_state *s, const struct kv_version *v);
+struct entry entry_from_extra(const struct region_state *s, const struct extra *x);
 struct entry entry_find(const struct region_state *s, uint8_t space, struct span key);
 /* Returns the id of the entry's replication group, or 0 if its key is local to this region. */
 uint32_t entry_group(const struct region_state *s, const struct entry *e);
 uint64_t entry_home_generation(const struct region_state *s, const struct entry *e);
 int entry_compare(const struct region_state *s, const struct entry *a, const struct entry *b);
-struct kv_stamp entry_stamp(struct region_state *s, uint32_t group, const struct entry *e);
+struct kv_stamp entry_make_stamp(struct region_state *s, uint32_t group, const struct entry *e);
 /* Stores e as its key's entry. THERE_NOTHING removes the existing entry. */
 void entry_store(struct region_state *s, uint32_t group, const struct entry *e);
 
@@ -221,7 +223,7 @@ struct region_pin {
  * roles and CRDT parts of all groups, and no keys. */
 struct region_pin *pin_open(struct region_state *s, uint32_t group);
 /* False once the region table has changed or records were discarded. */
-bool pin_valid(const struct region_pin *p);
+bool pin_is_valid(const struct region_pin *p);
 void pin_restart(struct region_pin *p);
 const struct extra *pin_next_extra(struct region_pin *p);
 /* pin_step passes the snapshot's entries (including discarded ones) and conflicts to this callback,
@@ -239,18 +241,18 @@ static inline bool entry_is_conflict(const struct entry *e)
 void conflict_add(struct region_state *s, uint32_t group, const struct entry *lost,
                   const struct entry *won, const char *why);
 /* Stores a conflict that was received from another region. */
-void conflict_copy(struct region_state *s, const struct entry *e);
+void conflict_store_encoded(struct region_state *s, const struct entry *e);
 
 /* ---- write.c ---- */
 
-uint64_t write_hlc(const struct region_state *s);
+uint64_t write_next_timestamp(const struct region_state *s);
 struct region_mark write_record(struct region_state *s, uint32_t group, uint64_t hlc,
                                 const struct region_op *ops, size_t n,
                                 const struct region_write_info *info);
 /* Advances the origin's version vector entry and chain hash past a record, whether this region or
  * another wrote it. */
-void write_advance(struct region_state *s, uint32_t group, uint64_t origin,
-                   const struct region_record *r, struct span bytes);
+void write_advance_stream(struct region_state *s, uint32_t group, uint64_t origin,
+                          const struct region_record *r, struct span bytes);
 /* Replicates a key, user or role in a new record, if it was written before its prefix was shared or
  * its record was discarded after a fork. */
 void write_reissued_entry(struct region_state *s, uint8_t space, struct span key, int64_t now_ms);
@@ -259,7 +261,8 @@ void write_reissued_entry(struct region_state *s, uint8_t space, struct span key
 
 enum err receive_record(struct region_state *s, const struct region_command *c, struct arena *arena,
                         uint8_t *outcome);
-void receive_home_op(struct region_state *s, const struct region_op *op, struct region_mark mark);
+void receive_apply_home_op(struct region_state *s, const struct region_op *op,
+                           struct region_mark mark);
 
 /* ---- merge.c: the log commands of an anti-entropy comparison ---- */
 
@@ -276,34 +279,39 @@ struct heads {
     struct region_vector applied, stable;
     struct span homes;
 };
-void heads_write(const struct region_state *s, uint32_t group, bool with_details, struct buf *out);
-bool heads_read(struct span bytes, struct arena *arena, struct heads *out);
-enum err merge_begin(struct region_state *s, const struct region_command *c, struct arena *arena);
+void stream_positions_write(const struct region_state *s, uint32_t group, bool with_details,
+                            struct buf *out);
+bool stream_positions_read(struct span bytes, struct arena *arena, struct heads *out);
+enum err merge_begin_comparison(struct region_state *s, const struct region_command *c,
+                                struct arena *arena);
 enum err merge_entry(struct region_state *s, const struct region_command *c);
-enum err merge_end(struct region_state *s, const struct region_command *c, struct arena *arena);
-void merge_abandon(struct region_state *s, uint32_t group);
-bool merge_needs_repair(const struct region_state *s, const struct entry *theirs);
+enum err merge_end_comparison(struct region_state *s, const struct region_command *c,
+                              struct arena *arena);
+void merge_abort_comparison(struct region_state *s, uint32_t group);
+bool merge_entry_needs_repair(const struct region_state *s, const struct entry *theirs);
 /* If `here` is another region's entry that was discarded, finds the valid value that it overwrote,
  * provided that the store still has it. Such entries remain when anti-entropy is aborted because
  * its source region was lost. */
-bool merge_find_hidden_value(const struct region_state *s, const struct entry *here,
-                             struct entry *out);
-bool merge_is_stray(const struct region_state *s, uint32_t group, const struct entry *here);
-enum err merge_repair(struct region_state *s, const struct region_command *c);
+bool merge_find_overwritten_value(const struct region_state *s, const struct entry *here,
+                                  struct entry *out);
+bool merge_must_discard_entry(const struct region_state *s, uint32_t group,
+                              const struct entry *here);
+enum err merge_apply_repair_command(struct region_state *s, const struct region_command *c);
 
 /* ---- origin.c ---- */
 
 /* Call when a new version of the region table takes effect. */
-void origin_table_changed(struct region_state *s);
-void origin_forked(struct region_state *s, const struct region_command *c, int64_t now_ms);
-void origin_endings_write(const struct ending *endings, struct buf *out);
-enum err origin_renew(struct region_state *s, const struct region_command *c, int64_t now_ms,
-                      struct arena *arena);
-void origin_resume(struct region_state *s);
-void origin_purge(struct region_state *s, int64_t now_ms, struct arena *arena);
-bool origin_has_copies(const struct region_state *s);
+void origin_on_table_changed(struct region_state *s);
+void origin_on_fork_detected(struct region_state *s, const struct region_command *c,
+                             int64_t now_ms);
+void origin_encode_end_positions(const struct ending *endings, struct buf *out);
+enum err origin_switch_to_new_id(struct region_state *s, const struct region_command *c,
+                                 int64_t now_ms, struct arena *arena);
+void origin_resume_writes(struct region_state *s);
+void origin_purge_shared_keys(struct region_state *s, int64_t now_ms, struct arena *arena);
+bool origin_has_replicated_data(const struct region_state *s);
 
 /* ---- verdict.c ---- */
 
-bool verdict_has_keys(void *state, struct span prefix);
-bool verdict_has_leases(const struct region_state *s, struct span prefix);
+bool region_prefix_has_keys(void *state, struct span prefix);
+bool region_prefix_has_leases(const struct region_state *s, struct span prefix);

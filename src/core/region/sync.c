@@ -26,8 +26,8 @@ void region_sync_set_leader(struct region_sync *y, bool leads)
     y->leads = leads;
     y->exchange.peer = NULL;
     y->exchange.waits = false;
-    compare_close(y);
-    reissue_stop(y);
+    comparison_close(y);
+    reissue_entries_stop(y);
     y->bisection.version = 0;
     y->pending = 0;
     y->status.no_source = false;
@@ -76,7 +76,7 @@ void sync_propose_change(struct region_sync *y, struct region_change c)
 
 /* ---- requests to other regions ---- */
 
-void sync_message_head(struct buf *out, uint8_t kind, uint64_t id, uint64_t serial)
+void sync_write_message_header(struct buf *out, uint8_t kind, uint64_t id, uint64_t serial)
 {
     buf_u8(out, kind);
     buf_u64(out, id);
@@ -101,11 +101,11 @@ struct buf *sync_begin_request(struct region_sync *y, enum message_kind kind)
     struct exchange *x = &y->exchange;
     x->asked = (uint8_t)kind;
     buf_reset(&x->question);
-    sync_message_head(&x->question, x->asked, x->id, ++x->serial);
+    sync_write_message_header(&x->question, x->asked, x->id, ++x->serial);
     return &x->question;
 }
 
-void sync_send(struct region_sync *y)
+void sync_send_exchange_request(struct region_sync *y)
 {
     struct exchange *x = &y->exchange;
     x->waits = true;
@@ -142,7 +142,7 @@ void region_sync_on_disconnect(struct region_sync *y, struct span region)
 
 static void expel_silent(struct region_sync *y, const struct region_state *s)
 {
-    const struct region_table *t = state_table(s), *next = regions_proposed(s->table);
+    const struct region_table *t = state_table(s), *next = regions_proposed_table(s->table);
     struct span names[REGIONS_MAX];
     size_t n = 0;
     bool news = false, first = true;
@@ -167,13 +167,13 @@ static bool final_records_are_lost(const struct region_sync *y, const struct reg
                                    const struct region_ended *e)
 {
     if (!state_in_group(s, e->group) ||
-        region_vector_at(region_applied_vector(s, e->group), e->origin) >= e->last)
+        region_vector_get(region_applied_vector(s, e->group), e->origin) >= e->last)
         return false;
     for (size_t i = 0; i < y->peers.n; i++) {
         const struct peer *p = y->peers.items[i];
         if (region_in_group(state_table(s), name_of(&p->name), e->group) &&
-            (!sync_peer_current(y, p, e->group) ||
-             region_vector_at(&p->groups[e->group].heads.applied, e->origin) >= e->last))
+            (!sync_peer_is_current(y, p, e->group) ||
+             region_vector_get(&p->groups[e->group].heads.applied, e->origin) >= e->last))
             return false;
     }
     return true;
@@ -189,22 +189,23 @@ static void each_second(struct region_sync *y, const struct region_state *s)
     if (y->returning_s > SYNC_RETURN_S)
         sync_propose_change(
             y, (struct region_change){ .kind = REGION_CHANGE_EXPEL, .name = returning });
-    if (regions_proposed(s->table) || s->table->renewing)
+    if (regions_proposed_table(s->table) || s->table->renewing)
         return;
     for (size_t i = 0; i < t->n_ended; i++)
         if (final_records_are_lost(y, s, &t->ended[i]))
             sync_propose_change(y, (struct region_change){ .kind = REGION_CHANGE_RECOUNT });
     for (size_t i = 0; i < t->n_groups; i++)
-        sync_stable_step(y, t->groups[i].id);
+        sync_advance_stable_vector(y, t->groups[i].id);
 }
 
 static void step_while_removed(struct region_sync *y, const struct region_state *s)
 {
-    compare_close(y);
-    reissue_stop(y);
-    if (regions_removal_reason(s->table) == REGION_END_LEFT && origin_has_copies(s))
+    comparison_close(y);
+    reissue_entries_stop(y);
+    if (regions_removal_reason(s->table) == REGION_END_LEFT && origin_has_replicated_data(s))
         sync_propose(y, (struct region_command){ .kind = REGION_DO_PURGE });
-    if (regions_removal_reason(s->table) == REGION_END_EXPELLED && !regions_proposed(s->table))
+    if (regions_removal_reason(s->table) == REGION_END_EXPELLED &&
+        !regions_proposed_table(s->table))
         sync_propose_change(y, (struct region_change){ .kind = REGION_CHANGE_REJOIN });
 }
 
@@ -214,9 +215,9 @@ bool region_sync_step(struct region_sync *y, int64_t now_ms, int64_t wall_ms)
     const struct exchange *x = &y->exchange;
     y->now_ms = now_ms;
     y->wall_ms = wall_ms;
-    if (!y->leads || y->pending || !s || !regions_table(s->table))
+    if (!y->leads || y->pending || !s || !regions_current_table(s->table))
         return false;
-    sync_peers_follow_table(y);
+    sync_add_peers_from_table(y);
     int64_t patience_ms = x->asked <= MESSAGE_OPEN ? SYNC_OPEN_MS : SYNC_ANSWER_MS;
     if (x->waits &&
         (now_ms - x->asked_ms > patience_ms || now_ms - x->peer->heard_ms > SYNC_SILENT_MS))
@@ -225,13 +226,13 @@ bool region_sync_step(struct region_sync *y, int64_t now_ms, int64_t wall_ms)
         step_while_removed(y, s);
         return false;
     }
-    if (renew_detect(y))
+    if (renew_detect_fork(y))
         return false;
-    bool more = s->table->renewing ? renew_step(y) : reissue_step(y);
+    bool more = s->table->renewing ? renew_origin_step(y) : reissue_entries_step(y);
     if (!s->table->renewing && !y->pending)
-        catch_up_step(y);
+        catch_up_start_if_needed(y);
     if (y->comparison && !y->pending)
-        more = compare_step(y) || more;
+        more = comparison_run_step(y) || more;
     if (now_ms >= y->stable_ms)
         each_second(y, s);
     return more;
@@ -245,6 +246,6 @@ struct region_sync_status region_sync_status(const struct region_sync *y)
     for (size_t i = 0; i < y->peers.n; i++)
         for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++)
             out.repairing = out.repairing || (y->peers.items[i]->groups[group].repair &&
-                                              sync_peer_current(y, y->peers.items[i], group));
+                                              sync_peer_is_current(y, y->peers.items[i], group));
     return out;
 }

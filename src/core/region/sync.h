@@ -84,9 +84,9 @@ void region_sync_on_stream_gone(struct region_sync *y, struct span region, uint3
 
 /* Schedules an anti-entropy repair against the named region, or against every region if the name is
  * empty. */
-void region_sync_repair(struct region_sync *y, struct span region);
+void region_sync_schedule_repair(struct region_sync *y, struct span region);
 /* Allows catching up from the named region even if that region is still catching up itself. */
-void region_sync_trust(struct region_sync *y, struct span region);
+void region_sync_trust_source(struct region_sync *y, struct span region);
 
 struct region_sync_status {
     struct span source;            /* source region of the running comparison or repair, or empty */
@@ -104,7 +104,8 @@ struct region_peer_status {
     bool other_seal;    /* the peer has a different seal key */
     uint64_t lost;      /* records that the peer wrote and that no remaining region received */
 };
-struct region_peer_status region_sync_peer(const struct region_sync *y, struct span region);
+struct region_peer_status region_sync_get_peer_status(const struct region_sync *y,
+                                                      struct span region);
 
 /* ---- serving anti-entropy requests: one source per incoming connection, on any member ---- */
 

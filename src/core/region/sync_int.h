@@ -116,22 +116,22 @@ struct buf *sync_bytes(struct region_sync *y); /* clears and returns y->bytes */
 void sync_propose_change(struct region_sync *y, struct region_change c);
 /* Starts a new exchange with p, or ends the current exchange if p is NULL. */
 void sync_begin_exchange(struct region_sync *y, struct peer *p);
-/* Begins a request and returns the buffer for its body. sync_send sends it. */
+/* Begins a request and returns the buffer for its body. sync_send_exchange_request sends it. */
 struct buf *sync_begin_request(struct region_sync *y, enum message_kind kind);
-void sync_send(struct region_sync *y);
-void sync_message_head(struct buf *out, uint8_t kind, uint64_t id, uint64_t serial);
+void sync_send_exchange_request(struct region_sync *y);
+void sync_write_message_header(struct buf *out, uint8_t kind, uint64_t id, uint64_t serial);
 
 /* ---- beat.c ---- */
 
 struct peer *sync_peer_find(const struct region_sync *y, struct span name);
-void sync_peers_follow_table(struct region_sync *y);
+void sync_add_peers_from_table(struct region_sync *y);
 void sync_peers_close(struct region_sync *y);
 /* True if the peer is in the replication group, and its recent heartbeat had our version of the
  * region table. */
-bool sync_peer_current(const struct region_sync *y, const struct peer *p, uint32_t group);
+bool sync_peer_is_current(const struct region_sync *y, const struct peer *p, uint32_t group);
 /* True if the peer can vote, and everything that it had at since_ms is applied here. */
-bool sync_peer_fresh(const struct region_sync *y, const struct peer *p, uint32_t group,
-                     int64_t since_ms);
+bool sync_caught_up_with_peer(const struct region_sync *y, const struct peer *p, uint32_t group,
+                              int64_t since_ms);
 /* Looks up the chain hash after a record. Returns false if it is unknown. */
 bool sync_lookup_chain(const struct region_sync *y, uint32_t group, uint64_t origin,
                        uint64_t number, uint64_t *out);
@@ -143,35 +143,35 @@ bool sync_chain_differs(const struct region_sync *y, uint32_t group, uint64_t or
  * region's own stream is preferred. */
 uint64_t sync_find_fork(const struct region_sync *y, uint32_t group, const struct heads *h);
 /* True if this region can serve the group to a region that is catching up. */
-bool sync_is_source(const struct region_state *s, uint32_t group);
-void sync_stable_step(struct region_sync *y, uint32_t group);
+bool sync_can_serve_catch_up(const struct region_state *s, uint32_t group);
+void sync_advance_stable_vector(struct region_sync *y, uint32_t group);
 
 /* ---- the leader's work; a step returns true if it has more to do at once ---- */
 
-bool renew_detect(struct region_sync *y); /* true if it proposed a command */
-bool renew_step(struct region_sync *y);
-bool reissue_step(struct region_sync *y);
-void reissue_stop(struct region_sync *y);
-void catch_up_step(struct region_sync *y);
+bool renew_detect_fork(struct region_sync *y); /* true if it proposed a command */
+bool renew_origin_step(struct region_sync *y);
+bool reissue_entries_step(struct region_sync *y);
+void reissue_entries_stop(struct region_sync *y);
+void catch_up_start_if_needed(struct region_sync *y);
 
 /* ---- compare.c ---- */
 
-void compare_open(struct region_sync *y, struct peer *p, uint32_t group, bool repair);
-bool compare_step(struct region_sync *y);
-void compare_close(struct region_sync *y);
+void comparison_start(struct region_sync *y, struct peer *p, uint32_t group, bool repair);
+bool comparison_run_step(struct region_sync *y);
+void comparison_close(struct region_sync *y);
 /* Returns the group that an anti-entropy repair is running for, or 0. */
-uint32_t compare_repair_group(const struct region_sync *y);
+uint32_t comparison_group_in_repair(const struct region_sync *y);
 /* Hashes an entry. The top bits depend only on the key, and select the bucket. */
 uint64_t compare_hash(uint64_t id, const struct entry *e);
 
-static inline size_t compare_bucket(uint64_t hash, unsigned bits)
+static inline size_t comparison_bucket_index(uint64_t hash, unsigned bits)
 {
     return bits ? (size_t)(hash >> (64 - bits)) : 0;
 }
 
 /* True for the entries that anti-entropy compares by hash: values that are not discarded.
  * Tombstones are always sent. */
-static inline bool compare_is_hashed(const struct entry *e)
+static inline bool comparison_uses_hash_for(const struct entry *e)
 {
     return e->there == THERE_VALUE && !e->fate;
 }

@@ -227,8 +227,8 @@ bool region_in_group(const struct region_table *t, struct span name, uint32_t gr
     return at >= 0 && g && g->regions >> at & 1;
 }
 
-const struct region_ended *region_ended_find(const struct region_table *t, uint32_t group,
-                                             uint64_t origin)
+const struct region_ended *region_find_retired_origin(const struct region_table *t, uint32_t group,
+                                                      uint64_t origin)
 {
     for (size_t i = 0; i < t->n_ended; i++)
         if (t->ended[i].origin == origin && (!group || t->ended[i].group == group))
@@ -239,7 +239,7 @@ const struct region_ended *region_ended_find(const struct region_table *t, uint3
 struct span region_origin_name(const struct region_table *t, uint64_t origin)
 {
     int at = region_find_origin(t, origin);
-    const struct region_ended *e = at < 0 ? region_ended_find(t, 0, origin) : NULL;
+    const struct region_ended *e = at < 0 ? region_find_retired_origin(t, 0, origin) : NULL;
     return at >= 0 ? t->regions[at].name : e ? e->name : SPAN_NONE;
 }
 

@@ -139,8 +139,8 @@ const struct region_group *region_group_find(const struct region_table *t, uint3
 bool region_in_group(const struct region_table *t, struct span name, uint32_t group);
 /* Looks up a retired origin (writer id). Returns NULL if the origin is not retired. Group 0 matches
  * any group. */
-const struct region_ended *region_ended_find(const struct region_table *t, uint32_t group,
-                                             uint64_t origin);
+const struct region_ended *region_find_retired_origin(const struct region_table *t, uint32_t group,
+                                                      uint64_t origin);
 /* Returns the name of the region that has or had the origin. */
 struct span region_origin_name(const struct region_table *t, uint64_t origin);
 bool region_name_is_valid(struct span name);
@@ -152,26 +152,27 @@ struct regions;
 struct regions *regions_open(struct alloc *alloc); /* starts without a table */
 void regions_close(struct regions *r);             /* r may be NULL */
 
-const struct region_table *regions_table(const struct regions *r); /* the table in force, or NULL */
+const struct region_table *
+regions_current_table(const struct regions *r); /* the table in force, or NULL */
 /* Returns the proposal that this region has logged, or NULL. */
-const struct region_table *regions_proposed(const struct regions *r);
-struct span regions_self(const struct regions *r); /* this region's name, or empty */
-uint64_t regions_origin(const struct regions *r);  /* this region's writer id, or 0 */
+const struct region_table *regions_proposed_table(const struct regions *r);
+struct span regions_own_name(const struct regions *r); /* this region's name, or empty */
+uint64_t regions_own_origin(const struct regions *r);  /* this region's writer id, or 0 */
 /* Returns why this region is not in the table, or REGION_END_NONE. */
 enum region_end regions_removal_reason(const struct regions *r);
 /* Returns why this region is switching to a new origin (writer id), or REGION_END_NONE. */
-enum region_end regions_renewing(const struct regions *r);
+enum region_end regions_renewal_reason(const struct regions *r);
 /* True if this region is listed first in the replication group. The first region does the tasks
  * that must run in only one region. */
 bool regions_is_first_in_group(const struct regions *r, uint32_t group);
-bool regions_drained(const struct regions *r);
+bool regions_is_drained(const struct regions *r);
 /* Returns the regions that have not confirmed this region's proposed table, as a bit mask of
  * indexes into that table. */
-uint32_t regions_unconfirmed(const struct regions *r);
+uint32_t regions_unconfirmed_mask(const struct regions *r);
 /* Lists the origins that must have a tombstone before it can be dropped: the group's regions in the
  * current and the proposed table. Writes at most 2 * REGIONS_MAX origins to out. A region that has
  * not reported its origin yet is listed as 0, and has no records. */
-size_t regions_tombstone_origins(const struct regions *r, uint32_t group, uint64_t *out);
+size_t regions_list_tombstone_recipients(const struct regions *r, uint32_t group, uint64_t *out);
 /* True if the record may be accepted. False for a record after the final record of a retired origin
  * (writer id), and while this region has confirmed a proposal to retire the origin. */
 bool regions_accepts_record(const struct regions *r, uint32_t group, uint64_t origin,
@@ -206,10 +207,10 @@ struct region_mark { /* a timestamp that orders two changes of a home region */
 
 /* These apply a home handover (REGION_OP_HAND) or takeover (REGION_OP_HOME) from any region's
  * record. They return ERR_CORRUPT if the operation's body is malformed. */
-enum err regions_apply_hand_op(struct regions *r, struct span body,
-                               struct region_mark mark) MUST_CHECK;
-enum err regions_apply_home_op(struct regions *r, struct span body,
-                               struct region_mark mark) MUST_CHECK;
+enum err regions_apply_home_handover(struct regions *r, struct span body,
+                                     struct region_mark mark) MUST_CHECK;
+enum err regions_apply_home_takeover(struct regions *r, struct span body,
+                                     struct region_mark mark) MUST_CHECK;
 /* The ways in which the leader or an operator moves a prefix's home region. Stored in the log:
  * never renumber. */
 enum region_move_kind {
@@ -230,11 +231,11 @@ struct region_move {
  * write: REGION_OP_HOME if *home is set, else REGION_OP_HAND. Errors: ERR_REGION_RULE if no rule
  * has the prefix, ERR_REGION_UNKNOWN, ERR_REGION_ELSEWHERE, ERR_REGION_MOVING,
  * ERR_REGION_ABSENT. */
-enum err regions_prepare_move(const struct regions *r, const struct region_move *m, bool *home,
-                              uint32_t *group, struct buf *body) MUST_CHECK;
+enum err regions_prepare_home_move(const struct regions *r, const struct region_move *m, bool *home,
+                                   uint32_t *group, struct buf *body) MUST_CHECK;
 /* Returns true if the leader must propose a move by itself: REGION_MOVE_TAKE or REGION_MOVE_OPEN.
  * The latter must wait until every key below the prefix has been replicated. */
-bool regions_next_due_move(const struct regions *r, struct region_move *out);
+bool regions_find_due_home_move(const struct regions *r, struct region_move *out);
 /* Returns how often the key's home region had moved when the given record was written, as far as
  * the record's writer knew. */
 uint64_t regions_home_generation(const struct regions *r, struct span key, uint64_t origin,
@@ -247,13 +248,13 @@ struct region_home {
     uint64_t turn;
     bool open; /* true once the prefix's existing keys are replicated, so that others may write */
 };
-struct region_home regions_home_of(const struct regions *r, const struct region_rule *rule);
+struct region_home regions_get_home(const struct regions *r, const struct region_rule *rule);
 
 /* ---- catching up ---- */
 
 /* Records that this region has caught up with the group, and may now write to it. */
 void regions_mark_joined(struct regions *r, uint32_t group);
-bool regions_joining(const struct regions *r, uint32_t group);
+bool regions_is_joining(const struct regions *r, uint32_t group);
 
 /* ---- changes ---- */
 
@@ -307,15 +308,15 @@ struct region_change {
 void region_change_encode(const struct region_change *c, struct buf *out);
 enum err region_change_decode(struct span bytes, struct arena *arena,
                               struct region_change *out) MUST_CHECK;
-void region_move_encode(const struct region_move *m, struct buf *out);
-enum err region_move_decode(struct span bytes, struct region_move *out) MUST_CHECK;
+void region_home_move_encode(const struct region_move *m, struct buf *out);
+enum err region_home_move_decode(struct span bytes, struct region_move *out) MUST_CHECK;
 
 /* Applies a change to the region table. It becomes this region's proposal, or takes effect at once
  * if no other region has to confirm it. Nothing changes on an error: ERR_REGION_NONE (no table),
  * ERR_REGION_THERE, ERR_REGION_UNKNOWN, ERR_REGION_PENDING, ERR_REGION_NAME, ERR_REGION_URLS,
  * ERR_REGION_RULE. */
-enum err regions_change(struct regions *r, const struct region_change *c, struct arena *arena,
-                        const struct regions_context *callbacks) MUST_CHECK;
+enum err regions_apply_change(struct regions *r, const struct region_change *c, struct arena *arena,
+                              const struct regions_context *callbacks) MUST_CHECK;
 
 /* Encodes the gossip message for region `to`, with the current and the proposed table. Send it when
  * a connection opens, when regions_version changes, and every few seconds while a proposal is

@@ -140,7 +140,7 @@ static enum err rejoin(const struct regions *r, struct draft *d)
     for (size_t i = 0; i < t->n_ended; i++)
         for (size_t j = 0; j < t->n_groups; j++)
             if (t->ended[i].group == t->groups[j].id &&
-                table_same_lineage(t->ended[i].origin, r->origin))
+                table_origins_same_region(t->ended[i].origin, r->origin))
                 d->groups[j].regions |= UINT32_C(1) << t->n_regions;
     d->groups[0].regions |= UINT32_C(1) << t->n_regions;
     d->regions[t->n_regions] = r->former.table.regions[was];
@@ -184,7 +184,7 @@ static enum err remove_region(const struct regions *r, const struct region_chang
     if (self && (!r->drained || c->n_names || t->n_regions == 1))
         return ERR_REGION_SELF;
     for (size_t i = 0; i < t->n_rules && !c->force && !expel; i++) {
-        struct region_home home = regions_home_of(r, &t->rules[i]);
+        struct region_home home = regions_get_home(r, &t->rules[i]);
         if (t->rules[i].kind == REGION_HOME &&
             (span_equal(home.region, name) || span_equal(home.handed, name)))
             return ERR_REGION_HOME;
@@ -234,7 +234,7 @@ static enum err renew(const struct regions *r, struct draft *d, int64_t now_ms)
     if (!r->renewing || r->reissuing)
         return ERR_REGION_THERE;
     enum err err = end_origin(d, at, r->renewing);
-    d->regions[at].origin = table_next_origin(r, now_ms);
+    d->regions[at].origin = table_generate_origin(r, now_ms);
     return err;
 }
 
@@ -369,15 +369,15 @@ static enum err build_draft(struct regions *r, const struct region_change *c, st
  * region being removed. */
 static bool replaces_proposal(const struct regions *r, const struct region_table *t)
 {
-    return r->proposer == r->origin || region_ended_find(t, 0, r->proposer);
+    return r->proposer == r->origin || region_find_retired_origin(t, 0, r->proposer);
 }
 
-enum err regions_change(struct regions *r, const struct region_change *c, struct arena *arena,
-                        const struct regions_context *around)
+enum err regions_apply_change(struct regions *r, const struct region_change *c, struct arena *arena,
+                              const struct regions_context *around)
 {
     bool founds = c->kind == REGION_CHANGE_FOUND;
     if (c->kind == REGION_CHANGE_WITHDRAW)
-        return table_withdraw(r);
+        return table_withdraw_proposal(r);
     if (!r->now.table.epoch && !founds)
         return ERR_REGION_NONE;
     if (r->now.table.epoch && founds)

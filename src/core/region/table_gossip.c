@@ -141,23 +141,24 @@ static bool same_table(const struct region_table *a, const struct region_table *
 
 static bool was_removed(const struct region_table *t, uint64_t origin)
 {
-    const struct region_ended *e = region_ended_find(t, 0, origin);
+    const struct region_ended *e = region_find_retired_origin(t, 0, origin);
     return e && e->why <= REGION_END_EXPELLED;
 }
 
 /* Checks that the message is addressed to this region and comes from its federation. */
 static enum err check_addressing(const struct regions *r, const struct gossip *w)
 {
-    const struct region_table *any = regions_table(r) ? &r->now.table : regions_proposed(r);
+    const struct region_table *any =
+        regions_current_table(r) ? &r->now.table : regions_proposed_table(r);
     if (any && w->federation && w->federation != any->federation)
         return ERR_REGION_FOREIGN;
     if (r && r->self.len && !span_equal(name_of(&r->self), w->to))
         return ERR_REGION_FOREIGN;
-    if (!regions_table(r))
+    if (!regions_current_table(r))
         return ERR_OK;
     int at = region_find(&w->now, w->to);
     if (at >= 0 && w->now.epoch > r->now.table.epoch &&
-        !table_same_lineage(w->now.regions[at].origin, r->origin))
+        !table_origins_same_region(w->now.regions[at].origin, r->origin))
         return ERR_REGION_FOREIGN; /* another cluster now uses this region's name */
     bool they = was_removed(&r->now.table, w->origin), we = was_removed(&w->now, r->origin);
     if (they || we)
@@ -263,7 +264,7 @@ static enum step evaluate(const struct regions *r, const struct gossip *w)
     if (r && w->next.epoch && w->proposer == r->origin && w->serial >= r->version &&
         w->serial < INT64_MAX && !(r->next.table.epoch && r->serial == w->serial))
         return STEP_FORGOTTEN;
-    if (!regions_proposed(r))
+    if (!regions_proposed_table(r))
         return has_confirmable_proposal(r, w) ? STEP_CONFIRM : STEP_NOTHING;
     return r->proposer == r->origin ? evaluate_as_proposer(r, w) : evaluate_as_confirmer(r, w);
 }
@@ -320,7 +321,7 @@ static enum err refusal_reason(const struct regions *r, const struct gossip *w,
 {
     for (size_t i = 0; i < w->next.n_rules; i++) {
         const struct region_rule *rule = &w->next.rules[i];
-        const struct region_rule *had = table_rule(r, rule->prefix);
+        const struct region_rule *had = table_find_rule(r, rule->prefix);
         if ((!had || !span_equal(had->prefix, rule->prefix)) && !span_equal(rule->founder, w->to) &&
             around->has_keys(around->context, rule->prefix))
             return ERR_REGION_KEYS;
@@ -345,7 +346,7 @@ static void confirm_proposal(struct regions *r, const struct gossip *w,
         r->origin = around->cluster_id;
     /* Avoid a retired writer id: a cluster that is rebuilt from empty disks with the same
      * command-line flags gets its old cluster id again. */
-    while (!r->now.table.epoch && region_ended_find(&w->next, 0, r->origin))
+    while (!r->now.table.epoch && region_find_retired_origin(&w->next, 0, r->origin))
         r->origin = prng_next(&(struct prng){ r->origin });
     enum err why = refusal_reason(r, w, around);
     if (why) {
@@ -367,13 +368,13 @@ static void confirm_proposal(struct regions *r, const struct gossip *w,
 static bool proposes_new_origin(const struct regions *r)
 {
     return r->next.table.epoch && r->proposer == r->origin &&
-           region_ended_find(&r->next.table, 0, r->origin) &&
+           region_find_retired_origin(&r->next.table, 0, r->origin) &&
            !was_removed(&r->next.table, r->origin);
 }
 
-bool table_renewal_confirmed(const struct regions *r)
+bool table_new_origin_is_confirmed(const struct regions *r)
 {
-    return proposes_new_origin(r) && !regions_unconfirmed(r);
+    return proposes_new_origin(r) && !regions_unconfirmed_mask(r);
 }
 
 /* Completes the proposed table with what the confirming regions reported: the final records of
@@ -400,17 +401,17 @@ static struct region_ended *fill_in_proposal(const struct regions *r, struct are
 }
 
 /* Activates the proposed table once all regions have confirmed it. A proposal for a new writer id
- * is left to table_renew, because the leader must first find where the histories diverge. */
+ * is left to table_activate_new_origin, because the leader must first find where the histories diverge. */
 static void activate_if_confirmed(struct regions *r, struct arena *arena, int64_t now_ms)
 {
     struct region_table t;
-    if (regions_unconfirmed(r) || proposes_new_origin(r))
+    if (regions_unconfirmed_mask(r) || proposes_new_origin(r))
         return;
     fill_in_proposal(r, arena, &t);
     table_activate(r, &t, now_ms);
 }
 
-void table_renew(struct regions *r, const struct ending *endings, struct arena *arena)
+void table_activate_new_origin(struct regions *r, const struct ending *endings, struct arena *arena)
 {
     struct region_table t;
     struct region_ended *ended = fill_in_proposal(r, arena, &t);
@@ -516,7 +517,7 @@ void table_propose(struct regions *r, const struct region_table *t, struct arena
     activate_if_confirmed(r, arena, around->now_ms);
 }
 
-enum err table_withdraw(struct regions *r)
+enum err table_withdraw_proposal(struct regions *r)
 {
     if (!r->next.table.epoch)
         return ERR_REGION_NOTHING;

@@ -19,12 +19,12 @@ static const struct region_rule *rule_in(const struct region_table *t, struct sp
     return low && span_starts(key, t->rules[low - 1].prefix) ? &t->rules[low - 1] : NULL;
 }
 
-const struct region_rule *table_rule(const struct regions *r, struct span key)
+const struct region_rule *table_find_rule(const struct regions *r, struct span key)
 {
-    return rule_in(regions_table(r), key);
+    return rule_in(regions_current_table(r), key);
 }
 
-struct home *table_home(const struct regions *r, struct span prefix)
+struct home *table_find_home(const struct regions *r, struct span prefix)
 {
     for (size_t i = 0; i < r->homes.n; i++)
         if (span_equal(home_prefix(&r->homes.items[i]), prefix))
@@ -47,32 +47,32 @@ static uint64_t generation_at(const struct regions *r, const struct home *h, uin
     return turn;
 }
 
-bool table_founded(const struct regions *r, const struct region_rule *rule)
+bool table_initial_sync_done(const struct regions *r, const struct region_rule *rule)
 {
-    const struct home *h = table_home(r, rule->prefix);
+    const struct home *h = table_find_home(r, rule->prefix);
     for (size_t i = 0; h && i < r->turns.n; i++)
         if (&r->homes.items[r->turns.items[i].home] == h && r->turns.items[i].turn == 0)
             return true;
     return !region_in_group(&r->now.table, rule->founder, rule->group);
 }
 
-bool table_founding(const struct regions *r, const struct region_rule *rule)
+bool table_owes_initial_sync(const struct regions *r, const struct region_rule *rule)
 {
-    return span_equal(rule->founder, name_of(&r->self)) && !table_founded(r, rule);
+    return span_equal(rule->founder, name_of(&r->self)) && !table_initial_sync_done(r, rule);
 }
 
 /* True if this region is named as the prefix's home, but has not yet confirmed that with a
  * REGION_OP_HOME record under its current writer id. */
 static bool must_take_over(const struct regions *r, const struct region_rule *rule)
 {
-    const struct home *h = table_home(r, rule->prefix);
+    const struct home *h = table_find_home(r, rule->prefix);
     return h && h->turn && span_equal(name_of(&h->region), name_of(&r->self)) &&
            (h->handed || generation_at(r, h, r->origin, UINT64_MAX) < h->turn);
 }
 
-struct region_home regions_home_of(const struct regions *r, const struct region_rule *rule)
+struct region_home regions_get_home(const struct regions *r, const struct region_rule *rule)
 {
-    const struct home *h = table_home(r, rule->prefix);
+    const struct home *h = table_find_home(r, rule->prefix);
     if (!h || !h->region.len)
         return (struct region_home){ .region = rule->founder };
     return (struct region_home){ .region = name_of(h->handed ? &h->from : &h->region),
@@ -87,7 +87,7 @@ struct region_home regions_home_of(const struct regions *r, const struct region_
  * one particular region, *own is set to that region's name. */
 static uint8_t key_policy(const struct region_rule *rule, struct span key, struct span *own)
 {
-    int row = rule->kind == REGION_HOME ? keys_find(key) : -1;
+    int row = rule->kind == REGION_HOME ? keys_find_reserved_prefix(key) : -1;
     if (row < 0 || keys_rows[row].region == KEYS_REGION_HOME)
         return rule->kind;
     if (keys_rows[row].region == KEYS_REGION_LOCAL)
@@ -101,23 +101,23 @@ static uint8_t key_policy(const struct region_rule *rule, struct span key, struc
     return REGION_HOME;
 }
 
-uint32_t table_group(const struct regions *r, struct span key)
+uint32_t table_key_group_id(const struct regions *r, struct span key)
 {
-    const struct region_rule *rule = table_rule(r, key);
+    const struct region_rule *rule = table_find_rule(r, key);
     struct span own;
     return rule && !rule->type && key_policy(rule, key, &own) != REGION_LOCAL ? rule->group : 0;
 }
 
-uint8_t table_type(const struct regions *r, struct span key)
+uint8_t table_key_crdt_type(const struct regions *r, struct span key)
 {
-    const struct region_rule *rule = table_rule(r, key);
+    const struct region_rule *rule = table_find_rule(r, key);
     return rule ? rule->type : REGION_TYPE_LAST;
 }
 
 static uint8_t home_access(const struct regions *r, const struct region_rule *rule, struct span own,
                            struct region_place *out)
 {
-    struct region_home home = regions_home_of(r, rule);
+    struct region_home home = regions_get_home(r, rule);
     out->home = own.len ? own : home.region;
     if (!own.len && must_take_over(r, rule))
         home.handed = name_of(&r->self);
@@ -129,7 +129,7 @@ static uint8_t home_access(const struct regions *r, const struct region_rule *ru
 
 struct region_place region_place(const struct regions *r, struct span key)
 {
-    const struct region_rule *rule = table_rule(r, key);
+    const struct region_rule *rule = table_find_rule(r, key);
     struct span own = SPAN_NONE;
     struct region_place out = { .kind = rule ? key_policy(rule, key, &own) : REGION_LOCAL };
     if (out.kind == REGION_LOCAL)
@@ -144,18 +144,18 @@ struct region_place region_place(const struct regions *r, struct span key)
         out.may = home_access(r, rule, own, &out);
     /* A prefix that another region shared is read-only until that region's existing keys have
      * arrived. */
-    else if (!span_equal(rule->founder, name_of(&r->self)) && !table_founded(r, rule))
+    else if (!span_equal(rule->founder, name_of(&r->self)) && !table_initial_sync_done(r, rule))
         out.may = REGION_JOINING;
-    if (out.may == REGION_WRITABLE && (r->renewing || regions_joining(r, rule->group)))
+    if (out.may == REGION_WRITABLE && (r->renewing || regions_is_joining(r, rule->group)))
         out.may = REGION_JOINING;
     if (out.may == REGION_WRITABLE && r->drained)
         out.may = REGION_DRAINED;
     return out;
 }
 
-bool table_will_share(const struct regions *r, struct span key, bool *ours)
+bool table_proposal_shares_key(const struct regions *r, struct span key, bool *ours)
 {
-    const struct region_rule *rule = rule_in(regions_proposed(r), key);
+    const struct region_rule *rule = rule_in(regions_proposed_table(r), key);
     struct span own;
     *ours = rule && !rule->type && span_equal(rule->founder, name_of(&r->self));
     return rule && key_policy(rule, key, &own) != REGION_LOCAL;
@@ -164,8 +164,8 @@ bool table_will_share(const struct regions *r, struct span key, bool *ours)
 uint64_t regions_home_generation(const struct regions *r, struct span key, uint64_t origin,
                                  uint64_t number)
 {
-    const struct region_rule *rule = r && r->turns.n ? table_rule(r, key) : NULL;
-    const struct home *h = rule ? table_home(r, rule->prefix) : NULL;
+    const struct region_rule *rule = r && r->turns.n ? table_find_rule(r, key) : NULL;
+    const struct home *h = rule ? table_find_home(r, rule->prefix) : NULL;
     struct span own = SPAN_NONE;
     if (!h || key_policy(rule, key, &own) != REGION_HOME || own.len)
         return 0;
@@ -192,7 +192,7 @@ static int mark_compare(const struct region_mark *a, const struct region_mark *b
 
 struct home *table_home_add(struct regions *r, struct span prefix)
 {
-    struct home *h = table_home(r, prefix);
+    struct home *h = table_find_home(r, prefix);
     if (h)
         return h;
     uint8_t *copy = mem_zero(r->alloc, prefix.len);
@@ -201,7 +201,7 @@ struct home *table_home_add(struct regions *r, struct span prefix)
     return &r->homes.items[r->homes.n - 1];
 }
 
-void table_add_generation(struct regions *r, struct span prefix, struct turn t)
+void table_add_home_generation(struct regions *r, struct span prefix, struct turn t)
 {
     const struct home *h = table_home_add(r, prefix);
     t.home = (size_t)(h - r->homes.items);
@@ -226,7 +226,7 @@ void table_home_merge(struct regions *r, struct span prefix, const struct home *
 
 bool table_home_in_group(const struct regions *r, const struct home *h, uint32_t group)
 {
-    const struct region_rule *rule = table_rule(r, home_prefix(h));
+    const struct region_rule *rule = table_find_rule(r, home_prefix(h));
     return !group || (rule && rule->group == group);
 }
 
@@ -258,17 +258,18 @@ static enum err apply_home_op(struct regions *r, struct span body, struct region
                     handed ? region_origin_name(&r->now.table, mark.origin) : SPAN_NONE);
     region_name_set(&entry.region, region);
     if (!handed)
-        table_add_generation(r, prefix, (struct turn){ 0, entry.turn, mark.origin, mark.number });
+        table_add_home_generation(r, prefix,
+                                  (struct turn){ 0, entry.turn, mark.origin, mark.number });
     table_home_merge(r, prefix, &entry);
     return ERR_OK;
 }
 
-enum err regions_apply_hand_op(struct regions *r, struct span body, struct region_mark mark)
+enum err regions_apply_home_handover(struct regions *r, struct span body, struct region_mark mark)
 {
     return apply_home_op(r, body, mark, true);
 }
 
-enum err regions_apply_home_op(struct regions *r, struct span body, struct region_mark mark)
+enum err regions_apply_home_takeover(struct regions *r, struct span body, struct region_mark mark)
 {
     return apply_home_op(r, body, mark, false);
 }
@@ -277,7 +278,7 @@ enum err regions_apply_home_op(struct regions *r, struct span body, struct regio
 
 static const struct region_rule *rule_find(const struct regions *r, struct span prefix)
 {
-    const struct region_rule *rule = table_rule(r, prefix);
+    const struct region_rule *rule = table_find_rule(r, prefix);
     return rule && span_equal(rule->prefix, prefix) ? rule : NULL;
 }
 
@@ -285,13 +286,13 @@ static enum err validate_handover(const struct regions *r, const struct region_r
                                   struct span to)
 {
     const struct region_table *t = &r->now.table;
-    struct region_home home = regions_home_of(r, rule);
+    struct region_home home = regions_get_home(r, rule);
     int at = region_find(t, to);
     if (at < 0)
         return ERR_REGION_UNKNOWN;
     if (!(region_group_find(t, rule->group)->regions >> at & 1))
         return ERR_REGION_ABSENT;
-    if (home.handed.len || table_founding(r, rule))
+    if (home.handed.len || table_owes_initial_sync(r, rule))
         return ERR_REGION_MOVING;
     if (!span_equal(home.region, name_of(&r->self)))
         return ERR_REGION_ELSEWHERE;
@@ -301,9 +302,9 @@ static enum err validate_handover(const struct regions *r, const struct region_r
 static enum err validate_move(const struct regions *r, const struct region_rule *rule,
                               const struct region_move *m)
 {
-    struct region_home home = regions_home_of(r, rule);
+    struct region_home home = regions_get_home(r, rule);
     struct span self = name_of(&r->self);
-    if (r->renewing || regions_joining(r, rule->group))
+    if (r->renewing || regions_is_joining(r, rule->group))
         return ERR_REGION_JOINING;
     switch ((enum region_move_kind)m->kind) {
     case REGION_MOVE_HAND:
@@ -313,18 +314,18 @@ static enum err validate_move(const struct regions *r, const struct region_rule 
     case REGION_MOVE_TAKE:
         return must_take_over(r, rule) ? ERR_OK : ERR_REGION_ELSEWHERE;
     case REGION_MOVE_OPEN:
-        return table_founding(r, rule) ? ERR_OK : ERR_REGION_THERE;
+        return table_owes_initial_sync(r, rule) ? ERR_OK : ERR_REGION_THERE;
     case REGION_MOVE_KINDS:
     default:
         return ERR_BAD_REQUEST;
     }
 }
 
-enum err regions_prepare_move(const struct regions *r, const struct region_move *m, bool *home,
-                              uint32_t *group, struct buf *body)
+enum err regions_prepare_home_move(const struct regions *r, const struct region_move *m, bool *home,
+                                   uint32_t *group, struct buf *body)
 {
     const struct region_rule *rule = rule_find(r, m->prefix);
-    if (!regions_table(r))
+    if (!regions_current_table(r))
         return ERR_REGION_NONE;
     if (!rule || (rule->kind != REGION_HOME && m->kind != REGION_MOVE_OPEN))
         return ERR_REGION_RULE;
@@ -335,7 +336,7 @@ enum err regions_prepare_move(const struct regions *r, const struct region_move 
     enum err err = validate_move(r, rule, m);
     if (err)
         return err;
-    struct region_home now = regions_home_of(r, rule);
+    struct region_home now = regions_get_home(r, rule);
     bool rises = m->kind == REGION_MOVE_HAND || m->kind == REGION_MOVE_FORCE;
     *home = m->kind != REGION_MOVE_HAND;
     buf_sized(body, rule->prefix);
@@ -344,29 +345,30 @@ enum err regions_prepare_move(const struct regions *r, const struct region_move 
     return ERR_OK;
 }
 
-bool regions_next_due_move(const struct regions *r, struct region_move *out)
+bool regions_find_due_home_move(const struct regions *r, struct region_move *out)
 {
-    const struct region_table *t = regions_table(r);
+    const struct region_table *t = regions_current_table(r);
     for (size_t i = 0; t && i < t->n_rules; i++) {
         const struct region_rule *rule = &t->rules[i];
-        if (!region_in_group(t, name_of(&r->self), rule->group) || regions_joining(r, rule->group))
+        if (!region_in_group(t, name_of(&r->self), rule->group) ||
+            regions_is_joining(r, rule->group))
             continue;
         *out = (struct region_move){ .prefix = rule->prefix };
         out->kind = must_take_over(r, rule) ? REGION_MOVE_TAKE : REGION_MOVE_OPEN;
-        if (out->kind == REGION_MOVE_TAKE || table_founding(r, rule))
+        if (out->kind == REGION_MOVE_TAKE || table_owes_initial_sync(r, rule))
             return true;
     }
     return false;
 }
 
-void region_move_encode(const struct region_move *m, struct buf *out)
+void region_home_move_encode(const struct region_move *m, struct buf *out)
 {
     buf_u8(out, m->kind);
     buf_sized(out, m->prefix);
     buf_sized(out, m->to);
 }
 
-enum err region_move_decode(struct span bytes, struct region_move *out)
+enum err region_home_move_decode(struct span bytes, struct region_move *out)
 {
     bool good = span_u8(&bytes, &out->kind) && out->kind && out->kind < REGION_MOVE_KINDS &&
                 span_sized(&bytes, REGION_PREFIX_MAX, &out->prefix) &&

@@ -103,31 +103,32 @@ enum err table_parse_error_code(struct span code);
 bool region_read_count(struct span *s, size_t max, size_t *out);
 
 /* Returns the rule whose prefix matches the key, or NULL. */
-const struct region_rule *table_rule(const struct regions *r, struct span key);
+const struct region_rule *table_find_rule(const struct regions *r, struct span key);
 /* Returns the key's group, or 0 if the key is local or is the computed value of a CRDT. */
-uint32_t table_group(const struct regions *r, struct span key);
-uint8_t table_type(const struct regions *r, struct span key);
+uint32_t table_key_group_id(const struct regions *r, struct span key);
+uint8_t table_key_crdt_type(const struct regions *r, struct span key);
 /* Returns the home region's state for the prefix, or NULL if none has been recorded. */
-struct home *table_home(const struct regions *r, struct span prefix);
+struct home *table_find_home(const struct regions *r, struct span prefix);
 void table_activate(struct regions *r, const struct region_table *t, int64_t now_ms);
 void table_propose(struct regions *r, const struct region_table *t, struct arena *arena,
                    const struct regions_context *callbacks);
-enum err table_withdraw(struct regions *r) MUST_CHECK;
+enum err table_withdraw_proposal(struct regions *r) MUST_CHECK;
 struct home *table_home_add(struct regions *r, struct span prefix);
 
 /* ---- switching to a new origin (writer id) ---- */
 
-uint64_t table_next_origin(const struct regions *r, int64_t now_ms);
+uint64_t table_generate_origin(const struct regions *r, int64_t now_ms);
 /* True if two writer ids are numerically close enough to have belonged to one region. A region's
  * new id is always slightly greater than its old id. */
-bool table_same_lineage(uint64_t a, uint64_t b);
+bool table_origins_same_region(uint64_t a, uint64_t b);
 /* Stops writes to shared keys until this region has a new origin (writer id), for the reason
  * `why`. */
-void table_freeze(struct regions *r, enum region_end why, int64_t now_ms);
-bool table_renewal_confirmed(const struct regions *r);
+void table_freeze_writes(struct regions *r, enum region_end why, int64_t now_ms);
+bool table_new_origin_is_confirmed(const struct regions *r);
 /* Activates the confirmed table that gives this region a new origin (writer id). `endings` is
  * indexed by group id. */
-void table_renew(struct regions *r, const struct ending *endings, struct arena *arena);
+void table_activate_new_origin(struct regions *r, const struct ending *endings,
+                               struct arena *arena);
 /* Returns the removed region whose rejoin this region has confirmed, or an empty name. */
 struct span table_rejoining_region(const struct regions *r);
 /* Marks the group as one that this region has to catch up with. */
@@ -137,11 +138,11 @@ void table_mark_joining(struct regions *r, uint32_t group);
 
 /* True once the region that shared the rule's prefix has replicated all keys that it already had
  * there. */
-bool table_founded(const struct regions *r, const struct region_rule *rule);
+bool table_initial_sync_done(const struct regions *r, const struct region_rule *rule);
 /* True if this region shared the rule's prefix, and has yet to replicate the keys that it already
  * had there. */
-bool table_founding(const struct regions *r, const struct region_rule *rule);
-void table_add_generation(struct regions *r, struct span prefix, struct turn t);
+bool table_owes_initial_sync(const struct regions *r, const struct region_rule *rule);
+void table_add_home_generation(struct regions *r, struct span prefix, struct turn t);
 /* Undoes the home region changes that the writer `origin` made after the given record number. */
 void table_homes_rewind(struct regions *r, uint32_t group, uint64_t origin, uint64_t number);
 /* Encodes the home regions of a group's prefixes, or of all prefixes if group is 0. */
@@ -151,4 +152,4 @@ void table_home_merge(struct regions *r, struct span prefix, const struct home *
 bool table_home_in_group(const struct regions *r, const struct home *h, uint32_t group);
 /* True if the proposed region table would replicate the key. Sets *founded_here if this region is
  * the one that shares the key's prefix. */
-bool table_will_share(const struct regions *r, struct span key, bool *founded_here);
+bool table_proposal_shares_key(const struct regions *r, struct span key, bool *founded_here);

@@ -188,7 +188,7 @@ void table_homes_merge(struct regions *r, struct take *in)
         t.number = take_number(in);
         in->bad = in->bad || !prefix.len;
         if (r && !in->bad)
-            table_add_generation(r, prefix, t);
+            table_add_home_generation(r, prefix, t);
     }
 }
 

@@ -61,22 +61,22 @@ void regions_close(struct regions *r)
 
 /* ---- accessors ---- */
 
-const struct region_table *regions_table(const struct regions *r)
+const struct region_table *regions_current_table(const struct regions *r)
 {
     return r && r->now.table.epoch ? &r->now.table : NULL;
 }
 
-const struct region_table *regions_proposed(const struct regions *r)
+const struct region_table *regions_proposed_table(const struct regions *r)
 {
     return r && r->next.table.epoch ? &r->next.table : NULL;
 }
 
-struct span regions_self(const struct regions *r)
+struct span regions_own_name(const struct regions *r)
 {
     return r ? name_of(&r->self) : SPAN_NONE;
 }
 
-uint64_t regions_origin(const struct regions *r)
+uint64_t regions_own_origin(const struct regions *r)
 {
     return r ? r->origin : 0;
 }
@@ -88,7 +88,7 @@ uint64_t regions_version(const struct regions *r)
 
 enum region_end regions_removal_reason(const struct regions *r)
 {
-    const struct region_table *t = regions_table(r);
+    const struct region_table *t = regions_current_table(r);
     if (!t || region_find(t, name_of(&r->self)) >= 0)
         return REGION_END_NONE;
     for (size_t i = t->n_ended; i-- > 0;)
@@ -97,7 +97,7 @@ enum region_end regions_removal_reason(const struct regions *r)
     return REGION_END_REMOVED;
 }
 
-enum region_end regions_renewing(const struct regions *r)
+enum region_end regions_renewal_reason(const struct regions *r)
 {
     return r ? r->renewing : REGION_END_NONE;
 }
@@ -109,15 +109,15 @@ bool regions_is_first_in_group(const struct regions *r, uint32_t group)
            __builtin_ctz(g->regions) == region_find(&r->now.table, name_of(&r->self));
 }
 
-bool regions_drained(const struct regions *r)
+bool regions_is_drained(const struct regions *r)
 {
     return r && r->drained;
 }
 
-uint32_t regions_unconfirmed(const struct regions *r)
+uint32_t regions_unconfirmed_mask(const struct regions *r)
 {
     uint32_t needed = 0;
-    if (!regions_proposed(r) || r->proposer != r->origin)
+    if (!regions_proposed_table(r) || r->proposer != r->origin)
         return 0;
     for (size_t i = 0; i < r->next.table.n_regions; i++)
         if (!span_equal(r->next.table.regions[i].name, name_of(&r->self)))
@@ -138,7 +138,7 @@ static size_t add_group(const struct region_table *t, uint32_t group, uint64_t *
     return n;
 }
 
-size_t regions_tombstone_origins(const struct regions *r, uint32_t group, uint64_t *out)
+size_t regions_list_tombstone_recipients(const struct regions *r, uint32_t group, uint64_t *out)
 {
     size_t n = r ? add_group(&r->now.table, group, out, 0) : 0;
     return r ? add_group(&r->next.table, group, out, n) : 0;
@@ -149,10 +149,10 @@ bool regions_accepts_record(const struct regions *r, uint32_t group, uint64_t or
 {
     if (!r)
         return false;
-    const struct region_ended *ended = region_ended_find(&r->next.table, group, origin);
+    const struct region_ended *ended = region_find_retired_origin(&r->next.table, group, origin);
     if (ended && ended->last == REGION_LAST_OPEN)
         return false;
-    ended = region_ended_find(&r->now.table, group, origin);
+    ended = region_find_retired_origin(&r->now.table, group, origin);
     if (ended)
         return number <= ended->last;
     const struct region_group *g = region_group_find(&r->now.table, group);
@@ -168,7 +168,7 @@ enum err regions_last_refusal(const struct regions *r, struct span *by)
 
 /* ---- catching up ---- */
 
-bool regions_joining(const struct regions *r, uint32_t group)
+bool regions_is_joining(const struct regions *r, uint32_t group)
 {
     for (size_t i = 0; r && i < r->joining.n; i++)
         if (r->joining.items[i] == group)
@@ -195,7 +195,7 @@ struct span table_rejoining_region(const struct regions *r)
 
 void table_mark_joining(struct regions *r, uint32_t group)
 {
-    if (!regions_joining(r, group))
+    if (!regions_is_joining(r, group))
         VEC_PUSH(&r->joining, r->alloc, group);
     r->version++;
 }
@@ -207,20 +207,20 @@ void table_mark_joining(struct regions *r, uint32_t group)
  * cluster with its name. */
 enum { ORIGIN_STEP_BITS = 32, LINEAGE_BITS = 44 };
 
-uint64_t table_next_origin(const struct regions *r, int64_t now_ms)
+uint64_t table_generate_origin(const struct regions *r, int64_t now_ms)
 {
     struct prng mix = { r->origin ^ (uint64_t)now_ms << 20 ^ r->version };
     return r->origin + 1 + (prng_next(&mix) >> (64 - ORIGIN_STEP_BITS));
 }
 
-bool table_same_lineage(uint64_t a, uint64_t b)
+bool table_origins_same_region(uint64_t a, uint64_t b)
 {
     return (a > b ? a - b : b - a) >> LINEAGE_BITS == 0;
 }
 
 /* Stops writes to shared keys. The state's version number jumps to the current time, because other
  * regions may remember a higher version than this rolled-back disk has. */
-void table_freeze(struct regions *r, enum region_end why, int64_t now_ms)
+void table_freeze_writes(struct regions *r, enum region_end why, int64_t now_ms)
 {
     r->renewing = (uint8_t)why;
     r->reissuing = false;
@@ -233,15 +233,15 @@ static void follow_origin(struct regions *r, const struct region_table *t, int64
     bool was_in = region_find(&r->now.table, name_of(&r->self)) >= 0;
     if (at < 0 && was_in)
         table_copy_set(&r->former, r->alloc, &r->now.table);
-    if (at < 0 && (was_in || region_ended_find(t, 0, r->origin))) {
-        r->origin = table_next_origin(r, now_ms);
+    if (at < 0 && (was_in || region_find_retired_origin(t, 0, r->origin))) {
+        r->origin = table_generate_origin(r, now_ms);
         r->drained = false;
-        table_freeze(r, REGION_END_NONE, now_ms);
+        table_freeze_writes(r, REGION_END_NONE, now_ms);
     } else if (at >= 0 && t->regions[at].origin != r->origin) {
         /* The table has a newer writer id for this region than this disk does, so the disk was
          * rolled back. */
         r->origin = t->regions[at].origin;
-        table_freeze(r, REGION_END_FORKED, now_ms);
+        table_freeze_writes(r, REGION_END_FORKED, now_ms);
     }
 }
 

@@ -60,7 +60,7 @@ static enum err apply_change(int at, struct region_change c)
     region_change_encode(&c, &b);
     enum err err = region_change_decode(buf_all(&b), &arena, &read);
     if (err == ERR_OK)
-        err = regions_change(clusters[at].regions, &read, &arena, &a);
+        err = regions_apply_change(clusters[at].regions, &read, &arena, &a);
     buf_close(&b);
     return err;
 }
@@ -114,13 +114,13 @@ static void exchange_gossip(int n)
     for (int round = 0; round < 8; round++)
         for (int i = 0; i < n; i++)
             for (int j = 0; j < n; j++)
-                if (i != j && regions_origin(clusters[i].regions))
+                if (i != j && regions_own_origin(clusters[i].regions))
                     (void)!send_gossip(i, j, names[j]);
 }
 
 static uint64_t epoch(int at)
 {
-    const struct region_table *t = regions_table(clusters[at].regions);
+    const struct region_table *t = regions_current_table(clusters[at].regions);
     return t ? t->epoch : 0;
 }
 
@@ -134,11 +134,12 @@ TEST(region_table_founds_and_adds)
     EXPECT(add(0, "eu") == ERR_REGION_THERE && add(0, "us") == ERR_OK && epoch(0) == 1);
     EXPECT(add(0, "ap") == ERR_REGION_PENDING);
     exchange_gossip(2);
-    EXPECT(epoch(0) == 2 && epoch(1) == 2 && !regions_proposed(clusters[0].regions));
-    const struct region_table *t = regions_table(clusters[1].regions);
+    EXPECT(epoch(0) == 2 && epoch(1) == 2 && !regions_proposed_table(clusters[0].regions));
+    const struct region_table *t = regions_current_table(clusters[1].regions);
     EXPECT(t->n_regions == 2 && t->regions[1].origin == 90 && t->groups[0].regions == 3);
-    EXPECT(span_is(regions_self(clusters[1].regions), "us"));
-    EXPECT(regions_joining(clusters[1].regions, 1) && !regions_joining(clusters[0].regions, 1));
+    EXPECT(span_is(regions_own_name(clusters[1].regions), "us"));
+    EXPECT(regions_is_joining(clusters[1].regions, 1) &&
+           !regions_is_joining(clusters[0].regions, 1));
     struct region_place p = region_place(clusters[1].regions, SPAN("confman/config/a/b"));
     EXPECT(p.kind == REGION_HOME && p.may == REGION_ELSEWHERE && span_is(p.home, "eu"));
     EXPECT(region_place(clusters[1].regions, SPAN("confman/service/a")).kind == REGION_LOCAL);
@@ -152,7 +153,7 @@ TEST(region_table_refuses_one_with_keys)
     clusters[1].has_keys = true;
     EXPECT(found(0, "eu") == ERR_OK && add(0, "us") == ERR_OK);
     exchange_gossip(2);
-    EXPECT(epoch(0) == 1 && epoch(1) == 0 && !regions_proposed(clusters[0].regions));
+    EXPECT(epoch(0) == 1 && epoch(1) == 0 && !regions_proposed_table(clusters[0].regions));
     EXPECT(regions_last_refusal(clusters[0].regions, &by) == ERR_REGION_KEYS && span_is(by, "us"));
     clusters[1].has_keys = false;
     EXPECT(add(0, "us") == ERR_OK);
@@ -170,12 +171,13 @@ TEST(region_table_two_proposals_at_once)
     EXPECT(add(0, "ap") == ERR_OK && add(1, "af") == ERR_OK);
     exchange_gossip(CLUSTERS);
     for (int i = 0; i < 2; i++) /* the proposal of the lower origin wins: 90, which is "us" */
-        EXPECT(epoch(i) == 3 && region_find(regions_table(clusters[i].regions), SPAN("af")) == 2);
+        EXPECT(epoch(i) == 3 &&
+               region_find(regions_current_table(clusters[i].regions), SPAN("af")) == 2);
     EXPECT(epoch(3) == 3 && epoch(2) == 0);
     EXPECT(add(0, "ap") == ERR_OK);
     exchange_gossip(CLUSTERS);
     for (int i = 0; i < CLUSTERS; i++)
-        EXPECT(epoch(i) == 4 && regions_table(clusters[i].regions)->n_regions == 4);
+        EXPECT(epoch(i) == 4 && regions_current_table(clusters[i].regions)->n_regions == 4);
     EXPECT(teardown());
 }
 
@@ -185,13 +187,14 @@ TEST(region_table_withdrawn)
     EXPECT(found(0, "eu") == ERR_OK && add(0, "us") == ERR_OK);
     exchange_gossip(2);
     EXPECT(add(0, "ap") == ERR_OK && send_gossip(0, 1, "us") == ERR_OK);
-    EXPECT(regions_proposed(clusters[1].regions) && add(1, "af") == ERR_REGION_PENDING);
+    EXPECT(regions_proposed_table(clusters[1].regions) && add(1, "af") == ERR_REGION_PENDING);
     uint64_t counted[2 * REGIONS_MAX];
-    EXPECT(regions_tombstone_origins(clusters[1].regions, 1, counted) == 3 && counted[2] == 0);
+    EXPECT(regions_list_tombstone_recipients(clusters[1].regions, 1, counted) == 3 &&
+           counted[2] == 0);
     EXPECT(apply_change(1, (struct region_change){ .kind = REGION_CHANGE_WITHDRAW }) ==
            ERR_REGION_PENDING);
     EXPECT(apply_change(0, (struct region_change){ .kind = REGION_CHANGE_WITHDRAW }) == ERR_OK);
-    EXPECT(send_gossip(0, 1, "us") == ERR_OK && !regions_proposed(clusters[1].regions));
+    EXPECT(send_gossip(0, 1, "us") == ERR_OK && !regions_proposed_table(clusters[1].regions));
     EXPECT(add(1, "af") == ERR_OK);
     EXPECT(teardown());
 }
@@ -212,7 +215,7 @@ TEST(region_table_expels)
     exchange_gossip(2);
     for (int i = 0; i < 2; i++) {
         const struct regions *r = clusters[i].regions;
-        EXPECT(epoch(i) == 4 && regions_table(r)->ended[0].last == 9);
+        EXPECT(epoch(i) == 4 && regions_current_table(r)->ended[0].last == 9);
         EXPECT(regions_accepts_record(r, 1, 80, 9) && !regions_accepts_record(r, 1, 80, 10));
         EXPECT(regions_accepts_record(r, 1, 90, 10) && !regions_accepts_record(r, 1, 5, 1));
     }
@@ -232,10 +235,10 @@ static enum err move(int at, uint8_t kind, const char *to, struct region_mark ma
     bool home;
     uint32_t group;
     buf_open(&b, &heap);
-    enum err err = regions_prepare_move(clusters[at].regions, &m, &home, &group, &b);
+    enum err err = regions_prepare_home_move(clusters[at].regions, &m, &home, &group, &b);
     for (int i = 0; i < n && err == ERR_OK; i++)
-        err = home ? regions_apply_home_op(clusters[i].regions, buf_all(&b), mark)
-                   : regions_apply_hand_op(clusters[i].regions, buf_all(&b), mark);
+        err = home ? regions_apply_home_takeover(clusters[i].regions, buf_all(&b), mark)
+                   : regions_apply_home_handover(clusters[i].regions, buf_all(&b), mark);
     buf_close(&b);
     return err;
 }
@@ -251,15 +254,15 @@ TEST(region_home_moves)
     setup();
     EXPECT(found(0, "eu") == ERR_OK && add(0, "us") == ERR_OK);
     exchange_gossip(2);
-    EXPECT(regions_next_due_move(clusters[0].regions, &due) && due.kind == REGION_MOVE_OPEN);
+    EXPECT(regions_find_due_home_move(clusters[0].regions, &due) && due.kind == REGION_MOVE_OPEN);
     EXPECT(move(0, REGION_MOVE_OPEN, "", (struct region_mark){ 1, 100, 1 }, 2) == ERR_OK);
-    EXPECT(!regions_next_due_move(clusters[0].regions, &due));
+    EXPECT(!regions_find_due_home_move(clusters[0].regions, &due));
     regions_mark_joined(clusters[1].regions, 1);
     EXPECT(move(1, REGION_MOVE_HAND, "us", (struct region_mark){ 0 }, 2) == ERR_REGION_ELSEWHERE);
     EXPECT(move(0, REGION_MOVE_HAND, "us", (struct region_mark){ 2, 100, 2 }, 2) == ERR_OK);
     EXPECT(write_access(0) == REGION_MOVING && write_access(1) == REGION_MOVING);
-    EXPECT(!regions_next_due_move(clusters[0].regions, &due) &&
-           regions_next_due_move(clusters[1].regions, &due));
+    EXPECT(!regions_find_due_home_move(clusters[0].regions, &due) &&
+           regions_find_due_home_move(clusters[1].regions, &due));
     EXPECT(due.kind == REGION_MOVE_TAKE);
     EXPECT(move(1, REGION_MOVE_TAKE, "", (struct region_mark){ 3, 90, 1 }, 2) == ERR_OK);
     EXPECT(write_access(0) == REGION_ELSEWHERE && write_access(1) == REGION_WRITABLE);

@@ -50,8 +50,10 @@ struct typed {
 
 bool typed_part_read(const struct entry *e, struct span *key, struct typed_part *out);
 /* Encodes a part as an entry. The entry's name and value point into s->scratch. */
-struct entry typed_part_entry(struct region_state *s, struct span key, const struct typed_part *p);
-struct typed *typed_load(const struct region_state *s, struct span key, struct arena *arena);
+struct entry typed_part_to_entry(struct region_state *s, struct span key,
+                                 const struct typed_part *p);
+struct typed *typed_load_crdt_parts(const struct region_state *s, struct span key,
+                                    struct arena *arena);
 /* Finds or adds the CRDT part with this name, and marks it as changed. The pointer is valid until
  * another part is added. */
 struct typed_part *typed_part_upsert(struct typed *t, struct typed_part name);
@@ -60,16 +62,16 @@ struct typed_part *typed_part_upsert(struct typed *t, struct typed_part name);
 
 bool typed_parse_integer(struct span text, int64_t *out);
 /* Returns the region's share of a bounded counter. */
-int64_t typed_share(const struct typed *t, struct span region);
+int64_t typed_get_counter_share(const struct typed *t, struct span region);
 /* Returns the winning part of a first-writer, max or min value, or NULL. */
-const struct typed_part *typed_winner(const struct typed *t);
-struct span typed_sibling_id(const struct typed *t, const struct typed_part *p);
+const struct typed_part *typed_find_winning_part(const struct typed *t);
+struct span typed_format_sibling_id(const struct typed *t, const struct typed_part *p);
 /* Merges the parts of a CRDT key, and stores the resulting value and type in `out`. Returns false
  * if the key does not exist. */
-bool typed_render(struct region_state *s, const struct typed *t, struct kv_put *out);
+bool typed_compute_merged_value(struct region_state *s, const struct typed *t, struct kv_put *out);
 /* Call before storing a part of the CRDT key `next`, or with an empty span at the end of a command.
  * Recomputes the merged value of the previous key, unless that key is `next`. */
-void typed_refresh(struct region_state *s, struct span next);
+void typed_flush_merged_value(struct region_state *s, struct span next);
 /* Converts a losing part into the client write that would repeat it, for the conflict list. Returns
  * false if there is nothing to keep. */
 bool typed_part_to_conflict(struct region_state *s, struct entry *lost, const struct entry *won);
@@ -77,5 +79,5 @@ bool typed_part_to_conflict(struct region_state *s, struct entry *lost, const st
 /* ---- typed_write.c ---- */
 
 /* Returns the changed parts that correspond to this new version of a CRDT key. */
-const struct typed *typed_changes(struct region_state *s, const struct kv_version *v,
-                                  struct arena *arena);
+const struct typed *typed_get_changed_parts(struct region_state *s, const struct kv_version *v,
+                                            struct arena *arena);

@@ -1,7 +1,7 @@
 /* Encodes and decodes the parts of CRDT values, and finds the parts of a key. */
 #include "core/region/typed.h"
 
-struct span region_part_key(struct span name)
+struct span region_crdt_part_key(struct span name)
 {
     struct span key;
     return span_sized(&name, SIZE_MAX, &key) ? key : SPAN_NONE;
@@ -27,7 +27,8 @@ bool typed_part_read(const struct entry *e, struct span *key, struct typed_part 
     return !name.bad && (out->gone || !value.bad);
 }
 
-struct entry typed_part_entry(struct region_state *s, struct span key, const struct typed_part *p)
+struct entry typed_part_to_entry(struct region_state *s, struct span key,
+                                 const struct typed_part *p)
 {
     struct buf *b = &s->scratch;
     buf_reset(b);
@@ -94,7 +95,7 @@ static size_t collect(struct tree_node *node, struct span key, bool before, bool
     while (node) {
         struct extra *x = (struct extra *)(void *)node;
         struct span name = span_of(x->bytes, x->key_len), its_key;
-        int order = before && after ? 0 : span_compare(key, region_part_key(name));
+        int order = before && after ? 0 : span_compare(key, region_crdt_part_key(name));
         struct typed_part part;
         if (order == 0) {
             struct entry e = { .key = name,
@@ -112,15 +113,16 @@ static size_t collect(struct tree_node *node, struct span key, bool before, bool
     return n;
 }
 
-struct typed *typed_load(const struct region_state *s, struct span key, struct arena *arena)
+struct typed *typed_load_crdt_parts(const struct region_state *s, struct span key,
+                                    struct arena *arena)
 {
     struct typed *t = ARENA_NEW(arena, struct typed);
-    *t = (struct typed){ .key = key, .type = table_type(s->table, key), .arena = arena };
+    *t = (struct typed){ .key = key, .type = table_key_crdt_type(s->table, key), .arena = arena };
     collect(s->parts.root, key, false, false, t);
     return t;
 }
 
-size_t region_part_count(const struct region_state *s, struct span key)
+size_t region_count_crdt_parts(const struct region_state *s, struct span key)
 {
     return collect(s->parts.root, key, false, false, NULL);
 }

@@ -40,7 +40,7 @@ static bool sum_counter(const struct typed *t, int64_t *out)
 
 /* Returns a region's share of a bounded counter: its own additions, plus the transfers that it
  * received, minus the transfers that it gave. */
-int64_t typed_share(const struct typed *t, struct span region)
+int64_t typed_get_counter_share(const struct typed *t, struct span region)
 {
     uint64_t sum = 0;
     for (size_t i = 0; i < t->n; i++) {
@@ -65,7 +65,7 @@ static bool write_bounded(const struct typed *t, struct jsonw *w)
         if (first < i)
             continue;
         jsonw_key(w, t->parts[i].region);
-        jsonw_number(w, typed_share(t, t->parts[i].region));
+        jsonw_number(w, typed_get_counter_share(t, t->parts[i].region));
     }
     jsonw_object_end(w);
     jsonw_object_end(w);
@@ -74,7 +74,7 @@ static bool write_bounded(const struct typed *t, struct jsonw *w)
 
 /* ---- sets, siblings, first writer, max and min ---- */
 
-struct span typed_sibling_id(const struct typed *t, const struct typed_part *p)
+struct span typed_format_sibling_id(const struct typed *t, const struct typed_part *p)
 {
     char text[40];
     snprintf(text, sizeof(text), "%" PRIx64 "-%" PRIx64, p->id, p->origin);
@@ -84,7 +84,7 @@ struct span typed_sibling_id(const struct typed *t, const struct typed_part *p)
 static void write_sibling(const struct typed *t, const struct typed_part *p, struct jsonw *w)
 {
     jsonw_object(w);
-    jsonw_put_text(w, "id", typed_sibling_id(t, p));
+    jsonw_put_text(w, "id", typed_format_sibling_id(t, p));
     jsonw_put_text(w, "region", p->region);
     jsonw_put_raw(w, "value", p->value);
     jsonw_object_end(w);
@@ -108,7 +108,7 @@ static bool write_list(const struct typed *t, struct jsonw *w)
     return last != NULL;
 }
 
-const struct typed_part *typed_winner(const struct typed *t)
+const struct typed_part *typed_find_winning_part(const struct typed *t)
 {
     const struct typed_part *best = NULL;
     for (size_t i = 0; i < t->n; i++) {
@@ -120,9 +120,9 @@ const struct typed_part *typed_winner(const struct typed *t)
     return best;
 }
 
-bool typed_render(struct region_state *s, const struct typed *t, struct kv_put *out)
+bool typed_compute_merged_value(struct region_state *s, const struct typed *t, struct kv_put *out)
 {
-    const struct typed_part *best = typed_winner(t);
+    const struct typed_part *best = typed_find_winning_part(t);
     int64_t number = best ? best->amount : 0;
     bool exists = t->type == REGION_TYPE_COUNTER ? sum_counter(t, &number) : best != NULL;
     struct jsonw w;
@@ -149,7 +149,7 @@ bool typed_render(struct region_state *s, const struct typed *t, struct kv_put *
 static struct entry value_entry(struct region_state *s, const struct typed *t,
                                 const struct typed_part *p)
 {
-    struct entry e = entry_find(s, REGION_PART, typed_part_entry(s, t->key, p).key);
+    struct entry e = entry_find(s, REGION_PART, typed_part_to_entry(s, t->key, p).key);
     e.space = REGION_KEY;
     e.key = t->key;
     e.value = p->value;
@@ -162,11 +162,11 @@ static void record_losing_writers(struct region_state *s, const struct typed *t)
 {
     for (size_t i = 1; i < t->n; i++) {
         struct entry won = value_entry(s, t, t->parts), lost = value_entry(s, t, &t->parts[i]);
-        conflict_add(s, table_rule(s->table, t->key)->group, &lost, &won, "concurrent");
+        conflict_add(s, table_find_rule(s->table, t->key)->group, &lost, &won, "concurrent");
     }
 }
 
-void typed_refresh(struct region_state *s, struct span next)
+void typed_flush_merged_value(struct region_state *s, struct span next)
 {
     struct kv_put put = { .key = s->stale };
     struct kv_delete_result gone;
@@ -175,9 +175,9 @@ void typed_refresh(struct region_state *s, struct span next)
     s->stale = next;
     if (!put.key.len || span_equal(put.key, next))
         return;
-    const struct typed *t = typed_load(s, put.key, &s->out);
+    const struct typed *t = typed_load_crdt_parts(s, put.key, &s->out);
     const struct kv_version *was = kv_get(s->kv, put.key, 0);
-    if (!typed_render(s, t, &put))
+    if (!typed_compute_merged_value(s, t, &put))
         err = kv_delete(s->kv, &(struct kv_delete){ .key = put.key }, &s->out, &gone);
     else if (!was || !span_equal(kv_value(was), put.value))
         err = kv_put(s->kv, &put, &result);
@@ -212,7 +212,7 @@ static void write_lost_operation(const struct typed_part *p, int64_t kept, bool 
 static bool was_replaced(struct region_state *s, struct span key, const struct typed_part *gone,
                          const struct entry *lost)
 {
-    const struct typed *t = typed_load(s, key, &s->out);
+    const struct typed *t = typed_load_crdt_parts(s, key, &s->out);
     for (size_t i = 0; i < t->n; i++)
         if (t->parts[i].origin == lost->origin && t->parts[i].id >= lost->hlc &&
             span_equal(t->parts[i].text, gone->text))
@@ -230,7 +230,7 @@ bool typed_part_to_conflict(struct region_state *s, struct entry *lost, const st
         return false;
     if (p.gone && (kept.gone || was_replaced(s, key, &p, lost)))
         return false;
-    uint8_t type = table_type(s->table, key);
+    uint8_t type = table_key_crdt_type(s->table, key);
     bool deletes = p.tag == TAG_RESET || (p.gone && p.tag != TAG_MEMBER);
     lost->space = REGION_KEY;
     lost->key = key;

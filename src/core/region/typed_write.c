@@ -41,7 +41,7 @@ static enum err plan_count(struct operation *o)
     if (o->body->n != 1 || !amount_of(jdoc_get(o->body, "add"), &amount))
         return ERR_REGION_TYPE;
     if (o->t->type == REGION_TYPE_BOUNDED && amount < 0 &&
-        typed_share(o->t, o->fresh.region) < -amount)
+        typed_get_counter_share(o->t, o->fresh.region) < -amount)
         return ERR_REGION_BOUND;
     struct typed_part total = { .tag = TAG_TOTAL,
                                 .origin = o->fresh.origin,
@@ -53,7 +53,7 @@ static enum err transfer_share(struct operation *o, struct span from, struct spa
                                int64_t amount)
 {
     struct buf *text = &o->s->scratch;
-    if (typed_share(o->t, from) < amount)
+    if (typed_get_counter_share(o->t, from) < amount)
         return ERR_REGION_BOUND;
     buf_reset(text);
     buf_sized(text, from);
@@ -72,15 +72,15 @@ static bool may_reclaim(const struct region_state *s, uint32_t group, struct spa
 {
     const struct region_table *t = state_table(s);
     for (const struct region_ended *e = t->ended; e < t->ended + t->n_ended; e++)
-        if (e->group == group && region_vector_at(&s->groups[group].applied, e->origin) < e->last)
+        if (e->group == group && region_vector_get(&s->groups[group].applied, e->origin) < e->last)
             return false;
-    return region_find(t, from) < 0 && !regions_proposed(s->table) &&
+    return region_find(t, from) < 0 && !regions_proposed_table(s->table) &&
            regions_is_first_in_group(s->table, group);
 }
 
 static enum err plan_bounded(struct operation *o)
 {
-    uint32_t group = table_rule(o->s->table, o->t->key)->group;
+    uint32_t group = table_find_rule(o->s->table, o->t->key)->group;
     bool reclaims = jdoc_get(o->body, "reclaim") != NULL;
     const struct jdoc *other = jdoc_get(o->body, reclaims ? "from" : "to");
     int64_t amount;
@@ -166,7 +166,7 @@ static enum err plan_siblings(struct operation *o)
         return ERR_REGION_TYPE;
     for (size_t i = 0; i < o->t->n; i++) {
         struct typed_part *p = &o->t->parts[i];
-        if (list_contains(replaces, typed_sibling_id(o->t, p)))
+        if (list_contains(replaces, typed_format_sibling_id(o->t, p)))
             drop(p);
         else if (span_equal(p->region, o->fresh.region))
             return ERR_REGION_SIBLING;
@@ -183,7 +183,7 @@ static enum err plan_max_or_min(struct operation *o)
     if (!amount_of(o->body, &o->fresh.amount))
         return ERR_REGION_TYPE;
     typed_part_upsert(o->t, o->fresh);
-    int64_t best = typed_winner(o->t)->amount;
+    int64_t best = typed_find_winning_part(o->t)->amount;
     for (size_t i = 0; i < o->t->n; i++)
         drop(&o->t->parts[i]);
     typed_part_upsert(o->t, o->fresh)->amount = best;
@@ -200,9 +200,9 @@ static enum err plan_parts(struct region_state *s, struct typed *t, struct span 
     struct operation o = { .s = s,
                            .t = t,
                            .fresh = { .tag = TAG_VALUE,
-                                      .id = write_hlc(s),
+                                      .id = write_next_timestamp(s),
                                       .origin = s->table->origin,
-                                      .region = regions_self(s->table) } };
+                                      .region = regions_own_name(s->table) } };
     struct jdoc_fault fault;
     struct jdoc *body;
     if (t->type == REGION_TYPE_FIRST) {
@@ -218,12 +218,12 @@ static enum err plan_parts(struct region_state *s, struct typed *t, struct span 
 
 /* ---- transactions ---- */
 
-enum err region_plan_put(struct region_state *s, struct kv_put *put, struct region_verdict *v,
-                         struct arena *arena)
+enum err region_resolve_crdt_put(struct region_state *s, struct kv_put *put,
+                                 struct region_verdict *v, struct arena *arena)
 {
-    if (!table_type(s->table, put->key))
+    if (!table_key_crdt_type(s->table, put->key))
         return ERR_OK;
-    struct typed *t = typed_load(s, put->key, arena);
+    struct typed *t = typed_load_crdt_parts(s, put->key, arena);
     enum err err = put->ignore_value ? ERR_REGION_TYPE : plan_parts(s, t, put->value);
     if (err)
         return err;
@@ -235,12 +235,12 @@ enum err region_plan_put(struct region_state *s, struct kv_put *put, struct regi
     }
     t->next = s->plans;
     s->plans = t;
-    typed_render(s, t, put);
+    typed_compute_merged_value(s, t, put);
     return v->ops > REGION_OPS_MAX ? ERR_REGION_MANY : ERR_OK;
 }
 
-enum err region_plan_txn(struct region_state *s, struct kv_txn *txn, struct region_verdict *v,
-                         struct arena *arena)
+enum err region_resolve_crdt_txn(struct region_state *s, struct kv_txn *txn,
+                                 struct region_verdict *v, struct arena *arena)
 {
     bool holds = kv_compares_hold(s->kv, txn);
     const struct kv_op **branch = holds ? &txn->success : &txn->failure;
@@ -250,13 +250,13 @@ enum err region_plan_txn(struct region_state *s, struct kv_txn *txn, struct regi
     for (size_t i = 0; i < n && !err; i++) {
         copy[i] = (*branch)[i];
         if (copy[i].type == KV_OP_PUT)
-            err = region_plan_put(s, &copy[i].put, v, arena);
+            err = region_resolve_crdt_put(s, &copy[i].put, v, arena);
         if (copy[i].type != KV_OP_TXN)
             continue;
         struct kv_txn *inner = ARENA_NEW(arena, struct kv_txn);
         *inner = *copy[i].txn;
         copy[i].txn = inner;
-        err = region_plan_txn(s, inner, v, arena);
+        err = region_resolve_crdt_txn(s, inner, v, arena);
     }
     *branch = copy;
     return err;
@@ -264,14 +264,14 @@ enum err region_plan_txn(struct region_state *s, struct kv_txn *txn, struct regi
 
 /* Returns the CRDT parts that a write changes. Deleting the key resets a counter; for other types
  * it deletes all parts that this region has. */
-const struct typed *typed_changes(struct region_state *s, const struct kv_version *v,
-                                  struct arena *arena)
+const struct typed *typed_get_changed_parts(struct region_state *s, const struct kv_version *v,
+                                            struct arena *arena)
 {
     for (const struct typed *t = s->plans; t && !v->tombstone; t = t->next)
         if (span_equal(t->key, kv_key(v)))
             return t;
     CHECK(v->tombstone);
-    struct typed *t = typed_load(s, kv_key(v), arena);
+    struct typed *t = typed_load_crdt_parts(s, kv_key(v), arena);
     for (size_t i = 0; i < t->n; i++) {
         struct typed_part p = t->parts[i];
         if (t->type != REGION_TYPE_COUNTER)

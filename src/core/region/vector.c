@@ -17,7 +17,7 @@ static size_t find(const struct region_vector *v, uint64_t origin)
     return low;
 }
 
-uint64_t region_vector_at(const struct region_vector *v, uint64_t origin)
+uint64_t region_vector_get(const struct region_vector *v, uint64_t origin)
 {
     size_t i = find(v, origin);
     return i < v->n && v->items[i].origin == origin ? v->items[i].number : 0;

@@ -27,7 +27,7 @@ static bool check_key(struct check *j, struct span key, bool lease)
     if (place.kind == REGION_LOCAL) {
         /* By confirming a proposal to share a prefix, this region promised to have no keys below
          * it. The region that proposed it promised to have no keys with a lease there. */
-        if (table_will_share(j->state->table, key, &ours) && (lease || !ours))
+        if (table_proposal_shares_key(j->state->table, key, &ours) && (lease || !ours))
             refuse(j, lease ? ERR_REGION_LEASE : ERR_REGION_JOINING, key);
         j->local = key;
         return false;
@@ -43,7 +43,7 @@ static bool check_key(struct check *j, struct span key, bool lease)
         out->other_key = key;
         out->other_home = place.home;
     }
-    out->typed = out->typed || table_type(j->state->table, key);
+    out->typed = out->typed || table_key_crdt_type(j->state->table, key);
     if (lease)
         refuse(j, ERR_REGION_LEASE, key);
     out->bytes += OP_OVERHEAD_BYTES + key.len;
@@ -54,10 +54,10 @@ static bool check_key(struct check *j, struct span key, bool lease)
 
 /* Checks a put and counts its bytes. The replication record carries the stored value even if the
  * request does not (ignore_value). The bytes of a CRDT key are counted later, by
- * region_plan_put. */
+ * region_resolve_crdt_put. */
 static void check_put(struct check *j, const struct kv_put *put)
 {
-    if (!check_key(j, put->key, put->lease != 0) || table_type(j->state->table, put->key))
+    if (!check_key(j, put->key, put->lease != 0) || table_key_crdt_type(j->state->table, put->key))
         return;
     const struct kv_version *kept = put->ignore_value ? kv_get(j->state->kv, put->key, 0) : NULL;
     j->out->bytes += kept ? kv_value(kept).len : put->value.len;
@@ -66,8 +66,8 @@ static void check_put(struct check *j, const struct kv_put *put)
 /* A bounded counter cannot be deleted, because other regions would keep spending their shares. */
 static void check_key_deletion(struct check *j, struct span key)
 {
-    uint8_t type = table_type(j->state->table, key);
-    size_t parts = type ? region_part_count(j->state, key) : 0;
+    uint8_t type = table_key_crdt_type(j->state->table, key);
+    size_t parts = type ? region_count_crdt_parts(j->state, key) : 0;
     j->out->ops += parts;
     j->out->bytes += parts * (PART_OVERHEAD_BYTES + key.len);
     j->out->deletions += check_key(j, key, false);
@@ -110,7 +110,7 @@ static bool visit_local(void *context, struct span key, const struct kv_version 
 {
     struct check *j = context;
     (void)v;
-    if (in_range(j, key) && !table_group(j->state->table, key))
+    if (in_range(j, key) && !table_key_group_id(j->state->table, key))
         j->local = key;
     return in_range(j, key) && !j->local.len;
 }
@@ -118,7 +118,7 @@ static bool visit_local(void *context, struct span key, const struct kv_version 
 static void check_delete(struct check *j, const struct kv_delete *d)
 {
     const struct region_table *t = state_table(j->state);
-    const struct region_rule *rule = table_rule(j->state->table, d->key);
+    const struct region_rule *rule = table_find_rule(j->state->table, d->key);
     size_t before = j->out->ops;
     if (!d->range_end.len) {
         check_key_deletion(j, d->key);
@@ -190,10 +190,10 @@ void region_verdict(const struct region_state *s, const struct kv_op *op,
 
 /* ---- before a prefix is shared ---- */
 
-bool region_key_pending_share(const struct region_state *s, struct span key)
+bool region_key_will_be_shared(const struct region_state *s, struct span key)
 {
     bool ours;
-    return s && table_will_share(s->table, key, &ours) && !ours;
+    return s && table_proposal_shares_key(s->table, key, &ours) && !ours;
 }
 
 struct search {
@@ -208,7 +208,7 @@ static bool search_key(void *context, struct span key, const struct kv_version *
     struct search *x = context;
     if (!span_starts(key, x->prefix))
         return false;
-    int row = keys_find(key);
+    int row = keys_find_reserved_prefix(key);
     if (row < 0 || (keys_rows[row].region != KEYS_REGION_LOCAL && row != KEYS_SEAL))
         x->found = !x->leases || kv_lease(v);
     return !x->found;
@@ -219,7 +219,7 @@ static bool only_root(const struct auth_names *names)
     return names->n == 0 || (names->n == 1 && span_equal(names->items[0], AUTH_ROOT));
 }
 
-bool verdict_has_keys(void *state, struct span prefix)
+bool region_prefix_has_keys(void *state, struct span prefix)
 {
     const struct region_state *s = state;
     struct search x = { .prefix = prefix };
@@ -236,7 +236,7 @@ bool verdict_has_keys(void *state, struct span prefix)
     return x.found;
 }
 
-bool verdict_has_leases(const struct region_state *s, struct span prefix)
+bool region_prefix_has_leases(const struct region_state *s, struct span prefix)
 {
     struct search x = { .prefix = prefix, .leases = true };
     kv_scan(s->kv, prefix, 0, search_key, &x);

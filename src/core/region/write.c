@@ -1,7 +1,7 @@
 /* Turns this region's writes into replication records. */
 #include "core/region/typed.h"
 
-uint64_t write_hlc(const struct region_state *s)
+uint64_t write_next_timestamp(const struct region_state *s)
 {
     uint64_t clock = region_hlc(s->clock_ms);
     return clock > s->last_hlc ? clock : s->last_hlc + 1;
@@ -11,13 +11,13 @@ static void stamp_next(const struct region_state *s, uint32_t group, uint64_t hl
 {
     e->hlc = hlc;
     e->origin = s->table->origin;
-    e->number = region_vector_at(&s->groups[group].applied, e->origin) + 1;
+    e->number = region_vector_get(&s->groups[group].applied, e->origin) + 1;
 }
 
-void write_advance(struct region_state *s, uint32_t group, uint64_t origin,
-                   const struct region_record *r, struct span bytes)
+void write_advance_stream(struct region_state *s, uint32_t group, uint64_t origin,
+                          const struct region_record *r, struct span bytes)
 {
-    uint32_t index = state_row_add(s, group, origin);
+    uint32_t index = state_add_stream(s, group, origin);
     struct row *row = &s->rows.items[index];
     struct region_written written = { group, origin, r->number, row->chain,
                                       arena_copy(&s->out, bytes) };
@@ -35,13 +35,13 @@ void write_advance(struct region_state *s, uint32_t group, uint64_t origin,
 static void find_deps(struct region_state *s, uint32_t group, struct region_vector *deps)
 {
     const struct group *g = &s->groups[group];
-    const struct region_vector *seen = region_seen_by_origin(s, group, s->table->origin);
+    const struct region_vector *seen = region_vector_seen_by(s, group, s->table->origin);
     for (size_t i = 0; i < g->rows.n; i++) {
         const struct row *row = &s->rows.items[g->rows.items[i]];
-        uint64_t number = region_vector_at(&g->applied, row->origin);
+        uint64_t number = region_vector_get(&g->applied, row->origin);
         if (row->ahead.number > number)
             number = row->ahead.number;
-        if (row->origin != s->table->origin && number != region_vector_at(seen, row->origin))
+        if (row->origin != s->table->origin && number != region_vector_get(seen, row->origin))
             region_vector_set(deps, s->alloc, row->origin, number);
     }
 }
@@ -61,11 +61,11 @@ struct region_mark write_record(struct region_state *s, uint32_t group, uint64_t
                                .ops = ops,
                                .n_ops = n };
     find_deps(s, group, &r.deps);
-    r.ahead = state_ahead(s, group);
+    r.ahead = state_is_ahead_of_vector(s, group);
     r.applied = s->groups[group].applied;
     buf_reset(&s->scratch);
     region_record_encode(&r, &s->scratch);
-    write_advance(s, group, dot.origin, &r, buf_all(&s->scratch));
+    write_advance_stream(s, group, dot.origin, &r, buf_all(&s->scratch));
     region_vector_close(&r.deps, s->alloc);
     state_remember_request(s, about->request, kv_revision(s->kv), about->time_ms);
     return (struct region_mark){ hlc, dot.origin, dot.number };
@@ -88,15 +88,15 @@ static struct region_op op_of(const struct entry *e)
 static const struct kv_stamp *stamp_key(void *context, struct span key)
 {
     const struct region_state *s = context;
-    return table_group(s->table, key) ? &s->stamp : NULL;
+    return table_key_group_id(s->table, key) ? &s->stamp : NULL;
 }
 
 void region_write_begin(struct region_state *s, uint32_t group)
 {
     struct entry dot;
-    stamp_next(s, group, write_hlc(s), &dot);
+    stamp_next(s, group, write_next_timestamp(s), &dot);
     s->writing = group;
-    s->stamp = entry_stamp(s, group, &dot);
+    s->stamp = entry_make_stamp(s, group, &dot);
     kv_stamp_with(s->kv, stamp_key, s);
 }
 
@@ -110,12 +110,12 @@ static void store_changed_parts(struct region_state *s, const struct typed *t,
     for (size_t i = 0; i < t->n; i++) {
         if (!t->parts[i].changed)
             continue;
-        struct entry e = typed_part_entry(s, t->key, &t->parts[i]);
+        struct entry e = typed_part_to_entry(s, t->key, &t->parts[i]);
         e.time_ms = about->time_ms;
         e.author = about->author;
         if (!extra_update(s, t->parts[i].stored, &e, s->stamp))
             extra_add(s, s->writing, &e, s->stamp);
-        e = entry_of_extra(s, s->groups[s->writing].last);
+        e = entry_from_extra(s, s->groups[s->writing].last);
         VEC_PUSH(&ops->list, s->alloc, op_of(&e));
     }
 }
@@ -127,11 +127,11 @@ void region_write_end(struct region_state *s, const struct kv_change *changes, s
     for (size_t i = 0; i < n; i++) {
         const struct kv_version *v = changes[i].now;
         bool last = i + 1 == n || kv_get(s->kv, kv_key(v), 0) == (v->tombstone ? NULL : v);
-        if (last && !v->stamped && table_type(s->table, kv_key(v)))
-            store_changed_parts(s, typed_changes(s, v, arena), about, &ops);
-        if (!last || !table_group(s->table, kv_key(v)))
+        if (last && !v->stamped && table_key_crdt_type(s->table, kv_key(v)))
+            store_changed_parts(s, typed_get_changed_parts(s, v, arena), about, &ops);
+        if (!last || !table_key_group_id(s->table, kv_key(v)))
             continue;
-        struct entry e = entry_of_version(s, v);
+        struct entry e = entry_from_version(s, v);
         VEC_PUSH(&ops.list, s->alloc, op_of(&e));
         if (v->tombstone)
             extra_add(s, s->writing, &e, s->stamp);
@@ -143,8 +143,8 @@ void region_write_end(struct region_state *s, const struct kv_change *changes, s
     VEC_CLOSE(&ops.list, s->alloc);
 }
 
-void region_write_auth(struct region_state *s, enum region_space space, struct span name,
-                       const struct region_write_info *about)
+void region_replicate_auth_change(struct region_state *s, enum region_space space, struct span name,
+                                  const struct region_write_info *about)
 {
     struct entry e = entry_find(s, (uint8_t)space, name);
     struct buf all;
@@ -154,9 +154,9 @@ void region_write_auth(struct region_state *s, enum region_space space, struct s
         e.value = buf_all(&all);
         e.time_ms = about->time_ms;
         e.author = about->author;
-        stamp_next(s, AUTH_GROUP, write_hlc(s), &e);
+        stamp_next(s, AUTH_GROUP, write_next_timestamp(s), &e);
         struct region_op op = op_of(&e);
-        extra_add(s, AUTH_GROUP, &e, entry_stamp(s, AUTH_GROUP, &e));
+        extra_add(s, AUTH_GROUP, &e, entry_make_stamp(s, AUTH_GROUP, &e));
         write_record(s, AUTH_GROUP, e.hlc, &op, 1, about);
     }
     buf_close(&all);
@@ -169,12 +169,14 @@ void write_reissued_entry(struct region_state *s, uint8_t space, struct span key
     const struct regions *r = s->table;
     struct entry e = entry_find(s, space, key);
     uint32_t group = entry_group(s, &e);
-    const struct region_rule *rule = table_rule(r, space == REGION_KEY ? key : REGION_OWN_RULE);
+    const struct region_rule *rule =
+        table_find_rule(r, space == REGION_KEY ? key : REGION_OWN_RULE);
     if (!rule || !state_in_group(s, group))
         return;
-    bool founds = table_founding(r, rule) && !r->renewing && !regions_joining(r, group);
+    bool founds = table_owes_initial_sync(r, rule) && !r->renewing && !regions_is_joining(r, group);
     if (founds && entry_is_user_or_role(&e) && !e.there) {
-        region_write_auth(s, space, key, &(struct region_write_info){ .time_ms = now_ms });
+        region_replicate_auth_change(s, space, key,
+                                     &(struct region_write_info){ .time_ms = now_ms });
         return;
     }
     if (founds && e.fate == FATE_UNSTAMPED)
@@ -182,7 +184,7 @@ void write_reissued_entry(struct region_state *s, uint8_t space, struct span key
     else if (!r->reissuing || e.fate != FATE_REISSUE)
         return;
     else if (r->renewing == REGION_END_RESTAMPED)
-        e.hlc = write_hlc(s);
+        e.hlc = write_next_timestamp(s);
     stamp_next(s, group, e.hlc, &e);
     struct region_op op = op_of(&e);
     entry_store(s, group, &e);

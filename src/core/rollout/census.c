@@ -36,7 +36,7 @@ static void split_error(struct rollout_client *c)
     }
 }
 
-void rollout_client_write(const struct rollout_client *c, struct buf *out)
+void rollout_encode_census_client(const struct rollout_client *c, struct buf *out)
 {
     put_bytes(out, c->client, ROLLOUT_LABEL_MAX);
     put_bytes(out, c->instance, ROLLOUT_LABEL_MAX);
@@ -49,7 +49,7 @@ void rollout_client_write(const struct rollout_client *c, struct buf *out)
     buf_whole(out, c->critical_ms);
 }
 
-bool rollout_census_add(struct rollout_census *c, struct span bytes, struct arena *arena)
+bool rollout_census_add_clients(struct rollout_census *c, struct span bytes, struct arena *arena)
 {
     struct take t = { .rest = arena_copy(arena, bytes) };
     while (t.rest.len && !t.bad) {
@@ -99,8 +99,8 @@ bool rollout_is_participant(const struct rollout_client *c)
     return (c->flags & (ROLLOUT_IS_UNIT | ROLLOUT_IS_GONE)) == ROLLOUT_IS_UNIT;
 }
 
-bool rollout_unit_next(const struct rollout_state *s, const struct rollout_census *c, size_t *at,
-                       struct rollout_unit *out)
+bool rollout_census_next_unit(const struct rollout_state *s, const struct rollout_census *c,
+                              size_t *at, struct rollout_unit *out)
 {
     *out = (struct rollout_unit){ .first = NULL };
     for (; *at < c->n; ++*at) {
@@ -144,14 +144,15 @@ static void count_client(const struct rollout_client *x, struct rollout_counts *
         k->a_critical = x;
 }
 
-struct rollout_counts rollout_count(const struct rollout_state *s, const struct rollout_census *c)
+struct rollout_counts rollout_count_units(const struct rollout_state *s,
+                                          const struct rollout_census *c)
 {
     struct rollout_counts k = { 0 };
     struct rollout_unit u;
     int64_t newest = 0, speaking = 0;
     for (size_t i = 0; i < c->n; i++)
         count_client(&c->clients[i], &k);
-    for (size_t at = 0; rollout_unit_next(s, c, &at, &u);) {
+    for (size_t at = 0; rollout_census_next_unit(s, c, &at, &u);) {
         bool of_newest = u.in && u.place.waves >> (s->n_waves - 1) & 1;
         k.units++;
         k.in += u.in;
@@ -176,9 +177,9 @@ static void add_to_tally(struct rollout_tally *t, const struct rollout_unit *u)
     t->failed += u->failed != NULL;
 }
 
-void rollout_forecast(const struct rollout_plan *p, const struct rollout_state *s,
-                      const struct rollout_census *c,
-                      struct rollout_tally out[ROLLOUT_ALL_WAVES_MAX])
+void rollout_count_units_per_wave(const struct rollout_plan *p, const struct rollout_state *s,
+                                  const struct rollout_census *c,
+                                  struct rollout_tally out[ROLLOUT_ALL_WAVES_MAX])
 {
     struct rollout_state end = *s;
     struct rollout_unit u;
@@ -186,8 +187,8 @@ void rollout_forecast(const struct rollout_plan *p, const struct rollout_state *
     if (end.n_waves)
         end.bounds[end.n_waves - 1] = end.goal;
     for (; end.n_waves < p->n_waves; end.n_waves++)
-        end.bounds[end.n_waves] = rollout_target_bound(p, &end, c);
-    for (size_t at = 0; rollout_unit_next(s, c, &at, &u);) {
+        end.bounds[end.n_waves] = rollout_compute_wave_bound(p, &end, c);
+    for (size_t at = 0; rollout_census_next_unit(s, c, &at, &u);) {
         size_t wave = rollout_first_wave_reaching(&end, u.place);
         if (wave)
             add_to_tally(&out[wave - 1], &u);
@@ -199,12 +200,12 @@ static bool is_smaller(const struct rollout_tally *a, const struct rollout_tally
     return a->units != b->units ? a->units < b->units : span_compare(a->name, b->name) < 0;
 }
 
-size_t rollout_zones(const struct rollout_state *s, const struct rollout_census *c,
-                     struct rollout_tally *out, size_t max)
+size_t rollout_count_units_per_zone(const struct rollout_state *s, const struct rollout_census *c,
+                                    struct rollout_tally *out, size_t max)
 {
     struct rollout_unit u;
     size_t n = 0;
-    for (size_t at = 0; rollout_unit_next(s, c, &at, &u);) {
+    for (size_t at = 0; rollout_census_next_unit(s, c, &at, &u);) {
         size_t i = 0;
         if (!u.first->zone.len)
             continue;

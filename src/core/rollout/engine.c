@@ -44,8 +44,8 @@ static int64_t fresh_from_ms(const struct rollout *r, const struct rollout_leade
     return now_ms >= bake_end_ms(r, m) ? bake_end_ms(r, m) : m->seen_ms;
 }
 
-bool rollout_gate_due(const struct rollout *r, const struct rollout_leader_state *m, size_t gate,
-                      int64_t now_ms, int64_t interval_ms)
+bool rollout_gate_poll_is_due(const struct rollout *r, const struct rollout_leader_state *m,
+                              size_t gate, int64_t now_ms, int64_t interval_ms)
 {
     return is_remote_gate(r->plan.gates[gate].kind) &&
            (m->asked_ms[gate] < fresh_from_ms(r, m, now_ms) ||
@@ -133,8 +133,8 @@ static bool is_blocked(struct step_context *x, bool baked, bool *writes)
         x->m->pending_ms = pending == n ? 0 : x->f->now_ms;
     if (holds == n && x->f->now_ms - x->m->pending_ms >= ROLLOUT_PENDING_MAX_MS)
         holds = pending;
-    *writes = holds < n && rollout_hold(x->s, rollout_gate_name(kind_at(x->r, holds)),
-                                        span_text(gate_reason(x, holds)), x->f->wall_ms);
+    *writes = holds < n && rollout_hold_for_gate(x->s, rollout_gate_name(kind_at(x->r, holds)),
+                                                 span_text(gate_reason(x, holds)), x->f->wall_ms);
     return holds < n || pending < n;
 }
 
@@ -154,12 +154,13 @@ static bool continue_rollout(struct step_context *x)
 static bool fill_wave(struct step_context *x)
 {
     struct rollout_state *s = x->s;
-    int64_t bound = rollout_paced_bound(&x->r->plan, s, x->f->census, x->arena);
-    bool writes = bound > rollout_newest_bound(s) || s->skip;
+    int64_t bound = rollout_limit_bound_by_restarts(&x->r->plan, s, x->f->census, x->arena);
+    bool writes = bound > rollout_current_wave_bound(s) || s->skip;
     if (!writes)
         return continue_rollout(x);
-    s->bounds[s->n_waves - 1] = bound > rollout_newest_bound(s) ? bound : rollout_newest_bound(s);
-    struct rollout_counts k = rollout_count(s, x->f->census);
+    s->bounds[s->n_waves - 1] =
+        bound > rollout_current_wave_bound(s) ? bound : rollout_current_wave_bound(s);
+    struct rollout_counts k = rollout_count_units(s, x->f->census);
     s->units = k.in;
     s->others = k.units - k.in;
     s->skip = false;
@@ -172,12 +173,12 @@ static bool open_wave(struct step_context *x)
     const struct rollout_plan *p = &x->r->plan;
     struct rollout_state *s = x->s;
     const struct rollout_wave *w = &p->waves[s->n_waves];
-    int64_t goal = rollout_target_bound(p, s, x->f->census);
+    int64_t goal = rollout_compute_wave_bound(p, s, x->f->census);
     for (size_t i = 0; i < x->f->n_regions && !goal; i++)
         goal = x->f->regions[i].goal;
     if (!goal && !s->skip)
-        return rollout_hold(s, "wave", SPAN("no connected client matches the next wave"),
-                            x->f->wall_ms);
+        return rollout_hold_for_gate(s, "wave", SPAN("no connected client matches the next wave"),
+                                     x->f->wall_ms);
     s->goal = goal ? goal : ROLLOUT_BOUND_ALL * rollout_wave_share(w) / ROLLOUT_SHARE_SCALE;
     s->bounds[s->n_waves++] = 0;
     s->n_approvals = 0;
@@ -190,10 +191,11 @@ static bool open_wave(struct step_context *x)
  * newly added clients. */
 static void sync_with_wave(const struct rollout *r, struct rollout_leader_state *m, int64_t now_ms)
 {
-    if (m->seen_ms && m->n_waves == r->state.n_waves && m->bound == rollout_newest_bound(&r->state))
+    if (m->seen_ms && m->n_waves == r->state.n_waves &&
+        m->bound == rollout_current_wave_bound(&r->state))
         return;
     m->n_waves = r->state.n_waves;
-    m->bound = rollout_newest_bound(&r->state);
+    m->bound = rollout_current_wave_bound(&r->state);
     m->seen_ms = now_ms;
     m->baking_ms = m->pending_ms = 0;
     memset(m->asked_ms, 0, sizeof(m->asked_ms));
@@ -203,7 +205,7 @@ static bool advance(struct step_context *x)
 {
     const struct rollout_plan *p = &x->r->plan;
     struct rollout_state *s = x->s;
-    bool full = !s->n_waves || rollout_newest_bound(s) >= s->goal, writes;
+    bool full = !s->n_waves || rollout_current_wave_bound(s) >= s->goal, writes;
     if (x->f->ahead && !s->skip)
         return wait_for(x, arena_format(x->arena, "for rollout %lld", (long long)x->f->ahead));
     if (full && !x->m->baking_ms && x->m->gates[ROLLOUT_CLIENTS].verdict == ROLLOUT_GOOD)
@@ -217,16 +219,17 @@ static bool advance(struct step_context *x)
         return continue_rollout(x);
     if (s->n_waves == p->n_waves)
         return enter_phase(x, ROLLOUT_DONE, "done", "");
-    if (!s->skip && !rollout_in_hours(p->hours, x->f->wall_ms))
+    if (!s->skip && !rollout_in_time_window(p->hours, x->f->wall_ms))
         return wait_for(x, arena_format(x->arena, "for %.*s UTC", SPAN_ARG(p->hours)));
     return open_wave(x);
 }
 
-bool rollout_step(const struct rollout *r, struct rollout_leader_state *m,
-                  const struct rollout_inputs *f, struct arena *arena, struct rollout_state *next)
+bool rollout_compute_next_state(const struct rollout *r, struct rollout_leader_state *m,
+                                const struct rollout_inputs *f, struct arena *arena,
+                                struct rollout_state *next)
 {
     struct step_context x = { r, m, f, arena, next };
-    struct rollout_counts k = rollout_count(&r->state, f->census);
+    struct rollout_counts k = rollout_count_units(&r->state, f->census);
     CHECK(r->state.phase < ROLLOUT_DONE && f->now_ms > 0);
     *next = r->state;
     sync_with_wave(r, m, f->now_ms);
@@ -240,8 +243,9 @@ bool rollout_step(const struct rollout *r, struct rollout_leader_state *m,
     return true;
 }
 
-struct span rollout_report(const struct rollout *r, const struct rollout_leader_state *m,
-                           int64_t now_ms, struct arena *arena)
+struct span rollout_format_gate_status(const struct rollout *r,
+                                       const struct rollout_leader_state *m, int64_t now_ms,
+                                       struct arena *arena)
 {
     struct buf b;
     struct jsonw w = { &b, false };

@@ -144,7 +144,7 @@ static size_t variable_at(struct span s)
     return len < s.len && is_identifier_char(s.data[len]) ? 0 : len;
 }
 
-bool rollout_query_has_hosts(struct span query)
+bool rollout_query_uses_host_vars(struct span query)
 {
     while (query.len && !variable_at(query))
         query = span_from(query, 1);
@@ -184,7 +184,7 @@ static bool hosts_pattern(const struct rollout_census *c, bool in, struct buf *o
     return n > 0;
 }
 
-bool rollout_query_fill(struct span query, const struct rollout_census *c, struct buf *out)
+bool rollout_query_expand_hosts(struct span query, const struct rollout_census *c, struct buf *out)
 {
     bool all = true;
     while (query.len) {
@@ -202,13 +202,13 @@ bool rollout_query_fill(struct span query, const struct rollout_census *c, struc
 static double sample_of(const struct jdoc *pair)
 {
     bool good = pair->n == 2 && pair->items[1].type == JDOC_STRING;
-    return good ? rollout_double(pair->items[1].text) : NAN;
+    return good ? rollout_parse_double(pair->items[1].text) : NAN;
 }
 
 static struct rollout_gate_result evaluate_samples(const struct rollout_gate *g,
                                                    const struct jdoc *result, bool scalar)
 {
-    double min = rollout_double(g->min), max = rollout_double(g->max), nearest = NAN;
+    double min = rollout_parse_double(g->min), max = rollout_parse_double(g->max), nearest = NAN;
     bool unknown = false;
     for (uint32_t i = 0; i < (scalar ? 1 : result->n); i++) {
         double v = sample_of(scalar ? result : rollout_get_list(&result->items[i], "value"));

@@ -25,7 +25,8 @@ static bool read_days(struct span text, unsigned *out)
 {
     *out = 0;
     while (text.len) {
-        struct span last = rollout_cut(&text, ','), first = rollout_cut(&last, '-');
+        struct span last = rollout_split_at_byte(&text, ','),
+                    first = rollout_split_at_byte(&last, '-');
         int day = day_of(first), end = last.len ? day_of(last) : day;
         if (day < 0 || end < 0)
             return false;
@@ -39,7 +40,7 @@ static bool read_days(struct span text, unsigned *out)
 static bool read_time(struct span text, int64_t *out)
 {
     int64_t hour, minute;
-    if (!number_read(rollout_cut(&text, ':'), &hour) || text.len != 2 ||
+    if (!number_read(rollout_split_at_byte(&text, ':'), &hour) || text.len != 2 ||
         !number_read(text, &minute) || hour > 24 || minute > 59)
         return false;
     *out = hour * 60 + minute;
@@ -50,11 +51,11 @@ static bool read_hours(struct span text, struct hours *h)
 {
     *h = (struct hours){ (1U << DAYS) - 1, 0, DAY_MINUTES };
     text = http_trim(text);
-    if (text.len && text.data[0] > '9' && !read_days(rollout_cut(&text, ' '), &h->days))
+    if (text.len && text.data[0] > '9' && !read_days(rollout_split_at_byte(&text, ' '), &h->days))
         return false;
     text = http_trim(text);
     return !text.len ||
-           (read_time(rollout_cut(&text, '-'), &h->from) && read_time(text, &h->until) &&
+           (read_time(rollout_split_at_byte(&text, '-'), &h->from) && read_time(text, &h->until) &&
             h->from != h->until && h->from < DAY_MINUTES);
 }
 
@@ -64,7 +65,7 @@ bool rollout_hours_valid(struct span hours)
     return read_hours(hours, &h);
 }
 
-bool rollout_in_hours(struct span hours, int64_t wall_ms)
+bool rollout_in_time_window(struct span hours, int64_t wall_ms)
 {
     struct hours h;
     int64_t minutes = wall_ms > 0 ? wall_ms / 60000 : 0, minute = minutes % DAY_MINUTES;

@@ -33,7 +33,7 @@ static bool same_name(struct span a, struct span b)
     return same;
 }
 
-struct span rollout_label(struct span labels, struct span name)
+struct span rollout_get_label(struct span labels, struct span name)
 {
     struct span has, value;
     while (next_label(&labels, &has, &value))
@@ -54,7 +54,7 @@ size_t rollout_labels_count(struct span labels)
 /* Appends a label, unless its value is empty or the name is already present. */
 static void add_label(struct buf *b, struct span name, struct span value)
 {
-    if (!value.len || rollout_label(buf_all(b), name).len)
+    if (!value.len || rollout_get_label(buf_all(b), name).len)
         return;
     buf_sized(b, name);
     buf_sized(b, value);
@@ -73,19 +73,19 @@ static const char *read_pair(struct span name, struct span raw, struct arena *ar
     return NULL;
 }
 
-const char *rollout_labels_read(struct span header, struct arena *arena, struct span *out)
+const char *rollout_parse_labels_header(struct span header, struct arena *arena, struct span *out)
 {
     struct buf b;
     if (header.len > ROLLOUT_HEADER_MAX)
         return "X-Confman-Client has at most 2048 bytes";
-    struct span client = http_trim(rollout_cut(&header, ';'));
+    struct span client = http_trim(rollout_split_at_byte(&header, ';'));
     if (!client.len || memchr(client.data, '=', client.len))
         return "X-Confman-Client begins with the name of the program: billing; host=n3; zone=a";
     buf_open(&b, arena->alloc);
     const char *why = read_pair(SPAN("client"), client, arena, &b);
     for (size_t n = 1; header.len && !why; n++) {
-        struct span pair = http_trim(rollout_cut(&header, ';')), value = pair;
-        struct span name = rollout_cut(&value, '=');
+        struct span pair = http_trim(rollout_split_at_byte(&header, ';')), value = pair;
+        struct span name = rollout_split_at_byte(&value, '=');
         if (n == ROLLOUT_LABELS_MAX)
             why = "X-Confman-Client has at most 32 labels";
         else if (pair.len)
@@ -96,8 +96,8 @@ const char *rollout_labels_read(struct span header, struct arena *arena, struct 
     return why;
 }
 
-struct span rollout_labels_make(struct span client, struct span instance, struct span json,
-                                struct arena *arena)
+struct span rollout_labels_from_hello(struct span client, struct span instance, struct span json,
+                                      struct arena *arena)
 {
     const struct jdoc *o = rollout_parse_object(json, arena);
     struct buf b;
@@ -114,7 +114,7 @@ struct span rollout_labels_make(struct span client, struct span instance, struct
     return arena_take(arena, &b);
 }
 
-struct span rollout_labels_json(struct span labels, struct arena *arena)
+struct span rollout_labels_to_json(struct span labels, struct arena *arena)
 {
     struct span name, value;
     struct buf b;
@@ -138,7 +138,7 @@ void rollout_label_add_if_missing(struct span labels, struct span name, struct s
     /* Worst case: every byte escaped. */
     size_t longest = 3 * (labels.len + value.len + 1) + out->len + name.len;
     if (!value.len || value.len > ROLLOUT_LABEL_MAX || !rollout_label_name_valid(name) ||
-        rollout_label(labels, name).len || *count >= ROLLOUT_LABELS_MAX ||
+        rollout_get_label(labels, name).len || *count >= ROLLOUT_LABELS_MAX ||
         longest > ROLLOUT_HEADER_MAX)
         return;
     ++*count;

@@ -25,7 +25,7 @@ static int64_t *setting_in(struct rollout_plan *p, const struct setting *s)
     return (int64_t *)(void *)((char *)p + s->offset);
 }
 
-void rollout_plan_defaults(struct rollout_plan *p)
+void rollout_plan_set_defaults(struct rollout_plan *p)
 {
     *p = (struct rollout_plan){ .by = { SPAN("client"), SPAN("host") }, .n_by = 2 };
     for (size_t i = 0; i < SETTINGS; i++)
@@ -78,7 +78,7 @@ static const struct jdoc *parse_where(struct plan_parser *r, const struct jdoc *
 
 static int64_t parse_percent(struct plan_parser *r, const struct jdoc *v)
 {
-    double percent = v->type == JDOC_NUMBER ? rollout_double(v->text) : 0;
+    double percent = v->type == JDOC_NUMBER ? rollout_parse_double(v->text) : 0;
     bool good = require(r, percent >= 0.01 && percent <= 100, v, "must be from 0.01 to 100");
     return good ? (int64_t)(percent * 100 + 0.5) % ROLLOUT_SHARE_SCALE : 0;
 }
@@ -90,7 +90,7 @@ static void parse_wave(struct plan_parser *r, const struct jdoc *o, struct rollo
         return;
     for (const struct jdoc *v = o->items; o->n && v < o->items + o->n; v++)
         if (span_is(v->name, "count"))
-            require(r, rollout_int_in_range(v, 1, UNITS_MAX, &w->count), v,
+            require(r, rollout_parse_int_in_range(v, 1, UNITS_MAX, &w->count), v,
                     "must be from 1 to 1000000");
         else if (span_is(v->name, "percent"))
             w->share = parse_percent(r, v);
@@ -116,7 +116,7 @@ static void parse_waves(struct plan_parser *r, const struct jdoc *list)
         const struct jdoc *o = &list->items[p->n_waves];
         struct rollout_wave *w = &p->waves[p->n_waves++];
         parse_wave(r, o, w);
-        require(r, r->stored || p->n_waves == list->n || !rollout_wave_is_all(w), o,
+        require(r, r->stored || p->n_waves == list->n || !rollout_wave_covers_all(w), o,
                 "reaches everybody, so it must be the last wave");
         require(r, !w->each.len || span_equal(w->each, rollout_zone_label(p)), o,
                 "all waves with each must name the same label");
@@ -140,7 +140,8 @@ static void parse_query(struct plan_parser *r, const struct jdoc *o, struct roll
     require(r, g->min.len || g->max.len, o, "a query needs min or max");
     require(r, o->n == 1U + (g->min.len > 0) + (g->max.len > 0), o,
             "takes only query, min and max; the address is the server's rollout-metrics");
-    require(r, !(rollout_double(g->min) > rollout_double(g->max)), o, "min is above max");
+    require(r, !(rollout_parse_double(g->min) > rollout_parse_double(g->max)), o,
+            "min is above max");
 }
 
 static void parse_gate(struct plan_parser *r, const struct jdoc *o, struct rollout_gate *g)
@@ -154,7 +155,7 @@ static void parse_gate(struct plan_parser *r, const struct jdoc *o, struct rollo
         require(r, rollout_label_name_valid(g->text), only,
                 "must be a name from the server's rollout-hooks, not an address");
     } else if (only && span_is(only->name, "person")) {
-        require(r, rollout_int_in_range(only, 1, ROLLOUT_APPROVALS_MAX, &g->persons), only,
+        require(r, rollout_parse_int_in_range(only, 1, ROLLOUT_APPROVALS_MAX, &g->persons), only,
                 "must be from 1 to 10");
     } else {
         require(r, false, o,
@@ -223,7 +224,7 @@ static bool parse_field(struct plan_parser *r, const struct jdoc *v)
     for (const struct setting *s = settings; s < settings + SETTINGS; s++) {
         if (!span_is(v->name, s->name))
             continue;
-        if (!rollout_int_in_range(v, s->min, s->max, setting_in(r->plan, s)))
+        if (!rollout_parse_int_in_range(v, s->min, s->max, setting_in(r->plan, s)))
             require(r, false, v,
                     arena_format(r->arena, "must be a whole number from %lld to %lld",
                                  (long long)s->min, (long long)s->max));
@@ -269,7 +270,7 @@ bool rollout_plan_read(struct span text, struct arena *arena, struct rollout_pla
     const struct jdoc *o =
         text.len <= ROLLOUT_PLAN_BYTES_MAX ? rollout_parse_object(text, arena) : NULL;
     struct plan_parser r = { .plan = out, .arena = arena, .stored = true };
-    rollout_plan_defaults(out);
+    rollout_plan_set_defaults(out);
     for (uint32_t i = 0; o && i < o->n; i++)
         parse_field(&r, &o->items[i]);
     out->seed = jdoc_get_text(o, "seed");
@@ -303,7 +304,7 @@ void rollout_wave_write(struct jsonw *w, const struct rollout_wave *wave)
         raw_put(w, "percent", span_of(percent, number_text((double)wave->share / 100, percent)));
     raw_put(w, "where", buf_all(&where));
     jsonw_put_text_if_set(w, "each", wave->each);
-    rollout_true_put(w, "flags", wave->flags);
+    rollout_write_field_if_true(w, "flags", wave->flags);
     buf_close(&where);
 }
 
@@ -332,11 +333,11 @@ void rollout_settings_write(struct jsonw *w, const struct rollout_plan *p)
         jsonw_array_end(w);
     }
     jsonw_put_text_if_set(w, "hours", p->hours);
-    rollout_true_put(w, "beside", p->beside);
-    rollout_true_put(w, "guarded", p->guarded);
+    rollout_write_field_if_true(w, "beside", p->beside);
+    rollout_write_field_if_true(w, "guarded", p->guarded);
 }
 
-struct span rollout_plan_text(const struct rollout_plan *p, struct arena *arena)
+struct span rollout_plan_encode(const struct rollout_plan *p, struct arena *arena)
 {
     struct buf b;
     struct jsonw w = { &b, false };
@@ -345,8 +346,8 @@ struct span rollout_plan_text(const struct rollout_plan *p, struct arena *arena)
     jsonw_put_text_if_set(&w, "seed", p->seed);
     rollout_settings_write(&w, p);
     jsonw_put_number_if_set(&w, "approvals", p->approvals);
-    rollout_true_put(&w, "confirmed", p->confirmed);
-    rollout_true_put(&w, "forced", p->forced);
+    rollout_write_field_if_true(&w, "confirmed", p->confirmed);
+    rollout_write_field_if_true(&w, "forced", p->forced);
     jsonw_put_array(&w, "changes");
     for (const struct rollout_change *c = p->changes; c < p->changes + p->n_changes; c++) {
         jsonw_object(&w);
@@ -383,7 +384,7 @@ const char *rollout_gate_name(enum rollout_gate_kind kind)
     return names[kind];
 }
 
-bool rollout_wave_is_all(const struct rollout_wave *w)
+bool rollout_wave_covers_all(const struct rollout_wave *w)
 {
     return !w->where && !w->count && !w->share && !w->each.len;
 }
@@ -408,7 +409,7 @@ static void where_name(const struct jdoc *where, struct buf *out)
 const char *rollout_wave_name(const struct rollout_wave *w, struct arena *arena)
 {
     struct buf b;
-    if (rollout_wave_is_all(w))
+    if (rollout_wave_covers_all(w))
         return w->flags ? "all users" : "everybody";
     buf_open(&b, arena->alloc);
     if (w->count && !w->flags)
@@ -433,7 +434,7 @@ struct span rollout_zone_label(const struct rollout_plan *p)
 }
 
 /* Config keys sort before flag keys, so checking the first or last change is enough. */
-bool rollout_has_kind(const struct rollout_plan *p, bool flags)
+bool rollout_plan_has_change_kind(const struct rollout_plan *p, bool flags)
 {
     return p->changes[flags ? p->n_changes - 1 : 0].flag == flags;
 }
@@ -446,7 +447,7 @@ int64_t rollout_approvals_needed(const struct rollout_plan *p)
     return most;
 }
 
-bool rollout_is_reporter(const struct rollout_plan *p, struct span user)
+bool rollout_accepts_reports_from(const struct rollout_plan *p, struct span user)
 {
     for (uint32_t i = 0; p->reporters && user.len && i < p->reporters->n; i++) {
         struct span name = p->reporters->items[i].text;
@@ -457,13 +458,13 @@ bool rollout_is_reporter(const struct rollout_plan *p, struct span user)
     return !p->reporters;
 }
 
-int64_t rollout_crc(const struct kv_version *v)
+int64_t rollout_value_checksum(const struct kv_version *v)
 {
     uint8_t type = v ? v->type : 0;
     return v ? crc32c(crc32c(0, &type, 1), v->value, v->value_size) : 0;
 }
 
-const struct rollout_change *rollout_change_of(const struct rollout_plan *p, struct span key)
+const struct rollout_change *rollout_plan_find_change(const struct rollout_plan *p, struct span key)
 {
     for (size_t low = 0, high = p->n_changes; low < high;) {
         size_t middle = (low + high) / 2;

@@ -3,7 +3,7 @@
 #include <stdlib.h>
 #include "core/rollout/rollout_int.h"
 
-struct span rollout_cut(struct span *rest, uint8_t separator)
+struct span rollout_split_at_byte(struct span *rest, uint8_t separator)
 {
     const uint8_t *at = rest->len ? memchr(rest->data, separator, rest->len) : NULL;
     struct span out = span_of(rest->data, at ? (size_t)(at - rest->data) : rest->len);
@@ -11,7 +11,7 @@ struct span rollout_cut(struct span *rest, uint8_t separator)
     return out;
 }
 
-double rollout_double(struct span number)
+double rollout_parse_double(struct span number)
 {
     char text[400], *end;
     if (!number.len || number.len >= sizeof(text))
@@ -29,7 +29,7 @@ const struct jdoc *rollout_parse_object(struct span text, struct arena *arena)
     return jdoc_read(text, arena, &o, &fault) == ERR_OK && o->type == JDOC_OBJECT ? o : NULL;
 }
 
-bool rollout_int_in_range(const struct jdoc *v, int64_t min, int64_t max, int64_t *out)
+bool rollout_parse_int_in_range(const struct jdoc *v, int64_t min, int64_t max, int64_t *out)
 {
     return jdoc_count(v, out) && *out >= min && *out <= max;
 }
@@ -37,8 +37,9 @@ bool rollout_int_in_range(const struct jdoc *v, int64_t min, int64_t max, int64_
 int64_t rollout_get_number(const struct jdoc *o, const char *name)
 {
     int64_t out;
-    return rollout_int_in_range(jdoc_get_typed(o, name, JDOC_NUMBER), 0, INT64_MAX / 2, &out) ? out
-                                                                                              : 0;
+    return rollout_parse_int_in_range(jdoc_get_typed(o, name, JDOC_NUMBER), 0, INT64_MAX / 2, &out)
+               ? out
+               : 0;
 }
 
 const struct jdoc *rollout_get_list(const struct jdoc *o, const char *name)
@@ -48,7 +49,7 @@ const struct jdoc *rollout_get_list(const struct jdoc *o, const char *name)
     return v ? v : &empty;
 }
 
-void rollout_true_put(struct jsonw *w, const char *name, bool truth)
+void rollout_write_field_if_true(struct jsonw *w, const char *name, bool truth)
 {
     if (truth)
         jsonw_put_bool(w, name, true);

@@ -44,7 +44,7 @@ struct rollout_region_report rollout_region_report_load(const struct kv *kv, str
 static bool is_current(const struct rollout_region_report *seen, const struct rollout_state *s)
 {
     return seen->revision && seen->wave == (int64_t)s->n_waves &&
-           seen->bound == rollout_newest_bound(s);
+           seen->bound == rollout_current_wave_bound(s);
 }
 
 void rollout_apply_local_report(struct rollout *r, const struct rollout_region_report *own)
@@ -67,15 +67,15 @@ void rollout_keep_worse_result(struct rollout_gate_result *a, struct rollout_gat
         *a = by;
 }
 
-struct span rollout_region_report_next(const struct rollout *shared,
-                                       const struct rollout_region_report *own,
-                                       struct rollout_leader_state *m,
-                                       const struct rollout_inputs *f, struct arena *arena)
+struct span rollout_build_region_report(const struct rollout *shared,
+                                        const struct rollout_region_report *own,
+                                        struct rollout_leader_state *m,
+                                        const struct rollout_inputs *f, struct arena *arena)
 {
     struct rollout *r = ARENA_NEW(arena, struct rollout);
     struct rollout_state *s = &r->state;
     *r = *shared;
-    struct rollout_counts k = rollout_count(s, f->census);
+    struct rollout_counts k = rollout_count_units(s, f->census);
     if (!is_current(own, s)) {
         if (f->census->silent.len && k.failed <= r->plan.errors_max)
             return SPAN_NONE;
@@ -83,7 +83,7 @@ struct span rollout_region_report_next(const struct rollout *shared,
          * values, so they are counted as having had them. */
         s->units = k.in + (own->tally.units > k.units ? own->tally.units - k.units : 0);
         s->others = k.units - k.in;
-        k = rollout_count(s, f->census);
+        k = rollout_count_units(s, f->census);
     }
     rollout_evaluate_local_gates(r, m, f, &k);
     for (size_t i = 0; i < r->plan.n_gates; i++)
@@ -97,7 +97,7 @@ struct span rollout_region_report_next(const struct rollout *shared,
     buf_open(&b, arena->alloc);
     jsonw_object(&w);
     jsonw_put_number_if_set(&w, "wave", (int64_t)s->n_waves);
-    jsonw_put_number_if_set(&w, "bound", rollout_newest_bound(s));
+    jsonw_put_number_if_set(&w, "bound", rollout_current_wave_bound(s));
     jsonw_put_number_if_set(&w, "units", k.units);
     jsonw_put_number_if_set(&w, "in", k.in);
     jsonw_put_number_if_set(&w, "running", k.running);
@@ -105,10 +105,11 @@ struct span rollout_region_report_next(const struct rollout *shared,
     jsonw_put_number_if_set(&w, "units_then", s->units);
     jsonw_put_number_if_set(&w, "others_then", s->others);
     if (s->n_waves < r->plan.n_waves)
-        jsonw_put_number_if_set(&w, "next_goal", rollout_target_bound(&r->plan, s, f->census));
+        jsonw_put_number_if_set(&w, "next_goal",
+                                rollout_compute_wave_bound(&r->plan, s, f->census));
     jsonw_put_text_if_set(&w, "verdict", span_text(rollout_verdict_name(worst.verdict)));
     jsonw_put_text_if_set(&w, "why", span_text(worst.why));
-    rollout_true_put(&w, "stop", worst.verdict == ROLLOUT_BREAKS);
+    rollout_write_field_if_true(&w, "stop", worst.verdict == ROLLOUT_BREAKS);
     jsonw_object_end(&w);
     return arena_take(arena, &b);
 }

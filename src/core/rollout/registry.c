@@ -24,7 +24,7 @@ static void index_record(struct rollout_registry *g, const struct kv_version *v,
     arena_close(&scratch);
 }
 
-void rollout_registry_changed(struct rollout_registry *g, const struct kv_change *c)
+void rollout_registry_apply_change(struct rollout_registry *g, const struct kv_change *c)
 {
     if (!span_starts(kv_key(c->now), keys_prefix(KEYS_SERVICE)))
         return;
@@ -36,7 +36,8 @@ void rollout_registry_changed(struct rollout_registry *g, const struct kv_change
 
 static void build_index(struct rollout_registry *g, const struct kv *kv)
 {
-    struct kv_range all = { .key = keys_prefix(KEYS_SERVICE), .range_end = keys_end(KEYS_SERVICE) };
+    struct kv_range all = { .key = keys_prefix(KEYS_SERVICE),
+                            .range_end = keys_prefix_end(KEYS_SERVICE) };
     struct kv_range_result found;
     struct arena scratch;
     arena_open(&scratch, g->records.alloc);
@@ -50,17 +51,18 @@ static void build_index(struct rollout_registry *g, const struct kv *kv)
 const struct kv_version *rollout_find_registration(struct rollout_index *x, const struct kv *kv,
                                                    struct span client, struct span instance)
 {
-    struct rollout_registry *g = rollout_registry_of(x);
+    struct rollout_registry *g = rollout_index_get_registry(x);
     if (!g->built)
         build_index(g, kv);
     return map_get(&g->records, hash_of(client, instance));
 }
 
-struct span rollout_registry_labels(struct rollout_index *x, const struct kv *kv,
-                                    struct span labels, struct arena *arena)
+struct span rollout_labels_from_registry(struct rollout_index *x, const struct kv *kv,
+                                         struct span labels, struct arena *arena)
 {
-    const struct kv_version *v = rollout_find_registration(
-        x, kv, rollout_label(labels, SPAN("client")), rollout_label(labels, SPAN("instance")));
+    const struct kv_version *v =
+        rollout_find_registration(x, kv, rollout_get_label(labels, SPAN("client")),
+                                  rollout_get_label(labels, SPAN("instance")));
     const struct jdoc *record = v ? rollout_parse_object(kv_value(v), arena) : NULL;
     if (!record)
         return SPAN_NONE;

@@ -11,7 +11,7 @@
  * The value that a caller gets depends only on these keys and the caller's labels (struct
  * rollout_view). All members therefore give the same answer, and no per-client state is stored. The
  * leader counts the clients (struct rollout_census), evaluates the gates, and writes the next state
- * (rollout_step).
+ * (rollout_compute_next_state).
  *
  * A unit is a group of clients that switch together: by default, the instances of one application
  * on one host. Its bucket is a hash of its labels. A unit has the new values if a started wave
@@ -75,14 +75,14 @@ enum {
 
 /* Parses a header like "billing; instance=pod-7; zone=a; restarts". Returns an error message or
  * NULL. */
-const char *rollout_labels_read(struct span header, struct arena *arena, struct span *out);
+const char *rollout_parse_labels_header(struct span header, struct arena *arena, struct span *out);
 /* Builds the labels from a client's hello message. json is an object of strings, or empty. */
-struct span rollout_labels_make(struct span client, struct span instance, struct span json,
-                                struct arena *arena);
+struct span rollout_labels_from_hello(struct span client, struct span instance, struct span json,
+                                      struct arena *arena);
 /* Returns the labels as a JSON object, without "client" and "instance". */
-struct span rollout_labels_json(struct span labels, struct arena *arena);
+struct span rollout_labels_to_json(struct span labels, struct arena *arena);
 /* Returns the label's value, or an empty span. */
-struct span rollout_label(struct span labels, struct span name);
+struct span rollout_get_label(struct span labels, struct span name);
 
 /* ---- the plan ---- */
 
@@ -135,7 +135,7 @@ struct rollout_plan {
     bool confirmed, forced;
 };
 
-void rollout_plan_defaults(struct rollout_plan *p);
+void rollout_plan_set_defaults(struct rollout_plan *p);
 /* Parses one field (waves, gates, by, bake_s, ...) of a request or of a guard's plan into p. Gates
  * are appended to the existing ones. Returns NULL, or an error that starts with a JSON Pointer. */
 const char *rollout_plan_parse_field(struct rollout_plan *p, const struct jdoc *member,
@@ -143,7 +143,7 @@ const char *rollout_plan_parse_field(struct rollout_plan *p, const struct jdoc *
 /* Parse and encode the stored JSON form of a plan. The parsed spans point into the text and the
  * arena. */
 bool rollout_plan_read(struct span text, struct arena *arena, struct rollout_plan *out);
-struct span rollout_plan_text(const struct rollout_plan *p, struct arena *arena);
+struct span rollout_plan_encode(const struct rollout_plan *p, struct arena *arena);
 /* These three functions write their fields into a JSON object that the caller has opened. */
 void rollout_settings_write(struct jsonw *w, const struct rollout_plan *p);
 void rollout_wave_write(struct jsonw *w, const struct rollout_wave *wave);
@@ -153,14 +153,14 @@ const char *rollout_gate_name(enum rollout_gate_kind kind);
 /* Returns a description of the wave, such as "zone b". */
 const char *rollout_wave_name(const struct rollout_wave *w, struct arena *arena);
 /* True if the plan changes any flag (if flags is true) or any config (if it is false). */
-bool rollout_has_kind(const struct rollout_plan *p, bool flags);
+bool rollout_plan_has_change_kind(const struct rollout_plan *p, bool flags);
 /* Returns the number of approvals that each wave needs. */
 int64_t rollout_approvals_needed(const struct rollout_plan *p);
 /* Returns the checksum of a version's type and value, or 0 for NULL. */
-int64_t rollout_crc(const struct kv_version *v);
+int64_t rollout_value_checksum(const struct kv_version *v);
 /* True if reports from this user's clients are counted. */
-bool rollout_is_reporter(const struct rollout_plan *p, struct span user);
-bool rollout_in_hours(struct span hours, int64_t wall_ms);
+bool rollout_accepts_reports_from(const struct rollout_plan *p, struct span user);
+bool rollout_in_time_window(struct span hours, int64_t wall_ms);
 
 /* ---- the state ---- */
 
@@ -203,7 +203,7 @@ struct rollout_state {
 };
 
 bool rollout_state_read(struct span text, struct arena *arena, struct rollout_state *out);
-struct span rollout_state_text(const struct rollout_state *s, struct arena *arena);
+struct span rollout_state_encode(const struct rollout_state *s, struct arena *arena);
 /* True if the stored state is done or undone. Checks only the start of the text. */
 bool rollout_state_text_is_final(struct span state);
 /* Returns how long the rollout has been held or paused, or -1 if it is neither. */
@@ -232,14 +232,16 @@ struct span rollout_key(enum keys_name row, int64_t id, const char *suffix, stru
 struct span rollout_staged_key(int64_t id, bool mixed_flag, struct span key,
                                struct keys_buffer *buffer);
 /* Returns the rollout id in a state record's key, or 0 if the key is malformed. */
-int64_t rollout_id_of(const struct kv_version *state);
+int64_t rollout_id_from_state_key(const struct kv_version *state);
 /* Returns the state records of all rollouts, oldest first. In all functions of this header,
  * revision 0 means the current revision. */
-struct kv_range_result rollout_states(const struct kv *kv, int64_t revision, struct arena *arena);
+struct kv_range_result rollout_list_state_records(const struct kv *kv, int64_t revision,
+                                                  struct arena *arena);
 /* Loads a copy of a rollout into the arena. Returns NULL if it is missing or malformed. */
 struct rollout *rollout_load(const struct kv *kv, int64_t id, int64_t revision,
                              struct arena *arena);
-const struct rollout_change *rollout_change_of(const struct rollout_plan *p, struct span key);
+const struct rollout_change *rollout_plan_find_change(const struct rollout_plan *p,
+                                                      struct span key);
 
 /* The rollouts that are active at some revision, oldest first. */
 struct rollout_set {
@@ -249,11 +251,11 @@ struct rollout_set {
 };
 const struct rollout *rollout_set_find(const struct rollout_set *s, int64_t id);
 /* Returns the active rollout that changes this key, or NULL. */
-const struct rollout *rollout_of_key(const struct rollout_set *s, struct span key);
+const struct rollout *rollout_find_by_changed_key(const struct rollout_set *s, struct span key);
 /* True if a write to this key could change the set of active rollouts. */
 bool rollout_set_depends_on(const struct rollout_set *s, struct span key);
 /* Returns the id of an older rollout that r must wait for, or 0. */
-int64_t rollout_blocked_by(const struct rollout_set *s, const struct rollout *r);
+int64_t rollout_find_blocker_id(const struct rollout_set *s, const struct rollout *r);
 
 /* ---- choosing the value for a caller ---- */
 
@@ -268,7 +270,7 @@ struct rollout_place rollout_place(const struct rollout_plan *p, struct span lab
 /* Returns the first wave (counted from 1) that gives the caller the new values, or 0 if none
  * does. */
 size_t rollout_first_wave_reaching(const struct rollout_state *s, struct rollout_place place);
-bool rollout_flags_begun(const struct rollout_plan *p, const struct rollout_state *s);
+bool rollout_flag_waves_started(const struct rollout_plan *p, const struct rollout_state *s);
 
 struct rollout_view {
     const struct rollout_set *set;
@@ -282,13 +284,13 @@ struct rollout_view rollout_view(const struct rollout_set *s, const struct kv *k
 /* Returns the version that the caller gets instead of the stored version of a config or flag. A
  * NULL version, as argument or result, means that the key does not exist. In all functions that
  * take a view, it may be NULL if no rollout is active. */
-const struct kv_version *rollout_serve(const struct rollout_view *v, struct span key,
-                                       const struct kv_version *stored);
-/* Applies rollout_serve to the result of a range read of configs. */
-void rollout_serve_range(const struct rollout_view *v, const struct kv_range *range,
-                         struct arena *arena, struct kv_range_result *found);
-/* Returns the maximum number of items that rollout_serve_range can remove. */
-size_t rollout_deletions(const struct rollout_view *v);
+const struct kv_version *rollout_select_version(const struct rollout_view *v, struct span key,
+                                                const struct kv_version *stored);
+/* Applies rollout_select_version to the result of a range read of configs. */
+void rollout_apply_view_to_range(const struct rollout_view *v, const struct kv_range *range,
+                                 struct arena *arena, struct kv_range_result *found);
+/* Returns the maximum number of items that rollout_apply_view_to_range can remove. */
+size_t rollout_count_staged_deletes(const struct rollout_view *v);
 
 /* Says which rollout, if any, affects a config or flag version that is returned to a caller. */
 struct rollout_mark {
@@ -303,9 +305,9 @@ void rollout_split_key(struct span key, struct span *environment, struct span *n
 
 /* Builds one flag definition that gives the new definition to the users in the started waves and
  * the old one to all others. Returns an error message, or NULL. */
-const char *rollout_mix_flag(const struct rollout_plan *p, const struct rollout_state *s,
-                             struct span before, struct span after, struct arena *arena,
-                             struct span *out);
+const char *rollout_merge_flag_versions(const struct rollout_plan *p, const struct rollout_state *s,
+                                        struct span before, struct span after, struct arena *arena,
+                                        struct span *out);
 
 /* ---- the index: the set of active rollouts, updated on every change ---- */
 
@@ -314,30 +316,31 @@ struct rollout_index *rollout_index_open(struct alloc *alloc);
 void rollout_index_close(struct rollout_index *x);
 /* Rebuilds the index from this store. kv is NULL while there is no store. */
 void rollout_index_reset(struct rollout_index *x, const struct kv *kv, struct span region);
-void rollout_index_changed(struct rollout_index *x, const struct kv *kv, struct span region,
-                           const struct kv_change *changes, size_t n);
+void rollout_index_apply_changes(struct rollout_index *x, const struct kv *kv, struct span region,
+                                 const struct kv_change *changes, size_t n);
 /* Returns the active rollouts. Valid until the next change. */
 const struct rollout_set *rollout_active_set(const struct rollout_index *x);
-/* Returns the rollouts that were active before the last rollout_index_changed. The pointer equals
+/* Returns the rollouts that were active before the last rollout_index_apply_changes. The pointer equals
  * that of rollout_active_set if they did not change. */
 const struct rollout_set *rollout_previous_set(const struct rollout_index *x);
 /* Returns the revision since which the set of active rollouts has not changed. */
 int64_t rollout_unchanged_since(const struct rollout_index *x);
 /* Returns the rollouts that were active at a revision. The set is empty for a compacted
  * revision. */
-const struct rollout_set *rollout_set_at(const struct rollout_index *x, const struct kv *kv,
-                                         int64_t revision, struct arena *arena);
+const struct rollout_set *rollout_load_set_at_revision(const struct rollout_index *x,
+                                                       const struct kv *kv, int64_t revision,
+                                                       struct arena *arena);
 /* Returns synthetic change events, without values, for the flags whose served definition was
  * switched by the last change. */
-size_t rollout_flag_changes(const struct rollout_index *x, const struct kv *kv, struct arena *arena,
-                            struct kv_change **out);
+size_t rollout_build_flag_events(const struct rollout_index *x, const struct kv *kv,
+                                 struct arena *arena, struct kv_change **out);
 /* Returns the service registry record that names this client and instance, or NULL. */
 const struct kv_version *rollout_find_registration(struct rollout_index *x, const struct kv *kv,
                                                    struct span client, struct span instance);
 /* Returns, in header syntax, the zone and metadata of the client's registry record that are not
  * among its labels. */
-struct span rollout_registry_labels(struct rollout_index *x, const struct kv *kv,
-                                    struct span labels, struct arena *arena);
+struct span rollout_labels_from_registry(struct rollout_index *x, const struct kv *kv,
+                                         struct span labels, struct arena *arena);
 
 /* ---- the census: the clients that a rollout affects ---- */
 
@@ -364,16 +367,16 @@ struct rollout_client {
     uint32_t flags;
     int64_t critical_ms; /* how long the client's health check has been critical */
 };
-void rollout_client_write(const struct rollout_client *c, struct buf *out);
+void rollout_encode_census_client(const struct rollout_client *c, struct buf *out);
 
 struct rollout_census {
     struct rollout_client *clients; /* ordered by bucket after rollout_census_sort */
     size_t n, cap;
     struct span silent; /* name of a member that did not respond; empty if all did */
 };
-/* Decodes clients written by rollout_client_write and adds copies. Returns false on malformed
+/* Decodes clients written by rollout_encode_census_client and adds copies. Returns false on malformed
  * input. */
-bool rollout_census_add(struct rollout_census *c, struct span bytes, struct arena *arena);
+bool rollout_census_add_clients(struct rollout_census *c, struct span bytes, struct arena *arena);
 void rollout_census_sort(struct rollout_census *c, struct arena *arena);
 struct span rollout_zone_label(const struct rollout_plan *p);
 
@@ -390,21 +393,22 @@ struct rollout_counts {
     bool wave_silent;
     const struct rollout_client *a_failed, *a_pending, *a_critical;
 };
-struct rollout_counts rollout_count(const struct rollout_state *s, const struct rollout_census *c);
+struct rollout_counts rollout_count_units(const struct rollout_state *s,
+                                          const struct rollout_census *c);
 
-/* Unit counts for a wave or a zone. rollout_forecast counts each unit under the first wave that
+/* Unit counts for a wave or a zone. rollout_count_units_per_wave counts each unit under the first wave that
  * reaches it, or that would reach it if the clients stayed the same. */
 struct rollout_tally {
     struct span name; /* name of the zone or region */
     int64_t units, in, running, failed;
 };
-void rollout_forecast(const struct rollout_plan *p, const struct rollout_state *s,
-                      const struct rollout_census *c,
-                      struct rollout_tally out[ROLLOUT_ALL_WAVES_MAX]);
+void rollout_count_units_per_wave(const struct rollout_plan *p, const struct rollout_state *s,
+                                  const struct rollout_census *c,
+                                  struct rollout_tally out[ROLLOUT_ALL_WAVES_MAX]);
 /* Counts the units per zone, smallest zone first. Returns max + 1 if there are more than max
  * zones. */
-size_t rollout_zones(const struct rollout_state *s, const struct rollout_census *c,
-                     struct rollout_tally *out, size_t max);
+size_t rollout_count_units_per_zone(const struct rollout_state *s, const struct rollout_census *c,
+                                    struct rollout_tally *out, size_t max);
 struct rollout_regions {
     const struct span *names; /* the local region first */
     size_t n;
@@ -435,10 +439,10 @@ __attribute__((format(printf, 2, 3))) struct rollout_gate_result
 rollout_gate_result(enum rollout_verdict verdict, const char *format, ...);
 
 /* True if the Prometheus query uses the host list variables $in or $out. */
-bool rollout_query_has_hosts(struct span query);
+bool rollout_query_uses_host_vars(struct span query);
 /* Appends the Prometheus query, with $in replaced by a regex of the hosts that have the new values
  * and $out by a regex of the other hosts. Returns false if either list is empty. */
-bool rollout_query_fill(struct span query, const struct rollout_census *c, struct buf *out);
+bool rollout_query_expand_hosts(struct span query, const struct rollout_census *c, struct buf *out);
 /* Evaluates a response from Prometheus or from a hook. */
 struct rollout_gate_result rollout_gate_parse_response(const struct rollout_gate *g, int status,
                                                        struct span body, struct arena *arena);
@@ -472,24 +476,27 @@ struct rollout_inputs {
 
 /* Evaluates the gates and computes the rollout's next state. Returns true if *next must be written.
  * If its phase is ROLLOUT_DONE, the new values must be written in the same transaction. */
-bool rollout_step(const struct rollout *r, struct rollout_leader_state *m,
-                  const struct rollout_inputs *f, struct arena *arena, struct rollout_state *next);
+bool rollout_compute_next_state(const struct rollout *r, struct rollout_leader_state *m,
+                                const struct rollout_inputs *f, struct arena *arena,
+                                struct rollout_state *next);
 /* Holds the rollout for the given gate and reason. Returns false if that gate already holds it. */
-bool rollout_hold(struct rollout_state *s, const char *gate, struct span why, int64_t wall_ms);
-/* rollout_gate_due returns true if a query or hook gate should be polled now, and
+bool rollout_hold_for_gate(struct rollout_state *s, const char *gate, struct span why,
+                           int64_t wall_ms);
+/* rollout_gate_poll_is_due returns true if a query or hook gate should be polled now, and
  * rollout_gate_record_result records the result. */
-bool rollout_gate_due(const struct rollout *r, const struct rollout_leader_state *m, size_t gate,
-                      int64_t now_ms, int64_t interval_ms);
+bool rollout_gate_poll_is_due(const struct rollout *r, const struct rollout_leader_state *m,
+                              size_t gate, int64_t now_ms, int64_t interval_ms);
 void rollout_gate_record_result(const struct rollout *r, struct rollout_leader_state *m,
                                 size_t gate, int64_t asked_ms, struct rollout_gate_result result);
 /* Returns a status report for operators: {"bake_left_ms", "gates": [{"verdict", "why"}]}. */
-struct span rollout_report(const struct rollout *r, const struct rollout_leader_state *m,
-                           int64_t now_ms, struct arena *arena);
+struct span rollout_format_gate_status(const struct rollout *r,
+                                       const struct rollout_leader_state *m, int64_t now_ms,
+                                       struct arena *arena);
 
 enum rollout_verb { ROLLOUT_PAUSE, ROLLOUT_RESUME, ROLLOUT_APPROVE, ROLLOUT_NEXT, ROLLOUT_ABORT };
 /* Applies an operator command; event holds the time, user and reason. Returns an error or NULL. */
-const char *rollout_command(const struct rollout *r, enum rollout_verb verb,
-                            struct rollout_event event, struct rollout_state *next);
+const char *rollout_apply_command(const struct rollout *r, enum rollout_verb verb,
+                                  struct rollout_event event, struct rollout_state *next);
 
 /* ---- regions ---- */
 
@@ -512,7 +519,7 @@ struct rollout_region_report rollout_region_report_load(const struct kv *kv, str
                                                         struct arena *arena);
 /* Evaluates the local clients in a region other than the home region, which alone advances the
  * rollout. Returns the report to write, or an empty span if there is none. */
-struct span rollout_region_report_next(const struct rollout *r,
-                                       const struct rollout_region_report *last_local_report,
-                                       struct rollout_leader_state *m,
-                                       const struct rollout_inputs *f, struct arena *arena);
+struct span rollout_build_region_report(const struct rollout *r,
+                                        const struct rollout_region_report *last_local_report,
+                                        struct rollout_leader_state *m,
+                                        const struct rollout_inputs *f, struct arena *arena);

@@ -13,19 +13,20 @@ static void step(struct rollout *r, struct span clients, struct arena *arena)
     struct rollout_tally tallies[ROLLOUT_ALL_WAVES_MAX];
     struct rollout_inputs facts = { .census = &census, .now_ms = 1, .wall_ms = 1 };
     struct rollout_state next;
-    rollout_census_add(&census, clients, arena);
+    rollout_census_add_clients(&census, clients, arena);
     rollout_census_sort(&census, arena);
-    rollout_forecast(&r->plan, &r->state, &census, tallies);
+    rollout_count_units_per_wave(&r->plan, &r->state, &census, tallies);
     for (int i = 0; i < 8 && r->state.phase < ROLLOUT_DONE; i++, facts.now_ms += 400000)
-        if (rollout_step(r, &memory, &facts, arena, &next))
-            CHECK(rollout_state_read(rollout_state_text(&next, arena), arena, &r->state));
+        if (rollout_compute_next_state(r, &memory, &facts, arena, &next))
+            CHECK(rollout_state_read(rollout_state_encode(&next, arena), arena, &r->state));
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     struct span rest = span_of(data, size), labels = SPAN_NONE;
-    struct span first = rollout_cut(&rest, '\n'), second = rollout_cut(&rest, '\n');
-    struct span header = rollout_cut(&rest, '\n');
+    struct span first = rollout_split_at_byte(&rest, '\n'),
+                second = rollout_split_at_byte(&rest, '\n');
+    struct span header = rollout_split_at_byte(&rest, '\n');
     struct rollout r = { .id = 1 };
     struct alloc heap;
     struct arena arena;
@@ -33,15 +34,15 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     alloc_heap(&heap);
     arena_open(&arena, &heap);
     buf_open(&out, &heap);
-    if (!rollout_labels_read(header, &arena, &labels))
-        CHECK(rollout_label(labels, SPAN("client")).len);
-    rollout_in_hours(header, 1);
+    if (!rollout_parse_labels_header(header, &arena, &labels))
+        CHECK(rollout_get_label(labels, SPAN("client")).len);
+    rollout_in_time_window(header, 1);
     rollout_gate_parse_response(&(struct rollout_gate){ ROLLOUT_QUERY, .max = SPAN("1") }, 200,
                                 first, &arena);
     rollout_gate_parse_response(&(struct rollout_gate){ .kind = ROLLOUT_HOOK }, 200, first, &arena);
     flagset_blend(first, second, SPAN("true"), &arena, &out);
     if (rollout_plan_read(first, &arena, &r.plan)) {
-        struct span text = rollout_plan_text(&r.plan, &arena);
+        struct span text = rollout_plan_encode(&r.plan, &arena);
         CHECK(text.len > ROLLOUT_PLAN_BYTES_MAX || rollout_plan_read(text, &arena, &r.plan));
         rollout_place(&r.plan, labels, SPAN_NONE);
         if (rollout_state_read(second, &arena, &r.state) && r.state.n_waves <= r.plan.n_waves)

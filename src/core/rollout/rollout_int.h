@@ -9,15 +9,15 @@
 
 /* Parses text as a JSON object, or returns NULL. */
 const struct jdoc *rollout_parse_object(struct span text, struct arena *arena);
-bool rollout_int_in_range(const struct jdoc *v, int64_t min, int64_t max, int64_t *out);
+bool rollout_parse_int_in_range(const struct jdoc *v, int64_t min, int64_t max, int64_t *out);
 /* These getters return 0 or an empty list for a field that is missing or has another type. */
 int64_t rollout_get_number(const struct jdoc *o, const char *name);
 const struct jdoc *rollout_get_list(const struct jdoc *o, const char *name);
 /* Writes the JSON field only if the value is true. */
-void rollout_true_put(struct jsonw *w, const char *name, bool truth);
+void rollout_write_field_if_true(struct jsonw *w, const char *name, bool truth);
 /* Removes and returns the text before the next separator, or all of it if there is none. */
-struct span rollout_cut(struct span *rest, uint8_t separator);
-double rollout_double(struct span number); /* Returns NaN if the text is not a number. */
+struct span rollout_split_at_byte(struct span *rest, uint8_t separator);
+double rollout_parse_double(struct span number); /* Returns NaN if the text is not a number. */
 
 /* ---- labels.c, hours.c, plan.c, view.c ---- */
 
@@ -31,7 +31,7 @@ bool rollout_hours_valid(struct span hours);
 /* True if a client's label value matches `want`, the string or list of strings that a wave's
  * "where" filter gives for that label. */
 bool rollout_label_matches(const struct jdoc *want, struct span value);
-bool rollout_wave_is_all(const struct rollout_wave *w);
+bool rollout_wave_covers_all(const struct rollout_wave *w);
 /* Returns the wave's share of users or hash buckets, out of ROLLOUT_SHARE_SCALE. */
 int64_t rollout_wave_share(const struct rollout_wave *w);
 
@@ -45,19 +45,19 @@ struct rollout_unit {
 };
 bool rollout_is_participant(const struct rollout_client *c);
 /* Iterates over the units. *at is the cursor and starts at 0. Returns false at the end. */
-bool rollout_unit_next(const struct rollout_state *s, const struct rollout_census *c, size_t *at,
-                       struct rollout_unit *out);
+bool rollout_census_next_unit(const struct rollout_state *s, const struct rollout_census *c,
+                              size_t *at, struct rollout_unit *out);
 
 /* ---- waves.c ---- */
 
 /* Returns the hash bound below which the next wave has its planned number of client groups, or 0 if
  * no client matches the wave. */
-int64_t rollout_target_bound(const struct rollout_plan *p, const struct rollout_state *s,
-                             const struct rollout_census *c);
+int64_t rollout_compute_wave_bound(const struct rollout_plan *p, const struct rollout_state *s,
+                                   const struct rollout_census *c);
 /* Returns how far the current wave's hash bound can rise without restarting too many instances of
  * one application at once. */
-int64_t rollout_paced_bound(const struct rollout_plan *p, const struct rollout_state *s,
-                            const struct rollout_census *c, struct arena *arena);
+int64_t rollout_limit_bound_by_restarts(const struct rollout_plan *p, const struct rollout_state *s,
+                                        const struct rollout_census *c, struct arena *arena);
 
 /* ---- gates.c ---- */
 
@@ -67,7 +67,7 @@ void rollout_evaluate_local_gates(const struct rollout *r, struct rollout_leader
 
 /* ---- regions.c ---- */
 
-static inline int64_t rollout_newest_bound(const struct rollout_state *s)
+static inline int64_t rollout_current_wave_bound(const struct rollout_state *s)
 {
     return s->n_waves ? s->bounds[s->n_waves - 1] : 0;
 }
@@ -87,5 +87,5 @@ struct rollout_registry {
     struct map records; /* values are the current versions in the store */
     bool built;         /* the index is built on first use */
 };
-void rollout_registry_changed(struct rollout_registry *g, const struct kv_change *c);
-struct rollout_registry *rollout_registry_of(struct rollout_index *x);
+void rollout_registry_apply_change(struct rollout_registry *g, const struct kv_change *c);
+struct rollout_registry *rollout_index_get_registry(struct rollout_index *x);

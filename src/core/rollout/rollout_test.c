@@ -17,7 +17,7 @@ static struct rollout_inputs facts;
 static struct span labels(const char *header)
 {
     struct span out;
-    return rollout_labels_read(span_text(header), &arena, &out) ? SPAN_NONE : out;
+    return rollout_parse_labels_header(span_text(header), &arena, &out) ? SPAN_NONE : out;
 }
 
 /* Sets up a rollout with these JSON fields in its plan and this number of units. */
@@ -39,12 +39,12 @@ static void setup(const char *members, int units)
     for (int i = 0; i < units; i++) {
         struct span who = labels(arena_format(&arena, "shop; host=h%d", i));
         struct rollout_client c = { .client = SPAN("shop"),
-                                    .host = rollout_label(who, SPAN("host")),
+                                    .host = rollout_get_label(who, SPAN("host")),
                                     .place = rollout_place(&r.plan, who, SPAN_NONE),
                                     .flags = ROLLOUT_IS_UNIT };
-        rollout_client_write(&c, &b);
+        rollout_encode_census_client(&c, &b);
     }
-    CHECK(rollout_census_add(&census, arena_take(&arena, &b), &arena));
+    CHECK(rollout_census_add_clients(&census, arena_take(&arena, &b), &arena));
     rollout_census_sort(&census, &arena);
 }
 
@@ -54,8 +54,8 @@ static enum rollout_phase step(int64_t ms)
     struct rollout_state next;
     facts.now_ms += ms;
     facts.wall_ms += ms;
-    if (rollout_step(&r, &memory, &facts, &arena, &next))
-        CHECK(rollout_state_read(rollout_state_text(&next, &arena), &arena, &r.state));
+    if (rollout_compute_next_state(&r, &memory, &facts, &arena, &next))
+        CHECK(rollout_state_read(rollout_state_encode(&next, &arena), &arena, &r.state));
     for (size_t i = 0; i < census.n; i++)
         if (rollout_first_wave_reaching(&r.state, census.clients[i].place))
             census.clients[i].flags |= ROLLOUT_DELIVERED | ROLLOUT_ACKED;
@@ -68,8 +68,8 @@ TEST(rollout_labels_and_their_hash)
 {
     setup(HALF, 0);
     struct span who = labels(" bill%20ing ;Zone = a;; restarts; host=n3; host=other;");
-    EXPECT(span_is(rollout_label(who, SPAN("zone")), "a"));
-    EXPECT(span_is(rollout_label(who, SPAN("restarts")), "true"));
+    EXPECT(span_is(rollout_get_label(who, SPAN("zone")), "a"));
+    EXPECT(span_is(rollout_get_label(who, SPAN("restarts")), "true"));
     EXPECT(rollout_place(&r.plan, who, SPAN_NONE).bucket == flag_murmur3(SPAN("sbill ing/n3"), 0));
     EXPECT(!labels("").len && !labels("zone=a").len && !labels("a; b=%f").len);
     EXPECT(!labels("a; b=%ff").len && !labels(arena_format(&arena, "a; b=%0129d", 0)).len);
@@ -87,7 +87,7 @@ TEST(rollout_percentages_are_counted)
     for (int units = 1; units < 60; units++) {
         setup("\"waves\":[{\"percent\":10},{}]", units);
         step(1);
-        EXPECT(rollout_count(&r.state, &census).in == (units + 9) / 10);
+        EXPECT(rollout_count_units(&r.state, &census).in == (units + 9) / 10);
     }
 }
 
@@ -102,9 +102,9 @@ TEST(rollout_a_wave_grows_until_somebody_acknowledges)
 TEST(rollout_hours)
 {
     struct span night = SPAN("Sun,tue-wed 22:00-02:00");
-    EXPECT(rollout_in_hours(night, MONDAY_MS + HOUR_MS));
-    EXPECT(!rollout_in_hours(night, MONDAY_MS + 23 * HOUR_MS));
-    EXPECT(rollout_in_hours(night, MONDAY_MS + 47 * HOUR_MS));
+    EXPECT(rollout_in_time_window(night, MONDAY_MS + HOUR_MS));
+    EXPECT(!rollout_in_time_window(night, MONDAY_MS + 23 * HOUR_MS));
+    EXPECT(rollout_in_time_window(night, MONDAY_MS + 47 * HOUR_MS));
     EXPECT(!rollout_hours_valid(SPAN("mon 8-9")) && !rollout_hours_valid(SPAN("08:00-25:00")));
     setup(HALF ",\"hours\":\"mon-fri 08:00-15:00\"", 2);
     EXPECT(step(HOUR_MS) == ROLLOUT_WAITING && step(7 * HOUR_MS) == ROLLOUT_GOING);
@@ -142,18 +142,19 @@ TEST(rollout_a_reporter_survives_the_census_whatever_its_error)
     char text[512];
     memset(text, ':', sizeof(text));
     setup(HALF ",\"reporters\":[\"ann\",\"app-*\"]", 0);
-    EXPECT(rollout_is_reporter(&r.plan, SPAN("ann")) && rollout_is_reporter(&r.plan, SPAN("app-")));
-    EXPECT(!rollout_is_reporter(&r.plan, SPAN("anna")) &&
-           !rollout_is_reporter(&r.plan, SPAN("app")));
-    EXPECT(!rollout_is_reporter(&r.plan, SPAN_NONE));
+    EXPECT(rollout_accepts_reports_from(&r.plan, SPAN("ann")) &&
+           rollout_accepts_reports_from(&r.plan, SPAN("app-")));
+    EXPECT(!rollout_accepts_reports_from(&r.plan, SPAN("anna")) &&
+           !rollout_accepts_reports_from(&r.plan, SPAN("app")));
+    EXPECT(!rollout_accepts_reports_from(&r.plan, SPAN_NONE));
     for (size_t i = 0; i < 3 * 3; i++) {
         struct rollout_client c = { .user = span_of(text, lengths[i / 3]),
                                     .error = span_of(text, lengths[1 + i % 3]),
                                     .flags = ROLLOUT_FAILED | ROLLOUT_HEALTH_UNKNOWN };
         struct buf b;
         buf_open(&b, &heap);
-        rollout_client_write(&c, &b);
-        EXPECT(rollout_census_add(&census, buf_all(&b), &arena));
+        rollout_encode_census_client(&c, &b);
+        EXPECT(rollout_census_add_clients(&census, buf_all(&b), &arena));
         buf_close(&b);
         const struct rollout_client *got = &census.clients[census.n - 1];
         EXPECT(span_equal(got->user, c.user) && got->flags == c.flags);
@@ -197,7 +198,7 @@ TEST(rollout_hosts_stay_inside_the_string_of_a_query)
     census.clients[0].host = SPAN("a.b\"}\\|\xc3\xa4");
     census.clients[0].flags |= ROLLOUT_DELIVERED;
     buf_open(&b, &heap);
-    bool filled = rollout_query_fill(SPAN("$in $index $out"), &census, &b);
+    bool filled = rollout_query_expand_hosts(SPAN("$in $index $out"), &census, &b);
     struct span query = arena_take(&arena, &b);
     EXPECT(filled && span_starts(query, SPAN("(a[.]b.....) $index (h")));
     for (size_t i = 0; i < query.len; i++)
@@ -241,7 +242,7 @@ TEST(rollout_a_mixed_flag_is_one_side_for_each_user)
                     mix;
         setup("\"waves\":[{\"percent\":50,\"flags\":true},{\"flags\":true}]", 0);
         step(1);
-        EXPECT(!rollout_mix_flag(&r.plan, &r.state, sides[0], sides[1], &arena, &mix));
+        EXPECT(!rollout_merge_flag_versions(&r.plan, &r.state, sides[0], sides[1], &arena, &mix));
         for (int user = 0; user < 16; user++) {
             bool in = flag_murmur3(arena_format_span(&arena, "su%d", user), 0) < 1U << 31;
             EXPECT(span_equal(variant_of(mix, user), variant_of(sides[in], user)));

@@ -17,8 +17,8 @@ static bool read_lists(const struct jdoc *o, struct rollout_state *s)
         approvals->n > ROLLOUT_APPROVALS_MAX)
         return false;
     for (; s->n_waves < bounds->n; s->n_waves++)
-        if (!rollout_int_in_range(&bounds->items[s->n_waves], 0, ROLLOUT_BOUND_ALL,
-                                  &s->bounds[s->n_waves]))
+        if (!rollout_parse_int_in_range(&bounds->items[s->n_waves], 0, ROLLOUT_BOUND_ALL,
+                                        &s->bounds[s->n_waves]))
             return false;
     for (; s->n_approvals < approvals->n; s->n_approvals++) {
         if (approvals->items[s->n_approvals].type != JDOC_STRING)
@@ -53,7 +53,7 @@ bool rollout_state_read(struct span text, struct arena *arena, struct rollout_st
            out->units <= INT32_MAX && out->others <= INT32_MAX && read_lists(o, out);
 }
 
-struct span rollout_state_text(const struct rollout_state *s, struct arena *arena)
+struct span rollout_state_encode(const struct rollout_state *s, struct arena *arena)
 {
     struct buf b;
     struct jsonw w = { &b, false };
@@ -72,7 +72,7 @@ struct span rollout_state_text(const struct rollout_state *s, struct arena *aren
     jsonw_put_number_if_set(&w, "since_ms", s->since_ms);
     jsonw_put_text_if_set(&w, "why", s->why);
     jsonw_put_text_if_set(&w, "gate", s->gate);
-    rollout_true_put(&w, "skip", s->skip);
+    rollout_write_field_if_true(&w, "skip", s->skip);
     jsonw_put_array(&w, "approvals");
     for (size_t i = 0; i < s->n_approvals; i++)
         jsonw_text(&w, s->approvals[i]);
@@ -118,7 +118,7 @@ static void log_event(struct rollout_state *s, struct rollout_event event)
         memmove(s->log + at, s->log + at + 1, (--s->n_log - at) * sizeof(*s->log));
     }
     event.wave = (int64_t)s->n_waves;
-    event.why = utf8_prefix(event.why, ROLLOUT_WHY_MAX);
+    event.why = utf8_truncate(event.why, ROLLOUT_WHY_MAX);
     s->log[s->n_log++] = event;
 }
 
@@ -133,7 +133,8 @@ void rollout_enter_phase(struct rollout_state *s, enum rollout_phase phase,
     log_event(s, event);
 }
 
-bool rollout_hold(struct rollout_state *s, const char *gate, struct span why, int64_t wall_ms)
+bool rollout_hold_for_gate(struct rollout_state *s, const char *gate, struct span why,
+                           int64_t wall_ms)
 {
     if (s->phase == ROLLOUT_HELD && span_is(s->gate, gate))
         return false;
@@ -166,8 +167,8 @@ static const char *approve(const struct rollout *r, struct span by, struct rollo
     return NULL;
 }
 
-const char *rollout_command(const struct rollout *r, enum rollout_verb verb,
-                            struct rollout_event event, struct rollout_state *next)
+const char *rollout_apply_command(const struct rollout *r, enum rollout_verb verb,
+                                  struct rollout_event event, struct rollout_state *next)
 {
     static const char *const words[] = { "paused", "resumed", "approved", "skipped", "undone" };
     struct span by = event.by;

@@ -23,7 +23,7 @@ struct span rollout_staged_key(int64_t id, bool mix, struct span key, struct key
     return room->key = span_of(room->bytes, (size_t)len);
 }
 
-int64_t rollout_id_of(const struct kv_version *state)
+int64_t rollout_id_from_state_key(const struct kv_version *state)
 {
     struct span digits = span_from(kv_key(state), keys_prefix(KEYS_ROLLOUT_STATE).len);
     int64_t id;
@@ -32,10 +32,11 @@ int64_t rollout_id_of(const struct kv_version *state)
 
 /* ---- loading ---- */
 
-struct kv_range_result rollout_states(const struct kv *kv, int64_t revision, struct arena *arena)
+struct kv_range_result rollout_list_state_records(const struct kv *kv, int64_t revision,
+                                                  struct arena *arena)
 {
     struct kv_range all = { .key = keys_prefix(KEYS_ROLLOUT_STATE),
-                            .range_end = keys_end(KEYS_ROLLOUT_STATE),
+                            .range_end = keys_prefix_end(KEYS_ROLLOUT_STATE),
                             .revision = revision };
     struct kv_range_result found;
     return kv_range(kv, &all, arena, &found) == ERR_OK ? found : (struct kv_range_result){ 0 };
@@ -48,7 +49,7 @@ static bool is_unchanged(const struct kv *kv, const struct rollout_change *c, in
 {
     const struct kv_version *v = kv_get(kv, c->key, revision);
     if (v)
-        return kv_number(v) == c->version && rollout_crc(v) == c->crc;
+        return kv_number(v) == c->version && rollout_value_checksum(v) == c->crc;
     return !c->version && (!kv_versions(kv, c->key, revision, &v, 1) || v->mod_revision < started);
 }
 
@@ -96,11 +97,12 @@ static const struct rollout_set *set_load(const struct kv *kv, int64_t revision,
     struct kv_range_result states = { 0 };
     s->region = arena_copy(arena, region);
     if (kv)
-        states = rollout_states(kv, revision, arena);
+        states = rollout_list_state_records(kv, revision, arena);
     for (size_t i = 0; i < states.n && s->n < ROLLOUTS_MAX; i++) {
         if (rollout_state_text_is_final(kv_value(states.items[i])))
             continue;
-        struct rollout *r = rollout_load(kv, rollout_id_of(states.items[i]), revision, arena);
+        struct rollout *r =
+            rollout_load(kv, rollout_id_from_state_key(states.items[i]), revision, arena);
         if (!r || r->state.phase >= ROLLOUT_DONE)
             continue;
         struct rollout_region_report own =
@@ -121,10 +123,10 @@ const struct rollout *rollout_set_find(const struct rollout_set *s, int64_t id)
     return NULL;
 }
 
-const struct rollout *rollout_of_key(const struct rollout_set *s, struct span key)
+const struct rollout *rollout_find_by_changed_key(const struct rollout_set *s, struct span key)
 {
     for (size_t i = 0; i < s->n; i++)
-        if (!s->items[i]->overtaken.len && rollout_change_of(&s->items[i]->plan, key))
+        if (!s->items[i]->overtaken.len && rollout_plan_find_change(&s->items[i]->plan, key))
             return s->items[i];
     return NULL;
 }
@@ -133,7 +135,7 @@ bool rollout_set_depends_on(const struct rollout_set *s, struct span key)
 {
     bool touched = span_starts(key, SPAN(ROLLOUT_ROOT "rollout"));
     for (size_t i = 0; i < s->n && !touched; i++)
-        touched = rollout_change_of(&s->items[i]->plan, key) != NULL;
+        touched = rollout_plan_find_change(&s->items[i]->plan, key) != NULL;
     return touched;
 }
 
@@ -142,7 +144,7 @@ static struct span key_scope(const struct rollout_change *c)
 {
     struct span environment, name;
     rollout_split_key(c->key, &environment, &name);
-    struct span first = rollout_cut(&name, '/');
+    struct span first = rollout_split_at_byte(&name, '/');
     return span_of(environment.data, (size_t)(first.data - environment.data) + first.len);
 }
 
@@ -159,7 +161,7 @@ static bool scopes_overlap(const struct rollout_plan *a, const struct rollout_pl
     return false;
 }
 
-int64_t rollout_blocked_by(const struct rollout_set *s, const struct rollout *r)
+int64_t rollout_find_blocker_id(const struct rollout_set *s, const struct rollout *r)
 {
     if (r->plan.beside || r->state.n_waves)
         return 0;
@@ -210,7 +212,7 @@ void rollout_index_close(struct rollout_index *x)
 /* Returns the revision at which the last rollout ended, or 0 if there was none. */
 static int64_t last_end(const struct kv *kv, struct arena *arena)
 {
-    struct kv_range_result all = rollout_states(kv, 0, arena);
+    struct kv_range_result all = rollout_list_state_records(kv, 0, arena);
     int64_t last = 0;
     for (size_t i = 0; i < all.n; i++)
         last = all.items[i]->mod_revision > last ? all.items[i]->mod_revision : last;
@@ -227,15 +229,15 @@ void rollout_index_reset(struct rollout_index *x, const struct kv *kv, struct sp
     x->registry.built = false;
 }
 
-void rollout_index_changed(struct rollout_index *x, const struct kv *kv, struct span region,
-                           const struct kv_change *changes, size_t n)
+void rollout_index_apply_changes(struct rollout_index *x, const struct kv *kv, struct span region,
+                                 const struct kv_change *changes, size_t n)
 {
     bool touched = false;
     x->before = x->now;
     for (size_t i = 0; i < n; i++) {
         touched = touched || rollout_set_depends_on(x->now, kv_key(changes[i].now));
         if (x->registry.built)
-            rollout_registry_changed(&x->registry, &changes[i]);
+            rollout_registry_apply_change(&x->registry, &changes[i]);
     }
     if (touched) {
         reload(x, kv, region);
@@ -258,21 +260,22 @@ int64_t rollout_unchanged_since(const struct rollout_index *x)
     return x->since;
 }
 
-struct rollout_registry *rollout_registry_of(struct rollout_index *x)
+struct rollout_registry *rollout_index_get_registry(struct rollout_index *x)
 {
     return &x->registry;
 }
 
-const struct rollout_set *rollout_set_at(const struct rollout_index *x, const struct kv *kv,
-                                         int64_t revision, struct arena *arena)
+const struct rollout_set *rollout_load_set_at_revision(const struct rollout_index *x,
+                                                       const struct kv *kv, int64_t revision,
+                                                       struct arena *arena)
 {
     if (!revision || (revision >= x->since && revision >= kv_compact_revision(kv)))
         return x->now;
     return set_load(kv, revision, x->now->region, arena);
 }
 
-size_t rollout_flag_changes(const struct rollout_index *x, const struct kv *kv, struct arena *arena,
-                            struct kv_change **out)
+size_t rollout_build_flag_events(const struct rollout_index *x, const struct kv *kv,
+                                 struct arena *arena, struct kv_change **out)
 {
     int64_t revision = kv_revision(kv);
     size_t n = 0, total = x->before->n + x->now->n;
@@ -291,7 +294,7 @@ size_t rollout_flag_changes(const struct rollout_index *x, const struct kv *kv, 
             struct span key = r->plan.changes[k].key;
             const struct kv_version *v = r->plan.changes[k].flag ? kv_get(kv, key, 0) : NULL;
             if (!v || v->mod_revision == revision ||
-                rollout_serve(&before, key, v) == rollout_serve(&now, key, v))
+                rollout_select_version(&before, key, v) == rollout_select_version(&now, key, v))
                 continue;
             (*out)[n++].now = kv_stand_in(v, revision, arena);
         }

@@ -11,8 +11,9 @@ static struct span value_of(struct span labels, struct span region, struct span 
 {
     if (span_is(name, "region"))
         return region;
-    struct span value = rollout_label(labels, name);
-    return value.len || !span_is(name, "host") ? value : rollout_label(labels, SPAN("instance"));
+    struct span value = rollout_get_label(labels, name);
+    return value.len || !span_is(name, "host") ? value
+                                               : rollout_get_label(labels, SPAN("instance"));
 }
 
 bool rollout_label_matches(const struct jdoc *want, struct span value)
@@ -54,7 +55,7 @@ struct rollout_place rollout_place(const struct rollout_plan *p, struct span lab
     struct rollout_place out = { labels.len ? bucket_of(p, labels, region) : UINT32_MAX, 0 };
     for (size_t i = 0; i < p->n_waves && !p->waves[i].flags; i++)
         if (labels.len ? matches(p->waves[i].where, labels, region)
-                       : rollout_wave_is_all(&p->waves[i]))
+                       : rollout_wave_covers_all(&p->waves[i]))
             out.waves |= UINT64_C(1) << i;
     return out;
 }
@@ -67,7 +68,7 @@ size_t rollout_first_wave_reaching(const struct rollout_state *s, struct rollout
     return 0;
 }
 
-bool rollout_flags_begun(const struct rollout_plan *p, const struct rollout_state *s)
+bool rollout_flag_waves_started(const struct rollout_plan *p, const struct rollout_state *s)
 {
     return s->n_waves && p->waves[s->n_waves - 1].flags;
 }
@@ -94,12 +95,12 @@ static const struct kv_version *staged(const struct rollout_view *v, const struc
     return kv_get(v->kv, rollout_staged_key(r->id, c->flag, c->key, &room), v->revision);
 }
 
-const struct kv_version *rollout_serve(const struct rollout_view *v, struct span key,
-                                       const struct kv_version *stored)
+const struct kv_version *rollout_select_version(const struct rollout_view *v, struct span key,
+                                                const struct kv_version *stored)
 {
     for (size_t i = 0; v && !v->stable && i < v->set->n; i++) {
         const struct rollout *r = v->set->items[i];
-        const struct rollout_change *c = rollout_change_of(&r->plan, key);
+        const struct rollout_change *c = rollout_plan_find_change(&r->plan, key);
         if (!c || r->overtaken.len || r->stopped)
             continue;
         if (!c->flag)
@@ -110,7 +111,7 @@ const struct kv_version *rollout_serve(const struct rollout_view *v, struct span
     return stored;
 }
 
-size_t rollout_deletions(const struct rollout_view *v)
+size_t rollout_count_staged_deletes(const struct rollout_view *v)
 {
     size_t n = 0;
     for (size_t i = 0; v && i < v->set->n; i++)
@@ -127,8 +128,8 @@ static struct span path_of(struct span key, int64_t *id)
     if (!span_starts(key, keys_prefix(KEYS_ROLLOUT)))
         return span_from(key, SPAN(ROLLOUT_ROOT).len);
     struct span rest = span_from(key, keys_prefix(KEYS_ROLLOUT).len);
-    CHECK(number_read(rollout_cut(&rest, '/'), id));
-    rollout_cut(&rest, '/');
+    CHECK(number_read(rollout_split_at_byte(&rest, '/'), id));
+    rollout_split_at_byte(&rest, '/');
     return rest;
 }
 
@@ -162,15 +163,15 @@ static void add_created(const struct rollout_view *v, const struct rollout *r,
     found->n = n;
 }
 
-void rollout_serve_range(const struct rollout_view *v, const struct kv_range *range,
-                         struct arena *arena, struct kv_range_result *found)
+void rollout_apply_view_to_range(const struct rollout_view *v, const struct kv_range *range,
+                                 struct arena *arena, struct kv_range_result *found)
 {
     if (!v || !v->in || v->stable)
         return;
     const struct kv_version **items = ARENA_ARRAY(arena, const struct kv_version *, found->n + 1);
     size_t n = 0;
     for (size_t i = 0; i < found->n; i++) {
-        items[n] = rollout_serve(v, kv_key(found->items[i]), found->items[i]);
+        items[n] = rollout_select_version(v, kv_key(found->items[i]), found->items[i]);
         n += items[n] != NULL;
     }
     found->items = items;
@@ -187,7 +188,7 @@ struct rollout_mark rollout_mark(const struct rollout_view *v, const struct kv_v
         return m;
     struct span path = path_of(m.key, &m.id);
     if (!m.id) {
-        const struct rollout *r = rollout_of_key(v->set, m.key);
+        const struct rollout *r = rollout_find_by_changed_key(v->set, m.key);
         m.id = r ? r->id : 0;
         return m;
     }
@@ -204,8 +205,8 @@ void rollout_split_key(struct span key, struct span *environment, struct span *n
 {
     int64_t id;
     *name = path_of(key, &id);
-    rollout_cut(name, '/');
-    *environment = rollout_cut(name, '/');
+    rollout_split_at_byte(name, '/');
+    *environment = rollout_split_at_byte(name, '/');
 }
 
 /* ---- flags: one definition for all users, with a rule that picks old or new ---- */
@@ -234,9 +235,9 @@ static void wave_rule(const struct rollout_plan *p, const struct rollout_wave *w
     buf_text(out, "]}");
 }
 
-const char *rollout_mix_flag(const struct rollout_plan *p, const struct rollout_state *s,
-                             struct span before, struct span after, struct arena *arena,
-                             struct span *out)
+const char *rollout_merge_flag_versions(const struct rollout_plan *p, const struct rollout_state *s,
+                                        struct span before, struct span after, struct arena *arena,
+                                        struct span *out)
 {
     struct buf rule, mix;
     *out = after;

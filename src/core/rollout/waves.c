@@ -12,7 +12,7 @@ static int64_t count_matching_units(const struct rollout_census *c, size_t wave)
 {
     struct rollout_unit u;
     int64_t n = 0;
-    for (size_t at = 0; rollout_unit_next(&not_begun, c, &at, &u);)
+    for (size_t at = 0; rollout_census_next_unit(&not_begun, c, &at, &u);)
         n += (int64_t)(u.place.waves >> wave & 1);
     return n;
 }
@@ -25,11 +25,11 @@ static bool is_region(const struct rollout_wave *w)
 
 /* The wave grows until it includes a client that sends acknowledgements, since other clients cannot
  * confirm that the new values work. */
-int64_t rollout_target_bound(const struct rollout_plan *p, const struct rollout_state *s,
-                             const struct rollout_census *c)
+int64_t rollout_compute_wave_bound(const struct rollout_plan *p, const struct rollout_state *s,
+                                   const struct rollout_census *c)
 {
     const struct rollout_wave *w = &p->waves[s->n_waves];
-    if (w->flags || rollout_wave_is_all(w))
+    if (w->flags || rollout_wave_covers_all(w))
         return ROLLOUT_BOUND_ALL;
     int64_t all = count_matching_units(c, s->n_waves), goal = 0;
     if (!w->count && !w->share)
@@ -38,7 +38,7 @@ int64_t rollout_target_bound(const struct rollout_plan *p, const struct rollout_
         w->count ? w->count : (all * w->share + ROLLOUT_SHARE_SCALE - 1) / ROLLOUT_SHARE_SCALE;
     struct rollout_unit u;
     bool speaks = false;
-    for (size_t at = 0; (want > 0 || !speaks) && rollout_unit_next(s, c, &at, &u);) {
+    for (size_t at = 0; (want > 0 || !speaks) && rollout_census_next_unit(s, c, &at, &u);) {
         if (!(u.place.waves >> s->n_waves & 1))
             continue;
         speaks = speaks || u.speaks;
@@ -73,8 +73,8 @@ static void count_once(int64_t *count, int64_t *last, const struct rollout_clien
     *last = (int64_t)x->place.bucket + 1;
 }
 
-int64_t rollout_paced_bound(const struct rollout_plan *p, const struct rollout_state *s,
-                            const struct rollout_census *c, struct arena *arena)
+int64_t rollout_limit_bound_by_restarts(const struct rollout_plan *p, const struct rollout_state *s,
+                                        const struct rollout_census *c, struct arena *arena)
 {
     int64_t bound = s->goal;
     struct map programs;
@@ -176,7 +176,8 @@ static void find_zones(struct wave_builder *x)
     x->label =
         x->regions.n > 1 && !x->asked->n_waves ? SPAN("region") : rollout_zone_label(x->asked);
     if (!span_is(x->label, "region")) {
-        x->n_zones = rollout_zones(&not_begun, x->census, x->zones, ROLLOUT_WAVES_MAX);
+        x->n_zones =
+            rollout_count_units_per_zone(&not_begun, x->census, x->zones, ROLLOUT_WAVES_MAX);
         return;
     }
     x->n_zones = x->regions.n;
@@ -198,7 +199,7 @@ static bool may_match_elsewhere(const struct wave_builder *x, const struct rollo
 static const char *add_for_configs(struct wave_builder *x)
 {
     bool federated = x->regions.n > 1;
-    struct rollout_counts k = rollout_count(&not_begun, x->census);
+    struct rollout_counts k = rollout_count_units(&not_begun, x->census);
     if (!k.units && !federated)
         return no_clients_message(x, k.unnamed);
     find_zones(x);
@@ -214,7 +215,7 @@ static const char *add_for_configs(struct wave_builder *x)
                                 rollout_wave_name(w, x->arena));
         if (w->each.len)
             add_zones(x, *w);
-        else if (!rollout_wave_is_all(w))
+        else if (!rollout_wave_covers_all(w))
             add_wave(x, *w);
     }
     add_wave(x, (struct rollout_wave){ .where = NULL });
@@ -232,10 +233,10 @@ static const char *add_for_flags(struct wave_builder *x)
         const struct rollout_wave *w = &x->asked->waves[i];
         if (w->each.len && !first)
             return "the users of a flag cannot be listed: use where instead of each";
-        if (!rollout_wave_is_all(w) && !w->each.len && !(first && w->where))
+        if (!rollout_wave_covers_all(w) && !w->each.len && !(first && w->where))
             add_wave(x, *w);
     }
-    bool at_once = x->asked->n_waves && rollout_wave_is_all(x->asked->waves);
+    bool at_once = x->asked->n_waves && rollout_wave_covers_all(x->asked->waves);
     if (x->n == first && !at_once)
         for (size_t i = 0; i < sizeof(percents) / sizeof(*percents); i++)
             add_wave(x, (struct rollout_wave){ .share = percents[i] * 100 });
@@ -251,10 +252,10 @@ enum err rollout_waves_expand(struct rollout_plan *p, const struct rollout_censu
     struct wave_builder x = {
         .asked = p, .census = c, .arena = arena, .regions = regions, .end = ROLLOUT_WAVES_MAX
     };
-    *why = rollout_has_kind(p, false) ? add_for_configs(&x) : NULL;
+    *why = rollout_plan_has_change_kind(p, false) ? add_for_configs(&x) : NULL;
     if (*why)
         return ERR_ROLLOUT_REACHES_NOBODY;
-    *why = rollout_has_kind(p, true) ? add_for_flags(&x) : NULL;
+    *why = rollout_plan_has_change_kind(p, true) ? add_for_flags(&x) : NULL;
     if (x.over)
         *why = "these come to more than 20 waves, with the last one for everybody";
     if (*why)

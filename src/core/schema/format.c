@@ -16,7 +16,7 @@ static bool letter(uint8_t c)
 
 static bool hex(uint8_t c)
 {
-    return hex_digit(c) >= 0;
+    return hex_digit_value(c) >= 0;
 }
 
 /* n digits from the front as a number from low to high. */
@@ -274,7 +274,7 @@ static bool uri_chars(struct span s, const char *more, bool iri)
     for (size_t i = 0; i < s.len; i++) {
         uint8_t c = s.data[i];
         if (c == '%') {
-            if (percent_byte(span_from(s, i)) < 0)
+            if (percent_decode_escape(span_from(s, i)) < 0)
                 return false;
             i += 2;
         } else if (!letter(c) && !digit(c) && !(c && strchr("-._~!$&'()*+,;=", c)) &&

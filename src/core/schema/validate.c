@@ -111,7 +111,7 @@ __attribute__((format(printf, 5, 6))) static void wrong(struct asking *a, struct
 }
 
 /* For "%.*s": names and short values. */
-#define SHOWN(s) (int)utf8_prefix(s, 100).len, (const char *)(s).data
+#define SHOWN(s) (int)utf8_truncate(s, 100).len, (const char *)(s).data
 
 /* ---- what has been evaluated ---- */
 

@@ -41,7 +41,8 @@ static void add_scope(struct sink_query *q, enum keys_name kind, struct span env
     q->scopes[at] = scope;
 }
 
-void sink_query_add(struct sink_query *q, struct span environment, bool flags, struct arena *arena)
+void sink_query_add_environment(struct sink_query *q, struct span environment, bool flags,
+                                struct arena *arena)
 {
     add_scope(q, KEYS_CONFIG, environment, arena);
     if (flags)
@@ -67,7 +68,7 @@ static bool is_name(struct span name)
     while (i < name.len && (uint8_t)(name.data[i] - ' ') <= '~' - ' ')
         i++;
     return (i && i == name.len && i <= CONFIG_KEY_MAX) ||
-           (!config_key_error(name) && utf8_valid(name));
+           (!config_key_validation_error(name) && utf8_valid(name));
 }
 
 /* Returns false for a key that an etcd client wrote and that the other APIs would have rejected. */
@@ -108,7 +109,7 @@ static void add_change(struct page_builder *f, const struct kv_version *v, bool 
         c.created_ms < 0)
         c.created_ms = c.updated_ms;
     if (!alone)
-        c.reason = change_log_of(f->kv, v);
+        c.reason = change_log_of_version(f->kv, v);
     feed_write_change(&c, f->out);
     f->page.n++;
 }
@@ -148,7 +149,7 @@ static bool add_writes(struct page_builder *f, const struct kv_version **writes,
         }
         bool within = v->mod_revision == f->page.cursor.revision;
         if (is_full(f, within)) {
-            f->page.cursor.part = within ? kv_sub(v) : 0;
+            f->page.cursor.part = within ? kv_sub_revision(v) : 0;
             return false;
         }
         struct span key = kv_key(v);
@@ -157,7 +158,8 @@ static bool add_writes(struct page_builder *f, const struct kv_version **writes,
         f->page.moved = f->page.moved || !span_starts(key, keys_prefix(KEYS_SINK));
         if (keys_is_reserved(key) && in_scope(f->query, key))
             add_change(f, v,
-                       !kv_sub(v) && i + 1 < n && writes[i + 1]->mod_revision != v->mod_revision);
+                       !kv_sub_revision(v) && i + 1 < n &&
+                           writes[i + 1]->mod_revision != v->mod_revision);
     }
     return true;
 }
@@ -219,6 +221,6 @@ enum err sink_write_page(const struct kv *kv, const struct sink_query *q, struct
         return e;
     f.page.cursor.stamp = revision_time(kv, f.page.cursor.revision);
     f.page.compacted = kv_compact_revision(kv) > 0 ? kv_compact_revision(kv) : 0;
-    feed_write_end(&f.page, out);
+    feed_write_page_end(&f.page, out);
     return ERR_OK;
 }

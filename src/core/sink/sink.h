@@ -31,7 +31,8 @@ struct sink_query {
 };
 
 /* Adds an environment's configs, and optionally its flags. An empty name means all environments. */
-void sink_query_add(struct sink_query *q, struct span environment, bool flags, struct arena *arena);
+void sink_query_add_environment(struct sink_query *q, struct span environment, bool flags,
+                                struct arena *arena);
 /* Appends a page to out. Returns ERR_COMPACTED if the cursor is not in the stored history. */
 enum err sink_write_page(const struct kv *kv, const struct sink_query *q, struct arena *arena,
                          struct buf *out) MUST_CHECK;
@@ -46,10 +47,10 @@ struct sink_status {
     int64_t lag_revisions, lag_ms;
     bool lost; /* the sink has no position, or its position was compacted */
 };
-struct span sink_key(struct span name, const char *suffix, struct arena *arena);
+struct span sink_format_key(struct span name, const char *suffix, struct arena *arena);
 /* Lists the first SINKS_MAX sinks by name, and returns their number. */
-size_t sink_list(const struct kv *kv, int64_t now_ms, struct arena *arena,
-                 struct sink_status out[SINKS_MAX]);
+size_t sink_list_statuses(const struct kv *kv, int64_t now_ms, struct arena *arena,
+                          struct sink_status out[SINKS_MAX]);
 
 struct sink_lag_limits {
     int64_t revisions, ms;

@@ -42,8 +42,8 @@ static struct feed_page next_page(struct sink_query *q)
     struct buf b;
     buf_open(&b, &heap);
     CHECK(sink_write_page(kv, q, &arena, &b) == ERR_OK);
-    CHECK(!feed_read(span_of(b.data, b.len - 1), &arena, &page));
-    CHECK(feed_read(arena_copy(&arena, buf_all(&b)), &arena, &page));
+    CHECK(!feed_decode_page(span_of(b.data, b.len - 1), &arena, &page));
+    CHECK(feed_decode_page(arena_copy(&arena, buf_all(&b)), &arena, &page));
     buf_close(&b);
     q->cursor = page.cursor;
     q->from = page.next;
@@ -54,7 +54,7 @@ TEST(sink_pages_keep_transactions_whole)
 {
     struct sink_query q = { .cursor.revision = 1 };
     open_store();
-    sink_query_add(&q, SPAN_NONE, true, &arena);
+    sink_query_add_environment(&q, SPAN_NONE, true, &arena);
     write(1, "confman/config/e/a", SINK_PAGE_CHANGES - 1, "v");
     write(2, "confman/config/e/b", 256, "v");
     write(3, "confman/config/e/c", FEED_CHANGES_MAX + 1, "v");
@@ -74,7 +74,7 @@ TEST(sink_snapshot_stays_in_its_scope_and_revision)
 {
     struct sink_query q = { .snapshot = true, .prefix = SPAN("app/"), .from = SPAN("confman/") };
     open_store();
-    sink_query_add(&q, SPAN("e"), false, &arena);
+    sink_query_add_environment(&q, SPAN("e"), false, &arena);
     write(1, "confman/config/e/aaa", 1, "v");
     write(1, "confman/config/e2/app/", 1, "v");
     write(1, "confman/config/e/app/", 3, arena_format(&arena, "%*s", SINK_PAGE_BYTES / 2, ""));

@@ -7,7 +7,7 @@
 
 enum { LAG_LOOK_MAX = 1024 };
 
-struct span sink_key(struct span name, const char *suffix, struct arena *arena)
+struct span sink_format_key(struct span name, const char *suffix, struct arena *arena)
 {
     return span_text(arena_format(arena, FEED_SINKS "%s%s", arena_text(arena, name), suffix));
 }
@@ -42,12 +42,12 @@ static bool read_status(const struct kv *kv, const struct kv_version *v, struct 
     if (name.len <= end.len || !span_equal(span_from(name, name.len - end.len), end))
         return false;
     name.len -= end.len;
-    if (!feed_name_good(name) || v->value_size > SINK_STATUS_BYTES_MAX ||
+    if (!feed_sink_name_is_valid(name) || v->value_size > SINK_STATUS_BYTES_MAX ||
         jdoc_read(kv_value(v), arena, &report, &fault) != ERR_OK || report->type != JDOC_OBJECT)
         return false;
     const struct jdoc *revision = jdoc_member(report, SPAN("revision"));
     const struct jdoc *state = jdoc_member(report, SPAN("state"));
-    const struct kv_version *runner = kv_get(kv, sink_key(name, FEED_RUNNER, arena), 0);
+    const struct kv_version *runner = kv_get(kv, sink_format_key(name, FEED_RUNNER, arena), 0);
     if (!jdoc_is(revision, JDOC_NUMBER) || !jdoc_is(state, JDOC_STRING))
         return false;
     *out = (struct sink_status){ .name = name,
@@ -58,11 +58,11 @@ static bool read_status(const struct kv *kv, const struct kv_version *v, struct 
     return number_read(revision->text, &out->revision);
 }
 
-size_t sink_list(const struct kv *kv, int64_t now_ms, struct arena *arena,
-                 struct sink_status out[SINKS_MAX])
+size_t sink_list_statuses(const struct kv *kv, int64_t now_ms, struct arena *arena,
+                          struct sink_status out[SINKS_MAX])
 {
     const struct kv_range all = { .key = keys_prefix(KEYS_SINK),
-                                  .range_end = keys_end(KEYS_SINK),
+                                  .range_end = keys_prefix_end(KEYS_SINK),
                                   .limit = 2 * (int64_t)SINKS_MAX };
     struct kv_range_result found;
     size_t n = 0;
@@ -79,7 +79,7 @@ int64_t sink_compaction_limit(const struct kv *kv, const struct sink_lag_limits 
 {
     struct sink_status all[SINKS_MAX];
     int64_t held = INT64_MAX;
-    for (size_t i = sink_list(kv, now_ms, arena, all); i-- > 0;) {
+    for (size_t i = sink_list_statuses(kv, now_ms, arena, all); i-- > 0;) {
         const struct sink_status *s = &all[i];
         if (!s->lost && s->lag_revisions <= bounds->revisions && s->lag_ms <= bounds->ms &&
             s->revision < held)

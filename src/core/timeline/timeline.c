@@ -172,7 +172,7 @@ static void add_write(struct timeline *t, const struct kv *kv, const struct kv_w
 {
     const struct kv_version *v = w->version;
     c.place = (struct timeline_position){ kv_updated_ms(v), v->mod_revision };
-    c.sub = kv_sub(v);
+    c.sub = kv_sub_revision(v);
     c.newest = w->newest;
     c.by = kv_author(kv, v);
     c.action = v->tombstone         ? TIMELINE_DELETED
@@ -266,12 +266,13 @@ static void step_rollouts(struct timeline *t, const struct kv *kv,
     struct span from =
         t->from.len ? arena_copy(arena, buf_all(&t->from)) : keys_prefix(KEYS_ROLLOUT_STATE);
     struct kv_page page;
-    enum err e = kv_page(kv, from, keys_end(KEYS_ROLLOUT_STATE), kv_revision(kv), ROLLOUTS_PER_STEP,
-                         arena, &page);
+    enum err e = kv_page(kv, from, keys_prefix_end(KEYS_ROLLOUT_STATE), kv_revision(kv),
+                         ROLLOUTS_PER_STEP, arena, &page);
     CHECK(e == ERR_OK);
     for (size_t i = 0; i < page.n; i++)
         if (kv_updated_ms(page.items[i]) >= t->ask->since_ms)
-            add_rollout(t, rollout_load(kv, rollout_id_of(page.items[i]), 0, arena), sight, arena);
+            add_rollout(t, rollout_load(kv, rollout_id_from_state_key(page.items[i]), 0, arena),
+                        sight, arena);
     buf_reset(&t->from);
     buf_span(&t->from, page.over ? SPAN_NONE : page.next);
     t->source += page.over;
@@ -296,8 +297,8 @@ static struct span range_of(const struct timeline *t, const struct source *s, st
     return t->from.len ? arena_copy(arena, buf_all(&t->from)) : from;
 }
 
-bool timeline_step(struct timeline *t, const struct kv *kv, const struct timeline_callbacks *sight,
-                   struct arena *arena)
+bool timeline_scan_step(struct timeline *t, const struct kv *kv,
+                        const struct timeline_callbacks *sight, struct arena *arena)
 {
     const struct source *s = &sources[t->source];
     const struct timeline_query *ask = t->ask;
@@ -334,7 +335,7 @@ void timeline_add_journal(struct timeline *t, const struct journal *j)
     if (t->ask->prefix.len || t->ask->has_scope)
         return;
     for (size_t i = 0; i < journal_count(j); i++) {
-        struct journal_line l = journal_at(j, i);
+        struct journal_line l = journal_get_entry(j, i);
         struct timeline_change c = { .place = { l.at_ms, l.revision },
                                      .sub = (uint32_t)i,
                                      .line = l.what,
@@ -348,7 +349,7 @@ void timeline_add_journal(struct timeline *t, const struct journal *j)
 
 /* ---- the result ---- */
 
-const struct timeline_change *timeline_sorted(struct timeline *t, size_t *n, bool *cut)
+const struct timeline_change *timeline_get_sorted_changes(struct timeline *t, size_t *n, bool *cut)
 {
     *n = t->n;
     while (t->n > 1) { /* heapsort: the oldest change moves to the end */
@@ -360,10 +361,10 @@ const struct timeline_change *timeline_sorted(struct timeline *t, size_t *n, boo
     return t->items;
 }
 
-const char *timeline_kind(const struct timeline_change *c)
+const char *timeline_kind_name(const struct timeline_change *c)
 {
     if (c->line)
-        return journal_kind(c->line);
+        return journal_kind_name(c->line);
     size_t i = 0;
     while (i < SOURCES && sources[i].row != c->row)
         i++;
@@ -376,5 +377,5 @@ const char *timeline_action(const struct timeline_change *c)
     static const char *const actions[] = { "created", "changed", "deleted" };
     if (!c->line && c->row == KEYS_ROLLOUT_STATE)
         return rollout_actions[c->action].action;
-    return c->line ? journal_action(c->line) : actions[c->action];
+    return c->line ? journal_action_name(c->line) : actions[c->action];
 }

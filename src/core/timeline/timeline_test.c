@@ -59,12 +59,12 @@ static struct span run_query(struct line_bench *b, const struct timeline_query *
     size_t n;
     bool cut;
     buf_open(&out, &b->heap);
-    while (timeline_step(t, b->kv, &sight, &b->arena))
+    while (timeline_scan_step(t, b->kv, &sight, &b->arena))
         ;
     timeline_add_journal(t, b->journal);
-    const struct timeline_change *c = timeline_sorted(t, &n, &cut);
+    const struct timeline_change *c = timeline_get_sorted_changes(t, &n, &cut);
     for (size_t i = 0; i < n; i++)
-        buf_format(&out, "%s%s %s %.*s/%.*s v%lld", i ? "; " : "", timeline_kind(&c[i]),
+        buf_format(&out, "%s%s %s %.*s/%.*s v%lld", i ? "; " : "", timeline_kind_name(&c[i]),
                    timeline_action(&c[i]), (int)c[i].scope.len, (const char *)c[i].scope.data,
                    (int)c[i].name.len, (const char *)c[i].name.data, (long long)c[i].version);
     struct span text = arena_copy(&b->arena, buf_all(&out));
@@ -150,9 +150,9 @@ TEST(timeline_keeps_the_newest)
         write(&b, 1000 + i, key, SPAN("1"));
     }
     struct timeline *t = timeline_open(&b.heap, &ask);
-    while (timeline_step(t, b.kv, &sight, &b.arena))
+    while (timeline_scan_step(t, b.kv, &sight, &b.arena))
         ;
-    const struct timeline_change *c = timeline_sorted(t, &n, &cut);
+    const struct timeline_change *c = timeline_get_sorted_changes(t, &n, &cut);
     EXPECT(n == TIMELINE_CHANGES_MAX && cut);
     for (size_t i = 0; i < n; i++)
         EXPECT(c[i].place.at_ms == 1000 + TIMELINE_CHANGES_MAX + 500 - 1 - (int64_t)i);

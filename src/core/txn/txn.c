@@ -31,7 +31,7 @@ void txn_delete(struct txn *t, struct span key, struct span range_end)
         (struct kv_op){ .type = KV_OP_DELETE, .del = { .key = key, .range_end = range_end } };
 }
 
-struct request txn_request(const struct txn *t, bool by_node)
+struct request txn_to_request(const struct txn *t, bool by_node)
 {
     struct request r = { .type = REQUEST_TXN,
                          .txn = { t->compares, t->ops, NULL, t->n_compares, t->n_ops, 0 } };

@@ -27,4 +27,4 @@ void txn_delete(struct txn *t, struct span key, struct span range_end);
 
 /* Returns the request, which must not outlive t. If by_node is set, the node itself is the caller
  * and is always authorized; otherwise the caller's identity must still be filled in. */
-struct request txn_request(const struct txn *t, bool by_node);
+struct request txn_to_request(const struct txn *t, bool by_node);

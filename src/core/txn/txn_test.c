@@ -5,7 +5,7 @@
 
 static bool writes(struct machine *m, const struct txn *t, uint64_t index)
 {
-    struct request r = txn_request(t, true);
+    struct request r = txn_to_request(t, true);
     struct reply reply;
     const struct kv_change *changes;
     struct buf command;

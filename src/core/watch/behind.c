@@ -20,7 +20,7 @@ enum {
 
 /* ---- circular lists, in arrival order ---- */
 
-static void ring_add(struct entry **first, struct entry *e)
+static void ring_add_key(struct entry **first, struct entry *e)
 {
     if (!*first) {
         *first = e->behind_before = e->behind_after = e;
@@ -44,7 +44,7 @@ static void ring_remove(struct entry **first, struct entry *e)
 
 static void wait_begin(struct watch_hub *hub, struct entry *e)
 {
-    ring_add(&hub->turn, e);
+    ring_add_key(&hub->turn, e);
     hub->n_waiting++;
 }
 
@@ -67,17 +67,17 @@ static void run_leave(struct watch_hub *hub, struct entry *e)
     ring_remove(&r->first, e);
     e->public.run = 0;
     if (r->match && e->after == e)
-        match_forget(r->match, e->group);
+        match_forget_group(r->match, e->group);
 }
 
-void behind_add(struct watch_hub *hub, struct entry *e)
+void unsynced_add_watcher(struct watch_hub *hub, struct entry *e)
 {
     e->public.synced = false;
     hub->n_behind++;
     wait_begin(hub, e);
 }
 
-void behind_leave(struct watch_hub *hub, struct entry *e)
+void unsynced_remove_watcher(struct watch_hub *hub, struct entry *e)
 {
     struct run *r = run_of(hub, e);
     CHECK(hub->n_behind > 0);
@@ -108,7 +108,7 @@ void watch_fall_behind(struct watch_hub *hub, struct watcher *w, int64_t next_re
     if (w->synced) {
         e->seq = hub->seq++;
         index_move(&hub->index, &hub->waiting, e);
-        behind_add(hub, e);
+        unsynced_add_watcher(hub, e);
     }
     watch_wait(hub, w);
     w->next_revision = next_revision;
@@ -193,7 +193,8 @@ static bool read_revisions(const struct kv *kv, const struct group *g, int64_t r
     bool more = true;
     for (; more && next.now->mod_revision == last;
          more = read_history(kv, g, &cursor, &next, 1) == 1) {
-        past->items = match_grow(arena, past->items, past->n, &past->cap, sizeof(*past->items));
+        past->items =
+            match_grow_array(arena, past->items, past->n, &past->cap, sizeof(*past->items));
         past->items[past->n++] = next;
     }
     return more;
@@ -216,7 +217,7 @@ void watch_catch_up(struct watch_hub *hub, const struct kv *kv, struct watcher *
     for (size_t i = 0; i < past.n; i++) {
         const struct kv_change *c = &past.items[i];
         CHECK(c->now->mod_revision >= w->next_revision);
-        if (match_wanted(w, c) && group_covers(g, kv_key(c->now)))
+        if (match_passes_filters(w, c) && group_covers(g, kv_key(c->now)))
             out->changes[out->n++] = c;
     }
     if (more) {
@@ -271,7 +272,7 @@ bool watch_go_on(struct watch_hub *hub, struct watcher *w)
     wait_end(hub, e);
     e->seq = hub->seq++;
     index_move(&hub->waiting, &r->index, e);
-    ring_add(&r->first, e);
+    ring_add_key(&r->first, e);
     w->run = (uint8_t)(r - hub->runs + 1);
     return true;
 }
@@ -318,12 +319,12 @@ static void read_large_revision(struct watch_hub *hub, struct run *r, const stru
     }
     size_t n = kv_past(kv, &r->cursor, past, LONG_STEP), i = 0;
     for (; i < n && past[i]->mod_revision == r->next; i++)
-        match_version(r->match, kv, past[i]);
+        match_add_past_version(r->match, kv, past[i]);
     if (n && i == n)
         return;
     struct match *m = r->match;
     r->match = NULL;
-    match_close(m, r->next, &news->batches, &news->n);
+    match_finish_batches(m, r->next, &news->batches, &news->n);
     r->next++;
 }
 
@@ -346,9 +347,9 @@ static void read_step(struct watch_hub *hub, struct run *r, const struct kv *kv,
         return;
     }
     for (size_t i = 0; i < whole; i++)
-        match_version(m, kv, past[i]);
+        match_add_past_version(m, kv, past[i]);
     r->next = next;
-    match_close(m, next - 1, &news->batches, &news->n);
+    match_finish_batches(m, next - 1, &news->batches, &news->n);
     size_t heard = news->n;
     for (size_t i = 0; i < news->n; i++)
         heard += news->batches[i].n;

@@ -8,7 +8,7 @@ enum {
     SEARCH_COST = 20, /* cost of one binary search in sorted changes, in index lookups */
 };
 
-bool match_wanted(const struct watcher *w, const struct kv_change *c)
+bool match_passes_filters(const struct watcher *w, const struct kv_change *c)
 {
     return !(c->now->tombstone ? w->no_delete : w->no_put);
 }
@@ -44,7 +44,7 @@ struct match {
     size_t n_batches, cap_batches;
 };
 
-void *match_grow(struct arena *arena, void *items, size_t n, size_t *cap, size_t size)
+void *match_grow_array(struct arena *arena, void *items, size_t n, size_t *cap, size_t size)
 {
     if (n < *cap)
         return items;
@@ -62,7 +62,7 @@ static void add_hit(struct match *m, struct group *g, const struct kv_change *ch
     hit->n = n;
     if (g->slot >= m->n || m->touched[g->slot].group != g) {
         CHECK(m->n < UINT32_MAX);
-        m->touched = match_grow(m->arena, m->touched, m->n, &m->cap, sizeof(*m->touched));
+        m->touched = match_grow_array(m->arena, m->touched, m->n, &m->cap, sizeof(*m->touched));
         g->slot = (uint32_t)m->n++;
         m->touched[g->slot] = (struct touched){ .group = g, .first = hit };
     } else {
@@ -88,7 +88,7 @@ static void list_changes(struct match *m, struct touched *t, const struct watche
     t->changes[filter] = ARENA_ARRAY(m->arena, const struct kv_change *, t->n_hits);
     for (const struct hit *h = t->first; h; h = h->next)
         for (size_t i = 0; i < h->n; i++)
-            if (match_wanted(w, &h->changes[i]))
+            if (match_passes_filters(w, &h->changes[i]))
                 t->changes[filter][t->n_changes[filter]++] = &h->changes[i];
 }
 
@@ -115,8 +115,8 @@ static void emit(struct match *m, struct touched *t, int64_t revision)
         size_t from = before_start(w, t->changes[filter], t->n_changes[filter]);
         if (from == t->n_changes[filter])
             continue;
-        m->batches =
-            match_grow(m->arena, m->batches, m->n_batches, &m->cap_batches, sizeof(*m->batches));
+        m->batches = match_grow_array(m->arena, m->batches, m->n_batches, &m->cap_batches,
+                                      sizeof(*m->batches));
         m->batches[m->n_batches++] =
             (struct watch_batch){ w, t->changes[filter] + from, t->n_changes[filter] - from };
         w->next_revision = revision + 1;
@@ -169,13 +169,13 @@ struct match *match_open(struct index *x, struct arena *arena)
     return m;
 }
 
-void match_change(struct match *m, const struct kv_change *change)
+void match_add_change(struct match *m, const struct kv_change *change)
 {
     m->change = change;
     index_find(m->index, kv_key(change->now), on_group_matched, m);
 }
 
-void match_version(struct match *m, const struct kv *kv, const struct kv_version *v)
+void match_add_past_version(struct match *m, const struct kv *kv, const struct kv_version *v)
 {
     m->change = NULL;
     m->kv = kv;
@@ -183,13 +183,14 @@ void match_version(struct match *m, const struct kv *kv, const struct kv_version
     index_find(m->index, kv_key(v), on_group_matched, m);
 }
 
-void match_forget(struct match *m, const struct group *g)
+void match_forget_group(struct match *m, const struct group *g)
 {
     if (g->slot < m->n && m->touched[g->slot].group == g)
         m->touched[g->slot].group = NULL;
 }
 
-void match_close(struct match *m, int64_t revision, struct watch_batch **out, size_t *n_out)
+void match_finish_batches(struct match *m, int64_t revision, struct watch_batch **out,
+                          size_t *n_out)
 {
     for (size_t i = 0; i < m->n; i++)
         if (m->touched[i].group)
@@ -208,9 +209,9 @@ void watch_match(struct watch_hub *hub, const struct kv_change *changes, size_t 
         n = 0; /* there are no synced watchers */
     for (size_t i = 0; i < n; i++) {
         CHECK(changes[i].now->mod_revision == revision);
-        match_change(m, &changes[i]);
+        match_add_change(m, &changes[i]);
     }
-    match_close(m, revision, out, n_out);
+    match_finish_batches(m, revision, out, n_out);
 }
 
 /* ---- many changes, in runs of ascending keys ---- */
@@ -262,5 +263,5 @@ void watch_match_runs(struct watch_hub *hub, const struct kv_change *changes, si
     }
     struct runs r = { match_open(&hub->index, arena), changes, n, runs, n_runs };
     index_each(&hub->index, match_group_in_runs, &r);
-    match_close(r.match, changes[0].now->mod_revision, out, n_out);
+    match_finish_batches(r.match, changes[0].now->mod_revision, out, n_out);
 }

@@ -35,9 +35,14 @@ struct watcher *watch_add(struct watch_hub *hub, const struct watch_spec *spec,
     int64_t next = spec->start_revision > 0 ? spec->start_revision : revision_now + 1;
     bool synced = next > revision_now;
     *e = (struct entry){
-        .public = { .owner = spec->owner, .id = spec->id, .next_revision = next, .synced = synced,
-                    .prev_kv = spec->prev_kv, .no_put = spec->no_put,
-                    .no_delete = spec->no_delete, .progress = spec->progress,
+        .public = { .owner = spec->owner,
+                    .id = spec->id,
+                    .next_revision = next,
+                    .synced = synced,
+                    .prev_kv = spec->prev_kv,
+                    .no_put = spec->no_put,
+                    .no_delete = spec->no_delete,
+                    .progress = spec->progress,
                     .fragment = spec->fragment,
                     .awaits = spec->start_revision > revision_now },
         .seq = hub->seq++,
@@ -47,7 +52,7 @@ struct watcher *watch_add(struct watch_hub *hub, const struct watch_spec *spec,
               spec->range_end);
     hub->n++;
     if (!synced)
-        behind_add(hub, e);
+        unsynced_add_watcher(hub, e);
     return &e->public;
 }
 
@@ -69,7 +74,7 @@ void watch_remove(struct watch_hub *hub, struct watcher *w)
     if (w->synced)
         index_remove(&hub->index, e);
     else
-        behind_leave(hub, e);
+        unsynced_remove_watcher(hub, e);
     mem_free(hub->alloc, e, sizeof(*e));
     CHECK(hub->n > 0);
     hub->n--;
@@ -77,8 +82,8 @@ void watch_remove(struct watch_hub *hub, struct watcher *w)
 
 void watch_stats(const struct watch_hub *hub, struct watch_stats *out)
 {
-    *out = (struct watch_stats){ hub->n, hub->n_behind,
-                                 hub->index.n_ranges + hub->waiting.n_ranges, hub->n_waiting };
+    *out = (struct watch_stats){ hub->n, hub->n_behind, hub->index.n_ranges + hub->waiting.n_ranges,
+                                 hub->n_waiting };
     for (size_t i = 0; i < RUNS; i++)
         out->ranges += hub->runs[i].index.n_ranges;
 }

@@ -44,9 +44,9 @@ static inline struct entry *entry_of(struct watcher *w)
 /* ---- behind.c ---- */
 
 /* Adds a new unsynced watcher, which must already be in the waiting index. */
-void behind_add(struct watch_hub *hub, struct entry *e);
+void unsynced_add_watcher(struct watch_hub *hub, struct entry *e);
 /* Removes an unsynced watcher permanently. */
-void behind_leave(struct watch_hub *hub, struct entry *e);
+void unsynced_remove_watcher(struct watch_hub *hub, struct entry *e);
 
 /* ---- match.c ---- */
 
@@ -54,12 +54,13 @@ void behind_leave(struct watch_hub *hub, struct entry *e);
  * watcher. */
 struct match;
 /* Makes room for one more item in an arena array, doubling its capacity if needed. */
-void *match_grow(struct arena *arena, void *items, size_t n, size_t *cap, size_t size);
+void *match_grow_array(struct arena *arena, void *items, size_t n, size_t *cap, size_t size);
 struct match *match_open(struct index *x, struct arena *arena);
-void match_change(struct match *m, const struct kv_change *change);
-void match_version(struct match *m, const struct kv *kv, const struct kv_version *v);
+void match_add_change(struct match *m, const struct kv_change *change);
+void match_add_past_version(struct match *m, const struct kv *kv, const struct kv_version *v);
 /* Call when the last watcher of a key or range has been removed. */
-void match_forget(struct match *m, const struct group *g);
-void match_close(struct match *m, int64_t revision, struct watch_batch **out, size_t *n_out);
+void match_forget_group(struct match *m, const struct group *g);
+void match_finish_batches(struct match *m, int64_t revision, struct watch_batch **out,
+                          size_t *n_out);
 /* True if the change passes the watcher's filters. */
-bool match_wanted(const struct watcher *w, const struct kv_change *c);
+bool match_passes_filters(const struct watcher *w, const struct kv_change *c);

@@ -9,7 +9,7 @@
 enum crypto_family { CRYPTO_AEAD, CRYPTO_HMAC, CRYPTO_ED25519, CRYPTO_ECDSA, CRYPTO_RSA };
 enum { CRYPTO_NONCE = 12, CRYPTO_TAG = 16, CRYPTO_SEED = 32, CRYPTO_CONTEXT_MAX = 1024 };
 
-struct crypto_type {
+struct crypto_key_type {
     const char *name; /* Vault's name for the type */
     int number;       /* the type's number in Vault's backups */
     enum crypto_family family;
@@ -18,30 +18,30 @@ struct crypto_type {
 };
 /* Looks up a key type by name, or by number if name is NULL. Returns NULL if there is no such
  * type. */
-const struct crypto_type *crypto_type(const char *name, int64_t number);
+const struct crypto_key_type *crypto_key_type(const char *name, int64_t number);
 /* Maps Vault's names such as "sha2-256" to OpenSSL's; NULL if unknown. */
-const char *crypto_digest_name(const char *name);
+const char *crypto_get_openssl_digest_name(const char *name);
 
 void crypto_digest(const char *digest, struct span data, struct buf *out);
 void crypto_hmac(const char *digest, struct span key, struct span data, struct buf *out);
 /* Derives a key of len bytes by HKDF with SHA-256. The context must have 1 to CRYPTO_CONTEXT_MAX
  * bytes. */
-void crypto_derive(struct span key, struct span context, uint8_t *out, size_t len);
+void crypto_derive_key(struct span key, struct span context, uint8_t *out, size_t len);
 bool crypto_equal(struct span a, struct span b); /* constant-time comparison */
 
 /* Encrypts with an AEAD cipher, and appends nonce, ciphertext and tag to out. If nonce is NULL, a
  * random nonce is used. */
-void crypto_seal(const struct crypto_type *t, const uint8_t *key, const uint8_t *nonce,
-                 struct span associated, struct span plain, struct buf *out);
-bool crypto_open(const struct crypto_type *t, const uint8_t *key, struct span associated,
-                 struct span ciphertext, struct buf *out);
+void crypto_aead_encrypt(const struct crypto_key_type *t, const uint8_t *key, const uint8_t *nonce,
+                         struct span associated, struct span plain, struct buf *out);
+bool crypto_aead_decrypt(const struct crypto_key_type *t, const uint8_t *key,
+                         struct span associated, struct span ciphertext, struct buf *out);
 
 /* ---- key pairs; these return false if the key or the input is invalid ---- */
 
-void crypto_generate(const struct crypto_type *t, struct buf *out);
+void crypto_generate_key_pair(const struct crypto_key_type *t, struct buf *out);
 /* Writes the public key: 32 raw bytes for Ed25519, otherwise PEM. */
-bool crypto_public(const struct crypto_type *t, struct span key, struct buf *out);
-bool crypto_private_pem(const struct crypto_type *t, struct span key, struct buf *out);
+bool crypto_export_public_key(const struct crypto_key_type *t, struct span key, struct buf *out);
+bool crypto_export_private_pem(const struct crypto_key_type *t, struct span key, struct buf *out);
 
 enum { CRYPTO_SALT_HASH = -1, CRYPTO_SALT_AUTO = 0 };
 struct crypto_options {
@@ -51,18 +51,18 @@ struct crypto_options {
     bool flat;  /* ECDSA: r and s concatenated as in JWS, instead of DER */
     int salt;   /* PSS: salt length in bytes, or CRYPTO_SALT_... */
 };
-bool crypto_sign(const struct crypto_type *t, struct span key, const struct crypto_options *o,
+bool crypto_sign(const struct crypto_key_type *t, struct span key, const struct crypto_options *o,
                  struct span data, struct buf *out);
-bool crypto_verify(const struct crypto_type *t, struct span key, const struct crypto_options *o,
+bool crypto_verify(const struct crypto_key_type *t, struct span key, const struct crypto_options *o,
                    struct span data, struct span signature);
 /* Encrypts or decrypts with RSA-OAEP and SHA-256. */
-bool crypto_rsa_oaep(const struct crypto_type *t, struct span key, bool encrypt, struct span in,
+bool crypto_rsa_oaep(const struct crypto_key_type *t, struct span key, bool encrypt, struct span in,
                      struct buf *out);
 
 /* The next two functions convert between a private key and its components as decimal numbers: x, y,
  * d for ECDSA; n, e, d, p, q, dp, dq, qinv for RSA. */
 enum { CRYPTO_NUMBERS_MAX = 8 };
-bool crypto_key_component(const struct crypto_type *t, struct span key, size_t index,
-                          struct buf *out);
-bool crypto_key_from_components(const struct crypto_type *t, const char *const *numbers,
+bool crypto_get_key_component(const struct crypto_key_type *t, struct span key, size_t index,
+                              struct buf *out);
+bool crypto_key_from_components(const struct crypto_key_type *t, const char *const *numbers,
                                 struct buf *out);

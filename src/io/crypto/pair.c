@@ -10,7 +10,7 @@
 
 enum { OUTPUT_MAX = 512 /* bytes for RSA-4096 */, DIGITS_MAX = 1300, COORDINATE_MAX = 66 };
 
-static EVP_PKEY *load_key(const struct crypto_type *t, struct span key)
+static EVP_PKEY *load_key(const struct crypto_key_type *t, struct span key)
 {
     if (key.len < CRYPTO_SEED)
         return NULL;
@@ -64,7 +64,7 @@ static bool write_pem(EVP_PKEY *pkey, bool private, struct buf *out)
     return finish(pkey, NULL, good);
 }
 
-void crypto_generate(const struct crypto_type *t, struct buf *out)
+void crypto_generate_key_pair(const struct crypto_key_type *t, struct buf *out)
 {
     EVP_PKEY *pkey = t->family == CRYPTO_RSA ? EVP_PKEY_Q_keygen(NULL, NULL, "RSA", t->bytes * 8)
                      : t->family == CRYPTO_ECDSA ? EVP_PKEY_Q_keygen(NULL, NULL, "EC", t->algorithm)
@@ -77,7 +77,7 @@ void crypto_generate(const struct crypto_type *t, struct buf *out)
     EVP_PKEY_free(pkey);
 }
 
-bool crypto_public(const struct crypto_type *t, struct span key, struct buf *out)
+bool crypto_export_public_key(const struct crypto_key_type *t, struct span key, struct buf *out)
 {
     EVP_PKEY *pkey = load_key(t, key);
     if (t->family != CRYPTO_ED25519)
@@ -85,7 +85,7 @@ bool crypto_public(const struct crypto_type *t, struct span key, struct buf *out
     return finish(pkey, NULL, write_raw(pkey, EVP_PKEY_get_raw_public_key, out));
 }
 
-bool crypto_private_pem(const struct crypto_type *t, struct span key, struct buf *out)
+bool crypto_export_private_pem(const struct crypto_key_type *t, struct span key, struct buf *out)
 {
     return write_pem(load_key(t, key), true, out);
 }
@@ -117,7 +117,7 @@ static bool run_ed25519(EVP_PKEY *pkey, struct span data, bool signs, uint8_t *s
     return good;
 }
 
-static bool sign_or_verify(const struct crypto_type *t, struct span key,
+static bool sign_or_verify(const struct crypto_key_type *t, struct span key,
                            const struct crypto_options *o, struct span data, bool signs,
                            uint8_t *sig, size_t *len)
 {
@@ -138,7 +138,7 @@ static bool sign_or_verify(const struct crypto_type *t, struct span key,
     return finish(pkey, ctx, good);
 }
 
-bool crypto_sign(const struct crypto_type *t, struct span key, const struct crypto_options *o,
+bool crypto_sign(const struct crypto_key_type *t, struct span key, const struct crypto_options *o,
                  struct span data, struct buf *out)
 {
     uint8_t sig[OUTPUT_MAX], flat[2 * COORDINATE_MAX];
@@ -151,7 +151,7 @@ bool crypto_sign(const struct crypto_type *t, struct span key, const struct cryp
     return true;
 }
 
-bool crypto_verify(const struct crypto_type *t, struct span key, const struct crypto_options *o,
+bool crypto_verify(const struct crypto_key_type *t, struct span key, const struct crypto_options *o,
                    struct span data, struct span signature)
 {
     uint8_t copy[OUTPUT_MAX], *der = NULL;
@@ -167,7 +167,7 @@ bool crypto_verify(const struct crypto_type *t, struct span key, const struct cr
     return good;
 }
 
-bool crypto_rsa_oaep(const struct crypto_type *t, struct span key, bool encrypt, struct span in,
+bool crypto_rsa_oaep(const struct crypto_key_type *t, struct span key, bool encrypt, struct span in,
                      struct buf *out)
 {
     EVP_PKEY *pkey = load_key(t, key);
@@ -196,8 +196,8 @@ static const char *const rsa_numbers[CRYPTO_NUMBERS_MAX] = { "n",
                                                              "rsa-exponent2",
                                                              "rsa-coefficient1" };
 
-bool crypto_key_component(const struct crypto_type *t, struct span key, size_t which,
-                          struct buf *out)
+bool crypto_get_key_component(const struct crypto_key_type *t, struct span key, size_t which,
+                              struct buf *out)
 {
     const char *const *names = t->family == CRYPTO_RSA ? rsa_numbers : ec_numbers;
     EVP_PKEY *pkey = load_key(t, key);
@@ -213,7 +213,7 @@ bool crypto_key_component(const struct crypto_type *t, struct span key, size_t w
     return finish(pkey, NULL, good);
 }
 
-static OSSL_PARAM *params_of(const struct crypto_type *t, BIGNUM *const *n)
+static OSSL_PARAM *params_of(const struct crypto_key_type *t, BIGNUM *const *n)
 {
     uint8_t point[1 + 2 * COORDINATE_MAX] = { 4 };
     OSSL_PARAM_BLD *bld = OSSL_PARAM_BLD_new();
@@ -232,7 +232,7 @@ static OSSL_PARAM *params_of(const struct crypto_type *t, BIGNUM *const *n)
     return params;
 }
 
-bool crypto_key_from_components(const struct crypto_type *t, const char *const *numbers,
+bool crypto_key_from_components(const struct crypto_key_type *t, const char *const *numbers,
                                 struct buf *out)
 {
     bool rsa = t->family == CRYPTO_RSA, good = true;

@@ -6,9 +6,9 @@
 #include <openssl/rand.h>
 #include "base/check.h"
 
-const struct crypto_type *crypto_type(const char *name, int64_t number)
+const struct crypto_key_type *crypto_key_type(const char *name, int64_t number)
 {
-    static const struct crypto_type types[] = {
+    static const struct crypto_key_type types[] = {
         { "aes256-gcm96", 0, CRYPTO_AEAD, "AES-256-GCM", 32 },
         { "ecdsa-p256", 1, CRYPTO_ECDSA, "P-256", 32 },
         { "ed25519", 2, CRYPTO_ED25519, "ed25519", 64 },
@@ -27,7 +27,7 @@ const struct crypto_type *crypto_type(const char *name, int64_t number)
     return NULL;
 }
 
-const char *crypto_digest_name(const char *name)
+const char *crypto_get_openssl_digest_name(const char *name)
 {
     static const char *const names[][2] = {
         { "sha1", "SHA1" },         { "sha2-224", "SHA224" },   { "sha2-256", "SHA256" },
@@ -56,7 +56,7 @@ void crypto_hmac(const char *digest, struct span key, struct span data, struct b
     out->len += len;
 }
 
-void crypto_derive(struct span key, struct span context, uint8_t *out, size_t len)
+void crypto_derive_key(struct span key, struct span context, uint8_t *out, size_t len)
 {
     EVP_PKEY_CTX *ctx = EVP_PKEY_CTX_new_id(EVP_PKEY_HKDF, NULL);
     CHECK(ctx && context.len && context.len <= CRYPTO_CONTEXT_MAX);
@@ -73,7 +73,7 @@ bool crypto_equal(struct span a, struct span b)
 }
 
 /* Encrypts and writes the tag, or decrypts and checks it. */
-static bool run_aead(const struct crypto_type *t, const uint8_t *key, const uint8_t *nonce,
+static bool run_aead(const struct crypto_key_type *t, const uint8_t *key, const uint8_t *nonce,
                      struct span associated, struct span in, uint8_t *to, uint8_t *tag, bool seals)
 {
     EVP_CIPHER *cipher = EVP_CIPHER_fetch(NULL, t->algorithm, NULL);
@@ -91,8 +91,8 @@ static bool run_aead(const struct crypto_type *t, const uint8_t *key, const uint
     return good;
 }
 
-void crypto_seal(const struct crypto_type *t, const uint8_t *key, const uint8_t *nonce,
-                 struct span associated, struct span plain, struct buf *out)
+void crypto_aead_encrypt(const struct crypto_key_type *t, const uint8_t *key, const uint8_t *nonce,
+                         struct span associated, struct span plain, struct buf *out)
 {
     uint8_t *box = buf_room(out, CRYPTO_NONCE + plain.len + CRYPTO_TAG), *to = box + CRYPTO_NONCE;
     if (nonce)
@@ -103,8 +103,8 @@ void crypto_seal(const struct crypto_type *t, const uint8_t *key, const uint8_t 
     out->len += CRYPTO_NONCE + plain.len + CRYPTO_TAG;
 }
 
-bool crypto_open(const struct crypto_type *t, const uint8_t *key, struct span associated,
-                 struct span box, struct buf *out)
+bool crypto_aead_decrypt(const struct crypto_key_type *t, const uint8_t *key,
+                         struct span associated, struct span box, struct buf *out)
 {
     uint8_t tag[CRYPTO_TAG];
     if (box.len < CRYPTO_NONCE + CRYPTO_TAG)

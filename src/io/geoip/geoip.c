@@ -73,7 +73,7 @@ static int walk_all(struct walk *w)
 
 /* libmaxminddb maps its file, and would crash if an update truncated it. It is therefore given an
  * in-memory copy. */
-const char *geoip_walk(struct span file, geoip_visit *visit, void *context)
+const char *geoip_visit_networks(struct span file, geoip_visit *visit, void *context)
 {
     struct walk w = { .visit = visit, .context = context };
     char path[32];

@@ -10,7 +10,7 @@ typedef bool geoip_visit(void *context, const uint8_t address[16], unsigned bits
                          const char *country, const char *continent);
 /* Visits all networks in the given file content, which takes seconds. Returns NULL, or an error
  * message. */
-const char *geoip_walk(struct span file, geoip_visit *visit, void *context);
+const char *geoip_visit_networks(struct span file, geoip_visit *visit, void *context);
 
 /* Returns a value that changes when the file is written or replaced, or 0 if the file is
  * missing. */

@@ -100,7 +100,7 @@ static bool run_gcm(struct module *m, bool decrypt, struct span in, struct buf *
     return good;
 }
 
-bool pkcs11_crypt(struct pkcs11 *p, bool decrypt, struct span in, struct buf *out)
+bool pkcs11_encrypt_or_decrypt(struct pkcs11 *p, bool decrypt, struct span in, struct buf *out)
 {
     static const char *const names[] = { "C_GetFunctionList", NULL };
     CK_C_GetFunctionList list;

@@ -13,4 +13,4 @@ struct pkcs11 {
 };
 
 /* Encrypts the input and appends nonce, ciphertext and tag; or decrypts input in that format. */
-bool pkcs11_crypt(struct pkcs11 *p, bool decrypt, struct span in, struct buf *out);
+bool pkcs11_encrypt_or_decrypt(struct pkcs11 *p, bool decrypt, struct span in, struct buf *out);

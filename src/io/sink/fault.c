@@ -2,7 +2,7 @@
 #include <stdio.h>
 #include "io/sink/sink.h"
 
-bool sink_fail(struct sink_fault *f, bool refused, const char *format, ...)
+bool sink_set_error(struct sink_fault *f, bool refused, const char *format, ...)
 {
     char text[SINK_WHY_MAX]; /* a temporary, because an argument may be f->why */
     size_t n = 0;

@@ -59,8 +59,8 @@ static bool failed(struct kafka *k, const char *what, rd_kafka_resp_err_t code, 
                    code == RD_KAFKA_RESP_ERR_CLUSTER_AUTHORIZATION_FAILED ||
                    code == RD_KAFKA_RESP_ERR_POLICY_VIOLATION ||
                    code == RD_KAFKA_RESP_ERR_MSG_SIZE_TOO_LARGE;
-    return sink_fail(k->fault, refused, "%s: %s%s", what, text ? text : rd.rd_kafka_err2str(code),
-                     k->cause);
+    return sink_set_error(k->fault, refused, "%s: %s%s", what,
+                          text ? text : rd.rd_kafka_err2str(code), k->cause);
 }
 
 static bool succeeded(struct kafka *k, const char *what, rd_kafka_error_t *e)
@@ -102,7 +102,7 @@ static rd_kafka_t *new_handle(struct kafka *k, rd_kafka_type_t type, const char 
     rd_kafka_t *handle = good ? rd.rd_kafka_new(type, conf, why, sizeof(why)) : NULL;
     if (!handle) {
         rd.rd_kafka_conf_destroy(conf);
-        sink_fail(k->fault, true, "kafka: %s", why);
+        sink_set_error(k->fault, true, "kafka: %s", why);
     }
     return handle;
 }
@@ -155,7 +155,7 @@ static bool open_topic(struct kafka *k, enum kafka_topic topic)
     int n;
     k->topics[topic] = rd.rd_kafka_topic_new(k->producer, k->o.topics[topic], NULL);
     if (!k->topics[topic])
-        return sink_fail(k->fault, true, "kafka: the properties do not allow transactions");
+        return sink_set_error(k->fault, true, "kafka: the properties do not allow transactions");
     rd_kafka_resp_err_t e = count_partitions(k, topic, &n);
     if (e == RD_KAFKA_RESP_ERR_UNKNOWN_TOPIC_OR_PART && !(e = create_topic(k, topic))) {
         /* Brokers learn about a new topic after a short delay. */
@@ -169,7 +169,7 @@ static bool open_topic(struct kafka *k, enum kafka_topic topic)
     return !e || failed(k, k->o.topics[topic], e, NULL);
 }
 
-bool kafka_reachable(struct kafka *k)
+bool kafka_is_reachable(struct kafka *k)
 {
     int n;
     rd_kafka_resp_err_t e = count_partitions(k, KAFKA_DATA, &n);
@@ -177,7 +177,7 @@ bool kafka_reachable(struct kafka *k)
     return !e || failed(k, k->o.topics[KAFKA_DATA], e, NULL);
 }
 
-bool kafka_offsets(struct kafka *k, int64_t *first, int64_t *end)
+bool kafka_get_offset_range(struct kafka *k, int64_t *first, int64_t *end)
 {
     const char *topic = k->o.topics[KAFKA_DATA];
     int n;
@@ -200,7 +200,7 @@ struct kafka *kafka_open(const struct kafka_options *o, struct alloc *alloc,
     static const char *const names[] = { FUNCTIONS(LIBRARY_NAME) NULL };
     const char *why = library_load("librdkafka.so.1", names, &rd);
     if (why) {
-        sink_fail(fault, true, "Kafka needs the package librdkafka1: %s", why);
+        sink_set_error(fault, true, "Kafka needs the package librdkafka1: %s", why);
         return NULL;
     }
     /* murmur2 picks the same partitions as the Java clients. */
@@ -236,13 +236,13 @@ void kafka_close(struct kafka *k)
     mem_free(k->alloc, k, sizeof(*k));
 }
 
-bool kafka_fence(struct kafka *k)
+bool kafka_init_transactions(struct kafka *k)
 {
     return succeeded(k, "starting transactions",
                      rd.rd_kafka_init_transactions(k->producer, k->timeout_ms));
 }
 
-bool kafka_begin(struct kafka *k)
+bool kafka_begin_transaction(struct kafka *k)
 {
     rd.rd_kafka_poll(k->producer, 0);
     k->cause[0] = 0;
@@ -263,7 +263,7 @@ bool kafka_produce(struct kafka *k, enum kafka_topic topic, struct span key, str
     return !e || failed(k, "produce", e, NULL);
 }
 
-bool kafka_commit(struct kafka *k)
+bool kafka_commit_transaction(struct kafka *k)
 {
     return succeeded(k, "commit", rd.rd_kafka_commit_transaction(k->producer, k->timeout_ms));
 }
@@ -288,8 +288,8 @@ static rd_kafka_resp_err_t read_partition(struct kafka *k, rd_kafka_topic_t *top
     return e == RD_KAFKA_RESP_ERR__PARTITION_EOF ? RD_KAFKA_RESP_ERR_NO_ERROR : e;
 }
 
-bool kafka_read(struct kafka *k, enum kafka_topic topic, int64_t tail, kafka_visit *visit,
-                void *context)
+bool kafka_read_topic(struct kafka *k, enum kafka_topic topic, int64_t tail, kafka_visit *visit,
+                      void *context)
 {
     static const char *const own[] = { "isolation.level",
                                        "read_committed",

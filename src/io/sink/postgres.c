@@ -60,12 +60,13 @@ struct postgres *postgres_open(const struct postgres_options *o, struct alloc *a
     static const char *const names[] = { FUNCTIONS(LIBRARY_NAME) NULL };
     const char *why = library_load("libpq.so.5", names, &pq);
     if (why) {
-        sink_fail(fault, true, "PostgreSQL needs the package libpq5: %s", why);
+        sink_set_error(fault, true, "PostgreSQL needs the package libpq5: %s", why);
         return NULL;
     }
     PQconninfoOption *parsed = pq.PQconninfoParse(o->url, NULL);
     if (!parsed) { /* libpq's own message may quote the password */
-        sink_fail(fault, true, "the URL is malformed, or has a parameter that libpq does not know");
+        sink_set_error(fault, true,
+                       "the URL is malformed, or has a parameter that libpq does not know");
         return NULL;
     }
     pq.PQconninfoFree(parsed);
@@ -76,7 +77,7 @@ struct postgres *postgres_open(const struct postgres_options *o, struct alloc *a
         return p;
     }
     why = pq.PQerrorMessage(p->connection);
-    sink_fail(fault, is_permanent_error(why), "%s", why);
+    sink_set_error(fault, is_permanent_error(why), "%s", why);
     postgres_close(p);
     return NULL;
 }
@@ -89,7 +90,7 @@ void postgres_close(struct postgres *p)
 
 static bool broken(struct postgres *p)
 {
-    return sink_fail(p->fault, false, "%s", pq.PQerrorMessage(p->connection));
+    return sink_set_error(p->fault, false, "%s", pq.PQerrorMessage(p->connection));
 }
 
 static bool wait_for_result(struct postgres *p)
@@ -97,7 +98,7 @@ static bool wait_for_result(struct postgres *p)
     while (pq.PQisBusy(p->connection)) {
         struct pollfd fd = { pq.PQsocket(p->connection), POLLIN, 0 };
         if (poll(&fd, 1, p->timeout_ms) == 0)
-            return sink_fail(p->fault, false, "PostgreSQL did not answer in time");
+            return sink_set_error(p->fault, false, "PostgreSQL did not answer in time");
         if (!pq.PQconsumeInput(p->connection))
             return broken(p);
     }
@@ -115,8 +116,8 @@ static bool handle_result(struct postgres *p, struct postgres_query *q, const PG
         /* These SQLSTATE classes are permanent: data, constraint, schema, syntax and privilege
          * errors, unsupported features, and errors raised by triggers. */
         const char class[] = { state[0], state[1], 0 };
-        return sink_fail(p->fault, strstr("22 23 3F 42 0A P0", class) != NULL, "%s",
-                         pq.PQresultErrorField(r, PG_DIAG_MESSAGE_PRIMARY));
+        return sink_set_error(p->fault, strstr("22 23 3F 42 0A P0", class) != NULL, "%s",
+                              pq.PQresultErrorField(r, PG_DIAG_MESSAGE_PRIMARY));
     }
     int n = pq.PQnfields(r) < POSTGRES_COLUMNS_MAX ? pq.PQnfields(r) : POSTGRES_COLUMNS_MAX;
     for (int row = 0; row < pq.PQntuples(r); row++, q->rows++) {
@@ -130,7 +131,7 @@ static bool handle_result(struct postgres *p, struct postgres_query *q, const PG
     return true;
 }
 
-bool postgres_run(struct postgres *p, struct postgres_query *q)
+bool postgres_run_query(struct postgres *p, struct postgres_query *q)
 {
     const char *values[POSTGRES_COLUMNS_MAX];
     int lengths[POSTGRES_COLUMNS_MAX], formats[POSTGRES_COLUMNS_MAX];

@@ -27,7 +27,7 @@ struct redis {
 
 static bool broken(struct redis *r, const char *why)
 {
-    return sink_fail(r->fault, false, "%s:%s: %s", r->address.host, r->address.port, why);
+    return sink_set_error(r->fault, false, "%s:%s: %s", r->address.host, r->address.port, why);
 }
 
 static bool flush(struct redis *r)
@@ -61,11 +61,11 @@ static bool receive(struct redis *r)
     if (!r->tls)
         buf_put(&r->in, bytes, (size_t)n);
     else if (tls_feed(r->tls, span_of(bytes, (size_t)n), &r->in, &r->wire, &ended) != ERR_OK)
-        return sink_fail(r->fault, !tls_ready(r->tls), "TLS: %s", tls_why(r->tls));
+        return sink_set_error(r->fault, !tls_ready(r->tls), "TLS: %s", tls_why(r->tls));
     return true;
 }
 
-struct buf *redis_output(struct redis *r)
+struct buf *redis_get_send_buffer(struct redis *r)
 {
     return &r->out;
 }
@@ -77,26 +77,27 @@ static bool is_permanent_error(struct span error)
            span_starts(error, SPAN("ERR AUTH")) || span_starts(error, SPAN("ERR unknown"));
 }
 
-bool redis_next(struct redis *r, struct resp_item *out)
+bool redis_read_item(struct redis *r, struct resp_item *out)
 {
     for (;;) {
         struct span rest = span_from(buf_all(&r->in), r->taken);
-        enum resp_result result = resp_next(&rest, out);
+        enum resp_result result = resp_parse_next_item(&rest, out);
         r->taken = r->in.len - rest.len;
         if (result == RESP_MALFORMED)
-            return sink_fail(r->fault, true, "what answers at that address is not Redis");
+            return sink_set_error(r->fault, true, "what answers at that address is not Redis");
         if (result == RESP_PARSED)
             return out->type != RESP_ERROR ||
-                   sink_fail(r->fault, is_permanent_error(out->text), "%.*s", SPAN_ARG(out->text));
+                   sink_set_error(r->fault, is_permanent_error(out->text), "%.*s",
+                                  SPAN_ARG(out->text));
         if (!flush(r) || !receive(r))
             return false;
     }
 }
 
-bool redis_skip(struct redis *r, size_t items)
+bool redis_skip_items(struct redis *r, size_t items)
 {
     struct resp_item unused;
-    while (items && redis_next(r, &unused))
+    while (items && redis_read_item(r, &unused))
         items--;
     return !items;
 }
@@ -144,7 +145,7 @@ static bool log_in(struct redis *r)
         RESP_COMMAND(&r->out, SPAN("AUTH"), span_text(r->o.user), span_text(r->o.password));
     else if (r->o.password[0])
         RESP_COMMAND(&r->out, SPAN("AUTH"), span_text(r->o.password));
-    return redis_skip(r, r->out.len > 0);
+    return redis_skip_items(r, r->out.len > 0);
 }
 
 /* Removes the first entry from a list of HOST[:PORT] and makes it the current address. */
@@ -156,13 +157,13 @@ static bool next_host(struct redis *r, const char **list, const char *port)
     snprintf(one, sizeof(one), "%.*s%s", (int)n, *list, has_port ? "" : port);
     *list += n + ((*list)[n] == ',');
     return (n && tcp_parse(one, &r->address, NULL) == ERR_OK) ||
-           sink_fail(r->fault, true, "\"%s\" is not HOST:PORT", one);
+           sink_set_error(r->fault, true, "\"%s\" is not HOST:PORT", one);
 }
 
 static bool read_text(struct redis *r, char *out, size_t room)
 {
     struct resp_item item;
-    if (!redis_next(r, &item))
+    if (!redis_read_item(r, &item))
         return false;
     snprintf(out, room, "%.*s", SPAN_ARG(item.text));
     return true;
@@ -174,13 +175,13 @@ static bool query_sentinel(struct redis *s, const char *master, struct tcp_addre
 {
     struct resp_item item;
     RESP_COMMAND(&s->out, SPAN("PING"));
-    if (!redis_skip(s, 1) && (strncmp(s->fault->why, "NOAUTH", 6) != 0 || !log_in(s)))
+    if (!redis_skip_items(s, 1) && (strncmp(s->fault->why, "NOAUTH", 6) != 0 || !log_in(s)))
         return false;
     RESP_COMMAND(&s->out, SPAN("SENTINEL"), SPAN("get-master-addr-by-name"), span_text(master));
-    if (!redis_next(s, &item))
+    if (!redis_read_item(s, &item))
         return false;
     if (item.n != 2)
-        return sink_fail(s->fault, true, "the sentinel knows no master \"%s\"", master);
+        return sink_set_error(s->fault, true, "the sentinel knows no master \"%s\"", master);
     return read_text(s, out->host, sizeof(out->host)) && read_text(s, out->port, sizeof(out->port));
 }
 
@@ -198,7 +199,7 @@ static bool find_master(struct redis *r, struct tcp_address *out)
     return found;
 }
 
-bool redis_still_master(struct redis *r)
+bool redis_is_still_master(struct redis *r)
 {
     struct tcp_address now;
     if (!r->master[0] || !find_master(r, &now))
@@ -215,9 +216,9 @@ static bool connect_and_log_in(struct redis *r)
     if (r->database[0])
         RESP_COMMAND(&r->out, SPAN("SELECT"), span_text(r->database));
     RESP_COMMAND(&r->out, SPAN("INFO"), SPAN("cluster"));
-    if (!redis_skip(r, r->database[0] != 0))
+    if (!redis_skip_items(r, r->database[0] != 0))
         return false;
-    if (!redis_next(r, &info)) /* An ACL often forbids INFO; that error is tolerated. */
+    if (!redis_read_item(r, &info)) /* An ACL often forbids INFO; that error is tolerated. */
         return span_starts(info.text, SPAN("NOPERM")) && info.type == RESP_ERROR;
     r->cluster = info.text.len && memmem(info.text.data, info.text.len, "cluster_enabled:1", 17);
     return true;
@@ -233,13 +234,14 @@ static bool read_url(struct redis *r)
     r->database = o->path + n + (o->path[n] == '/');
     if (!o->hosts[0] || o->query[0] || (sentinels && !n) ||
         r->database[strspn(r->database, "0123456789")])
-        return sink_fail(r->fault, true,
-                         "the URL must be redis://HOST:PORT[/DATABASE] or "
-                         "redis+sentinel://HOST:PORT,.../MASTER[/DATABASE]");
+        return sink_set_error(r->fault, true,
+                              "the URL must be redis://HOST:PORT[/DATABASE] or "
+                              "redis+sentinel://HOST:PORT,.../MASTER[/DATABASE]");
     if (!tls)
-        return !o->ca_file || sink_fail(r->fault, true, "a CA file needs rediss://");
+        return !o->ca_file || sink_set_error(r->fault, true, "a CA file needs rediss://");
     const struct tls_options t = { .ca_file = o->ca_file, .client = true, .any_protocol = true };
-    return tls_context_open(&t, &r->context, why) == ERR_OK || sink_fail(r->fault, true, "%s", why);
+    return tls_context_open(&t, &r->context, why) == ERR_OK ||
+           sink_set_error(r->fault, true, "%s", why);
 }
 
 struct redis *redis_open(const struct redis_options *o, struct alloc *alloc,
@@ -276,7 +278,7 @@ bool redis_is_cluster(const struct redis *r)
 bool redis_follow_redirect(struct redis *r, struct span key)
 {
     RESP_COMMAND(&r->out, SPAN("GET"), key);
-    if (redis_skip(r, 1))
+    if (redis_skip_items(r, 1))
         return true;
     if (strncmp(r->fault->why, "MOVED ", 6) != 0)
         return false;
@@ -294,7 +296,7 @@ bool redis_follow_redirect(struct redis *r, struct span key)
 static bool scan_page(struct redis *r, struct arena *arena, redis_visit *visit, void *context)
 {
     struct resp_item item;
-    if (!redis_next(r, &item))
+    if (!redis_read_item(r, &item))
         return false;
     if (item.type != RESP_ARRAY || item.n > SCAN_KEYS_MAX)
         return broken(r, "the answer to SCAN is not a list of keys");
@@ -304,13 +306,13 @@ static bool scan_page(struct redis *r, struct arena *arena, redis_visit *visit, 
         return true;
     words[0] = SPAN("MGET");
     for (size_t i = 1; i <= n; i++) {
-        if (!redis_next(r, &item))
+        if (!redis_read_item(r, &item))
             return false;
         words[i] = arena_copy(arena, item.text);
     }
-    resp_command(&r->out, words, n + 1);
+    resp_encode_command(&r->out, words, n + 1);
     for (size_t i = 0; i <= n; i++) {
-        if (!redis_next(r, &item))
+        if (!redis_read_item(r, &item))
             return false;
         if (i)
             visit(context, words[i], item.text);
@@ -336,7 +338,7 @@ bool redis_scan(struct redis *r, struct span prefix, redis_visit *visit, void *c
         arena_reset(&arena);
         RESP_COMMAND(&r->out, SPAN("SCAN"), span_text(cursor), SPAN("MATCH"), buf_all(&pattern),
                      SPAN("COUNT"), SPAN("1000"));
-        good = redis_skip(r, 1) && read_text(r, cursor, sizeof(cursor)) &&
+        good = redis_skip_items(r, 1) && read_text(r, cursor, sizeof(cursor)) &&
                scan_page(r, &arena, visit, context);
     } while (good && strcmp(cursor, "0") != 0);
     buf_close(&pattern);

@@ -14,8 +14,8 @@ struct sink_fault {
     char why[SINK_WHY_MAX];
 };
 /* Records an error as a single line, and returns false. */
-__attribute__((format(printf, 3, 4))) bool sink_fail(struct sink_fault *f, bool refused,
-                                                     const char *format, ...);
+__attribute__((format(printf, 3, 4))) bool sink_set_error(struct sink_fault *f, bool refused,
+                                                          const char *format, ...);
 
 /* ---- PostgreSQL ---- */
 
@@ -39,7 +39,7 @@ struct postgres_query {
     void *context;
     size_t rows; /* output: the number of rows */
 };
-bool postgres_run(struct postgres *p, struct postgres_query *q);
+bool postgres_run_query(struct postgres *p, struct postgres_query *q);
 
 /* ---- Redis ---- */
 
@@ -51,17 +51,17 @@ struct redis_options { /* the components of the URL; they must outlive the conne
 struct redis *redis_open(const struct redis_options *o, struct alloc *alloc,
                          struct sink_fault *fault);
 void redis_close(struct redis *r);
-/* Returns the buffer to append commands to; redis_next sends them. */
-struct buf *redis_output(struct redis *r);
+/* Returns the buffer to append commands to; redis_read_item sends them. */
+struct buf *redis_get_send_buffer(struct redis *r);
 /* Sends any buffered commands and reads the next RESP item, which is valid until the next call. An
  * error reply counts as a failure. */
-bool redis_next(struct redis *r, struct resp_item *out);
-bool redis_skip(struct redis *r, size_t items);
+bool redis_read_item(struct redis *r, struct resp_item *out);
+bool redis_skip_items(struct redis *r, size_t items);
 bool redis_is_cluster(const struct redis *r);
 /* In a Redis Cluster, reconnects to the node that owns the key. */
 bool redis_follow_redirect(struct redis *r, struct span key);
 /* Returns false if the Redis sentinels now report a master other than the connected server. */
-bool redis_still_master(struct redis *r);
+bool redis_is_still_master(struct redis *r);
 /* Called at least once for each key that starts with the prefix. value.data is NULL if the key's
  * value is not a string. */
 typedef void redis_visit(void *context, struct span key, struct span value);
@@ -82,19 +82,19 @@ struct kafka *kafka_open(const struct kafka_options *o, struct alloc *alloc,
                          struct sink_fault *fault);
 void kafka_close(struct kafka *k);
 /* Initializes Kafka transactions, which makes the broker reject all earlier producers with the same
- * transactional ID. Call it once, before kafka_begin. */
-bool kafka_fence(struct kafka *k);
-bool kafka_begin(struct kafka *k);
+ * transactional ID. Call it once, before kafka_begin_transaction. */
+bool kafka_init_transactions(struct kafka *k);
+bool kafka_begin_transaction(struct kafka *k);
 /* Adds a record to the open transaction. A value with NULL data is a tombstone. revision is sent as
  * a record header, unless its data is NULL. */
 bool kafka_produce(struct kafka *k, enum kafka_topic topic, struct span key, struct span value,
                    struct span revision);
-bool kafka_commit(struct kafka *k);
-bool kafka_reachable(struct kafka *k);
+bool kafka_commit_transaction(struct kafka *k);
+bool kafka_is_reachable(struct kafka *k);
 /* Returns the first and end offsets of the data topic, each summed over its partitions. */
-bool kafka_offsets(struct kafka *k, int64_t *first, int64_t *end);
-/* kafka_read visits committed records in order, up to the end of each partition. It starts `tail`
+bool kafka_get_offset_range(struct kafka *k, int64_t *first, int64_t *end);
+/* kafka_read_topic visits committed records in order, up to the end of each partition. It starts `tail`
  * offsets before the end, or at the beginning if tail is 0. */
 typedef void kafka_visit(void *context, struct span key, struct span value);
-bool kafka_read(struct kafka *k, enum kafka_topic topic, int64_t tail, kafka_visit *visit,
-                void *context);
+bool kafka_read_topic(struct kafka *k, enum kafka_topic topic, int64_t tail, kafka_visit *visit,
+                      void *context);

@@ -102,7 +102,7 @@ void blocks_free(struct blocks *s, void *object)
     link_block(s, b, true);
 }
 
-bool blocks_release(struct blocks *s, size_t bytes)
+bool blocks_release_free_pages(struct blocks *s, size_t bytes)
 {
     uintptr_t page = (uintptr_t)sysconf(_SC_PAGESIZE);
     for (size_t bin = BLOCK_BINS; bin-- > bin_of(RELEASE_FROM_BYTES);)

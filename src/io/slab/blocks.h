@@ -22,5 +22,5 @@ struct blocks {
 void *blocks_alloc(struct blocks *s, struct alloc *heap, size_t size); /* aligned to 16 bytes */
 void blocks_free(struct blocks *s, void *object);
 /* Returns about `bytes` of free pages to the system. True if more remain. */
-bool blocks_release(struct blocks *s, size_t bytes);
+bool blocks_release_free_pages(struct blocks *s, size_t bytes);
 void blocks_close(struct blocks *s, struct alloc *heap);

@@ -89,12 +89,12 @@ static void map_more(struct slabs *s)
     thread_submit(a->thread, &a->job);
 }
 
-void slabs_prefault_start(struct slabs *s, struct loop *loop)
+void slabs_start_prefaulting(struct slabs *s, struct loop *loop)
 {
     s->ahead.loop = loop;
 }
 
-void slabs_prefault_stop(struct slabs *s)
+void slabs_stop_prefaulting(struct slabs *s)
 {
     struct slabs_ahead *a = &s->ahead;
     a->loop = NULL;
@@ -103,7 +103,7 @@ void slabs_prefault_stop(struct slabs *s)
     a->unwanted = true;
     thread_drain(a->thread);
     thread_close(a->thread);
-    add_slabs(s, a->mapping, true); /* slabs_release will return the pages */
+    add_slabs(s, a->mapping, true); /* slabs_release_free_pages will return the pages */
     *a = (struct slabs_ahead){ .loop = NULL };
 }
 
@@ -186,7 +186,7 @@ void slabs_open(struct slabs *s)
     alloc_heap(&s->heap);
 }
 
-bool slabs_release(struct slabs *s, size_t most)
+bool slabs_release_free_pages(struct slabs *s, size_t most)
 {
     for (; most && s->empty.n > SLAB_SPARE; most--) {
         void *b = s->empty.items[--s->empty.n];
@@ -194,7 +194,8 @@ bool slabs_release(struct slabs *s, size_t most)
         VEC_PUSH(&s->released, &s->heap, b);
     }
     return s->empty.n > SLAB_SPARE ||
-           blocks_release(&s->blocks, most < SIZE_MAX / SLAB_BYTES ? most * SLAB_BYTES : SIZE_MAX);
+           blocks_release_free_pages(&s->blocks,
+                                     most < SIZE_MAX / SLAB_BYTES ? most * SLAB_BYTES : SIZE_MAX);
 }
 
 void slabs_close(struct slabs *s)

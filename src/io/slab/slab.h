@@ -37,13 +37,13 @@ struct slabs {
 
 void slabs_open(struct slabs *s);
 void slabs_close(struct slabs *s);
-/* Until slabs_prefault_stop is called, a background thread prefaults pages once the store grows
+/* Until slabs_stop_prefaulting is called, a background thread prefaults pages once the store grows
  * beyond its first 32 MiB. Meanwhile up to 64 MiB more are resident, and an allocation may wait for
  * that thread. */
-void slabs_prefault_start(struct slabs *s, struct loop *loop);
-void slabs_prefault_stop(
+void slabs_start_prefaulting(struct slabs *s, struct loop *loop);
+void slabs_stop_prefaulting(
     struct slabs *s); /* call before the loop closes; a no-op if prefaulting is off */
 /* Returns the pages of up to max_slabs empty slabs to the system, keeping SLAB_SPARE slabs in
  * reserve. If no more empty slabs can be released, releases about as many bytes from freed large
  * objects. Returns true if more can be released. */
-bool slabs_release(struct slabs *s, size_t max_slabs);
+bool slabs_release_free_pages(struct slabs *s, size_t max_slabs);

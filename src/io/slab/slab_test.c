@@ -33,7 +33,8 @@ TEST(slab_objects_keep_their_bytes_and_pages_go_back)
         objects[i] = mem_resize(&s.alloc, objects[i], sizes[i], SLAB_OBJECT_MAX);
     for (size_t i = 0; i < OBJECTS; i++)
         mem_free(&s.alloc, objects[i], SLAB_OBJECT_MAX);
-    EXPECT(s.alloc.used == 0 && slabs_release(&s, 1) && !slabs_release(&s, SIZE_MAX));
+    EXPECT(s.alloc.used == 0 && slabs_release_free_pages(&s, 1) &&
+           !slabs_release_free_pages(&s, SIZE_MAX));
     EXPECT(mincore(s.released.items[s.released.n - 1], 1, &resident) == 0 && !(resident & 1));
     slabs_close(&s);
 }
@@ -64,7 +65,7 @@ TEST(slab_blocks_keep_their_bytes_join_and_give_pages_back)
         EXPECT((uintptr_t)p % 16 == 0);
         memset(p, (uint8_t)(i | 1), sizes[i] = size);
         if (step % 100 == 0)
-            slabs_release(&s, 8);
+            slabs_release_free_pages(&s, 8);
     }
     for (size_t i = 0; i < BLOCKS; i++)
         mem_free(&s.alloc, objects[i], sizes[i]);
@@ -75,7 +76,7 @@ TEST(slab_blocks_keep_their_bytes_join_and_give_pages_back)
     EXPECT(s.blocks.areas.n == areas);
     mem_free(&s.alloc, objects[1], LARGE);
     mem_free(&s.alloc, objects[3], LARGE);
-    EXPECT(slabs_release(&s, 1) && !slabs_release(&s, SIZE_MAX));
+    EXPECT(slabs_release_free_pages(&s, 1) && !slabs_release_free_pages(&s, SIZE_MAX));
     EXPECT(!is_resident(objects[1] + LARGE / 2) && !is_resident(objects[3] + LARGE / 2));
     EXPECT(objects[2][0] == 1 && objects[2][LARGE - 1] == 1);
     slabs_close(&s);
@@ -102,12 +103,13 @@ TEST(slab_pages_that_were_made_ahead_are_used_or_go_back)
     alloc_heap(&heap);
     struct loop *loop = loop_open(&heap);
     slabs_open(&s);
-    slabs_prefault_start(&s, loop);
+    slabs_start_prefaulting(&s, loop);
     for (uint32_t i = 0; i < COUNT; i++)
         *(objects[i] = mem_alloc(&s.alloc, SIZE)) = i;
     EXPECT(s.ahead.thread != NULL);
-    slabs_prefault_stop(&s);
-    EXPECT(s.mappings.n == 5 && !slabs_release(&s, SIZE_MAX) && resident_slabs(&s) <= SLAB_SPARE);
+    slabs_stop_prefaulting(&s);
+    EXPECT(s.mappings.n == 5 && !slabs_release_free_pages(&s, SIZE_MAX) &&
+           resident_slabs(&s) <= SLAB_SPARE);
     for (uint32_t i = 0; i < COUNT; i++) {
         EXPECT(*objects[i] == i);
         mem_free(&s.alloc, objects[i], SIZE);

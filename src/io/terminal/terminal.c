@@ -44,7 +44,7 @@ static bool is_control(uint32_t c)
            (c >= 0x2066 && c <= 0x2069);
 }
 
-void terminal_quote(struct span *bytes, struct buf *out)
+void terminal_escape_controls(struct span *bytes, struct buf *out)
 {
     while (bytes->len) {
         uint32_t c = 0;
@@ -90,7 +90,7 @@ static ssize_t write_escaped(void *context, const char *data, size_t len)
     buf_put(&in, s->left, s->n_left);
     buf_put(&in, data, len);
     struct span rest = buf_all(&in);
-    terminal_quote(&rest, &out);
+    terminal_escape_controls(&rest, &out);
     CHECK(rest.len < sizeof(s->left));
     s->n_left = rest.len;
     if (rest.len)
@@ -120,7 +120,7 @@ void terminal_enable_escaping(void)
 
 /* ---- columns ---- */
 
-const char *terminal_cell(const char *text)
+const char *terminal_escape(const char *text)
 {
     static char cells[CELLS][CELL_MAX];
     static unsigned next;
@@ -160,7 +160,7 @@ static bool has_styles(void)
     return guarded && !(none && none[0]) && kind && strcmp(kind, "dumb") != 0;
 }
 
-void terminal_heading(const char *text)
+void terminal_print_heading(const char *text)
 {
     bool bold = has_styles();
     /* Flushes first, because the escape sequences for bold are written directly to the descriptor,

@@ -11,12 +11,12 @@
 void terminal_enable_escaping(void);
 /* Appends *bytes to out, writing control characters other than newline and tab as \xNN or \uNNNN.
  * An incomplete UTF-8 character at the end is left in *bytes for the next call. */
-void terminal_quote(struct span *bytes, struct buf *out);
+void terminal_escape_controls(struct span *bytes, struct buf *out);
 
 /* Prepares text for a table cell or a single line. If stdout is a terminal, newlines and tabs are
  * escaped too, so that a value cannot forge a row. Returns one of a few rotating static buffers, or
  * the text itself. */
-const char *terminal_cell(const char *text);
+const char *terminal_escape(const char *text);
 
 bool terminal_stdout_is_tty(void); /* true if stdout is a terminal */
 /* Returns the number of columns to wrap text at: based on the terminal's width, or 80 without a
@@ -24,4 +24,4 @@ bool terminal_stdout_is_tty(void); /* true if stdout is a terminal */
 size_t terminal_width(void);
 /* Prints a line, in bold if the terminal supports it and NO_COLOR is not set
  * (https://no-color.org). */
-void terminal_heading(const char *text);
+void terminal_print_heading(const char *text);

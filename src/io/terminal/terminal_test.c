@@ -8,7 +8,7 @@ static bool escapes_to(struct span text, const char *right, size_t left)
     struct buf out;
     alloc_heap(&heap);
     buf_open(&out, &heap);
-    terminal_quote(&text, &out);
+    terminal_escape_controls(&text, &out);
     bool same = span_equal(buf_all(&out), span_text(right)) && text.len == left;
     buf_close(&out);
     return same;

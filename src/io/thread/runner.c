@@ -49,7 +49,7 @@ void mailbox_post(struct mailbox *m, struct letter *l)
         wake_receiver(m);
 }
 
-struct letter *mailbox_first(struct mailbox *m)
+struct letter *mailbox_peek(struct mailbox *m)
 {
     if (m->taken || !atomic_load(&m->posted))
         return m->taken;
@@ -80,7 +80,7 @@ static void on_outbox(void *context, int fd, int events)
     CHECK(fd == r->outbox.bell && events);
     clear_wakeup(&r->outbox);
     r->ops->mail(r->context);
-    if (mailbox_first(&r->outbox))
+    if (mailbox_peek(&r->outbox))
         wake_receiver(&r->outbox);
 }
 
@@ -100,8 +100,8 @@ static void *run(void *context)
     return NULL;
 }
 
-struct runner *runner_open(struct alloc *alloc, struct loop *home, const char *name,
-                           const struct runner_ops *ops, void *context)
+struct runner *runner_start_thread(struct alloc *alloc, struct loop *home, const char *name,
+                                   const struct runner_ops *ops, void *context)
 {
     struct runner *r = mem_alloc(alloc, sizeof(*r));
     *r = (struct runner){ .alloc = alloc, .home = home, .ops = ops, .context = context };
@@ -126,24 +126,24 @@ struct mailbox *runner_outbox(struct runner *r)
     return &r->outbox;
 }
 
-bool runner_wait(struct runner *r)
+bool runner_wait_for_message(struct runner *r)
 {
     struct pollfd bell = { .fd = r->inbox.bell, .events = POLLIN };
-    while (!mailbox_first(&r->inbox)) {
+    while (!mailbox_peek(&r->inbox)) {
         CHECK(poll(&bell, 1, -1) >= 0 || errno == EINTR);
         clear_wakeup(&r->inbox);
     }
     return true;
 }
 
-void runner_join(struct runner *r)
+void runner_join_thread(struct runner *r)
 {
     CHECK(pthread_join(r->thread, NULL) == 0);
 }
 
 void runner_close(struct runner *r)
 {
-    CHECK(!mailbox_first(&r->inbox) && !mailbox_first(&r->outbox));
+    CHECK(!mailbox_peek(&r->inbox) && !mailbox_peek(&r->outbox));
     loop_unwatch(r->home, r->outbox.bell);
     loop_close(r->loop);
     close(r->inbox.bell);

@@ -25,19 +25,19 @@ struct runner_ops {
     void (*mail)(void *context);
 };
 
-struct runner *runner_open(struct alloc *alloc, struct loop *parent_loop, const char *name,
-                           const struct runner_ops *ops, void *context);
+struct runner *runner_start_thread(struct alloc *alloc, struct loop *parent_loop, const char *name,
+                                   const struct runner_ops *ops, void *context);
 /* Returns the mailbox for messages to the runner's thread. */
 struct mailbox *runner_inbox(struct runner *r);
 /* Returns the mailbox for messages from the runner's thread to the loop that opened it. */
 struct mailbox *runner_outbox(struct runner *r);
 /* Blocks the runner's own thread, without serving events, until the inbox has a message. Returns
  * false if this runner cannot block. */
-bool runner_wait(struct runner *r);
+bool runner_wait_for_message(struct runner *r);
 /* Waits for the thread to exit, which it does when its `turn` callback returns RUNNER_END. */
-void runner_join(struct runner *r);
-void runner_close(struct runner *r); /* call after runner_join, with both mailboxes empty */
+void runner_join_thread(struct runner *r);
+void runner_close(struct runner *r); /* call after runner_join_thread, with both mailboxes empty */
 
 void mailbox_post(struct mailbox *m, struct letter *message);
-struct letter *mailbox_first(struct mailbox *m); /* peeks at the oldest message; NULL if empty */
-void mailbox_pop(struct mailbox *m);             /* removes the oldest message */
+struct letter *mailbox_peek(struct mailbox *m); /* peeks at the oldest message; NULL if empty */
+void mailbox_pop(struct mailbox *m);            /* removes the oldest message */

@@ -78,7 +78,7 @@ static void *work(void *context)
     return NULL;
 }
 
-static void call_back(struct worker *w)
+static void call_release_hold(struct worker *w)
 {
     pthread_mutex_lock(&w->lock);
     struct job *job = w->finished;
@@ -97,7 +97,7 @@ static void on_wake(void *context)
     struct loop *loop = context;
     for (struct worker *w = workers; w; w = w->next)
         if (w->loop == loop)
-            call_back(w);
+            call_release_hold(w);
 }
 
 void thread_start(pthread_t *out, const char *name, void *(*run)(void *), void *context)
@@ -144,7 +144,7 @@ void thread_drain(struct worker *w)
     while (w->waiting || w->running)
         pthread_cond_wait(&w->changed, &w->lock);
     pthread_mutex_unlock(&w->lock);
-    call_back(w);
+    call_release_hold(w);
 }
 
 void thread_close(struct worker *w)

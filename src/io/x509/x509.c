@@ -116,7 +116,7 @@ static bool add_subject_entry(X509 *cert, int nid, const char *text)
 
 /* Adds the subject and extensions of a CA. Name constraints limit an issuer to the mesh's own
  * services, in case other software trusts the root. */
-static bool describe_authority(X509 *cert, X509 *signer, const struct x509_order *o)
+static bool describe_authority(X509 *cert, X509 *signer, const struct x509_cert_spec *o)
 {
     char name[TEXT_MAX], constraints[TEXT_MAX];
     bool root = o->kind == X509_KIND_ROOT;
@@ -134,7 +134,7 @@ static bool describe_authority(X509 *cert, X509 *signer, const struct x509_order
            (root || add_extension(cert, signer, NID_name_constraints, constraints));
 }
 
-static bool describe_service(X509 *cert, X509 *signer, const struct x509_order *o)
+static bool describe_service(X509 *cert, X509 *signer, const struct x509_cert_spec *o)
 {
     char names[TEXT_MAX];
     snprintf(names, sizeof(names), "critical,URI:%s%s%s", o->uri, o->dns ? ",DNS:" : "",
@@ -145,7 +145,7 @@ static bool describe_service(X509 *cert, X509 *signer, const struct x509_order *
            add_extension(cert, signer, NID_subject_alt_name, names);
 }
 
-static bool describe(X509 *cert, X509 *signer, const struct x509_order *o)
+static bool describe(X509 *cert, X509 *signer, const struct x509_cert_spec *o)
 {
     uint8_t serial[X509_SERIAL_DIGITS / 2];
     CHECK(RAND_bytes(serial, sizeof(serial)) == 1);
@@ -164,7 +164,7 @@ static bool describe(X509 *cert, X509 *signer, const struct x509_order *o)
             add_extension(cert, signer, NID_authority_key_identifier, "keyid:always"));
 }
 
-struct span x509_issue(const struct x509_order *order, struct arena *arena)
+struct span x509_issue_cert(const struct x509_cert_spec *order, struct arena *arena)
 {
     X509 *cert = X509_new(), *other = read_certificate(order->signer);
     X509 *signer = order->kind == X509_KIND_ROOT ? cert : other;
@@ -203,11 +203,12 @@ static struct span string_bytes(const ASN1_STRING *s)
     return span_of(ASN1_STRING_get0_data(s), (size_t)ASN1_STRING_length(s));
 }
 
-bool x509_read(struct span chain, struct span signers, struct arena *arena, struct x509_facts *out)
+bool x509_parse_cert(struct span chain, struct span signers, struct arena *arena,
+                     struct x509_cert_info *out)
 {
     X509 *cert = read_certificate(chain);
     bool good = cert && (!signers.len || signed_by_any(cert, signers));
-    *out = (struct x509_facts){ 0 };
+    *out = (struct x509_cert_info){ 0 };
     if (good) {
         GENERAL_NAMES *names = X509_get_ext_d2i(cert, NID_subject_alt_name, NULL, NULL);
         const GENERAL_NAME *first = sk_GENERAL_NAME_value(names, 0);

@@ -14,7 +14,7 @@ enum x509_kind { X509_KIND_ROOT, X509_KIND_ISSUER, X509_KIND_SERVICE };
 struct span x509_generate_key(struct arena *arena);
 struct span x509_create_csr(struct span key, struct arena *arena);
 
-struct x509_order {
+struct x509_cert_spec {
     enum x509_kind kind;
     struct span request; /* a CSR; only its public key is used */
     /* The mesh's trust domain; used for root and intermediate CA certificates. */
@@ -27,15 +27,16 @@ struct x509_order {
     struct span signer, signer_key;
     int64_t from_s, until_s;
 };
-struct span x509_issue(const struct x509_order *spec, struct arena *arena);
+struct span x509_issue_cert(const struct x509_cert_spec *spec, struct arena *arena);
 
-struct x509_facts {
+struct x509_cert_info {
     struct span uri, serial; /* serial is lower-case hexadecimal */
     int64_t from_s, until_s;
 };
 /* Parses the first certificate of the chain. Unless `signers` is empty, one of the CA certificates
  * in it must have signed that certificate. */
-bool x509_read(struct span chain, struct span signers, struct arena *arena, struct x509_facts *out);
+bool x509_parse_cert(struct span chain, struct span signers, struct arena *arena,
+                     struct x509_cert_info *out);
 
 /* Creates a CRL that is valid as long as the issuer. Each serial has X509_SERIAL_DIGITS digits. */
 struct span x509_create_crl(struct span issuer, struct span key, const struct span *serials,

@@ -244,7 +244,7 @@ enum err peer_decode(struct span frame, uint8_t version, struct arena *arena,
     struct take r = { span_from(frame, PEER_HEAD), arena, false };
     out->type = (enum peer_type)h.type;
     codecs[h.type].decode(&r, out);
-    return take_over(&r) ? ERR_OK : ERR_CORRUPT;
+    return take_is_complete(&r) ? ERR_OK : ERR_CORRUPT;
 }
 
 /* ---- a stream of them ---- */
@@ -330,7 +330,7 @@ enum err peer_info_decode(struct span data, struct peer_info *out)
     out->peer_url = take_bytes(&r, PEER_URL_MAX);
     out->client_url = take_bytes(&r, PEER_URL_MAX);
     out->incarnation = take_id(&r);
-    return take_over(&r) ? ERR_OK : ERR_CORRUPT;
+    return take_is_complete(&r) ? ERR_OK : ERR_CORRUPT;
 }
 
 /* ---- refusals ---- */

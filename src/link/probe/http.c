@@ -184,7 +184,7 @@ static void unchunk(struct span body, struct buf *out)
         struct span line = read_line(&body);
         size_t size = 0;
         for (size_t i = 0; i < line.len && size < PROBE_ANSWER_MAX; i++) {
-            int digit = hex_digit(line.data[i]);
+            int digit = hex_digit_value(line.data[i]);
             if (digit < 0)
                 break;
             size = size * 16 + (size_t)digit;

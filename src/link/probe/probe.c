@@ -131,15 +131,15 @@ static enum probe_verdict evaluate_http(struct probe_exchange *t, struct buf *sa
     return v;
 }
 
-enum probe_verdict probe_exchange_result(struct probe_exchange *t, struct buf *says,
-                                         struct span *moved)
+enum probe_verdict probe_exchange_get_result(struct probe_exchange *t, struct buf *says,
+                                             struct span *moved)
 {
     CHECK(t->judged);
     *moved = SPAN_NONE;
     if (t->target->kind == PROBE_HTTP)
         return evaluate_http(t, says, moved);
     if (t->rpc)
-        return probe_rpc_result(t->rpc, says);
+        return probe_rpc_get_result(t->rpc, says);
     buf_text(says, t->passes ? "Success" : "the answer is not HTTP/2");
     return t->passes ? PROBE_PASSES : PROBE_FAILS;
 }

@@ -73,5 +73,5 @@ bool probe_exchange_receive(struct probe_exchange *t, struct span in, bool end_o
 /* Returns the health check's result, and appends its text to `check_output`. For an HTTP redirect
  * to the checked server, *redirect_path is the new path, valid until the check is closed; otherwise
  * it is empty. */
-enum probe_verdict probe_exchange_result(struct probe_exchange *t, struct buf *check_output,
-                                         struct span *redirect_path);
+enum probe_verdict probe_exchange_get_result(struct probe_exchange *t, struct buf *check_output,
+                                             struct span *redirect_path);

@@ -16,7 +16,7 @@ static void run_check(struct alloc *heap, enum probe_kind kind, struct span in, 
     struct probe_exchange *t = probe_exchange_open(heap, &target, &words, &out);
     if (probe_exchange_receive(t, span_of(in.data, cut), false, &out) ||
         probe_exchange_receive(t, span_from(in, cut), true, &out)) {
-        (void)probe_exchange_result(t, &says, &moved);
+        (void)probe_exchange_get_result(t, &says, &moved);
         CHECK(says.len <= in.len + 5000);
     }
     probe_exchange_close(t);

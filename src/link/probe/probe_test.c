@@ -72,7 +72,7 @@ static bool run_check(struct fixture *w, enum probe_kind kind, const char *targe
     }
     w->verdict = PROBE_FAILS;
     if (w->judged)
-        w->verdict = probe_exchange_result(t, &w->says, &w->moved);
+        w->verdict = probe_exchange_get_result(t, &w->says, &w->moved);
     probe_exchange_close(t);
     return true;
 }
@@ -184,7 +184,7 @@ TEST(probe_redirections)
         EXPECT(probe_target_read(PROBE_HTTP, SPAN("http://a/"), false, &w.target));
         struct probe_exchange *t = probe_exchange_open(&w.heap, &w.target, &w.words, &w.out);
         EXPECT(probe_exchange_receive(t, span_text(answer), true, &w.out));
-        EXPECT(probe_exchange_result(t, &w.says, &w.moved) == PROBE_FAILS);
+        EXPECT(probe_exchange_get_result(t, &w.says, &w.moved) == PROBE_FAILS);
         EXPECT(span_is(w.moved, table[i].moved));
         probe_exchange_close(t);
         EXPECT(fixture_close(&w));

@@ -116,7 +116,7 @@ bool probe_rpc_receive(struct probe_rpc *r, struct span in, struct buf *out)
     return r->over || !sound;
 }
 
-enum probe_verdict probe_rpc_result(const struct probe_rpc *r, struct buf *says)
+enum probe_verdict probe_rpc_get_result(const struct probe_rpc *r, struct buf *says)
 {
     static const char *const states[] = { "UNKNOWN", "SERVING", "NOT_SERVING", "SERVICE_UNKNOWN" };
     if (r->code == 0 && r->serving == 1) {

@@ -84,7 +84,7 @@ enum err feed_decode(struct span bytes, struct feed_frame *out)
         return ERR_FORMAT;
     out->type = (enum feed_type)type;
     codecs[type].decode(&r, out);
-    return take_over(&r) ? ERR_OK : ERR_CORRUPT;
+    return take_is_complete(&r) ? ERR_OK : ERR_CORRUPT;
 }
 
 /* ---- headers ---- */

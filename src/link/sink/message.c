@@ -14,7 +14,7 @@ void sink_infer_type(struct feed_change *c, struct arena *arena)
     c->type = json ? FEED_JSON : FEED_STRING;
 }
 
-const char *sink_value_type(uint8_t type)
+const char *sink_value_type_name(uint8_t type)
 {
     static const char *const names[FEED_TYPES] = { "bytes", "string", "number", "boolean", "json" };
     return names[type];
@@ -45,7 +45,7 @@ static void add_value(const struct feed_change *c, struct buf *out)
     } else {
         buf_span(out, c->value);
     }
-    add_text(out, SPAN(",\"type\":"), span_text(sink_value_type(c->type)));
+    add_text(out, SPAN(",\"type\":"), span_text(sink_value_type_name(c->type)));
 }
 
 void sink_message_write(const struct feed_change *c, struct buf *out)

@@ -90,7 +90,7 @@ static void put_config(struct buf *columns, const struct feed_change *c, struct 
     if (bytes)
         base64_encode(c->value, false, scratch);
     put_text(&columns[VALUE], bytes ? buf_all(scratch) : c->value);
-    put_text(&columns[TYPE], span_text(sink_value_type(bytes ? FEED_BYTES : c->type)));
+    put_text(&columns[TYPE], span_text(sink_value_type_name(bytes ? FEED_BYTES : c->type)));
     put_nullable_text(&columns[REASON], c->reason);
     put_time(&columns[CREATED], c->created_ms);
 }
@@ -167,7 +167,7 @@ static void put_row(const struct plan *p, struct buf *columns, const struct feed
         return;
     put_number(&columns[VERSION], (uint64_t)c->version);
     put_time(&columns[UPDATED], c->updated_ms);
-    put_nullable_text(&columns[AUTHOR], utf8_prefix(c->author, AUTHOR_BYTES));
+    put_nullable_text(&columns[AUTHOR], utf8_truncate(c->author, AUTHOR_BYTES));
     buf_open(&scratch, arena->alloc);
     if (c->flag)
         put_flag(columns, c, &scratch, arena);
@@ -211,13 +211,14 @@ static void mark_duplicates(const struct feed_change *changes, size_t n, bool *n
         newest[i] = !e;
         reused[i] = e && e->present && e->version <= changes[i].version;
         if (!e || (!reused[i] && !changes[i].deleted))
-            (void)sink_set_record(&later, &changes[i]);
+            (void)sink_set_put_change(&later, &changes[i]);
     }
     sink_set_close(&later);
 }
 
-size_t sink_postgres_statements(const struct feed_change *changes, size_t n, bool definitions,
-                                struct arena *arena, struct sink_statement out[SINK_STATEMENTS])
+size_t sink_postgres_build_statements(const struct feed_change *changes, size_t n, bool definitions,
+                                      struct arena *arena,
+                                      struct sink_statement out[SINK_STATEMENTS])
 {
     const struct feed_change **rows = ARENA_ARRAY(arena, const struct feed_change *, n + 1);
     bool *newest = ARENA_ARRAY(arena, bool, n + 1), *reused = ARENA_ARRAY(arena, bool, n + 1);

@@ -50,8 +50,8 @@ static void store(struct writer *w, const struct feed_change *c, struct span inf
     }
 }
 
-size_t sink_redis_commands(const struct sink_settings *s, const struct feed_change *changes,
-                           size_t n, bool publish, struct buf *out)
+size_t sink_redis_write_commands(const struct sink_settings *s, const struct feed_change *changes,
+                                 size_t n, bool publish, struct buf *out)
 {
     char ttl[24] = "";
     if (s->ttl_s)

@@ -30,7 +30,7 @@ struct sink_entry *sink_set_find(const struct sink_set *s, const struct feed_cha
     return e;
 }
 
-bool sink_set_record(struct sink_set *s, const struct feed_change *c)
+bool sink_set_put_change(struct sink_set *s, const struct feed_change *c)
 {
     struct sink_entry *e = sink_set_find(s, c);
     bool is_new = !e;

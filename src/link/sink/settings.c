@@ -71,7 +71,7 @@ bool sink_url_read(const char *text, struct arena *arena, struct sink_url *out)
            decode(rest, arena, &out->user);
 }
 
-const char *sink_url_redacted(const struct sink_url *url, struct arena *arena)
+const char *sink_url_format_redacted(const struct sink_url *url, struct arena *arena)
 {
     bool path = url->path[0] && strncmp(url->scheme, "http", 4) != 0;
     return arena_format(arena, "%.20s://%.200s%s%.250s", url->scheme, url->hosts, path ? "/" : "",
@@ -245,7 +245,7 @@ const char *sink_settings_finish(struct sink_settings *s, struct arena *arena)
     return NULL;
 }
 
-bool sink_covers(const struct sink_settings *s, const struct feed_change *c)
+bool sink_exports_change(const struct sink_settings *s, const struct feed_change *c)
 {
     bool named = !s->n_environments;
     for (size_t i = 0; i < s->n_environments; i++)

@@ -17,7 +17,7 @@ struct sink_url {
 };
 bool sink_url_read(const char *text, struct arena *arena, struct sink_url *out);
 /* Formats the URL without possible credentials: user, password, query, and an HTTP path. */
-const char *sink_url_redacted(const struct sink_url *url, struct arena *arena);
+const char *sink_url_format_redacted(const struct sink_url *url, struct arena *arena);
 
 struct sink_settings {
     const char *to, *prefix, *password_file, *secret_file, *ca_file, *key_prefix;
@@ -40,13 +40,13 @@ const char *sink_settings_read(struct sink_settings *s, struct span json, struct
 const char *sink_settings_finish(struct sink_settings *s, struct arena *arena);
 const char *sink_type_name(enum sink_type type);
 /* True if the change is within the environments and prefix that the sink exports. */
-bool sink_covers(const struct sink_settings *s, const struct feed_change *c);
+bool sink_exports_change(const struct sink_settings *s, const struct feed_change *c);
 
 /* ---- messages ---- */
 
 /* Infers the type of an untyped value from an etcd client: text is a string, and a flag is JSON. */
 void sink_infer_type(struct feed_change *c, struct arena *arena);
-const char *sink_value_type(uint8_t type);
+const char *sink_value_type_name(uint8_t type);
 void sink_message_write(const struct feed_change *c, struct buf *out); /* appends a JSON object */
 /* Extracts the version and timestamp from a message. They are 0 if the text is not a message. */
 void sink_message_read(struct span text, struct feed_change *out);
@@ -73,7 +73,7 @@ void sink_set_close(struct sink_set *s);
 struct sink_entry *sink_set_find(const struct sink_set *s, const struct feed_change *c);
 /* Stores the change as the newest version of its config or flag. Returns true if the set had no
  * entry for that config or flag. */
-bool sink_set_record(struct sink_set *s, const struct feed_change *c);
+bool sink_set_put_change(struct sink_set *s, const struct feed_change *c);
 
 /* ---- PostgreSQL ---- */
 
@@ -85,15 +85,15 @@ struct sink_statement {
 };
 /* Builds the SQL statements that write the changes, and returns their number.
  * `has_definition_column` refers to the feature_flags table. */
-size_t sink_postgres_statements(const struct feed_change *changes, size_t n,
-                                bool has_definition_column, struct arena *arena,
-                                struct sink_statement out[SINK_STATEMENTS]);
+size_t sink_postgres_build_statements(const struct feed_change *changes, size_t n,
+                                      bool has_definition_column, struct arena *arena,
+                                      struct sink_statement out[SINK_STATEMENTS]);
 
 /* ---- Redis ---- */
 
 /* Appends the commands that store and publish the changes, and returns their number. If `publish`
  * is false, this is a refresh: existing keys only have their expiry updated. */
-size_t sink_redis_commands(const struct sink_settings *s, const struct feed_change *changes,
-                           size_t n, bool publish, struct buf *out);
+size_t sink_redis_write_commands(const struct sink_settings *s, const struct feed_change *changes,
+                                 size_t n, bool publish, struct buf *out);
 /* Parses a Redis key without its key prefix. Returns false if the key does not hold a value. */
 bool sink_redis_key_read(struct span key, struct arena *arena, struct feed_change *out);

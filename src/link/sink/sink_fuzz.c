@@ -18,15 +18,15 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     arena_open(&arena, &heap);
     buf_open(&out, &heap);
     sink_settings_init(&settings);
-    if (feed_read(in, &arena, &page)) {
+    if (feed_decode_page(in, &arena, &page)) {
         for (size_t i = 0; i < page.n; i++) {
             sink_infer_type(&page.changes[i], &arena);
             sink_message_write(&page.changes[i], &out);
             sink_message_read(buf_all(&out), &c);
             CHECK(c.version == page.changes[i].version);
         }
-        (void)sink_postgres_statements(page.changes, page.n, true, &arena, statements);
-        (void)sink_redis_commands(&settings, page.changes, page.n, true, &out);
+        (void)sink_postgres_build_statements(page.changes, page.n, true, &arena, statements);
+        (void)sink_redis_write_commands(&settings, page.changes, page.n, true, &out);
     }
     if (!sink_settings_read(&settings, in, &arena))
         (void)sink_settings_finish(&settings, &arena);

@@ -109,7 +109,8 @@ static bool visits_too_many(const struct call *call, const struct request *r)
     return v.compared > max || !long_range_is_large(call, r);
 }
 
-enum err admit_rate(struct call *call, struct span user, const struct span *keys, size_t n_keys)
+enum err admit_check_rate_limit(struct call *call, struct span user, const struct span *keys,
+                                size_t n_keys)
 {
     struct node *n = call->node;
     if (!limit_rates(n->machine.limit))
@@ -119,10 +120,11 @@ enum err admit_rate(struct call *call, struct span user, const struct span *keys
     return call->retry_ms ? ERR_RATE_LIMITED : ERR_OK;
 }
 
-enum err admit_keys(struct call *call, struct span user, const struct span *keys, size_t n_keys)
+enum err admit_key_access(struct call *call, struct span user, const struct span *keys,
+                          size_t n_keys)
 {
     if (!replica_is_backlogged(call->node))
-        return admit_rate(call, user, keys, n_keys);
+        return admit_check_rate_limit(call, user, keys, n_keys);
     call->node->metrics.requests_overloaded++;
     return ERR_TOO_MANY_REQUESTS;
 }
@@ -135,7 +137,7 @@ enum err admit_request(struct call *call, const struct request *r)
     if (r->type == REQUEST_TXN && visits_too_many(call, r))
         return ERR_TOO_MANY_OPS;
     size_t n_keys = limit_rates(call->node->machine.limit) ? keys_of(r, keys) : 0;
-    return admit_keys(call, r->author, keys, n_keys);
+    return admit_key_access(call, r->author, keys, n_keys);
 }
 
 /* ---- response memory ---- */
@@ -146,7 +148,7 @@ enum {
     ESTIMATE_BYTES_MAX = 16 << 20,
 };
 
-size_t admit_pairs_size(const struct kv_version *const *items, size_t n, bool keys_only)
+size_t admit_estimate_pairs_size(const struct kv_version *const *items, size_t n, bool keys_only)
 {
     size_t size = 0;
     for (size_t i = 0; i < n; i++)
@@ -156,12 +158,12 @@ size_t admit_pairs_size(const struct kv_version *const *items, size_t n, bool ke
 
 static size_t range_size(const struct kv_range_result *r)
 {
-    return admit_pairs_size(r->items, r->n, r->keys_only);
+    return admit_estimate_pairs_size(r->items, r->n, r->keys_only);
 }
 
 static size_t put_size(const struct kv_put_result *r)
 {
-    return admit_pairs_size(&r->prev, r->prev != NULL, false);
+    return admit_estimate_pairs_size(&r->prev, r->prev != NULL, false);
 }
 
 static size_t txn_size(const struct kv_txn_result *t)
@@ -174,28 +176,28 @@ static size_t txn_size(const struct kv_txn_result *t)
         else if (o->type == KV_OP_PUT)
             size += put_size(&o->put);
         else if (o->type == KV_OP_DELETE)
-            size += admit_pairs_size(o->del.prev, o->del.n_prev, false);
+            size += admit_estimate_pairs_size(o->del.prev, o->del.n_prev, false);
         else if (o->type == KV_OP_TXN)
             size += txn_size(o->txn);
     }
     return size;
 }
 
-size_t admit_reply_size(const struct reply *reply)
+size_t admit_estimate_reply_size(const struct reply *reply)
 {
     if (reply->type == REQUEST_RANGE)
         return range_size(&reply->range);
     if (reply->type == REQUEST_PUT)
         return put_size(&reply->put);
     if (reply->type == REQUEST_DELETE)
-        return admit_pairs_size(reply->del.prev, reply->del.n_prev, false);
+        return admit_estimate_pairs_size(reply->del.prev, reply->del.n_prev, false);
     return reply->type == REQUEST_TXN ? txn_size(&reply->txn) : 0;
 }
 
 enum err admit_response(struct call *call, const struct reply *reply)
 {
-    size_t size = reply->err == ERR_OK ? admit_reply_size(reply) : 0;
-    return size <= ANSWER_SMALL_BYTES ? ERR_OK : admit_reserve(call, size);
+    size_t size = reply->err == ERR_OK ? admit_estimate_reply_size(reply) : 0;
+    return size <= ANSWER_SMALL_BYTES ? ERR_OK : admit_reserve_memory(call, size);
 }
 
 void admit_count_refusal(struct call *call)
@@ -204,7 +206,7 @@ void admit_count_refusal(struct call *call)
     call->answer_refused = true;
 }
 
-enum err admit_reserve(struct call *call, size_t bytes)
+enum err admit_reserve_memory(struct call *call, size_t bytes)
 {
     struct node *n = call->node;
     size_t all = call->answer_bytes + bytes;
@@ -224,7 +226,7 @@ enum err admit_reserve(struct call *call, size_t bytes)
 
 /* An overestimate takes budget from other responses, so an estimate may use only a fraction of the
  * free budget. */
-size_t admit_estimate_limit(const struct call *call)
+size_t admit_safe_response_size(const struct call *call)
 {
     const struct serve *s = call->node->state.serve;
     size_t left = s->answer_bytes_max > s->answer_bytes ? s->answer_bytes_max - s->answer_bytes : 0;
@@ -237,7 +239,8 @@ size_t admit_estimate_limit(const struct call *call)
 size_t admit_stream_queue_limit(const struct node *n)
 {
     const struct serve *s = n->state.serve;
-    return net_memory(s->net) < s->queue_bytes_max ? (size_t)n->params.watch_queue_bytes : 1;
+    return net_memory_used_bytes(s->net) < s->queue_bytes_max ? (size_t)n->params.watch_queue_bytes
+                                                              : 1;
 }
 
 void admit_release_call(struct call *call)
@@ -245,7 +248,7 @@ void admit_release_call(struct call *call)
     CHECK(call->node->state.serve->answer_bytes >= call->answer_bytes);
     if (call->answer_bytes && call->conn && !call->stream) {
         call->conn->answer_bytes += call->answer_bytes;
-        net_await_drain(&call->conn->net);
+        net_request_drain_event(&call->conn->net);
     } else {
         call->node->state.serve->answer_bytes -= call->answer_bytes;
     }

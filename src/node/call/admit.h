@@ -17,8 +17,8 @@ enum {
  * ERR_TOO_MANY_REQUESTS if the node is overloaded. */
 enum err admit_request(struct call *call, const struct request *r) MUST_CHECK;
 /* Like admit_request, but takes the user's name and the accessed keys instead of a request. */
-enum err admit_keys(struct call *call, struct span user, const struct span *keys,
-                    size_t n_keys) MUST_CHECK;
+enum err admit_key_access(struct call *call, struct span user, const struct span *keys,
+                          size_t n_keys) MUST_CHECK;
 
 /* Returns the number of unsent bytes at which a stream is paused; it later catches up from history.
  * Each stalled client can hold that much, so the limit drops when all connections together exceed
@@ -33,12 +33,12 @@ enum err admit_response(struct call *call, const struct reply *reply) MUST_CHECK
 void admit_count_refusal(struct call *call);
 /* Reserves more bytes for a response that is built incrementally or is already encoded. Returns the
  * same errors as admit_response. */
-enum err admit_reserve(struct call *call, size_t bytes) MUST_CHECK;
+enum err admit_reserve_memory(struct call *call, size_t bytes) MUST_CHECK;
 /* Returns a response size that is certain to be admitted now. */
-size_t admit_estimate_limit(const struct call *call);
+size_t admit_safe_response_size(const struct call *call);
 /* These two estimate the encoded size, in bytes, of key-value pairs and of a reply. */
-size_t admit_pairs_size(const struct kv_version *const *items, size_t n, bool keys_only);
-size_t admit_reply_size(const struct reply *reply);
+size_t admit_estimate_pairs_size(const struct kv_version *const *items, size_t n, bool keys_only);
+size_t admit_estimate_reply_size(const struct reply *reply);
 /* Releases a call's reserved bytes. Over HTTP/1.1 they move to the connection until it drains. */
 void admit_release_call(struct call *call);
 /* Releases the reserved bytes of a connection that has drained. */

@@ -9,7 +9,7 @@ bool assistant_unwrap_request(struct call *call, const struct http_request *r,
     struct mcp_call *c = ARENA_NEW(&call->arena, struct mcp_call);
     struct http_answer a;
     call->node->metrics.assistant_calls++;
-    if (mcp_read(r, &call->arena, c, ask, &a)) {
+    if (mcp_parse_message(r, &call->arena, c, ask, &a)) {
         call->mcp = c;
         return true;
     }
@@ -27,8 +27,8 @@ const struct http_answer *assistant_wrap_response(struct call *call, const struc
     static const char *const names[] = { "tool" };
     struct span tool = span_text(call->mcp->tool);
     struct http_answer *out = ARENA_NEW(&call->arena, struct http_answer);
-    audit_read(call, "tool", names, &tool, 1, status_to_err(said->status));
-    mcp_result(call->mcp, said, &call->arena, out);
+    audit_log_sensitive_read(call, "tool", names, &tool, 1, status_to_err(said->status));
+    mcp_encode_tool_result(call->mcp, said, &call->arena, out);
     call->mcp = NULL;
     return out;
 }

@@ -54,7 +54,7 @@ bool call_allows(const struct call_request *request, struct call_resource item)
 
 enum err call_authorize_store(struct call *call, struct request *r)
 {
-    enum err e = login_set_author(call, r);
+    enum err e = login_set_request_author(call, r);
     return e == ERR_OK ? machine_permits(&call->node->machine, r) : e;
 }
 
@@ -66,7 +66,7 @@ enum err call_reauthorize_store(const struct call *call, const struct request *r
 enum err call_authorize(struct call *call, struct call_resource resource)
 {
     struct request r = equivalent(resource);
-    return cluster_has_state(call->node) ? call_authorize_store(call, &r) : ERR_UNHEALTHY;
+    return cluster_can_serve_reads(call->node) ? call_authorize_store(call, &r) : ERR_UNHEALTHY;
 }
 
 enum err call_authorize_store_user(const struct node *n, struct span user, struct request *r)

@@ -48,7 +48,7 @@ static void write_run(struct job *job)
 {
     struct backups *b = (struct backups *)job;
     b->err = backup_folder_add(&b->folder, &b->source, b->now_s);
-    storage_source_close(&b->source);
+    storage_close_outgoing_checkpoint(&b->source);
 }
 
 static void write_done(struct job *job)
@@ -69,7 +69,7 @@ static void on_checkpoint(struct node *n, struct storage_source *source)
         b->source = *source;
         submit(b, write_run, write_done);
     } else if (source) {
-        storage_source_close(source);
+        storage_close_outgoing_checkpoint(source);
     } else if (b->worker) {
         b->err = ERR_UNHEALTHY;
         snprintf(b->folder.why, sizeof(b->folder.why), "no checkpoint could be made or read");
@@ -80,7 +80,7 @@ static void on_checkpoint(struct node *n, struct storage_source *source)
 static void scan_run(struct job *job)
 {
     struct backups *b = (struct backups *)job;
-    b->err = backup_folder_newest(&b->folder, b->now_s, &b->found_s);
+    b->err = backup_folder_find_newest(&b->folder, b->now_s, &b->found_s);
 }
 
 static void scan_done(struct job *job)
@@ -89,7 +89,7 @@ static void scan_done(struct job *job)
     if (b->err == ERR_OK)
         b->newest_s = b->found_s;
     if (b->err == ERR_OK && b->now_s - b->newest_s >= b->node->params.backup_interval_s)
-        download_open_source(b->node, on_checkpoint);
+        download_open_checkpoint(b->node, on_checkpoint);
     else
         finish_attempt(b);
 }
@@ -115,7 +115,7 @@ static bool is_overdue(const struct backups *b)
     const struct node *n = b->node;
     int64_t interval_s = n->params.backup_interval_s;
     bool hangs = b->busy && loop_now_ms(n->loop) - b->began_ms > 1000 * interval_s;
-    return replica_leads(n) && (b->failed || hangs) &&
+    return replica_is_leader(n) && (b->failed || hangs) &&
            loop_wall_ms(n->loop) / 1000 - b->newest_s > 2 * interval_s;
 }
 

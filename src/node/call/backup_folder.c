@@ -79,16 +79,17 @@ static enum err prune(struct backup_folder *f, const char *suffix, int64_t until
         e = file_remove(path);
     }
     VEC_CLOSE(&l.times, &l.alloc);
-    return e == ERR_OK ? e : restore_dir_system_error(e, f->why);
+    return e == ERR_OK ? e : restore_dir_format_system_error(e, f->why);
 }
 
-enum err backup_folder_newest(struct backup_folder *f, int64_t now_s, int64_t *out)
+enum err backup_folder_find_newest(struct backup_folder *f, int64_t now_s, int64_t *out)
 {
     if (strlen(f->dir) + NAME_BYTES >= STORAGE_PATH_MAX)
-        return restore_dir_path_error(ERR_BAD_REQUEST, f->why, "backup-dir", "is too long a path");
+        return restore_dir_format_path_error(ERR_BAD_REQUEST, f->why, "backup-dir",
+                                             "is too long a path");
     enum err e = file_make_dir(f->dir);
     return e == ERR_OK ? prune(f, COMPLETE_SUFFIX, now_s, SIZE_MAX, out)
-                       : restore_dir_system_error(e, f->why);
+                       : restore_dir_format_system_error(e, f->why);
 }
 
 /* ---- adding a backup ---- */
@@ -99,17 +100,17 @@ static enum err copy(struct backup_folder *f, const struct storage_source *sourc
     struct file *to;
     enum err e = file_open(path, FILE_CREATE, &to);
     if (e != ERR_OK)
-        return restore_dir_system_error(e, f->why);
+        return restore_dir_format_system_error(e, f->why);
     for (uint64_t at = 0; at < source->offer.size && e == ERR_OK; at += COPY_BYTES) {
         size_t len = source->offer.size - at < COPY_BYTES ? source->offer.size - at : COPY_BYTES;
-        e = f->cancelled ? ERR_STOPPED : storage_source_read(source, at, piece, len);
+        e = f->cancelled ? ERR_STOPPED : storage_read_outgoing_checkpoint(source, at, piece, len);
         if (e == ERR_OK)
             e = file_write(to, at, span_of(piece, len));
     }
     if (e == ERR_OK)
         e = file_sync(to);
     file_close(to);
-    return e == ERR_OK ? e : restore_dir_system_error(e, f->why);
+    return e == ERR_OK ? e : restore_dir_format_system_error(e, f->why);
 }
 
 /* Reads the file back from the disk, bypassing the page cache; see FILE_READ. */
@@ -117,12 +118,12 @@ static enum err verify(struct backup_folder *f, const char *path)
 {
     struct storage_load l;
     struct span piece;
-    enum err e = storage_load_open(&l, path, f->why);
+    enum err e = storage_open_checkpoint_file(&l, path, f->why);
     if (e != ERR_OK)
         return e;
     while (e == ERR_OK)
-        e = f->cancelled ? ERR_STOPPED : storage_load_next(&l, &piece, f->why);
-    storage_load_close(&l);
+        e = f->cancelled ? ERR_STOPPED : storage_read_checkpoint_piece(&l, &piece, f->why);
+    storage_close_checkpoint(&l);
     return e == ERR_END ? ERR_OK : e;
 }
 
@@ -146,5 +147,5 @@ enum err backup_folder_add(struct backup_folder *f, const struct storage_source 
     if (e == ERR_OK)
         e = file_sync_dir(f->dir);
     return e == ERR_OK ? prune(f, COMPLETE_SUFFIX, now_s, f->keep, NULL)
-                       : restore_dir_system_error(e, f->why);
+                       : restore_dir_format_system_error(e, f->why);
 }

@@ -17,7 +17,7 @@ struct backup_folder {
 
 /* Creates the folder if it is missing. Sets *out to the time of the newest backup not later than
  * now_s, or to 0 if there is none. */
-enum err backup_folder_newest(struct backup_folder *f, int64_t now_s, int64_t *out) MUST_CHECK;
+enum err backup_folder_find_newest(struct backup_folder *f, int64_t now_s, int64_t *out) MUST_CHECK;
 /* Copies the checkpoint and verifies the copy. Only then does it give the file its final name and
  * delete old backups. */
 enum err backup_folder_add(struct backup_folder *f, const struct storage_source *source,

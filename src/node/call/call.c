@@ -14,7 +14,7 @@ static const struct caller_ops caller_ops = { .known = call_on_authenticated,
                                               .answer = call_answer,
                                               .end = call_end,
                                               .propose = call_propose,
-                                              .failed = audit_login,
+                                              .failed = audit_log_failed_login,
                                               .answer_http = call_answer_http,
                                               .refuse_http = call_refuse_http };
 
@@ -76,7 +76,7 @@ static void unmark_long_lived(struct call *call)
 void call_cleanup(struct call *call)
 {
     struct node *n = call->node;
-    work_end_all(call);
+    work_pop_all(call);
     if (call->standing_place)
         unmark_long_lived(call);
     login_on_call_end(call);
@@ -104,7 +104,7 @@ void call_on_disconnect(struct call *call)
     if (call->conn && !call->stream)
         call->conn->call = NULL;
     if (call->method && !call->ended)
-        call_count_end(call, 1);
+        call_record_end_metrics(call, 1);
     call_cleanup(call);
     admit_release_call(call);
     call->conn = NULL;
@@ -114,9 +114,10 @@ void call_on_disconnect(struct call *call)
         free_later(call);
 }
 
-size_t call_queued(const struct call *call)
+size_t call_queued_bytes(const struct call *call)
 {
-    return call->stream ? net_stream_queued(call->stream) : net_queued(&call->conn->net);
+    return call->stream ? net_stream_unsent_bytes(call->stream)
+                        : net_conn_unsent_bytes(&call->conn->net);
 }
 
 /* ---- gRPC responses ---- */
@@ -129,9 +130,9 @@ struct buf *call_message_begin(struct call *call)
     if (!call->stream)
         return &call->conn->relayed;
     if (!call->begun)
-        net_grpc_respond(call->stream);
+        net_grpc_send_headers(call->stream);
     call->begun = true;
-    return net_message_begin(call->stream);
+    return net_grpc_begin_message(call->stream);
 }
 
 void call_message_end(struct call *call)
@@ -140,7 +141,7 @@ void call_message_end(struct call *call)
     if (call->gate)
         call_gateway_message_end(call);
     else if (call->stream)
-        net_message_end(call->stream);
+        net_grpc_end_message(call->stream);
 }
 
 void call_finish(struct call *call, int code, const char *text)
@@ -148,7 +149,7 @@ void call_finish(struct call *call, int code, const char *text)
     struct node *n = call->node;
     CHECK(!call->ended && call->method);
     n->metrics.requests_refused += code != 0;
-    call_count_end(call, code);
+    call_record_end_metrics(call, code);
     if (code && long_range_response_started(call)) {
         call_abort_response(call);
         return;
@@ -158,7 +159,7 @@ void call_finish(struct call *call, int code, const char *text)
         return;
     }
     if (!call->stream) {
-        relay_finish(call, code, text);
+        relay_send_grpc_status(call, code, text);
         return;
     }
     struct http_header more[REGIONAL_HEADERS_MAX];
@@ -168,7 +169,7 @@ void call_finish(struct call *call, int code, const char *text)
                                        .text = text,
                                        .retry_ms = call->retry_ms,
                                        .more = more,
-                                       .n_more = call_state_headers(call, more) };
+                                       .n_more = call_build_state_headers(call, more) };
     net_grpc_finish(call->stream, &status);
     call_cleanup(call);
 }
@@ -178,7 +179,7 @@ void call_abort_response(struct call *call)
     call->ended = true;
     call_cleanup(call);
     if (call->stream)
-        net_reset(call->stream);
+        net_stream_reset(call->stream);
     else
         net_close_after_flush(&call->conn->net); /* closes without the final chunk */
 }
@@ -210,8 +211,8 @@ static bool has_cache_control(const struct http_header *own, size_t n)
     return false;
 }
 
-size_t call_headers(struct call *call, const struct http_header *own, size_t n,
-                    struct http_header *out)
+size_t call_build_headers(struct call *call, const struct http_header *own, size_t n,
+                          struct http_header *out)
 {
     CHECK(n + 4 + REGIONAL_HEADERS_MAX + call->n_cors < CALL_HEADERS_MAX);
     bool told = has_cache_control(own, n);
@@ -221,21 +222,21 @@ size_t call_headers(struct call *call, const struct http_header *own, size_t n,
     if (call->n_cors)
         memcpy(out + n, call->cors, call->n_cors * sizeof(*out));
     n += call->n_cors;
-    out[n++] = net_date(&call->node->state.serve->date, loop_wall_ms(call->node->loop));
+    out[n++] = net_date_header(&call->node->state.serve->date, loop_wall_ms(call->node->loop));
     if (!told) /* caches must revalidate, using the ETag if there is one */
         out[n++] = (struct http_header){ SPAN("cache-control"), SPAN("no-cache") };
     if (call->provisional)
         out[n++] = (struct http_header){ SPAN("x-confman-provisional"), SPAN("true") };
     if (call->retry_ms)
         out[n++] = call_retry_header(call);
-    return n + call_state_headers(call, out + n);
+    return n + call_build_state_headers(call, out + n);
 }
 
 static void encode_problem(struct call *call, enum err e, const char *detail,
                            struct http_answer *out)
 {
     const struct work_ops *door = call->door.ops;
-    (door && door->problem ? door->problem : http_problem)(e, detail, &call->node->turn, out);
+    (door && door->problem ? door->problem : http_build_error)(e, detail, &call->node->turn, out);
 }
 
 /* Reserves memory if encoding made the response larger than the reply that was charged. Returns
@@ -246,7 +247,7 @@ static const struct http_answer *reserve_or_refuse(struct call *call, const stru
     size_t bytes = a->deferred ? a->deferred->bytes : a->body.len;
     if (call->gate || bytes <= call->answer_bytes + ANSWER_SMALL_BYTES)
         return NULL;
-    enum err e = admit_reserve(call, bytes - call->answer_bytes);
+    enum err e = admit_reserve_memory(call, bytes - call->answer_bytes);
     if (e == ERR_OK)
         return NULL;
     encode_problem(call, e, NULL, refusal);
@@ -278,11 +279,11 @@ void call_answer_http(struct call *call, const struct http_answer *a)
         return;
     }
     if (c->relay) {
-        relay_answer(call, a);
+        relay_send_http_response(call, a);
         return;
     }
     struct http_header headers[1 + CALL_HEADERS_MAX] = { { SPAN(":status"), SPAN_NONE } };
-    size_t n = call_headers(call, a->headers, a->header_count, headers + 1);
+    size_t n = call_build_headers(call, a->headers, a->header_count, headers + 1);
     call->ended = true;
     if (call->stream) {
         uint8_t status[3] = { (uint8_t)('0' + a->status / 100),
@@ -290,18 +291,18 @@ void call_answer_http(struct call *call, const struct http_answer *a)
                               (uint8_t)('0' + a->status % 10) };
         headers[0].value = span_of(status, 3);
         bool no_body = (a->body.len == 0 && !a->deferred) || call->head_only;
-        net_respond(call->stream, headers, 1 + n, no_body);
+        net_stream_send_headers(call->stream, headers, 1 + n, no_body);
         if (!no_body && a->deferred)
-            net_write_deferred(call->stream, a->deferred, true);
+            net_stream_write_deferred(call->stream, a->deferred, true);
         else if (!no_body)
-            net_write(call->stream, a->body, true);
+            net_stream_write(call->stream, a->body, true);
         return;
     }
     bool keep = c->net.keep_alive && !call->node->state.stopping;
     if (a->deferred)
-        net_answer_deferred(&c->net, a->status, headers + 1, n, a->deferred, keep);
+        net_send_deferred_http1_response(&c->net, a->status, headers + 1, n, a->deferred, keep);
     else
-        net_answer(&c->net, a->status, headers + 1, n, a->body, keep);
+        net_send_http1_response(&c->net, a->status, headers + 1, n, a->body, keep);
     call_on_disconnect(call);
 }
 
@@ -319,7 +320,7 @@ void call_refuse_http(struct call *call, enum err e, const char *detail)
     struct http_answer a;
     call->node->metrics.requests_refused++;
     call_count_refusal(call->node, e);
-    audit_denied(call, e);
+    audit_log_if_secret_denied(call, e);
     call_audit_refusal(call, e);
     encode_problem(call, e, detail, &a);
     call_answer_http(call, &a);
@@ -340,9 +341,9 @@ void call_send_text(struct call *call, struct span text)
 void call_write_text(struct call *call, struct span text)
 {
     if (call->stream)
-        net_write(call->stream, text, false);
+        net_stream_write(call->stream, text, false);
     else
-        net_send_text(&call->conn->net, text, SPAN_NONE);
+        net_send_chunk_or_ws_message(&call->conn->net, text, SPAN_NONE);
 }
 
 bool call_is_websocket(const struct call *call)
@@ -350,9 +351,9 @@ bool call_is_websocket(const struct call *call)
     return call->conn->net.websocket;
 }
 
-void call_websocket_text(struct call *call, struct span head, struct span tail)
+void call_send_websocket_text(struct call *call, struct span head, struct span tail)
 {
-    net_send_text(&call->conn->net, head, tail);
+    net_send_chunk_or_ws_message(&call->conn->net, head, tail);
 }
 
 /* Ends a text stream from the server side. */
@@ -364,9 +365,9 @@ void call_end_text_stream(struct call *call)
     call->ended = true;
     call_cleanup(call);
     if (call->stream)
-        net_write(call->stream, SPAN_NONE, true);
+        net_stream_write(call->stream, SPAN_NONE, true);
     else
-        net_end_texts(&c->net, call->node->state.stopping);
+        net_end_chunked_or_websocket(&c->net, call->node->state.stopping);
 }
 
 void call_end(struct call *call, enum err e)
@@ -390,7 +391,7 @@ void call_end(struct call *call, enum err e)
 
 /* ---- replies from the state machine ---- */
 
-void call_answer_method(struct call *call, const struct reply *reply)
+void call_send_grpc_reply(struct call *call, const struct reply *reply)
 {
     struct node *n = call->node;
     if (reply->err != ERR_OK) {
@@ -398,10 +399,10 @@ void call_answer_method(struct call *call, const struct reply *reply)
         return;
     }
     if (call->flagd) {
-        call_flagd_answer(call);
+        call_flagd_respond(call);
         return;
     }
-    if (!call_reply_deferred(call, reply)) {
+    if (!call_try_deferred_reply(call, reply)) {
         etcd_encode(call->method, &n->header, reply, &n->apply, call_message_begin(call));
         call_message_end(call);
     }
@@ -439,7 +440,7 @@ void call_hold(struct call *call)
     call->ticket.waiting++;
 }
 
-bool call_back(struct call *call)
+bool call_release_hold(struct call *call)
 {
     CHECK(call->ticket.waiting > 0);
     call->ticket.waiting--;
@@ -463,7 +464,7 @@ static void on_compacted(struct call *call, const struct reply *reply)
 {
     struct compaction *c = (struct compaction *)call->work;
     if (reply->err != ERR_OK) {
-        work_end(call, &c->work);
+        work_pop(call, &c->work);
         call_answer(call, reply);
         return;
     }
@@ -483,9 +484,9 @@ static void compaction_gone(struct call *call)
 
 static const struct work_ops compaction = { .replied = on_compacted, .gone = compaction_gone };
 
-void call_physical_begin(struct call *call)
+void call_await_physical_compaction(struct call *call)
 {
-    work_begin(call, &ARENA_NEW(&call->arena, struct compaction)->work, &compaction);
+    work_push(call, &ARENA_NEW(&call->arena, struct compaction)->work, &compaction);
 }
 
 void call_finish_compactions(struct node *n)
@@ -494,7 +495,7 @@ void call_finish_compactions(struct node *n)
         struct call *call = n->state.serve->physical.items[--n->state.serve->physical.n];
         struct compaction *c = (struct compaction *)call->work;
         struct reply reply = { .type = REQUEST_COMPACT, .revision = c->revision };
-        work_end(call, &c->work);
+        work_pop(call, &c->work);
         call_answer(call, &reply);
     }
 }
@@ -503,7 +504,7 @@ void call_finish_compactions(struct node *n)
 
 bool call_lacks_leader(const struct call *call)
 {
-    return ticket_lacks_leader(call->node, &call->ticket);
+    return waiter_lacks_required_leader(call->node, &call->ticket);
 }
 
 void call_read_now(struct call *call, const struct request *r, struct span message)
@@ -535,13 +536,13 @@ void call_read_now(struct call *call, const struct request *r, struct span messa
         arena_reset(&n->apply);
         return;
     }
-    replica_read(n, r, &n->apply, &reply);
+    replica_read_local(n, r, &n->apply, &reply);
     if (long_range_is_large_reply(call, &reply)) {
         long_range_begin(call, message);
         arena_reset(&n->apply);
         return;
     }
-    if (r->type == REQUEST_LEASE_LOOK && reply.err == ERR_OK && !replica_leads(n)) {
+    if (r->type == REQUEST_LEASE_LOOK && reply.err == ERR_OK && !replica_is_leader(n)) {
         reply.look.found = reply.look.found && call->looked_ms >= 0;
         reply.look.info.remaining_ms = call->looked_ms;
     }
@@ -573,7 +574,7 @@ static void on_replied(struct ticket *t, const struct reply *reply)
         auth_reconcile_on_reply(call, reply);
     else if (reply->err && call->node->parts.doors->regions->moved(call, reply->err))
         return;
-    else if (login_on_reply(call, reply, &filled))
+    else if (login_on_proposal_reply(call, reply, &filled))
         deliver_reply(call, &filled);
 }
 
@@ -586,7 +587,7 @@ static void on_read_index(struct ticket *t, enum err e)
         call->abandoned_reads--;
         return;
     }
-    enum err refusal = e == ERR_OK ? login_confirm(call) : e;
+    enum err refusal = e == ERR_OK ? login_recheck_credential(call) : e;
     call->current |= e == ERR_OK;
     call->caller.confirmed |= e == ERR_OK;
     if (call->caller.login && e == ERR_OK) /* a login ignores an invalid token */
@@ -638,19 +639,19 @@ static void on_lease_ttl(struct ticket *t, enum err e, int64_t ttl_ms)
 static struct note *note(struct ticket *t, const struct request *r)
 {
     call_of(t)->proposed = true;
-    return audit_begin(call_of(t), r);
+    return audit_begin_write_record(call_of(t), r);
 }
 
 static bool unconfirmed(struct ticket *t)
 {
-    return login_unconfirmed(call_of(t));
+    return login_needs_credential_recheck(call_of(t));
 }
 
 /* A call that has ended has no credential left to check, so its write is dropped. */
 static enum err confirm(struct ticket *t)
 {
     struct call *call = call_of(t);
-    return call->conn && !call->ended ? login_confirm(call) : ERR_DEADLINE;
+    return call->conn && !call->ended ? login_recheck_credential(call) : ERR_DEADLINE;
 }
 
 static const struct ticket_ops ticket_ops = { .replied = on_replied,
@@ -669,7 +670,7 @@ static void reflect(struct call *call, struct span message)
     struct buf answer;
     buf_open(&answer, &call->node->alloc);
     /* A full output queue means that the client is not reading. */
-    enum err e = call_queued(call) < OUTPUT_BYTES ? ERR_OK : ERR_OVERLOADED;
+    enum err e = call_queued_bytes(call) < OUTPUT_BYTES ? ERR_OK : ERR_OVERLOADED;
     if (e == ERR_OK)
         e = etcd_reflect(message, &call->node->turn, &answer);
     if (e == ERR_OK) {
@@ -691,7 +692,7 @@ static void dispatch_decoded(struct call *call, struct request *r, struct span m
         call_dispatch(call, r, message);
 }
 
-void call_message(struct call *call, struct span message, struct request *decoded)
+void call_handle_grpc_message(struct call *call, struct span message, struct request *decoded)
 {
     struct node *n = call->node;
     enum grpc_kind kind = call->method->kind;
@@ -711,7 +712,7 @@ void call_message(struct call *call, struct span message, struct request *decode
         return;
     }
     if (call->flagd) {
-        call_flagd_message(call, message);
+        call_flagd_on_request(call, message);
         return;
     }
     if (call_is_native_grpc(call)) {
@@ -721,10 +722,10 @@ void call_message(struct call *call, struct span message, struct request *decode
     if (decoded)
         dispatch_decoded(call, decoded, message);
     else
-        call_decode(call, message);
+        call_decode_and_dispatch(call, message);
 }
 
-void call_decode(struct call *call, struct span message)
+void call_decode_and_dispatch(struct call *call, struct span message)
 {
     struct request r;
     enum err e = etcd_decode(call->method, message, &call->node->turn, &r);
@@ -740,13 +741,13 @@ static void on_deadline(void *context)
     call_end(context, ERR_DEADLINE);
 }
 
-enum err call_begin(struct call *call, const struct http_request *head)
+enum err call_begin_grpc_method(struct call *call, const struct http_request *head)
 {
     struct grpc_head g;
     struct node *n = call->node;
     enum err e = grpc_head(head, &g);
-    call_count_begin(call, head);
-    login_authenticate_head(call, head);
+    call_record_start_metrics(call, head);
+    login_authenticate_from_headers(call, head);
     call->ticket.needs_leader = e == ERR_OK && g.has_leader;
     call->bounded = e == ERR_OK && g.bounded;
     call->staleness_ms = g.staleness_ms;
@@ -760,7 +761,7 @@ enum err call_begin(struct call *call, const struct http_request *head)
         call_native_on_head(call, head);
     if (call_lacks_leader(call))
         e = ERR_NO_LEADER;
-    if (transfer_loading(n) && call_needs_state(call->method))
+    if (transfer_is_loading_snapshot(n) && call_needs_state(call->method))
         e = ERR_UNHEALTHY;
     if (e != ERR_OK)
         return e;

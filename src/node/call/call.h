@@ -110,7 +110,7 @@ void call_dispatch(struct call *call, struct request *r, struct span message);
 void call_propose(struct call *call, const struct request *r);
 /* Proposes a transaction with the caller's permissions or, if by_node is set, with the server's
  * own. The call's top work item receives the reply, unless an error ends the call first. */
-void call_write(struct call *call, const struct txn *t, bool by_node);
+void call_propose_txn(struct call *call, const struct txn *t, bool by_node);
 /* Gives call->rest the callbacks, limits and time that it needs from the node. */
 void call_prepare_rest(struct call *call);
 /* Validates a REST write and may rewrite its request. Returns false if the call has been answered
@@ -118,10 +118,10 @@ void call_prepare_rest(struct call *call);
 bool call_validate_write(struct call *call);
 /* Marks a call that may stay open indefinitely, so that it is ended when the node stops. */
 void call_mark_long_lived(struct call *call);
-/* call_hold keeps the call allocated during an asynchronous operation. call_back drops that
+/* call_hold keeps the call allocated during an asynchronous operation. call_release_hold drops that
  * reference and returns false if the call has ended meanwhile. */
 void call_hold(struct call *call);
-bool call_back(struct call *call);
+bool call_release_hold(struct call *call);
 
 /* True if this member's state is within the call's staleness limit. */
 bool call_state_is_fresh(struct call *call);
@@ -144,13 +144,13 @@ void call_message_end(struct call *call);
  * later. Returns NULL if the main thread has to encode the response itself. */
 struct arena *call_deferred_arena(struct call *call);
 /* Sends a deferred message, which must be allocated from call_deferred_arena. */
-void call_message_deferred(struct call *call, const struct deferred *d);
+void call_send_deferred(struct call *call, const struct deferred *d);
 void call_send_text(struct call *call,
                     struct span text); /* sends an SSE event or WebSocket message */
 bool call_is_websocket(const struct call *call);
 /* Sends head and tail as one WebSocket message. */
-void call_websocket_text(struct call *call, struct span head, struct span tail);
-size_t call_queued(const struct call *call); /* bytes queued but not yet sent to the client */
+void call_send_websocket_text(struct call *call, struct span head, struct span tail);
+size_t call_queued_bytes(const struct call *call); /* bytes queued but not yet sent to the client */
 /* Marks a connection as carrying secrets. Shared buffers are wiped at the end of the iteration, and
  * from now on the connection's own buffers are wiped when freed. */
 void conn_mark_sensitive(struct conn *c);
@@ -160,17 +160,17 @@ void call_dispatch_rest(struct call *call);
 void call_on_read_index(struct call *call, enum err e);
 void call_answer_rest(struct call *call, const struct reply *reply);
 
-/* flagd streams: call_flagd_ready sends the first message, once, and call_flagd_events sends
+/* flagd streams: call_flagd_send_ready sends the first message, once, and call_flagd_send_changes sends
  * changes. If the flags are too large to send, call->flagd->over is set and the caller must end the
  * call. */
-void call_flagd_ready(struct call *call);
-void call_flagd_events(struct call *call, const struct watch_batch *batch);
+void call_flagd_send_ready(struct call *call);
+void call_flagd_send_changes(struct call *call, const struct watch_batch *batch);
 
 /* ---- node-wide operations ---- */
 
 void ready_announce_once(struct node *n); /* logs readiness and notifies systemd */
 /* Serves the socket of a child process, which acts as root. Takes ownership of the descriptor. */
-void conn_adopt(struct node *n, int fd);
+void conn_adopt_child_socket(struct node *n, int fd);
 /* Visits the TCP sockets of the newest `most` connections. */
 void conn_each_socket(struct node *n, size_t most, void (*visit)(void *context, int fd),
                       void *context);
@@ -179,8 +179,8 @@ bool conn_any_sent(const struct node *n); /* true if any bytes were sent in this
 void conn_close_all(struct node *n);      /* discards unsent output */
 void listen_close(struct node *n);        /* stops accepting connections */
 /* Returns the expiry time of a client certificate, or 0 if --client-crl-file revokes it. */
-int64_t listen_certificate_end_ms(struct node *n, struct span der);
+int64_t listen_certificate_expiry_ms(struct node *n, struct span der);
 /* Called when the mesh CA changes. TLS listeners then request certificates issued by these roots
  * (PEM), and connections with a mesh certificate are verified again. */
-void listen_trust_mesh(struct node *n, struct span roots);
+void listen_set_mesh_ca_roots(struct node *n, struct span roots);
 bool listen_has_port(const struct node *n, uint16_t port); /* true if a client listener uses port */

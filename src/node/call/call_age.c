@@ -4,10 +4,10 @@
 #include "api/rest/region.h"
 #include "node/call/call_int.h"
 
-struct span call_age(struct node *n)
+struct span call_format_state_age(struct node *n)
 {
     struct serve *s = n->state.serve;
-    int64_t age = replica_age_ms(n);
+    int64_t age = replica_staleness_ms(n);
     if (age != s->age_ms || !s->age_len) {
         s->age_len = (size_t)snprintf(s->age, sizeof(s->age), "%lld", (long long)age);
         s->age_ms = age;
@@ -15,12 +15,12 @@ struct span call_age(struct node *n)
     return span_of(s->age, s->age_len);
 }
 
-size_t call_state_headers(struct call *call, struct http_header *out)
+size_t call_build_state_headers(struct call *call, struct http_header *out)
 {
     if (call->regional)
         return call->node->parts.doors->regions->headers(call, out);
     if (call->tells_age)
-        *out = (struct http_header){ SPAN("x-confman-age-ms"), call_age(call->node) };
+        *out = (struct http_header){ SPAN("x-confman-age-ms"), call_format_state_age(call->node) };
     return call->tells_age;
 }
 
@@ -28,19 +28,19 @@ enum err call_parse_consistency(struct call *call, const struct http_request *he
 {
     struct span word;
     enum err e = http_header_find(head, "consistency", &word)
-                     ? consistency_read(word, call->bounded, &call->consistency)
+                     ? consistency_parse_level(word, call->bounded, &call->consistency)
                      : ERR_OK;
     return e == ERR_OK ? call->node->parts.doors->regions->head(call, head) : e;
 }
 
 bool call_is_other_region(const struct call *call, struct span region)
 {
-    return region.len && !span_equal(region, regions_self(call->node->machine.regions));
+    return region.len && !span_equal(region, regions_own_name(call->node->machine.regions));
 }
 
 struct span call_send_event_prefix(struct call *call, struct span event)
 {
-    struct span id = SPAN("id: "), self = regions_self(call->node->machine.regions);
+    struct span id = SPAN("id: "), self = regions_own_name(call->node->machine.regions);
     bool events = call->rest && (call->rest->kind == REST_WATCH || call->rest->kind == REST_PUSH);
     char head[sizeof("id: :") + REGION_NAME_MAX];
     if (!events || !self.len || !span_starts(event, id))
@@ -52,7 +52,7 @@ struct span call_send_event_prefix(struct call *call, struct span event)
 
 bool call_state_is_fresh(struct call *call)
 {
-    return replica_age_ms(call->node) <= call->staleness_ms;
+    return replica_staleness_ms(call->node) <= call->staleness_ms;
 }
 
 enum err call_apply_consistency(struct call *call, struct request *r)
@@ -66,6 +66,7 @@ enum err call_apply_consistency(struct call *call, struct request *r)
         call->ticket.needs_leader = true;
     }
     call->tells_age = reads && (r->serializable || call->bounded);
-    return call->bounded && reads && !r->serializable && !replica_leader(call->node) ? ERR_NO_LEADER
-                                                                                     : ERR_OK;
+    return call->bounded && reads && !r->serializable && !replica_leader_id(call->node)
+               ? ERR_NO_LEADER
+               : ERR_OK;
 }

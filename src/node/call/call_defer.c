@@ -2,7 +2,7 @@
  *
  * The main thread must not free a version while a network thread may read it. Before a compaction
  * step, and before a checkpoint replaces the state, it therefore waits for the threads to release
- * their versions (net_drain_deferred). Until that work is done the main thread encodes responses
+ * their versions (net_poll_deferred_encoded). Until that work is done the main thread encodes responses
  * itself, so a compaction waits for at most one exchange with the threads. */
 #include "node/call/call_int.h"
 
@@ -15,22 +15,22 @@ struct arena *call_deferred_arena(struct call *call)
     return net_deferred_arena(&call->conn->net);
 }
 
-void call_message_deferred(struct call *call, const struct deferred *d)
+void call_send_deferred(struct call *call, const struct deferred *d)
 {
     call->node->metrics.methods[call->method->number].sent++;
-    net_message_deferred(call->stream, !call->begun, d);
+    net_grpc_send_deferred_message(call->stream, !call->begun, d);
     call->begun = true;
 }
 
-bool call_reply_deferred(struct call *call, const struct reply *reply)
+bool call_try_deferred_reply(struct call *call, const struct reply *reply)
 {
     struct arena *outbound = call_deferred_arena(call);
     if (!outbound)
         return false;
-    size_t bytes = call->answer_bytes ? call->answer_bytes : admit_reply_size(reply);
+    size_t bytes = call->answer_bytes ? call->answer_bytes : admit_estimate_reply_size(reply);
     const struct deferred *d =
         etcd_defer(call->method, &call->node->header, reply, bytes, outbound);
     if (d)
-        call_message_deferred(call, d);
+        call_send_deferred(call, d);
     return d != NULL;
 }

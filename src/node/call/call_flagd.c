@@ -6,7 +6,7 @@
 static struct flagset *flagset_of_call(struct call *call)
 {
     struct node *n = call->node;
-    return flagsets_get(config_flags(n), n->machine.kv, call->flagd->environment);
+    return flagsets_get(config_get_flag_cache(n), n->machine.kv, call->flagd->environment);
 }
 
 /* Runs every check that could refuse the call before the stream starts. */
@@ -14,12 +14,12 @@ static void open_stream(struct call *call)
 {
     struct flagd_call *f = call->flagd;
     struct span document;
-    enum err e =
-        cluster_has_state(call->node) ? call_authorize_store(call, &f->request) : ERR_UNHEALTHY;
+    enum err e = cluster_can_serve_reads(call->node) ? call_authorize_store(call, &f->request)
+                                                     : ERR_UNHEALTHY;
     if (e == ERR_OK && f->ask == FLAGD_SYNC)
         e = flagset_document(flagset_of_call(call), f->hash, &document);
     if (e != ERR_OK) {
-        audit_refused(call, &f->request, e);
+        audit_log_rejected_request(call, &f->request, e);
         call_end(call, e);
         return;
     }
@@ -31,11 +31,11 @@ static void open_stream(struct call *call)
             doors->watch_request(call->watch, &f->also[i], ERR_OK);
 }
 
-void call_flagd_message(struct call *call, struct span message)
+void call_flagd_on_request(struct call *call, struct span message)
 {
     struct flagd_call *f = call->flagd;
     enum err e = flagd_decode(call->method, message, &call->arena, f);
-    if (e == ERR_OK && cluster_has_state(call->node))
+    if (e == ERR_OK && cluster_can_serve_reads(call->node))
         flagd_look(f, flagset_of_call(call), &call->arena);
     if (e != ERR_OK)
         call_end(call, e);
@@ -45,12 +45,12 @@ void call_flagd_message(struct call *call, struct span message)
         call_dispatch(call, &f->request, SPAN_NONE);
 }
 
-void call_flagd_answer(struct call *call)
+void call_flagd_respond(struct call *call)
 {
     struct node *n = call->node;
     struct buf out;
     const char *text;
-    if (evaluation_begin(call))
+    if (evaluation_try_begin_bulk(call))
         return;
     buf_open(&out, &n->mem.pool.alloc);
     int code = flagd_answer(call->flagd, flagset_of_call(call), loop_wall_ms(n->loop), &call->arena,
@@ -81,7 +81,7 @@ static void send_document(struct call *call)
     f->told = revision;
 }
 
-void call_flagd_ready(struct call *call)
+void call_flagd_send_ready(struct call *call)
 {
     struct flagd_call *f = call->flagd;
     if (f->ready)
@@ -97,7 +97,7 @@ void call_flagd_ready(struct call *call)
     call_message_end(call);
 }
 
-void call_flagd_events(struct call *call, const struct watch_batch *batch)
+void call_flagd_send_changes(struct call *call, const struct watch_batch *batch)
 {
     if (call->flagd->ask == FLAGD_SYNC) {
         send_document(call);

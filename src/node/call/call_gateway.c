@@ -142,7 +142,7 @@ static void dispatch_json(struct call *call, struct span json)
     else if (message.len > (size_t)n->params.request_bytes_max + SLACK_BYTES)
         call_end(call, ERR_MESSAGE_TOO_LARGE);
     else
-        call_message(call, buf_all(&message), NULL);
+        call_handle_grpc_message(call, buf_all(&message), NULL);
     buf_close(&message);
 }
 
@@ -175,7 +175,7 @@ static void on_body_done(struct call *call)
 void call_gateway_resume(struct call *call)
 {
     struct gate *g = call->gate;
-    if (g->feeding || call_is_websocket(call) || login_waits(call))
+    if (g->feeding || call_is_websocket(call) || login_is_pending(call))
         return;
     g->feeding = true;
     do {
@@ -208,13 +208,13 @@ static void on_authenticated(struct call *call)
 
 const struct work_ops call_gateway_ops = { .known = on_authenticated,
                                            .read = call_on_read_index,
-                                           .replied = call_answer_method };
+                                           .replied = call_send_grpc_reply };
 
 static void on_websocket_message(struct call *call, struct span text)
 {
     if (call->ended || (!gateway_listens(call->method) && call->gate->messages++))
         return;
-    if (!login_waits(call)) {
+    if (!login_is_pending(call)) {
         dispatch_json(call, text);
     } else if (call->body.len + text.len < call->node->state.serve->body_bytes_max) {
         buf_span(&call->body, text);
@@ -224,7 +224,7 @@ static void on_websocket_message(struct call *call, struct span text)
     }
 }
 
-void call_open_gateway(struct call *call, const struct http_request *r)
+void call_start_json_gateway(struct call *call, const struct http_request *r)
 {
     struct http_request head;
     const struct grpc_method *method = gateway_method(r->path);
@@ -246,11 +246,11 @@ void call_open_gateway(struct call *call, const struct http_request *r)
     buf_open(&call->gate->text, &call->node->alloc);
     call->method = method;
     if (!buffers_response(call) && !websocket && !call_can_stream(call)) {
-        call_refuse_protocol(call);
+        call_refuse_http10_stream(call);
         return;
     }
     gateway_head(r, method, &call->arena, &head);
-    enum err e = call_begin(call, &head);
+    enum err e = call_begin_grpc_method(call, &head);
     if (e != ERR_OK) {
         call_end(call, e);
         return;

@@ -8,7 +8,7 @@ static struct call *call_of(struct net_stream *s)
     return (struct call *)((char *)s - offsetof(struct call, own_stream));
 }
 
-struct net_stream *call_on_stream(struct net_conn *c)
+struct net_stream *call_on_h2_stream_open(struct net_conn *c)
 {
     struct call *call = call_new(conn_of(c));
     return call->stream = &call->own_stream;
@@ -21,14 +21,14 @@ static void buffer_large_body(struct call *call, struct span data)
     if (!span_is(call->http.path, REST_LARGE_PATH) ||
         call->body.len + data.len > REST_LARGE_BYTES_MAX)
         call_reject_oversized(call);
-    else if (net_memory(s->net) > s->queue_bytes_max)
+    else if (net_memory_used_bytes(s->net) > s->queue_bytes_max)
         call_end(call, ERR_OVERLOADED);
     else
         buf_span(&call->body, data);
 }
 
 /* Buffers the body of a plain HTTP request until it is complete. */
-void call_on_data(struct net_stream *s, struct span data)
+void call_on_h2_data(struct net_stream *s, struct span data)
 {
     struct call *call = call_of(s);
     if (call->ended)
@@ -40,13 +40,13 @@ void call_on_data(struct net_stream *s, struct span data)
 }
 
 /* While authentication is pending, messages are buffered with a length prefix. */
-void call_on_message(struct net_stream *s, struct span message, struct request *decoded)
+void call_on_grpc_message(struct net_stream *s, struct span message, struct request *decoded)
 {
     struct call *call = call_of(s);
     if (call->ended)
         return;
-    if (!login_waits(call)) {
-        call_message(call, message, decoded);
+    if (!login_is_pending(call)) {
+        call_handle_grpc_message(call, message, decoded);
     } else if (call->body.len + message.len < call->node->state.serve->body_bytes_max) {
         buf_u32(&call->body, (uint32_t)message.len);
         buf_span(&call->body, message);
@@ -55,7 +55,7 @@ void call_on_message(struct net_stream *s, struct span message, struct request *
     }
 }
 
-void call_on_broken(struct net_stream *s, enum err e)
+void call_on_h2_stream_error(struct net_stream *s, enum err e)
 {
     struct call *call = call_of(s);
     if (e == ERR_MESSAGE_TOO_LARGE && !call->ended)
@@ -76,17 +76,17 @@ static void end_of_messages(struct call *call)
     }
 }
 
-void call_on_end(struct net_stream *s)
+void call_on_h2_half_close(struct net_stream *s)
 {
     struct call *call = call_of(s);
     call->input_over = true;
-    if (call->ended || login_waits(call))
+    if (call->ended || login_is_pending(call))
         return;
     if (call->method) {
         end_of_messages(call);
     } else {
         call->http.body = buf_all(&call->body);
-        call_open_rest(call, &call->http);
+        call_route_http_request(call, &call->http);
     }
 }
 
@@ -97,7 +97,7 @@ static void on_authenticated(struct call *call)
     uint32_t len;
     buf_open(&call->body, &call->node->alloc);
     while (!call->ended && span_u32(&rest, &len) && span_take(&rest, len, &message))
-        call_message(call, message, NULL);
+        call_handle_grpc_message(call, message, NULL);
     buf_close(&kept);
     if (call->input_over && !call->ended)
         end_of_messages(call);
@@ -105,9 +105,9 @@ static void on_authenticated(struct call *call)
 
 const struct work_ops call_grpc_ops = { .known = on_authenticated,
                                         .read = call_on_read_index,
-                                        .replied = call_answer_method };
+                                        .replied = call_send_grpc_reply };
 
-void call_on_closed(struct net_stream *s)
+void call_on_h2_stream_closed(struct net_stream *s)
 {
     call_on_disconnect(call_of(s));
 }
@@ -135,26 +135,26 @@ static void open_grpc(struct call *call, const struct http_request *head,
         call->ended = true;
         return;
     }
-    enum err e = call_begin(call, head);
+    enum err e = call_begin_grpc_method(call, head);
     if (e != ERR_OK) {
         call_end(call, e);
     } else if (call->watch) {
         /* Clients wait for the headers before they use the stream. */
-        net_grpc_respond(call->stream);
+        net_grpc_send_headers(call->stream);
         call->begun = true;
     }
 }
 
-void call_on_preparsed(struct net_stream *s, struct net_preparsed *parcel)
+void call_on_preparsed_request(struct net_stream *s, struct net_preparsed *parcel)
 {
     struct call *call = call_of(s);
     call->parcel = parcel;
     call->input_over = true;
     call->http = parcel->http;
-    call_open_rest(call, &call->http);
+    call_route_http_request(call, &call->http);
 }
 
-void call_on_head(struct net_stream *s, const struct net_head *head)
+void call_on_h2_headers(struct net_stream *s, const struct net_head *head)
 {
     if (head->grpc)
         open_grpc(call_of(s), head->http, head->method);

@@ -30,14 +30,14 @@ static void refuse_protocol(struct call *call, const struct http_header *headers
     struct http_answer a;
     CHECK(!call->stream);
     call->node->metrics.requests_refused++;
-    http_problem(ERR_UPGRADE_REQUIRED, detail, &call->node->turn, &a);
+    http_build_error(ERR_UPGRADE_REQUIRED, detail, &call->node->turn, &a);
     memcpy(a.headers + a.header_count, headers, count * sizeof(headers[0]));
     a.header_count += count;
     CHECK(a.header_count <= sizeof(a.headers) / sizeof(a.headers[0]));
     call_answer_http(call, &a);
 }
 
-void call_refuse_protocol(struct call *call)
+void call_refuse_http10_stream(struct call *call)
 {
     refuse_protocol(call, upgrade_http11_headers, 2, "a stream needs HTTP/1.1");
 }
@@ -67,11 +67,11 @@ void call_begin_text_stream(struct call *call, const struct http_header *own, si
 {
     struct conn *c = call->conn;
     struct http_header headers[1 + CALL_HEADERS_MAX] = { { SPAN(":status"), SPAN("200") } };
-    n = call_headers(call, own, n, headers + 1);
+    n = call_build_headers(call, own, n, headers + 1);
     if (call->stream)
-        net_respond(call->stream, headers, 1 + n, false);
+        net_stream_send_headers(call->stream, headers, 1 + n, false);
     else
-        net_begin_chunks(&c->net, headers + 1, n);
+        net_begin_chunked_response(&c->net, headers + 1, n);
     call->begun = true;
 }
 
@@ -80,7 +80,7 @@ static bool begin_watch(struct call *call, const struct http_request *r)
     bool push = call->rest->kind == REST_PUSH;
     if (call_is_native_grpc(call)) {
         call->rest->form = REST_WEBSOCKET; /* each event is one JSON object */
-        net_grpc_respond(call->stream);
+        net_grpc_send_headers(call->stream);
         call->begun = true;
         return true;
     }
@@ -94,7 +94,7 @@ static bool begin_watch(struct call *call, const struct http_request *r)
         return false;
     }
     if (!call_can_stream(call)) {
-        call_refuse_protocol(call);
+        call_refuse_http10_stream(call);
         return false;
     }
     call_begin_text_stream(call, sse_headers, 2);
@@ -111,7 +111,7 @@ static void begin_download(struct call *call)
 {
     struct node *n = call->node;
     if (!call_can_stream(call)) {
-        call_refuse_protocol(call);
+        call_refuse_http10_stream(call);
         return;
     }
     if (n->machine.applied_index == 0) {
@@ -154,7 +154,7 @@ static enum err authorize_stream(struct call *call)
     struct request *r = &call->rest->request;
     if (call->rest->kind == REST_UNARY)
         return ERR_OK; /* call_dispatch authorizes unary calls */
-    enum err e = cluster_has_state(n) ? call_authorize_store(call, r) : ERR_UNHEALTHY;
+    enum err e = cluster_can_serve_reads(n) ? call_authorize_store(call, r) : ERR_UNHEALTHY;
     bool stands = call->rest->kind == REST_WATCH || call->rest->kind == REST_PUSH;
     return e == ERR_OK && stands ? n->parts.doors->stream_admit(call) : e;
 }
@@ -173,12 +173,12 @@ static bool serve_non_api_path(struct call *call, const struct http_request *r)
     struct node *n = call->node;
     struct http_answer a;
     bool all = call->conn->serves & SERVES_HTTP;
-    if (health_page(call, r))
+    if (health_page_respond(call, r))
         return true;
-    if (status_page_answer(n, r, &n->turn, &a) || (all && web_ui_respond(n, r, &n->turn, &a)))
+    if (status_page_respond(n, r, &n->turn, &a) || (all && web_ui_respond(n, r, &n->turn, &a)))
         call_answer_http(call, &a);
     else if (all && gateway_takes(r->path))
-        call_open_gateway(call, r);
+        call_start_json_gateway(call, r);
     else
         return false;
     return true;
@@ -211,12 +211,12 @@ static void open_api(struct call *call, const struct http_request *r)
         return;
     }
     call->http = *r; /* the request's spans live as long as the call */
-    login_authenticate_head(call, r);
-    if (!login_waits(call))
+    login_authenticate_from_headers(call, r);
+    if (!login_is_pending(call))
         call_dispatch_rest(call);
 }
 
-void call_open_rest(struct call *call, const struct http_request *r)
+void call_route_http_request(struct call *call, const struct http_request *r)
 {
     unsigned serves = call->conn->serves;
     const struct part *own = call->conn->own;
@@ -301,28 +301,29 @@ void call_answer_rest(struct call *call, const struct reply *reply)
     struct node *n = call->node;
     struct http_answer a;
     if (call_retry_if_stale(call, reply) ||
-        (reply->err == ERR_OK && (evaluation_begin(call) || export_stream_begin(call, reply))))
+        (reply->err == ERR_OK &&
+         (evaluation_try_begin_bulk(call) || export_stream_begin(call, reply))))
         return;
     n->metrics.requests_refused += reply->err != ERR_OK;
     call_count_refusal(n, reply->err);
-    audit_denied(call, reply->err);
+    audit_log_if_secret_denied(call, reply->err);
     const struct work *before = call->work;
     call->rest->outbound = call_deferred_arena(call);
-    call->rest->outbound_bytes_max = admit_estimate_limit(call);
+    call->rest->outbound_bytes_max = admit_safe_response_size(call);
     n->state.serve->answering = call;
     n->state.serve->secret_withheld = false;
     rest_answer(call->rest, n->machine.kv, reply, &call->arena, &a);
     n->state.serve->answering = NULL;
     call->rest->outbound = NULL;
     if (n->state.serve->secret_withheld) {
-        call_catch_up(call, CALL_STRICT, read_again);
+        call_await_read_index(call, CALL_STRICT, read_again);
         return;
     }
     /* A secret reference is being fetched from an external Vault; the request is rerun
      * afterwards. */
     if (call->work != before)
         return;
-    audit_export(call, reply->err);
+    audit_log_if_export(call, reply->err);
     call_answer_http(call, &a);
 }
 
@@ -369,11 +370,11 @@ void call_dispatch_rest(struct call *call)
     call->door.ops = handler_of(doors, call->rest);
     if (call->rest->secret)
         conn_mark_sensitive(call->conn);
-    call->rest->flags = config_flags(call->node);
+    call->rest->flags = config_get_flag_cache(call->node);
     struct span environment;
     const struct fval *unused;
     if (e == ERR_OK && rest_values_asked(call->rest, &environment, &unused))
-        call->rest->ticket = ticket_sign_for_events(call, environment);
+        call->rest->ticket = ticket_create_for_flag_events(call, environment);
     call_prepare_rest(call);
     if (e != ERR_OK)
         refuse_rest(call, e, detail);
@@ -422,9 +423,9 @@ static bool validates_on_old_state(const struct call *call)
     const struct rest_call *rest = call->rest;
     const struct node *n = call->node;
     return !replica_cluster(n)->alone && !call->current && call->door.ops == &call_http_ops &&
-           rest->kind == REST_UNARY && !fence_is_unnecessary(n) && cluster_has_state(n) &&
-           rest_modifies(rest, &call->http) && !rest_uses_keys(rest) &&
-           rest->request.type != REQUEST_MEMBER_CANCEL;
+           rest->kind == REST_UNARY && !read_barrier_is_unnecessary(n) &&
+           cluster_can_serve_reads(n) && rest_request_modifies_state(rest, &call->http) &&
+           !rest_accesses_plain_keys(rest) && rest->request.type != REQUEST_MEMBER_CANCEL;
 }
 
 static void plan_rest_caught_up(struct call *call)
@@ -436,13 +437,13 @@ static void plan_rest_caught_up(struct call *call)
 static void rest_parsed(struct call *call)
 {
     if (validates_on_old_state(call))
-        call_catch_up(call, call->rest->dry_run ? CALL_AVAILABLE : CALL_STRICT,
-                      plan_rest_caught_up);
+        call_await_read_index(call, call->rest->dry_run ? CALL_AVAILABLE : CALL_STRICT,
+                              plan_rest_caught_up);
     else
         plan_rest(call);
 }
 
-void call_download_end(struct call *call, enum err e)
+void call_end_download(struct call *call, enum err e)
 {
     if (!call->conn || call->ended)
         return;

@@ -73,7 +73,7 @@ struct serve {
     struct call *answering;
     bool secret_withheld;
     bool told_ready;
-    struct net_date date;
+    struct net_date_header date;
     int64_t age_ms; /* the value that `age` holds as text */
     char age[24];
     size_t age_len; /* 0 until `age` is first formatted */
@@ -135,7 +135,7 @@ static inline struct conn *conn_of(struct net_conn *net)
 
 extern const struct net_events conn_events;
 void conn_accept(void *context, int listener, int events);
-void conn_compute_limit(struct node *n); /* computes connections_max */
+void conn_compute_max_connections(struct node *n); /* computes connections_max */
 void conn_tick(struct node *n);
 void conn_stop_all(struct node *n); /* stops accepting new requests */
 
@@ -149,21 +149,21 @@ void conn_recheck_mesh_certs(
 
 /* ---- call_grpc.c: HTTP/2 stream events ---- */
 
-struct net_stream *call_on_stream(struct net_conn *c);
-void call_on_head(struct net_stream *s, const struct net_head *head);
-void call_on_preparsed(struct net_stream *s, struct net_preparsed *preparsed);
-void call_on_data(struct net_stream *s, struct span data);
-void call_on_message(struct net_stream *s, struct span message, struct request *decoded);
-void call_on_broken(struct net_stream *s, enum err e);
-void call_on_end(struct net_stream *s);
-void call_on_closed(struct net_stream *s);
+struct net_stream *call_on_h2_stream_open(struct net_conn *c);
+void call_on_h2_headers(struct net_stream *s, const struct net_head *head);
+void call_on_preparsed_request(struct net_stream *s, struct net_preparsed *preparsed);
+void call_on_h2_data(struct net_stream *s, struct span data);
+void call_on_grpc_message(struct net_stream *s, struct span message, struct request *decoded);
+void call_on_h2_stream_error(struct net_stream *s, enum err e);
+void call_on_h2_half_close(struct net_stream *s);
+void call_on_h2_stream_closed(struct net_stream *s);
 
 /* ---- call.c: the lifecycle of calls ---- */
 
 void call_free_ended(struct node *n); /* frees the calls that ended in this iteration */
 void call_on_authenticated(
     struct call *call); /* Resumes the input that was buffered during authentication. */
-void call_download_end(struct call *call, enum err e);
+void call_end_download(struct call *call, enum err e);
 /* True if the call requires a leader and there has been none for too long. */
 bool call_lacks_leader(const struct call *call);
 void call_end_leaderless(struct node *n);
@@ -171,27 +171,28 @@ void call_end_leaderless(struct node *n);
 void call_finish_compactions(struct node *n);
 void call_on_disconnect(
     struct call *call); /* Called when the call's connection or stream has closed. */
-void call_notify_health(struct node *n); /* Sends a change of readiness to health watchers. */
-void call_stop_all(struct node *n);      /* ends all long-lived calls */
+void call_notify_health_watchers(
+    struct node *n);                /* Sends a change of readiness to health watchers. */
+void call_stop_all(struct node *n); /* ends all long-lived calls */
 
 /* Makes the response to a physical compaction wait until the compacted memory has been freed. */
-void call_physical_begin(struct call *call);
+void call_await_physical_compaction(struct call *call);
 /* Answers an authorized read of the store from the current state. */
 void call_read_now(struct call *call, const struct request *r, struct span message);
 
 /* ---- admit.c ---- */
 
-/* Checks the rate limits of a user and of the key prefixes. Unlike admit_keys, it does not check
+/* Checks the rate limits of a user and of the key prefixes. Unlike admit_key_access, it does not check
  * for overload. */
-enum err admit_rate(struct call *call, struct span user, const struct span *keys,
-                    size_t n_keys) MUST_CHECK;
+enum err admit_check_rate_limit(struct call *call, struct span user, const struct span *keys,
+                                size_t n_keys) MUST_CHECK;
 
 /* ---- pipeline.c ---- */
 
 /* Waits for a read index at the given consistency and then calls `resume`. For calls that do not
  * use a struct call_request. */
-void call_catch_up(struct call *call, enum call_parse_consistency consistency,
-                   void (*resume)(struct call *call));
+void call_await_read_index(struct call *call, enum call_consistency consistency,
+                           void (*resume)(struct call *call));
 /* Refuses the requests in call_wait whose credential or permissions are gone. */
 void call_reauthorize_waiting(struct node *n);
 /* Called when a call is answered with an error. Writes an audit record if the call is a write. */
@@ -200,14 +201,14 @@ void call_audit_refusal(struct call *call, enum err e);
 /* ---- status_pages.c: /metrics, /health/..., /version ---- */
 
 /* Returns false if the path is not a status page. */
-bool status_page_answer(struct node *n, const struct http_request *r, struct arena *arena,
-                        struct http_answer *out);
-bool status_ready(const struct node *n, const char **why);
+bool status_page_respond(struct node *n, const struct http_request *r, struct arena *arena,
+                         struct http_answer *out);
+bool status_is_ready(const struct node *n, const char **why);
 
 /* ---- health.c: /health, /livez, /readyz ---- */
 
 /* Returns false if the path is not a health endpoint. */
-bool health_page(struct call *call, const struct http_request *r);
+bool health_page_respond(struct call *call, const struct http_request *r);
 
 struct call *call_new(struct conn *c);
 
@@ -219,9 +220,9 @@ static inline bool call_can_stream(const struct call *call)
 /* ---- protocol handlers ---- */
 
 extern const struct work_ops call_http_ops, call_grpc_ops, call_gateway_ops;
-void call_answer_method(struct call *call, const struct reply *reply);
+void call_send_grpc_reply(struct call *call, const struct reply *reply);
 /* Sends the reply as a deferred message. Returns false if the caller has to encode it instead. */
-bool call_reply_deferred(struct call *call, const struct reply *reply);
+bool call_try_deferred_reply(struct call *call, const struct reply *reply);
 
 /* Rebuilds the request of a call that has waited, using the current state and the caller's current
  * identity. */
@@ -233,26 +234,26 @@ void call_count_refusal(struct node *n, enum err e);
 void call_write_text(struct call *call, struct span text); /* sends the text unmodified */
 void call_end_text_stream(struct call *call); /* ends a text stream from the server side */
 /* Routes a complete HTTP request that is not gRPC. */
-void call_open_rest(struct call *call, const struct http_request *r);
+void call_route_http_request(struct call *call, const struct http_request *r);
 void call_reject_oversized(struct call *call);
 /* Starts a method call over any transport: counts it, reads its metadata and sets up its kind of
  * stream. The caller must report a returned error to the client. */
-enum err call_begin(struct call *call, const struct http_request *head) MUST_CHECK;
+enum err call_begin_grpc_method(struct call *call, const struct http_request *head) MUST_CHECK;
 /* Handles one request message. `decoded` is the result of etcd_decode, or NULL if the message is
  * not decoded yet. */
-void call_message(struct call *call, struct span message, struct request *decoded);
-/* call_headers writes the response's own headers plus the common ones to `out`, which must hold
+void call_handle_grpc_message(struct call *call, struct span message, struct request *decoded);
+/* call_build_headers writes the response's own headers plus the common ones to `out`, which must hold
  * CALL_HEADERS_MAX entries, and returns their number. */
 enum { CALL_HEADERS_MAX = 24 + REGIONAL_HEADERS_MAX };
-size_t call_headers(struct call *call, const struct http_header *own, size_t n,
-                    struct http_header *out);
+size_t call_build_headers(struct call *call, const struct http_header *own, size_t n,
+                          struct http_header *out);
 /* Sends the headers of a streamed response. The caller must have checked call_can_stream. */
 void call_begin_text_stream(struct call *call, const struct http_header *own, size_t n);
 /* Returns false if the upgrade was refused. on_text may be NULL. */
 bool call_begin_websocket(struct call *call, const struct http_request *r,
                           const struct ws_limits *limits, const char *protocol,
                           void (*on_text)(struct call *call, struct span text));
-void call_refuse_protocol(struct call *call); /* responds with 426: streams need HTTP/1.1 */
+void call_refuse_http10_stream(struct call *call); /* responds with 426: streams need HTTP/1.1 */
 
 /* ---- call_loading.c: calls while a checkpoint replaces the state ---- */
 
@@ -264,21 +265,21 @@ void call_abort_all(struct node *n);
 
 /* ---- relay.c ---- */
 
-void relay_answer(struct call *call, const struct http_answer *a);
-void relay_finish(struct call *call, int code, const char *text);
+void relay_send_http_response(struct call *call, const struct http_answer *a);
+void relay_send_grpc_status(struct call *call, int code, const char *text);
 
 /* ---- read consistency and the age of this member's state ---- */
 
 /* Writes the age, region and session headers (at most REGIONAL_HEADERS_MAX) and returns their
  * number. */
-size_t call_state_headers(struct call *call, struct http_header *out);
+size_t call_build_state_headers(struct call *call, struct http_header *out);
 /* In a region, the ID of a server-sent event starts with the region's name. Sends that prefix and
  * returns the rest of the event. */
 struct span call_send_event_prefix(struct call *call, struct span event);
 /* Reads the consistency level and the session from a gRPC call's metadata. */
 enum err call_parse_consistency(struct call *call, const struct http_request *head) MUST_CHECK;
 /* Returns the age of this member's state in ms, as text that is valid for this iteration. */
-struct span call_age(struct node *n);
+struct span call_format_state_age(struct node *n);
 /* Decides from the call's consistency level and staleness limit whether a read is served locally,
  * and whether the response reports its age. Returns ERR_NO_LEADER if the local state is too old and
  * there is no leader. */
@@ -292,7 +293,7 @@ bool call_retry_if_stale(struct call *call, const struct reply *reply);
 
 /* ---- call_gateway.c: the JSON gateway ---- */
 
-void call_open_gateway(struct call *call, const struct http_request *r);
+void call_start_json_gateway(struct call *call, const struct http_request *r);
 /* Returns the buffer for the next protobuf response. */
 struct buf *call_gateway_message_begin(struct call *call);
 /* Converts the buffered protobuf response to JSON. */
@@ -317,16 +318,16 @@ void call_native_send_json(struct call *call, struct span json); /* sends one me
 /* ---- call_flagd.c ---- */
 
 /* Handles the call's single request message. */
-void call_flagd_message(struct call *call, struct span message);
-void call_flagd_answer(struct call *call); /* responds once the read is authorized */
+void call_flagd_on_request(struct call *call, struct span message);
+void call_flagd_respond(struct call *call); /* responds once the read is authorized */
 
 /* ---- call_local.c: requests answered from the node's runtime state ---- */
 
 void call_answer_locally(struct call *call, const struct request *r);
 void call_answer_health(struct call *call, const struct request *r);
 /* These two update the gRPC metrics at the start and end of a call. */
-void call_count_begin(struct call *call, const struct http_request *head);
-void call_count_end(struct call *call, int code);
+void call_record_start_metrics(struct call *call, const struct http_request *head);
+void call_record_end_metrics(struct call *call, int code);
 void call_change_members(struct call *call, const struct request *r);
 
 /* ---- assistant.c: the MCP endpoint ---- */

@@ -13,15 +13,16 @@ bool call_refuse_if_loading(struct call *call, const struct http_request *r)
     struct node *n = call->node;
     const struct part *own = call->conn->own;
     struct http_answer a;
-    if (!transfer_loading(n))
+    if (!transfer_is_loading_snapshot(n))
         return false;
     if (own && own->problem)
         own->problem(ERR_UNHEALTHY, NULL, &n->turn, &a);
     else if (vault_takes(r->path))
         vault_problem(ERR_UNHEALTHY, NULL, &n->turn, &a);
     else
-        http_problem(ERR_UNHEALTHY, "this member is loading a checkpoint; use another one or retry",
-                     &n->turn, &a);
+        http_build_error(ERR_UNHEALTHY,
+                         "this member is loading a checkpoint; use another one or retry", &n->turn,
+                         &a);
     n->metrics.requests_refused++;
     call_answer_http(call, &a);
     return true;

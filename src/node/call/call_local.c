@@ -13,11 +13,11 @@ static void status_of(struct node *n, struct reply *reply)
     /* etcd reports as unused the space that defragmentation would free. Here there is none. */
     reply->status.size_in_use_bytes = reply->status.size_bytes;
     reply->status.live_bytes = (int64_t)stats.live_bytes;
-    reply->status.leader = replica_leader(n);
+    reply->status.leader = replica_leader_id(n);
     reply->status.index = replica_last_index(n);
     reply->status.term = n->header.term;
     reply->status.applied_index = n->machine.applied_index;
-    reply->status.nospace = replica_nospace(n);
+    reply->status.nospace = replica_is_out_of_space(n);
     reply->status.alarms = &n->machine.alarms;
     reply->status.quota_bytes =
         n->params.quota_backend_bytes ? n->params.quota_backend_bytes : replica_store_bytes_max(n);
@@ -26,7 +26,7 @@ static void status_of(struct node *n, struct reply *reply)
 static enum health health_of(struct node *n)
 {
     const char *why;
-    return status_ready(n, &why) ? HEALTH_SERVING : HEALTH_NOT_SERVING;
+    return status_is_ready(n, &why) ? HEALTH_SERVING : HEALTH_NOT_SERVING;
 }
 
 /* Only the empty service name, meaning the whole server, is known. As the gRPC health protocol
@@ -38,7 +38,7 @@ void call_answer_health(struct call *call, const struct request *r)
     struct reply reply = { .type = REQUEST_HEALTH };
     bool known = !r->health_service.len, watch = call->method->kind == GRPC_HEALTH_WATCH;
     if (known && watch) {
-        call_notify_health(n);
+        call_notify_health_watchers(n);
         call->watches_health = true;
     }
     reply.err = known || watch ? ERR_OK : ERR_NOT_FOUND;
@@ -46,7 +46,7 @@ void call_answer_health(struct call *call, const struct request *r)
     call_answer(call, &reply);
 }
 
-void call_notify_health(struct node *n)
+void call_notify_health_watchers(struct node *n)
 {
     struct reply reply = { .type = REQUEST_HEALTH, .health = health_of(n) };
     bool ready = reply.health == HEALTH_SERVING;
@@ -58,7 +58,7 @@ void call_notify_health(struct node *n)
         struct call *call = n->state.serve->standing.items[i - 1];
         if (!call->watches_health)
             continue;
-        if (call_queued(call) < OUTPUT_BYTES)
+        if (call_queued_bytes(call) < OUTPUT_BYTES)
             call_answer(call, &reply);
         else
             call_end(call, ERR_OVERLOADED); /* the client is not reading */
@@ -75,7 +75,7 @@ void call_end_leaderless(struct node *n)
 
 void call_stop_all(struct node *n)
 {
-    call_notify_health(n);
+    call_notify_health_watchers(n);
     while (n->state.serve->standing.n)
         call_end(n->state.serve->standing.items[n->state.serve->standing.n - 1], ERR_STOPPED);
 }
@@ -107,9 +107,9 @@ static void members_of(const struct call *call, struct reply *reply)
                                          .client_url = m->info.client_url,
                                          .learner = m->votes == 0,
                                          .connected = peers_connected(n, m->id),
-                                         .version = peers_version(n, m->id) };
+                                         .version = peers_protocol_version(n, m->id) };
         struct raft_progress p;
-        if (!replica_progress(n, m->id, &p))
+        if (!replica_get_follower_progress(n, m->id, &p))
             continue;
         items[i].tracked = true;
         items[i].match_index = p.match;
@@ -119,10 +119,10 @@ static void members_of(const struct call *call, struct reply *reply)
     reply->members.n = replica_cluster(n)->n;
     reply->members.cluster = n->header.cluster_id;
     reply->members.self = n->header.member_id;
-    reply->members.leader = replica_leader(n);
+    reply->members.leader = replica_leader_id(n);
     reply->members.term = n->header.term;
     reply->members.last_index = replica_last_index(n);
-    reply->members.commit_index = replica_committed(n);
+    reply->members.commit_index = replica_commit_index(n);
     reply->members.applied_index = n->machine.applied_index;
     reply->members.level = n->machine.level;
 }
@@ -131,7 +131,7 @@ void call_answer_locally(struct call *call, const struct request *r)
 {
     struct node *n = call->node;
     struct reply reply = { .type = r->type, .revision = kv_revision(n->machine.kv) };
-    const struct member *self = cluster_member(n, n->header.member_id);
+    const struct member *self = cluster_find_member(n, n->header.member_id);
     if (r->type == REQUEST_SNAPSHOT) {
         if (!download_begin(n, call))
             call_end(call, n->machine.applied_index ? ERR_OVERLOADED : ERR_UNHEALTHY);
@@ -155,7 +155,7 @@ struct member_change {
 
 static void change_gone(struct call *call)
 {
-    reconfigure_detach(((struct member_change *)call->work)->by);
+    reconfigure_cancel_callback(((struct member_change *)call->work)->by);
 }
 
 static const struct work_ops change_work = { .gone = change_gone };
@@ -170,23 +170,24 @@ static void answer_members(struct call *call, uint64_t about)
     call_answer(call, &reply);
 }
 
-void call_count_begin(struct call *call, const struct http_request *head)
+void call_record_start_metrics(struct call *call, const struct http_request *head)
 {
     struct node *n = call->node;
-    metric_grpc_begin(&n->metrics, call->method, head, &call->conn->client_version);
+    metric_count_grpc_start(&n->metrics, call->method, head, &call->conn->client_version);
     call->began_ms = loop_now_ms(n->loop);
 }
 
-void call_count_end(struct call *call, int code)
+void call_record_end_metrics(struct call *call, int code)
 {
     struct node *n = call->node;
-    metric_grpc_end(&n->metrics, call->method, code, loop_now_ms(n->loop) - call->began_ms);
+    metric_count_grpc_finish(&n->metrics, call->method, code,
+                             loop_now_ms(n->loop) - call->began_ms);
 }
 
 static void on_members_changed(void *context, const struct reconfigured *r)
 {
     struct call *call = context;
-    work_end(call, call->work);
+    work_pop(call, call->work);
     if (r->err == ERR_OK && r->type == REQUEST_MOVE_LEADER)
         call_answer_locally(call, &(struct request){ .type = r->type });
     else if (r->err == ERR_OK)
@@ -201,6 +202,6 @@ void call_change_members(struct call *call, const struct request *r)
 {
     struct member_change *c = ARENA_NEW(&call->arena, struct member_change);
     call->proposed = true;
-    work_begin(call, &c->work, &change_work);
+    work_push(call, &c->work, &change_work);
     c->by = reconfigure_begin(call->node, r, on_members_changed, call);
 }

@@ -89,7 +89,7 @@ void call_prepare_rest(struct call *call)
                                         .provided = read_from_provider,
                                         .watchers = count_watchers,
                                         .context = call };
-    config_fill_context(call->node, world);
+    config_fill_callbacks(call->node, world);
     call->rest->world = world;
     call->rest->resolves_all = call->method != NULL;
     size_t bytes_max = call->node->state.serve->answer_bytes_max;
@@ -123,7 +123,7 @@ bool call_retry_if_stale(struct call *call, const struct reply *reply)
     if (e == ERR_OK)
         e = rest_plan(rest, n->machine.kv, &call->arena, &detail);
     if (e == ERR_OK)
-        e = login_set_author(call, &rest->request);
+        e = login_set_request_author(call, &rest->request);
     if (e == ERR_OK)
         e = request_check(&rest->request, &n->turn);
     if (e != ERR_OK)
@@ -133,10 +133,10 @@ bool call_retry_if_stale(struct call *call, const struct reply *reply)
     return true;
 }
 
-void call_write(struct call *call, const struct txn *t, bool by_node)
+void call_propose_txn(struct call *call, const struct txn *t, bool by_node)
 {
-    struct request r = txn_request(t, by_node);
-    enum err e = by_node ? ERR_OK : login_set_author(call, &r);
+    struct request r = txn_to_request(t, by_node);
+    enum err e = by_node ? ERR_OK : login_set_request_author(call, &r);
     if (e == ERR_OK)
         e = request_check(&r, &call->node->turn);
     if (e == ERR_OK)

@@ -27,11 +27,11 @@ static struct conn *conn_open(const struct listener *l, int fd)
                                        .tls = l->tls || l->both ? tls_open(s->tls, NULL) : NULL,
                                        .maybe_plain = l->both,
                                        .local = l->local };
-    net_adopt(s->net, &c->net, &socket);
+    net_adopt_socket(s->net, &c->net, &socket);
     return c;
 }
 
-void conn_adopt(struct node *n, int fd)
+void conn_adopt_child_socket(struct node *n, int fd)
 {
     const struct listener l = { .node = n,
                                 .local = true,
@@ -51,16 +51,16 @@ static void on_gone(struct net_conn *net)
     n->state.serve->conn_count--;
     if (c->call)
         call_on_disconnect(c->call);
-    net_release(net);
+    net_release_conn(net);
     buf_close(&c->from.certificate);
     buf_close(&c->from.author);
-    login_conn_close(&c->from);
+    login_on_conn_closed(&c->from);
     admit_release_conn(c);
     mem_free(&n->alloc, c, sizeof(*c));
 }
 
 /* Limits connections so that clients cannot use up the file descriptors that the log needs. */
-void conn_compute_limit(struct node *n)
+void conn_compute_max_connections(struct node *n)
 {
     int64_t all = tcp_descriptors_max();
     int64_t kept = all / 2 < DESCRIPTORS_KEPT ? all / 2 : DESCRIPTORS_KEPT;
@@ -118,7 +118,7 @@ static void on_secured(struct net_conn *net, bool mesh, struct span peer)
     if (conn_authenticate_cert(conn_of(net), mesh, peer))
         return;
     on_refused(net, "its certificate is not from this mesh's authority, has expired or is revoked");
-    net_drop(net);
+    net_abort_conn(net);
 }
 
 static void on_request(struct net_conn *net, const struct http_request *r,
@@ -127,7 +127,7 @@ static void on_request(struct net_conn *net, const struct http_request *r,
     struct conn *c = conn_of(net);
     c->call = call_new(c);
     c->call->parcel = parcel;
-    call_open_rest(c->call, r);
+    call_route_http_request(c->call, r);
 }
 
 /* The client has half-closed. It may still want its response, but a call that only ends on
@@ -135,12 +135,12 @@ static void on_request(struct net_conn *net, const struct http_request *r,
 static void on_input_over(struct net_conn *net)
 {
     struct conn *c = conn_of(net);
-    if (!c->call || !(c->call->standing_place || work_is_endless(c->call)))
+    if (!c->call || !(c->call->standing_place || work_runs_until_disconnect(c->call)))
         return;
     if (c->from.tls)
         net_close_after_flush(net);
     else
-        net_drop(net);
+        net_abort_conn(net);
 }
 
 static void on_text(struct net_conn *net, struct span text)
@@ -162,14 +162,14 @@ const struct net_events conn_events = { .secured = on_secured,
                                         .text = on_text,
                                         .drained = on_drained,
                                         .gone = on_gone,
-                                        .stream = call_on_stream,
-                                        .head = call_on_head,
-                                        .whole = call_on_preparsed,
-                                        .data = call_on_data,
-                                        .message = call_on_message,
-                                        .broken = call_on_broken,
-                                        .end = call_on_end,
-                                        .closed = call_on_closed };
+                                        .stream = call_on_h2_stream_open,
+                                        .head = call_on_h2_headers,
+                                        .whole = call_on_preparsed_request,
+                                        .data = call_on_h2_data,
+                                        .message = call_on_grpc_message,
+                                        .broken = call_on_h2_stream_error,
+                                        .end = call_on_h2_half_close,
+                                        .closed = call_on_h2_stream_closed };
 
 /* ---- all connections ---- */
 
@@ -195,11 +195,11 @@ void conn_each_socket(struct node *n, size_t most, void (*visit)(void *context, 
 
 void conn_stop_all(struct node *n)
 {
-    net_stop(n->state.serve->net);
+    net_stop_accepting_requests(n->state.serve->net);
 }
 
 void conn_close_all(struct node *n)
 {
-    net_end(n->state.serve->net);
+    net_shut_down(n->state.serve->net);
     call_free_ended(n);
 }

@@ -3,7 +3,7 @@
 #include "core/mesh/mesh.h"
 #include "node/call/call_int.h"
 
-void listen_trust_mesh(struct node *n, struct span roots)
+void listen_set_mesh_ca_roots(struct node *n, struct span roots)
 {
     if (n->state.serve->tls)
         tls_context_mesh(n->state.serve->tls, roots);
@@ -22,8 +22,8 @@ void listen_trust_mesh(struct node *n, struct span roots)
 static bool verify_mesh_certificate(struct conn *c)
 {
     buf_reset(&c->from.author);
-    c->mesh_until_ms =
-        c->node->parts.doors->mesh_login(c->node, buf_all(&c->from.certificate), &c->from.author);
+    c->mesh_until_ms = c->node->parts.doors->mesh_authenticate_certificate(
+        c->node, buf_all(&c->from.certificate), &c->from.author);
     return c->mesh_until_ms > 0;
 }
 
@@ -39,7 +39,7 @@ bool conn_authenticate_cert(struct conn *c, bool mesh, struct span peer)
     return !mesh || verify_mesh_certificate(c);
 }
 
-int64_t listen_certificate_end_ms(struct node *n, struct span der)
+int64_t listen_certificate_expiry_ms(struct node *n, struct span der)
 {
     return tls_certificate_ends_s(n->state.serve->tls, der) * 1000;
 }
@@ -49,5 +49,5 @@ void conn_recheck_mesh_certs(struct node *n)
     for (struct conn *c = n->state.serve->conns; c; c = c->next)
         if (c->from.mesh && loop_wall_ms(n->loop) >= c->mesh_until_ms &&
             !verify_mesh_certificate(c))
-            net_drop(&c->net);
+            net_abort_conn(&c->net);
 }

@@ -43,9 +43,11 @@ struct doors {
     void (*lock_read)(struct call *call, const struct request *r);
 
     void (*xds)(struct call *call, struct span message);
-    int64_t (*mesh_login)(struct node *n, struct span certificate, struct buf *user);
+    int64_t (*mesh_authenticate_certificate)(struct node *n, struct span certificate,
+                                             struct buf *user);
     int64_t (*certificate_end_ms)(struct node *n, struct span der);
-    void (*mesh_describe)(struct node *n, const struct mesh_name *of, bool rules, struct buf *out);
+    void (*mesh_append_service_settings)(struct node *n, const struct mesh_name *of, bool rules,
+                                         struct buf *out);
     bool (*registered)(struct node *n, const struct mesh_name *name, struct span tag);
 
     enum err (*stream_admit)(struct call *call);

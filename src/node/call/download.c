@@ -29,7 +29,7 @@ static void close_source(struct download *d)
     if (d->open && d->etcd)
         export_close(d->export);
     else if (d->open)
-        storage_source_close(&d->source);
+        storage_close_outgoing_checkpoint(&d->source);
     d->open = false;
 }
 
@@ -53,7 +53,7 @@ static void end_download(struct download *d, enum err e)
     d->phase = DOWN_ENDED;
     d->call = NULL;
     if (call)
-        call_download_end(call, e);
+        call_end_download(call, e);
     if (d->take) {
         d->take(d->node, d->open ? &d->source : NULL);
         d->open = false;
@@ -65,7 +65,7 @@ static void submit(struct download *d, void (*run)(struct job *), void (*done)(s
     CHECK(!d->busy);
     d->busy = true;
     d->job = (struct job){ .run = run, .done = done };
-    thread_submit(replica_writer(d->node), &d->job);
+    thread_submit(replica_checkpoint_thread(d->node), &d->job);
 }
 
 /* ---- opening ---- */
@@ -74,12 +74,12 @@ static void open_run(struct job *job)
 {
     struct download *d = (struct download *)job;
     d->err = d->etcd ? export_open(replica_storage(d->node), &d->export)
-                     : storage_source_open(replica_storage(d->node), &d->source);
+                     : storage_open_outgoing_checkpoint(replica_storage(d->node), &d->source);
 }
 
 static uint64_t index_of(const struct download *d)
 {
-    return d->etcd ? export_index(d->export) : d->source.offer.index;
+    return d->etcd ? export_checkpoint_index(d->export) : d->source.offer.index;
 }
 
 static void open_done(struct job *job)
@@ -136,7 +136,7 @@ static void checkpoint_made(struct node *n, uint64_t index, bool ok)
 static void piece_run(struct job *job)
 {
     struct download *d = (struct download *)job;
-    d->err = storage_source_read(&d->source, d->offset, d->piece, d->len);
+    d->err = storage_read_outgoing_checkpoint(&d->source, d->offset, d->piece, d->len);
 }
 
 static void piece_done(struct job *job)
@@ -157,7 +157,7 @@ static void piece_done(struct job *job)
 static void step_run(struct job *job)
 {
     struct download *d = (struct download *)job;
-    d->err = export_step(d->export, &d->made);
+    d->err = export_next_chunk(d->export, &d->made);
 }
 
 static void step_done(struct job *job)
@@ -183,7 +183,7 @@ static void step_done(struct job *job)
 
 static void send_next_piece(struct download *d)
 {
-    if (d->busy || call_queued(d->call) >= OUTPUT_BYTES / 2)
+    if (d->busy || call_queued_bytes(d->call) >= OUTPUT_BYTES / 2)
         return;
     if (d->etcd) {
         submit(d, step_run, step_done);
@@ -229,7 +229,7 @@ static struct download *open_download(struct node *n)
     return d;
 }
 
-void download_open_source(struct node *n, download_source_callback *take)
+void download_open_checkpoint(struct node *n, download_source_callback *take)
 {
     struct download *d = open_download(n);
     d->take = take;
@@ -244,10 +244,10 @@ bool download_begin(struct node *n, struct call *call)
         return false;
     struct download *d = open_download(n);
     d->call = call;
-    work_begin(call, &d->work, &download_work);
+    work_push(call, &d->work, &download_work);
     d->etcd = call->method != NULL;
     n->metrics.downloads++;
-    audit_read(call, "snapshot", NULL, NULL, 0, ERR_OK);
+    audit_log_sensitive_read(call, "snapshot", NULL, NULL, 0, ERR_OK);
     open_source(d);
     return true;
 }

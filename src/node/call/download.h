@@ -23,6 +23,6 @@ bool download_begin(struct node *n, struct call *call);
  * owns the source, which is NULL on failure. */
 struct storage_source;
 typedef void download_source_callback(struct node *n, struct storage_source *source);
-void download_open_source(struct node *n, download_source_callback *on_opened);
+void download_open_checkpoint(struct node *n, download_source_callback *on_opened);
 void download_close(struct node *n);
 extern const struct checkpoint_readers downloads; /* registered by calls_part */

@@ -39,7 +39,7 @@ static bool is_bulk_request(const struct call *call, struct span *environment,
 
 static struct flagset *flagset_of_environment(struct node *n, struct span environment)
 {
-    return flagsets_get(config_flags(n), n->machine.kv, environment);
+    return flagsets_get(config_get_flag_cache(n), n->machine.kv, environment);
 }
 
 static void free_evaluation(struct evaluation *e)
@@ -94,7 +94,7 @@ static struct evaluation *create_evaluation(struct node *n, bool flagd, struct s
 static void remove_caller(struct evaluation *e, struct call *call)
 {
     size_t i = 0;
-    work_end(call, call->work);
+    work_pop(call, call->work);
     while (e->callers.items[i] != call)
         i++;
     e->callers.n--;
@@ -112,7 +112,7 @@ static void on_call_ended(struct call *call)
 
 static const struct work_ops evaluation_work = { .gone = on_call_ended };
 
-bool evaluation_begin(struct call *call)
+bool evaluation_try_begin_bulk(struct call *call)
 {
     struct node *n = call->node;
     struct span environment;
@@ -139,7 +139,7 @@ bool evaluation_begin(struct call *call)
     VEC_PUSH(&e->callers, &n->alloc, call);
     struct evaluation_waiter *w = ARENA_NEW(&call->arena, struct evaluation_waiter);
     w->by = e;
-    work_begin(call, &w->work, &evaluation_work);
+    work_push(call, &w->work, &evaluation_work);
     n->metrics.evaluation_callers++;
     node_request_iteration(n);
     return true;
@@ -209,8 +209,9 @@ static void answer_next(struct evaluation *e)
     struct call *call = e->callers.items[0];
     struct http_answer a;
     remove_caller(e, call);
-    enum err err =
-        e->over || e->body.len <= ANSWER_SMALL_BYTES ? ERR_OK : admit_reserve(call, e->body.len);
+    enum err err = e->over || e->body.len <= ANSWER_SMALL_BYTES
+                       ? ERR_OK
+                       : admit_reserve_memory(call, e->body.len);
     if (err != ERR_OK) {
         call_end(call, err);
     } else if (e->flagd) {
@@ -225,7 +226,8 @@ static void answer_next(struct evaluation *e)
 
 bool evaluation_run(struct node *n)
 {
-    if (!n->state.serve->evaluations.n || transfer_loading(n)) /* there is no state to evaluate */
+    if (!n->state.serve->evaluations.n ||
+        transfer_is_loading_snapshot(n)) /* there is no state to evaluate */
         return false;
     loop_spend(n->loop, EVALUATING_US);
     do {

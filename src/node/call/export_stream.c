@@ -31,7 +31,7 @@ bool export_stream_begin(struct call *call, const struct reply *reply)
         return true;
     }
     if (!call->head_only && !call_can_stream(call)) {
-        call_refuse_protocol(call);
+        call_refuse_http10_stream(call);
     } else if (call->head_only) {
         struct http_answer a = { .status = 200, .header_count = 1 };
         a.headers[0] = (struct http_header){ SPAN("content-type"), rest_export_type(call->rest) };
@@ -42,8 +42,8 @@ bool export_stream_begin(struct call *call, const struct reply *reply)
         struct export_stream *x = ARENA_NEW(&call->arena, struct export_stream);
         x->call = call;
         x->text = rest_export_open(call->rest, reply->revision, &call->arena);
-        audit_export(call, ERR_OK);
-        work_begin(call, &x->work, &export_work);
+        audit_log_if_export(call, ERR_OK);
+        work_push(call, &x->work, &export_work);
         VEC_PUSH(&n->state.serve->exports, &n->alloc, x);
         node_request_iteration(n);
     }
@@ -92,7 +92,7 @@ bool export_stream_run(struct node *n)
     loop_spend(n->loop, EXPORT_US);
     while (idle < s->exports.n && (!any || loop_left(n->loop))) {
         struct export_stream *x = s->exports.items[s->export_at++ % s->exports.n];
-        if (x->call->ended || call_queued(x->call) >= EXPORT_QUEUE_BYTES) {
+        if (x->call->ended || call_queued_bytes(x->call) >= EXPORT_QUEUE_BYTES) {
             idle++;
             continue;
         }

@@ -69,7 +69,7 @@ static bool match_path(struct span path, struct probe *out)
 /* Returns the result of one check. `read` is the outcome of the linearizable read. */
 static enum err run_check(const struct node *n, const struct probe *p, int which, enum err read)
 {
-    const struct member *self = cluster_member(n, n->header.member_id);
+    const struct member *self = cluster_find_member(n, n->header.member_id);
     struct request range = { .type = REQUEST_RANGE };
     switch (which) {
     case DATA_CORRUPTION:
@@ -77,7 +77,7 @@ static enum err run_check(const struct node *n, const struct probe *p, int which
     case SERIALIZABLE_READ:
         /* A member that is loading a checkpoint cannot serve reads, but must not be restarted for
          * that. */
-        if (p->page != &pages[LIVEZ] && transfer_loading(n))
+        if (p->page != &pages[LIVEZ] && transfer_is_loading_snapshot(n))
             return ERR_UNHEALTHY;
         return request_barred(&n->machine.alarms, &range);
     case LINEARIZABLE_READ:
@@ -131,11 +131,11 @@ static const char *unhealthy_reason(const struct node *n, const struct probe *p,
     bool serializable = !p->checks;
     if (alarm_any(alarms, ALARM_CORRUPT) && !p->no_corrupt)
         return "ALARM CORRUPT";
-    if ((replica_nospace(n) || alarm_any(alarms, ALARM_NOSPACE)) && !p->no_nospace)
+    if ((replica_is_out_of_space(n) || alarm_any(alarms, ALARM_NOSPACE)) && !p->no_nospace)
         return "ALARM NOSPACE";
-    if (!replica_leader(n) && !serializable)
+    if (!replica_leader_id(n) && !serializable)
         return "RAFT NO LEADER";
-    if (!status_ready(n, &why) && (!serializable || transfer_loading(n)))
+    if (!status_is_ready(n, &why) && (!serializable || transfer_is_loading_snapshot(n)))
         return why;
     return read == ERR_OK ? "" : err_text(read);
 }
@@ -167,7 +167,7 @@ static void read(struct call *call, enum err e)
 
 static const struct work_ops probe_work = { .read = read };
 
-bool health_page(struct call *call, const struct http_request *r)
+bool health_page_respond(struct call *call, const struct http_request *r)
 {
     struct node *n = call->node;
     struct probe probe, *p;
@@ -183,15 +183,15 @@ bool health_page(struct call *call, const struct http_request *r)
     }
     p = ARENA_NEW(&call->arena, struct probe);
     *p = probe;
-    work_begin(call, &p->work, &probe_work);
+    work_push(call, &p->work, &probe_work);
     bool reads = p->checks & 1 << LINEARIZABLE_READ;
     if (reads && n->state.stopping)
         read(call, ERR_STOPPED);
-    else if (reads && transfer_loading(n))
+    else if (reads && transfer_is_loading_snapshot(n))
         read(call, ERR_UNHEALTHY);
-    else if (reads && !replica_leader(n))
+    else if (reads && !replica_leader_id(n))
         read(call, ERR_NO_LEADER);
-    else if (reads && !replica_can_read_now(n))
+    else if (reads && !replica_can_skip_read_index(n))
         forward_await_read_index(n, &call->ticket, 0);
     else
         read(call, ERR_OK);

@@ -86,7 +86,7 @@ static void log_suppressed_refusals(struct node *n)
 void listen_tick(struct node *n)
 {
     log_suppressed_refusals(n);
-    certificate_refresh(n, n->state.serve->tls, "clients");
+    certificate_reload_if_changed(n, n->state.serve->tls, "clients");
     peers_tick(n);
 }
 

@@ -102,7 +102,7 @@ bool long_range_is_large_reply(const struct call *call, const struct reply *repl
 {
     return call->method && !call->flagd && !call->rest && !call->conn->relay &&
            reply->err == ERR_OK && reply->type == REQUEST_RANGE && reply->range.n > 1 &&
-           admit_reply_size(reply) > READING_BYTES;
+           admit_estimate_reply_size(reply) > READING_BYTES;
 }
 
 /* ---- scanning ---- */
@@ -163,7 +163,7 @@ static bool measure(struct long_range *x, struct range_part *p, enum err *e)
     size_t n = left < READING_STEP_KEYS ? left : READING_STEP_KEYS;
     p->size += etcd_pairs_size(r->items + p->measured, n, r->keys_only);
     p->measured += n;
-    *e = n ? admit_reserve(x->call, n * sizeof(*r->items)) : ERR_OK;
+    *e = n ? admit_reserve_memory(x->call, n * sizeof(*r->items)) : ERR_OK;
     return n < left;
 }
 
@@ -239,10 +239,10 @@ static void begin_message(struct long_range *x)
     n->metrics.methods[call->method->number].sent++;
     if (!call->gate) {
         if (!call->begun)
-            net_grpc_respond(call->stream);
+            net_grpc_send_headers(call->stream);
         call->begun = true;
         grpc_message_head(&b, size);
-        net_write(call->stream, buf_all(&b), false);
+        net_stream_write(call->stream, buf_all(&b), false);
     }
     buf_close(&b);
 }
@@ -254,7 +254,7 @@ static void put(struct long_range *x, enum gateway_part part, struct span bytes)
         buf_span(call_gateway_message_begin(call), bytes);
         call_gateway_send_piece(call, part);
     } else {
-        net_write(call->stream, bytes, false);
+        net_stream_write(call->stream, bytes, false);
     }
 }
 
@@ -269,8 +269,9 @@ static void put_pairs(struct long_range *x, struct range_part *p, const struct k
                                             .keys_only = r->keys_only };
     struct arena *outbound = call_deferred_arena(x->call);
     if (outbound) {
-        bytes = admit_pairs_size(piece.items, piece.n, piece.keys_only);
-        net_write_deferred(x->call->stream, etcd_defer_pairs(&piece, bytes, outbound), false);
+        bytes = admit_estimate_pairs_size(piece.items, piece.n, piece.keys_only);
+        net_stream_write_deferred(x->call->stream, etcd_defer_pairs(&piece, bytes, outbound),
+                                  false);
         return;
     }
     struct buf b;
@@ -298,7 +299,7 @@ static void send_next_piece(struct long_range *x)
 
 static bool may_encode_more(const struct long_range *x)
 {
-    return call_queued(x->call) < READING_QUEUE_BYTES ||
+    return call_queued_bytes(x->call) < READING_QUEUE_BYTES ||
            loop_now_ms(x->call->node->loop) - x->since_ms > READING_PIN_MS;
 }
 
@@ -316,7 +317,7 @@ static void start_read(struct long_range *x)
     if (e != ERR_OK) {
         call_fail(call, e);
     } else if (!x->parts) {
-        replica_read(n, &r, &n->apply, &reply);
+        replica_read_local(n, &r, &n->apply, &reply);
         call_answer(call, &reply);
     }
 }
@@ -331,7 +332,7 @@ static void found(struct long_range *x)
         answer_whole(x);
         return;
     }
-    enum err e = admit_reserve(call, size);
+    enum err e = admit_reserve_memory(call, size);
     if (e == ERR_OK)
         begin_message(x);
     else
@@ -369,7 +370,7 @@ void long_range_begin(struct call *call, struct span message)
         buf_span(&call->body, message);
     }
     x->call = call;
-    work_begin(call, &x->work, &long_range_work);
+    work_push(call, &x->work, &long_range_work);
     VEC_PUSH(&n->state.serve->readings, &n->alloc, x);
     n->metrics.readings++;
     node_request_iteration(n);

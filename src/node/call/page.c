@@ -64,7 +64,7 @@ bool web_ui_respond(struct node *n, const struct http_request *r, struct arena *
     if (!bare && !span_starts(r->path, root))
         return false;
     if (!span_is(r->method, "GET") && !span_is(r->method, "HEAD")) {
-        http_problem(ERR_METHOD_NOT_ALLOWED, "GET, HEAD", arena, out);
+        http_build_error(ERR_METHOD_NOT_ALLOWED, "GET, HEAD", arena, out);
         return true;
     }
     struct span name = bare ? SPAN_NONE : span_from(r->path, root.len);
@@ -76,7 +76,7 @@ bool web_ui_respond(struct node *n, const struct http_request *r, struct arena *
         *out = (struct http_answer){ .status = 308 };
         add_header(out, "location", ROOT);
     } else if (!f) {
-        http_problem(ERR_NOT_FOUND, "the page has no such file", arena, out);
+        http_build_error(ERR_NOT_FOUND, "the page has no such file", arena, out);
     } else {
         n->metrics.page_files++;
         serve_file(f, fixed, r, out);

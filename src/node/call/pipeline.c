@@ -56,13 +56,14 @@ static enum err identify(struct call_request *request, struct request *who)
     /* A password that came while authentication was disabled has not been verified. */
     if (again && call->caller.basic && !call->caller.who)
         return ERR_USER_EMPTY;
-    enum err e = login_set_author(call, who);
+    enum err e = login_set_request_author(call, who);
     if (e != ERR_OK || !auth_enabled(auth))
         return e;
     bool is_user = auth_who(auth, who->author) != NULL;
     /* A revoked caller must get an error; otherwise permission filtering would give it an empty
      * list. */
-    if (again && (login_is_revoked(call, who->author) || (request->was_user && !is_user)))
+    if (again &&
+        (login_credential_is_revoked(call, who->author) || (request->was_user && !is_user)))
         return ERR_AUTH_TOKEN;
     if (again && !request->auth_enabled && !is_user)
         return ERR_USER_EMPTY;
@@ -74,7 +75,7 @@ static enum err authenticate(struct call_request *request)
 {
     struct call *call = request->call;
     struct request who = { .type = REQUEST_TXN };
-    if (!cluster_has_state(call->node))
+    if (!cluster_can_serve_reads(call->node))
         return ERR_UNHEALTHY;
     enum err e = request->credential_error ? request->credential_error : identify(request, &who);
     if (e != ERR_OK && !request->credential_optional)
@@ -115,7 +116,7 @@ static bool is_cut_off(const struct node *n)
     return since_ms && loop_now_ms(n->loop) - since_ms >= LEADERLESS_MS;
 }
 
-static bool pass_barrier(struct call_request *request, enum call_parse_consistency consistency,
+static bool pass_barrier(struct call_request *request, enum call_consistency consistency,
                          int64_t patience_ms)
 {
     struct call *call = request->call;
@@ -125,7 +126,7 @@ static bool pass_barrier(struct call_request *request, enum call_parse_consisten
         return true;
     if (consistency == CALL_AVAILABLE && (request->barrier_skipped || is_cut_off(n)))
         return true;
-    if (replica_can_read_now(n)) {
+    if (replica_can_skip_read_index(n)) {
         call->current = true;
         return true;
     }
@@ -141,7 +142,7 @@ static bool pass_barrier(struct call_request *request, enum call_parse_consisten
     return false;
 }
 
-bool call_read_barrier(struct call_request *request, enum call_parse_consistency consistency)
+bool call_read_barrier(struct call_request *request, enum call_consistency consistency)
 {
     return pass_barrier(request, consistency, CALL_CONFIRM_MS);
 }
@@ -164,7 +165,7 @@ enum err call_admit(struct call_request *request)
     struct span *keys = ARENA_ARRAY(&call->node->turn, struct span, request->n_resources + 1);
     for (size_t i = 0; i < request->n_resources; i++)
         keys[i] = request->resources[i].key;
-    enum err e = admit_keys(call, request->user, keys, request->n_resources);
+    enum err e = admit_key_access(call, request->user, keys, request->n_resources);
     call->admitted = e == ERR_OK;
     return e;
 }
@@ -183,9 +184,9 @@ enum err call_admit_write(struct call_request *request, const struct request *r)
 enum err call_admit_forwarded(struct call *call)
 {
     struct request who = { .type = REQUEST_TXN };
-    enum err e = login_set_author(call, &who);
+    enum err e = login_set_request_author(call, &who);
     if (e == ERR_OK && !call->admitted)
-        e = admit_rate(call, who.author, NULL, 0);
+        e = admit_check_rate_limit(call, who.author, NULL, 0);
     call->admitted = e == ERR_OK;
     return e;
 }
@@ -194,7 +195,7 @@ enum err call_charge(struct call *call, size_t bytes)
 {
     if (bytes <= call->answer_bytes + ANSWER_SMALL_BYTES)
         return ERR_OK;
-    return admit_reserve(call, bytes - call->answer_bytes);
+    return admit_reserve_memory(call, bytes - call->answer_bytes);
 }
 
 /* ---- the steps in their order ---- */
@@ -256,7 +257,7 @@ static bool refuse_over_quota(struct call *call, const struct request *r)
     n->metrics.quota_refused++;
     if (!alarm_is(&n->machine.alarms, which) &&
         replica_propose(n, &raise, &call->ticket, 0) == ERR_OK)
-        work_begin(call, ARENA_NEW(&call->arena, struct work), &raising);
+        work_push(call, ARENA_NEW(&call->arena, struct work), &raising);
     else
         call_end(call, ERR_NOSPACE);
     return true;
@@ -277,7 +278,7 @@ static enum err propose(struct call *call, const struct request *r)
     if (refuse_over_quota(call, r))
         return ERR_OK;
     if (r->type == REQUEST_COMPACT && r->compact.physical)
-        call_physical_begin(call);
+        call_await_physical_compaction(call);
     return call_lacks_leader(call) ? ERR_NO_LEADER : replica_propose(n, r, &call->ticket, 0);
 }
 
@@ -292,7 +293,7 @@ static void renew(struct call *call, int64_t lease)
 {
     struct node *n = call->node;
     if (replica_cluster(n)->alone && replica_is_established_leader(n))
-        leasing_renew(n, &call->ticket, lease);
+        leasing_renew_lease(n, &call->ticket, lease);
     else if (call_lacks_leader(call))
         call_end(call, ERR_NO_LEADER);
     else
@@ -372,7 +373,7 @@ static void on_reply(struct call *call, const struct reply *reply)
 
 /* ---- audit ---- */
 
-/* Writes that were proposed already have an audit record from audit_begin, so this adds one only
+/* Writes that were proposed already have an audit record from audit_begin_write_record, so this adds one only
  * for the others. */
 void call_refuse(struct call_request *request, enum err e)
 {
@@ -381,7 +382,7 @@ void call_refuse(struct call_request *request, enum err e)
     stop_waiting(request);
     leave_retry_queue(request);
     if (request->writes)
-        audit_refused_write(call, request->resources, request->n_resources, e);
+        audit_log_rejected_write(call, request->resources, request->n_resources, e);
     if (request->ops->refused)
         request->ops->refused(request, e);
     else
@@ -393,14 +394,14 @@ void call_refuse(struct call_request *request, enum err e)
 static bool is_rest_write(const struct call *call)
 {
     const struct rest_call *rest = call->rest;
-    return rest && rest->route >= 0 && rest_modifies(rest, &call->http) && !rest->dry_run &&
-           rest->kind != REST_SAY && !span_is(call->http.path, "/v1/login");
+    return rest && rest->route >= 0 && rest_request_modifies_state(rest, &call->http) &&
+           !rest->dry_run && rest->kind != REST_SAY && !span_is(call->http.path, "/v1/login");
 }
 
 void call_audit_refusal(struct call *call, enum err e)
 {
     if (call->writes || is_rest_write(call))
-        audit_refused_write(call, NULL, 0, e);
+        audit_log_rejected_write(call, NULL, 0, e);
 }
 
 /* ---- waiting ---- */
@@ -496,8 +497,8 @@ void call_accept(struct call *call, const struct http_request *http,
         return;
     }
     call->http = *http; /* The request's buffers live as long as the call. */
-    login_authenticate_head(call, &call->http);
-    if (!login_waits(call))
+    login_authenticate_from_headers(call, &call->http);
+    if (!login_is_pending(call))
         call_on_authenticated(call);
 }
 
@@ -524,14 +525,14 @@ void call_submit(struct call *call, struct call_request *request)
     if (call->work->ops == &busy_ops)
         request->barrier_skipped = ((struct call_request *)call->work)->barrier_skipped;
     call->writes |= request->writes;
-    work_begin(call, &request->work, &busy_ops);
+    work_push(call, &request->work, &busy_ops);
     advance(request);
 }
 
 void call_leave(struct call_request *request)
 {
     release(request);
-    work_end(request->call, &request->work);
+    work_pop(request->call, &request->work);
 }
 
 struct catch_up {
@@ -545,8 +546,8 @@ static void caught_up(struct call_request *request)
     ((struct catch_up *)request)->resume(request->call);
 }
 
-void call_catch_up(struct call *call, enum call_parse_consistency consistency,
-                   void (*resume)(struct call *call))
+void call_await_read_index(struct call *call, enum call_consistency consistency,
+                           void (*resume)(struct call *call))
 {
     static const struct call_ops ops = { .run = caught_up };
     static const struct call_resource user = { .verb = CALL_USER };
@@ -595,9 +596,9 @@ static bool store_is_ready(const struct node *n, const struct request *r)
 {
     if (r->type == REQUEST_STATUS || r->type == REQUEST_HEALTH)
         return true;
-    if (cluster_awaits_state(n))
+    if (cluster_is_catching_up_after_join(n))
         return false;
-    return r->serializable || is_watch(r) ? cluster_has_state(n) : cluster_auth_is_loaded(n);
+    return r->serializable || is_watch(r) ? cluster_can_serve_reads(n) : cluster_auth_is_loaded(n);
 }
 
 /* A user's request is authorized later, when it is read or applied. Anonymous requests, and writes
@@ -640,8 +641,8 @@ static void store_barrier(struct call *call, struct span message)
 static void store_read(struct call *call, const struct request *r, struct span message)
 {
     struct node *n = call->node;
-    bool leader_knows = r->type == REQUEST_LEASE_LOOK && !replica_leads(n);
-    if (!leader_knows && (r->serializable || replica_can_read_now(n)))
+    bool leader_knows = r->type == REQUEST_LEASE_LOOK && !replica_is_leader(n);
+    if (!leader_knows && (r->serializable || replica_can_skip_read_index(n)))
         call_read_now(call, r, message);
     else
         store_barrier(call, message);
@@ -651,11 +652,12 @@ static void store_read(struct call *call, const struct request *r, struct span m
  * confirmed with a read index first. */
 static void change_members(struct call *call, const struct request *r, struct span message)
 {
-    if (login_unconfirmed(call)) {
+    if (login_needs_credential_recheck(call)) {
         store_barrier(call, message);
         return;
     }
-    audit_refused(call, r, ERR_OK); /* With ERR_OK, the audit record's result is "asked". */
+    audit_log_rejected_request(call, r,
+                               ERR_OK); /* With ERR_OK, the audit record's result is "asked". */
     call_change_members(call, r);
 }
 
@@ -672,7 +674,7 @@ enum err call_reload_request(struct call *call, struct request *r)
         enum err e = etcd_decode(call->method, buf_all(&call->body), &n->turn, r);
         CHECK(e == ERR_OK); /* The same message was decoded successfully before. */
     }
-    return login_set_author(call, r);
+    return login_set_request_author(call, r);
 }
 
 void call_on_read_index(struct call *call, enum err e)
@@ -684,15 +686,15 @@ void call_on_read_index(struct call *call, enum err e)
     if (e == ERR_OK && changes_members(&r)) { /* The caller may have lost its role meanwhile. */
         e = machine_permits(&n->machine, &r);
         if (e != ERR_OK)
-            audit_refused(call, &r, e);
+            audit_log_rejected_request(call, &r, e);
     }
     if (e != ERR_OK)
         call_fail(call, e);
     else if (changes_members(&r))
         change_members(call, &r, SPAN_NONE);
-    else if (r.type != REQUEST_LEASE_LOOK || replica_leads(n))
+    else if (r.type != REQUEST_LEASE_LOOK || replica_is_leader(n))
         call_read_now(call, &r, buf_all(&call->body));
-    else if (forward_possible(n))
+    else if (forward_can_reach_leader(n))
         forward_get_lease_ttl(n, &call->ticket, r.lease.id);
     else
         call_fail(call, ERR_NO_LEADER);
@@ -710,7 +712,7 @@ void call_dispatch(struct call *call, struct request *r, struct span message)
         call_end(call, e);
         return;
     }
-    e = login_set_author(call, r);
+    e = login_set_request_author(call, r);
     r->plain = !call->rest;
     if (is_watch(r)) {
         n->parts.doors->watch_request(call->watch, r, e);
@@ -721,14 +723,14 @@ void call_dispatch(struct call *call, struct request *r, struct span message)
     if (e == ERR_OK)
         e = admit_request(call, r);
     if (e != ERR_OK) {
-        audit_refused(call, r, e);
+        audit_log_rejected_request(call, r, e);
         call_end(call, e);
     } else if (r->type == REQUEST_LEASE_RENEW) {
         renew(call, r->lease.id);
     } else if (changes_members(r)) {
         change_members(call, r, message);
-    } else if (login_has_password(r)) {
-        login_begin(call, r);
+    } else if (login_request_has_password(r)) {
+        login_start_password_request(call, r);
     } else if (is_lock(r)) {
         n->parts.doors->lock(call, r);
     } else if (request_writes(r)) {

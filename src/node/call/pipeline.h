@@ -48,7 +48,7 @@ bool call_may_retry(const struct call *call, unsigned attempts);
 
 /* ---- describing a request ---- */
 
-enum call_parse_consistency {
+enum call_consistency {
     CALL_STRICT, /* Sees every acknowledged write, or fails. */
     /* Linearizable while there is a quorum; without one, reads this member's possibly stale
      * state. */
@@ -109,7 +109,7 @@ struct call_request {
     void *context;
     const struct call_resource *resources;
     size_t n_resources;
-    enum call_parse_consistency consistency;
+    enum call_consistency consistency;
     bool writes; /* True for a write, whose refusal goes to the audit log. */
     /* True if exempt from rate limits, as heartbeats, renewals and status requests are; see
      * call_admit. */
@@ -128,7 +128,7 @@ struct call_request {
     /* The remaining fields are private to the pipeline. */
     enum call_stage stage;
     /* The consistency level of the pending wait for a read index. */
-    enum call_parse_consistency barrier;
+    enum call_consistency barrier;
     bool authenticated, was_user;
     uint64_t auth_revision;
     struct loop_timer timer;
@@ -162,7 +162,7 @@ void call_commit(struct call_request *request, const struct request *r);
  * something does not exist. Returns true if the state is recent enough to continue. On false the
  * caller must return; the request is run again or refused. */
 bool call_read_barrier(struct call_request *request,
-                       enum call_parse_consistency consistency) MUST_CHECK;
+                       enum call_consistency consistency) MUST_CHECK;
 
 /* Parks a blocking query or a stream until call_resume, or for timeout_ms unless that is 0. It is
  * refused as soon as its credential or a permission for its resources is gone. After a timeout a

@@ -43,8 +43,8 @@ static void send_piece(struct range_stream *s, struct kv_page *page, bool last)
     }
     struct arena *outbound = call_deferred_arena(s->call);
     if (outbound) {
-        size_t bytes = admit_pairs_size(piece.items, piece.n, piece.keys_only);
-        call_message_deferred(s->call, etcd_defer_piece(&n->header, &piece, bytes, outbound));
+        size_t bytes = admit_estimate_pairs_size(piece.items, piece.n, piece.keys_only);
+        call_send_deferred(s->call, etcd_defer_piece(&n->header, &piece, bytes, outbound));
     } else {
         etcd_range_piece(&n->header, &piece, &n->apply, call_message_begin(s->call));
         call_message_end(s->call);
@@ -112,7 +112,7 @@ static void send_sorted(struct range_stream *s, const struct request *r)
         call_end(s->call, ERR_STREAM_SORT);
         return;
     }
-    replica_read(n, r, &n->apply, &reply);
+    replica_read_local(n, r, &n->apply, &reply);
     if (reply.err != ERR_OK) {
         call_end(s->call, reply.err);
         return;
@@ -159,14 +159,14 @@ void range_stream_begin(struct call *call, const struct request *r)
     buf_open(&s->range_end, &n->alloc);
     buf_span(&s->key, r->range.key);
     buf_span(&s->range_end, r->range.range_end);
-    work_begin(call, &s->work, &range_stream_work);
+    work_push(call, &s->work, &range_stream_work);
     VEC_PUSH(&n->state.serve->range_streams, &n->alloc, s);
     if (r->range.target != KV_BY_KEY && !r->range.count_only) {
         send_sorted(s, r);
         return;
     }
     if (r->range.count_only || now) { /* counting is cheap at the current revision */
-        replica_read(n, &count, &n->apply, &reply);
+        replica_read_local(n, &count, &n->apply, &reply);
         s->total = reply.err == ERR_OK ? reply.range.count : -1;
         if (reply.err != ERR_OK) {
             call_end(call, reply.err);
@@ -184,7 +184,7 @@ void range_stream_begin(struct call *call, const struct request *r)
 
 static bool has_queue_space(const struct range_stream *s)
 {
-    return call_queued(s->call) < RANGE_STREAM_QUEUE_BYTES;
+    return call_queued_bytes(s->call) < RANGE_STREAM_QUEUE_BYTES;
 }
 
 bool range_stream_run(struct node *n)

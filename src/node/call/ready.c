@@ -5,7 +5,7 @@
 /* True if this member's name and client URL have been replicated to the cluster. */
 static bool is_published(const struct node *n)
 {
-    const struct member *m = cluster_member(n, n->header.member_id);
+    const struct member *m = cluster_find_member(n, n->header.member_id);
     return replica_cluster(n)->foreign || /* a newer build's member data blocks publishing */
            (m && span_is(m->info.name, n->params.name) &&
             span_is(m->info.client_url, replica_client_url(n)));
@@ -15,7 +15,7 @@ static bool is_published(const struct node *n)
 void ready_announce_once(struct node *n)
 {
     const char *why;
-    if (n->state.serve->told_ready || n->state.stopping || !status_ready(n, &why) ||
+    if (n->state.serve->told_ready || n->state.stopping || !status_is_ready(n, &why) ||
         !is_published(n))
         return;
     n->state.serve->told_ready = true;

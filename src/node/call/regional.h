@@ -58,12 +58,12 @@ struct relay {
     void (*answered)(struct relay *r, const struct http_answer *a);
 };
 /* Creates a call for a user whom another region has authenticated. */
-struct call *relay_open(struct node *n, struct relay *r, struct span user);
+struct call *relay_create_call(struct node *n, struct relay *r, struct span user);
 /* Runs call->http, which must be allocated in the call's arena. Fails the call instead if `refusal`
  * is not ERR_OK. */
-void relay_begin(struct call *call, enum err refusal);
+void relay_run_call(struct call *call, enum err refusal);
 
-/* For use by the hooks: call_decode resumes a suspended gRPC message, and call_finish ends a gRPC
+/* For use by the hooks: call_decode_and_dispatch resumes a suspended gRPC message, and call_finish ends a gRPC
  * call. */
-void call_decode(struct call *call, struct span message);
+void call_decode_and_dispatch(struct call *call, struct span message);
 void call_finish(struct call *call, int code, const char *text);

@@ -2,7 +2,7 @@
  * API handlers treat it like any other call. */
 #include "node/call/call_int.h"
 
-struct call *relay_open(struct node *n, struct relay *r, struct span user)
+struct call *relay_create_call(struct node *n, struct relay *r, struct span user)
 {
     struct call *call = call_new(&(struct conn){ .node = n });
     struct conn *c = call->conn = ARENA_NEW(&call->arena, struct conn);
@@ -19,24 +19,24 @@ static void run_method(struct call *call)
 {
     const struct grpc_method *m = grpc_method_find(call->http.path);
     if (!m || m->kind != GRPC_UNARY) {
-        relay_finish(call, 12, "only unary calls are forwarded");
+        relay_send_grpc_status(call, 12, "only unary calls are forwarded");
         return;
     }
     call->method = m;
     call->door.ops = &call_grpc_ops;
     call->http.method = SPAN("POST");
-    enum err e = call_begin(call, &call->http);
+    enum err e = call_begin_grpc_method(call, &call->http);
     if (e == ERR_OK)
-        call_message(call, call->http.body, NULL);
+        call_handle_grpc_message(call, call->http.body, NULL);
     else
         call_end(call, e);
 }
 
-void relay_begin(struct call *call, enum err refusal)
+void relay_run_call(struct call *call, enum err refusal)
 {
     bool grpc = span_is(call->http.method, RELAY_GRPC);
     if (refusal && grpc)
-        relay_finish(call, err_grpc(refusal), err_text(refusal));
+        relay_send_grpc_status(call, err_grpc(refusal), err_text(refusal));
     else if (refusal)
         call_end(call, refusal);
     else if (grpc)
@@ -45,20 +45,21 @@ void relay_begin(struct call *call, enum err refusal)
         call_dispatch_rest(call);
 }
 
-void relay_answer(struct call *call, const struct http_answer *a)
+void relay_send_http_response(struct call *call, const struct http_answer *a)
 {
     struct conn *c = call->conn;
     call->ended = true;
     c->relay->answered(c->relay, a);
     call_on_disconnect(call);
     admit_release_conn(c);
-    login_conn_close(&c->from);
+    login_on_conn_closed(&c->from);
     buf_close(&c->from.author);
     buf_close(&c->relayed);
 }
 
-void relay_finish(struct call *call, int code, const char *text)
+void relay_send_grpc_status(struct call *call, int code, const char *text)
 {
     struct span body = code ? span_text(text) : buf_all(&call->conn->relayed);
-    relay_answer(call, &(struct http_answer){ .status = RELAY_GRPC_OK + code, .body = body });
+    relay_send_http_response(call,
+                             &(struct http_answer){ .status = RELAY_GRPC_OK + code, .body = body });
 }

@@ -6,7 +6,7 @@
 
 bool conn_any_sent(const struct node *n)
 {
-    return net_made_progress(n->state.serve->net);
+    return net_last_flush_sent_output(n->state.serve->net);
 }
 
 int64_t conn_count(const struct node *n)
@@ -38,7 +38,7 @@ static bool calls_step(struct node *n)
 
 static bool calls_run(struct node *n)
 {
-    call_notify_health(n);
+    call_notify_health_watchers(n);
     bool more = long_range_run(n);
     return evaluation_run(n) || more;
 }
@@ -52,7 +52,7 @@ static void calls_dropped(struct node *n)
 
 static void calls_tick(struct node *n)
 {
-    if (cluster_leaderless(n))
+    if (cluster_is_leaderless(n))
         call_end_leaderless(n);
 }
 
@@ -100,7 +100,7 @@ static void open_limits(struct node *n)
     s->gate_ws_limits.message_bytes_max = s->body_bytes_max;
     s->answer_bytes_max = (size_t)response_memory_limit(p);
     s->queue_bytes_max = (size_t)queue_memory_limit(p);
-    conn_compute_limit(n);
+    conn_compute_max_connections(n);
 }
 
 static void open_net(struct node *n)
@@ -176,7 +176,7 @@ static bool connections_run(struct node *n)
 
 static bool connections_recall(struct node *n)
 {
-    return net_drain_deferred(n->state.serve->net);
+    return net_poll_deferred_encoded(n->state.serve->net);
 }
 
 static void connections_tick(struct node *n)

@@ -7,28 +7,29 @@ enum { READY_LAG_MAX = 20000 }; /* entries committed but not yet applied here */
 
 static uint64_t lag(const struct node *n)
 {
-    return replica_committed(n) - n->machine.applied_index;
+    return replica_commit_index(n) - n->machine.applied_index;
 }
 
 /* True if this member was added but cannot vote yet. Stopping another member now could lose the
  * quorum. */
 static bool awaits_vote(const struct node *n)
 {
-    const struct member *self = cluster_member(n, n->header.member_id);
+    const struct member *self = cluster_find_member(n, n->header.member_id);
     return self && (self->votes & RAFT_INVITED);
 }
 
-bool status_ready(const struct node *n, const char **why)
+bool status_is_ready(const struct node *n, const char **why)
 {
-    *why = n->state.stopping                                   ? "the server is stopping"
-           : replica_leader(n) == 0                            ? "no leader"
-           : transfer_loading(n)                               ? "a checkpoint is being loaded"
-           : n->machine.applied_index < replica_ready_index(n) ? "the log is still being applied"
-           : !cluster_has_state(n)                             ? "it has not received any data yet"
-           : lag(n) > READY_LAG_MAX                            ? "too far behind the leader"
-           : awaits_vote(n)                                    ? "it was added and has no vote yet"
-           : !replica_cluster_version_settled(n)               ? "the level is being raised"
-                                                               : "";
+    *why = n->state.stopping                 ? "the server is stopping"
+           : replica_leader_id(n) == 0       ? "no leader"
+           : transfer_is_loading_snapshot(n) ? "a checkpoint is being loaded"
+           : n->machine.applied_index < replica_last_index_at_startup(n)
+               ? "the log is still being applied"
+           : !cluster_can_serve_reads(n)            ? "it has not received any data yet"
+           : lag(n) > READY_LAG_MAX                 ? "too far behind the leader"
+           : awaits_vote(n)                         ? "it was added and has no vote yet"
+           : !replica_cluster_version_is_settled(n) ? "the level is being raised"
+                                                    : "";
     return !**why;
 }
 
@@ -47,8 +48,8 @@ static void metrics(struct node *n, struct arena *arena, struct http_answer *out
     struct gauges g = { 0 };
     subsystems_collect_gauges(n, &g);
     bool extensive = strcmp(n->params.metrics, "extensive") == 0;
-    metric_text(&n->metrics, &g, n->header.member_id, extensive, &b);
-    subsystems_write_series(n, &b);
+    metric_write_prometheus_text(&n->metrics, &g, n->header.member_id, extensive, &b);
+    subsystems_write_metric_series(n, &b);
     set_response(out, 200, "text/plain; version=0.0.4; charset=utf-8", arena_take(arena, &b));
 }
 
@@ -61,13 +62,13 @@ static void live(struct node *n, struct arena *arena, struct http_answer *out)
 static void ready(struct node *n, struct arena *arena, struct http_answer *out)
 {
     const char *why;
-    bool ok = status_ready(n, &why);
+    bool ok = status_is_ready(n, &why);
     struct buf b;
     buf_open(&b, &n->alloc);
     buf_format(&b, ok ? "ok\n" : "not ready: %s\n", why);
     buf_format(&b, "leader: %llx\nmember: %llx\nmembers: %zu, connected to %zu\nlag: %llu\n",
-               (unsigned long long)replica_leader(n), (unsigned long long)n->header.member_id,
-               replica_cluster(n)->n, peers_connections(n), (unsigned long long)lag(n));
+               (unsigned long long)replica_leader_id(n), (unsigned long long)n->header.member_id,
+               replica_cluster(n)->n, peers_connected_count(n), (unsigned long long)lag(n));
     subsystems_write_health(n, &b);
     set_response(out, ok ? 200 : 503, "text/plain; charset=utf-8", arena_take(arena, &b));
 }
@@ -75,15 +76,15 @@ static void ready(struct node *n, struct arena *arena, struct http_answer *out)
 /* Lets a load balancer send writes straight to the leader. */
 static void leader(struct node *n, struct arena *arena, struct http_answer *out)
 {
-    const struct member *m = cluster_member(n, replica_leader(n));
+    const struct member *m = cluster_find_member(n, replica_leader_id(n));
     struct buf b;
-    if (replica_leads(n) && !n->state.stopping) {
+    if (replica_is_leader(n) && !n->state.stopping) {
         set_response(out, 200, "text/plain; charset=utf-8", SPAN("ok\n"));
         return;
     }
     buf_open(&b, &n->alloc);
     buf_text(&b, "not the leader");
-    if (m && !replica_leads(n)) {
+    if (m && !replica_is_leader(n)) {
         buf_format(&b, ": that is %llx", (unsigned long long)m->id);
         buf_text(&b, m->info.client_url.len ? " at " : "");
         buf_span(&b, m->info.client_url);
@@ -109,8 +110,8 @@ static const struct {
     { "/health/leader", leader }, { "/version", version },
 };
 
-bool status_page_answer(struct node *n, const struct http_request *r, struct arena *arena,
-                        struct http_answer *out)
+bool status_page_respond(struct node *n, const struct http_request *r, struct arena *arena,
+                         struct http_answer *out)
 {
     for (size_t i = 0; i < sizeof(table) / sizeof(table[0]); i++) {
         if (!span_is(r->path, table[i].path))
@@ -118,7 +119,7 @@ bool status_page_answer(struct node *n, const struct http_request *r, struct are
         if (span_is(r->method, "GET") || span_is(r->method, "HEAD"))
             table[i].answer(n, arena, out);
         else
-            http_problem(ERR_METHOD_NOT_ALLOWED, "GET, HEAD", arena, out);
+            http_build_error(ERR_METHOD_NOT_ALLOWED, "GET, HEAD", arena, out);
         return true;
     }
     return false;

@@ -3,13 +3,13 @@
 #include "base/check.h"
 #include "node/call/call_int.h"
 
-void work_begin(struct call *call, struct work *w, const struct work_ops *ops)
+void work_push(struct call *call, struct work *w, const struct work_ops *ops)
 {
     *w = (struct work){ .ops = ops, .below = call->work };
     call->work = w;
 }
 
-void work_end(struct call *call, struct work *w)
+void work_pop(struct call *call, struct work *w)
 {
     struct work **at = &call->work;
     while (*at != w) {
@@ -19,7 +19,7 @@ void work_end(struct call *call, struct work *w)
     *at = w->below;
 }
 
-void work_end_all(struct call *call)
+void work_pop_all(struct call *call)
 {
     while (call->work != &call->door) {
         const struct work_ops *ops = call->work->ops;
@@ -32,7 +32,7 @@ void work_end_all(struct call *call)
     }
 }
 
-bool work_is_endless(const struct call *call)
+bool work_runs_until_disconnect(const struct call *call)
 {
     for (const struct work *w = call->work; w != &call->door; w = w->below)
         if (w->ops->endless)

@@ -33,7 +33,7 @@ struct work_ops {
     void (*late)(struct call *call, const struct reply *reply);
     /* The call has ended. Releases everything outside the call's arena. */
     void (*gone)(struct call *call);
-    /* HTTP handlers only: encodes an error in the API's own format. If NULL, http_problem is
+    /* HTTP handlers only: encodes an error in the API's own format. If NULL, http_build_error is
      * used. */
     void (*problem)(enum err e, const char *detail, struct arena *arena, struct http_answer *out);
     bool endless;   /* the work ends only when the client disconnects */
@@ -46,8 +46,8 @@ struct work {
     struct work *below;
 };
 
-void work_begin(struct call *call, struct work *w, const struct work_ops *ops);
-void work_end(struct call *call, struct work *w);
+void work_push(struct call *call, struct work *w, const struct work_ops *ops);
+void work_pop(struct call *call, struct work *w);
 /* Notifies and pops all items except the protocol handler, after the call has ended. */
-void work_end_all(struct call *call);
-bool work_is_endless(const struct call *call);
+void work_pop_all(struct call *call);
+bool work_runs_until_disconnect(const struct call *call);

@@ -17,8 +17,8 @@ enum err authorize_as_author(void *context, struct request *r)
     return authorize_as_user(context, a->author, r);
 }
 
-const struct config_callbacks *config_context_for_user(struct node *n, struct span user,
-                                                       struct arena *arena)
+const struct config_callbacks *config_make_user_callbacks(struct node *n, struct span user,
+                                                          struct arena *arena)
 {
     struct asker *a = ARENA_NEW(arena, struct asker);
     struct config_callbacks *world = ARENA_NEW(arena, struct config_callbacks);
@@ -26,6 +26,6 @@ const struct config_callbacks *config_context_for_user(struct node *n, struct sp
     world->permits = authorize_as_author;
     world->permits_user = authorize_as_user;
     world->context = a;
-    config_fill_context(n, world);
+    config_fill_callbacks(n, world);
     return world;
 }

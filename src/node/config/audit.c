@@ -156,13 +156,14 @@ static struct audit_note *note_begin(struct call *call, const struct request *r)
 static void on_outcome(struct node *n, struct note *note, enum err e, const struct reply *reply,
                        const struct machine_done *done);
 
-void audit_node_write(struct node *n, const struct request *r, const char *door)
+void audit_log_internal_write(struct node *n, const struct request *r, const char *door)
 {
-    audit_node_write_fields(n, r, door, NULL, NULL, 0);
+    audit_log_internal_write_with_fields(n, r, door, NULL, NULL, 0);
 }
 
-void audit_node_write_fields(struct node *n, const struct request *r, const char *door,
-                             const char *const *names, const struct span *values, size_t count)
+void audit_log_internal_write_with_fields(struct node *n, const struct request *r, const char *door,
+                                          const char *const *names, const struct span *values,
+                                          size_t count)
 {
     struct audit_note *note = note_open(n, door, "", r->author);
     if (!note)
@@ -312,12 +313,14 @@ static void audit_end(struct node *n, struct audit_note *note, enum err e,
     mem_free(&n->alloc, note, sizeof(*note));
 }
 
-void audit_secret(struct call *call, const struct secret_ask *a, int64_t version, enum err e)
+void audit_log_secret_read(struct call *call, const struct secret_ask *a, int64_t version,
+                           enum err e)
 {
     struct node *n = call->node;
     struct request r = { 0 };
     struct jsonw w;
-    struct audit_note *note = login_set_author(call, &r) == ERR_OK ? note_begin(call, &r) : NULL;
+    struct audit_note *note =
+        login_set_request_author(call, &r) == ERR_OK ? note_begin(call, &r) : NULL;
     if (!note)
         return;
     w = (struct jsonw){ &note->text, true };
@@ -334,11 +337,12 @@ void audit_secret(struct call *call, const struct secret_ask *a, int64_t version
     audit_end(n, note, e, &reply, NULL);
 }
 
-void audit_read(struct call *call, const char *request, const char *const *names,
-                const struct span *values, size_t n, enum err e)
+void audit_log_sensitive_read(struct call *call, const char *request, const char *const *names,
+                              const struct span *values, size_t n, enum err e)
 {
     struct request r = { 0 };
-    struct audit_note *note = login_set_author(call, &r) == ERR_OK ? note_begin(call, &r) : NULL;
+    struct audit_note *note =
+        login_set_request_author(call, &r) == ERR_OK ? note_begin(call, &r) : NULL;
     if (!note)
         return;
     struct jsonw w = { &note->text, true };
@@ -350,15 +354,15 @@ void audit_read(struct call *call, const char *request, const char *const *names
     audit_end(call->node, note, e, &reply, NULL);
 }
 
-void audit_export(struct call *call, enum err e)
+void audit_log_if_export(struct call *call, enum err e)
 {
     static const char *const names[] = { "environment", "prefix" };
     struct span of[2];
     if (rest_exports(call->rest, &of[0], &of[1]))
-        audit_read(call, "export", names, of, 2, e);
+        audit_log_sensitive_read(call, "export", names, of, 2, e);
 }
 
-void audit_login(struct call *call, struct span user, enum err e)
+void audit_log_failed_login(struct call *call, struct span user, enum err e)
 {
     struct request r = { 0 };
     struct audit_note *note = note_begin(call, &r);
@@ -371,11 +375,11 @@ void audit_login(struct call *call, struct span user, enum err e)
     audit_end(call->node, note, e, NULL, NULL);
 }
 
-void audit_denied(struct call *call, enum err e)
+void audit_log_if_secret_denied(struct call *call, enum err e)
 {
     const struct secret_ask *a = call->rest ? call->rest->secret : NULL;
     if (a && a->verb == SECRET_GET && (e == ERR_PERMISSION_DENIED || e == ERR_USER_EMPTY))
-        audit_secret(call, a, a->version, e);
+        audit_log_secret_read(call, a, a->version, e);
 }
 
 static void on_outcome(struct node *n, struct note *note, enum err e, const struct reply *reply,
@@ -384,7 +388,7 @@ static void on_outcome(struct node *n, struct note *note, enum err e, const stru
     audit_end(n, (struct audit_note *)note, e, reply, done);
 }
 
-struct note *audit_begin(struct call *call, const struct request *r)
+struct note *audit_begin_write_record(struct call *call, const struct request *r)
 {
     struct audit_note *note = begin_record(call, r);
     if (!note)
@@ -395,7 +399,7 @@ struct note *audit_begin(struct call *call, const struct request *r)
     return &note->note;
 }
 
-void audit_refused(struct call *call, const struct request *r, enum err e)
+void audit_log_rejected_request(struct call *call, const struct request *r, enum err e)
 {
     audit_end(call->node, begin_record(call, r), e, NULL, NULL);
 }
@@ -410,8 +414,8 @@ static void write_resources(struct jsonw *w, const struct call_resource *resourc
     jsonw_array_end(w);
 }
 
-void audit_refused_write(struct call *call, const struct call_resource *resources, size_t count,
-                         enum err e)
+void audit_log_rejected_write(struct call *call, const struct call_resource *resources,
+                              size_t count, enum err e)
 {
     const struct caller *c = &call->caller;
     if (call->audited || !call->conn || !call->node->state.config->audit)
@@ -520,13 +524,13 @@ static void on_reopened(struct job *job)
              slog_quote(a->why));
 }
 
-void audit_reopen(struct node *n)
+void audit_reopen_file(struct node *n)
 {
     if (n->state.config->audit)
         n->state.config->audit->reopen_wanted = true;
 }
 
-void audit_submit_pending(struct node *n)
+void audit_submit_pending_lines(struct node *n)
 {
     struct audit *a = n->state.config->audit;
     if (!a || a->busy)
@@ -546,7 +550,7 @@ void audit_submit_pending(struct node *n)
         a->job = (struct job){ .run = run_job, .done = done };
         thread_submit(a->worker, &a->job);
     }
-    audit_search_submit(a);
+    audit_submit_searches(a);
 }
 
 bool audit_open(struct node *n)
@@ -581,7 +585,7 @@ void audit_close(struct node *n)
         return;
     thread_drain(a->worker);
     a->reopen_wanted = false;
-    audit_submit_pending(n);
+    audit_submit_pending_lines(n);
     thread_drain(a->worker);
     thread_close(a->worker);
     if (a->file)

@@ -8,7 +8,7 @@
 
 enum { BLOCK_BYTES = 256 << 10 };
 
-/* The worker thread owns this struct from audit_search_begin until the search is done. */
+/* The worker thread owns this struct from audit_start_search until the search is done. */
 struct audit_search {
     struct job job;
     struct audit_search *next;
@@ -211,7 +211,7 @@ static void done(struct job *job)
     search_free(s);
 }
 
-enum err audit_search_begin(struct node *n, const struct audit_ask *ask, audit_done *found,
+enum err audit_start_search(struct node *n, const struct audit_ask *ask, audit_done *found,
                             void *context)
 {
     struct audit *a = n->state.config->audit;
@@ -238,7 +238,7 @@ enum err audit_search_begin(struct node *n, const struct audit_ask *ask, audit_d
     return ERR_OK;
 }
 
-void audit_search_submit(struct audit *a)
+void audit_submit_searches(struct audit *a)
 {
     while (a->asked) {
         struct audit_search *s = a->asked;

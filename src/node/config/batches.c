@@ -115,14 +115,15 @@ static const char *make_step(struct node *n, const struct batch *b, const struct
     struct kv_txn guards;
     struct outcome out;
     *r = (struct request){ .type = REQUEST_TXN };
-    if (!batch_apply_step_txn(b, next, n->machine.kv, &n->turn, &r->txn))
+    if (!batch_build_apply_step_txn(b, next, n->machine.kv, &n->turn, &r->txn))
         return "what is stored of it is damaged";
     size_t all = r->txn.n_success;
     r->txn.n_success -= 2;
     enum err e = authorize_as_author(&asker, r);
     if (e != ERR_OK)
         return err_text(e);
-    config_check_request(&world, &consent, NULL, false, n->machine.kv, r, &n->turn, &guards, &out);
+    config_validate_request(&world, &consent, NULL, false, n->machine.kv, r, &n->turn, &guards,
+                            &out);
     if (out.kind != OUTCOME_WRITES)
         return rejection_text(n, &out);
     r->txn.n_success = all;
@@ -143,10 +144,10 @@ static void put_state(struct node *n, const struct batch *b, enum batch_state st
                          .auth_revision = REQUEST_BY_NODE };
     next.state = state;
     next.why = why ? span_text(why) : SPAN_NONE;
-    batch_put(&next, &n->turn, &r.txn);
+    batch_build_put_head_txn(&next, &n->turn, &r.txn);
     if (replica_propose(n, &r, NULL, 0) != ERR_OK)
         return;
-    audit_node_write(n, &r, "batch");
+    audit_log_internal_write(n, &r, "batch");
     n->metrics.batches_stopped += state == BATCH_STOPPED;
     n->metrics.batches_done += state == BATCH_DONE;
     if (why)
@@ -219,7 +220,7 @@ static bool propose_step(struct node *n, struct running *r, struct flight *f)
         n->state.config->batches->again_ms = loop_now_ms(n->loop) + RETRY_MS;
         return false;
     }
-    audit_node_write(n, &request, "batch");
+    audit_log_internal_write(n, &request, "batch");
     f->id = r->id;
     r->flying++;
     buf_reset(&r->from);
@@ -253,7 +254,7 @@ static void end(struct node *n)
 
 static void on_keys_changed(struct node *n, const struct machine_done *d)
 {
-    const struct kv_range heads = batch_range(BATCH_HEAD, 0, &n->apply);
+    const struct kv_range heads = batch_key_range(BATCH_HEAD, 0, &n->apply);
     for (size_t i = 0; i < d->n_own; i++)
         if (span_starts(kv_key(d->own[i].now), heads.key))
             n->state.config->batches->looked = false;
@@ -268,7 +269,8 @@ static bool step(struct node *n)
 {
     struct batches *b = n->state.config->batches;
     bool any = false;
-    if (!replica_leads_home(n) || !cluster_has_state(n) || loop_now_ms(n->loop) < b->again_ms)
+    if (!replica_is_home_region_leader(n) || !cluster_can_serve_reads(n) ||
+        loop_now_ms(n->loop) < b->again_ms)
         return false;
     if (!b->looked)
         refresh_running(n, b);
@@ -280,7 +282,7 @@ static bool step(struct node *n)
         break; /* one step per loop iteration, since a step is expensive */
     }
     if (any)
-        pace_pause(n, &b->rest, PAUSE_MS);
+        pace_pause_if_busy(n, &b->rest, PAUSE_MS);
     return any;
 }
 
@@ -289,7 +291,8 @@ static void on_tick(struct node *n)
 {
     struct batches *b = n->state.config->batches;
     int64_t now = loop_now_ms(n->loop);
-    if (!replica_leads_home(n) || transfer_loading(n) || !cluster_has_state(n) || now < b->tidy_ms)
+    if (!replica_is_home_region_leader(n) || transfer_is_loading_snapshot(n) ||
+        !cluster_can_serve_reads(n) || now < b->tidy_ms)
         return;
     b->tidy_ms = now + CLEANUP_MS;
     struct batch *all = ARENA_ARRAY(&n->turn, struct batch, 2 * BATCHES_KEPT);
@@ -303,9 +306,9 @@ static void on_tick(struct node *n)
         if (all[i].state == BATCH_STORING ? age_ms < STORING_MS
                                           : all[i].state == BATCH_RUNNING || ended <= BATCHES_KEPT)
             continue;
-        batch_remove(&all[i], &n->turn, &r.txn);
+        batch_build_delete_txn(&all[i], &n->turn, &r.txn);
         if (replica_propose(n, &r, NULL, 0) == ERR_OK)
-            audit_node_write(n, &r, "retention");
+            audit_log_internal_write(n, &r, "retention");
         return;
     }
 }

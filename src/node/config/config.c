@@ -8,7 +8,7 @@ static const struct kv_version *serve_flag(const void *index, const struct kv *k
                                            const struct kv_version *stored)
 {
     struct rollout_view view = { .set = rollout_active_set(index), .kv = kv };
-    return rollout_serve(&view, kv_key(stored), stored);
+    return rollout_select_version(&view, kv_key(stored), stored);
 }
 
 static bool open(struct node *n)
@@ -18,8 +18,8 @@ static bool open(struct node *n)
                                      &n->metrics.flag_sets_evicted };
     alloc_heap(&c->flag_alloc);
     c->flags = flagsets_open(&c->flag_alloc, (size_t)n->params.flag_cache_bytes, counts,
-                             environment_current_chain);
-    c->schemas = schemas_open(&n->alloc);
+                             environment_load_current_chain);
+    c->schemas = schema_cache_open(&n->alloc);
     c->links = links_open(&n->alloc);
     c->rollouts = rollout_index_open(&n->alloc);
     flagsets_serve(c->flags, serve_flag, c->rollouts);
@@ -29,7 +29,8 @@ static bool open(struct node *n)
 static bool begin(struct node *n)
 {
     links_rebuild(n->state.config->links, n->machine.kv);
-    rollout_index_reset(n->state.config->rollouts, n->machine.kv, regions_self(n->machine.regions));
+    rollout_index_reset(n->state.config->rollouts, n->machine.kv,
+                        regions_own_name(n->machine.regions));
     return audit_open(n);
 }
 
@@ -39,7 +40,7 @@ static void close(struct node *n)
     audit_close(n);
     flagsets_close(c->flags);
     CHECK(c->flag_alloc.used == 0);
-    schemas_close(c->schemas);
+    schema_cache_close(c->schemas);
     links_close(c->links);
     rollout_index_close(c->rollouts);
     mem_free(&n->alloc, c, sizeof(*c));
@@ -49,12 +50,12 @@ static void on_keys_changed(struct node *n, const struct machine_done *d)
 {
     struct rollout_index *rollouts = n->state.config->rollouts;
     struct kv_change *served;
-    rollout_index_changed(rollouts, n->machine.kv, regions_self(n->machine.regions), d->own,
-                          d->n_own);
-    size_t count = rollout_flag_changes(rollouts, n->machine.kv, &n->apply, &served);
+    rollout_index_apply_changes(rollouts, n->machine.kv, regions_own_name(n->machine.regions),
+                                d->own, d->n_own);
+    size_t count = rollout_build_flag_events(rollouts, n->machine.kv, &n->apply, &served);
     flagsets_changed(n->state.config->flags, served, count);
     flagsets_changed(n->state.config->flags, d->own, d->n_own);
-    links_changed(n->state.config->links, d->own, d->n_own);
+    links_apply_changes(n->state.config->links, d->own, d->n_own);
 }
 
 static void on_state_dropped(struct node *n)
@@ -66,19 +67,20 @@ static void on_state_installed(struct node *n)
 {
     flagsets_forget(n->state.config->flags);
     links_rebuild(n->state.config->links, n->machine.kv);
-    rollout_index_reset(n->state.config->rollouts, n->machine.kv, regions_self(n->machine.regions));
+    rollout_index_reset(n->state.config->rollouts, n->machine.kv,
+                        regions_own_name(n->machine.regions));
 }
 
 static bool on_iteration(struct node *n)
 {
-    audit_submit_pending(n);
+    audit_submit_pending_lines(n);
     return false;
 }
 
 static void on_tick(struct node *n)
 {
-    schedule_publish_due(n);
-    schedule_remove_old(n);
+    schedule_publish_due_drafts(n);
+    schedule_remove_old_drafts(n);
 }
 
 static void measure(struct node *n, struct gauges *g)
@@ -109,21 +111,22 @@ const struct part config_part = { .name = "config",
                                   .sweep = on_tick,
                                   .measure = measure };
 
-struct flagsets *config_flags(const struct node *n)
+struct flagsets *config_get_flag_cache(const struct node *n)
 {
     return n->state.config->flags;
 }
 
-struct rollout_index *config_rollouts(const struct node *n)
+struct rollout_index *config_get_rollout_index(const struct node *n)
 {
     return n->state.config->rollouts;
 }
 
-void config_fill_context(const struct node *n, struct config_callbacks *world)
+void config_fill_callbacks(const struct node *n, struct config_callbacks *world)
 {
     world->schemas = n->state.config->schemas;
     world->links = n->state.config->links;
-    world->rollouts = n->machine.level >= MACHINE_LEVEL_ROLLOUTS ? config_rollouts(n) : NULL;
+    world->rollouts =
+        n->machine.level >= MACHINE_LEVEL_ROLLOUTS ? config_get_rollout_index(n) : NULL;
     world->reporters = n->machine.level >= MACHINE_LEVEL_REPORTERS;
     world->mesh_before_9 = n->machine.level < MACHINE_LEVEL_MESH_TLS;
 }

@@ -18,26 +18,26 @@ struct part;
 
 extern const struct part config_part, batches_part;
 
-struct flagsets *config_flags(const struct node *n);
-struct rollout_index *config_rollouts(const struct node *n);
-/* config_fill_context fills in the node's schemas, references and rollouts, against which config
+struct flagsets *config_get_flag_cache(const struct node *n);
+struct rollout_index *config_get_rollout_index(const struct node *n);
+/* config_fill_callbacks fills in the node's schemas, references and rollouts, against which config
  * requests are validated. The caller sets the other fields. */
 struct config_callbacks;
-void config_fill_context(const struct node *n, struct config_callbacks *callbacks);
+void config_fill_callbacks(const struct node *n, struct config_callbacks *callbacks);
 /* Returns the context for validating a config write that the leader makes on a user's behalf. It
  * has the node's schemas, references and rollouts, and checks the user's current permissions. */
-const struct config_callbacks *config_context_for_user(struct node *n, struct span user,
-                                                       struct arena *arena);
+const struct config_callbacks *config_make_user_callbacks(struct node *n, struct span user,
+                                                          struct arena *arena);
 
 /* ---- throttling of imports and rollbacks ---- */
 
 /* True if a bulk write should pause, because other clients may be active on any member. */
-bool pace_should_yield(struct node *n);
+bool pace_should_pause_bulk_write(struct node *n);
 /* Keeps the current request from counting as load from other clients. */
-void pace_exclude_call(struct node *n);
+void pace_exclude_call_from_load(struct node *n);
 /* Call this after each step of a bulk write. If other clients are active, it sets the timer to ms,
  * and the next step must wait until the timer fires. */
-void pace_pause(struct node *n, struct loop_timer *timer, int64_t ms);
+void pace_pause_if_busy(struct node *n, struct loop_timer *timer, int64_t ms);
 
 /* ---- the audit log ---- */
 
@@ -58,29 +58,31 @@ enum {
 };
 
 /* Reopens the file, for log rotation. If that fails, the old file stays in use. */
-void audit_reopen(struct node *n);
+void audit_reopen_file(struct node *n);
 /* Starts the record of a write that is about to be proposed. Returns NULL if the audit log is
  * off. */
-struct note *audit_begin(struct call *call, const struct request *r);
+struct note *audit_begin_write_record(struct call *call, const struct request *r);
 /* Logs a write that the node itself has just proposed, without a client request. api_name is logged
  * as the API that the write came from. */
-void audit_node_write(struct node *n, const struct request *r, const char *api_name);
+void audit_log_internal_write(struct node *n, const struct request *r, const char *api_name);
 /* Logs a write that the node itself has just proposed, and adds count fields, given by names and
  * values, to the log line. */
-void audit_node_write_fields(struct node *n, const struct request *r, const char *api_name,
-                             const char *const *names, const struct span *values, size_t count);
+void audit_log_internal_write_with_fields(struct node *n, const struct request *r,
+                                          const char *api_name, const char *const *names,
+                                          const struct span *values, size_t count);
 /* Logs an attempt to read a secret, with the result e. */
-void audit_secret(struct call *call, const struct secret_ask *a, int64_t version, enum err e);
+void audit_log_secret_read(struct call *call, const struct secret_ask *a, int64_t version,
+                           enum err e);
 /* Logs a request that reads data in bulk or in plaintext, such as a snapshot, an export or a
  * decryption. names and values are n additional fields, at most 4, that identify the data. */
-void audit_read(struct call *call, const char *request, const char *const *names,
-                const struct span *values, size_t n, enum err e);
-void audit_export(struct call *call, enum err e); /* logs the call if it is an export */
+void audit_log_sensitive_read(struct call *call, const char *request, const char *const *names,
+                              const struct span *values, size_t n, enum err e);
+void audit_log_if_export(struct call *call, enum err e); /* logs the call if it is an export */
 /* Logs a wrong password for this user. */
-void audit_login(struct call *call, struct span user, enum err e);
+void audit_log_failed_login(struct call *call, struct span user, enum err e);
 /* Logs a call that is rejected with the error e, but only if it tried to read a secret without
  * permission. */
-void audit_denied(struct call *call, enum err e);
+void audit_log_if_secret_denied(struct call *call, enum err e);
 
 /* The result of an audit log search, valid only during the completion callback. If `more` is set,
  * further matching lines exist that are older than the timestamp in the field `last`. */
@@ -90,15 +92,15 @@ struct audit_found {
     struct span last;
 };
 typedef void audit_done(void *context, const struct audit_found *f);
-/* audit_search_begin searches the audit log on the thread that writes it. The query must stay valid
+/* audit_start_search searches the audit log on the thread that writes it. The query must stay valid
  * until the done callback is called. Fails with ERR_AUDIT_OFF or ERR_OVERLOADED. */
 struct audit_ask;
-enum err audit_search_begin(struct node *n, const struct audit_ask *query, audit_done *done,
+enum err audit_start_search(struct node *n, const struct audit_ask *query, audit_done *done,
                             void *context) MUST_CHECK;
 /* Logs a write that was rejected before it was proposed. */
-void audit_refused(struct call *call, const struct request *r, enum err e);
-/* audit_refused_write logs a write to these resources that was refused before it was proposed. It
+void audit_log_rejected_request(struct call *call, const struct request *r, enum err e);
+/* audit_log_rejected_write logs a write to these resources that was refused before it was proposed. It
  * does nothing if the call has already been logged (call->audited). */
 struct call_resource;
-void audit_refused_write(struct call *call, const struct call_resource *resources, size_t count,
-                         enum err e);
+void audit_log_rejected_write(struct call *call, const struct call_resource *resources,
+                              size_t count, enum err e);

@@ -45,7 +45,7 @@ struct audit {
 
 /* Hands the queued audit log searches to the writer thread. Call it after all pending log lines
  * have been handed over, so that the searches see them. */
-void audit_search_submit(struct audit *a);
+void audit_submit_searches(struct audit *a);
 
 struct batches;
 
@@ -86,9 +86,9 @@ enum err authorize_as_user(void *context, struct span user, struct request *r);
 
 bool audit_open(struct node *n);  /* false, with the reason logged, if the file cannot be opened */
 void audit_close(struct node *n); /* flushes the pending lines */
-void audit_submit_pending(struct node *n);
+void audit_submit_pending_lines(struct node *n);
 
 /* ---- schedule.c ---- */
 
-void schedule_publish_due(struct node *n); /* on the leader, publishes due drafts */
-void schedule_remove_old(struct node *n);  /* on the leader, removes old drafts */
+void schedule_publish_due_drafts(struct node *n); /* on the leader, publishes due drafts */
+void schedule_remove_old_drafts(struct node *n);  /* on the leader, removes old drafts */

@@ -9,7 +9,7 @@ enum { BUSY_MS = 250 }; /* after another client's request, more are expected for
 
 /* In a cluster of several members this is always true, because the leader cannot see the clients of
  * the other members, and those members also have to apply each step of the bulk write. */
-bool pace_should_yield(struct node *n)
+bool pace_should_pause_bulk_write(struct node *n)
 {
     struct pace *p = &n->state.config->pace;
     uint64_t others = n->metrics.calls_begun + n->metrics.dns_questions - p->own;
@@ -19,7 +19,7 @@ bool pace_should_yield(struct node *n)
     return !replica_cluster(n)->alone || loop_now_ms(n->loop) < p->busy_ms;
 }
 
-void pace_exclude_call(struct node *n)
+void pace_exclude_call_from_load(struct node *n)
 {
     n->state.config->pace.own++;
 }
@@ -29,9 +29,9 @@ static void wake(void *context)
     node_request_iteration(context);
 }
 
-void pace_pause(struct node *n, struct loop_timer *rest, int64_t ms)
+void pace_pause_if_busy(struct node *n, struct loop_timer *rest, int64_t ms)
 {
-    if (!pace_should_yield(n))
+    if (!pace_should_pause_bulk_write(n))
         return;
     rest->callback = wake;
     rest->context = n;

@@ -27,7 +27,7 @@ static const char *prepare_publish(struct node *n, struct change_set *c,
     const struct kv *kv = n->machine.kv;
     struct kv_txn guards;
     struct outcome out;
-    const char *why = draft_publish_due(c, kv, due, &n->turn, &asker->author);
+    const char *why = draft_build_publish_due_txn(c, kv, due, &n->turn, &asker->author);
     if (why)
         return why;
     *r = (struct request){ .type = REQUEST_TXN, .txn = c->txn };
@@ -36,7 +36,7 @@ static const char *prepare_publish(struct node *n, struct change_set *c,
         e = authorize_as_author(asker, r);
     if (e != ERR_OK)
         return err_text(e);
-    config_check_request(c->world, c->consent, c, false, kv, r, &n->turn, &guards, &out);
+    config_validate_request(c->world, c->consent, c, false, kv, r, &n->turn, &guards, &out);
     if (out.kind != OUTCOME_WRITES)
         return out.err == ERR_ROLLOUT_UNDER_WAY
                    ? "one of its keys is being rolled out"
@@ -50,8 +50,8 @@ static void prepare_failure(struct node *n, const struct kv_version *due, const 
                             struct request *r)
 {
     struct change_set c = { .now_ms = loop_wall_ms(n->loop) };
-    change_open(&c, &n->turn);
-    draft_due_failed(&c, n->machine.kv, due, why, &n->turn);
+    change_set_init(&c, &n->turn);
+    draft_build_due_failure_txn(&c, n->machine.kv, due, why, &n->turn);
     *r = (struct request){ .type = REQUEST_TXN,
                            .txn = c.txn,
                            .author = SPAN("schedule"),
@@ -69,14 +69,14 @@ static bool propose_draft(struct node *n, const struct kv_version *due)
     struct config_write_options consent = { 0 };
     struct change_set c = { .world = &world, .consent = &consent, .now_ms = loop_wall_ms(n->loop) };
     struct request r;
-    config_fill_context(n, &world);
-    change_open(&c, &n->turn);
+    config_fill_callbacks(n, &world);
+    change_set_init(&c, &n->turn);
     const char *why = prepare_publish(n, &c, due, &asker, &r);
     if (why)
         prepare_failure(n, due, why, &r);
     if (replica_propose(n, &r, NULL, 0) != ERR_OK)
         return false;
-    audit_node_write(n, &r, "schedule");
+    audit_log_internal_write(n, &r, "schedule");
     n->metrics.drafts_due += !why;
     n->metrics.drafts_failed += why != NULL;
     if (why)
@@ -85,19 +85,19 @@ static bool propose_draft(struct node *n, const struct kv_version *due)
     return true;
 }
 
-void schedule_publish_due(struct node *n)
+void schedule_publish_due_drafts(struct node *n)
 {
     struct kv_range all = { .key = keys_prefix(KEYS_DRAFT_DUE), .limit = DUE_MAX };
     struct kv_range_result found;
     int64_t now = loop_now_ms(n->loop);
-    if (!replica_leads_home(n) || transfer_loading(n) || now < n->state.config->schedule_ms ||
-        !cluster_has_state(n))
+    if (!replica_is_home_region_leader(n) || transfer_is_loading_snapshot(n) ||
+        now < n->state.config->schedule_ms || !cluster_can_serve_reads(n))
         return;
     all.range_end = kv_prefix_end(all.key, &n->turn);
     enum err e = kv_range(n->machine.kv, &all, &n->turn, &found);
     CHECK(e == ERR_OK);
     for (size_t i = 0; i < found.n; i++) {
-        if (draft_due_at(found.items[i]) > loop_wall_ms(n->loop))
+        if (draft_scheduled_time_ms(found.items[i]) > loop_wall_ms(n->loop))
             return;
         if (!propose_draft(n, found.items[i]))
             return;
@@ -106,11 +106,12 @@ void schedule_publish_due(struct node *n)
 }
 
 /* Removes finished drafts that are past their retention. Runs only on the leader. */
-void schedule_remove_old(struct node *n)
+void schedule_remove_old_drafts(struct node *n)
 {
     int64_t now = loop_now_ms(n->loop), revision = kv_revision(n->machine.kv);
     int64_t days = n->params.drafts_keep_days;
-    if (!replica_leads_home(n) || transfer_loading(n) || !cluster_has_state(n) ||
+    if (!replica_is_home_region_leader(n) || transfer_is_loading_snapshot(n) ||
+        !cluster_can_serve_reads(n) ||
         now < n->state.config->tidied_ms +
                   (revision == n->state.config->tidied ? OLD_IDLE_SCAN_MS : OLD_SCAN_MS))
         return;
@@ -118,14 +119,14 @@ void schedule_remove_old(struct node *n)
     n->state.config->tidied = revision;
     struct request *old = ARENA_ARRAY(&n->turn, struct request, OLD_MAX);
     int64_t before_ms = days ? loop_wall_ms(n->loop) - days * 86400000 : INT64_MIN;
-    size_t count = draft_retention_txns(n->machine.kv, before_ms, (size_t)n->params.drafts_keep,
-                                        &n->turn, old, OLD_MAX);
+    size_t count = draft_build_retention_txns(
+        n->machine.kv, before_ms, (size_t)n->params.drafts_keep, &n->turn, old, OLD_MAX);
     for (size_t i = 0; i < count; i++) {
         old[i].author = SPAN("retention");
         old[i].auth_revision = REQUEST_BY_NODE;
         if (replica_propose(n, &old[i], NULL, 0) != ERR_OK)
             return;
-        audit_node_write(n, &old[i], "retention");
+        audit_log_internal_write(n, &old[i], "retention");
         n->metrics.drafts_put_away++;
     }
 }

@@ -59,7 +59,7 @@ static struct span own_address(struct node *n)
     struct catalog_member m;
     for (size_t i = 0; i < replica_cluster(n)->n; i++)
         if (replica_cluster(n)->members[i].id == n->header.member_id &&
-            discovery_member_node(n, i, &n->turn, &m))
+            discovery_get_member_node(n, i, &n->turn, &m))
             return m.address;
     return SPAN("127.0.0.1");
 }

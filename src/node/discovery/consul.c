@@ -14,7 +14,7 @@ void consul_respond(struct call *call, const struct http_answer *a)
     buf_open(&b, &call->node->alloc);
     if (consul_of(call)->call.pretty && a->body.len &&
         span_is(a->headers[0].value, "application/json")) {
-        consul_indent(a->body, &b);
+        consul_indent_json(a->body, &b);
         pretty.body = buf_all(&b);
     }
     call_answer_http(call, &pretty);
@@ -31,11 +31,11 @@ void consul_refuse(struct call *call, enum err e)
 static bool may_read(void *context, struct span ns, struct span service)
 {
     const struct consul_query *q = context;
-    return discovery_authorize_read(&q->request, catalog_name_key(ns, &q->owner->node->turn),
+    return discovery_authorize_read(&q->request, catalog_escape_name(ns, &q->owner->node->turn),
                                     service);
 }
 
-enum err consul_charge(void *query, size_t bytes)
+enum err consul_reserve_memory(void *query, size_t bytes)
 {
     const struct consul_query *q = query;
     return call_charge(q->owner, q->earlier_bytes + bytes);
@@ -46,7 +46,7 @@ enum err consul_charge(void *query, size_t bytes)
 static struct span datacenter_of(const struct consul_query *q)
 {
     const struct node *n = q->owner->node;
-    struct span self = regions_self(n->machine.regions);
+    struct span self = regions_own_name(n->machine.regions);
     return q->call.datacenter.len ? q->call.datacenter
            : self.len             ? self
                                   : span_text(n->params.datacenter);
@@ -55,8 +55,9 @@ static struct span datacenter_of(const struct consul_query *q)
 static bool is_remote(const struct consul_query *q)
 {
     const struct regions *r = q->owner->node->machine.regions;
-    return regions_table(r) && region_find(regions_table(r), q->call.datacenter) >= 0 &&
-           !span_equal(q->call.datacenter, regions_self(r));
+    return regions_current_table(r) &&
+           region_find(regions_current_table(r), q->call.datacenter) >= 0 &&
+           !span_equal(q->call.datacenter, regions_own_name(r));
 }
 
 /* True if the request's datacenter is reachable. In other regions only the catalog can be read. */
@@ -67,15 +68,15 @@ static bool datacenter_is_reachable(const struct consul_query *q)
     if (is_remote(q))
         return q->call.kind == CONSUL_STATE && !q->call.entry;
     return span_is(name, n->params.datacenter) ||
-           span_equal(name, regions_self(n->machine.regions));
+           span_equal(name, regions_own_name(n->machine.regions));
 }
 
 static const struct catalog_region *region_of(const struct consul_query *q)
 {
-    return catalog_region_named(discovery_regions(q->owner->node), q->call.datacenter);
+    return catalog_find_region(discovery_remote_catalogs(q->owner->node), q->call.datacenter);
 }
 
-const struct catalog *consul_catalog(const struct consul_query *q)
+const struct catalog *consul_query_catalog(const struct consul_query *q)
 {
     if (!is_remote(q))
         return discovery_catalog(q->owner->node);
@@ -90,9 +91,9 @@ static size_t members_of(struct node *n, struct consul_member *out, size_t *self
     for (size_t i = 0; i < replica_cluster(n)->n; i++) {
         const struct member *m = &replica_cluster(n)->members[i];
         struct consul_member *to = &out[count];
-        if (!discovery_member_node(n, i, &n->turn, &to->place))
+        if (!discovery_get_member_node(n, i, &n->turn, &to->place))
             continue;
-        to->leads = m->id == replica_leader(n);
+        to->leads = m->id == replica_leader_id(n);
         to->alive = m->id == n->header.member_id || peers_connected(n, m->id);
         if (m->id == n->header.member_id)
             *self = count;
@@ -109,13 +110,13 @@ void consul_encode_catalog(struct consul_query *q, const struct catalog *c, stru
     struct consul_view view = { .catalog = c,
                                 .agent = q->agent,
                                 .datacenter = datacenter_of(q),
-                                .regions = discovery_regions(n),
+                                .regions = discovery_remote_catalogs(n),
                                 .members = members,
                                 .may_read = !q->request.auth_enabled ? NULL : may_read,
-                                .charge = consul_charge,
+                                .charge = consul_reserve_memory,
                                 .context = q };
     view.n_members = members_of(n, members, &view.self);
-    consul_answer(&q->call, &view, body, &q->owner->arena, out);
+    consul_write_read_response(&q->call, &view, body, &q->owner->arena, out);
 }
 
 static struct span decimal(struct call *call, uint64_t value)
@@ -129,13 +130,14 @@ void consul_add_meta_headers(struct consul_query *q, uint64_t index, struct http
 {
     static const char *const words[] = { "leader", "stale", "consistent" };
     struct node *n = q->owner->node;
-    int64_t age_ms = region_of(q) ? region_of(q)->age_ms : replica_age_ms(n);
-    http_answer_header(a, "x-consul-index", decimal(q->owner, index));
-    http_answer_header(a, "x-consul-knownleader", replica_leader(n) ? SPAN("true") : SPAN("false"));
-    http_answer_header(a, "x-consul-lastcontact", decimal(q->owner, (uint64_t)age_ms));
+    int64_t age_ms = region_of(q) ? region_of(q)->age_ms : replica_staleness_ms(n);
+    http_answer_add_header(a, "x-consul-index", decimal(q->owner, index));
+    http_answer_add_header(a, "x-consul-knownleader",
+                           replica_leader_id(n) ? SPAN("true") : SPAN("false"));
+    http_answer_add_header(a, "x-consul-lastcontact", decimal(q->owner, (uint64_t)age_ms));
     if (q->call.kind == CONSUL_STATE) /* another region's catalog is a copy */
-        http_answer_header(a, "x-consul-effective-consistency",
-                           span_text(words[is_remote(q) ? CONSUL_STALE : q->call.consistency]));
+        http_answer_add_header(a, "x-consul-effective-consistency",
+                               span_text(words[is_remote(q) ? CONSUL_STALE : q->call.consistency]));
 }
 
 static void respond_from_catalog(struct consul_query *q, const struct catalog *c)
@@ -148,15 +150,15 @@ static void respond_from_catalog(struct consul_query *q, const struct catalog *c
             500, SPAN("No path to datacenter: remove ?consistent to read its last known catalog"),
             &a);
     else
-        consul_cached_response(q, c, &a, &zipped);
+        consul_get_or_build_response(q, c, &a, &zipped);
     if (a.status != 200) {
         consul_respond(q->owner, &a);
         return;
     }
-    http_answer_header(&a, "vary", SPAN("accept-encoding"));
+    http_answer_add_header(&a, "vary", SPAN("accept-encoding"));
     if (zipped)
-        http_answer_header(&a, "content-encoding", SPAN("gzip"));
-    consul_add_meta_headers(q, consul_index(&q->call, c), &a);
+        http_answer_add_header(&a, "content-encoding", SPAN("gzip"));
+    consul_add_meta_headers(q, consul_compute_response_index(&q->call, c), &a);
     consul_respond(q->owner, &a);
 }
 
@@ -165,8 +167,9 @@ static void respond_from_catalog(struct consul_query *q, const struct catalog *c
 bool consul_result_changed(const struct consul_query *q, const struct catalog *c)
 {
     if (q->call.kind == CONSUL_KEYS)
-        return consul_keys_changed(q);
-    return c && (q->call.kind != CONSUL_STATE || consul_index(&q->call, c) != q->call.index);
+        return consul_keys_have_changed(q);
+    return c && (q->call.kind != CONSUL_STATE ||
+                 consul_compute_response_index(&q->call, c) != q->call.index);
 }
 
 static bool names_service(enum consul_op op)
@@ -184,15 +187,15 @@ static void wait_for_change(struct consul_query *q, int64_t wait_ms)
                 service                         ? CONSUL_OF_SERVICE
                 : op == CONSUL_CATALOG_SERVICES ? CONSUL_OF_LIST
                                                 : CONSUL_OF_NODES,
-                catalog_name_key(q->call.name_space, turn),
-                service ? catalog_name_key(q->call.name, turn) : SPAN_NONE, wait_ms);
+                catalog_escape_name(q->call.name_space, turn),
+                service ? catalog_escape_name(q->call.name, turn) : SPAN_NONE, wait_ms);
 }
 
 /* An index above this member's comes from another member or from before a restore. Such a query
  * waits only briefly, since the client treats a lower index as a change. */
 static void read_catalog(struct consul_query *q, const struct catalog *c)
 {
-    uint64_t index = consul_index(&q->call, c);
+    uint64_t index = consul_compute_response_index(&q->call, c);
     int64_t wait_ms = q->call.wait_ms +
                       q->call.wait_ms / 16 *
                           (int64_t)(prng_below(&q->owner->node->state.discovery->prng, 256)) / 256;
@@ -241,7 +244,7 @@ static void wait_for_catalog(struct consul_query *q)
 
 static void look_at_catalog(struct consul_query *q)
 {
-    const struct catalog *c = consul_catalog(q);
+    const struct catalog *c = consul_query_catalog(q);
     /* Time spent waiting for the catalog to be built does not count as the client's wait time. */
     if (c && q->unready_ms) {
         q->unready_ms = 0;
@@ -262,11 +265,11 @@ static void run(struct call_request *request)
     struct consul_query *q = request->context;
     consul_stop_waiting(q);
     if (q->call.entry)
-        consul_catalog_write(q->owner);
+        consul_handle_catalog_write(q->owner);
     else if (q->call.kind == CONSUL_WRITE)
         consul_write(q->owner);
     else if (q->call.kind == CONSUL_KEYS)
-        consul_keys_run(q);
+        consul_keys_handle_request(q);
     else
         look_at_catalog(q);
 }
@@ -286,7 +289,7 @@ static const struct call_ops query_ops = { .run = run, .committed = committed, .
 
 /* Maps Consul's consistency mode to the pipeline's. A blocking catalog query needs no read index,
  * because it waits for a change anyway. */
-static enum call_parse_consistency consistency_of(const struct consul_call *c)
+static enum call_consistency consistency_of(const struct consul_call *c)
 {
     if (c->kind == CONSUL_LOCAL || c->consistency == CONSUL_STALE)
         return CALL_LOCAL;
@@ -298,8 +301,8 @@ static enum call_parse_consistency consistency_of(const struct consul_call *c)
 static struct call_resource service_key(struct consul_query *q, struct span name)
 {
     struct arena *arena = &q->owner->arena;
-    return discovery_service(CALL_ANYONE, catalog_name_key(q->call.name_space, arena),
-                             catalog_name_key(name, arena), arena);
+    return discovery_service_resource(CALL_ANYONE, catalog_escape_name(q->call.name_space, arena),
+                                      catalog_escape_name(name, arena), arena);
 }
 
 /* Lookups need no permission, because they are filtered by service. */
@@ -315,7 +318,7 @@ static void describe_lookup(struct consul_query *q)
     q->request.unmetered = servers || op == CONSUL_STATUS_LEADER || op == CONSUL_STATUS_PEERS;
 }
 
-/* Sets the rate limiting of a registration. discovery_write authorizes and rate-limits the write to
+/* Sets the rate limiting of a registration. discovery_write_registry authorizes and rate-limits the write to
  * each instance. catalog/register writes the node first, so the service's rate limit is applied
  * here, before any write. */
 static void describe_registration(struct consul_query *q)
@@ -337,7 +340,7 @@ static void submit(struct consul_query *q)
                                         .n_resources = 1,
                                         .consistency = consistency_of(&q->call) };
     if (q->call.kind == CONSUL_KEYS)
-        consul_keys_describe(q);
+        consul_keys_set_resources(q);
     else if (q->call.kind == CONSUL_WRITE)
         describe_registration(q);
     else
@@ -362,9 +365,9 @@ static void decode(struct call *call)
     }
     if (!datacenter_is_reachable(q)) {
         consul_text_response(500, SPAN("No path to datacenter"), &a);
-        http_answer_header(&a, "x-consul-index", SPAN("1"));
-        http_answer_header(&a, "x-consul-knownleader", SPAN("false"));
-        http_answer_header(&a, "x-consul-lastcontact", SPAN("0"));
+        http_answer_add_header(&a, "x-consul-index", SPAN("1"));
+        http_answer_add_header(&a, "x-consul-knownleader", SPAN("false"));
+        http_answer_add_header(&a, "x-consul-lastcontact", SPAN("0"));
         consul_respond(call, &a);
         return;
     }
@@ -439,16 +442,16 @@ static void close(struct node *n)
 
 static void changed(struct node *n, const struct machine_done *d)
 {
-    consul_changed(n, d);
-    consul_sessions_changed(n, d);
-    consul_session_checks_changed(n, d);
+    consul_waits_on_applied(n, d);
+    consul_sessions_on_applied(n, d);
+    consul_session_checks_on_applied(n, d);
 }
 
 static bool turn(struct node *n)
 {
-    bool more = consul_sessions_run(n);
-    more = consul_session_checks_run(n) || more;
-    return consul_waits_run(n) || more;
+    bool more = consul_sessions_release_locks(n);
+    more = consul_session_checks_evaluate(n) || more;
+    return consul_resume_due_queries(n) || more;
 }
 
 static void installed(struct node *n)
@@ -469,7 +472,7 @@ const struct part consul_part = { .name = "consul",
                                   .close = close,
                                   .changed = changed,
                                   .ours_alone = true,
-                                  .catalog = consul_catalog_changed,
+                                  .catalog = consul_on_catalog_changed,
                                   .dropped = consul_cache_clear,
                                   .installed = installed,
                                   .turn = turn,

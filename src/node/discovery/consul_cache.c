@@ -10,7 +10,7 @@ void consul_cache_clear(struct node *n)
 /* With auth enabled, the cache key includes the user and the auth revision. */
 static void write_cache_key(const struct consul_query *q, struct buf *out)
 {
-    consul_cache_key(&q->call, out);
+    consul_append_cache_key(&q->call, out);
     buf_sized(out, q->call.datacenter);
     if (!q->request.auth_enabled)
         return;
@@ -18,20 +18,20 @@ static void write_cache_key(const struct consul_query *q, struct buf *out)
     buf_span(out, q->request.user);
 }
 
-void consul_cached_response(struct consul_query *q, const struct catalog *c,
-                            struct http_answer *out, bool *zipped)
+void consul_get_or_build_response(struct consul_query *q, const struct catalog *c,
+                                  struct http_answer *out, bool *zipped)
 {
     struct node *n = q->owner->node;
     struct shares *all = &n->state.discovery->consul->shares;
     /* The index of the service list lags slightly behind the list itself. */
     bool list = q->call.op == CONSUL_CATALOG_SERVICES;
-    uint64_t state[2] = { consul_index(&q->call, c),
-                          list ? (uint64_t)catalog_revision_nodes(c, q->call.name_space) : 0 };
+    uint64_t state[2] = { consul_compute_response_index(&q->call, c),
+                          list ? (uint64_t)catalog_node_list_revision(c, q->call.name_space) : 0 };
     struct buf question;
     bool old;
     buf_open(&question, &n->alloc);
     write_cache_key(q, &question);
-    struct share *s = response_cache_begin(all, &n->alloc, buf_all(&question), state, &old);
+    struct share *s = response_cache_acquire(all, &n->alloc, buf_all(&question), state, &old);
     buf_close(&question);
     if (old)
         consul_encode_catalog(q, c, &s->body, out);
@@ -40,9 +40,9 @@ void consul_cached_response(struct consul_query *q, const struct catalog *c,
         *zipped = false;
         return;
     }
-    *zipped = response_cache_end(all, s, q->zips && !q->call.pretty);
+    *zipped = response_cache_commit(all, s, q->zips && !q->call.pretty);
     *out = (struct http_answer){ .status = 200, .body = buf_all(*zipped ? &s->zipped : &s->body) };
-    http_answer_header(out, "content-type", SPAN("application/json"));
+    http_answer_add_header(out, "content-type", SPAN("application/json"));
     if (q->call.cached)
-        http_answer_header(out, "x-cache", old ? SPAN("MISS") : SPAN("HIT"));
+        http_answer_add_header(out, "x-cache", old ? SPAN("MISS") : SPAN("HIT"));
 }

@@ -54,7 +54,7 @@ static void put(struct call *call, struct span id, const struct catalog_record *
     ask.record = record;
     ask.check = consul_of(call)->entering->checks;
     ask.n_checks = n;
-    discovery_write(call, &ask, next_stage);
+    discovery_write_registry(call, &ask, next_stage);
 }
 
 /* Reads a copy of the record: a compaction may free the stored one while a write is pending. */
@@ -158,7 +158,7 @@ static bool has_old_address(struct call *call, const struct catalog_instance *i,
                             struct span address)
 {
     struct catalog_record r;
-    catalog_read(i, &call->node->turn, &r);
+    catalog_read_instance(i, &call->node->turn, &r);
     return r.n_more && span_is(r.more[0].name, FOLLOWS) && !span_equal(r.address, address);
 }
 
@@ -175,7 +175,7 @@ static bool put_follower(struct call *call)
             continue;
         read_copy(call, i, &x->record);
         x->record.address = address;
-        put(call, arena_copy(&call->arena, catalog_id(i)), &x->record, 0);
+        put(call, arena_copy(&call->arena, catalog_instance_id(i)), &x->record, 0);
         return true;
     }
     return false;
@@ -219,13 +219,13 @@ static void remove_next(struct call *call, enum err e)
     bool any = a && a->itself;
     for (uint32_t i = 0; a && !id.len && i < a->instances.n; i++)
         if (a->instances.items[i]->record)
-            id = arena_copy(&call->arena, catalog_id(a->instances.items[i]));
+            id = arena_copy(&call->arena, catalog_instance_id(a->instances.items[i]));
     if (e != ERR_OK || (!id.len && !any)) {
         on_removed(call, e);
         return;
     }
     struct catalog_write ask = make_write(call, CATALOG_DEREGISTER, id);
-    discovery_write(call, &ask, id.len ? remove_next : on_removed);
+    discovery_write_registry(call, &ask, id.len ? remove_next : on_removed);
 }
 
 static void deregister(struct call *call)
@@ -236,7 +236,7 @@ static void deregister(struct call *call)
         make_write(call, check ? CATALOG_CHECK_REMOVE : CATALOG_DEREGISTER, entry->service_id);
     ask.check_id = entry->check_id;
     if (check || entry->service_id.len)
-        discovery_write(call, &ask, on_removed);
+        discovery_write_registry(call, &ask, on_removed);
     else
         remove_next(call, ERR_OK);
 }
@@ -257,7 +257,7 @@ static bool checks_have_instances(struct call *call)
     return true;
 }
 
-void consul_catalog_write(struct call *call)
+void consul_handle_catalog_write(struct call *call)
 {
     struct consul_query *q = consul_of(call);
     const struct catalog *c = discovery_catalog(call->node);
@@ -269,7 +269,7 @@ void consul_catalog_write(struct call *call)
     }
     q->entering = ARENA_NEW(&call->arena, struct consul_registration);
     q->entering->agent =
-        catalog_node_agent(c, q->call.name_space, q->call.entry->node, &call->arena);
+        catalog_agent_key_for_node(c, q->call.name_space, q->call.entry->node, &call->arena);
     if (q->call.op == CONSUL_CATALOG_DEREGISTER) {
         deregister(call);
         return;

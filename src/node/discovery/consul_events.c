@@ -33,7 +33,7 @@ static enum err read_newest(struct consul_query *q, struct span root, int64_t li
     return kv_range(n->machine.kv, &r, &n->turn, out);
 }
 
-void consul_events_describe(struct consul_query *q)
+void consul_events_set_resources(struct consul_query *q)
 {
     bool fires = q->call.op == CONSUL_EVENT_FIRE;
     q->request.writes = fires;
@@ -93,7 +93,7 @@ void consul_fire_event(struct consul_query *q)
     }
     struct buf b;
     buf_open(&b, &n->alloc);
-    consul_event(consul_uuid(&n->turn), q->call.name, call->http.body, &b);
+    consul_encode_event(consul_generate_uuid(&n->turn), q->call.name, call->http.body, &b);
     q->event = arena_copy(&call->arena, buf_all(&b));
     buf_close(&b);
     struct span key = free_slot(q, root, &listed);
@@ -116,7 +116,7 @@ static void respond_with_events(struct consul_query *q, const struct kv_range_re
 {
     struct http_answer a;
     struct buf b;
-    enum err e = consul_charge(q, admit_pairs_size(found->items, found->n, false));
+    enum err e = consul_reserve_memory(q, admit_estimate_pairs_size(found->items, found->n, false));
     if (e != ERR_OK) {
         consul_refuse(q->owner, e);
         return;
@@ -148,7 +148,7 @@ void consul_list_events(struct consul_query *q)
     }
     if (filtered)
         consul_filter_readable(q, &found, LISTED_MAX);
-    uint64_t index = found.n ? consul_event_index(kv_value(found.items[0])) : 1;
+    uint64_t index = found.n ? consul_event_list_index(kv_value(found.items[0])) : 1;
     if (q->call.blocks && !q->request.timed_out && q->call.index == index)
         consul_wait(q, CONSUL_OF_TREE, SPAN_NONE, root, q->call.wait_ms);
     else

@@ -16,7 +16,7 @@ enum {
     CONSUL_WAKE_US = 2000, /* time budget per loop iteration for waking queries */
 };
 
-/* Key prefix of user events. Keys continue with NAME/SLOT; consul_event encodes the values. */
+/* Key prefix of user events. Keys continue with NAME/SLOT; consul_encode_event encodes the values. */
 #define CONSUL_EVENTS "confman/event/"
 
 struct consul_topic;
@@ -90,23 +90,23 @@ bool consul_was_deleted(struct node *n, enum consul_topic_kind kind, struct span
 void consul_stop_waiting(struct consul_query *q);
 void consul_waits_open(struct node *n, struct consul_waits *w);
 void consul_waits_close(struct node *n, struct consul_waits *w);
-void consul_changed(struct node *n, const struct machine_done *d);
+void consul_waits_on_applied(struct node *n, const struct machine_done *d);
 /* Wakes the queries affected by the last change of `c`, which may be a copy of another region's
  * catalog. */
-void consul_wake_affected(struct node *n, const struct catalog *c);
+void consul_wake_affected_queries(struct node *n, const struct catalog *c);
 /* Returns the catalog of the query's datacenter, or NULL if it is not ready. */
-const struct catalog *consul_catalog(const struct consul_query *q);
+const struct catalog *consul_query_catalog(const struct consul_query *q);
 /* Makes all blocked queries respond, a few in each loop iteration. */
 void consul_wake_all(struct node *n);
-void consul_catalog_changed(struct node *n);
-bool consul_waits_run(struct node *n);
+void consul_on_catalog_changed(struct node *n);
+bool consul_resume_due_queries(struct node *n);
 
 /* ---- consul_cache.c ---- */
 
 /* Builds the response to a catalog query, or reuses a cached one. Sets *zipped if the body is
  * gzipped, which happens if the client accepts that and the size makes it worthwhile. */
-void consul_cached_response(struct consul_query *q, const struct catalog *c,
-                            struct http_answer *out, bool *zipped);
+void consul_get_or_build_response(struct consul_query *q, const struct catalog *c,
+                                  struct http_answer *out, bool *zipped);
 void consul_cache_clear(struct node *n);
 
 /* ---- consul.c ---- */
@@ -135,7 +135,7 @@ struct consul_api {
 void consul_encode_catalog(struct consul_query *q, const struct catalog *c, struct buf *body,
                            struct http_answer *out);
 /* Reserves memory for a response that has grown to `bytes`; see call_charge. */
-enum err consul_charge(void *query, size_t bytes) MUST_CHECK;
+enum err consul_reserve_memory(void *query, size_t bytes) MUST_CHECK;
 void consul_respond(struct call *call, const struct http_answer *a);
 /* True if the result differs from what the client already has. */
 bool consul_result_changed(const struct consul_query *q, const struct catalog *c);
@@ -147,18 +147,19 @@ void consul_add_meta_headers(struct consul_query *q, uint64_t index, struct http
 /* ---- consul_write.c, consul_entry.c ---- */
 
 void consul_write(struct call *call);
-void consul_catalog_write(struct call *call); /* handles catalog/register and /deregister */
+void consul_handle_catalog_write(struct call *call); /* handles catalog/register and /deregister */
 
 /* ---- keys and sessions ---- */
 
 /* Sets the resources and consistency in q->request. */
-void consul_keys_describe(struct consul_query *q);
-void consul_keys_run(struct consul_query *q);
-bool consul_keys_changed(const struct consul_query *q);
+void consul_keys_set_resources(struct consul_query *q);
+void consul_keys_handle_request(struct consul_query *q);
+bool consul_keys_have_changed(const struct consul_query *q);
 
 /* Keeps the first `limit` keys that the caller may read. */
 void consul_filter_readable(struct consul_query *q, struct kv_range_result *found, size_t limit);
-struct span consul_uuid(struct arena *arena); /* returns a random UUID (RFC 9562, version 4) */
+struct span
+consul_generate_uuid(struct arena *arena); /* returns a random UUID (RFC 9562, version 4) */
 /* Commits r with the server's own permissions, since it also writes internal records. Calls `step`
  * on success. */
 void consul_propose(struct consul_query *q, struct request *r,
@@ -166,14 +167,14 @@ void consul_propose(struct consul_query *q, struct request *r,
 
 /* ---- consul_events.c ---- */
 
-void consul_events_describe(struct consul_query *q);
+void consul_events_set_resources(struct consul_query *q);
 void consul_fire_event(struct consul_query *q);
 void consul_list_events(struct consul_query *q);
 
 /* ---- consul_sessions.c: the leader's cleanup after a session ends ---- */
 
-void consul_sessions_changed(struct node *n, const struct machine_done *d);
-bool consul_sessions_run(struct node *n);
+void consul_sessions_on_applied(struct node *n, const struct machine_done *d);
+bool consul_sessions_release_locks(struct node *n);
 void consul_sessions_close(struct node *n, struct consul_sessions *s);
 
 /* ---- consul_session_checks.c ---- */
@@ -181,6 +182,6 @@ void consul_sessions_close(struct node *n, struct consul_sessions *s);
 void consul_session_checks_open(struct node *n, struct consul_session_checks *x);
 void consul_session_checks_close(struct node *n);
 void consul_session_checks_rebuild(struct node *n);
-void consul_session_checks_changed(struct node *n, const struct machine_done *d);
-bool consul_session_checks_run(struct node *n);
+void consul_session_checks_on_applied(struct node *n, const struct machine_done *d);
+bool consul_session_checks_evaluate(struct node *n);
 void consul_session_checks_tick(struct node *n);

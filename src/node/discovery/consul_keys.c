@@ -37,11 +37,11 @@ static struct span store_key_of(const struct consul_query *q)
 {
     struct arena *turn = &q->owner->node->turn;
     if (!is_session_query(q))
-        return coordinate_key(q->call.name, turn);
+        return coordinate_build_store_key(q->call.name, turn);
     return coordinate_session_key(is_tree(q) ? SPAN_NONE : q->call.name, turn);
 }
 
-bool consul_keys_changed(const struct consul_query *q)
+bool consul_keys_have_changed(const struct consul_query *q)
 {
     if (q->call.op == CONSUL_EVENT_LIST)
         return true; /* the event list is simply read again */
@@ -85,10 +85,12 @@ static enum err charge_found(struct consul_query *q, const struct kv_range_resul
 {
     size_t bytes = 0;
     if (q->call.keys || (q->call.raw && !is_tree(q)))
-        return consul_charge(q, admit_pairs_size(found->items, found->n, q->call.keys));
+        return consul_reserve_memory(
+            q, admit_estimate_pairs_size(found->items, found->n, q->call.keys));
     for (size_t i = 0; i < found->n; i++)
-        bytes += coordinate_entry_bytes(kv_key(found->items[i]), found->items[i]->value_size);
-    return consul_charge(q, bytes);
+        bytes +=
+            coordinate_estimate_entry_bytes(kv_key(found->items[i]), found->items[i]->value_size);
+    return consul_reserve_memory(q, bytes);
 }
 
 static void encode_entries(struct consul_query *q, const struct kv_range_result *found,
@@ -97,8 +99,8 @@ static void encode_entries(struct consul_query *q, const struct kv_range_result 
     struct node *n = q->owner->node;
     struct coordinate_entry *list = ARENA_ARRAY(&n->turn, struct coordinate_entry, found->n + 1);
     for (size_t i = 0; i < found->n; i++)
-        coordinate_read(n->machine.kv, found->items[i], &n->turn, &list[i]);
-    consul_kv_response(&q->call, list, found->n, &q->owner->arena, out);
+        coordinate_read_entry(n->machine.kv, found->items[i], &n->turn, &list[i]);
+    consul_build_kv_response(&q->call, list, found->n, &q->owner->arena, out);
 }
 
 static struct span node_of(struct consul_query *q, struct span agent)
@@ -147,7 +149,7 @@ static void respond_to_read(struct consul_query *q)
         return;
     }
     bool ahead = q->call.index > (uint64_t)kv_revision(q->owner->node->machine.kv);
-    bool same = q->request.timed_out && q->call.blocks && !ahead && !consul_keys_changed(q);
+    bool same = q->request.timed_out && q->call.blocks && !ahead && !consul_keys_have_changed(q);
     (is_session_query(q) ? encode_sessions : encode_entries)(q, &found, &a);
     consul_add_meta_headers(q, same ? q->call.index : index_of(q), &a);
     consul_respond(q->owner, &a);
@@ -157,7 +159,7 @@ static void read_keys(struct consul_query *q)
 {
     struct node *n = q->owner->node;
     bool ahead = q->call.index > (uint64_t)kv_revision(n->machine.kv);
-    if (!q->call.blocks || q->request.timed_out || (!ahead && consul_keys_changed(q)))
+    if (!q->call.blocks || q->request.timed_out || (!ahead && consul_keys_have_changed(q)))
         respond_to_read(q);
     else
         consul_wait(q, is_tree(q) ? CONSUL_OF_TREE : CONSUL_OF_KEY, SPAN_NONE, store_key_of(q),
@@ -186,7 +188,7 @@ static void respond_with_outcome(struct consul_query *q, int64_t revision)
     struct http_answer a;
     const struct coordinate_plan *p = &q->plan;
     if (q->call.op == CONSUL_TXN) {
-        consul_txn_response(p, revision, &q->owner->arena, &a);
+        consul_build_txn_response(p, revision, &q->owner->arena, &a);
     } else if (p->n_faults && p->faults[0].unknown_session) {
         consul_text_response(500, span_text(p->faults[0].what), &a);
     } else {
@@ -199,7 +201,7 @@ static void respond_with_outcome(struct consul_query *q, int64_t revision)
 static void ops_written(struct consul_query *q, const struct reply *reply)
 {
     struct node *n = q->owner->node;
-    coordinate_applied(&q->plan, n->machine.kv, &reply->txn, &n->turn);
+    coordinate_drop_deleted_results(&q->plan, n->machine.kv, &reply->txn, &n->turn);
     respond_with_outcome(q, reply->revision);
 }
 
@@ -223,7 +225,7 @@ static void plan_ops(struct consul_query *q)
     struct call *call = q->owner;
     struct node *n = call->node;
     struct coordinate_plan *p = &q->plan;
-    const struct coordinate_budget budget = { .charge = consul_charge, .context = q };
+    const struct coordinate_budget budget = { .charge = consul_reserve_memory, .context = q };
     enum err e = coordinate_plan(n->machine.kv, loop_wall_ms(n->loop), q->call.ops, q->call.n_ops,
                                  &budget, &call->arena, p);
     q->earlier_bytes += p->result_bytes;
@@ -232,7 +234,7 @@ static void plan_ops(struct consul_query *q)
     if (e != ERR_OK) {
         consul_refuse(call, e);
     } else if (p->n_ops) {
-        struct request r = { .type = REQUEST_TXN, .txn = coordinate_txn(p, &call->arena) };
+        struct request r = { .type = REQUEST_TXN, .txn = coordinate_plan_to_txn(p, &call->arena) };
         consul_propose(q, &r, ops_written);
     } else {
         respond_with_outcome(q, kv_revision(n->machine.kv));
@@ -241,7 +243,7 @@ static void plan_ops(struct consul_query *q)
 
 /* ---- sessions ---- */
 
-struct span consul_uuid(struct arena *arena)
+struct span consul_generate_uuid(struct arena *arena)
 {
     uint64_t words[2] = { loop_random(), loop_random() };
     uint8_t b[RANDOM_BYTES];
@@ -293,10 +295,10 @@ static enum check_state_kind check_state(struct consul_query *q, struct span id)
     const struct catalog_agent *a = c ? catalog_agent(c, SPAN(CATALOG_NS), q->session.agent) : NULL;
     if (span_is(id, "serfHealth"))
         return CHECK_GOOD;
-    const struct catalog_instance *i = a ? catalog_check_find(c, a, id, &at, &n->turn) : NULL;
-    return !i                                                ? CHECK_MISSING
-           : catalog_check_status(i, at) == CATALOG_CRITICAL ? CHECK_CRITICAL
-                                                             : CHECK_GOOD;
+    const struct catalog_instance *i = a ? catalog_find_check(c, a, id, &at, &n->turn) : NULL;
+    return !i                                                    ? CHECK_MISSING
+           : catalog_get_check_status(i, at) == CATALOG_CRITICAL ? CHECK_CRITICAL
+                                                                 : CHECK_GOOD;
 }
 
 /* A session requires all its checks to exist and not be critical. Responds with an error and
@@ -342,7 +344,7 @@ static void create_session(struct consul_query *q)
     }
     if (!validate_session_checks(q))
         return;
-    q->session.id = consul_uuid(&q->owner->arena);
+    q->session.id = consul_generate_uuid(&q->owner->arena);
     if (q->session.ttl.len)
         CHECK(consul_duration_read(q->session.ttl, &ns));
     struct request r = { .type = REQUEST_LEASE_GRANT };
@@ -367,7 +369,7 @@ static void respond_with_session(struct consul_query *q)
 static void session_renewed(struct consul_query *q, const struct reply *reply)
 {
     struct http_answer a;
-    if (!cluster_has_state(q->owner->node)) {
+    if (!cluster_can_serve_reads(q->owner->node)) {
         consul_refuse(q->owner, ERR_UNHEALTHY);
         return;
     }
@@ -426,7 +428,7 @@ static void describe_ops(struct consul_query *q)
     struct call_resource *all = ARENA_ARRAY(arena, struct call_resource, q->call.n_ops + 1);
     for (size_t i = 0; i < q->call.n_ops; i++) {
         const struct coordinate_op *op = &q->call.ops[i];
-        struct span key = coordinate_key(op->key, arena);
+        struct span key = coordinate_build_store_key(op->key, arena);
         enum call_verb verb = verb_of(op->verb);
         bool tree = op->verb == COORDINATE_DELETE_TREE || op->verb == COORDINATE_GET_TREE;
         all[i] = tree ? call_prefix(verb, key, arena) : call_key(verb, key);
@@ -436,14 +438,14 @@ static void describe_ops(struct consul_query *q)
     q->request.n_resources = q->call.n_ops;
 }
 
-void consul_keys_describe(struct consul_query *q)
+void consul_keys_set_resources(struct consul_query *q)
 {
     struct arena *arena = &q->owner->arena;
     enum consul_op op = q->call.op;
     if (!is_read(q) || (op != CONSUL_EVENT_LIST && q->call.consistency != CONSUL_STALE))
         q->request.consistency = CALL_STRICT;
     if (op == CONSUL_EVENT_LIST || op == CONSUL_EVENT_FIRE) {
-        consul_events_describe(q);
+        consul_events_set_resources(q);
     } else if (is_read(q)) {
         struct span place = arena_copy(arena, store_key_of(q));
         q->resource =
@@ -457,7 +459,7 @@ void consul_keys_describe(struct consul_query *q)
     }
 }
 
-void consul_keys_run(struct consul_query *q)
+void consul_keys_handle_request(struct consul_query *q)
 {
     enum consul_op op = q->call.op;
     if (op == CONSUL_EVENT_LIST)

@@ -157,13 +157,13 @@ static void instance_changed(struct node *n, const struct kv_change *change)
     if ((!record && !catalog_key_read(key, CATALOG_HEALTH, &p)) || !span_is(p.ns, CATALOG_NS))
         return;
     arena_reset(scratch);
-    key = catalog_key(CATALOG_SERVICES, p.ns, p.service, p.agent, p.id, scratch);
+    key = catalog_build_key(CATALOG_SERVICES, p.ns, p.service, p.agent, p.id, scratch);
     set_checks_due(n, p.agent, kv_get(n->machine.kv, key, 0));
     if (record)
         set_checks_due(n, p.agent, change->replaced);
 }
 
-void consul_session_checks_changed(struct node *n, const struct machine_done *d)
+void consul_session_checks_on_applied(struct node *n, const struct machine_done *d)
 {
     for (size_t i = 0; i < d->n_own; i++) {
         const struct kv_change *change = &d->own[i];
@@ -185,8 +185,8 @@ static bool has_failed(struct node *n, const struct session_check *c)
     const struct catalog_agent *a = catalog_agent(catalog, SPAN(CATALOG_NS), c->agent);
     arena_reset(&index_of(n)->scratch);
     const struct catalog_instance *i =
-        a ? catalog_check_find(catalog, a, c->id, &at, &index_of(n)->scratch) : NULL;
-    return !i || catalog_check_status(i, at) == CATALOG_CRITICAL;
+        a ? catalog_find_check(catalog, a, c->id, &at, &index_of(n)->scratch) : NULL;
+    return !i || catalog_get_check_status(i, at) == CATALOG_CRITICAL;
 }
 
 static void revoke_leases(struct node *n, const struct session_check *c)
@@ -212,11 +212,11 @@ static void evaluate(struct node *n, uint64_t key)
     if (c->state == CHECK_IDLE)
         return;
     VEC_PUSH(&index_of(n)->failed, &n->alloc, key);
-    if (replica_leads(n))
+    if (replica_is_leader(n))
         revoke_leases(n, c);
 }
 
-bool consul_session_checks_run(struct node *n)
+bool consul_session_checks_evaluate(struct node *n)
 {
     struct consul_session_checks *x = index_of(n);
     if (!discovery_catalog(n))

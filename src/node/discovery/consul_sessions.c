@@ -15,14 +15,15 @@ static void free_key(struct node *n, struct span key)
     mem_free(&n->alloc, (void *)(uintptr_t)key.data, key.len);
 }
 
-void consul_sessions_changed(struct node *n, const struct machine_done *d)
+void consul_sessions_on_applied(struct node *n, const struct machine_done *d)
 {
     struct consul_sessions *s = sessions_of(n);
     struct span session, key;
     for (size_t i = 0; i < d->n_own; i++) {
         const struct kv_version *now = d->own[i].now;
         struct span place = kv_key(now);
-        if (!now->tombstone || !replica_leads(n) || !coordinate_lock_read(place, &session, &key))
+        if (!now->tombstone || !replica_is_leader(n) ||
+            !coordinate_parse_lock_key(place, &session, &key))
             continue;
         uint8_t *copy = mem_alloc(&n->alloc, key.len);
         memcpy(copy, key.data, key.len);
@@ -43,8 +44,8 @@ static void release(struct node *n, struct span key)
                              .author = SPAN("session"),
                              .auth_revision = REQUEST_BY_NODE,
                              .lease = { .id = (int64_t)(loop_random() >> 1 | 1) } };
-    enum err e =
-        coordinate_release(n->machine.kv, now_ms, key, grant.lease.id, &n->turn, &p, &free_ms);
+    enum err e = coordinate_plan_lock_release(n->machine.kv, now_ms, key, grant.lease.id, &n->turn,
+                                              &p, &free_ms);
     if (e != ERR_OK || !p.n_ops)
         return;
     grant.lease.ttl_s = (free_ms - now_ms) / 1000 + 2;
@@ -56,7 +57,7 @@ static void release(struct node *n, struct span key)
     (void)!replica_propose(n, &r, NULL, 0);
 }
 
-bool consul_sessions_run(struct node *n)
+bool consul_sessions_release_locks(struct node *n)
 {
     struct consul_sessions *s = sessions_of(n);
     for (int i = 0; i < RELEASES_PER_ITERATION && s->released.n; i++) {

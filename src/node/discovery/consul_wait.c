@@ -159,15 +159,15 @@ static bool is_coordinate(struct span key)
            span_starts(key, SPAN(CONSUL_EVENTS));
 }
 
-void consul_catalog_changed(struct node *n)
+void consul_on_catalog_changed(struct node *n)
 {
-    consul_wake_affected(n, n->state.discovery->catalog);
+    consul_wake_affected_queries(n, n->state.discovery->catalog);
 }
 
-void consul_wake_affected(struct node *n, const struct catalog *c)
+void consul_wake_affected_queries(struct node *n, const struct catalog *c)
 {
     const struct catalog_touch *list; /* discovery_part has already seen this change */
-    size_t count = catalog_touched(c, &list);
+    size_t count = catalog_get_changed_queries(c, &list);
     for (size_t i = 0; i < count; i++) {
         if (list[i].service.len)
             wake_topic(n, CONSUL_OF_SERVICE, list[i].ns, list[i].service);
@@ -178,7 +178,7 @@ void consul_wake_affected(struct node *n, const struct catalog *c)
     }
 }
 
-void consul_changed(struct node *n, const struct machine_done *d)
+void consul_waits_on_applied(struct node *n, const struct machine_done *d)
 {
     for (size_t i = 0; i < d->n_own; i++) {
         const struct kv_version *now = d->own[i].now;
@@ -190,7 +190,7 @@ void consul_changed(struct node *n, const struct machine_done *d)
             wake_key_topics(n, now);
     }
     if (waits_of(n)->topics.n)
-        consul_catalog_changed(n);
+        consul_on_catalog_changed(n);
 }
 
 void consul_wake_all(struct node *n)
@@ -214,12 +214,12 @@ static bool wake_one(struct consul_topic *t)
     if (!q)
         return false;
     t->at = q->next;
-    if (q->request.timed_out || consul_result_changed(q, consul_catalog(q)))
+    if (q->request.timed_out || consul_result_changed(q, consul_query_catalog(q)))
         call_resume(&q->request);
     return true;
 }
 
-bool consul_waits_run(struct node *n)
+bool consul_resume_due_queries(struct node *n)
 {
     struct consul_waits *w = waits_of(n);
     if (!w->due || !discovery_catalog(n))

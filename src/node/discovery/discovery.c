@@ -9,12 +9,12 @@
 static void dropped(struct node *n)
 {
     n->state.discovery->state = false;
-    catalog_rebuild(n->state.discovery->catalog);
+    catalog_begin_rebuild(n->state.discovery->catalog);
 }
 
 static void installed(struct node *n)
 {
-    catalog_rebuild(n->state.discovery->catalog);
+    catalog_begin_rebuild(n->state.discovery->catalog);
     heartbeat_reset_history(n);
     n->state.discovery->state = true;
 }
@@ -22,7 +22,7 @@ static void installed(struct node *n)
 const struct catalog *discovery_catalog(const struct node *n)
 {
     const struct discovery *d = n->state.discovery;
-    return d->state && catalog_ready(d->catalog) ? d->catalog : NULL;
+    return d->state && catalog_is_ready(d->catalog) ? d->catalog : NULL;
 }
 
 struct resolver *discovery_resolver(const struct node *n)
@@ -34,9 +34,9 @@ static void changed(struct node *n, const struct machine_done *d)
 {
     heartbeat_update_clock(n);
     catalog_set_replaying(n->state.discovery->catalog,
-                          n->machine.applied_index <= replica_ready_index(n));
-    catalog_changed(n->state.discovery->catalog, n->machine.kv, d->own, d->n_own);
-    housekeeping_changed(n);
+                          n->machine.applied_index <= replica_last_index_at_startup(n));
+    catalog_apply_kv_changes(n->state.discovery->catalog, n->machine.kv, d->own, d->n_own);
+    housekeeping_on_catalog_changed(n);
 }
 
 /* ---- cluster members as catalog nodes ---- */
@@ -51,16 +51,16 @@ static bool address_of(struct node *n, struct span url, struct arena *arena,
     char text[CATALOG_ADDRESS_TEXT];
     if (tcp_parse(arena_text(arena, url), &a, NULL) != ERR_OK)
         return false;
-    if (!a.port[0] || resolver_find(discovery_resolver(n), RESOLVER_MEMBERS, span_text(a.host),
-                                    &ip) != RESOLVER_FOUND)
+    if (!a.port[0] || resolver_find_address(discovery_resolver(n), RESOLVER_MEMBERS,
+                                            span_text(a.host), &ip) != RESOLVER_FOUND)
         return false;
     out->address = arena_copy(arena, span_of(text, catalog_address_text(&ip, text)));
     out->port = (uint16_t)atoi(a.port);
     return true;
 }
 
-bool discovery_member_node(struct node *n, size_t i, struct arena *arena,
-                           struct catalog_member *out)
+bool discovery_get_member_node(struct node *n, size_t i, struct arena *arena,
+                               struct catalog_member *out)
 {
     const struct peer_info *info = &replica_cluster(n)->members[i].info;
     struct span url = info->peer_url;
@@ -75,13 +75,13 @@ static void update_member_nodes(struct node *n)
     struct catalog_member members[RAFT_MEMBERS_MAX];
     size_t count = 0;
     for (size_t i = 0; i < replica_cluster(n)->n; i++)
-        count += discovery_member_node(n, i, &n->turn, &members[count]);
+        count += discovery_get_member_node(n, i, &n->turn, &members[count]);
     catalog_set_members(n->state.discovery->catalog, members, count);
 }
 
 static void tick(struct node *n)
 {
-    resolver_sweep(discovery_resolver(n), loop_now_ms(n->loop));
+    resolver_tick(discovery_resolver(n), loop_now_ms(n->loop));
     if (n->state.discovery->state)
         update_member_nodes(n);
     heartbeat_poll_members(n);
@@ -97,8 +97,8 @@ static bool rebuild(struct node *n)
         if (!loop_left(n->loop))
             return true;
     update_member_nodes(n);
-    provisional_update_catalog(partition_begin_change(n), replica_leader(n) != 0);
-    partition_publish(n);
+    provisional_update_catalog(partition_begin_change(n), replica_leader_id(n) != 0);
+    partition_publish_changes(n);
     return false;
 }
 
@@ -107,12 +107,12 @@ static bool turn(struct node *n)
     const struct discovery *d = n->state.discovery;
     if (!d->state)
         return false;
-    if (!catalog_ready(d->catalog) && rebuild(n))
+    if (!catalog_is_ready(d->catalog) && rebuild(n))
         return true;
-    bool more = heartbeat_expiry_run(n);
-    more = probers_run(n) || more;
+    bool more = heartbeat_expire_overdue(n);
+    more = probers_run_due_checks(n) || more;
     if (d->heartbeats.phase == HEARTBEAT_EXPIRING)
-        housekeeping_write_lists(n);
+        housekeeping_write_list_hashes(n);
     return more;
 }
 
@@ -130,8 +130,8 @@ static bool open(struct node *n)
     probers_open(n);
     buf_open(&d->retired, &n->alloc);
     char why[NETWORKS_WHY_MAX];
-    bool proxies = networks_read(n->params.trusted_proxies, &d->proxies, why);
-    if (proxies && networks_read(n->params.probe_allow, &d->probed, why))
+    bool proxies = networks_parse_list(n->params.trusted_proxies, &d->proxies, why);
+    if (proxies && networks_parse_list(n->params.probe_allow, &d->probed, why))
         return true;
     slog(SLOG_ERROR, proxies ? "probe-allow" : "trusted-proxies", "error=%s", slog_quote(why));
     return false;
@@ -157,7 +157,7 @@ static void close(struct node *n)
 
 static bool on_frame(struct node *n, uint64_t from, const struct peer_frame *f)
 {
-    return heartbeat_frame(n, from, f) || probers_frame(n, from, f);
+    return heartbeat_on_peer_frame(n, from, f) || probers_on_peer_frame(n, from, f);
 }
 
 const struct part discovery_part = { .name = "discovery",

@@ -21,8 +21,8 @@ struct resolver;
 const struct catalog *discovery_catalog(const struct node *n);
 /* Returns the catalogs of the other regions, or NULL if this is not a region or they are still
  * loading. */
-const struct catalog_regions *discovery_regions(const struct node *n);
-const struct geo *discovery_geo(const struct node *n); /* NULL without --geo-map */
+const struct catalog_regions *discovery_remote_catalogs(const struct node *n);
+const struct geo *discovery_geo_map(const struct node *n); /* NULL without --geo-map */
 struct resolver *discovery_resolver(const struct node *n);
 
 /* Sends the matching services to their subscribers again in full, including mesh settings. "*"
@@ -32,11 +32,12 @@ void discovery_resend_services(struct node *n, struct span ns, struct span servi
 /* ---- writing ---- */
 
 /* Writes to the service registry. `done` is called once, either immediately or when this member has
- * applied the write, but not if the call has ended by then. It receives an error from catalog_plan,
+ * applied the write, but not if the call has ended by then. It receives an error from catalog_build_write_txn,
  * or the reason why the write or the caller was refused. Whatever `write` points to must live as
  * long as the call. */
 typedef void discovery_done(struct call *call, enum err e);
-void discovery_write(struct call *call, const struct catalog_write *write, discovery_done *done);
+void discovery_write_registry(struct call *call, const struct catalog_write *write,
+                              discovery_done *done);
 
 /* Returns the IP address of the host that a caller acts for: the caller's own, this member's for a
  * local caller, or the one that a trusted proxy reports (--trusted-proxies). Allocated in the

@@ -56,22 +56,22 @@ void heartbeat_open(struct node *n);
 void heartbeat_close(struct node *n);
 void heartbeat_update_clock(struct node *n);  /* advances the catalog's heartbeat clock */
 void heartbeat_reset_history(struct node *n); /* called when the catalog is rebuilt */
-bool heartbeat_expiry_run(struct node *n);
+bool heartbeat_expire_overdue(struct node *n);
 void heartbeat_poll_members(struct node *n);
-bool heartbeat_frame(struct node *n, uint64_t from, const struct peer_frame *f);
+bool heartbeat_on_peer_frame(struct node *n, uint64_t from, const struct peer_frame *f);
 /* Handles the result of probing the port of an instance whose TTL has expired. */
 void heartbeat_on_port_probe(struct node *n, const struct catalog_report *f);
 /* Records a client's heartbeat for the check at index `at`. */
-void heartbeat_on_client(struct node *n, const struct catalog_instance *i, size_t at);
+void heartbeat_record_from_client(struct node *n, const struct catalog_instance *i, size_t at);
 
 /* ---- services_change.c: the `plans` callback of services_part ---- */
 
-void services_plan(struct call *call);
+void services_plan_txn_changes(struct call *call);
 
 /* ---- check.c: these return why members cannot run a check, or NULL if they can ---- */
 
-const char *check_fault(struct node *n, const struct catalog_check *c);
-const char *checks_fault(struct node *n, const struct catalog_record *r);
+const char *check_validate(struct node *n, const struct catalog_check *c);
+const char *check_validate_all(struct node *n, const struct catalog_record *r);
 
 /* ---- probe.c: running one health check on this member ---- */
 
@@ -106,14 +106,14 @@ struct probers {
 
 void probers_open(struct node *n);
 void probers_close(struct node *n);
-bool probers_run(struct node *n);
-bool probers_frame(struct node *n, uint64_t from, const struct peer_frame *f);
+bool probers_run_due_checks(struct node *n);
+bool probers_on_peer_frame(struct node *n, uint64_t from, const struct peer_frame *f);
 void probers_on_result(struct node *n, struct catalog_report *f);
 
-/* ---- housekeeping.c: all but housekeeping_changed need a leader with a ready catalog ---- */
+/* ---- housekeeping.c: all but housekeeping_on_catalog_changed need a leader with a ready catalog ---- */
 
-void housekeeping_write_lists(struct node *n);
-void housekeeping_changed(struct node *n);
+void housekeeping_write_list_hashes(struct node *n);
+void housekeeping_on_catalog_changed(struct node *n);
 void housekeeping_tick(struct node *n);
 
 /* ---- service_feed.c: subscriptions to services ---- */
@@ -128,9 +128,9 @@ void service_feeds_close(struct node *n);
 /* Marks the subscriptions affected by the last change of `c`, which may be a copy of another
  * region's catalog. */
 void service_feeds_mark_changed(struct node *n, const struct catalog *c);
-void service_feeds_changed(struct node *n);
-void service_feeds_installed(struct node *n);
-bool service_feeds_run(struct node *n);
+void service_feeds_on_catalog_changed(struct node *n);
+void service_feeds_mark_all_changed(struct node *n);
+bool service_feeds_send_updates(struct node *n);
 void service_feeds_tick(struct node *n);
 
 /* ---- the subsystem's state ---- */
@@ -171,5 +171,5 @@ struct discovery {
 
 /* Fills in the catalog node of member i of replica_cluster(n). Returns false if its address is
  * unknown. */
-bool discovery_member_node(struct node *n, size_t i, struct arena *arena,
-                           struct catalog_member *out);
+bool discovery_get_member_node(struct node *n, size_t i, struct arena *arena,
+                               struct catalog_member *out);

@@ -19,7 +19,7 @@ static bool may_show(void *context, const struct catalog_service *s)
 {
     struct node *n = context;
     struct call_resource service =
-        discovery_service(CALL_READ, SPAN(CATALOG_NS), s ? s->key : SPAN_NONE, &n->turn);
+        discovery_service_resource(CALL_READ, SPAN(CATALOG_NS), s ? s->key : SPAN_NONE, &n->turn);
     return call_authorize_user(n, span_text(n->params.dns_user), service) == ERR_OK;
 }
 
@@ -35,18 +35,18 @@ size_t dns_server_answer(struct dns_server *d, const uint8_t from[16], struct sp
     struct metrics *m = &n->metrics;
     struct zone_outcome asked;
     /* Without state the answer is SERVFAIL: a resolver would take NXDOMAIN as final. */
-    bool has_state = cluster_has_state(n);
+    bool has_state = cluster_can_serve_reads(n);
     bool asks = has_state && auth_enabled(n->machine.auth);
     struct zone_view view = { .catalog = has_state ? discovery_catalog(n) : NULL,
-                              .regions = discovery_regions(n),
-                              .geo = discovery_geo(n),
+                              .regions = discovery_remote_catalogs(n),
+                              .geo = discovery_geo_map(n),
                               .from = from,
                               .revision = has_state ? kv_revision(n->machine.kv) : 0,
                               .arena = &d->arena,
                               .may = asks ? may_show : NULL,
                               .context = n,
                               .closed = asks && !has_user(n) };
-    size_t len = zone_answer(d->zone, &view, message, udp, room, most, &asked);
+    size_t len = zone_answer_query(d->zone, &view, message, udp, room, most, &asked);
     if (!len)
         return 0;
     m->dns_questions++;
@@ -98,7 +98,7 @@ static bool open(struct node *n)
     n->state.discovery->dns = d;
     d->node = n;
     arena_open(&d->arena, &n->alloc);
-    if (!networks_read(p->dns_allow, &d->allowed, why))
+    if (!networks_parse_list(p->dns_allow, &d->allowed, why))
         return log_failure("dns-allow", why);
     d->zone = zone_open(&n->alloc, p->dns_domains, p->datacenter, loop_random(), &reason);
     return d->zone ? true : log_failure("dns-domains", reason);

@@ -11,7 +11,7 @@ void eureka_refuse(struct eureka_query *q, enum err e, const char *detail)
     call_refuse_http(q->owner, e, detail);
 }
 
-void eureka_not_found(struct eureka_query *q)
+void eureka_respond_not_found(struct eureka_query *q)
 {
     if (call_read_barrier(&q->request, CALL_AVAILABLE))
         eureka_refuse(q, ERR_INSTANCE_NOT_FOUND, NULL);
@@ -22,11 +22,11 @@ void eureka_not_found(struct eureka_query *q)
 static void respond(struct eureka_query *q, struct span body, bool zipped)
 {
     struct http_answer a = { .status = 200, .body = body };
-    http_answer_header(&a, "content-type",
-                       q->call.json ? SPAN("application/json") : SPAN("application/xml"));
-    http_answer_header(&a, "vary", SPAN("accept, accept-encoding, x-eureka-accept"));
+    http_answer_add_header(&a, "content-type",
+                           q->call.json ? SPAN("application/json") : SPAN("application/xml"));
+    http_answer_add_header(&a, "vary", SPAN("accept, accept-encoding, x-eureka-accept"));
     if (zipped)
-        http_answer_header(&a, "content-encoding", SPAN("gzip"));
+        http_answer_add_header(&a, "content-encoding", SPAN("gzip"));
     call_answer_http(q->owner, &a);
 }
 
@@ -63,17 +63,17 @@ static void read_instance(struct eureka_query *q, const struct catalog *c)
     struct eureka_view view = view_of(q, c);
     struct buf body;
     buf_open(&body, &q->owner->node->alloc);
-    if (eureka_answer(&q->call, &view, &q->owner->arena, &body))
+    if (eureka_write_read_response(&q->call, &view, &q->owner->arena, &body))
         respond(q, buf_all(&body), false);
     else
-        eureka_not_found(q);
+        eureka_respond_not_found(q);
     buf_close(&body);
 }
 
 /* With auth enabled, the cache key includes the user and the auth revision. */
 static void write_cache_key(const struct eureka_query *q, struct buf *out)
 {
-    eureka_cache_key(&q->call, out);
+    eureka_append_cache_key(&q->call, out);
     if (!q->request.auth_enabled)
         return;
     buf_u64(out, auth_revision(q->owner->node->machine.auth));
@@ -86,7 +86,7 @@ static uint64_t list_revision(struct node *n, const struct catalog *c)
 {
     struct eureka_api *d = n->state.discovery->eureka;
     if (loop_now_ms(n->loop) >= d->until_ms)
-        d->revision = catalog_revision_nodes(c, SPAN(CATALOG_NS));
+        d->revision = catalog_node_list_revision(c, SPAN(CATALOG_NS));
     return (uint64_t)d->revision;
 }
 
@@ -94,7 +94,7 @@ static bool write_list(struct eureka_query *q, const struct eureka_view *view, s
 {
     struct node *n = q->owner->node;
     int64_t began_us = loop_clock_us();
-    bool found = eureka_answer(&q->call, view, &q->owner->arena, body);
+    bool found = eureka_write_read_response(&q->call, view, &q->owner->arena, body);
     int64_t took_ms = (loop_clock_us() - began_us) / 1000;
     if (body->len > EUREKA_LONG_BYTES && q->call.op != EUREKA_APP)
         n->state.discovery->eureka->until_ms =
@@ -108,14 +108,15 @@ static void read_list(struct eureka_query *q, const struct catalog *c)
     struct shares *all = &n->state.discovery->eureka->shares;
     struct eureka_view view = view_of(q, c);
     bool app = q->call.op == EUREKA_APP, delta = q->call.op == EUREKA_DELTA, old, found = true;
-    uint64_t state[2] = { (uint64_t)(app ? catalog_revision(c, SPAN(CATALOG_NS), q->call.app)
+    uint64_t state[2] = { (uint64_t)(app ? catalog_service_revision(c, SPAN(CATALOG_NS),
+                                                                    q->call.app)
                                          : (int64_t)list_revision(n, c)),
                           delta ? (uint64_t)view.since : 0 };
     struct buf question;
-    state[1] ^= catalog_provisional_index(c, SPAN(CATALOG_NS), SPAN_NONE) << 16;
+    state[1] ^= catalog_uncommitted_query_index(c, SPAN(CATALOG_NS), SPAN_NONE) << 16;
     buf_open(&question, &n->alloc);
     write_cache_key(q, &question);
-    struct share *s = response_cache_begin(all, &n->alloc, buf_all(&question), state, &old);
+    struct share *s = response_cache_acquire(all, &n->alloc, buf_all(&question), state, &old);
     buf_close(&question);
     if (old)
         found = write_list(q, &view, &s->body);
@@ -126,7 +127,7 @@ static void read_list(struct eureka_query *q, const struct catalog *c)
     }
     if (!found)
         buf_reset(&s->body); /* an empty cached body means "not found" */
-    bool zipped = response_cache_end(all, s, q->zips);
+    bool zipped = response_cache_commit(all, s, q->zips);
     if (s->body.len)
         respond(q, buf_all(zipped ? &s->zipped : &s->body), zipped);
     else
@@ -150,7 +151,7 @@ static void run(struct call_request *request)
 }
 
 /* Decodes and submits a Eureka request. A write is authorized before its instance is looked up, so
- * a refusal does not reveal whether the instance exists. discovery_write applies the rate limits
+ * a refusal does not reveal whether the instance exists. discovery_write_registry applies the rate limits
  * and, for a heartbeat, waits for the read index. */
 static void decode(struct call *call)
 {
@@ -166,9 +167,10 @@ static void decode(struct call *call)
     bool writes = c->op >= EUREKA_REGISTER;
     q->agent = discovery_caller_host(call, &call->http);
     if (writes)
-        q->resource = discovery_instance(SPAN(CATALOG_NS), c->app, q->agent, c->id, &call->arena);
+        q->resource =
+            discovery_instance_resource(SPAN(CATALOG_NS), c->app, q->agent, c->id, &call->arena);
     else
-        q->resource = discovery_lookup(SPAN(CATALOG_NS), c->app, &call->arena);
+        q->resource = discovery_lookup_resource(SPAN(CATALOG_NS), c->app, &call->arena);
     q->request = (struct call_request){
         .ops = &ops,
         .context = q,
@@ -182,7 +184,7 @@ static void decode(struct call *call)
     call_submit(call, &q->request);
 }
 
-void eureka_open(struct call *call, const struct http_request *r)
+void eureka_handle_request(struct call *call, const struct http_request *r)
 {
     static const struct work_ops protocol = { .protocol = "eureka", .decode = decode };
     struct eureka_query *q = ARENA_NEW(&call->arena, struct eureka_query);

@@ -9,4 +9,4 @@ struct http_request;
 struct part;
 
 extern const struct part eureka_part;
-void eureka_open(struct call *call, const struct http_request *r);
+void eureka_handle_request(struct call *call, const struct http_request *r);

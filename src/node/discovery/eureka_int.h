@@ -53,7 +53,7 @@ static inline struct eureka_query *eureka_of(const struct call *call)
 void eureka_refuse(struct eureka_query *q, enum err e, const char *detail);
 /* Responds with "not found", but only after a read index, because the instance may just have been
  * registered through another member. */
-void eureka_not_found(struct eureka_query *q);
+void eureka_respond_not_found(struct eureka_query *q);
 
 /* ---- eureka_write.c ---- */
 

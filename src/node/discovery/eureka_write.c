@@ -6,8 +6,8 @@
  * write. */
 static const struct catalog_instance *find_instance(struct eureka_query *q)
 {
-    return eureka_find(discovery_catalog(q->owner->node), q->call.app, q->call.id, q->agent,
-                       &q->owner->arena, &q->record);
+    return eureka_find_instance(discovery_catalog(q->owner->node), q->call.app, q->call.id,
+                                q->agent, &q->owner->arena, &q->record);
 }
 
 static struct catalog_write make_write(struct eureka_query *q, const struct catalog_instance *i)
@@ -15,7 +15,7 @@ static struct catalog_write make_write(struct eureka_query *q, const struct cata
     struct arena *arena = &q->owner->arena;
     return (struct catalog_write){ .ns = SPAN(CATALOG_NS),
                                    .agent = arena_copy(arena, i->agent->text),
-                                   .id = arena_copy(arena, catalog_id(i)) };
+                                   .id = arena_copy(arena, catalog_instance_id(i)) };
 }
 
 static void finish(struct call *call, enum err e)
@@ -45,7 +45,7 @@ static void on_registered(struct call *call, enum err e)
         .op = CATALOG_DEREGISTER, .ns = SPAN(CATALOG_NS), .agent = q->moved, .id = q->id
     };
     if (e == ERR_OK && q->moved.len)
-        discovery_write(call, &ask, on_old_removed);
+        discovery_write_registry(call, &ask, on_old_removed);
     else
         finish(call, e);
 }
@@ -60,12 +60,12 @@ static void rewrite(struct eureka_query *q, struct span agent, bool anew)
                                  .id = q->id,
                                  .record = &q->record,
                                  .anew = anew };
-    discovery_write(q->owner, &ask, on_registered);
+    discovery_write_registry(q->owner, &ask, on_registered);
 }
 
 static void write_info(struct eureka_query *q, const struct eureka_info *info, struct span agent)
 {
-    const char *why = eureka_to_record(info, &q->owner->arena, &q->record, &q->id);
+    const char *why = eureka_info_to_catalog_record(info, &q->owner->arena, &q->record, &q->id);
     if (why)
         eureka_refuse(q, ERR_BAD_REQUEST, why);
     else
@@ -99,7 +99,7 @@ static void renew(struct eureka_query *q, const struct catalog_instance *i)
     if (!eureka_record_is_current(&q->record, q->call.dirty_ms, &q->owner->arena, &ask.check_id))
         eureka_refuse(q, ERR_INSTANCE_NOT_FOUND, "the client has changed it: register it again");
     else if (ask.check_id.len)
-        discovery_write(q->owner, &ask, finish);
+        discovery_write_registry(q->owner, &ask, finish);
     else
         finish(q->owner, ERR_OK); /* the instance has no TTL check */
 }
@@ -135,7 +135,7 @@ static void override(struct eureka_query *q, const struct catalog_instance *i)
     ask.on = q->call.op == EUREKA_OVERRIDE && q->call.status != EUREKA_UP;
     if (ask.on)
         ask.text = span_text(eureka_status_text(q->call.status));
-    discovery_write(q->owner, &ask, ask.on ? finish : override_up);
+    discovery_write_registry(q->owner, &ask, ask.on ? finish : override_up);
 }
 
 static void change_metadata(struct eureka_query *q, const struct catalog_instance *i)
@@ -158,13 +158,13 @@ void eureka_write(struct eureka_query *q)
     }
     const struct catalog_instance *i = find_instance(q);
     if (!i) {
-        eureka_not_found(q);
+        eureka_respond_not_found(q);
     } else if (q->call.op == EUREKA_RENEW) {
         renew(q, i);
     } else if (q->call.op == EUREKA_CANCEL) {
         struct catalog_write ask = make_write(q, i);
         ask.op = CATALOG_DEREGISTER;
-        discovery_write(q->owner, &ask, finish);
+        discovery_write_registry(q->owner, &ask, finish);
     } else if (q->call.op == EUREKA_METADATA) {
         change_metadata(q, i);
     } else {

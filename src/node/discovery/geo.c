@@ -32,7 +32,7 @@ struct geo_files {
     char why[GEO_WHY_MAX];
 };
 
-const struct geo *discovery_geo(const struct node *n)
+const struct geo *discovery_geo_map(const struct node *n)
 {
     const struct geo_files *g = n->state.discovery->geo;
     return g ? g->now->map : NULL;
@@ -75,7 +75,7 @@ static bool compile(struct geo_files *g, struct buf *bytes, struct buf *room)
     size_t line;
     if (!read_file(g, p->geo_map, bytes))
         return false;
-    if (text_read(buf_all(bytes), room, &text, &why, &line) != ERR_OK) {
+    if (text_normalize_file(buf_all(bytes), room, &text, &why, &line) != ERR_OK) {
         snprintf(g->why, sizeof(g->why), "line %zu: %s", line, why);
         return false;
     }
@@ -86,9 +86,10 @@ static bool compile(struct geo_files *g, struct buf *bytes, struct buf *room)
         return fail(g, "there are too many measured networks");
     if (!p->geo_database[0] && geo_needs_database(map))
         return fail(g, "countries and continents need geo-database");
-    if (p->geo_database[0] && (why = geoip_walk(buf_all(bytes), add_network, map)) != NULL)
+    if (p->geo_database[0] &&
+        (why = geoip_visit_networks(buf_all(bytes), add_network, map)) != NULL)
         return fail(g, why);
-    return geo_finish(map) || fail(g, "there are too many networks");
+    return geo_compile_map(map) || fail(g, "there are too many networks");
 }
 
 static void unload(struct loaded *l)

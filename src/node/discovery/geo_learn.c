@@ -76,7 +76,7 @@ static void sample(void *context, int fd)
 static void publish(struct geo_learner *l)
 {
     struct node *n = l->node;
-    struct span key = key_of(n, regions_self(n->machine.regions), n->header.member_id);
+    struct span key = key_of(n, regions_own_name(n->machine.regions), n->header.member_id);
     const struct kv_version *old = kv_get(n->machine.kv, key, 0);
     struct txn t = { .arena = &n->turn };
     struct buf b;
@@ -118,7 +118,7 @@ static int by_network_and_time(const void *left, const void *right)
  * thread. */
 static void gather(struct node *n, struct buf *out)
 {
-    const struct region_table *t = regions_table(n->machine.regions);
+    const struct region_table *t = regions_current_table(n->machine.regions);
     buf_reset(out);
     for (size_t i = 0; i < t->n_regions; i++) {
         struct kv_range r = { .key = key_of(n, t->regions[i].name, 0) };
@@ -179,7 +179,7 @@ bool geo_learner_tick(struct geo_learner *l)
 {
     struct node *n = l->node;
     conn_each_socket(n, SAMPLES_PER_SECOND, sample, l);
-    if (!discovery_regions(n) || loop_now_ms(n->loop) < l->publish_ms)
+    if (!discovery_remote_catalogs(n) || loop_now_ms(n->loop) < l->publish_ms)
         return false;
     uint64_t before = hash_bytes(buf_all(&l->published), 1);
     l->publish_ms = loop_now_ms(n->loop) + PUBLISH_MS;

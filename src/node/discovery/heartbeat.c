@@ -65,7 +65,7 @@ static struct heartbeat_member *member_of(struct heartbeats *h, uint64_t id)
 
 static bool supports_heartbeats(const struct node *n, uint64_t id)
 {
-    return peers_version(n, id) >= peer_since(PEER_HEARTBEATS);
+    return peers_protocol_version(n, id) >= peer_since(PEER_HEARTBEATS);
 }
 
 static void note_connected_members(struct node *n)
@@ -93,7 +93,7 @@ static void flush_heartbeats(struct node *n)
     buf_shrink(&h->heard, HEARTBEAT_BYTES);
 }
 
-void heartbeat_on_client(struct node *n, const struct catalog_instance *i, size_t at)
+void heartbeat_record_from_client(struct node *n, const struct catalog_instance *i, size_t at)
 {
     struct discovery *d = n->state.discovery;
     struct heartbeats *h = &d->heartbeats;
@@ -130,11 +130,11 @@ static bool send_ages_page(struct node *n)
     struct peer_frame f = { .type = PEER_AGED };
     struct buf out;
     struct page page = { n, &out };
-    if (!h->asker || peers_queued(n, h->asker) > HEARTBEAT_QUEUE)
+    if (!h->asker || peers_queued_bytes(n, h->asker) > HEARTBEAT_QUEUE)
         return false;
     buf_open(&out, &n->alloc);
     bool more = discovery_catalog(n) &&
-                catalog_each(d->catalog, &h->told, HEARTBEAT_PAGE, encode_ages, &page);
+                catalog_visit_instances(d->catalog, &h->told, HEARTBEAT_PAGE, encode_ages, &page);
     f.aged.id = h->question;
     f.aged.running_ms = discovery_catalog(n) ? (uint64_t)(h->clock_ms - h->began_ms) : 0;
     f.aged.last = !more;
@@ -191,7 +191,7 @@ static void receive_heartbeats(struct node *n, uint64_t from, struct span heartb
     int64_t ms_ago;
     size_t at;
     while (catalog_heartbeat_read(&heartbeats, &place, &at, &ms_ago)) {
-        const struct catalog_instance *i = catalog_at(d->catalog, &place);
+        const struct catalog_instance *i = catalog_find_by_key(d->catalog, &place);
         if (i)
             catalog_on_heartbeat(d->catalog, i, at, ms_ago, via);
         if (i && !ms_ago)
@@ -214,7 +214,7 @@ static void receive_ages(struct node *n, uint64_t from, const struct peer_aged *
     member_of(h, from)->answered = true;
 }
 
-bool heartbeat_frame(struct node *n, uint64_t from, const struct peer_frame *f)
+bool heartbeat_on_peer_frame(struct node *n, uint64_t from, const struct peer_frame *f)
 {
     struct heartbeats *h = &n->state.discovery->heartbeats;
     if (f->type == PEER_AGES) {
@@ -246,7 +246,7 @@ static struct catalog_scope scope_of(struct node *n, const struct catalog_instan
 {
     return (struct catalog_scope){ .catalog = n->state.discovery->catalog,
                                    .kv = n->machine.kv,
-                                   .ns = catalog_ns_of(i->agent),
+                                   .ns = catalog_agent_namespace(i->agent),
                                    .agent = i->agent->text,
                                    .now_ms = loop_wall_ms(n->loop),
                                    .arena = &n->turn };
@@ -259,7 +259,7 @@ static enum err propose_expiry(struct node *n, const struct catalog_ttl *t)
     struct catalog_record r;
     struct buf output;
     struct txn txn;
-    catalog_read(i, &n->turn, &r);
+    catalog_read_instance(i, &n->turn, &r);
     const struct catalog_check *c = &r.checks[t->at];
     buf_open(&output, &n->alloc);
     buf_text(&output, "TTL expired");
@@ -267,7 +267,7 @@ static enum err propose_expiry(struct node *n, const struct catalog_ttl *t)
         buf_text(&output, " (last output before timeout follows): ");
         buf_span(&output, c->output);
     }
-    enum err e = catalog_check_update(&x, c->id, CATALOG_CRITICAL, buf_all(&output), false, &txn);
+    enum err e = catalog_update_check(&x, c->id, CATALOG_CRITICAL, buf_all(&output), false, &txn);
     buf_close(&output);
     return e == ERR_OK && txn.n_ops ? replica_propose_txn(n, &txn) : e;
 }
@@ -282,7 +282,7 @@ static bool may_expire_now(struct node *n, const struct catalog_ttl *t)
     bool alone = i->service && i->service->instances.n == 1;
     return receiver_is_reachable(n, t) &&
            (alone ||
-            catalog_guard_allows(d->guard, i, d->heartbeats.clock_ms, loop_wall_ms(n->loop)));
+            catalog_may_mark_critical(d->guard, i, d->heartbeats.clock_ms, loop_wall_ms(n->loop)));
 }
 
 /* Returns how long expiry of the check has been postponed. The start is in the record, so it
@@ -292,7 +292,7 @@ static int64_t held_ms(struct node *n, const struct catalog_ttl *t)
     struct catalog_record r;
     if (t->instance->held != CATALOG_UNCONFIRMED)
         return 0;
-    catalog_read(t->instance, &n->turn, &r);
+    catalog_read_instance(t->instance, &n->turn, &r);
     int64_t ms = loop_wall_ms(n->loop) - r.checks[t->at].held_ms;
     if (!r.checks[t->at].held)
         return 0;
@@ -306,11 +306,11 @@ static enum err postpone_expiry(struct node *n, const struct catalog_instance *i
     struct catalog_record r;
     struct txn txn;
     struct catalog_scope x = scope_of(n, i);
-    catalog_read(i, &n->turn, &r);
+    catalog_read_instance(i, &n->turn, &r);
     struct catalog_result found = { .check = r.checks[t->at].id,
                                     .status = CATALOG_CRITICAL,
                                     .second = n->header.member_id };
-    enum err e = catalog_check_probed(&x, &found, &txn);
+    enum err e = catalog_store_probe_result(&x, &found, &txn);
     return e == ERR_OK && txn.n_ops ? replica_propose_txn(n, &txn) : e;
 }
 
@@ -320,7 +320,7 @@ static void handle_overdue(struct node *n, struct catalog_ttl *t)
     const struct catalog_instance *i = t->instance;
     int64_t now = d->heartbeats.clock_ms, held = held_ms(n, t);
     int64_t most = i->port ? HEARTBEAT_HELD_MS : t->ttl_ms;
-    if (catalog_check_status(i, t->at) == CATALOG_CRITICAL) {
+    if (catalog_get_check_status(i, t->at) == CATALOG_CRITICAL) {
         catalog_timer_cancel(d->catalog, t);
     } else if (held >= most || (!held && may_expire_now(n, t))) {
         n->metrics.heartbeats_missed += propose_expiry(n, t) == ERR_OK;
@@ -342,13 +342,14 @@ void heartbeat_on_port_probe(struct node *n, const struct catalog_report *f)
     struct discovery *d = n->state.discovery;
     struct catalog_key_parts place;
     CHECK(catalog_key_read(f->key, CATALOG_SERVICES, &place));
-    const struct catalog_instance *i = discovery_catalog(n) ? catalog_at(d->catalog, &place) : NULL;
+    const struct catalog_instance *i =
+        discovery_catalog(n) ? catalog_find_by_key(d->catalog, &place) : NULL;
     struct catalog_ttl *t = i ? i->ttl : NULL;
     while (t && t->at != f->at)
         t = t->next;
     if (d->heartbeats.phase != HEARTBEAT_EXPIRING || !t || t->active ||
         t->heard_ms + t->ttl_ms > d->heartbeats.clock_ms ||
-        catalog_check_status(i, t->at) == CATALOG_CRITICAL)
+        catalog_get_check_status(i, t->at) == CATALOG_CRITICAL)
         return;
     if (f->status == CATALOG_PASSING)
         catalog_timer_postpone(d->catalog, t, d->heartbeats.clock_ms + t->ttl_ms);
@@ -365,7 +366,7 @@ static bool handle_all_overdue(struct node *n)
     struct heartbeats *h = &d->heartbeats;
     struct catalog_ttl *t;
     loop_spend(n->loop, HEARTBEAT_EXPIRE_US);
-    while ((t = catalog_overdue(d->catalog)) != NULL) {
+    while ((t = catalog_next_expired_ttl(d->catalog)) != NULL) {
         handle_overdue(n, t);
         if (!loop_left(n->loop))
             return true;
@@ -398,13 +399,13 @@ static bool run_as_leader(struct node *n)
     if (h->phase == HEARTBEAT_COLLECTING) {
         if (!all_answered(n) && h->clock_ms - h->since_ms < HEARTBEAT_COLLECT_MS)
             return false; /* a reply or the next tick wakes the loop */
-        catalog_assume_heartbeat(n->state.discovery->catalog, h->known_ms);
+        catalog_set_default_heartbeat_time(n->state.discovery->catalog, h->known_ms);
         h->phase = HEARTBEAT_EXPIRING;
     }
     return handle_all_overdue(n);
 }
 
-bool heartbeat_expiry_run(struct node *n)
+bool heartbeat_expire_overdue(struct node *n)
 {
     struct heartbeats *h = &n->state.discovery->heartbeats;
     heartbeat_update_clock(n);
@@ -413,7 +414,7 @@ bool heartbeat_expiry_run(struct node *n)
         flush_heartbeats(n);
         more = true; /* queued frames are flushed in the next iteration */
     }
-    if (!replica_leads(n) || !replica_is_established_leader(n) || !discovery_catalog(n)) {
+    if (!replica_is_leader(n) || !replica_is_established_leader(n) || !discovery_catalog(n)) {
         h->phase = HEARTBEAT_IDLE;
         return more;
     }
@@ -430,7 +431,7 @@ void heartbeat_poll_members(struct node *n)
 
 static void wake(void *context)
 {
-    (void)context; /* waking the loop is enough; heartbeat_expiry_run does the work */
+    (void)context; /* waking the loop is enough; heartbeat_expire_overdue does the work */
 }
 
 void heartbeat_open(struct node *n)

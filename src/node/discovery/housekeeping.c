@@ -19,32 +19,32 @@ static void retire(void *context, const struct catalog_instance *i)
     struct txn t;
     if (r->writes == HOUSEKEEPING_WRITES)
         return; /* the next pass handles this instance */
-    r->scope.ns = catalog_ns_of(i->agent);
+    r->scope.ns = catalog_agent_namespace(i->agent);
     r->scope.agent = i->agent->text;
     if (catalog_expire_instance(&r->scope, i, &t) == ERR_OK && t.n_ops)
         r->writes += replica_propose_txn(r->node, &t) == ERR_OK;
 }
 
 /* Keeps one write in flight: the next follows when it is applied, or after a second. */
-void housekeeping_write_lists(struct node *n)
+void housekeeping_write_list_hashes(struct node *n)
 {
     struct discovery *d = n->state.discovery;
     if (!d->lists_due || loop_now_ms(n->loop) < d->lists_again_ms)
         return;
     struct txn t = { .arena = &n->turn };
     d->lists_due = false;
-    catalog_write_list_hashes(d->catalog, &t);
+    catalog_put_service_list_hashes(d->catalog, &t);
     if (!t.n_ops)
         return;
     d->lists_again_ms = loop_now_ms(n->loop) + NODE_TICK_MS;
     d->lists_due = replica_propose_txn(n, &t) != ERR_OK;
 }
 
-void housekeeping_changed(struct node *n)
+void housekeeping_on_catalog_changed(struct node *n)
 {
     struct discovery *d = n->state.discovery;
     const struct catalog_touch *touched;
-    size_t count = catalog_touched(d->catalog, &touched);
+    size_t count = catalog_get_changed_queries(d->catalog, &touched);
     for (size_t i = 0; i < count; i++) {
         d->lists_due = d->lists_due || touched[i].service.len;
         if (touched[i].lists)
@@ -62,7 +62,7 @@ void housekeeping_tick(struct node *n)
                                   .arena = &n->turn } };
     struct txn t;
     d->lists_due = true;
-    catalog_each(d->catalog, &d->retired, HOUSEKEEPING_SCANS, retire, &r);
+    catalog_visit_instances(d->catalog, &d->retired, HOUSEKEEPING_SCANS, retire, &r);
     catalog_purge_tombstones(&r.scope, &t);
     if (t.n_ops && replica_propose_txn(n, &t) != ERR_OK)
         slog(SLOG_DEBUG, "old tombstones of services stay for now", "count=%zu", t.n_ops);

@@ -42,7 +42,7 @@ static size_t load_batch(struct node *n, struct span in)
         !span_take(&in, size, &entries) || crc != checksum(n, batch, size))
         return 0;
     int64_t since_ms = now > written_ms ? (int64_t)(now - written_ms) : 0;
-    enum err e = provisional_load(partition_entries(n), entries, since_ms, true);
+    enum err e = provisional_load_entries(partition_get_entries(n), entries, since_ms, true);
     return e == ERR_OK ? padded(HEAD + size) : 0;
 }
 
@@ -54,7 +54,7 @@ static void load(struct node *n, struct span all)
         damaged += !size;
     }
     slog(damaged ? SLOG_WARN : SLOG_INFO, "read the journal of provisional registry writes",
-         "entries=%zu damaged_blocks=%zu", provisional_stats(partition_entries(n))->entries,
+         "entries=%zu damaged_blocks=%zu", provisional_stats(partition_get_entries(n))->entries,
          damaged);
     journal_of(n)->merges = UINT64_MAX; /* forces a rewrite, which drops a torn tail */
 }
@@ -173,7 +173,7 @@ static void make_batch(struct node *n, uint64_t after, struct buf *out)
 {
     buf_u64(out, 0);
     buf_u64(out, (uint64_t)loop_wall_ms(n->loop));
-    provisional_save(partition_entries(n), after, SIZE_MAX, out);
+    provisional_encode_entries(partition_get_entries(n), after, SIZE_MAX, out);
     size_t end = out->len;
     memset(buf_room(out, BLOCK), 0, BLOCK);
     out->len = 4;
@@ -186,7 +186,7 @@ static void make_batch(struct node *n, uint64_t after, struct buf *out)
 void registry_journal_write(struct node *n)
 {
     struct registry_journal *j = journal_of(n);
-    const struct provisional_stats *s = provisional_stats(partition_entries(n));
+    const struct provisional_stats *s = provisional_stats(partition_get_entries(n));
     if (j->busy || j->ended || j->failed || (j->newest == s->newest && j->merges == s->merges))
         return;
     if (j->merges != s->merges || j->size > 2 * s->bytes + SLACK)
@@ -204,12 +204,12 @@ void registry_journal_write(struct node *n)
 
 void registry_journal_wait(struct node *n, struct journal_wait *w)
 {
-    w->number = provisional_stats(partition_entries(n))->newest;
+    w->number = provisional_stats(partition_get_entries(n))->newest;
     link_wait(&journal_of(n)->waits, w);
     registry_journal_write(n);
 }
 
-void registry_journal_end(struct node *n)
+void registry_journal_stop(struct node *n)
 {
     struct registry_journal *j = journal_of(n);
     if (j->worker)

@@ -21,8 +21,8 @@ static struct merging *merging_of(struct node *n)
 static void end_group(struct node *n, struct span group, uint64_t newest, size_t losers)
 {
     n->metrics.provisional_dropped += losers;
-    provisional_merged(partition_begin_change(n), group, newest);
-    partition_publish(n);
+    provisional_remove_merged(partition_begin_change(n), group, newest);
+    partition_publish_changes(n);
 }
 
 static void on_replied(struct ticket *t, const struct reply *reply)
@@ -40,7 +40,7 @@ static void propose(struct node *n, const struct provisional_merge *m)
     static const struct ticket_ops ops = { .replied = on_replied };
     struct merge_proposal *p = mem_alloc(&n->alloc, sizeof(*p) + m->group.len);
     /* Permissions were checked when the write was accepted. */
-    struct request r = txn_request(&m->txn, true);
+    struct request r = txn_to_request(&m->txn, true);
     *p = (struct merge_proposal){ { .ops = &ops }, n, m->newest, m->losers, m->group.len };
     memcpy(p->group, m->group.data, m->group.len);
     r.author = m->author.len ? m->author : r.author;
@@ -55,8 +55,8 @@ static void propose_all(struct node *n)
     struct provisional_merge m;
     merging_of(n)->phase = MERGE_IDLE;
     for (bool more = true; more;) {
-        more = provisional_merge_next(partition_begin_change(n), &n->turn, &m);
-        partition_publish(n);
+        more = provisional_build_next_merge(partition_begin_change(n), &n->turn, &m);
+        partition_publish_changes(n);
         if (more && m.txn.n_ops)
             propose(n, &m);
         else if (more)
@@ -93,7 +93,7 @@ static void on_read_index(struct ticket *t, enum err e)
     if (e != ERR_OK || !discovery_catalog(m->node))
         return;
     buf_reset(&m->question);
-    provisional_ages_request(partition_entries(m->node), &m->question);
+    provisional_request_write_ages(partition_get_entries(m->node), &m->question);
     m->since_ms = loop_lasting_ms();
     m->applied = m->node->machine.applied_index;
     if (!m->question.len)
@@ -112,7 +112,7 @@ void merge_tick(struct node *n)
         propose_all(n);
     } else if (m->phase == MERGE_AWAITS_AGES) {
         request_ages(n);
-    } else if (m->phase == MERGE_IDLE && !m->proposals && !partition_is_empty(n)) {
+    } else if (m->phase == MERGE_IDLE && !m->proposals && !partition_has_no_entries(n)) {
         m->phase = MERGE_AWAITS_INDEX;
         m->ticket.ops = &ops;
         forward_await_read_index(n, &m->ticket, 0);
@@ -126,14 +126,14 @@ static void send_ages(struct node *n, uint64_t to, const struct peer_arrivals_as
     /* If this member has applied less than the requester, the requester asks again. */
     f.arrivals.behind = n->machine.applied_index < a->applied;
     buf_open(&ages, &n->alloc);
-    provisional_ages_respond(partition_entries(n), a->versions, &ages);
+    provisional_report_write_ages(partition_get_entries(n), a->versions, &ages);
     f.arrivals.asked_ms = a->asked_ms;
     f.arrivals.ages = buf_all(&ages);
     partition_send(n, to, &f);
     buf_close(&ages);
 }
 
-bool merge_frame(struct node *n, uint64_t from, const struct peer_frame *f)
+bool merge_on_peer_frame(struct node *n, uint64_t from, const struct peer_frame *f)
 {
     if (f->type == PEER_ARRIVALS_ASK)
         send_ages(n, from, &f->arrivals_ask);
@@ -143,7 +143,7 @@ bool merge_frame(struct node *n, uint64_t from, const struct peer_frame *f)
     uint64_t asked_ms = f->arrivals.asked_ms;
     if (!p || (asked_ms && (uint64_t)loop_lasting_ms() - asked_ms > PARTITION_REPLY_MS))
         return true;
-    provisional_ages_receive(partition_entries(n), f->arrivals.ages);
+    provisional_receive_write_ages(partition_get_entries(n), f->arrivals.ages);
     if (asked_ms && !f->arrivals.behind)
         p->answered_ms = (int64_t)asked_ms;
     return true;

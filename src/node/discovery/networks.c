@@ -40,7 +40,7 @@ static bool parse_network(struct span text, struct networks *out)
     return true;
 }
 
-bool networks_read(const char *text, struct networks *out, char *why)
+bool networks_parse_list(const char *text, struct networks *out, char *why)
 {
     out->n = 0;
     while (*text) {

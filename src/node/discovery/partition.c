@@ -15,7 +15,7 @@ static struct partition *state(const struct node *n)
     return n->state.discovery->partition;
 }
 
-bool partition_possible(const struct node *n)
+bool partition_allows_provisional(const struct node *n)
 {
     return !replica_cluster(n)->alone && n->machine.level >= MACHINE_LEVEL_PROVISIONAL;
 }
@@ -23,15 +23,16 @@ bool partition_possible(const struct node *n)
 bool partition_is_cut_off(const struct node *n)
 {
     int64_t since = replica_cluster(n)->leaderless_ms;
-    return since && loop_now_ms(n->loop) - since >= PARTITION_WAIT_MS && partition_possible(n);
+    return since && loop_now_ms(n->loop) - since >= PARTITION_WAIT_MS &&
+           partition_allows_provisional(n);
 }
 
-bool partition_is_empty(const struct node *n)
+bool partition_has_no_entries(const struct node *n)
 {
     return provisional_stats(state(n)->entries)->groups == 0;
 }
 
-struct provisional *partition_entries(struct node *n)
+struct provisional *partition_get_entries(struct node *n)
 {
     struct provisional_now now = { discovery_catalog(n) ? n->machine.kv : NULL, loop_lasting_ms(),
                                    loop_wall_ms(n->loop) };
@@ -47,22 +48,22 @@ static void arm_timer(struct node *n)
 
 struct provisional *partition_begin_change(struct node *n)
 {
-    const struct member *self = cluster_member(n, n->header.member_id);
+    const struct member *self = cluster_find_member(n, n->header.member_id);
     if (self)
         provisional_set_member_number(state(n)->entries,
                                       (uint8_t)(self - replica_cluster(n)->members + 1));
     heartbeat_update_clock(n);
     catalog_set_replaying(n->state.discovery->catalog, false);
-    catalog_touched_reset(n->state.discovery->catalog);
-    return partition_entries(n);
+    catalog_clear_changed_queries(n->state.discovery->catalog);
+    return partition_get_entries(n);
 }
 
-void partition_publish(struct node *n)
+void partition_publish_changes(struct node *n)
 {
     const struct catalog_touch *touched;
-    if (catalog_touched(n->state.discovery->catalog, &touched))
+    if (catalog_get_changed_queries(n->state.discovery->catalog, &touched))
         subsystems_on_catalog_changed(n);
-    if (!partition_is_empty(n))
+    if (!partition_has_no_entries(n))
         arm_timer(n);
 }
 
@@ -70,7 +71,7 @@ void partition_publish(struct node *n)
 
 struct partition_peer *partition_peer(struct node *n, uint64_t id)
 {
-    const struct member *m = cluster_member(n, id);
+    const struct member *m = cluster_find_member(n, id);
     if (!m || id == n->header.member_id)
         return NULL;
     struct partition_peer *p = &state(n)->peers[m - replica_cluster(n)->members];
@@ -81,7 +82,8 @@ struct partition_peer *partition_peer(struct node *n, uint64_t id)
 
 void partition_send(struct node *n, uint64_t id, const struct peer_frame *f)
 {
-    if (peers_version(n, id) >= peer_since(f->type) && peers_queued(n, id) < QUEUE_BYTES)
+    if (peers_protocol_version(n, id) >= peer_since(f->type) &&
+        peers_queued_bytes(n, id) < QUEUE_BYTES)
         peers_send(n, id, f);
     node_request_iteration(n);
 }
@@ -111,8 +113,9 @@ static void send_entries(struct node *n, uint64_t to, const struct peer_journal_
     buf_open(&entries, &n->alloc);
     f.journal.asked_ms = a->asked_ms;
     f.journal.process = state(n)->process;
-    f.journal.last = provisional_save(
-        partition_entries(n), a->process == state(n)->process ? a->after : 0, COPY_BYTES, &entries);
+    f.journal.last = provisional_encode_entries(partition_get_entries(n),
+                                                a->process == state(n)->process ? a->after : 0,
+                                                COPY_BYTES, &entries);
     f.journal.entries = buf_all(&entries);
     if (entries.len && entries.len <= PEER_ANSWER_MAX)
         partition_send(n, to, &f);
@@ -124,9 +127,9 @@ static void receive_entries(struct node *n, struct partition_peer *p, const stru
     uint64_t took_ms = (uint64_t)loop_lasting_ms() - j->asked_ms;
     if (!p || took_ms > PARTITION_REPLY_MS)
         return;
-    enum err e =
-        provisional_load(partition_begin_change(n), j->entries, (int64_t)took_ms / 2, false);
-    partition_publish(n);
+    enum err e = provisional_load_entries(partition_begin_change(n), j->entries,
+                                          (int64_t)took_ms / 2, false);
+    partition_publish_changes(n);
     if (e != ERR_OK) /* the member that accepted the writes still has them */
         slog(SLOG_WARN, "some provisional writes of another member are not shown here",
              "member=%llx error=%s", (unsigned long long)p->id, slog_quote(err_text(e)));
@@ -141,7 +144,7 @@ static bool on_frame(struct node *n, uint64_t from, const struct peer_frame *f)
     else if (f->type == PEER_JOURNAL)
         receive_entries(n, partition_peer(n, from), &f->journal);
     else
-        return merge_frame(n, from, f);
+        return merge_on_peer_frame(n, from, f);
     return true;
 }
 
@@ -155,10 +158,12 @@ static void send_ages(struct node *n)
     buf_reset(ages);
 }
 
-void partition_confirm(struct node *n, enum catalog_op op, const struct catalog_key_parts *at,
-                       int64_t accepted_ms, bool repeat)
+void partition_record_quorum_write(struct node *n, enum catalog_op op,
+                                   const struct catalog_key_parts *at, int64_t accepted_ms,
+                                   bool repeat)
 {
-    provisional_confirm(partition_entries(n), op, at, accepted_ms, repeat ? &state(n)->ages : NULL);
+    provisional_record_accept_time(partition_get_entries(n), op, at, accepted_ms,
+                                   repeat ? &state(n)->ages : NULL);
     send_ages(n);
 }
 
@@ -166,9 +171,9 @@ void partition_confirm(struct node *n, enum catalog_op op, const struct catalog_
 
 void partition_on_heartbeat(struct node *n, const struct catalog_instance *i)
 {
-    state(n)->good += !replica_leader(n);
-    if (!partition_is_empty(n))
-        provisional_on_heartbeat(partition_entries(n), i);
+    state(n)->good += !replica_leader_id(n);
+    if (!partition_has_no_entries(n))
+        provisional_on_heartbeat(partition_get_entries(n), i);
 }
 
 bool partition_on_probe_result(struct node *n, const struct catalog_instance *i,
@@ -177,13 +182,13 @@ bool partition_on_probe_result(struct node *n, const struct catalog_instance *i,
     struct partition *p = state(n);
     bool good = f->status != CATALOG_CRITICAL, uncommitted = kv_is_detached(i->record);
     if (good && !f->look && uncommitted)
-        provisional_on_heartbeat(partition_entries(n), i);
+        provisional_on_heartbeat(partition_get_entries(n), i);
     if (!partition_is_cut_off(n))
         return uncommitted;
     *(good ? &p->good : &p->bad) += 1;
     /* When most probes fail, this member's own network is the more likely cause. */
     provisional_on_probe_result(partition_begin_change(n), i, f, p->bad <= p->good);
-    partition_publish(n);
+    partition_publish_changes(n);
     return true;
 }
 
@@ -195,7 +200,7 @@ static void probe_overdue(struct node *n)
     struct discovery *d = n->state.discovery;
     struct catalog_ttl *t;
     for (int k = 0; k < PORT_PROBES_MAX && d->n_probes < PROBES_MAX; k++) {
-        if (!(t = catalog_overdue(d->catalog)))
+        if (!(t = catalog_next_expired_ttl(d->catalog)))
             return;
         catalog_timer_postpone(d->catalog, t, d->heartbeats.clock_ms + t->ttl_ms / 2 + 1);
         if (t->instance->port && !t->instance->hidden)
@@ -214,13 +219,13 @@ static void tick(void *context)
     if (!discovery_catalog(n) || n->state.stopping)
         return;
     if (p->commit_due)
-        replica_record_commit(n);
+        replica_persist_commit_index(n);
     p->commit_due = false;
-    provisional_update_catalog(partition_begin_change(n), replica_leader(n) != 0);
-    partition_publish(n);
+    provisional_update_catalog(partition_begin_change(n), replica_leader_id(n) != 0);
+    partition_publish_changes(n);
     p->journal.failed = false;
     registry_journal_write(n);
-    if (replica_leader(n)) {
+    if (replica_leader_id(n)) {
         p->good = p->bad = 0;
         merge_tick(n);
         return;
@@ -240,7 +245,7 @@ static void each_second(struct node *n)
         p->good = (p->good + 1) / 2;
         p->bad /= 2;
     }
-    if (!replica_leader(n) || !partition_is_empty(n) || p->journal.failed || p->commit_due)
+    if (!replica_leader_id(n) || !partition_has_no_entries(n) || p->journal.failed || p->commit_due)
         arm_timer(n);
 }
 
@@ -248,7 +253,7 @@ static void each_second(struct node *n)
 
 static void note_commit(struct node *n)
 {
-    if (!partition_possible(n) || !catalog_has_records(n->state.discovery->catalog))
+    if (!partition_allows_provisional(n) || !catalog_has_records(n->state.discovery->catalog))
         return;
     state(n)->commit_due = true;
     arm_timer(n);
@@ -257,12 +262,12 @@ static void note_commit(struct node *n)
 static void changed(struct node *n, const struct machine_done *d)
 {
     const struct catalog_touch *touched;
-    if (!partition_possible(n) && partition_is_empty(n))
+    if (!partition_allows_provisional(n) && partition_has_no_entries(n))
         return;
     bool fresh = replica_is_caught_up(n);
-    provisional_changed(partition_entries(n), d->own, d->n_own, fresh, &state(n)->ages);
+    provisional_on_kv_changes(partition_get_entries(n), d->own, d->n_own, fresh, &state(n)->ages);
     send_ages(n);
-    if (catalog_touched(n->state.discovery->catalog, &touched))
+    if (catalog_get_changed_queries(n->state.discovery->catalog, &touched))
         note_commit(n);
 }
 
@@ -276,7 +281,7 @@ static void authorized(struct node *n, const struct reply *reply)
 
 static void rebuild(struct node *n)
 {
-    provisional_rebuild(state(n)->entries);
+    provisional_on_catalog_rebuild(state(n)->entries);
 }
 
 static void measure(struct node *n, struct gauges *g)
@@ -322,7 +327,7 @@ static void close(struct node *n)
 const struct part partition_part = { .name = "partition",
                                      .open = open,
                                      .begin = registry_journal_read,
-                                     .end = registry_journal_end,
+                                     .end = registry_journal_stop,
                                      .close = close,
                                      .changed = changed,
                                      .ours_alone = true,

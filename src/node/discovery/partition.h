@@ -39,7 +39,7 @@ void registry_journal_write(struct node *n);
 /* Calls w->stored once all entries so far are on disk. */
 void registry_journal_wait(struct node *n, struct journal_wait *w);
 void registry_journal_cancel_wait(struct journal_wait *w);
-void registry_journal_end(struct node *n);
+void registry_journal_stop(struct node *n);
 
 /* ---- merge.c ---- */
 
@@ -54,7 +54,7 @@ struct merging {
 };
 
 void merge_tick(struct node *n);
-bool merge_frame(struct node *n, uint64_t from, const struct peer_frame *f);
+bool merge_on_peer_frame(struct node *n, uint64_t from, const struct peer_frame *f);
 
 /* ---- partition.c ---- */
 
@@ -81,13 +81,13 @@ struct partition {
 };
 
 /* True if the cluster has other members and its version supports provisional writes. */
-bool partition_possible(const struct node *n);
+bool partition_allows_provisional(const struct node *n);
 bool partition_is_cut_off(const struct node *n);
-struct provisional *partition_entries(struct node *n);
-/* Like partition_entries, for operations that change the catalog. partition_publish must follow. */
+struct provisional *partition_get_entries(struct node *n);
+/* Like partition_get_entries, for operations that change the catalog. partition_publish_changes must follow. */
 struct provisional *partition_begin_change(struct node *n);
-void partition_publish(struct node *n);
-bool partition_is_empty(const struct node *n);
+void partition_publish_changes(struct node *n);
+bool partition_has_no_entries(const struct node *n);
 /* Returns NULL if id is this member or not a member. */
 struct partition_peer *partition_peer(struct node *n, uint64_t id);
 void partition_send(struct node *n, uint64_t id, const struct peer_frame *f);
@@ -95,8 +95,9 @@ void partition_broadcast(struct node *n, const struct peer_frame *f);
 /* Records when a registry write that succeeded with a quorum was accepted, so that a merge can
  * order it against provisional writes. `unchanged` is true if the write changed nothing; its age is
  * then sent to the other members. */
-void partition_confirm(struct node *n, enum catalog_op op, const struct catalog_key_parts *at,
-                       int64_t accepted_ms, bool unchanged);
+void partition_record_quorum_write(struct node *n, enum catalog_op op,
+                                   const struct catalog_key_parts *at, int64_t accepted_ms,
+                                   bool unchanged);
 void partition_on_heartbeat(struct node *n, const struct catalog_instance *i);
 /* Handles a probe's result. Returns true if it must not be sent to the leader; `i` may then be
  * invalid. */

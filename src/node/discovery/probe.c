@@ -27,7 +27,7 @@ static void close_probe(struct probe *p)
     struct discovery *d = n->state.discovery;
     disconnect(p);
     if (p->script)
-        script_end(p);
+        probe_kill_script(p);
     loop_timer_clear(n->loop, &p->timer);
     if (p->prev)
         p->prev->next = p->next;
@@ -149,7 +149,7 @@ static void evaluate_response(struct probe *p)
     struct span moved;
     struct buf says;
     buf_open(&says, &p->node->alloc);
-    enum probe_verdict v = probe_exchange_result(p->talk, &says, &moved);
+    enum probe_verdict v = probe_exchange_get_result(p->talk, &says, &moved);
     if (moved.len && p->moves++ < PROBE_REDIRECTS_MAX) {
         p->target.path = arena_copy(&p->arena, moved);
         buf_close(&says);
@@ -225,7 +225,7 @@ static bool start(struct probe *p, const struct catalog_instance *i)
     if (!read_target(p, i))
         why = "this is no target that can be asked";
     else if (p->target.kind == PROBE_SCRIPT)
-        why = script_begin(p, i);
+        why = probe_start_script(p, i);
     else if (p->target.kind != PROBE_ALIAS)
         why = probe_resolve_target(p, i);
     if (p->resolving) {
@@ -252,14 +252,14 @@ bool probe_begin(struct node *n, const struct catalog_instance *i, size_t at, bo
     p->found = (struct catalog_report){ .key = arena_copy(&p->arena, kv_key(i->record)),
                                         .at = at,
                                         .look = look,
-                                        .revision = catalog_modified(i) };
+                                        .revision = catalog_mod_revision(i) };
     p->next = d->probes;
     if (p->next)
         p->next->prev = p;
     d->probes = p;
     d->n_probes++;
     struct catalog_record r;
-    catalog_read(i, &n->turn, &r);
+    catalog_read_instance(i, &n->turn, &r);
     int64_t timeout = look                      ? PROBE_PORT_TIMEOUT_MS
                       : r.checks[at].timeout_ms ? r.checks[at].timeout_ms
                                                 : PROBE_TIMEOUT_MS;

@@ -16,7 +16,7 @@ static bool is_member_port(struct node *n, const struct catalog_address *a, uint
     return listen_has_port(n, port) || agent->member->port == port;
 }
 
-bool probe_is_special(const struct catalog_address *a)
+bool probe_is_special_address(const struct catalog_address *a)
 {
     const uint8_t *b = a->bytes;
     if (a->host == CATALOG_IPV4)
@@ -34,19 +34,21 @@ static bool same(const struct catalog_address *a, const struct catalog_address *
     return a->host == b->host && memcmp(a->bytes, b->bytes, sizeof(a->bytes)) == 0;
 }
 
-bool probe_own_address(const struct catalog_address *home, const struct catalog_address *told,
-                       struct span told_text, struct span host, struct catalog_address *out)
+bool probe_match_instance_address(const struct catalog_address *home,
+                                  const struct catalog_address *told, struct span told_text,
+                                  struct span host, struct catalog_address *out)
 {
     struct catalog_address a;
     bool local = span_is(host, "localhost");
     if (local || span_equal(host, told_text)) {
-        *out = local || told->host == CATALOG_HOST_NAME || probe_is_special(told) ? *home : *told;
+        *out = local || told->host == CATALOG_HOST_NAME || probe_is_special_address(told) ? *home
+                                                                                          : *told;
         return true;
     }
     if (!catalog_address_read(host, &a))
         return false;
     *out = same(&a, home) || (a.host == CATALOG_IPV4 && a.bytes[0] == 127) ? *home : a;
-    return same(out, home) || (same(&a, told) && !probe_is_special(&a));
+    return same(out, home) || (same(&a, told) && !probe_is_special_address(&a));
 }
 
 /* Resolves a host and checks it against --probe-allow. Returns NULL, or the reason why it is not
@@ -58,7 +60,7 @@ static const char *check_probe_allow(struct probe *p, struct catalog_address *ou
     if (!networks->n)
         return "members ask nobody but the instance itself (see probe-allow)";
     enum resolver_status status =
-        resolver_find(discovery_resolver(p->node), RESOLVER_CHECKS, p->target.host, out);
+        resolver_find_address(discovery_resolver(p->node), RESOLVER_CHECKS, p->target.host, out);
     p->resolving = status == RESOLVER_PENDING || status == RESOLVER_SLOW;
     if (status == RESOLVER_FULL)
         return "the checks of this member use too many host names; use an IP address";
@@ -72,7 +74,7 @@ static const char *check_probe_allow(struct probe *p, struct catalog_address *ou
  * link-local or otherwise special. */
 static bool is_safe_address(const struct catalog_instance *i, const struct catalog_address *a)
 {
-    return a->host != CATALOG_HOST_NAME && !(i->agent->named && probe_is_special(a));
+    return a->host != CATALOG_HOST_NAME && !(i->agent->named && probe_is_special_address(a));
 }
 
 const char *probe_resolve_target(struct probe *p, const struct catalog_instance *i)
@@ -82,9 +84,11 @@ const char *probe_resolve_target(struct probe *p, const struct catalog_instance 
     const struct catalog_address *home = &i->agent->address;
     const char *why = NULL;
     if (p->found.look)
-        a = i->address.host == CATALOG_HOST_NAME || probe_is_special(&i->address) ? *home
-                                                                                  : i->address;
-    else if (!probe_own_address(home, &i->address, p->record.address, p->target.host, &a) ||
+        a = i->address.host == CATALOG_HOST_NAME || probe_is_special_address(&i->address)
+                ? *home
+                : i->address;
+    else if (!probe_match_instance_address(home, &i->address, p->record.address, p->target.host,
+                                           &a) ||
              !is_safe_address(i, &a))
         why = check_probe_allow(p, &a);
     if (!why && p->found.look && !is_safe_address(i, &a))

@@ -24,8 +24,8 @@ TEST(probe_asks_the_instance_alone)
         char text[CATALOG_ADDRESS_TEXT];
         EXPECT(catalog_address_read(SPAN("10.0.0.5"), &home));
         (void)catalog_address_read(span_text(table[i].told), &told);
-        bool own = probe_own_address(&home, &told, span_text(table[i].told),
-                                     span_text(table[i].host), &out);
+        bool own = probe_match_instance_address(&home, &told, span_text(table[i].told),
+                                                span_text(table[i].host), &out);
         EXPECT(own == (table[i].asked[0] != 0));
         EXPECT(!own || span_is(span_of(text, catalog_address_text(&out, text)), table[i].asked));
     }

@@ -34,14 +34,15 @@ void probe_finish(struct probe *p, enum catalog_status status, bool no_response,
 const char *probe_resolve_target(struct probe *p, const struct catalog_instance *i);
 /* True for loopback, link-local, multicast and unspecified addresses, and for IPv6 addresses that
  * embed an IPv4 address. */
-bool probe_is_special(const struct catalog_address *a);
+bool probe_is_special_address(const struct catalog_address *a);
 /* Resolves a check's host to one of the instance's own addresses. `agent` is the address of the
  * host that registered the instance, and `registered` is the address given in the registration.
  * Returns false if `host` is neither. */
-bool probe_own_address(const struct catalog_address *agent,
-                       const struct catalog_address *registered, struct span registered_text,
-                       struct span host, struct catalog_address *out);
+bool probe_match_instance_address(const struct catalog_address *agent,
+                                  const struct catalog_address *registered,
+                                  struct span registered_text, struct span host,
+                                  struct catalog_address *out);
 
 /* Starts the check's script. Returns NULL, or the reason why it cannot run. */
-const char *script_begin(struct probe *p, const struct catalog_instance *i);
-void script_end(struct probe *p); /* kills the script and frees its state */
+const char *probe_start_script(struct probe *p, const struct catalog_instance *i);
+void probe_kill_script(struct probe *p); /* kills the script and frees its state */

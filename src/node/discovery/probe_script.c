@@ -46,7 +46,7 @@ static void on_output(void *context, int fd, int events)
     read_output(context);
 }
 
-void script_end(struct probe *p)
+void probe_kill_script(struct probe *p)
 {
     struct script *s = p->script;
     loop_unwatch(p->node->loop, s->output);
@@ -78,14 +78,14 @@ static void on_ended(void *context, int fd, int events)
                  false, says);
 }
 
-const char *script_begin(struct probe *p, const struct catalog_instance *i)
+const char *probe_start_script(struct probe *p, const struct catalog_instance *i)
 {
     static char path[4096], why[PROCESS_WHY_MAX], words[SCRIPT_ENV_VARS][SCRIPT_ENV_BYTES];
     char *environment[SCRIPT_ENV_VARS + 1] = { NULL };
     const char *wrong = path_of(p, path, sizeof(path));
     struct node *n = p->node;
     struct span host = p->record.address.len ? p->record.address : i->agent->text;
-    struct span id = catalog_id(i);
+    struct span id = catalog_instance_id(i);
     if (wrong)
         return wrong;
     snprintf(words[0], SCRIPT_ENV_BYTES, "PATH=/usr/local/bin:/usr/bin:/bin");

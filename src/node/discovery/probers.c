@@ -31,7 +31,7 @@ static bool is_shared(const struct node *n)
 
 static bool is_ready_leader(const struct node *n)
 {
-    return replica_leads(n) && replica_is_established_leader(n) && discovery_catalog(n);
+    return replica_is_leader(n) && replica_is_established_leader(n) && discovery_catalog(n);
 }
 
 /* ---- running probes ---- */
@@ -45,12 +45,12 @@ static bool is_assigned_here(struct node *n, const struct catalog_ttl *t)
         return true;
     if (!is_shared(n))
         return is_ready_leader(n);
-    if (catalog_prober_of(c, t->instance) == n->header.member_id)
+    if (catalog_get_probing_member(c, t->instance) == n->header.member_id)
         return true;
     if (t->instance->held != CATALOG_UNCONFIRMED)
         return false;
     struct catalog_record r;
-    catalog_read(t->instance, &n->turn, &r);
+    catalog_read_instance(t->instance, &n->turn, &r);
     return r.checks[t->at].second == n->header.member_id;
 }
 
@@ -80,7 +80,7 @@ static bool run_due_checks(struct node *n)
     struct discovery *d = n->state.discovery;
     struct catalog_ttl *t;
     loop_spend(n->loop, PROBERS_US);
-    while ((t = catalog_probe_due(d->catalog)) != NULL) {
+    while ((t = catalog_next_due_probe(d->catalog)) != NULL) {
         run_check(n, t);
         if (!loop_left(n->loop))
             return true;
@@ -98,7 +98,7 @@ static void adopt_instance(void *context, const struct catalog_instance *i)
 {
     struct catalog *c = context;
     if (i->ttl && catalog_is_newly_assigned(c, i))
-        catalog_on_assigned(c, i);
+        catalog_schedule_takeover_probes(c, i);
 }
 
 static bool adopt_assignment(struct node *n)
@@ -106,8 +106,8 @@ static bool adopt_assignment(struct node *n)
     struct discovery *d = n->state.discovery;
     if (d->probers.taken == catalog_probers(d->catalog)->revision)
         return false;
-    if (catalog_each(d->catalog, &d->probers.taken_to, PROBERS_ADOPT_STEP, adopt_instance,
-                     d->catalog))
+    if (catalog_visit_instances(d->catalog, &d->probers.taken_to, PROBERS_ADOPT_STEP,
+                                adopt_instance, d->catalog))
         return true;
     d->probers.taken = catalog_probers(d->catalog)->revision;
     buf_reset(&d->probers.taken_to);
@@ -127,10 +127,10 @@ static uint64_t second_opinion(struct node *n, uint64_t from, const struct catal
         return 0;
     if (c->held == CATALOG_UNCONFIRMED && catalog_is_prober(d->catalog, c->second))
         return c->second;
-    if (catalog_guard_allows(d->guard, i, d->heartbeats.clock_ms, loop_wall_ms(n->loop)))
+    if (catalog_may_mark_critical(d->guard, i, d->heartbeats.clock_ms, loop_wall_ms(n->loop)))
         return 0;
     n->metrics.probes_unconfirmed++;
-    return catalog_confirming_prober(d->catalog, i, from);
+    return catalog_pick_confirming_member(d->catalog, i, from);
 }
 
 static void record_result(struct node *n, uint64_t from, const struct catalog_report *f)
@@ -142,12 +142,12 @@ static void record_result(struct node *n, uint64_t from, const struct catalog_re
     struct txn t;
     if (!catalog_key_read(f->key, CATALOG_SERVICES, &place))
         return;
-    const struct catalog_instance *i = catalog_at(c, &place);
-    if (!i || !i->record || catalog_modified(i) != f->revision || f->at >= i->n_checks)
+    const struct catalog_instance *i = catalog_find_by_key(c, &place);
+    if (!i || !i->record || catalog_mod_revision(i) != f->revision || f->at >= i->n_checks)
         return;
-    catalog_read(i, &n->turn, &r);
+    catalog_read_instance(i, &n->turn, &r);
     const struct catalog_check *check = &r.checks[f->at];
-    if (catalog_check_state(check) != f->seen)
+    if (catalog_pack_check_state(check) != f->seen)
         return;
     struct catalog_scope x = { .catalog = c,
                                .kv = n->machine.kv,
@@ -159,10 +159,10 @@ static void record_result(struct node *n, uint64_t from, const struct catalog_re
                                     .status = f->status,
                                     .output = f->output,
                                     .second = second_opinion(n, from, i, check, f),
-                                    .damps = catalog_can_damp(i),
+                                    .damps = catalog_can_delay_recovery(i),
                                     .assignment = SPAN(CATALOG_PROBERS),
                                     .assigned = p->revision };
-    enum err e = catalog_check_probed(&x, &found, &t);
+    enum err e = catalog_store_probe_result(&x, &found, &t);
     if (e == ERR_OK && t.n_ops)
         e = replica_propose_txn(n, &t);
     if (e != ERR_OK)
@@ -176,10 +176,11 @@ static void flush_results(struct node *n)
 {
     struct discovery *d = n->state.discovery;
     struct peer_frame f = { .type = PEER_PROBED };
-    uint64_t leader = replica_leader(n);
+    uint64_t leader = replica_leader_id(n);
     f.probed.assignment = (uint64_t)catalog_probers(d->catalog)->revision;
     f.probed.found = buf_all(&d->probers.found);
-    if (leader && leader != n->header.member_id && peers_version(n, leader) >= peer_since(f.type))
+    if (leader && leader != n->header.member_id &&
+        peers_protocol_version(n, leader) >= peer_since(f.type))
         peers_send(n, leader, &f);
     buf_shrink(&d->probers.found, PROBERS_BYTES);
 }
@@ -194,30 +195,31 @@ void probers_on_result(struct node *n, struct catalog_report *f)
         return;
     }
     CHECK(catalog_key_read(f->key, CATALOG_SERVICES, &place));
-    const struct catalog_instance *i = discovery_catalog(n) ? catalog_at(d->catalog, &place) : NULL;
+    const struct catalog_instance *i =
+        discovery_catalog(n) ? catalog_find_by_key(d->catalog, &place) : NULL;
     struct catalog_ttl *t = i ? i->ttl : NULL;
     while (t && t->at != f->at)
         t = t->next;
     if (t)
         t->busy = false;
-    if (!i || catalog_modified(i) != f->revision || f->at >= i->n_checks ||
-        partition_on_probe_result(n, i, f) || !catalog_result_matters(i, f->at, f->status))
+    if (!i || catalog_mod_revision(i) != f->revision || f->at >= i->n_checks ||
+        partition_on_probe_result(n, i, f) || !catalog_must_store_probe_result(i, f->at, f->status))
         return;
     if (t && t->active && !i->hidden)
         catalog_retry_probe(d->catalog,
                             t); /* repeats the probe unless the result is written first */
-    catalog_read(i, &n->turn, &r);
-    f->seen = catalog_check_state(&r.checks[f->at]);
+    catalog_read_instance(i, &n->turn, &r);
+    f->seen = catalog_pack_check_state(&r.checks[f->at]);
     if (is_ready_leader(n)) {
         record_result(n, n->header.member_id, f);
         return;
     }
-    catalog_report_write(f, &d->probers.found);
+    catalog_encode_probe_report(f, &d->probers.found);
     if (d->probers.found.len >= PROBERS_BYTES)
         flush_results(n);
 }
 
-bool probers_frame(struct node *n, uint64_t from, const struct peer_frame *frame)
+bool probers_on_peer_frame(struct node *n, uint64_t from, const struct peer_frame *frame)
 {
     struct catalog_report f;
     struct span in = frame->probed.found;
@@ -226,7 +228,7 @@ bool probers_frame(struct node *n, uint64_t from, const struct peer_frame *frame
     bool judges =
         is_ready_leader(n) && frame->probed.assignment ==
                                   (uint64_t)catalog_probers(n->state.discovery->catalog)->revision;
-    while (judges && catalog_report_read(&in, &f))
+    while (judges && catalog_decode_probe_report(&in, &f))
         record_result(n, from, &f);
     return true;
 }
@@ -258,8 +260,8 @@ static bool should_probe(struct node *n, uint64_t id)
     int64_t now = loop_now_ms(n->loop);
     if (id == n->header.member_id)
         return true;
-    bool knows = peers_version(n, id) >= peer_since(PEER_PROBED);
-    if (!replica_progress(n, id, &progress) ||
+    bool knows = peers_protocol_version(n, id) >= peer_since(PEER_PROBED);
+    if (!replica_get_follower_progress(n, id, &progress) ||
         loop_lasting_ms() - progress.heard_ms > PROBERS_SILENT_MS) {
         c->since_ms = 0;
         return false;
@@ -287,18 +289,18 @@ static void move_from(struct node *n, const struct catalog_agent *a, struct span
 {
     struct catalog_scope x = { .catalog = n->state.discovery->catalog,
                                .kv = n->machine.kv,
-                               .ns = catalog_ns_of(a),
+                               .ns = catalog_agent_namespace(a),
                                .agent = a->text,
                                .now_ms = loop_wall_ms(n->loop),
                                .arena = &n->turn };
     struct txn t;
-    enum err e = a->itself ? catalog_move(&x, a->itself, to, &t) : ERR_OK;
+    enum err e = a->itself ? catalog_move_instance(&x, a->itself, to, &t) : ERR_OK;
     if (a->itself && e == ERR_OK)
         e = replica_propose_txn(n, &t);
     for (uint32_t i = 0; i < a->instances.n && i < PROBERS_MOVES_MAX && e == ERR_OK; i++) {
         if (!a->instances.items[i]->record)
             continue;
-        e = catalog_move(&x, a->instances.items[i], to, &t);
+        e = catalog_move_instance(&x, a->instances.items[i], to, &t);
         if (e == ERR_OK)
             e = replica_propose_txn(n, &t);
     }
@@ -314,8 +316,9 @@ static bool is_vacated(struct node *n, const struct catalog_address *a)
     struct catalog_member m;
     struct catalog_address other;
     for (size_t i = 0; i < replica_cluster(n)->n; i++)
-        if (discovery_member_node(n, i, &n->turn, &m) && catalog_address_read(m.address, &other) &&
-            other.host == a->host && memcmp(other.bytes, a->bytes, sizeof(a->bytes)) == 0)
+        if (discovery_get_member_node(n, i, &n->turn, &m) &&
+            catalog_address_read(m.address, &other) && other.host == a->host &&
+            memcmp(other.bytes, a->bytes, sizeof(a->bytes)) == 0)
             return false;
     return true;
 }
@@ -332,7 +335,7 @@ static struct catalog_address address_of(struct node *n, size_t i)
     for (size_t k = 0; k < p->n; k++)
         if (p->items[k].id == replica_cluster(n)->members[i].id)
             was = p->items[k].address;
-    if (!discovery_member_node(n, i, &n->turn, &m) || !catalog_address_read(m.address, &now))
+    if (!discovery_get_member_node(n, i, &n->turn, &m) || !catalog_address_read(m.address, &now))
         return was;
     if (was.host == CATALOG_HOST_NAME || !is_vacated(n, &was))
         return now;
@@ -358,8 +361,8 @@ static void update_assignment(struct node *n)
     }
     buf_open(&value, &n->alloc);
     buf_open(&is, &n->alloc);
-    catalog_probers_write(&now, &value);
-    catalog_probers_write(catalog_probers(d->catalog), &is);
+    catalog_encode_prober_list(&now, &value);
+    catalog_encode_prober_list(catalog_probers(d->catalog), &is);
     bool same = is_shared(n) && span_equal(buf_all(&value), buf_all(&is));
     buf_close(&is);
     if (same) {
@@ -375,7 +378,7 @@ static void update_assignment(struct node *n)
 
 /* ---- each loop iteration ---- */
 
-bool probers_run(struct node *n)
+bool probers_run_due_checks(struct node *n)
 {
     struct discovery *d = n->state.discovery;
     int64_t now = loop_now_ms(n->loop);
@@ -385,7 +388,7 @@ bool probers_run(struct node *n)
     catalog_set_wall_clock(d->catalog, loop_wall_ms(n->loop));
     if (is_ready_leader(n) && now - d->probers.looked_ms >= PROBERS_LIVENESS_MS) {
         d->probers.looked_ms = now;
-        catalog_guard_tick(d->guard, d->heartbeats.clock_ms);
+        catalog_failure_guard_tick(d->guard, d->heartbeats.clock_ms);
         if (n->machine.level >= MACHINE_LEVEL_CHECKS && catalog_has_records(d->catalog))
             update_assignment(n);
     }
@@ -400,14 +403,14 @@ bool probers_run(struct node *n)
 
 static void wake(void *context)
 {
-    (void)context; /* waking the loop is enough; probers_run does the work */
+    (void)context; /* waking the loop is enough; probers_run_due_checks does the work */
 }
 
 void probers_open(struct node *n)
 {
     struct discovery *d = n->state.discovery;
     d->probers.timer = (struct loop_timer){ .callback = wake };
-    d->guard = catalog_guard_open(&n->alloc);
+    d->guard = catalog_failure_guard_open(&n->alloc);
     buf_open(&d->probers.found, &n->alloc);
     buf_open(&d->probers.taken_to, &n->alloc);
 }
@@ -417,7 +420,7 @@ void probers_close(struct node *n)
     struct discovery *d = n->state.discovery;
     loop_timer_clear(n->loop, &d->probers.timer);
     probe_close_tls(n);
-    catalog_guard_close(d->guard);
+    catalog_failure_guard_close(d->guard);
     buf_close(&d->probers.found);
     buf_close(&d->probers.taken_to);
 }

@@ -49,7 +49,7 @@ struct remote {
     struct loop_timer timer;
 };
 
-const struct catalog_regions *discovery_regions(const struct node *n)
+const struct catalog_regions *discovery_remote_catalogs(const struct node *n)
 {
     const struct remote *r = n->state.discovery->remote;
     return r && !r->loading.len ? &r->view : NULL;
@@ -91,7 +91,8 @@ static void publish_one(struct remote *r)
     struct stale *s = (struct stale *)tree_remove(&r->due, tree_first(&r->due));
     struct catalog_piece of = { r->view.self, s->ns, s->service, 0 };
     struct kv_op *ops;
-    size_t count = catalog_publish(discovery_catalog(n), n->machine.kv, &of, &r->scratch, &ops);
+    size_t count =
+        catalog_build_publish_ops(discovery_catalog(n), n->machine.kv, &of, &r->scratch, &ops);
     for (size_t i = 0; i < count; i++, r->writes++) {
         struct txn t = { .arena = &r->scratch, .ops = { ops[i] }, .n_ops = 1 };
         if (replica_propose_txn(n, &t) != ERR_OK)
@@ -148,10 +149,10 @@ static void apply_piece(struct remote *r, const struct kv_version *before,
         struct catalog_mirror *m = &r->mirrors[i].of;
         if (!span_is(p.region, r->mirrors[i].name))
             continue;
-        catalog_mirror_apply(m, &p, before ? kv_value(before) : SPAN_NONE, kv_value(now),
-                             now->mod_revision, &r->scratch);
+        catalog_mirror_apply_change(m, &p, before ? kv_value(before) : SPAN_NONE, kv_value(now),
+                                    now->mod_revision, &r->scratch);
         service_feeds_mark_changed(r->node, m->catalog);
-        consul_wake_affected(r->node, m->catalog);
+        consul_wake_affected_queries(r->node, m->catalog);
     }
 }
 
@@ -161,7 +162,7 @@ static void load_some(struct remote *r)
     if (page.n)
         apply_piece(r, NULL, page.items[0]);
     if (page.over)
-        service_feeds_installed(r->node);
+        service_feeds_mark_all_changed(r->node);
 }
 
 static void run_step(void *context)
@@ -227,7 +228,7 @@ static void rank(struct remote *r)
         r->items[i] = items[i];
     }
     if (moved)
-        service_feeds_installed(r->node);
+        service_feeds_mark_all_changed(r->node);
 }
 
 /* ---- lifecycle ---- */
@@ -281,15 +282,15 @@ static bool has_regions_of(const struct remote *r, const struct region_table *t)
 static void tick(struct node *n)
 {
     struct discovery *d = n->state.discovery;
-    const struct region_table *t = d->state ? regions_table(n->machine.regions) : NULL;
-    if (!t || region_find(t, regions_self(n->machine.regions)) < 0) {
+    const struct region_table *t = d->state ? regions_current_table(n->machine.regions) : NULL;
+    if (!t || region_find(t, regions_own_name(n->machine.regions)) < 0) {
         close_mirrors(n);
         return;
     }
     if (d->remote && !has_regions_of(d->remote, t))
         close_mirrors(n);
     if (!d->remote)
-        open_mirrors(n, t, regions_self(n->machine.regions));
+        open_mirrors(n, t, regions_own_name(n->machine.regions));
     struct remote *r = d->remote;
     rank(r);
     if (r->leads != replica_is_established_leader(n)) {
@@ -311,7 +312,7 @@ static void mark_touched(struct node *n)
     const struct catalog_touch *touched;
     if (!r)
         return;
-    size_t count = catalog_touched(n->state.discovery->catalog, &touched);
+    size_t count = catalog_get_changed_queries(n->state.discovery->catalog, &touched);
     for (size_t i = 0; i < count; i++)
         mark_stale(r, touched[i].ns, touched[i].service);
 }

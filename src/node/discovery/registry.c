@@ -31,9 +31,9 @@ static enum err describe(struct call_request *request)
     if (!c)
         return ERR_UNHEALTHY;
     const struct catalog_key_parts *p = &w->place;
-    w->place = catalog_key_parts_of(c, &w->ask, arena);
-    w->instance = call_key(
-        CALL_ANYONE, catalog_key(CATALOG_SERVICES, p->ns, p->service, p->agent, p->id, arena));
+    w->place = catalog_key_parts_for_write(c, &w->ask, arena);
+    w->instance = call_key(CALL_ANYONE, catalog_build_key(CATALOG_SERVICES, p->ns, p->service,
+                                                          p->agent, p->id, arena));
     return ERR_OK;
 }
 
@@ -47,11 +47,11 @@ static enum err plan(struct registry_work *w, struct txn *out)
     struct node *n = w->call->node;
     struct catalog_scope x = { .catalog = discovery_catalog(n),
                                .kv = n->machine.kv,
-                               .ns = catalog_name_key(w->ask.ns, &w->call->arena),
+                               .ns = catalog_escape_name(w->ask.ns, &w->call->arena),
                                .agent = w->ask.agent,
                                .now_ms = loop_wall_ms(n->loop),
                                .arena = &w->call->arena };
-    return catalog_plan(&x, &w->ask, out);
+    return catalog_build_write_txn(&x, &w->ask, out);
 }
 
 /* Records a heartbeat, since a write or an unchanged status report shows that the instance is
@@ -60,12 +60,12 @@ static void record_heartbeat(struct node *n, const struct catalog_write *a)
 {
     size_t at = 0;
     const struct catalog *c = discovery_catalog(n);
-    const struct catalog_instance *i = c ? catalog_target(c, a, &at, &n->turn) : NULL;
+    const struct catalog_instance *i = c ? catalog_find_write_target(c, a, &at, &n->turn) : NULL;
     if (!i || a->op == CATALOG_DEREGISTER || a->op == CATALOG_MAINTAIN)
         return;
     for (const struct catalog_ttl *t = i->ttl; t; t = t->next)
         if (a->op != CATALOG_CHECK_UPDATE || t->at == at)
-            heartbeat_on_client(n, i, t->at);
+            heartbeat_record_from_client(n, i, t->at);
 }
 
 static void cancel_waits(struct call_request *request)
@@ -100,9 +100,9 @@ static void add_to_journal(struct registry_work *w)
     static const char *const names[] = { "key" };
     struct node *n = w->call->node;
     struct provisional_origin origin = { w->request->user, w->accepted_ms, w->stamp };
-    enum err e = provisional_add(partition_begin_change(n), &w->ask, &origin);
-    partition_publish(n);
-    audit_read(w->call, "provisional", names, &w->instance.key, 1, e);
+    enum err e = provisional_add_write(partition_begin_change(n), &w->ask, &origin);
+    partition_publish_changes(n);
+    audit_log_sensitive_read(w->call, "provisional", names, &w->instance.key, 1, e);
     w->stored.stored = stored;
     if (e == ERR_OK)
         registry_journal_wait(n, &w->stored);
@@ -115,7 +115,7 @@ static void add_to_journal(struct registry_work *w)
 static enum err check_provisional(struct registry_work *w, const struct txn *t)
 {
     struct node *n = w->call->node;
-    struct request r = txn_request(t, false);
+    struct request r = txn_to_request(t, false);
     enum err e = request_check(&r, &n->turn);
     if (e == ERR_OK)
         e = call_authorize_store(w->call, &r);
@@ -154,7 +154,7 @@ static void provisional_refused(struct call_request *request, enum err e)
 }
 
 static void submit(struct registry_work *w, struct call_request *request,
-                   const struct call_ops *ops, enum call_parse_consistency consistency)
+                   const struct call_ops *ops, enum call_consistency consistency)
 {
     *request = (struct call_request){ .ops = ops,
                                       .context = w,
@@ -183,7 +183,7 @@ static void accept_provisionally(void *context)
 
 static bool may_be_provisional(const struct registry_work *w)
 {
-    return !w->ask.strict && partition_possible(w->call->node);
+    return !w->ask.strict && partition_allows_provisional(w->call->node);
 }
 
 /* True if the write must be provisional: there is no quorum, or its instance has earlier
@@ -193,7 +193,8 @@ static bool must_be_provisional(const struct registry_work *w)
     struct node *n = w->call->node;
     return may_be_provisional(w) &&
            (w->call->provisional || w->commit.barrier_skipped || partition_is_cut_off(n) ||
-            (!partition_is_empty(n) && provisional_has_entries(partition_entries(n), &w->ask)));
+            (!partition_has_no_entries(n) &&
+             provisional_has_entries(partition_get_entries(n), &w->ask)));
 }
 
 static void refused(struct call_request *request, enum err e)
@@ -211,8 +212,9 @@ static void refused(struct call_request *request, enum err e)
 static void succeed(struct registry_work *w, bool repeat)
 {
     struct node *n = w->call->node;
-    if (w->ask.op != CATALOG_CHECK_UPDATE && partition_possible(n) && discovery_catalog(n))
-        partition_confirm(n, w->ask.op, &w->place, w->accepted_ms, repeat);
+    if (w->ask.op != CATALOG_CHECK_UPDATE && partition_allows_provisional(n) &&
+        discovery_catalog(n))
+        partition_record_quorum_write(n, w->ask.op, &w->place, w->accepted_ms, repeat);
     finish(w, ERR_OK);
 }
 
@@ -225,7 +227,7 @@ static void committed(struct call_request *request, const struct reply *reply)
 static void commit(struct registry_work *w, const struct txn *t)
 {
     struct node *n = w->call->node;
-    struct request r = txn_request(t, false);
+    struct request r = txn_to_request(t, false);
     enum err e = call_admit(&w->commit);
     if (e != ERR_OK) {
         call_refuse(&w->commit, e);
@@ -243,7 +245,7 @@ static void commit(struct registry_work *w, const struct txn *t)
 static bool heartbeat_is_current(struct registry_work *w)
 {
     struct node *n = w->call->node;
-    if (w->call->current || (w->ask.status == CATALOG_PASSING && fence_is_unnecessary(n)))
+    if (w->call->current || (w->ask.status == CATALOG_PASSING && read_barrier_is_unnecessary(n)))
         return true;
     if (authorize_instance(w) == ERR_OK)
         record_heartbeat(n, &w->ask);
@@ -280,7 +282,7 @@ static void run(struct call_request *request)
         succeed(w, true);
 }
 
-static enum call_parse_consistency consistency_of(const struct registry_work *w)
+static enum call_consistency consistency_of(const struct registry_work *w)
 {
     if (w->ask.op == CATALOG_CHECK_UPDATE ||
         (discovery_catalog(w->call->node) && must_be_provisional(w)))
@@ -288,7 +290,8 @@ static enum call_parse_consistency consistency_of(const struct registry_work *w)
     return may_be_provisional(w) ? discovery_write_consistency(w->call->node) : CALL_STRICT;
 }
 
-void discovery_write(struct call *call, const struct catalog_write *ask, discovery_done *done)
+void discovery_write_registry(struct call *call, const struct catalog_write *ask,
+                              discovery_done *done)
 {
     static const struct call_ops ops = { .describe = describe,
                                          .run = run,

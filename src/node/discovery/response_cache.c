@@ -46,8 +46,8 @@ static struct share *find_or_evict(struct shares *all, struct alloc *alloc, stru
     return oldest;
 }
 
-struct share *response_cache_begin(struct shares *all, struct alloc *alloc, struct span question,
-                                   const uint64_t state[2], bool *old)
+struct share *response_cache_acquire(struct shares *all, struct alloc *alloc, struct span question,
+                                     const uint64_t state[2], bool *old)
 {
     if (all->bytes > RESPONSE_CACHE_BYTES)
         response_cache_clear(all);
@@ -96,7 +96,7 @@ static void zip(struct alloc *alloc, struct span in, struct buf *out)
     deflateEnd(&z);
 }
 
-bool response_cache_end(struct shares *all, struct share *s, bool zips)
+bool response_cache_commit(struct shares *all, struct share *s, bool zips)
 {
     bool zipped = zips && s->body.len >= GZIP_BYTES_MIN && s->body.len <= GZIP_BYTES_MAX;
     if (zipped && !s->zipped.len)

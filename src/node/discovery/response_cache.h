@@ -23,13 +23,13 @@ struct shares {
     size_t bytes;
 };
 
-/* Returns the cache entry for the key `question`; response_cache_end must follow. Sets *miss if the
+/* Returns the cache entry for the key `question`; response_cache_commit must follow. Sets *miss if the
  * entry is new or was built from another state, in which case the caller must fill in its empty
  * body. */
-struct share *response_cache_begin(struct shares *all, struct alloc *alloc, struct span question,
-                                   const uint64_t state[2], bool *miss);
+struct share *response_cache_acquire(struct shares *all, struct alloc *alloc, struct span question,
+                                     const uint64_t state[2], bool *miss);
 /* Completes an entry. Returns true if the caller should send s->zipped instead of s->body. */
-bool response_cache_end(struct shares *all, struct share *s, bool accepts_gzip);
-/* Called instead of response_cache_end if the response could not be written. */
+bool response_cache_commit(struct shares *all, struct share *s, bool accepts_gzip);
+/* Called instead of response_cache_commit if the response could not be written. */
 void response_cache_abandon(struct shares *all, struct share *s);
 void response_cache_clear(struct shares *all);

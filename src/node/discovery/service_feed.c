@@ -42,7 +42,7 @@ static struct service_feeds *feeds_of(struct node *n)
 
 static const struct service_topic *topic_of(struct node *n, struct feed *f)
 {
-    f->topic.regions = discovery_regions(n);
+    f->topic.regions = discovery_remote_catalogs(n);
     return &f->topic;
 }
 
@@ -51,12 +51,12 @@ static const struct service_topic *topic_of(struct node *n, struct feed *f)
 static void send_update(struct push_feed *u, struct span tail)
 {
     struct push_stream *s = u->stream;
-    struct buf *b = push_message_buffer(s);
+    struct buf *b = push_get_message_buffer(s);
     u->behind = !push_has_queue_space(s);
     if (u->behind)
         return;
     rest_push_head(PUSH_SERVICES, u->id, b);
-    push_send(s, PUSH_SERVICES, 0, buf_all(b), tail);
+    push_send_message(s, PUSH_SERVICES, 0, buf_all(b), tail);
 }
 
 static void encode_mesh_settings(struct node *n, struct push_feed *u, struct buf *out)
@@ -64,8 +64,10 @@ static void encode_mesh_settings(struct node *n, struct push_feed *u, struct buf
     struct mesh_name name = { u->of->ns, u->of->service };
     if (!mesh_is_valid_name(name.ns) || !mesh_is_valid_name(name.service))
         return;
-    struct push_range rules = { .key = mesh_name_text(MESH_CONFIGS MESH_CALLERS, name, &n->turn) };
-    n->parts.doors->mesh_describe(n, &name, push_permits(u->stream, &rules, 1) == ERR_OK, out);
+    struct push_range rules = { .key =
+                                    mesh_format_name(MESH_CONFIGS MESH_CALLERS, name, &n->turn) };
+    n->parts.doors->mesh_append_service_settings(
+        n, &name, push_check_read_permission(u->stream, &rules, 1) == ERR_OK, out);
 }
 
 /* Sends the whole service to one subscriber. The feed's last-sent state stays unchanged for the
@@ -103,7 +105,7 @@ static void refresh_feed(struct node *n, struct feed *f)
     buf_close(&b);
 }
 
-bool service_feeds_run(struct node *n)
+bool service_feeds_send_updates(struct node *n)
 {
     struct service_feeds *all = feeds_of(n);
     int64_t began_us = loop_clock_us();
@@ -142,7 +144,7 @@ static struct feed *find_feed(struct node *n, struct span ns, struct span servic
     return f;
 }
 
-void service_feeds_changed(struct node *n)
+void service_feeds_on_catalog_changed(struct node *n)
 {
     service_feeds_mark_changed(n, discovery_catalog(n));
 }
@@ -152,7 +154,7 @@ void service_feeds_mark_changed(struct node *n, const struct catalog *c)
     const struct catalog_touch *touched;
     if (!feeds_of(n)->by_name.n || !c)
         return;
-    size_t count = catalog_touched(c, &touched);
+    size_t count = catalog_get_changed_queries(c, &touched);
     for (size_t i = 0; i < count; i++) {
         struct feed *f =
             touched[i].service.len ? find_feed(n, touched[i].ns, touched[i].service) : NULL;
@@ -164,7 +166,7 @@ void service_feeds_mark_changed(struct node *n, const struct catalog *c)
     }
 }
 
-void service_feeds_installed(struct node *n)
+void service_feeds_mark_all_changed(struct node *n)
 {
     const struct map *m = &feeds_of(n)->by_name;
     for (size_t i = 0; i < m->cap; i++)
@@ -177,7 +179,8 @@ void discovery_resend_services(struct node *n, struct span ns, struct span servi
     const struct map *m = &feeds_of(n)->by_name;
     for (size_t i = 0; i < m->cap; i++)
         for (struct feed *f = m->slots[i].value; f; f = f->alike) {
-            if (!f->service.len || !mesh_matches(ns, f->ns) || !mesh_matches(service, f->service))
+            if (!f->service.len || !mesh_pattern_matches(ns, f->ns) ||
+                !mesh_pattern_matches(service, f->service))
                 continue;
             f->retell = true;
             set_due(feeds_of(n), f);
@@ -199,8 +202,8 @@ void service_feeds_tick(struct node *n)
 
 static struct feed *feed_of(struct node *n, const struct push_message *m)
 {
-    struct span ns = catalog_name_key(m->ns, &n->turn);
-    struct span service = catalog_name_key(m->service, &n->turn);
+    struct span ns = catalog_escape_name(m->ns, &n->turn);
+    struct span service = catalog_escape_name(m->service, &n->turn);
     struct feed *f = find_feed(n, ns, service);
     struct map *all = &feeds_of(n)->by_name;
     struct buf b;
@@ -247,24 +250,24 @@ static enum err permitted(struct push_stream *s, struct span ns, struct span ser
 {
     struct arena *turn = &s->call->node->turn;
     struct push_range r;
-    r.key = catalog_key(CATALOG_SERVICES, ns, service, SPAN_NONE, SPAN_NONE, turn);
+    r.key = catalog_build_key(CATALOG_SERVICES, ns, service, SPAN_NONE, SPAN_NONE, turn);
     r.key.len -= service.len ? 1 : 2; /* drops the slashes after the empty components */
     r.end = kv_prefix_end(r.key, turn);
-    return push_permits(s, &r, 1);
+    return push_check_read_permission(s, &r, 1);
 }
 
 static void subscribe(struct push_stream *s, const struct push_message *m)
 {
     struct node *n = s->call->node;
-    enum err e =
-        permitted(s, catalog_name_key(m->ns, &n->turn), catalog_name_key(m->service, &n->turn));
+    enum err e = permitted(s, catalog_escape_name(m->ns, &n->turn),
+                           catalog_escape_name(m->service, &n->turn));
     if (e != ERR_OK) {
         n->metrics.watch_denied++;
-        push_refuse(s, PUSH_DENIED, &m->id, e, NULL);
+        push_send_error(s, PUSH_DENIED, &m->id, e, NULL);
         return;
     }
     if (!discovery_catalog(n)) {
-        push_refuse(s, PUSH_ERROR, &m->id, ERR_UNHEALTHY, NULL);
+        push_send_error(s, PUSH_ERROR, &m->id, ERR_UNHEALTHY, NULL);
         return;
     }
     struct push_feed *u = mem_zero(&n->alloc, sizeof(*u));
@@ -337,7 +340,7 @@ static void reauthorize(struct push_stream *s)
             continue;
         s->call->node->metrics.watch_denied++;
         drop_subscription(u);
-        push_refuse(s, PUSH_DENIED, &id, e, NULL);
+        push_send_error(s, PUSH_DENIED, &id, e, NULL);
     }
 }
 

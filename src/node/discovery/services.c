@@ -47,7 +47,7 @@ static void respond_from_catalog(struct call_request *request)
     struct call *call = request->call;
     struct service_view view = { .catalog = discovery_catalog(call->node),
                                  .may_read = may_read,
-                                 .regions = discovery_regions(call->node),
+                                 .regions = discovery_remote_catalogs(call->node),
                                  .context = request };
     struct http_answer a;
     if (!view.catalog) {
@@ -111,7 +111,7 @@ static void reset_ttl_check(struct call *call, enum err e)
     if (e != ERR_OK)
         refuse_write(call, e);
     else
-        discovery_write(call, &ask, on_registered);
+        discovery_write_registry(call, &ask, on_registered);
 }
 
 /* Returns the ID of the instance's TTL check. Consul clients choose their own check IDs. */
@@ -124,7 +124,7 @@ static struct span heartbeat_of(struct call *call)
     struct catalog_record r;
     struct buf b;
     if (i && i->ttls && !i->plain) {
-        catalog_read(i, &call->arena, &r);
+        catalog_read_instance(i, &call->arena, &r);
         return arena_copy(&call->arena, r.checks[__builtin_ctz(i->ttls)].id);
     }
     buf_open(&b, &call->node->alloc);
@@ -168,7 +168,8 @@ static void write_begin(struct call_request *request)
         ask.replace = may_replace_checks(call);
     if (s->verb == SERVICE_HEARTBEAT)
         ask.check_id = heartbeat_of(call);
-    discovery_write(call, &ask, s->verb == SERVICE_REGISTER ? reset_ttl_check : on_written);
+    discovery_write_registry(call, &ask,
+                             s->verb == SERVICE_REGISTER ? reset_ttl_check : on_written);
 }
 
 /* ---- calls ---- */
@@ -185,11 +186,11 @@ static const struct call_ops write_ops = { .run = write_begin, .refused = refuse
 static const char *complete_registration(struct call *call, struct service_ask *s)
 {
     const char *why = rest_service_from(s, discovery_caller_host(call, &call->http), &call->arena);
-    return why ? why : checks_fault(call->node, &s->record);
+    return why ? why : check_validate_all(call->node, &s->record);
 }
 
 /* Handles a REST request for services. A write is authorized before its instance is looked up, so a
- * refusal does not reveal whether the instance exists. discovery_write applies the rate limits and,
+ * refusal does not reveal whether the instance exists. discovery_write_registry applies the rate limits and,
  * for a heartbeat, waits for the read index. */
 static void handle_request(struct call *call)
 {
@@ -202,13 +203,13 @@ static void handle_request(struct call *call)
     }
     x->request = (struct call_request){ .resources = &x->resource, .n_resources = 1 };
     if (s->verb < SERVICE_NAMES) {
-        x->resource = discovery_instance(s->ns, s->name, s->agent, s->id, &call->arena);
+        x->resource = discovery_instance_resource(s->ns, s->name, s->agent, s->id, &call->arena);
         x->request.ops = &write_ops;
         x->request.writes = x->request.unmetered = true;
         x->request.consistency =
             s->verb == SERVICE_HEARTBEAT ? CALL_LOCAL : discovery_write_consistency(call->node);
     } else {
-        x->resource = discovery_lookup(s->ns, s->name, &call->arena);
+        x->resource = discovery_lookup_resource(s->ns, s->name, &call->arena);
         x->request.ops = &read_ops;
         x->request.consistency = s->linearizable ? CALL_STRICT : CALL_AVAILABLE;
     }
@@ -228,7 +229,7 @@ static void count_one(void *context, const struct catalog_instance *i)
     if (i->hidden)
         c->hidden++;
     else
-        c->by_status[catalog_status_of(i)]++;
+        c->by_status[catalog_instance_status(i)]++;
     c->held[i->held]++;
 }
 
@@ -236,7 +237,8 @@ static void count(struct node *n)
 {
     struct discovery *d = n->state.discovery;
     const struct catalog *c = discovery_catalog(n);
-    if (!c || catalog_each(c, &d->counted_to, SERVICES_COUNT_STEP, count_one, &d->counting))
+    if (!c ||
+        catalog_visit_instances(c, &d->counted_to, SERVICES_COUNT_STEP, count_one, &d->counting))
         return;
     d->counted = d->counting;
     d->counting = (struct service_counts){ .hidden = 0 };
@@ -278,7 +280,7 @@ static bool open(struct node *n)
 static void changed(struct node *n, const struct machine_done *d)
 {
     (void)d;
-    service_feeds_changed(n);
+    service_feeds_on_catalog_changed(n);
 }
 
 const struct part services_part = { .name = "services",
@@ -286,11 +288,11 @@ const struct part services_part = { .name = "services",
                                     .close = close,
                                     .changed = changed,
                                     .ours_alone = true,
-                                    .catalog = service_feeds_changed,
-                                    .installed = service_feeds_installed,
-                                    .turn = service_feeds_run,
+                                    .catalog = service_feeds_on_catalog_changed,
+                                    .installed = service_feeds_mark_all_changed,
+                                    .turn = service_feeds_send_updates,
                                     .sweep = tick,
                                     .measure = measure,
                                     .rest_kind = REST_SERVICES,
                                     .rest = handle_request,
-                                    .plans = services_plan };
+                                    .plans = services_plan_txn_changes };

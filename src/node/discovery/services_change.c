@@ -18,7 +18,7 @@ static const char *complete_registration(struct call *call, struct service_ask *
     const char *why = NULL;
     if (s->verb == SERVICE_REGISTER && !s->agent.len) {
         why = rest_service_from(s, discovery_caller_host(call, &call->http), &call->arena);
-        why = why ? why : checks_fault(call->node, &s->record);
+        why = why ? why : check_validate_all(call->node, &s->record);
     }
     return why;
 }
@@ -28,7 +28,7 @@ static const char *complete_registration(struct call *call, struct service_ask *
 static enum err permitted(struct call *call, const struct service_ask *s)
 {
     struct arena *turn = &call->node->turn;
-    return call_authorize(call, discovery_instance(s->ns, s->name, s->agent, s->id, turn));
+    return call_authorize(call, discovery_instance_resource(s->ns, s->name, s->agent, s->id, turn));
 }
 
 static const struct catalog_instance *find(const struct catalog_scope *x, struct span id)
@@ -45,7 +45,7 @@ static enum err plan_register(struct node *n, const struct catalog_scope *x,
     struct catalog_record r = s->record, was = { .n_checks = 0 };
     r.checks = ARENA_ARRAY(x->arena, struct catalog_check, r.n_checks + 1);
     if (before && before->record)
-        catalog_read(before, x->arena, &was);
+        catalog_read_instance(before, x->arena, &was);
     for (size_t i = 0; i < r.n_checks; i++) {
         struct catalog_check *c = &r.checks[i];
         *c = s->record.checks[i];
@@ -58,7 +58,7 @@ static enum err plan_register(struct node *n, const struct catalog_scope *x,
             }
     }
     for (const struct catalog_ttl *t = before && !dry_run ? before->ttl : NULL; t; t = t->next)
-        heartbeat_on_client(n, before, t->at);
+        heartbeat_record_from_client(n, before, t->at);
     return catalog_register_overwrite(x, s->id, &r, out);
 }
 
@@ -67,7 +67,7 @@ static enum err plan_one(struct call *call, const struct service_ask *s, struct 
     struct node *n = call->node;
     struct catalog_scope x = { .catalog = discovery_catalog(n),
                                .kv = n->machine.kv,
-                               .ns = catalog_name_key(s->ns, &call->arena),
+                               .ns = catalog_escape_name(s->ns, &call->arena),
                                .agent = s->agent,
                                .now_ms = loop_wall_ms(n->loop),
                                .arena = &call->arena };
@@ -108,7 +108,7 @@ static void add(struct plan *p, const struct txn *t)
     p->n_ops += t->n_ops;
 }
 
-void services_plan(struct call *call)
+void services_plan_txn_changes(struct call *call)
 {
     struct change_set *set = call->rest->change;
     struct service_changes *c = set->services;

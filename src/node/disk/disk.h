@@ -1,7 +1,7 @@
 /* disk: a node's data directory: its identity, the log segments and the checkpoints.
  *
  * Threading: call storage_open and storage_recover before the threads start. Call storage_append
- * and storage_trim on the disk thread. Call storage_create_spare and the functions that write,
+ * and storage_trim_log on the disk thread. Call storage_preallocate_segment and the functions that write,
  * receive or open a checkpoint on the writer thread. The two threads use different files and
  * different fields. The writer creates a spare segment, and the node passes its number to the disk
  * thread. Installing a checkpoint affects both sides, so it is a sequence of steps, each on the
@@ -38,7 +38,7 @@ struct storage_options {
 
 /* Sets *out if dir has an identity file. A joining node must obtain its ids before storage_open
  * creates that file. Returns ERR_BAD_REQUEST if the path is too long, or ERR_IO. */
-enum err storage_exists(const char *dir, bool *out) MUST_CHECK;
+enum err storage_check_dir_initialized(const char *dir, bool *out) MUST_CHECK;
 
 /* Locks the directory and reads or creates its identity. On failure, why (STORAGE_WHY_MAX bytes)
  * says what is wrong and how to fix it. Errors: ERR_LOCKED, ERR_FORMAT, ERR_CORRUPT, ERR_DISK_FULL,
@@ -47,11 +47,11 @@ enum err storage_open(struct alloc *alloc, const struct storage_options *o, stru
                       char *why) MUST_CHECK;
 void storage_close(struct storage *s);
 
-uint64_t storage_cluster(const struct storage *s);
-uint64_t storage_member(const struct storage *s);
+uint64_t storage_cluster_id(const struct storage *s);
+uint64_t storage_member_id(const struct storage *s);
 /* Returns the random id chosen when the directory was created. A member that lost its disk comes
  * back with a different one. */
-uint64_t storage_incarnation(const struct storage *s);
+uint64_t storage_data_dir_id(const struct storage *s);
 /* True if storage_recover found neither a checkpoint nor a log record. */
 bool storage_is_new(const struct storage *s);
 
@@ -83,22 +83,22 @@ enum err storage_append(struct storage *s, struct span records, uint64_t last_in
 
 /* Creates a zero-filled spare segment. Numbers start at 1 and must not be reused. May return
  * ERR_DISK_FULL. */
-enum err storage_create_spare(struct storage *s, uint64_t number) MUST_CHECK;
+enum err storage_preallocate_segment(struct storage *s, uint64_t number) MUST_CHECK;
 /* Returns the number of a preallocated log segment left by an earlier process, or 0. storage_open
  * removes all but one. */
-uint64_t storage_spare_found(const struct storage *s);
+uint64_t storage_leftover_spare_segment(const struct storage *s);
 
 /* To write a checkpoint of the state at index, call storage_checkpoint_begin, then
- * storage_checkpoint_piece repeatedly, then storage_checkpoint_commit or storage_checkpoint_cancel.
+ * storage_checkpoint_write_piece repeatedly, then storage_checkpoint_commit or storage_checkpoint_cancel.
  * The commit removes old checkpoints and sets *log_from to the first log index that is still
  * needed. */
 enum err storage_checkpoint_begin(struct storage *s, uint64_t index, uint64_t term) MUST_CHECK;
-enum err storage_checkpoint_piece(struct storage *s, struct span piece) MUST_CHECK;
+enum err storage_checkpoint_write_piece(struct storage *s, struct span piece) MUST_CHECK;
 enum err storage_checkpoint_commit(struct storage *s, uint64_t *log_from) MUST_CHECK;
 void storage_checkpoint_cancel(struct storage *s);
 
 /* Begins a checkpoint in memory, for when the state is needed and the disk is full. Continue as
- * after storage_checkpoint_begin. storage_source_open and storage_load_newest use it until it is
+ * after storage_checkpoint_begin. storage_open_outgoing_checkpoint and storage_open_newest_checkpoint use it until it is
  * dropped or a newer checkpoint is committed; files that they have opened stay readable. */
 enum err storage_memory_checkpoint_begin(struct storage *s, uint64_t index,
                                          uint64_t term) MUST_CHECK;
@@ -119,15 +119,18 @@ struct storage_load {
 
 /* Opens the checkpoint file at path. On failure (ERR_NOT_FOUND, ERR_FORMAT, ERR_CORRUPT, ERR_IO),
  * `why` (STORAGE_WHY_MAX bytes) gets a message and there is nothing to close. */
-enum err storage_load_open(struct storage_load *l, const char *path, char *why) MUST_CHECK;
+enum err storage_open_checkpoint_file(struct storage_load *l, const char *path,
+                                      char *why) MUST_CHECK;
 /* Opens the newest checkpoint. Returns ERR_NOT_FOUND if there is none, and ERR_FOREIGN if it
  * belongs to another cluster or member. */
-enum err storage_load_newest(struct storage *s, struct storage_load *l, char *why) MUST_CHECK;
+enum err storage_open_newest_checkpoint(struct storage *s, struct storage_load *l,
+                                        char *why) MUST_CHECK;
 /* Reads and verifies the next piece, which is valid until the next call. Any thread may call this,
  * one at a time. Returns ERR_END after the last piece of an intact file, or ERR_CORRUPT or
  * ERR_IO. */
-enum err storage_load_next(struct storage_load *l, struct span *piece, char *why) MUST_CHECK;
-void storage_load_close(struct storage_load *l);
+enum err storage_read_checkpoint_piece(struct storage_load *l, struct span *piece,
+                                       char *why) MUST_CHECK;
+void storage_close_checkpoint(struct storage_load *l);
 
 /* ---- sending a checkpoint file to another node ---- */
 
@@ -144,27 +147,29 @@ struct storage_source {
 
 /* Opens the newest checkpoint for sending. It stays readable until closed, even if newer ones
  * replace it. Errors: ERR_NOT_FOUND if there is none, ERR_CORRUPT, ERR_IO. */
-enum err storage_source_open(struct storage *s, struct storage_source *out) MUST_CHECK;
+enum err storage_open_outgoing_checkpoint(struct storage *s, struct storage_source *out) MUST_CHECK;
 /* Reads exactly len bytes, which must lie within the file. Any thread may call this, one at a time.
  * May return ERR_IO. */
-enum err storage_source_read(const struct storage_source *source, uint64_t offset, void *out,
-                             size_t len) MUST_CHECK;
-void storage_source_close(struct storage_source *source);
+enum err storage_read_outgoing_checkpoint(const struct storage_source *source, uint64_t offset,
+                                          void *out, size_t len) MUST_CHECK;
+void storage_close_outgoing_checkpoint(struct storage_source *source);
 
 /* Starts receiving a checkpoint into a staging file. *offset is where to resume: bytes received
  * earlier, even by an earlier process, are kept if the offer is the same. A different offer
  * replaces the staged file. Returns ERR_BAD_REQUEST for an impossible offer. After ERR_DISK_FULL or
- * ERR_IO, here or from storage_stage_chunk, call storage_stage_drop. */
-enum err storage_stage_begin(struct storage *s, const struct storage_offer *o,
-                             uint64_t *offset) MUST_CHECK;
+ * ERR_IO, here or from storage_append_incoming_checkpoint, call storage_drop_incoming_checkpoint. */
+enum err storage_begin_incoming_checkpoint(struct storage *s, const struct storage_offer *o,
+                                           uint64_t *offset) MUST_CHECK;
 /* Appends to the staged file. Returns ERR_BAD_REQUEST and changes nothing if no file is being
  * staged, offset is not its current end, or the bytes exceed the offered size. */
-enum err storage_stage_chunk(struct storage *s, uint64_t offset, struct span bytes) MUST_CHECK;
+enum err storage_append_incoming_checkpoint(struct storage *s, uint64_t offset,
+                                            struct span bytes) MUST_CHECK;
 /* Opens the staged file, which the caller verifies by reading it to ERR_END. Returns
  * ERR_BAD_REQUEST if it is incomplete. With ERR_FOREIGN or ERR_CORRUPT it does not match the offer;
- * call storage_stage_drop. */
-enum err storage_stage_load(struct storage *s, struct storage_load *l, char *why) MUST_CHECK;
-void storage_stage_drop(struct storage *s);
+ * call storage_drop_incoming_checkpoint. */
+enum err storage_open_incoming_checkpoint(struct storage *s, struct storage_load *l,
+                                          char *why) MUST_CHECK;
+void storage_drop_incoming_checkpoint(struct storage *s);
 
 /* Installing makes the staged and verified file the only checkpoint, and the log continues after
  * it. Entries from its index on are truncated, and older segments are removed. The term and vote
@@ -186,9 +191,10 @@ extern const struct storage_install_step storage_install_steps[STORAGE_INSTALL_S
 
 /* Frees the segments whose entries all precede index (the log_from of storage_checkpoint_commit).
  * They become spares or are removed. */
-enum err storage_trim(struct storage *s, uint64_t index) MUST_CHECK;
+enum err storage_trim_log(struct storage *s, uint64_t index) MUST_CHECK;
 
-uint64_t storage_free_bytes(const struct storage *s); /* free disk space; safe on any thread */
+uint64_t
+storage_available_disk_bytes(const struct storage *s); /* free disk space; safe on any thread */
 
 /* ---- restore_dir.c: creating a data directory atomically for a restore or import ---- */
 
@@ -212,11 +218,11 @@ struct place {
 enum err restore_dir_check(struct place *p, const char *dir, char *why) MUST_CHECK;
 /* Removes the leftovers of an earlier restore. Returns ERR_LOCKED if another restore is running
  * there. */
-enum err restore_dir_clear(const struct place *p, char *why) MUST_CHECK;
+enum err restore_dir_remove_leftovers(const struct place *p, char *why) MUST_CHECK;
 /* Durably turns the completed temporary directory (p->part) into the data directory. */
 enum err restore_dir_commit(const struct place *p, char *why) MUST_CHECK;
 
 /* These two functions write an error message to `why` (STORAGE_WHY_MAX bytes) and return e. The
  * first describes a problem with a path, the second the last system error. */
-enum err restore_dir_path_error(enum err e, char *why, const char *path, const char *what);
-enum err restore_dir_system_error(enum err e, char *why);
+enum err restore_dir_format_path_error(enum err e, char *why, const char *path, const char *what);
+enum err restore_dir_format_system_error(enum err e, char *why);

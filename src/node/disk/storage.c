@@ -10,8 +10,8 @@
 
 /* ---- paths and errors ---- */
 
-void storage_path(const struct storage *s, char out[PATH_BYTES], const char *format,
-                  uint64_t number)
+void storage_build_path(const struct storage *s, char out[PATH_BYTES], const char *format,
+                        uint64_t number)
 {
     int n = snprintf(out, PATH_BYTES, "%s/", s->dir);
     CHECK(n > 0 && n < PATH_BYTES);
@@ -22,13 +22,13 @@ void storage_path(const struct storage *s, char out[PATH_BYTES], const char *for
                  (unsigned long long)number);
 }
 
-enum err storage_path_error(enum err e, char *why, const char *path, const char *what)
+enum err storage_format_path_error(enum err e, char *why, const char *path, const char *what)
 {
     snprintf(why, STORAGE_WHY_MAX, "%.400s: %.500s", path, what);
     return e;
 }
 
-enum err storage_system_error(enum err e, char *why)
+enum err storage_format_system_error(enum err e, char *why)
 {
     snprintf(why, STORAGE_WHY_MAX, "%.900s", file_why());
     return e;
@@ -56,7 +56,7 @@ static enum err write_identity(struct storage *s, const char *path)
     buf_u64(&b, s->member);
     buf_u64(&b, s->incarnation);
     buf_u32(&b, crc32c(0, b.data, b.len));
-    storage_path(s, part, "identity.part", 0);
+    storage_build_path(s, part, "identity.part", 0);
     enum err e = file_open(part, FILE_CREATE, &f);
     if (e == ERR_OK) {
         e = file_write(f, 0, buf_all(&b));
@@ -80,24 +80,24 @@ static enum err read_identity(struct storage *s, struct file *f, const char *pat
     uint64_t size = 0;
     enum err e = file_size(f, &size);
     if (e == ERR_OK && (size < IDENTITY_BYTES_1 || size > IDENTITY_BYTES_MAX))
-        return storage_path_error(ERR_CORRUPT, why, path,
-                                  "has the wrong size; restore the directory from a backup");
+        return storage_format_path_error(ERR_CORRUPT, why, path,
+                                         "has the wrong size; restore the directory from a backup");
     if (e == ERR_OK)
         e = file_read(f, 0, bytes, size);
     if (e != ERR_OK)
-        return storage_system_error(e, why);
+        return storage_format_system_error(e, why);
     struct span rest = span_of(bytes, size), end = span_of(bytes + size - 4, 4);
     uint32_t magic = 0, format = 0, crc = 0;
     bool read = span_u32(&rest, &magic) && span_u32(&rest, &format) &&
                 span_u64(&rest, &s->cluster) && span_u64(&rest, &s->member) && span_u32(&end, &crc);
     CHECK(read);
     if (magic == IDENTITY_MAGIC && crc == crc32c(0, bytes, size - 4) && format > IDENTITY_FORMAT)
-        return storage_path_error(ERR_FORMAT, why, path, STORAGE_NEWER);
+        return storage_format_path_error(ERR_FORMAT, why, path, STORAGE_NEWER);
     bool first = format == 1 && size == IDENTITY_BYTES_1;
     bool whole = first || (format == IDENTITY_FORMAT && size == IDENTITY_BYTES);
     if (magic != IDENTITY_MAGIC || crc != crc32c(0, bytes, size - 4) || !whole)
-        return storage_path_error(ERR_CORRUPT, why, path,
-                                  "is damaged; restore the directory from a backup");
+        return storage_format_path_error(ERR_CORRUPT, why, path,
+                                         "is damaged; restore the directory from a backup");
     read = first || span_u64(&rest, &s->incarnation);
     CHECK(read);
     *lacks = first;
@@ -111,28 +111,29 @@ static enum err load_identity(struct storage *s, char *why)
     char path[PATH_BYTES];
     struct file *f;
     bool lacks = false;
-    storage_path(s, path, "identity", 0);
+    storage_build_path(s, path, "identity", 0);
     enum err e = file_open(path, FILE_READ, &f);
     if (e == ERR_NOT_FOUND && s->unfinished)
-        return storage_path_error(ERR_BAD_REQUEST, why, s->dir,
-                                  "a restore into it is not complete; do it again, or wait for it");
+        return storage_format_path_error(
+            ERR_BAD_REQUEST, why, s->dir,
+            "a restore into it is not complete; do it again, or wait for it");
     if (e == ERR_NOT_FOUND && (s->segments.n || s->checkpoints.n))
-        return storage_path_error(
+        return storage_format_path_error(
             ERR_CORRUPT, why, path,
             "is missing, but there is a log or a checkpoint; put it back from "
             "a backup");
     if (e == ERR_NOT_FOUND) {
         e = write_identity(s, path);
-        return e == ERR_OK ? e : storage_system_error(e, why);
+        return e == ERR_OK ? e : storage_format_system_error(e, why);
     }
     if (e != ERR_OK)
-        return storage_system_error(e, why);
+        return storage_format_system_error(e, why);
     e = read_identity(s, f, path, &lacks, why);
     file_close(f);
     if (e != ERR_OK || !lacks)
         return e;
     e = write_identity(s, path);
-    return e == ERR_OK ? e : storage_system_error(e, why);
+    return e == ERR_OK ? e : storage_format_system_error(e, why);
 }
 
 /* ---- opening ---- */
@@ -194,7 +195,7 @@ static enum err tidy_spares(struct storage *s)
     enum err e = ERR_OK;
     for (size_t i = 0; i < s->spares.n && e == ERR_OK; i++) {
         bool good = false;
-        storage_path(s, path, "spare-", s->spares.items[i]);
+        storage_build_path(s, path, "spare-", s->spares.items[i]);
         if (!kept)
             e = has_segment_size(s, path, &good);
         if (e == ERR_OK && good)
@@ -202,8 +203,8 @@ static enum err tidy_spares(struct storage *s)
         else if (e == ERR_OK)
             e = file_remove(path);
     }
-    storage_path(s, path, "spare-", kept);
-    storage_path(s, first, "spare-", 1);
+    storage_build_path(s, path, "spare-", kept);
+    storage_build_path(s, first, "spare-", 1);
     if (e == ERR_OK && kept > 1)
         e = file_rename(path, first);
     s->spare_found = kept ? 1 : 0;
@@ -217,17 +218,17 @@ static enum err tidy_up(struct storage *s)
     char path[PATH_BYTES];
     enum err e = tidy_spares(s);
     for (size_t i = 0; i < s->parts.n && e == ERR_OK; i++) {
-        storage_path(s, path, "part-", s->parts.items[i]);
+        storage_build_path(s, path, "part-", s->parts.items[i]);
         e = file_remove(path);
     }
     for (size_t i = 0; i < s->staged_found.n && e == ERR_OK; i++) { /* keeps one for resuming */
-        storage_path(s, path, "staged-", s->staged);
+        storage_build_path(s, path, "staged-", s->staged);
         if (s->staged)
             e = file_remove(path);
         s->staged = s->staged_found.items[i];
     }
     for (size_t i = 0; i < 2 && e == ERR_OK; i++) {
-        storage_path(s, path, parts[i], 0);
+        storage_build_path(s, path, parts[i], 0);
         e = file_remove(path);
         e = e == ERR_NOT_FOUND ? ERR_OK : e;
     }
@@ -239,19 +240,19 @@ static enum err tidy_up(struct storage *s)
 static enum err lock_and_scan(struct storage *s, char *why)
 {
     char path[PATH_BYTES];
-    storage_path(s, path, "LOCK", 0);
+    storage_build_path(s, path, "LOCK", 0);
     enum err e = file_make_dir(s->dir);
     if (e == ERR_OK)
         e = file_open(path, FILE_LOCK, &s->lock);
     if (e == ERR_LOCKED)
-        return storage_path_error(e, why, s->dir,
-                                  "is in use by another confman; stop that one first");
+        return storage_format_path_error(e, why, s->dir,
+                                         "is in use by another confman; stop that one first");
     if (e == ERR_OK)
         e = file_list(s->dir, index_file, s);
-    return e == ERR_OK ? e : storage_system_error(e, why);
+    return e == ERR_OK ? e : storage_format_system_error(e, why);
 }
 
-enum err storage_exists(const char *dir, bool *out)
+enum err storage_check_dir_initialized(const char *dir, bool *out)
 {
     char path[PATH_BYTES];
     struct file *f;
@@ -269,7 +270,7 @@ enum err storage_open(struct alloc *alloc, const struct storage_options *o, stru
                       char *why)
 {
     if (strlen(o->dir) >= PATH_BYTES - 64)
-        return storage_path_error(ERR_BAD_REQUEST, why, o->dir, "the path is too long");
+        return storage_format_path_error(ERR_BAD_REQUEST, why, o->dir, "the path is too long");
     struct storage *s = mem_zero(alloc, sizeof(*s));
     s->alloc = alloc;
     snprintf(s->dir, sizeof(s->dir), "%s", o->dir);
@@ -287,7 +288,7 @@ enum err storage_open(struct alloc *alloc, const struct storage_options *o, stru
     if (e == ERR_OK) {
         e = tidy_up(s);
         if (e != ERR_OK)
-            storage_system_error(e, why);
+            storage_format_system_error(e, why);
     }
     if (e != ERR_OK) {
         storage_close(s);
@@ -320,35 +321,35 @@ void storage_close(struct storage *s)
     mem_free(s->alloc, s, sizeof(*s));
 }
 
-uint64_t storage_cluster(const struct storage *s)
+uint64_t storage_cluster_id(const struct storage *s)
 {
     return s->cluster;
 }
 
-uint64_t storage_member(const struct storage *s)
+uint64_t storage_member_id(const struct storage *s)
 {
     return s->member;
 }
 
-uint64_t storage_spare_found(const struct storage *s)
+uint64_t storage_leftover_spare_segment(const struct storage *s)
 {
     return s->spare_found;
 }
 
-uint64_t storage_free_bytes(const struct storage *s)
+uint64_t storage_available_disk_bytes(const struct storage *s)
 {
     return file_free_bytes(s->dir);
 }
 
 /* ---- appending ---- */
 
-enum err storage_create_spare(struct storage *s, uint64_t number)
+enum err storage_preallocate_segment(struct storage *s, uint64_t number)
 {
     static const uint8_t zeros[64 << 10];
     char part[PATH_BYTES], path[PATH_BYTES];
     struct file *f;
-    storage_path(s, part, "part-", number); /* the two threads use different numbers */
-    storage_path(s, path, "spare-", number);
+    storage_build_path(s, part, "part-", number); /* the two threads use different numbers */
+    storage_build_path(s, path, "spare-", number);
     enum err e = file_open(part, FILE_CREATE, &f);
     if (e != ERR_OK)
         return e;
@@ -380,8 +381,8 @@ static enum err begin_segment(struct storage *s, uint64_t spare, uint64_t last)
                                          .batch_first = s->writer.batch_next,
                                          .chain = s->writer.chain,
                                          .size = s->segment_bytes };
-    storage_path(s, from, "spare-", spare);
-    storage_path(s, to, "log-", next.segment.number);
+    storage_build_path(s, from, "spare-", spare);
+    storage_build_path(s, to, "log-", next.segment.number);
     enum err e = file_open(from, FILE_DSYNC, &f);
     if (e != ERR_OK)
         return e;
@@ -417,7 +418,7 @@ static enum err ensure_segment_space(struct storage *s, size_t size, uint64_t sp
     enum err e = ERR_OK;
     if (!given) { /* no spare is ready: create one now */
         spare = SPARE_OF_DISK_THREAD | (s->writer.segment.number + 1);
-        e = storage_create_spare(s, spare);
+        e = storage_preallocate_segment(s, spare);
     }
     if (e == ERR_OK)
         e = begin_segment(s, spare, s->last);
@@ -425,7 +426,7 @@ static enum err ensure_segment_space(struct storage *s, size_t size, uint64_t sp
     return e;
 }
 
-uint64_t storage_incarnation(const struct storage *s)
+uint64_t storage_data_dir_id(const struct storage *s)
 {
     return s->incarnation;
 }
@@ -435,7 +436,7 @@ bool storage_is_new(const struct storage *s)
     return !s->used;
 }
 
-void storage_track_record(struct storage *s, const struct log_record *r)
+void storage_track_log_record(struct storage *s, const struct log_record *r)
 {
     s->used = true;
     switch (r->type) {
@@ -484,7 +485,7 @@ enum err storage_append(struct storage *s, struct span records, uint64_t last, u
         struct log_record r;
         enum err known = log_record_next(&records, &r);
         CHECK(known == ERR_OK);
-        storage_track_record(s, &r);
+        storage_track_log_record(s, &r);
     }
     CHECK(s->last == last);
     buf_shrink(&s->batch, BATCH_KEEP);
@@ -498,8 +499,8 @@ static enum err release_oldest_segment(struct storage *s)
     char from[PATH_BYTES], to[PATH_BYTES];
     uint64_t spare = SPARE_OF_DISK_THREAD | s->segments.items[0];
     bool again = s->recycled.n < RECYCLED_MAX;
-    storage_path(s, from, "log-", s->segments.items[0]);
-    storage_path(s, to, "spare-", spare);
+    storage_build_path(s, from, "log-", s->segments.items[0]);
+    storage_build_path(s, to, "spare-", spare);
     enum err e = again ? file_rename(from, to) : file_remove(from);
     if (e == ERR_OK && again)
         VEC_PUSH(&s->recycled, s->alloc, spare);
@@ -515,7 +516,7 @@ static enum err release_oldest_segment(struct storage *s)
     return ERR_OK;
 }
 
-enum err storage_trim(struct storage *s, uint64_t index)
+enum err storage_trim_log(struct storage *s, uint64_t index)
 {
     enum err e = ERR_OK;
     /* While the newest segment is empty, the hard state is only in the previous one. */

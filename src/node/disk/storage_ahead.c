@@ -27,7 +27,7 @@ static void no_op(struct job *job)
     (void)job;
 }
 
-void storage_run_ahead(struct worker *thread, struct job *job, void (*run)(struct job *job))
+void storage_submit_read_job(struct worker *thread, struct job *job, void (*run)(struct job *job))
 {
     *job = (struct job){ .run = run, .done = no_op };
     if (thread)
@@ -42,7 +42,7 @@ static void read_group(struct job *job)
     buf_reset(&s->bytes);
     for (s->n = 0; s->n < GROUP_PIECES && s->bytes.len < GROUP_BYTES; s->n++) {
         size_t at = s->bytes.len;
-        s->err = checkpoint_next(s->load, &s->bytes, s->why);
+        s->err = checkpoint_read_next_piece(s->load, &s->bytes, s->why);
         if (s->err != ERR_OK)
             return;
         s->pieces[s->n].crc = *s->crc = crc32c(*s->crc, s->bytes.data + at, s->bytes.len - at);
@@ -55,8 +55,8 @@ static enum err describe_reader_error(const struct storage_load *l, enum err e, 
                                       char *why)
 {
     if (e == ERR_CORRUPT)
-        return checkpoint_corruption_error(l, offset, why);
-    return e == ERR_FORMAT ? storage_path_error(e, why, l->path, STORAGE_NEWER) : e;
+        return checkpoint_format_corruption_error(l, offset, why);
+    return e == ERR_FORMAT ? storage_format_path_error(e, why, l->path, STORAGE_NEWER) : e;
 }
 
 static enum err deliver_group(const struct piece_group *s, const struct storage_reader *reader,
@@ -84,7 +84,7 @@ enum err checkpoint_read(struct storage_load *l, const struct storage_reader *re
     read_group(&shares[0].job);
     for (int i = 0; e == ERR_OK; i = !i) {
         if (shares[i].err == ERR_OK)
-            storage_run_ahead(thread, &shares[!i].job, read_group);
+            storage_submit_read_job(thread, &shares[!i].job, read_group);
         e = deliver_group(&shares[i], reader, why);
         if (thread)
             thread_drain(thread);

@@ -86,7 +86,7 @@ static void fill(const char *dir)
     CHECK(storage_checkpoint_begin(s, CHECKPOINT_INDEX, 1) == ERR_OK);
     for (size_t i = 0; i < PIECES; i++) {
         memset(bytes, (int)i, sizeof(bytes));
-        CHECK(storage_checkpoint_piece(s, span_of(bytes, PIECE_BYTES - i)) == ERR_OK);
+        CHECK(storage_checkpoint_write_piece(s, span_of(bytes, PIECE_BYTES - i)) == ERR_OK);
     }
     CHECK(storage_checkpoint_commit(s, &log_from) == ERR_OK);
     storage_close(s);

@@ -20,8 +20,8 @@ static struct buf in_place(uint8_t *room, size_t size)
     return (struct buf){ .data = room, .cap = size };
 }
 
-void checkpoint_head(const struct storage *s, uint64_t index, uint64_t term,
-                     uint8_t room[CHECKPOINT_HEAD])
+void checkpoint_encode_header(const struct storage *s, uint64_t index, uint64_t term,
+                              uint8_t room[CHECKPOINT_HEAD])
 {
     struct buf b = in_place(room, CHECKPOINT_HEAD);
     buf_u32(&b, CHECKPOINT_HEAD_MAGIC);
@@ -40,7 +40,7 @@ static enum err begin_checkpoint(struct storage *s, uint64_t index, uint64_t ter
     uint8_t room[CHECKPOINT_HEAD];
     CHECK(!s->part && index > 0);
     s->part_aside = aside;
-    storage_path(s, path, "checkpoint.part", 0);
+    storage_build_path(s, path, "checkpoint.part", 0);
     enum err e = file_open(path, aside ? FILE_MEMORY : FILE_CREATE, &s->part);
     if (e != ERR_OK) {
         s->part = NULL;
@@ -48,7 +48,7 @@ static enum err begin_checkpoint(struct storage *s, uint64_t index, uint64_t ter
     }
     s->part_index = index;
     s->part_offset = s->part_blocks = s->part_bytes = 0;
-    checkpoint_head(s, index, term, room);
+    checkpoint_encode_header(s, index, term, room);
     return append_bytes(s, span_of(room, sizeof(room)));
 }
 
@@ -70,7 +70,7 @@ void storage_memory_checkpoint_drop(struct storage *s)
     s->aside = NULL;
 }
 
-enum err storage_checkpoint_piece(struct storage *s, struct span piece)
+enum err storage_checkpoint_write_piece(struct storage *s, struct span piece)
 {
     uint8_t room[CHECKPOINT_PIECE];
     struct buf b = in_place(room, sizeof(room));
@@ -100,7 +100,7 @@ static enum err prune_checkpoints(struct storage *s, uint64_t *log_from)
         c->items[c->n++] = s->part_index;
     }
     while (c->n > STORAGE_CHECKPOINTS) { /* a failed removal is left to the next start */
-        storage_path(s, path, "checkpoint-", c->items[0]);
+        storage_build_path(s, path, "checkpoint-", c->items[0]);
         enum err removed = file_remove(path);
         if (removed != ERR_OK && removed != ERR_NOT_FOUND)
             e = removed;
@@ -109,7 +109,7 @@ static enum err prune_checkpoints(struct storage *s, uint64_t *log_from)
     }
     /* The new checkpoint supersedes the staged one. */
     if (!s->stage || s->offer.index <= s->part_index)
-        storage_stage_drop(s);
+        storage_drop_incoming_checkpoint(s);
     /* A single checkpoint has no older one to fall back on, so the whole log is kept. */
     *log_from = c->n == STORAGE_CHECKPOINTS ? c->items[0] + 1 : 0;
     enum err synced = file_sync_dir(s->dir);
@@ -143,8 +143,8 @@ enum err storage_checkpoint_commit(struct storage *s, uint64_t *log_from)
     file_close(s->part);
     s->part = NULL;
     storage_memory_checkpoint_drop(s);
-    storage_path(s, part, "checkpoint.part", 0);
-    storage_path(s, path, "checkpoint-", s->part_index);
+    storage_build_path(s, part, "checkpoint.part", 0);
+    storage_build_path(s, path, "checkpoint-", s->part_index);
     e = file_rename(part, path);
     return e == ERR_OK ? prune_checkpoints(s, log_from) : e;
 }
@@ -157,23 +157,23 @@ void storage_checkpoint_cancel(struct storage *s)
     s->part = NULL;
     if (s->part_aside)
         return;
-    storage_path(s, path, "checkpoint.part", 0);
+    storage_build_path(s, path, "checkpoint.part", 0);
     if (file_remove(path) != ERR_OK)
         return; /* storage_open removes it */
 }
 
-enum err checkpoint_newest(struct storage *s, char path[PATH_BYTES], uint64_t *index,
-                           struct file **out)
+enum err checkpoint_open_newest_file(struct storage *s, char path[PATH_BYTES], uint64_t *index,
+                                     struct file **out)
 {
     const struct numbered *c = &s->checkpoints;
     *index = c->n ? c->items[c->n - 1] : 0;
     if (s->aside && s->aside_index >= *index) {
         *index = s->aside_index;
-        storage_path(s, path, "checkpoint in memory", 0);
+        storage_build_path(s, path, "checkpoint in memory", 0);
         return file_share(s->aside, out);
     }
     if (!*index)
         return ERR_NOT_FOUND;
-    storage_path(s, path, "checkpoint-", *index);
+    storage_build_path(s, path, "checkpoint-", *index);
     return file_open(path, FILE_CACHED, out);
 }

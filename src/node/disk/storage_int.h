@@ -58,14 +58,15 @@ struct storage {
     uint64_t staged;            /* id of the staged file on disk; 0 if none */
 };
 
-void storage_path(const struct storage *s, char out[PATH_BYTES], const char *name, uint64_t number);
-enum err storage_path_error(enum err e, char *why, const char *path, const char *what);
+void storage_build_path(const struct storage *s, char out[PATH_BYTES], const char *name,
+                        uint64_t number);
+enum err storage_format_path_error(enum err e, char *why, const char *path, const char *what);
 /* Copies the message of the last file system error to `why`, and returns e. */
-enum err storage_system_error(enum err e, char *why);
+enum err storage_format_system_error(enum err e, char *why);
 #define STORAGE_NEWER "was written by a newer version of confman; run that one"
 
 /* Updates the last index and the hard state from a record that is on disk. */
-void storage_track_record(struct storage *s, const struct log_record *r);
+void storage_track_log_record(struct storage *s, const struct log_record *r);
 
 /* ---- the checkpoint file format ---- */
 
@@ -80,22 +81,23 @@ enum {
 };
 
 /* Encodes a checkpoint header with the ids of s (storage_checkpoint.c). */
-void checkpoint_head(const struct storage *s, uint64_t index, uint64_t term,
-                     uint8_t out_header[CHECKPOINT_HEAD]);
+void checkpoint_encode_header(const struct storage *s, uint64_t index, uint64_t term,
+                              uint8_t out_header[CHECKPOINT_HEAD]);
 
 /* Opens the newest checkpoint and returns its index and path. An in-memory checkpoint gets a
  * descriptive name as its path. Returns ERR_NOT_FOUND if there is none, or ERR_IO. */
-enum err checkpoint_newest(struct storage *s, char path[PATH_BYTES], uint64_t *index,
-                           struct file **out);
+enum err checkpoint_open_newest_file(struct storage *s, char path[PATH_BYTES], uint64_t *index,
+                                     struct file **out);
 
 /* ---- storage_load.c ---- */
 
-/* Like storage_load_next, but appends the piece to the caller's buffer. */
-enum err checkpoint_next(struct storage_load *l, struct buf *out, char *why);
-enum err checkpoint_corruption_error(const struct storage_load *l, uint64_t offset, char *why);
+/* Like storage_read_checkpoint_piece, but appends the piece to the caller's buffer. */
+enum err checkpoint_read_next_piece(struct storage_load *l, struct buf *out, char *why);
+enum err checkpoint_format_corruption_error(const struct storage_load *l, uint64_t offset,
+                                            char *why);
 
 /* Passes all pieces to the reader (storage_ahead.c). */
 enum err checkpoint_read(struct storage_load *l, const struct storage_reader *reader, char *why);
 
 /* Runs the job on the thread, or at once if there is none. thread_drain waits for it. */
-void storage_run_ahead(struct worker *thread, struct job *job, void (*run)(struct job *job));
+void storage_submit_read_job(struct worker *thread, struct job *job, void (*run)(struct job *job));

@@ -3,7 +3,8 @@
 #include "base/check.h"
 #include "node/disk/storage_int.h"
 
-enum err checkpoint_corruption_error(const struct storage_load *l, uint64_t offset, char *why)
+enum err checkpoint_format_corruption_error(const struct storage_load *l, uint64_t offset,
+                                            char *why)
 {
     snprintf(why, STORAGE_WHY_MAX, "%.400s: damaged at byte %llu", l->path,
              (unsigned long long)offset);
@@ -12,7 +13,7 @@ enum err checkpoint_corruption_error(const struct storage_load *l, uint64_t offs
 
 static enum err damaged(const struct storage_load *l, char *why)
 {
-    return checkpoint_corruption_error(l, l->offset, why);
+    return checkpoint_format_corruption_error(l, l->offset, why);
 }
 
 static enum err read_bytes(struct storage_load *l, void *out, size_t len, char *why)
@@ -21,7 +22,7 @@ static enum err read_bytes(struct storage_load *l, void *out, size_t len, char *
         return damaged(l, why);
     enum err e = file_read(l->file, l->offset, out, len);
     if (e != ERR_OK)
-        return storage_system_error(e, why);
+        return storage_format_system_error(e, why);
     l->offset += len;
     return ERR_OK;
 }
@@ -43,7 +44,7 @@ static enum err read_head(struct storage_load *l, char *why)
         return damaged(l, why);
     l->offset = CHECKPOINT_HEAD;
     if (format != CHECKPOINT_FORMAT)
-        return storage_path_error(ERR_FORMAT, why, l->path, STORAGE_NEWER);
+        return storage_format_path_error(ERR_FORMAT, why, l->path, STORAGE_NEWER);
     return l->index ? ERR_OK : damaged(l, why);
 }
 
@@ -55,23 +56,23 @@ static enum err begin_load(struct storage_load *l, const char *path, struct file
     alloc_heap(&l->alloc);
     buf_open(&l->piece, &l->alloc);
     enum err e = file_size(l->file, &l->size);
-    e = e == ERR_OK ? read_head(l, why) : storage_system_error(e, why);
+    e = e == ERR_OK ? read_head(l, why) : storage_format_system_error(e, why);
     if (e != ERR_OK)
-        storage_load_close(l);
+        storage_close_checkpoint(l);
     return e;
 }
 
-enum err storage_load_open(struct storage_load *l, const char *path, char *why)
+enum err storage_open_checkpoint_file(struct storage_load *l, const char *path, char *why)
 {
     struct file *file;
     why[0] = 0;
     if (strlen(path) >= STORAGE_PATH_MAX)
-        return storage_path_error(ERR_BAD_REQUEST, why, path, "the path is too long");
+        return storage_format_path_error(ERR_BAD_REQUEST, why, path, "the path is too long");
     enum err e = file_open(path, FILE_READ, &file);
-    return e == ERR_OK ? begin_load(l, path, file, why) : storage_system_error(e, why);
+    return e == ERR_OK ? begin_load(l, path, file, why) : storage_format_system_error(e, why);
 }
 
-void storage_load_close(struct storage_load *l)
+void storage_close_checkpoint(struct storage_load *l)
 {
     file_close(l->file);
     buf_close(&l->piece);
@@ -96,7 +97,7 @@ static enum err read_end(struct storage_load *l, const uint8_t head[CHECKPOINT_P
     return whole ? ERR_END : damaged(l, why);
 }
 
-enum err checkpoint_next(struct storage_load *l, struct buf *out, char *why)
+enum err checkpoint_read_next_piece(struct storage_load *l, struct buf *out, char *why)
 {
     uint8_t head[CHECKPOINT_PIECE];
     uint32_t magic = 0, crc = 0, size = 0, number = 0;
@@ -124,32 +125,33 @@ enum err checkpoint_next(struct storage_load *l, struct buf *out, char *why)
     return ERR_OK;
 }
 
-enum err storage_load_next(struct storage_load *l, struct span *piece, char *why)
+enum err storage_read_checkpoint_piece(struct storage_load *l, struct span *piece, char *why)
 {
     buf_reset(&l->piece);
-    enum err e = checkpoint_next(l, &l->piece, why);
+    enum err e = checkpoint_read_next_piece(l, &l->piece, why);
     *piece = buf_all(&l->piece);
     return e;
 }
 
-enum err storage_load_newest(struct storage *s, struct storage_load *l, char *why)
+enum err storage_open_newest_checkpoint(struct storage *s, struct storage_load *l, char *why)
 {
     char path[PATH_BYTES];
     uint64_t index;
     struct file *file;
     why[0] = 0;
-    enum err e = checkpoint_newest(s, path, &index, &file);
+    enum err e = checkpoint_open_newest_file(s, path, &index, &file);
     if (!index)
-        return storage_path_error(ERR_NOT_FOUND, why, s->dir, "there is no checkpoint");
-    e = e == ERR_OK ? begin_load(l, path, file, why) : storage_system_error(e, why);
+        return storage_format_path_error(ERR_NOT_FOUND, why, s->dir, "there is no checkpoint");
+    e = e == ERR_OK ? begin_load(l, path, file, why) : storage_format_system_error(e, why);
     if (e != ERR_OK)
         return e;
     if (l->cluster != s->cluster || l->member != s->member)
-        e = storage_path_error(ERR_FOREIGN, why, path,
-                               "belongs to another cluster or member; put the right file back");
+        e = storage_format_path_error(
+            ERR_FOREIGN, why, path,
+            "belongs to another cluster or member; put the right file back");
     else if (l->index != index)
         e = damaged(l, why);
     if (e != ERR_OK)
-        storage_load_close(l);
+        storage_close_checkpoint(l);
     return e;
 }

@@ -54,7 +54,7 @@ static void read_file(struct job *job)
         file_close(f);
     }
     if (g->err != ERR_OK)
-        storage_system_error(g->err, g->why);
+        storage_format_system_error(g->err, g->why);
 }
 
 static void segment_file_open(struct segment_file *g)
@@ -67,10 +67,10 @@ static void segment_file_open(struct segment_file *g)
 static void read_segment(const struct storage *s, struct worker *thread, struct segment_file *g,
                          size_t i, size_t most)
 {
-    storage_path(s, g->path, "log-", s->segments.items[i]);
+    storage_build_path(s, g->path, "log-", s->segments.items[i]);
     g->newest = i + 1 == s->segments.n;
     g->most = most;
-    storage_run_ahead(thread, &g->job, read_file);
+    storage_submit_read_job(thread, &g->job, read_file);
 }
 
 /* Reads log segments while the checkpoint loads. Small batches are padded, so the log can be far
@@ -94,15 +94,16 @@ static enum err check_head(struct recovery *r, const struct log_reader *log, siz
 {
     struct storage *s = r->s;
     if (log->segment.cluster != s->cluster || log->segment.member != s->member)
-        return storage_path_error(ERR_FOREIGN, r->why, r->path,
-                                  "belongs to another cluster or member; put the right file back");
+        return storage_format_path_error(
+            ERR_FOREIGN, r->why, r->path,
+            "belongs to another cluster or member; put the right file back");
     bool follows = i == r->first || (log->segment.number == s->writer.segment.number + 1 &&
                                      log->segment.batch_first == s->writer.batch_next &&
                                      log->segment.chain == s->writer.chain);
     if (log->segment.number != s->segments.items[i] || log->segment.size != size)
         return damaged(r, 0, "the head does not fit the file");
     if (!follows) { /* the previous segment ends too early */
-        storage_path(s, r->path, "log-", s->segments.items[i - 1]);
+        storage_build_path(s, r->path, "log-", s->segments.items[i - 1]);
         return damaged(r, s->offset, "batches are missing");
     }
     return ERR_OK;
@@ -114,12 +115,12 @@ static enum err replay_records(struct recovery *r, struct span records, size_t o
         struct log_record record;
         if (log_record_next(&records, &record) != ERR_OK)
             return damaged(r, offset, "a record that no build wrote");
-        storage_track_record(r->s, &record);
+        storage_track_log_record(r->s, &record);
         if (record.type == LOG_ENTRY && record.index <= r->index)
             continue;
         enum err e = r->reader->record(r->reader->context, &record);
         if (e == ERR_FORMAT)
-            return storage_path_error(e, r->why, r->path, STORAGE_NEWER);
+            return storage_format_path_error(e, r->why, r->path, STORAGE_NEWER);
         if (e != ERR_OK)
             return damaged(r, offset, "entries that do not follow one another");
     }
@@ -134,10 +135,10 @@ static enum err truncate_torn_batch(struct recovery *r, size_t offset)
     struct file *f;
     enum err e = file_open(r->path, FILE_DSYNC, &f);
     if (e != ERR_OK)
-        return storage_system_error(e, r->why);
+        return storage_format_system_error(e, r->why);
     e = file_write(f, offset, span_of(zeros, sizeof(zeros)));
     file_close(f);
-    return e == ERR_OK ? e : storage_system_error(e, r->why);
+    return e == ERR_OK ? e : storage_format_system_error(e, r->why);
 }
 
 static enum err replay_segment(struct recovery *r, size_t i, struct span bytes)
@@ -148,7 +149,7 @@ static enum err replay_segment(struct recovery *r, size_t i, struct span bytes)
     bool last = i + 1 == s->segments.n;
     enum err e = log_reader_open(&log, bytes);
     if (e == ERR_FORMAT)
-        return storage_path_error(e, r->why, r->path, STORAGE_NEWER);
+        return storage_format_path_error(e, r->why, r->path, STORAGE_NEWER);
     if (e != ERR_OK)
         return damaged(r, 0, "the head is damaged");
     e = check_head(r, &log, i, bytes.len);
@@ -219,19 +220,19 @@ static enum err open_newest(struct recovery *r)
         return ERR_OK;
     }
     enum err e = file_open(r->path, FILE_DSYNC, &s->file);
-    return e == ERR_OK ? e : storage_system_error(e, r->why);
+    return e == ERR_OK ? e : storage_format_system_error(e, r->why);
 }
 
 static enum err load_checkpoint(struct recovery *r)
 {
     struct storage_load l;
-    enum err e = storage_load_newest(r->s, &l, r->why);
+    enum err e = storage_open_newest_checkpoint(r->s, &l, r->why);
     if (e == ERR_OK) {
         r->index = l.index;
         skip_covered_segments(r);
         read_ahead(r, l.size);
         e = checkpoint_read(&l, r->reader, r->why);
-        storage_load_close(&l);
+        storage_close_checkpoint(&l);
     }
     if (r->n_ahead)
         thread_drain(r->reader->log_thread);
@@ -257,7 +258,7 @@ enum err storage_recover(struct storage *s, const struct storage_reader *reader,
     if (e == ERR_OK)
         e = open_newest(&r);
     if (e != ERR_OK && !why[0])
-        storage_system_error(e, why);
+        storage_format_system_error(e, why);
     for (size_t i = 0; i < r.n_ahead; i++)
         buf_close(&r.ahead[i].bytes);
     mem_free(s->alloc, r.ahead, r.n_ahead * sizeof(*r.ahead));

@@ -31,11 +31,11 @@ static enum err fill_offer(struct storage_source *source)
     return o->index ? ERR_OK : ERR_CORRUPT;
 }
 
-enum err storage_source_open(struct storage *s, struct storage_source *out)
+enum err storage_open_outgoing_checkpoint(struct storage *s, struct storage_source *out)
 {
     char path[PATH_BYTES];
     uint64_t index;
-    enum err e = checkpoint_newest(s, path, &index, &out->file);
+    enum err e = checkpoint_open_newest_file(s, path, &index, &out->file);
     if (e != ERR_OK)
         return e;
     e = file_size(out->file, &out->offer.size);
@@ -46,14 +46,14 @@ enum err storage_source_open(struct storage *s, struct storage_source *out)
     return e;
 }
 
-enum err storage_source_read(const struct storage_source *source, uint64_t offset, void *out,
-                             size_t len)
+enum err storage_read_outgoing_checkpoint(const struct storage_source *source, uint64_t offset,
+                                          void *out, size_t len)
 {
     CHECK(offset <= source->offer.size && len <= source->offer.size - offset);
     return file_read(source->file, offset, out, len);
 }
 
-void storage_source_close(struct storage_source *source)
+void storage_close_outgoing_checkpoint(struct storage_source *source)
 {
     file_close(source->file);
     source->file = NULL;
@@ -69,13 +69,13 @@ static void close_stage(struct storage *s)
     s->stage_offset = 0;
 }
 
-void storage_stage_drop(struct storage *s)
+void storage_drop_incoming_checkpoint(struct storage *s)
 {
     char path[PATH_BYTES];
     close_stage(s);
     if (!s->staged)
         return;
-    storage_path(s, path, "staged-", s->staged);
+    storage_build_path(s, path, "staged-", s->staged);
     s->staged = 0;
     if (file_remove(path) != ERR_OK)
         return; /* the next start finds the file again */
@@ -101,7 +101,7 @@ static enum err resume(struct storage *s, const char *path)
 
 static enum err start_over(struct storage *s, const char *path)
 {
-    storage_stage_drop(s);
+    storage_drop_incoming_checkpoint(s);
     enum err e = file_open(path, FILE_CREATE, &s->stage);
     if (e != ERR_OK) {
         s->stage = NULL;
@@ -116,7 +116,8 @@ static bool same_offer(const struct storage_offer *a, const struct storage_offer
     return a->index == b->index && a->term == b->term && a->size == b->size && a->id == b->id;
 }
 
-enum err storage_stage_begin(struct storage *s, const struct storage_offer *o, uint64_t *offset)
+enum err storage_begin_incoming_checkpoint(struct storage *s, const struct storage_offer *o,
+                                           uint64_t *offset)
 {
     char path[PATH_BYTES];
     *offset = 0;
@@ -126,7 +127,7 @@ enum err storage_stage_begin(struct storage *s, const struct storage_offer *o, u
     if (!s->stage || !same_offer(&s->offer, o)) {
         close_stage(s);
         s->offer = *o;
-        storage_path(s, path, "staged-", o->id);
+        storage_build_path(s, path, "staged-", o->id);
         e = s->staged == o->id ? resume(s, path) : ERR_NOT_FOUND;
         if (e == ERR_NOT_FOUND)
             e = start_over(s, path);
@@ -137,7 +138,7 @@ enum err storage_stage_begin(struct storage *s, const struct storage_offer *o, u
     return e;
 }
 
-enum err storage_stage_chunk(struct storage *s, uint64_t offset, struct span bytes)
+enum err storage_append_incoming_checkpoint(struct storage *s, uint64_t offset, struct span bytes)
 {
     if (!s->stage || offset != s->stage_offset || bytes.len > s->offer.size - offset)
         return ERR_BAD_REQUEST;
@@ -149,21 +150,21 @@ enum err storage_stage_chunk(struct storage *s, uint64_t offset, struct span byt
     return due ? file_sync(s->stage) : ERR_OK;
 }
 
-enum err storage_stage_load(struct storage *s, struct storage_load *l, char *why)
+enum err storage_open_incoming_checkpoint(struct storage *s, struct storage_load *l, char *why)
 {
     char path[PATH_BYTES];
-    storage_path(s, path, "staged-", s->offer.id);
+    storage_build_path(s, path, "staged-", s->offer.id);
     if (!s->stage || s->stage_offset != s->offer.size)
-        return storage_path_error(ERR_BAD_REQUEST, why, path, "is not all there");
-    enum err e = storage_load_open(l, path, why); /* also syncs any cached data */
+        return storage_format_path_error(ERR_BAD_REQUEST, why, path, "is not all there");
+    enum err e = storage_open_checkpoint_file(l, path, why); /* also syncs any cached data */
     if (e != ERR_OK)
         return e;
     if (l->cluster != s->cluster)
-        e = storage_path_error(ERR_FOREIGN, why, path, "belongs to another cluster");
+        e = storage_format_path_error(ERR_FOREIGN, why, path, "belongs to another cluster");
     else if (l->index != s->offer.index || l->term != s->offer.term || l->size != s->offer.size)
-        e = storage_path_error(ERR_CORRUPT, why, path, "is not what was offered");
+        e = storage_format_path_error(ERR_CORRUPT, why, path, "is not what was offered");
     if (e != ERR_OK)
-        storage_load_close(l);
+        storage_close_checkpoint(l);
     return e;
 }
 
@@ -176,7 +177,7 @@ static enum err rewrite_header(struct storage *s, const struct storage_offer *o)
     const struct numbered *c = &s->checkpoints;
     CHECK(s->stage && !s->part && same_offer(&s->offer, o) && s->stage_offset == o->size);
     CHECK(c->n == 0 || c->items[c->n - 1] < o->index);
-    checkpoint_head(s, o->index, o->term, head);
+    checkpoint_encode_header(s, o->index, o->term, head);
     enum err e = file_write(s->stage, 0, span_of(head, sizeof(head)));
     return e == ERR_OK ? file_sync(s->stage) : e;
 }
@@ -210,7 +211,7 @@ static enum err remove_older_checkpoints(struct storage *s)
     struct numbered *c = &s->checkpoints;
     enum err e = ERR_OK;
     for (size_t i = 0; i < c->n && e == ERR_OK; i++) {
-        storage_path(s, path, "checkpoint-", c->items[i]);
+        storage_build_path(s, path, "checkpoint-", c->items[i]);
         e = file_remove(path);
     }
     CHECK(c->cap > 0);
@@ -224,8 +225,8 @@ static enum err publish(struct storage *s, const struct storage_offer *o)
 {
     char from[PATH_BYTES], to[PATH_BYTES];
     CHECK(s->stage && !s->part && same_offer(&s->offer, o));
-    storage_path(s, from, "staged-", o->id);
-    storage_path(s, to, "checkpoint-", o->index);
+    storage_build_path(s, from, "staged-", o->id);
+    storage_build_path(s, to, "checkpoint-", o->index);
     if (file_rename(from, to) != ERR_OK || file_sync_dir(s->dir) != ERR_OK)
         return ERR_IO;
     close_stage(s);
@@ -239,7 +240,7 @@ static enum err publish(struct storage *s, const struct storage_offer *o)
 static enum err continue_log(struct storage *s, const struct storage_offer *o)
 {
     s->last = o->index;
-    return storage_trim(s, s->last + 1) == ERR_OK ? ERR_OK : ERR_IO;
+    return storage_trim_log(s, s->last + 1) == ERR_OK ? ERR_OK : ERR_IO;
 }
 
 const struct storage_install_step storage_install_steps[STORAGE_INSTALL_STEPS] = {

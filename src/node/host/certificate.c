@@ -58,7 +58,7 @@ bool certificate_ensure_self_signed(const struct params *p, const char *kind, co
     return true;
 }
 
-void certificate_refresh(struct node *n, struct tls_context *c, const char *which)
+void certificate_reload_if_changed(struct node *n, struct tls_context *c, const char *which)
 {
     char why[TLS_WHY_MAX];
     bool again;

@@ -15,4 +15,4 @@ bool certificate_ensure_self_signed(const struct params *p, const char *kind, co
                                     char *cert_file, char *key_file);
 /* Reloads the TLS context's files if they have changed. log_name names the context in log
  * messages. */
-void certificate_refresh(struct node *n, struct tls_context *c, const char *log_name);
+void certificate_reload_if_changed(struct node *n, struct tls_context *c, const char *log_name);

@@ -3,7 +3,7 @@
  *
  * A subsystem (struct part) is opened, run and closed with the node, and is notified of applied
  * commands. A table (server/subsystems.c) lists them in call order, so the caller of
- * subsystems_on_changed and similar functions need not know the receivers. A module's state is
+ * subsystems_on_keys_changed and similar functions need not know the receivers. A module's state is
  * private: struct states holds a pointer to a struct that only the module's own files define. */
 #pragma once
 #include "api/etcd/etcd.h"
@@ -103,7 +103,7 @@ struct part {
     void (*request)(struct call *call, const struct http_request *r);
     size_t listens;
     const char *serves;
-    /* Encodes an error for the clients of the subsystem's own listeners. If NULL, http_problem is
+    /* Encodes an error for the clients of the subsystem's own listeners. If NULL, http_build_error is
      * used. */
     void (*problem)(enum err e, const char *detail, struct arena *arena, struct http_answer *out);
     const struct checkpoint_readers *readers; /* set by exactly one subsystem */
@@ -131,26 +131,27 @@ void subsystems_register(struct node *n, const struct part *const *table, size_t
                          const struct doors *doors);
 bool subsystems_open(struct node *n);
 bool subsystems_start(struct node *n);
-void subsystems_end(struct node *n);
+void subsystems_shut_down(struct node *n);
 void subsystems_close(struct node *n);
 const struct part *subsystems_find_rest_handler(const struct node *n,
                                                 int kind); /* NULL if none handles it */
-void subsystems_on_changed(struct node *n, const struct machine_done *d);
+void subsystems_on_keys_changed(struct node *n, const struct machine_done *d);
 void subsystems_on_auth_command(struct node *n, const struct reply *reply);
 void subsystems_on_catalog_changed(struct node *n);
-void subsystems_reauthorize(struct node *n);
-bool subsystems_unpin_versions(struct node *n); /* true if no subsystem pins a version any more */
+void subsystems_recheck_permissions(struct node *n);
+bool subsystems_release_key_versions(
+    struct node *n); /* true if no subsystem pins a version any more */
 /* Saves the current gauge values, which are reported while a checkpoint is being loaded. */
 void subsystems_save_gauges(struct node *n);
 void subsystems_on_state_dropped(struct node *n);
 void subsystems_on_state_installed(struct node *n);
-bool subsystems_step(struct node *n);
+bool subsystems_run_background_step(struct node *n);
 bool subsystems_end_iteration(struct node *n);
 void subsystems_tick(struct node *n);
 void subsystems_on_stopping(struct node *n);
 bool subsystems_on_peer_frame(struct node *n, uint64_t from, const struct peer_frame *f);
 void subsystems_collect_gauges(struct node *n, struct gauges *g);
-void subsystems_write_series(struct node *n, struct buf *out);
+void subsystems_write_metric_series(struct node *n, struct buf *out);
 void subsystems_write_health(struct node *n, struct buf *out);
 void node_request_iteration(struct node *n); /* makes the next loop iteration run without waiting */
 

@@ -17,7 +17,7 @@ static uint64_t id_of(struct span token, struct span text)
     return id ? id : 1;
 }
 
-uint64_t new_cluster_single_member_id(uint64_t member)
+uint64_t new_cluster_id_from_sole_member(uint64_t member)
 {
     return id_of(span_of(&member, sizeof(member)), SPAN("alone"));
 }
@@ -67,15 +67,16 @@ static enum err parse_members(const struct params *p, struct raft_member *out, s
     return ERR_OK;
 }
 
-enum err new_cluster_members(const struct params *p, struct raft_member *out, size_t *count,
-                             uint64_t *cluster, uint64_t *self, struct buf *infos, char *why)
+enum err new_cluster_compute_members(const struct params *p, struct raft_member *out, size_t *count,
+                                     uint64_t *cluster, uint64_t *self, struct buf *infos,
+                                     char *why)
 {
     if (!p->initial_cluster[0]) { /* a cluster of one */
         struct peer_info info = { .name = span_text(p->name),
                                   .peer_url = span_text(p->listen_peers) };
         peer_info_encode(&info, infos);
         *self = loop_random() >> 1 | 1;
-        *cluster = new_cluster_single_member_id(*self);
+        *cluster = new_cluster_id_from_sole_member(*self);
         out[0] = (struct raft_member){ *self, RAFT_VOTER, buf_all(infos) };
         *count = 1;
         return ERR_OK;

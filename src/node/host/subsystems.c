@@ -48,7 +48,7 @@ bool subsystems_start(struct node *n)
     return true;
 }
 
-void subsystems_end(struct node *n)
+void subsystems_shut_down(struct node *n)
 {
     for (size_t i = n->parts.n; i-- > 0;)
         if (n->parts.table[i]->end)
@@ -72,7 +72,7 @@ const struct part *subsystems_find_rest_handler(const struct node *n, int kind)
     return NULL;
 }
 
-void subsystems_on_changed(struct node *n, const struct machine_done *d)
+void subsystems_on_keys_changed(struct node *n, const struct machine_done *d)
 {
     void (*const *hear)(struct node *, const struct machine_done *) =
         d->n_own ? n->parts.changed : n->parts.foreign;
@@ -87,14 +87,14 @@ void subsystems_on_auth_command(struct node *n, const struct reply *reply)
             n->parts.table[i]->authorized(n, reply);
 }
 
-void subsystems_reauthorize(struct node *n)
+void subsystems_recheck_permissions(struct node *n)
 {
     for (size_t i = 0; i < n->parts.n; i++)
         if (n->parts.table[i]->judge)
             n->parts.table[i]->judge(n);
 }
 
-bool subsystems_unpin_versions(struct node *n)
+bool subsystems_release_key_versions(struct node *n)
 {
     bool all = true;
     for (size_t i = 0; i < n->parts.n; i++)
@@ -125,7 +125,7 @@ void subsystems_on_state_installed(struct node *n)
             n->parts.table[i]->installed(n);
 }
 
-bool subsystems_step(struct node *n)
+bool subsystems_run_background_step(struct node *n)
 {
     bool more = false;
     for (bool (*const *step)(struct node *) = n->parts.step; *step; step++)
@@ -183,7 +183,7 @@ void subsystems_collect_gauges(struct node *n, struct gauges *g)
             n->parts.table[i]->measure(n, g);
 }
 
-void subsystems_write_series(struct node *n, struct buf *out)
+void subsystems_write_metric_series(struct node *n, struct buf *out)
 {
     for (size_t i = 0; i < n->parts.n; i++)
         if (n->parts.table[i]->series && may_run(n, n->parts.table[i]))

@@ -16,7 +16,7 @@ enum err account_load(struct node *n, struct span name, struct account *out, int
 
 /* ---- authentication ---- */
 
-bool account_matches_token(struct span token)
+bool account_token_has_key_prefix(struct span token)
 {
     return span_starts(token, SPAN(ACCOUNT_TOKEN_PREFIX));
 }
@@ -55,6 +55,6 @@ enum err account_authenticate(struct call *call, struct span token)
     }
     call->caller.who = principal_new(&n->alloc, account_user(name, &n->turn));
     int64_t left = key->expires_ms ? key->expires_ms - wall_ms : LOGIN_TRUST_MS;
-    login_cache_on_conn(call, token, loop_now_ms(n->loop) + left);
+    login_cache_credential_on_conn(call, token, loop_now_ms(n->loop) + left);
     return ERR_OK;
 }

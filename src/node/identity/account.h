@@ -7,7 +7,8 @@
 struct call;
 struct node;
 
-bool account_matches_token(struct span token); /* true if token has the prefix of an account key */
+bool account_token_has_key_prefix(
+    struct span token); /* true if token has the prefix of an account key */
 /* True if token is a currently valid account key. */
 bool account_key_is_valid(struct node *n, struct span token);
 /* Authenticates the call by a service account key, using this member's applied state, and sets the

@@ -6,7 +6,7 @@
 
 enum { SCAN_KEYS = 2000 /* tokens examined per tick */ };
 
-void login_secret_hash(struct span text, uint8_t hash[BEARER_HASH])
+void login_hash_secret(struct span text, uint8_t hash[BEARER_HASH])
 {
     cipher_hash(text, hash);
 }
@@ -53,7 +53,7 @@ static bool user_was_revoked(struct node *n, struct span user, int64_t created)
         is_marked_since(n, SPAN(BEARER_ACCOUNT_MARKERS), user, created))
         return true;
     return user.len && auth_enabled(auth) &&
-           (!auth_who(auth, user) || deleted_users_since(n, user, created));
+           (!auth_who(auth, user) || user_was_deleted_since(n, user, created));
 }
 
 /* True if the token t, stored in the key version v, has expired or its auth mount or user is gone.
@@ -79,11 +79,11 @@ static bool has_expired(struct node *n, const struct kv_version *v, const struct
                 bearer_token_read(kv_value(v), &above) != ERR_OK ||
                 has_expired_itself(n, v, &above);
     }
-    int64_t end_ms = ended ? BEARER_ENDED : credential_end_ms(n, &above);
+    int64_t end_ms = ended ? BEARER_ENDED : credential_expiry_ms(n, &above);
     return end_ms && end_ms <= loop_wall_ms(n->loop);
 }
 
-enum err client_token_read_valid(struct node *n, struct span key, struct bearer_token *out)
+enum err client_token_load_if_valid(struct node *n, struct span key, struct bearer_token *out)
 {
     const struct kv_version *v = kv_get(n->machine.kv, key, 0);
     enum err e = v ? bearer_token_read(kv_value(v), out) : ERR_AUTH_TOKEN;
@@ -92,13 +92,13 @@ enum err client_token_read_valid(struct node *n, struct span key, struct bearer_
     return e;
 }
 
-struct span client_token_key(struct node *n, struct span text, uint64_t *index)
+struct span client_token_store_key(struct node *n, struct span text, uint64_t *index)
 {
     uint8_t hash[BEARER_HASH];
     struct span hashed;
     if (!bearer_text(text, &hashed, index))
         return SPAN_NONE;
-    login_secret_hash(hashed, hash);
+    login_hash_secret(hashed, hash);
     return bearer_token_key(hash, &n->turn);
 }
 
@@ -117,7 +117,7 @@ static int find_first_ancestor(struct node *n, struct bearer_token *t)
     return count;
 }
 
-int client_token_generations(struct node *n, const struct bearer_token *t)
+int client_token_count_ancestors(struct node *n, const struct bearer_token *t)
 {
     struct bearer_token first = *t;
     return find_first_ancestor(n, &first);
@@ -127,8 +127,8 @@ enum err client_token_authenticate(struct node *n, struct span text, struct span
                                    uint64_t *index)
 {
     struct bearer_token t;
-    struct span key = client_token_key(n, text, index);
-    enum err e = key.len ? client_token_read_valid(n, key, &t) : ERR_AUTH_TOKEN;
+    struct span key = client_token_store_key(n, text, index);
+    enum err e = key.len ? client_token_load_if_valid(n, key, &t) : ERR_AUTH_TOKEN;
     /* Only the Vault API enforces policies, bound networks and use counts, so other APIs reject
      * such tokens. */
     if (e == ERR_OK && (t.chosen || t.networks.len || t.uses))
@@ -151,7 +151,7 @@ static bool infer_origin(struct node *n, struct bearer_token *t)
     if (created ? auth_has_role(auth, t->user, AUTH_ROOT)
                 : !span_is(t->path, "auth/userpass/login"))
         return false;
-    t->origin = credential_password(n, t->user, &n->turn);
+    t->origin = credential_describe_password(n, t->user, &n->turn);
     if (created && span_starts(t->user, SPAN(ACCOUNT_USER_PREFIX))) {
         t->origin = (struct bearer_origin){ .kind = BEARER_ORIGIN_KEY };
     } else if (!t->origin.password.len) { /* created with a certificate or an OIDC token */
@@ -164,14 +164,14 @@ static bool infer_origin(struct node *n, struct bearer_token *t)
     return true;
 }
 
-struct bearer_origin client_token_origin(struct node *n, const struct bearer_token *t)
+struct bearer_origin client_token_get_root_credential(struct node *n, const struct bearer_token *t)
 {
     struct bearer_token first = *t;
     find_first_ancestor(n, &first);
     /* In case the leader's periodic scan has not yet recorded this old token's credential. */
     infer_origin(n, &first);
     if (first.origin.kind == BEARER_ORIGIN_KEY && !first.origin.id.len)
-        first.origin.id = credential_key_id(n, &first);
+        first.origin.id = credential_get_account_key_id(n, &first);
     return first.origin;
 }
 
@@ -207,14 +207,14 @@ static void clean_up_token(struct node *n, const struct kv_version *v, struct tx
     }
 }
 
-void client_tokens_expire(struct node *n)
+void client_tokens_delete_expired(struct node *n)
 {
     struct identity *identity = n->state.identity;
     struct buf *at = &identity->clients_swept;
     struct span root = SPAN(BEARER_TOKENS);
     struct kv_page page;
     struct txn txn = { .arena = &n->turn };
-    if (!replica_leads(n) || !cluster_has_state(n))
+    if (!replica_is_leader(n) || !cluster_can_serve_reads(n))
         return;
     if (!at->len)
         identity->clients_sweep_revision = kv_revision(n->machine.kv);

@@ -19,7 +19,8 @@ static struct span password_fingerprint(struct node *n, struct span user, struct
 
 /* ---- recording ---- */
 
-struct bearer_origin credential_password(struct node *n, struct span user, struct arena *arena)
+struct bearer_origin credential_describe_password(struct node *n, struct span user,
+                                                  struct arena *arena)
 {
     return (struct bearer_origin){ .kind = BEARER_ORIGIN_PASSWORD,
                                    .password = password_fingerprint(n, user, arena) };
@@ -28,35 +29,38 @@ struct bearer_origin credential_password(struct node *n, struct span user, struc
 static struct bearer_origin session_origin(struct call *call, struct span token, bool unlimited)
 {
     struct node *n = call->node;
-    struct bearer_origin o = credential_password(n, principal_name(call->caller.who), &call->arena);
+    struct bearer_origin o =
+        credential_describe_password(n, principal_name(call->caller.who), &call->arena);
     uint8_t *hash = arena_alloc(&call->arena, TOKEN_HASH);
     struct span letters;
     uint64_t index;
     bool simple = token_parse_simple(token, &letters, &index);
-    bool ours = simple || call->caller.revision || !oidc_matches_token(n, token);
-    revoke_hash(token, hash);
+    bool ours = simple || call->caller.revision || !oidc_token_looks_like_jwt(n, token);
+    revoke_compute_token_hash(token, hash);
     o.kind = simple ? BEARER_ORIGIN_SESSION : BEARER_ORIGIN_JWT;
     o.id = span_of(hash, TOKEN_HASH);
     o.ends_ms = login_token_expiry_ms(n, token);
     /* Removes the allowance for clock skew from the expiry of confman's own JWTs; it applies only
      * to an OIDC issuer's tokens. */
-    if (ours && !simple && oidc_matches_token(n, token))
+    if (ours && !simple && oidc_token_looks_like_jwt(n, token))
         o.ends_ms -= OIDC_SKEW_S * 1000;
     if (ours && unlimited)
         o.ends_ms = 0;
-    o.ends_ms = bearer_sooner(o.ends_ms, revoke_time_ms(n, hash));
+    o.ends_ms = bearer_sooner(o.ends_ms, token_revocation_time_ms(n, hash));
     return o;
 }
 
 static int64_t certificate_end_ms(struct node *n, const struct bearer_origin *o)
 {
     const struct doors *doors = n->parts.doors;
-    int64_t end_ms = o->kind == BEARER_ORIGIN_MESH ? doors->mesh_login(n, o->id, NULL)
-                                                   : doors->certificate_end_ms(n, o->id);
+    int64_t end_ms = o->kind == BEARER_ORIGIN_MESH
+                         ? doors->mesh_authenticate_certificate(n, o->id, NULL)
+                         : doors->certificate_end_ms(n, o->id);
     return end_ms > 0 ? end_ms : BEARER_ENDED;
 }
 
-struct bearer_origin credential_of(struct call *call, struct span token, bool unlimited)
+struct bearer_origin credential_describe_caller(struct call *call, struct span token,
+                                                bool unlimited)
 {
     struct node *n = call->node;
     const struct caller *c = &call->caller;
@@ -68,10 +72,10 @@ struct bearer_origin credential_of(struct call *call, struct span token, bool un
         o.id = arena_copy(&call->arena, buf_all(&call->from->certificate));
         o.ends_ms = certificate_end_ms(n, &o);
     } else if (c->basic) {
-        o = credential_password(n, principal_name(c->who), &call->arena);
+        o = credential_describe_password(n, principal_name(c->who), &call->arena);
     } else if (span_starts(token, SPAN(BEARER_PREFIX))) {
         o.kind = BEARER_ORIGIN_TOKEN;
-        o.id = arena_copy(&call->arena, client_token_key(n, token, &index));
+        o.id = arena_copy(&call->arena, client_token_store_key(n, token, &index));
     } else if (!account_token_split(token, &name, &o.id, &secret)) {
         o = session_origin(call, token, unlimited);
     }
@@ -102,7 +106,7 @@ static const struct account_key *key_of(const struct account *a, const struct be
     return best;
 }
 
-struct span credential_key_id(struct node *n, const struct bearer_token *t)
+struct span credential_get_account_key_id(struct node *n, const struct bearer_token *t)
 {
     struct account a;
     const struct account_key *k = account_of(n, t, &a) ? key_of(&a, t) : NULL;
@@ -124,7 +128,7 @@ static int64_t account_end_ms(struct node *n, const struct bearer_token *t)
     return k ? k->expires_ms : BEARER_ENDED;
 }
 
-int64_t credential_end_ms(struct node *n, const struct bearer_token *t)
+int64_t credential_expiry_ms(struct node *n, const struct bearer_token *t)
 {
     const struct bearer_origin *o = &t->origin;
     bool session = o->kind == BEARER_ORIGIN_SESSION || o->kind == BEARER_ORIGIN_JWT;
@@ -134,7 +138,7 @@ int64_t credential_end_ms(struct node *n, const struct bearer_token *t)
     int64_t end_ms = bearer_sooner(o->ends_ms, account_end_ms(n, t));
     if (!session)
         return end_ms;
-    return o->id.len == TOKEN_HASH ? bearer_sooner(end_ms, revoke_time_ms(n, o->id.data))
+    return o->id.len == TOKEN_HASH ? bearer_sooner(end_ms, token_revocation_time_ms(n, o->id.data))
                                    : BEARER_ENDED;
 }
 
@@ -148,10 +152,10 @@ bool credential_is_trusted(struct node *n, const struct bearer_origin *o)
     if (o->kind != BEARER_ORIGIN_MESH && o->kind != BEARER_ORIGIN_CERTIFICATE)
         return true;
     token_hash(o->id, hash);
-    if (tokens_find(seen, hash, now_ms))
+    if (token_cache_find(seen, hash, now_ms))
         return true;
     if (certificate_end_ms(n, o) == BEARER_ENDED)
         return false;
-    tokens_add(seen, hash, SPAN("-"), 0, now_ms + LOGIN_TRUST_MS);
+    token_cache_add(seen, hash, SPAN("-"), 0, now_ms + LOGIN_TRUST_MS);
     return true;
 }

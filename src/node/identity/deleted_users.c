@@ -22,13 +22,13 @@ static void record(struct node *n, struct span user, int64_t revision)
  * a login that was in progress may have stored its token after the deletion. */
 static void record_line(struct node *n, size_t i)
 {
-    struct journal_line line = journal_at(n->machine.journal, i);
+    struct journal_line line = journal_get_entry(n->machine.journal, i);
     if (line.what == JOURNAL_USER_DELETE ||
         (line.what == JOURNAL_USER_ADD && deleted_at(n, line.name)))
         record(n, line.name, line.revision);
 }
 
-void deleted_users_load(struct node *n)
+void deleted_users_load_from_journal(struct node *n)
 {
     for (size_t i = 0; i < journal_count(n->machine.journal); i++)
         record_line(n, i);
@@ -45,14 +45,14 @@ static bool is_deletion(const struct node *n, const struct reply *reply)
     return !auth_user_secret(n->machine.auth, reply->login.user, &hash, &no_password);
 }
 
-void deleted_users_applied(struct node *n, const struct reply *reply)
+void deleted_users_on_auth_applied(struct node *n, const struct reply *reply)
 {
     struct map *users = &n->state.identity->deleted_users;
     size_t lines = journal_count(n->machine.journal);
     if (users->n >= DELETED_USERS_MAX) {
         map_close(users);
         map_open(users, &n->alloc);
-        deleted_users_load(n);
+        deleted_users_load_from_journal(n);
     }
     if (is_deletion(n, reply))
         record(n, reply->login.user, kv_revision(n->machine.kv));
@@ -60,7 +60,7 @@ void deleted_users_applied(struct node *n, const struct reply *reply)
         record_line(n, lines - 1);
 }
 
-bool deleted_users_since(const struct node *n, struct span user, int64_t revision)
+bool user_was_deleted_since(const struct node *n, struct span user, int64_t revision)
 {
     return deleted_at(n, user) >= revision;
 }

@@ -12,7 +12,7 @@ struct node;
 struct reply;
 
 /* Fills the index from the whole journal of auth changes. */
-void deleted_users_load(struct node *n);
-void deleted_users_applied(struct node *n, const struct reply *reply);
+void deleted_users_load_from_journal(struct node *n);
+void deleted_users_on_auth_applied(struct node *n, const struct reply *reply);
 /* True if the user was deleted after a key with the given creation revision was written. */
-bool deleted_users_since(const struct node *n, struct span user, int64_t revision);
+bool user_was_deleted_since(const struct node *n, struct span user, int64_t revision);

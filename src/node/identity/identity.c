@@ -20,9 +20,9 @@ static bool open(struct node *n)
 
 static bool begin(struct node *n)
 {
-    user_ages_restart(&n->state.identity->logins.ages, auth_revision(n->machine.auth));
-    deleted_users_load(n);
-    replica_set_author_check(n, login_check_forwarded);
+    password_revisions_reset(&n->state.identity->logins.ages, auth_revision(n->machine.auth));
+    deleted_users_load_from_journal(n);
+    replica_set_author_check(n, login_check_forwarded_author);
     return true;
 }
 
@@ -43,33 +43,33 @@ static void close(struct node *n)
 
 static void authorized(struct node *n, const struct reply *reply)
 {
-    deleted_users_applied(n, reply);
+    deleted_users_on_auth_applied(n, reply);
     login_on_auth_applied(n, reply);
 }
 
 static void installed(struct node *n)
 {
-    deleted_users_load(n);
+    deleted_users_load_from_journal(n);
     login_clear_caches(n);
 }
 
 static void on_keys_changed(struct node *n, const struct machine_done *d)
 {
-    revoke_on_keys_changed(n, d->own, d->n_own);
+    revocations_on_keys_changed(n, d->own, d->n_own);
     login_on_keys_changed(n, d->own, d->n_own);
 }
 
 static void on_tick(struct node *n)
 {
     login_tick(n);
-    revoke_delete_expired(n);
-    client_tokens_expire(n);
+    revocations_delete_expired(n);
+    client_tokens_delete_expired(n);
 }
 
 static void measure(struct node *n, struct gauges *g)
 {
     const struct tokens *simple = &n->state.identity->logins.simple;
-    g->revoked = (double)revoke_count(n);
+    g->revoked = (double)revocations_count(n);
     g->tokens = (double)simple->n;
     g->tokens_dropped = (double)simple->dropped;
 }
@@ -83,16 +83,16 @@ const struct part identity_part = { .name = "identity",
                                     .changed = on_keys_changed,
                                     .ours_alone = true,
                                     .installed = installed,
-                                    .turn = login_resume_waiting,
+                                    .turn = login_resume_waiting_calls,
                                     .sweep = on_tick,
                                     .measure = measure };
 
-int64_t login_ttl_ms(const struct node *n)
+int64_t login_token_ttl_ms(const struct node *n)
 {
     return n->state.identity->logins.ttl_ms;
 }
 
 bool login_is_oidc_token(const struct node *n, struct span token)
 {
-    return oidc_matches_token(n, token);
+    return oidc_token_looks_like_jwt(n, token);
 }

@@ -21,7 +21,7 @@ struct http_answer;
 struct login; /* a password check or hash in progress */
 struct oidc_code;
 struct oidc_proof;
-struct revoke_find;
+struct revoke_session_filter;
 struct part;
 struct principal; /* a reference-counted user name */
 struct work_ops;
@@ -29,7 +29,7 @@ struct work_ops;
 extern const struct part identity_part;
 
 struct span principal_name(const struct principal *p); /* returns an empty span if p is NULL */
-void principal_drop(struct principal *p);              /* releases one reference; p may be NULL */
+void principal_unref(struct principal *p);             /* releases one reference; p may be NULL */
 
 enum {
     /* Most password checks that may wait for a worker thread; more are rejected. */
@@ -96,7 +96,7 @@ struct caller {
     bool certificate; /* the client certificate may authenticate this call */
     bool waits;       /* authentication is still in progress */
     bool granted;     /* the API has already authorized the request (login_set_identity) */
-    bool lost;        /* a stream's credential was revoked (login_is_revoked) */
+    bool lost;        /* a stream's credential was revoked (login_credential_is_revoked) */
     bool confirmed;   /* the credential was checked against up-to-date state */
     bool for_keys;    /* the call is waiting for the OIDC issuer's signing keys */
     /* Index of the OIDC issuer: 0 is --oidc-issuer, the others come from --oidc-issuers-file. */
@@ -124,62 +124,62 @@ struct caller {
     struct span session;
     struct span refresh; /* OIDC refresh token; empty if none */
     struct oidc_proof *proof;
-    struct oidc_code *code;   /* the pending request to the issuer */
-    struct revoke_find *ends; /* sessions that a back-channel logout revokes */
+    struct oidc_code *code;             /* the pending request to the issuer */
+    struct revoke_session_filter *ends; /* sessions that a back-channel logout revokes */
 };
 
-/* Starts authenticating the call from its request headers. If login_waits is true afterwards, the
+/* Starts authenticating the call from its request headers. If login_is_pending is true afterwards, the
  * call's further input must be buffered until the callback caller_ops.known reports that
  * authentication has finished. */
-void login_authenticate_head(struct call *call, const struct http_request *head);
-bool login_waits(const struct call *call);
+void login_authenticate_from_headers(struct call *call, const struct http_request *head);
+bool login_is_pending(const struct call *call);
 
 /* The largest request body that is parsed for an unauthenticated caller. It is limited because
  * parsing JSON costs a hundred times as much as sending it. */
 enum { LOGIN_UNPROVEN_BYTES_MAX = 64 << 10 };
-/* Checks that the caller may send a body of this size. Call it only when login_waits is false.
+/* Checks that the caller may send a body of this size. Call it only when login_is_pending is false.
  * Fails with ERR_USER_EMPTY, ERR_AUTH_TOKEN or ERR_AUTH_FAILED. */
 enum err login_check_body_size(const struct call *call, size_t bytes) MUST_CHECK;
 
 /* True if the credential with which user opened a stream is no longer valid: an account key or
  * Vault token was revoked or expired, a token was logged out, or the password changed, which also
  * revokes the tokens obtained with it. Once true, the result stays true. */
-bool login_is_revoked(struct call *call, struct span user);
+bool login_credential_is_revoked(struct call *call, struct span user);
 /* True if the call's credential must still be checked against up-to-date state, because another
  * member may have revoked it. */
-bool login_unconfirmed(const struct call *call);
+bool login_needs_credential_recheck(const struct call *call);
 /* Rechecks the call's credential against this member's applied state. Returns ERR_AUTH_TOKEN if it
- * was revoked; from then on login_set_author fails for this call too. */
-enum err login_confirm(struct call *call) MUST_CHECK;
+ * was revoked; from then on login_set_request_author fails for this call too. */
+enum err login_recheck_credential(struct call *call) MUST_CHECK;
 void login_on_mesh_ca_changed(struct node *n); /* clears the cache of verified certificates */
 /* Revokes the token that the call presented. The call gets its reply once the revocation is
  * applied. Returns false if the call has no valid token or the token needs no revocation. */
-bool login_logout(struct call *call);
+bool login_revoke_callers_token(struct call *call);
 
 /* Sets r's author and auth revision from the caller's current identity; the author is empty for an
  * anonymous caller. Returns ERR_AUTH_TOKEN or ERR_AUTH_FAILED if the credential is invalid. */
-enum err login_set_author(struct call *call, struct request *r) MUST_CHECK;
+enum err login_set_request_author(struct call *call, struct request *r) MUST_CHECK;
 
 /* True if the request has a password that must be verified or hashed before it is proposed. In that
- * case pass it to login_begin, which later proposes the request or ends the call with an error. */
-bool login_has_password(const struct request *r);
-void login_begin(struct call *call, const struct request *r);
+ * case pass it to login_start_password_request, which later proposes the request or ends the call with an error. */
+bool login_request_has_password(const struct request *r);
+void login_start_password_request(struct call *call, const struct request *r);
 void login_on_read_index(struct call *call); /* continues a login when its read index arrives */
 /* Issues a token to a user who was authenticated without a password; the call receives it as an
  * AUTHENTICATE reply. Fails with ERR_AUTH_NOT_ENABLED, ERR_AUTH_VERIFY_ONLY or ERR_LOGINS_FULL. */
-enum err login_issue_session(struct call *call, struct span user) MUST_CHECK;
+enum err login_issue_session_token(struct call *call, struct span user) MUST_CHECK;
 /* Handles the reply to a login's Raft proposal, and writes the client's reply, with the token, to
  * *out. Returns false if there is no reply yet because the password is being checked again. */
-bool login_on_reply(struct call *call, const struct reply *reply, struct reply *out);
+bool login_on_proposal_reply(struct call *call, const struct reply *reply, struct reply *out);
 
 /* Releases the call's authentication state when the call ends. */
 void login_on_call_end(struct call *call);
-void login_conn_close(struct origin *from);
+void login_on_conn_closed(struct origin *from);
 
 /* ---- for APIs that have their own logins ---- */
 
 /* Computes the SHA-256 hash that is stored in place of a secret. */
-void login_secret_hash(struct span secret, uint8_t hash[BEARER_HASH]);
+void login_hash_secret(struct span secret, uint8_t hash[BEARER_HASH]);
 
 /* Sets the identity of a caller that the API has authenticated itself. If granted is set, the API
  * has also authorized the request, so the user's roles are not checked. */
@@ -187,48 +187,50 @@ void login_set_identity(struct call *call, struct span name, bool granted);
 /* Starts checking a password against the given bcrypt hash, which may be empty, for a user that the
  * API stores itself. If the call has no saved credential (caller.said), nothing is cached and the
  * result is only in caller.err. */
-enum err login_basic_with_hash(struct call *call, struct span user, struct span password,
-                               struct span hash) MUST_CHECK;
+enum err login_check_password_hash(struct call *call, struct span user, struct span password,
+                                   struct span hash) MUST_CHECK;
 
 /* Starts checking a user's password, and calls the callback caller_ops.known when done. Fails with
  * ERR_LOGINS_FULL. */
-enum err login_basic(struct call *call, struct span user, struct span password) MUST_CHECK;
+enum err login_check_password(struct call *call, struct span user, struct span password) MUST_CHECK;
 /* Returns the time at which the token expires by itself, in Unix milliseconds, or 0 if this kind of
  * token cannot be logged out. */
 int64_t login_token_expiry_ms(struct node *n, struct span said);
 /* True if an OIDC issuer is configured and the token looks like a JWT. */
 bool login_is_oidc_token(const struct node *n, struct span token);
-int64_t login_ttl_ms(const struct node *n); /* lifetime of a token that a login issues */
+int64_t login_token_ttl_ms(const struct node *n); /* lifetime of a token that a login issues */
 
 /* ---- credential.c ---- */
 
 /* Returns a record of the credential that has just authenticated the call, allocated in the call's
  * arena. token is the string that the caller presented. If ignore_session_ttl is set, the record
  * does not expire with a confman session token, though a logout still invalidates it. */
-struct bearer_origin credential_of(struct call *call, struct span token, bool ignore_session_ttl);
-struct bearer_origin credential_password(struct node *n, struct span user, struct arena *arena);
+struct bearer_origin credential_describe_caller(struct call *call, struct span token,
+                                                bool ignore_session_ttl);
+struct bearer_origin credential_describe_password(struct node *n, struct span user,
+                                                  struct arena *arena);
 /* Returns when the credential with which the Vault token t was obtained expires or expired, in Unix
  * milliseconds, according to the replicated state. 0 means never. */
-int64_t credential_end_ms(struct node *n, const struct bearer_token *t);
+int64_t credential_expiry_ms(struct node *n, const struct bearer_token *t);
 
 /* ---- client_token.c: Vault tokens (core/bearer) ---- */
 
 /* Returns the store key of a token, or an empty span if text is not a Vault token. *index is the
  * log index at which the token was created. */
-struct span client_token_key(struct node *n, struct span text, uint64_t *index);
+struct span client_token_store_key(struct node *n, struct span text, uint64_t *index);
 /* Reads the token stored at key. Returns ERR_AUTH_TOKEN unless it is currently valid. */
-enum err client_token_read_valid(struct node *n, struct span key,
-                                 struct bearer_token *out) MUST_CHECK;
+enum err client_token_load_if_valid(struct node *n, struct span key,
+                                    struct bearer_token *out) MUST_CHECK;
 /* Returns the number of ancestors (parent, grandparent and so on) of the Vault token t. */
-int client_token_generations(struct node *n, const struct bearer_token *t);
+int client_token_count_ancestors(struct node *n, const struct bearer_token *t);
 /* Returns the login credential that a child of the Vault token t depends on: the credential with
  * which t's oldest ancestor was obtained. The result is valid for this event loop iteration. */
-struct bearer_origin client_token_origin(struct node *n, const struct bearer_token *t);
+struct bearer_origin client_token_get_root_credential(struct node *n, const struct bearer_token *t);
 enum { CLIENT_TOKEN_GENERATIONS_MAX = 32 };
 
 /* ---- reconcile.c: brings a user or role to its desired state (struct auth_goal) ---- */
 
-/* auth_reconcile_begin changes a user or role, one Raft proposal at a time, until it has the
+/* auth_start_reconciling changes a user or role, one Raft proposal at a time, until it has the
  * desired state (the goal), and then resumes the call. Each step takes concurrent changes into
  * account. Other requests can see the intermediate states, which permit less than the goal, never
  * more.
@@ -241,16 +243,16 @@ enum { CLIENT_TOKEN_GENERATIONS_MAX = 32 };
  * interfere. */
 enum { RECONCILE_STEPS_MAX = 1000 };
 struct auth_goal;
-bool auth_reconcile_begin(struct call *call, const struct auth_goal *goal, bool by_node,
-                          void (*done)(struct call *call, enum err e), enum err *e);
-/* Handles the reply to one auth command that auth_reconcile_begin proposed, and proposes the
+bool auth_start_reconciling(struct call *call, const struct auth_goal *goal, bool by_node,
+                            void (*done)(struct call *call, enum err e), enum err *e);
+/* Handles the reply to one auth command that auth_start_reconciling proposed, and proposes the
  * next. */
 void auth_reconcile_on_reply(struct call *call, const struct reply *reply);
 
 /* Returns a signed URL ticket (ticket.c) that lets a browser's EventSource receive an environment's
  * flag events with the caller's permissions. Returns an empty span if a ticket is unavailable or
  * unnecessary. */
-struct span ticket_sign_for_events(struct call *call, struct span environment);
+struct span ticket_create_for_flag_events(struct call *call, struct span environment);
 
 /* ---- service accounts and OIDC, for the REST handlers ---- */
 
@@ -262,43 +264,43 @@ enum err account_load(struct node *n, struct span name, struct account *out,
 /* Schedules the token to be revoked at from_ms; using the token does not postpone that. The
  * revocation record is deleted at expires_ms. The call either gets a reply or is ended with an
  * error, unless this returns ERR_REVOKED_FULL. */
-enum err revoke_schedule(struct call *call, struct span token, int64_t from_ms,
+enum err revoke_token_at(struct call *call, struct span token, int64_t from_ms,
                          int64_t expires_ms) MUST_CHECK;
 
-struct oidc_facts {
+struct oidc_login_settings {
     struct span issuer, client; /* empty if OIDC login is not configured */
     struct span scopes, login_url;
     bool device; /* the issuer supports the device flow */
 };
-void oidc_facts(const struct node *n, struct oidc_facts *out);
+void oidc_login_settings(const struct node *n, struct oidc_login_settings *out);
 
-void oidc_login_start(struct call *call); /* GET /v1/login/oidc: redirects to the issuer */
+void oidc_start_browser_login(struct call *call); /* GET /v1/login/oidc: redirects to the issuer */
 /* GET /v1/login/callback: exchanges the browser's authorization code for a token. Once the token is
  * verified, the call resumes with caller.exchanged set. */
-void oidc_login_callback(struct call *call);
+void oidc_handle_login_callback(struct call *call);
 /* POST /v1/login with a code: performs the code exchange for a native application (RFC 8252), which
  * therefore needs neither the client secret nor the issuer's CA certificate. */
-void oidc_login_code(struct call *call);
-/* Handlers of POST /v1/login for the device flow (RFC 8628). oidc_login_device responds with the
- * code and URL to show to the user; oidc_login_poll asks the issuer whether the user has
+void oidc_handle_code_login(struct call *call);
+/* Handlers of POST /v1/login for the device flow (RFC 8628). oidc_start_device_login responds with the
+ * code and URL to show to the user; oidc_poll_device_login asks the issuer whether the user has
  * approved. */
-void oidc_login_device(struct call *call);
-void oidc_login_poll(struct call *call);
+void oidc_start_device_login(struct call *call);
+void oidc_poll_device_login(struct call *call);
 /* Completes a browser login: sets the session cookie to token and redirects to the web UI. */
-void oidc_login_done(struct call *call, struct span token);
+void oidc_finish_browser_login(struct call *call, struct span token);
 /* Logs the start of a session and registers the session for renewal. */
-void oidc_session_begin(struct call *call, struct span token);
+void oidc_register_session(struct call *call, struct span token);
 /* Responds to a failed OIDC login, with an HTML page for browsers and a problem document for other
  * clients. */
-void oidc_login_respond_error(struct call *call, enum err e, const char *detail);
+void oidc_send_login_error(struct call *call, enum err e, const char *detail);
 
 /* GET /v1/logout/oidc: redirects the browser so that it also signs out at the issuer. */
 #define OIDC_LOGOUT_PATH "/v1/logout/oidc"
-void oidc_logout_redirect(struct call *call);
+void oidc_redirect_to_logout(struct call *call);
 /* Builds the issuer's logout URL, for clients that cannot use the redirect. *out is empty if the
  * issuer has none. hint is the login's ID token. */
 void oidc_logout_url(struct node *n, struct span hint, struct arena *arena, struct span *out);
-/* oidc_backchannel_logout handles POST /v1/logout/oidc, by which the issuer reports a logout.
- * oidc_backchannel_continue is called after each batch of the user's sessions has been revoked. */
-void oidc_backchannel_logout(struct call *call);
-void oidc_backchannel_continue(struct call *call);
+/* oidc_handle_backchannel_logout handles POST /v1/logout/oidc, by which the issuer reports a logout.
+ * oidc_continue_backchannel_logout is called after each batch of the user's sessions has been revoked. */
+void oidc_handle_backchannel_logout(struct call *call);
+void oidc_continue_backchannel_logout(struct call *call);

@@ -99,10 +99,10 @@ bool login_open(struct node *n, char *why)
 {
     struct logins *l = &n->state.identity->logins;
     char text[PARAM_TEXT_MAX], *rest = text;
-    tokens_open(&l->simple, &n->alloc, TOKENS_MAX);
-    tokens_open(&l->seen, &n->alloc, TOKENS_MAX);
-    tokens_open(&l->certificates, &n->alloc, TOKENS_MAX);
-    user_ages_open(&l->ages, &n->alloc);
+    token_cache_open(&l->simple, &n->alloc, TOKENS_MAX);
+    token_cache_open(&l->seen, &n->alloc, TOKENS_MAX);
+    token_cache_open(&l->certificates, &n->alloc, TOKENS_MAX);
+    password_revisions_open(&l->ages, &n->alloc);
     l->ttl_ms = n->params.auth_token_ttl_s * 1000;
     l->last = &l->first;
     for (size_t i = 0; i < sizeof(l->salt); i += sizeof(uint64_t)) {
@@ -124,19 +124,19 @@ bool login_open(struct node *n, char *why)
 
 static void clear_conn_cache(struct proven *p)
 {
-    principal_drop(p->who);
+    principal_unref(p->who);
     buf_close(&p->said);
     *p = (struct proven){ .who = NULL };
 }
 
-void login_conn_close(struct origin *from)
+void login_on_conn_closed(struct origin *from)
 {
     clear_conn_cache(&from->proven);
 }
 
 /* Caches the credential on the connection, so that the next request with it costs one
  * comparison. */
-void login_cache_on_conn(struct call *call, struct span said, int64_t until_ms)
+void login_cache_credential_on_conn(struct call *call, struct span said, int64_t until_ms)
 {
     struct node *n = call->node;
     struct proven *p = &call->from->proven;
@@ -147,7 +147,7 @@ void login_cache_on_conn(struct call *call, struct span said, int64_t until_ms)
     clear_conn_cache(p);
     buf_open(&p->said, &n->alloc);
     buf_span(&p->said, said);
-    p->who = principal_hold(call->caller.who);
+    p->who = principal_ref(call->caller.who);
     p->revision = call->caller.revision;
     p->generation = n->state.identity->logins.generation;
     p->until_ms = until_ms < trust ? until_ms : trust;
@@ -160,12 +160,12 @@ static bool use_conn_cache(struct call *call, struct span said)
     if (!p->who || p->generation != n->state.identity->logins.generation ||
         p->until_ms <= loop_now_ms(n->loop) || !span_equal(buf_all(&p->said), said))
         return false;
-    call->caller.who = principal_hold(p->who);
+    call->caller.who = principal_ref(p->who);
     call->caller.revision = p->revision;
     return true;
 }
 
-void login_cache_key(struct node *n, struct span said, uint8_t out[TOKEN_HASH])
+void login_hash_credential(struct node *n, struct span said, uint8_t out[TOKEN_HASH])
 {
     unsigned len;
     EVP_MD_CTX *md = EVP_MD_CTX_new();
@@ -189,12 +189,12 @@ static enum err authenticate_simple(struct call *call, struct span said)
     if (!token_parse_simple(said, &letters, &index))
         return ERR_AUTH_TOKEN;
     token_hash(letters, hash);
-    struct proof *p = tokens_find(&n->state.identity->logins.simple, hash, now);
+    struct proof *p = token_cache_find(&n->state.identity->logins.simple, hash, now);
     if (p && p->number == index) {
         p->until_ms = now + n->state.identity->logins.ttl_ms;
-        call->caller.who = principal_hold(p->who);
+        call->caller.who = principal_ref(p->who);
         call->caller.revision = auth_revision(n->machine.auth);
-        login_cache_on_conn(call, said, p->until_ms);
+        login_cache_credential_on_conn(call, said, p->until_ms);
         return ERR_OK;
     }
     /* Another member may have issued the token at a log index that this member has not applied yet,
@@ -224,23 +224,23 @@ static enum err authenticate_jwt(struct call *call, struct span said)
     struct jwt_claims claims;
     uint8_t hash[TOKEN_HASH];
     int64_t now = loop_now_ms(n->loop);
-    login_cache_key(n, said, hash);
-    struct proof *p = tokens_find(&n->state.identity->logins.seen, hash, now);
+    login_hash_credential(n, said, hash);
+    struct proof *p = token_cache_find(&n->state.identity->logins.seen, hash, now);
     if (!p) {
         enum err e = read_jwt(n, said, &claims);
         if (e != ERR_OK)
             return e;
         int64_t left =
             claims.expires_s ? claims.expires_s * 1000 - loop_wall_ms(n->loop) : LOGIN_SEEN_MS;
-        tokens_add(&n->state.identity->logins.seen, hash, claims.user, claims.revision,
-                   now + (left < LOGIN_SEEN_MS ? left : LOGIN_SEEN_MS));
-        p = tokens_find(&n->state.identity->logins.seen, hash, now - 1);
+        token_cache_add(&n->state.identity->logins.seen, hash, claims.user, claims.revision,
+                        now + (left < LOGIN_SEEN_MS ? left : LOGIN_SEEN_MS));
+        p = token_cache_find(&n->state.identity->logins.seen, hash, now - 1);
     }
     if (!p)
         return ERR_AUTH_TOKEN;
-    call->caller.who = principal_hold(p->who);
+    call->caller.who = principal_ref(p->who);
     call->caller.revision = p->number;
-    login_cache_on_conn(call, said, p->until_ms);
+    login_cache_credential_on_conn(call, said, p->until_ms);
     return ERR_OK;
 }
 
@@ -251,12 +251,12 @@ static enum err authenticate_basic(struct call *call, struct span said)
     struct node *n = call->node;
     struct buf plain;
     uint8_t hash[TOKEN_HASH];
-    login_cache_key(n, said, hash);
-    struct proof *p = tokens_find(&n->state.identity->logins.seen, hash, loop_now_ms(n->loop));
+    login_hash_credential(n, said, hash);
+    struct proof *p = token_cache_find(&n->state.identity->logins.seen, hash, loop_now_ms(n->loop));
     if (p && p->number == auth_revision(n->machine.auth)) {
-        call->caller.who = principal_hold(p->who);
+        call->caller.who = principal_ref(p->who);
         call->caller.revision = p->number;
-        login_cache_on_conn(call, said, p->until_ms);
+        login_cache_credential_on_conn(call, said, p->until_ms);
         return ERR_OK;
     }
     buf_open(&plain, &n->alloc);
@@ -265,7 +265,8 @@ static enum err authenticate_basic(struct call *call, struct span said)
     enum err e = ERR_AUTH_FAILED;
     if (colon) {
         size_t len = (size_t)(colon - plain.data);
-        e = login_basic(call, span_of(plain.data, len), span_of(colon + 1, plain.len - len - 1));
+        e = login_check_password(call, span_of(plain.data, len),
+                                 span_of(colon + 1, plain.len - len - 1));
     }
     if (plain.data)
         password_wipe(plain.data, plain.cap);
@@ -273,7 +274,7 @@ static enum err authenticate_basic(struct call *call, struct span said)
     return e;
 }
 
-void login_basic_done(struct call *call, struct span user, enum err e)
+void login_on_password_checked(struct call *call, struct span user, enum err e)
 {
     struct node *n = call->node;
     struct caller *c = &call->caller;
@@ -284,12 +285,12 @@ void login_basic_done(struct call *call, struct span user, enum err e)
     /* The saved credential (`said`) is empty when an API checks the password of a user that it
      * stores itself; such a result must not be cached. */
     if (e == ERR_OK && c->said.len) {
-        login_cache_key(n, c->said, hash);
-        tokens_add(&n->state.identity->logins.seen, hash, user, auth_revision(n->machine.auth),
-                   until_ms);
+        login_hash_credential(n, c->said, hash);
+        token_cache_add(&n->state.identity->logins.seen, hash, user, auth_revision(n->machine.auth),
+                        until_ms);
         c->who = principal_new(&n->alloc, user);
         c->revision = auth_revision(n->machine.auth);
-        login_cache_on_conn(call, c->said, until_ms);
+        login_cache_credential_on_conn(call, c->said, until_ms);
     }
     call->caller.ops->known(call);
 }
@@ -323,7 +324,7 @@ static bool cookie_in(struct span list, struct span name, struct span *said)
 }
 
 /* HTTP/2 may send a separate header for each cookie (RFC 9113 8.2.3). */
-bool login_cookie(const struct http_request *head, const char *name, struct span *value)
+bool login_find_cookie(const struct http_request *head, const char *name, struct span *value)
 {
     for (size_t i = 0; i < head->header_count; i++)
         if (span_is(head->headers[i].name, "cookie") &&
@@ -336,8 +337,8 @@ bool login_cookie(const struct http_request *head, const char *name, struct span
  * which are never form submissions. */
 static bool find_cookie(const struct call *call, const struct http_request *head, struct span *said)
 {
-    return !call->method && gateway_same_place(head, call->from->tls) && !http_is_form(head) &&
-           login_cookie(head, REST_SESSION_COOKIE "=", said);
+    return !call->method && gateway_same_place(head, call->from->tls) && !http_body_is_form(head) &&
+           login_find_cookie(head, REST_SESSION_COOKIE "=", said);
 }
 
 /* Finds the request's credential. As in etcd's metadata, it is in "token", or in "authorization"
@@ -389,9 +390,10 @@ static enum err authenticate_account_key(struct call *call, struct span said, bo
 {
     struct node *n = call->node;
     struct caller *c = &call->caller;
-    bool may_lag = !replica_cluster(n)->alone && replica_leader(n) && !fence_is_unnecessary(n);
+    bool may_lag =
+        !replica_cluster(n)->alone && replica_leader_id(n) && !read_barrier_is_unnecessary(n);
     if (may_wait && may_lag && !c->fence && !account_key_is_valid(n, said)) {
-        c->fence = fence_request(n);
+        c->fence = read_barrier_request(n);
         wait_at_most(call, LOGIN_CATCH_UP_MS);
     }
     return c->waits ? ERR_AUTH_TOKEN : account_authenticate(call, said);
@@ -407,11 +409,11 @@ static enum err authenticate(struct call *call, struct span said, bool may_wait)
         return ERR_OK;
     if (c->basic)
         return authenticate_basic(call, said);
-    if (account_matches_token(said))
+    if (account_token_has_key_prefix(said))
         return authenticate_account_key(call, said, may_wait);
-    if (revoke_is_revoked(call->node, said))
+    if (token_is_revoked(call->node, said))
         return ERR_AUTH_TOKEN;
-    if (!oidc_matches_token(call->node, said))
+    if (!oidc_token_looks_like_jwt(call->node, said))
         return ours ? authenticate_jwt(call, said) : authenticate_simple(call, said);
     if (ours && !c->exchanged && authenticate_jwt(call, said) == ERR_OK)
         return ERR_OK;
@@ -423,15 +425,15 @@ static enum err authenticate(struct call *call, struct span said, bool may_wait)
 static bool mesh_cert_is_valid(struct call *call)
 {
     struct origin *from = call->from;
-    if (from->mesh_changed &&
-        call->node->parts.doors->mesh_login(call->node, buf_all(&from->certificate), NULL) > 0)
+    if (from->mesh_changed && call->node->parts.doors->mesh_authenticate_certificate(
+                                  call->node, buf_all(&from->certificate), NULL) > 0)
         from->mesh_changed = false;
     return !from->mesh_changed;
 }
 
 void login_on_mesh_ca_changed(struct node *n)
 {
-    tokens_drop_all(&n->state.identity->logins.certificates);
+    token_cache_clear(&n->state.identity->logins.certificates);
 }
 
 /* True if another member issued the token at a log index that this member has not applied yet. Auth
@@ -449,13 +451,13 @@ static bool token_is_ahead(struct call *call, struct span said)
     return true;
 }
 
-void login_authenticate_head(struct call *call, const struct http_request *head)
+void login_authenticate_from_headers(struct call *call, const struct http_request *head)
 {
     struct caller *c = &call->caller;
     struct node *n = call->node;
     struct span said;
     bool enabled = auth_enabled(n->machine.auth);
-    bool unary = call->method && grpc_method_unary(call->method);
+    bool unary = call->method && grpc_method_is_unary(call->method);
     bool look = !enabled && !replica_cluster(n)->alone && !n->state.identity->logins.key;
     c->certificate =
         !call->gate; /* as in etcd, certificates do not count through the JSON gateway */
@@ -479,7 +481,7 @@ void login_authenticate_head(struct call *call, const struct http_request *head)
         wait_at_most(call, REQUEST_TIMEOUT_MS);
 }
 
-bool login_waits(const struct call *call)
+bool login_is_pending(const struct call *call)
 {
     return call->caller.waits;
 }
@@ -488,12 +490,12 @@ bool login_waits(const struct call *call)
 static void reauthenticate(struct call *call)
 {
     struct caller *c = &call->caller;
-    bool stream = call->watch || (call->method && !grpc_method_unary(call->method));
+    bool stream = call->watch || (call->method && !grpc_method_is_unary(call->method));
     if (!c->said.len || c->waits || !(stream || (!c->who && c->err == ERR_OK)))
         return;
     if (c->basic && c->who)
         return; /* the password is not checked again while the stream lasts */
-    principal_drop(c->who);
+    principal_unref(c->who);
     c->who = NULL;
     c->revision = 0;
     c->err = authenticate(call, c->said, false);
@@ -523,8 +525,8 @@ enum err login_check_body_size(const struct call *call, size_t bytes)
 static bool user_is_unchanged(const struct call *call)
 {
     const struct caller *c = &call->caller;
-    return !c->revision || user_ages_is_current(&call->node->state.identity->logins.ages,
-                                                principal_name(c->who), c->revision);
+    return !c->revision || password_is_unchanged_since(&call->node->state.identity->logins.ages,
+                                                       principal_name(c->who), c->revision);
 }
 
 /* True if the request must be rejected because this region may have missed a revocation of
@@ -540,7 +542,7 @@ static bool is_distrusted(const struct node *n, const struct request *r)
  * since it was authenticated, and its clients retry. Other clients do not retry, so their revision
  * has the top bit set, which puts it beyond any real revision. Every check, including the one at
  * apply time, then uses the user's permissions at that moment. The lower bits keep the real
- * revision, which login_check_forwarded needs. */
+ * revision, which login_check_forwarded_author needs. */
 static uint64_t revision_for(const struct call *call)
 {
     bool etcd = call->method && call->method->door == GRPC_ETCD;
@@ -550,15 +552,15 @@ static uint64_t revision_for(const struct call *call)
 /* Rejects a forwarded write only if its author is known to have changed since the request's auth
  * revision. A revision from before this leader started is accepted: the follower has checked the
  * credential against up-to-date state, but may have recorded the revision before it caught up. */
-enum err login_check_forwarded(struct node *n, const struct request *r)
+enum err login_check_forwarded_author(struct node *n, const struct request *r)
 {
     bool revoked = r->auth_revision >= NEVER_OUT_OF_DATE &&
-                   user_ages_has_changed(&n->state.identity->logins.ages, r->author,
-                                         r->auth_revision - NEVER_OUT_OF_DATE);
+                   password_has_changed_since(&n->state.identity->logins.ages, r->author,
+                                              r->auth_revision - NEVER_OUT_OF_DATE);
     return revoked ? ERR_AUTH_TOKEN : ERR_OK;
 }
 
-enum err login_set_author(struct call *call, struct request *r)
+enum err login_set_request_author(struct call *call, struct request *r)
 {
     struct node *n = call->node;
     struct caller *c = &call->caller;
@@ -583,7 +585,7 @@ enum err login_set_author(struct call *call, struct request *r)
         r->author = connection_user(call);
     /* This request cancels a stuck membership change. Without a quorum no read index would arrive,
      * so the credential is not rechecked. */
-    if (reconfigure_takes_back(n, r) && fence_is_unnecessary(n))
+    if (reconfigure_undoes_pending_change(n, r) && read_barrier_is_unnecessary(n))
         c->confirmed = true;
     if (r->author.len)
         r->auth_revision = c->granted ? REQUEST_BY_NODE : revision_for(call);
@@ -599,7 +601,7 @@ void login_set_identity(struct call *call, struct span name, bool granted)
     c->err = ERR_OK;
     c->revision = 0;
     c->granted = granted;
-    principal_drop(before);
+    principal_unref(before);
 }
 
 /* A signed token without an expiry is treated as expiring after REVOKED_LAST_MS (a year), since
@@ -612,11 +614,11 @@ int64_t login_token_expiry_ms(struct node *n, struct span said)
     int64_t now = loop_wall_ms(n->loop);
     if (token_parse_simple(said, &letters, &index))
         return now + n->state.identity->logins.ttl_ms;
-    if (span_starts(said, SPAN(BEARER_PREFIX)) || account_matches_token(said) ||
+    if (span_starts(said, SPAN(BEARER_PREFIX)) || account_token_has_key_prefix(said) ||
         jwt_split(said, &n->turn, &parts) != ERR_OK)
         return 0;
     int64_t end_s = jwt_expires_s(parts.claims), last_s = (now + REVOKED_LAST_MS) / 1000;
-    int64_t skew_s = oidc_matches_token(n, said) ? OIDC_SKEW_S : 0;
+    int64_t skew_s = oidc_token_looks_like_jwt(n, said) ? OIDC_SKEW_S : 0;
     return (end_s && end_s + skew_s < last_s ? end_s + skew_s : last_s) * 1000;
 }
 
@@ -627,10 +629,10 @@ static bool may_be_valid_elsewhere(struct node *n, struct span token)
     struct span letters;
     uint64_t index;
     return auth_enabled(n->machine.auth) && !replica_cluster(n)->alone &&
-           token_parse_simple(token, &letters, &index) && !revoke_is_revoked(n, token);
+           token_parse_simple(token, &letters, &index) && !token_is_revoked(n, token);
 }
 
-bool login_logout(struct call *call)
+bool login_revoke_callers_token(struct call *call)
 {
     struct node *n = call->node;
     struct span said;
@@ -639,14 +641,14 @@ bool login_logout(struct call *call)
         (!verified && !may_be_valid_elsewhere(n, said)))
         return false;
     /* Anyone can make up such tokens, so they get only a small share of the records. */
-    if (!verified && revoke_count(n) >= BEARER_REVOKED_MAX / 16) {
+    if (!verified && revocations_count(n) >= BEARER_REVOKED_MAX / 16) {
         call->caller.ops->end(call, ERR_REVOKED_FULL);
         return true;
     }
     int64_t end_ms = login_token_expiry_ms(n, said);
     if (!end_ms)
         return false;
-    enum err e = revoke_begin(call, said, end_ms);
+    enum err e = revoke_token_now(call, said, end_ms);
     if (e != ERR_OK)
         call->caller.ops->end(call, e);
     return true;
@@ -654,12 +656,12 @@ bool login_logout(struct call *call)
 
 /* ---- waiting for tokens that this node has not applied yet ---- */
 
-void login_retry(struct call *call)
+void login_retry_authentication(struct call *call)
 {
     struct caller *c = &call->caller;
     c->waits = false;
     c->index = 0;
-    oidc_stop_waiting(call);
+    oidc_stop_waiting_for_keys(call);
     c->err = c->said.len ? authenticate(call, c->said, true) : ERR_OK;
     if (!c->waits)
         call->caller.ops->known(call);
@@ -671,7 +673,7 @@ void login_on_code_exchanged(struct call *call, struct span token)
     c->exchanged = true;
     c->said = token;
     if (token.len) {
-        login_retry(call);
+        login_retry_authentication(call);
         return;
     }
     c->waits = false;
@@ -683,13 +685,13 @@ static bool still_waits(const struct call *call)
 {
     const struct caller *c = &call->caller;
     struct node *n = call->node;
-    bool there = c->for_keys ? !oidc_fetching(call)
-                 : c->fence  ? fence_passed(n, c->fence)
+    bool there = c->for_keys ? !oidc_is_fetching_keys(call)
+                 : c->fence  ? read_barrier_has_passed(n, c->fence)
                              : c->index <= n->machine.applied_index;
     return !there && c->until_ms > loop_now_ms(n->loop);
 }
 
-bool login_resume_waiting(struct node *n)
+bool login_resume_waiting_calls(struct node *n)
 {
     bool some = false;
     struct logins *l = &n->state.identity->logins;
@@ -698,7 +700,7 @@ bool login_resume_waiting(struct node *n)
         if (still_waits(call))
             continue;
         l->waiting.items[i - 1] = l->waiting.items[--l->waiting.n];
-        login_retry(call);
+        login_retry_authentication(call);
         some = true;
         if (i > l->waiting.n) /* other calls may have left the list meanwhile */
             i = l->waiting.n + 1;
@@ -712,34 +714,36 @@ void login_on_auth_applied(struct node *n, const struct reply *reply)
     int64_t age_ms = loop_wall_ms(n->loop) - reply->login.made_ms;
     if (reply->type == REQUEST_AUTHENTICATE) {
         /* A token replayed from the log at startup has already used up part of its lifetime. */
-        age_ms = age_ms < 0 || n->machine.applied_index > replica_ready_index(n) ? 0 : age_ms;
+        age_ms =
+            age_ms < 0 || n->machine.applied_index > replica_last_index_at_startup(n) ? 0 : age_ms;
         if (age_ms < l->ttl_ms && reply->login.token_hash.len == TOKEN_HASH && !l->key)
-            tokens_add(&l->simple, reply->login.token_hash.data, reply->login.user,
-                       n->machine.applied_index, loop_now_ms(n->loop) + l->ttl_ms - age_ms);
+            token_cache_add(&l->simple, reply->login.token_hash.data, reply->login.user,
+                            n->machine.applied_index, loop_now_ms(n->loop) + l->ttl_ms - age_ms);
         return;
     }
     l->generation++;
     if (reply->type == REQUEST_USER_PASSWORD || reply->type == REQUEST_USER_DELETE)
-        user_ages_changed(&l->ages, reply->login.user, auth_revision(n->machine.auth));
+        password_revisions_record_change(&l->ages, reply->login.user,
+                                         auth_revision(n->machine.auth));
     if (reply->type == REQUEST_USER_PASSWORD)
         l->changed = reply->login.user;
     if (reply->type == REQUEST_USER_DELETE || reply->type == REQUEST_USER_PASSWORD)
-        tokens_drop_user(&l->simple, reply->login.user);
+        token_cache_remove_user(&l->simple, reply->login.user);
     else if (reply->type == REQUEST_AUTH_DISABLE)
         login_clear_caches(n);
-    subsystems_reauthorize(n);
+    subsystems_recheck_permissions(n);
     l->changed = SPAN_NONE;
 }
 
 void login_clear_caches(struct node *n)
 {
     n->state.identity->logins.generation++;
-    tokens_drop_all(&n->state.identity->logins.simple);
-    tokens_drop_all(&n->state.identity->logins.seen);
-    user_ages_restart(&n->state.identity->logins.ages, auth_revision(n->machine.auth));
+    token_cache_clear(&n->state.identity->logins.simple);
+    token_cache_clear(&n->state.identity->logins.seen);
+    password_revisions_reset(&n->state.identity->logins.ages, auth_revision(n->machine.auth));
 }
 
-bool login_is_revoked(struct call *call, struct span user)
+bool login_credential_is_revoked(struct call *call, struct span user)
 {
     struct node *n = call->node;
     struct caller *c = &call->caller;
@@ -749,11 +753,11 @@ bool login_is_revoked(struct call *call, struct span user)
         return c->lost;
     if (c->ticket)
         c->lost = ticket_is_revoked(call);
-    else if (!c->basic && revoke_is_revoked(n, c->said))
+    else if (!c->basic && token_is_revoked(n, c->said))
         c->lost = true;
     else if (!c->basic && span_starts(c->said, SPAN(BEARER_PREFIX)))
         c->lost = client_token_authenticate(n, c->said, &part, &index) != ERR_OK;
-    else if (!c->basic && account_matches_token(c->said))
+    else if (!c->basic && account_token_has_key_prefix(c->said))
         c->lost = !account_key_is_valid(n, c->said);
     else if (c->basic || token_parse_simple(c->said, &part, &index))
         c->lost = user.len && span_equal(n->state.identity->logins.changed, user);
@@ -769,17 +773,17 @@ static bool is_revocable(const struct call *call)
            (c->who || (call->from && call->from->mesh));
 }
 
-bool login_unconfirmed(const struct call *call)
+bool login_needs_credential_recheck(const struct call *call)
 {
     return !call->caller.confirmed && !replica_cluster(call->node)->alone && is_revocable(call);
 }
 
-enum err login_confirm(struct call *call)
+enum err login_recheck_credential(struct call *call)
 {
     struct caller *c = &call->caller;
     if (!is_revocable(call))
         return c->lost ? c->err : ERR_OK;
-    if (c->who ? user_is_unchanged(call) && !login_is_revoked(call, SPAN_NONE)
+    if (c->who ? user_is_unchanged(call) && !login_credential_is_revoked(call, SPAN_NONE)
                : mesh_cert_is_valid(call))
         return ERR_OK;
     c->lost = true;
@@ -794,7 +798,7 @@ static bool may_revoke(const struct node *n, const struct kv_version *v)
     struct span key = kv_key(v);
     bool fresh = !v->tombstone && kv_version(v) == 1;
     return (!fresh && span_starts(key, SPAN(ACCOUNT_ROOT))) ||
-           (v->tombstone && span_starts(key, SPAN(BEARER_TOKENS))) || revoke_is_in_effect(n, v);
+           (v->tombstone && span_starts(key, SPAN(BEARER_TOKENS))) || revocation_is_in_effect(n, v);
 }
 
 /* Rechecks the credentials of all streams. The cost grows with the number of streams and any
@@ -807,7 +811,7 @@ static void recheck_streams(struct node *n)
     l->look = start_us < l->look_us;
     if (l->look)
         return;
-    subsystems_reauthorize(n);
+    subsystems_recheck_permissions(n);
     l->looked_ms = loop_now_ms(n->loop);
     l->look_us = start_us + (loop_clock_us() - start_us) * RECHECK_TIME_DIVISOR;
 }
@@ -831,9 +835,9 @@ void login_tick(struct node *n)
         recheck_streams(n);
         arena_reset(&n->apply);
     }
-    tokens_drop_expired(&n->state.identity->logins.simple, loop_now_ms(n->loop));
-    tokens_drop_expired(&n->state.identity->logins.seen, loop_now_ms(n->loop));
-    tokens_drop_expired(&n->state.identity->logins.certificates, loop_now_ms(n->loop));
+    token_cache_remove_expired(&n->state.identity->logins.simple, loop_now_ms(n->loop));
+    token_cache_remove_expired(&n->state.identity->logins.seen, loop_now_ms(n->loop));
+    token_cache_remove_expired(&n->state.identity->logins.certificates, loop_now_ms(n->loop));
     oidc_tick(n);
 }
 
@@ -847,11 +851,11 @@ void login_on_call_end(struct call *call)
             l->waiting.items[kept++] = l->waiting.items[i];
     if (c->waits)
         l->waiting.n = kept;
-    oidc_stop_waiting(call);
+    oidc_stop_waiting_for_keys(call);
     if (c->login)
-        login_drop(c->login);
+        login_cancel_password_check(c->login);
     if (c->code)
-        oidc_code_detach(c->code);
-    principal_drop(c->who);
+        oidc_abandon_code_exchange(c->code);
+    principal_unref(c->who);
     *c = (struct caller){ .ops = c->ops };
 }

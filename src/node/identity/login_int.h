@@ -28,8 +28,8 @@ struct logins {
     struct tokens seen;
     /* Recently verified client certificates with which Vault tokens were obtained. */
     struct tokens certificates;
-    struct user_ages ages;       /* invalidates signed tokens after a password change */
-    struct login_throttle tries; /* failed password attempts */
+    struct password_revisions ages; /* invalidates signed tokens after a password change */
+    struct login_throttle tries;    /* failed password attempts */
     /* Salt for the keys of the cache `seen`, so that its password hashes are useless outside this
      * process. */
     uint8_t salt[32];
@@ -74,36 +74,37 @@ void login_on_auth_applied(struct node *n, const struct reply *reply);
 void login_clear_caches(struct node *n); /* drops simple tokens and cached credentials */
 /* Checks a write that a follower forwarded. Returns ERR_AUTH_TOKEN if its author was deleted or got
  * a new password after being authenticated. */
-enum err login_check_forwarded(struct node *n, const struct request *r);
+enum err login_check_forwarded_author(struct node *n, const struct request *r);
 /* Resumes the calls that no longer need to wait for this member to catch up or for an OIDC issuer's
  * keys. Returns true if any call resumed, since it may have proposed a write. */
-bool login_resume_waiting(struct node *n);
+bool login_resume_waiting_calls(struct node *n);
 void login_tick(struct node *n);
 
 /* Returns in *user the owner of the Vault token string, or ERR_AUTH_TOKEN if the token is not
  * valid. */
 enum err client_token_authenticate(struct node *n, struct span text, struct span *user,
                                    uint64_t *index) MUST_CHECK;
-void client_tokens_expire(struct node *n); /* on the leader, deletes expired tokens */
+void client_tokens_delete_expired(struct node *n); /* on the leader, deletes expired tokens */
 
 /* Returns the ID of the service account key that the Vault token t depends on, or an empty span if
  * no such key remains. The result is valid for this event loop iteration. */
-struct span credential_key_id(struct node *n, const struct bearer_token *t);
+struct span credential_get_account_key_id(struct node *n, const struct bearer_token *t);
 /* False if the recorded credential is a client certificate that this member no longer accepts. */
 bool credential_is_trusted(struct node *n, const struct bearer_origin *o);
 
-void login_basic_done(struct call *call, struct span user, enum err e);
-void login_drop(struct login *l); /* Abandons a password check or hash whose call has ended. */
+void login_on_password_checked(struct call *call, struct span user, enum err e);
+void login_cancel_password_check(
+    struct login *l); /* Abandons a password check or hash whose call has ended. */
 
-/* login_cache_on_conn caches a valid credential on the call's connection. login_cache_key computes
+/* login_cache_credential_on_conn caches a valid credential on the call's connection. login_hash_credential computes
  * the salted hash under which the node caches a verified credential. */
-void login_cache_on_conn(struct call *call, struct span credential, int64_t until_ms);
-void login_cache_key(struct node *n, struct span credential, uint8_t out[TOKEN_HASH]);
+void login_cache_credential_on_conn(struct call *call, struct span credential, int64_t until_ms);
+void login_hash_credential(struct node *n, struct span credential, uint8_t out[TOKEN_HASH]);
 
 /* Finds a cookie in any of the headers. name includes the equals sign ("x="). */
-bool login_cookie(const struct http_request *head, const char *name, struct span *value);
+bool login_find_cookie(const struct http_request *head, const char *name, struct span *value);
 /* Resumes the call after an OIDC code exchange, authenticating it with the issuer's token. token is
  * empty if the exchange failed. */
 void login_on_code_exchanged(struct call *call, struct span token);
 /* Authenticates the call again, after it has waited for this member or for an OIDC issuer. */
-void login_retry(struct call *call);
+void login_retry_authentication(struct call *call);

@@ -99,7 +99,7 @@ static void detach_login(struct login *l)
         login_free(l);
 }
 
-void login_drop(struct login *l)
+void login_cancel_password_check(struct login *l)
 {
     struct logins *all = &l->node->state.identity->logins;
     for (struct login **at = &all->first; l->queued; at = &(*at)->next) {
@@ -126,10 +126,10 @@ void login_close(struct node *n)
     }
     mem_free(&n->alloc, l->threads, l->n_threads * sizeof(*l->threads));
     VEC_CLOSE(&l->waiting, &n->alloc);
-    tokens_close(&l->simple);
-    tokens_close(&l->seen);
-    tokens_close(&l->certificates);
-    user_ages_close(&l->ages);
+    token_cache_close(&l->simple);
+    token_cache_close(&l->seen);
+    token_cache_close(&l->certificates);
+    password_revisions_close(&l->ages);
     if (l->key)
         key_close(l->key);
     password_wipe(l->salt, sizeof(l->salt));
@@ -270,7 +270,7 @@ static uint64_t login_throttle_key(struct call *call, struct span user)
     buf_put(&b, address, port ? (size_t)(port - address) : strlen(address));
     buf_u8(&b, 0);
     buf_span(&b, user);
-    login_cache_key(call->node, buf_all(&b), hash);
+    login_hash_credential(call->node, buf_all(&b), hash);
     buf_close(&b);
     memcpy(&key, hash, sizeof(key));
     return key | 1;
@@ -364,7 +364,7 @@ static void propose_token(struct login *l)
     struct request r = { .type = REQUEST_AUTHENTICATE };
     do {
         random_bytes(random, sizeof(random));
-    } while (!token_letters(random, l->letters));
+    } while (!token_make_random_letters(random, l->letters));
     password_wipe(random, sizeof(random));
     token_hash(span_of(l->letters, TOKEN_LETTERS), hash);
     r.auth.user = user_of(l);
@@ -373,7 +373,7 @@ static void propose_token(struct login *l)
     l->call->caller.ops->propose(l->call, &r); /* if the proposal fails, l has been freed */
 }
 
-bool login_on_reply(struct call *call, const struct reply *reply, struct reply *out)
+bool login_on_proposal_reply(struct call *call, const struct reply *reply, struct reply *out)
 {
     struct login *l = call->caller.login;
     *out = *reply;
@@ -400,7 +400,7 @@ static void propose_hash(struct login *l)
     if (access && access->verb == ACCESS_USER_OWN)
         r.author = arena_copy(&call->arena, user_of(l)), r.auth_revision = REQUEST_BY_NODE;
     else
-        e = login_set_author(call, &r);
+        e = login_set_request_author(call, &r);
     if (e != ERR_OK) {
         fail(l, e);
         return;
@@ -418,7 +418,7 @@ static void finish_basic(struct login *l, enum err e)
     struct call *call = l->call;
     struct span user = arena_copy(&call->arena, user_of(l));
     detach_login(l);
-    login_basic_done(call, user, e);
+    login_on_password_checked(call, user, e);
 }
 
 static void on_password_checked(struct login *l)
@@ -465,7 +465,7 @@ static void on_job_done(struct job *job)
 
 /* ---- requests with a password ---- */
 
-bool login_has_password(const struct request *r)
+bool login_request_has_password(const struct request *r)
 {
     return r->type == REQUEST_AUTHENTICATE ||
            (r->type == REQUEST_USER_ADD && !r->auth.no_password) ||
@@ -496,7 +496,7 @@ static enum err authenticate(struct login *l)
     return ERR_OK;
 }
 
-void login_begin(struct call *call, const struct request *r)
+void login_start_password_request(struct call *call, const struct request *r)
 {
     struct node *n = call->node;
     bool hashes = r->type != REQUEST_AUTHENTICATE;
@@ -516,7 +516,7 @@ void login_begin(struct call *call, const struct request *r)
     l->type = r->type;
     if (hashes)
         enqueue(l);
-    else if (!replica_can_read_now(n))
+    else if (!replica_can_skip_read_index(n))
         forward_await_read_index(n, &call->ticket, 0);
     else if ((e = authenticate(l)) != ERR_OK)
         call->caller.ops->end(call, e);
@@ -531,7 +531,7 @@ void login_on_read_index(struct call *call)
 }
 
 /* No password is checked; the worker thread has work only if a token must be signed. */
-enum err login_issue_session(struct call *call, struct span user)
+enum err login_issue_session_token(struct call *call, struct span user)
 {
     struct node *n = call->node;
     if (!auth_enabled(n->machine.auth))
@@ -545,13 +545,13 @@ enum err login_issue_session(struct call *call, struct span user)
     return ERR_OK;
 }
 
-enum err login_basic(struct call *call, struct span user, struct span password)
+enum err login_check_password(struct call *call, struct span user, struct span password)
 {
-    return login_basic_with_hash(call, user, password, SPAN_NONE);
+    return login_check_password_hash(call, user, password, SPAN_NONE);
 }
 
-enum err login_basic_with_hash(struct call *call, struct span user, struct span password,
-                               struct span hash)
+enum err login_check_password_hash(struct call *call, struct span user, struct span password,
+                                   struct span hash)
 {
     if (user.len > AUTH_NAME_MAX || hash.len > AUTH_HASH_MAX)
         return ERR_AUTH_FAILED;

@@ -5,7 +5,7 @@
 
 enum { REFUSALS_MS = 1000, REFUSALS_LOGGED = 3, VOUCH_MORE_MS = 300 * 1000 };
 
-bool oidc_matches_token(const struct node *n, struct span token)
+bool oidc_token_looks_like_jwt(const struct node *n, struct span token)
 {
     return (n->state.identity->oidc || n->state.identity->issuers[1]) && token.len > 2 &&
            memcmp(token.data, "ey", 2) == 0;
@@ -15,7 +15,7 @@ bool oidc_matches_token(const struct node *n, struct span token)
  * tokens. */
 void oidc_refused(struct node *n, struct call *call, enum oidc_fault f, const char *why)
 {
-    struct oidc *o = call ? oidc_caller_issuer(call) : n->state.identity->oidc;
+    struct oidc *o = call ? oidc_get_caller_issuer(call) : n->state.identity->oidc;
     int64_t now = loop_now_ms(n->loop);
     if (!o->told_ms || now - o->told_ms >= REFUSALS_MS) {
         o->told_ms = now;
@@ -32,9 +32,9 @@ void oidc_refused(struct node *n, struct call *call, enum oidc_fault f, const ch
         call->caller.why = arena_text(&call->arena, span_text(why));
 }
 
-struct oidc_wanted oidc_wanted(const struct oidc *o, bool of_login)
+struct oidc_expected_claims oidc_expected_claims(const struct oidc *o, bool of_login)
 {
-    return (struct oidc_wanted){
+    return (struct oidc_expected_claims){
         .issuer = o->discovery.issuer,
         .tenants = span_text(o->is.tenants),
         .audiences = span_text(of_login ? o->is.client_id : o->audiences),
@@ -42,7 +42,8 @@ struct oidc_wanted oidc_wanted(const struct oidc *o, bool of_login)
     };
 }
 
-struct span oidc_user(const struct oidc *o, const struct oidc_claims *c, struct arena *arena)
+struct span oidc_build_user_name(const struct oidc *o, const struct oidc_claims *c,
+                                 struct arena *arena)
 {
     bool many = strchr(o->is.tenants, ',') != NULL;
     struct buf b;
@@ -75,13 +76,14 @@ static void make_goal(struct call *call, const struct oidc_claims *c, struct aut
 {
     struct node *n = call->node;
     struct arena *arena = &call->arena;
-    const struct oidc *o = oidc_caller_issuer(call);
+    const struct oidc *o = oidc_get_caller_issuer(call);
     struct span *roles = ARENA_ARRAY(arena, struct span, o->n_rules + 1);
     struct span *taken = ARENA_ARRAY(arena, struct span, o->n_rules + 1);
     struct auth_permissions unused;
-    *out =
-        (struct auth_goal){ .user = oidc_user(o, c, arena), .roles = roles, .roles_taken = taken };
-    int64_t now = loop_wall_ms(n->loop), until = revoke_roles_valid_until(n, out->user);
+    *out = (struct auth_goal){ .user = oidc_build_user_name(o, c, arena),
+                               .roles = roles,
+                               .roles_taken = taken };
+    int64_t now = loop_wall_ms(n->loop), until = oidc_get_roles_expiry_ms(n, out->user);
     bool vouched = !call->caller.by_login && until > now, any = false;
     for (size_t i = 0; i < o->n_rules; i++) {
         struct span role = o->rules[i].role;
@@ -95,15 +97,15 @@ static void make_goal(struct call *call, const struct oidc_claims *c, struct aut
     int64_t ends = (c->expires_s + OIDC_SKEW_S) * 1000;
     /* Records a later expiry than needed, to avoid a write for each of a client's many tokens. */
     if (any && ends > until)
-        revoke_set_roles_valid_until(n, out->user, ends + VOUCH_MORE_MS);
+        oidc_set_roles_expiry_ms(n, out->user, ends + VOUCH_MORE_MS);
 }
 
 static void cache_user(struct call *call, const struct oidc_proof *p)
 {
     struct node *n = call->node;
-    tokens_add(&n->state.identity->logins.seen, p->hash, p->goal.user, 0, p->until_ms);
+    token_cache_add(&n->state.identity->logins.seen, p->hash, p->goal.user, 0, p->until_ms);
     call->caller.who = principal_new(&n->alloc, p->goal.user);
-    login_cache_on_conn(call, call->caller.said, p->until_ms);
+    login_cache_credential_on_conn(call, call->caller.said, p->until_ms);
 }
 
 static void on_user_reconciled(struct call *call, enum err e)
@@ -128,16 +130,16 @@ static enum err accept_user(struct call *call, const struct oidc_claims *c, stru
     int64_t left = (c->expires_s + OIDC_SKEW_S) * 1000 - wall_ms;
     enum err e = ERR_OK;
     p->until_ms = loop_now_ms(n->loop) + (left < LOGIN_SEEN_MS ? left : LOGIN_SEEN_MS);
-    login_cache_key(n, token, p->hash);
+    login_hash_credential(n, token, p->hash);
     make_goal(call, c, &p->goal);
     caller->proof = p;
     int64_t ttl_ms = n->params.oidc_session_ttl * 1000;
     caller->session_ms = ttl_ms ? wall_ms + ttl_ms : wall_ms + left;
-    oidc_session_name(call, c);
+    oidc_set_session_name(call, c);
     n->metrics.oidc_tokens++;
     if (may_wait && !caller->said.len)
         caller->said = arena_copy(&call->arena, token);
-    if (may_wait && !auth_reconcile_begin(call, &p->goal, true, on_user_reconciled, &e)) {
+    if (may_wait && !auth_start_reconciling(call, &p->goal, true, on_user_reconciled, &e)) {
         caller->waits = true;
         return ERR_OK;
     }
@@ -150,10 +152,10 @@ static enum err verify_claims(struct call *call, struct span claims, struct span
                               struct span token, bool may_wait)
 {
     struct node *n = call->node;
-    struct oidc *o = oidc_caller_issuer(call);
+    struct oidc *o = oidc_get_caller_issuer(call);
     const struct caller *caller = &call->caller;
     struct oidc_claims c;
-    struct oidc_wanted wanted = oidc_wanted(o, caller->by_login);
+    struct oidc_expected_claims wanted = oidc_expected_claims(o, caller->by_login);
     wanted.nonce = caller->nonce;
     wanted.signer = signer;
     if (oidc_claims_read(claims, caller->info, span_text(o->is.user_claim), o->rules, o->n_rules,
@@ -172,20 +174,21 @@ static enum err verify_claims(struct call *call, struct span claims, struct span
     return accept_user(call, &c, token, may_wait);
 }
 
-bool oidc_verify_refreshed(struct node *n, struct span token, struct span info, struct span user,
-                           int64_t *ends_ms)
+bool oidc_verify_refreshed_token(struct node *n, struct span token, struct span info,
+                                 struct span user, int64_t *ends_ms)
 {
     struct oidc *o = n->state.identity->oidc;
     struct jwt_parts parts;
     struct oidc_claims c;
-    struct oidc_wanted wanted = oidc_wanted(o, true);
+    struct oidc_expected_claims wanted = oidc_expected_claims(o, true);
     const char *why;
     bool again;
     if (oidc_verify_signature(o, token, &parts, &wanted.signer, &again, &why) != OIDC_FINE ||
         !oidc_is_proof(parts.type) ||
         oidc_claims_read(parts.claims, info, span_text(o->is.user_claim), o->rules, o->n_rules,
                          &n->turn, &c) != ERR_OK ||
-        oidc_check(&c, &wanted) != OIDC_FINE || !span_equal(oidc_user(o, &c, &n->turn), user))
+        oidc_check(&c, &wanted) != OIDC_FINE ||
+        !span_equal(oidc_build_user_name(o, &c, &n->turn), user))
         return false;
     for (size_t i = 0; i < o->n_rules; i++) {
         bool given = false;
@@ -208,16 +211,16 @@ enum err oidc_authenticate(struct call *call, struct span token, bool may_wait)
     struct span signer;
     const char *why;
     bool again;
-    login_cache_key(n, token, hash);
-    struct proof *p = tokens_find(&n->state.identity->logins.seen, hash, loop_now_ms(n->loop));
+    login_hash_credential(n, token, hash);
+    struct proof *p = token_cache_find(&n->state.identity->logins.seen, hash, loop_now_ms(n->loop));
     if (p && !call->caller.by_login) {
-        call->caller.who = principal_hold(p->who);
-        login_cache_on_conn(call, token, p->until_ms);
+        call->caller.who = principal_ref(p->who);
+        login_cache_credential_on_conn(call, token, p->until_ms);
         return ERR_OK;
     }
     oidc_select_issuer(call, token);
     enum oidc_fault fault =
-        oidc_verify_signature(oidc_caller_issuer(call), token, &parts, &signer, &again, &why);
+        oidc_verify_signature(oidc_get_caller_issuer(call), token, &parts, &signer, &again, &why);
     if (fault == OIDC_FINE && oidc_is_proof(parts.type))
         return verify_claims(call, parts.claims, signer, token, may_wait);
     if (fault == OIDC_FINE) {

@@ -45,14 +45,15 @@ void oidc_close(struct node *n); /* call after all calls have ended */
 void oidc_tick(struct node *n);
 
 /* True if an issuer is configured and the token looks like a JWT. */
-bool oidc_matches_token(const struct node *n, struct span token);
+bool oidc_token_looks_like_jwt(const struct node *n, struct span token);
 /* Authenticates the call with an OIDC token: fills in call->caller or returns ERR_AUTH_TOKEN. If
  * may_wait is set, the call may instead be suspended (caller.waits) until the issuer's keys are
  * fetched or the user's roles are updated. */
 enum err oidc_authenticate(struct call *call, struct span token, bool may_wait) MUST_CHECK;
-bool oidc_fetching(const struct call *call); /* true while the issuer's keys are being fetched */
-void oidc_stop_waiting(struct call *call);
+bool oidc_is_fetching_keys(
+    const struct call *call); /* true while the issuer's keys are being fetched */
+void oidc_stop_waiting_for_keys(struct call *call);
 
 /* Call this when a call ends while its request to the issuer is in flight; the response is then
  * discarded. */
-void oidc_code_detach(struct oidc_code *c);
+void oidc_abandon_code_exchange(struct oidc_code *c);

@@ -16,7 +16,7 @@ struct oidc_code {
     struct call *call;      /* NULL if the call has ended */
 };
 
-void oidc_code_detach(struct oidc_code *c)
+void oidc_abandon_code_exchange(struct oidc_code *c)
 {
     c->call = NULL;
 }
@@ -31,7 +31,7 @@ static struct oidc_code *begin_exchange(struct call *call, void (*done)(struct o
         return NULL;
     }
     struct oidc_code *c = mem_zero(&n->alloc, sizeof(*c));
-    oidc_exchange_open(&c->x, n, done);
+    oidc_init_token_exchange(&c->x, n, done);
     c->call = call;
     call->caller.code = c;
     call->caller.waits = true;
@@ -52,7 +52,7 @@ static void code_free(struct oidc_code *c)
 {
     struct node *n = c->x.node;
     n->state.identity->oidc->n_codes--;
-    oidc_exchange_close(&c->x);
+    oidc_free_token_exchange(&c->x);
     mem_free(&n->alloc, c, sizeof(*c));
 }
 
@@ -84,13 +84,13 @@ static void on_code_exchanged(struct oidc_exchange *x)
 static void begin_login(struct call *call)
 {
     struct caller *c = &call->caller;
-    principal_drop(c->who);
+    principal_unref(c->who);
     c->who = NULL;
     c->err = ERR_OK;
     c->by_login = true;
 }
 
-enum err oidc_begin_code(struct call *call, const struct oidc_return *back)
+enum err oidc_start_code_exchange(struct call *call, const struct oidc_authorization *back)
 {
     struct oidc_code *c = begin_exchange(call, on_code_exchanged);
     if (!c)
@@ -101,7 +101,7 @@ enum err oidc_begin_code(struct call *call, const struct oidc_return *back)
     oidc_append_param(&c->x.wanted, "code", back->code);
     oidc_append_param(&c->x.wanted, "redirect_uri", back->url);
     oidc_append_param(&c->x.wanted, "code_verifier", back->verifier);
-    oidc_exchange_tokens(&c->x);
+    oidc_send_token_request(&c->x);
     return ERR_OK;
 }
 
@@ -113,21 +113,21 @@ static bool wait_for_discovery(struct call *call, bool known)
     if (known)
         return false;
     if (!n->state.identity->oidc || !oidc_wait_for_issuer(call))
-        oidc_login_respond_error(call, n->state.identity->oidc ? ERR_OIDC_AWAY : ERR_NOT_FOUND,
-                                 n->state.identity->oidc ? n->state.identity->oidc->why : NULL);
+        oidc_send_login_error(call, n->state.identity->oidc ? ERR_OIDC_AWAY : ERR_NOT_FOUND,
+                              n->state.identity->oidc ? n->state.identity->oidc->why : NULL);
     return true;
 }
 
-void oidc_login_code(struct call *call)
+void oidc_handle_code_login(struct call *call)
 {
     const struct oidc *o = call->node->state.identity->oidc;
     const struct access_ask *a = call->rest->access;
     if (wait_for_discovery(call, o && o->discovery.token_url.len))
         return;
-    struct oidc_return back = { a->code, a->verifier, a->nonce, a->back };
-    enum err e = oidc_begin_code(call, &back);
+    struct oidc_authorization back = { a->code, a->verifier, a->nonce, a->back };
+    enum err e = oidc_start_code_exchange(call, &back);
     if (e != ERR_OK)
-        oidc_login_respond_error(call, e, NULL);
+        oidc_send_login_error(call, e, NULL);
 }
 
 /* ---- device flow (RFC 8628) ---- */
@@ -135,8 +135,8 @@ void oidc_login_code(struct call *call)
 static void respond_json(struct call *call, int status, struct buf *b)
 {
     struct http_answer a = { .status = status };
-    http_answer_body(&a, status, "application/json", b, &call->arena);
-    http_answer_header(&a, "cache-control", SPAN("no-store"));
+    http_answer_set_body(&a, status, "application/json", b, &call->arena);
+    http_answer_add_header(&a, "cache-control", SPAN("no-store"));
     call->caller.waits = false;
     call->caller.ops->answer_http(call, &a);
 }
@@ -156,7 +156,7 @@ static void on_device_code(struct oidc_exchange *x)
     if (call && x->fault != OIDC_FINE) {
         oidc_refused(x->node, call, x->fault, x->why);
         call->caller.waits = false;
-        oidc_login_respond_error(call, ERR_OIDC_LOGIN, call->caller.why);
+        oidc_send_login_error(call, ERR_OIDC_LOGIN, call->caller.why);
     } else if (call) {
         buf_open(&b, call->arena.alloc);
         jsonw_open(&w, &b);
@@ -173,25 +173,25 @@ static void on_device_code(struct oidc_exchange *x)
     code_free(c);
 }
 
-void oidc_login_device(struct call *call)
+void oidc_start_device_login(struct call *call)
 {
     const struct oidc *o = call->node->state.identity->oidc;
     if (wait_for_discovery(call, o && o->discovery.issuer.len))
         return;
     if (!o->discovery.device_url.len) {
-        oidc_login_respond_error(call, ERR_NOT_FOUND,
-                                 "the issuer has no logins of devices (RFC 8628)");
+        oidc_send_login_error(call, ERR_NOT_FOUND,
+                              "the issuer has no logins of devices (RFC 8628)");
         return;
     }
     struct oidc_code *c = begin_exchange(call, on_device_code);
     if (!c) {
-        oidc_login_respond_error(call, ERR_LOGINS_FULL, NULL);
+        oidc_send_login_error(call, ERR_LOGINS_FULL, NULL);
         return;
     }
     begin_login(call);
     buf_text(&c->x.wanted, "scope=");
     percent_encode(span_text(call->node->params.oidc_scopes), "~", &c->x.wanted);
-    oidc_exchange_device(&c->x);
+    oidc_send_device_code_request(&c->x);
 }
 
 static void on_poll_result(struct oidc_exchange *x)
@@ -212,20 +212,20 @@ static void on_poll_result(struct oidc_exchange *x)
     code_free(c);
 }
 
-void oidc_login_poll(struct call *call)
+void oidc_poll_device_login(struct call *call)
 {
     const struct oidc *o = call->node->state.identity->oidc;
     if (wait_for_discovery(call, o && o->discovery.token_url.len))
         return;
     struct oidc_code *c = begin_exchange(call, on_poll_result);
     if (!c) {
-        oidc_login_respond_error(call, ERR_LOGINS_FULL, NULL);
+        oidc_send_login_error(call, ERR_LOGINS_FULL, NULL);
         return;
     }
     begin_login(call);
     buf_text(&c->x.wanted, "grant_type=urn%3Aietf%3Aparams%3Aoauth%3Agrant-type%3Adevice_code");
     oidc_append_param(&c->x.wanted, "device_code", call->rest->access->code);
-    oidc_exchange_tokens(&c->x);
+    oidc_send_token_request(&c->x);
 }
 
 /* ---- bearer tokens that lack claims ---- */
@@ -238,7 +238,7 @@ static void no_userinfo_key(struct call *call, struct span token, uint8_t hash[T
     buf_open(&b, call->arena.alloc);
     buf_text(&b, "userinfo ");
     buf_span(&b, token);
-    login_cache_key(call->node, buf_all(&b), hash);
+    login_hash_credential(call->node, buf_all(&b), hash);
     buf_close(&b);
 }
 
@@ -255,13 +255,13 @@ static void on_userinfo(struct oidc_exchange *x)
     if (call && refused) {
         no_userinfo_key(call, call->caller.said, hash);
         int64_t left = login_token_expiry_ms(n, call->caller.said) - loop_wall_ms(n->loop);
-        tokens_add(&n->state.identity->logins.seen, hash, SPAN("-"), 0, now + left);
+        token_cache_add(&n->state.identity->logins.seen, hash, SPAN("-"), 0, now + left);
     }
     if (call)
         call->caller.info = arena_copy(&call->arena, x->info);
     code_free(c);
     if (call)
-        login_retry(call);
+        login_retry_authentication(call);
 }
 
 bool oidc_request_userinfo(struct call *call, struct span token)
@@ -275,13 +275,13 @@ bool oidc_request_userinfo(struct call *call, struct span token)
         return false;
     call->caller.informed = true;
     no_userinfo_key(call, token, hash);
-    if (tokens_find(&n->state.identity->logins.seen, hash, now))
+    if (token_cache_find(&n->state.identity->logins.seen, hash, now))
         return false;
     struct oidc_code *c = begin_exchange(call, on_userinfo);
     if (!c)
         return false;
     if (!call->caller.said.len)
         call->caller.said = arena_copy(&call->arena, token);
-    oidc_exchange_info(&c->x, token, INFO_MS);
+    oidc_send_userinfo_request(&c->x, token, INFO_MS);
     return true;
 }

@@ -24,7 +24,7 @@ static bool wants_page(const struct http_request *r)
            memmem(accept.data, accept.len, "text/html", 9);
 }
 
-void oidc_login_respond_error(struct call *call, enum err e, const char *detail)
+void oidc_send_login_error(struct call *call, enum err e, const char *detail)
 {
     struct http_answer a;
     struct buf b;
@@ -47,10 +47,10 @@ void oidc_login_respond_error(struct call *call, enum err e, const char *detail)
     }
     buf_text(&b, "<p><a href=\"/v1/login/oidc\">Sign in again</a> &nbsp; "
                  "<a href=\"/ui/\">Go to confman</a></p>\n</html>\n");
-    http_answer_body(&a, err_http(e), "text/html; charset=utf-8", &b, &call->arena);
-    http_answer_header(&a, "cache-control", SPAN("no-store"));
-    http_answer_header(&a, "content-security-policy",
-                       SPAN("default-src 'none'; base-uri 'none'; "
-                            "frame-ancestors 'none'"));
+    http_answer_set_body(&a, err_http(e), "text/html; charset=utf-8", &b, &call->arena);
+    http_answer_add_header(&a, "cache-control", SPAN("no-store"));
+    http_answer_add_header(&a, "content-security-policy",
+                           SPAN("default-src 'none'; base-uri 'none'; "
+                                "frame-ancestors 'none'"));
     call->caller.ops->answer_http(call, &a);
 }

@@ -12,14 +12,14 @@ void oidc_append_param(struct buf *out, const char *name, struct span value)
     percent_encode(value, "~", out);
 }
 
-void oidc_exchange_open(struct oidc_exchange *x, struct node *n,
-                        void (*done)(struct oidc_exchange *x))
+void oidc_init_token_exchange(struct oidc_exchange *x, struct node *n,
+                              void (*done)(struct oidc_exchange *x))
 {
     *x = (struct oidc_exchange){ .node = n, .done = done };
     x->in_head = n->state.identity->oidc->in_head;
     arena_open(&x->arena, &n->alloc);
     buf_open(&x->wanted, &n->alloc);
-    oidc_job_open(&x->job, n->params.oidc_ca_file);
+    oidc_init_http_request(&x->job, n->params.oidc_ca_file);
 }
 
 static void wipe(struct buf *b)
@@ -29,9 +29,9 @@ static void wipe(struct buf *b)
     buf_close(b);
 }
 
-void oidc_exchange_close(struct oidc_exchange *x)
+void oidc_free_token_exchange(struct oidc_exchange *x)
 {
-    oidc_job_close(&x->job);
+    oidc_free_http_request(&x->job);
     wipe(&x->wanted);
     arena_close(&x->arena);
 }
@@ -49,7 +49,7 @@ static void submit(struct oidc_exchange *x, struct span url, void (*done)(struct
     j->fetch.url = (const char *)j->url.data;
     if (j->head.len > 1)
         j->fetch.headers[j->fetch.n_headers++] = (const char *)j->head.data;
-    j->job = (struct job){ .run = oidc_job_run, .done = done };
+    j->job = (struct job){ .run = oidc_run_http_request, .done = done };
     struct worker **w = &o->threads[o->next_thread++ % OIDC_CODE_THREADS];
     if (!*w)
         *w = thread_open(&n->alloc, n->loop, "confman-oidc", THREAD_NORMAL);
@@ -75,8 +75,8 @@ static void post_as_client(struct oidc_exchange *x, struct span url, void (*done
     const struct oidc *o = n->state.identity->oidc;
     struct span client = span_text(n->params.oidc_client_id);
     struct oidc_job *j = &x->job;
-    oidc_job_close(j);
-    oidc_job_open(j, n->params.oidc_ca_file);
+    oidc_free_http_request(j);
+    oidc_init_http_request(j, n->params.oidc_ca_file);
     buf_span(&j->form, buf_all(&x->wanted));
     if (o->secret.len && x->in_head) {
         write_basic_header(o, client, &j->head);
@@ -144,11 +144,11 @@ static void on_userinfo(struct job *job)
     x->done(x);
 }
 
-void oidc_exchange_info(struct oidc_exchange *x, struct span access, int64_t timeout_ms)
+void oidc_send_userinfo_request(struct oidc_exchange *x, struct span access, int64_t timeout_ms)
 {
     struct oidc_job *j = &x->job;
-    oidc_job_close(j);
-    oidc_job_open(j, x->node->params.oidc_ca_file);
+    oidc_free_http_request(j);
+    oidc_init_http_request(j, x->node->params.oidc_ca_file);
     j->fetch.timeout_ms = timeout_ms;
     buf_text(&j->head, "Authorization: Bearer ");
     buf_span(&j->head, access);
@@ -188,12 +188,12 @@ static void on_token_response(struct job *job)
     }
     bool more = x->fault == OIDC_FINE && d->info_url.len && x->answer.access.len && !o->ending;
     if (more && lacks_claims(x))
-        oidc_exchange_info(x, x->answer.access, OIDC_FETCH_MS);
+        oidc_send_userinfo_request(x, x->answer.access, OIDC_FETCH_MS);
     else
         x->done(x);
 }
 
-void oidc_exchange_tokens(struct oidc_exchange *x)
+void oidc_send_token_request(struct oidc_exchange *x)
 {
     post_as_client(x, x->node->state.identity->oidc->discovery.token_url, on_token_response);
 }
@@ -211,7 +211,7 @@ static void on_device_response(struct job *job)
     x->done(x);
 }
 
-void oidc_exchange_device(struct oidc_exchange *x)
+void oidc_send_device_code_request(struct oidc_exchange *x)
 {
     post_as_client(x, x->node->state.identity->oidc->discovery.device_url, on_device_response);
 }

@@ -74,24 +74,24 @@ struct oidc {
 /* ---- oidc_issuers.c ---- */
 
 struct oidc *
-oidc_caller_issuer(const struct call *call); /* the issuer selected for the caller's token */
+oidc_get_caller_issuer(const struct call *call); /* the issuer selected for the caller's token */
 /* Selects the issuer by the token's "iss" claim, which is not yet verified. */
 void oidc_select_issuer(struct call *call, struct span token);
 
 /* ---- oidc_keys.c: the issuer's discovery document and keys ---- */
 
 /* Starts fetching the discovery document and keys, if the rate limit allows. */
-void oidc_refresh(struct oidc *o);
+void oidc_refresh_keys(struct oidc *o);
 /* Suspends the call, at most once, until the issuer's discovery document and keys have been
  * fetched; it resumes through the callback caller_ops.known. Returns false if the call was not
  * suspended. */
 bool oidc_wait_for_issuer(struct call *call);
-void oidc_keys_tick(struct oidc *o);
-void oidc_keys_forget(struct oidc *o);
+void oidc_refresh_keys_if_due(struct oidc *o);
+void oidc_discard_keys(struct oidc *o);
 
-void oidc_job_open(struct oidc_job *j, const char *ca_file);
-void oidc_job_close(struct oidc_job *j);
-void oidc_job_run(struct job *job);
+void oidc_init_http_request(struct oidc_job *j, const char *ca_file);
+void oidc_free_http_request(struct oidc_job *j);
+void oidc_run_http_request(struct job *job);
 
 /* Verifies the token's signature. On success (OIDC_FINE), *signer is the issuer that the signing
  * key is restricted to, or empty. On failure, *why is the reason, and *refetch_keys is true if
@@ -107,14 +107,15 @@ enum oidc_fault oidc_verify_signature(struct oidc *o, struct span token, struct 
 void oidc_refused(struct node *n, struct call *call, enum oidc_fault f, const char *why);
 /* Returns the issuer, audiences and time that a token's claims are checked against. A token from a
  * login flow must name the client ID as its audience. */
-struct oidc_wanted oidc_wanted(const struct oidc *o, bool from_login_flow);
+struct oidc_expected_claims oidc_expected_claims(const struct oidc *o, bool from_login_flow);
 /* Returns the user name "oidc:NAME". With several tenants it is "oidc:NAME@TENANT", because names
  * are unique only within a tenant. */
-struct span oidc_user(const struct oidc *o, const struct oidc_claims *c, struct arena *arena);
+struct span oidc_build_user_name(const struct oidc *o, const struct oidc_claims *c,
+                                 struct arena *arena);
 /* True if a refreshed token is valid for the user and would revoke none of the user's roles.
  * *ends_ms is then the new expiry of the session. */
-bool oidc_verify_refreshed(struct node *n, struct span token, struct span info, struct span user,
-                           int64_t *ends_ms);
+bool oidc_verify_refreshed_token(struct node *n, struct span token, struct span info,
+                                 struct span user, int64_t *ends_ms);
 
 /* ---- oidc_exchange.c ---- */
 
@@ -136,16 +137,17 @@ struct oidc_exchange {
     const char *why;  /* on failure, a human-readable message */
 };
 
-void oidc_exchange_open(struct oidc_exchange *x, struct node *n,
-                        void (*done)(struct oidc_exchange *x));
-void oidc_exchange_close(struct oidc_exchange *x);
+void oidc_init_token_exchange(struct oidc_exchange *x, struct node *n,
+                              void (*done)(struct oidc_exchange *x));
+void oidc_free_token_exchange(struct oidc_exchange *x);
 /* Requests tokens from the issuer's token endpoint. x->wanted must hold the form fields of the
  * grant. */
-void oidc_exchange_tokens(struct oidc_exchange *x);
+void oidc_send_token_request(struct oidc_exchange *x);
 /* Sends a request to the issuer's userinfo endpoint with the given access token. */
-void oidc_exchange_info(struct oidc_exchange *x, struct span access_token, int64_t timeout_ms);
+void oidc_send_userinfo_request(struct oidc_exchange *x, struct span access_token,
+                                int64_t timeout_ms);
 /* Requests a device code from the issuer (RFC 8628). The response is left in x->job.body. */
-void oidc_exchange_device(struct oidc_exchange *x);
+void oidc_send_device_code_request(struct oidc_exchange *x);
 void oidc_append_param(struct buf *out, const char *name,
                        struct span value); /* appends "&name=value" */
 
@@ -153,12 +155,13 @@ void oidc_append_param(struct buf *out, const char *name,
 
 /* The authorization code that a client brings back from the issuer, and the values that its login
  * began with. */
-struct oidc_return {
+struct oidc_authorization {
     struct span code, verifier, nonce, url;
 };
 /* Starts exchanging an authorization code for tokens, and suspends the call until it is
  * authenticated. Fails with ERR_LOGINS_FULL. */
-enum err oidc_begin_code(struct call *call, const struct oidc_return *authorization) MUST_CHECK;
+enum err oidc_start_code_exchange(struct call *call,
+                                  const struct oidc_authorization *authorization) MUST_CHECK;
 
 /* Asks the issuer's userinfo endpoint for claims that a bearer token lacks, and suspends the call.
  * Returns false if no request is sent. */
@@ -168,12 +171,12 @@ bool oidc_request_userinfo(struct call *call, struct span token);
 
 /* Derives the new session's name from the token's subject and session ID, and stores it in
  * caller.session for back-channel logout. */
-void oidc_session_name(struct call *call, const struct oidc_claims *c);
+void oidc_set_session_name(struct call *call, const struct oidc_claims *c);
 /* Adds a cookie with the login's ID token, which a later logout sends to the issuer as
  * id_token_hint. */
-void oidc_add_hint_cookie(struct call *call, bool secure, struct http_answer *out);
+void oidc_add_logout_hint_cookie(struct call *call, bool secure, struct http_answer *out);
 
 /* ---- oidc_renew.c ---- */
 
-void oidc_sessions_tick(struct oidc *o);
-void oidc_sessions_close(struct oidc *o);
+void oidc_renew_due_sessions(struct oidc *o);
+void oidc_free_sessions(struct oidc *o);

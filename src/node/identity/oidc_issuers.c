@@ -57,7 +57,7 @@ static const char *add_issuer(struct node *n, size_t place, struct oidc_settings
     buf_open(&o->secret, &n->alloc);
     arena_open(&o->found, &n->alloc);
     arena_open(&o->ids, &n->alloc);
-    oidc_job_open(&o->job, is.ca_file);
+    oidc_init_http_request(&o->job, is.ca_file);
     snprintf(o->audiences, sizeof(o->audiences), "%s,%s", is.audience, is.client_id);
     return validate_settings(o);
 }
@@ -98,7 +98,7 @@ static json_t *read_file(struct node *n, char *why)
     struct buf room;
     size_t line;
     buf_open(&room, &n->alloc);
-    if (f && feof(f) && text_read(text, &room, &text, &fault, &line) == ERR_OK)
+    if (f && feof(f) && text_normalize_file(text, &room, &text, &fault, &line) == ERR_OK)
         fault = jsonr_read(text, &all, syntax) == ERR_OK && json_is_object(all) ? NULL : syntax;
     if (f)
         fclose(f);
@@ -147,9 +147,9 @@ static void close_issuer(struct node *n, struct oidc *o)
         thread_drain(o->threads[i]);
         thread_close(o->threads[i]);
     }
-    oidc_sessions_close(o);
-    oidc_job_close(&o->job);
-    oidc_keys_forget(o);
+    oidc_free_sessions(o);
+    oidc_free_http_request(&o->job);
+    oidc_discard_keys(o);
     VEC_CLOSE(&o->keys, &n->alloc);
     arena_close(&o->found);
     arena_close(&o->ids);
@@ -175,13 +175,13 @@ void oidc_tick(struct node *n)
 {
     struct identity *all = n->state.identity;
     if (all->oidc)
-        oidc_sessions_tick(all->oidc);
+        oidc_renew_due_sessions(all->oidc);
     for (size_t i = 0; i < OIDC_ISSUERS_MAX; i++)
         if (all->issuers[i])
-            oidc_keys_tick(all->issuers[i]);
+            oidc_refresh_keys_if_due(all->issuers[i]);
 }
 
-struct oidc *oidc_caller_issuer(const struct call *call)
+struct oidc *oidc_get_caller_issuer(const struct call *call)
 {
     return call->node->state.identity->issuers[call->caller.issuer];
 }

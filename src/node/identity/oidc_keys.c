@@ -6,7 +6,7 @@
 
 enum { ERROR_LOG_INTERVAL_MS = 60000 };
 
-void oidc_job_open(struct oidc_job *j, const char *ca_file)
+void oidc_init_http_request(struct oidc_job *j, const char *ca_file)
 {
     *j = (struct oidc_job){ .err = ERR_OK };
     alloc_heap(&j->alloc);
@@ -27,7 +27,7 @@ static void wipe(struct buf *b)
     buf_close(b);
 }
 
-void oidc_job_close(struct oidc_job *j)
+void oidc_free_http_request(struct oidc_job *j)
 {
     wipe(&j->body);
     wipe(&j->url);
@@ -35,7 +35,7 @@ void oidc_job_close(struct oidc_job *j)
     wipe(&j->head);
 }
 
-void oidc_job_run(struct job *job)
+void oidc_run_http_request(struct job *job)
 {
     struct oidc_job *j = (struct oidc_job *)job;
     j->err = fetch_do(&j->fetch);
@@ -72,7 +72,7 @@ static void finish_fetch(struct oidc *o, const char *fault)
         log_fetch_error(o, fault);
     else
         o->fault_ms = 0, o->why[0] = 0;
-    if (login_resume_waiting(n))
+    if (login_resume_waiting_calls(n))
         node_request_iteration(n);
 }
 
@@ -123,7 +123,7 @@ static const char *parse_keys(struct oidc *o)
     size_t n;
     if (oidc_keys_read(buf_all(&o->job.body), &o->node->turn, &keys, &n) != ERR_OK)
         return "its keys are not a key set, or more than 64";
-    oidc_keys_forget(o);
+    oidc_discard_keys(o);
     arena_reset(&o->ids);
     for (size_t i = 0; i < n; i++)
         add_key(o, &keys[i]);
@@ -161,11 +161,11 @@ static void start_fetch(struct oidc *o, enum oidc_stage stage, struct span url, 
     buf_text(&o->job.url, more);
     buf_u8(&o->job.url, 0);
     o->job.fetch.url = (const char *)o->job.url.data;
-    o->job.job = (struct job){ .run = oidc_job_run, .done = on_fetched };
+    o->job.job = (struct job){ .run = oidc_run_http_request, .done = on_fetched };
     thread_submit(o->worker, &o->job.job);
 }
 
-void oidc_refresh(struct oidc *o)
+void oidc_refresh_keys(struct oidc *o)
 {
     struct node *n = o->node;
     int64_t now = loop_now_ms(n->loop);
@@ -178,22 +178,22 @@ void oidc_refresh(struct oidc *o)
     start_fetch(o, OIDC_DISCOVERY, span_text(o->is.issuer), "/.well-known/openid-configuration");
 }
 
-void oidc_keys_tick(struct oidc *o)
+void oidc_refresh_keys_if_due(struct oidc *o)
 {
     int64_t age = o->keys_ms ? loop_now_ms(o->node->loop) - o->keys_ms : INT64_MAX;
     if (age > OIDC_KEYS_LAST_MS)
-        oidc_keys_forget(o);
+        oidc_discard_keys(o);
     if (age > OIDC_KEYS_AGE_MS || o->due)
-        oidc_refresh(o);
+        oidc_refresh_keys(o);
 }
 
-bool oidc_fetching(const struct call *call)
+bool oidc_is_fetching_keys(const struct call *call)
 {
-    const struct oidc *o = oidc_caller_issuer(call);
+    const struct oidc *o = oidc_get_caller_issuer(call);
     return o && (o->stage != OIDC_IDLE || o->due);
 }
 
-void oidc_keys_forget(struct oidc *o)
+void oidc_discard_keys(struct oidc *o)
 {
     for (size_t i = 0; i < o->keys.n; i++)
         key_close(o->keys.items[i].key);
@@ -206,11 +206,11 @@ static bool wait_for_keys(struct call *call)
 {
     struct node *n = call->node;
     struct caller *c = &call->caller;
-    if (oidc_caller_issuer(call)->waiting >= OIDC_WAIT_MAX) {
+    if (oidc_get_caller_issuer(call)->waiting >= OIDC_WAIT_MAX) {
         n->metrics.oidc_waits_full++;
         return false;
     }
-    oidc_caller_issuer(call)->waiting++;
+    oidc_get_caller_issuer(call)->waiting++;
     c->waits = c->for_keys = c->has_waited = true;
     c->until_ms = INT64_MAX; /* the fetch has its own timeout */
     VEC_PUSH(&n->state.identity->logins.waiting, &n->alloc, call);
@@ -222,19 +222,19 @@ bool oidc_wait_for_issuer(struct call *call)
     struct node *n = call->node;
     if (call->caller.has_waited)
         return false;
-    oidc_refresh(oidc_caller_issuer(call));
+    oidc_refresh_keys(oidc_get_caller_issuer(call));
     /* If the rate limit prevents fetching the keys now, a login schedules the fetch and waits for
      * it instead of failing. */
-    if (!oidc_fetching(call) && call->caller.by_login && !n->state.stopping)
-        oidc_caller_issuer(call)->due = true;
-    return oidc_fetching(call) && wait_for_keys(call);
+    if (!oidc_is_fetching_keys(call) && call->caller.by_login && !n->state.stopping)
+        oidc_get_caller_issuer(call)->due = true;
+    return oidc_is_fetching_keys(call) && wait_for_keys(call);
 }
 
-void oidc_stop_waiting(struct call *call)
+void oidc_stop_waiting_for_keys(struct call *call)
 {
     struct caller *c = &call->caller;
     if (c->for_keys)
-        oidc_caller_issuer(call)->waiting--;
+        oidc_get_caller_issuer(call)->waiting--;
     c->for_keys = false;
 }
 

@@ -19,10 +19,10 @@ enum {
     COOKIES_MAX = 8, /* pending logins per browser; older cookies are deleted */
 };
 
-void oidc_facts(const struct node *n, struct oidc_facts *out)
+void oidc_login_settings(const struct node *n, struct oidc_login_settings *out)
 {
     const struct oidc *o = n->state.identity->oidc;
-    *out = (struct oidc_facts){ .issuer = SPAN_NONE };
+    *out = (struct oidc_login_settings){ .issuer = SPAN_NONE };
     if (!o || !n->params.oidc_client_id[0])
         return;
     out->issuer = span_text(n->params.oidc_issuer);
@@ -59,8 +59,8 @@ static bool is_secure(const struct call *call)
 static void redirect(struct call *call, struct span to, struct http_answer *a)
 {
     a->status = 302;
-    http_answer_header(a, "location", to);
-    http_answer_header(a, "cache-control", SPAN("no-store"));
+    http_answer_add_header(a, "location", to);
+    http_answer_add_header(a, "cache-control", SPAN("no-store"));
     call->caller.ops->answer_http(call, a);
 }
 
@@ -87,7 +87,7 @@ static void cookie_header(struct call *call, struct span name, struct span value
     /* SameSite=Lax, because the cookie must be sent when the issuer redirects the browser back. */
     buf_format(&b, "; Path=/v1/login; HttpOnly; SameSite=Lax; Max-Age=%d%s",
                value.len ? COOKIE_SECONDS : 0, is_secure(call) ? "; Secure" : "");
-    http_answer_header(a, "set-cookie", arena_take(&call->arena, &b));
+    http_answer_add_header(a, "set-cookie", arena_take(&call->arena, &b));
 }
 
 static struct span cookie_name(struct call *call, struct span state)
@@ -144,10 +144,10 @@ static bool redirect_to_callback_host(struct call *call)
 
 static void redirect_to_issuer(struct call *call)
 {
-    struct oidc_facts f;
+    struct oidc_login_settings f;
     struct buf to, cookie, words[3]; /* state, nonce, verifier */
     struct http_answer a = { .status = 302 };
-    oidc_facts(call->node, &f);
+    oidc_login_settings(call->node, &f);
     buf_open(&to, call->arena.alloc);
     buf_open(&cookie, call->arena.alloc);
     for (int i = 0; i < 3; i++) {
@@ -174,19 +174,18 @@ static void redirect_to_issuer(struct call *call)
     buf_close(&cookie);
 }
 
-void oidc_login_start(struct call *call)
+void oidc_start_browser_login(struct call *call)
 {
-    struct oidc_facts f;
-    oidc_facts(call->node, &f);
+    struct oidc_login_settings f;
+    oidc_login_settings(call->node, &f);
     if (!f.issuer.len) {
-        oidc_login_respond_error(call, ERR_NOT_FOUND,
-                                 "no issuer of logins is set: see oidc-issuer");
+        oidc_send_login_error(call, ERR_NOT_FOUND, "no issuer of logins is set: see oidc-issuer");
         return;
     }
     if (f.login_url.len && !redirect_to_callback_host(call))
         redirect_to_issuer(call);
     else if (!f.login_url.len && !oidc_wait_for_issuer(call))
-        oidc_login_respond_error(call, ERR_OIDC_AWAY, call->node->state.identity->oidc->why);
+        oidc_send_login_error(call, ERR_OIDC_AWAY, call->node->state.identity->oidc->why);
 }
 
 /* ---- the callback ---- */
@@ -219,8 +218,8 @@ static bool find_login(struct call *call, struct span words[3])
     buf_open(&b, call->arena.alloc);
     buf_span(&b, cookie_name(call, state));
     buf_u8(&b, '=');
-    bool found = login_cookie(&call->http, arena_text(&call->arena, buf_all(&b)), &cookie) ||
-                 login_cookie(&call->http, LOGIN_COOKIE "=", &cookie);
+    bool found = login_find_cookie(&call->http, arena_text(&call->arena, buf_all(&b)), &cookie) ||
+                 login_find_cookie(&call->http, LOGIN_COOKIE "=", &cookie);
     buf_close(&b);
     return found && split_cookie(cookie, words) && span_equal(state, words[0]);
 }
@@ -243,7 +242,7 @@ static const char *issuer_error(struct call *call)
     return arena_take_text(&call->arena, &b);
 }
 
-void oidc_login_callback(struct call *call)
+void oidc_handle_login_callback(struct call *call)
 {
     struct node *n = call->node;
     const struct oidc *o = n->state.identity->oidc;
@@ -265,21 +264,21 @@ void oidc_login_callback(struct call *call)
         detail = call->caller.why;
     }
     if (e == ERR_OK) {
-        struct oidc_return back = { code, words[2], words[1], redirect_uri(call) };
-        e = oidc_begin_code(call, &back);
+        struct oidc_authorization back = { code, words[2], words[1], redirect_uri(call) };
+        e = oidc_start_code_exchange(call, &back);
     }
     if (e != ERR_OK)
-        oidc_login_respond_error(call, e, detail);
+        oidc_send_login_error(call, e, detail);
 }
 
 /* Sets the web UI's session cookie and deletes the login cookie. */
-void oidc_login_done(struct call *call, struct span token)
+void oidc_finish_browser_login(struct call *call, struct span token)
 {
     struct http_answer a = { .status = 302 };
     struct span words[3];
     call->node->metrics.oidc_logins++;
-    oidc_session_begin(call, token);
-    oidc_add_hint_cookie(call, is_secure(call), &a);
+    oidc_register_session(call, token);
+    oidc_add_logout_hint_cookie(call, is_secure(call), &a);
     if (find_login(call, words))
         cookie_header(call, cookie_name(call, words[0]), SPAN_NONE, &a);
     rest_cookies(token, is_secure(call), &call->arena, &a);

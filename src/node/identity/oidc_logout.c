@@ -32,11 +32,11 @@ static void add_name(struct buf *out, struct span issuer, struct span part)
     buf_close(&b);
 }
 
-void oidc_session_name(struct call *call, const struct oidc_claims *c)
+void oidc_set_session_name(struct call *call, const struct oidc_claims *c)
 {
     struct buf b;
     call->caller.session = SPAN_NONE;
-    if (call->caller.issuer || !oidc_caller_issuer(call)->discovery.tells_of_logouts ||
+    if (call->caller.issuer || !oidc_get_caller_issuer(call)->discovery.tells_of_logouts ||
         !c->subject.len)
         return;
     buf_open(&b, call->arena.alloc);
@@ -53,7 +53,7 @@ static enum oidc_fault read_logout(struct call *call, struct span token, struct 
 {
     struct node *n = call->node;
     struct jwt_parts parts;
-    struct oidc_wanted wanted = oidc_wanted(n->state.identity->oidc, true);
+    struct oidc_expected_claims wanted = oidc_expected_claims(n->state.identity->oidc, true);
     enum oidc_fault f =
         oidc_verify_signature(n->state.identity->oidc, token, &parts, &wanted.signer, again, why);
     if (f != OIDC_FINE)
@@ -70,7 +70,8 @@ static enum oidc_fault read_logout(struct call *call, struct span token, struct 
 
 /* Builds the search for the sessions to revoke: all sessions of the subject, or only the named one.
  * If the token has a session ID but no subject, all sessions must be scanned. */
-static void find_sessions(struct call *call, const struct oidc_claims *c, struct revoke_find *out)
+static void find_sessions(struct call *call, const struct oidc_claims *c,
+                          struct revoke_session_filter *out)
 {
     struct buf b;
     buf_open(&b, call->arena.alloc);
@@ -80,19 +81,20 @@ static void find_sessions(struct call *call, const struct oidc_claims *c, struct
     if (c->session.len)
         add_name(&b, c->issuer, c->session);
     struct span all = arena_take(&call->arena, &b);
-    *out = (struct revoke_find){ .prefix = c->subject.len ? all : SPAN_NONE,
-                                 .part = c->subject.len ? SPAN_NONE : span_from(all, subject) };
+    *out = (struct revoke_session_filter){ .prefix = c->subject.len ? all : SPAN_NONE,
+                                           .part = c->subject.len ? SPAN_NONE
+                                                                  : span_from(all, subject) };
 }
 
 static void respond_ok(struct call *call)
 {
     struct http_answer a = { .status = 200 };
-    http_answer_header(&a, "cache-control", SPAN("no-store"));
+    http_answer_add_header(&a, "cache-control", SPAN("no-store"));
     call->caller.ops->answer_http(call, &a);
 }
 
 /* Revokes one batch of sessions, and responds when none is left. */
-void oidc_backchannel_continue(struct call *call)
+void oidc_continue_backchannel_logout(struct call *call)
 {
     enum err e = ERR_OK;
     if (!revoke_matching_sessions(call, call->caller.ends, BATCH_SESSIONS, &e))
@@ -101,7 +103,7 @@ void oidc_backchannel_continue(struct call *call)
         call->caller.ops->end(call, e);
 }
 
-void oidc_backchannel_logout(struct call *call)
+void oidc_handle_backchannel_logout(struct call *call)
 {
     struct node *n = call->node;
     struct oidc *o = n->state.identity->oidc;
@@ -125,10 +127,10 @@ void oidc_backchannel_logout(struct call *call)
         call->caller.ops->refuse_http(call, ERR_BAD_REQUEST, why);
         return;
     }
-    call->caller.ends = ARENA_NEW(&call->arena, struct revoke_find);
+    call->caller.ends = ARENA_NEW(&call->arena, struct revoke_session_filter);
     find_sessions(call, &c, call->caller.ends);
     n->metrics.oidc_logouts++;
-    oidc_backchannel_continue(call);
+    oidc_continue_backchannel_logout(call);
 }
 
 /* ---- RP-initiated logout ---- */
@@ -138,12 +140,12 @@ void oidc_backchannel_logout(struct call *call)
 #define HINT_COOKIE "confman_hint"
 enum { HINT_MAX = 3800 }; /* browsers drop cookies above 4,096 bytes */
 
-void oidc_add_hint_cookie(struct call *call, bool secure, struct http_answer *out)
+void oidc_add_logout_hint_cookie(struct call *call, bool secure, struct http_answer *out)
 {
     struct span token = call->caller.said;
     if (!call->node->state.identity->oidc->discovery.logout_url.len || token.len > HINT_MAX)
         return;
-    http_answer_header(
+    http_answer_add_header(
         out, "set-cookie",
         ARENA_JOIN(&call->arena, span_text(HINT_COOKIE "="), token,
                    span_text("; Path=" OIDC_LOGOUT_PATH "; HttpOnly; SameSite=Strict"),
@@ -170,18 +172,18 @@ void oidc_logout_url(struct node *n, struct span hint, struct arena *arena, stru
     *out = arena_take(arena, &b);
 }
 
-void oidc_logout_redirect(struct call *call)
+void oidc_redirect_to_logout(struct call *call)
 {
     struct http_answer a = { .status = 302 };
     struct span hint = SPAN_NONE, to;
     const struct oidc *o = call->node->state.identity->oidc;
     if (o && !o->discovery.issuer.len && oidc_wait_for_issuer(call))
         return;
-    (void)login_cookie(&call->http, HINT_COOKIE "=", &hint);
+    (void)login_find_cookie(&call->http, HINT_COOKIE "=", &hint);
     oidc_logout_url(call->node, hint, &call->arena, &to);
-    http_answer_header(&a, "location", to.len ? to : SPAN("/ui/"));
-    http_answer_header(&a, "cache-control", SPAN("no-store"));
-    http_answer_header(&a, "set-cookie",
-                       SPAN(HINT_COOKIE "=; Path=" OIDC_LOGOUT_PATH "; Max-Age=0"));
+    http_answer_add_header(&a, "location", to.len ? to : SPAN("/ui/"));
+    http_answer_add_header(&a, "cache-control", SPAN("no-store"));
+    http_answer_add_header(&a, "set-cookie",
+                           SPAN(HINT_COOKIE "=; Path=" OIDC_LOGOUT_PATH "; Max-Age=0"));
     call->caller.ops->answer_http(call, &a);
 }

@@ -48,14 +48,14 @@ static void set_due(struct oidc_session *s)
     s->due_ms = s->due_ms > soonest ? s->due_ms : soonest;
 }
 
-void oidc_sessions_close(struct oidc *o)
+void oidc_free_sessions(struct oidc *o)
 {
     for (size_t i = 0; i < o->sessions.n; i++)
         session_free(o->sessions.items[i]);
     VEC_CLOSE(&o->sessions, &o->node->alloc);
 }
 
-void oidc_session_begin(struct call *call, struct span token)
+void oidc_register_session(struct call *call, struct span token)
 {
     struct node *n = call->node;
     const struct caller *c = &call->caller;
@@ -86,7 +86,8 @@ static bool apply_refresh(struct oidc_session *s)
     struct node *n = s->node;
     struct span refresh = s->x.answer.refresh;
     int64_t ends_ms;
-    if (!oidc_verify_refreshed(n, s->x.answer.token, s->x.info, buf_all(&s->user), &ends_ms) ||
+    if (!oidc_verify_refreshed_token(n, s->x.answer.token, s->x.info, buf_all(&s->user),
+                                     &ends_ms) ||
         ends_ms < s->ends_ms)
         return false;
     if (refresh.len) { /* the previous refresh token may now be invalid */
@@ -96,8 +97,8 @@ static bool apply_refresh(struct oidc_session *s)
     }
     s->ends_ms = ends_ms;
     set_due(s);
-    revoke_extend(n, buf_all(&s->token), ends_ms,
-                  ends_ms + n->state.identity->logins.ttl_ms + OIDC_SKEW_S * 1000);
+    token_postpone_revocation(n, buf_all(&s->token), ends_ms,
+                              ends_ms + n->state.identity->logins.ttl_ms + OIDC_SKEW_S * 1000);
     return true;
 }
 
@@ -113,16 +114,16 @@ static void on_refreshed(struct oidc_exchange *x)
     if (refused)
         slog(SLOG_INFO, "the issuer renews a session no more", "user=%s error=%s",
              slog_quote(arena_text(&x->arena, buf_all(&s->user))), slog_quote(x->why));
-    oidc_exchange_close(x);
+    oidc_free_token_exchange(x);
 }
 
 static void renew(struct oidc_session *s)
 {
-    oidc_exchange_open(&s->x, s->node, on_refreshed);
+    oidc_init_token_exchange(&s->x, s->node, on_refreshed);
     buf_text(&s->x.wanted, "grant_type=refresh_token");
     oidc_append_param(&s->x.wanted, "refresh_token", buf_all(&s->refresh));
     s->busy = true;
-    oidc_exchange_tokens(&s->x);
+    oidc_send_token_request(&s->x);
 }
 
 /* True if the session was logged out, has expired, or was idle for so long that its token was
@@ -134,13 +135,13 @@ static bool is_over(struct oidc_session *s, int64_t wall_ms)
     uint64_t index;
     uint8_t hash[TOKEN_HASH];
     if (wall_ms >= s->ends_ms || !token_parse_simple(buf_all(&s->token), &letters, &index) ||
-        revoke_is_revoked(n, buf_all(&s->token)))
+        token_is_revoked(n, buf_all(&s->token)))
         return true;
     token_hash(letters, hash);
-    return !tokens_find(&n->state.identity->logins.simple, hash, loop_now_ms(n->loop));
+    return !token_cache_find(&n->state.identity->logins.simple, hash, loop_now_ms(n->loop));
 }
 
-void oidc_sessions_tick(struct oidc *o)
+void oidc_renew_due_sessions(struct oidc *o)
 {
     int64_t wall_ms = loop_wall_ms(o->node->loop);
     for (size_t i = o->sessions.n; i > 0; i--) {

@@ -30,7 +30,7 @@ static enum err propose(struct call *call, const struct auth_change *c)
     if (call->reach->by_node)
         r.author = SPAN("login"), r.auth_revision = REQUEST_BY_NODE;
     else
-        e = login_set_author(call, &r);
+        e = login_set_request_author(call, &r);
     r.auth.user = c->user;
     r.auth.role = c->role;
     r.auth.hash = c->type == AUTH_CHANGE_USER_ADD ? NO_PASSWORD : SPAN_NONE;
@@ -55,8 +55,8 @@ static bool step(struct call *call, enum err *e)
     return *e != ERR_OK;
 }
 
-bool auth_reconcile_begin(struct call *call, const struct auth_goal *goal, bool by_node,
-                          void (*done)(struct call *call, enum err e), enum err *e)
+bool auth_start_reconciling(struct call *call, const struct auth_goal *goal, bool by_node,
+                            void (*done)(struct call *call, enum err e), enum err *e)
 {
     CHECK(!call->reach);
     call->reach = ARENA_NEW(&call->arena, struct reach);

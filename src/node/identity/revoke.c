@@ -11,12 +11,12 @@ static const struct span root_end = { (const uint8_t *)BEARER_REVOKED_END,
                                       sizeof(BEARER_REVOKED_END) - 1 };
 enum { SCAN_KEYS = 1000 };
 
-size_t revoke_count(const struct node *n)
+size_t revocations_count(const struct node *n)
 {
     return (size_t)kv_count(n->machine.kv, root, root_end);
 }
 
-void revoke_hash(struct span token, uint8_t hash[TOKEN_HASH])
+void revoke_compute_token_hash(struct span token, uint8_t hash[TOKEN_HASH])
 {
     size_t len = token.len;
     while (len && token.data[len - 1] != '.')
@@ -27,7 +27,7 @@ void revoke_hash(struct span token, uint8_t hash[TOKEN_HASH])
 static struct span key_of(struct node *n, struct span token)
 {
     uint8_t hash[TOKEN_HASH];
-    revoke_hash(token, hash);
+    revoke_compute_token_hash(token, hash);
     return bearer_revoked_key(hash, &n->turn);
 }
 
@@ -45,14 +45,14 @@ static int64_t time_of(const struct kv_version *v, bool from)
     return good ? ms : 0;
 }
 
-bool revoke_is_revoked(struct node *n, struct span token)
+bool token_is_revoked(struct node *n, struct span token)
 {
     const struct kv_version *v =
-        revoke_count(n) > 0 ? kv_get(n->machine.kv, key_of(n, token), 0) : NULL;
+        revocations_count(n) > 0 ? kv_get(n->machine.kv, key_of(n, token), 0) : NULL;
     return v && time_of(v, true) <= loop_wall_ms(n->loop);
 }
 
-int64_t revoke_time_ms(struct node *n, const uint8_t hash[TOKEN_HASH])
+int64_t token_revocation_time_ms(struct node *n, const uint8_t hash[TOKEN_HASH])
 {
     const struct kv_version *v = kv_get(n->machine.kv, bearer_revoked_key(hash, &n->turn), 0);
     if (!v)
@@ -60,13 +60,14 @@ int64_t revoke_time_ms(struct node *n, const uint8_t hash[TOKEN_HASH])
     return time_of(v, true) > 0 ? time_of(v, true) : BEARER_ENDED;
 }
 
-void revoke_extend(struct node *n, struct span token, int64_t from_ms, int64_t expires_ms)
+void token_postpone_revocation(struct node *n, struct span token, int64_t from_ms,
+                               int64_t expires_ms)
 {
     struct txn t = { .arena = &n->turn };
     struct buf b;
     struct span key = key_of(n, token);
     const struct kv_version *v = kv_get(n->machine.kv, key, 0);
-    if (!v || revoke_is_revoked(n, token))
+    if (!v || token_is_revoked(n, token))
         return;
     buf_open(&b, n->turn.alloc);
     buf_format(&b, "%lld %lld", (long long)expires_ms, (long long)from_ms);
@@ -83,14 +84,14 @@ static struct span vouch_key(struct node *n, struct span user)
     return ARENA_JOIN(&n->turn, root, user);
 }
 
-int64_t revoke_roles_valid_until(struct node *n, struct span user)
+int64_t oidc_get_roles_expiry_ms(struct node *n, struct span user)
 {
     const struct kv_version *v =
-        revoke_count(n) > 0 ? kv_get(n->machine.kv, vouch_key(n, user), 0) : NULL;
+        revocations_count(n) > 0 ? kv_get(n->machine.kv, vouch_key(n, user), 0) : NULL;
     return v ? time_of(v, false) : 0;
 }
 
-void revoke_set_roles_valid_until(struct node *n, struct span user, int64_t until_ms)
+void oidc_set_roles_expiry_ms(struct node *n, struct span user, int64_t until_ms)
 {
     struct txn t = { .arena = &n->turn };
     struct buf b;
@@ -141,7 +142,7 @@ static bool key_contains(struct span key, struct span part)
     return !part.len || memmem(key.data, key.len, part.data, part.len);
 }
 
-bool revoke_matching_sessions(struct call *call, const struct revoke_find *f, size_t max,
+bool revoke_matching_sessions(struct call *call, const struct revoke_session_filter *f, size_t max,
                               enum err *e)
 {
     struct node *n = call->node;
@@ -161,24 +162,24 @@ bool revoke_matching_sessions(struct call *call, const struct revoke_find *f, si
     }
     if (!t.n_ops)
         return false;
-    struct request r = txn_request(&t, true);
+    struct request r = txn_to_request(&t, true);
     *e = request_check(&r, &n->turn);
     if (*e == ERR_OK)
         call->caller.ops->propose(call, &r);
     return true;
 }
 
-enum err revoke_begin(struct call *call, struct span token, int64_t expires_ms)
+enum err revoke_token_now(struct call *call, struct span token, int64_t expires_ms)
 {
-    return revoke_schedule(call, token, 0, expires_ms);
+    return revoke_token_at(call, token, 0, expires_ms);
 }
 
-enum err revoke_schedule(struct call *call, struct span token, int64_t from_ms, int64_t expires_ms)
+enum err revoke_token_at(struct call *call, struct span token, int64_t from_ms, int64_t expires_ms)
 {
     struct node *n = call->node;
     struct txn t = { .arena = &n->turn };
     struct buf b;
-    if (revoke_count(n) >= BEARER_REVOKED_MAX) {
+    if (revocations_count(n) >= BEARER_REVOKED_MAX) {
         n->metrics.revocations_full++;
         return ERR_REVOKED_FULL;
     }
@@ -190,7 +191,7 @@ enum err revoke_schedule(struct call *call, struct span token, int64_t from_ms, 
     txn_put(&t, key, &b);
     if (from_ms && call->caller.session.len)
         note_session(call, &t, key, expires_ms);
-    struct request r = txn_request(&t, true);
+    struct request r = txn_to_request(&t, true);
     enum err e = request_check(&r, &n->turn);
     if (e == ERR_OK)
         call->caller.ops->propose(call, &r);
@@ -199,7 +200,7 @@ enum err revoke_schedule(struct call *call, struct span token, int64_t from_ms, 
     return ERR_OK;
 }
 
-bool revoke_is_in_effect(const struct node *n, const struct kv_version *v)
+bool revocation_is_in_effect(const struct node *n, const struct kv_version *v)
 {
     return !v->tombstone && span_starts(kv_key(v), root) &&
            time_of(v, true) <= loop_wall_ms(n->loop);
@@ -207,17 +208,17 @@ bool revoke_is_in_effect(const struct node *n, const struct kv_version *v)
 
 /* Removes newly revoked simple tokens from the token cache, which is keyed by the same hash as the
  * revocation records, and invalidates the credentials cached on connections. */
-void revoke_on_keys_changed(struct node *n, const struct kv_change *changes, size_t count)
+void revocations_on_keys_changed(struct node *n, const struct kv_change *changes, size_t count)
 {
     uint8_t hash[TOKEN_HASH];
     for (size_t i = 0; i < count; i++) {
-        if (!revoke_is_in_effect(n, changes[i].now) ||
+        if (!revocation_is_in_effect(n, changes[i].now) ||
             !bearer_revoked_hash(kv_key(changes[i].now), hash))
             continue;
         struct proof *p =
-            tokens_find(&n->state.identity->logins.simple, hash, loop_now_ms(n->loop));
+            token_cache_find(&n->state.identity->logins.simple, hash, loop_now_ms(n->loop));
         if (p)
-            tokens_drop(&n->state.identity->logins.simple, p);
+            token_cache_remove(&n->state.identity->logins.simple, p);
         n->state.identity->logins.generation++;
         n->metrics.tokens_revoked++;
     }
@@ -231,12 +232,12 @@ static bool is_deletable(const struct node *n, const struct kv_version *v)
            v->mod_revision <= n->state.identity->clients_swept_revision;
 }
 
-void revoke_delete_expired(struct node *n)
+void revocations_delete_expired(struct node *n)
 {
     struct kv_page page;
     struct txn t = { .arena = &n->turn };
     struct buf *at = &n->state.identity->revoked_swept;
-    if (!replica_leads_home(n) || !cluster_has_state(n) || !revoke_count(n) ||
+    if (!replica_is_home_region_leader(n) || !cluster_can_serve_reads(n) || !revocations_count(n) ||
         kv_page(n->machine.kv, at->len ? buf_all(at) : root, root_end, kv_revision(n->machine.kv),
                 SCAN_KEYS, &n->turn, &page) != ERR_OK)
         return;

@@ -21,39 +21,40 @@
 struct call;
 struct node;
 
-bool revoke_is_revoked(struct node *n, struct span token);
-void revoke_hash(struct span token, uint8_t hash[TOKEN_HASH]);
+bool token_is_revoked(struct node *n, struct span token);
+void revoke_compute_token_hash(struct span token, uint8_t hash[TOKEN_HASH]);
 /* Returns the revocation time of the token with this hash, in Unix milliseconds, or 0 if none is
  * scheduled. */
-int64_t revoke_time_ms(struct node *n, const uint8_t hash[TOKEN_HASH]);
+int64_t token_revocation_time_ms(struct node *n, const uint8_t hash[TOKEN_HASH]);
 /* Revokes the call's verified token now. expires_ms is when the token would have expired by itself
  * (Unix milliseconds). The call either gets a reply or is ended with an error, unless this returns
  * ERR_REVOKED_FULL. */
-enum err revoke_begin(struct call *call, struct span token, int64_t expires_ms) MUST_CHECK;
+enum err revoke_token_now(struct call *call, struct span token, int64_t expires_ms) MUST_CHECK;
 /* Postpones a scheduled revocation, unless the token has been revoked meanwhile. */
-void revoke_extend(struct node *n, struct span token, int64_t from_ms, int64_t expires_ms);
+void token_postpone_revocation(struct node *n, struct span token, int64_t from_ms,
+                               int64_t expires_ms);
 
 /* ---- sessions that the OIDC issuer can revoke ---- */
 
 /* Selects OIDC sessions by a prefix or a substring of their name. Each session is stored under the
  * key "confman/revoked/session:", followed by its name and its token's hash. The name is derived
  * from the OIDC subject and the issuer's session ID (oidc_logout.c). */
-struct revoke_find {
+struct revoke_session_filter {
     /* `part` is the substring to look for; if it is empty, any name matches. */
     struct span prefix, part;
 };
 /* Proposes the revocation of up to max matching sessions; the call gets a reply unless *e is an
  * error. Returns false if no matching session is left. */
-bool revoke_matching_sessions(struct call *call, const struct revoke_find *f, size_t max,
+bool revoke_matching_sessions(struct call *call, const struct revoke_session_filter *f, size_t max,
                               enum err *e);
 
 /* Returns the time, in Unix milliseconds, until which some OIDC token that granted roles to this
  * user is valid, or 0 if none is recorded. */
-int64_t revoke_roles_valid_until(struct node *n, struct span user);
-void revoke_set_roles_valid_until(struct node *n, struct span user, int64_t until_ms);
+int64_t oidc_get_roles_expiry_ms(struct node *n, struct span user);
+void oidc_set_roles_expiry_ms(struct node *n, struct span user, int64_t until_ms);
 
-void revoke_on_keys_changed(struct node *n, const struct kv_change *changes, size_t count);
+void revocations_on_keys_changed(struct node *n, const struct kv_change *changes, size_t count);
 /* True if v is a revocation record that is in effect now. */
-bool revoke_is_in_effect(const struct node *n, const struct kv_version *v);
-void revoke_delete_expired(struct node *n);
-size_t revoke_count(const struct node *n);
+bool revocation_is_in_effect(const struct node *n, const struct kv_version *v);
+void revocations_delete_expired(struct node *n);
+size_t revocations_count(const struct node *n);

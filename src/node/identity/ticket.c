@@ -34,7 +34,7 @@ static bool sign(struct node *n, struct span environment, struct span text, uint
 
 static void append_origin(struct call *call, int64_t end_s, struct buf *ticket)
 {
-    struct bearer_origin o = credential_of(call, call->caller.said, false);
+    struct bearer_origin o = credential_describe_caller(call, call->caller.said, false);
     struct buf bytes;
     /* Omits the credential's expiry if it moves with the clock or lies after the ticket's own. A
      * moving expiry would change the response's ETag; a session is looked up when the ticket is
@@ -49,14 +49,15 @@ static void append_origin(struct call *call, int64_t end_s, struct buf *ticket)
 }
 
 /* The ticket stays the same for a day, so that the response's ETag is stable. */
-struct span ticket_sign_for_events(struct call *call, struct span environment)
+struct span ticket_create_for_flag_events(struct call *call, struct span environment)
 {
     struct node *n = call->node;
     struct request r = { .type = REQUEST_RANGE };
     uint8_t mac[MAC];
     struct buf b;
     struct span out = SPAN_NONE;
-    if (!auth_enabled(n->machine.auth) || login_set_author(call, &r) != ERR_OK || !r.author.len)
+    if (!auth_enabled(n->machine.auth) || login_set_request_author(call, &r) != ERR_OK ||
+        !r.author.len)
         return SPAN_NONE;
     buf_open(&b, call->arena.alloc);
     int64_t end_s = (loop_wall_ms(n->loop) / 1000 / DAY_S + 2) * DAY_S;
@@ -92,14 +93,15 @@ static bool origin_is_valid(struct node *n, struct span user, struct span text, 
     if (!decode(&n->turn, text, &bytes) || !bearer_origin_read(&bytes, &t.origin))
         return false;
     if (t.origin.kind == BEARER_ORIGIN_TOKEN)
-        return client_token_read_valid(n, t.origin.id, &t) == ERR_OK;
+        return client_token_load_if_valid(n, t.origin.id, &t) == ERR_OK;
     if (!opening && t.origin.kind == BEARER_ORIGIN_JWT)
         t.origin.ends_ms = 0;
-    int64_t end_ms = credential_end_ms(n, &t);
+    int64_t end_ms = credential_expiry_ms(n, &t);
     if ((end_ms && end_ms <= loop_wall_ms(n->loop)) || !credential_is_trusted(n, &t.origin))
         return false;
     return !opening || t.origin.kind != BEARER_ORIGIN_SESSION ||
-           tokens_find(&n->state.identity->logins.simple, t.origin.id.data, loop_now_ms(n->loop));
+           token_cache_find(&n->state.identity->logins.simple, t.origin.id.data,
+                            loop_now_ms(n->loop));
 }
 
 /* Verifies a ticket and returns its user, or an empty span if the ticket is invalid. */

@@ -15,14 +15,14 @@ struct principal *principal_new(struct alloc *alloc, struct span name)
     return u;
 }
 
-struct principal *principal_hold(struct principal *u)
+struct principal *principal_ref(struct principal *u)
 {
     if (u)
         u->holders++;
     return u;
 }
 
-void principal_drop(struct principal *u)
+void principal_unref(struct principal *u)
 {
     if (!u)
         return;
@@ -45,16 +45,16 @@ static uint64_t slot_of(const uint8_t hash[TOKEN_HASH])
     return v;
 }
 
-void tokens_open(struct tokens *t, struct alloc *alloc, size_t max)
+void token_cache_open(struct tokens *t, struct alloc *alloc, size_t max)
 {
     *t = (struct tokens){ .alloc = alloc, .max = max };
     CHECK(max > 0);
     map_open(&t->by_hash, alloc);
 }
 
-void tokens_close(struct tokens *t)
+void token_cache_close(struct tokens *t)
 {
-    tokens_drop_all(t);
+    token_cache_clear(t);
     map_close(&t->by_hash);
 }
 
@@ -81,24 +81,24 @@ static void link_newest(struct tokens *t, struct proof *p)
     t->newest = p;
 }
 
-void tokens_drop(struct tokens *t, struct proof *p)
+void token_cache_remove(struct tokens *t, struct proof *p)
 {
     CHECK(map_remove(&t->by_hash, slot_of(p->hash)) == p);
     unlink_proof(t, p);
-    principal_drop(p->who);
+    principal_unref(p->who);
     mem_free(t->alloc, p, sizeof(*p));
     t->n--;
 }
 
-void tokens_add(struct tokens *t, const uint8_t hash[TOKEN_HASH], struct span user, uint64_t number,
-                int64_t until_ms)
+void token_cache_add(struct tokens *t, const uint8_t hash[TOKEN_HASH], struct span user,
+                     uint64_t number, int64_t until_ms)
 {
     /* If two hashes share their first 8 bytes, the older entry is evicted. */
     struct proof *before = map_get(&t->by_hash, slot_of(hash));
     if (before)
-        tokens_drop(t, before);
+        token_cache_remove(t, before);
     if (t->n == t->max) {
-        tokens_drop(t, t->oldest);
+        token_cache_remove(t, t->oldest);
         t->dropped++;
     }
     struct proof *p = mem_zero(t->alloc, sizeof(*p));
@@ -111,13 +111,13 @@ void tokens_add(struct tokens *t, const uint8_t hash[TOKEN_HASH], struct span us
     t->n++;
 }
 
-struct proof *tokens_find(struct tokens *t, const uint8_t hash[TOKEN_HASH], int64_t now_ms)
+struct proof *token_cache_find(struct tokens *t, const uint8_t hash[TOKEN_HASH], int64_t now_ms)
 {
     struct proof *p = map_get(&t->by_hash, slot_of(hash));
     if (!p || CRYPTO_memcmp(p->hash, hash, TOKEN_HASH) != 0)
         return NULL;
     if (p->until_ms <= now_ms) {
-        tokens_drop(t, p);
+        token_cache_remove(t, p);
         return NULL;
     }
     unlink_proof(t, p);
@@ -125,25 +125,25 @@ struct proof *tokens_find(struct tokens *t, const uint8_t hash[TOKEN_HASH], int6
     return p;
 }
 
-void tokens_drop_user(struct tokens *t, struct span user)
+void token_cache_remove_user(struct tokens *t, struct span user)
 {
     for (struct proof *p = t->oldest, *next; p; p = next) {
         next = p->newer;
         if (span_equal(principal_name(p->who), user))
-            tokens_drop(t, p);
+            token_cache_remove(t, p);
     }
 }
 
-void tokens_drop_all(struct tokens *t)
+void token_cache_clear(struct tokens *t)
 {
     while (t->oldest)
-        tokens_drop(t, t->oldest);
+        token_cache_remove(t, t->oldest);
 }
 
-void tokens_drop_expired(struct tokens *t, int64_t now_ms)
+void token_cache_remove_expired(struct tokens *t, int64_t now_ms)
 {
     while (t->oldest && t->oldest->until_ms <= now_ms)
-        tokens_drop(t, t->oldest);
+        token_cache_remove(t, t->oldest);
 }
 
 /* ---- simple tokens ---- */
@@ -151,7 +151,7 @@ void tokens_drop_expired(struct tokens *t, int64_t now_ms)
 static const char letters_of[] = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
 enum { LETTERS = sizeof(letters_of) - 1, FAIR = 256 / LETTERS * LETTERS };
 
-bool token_letters(const uint8_t random[TOKEN_RANDOM], char out[TOKEN_LETTERS + 1])
+bool token_make_random_letters(const uint8_t random[TOKEN_RANDOM], char out[TOKEN_LETTERS + 1])
 {
     size_t n = 0;
     for (size_t i = 0; i < TOKEN_RANDOM && n < TOKEN_LETTERS; i++)

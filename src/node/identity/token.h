@@ -30,8 +30,8 @@ struct principal {
 
 /* The reference count starts at 1. */
 struct principal *principal_new(struct alloc *alloc, struct span name);
-struct principal *principal_hold(struct principal *u); /* adds a reference; u may be NULL */
-void principal_drop(struct principal *u);
+struct principal *principal_ref(struct principal *u); /* adds a reference; u may be NULL */
+void principal_unref(struct principal *u);
 struct span principal_name(const struct principal *u); /* returns an empty span if u is NULL */
 
 struct proof {
@@ -50,28 +50,28 @@ struct tokens {
     uint64_t dropped; /* entries evicted because the table was full */
 };
 
-void tokens_open(struct tokens *t, struct alloc *alloc, size_t max);
-void tokens_close(struct tokens *t);
+void token_cache_open(struct tokens *t, struct alloc *alloc, size_t max);
+void token_cache_close(struct tokens *t);
 
 /* Adds an entry, replacing any entry with the same hash. */
-void tokens_add(struct tokens *t, const uint8_t hash[TOKEN_HASH], struct span user, uint64_t number,
-                int64_t until_ms);
+void token_cache_add(struct tokens *t, const uint8_t hash[TOKEN_HASH], struct span user,
+                     uint64_t number, int64_t until_ms);
 /* Returns the entry and marks it most recently used, or returns NULL if it is absent or expired.
  * The pointer is valid until the next operation on the table. */
-struct proof *tokens_find(struct tokens *t, const uint8_t hash[TOKEN_HASH], int64_t now_ms);
-void tokens_drop(struct tokens *t, struct proof *p);
-void tokens_drop_user(struct tokens *t, struct span user);
-void tokens_drop_all(struct tokens *t);
+struct proof *token_cache_find(struct tokens *t, const uint8_t hash[TOKEN_HASH], int64_t now_ms);
+void token_cache_remove(struct tokens *t, struct proof *p);
+void token_cache_remove_user(struct tokens *t, struct span user);
+void token_cache_clear(struct tokens *t);
 /* Drops expired entries from the least recently used end, up to the first unexpired entry. */
-void tokens_drop_expired(struct tokens *t, int64_t now_ms);
+void token_cache_remove_expired(struct tokens *t, int64_t now_ms);
 
 /* ---- etcd's simple tokens: random letters, a dot and a log index ---- */
 
-/* token_letters turns TOKEN_RANDOM random bytes into letters. It skips bytes of 208 and above,
+/* token_make_random_letters turns TOKEN_RANDOM random bytes into letters. It skips bytes of 208 and above,
  * which would bias the result, so it needs more bytes than letters. It returns false if too many
  * were skipped; retry with new bytes. */
 enum { TOKEN_RANDOM = 40 };
-bool token_letters(const uint8_t random[TOKEN_RANDOM], char out[TOKEN_LETTERS + 1]);
+bool token_make_random_letters(const uint8_t random[TOKEN_RANDOM], char out[TOKEN_LETTERS + 1]);
 /* Splits a simple token into its letters and log index. Returns false if it is not a simple
  * token. */
 bool token_parse_simple(struct span token, struct span *letters, uint64_t *index);

@@ -16,25 +16,25 @@ static const uint8_t *hash_of(int i)
 static void setup(size_t max)
 {
     alloc_heap(&heap);
-    tokens_open(&table, &heap, max);
+    token_cache_open(&table, &heap, max);
 }
 
 static bool teardown(void)
 {
-    tokens_close(&table);
+    token_cache_close(&table);
     return heap.used == 0;
 }
 
 TEST(token_is_found_until_its_time)
 {
     setup(10);
-    tokens_add(&table, hash_of(1), SPAN("ann"), 7, 100);
-    struct proof *p = tokens_find(&table, hash_of(1), 99);
+    token_cache_add(&table, hash_of(1), SPAN("ann"), 7, 100);
+    struct proof *p = token_cache_find(&table, hash_of(1), 99);
     EXPECT(p && span_is(principal_name(p->who), "ann") && p->number == 7);
-    EXPECT(!tokens_find(&table, hash_of(2), 99));
+    EXPECT(!token_cache_find(&table, hash_of(2), 99));
     p->until_ms = 200;
-    EXPECT(tokens_find(&table, hash_of(1), 199) && table.n == 1);
-    EXPECT(!tokens_find(&table, hash_of(1), 200) && table.n == 0);
+    EXPECT(token_cache_find(&table, hash_of(1), 199) && table.n == 1);
+    EXPECT(!token_cache_find(&table, hash_of(1), 200) && table.n == 0);
     EXPECT(teardown());
 }
 
@@ -42,13 +42,14 @@ TEST(token_table_is_bounded)
 {
     setup(3);
     for (int i = 0; i < 3; i++)
-        tokens_add(&table, hash_of(i), SPAN("u"), 0, 100);
-    EXPECT(tokens_find(&table, hash_of(0), 0)); /* entry 1 is now the least recently used */
-    tokens_add(&table, hash_of(3), SPAN("u"), 0, 100);
+        token_cache_add(&table, hash_of(i), SPAN("u"), 0, 100);
+    EXPECT(token_cache_find(&table, hash_of(0), 0)); /* entry 1 is now the least recently used */
+    token_cache_add(&table, hash_of(3), SPAN("u"), 0, 100);
     EXPECT(table.n == 3 && table.dropped == 1);
-    EXPECT(!tokens_find(&table, hash_of(1), 0) && tokens_find(&table, hash_of(0), 0));
-    tokens_add(&table, hash_of(3), SPAN("v"), 5, 100); /* replaces the existing entry */
-    EXPECT(table.n == 3 && table.dropped == 1 && tokens_find(&table, hash_of(3), 0)->number == 5);
+    EXPECT(!token_cache_find(&table, hash_of(1), 0) && token_cache_find(&table, hash_of(0), 0));
+    token_cache_add(&table, hash_of(3), SPAN("v"), 5, 100); /* replaces the existing entry */
+    EXPECT(table.n == 3 && table.dropped == 1 &&
+           token_cache_find(&table, hash_of(3), 0)->number == 5);
     EXPECT(teardown());
 }
 
@@ -56,26 +57,26 @@ TEST(token_table_forgets)
 {
     setup(10);
     for (int i = 0; i < 6; i++)
-        tokens_add(&table, hash_of(i), i % 2 ? SPAN("odd") : SPAN("even"), 0, 100 + i);
-    tokens_drop_user(&table, SPAN("odd"));
-    EXPECT(table.n == 3 && tokens_find(&table, hash_of(2), 0) &&
-           !tokens_find(&table, hash_of(3), 0));
-    tokens_drop_expired(&table, 100);
-    EXPECT(table.n == 2 && !tokens_find(&table, hash_of(0), 0));
-    tokens_drop_all(&table);
-    EXPECT(table.n == 0 && !tokens_find(&table, hash_of(4), 0));
+        token_cache_add(&table, hash_of(i), i % 2 ? SPAN("odd") : SPAN("even"), 0, 100 + i);
+    token_cache_remove_user(&table, SPAN("odd"));
+    EXPECT(table.n == 3 && token_cache_find(&table, hash_of(2), 0) &&
+           !token_cache_find(&table, hash_of(3), 0));
+    token_cache_remove_expired(&table, 100);
+    EXPECT(table.n == 2 && !token_cache_find(&table, hash_of(0), 0));
+    token_cache_clear(&table);
+    EXPECT(table.n == 0 && !token_cache_find(&table, hash_of(4), 0));
     EXPECT(teardown());
 }
 
 TEST(token_user_outlives_its_token)
 {
     setup(1);
-    tokens_add(&table, hash_of(1), SPAN("ann"), 7, 100);
-    struct principal *u = principal_hold(tokens_find(&table, hash_of(1), 0)->who);
-    tokens_drop_all(&table);
+    token_cache_add(&table, hash_of(1), SPAN("ann"), 7, 100);
+    struct principal *u = principal_ref(token_cache_find(&table, hash_of(1), 0)->who);
+    token_cache_clear(&table);
     EXPECT(span_is(principal_name(u), "ann"));
-    principal_drop(u);
-    principal_drop(NULL);
+    principal_unref(u);
+    principal_unref(NULL);
     EXPECT(principal_name(NULL).len == 0);
     EXPECT(teardown());
 }
@@ -99,7 +100,7 @@ TEST(token_letters_are_fair)
     char text[TOKEN_LETTERS + 1];
     for (int i = 0; i < TOKEN_RANDOM; i++)
         random[i] = (uint8_t)(i % 2 ? 255 : 51);
-    EXPECT(token_letters(random, text) && strcmp(text, "ZZZZZZZZZZZZZZZZ") == 0);
+    EXPECT(token_make_random_letters(random, text) && strcmp(text, "ZZZZZZZZZZZZZZZZ") == 0);
     memset(random, 208, sizeof(random));
-    EXPECT(!token_letters(random, text));
+    EXPECT(!token_make_random_letters(random, text));
 }

@@ -2,18 +2,18 @@
 #include "node/identity/user_age.h"
 #include "base/hash.h"
 
-void user_ages_open(struct user_ages *a, struct alloc *alloc)
+void password_revisions_open(struct password_revisions *a, struct alloc *alloc)
 {
     map_open(&a->changed, alloc);
     a->since = 0;
 }
 
-void user_ages_close(struct user_ages *a)
+void password_revisions_close(struct password_revisions *a)
 {
     map_close(&a->changed);
 }
 
-void user_ages_restart(struct user_ages *a, uint64_t revision)
+void password_revisions_reset(struct password_revisions *a, uint64_t revision)
 {
     struct alloc *alloc = a->changed.alloc;
     map_close(&a->changed);
@@ -21,21 +21,24 @@ void user_ages_restart(struct user_ages *a, uint64_t revision)
     a->since = revision;
 }
 
-void user_ages_changed(struct user_ages *a, struct span user, uint64_t revision)
+void password_revisions_record_change(struct password_revisions *a, struct span user,
+                                      uint64_t revision)
 {
     if (a->changed.n >= USER_AGES_MAX)
-        user_ages_restart(a, revision);
+        password_revisions_reset(a, revision);
     map_set(&a->changed, hash_bytes(user, 0), (void *)(uintptr_t)revision);
 }
 
-bool user_ages_has_changed(const struct user_ages *a, struct span user, uint64_t revision)
+bool password_has_changed_since(const struct password_revisions *a, struct span user,
+                                uint64_t revision)
 {
     return revision < (uintptr_t)map_get(&a->changed, hash_bytes(user, 0));
 }
 
 /* Users are tracked by a hash of their name. After a collision a valid token may be rejected, and
  * its owner has to log in again. */
-bool user_ages_is_current(const struct user_ages *a, struct span user, uint64_t revision)
+bool password_is_unchanged_since(const struct password_revisions *a, struct span user,
+                                 uint64_t revision)
 {
-    return revision >= a->since && !user_ages_has_changed(a, user, revision);
+    return revision >= a->since && !password_has_changed_since(a, user, revision);
 }

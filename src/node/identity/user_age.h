@@ -14,20 +14,23 @@
  * invalid. */
 enum { USER_AGES_MAX = 10000 };
 
-struct user_ages {
+struct password_revisions {
     /* Maps the hash of a user name to the auth revision of the user's deletion or last password
      * change. */
     struct map changed;
     uint64_t since; /* changes before this revision are unknown */
 };
 
-void user_ages_open(struct user_ages *a, struct alloc *alloc);
-void user_ages_close(struct user_ages *a);
+void password_revisions_open(struct password_revisions *a, struct alloc *alloc);
+void password_revisions_close(struct password_revisions *a);
 /* Clears the table, which invalidates all tokens issued before this auth revision. */
-void user_ages_restart(struct user_ages *a, uint64_t revision);
-void user_ages_changed(struct user_ages *a, struct span user, uint64_t revision);
+void password_revisions_reset(struct password_revisions *a, uint64_t revision);
+void password_revisions_record_change(struct password_revisions *a, struct span user,
+                                      uint64_t revision);
 /* True if a credential of the user that was verified at this auth revision is still valid. */
-bool user_ages_is_current(const struct user_ages *a, struct span user, uint64_t revision);
+bool password_is_unchanged_since(const struct password_revisions *a, struct span user,
+                                 uint64_t revision);
 /* True if the user is known to have been deleted or given a new password after the given auth
  * revision. */
-bool user_ages_has_changed(const struct user_ages *a, struct span user, uint64_t revision);
+bool password_has_changed_since(const struct password_revisions *a, struct span user,
+                                uint64_t revision);

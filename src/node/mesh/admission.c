@@ -22,7 +22,7 @@ static struct span encoded(struct span prefix, struct span bytes, struct arena *
 static struct span hashed(struct span prefix, struct span text, struct arena *arena)
 {
     uint8_t hash[BEARER_HASH];
-    login_secret_hash(text, hash);
+    login_hash_secret(text, hash);
     return encoded(prefix, span_of(hash, sizeof(hash)), arena);
 }
 
@@ -31,7 +31,7 @@ static void put_token(struct node *n, struct txn *t, struct span key,
 {
     struct buf b;
     buf_open(&b, &n->alloc);
-    authority_join_write(join, &b);
+    authority_encode_join_token(join, &b);
     txn_if_unchanged(t, n->machine.kv, key);
     txn_put(t, key, &b);
 }
@@ -50,17 +50,17 @@ static enum err make_user(struct mesh_call *c)
         !a->configs.len && !a->secrets.len)
         c->stage++;
     while (c->stage < 2 && !c->waits && e == ERR_OK)
-        c->waits = !auth_reconcile_begin(c->call, goals[c->stage++], !replica_is_home(c->node),
-                                         mesh_resume, &e);
+        c->waits = !auth_start_reconciling(
+            c->call, goals[c->stage++], !replica_in_home_region(c->node), mesh_resume_request, &e);
     return e;
 }
 
-enum err mesh_admit(struct mesh_call *c)
+enum err mesh_admit_service(struct mesh_call *c)
 {
     struct node *n = c->node;
     const struct mesh_rest_request *a = c->ask;
     struct txn t = { .arena = &n->turn };
-    if (kv_count(n->machine.kv, keys_prefix(KEYS_MESH_JOIN), keys_end(KEYS_MESH_JOIN)) >=
+    if (kv_count(n->machine.kv, keys_prefix(KEYS_MESH_JOIN), keys_prefix_end(KEYS_MESH_JOIN)) >=
         AUTHORITY_JOINS_MAX)
         return http_refuse(
             &c->detail, ERR_MESH_STATE,
@@ -71,23 +71,23 @@ enum err mesh_admit(struct mesh_call *c)
     uint8_t *secret = arena_alloc(&c->arena, JOIN_BYTES);
     cipher_random(secret, JOIN_BYTES);
     struct span token = encoded(SPAN(JOIN_PREFIX), span_of(secret, JOIN_BYTES), &c->arena);
-    struct authority_join join = { .service = mesh_name_text("", a->name, &c->arena),
+    struct authority_join join = { .service = mesh_format_name("", a->name, &c->arena),
                                    .uses = a->uses ? a->uses : 1,
                                    .until_s =
                                        mesh_now_s(n) + (a->ttl_s ? a->ttl_s : AUTHORITY_JOIN_S) };
     put_token(n, &t, hashed(keys_prefix(KEYS_MESH_JOIN), token, &n->turn), &join);
-    mesh_json_text(&c->w, "token", token);
-    mesh_json_text(&c->w, "user", a->role.role);
-    mesh_json_number(&c->w, "uses", join.uses);
-    mesh_json_time(&c->w, "expires_at", join.until_s);
-    mesh_commit(c, &t);
+    mesh_write_json_text(&c->w, "token", token);
+    mesh_write_json_text(&c->w, "user", a->role.role);
+    mesh_write_json_number(&c->w, "uses", join.uses);
+    mesh_write_json_time(&c->w, "expires_at", join.until_s);
+    mesh_commit_and_respond(c, &t);
     return ERR_OK;
 }
 
-enum err mesh_remove(struct mesh_call *c)
+enum err mesh_remove_service(struct mesh_call *c)
 {
     struct request r = { .type = REQUEST_USER_DELETE };
-    r.auth.user = mesh_name_text(MESH_USER, c->ask->name, &c->call->arena);
+    r.auth.user = mesh_format_name(MESH_USER, c->ask->name, &c->call->arena);
     if (c->stage++)
         return ERR_OK;
     if (!auth_who(c->node->machine.auth, r.auth.user))
@@ -111,9 +111,9 @@ const char *mesh_check_join_token(struct mesh_call *c, struct txn *t)
     struct span request = hashed(SPAN_NONE, c->ask->csr, &n->turn);
     const struct kv_version *v = kv_get(n->machine.kv, key, 0);
     struct authority_join join;
-    if (!v || !authority_join_read(kv_value(v), &join))
+    if (!v || !authority_decode_join_token(kv_value(v), &join))
         return "the join token is unknown, or expired over an hour ago";
-    if (!span_equal(join.service, mesh_name_text("", c->ask->name, &c->arena)))
+    if (!span_equal(join.service, mesh_format_name("", c->ask->name, &c->arena)))
         return "the join token is for another service";
     if (mesh_now_s(n) >= join.until_s)
         return "the join token has expired";
@@ -127,7 +127,7 @@ const char *mesh_check_join_token(struct mesh_call *c, struct txn *t)
     return NULL;
 }
 
-void mesh_join_tokens_expire(struct node *n)
+void mesh_delete_expired_join_tokens(struct node *n)
 {
     struct txn t = { .arena = &n->turn };
     struct kv_range_result found;
@@ -136,7 +136,7 @@ void mesh_join_tokens_expire(struct node *n)
         return;
     mesh_list(n, keys_prefix(KEYS_MESH_JOIN), &found);
     for (size_t i = 0; i < found.n && t.n_ops < TXN_MAX; i++)
-        if (authority_join_read(kv_value(found.items[i]), &join) &&
+        if (authority_decode_join_token(kv_value(found.items[i]), &join) &&
             mesh_now_s(n) > join.until_s + AUTHORITY_JOIN_KEPT_S)
             txn_delete(&t, kv_key(found.items[i]), SPAN_NONE);
     if (!t.n_ops || replica_propose_txn(n, &t) != ERR_OK)
@@ -157,7 +157,8 @@ static bool signed_by_kubernetes(struct mesh_call *c, const struct jwt_parts *pa
         char why[KEY_WHY_MAX];
         struct key *key;
         if (key_open(arena_text(&c->arena, parts->alg),
-                     arena_text(&c->arena, mesh_cut(&files, ',')), "", &key, why) != ERR_OK) {
+                     arena_text(&c->arena, mesh_split_off_token(&files, ',')), "", &key,
+                     why) != ERR_OK) {
             if (!c->node->state.mesh->logged++)
                 slog(SLOG_WARN, "mesh-kubernetes-keys: a key cannot check this token", "error=%s",
                      slog_quote(why));

@@ -5,7 +5,7 @@
 
 enum { WARN_MS = 3600000 };
 
-void mesh_authority_load(struct node *n)
+void mesh_load_ca(struct node *n)
 {
     struct mesh *m = n->state.mesh;
     const struct kv_version *v = kv_get(n->machine.kv, keys_prefix(KEYS_MESH_ROOT), 0);
@@ -19,10 +19,10 @@ void mesh_authority_load(struct node *n)
     if (!m->has_authority)
         m->authority = (struct authority){ 0 };
     authority_trust(&m->authority, &m->memory, &m->trust);
-    mesh_regions_load(n);
-    listen_trust_mesh(n, m->trust.roots);
+    mesh_load_regional_issuers(n);
+    listen_set_mesh_ca_roots(n, m->trust.roots);
     xds_invalidate_all(m->xds);
-    mesh_push_soon(n);
+    mesh_schedule_xds_push(n);
 }
 
 /* ---- modifying the CA ---- */
@@ -82,31 +82,31 @@ static enum err sign_revocations(struct ca_change *x, struct authority_signer *s
     return e == ERR_OK && !s->revocations.len ? ERR_INTERNAL : e;
 }
 
-static struct x509_order order_for(struct node *n, struct span domain, struct span key,
-                                   struct arena *arena)
+static struct x509_cert_spec order_for(struct node *n, struct span domain, struct span key,
+                                       struct arena *arena)
 {
-    return (struct x509_order){ .kind = X509_KIND_ROOT,
-                                .request = x509_create_csr(key, arena),
-                                .domain = arena_text(arena, domain),
-                                .signer_key = key,
-                                .from_s = mesh_now_s(n) - AUTHORITY_DAY_S };
+    return (struct x509_cert_spec){ .kind = X509_KIND_ROOT,
+                                    .request = x509_create_csr(key, arena),
+                                    .domain = arena_text(arena, domain),
+                                    .signer_key = key,
+                                    .from_s = mesh_now_s(n) - AUTHORITY_DAY_S };
 }
 
-enum err mesh_issuer_new(struct node *n, struct span domain, struct span region,
-                         struct span root_key, struct arena *arena, struct authority_signer *s)
+enum err mesh_create_issuer(struct node *n, struct span domain, struct span region,
+                            struct span root_key, struct arena *arena, struct authority_signer *s)
 {
     enum err e =
         root_key.len ? ERR_OK : mesh_decrypt_key(n, s->root, s->root_key, arena, &root_key);
     if (e != ERR_OK)
         return e;
     struct span key = x509_generate_key(arena);
-    struct x509_order order = order_for(n, domain, key, arena);
+    struct x509_cert_spec order = order_for(n, domain, key, arena);
     order.kind = X509_KIND_ISSUER;
     order.region = region.len ? arena_text(arena, region) : NULL;
     order.signer = s->root;
     order.signer_key = root_key;
     order.until_s = s->issuer_until_s;
-    s->issuer = x509_issue(&order, arena);
+    s->issuer = x509_issue_cert(&order, arena);
     return s->issuer.len ? crypt_key(n, true, s->issuer, key, arena, &s->issuer_key)
                          : ERR_BAD_REQUEST;
 }
@@ -115,7 +115,7 @@ static enum err new_issuer(struct ca_change *x, struct authority_signer *s, stru
 {
     int64_t until_s = mesh_now_s(x->node) + AUTHORITY_ISSUER_S;
     s->issuer_until_s = until_s < s->root_until_s ? until_s : s->root_until_s;
-    enum err e = mesh_issuer_new(x->node, x->authority.domain, SPAN_NONE, root_key, x->arena, s);
+    enum err e = mesh_create_issuer(x->node, x->authority.domain, SPAN_NONE, root_key, x->arena, s);
     return e == ERR_OK ? sign_revocations(x, s) : e;
 }
 
@@ -125,12 +125,12 @@ static enum err new_root(struct ca_change *x, struct authority_signer *s, struct
 {
     struct span key = x509_generate_key(x->arena);
     *s = (struct authority_signer){ .root_until_s = mesh_now_s(x->node) + AUTHORITY_ROOT_S };
-    struct x509_order order = order_for(x->node, x->authority.domain, key, x->arena);
+    struct x509_cert_spec order = order_for(x->node, x->authority.domain, key, x->arena);
     order.until_s = s->root_until_s;
-    s->root = x509_issue(&order, x->arena);
+    s->root = x509_issue_cert(&order, x->arena);
     enum err e = s->root.len ? new_issuer(x, s, key) : ERR_INTERNAL;
     if (export)
-        mesh_json_text(export, "root_key", key);
+        mesh_write_json_text(export, "root_key", key);
     return e != ERR_OK || export ? e
                                  : crypt_key(x->node, true, s->root, key, x->arena, &s->root_key);
 }
@@ -141,13 +141,13 @@ static enum err commit(struct mesh_call *c, struct ca_change *x, enum err e)
 {
     if (e != ERR_OK)
         return e;
-    mesh_json_text(&c->w, "domain", x->authority.domain);
-    mesh_json_text(&c->w, "step", span_text(steps[x->authority.step]));
-    mesh_commit(c, change_end(x));
+    mesh_write_json_text(&c->w, "domain", x->authority.domain);
+    mesh_write_json_text(&c->w, "step", span_text(steps[x->authority.step]));
+    mesh_commit_and_respond(c, change_end(x));
     return ERR_OK;
 }
 
-enum err mesh_init(struct mesh_call *c)
+enum err mesh_create_ca(struct mesh_call *c)
 {
     struct node *n = c->node;
     struct ca_change x;
@@ -158,7 +158,7 @@ enum err mesh_init(struct mesh_call *c)
         return http_refuse(
             &c->detail, ERR_MESH_STATE,
             "the mesh has an authority already; `confman mesh rotate` replaces its root");
-    c->waits = lockbox_prepare(c->call, &e);
+    c->waits = lockbox_ensure_key(c->call, &e);
     if (c->waits || e != ERR_OK)
         return e;
     change_begin(&x, n, &c->arena);
@@ -182,7 +182,7 @@ static const char *cannot_rotate(const struct authority *a, const struct mesh_re
     return NULL;
 }
 
-enum err mesh_rotate(struct mesh_call *c)
+enum err mesh_rotate_ca(struct mesh_call *c)
 {
     const struct mesh_rest_request *ask = c->ask;
     struct ca_change x;
@@ -200,7 +200,7 @@ enum err mesh_rotate(struct mesh_call *c)
     }
     if (e == ERR_BAD_REQUEST)
         c->detail = "this is not the private key of the mesh's root, as unencrypted PEM";
-    authority_advance(a, mesh_now_s(c->node), ask->force);
+    authority_advance_rotation(a, mesh_now_s(c->node), ask->force);
     a->ttl_s = ask->ttl_s ? ask->ttl_s : a->ttl_s;
     return commit(c, &x, e);
 }
@@ -213,11 +213,11 @@ static enum err sign_all_revocations(struct ca_change *x)
     return e;
 }
 
-enum err mesh_revoke(struct mesh_call *c)
+enum err mesh_revoke_certificate(struct mesh_call *c)
 {
     struct ca_change x;
     change_begin(&x, c->node, &c->arena);
-    if (!authority_revoke(&x.authority, c->ask->serial, mesh_now_s(c->node)))
+    if (!authority_revoke_serial(&x.authority, c->ask->serial, mesh_now_s(c->node)))
         return http_refuse(
             &c->detail, ERR_MESH_STATE,
             "1000 certificates are revoked already: remove the service, or replace the issuer");
@@ -238,11 +238,11 @@ static void check_instance(void *context, const struct catalog_instance *i)
     struct laggards *l = context;
     struct catalog_record record;
     int64_t epoch;
-    if (!i->service || !i->record || i->hidden || catalog_status_of(i) > CATALOG_WARNING ||
+    if (!i->service || !i->record || i->hidden || catalog_instance_status(i) > CATALOG_WARNING ||
         l->n == MESH_WAITING_MAX ||
         !memmem(i->record->value, i->record->value_size, MESH_TRUST_META, strlen(MESH_TRUST_META)))
         return;
-    catalog_read(i, &l->scratch, &record);
+    catalog_read_instance(i, &l->scratch, &record);
     for (size_t k = 0; k < record.n_meta; k++)
         if (span_is(record.meta[k].name, MESH_TRUST_META) &&
             number_read(record.meta[k].value, &epoch) &&
@@ -272,7 +272,7 @@ static size_t find_laggards(struct node *n, struct laggards *l)
     arena_open(&l->scratch, &n->alloc);
     buf_open(&cursor, &n->alloc);
     for (bool more = true; more && l->n < MESH_WAITING_MAX;)
-        more = catalog_each(catalog, &cursor, 1000, check_instance, l);
+        more = catalog_visit_instances(catalog, &cursor, 1000, check_instance, l);
     buf_close(&cursor);
     arena_close(&l->scratch);
     return l->n;
@@ -288,12 +288,12 @@ static bool waits_for_region(const struct node *n)
 {
     const struct mesh *m = n->state.mesh;
     for (size_t i = 0; may_wait(n) && i < m->regions.n; i++)
-        if (authority_region_is_behind(&m->authority, &m->regions.items[i]))
+        if (authority_rotation_awaits_region(&m->authority, &m->regions.items[i]))
             return true;
     return false;
 }
 
-void mesh_authority_write(struct mesh_call *c)
+void mesh_write_ca_status(struct mesh_call *c)
 {
     const struct authority *a = &c->node->state.mesh->authority;
     const struct authority_signer *s = authority_active_signer(a);
@@ -301,26 +301,27 @@ void mesh_authority_write(struct mesh_call *c)
     struct laggards l;
     jsonw_name(w, "authority");
     jsonw_object(w);
-    mesh_json_text(w, "domain", a->domain);
-    mesh_json_number(w, "ttl_s", a->ttl_s);
-    mesh_json_time(w, "root_expires_at", s->root_until_s);
-    mesh_json_time(w, "issuer_expires_at", s->issuer_until_s);
-    mesh_json_text(w, "root_key", span_text(s->root_key.len ? "sealed" : "outside"));
-    mesh_json_number(w, "revoked", (int64_t)a->n_revoked);
-    mesh_json_text(w, "step", span_text(steps[a->step]));
+    mesh_write_json_text(w, "domain", a->domain);
+    mesh_write_json_number(w, "ttl_s", a->ttl_s);
+    mesh_write_json_time(w, "root_expires_at", s->root_until_s);
+    mesh_write_json_time(w, "issuer_expires_at", s->issuer_until_s);
+    mesh_write_json_text(w, "root_key", span_text(s->root_key.len ? "sealed" : "outside"));
+    mesh_write_json_number(w, "revoked", (int64_t)a->n_revoked);
+    mesh_write_json_text(w, "step", span_text(steps[a->step]));
     if (a->step != AUTHORITY_STEADY)
-        mesh_json_time(w, "next_step_at", a->step_until_s);
+        mesh_write_json_time(w, "next_step_at", a->step_until_s);
     jsonw_name(w, "waiting_for");
     jsonw_array(w);
     find_laggards(c->node, &l);
     for (size_t k = 0; k < l.n; k++) {
         const struct catalog_instance *i = l.items[k];
-        if (mesh_may_read_service(&c->request,
-                                  (struct mesh_name){ catalog_ns_of(i->agent), i->service->key }))
+        if (mesh_may_read_service(
+                &c->request,
+                (struct mesh_name){ catalog_agent_namespace(i->agent), i->service->key }))
             jsonw_text(w, span_from(kv_key(i->record), strlen(CATALOG_SERVICES)));
     }
     jsonw_array_end(w);
-    mesh_regions_write(c);
+    mesh_write_regional_ca_status(c);
     jsonw_object_end(w);
 }
 
@@ -330,14 +331,15 @@ void mesh_authority_write(struct mesh_call *c)
 static void adopt_revocations(struct node *n, struct arena *arena)
 {
     const struct mesh *m = n->state.mesh;
-    struct authority_serials all = authority_regions_serials(&m->authority, &m->regions, arena);
+    struct authority_serials all =
+        authority_list_revoked_serials(&m->authority, &m->regions, arena);
     struct ca_change x;
     size_t taken = 0;
     if (all.n == m->authority.n_revoked)
         return;
     change_begin(&x, n, arena);
     for (size_t i = m->authority.n_revoked; i < all.n; i++)
-        taken += authority_revoke(&x.authority, all.items[i], mesh_now_s(n));
+        taken += authority_revoke_serial(&x.authority, all.items[i], mesh_now_s(n));
     if (taken && sign_all_revocations(&x) == ERR_OK &&
         replica_propose_txn(n, change_end(&x)) == ERR_OK)
         slog(SLOG_INFO, "the mesh's authority takes over revocations of regions", "count=%zu",
@@ -355,26 +357,26 @@ static void run_rotation_task(struct node *n, enum authority_task task, struct a
         e = task == AUTHORITY_NEW_ROOT ? new_root(&x, &a->signers[1], NULL)
                                        : new_issuer(&x, &a->signers[1], SPAN_NONE);
     }
-    authority_advance(a, mesh_now_s(n), false);
+    authority_advance_rotation(a, mesh_now_s(n), false);
     if (e == ERR_OK && replica_propose_txn(n, change_end(&x)) == ERR_OK)
         slog(SLOG_INFO, "the mesh's authority takes the next step of a rotation", "step=%s",
              steps[a->step]);
 }
 
-void mesh_authority_tick(struct node *n)
+void mesh_tick_ca_rotation(struct node *n)
 {
     struct mesh *m = n->state.mesh;
     struct alloc wiping;
     struct arena arena;
     int64_t now = loop_now_ms(n->loop);
     int64_t left_s = authority_active_signer(&m->authority)->issuer_until_s - mesh_now_s(n);
-    enum authority_task task = authority_next_task(&m->authority, mesh_now_s(n));
+    enum authority_task task = authority_next_rotation_task(&m->authority, mesh_now_s(n));
     if (left_s < AUTHORITY_WARN_S && now >= m->warn_ms) {
         m->warn_ms = now + WARN_MS;
         slog(SLOG_ERROR, "the mesh's issuing certificate expires soon: run `confman mesh renew`",
              "days=%lld", (long long)left_s / AUTHORITY_DAY_S);
     }
-    if (now < m->upkeep_ms || !replica_leads_home(n))
+    if (now < m->upkeep_ms || !replica_is_home_region_leader(n))
         return;
     m->upkeep_ms = now + MESH_UPKEEP_MS;
     alloc_heap(&wiping);

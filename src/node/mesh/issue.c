@@ -4,36 +4,37 @@
 
 /* Returns NULL if the certificate is valid, or else the reason. */
 static const char *validate_certificate(struct node *n, struct span chain, bool renewal,
-                                        struct x509_facts *facts, struct mesh_name *name)
+                                        struct x509_cert_info *facts, struct mesh_name *name)
 {
     const struct mesh *m = n->state.mesh;
     struct span domain;
     if (!m->has_authority ||
-        !x509_read(chain, renewal ? m->trust.renewers : m->trust.issuers, &n->turn, facts) ||
-        !mesh_uri_read(facts->uri, &domain, name) || !span_equal(domain, m->authority.domain))
+        !x509_parse_cert(chain, renewal ? m->trust.renewers : m->trust.issuers, &n->turn, facts) ||
+        !mesh_parse_spiffe_id(facts->uri, &domain, name) ||
+        !span_equal(domain, m->authority.domain))
         return "the old certificate is not from this mesh's authority: join again";
-    if (authority_regions_revoked(&m->authority, &m->regions, facts->serial))
+    if (authority_is_revoked_anywhere(&m->authority, &m->regions, facts->serial))
         return "the old certificate was revoked: join again";
     if (mesh_now_s(n) >= facts->until_s + (renewal ? AUTHORITY_GRACE_S : 0))
         return "the old certificate expired more than 7 days ago: join again";
     return !renewal && mesh_now_s(n) < facts->from_s ? "the certificate is not valid yet" : NULL;
 }
 
-int64_t mesh_login(struct node *n, struct span certificate, struct buf *user)
+int64_t mesh_authenticate_certificate(struct node *n, struct span certificate, struct buf *user)
 {
-    struct x509_facts facts;
+    struct x509_cert_info facts;
     struct mesh_name name;
     if (validate_certificate(n, certificate, false, &facts, &name))
         return 0;
     if (user)
-        buf_span(user, mesh_name_text(MESH_USER, name, &n->turn));
+        buf_span(user, mesh_format_name(MESH_USER, name, &n->turn));
     return facts.until_s * 1000;
 }
 
 static const char *check_renewal(struct mesh_call *c)
 {
     const struct mesh_rest_request *a = c->ask;
-    struct x509_facts facts;
+    struct x509_cert_info facts;
     struct mesh_name name;
     const char *why = validate_certificate(c->node, a->chain, true, &facts, &name);
     if (!why && !mesh_name_equal(name, a->name))
@@ -45,9 +46,9 @@ static const char *check_renewal(struct mesh_call *c)
 
 static const char *check_permission(struct mesh_call *c)
 {
-    struct span key =
-        mesh_name_text(arena_text(&c->arena, keys_prefix(KEYS_IDENTITY)), c->ask->name, &c->arena);
-    if (mesh_may_write(&c->request, key))
+    struct span key = mesh_format_name(arena_text(&c->arena, keys_prefix(KEYS_IDENTITY)),
+                                       c->ask->name, &c->arena);
+    if (mesh_may_write_key(&c->request, key))
         return NULL;
     return (const char *)mesh_format(
                &c->arena, "this certificate needs a join token, or the right to write the key %s",
@@ -73,7 +74,7 @@ static enum err authorize_issue(struct mesh_call *c, struct txn *t)
     else
         c->detail = check_permission(c);
     if (!c->detail &&
-        !auth_who(c->node->machine.auth, mesh_name_text(MESH_USER, a->name, &c->arena)))
+        !auth_who(c->node->machine.auth, mesh_format_name(MESH_USER, a->name, &c->arena)))
         c->detail = "the service is not admitted to the mesh: run `confman mesh admit`";
     return c->detail ? ERR_MESH_PROOF : ERR_OK;
 }
@@ -81,13 +82,13 @@ static enum err authorize_issue(struct mesh_call *c, struct txn *t)
 enum err mesh_trust(struct mesh_call *c)
 {
     const struct mesh *m = c->node->state.mesh;
-    mesh_json_text(&c->w, "domain", m->authority.domain);
-    mesh_json_number(&c->w, "version", m->trust.version);
-    mesh_json_number(&c->w, "epoch", m->authority.epoch);
-    mesh_json_number(&c->w, "now_s", mesh_now_s(c->node));
+    mesh_write_json_text(&c->w, "domain", m->authority.domain);
+    mesh_write_json_number(&c->w, "version", m->trust.version);
+    mesh_write_json_number(&c->w, "epoch", m->authority.epoch);
+    mesh_write_json_number(&c->w, "now_s", mesh_now_s(c->node));
     if (m->trust.version > c->ask->version) {
-        mesh_json_text(&c->w, "roots", m->trust.roots);
-        mesh_json_text(&c->w, "crl", m->trust.revocations);
+        mesh_write_json_text(&c->w, "roots", m->trust.roots);
+        mesh_write_json_text(&c->w, "crl", m->trust.revocations);
     }
     return ERR_OK;
 }
@@ -96,7 +97,7 @@ static struct authority_signer signer_now(const struct node *n)
 {
     const struct mesh *m = n->state.mesh;
     const struct authority_issuer *own =
-        authority_region_signer(&m->authority, &m->regions, mesh_now_s(n));
+        authority_active_regional_issuer(&m->authority, &m->regions, mesh_now_s(n));
     struct authority_signer s = *authority_active_signer(&m->authority);
     if (own) {
         s.issuer = own->certificate;
@@ -110,15 +111,17 @@ static enum err issue(struct mesh_call *c)
     const struct authority *a = &c->node->state.mesh->authority;
     struct authority_signer s = signer_now(c->node);
     struct mesh_name name = c->ask->name;
-    struct x509_facts facts;
+    struct x509_cert_info facts;
     int64_t now_s = mesh_now_s(c->node), left_s = s.issuer_until_s - now_s;
     int64_t ttl_s = a->ttl_s < left_s ? a->ttl_s : left_s;
-    struct x509_order order = { .kind = X509_KIND_SERVICE,
-                                .request = c->ask->csr,
-                                .uri = (const char *)mesh_uri(a->domain, name, &c->arena).data,
-                                .signer = s.issuer,
-                                .from_s = now_s - AUTHORITY_SKEW_S,
-                                .until_s = now_s + ttl_s };
+    struct x509_cert_spec order = {
+        .kind = X509_KIND_SERVICE,
+        .request = c->ask->csr,
+        .uri = (const char *)mesh_format_spiffe_id(a->domain, name, &c->arena).data,
+        .signer = s.issuer,
+        .from_s = now_s - AUTHORITY_SKEW_S,
+        .until_s = now_s + ttl_s
+    };
     if (ttl_s < AUTHORITY_TTL_MIN_S)
         return http_refuse(&c->detail, ERR_MESH_STATE,
                            "the issuing certificate has expired: run `confman mesh renew`");
@@ -127,28 +130,29 @@ static enum err issue(struct mesh_call *c)
     enum err e = mesh_decrypt_key(c->node, s.issuer, s.issuer_key, &c->arena, &order.signer_key);
     if (e != ERR_OK)
         return e;
-    struct span leaf = x509_issue(&order, &c->arena);
-    if (!x509_read(leaf, SPAN_NONE, &c->arena, &facts))
+    struct span leaf = x509_issue_cert(&order, &c->arena);
+    if (!x509_parse_cert(leaf, SPAN_NONE, &c->arena, &facts))
         return http_refuse(&c->detail, ERR_BAD_REQUEST,
                            "csr must be a signed certificate request in PEM, for a P-256 key");
     c->serial = facts.serial;
-    mesh_json_text(&c->w, "chain",
-                   mesh_format(&c->arena, "%.*s%.*s", MESH_ARG(leaf), MESH_ARG(s.issuer)));
-    mesh_json_text(&c->w, "serial", facts.serial);
-    mesh_json_number(&c->w, "ttl_s", ttl_s);
+    mesh_write_json_text(&c->w, "chain",
+                         mesh_format(&c->arena, "%.*s%.*s", MESH_ARG(leaf), MESH_ARG(s.issuer)));
+    mesh_write_json_text(&c->w, "serial", facts.serial);
+    mesh_write_json_number(&c->w, "ttl_s", ttl_s);
     /* Renew at about half the lifetime, with jitter so that instances that started together drift
      * apart. */
-    mesh_json_number(&c->w, "renew_after_s", ttl_s * (450 + (int64_t)(loop_random() % 100)) / 1000);
+    mesh_write_json_number(&c->w, "renew_after_s",
+                           ttl_s * (450 + (int64_t)(loop_random() % 100)) / 1000);
     return mesh_trust(c);
 }
 
-enum err mesh_certificate(struct mesh_call *c)
+enum err mesh_issue_certificate(struct mesh_call *c)
 {
     struct txn t = { .arena = &c->node->turn };
     enum err e = authorize_issue(c, &t);
     if (e == ERR_OK)
         e = issue(c);
     if (e == ERR_OK && t.n_ops)
-        mesh_commit(c, &t);
+        mesh_commit_and_respond(c, &t);
     return e;
 }

@@ -26,18 +26,19 @@ bool mesh_may_read_config(const struct call_request *request, struct span config
     return call_allows(request, call_key(CALL_READ, key));
 }
 
-bool mesh_may_write(const struct call_request *request, struct span key)
+bool mesh_may_write_key(const struct call_request *request, struct span key)
 {
     return call_allows(request, call_key(CALL_PUT, key)) &&
            call_allows(request, call_key(CALL_DELETE, key));
 }
 
-bool mesh_catalogs_loaded(const struct node *n)
+bool mesh_are_catalogs_loaded(const struct node *n)
 {
     if (!discovery_catalog(n))
         return false;
-    const struct region_table *t = regions_table(n->machine.regions);
-    return !t || region_find(t, regions_self(n->machine.regions)) < 0 || discovery_regions(n);
+    const struct region_table *t = regions_current_table(n->machine.regions);
+    return !t || region_find(t, regions_own_name(n->machine.regions)) < 0 ||
+           discovery_remote_catalogs(n);
 }
 
 static size_t count_in(const struct catalog *catalog, struct mesh_name name, struct span tag,
@@ -48,34 +49,34 @@ static size_t count_in(const struct catalog *catalog, struct mesh_name name, str
     for (size_t k = 0; s && k < s->instances.n; k++) {
         const struct catalog_instance *i = s->instances.items[k];
         count += (!tag.len || catalog_has_tag(i, tag)) &&
-                 (!healthy || catalog_status_of(i) <= CATALOG_WARNING);
+                 (!healthy || catalog_instance_status(i) <= CATALOG_WARNING);
     }
     return count;
 }
 
-size_t mesh_count_healthy(struct node *n, struct mesh_name name, struct span tag)
+size_t mesh_count_healthy_instances(struct node *n, struct mesh_name name, struct span tag)
 {
     const struct catalog *here = discovery_catalog(n);
     if (!here)
         return 0;
-    const struct catalog_region *other =
-        catalog_failover(here, discovery_regions(n), name.ns, name.service, NULL, 0);
+    const struct catalog_region *other = catalog_find_failover_region(
+        here, discovery_remote_catalogs(n), name.ns, name.service, NULL, 0);
     return count_in(other ? other->catalog : here, name, tag, true);
 }
 
 /* Configs apply to all regions, so an instance in any region counts. */
-bool mesh_registered(struct node *n, const struct mesh_name *name, struct span tag)
+bool mesh_is_service_registered(struct node *n, const struct mesh_name *name, struct span tag)
 {
-    const struct catalog_regions *others = discovery_regions(n);
+    const struct catalog_regions *others = discovery_remote_catalogs(n);
     for (size_t i = 0; others && i < others->n; i++)
         if (count_in(others->items[i].catalog, *name, tag, false))
             return true;
-    return !mesh_catalogs_loaded(n) || count_in(discovery_catalog(n), *name, tag, false);
+    return !mesh_are_catalogs_loaded(n) || count_in(discovery_catalog(n), *name, tag, false);
 }
 
 /* ---- changes ---- */
 
-struct span mesh_config_error(const struct kv_version *v, struct arena *arena)
+struct span mesh_validate_stored_config(const struct kv_version *v, struct arena *arena)
 {
     struct arena scratch;
     struct mesh_reader r = { .arena = &scratch };
@@ -90,9 +91,9 @@ static void config_changed(struct node *n, const struct kv_version *v)
 {
     struct mesh *m = n->state.mesh;
     struct span key = span_from(kv_key(v), strlen(MESH_CONFIGS));
-    struct span fault = v->tombstone ? SPAN_NONE : mesh_config_error(v, &n->turn);
+    struct span fault = v->tombstone ? SPAN_NONE : mesh_validate_stored_config(v, &n->turn);
     struct mesh_name name;
-    enum mesh_kind kind = mesh_key_read(key, &name);
+    enum mesh_kind kind = mesh_parse_config_key(key, &name);
     map_remove(&m->invalid, hash_bytes(key, 0));
     if (fault.len) {
         map_set(&m->invalid, hash_bytes(key, 0), m);
@@ -106,32 +107,32 @@ static void config_changed(struct node *n, const struct kv_version *v)
         xds_invalidate_all(m->xds);
     else
         xds_invalidate_service(m->xds, name, true);
-    mesh_push_soon(n);
+    mesh_schedule_xds_push(n);
 }
 
 static void instances_changed(struct node *n)
 {
     const struct catalog *catalog = discovery_catalog(n);
     const struct catalog_touch *t;
-    size_t count = catalog && n->state.mesh->streams ? catalog_touched(catalog, &t) : 0;
+    size_t count = catalog && n->state.mesh->streams ? catalog_get_changed_queries(catalog, &t) : 0;
     for (size_t i = 0; i < count; i++)
         if (xds_invalidate_service(n->state.mesh->xds, (struct mesh_name){ t[i].ns, t[i].service },
                                    false))
-            mesh_push_soon(n);
+            mesh_schedule_xds_push(n);
 }
 
 static void hosts_changed(void *context)
 {
     struct node *n = context;
     xds_invalidate_hosts(n->state.mesh->xds);
-    mesh_push_soon(n);
+    mesh_schedule_xds_push(n);
 }
 
 /* Detects a change in the regions' order of distance, which happens without a write. */
 static void follow_regions(struct node *n)
 {
     struct mesh *m = n->state.mesh;
-    const struct catalog_regions *others = discovery_regions(n);
+    const struct catalog_regions *others = discovery_remote_catalogs(n);
     uint64_t ranking = 0;
     for (size_t i = 0; others && i < others->n; i++)
         ranking = hash_bytes(others->items[i].name, ranking);
@@ -150,11 +151,11 @@ static void on_keys_changed(struct node *n, const struct machine_done *d)
             config_changed(n, d->own[i].now);
         else if (span_equal(key, keys_prefix(KEYS_MESH_ROOT)) ||
                  span_starts(key, keys_prefix(KEYS_MESH_CA)))
-            mesh_authority_load(n);
+            mesh_load_ca(n);
         else if (catalog_piece_key_read(key, &piece) &&
                  xds_invalidate_service(n->state.mesh->xds,
                                         (struct mesh_name){ piece.ns, piece.service }, false))
-            mesh_push_soon(n);
+            mesh_schedule_xds_push(n);
     }
 }
 
@@ -167,7 +168,7 @@ static void on_state_installed(struct node *n)
     mesh_list(n, SPAN(MESH_CONFIGS), &found);
     for (size_t i = 0; i < found.n; i++)
         config_changed(n, found.items[i]);
-    mesh_authority_load(n);
+    mesh_load_ca(n);
     discovery_resend_services(n, SPAN("*"), SPAN("*")); /* configs may have been removed */
     m->seen_version = UINT64_MAX;
 }
@@ -176,7 +177,7 @@ static void on_state_installed(struct node *n)
 
 static bool begin(struct node *n)
 {
-    if (!transfer_loading(n))
+    if (!transfer_is_loading_snapshot(n))
         on_state_installed(n);
     return true;
 }
@@ -187,7 +188,7 @@ static bool begin(struct node *n)
 static bool on_iteration(struct node *n)
 {
     if (n->state.mesh->level != n->machine.level)
-        mesh_authority_load(n);
+        mesh_load_ca(n);
     return false;
 }
 
@@ -196,14 +197,14 @@ static void on_tick(struct node *n)
     n->state.mesh->logged = 0;
     follow_regions(n);
     /* Sends any change of the regions' order, and retries streams whose clients were too slow. */
-    mesh_push_soon(n);
-    if (!cluster_has_state(n) || !discovery_catalog(n) || n->machine.level < MESH_LEVEL)
+    mesh_schedule_xds_push(n);
+    if (!cluster_can_serve_reads(n) || !discovery_catalog(n) || n->machine.level < MESH_LEVEL)
         return;
-    mesh_seen_tick(n);
-    mesh_regions_tick(n);
-    if (n->state.mesh->has_authority && replica_leads(n)) {
-        mesh_authority_tick(n);
-        mesh_join_tokens_expire(n);
+    mesh_store_xds_client_summary(n);
+    mesh_tick_regional_issuer(n);
+    if (n->state.mesh->has_authority && replica_is_leader(n)) {
+        mesh_tick_ca_rotation(n);
+        mesh_delete_expired_join_tokens(n);
     }
 }
 
@@ -211,7 +212,7 @@ static void measure(struct node *n, struct gauges *g)
 {
     const struct mesh *m = n->state.mesh;
     g->xds_streams = (double)m->n_streams;
-    g->xds_hosts_unknown = (double)resolver_unresolved(discovery_resolver(n), RESOLVER_XDS);
+    g->xds_hosts_unknown = (double)resolver_count_unresolved(discovery_resolver(n), RESOLVER_XDS);
     g->mesh_invalid = (double)m->invalid.n;
     g->mesh_issuer_end =
         m->has_authority ? (double)authority_active_signer(&m->authority)->issuer_until_s : 0;
@@ -221,7 +222,7 @@ static bool open(struct node *n)
 {
     struct mesh *m = n->state.mesh = mem_zero(&n->alloc, sizeof(*m));
     m->xds = xds_open(&n->alloc);
-    resolver_watch(discovery_resolver(n), RESOLVER_XDS, hosts_changed, n);
+    resolver_set_change_callback(discovery_resolver(n), RESOLVER_XDS, hosts_changed, n);
     arena_open_small(&m->memory, &n->alloc);
     map_open(&m->invalid, &n->alloc);
     return true;
@@ -231,7 +232,7 @@ static void end(struct node *n)
 {
     if (!n->state.mesh)
         return;
-    resolver_watch(discovery_resolver(n), RESOLVER_XDS, NULL, NULL);
+    resolver_set_change_callback(discovery_resolver(n), RESOLVER_XDS, NULL, NULL);
     if (n->state.mesh->push.place)
         loop_timer_clear(n->loop, &n->state.mesh->push);
 }
@@ -260,5 +261,5 @@ const struct part mesh_part = { .name = "mesh",
                                 .turn = on_iteration,
                                 .sweep = on_tick,
                                 .measure = measure,
-                                .rest = mesh_rest,
+                                .rest = mesh_handle_rest_request,
                                 .rest_kind = REST_MESH };

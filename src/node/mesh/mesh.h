@@ -12,15 +12,15 @@ struct part;
 
 extern const struct part mesh_part;
 
-void mesh_xds_message(struct call *call, struct span message);
+void mesh_handle_xds_request(struct call *call, struct span message);
 /* Validates a mesh certificate (PEM) as a credential. Returns its expiry in Unix milliseconds, or 0
  * if it is invalid. Appends the user name to user unless that is NULL. */
-int64_t mesh_login(struct node *n, struct span certificate, struct buf *user);
+int64_t mesh_authenticate_certificate(struct node *n, struct span certificate, struct buf *user);
 /* True if the service has an instance in any region. If tag is not empty, the instance must have
  * that tag. */
-bool mesh_registered(struct node *n, const struct mesh_name *name, struct span tag);
+bool mesh_is_service_registered(struct node *n, const struct mesh_name *name, struct span tag);
 /* Appends the JSON field "mesh":{...} and a comma to a message for a service's subscribers, unless
  * the service has no traffic config and the mesh has no CA. with_rules is true if the subscriber is
  * allowed to read the service's caller rules. */
-void mesh_describe(struct node *n, const struct mesh_name *service, bool with_rules,
-                   struct buf *out);
+void mesh_append_service_settings(struct node *n, const struct mesh_name *service, bool with_rules,
+                                  struct buf *out);

@@ -43,7 +43,7 @@ struct mesh {
     struct arena memory;
     int64_t upkeep_ms, laggards_ms, warn_ms, tokens_ms; /* next due time of each periodic task */
 
-    /* The value of xds_facts_version when the summary of this member's xDS clients was last
+    /* The value of xds_session_status_version when the summary of this member's xDS clients was last
      * stored. */
     uint64_t seen_version;
     int64_t seen_ms;
@@ -63,25 +63,26 @@ static inline int64_t mesh_now_s(const struct node *n)
  * iteration. */
 void mesh_list(struct node *n, struct span prefix, struct kv_range_result *out);
 /* Returns the first validation error of a stored config, or an empty span if it is valid. */
-struct span mesh_config_error(const struct kv_version *v, struct arena *arena);
+struct span mesh_validate_stored_config(const struct kv_version *v, struct arena *arena);
 /* True if the caller is allowed to read the service's instances. */
 bool mesh_may_read_service(const struct call_request *request, struct mesh_name name);
 bool mesh_may_read_config(const struct call_request *request, struct span config);
-bool mesh_may_write(const struct call_request *request, struct span key);
-bool mesh_catalogs_loaded(const struct node *n); /* true once all regions' catalogs are loaded */
+bool mesh_may_write_key(const struct call_request *request, struct span key);
+bool mesh_are_catalogs_loaded(
+    const struct node *n); /* true once all regions' catalogs are loaded */
 /* Counts the healthy instances that calls from this region are routed to. */
-size_t mesh_count_healthy(struct node *n, struct mesh_name name, struct span tag);
+size_t mesh_count_healthy_instances(struct node *n, struct mesh_name name, struct span tag);
 
 /* ---- stream.c ---- */
 
-void mesh_push_soon(struct node *n);
+void mesh_schedule_xds_push(struct node *n);
 void mesh_streams_reauthorize(struct node *n); /* call after permissions have changed */
-void mesh_streams_visit_facts(struct node *n, xds_visit *visit, void *context);
+void mesh_visit_xds_client_status(struct node *n, xds_visit *visit, void *context);
 
 /* ---- seen.c: what the xDS clients of all members use and reject ---- */
 
-void mesh_seen_tick(struct node *n);
-void mesh_seen_write(const struct call_request *request, struct jsonw *w);
+void mesh_store_xds_client_summary(struct node *n);
+void mesh_write_xds_client_summary(const struct call_request *request, struct jsonw *w);
 
 /* ---- rest.c ---- */
 
@@ -105,57 +106,57 @@ struct mesh_call {
     struct span serial; /* serial number of the issued certificate */
 };
 
-void mesh_rest(struct call *call);
-void mesh_resume(struct call *call, enum err e);
-void mesh_commit(struct mesh_call *c, const struct txn *t);
-void mesh_json_text(struct jsonw *w, const char *name, struct span text);
-void mesh_json_number(struct jsonw *w, const char *name, int64_t number);
-void mesh_json_time(struct jsonw *w, const char *name, int64_t at_s);
+void mesh_handle_rest_request(struct call *call);
+void mesh_resume_request(struct call *call, enum err e);
+void mesh_commit_and_respond(struct mesh_call *c, const struct txn *t);
+void mesh_write_json_text(struct jsonw *w, const char *name, struct span text);
+void mesh_write_json_number(struct jsonw *w, const char *name, int64_t number);
+void mesh_write_json_time(struct jsonw *w, const char *name, int64_t at_s);
 
 /* ---- overview.c ---- */
 
-enum err mesh_overview(struct mesh_call *c);
-enum err mesh_explain(struct mesh_call *c);
+enum err mesh_handle_overview(struct mesh_call *c);
+enum err mesh_explain_caller_access(struct mesh_call *c);
 
 /* ---- authority.c ---- */
 
-void mesh_authority_load(struct node *n);
-void mesh_authority_tick(struct node *n);
-void mesh_authority_write(struct mesh_call *c);
+void mesh_load_ca(struct node *n);
+void mesh_tick_ca_rotation(struct node *n);
+void mesh_write_ca_status(struct mesh_call *c);
 /* Decrypts the stored private key of a certificate. */
 enum err mesh_decrypt_key(struct node *n, struct span certificate, struct span sealed,
                           struct arena *arena, struct span *key);
 /* Generates a new issuing certificate and key in *s. region is empty for the issuer that all
  * regions share. If root_key is empty, the stored root key is used. Returns ERR_BAD_REQUEST if
  * root_key does not match the root. */
-enum err mesh_issuer_new(struct node *n, struct span domain, struct span region,
-                         struct span root_key, struct arena *arena, struct authority_signer *s);
+enum err mesh_create_issuer(struct node *n, struct span domain, struct span region,
+                            struct span root_key, struct arena *arena, struct authority_signer *s);
 bool mesh_has_lagging_sidecars(
     struct node *n); /* true if a sidecar in this region delays the rotation */
-enum err mesh_init(struct mesh_call *c);
-enum err mesh_rotate(struct mesh_call *c); /* also handles MESH_RENEW */
-enum err mesh_revoke(struct mesh_call *c);
+enum err mesh_create_ca(struct mesh_call *c);
+enum err mesh_rotate_ca(struct mesh_call *c); /* also handles MESH_RENEW */
+enum err mesh_revoke_certificate(struct mesh_call *c);
 
 /* ---- regions.c: an issuer for each region ---- */
 
-void mesh_regions_load(struct node *n); /* called by mesh_authority_load */
-void mesh_regions_tick(struct node *n);
-void mesh_regions_write(struct mesh_call *c);
+void mesh_load_regional_issuers(struct node *n); /* called by mesh_load_ca */
+void mesh_tick_regional_issuer(struct node *n);
+void mesh_write_regional_ca_status(struct mesh_call *c);
 /* Handles `confman mesh revoke --local` and `confman mesh renew --local`. */
-enum err mesh_change_region(struct mesh_call *c);
+enum err mesh_revoke_or_renew_in_region(struct mesh_call *c);
 
 /* ---- issue.c ---- */
 
 enum err mesh_trust(struct mesh_call *c);
-enum err mesh_certificate(struct mesh_call *c);
+enum err mesh_issue_certificate(struct mesh_call *c);
 
 /* ---- admission.c ---- */
 
-enum err mesh_admit(struct mesh_call *c);
-enum err mesh_remove(struct mesh_call *c);
+enum err mesh_admit_service(struct mesh_call *c);
+enum err mesh_remove_service(struct mesh_call *c);
 bool mesh_is_join_token(struct span token);
 /* Returns NULL if the request's join token is valid, or else the reason. t receives the write that
  * consumes one use of the token. */
 const char *mesh_check_join_token(struct mesh_call *c, struct txn *t);
 const char *mesh_check_pod_token(struct mesh_call *c);
-void mesh_join_tokens_expire(struct node *n);
+void mesh_delete_expired_join_tokens(struct node *n);

@@ -7,23 +7,24 @@ static void write_route(struct mesh_call *c, const struct mesh_traffic *t,
 {
     struct jsonw *w = &c->w;
     jsonw_object(w);
-    mesh_json_text(w, "path", route->path);
+    mesh_write_json_text(w, "path", route->path);
     jsonw_name(w, "headers");
     jsonw_object(w);
     for (size_t i = 0; i < route->n_headers; i++)
-        mesh_json_text(w, arena_text(&c->arena, route->headers[i].name), route->headers[i].value);
+        mesh_write_json_text(w, arena_text(&c->arena, route->headers[i].name),
+                             route->headers[i].value);
     jsonw_object_end(w);
     jsonw_name(w, "to");
     jsonw_array(w);
     for (const struct mesh_share *s = route->shares; s < route->shares + route->n_shares; s++) {
         struct mesh_pair subset = s->subset < 0 ? (struct mesh_pair){ 0 } : t->subsets[s->subset];
         jsonw_object(w);
-        mesh_json_text(w, "service", mesh_name_text("", s->to, &c->arena));
-        mesh_json_text(w, "subset", subset.name);
-        mesh_json_number(w, "percent", s->percent);
+        mesh_write_json_text(w, "service", mesh_format_name("", s->to, &c->arena));
+        mesh_write_json_text(w, "subset", subset.name);
+        mesh_write_json_number(w, "percent", s->percent);
         if (mesh_may_read_service(&c->request, s->to))
-            mesh_json_number(w, "healthy",
-                             (int64_t)mesh_count_healthy(c->node, s->to, subset.value));
+            mesh_write_json_number(
+                w, "healthy", (int64_t)mesh_count_healthy_instances(c->node, s->to, subset.value));
         jsonw_object_end(w);
     }
     jsonw_array_end(w);
@@ -36,19 +37,19 @@ static void write_config(struct mesh_call *c, const struct kv_version *v)
     struct mesh_name name;
     struct mesh_traffic t;
     struct xds_source source;
-    enum mesh_kind kind = mesh_key_read(key, &name);
+    enum mesh_kind kind = mesh_parse_config_key(key, &name);
     if (kind == MESH_IS_OTHER || !mesh_may_read_config(&c->request, key))
         return;
-    struct span fault = mesh_config_error(v, &c->arena);
+    struct span fault = mesh_validate_stored_config(v, &c->arena);
     jsonw_object(&c->w);
-    mesh_json_text(&c->w, "config", key);
-    mesh_json_text(&c->w, "service", mesh_name_text("", name, &c->arena));
-    mesh_json_number(&c->w, "version", kv_number(v));
+    mesh_write_json_text(&c->w, "config", key);
+    mesh_write_json_text(&c->w, "service", mesh_format_name("", name, &c->arena));
+    mesh_write_json_number(&c->w, "version", kv_number(v));
     if (fault.len)
-        mesh_json_text(&c->w, "invalid", fault);
+        mesh_write_json_text(&c->w, "invalid", fault);
     if (kind == MESH_IS_TRAFFIC) {
-        xds_load_traffic(c->node->machine.kv, name, &c->arena, &t, &source);
-        mesh_json_number(&c->w, "version_in_force", source.version);
+        xds_load_traffic_config(c->node->machine.kv, name, &c->arena, &t, &source);
+        mesh_write_json_number(&c->w, "version_in_force", source.version);
         jsonw_name(&c->w, "routes");
         jsonw_array(&c->w);
         for (size_t i = 0; i < t.n_routes; i++)
@@ -59,22 +60,22 @@ static void write_config(struct mesh_call *c, const struct kv_version *v)
     arena_reset(&c->arena);
 }
 
-enum err mesh_overview(struct mesh_call *c)
+enum err mesh_handle_overview(struct mesh_call *c)
 {
     struct kv_range_result found;
     if (c->node->state.mesh->has_authority)
-        mesh_authority_write(c);
+        mesh_write_ca_status(c);
     mesh_list(c->node, SPAN(MESH_CONFIGS), &found);
     jsonw_name(&c->w, "configs");
     jsonw_array(&c->w);
     for (size_t i = 0; i < found.n; i++)
         write_config(c, found.items[i]);
     jsonw_array_end(&c->w);
-    mesh_seen_write(&c->request, &c->w);
+    mesh_write_xds_client_summary(&c->request, &c->w);
     return ERR_OK;
 }
 
-enum err mesh_explain(struct mesh_call *c)
+enum err mesh_explain_caller_access(struct mesh_call *c)
 {
     const struct mesh_rest_request *a = c->ask;
     const struct kv *kv = c->node->machine.kv;
@@ -83,12 +84,12 @@ enum err mesh_explain(struct mesh_call *c)
     struct xds_source sources[MESH_LISTS];
     struct span method = a->method.len ? a->method : SPAN("GET"),
                 path = a->path.len ? a->path : SPAN("/");
-    if (!mesh_may_read_config(&c->request, mesh_callers_key(a->name, 0, &c->arena)))
+    if (!mesh_may_read_config(&c->request, mesh_build_caller_rules_key(a->name, 0, &c->arena)))
         return ERR_PERMISSION_DENIED;
-    xds_load_traffic(kv, a->name, &c->arena, &traffic, sources);
+    xds_load_traffic_config(kv, a->name, &c->arena, &traffic, sources);
     if (traffic.protocol == MESH_TCP)
         method = path = SPAN_NONE;
-    xds_load_callers(kv, a->name, &c->arena, &callers, sources);
+    xds_load_caller_rules(kv, a->name, &c->arena, &callers, sources);
     for (int k = 0; k < MESH_LISTS; k++) {
         int rule;
         jsonw_name(&c->w, k == MESH_ALLOW ? "allow" : "try");
@@ -96,11 +97,11 @@ enum err mesh_explain(struct mesh_call *c)
         jsonw_name(&c->w, "allowed");
         jsonw_bool(&c->w, mesh_allows_call(&callers.lists[k], a->caller, method, path, &rule));
         if (sources[k].key.len) {
-            mesh_json_text(&c->w, "config", sources[k].key);
-            mesh_json_number(&c->w, "version", sources[k].version);
+            mesh_write_json_text(&c->w, "config", sources[k].key);
+            mesh_write_json_number(&c->w, "version", sources[k].version);
         }
         if (rule >= 0)
-            mesh_json_number(&c->w, "rule", rule);
+            mesh_write_json_number(&c->w, "rule", rule);
         jsonw_object_end(&c->w);
     }
     return ERR_OK;
@@ -108,27 +109,28 @@ enum err mesh_explain(struct mesh_call *c)
 
 /* The configs are embedded as JSON strings, because they may contain line breaks and each message
  * to a subscriber must be a single line of text. */
-void mesh_describe(struct node *n, const struct mesh_name *of, bool rules, struct buf *out)
+void mesh_append_service_settings(struct node *n, const struct mesh_name *of, bool rules,
+                                  struct buf *out)
 {
     const struct mesh *m = n->state.mesh;
     struct mesh_traffic traffic;
     struct mesh_callers callers;
     struct xds_source source, sources[MESH_LISTS];
     struct jsonw w;
-    xds_load_traffic(n->machine.kv, *of, &n->turn, &traffic, &source);
+    xds_load_traffic_config(n->machine.kv, *of, &n->turn, &traffic, &source);
     if (!source.text.len && !m->has_authority)
         return;
     buf_text(out, "\"mesh\":");
     jsonw_open(&w, out);
     jsonw_object(&w);
-    mesh_json_text(&w, "domain", m->authority.domain);
-    mesh_json_text(&w, "traffic", source.text);
+    mesh_write_json_text(&w, "domain", m->authority.domain);
+    mesh_write_json_text(&w, "traffic", source.text);
     if (rules) {
-        xds_load_callers(n->machine.kv, *of, &n->turn, &callers, sources);
+        xds_load_caller_rules(n->machine.kv, *of, &n->turn, &callers, sources);
         source = sources[MESH_ALLOW];
-        mesh_json_text(&w, "callers",
-                       source.text.len ? source.text
-                                       : span_text(source.key.len ? "{\"allow\":[]}" : "{}"));
+        mesh_write_json_text(&w, "callers",
+                             source.text.len ? source.text
+                                             : span_text(source.key.len ? "{\"allow\":[]}" : "{}"));
     }
     jsonw_object_end(&w);
     buf_text(out, ",");

@@ -16,8 +16,8 @@ static struct span key_of(struct node *n, struct span region)
 static const struct region_table *table_of(const struct node *n)
 {
     return n->state.mesh->has_authority && n->machine.level >= MESH_REGIONS_LEVEL &&
-                   regions_self(n->machine.regions).len
-               ? regions_table(n->machine.regions)
+                   regions_own_name(n->machine.regions).len
+               ? regions_current_table(n->machine.regions)
                : NULL;
 }
 
@@ -34,10 +34,11 @@ static uint64_t table_hash(const struct node *n)
  * could write a region's record. */
 static void keep_signed_issuers(struct node *n, struct authority_region *r)
 {
-    struct x509_facts facts;
+    struct x509_cert_info facts;
     size_t kept = 0;
     for (size_t i = 0; i < r->n_issuers; i++)
-        if (x509_read(r->issuers[i].certificate, n->state.mesh->trust.roots, &n->turn, &facts))
+        if (x509_parse_cert(r->issuers[i].certificate, n->state.mesh->trust.roots, &n->turn,
+                            &facts))
             r->issuers[kept++] = r->issuers[i];
     r->n_issuers = kept;
 }
@@ -54,7 +55,7 @@ static void load_one(struct node *n, struct span name)
     keep_signed_issuers(n, r);
 }
 
-void mesh_regions_load(struct node *n)
+void mesh_load_regional_issuers(struct node *n)
 {
     struct mesh *m = n->state.mesh;
     const struct region_table *t = table_of(n);
@@ -64,12 +65,12 @@ void mesh_regions_load(struct node *n)
                                                          t ? t->n_regions + 1 : 1) };
     if (!t)
         return;
-    struct span self = regions_self(n->machine.regions);
+    struct span self = regions_own_name(n->machine.regions);
     load_one(n, self);
     for (size_t i = 0; i < t->n_regions; i++)
         if (!span_equal(t->regions[i].name, self))
             load_one(n, t->regions[i].name);
-    authority_regions_trust(&m->authority, &m->regions, &m->memory, &m->trust);
+    authority_add_regional_trust(&m->authority, &m->regions, &m->memory, &m->trust);
 }
 
 /* ---- this region's record ---- */
@@ -89,7 +90,7 @@ static struct authority_region *update_begin(struct region_update *u, struct nod
     *u = (struct region_update){ n, arena, m->regions, { .arena = &n->turn } };
     u->all.items = memcpy(ARENA_ARRAY(arena, struct authority_region, u->all.n), m->regions.items,
                           u->all.n * sizeof(*u->all.items));
-    authority_region_prune(&m->authority, u->all.items);
+    authority_prune_region_record(&m->authority, u->all.items);
     return u->all.items;
 }
 
@@ -101,16 +102,16 @@ static enum err make_issuers(struct region_update *u, struct span root_key, size
     struct authority_region *own = u->all.items;
     for (size_t i = 0; i < authority_signer_count(a); i++) {
         struct authority_signer s = a->signers[i];
-        if (authority_regional_issuer(own, s.issuer) || (!root_key.len && !s.root_key.len))
+        if (authority_find_regional_issuer(own, s.issuer) || (!root_key.len && !s.root_key.len))
             continue;
-        enum err e = mesh_issuer_new(u->node, a->domain, own->name, root_key, u->arena, &s);
+        enum err e = mesh_create_issuer(u->node, a->domain, own->name, root_key, u->arena, &s);
         /* During a rotation there are two roots, and root_key belongs to the other. */
         if (e == ERR_BAD_REQUEST)
             continue;
         if (e != ERR_OK)
             return e;
         s.revocations = SPAN_NONE;
-        authority_issuer_add(own, a->signers[i].issuer, &s);
+        authority_add_regional_issuer(own, a->signers[i].issuer, &s);
         ++*made;
     }
     return ERR_OK;
@@ -120,7 +121,7 @@ static enum err sign_lists(struct region_update *u)
 {
     struct authority_region *own = u->all.items;
     struct authority_serials serials =
-        authority_regions_serials(&u->node->state.mesh->authority, &u->all, u->arena);
+        authority_list_revoked_serials(&u->node->state.mesh->authority, &u->all, u->arena);
     for (struct authority_issuer *i = own->issuers; i < own->issuers + own->n_issuers; i++) {
         struct span key;
         if (i->revocations.len && serials.mark == own->serials_mark)
@@ -149,7 +150,7 @@ static enum err update_end(struct region_update *u)
     enum err e = sign_lists(u);
     if (e != ERR_OK)
         return e;
-    if (authority_region_update(&m->authority, &u->all, mesh_now_s(n)) &&
+    if (authority_update_region_record(&m->authority, &u->all, mesh_now_s(n)) &&
         loop_now_ms(n->loop) >= m->laggards_ms) {
         m->laggards_ms = loop_now_ms(n->loop) + MESH_UPKEEP_MS;
         own->done_epoch = mesh_has_lagging_sidecars(n) ? own->done_epoch : own->epoch;
@@ -165,7 +166,7 @@ static enum err update_end(struct region_update *u)
     return ERR_OK;
 }
 
-void mesh_regions_tick(struct node *n)
+void mesh_tick_regional_issuer(struct node *n)
 {
     struct mesh *m = n->state.mesh;
     struct alloc wiping;
@@ -173,7 +174,7 @@ void mesh_regions_tick(struct node *n)
     struct region_update u;
     size_t made = 0;
     if (m->table != table_hash(n))
-        mesh_authority_load(n);
+        mesh_load_ca(n);
     if (!m->regions.n || !replica_is_established_leader(n) ||
         region_place(n->machine.regions, key_of(n, m->regions.items->name)).may != REGION_WRITABLE)
         return;
@@ -201,7 +202,7 @@ static enum err renew(struct mesh_call *c, struct region_update *u)
         "this region has its issuer already, or this is not the private key of the mesh's root");
 }
 
-enum err mesh_change_region(struct mesh_call *c)
+enum err mesh_revoke_or_renew_in_region(struct mesh_call *c)
 {
     struct node *n = c->node;
     struct region_update u;
@@ -214,15 +215,15 @@ enum err mesh_change_region(struct mesh_call *c)
     struct authority_region *own = update_begin(&u, n, &c->arena);
     if (c->ask->verb == MESH_RENEW)
         e = renew(c, &u);
-    else if (!authority_region_revoke(own, c->ask->serial))
+    else if (!authority_revoke_in_region(own, c->ask->serial))
         e = http_refuse(
             &c->detail, ERR_MESH_STATE,
             "100 revocations wait for the home region already: bring it back, or move the home");
     if (e == ERR_OK)
         e = update_end(&u);
-    mesh_json_text(&c->w, "region", own->name);
+    mesh_write_json_text(&c->w, "region", own->name);
     if (e == ERR_OK && u.txn.n_ops)
-        mesh_commit(c, &u.txn);
+        mesh_commit_and_respond(c, &u.txn);
     return e;
 }
 
@@ -232,10 +233,10 @@ static const char *issuer_state(const struct authority *a, const struct authorit
                                 int64_t now_s)
 {
     const struct authority_issuer *own =
-        authority_regional_issuer(r, authority_active_signer(a)->issuer);
+        authority_find_regional_issuer(r, authority_active_signer(a)->issuer);
     for (const struct authority_signer *s = a->signers;
          r->stored && s < a->signers + authority_signer_count(a); s++)
-        if (!s->root_key.len && !authority_regional_issuer(r, s->issuer) &&
+        if (!s->root_key.len && !authority_find_regional_issuer(r, s->issuer) &&
             s >= authority_active_signer(a))
             return "needs_root_key";
     if (!own)
@@ -243,18 +244,18 @@ static const char *issuer_state(const struct authority *a, const struct authorit
     return own->from_s && now_s >= own->from_s ? "own" : "announced";
 }
 
-void mesh_regions_write(struct mesh_call *c)
+void mesh_write_regional_ca_status(struct mesh_call *c)
 {
     const struct mesh *m = c->node->state.mesh;
     jsonw_put_array(&c->w, "regions");
     for (const struct authority_region *r = m->regions.items; r < m->regions.items + m->regions.n;
          r++) {
         jsonw_object(&c->w);
-        mesh_json_text(&c->w, "region", r->name);
-        mesh_json_text(&c->w, "issuer",
-                       span_text(issuer_state(&m->authority, r, mesh_now_s(c->node))));
-        mesh_json_number(&c->w, "revoked_locally", (int64_t)r->n_revoked);
-        jsonw_put_bool(&c->w, "behind", authority_region_is_behind(&m->authority, r));
+        mesh_write_json_text(&c->w, "region", r->name);
+        mesh_write_json_text(&c->w, "issuer",
+                             span_text(issuer_state(&m->authority, r, mesh_now_s(c->node))));
+        mesh_write_json_number(&c->w, "revoked_locally", (int64_t)r->n_revoked);
+        jsonw_put_bool(&c->w, "behind", authority_rotation_awaits_region(&m->authority, r));
         jsonw_object_end(&c->w);
     }
     jsonw_array_end(&c->w);

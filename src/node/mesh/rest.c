@@ -2,19 +2,19 @@
  * encodes the responses. */
 #include "node/mesh/mesh_int.h"
 
-void mesh_json_text(struct jsonw *w, const char *name, struct span text)
+void mesh_write_json_text(struct jsonw *w, const char *name, struct span text)
 {
     jsonw_name(w, name);
     jsonw_text(w, text);
 }
 
-void mesh_json_number(struct jsonw *w, const char *name, int64_t number)
+void mesh_write_json_number(struct jsonw *w, const char *name, int64_t number)
 {
     jsonw_name(w, name);
     jsonw_number(w, number);
 }
 
-void mesh_json_time(struct jsonw *w, const char *name, int64_t at_s)
+void mesh_write_json_time(struct jsonw *w, const char *name, int64_t at_s)
 {
     jsonw_name(w, name);
     jsonw_time(w, at_s * 1000);
@@ -26,10 +26,10 @@ static void finish(struct mesh_call *c, enum err e)
     struct http_answer a = { 0 };
     if (c->ask->verb == MESH_CERTIFICATE) {
         static const char *const names[] = { "service", "serial" };
-        struct span values[] = { mesh_name_text("", c->ask->name, &c->arena), c->serial };
+        struct span values[] = { mesh_format_name("", c->ask->name, &c->arena), c->serial };
         c->node->metrics.mesh_issued += e == ERR_OK;
         c->node->metrics.mesh_refused += e != ERR_OK;
-        audit_read(call, "certificate", names, values, e == ERR_OK ? 2 : 1, e);
+        audit_log_sensitive_read(call, "certificate", names, values, e == ERR_OK ? 2 : 1, e);
     }
     if (e == ERR_SEALED)
         c->detail =
@@ -41,19 +41,24 @@ static void finish(struct mesh_call *c, enum err e)
     jsonw_object_end(&c->w);
     a.status = 200;
     a.body = buf_all(&c->answer);
-    http_answer_header(&a, "content-type", SPAN("application/json"));
-    http_answer_header(&a, "cache-control", SPAN("no-store"));
+    http_answer_add_header(&a, "content-type", SPAN("application/json"));
+    http_answer_add_header(&a, "cache-control", SPAN("no-store"));
     call_answer_http(call, &a);
 }
 
 static void run(struct call_request *request)
 {
     static enum err (*const verbs[])(struct mesh_call *) = {
-        [MESH_OVERVIEW] = mesh_overview, [MESH_EXPLAIN] = mesh_explain,
-        [MESH_TRUST] = mesh_trust,       [MESH_CERTIFICATE] = mesh_certificate,
-        [MESH_INIT] = mesh_init,         [MESH_ADMIT] = mesh_admit,
-        [MESH_REMOVE] = mesh_remove,     [MESH_REVOKE] = mesh_revoke,
-        [MESH_ROTATE] = mesh_rotate,     [MESH_RENEW] = mesh_rotate,
+        [MESH_OVERVIEW] = mesh_handle_overview,
+        [MESH_EXPLAIN] = mesh_explain_caller_access,
+        [MESH_TRUST] = mesh_trust,
+        [MESH_CERTIFICATE] = mesh_issue_certificate,
+        [MESH_INIT] = mesh_create_ca,
+        [MESH_ADMIT] = mesh_admit_service,
+        [MESH_REMOVE] = mesh_remove_service,
+        [MESH_REVOKE] = mesh_revoke_certificate,
+        [MESH_ROTATE] = mesh_rotate_ca,
+        [MESH_RENEW] = mesh_rotate_ca,
     };
     struct mesh_call *c = request->context;
     enum mesh_verb verb = c->ask->verb;
@@ -63,12 +68,12 @@ static void run(struct call_request *request)
     jsonw_object(&c->w);
     enum err e = ERR_MESH_NONE;
     if (verb < MESH_TRUST || verb == MESH_INIT || c->node->state.mesh->has_authority)
-        e = c->ask->local ? mesh_change_region(c) : verbs[verb](c);
+        e = c->ask->local ? mesh_revoke_or_renew_in_region(c) : verbs[verb](c);
     if (!c->waits && !c->call->ended)
         finish(c, e);
 }
 
-void mesh_resume(struct call *call, enum err e)
+void mesh_resume_request(struct call *call, enum err e)
 {
     struct call_request *request = (struct call_request *)call->work;
     if (e == ERR_OK)
@@ -79,9 +84,9 @@ void mesh_resume(struct call *call, enum err e)
 
 /* The write runs with the server's own permissions, because a joining service has none yet. The
  * audit log still names the caller. */
-void mesh_commit(struct mesh_call *c, const struct txn *t)
+void mesh_commit_and_respond(struct mesh_call *c, const struct txn *t)
 {
-    struct request r = txn_request(t, true);
+    struct request r = txn_to_request(t, true);
     c->waits = c->committing = true;
     call_commit(&c->request, &r);
 }
@@ -115,7 +120,7 @@ static const struct call_ops ops = {
 /* Fetching the root certificates needs no login, nor does requesting a certificate, which is
  * authorized by a token or the old certificate. Sidecars need both requests to stay in the mesh, so
  * neither is rate limited, and a renewal needs no quorum. */
-void mesh_rest(struct call *call)
+void mesh_handle_rest_request(struct call *call)
 {
     struct mesh_call *c = ARENA_NEW(&call->arena, struct mesh_call);
     const struct mesh_rest_request *ask = call->rest->mesh;

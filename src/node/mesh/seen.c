@@ -79,21 +79,21 @@ static void add_fact(void *context, const struct xds_client *client, const struc
     jsonw_open(&w, &s->text);
     jsonw_object(&w);
     if (f->kind == XDS_CALLED) {
-        mesh_json_text(&w, "result", mesh_cut(&rest, ' '));
-        if (!number_read(mesh_cut(&rest, ' '), &line.count))
+        mesh_write_json_text(&w, "result", mesh_split_off_token(&rest, ' '));
+        if (!number_read(mesh_split_off_token(&rest, ' '), &line.count))
             return;
-        mesh_json_text(&w, "from", mesh_cut(&rest, ' '));
-        mesh_json_text(&w, "method", mesh_cut(&rest, ' '));
-        mesh_json_text(&w, "path", rest);
+        mesh_write_json_text(&w, "from", mesh_split_off_token(&rest, ' '));
+        mesh_write_json_text(&w, "method", mesh_split_off_token(&rest, ' '));
+        mesh_write_json_text(&w, "path", rest);
     } else {
-        mesh_json_text(&w, "from", mesh_name_text("", client->name, s->arena));
+        mesh_write_json_text(&w, "from", mesh_format_name("", client->name, s->arena));
     }
     if (f->kind == XDS_REJECTED) {
-        mesh_json_text(&w, "client", client->id);
-        mesh_json_text(&w, "agent", client->agent);
-        mesh_json_text(&w, "config", f->source.key);
-        mesh_json_number(&w, "version", f->source.version);
-        mesh_json_text(&w, "reason", f->text);
+        mesh_write_json_text(&w, "client", client->id);
+        mesh_write_json_text(&w, "agent", client->agent);
+        mesh_write_json_text(&w, "config", f->source.key);
+        mesh_write_json_number(&w, "version", f->source.version);
+        mesh_write_json_text(&w, "reason", f->text);
     }
     jsonw_object_end(&w);
     line.text = buf_all(&s->text);
@@ -105,7 +105,7 @@ static void summarize_own(struct node *n, struct summary *s)
     *s = (struct summary){ .arena = &n->turn, .lines.type = &by_text };
     map_open(&s->known, &n->alloc);
     buf_open(&s->text, &n->alloc);
-    mesh_streams_visit_facts(n, add_fact, s);
+    mesh_visit_xds_client_status(n, add_fact, s);
     buf_close(&s->text);
     map_close(&s->known);
 }
@@ -118,15 +118,16 @@ static struct span key_of(struct node *n, uint64_t member)
 
 /* Stores the summary of this member's xDS clients. The write is repeated until the stored key
  * matches, because a proposal can be lost in a leader change. */
-void mesh_seen_tick(struct node *n)
+void mesh_store_xds_client_summary(struct node *n)
 {
     struct mesh *m = n->state.mesh;
     struct txn t = { .arena = &n->turn };
     struct tree_path path;
     struct summary s;
     struct buf b;
-    if (m->seen_version == xds_facts_version(m->xds) || loop_now_ms(n->loop) < m->seen_ms ||
-        replica_cluster(n)->alone || !(replica_leads(n) || forward_possible(n)))
+    if (m->seen_version == xds_session_status_version(m->xds) ||
+        loop_now_ms(n->loop) < m->seen_ms || replica_cluster(n)->alone ||
+        !(replica_is_leader(n) || forward_can_reach_leader(n)))
         return;
     struct span key = key_of(n, n->header.member_id);
     const struct kv_version *v = kv_get(n->machine.kv, key, 0);
@@ -141,7 +142,7 @@ void mesh_seen_tick(struct node *n)
     int64_t pause_ms = (int64_t)b.len / SEEN_BYTES_PER_MS;
     txn_put(&t, key, &b);
     if (same)
-        m->seen_version = xds_facts_version(m->xds);
+        m->seen_version = xds_session_status_version(m->xds);
     else if (replica_propose_txn(n, &t) == ERR_OK)
         m->seen_ms = loop_now_ms(n->loop) + pause_ms;
 }
@@ -151,9 +152,9 @@ void mesh_seen_tick(struct node *n)
 static void add_stored(struct summary *s, struct span value)
 {
     while (value.len) {
-        struct seen_line line = { .text = mesh_cut(&value, '\n') };
-        if (number_read(mesh_cut(&line.text, ' '), &line.kind) &&
-            number_read(mesh_cut(&line.text, ' '), &line.count))
+        struct seen_line line = { .text = mesh_split_off_token(&value, '\n') };
+        if (number_read(mesh_split_off_token(&line.text, ' '), &line.kind) &&
+            number_read(mesh_split_off_token(&line.text, ' '), &line.count))
             add(s, line);
     }
 }
@@ -162,7 +163,7 @@ static void write_line(const struct call_request *request, const struct seen_lin
                        struct jsonw *w)
 {
     struct node *n = request->call->node;
-    struct span json = l->text, service = mesh_cut(&json, ' ');
+    struct span json = l->text, service = mesh_split_off_token(&json, ' ');
     struct mesh_name name;
     struct jdoc *object;
     struct jdoc_fault fault;
@@ -171,20 +172,20 @@ static void write_line(const struct call_request *request, const struct seen_lin
         jdoc_read(json, &n->turn, &object, &fault) != ERR_OK || object->type != JDOC_OBJECT)
         return;
     if (l->kind == XDS_CALLED &&
-        !mesh_may_read_config(request, mesh_callers_key(name, 0, &n->turn)))
+        !mesh_may_read_config(request, mesh_build_caller_rules_key(name, 0, &n->turn)))
         return;
     jsonw_object(w);
-    mesh_json_text(w, "service", service);
+    mesh_write_json_text(w, "service", service);
     for (uint32_t i = 0; i < object->n; i++) {
         jsonw_key(w, object->items[i].name);
         config_write_json(w, &object->items[i]);
     }
     if (l->count)
-        mesh_json_number(w, "count", l->count);
+        mesh_write_json_number(w, "count", l->count);
     jsonw_object_end(w);
 }
 
-void mesh_seen_write(const struct call_request *request, struct jsonw *w)
+void mesh_write_xds_client_summary(const struct call_request *request, struct jsonw *w)
 {
     struct node *n = request->call->node;
     const struct cluster *cluster = replica_cluster(n);

@@ -39,8 +39,9 @@ static bool is_allowed(void *context, struct mesh_name name, bool rules)
         return true;
     if (!rules)
         return mesh_may_read_service(&s->request, name);
-    return mesh_may_write(&s->request, catalog_key(CATALOG_SERVICES, name.ns, name.service,
-                                                   SPAN_NONE, SPAN_NONE, &n->turn));
+    return mesh_may_write_key(
+        &s->request,
+        catalog_build_key(CATALOG_SERVICES, name.ns, name.service, SPAN_NONE, SPAN_NONE, &n->turn));
 }
 
 static const struct xds_session_ops session_ops = { .send = send, .may = is_allowed };
@@ -51,7 +52,8 @@ static const struct xds_session_ops session_ops = { .send = send, .may = is_allo
  * one that has taken longer than RESOLVER_PENDING_MS. */
 static enum xds_host find_host(void *node, struct span name, struct catalog_address *out)
 {
-    enum resolver_status status = resolver_find(discovery_resolver(node), RESOLVER_XDS, name, out);
+    enum resolver_status status =
+        resolver_find_address(discovery_resolver(node), RESOLVER_XDS, name, out);
     if (status == RESOLVER_FOUND)
         return XDS_HOST_FOUND;
     return status == RESOLVER_PENDING ? XDS_HOST_PENDING : XDS_HOST_UNKNOWN;
@@ -64,11 +66,11 @@ static void push(void *context)
     struct xds_view world = { .kv = n->machine.kv,
                               .catalog = discovery_catalog(n),
                               .domain = m->authority.domain,
-                              .regions = discovery_regions(n),
+                              .regions = discovery_remote_catalogs(n),
                               .resolve = find_host,
                               .context = n };
     int64_t began_us = loop_clock_us();
-    if (!cluster_has_state(n) || !mesh_catalogs_loaded(n))
+    if (!cluster_can_serve_reads(n) || !mesh_are_catalogs_loaded(n))
         return; /* the next tick retries */
     if (!m->cursor) {
         m->cursor = m->streams;
@@ -76,15 +78,15 @@ static void push(void *context)
         m->due = false;
     }
     while (m->cursor && loop_clock_us() - began_us < PUSH_SLICE_US) {
-        if (call_queued(m->cursor->call) < PUSH_QUEUED_MAX)
-            xds_session_sync(m->cursor->session, &world);
+        if (call_queued_bytes(m->cursor->call) < PUSH_QUEUED_MAX)
+            xds_session_send_updates(m->cursor->session, &world);
         m->cursor = m->cursor->next;
     }
     if (m->cursor || m->due)
         loop_timer_set(n->loop, &m->push, loop_now_ms(n->loop) + 1);
 }
 
-void mesh_push_soon(struct node *n)
+void mesh_schedule_xds_push(struct node *n)
 {
     struct mesh *m = n->state.mesh;
     m->due = true;
@@ -160,7 +162,7 @@ static void submit(struct call *call)
     call_submit(call, &s->request);
 }
 
-void mesh_xds_message(struct call *call, struct span message)
+void mesh_handle_xds_request(struct call *call, struct span message)
 {
     struct node *n = call->node;
     enum xds_type rejected;
@@ -178,17 +180,17 @@ void mesh_xds_message(struct call *call, struct span message)
     if (why)
         call_finish(call, GRPC_INVALID_ARGUMENT, why);
     else
-        mesh_push_soon(n);
+        mesh_schedule_xds_push(n);
 }
 
 void mesh_streams_reauthorize(struct node *n)
 {
     xds_invalidate_permissions(n->state.mesh->xds);
-    mesh_push_soon(n);
+    mesh_schedule_xds_push(n);
 }
 
-void mesh_streams_visit_facts(struct node *n, xds_visit *visit, void *context)
+void mesh_visit_xds_client_status(struct node *n, xds_visit *visit, void *context)
 {
     for (struct mesh_stream *s = n->state.mesh->streams; s; s = s->next)
-        xds_session_facts(s->session, visit, context);
+        xds_session_visit_status(s->session, visit, context);
 }

@@ -3,7 +3,7 @@
 
 enum { SPARES_MAX = 2, KEEP_BYTES = 256 << 10 };
 
-struct batch *batch_open(struct batches *b)
+struct batch *batch_get_or_create(struct batches *b)
 {
     if (!b->open && b->spares) {
         b->open = b->spares;
@@ -23,9 +23,9 @@ struct batch *batch_open(struct batches *b)
 
 void batch_post(struct batches *b, struct mailbox *to)
 {
-    /* Calling batch_open again refreshes the batch's setting for wiping freed memory. */
+    /* Calling batch_get_or_create again refreshes the batch's setting for wiping freed memory. */
     if (b->open)
-        mailbox_post(to, &batch_open(b)->letter);
+        mailbox_post(to, &batch_get_or_create(b)->letter);
     b->open = NULL;
 }
 
@@ -61,26 +61,26 @@ void batch_recycle(struct batches *b, struct batch *spent)
 void batches_close(struct batches *b)
 {
     while (b->open || b->spares) {
-        batch_free(batch_open(b));
+        batch_free(batch_get_or_create(b));
         b->open = NULL;
     }
 }
 
 /* ---- copies ---- */
 
-struct span batch_copy(struct batch *b, struct span s)
+struct span batch_copy_span(struct batch *b, struct span s)
 {
     b->copied += s.len;
     return arena_copy(&b->arena, s);
 }
 
-const char *batch_text(struct batch *b, const char *text)
+const char *batch_copy_string(struct batch *b, const char *text)
 {
     return *text ? arena_text(&b->arena, span_text(text)) : "";
 }
 
-const struct http_header *batch_headers(struct batch *b, const struct http_header *headers,
-                                        size_t n)
+const struct http_header *batch_copy_headers(struct batch *b, const struct http_header *headers,
+                                             size_t n)
 {
     return http_headers_copy(headers, n, &b->arena, &b->copied);
 }
@@ -98,7 +98,7 @@ static bool same_head(const struct http_request *a, const struct http_request *b
     return true;
 }
 
-const struct net_head *batch_head(struct batch *b, const struct net_head *head)
+const struct net_head *batch_copy_request_head(struct batch *b, const struct net_head *head)
 {
     const struct http_request *from = head->http;
     if (b->head && same_head(b->head->http, from))

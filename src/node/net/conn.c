@@ -5,34 +5,35 @@
 static struct record *queue_with_headers(struct net_conn *c, enum order_kind kind,
                                          const struct http_header *headers, size_t n)
 {
-    struct record *r = core_side_add_command(c, kind);
-    r->headers = batch_headers(c->thread->batches.open, headers, n);
+    struct record *r = net_thread_add_command(c, kind);
+    r->headers = batch_copy_headers(c->thread->batches.open, headers, n);
     r->n_headers = n;
     return r;
 }
 
-void net_answer(struct net_conn *c, int status, const struct http_header *headers, size_t n,
-                struct span body, bool keep)
+void net_send_http1_response(struct net_conn *c, int status, const struct http_header *headers,
+                             size_t n, struct span body, bool keep)
 {
     struct transport *t = c->transport;
     if (!t) {
         struct record *r = queue_with_headers(c, ORDER_ANSWER, headers, n);
         r->number = status;
-        r->data = batch_copy(c->thread->batches.open, body);
+        r->data = batch_copy_span(c->thread->batches.open, body);
         r->flag = keep;
         return;
     }
-    http1_respond(t->http1, status, headers, n, body, keep, transport_output(t));
+    http1_respond(t->http1, status, headers, n, body, keep, transport_get_output_buffer(t));
     http1_next(t->http1);
     t->busy = false;
     t->closing = t->closing || !keep;
     t->since_ms = loop_now_ms(t->on->loop);
 }
 
-void net_begin_chunks(struct net_conn *c, const struct http_header *headers, size_t n)
+void net_begin_chunked_response(struct net_conn *c, const struct http_header *headers, size_t n)
 {
     if (c->transport)
-        http1_begin(c->transport->http1, 200, headers, n, transport_output(c->transport));
+        http1_begin(c->transport->http1, 200, headers, n,
+                    transport_get_output_buffer(c->transport));
     else
         queue_with_headers(c, ORDER_BEGIN_CHUNKS, headers, n);
 }
@@ -41,19 +42,19 @@ void net_begin_websocket(struct net_conn *c, struct span accept, const struct ws
 {
     c->websocket = true;
     if (c->transport) {
-        buf_span(transport_output(c->transport), accept);
+        buf_span(transport_get_output_buffer(c->transport), accept);
         protocol_begin_websocket(c->transport, limits);
         return;
     }
-    struct record *r = core_side_add_command(c, ORDER_BEGIN_WEBSOCKET);
-    r->data = batch_copy(c->thread->batches.open, accept);
+    struct record *r = net_thread_add_command(c, ORDER_BEGIN_WEBSOCKET);
+    r->data = batch_copy_span(c->thread->batches.open, accept);
     r->limits = limits;
 }
 
 void net_free_upgrade_request(struct net_conn *c)
 {
     if (!c->transport) {
-        core_side_add_command(c, ORDER_FORGET_REQUEST);
+        net_thread_add_command(c, ORDER_FORGET_REQUEST);
         return;
     }
     http1_close(c->transport->http1);
@@ -62,7 +63,7 @@ void net_free_upgrade_request(struct net_conn *c)
 
 static void queue_text(struct net_conn *c, struct span head, struct span tail)
 {
-    struct record *r = core_side_add_command(c, ORDER_TEXT);
+    struct record *r = net_thread_add_command(c, ORDER_TEXT);
     struct buf *bytes = &c->thread->batches.open->bytes;
     r->number = (int64_t)bytes->len;
     r->data.len = head.len + tail.len;
@@ -72,45 +73,45 @@ static void queue_text(struct net_conn *c, struct span head, struct span tail)
     c->written += (int64_t)r->data.len;
 }
 
-void net_send_text(struct net_conn *c, struct span head, struct span tail)
+void net_send_chunk_or_ws_message(struct net_conn *c, struct span head, struct span tail)
 {
     struct transport *t = c->transport;
     if (!t) {
         queue_text(c, head, tail);
     } else if (t->ws) {
-        ws_send_two(t->ws, head, tail, transport_output(t));
+        ws_send_two(t->ws, head, tail, transport_get_output_buffer(t));
     } else {
-        http1_chunk(head, transport_output(t));
-        http1_chunk(tail, transport_output(t));
+        http1_chunk(head, transport_get_output_buffer(t));
+        http1_chunk(tail, transport_get_output_buffer(t));
     }
 }
 
-void net_end_texts(struct net_conn *c, bool leaving)
+void net_end_chunked_or_websocket(struct net_conn *c, bool leaving)
 {
     struct transport *t = c->transport;
     if (!t) {
-        core_side_add_command(c, ORDER_END_TEXTS)->flag = leaving;
+        net_thread_add_command(c, ORDER_END_TEXTS)->flag = leaving;
     } else if (t->ws) {
-        (leaving ? ws_leave : ws_end)(t->ws, transport_output(t));
+        (leaving ? ws_leave : ws_end)(t->ws, transport_get_output_buffer(t));
         t->since_ms = loop_now_ms(t->on->loop);
     } else {
-        http1_end(transport_output(t));
+        http1_end(transport_get_output_buffer(t));
         t->closing = true;
     }
 }
 
-size_t net_queued(const struct net_conn *c)
+size_t net_conn_unsent_bytes(const struct net_conn *c)
 {
-    return c->transport ? transport_queued(c->transport) : (size_t)(c->written - c->taken);
+    return c->transport ? transport_unsent_bytes(c->transport) : (size_t)(c->written - c->taken);
 }
 
-void net_await_drain(struct net_conn *c)
+void net_request_drain_event(struct net_conn *c)
 {
     c->awaits_drain = true;
     if (c->transport) {
         transport_mark_dirty(c->transport);
     } else if (c->thread) {
-        core_side_add_command(c, ORDER_AWAIT_DRAIN);
+        net_thread_add_command(c, ORDER_AWAIT_DRAIN);
         /* Count one extra byte, so that the network thread reports the drain even if nothing is
          * queued. */
         c->written++;
@@ -122,7 +123,7 @@ void net_mark_sensitive(struct net_conn *c)
     if (c->transport)
         c->transport->secret = c->transport->on->secrets_came = true;
     else if (c->thread)
-        core_side_add_command(c, ORDER_SECRET);
+        net_thread_add_command(c, ORDER_SECRET);
 }
 
 void net_close_after_flush(struct net_conn *c)
@@ -131,23 +132,23 @@ void net_close_after_flush(struct net_conn *c)
         c->transport->closing = true;
         transport_mark_dirty(c->transport);
     } else if (c->thread) {
-        core_side_add_command(c, ORDER_HANG_UP);
+        net_thread_add_command(c, ORDER_HANG_UP);
     }
 }
 
-void net_drop(struct net_conn *c)
+void net_abort_conn(struct net_conn *c)
 {
     c->dropped = true;
     if (c->transport)
-        transport_drop(c->transport);
+        transport_abort(c->transport);
     else
-        core_side_add_command(c, ORDER_DROP);
+        net_thread_add_command(c, ORDER_DROP);
 }
 
-void net_release(struct net_conn *c)
+void net_release_conn(struct net_conn *c)
 {
     if (c->transport)
         transport_free(c->transport);
     else
-        core_side_release(c);
+        net_thread_release_conn(c);
 }

@@ -44,7 +44,7 @@ static void close_stream(struct net_thread *t, struct net_stream *s)
 
 /* Schedules the core thread's half of a stream to be closed, if its response is small. The network
  * thread applies the same size limit and then sends no close event. */
-void core_side_finish_stream(struct net_stream *s)
+void net_thread_finish_stream(struct net_stream *s)
 {
     struct net_thread *t = s->conn->thread;
     if (s->written > NET_EARLY_CLOSE_BYTES_MAX || s->finished_place)
@@ -107,7 +107,8 @@ static void dispatch_stream_event(struct net_thread *t, const struct record *r)
 
 /* ---- connections ---- */
 
-void core_side_adopt(struct net_thread *t, struct net_conn *c, const struct net_socket *socket)
+void net_thread_adopt_socket(struct net_thread *t, struct net_conn *c,
+                             const struct net_socket *socket)
 {
     c->thread = t;
     map_open(&c->streams, t->net->options.pool);
@@ -116,17 +117,17 @@ void core_side_adopt(struct net_thread *t, struct net_conn *c, const struct net_
         c->next->prev = c;
     t->conns = c;
     t->conn_count++;
-    struct record *r = core_side_add_command(c, ORDER_ADOPT);
+    struct record *r = net_thread_add_command(c, ORDER_ADOPT);
     struct net_socket *copy = arena_alloc(&t->batches.open->arena, sizeof(*copy));
     *copy = *socket;
     r->conn = c;
     r->socket = copy;
 }
 
-void core_side_release(struct net_conn *c)
+void net_thread_release_conn(struct net_conn *c)
 {
     struct net_thread *t = c->thread;
-    core_side_add_command(c, ORDER_RELEASE);
+    net_thread_add_command(c, ORDER_RELEASE);
     *(c->prev ? &c->prev->next : &t->conns) = c->next;
     if (c->next)
         c->next->prev = c->prev;
@@ -215,14 +216,14 @@ static void on_mail(void *context)
 {
     struct net_thread *t = context;
     struct mailbox *from = runner_outbox(t->runner);
-    for (struct batch *b; (b = (struct batch *)mailbox_first(from)) != NULL;) {
+    for (struct batch *b; (b = (struct batch *)mailbox_peek(from)) != NULL;) {
         while (b->replayed < b->records.n) {
             dispatch_event(t, b, &b->records.items[b->replayed++]);
             if (b->replayed % RECORDS_PER_TIME_CHECK == 0 && !loop_left(t->net->options.loop))
                 return;
         }
         mailbox_pop(from);
-        t->credit += batch_cost(b);
+        t->credit += batch_flow_control_cost(b);
         batch_recycle(&t->batches, b);
         if (!loop_left(t->net->options.loop))
             return;
@@ -231,7 +232,7 @@ static void on_mail(void *context)
 
 static void post_commands(struct net_thread *t)
 {
-    batch_open(&t->batches)->credit = t->credit;
+    batch_get_or_create(&t->batches)->credit = t->credit;
     t->batches.open->parcels = t->spent;
     t->credit = 0;
     t->spent = (struct parcels){ 0 };
@@ -239,7 +240,7 @@ static void post_commands(struct net_thread *t)
     batch_post(&t->batches, runner_inbox(t->runner));
 }
 
-void core_side_flush(struct net_thread *t)
+void net_thread_flush_commands(struct net_thread *t)
 {
     for (size_t i = 0; i < t->finished.n; i++)
         if (t->finished.items[i])
@@ -261,7 +262,7 @@ static enum runner_next on_iteration(void *context)
     return io_thread_iterate(((struct net_thread *)context)->far);
 }
 
-void core_side_open(struct net_thread *t, struct net *net, int handshakers)
+void net_thread_start(struct net_thread *t, struct net *net, int handshakers)
 {
     static const struct runner_ops ops = { .open = on_open, .turn = on_iteration, .mail = on_mail };
     const struct net_options *o = &net->options;
@@ -270,22 +271,23 @@ void core_side_open(struct net_thread *t, struct net *net, int handshakers)
     t->far = mem_zero(o->alloc, sizeof(*t->far));
     t->far->net = net;
     t->far->on.handshakers_wanted = handshakers;
-    t->runner = runner_open(o->alloc, o->loop, "confman-net", &ops, t);
+    t->runner = runner_start_thread(o->alloc, o->loop, "confman-net", &ops, t);
 }
 
-void core_side_drop_all(struct net_thread *t)
+void net_thread_abort_all_conns(struct net_thread *t)
 {
-    batch_add(batch_open(&t->batches), ORDER_END); /* the thread skips all later commands */
+    batch_add_record(batch_get_or_create(&t->batches),
+                     ORDER_END); /* the thread skips all later commands */
     while (t->conns)
         on_gone(t, t->conns);
 }
 
-void core_side_join(struct net_thread *t)
+void net_thread_join(struct net_thread *t)
 {
     struct mailbox *from = runner_outbox(t->runner);
     post_commands(t);
-    runner_join(t->runner);
-    for (struct batch *b; (b = (struct batch *)mailbox_first(from)) != NULL;) {
+    runner_join_thread(t->runner);
+    for (struct batch *b; (b = (struct batch *)mailbox_peek(from)) != NULL;) {
         mailbox_pop(from);
         batch_recycle(&t->batches, b);
     }
@@ -294,7 +296,7 @@ void core_side_join(struct net_thread *t)
     VEC_CLOSE(&t->finished, t->net->options.alloc);
 }
 
-void core_side_close(struct net_thread *t)
+void net_thread_free(struct net_thread *t)
 {
     mem_free(t->net->options.alloc, t->far, sizeof(*t->far));
 }

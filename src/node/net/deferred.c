@@ -1,17 +1,17 @@
 /* Deferred responses, which a network thread encodes. They point into the core's memory until
- * net_drain_deferred returns true. */
+ * net_poll_deferred_encoded returns true. */
 #include "node/net/net_thread.h"
 
 struct arena *net_deferred_arena(struct net_conn *c)
 {
-    return &batch_open(&c->thread->batches)->arena;
+    return &batch_get_or_create(&c->thread->batches)->arena;
 }
 
 static struct record *queue_deferred(struct net_conn *c, enum order_kind kind,
                                      const struct deferred *d)
 {
     struct net_thread *t = c->thread;
-    struct record *r = core_side_add_command(c, kind);
+    struct record *r = net_thread_add_command(c, kind);
     r->deferred = d;
     t->batches.open->copied += d->bytes;
     t->lent = true;
@@ -28,40 +28,42 @@ static struct record *queue_stream_deferred(struct net_stream *s, enum order_kin
     return r;
 }
 
-void net_answer_deferred(struct net_conn *c, int status, const struct http_header *headers,
-                         size_t n, const struct deferred *body, bool keep)
+void net_send_deferred_http1_response(struct net_conn *c, int status,
+                                      const struct http_header *headers, size_t n,
+                                      const struct deferred *body, bool keep)
 {
     struct record *r = queue_deferred(c, ORDER_ANSWER, body);
-    r->headers = batch_headers(c->thread->batches.open, headers, n);
+    r->headers = batch_copy_headers(c->thread->batches.open, headers, n);
     r->n_headers = n;
     r->number = status;
     r->flag = keep;
     r->second_flag = true;
 }
 
-void net_write_deferred(struct net_stream *s, const struct deferred *data, bool end)
+void net_stream_write_deferred(struct net_stream *s, const struct deferred *data, bool end)
 {
     queue_stream_deferred(s, ORDER_WRITE_DEFERRED, data)->flag = end;
     if (end) {
         s->finished = true;
-        core_side_finish_stream(s);
+        net_thread_finish_stream(s);
     }
 }
 
-void net_message_deferred(struct net_stream *s, bool respond, const struct deferred *message)
+void net_grpc_send_deferred_message(struct net_stream *s, bool respond,
+                                    const struct deferred *message)
 {
     queue_stream_deferred(s, ORDER_MESSAGE_DEFERRED, message)->second_flag = respond;
 }
 
 /* A network thread runs commands in order, so its acknowledgement of ORDER_RECALL proves that it
  * has encoded all earlier deferred responses. */
-bool net_drain_deferred(struct net *net)
+bool net_poll_deferred_encoded(struct net *net)
 {
     bool all = true;
     for (int i = 0; i < net->n_threads && !net->ended; i++) {
         struct net_thread *t = &net->threads[i];
         if (t->lent) {
-            batch_add(batch_open(&t->batches), ORDER_RECALL);
+            batch_add_record(batch_get_or_create(&t->batches), ORDER_RECALL);
             t->lent = false;
             t->recalls++;
         }

@@ -45,7 +45,7 @@ static void open_threads(struct net_loop *l)
     while (l->n_handshakers < l->handshakers_wanted && l->n_handshakers < HANDSHAKE_THREADS_MAX);
 }
 
-void handshake_feed(struct transport *t, struct span in)
+void handshake_submit_input(struct transport *t, struct span in)
 {
     struct net_loop *l = t->on;
     struct handshake *h = t->handshake = mem_zero(l->alloc, sizeof(*h));
@@ -69,7 +69,7 @@ void handshake_abandon(struct transport *t)
     t->handshake->transport = NULL;
 }
 
-void handshakes_end(struct net_loop *l)
+void handshake_stop_threads(struct net_loop *l)
 {
     while (l->n_handshakers) {
         thread_drain(l->handshakers[--l->n_handshakers]);

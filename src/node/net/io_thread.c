@@ -12,7 +12,7 @@ void io_thread_open(struct far *f, struct runner *runner, struct loop *loop)
     f->batches.like = &f->heap;
     f->on.options = &f->net->options;
     f->on.events = &io_thread_events;
-    f->on.flushed = io_thread_report_sent;
+    f->on.flushed = io_thread_report_sent_bytes;
     f->on.loop = loop;
     f->on.alloc = &f->heap;
     f->on.pool = &f->pool.alloc;
@@ -37,7 +37,7 @@ static void release_conn(struct io_thread_conn *c)
     *c->link = c->next;
     if (c->next)
         c->next->link = c->link;
-    net_release(&c->local);
+    net_release_conn(&c->local);
     mem_free(&c->far->heap, c, sizeof(*c));
 }
 
@@ -62,9 +62,9 @@ static void send_deferred(struct net_stream *s, const struct record *r)
         return;
     }
     if (r->second_flag)
-        net_grpc_respond(s);
-    write_deferred(r->far->far, r->deferred, net_message_begin(s));
-    net_message_end(s);
+        net_grpc_send_headers(s);
+    write_deferred(r->far->far, r->deferred, net_grpc_begin_message(s));
+    net_grpc_end_message(s);
     if (r->flag)
         net_grpc_finish(s, &(struct net_status){ .begun = true, .text = "" });
 }
@@ -74,7 +74,7 @@ static void answer_deferred(struct net_conn *c, const struct record *r)
     struct buf body;
     buf_open(&body, &r->far->far->pool.alloc);
     write_deferred(r->far->far, r->deferred, &body);
-    net_answer(c, (int)r->number, r->headers, r->n_headers, buf_all(&body), r->flag);
+    net_send_http1_response(c, (int)r->number, r->headers, r->n_headers, buf_all(&body), r->flag);
     buf_close(&body);
 }
 
@@ -85,20 +85,20 @@ static void run_stream_command(const struct batch *b, const struct record *r)
         return; /* the peer has reset the stream */
     struct io_thread_stream *s = h2_stream_user(h2);
     if (r->kind == ORDER_WRITE) {
-        net_write(&s->local, bytes_of(b, r), r->flag);
-        io_thread_count_written(s, r->data.len);
+        net_stream_write(&s->local, bytes_of(b, r), r->flag);
+        io_thread_add_written_bytes(s, r->data.len);
     } else if (r->kind == ORDER_WRITE_DEFERRED || r->kind == ORDER_MESSAGE_DEFERRED) {
         send_deferred(&s->local, r);
         /* Count the core thread's size estimate, not the encoded size. */
-        io_thread_count_written(s, r->deferred->bytes);
+        io_thread_add_written_bytes(s, r->deferred->bytes);
     } else if (r->kind == ORDER_GRPC_RESPOND) {
-        net_grpc_respond(&s->local);
+        net_grpc_send_headers(&s->local);
     } else if (r->kind == ORDER_GRPC_FINISH) {
         net_grpc_finish(&s->local, r->status);
     } else if (r->kind == ORDER_RESPOND) {
-        net_respond(&s->local, r->headers, r->n_headers, r->flag);
+        net_stream_send_headers(&s->local, r->headers, r->n_headers, r->flag);
     } else {
-        net_reset(&s->local);
+        net_stream_reset(&s->local);
     }
     bool ends = r->flag || r->kind == ORDER_GRPC_FINISH || r->kind == ORDER_RESET;
     s->forgotten = s->forgotten || (ends && s->local.written <= NET_EARLY_CLOSE_BYTES_MAX);
@@ -110,18 +110,18 @@ static void run_conn_command(const struct batch *b, const struct record *r)
     if (r->kind == ORDER_ANSWER && r->second_flag) {
         answer_deferred(c, r);
     } else if (r->kind == ORDER_ANSWER) {
-        net_answer(c, (int)r->number, r->headers, r->n_headers, r->data, r->flag);
+        net_send_http1_response(c, (int)r->number, r->headers, r->n_headers, r->data, r->flag);
     } else if (r->kind == ORDER_TEXT) {
-        net_send_text(c, bytes_of(b, r), SPAN_NONE);
+        net_send_chunk_or_ws_message(c, bytes_of(b, r), SPAN_NONE);
         c->written += (int64_t)r->data.len;
     } else if (r->kind == ORDER_BEGIN_CHUNKS) {
-        net_begin_chunks(c, r->headers, r->n_headers);
+        net_begin_chunked_response(c, r->headers, r->n_headers);
     } else if (r->kind == ORDER_BEGIN_WEBSOCKET) {
         net_begin_websocket(c, r->data, r->limits);
     } else if (r->kind == ORDER_FORGET_REQUEST) {
         net_free_upgrade_request(c);
     } else if (r->kind == ORDER_END_TEXTS) {
-        net_end_texts(c, r->flag);
+        net_end_chunked_or_websocket(c, r->flag);
     } else if (r->kind == ORDER_AWAIT_DRAIN) {
         c->written++;
         transport_mark_dirty(c->transport);
@@ -129,7 +129,7 @@ static void run_conn_command(const struct batch *b, const struct record *r)
         net_close_after_flush(c);
     } else {
         CHECK(r->kind == ORDER_DROP);
-        net_drop(c);
+        net_abort_conn(c);
     }
 }
 
@@ -147,11 +147,11 @@ static void run_command(struct far *f, const struct batch *b, const struct recor
     else if (r->kind == ORDER_TICK)
         on_tick(f);
     else if (r->kind == ORDER_STOP)
-        transports_stop(&f->on);
+        transports_stop_accepting_requests(&f->on);
     else if (r->kind == ORDER_END)
         f->ending = true;
     else if (r->kind == ORDER_RECALL)
-        batch_add(batch_open(&f->batches), EVENT_RECALLED);
+        batch_add_record(batch_get_or_create(&f->batches), EVENT_RECALLED);
     else if (r->kind == ORDER_RELEASE)
         release_conn(r->far);
     else if (r->kind == ORDER_SECRET)
@@ -175,7 +175,7 @@ static void publish_memory_use(struct far *f)
 static void run_commands(struct far *f)
 {
     struct mailbox *from = runner_inbox(f->runner);
-    for (struct batch *b; (b = (struct batch *)mailbox_first(from)) != NULL;) {
+    for (struct batch *b; (b = (struct batch *)mailbox_peek(from)) != NULL;) {
         f->heap.wipes = f->pool.alloc.wipes = b->heap.wipes;
         for (size_t i = 0; i < b->records.n && !f->ending; i++)
             run_command(f, b, &b->records.items[i]);
@@ -198,7 +198,7 @@ static void post_events(struct far *f)
     if (!f->batches.open)
         return;
     bool read_on = f->unheard <= NET_BACKLOG_BYTES_MAX;
-    f->unheard += batch_cost(f->batches.open);
+    f->unheard += batch_flow_control_cost(f->batches.open);
     if (read_on && f->unheard > NET_BACKLOG_BYTES_MAX)
         atomic_fetch_add(&f->pauses, 1);
     batch_post(&f->batches, runner_outbox(f->runner));
@@ -206,7 +206,7 @@ static void post_events(struct far *f)
 
 static void shut_down(struct far *f)
 {
-    transports_end(&f->on);
+    transports_abort_all(&f->on);
     while (f->conns)
         release_conn(f->conns);
     transports_close(&f->on);
@@ -232,7 +232,7 @@ static bool exchange(struct far *f)
 enum runner_next io_thread_iterate(struct far *f)
 {
     bool more = exchange(f);
-    while (!f->ending && f->unheard > NET_BACKLOG_BYTES_MAX && runner_wait(f->runner))
+    while (!f->ending && f->unheard > NET_BACKLOG_BYTES_MAX && runner_wait_for_message(f->runner))
         more = exchange(f);
     if (f->ending) {
         shut_down(f);

@@ -4,7 +4,7 @@
 
 static struct batch *batch_of(struct net_conn *local)
 {
-    return batch_open(&((struct io_thread_conn *)local)->far->batches);
+    return batch_get_or_create(&((struct io_thread_conn *)local)->far->batches);
 }
 
 /* Pre-parses a REST request into the batch. One read can hold thousands of requests, so those
@@ -24,7 +24,7 @@ static bool add_preparsed(struct net_conn *local, const struct http_request *r, 
 
 static struct record *add_event(struct net_conn *local, enum event_kind kind)
 {
-    struct record *r = batch_add(batch_of(local), kind);
+    struct record *r = batch_add_record(batch_of(local), kind);
     r->far = (struct io_thread_conn *)local;
     r->conn = r->far->core;
     return r;
@@ -43,12 +43,12 @@ static void on_secured(struct net_conn *c, bool mesh, struct span peer)
 {
     struct record *r = add_event(c, EVENT_SECURED);
     r->flag = mesh;
-    r->data = batch_copy(batch_of(c), peer);
+    r->data = batch_copy_span(batch_of(c), peer);
 }
 
 static void on_refused(struct net_conn *c, const char *why)
 {
-    add_event(c, EVENT_REFUSED)->data = span_text(batch_text(batch_of(c), why));
+    add_event(c, EVENT_REFUSED)->data = span_text(batch_copy_string(batch_of(c), why));
 }
 
 /* The request's spans are not copied. The parser keeps them until the core has answered or released
@@ -73,7 +73,7 @@ static void on_input_over(struct net_conn *c)
 
 static void on_text(struct net_conn *c, struct span text)
 {
-    add_event(c, EVENT_TEXT)->data = batch_copy(batch_of(c), text);
+    add_event(c, EVENT_TEXT)->data = batch_copy_span(batch_of(c), text);
 }
 
 static void on_gone(struct net_conn *c)
@@ -97,12 +97,12 @@ static void on_head(struct net_stream *s, const struct net_head *head)
      * batch. */
     s->reader.keeps_gzip = true;
     ((struct io_thread_stream *)s)->method = head->method;
-    add_stream_event(s, EVENT_HEAD)->head = batch_head(batch_of(s->conn), head);
+    add_stream_event(s, EVENT_HEAD)->head = batch_copy_request_head(batch_of(s->conn), head);
 }
 
 static void on_data(struct net_stream *s, struct span data)
 {
-    add_stream_event(s, EVENT_DATA)->data = batch_copy(batch_of(s->conn), data);
+    add_stream_event(s, EVENT_DATA)->data = batch_copy_span(batch_of(s->conn), data);
 }
 
 /* A message that cannot be decoded is passed on raw, and the core rejects it. */
@@ -111,7 +111,7 @@ static void on_message(struct net_stream *s, struct span message, struct request
     const struct grpc_method *method = ((struct io_thread_stream *)s)->method;
     struct batch *b = batch_of(s->conn);
     struct record *r = add_stream_event(s, EVENT_MESSAGE);
-    r->data = batch_copy(b, message);
+    r->data = batch_copy_span(b, message);
     r->flag = s->reader.gzip;
     if (r->flag || method->door != GRPC_ETCD || method->kind == GRPC_REFLECTION)
         return;
@@ -198,7 +198,7 @@ const struct net_events io_thread_events = { .secured = on_secured,
  * bytes that the network thread has reported as sent. That covers both the bytes still in a batch
  * and those queued on the network thread. */
 
-void io_thread_count_written(struct io_thread_stream *s, size_t bytes)
+void io_thread_add_written_bytes(struct io_thread_stream *s, size_t bytes)
 {
     struct io_thread_conn *c = (struct io_thread_conn *)s->local.conn;
     s->local.written += (int64_t)bytes;
@@ -211,7 +211,7 @@ void io_thread_count_written(struct io_thread_stream *s, size_t bytes)
     c->unreported = s;
 }
 
-void io_thread_report_sent(struct net_conn *c)
+void io_thread_report_sent_bytes(struct net_conn *c)
 {
     for (struct io_thread_stream *s = ((struct io_thread_conn *)c)->unreported, *next; s;
          s = next) {
@@ -224,7 +224,7 @@ void io_thread_report_sent(struct net_conn *c)
     }
     /* For streams and complete responses, the core only needs to know whether the connection is
      * full. */
-    size_t queued = net_queued(c);
+    size_t queued = net_conn_unsent_bytes(c);
     int64_t taken = c->written - (int64_t)(c->written || queued >= OUTPUT_BYTES ? queued : 0);
     if (taken != c->taken)
         add_event(c, EVENT_TAKEN)->number = c->taken = taken;

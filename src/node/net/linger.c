@@ -21,7 +21,8 @@ struct lingering {
 
 void socket_close(struct net_loop *on, int fd)
 {
-    net_count(on, NET_CLOSED, 1); /* count first: the peer may reconnect as soon as we close */
+    net_counter_add(on, NET_CLOSED,
+                    1); /* count first: the peer may reconnect as soon as we close */
     tcp_close(fd);
 }
 
@@ -74,7 +75,7 @@ void linger_check_timeouts(struct net_loop *on)
     }
 }
 
-void linger_close(struct net_loop *on)
+void linger_close_all(struct net_loop *on)
 {
     while (on->lingering) {
         int fd = on->lingering->fd, reads = 0;

@@ -33,7 +33,7 @@ struct net *net_open(const struct net_options *o)
     transports_open(&net->own, &o->alloc->used);
     net->threads = mem_zero(o->alloc, (size_t)net->n_threads * sizeof(*net->threads));
     for (int i = 0; i < net->n_threads; i++)
-        core_side_open(&net->threads[i], net, (processors - 1) / net->n_threads);
+        net_thread_start(&net->threads[i], net, (processors - 1) / net->n_threads);
     return net;
 }
 
@@ -41,12 +41,12 @@ void net_close(struct net *net)
 {
     CHECK(net->ended && net->parcel_bytes == 0);
     for (int i = 0; i < net->n_threads; i++)
-        core_side_close(&net->threads[i]);
+        net_thread_free(&net->threads[i]);
     mem_free(net->options.alloc, net->threads, (size_t)net->n_threads * sizeof(*net->threads));
     mem_free(net->options.alloc, net, sizeof(*net));
 }
 
-void net_adopt(struct net *net, struct net_conn *c, const struct net_socket *socket)
+void net_adopt_socket(struct net *net, struct net_conn *c, const struct net_socket *socket)
 {
     CHECK(!net->ended);
     net->adopted++;
@@ -58,7 +58,7 @@ void net_adopt(struct net *net, struct net_conn *c, const struct net_socket *soc
     for (int i = 1; i < net->n_threads; i++)
         if (net->threads[i].conn_count < least->conn_count)
             least = &net->threads[i];
-    core_side_adopt(least, c, socket);
+    net_thread_adopt_socket(least, c, socket);
 }
 
 bool net_flush(struct net *net)
@@ -70,20 +70,20 @@ bool net_flush(struct net *net)
     bool more = false;
     net->threads_used = 0;
     for (int i = 0; i < net->n_threads; i++) {
-        core_side_flush(&net->threads[i]);
+        net_thread_flush_commands(&net->threads[i]);
         net->threads_used += atomic_load(&net->threads[i].far->unobeyed);
         net->threads_used += atomic_load(&net->threads[i].far->used);
     }
     /* Closing a stream can queue a response for a network thread that was already flushed. */
     for (int i = 0; i < net->n_threads; i++)
         more = more || net->threads[i].batches.open;
-    atomic_store_explicit(&net->all_used, net_memory(net), memory_order_relaxed);
+    atomic_store_explicit(&net->all_used, net_memory_used_bytes(net), memory_order_relaxed);
     net->sent = net->room;
     net->room = false;
     return more;
 }
 
-bool net_made_progress(const struct net *net)
+bool net_last_flush_sent_output(const struct net *net)
 {
     return net->sent || net->own.sent_in_turn;
 }
@@ -91,7 +91,7 @@ bool net_made_progress(const struct net *net)
 static void command_all_threads(struct net *net, enum order_kind kind)
 {
     for (int i = 0; i < net->n_threads && !net->ended; i++)
-        batch_add(batch_open(&net->threads[i].batches), kind);
+        batch_add_record(batch_get_or_create(&net->threads[i].batches), kind);
 }
 
 void net_tick(struct net *net)
@@ -100,22 +100,22 @@ void net_tick(struct net *net)
     command_all_threads(net, ORDER_TICK);
 }
 
-void net_stop(struct net *net)
+void net_stop_accepting_requests(struct net *net)
 {
-    transports_stop(&net->own);
+    transports_stop_accepting_requests(&net->own);
     command_all_threads(net, ORDER_STOP);
 }
 
-void net_end(struct net *net)
+void net_shut_down(struct net *net)
 {
     if (net->ended)
         return;
-    transports_end(&net->own);
+    transports_abort_all(&net->own);
     transports_close(&net->own);
     for (int i = 0; i < net->n_threads; i++)
-        core_side_drop_all(&net->threads[i]);
+        net_thread_abort_all_conns(&net->threads[i]);
     for (int i = 0; i < net->n_threads; i++)
-        core_side_join(&net->threads[i]);
+        net_thread_join(&net->threads[i]);
     net->ended = true;
 }
 
@@ -123,9 +123,9 @@ void net_end(struct net *net)
 
 static uint64_t sum(const struct net *net, enum net_counter which)
 {
-    uint64_t all = net_counted(&net->own, which);
+    uint64_t all = net_counter_get(&net->own, which);
     for (int i = 0; i < net->n_threads; i++)
-        all += net_counted(&net->threads[i].far->on, which);
+        all += net_counter_get(&net->threads[i].far->on, which);
     return all;
 }
 
@@ -134,7 +134,7 @@ int64_t net_socket_count(const struct net *net)
     return net->adopted - (int64_t)sum(net, NET_CLOSED);
 }
 
-size_t net_memory(const struct net *net)
+size_t net_memory_used_bytes(const struct net *net)
 {
     size_t all = net->options.alloc->used + net->threads_used + net->parcel_bytes;
     for (int i = 0; i < net->n_threads; i++)
@@ -154,10 +154,10 @@ void net_collect_metrics(const struct net *net, struct metrics *m, struct gauges
     for (int i = 0; i < net->n_threads; i++)
         m->network_pauses += atomic_load(&net->threads[i].far->pauses);
     g->network_threads = net->n_threads;
-    g->memory_bytes = (double)net_memory(net);
+    g->memory_bytes = (double)net_memory_used_bytes(net);
 }
 
-struct http_header net_date(struct net_date *kept, int64_t wall_ms)
+struct http_header net_date_header(struct net_date_header *kept, int64_t wall_ms)
 {
     struct tm utc;
     time_t now = (time_t)(wall_ms / 1000);

@@ -71,11 +71,11 @@ struct net_preparsed {
     struct rest_call *rest;
     struct net_thread *thread;
     struct net_preparsed *next;
-    size_t counted; /* bytes counted in net_memory */
+    size_t counted; /* bytes counted in net_memory_used_bytes */
     struct alloc heap;
     struct arena arena;
 };
-void net_preparsed_release(struct net_preparsed *p); /* may be called after net_end */
+void net_preparsed_release(struct net_preparsed *p); /* may be called after net_shut_down */
 
 /* Callbacks for network events. Spans are valid only during the call unless noted otherwise. */
 struct net_events {
@@ -90,9 +90,10 @@ struct net_events {
                     struct net_preparsed *preparsed);
     void (*input_over)(struct net_conn *c);             /* HTTP/1.1: the peer has half-closed */
     void (*text)(struct net_conn *c, struct span text); /* a WebSocket message */
-    void (*drained)(struct net_conn *c); /* all output is sent, as net_await_drain requested */
+    void (*drained)(
+        struct net_conn *c); /* all output is sent, as net_request_drain_event requested */
     /* Called last for a connection, after the `closed` callback of all its streams. The descriptor
-     * and the current request stay valid until net_release. */
+     * and the current request stay valid until net_release_conn. */
     void (*gone)(struct net_conn *c);
 
     struct net_stream *(*stream)(struct net_conn *c); /* allocates a zeroed stream */
@@ -125,7 +126,7 @@ struct net_options {
 /* ---- net.c ---- */
 
 struct net *net_open(const struct net_options *o);
-void net_close(struct net *net); /* call after net_end */
+void net_close(struct net *net); /* call after net_shut_down */
 
 struct net_socket {
     int fd;
@@ -133,87 +134,91 @@ struct net_socket {
     bool maybe_plain; /* detect from the first byte whether the peer uses TLS */
     bool local;       /* a unix socket */
 };
-void net_adopt(struct net *net, struct net_conn *c, const struct net_socket *socket);
+void net_adopt_socket(struct net *net, struct net_conn *c, const struct net_socket *socket);
 
 /* Sends the queued responses and closes finished connections, at the end of a loop iteration.
  * Returns true if more work is ready. */
 bool net_flush(struct net *net);
-bool net_made_progress(const struct net *net); /* true if the last net_flush saw output drain */
-void net_tick(struct net *net);                /* called every second; enforces timeouts */
-void net_stop(struct net *net);                /* stops accepting new requests */
-void net_end(struct net *net);                 /* closes all connections and joins all threads */
+bool net_last_flush_sent_output(
+    const struct net *net);                        /* true if the last net_flush saw output drain */
+void net_tick(struct net *net);                    /* called every second; enforces timeouts */
+void net_stop_accepting_requests(struct net *net); /* stops accepting new requests */
+void net_shut_down(struct net *net); /* closes all connections and joins all threads */
 
 int64_t net_socket_count(const struct net *net); /* includes lingering sockets */
 /* Bytes used by the node's allocator and the network threads. */
-size_t net_memory(const struct net *net);
+size_t net_memory_used_bytes(const struct net *net);
 void net_collect_metrics(const struct net *net, struct metrics *m, struct gauges *g);
 
 /* A cache for the Date header of HTTP responses (RFC 9110 6.6.1). */
-struct net_date {
+struct net_date_header {
     int64_t s;
     char text[32];
 };
-struct http_header net_date(struct net_date *cache, int64_t wall_ms);
+struct http_header net_date_header(struct net_date_header *cache, int64_t wall_ms);
 
 /* ---- conn.c: connections, HTTP/1.1 and WebSocket ---- */
 
 /* Answers the current HTTP/1.1 request. If keep_open is false, the connection is closed
  * afterwards. */
-void net_answer(struct net_conn *c, int status, const struct http_header *headers, size_t n,
-                struct span body, bool keep_open);
+void net_send_http1_response(struct net_conn *c, int status, const struct http_header *headers,
+                             size_t n, struct span body, bool keep_open);
 /* These two functions answer the current request: the first with a chunked 200 response, the second
  * with a WebSocket upgrade. `accept` is the output of ws_accept. */
-void net_begin_chunks(struct net_conn *c, const struct http_header *headers, size_t n);
+void net_begin_chunked_response(struct net_conn *c, const struct http_header *headers, size_t n);
 void net_begin_websocket(struct net_conn *c, struct span accept, const struct ws_limits *limits);
 /* Frees the HTTP request that was upgraded to a WebSocket. */
 void net_free_upgrade_request(struct net_conn *c);
 /* Sends the concatenation of head and tail, as HTTP chunks or as one WebSocket message. */
-void net_send_text(struct net_conn *c, struct span head, struct span tail);
+void net_send_chunk_or_ws_message(struct net_conn *c, struct span head, struct span tail);
 /* Ends a chunked response, or sends a WebSocket close frame ("going away" if shutting_down is
  * true). */
-void net_end_texts(struct net_conn *c, bool shutting_down);
+void net_end_chunked_or_websocket(struct net_conn *c, bool shutting_down);
 
-size_t net_queued(const struct net_conn *c); /* bytes not yet written to the socket */
+size_t net_conn_unsent_bytes(const struct net_conn *c); /* bytes not yet written to the socket */
 /* Requests a call of the `drained` callback once all output so far is sent. */
-void net_await_drain(struct net_conn *c);
+void net_request_drain_event(struct net_conn *c);
 /* Marks the connection as carrying a secret. Shared buffers are wiped at the end of the loop
  * iteration, and its own buffers whenever they are released. */
 void net_mark_sensitive(struct net_conn *c);
 void net_close_after_flush(struct net_conn *c);
-void net_drop(struct net_conn *c); /* closes at once; no further request is delivered */
+void net_abort_conn(struct net_conn *c); /* closes at once; no further request is delivered */
 /* Call after the connection's `gone` callback; then c may be freed. */
-void net_release(struct net_conn *c);
+void net_release_conn(struct net_conn *c);
 
 /* ---- deferred.c: responses that a connection's network thread encodes ----
  *
  * Allocate the struct deferred, and the data that it points to, from net_deferred_arena. It may
- * also point to other memory that the caller leaves unchanged until net_drain_deferred returns
+ * also point to other memory that the caller leaves unchanged until net_poll_deferred_encoded returns
  * true. */
 
 /* Returns the arena for deferred responses, which is valid for this loop iteration. The connection
  * must belong to a network thread. */
 struct arena *net_deferred_arena(struct net_conn *c);
-void net_answer_deferred(struct net_conn *c, int status, const struct http_header *headers,
-                         size_t n, const struct deferred *body, bool keep_open);
-void net_write_deferred(struct net_stream *s, const struct deferred *data, bool end);
+void net_send_deferred_http1_response(struct net_conn *c, int status,
+                                      const struct http_header *headers, size_t n,
+                                      const struct deferred *body, bool keep_open);
+void net_stream_write_deferred(struct net_stream *s, const struct deferred *data, bool end);
 /* Sends a gRPC message. If send_headers is true, the response headers are sent first. */
-void net_message_deferred(struct net_stream *s, bool send_headers, const struct deferred *message);
+void net_grpc_send_deferred_message(struct net_stream *s, bool send_headers,
+                                    const struct deferred *message);
 /* Returns true if all deferred responses so far have been encoded or dropped. Otherwise the event
  * loop is woken when they have. */
-bool net_drain_deferred(struct net *net);
+bool net_poll_deferred_encoded(struct net *net);
 
 /* ---- stream.c: responses on an HTTP/2 stream ---- */
 
-void net_respond(struct net_stream *s, const struct http_header *headers, size_t n, bool end);
-void net_write(struct net_stream *s, struct span data, bool end);
-void net_reset(struct net_stream *s);
-size_t net_stream_queued(const struct net_stream *s);
+void net_stream_send_headers(struct net_stream *s, const struct http_header *headers, size_t n,
+                             bool end);
+void net_stream_write(struct net_stream *s, struct span data, bool end);
+void net_stream_reset(struct net_stream *s);
+size_t net_stream_unsent_bytes(const struct net_stream *s);
 
-void net_grpc_respond(struct net_stream *s);
-/* To send one gRPC message, write it to the returned buffer and call net_message_end. Call no other
+void net_grpc_send_headers(struct net_stream *s);
+/* To send one gRPC message, write it to the returned buffer and call net_grpc_end_message. Call no other
  * function of this header in between. */
-struct buf *net_message_begin(struct net_stream *s);
-void net_message_end(struct net_stream *s);
+struct buf *net_grpc_begin_message(struct net_stream *s);
+void net_grpc_end_message(struct net_stream *s);
 
 struct net_status {
     bool begun; /* the response headers have been sent */

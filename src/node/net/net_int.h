@@ -49,14 +49,14 @@ struct net_loop {
     _Atomic uint64_t counters[NET_COUNTERS];
 };
 
-static inline uint64_t net_counted(const struct net_loop *l, enum net_counter which)
+static inline uint64_t net_counter_get(const struct net_loop *l, enum net_counter which)
 {
     return atomic_load_explicit(&l->counters[which], memory_order_relaxed);
 }
 
-static inline void net_count(struct net_loop *l, enum net_counter which, uint64_t n)
+static inline void net_counter_add(struct net_loop *l, enum net_counter which, uint64_t n)
 {
-    atomic_store_explicit(&l->counters[which], net_counted(l, which) + n, memory_order_relaxed);
+    atomic_store_explicit(&l->counters[which], net_counter_get(l, which) + n, memory_order_relaxed);
 }
 
 enum protocol { PROTOCOL_NEW, PROTOCOL_HTTP1, PROTOCOL_HTTP2, PROTOCOL_WEBSOCKET };
@@ -101,13 +101,14 @@ struct transport {
  * memory_used points to the memory counter that limits large request bodies. */
 void transports_open(struct net_loop *l, const size_t *memory_used);
 bool transports_flush(struct net_loop *l); /* returns true if more work is ready */
-void transports_stop(struct net_loop *l);
-void transports_end(struct net_loop *l); /* Closes every connection and runs its `gone` callback. */
+void transports_stop_accepting_requests(struct net_loop *l);
+void transports_abort_all(
+    struct net_loop *l); /* Closes every connection and runs its `gone` callback. */
 void transports_close(struct net_loop *l); /* call after all transports are freed */
 
 void transport_open(struct net_loop *l, struct net_conn *c, const struct net_socket *socket);
 void transport_free(struct transport *t); /* call after the connection's `gone` callback */
-void transport_drop(struct transport *t);
+void transport_abort(struct transport *t);
 void transport_on_handshake_step(struct transport *t, enum err e, struct span plaintext,
                                  struct span to_send, bool ended);
 
@@ -122,13 +123,13 @@ static inline void transport_mark_dirty(struct transport *t)
     t->on->dirty_end = &t->dirty_next;
 }
 
-static inline size_t transport_queued(const struct transport *t)
+static inline size_t transport_unsent_bytes(const struct transport *t)
 {
     return t->out.len - t->out_sent + t->plain.len;
 }
 
 /* Returns the buffer that the protocols write their output to. */
-static inline struct buf *transport_output(struct transport *t)
+static inline struct buf *transport_get_output_buffer(struct transport *t)
 {
     transport_mark_dirty(t);
     return t->tls ? &t->plain : &t->out;
@@ -136,10 +137,10 @@ static inline struct buf *transport_output(struct transport *t)
 
 /* ---- protocol.c ---- */
 
-void protocol_feed(struct transport *t, struct span in);
+void protocol_parse_input(struct transport *t, struct span in);
 /* Parses pipelined input that was buffered until the previous request was answered. */
-void protocol_feed_buffered(struct transport *t);
-void protocol_note_activity(struct transport *t); /* restarts the keepalive timeout */
+void protocol_parse_buffered_input(struct transport *t);
+void protocol_reset_keepalive(struct transport *t); /* restarts the keepalive timeout */
 void protocol_refuse_http1(struct transport *t, enum err e);
 void protocol_begin_websocket(struct transport *t, const struct ws_limits *limits);
 
@@ -151,13 +152,13 @@ void transports_check_timeouts(struct net_loop *l);
 
 /* Passes the bytes and the TLS state to a handshake thread, which returns the result through
  * transport_on_handshake_step. */
-void handshake_feed(struct transport *t, struct span in);
+void handshake_submit_input(struct transport *t, struct span in);
 void handshake_abandon(struct transport *t); /* the TLS state is freed when the job returns */
-void handshakes_end(struct net_loop *l);
+void handshake_stop_threads(struct net_loop *l);
 
 /* ---- linger.c ---- */
 
 void linger_start(struct net_loop *l, int fd);
 void linger_check_timeouts(struct net_loop *l);
-void linger_close(struct net_loop *l);
+void linger_close_all(struct net_loop *l);
 void socket_close(struct net_loop *l, int fd); /* closes without lingering */

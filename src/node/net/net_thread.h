@@ -121,13 +121,14 @@ struct batches {
     const struct alloc *like; /* batches are wiped if this allocator wipes */
 };
 
-struct batch *batch_open(struct batches *b); /* returns the open batch, creating it if needed */
+struct batch *
+batch_get_or_create(struct batches *b); /* returns the open batch, creating it if needed */
 void batch_post(struct batches *b, struct mailbox *to);
 void batch_recycle(struct batches *b, struct batch *spent);
 void batches_close(struct batches *b);
 
 /* Appends a record. The pointer is valid until the next one is added. */
-static inline struct record *batch_add(struct batch *b, unsigned kind)
+static inline struct record *batch_add_record(struct batch *b, unsigned kind)
 {
     VEC_RESERVE(&b->records, &b->heap, b->records.n + 1);
     struct record *r = &b->records.items[b->records.n++];
@@ -135,7 +136,7 @@ static inline struct record *batch_add(struct batch *b, unsigned kind)
     return r;
 }
 
-static inline size_t batch_cost(const struct batch *b)
+static inline size_t batch_flow_control_cost(const struct batch *b)
 {
     return b->records.n * RECORD_COST + b->copied;
 }
@@ -145,11 +146,11 @@ static inline size_t batch_bytes(const struct batch *b)
     return b ? b->bytes.len + b->copied : 0;
 }
 
-struct span batch_copy(struct batch *b, struct span s);
-const char *batch_text(struct batch *b, const char *text);
-const struct http_header *batch_headers(struct batch *b, const struct http_header *headers,
-                                        size_t n);
-const struct net_head *batch_head(struct batch *b, const struct net_head *head);
+struct span batch_copy_span(struct batch *b, struct span s);
+const char *batch_copy_string(struct batch *b, const char *text);
+const struct http_header *batch_copy_headers(struct batch *b, const struct http_header *headers,
+                                             size_t n);
+const struct net_head *batch_copy_request_head(struct batch *b, const struct net_head *head);
 
 /* The state of a network thread. The core accesses only its atomic fields. */
 struct far {
@@ -162,7 +163,8 @@ struct far {
     struct batches batches;
     struct parcels spares;
     struct io_thread_conn *conns; /* connections that are not released yet */
-    size_t unheard;  /* size (batch_cost) of the events that the core has yet to process */
+    size_t
+        unheard; /* size (batch_flow_control_cost) of the events that the core has yet to process */
     size_t all_used; /* the node's total memory use as of the last iteration */
     bool ending;
     _Atomic size_t used;
@@ -206,27 +208,30 @@ struct net {
 
 /* ---- core_side.c ---- */
 
-void core_side_open(struct net_thread *t, struct net *net, int tls_thread_count);
-void core_side_adopt(struct net_thread *t, struct net_conn *c, const struct net_socket *socket);
-void core_side_flush(struct net_thread *t);
+void net_thread_start(struct net_thread *t, struct net *net, int tls_thread_count);
+void net_thread_adopt_socket(struct net_thread *t, struct net_conn *c,
+                             const struct net_socket *socket);
+void net_thread_flush_commands(struct net_thread *t);
 /* Drops the network thread's connections without waiting for the thread. */
-void core_side_drop_all(struct net_thread *t);
-void core_side_join(struct net_thread *t); /* call after core_side_drop_all for all threads */
-void core_side_close(struct net_thread *t);
-void core_side_release(struct net_conn *c);
-void core_side_finish_stream(struct net_stream *s); /* called when the response is complete */
+void net_thread_abort_all_conns(struct net_thread *t);
+void net_thread_join(
+    struct net_thread *t); /* call after net_thread_abort_all_conns for all threads */
+void net_thread_free(struct net_thread *t);
+void net_thread_release_conn(struct net_conn *c);
+void net_thread_finish_stream(struct net_stream *s); /* called when the response is complete */
 
-static inline struct record *core_side_add_command(struct net_conn *c, enum order_kind kind)
+static inline struct record *net_thread_add_command(struct net_conn *c, enum order_kind kind)
 {
-    struct record *r = batch_add(batch_open(&c->thread->batches), kind);
+    struct record *r = batch_add_record(batch_get_or_create(&c->thread->batches), kind);
     r->far = c->far;
     return r;
 }
 
 /* Returns the previous command if it has this kind and stream, else NULL. */
-static inline struct record *core_side_last_command(struct net_stream *s, enum order_kind kind)
+static inline struct record *net_thread_match_last_command(struct net_stream *s,
+                                                           enum order_kind kind)
 {
-    struct batch *b = batch_open(&s->conn->thread->batches);
+    struct batch *b = batch_get_or_create(&s->conn->thread->batches);
     struct record *r = b->records.n ? &b->records.items[b->records.n - 1] : NULL;
     return r && r->kind == kind && r->stream == s->id && r->far == s->conn->far ? r : NULL;
 }
@@ -253,6 +258,6 @@ struct io_thread_conn {
 extern const struct net_events io_thread_events;
 void io_thread_open(struct far *f, struct runner *runner, struct loop *loop);
 enum runner_next io_thread_iterate(struct far *f);
-void io_thread_count_written(struct io_thread_stream *s, size_t bytes);
-void io_thread_report_sent(
+void io_thread_add_written_bytes(struct io_thread_stream *s, size_t bytes);
+void io_thread_report_sent_bytes(
     struct net_conn *local); /* reports to the core how many bytes have been sent */

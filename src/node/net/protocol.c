@@ -7,7 +7,7 @@
 static const struct span preface = { (const uint8_t *)"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", 24 };
 
 /* Once we have sent a WebSocket close frame, other input does not extend the timeout. */
-void protocol_note_activity(struct transport *t)
+void protocol_reset_keepalive(struct transport *t)
 {
     if (t->ws && ws_ending(t->ws))
         return;
@@ -20,16 +20,16 @@ void protocol_note_activity(struct transport *t)
 void protocol_refuse_http1(struct transport *t, enum err e)
 {
     struct net_loop *l = t->on;
-    struct net_date date = { 0 };
+    struct net_date_header date = { 0 };
     struct http_answer a;
     struct arena arena;
     arena_open(&arena, l->alloc);
-    http_problem(e, e == ERR_BODY_TOO_LARGE ? l->options->body_limit : NULL, &arena, &a);
-    a.headers[a.header_count++] = net_date(&date, loop_wall_ms(l->loop));
+    http_build_error(e, e == ERR_BODY_TOO_LARGE ? l->options->body_limit : NULL, &arena, &a);
+    a.headers[a.header_count++] = net_date_header(&date, loop_wall_ms(l->loop));
     http1_respond(t->http1, a.status, a.headers, a.header_count, a.body, false,
-                  transport_output(t));
+                  transport_get_output_buffer(t));
     arena_close(&arena);
-    net_count(l, NET_PROTOCOL_ERRORS, 1);
+    net_counter_add(l, NET_PROTOCOL_ERRORS, 1);
     t->closing = true;
 }
 
@@ -45,7 +45,7 @@ static void feed_http1(struct transport *t, struct span *in)
             return;
         }
         if (http1_wants_continue(t->http1))
-            buf_text(transport_output(t), "HTTP/1.1 100 Continue\r\n\r\n");
+            buf_text(transport_get_output_buffer(t), "HTTP/1.1 100 Continue\r\n\r\n");
         if (!http1_request(t->http1, &request))
             continue;
         t->busy = true;
@@ -74,8 +74,8 @@ void protocol_begin_websocket(struct transport *t, const struct ws_limits *limit
 
 static void feed_ws(struct transport *t, struct span *in)
 {
-    protocol_note_activity(t);
-    enum err e = ws_feed(t->ws, *in, transport_output(t));
+    protocol_reset_keepalive(t);
+    enum err e = ws_feed(t->ws, *in, transport_get_output_buffer(t));
     *in = SPAN_NONE;
     if (e != ERR_OK || ws_done(t->ws))
         t->closing = true;
@@ -138,13 +138,13 @@ static const struct h2_events h2_events = {
 
 static void feed_h2(struct transport *t, struct span *in)
 {
-    protocol_note_activity(t);
+    protocol_reset_keepalive(t);
     h2_clock(t->h2, t->since_ms);
     enum err e = h2_feed(t->h2, *in);
     *in = SPAN_NONE;
     transport_mark_dirty(t);
     if (e != ERR_OK) {
-        net_count(t->on, NET_PROTOCOL_ERRORS, 1);
+        net_counter_add(t->on, NET_PROTOCOL_ERRORS, 1);
         t->closing = true;
     }
 }
@@ -187,7 +187,7 @@ static void feed_once(struct transport *t, struct span *in)
 }
 
 /* Input that cannot be parsed yet, such as a pipelined HTTP/1.1 request, is buffered. */
-void protocol_feed(struct transport *t, struct span in)
+void protocol_parse_input(struct transport *t, struct span in)
 {
     if (t->in.len) {
         buf_span(&t->in, in);
@@ -212,12 +212,12 @@ void protocol_feed(struct transport *t, struct span in)
         transport_mark_dirty(t); /* so that the loop stops polling for input */
 }
 
-void protocol_feed_buffered(struct transport *t)
+void protocol_parse_buffered_input(struct transport *t)
 {
     size_t waits = t->in.len;
     if (t->closing || t->gone)
         return;
-    protocol_feed(t, SPAN_NONE);
+    protocol_parse_input(t, SPAN_NONE);
     if (t->in.len != waits)
         t->on->again = true; /* the parsed request may have queued work for the next iteration */
 }

@@ -5,21 +5,21 @@
 
 static struct record *add_command(struct net_stream *s, enum order_kind kind)
 {
-    struct record *r = core_side_add_command(s->conn, kind);
+    struct record *r = net_thread_add_command(s->conn, kind);
     r->stream = s->id;
     return r;
 }
 
 static struct batch *batch_of(const struct net_stream *s)
 {
-    return batch_open(&s->conn->thread->batches);
+    return batch_get_or_create(&s->conn->thread->batches);
 }
 
 static void finish(struct net_stream *s)
 {
     s->finished = true;
     if (!s->h2)
-        core_side_finish_stream(s);
+        net_thread_finish_stream(s);
 }
 
 /* Queues the bytes of the batch's buffer from offset `start` on as output of the stream.
@@ -27,7 +27,7 @@ static void finish(struct net_stream *s)
 static void queue_write(struct net_stream *s, size_t start, bool end)
 {
     struct batch *b = batch_of(s);
-    struct record *r = core_side_last_command(s, ORDER_WRITE);
+    struct record *r = net_thread_match_last_command(s, ORDER_WRITE);
     if (!r) {
         r = add_command(s, ORDER_WRITE);
         r->number = (int64_t)start;
@@ -38,14 +38,15 @@ static void queue_write(struct net_stream *s, size_t start, bool end)
     s->written += (int64_t)(b->bytes.len - start);
 }
 
-void net_respond(struct net_stream *s, const struct http_header *headers, size_t n, bool end)
+void net_stream_send_headers(struct net_stream *s, const struct http_header *headers, size_t n,
+                             bool end)
 {
     if (s->h2) {
         h2_respond(s->h2, headers, n, end);
         transport_mark_dirty(s->conn->transport);
     } else {
         struct record *r = add_command(s, ORDER_RESPOND);
-        r->headers = batch_headers(batch_of(s), headers, n);
+        r->headers = batch_copy_headers(batch_of(s), headers, n);
         r->n_headers = n;
         r->flag = end;
     }
@@ -53,7 +54,7 @@ void net_respond(struct net_stream *s, const struct http_header *headers, size_t
         finish(s);
 }
 
-void net_write(struct net_stream *s, struct span data, bool end)
+void net_stream_write(struct net_stream *s, struct span data, bool end)
 {
     if (s->h2) {
         h2_write(s->h2, data, end);
@@ -68,7 +69,7 @@ void net_write(struct net_stream *s, struct span data, bool end)
         finish(s);
 }
 
-void net_reset(struct net_stream *s)
+void net_stream_reset(struct net_stream *s)
 {
     if (s->h2) {
         h2_reset(s->h2, H2_INTERNAL);
@@ -79,16 +80,16 @@ void net_reset(struct net_stream *s)
     finish(s);
 }
 
-size_t net_stream_queued(const struct net_stream *s)
+size_t net_stream_unsent_bytes(const struct net_stream *s)
 {
-    size_t below = net_queued(s->conn);
+    size_t below = net_conn_unsent_bytes(s->conn);
     size_t own = s->h2 ? h2_stream_queued(s->h2) : (size_t)(s->written - s->taken);
     return own + (below >= OUTPUT_BYTES ? below : 0);
 }
 
 /* ---- gRPC ---- */
 
-void net_grpc_respond(struct net_stream *s)
+void net_grpc_send_headers(struct net_stream *s)
 {
     if (!s->h2) {
         add_command(s, ORDER_GRPC_RESPOND);
@@ -98,14 +99,14 @@ void net_grpc_respond(struct net_stream *s)
     transport_mark_dirty(s->conn->transport);
 }
 
-struct buf *net_message_begin(struct net_stream *s)
+struct buf *net_grpc_begin_message(struct net_stream *s)
 {
     struct buf *out = s->h2 ? h2_write_begin(s->h2) : &batch_of(s)->bytes;
     s->message_start = grpc_message_begin(out);
     return out;
 }
 
-void net_message_end(struct net_stream *s)
+void net_grpc_end_message(struct net_stream *s)
 {
     if (!s->h2) {
         grpc_message_end(&batch_of(s)->bytes, s->message_start);
@@ -129,14 +130,14 @@ void net_grpc_finish(struct net_stream *s, const struct net_status *status)
                           status->more, status->n_more);
         h2_hear_no_more(s->h2);
         transport_mark_dirty(s->conn->transport);
-    } else if (is_plain_ok(status) && core_side_last_command(s, ORDER_MESSAGE_DEFERRED)) {
-        core_side_last_command(s, ORDER_MESSAGE_DEFERRED)->flag = true;
+    } else if (is_plain_ok(status) && net_thread_match_last_command(s, ORDER_MESSAGE_DEFERRED)) {
+        net_thread_match_last_command(s, ORDER_MESSAGE_DEFERRED)->flag = true;
     } else {
         struct batch *b = batch_of(s);
         struct net_status *copy = arena_alloc(&b->arena, sizeof(*copy));
         *copy = *status;
-        copy->text = batch_text(b, status->text);
-        copy->more = batch_headers(b, status->more, status->n_more);
+        copy->text = batch_copy_string(b, status->text);
+        copy->more = batch_copy_headers(b, status->more, status->n_more);
         add_command(s, ORDER_GRPC_FINISH)->status = copy;
     }
     finish(s);

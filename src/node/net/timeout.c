@@ -3,7 +3,7 @@
 
 static void time_out(struct transport *t)
 {
-    net_count(t->on, NET_TIMED_OUT, 1);
+    net_counter_add(t->on, NET_TIMED_OUT, 1);
     if (t->protocol == PROTOCOL_HTTP1 && !http1_idle(t->http1))
         protocol_refuse_http1(t, ERR_HEAD_LATE);
     else
@@ -13,8 +13,8 @@ static void time_out(struct transport *t)
 
 static void drop(struct transport *t)
 {
-    net_count(t->on, NET_TIMED_OUT, 1);
-    transport_drop(t);
+    net_counter_add(t->on, NET_TIMED_OUT, 1);
+    transport_abort(t);
 }
 
 /* Pings a quiet peer. A peer that answers neither a ping nor our close frame is dropped, because
@@ -28,7 +28,7 @@ static void check_websocket(struct transport *t, int64_t age)
     } else {
         t->pinged = true;
         t->since_ms = loop_now_ms(t->on->loop);
-        ws_ping(t->ws, transport_output(t));
+        ws_ping(t->ws, transport_get_output_buffer(t));
     }
 }
 

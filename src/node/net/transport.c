@@ -34,7 +34,7 @@ void transport_open(struct net_loop *l, struct net_conn *c, const struct net_soc
     loop_watch_patient(l->loop, t->fd, LOOP_READ, on_ready, t);
 }
 
-void transport_drop(struct transport *t)
+void transport_abort(struct transport *t)
 {
     t->gone = true;
     transport_mark_dirty(t);
@@ -123,7 +123,7 @@ static void on_decrypted(struct transport *t, enum err e, struct span clear, boo
     if (t->gone)
         return;
     if (t->secured && clear.len)
-        protocol_feed(t, clear);
+        protocol_parse_input(t, clear);
     if (e != ERR_OK && !t->secured)
         t->on->events->refused(t->conn, tls_why(t->tls));
     if (e != ERR_OK)
@@ -146,7 +146,7 @@ static void feed_tls(struct transport *t, struct span in)
     struct buf clear;
     bool ended;
     if (!t->secured) {
-        handshake_feed(t, in);
+        handshake_submit_input(t, in);
         transport_mark_dirty(t);
         return;
     }
@@ -161,7 +161,7 @@ static void feed_tls(struct transport *t, struct span in)
 /* Reading pauses while too much output is unsent or too much input is unparsed. */
 static bool may_read(const struct transport *t)
 {
-    return transport_queued(t) < OUTPUT_BYTES && t->in.len < INPUT_BYTES && !t->closing &&
+    return transport_unsent_bytes(t) < OUTPUT_BYTES && t->in.len < INPUT_BYTES && !t->closing &&
            !t->heard_all && !t->handshake;
 }
 
@@ -176,10 +176,10 @@ static void read_input(struct transport *t)
         return;
     }
     if (got < 0) {
-        transport_drop(t);
+        transport_abort(t);
         return;
     }
-    net_count(l, NET_RECEIVED_BYTES, (uint64_t)got);
+    net_counter_add(l, NET_RECEIVED_BYTES, (uint64_t)got);
     struct span in = span_of(l->read_buffer, (size_t)got);
     if (t->maybe_plain && in.data[0] != TLS_HANDSHAKE) {
         tls_close(t->tls);
@@ -189,7 +189,7 @@ static void read_input(struct transport *t)
     if (t->tls)
         feed_tls(t, in);
     else
-        protocol_feed(t, in);
+        protocol_parse_input(t, in);
 }
 
 static void on_ready(void *context, int fd, int events)
@@ -237,7 +237,7 @@ static void release_buffer(struct transport *t, struct buf *b)
 
 static void make_output(struct transport *t, size_t most)
 {
-    if (t->h2 && transport_queued(t) < most)
+    if (t->h2 && transport_unsent_bytes(t) < most)
         h2_output(t->h2, acquire_buffer(t->on, t->tls ? &t->plain : &t->out), most);
     if (t->tls && t->plain.len && tls_ready(t->tls)) {
         if (tls_write(t->tls, buf_all(&t->plain), &t->out) != ERR_OK)
@@ -278,14 +278,14 @@ static bool send_output(struct transport *t, size_t most)
         t->unproven = true;
         /* The peer is reading, so it is alive even if our reads are paused. */
         if (was_full && (t->ws || t->h2))
-            protocol_note_activity(t);
+            protocol_reset_keepalive(t);
     }
-    net_count(t->on, NET_SENT_BYTES, done);
+    net_counter_add(t->on, NET_SENT_BYTES, done);
     drop_sent(t, done);
     t->on->sent_in_turn += done;
     if (!t->out.len)
         release_buffer(t, &t->out);
-    if (t->conn->awaits_drain && !transport_queued(t)) {
+    if (t->conn->awaits_drain && !transport_unsent_bytes(t)) {
         t->conn->awaits_drain = false;
         t->on->events->drained(t->conn);
     }
@@ -318,7 +318,7 @@ static void finish_close(struct transport *t)
 static void flush(struct transport *t)
 {
     if (t->in.len)
-        protocol_feed_buffered(t);
+        protocol_parse_buffered_input(t);
     /* If little else was sent in this iteration, a large response goes out in one piece. If
      * responses were sent in parts, each would need its own buffer. */
     size_t sent = t->on->sent_in_turn;
@@ -404,7 +404,7 @@ bool transports_flush(struct net_loop *l)
     return late || l->again;
 }
 
-void transports_stop(struct net_loop *l)
+void transports_stop_accepting_requests(struct net_loop *l)
 {
     for (struct transport *t = l->transports; t; t = t->next) {
         if (t->h2)
@@ -415,10 +415,10 @@ void transports_stop(struct net_loop *l)
     }
 }
 
-void transports_end(struct net_loop *l)
+void transports_abort_all(struct net_loop *l)
 {
     for (struct transport *t = l->transports; t; t = t->next)
-        transport_drop(t);
+        transport_abort(t);
     while (l->dirty)
         transports_flush(l);
 }
@@ -426,8 +426,8 @@ void transports_end(struct net_loop *l)
 void transports_close(struct net_loop *l)
 {
     CHECK(!l->transports);
-    linger_close(l);
-    handshakes_end(l);
+    linger_close_all(l);
+    handshake_stop_threads(l);
     buf_close(&l->output_spare);
     mem_free(l->alloc, l->read_buffer, READ_BYTES);
 }

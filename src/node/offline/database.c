@@ -99,7 +99,7 @@ static enum err load(struct database *d, struct span file, struct machine *m, ch
     return e;
 }
 
-enum err database_read(struct database *d, struct machine *m, char *why)
+enum err database_load_etcd_file(struct database *d, struct machine *m, char *why)
 {
     struct span whole, file;
     enum err e = mapped_open(d->path, &whole, why);

@@ -16,12 +16,12 @@ struct database {
     /* Optional. Validates the database's applied index before its versions are loaded. */
     enum err (*check)(void *context, uint64_t index);
     void *context;
-    struct etcdfile_info info; /* set by database_read */
-    uint64_t size_bytes;       /* the file's size; set by database_read */
+    struct etcdfile_info info; /* set by database_load_etcd_file */
+    uint64_t size_bytes;       /* the file's size; set by database_load_etcd_file */
 };
 
 /* Loads and verifies the database into an empty state machine, which is then at index 1, term 1.
  * Prints progress and warnings to standard error. After an error (ERR_NOT_FOUND, ERR_LOCKED,
  * ERR_CORRUPT, ERR_FORMAT, ERR_IO, or one from the `check` callback), `why` (STORAGE_WHY_MAX bytes)
  * has a message and only machine_close may be called. */
-enum err database_read(struct database *d, struct machine *m, char *why) MUST_CHECK;
+enum err database_load_etcd_file(struct database *d, struct machine *m, char *why) MUST_CHECK;

@@ -36,7 +36,7 @@ static enum etcd_flag find_flag(const char *name, size_t len)
 
 /* ---- values ---- */
 
-bool etcdflag_bool(const char *text, bool *out)
+bool etcdflag_parse_bool(const char *text, bool *out)
 {
     static const char *const words[] = { "1", "t", "T", "true",  "True",  "TRUE",
                                          "0", "f", "F", "false", "False", "FALSE" };
@@ -48,7 +48,7 @@ bool etcdflag_bool(const char *text, bool *out)
     return false;
 }
 
-bool etcdflag_duration(const char *text, int64_t *out_ms)
+bool etcdflag_parse_duration(const char *text, int64_t *out_ms)
 {
     const int64_t max_ms = 9000000000000000; /* so that it can be added to a time */
     return duration_read_ms(span_text(text), DURATION_GO, out_ms) && *out_ms <= max_ms;
@@ -72,9 +72,9 @@ static enum err set_value(struct etcd_given *g, enum etcd_flag f, const char *va
     if (row->type == ETCD_NUMBER)
         good = is_number(value);
     else if (row->type == ETCD_BOOL)
-        good = etcdflag_bool(value, &yes);
+        good = etcdflag_parse_bool(value, &yes);
     else if (row->type == ETCD_TIME)
-        good = etcdflag_duration(value, &ms);
+        good = etcdflag_parse_duration(value, &ms);
     if (!good && value[0]) {
         snprintf(why, ETCD_WHY_MAX, "%.300s: invalid value \"%.100s\" for %s: it is %s", where,
                  value, row->name, wants[row->type]);
@@ -423,7 +423,7 @@ static void print_use(const struct etcd_row *row, const char *code)
     }
 }
 
-void etcdflag_help(void)
+void etcdflag_print_help(void)
 {
     printf("Usage: etcd [flags], or confman etcd [flags]: a confman server that starts as etcd\n"
            "does.\n\n"
@@ -441,7 +441,7 @@ void etcdflag_help(void)
     }
 }
 
-void etcdflag_markdown(void)
+void etcdflag_print_markdown(void)
 {
     printf(
         "# etcd's flags\n\nMade from `src/node/offline/etcdflag.def` by `make docs`; how to start: "

@@ -44,8 +44,8 @@ void etcdflag_close(struct etcd_given *g);
 
 /* Parses a Go duration such as "1h30m", "1.5s" or "0" into milliseconds. Returns false if it is
  * invalid. */
-bool etcdflag_duration(const char *text, int64_t *out_ms);
-bool etcdflag_bool(const char *text, bool *out); /* accepts what Go's ParseBool does */
+bool etcdflag_parse_duration(const char *text, int64_t *out_ms);
+bool etcdflag_parse_bool(const char *text, bool *out); /* accepts what Go's ParseBool does */
 
-void etcdflag_help(void);     /* prints `etcd --help` to standard output */
-void etcdflag_markdown(void); /* prints docs/reference/etcd-flags.md */
+void etcdflag_print_help(void);     /* prints `etcd --help` to standard output */
+void etcdflag_print_markdown(void); /* prints docs/reference/etcd-flags.md */

@@ -119,7 +119,7 @@ TEST(etcdflag_durations)
     };
     for (size_t i = 0; i < sizeof(some) / sizeof(*some); i++) {
         int64_t ms;
-        bool good = etcdflag_duration(some[i].text, &ms);
+        bool good = etcdflag_parse_duration(some[i].text, &ms);
         EXPECT(good == (some[i].ms >= 0) && (!good || ms == some[i].ms));
     }
 }
@@ -158,9 +158,9 @@ static enum err read_text(const char *text)
     int fd = mkstemp(path);
     CHECK(fd >= 0 && write(fd, text, strlen(text)) == (ssize_t)strlen(text) && close(fd) == 0);
     snprintf(word, sizeof(word), "--config-file=%s", path);
-    slog_level_set(SLOG_ERROR);
+    slog_set_level(SLOG_ERROR);
     enum err e = parse_args(word);
-    slog_level_set(SLOG_INFO);
+    slog_set_level(SLOG_INFO);
     unlink(path);
     return e;
 }
@@ -226,20 +226,21 @@ TEST(etcdstart_what_begins)
         { "--name=a --initial-cluster-state=existing --initial-cluster=a=http://h:1,b=http://b:1",
           "", "http://b:1", "http://h:1" },
     };
-    slog_level_set(SLOG_ERROR);
+    slog_set_level(SLOG_ERROR);
     for (size_t i = 0; i < sizeof(table) / sizeof(*table); i++) {
-        EXPECT(parse_args(table[i].line) == ERR_OK && etcdstart_params(&g, &p, why) == ERR_OK);
+        EXPECT(parse_args(table[i].line) == ERR_OK &&
+               etcdstart_convert_to_params(&g, &p, why) == ERR_OK);
         EXPECT(strcmp(p.initial_cluster, table[i].cluster) == 0);
         EXPECT(strcmp(p.join, table[i].join) == 0 && strcmp(p.advertise_peer, table[i].peer) == 0);
         EXPECT(strcmp(p.listen, "http://localhost:2379") == 0 && strcmp(p.data_dir, "a.etcd") == 0);
     }
-    slog_level_set(SLOG_INFO);
+    slog_set_level(SLOG_INFO);
     EXPECT(parse_args("--max-concurrent-streams=4294967295 --quota-backend-bytes=0") == ERR_OK);
-    EXPECT(etcdstart_params(&g, &p, why) == ERR_OK && p.streams_max == 1000000);
+    EXPECT(etcdstart_convert_to_params(&g, &p, why) == ERR_OK && p.streams_max == 1000000);
     EXPECT(p.quota_backend_bytes == 0);
     EXPECT(strcmp(p.cors, "*") == 0 && strcmp(p.host_whitelist, "*") == 0);
     EXPECT(parse_args("--cors=http://a --host-whitelist=a.example") == ERR_OK);
-    EXPECT(etcdstart_params(&g, &p, why) == ERR_OK && strcmp(p.cors, "http://a") == 0);
+    EXPECT(etcdstart_convert_to_params(&g, &p, why) == ERR_OK && strcmp(p.cors, "http://a") == 0);
     EXPECT(strcmp(p.host_whitelist, "a.example") == 0);
     etcdflag_close(&g);
 }

@@ -43,11 +43,11 @@ static enum err apply_param(const struct etcd_given *g, enum etcd_flag f, struct
     int64_t ms = 0;
     bool yes = false;
     if (row->type == ETCD_TIME) {
-        CHECK(etcdflag_duration(value, &ms)); /* validated during parsing */
+        CHECK(etcdflag_parse_duration(value, &ms)); /* validated during parsing */
         snprintf(text, sizeof(text), "%lld", (long long)ms);
         value = text;
     } else if (row->type == ETCD_BOOL) {
-        CHECK(etcdflag_bool(value, &yes));
+        CHECK(etcdflag_parse_bool(value, &yes));
         value = yes ? "true" : "false";
     }
     return set_param(p, f, row->to, value, why);
@@ -63,7 +63,7 @@ static enum err apply_flag(const struct etcd_given *g, enum etcd_flag f, struct 
     if (row->use == ETCD_PARAM)
         return apply_param(g, f, p, why);
     bool harmless = strcmp(g->value[f], row->to) == 0 ||
-                    (row->type == ETCD_BOOL && etcdflag_bool(g->value[f], &yes) && !yes);
+                    (row->type == ETCD_BOOL && etcdflag_parse_bool(g->value[f], &yes) && !yes);
     if (row->use == ETCD_REFUSED && !harmless)
         return flag_error(why, "--%s is refused: %s", row->name, row->text);
     return ERR_OK;
@@ -259,7 +259,7 @@ static void detect_member_dir(void *context, const char *name)
 static enum err check_data_dir(const struct params *p, bool *exists, char *why)
 {
     bool of_etcd = false;
-    if (storage_exists(p->data_dir, exists) != ERR_OK)
+    if (storage_check_dir_initialized(p->data_dir, exists) != ERR_OK)
         return flag_error(why, "the data directory cannot be opened: %.500s", file_why());
     enum err e = file_list(p->data_dir, detect_member_dir, &of_etcd);
     if (e == ERR_OK && of_etcd && !*exists)
@@ -352,7 +352,7 @@ static enum err apply_special_flags(const struct etcd_given *g, struct params *p
     return e == ERR_OK ? apply_limit_flags(g, p, why) : e;
 }
 
-enum err etcdstart_params(const struct etcd_given *g, struct params *p, char *why)
+enum err etcdstart_convert_to_params(const struct etcd_given *g, struct params *p, char *why)
 {
     enum err e = param_init(p, why);
     snprintf(p->initial_cluster_token, sizeof(p->initial_cluster_token), "etcd-cluster");
@@ -368,7 +368,7 @@ enum err etcdstart_params(const struct etcd_given *g, struct params *p, char *wh
     return e == ERR_OK ? param_check(p, why) : e;
 }
 
-void etcdstart_log_ignored(const struct etcd_given *g)
+void etcdstart_log_ignored_options(const struct etcd_given *g)
 {
     for (int i = 0; i < ETCD_FLAGS; i++)
         if (g->value[i] && etcd_rows[i].use == ETCD_IGNORED)

@@ -6,7 +6,8 @@
 
 /* Returns ERR_BAD_REQUEST, with the reason in why (PARAM_WHY_MAX bytes), if a flag is unsupported
  * or the flags conflict. */
-enum err etcdstart_params(const struct etcd_given *g, struct params *p, char *why) MUST_CHECK;
+enum err etcdstart_convert_to_params(const struct etcd_given *g, struct params *p,
+                                     char *why) MUST_CHECK;
 
 /* Logs each etcd command-line flag that was given but that confman ignores. */
-void etcdstart_log_ignored(const struct etcd_given *g);
+void etcdstart_log_ignored_options(const struct etcd_given *g);

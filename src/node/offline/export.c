@@ -46,7 +46,7 @@ enum err export_open(struct storage *s, struct export **out)
     struct alloc heap;
     alloc_heap(&heap);
     struct export *x = mem_zero(&heap, sizeof(*x));
-    enum err e = storage_load_newest(s, &x->load, x->why);
+    enum err e = storage_open_newest_checkpoint(s, &x->load, x->why);
     if (e != ERR_OK) {
         mem_free(&heap, x, sizeof(*x));
         return e;
@@ -73,7 +73,7 @@ void export_close(struct export *x)
     buf_close(&x->value);
     buf_close(&x->window);
     machine_close(&x->m);
-    storage_load_close(&x->load);
+    storage_close_checkpoint(&x->load);
     EVP_MD_CTX_free(x->hash);
     struct alloc heap = x->alloc;
     mem_free(&heap, x, sizeof(*x));
@@ -155,7 +155,7 @@ static struct bbolt_size end_pass(struct export *x)
 static enum err read_piece(struct export *x)
 {
     struct span piece, records;
-    enum err e = storage_load_next(&x->load, &piece, x->why);
+    enum err e = storage_read_checkpoint_piece(&x->load, &piece, x->why);
     if (e == ERR_END) {
         if (x->places.n)
             qsort(x->places.items, x->places.n, sizeof(*x->places.items), compare_revisions);
@@ -262,7 +262,7 @@ static void write_hash(struct export *x)
     x->phase = ENDED;
 }
 
-enum err export_step(struct export *x, struct span *out)
+enum err export_next_chunk(struct export *x, struct span *out)
 {
     enum err e = ERR_OK;
     buf_shrink(&x->out, 2 * EXPORT_STEP_BYTES);
@@ -292,7 +292,7 @@ uint64_t export_bytes_left(const struct export *x)
     return x->size.pages * BBOLT_PAGE_BYTES - x->written;
 }
 
-uint64_t export_index(const struct export *x)
+uint64_t export_checkpoint_index(const struct export *x)
 {
     return x->load.index;
 }

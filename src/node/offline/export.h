@@ -18,15 +18,15 @@ struct export;
 
 enum { EXPORT_STEP_BYTES = 256 << 10 }; /* output per step; a large value exceeds it */
 
-/* Starts an export of the newest checkpoint. Returns the errors of storage_load_newest. */
+/* Starts an export of the newest checkpoint. Returns the errors of storage_open_newest_checkpoint. */
 enum err export_open(struct storage *s, struct export **out) MUST_CHECK;
 void export_close(struct export *x);
-uint64_t export_index(const struct export *x); /* the checkpoint's log index */
+uint64_t export_checkpoint_index(const struct export *x); /* the checkpoint's log index */
 
 /* Runs one step. *out is its output, possibly empty, and is valid until the next step. The checksum
  * is a step of its own. Returns ERR_END when done. After ERR_CORRUPT, ERR_FORMAT or ERR_IO the
  * output so far is unusable. */
-enum err export_step(struct export *x, struct span *out) MUST_CHECK;
+enum err export_next_chunk(struct export *x, struct span *out) MUST_CHECK;
 
 /* Returns the number of database bytes still to come, excluding the checksum. Valid after the first
  * output. */

@@ -212,7 +212,7 @@ static enum err load(struct import *i)
     };
     if (i->data_dir)
         d.check = check_index;
-    enum err e = database_read(&d, &i->m, i->why);
+    enum err e = database_load_etcd_file(&d, &i->m, i->why);
     i->bumped = d.info.bumped;
     return e == ERR_LOCKED ? path_error(i, e, i->file,
                                         "is in use: stop that etcd first, or import with "

@@ -15,10 +15,10 @@ enum err snapshot_read(const char *file, struct machine *m, struct snapshot_info
 {
     struct storage_load l;
     struct span piece;
-    enum err e = storage_load_open(&l, file, why);
+    enum err e = storage_open_checkpoint_file(&l, file, why);
     if (e != ERR_OK)
         return e;
-    while ((e = storage_load_next(&l, &piece, why)) == ERR_OK) {
+    while ((e = storage_read_checkpoint_piece(&l, &piece, why)) == ERR_OK) {
         e = machine_load(m, piece);
         if (e != ERR_OK)
             break;
@@ -29,12 +29,12 @@ enum err snapshot_read(const char *file, struct machine *m, struct snapshot_info
             e = ERR_CORRUPT;
     }
     *out = (struct snapshot_info){ l.cluster, l.member, l.size, l.pieces };
-    storage_load_close(&l);
+    storage_close_checkpoint(&l);
     if (e == ERR_FORMAT)
-        return restore_dir_path_error(e, why, file,
-                                      "was written by a newer version of confman; use that one");
+        return restore_dir_format_path_error(
+            e, why, file, "was written by a newer version of confman; use that one");
     return e == ERR_CORRUPT
-               ? restore_dir_path_error(e, why, file, "is damaged; take another snapshot")
+               ? restore_dir_format_path_error(e, why, file, "is damaged; take another snapshot")
                : e;
 }
 
@@ -51,7 +51,7 @@ static enum err write_state(struct storage *s, struct machine *m)
     while (e == ERR_OK && more) {
         buf_reset(&piece);
         more = machine_save_step(save, STEP_BYTES, &piece);
-        e = storage_checkpoint_piece(s, buf_all(&piece));
+        e = storage_checkpoint_write_piece(s, buf_all(&piece));
     }
     if (e == ERR_OK)
         e = storage_checkpoint_commit(s, &log_from);
@@ -110,7 +110,7 @@ static enum err with_storage(struct machine *m, const struct snapshot_restore *o
     if (e == ERR_OK) {
         e = work(s, m);
         if (e != ERR_OK)
-            restore_dir_system_error(e, why);
+            restore_dir_format_system_error(e, why);
     }
     storage_close(s);
     return e;
@@ -122,15 +122,15 @@ enum err snapshot_restore(struct machine *m, const struct snapshot_restore *o, c
     CHECK(m->applied_index > 0 && o->members.len > 0);
     enum err e = restore_dir_check(&place, o->dir, why);
     if (e == ERR_OK)
-        e = restore_dir_clear(&place, why);
+        e = restore_dir_remove_leftovers(&place, why);
     if (e != ERR_OK)
         return e;
     buf_reset(&m->members); /* the old members are not part of the new cluster */
     /* The audit journal records a restore when it holds another cluster's id. A backup from a
      * cluster's first second has no id there yet, so give it one that differs from the new
      * cluster's. */
-    if (m->level >= MACHINE_LEVEL_JOURNAL && !journal_cluster(m->journal))
-        journal_set_cluster(m->journal, ~o->cluster);
+    if (m->level >= MACHINE_LEVEL_JOURNAL && !journal_get_cluster_id(m->journal))
+        journal_set_cluster_id(m->journal, ~o->cluster);
     buf_span(&m->members, o->members);
     e = with_storage(m, o, place.part, write_state, why);
     if (e == ERR_OK)

@@ -32,7 +32,7 @@ static enum err read_any(const char *file, struct machine *m, bool skip_hash,
     struct database d = { .path = file, .skip_hash = skip_hash };
     if (!database_is_etcd(file))
         return snapshot_read(file, m, out, why);
-    enum err e = database_read(&d, m, why);
+    enum err e = database_load_etcd_file(&d, m, why);
     *out = (struct snapshot_info){ .size_bytes = d.size_bytes };
     return e;
 }
@@ -264,7 +264,7 @@ enum err snapshot_restore_from_params(struct machine *m, struct params *p, uint6
     buf_open(&encoded, m->alloc);
     enum err e = words->advertise ? apply_advertised_url(p, words->advertise, why) : ERR_OK;
     if (e == ERR_OK)
-        e = new_cluster_members(p, members, &count, &o.cluster, &o.member, &infos, why);
+        e = new_cluster_compute_members(p, members, &count, &o.cluster, &o.member, &infos, why);
     if (e == ERR_OK)
         e = bump(m, words->bump, why);
     if (e == ERR_OK) {

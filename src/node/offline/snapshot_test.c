@@ -138,7 +138,8 @@ TEST(snapshot_makes_a_new_directory)
     struct storage *s;
     machine_open(&r.m, &heap);
     EXPECT(storage_open(&heap, &s_options, &s, why) == ERR_OK);
-    EXPECT(storage_cluster(s) == 70 && storage_member(s) == 80 && storage_incarnation(s) == 90);
+    EXPECT(storage_cluster_id(s) == 70 && storage_member_id(s) == 80 &&
+           storage_data_dir_id(s) == 90);
     EXPECT(storage_recover(s, &reader, why) == ERR_OK && !storage_is_new(s));
     EXPECT(r.index == 2000 && r.term == 3 && r.vote == 0 && r.m.digest == digest);
     EXPECT(kv_revision(r.m.kv) == 2001 && span_is(machine_members_now(&r.m), "other members"));

@@ -6,7 +6,7 @@
 #include "base/version.h"
 #include "io/process/process.h"
 
-bool metric_kind_known(const char *kind)
+bool metric_is_valid_detail_level(const char *kind)
 {
     return strcmp(kind, "basic") == 0 || strcmp(kind, "extensive") == 0;
 }
@@ -53,8 +53,8 @@ static void write_gauge(struct buf *out, const char *name, const char *text, dou
     buf_format(out, "%s %.17g\n", name, value);
 }
 
-void metric_histogram(struct buf *out, const char *name, const char *labels,
-                      const struct histogram *h)
+void metric_write_histogram(struct buf *out, const char *name, const char *labels,
+                            const struct histogram *h)
 {
     uint64_t sum = 0;
     int only = labels[0] ? (int)strlen(labels) - 1 : 0; /* length without the trailing comma */
@@ -73,7 +73,7 @@ static void write_histogram(struct buf *out, const char *name, const char *text,
                             const struct histogram *h)
 {
     metric_write_header(out, name, text, "histogram");
-    metric_histogram(out, name, "", h);
+    metric_write_histogram(out, name, "", h);
 }
 
 static void refused_text(const struct metrics *m, struct buf *out)
@@ -112,8 +112,8 @@ static void identity_text(uint64_t member, struct buf *out)
     write_info(out, "confman_version", "this build", "version", CONFMAN_VERSION);
 }
 
-void metric_text(const struct metrics *m, const struct gauges *g, uint64_t member, bool extensive,
-                 struct buf *out)
+void metric_write_prometheus_text(const struct metrics *m, const struct gauges *g, uint64_t member,
+                                  bool extensive, struct buf *out)
 {
     struct process_usage usage;
     process_usage(&usage);
@@ -130,11 +130,11 @@ void metric_text(const struct metrics *m, const struct gauges *g, uint64_t membe
     identity_text(member, out);
     refused_text(m, out);
     oidc_errors_text(m, out);
-    metric_peer_text(m, out);
-    metric_grpc_text(m, extensive, out);
+    metric_write_peer_series(m, out);
+    metric_write_grpc_series(m, extensive, out);
 }
 
-void metric_markdown(void)
+void metric_print_markdown(void)
 {
     printf("# Metrics\n\nMade from `src/node/params/metric.def` by `make docs`; served at "
            "`/metrics`.\n\n"
@@ -158,6 +158,6 @@ void metric_markdown(void)
            "`confman_region_clock_offset_seconds` | gauge by peer | each other region, as in "
            "`confman region status` |\n"
            "| `confman_region_alarm` | gauge by kind and peer | 1 for each alarm there |\n");
-    metric_peer_markdown();
-    metric_grpc_markdown();
+    metric_print_peer_markdown();
+    metric_print_grpc_markdown();
 }

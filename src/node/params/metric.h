@@ -73,7 +73,7 @@ struct gauges {
 #undef HISTOGRAM
 };
 
-bool metric_kind_known(const char *kind); /* true for "basic" and "extensive" */
+bool metric_is_valid_detail_level(const char *kind); /* true for "basic" and "extensive" */
 void metric_open(struct metrics *m);
 void histogram_add(struct histogram *h, int64_t us);
 
@@ -83,18 +83,18 @@ struct grpc_method;
 struct http_request;
 /* Counts the start of a gRPC call. *client_version_slot caches, for the connection, which counter
  * the client's API version uses; it must be 0 at first. */
-void metric_grpc_begin(struct metrics *m, const struct grpc_method *method,
-                       const struct http_request *head, uint8_t *client_version_slot);
-void metric_grpc_end(struct metrics *metrics, const struct grpc_method *method, int code,
-                     int64_t ms);
-void metric_grpc_text(const struct metrics *m, bool extensive, struct buf *out);
-void metric_grpc_markdown(void);
+void metric_count_grpc_start(struct metrics *m, const struct grpc_method *method,
+                             const struct http_request *head, uint8_t *client_version_slot);
+void metric_count_grpc_finish(struct metrics *metrics, const struct grpc_method *method, int code,
+                              int64_t ms);
+void metric_write_grpc_series(const struct metrics *m, bool extensive, struct buf *out);
+void metric_print_grpc_markdown(void);
 
 /* ---- metric_peer.c: other members ---- */
 
-struct metric_peer *metric_peer_of(struct metrics *m, uint64_t id);
-void metric_peer_text(const struct metrics *m, struct buf *out);
-void metric_peer_markdown(void);
+struct metric_peer *metric_find_or_add_peer(struct metrics *m, uint64_t id);
+void metric_write_peer_series(const struct metrics *m, struct buf *out);
+void metric_print_peer_markdown(void);
 
 /* ---- text output ---- */
 
@@ -102,10 +102,10 @@ void metric_peer_markdown(void);
 void metric_write_header(struct buf *out, const char *name, const char *text, const char *type);
 /* Writes a histogram's series. labels is empty or like "a=\"b\",", with a comma after each
  * label. */
-void metric_histogram(struct buf *out, const char *name, const char *labels,
-                      const struct histogram *h);
+void metric_write_histogram(struct buf *out, const char *name, const char *labels,
+                            const struct histogram *h);
 
 /* Writes the body of /metrics. extensive adds latency histograms by method. */
-void metric_text(const struct metrics *m, const struct gauges *g, uint64_t member, bool extensive,
-                 struct buf *out);
-void metric_markdown(void); /* prints docs/reference/metrics.md */
+void metric_write_prometheus_text(const struct metrics *m, const struct gauges *g, uint64_t member,
+                                  bool extensive, struct buf *out);
+void metric_print_markdown(void); /* prints docs/reference/metrics.md */

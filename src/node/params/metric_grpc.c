@@ -23,7 +23,7 @@ static const char *type_of(const struct grpc_method *m)
 {
     bool both = m->kind == GRPC_WATCH || m->kind == GRPC_KEEP_ALIVE || m->kind == GRPC_REFLECTION ||
                 m->kind == GRPC_DISCOVERY;
-    return both ? "bidi_stream" : grpc_method_unary(m) ? "unary" : "server_stream";
+    return both ? "bidi_stream" : grpc_method_is_unary(m) ? "unary" : "server_stream";
 }
 
 /* ---- counting ---- */
@@ -50,17 +50,17 @@ static struct metric_client *client_of(struct metrics *m, const struct http_requ
     return &m->clients[i];
 }
 
-void metric_grpc_begin(struct metrics *m, const struct grpc_method *method,
-                       const struct http_request *head, uint8_t *client)
+void metric_count_grpc_start(struct metrics *m, const struct grpc_method *method,
+                             const struct http_request *head, uint8_t *client)
 {
     struct metric_client *c = client_of(m, head, client);
     m->methods[method->number].started++;
-    c->unary += grpc_method_unary(method);
-    c->stream += !grpc_method_unary(method);
+    c->unary += grpc_method_is_unary(method);
+    c->stream += !grpc_method_is_unary(method);
 }
 
-void metric_grpc_end(struct metrics *metrics, const struct grpc_method *method, int code,
-                     int64_t ms)
+void metric_count_grpc_finish(struct metrics *metrics, const struct grpc_method *method, int code,
+                              int64_t ms)
 {
     struct metric_method *m = &metrics->methods[method->number];
     struct histogram *write_request_durations = &m->took[code == 0];
@@ -92,7 +92,7 @@ static void counter_by_method(const struct metrics *m, const char *name, const c
     metric_write_header(out, name, text, "counter");
     for (int i = 0; i < grpc_method_count(); i++) {
         const uint8_t *at = (const uint8_t *)&m->methods[i] + offset;
-        labels_of(grpc_method_at(i), labels, sizeof(labels));
+        labels_of(grpc_method_by_index(i), labels, sizeof(labels));
         buf_format(out, "%s{%s} %llu\n", name, labels,
                    (unsigned long long)*(const uint64_t *)(const void *)at);
     }
@@ -104,7 +104,7 @@ static void write_handled(const struct metrics *m, struct buf *out)
     char labels[200];
     metric_write_header(out, "grpc_server_handled_total", "calls ended, by status", "counter");
     for (int i = 0; i < grpc_method_count(); i++) {
-        labels_of(grpc_method_at(i), labels, sizeof(labels));
+        labels_of(grpc_method_by_index(i), labels, sizeof(labels));
         for (int c = 0; c < METRIC_CODES; c++)
             buf_format(out, "grpc_server_handled_total{%s,grpc_code=\"%s\"} %llu\n", labels,
                        codes[c], (unsigned long long)m->methods[i].handled[c]);
@@ -119,7 +119,7 @@ static void write_handling_seconds(const struct metrics *m, struct buf *out)
     for (int i = 0; i < grpc_method_count(); i++) {
         const struct metric_method *x = &m->methods[i];
         uint64_t sum = 0;
-        labels_of(grpc_method_at(i), labels, sizeof(labels));
+        labels_of(grpc_method_by_index(i), labels, sizeof(labels));
         for (int k = 0; k < METRIC_HANDLING; k++) {
             sum += x->handling[k];
             buf_format(out, "%s_bucket{%s,le=\"%g\"} %llu\n", name, labels,
@@ -156,17 +156,17 @@ static void write_request_durations(const struct metrics *m, struct buf *out)
     for (int i = 0; i < grpc_method_count(); i++)
         for (int good = 0; good < 2; good++) {
             const struct histogram *h = &m->methods[i].took[good];
-            const struct grpc_method *e = grpc_method_at(i);
+            const struct grpc_method *e = grpc_method_by_index(i);
             if (!h->count || e->kind != GRPC_UNARY)
                 continue;
             snprintf(labels, sizeof(labels), "type=\"%s\",success=\"%s\",",
                      strcmp(e->name, "Compact") == 0 ? "Compaction" : e->name,
                      good ? "true" : "false");
-            metric_histogram(out, name, labels, h);
+            metric_write_histogram(out, name, labels, h);
         }
 }
 
-void metric_grpc_text(const struct metrics *m, bool extensive, struct buf *out)
+void metric_write_grpc_series(const struct metrics *m, bool extensive, struct buf *out)
 {
     CHECK(grpc_method_count() <= METRIC_METHODS);
     counter_by_method(m, "grpc_server_started_total", "calls begun",
@@ -182,7 +182,7 @@ void metric_grpc_text(const struct metrics *m, bool extensive, struct buf *out)
     write_client_requests(m, out);
 }
 
-void metric_grpc_markdown(void)
+void metric_print_grpc_markdown(void)
 {
     printf("| `grpc_server_started_total` | counter by method | calls begun |\n"
            "| `grpc_server_handled_total` | counter by method and code | calls ended |\n"

@@ -5,7 +5,7 @@
 
 enum { ROUND_TRIP_FIRST_US = 100, ROUND_TRIP_BUCKETS = 16 }; /* etcd's rafthttp/metrics.go */
 
-struct metric_peer *metric_peer_of(struct metrics *m, uint64_t id)
+struct metric_peer *metric_find_or_add_peer(struct metrics *m, uint64_t id)
 {
     int i = 0;
     while (i < METRIC_PEERS - 1 && m->peers[i].id && m->peers[i].id != id)
@@ -20,7 +20,7 @@ struct metric_peer *metric_peer_of(struct metrics *m, uint64_t id)
     return p;
 }
 
-void metric_peer_text(const struct metrics *m, struct buf *out)
+void metric_write_peer_series(const struct metrics *m, struct buf *out)
 {
     static const struct {
         const char *name, *label, *text;
@@ -49,11 +49,11 @@ void metric_peer_text(const struct metrics *m, struct buf *out)
     for (int i = 0; i < METRIC_PEERS && m->peers[i].id; i++) {
         char labels[40];
         snprintf(labels, sizeof(labels), "To=\"%llx\",", (unsigned long long)m->peers[i].id);
-        metric_histogram(out, name, labels, &m->peers[i].round_trip);
+        metric_write_histogram(out, name, labels, &m->peers[i].round_trip);
     }
 }
 
-void metric_peer_markdown(void)
+void metric_print_peer_markdown(void)
 {
     printf("| `etcd_network_peer_sent_bytes_total`, `..._received_bytes_total`, "
            "`..._sent_failures_total` | counter by member | what goes to it and comes from it |\n"

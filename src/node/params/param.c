@@ -299,7 +299,7 @@ static void default_text(const struct param *row, char out[64])
         snprintf(out, 64, "%lld", (long long)row->value);
 }
 
-void param_help(void)
+void param_print_help(void)
 {
     const char *section = "";
     printf(
@@ -317,7 +317,7 @@ void param_help(void)
     }
 }
 
-void param_markdown(void)
+void param_print_markdown(void)
 {
     printf("# Parameters\n\nMade from `src/node/params/param.def` by `make docs`.\n\n"
            "| flag and YAML name | variable | default | range | unit | meaning |\n"
@@ -336,7 +336,7 @@ void param_markdown(void)
     }
 }
 
-void param_man(void)
+void param_print_man_options(void)
 {
     for (size_t i = 0; i < COUNT; i++) {
         char value[64];

@@ -35,6 +35,6 @@ enum err param_set(struct params *p, const char *name, const char *value, const 
 enum err param_check(const struct params *p, char *why) MUST_CHECK;
 bool param_exists(const char *name);
 
-void param_help(void);     /* prints `confman server --help` to standard output */
-void param_markdown(void); /* prints docs/reference/parameters.md */
-void param_man(void);      /* prints the OPTIONS section of the man page */
+void param_print_help(void);        /* prints `confman server --help` to standard output */
+void param_print_markdown(void);    /* prints docs/reference/parameters.md */
+void param_print_man_options(void); /* prints the OPTIONS section of the man page */

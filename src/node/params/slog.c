@@ -23,7 +23,7 @@ static char paths[SLOG_OUTPUTS_MAX][LINE_MAX_BYTES] = { "stderr" };
 static size_t n_fds = 1;
 static const char *const level_names[] = { "debug", "info", "warn", "error" };
 
-int slog_level_of(const char *word)
+int slog_parse_level(const char *word)
 {
     for (int i = 0; i < 4; i++)
         if (strcmp(word, level_names[i]) == 0)
@@ -31,7 +31,7 @@ int slog_level_of(const char *word)
     return -1;
 }
 
-void slog_level_set(enum slog_level least)
+void slog_set_level(enum slog_level least)
 {
     least_level = least;
 }
@@ -154,7 +154,7 @@ static size_t quoted_len(const char *at)
     return n;
 }
 
-size_t slog_json(const char *fields, char *out, size_t room)
+size_t slog_convert_fields_to_json(const char *fields, char *out, size_t room)
 {
     size_t n = 0;
     const char *at = fields;
@@ -218,7 +218,7 @@ static size_t json_line(char line[LINE_MAX_BYTES], const char *when, enum slog_l
     size_t len = (size_t)n;
     len += (size_t)snprintf(line + len, LINE_MAX_BYTES - len, ",\"msg\":");
     len += put_json_string(message, strlen(message), false, line + len);
-    len += slog_json(fields, line + len, LINE_MAX_BYTES - len - 2);
+    len += slog_convert_fields_to_json(fields, line + len, LINE_MAX_BYTES - len - 2);
     line[len++] = '}';
     line[len++] = '\n';
     return len;

@@ -7,8 +7,8 @@
 enum slog_level { SLOG_DEBUG, SLOG_INFO, SLOG_WARN, SLOG_ERROR };
 
 /* Parses "debug", "info", "warn" or "error". Returns -1 for anything else. */
-int slog_level_of(const char *word);
-void slog_level_set(enum slog_level min_level);
+int slog_parse_level(const char *word);
+void slog_set_level(enum slog_level min_level);
 
 /* For slog_open, format is "text" or "json" (shaped like the output of zap, etcd's logger). outputs
  * is a comma-separated list of up to SLOG_OUTPUTS_MAX of "stderr", "stdout" and paths. On failure
@@ -20,7 +20,7 @@ bool slog_open(const char *format, const char *outputs, char *why);
 void slog_reopen(void);
 /* Converts a=1 b="x y" to ,"a":1,"b":"x y". Writes at most out_size - 1 bytes and a NUL, truncating
  * between fields, and returns the length. Exported for tests. */
-size_t slog_json(const char *fields, char *out, size_t out_size);
+size_t slog_convert_fields_to_json(const char *fields, char *out, size_t out_size);
 
 /* Logs a line. message is a fixed text, and format gives the fields, such as "revision=%ld
  * file=%s". Pass values that may contain spaces or quotes through slog_quote. Never log a secret or

@@ -7,7 +7,7 @@
 static const char *json_of(const char *fields, size_t room)
 {
     static char out[512];
-    size_t n = slog_json(fields, out, room);
+    size_t n = slog_convert_fields_to_json(fields, out, room);
     CHECK(n == strlen(out) && n < room);
     return out;
 }

@@ -11,7 +11,7 @@
 #include "node/call/pipeline.h"
 #include "wire/jdoc/jdoc.h"
 
-bool provider_exists(const struct node *n, struct span name)
+bool provider_is_configured(const struct node *n, struct span name)
 {
     return (n->params.reference_vault_address[0] && span_is(name, "vault")) ||
            (n->params.reference_env[0] && span_is(name, "env"));
@@ -51,8 +51,8 @@ static enum err resolve_variable(struct node *n, struct span name, struct span *
     return ERR_OK;
 }
 
-enum err provider_resolve(struct call *call, struct span name, struct span path, struct span *data,
-                          const char **why)
+enum err provider_resolve_reference(struct call *call, struct span name, struct span path,
+                                    struct span *data, const char **why)
 {
     static const char *const fields[] = { "provider", "path" };
     struct node *n = call->node;
@@ -70,7 +70,8 @@ enum err provider_resolve(struct call *call, struct span name, struct span path,
     else
         e = vault_cache_get(call, path, data, why, &waits);
     if (!waits)
-        audit_read(call, "reference_read", fields, (const struct span[]){ name, path }, 2, e);
+        audit_log_sensitive_read(call, "reference_read", fields,
+                                 (const struct span[]){ name, path }, 2, e);
     if (e == ERR_OK && call->conn)
         conn_mark_sensitive(call->conn);
     return e;

@@ -6,10 +6,10 @@
 
 extern const struct part providers_part;
 
-bool provider_exists(const struct node *n, struct span name);
+bool provider_is_configured(const struct node *n, struct span name);
 /* Resolves a reference. *data is JSON in the loop iteration's arena. On failure, *why continues a
  * sentence that begins with the reference. If Vault must be queried first, this fails and suspends
  * the call; the API handler then discards its response, and the request runs again when Vault has
  * answered. */
-enum err provider_resolve(struct call *call, struct span name, struct span path, struct span *data,
-                          const char **why) MUST_CHECK;
+enum err provider_resolve_reference(struct call *call, struct span name, struct span path,
+                                    struct span *data, const char **why) MUST_CHECK;

@@ -77,7 +77,7 @@ static bool wait_for(struct providers *p, struct call *call, const struct entry 
         struct waiter *w = ARENA_NEW(&call->arena, struct waiter);
         *w = (struct waiter){ .call = call, .place = p->waiters.n };
         VEC_PUSH(&p->waiters, &p->node->alloc, w);
-        work_begin(call, &w->work, &waiting);
+        work_push(call, &w->work, &waiting);
     }
     ((struct waiter *)call->work)->entry = e;
     return true;
@@ -95,7 +95,7 @@ static void resume_waiters(struct providers *p, const struct entry *e)
             continue;
         struct waiter *w = p->waiters.items[i];
         remove_waiter(p, w);
-        work_end(w->call, &w->work);
+        work_pop(w->call, &w->work);
         if (!w->call->ended)
             call_dispatch(w->call, &w->call->rest->request, SPAN_NONE);
     }

@@ -5,7 +5,7 @@
 /* Updates the time at which this member was last up to date. It waits for one commit index to be
  * applied before it tracks a newer one, so a member that always lags slightly reports a small age
  * instead of never appearing to catch up. */
-void replica_age_update(struct node *n)
+void replica_update_staleness(struct node *n)
 {
     struct age *a = &n->state.replica->age;
     uint64_t applied = n->machine.applied_index;
@@ -33,14 +33,14 @@ static int64_t since_last_write(const struct node *n)
     return at < now ? now - at : 0;
 }
 
-int64_t replica_age_ms(struct node *n)
+int64_t replica_staleness_ms(struct node *n)
 {
     struct age *a = &n->state.replica->age;
     int64_t turn = loop_now_ms(n->loop);
     if (a->turn_ms == turn)
         return a->age_ms;
     a->turn_ms = turn;
-    replica_age_update(n);
+    replica_update_staleness(n);
     int64_t now = loop_lasting_ms();
     if (n->state.replica->cluster.alone && n->state.replica->update.role == RAFT_LEADER)
         a->age_ms = 0; /* a sole leader is never stale: no client has seen an unapplied entry */
@@ -53,5 +53,6 @@ int64_t replica_age_ms(struct node *n)
 
 bool replica_is_caught_up(struct node *n)
 {
-    return n->state.replica->age.known_ms && replica_age_ms(n) < n->params.election_timeout_ms / 2;
+    return n->state.replica->age.known_ms &&
+           replica_staleness_ms(n) < n->params.election_timeout_ms / 2;
 }

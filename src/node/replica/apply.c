@@ -27,7 +27,7 @@ static size_t count_ops(struct metrics *m, const struct kv_txn_result *t)
     return n;
 }
 
-void apply_count_txn(struct metrics *m, const struct kv_txn_result *t)
+void apply_update_txn_metrics(struct metrics *m, const struct kv_txn_result *t)
 {
     m->txns += count_ops(m, t) > 1;
 }
@@ -47,7 +47,7 @@ static void count_applied(struct metrics *m, const struct reply *reply)
         return;
     m->deletes += reply->type == REQUEST_DELETE;
     if (reply->type == REQUEST_TXN)
-        apply_count_txn(m, &reply->txn);
+        apply_update_txn_metrics(m, &reply->txn);
     m->leases_granted += reply->type == REQUEST_LEASE_GRANT;
     m->leases_revoked += is_revoke(reply->type);
 }
@@ -66,7 +66,7 @@ static void publish_applied(struct node *n, const struct proposal *p, const stru
     if (p->note)
         p->note->end(n, p->note, reply->err, reply, d);
     if (d->n_changes || d->n_own)
-        subsystems_on_changed(n, d);
+        subsystems_on_keys_changed(n, d);
     if (reply->type == REQUEST_LEVEL)
         cluster_version_on_applied(n);
     if (reply->type == REQUEST_LEASE_GRANT)
@@ -74,7 +74,7 @@ static void publish_applied(struct node *n, const struct proposal *p, const stru
     if (is_revoke(reply->type) || reply->type == REQUEST_LEASE_NOTE)
         n->state.replica->renewals_due = true;
     if (p->ticket)
-        ticket_deliver_reply(p->ticket, reply);
+        waiter_deliver_reply(p->ticket, reply);
     arena_reset(&n->apply);
 }
 
@@ -113,7 +113,7 @@ static void apply_members(struct node *n, const struct raft_entry *e, struct pro
     machine_members(&n->machine, e->index, e->term, e->data);
     cluster_on_members_applied(n);
     if (p.ticket)
-        ticket_deliver_reply(p.ticket, &(struct reply){ .type = REQUEST_MEMBERS });
+        waiter_deliver_reply(p.ticket, &(struct reply){ .type = REQUEST_MEMBERS });
 }
 
 /* Removes and returns the proposal that waits for this log index. A proposal with the same index
@@ -122,14 +122,15 @@ static struct proposal pop_awaited(struct node *n, uint64_t index, uint64_t term
 {
     struct proposal found = { .ticket = NULL };
     struct awaited *first;
-    while ((first = awaited_first(&n->state.replica->awaited)) != NULL && first->index <= index) {
+    while ((first = proposal_queue_peek(&n->state.replica->awaited)) != NULL &&
+           first->index <= index) {
         struct awaited a = *first;
-        awaited_drop_first(&n->state.replica->awaited);
+        proposal_queue_pop(&n->state.replica->awaited);
         if (a.index == index && a.term == term)
             found = a.proposal;
         else
-            proposal_failed(n, &a.proposal,
-                            a.index == index ? ERR_LEADER_CHANGED : ERR_LEADER_FAILED);
+            proposal_report_failure(n, &a.proposal,
+                                    a.index == index ? ERR_LEADER_CHANGED : ERR_LEADER_FAILED);
     }
     return found;
 }
@@ -137,7 +138,7 @@ static struct proposal pop_awaited(struct node *n, uint64_t index, uint64_t term
 static void entry_applied(struct node *n)
 {
     n->metrics.proposals_applied++;
-    digest_on_applied(n);
+    digest_on_entry_applied(n);
 }
 
 static void apply_entry(struct node *n, const struct raft_entry *e)
@@ -186,22 +187,22 @@ static bool continue_long_entry(struct node *n)
     return false;
 }
 
-void apply_abort_long_entry(struct node *n, enum err e)
+void apply_abort_large_delete(struct node *n, enum err e)
 {
     struct proposal p = n->state.replica->long_proposal;
     if (machine_at_work(&n->machine) && !n->state.replica->long_done)
-        proposal_failed(n, &p, e);
+        proposal_report_failure(n, &p, e);
     n->state.replica->long_proposal = (struct proposal){ .ticket = NULL };
     n->state.replica->long_done = NULL;
 }
 
-void apply_time_out_waiter(struct node *n, int64_t before_ms)
+void apply_expire_large_delete_waiter(struct node *n, int64_t before_ms)
 {
     struct ticket *t = n->state.replica->long_proposal.ticket;
     if (!t || n->state.replica->long_proposal.since_ms >= before_ms)
         return;
     n->state.replica->long_proposal.ticket = NULL;
-    ticket_deliver_error(n, t, ERR_TIMEOUT);
+    waiter_deliver_error(n, t, ERR_TIMEOUT);
 }
 
 /* ---- once per loop iteration ---- */
@@ -228,7 +229,7 @@ void apply_committed_entries(struct node *n)
 {
     int64_t start_us = loop_clock_us();
     uint64_t before = n->machine.applied_index;
-    if (transfer_loading(n) ||
+    if (transfer_is_loading_snapshot(n) ||
         (before == n->state.replica->update.commit_index && !machine_at_work(&n->machine)))
         return;
     if (!machine_at_work(&n->machine) || !continue_long_entry(n))

@@ -13,7 +13,7 @@
 
 /* ---- the current membership ---- */
 
-const struct member *cluster_member(const struct node *n, uint64_t id)
+const struct member *cluster_find_member(const struct node *n, uint64_t id)
 {
     for (size_t i = 0; i < n->state.replica->cluster.n; i++)
         if (n->state.replica->cluster.members[i].id == id)
@@ -23,11 +23,11 @@ const struct member *cluster_member(const struct node *n, uint64_t id)
 
 bool cluster_is_learner(const struct node *n)
 {
-    const struct member *self = cluster_member(n, n->header.member_id);
+    const struct member *self = cluster_find_member(n, n->header.member_id);
     return self && self->votes == 0;
 }
 
-uint64_t cluster_lag_max(const struct node *n)
+uint64_t cluster_max_follower_lag(const struct node *n)
 {
     uint64_t last = raft_last_index(n->state.replica->raft), most = 0;
     struct raft_progress p;
@@ -52,7 +52,7 @@ static void update_peer_list(struct node *n, const struct raft_member *m, size_t
     if (count)
         memcpy(all, m, count * sizeof(*m));
     for (size_t i = 0; i < n_applied; i++)
-        if (!cluster_member(n, applied[i].id))
+        if (!cluster_find_member(n, applied[i].id))
             all[n_all++] = applied[i];
     n->state.replica->cluster.removals_wait = !raft_is_level(n->state.replica->raft);
     peers_set_members(n, all, n_all, !n->state.replica->cluster.removals_wait);
@@ -101,7 +101,7 @@ void cluster_on_raft_update(struct node *n, const struct raft_update *u)
         refresh_members(n);
     send_messages(n, u);
     for (size_t i = 0; i < u->n_snapshots; i++)
-        transfer_begin(n, u->snapshots[i]);
+        transfer_start_sending_snapshot(n, u->snapshots[i]);
     if (u->leader != c->leader) {
         c->leader = u->leader;
         c->news = c->tell = true;
@@ -125,16 +125,16 @@ enum err cluster_propose_members(struct node *n, uint64_t base, const struct raf
      * so the quorum check is skipped. */
     size_t had;
     if (!raft_members_before(n->state.replica->raft, &had) &&
-        !reconfigure_is_safe(n, members, count))
+        !reconfigure_keeps_quorum(n, members, count))
         return ERR_UNHEALTHY;
     struct raft_update u;
     struct raft_event event = { .type = RAFT_CHANGE, .change = { members, count } };
-    enum err e = proposer_raft_step(n, &event, &u);
+    enum err e = proposer_step_raft(n, &event, &u);
     if (e == ERR_OK && p.peer)
-        forward_reply(n, &p, ERR_OK, u.entries[0].index, u.term);
+        forward_send_proposal_result(n, &p, ERR_OK, u.entries[0].index, u.term);
     else if (e == ERR_OK)
-        awaited_add(&n->state.replica->awaited, &n->alloc,
-                    (struct awaited){ u.entries[0].index, u.term, p });
+        proposal_queue_add(&n->state.replica->awaited, &n->alloc,
+                           (struct awaited){ u.entries[0].index, u.term, p });
     proposer_handle_update(n, &u);
     return e;
 }
@@ -148,7 +148,7 @@ static struct told *report_of(struct node *n, uint64_t id)
     for (size_t i = 0; i < RAFT_MEMBERS_MAX; i++) {
         if (c->told[i].id == id)
             return &c->told[i];
-        if (!c->told[i].id || !cluster_member(n, c->told[i].id))
+        if (!c->told[i].id || !cluster_find_member(n, c->told[i].id))
             free = &c->told[i];
     }
     CHECK(free); /* there is a slot for every member */
@@ -177,7 +177,7 @@ static bool merge_report(struct node *n, struct member *m)
 
 static void record_report(struct node *n, uint64_t id, const struct peer_about *a)
 {
-    if (!cluster_member(n, id))
+    if (!cluster_find_member(n, id))
         return;
     struct told *t = report_of(n, id);
     if (!t->incarnation)
@@ -192,7 +192,7 @@ static void record_report(struct node *n, uint64_t id, const struct peer_about *
 
 static void report_self(struct node *n)
 {
-    const struct member *m = cluster_member(n, n->header.member_id);
+    const struct member *m = cluster_find_member(n, n->header.member_id);
     struct peer_frame f = { .type = PEER_ABOUT };
     f.about.incarnation = n->state.replica->incarnation;
     f.about.name = span_text(n->params.name);
@@ -210,7 +210,7 @@ static void report_self(struct node *n)
 /* Records the names, URLs and data directory ids (incarnations) that members have newly reported,
  * in one membership change. This is done at first contact, because a disk that is replaced before
  * its id is recorded could be mistaken for the disk that voted and acknowledged entries. */
-void cluster_record_reports(struct node *n)
+void cluster_propose_member_details(struct node *n)
 {
     struct cluster *c = &n->state.replica->cluster;
     bool news = false;
@@ -244,18 +244,18 @@ void peers_on_frame(struct node *n, uint64_t from, const struct peer_frame *f)
 {
     if (f->type == PEER_RAFT) {
         struct raft_event event = { .type = RAFT_RECEIVE, .message = &f->raft.message };
-        if (f->raft.message.from != from || transfer_installing(n))
+        if (f->raft.message.from != from || transfer_is_installing_snapshot(n))
             return;
-        enum err e = proposer_raft_event(n, &event);
+        enum err e = proposer_step_raft_and_update(n, &event);
         CHECK(e == ERR_OK);
         if (n->state.replica->update.role == RAFT_FOLLOWER)
-            replica_age_update(n);
+            replica_update_staleness(n);
     } else if (f->type == PEER_DIGEST) {
-        digest_on_frame(n, from, &f->digest);
+        digest_on_leader_frame(n, from, &f->digest);
     } else if (f->type == PEER_ABOUT) {
         record_report(n, from, &f->about);
     } else if (f->type == PEER_PRIORITY) {
-        priority_on_report(n, from, f->priority.value);
+        priority_record_for_member(n, from, f->priority.value);
     } else if (f->type == PEER_OFFER || f->type == PEER_WANT || f->type == PEER_CHUNK ||
                f->type == PEER_INSTALLED) {
         transfer_on_frame(n, from, f);
@@ -267,7 +267,7 @@ void peers_on_frame(struct node *n, uint64_t from, const struct peer_frame *f)
 void peers_on_hello(struct node *n, uint64_t id, uint64_t incarnation)
 {
     n->state.replica->level_news = true;
-    if (!cluster_member(n, id))
+    if (!cluster_find_member(n, id))
         return;
     struct told *t = report_of(n, id);
     if (!t->incarnation)
@@ -276,10 +276,10 @@ void peers_on_hello(struct node *n, uint64_t id, uint64_t incarnation)
     report_self(n);
 }
 
-void peers_on_lost(struct node *n, uint64_t id, bool refused)
+void peers_on_connection_lost(struct node *n, uint64_t id, bool refused)
 {
     struct raft_event event = { .type = RAFT_UNREACHABLE, .peer = { id, refused } };
-    enum err e = proposer_raft_event(n, &event);
+    enum err e = proposer_step_raft_and_update(n, &event);
     CHECK(e == ERR_OK);
     forward_on_peer_lost(n, id);
     transfer_on_peer_lost(n, id);
@@ -302,19 +302,19 @@ static uint64_t choose_successor(const struct node *n)
     return to;
 }
 
-bool cluster_transfer(struct node *n, uint64_t to)
+bool cluster_transfer_leadership(struct node *n, uint64_t to)
 {
     struct raft_event event = { .type = RAFT_TRANSFER, .transfer_to = to };
-    return to && proposer_raft_event(n, &event) == ERR_OK;
+    return to && proposer_step_raft_and_update(n, &event) == ERR_OK;
 }
 
-bool cluster_hand_over(struct node *n)
+bool cluster_resign_leadership(struct node *n)
 {
     struct cluster *c = &n->state.replica->cluster;
     if (n->state.replica->update.role != RAFT_LEADER || c->alone)
         return false;
     if (!c->handing_over)
-        c->handing_over = cluster_transfer(n, choose_successor(n));
+        c->handing_over = cluster_transfer_leadership(n, choose_successor(n));
     return c->handing_over;
 }
 
@@ -324,12 +324,12 @@ bool cluster_hand_over(struct node *n)
 static void step_down_if_disk_full(struct node *n)
 {
     if (n->state.replica->update.role == RAFT_LEADER && !n->state.replica->cluster.alone &&
-        n->state.replica->disk_job.waiting && cluster_transfer(n, choose_successor(n)))
+        n->state.replica->disk_job.waiting && cluster_transfer_leadership(n, choose_successor(n)))
         slog(SLOG_WARN, "the disk is full: another member is to lead", "member=%llx",
              (unsigned long long)n->header.member_id);
 }
 
-bool cluster_leaderless(const struct node *n)
+bool cluster_is_leaderless(const struct node *n)
 {
     int64_t since = n->state.replica->cluster.leaderless_ms;
     return since &&
@@ -343,19 +343,20 @@ void cluster_tick(struct node *n)
     report_self(n);
     step_down_if_disk_full(n);
     priority_tick(n);
-    cluster_event_check_restore(n);
+    cluster_journal_restore_once(n);
 }
 
 bool cluster_auth_is_loaded(const struct node *n)
 {
-    return !transfer_loading(n) && n->machine.applied_index >= n->state.replica->auth_index;
+    return !transfer_is_loading_snapshot(n) &&
+           n->machine.applied_index >= n->state.replica->auth_index;
 }
 
 /* A member of a larger cluster that has applied nothing may have lost its disk and be about to be
  * refused by its peers. It must not answer reads from its empty state. */
-bool cluster_has_state(const struct node *n)
+bool cluster_can_serve_reads(const struct node *n)
 {
-    return cluster_auth_is_loaded(n) && !cluster_awaits_state(n) &&
+    return cluster_auth_is_loaded(n) && !cluster_is_catching_up_after_join(n) &&
            (n->state.replica->cluster.alone || n->machine.applied_index > 0);
 }
 
@@ -373,10 +374,10 @@ static bool state_predates_self(const struct node *n)
     return true;
 }
 
-bool cluster_awaits_state(const struct node *n)
+bool cluster_is_catching_up_after_join(const struct node *n)
 {
     const struct replica *r = n->state.replica;
-    if (r->age.known_ms || replica_is_current(n))
+    if (r->age.known_ms || replica_has_applied_known_commit(n))
         return false;
     return (n->params.join[0] && r->ready_index == 0) || state_predates_self(n);
 }

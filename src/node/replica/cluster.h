@@ -49,24 +49,24 @@ struct cluster {
     struct priorities priorities;
 };
 
-const struct member *cluster_member(const struct node *n, uint64_t id); /* NULL if not found */
+const struct member *cluster_find_member(const struct node *n, uint64_t id); /* NULL if not found */
 bool cluster_is_learner(const struct node *n);
 /* True if no leader has been known for LEADERLESS_ELECTIONS timeouts. Requests that require a
  * leader ("hasleader") are then refused. A normal election is shorter, and etcd refuses no request
  * during one either, because it notices the loss of its leader late. */
-bool cluster_leaderless(const struct node *n);
+bool cluster_is_leaderless(const struct node *n);
 bool cluster_auth_is_loaded(const struct node *n); /* true if permissions can be checked */
 /* True if permissions can be checked and the state is complete enough to serve reads. */
-bool cluster_has_state(const struct node *n);
+bool cluster_can_serve_reads(const struct node *n);
 /* True if the member has joined but has not caught up yet, even if it restarted in between. Its
  * state may be very old, perhaps from before authentication was enabled. */
-bool cluster_awaits_state(const struct node *n);
+bool cluster_is_catching_up_after_join(const struct node *n);
 /* On the leader, returns how many log entries the slowest member is behind. */
-uint64_t cluster_lag_max(const struct node *n);
+uint64_t cluster_max_follower_lag(const struct node *n);
 /* Sends the update's messages and follows changes of membership and leader. */
 void cluster_on_raft_update(struct node *n, const struct raft_update *u);
 void cluster_on_members_applied(struct node *n); /* called after a membership entry is applied */
-void cluster_record_reports(struct node *n);
+void cluster_propose_member_details(struct node *n);
 void cluster_tick(struct node *n); /* called every second */
 
 /* Proposes a complete new membership on the leader. base is the raft_members_digest of the
@@ -80,10 +80,10 @@ enum err cluster_propose_members(struct node *n, uint64_t base_digest,
  * lost. See struct peers_events. */
 void peers_on_frame(struct node *n, uint64_t from, const struct peer_frame *f);
 void peers_on_hello(struct node *n, uint64_t id, uint64_t incarnation);
-void peers_on_lost(struct node *n, uint64_t id, bool refused);
+void peers_on_connection_lost(struct node *n, uint64_t id, bool refused);
 
 /* Starts a leadership transfer to the given member. Returns false if that is not possible now. */
-bool cluster_transfer(struct node *n, uint64_t to);
+bool cluster_transfer_leadership(struct node *n, uint64_t to);
 /* Hands leadership over before a clean stop. Returns true while this node is still waiting for its
  * successor. */
-bool cluster_hand_over(struct node *n);
+bool cluster_resign_leadership(struct node *n);

@@ -11,8 +11,8 @@ static void propose_event(struct node *n, struct request *r)
              "%s", "");
 }
 
-void cluster_event_member_changed(struct node *n, const struct request *r, uint64_t member,
-                                  struct span name)
+void cluster_journal_member_change(struct node *n, const struct request *r, uint64_t member,
+                                   struct span name)
 {
     char id[20];
     struct request told = { .author = r->author };
@@ -35,13 +35,13 @@ void cluster_event_member_changed(struct node *n, const struct request *r, uint6
 
 /* A restored cluster has a different id from the one in its journal. If two leaders both record the
  * restore, only the first entry counts. */
-void cluster_event_check_restore(struct node *n)
+void cluster_journal_restore_once(struct node *n)
 {
     char revision[40];
     uint64_t id = n->header.cluster_id;
     struct request told = { .tell = { .what = JOURNAL_RESTORE, .cluster = id } };
     if (!replica_is_established_leader(n) || n->machine.level < MACHINE_LEVEL_JOURNAL ||
-        journal_cluster(n->machine.journal) == id)
+        journal_get_cluster_id(n->machine.journal) == id)
         return;
     snprintf(revision, sizeof(revision), "from revision %lld",
              (long long)kv_revision(n->machine.kv));

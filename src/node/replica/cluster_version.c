@@ -32,7 +32,8 @@ static unsigned common_version(const struct node *n)
     unsigned least = local_max_version(n);
     for (size_t i = 0; i < n->state.replica->cluster.n; i++) {
         uint64_t id = n->state.replica->cluster.members[i].id;
-        unsigned version = id == n->header.member_id ? MACHINE_LEVEL : peers_version(n, id);
+        unsigned version =
+            id == n->header.member_id ? MACHINE_LEVEL : peers_protocol_version(n, id);
         if (version < least)
             least = version;
     }
@@ -43,16 +44,16 @@ void cluster_version_on_applied(struct node *n)
 {
     slog(SLOG_INFO, "all members know this level; older releases are not let in any more",
          "cluster_level=%u", n->machine.level);
-    cluster_version_enforce(n);
+    cluster_version_refuse_older_peers(n);
 }
 
-void cluster_version_enforce(struct node *n)
+void cluster_version_refuse_older_peers(struct node *n)
 {
     if (n->machine.level > MACHINE_LEVEL_FIRST)
         peers_raise_min_version(n, n->machine.level);
 }
 
-bool replica_cluster_version_settled(const struct node *n)
+bool replica_cluster_version_is_settled(const struct node *n)
 {
     return n->state.replica->level_settled;
 }
@@ -64,14 +65,14 @@ static void update_settled(struct node *n)
 {
     struct replica *r = n->state.replica;
     int64_t now = loop_now_ms(n->loop);
-    if (!replica_leader(n)) {
+    if (!replica_leader_id(n)) {
         r->level_awaited_ms = 0;
         return;
     }
     if (!r->level_awaited_ms)
         r->level_awaited_ms = now;
     unsigned known = common_version(n);
-    bool certain = known && replica_leads(n);
+    bool certain = known && replica_is_leader(n);
     r->level_settled = (known ? known : local_max_version(n)) <= n->machine.level ||
                        (!certain && now - r->level_awaited_ms >= UPGRADE_WAIT_MS);
 }

@@ -35,7 +35,7 @@ bool compactor_open(struct node *n)
         c->keep_revisions = number;
     else if (whole && number < INT32_MAX)
         c->keep_ms = number * HOUR_MS;
-    else if (whole || !etcdflag_duration(keep, &c->keep_ms))
+    else if (whole || !etcdflag_parse_duration(keep, &c->keep_ms))
         why = "auto-compaction-retention must be a time like 30m or 12h, or a number of hours";
     if (why[0]) {
         slog(SLOG_ERROR, "auto-compaction", "error=%s", slog_quote(why));
@@ -87,8 +87,8 @@ static int64_t target_revision(struct compactor *c, int64_t now_ms, int64_t revi
     return over - c->asked > c->keep_revisions / 10 ? over : 0;
 }
 
-const struct request *compactor_command(const struct node *n, const struct request *r,
-                                        struct request *out)
+const struct request *compactor_add_retention(const struct node *n, const struct request *r,
+                                              struct request *out)
 {
     CHECK(r->type == REQUEST_COMPACT);
     if (n->machine.level < MACHINE_LEVEL_KEEPS)
@@ -106,7 +106,7 @@ static int64_t held_by_sinks(struct node *n, int64_t revision)
 {
     const struct sink_lag_limits bounds = { n->params.sink_hold_revisions,
                                             n->params.sink_hold_s * 1000 };
-    if (replica_nearly_full(n))
+    if (replica_store_is_nearly_full(n))
         return revision;
     int64_t held = sink_compaction_limit(n->machine.kv, &bounds, loop_wall_ms(n->loop), &n->turn);
     n->metrics.sink_holds += held < revision;
@@ -117,7 +117,7 @@ void compactor_tick(struct node *n)
 {
     struct compactor *c = &n->state.replica->compactor;
     int64_t now = loop_now_ms(n->loop), done = kv_compact_revision(n->machine.kv);
-    if ((!c->keep_ms && !c->keep_revisions) || now < c->next_ms || transfer_loading(n))
+    if ((!c->keep_ms && !c->keep_revisions) || now < c->next_ms || transfer_is_loading_snapshot(n))
         return;
     if (c->asked < done)
         c->asked = done;

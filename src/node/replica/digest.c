@@ -52,16 +52,16 @@ static void raise_corrupt(struct node *n, uint64_t index)
     node_request_iteration(n);
 }
 
-void digest_on_applied(struct node *n)
+void digest_on_entry_applied(struct node *n)
 {
     if (digest_record(&n->state.replica->digests, n->machine.applied_index, n->machine.digest))
         raise_corrupt(n, n->machine.applied_index);
 }
 
-void digest_on_frame(struct node *n, uint64_t from, const struct peer_digest *m)
+void digest_on_leader_frame(struct node *n, uint64_t from, const struct peer_digest *m)
 {
     if (from != n->state.replica->update.leader || n->state.replica->update.role == RAFT_LEADER ||
-        transfer_loading(n))
+        transfer_is_loading_snapshot(n))
         return;
     n->metrics.digests_told++;
     if (digest_compare(&n->state.replica->digests, m->index, (uint32_t)m->digest) == DIGEST_DIFFERS)
@@ -73,11 +73,12 @@ void digest_broadcast(struct node *n)
     struct peer_frame f = { .type = PEER_DIGEST };
     f.digest.index = n->machine.applied_index;
     f.digest.digest = n->machine.digest;
-    if (n->state.replica->update.role != RAFT_LEADER || transfer_loading(n) || !f.digest.index)
+    if (n->state.replica->update.role != RAFT_LEADER || transfer_is_loading_snapshot(n) ||
+        !f.digest.index)
         return;
     for (size_t i = 0; i < n->state.replica->cluster.n; i++) {
         uint64_t id = n->state.replica->cluster.members[i].id;
-        if (id != n->header.member_id && peers_version(n, id) >= peer_since(PEER_DIGEST))
+        if (id != n->header.member_id && peers_protocol_version(n, id) >= peer_since(PEER_DIGEST))
             peers_send(n, id, &f);
     }
 }

@@ -29,6 +29,6 @@ bool digest_record(struct digests *d, uint64_t index, uint32_t digest);
  * the index is reached. */
 enum digest_verdict digest_compare(struct digests *d, uint64_t index, uint32_t digest);
 
-void digest_on_applied(struct node *n); /* called after an entry or a checkpoint is applied */
-void digest_on_frame(struct node *n, uint64_t from, const struct peer_digest *m);
+void digest_on_entry_applied(struct node *n); /* called after an entry or a checkpoint is applied */
+void digest_on_leader_frame(struct node *n, uint64_t from, const struct peer_digest *m);
 void digest_broadcast(struct node *n); /* on the leader, sends the digest to all members */

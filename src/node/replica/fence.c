@@ -13,25 +13,25 @@ static void on_read_index(struct ticket *t, enum err e)
     node_request_iteration(f->node);
 }
 
-uint64_t fence_request(struct node *n)
+uint64_t read_barrier_request(struct node *n)
 {
     struct fences *f = &n->state.replica->fences;
     f->wanted = f->asked + 1;
     return f->wanted;
 }
 
-bool fence_passed(const struct node *n, uint64_t fence)
+bool read_barrier_has_passed(const struct node *n, uint64_t fence)
 {
-    return n->state.replica->fences.passed >= fence && !transfer_loading(n);
+    return n->state.replica->fences.passed >= fence && !transfer_is_loading_snapshot(n);
 }
 
-bool fence_is_unnecessary(const struct node *n)
+bool read_barrier_is_unnecessary(const struct node *n)
 {
-    return replica_leads(n) && replica_is_established_leader(n) &&
-           n->machine.applied_index >= replica_committed(n);
+    return replica_is_leader(n) && replica_is_established_leader(n) &&
+           n->machine.applied_index >= replica_commit_index(n);
 }
 
-void fence_send_request(struct node *n)
+void read_barrier_send_read_index(struct node *n)
 {
     static const struct ticket_ops ops = { .read = on_read_index };
     struct fences *f = &n->state.replica->fences;

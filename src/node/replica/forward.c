@@ -6,18 +6,18 @@
 
 /* ---- proposals that wait for their log index ---- */
 
-void awaited_close(struct awaited_queue *q, struct alloc *alloc)
+void proposal_queue_close(struct awaited_queue *q, struct alloc *alloc)
 {
     VEC_CLOSE(&q->items, alloc);
     q->head = 0;
 }
 
-size_t awaited_count(const struct awaited_queue *q)
+size_t proposal_queue_count(const struct awaited_queue *q)
 {
     return q->items.n - q->head;
 }
 
-void awaited_add(struct awaited_queue *q, struct alloc *alloc, struct awaited a)
+void proposal_queue_add(struct awaited_queue *q, struct alloc *alloc, struct awaited a)
 {
     if (q->head > 1024 && q->head >= q->items.n / 2) {
         q->items.n -= q->head;
@@ -32,12 +32,12 @@ void awaited_add(struct awaited_queue *q, struct alloc *alloc, struct awaited a)
     q->items.items[i] = a;
 }
 
-struct awaited *awaited_first(struct awaited_queue *q)
+struct awaited *proposal_queue_peek(struct awaited_queue *q)
 {
     return q->head < q->items.n ? &q->items.items[q->head] : NULL;
 }
 
-void awaited_drop_first(struct awaited_queue *q)
+void proposal_queue_pop(struct awaited_queue *q)
 {
     CHECK(q->head < q->items.n);
     if (++q->head == q->items.n)
@@ -61,7 +61,7 @@ void forward_close(struct node *n)
     VEC_CLOSE(&f->asks, &n->alloc);
 }
 
-bool forward_possible(const struct node *n)
+bool forward_can_reach_leader(const struct node *n)
 {
     return n->state.replica->update.role != RAFT_LEADER && n->state.replica->update.leader != 0 &&
            n->state.replica->update.leader != n->header.member_id &&
@@ -102,7 +102,7 @@ static bool complete_request(struct node *n, uint64_t id, uint64_t peer, enum pe
     return true;
 }
 
-void forward_command(struct node *n, struct span command, struct proposal p)
+void forward_command_to_leader(struct node *n, struct span command, struct proposal p)
 {
     struct ask a = { .type = PEER_FORWARD, .proposal = p };
     struct peer_frame f = { .type = PEER_FORWARD };
@@ -112,7 +112,8 @@ void forward_command(struct node *n, struct span command, struct proposal p)
     peers_send(n, n->state.replica->update.leader, &f);
 }
 
-void forward_change(struct node *n, uint64_t base, struct span members, struct proposal p)
+void forward_membership_change(struct node *n, uint64_t base, struct span members,
+                               struct proposal p)
 {
     struct ask a = { .type = PEER_CHANGE, .proposal = p };
     struct peer_frame f = { .type = PEER_CHANGE };
@@ -147,9 +148,9 @@ static void refuse_reader(struct node *n, const struct reader *r, enum err e)
     if (r->ticket) {
         n->metrics.reads_failed += !r->lease;
         if (r->lease)
-            ticket_deliver_renewal(r->ticket, r->lease, e, 0);
+            waiter_deliver_lease_renewal(r->ticket, r->lease, e, 0);
         else
-            ticket_deliver_read_index(r->ticket, e);
+            waiter_deliver_read_index(r->ticket, e);
         return;
     }
     if (r->lease) {
@@ -179,7 +180,7 @@ static void serve_batch(struct node *n, struct read_batch b)
         if (r->lease)
             leasing_process_renewal(n, (struct renewal){ r->ticket, r->peer, r->id, r->lease });
         else if (r->ticket)
-            ticket_deliver_read_index(r->ticket, ERR_OK);
+            waiter_deliver_read_index(r->ticket, ERR_OK);
     }
     VEC_CLOSE(&b.readers, &n->alloc);
 }
@@ -188,7 +189,7 @@ static void serve_ready(struct node *n)
 {
     struct forward *f = &n->state.replica->forward;
     size_t i = 0;
-    while (i < f->batches.n && !transfer_loading(n)) {
+    while (i < f->batches.n && !transfer_is_loading_snapshot(n)) {
         struct read_batch b = f->batches.items[i];
         if (!b.known || b.index > n->machine.applied_index) {
             i++;
@@ -252,7 +253,7 @@ static void request_local_read_index(struct node *n)
     b->readers.cap = f->gathered.cap;
     f->gathered.items = NULL;
     f->gathered.n = f->gathered.cap = 0;
-    if (proposer_raft_event(n, &event) != ERR_OK)
+    if (proposer_step_raft_and_update(n, &event) != ERR_OK)
         for (size_t k = f->batches.n; k-- > 0;)
             if (f->batches.items[k].here && f->batches.items[k].id == f->read_id)
                 requeue_batch(n, k);
@@ -314,7 +315,7 @@ void forward_process_reads(struct node *n)
     redirect_reads(n);
     if (f->gathered.n && n->state.replica->update.role == RAFT_LEADER)
         request_local_read_index(n);
-    else if (f->gathered.n && forward_possible(n))
+    else if (f->gathered.n && forward_can_reach_leader(n))
         forward_queued_reads(n);
     serve_ready(n);
 }
@@ -327,13 +328,13 @@ static void on_forwarded(struct node *n, uint64_t from, const struct peer_forwar
     if (!complete_request(n, m->id, from, PEER_FORWARD, &a))
         return;
     if (m->err != ERR_OK)
-        proposal_failed(n, &a.proposal, m->err);
+        proposal_report_failure(n, &a.proposal, m->err);
     /* Applied before the response arrived. */
     else if (m->index <= n->machine.applied_index)
-        proposal_failed(n, &a.proposal, ERR_LEADER_FAILED);
+        proposal_report_failure(n, &a.proposal, ERR_LEADER_FAILED);
     else
-        awaited_add(&n->state.replica->awaited, &n->alloc,
-                    (struct awaited){ m->index, m->term, a.proposal });
+        proposal_queue_add(&n->state.replica->awaited, &n->alloc,
+                           (struct awaited){ m->index, m->term, a.proposal });
 }
 
 static void on_read_index(struct node *n, uint64_t from, const struct peer_read_index *m)
@@ -358,14 +359,14 @@ static void on_renewed(struct node *n, uint64_t from, const struct peer_renewed 
 {
     struct ask a;
     if (complete_request(n, m->id, from, PEER_RENEW, &a))
-        ticket_deliver_renewal(a.proposal.ticket, a.lease, m->err, m->ttl_s);
+        waiter_deliver_lease_renewal(a.proposal.ticket, a.lease, m->err, m->ttl_s);
 }
 
 static void on_lease_ttl_response(struct node *n, uint64_t from, const struct peer_looked *m)
 {
     struct ask a;
     if (complete_request(n, m->id, from, PEER_LOOK, &a))
-        ticket_deliver_lease_ttl(a.proposal.ticket, m->err, m->ttl_ms);
+        waiter_deliver_lease_ttl(a.proposal.ticket, m->err, m->ttl_ms);
 }
 
 /* ---- requests from followers ---- */
@@ -375,7 +376,7 @@ static void on_forward(struct node *n, uint64_t from, const struct peer_forward 
     struct proposal p = { .peer = from, .id = m->id, .since_ms = loop_now_ms(n->loop) };
     enum err e = proposer_add_forwarded(n, m->command, p);
     if (e != ERR_OK)
-        forward_reply(n, &p, e, 0, 0);
+        forward_send_proposal_result(n, &p, e, 0, 0);
 }
 
 static void on_change(struct node *n, uint64_t from, const struct peer_change *m)
@@ -387,7 +388,7 @@ static void on_change(struct node *n, uint64_t from, const struct peer_change *m
     if (e == ERR_OK)
         e = cluster_propose_members(n, m->base, members, count, p);
     if (e != ERR_OK)
-        forward_reply(n, &p, e, 0, 0);
+        forward_send_proposal_result(n, &p, e, 0, 0);
 }
 
 static void on_read_index_request(struct node *n, uint64_t from, uint64_t id, int64_t lease)
@@ -419,8 +420,8 @@ static void on_lease_ttl_request(struct node *n, uint64_t from, const struct pee
     peers_send(n, from, &f);
 }
 
-void forward_reply(struct node *n, const struct proposal *p, enum err e, uint64_t index,
-                   uint64_t term)
+void forward_send_proposal_result(struct node *n, const struct proposal *p, enum err e,
+                                  uint64_t index, uint64_t term)
 {
     struct peer_frame f = { .type = PEER_FORWARDED };
     f.forwarded.id = p->id;
@@ -457,11 +458,11 @@ void forward_on_frame(struct node *n, uint64_t from, const struct peer_frame *f)
 static void fail_request(struct node *n, struct ask a, enum err e)
 {
     if (a.type == PEER_FORWARD || a.type == PEER_CHANGE)
-        proposal_failed(n, &a.proposal, e);
+        proposal_report_failure(n, &a.proposal, e);
     else if (a.type == PEER_RENEW)
-        ticket_deliver_renewal(a.proposal.ticket, a.lease, ERR_NO_LEADER, 0);
+        waiter_deliver_lease_renewal(a.proposal.ticket, a.lease, ERR_NO_LEADER, 0);
     else if (a.type == PEER_LOOK)
-        ticket_deliver_lease_ttl(a.proposal.ticket, ERR_NO_LEADER, 0);
+        waiter_deliver_lease_ttl(a.proposal.ticket, ERR_NO_LEADER, 0);
 }
 
 static void requeue_lost_batch(struct node *n, uint64_t id)
@@ -490,7 +491,7 @@ static void fail_requests(struct node *n, uint64_t peer, int64_t before_ms, enum
         f->asks_head++;
 }
 
-void forward_fail_all(struct node *n)
+void forward_fail_pending_requests(struct node *n)
 {
     struct forward *f = &n->state.replica->forward;
     fail_requests(n, 0, INT64_MAX, ERR_STOPPED);
@@ -505,7 +506,7 @@ void forward_on_peer_lost(struct node *n, uint64_t peer)
     fail_requests(n, peer, INT64_MAX, ERR_LEADER_FAILED);
 }
 
-void forward_tick(struct node *n)
+void forward_expire_requests(struct node *n)
 {
     struct forward *f = &n->state.replica->forward;
     int64_t before = loop_now_ms(n->loop) - REQUEST_TIMEOUT_MS;
@@ -513,7 +514,7 @@ void forward_tick(struct node *n)
     size_t kept = 0, count = f->gathered.n;
     for (size_t i = 0; i < count; i++) {
         struct reader r = f->gathered.items[i];
-        if (r.since_ms >= before && !ticket_lacks_leader(n, r.ticket))
+        if (r.since_ms >= before && !waiter_lacks_required_leader(n, r.ticket))
             f->gathered.items[kept++] = r;
         else
             refuse_reader(n, &r, n->state.replica->update.leader ? ERR_TIMEOUT : ERR_NO_LEADER);

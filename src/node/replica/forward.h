@@ -36,7 +36,7 @@ struct proposal {
     uint64_t peer, id; /* forwarding member and its request id; 0 if local */
     int64_t since_ms;
     struct note *note; /* callback that is told the outcome; may be NULL */
-    /* Number of the read barrier (fence_request) after which the client's credential must be
+    /* Number of the read barrier (read_barrier_request) after which the client's credential must be
      * checked again; 0 if no check is needed. */
     uint64_t fence;
     /* The Raft term in which this member, as leader, checked the credential again without a read
@@ -55,11 +55,11 @@ struct awaited_queue {
     VEC(struct awaited) items;
     size_t head;
 };
-void awaited_close(struct awaited_queue *q, struct alloc *alloc);
-void awaited_add(struct awaited_queue *q, struct alloc *alloc, struct awaited a);
-size_t awaited_count(const struct awaited_queue *q);
-struct awaited *awaited_first(struct awaited_queue *q); /* NULL if the queue is empty */
-void awaited_drop_first(struct awaited_queue *q);
+void proposal_queue_close(struct awaited_queue *q, struct alloc *alloc);
+void proposal_queue_add(struct awaited_queue *q, struct alloc *alloc, struct awaited a);
+size_t proposal_queue_count(const struct awaited_queue *q);
+struct awaited *proposal_queue_peek(struct awaited_queue *q); /* NULL if the queue is empty */
+void proposal_queue_pop(struct awaited_queue *q);
 
 /* A request that was sent to the leader. */
 struct ask {
@@ -98,13 +98,14 @@ struct forward {
 
 void forward_open(struct node *n);
 void forward_close(struct node *n);
-void forward_fail_all(struct node *n); /* at shutdown, fails all pending requests */
+void forward_fail_pending_requests(struct node *n); /* at shutdown, fails all pending requests */
 
 /* ---- sending requests ---- */
 
 /* Sends a pending command to the leader. The outcome is reported to p. */
-void forward_command(struct node *n, struct span command, struct proposal p);
-void forward_change(struct node *n, uint64_t base_digest, struct span members, struct proposal p);
+void forward_command_to_leader(struct node *n, struct span command, struct proposal p);
+void forward_membership_change(struct node *n, uint64_t base_digest, struct span members,
+                               struct proposal p);
 
 /* ---- responses, and requests from other members ---- */
 
@@ -115,7 +116,7 @@ void forward_on_peer_lost(struct node *n, uint64_t peer);
 void forward_process_reads(struct node *n);
 /* Handles the read indexes that Raft has confirmed or dropped. */
 void forward_on_raft_update(struct node *n, const struct raft_update *u);
-void forward_tick(struct node *n); /* fails the requests that have timed out */
+void forward_expire_requests(struct node *n); /* fails the requests that have timed out */
 /* Sends the member that forwarded proposal p the entry's index and term, or the error. */
-void forward_reply(struct node *n, const struct proposal *p, enum err e, uint64_t index,
-                   uint64_t term);
+void forward_send_proposal_result(struct node *n, const struct proposal *p, enum err e,
+                                  uint64_t index, uint64_t term);

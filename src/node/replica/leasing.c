@@ -75,7 +75,7 @@ static enum err propose_notes(struct node *n, const struct lease_note *notes, si
     return replica_propose(n, &r, NULL, clearing);
 }
 
-enum err leasing_clear_note(struct node *n, int64_t lease)
+enum err leasing_clear_ttl_checkpoint(struct node *n, int64_t lease)
 {
     enum err e = propose_notes(n, &(struct lease_note){ .id = lease }, 1, lease);
     if (e == ERR_OK)
@@ -85,7 +85,7 @@ enum err leasing_clear_note(struct node *n, int64_t lease)
     return e;
 }
 
-void leasing_propose_notes(struct node *n)
+void leasing_propose_ttl_checkpoints(struct node *n)
 {
     struct lease_note *notes;
     size_t count = n->state.replica->counting
@@ -118,7 +118,7 @@ static bool try_renew(struct node *n, struct renewal r, enum err *e, int64_t *tt
     case LEASE_GONE:
         return true;
     case LEASE_NOTED:
-        *e = leasing_clear_note(n, r.lease);
+        *e = leasing_clear_ttl_checkpoint(n, r.lease);
         if (*e != ERR_OK)
             return true;
         break;
@@ -137,12 +137,12 @@ void leasing_process_renewal(struct node *n, struct renewal r)
     if (!try_renew(n, r, &f.renewed.err, &f.renewed.ttl_s))
         return;
     if (r.ticket)
-        ticket_deliver_renewal(r.ticket, r.lease, f.renewed.err, f.renewed.ttl_s);
+        waiter_deliver_lease_renewal(r.ticket, r.lease, f.renewed.err, f.renewed.ttl_s);
     else
         peers_send(n, r.peer, &f);
 }
 
-void leasing_renew(struct node *n, struct ticket *t, int64_t lease)
+void leasing_renew_lease(struct node *n, struct ticket *t, int64_t lease)
 {
     t->waiting++;
     leasing_process_renewal(n, (struct renewal){ .ticket = t, .lease = lease });
@@ -166,6 +166,6 @@ void leasing_fail_renewals(struct node *n)
     while (n->state.replica->renewals.n) {
         struct renewal r = n->state.replica->renewals.items[--n->state.replica->renewals.n];
         if (r.ticket)
-            ticket_deliver_renewal(r.ticket, r.lease, ERR_STOPPED, 0);
+            waiter_deliver_lease_renewal(r.ticket, r.lease, ERR_STOPPED, 0);
     }
 }

@@ -3,19 +3,19 @@
 #include "base/check.h"
 #include "node/replica/peers_int.h"
 
-void lines_set_callbacks(struct node *n, const struct lines_events *events)
+void region_conn_set_callbacks(struct node *n, const struct lines_events *events)
 {
     n->state.replica->lines = events;
 }
 
-bool lines_have_listener(const struct node *n)
+bool region_conn_has_listener(const struct node *n)
 {
     return n->state.replica->peers && n->state.replica->peers->n_doors;
 }
 
 /* ---- outgoing connections ---- */
 
-struct line *line_open(struct node *n, const char *url, void *owner)
+struct line *region_conn_open(struct node *n, const char *url, void *owner)
 {
     struct peers *p = n->state.replica->peers;
     CHECK(p);
@@ -27,89 +27,89 @@ struct line *line_open(struct node *n, const char *url, void *owner)
     return o->line;
 }
 
-bool line_set_address(struct line *l, const char *url)
+bool region_conn_set_address(struct line *l, const char *url)
 {
     return peer_out_set_next_address(l->out, span_text(url));
 }
 
-void line_close(struct line *l)
+void region_conn_close(struct line *l)
 {
     l->owner = NULL;
     if (l->out) {
         l->out->gone = true;
         if (l->link->n)
-            link_break(l->link, "it is not wanted any more");
+            link_mark_broken(l->link, "it is not wanted any more");
         peers_schedule_tick(l->out->p, loop_now_ms(l->out->p->n->loop));
     } else {
-        link_break(l->link, "it is not wanted any more");
+        link_mark_broken(l->link, "it is not wanted any more");
     }
 }
 
 /* ---- connections in either direction ---- */
 
-void line_accept(struct line *l)
+void region_conn_finish_handshake(struct line *l)
 {
     l->link->frame_max = PEER_FRAME_MAX;
     if (l->out)
         peer_out_mark_up(l->out);
 }
 
-void line_send(struct line *l, struct span frame)
+void region_conn_send(struct line *l, struct span frame)
 {
     if (l->link->n && !l->link->broken)
         link_send(l->link, &(struct peer_frame){ PEER_REGION, .region = { frame } });
 }
 
-void line_flush(struct line *l)
+void region_conn_flush(struct line *l)
 {
-    if (l->link->n && link_queued(l->link))
-        link_write(l->link);
+    if (l->link->n && link_queued_bytes(l->link))
+        link_flush(l->link);
 }
 
-size_t line_queued(const struct line *l)
+size_t region_conn_queued_bytes(const struct line *l)
 {
-    return link_queued(l->link);
+    return link_queued_bytes(l->link);
 }
 
-bool line_receiving(const struct line *l)
+bool region_conn_is_mid_frame(const struct line *l)
 {
     const struct link *k = l->link;
     return k->n && k->reader.part.len && !k->reader.taken &&
            loop_now_ms(k->n->loop) - k->read_ms < PEER_SILENCE_MS;
 }
 
-void line_disconnect(struct line *l, const char *why)
+void region_conn_disconnect(struct line *l, const char *why)
 {
     if (l->link->n)
-        link_break(l->link, why);
+        link_mark_broken(l->link, why);
 }
 
-int64_t line_round_trip_us(const struct line *l)
+int64_t region_conn_round_trip_us(const struct line *l)
 {
     return l->link->n ? tcp_round_trip_us(l->link->fd) : -1;
 }
 
 /* ---- events from the peer transport ---- */
 
-void lines_on_connected(struct peer_out *o)
+void region_conn_on_connected(struct peer_out *o)
 {
     struct node *n = o->p->n;
     if (n->state.replica->lines)
         n->state.replica->lines->up(n, o->line);
 }
 
-void lines_on_frame(struct node *n, struct line *l, const struct peer_frame *f)
+void region_conn_on_frame(struct node *n, struct line *l, const struct peer_frame *f)
 {
     const struct lines_events *e = n->state.replica->lines;
     if (f->type != PEER_REGION)
-        link_protocol_error(l->link, "it sent what only members may send");
+        link_fail_protocol(l->link, "it sent what only members may send");
     else if (!e)
-        link_break(l->link, "nobody speaks with other regions here");
+        link_mark_broken(l->link, "nobody speaks with other regions here");
     else
         e->frame(n, l, f->region.frame);
 }
 
-void lines_on_disconnected(struct node *n, struct line *l, const char *why)
+void region_conn_on_disconnected(struct node *n, struct line *l, const char *why)
 {
     if (n->state.replica->lines && (l->owner || !l->out))
         n->state.replica->lines->down(n, l, why);

@@ -30,24 +30,24 @@ struct lines_events {
 
 /* Sets the callbacks for connections to other regions. With NULL, events stop and incoming
  * connections are rejected. */
-void lines_set_callbacks(struct node *n, const struct lines_events *events);
-bool lines_have_listener(const struct node *n); /* true if this member listens for peers */
+void region_conn_set_callbacks(struct node *n, const struct lines_events *events);
+bool region_conn_has_listener(const struct node *n); /* true if this member listens for peers */
 
 /* Opens an outgoing connection to a member of another region. Returns NULL if url is not a valid
  * address. */
-struct line *line_open(struct node *n, const char *url, void *owner);
+struct line *region_conn_open(struct node *n, const char *url, void *owner);
 /* Sets the address for the next connection attempt. Returns false if url is not valid. */
-bool line_set_address(struct line *l, const char *url);
-void line_close(struct line *l); /* no more callbacks run for this connection */
+bool region_conn_set_address(struct line *l, const char *url);
+void region_conn_close(struct line *l); /* no more callbacks run for this connection */
 /* Completes the handshake: the connection stays open and may carry full-size frames. */
-void line_accept(struct line *l);
-/* Queues a frame. It is sent by line_flush, or at the end of the loop iteration. */
-void line_send(struct line *l, struct span frame);
-void line_flush(struct line *l);
-size_t line_queued(const struct line *l);
+void region_conn_finish_handshake(struct line *l);
+/* Queues a frame. It is sent by region_conn_flush, or at the end of the loop iteration. */
+void region_conn_send(struct line *l, struct span frame);
+void region_conn_flush(struct line *l);
+size_t region_conn_queued_bytes(const struct line *l);
 /* True if a long frame is still arriving and delays the frames behind it. */
-bool line_receiving(const struct line *l);
+bool region_conn_is_mid_frame(const struct line *l);
 /* Closes the socket; an outgoing connection then reconnects. The string `why` must outlive the
  * connection. */
-void line_disconnect(struct line *l, const char *why);
-int64_t line_round_trip_us(const struct line *l); /* -1 if unknown */
+void region_conn_disconnect(struct line *l, const char *why);
+int64_t region_conn_round_trip_us(const struct line *l); /* -1 if unknown */

@@ -27,7 +27,7 @@ static void on_up(struct node *n, struct line *l)
 {
     EXPECT(n == b.caller && l == b.out);
     b.ups++;
-    line_send(l, SPAN("hello"));
+    region_conn_send(l, SPAN("hello"));
 }
 
 static void on_frame(struct node *n, struct line *l, struct span frame)
@@ -36,14 +36,14 @@ static void on_frame(struct node *n, struct line *l, struct span frame)
     if (n == b.called) {
         b.asked += span_is(frame, "hello");
         b.large = frame.len > b.large ? frame.len : b.large;
-        line_accept(l);
-        line_send(l, SPAN("welcome"));
+        region_conn_finish_handshake(l);
+        region_conn_send(l, SPAN("welcome"));
         return;
     }
     EXPECT(span_is(frame, "welcome"));
-    line_accept(l);
+    region_conn_finish_handshake(l);
     if (!b.answered++)
-        line_send(l, span_of(large, LARGE)); /* larger than the handshake frame limit */
+        region_conn_send(l, span_of(large, LARGE)); /* larger than the handshake frame limit */
 }
 
 static void on_down(struct node *n, struct line *l, const char *why)
@@ -74,13 +74,13 @@ static struct node *node_make(uint64_t cluster)
                                .events = &none,
                                .again_max_ms = 60 };
     enum err e = peers_open(n, &o, why);
-    lines_set_callbacks(n, &events);
+    region_conn_set_callbacks(n, &events);
     return e == ERR_OK ? n : NULL;
 }
 
 static bool node_free(struct node *n)
 {
-    lines_set_callbacks(n, NULL);
+    region_conn_set_callbacks(n, NULL);
     peers_close(n);
     bool clean = n->alloc.used == 0;
     free(n->state.replica);
@@ -134,23 +134,23 @@ TEST(lines_between_regions)
 {
     b = (struct bench){ .late = false };
     alloc_heap(&b.alloc);
-    slog_level_set((enum slog_level)(SLOG_ERROR + 1));
+    slog_set_level((enum slog_level)(SLOG_ERROR + 1));
     b.loop = loop_open(&b.alloc);
     b.caller = node_make(1);
     b.called = node_make(2);
-    EXPECT(b.caller && b.called && lines_have_listener(b.caller));
-    EXPECT(!line_open(b.caller, "nonsense", &b));
-    snprintf(b.url, sizeof(b.url), "127.0.0.1:%u", peers_port(b.called));
-    b.out = line_open(b.caller, b.url, &b);
+    EXPECT(b.caller && b.called && region_conn_has_listener(b.caller));
+    EXPECT(!region_conn_open(b.caller, "nonsense", &b));
+    snprintf(b.url, sizeof(b.url), "127.0.0.1:%u", peers_listen_port(b.called));
+    b.out = region_conn_open(b.caller, b.url, &b);
     EXPECT(b.out && run(large_frame_arrived) && b.ups == 1 && b.asked == 1);
-    EXPECT(peers_connections(b.caller) == 0); /* a line does not count as a member */
-    line_disconnect(b.out, "for a test");
+    EXPECT(peers_connected_count(b.caller) == 0); /* a line does not count as a member */
+    region_conn_disconnect(b.out, "for a test");
     EXPECT(run(reconnected) && b.downs == 1 && b.lost == 1 && b.asked == 2);
-    EXPECT(!line_set_address(b.out, "nonsense") && line_set_address(b.out, b.url));
-    line_close(b.out);
+    EXPECT(!region_conn_set_address(b.out, "nonsense") && region_conn_set_address(b.out, b.url));
+    region_conn_close(b.out);
     EXPECT(run(hung_up) && b.downs == 1);
     EXPECT(node_free(b.caller) && node_free(b.called));
     loop_close(b.loop);
-    slog_level_set(SLOG_INFO);
+    slog_set_level(SLOG_INFO);
     EXPECT(b.alloc.used == 0);
 }

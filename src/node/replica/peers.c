@@ -18,7 +18,7 @@ void peers_schedule_tick(struct peers *p, int64_t at_ms)
 static void check_handshake_timeout(struct peer_in *i, int64_t now_ms)
 {
     if (!i->link.broken && i->at_ms <= now_ms)
-        link_protocol_error(&i->link, "it did not say who it is in time");
+        link_fail_protocol(&i->link, "it did not say who it is in time");
 }
 
 static bool has_incoming(const struct peers *p, uint64_t id)
@@ -152,8 +152,8 @@ void peers_tick(struct node *n)
 {
     if (!n->state.replica->peers)
         return;
-    certificate_refresh(n, n->state.replica->peers->server_tls, "members");
-    certificate_refresh(n, n->state.replica->peers->client_tls, "members");
+    certificate_reload_if_changed(n, n->state.replica->peers->server_tls, "members");
+    certificate_reload_if_changed(n, n->state.replica->peers->client_tls, "members");
     for (size_t i = 0; i < n->state.replica->peers->n_doors; i++) {
         struct peer_listener *d = &n->state.replica->peers->doors[i];
         if (d->paused)
@@ -284,7 +284,7 @@ static void remove_member(struct peers *p, struct peer_out *o)
     o->gone = true;
     for (size_t i = 0; i < p->ins.n; i++)
         if (p->ins.items[i]->id == o->id)
-            link_break(&p->ins.items[i]->link, "it was removed");
+            link_mark_broken(&p->ins.items[i]->link, "it was removed");
     peers_schedule_tick(p, loop_now_ms(p->n->loop));
 }
 
@@ -331,7 +331,7 @@ void peers_set_members(struct node *n, const struct raft_member *members, size_t
     }
 }
 
-enum err peers_join(struct node *n, const char *url)
+enum err peers_request_join(struct node *n, const char *url)
 {
     CHECK(n->state.replica->peers && !n->state.replica->peers->o.member);
     return peer_out_open(n->state.replica->peers, 0, span_text(url)) ? ERR_OK : ERR_BAD_REQUEST;
@@ -348,15 +348,15 @@ bool peers_send(struct node *n, uint64_t to, const struct peer_frame *f)
 {
     struct peer_out *o =
         n->state.replica->peers ? peer_out_find(n->state.replica->peers, to) : NULL;
-    bool up = is_up(o), full = up && link_queued(&o->link) > PEER_QUEUE_BYTES_MAX;
+    bool up = is_up(o), full = up && link_queued_bytes(&o->link) > PEER_QUEUE_BYTES_MAX;
     if (full) {
         n->metrics.peer_queue_full++;
-        link_break(&o->link, "too much waits for it");
+        link_mark_broken(&o->link, "too much waits for it");
     }
     if (!up || full) {
         n->metrics.peer_frames_dropped++;
         if (o)
-            metric_peer_of(&n->metrics, to)->sent_failures++;
+            metric_find_or_add_peer(&n->metrics, to)->sent_failures++;
         return false;
     }
     link_send(&o->link, f);
@@ -369,11 +369,11 @@ void peers_flush(struct node *n)
     if (!p)
         return;
     for (size_t i = 0; i < p->outs.n; i++)
-        if (link_queued(&p->outs.items[i]->link))
-            link_write(&p->outs.items[i]->link);
+        if (link_queued_bytes(&p->outs.items[i]->link))
+            link_flush(&p->outs.items[i]->link);
     for (size_t i = 0; i < p->ins.n; i++)
-        if (link_queued(&p->ins.items[i]->link))
-            link_write(&p->ins.items[i]->link);
+        if (link_queued_bytes(&p->ins.items[i]->link))
+            link_flush(&p->ins.items[i]->link);
 }
 
 void peers_record_round_trips(struct node *n)
@@ -382,7 +382,7 @@ void peers_record_round_trips(struct node *n)
         const struct peer_out *o = n->state.replica->peers->outs.items[i];
         int64_t us = is_up(o) && o->id ? tcp_round_trip_us(o->link.fd) : -1;
         if (us >= 0)
-            histogram_add(&metric_peer_of(&n->metrics, o->id)->round_trip, us);
+            histogram_add(&metric_find_or_add_peer(&n->metrics, o->id)->round_trip, us);
     }
 }
 
@@ -393,7 +393,7 @@ bool peers_connected(const struct node *n, uint64_t id)
     return n->state.replica->peers && is_up(peer_out_find(n->state.replica->peers, id));
 }
 
-unsigned peers_version(const struct node *n, uint64_t id)
+unsigned peers_protocol_version(const struct node *n, uint64_t id)
 {
     const struct peer_out *o =
         n->state.replica->peers ? peer_out_find(n->state.replica->peers, id) : NULL;
@@ -407,14 +407,14 @@ void peers_raise_min_version(struct node *n, unsigned version)
         p->o.version_min = (uint8_t)version;
 }
 
-size_t peers_queued(const struct node *n, uint64_t id)
+size_t peers_queued_bytes(const struct node *n, uint64_t id)
 {
     const struct peer_out *o =
         n->state.replica->peers ? peer_out_find(n->state.replica->peers, id) : NULL;
-    return o ? link_queued(&o->link) : 0;
+    return o ? link_queued_bytes(&o->link) : 0;
 }
 
-size_t peers_connections(const struct node *n)
+size_t peers_connected_count(const struct node *n)
 {
     size_t count = 0;
     for (size_t i = 0; n->state.replica->peers && i < n->state.replica->peers->outs.n; i++)
@@ -423,7 +423,7 @@ size_t peers_connections(const struct node *n)
     return count;
 }
 
-uint16_t peers_port(const struct node *n)
+uint16_t peers_listen_port(const struct node *n)
 {
     return n->state.replica->peers && n->state.replica->peers->n_doors
                ? tcp_port(n->state.replica->peers->doors[0].fd)

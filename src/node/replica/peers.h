@@ -40,7 +40,7 @@ struct peers_events {
      * every refused attempt. */
     void (*lost)(struct node *n, uint64_t id, bool refused);
     /* Reports that the dialed member rejected us; it will be dialed again. reason is an enum
-     * peer_refusal, or a value unknown to this version. id is 0 for the response to peers_join. */
+     * peer_refusal, or a value unknown to this version. id is 0 for the response to peers_request_join. */
     void (*refused)(struct node *n, uint64_t id, unsigned reason, struct span text);
     /* Reports a completed handshake in either direction. */
     void (*hello)(struct node *n, uint64_t id, uint64_t incarnation);
@@ -52,7 +52,7 @@ struct peers_events {
 
 struct peers_options {
     /* The ids of the cluster and of this node. `member` is 0 while this node does not know its id;
-     * it then does not listen, and only peers_join works. */
+     * it then does not listen, and only peers_request_join works. */
     uint64_t cluster, member;
     uint64_t incarnation;
     const char *peer_url; /* the address that other members dial */
@@ -78,7 +78,7 @@ void peers_set_members(struct node *n, const struct raft_member *members, size_t
 
 /* Asks the member at url for this node's cluster id and member id, and retries until the `joined`
  * callback runs. Returns ERR_BAD_REQUEST if url is not a valid address. */
-enum err peers_join(struct node *n, const char *url) MUST_CHECK;
+enum err peers_request_join(struct node *n, const char *url) MUST_CHECK;
 
 /* Queues a frame for peers_flush. Returns false and drops the frame if there is no connection or
  * the queue is full. A full queue also closes the connection. */
@@ -91,7 +91,7 @@ void peers_flush(struct node *n);
 bool peers_connected(const struct node *n, uint64_t id);
 /* Refuses future peers that only support older protocol versions. The minimum never decreases. */
 void peers_raise_min_version(struct node *n, unsigned version);
-unsigned peers_version(const struct node *n, uint64_t id); /* 0 if not connected */
-size_t peers_queued(const struct node *n, uint64_t id);
-size_t peers_connections(const struct node *n); /* number of connected members, for a metric */
-uint16_t peers_port(const struct node *n);      /* the listening port; 0 if not listening */
+unsigned peers_protocol_version(const struct node *n, uint64_t id); /* 0 if not connected */
+size_t peers_queued_bytes(const struct node *n, uint64_t id);
+size_t peers_connected_count(const struct node *n); /* number of connected members, for a metric */
+uint16_t peers_listen_port(const struct node *n);   /* the listening port; 0 if not listening */

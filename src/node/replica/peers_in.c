@@ -9,7 +9,7 @@ enum { ACCEPT_MAX = 16 }; /* per loop iteration */
 void peer_in_free(struct peer_in *i)
 {
     if (i->line.link)
-        lines_on_disconnected(i->p->n, &i->line, i->link.why);
+        region_conn_on_disconnected(i->p->n, &i->line, i->link.why);
     link_close(&i->link);
     mem_free(&i->p->n->alloc, i, sizeof(*i));
 }
@@ -39,8 +39,8 @@ static void send_refusal(struct peer_in *i, enum peer_refusal reason, const stru
     f.refuse.text = span_text(text);
     n->metrics.peer_refused[reason]++;
     link_send(&i->link, &f);
-    link_write(&i->link); /* so short a frame fits into the socket buffer */
-    link_break(&i->link, "it was refused");
+    link_flush(&i->link); /* so short a frame fits into the socket buffer */
+    link_mark_broken(&i->link, "it was refused");
 }
 
 /* Returns the newest protocol version that both sides support, or 0 if there is none. */
@@ -101,16 +101,16 @@ static void on_hello(struct peer_in *i, const struct peer_hello *h)
     }
     for (size_t k = 0; k < p->ins.n; k++) /* a reconnect means the old connection is dead */
         if (p->ins.items[k]->id == h->from)
-            link_break(&p->ins.items[k]->link, "it has called again");
+            link_mark_broken(&p->ins.items[k]->link, "it has called again");
     i->id = h->from;
     i->at_ms = INT64_MAX;
-    i->link.metrics = metric_peer_of(&p->n->metrics, h->from);
+    i->link.metrics = metric_find_or_add_peer(&p->n->metrics, h->from);
     f.welcome.version = negotiate_version(p, h->version_min, h->version_max);
     link_set_version(&i->link, f.welcome.version);
     i->link.frame_max = PEER_FRAME_MAX;
     f.welcome.incarnation = p->o.incarnation;
     link_send(&i->link, &f);
-    link_write(&i->link);
+    link_flush(&i->link);
     /* The peer is up, so retry our own connection to it now. */
     struct peer_out *o = peer_out_find(p, h->from);
     CHECK(o != NULL);
@@ -159,8 +159,8 @@ static void on_join(struct peer_in *i, const struct peer_join *j)
     } else {
         f.joined = (struct peer_joined){ p->o.cluster, found->id };
         link_send(&i->link, &f);
-        link_write(&i->link);
-        link_break(&i->link, "it was told who it is");
+        link_flush(&i->link);
+        link_mark_broken(&i->link, "it was told who it is");
     }
 }
 
@@ -170,7 +170,7 @@ static void on_region(struct peer_in *i, const struct peer_frame *f)
 {
     if (!i->line.link)
         i->line = (struct line){ .link = &i->link };
-    lines_on_frame(i->p->n, &i->line, f);
+    region_conn_on_frame(i->p->n, &i->line, f);
     if (i->link.frame_max > PEER_GREETING_MAX)
         i->at_ms = INT64_MAX; /* accepted: no handshake timeout any more */
 }
@@ -189,9 +189,9 @@ static void on_frame(void *owner, const struct peer_frame *f)
     else if (!i->id && f->type == PEER_JOIN)
         on_join(i, &f->join);
     else if (!i->id || f->type < PEER_RAFT)
-        link_protocol_error(&i->link, "it sent what does not belong here");
+        link_fail_protocol(&i->link, "it sent what does not belong here");
     else if (f->type == PEER_RAFT && (m->from != i->id || m->to != p->o.member))
-        link_protocol_error(&i->link, "it speaks for another member, or to another");
+        link_fail_protocol(&i->link, "it speaks for another member, or to another");
     else if (p->o.events->frame)
         p->o.events->frame(p->n, i->id, f);
 }

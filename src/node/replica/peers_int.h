@@ -118,14 +118,14 @@ bool peers_was_removed(const struct peers *p, uint64_t id);
 void link_open(struct link *l, struct node *n, int fd, struct tls *tls, void *owner,
                void (*on_frame)(void *owner, const struct peer_frame *f));
 void link_close(struct link *l); /* does nothing if the link is not open */
-void link_break(struct link *l, const char *why);
+void link_mark_broken(struct link *l, const char *why);
 /* Breaks the link and counts a protocol error by the remote side. */
-void link_protocol_error(struct link *l, const char *why);
+void link_fail_protocol(struct link *l, const char *why);
 /* Sets the negotiated protocol version, which permits frames other than the handshake. */
 void link_set_version(struct link *l, uint8_t version);
 void link_send(struct link *l, const struct peer_frame *f);
-void link_write(struct link *l);
-size_t link_queued(const struct link *l);
+void link_flush(struct link *l);
+size_t link_queued_bytes(const struct link *l);
 
 /* ---- peers_out.c ---- */
 
@@ -149,6 +149,6 @@ void peer_in_free(struct peer_in *i);
 
 /* ---- lines.c ---- */
 
-void lines_on_connected(struct peer_out *o);
-void lines_on_frame(struct node *n, struct line *l, const struct peer_frame *f);
-void lines_on_disconnected(struct node *n, struct line *l, const char *why);
+void region_conn_on_connected(struct peer_out *o);
+void region_conn_on_frame(struct node *n, struct line *l, const struct peer_frame *f);
+void region_conn_on_disconnected(struct node *n, struct line *l, const char *why);

@@ -47,7 +47,7 @@ void link_open(struct link *l, struct node *n, int fd, struct tls *tls, void *ow
     tcp_keep(fd, PEER_SILENCE_MS);
     loop_watch(n->loop, fd, LOOP_READ, on_ready, l);
     if (tls && tls_start(tls, &l->wire.buf) != ERR_OK)
-        link_break(l, tls_why(tls));
+        link_mark_broken(l, tls_why(tls));
 }
 
 void link_close(struct link *l)
@@ -64,7 +64,7 @@ void link_close(struct link *l)
     l->n = NULL;
 }
 
-void link_break(struct link *l, const char *why)
+void link_mark_broken(struct link *l, const char *why)
 {
     if (l->broken)
         return;
@@ -73,16 +73,16 @@ void link_break(struct link *l, const char *why)
     peers_schedule_tick(l->n->state.replica->peers, loop_now_ms(l->n->loop));
 }
 
-void link_protocol_error(struct link *l, const char *why)
+void link_fail_protocol(struct link *l, const char *why)
 {
     if (!l->broken)
         l->n->metrics.peer_errors++;
-    link_break(l, why);
+    link_mark_broken(l, why);
 }
 
 /* ---- sending ---- */
 
-size_t link_queued(const struct link *l)
+size_t link_queued_bytes(const struct link *l)
 {
     return l->n ? queue_len(&l->plain) + queue_len(&l->wire) : 0;
 }
@@ -107,7 +107,7 @@ static void encrypt(struct link *l)
         if (some.len > WIRE_BYTES)
             some.len = WIRE_BYTES;
         if (tls_write(l->tls, some, &l->wire.buf) != ERR_OK)
-            link_break(l, tls_why(l->tls));
+            link_mark_broken(l, tls_why(l->tls));
         queue_drop(&l->plain, some.len);
     }
 }
@@ -120,7 +120,7 @@ static void update_poll_events(struct link *l)
     l->events = events;
 }
 
-void link_write(struct link *l)
+void link_flush(struct link *l)
 {
     while (!l->broken && !l->blocked) {
         encrypt(l);
@@ -130,7 +130,7 @@ void link_write(struct link *l)
         if (sent == TCP_AGAIN) {
             l->blocked = true;
         } else if (sent < 0) {
-            link_break(l, "it broke");
+            link_mark_broken(l, "it broke");
         } else {
             l->n->metrics.peer_sent_bytes += (uint64_t)sent;
             if (l->metrics)
@@ -156,8 +156,8 @@ static void receive_frames(struct link *l, struct span in)
         if (e == ERR_OK)
             e = peer_decode(frame, l->reader.version, arena, &f);
         if (e != ERR_OK) {
-            link_protocol_error(l, e == ERR_FORMAT ? "another version than was chosen"
-                                                   : "damaged bytes");
+            link_fail_protocol(l, e == ERR_FORMAT ? "another version than was chosen"
+                                                  : "damaged bytes");
             return;
         }
         l->n->metrics.peer_frames_received++;
@@ -172,12 +172,12 @@ static void receive_encrypted(struct link *l, struct span in)
     bool ended;
     buf_shrink(clear, KEEP_BYTES);
     enum err e = tls_feed(l->tls, in, clear, &l->wire.buf, &ended);
-    link_write(l); /* sends handshake data, alerts, and frames that waited for the handshake */
+    link_flush(l); /* sends handshake data, alerts, and frames that waited for the handshake */
     receive_frames(l, buf_all(clear));
     if (e != ERR_OK)
-        link_protocol_error(l, tls_why(l->tls));
+        link_fail_protocol(l, tls_why(l->tls));
     else if (ended)
-        link_break(l, "it was ended");
+        link_mark_broken(l, "it was ended");
 }
 
 static void on_ready(void *context, int fd, int events)
@@ -192,7 +192,7 @@ static void on_ready(void *context, int fd, int events)
     if (got == TCP_AGAIN)
         return;
     if (got <= 0) {
-        link_break(l, got == 0 ? "it was ended" : "it broke");
+        link_mark_broken(l, got == 0 ? "it was ended" : "it broke");
         return;
     }
     l->read_ms = loop_now_ms(l->n->loop);

@@ -90,7 +90,7 @@ bool peer_out_change_address(struct peer_out *o, struct span url)
     o->n_found = o->next_found = 0;
     o->again_ms = PEER_RETRY_FIRST_MS;
     if (o->state == OUT_UP || o->state == OUT_GREETING) {
-        link_break(&o->link, "its address has changed");
+        link_mark_broken(&o->link, "its address has changed");
     } else {
         hang_up(o);
         schedule_dial(o, loop_now_ms(o->p->n->loop));
@@ -118,7 +118,7 @@ static void schedule_redial(struct peer_out *o)
     struct node *n = o->p->n;
     uint64_t less = prng_below(&n->state.replica->prng, (uint64_t)o->again_ms / 2 + 1);
     schedule_dial(o, loop_now_ms(n->loop) + o->again_ms - (int64_t)less);
-    o->again_ms = backoff_after(1, o->again_ms, o->p->o.again_max_ms);
+    o->again_ms = backoff_nth_delay_ms(1, o->again_ms, o->p->o.again_max_ms);
 }
 
 static void report_lost(struct peer_out *o, bool refused)
@@ -141,7 +141,7 @@ static void on_connect_failed(struct peer_out *o, bool refused, const char *why)
     }
     schedule_redial(o);
     if (o->line)
-        lines_on_disconnected(o->p->n, o->line, why);
+        region_conn_on_disconnected(o->p->n, o->line, why);
     else if (o->all_refused)
         report_lost(o, true);
 }
@@ -163,7 +163,7 @@ static void on_connection_lost(struct peer_out *o, const char *why)
         schedule_redial(o);
     }
     if (o->line)
-        lines_on_disconnected(n, o->line, why);
+        region_conn_on_disconnected(n, o->line, why);
     report_lost(o, false);
 }
 
@@ -180,11 +180,11 @@ static void on_welcome(struct peer_out *o, const struct peer_welcome *w)
     struct node *n = o->p->n;
     const struct peers_events *e = o->p->o.events;
     if (w->version < o->p->o.version_min || w->version > o->p->o.version_max) {
-        link_protocol_error(&o->link, "it has chosen a version that we do not know");
+        link_fail_protocol(&o->link, "it has chosen a version that we do not know");
         return;
     }
     if (o->incarnation && o->incarnation != w->incarnation) {
-        link_protocol_error(&o->link, "its data directory is not the one that it began with");
+        link_fail_protocol(&o->link, "its data directory is not the one that it began with");
         return;
     }
     link_set_version(&o->link, w->version);
@@ -213,7 +213,7 @@ static void on_refuse(struct peer_out *o, const struct peer_refuse *r)
              slog_quote(text));
     o->refused = r->reason;
     o->again_ms = o->p->o.again_max_ms;
-    link_break(&o->link, "we were refused");
+    link_mark_broken(&o->link, "we were refused");
     if (e->refused)
         e->refused(o->p->n, o->id, r->reason, r->text);
 }
@@ -222,7 +222,7 @@ static void on_joined(struct peer_out *o, const struct peer_joined *j)
 {
     const struct peers_events *e = o->p->o.events;
     o->gone = true;
-    link_break(&o->link, "it has told us");
+    link_mark_broken(&o->link, "it has told us");
     if (e->joined)
         e->joined(o->p->n, j->cluster, j->member);
 }
@@ -231,7 +231,7 @@ static void on_frame(void *owner, const struct peer_frame *f)
 {
     struct peer_out *o = owner;
     if (o->line)
-        lines_on_frame(o->p->n, o->line, f);
+        region_conn_on_frame(o->p->n, o->line, f);
     else if (f->type == PEER_REFUSE)
         on_refuse(o, &f->refuse);
     else if (f->type == PEER_WELCOME && o->state == OUT_GREETING && o->id)
@@ -239,7 +239,7 @@ static void on_frame(void *owner, const struct peer_frame *f)
     else if (f->type == PEER_JOINED && o->state == OUT_GREETING && !o->id)
         on_joined(o, &f->joined);
     else
-        link_protocol_error(&o->link, "it sent what only a caller may send");
+        link_fail_protocol(&o->link, "it sent what only a caller may send");
 }
 
 static void start_handshake(struct peer_out *o)
@@ -266,12 +266,12 @@ static void start_handshake(struct peer_out *o)
     peers_schedule_tick(p, o->at_ms);
     link_open(&o->link, p->n, o->fd, tls, o, on_frame);
     if (o->id)
-        o->link.metrics = metric_peer_of(&p->n->metrics, o->id);
+        o->link.metrics = metric_find_or_add_peer(&p->n->metrics, o->id);
     if (o->line)
-        lines_on_connected(o);
+        region_conn_on_connected(o);
     else
         link_send(&o->link, &f);
-    link_write(&o->link);
+    link_flush(&o->link);
 }
 
 /* ---- dialing ---- */

@@ -140,7 +140,7 @@ static bool start(int i, const struct peers_options *o)
         printf("%s\n", why);
         return false;
     }
-    snprintf(urls[i], sizeof(urls[i]), "127.0.0.1:%u", peers_port(n));
+    snprintf(urls[i], sizeof(urls[i]), "127.0.0.1:%u", peers_listen_port(n));
     return true;
 }
 
@@ -180,7 +180,7 @@ static void bench_open(void)
     bench = (struct bench){ 0 };
     memset(urls, 0, sizeof(urls));
     alloc_heap(&bench.alloc);
-    slog_level_set((enum slog_level)(SLOG_ERROR + 1)); /* silences the log */
+    slog_set_level((enum slog_level)(SLOG_ERROR + 1)); /* silences the log */
     bench.loop = loop_open(&bench.alloc);
     for (int i = 0; i < NODES; i++) {
         bench.nodes[i] = node_make();
@@ -198,7 +198,7 @@ static bool bench_close(void)
     for (int i = 0; i < NODES; i++)
         clean = node_free(bench.nodes[i]) && clean;
     loop_close(bench.loop);
-    slog_level_set(SLOG_INFO);
+    slog_set_level(SLOG_INFO);
     return clean && bench.alloc.used == 0;
 }
 
@@ -252,7 +252,7 @@ static bool all_connected(struct bench *b)
 {
     size_t count = 0;
     for (int i = 0; i < NODES; i++)
-        count += peers_connections(b->nodes[i]);
+        count += peers_connected_count(b->nodes[i]);
     return count == NODES * (NODES - 1);
 }
 
@@ -291,10 +291,10 @@ TEST(peers_speak_in_order)
         EXPECT(forward(0, 1, i, i % 300 == 7 ? BIG : i));
     f.raft.message = (struct raft_message){ .type = RAFT_VOTE, .from = 2, .to = 1, .term = 1 };
     EXPECT(peers_send(bench.nodes[1], 1, &f));
-    EXPECT(peers_queued(bench.nodes[0], 2) > 3 * BIG);
+    EXPECT(peers_queued_bytes(bench.nodes[0], 2) > 3 * BIG);
     EXPECT(run(all_came) && bench.seen[1].in_order);
     EXPECT(bench.seen[1].bytes == 999 * 1000 / 2 - (7 + 307 + 607 + 907) + 4 * (size_t)BIG);
-    EXPECT(peers_queued(bench.nodes[0], 2) == 0 &&
+    EXPECT(peers_queued_bytes(bench.nodes[0], 2) == 0 &&
            bench.nodes[0]->metrics.peer_frames_dropped == 0);
     EXPECT(!forward(0, 5, 0, 1) && bench.nodes[0]->metrics.peer_frames_dropped == 1);
     EXPECT(bench_close());
@@ -321,8 +321,8 @@ TEST(peers_call_again)
 static bool two_is_alone(struct bench *b)
 {
     (void)b;
-    return peers_connections(bench.nodes[2]) == 0 && bench.seen[2].refusals >= 2 &&
-           peers_connections(bench.nodes[0]) == 1;
+    return peers_connected_count(bench.nodes[2]) == 0 && bench.seen[2].refusals >= 2 &&
+           peers_connected_count(bench.nodes[0]) == 1;
 }
 
 TEST(peers_remove_members)
@@ -415,7 +415,7 @@ TEST(peers_take_guests)
     peers_close(bench.nodes[0]);
     EXPECT(run(guest_is_gone));
     run_ms(20);
-    EXPECT(peers_connections(bench.nodes[1]) == 0);
+    EXPECT(peers_connected_count(bench.nodes[1]) == 0);
     EXPECT(bench_close());
 }
 
@@ -431,10 +431,10 @@ TEST(peers_tell_who_joins)
     EXPECT(start_plain(0) && start_plain(1));
     snprintf(urls[2], sizeof(urls[2]), "localhost:39"); /* the joiner's future address */
     o.member = o.cluster = 0;
-    EXPECT(start(2, &o) && peers_port(bench.nodes[2]) == 0);
-    EXPECT(peers_join(bench.nodes[2], "nonsense") == ERR_BAD_REQUEST);
+    EXPECT(start(2, &o) && peers_listen_port(bench.nodes[2]) == 0);
+    EXPECT(peers_request_join(bench.nodes[2], "nonsense") == ERR_BAD_REQUEST);
     snprintf(urls[2], sizeof(urls[2]), "http://localhost:39");
-    EXPECT(peers_join(bench.nodes[2], urls[0]) == ERR_OK);
+    EXPECT(peers_request_join(bench.nodes[2], urls[0]) == ERR_OK);
     EXPECT(run(two_is_refused) && bench.seen[2].reason == PEER_REFUSED_NOT_READY);
     set_members(0, 3);
     bench.seen[2].refusals = 0;
@@ -443,7 +443,7 @@ TEST(peers_tell_who_joins)
     EXPECT(start(2, &o));
     snprintf(urls[2], sizeof(urls[2]), "http://localhost:39");
     set_members(0, 7);
-    EXPECT(peers_join(bench.nodes[2], urls[0]) == ERR_OK);
+    EXPECT(peers_request_join(bench.nodes[2], urls[0]) == ERR_OK);
     EXPECT(run(two_has_joined));
     EXPECT(bench.seen[2].cluster == CLUSTER && bench.seen[2].member == 3);
     EXPECT(bench_close());
@@ -460,7 +460,7 @@ TEST(peers_look_names_up)
 {
     bench_open();
     EXPECT(start_plain(0) && start_plain(1));
-    snprintf(urls[0], sizeof(urls[0]), "http://localhost:%u", peers_port(bench.nodes[0]));
+    snprintf(urls[0], sizeof(urls[0]), "http://localhost:%u", peers_listen_port(bench.nodes[0]));
     set_members(1, 3);
     EXPECT(run(one_found_zero) && bench.seen[1].closed_doors == 0);
     EXPECT(bench_close());
@@ -608,9 +608,11 @@ TEST(peers_choose_the_newest_version_that_both_speak)
     for (int i = 0; i < NODES; i++)
         set_members(i, 7);
     EXPECT(run(older_and_newer_refused));
-    EXPECT(peers_version(bench.nodes[0], 2) == 1 && peers_version(bench.nodes[1], 1) == 1);
-    EXPECT(peers_version(bench.nodes[0], 3) == 2 && peers_version(bench.nodes[2], 1) == 2);
-    EXPECT(!connected(1, 2) && !connected(2, 1) && peers_version(bench.nodes[1], 3) == 0);
+    EXPECT(peers_protocol_version(bench.nodes[0], 2) == 1 &&
+           peers_protocol_version(bench.nodes[1], 1) == 1);
+    EXPECT(peers_protocol_version(bench.nodes[0], 3) == 2 &&
+           peers_protocol_version(bench.nodes[2], 1) == 2);
+    EXPECT(!connected(1, 2) && !connected(2, 1) && peers_protocol_version(bench.nodes[1], 3) == 0);
     EXPECT(bench.seen[1].reason == PEER_REFUSED_VERSION && bench.seen[0].refusals == 0);
     EXPECT(strstr(bench.seen[1].text, "the caller speaks 1 to 1, the called one 2 to 2"));
     EXPECT(strstr(bench.seen[2].text, "the caller speaks 2 to 2, the called one 1 to 1"));
@@ -722,12 +724,12 @@ TEST(peers_queues_are_bounded)
     EXPECT(run(zero_is_connected));
     while (forward(0, 1, id++, BIG)) {
         peers_flush(bench.nodes[0]);
-        most = peers_queued(bench.nodes[0], 2);
+        most = peers_queued_bytes(bench.nodes[0], 2);
         EXPECT(most <= PEER_QUEUE_BYTES_MAX + BIG + 100 && id < 100);
     }
     EXPECT(most > PEER_QUEUE_BYTES_MAX && !connected(0, 1));
     EXPECT(!forward(0, 1, 0, 1));
-    EXPECT(run(zero_gave_up) && peers_queued(bench.nodes[0], 2) == 0);
+    EXPECT(run(zero_gave_up) && peers_queued_bytes(bench.nodes[0], 2) == 0);
     EXPECT(bench.nodes[0]->alloc.used < 1 << 20); /* the queue's memory is freed */
     EXPECT(bench.nodes[0]->metrics.peer_queue_full == 1);
     tcp_close(raw_fd);
@@ -815,7 +817,7 @@ TEST(peers_addresses_that_are_none)
     set_members(0, 5);
     set_members(0, 7);
     run_ms(5);
-    EXPECT(!connected(0, 1) && connected(0, 2) && peers_queued(bench.nodes[0], 2) == 0);
+    EXPECT(!connected(0, 1) && connected(0, 2) && peers_queued_bytes(bench.nodes[0], 2) == 0);
     peers_close(bench.nodes[2]);
     snprintf(bench.nodes[2]->params.listen_peers, 64, "%s", urls[0]);
     EXPECT(peers_open(bench.nodes[2], &o, why) == ERR_BAD_REQUEST && strstr(why, "in use"));
@@ -918,10 +920,10 @@ TEST(peers_of_a_cluster_of_one)
 {
     struct peers_options o = options_of(0);
     bench_open();
-    EXPECT(!forward(0, 1, 0, 1) && !connected(0, 1) && peers_connections(bench.nodes[0]) == 0);
+    EXPECT(!forward(0, 1, 0, 1) && !connected(0, 1) && peers_connected_count(bench.nodes[0]) == 0);
     peers_flush(bench.nodes[0]);
     peers_set_members(bench.nodes[0], NULL, 0, true);
-    EXPECT(peers_queued(bench.nodes[0], 2) == 0 && peers_port(bench.nodes[0]) == 0);
+    EXPECT(peers_queued_bytes(bench.nodes[0], 2) == 0 && peers_listen_port(bench.nodes[0]) == 0);
     o.events = &no_events; /* no callbacks */
     EXPECT(start(0, &o) && start_plain(1));
     set_members(0, 3);

@@ -11,12 +11,12 @@ static void drop_stale_reports(struct node *n)
     int64_t before = loop_now_ms(n->loop) - PRIORITY_PAUSE_MS;
     size_t kept = 0;
     for (size_t i = 0; i < all->n; i++)
-        if (all->told[i].heard_ms >= before && cluster_member(n, all->told[i].id))
+        if (all->told[i].heard_ms >= before && cluster_find_member(n, all->told[i].id))
             all->told[kept++] = all->told[i];
     all->n = kept;
 }
 
-void priority_on_report(struct node *n, uint64_t id, uint64_t value)
+void priority_record_for_member(struct node *n, uint64_t id, uint64_t value)
 {
     struct priorities *all = &n->state.replica->cluster.priorities;
     int64_t now = loop_now_ms(n->loop);
@@ -24,7 +24,7 @@ void priority_on_report(struct node *n, uint64_t id, uint64_t value)
     drop_stale_reports(n);
     while (i < all->n && all->told[i].id != id)
         i++;
-    if (i == RAFT_MEMBERS_MAX || !cluster_member(n, id))
+    if (i == RAFT_MEMBERS_MAX || !cluster_find_member(n, id))
         return;
     if (i == all->n)
         all->told[all->n++] = (struct priority){ .id = id, .since_ms = now };
@@ -34,12 +34,12 @@ void priority_on_report(struct node *n, uint64_t id, uint64_t value)
 
 static void send_priority(struct node *n)
 {
-    const struct member *self = cluster_member(n, n->header.member_id);
+    const struct member *self = cluster_find_member(n, n->header.member_id);
     uint64_t leader = n->state.replica->update.leader;
     struct peer_frame f = { .type = PEER_PRIORITY };
     f.priority.value = (uint64_t)n->params.leader_priority;
     if (f.priority.value && self && (self->votes & RAFT_VOTER) && !n->state.stopping && leader &&
-        peers_version(n, leader) >= peer_since(PEER_PRIORITY))
+        peers_protocol_version(n, leader) >= peer_since(PEER_PRIORITY))
         peers_send(n, leader, &f);
 }
 
@@ -67,7 +67,7 @@ void priority_tick(struct node *n)
         now < n->state.replica->cluster.priorities.not_before_ms)
         return;
     n->state.replica->cluster.priorities.not_before_ms = now + PRIORITY_RETRY_MS;
-    if (cluster_transfer(n, p->id))
+    if (cluster_transfer_leadership(n, p->id))
         slog(SLOG_INFO, "a member of a higher priority takes over", "member=%llx priority=%llu",
              (unsigned long long)p->id, (unsigned long long)p->value);
 }

@@ -15,7 +15,7 @@
 
 /* ---- proposals ---- */
 
-bool replica_is_current(const struct node *n)
+bool replica_has_applied_known_commit(const struct node *n)
 {
     struct raft_known known = raft_known(n->state.replica->raft);
     return known.at_ms && n->machine.applied_index >= known.index;
@@ -27,7 +27,7 @@ static enum err check_cluster_version(const struct node *n, const struct request
 {
     if (cluster_version_allows(n, r))
         return ERR_OK;
-    return replica_is_current(n) ? ERR_LEVEL : ERR_NO_LEADER;
+    return replica_has_applied_known_commit(n) ? ERR_LEVEL : ERR_NO_LEADER;
 }
 
 static enum err check_regions(struct node *n, const struct request *r)
@@ -46,7 +46,7 @@ static enum err check_admission(struct node *n, const struct request *r, bool as
     if (n->state.replica->nospace && request_cost(r) > 0) /* commands that free space are allowed */
         return ERR_NOSPACE;
     bool urgent = !asked || r->type == REQUEST_LEASE_REVOKE;
-    return replica_overloaded(n, urgent) ? ERR_TOO_MANY_REQUESTS : ERR_OK;
+    return replica_is_overloaded(n, urgent) ? ERR_TOO_MANY_REQUESTS : ERR_OK;
 }
 
 /* Pending commands must fit into one log batch, and each into the send queue of a peer. A small
@@ -91,7 +91,8 @@ static bool is_leader_only(const struct request *r)
 /* True if the client's credential needs no further check before its proposal enters the log. */
 static bool is_confirmed(const struct node *n, const struct proposal *p)
 {
-    return !p->fence || (replica_leads(n) && p->confirmed_term == n->state.replica->update.term);
+    return !p->fence ||
+           (replica_is_leader(n) && p->confirmed_term == n->state.replica->update.term);
 }
 
 /* Checks the client's credential again once the local state is recent enough to show a
@@ -100,9 +101,9 @@ static void try_confirm(struct node *n, struct proposal *p)
 {
     if (is_confirmed(n, p))
         return;
-    if (fence_passed(n, p->fence))
+    if (read_barrier_has_passed(n, p->fence))
         p->fence = 0;
-    else if (fence_is_unnecessary(n))
+    else if (read_barrier_is_unnecessary(n))
         p->confirmed_term = n->state.replica->update.term;
     else
         return;
@@ -124,7 +125,7 @@ enum err replica_propose(struct node *n, const struct request *r, struct ticket 
     size_t start = n->state.replica->commands.len;
     struct request compact;
     if (r->type == REQUEST_COMPACT)
-        r = compactor_command(n, r, &compact);
+        r = compactor_add_retention(n, r, &compact);
     machine_command(r, loop_wall_ms(n->loop), choose ? random_lease_id(n) : 0,
                     &n->state.replica->commands);
     CHECK(n->state.replica->commands.len > start);
@@ -142,7 +143,7 @@ enum err replica_propose(struct node *n, const struct request *r, struct ticket 
 
 enum err replica_propose_txn(struct node *n, const struct txn *t)
 {
-    struct request r = txn_request(t, true);
+    struct request r = txn_to_request(t, true);
     enum err e = request_check(&r, &n->turn);
     return e == ERR_OK ? replica_propose(n, &r, NULL, 0) : e;
 }
@@ -184,7 +185,7 @@ enum err proposer_add_forwarded(struct node *n, struct span command, struct prop
 {
     if (n->state.replica->update.role != RAFT_LEADER)
         return ERR_NO_LEADER;
-    if (replica_overloaded(n, false))
+    if (replica_is_overloaded(n, false))
         return ERR_TOO_MANY_REQUESTS;
     struct request r, compact;
     enum err e = check_forwarded(n, command, &r);
@@ -192,7 +193,7 @@ enum err proposer_add_forwarded(struct node *n, struct span command, struct prop
         return e;
     size_t start = n->state.replica->commands.len;
     if (r.type == REQUEST_COMPACT) /* the leader decides how much history is kept */
-        machine_command(compactor_command(n, &r, &compact), loop_wall_ms(n->loop), 0,
+        machine_command(compactor_add_retention(n, &r, &compact), loop_wall_ms(n->loop), 0,
                         &n->state.replica->commands);
     else
         buf_span(&n->state.replica->commands, command);
@@ -217,7 +218,7 @@ void replica_observe_last_proposal(struct node *n, struct note *note)
     p->note = note;
 }
 
-void proposal_failed(struct node *n, const struct proposal *p, enum err e)
+void proposal_report_failure(struct node *n, const struct proposal *p, enum err e)
 {
     n->metrics.proposals_failed++;
     if (p->note)
@@ -227,9 +228,9 @@ void proposal_failed(struct node *n, const struct proposal *p, enum err e)
         n->state.replica->renewals_due = true;
     }
     if (p->peer)
-        forward_reply(n, p, e, 0, 0);
+        forward_send_proposal_result(n, p, e, 0, 0);
     if (p->ticket)
-        ticket_deliver_error(n, p->ticket, e);
+        waiter_deliver_error(n, p->ticket, e);
 }
 
 /* ---- Raft and disk ---- */
@@ -260,12 +261,12 @@ static void queue_records(struct node *n, const struct raft_update *u)
     }
 }
 
-void replica_record_commit(struct node *n)
+void replica_persist_commit_index(struct node *n)
 {
     struct log_record r = { .type = LOG_COMMIT,
                             .index = n->machine.applied_index,
                             .term = n->machine.applied_term };
-    if (n->machine.level < MACHINE_LEVEL_PROVISIONAL || transfer_installing(n) ||
+    if (n->machine.level < MACHINE_LEVEL_PROVISIONAL || transfer_is_installing_snapshot(n) ||
         !n->state.replica->records_number)
         return;
     log_batch_record(&n->state.replica->records, &r);
@@ -302,16 +303,16 @@ void proposer_arm_raft_timer(struct node *n)
         loop_timer_set(n->loop, &n->state.replica->raft_timer, loop_clock_us() / 1000 + left_ms);
 }
 
-enum err proposer_raft_step(struct node *n, struct raft_event *event, struct raft_update *u)
+enum err proposer_step_raft(struct node *n, struct raft_event *event, struct raft_update *u)
 {
     event->now_ms = loop_lasting_ms();
     return raft_step(n->state.replica->raft, event, u);
 }
 
-enum err proposer_raft_event(struct node *n, struct raft_event *event)
+enum err proposer_step_raft_and_update(struct node *n, struct raft_event *event)
 {
     struct raft_update u;
-    enum err e = proposer_raft_step(n, event, &u);
+    enum err e = proposer_step_raft(n, event, &u);
     proposer_handle_update(n, &u);
     return e;
 }
@@ -350,20 +351,20 @@ static void submitted_fail(struct node *n, size_t count, enum err e)
     memcpy(p, n->state.replica->submitted.items, count * sizeof(*p));
     submitted_drop(n, count);
     for (size_t i = 0; i < count; i++)
-        proposal_failed(n, &p[i], e);
+        proposal_report_failure(n, &p[i], e);
 }
 
 void proposer_fail_all(struct node *n)
 {
     struct awaited *first;
-    apply_abort_long_entry(n, ERR_TIMEOUT);
+    apply_abort_large_delete(n, ERR_TIMEOUT);
     submitted_fail(n, n->state.replica->submitted.n, ERR_STOPPED);
-    while ((first = awaited_first(&n->state.replica->awaited)) != NULL) {
+    while ((first = proposal_queue_peek(&n->state.replica->awaited)) != NULL) {
         struct proposal p = first->proposal;
-        awaited_drop_first(&n->state.replica->awaited);
-        proposal_failed(n, &p, ERR_TIMEOUT);
+        proposal_queue_pop(&n->state.replica->awaited);
+        proposal_report_failure(n, &p, ERR_TIMEOUT);
     }
-    forward_fail_all(n);
+    forward_fail_pending_requests(n);
     leasing_fail_renewals(n);
     reconfigure_close(n);
 }
@@ -396,7 +397,7 @@ static void submit_to_raft(struct node *n, size_t count)
     for (size_t i = 0; i < count; i++)
         data[clocks + i] = command_at(n, i);
     struct raft_event event = { .type = RAFT_SUBMIT, .submit = { data, clocks + count } };
-    enum err e = proposer_raft_step(n, &event, &u);
+    enum err e = proposer_step_raft(n, &event, &u);
     if (e != ERR_OK) {
         proposer_handle_update(n, &u);
         submitted_fail(n, count, e == ERR_OVERLOADED ? ERR_TOO_MANY_REQUESTS : e);
@@ -406,10 +407,10 @@ static void submit_to_raft(struct node *n, size_t count)
     for (size_t i = 0; i < count; i++) {
         struct proposal p = n->state.replica->submitted.items[i];
         if (p.peer)
-            forward_reply(n, &p, ERR_OK, first + i, u.term);
+            forward_send_proposal_result(n, &p, ERR_OK, first + i, u.term);
         else
-            awaited_add(&n->state.replica->awaited, &n->alloc,
-                        (struct awaited){ first + i, u.term, p });
+            proposal_queue_add(&n->state.replica->awaited, &n->alloc,
+                               (struct awaited){ first + i, u.term, p });
     }
     submitted_drop(n, count);
     proposer_handle_update(n, &u);
@@ -426,14 +427,14 @@ static void forward_to_leader(struct node *n, size_t count)
             refused[n_refused++] = p;
             continue;
         }
-        forward_command(n, command_at(n, i), p);
+        forward_command_to_leader(n, command_at(n, i), p);
         n->state.replica->submitted.items[i].ticket = NULL;
         /* The forwarded copy now owns the waiter and the observer. */
         n->state.replica->submitted.items[i].note = NULL;
     }
     submitted_drop(n, count);
     for (size_t i = 0; i < n_refused; i++)
-        proposal_failed(n, &refused[i], ERR_NO_LEADER);
+        proposal_report_failure(n, &refused[i], ERR_NO_LEADER);
 }
 
 /* Fails the proposals that have waited too long for a leader or a read barrier. */
@@ -459,7 +460,8 @@ static void fail_invalidated(struct node *n)
     for (size_t i = 0, start = 0; i < n->state.replica->submitted.n; i++) {
         struct proposal p = n->state.replica->submitted.items[i];
         size_t end = n->state.replica->command_ends.items[i];
-        if (p.refused || (!replica_leads(n) && (p.own || ticket_lacks_leader(n, p.ticket)))) {
+        if (p.refused ||
+            (!replica_is_leader(n) && (p.own || waiter_lacks_required_leader(n, p.ticket)))) {
             voids[n_void++] = p;
         } else {
             memmove(n->state.replica->commands.data + bytes,
@@ -473,7 +475,7 @@ static void fail_invalidated(struct node *n)
     n->state.replica->submitted.n = n->state.replica->command_ends.n = kept;
     n->state.replica->commands.len = bytes;
     for (size_t i = 0; i < n_void; i++) /* done last, because a callback may propose again */
-        proposal_failed(n, &voids[i], voids[i].refused ? voids[i].refused : ERR_NO_LEADER);
+        proposal_report_failure(n, &voids[i], voids[i].refused ? voids[i].refused : ERR_NO_LEADER);
 }
 
 /* Submits the pending proposals to Raft, or forwards them to the leader. They keep their order, so
@@ -493,7 +495,7 @@ static void submit(struct node *n)
         count++;
     if (count && r->update.role == RAFT_LEADER)
         submit_to_raft(n, count);
-    else if (count && forward_possible(n))
+    else if (count && forward_can_reach_leader(n))
         forward_to_leader(n, count);
     else
         fail_timed_out(n);
@@ -509,11 +511,11 @@ static void request_fences(struct node *n)
         if (is_confirmed(n, p))
             continue;
         if (p->fence == FENCE_DUE)
-            p->fence = fence_request(n);
+            p->fence = read_barrier_request(n);
         else if (!r->fences.ticket.waiting)
-            fence_request(n);
+            read_barrier_request(n);
     }
-    fence_send_request(n);
+    read_barrier_send_read_index(n);
 }
 
 static void disk_run(struct job *job)
@@ -549,7 +551,7 @@ static void disk_done(struct job *job)
     histogram_add(&n->metrics.sync_seconds, d->took_us);
     histogram_add(&n->metrics.fine_sync_seconds, d->took_us);
     struct raft_event event = { .type = RAFT_PERSISTED, .persisted = d->number };
-    enum err e = proposer_raft_event(n, &event);
+    enum err e = proposer_step_raft_and_update(n, &event);
     CHECK(e == ERR_OK);
 }
 
@@ -578,22 +580,22 @@ static void start_disk_write(struct node *n)
 void proposer_on_checkpoint_installed(struct node *n)
 {
     struct awaited *first;
-    while ((first = awaited_first(&n->state.replica->awaited)) &&
+    while ((first = proposal_queue_peek(&n->state.replica->awaited)) &&
            first->index <= n->machine.applied_index) {
         struct awaited a = *first;
-        awaited_drop_first(&n->state.replica->awaited);
-        proposal_failed(n, &a.proposal, ERR_LEADER_FAILED);
+        proposal_queue_pop(&n->state.replica->awaited);
+        proposal_report_failure(n, &a.proposal, ERR_LEADER_FAILED);
     }
     subsystems_on_state_installed(n);
-    subsystems_reauthorize(n);
-    digest_on_applied(n);
-    cluster_version_enforce(n);
+    subsystems_recheck_permissions(n);
+    digest_on_entry_applied(n);
+    cluster_version_refuse_older_peers(n);
     node_request_iteration(n);
 }
 
 /* Starts the disk write before applying, so that the two overlap. Applying may propose more
  * commands, hence the second submit. */
-void proposer_run(struct node *n)
+void proposer_process_pending(struct node *n)
 {
     submit(n);
     start_disk_write(n);
@@ -606,7 +608,7 @@ void proposer_run(struct node *n)
 }
 
 /* Times out the waiters of uncommitted entries. Such an entry may still be committed later. */
-void proposer_tick(struct node *n)
+void proposer_expire_requests(struct node *n)
 {
     struct awaited_queue *q = &n->state.replica->awaited;
     int64_t before = loop_now_ms(n->loop) - REQUEST_TIMEOUT_MS;
@@ -616,15 +618,15 @@ void proposer_tick(struct node *n)
         if (!t || p->since_ms >= before)
             continue;
         p->ticket = NULL;
-        ticket_deliver_error(n, t, ERR_TIMEOUT);
+        waiter_deliver_error(n, t, ERR_TIMEOUT);
     }
-    apply_time_out_waiter(n, before);
-    forward_tick(n);
+    apply_expire_large_delete_waiter(n, before);
+    forward_expire_requests(n);
 }
 
 /* ---- reads ---- */
 
-bool replica_can_read_now(struct node *n)
+bool replica_can_skip_read_index(struct node *n)
 {
     if (n->state.replica->update.role != RAFT_LEADER || !n->state.replica->cluster.alone)
         return false;
@@ -633,17 +635,18 @@ bool replica_can_read_now(struct node *n)
     if (machine_at_work(&n->machine) && n->state.replica->counting)
         return true;
     struct raft_event event = { .type = RAFT_READ, .read_id = ++n->state.replica->forward.read_id };
-    enum err e = proposer_raft_event(n, &event);
+    enum err e = proposer_step_raft_and_update(n, &event);
     return e == ERR_OK && n->state.replica->update.n_reads == 1 &&
            n->state.replica->update.reads[0].index <= n->machine.applied_index;
 }
 
-void replica_read(struct node *n, const struct request *r, struct arena *arena, struct reply *reply)
+void replica_read_local(struct node *n, const struct request *r, struct arena *arena,
+                        struct reply *reply)
 {
     machine_read(&n->machine, r, loop_now_ms(n->loop), arena, reply);
     n->metrics.ranges += r->type == REQUEST_RANGE;
     if (r->type == REQUEST_TXN && reply->err == ERR_OK)
-        apply_count_txn(&n->metrics, &reply->txn);
+        apply_update_txn_metrics(&n->metrics, &reply->txn);
 }
 
 /* ---- timers ---- */
@@ -652,12 +655,13 @@ void proposer_on_raft_timer(void *context)
 {
     struct node *n = context;
     struct raft_event event = { .type = RAFT_TIMEOUT };
-    if (transfer_installing(n)) { /* no elections while a checkpoint is being installed */
+    if (transfer_is_installing_snapshot(
+            n)) { /* no elections while a checkpoint is being installed */
         loop_timer_set(n->loop, &n->state.replica->raft_timer,
                        loop_now_ms(n->loop) + RAFT_HEARTBEAT_MS);
         return;
     }
-    enum err e = proposer_raft_event(n, &event);
+    enum err e = proposer_step_raft_and_update(n, &event);
     CHECK(e == ERR_OK);
-    replica_age_update(n);
+    replica_update_staleness(n);
 }

@@ -82,7 +82,7 @@ static enum err build_with_added(struct node *n, struct reconfigure *x, struct w
         learners += n->state.replica->cluster.members[i].votes == 0;
     if (!url_is_valid(r->member.peer_url))
         return ERR_MEMBER_BAD_URLS;
-    if (x->member && cluster_member(n, x->member))
+    if (x->member && cluster_find_member(n, x->member))
         return ERR_MEMBER_EXISTS; /* added by an earlier attempt */
     if (url_taken(n, r->member.peer_url, 0))
         return ERR_PEER_URL_EXISTS;
@@ -107,7 +107,7 @@ static enum err build_with_added(struct node *n, struct reconfigure *x, struct w
 static enum err build_with_changed(struct node *n, struct reconfigure *x, struct wanted *w)
 {
     const struct request *r = &x->request;
-    const struct member *old = cluster_member(n, r->member.id);
+    const struct member *old = cluster_find_member(n, r->member.id);
     if (r->type == REQUEST_MEMBER_UPDATE && !url_is_valid(r->member.peer_url))
         return ERR_MEMBER_BAD_URLS;
     if (!old)
@@ -151,7 +151,7 @@ static bool voters_change(const struct node *n, const struct raft_member *member
     size_t voters = 0, had = 0;
     bool moved = false;
     for (size_t i = 0; i < count; i++) {
-        const struct member *m = cluster_member(n, members[i].id);
+        const struct member *m = cluster_find_member(n, members[i].id);
         *adds = *adds || (!m && members[i].votes);
         moved = moved || (members[i].votes && (!m || !m->votes));
         voters += members[i].votes != 0;
@@ -161,7 +161,7 @@ static bool voters_change(const struct node *n, const struct raft_member *member
     return moved || voters != had;
 }
 
-bool reconfigure_is_safe(const struct node *n, const struct raft_member *members, size_t count)
+bool reconfigure_keeps_quorum(const struct node *n, const struct raft_member *members, size_t count)
 {
     size_t voters = 0, up = 0;
     bool adds = false;
@@ -171,7 +171,7 @@ bool reconfigure_is_safe(const struct node *n, const struct raft_member *members
         if (!(members[i].votes & (adds ? RAFT_VOTER | RAFT_INVITED : RAFT_VOTER)))
             continue;
         voters++;
-        up += cluster_member(n, members[i].id) && is_alive(n, members[i].id);
+        up += cluster_find_member(n, members[i].id) && is_alive(n, members[i].id);
     }
     return (adds && voters == 2) || (voters > 0 && up >= voters / 2 + 1);
 }
@@ -209,16 +209,17 @@ static enum err send_change(struct node *n, struct reconfigure *x, struct wanted
     membership_builder_finish(w);
     if (n->state.replica->update.role == RAFT_LEADER) {
         e = cluster_propose_members(n, base, w->members, w->n, p);
-    } else if (!forward_possible(n)) {
+    } else if (!forward_can_reach_leader(n)) {
         e = ERR_NO_LEADER;
-    } else if (peers_version(n, n->state.replica->update.leader) < MACHINE_LEVEL_RECONFIGURE &&
-               !reconfigure_is_safe(n, w->members, w->n)) {
+    } else if (peers_protocol_version(n, n->state.replica->update.leader) <
+                   MACHINE_LEVEL_RECONFIGURE &&
+               !reconfigure_keeps_quorum(n, w->members, w->n)) {
         e = ERR_UNHEALTHY; /* an older leader would not check this */
     } else {
         struct buf b;
         buf_open(&b, &n->alloc);
         raft_members_encode(w->members, w->n, &b);
-        forward_change(n, base, buf_all(&b), p);
+        forward_membership_change(n, base, buf_all(&b), p);
         buf_close(&b);
     }
     x->ticket.waiting += e == ERR_OK;
@@ -246,7 +247,7 @@ static enum err cancel_change(struct node *n, struct reconfigure *x)
     return e;
 }
 
-bool reconfigure_takes_back(const struct node *n, const struct request *r)
+bool reconfigure_undoes_pending_change(const struct node *n, const struct request *r)
 {
     size_t count;
     const struct raft_member *before = raft_members_before(n->state.replica->raft, &count);
@@ -255,7 +256,7 @@ bool reconfigure_takes_back(const struct node *n, const struct request *r)
     for (size_t i = 0; i < count; i++)
         if (before[i].id == r->member.id && (before[i].votes & RAFT_VOTER))
             return false;
-    const struct member *m = cluster_member(n, r->member.id);
+    const struct member *m = cluster_find_member(n, r->member.id);
     return m && (m->votes & RAFT_VOTER);
 }
 
@@ -282,7 +283,7 @@ static enum err try_change(struct node *n, struct reconfigure *x)
 
 static enum err move_leader(struct node *n, uint64_t to)
 {
-    const struct member *m = cluster_member(n, to);
+    const struct member *m = cluster_find_member(n, to);
     if (!n->state.replica->update.leader)
         return ERR_NO_LEADER;
     if (n->state.replica->update.role != RAFT_LEADER)
@@ -292,7 +293,7 @@ static enum err move_leader(struct node *n, uint64_t to)
     if (!is_alive(n, to))
         return ERR_UNHEALTHY;
     struct raft_event event = { .type = RAFT_TRANSFER, .transfer_to = to };
-    return proposer_raft_event(n, &event);
+    return proposer_step_raft_and_update(n, &event);
 }
 
 /* ---- request life cycle ---- */
@@ -348,7 +349,7 @@ struct reconfigure *reconfigure_begin(struct node *n, const struct request *r,
     return x;
 }
 
-void reconfigure_detach(struct reconfigure *x)
+void reconfigure_cancel_callback(struct reconfigure *x)
 {
     x->done = NULL;
 }
@@ -381,7 +382,7 @@ static void finish_request(struct reconfigure *x)
 {
     struct reconfigured r = { .type = x->request.type, .err = x->why, .member = x->member };
     if (x->why == ERR_OK)
-        cluster_event_member_changed(x->node, &x->request, x->member, x->name);
+        cluster_journal_member_change(x->node, &x->request, x->member, x->name);
     if (x->why == ERR_UNHEALTHY)
         r.why = explain_unhealthy(x->node, &x->arena);
     if (x->done)
@@ -398,7 +399,7 @@ static void attempt(struct node *n, struct reconfigure *x)
         x->sent = true;
         x->looked = false;
         x->at_ms = loop_now_ms(n->loop);
-    } else if (depends_on_membership(e) && !x->looked && !replica_can_read_now(n)) {
+    } else if (depends_on_membership(e) && !x->looked && !replica_can_skip_read_index(n)) {
         x->step = STEP_READ_INDEX;
         forward_await_read_index(n, &x->ticket, 0);
     } else {
@@ -444,7 +445,7 @@ void reconfigure_on_timer(void *context)
     CHECK(context != NULL);
 }
 
-void reconfigure_poll(struct node *n)
+void reconfigure_advance_requests(struct node *n)
 {
     size_t kept = 0;
     for (size_t i = 0; i < n->state.replica->reconfigures.n; i++) {

@@ -45,8 +45,8 @@ typedef void reconfigure_done(void *context, const struct reconfigured *r);
 struct reconfigure *reconfigure_begin(struct node *n, const struct request *r,
                                       reconfigure_done *done, void *context);
 /* The request's completion callback will not be called. */
-void reconfigure_detach(struct reconfigure *x);
-void reconfigure_poll(struct node *n);
+void reconfigure_cancel_callback(struct reconfigure *x);
+void reconfigure_advance_requests(struct node *n);
 void reconfigure_on_timer(void *context); /* only wakes up the event loop */
 void reconfigure_close(struct node *n);   /* frees all requests without answering them */
 
@@ -54,9 +54,10 @@ void reconfigure_close(struct node *n);   /* frees all requests without answerin
  * is etcd's strict check (server/etcdserver/server.go, mayAddMember and mayRemoveMember). A new
  * member counts as down, but a cluster of one may always grow to two. Always true if the voters do
  * not change. */
-bool reconfigure_is_safe(const struct node *n, const struct raft_member *members, size_t count);
+bool reconfigure_keeps_quorum(const struct node *n, const struct raft_member *members,
+                              size_t count);
 
 /* True if r undoes this leader's uncommitted membership change, by cancelling it or by removing a
  * voter that it added. Such a request must not wait for a read index, because the new membership
  * may have no quorum. */
-bool reconfigure_takes_back(const struct node *n, const struct request *r);
+bool reconfigure_undoes_pending_change(const struct node *n, const struct request *r);

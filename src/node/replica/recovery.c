@@ -107,7 +107,7 @@ static enum err read_disk(struct recovered *r, char *why)
     return e;
 }
 
-bool recovery_run(struct node *n, struct raft_member *members, size_t count)
+bool recovery_load_data_dir(struct node *n, struct raft_member *members, size_t count)
 {
     char why[STORAGE_WHY_MAX];
     struct recovered r = { .node = n };
@@ -119,7 +119,7 @@ bool recovery_run(struct node *n, struct raft_member *members, size_t count)
         snprintf(why, sizeof(why), "the checkpoint's membership: %s", err_text(e));
     }
     r.start.n_entries = r.entries.n;
-    bool fits = e == ERR_OK && restored_fits_flags(n, &r.start);
+    bool fits = e == ERR_OK && restored_dir_matches_options(n, &r.start);
     if (fits) {
         r.start.self = n->header.member_id;
         r.start.entries = r.entries.items;
@@ -136,9 +136,9 @@ bool recovery_run(struct node *n, struct raft_member *members, size_t count)
         scan_auth_entries(&r);
         n->state.replica->records_last = r.start.snapshot_index + r.entries.n;
         struct raft_event event = { .type = RAFT_START, .start = &r.start };
-        e = proposer_raft_event(n, &event);
+        e = proposer_step_raft_and_update(n, &event);
         n->state.replica->ready_index = raft_last_index(n->state.replica->raft);
-        digest_on_applied(n);
+        digest_on_entry_applied(n);
         snprintf(why, sizeof(why), "the log does not fit the checkpoint: %s", err_text(e));
     }
     VEC_CLOSE(&r.entries, &n->alloc);

@@ -11,23 +11,23 @@
 
 /* ---- accessors ---- */
 
-bool replica_is_home(const struct node *n)
+bool replica_in_home_region(const struct node *n)
 {
     const struct regions *r = n->machine.regions;
     return !r || region_place(r, keys_prefix(KEYS_CONFIG)).may == REGION_WRITABLE;
 }
 
-bool replica_leads_home(const struct node *n)
+bool replica_is_home_region_leader(const struct node *n)
 {
-    return replica_leads(n) && replica_is_home(n);
+    return replica_is_leader(n) && replica_in_home_region(n);
 }
 
-bool replica_leads(const struct node *n)
+bool replica_is_leader(const struct node *n)
 {
     return n->state.replica->update.role == RAFT_LEADER;
 }
 
-uint64_t replica_leader(const struct node *n)
+uint64_t replica_leader_id(const struct node *n)
 {
     return n->state.replica->update.leader;
 }
@@ -42,7 +42,7 @@ const struct cluster *replica_cluster(const struct node *n)
     return &n->state.replica->cluster;
 }
 
-uint64_t replica_committed(const struct node *n)
+uint64_t replica_commit_index(const struct node *n)
 {
     return n->state.replica->update.commit_index;
 }
@@ -52,12 +52,12 @@ uint64_t replica_last_index(const struct node *n)
     return raft_last_index(n->state.replica->raft);
 }
 
-bool replica_progress(const struct node *n, uint64_t id, struct raft_progress *out)
+bool replica_get_follower_progress(const struct node *n, uint64_t id, struct raft_progress *out)
 {
     return raft_progress(n->state.replica->raft, id, out);
 }
 
-bool replica_nearly_full(const struct node *n)
+bool replica_store_is_nearly_full(const struct node *n)
 {
     int64_t room = replica_store_bytes_max(n), quota = n->params.quota_backend_bytes;
     struct kv_stats stats;
@@ -65,12 +65,12 @@ bool replica_nearly_full(const struct node *n)
     return (int64_t)stats.used_bytes > (quota && quota < room ? quota : room) / 4 * 3;
 }
 
-uint64_t replica_ready_index(const struct node *n)
+uint64_t replica_last_index_at_startup(const struct node *n)
 {
     return n->state.replica->ready_index;
 }
 
-uint64_t replica_auth_index(const struct node *n)
+uint64_t replica_startup_auth_index(const struct node *n)
 {
     return n->state.replica->auth_index;
 }
@@ -80,7 +80,7 @@ bool replica_auth_enabled_on_disk(const struct node *n)
     return n->state.replica->auth_asked;
 }
 
-bool replica_nospace(const struct node *n)
+bool replica_is_out_of_space(const struct node *n)
 {
     return n->state.replica->nospace;
 }
@@ -95,7 +95,7 @@ struct storage *replica_storage(const struct node *n)
     return n->state.replica->storage;
 }
 
-struct worker *replica_writer(const struct node *n)
+struct worker *replica_checkpoint_thread(const struct node *n)
 {
     return n->state.replica->writer;
 }
@@ -126,13 +126,13 @@ void replica_set_client_url(struct node *n, const char *url)
 
 bool replica_has_pending_entries(const struct node *n)
 {
-    return awaited_count(&n->state.replica->awaited) != 0;
+    return proposal_queue_count(&n->state.replica->awaited) != 0;
 }
 
 bool replica_is_backlogged(struct node *n)
 {
     struct replica *r = n->state.replica;
-    const struct awaited *first = awaited_first(&r->awaited);
+    const struct awaited *first = proposal_queue_peek(&r->awaited);
     int64_t since = INT64_MAX, bound = n->params.pending_wait_ms;
     if (!bound)
         return false;
@@ -143,10 +143,10 @@ bool replica_is_backlogged(struct node *n)
     return since != INT64_MAX && loop_now_ms(n->loop) - since > bound;
 }
 
-bool replica_overloaded(struct node *n, bool urgent)
+bool replica_is_overloaded(struct node *n, bool urgent)
 {
     struct replica *r = n->state.replica;
-    size_t pending = awaited_count(&r->awaited) + r->submitted.n;
+    size_t pending = proposal_queue_count(&r->awaited) + r->submitted.n;
     size_t asks = r->forward.asks.n - r->forward.asks_head;
     size_t bytes = r->commands.len + r->records.len;
     size_t more = urgent ? PENDING_RESERVE : 0;
@@ -163,10 +163,10 @@ bool replica_overloaded(struct node *n, bool urgent)
 static bool on_iteration(struct node *n)
 {
     bool more = upkeep_step(n);
-    proposer_run(n);
+    proposer_process_pending(n);
     cluster_version_try_raise(n);
-    reconfigure_poll(n);
-    cluster_record_reports(n);
+    reconfigure_advance_requests(n);
+    cluster_propose_member_details(n);
     peers_flush(n);
     return more;
 }
@@ -175,11 +175,11 @@ static void shut_down(struct node *n)
 {
     peers_close(n);
     thread_drain(n->state.replica->disk);
-    while (transfer_busy(n) || n->parts.readers->busy(n)) {
+    while (transfer_has_pending_jobs(n) || n->parts.readers->busy(n)) {
         thread_drain(n->state.replica->writer);
         thread_drain(n->state.replica->disk);
     }
-    upkeep_checkpoint_last(n);
+    upkeep_write_final_checkpoint(n);
     thread_close(n->state.replica->disk);
     thread_close(n->state.replica->writer);
     proposer_fail_all(n);
@@ -217,7 +217,7 @@ static void close_subsystem(struct node *n)
     buf_close(&r->commands);
     buf_close(&r->records);
     buf_close(&r->disk_job.records);
-    awaited_close(&r->awaited, &n->alloc);
+    proposal_queue_close(&r->awaited, &n->alloc);
     forward_close(n);
     VEC_CLOSE(&r->command_ends, &n->alloc);
     VEC_CLOSE(&r->submitted, &n->alloc);
@@ -228,18 +228,18 @@ static void close_subsystem(struct node *n)
 
 static void measure_cluster(struct node *n, struct gauges *g)
 {
-    g->peers_connected = (double)peers_connections(n);
+    g->peers_connected = (double)peers_connected_count(n);
     g->has_leader = n->state.replica->update.leader != 0;
     g->is_leader = n->state.replica->update.role == RAFT_LEADER;
     g->is_learner = cluster_is_learner(n);
     g->members = (double)n->state.replica->cluster.n;
-    g->proposals_pending = (double)awaited_count(&n->state.replica->awaited);
+    g->proposals_pending = (double)proposal_queue_count(&n->state.replica->awaited);
     g->asks_pending =
         (double)(n->state.replica->forward.asks.n - n->state.replica->forward.asks_head);
     g->raft_term = (double)n->state.replica->update.term;
     g->raft_commit_index = (double)n->state.replica->update.commit_index;
     g->raft_last_index = (double)raft_last_index(n->state.replica->raft);
-    g->raft_lag_max = (double)cluster_lag_max(n);
+    g->raft_lag_max = (double)cluster_max_follower_lag(n);
 }
 
 static void measure_store(struct node *n, struct gauges *g)
@@ -265,7 +265,7 @@ static void measure(struct node *n, struct gauges *g)
     const struct machine *m = &n->machine;
     measure_cluster(n, g);
     g->nospace = n->state.replica->nospace;
-    g->disk_free_bytes = (double)storage_free_bytes(n->state.replica->storage);
+    g->disk_free_bytes = (double)storage_available_disk_bytes(n->state.replica->storage);
     if (n->parts.loading)
         return;
     measure_store(n, g);

@@ -41,30 +41,30 @@ enum err replica_propose_txn(struct node *n, const struct txn *t) MUST_CHECK;
 enum err replica_dry_run(struct node *n, const struct request *r) MUST_CHECK;
 /* True if a linearizable read can be served at once, because no other member could be the
  * leader. */
-bool replica_can_read_now(struct node *n);
+bool replica_can_skip_read_index(struct node *n);
 /* Serves a read from the local state, without a read index. */
-void replica_read(struct node *n, const struct request *r, struct arena *arena,
-                  struct reply *reply);
+void replica_read_local(struct node *n, const struct request *r, struct arena *arena,
+                        struct reply *reply);
 /* Registers a callback for the outcome of the latest proposal of this loop iteration. */
 void replica_observe_last_proposal(struct node *n, struct note *note);
 /* True while a received checkpoint replaces the state. */
-bool transfer_loading(const struct node *n);
+bool transfer_is_loading_snapshot(const struct node *n);
 /* True if compaction or a checkpoint install is about to free key versions, so that no other thread
  * may be given a pointer to one. */
 bool upkeep_will_free_versions(const struct node *n);
 
 /* Returns an upper limit on staleness: the state has everything that was committed this long
  * ago. */
-int64_t replica_age_ms(struct node *n);
+int64_t replica_staleness_ms(struct node *n);
 /* True if entries are applied moments after their commit, as opposed to log replay or catch-up. */
 bool replica_is_caught_up(struct node *n);
 /* Records the applied index in the log, so that a restart without a leader can apply as far. */
-void replica_record_commit(struct node *n);
+void replica_persist_commit_index(struct node *n);
 
 /* ---- requests to the leader ---- */
 
 /* True if another member is the leader and is connected. */
-bool forward_possible(const struct node *n);
+bool forward_can_reach_leader(const struct node *n);
 /* Requests a read index, and calls the waiter's `read` callback once that index is applied. If
  * `lease` is not 0, renews that lease instead and calls the `renewed` callback. */
 void forward_await_read_index(struct node *n, struct ticket *t, int64_t lease);
@@ -72,35 +72,35 @@ void forward_await_read_index(struct node *n, struct ticket *t, int64_t lease);
  * callback. */
 void forward_get_lease_ttl(struct node *n, struct ticket *t, int64_t lease);
 /* Renews a lease on the leader. The waiter's `renewed` callback may be called at once or later. */
-void leasing_renew(struct node *n, struct ticket *t, int64_t lease);
+void leasing_renew_lease(struct node *n, struct ticket *t, int64_t lease);
 
 /* Requests a read barrier and returns its number (`fence`), which the caller polls with
- * fence_passed. Many callers share one read index. The barrier has passed once this member has
+ * read_barrier_has_passed. Many callers share one read index. The barrier has passed once this member has
  * applied everything that was committed before this call. It may never pass. */
-uint64_t fence_request(struct node *n);
-bool fence_passed(const struct node *n, uint64_t fence);
+uint64_t read_barrier_request(struct node *n);
+bool read_barrier_has_passed(const struct node *n, uint64_t fence);
 /* True if this member leads and has applied all that it knows to be committed. A write then needs
  * no read barrier: if the member was deposed without knowing, nothing that it appends in this term
  * can be committed. */
-bool fence_is_unnecessary(const struct node *n);
+bool read_barrier_is_unnecessary(const struct node *n);
 
 /* ---- cluster status ---- */
 
-bool replica_leads(const struct node *n);
+bool replica_is_leader(const struct node *n);
 /* True if this is the home region, where configs, drafts, secrets and the like are written. Always
  * true without regions. Background tasks may change such data only in the home region. */
-bool replica_is_home(const struct node *n);
-bool replica_leads_home(const struct node *n);
-uint64_t replica_leader(const struct node *n); /* 0 if no leader is known */
+bool replica_in_home_region(const struct node *n);
+bool replica_is_home_region_leader(const struct node *n);
+uint64_t replica_leader_id(const struct node *n); /* 0 if no leader is known */
 /* True if this node leads and has applied all entries of earlier terms. Only then does it track
  * lease deadlines. */
 bool replica_is_established_leader(const struct node *n);
 const struct cluster *replica_cluster(const struct node *n);
-uint64_t replica_committed(const struct node *n);  /* the Raft commit index */
-uint64_t replica_last_index(const struct node *n); /* index of the newest log entry */
+uint64_t replica_commit_index(const struct node *n); /* the Raft commit index */
+uint64_t replica_last_index(const struct node *n);   /* index of the newest log entry */
 /* On the leader, gets the replication progress of another member. Returns false if it is
  * unknown. */
-bool replica_progress(const struct node *n, uint64_t id, struct raft_progress *out);
+bool replica_get_follower_progress(const struct node *n, uint64_t id, struct raft_progress *out);
 
 /* Returns the comma-separated client URLs that this node advertises, or "" if they are not known
  * yet. */
@@ -109,7 +109,7 @@ void replica_set_client_url(struct node *n, const char *url); /* up to PEER_URL_
 
 /* ---- startup: the log on disk is applied before any client is served ---- */
 
-/* Call before replica_begin. `segment_bytes` is the size of a log segment. `on_banned` is called
+/* Call before replica_load_or_join. `segment_bytes` is the size of a log segment. `on_banned` is called
  * each time a peer reports that this member was removed or that its data directory was replaced. */
 void replica_configure(struct node *n, uint32_t segment_bytes, void (*on_banned)(struct node *n));
 
@@ -118,19 +118,19 @@ enum replica_start_result {
     REPLICA_JOINING, /* the node is asking the cluster for its id; see replica_poll_join */
     REPLICA_REFUSED, /* the reason has been logged */
 };
-enum replica_start_result replica_begin(struct node *n) MUST_CHECK;
-/* True once the cluster has sent this joining node its member id; then call replica_begin again. */
+enum replica_start_result replica_load_or_join(struct node *n) MUST_CHECK;
+/* True once the cluster has sent this joining node its member id; then call replica_load_or_join again. */
 bool replica_poll_join(struct node *n);
 bool replica_connect_peers(struct node *n); /* logs the reason and returns false on failure */
 
-bool replica_nearly_full(const struct node *n);     /* true above 3/4 of the store's limit */
-uint64_t replica_ready_index(const struct node *n); /* last index of the log at startup */
+bool replica_store_is_nearly_full(const struct node *n); /* true above 3/4 of the store's limit */
+uint64_t replica_last_index_at_startup(const struct node *n); /* last index of the log at startup */
 /* True once this member has stopped waiting for the cluster version to rise after startup. It stays
  * true from then on. */
-bool replica_cluster_version_settled(const struct node *n);
+bool replica_cluster_version_is_settled(const struct node *n);
 /* Returns the index of the last auth change in the log at startup. Until it is applied, revoked
  * permissions would be valid again. */
-uint64_t replica_auth_index(const struct node *n);
+uint64_t replica_startup_auth_index(const struct node *n);
 /* True if the checkpoint and log that were read at startup leave authentication enabled. */
 bool replica_auth_enabled_on_disk(const struct node *n);
 
@@ -160,7 +160,7 @@ const char *replica_peer_url(const struct node *n); /* the address that other me
 /* ---- capacity ---- */
 
 /* True if writes are refused for lack of disk or memory. */
-bool replica_nospace(const struct node *n);
+bool replica_is_out_of_space(const struct node *n);
 int64_t replica_store_bytes_max(const struct node *n);
 bool replica_has_pending_entries(const struct node *n); /* true if a proposal waits to be applied */
 /* True if a proposal has waited longer than pending-wait-ms. */
@@ -171,4 +171,4 @@ bool replica_is_backlogged(struct node *n);
 struct storage;
 struct worker;
 struct storage *replica_storage(const struct node *n);
-struct worker *replica_writer(const struct node *n);
+struct worker *replica_checkpoint_thread(const struct node *n);

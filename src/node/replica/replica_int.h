@@ -29,7 +29,7 @@ enum {
 
 /* True if too much is pending to accept another proposal. Urgent proposals (lease revocations and
  * the node's own) have higher limits. */
-bool replica_overloaded(struct node *n, bool urgent);
+bool replica_is_overloaded(struct node *n, bool urgent);
 
 /* A lease renewal from a local waiter or from another member. It is queued while the lease is being
  * revoked or its TTL checkpoint is being cleared. */
@@ -77,7 +77,7 @@ struct fences {
 };
 
 /* Sends a read index request if a read barrier is waiting and none is in flight. */
-void fence_send_request(struct node *n);
+void read_barrier_send_read_index(struct node *n);
 
 struct replica {
     struct raft *raft;
@@ -148,49 +148,49 @@ static inline const struct replica_regions *region_hooks_of(const struct node *n
 
 /* Loads the data directory into the state machine and Raft. members is the initial membership for a
  * new cluster. Logs the reason and returns false on failure. */
-bool recovery_run(struct node *n, struct raft_member *members, size_t count);
+bool recovery_load_data_dir(struct node *n, struct raft_member *members, size_t count);
 
 /* ---- restored.c ---- */
 
 /* Returns false, and logs the reason, if the data directory is freshly restored and the
  * command-line options describe another cluster or another member. */
-bool restored_fits_flags(struct node *n, const struct raft_start *start);
+bool restored_dir_matches_options(struct node *n, const struct raft_start *start);
 
 /* ---- proposer.c ---- */
 
 /* Like replica_propose, for a command that another member has forwarded. May also return
  * ERR_NO_LEADER or a validation error. */
 enum err proposer_add_forwarded(struct node *n, struct span command, struct proposal p) MUST_CHECK;
-void proposal_failed(struct node *n, const struct proposal *p, enum err e);
+void proposal_report_failure(struct node *n, const struct proposal *p, enum err e);
 /* Passes an event to Raft with the current time, which Raft uses to check its leader lease.
- * proposer_raft_event also handles the resulting update. */
-enum err proposer_raft_step(struct node *n, struct raft_event *event,
+ * proposer_step_raft_and_update also handles the resulting update. */
+enum err proposer_step_raft(struct node *n, struct raft_event *event,
                             struct raft_update *u) MUST_CHECK;
-enum err proposer_raft_event(struct node *n, struct raft_event *event) MUST_CHECK;
+enum err proposer_step_raft_and_update(struct node *n, struct raft_event *event) MUST_CHECK;
 /* True if everything that was committed at our last contact with a leader is applied here. */
-bool replica_is_current(const struct node *n);
+bool replica_has_applied_known_commit(const struct node *n);
 void proposer_arm_raft_timer(struct node *n); /* uses the timeout of the latest update */
 /* Queues the update's log records and sends its messages. */
 void proposer_handle_update(struct node *n, const struct raft_update *u);
-void proposer_run(struct node *n);
+void proposer_process_pending(struct node *n);
 void proposer_fail_all(struct node *n); /* at shutdown, fails all pending requests */
 void proposer_on_checkpoint_installed(
     struct node *n); /* called after a received checkpoint replaced the state */
-void proposer_tick(struct node *n);
+void proposer_expire_requests(struct node *n);
 void proposer_on_raft_timer(void *context);
 
-void replica_age_update(struct node *n); /* called when Raft may know a newer commit index */
+void replica_update_staleness(struct node *n); /* called when Raft may know a newer commit index */
 
 /* ---- apply.c ---- */
 
 void apply_committed_entries(struct node *n);
 /* Abandons the entry that is being applied in steps and fails its proposal with e. Used at shutdown
  * and before the state is replaced. */
-void apply_abort_long_entry(struct node *n, enum err e);
+void apply_abort_large_delete(struct node *n, enum err e);
 /* If the client of the entry that is being applied in steps began to wait earlier than before_ms,
  * answers it with ERR_TIMEOUT. */
-void apply_time_out_waiter(struct node *n, int64_t before_ms);
-void apply_count_txn(struct metrics *m, const struct kv_txn_result *t);
+void apply_expire_large_delete_waiter(struct node *n, int64_t before_ms);
+void apply_update_txn_metrics(struct metrics *m, const struct kv_txn_result *t);
 
 /* ---- leasing.c ---- */
 
@@ -201,18 +201,19 @@ void leasing_before_apply(struct node *n, uint64_t term);
 void leasing_arm_timer(struct node *n); /* call when deadlines have changed */
 void leasing_on_timer(void *context);
 /* Proposes checkpoints of the remaining TTL for the leases that are due for one. */
-void leasing_propose_notes(struct node *n);
+void leasing_propose_ttl_checkpoints(struct node *n);
 void leasing_retry_renewals(struct node *n); /* retries the queued renewals */
 void leasing_fail_renewals(struct node *n);  /* at shutdown, fails the queued renewals */
 /* Proposes to remove the lease's checkpoint of its remaining TTL. ERR_STOPPED and
  * ERR_TOO_MANY_REQUESTS may be retried. */
-enum err leasing_clear_note(struct node *n, int64_t lease) MUST_CHECK;
+enum err leasing_clear_ttl_checkpoint(struct node *n, int64_t lease) MUST_CHECK;
 void leasing_process_renewal(struct node *n, struct renewal r);
 
 /* ---- cluster_version.c ---- */
 
 bool cluster_version_allows(const struct node *n, const struct request *r);
-void cluster_version_enforce(struct node *n); /* refuses peers older than the cluster version */
+void cluster_version_refuse_older_peers(
+    struct node *n); /* refuses peers older than the cluster version */
 void cluster_version_on_applied(struct node *n);
 /* On the leader, raises the version once all members support it. */
 void cluster_version_try_raise(struct node *n);
@@ -226,8 +227,9 @@ void upkeep_close(struct node *n);
 bool upkeep_step(struct node *n);
 void upkeep_tick(struct node *n);
 /* True while a checkpoint, a segment allocation or a log trim is in progress. */
-bool upkeep_is_writing(const struct node *n);
-void upkeep_checkpoint_last(struct node *n); /* writes a checkpoint at a clean stop; blocks */
+bool upkeep_has_disk_work(const struct node *n);
+void upkeep_write_final_checkpoint(
+    struct node *n); /* writes a checkpoint at a clean stop; blocks */
 
 /* ---- compactor.c ---- */
 
@@ -236,5 +238,5 @@ void compactor_close(struct node *n);
 void compactor_tick(struct node *n);
 /* Adds this node's history retention to a compaction request. Returns the copy in `out`, or r
  * unchanged if the cluster version is too old for retention settings. */
-const struct request *compactor_command(const struct node *n, const struct request *r,
-                                        struct request *out);
+const struct request *compactor_add_retention(const struct node *n, const struct request *r,
+                                              struct request *out);

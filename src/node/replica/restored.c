@@ -111,7 +111,8 @@ static bool fits_initial_cluster(struct node *n, const struct membership *stored
     uint64_t cluster, self;
     size_t count;
     buf_open(&infos, &n->alloc);
-    enum err e = new_cluster_members(&n->params, members, &count, &cluster, &self, &infos, why);
+    enum err e =
+        new_cluster_compute_members(&n->params, members, &count, &cluster, &self, &infos, why);
     bool fits = e == ERR_OK && decode(members, count, &listed);
     CHECK(fits); /* startup has already parsed the same flag */
     fits = has_all_listed(n, stored, &listed);
@@ -119,7 +120,7 @@ static bool fits_initial_cluster(struct node *n, const struct membership *stored
     return fits;
 }
 
-bool restored_fits_flags(struct node *n, const struct raft_start *start)
+bool restored_dir_matches_options(struct node *n, const struct raft_start *start)
 {
     struct membership stored;
     const struct params *p = &n->params;

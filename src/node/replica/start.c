@@ -34,11 +34,11 @@ static void on_refused(struct node *n, uint64_t id, unsigned reason, struct span
 }
 
 static const struct peers_events peers_events = { .frame = peers_on_frame,
-                                                  .lost = peers_on_lost,
+                                                  .lost = peers_on_connection_lost,
                                                   .refused = on_refused,
                                                   .hello = peers_on_hello,
                                                   .joined = on_joined,
-                                                  .current = replica_is_current };
+                                                  .current = replica_has_applied_known_commit };
 
 /* Starts asking the members in --join for this node's cluster id and member id. */
 static bool start_join(struct node *n)
@@ -51,7 +51,7 @@ static bool start_join(struct node *n)
         return log_failure("cannot listen for other members", why);
     snprintf(list, sizeof(list), "%s", n->params.join);
     for (char *one; (one = strsep(&rest, ",")) != NULL;)
-        if (peers_join(n, one) != ERR_OK)
+        if (peers_request_join(n, one) != ERR_OK)
             return log_failure("join: not host:port", one);
     slog(SLOG_INFO, "asking to join", "join=%s as=%s", slog_quote(n->params.join),
          n->state.replica->peer_url);
@@ -89,9 +89,9 @@ static bool open_storage(struct node *n, uint64_t cluster, uint64_t member)
                                  .segment_bytes = r->segment_bytes };
     if (storage_open(&n->mem.storage, &o, &r->storage, why) != ERR_OK)
         return log_failure("the data directory cannot be opened", why);
-    n->header.cluster_id = storage_cluster(r->storage);
-    n->header.member_id = storage_member(r->storage);
-    r->incarnation = storage_incarnation(r->storage);
+    n->header.cluster_id = storage_cluster_id(r->storage);
+    n->header.member_id = storage_member_id(r->storage);
+    r->incarnation = storage_data_dir_id(r->storage);
     return true;
 }
 
@@ -109,7 +109,7 @@ static bool establish_identity(struct node *n, struct raft_member *members, size
     if (n->params.join[0] && n->params.initial_cluster[0])
         return log_failure("join and initial-cluster",
                            "a node begins a cluster or joins one: give one");
-    if (storage_exists(n->params.data_dir, &exists) != ERR_OK)
+    if (storage_check_dir_initialized(n->params.data_dir, &exists) != ERR_OK)
         return log_failure("the data directory cannot be opened", file_why());
     if (n->params.join[0]) {
         find_peer_url(n, NULL, 0, 0);
@@ -120,7 +120,8 @@ static bool establish_identity(struct node *n, struct raft_member *members, size
             return start_join(n);
         return open_storage(n, n->header.cluster_id, n->header.member_id);
     }
-    if (new_cluster_members(&n->params, members, count, &cluster, &self, infos, why) != ERR_OK)
+    if (new_cluster_compute_members(&n->params, members, count, &cluster, &self, infos, why) !=
+        ERR_OK)
         return log_failure("a new cluster", why);
     if (!open_storage(n, cluster, self))
         return false;
@@ -129,7 +130,7 @@ static bool establish_identity(struct node *n, struct raft_member *members, size
     /* A node that was set up to join a cluster, but has no entries from it yet, must not start its
      * own. */
     if (!n->params.initial_cluster[0] &&
-        n->header.cluster_id != new_cluster_single_member_id(n->header.member_id))
+        n->header.cluster_id != new_cluster_id_from_sole_member(n->header.member_id))
         *count = 0;
     return true;
 }
@@ -140,7 +141,7 @@ void replica_configure(struct node *n, uint32_t segment_bytes, void (*banned)(st
     n->state.replica->banned = banned;
 }
 
-enum replica_start_result replica_begin(struct node *n)
+enum replica_start_result replica_load_or_join(struct node *n)
 {
     struct replica *r = n->state.replica;
     struct raft_member members[RAFT_MEMBERS_MAX];
@@ -149,7 +150,7 @@ enum replica_start_result replica_begin(struct node *n)
     buf_open(&infos, &n->alloc);
     bool good = establish_identity(n, members, &count, &infos);
     bool asks = good && !r->storage;
-    good = good && (asks || recovery_run(n, members, count));
+    good = good && (asks || recovery_load_data_dir(n, members, count));
     buf_close(&infos);
     if (!good || asks)
         return good ? REPLICA_JOINING : REPLICA_REFUSED;
@@ -189,6 +190,6 @@ bool replica_connect_peers(struct node *n)
     if (peers_open(n, &o, why) != ERR_OK)
         return log_failure("cannot listen for other members", why);
     peers_set_members(n, members, count, true);
-    cluster_version_enforce(n);
+    cluster_version_refuse_older_peers(n);
     return true;
 }

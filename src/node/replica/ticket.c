@@ -9,36 +9,36 @@ static void count_response(struct ticket *t)
     t->waiting--;
 }
 
-bool ticket_lacks_leader(const struct node *n, const struct ticket *t)
+bool waiter_lacks_required_leader(const struct node *n, const struct ticket *t)
 {
-    return t && t->needs_leader && cluster_leaderless(n);
+    return t && t->needs_leader && cluster_is_leaderless(n);
 }
 
-void ticket_deliver_reply(struct ticket *t, const struct reply *reply)
+void waiter_deliver_reply(struct ticket *t, const struct reply *reply)
 {
     count_response(t);
     t->ops->replied(t, reply);
 }
 
-void ticket_deliver_error(struct node *n, struct ticket *t, enum err e)
+void waiter_deliver_error(struct node *n, struct ticket *t, enum err e)
 {
     struct reply reply = { .err = e, .revision = kv_revision(n->machine.kv) };
-    ticket_deliver_reply(t, &reply);
+    waiter_deliver_reply(t, &reply);
 }
 
-void ticket_deliver_read_index(struct ticket *t, enum err e)
+void waiter_deliver_read_index(struct ticket *t, enum err e)
 {
     count_response(t);
     t->ops->read(t, e);
 }
 
-void ticket_deliver_renewal(struct ticket *t, int64_t lease, enum err e, int64_t ttl_s)
+void waiter_deliver_lease_renewal(struct ticket *t, int64_t lease, enum err e, int64_t ttl_s)
 {
     count_response(t);
     t->ops->renewed(t, lease, e, ttl_s);
 }
 
-void ticket_deliver_lease_ttl(struct ticket *t, enum err e, int64_t ttl_ms)
+void waiter_deliver_lease_ttl(struct ticket *t, enum err e, int64_t ttl_ms)
 {
     count_response(t);
     t->ops->looked(t, e, ttl_ms);

@@ -1,7 +1,7 @@
 /* ticket: a waiter for a proposal's outcome, a read index, or the leader's response about a lease.
  *
  * The caller embeds a ticket in its own state and passes it with each request (replica_propose,
- * forward_await_read_index, leasing_renew, forward_get_lease_ttl). Every request is answered
+ * forward_await_read_index, leasing_renew_lease, forward_get_lease_ttl). Every request is answered
  * exactly once. The ticket must stay allocated until all are answered, even if the results are no
  * longer needed. */
 #pragma once
@@ -49,9 +49,9 @@ struct note {
 };
 
 /* True if the waiter requires a leader and the cluster has had none for a while. t may be NULL. */
-bool ticket_lacks_leader(const struct node *n, const struct ticket *t);
-void ticket_deliver_reply(struct ticket *t, const struct reply *reply);
-void ticket_deliver_error(struct node *n, struct ticket *t, enum err e);
-void ticket_deliver_read_index(struct ticket *t, enum err e);
-void ticket_deliver_renewal(struct ticket *t, int64_t lease, enum err e, int64_t ttl_s);
-void ticket_deliver_lease_ttl(struct ticket *t, enum err e, int64_t ttl_ms);
+bool waiter_lacks_required_leader(const struct node *n, const struct ticket *t);
+void waiter_deliver_reply(struct ticket *t, const struct reply *reply);
+void waiter_deliver_error(struct node *n, struct ticket *t, enum err e);
+void waiter_deliver_read_index(struct ticket *t, enum err e);
+void waiter_deliver_lease_renewal(struct ticket *t, int64_t lease, enum err e, int64_t ttl_s);
+void waiter_deliver_lease_ttl(struct ticket *t, enum err e, int64_t ttl_ms);

@@ -6,7 +6,7 @@
 static void close_sending(struct node *n, struct sending *s)
 {
     if (s->phase == SEND_OFFERED || s->phase == SEND_OPEN)
-        storage_source_close(&s->source);
+        storage_close_outgoing_checkpoint(&s->source);
     mem_free(&n->alloc, s->chunk, s->chunk ? PEER_CHUNK_MAX : 0);
     n->state.replica->transfer->n_sending -= s->peer != 0;
     *s = (struct sending){ .peer = 0 };
@@ -19,7 +19,7 @@ void transfer_close(struct node *n)
     for (size_t i = 0; i < RAFT_MEMBERS_MAX; i++)
         if (n->state.replica->transfer->sending[i].peer)
             close_sending(n, &n->state.replica->transfer->sending[i]);
-    receive_close(n);
+    transfer_close_receiver(n);
     loop_timer_clear(n->loop, &n->state.replica->transfer->pace);
     mem_free(&n->alloc, n->state.replica->transfer, sizeof(*n->state.replica->transfer));
     n->state.replica->transfer = NULL;
@@ -35,9 +35,9 @@ static void end_sending(struct node *n, struct sending *s, uint64_t index)
         s->ended = true;
     else
         close_sending(n, s);
-    if (transfer_installing(n))
+    if (transfer_is_installing_snapshot(n))
         return;
-    enum err e = proposer_raft_event(n, &event);
+    enum err e = proposer_step_raft_and_update(n, &event);
     CHECK(e == ERR_OK);
 }
 
@@ -64,7 +64,7 @@ static void submit_job(struct node *n, struct sending *s, void (*run)(struct job
 static void open_run(struct job *job)
 {
     struct sending *s = (struct sending *)job;
-    s->job.err = storage_source_open(s->job.node->state.replica->storage, &s->source);
+    s->job.err = storage_open_outgoing_checkpoint(s->job.node->state.replica->storage, &s->source);
 }
 
 static void want_checkpoint(struct node *n, struct sending *s)
@@ -94,7 +94,7 @@ static void open_done(struct job *job)
     }
     /* The entries after the checkpoint must still be in memory. */
     if (raft_term_at(n->state.replica->raft, s->source.offer.index) != s->source.offer.term) {
-        storage_source_close(&s->source);
+        storage_close_outgoing_checkpoint(&s->source);
         want_checkpoint(n, s);
         return;
     }
@@ -119,7 +119,7 @@ static void open_source(struct node *n, struct sending *s)
 static void read_run(struct job *job)
 {
     struct sending *s = (struct sending *)job;
-    s->job.err = storage_source_read(&s->source, s->sent, s->chunk, s->read_len);
+    s->job.err = storage_read_outgoing_checkpoint(&s->source, s->sent, s->chunk, s->read_len);
 }
 
 static void read_next_chunk(struct node *n, struct sending *s);
@@ -182,7 +182,7 @@ static void read_next_chunk(struct node *n, struct sending *s)
 
 /* ---- events ---- */
 
-void transfer_begin(struct node *n, uint64_t peer)
+void transfer_start_sending_snapshot(struct node *n, uint64_t peer)
 {
     /* A re-elected leader requests a transfer that may still run. Its result answers both. */
     if (sending_to(n, peer))
@@ -198,7 +198,7 @@ void transfer_begin(struct node *n, uint64_t peer)
 /* Starts the waiting transfers whose peers are connected. */
 static void start_waiting(struct node *n)
 {
-    if (transfer_installing(n)) /* the storage is being replaced */
+    if (transfer_is_installing_snapshot(n)) /* the storage is being replaced */
         return;
     for (size_t i = 0; i < RAFT_MEMBERS_MAX; i++) {
         struct sending *s = &n->state.replica->transfer->sending[i];
@@ -220,7 +220,7 @@ bool transfer_wants_checkpoint(const struct node *n)
     return false;
 }
 
-void transfer_checkpoint_done(struct node *n, bool ok)
+void transfer_on_checkpoint_written(struct node *n, bool ok)
 {
     for (size_t i = 0; i < RAFT_MEMBERS_MAX; i++) {
         struct sending *s = &n->state.replica->transfer->sending[i];
@@ -268,9 +268,9 @@ static void on_installed(struct node *n, uint64_t from, const struct peer_instal
 void transfer_on_frame(struct node *n, uint64_t from, const struct peer_frame *f)
 {
     if (f->type == PEER_OFFER)
-        receive_offer(n, from, &f->offer);
+        transfer_receive_snapshot_offer(n, from, &f->offer);
     else if (f->type == PEER_CHUNK)
-        receive_chunk(n, from, &f->chunk);
+        transfer_receive_snapshot_chunk(n, from, &f->chunk);
     else if (f->type == PEER_WANT)
         on_want(n, from, &f->want);
     else if (f->type == PEER_INSTALLED)
@@ -282,7 +282,7 @@ void transfer_on_peer_lost(struct node *n, uint64_t peer)
     struct sending *s = sending_to(n, peer);
     if (s && s->phase != SEND_CHECKPOINT && s->phase != SEND_WAITING)
         end_sending(n, s, 0);
-    transfer_receive_on_peer_lost(n, peer);
+    transfer_receiver_on_peer_lost(n, peer);
 }
 
 bool transfer_has_send_jobs(const struct node *n)
@@ -300,17 +300,17 @@ void transfer_open(struct node *n)
         (struct loop_timer){ .callback = on_throttle_timer, .context = n };
 }
 
-bool transfer_busy(const struct node *n)
+bool transfer_has_pending_jobs(const struct node *n)
 {
     const struct receiving *r = &n->state.replica->transfer->receiving;
     return r->chunks > 0 || r->phase >= RECEIVE_CHECKING || transfer_has_send_jobs(n);
 }
 
-void transfer_poll(struct node *n)
+void transfer_advance_snapshots(struct node *n)
 {
     if (n->state.replica->transfer->n_sending)
         start_waiting(n);
-    transfer_receive_poll(n);
+    transfer_advance_receiver(n);
 }
 
 void transfer_tick(struct node *n)
@@ -322,8 +322,9 @@ void transfer_tick(struct node *n)
                      s->phase != SEND_WAITING;
         if (!s->peer || s->ended)
             continue;
-        if (quiet || n->state.replica->update.role != RAFT_LEADER || !cluster_member(n, s->peer))
+        if (quiet || n->state.replica->update.role != RAFT_LEADER ||
+            !cluster_find_member(n, s->peer))
             end_sending(n, s, 0);
     }
-    transfer_receive_tick(n);
+    transfer_receiver_on_tick(n);
 }

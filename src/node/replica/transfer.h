@@ -21,14 +21,15 @@ enum {
 
 void transfer_open(struct node *n);
 void transfer_close(struct node *n);
-void transfer_poll(struct node *n);
+void transfer_advance_snapshots(struct node *n);
 void transfer_tick(struct node *n);
-bool transfer_busy(const struct node *n); /* true while thread jobs are pending */
+bool transfer_has_pending_jobs(const struct node *n); /* true while thread jobs are pending */
 
 /* ---- sending ---- */
-void transfer_begin(struct node *n, uint64_t peer); /* Raft wants to send the peer a snapshot */
+void transfer_start_sending_snapshot(struct node *n,
+                                     uint64_t peer); /* Raft wants to send the peer a snapshot */
 bool transfer_wants_checkpoint(const struct node *n);
-void transfer_checkpoint_done(struct node *n, bool ok);
+void transfer_on_checkpoint_written(struct node *n, bool ok);
 
 /* ---- both directions ---- */
 void transfer_on_frame(struct node *n, uint64_t from, const struct peer_frame *f);
@@ -36,4 +37,4 @@ void transfer_on_peer_lost(struct node *n, uint64_t peer);
 
 /* ---- receiving ---- */
 /* True while the log and state are about to be replaced. Raft then receives only disk events. */
-bool transfer_installing(const struct node *n);
+bool transfer_is_installing_snapshot(const struct node *n);

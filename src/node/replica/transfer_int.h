@@ -61,9 +61,9 @@ struct transfer {
 bool transfer_has_send_jobs(const struct node *n); /* true while a sender's thread job is pending */
 
 /* ---- transfer_receive.c ---- */
-void receive_offer(struct node *n, uint64_t from, const struct peer_offer *f);
-void receive_chunk(struct node *n, uint64_t from, const struct peer_chunk *f);
-void transfer_receive_poll(struct node *n);
-void transfer_receive_tick(struct node *n);
-void transfer_receive_on_peer_lost(struct node *n, uint64_t peer);
-void receive_close(struct node *n);
+void transfer_receive_snapshot_offer(struct node *n, uint64_t from, const struct peer_offer *f);
+void transfer_receive_snapshot_chunk(struct node *n, uint64_t from, const struct peer_chunk *f);
+void transfer_advance_receiver(struct node *n);
+void transfer_receiver_on_tick(struct node *n);
+void transfer_receiver_on_peer_lost(struct node *n, uint64_t peer);
+void transfer_close_receiver(struct node *n);

@@ -3,13 +3,13 @@
 #include "node/replica/peers.h"
 #include "node/replica/transfer_int.h"
 
-bool transfer_installing(const struct node *n)
+bool transfer_is_installing_snapshot(const struct node *n)
 {
     return n->state.replica->transfer &&
            n->state.replica->transfer->receiving.phase >= RECEIVE_DRAINING;
 }
 
-bool transfer_loading(const struct node *n)
+bool transfer_is_loading_snapshot(const struct node *n)
 {
     return n->state.replica->transfer &&
            n->state.replica->transfer->receiving.phase >= RECEIVE_INSTALLING;
@@ -56,11 +56,11 @@ static void chunk_run(struct job *job)
     struct chunk_job *c = (struct chunk_job *)job;
     struct storage *s = c->job.node->state.replica->storage;
     if (c->begins)
-        c->job.err = storage_stage_begin(s, &c->offer, &c->file_offset);
+        c->job.err = storage_begin_incoming_checkpoint(s, &c->offer, &c->file_offset);
     else
-        c->job.err = storage_stage_chunk(s, c->offset, buf_all(&c->bytes));
+        c->job.err = storage_append_incoming_checkpoint(s, c->offset, buf_all(&c->bytes));
     if (c->job.err != ERR_OK && c->job.err != ERR_BAD_REQUEST)
-        storage_stage_drop(s);
+        storage_drop_incoming_checkpoint(s);
 }
 
 static void on_chunk_staged(struct node *n, uint64_t offset)
@@ -107,7 +107,7 @@ static struct chunk_job *new_chunk_job(struct node *n)
     return c;
 }
 
-void receive_offer(struct node *n, uint64_t from, const struct peer_offer *f)
+void transfer_receive_snapshot_offer(struct node *n, uint64_t from, const struct peer_offer *f)
 {
     struct receiving *r = &n->state.replica->transfer->receiving;
     if (r->phase >= RECEIVE_DRAINING)
@@ -128,7 +128,7 @@ void receive_offer(struct node *n, uint64_t from, const struct peer_offer *f)
     thread_submit(n->state.replica->writer, &c->job.job);
 }
 
-void receive_chunk(struct node *n, uint64_t from, const struct peer_chunk *f)
+void transfer_receive_snapshot_chunk(struct node *n, uint64_t from, const struct peer_chunk *f)
 {
     struct receiving *r = &n->state.replica->transfer->receiving;
     size_t most = TRANSFER_AHEAD_BYTES / PEER_CHUNK_MAX + 2;
@@ -163,16 +163,16 @@ static void check_run(struct job *job)
     struct receiving *r = receiving_of(job);
     struct storage *s = r->job.node->state.replica->storage;
     struct span piece;
-    enum err e = storage_stage_load(s, &r->load, r->why);
+    enum err e = storage_open_incoming_checkpoint(s, &r->load, r->why);
     if (e == ERR_OK) {
-        while ((e = storage_load_next(&r->load, &piece, r->why)) == ERR_OK)
+        while ((e = storage_read_checkpoint_piece(&r->load, &piece, r->why)) == ERR_OK)
             if (r->load.pieces == 1 && (e = machine_load_check(piece)) != ERR_OK)
                 break; /* written by a newer leader: keep the current state */
-        storage_load_close(&r->load);
+        storage_close_checkpoint(&r->load);
     }
     r->job.err = e == ERR_END ? ERR_OK : e;
     if (r->job.err != ERR_OK)
-        storage_stage_drop(s);
+        storage_drop_incoming_checkpoint(s);
 }
 
 static void install_run(struct job *job)
@@ -212,7 +212,7 @@ static void finish_install(struct node *n)
     r->phase = RECEIVE_NONE;
     n->state.replica->records_last = r->offer.index;
     n->metrics.snapshots_received++;
-    e = proposer_raft_event(n, &event);
+    e = proposer_step_raft_and_update(n, &event);
     CHECK(e == ERR_OK);
     slog(SLOG_INFO, "installed a checkpoint", "index=%llu revision=%lld",
          (unsigned long long)r->offer.index, (long long)kv_revision(n->machine.kv));
@@ -223,7 +223,7 @@ static void finish_install(struct node *n)
 static void piece_run(struct job *job)
 {
     struct receiving *r = receiving_of(job);
-    r->job.err = storage_load_next(&r->load, &r->piece, r->why);
+    r->job.err = storage_read_checkpoint_piece(&r->load, &r->piece, r->why);
 }
 
 static void piece_done(struct job *job)
@@ -231,7 +231,7 @@ static void piece_done(struct job *job)
     struct receiving *r = receiving_of(job);
     struct node *n = r->job.node;
     if (r->job.err == ERR_END) {
-        storage_load_close(&r->load);
+        storage_close_checkpoint(&r->load);
         finish_install(n);
         return;
     }
@@ -245,18 +245,19 @@ static void piece_done(struct job *job)
 static void load_run(struct job *job)
 {
     struct receiving *r = receiving_of(job);
-    r->job.err = storage_load_newest(r->job.node->state.replica->storage, &r->load, r->why);
+    r->job.err =
+        storage_open_newest_checkpoint(r->job.node->state.replica->storage, &r->load, r->why);
     if (r->job.err == ERR_OK)
-        r->job.err = storage_load_next(&r->load, &r->piece, r->why);
+        r->job.err = storage_read_checkpoint_piece(&r->load, &r->piece, r->why);
 }
 
 static void begin_load(struct node *n)
 {
     struct receiving *r = &n->state.replica->transfer->receiving;
     subsystems_on_state_dropped(n);
-    apply_abort_long_entry(n, ERR_LEADER_FAILED);
-    bool recalled = subsystems_unpin_versions(
-        n); /* done in transfer_receive_poll, and nothing was pinned since */
+    apply_abort_large_delete(n, ERR_LEADER_FAILED);
+    bool recalled = subsystems_release_key_versions(
+        n); /* done in transfer_advance_receiver, and nothing was pinned since */
     CHECK(recalled);
     machine_reset(&n->machine);
     machine_open(&r->machine, n->machine.alloc);
@@ -307,12 +308,12 @@ static void check_done(struct job *job)
 
 /* ---- periodic work ---- */
 
-void transfer_receive_poll(struct node *n)
+void transfer_advance_receiver(struct node *n)
 {
     struct receiving *r = &n->state.replica->transfer->receiving;
     if (r->phase != RECEIVE_DRAINING || n->state.replica->disk_busy ||
-        n->state.replica->records.len || r->chunks || upkeep_is_writing(n) ||
-        transfer_has_send_jobs(n) || !subsystems_unpin_versions(n))
+        n->state.replica->records.len || r->chunks || upkeep_has_disk_work(n) ||
+        transfer_has_send_jobs(n) || !subsystems_release_key_versions(n))
         return;
     if (n->state.replica->update.role != RAFT_FOLLOWER ||
         !raft_wants(n->state.replica->raft, r->offer.index, r->offer.term)) {
@@ -324,26 +325,26 @@ void transfer_receive_poll(struct node *n)
     submit_job(n, n->state.replica->writer, check_run, check_done);
 }
 
-void transfer_receive_tick(struct node *n)
+void transfer_receiver_on_tick(struct node *n)
 {
     struct receiving *r = &n->state.replica->transfer->receiving;
     if (r->phase == RECEIVE_STAGING && loop_now_ms(n->loop) - r->heard_ms > TRANSFER_QUIET_MS)
         r->phase = RECEIVE_NONE; /* the staged bytes stay on disk for a resume */
 }
 
-void transfer_receive_on_peer_lost(struct node *n, uint64_t peer)
+void transfer_receiver_on_peer_lost(struct node *n, uint64_t peer)
 {
     struct receiving *r = &n->state.replica->transfer->receiving;
     if (r->phase == RECEIVE_STAGING && r->from == peer)
         r->phase = RECEIVE_NONE;
 }
 
-void receive_close(struct node *n)
+void transfer_close_receiver(struct node *n)
 {
     struct receiving *r = &n->state.replica->transfer->receiving;
     CHECK(r->chunks == 0);
     if (r->phase != RECEIVE_LOADING)
         return;
-    storage_load_close(&r->load);
+    storage_close_checkpoint(&r->load);
     machine_close(&r->machine);
 }

@@ -52,7 +52,7 @@ static void writer_run(struct job *job)
     int64_t init_timer = loop_clock_us();
     switch (w->what) {
     case MAKE_SPARE:
-        w->err = storage_create_spare(s, w->spare);
+        w->err = storage_preallocate_segment(s, w->spare);
         break;
     case BEGIN:
         w->err = storage_checkpoint_begin(s, w->index, w->term);
@@ -64,13 +64,13 @@ static void writer_run(struct job *job)
         storage_memory_checkpoint_drop(s);
         break;
     case PIECE:
-        w->err = storage_checkpoint_piece(s, buf_all(&w->piece));
+        w->err = storage_checkpoint_write_piece(s, buf_all(&w->piece));
         break;
     case COMMIT:
         w->err = storage_checkpoint_commit(s, &w->log_from);
         break;
     case TRIM:
-        w->err = storage_trim(s, w->index);
+        w->err = storage_trim_log(s, w->index);
         break;
     }
     if (w->err != ERR_OK && w->what != MAKE_SPARE && w->what != DROP_IN_MEMORY && w->what != TRIM)
@@ -146,7 +146,7 @@ static void on_checkpoint_failed(struct node *n)
     machine_save_close(u->save);
     u->save = NULL;
     u->retry_ms = loop_now_ms(n->loop) + CHECKPOINT_RETRY_MS;
-    transfer_checkpoint_done(n, false);
+    transfer_on_checkpoint_written(n, false);
     n->parts.readers->made(n, 0, false);
 }
 
@@ -161,7 +161,7 @@ static void checkpoint_written(struct node *n)
     machine_save_close(u->save);
     u->save = NULL;
     trim(n, u->job.log_from);
-    transfer_checkpoint_done(n, true);
+    transfer_on_checkpoint_written(n, true);
     n->parts.readers->made(n, u->job.index, true);
 }
 
@@ -248,7 +248,7 @@ static bool checkpoint_due(const struct node *n)
            n->machine.applied_index > 0;
 }
 
-bool upkeep_is_writing(const struct node *n)
+bool upkeep_has_disk_work(const struct node *n)
 {
     return n->state.replica->upkeep->writer_busy || n->state.replica->upkeep->save ||
            n->state.replica->upkeep->trimming;
@@ -257,7 +257,7 @@ bool upkeep_is_writing(const struct node *n)
 static void start_next_job(struct node *n)
 {
     struct upkeep *u = n->state.replica->upkeep;
-    if (u->writer_busy || u->save || n->state.stopping || transfer_installing(n))
+    if (u->writer_busy || u->save || n->state.stopping || transfer_is_installing_snapshot(n))
         return;
     if (!n->state.replica->spare && !u->spare_failed) {
         u->job.spare = ++u->spares_made;
@@ -270,11 +270,11 @@ static void start_next_job(struct node *n)
     }
 }
 
-void upkeep_checkpoint_last(struct node *n)
+void upkeep_write_final_checkpoint(struct node *n)
 {
     struct upkeep *u = n->state.replica->upkeep;
     thread_drain(n->state.replica->writer);
-    if (!u->save && !transfer_loading(n) && n->machine.applied_index > 0 &&
+    if (!u->save && !transfer_is_loading_snapshot(n) && n->machine.applied_index > 0 &&
         n->metrics.log_bytes != u->log_bytes_at)
         begin_checkpoint(n, false);
     if (u->save && !u->writer_busy) { /* the checkpoint was throttled */
@@ -292,14 +292,15 @@ void upkeep_checkpoint_last(struct node *n)
  * pins an old revision meanwhile. Otherwise a series of readers could starve compaction. */
 bool upkeep_will_free_versions(const struct node *n)
 {
-    return n->state.replica->recalling || transfer_installing(n) || kv_compact_due(n->machine.kv);
+    return n->state.replica->recalling || transfer_is_installing_snapshot(n) ||
+           kv_compact_due(n->machine.kv);
 }
 
 static bool compact_step(struct node *n)
 {
     if (!kv_compact_due(n->machine.kv))
         return false;
-    n->state.replica->recalling = !subsystems_unpin_versions(n);
+    n->state.replica->recalling = !subsystems_release_key_versions(n);
     return !n->state.replica->recalling && kv_compact_step(n->machine.kv, COMPACT_STEP);
 }
 
@@ -307,15 +308,15 @@ bool upkeep_step(struct node *n)
 {
     bool more = n->state.again;
     n->state.again = false;
-    transfer_poll(n);
+    transfer_advance_snapshots(n);
     n->parts.readers->turn(n);
-    if (transfer_loading(n)) {
+    if (transfer_is_loading_snapshot(n)) {
         n->state.replica->recalling = false;
         return false;
     }
     more = compact_step(n) || more;
     more = lease_free_step(n->machine.lease, COMPACT_STEP) || more;
-    more = subsystems_step(n) || more;
+    more = subsystems_run_background_step(n) || more;
     n->state.room = false;
     arena_reset(&n->apply);
     start_next_job(n);
@@ -327,10 +328,10 @@ bool upkeep_step(struct node *n)
 void upkeep_tick(struct node *n)
 {
     compactor_tick(n);
-    proposer_tick(n);
+    proposer_expire_requests(n);
     cluster_tick(n);
     n->state.replica->level_news = true;
-    leasing_propose_notes(n);
+    leasing_propose_ttl_checkpoints(n);
     digest_broadcast(n);
     transfer_tick(n);
     peers_record_round_trips(n);
@@ -345,7 +346,7 @@ static bool is_full(const struct node *n)
                     (n->state.replica->nospace ? n->state.replica->store_bytes_max / 20 : 0);
     uint64_t reserve = DISK_RESERVE_BYTES * (n->state.replica->nospace ? 2 : 1);
     return (int64_t)n->mem.store->used > bound || u->spare_failed ||
-           storage_free_bytes(n->state.replica->storage) < reserve;
+           storage_available_disk_bytes(n->state.replica->storage) < reserve;
 }
 
 static void on_space_timer(void *context)
@@ -353,7 +354,7 @@ static void on_space_timer(void *context)
     struct node *n = context;
     struct upkeep *u = n->state.replica->upkeep;
     if (u->spare_failed && !u->writer_busy && !u->save &&
-        storage_free_bytes(n->state.replica->storage) >
+        storage_available_disk_bytes(n->state.replica->storage) >
             LOG_SEGMENT_BYTES + 2 * (uint64_t)DISK_RESERVE_BYTES)
         u->spare_failed = false; /* the next iteration retries */
     bool full = is_full(n);
@@ -363,12 +364,12 @@ static void on_space_timer(void *context)
              "keys and compact",
              "store_bytes=%zu store_bytes_max=%lld disk_free_bytes=%llu", n->mem.store->used,
              (long long)n->state.replica->store_bytes_max,
-             (unsigned long long)storage_free_bytes(n->state.replica->storage));
+             (unsigned long long)storage_available_disk_bytes(n->state.replica->storage));
     if (!full && n->state.replica->nospace)
         slog(SLOG_INFO, "there is space again: writes are taken", "store_bytes=%zu",
              n->mem.store->used);
     n->state.replica->nospace = full;
-    proposer_run(n); /* a batch may be waiting for disk space */
+    proposer_process_pending(n); /* a batch may be waiting for disk space */
     loop_timer_set(n->loop, &n->state.replica->space_timer, loop_now_ms(n->loop) + SPACE_CHECK_MS);
 }
 
@@ -390,7 +391,7 @@ void upkeep_open(struct node *n)
     u->pace = (struct loop_timer){ .callback = on_throttle_timer, .context = n };
     buf_open(&u->job.piece, &n->alloc);
     u->log_bytes_at = 0 - n->state.replica->log_bytes_read;
-    n->state.replica->spare = storage_spare_found(n->state.replica->storage);
+    n->state.replica->spare = storage_leftover_spare_segment(n->state.replica->storage);
     u->spares_made = n->state.replica->spare;
     init_timer(n, &n->state.replica->lease_timer, leasing_on_timer, -1);
     init_timer(n, &n->state.replica->raft_timer, proposer_on_raft_timer, -1);

@@ -80,7 +80,7 @@ const struct region_alarm *alarms_list(const struct region *r, struct arena *are
 
 static bool recent(const struct region *r, int64_t at_ms)
 {
-    return at_ms && region_now(r) - at_ms < REMEMBERED_MS;
+    return at_ms && region_now_ms(r) - at_ms < REMEMBERED_MS;
 }
 
 static void check_health(struct region *r, struct span name, const struct verdict *v)
@@ -92,11 +92,11 @@ static void check_health(struct region *r, struct span name, const struct verdic
 
 static void check_remote(struct region *r, struct remote *x)
 {
-    struct region_peer_status s = region_sync_peer(r->sync, x->name);
+    struct region_peer_status s = region_sync_get_peer_status(r->sync, x->name);
     const char *name = x->channel.name;
-    int64_t silent_ms = region_now(r) - x->heard_ms;
+    int64_t silent_ms = region_now_ms(r) - x->heard_ms;
     if (s.lost > x->lost)
-        x->lost_ms = region_now(r);
+        x->lost_ms = region_now_ms(r);
     x->lost = s.lost;
     if (s.lost && recent(r, x->lost_ms))
         alarms_raise(r, TROUBLE_LOST, x->name,
@@ -168,12 +168,12 @@ static void check_homes(struct region *r, const struct region_table *t)
 
 static void check_proposal(struct region *r)
 {
-    const struct region_table *next = regions_proposed(r->n->machine.regions);
-    uint32_t awaited = regions_unconfirmed(r->n->machine.regions);
+    const struct region_table *next = regions_proposed_table(r->n->machine.regions);
+    uint32_t awaited = regions_unconfirmed_mask(r->n->machine.regions);
     if (!awaited || !r->alarms.proposed_ms)
-        r->alarms.proposed_ms = region_now(r);
+        r->alarms.proposed_ms = region_now_ms(r);
     for (size_t i = 0; next && i < next->n_regions; i++)
-        if (awaited >> i & 1 && region_now(r) - r->alarms.proposed_ms > PENDING_MS)
+        if (awaited >> i & 1 && region_now_ms(r) - r->alarms.proposed_ms > PENDING_MS)
             alarms_raise(r, TROUBLE_PENDING, next->regions[i].name,
                          "A change of the region table waits for %.*s",
                          SPAN_ARG(next->regions[i].name));
@@ -187,7 +187,7 @@ static void check_self(struct region *r)
     uint64_t repaired = region_counts(n->machine.region).repaired;
     if (repaired > r->repaired) {
         n->metrics.region_repaired += repaired - r->repaired;
-        r->alarms.repaired_ms = region_now(r);
+        r->alarms.repaired_ms = region_now_ms(r);
     }
     r->repaired = repaired;
     if (recent(r, r->alarms.repaired_ms))
@@ -197,12 +197,12 @@ static void check_self(struct region *r)
         alarms_raise(r, TROUBLE_OUTBOX, self, "The outbox lost a block (%s)", r->alarms.outbox_why);
     if (regions_removal_reason(n->machine.regions))
         alarms_raise(r, TROUBLE_REMOVED, self, "The other regions have removed this one");
-    if (fence_blocks_writes(r))
+    if (clock_skew_blocks_writes(r))
         alarms_raise(r, TROUBLE_CLOCK_SKEW, self,
                      "The leader's clock differs from most others by more than a second");
     if (!r->term || !r->synced.no_source)
-        r->alarms.sourced_ms = region_now(r);
-    else if (region_now(r) - r->alarms.sourced_ms > PENDING_MS)
+        r->alarms.sourced_ms = region_now_ms(r);
+    else if (region_now_ms(r) - r->alarms.sourced_ms > PENDING_MS)
         alarms_raise(r, TROUBLE_NO_SOURCE, self,
                      "This region must catch up, and none can serve it");
     if ((int64_t)tombstones >= n->params.region_tombstones_max / 2)

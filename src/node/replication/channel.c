@@ -18,7 +18,7 @@ static void channel_down(struct region *r, struct channel *c)
     if (!c->remote)
         return;
     receivers_on_disconnect(r, c->remote);
-    requests_on_disconnect(r, c);
+    forwarded_requests_on_disconnect(r, c);
     if (!c->member)
         region_sync_on_disconnect(r->sync, c->remote->name);
 }
@@ -27,7 +27,7 @@ void channel_remove(struct region *r, struct channel *c)
 {
     channel_down(r, c);
     if (c->line)
-        line_close(c->line);
+        region_conn_close(c->line);
     buf_close(&c->word);
     for (size_t i = 0; i < r->channels.n; i++)
         if (r->channels.items[i] == c)
@@ -36,7 +36,7 @@ void channel_remove(struct region *r, struct channel *c)
         mem_free(&r->n->alloc, c, sizeof(*c));
 }
 
-struct channel *channel_with_id(const struct region *r, uint64_t id)
+struct channel *channel_find_by_id(const struct region *r, uint64_t id)
 {
     for (size_t i = 0; i < r->channels.n; i++)
         if (r->channels.items[i]->id == id)
@@ -48,7 +48,7 @@ static void send_on(struct region *r, struct line *l, const struct feed_frame *f
 {
     feed_encode(f, &r->frame);
     r->n->metrics.region_sent_bytes += r->frame.len;
-    line_send(l, buf_all(&r->frame));
+    region_conn_send(l, buf_all(&r->frame));
     if (f->type == FEED_ANSWER) /* the answer may contain a secret */
         mem_wipe(r->frame.data, r->frame.len);
     buf_shrink(&r->frame, KEEP_BYTES);
@@ -56,27 +56,27 @@ static void send_on(struct region *r, struct line *l, const struct feed_frame *f
 
 void channel_send_frame(struct region *r, struct channel *c, const struct feed_frame *f)
 {
-    if (line_queued(c->line) > PEER_FRAME_MAX + PEER_QUEUE_BYTES_MAX)
-        line_disconnect(c->line, "it does not read what it is sent");
+    if (region_conn_queued_bytes(c->line) > PEER_FRAME_MAX + PEER_QUEUE_BYTES_MAX)
+        region_conn_disconnect(c->line, "it does not read what it is sent");
     send_on(r, c->line, f);
 }
 
-bool channel_trusted(const struct region *r, const struct channel *c)
+bool channel_is_trusted(const struct region *r, const struct channel *c)
 {
     const struct region_table *t = region_active_table(r);
     return c->member ||
            (t && t->federation == c->federation && region_find(t, span_text(c->name)) >= 0 &&
-            c->origin && !region_ended_find(t, 0, c->origin));
+            c->origin && !region_find_retired_origin(t, 0, c->origin));
 }
 
 /* ---- the handshake ---- */
 
 static void channel_up(struct region *r, struct channel *c)
 {
-    line_accept(c->line);
+    region_conn_finish_handshake(c->line);
     c->up = true;
     c->id = ++r->last_id;
-    c->heard_ms = c->fresh_ms = region_now(r);
+    c->heard_ms = c->fresh_ms = region_now_ms(r);
     heartbeat_send(r, c);
     r->tick_ms = 0;
 }
@@ -103,7 +103,7 @@ static enum feed_refusal validate_hello(const struct region *r, const struct fee
     const struct node *n = r->n;
     if (h->version_min > FEED_VERSION || h->version_max < FEED_VERSION_MIN)
         return FEED_REFUSED_VERSION;
-    if (transfer_loading(n) || n->state.stopping)
+    if (transfer_is_loading_snapshot(n) || n->state.stopping)
         return FEED_REFUSED_NOT_READY;
     if (n->machine.level < request_since(&(struct request){ .type = REQUEST_REGION }))
         return FEED_REFUSED_LEVEL;
@@ -112,7 +112,7 @@ static enum feed_refusal validate_hello(const struct region *r, const struct fee
     if (!region_name_is_valid(h->region) ||
         (region_own_name(r).len && !span_equal(h->wanted, region_own_name(r))))
         return FEED_REFUSED_REGION;
-    bool ours = h->cluster == n->header.cluster_id && cluster_member(n, h->member);
+    bool ours = h->cluster == n->header.cluster_id && cluster_find_member(n, h->member);
     return span_equal(h->region, h->wanted) && !ours ? FEED_REFUSED_REGION : 0;
 }
 
@@ -122,8 +122,8 @@ static void on_hello(struct region *r, struct line *l, const struct feed_hello *
     if (reason) {
         struct feed_refuse no = { (uint8_t)reason, span_text(feed_refusal_text(reason)) };
         send_on(r, l, &(struct feed_frame){ FEED_REFUSE, .refuse = no });
-        line_flush(l);
-        line_disconnect(l, "it was refused");
+        region_conn_flush(l);
+        region_conn_disconnect(l, "it was refused");
         return;
     }
     struct channel *c = l->owner = mem_zero(&r->n->alloc, sizeof(*c));
@@ -140,7 +140,7 @@ static bool on_hello_reply(struct region *r, struct remote *x, const struct feed
 {
     if (f->type == FEED_REFUSE) {
         x->refusal = f->refuse.reason;
-        line_disconnect(x->channel.line, feed_refusal_text(x->refusal));
+        region_conn_disconnect(x->channel.line, feed_refusal_text(x->refusal));
         return true;
     }
     if (f->type != FEED_WELCOME || f->welcome.version < FEED_VERSION_MIN ||
@@ -164,7 +164,7 @@ static bool dispatch_outbound(struct region *r, struct remote *x, const struct f
         receiver_on_batch(r, x, &f->batch);
         return true;
     case FEED_GONE:
-        receiver_on_gone(r, x, f->gone.id);
+        receiver_on_records_missing(r, x, f->gone.id);
         return true;
     case FEED_ANSWER:
         forwarded_on_response(r, x->channel.id, &f->answer);
@@ -229,12 +229,12 @@ static void on_frame(struct node *n, struct line *l, struct span bytes)
     struct feed_frame f;
     n->metrics.region_received_bytes += bytes.len;
     if (feed_decode(bytes, &f) != ERR_OK)
-        line_disconnect(l, "it sent a frame that cannot be read");
+        region_conn_disconnect(l, "it sent a frame that cannot be read");
     else if (!l->owner && f.type == FEED_HELLO)
         on_hello(r, l, &f.hello);
     else if (!l->owner || !dispatch(r, l->owner, &f))
-        line_disconnect(l, "it sent a frame out of place");
-    region_wake(r, 0);
+        region_conn_disconnect(l, "it sent a frame out of place");
+    region_schedule_work(r, 0);
 }
 
 static void on_down(struct node *n, struct line *l, const char *why)

@@ -23,7 +23,7 @@ static uint64_t highest_elsewhere(const struct region *r, struct span lost, uint
                                   uint64_t origin)
 {
     const struct region_table *t = region_active_table(r);
-    uint64_t stable = region_vector_at(region_stable_vector(r->n->machine.region, group), origin),
+    uint64_t stable = region_vector_get(region_stable_vector(r->n->machine.region, group), origin),
              most = 0;
     for (size_t i = 0; i < t->n_regions; i++) {
         struct span name = t->regions[i].name;
@@ -33,7 +33,8 @@ static uint64_t highest_elsewhere(const struct region *r, struct span lost, uint
             continue;
         if (span_equal(name, region_own_name(r)))
             has = region_last_applied(r, group, origin);
-        else if (remote_progress(x, group) && !region_sync_peer(r->sync, name).forked)
+        else if (remote_find_progress(x, group) &&
+                 !region_sync_get_peer_status(r->sync, name).forked)
             has = remote_applied_number(x, group, origin);
         most = has > most ? has : most;
     }
@@ -44,7 +45,7 @@ static void count_exposed(struct region *r, struct region_inquiry *q, struct spa
                           uint32_t group)
 {
     bool self = span_equal(lost, region_own_name(r));
-    const struct progress *p = remote_progress(remote_find(r, lost), group);
+    const struct progress *p = remote_find_progress(remote_find(r, lost), group);
     if (!self && !p) {
         q->answer.complete = false; /* no report from that region since this member started */
         return;
@@ -67,8 +68,10 @@ static void count_exposed(struct region *r, struct region_inquiry *q, struct spa
     }
 }
 
-struct region_inquiry *region_what_if_lost(struct node *n, struct span region, size_t writes_max,
-                                           region_exposure_callback *done, void *context)
+struct region_inquiry *region_find_unreplicated_writes(struct node *n, struct span region,
+                                                       size_t writes_max,
+                                                       region_exposure_callback *done,
+                                                       void *context)
 {
     struct region *r = n->state.region;
     const struct region_table *t = region_active_table(r);
@@ -83,14 +86,14 @@ struct region_inquiry *region_what_if_lost(struct node *n, struct span region, s
         if (region_in_group(t, region, t->groups[i].id))
             count_exposed(r, q, region, t->groups[i].id);
     VEC_PUSH(&r->inquiries, &n->alloc, q);
-    region_wake(r, 0);
+    region_schedule_work(r, 0);
     return q;
 }
 
-void region_inquiry_cancel(struct node *n, struct region_inquiry *q)
+void region_cancel_unreplicated_query(struct node *n, struct region_inquiry *q)
 {
     q->done = NULL;
-    region_wake(n->state.region, 0);
+    region_schedule_work(n->state.region, 0);
 }
 
 static struct span key_of(const struct region_op *op)
@@ -98,7 +101,7 @@ static struct span key_of(const struct region_op *op)
     if (op->kind == REGION_OP_PUT || op->kind == REGION_OP_DELETE)
         return op->put.key;
     if (op->kind == REGION_OP_PART)
-        return region_part_key(op->auth.name);
+        return region_crdt_part_key(op->auth.name);
     return op->kind == REGION_OP_USER || op->kind == REGION_OP_ROLE ? op->auth.name : SPAN_NONE;
 }
 
@@ -134,12 +137,12 @@ static void list_next_block(struct region *r, struct region_inquiry *q)
     struct span records = SPAN_NONE, bytes;
     struct region_record rec;
     size_t n;
-    enum spool_read got = outbox_records(&r->outbox, u->group, from, &records, &n);
+    enum spool_read got = outbox_read_records(&r->outbox, u->group, from, &records, &n);
     if (got == SPOOL_LOADING)
         return;
     if (got == SPOOL_MISSING) {
         q->answer.complete = false;
-        u->next = outbox_next(&r->outbox, u->group, from);
+        u->next = outbox_next_record_number(&r->outbox, u->group, from);
     }
     for (; u->next <= u->last && feed_record_read(&records, &bytes); u->next++) {
         arena_reset(&r->arena);
@@ -149,7 +152,7 @@ static void list_next_block(struct region *r, struct region_inquiry *q)
         }
     }
     q->range += !u->next || u->next > u->last;
-    region_wake(r, 0);
+    region_schedule_work(r, 0);
 }
 
 static void inquiry_free(struct region *r, struct region_inquiry *q)
@@ -160,7 +163,7 @@ static void inquiry_free(struct region *r, struct region_inquiry *q)
     mem_free(&r->n->alloc, q, sizeof(*q));
 }
 
-void what_if_lost_work(struct region *r)
+void unreplicated_queries_advance(struct region *r)
 {
     for (size_t i = r->inquiries.n; i-- > 0;) {
         struct region_inquiry *q = r->inquiries.items[i];
@@ -177,7 +180,7 @@ void what_if_lost_work(struct region *r)
     }
 }
 
-void what_if_lost_close(struct region *r)
+void unreplicated_queries_close(struct region *r)
 {
     for (size_t i = 0; i < r->inquiries.n; i++)
         inquiry_free(r, r->inquiries.items[i]);

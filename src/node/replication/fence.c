@@ -12,7 +12,7 @@ enum {
 
 static int64_t own_base_ms(const struct region *r)
 {
-    return loop_wall_ms(r->n->loop) - region_now(r);
+    return loop_wall_ms(r->n->loop) - region_now_ms(r);
 }
 
 static bool is_out_of_bounds(const struct fence *f, int64_t base_ms)
@@ -20,12 +20,12 @@ static bool is_out_of_bounds(const struct fence *f, int64_t base_ms)
     return f->known && (base_ms < f->low_ms || base_ms > f->high_ms);
 }
 
-bool fence_blocks_writes(const struct region *r)
+bool clock_skew_blocks_writes(const struct region *r)
 {
-    return is_out_of_bounds(&r->fence, own_base_ms(r)) && replica_leads(r->n);
+    return is_out_of_bounds(&r->fence, own_base_ms(r)) && replica_is_leader(r->n);
 }
 
-int64_t fence_offset_ms(const struct region *r, const struct channel *c)
+int64_t clock_skew_to_peer_ms(const struct region *r, const struct channel *c)
 {
     return c->clock_ms ? c->clock_base_ms - own_base_ms(r) : 0;
 }
@@ -35,25 +35,25 @@ int64_t fence_offset_ms(const struct region *r, const struct channel *c)
 static bool has_vote(const struct region *r, const struct channel *c)
 {
     return (c->remote || c->member) && c->up && c->clock_ms &&
-           region_now(r) - c->clock_ms <= REGION_AWAY_MS && channel_trusted(r, c);
+           region_now_ms(r) - c->clock_ms <= REGION_AWAY_MS && channel_is_trusted(r, c);
 }
 
 static void transfer_leadership(struct region *r)
 {
-    r->fence.handed_ms = region_now(r);
+    r->fence.handed_ms = region_now_ms(r);
     for (size_t i = 0; i < r->channels.n; i++) {
         const struct channel *c = r->channels.items[i];
         if (c->member && has_vote(r, c) && !is_out_of_bounds(&r->fence, c->clock_base_ms) &&
-            cluster_transfer(r->n, c->member)) {
+            cluster_transfer_leadership(r->n, c->member)) {
             slog(SLOG_WARN, "this member's clock is wrong, so another one takes the lead",
                  "member=%llx offset_ms=%lld", (unsigned long long)c->member,
-                 (long long)-fence_offset_ms(r, c));
+                 (long long)-clock_skew_to_peer_ms(r, c));
             return;
         }
     }
 }
 
-void fence_tick(struct region *r)
+void clock_skew_check(struct region *r)
 {
     int64_t sorted[CLOCKS_MAX];
     size_t count = 0;
@@ -72,6 +72,6 @@ void fence_tick(struct region *r)
         return;
     r->fence.low_ms = sorted[count - majority] - SKEW_MS_MAX;
     r->fence.high_ms = sorted[majority - 1] + SKEW_MS_MAX;
-    if (fence_blocks_writes(r) && region_now(r) - r->fence.handed_ms >= HAND_OVER_MS)
+    if (clock_skew_blocks_writes(r) && region_now_ms(r) - r->fence.handed_ms >= HAND_OVER_MS)
         transfer_leadership(r);
 }

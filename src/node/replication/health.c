@@ -35,15 +35,15 @@ static uint8_t own_fault(struct region *r)
 {
     const struct node *n = r->n;
     if (r->overloads != n->metrics.requests_overloaded)
-        r->overloaded_until_ms = region_now(r) + NODE_TICK_MS;
+        r->overloaded_until_ms = region_now_ms(r) + NODE_TICK_MS;
     r->overloads = n->metrics.requests_overloaded;
-    if (!replica_leads(n))
+    if (!replica_is_leader(n))
         return r->leader ? r->leader->channel.fault : FEED_NO_FAULT;
-    if (replica_nospace(n))
+    if (replica_is_out_of_space(n))
         return FEED_NO_SPACE;
-    if (fence_blocks_writes(r))
+    if (clock_skew_blocks_writes(r))
         return FEED_WRONG_CLOCK;
-    if (region_now(r) < r->overloaded_until_ms)
+    if (region_now_ms(r) < r->overloaded_until_ms)
         return FEED_OVERLOADED;
     return has_disconnected_voter(n) ? FEED_MEMBER_DOWN : FEED_NO_FAULT;
 }
@@ -116,7 +116,7 @@ static void update_and_log(struct region *r, struct verdict *v, struct span name
                            struct region_health_status s)
 {
     struct verdict before = *v;
-    region_health_update(v, s, region_now(r));
+    region_health_update(v, s, region_now_ms(r));
     if (before.served && v->standing.health != before.standing.health)
         slog(SLOG_WARN, "the health of a region has changed", "region=%.*s health=%s reason=%s",
              SPAN_ARG(name), names[v->standing.health], slog_quote(v->standing.reason));
@@ -137,7 +137,7 @@ void region_health_tick(struct region *r)
         return;
     r->fault = own_fault(r);
     struct region_health_status s = reported_health(r->state, r->fault);
-    if (replica_age_ms(r->n) > REGION_AWAY_MS)
+    if (replica_staleness_ms(r->n) > REGION_AWAY_MS)
         s = (struct region_health_status){ REGION_IS_DOWN, "this member has no leader" };
     if (!joins_a_prefix(&r->verdict, r->state, s))
         update_and_log(r, &r->verdict, region_own_name(r), s);

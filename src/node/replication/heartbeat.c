@@ -14,15 +14,15 @@ enum {
 static bool drill_active(const struct region *r)
 {
     return r->leader ? r->leader->channel.drills && r->leader->channel.up
-                     : region_now(r) < r->drill_until_ms;
+                     : region_now_ms(r) < r->drill_until_ms;
 }
 
 /* ---- sending ---- */
 
 static uint64_t age_ms(struct node *n)
 {
-    bool replaying = n->machine.applied_index < replica_ready_index(n);
-    return (uint64_t)(replaying ? REGION_NEVER_MS : replica_age_ms(n));
+    bool replaying = n->machine.applied_index < replica_last_index_at_startup(n);
+    return (uint64_t)(replaying ? REGION_NEVER_MS : replica_staleness_ms(n));
 }
 
 /* After a restart: true while writes that other regions made in the meantime may still be
@@ -31,11 +31,11 @@ static bool is_behind(const struct region *r)
 {
     for (size_t i = 0; !r->verdict.served && i < r->remotes.n; i++) {
         const struct remote *x = r->remotes.items[i];
-        if (!x->ever_heard && !x->error[0] && region_now(r) - x->heard_ms <= REGION_AWAY_MS)
+        if (!x->ever_heard && !x->error[0] && region_now_ms(r) - x->heard_ms <= REGION_AWAY_MS)
             return true;
         for (size_t k = 0; remote_is_alive(r, x) && k < x->groups.n; k++)
             if (!x->groups.items[k].complete_ms &&
-                region_now(r) - x->groups.items[k].awaited_ms < BEHIND_MS_MAX)
+                region_now_ms(r) - x->groups.items[k].awaited_ms < BEHIND_MS_MAX)
                 return true;
     }
     return false;
@@ -49,15 +49,15 @@ static enum feed_state own_state(const struct region *r)
         return FEED_JOINING;
     if (regions_removal_reason(m->regions))
         return FEED_OUT;
-    if (regions_renewing(m->regions))
+    if (regions_renewal_reason(m->regions))
         return FEED_RECOVERING;
-    if (regions_drained(m->regions))
+    if (regions_is_drained(m->regions))
         return FEED_DRAINED;
     for (size_t i = 0; i < t->n_rules; i++) {
         const struct region_rule *rule = &t->rules[i];
         if (!region_in_group(t, region_own_name(r), rule->group))
             continue;
-        if (regions_joining(m->regions, rule->group) || !regions_home_of(m->regions, rule).open)
+        if (regions_is_joining(m->regions, rule->group) || !regions_get_home(m->regions, rule).open)
             return FEED_JOINING;
         if (region_is_catching_up(m->region, rule->group))
             return FEED_RECOVERING;
@@ -83,7 +83,7 @@ static void send_vectors(struct region *r, struct channel *c)
 static void send_gossip(struct region *r, struct channel *c)
 {
     const struct regions *table = r->n->machine.regions;
-    if (!regions_origin(table) || c->word_sent == regions_version(table) + 1)
+    if (!regions_own_origin(table) || c->word_sent == regions_version(table) + 1)
         return;
     c->word_sent = regions_version(table) + 1;
     buf_reset(&r->scratch);
@@ -97,11 +97,11 @@ void heartbeat_send(struct region *r, struct channel *c)
     const struct region_table *t = region_active_table(r);
     struct feed_heartbeat h = {
         .clock_ms = loop_wall_ms(n->loop),
-        .sent_ms = (uint64_t)region_now(r),
-        .echo_ms = c->sent_ms ? c->sent_ms + (uint64_t)(region_now(r) - c->heard_ms) : 0,
+        .sent_ms = (uint64_t)region_now_ms(r),
+        .echo_ms = c->sent_ms ? c->sent_ms + (uint64_t)(region_now_ms(r) - c->heard_ms) : 0,
         .age_ms = age_ms(n),
         .epoch = t ? t->epoch : 0,
-        .origin = regions_origin(n->machine.regions),
+        .origin = regions_own_origin(n->machine.regions),
         .state = r->state,
         .fault = r->fault,
         .drills = drill_active(r),
@@ -132,7 +132,8 @@ void heartbeat_send(struct region *r, struct channel *c)
 static struct remote *represented_region(const struct region *r, const struct channel *c)
 {
     struct remote *x = c->member ? NULL : remote_find(r, span_text(c->name));
-    if (x && !c->remote && x->channel.current && region_now(r) - x->channel.heard_ms < PREFERRED_MS)
+    if (x && !c->remote && x->channel.current &&
+        region_now_ms(r) - x->channel.heard_ms < PREFERRED_MS)
         return NULL;
     return x;
 }
@@ -142,7 +143,7 @@ static bool measure_clock(struct region *r, struct channel *c, const struct feed
     int64_t now = loop_clock_us() / 1000;
     uint64_t round_trip = (uint64_t)now + 1 - h->echo_ms; /* both ends round to milliseconds */
     c->sent_ms = h->sent_ms;
-    c->heard_ms = region_now(r);
+    c->heard_ms = region_now_ms(r);
     if (!h->echo_ms || round_trip > CLOCK_ROUND_TRIP_MS_MAX || h->clock_ms < 0 ||
         h->clock_ms > region_hlc_ms(UINT64_MAX))
         return false;
@@ -161,7 +162,7 @@ static bool is_empty_cluster(const struct region *r, struct channel *c,
     if (h->epoch || !t || !c->remote || c->member || region_find(t, c->remote->name) < 0)
         return false;
     c->current = false;
-    if (region_now(r) - c->remote->heard_ms > REGION_AWAY_MS)
+    if (region_now_ms(r) - c->remote->heard_ms > REGION_AWAY_MS)
         snprintf(c->remote->error, sizeof(c->remote->error),
                  "%s: the cluster there has no data; remove the region and add it again",
                  c->remote->url);
@@ -185,12 +186,12 @@ static void on_region_heartbeat(struct region *r, const struct channel *c, struc
         r->tick_ms = 0;
     x->state = h->state;
     x->epoch = h->epoch;
-    if (h->beat.len && region_sync_on_beat(r->sync, x->name, h->beat, region_now(r)) != ERR_OK)
-        line_disconnect(c->line, "it sent a heartbeat that cannot be read");
+    if (h->beat.len && region_sync_on_beat(r->sync, x->name, h->beat, region_now_ms(r)) != ERR_OK)
+        region_conn_disconnect(c->line, "it sent a heartbeat that cannot be read");
     if (!c->current)
         return;
     x->ever_heard = true;
-    x->heard_ms = region_now(r);
+    x->heard_ms = region_now_ms(r);
     x->origin = h->origin;
     x->fault = h->fault;
     if (c->remote)
@@ -199,7 +200,7 @@ static void on_region_heartbeat(struct region *r, const struct channel *c, struc
     for (size_t i = 0; i < REGIONS_MAX; i++)
         if (!span_varint(&silences, &x->silences_s[i]))
             x->silences_s[i] = 0;
-    int64_t round_trip_us = line_round_trip_us(c->line);
+    int64_t round_trip_us = region_conn_round_trip_us(c->line);
     if (round_trip_us >= 0)
         region_sync_set_rtt(r->sync, x->name, round_trip_us / 1000);
 }
@@ -207,7 +208,7 @@ static void on_region_heartbeat(struct region *r, const struct channel *c, struc
 void heartbeat_on_frame(struct region *r, struct channel *c, const struct feed_heartbeat *h)
 {
     const struct region_table *t = region_active_table(r);
-    uint64_t delay = h->echo_ms ? (uint64_t)region_now(r) - h->echo_ms : 0;
+    uint64_t delay = h->echo_ms ? (uint64_t)region_now_ms(r) - h->echo_ms : 0;
     if (c->member)
         on_member_heartbeat(r, c, h);
     c->drills = h->drills;
@@ -215,10 +216,10 @@ void heartbeat_on_frame(struct region *r, struct channel *c, const struct feed_h
     c->origin = h->origin;
     c->fault = h->fault;
     c->delay_ms = delay < REGION_NEVER_MS ? (int64_t)delay : 0;
-    c->current = h->age_ms <= REGION_AWAY_MS && !(t && region_ended_find(t, 0, h->origin));
+    c->current = h->age_ms <= REGION_AWAY_MS && !(t && region_find_retired_origin(t, 0, h->origin));
     if (h->age_ms > REGION_AWAY_MS || is_empty_cluster(r, c, h))
         return;
-    c->fresh_ms = region_now(r);
+    c->fresh_ms = region_now_ms(r);
     struct remote *x = represented_region(r, c);
     if (!c->member && (h->drills || drill_active(r))) {
         c->current = false; /* the connection stays open for the isolation drill's report */
@@ -228,7 +229,7 @@ void heartbeat_on_frame(struct region *r, struct channel *c, const struct feed_h
         on_region_heartbeat(r, c, x, h);
         if (timed && c->current && h->beat.len)
             region_sync_set_beat_time(r->sync, x->name,
-                                      region_now(r) - (int64_t)h->age_ms - c->delay_ms,
+                                      region_now_ms(r) - (int64_t)h->age_ms - c->delay_ms,
                                       c->clock_base_ms);
     }
 }
@@ -236,11 +237,11 @@ void heartbeat_on_frame(struct region *r, struct channel *c, const struct feed_h
 static void update_staleness(const struct region *r, const struct remote *x, struct progress *p)
 {
     const struct region_state *s = r->n->machine.region;
-    struct region_dot last = { x->origin, region_vector_at(&p->has, x->origin) };
+    struct region_dot last = { x->origin, region_vector_get(&p->has, x->origin) };
     if (region_last_applied(r, p->group, last.origin) >= last.number)
         p->complete_ms = p->told_ms;
     else if (region_last_applied(r, p->group, p->awaited.origin) >=
-             region_required_number(s, p->group, p->awaited))
+             region_required_record(s, p->group, p->awaited))
         p->complete_ms = p->awaited_ms;
     else
         return;
@@ -258,10 +259,10 @@ void heartbeat_on_vector(struct region *r, struct channel *c, const struct feed_
         v->age_ms > REGION_AWAY_MS)
         return;
     if (!region_vector_decode(&in, &r->n->turn, &has) || in.len) {
-        line_disconnect(c->line, "it sent a vector that cannot be read");
+        region_conn_disconnect(c->line, "it sent a vector that cannot be read");
         return;
     }
-    struct progress *p = remote_progress(x, (uint32_t)v->group);
+    struct progress *p = remote_find_progress(x, (uint32_t)v->group);
     if (!p) {
         VEC_PUSH(&x->groups, &r->n->alloc, ((struct progress){ .group = (uint32_t)v->group }));
         p = &x->groups.items[x->groups.n - 1];
@@ -269,7 +270,7 @@ void heartbeat_on_vector(struct region *r, struct channel *c, const struct feed_
     p->has.n = 0;
     for (size_t i = 0; i < has.n; i++)
         region_vector_set(&p->has, &r->n->alloc, has.items[i].origin, has.items[i].number);
-    p->told_ms = region_now(r) - (int64_t)v->age_ms - c->delay_ms;
+    p->told_ms = region_now_ms(r) - (int64_t)v->age_ms - c->delay_ms;
     update_staleness(r, x, p);
 }
 
@@ -284,17 +285,17 @@ static void evaluate_gossip(struct region *r, struct channel *c)
         return;
     c->word_err =
         regions_gossip_check(r->n->machine.regions, buf_all(&c->word), &r->n->turn, &news);
-    if (c->word_err != ERR_OK || !news || !replica_leader(r->n))
+    if (c->word_err != ERR_OK || !news || !replica_leader_id(r->n))
         return;
     struct region_command word = { .kind = REGION_DO_GOSSIP, .bytes = buf_all(&c->word) };
     /* A failed proposal is retried every second. */
-    if (replica_leads(r->n) || !x || !x->channel.current)
-        region_propose_with_proof(r, word, c->federation, NULL);
+    if (replica_is_leader(r->n) || !x || !x->channel.current)
+        region_propose_with_cluster_id(r, word, c->federation, NULL);
 }
 
-void heartbeats_work(struct region *r)
+void heartbeats_send_due(struct region *r)
 {
-    int64_t now = region_now(r);
+    int64_t now = region_now_ms(r);
     bool beats = now >= r->heartbeat_ms, vectors = r->vectors_due && now >= r->vectors_ms;
     if (beats) {
         r->state = (uint8_t)own_state(r);
@@ -304,7 +305,7 @@ void heartbeats_work(struct region *r)
         r->vectors_due = false;
         r->vectors_ms = now + BATCH_MS;
     } else if (r->vectors_due) {
-        region_wake(r, r->vectors_ms - now);
+        region_schedule_work(r, r->vectors_ms - now);
     }
     for (size_t i = 0; i < r->channels.n; i++) {
         struct channel *c = r->channels.items[i];

@@ -32,7 +32,7 @@ static struct outbox_stream *find_or_add(struct outbox *o, uint32_t group, uint6
 
 static uint64_t applied(const struct region_state *state, const struct outbox_stream *s)
 {
-    return region_vector_at(region_applied_vector(state, s->group), s->origin);
+    return region_vector_get(region_applied_vector(state, s->group), s->origin);
 }
 
 /* ---- recovery and closing ---- */
@@ -81,11 +81,11 @@ void outbox_recover(struct outbox *o, const struct region_state *state)
     if (l.files.n)
         qsort(l.files.items, l.files.n, sizeof(*l.files.items), by_segment);
     for (size_t i = 0; i < l.files.n; i++)
-        spool_recover(l.files.items[i].spool, l.files.items[i].segment);
+        spool_recover_segment(l.files.items[i].spool, l.files.items[i].segment);
     VEC_CLOSE(&l.files, o->dir.alloc);
     for (size_t i = 0; i < o->streams.n; i++) {
         const struct outbox_stream *s = &o->streams.items[i];
-        uint64_t last = spool_last(s->chains) < applied(state, s) ? 0 : applied(state, s);
+        uint64_t last = spool_last_number(s->chains) < applied(state, s) ? 0 : applied(state, s);
         spool_truncate(s->records, last);
         spool_truncate(s->chains, last);
     }
@@ -144,7 +144,7 @@ static struct spool *oldest_if_over_limit(const struct outbox *o, uint32_t group
     uint64_t bytes = 0, last;
     for (size_t i = 0; i < o->streams.n; i++) {
         struct spool *s = o->streams.items[i].records;
-        if (o->streams.items[i].group != group || !spool_oldest(s, &last, &wall_ms))
+        if (o->streams.items[i].group != group || !spool_get_oldest_block(s, &last, &wall_ms))
             continue;
         bytes += spool_bytes(s);
         if (wall_ms < oldest_ms) {
@@ -160,41 +160,42 @@ static void trim_stream(const struct outbox_stream *s, uint64_t stable,
 {
     uint64_t last;
     int64_t wall_ms;
-    while (spool_oldest(s->records, &last, &wall_ms) &&
+    while (spool_get_oldest_block(s->records, &last, &wall_ms) &&
            (last <= stable || b->now_ms - wall_ms > b->keep_ms))
-        spool_drop_oldest(s->records);
-    while (spool_oldest(s->chains, &last, &wall_ms) && last < spool_last(s->chains) &&
+        spool_drop_oldest_block(s->records);
+    while (spool_get_oldest_block(s->chains, &last, &wall_ms) &&
+           last < spool_last_number(s->chains) &&
            (spool_bytes(s->chains) > b->group_bytes + SPOOL_BLOCK_BYTES ||
             b->now_ms - wall_ms > b->keep_ms * OUTBOX_CHAINS_LONGER))
-        spool_drop_oldest(s->chains);
+        spool_drop_oldest_block(s->chains);
 }
 
 void outbox_trim(struct outbox *o, const struct region_state *state, const struct outbox_limits *b)
 {
     for (size_t i = 0; i < o->streams.n; i++) {
         const struct outbox_stream *s = &o->streams.items[i];
-        trim_stream(s, region_vector_at(region_stable_vector(state, s->group), s->origin), b);
+        trim_stream(s, region_vector_get(region_stable_vector(state, s->group), s->origin), b);
     }
     for (size_t i = 0; i < o->streams.n; i++) {
         const struct outbox_stream *s = &o->streams.items[i];
         struct spool *oldest;
         while (spool_bytes(s->records) &&
                (oldest = oldest_if_over_limit(o, s->group, b->group_bytes)))
-            spool_drop_oldest(oldest);
+            spool_drop_oldest_block(oldest);
     }
 }
 
 /* ---- reading ---- */
 
-enum spool_read outbox_records(struct outbox *o, uint32_t group, struct region_dot from,
-                               struct span *records, size_t *count)
+enum spool_read outbox_read_records(struct outbox *o, uint32_t group, struct region_dot from,
+                                    struct span *records, size_t *count)
 {
     const struct outbox_stream *s = find(o, group, from.origin);
     return s ? spool_read(s->records, from.number, records, count) : SPOOL_MISSING;
 }
 
-bool outbox_chain(struct outbox *o, const struct region_state *state, uint32_t group,
-                  struct region_dot at, uint64_t *chain)
+bool outbox_get_chain_hash(struct outbox *o, const struct region_state *state, uint32_t group,
+                           struct region_dot at, uint64_t *chain)
 {
     const struct outbox_stream *s = find(o, group, at.origin);
     struct span entries;
@@ -202,21 +203,21 @@ bool outbox_chain(struct outbox *o, const struct region_state *state, uint32_t g
     *chain = 0;
     if (!at.number)
         return true;
-    if (at.number == region_vector_at(region_applied_vector(state, group), at.origin)) {
-        *chain = region_last_chain(state, group, at.origin);
+    if (at.number == region_vector_get(region_applied_vector(state, group), at.origin)) {
+        *chain = region_last_chain_hash(state, group, at.origin);
         return true;
     }
     if (!s)
         return false;
-    spool_fetch(s->chains, at.number + 1);
+    spool_load_block_now(s->chains, at.number + 1);
     return spool_read(s->chains, at.number + 1, &entries, &count) == SPOOL_READY &&
            span_u64(&entries, chain);
 }
 
-uint64_t outbox_next(const struct outbox *o, uint32_t group, struct region_dot after)
+uint64_t outbox_next_record_number(const struct outbox *o, uint32_t group, struct region_dot after)
 {
     const struct outbox_stream *s = find(o, group, after.origin);
-    return s ? spool_next(s->records, after.number) : 0;
+    return s ? spool_next_number(s->records, after.number) : 0;
 }
 
 uint64_t outbox_bytes(const struct outbox *o)

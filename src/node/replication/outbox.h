@@ -37,12 +37,12 @@ void outbox_trim(struct outbox *o, const struct region_state *state,
                  const struct outbox_limits *limits);
 
 /* Reads consecutive records starting at `from`, in the encoding of a BATCH frame. */
-enum spool_read outbox_records(struct outbox *o, uint32_t group, struct region_dot from,
-                               struct span *records, size_t *count);
+enum spool_read outbox_read_records(struct outbox *o, uint32_t group, struct region_dot from,
+                                    struct span *records, size_t *count);
 /* Gets the chain hash after a record, reading the disk synchronously if needed. Returns false if
  * the hash is no longer stored. */
-bool outbox_chain(struct outbox *o, const struct region_state *state, uint32_t group,
-                  struct region_dot at, uint64_t *chain);
+bool outbox_get_chain_hash(struct outbox *o, const struct region_state *state, uint32_t group,
+                           struct region_dot at, uint64_t *chain);
 /* Returns the number of the first stored record after `after`, or 0. */
-uint64_t outbox_next(const struct outbox *o, uint32_t group, struct region_dot after);
+uint64_t outbox_next_record_number(const struct outbox *o, uint32_t group, struct region_dot after);
 uint64_t outbox_bytes(const struct outbox *o);

@@ -37,44 +37,45 @@ static void send_poll(void *context, struct span region, const struct region_pol
                        &(struct feed_frame){ FEED_POLL, .poll = f });
 }
 
-struct region_rounds *region_rounds_open(struct node *n, uint32_t group, struct region_need need,
-                                         const uint8_t *request, region_quorum_callback *next,
-                                         void *context)
+struct region_rounds *region_quorum_request_open(struct node *n, uint32_t group,
+                                                 struct region_need need, const uint8_t *request,
+                                                 region_quorum_callback *next, void *context)
 {
     struct region *r = n->state.region;
     struct region_voters voters = { r, connection_id, send_poll, &r->last_id };
     struct region_rounds *q = mem_alloc(&n->alloc, sizeof(*q));
     *q = (struct region_rounds){
-        region_quorum_open(r->sync, &voters, group, need, request, region_now(r)), next, context
+        region_quorum_open(r->sync, &voters, group, need, request, region_now_ms(r)), next, context
     };
     VEC_PUSH(&r->quorums, &n->alloc, q);
-    region_wake(r, 0);
+    region_schedule_work(r, 0);
     return q;
 }
 
-void region_rounds_on_executed(struct node *n, struct region_rounds *q)
+void region_quorum_request_on_executed(struct node *n, struct region_rounds *q)
 {
-    region_quorum_on_executed(q->quorum, !transfer_loading(n), region_now(n->state.region));
-    region_wake(n->state.region, 0);
+    region_quorum_on_executed(q->quorum, !transfer_is_loading_snapshot(n),
+                              region_now_ms(n->state.region));
+    region_schedule_work(n->state.region, 0);
 }
 
-void region_rounds_close(struct node *n, struct region_rounds *q)
+void region_quorum_request_close(struct node *n, struct region_rounds *q)
 {
     q->next = NULL;
-    region_wake(n->state.region, 0);
+    region_schedule_work(n->state.region, 0);
 }
 
 void quorum_on_vote(struct region *r, const struct remote *x, const struct feed_vote *v)
 {
-    for (size_t i = 0; !transfer_loading(r->n) && i < r->quorums.n; i++)
+    for (size_t i = 0; !transfer_is_loading_snapshot(r->n) && i < r->quorums.n; i++)
         region_quorum_on_vote(r->quorums.items[i]->quorum, x->name, v->id, v->heads);
 }
 
 static struct region_moment current_clocks(const struct region *r)
 {
-    struct region_moment at = { region_now(r), loop_wall_ms(r->n->loop), 0 };
+    struct region_moment at = { region_now_ms(r), loop_wall_ms(r->n->loop), 0 };
     const struct channel *c = r->leader ? &r->leader->channel : NULL;
-    if (replica_leads(r->n))
+    if (replica_is_leader(r->n))
         at.leader_wall_ms = at.wall_ms;
     else if (c && c->up && c->clock_ms && at.now_ms - c->clock_ms <= REGION_FRESH_MS)
         at.leader_wall_ms = at.now_ms + c->clock_base_ms;
@@ -87,10 +88,10 @@ static void step_request(struct region *r, struct region_rounds *q)
     bool failed = next == REGION_QUORUM_UNREACHABLE || next == REGION_QUORUM_UNKNOWN;
     r->n->metrics.region_quorums_failed += failed;
     r->n->metrics.region_quorums_early +=
-        next == REGION_QUORUM_RUN && region_quorum_ran_early(q->quorum);
+        next == REGION_QUORUM_RUN && region_quorum_skipped_catch_up(q->quorum);
     r->refused += failed;
     if (next == REGION_QUORUM_LINGER)
-        region_wake(r, LINGER_MS);
+        region_schedule_work(r, LINGER_MS);
     else if (next != REGION_QUORUM_WAIT)
         q->next(q->context, next);
 }
@@ -102,7 +103,7 @@ static void on_read_index(struct ticket *t, enum err e)
     struct poll *p = (struct poll *)t;
     if (e != ERR_OK)
         p->deadline_ms = 0;
-    region_wake(p->reader.room, 0);
+    region_schedule_work(p->reader.room, 0);
 }
 
 /* Queues another region's quorum poll. In the catch-up round this member votes for its whole
@@ -118,23 +119,23 @@ void quorum_on_poll(struct region *r, const struct channel *c, const struct feed
                         .id = f->id,
                         .epoch = f->epoch,
                         .group = (uint32_t)f->group,
-                        .deadline_ms = region_now(r) + REGION_QUORUM_MS };
+                        .deadline_ms = region_now_ms(r) + REGION_QUORUM_MS };
     buf_open(&p->heads, &r->n->alloc);
     buf_span(&p->heads, f->heads);
     VEC_PUSH(&r->polls, &r->n->alloc, p);
-    if (!f->heads.len && !replica_can_read_now(r->n))
+    if (!f->heads.len && !replica_can_skip_read_index(r->n))
         forward_await_read_index(r->n, &p->reader.ticket, 0);
 }
 
 static bool try_finish_poll(struct region *r, const struct poll *p)
 {
-    struct channel *c = channel_with_id(r, p->channel);
-    if (!c || region_now(r) >= p->deadline_ms)
+    struct channel *c = channel_find_by_id(r, p->channel);
+    if (!c || region_now_ms(r) >= p->deadline_ms)
         return true;
     struct region_poll asked = { p->id, p->epoch, p->group, buf_all(&p->heads) };
     buf_reset(&r->scratch);
-    if (!channel_trusted(r, c) ||
-        !region_quorum_vote(r->sync, span_text(c->name), &asked, &r->scratch))
+    if (!channel_is_trusted(r, c) ||
+        !region_quorum_try_vote(r->sync, span_text(c->name), &asked, &r->scratch))
         return false;
     channel_send_frame(r, c,
                        &(struct feed_frame){ FEED_VOTE, .vote = { p->id, buf_all(&r->scratch) } });
@@ -159,7 +160,7 @@ static void quorum_free(struct region *r, size_t at)
     mem_free(&r->n->alloc, q, sizeof(*q));
 }
 
-void quorums_work(struct region *r)
+void quorum_requests_advance(struct region *r)
 {
     for (size_t i = r->polls.n; i-- > 0;)
         if (!r->polls.items[i]->reader.ticket.waiting && try_finish_poll(r, r->polls.items[i]))
@@ -173,7 +174,7 @@ void quorums_work(struct region *r)
     }
 }
 
-void quorums_close(struct region *r)
+void quorum_requests_close(struct region *r)
 {
     while (r->polls.n)
         poll_free(r, 0);

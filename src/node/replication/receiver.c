@@ -80,7 +80,8 @@ static void choose_source(struct region *r, struct stream_receiver *in)
         .source = -1,
         .received = in->received,
         .last = in->last,
-        .busy = queued(in).len || (in->source && line_receiving(in->source->channel.line)),
+        .busy =
+            queued(in).len || (in->source && region_conn_is_mid_frame(in->source->channel.line)),
     };
     for (size_t i = 0; i < t->n_regions; i++) {
         struct remote *x = remote_find(r, t->regions[i].name);
@@ -93,7 +94,7 @@ static void choose_source(struct region *r, struct stream_receiver *in)
             (struct region_offer){ x->name, remote_applied_number(x, in->group, in->origin), usable,
                                    remote_is_alive(r, x) };
     }
-    int chosen = region_relay_choose(&in->relay, &c, region_now(r));
+    int chosen = region_relay_choose_source(&in->relay, &c, region_now_ms(r));
     switch_source(r, in, chosen < 0 ? NULL : remotes[chosen]);
 }
 
@@ -110,7 +111,7 @@ static void add_receiver(struct region *r, uint32_t group, uint64_t origin, uint
 {
     const struct machine *m = &r->n->machine;
     uint64_t applied = region_last_applied(r, group, origin);
-    if (!origin || origin == regions_origin(m->regions) || applied >= last ||
+    if (!origin || origin == regions_own_origin(m->regions) || applied >= last ||
         !region_in_group(region_active_table(r), region_own_name(r), group))
         return;
     struct stream_receiver *in = mem_alloc(&r->n->alloc, sizeof(*in));
@@ -119,7 +120,7 @@ static void add_receiver(struct region *r, uint32_t group, uint64_t origin, uint
                                     .last = last,
                                     .logged = applied,
                                     .received = applied,
-                                    .chain = region_last_chain(m->region, group, origin) };
+                                    .chain = region_last_chain_hash(m->region, group, origin) };
     buf_open(&in->queue, &r->n->alloc);
     VEC_PUSH(&r->intakes.all, &r->n->alloc, in);
 }
@@ -156,7 +157,7 @@ void receivers_tick(struct region *r)
     struct intakes *all = &r->intakes;
     if (!r->term || !region_active_table(r))
         return;
-    if (all->stale && !all->proposer.ticket.waiting && region_now(r) >= all->not_before_ms)
+    if (all->stale && !all->proposer.ticket.waiting && region_now_ms(r) >= all->not_before_ms)
         restart_streams(r, region_active_table(r));
     for (size_t i = 0; !all->stale && i < all->all.n; i++)
         choose_source(r, all->all.items[i]);
@@ -173,13 +174,13 @@ static struct stream_receiver *find_subscription(const struct region *r, const s
     return NULL;
 }
 
-void receiver_on_gone(struct region *r, struct remote *x, uint64_t id)
+void receiver_on_records_missing(struct region *r, struct remote *x, uint64_t id)
 {
     struct stream_receiver *in = find_subscription(r, x, id);
     if (!in)
         return;
     switch_source(r, in, NULL);
-    region_relay_on_source_gone(&in->relay, region_now(r));
+    region_relay_on_source_gone(&in->relay, region_now_ms(r));
     region_sync_on_stream_gone(r->sync, x->name, in->group);
     r->sync_due = true;
 }
@@ -191,7 +192,7 @@ void receiver_on_batch(struct region *r, struct remote *x, const struct feed_bat
     if (!in)
         return;
     if (in->granted <= 0 || b->first != in->received + 1) {
-        line_disconnect(x->channel.line, "it sent a batch that was not asked for");
+        region_conn_disconnect(x->channel.line, "it sent a batch that was not asked for");
         return;
     }
     /* A batch may be damaged, or too large if an older release sent it. The source would only send
@@ -202,7 +203,7 @@ void receiver_on_batch(struct region *r, struct remote *x, const struct feed_bat
         slog(SLOG_WARN, "a received record is damaged or too large; catching up by comparison",
              "region=%s record=%llu", x->channel.name, (unsigned long long)b->first);
     if (!usable || b->chain != in->chain) {
-        receiver_on_gone(r, x, b->id);
+        receiver_on_records_missing(r, x, b->id);
         return;
     }
     in->granted -= (int64_t)records.len;
@@ -219,7 +220,7 @@ void receiver_on_batch(struct region *r, struct remote *x, const struct feed_bat
 static void schedule_restart(struct region *r)
 {
     r->intakes.stale = true;
-    r->intakes.not_before_ms = region_now(r) + TICK_MS;
+    r->intakes.not_before_ms = region_now_ms(r) + TICK_MS;
 }
 
 static void on_record_applied(struct ticket *t, const struct reply *reply)
@@ -263,9 +264,9 @@ static bool may_propose(struct region *r, struct stream_receiver *in, uint64_t c
         .proposed = r->intakes.proposer.ticket.waiting ? last_logged : NULL,
         .context = r,
     };
-    switch (region_admit(r->n->machine.region, &a)) {
+    switch (region_admit_record(r->n->machine.region, &a)) {
     case REGION_PROPOSE:
-        return !replica_nospace(r->n) || pause_for(in, TROUBLE_NO_SPACE, 0);
+        return !replica_is_out_of_space(r->n) || pause_for(in, TROUBLE_NO_SPACE, 0);
     case REGION_WAIT_RELEASE:
         return pause_for(in, TROUBLE_RELEASE, rec->unknown);
     case REGION_WAIT_EPOCH:
@@ -303,7 +304,7 @@ static bool propose_next(struct region *r, struct stream_receiver *in)
         return pause_for(in, TROUBLE_DAMAGED, 0);
     }
     if (!may_propose(r, in, c.chain, &rec) ||
-        region_propose(r, &c, &r->intakes.proposer.ticket) != ERR_OK)
+        region_propose_command(r, &c, &r->intakes.proposer.ticket) != ERR_OK)
         return false;
     int64_t delay_ms = loop_wall_ms(r->n->loop) - region_hlc_ms(rec.hlc);
     histogram_add(&r->n->metrics.region_delay_seconds, delay_ms > 0 ? delay_ms * 1000 : 0);
@@ -347,7 +348,7 @@ static bool propose_queued(struct region *r, struct stream_receiver *in)
 }
 
 /* A record of one stream may unblock another stream, so this loops until none makes progress. */
-void receivers_work(struct region *r)
+void receivers_propose_records(struct region *r)
 {
     struct intakes *all = &r->intakes;
     for (bool moved = true; moved && log_has_room(r); all->first++) {
@@ -392,7 +393,7 @@ size_t receivers_queued_bytes(const struct region *r)
     return bytes;
 }
 
-int64_t receivers_newest_held_ms(struct region *r)
+int64_t receivers_max_skewed_time_ms(struct region *r)
 {
     uint64_t newest = 0;
     for (size_t i = 0; i < r->intakes.all.n; i++) {

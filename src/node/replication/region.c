@@ -5,11 +5,11 @@
 
 enum { SYNC_US = 3000 }; /* time per event loop iteration for anti-entropy and similar work */
 
-void region_wake(struct region *r, int64_t in_ms)
+void region_schedule_work(struct region *r, int64_t in_ms)
 {
     /* While the work is running, delay by 1 ms, so that it runs at most once per event loop
      * iteration. */
-    int64_t at_ms = region_now(r) + (r->working && !in_ms ? 1 : in_ms);
+    int64_t at_ms = region_now_ms(r) + (r->working && !in_ms ? 1 : in_ms);
     if (r->running && (!r->timer.place || at_ms < r->timer.at_ms))
         loop_timer_set(r->n->loop, &r->timer, at_ms);
 }
@@ -18,21 +18,21 @@ uint64_t region_federation_id(const struct region *r)
 {
     const struct region_table *t = region_active_table(r);
     if (!t)
-        t = regions_proposed(r->n->machine.regions);
+        t = regions_proposed_table(r->n->machine.regions);
     return t ? t->federation : 0;
 }
 
-enum err region_propose(struct region *r, const struct region_command *c, struct ticket *t)
+enum err region_propose_command(struct region *r, const struct region_command *c, struct ticket *t)
 {
     return replica_propose(r->n, &(struct request){ .type = REQUEST_REGION, .region = *c }, t, 0);
 }
 
-enum err region_propose_with_proof(struct region *r, struct region_command c, uint64_t federation,
-                                   struct ticket *t)
+enum err region_propose_with_cluster_id(struct region *r, struct region_command c,
+                                        uint64_t federation, struct ticket *t)
 {
     c.cluster = r->n->header.cluster_id;
-    c.proof = secrets_seal_proof(r->n, federation);
-    return region_propose(r, &c, t);
+    c.proof = secrets_compute_seal_proof(r->n, federation);
+    return region_propose_command(r, &c, t);
 }
 
 void region_set_hooks(struct node *n, const struct region_hooks *hooks)
@@ -49,13 +49,13 @@ static void sync_replied(struct ticket *t, const struct reply *reply)
         return;
     region_sync_on_applied(r->sync);
     r->sync_due |= reply->err == ERR_OK; /* a failed command is retried at the next tick */
-    region_wake(r, 0);
+    region_schedule_work(r, 0);
 }
 
 static void sync_propose(void *context, const struct region_command *c)
 {
     struct region *r = context;
-    r->sync_refused += region_propose(r, c, &r->sync_proposer.ticket) != ERR_OK;
+    r->sync_refused += region_propose_command(r, c, &r->sync_proposer.ticket) != ERR_OK;
 }
 
 static void sync_send_request(void *context, struct span region, struct span question)
@@ -71,8 +71,8 @@ static bool sync_lookup_chain(void *context, uint32_t group, uint64_t origin, ui
                               uint64_t *out)
 {
     struct region *r = context;
-    return outbox_chain(&r->outbox, r->n->machine.region, group,
-                        (struct region_dot){ origin, number }, out);
+    return outbox_get_chain_hash(&r->outbox, r->n->machine.region, group,
+                                 (struct region_dot){ origin, number }, out);
 }
 
 static void update_sync_metrics(struct region *r)
@@ -94,11 +94,11 @@ static void sync_work(struct region *r)
 {
     loop_spend(r->n->loop, SYNC_US);
     do {
-        r->sync_due = region_sync_step(r->sync, region_now(r), loop_wall_ms(r->n->loop));
+        r->sync_due = region_sync_step(r->sync, region_now_ms(r), loop_wall_ms(r->n->loop));
         update_sync_metrics(r);
     } while (r->sync_due && loop_left(r->n->loop));
     if (r->sync_due)
-        region_wake(r, 0);
+        region_schedule_work(r, 0);
 }
 
 /* ---- leadership ---- */
@@ -124,7 +124,7 @@ static void follow_leadership(struct region *r)
     if (!leads || r->term || r->sync_proposer.ticket.waiting)
         return;
     struct region_command clock = { .kind = REGION_DO_CLOCK };
-    if (region_propose_with_proof(r, clock, region_federation_id(r), NULL) != ERR_OK)
+    if (region_propose_with_cluster_id(r, clock, region_federation_id(r), NULL) != ERR_OK)
         return;
     r->term = n->header.term;
     r->intakes.stale = true;
@@ -135,49 +135,49 @@ static void follow_leadership(struct region *r)
 
 static void tick(struct region *r)
 {
-    r->tick_ms = region_now(r) + TICK_MS;
+    r->tick_ms = region_now_ms(r) + TICK_MS;
     r->sync_due = true;
     for (; r->sync_refused; r->sync_refused--)
         region_sync_on_applied(r->sync);
     remotes_tick(r);
-    requests_tick(r);
-    fence_tick(r);
+    forwarded_requests_tick(r);
+    clock_skew_check(r);
     region_health_tick(r);
     receivers_tick(r);
-    if (region_now(r) >= r->second_ms) {
-        r->second_ms = region_now(r) + NODE_TICK_MS;
-        region_upkeep(r);
+    if (region_now_ms(r) >= r->second_ms) {
+        r->second_ms = region_now_ms(r) + NODE_TICK_MS;
+        region_run_maintenance(r);
     }
 }
 
 static void on_timer(void *context)
 {
     struct region *r = context;
-    if (transfer_loading(r->n)) {
-        requests_tick(r);
-        region_wake(r, TICK_MS);
+    if (transfer_is_loading_snapshot(r->n)) {
+        forwarded_requests_tick(r);
+        region_schedule_work(r, TICK_MS);
         return;
     }
     r->working = true;
     follow_leadership(r);
-    if (region_now(r) >= r->tick_ms)
+    if (region_now_ms(r) >= r->tick_ms)
         tick(r);
     if (r->sync_due)
         sync_work(r);
-    receivers_work(r);
+    receivers_propose_records(r);
     for (size_t i = 0; i < r->channels.n; i++)
-        stream_sender_work(r, r->channels.items[i]);
-    heartbeats_work(r);
-    quorums_work(r);
+        stream_sender_send_due(r, r->channels.items[i]);
+    heartbeats_send_due(r);
+    quorum_requests_advance(r);
     if (r->local_requests)
-        requests_tick(r);
-    tasks_work(r);
-    what_if_lost_work(r);
+        forwarded_requests_tick(r);
+    operator_tasks_advance(r);
+    unreplicated_queries_advance(r);
     if (r->advanced && r->hooks && r->hooks->advanced)
         r->hooks->advanced(r->n);
     r->advanced = false;
     if (r->n->machine.region || r->channels.n || r->tasks.n || r->forwardings.n)
-        region_wake(r, r->tick_ms > region_now(r) ? r->tick_ms - region_now(r) : 0);
+        region_schedule_work(r, r->tick_ms > region_now_ms(r) ? r->tick_ms - region_now_ms(r) : 0);
     r->working = false;
 }
 
@@ -185,8 +185,8 @@ static void on_timer(void *context)
 
 static bool is_low_on_space(const struct node *n)
 {
-    return replica_nospace(n) || alarm_any(&n->machine.alarms, ALARM_NOSPACE) ||
-           replica_nearly_full(n);
+    return replica_is_out_of_space(n) || alarm_any(&n->machine.alarms, ALARM_NOSPACE) ||
+           replica_store_is_nearly_full(n);
 }
 
 /* Holds back a compaction while anti-entropy needs the history. A leader proposes a comparison's
@@ -195,7 +195,7 @@ static bool is_low_on_space(const struct node *n)
  * would cause writes to be refused for lack of space. */
 static enum err admit_compaction(struct node *n, int64_t revision)
 {
-    if (revision > kv_revision(n->machine.kv) && replica_leads(n) &&
+    if (revision > kv_revision(n->machine.kv) && replica_is_leader(n) &&
         !replica_is_established_leader(n))
         return ERR_NO_LEADER;
     bool held = revision > region_compaction_limit(n->machine.region) && !is_low_on_space(n);
@@ -212,14 +212,14 @@ static enum err admit_request(struct node *n, const struct request *q, bool *sta
                     kind != REGION_DO_STABLE && kind != REGION_DO_CLOCK;
         return ERR_OK;
     }
-    if (transfer_loading(n))
+    if (transfer_is_loading_snapshot(n))
         return ERR_OK;
     if (q->type == REQUEST_COMPACT)
         return admit_compaction(n, q->compact.revision);
     enum err e = machine_region_verdict(&n->machine, q, &v);
     if (e == ERR_OK && !v.group)
         return ERR_OK;
-    if (fence_blocks_writes(n->state.region))
+    if (clock_skew_blocks_writes(n->state.region))
         return e == ERR_OK ? ERR_REGION_CLOCK_SKEW : e;
     /* Give the write a replication timestamp even if it would be refused now: the deciding check
      * runs at apply time. */
@@ -251,10 +251,11 @@ static void follow_users(struct region *r)
 static void follow_state(struct region *r)
 {
     const struct machine *m = &r->n->machine;
-    if (r->jumps == region_vector_jumps(m->region) && r->version == regions_version(m->regions))
+    if (r->jumps == region_vector_reset_count(m->region) &&
+        r->version == regions_version(m->regions))
         return;
     outbox_rewind(&r->outbox, m->region);
-    r->jumps = region_vector_jumps(m->region);
+    r->jumps = region_vector_reset_count(m->region);
     r->version = regions_version(m->regions);
     r->intakes.stale = true;
     r->tick_ms = r->heartbeat_ms = 0;
@@ -266,7 +267,7 @@ static void on_applied(struct node *n, const struct reply *reply)
 {
     struct region *r = n->state.region;
     size_t count;
-    const struct region_written *records = region_last_records(n->machine.region, &count);
+    const struct region_written *records = region_get_applied_records(n->machine.region, &count);
     if (reply->type == REQUEST_REGION) {
         follow_state(r);
         follow_users(r);
@@ -276,11 +277,11 @@ static void on_applied(struct node *n, const struct reply *reply)
     for (size_t i = 0; i < count; i++) {
         outbox_append(&r->outbox, &records[i], loop_wall_ms(n->loop));
         n->metrics.region_records_applied +=
-            records[i].origin != regions_origin(n->machine.regions);
+            records[i].origin != regions_own_origin(n->machine.regions);
         r->vectors_due = true;
     }
     r->advanced = true;
-    region_wake(r, 0);
+    region_schedule_work(r, 0);
 }
 
 static void checkpoint(struct node *n)
@@ -292,14 +293,14 @@ static void checkpoint(struct node *n)
 
 static void on_loaded(void *context)
 {
-    region_wake(context, 0);
+    region_schedule_work(context, 0);
 }
 
 static void on_outbox_failed(void *context, const char *why)
 {
     struct region *r = context;
     r->n->metrics.region_outbox_errors++;
-    r->alarms.outbox_ms = region_now(r);
+    r->alarms.outbox_ms = region_now_ms(r);
     snprintf(r->alarms.outbox_why, sizeof(r->alarms.outbox_why), "%s", why);
 }
 
@@ -332,7 +333,7 @@ static void installed(struct node *n)
     if (!n->machine.region)
         return;
     follow_state(r);
-    region_wake(r, 0);
+    region_schedule_work(r, 0);
 }
 
 static bool begin(struct node *n)
@@ -342,14 +343,14 @@ static bool begin(struct node *n)
     struct region *r = n->state.region;
     struct spool_dir *d = &r->outbox.dir;
     *d = (struct spool_dir){ .alloc = &n->alloc,
-                             .worker = replica_writer(n),
+                             .worker = replica_checkpoint_thread(n),
                              .context = r,
                              .loaded = on_loaded,
                              .failed = on_outbox_failed };
     snprintf(d->path, sizeof(d->path), "%.*s/outbox", SPOOL_DIR_MAX - 8, n->params.data_dir);
     outbox_recover(&r->outbox, n->machine.region);
     replica_set_region_hooks(n, &hooks);
-    lines_set_callbacks(n, &channel_events);
+    region_conn_set_callbacks(n, &channel_events);
     r->running = true;
     installed(n);
     return true;
@@ -376,9 +377,9 @@ static void end(struct node *n)
     struct region *r = n->state.region;
     r->running = false;
     loop_timer_clear(n->loop, &r->timer);
-    requests_close(r);
+    forwarded_requests_close(r);
     disconnect_all(r);
-    lines_set_callbacks(n, NULL);
+    region_conn_set_callbacks(n, NULL);
     replica_set_region_hooks(n, NULL);
     outbox_close(&r->outbox);
 }
@@ -386,9 +387,9 @@ static void end(struct node *n)
 static void close_subsystem(struct node *n)
 {
     struct region *r = n->state.region;
-    quorums_close(r);
-    tasks_close(r);
-    what_if_lost_close(r);
+    quorum_requests_close(r);
+    operator_tasks_close(r);
+    unreplicated_queries_close(r);
     region_alarms_clear(r);
     region_sync_close(r->sync);
     VEC_CLOSE(&r->channels, &n->alloc);
@@ -406,5 +407,5 @@ const struct part region_part = { .name = "region",
                                   .close = close_subsystem,
                                   .dropped = dropped,
                                   .installed = installed,
-                                  .measure = status_measure,
-                                  .series = status_series };
+                                  .measure = region_update_gauges,
+                                  .series = region_write_peer_metrics };

@@ -21,10 +21,10 @@ struct remote *remote_find(const struct region *r, struct span name)
 
 bool remote_is_alive(const struct region *r, const struct remote *x)
 {
-    return x && x->ever_heard && region_now(r) - x->heard_ms <= REGION_AWAY_MS;
+    return x && x->ever_heard && region_now_ms(r) - x->heard_ms <= REGION_AWAY_MS;
 }
 
-struct progress *remote_progress(const struct remote *x, uint32_t group)
+struct progress *remote_find_progress(const struct remote *x, uint32_t group)
 {
     for (size_t i = 0; x && i < x->groups.n; i++)
         if (x->groups.items[i].group == group)
@@ -34,18 +34,18 @@ struct progress *remote_progress(const struct remote *x, uint32_t group)
 
 uint64_t remote_applied_number(const struct remote *x, uint32_t group, uint64_t origin)
 {
-    const struct progress *p = remote_progress(x, group);
-    return p ? region_vector_at(&p->has, origin) : 0;
+    const struct progress *p = remote_find_progress(x, group);
+    return p ? region_vector_get(&p->has, origin) : 0;
 }
 
-uint64_t remote_unconfirmed(const struct region *r, struct span name)
+uint64_t remote_count_unacked_records(const struct region *r, struct span name)
 {
     const struct region_table *t = region_active_table(r);
-    uint64_t origin = regions_origin(r->n->machine.regions), count = 0;
+    uint64_t origin = regions_own_origin(r->n->machine.regions), count = 0;
     for (size_t i = 0; t && i < t->n_groups; i++) {
         uint32_t group = t->groups[i].id;
         uint64_t stable =
-            region_vector_at(region_stable_vector(r->n->machine.region, group), origin);
+            region_vector_get(region_stable_vector(r->n->machine.region, group), origin);
         uint64_t has = remote_applied_number(remote_find(r, name), group, origin);
         uint64_t written = region_last_applied(r, group, origin),
                  confirmed = has > stable ? has : stable;
@@ -59,7 +59,7 @@ uint64_t remote_unconfirmed(const struct region *r, struct span name)
 
 static const struct region_info *info_of(const struct region *r, struct span name)
 {
-    const struct region_table *tables[] = { regions_proposed(r->n->machine.regions),
+    const struct region_table *tables[] = { regions_proposed_table(r->n->machine.regions),
                                             region_active_table(r) };
     for (size_t i = 0; i < 2; i++) {
         int at = tables[i] ? region_find(tables[i], name) : -1;
@@ -73,9 +73,10 @@ static void dial(struct region *r, struct remote *x, struct span url)
 {
     struct channel *c = &x->channel;
     snprintf(x->url, sizeof(x->url), "%.*s", SPAN_ARG(url));
-    if (!lines_have_listener(r->n))
+    if (!region_conn_has_listener(r->n))
         snprintf(x->error, sizeof(x->error), "this member was started without --listen-peers");
-    else if (c->line ? !line_set_address(c->line, x->url) : !(c->line = line_open(r->n, x->url, c)))
+    else if (c->line ? !region_conn_set_address(c->line, x->url)
+                     : !(c->line = region_conn_open(r->n, x->url, c)))
         snprintf(x->error, sizeof(x->error), "%s is not host:port", x->url);
 }
 
@@ -103,7 +104,7 @@ static struct remote *remote_open(struct region *r, struct span name)
     x->channel.remote = x;
     channel_add(r, &x->channel, name);
     x->name = span_text(x->channel.name);
-    x->heard_ms = region_now(r);
+    x->heard_ms = region_now_ms(r);
     /* Start at an address that depends on the member id, to spread our members over the region's
      * addresses. */
     x->next_url = (size_t)(r->n->header.member_id % REGION_URLS_MAX);
@@ -131,7 +132,7 @@ static void dial_regions_of(struct region *r, const struct region_table *t)
             VEC_PUSH(&r->remotes, &r->n->alloc, x);
         }
         if (t == region_active_table(r))
-            x->listed_ms = region_now(r);
+            x->listed_ms = region_now_ms(r);
         if (!x->channel.line)
             dial_next_url(r, x);
     }
@@ -139,7 +140,8 @@ static void dial_regions_of(struct region *r, const struct region_table *t)
 
 static void dial_leader(struct region *r, uint64_t id)
 {
-    const struct member *m = id && id != r->n->header.member_id ? cluster_member(r->n, id) : NULL;
+    const struct member *m =
+        id && id != r->n->header.member_id ? cluster_find_member(r->n, id) : NULL;
     if (r->leader && (!m || r->leader->channel.member != id)) {
         remote_close(r, r->leader);
         r->leader = NULL;
@@ -155,7 +157,7 @@ static bool is_still_needed(const struct region *r, const struct remote *x)
 {
     bool knows = x->state == FEED_OUT || x->refusal == FEED_REFUSED_FEDERATION;
     return info_of(r, x->name) ||
-           (x->listed_ms && region_now(r) - x->listed_ms < (knows ? FAREWELL_MS : FORMER_MS));
+           (x->listed_ms && region_now_ms(r) - x->listed_ms < (knows ? FAREWELL_MS : FORMER_MS));
 }
 
 static void check_connection(struct region *r, struct channel *c)
@@ -165,19 +167,19 @@ static void check_connection(struct region *r, struct channel *c)
     for (size_t i = 0; info && i < info->n_urls; i++)
         listed |= span_is(info->urls[i], c->remote->url);
     if (!listed)
-        line_disconnect(c->line, "the region has other addresses now");
-    else if (info && info->n_urls > 1 && region_now(r) - c->fresh_ms > REGION_AWAY_MS &&
-             !line_receiving(c->line))
-        line_disconnect(c->line, "the member is silent, or has lost touch with its leader");
-    else if (region_now(r) - c->heard_ms > SILENCE_MS && !line_receiving(c->line))
-        line_disconnect(c->line, "the member is silent");
+        region_conn_disconnect(c->line, "the region has other addresses now");
+    else if (info && info->n_urls > 1 && region_now_ms(r) - c->fresh_ms > REGION_AWAY_MS &&
+             !region_conn_is_mid_frame(c->line))
+        region_conn_disconnect(c->line, "the member is silent, or has lost touch with its leader");
+    else if (region_now_ms(r) - c->heard_ms > SILENCE_MS && !region_conn_is_mid_frame(c->line))
+        region_conn_disconnect(c->line, "the member is silent");
 }
 
 void remotes_tick(struct region *r)
 {
     dial_regions_of(r, region_active_table(r));
-    dial_regions_of(r, regions_proposed(r->n->machine.regions));
-    dial_leader(r, region_federation_id(r) ? replica_leader(r->n) : 0);
+    dial_regions_of(r, regions_proposed_table(r->n->machine.regions));
+    dial_leader(r, region_federation_id(r) ? replica_leader_id(r->n) : 0);
     for (size_t i = r->remotes.n; i-- > 0;) {
         struct remote *x = r->remotes.items[i];
         if (is_still_needed(r, x))
@@ -204,20 +206,20 @@ int64_t region_silent_ms(const struct node *n, struct span name)
 {
     const struct region *r = n->state.region;
     const struct remote *x = remote_find(r, name);
-    return x ? region_now(r) - x->heard_ms : 0;
+    return x ? region_now_ms(r) - x->heard_ms : 0;
 }
 
 int64_t region_staleness_ms(const struct node *n, struct span name, uint32_t group)
 {
     const struct region *r = n->state.region;
-    const struct progress *p = remote_progress(remote_find(r, name), group);
+    const struct progress *p = remote_find_progress(remote_find(r, name), group);
     if (span_equal(name, region_own_name(r)))
         return 0;
-    return p && p->complete_ms ? region_now(r) - p->complete_ms : REGION_NEVER_MS;
+    return p && p->complete_ms ? region_now_ms(r) - p->complete_ms : REGION_NEVER_MS;
 }
 
 int64_t region_round_trip_us(const struct node *n, struct span name)
 {
     const struct remote *x = remote_find(n->state.region, name);
-    return x && x->channel.up ? line_round_trip_us(x->channel.line) : -1;
+    return x && x->channel.up ? region_conn_round_trip_us(x->channel.line) : -1;
 }

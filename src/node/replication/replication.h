@@ -61,11 +61,11 @@ const char *region_health_name(enum region_health health);
  * one of those functions. */
 typedef void region_quorum_callback(void *context, enum region_quorum_step step);
 struct region_rounds;
-struct region_rounds *region_rounds_open(struct node *n, uint32_t group, struct region_need need,
-                                         const uint8_t *request, region_quorum_callback *next,
-                                         void *context);
-void region_rounds_on_executed(struct node *n, struct region_rounds *q);
-void region_rounds_close(struct node *n, struct region_rounds *q);
+struct region_rounds *region_quorum_request_open(struct node *n, uint32_t group,
+                                                 struct region_need need, const uint8_t *request,
+                                                 region_quorum_callback *next, void *context);
+void region_quorum_request_on_executed(struct node *n, struct region_rounds *q);
+void region_quorum_request_close(struct node *n, struct region_rounds *q);
 
 /* ---- forwarded requests, on any member ---- */
 
@@ -76,9 +76,9 @@ struct region_forwarding;
 /* Sends a request to a member of the named region. This region's name selects our leader, and an
  * empty name selects this member. The request is copied and assigned an id. `done` is called once,
  * never from inside this call. */
-struct region_forwarding *region_forward(struct node *n, struct span region,
-                                         const struct feed_request *r, int64_t timeout_ms,
-                                         region_forward_callback *done, void *context);
+struct region_forwarding *region_forward_request(struct node *n, struct span region,
+                                                 const struct feed_request *r, int64_t timeout_ms,
+                                                 region_forward_callback *done, void *context);
 void region_forward_cancel(struct node *n, struct region_forwarding *f); /* done is not called */
 
 /* The destination of a response. It is a plain value, so it may outlive the connection. */
@@ -195,6 +195,9 @@ typedef void region_exposure_callback(void *context, const struct region_exposur
 struct region_inquiry;
 /* Reports the writes that would be lost with a region. `done` is called once, never from inside
  * this call, because the outbox may have to be read from disk. */
-struct region_inquiry *region_what_if_lost(struct node *n, struct span region, size_t writes_max,
-                                           region_exposure_callback *done, void *context);
-void region_inquiry_cancel(struct node *n, struct region_inquiry *q); /* done is not called */
+struct region_inquiry *region_find_unreplicated_writes(struct node *n, struct span region,
+                                                       size_t writes_max,
+                                                       region_exposure_callback *done,
+                                                       void *context);
+void region_cancel_unreplicated_query(struct node *n,
+                                      struct region_inquiry *q); /* done is not called */

@@ -169,46 +169,46 @@ struct region {
     struct arena arena; /* for one record at a time */
 };
 
-static inline int64_t region_now(const struct region *r)
+static inline int64_t region_now_ms(const struct region *r)
 {
     return loop_now_ms(r->n->loop);
 }
 
 static inline const struct region_table *region_active_table(const struct region *r)
 {
-    return regions_table(r->n->machine.regions);
+    return regions_current_table(r->n->machine.regions);
 }
 
 static inline struct span region_own_name(const struct region *r)
 {
-    return regions_self(r->n->machine.regions);
+    return regions_own_name(r->n->machine.regions);
 }
 
 static inline uint64_t region_last_applied(const struct region *r, uint32_t group, uint64_t origin)
 {
-    return region_vector_at(region_applied_vector(r->n->machine.region, group), origin);
+    return region_vector_get(region_applied_vector(r->n->machine.region, group), origin);
 }
 
 /* ---- region.c ---- */
 
 /* Schedules this module's work to run in at most in_ms. */
-void region_wake(struct region *r, int64_t in_ms);
+void region_schedule_work(struct region *r, int64_t in_ms);
 uint64_t region_federation_id(const struct region *r); /* the federation id, or 0 */
-enum err region_propose(struct region *r, const struct region_command *c, struct ticket *t);
+enum err region_propose_command(struct region *r, const struct region_command *c, struct ticket *t);
 /* Proposes a region command with this cluster's id and a fingerprint of its seal key added. */
-enum err region_propose_with_proof(struct region *r, struct region_command c, uint64_t federation,
-                                   struct ticket *t);
+enum err region_propose_with_cluster_id(struct region *r, struct region_command c,
+                                        uint64_t federation, struct ticket *t);
 
 /* ---- channel.c: the handshake and frame dispatch ---- */
 
 extern const struct lines_events channel_events;
 void channel_add(struct region *r, struct channel *c, struct span name);
 void channel_remove(struct region *r, struct channel *c); /* also frees an inbound channel */
-struct channel *channel_with_id(const struct region *r, uint64_t id); /* NULL if it has closed */
+struct channel *channel_find_by_id(const struct region *r, uint64_t id); /* NULL if it has closed */
 void channel_send_frame(struct region *r, struct channel *c, const struct feed_frame *f);
 /* True if the peer is a member of this cluster, or its region is in the region table and its writer
  * id is not retired. */
-bool channel_trusted(const struct region *r, const struct channel *c);
+bool channel_is_trusted(const struct region *r, const struct channel *c);
 
 /* ---- remote.c: outbound connections ---- */
 
@@ -218,22 +218,22 @@ struct remote *remote_find(const struct region *r, struct span name);
 bool remote_is_alive(const struct region *r, const struct remote *x); /* x may be NULL */
 void remote_on_disconnect(struct region *r, struct remote *x, const char *why);
 /* Returns NULL if the region has not reported on the group. */
-struct progress *remote_progress(const struct remote *x, uint32_t group);
+struct progress *remote_find_progress(const struct remote *x, uint32_t group);
 uint64_t remote_applied_number(const struct remote *x, uint32_t group, uint64_t origin);
 /* Returns how many of our records the region has not confirmed. */
-uint64_t remote_unconfirmed(const struct region *r, struct span name);
+uint64_t remote_count_unacked_records(const struct region *r, struct span name);
 
 /* ---- heartbeat.c: sending and receiving heartbeats, vectors and tables ---- */
 
 void heartbeat_send(struct region *r, struct channel *c);
 void heartbeat_on_frame(struct region *r, struct channel *c, const struct feed_heartbeat *h);
 void heartbeat_on_vector(struct region *r, struct channel *c, const struct feed_vector *v);
-void heartbeats_work(struct region *r);
+void heartbeats_send_due(struct region *r);
 
 /* ---- sender.c: sending replication streams and answering anti-entropy requests ---- */
 
 void stream_sender_on_frame(struct region *r, struct channel *c, const struct feed_frame *f);
-void stream_sender_work(struct region *r, struct channel *c);
+void stream_sender_send_due(struct region *r, struct channel *c);
 void stream_sender_close(struct region *r, struct channel *c);
 
 /* ---- receiver.c: the leader's subscriptions ---- */
@@ -241,52 +241,52 @@ void stream_sender_close(struct region *r, struct channel *c);
 void receivers_open(struct region *r);
 void receivers_clear(struct region *r);
 void receivers_tick(struct region *r);
-void receivers_work(struct region *r);
+void receivers_propose_records(struct region *r);
 void receivers_on_disconnect(struct region *r, const struct remote *x);
 void receiver_on_batch(struct region *r, struct remote *x, const struct feed_batch *b);
-void receiver_on_gone(struct region *r, struct remote *x, uint64_t id);
+void receiver_on_records_missing(struct region *r, struct remote *x, uint64_t id);
 void receivers_raise_alarms(struct region *r);
 size_t receivers_queued_bytes(const struct region *r);
 /* Returns the newest timestamp that is held back for clock skew, or 0. */
-int64_t receivers_newest_held_ms(struct region *r);
+int64_t receivers_max_skewed_time_ms(struct region *r);
 
 /* ---- fence.c: refusing writes while the leader's clock is wrong ---- */
 
-void fence_tick(struct region *r);
+void clock_skew_check(struct region *r);
 /* True if this member is the leader and its clock is too far off to stamp writes. */
-bool fence_blocks_writes(const struct region *r);
+bool clock_skew_blocks_writes(const struct region *r);
 /* Returns the peer's wall clock minus ours. */
-int64_t fence_offset_ms(const struct region *r, const struct channel *c);
+int64_t clock_skew_to_peer_ms(const struct region *r, const struct channel *c);
 
 /* ---- request.c, task.c, exposure.c ---- */
 
-void requests_tick(struct region *r);
-void requests_on_disconnect(struct region *r, const struct channel *c);
-void requests_close(struct region *r);
+void forwarded_requests_tick(struct region *r);
+void forwarded_requests_on_disconnect(struct region *r, const struct channel *c);
+void forwarded_requests_close(struct region *r);
 void forwarded_on_request(struct region *r, struct channel *c, const struct feed_request *q);
 void forwarded_on_response(struct region *r, uint64_t channel, const struct feed_answer *a);
-void tasks_work(struct region *r);
-void tasks_close(struct region *r);
-void what_if_lost_work(struct region *r);
-void what_if_lost_close(struct region *r);
+void operator_tasks_advance(struct region *r);
+void operator_tasks_close(struct region *r);
+void unreplicated_queries_advance(struct region *r);
+void unreplicated_queries_close(struct region *r);
 
 /* ---- quorum.c, health.c ---- */
 
 void quorum_on_poll(struct region *r, const struct channel *c, const struct feed_poll *f);
 void quorum_on_vote(struct region *r, const struct remote *x, const struct feed_vote *v);
-void quorums_work(struct region *r);
-void quorums_close(struct region *r);
+void quorum_requests_advance(struct region *r);
+void quorum_requests_close(struct region *r);
 void region_health_tick(struct region *r);
 /* Feeds one health observation into the damped health state. */
 void region_health_update(struct verdict *v, struct region_health_status found, int64_t now_ms);
 
 /* ---- upkeep.c: work that runs every second ---- */
 
-void region_upkeep(struct region *r);
+void region_run_maintenance(struct region *r);
 int64_t region_conflict_count(const struct region *r);
 /* Returns the rule's home region, or the new home during a handover. */
 struct span region_rule_home(const struct region *r, const struct region_rule *rule);
-enum err region_propose_move(struct region *r, const struct region_move *m, struct ticket *t);
+enum err region_propose_home_move(struct region *r, const struct region_move *m, struct ticket *t);
 
 /* ---- alarm.c, status.c ---- */
 
@@ -296,5 +296,5 @@ __attribute__((format(printf, 4, 5))) void
 alarms_raise(struct region *r, enum alarm_kind kind, struct span region, const char *format, ...);
 const struct region_alarm *alarms_list(const struct region *r, struct arena *arena, size_t *n);
 void region_alarms_clear(struct region *r);
-void status_measure(struct node *n, struct gauges *g);
-void status_series(struct node *n, struct buf *out);
+void region_update_gauges(struct node *n, struct gauges *g);
+void region_write_peer_metrics(struct node *n, struct buf *out);

@@ -54,13 +54,15 @@ static void try_to_send(struct region *r, struct region_forwarding *f)
 {
     struct span name = span_text(f->region);
     struct remote *x = span_equal(name, region_own_name(r)) ? r->leader : remote_find(r, name);
-    if (region_silent_ms(r->n, name) > REGION_AWAY_MS || region_now(r) - f->begun_ms > CONNECT_MS) {
+    if (region_silent_ms(r->n, name) > REGION_AWAY_MS ||
+        region_now_ms(r) - f->begun_ms > CONNECT_MS) {
         f->failed = ERR_REGION_UNREACHABLE;
-    } else if (x && x->channel.current && line_queued(x->channel.line) < PEER_QUEUE_BYTES_MAX) {
+    } else if (x && x->channel.current &&
+               region_conn_queued_bytes(x->channel.line) < PEER_QUEUE_BYTES_MAX) {
         f->channel = x->channel.id;
         r->n->metrics.region_requests_sent++;
         r->n->metrics.region_sent_bytes += f->frame.len;
-        line_send(x->channel.line, buf_all(&f->frame));
+        region_conn_send(x->channel.line, buf_all(&f->frame));
         mem_wipe(f->frame.data, f->frame.len); /* the request may contain a secret */
         buf_shrink(&f->frame, 0);
     }
@@ -74,16 +76,16 @@ static bool fits_in_frame(const struct feed_request *q)
            q->body.len <= FEED_BODY_MAX;
 }
 
-struct region_forwarding *region_forward(struct node *n, struct span region,
-                                         const struct feed_request *q, int64_t timeout_ms,
-                                         region_forward_callback *done, void *context)
+struct region_forwarding *region_forward_request(struct node *n, struct span region,
+                                                 const struct feed_request *q, int64_t timeout_ms,
+                                                 region_forward_callback *done, void *context)
 {
     struct region *r = n->state.region;
     struct region_forwarding *f = mem_alloc(&n->alloc, sizeof(*f));
     struct feed_frame frame = { FEED_REQUEST, .request = *q };
     *f = (struct region_forwarding){ .id = ++r->last_id,
-                                     .begun_ms = region_now(r),
-                                     .deadline_ms = region_now(r) + timeout_ms,
+                                     .begun_ms = region_now_ms(r),
+                                     .deadline_ms = region_now_ms(r) + timeout_ms,
                                      .done = done,
                                      .context = context };
     snprintf(f->region, sizeof(f->region), "%.*s", SPAN_ARG(region));
@@ -98,7 +100,7 @@ struct region_forwarding *region_forward(struct node *n, struct span region,
             try_to_send(r, f);
         r->local_requests |= !region.len;
     }
-    region_wake(r, 0);
+    region_schedule_work(r, 0);
     return f;
 }
 
@@ -116,14 +118,14 @@ static void run_here(struct region *r, struct region_forwarding *f)
     buf_close(&bytes);
 }
 
-void requests_tick(struct region *r)
+void forwarded_requests_tick(struct region *r)
 {
     uint64_t last = r->last_id; /* callbacks may add and cancel other requests */
     r->local_requests = false;
     for (size_t at = 0; at < r->forwardings.n && r->forwardings.items[at]->id <= last;) {
         struct region_forwarding *f = r->forwardings.items[at];
         uint64_t id = f->id;
-        if (!f->failed && region_now(r) >= f->deadline_ms)
+        if (!f->failed && region_now_ms(r) >= f->deadline_ms)
             f->failed = f->channel ? ERR_TIMEOUT : ERR_REGION_UNREACHABLE;
         if (!f->failed && !f->channel && f->region[0])
             try_to_send(r, f);
@@ -135,14 +137,14 @@ void requests_tick(struct region *r)
     }
 }
 
-void requests_on_disconnect(struct region *r, const struct channel *c)
+void forwarded_requests_on_disconnect(struct region *r, const struct channel *c)
 {
     for (size_t i = 0; c->id && i < r->forwardings.n; i++)
         if (r->forwardings.items[i]->channel == c->id)
             r->forwardings.items[i]->failed = ERR_TIMEOUT;
 }
 
-void requests_close(struct region *r)
+void forwarded_requests_close(struct region *r)
 {
     while (r->forwardings.n)
         finish(r, r->forwardings.items[0], ERR_STOPPED, NULL);
@@ -162,7 +164,7 @@ void forwarded_on_response(struct region *r, uint64_t channel, const struct feed
 void forwarded_on_request(struct region *r, struct channel *c, const struct feed_request *q)
 {
     struct region_caller caller = { c->id, q->id };
-    if (r->hooks && channel_trusted(r, c) && !r->n->state.stopping)
+    if (r->hooks && channel_is_trusted(r, c) && !r->n->state.stopping)
         r->hooks->request(r->n, caller, span_text(c->name), q);
     /* Status 0 tells the sender that the request was not executed. */
     else
@@ -177,7 +179,7 @@ void region_send_response(struct node *n, struct region_caller caller, const str
         f.answer = (struct feed_answer){ .status = 502,
                                          .body = SPAN("the answer is too large to be forwarded") };
     f.answer.id = caller.id;
-    struct channel *c = channel_with_id(r, caller.connection);
+    struct channel *c = channel_find_by_id(r, caller.connection);
     if (c)
         channel_send_frame(r, c, &f);
     else if (caller.connection == THIS_MEMBER)

@@ -34,7 +34,7 @@ static void subscribe(struct region *r, struct channel *c, const struct feed_sub
     if (!f->credit)
         return;
     if (c->supplies.n == SUBSCRIPTIONS_MAX || f->group > UINT32_MAX) {
-        line_disconnect(c->line, "it subscribes to more streams than there can be");
+        region_conn_disconnect(c->line, "it subscribes to more streams than there can be");
         return;
     }
     struct stream_sender s = { f->id, f->origin, f->number, (uint32_t)f->group, 0, 0 };
@@ -53,7 +53,7 @@ void stream_sender_on_frame(struct region *r, struct channel *c, const struct fe
     } else {
         if (!c->source)
             c->source = region_source_open(r->sync, span_text(c->name));
-        region_source_on_request(c->source, f->question.bytes, region_now(r));
+        region_source_on_request(c->source, f->question.bytes, region_now_ms(r));
         c->source_due = true;
     }
 }
@@ -64,7 +64,7 @@ static enum spool_read send_batch(struct region *r, struct channel *c, struct st
     struct region_dot last = { s->origin, s->sent }, next = { s->origin, s->sent + 1 };
     struct span records;
     size_t count;
-    enum spool_read got = outbox_records(&r->outbox, s->group, next, &records, &count);
+    enum spool_read got = outbox_read_records(&r->outbox, s->group, next, &records, &count);
     if (got != SPOOL_READY)
         return got;
     /* An oversized record can exist only if it was written before the cluster version reached
@@ -75,13 +75,13 @@ static enum spool_read send_batch(struct region *r, struct channel *c, struct st
              records.len);
         return SPOOL_MISSING;
     }
-    if (!outbox_chain(&r->outbox, r->n->machine.region, s->group, last, &f.batch.chain))
+    if (!outbox_get_chain_hash(&r->outbox, r->n->machine.region, s->group, last, &f.batch.chain))
         return SPOOL_MISSING;
     feed_batch_compress(records, &f.batch, &r->scratch);
     channel_send_frame(r, c, &f);
     s->sent += count;
     s->credit -= (int64_t)records.len;
-    s->sent_ms = region_now(r);
+    s->sent_ms = region_now_ms(r);
     r->n->metrics.region_records_sent += count;
     return SPOOL_READY;
 }
@@ -93,15 +93,16 @@ static bool send_due_batches(struct region *r, struct channel *c, struct stream_
     uint64_t last = region_last_applied(r, s->group, s->origin);
     if (last <= s->sent || s->credit <= 0)
         return true;
-    if (last - s->sent < BATCH_RECORDS && region_now(r) < s->sent_ms + BATCH_MS && !r->quorums.n) {
-        region_wake(r, s->sent_ms + BATCH_MS - region_now(r));
+    if (last - s->sent < BATCH_RECORDS && region_now_ms(r) < s->sent_ms + BATCH_MS &&
+        !r->quorums.n) {
+        region_schedule_work(r, s->sent_ms + BATCH_MS - region_now_ms(r));
         return true;
     }
-    if (!channel_trusted(r, c) || !region_sync_may_send(r->sync, span_text(c->name), s->group))
+    if (!channel_is_trusted(r, c) || !region_sync_may_send(r->sync, span_text(c->name), s->group))
         return true;
     for (int i = 0; s->sent < last && s->credit > 0; i++) {
-        if (i == BATCHES_PER_ITERATION || line_queued(c->line) > QUEUED_BYTES_MAX) {
-            region_wake(r, i ? 0 : BATCH_MS);
+        if (i == BATCHES_PER_ITERATION || region_conn_queued_bytes(c->line) > QUEUED_BYTES_MAX) {
+            region_schedule_work(r, i ? 0 : BATCH_MS);
             break;
         }
         enum spool_read got = send_batch(r, c, s);
@@ -116,16 +117,16 @@ static void step_comparison(struct region *r, struct channel *c)
     buf_reset(&r->scratch);
     loop_spend(r->n->loop, SOURCE_US);
     do
-        c->source_due = region_source_step(c->source, region_now(r), &r->scratch);
+        c->source_due = region_source_step(c->source, region_now_ms(r), &r->scratch);
     while (c->source_due && !r->scratch.len && loop_left(r->n->loop));
     if (r->scratch.len)
         channel_send_frame(r, c,
                            &(struct feed_frame){ FEED_REPLY, .reply = { buf_all(&r->scratch) } });
     if (c->source_due)
-        region_wake(r, 0);
+        region_schedule_work(r, 0);
 }
 
-void stream_sender_work(struct region *r, struct channel *c)
+void stream_sender_send_due(struct region *r, struct channel *c)
 {
     for (size_t i = c->supplies.n; i-- > 0;) {
         struct stream_sender *s = &c->supplies.items[i];

@@ -327,7 +327,7 @@ static bool read_head(const struct spool *s, struct file *f, uint64_t size, stru
            b->size <= size - b->offset - HEAD_BYTES && b->count * s->width <= b->size;
 }
 
-void spool_recover(struct spool *s, uint64_t segment)
+void spool_recover_segment(struct spool *s, uint64_t segment)
 {
     struct segment_file f = { 0 };
     struct block b = { .segment = segment, .state = BLOCK_STORED };
@@ -350,10 +350,10 @@ void spool_recover(struct spool *s, uint64_t segment)
 
 /* ---- writing ---- */
 
-/* Files are never rewritten; an empty block records the truncation for spool_recover. */
+/* Files are never rewritten; an empty block records the truncation for spool_recover_segment. */
 void spool_truncate(struct spool *s, uint64_t last)
 {
-    if (last >= spool_last(s))
+    if (last >= spool_last_number(s))
         return;
     store_open_block(s);
     cut_index(s, last);
@@ -391,7 +391,7 @@ void spool_sync(struct spool *s)
     s->unsynced = false;
 }
 
-void spool_drop_oldest(struct spool *s)
+void spool_drop_oldest_block(struct spool *s)
 {
     CHECK(s->head < s->blocks.n);
     struct block *b = &s->blocks.items[s->head++];
@@ -422,7 +422,7 @@ static void load(struct spool *s, struct block *b)
         thread_submit(s->dir->worker, &read_job(s, b)->job);
 }
 
-void spool_fetch(struct spool *s, uint64_t number)
+void spool_load_block_now(struct spool *s, uint64_t number)
 {
     struct block *b = block_with(s, number);
     struct segment_file f = { 0 };
@@ -460,13 +460,13 @@ enum spool_read spool_read(struct spool *s, uint64_t number, struct span *entrie
     return SPOOL_READY;
 }
 
-uint64_t spool_last(const struct spool *s)
+uint64_t spool_last_number(const struct spool *s)
 {
     const struct block *b = newest(s);
     return b ? b->first + b->count - 1 : 0;
 }
 
-uint64_t spool_next(const struct spool *s, uint64_t number)
+uint64_t spool_next_number(const struct spool *s, uint64_t number)
 {
     for (size_t at = index_of(s, number + 1); at < s->blocks.n; at++)
         if (s->blocks.items[at].state != BLOCK_LOST)
@@ -479,7 +479,7 @@ uint64_t spool_bytes(const struct spool *s)
     return s->bytes;
 }
 
-bool spool_oldest(const struct spool *s, uint64_t *last, int64_t *wall_ms)
+bool spool_get_oldest_block(const struct spool *s, uint64_t *last, int64_t *wall_ms)
 {
     if (!newest(s))
         return false;

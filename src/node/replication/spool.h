@@ -37,7 +37,7 @@ struct spool;
 struct spool *spool_open(struct spool_dir *dir, const char *name, size_t width);
 void spool_close(struct spool *s); /* requires that dir->jobs is 0 */
 /* Reads the block headers of an existing segment file. Call in ascending order, before any use. */
-void spool_recover(struct spool *s, uint64_t segment);
+void spool_recover_segment(struct spool *s, uint64_t segment);
 
 /* Appends an entry, replacing any existing entries from this number on. */
 void spool_append(struct spool *s, uint64_t number, struct span entry, int64_t wall_ms);
@@ -48,12 +48,12 @@ enum spool_read { SPOOL_READY, SPOOL_LOADING, SPOOL_MISSING };
 /* Returns the entries from `number` to the end of their block, valid until the spool changes. */
 enum spool_read spool_read(struct spool *s, uint64_t number, struct span *entries, size_t *count);
 /* Loads the entry's block synchronously if it is not in memory. */
-void spool_fetch(struct spool *s, uint64_t number);
+void spool_load_block_now(struct spool *s, uint64_t number);
 
-uint64_t spool_last(const struct spool *s); /* 0 if the spool is empty */
+uint64_t spool_last_number(const struct spool *s); /* 0 if the spool is empty */
 /* Returns the first stored number after `number`, or 0. */
-uint64_t spool_next(const struct spool *s, uint64_t number);
+uint64_t spool_next_number(const struct spool *s, uint64_t number);
 uint64_t spool_bytes(const struct spool *s);
 /* Gets the oldest block's last number and append time. Returns false if the spool is empty. */
-bool spool_oldest(const struct spool *s, uint64_t *last, int64_t *wall_ms);
-void spool_drop_oldest(struct spool *s);
+bool spool_get_oldest_block(const struct spool *s, uint64_t *last, int64_t *wall_ms);
+void spool_drop_oldest_block(struct spool *s);

@@ -57,14 +57,14 @@ static void restart(struct rig *r)
     r->spool = spool_open(&r->dir, "s", 0);
     for (unsigned segment = 1; segment < SEGMENTS; segment++)
         if (access(segment_path(r, segment), F_OK) == 0)
-            spool_recover(r->spool, segment);
+            spool_recover_segment(r->spool, segment);
 }
 
 /* Empties and closes the spool. Returns true if it leaves no files and no memory behind. */
 static bool rig_close(struct rig *r)
 {
-    while (spool_last(r->spool))
-        spool_drop_oldest(r->spool);
+    while (spool_last_number(r->spool))
+        spool_drop_oldest_block(r->spool);
     thread_drain(r->dir.worker);
     spool_close(r->spool);
     thread_close(r->dir.worker);
@@ -131,7 +131,8 @@ TEST(spool_turns_a_damaged_block_and_a_torn_end_into_gaps)
     file_close(f);
     EXPECT(truncate(segment_path(&r, 1), (off_t)size - 1) == 0);
     restart(&r);
-    EXPECT(mark_at(&r, 1) == 0 && r.failures == 1 && spool_next(r.spool, 0) == PER_BLOCK + 1);
-    EXPECT(mark_at(&r, PER_BLOCK + 1) == 9 && spool_last(r.spool) == 2 * PER_BLOCK);
+    EXPECT(mark_at(&r, 1) == 0 && r.failures == 1 &&
+           spool_next_number(r.spool, 0) == PER_BLOCK + 1);
+    EXPECT(mark_at(&r, PER_BLOCK + 1) == 9 && spool_last_number(r.spool) == 2 * PER_BLOCK);
     EXPECT(rig_close(&r));
 }

@@ -15,9 +15,9 @@ static void add_lag(const struct region *r, const struct remote *x, struct regio
 {
     for (size_t i = 0; i < x->groups.n; i++) {
         const struct progress *p = &x->groups.items[i];
-        uint64_t written = region_vector_at(&p->has, x->origin);
+        uint64_t written = region_vector_get(&p->has, x->origin);
         uint64_t applied = region_last_applied(r, p->group, x->origin);
-        int64_t lag_ms = region_now(r) - (p->complete_ms ? p->complete_ms : p->awaited_ms);
+        int64_t lag_ms = region_now_ms(r) - (p->complete_ms ? p->complete_ms : p->awaited_ms);
         if (written <= applied)
             continue;
         o->behind += written - applied;
@@ -51,9 +51,9 @@ static struct region_overview overview(const struct region *r, struct span name,
     o.connected = x->channel.up;
     o.error = arena_text(arena, span_text(x->error));
     o.silent_ms = region_silent_ms(r->n, name);
-    o.clock_offset_ms = fence_offset_ms(r, &x->channel);
+    o.clock_offset_ms = clock_skew_to_peer_ms(r, &x->channel);
     o.epoch = x->epoch;
-    o.unconfirmed = remote_unconfirmed(r, name);
+    o.unconfirmed = remote_count_unacked_records(r, name);
     o.compared_ms = x->compared_ms;
     add_lag(r, x, &o);
     return o;
@@ -63,10 +63,10 @@ void region_status(struct node *n, struct arena *arena, struct region_status *ou
 {
     struct region *r = n->state.region;
     *out = (struct region_status){ 0 };
-    if (transfer_loading(n) || !region_federation_id(r))
+    if (transfer_is_loading_snapshot(n) || !region_federation_id(r))
         return;
     const struct region_table *t = region_active_table(r),
-                              *next = regions_proposed(n->machine.regions);
+                              *next = regions_proposed_table(n->machine.regions);
     struct region_overview *list = ARENA_ARRAY(arena, struct region_overview, 2 * REGIONS_MAX + 1);
     for (size_t i = 0; t && i < t->n_regions; i++)
         list[out->n_regions++] = overview(r, t->regions[i].name, arena);
@@ -83,10 +83,10 @@ void region_status(struct node *n, struct arena *arena, struct region_status *ou
     out->tombstones = region_tombstones(n->machine.region);
 }
 
-void status_measure(struct node *n, struct gauges *g)
+void region_update_gauges(struct node *n, struct gauges *g)
 {
     const struct region *r = n->state.region;
-    if (transfer_loading(n) || !region_active_table(r))
+    if (transfer_is_loading_snapshot(n) || !region_active_table(r))
         return;
     g->region_epoch = (double)region_active_table(r)->epoch;
     g->region_outbox_bytes = (double)outbox_bytes(&r->outbox);
@@ -96,7 +96,7 @@ void status_measure(struct node *n, struct gauges *g)
 }
 
 /* The label is "peer", because many Prometheus setups use "region" for the scrape target itself. */
-void status_series(struct node *n, struct buf *out)
+void region_write_peer_metrics(struct node *n, struct buf *out)
 {
     static const char *const series[][2] = {
         { "confman_region_up", "1 while the other region is heard" },

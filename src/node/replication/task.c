@@ -38,8 +38,8 @@ static void end_task(struct region_task_run *t, enum err e)
 static void set_step(struct region *r, struct region_task_run *t, task_step *step)
 {
     t->step = step;
-    t->step_ms = region_now(r);
-    region_wake(r, 0);
+    t->step_ms = region_now_ms(r);
+    region_schedule_work(r, 0);
 }
 
 static uint64_t epoch_of(const struct region *r)
@@ -51,14 +51,14 @@ static void replied(struct ticket *ticket, const struct reply *reply)
 {
     struct region_task_run *t = (struct region_task_run *)ticket;
     t->proposed = reply->err;
-    region_wake(t->proposer.room, 0);
+    region_schedule_work(t->proposer.room, 0);
 }
 
 static void propose(struct region *r, struct region_task_run *t, enum region_command_kind kind,
                     bool flag, task_step *next)
 {
     struct region_command c = { .kind = (uint8_t)kind, .flag = flag };
-    t->proposed = region_propose(r, &c, &t->proposer.ticket);
+    t->proposed = region_propose_command(r, &c, &t->proposer.ticket);
     set_step(r, t, next);
 }
 
@@ -74,7 +74,7 @@ static void await_adoption(struct region *r, struct region_task_run *t)
             settled = false;
         }
     }
-    if (settled || region_now(r) - t->step_ms > ADOPTION_WAIT_MS)
+    if (settled || region_now_ms(r) - t->step_ms > ADOPTION_WAIT_MS)
         end_task(t, ERR_OK);
 }
 
@@ -87,8 +87,8 @@ static enum err propose_change(struct region *r, const struct region_change *c, 
     buf_reset(&r->scratch);
     region_change_encode(c, &r->scratch);
     struct region_command command = { .kind = REGION_DO_CHANGE, .bytes = buf_all(&r->scratch) };
-    return region_propose_with_proof(r, command,
-                                     region_active_table(r) ? region_federation_id(r) : c->id, t);
+    return region_propose_with_cluster_id(
+        r, command, region_active_table(r) ? region_federation_id(r) : c->id, t);
 }
 
 static const struct region_rule *rule_of(const struct region_table *table, struct span prefix)
@@ -139,8 +139,8 @@ static void change_withdrawn(struct region *r, struct region_task_run *t)
  * or has another name will never confirm, so that proposal is withdrawn. */
 static void explain_awaited_region(struct region *r, struct region_task_run *t)
 {
-    const struct region_table *next = regions_proposed(r->n->machine.regions);
-    uint32_t awaited = regions_unconfirmed(r->n->machine.regions);
+    const struct region_table *next = regions_proposed_table(r->n->machine.regions);
+    uint32_t awaited = regions_unconfirmed_mask(r->n->machine.regions);
     for (size_t i = 0; next && i < next->n_regions; i++) {
         const struct remote *x = awaited >> i & 1 ? remote_find(r, next->regions[i].name) : NULL;
         if (!x)
@@ -163,7 +163,7 @@ static void change_confirm(struct region *r, struct region_task_run *t)
     enum err refused = regions_last_refusal(table, &by);
     if (epoch_of(r) > t->epoch && in_force(r, &t->task.change)) {
         set_step(r, t, await_adoption);
-    } else if (regions_proposed(table) || t->task.change.kind == REGION_CHANGE_REJOIN) {
+    } else if (regions_proposed_table(table) || t->task.change.kind == REGION_CHANGE_REJOIN) {
         explain_awaited_region(r, t);
     } else if (refused != ERR_OK) {
         EXPLAIN(t, "%.*s has refused: %s", SPAN_ARG(by), err_text(refused));
@@ -216,17 +216,17 @@ static void explain_rule(struct region *r, struct region_task_run *t, enum err e
 static void change_logged(struct region *r, struct region_task_run *t)
 {
     enum err e = t->proposed;
-    bool early = region_now(r) - t->begun_ms < RETRY_MS;
+    bool early = region_now_ms(r) - t->begun_ms < RETRY_MS;
     t->proposed = ERR_OK;
     if (e == ERR_OK && t->task.change.kind != REGION_CHANGE_WITHDRAW) {
         set_step(r, t, change_confirm);
     } else if (e == ERR_REGION_SELF && is_a_home(r) && !t->task.change.force) {
         end_task(t, ERR_REGION_HOME);
-    } else if (e == ERR_REGION_SELF && !regions_drained(r->n->machine.regions)) {
+    } else if (e == ERR_REGION_SELF && !regions_is_drained(r->n->machine.regions)) {
         propose(r, t, REGION_DO_DRAIN, true, change_begin);
     } else if (e == ERR_REGION_SELF || (early && (e == ERR_REGION_PENDING || e == ERR_LEVEL))) {
         EXPLAIN(t, "%s; run the command again", err_text(e));
-        t->not_before_ms = region_now(r) + 2 * TICK_MS;
+        t->not_before_ms = region_now_ms(r) + 2 * TICK_MS;
         set_step(r, t, change_begin);
     } else {
         explain_rule(r, t, e);
@@ -260,7 +260,7 @@ static void change_check(struct region *r, struct region_task_run *t)
 {
     struct region_change *c = &t->task.change;
     struct tcp_address a;
-    if (c->kind == REGION_CHANGE_FOUND && !lines_have_listener(r->n)) {
+    if (c->kind == REGION_CHANGE_FOUND && !region_conn_has_listener(r->n)) {
         end_task(t, ERR_REGION_NO_ADDRESS);
         return;
     }
@@ -283,7 +283,7 @@ static void change_check(struct region *r, struct region_task_run *t)
 static void drain_wait(struct region *r, struct region_task_run *t)
 {
     for (size_t i = 0; i < r->remotes.n; i++) {
-        uint64_t missing = remote_unconfirmed(r, r->remotes.items[i]->name);
+        uint64_t missing = remote_count_unacked_records(r, r->remotes.items[i]->name);
         if (missing) {
             EXPLAIN(t, "%s has yet to confirm %llu records", r->remotes.items[i]->channel.name,
                     (unsigned long long)missing);
@@ -315,7 +315,7 @@ static void rejoin_propose(struct region *r, struct region_task_run *t)
     t->task.change = (struct region_change){ .kind = REGION_CHANGE_REJOIN };
     if (regions_removal_reason(r->n->machine.regions))
         set_step(r, t, change_begin);
-    else if (regions_drained(r->n->machine.regions))
+    else if (regions_is_drained(r->n->machine.regions))
         propose(r, t, REGION_DO_DRAIN, false, await_adoption);
     else
         set_step(r, t, await_adoption);
@@ -329,22 +329,22 @@ static void rejoin_begin(struct region *r, struct region_task_run *t)
         return;
     }
     if (t->task.region.len)
-        region_sync_trust(r->sync, t->task.region);
+        region_sync_trust_source(r->sync, t->task.region);
     if (c) {
         struct region_command word = { .kind = REGION_DO_GOSSIP,
                                        .flag = true,
                                        .bytes = buf_all(&c->word) };
-        t->proposed = region_propose_with_proof(r, word, c->federation, &t->proposer.ticket);
+        t->proposed = region_propose_with_cluster_id(r, word, c->federation, &t->proposer.ticket);
     }
     set_step(r, t, rejoin_propose);
 }
 
 static void accept_begin(struct region *r, struct region_task_run *t)
 {
-    int64_t held_ms = receivers_newest_held_ms(r);
+    int64_t held_ms = receivers_max_skewed_time_ms(r);
     int64_t own_ms = region_hlc_ms(region_last_hlc(r->n->machine.region));
     int64_t ms = held_ms > own_ms ? held_ms : own_ms;
-    if (!region_hold_ms(r->n->machine.region, region_hlc(ms), loop_wall_ms(r->n->loop))) {
+    if (!region_skew_wait_ms(r->n->machine.region, region_hlc(ms), loop_wall_ms(r->n->loop))) {
         EXPLAIN(t, "no record here is ahead of the clock; if an alarm says so, run this in the "
                    "region that it names");
         end_task(t, ERR_REGION_THERE);
@@ -358,7 +358,7 @@ static void accept_begin(struct region *r, struct region_task_run *t)
 static void restamp_wait(struct region *r, struct region_task_run *t)
 {
     const struct regions *table = r->n->machine.regions;
-    if (regions_origin(table) != t->origin && !regions_renewing(table))
+    if (regions_own_origin(table) != t->origin && !regions_renewal_reason(table))
         set_step(r, t, await_adoption);
     else
         explain_awaited_region(r, t);
@@ -366,8 +366,8 @@ static void restamp_wait(struct region *r, struct region_task_run *t)
 
 static void restamp_begin(struct region *r, struct region_task_run *t)
 {
-    t->origin = regions_origin(r->n->machine.regions);
-    if (fence_blocks_writes(r))
+    t->origin = regions_own_origin(r->n->machine.regions);
+    if (clock_skew_blocks_writes(r))
         end_task(t, ERR_REGION_CLOCK_SKEW);
     else
         propose(r, t, REGION_DO_RESTAMP, false, restamp_wait);
@@ -382,7 +382,7 @@ static void home_wait(struct region *r, struct region_task_run *t)
         end_task(t, ERR_REGION_RULE);
         return;
     }
-    struct region_home home = regions_home_of(r->n->machine.regions, rule);
+    struct region_home home = regions_get_home(r->n->machine.regions, rule);
     if (span_equal(home.region, t->task.region) && !home.handed.len)
         end_task(t, ERR_OK);
     else
@@ -407,7 +407,7 @@ static void home_begin(struct region *r, struct region_task_run *t)
     }
     if (here && t->task.force)
         m = (struct region_move){ .kind = REGION_MOVE_FORCE, .prefix = t->task.prefix };
-    t->proposed = region_propose_move(r, &m, &t->proposer.ticket);
+    t->proposed = region_propose_home_move(r, &m, &t->proposer.ticket);
     set_step(r, t, home_wait);
 }
 
@@ -435,7 +435,7 @@ static void repair_begin(struct region *r, struct region_task_run *t)
     }
     t->repairs = region_sync_status(r->sync).repairs;
     t->repaired = region_counts(r->n->machine.region).repaired;
-    region_sync_repair(r->sync, t->task.region);
+    region_sync_schedule_repair(r->sync, t->task.region);
     r->sync_due = true;
     set_step(r, t, repair_wait);
 }
@@ -447,7 +447,7 @@ static uint64_t count_own_records(const struct region *r)
     uint64_t count = 0;
     for (size_t i = 0; i < region_active_table(r)->n_groups; i++)
         count += region_last_applied(r, region_active_table(r)->groups[i].id,
-                                     regions_origin(r->n->machine.regions));
+                                     regions_own_origin(r->n->machine.regions));
     return count;
 }
 
@@ -484,7 +484,7 @@ static const struct remote *find_stale_region(const struct region *r, int64_t ms
 
 static void drill_report(struct region *r, struct region_task_run *t)
 {
-    const struct remote *x = find_stale_region(r, region_now(r) - t->step_ms);
+    const struct remote *x = find_stale_region(r, region_now_ms(r) - t->step_ms);
     if (x) {
         EXPLAIN(t, "the drill is over, but writes of %s are still missing", x->channel.name);
         return;
@@ -493,7 +493,7 @@ static void drill_report(struct region *r, struct region_task_run *t)
             "%.*s was cut off for %lld s and caught up in %.1f s. Writes that only it had: %llu; "
             "requests that it refused: %llu; new conflicts: %llu%.*s",
             SPAN_ARG(region_own_name(r)), (long long)t->task.drill_ms / 1000,
-            (double)(region_now(r) - t->step_ms) / 1000, (unsigned long long)t->exposed,
+            (double)(region_now_ms(r) - t->step_ms) / 1000, (unsigned long long)t->exposed,
             (unsigned long long)(r->refused + r->refused_by_followers - t->refused),
             (unsigned long long)(region_counts(r->n->machine.region).conflicts - t->conflicts),
             SPAN_ARG(t->homes));
@@ -503,7 +503,7 @@ static void drill_report(struct region *r, struct region_task_run *t)
 
 static void drill_wait(struct region *r, struct region_task_run *t)
 {
-    if (r->term && region_now(r) < r->drill_until_ms)
+    if (r->term && region_now_ms(r) < r->drill_until_ms)
         return;
     r->drill_until_ms = r->heartbeat_ms = 0;
     t->exposed = count_own_records(r) - t->exposed;
@@ -515,7 +515,7 @@ static void drill_wait(struct region *r, struct region_task_run *t)
 
 static void drill_begin(struct region *r, struct region_task_run *t)
 {
-    if (region_now(r) < r->drill_until_ms || find_stale_region(r, REGION_AWAY_MS)) {
+    if (region_now_ms(r) < r->drill_until_ms || find_stale_region(r, REGION_AWAY_MS)) {
         EXPLAIN(t, "a drill begins only while all regions are heard and no other one runs");
         end_task(t, ERR_REGION_UNREACHABLE);
         return;
@@ -527,7 +527,7 @@ static void drill_begin(struct region *r, struct region_task_run *t)
     t->exposed = count_own_records(r);
     t->refused = r->refused + r->refused_by_followers;
     t->conflicts = region_counts(r->n->machine.region).conflicts;
-    r->drill_until_ms = region_now(r) + t->task.drill_ms;
+    r->drill_until_ms = region_now_ms(r) + t->task.drill_ms;
     r->heartbeat_ms = 0;
     slog(SLOG_WARN, "a drill cuts this region off", "ms=%lld", (long long)t->task.drill_ms);
     set_step(r, t, drill_wait);
@@ -548,7 +548,7 @@ static void begin_task(struct region *r, struct region_task_run *t)
         set_step(r, t, first[t->task.kind]);
     else if (!region_active_table(r))
         end_task(t, ERR_REGION_NONE);
-    else if (!replica_leads(r->n))
+    else if (!replica_is_leader(r->n))
         end_task(t, ERR_NO_LEADER);
 }
 
@@ -560,7 +560,7 @@ struct region_task_run *region_task_start(struct node *n, const struct region_ta
     struct region_task_run *t = mem_alloc(&n->alloc, sizeof(*t));
     *t = (struct region_task_run){ .proposer = { { .ops = &ops }, r },
                                    .task = *task,
-                                   .begun_ms = region_now(r),
+                                   .begun_ms = region_now_ms(r),
                                    .done = done,
                                    .context = context };
     arena_open(&t->arena, &n->alloc);
@@ -582,16 +582,16 @@ struct region_task_run *region_task_start(struct node *n, const struct region_ta
 void region_task_cancel(struct node *n, struct region_task_run *t)
 {
     t->done = NULL;
-    region_wake(n->state.region, 0);
+    region_schedule_work(n->state.region, 0);
 }
 
 static void advance(struct region *r, struct region_task_run *t)
 {
     task_step *step = t->step;
-    bool late = region_now(r) - t->begun_ms >= t->task.timeout_ms || r->n->state.stopping;
+    bool late = region_now_ms(r) - t->begun_ms >= t->task.timeout_ms || r->n->state.stopping;
     if (t->proposed != ERR_OK && step != change_logged) {
         end_task(t, t->proposed);
-    } else if (region_now(r) >= t->not_before_ms) {
+    } else if (region_now_ms(r) >= t->not_before_ms) {
         t->detail[0] = 0;
         step(r, t);
     }
@@ -605,7 +605,7 @@ static void task_free(struct region *r, struct region_task_run *t)
     mem_free(&r->n->alloc, t, sizeof(*t));
 }
 
-void tasks_work(struct region *r)
+void operator_tasks_advance(struct region *r)
 {
     for (size_t i = r->tasks.n; i-- > 0;) {
         struct region_task_run *t = r->tasks.items[i];
@@ -623,7 +623,7 @@ void tasks_work(struct region *r)
     }
 }
 
-void tasks_close(struct region *r)
+void operator_tasks_close(struct region *r)
 {
     for (size_t i = 0; i < r->tasks.n; i++)
         task_free(r, r->tasks.items[i]);

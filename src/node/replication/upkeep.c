@@ -11,18 +11,18 @@ enum { CONFLICTS_STEP = 4000, CONFLICTS_STEPS = 16, HOUR_MS = 3600 * 1000 };
 
 struct span region_rule_home(const struct region *r, const struct region_rule *rule)
 {
-    struct region_home home = regions_home_of(r->n->machine.regions, rule);
+    struct region_home home = regions_get_home(r->n->machine.regions, rule);
     return home.handed.len ? home.handed : home.region;
 }
 
-enum err region_propose_move(struct region *r, const struct region_move *m, struct ticket *t)
+enum err region_propose_home_move(struct region *r, const struct region_move *m, struct ticket *t)
 {
-    if (fence_blocks_writes(r))
+    if (clock_skew_blocks_writes(r))
         return ERR_REGION_CLOCK_SKEW;
     buf_reset(&r->scratch);
-    region_move_encode(m, &r->scratch);
+    region_home_move_encode(m, &r->scratch);
     struct region_command c = { .kind = REGION_DO_MOVE, .bytes = buf_all(&r->scratch) };
-    return region_propose(r, &c, t);
+    return region_propose_command(r, &c, t);
 }
 
 static bool majority_lost_contact(const struct region *r, const struct region_table *t, int place)
@@ -51,7 +51,7 @@ static bool is_successor(const struct region *r, uint32_t group, uint64_t old, b
     for (size_t i = 0; i < t->n_regions; i++) {
         const struct remote *x = remote_find(r, t->regions[i].name);
         if (!x || !region_in_group(t, x->name, group) ||
-            region_now(r) - x->heard_ms > REGION_AWAY_MS)
+            region_now_ms(r) - x->heard_ms > REGION_AWAY_MS)
             continue;
         if (((int)i < self && x->state == FEED_UP && (removed || x->takes_homes)) ||
             region_staleness_ms(r->n, x->name, group) > REGION_AWAY_MS ||
@@ -71,7 +71,7 @@ static void take_over_lost_homes(struct region *r, const struct region_table *t)
             !is_successor(r, rule->group, place < 0 ? 0 : t->regions[place].origin, place < 0))
             continue;
         struct region_move m = { .kind = REGION_MOVE_FORCE, .prefix = rule->prefix };
-        if (region_propose_move(r, &m, NULL) == ERR_OK)
+        if (region_propose_home_move(r, &m, NULL) == ERR_OK)
             slog(SLOG_WARN, "this region takes over a home that is lost", "prefix=%s from=%.*s",
                  slog_quote(arena_text(&r->n->turn, rule->prefix)), SPAN_ARG(home));
     }
@@ -81,14 +81,14 @@ static void take_over_lost_homes(struct region *r, const struct region_table *t)
 
 int64_t region_conflict_count(const struct region *r)
 {
-    return kv_count(r->n->machine.kv, keys_prefix(KEYS_CONFLICT), keys_end(KEYS_CONFLICT));
+    return kv_count(r->n->machine.kv, keys_prefix(KEYS_CONFLICT), keys_prefix_end(KEYS_CONFLICT));
 }
 
 static void trim_conflicts(struct region *r)
 {
     struct node *n = r->n;
     struct kv_range range = { .key = keys_prefix(KEYS_CONFLICT),
-                              .range_end = keys_end(KEYS_CONFLICT) };
+                              .range_end = keys_prefix_end(KEYS_CONFLICT) };
     int64_t excess = region_conflict_count(r) - n->params.region_conflicts_max;
     for (int i = 0; i < CONFLICTS_STEPS && excess > 0; i++, excess -= CONFLICTS_STEP) {
         struct kv_range_result oldest;
@@ -108,16 +108,17 @@ static void trim_conflicts(struct region *r)
 
 static void leader_upkeep(struct region *r, const struct region_table *t)
 {
-    uint64_t proof = secrets_seal_proof(r->n, t->federation);
+    uint64_t proof = secrets_compute_seal_proof(r->n, t->federation);
     struct region_command clock = { .kind = REGION_DO_CLOCK };
-    if (proof != r->proof && region_propose_with_proof(r, clock, t->federation, NULL) == ERR_OK)
+    if (proof != r->proof &&
+        region_propose_with_cluster_id(r, clock, t->federation, NULL) == ERR_OK)
         r->proof = proof;
     if (r->state == FEED_UP || r->state == FEED_JOINING)
         take_over_lost_homes(r, t);
     trim_conflicts(r);
 }
 
-void region_upkeep(struct region *r)
+void region_run_maintenance(struct region *r)
 {
     struct node *n = r->n;
     struct outbox_limits bounds = { loop_wall_ms(n->loop), n->params.region_log_hours * HOUR_MS,

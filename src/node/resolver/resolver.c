@@ -125,8 +125,8 @@ static void drop(struct resolver *r, struct entry *e)
     mem_free(r->alloc, e, sizeof(*e) + strlen(e->name) + 1);
 }
 
-enum resolver_status resolver_find(struct resolver *r, enum resolver_user user, struct span name,
-                                   struct catalog_address *out)
+enum resolver_status resolver_find_address(struct resolver *r, enum resolver_user user,
+                                           struct span name, struct catalog_address *out)
 {
     if (catalog_address_read(span_is(name, "localhost") ? SPAN("127.0.0.1") : name, out))
         return RESOLVER_FOUND;
@@ -147,8 +147,8 @@ enum resolver_status resolver_find(struct resolver *r, enum resolver_user user, 
     return e->status;
 }
 
-void resolver_watch(struct resolver *r, enum resolver_user user, void (*callback)(void *context),
-                    void *context)
+void resolver_set_change_callback(struct resolver *r, enum resolver_user user,
+                                  void (*callback)(void *context), void *context)
 {
     r->users[user].callback = callback;
     r->users[user].context = context;
@@ -175,7 +175,7 @@ static void end_period(struct resolver *r)
     r->all.n = kept;
 }
 
-void resolver_sweep(struct resolver *r, int64_t now_ms)
+void resolver_tick(struct resolver *r, int64_t now_ms)
 {
     unsigned changed = 0;
     r->swept_ms = now_ms;
@@ -197,7 +197,7 @@ void resolver_sweep(struct resolver *r, int64_t now_ms)
     start_next(r);
 }
 
-size_t resolver_unresolved(const struct resolver *r, enum resolver_user user)
+size_t resolver_count_unresolved(const struct resolver *r, enum resolver_user user)
 {
     size_t count = 0;
     for (size_t i = 0; i < r->all.n; i++) {

@@ -38,14 +38,14 @@ void resolver_close(struct resolver *r); /* waits for the running lookup */
 
 /* Sets *out to the numerically lowest address of a host name, IPv4 before IPv6, so that all members
  * pick the same address. An IP address and "localhost" need no lookup. */
-enum resolver_status resolver_find(struct resolver *r, enum resolver_user user, struct span name,
-                                   struct catalog_address *out);
-/* Sets the callback that asks a subsystem to call resolver_find for its names again, because a
+enum resolver_status resolver_find_address(struct resolver *r, enum resolver_user user,
+                                           struct span name, struct catalog_address *out);
+/* Sets the callback that asks a subsystem to call resolver_find_address for its names again, because a
  * result has changed or a new RESOLVER_PERIOD_MS period has begun. The callback must not call the
  * resolver. Passing NULL removes it. */
-void resolver_watch(struct resolver *r, enum resolver_user user, void (*callback)(void *context),
-                    void *context);
+void resolver_set_change_callback(struct resolver *r, enum resolver_user user,
+                                  void (*callback)(void *context), void *context);
 /* Starts the refreshes that are due and drops unused names. Call it every second. */
-void resolver_sweep(struct resolver *r, int64_t now_ms);
+void resolver_tick(struct resolver *r, int64_t now_ms);
 /* Counts the subsystem's host names whose status is RESOLVER_SLOW or RESOLVER_FAILED. */
-size_t resolver_unresolved(const struct resolver *r, enum resolver_user user);
+size_t resolver_count_unresolved(const struct resolver *r, enum resolver_user user);

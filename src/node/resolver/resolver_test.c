@@ -40,7 +40,7 @@ static void begin(void)
     alloc_heap(&heap);
     loop = loop_open(&heap);
     resolver = resolver_open(&heap, loop, fake_lookup);
-    resolver_watch(resolver, RESOLVER_XDS, count, &notified);
+    resolver_set_change_callback(resolver, RESOLVER_XDS, count, &notified);
     lookups = notified = 0;
     network = 1;
 }
@@ -57,7 +57,7 @@ static enum resolver_status find(enum resolver_user user, const char *prefix, in
 {
     char name[32];
     snprintf(name, sizeof(name), "%s%d", prefix, number);
-    return resolver_find(resolver, user, span_text(name), out);
+    return resolver_find_address(resolver, user, span_text(name), out);
 }
 
 /* Runs the loop until the first lookup of a name has finished. */
@@ -93,12 +93,13 @@ TEST(resolver_needs_no_lookup_for_addresses_and_invalid_names)
     char name[300];
     memset(name, 'h', sizeof(name));
     begin();
-    EXPECT(resolver_find(resolver, RESOLVER_MEMBERS, SPAN("::1"), &a) == RESOLVER_FOUND);
-    EXPECT(resolver_find(resolver, RESOLVER_MEMBERS, SPAN("localhost"), &a) == RESOLVER_FOUND);
+    EXPECT(resolver_find_address(resolver, RESOLVER_MEMBERS, SPAN("::1"), &a) == RESOLVER_FOUND);
+    EXPECT(resolver_find_address(resolver, RESOLVER_MEMBERS, SPAN("localhost"), &a) ==
+           RESOLVER_FOUND);
     EXPECT(a.host == CATALOG_IPV4 && a.bytes[0] == 127);
     const struct span invalid[] = { SPAN(""), SPAN("h\0h"), span_of(name, sizeof(name)) };
     for (size_t i = 0; i < sizeof(invalid) / sizeof(invalid[0]); i++)
-        EXPECT(resolver_find(resolver, RESOLVER_XDS, invalid[i], &a) == RESOLVER_FAILED);
+        EXPECT(resolver_find_address(resolver, RESOLVER_XDS, invalid[i], &a) == RESOLVER_FAILED);
     EXPECT(end() && lookups == 0);
 }
 
@@ -108,14 +109,14 @@ TEST(resolver_reports_slow_and_failed_names_by_user)
     begin();
     EXPECT(find(RESOLVER_CHECKS, "x", 1, &a) == RESOLVER_PENDING);
     EXPECT(find(RESOLVER_XDS, "h", 1, &a) == RESOLVER_PENDING);
-    EXPECT(resolver_unresolved(resolver, RESOLVER_XDS) == 0);
-    resolver_sweep(resolver, loop_now_ms(loop) + RESOLVER_PENDING_MS);
+    EXPECT(resolver_count_unresolved(resolver, RESOLVER_XDS) == 0);
+    resolver_tick(resolver, loop_now_ms(loop) + RESOLVER_PENDING_MS);
     EXPECT(find(RESOLVER_XDS, "h", 1, &a) == RESOLVER_SLOW && notified == 1);
-    EXPECT(resolver_unresolved(resolver, RESOLVER_XDS) == 1);
+    EXPECT(resolver_count_unresolved(resolver, RESOLVER_XDS) == 1);
     EXPECT(await(RESOLVER_XDS, "h", 1, &a) == RESOLVER_FOUND && notified == 2);
     EXPECT(find(RESOLVER_CHECKS, "x", 1, &a) == RESOLVER_FAILED);
-    EXPECT(resolver_unresolved(resolver, RESOLVER_XDS) == 0);
-    EXPECT(resolver_unresolved(resolver, RESOLVER_CHECKS) == 1);
+    EXPECT(resolver_count_unresolved(resolver, RESOLVER_XDS) == 0);
+    EXPECT(resolver_count_unresolved(resolver, RESOLVER_CHECKS) == 1);
     EXPECT(end());
 }
 
@@ -127,11 +128,11 @@ TEST(resolver_follows_a_new_address_and_keeps_it_on_failure)
     EXPECT(await(RESOLVER_XDS, "h", 1, &a) == RESOLVER_FOUND && a.bytes[1] == 1);
     network = 2;
     notified = 0;
-    resolver_sweep(resolver, loop_now_ms(loop) + RESOLVER_REFRESH_MS);
+    resolver_tick(resolver, loop_now_ms(loop) + RESOLVER_REFRESH_MS);
     EXPECT(await(RESOLVER_CHECKS, "h", 2, &a) == RESOLVER_FOUND && notified > 0);
     EXPECT(find(RESOLVER_XDS, "h", 1, &a) == RESOLVER_FOUND && a.bytes[1] == 2);
     network = 0;
-    resolver_sweep(resolver, loop_now_ms(loop) + RESOLVER_REFRESH_MS);
+    resolver_tick(resolver, loop_now_ms(loop) + RESOLVER_REFRESH_MS);
     EXPECT(await(RESOLVER_CHECKS, "h", 3, &a) == RESOLVER_FAILED);
     EXPECT(await(RESOLVER_CHECKS, "h", 4, &a) == RESOLVER_FAILED && lookups >= 6);
     EXPECT(find(RESOLVER_XDS, "h", 1, &a) == RESOLVER_FOUND && a.bytes[1] == 2);
@@ -148,10 +149,10 @@ TEST(resolver_limits_each_user_and_drops_unused_names)
     EXPECT(find(RESOLVER_MEMBERS, "x", 1, &a) == RESOLVER_PENDING);
     EXPECT(find(RESOLVER_XDS, "x", 1, &a) == RESOLVER_FULL);
     int64_t now_ms = loop_now_ms(loop);
-    resolver_sweep(resolver, now_ms += RESOLVER_PERIOD_MS);
+    resolver_tick(resolver, now_ms += RESOLVER_PERIOD_MS);
     EXPECT(notified == 1 && find(RESOLVER_XDS, "h", 7, &a) == RESOLVER_SLOW);
-    resolver_sweep(resolver, now_ms + RESOLVER_PERIOD_MS);
-    EXPECT(resolver_unresolved(resolver, RESOLVER_XDS) == 1);
+    resolver_tick(resolver, now_ms + RESOLVER_PERIOD_MS);
+    EXPECT(resolver_count_unresolved(resolver, RESOLVER_XDS) == 1);
     EXPECT(await(RESOLVER_XDS, "h", 8, &a) == RESOLVER_FOUND);
     EXPECT(find(RESOLVER_XDS, "h", 7, &a) == RESOLVER_FOUND && lookups < 10);
     EXPECT(end());

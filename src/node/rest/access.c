@@ -10,9 +10,9 @@ static void respond(struct call *call, struct access_facts *f)
     struct http_answer out;
     f->auth = n->machine.auth;
     f->secure = call->from->tls;
-    f->ttl_ms = login_ttl_ms(n);
-    struct oidc_facts o;
-    oidc_facts(n, &o);
+    f->ttl_ms = login_token_ttl_ms(n);
+    struct oidc_login_settings o;
+    oidc_login_settings(n, &o);
     f->issuer = o.issuer;
     f->client = o.client;
     f->scopes = o.scopes;
@@ -30,9 +30,9 @@ static void finish_oidc_login(struct call *call)
     if (e == ERR_AUTH_TOKEN)
         e = ERR_OIDC_LOGIN;
     if (e == ERR_OK)
-        e = c->who ? login_issue_session(call, principal_name(c->who)) : ERR_OIDC_LOGIN;
+        e = c->who ? login_issue_session_token(call, principal_name(c->who)) : ERR_OIDC_LOGIN;
     if (e != ERR_OK)
-        oidc_login_respond_error(call, e, c->why);
+        oidc_send_login_error(call, e, c->why);
 }
 
 /* For an OIDC session, the response includes the URL that also ends the session at the issuer. */
@@ -44,7 +44,7 @@ static void log_out(struct call *call)
     if (his)
         oidc_logout_url(call->node, SPAN_NONE, &call->arena, &a->back);
     f.logout_url = a->back;
-    if (!login_logout(call))
+    if (!login_revoke_callers_token(call))
         respond(call, &f);
 }
 
@@ -52,18 +52,18 @@ void access_handle_public(struct call *call)
 {
     static void (*const ways[])(struct call *) = {
         [ACCESS_LOGOUT] = log_out,
-        [ACCESS_OIDC_START] = oidc_login_start,
-        [ACCESS_OIDC_BACK] = oidc_login_callback,
-        [ACCESS_OIDC_CODE] = oidc_login_code,
-        [ACCESS_OIDC_DEVICE] = oidc_login_device,
-        [ACCESS_OIDC_POLL] = oidc_login_poll,
-        [ACCESS_OIDC_OUT] = oidc_logout_redirect,
-        [ACCESS_OIDC_ENDS] = oidc_backchannel_logout,
+        [ACCESS_OIDC_START] = oidc_start_browser_login,
+        [ACCESS_OIDC_BACK] = oidc_handle_login_callback,
+        [ACCESS_OIDC_CODE] = oidc_handle_code_login,
+        [ACCESS_OIDC_DEVICE] = oidc_start_device_login,
+        [ACCESS_OIDC_POLL] = oidc_poll_device_login,
+        [ACCESS_OIDC_OUT] = oidc_redirect_to_logout,
+        [ACCESS_OIDC_ENDS] = oidc_handle_backchannel_logout,
     };
     struct access_facts f = { .token = SPAN_NONE };
     enum access_verb verb = call->rest->access->verb;
     /* Without loaded state, the server would wrongly report that no login is required. */
-    if (!cluster_has_state(call->node))
+    if (!cluster_can_serve_reads(call->node))
         call_end(call, ERR_UNHEALTHY);
     else if (call->caller.exchanged)
         finish_oidc_login(call);
@@ -83,7 +83,7 @@ static void answer_me(struct call *call)
 {
     struct access_facts f = { .token = SPAN_NONE };
     struct request r = { .type = REQUEST_AUTH_STATUS };
-    enum err e = login_set_author(call, &r);
+    enum err e = login_set_request_author(call, &r);
     if (e == ERR_OK && !r.author.len && auth_enabled(call->node->machine.auth))
         e = ERR_USER_EMPTY;
     f.author = r.author;
@@ -100,7 +100,7 @@ static void change_own_password(struct call *call)
     struct request r = { .type = REQUEST_USER_PASSWORD };
     r.auth.user = a->name;
     r.auth.password = a->password;
-    login_begin(call, &r);
+    login_start_password_request(call, &r);
 }
 
 static void respond_to_oidc_login(struct call *call)
@@ -108,10 +108,10 @@ static void respond_to_oidc_login(struct call *call)
     struct access_ask *a = call->rest->access;
     struct access_facts f = { .token = a->token };
     if (a->verb == ACCESS_OIDC_BACK) {
-        oidc_login_done(call, a->token);
+        oidc_finish_browser_login(call, a->token);
         return;
     }
-    oidc_session_begin(call, a->token);
+    oidc_register_session(call, a->token);
     a->name = principal_name(call->caller.who);
     respond(call, &f);
 }
@@ -132,7 +132,8 @@ static void on_oidc_reply(struct call *call, const struct reply *reply)
         respond_to_oidc_login(call);
         return;
     }
-    enum err e = revoke_schedule(call, a->token, ends, ends + login_ttl_ms(n) + OIDC_SKEW_S * 1000);
+    enum err e =
+        revoke_token_at(call, a->token, ends, ends + login_token_ttl_ms(n) + OIDC_SKEW_S * 1000);
     if (e != ERR_OK)
         call_end(call, e);
 }
@@ -187,7 +188,7 @@ static bool refuse_invalid_goal(struct call *call, const struct reply *reply)
     if (e == ERR_OK)
         return false;
     call->node->metrics.requests_refused++;
-    http_problem(e, detail, &call->arena, &out);
+    http_build_error(e, detail, &call->arena, &out);
     call_answer_http(call, &out);
     return true;
 }
@@ -224,17 +225,17 @@ static void on_replied(struct call *call, const struct reply *reply)
         call_answer_http(call, &out);
         return;
     }
-    if (of_accounts && !accounts_replied(call, reply))
+    if (of_accounts && !accounts_on_reply(call, reply))
         return;
     if (changes && reply->type != REQUEST_NONE &&
-        !auth_reconcile_begin(call, &a->goal, false, on_goal_reached, &e))
+        !auth_start_reconciling(call, &a->goal, false, on_goal_reached, &e))
         return;
     if (e != ERR_OK) {
         call_end(call, e);
         return;
     }
     if (a->verb >= ACCESS_OIDC_START && a->verb <= ACCESS_OIDC_ENDS) {
-        (a->verb == ACCESS_OIDC_ENDS ? oidc_backchannel_continue(call)
+        (a->verb == ACCESS_OIDC_ENDS ? oidc_continue_backchannel_logout(call)
                                      : on_oidc_reply(call, reply));
         return;
     }

@@ -81,7 +81,7 @@ static enum err add_key(struct node *n, struct access_ask *ask, struct account *
     buf_open(&b, n->turn.alloc);
     jsonw_base64(span_of(secret, sizeof(secret)), true, &b);
     CHECK(b.len == ACCOUNT_SECRET);
-    login_secret_hash(buf_all(&b), k->hash);
+    login_hash_secret(buf_all(&b), k->hash);
     snprintf(ask->key, sizeof(ask->key), ACCOUNT_TOKEN_PREFIX "%.*s_%.8s_%.*s", (int)ask->name.len,
              (const char *)ask->name.data, (const char *)k->id, (int)b.len, (const char *)b.data);
     cipher_wipe(b.data, b.len);
@@ -139,14 +139,14 @@ static bool sync_account_user(struct call *call, enum err *e)
     *e = ERR_OK;
     if (ask->verb == ACCESS_ACCOUNT_SET) {
         ask->goal.user = account_user(ask->name, &call->arena);
-        return auth_reconcile_begin(call, &ask->goal, false, on_goal_reached, e);
+        return auth_start_reconciling(call, &ask->goal, false, on_goal_reached, e);
     }
     struct request r = { .type = REQUEST_USER_DELETE };
     r.auth.user = account_user(ask->name, &n->turn);
     if (ask->verb != ACCESS_ACCOUNT_DELETE ||
         !auth_user_secret(n->machine.auth, r.auth.user, &hash, &no_password))
         return true;
-    *e = login_set_author(call, &r);
+    *e = login_set_request_author(call, &r);
     if (*e == ERR_OK)
         call_propose(call, &r);
     return *e != ERR_OK;
@@ -172,7 +172,7 @@ static void submit_change(struct call *call)
     call_submit(call, request);
 }
 
-bool accounts_replied(struct call *call, const struct reply *reply)
+bool accounts_on_reply(struct call *call, const struct reply *reply)
 {
     enum err e = ERR_OK;
     if (reply->type == REQUEST_USER_LIST) { /* It has passed the read barrier. */

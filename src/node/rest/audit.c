@@ -9,7 +9,7 @@ static void on_search_done(void *context, const struct audit_found *f)
     struct node *n = call->node;
     struct http_answer a;
     char member[20];
-    if (!call_back(call))
+    if (!call_release_hold(call))
         return;
     snprintf(member, sizeof(member), "%016llx", (unsigned long long)n->header.member_id);
     rest_audit(call->rest->audit, f->lines, f->more, f->last, span_text(member), &n->turn, &a);
@@ -22,7 +22,7 @@ static void on_replied(struct call *call, const struct reply *reply)
         call_answer_rest(call, reply);
         return;
     }
-    enum err e = audit_search_begin(call->node, call->rest->audit, on_search_done, call);
+    enum err e = audit_start_search(call->node, call->rest->audit, on_search_done, call);
     if (e == ERR_OK)
         call_hold(call);
     else

@@ -56,7 +56,7 @@ static void record_sample(struct node *n, struct figures *f)
         out[i] = (double)(now.counts[i] - f->before.counts[i]) * 1000 / STEP_MS;
     out[SYNC_P99] = p99_seconds(&now.sync, &f->before.sync);
     out[MEMORY] = gauges.resident_memory_bytes;
-    out[LAG] = replica_leads(n) ? gauges.raft_lag_max : NAN;
+    out[LAG] = replica_is_leader(n) ? gauges.raft_lag_max : NAN;
     f->before = now;
 }
 

@@ -59,7 +59,7 @@ static void close_large(struct large *x)
         if (all->items.items[i] == x)
             all->items.items[i] = all->items.items[--all->items.n];
     if (x->gather)
-        gather_close(x->gather);
+        batch_planner_close(x->gather);
     arena_close(&x->arena);
     buf_close(&x->file);
     CHECK(x->heap.used == 0);
@@ -73,7 +73,7 @@ static void answer(struct large *x, const struct http_answer *a)
     struct call *call = x->call;
     CHECK(!x->busy);
     x->node->metrics.requests_refused += a->status >= 400;
-    work_end(call, &x->work);
+    work_pop(call, &x->work);
     call_answer_http(call, a);
     close_large(x);
 }
@@ -81,7 +81,7 @@ static void answer(struct large *x, const struct http_answer *a)
 static void refuse(struct large *x, enum err e, const char *detail)
 {
     struct http_answer a;
-    http_problem(e, detail, &x->node->turn, &a);
+    http_build_error(e, detail, &x->node->turn, &a);
     answer(x, &a);
 }
 
@@ -109,7 +109,7 @@ static void read_run(struct job *job)
 static void arrange_run(struct job *job)
 {
     struct large *x = (struct large *)((char *)job - offsetof(struct large, job));
-    gather_sort(x->gather);
+    batch_planner_sort_changes(x->gather);
 }
 
 static void submit(struct large *x, void (*run)(struct job *job), void (*done)(struct job *job))
@@ -128,7 +128,7 @@ static bool finish_job(struct large *x)
 {
     x->busy = false;
     node_request_iteration(x->node);
-    if (call_back(x->call))
+    if (call_release_hold(x->call))
         return true;
     close_large(x);
     return false;
@@ -136,7 +136,7 @@ static bool finish_job(struct large *x)
 
 static void begin_gather(struct large *x)
 {
-    x->gather = gather_open(x->call->rest->change, &x->arena);
+    x->gather = batch_planner_open(x->call->rest->change, &x->arena);
     x->phase = GATHERING;
 }
 
@@ -185,7 +185,7 @@ static void write_as_one_txn(struct large *x)
     c->given = given;
     c->plan = plan_from_gathered;
     c->gathers = c->large = false;
-    work_end(call, &x->work);
+    work_pop(call, &x->work);
     close_large(x);
     call_resume((struct call_request *)call->work);
 }
@@ -195,7 +195,7 @@ static void arrange_done(struct job *job)
     struct large *x = (struct large *)((char *)job - offsetof(struct large, job));
     if (!finish_job(x))
         return;
-    if (!change_is_large(x->call->rest->change))
+    if (!change_set_exceeds_one_txn(x->call->rest->change))
         write_as_one_txn(x);
     else
         x->phase = VALIDATING;
@@ -205,7 +205,7 @@ static void gather_some(struct large *x)
 {
     const struct change_set *c = x->call->rest->change;
     bool more;
-    enum err e = gather_step(x->gather, x->node->machine.kv, STEP_KEYS, &more);
+    enum err e = batch_planner_plan_keys(x->gather, x->node->machine.kv, STEP_KEYS, &more);
     if (e == ERR_CHANGES) {
         refuse(x, e, "one request takes 500,000 changes, of 256 MiB together");
     } else if (e != ERR_OK) {
@@ -231,12 +231,12 @@ static bool deletes_too_much(struct large *x)
         return false;
     /* The work item is popped first, because a refusal would otherwise free it at a time that
      * depends on the protocol. */
-    work_end(x->call, &x->work);
+    work_pop(x->call, &x->work);
     bool refused = x->node->parts.doors->regions->deletes(x->call, count);
     if (refused)
         close_large(x);
     else
-        work_begin(x->call, &x->work, x->work.ops);
+        work_push(x->call, &x->work, x->work.ops);
     return refused;
 }
 
@@ -244,7 +244,8 @@ static void validate_some(struct large *x)
 {
     const struct change_set *c = x->call->rest->change;
     bool more;
-    enum err e = gather_validate(x->gather, x->node->machine.kv, STEP_KEYS, &x->faults, &more);
+    enum err e =
+        batch_planner_validate(x->gather, x->node->machine.kv, STEP_KEYS, &x->faults, &more);
     if (e != ERR_OK && x->faults.n) {
         x->node->metrics.checks_refused++;
         respond_with_outcome(
@@ -264,7 +265,7 @@ static bool propose(struct large *x, struct kv_txn *txn)
 {
     struct node *n = x->node;
     struct request who = { .type = REQUEST_NONE };
-    enum err e = login_set_author(x->call, &who);
+    enum err e = login_set_request_author(x->call, &who);
     struct request r = {
         .type = REQUEST_TXN, .author = who.author, .auth_revision = REQUEST_BY_NODE, .txn = *txn
     };
@@ -298,7 +299,7 @@ static void begin_store(struct large *x)
                                .undoes = c->undoes };
     x->phase = STORING;
     x->revision = 0;
-    batch_put(&x->batch, &n->turn, &txn);
+    batch_build_put_head_txn(&x->batch, &n->turn, &txn);
     (void)propose(x, &txn);
 }
 
@@ -312,8 +313,8 @@ static bool store(struct large *x)
     if (!x->revision || x->told || x->stores >= STORES_MAX)
         return false;
     if (x->at < c->n) {
-        x->at += batch_store_step_txn(&x->batch, x->revision, x->steps++, c->items + x->at,
-                                      c->n - x->at, &n->turn, &txn);
+        x->at += batch_build_store_step_txn(&x->batch, x->revision, x->steps++, c->items + x->at,
+                                            c->n - x->at, &n->turn, &txn);
         return propose(x, &txn);
     }
     struct batch now;
@@ -326,7 +327,7 @@ static bool store(struct large *x)
     x->told = true;
     x->batch.state = BATCH_RUNNING;
     x->batch.head = now.head;
-    batch_put(&x->batch, &n->turn, &txn);
+    batch_build_put_head_txn(&x->batch, &n->turn, &txn);
     return propose(x, &txn);
 }
 
@@ -408,11 +409,11 @@ static void check_batch_finished(struct large *x)
 
 /* ---- the subsystem ---- */
 
-void large_begin(struct call *call)
+void large_change_begin(struct call *call)
 {
     struct node *n = call->node;
     struct change_set *c = call->rest->change;
-    pace_exclude_call(n);
+    pace_exclude_call_from_load(n);
     if (!c->dry_run && n->machine.level < MACHINE_LEVEL_BATCHES) {
         call_refuse_http(call, ERR_LEVEL,
                          "more changes than one transaction takes want a cluster "
@@ -430,7 +431,7 @@ void large_begin(struct call *call)
     arena_open(&x->arena, &x->heap);
     buf_open(&x->file, &n->alloc);
     VEC_PUSH(&n->state.larges->items, &n->alloc, x);
-    work_begin(call, &x->work, &large_work);
+    work_push(call, &x->work, &large_work);
     n->metrics.larges++;
     c->n = c->cap = c->n_faults = 0;
     node_request_iteration(n);
@@ -520,14 +521,14 @@ static bool step(struct node *n)
     all->changed = false;
     if (all->rest.place)
         return false;
-    loop_spend(n->loop, pace_should_yield(n) ? YIELD_US : STEP_US);
+    loop_spend(n->loop, pace_should_pause_bulk_write(n) ? YIELD_US : STEP_US);
     while (idle < all->items.n && (!any || loop_left(n->loop))) {
         bool goes_on = advance(all->items.items[all->turn++ % all->items.n]);
         any = any || goes_on;
         idle = goes_on ? 0 : idle + 1;
     }
     if (any)
-        pace_pause(n, &all->rest, PAUSE_MS);
+        pace_pause_if_busy(n, &all->rest, PAUSE_MS);
     return any;
 }
 
@@ -547,7 +548,7 @@ static bool may_see(const struct call_request *request, const struct batch *b)
 /* A caller who may not read batch keys must not learn whether the batch exists. */
 static enum err not_found_error(const struct call_request *request, int64_t id)
 {
-    struct kv_range range = batch_range(BATCH_HEAD, id, &request->call->arena);
+    struct kv_range range = batch_key_range(BATCH_HEAD, id, &request->call->arena);
     struct call_resource head = { CALL_READ, range.key, range.range_end };
     enum err e = call_authorize_item(request, head);
     return e == ERR_OK ? ERR_BATCH_NOT_FOUND : e;
@@ -564,7 +565,7 @@ static void resume(struct call_request *request, const struct batch *b)
                          .auth_revision = REQUEST_BY_NODE };
     next.state = BATCH_RUNNING;
     next.why = SPAN_NONE;
-    batch_put(&next, &call->arena, &r.txn);
+    batch_build_put_head_txn(&next, &call->arena, &r.txn);
     call_leave(request);
     call_propose(call, &r);
 }
@@ -600,7 +601,7 @@ static void handle_batches_request(struct call *call)
     static const struct call_resource any_user = { .verb = CALL_USER };
     bool resumes = call->rest->batch->verb == BATCHES_RESUME;
     struct call_request *request = ARENA_NEW(&call->arena, struct call_request);
-    pace_exclude_call(call->node);
+    pace_exclude_call_from_load(call->node);
     *request = (struct call_request){ .ops = &ops,
                                       .resources = &any_user,
                                       .n_resources = 1,

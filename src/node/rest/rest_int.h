@@ -12,8 +12,8 @@
 
 /* Handles the successful reply to one step of an account call. Returns true if the caller should
  * now respond from call->rest->access, and false if the call continues or has been refused. */
-bool accounts_replied(struct call *call, const struct reply *reply);
+bool accounts_on_reply(struct call *call, const struct reply *reply);
 
 enum { LARGE_LISTED_MAX = 1000 /* changes listed in one response */ };
 /* Takes over a call whose changes may not fit in one transaction. */
-void large_begin(struct call *call);
+void large_change_begin(struct call *call);

@@ -93,8 +93,8 @@ static bool step(struct node *n)
         struct timeline_scan *x = all->items.items[all->turn++ % all->items.n];
         const struct timeline_callbacks sight = { .may = may_read_key,
                                                   .context = x,
-                                                  .why = change_log_of };
-        bool more = timeline_step(x->timeline, n->machine.kv, &sight, &n->apply);
+                                                  .why = change_log_of_version };
+        bool more = timeline_scan_step(x->timeline, n->machine.kv, &sight, &n->apply);
         arena_reset(&n->apply);
         if (!more)
             call_resume(&x->request);

@@ -34,7 +34,7 @@ static void plan(struct call_request *request)
         subsystems_find_rest_handler(n, REST_SERVICES)->plans(call);
     rest_change(rest, n->machine.kv, &call->arena, &a, &writes);
     if (rest->change->large) {
-        large_begin(call);
+        large_change_begin(call);
         return;
     }
     if (!writes) {
@@ -53,7 +53,7 @@ static void plan(struct call_request *request)
     /* For a dry run as a draft, call_validate_write requires the permission to propose instead. */
     if (e == ERR_PERMISSION_DENIED && rest->consent.as_draft && !call_validate_write(call))
         return;
-    audit_refused(call, &r, e);
+    audit_log_rejected_request(call, &r, e);
     call_refuse(request, e);
 }
 

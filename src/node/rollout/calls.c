@@ -27,7 +27,7 @@ static void on_call_gone(struct call_request *request)
     a->call->node->state.rollouts->calls--;
     census_close(&a->census);
     for (size_t i = 0; i < ROLLOUT_GATES_MAX; i++)
-        rollout_gate_cancel(&a->gates[i]);
+        rollout_gate_cancel_query(&a->gates[i]);
 }
 
 /* Sends the response and detaches this request from the call at once, because an HTTP/2 call
@@ -42,7 +42,7 @@ static void respond(struct request_state *a, const struct http_answer *out)
 static bool reject(struct request_state *a, enum err e, const char *detail)
 {
     struct http_answer out;
-    http_problem(e, detail, &a->call->arena, &out);
+    http_build_error(e, detail, &a->call->arena, &out);
     respond(a, &out);
     return false;
 }
@@ -63,7 +63,7 @@ static const struct rollout *load(struct request_state *a)
 {
     struct call *call = a->call;
     const struct rollout *r =
-        rollout_set_find(rollout_active_set(config_rollouts(call->node)), a->ask->id);
+        rollout_set_find(rollout_active_set(config_get_rollout_index(call->node)), a->ask->id);
     if (!r)
         r = rollout_load(call->node->machine.kv, a->ask->id, 0, &call->arena);
     if (!r)
@@ -78,15 +78,16 @@ static void respond_rollout(struct request_state *a, const struct rollout *r, in
     struct rollout_live_status told = { .status = status };
     struct http_answer out;
     if (a->census && r->state.phase < ROLLOUT_DONE) {
-        told.census = census_clients(a->census);
-        told.report = census_report(a->census);
+        told.census = census_get_clients(a->census);
+        told.report = census_get_gate_status(a->census);
         told.n_regions =
             rollout_load_region_reports(call->node, r->id, &call->arena, &told.regions);
     }
     if (a->ask->what == ROLLOUTS_CLIENTS)
-        rest_rollout_clients(a->ask, r, told.census ? told.census : &nobody, &call->arena, &out);
+        rest_respond_rollout_clients(a->ask, r, told.census ? told.census : &nobody, &call->arena,
+                                     &out);
     else
-        rest_rollout(call->rest, r, &told, call->node->machine.kv, &call->arena, &out);
+        rest_respond_rollout(call->rest, r, &told, call->node->machine.kv, &call->arena, &out);
     respond(a, &out);
 }
 
@@ -100,7 +101,7 @@ static bool validate_start(struct request_state *a)
     struct http_answer out;
     struct outcome o;
     s->set->world = call->rest->world;
-    rollout_start_validate(s, call->node->machine.kv, &call->arena, &o);
+    rollout_validate_start_request(s, call->node->machine.kv, &call->arena, &o);
     if (o.kind != OUTCOME_WRITES) {
         rest_outcome(&o, call->node->machine.kv, &call->arena, &out);
         respond(a, &out);
@@ -108,7 +109,7 @@ static bool validate_start(struct request_state *a)
     }
     if (s->rollout.plan.reporters && !a->request.user.len)
         return reject(a, ERR_ROLLOUT_INVALID, "reporters are users, and authentication is off");
-    struct span text = rollout_plan_text(&s->rollout.plan, &call->arena);
+    struct span text = rollout_plan_encode(&s->rollout.plan, &call->arena);
     if (a->asked.len && !span_equal(a->asked, text))
         return reject(a, ERR_CONFLICT, "a key or its guard was changed meanwhile: try again");
     if (!a->asked.len && !rollout_plan_read(text, &call->arena, &a->settled))
@@ -133,7 +134,8 @@ static void write_start(struct request_state *a)
         (struct rollout_event){ .at_ms = r->started_ms,
                                 .by = a->request.user.len ? a->request.user : SPAN("anonymous"),
                                 .what = SPAN("started") });
-    const char *why = rollout_start_txn(&a->ask->start, n->machine.kv, &call->arena, &request.txn);
+    const char *why =
+        rollout_build_start_txn(&a->ask->start, n->machine.kv, &call->arena, &request.txn);
     enum err e = why ? ERR_ROLLOUT_INVALID : request_check(&request, &n->turn);
     if (e == ERR_OK)
         e = call_admit_write(&a->request, &request);
@@ -160,7 +162,7 @@ static void on_gate_trial(struct rollout_gate_query *g, struct rollout_gate_resu
 {
     struct request_state *a = g->context;
     const struct rollout_gate *gate = &a->settled.gates[g - a->gates];
-    bool lenient = gate->kind == ROLLOUT_HOOK || rollout_query_has_hosts(gate->text);
+    bool lenient = gate->kind == ROLLOUT_HOOK || rollout_query_uses_host_vars(gate->text);
     if (!said.understood || (!lenient && said.verdict != ROLLOUT_GOOD))
         reject(a, ERR_ROLLOUT_GATE,
                rollout_format(&a->call->arena, "%s %.*s: %s", rollout_gate_name(gate->kind),
@@ -179,10 +181,11 @@ static void try_gates(void *context)
             continue;
         *g = (struct rollout_gate_query){ .heard = on_gate_trial, .context = a };
         struct rollout_gate_result said =
-            !rollout_has_kind(&r->plan, false) && rollout_query_has_hosts(r->plan.gates[i].text)
+            !rollout_plan_has_change_kind(&r->plan, false) &&
+                    rollout_query_uses_host_vars(r->plan.gates[i].text)
                 ? rollout_gate_result(ROLLOUT_HOLDS,
                                       "flags go by users, so $in and $out have no hosts")
-                : rollout_gate_query(a->call->node, g, r, i, census_clients(a->census), true);
+                : rollout_gate_query(a->call->node, g, r, i, census_get_clients(a->census), true);
         if (!g->job) {
             on_gate_trial(g, said);
             return;
@@ -198,16 +201,16 @@ static void fix_waves(void *context)
     struct request_state *a = context;
     struct call *call = a->call;
     const char *why;
-    enum err e =
-        rollout_waves_expand(&a->settled, census_clients(a->census),
-                             rollout_region_names(call->node, &call->arena), &call->arena, &why);
+    enum err e = rollout_waves_expand(&a->settled, census_get_clients(a->census),
+                                      rollout_list_region_names(call->node, &call->arena),
+                                      &call->arena, &why);
     if (e != ERR_OK) {
         reject(a, e, why);
         return;
     }
     census_close(&a->census);
     a->census =
-        census_open(call->node, 0, rollout_plan_text(&a->settled, &call->arena), try_gates, a);
+        census_open(call->node, 0, rollout_plan_encode(&a->settled, &call->arena), try_gates, a);
 }
 
 static void start(struct request_state *a)
@@ -237,8 +240,8 @@ static void run_command(struct request_state *a)
     struct request request;
     if (!r)
         return;
-    enum err e = rollout_authorize(r, ask->verb, call->rest->world, &call->arena);
-    const char *why = e == ERR_OK ? rollout_command(r, ask->verb, event, &next) : NULL;
+    enum err e = rollout_authorize_command(r, ask->verb, call->rest->world, &call->arena);
+    const char *why = e == ERR_OK ? rollout_apply_command(r, ask->verb, event, &next) : NULL;
     if (e == ERR_OK && !why && ask->wave >= 0 && ask->wave != (int64_t)r->state.n_waves)
         why = rollout_format(&call->arena, "it is in wave %zu now", r->state.n_waves);
     if (ask->verb == ROLLOUT_APPROVE || ask->verb == ROLLOUT_NEXT)
@@ -293,7 +296,7 @@ static void run(struct call_request *request)
     } else if (a->ask->what != ROLLOUTS_LIST) {
         show_rollout(a);
     } else {
-        rest_rollouts(call->rest, call->node->machine.kv, &call->arena, &out);
+        rest_respond_rollout_list(call->rest, call->node->machine.kv, &call->arena, &out);
         respond(a, &out);
     }
 }
@@ -311,7 +314,7 @@ static bool needs_leader(struct node *n, const struct rollout_rest_request *ask)
 }
 
 /* Permissions on the keys of a rollout are checked when it has been loaded or planned. */
-void rollout_call_begin(struct call *call)
+void rollout_handle_rest_call(struct call *call)
 {
     static const struct call_resource any_user = { .verb = CALL_USER };
     struct node *n = call->node;

@@ -25,7 +25,7 @@ struct census {
 
 static bool has_state(struct node *n)
 {
-    return cluster_has_state(n) && !transfer_loading(n);
+    return cluster_can_serve_reads(n) && !transfer_is_loading_snapshot(n);
 }
 
 static void request_page(struct census *c, struct asked *m, struct span after)
@@ -35,8 +35,8 @@ static void request_page(struct census *c, struct asked *m, struct span after)
     f.census.rollout = (uint64_t)c->rollout;
     f.census.plan = c->plan;
     f.census.after = after;
-    m->awaited =
-        peers_version(c->node, m->id) >= peer_since(PEER_CENSUS) && peers_send(c->node, m->id, &f);
+    m->awaited = peers_protocol_version(c->node, m->id) >= peer_since(PEER_CENSUS) &&
+                 peers_send(c->node, m->id, &f);
 }
 
 static void count_own(struct census *c)
@@ -49,8 +49,8 @@ static void count_own(struct census *c)
         return;
     }
     buf_open(&page, &n->alloc);
-    rollout_clients_page(n, c->rollout, c->plan, &c->cursor, &page);
-    CHECK(rollout_census_add(&c->clients, buf_all(&page), &c->arena));
+    rollout_encode_clients_page(n, c->rollout, c->plan, &c->cursor, &page);
+    CHECK(rollout_census_add_clients(&c->clients, buf_all(&page), &c->arena));
     buf_close(&page);
     c->own_done = !c->cursor.len;
 }
@@ -62,8 +62,8 @@ static void finish(struct census *c)
         if (!m->complete)
             c->clients.silent = m->name;
     }
-    if (replica_leads(c->node))
-        c->report = drivers_report(c->node, c->rollout, &c->arena);
+    if (replica_is_leader(c->node))
+        c->report = rollout_driver_format_status(c->node, c->rollout, &c->arena);
     rollout_census_sort(&c->clients, &c->arena);
     c->done(c->context);
 }
@@ -134,12 +134,12 @@ void census_close(struct census **owner)
     mem_free(&c->node->alloc, c, sizeof(*c));
 }
 
-const struct rollout_census *census_clients(const struct census *c)
+const struct rollout_census *census_get_clients(const struct census *c)
 {
     return &c->clients;
 }
 
-struct span census_report(const struct census *c)
+struct span census_get_gate_status(const struct census *c)
 {
     return c->report;
 }
@@ -153,11 +153,11 @@ static void send_page(struct node *n, uint64_t to, const struct peer_census *q)
     buf_open(&cursor, &n->alloc);
     buf_open(&page, &n->alloc);
     buf_span(&cursor, q->after);
-    rollout_clients_page(n, (int64_t)q->rollout, q->plan, &cursor, &page);
+    rollout_encode_clients_page(n, (int64_t)q->rollout, q->plan, &cursor, &page);
     f.counted.id = q->id;
     f.counted.next = buf_all(&cursor);
     f.counted.clients = buf_all(&page);
-    f.counted.report = drivers_report(n, (int64_t)q->rollout, &n->turn);
+    f.counted.report = rollout_driver_format_status(n, (int64_t)q->rollout, &n->turn);
     peers_send(n, to, &f);
     buf_close(&page);
     buf_close(&cursor);
@@ -165,7 +165,7 @@ static void send_page(struct node *n, uint64_t to, const struct peer_census *q)
 
 static void on_page(struct census *c, struct asked *m, const struct peer_counted *page)
 {
-    bool good = rollout_census_add(&c->clients, page->clients, &c->arena);
+    bool good = rollout_census_add_clients(&c->clients, page->clients, &c->arena);
     m->awaited = false;
     m->complete = good && !page->next.len;
     if (page->report.len)

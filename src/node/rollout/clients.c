@@ -45,7 +45,7 @@ static const struct rollout_state *state_at(struct client_scan *x, int64_t revis
 static bool had_new_values(struct client_scan *x, bool flags, int64_t revision)
 {
     const struct rollout_state *s = x->rollout && revision ? state_at(x, revision) : NULL;
-    return s && (flags ? rollout_flags_begun(&x->plan, s)
+    return s && (flags ? rollout_flag_waves_started(&x->plan, s)
                        : rollout_first_wave_reaching(s, x->client.place) > 0);
 }
 
@@ -73,7 +73,7 @@ static int64_t critical_since_ms(const struct catalog_instance *i, struct arena 
 {
     struct catalog_record record;
     int64_t first = INT64_MAX;
-    catalog_read(i, arena, &record);
+    catalog_read_instance(i, arena, &record);
     for (size_t k = 0; k < record.n_checks; k++) {
         const struct catalog_check *c = &record.checks[k];
         int64_t since = c->since_ms ? c->since_ms : kv_updated_ms(i->record);
@@ -91,11 +91,11 @@ static void evaluate_health(struct client_scan *x)
     struct rollout_client *c = &x->client;
     const struct catalog *catalog = discovery_catalog(n);
     const struct kv_version *v =
-        rollout_find_registration(config_rollouts(n), x->kv, c->client, c->instance);
+        rollout_find_registration(config_get_rollout_index(n), x->kv, c->client, c->instance);
     struct catalog_key_parts place;
     if (!v || !catalog_key_read(kv_key(v), CATALOG_SERVICES, &place))
         return;
-    const struct catalog_instance *i = catalog ? catalog_at(catalog, &place) : NULL;
+    const struct catalog_instance *i = catalog ? catalog_find_by_key(catalog, &place) : NULL;
     if (!catalog || (i && i->held == CATALOG_UNCONFIRMED))
         c->flags |= ROLLOUT_HEALTH_UNKNOWN;
     if (!i || !i->n_checks)
@@ -127,18 +127,18 @@ static void finish_client(struct client_scan *x)
     if (c->flags & (gone ? ROLLOUT_ACKED : ROLLOUT_DELIVERED))
         evaluate_health(x);
     if (!gone || c->flags & (ROLLOUT_FAILED | ROLLOUT_CRITICAL))
-        rollout_client_write(c, x->out);
+        rollout_encode_census_client(c, x->out);
 }
 
 static void begin_client(struct client_scan *x, const struct delivery_row *row)
 {
-    bool restarts = span_is(rollout_label(row->waves, SPAN("restarts")), "true");
+    bool restarts = span_is(rollout_get_label(row->waves, SPAN("restarts")), "true");
     x->client = (struct rollout_client){
         .client = row->client,
         .instance = row->instance,
         .user = row->user,
-        .host = rollout_label(row->waves, SPAN("host")),
-        .zone = rollout_label(row->waves, rollout_zone_label(&x->plan)),
+        .host = rollout_get_label(row->waves, SPAN("host")),
+        .zone = rollout_get_label(row->waves, rollout_zone_label(&x->plan)),
         .place = rollout_place(&x->plan, row->waves, x->region),
         .flags = (row->connected ? 0U : ROLLOUT_IS_GONE) | (restarts ? ROLLOUT_RESTARTS : 0U),
     };
@@ -153,12 +153,12 @@ static void visit(void *context, const struct delivery_row *row)
     bool flags = row->scope->kind == DELIVERY_FLAGS;
     if (row->first)
         finish_client(x);
-    if (!rollout_is_reporter(&x->plan, row->user) || !is_affected(x, row))
+    if (!rollout_accepts_reports_from(&x->plan, row->user) || !is_affected(x, row))
         return;
     if (!x->concerned)
         begin_client(x, row);
     bool speaks = (row->revision || row->failed) &&
-                  !span_is(rollout_label(row->waves, SPAN("passive")), "true");
+                  !span_is(rollout_get_label(row->waves, SPAN("passive")), "true");
     x->of_flags = x->of_flags && flags;
     x->speaks = x->speaks || speaks;
     if (!flags && row->waves.len)
@@ -173,12 +173,12 @@ static void visit(void *context, const struct delivery_row *row)
     }
 }
 
-void rollout_clients_page(struct node *n, int64_t id, struct span plan, struct buf *cursor,
-                          struct buf *out)
+void rollout_encode_clients_page(struct node *n, int64_t id, struct span plan, struct buf *cursor,
+                                 struct buf *out)
 {
-    const struct rollout_set *set = rollout_active_set(config_rollouts(n));
+    const struct rollout_set *set = rollout_active_set(config_get_rollout_index(n));
     struct client_scan x = {
-        .node = n, .kv = n->machine.kv, .region = regions_self(n->machine.regions), .out = out
+        .node = n, .kv = n->machine.kv, .region = regions_own_name(n->machine.regions), .out = out
     };
     struct delivery_cursor at = { .instance = buf_all(cursor) };
     if (!span_sized(&at.instance, DELIVERY_NAME_MAX, &at.client))
@@ -189,7 +189,7 @@ void rollout_clients_page(struct node *n, int64_t id, struct span plan, struct b
     x.rollout = rollout_set_find(set, id);
     x.state_key = rollout_key(KEYS_ROLLOUT_STATE, id, "", &x.arena);
     bool more = rollout_plan_read(x.rollout ? x.rollout->text : plan, &x.arena, &x.plan) &&
-                delivery_rows(subscription_table(n), &at, CENSUS_PAGE, visit, &x);
+                delivery_rows(subscription_get_delivery_table(n), &at, CENSUS_PAGE, visit, &x);
     finish_client(&x);
     buf_reset(cursor);
     if (more) {

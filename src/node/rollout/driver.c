@@ -24,16 +24,17 @@ struct driver {
 
 static bool leads(struct node *n)
 {
-    return replica_leads(n) && replica_is_established_leader(n) && !transfer_loading(n) &&
-           cluster_has_state(n) && !n->state.rollouts->ended;
+    return replica_is_leader(n) && replica_is_established_leader(n) &&
+           !transfer_is_loading_snapshot(n) && cluster_can_serve_reads(n) &&
+           !n->state.rollouts->ended;
 }
 
 /* Returns the driver's rollout, or NULL if it has ended or this member no longer drives it. */
 static const struct rollout *rollout_of(const struct driver *d)
 {
     struct node *n = d->node;
-    bool drives = leads(n) && d->term == n->header.term && d->home == replica_is_home(n);
-    return drives ? rollout_set_find(rollout_active_set(config_rollouts(n)), d->id) : NULL;
+    bool drives = leads(n) && d->term == n->header.term && d->home == replica_in_home_region(n);
+    return drives ? rollout_set_find(rollout_active_set(config_get_rollout_index(n)), d->id) : NULL;
 }
 
 /* ---- steps ---- */
@@ -42,17 +43,17 @@ const char *rollout_build_step_request(struct node *n, const struct rollout *r,
                                        const struct rollout_state *next, struct span author,
                                        struct arena *arena, struct request *out)
 {
-    const struct config_callbacks *world = config_context_for_user(n, r->author, arena);
+    const struct config_callbacks *world = config_make_user_callbacks(n, r->author, arena);
     *out =
         (struct request){ .type = REQUEST_TXN, .author = author, .auth_revision = REQUEST_BY_NODE };
-    const char *why = rollout_step_txn(r, next, world, n->machine.kv, arena, &out->txn);
+    const char *why = rollout_build_step_txn(r, next, world, n->machine.kv, arena, &out->txn);
     enum err e = why ? ERR_OK : request_check(out, arena);
     if (!why && e == ERR_OK)
         e = replica_dry_run(n, out);
     if (next->phase != ROLLOUT_UNDONE)
         return e == ERR_OK ? why : err_text(e);
     if (e == ERR_NOSPACE || e == ERR_QUOTA_EXCEEDED)
-        rollout_drop_txn(r, arena, &out->txn);
+        rollout_build_discard_txn(r, arena, &out->txn);
     return NULL;
 }
 
@@ -67,17 +68,17 @@ static void log_step(struct node *n, const struct rollout *r, const struct rollo
 }
 
 /* A client's error text may quote a config value, so it is kept out of the audit log. */
-void rollout_audit(struct node *n, const struct request *request, const struct rollout *r,
-                   const struct rollout_census *census)
+void rollout_audit_step(struct node *n, const struct request *request, const struct rollout *r,
+                        const struct rollout_census *census)
 {
     static const char *const names[] = { "reporter", "client", "instance" };
-    struct rollout_counts k = rollout_count(&r->state, census);
+    struct rollout_counts k = rollout_count_units(&r->state, census);
     const struct rollout_client *c = k.failed > r->plan.errors_max ? k.a_failed : NULL;
     if (c)
-        audit_node_write_fields(n, request, "rollout", names,
-                                (struct span[]){ c->user, c->client, c->instance }, 3);
+        audit_log_internal_write_with_fields(n, request, "rollout", names,
+                                             (struct span[]){ c->user, c->client, c->instance }, 3);
     else
-        audit_node_write(n, request, "rollout");
+        audit_log_internal_write(n, request, "rollout");
 }
 
 static void propose(struct driver *d, const struct rollout *r, struct rollout_state *next)
@@ -92,13 +93,13 @@ static void propose(struct driver *d, const struct rollout *r, struct rollout_st
     const char *why = rollout_build_step_request(n, r, next, author, &n->turn, &request);
     if (why) {
         *next = r->state;
-        if (!rollout_hold(next, "write", span_text(why), loop_wall_ms(n->loop)) ||
+        if (!rollout_hold_for_gate(next, "write", span_text(why), loop_wall_ms(n->loop)) ||
             rollout_build_step_request(n, r, next, SPAN("rollout"), &n->turn, &request))
             return;
     }
     if (replica_propose(n, &request, NULL, 0) != ERR_OK)
         return;
-    rollout_audit(n, &request, r, census_clients(d->census));
+    rollout_audit_step(n, &request, r, census_get_clients(d->census));
     d->proposed_on = r->state_revision;
     d->proposed_ms = now;
     if (!again)
@@ -130,8 +131,8 @@ static void query_gates(struct driver *d, const struct rollout *r, const struct 
 {
     for (size_t i = 0; i < r->plan.n_gates && !f->ahead; i++) {
         struct rollout_gate_query *a = &d->asks[i];
-        if (a->job || !rollout_gate_due(r, &d->memory, i, f->now_ms,
-                                        d->node->params.rollout_gate_interval_ms))
+        if (a->job || !rollout_gate_poll_is_due(r, &d->memory, i, f->now_ms,
+                                                d->node->params.rollout_gate_interval_ms))
             continue;
         *a = (struct rollout_gate_query){ .heard = on_gate_result, .context = d };
         struct rollout_gate_result answer = rollout_gate_query(d->node, a, r, i, f->census, false);
@@ -145,7 +146,7 @@ static void on_census_done(void *context)
     struct driver *d = context;
     struct node *n = d->node;
     const struct rollout *r = rollout_of(d);
-    struct rollout_inputs f = { .census = census_clients(d->census),
+    struct rollout_inputs f = { .census = census_get_clients(d->census),
                                 .now_ms = loop_now_ms(n->loop),
                                 .wall_ms = loop_wall_ms(n->loop) };
     if (r && !d->home) {
@@ -153,8 +154,8 @@ static void on_census_done(void *context)
     } else if (r) {
         struct rollout_state next;
         f.n_regions = rollout_load_region_reports(n, r->id, &n->turn, &f.regions);
-        f.ahead = rollout_blocked_by(rollout_active_set(config_rollouts(n)), r);
-        if (rollout_step(r, &d->memory, &f, &n->turn, &next))
+        f.ahead = rollout_find_blocker_id(rollout_active_set(config_get_rollout_index(n)), r);
+        if (rollout_compute_next_state(r, &d->memory, &f, &n->turn, &next))
             propose(d, r, &next);
         query_gates(d, r, &f);
         warn_overdue(d, r);
@@ -171,7 +172,7 @@ static void on_timer(void *context)
     if (r)
         d->census = census_open(d->node, d->id, r->text, on_census_done, d);
     else
-        drivers_sync(d->node);
+        rollout_drivers_reconcile(d->node);
 }
 
 /* ---- the set of drivers ---- */
@@ -190,15 +191,15 @@ static void drop(struct driver **at)
     *at = d->next;
     census_close(&d->census);
     for (size_t i = 0; i < ROLLOUT_GATES_MAX; i++)
-        rollout_gate_cancel(&d->asks[i]);
+        rollout_gate_cancel_query(&d->asks[i]);
     loop_timer_clear(d->node->loop, &d->timer);
     mem_free(&d->node->alloc, d, sizeof(*d));
 }
 
-void drivers_sync(struct node *n)
+void rollout_drivers_reconcile(struct node *n)
 {
     struct rollouts *all = n->state.rollouts;
-    const struct rollout_set *set = rollout_active_set(config_rollouts(n));
+    const struct rollout_set *set = rollout_active_set(config_get_rollout_index(n));
     for (struct driver **at = &all->drivers; *at;)
         if (rollout_of(*at))
             at = &(*at)->next;
@@ -212,22 +213,22 @@ void drivers_sync(struct node *n)
         d->node = n;
         d->id = set->items[i]->id;
         d->term = n->header.term;
-        d->home = replica_is_home(n);
+        d->home = replica_in_home_region(n);
         d->timer = (struct loop_timer){ .callback = on_timer, .context = d };
         all->drivers = d;
         loop_timer_set(n->loop, &d->timer, loop_now_ms(n->loop) + 1);
     }
 }
 
-void drivers_close(struct node *n)
+void rollout_drivers_close(struct node *n)
 {
     while (n->state.rollouts->drivers)
         drop(&n->state.rollouts->drivers);
 }
 
-struct span drivers_report(struct node *n, int64_t id, struct arena *arena)
+struct span rollout_driver_format_status(struct node *n, int64_t id, struct arena *arena)
 {
     const struct driver *d = find(n, id);
     const struct rollout *r = d ? rollout_of(d) : NULL;
-    return r ? rollout_report(r, &d->memory, loop_now_ms(n->loop), arena) : SPAN_NONE;
+    return r ? rollout_format_gate_status(r, &d->memory, loop_now_ms(n->loop), arena) : SPAN_NONE;
 }

@@ -59,7 +59,7 @@ static bool is_allowed(struct node *n, struct span url)
            (n->params.rollout_metrics_insecure && span_starts(url, SPAN("http://")));
 }
 
-bool gate_params_check(struct node *n)
+bool gate_validate_configured_urls(struct node *n)
 {
     struct span name, url = span_text(n->params.rollout_metrics);
     if (!url.len && !n->params.rollout_hooks[0])
@@ -134,7 +134,7 @@ static bool make_query(struct gate_job *j, struct span url, const struct rollout
     struct buf query, form;
     buf_open(&query, &j->alloc);
     buf_open(&form, &j->alloc);
-    bool hosts = rollout_query_fill(g->text, clients, &query);
+    bool hosts = rollout_query_expand_hosts(g->text, clients, &query);
     buf_text(&form, "query=");
     percent_encode(buf_all(&query), "~", &form);
     j->fetch.url = arena_format(&j->arena, "%.*s/api/v1/query", SPAN_ARG(url));
@@ -152,7 +152,7 @@ static bool make_query(struct gate_job *j, struct span url, const struct rollout
 static struct rollout_gate_result without_hosts(const struct rollout *r,
                                                 const struct rollout_census *clients)
 {
-    struct rollout_counts k = rollout_count(&r->state, clients);
+    struct rollout_counts k = rollout_count_units(&r->state, clients);
     bool named = !k.units;
     for (size_t i = 0; i < clients->n && !named; i++)
         named = clients->clients[i].host.len > 0;
@@ -198,7 +198,7 @@ struct rollout_gate_result rollout_gate_query(struct node *n, struct rollout_gat
     return (struct rollout_gate_result){ .verdict = ROLLOUT_PENDING };
 }
 
-void rollout_gate_cancel(struct rollout_gate_query *a)
+void rollout_gate_cancel_query(struct rollout_gate_query *a)
 {
     if (a->job) {
         a->job->ask = NULL;

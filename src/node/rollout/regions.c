@@ -9,14 +9,14 @@ enum { REPORTS_STALE_MS = 10000 };
 size_t rollout_load_region_reports(struct node *n, int64_t id, struct arena *arena,
                                    const struct rollout_region_report **out)
 {
-    const struct region_table *t = regions_table(n->machine.regions);
+    const struct region_table *t = regions_current_table(n->machine.regions);
     uint32_t group = region_place(n->machine.regions, keys_prefix(KEYS_ROLLOUT)).group;
     struct rollout_region_report *all =
         t ? ARENA_ARRAY(arena, struct rollout_region_report, t->n_regions) : NULL;
     size_t count = 0;
     for (size_t i = 0; t && i < t->n_regions; i++) {
         struct span name = t->regions[i].name;
-        if (span_equal(name, regions_self(n->machine.regions)))
+        if (span_equal(name, regions_own_name(n->machine.regions)))
             continue;
         all[count] = rollout_region_report_load(n->machine.kv, name, id, 0, arena);
         all[count++].silent = region_silent_ms(n, name) > REGION_AWAY_MS ||
@@ -26,12 +26,12 @@ size_t rollout_load_region_reports(struct node *n, int64_t id, struct arena *are
     return count;
 }
 
-struct rollout_regions rollout_region_names(struct node *n, struct arena *arena)
+struct rollout_regions rollout_list_region_names(struct node *n, struct arena *arena)
 {
     const struct rollout_region_report *others;
     size_t count = rollout_load_region_reports(n, 0, arena, &others);
     struct span *names = ARENA_ARRAY(arena, struct span, count + 1);
-    names[0] = regions_self(n->machine.regions);
+    names[0] = regions_own_name(n->machine.regions);
     for (size_t i = 0; i < count; i++)
         names[i + 1] = others[i].tally.name;
     return (struct rollout_regions){ names, names[0].len ? count + 1 : 0 };
@@ -42,7 +42,7 @@ struct rollout_regions rollout_region_names(struct node *n, struct arena *arena)
 static void write_own(struct node *n, const struct txn *t, const struct rollout *stops,
                       const struct rollout_census *census)
 {
-    struct request r = txn_request(t, true);
+    struct request r = txn_to_request(t, true);
     r.author = SPAN("rollout");
     enum err e = replica_dry_run(n, &r);
     if (e == ERR_OK)
@@ -50,17 +50,18 @@ static void write_own(struct node *n, const struct txn *t, const struct rollout 
     if (e != ERR_OK)
         slog(SLOG_DEBUG, "a report on a rollout is not written", "error=%s", err_code(e));
     else if (stops)
-        rollout_audit(n, &r, stops, census);
+        rollout_audit_step(n, &r, stops, census);
 }
 
 void rollout_write_region_report(struct node *n, const struct rollout *r,
                                  struct rollout_leader_state *m, const struct rollout_inputs *f)
 {
-    struct span self = regions_self(n->machine.regions),
+    struct span self = regions_own_name(n->machine.regions),
                 key = rollout_region_report_key(self, r->id, &n->turn);
     struct rollout_region_report own =
         rollout_region_report_load(n->machine.kv, self, r->id, 0, &n->turn);
-    struct span text = r->stopped ? SPAN_NONE : rollout_region_report_next(r, &own, m, f, &n->turn);
+    struct span text =
+        r->stopped ? SPAN_NONE : rollout_build_region_report(r, &own, m, f, &n->turn);
     const struct kv_version *stored = kv_get(n->machine.kv, key, 0);
     struct txn t = { .arena = &n->turn };
     struct buf value;
@@ -76,8 +77,8 @@ void rollout_write_region_report(struct node *n, const struct rollout *r,
 /* Removes the reports of rollouts older than the oldest running one. */
 void rollout_remove_old_reports(struct node *n)
 {
-    const struct rollout_set *set = rollout_active_set(config_rollouts(n));
-    struct span self = regions_self(n->machine.regions),
+    const struct rollout_set *set = rollout_active_set(config_get_rollout_index(n));
+    struct span self = regions_own_name(n->machine.regions),
                 from = rollout_region_report_key(self, 0, &n->turn);
     struct span end =
         rollout_region_report_key(self, set->n ? set->items[0]->id : INT64_MAX, &n->turn);

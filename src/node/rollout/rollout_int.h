@@ -33,8 +33,8 @@ struct rollouts {
 /* Appends one page of this member's clients that the plan affects, starting after the cursor, and
  * advances the cursor. The cursor is empty at the start and at the end. id is 0 if the rollout has
  * not started. */
-void rollout_clients_page(struct node *n, int64_t id, struct span plan, struct buf *cursor,
-                          struct buf *out);
+void rollout_encode_clients_page(struct node *n, int64_t id, struct span plan, struct buf *cursor,
+                                 struct buf *out);
 
 /* ---- census.c ---- */
 
@@ -43,9 +43,9 @@ void rollout_clients_page(struct node *n, int64_t id, struct span plan, struct b
 struct census *census_open(struct node *n, int64_t id, struct span plan,
                            void (*done)(void *context), void *context);
 void census_close(struct census **c); /* accepts a NULL *c; sets *c to NULL */
-const struct rollout_census *census_clients(const struct census *c);
+const struct rollout_census *census_get_clients(const struct census *c);
 /* Returns the leader's gate status as JSON; empty if none arrived. */
-struct span census_report(const struct census *c);
+struct span census_get_gate_status(const struct census *c);
 bool census_on_peer_frame(struct node *n, uint64_t from, const struct peer_frame *f);
 
 /* ---- gate.c ---- */
@@ -58,21 +58,21 @@ struct rollout_gate_query {
     struct gate_job *job; /* NULL if no query is running */
 };
 /* Returns false, and logs the reason, if a configured Prometheus or hook URL is invalid. */
-bool gate_params_check(struct node *n);
+bool gate_validate_configured_urls(struct node *n);
 /* Queries a gate. If the result is ROLLOUT_PENDING, a->heard is called later. trial is true if the
  * rollout has not started yet. */
 struct rollout_gate_result rollout_gate_query(struct node *n, struct rollout_gate_query *a,
                                               const struct rollout *r, size_t gate,
                                               const struct rollout_census *clients, bool trial);
-void rollout_gate_cancel(struct rollout_gate_query *a);
+void rollout_gate_cancel_query(struct rollout_gate_query *a);
 void gate_pool_close(struct node *n);
 
 /* ---- driver.c ---- */
 
 /* Keeps one driver (control loop) per active rollout on the leader, and none on followers. */
-void drivers_sync(struct node *n);
-void drivers_close(struct node *n);
-struct span drivers_report(struct node *n, int64_t id, struct arena *arena);
+void rollout_drivers_reconcile(struct node *n);
+void rollout_drivers_close(struct node *n);
+struct span rollout_driver_format_status(struct node *n, int64_t id, struct arena *arena);
 /* Builds the write request that moves a rollout to its next state. Returns NULL on success, or the
  * reason why the rollout cannot advance. */
 const char *rollout_build_step_request(struct node *n, const struct rollout *r,
@@ -80,15 +80,15 @@ const char *rollout_build_step_request(struct node *n, const struct rollout *r,
                                        struct arena *arena, struct request *out);
 /* Writes the audit log entry for a rollout step that was just proposed. If client errors stop the
  * rollout, the entry names one of the clients that reported an error. */
-void rollout_audit(struct node *n, const struct request *request, const struct rollout *r,
-                   const struct rollout_census *census);
+void rollout_audit_step(struct node *n, const struct request *request, const struct rollout *r,
+                        const struct rollout_census *census);
 
 /* ---- regions.c ---- */
 
 /* Loads the report of each other region, and returns the number of those regions. */
 size_t rollout_load_region_reports(struct node *n, int64_t id, struct arena *arena,
                                    const struct rollout_region_report **out);
-struct rollout_regions rollout_region_names(struct node *n, struct arena *arena);
+struct rollout_regions rollout_list_region_names(struct node *n, struct arena *arena);
 /* Writes this region's report. Called on the leader of a region that is not the home region. */
 void rollout_write_region_report(struct node *n, const struct rollout *r,
                                  struct rollout_leader_state *m, const struct rollout_inputs *f);
@@ -96,4 +96,4 @@ void rollout_remove_old_reports(struct node *n);
 
 /* ---- calls.c ---- */
 
-void rollout_call_begin(struct call *call);
+void rollout_handle_rest_call(struct call *call);

@@ -10,7 +10,7 @@ static bool open(struct node *n)
 static void end(struct node *n)
 {
     n->state.rollouts->ended = true;
-    drivers_close(n);
+    rollout_drivers_close(n);
     gate_pool_close(n);
 }
 
@@ -23,8 +23,9 @@ static void close(struct node *n)
 static void on_keys_changed(struct node *n, const struct machine_done *d)
 {
     (void)d;
-    if (rollout_previous_set(config_rollouts(n)) != rollout_active_set(config_rollouts(n)))
-        drivers_sync(n);
+    if (rollout_previous_set(config_get_rollout_index(n)) !=
+        rollout_active_set(config_get_rollout_index(n)))
+        rollout_drivers_reconcile(n);
 }
 
 static void remove_old(struct node *n)
@@ -33,29 +34,30 @@ static void remove_old(struct node *n)
     struct request r = { .type = REQUEST_TXN,
                          .author = SPAN("retention"),
                          .auth_revision = REQUEST_BY_NODE };
-    int64_t ended = kv_count(kv, keys_prefix(KEYS_ROLLOUT_STATE), keys_end(KEYS_ROLLOUT_STATE)) -
-                    (int64_t)rollout_active_set(config_rollouts(n))->n;
+    int64_t ended =
+        kv_count(kv, keys_prefix(KEYS_ROLLOUT_STATE), keys_prefix_end(KEYS_ROLLOUT_STATE)) -
+        (int64_t)rollout_active_set(config_get_rollout_index(n))->n;
     if (ended > n->params.rollouts_keep &&
-        rollout_prune_txn(kv, (size_t)n->params.rollouts_keep, &n->turn, &r.txn) &&
+        rollout_build_prune_txn(kv, (size_t)n->params.rollouts_keep, &n->turn, &r.txn) &&
         replica_propose(n, &r, NULL, 0) == ERR_OK)
-        audit_node_write(n, &r, "retention");
+        audit_log_internal_write(n, &r, "retention");
 }
 
 static void on_tick(struct node *n)
 {
-    if (!rollout_unchanged_since(config_rollouts(n)))
+    if (!rollout_unchanged_since(config_get_rollout_index(n)))
         return; /* no rollout has ever existed */
-    drivers_sync(n);
-    if (!replica_is_established_leader(n) || transfer_loading(n))
+    rollout_drivers_reconcile(n);
+    if (!replica_is_established_leader(n) || transfer_is_loading_snapshot(n))
         return;
     rollout_remove_old_reports(n);
-    if (replica_is_home(n))
+    if (replica_in_home_region(n))
         remove_old(n);
 }
 
 static void measure(struct node *n, struct gauges *g)
 {
-    const struct rollout_set *set = rollout_active_set(config_rollouts(n));
+    const struct rollout_set *set = rollout_active_set(config_get_rollout_index(n));
     g->rollouts = (double)set->n;
     for (size_t i = 0; i < set->n; i++) {
         int64_t ms = rollout_stalled_ms(&set->items[i]->state, loop_wall_ms(n->loop));
@@ -66,14 +68,14 @@ static void measure(struct node *n, struct gauges *g)
 
 const struct part rollouts_part = { .name = "rollouts",
                                     .open = open,
-                                    .begin = gate_params_check,
+                                    .begin = gate_validate_configured_urls,
                                     .end = end,
                                     .close = close,
                                     .changed = on_keys_changed,
                                     .ours_alone = true,
-                                    .dropped = drivers_close,
+                                    .dropped = rollout_drivers_close,
                                     .sweep = on_tick,
                                     .frame = census_on_peer_frame,
                                     .measure = measure,
-                                    .rest = rollout_call_begin,
+                                    .rest = rollout_handle_rest_call,
                                     .rest_kind = REST_ROLLOUTS };

@@ -23,7 +23,7 @@ static void audit(struct call *call, enum err e)
     const char *const names[] = { "method", "path", "query", a->webhook.len ? "prefix" : "body" };
     const struct span values[] = { r->method, r->path, r->query,
                                    a->webhook.len ? a->prefix : r->body };
-    audit_read(call, "region", names, values, sizeof(names) / sizeof(*names), e);
+    audit_log_sensitive_read(call, "region", names, values, sizeof(names) / sizeof(*names), e);
 }
 
 static void on_task_done(void *context, const struct region_result *result)
@@ -31,20 +31,20 @@ static void on_task_done(void *context, const struct region_result *result)
     struct task *t = context;
     struct call *call = t->call;
     struct json_answer a;
-    work_end(call, &t->work);
+    work_pop(call, &t->work);
     audit(call, result->err);
     if (result->err != ERR_OK) {
         call_refuse_http(call, result->err, result->detail[0] ? result->detail : NULL);
         return;
     }
-    struct jsonw *w = answer_begin(call, &a);
-    answer_number(w, "epoch", (int64_t)result->epoch);
-    answer_text(w, "detail", span_text(result->detail));
+    struct jsonw *w = json_response_begin(call, &a);
+    json_add_number(w, "epoch", (int64_t)result->epoch);
+    json_add_text(w, "detail", span_text(result->detail));
     if (call->rest->regions->verb == REGIONS_REPAIR) {
-        answer_number(w, "compared", (int64_t)result->compared);
-        answer_number(w, "mended", (int64_t)result->mended);
+        json_add_number(w, "compared", (int64_t)result->compared);
+        json_add_number(w, "mended", (int64_t)result->mended);
     }
-    answer_end(call, &a);
+    json_response_send(call, &a);
 }
 
 static void on_call_gone(struct call *call)
@@ -91,7 +91,8 @@ static void run_task(struct call *call)
     };
     const struct region_rest_request *a = call->rest->regions;
     struct region_task task = { .kind = kinds[a->verb],
-                                .change = change_of(a, regions_table(call->node->machine.regions)),
+                                .change = change_of(
+                                    a, regions_current_table(call->node->machine.regions)),
                                 .prefix = a->prefix,
                                 .region = a->name,
                                 .force = a->force,
@@ -100,7 +101,7 @@ static void run_task(struct call *call)
     struct task *t = ARENA_NEW(&call->arena, struct task);
     t->call = call;
     t->running = region_task_start(call->node, &task, on_task_done, t);
-    work_begin(call, &t->work, &running);
+    work_push(call, &t->work, &running);
 }
 
 static void run_here(struct call *call)
@@ -117,39 +118,39 @@ static void run_here(struct call *call)
 static void on_forward_response(struct regional *x)
 {
     bool known_here = x->call->rest->regions->verb == REGIONS_WHAT_IF_LOST ||
-                      span_equal(x->target, regions_self(x->call->node->machine.regions));
+                      span_equal(x->target, regions_own_name(x->call->node->machine.regions));
     if (x->reads && known_here && (!x->answer || x->answer->status >= 500)) {
         x->answerer = SPAN_NONE;
         run_here(x->call);
     } else {
-        forward_finish(x);
+        forward_send_response(x);
     }
 }
 
 /* Returns the region that must execute the request. */
 static struct span actor_of(const struct regions *regions, const struct region_rest_request *a)
 {
-    const struct region_table *t = regions_table(regions);
+    const struct region_table *t = regions_current_table(regions);
     if (a->verb == REGIONS_DRAIN || a->verb == REGIONS_DRILL || a->verb == REGIONS_WHAT_IF_LOST ||
         (a->verb == REGIONS_STATUS && a->name.len) || (a->verb == REGIONS_REMOVE && !a->force) ||
         (a->verb == REGIONS_HOME && a->force))
         return a->name;
     for (size_t i = 0; a->verb == REGIONS_HOME && i < t->n_rules; i++)
         if (span_equal(t->rules[i].prefix, a->prefix) && t->rules[i].kind == REGION_HOME)
-            return regions_home_of(regions, &t->rules[i]).region;
-    return regions_self(regions);
+            return regions_get_home(regions, &t->rules[i]).region;
+    return regions_own_name(regions);
 }
 
 static void dispatch(struct call *call)
 {
     const struct region_rest_request *a = call->rest->regions;
     struct node *n = call->node;
-    struct regional *x = regional_of(call);
+    struct regional *x = routing_get_call_state(call);
     struct span actor = actor_of(n->machine.regions, a);
-    bool here = span_equal(actor, regions_self(n->machine.regions));
-    if (!here && region_find(regions_table(n->machine.regions), actor) < 0)
-        regional_refuse(call, ERR_REGION_UNKNOWN, "region %.*s", TEXT(actor));
-    else if (here && (replica_leads(n) || !replica_leader(n)))
+    bool here = span_equal(actor, regions_own_name(n->machine.regions));
+    if (!here && region_find(regions_current_table(n->machine.regions), actor) < 0)
+        routing_reject_call(call, ERR_REGION_UNKNOWN, "region %.*s", TEXT(actor));
+    else if (here && (replica_is_leader(n) || !replica_leader_id(n)))
         run_here(call);
     else
         forward_call(x, actor, x->reads ? FORWARD_TIMEOUT_MS : a->wait_ms + FORWARD_TIMEOUT_MS,
@@ -177,10 +178,10 @@ static void run(struct call_request *request)
     else if (!merging_webhook_is_allowed(call->rest->regions->webhook, &call->arena))
         call_refuse_http(call, ERR_BAD_REQUEST, "/webhook: must be https, or http to this machine");
     else if (verb == REGIONS_EXPLAIN && call->node->machine.regions)
-        traffic_explain(call);
+        traffic_handle_explain(call);
     else if (verb >= REGIONS_CONFLICTS && verb <= REGIONS_DISCARD)
-        conflicts_begin(call);
-    else if (regions_table(call->node->machine.regions))
+        conflicts_handle_request(call);
+    else if (regions_current_table(call->node->machine.regions))
         dispatch(call);
     else if (verb == REGIONS_STATUS || verb == REGIONS_ADD)
         run_here(call);
@@ -197,7 +198,7 @@ void regions_admin_handle(struct call *call)
     static const struct call_resource user = { .verb = CALL_USER }, admin = { .verb = CALL_ADMIN };
     enum region_verb verb = call->rest->regions->verb;
     if (verb == REGIONS_HEALTH) {
-        traffic_health(call);
+        traffic_handle_health_check(call);
         return;
     }
     struct call_request *request = ARENA_NEW(&call->arena, struct call_request);

@@ -11,13 +11,13 @@ struct barrier {
     void (*resume)(struct call *call);
 };
 
-void barrier_note_progress(struct node *n)
+void read_barrier_update_caught_up(struct node *n)
 {
     struct federation *f = n->state.federation;
-    f->caught_up = f->caught_up || (!transfer_loading(n) && replica_is_caught_up(n));
+    f->caught_up = f->caught_up || (!transfer_is_loading_snapshot(n) && replica_is_caught_up(n));
 }
 
-void barrier_state_dropped(struct node *n)
+void read_barrier_on_state_dropped(struct node *n)
 {
     n->state.federation->caught_up = false;
 }
@@ -31,7 +31,7 @@ static enum consistency consistency_of(const struct call *call)
 /* True if the session has seen a region table that this member has not applied. */
 static bool session_is_ahead(const struct call *call)
 {
-    const struct region_table *t = regions_table(call->node->machine.regions);
+    const struct region_table *t = regions_current_table(call->node->machine.regions);
     for (size_t i = 0; call->regional && i < call->regional->session.n; i++)
         if (!t || call->regional->session.items[i].epoch > t->epoch)
             return true;
@@ -42,10 +42,10 @@ static bool session_is_ahead(const struct call *call)
  * (call_apply_consistency). */
 static bool bounded_needs_leader(struct call *call)
 {
-    return call->bounded && !call_state_is_fresh(call) && replica_leader(call->node);
+    return call->bounded && !call_state_is_fresh(call) && replica_leader_id(call->node);
 }
 
-bool barrier_may_be_needed(const struct call *call)
+bool read_barrier_may_be_needed(const struct call *call)
 {
     if (call->regional && call->regional->past_barrier)
         return false;
@@ -66,7 +66,7 @@ static bool barrier_needed(const struct regional *probe)
      * group may have gained regions. */
     if (probe->reads && (level == CONSISTENCY_HOME || bounded_needs_leader(call)))
         return true;
-    barrier_note_progress(n);
+    read_barrier_update_caught_up(n);
     bool starting = !n->state.federation->caught_up;
     /* For a shared key, an outdated region table is mostly harmless: a global quorum is confirmed
      * after the request has run, using the table at that time. */
@@ -86,8 +86,8 @@ static void on_read_index(struct call *call, enum err e)
 {
     struct barrier *b = (struct barrier *)call->work;
     leave_barrier(call);
-    work_end(call, &b->work);
-    if (e == ERR_TIMEOUT && quorum_wanted(call) && call->node->machine.regions)
+    work_pop(call, &b->work);
+    if (e == ERR_TIMEOUT && quorum_is_requested(call) && call->node->machine.regions)
         e = ERR_QUORUM_UNREACHABLE; /* unlike a timeout, this guarantees that nothing was written */
     if (e != ERR_OK) {
         call_end(call, e);
@@ -99,7 +99,7 @@ static void on_read_index(struct call *call, enum err e)
     b->resume(call);
 }
 
-bool barrier_begin(const struct regional *probe, void (*resume)(struct call *call))
+bool read_barrier_wait_if_needed(const struct regional *probe, void (*resume)(struct call *call))
 {
     static const struct work_ops ops = { .read = on_read_index, .gone = leave_barrier };
     struct call *call = probe->call;
@@ -107,25 +107,25 @@ bool barrier_begin(const struct regional *probe, void (*resume)(struct call *cal
     struct federation *f = n->state.federation;
     if (!barrier_needed(probe))
         return false;
-    if (!cluster_auth_is_loaded(n) || cluster_awaits_state(n)) {
+    if (!cluster_auth_is_loaded(n) || cluster_is_catching_up_after_join(n)) {
         call_end(call, ERR_UNHEALTHY);
         return true;
     }
     /* A caller with invalid credentials is rejected later, whatever the table says. */
-    if (login_set_author(call, &(struct request){ .type = REQUEST_TXN }) != ERR_OK ||
-        replica_can_read_now(n))
+    if (login_set_request_author(call, &(struct request){ .type = REQUEST_TXN }) != ERR_OK ||
+        replica_can_skip_read_index(n))
         return false;
     call->ticket.needs_leader |= call->bounded;
-    if (ticket_lacks_leader(n, &call->ticket)) {
+    if (waiter_lacks_required_leader(n, &call->ticket)) {
         call_end(call, ERR_NO_LEADER);
     } else if (f->n_at_barrier >= (size_t)n->params.pending_max) {
         call_end(call, ERR_TOO_MANY_REQUESTS);
     } else {
         struct barrier *b = ARENA_NEW(&call->arena, struct barrier);
         b->resume = resume;
-        regional_of(call)->past_barrier = true;
+        routing_get_call_state(call)->past_barrier = true;
         f->n_at_barrier++;
-        work_begin(call, &b->work, &ops);
+        work_push(call, &b->work, &ops);
         forward_await_read_index(n, &call->ticket, 0);
     }
     return true;

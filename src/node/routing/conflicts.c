@@ -48,10 +48,10 @@ static void write_writer(struct jsonw *w, const char *name, const struct region_
 {
     jsonw_name(w, name);
     jsonw_object(w);
-    answer_text(w, "region", x->region);
-    answer_text(w, "author", x->author.len ? x->author : SPAN("anonymous"));
-    answer_time(w, "time", x->time_ms ? x->time_ms : region_hlc_ms(x->hlc));
-    answer_bool(w, "deleted", x->deleted);
+    json_add_text(w, "region", x->region);
+    json_add_text(w, "author", x->author.len ? x->author : SPAN("anonymous"));
+    json_add_time(w, "time", x->time_ms ? x->time_ms : region_hlc_ms(x->hlc));
+    json_add_bool(w, "deleted", x->deleted);
     jsonw_object_end(w);
 }
 
@@ -74,26 +74,26 @@ static void write_conflict(struct call *call, struct jsonw *w, const struct conf
     static const char *const spaces[REGION_SPACES] = { "key", "user", "role" };
     const struct region_conflict *c = &x->of;
     bool is_key = c->space == REGION_KEY;
-    answer_text(w, "id", span_from(x->name, keys_prefix(KEYS_CONFLICT).len));
-    answer_text(w, "kind", span_text(spaces[c->space]));
-    answer_text(w, "key", c->key);
-    answer_text(w, "why", c->why);
-    answer_bool(w, "deleted", c->lost.deleted);
+    json_add_text(w, "id", span_from(x->name, keys_prefix(KEYS_CONFLICT).len));
+    json_add_text(w, "kind", span_text(spaces[c->space]));
+    json_add_text(w, "key", c->key);
+    json_add_text(w, "why", c->why);
+    json_add_bool(w, "deleted", c->lost.deleted);
     if (is_key && !c->lost.deleted)
-        config_value_write(w, c->value, c->type);
-    answer_bool(w, "superseded", is_key && !winner_is_current(&call->node->machine, c));
+        config_write_value_and_type(w, c->value, c->type);
+    json_add_bool(w, "superseded", is_key && !winner_is_current(&call->node->machine, c));
     const struct kv_version *now = is_key ? kv_get(call->node->machine.kv, c->key, 0) : NULL;
     if (now) {
         jsonw_name(w, "current");
         jsonw_object(w);
-        config_value_write(w, kv_value(now), now->type);
+        config_write_value_and_type(w, kv_value(now), now->type);
         jsonw_object_end(w);
     }
     write_writer(w, "lost", &c->lost);
     if (c->won.number)
         write_writer(w, "won", &c->won);
     if (call->rest->regions->preview)
-        answer_text(w, "would_keep", span_text(would_keep(call->rest->regions, c)));
+        json_add_text(w, "would_keep", span_text(would_keep(call->rest->regions, c)));
 }
 
 static void list(struct call *call)
@@ -106,7 +106,7 @@ static void list(struct call *call)
     struct kv_page page;
     size_t i = 0;
     CHECK(kv_page(kv, from, end, kv_revision(kv), SCAN_MAX, &call->arena, &page) == ERR_OK);
-    struct jsonw *w = answer_begin(call, &a);
+    struct jsonw *w = json_response_begin(call, &a);
     jsonw_name(w, "items");
     jsonw_array(w);
     for (int64_t told = 0; i < page.n && told < ask->limit && a.body.len < PAGE_BYTES_MAX; i++) {
@@ -122,8 +122,8 @@ static void list(struct call *call)
     jsonw_array_end(w);
     struct span next = i < page.n ? kv_key(page.items[i]) : page.over ? SPAN_NONE : page.next;
     if (span_starts(next, prefix))
-        answer_text(w, "next_page_token", span_from(next, prefix.len));
-    answer_end(call, &a);
+        json_add_text(w, "next_page_token", span_from(next, prefix.len));
+    json_response_send(call, &a);
 }
 
 /* ---- restoring and discarding ---- */
@@ -135,10 +135,10 @@ static void on_discarded(struct call *call, const struct reply *reply)
         call_end(call, reply->err);
         return;
     }
-    struct jsonw *w = answer_begin(call, &a);
-    answer_text(w, "key", ((struct conflict *)call->work)->of.key);
-    answer_number(w, "revision", reply->revision);
-    answer_end(call, &a);
+    struct jsonw *w = json_response_begin(call, &a);
+    json_add_text(w, "key", ((struct conflict *)call->work)->of.key);
+    json_add_number(w, "revision", reply->revision);
+    json_response_send(call, &a);
 }
 
 static const struct work_ops discarding = { .replied = on_discarded };
@@ -148,7 +148,7 @@ static void discard(struct call *call, struct conflict *c)
     struct txn t = { .arena = &call->arena };
     txn_delete(&t, c->name, SPAN_NONE);
     c->work.ops = &discarding;
-    call_write(call, &t, true);
+    call_propose_txn(call, &t, true);
 }
 
 static void refuse_superseded(struct call *call)
@@ -172,7 +172,7 @@ static const struct work_ops restoring = { .replied = on_restored };
 static void on_restored_at_home(struct regional *x)
 {
     if (!x->answer || x->answer->status != 200) {
-        forward_finish(x);
+        forward_send_response(x);
         return;
     }
     x->answerer = SPAN_NONE;
@@ -187,8 +187,8 @@ static void restore(struct call *call, const struct region_conflict *c)
     if (c->space != REGION_KEY) {
         call_refuse_http(call, ERR_BAD_REQUEST, "users and roles are not kept: change them again");
     } else if (place.may == REGION_ELSEWHERE) {
-        session_touch(regional_of(call), c->key, SPAN_NONE);
-        forward_call(regional_of(call), place.home, FORWARD_MS, on_restored_at_home);
+        session_track_key(routing_get_call_state(call), c->key, SPAN_NONE);
+        forward_call(routing_get_call_state(call), place.home, FORWARD_MS, on_restored_at_home);
     } else if (!call->rest->regions->force && !winner_is_current(m, c)) {
         refuse_superseded(call);
     } else {
@@ -200,12 +200,13 @@ static void restore(struct call *call, const struct region_conflict *c)
             t->ops[t->n_ops++] =
                 (struct kv_op){ .type = KV_OP_PUT,
                                 .put = { .key = c->key, .value = c->value, .type = c->type } };
-        call->rest->request = txn_request(t, false); /* schemas and guards apply as for any write */
+        call->rest->request =
+            txn_to_request(t, false); /* schemas and guards apply as for any write */
         call_dispatch(call, &call->rest->request, SPAN_NONE);
     }
 }
 
-void conflicts_begin(struct call *call)
+void conflicts_handle_request(struct call *call)
 {
     const struct region_rest_request *ask = call->rest->regions;
     struct conflict *c = ARENA_NEW(&call->arena, struct conflict);
@@ -223,16 +224,16 @@ void conflicts_begin(struct call *call)
         return;
     }
     enum err e = authorize(call, &c->of, ask->verb != REGIONS_CONFLICT);
-    work_begin(call, &c->work, &restoring);
+    work_push(call, &c->work, &restoring);
     if (e != ERR_OK) {
         call_end(call, e);
     } else if (ask->verb == REGIONS_RESTORE) {
-        regional_of(call)->conflict = bytes;
+        routing_get_call_state(call)->conflict = bytes;
         restore(call, &c->of);
     } else if (ask->verb == REGIONS_DISCARD) {
         discard(call, c);
     } else {
-        write_conflict(call, answer_begin(call, &a), c);
-        answer_end(call, &a);
+        write_conflict(call, json_response_begin(call, &a), c);
+        json_response_send(call, &a);
     }
 }

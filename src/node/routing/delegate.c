@@ -91,23 +91,23 @@ static void on_replicated(struct regional *x)
     reply.err = reply.err == ERR_PRECONDITION ? ERR_OK : reply.err;
     reply.revision = kv_revision(call->node->machine.kv);
     call_hold(call);
-    ticket_deliver_reply(&call->ticket, &reply);
+    waiter_deliver_reply(&call->ticket, &reply);
 }
 
 static void on_home_response(struct regional *x)
 {
-    regional_wait(x, session_is_caught_up, x->answer ? FORWARD_MS : 0, on_replicated);
+    routing_wait_until(x, session_is_caught_up, x->answer ? FORWARD_MS : 0, on_replicated);
 }
 
-bool delegate_begin(struct call *call, const struct request *r)
+bool delegate_write_to_home(struct call *call, const struct request *r)
 {
     struct region_place place = region_place(call->node->machine.regions, HOME_KEY);
     bool splits = r->type == REQUEST_TXN && call->vault &&
-                  (!call->rest->secret || rest_uses_home(call->rest));
+                  (!call->rest->secret || rest_needs_home_region(call->rest));
     bool makes_user = changes_auth(r) && r->auth_revision == REQUEST_BY_NODE;
     if (place.may != REGION_ELSEWHERE || !(splits || makes_user) || call->from->relayed)
         return false;
-    struct regional *x = regional_of(call);
+    struct regional *x = routing_get_call_state(call);
     struct request remote = splits ? split_txn(call, *r, true) : *r;
     struct request local = splits ? split_txn(call, *r, false) : *r;
     if (splits && !remote.txn.n_success)
@@ -117,7 +117,7 @@ bool delegate_begin(struct call *call, const struct request *r)
     x->rest_of_command = splits && local.txn.n_success ? command_of(call, &local) : SPAN_NONE;
     x->target = arena_copy(&call->arena, place.home);
     x->answered = on_home_response;
-    session_touch(x, HOME_KEY, SPAN_NONE);
+    session_track_key(x, HOME_KEY, SPAN_NONE);
     x->key = SPAN_NONE; /* the request that follows the login sets its own key */
     forward_request(x, &request, r->author, FORWARD_MS);
     return true;
@@ -161,7 +161,7 @@ static void seal_by_revision(struct call *call, struct kv_txn *t)
     t->compares = compares;
 }
 
-void delegate_run(struct call *call, enum err refusal)
+void delegate_run_received_write(struct call *call, enum err refusal)
 {
     struct request r;
     enum err e = refusal ? refusal : machine_command_read(call->http.body, &call->arena, &r);

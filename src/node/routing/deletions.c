@@ -44,7 +44,7 @@ static int64_t count_below(struct node *n, struct span prefix)
 
 static int64_t group_size(struct node *n, uint32_t group)
 {
-    const struct region_table *t = regions_table(n->machine.regions);
+    const struct region_table *t = regions_current_table(n->machine.regions);
     bool ours = region_place(n->machine.regions, HOME_KEY).group == group;
     int64_t keys = 0;
     for (size_t i = 0; i < t->n_rules; i++)
@@ -54,7 +54,7 @@ static int64_t group_size(struct node *n, uint32_t group)
     return keys;
 }
 
-bool deletions_admit(struct regional *x, struct span user, const struct region_verdict *v)
+bool deletion_guard_allows(struct regional *x, struct span user, const struct region_verdict *v)
 {
     struct node *n = x->call->node;
     int64_t count = (int64_t)v->deletions, recent = 0;
@@ -69,13 +69,14 @@ bool deletions_admit(struct regional *x, struct span user, const struct region_v
         return true;
     }
     n->metrics.region_deletions_refused++;
-    regional_refuse(x->call, ERR_REGION_DELETIONS,
-                    "%lld now and %lld in the last minute; repeat it with confirm_deletions=%lld",
-                    (long long)count, (long long)recent, (long long)count);
+    routing_reject_call(
+        x->call, ERR_REGION_DELETIONS,
+        "%lld now and %lld in the last minute; repeat it with confirm_deletions=%lld",
+        (long long)count, (long long)recent, (long long)count);
     return false;
 }
 
-void deletions_close(struct node *n)
+void deletion_guard_close(struct node *n)
 {
     struct federation *f = n->state.federation;
     if (f->deleters)

@@ -2,7 +2,7 @@
  * helpers. */
 #include "node/routing/routing_int.h"
 
-struct regional *regional_of(struct call *call)
+struct regional *routing_get_call_state(struct call *call)
 {
     if (!call->regional) {
         call->regional = ARENA_NEW(&call->arena, struct regional);
@@ -28,12 +28,12 @@ static void wake(void *context)
 {
     struct regional *x = context;
     stop_waiting(x->call);
-    work_end(x->call, &x->work);
+    work_pop(x->call, &x->work);
     x->then(x);
 }
 
-void regional_wait(struct regional *x, bool (*ready)(struct regional *x), int64_t ms,
-                   void (*then)(struct regional *x))
+void routing_wait_until(struct regional *x, bool (*ready)(struct regional *x), int64_t ms,
+                        void (*then)(struct regional *x))
 {
     struct node *n = x->call->node;
     struct federation *f = n->state.federation;
@@ -47,7 +47,7 @@ void regional_wait(struct regional *x, bool (*ready)(struct regional *x), int64_
     x->timer = (struct loop_timer){ .callback = wake, .context = x };
     VEC_PUSH(&f->waiting, &n->alloc, x);
     loop_timer_set(n->loop, &x->timer, loop_now_ms(n->loop) + ms);
-    work_begin(x->call, &x->work, &waiting);
+    work_push(x->call, &x->work, &waiting);
 }
 
 /* Wakes the calls whose wait is over. They resume from their timers, so the list does not change
@@ -62,7 +62,7 @@ static void on_replication_progress(struct node *n)
 
 /* ---- responses ---- */
 
-void regional_refuse(struct call *call, enum err e, const char *format, ...)
+void routing_reject_call(struct call *call, enum err e, const char *format, ...)
 {
     struct buf b;
     va_list args;
@@ -79,7 +79,7 @@ void regional_refuse(struct call *call, enum err e, const char *format, ...)
         call_refuse_http(call, e, text);
 }
 
-struct jsonw *answer_begin(struct call *call, struct json_answer *a)
+struct jsonw *json_response_begin(struct call *call, struct json_answer *a)
 {
     buf_open(&a->body, &call->node->alloc);
     jsonw_open(&a->w, &a->body);
@@ -87,30 +87,30 @@ struct jsonw *answer_begin(struct call *call, struct json_answer *a)
     return &a->w;
 }
 
-void answer_end(struct call *call, struct json_answer *a)
+void json_response_send(struct call *call, struct json_answer *a)
 {
     struct http_answer out;
     jsonw_object_end(&a->w);
-    http_answer_body(&out, 200, "application/json", &a->body, &call->arena);
+    http_answer_set_body(&out, 200, "application/json", &a->body, &call->arena);
     call_answer_http(call, &out);
 }
 
-void answer_text(struct jsonw *w, const char *name, struct span value)
+void json_add_text(struct jsonw *w, const char *name, struct span value)
 {
     jsonw_put_text(w, name, value);
 }
 
-void answer_bool(struct jsonw *w, const char *name, bool value)
+void json_add_bool(struct jsonw *w, const char *name, bool value)
 {
     jsonw_put_bool(w, name, value);
 }
 
-void answer_number(struct jsonw *w, const char *name, int64_t value)
+void json_add_number(struct jsonw *w, const char *name, int64_t value)
 {
     jsonw_put_number(w, name, value);
 }
 
-void answer_time(struct jsonw *w, const char *name, int64_t ms)
+void json_add_time(struct jsonw *w, const char *name, int64_t ms)
 {
     jsonw_put_time(w, name, ms);
 }
@@ -119,7 +119,7 @@ void answer_time(struct jsonw *w, const char *name, int64_t ms)
 
 static bool open(struct node *n)
 {
-    static const struct region_hooks hooks = { .request = forward_incoming,
+    static const struct region_hooks hooks = { .request = forward_handle_incoming,
                                                .advanced = on_replication_progress };
     n->state.federation = mem_zero(&n->alloc, sizeof(*n->state.federation));
     region_set_hooks(n, &hooks);
@@ -130,16 +130,16 @@ static void close(struct node *n)
 {
     struct federation *f = n->state.federation;
     CHECK(!f->waiting.n && !f->incoming && !f->n_forwarded);
-    deletions_close(n);
+    deletion_guard_close(n);
     VEC_CLOSE(&f->waiting, &n->alloc);
     mem_free(&n->alloc, f, sizeof(*f));
 }
 
 const struct part federation_part = { .name = "federation",
                                       .open = open,
-                                      .end = forward_end_all,
+                                      .end = forward_abort_all_incoming,
                                       .close = close,
-                                      .dropped = barrier_state_dropped,
-                                      .sweep = barrier_note_progress,
+                                      .dropped = read_barrier_on_state_dropped,
+                                      .sweep = read_barrier_update_caught_up,
                                       .rest = regions_admin_handle,
                                       .rest_kind = REST_REGIONS };

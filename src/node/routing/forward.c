@@ -48,7 +48,8 @@ static void copy_response(struct regional *x, const struct feed_answer *a)
         struct session fresh = { 0 };
         if (span_is(h.name, REGION_HEADER))
             x->answerer = h.value;
-        else if (span_is(h.name, SESSION_HEADER) && session_read(h.value, arena, &fresh) == ERR_OK)
+        else if (span_is(h.name, SESSION_HEADER) &&
+                 session_parse_tokens(h.value, arena, &fresh) == ERR_OK)
             x->session = fresh;
         else if (out->header_count < HTTP_ANSWER_HEADERS_MAX)
             out->headers[out->header_count++] = h;
@@ -60,7 +61,7 @@ static void on_answer(void *context, enum err e, const struct feed_answer *a)
     struct regional *x = context;
     struct node *n = x->call->node;
     n->state.federation->n_forwarded--;
-    work_end(x->call, &x->work);
+    work_pop(x->call, &x->work);
     x->err = e != ERR_TIMEOUT ? e : x->reads ? ERR_REGION_UNREACHABLE : ERR_HOME_SILENT;
     x->answer = NULL;
     if (a)
@@ -86,9 +87,9 @@ void forward_request(struct regional *x, const struct http_request *r, struct sp
     put_number(&headers, HOPS_HEADER, x->hops + 1);
     put_number(&headers, AUTH_HEADER, auth_enabled(n->machine.auth));
     put_number(&headers, "confirm_deletions", x->confirm_deletions);
-    put_header(&headers, SPAN(SESSION_HEADER), session_text(&x->session, &x->call->arena));
+    put_header(&headers, SPAN(SESSION_HEADER), session_encode_tokens(&x->session, &x->call->arena));
     /* The receiver quotes the idempotency key in errors. */
-    if (x->id_key.len && quorum_wanted(x->call))
+    if (x->id_key.len && quorum_is_requested(x->call))
         put_header(&headers, SPAN(ID_HEADER), x->id_key);
     for (size_t i = 0; i < r->header_count; i++)
         if (!is_stripped_header(r->headers[i].name))
@@ -100,9 +101,9 @@ void forward_request(struct regional *x, const struct http_request *r, struct sp
                                     .query = r->query,
                                     .headers = buf_all(&headers),
                                     .body = r->body };
-    x->forwarding = region_forward(n, x->target, &request, timeout_ms, on_answer, x);
+    x->forwarding = region_forward_request(n, x->target, &request, timeout_ms, on_answer, x);
     n->state.federation->n_forwarded++;
-    work_begin(x->call, &x->work, &forwarded);
+    work_push(x->call, &x->work, &forwarded);
     buf_close(&headers);
 }
 
@@ -118,14 +119,16 @@ static bool fits(const struct http_request *r, struct span user)
 void forward_call(struct regional *x, struct span region, int64_t timeout_ms,
                   void (*answered)(struct regional *x))
 {
-    const char *level = !region.len ? "local" : quorum_wanted(x->call) ? "global_quorum" : "home";
+    const char *level = !region.len                    ? "local"
+                        : quorum_is_requested(x->call) ? "global_quorum"
+                                                       : "home";
     const struct http_header at_home = { SPAN("consistency"), span_text(level) };
     struct call *call = x->call;
     struct node *n = call->node;
     struct request who = { .type = REQUEST_TXN };
     struct http_request r = call->http;
     const char *detail = NULL;
-    enum err e = login_set_author(call, &who);
+    enum err e = login_set_request_author(call, &who);
     if (!call->rest)
         r = (struct http_request){ .method = SPAN(RELAY_GRPC),
                                    .path = span_text(call->method->path),
@@ -147,7 +150,7 @@ void forward_call(struct regional *x, struct span region, int64_t timeout_ms,
         return;
     }
     if (call->rest && region.len)
-        e = rest_rewrite_for_home(call->rest, n->machine.kv, &call->arena, &r, &detail);
+        e = rest_rewrite_for_home_region(call->rest, n->machine.kv, &call->arena, &r, &detail);
     if (e != ERR_OK) {
         call_refuse_http(call, e, detail);
         return;
@@ -158,16 +161,16 @@ void forward_call(struct regional *x, struct span region, int64_t timeout_ms,
     forward_request(x, &r, proven ? who.author : SPAN_NONE, timeout_ms);
 }
 
-void forward_finish(struct regional *x)
+void forward_send_response(struct regional *x)
 {
     enum { GRPC_CODE_MAX = 16 };
     struct call *call = x->call;
     const struct http_answer *a = x->answer;
     int code = a ? a->status - RELAY_GRPC_OK : 0;
-    if (!a && x->err == ERR_HOME_SILENT && quorum_wanted(call)) {
-        regional_refuse(call, ERR_QUORUM_UNKNOWN, "Idempotency-Key: %.*s", TEXT(x->id_key));
+    if (!a && x->err == ERR_HOME_SILENT && quorum_is_requested(call)) {
+        routing_reject_call(call, ERR_QUORUM_UNKNOWN, "Idempotency-Key: %.*s", TEXT(x->id_key));
     } else if (!a) {
-        regional_refuse(call, x->err, "region %.*s", TEXT(x->target));
+        routing_reject_call(call, x->err, "region %.*s", TEXT(x->target));
     } else if (call->rest ? a->status < 200 || a->status > 599 : code < 0 || code > GRPC_CODE_MAX) {
         call_end(call, ERR_HOME_SILENT);
     } else if (call->rest) {
@@ -201,7 +204,7 @@ static void send_response(struct relay *relay, const struct http_answer *a)
     buf_open(&headers, &n->alloc);
     for (size_t i = 0; i < a->header_count; i++)
         put_header(&headers, a->headers[i].name, a->headers[i].value);
-    for (size_t i = session_headers(in->call, state); i-- > 0;)
+    for (size_t i = session_build_headers(in->call, state); i-- > 0;)
         put_header(&headers, state[i].name, state[i].value);
     struct feed_answer answer = { .status = (uint64_t)a->status,
                                   .headers = buf_all(&headers),
@@ -245,7 +248,8 @@ static enum err admit(struct regional *x)
     const struct http_request *r = &x->call->http;
     struct node *n = x->call->node;
     struct span value;
-    if (n->state.stopping || !cluster_has_state(n) || !regions_table(n->machine.regions))
+    if (n->state.stopping || !cluster_can_serve_reads(n) ||
+        !regions_current_table(n->machine.regions))
         return ERR_UNHEALTHY;
     if (n->state.federation->n_incoming > CALLS_MAX)
         return ERR_TOO_MANY_REQUESTS;
@@ -256,13 +260,13 @@ static enum err admit(struct regional *x)
     return relies && !auth_enabled(n->machine.auth) ? ERR_HOME_OPEN : ERR_OK;
 }
 
-void forward_incoming(struct node *n, struct region_caller caller, struct span from,
-                      const struct feed_request *r)
+void forward_handle_incoming(struct node *n, struct region_caller caller, struct span from,
+                             const struct feed_request *r)
 {
     struct federation *f = n->state.federation;
     struct incoming *in = mem_alloc(&n->alloc, sizeof(*in));
-    struct call *call = relay_open(n, &in->relay, r->user);
-    struct regional *x = regional_of(call);
+    struct call *call = relay_create_call(n, &in->relay, r->user);
+    struct regional *x = routing_get_call_state(call);
     *in = (struct incoming){ { send_response }, call, caller, f->incoming, &f->incoming };
     if (in->next)
         in->next->link = &in->next;
@@ -275,19 +279,19 @@ void forward_incoming(struct node *n, struct region_caller caller, struct span f
         call->http.method = SPAN("POST");
         call->http.body = SPAN_NONE;
     }
-    x->from_here = span_equal(from, regions_self(n->machine.regions));
+    x->from_here = span_equal(from, regions_own_name(n->machine.regions));
     x->has_id = r->key.len == sizeof(x->id);
     if (x->has_id)
         memcpy(x->id, r->key.data, sizeof(x->id));
     enum err e = admit(x);
     if (span_is(r->method, METHOD_COMMAND))
-        delegate_run(call, e);
+        delegate_run_received_write(call, e);
     else
-        relay_begin(call, e);
+        relay_run_call(call, e);
     node_request_iteration(n);
 }
 
-void forward_end_all(struct node *n)
+void forward_abort_all_incoming(struct node *n)
 {
     while (n->state.federation->incoming)
         call_end(n->state.federation->incoming->call, ERR_STOPPED);

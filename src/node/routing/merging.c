@@ -79,7 +79,7 @@ static bool visit(void *context, struct span key, const struct kv_version *v)
     buf_reset(&m->at);
     buf_span(&m->at, key);
     buf_u8(&m->at, 0);
-    if (region_part_count(m->node->machine.region, key) > 1) {
+    if (region_count_crdt_parts(m->node->machine.region, key) > 1) {
         arena_reset(&m->arena);
         m->key = arena_copy(&m->arena, key);
         m->revision = v->mod_revision;
@@ -96,7 +96,7 @@ static void submit(struct merging *m, struct span url)
     buf_open(&b, &m->node->alloc);
     jsonw_open(&w, &b);
     jsonw_object(&w);
-    answer_text(&w, "key", m->key);
+    json_add_text(&w, "key", m->key);
     jsonw_name(&w, "siblings");
     jdoc_write(m->siblings, &b);
     jsonw_object_end(&w);
@@ -120,10 +120,10 @@ static bool should_merge(const struct node *n, const struct region_rule *rule)
 
 static void continue_scan(struct merging *m)
 {
-    const struct region_table *t = regions_table(m->node->machine.regions);
+    const struct region_table *t = regions_current_table(m->node->machine.regions);
     m->keys = 0;
     m->paused = false;
-    for (; t && replica_leads(m->node) && m->rule < t->n_rules; m->rule++) {
+    for (; t && replica_is_leader(m->node) && m->rule < t->n_rules; m->rule++) {
         m->prefix = t->rules[m->rule].prefix;
         struct span from = span_starts(buf_all(&m->at), m->prefix) ? buf_all(&m->at) : m->prefix;
         if (should_merge(m->node, &t->rules[m->rule]))
@@ -144,7 +144,7 @@ static void on_webhook_done(struct job *job)
     struct merging *m = (struct merging *)job;
     struct node *n = m->node;
     m->busy = false;
-    if (!replica_leads(n))
+    if (!replica_is_leader(n))
         return;
     const char *why = propose_merged_value(m);
     n->metrics.region_webhook_calls++;
@@ -174,7 +174,7 @@ static struct merging *start(struct node *n)
 
 static void on_tick(struct node *n)
 {
-    const struct region_table *t = regions_table(n->machine.regions);
+    const struct region_table *t = regions_current_table(n->machine.regions);
     struct federation *f = n->state.federation;
     for (size_t i = 0; t && !f->merging && i < t->n_rules; i++)
         if (t->rules[i].webhook.len)

@@ -8,7 +8,7 @@ struct quorum_call {
     struct region_rounds *rounds;
 };
 
-bool quorum_wanted(const struct call *call)
+bool quorum_is_requested(const struct call *call)
 {
     return (call->consistency == CONSISTENCY_GLOBAL ||
             (call->rest && call->rest->consistency == CONSISTENCY_GLOBAL)) &&
@@ -39,40 +39,40 @@ static struct region_need need_of(const struct regional *x, const struct request
         op = (struct kv_op){ .type = KV_OP_DELETE, .del = r->del };
     else if (r->type == REQUEST_TXN)
         op = (struct kv_op){ .type = KV_OP_TXN, .txn = &r->txn };
-    struct region_need need = region_quorum_need_for_op(m->region, &op);
+    struct region_need need = region_quorum_classify_op(m->region, &op);
     need.key = arena_copy(&x->call->arena, need.key);
     return need;
 }
 
-void quorum_compute_need(struct regional *x, const struct request *r)
+void quorum_classify_request(struct regional *x, const struct request *r)
 {
     const struct rest_call *c = x->call->rest;
-    if (quorum_wanted(x->call) && x->groups)
-        x->need = need_of(x, r ? r : rest_uses_home(c) ? NULL : &c->request);
+    if (quorum_is_requested(x->call) && x->groups)
+        x->need = need_of(x, r ? r : rest_needs_home_region(c) ? NULL : &c->request);
 }
 
 static void release_quorum(struct call *call)
 {
     struct quorum_call *q = call->regional->quorum;
     call->node->state.federation->n_forwarded--;
-    region_rounds_close(call->node, q->rounds);
+    region_quorum_request_close(call->node, q->rounds);
 }
 
 static void finish(struct regional *x)
 {
     release_quorum(x->call);
-    work_end(x->call, &x->quorum->work);
+    work_pop(x->call, &x->quorum->work);
 }
 
 static void conclude(struct regional *x, enum region_quorum_step step)
 {
     finish(x);
     if (step == REGION_QUORUM_DONE)
-        forward_finish(x);
+        forward_send_response(x);
     else if (x->reads || step == REGION_QUORUM_UNREACHABLE)
         call_end(x->call, ERR_QUORUM_UNREACHABLE);
     else
-        regional_refuse(x->call, ERR_QUORUM_UNKNOWN, "Idempotency-Key: %.*s", TEXT(x->id_key));
+        routing_reject_call(x->call, ERR_QUORUM_UNKNOWN, "Idempotency-Key: %.*s", TEXT(x->id_key));
 }
 
 static bool response_is(const struct regional *x, enum err e)
@@ -94,7 +94,7 @@ static bool may_yet_be_written(const struct regional *x)
 static void on_local_result(struct regional *x)
 {
     if (x->answer && !may_yet_be_written(x))
-        region_rounds_on_executed(x->call->node, x->quorum->rounds);
+        region_quorum_request_on_executed(x->call->node, x->quorum->rounds);
     else
         conclude(x, REGION_QUORUM_UNKNOWN);
 }
@@ -107,12 +107,12 @@ static void on_quorum_step(void *context, enum region_quorum_step step)
         conclude(context, step);
 }
 
-void quorum_begin(struct regional *x)
+void quorum_begin_request(struct regional *x)
 {
     static const struct work_ops ops = { .gone = release_quorum };
     struct call *call = x->call;
     struct node *n = call->node;
-    const struct region_table *t = regions_table(n->machine.regions);
+    const struct region_table *t = regions_current_table(n->machine.regions);
     if (!t || !x->groups || x->groups & (x->groups - 1)) {
         call_end(call, ERR_QUORUM_KEYS);
         return;
@@ -128,7 +128,7 @@ void quorum_begin(struct regional *x)
     n->state.federation->n_forwarded++;
     x->quorum = ARENA_NEW(&call->arena, struct quorum_call);
     x->quorum->rounds =
-        region_rounds_open(n, t->groups[__builtin_ctz(x->groups)].id, x->need,
-                           x->has_id && !x->reads ? x->id : NULL, on_quorum_step, x);
-    work_begin(call, &x->quorum->work, &ops);
+        region_quorum_request_open(n, t->groups[__builtin_ctz(x->groups)].id, x->need,
+                                   x->has_id && !x->reads ? x->id : NULL, on_quorum_step, x);
+    work_push(call, &x->quorum->work, &ops);
 }

@@ -13,15 +13,15 @@ static struct region_place place_of(const struct regional *x)
 static void refuse_absent(struct call *call, struct span key)
 {
     const struct regions *regions = call->node->machine.regions;
-    const struct region_table *t = regions_table(regions);
+    const struct region_table *t = regions_current_table(regions);
     struct region_place place = region_place(regions, key.len ? key : HOME_KEY);
     struct buf names;
     buf_open(&names, &call->node->alloc);
     for (size_t i = 0; i < t->n_regions; i++)
         if (region_in_group(t, t->regions[i].name, place.group))
             buf_format(&names, "%s%.*s", names.len ? ", " : "", TEXT(t->regions[i].name));
-    regional_refuse(call, ERR_REGION_ABSENT, "%.*s is kept in: %s", TEXT(place.rule),
-                    arena_text(&call->arena, buf_all(&names)));
+    routing_reject_call(call, ERR_REGION_ABSENT, "%.*s is kept in: %s", TEXT(place.rule),
+                        arena_text(&call->arena, buf_all(&names)));
     buf_close(&names);
 }
 
@@ -38,11 +38,11 @@ static void reject_with_verdict(struct call *call, const struct region_verdict *
     if (v->err == ERR_REGION_ABSENT)
         refuse_absent(call, v->key);
     else if (v->err == ERR_REGION_MIXED)
-        regional_refuse(call, v->err, "%.*s %s%.*s, %.*s %s%.*s", TEXT(v->key),
-                        kind_text(call, v->key), TEXT(v->home), TEXT(v->other_key),
-                        kind_text(call, v->other_key), TEXT(v->other_home));
+        routing_reject_call(call, v->err, "%.*s %s%.*s, %.*s %s%.*s", TEXT(v->key),
+                            kind_text(call, v->key), TEXT(v->home), TEXT(v->other_key),
+                            kind_text(call, v->other_key), TEXT(v->other_home));
     else if (v->err == ERR_REGION_ELSEWHERE || v->err == ERR_REGION_MOVING)
-        regional_refuse(call, v->err, "the home is %.*s", TEXT(v->home));
+        routing_reject_call(call, v->err, "the home is %.*s", TEXT(v->home));
     else
         call_end(call, v->err);
 }
@@ -52,11 +52,11 @@ static void reject_with_verdict(struct call *call, const struct region_verdict *
 static void run_here(struct regional *x)
 {
     const struct region_state *s = x->call->node->machine.region;
-    int64_t revision = x->has_id && !x->reads ? region_request_revision(s, x->id) : 0;
-    if (quorum_wanted(x->call))
-        quorum_begin(x);
+    int64_t revision = x->has_id && !x->reads ? region_find_request_revision(s, x->id) : 0;
+    if (quorum_is_requested(x->call))
+        quorum_begin_request(x);
     else if (revision)
-        regional_refuse(x->call, ERR_REGION_REPEATED, "revision %lld", (long long)revision);
+        routing_reject_call(x->call, ERR_REGION_REPEATED, "revision %lld", (long long)revision);
     else if (session_check_freshness(x))
         x->go_on(x->call);
 }
@@ -65,8 +65,8 @@ static void run_here(struct regional *x)
  * read it back. */
 static void on_home_response(struct regional *x)
 {
-    regional_wait(x, session_is_caught_up, x->answer && !x->reads ? SESSION_WAIT_MS : 0,
-                  forward_finish);
+    routing_wait_until(x, session_is_caught_up, x->answer && !x->reads ? SESSION_WAIT_MS : 0,
+                       forward_send_response);
 }
 
 static bool home_settled(struct regional *x)
@@ -97,7 +97,7 @@ static void route(struct regional *x)
     else if (!x->go_on || (x->forwardable && place.may == REGION_ELSEWHERE))
         forward_home(x, place.home, is_long ? FORWARD_LONG_MS : FORWARD_MS);
     else
-        regional_wait(x, session_is_caught_up, SESSION_WAIT_MS, run_here);
+        routing_wait_until(x, session_is_caught_up, SESSION_WAIT_MS, run_here);
 }
 
 /* True if the caller is authenticated. Other callers must learn nothing about regions; their API
@@ -115,14 +115,14 @@ static void derive_request_id(struct regional *x, const struct http_request *r, 
     struct request who = { .type = REQUEST_TXN };
     uint8_t hash[BEARER_HASH];
     struct buf b;
-    x->has_id = login_set_author(x->call, &who) == ERR_OK;
+    x->has_id = login_set_request_author(x->call, &who) == ERR_OK;
     buf_open(&b, &x->call->node->alloc);
     buf_sized(&b, who.author);
     buf_sized(&b, r->method);
     buf_sized(&b, r->path);
     buf_sized(&b, r->query);
     buf_sized(&b, key);
-    login_secret_hash(buf_all(&b), hash);
+    login_hash_secret(buf_all(&b), hash);
     memcpy(x->id, hash, sizeof(x->id));
     buf_close(&b);
 }
@@ -132,7 +132,7 @@ static void derive_request_id(struct regional *x, const struct http_request *r, 
 static void assign_request_id(struct regional *x, const struct http_request *r)
 {
     char key[2 * REGION_REQUEST_BYTES + 1];
-    if (!x->has_id && !x->id_key.len && !x->reads && quorum_wanted(x->call)) {
+    if (!x->has_id && !x->id_key.len && !x->reads && quorum_is_requested(x->call)) {
         snprintf(key, sizeof(key), "%016llx%016llx", (unsigned long long)loop_random(),
                  (unsigned long long)loop_random());
         x->id_key = arena_copy(&x->call->arena, span_text(key));
@@ -148,11 +148,12 @@ static enum err on_head(struct call *call, const struct http_request *r)
     for (size_t i = 0; i < r->header_count && e == ERR_OK; i++) {
         const struct http_header *h = &r->headers[i];
         if (span_equal(h->name, SPAN(SESSION_HEADER)))
-            e = session_read(h->value, &call->arena, &regional_of(call)->session);
+            e = session_parse_tokens(h->value, &call->arena,
+                                     &routing_get_call_state(call)->session);
         else if (span_equal(h->name, SPAN(ID_HEADER)))
-            regional_of(call)->id_key = arena_copy(&call->arena, h->value);
+            routing_get_call_state(call)->id_key = arena_copy(&call->arena, h->value);
         else if (span_equal(h->name, SPAN("confirm_deletions")) &&
-                 !number_read(h->value, &regional_of(call)->confirm_deletions))
+                 !number_read(h->value, &routing_get_call_state(call)->confirm_deletions))
             e = ERR_BAD_REQUEST;
     }
     return e;
@@ -163,9 +164,9 @@ static bool shed(struct call *call)
 {
     struct node *n = call->node;
     if (n->params.region_never_shed ||
-        region_health_status(n, regions_self(n->machine.regions)).health != REGION_IS_DEGRADED)
+        region_health_status(n, regions_own_name(n->machine.regions)).health != REGION_IS_DEGRADED)
         return false;
-    if (!rest_should_shed(call->rest))
+    if (!rest_should_shed_request(call->rest))
         return false;
     n->metrics.region_shed++;
     call->retry_ms = SHED_RETRY_MS;
@@ -185,7 +186,7 @@ static bool wants_home(const struct call *call)
 static bool refuse_arriving(const struct regional *probe)
 {
     struct call *call = probe->call;
-    bool strict = wants_home(call) || quorum_wanted(call) || call->bounded ||
+    bool strict = wants_home(call) || quorum_is_requested(call) || call->bounded ||
                   (call->regional && call->regional->session.n);
     if (!probe->arriving || !strict || !is_authenticated(call))
         return false;
@@ -197,14 +198,14 @@ static bool refuse_arriving(const struct regional *probe)
 static void classify_rest(struct regional *x)
 {
     const struct rest_call *c = x->call->rest;
-    x->reads = !rest_modifies(c, &x->call->http);
+    x->reads = !rest_request_modifies_state(c, &x->call->http);
     x->forwardable = !x->reads || wants_home(x->call);
     if (c->confirm_deletions)
         x->confirm_deletions = c->confirm_deletions;
-    if (rest_uses_home(c))
-        session_touch(x, HOME_KEY, SPAN_NONE);
-    else if (rest_uses_keys(c))
-        session_touch_request(x, &c->request);
+    if (rest_needs_home_region(c))
+        session_track_key(x, HOME_KEY, SPAN_NONE);
+    else if (rest_accesses_plain_keys(c))
+        session_track_request_keys(x, &c->request);
 }
 
 static bool route_rest(struct call *call, void (*go_on)(struct call *call))
@@ -212,7 +213,7 @@ static bool route_rest(struct call *call, void (*go_on)(struct call *call))
     const struct rest_call *c = call->rest;
     if (!call->node->machine.regions)
         return false;
-    struct regional *x = regional_of(call);
+    struct regional *x = routing_get_call_state(call);
     bool streams = c->kind == REST_WATCH || c->kind == REST_PUSH || c->kind == REST_SNAPSHOT;
     if (streams && (wants_home(call) || call->from->relayed)) {
         call_refuse_http(call, ERR_BAD_REQUEST, "streams are not forwarded");
@@ -222,13 +223,13 @@ static bool route_rest(struct call *call, void (*go_on)(struct call *call))
     if (refuse_arriving(x))
         return true;
     assign_request_id(x, &call->http);
-    if ((!x->groups && !x->key.len && !quorum_wanted(call)) || !is_authenticated(call))
+    if ((!x->groups && !x->key.len && !quorum_is_requested(call)) || !is_authenticated(call))
         return false;
     if (shed(call))
         return true;
-    quorum_compute_need(x, NULL);
+    quorum_classify_request(x, NULL);
     x->go_on = go_on;
-    regional_wait(x, home_settled, MOVE_WAIT_MS, route);
+    routing_wait_until(x, home_settled, MOVE_WAIT_MS, route);
     return true;
 }
 
@@ -247,12 +248,13 @@ static bool on_rest_request(struct call *call, void (*go_on)(struct call *call))
         call_refuse_http(call, e, NULL);
         return true;
     }
-    if (barrier_may_be_needed(call) &&
-        (rest_uses_home(call->rest) || rest_uses_keys(call->rest) || quorum_wanted(call))) {
+    if (read_barrier_may_be_needed(call) &&
+        (rest_needs_home_region(call->rest) || rest_accesses_plain_keys(call->rest) ||
+         quorum_is_requested(call))) {
         struct regional probe = { .call = call };
         classify_rest(&probe);
-        if (barrier_begin(&probe, resume_rest)) {
-            regional_of(call)->go_on = go_on;
+        if (read_barrier_wait_if_needed(&probe, resume_rest)) {
+            routing_get_call_state(call)->go_on = go_on;
             return true;
         }
     }
@@ -261,7 +263,7 @@ static bool on_rest_request(struct call *call, void (*go_on)(struct call *call))
 
 static void decode_again(struct call *call)
 {
-    call_decode(call, call->regional->message);
+    call_decode_and_dispatch(call, call->regional->message);
 }
 
 /* Fills in what an etcd API request touches, according to the current region table. */
@@ -269,9 +271,9 @@ static void classify_message(struct regional *x, const struct request *r)
 {
     struct call *call = x->call;
     struct region_verdict v;
-    session_touch_request(x, r);
+    session_track_request_keys(x, r);
     x->reads = !request_writes(r);
-    x->forwardable = wants_home(call) || (quorum_wanted(call) && !x->reads);
+    x->forwardable = wants_home(call) || (quorum_is_requested(call) && !x->reads);
     if (!x->forwardable || x->reads || (!x->groups && !x->key.len))
         return;
     /* The written keys determine the home region, and must all have the same one. */
@@ -290,7 +292,7 @@ static bool needs_routing(const struct call *call, const struct request *r)
 {
     if (call->regional && call->regional->go_on) /* already routed */
         return false;
-    return can_be_shared(r) && (call->node->machine.regions || barrier_may_be_needed(call));
+    return can_be_shared(r) && (call->node->machine.regions || read_barrier_may_be_needed(call));
 }
 
 static bool on_message(struct call *call, struct request *r, struct span bytes)
@@ -299,16 +301,16 @@ static bool on_message(struct call *call, struct request *r, struct span bytes)
         return false;
     struct regional probe = { .call = call };
     classify_message(&probe, r);
-    if (barrier_may_be_needed(call) && barrier_begin(&probe, decode_again)) {
-        regional_of(call)->message = arena_copy(&call->arena, bytes);
+    if (read_barrier_may_be_needed(call) && read_barrier_wait_if_needed(&probe, decode_again)) {
+        routing_get_call_state(call)->message = arena_copy(&call->arena, bytes);
         return true;
     }
     if (refuse_arriving(&probe))
         return true;
-    bool global = quorum_wanted(call) && quorum_applies_to(r) && call->node->machine.regions;
+    bool global = quorum_is_requested(call) && quorum_applies_to(r) && call->node->machine.regions;
     if ((!probe.groups && !probe.key.len && !global) || !is_authenticated(call))
         return false;
-    struct regional *x = regional_of(call);
+    struct regional *x = routing_get_call_state(call);
     x->groups = probe.groups;
     x->key = probe.key;
     x->reads = probe.reads;
@@ -316,10 +318,10 @@ static bool on_message(struct call *call, struct request *r, struct span bytes)
     assign_request_id(x, &(struct http_request){ .path = span_text(call->method->path) });
     if (!x->forwardable && !x->session.n && !call->bounded && x->groups && !global)
         return false;
-    quorum_compute_need(x, r);
+    quorum_classify_request(x, r);
     x->message = arena_copy(&call->arena, bytes);
     x->go_on = decode_again;
-    regional_wait(x, home_settled, MOVE_WAIT_MS, route);
+    routing_wait_until(x, home_settled, MOVE_WAIT_MS, route);
     return true;
 }
 
@@ -329,7 +331,7 @@ static bool on_home_moved(struct call *call, enum err e)
 {
     if (e != ERR_REGION_ELSEWHERE && e != ERR_REGION_MOVING)
         return false;
-    struct regional *x = regional_of(call);
+    struct regional *x = routing_get_call_state(call);
     /* An outdated region table made the key look local. */
     if (call->rest && !call->vault && !x->go_on) {
         classify_rest(x);
@@ -338,7 +340,7 @@ static bool on_home_moved(struct call *call, enum err e)
     if (!x->forwardable || !x->key.len)
         return false;
     x->go_on = NULL;
-    regional_wait(x, home_settled, MOVE_WAIT_MS, route);
+    routing_wait_until(x, home_settled, MOVE_WAIT_MS, route);
     return true;
 }
 
@@ -357,25 +359,25 @@ static bool on_propose(struct call *call, struct request *r)
     enum err e = machine_region_verdict(m, r, &v);
     if (e == ERR_OK && !v.group)
         return false;
-    struct regional *x = regional_of(call);
+    struct regional *x = routing_get_call_state(call);
     if (call->vault) /* Vault clients can confirm deletions only with a header */
         on_head(call, &call->http);
-    session_touch(x, request_of_auth(r->type) ? HOME_KEY : v.key, SPAN_NONE);
+    session_track_key(x, request_of_auth(r->type) ? HOME_KEY : v.key, SPAN_NONE);
     if ((e != ERR_OK || v.deletions) && call_reauthorize_store(call, r) != ERR_OK)
         return false; /* the state machine will deny the request without revealing the key count */
     /* A range that is too large for one record is deleted in steps, but the mass-deletion guard
      * checks its total key count. */
     bool steps = e == ERR_REGION_MANY && r->type == REQUEST_DELETE;
     v.deletions = steps ? count_range(call, &r->del) : v.deletions;
-    if ((e == ERR_OK || steps) && !deletions_admit(x, r->author, &v))
+    if ((e == ERR_OK || steps) && !deletion_guard_allows(x, r->author, &v))
         return true;
     if (e != ERR_OK) {
-        if (!delegate_begin(call, r) && !on_home_moved(call, e))
+        if (!delegate_write_to_home(call, r) && !on_home_moved(call, e))
             reject_with_verdict(call, &v);
         return true;
     }
     /* Only the first write of a call carries the call's request id. */
-    if (x->has_id && !(x->proposed && region_request_revision(m->region, x->id)))
+    if (x->has_id && !(x->proposed && region_find_request_revision(m->region, x->id)))
         r->id = x->id;
     x->proposed = true;
     return false;
@@ -386,8 +388,8 @@ static bool reject_mass_deletion(struct call *call, size_t count)
     struct region_verdict v = { .group = region_place(call->node->machine.regions, HOME_KEY).group,
                                 .deletions = count };
     struct request who = { .type = REQUEST_TXN };
-    return v.group && login_set_author(call, &who) == ERR_OK &&
-           !deletions_admit(regional_of(call), who.author, &v);
+    return v.group && login_set_request_author(call, &who) == ERR_OK &&
+           !deletion_guard_allows(routing_get_call_state(call), who.author, &v);
 }
 
 const struct regional_hooks federation_hooks = { .head = on_head,
@@ -396,6 +398,6 @@ const struct regional_hooks federation_hooks = { .head = on_head,
                                                  .propose = on_propose,
                                                  .moved = on_home_moved,
                                                  .deletes = reject_mass_deletion,
-                                                 .delegate = delegate_begin,
+                                                 .delegate = delegate_write_to_home,
                                                  .distrusts = region_auth_is_stale,
-                                                 .headers = session_headers };
+                                                 .headers = session_build_headers };

@@ -75,48 +75,49 @@ struct regional {
 
 /* ---- federation.c ---- */
 
-struct regional *regional_of(struct call *call);
+struct regional *routing_get_call_state(struct call *call);
 /* Calls the callback `then` once `ready` returns true, or after `ms` milliseconds. Calls it
  * synchronously if no wait is needed. */
-void regional_wait(struct regional *x, bool (*ready)(struct regional *x), int64_t ms,
-                   void (*then)(struct regional *x));
+void routing_wait_until(struct regional *x, bool (*ready)(struct regional *x), int64_t ms,
+                        void (*then)(struct regional *x));
 /* Ends a call of any API with the error's text, followed by the formatted detail in parentheses. */
-__attribute__((format(printf, 3, 4))) void regional_refuse(struct call *call, enum err e,
-                                                           const char *format, ...);
+__attribute__((format(printf, 3, 4))) void routing_reject_call(struct call *call, enum err e,
+                                                               const char *format, ...);
 /* A response whose body is one JSON object. */
 struct json_answer {
     struct buf body;
     struct jsonw w;
 };
-struct jsonw *answer_begin(struct call *call, struct json_answer *a);
-void answer_end(struct call *call, struct json_answer *a);
-void answer_text(struct jsonw *w, const char *name, struct span value);
-void answer_number(struct jsonw *w, const char *name, int64_t value);
-void answer_bool(struct jsonw *w, const char *name, bool value);
-void answer_time(struct jsonw *w, const char *name, int64_t ms);
+struct jsonw *json_response_begin(struct call *call, struct json_answer *a);
+void json_response_send(struct call *call, struct json_answer *a);
+void json_add_text(struct jsonw *w, const char *name, struct span value);
+void json_add_number(struct jsonw *w, const char *name, int64_t value);
+void json_add_bool(struct jsonw *w, const char *name, bool value);
+void json_add_time(struct jsonw *w, const char *name, int64_t ms);
 
 /* ---- barrier.c ---- */
 
-bool barrier_may_be_needed(const struct call *call); /* a cheap precheck; false for most requests */
+bool read_barrier_may_be_needed(
+    const struct call *call); /* a cheap precheck; false for most requests */
 /* Makes the call wait for a read index if needed. `routing` describes the request according to the
  * current region table (key, reads, forwardable). Returns true if the call has ended, or if
  * `resume` will route it again once this member has applied the read index. */
-bool barrier_begin(const struct regional *routing, void (*resume)(struct call *call));
-void barrier_note_progress(struct node *n);
-void barrier_state_dropped(struct node *n);
+bool read_barrier_wait_if_needed(const struct regional *routing, void (*resume)(struct call *call));
+void read_barrier_update_caught_up(struct node *n);
+void read_barrier_on_state_dropped(struct node *n);
 
 /* ---- session.c ---- */
 
 /* Records that the call accesses the replication groups of this key or range. */
-void session_touch(struct regional *x, struct span key, struct span range_end);
-void session_touch_request(struct regional *x, const struct request *r);
+void session_track_key(struct regional *x, struct span key, struct span range_end);
+void session_track_request_keys(struct regional *x, const struct request *r);
 /* True if this region has applied everything that the client's session has seen in the groups that
  * the call accesses. */
 bool session_is_caught_up(struct regional *x);
 /* Returns false, and rejects the call, if this region cannot satisfy its session or
  * max_staleness_ms. */
 bool session_check_freshness(struct regional *x);
-size_t session_headers(struct call *call, struct http_header *out);
+size_t session_build_headers(struct call *call, struct http_header *out);
 
 /* ---- forward.c ---- */
 
@@ -126,23 +127,23 @@ void forward_request(struct regional *x, const struct http_request *r, struct sp
 /* Forwards the call's own request on behalf of its caller. The call may be rejected instead. */
 void forward_call(struct regional *x, struct span region, int64_t timeout_ms,
                   void (*answered)(struct regional *x));
-void forward_finish(struct regional *x); /* sends the response or the error to the client */
-void forward_incoming(struct node *n, struct region_caller caller, struct span from,
-                      const struct feed_request *r);
-void forward_end_all(struct node *n);
+void forward_send_response(struct regional *x); /* sends the response or the error to the client */
+void forward_handle_incoming(struct node *n, struct region_caller caller, struct span from,
+                             const struct feed_request *r);
+void forward_abort_all_incoming(struct node *n);
 
 /* ---- quorum.c ---- */
 
-bool quorum_wanted(const struct call *call);
+bool quorum_is_requested(const struct call *call);
 bool quorum_applies_to(const struct request *r); /* true for requests on keys, users or roles */
-void quorum_compute_need(struct regional *x,
-                         const struct request *r); /* r is NULL for a REST call */
-void quorum_begin(struct regional *x);
+void quorum_classify_request(struct regional *x,
+                             const struct request *r); /* r is NULL for a REST call */
+void quorum_begin_request(struct regional *x);
 
 /* ---- delegate.c ---- */
 
-bool delegate_begin(struct call *call, const struct request *r);
-void delegate_run(struct call *call, enum err refusal);
+bool delegate_write_to_home(struct call *call, const struct request *r);
+void delegate_run_received_write(struct call *call, enum err refusal);
 
 /* ---- merging.c ---- */
 
@@ -151,14 +152,14 @@ bool merging_webhook_is_allowed(struct span webhook, struct arena *arena);
 
 /* ---- deletions.c ---- */
 
-bool deletions_admit(struct regional *x, struct span user, const struct region_verdict *v);
-void deletions_close(struct node *n);
+bool deletion_guard_allows(struct regional *x, struct span user, const struct region_verdict *v);
+void deletion_guard_close(struct node *n);
 
 /* ---- admin.c, status.c, traffic.c, conflicts.c: REST handlers ---- */
 
 void regions_admin_handle(struct call *call);
 void regions_respond_status(struct call *call);
 void regions_respond_what_if_lost(struct call *call);
-void traffic_explain(struct call *call);
-void traffic_health(struct call *call);
-void conflicts_begin(struct call *call);
+void traffic_handle_explain(struct call *call);
+void traffic_handle_health_check(struct call *call);
+void conflicts_handle_request(struct call *call);

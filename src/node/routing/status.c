@@ -6,27 +6,27 @@
 static void write_region(struct jsonw *w, const struct regions *regions,
                          const struct region_overview *r)
 {
-    const struct region_table *t = regions_table(regions);
-    if (region_find(t, r->name) < 0 && regions_proposed(regions))
-        t = regions_proposed(regions);
+    const struct region_table *t = regions_current_table(regions);
+    if (region_find(t, r->name) < 0 && regions_proposed_table(regions))
+        t = regions_proposed_table(regions);
     int at = region_find(t, r->name);
     jsonw_object(w);
-    answer_text(w, "name", r->name);
-    answer_bool(w, "self", r->self);
-    answer_text(w, "state", span_text(r->state));
-    answer_text(w, "health", span_text(region_health_name(r->standing.health)));
-    answer_text(w, "reason", span_text(r->standing.reason));
-    answer_bool(w, "connected", r->connected);
-    answer_text(w, "error", span_text(r->error));
-    answer_number(w, "silent_ms", r->silent_ms);
-    answer_number(w, "round_trip_ms", (r->round_trip_us + 500) / 1000);
-    answer_number(w, "clock_offset_ms", r->clock_offset_ms);
-    answer_number(w, "epoch", (int64_t)r->epoch);
-    answer_number(w, "behind", (int64_t)r->behind);
-    answer_number(w, "unconfirmed", (int64_t)r->unconfirmed);
-    answer_number(w, "lag_ms", r->lag_ms);
+    json_add_text(w, "name", r->name);
+    json_add_bool(w, "self", r->self);
+    json_add_text(w, "state", span_text(r->state));
+    json_add_text(w, "health", span_text(region_health_name(r->standing.health)));
+    json_add_text(w, "reason", span_text(r->standing.reason));
+    json_add_bool(w, "connected", r->connected);
+    json_add_text(w, "error", span_text(r->error));
+    json_add_number(w, "silent_ms", r->silent_ms);
+    json_add_number(w, "round_trip_ms", (r->round_trip_us + 500) / 1000);
+    json_add_number(w, "clock_offset_ms", r->clock_offset_ms);
+    json_add_number(w, "epoch", (int64_t)r->epoch);
+    json_add_number(w, "behind", (int64_t)r->behind);
+    json_add_number(w, "unconfirmed", (int64_t)r->unconfirmed);
+    json_add_number(w, "lag_ms", r->lag_ms);
     if (r->compared_ms)
-        answer_time(w, "compared_at", r->compared_ms);
+        json_add_time(w, "compared_at", r->compared_ms);
     jsonw_put_array(w, "peers");
     for (size_t i = 0; at >= 0 && i < t->regions[at].n_urls; i++)
         jsonw_text(w, t->regions[at].urls[i]);
@@ -37,21 +37,22 @@ static void write_region(struct jsonw *w, const struct regions *regions,
 static void write_prefix(struct jsonw *w, const struct regions *regions,
                          const struct region_rule *rule)
 {
-    const struct region_table *t = regions_table(regions);
-    struct region_home home = regions_home_of(regions, rule);
+    const struct region_table *t = regions_current_table(regions);
+    struct region_home home = regions_get_home(regions, rule);
     uint8_t may = region_place(regions, rule->prefix).may;
     jsonw_object(w);
-    answer_text(w, "prefix", rule->prefix);
-    answer_text(w, "policy",
-                rule->kind == REGION_HOME ? SPAN("home") : span_text(region_type_name(rule->type)));
+    json_add_text(w, "prefix", rule->prefix);
+    json_add_text(w, "policy",
+                  rule->kind == REGION_HOME ? SPAN("home")
+                                            : span_text(region_type_name(rule->type)));
     if (rule->type == REGION_TYPE_SIBLINGS)
-        answer_bool(w, "webhook", rule->webhook.len > 0);
-    answer_number(w, "group", rule->group);
-    answer_bool(w, "writable", may == REGION_WRITABLE);
+        json_add_bool(w, "webhook", rule->webhook.len > 0);
+    json_add_number(w, "group", rule->group);
+    json_add_bool(w, "writable", may == REGION_WRITABLE);
     if (rule->kind == REGION_HOME && may != REGION_ABSENT)
-        answer_text(w, "home", home.region);
+        json_add_text(w, "home", home.region);
     if (home.handed.len)
-        answer_text(w, "moving_to", home.handed);
+        json_add_text(w, "moving_to", home.handed);
     jsonw_put_array(w, "regions");
     for (size_t i = 0; i < t->n_regions; i++)
         if (region_in_group(t, t->regions[i].name, rule->group))
@@ -64,11 +65,11 @@ static void write_group(struct jsonw *w, uint32_t id, const struct region_vector
 {
     char origin[20];
     jsonw_object(w);
-    answer_number(w, "id", id);
+    json_add_number(w, "id", id);
     jsonw_put_object(w, "vector");
     for (size_t i = 0; i < v->n; i++) {
         snprintf(origin, sizeof(origin), "%016llx", (unsigned long long)v->items[i].origin);
-        answer_number(w, origin, (int64_t)v->items[i].number);
+        json_add_number(w, origin, (int64_t)v->items[i].number);
     }
     jsonw_object_end(w);
     jsonw_object_end(w);
@@ -77,10 +78,10 @@ static void write_group(struct jsonw *w, uint32_t id, const struct region_vector
 static void write_alarm(struct jsonw *w, const struct region_alarm *a)
 {
     jsonw_object(w);
-    answer_text(w, "kind", span_text(a->kind));
-    answer_text(w, "region", a->region);
-    answer_text(w, "text", span_text(a->text));
-    answer_time(w, "since", a->since_ms);
+    json_add_text(w, "kind", span_text(a->kind));
+    json_add_text(w, "region", a->region);
+    json_add_text(w, "text", span_text(a->text));
+    json_add_time(w, "since", a->since_ms);
     jsonw_object_end(w);
 }
 
@@ -94,20 +95,21 @@ void regions_respond_status(struct call *call)
 {
     static const struct region_table none;
     const struct machine *m = &call->node->machine;
-    const struct region_table *t = regions_table(m->regions) ? regions_table(m->regions) : &none;
+    const struct region_table *t =
+        regions_current_table(m->regions) ? regions_current_table(m->regions) : &none;
     struct span conflicts = keys_prefix(KEYS_CONFLICT);
     struct region_status s = { 0 };
     struct json_answer a;
     if (t->epoch)
         region_status(call->node, &call->arena, &s);
-    struct jsonw *w = answer_begin(call, &a);
-    answer_text(w, "self", regions_self(m->regions));
-    answer_number(w, "epoch", (int64_t)t->epoch);
-    answer_bool(w, "pending", regions_proposed(m->regions) != NULL);
-    answer_number(w, "conflicts",
-                  kv_count(m->kv, conflicts, kv_prefix_end(conflicts, &call->arena)));
-    answer_number(w, "tombstones", (int64_t)s.tombstones);
-    answer_number(w, "outbox_bytes", (int64_t)s.outbox_bytes);
+    struct jsonw *w = json_response_begin(call, &a);
+    json_add_text(w, "self", regions_own_name(m->regions));
+    json_add_number(w, "epoch", (int64_t)t->epoch);
+    json_add_bool(w, "pending", regions_proposed_table(m->regions) != NULL);
+    json_add_number(w, "conflicts",
+                    kv_count(m->kv, conflicts, kv_prefix_end(conflicts, &call->arena)));
+    json_add_number(w, "tombstones", (int64_t)s.tombstones);
+    json_add_number(w, "outbox_bytes", (int64_t)s.outbox_bytes);
     jsonw_put_array(w, "regions");
     for (size_t i = 0; i < s.n_regions; i++)
         write_region(w, m->regions, &s.regions[i]);
@@ -121,7 +123,7 @@ void regions_respond_status(struct call *call)
     for (size_t i = 0; i < s.n_alarms; i++)
         write_alarm(w, &s.alarms[i]);
     jsonw_array_end(w);
-    answer_end(call, &a);
+    json_response_send(call, &a);
 }
 
 /* ---- what-if-lost ---- */
@@ -135,16 +137,16 @@ struct inquiry {
 static void write_exposed(struct jsonw *w, const struct region_exposed_write *x)
 {
     jsonw_object(w);
-    answer_text(w, "kind",
-                x->kind == REGION_OP_PUT      ? SPAN("put")
-                : x->kind == REGION_OP_DELETE ? SPAN("delete")
-                : x->kind == REGION_OP_PART   ? SPAN("update")
-                : x->kind == REGION_OP_USER   ? SPAN("user")
-                                              : SPAN("role"));
-    answer_text(w, "key", x->key);
-    answer_number(w, "version", x->version);
-    answer_text(w, "author", x->author.len ? x->author : SPAN("anonymous"));
-    answer_time(w, "time", x->time_ms);
+    json_add_text(w, "kind",
+                  x->kind == REGION_OP_PUT      ? SPAN("put")
+                  : x->kind == REGION_OP_DELETE ? SPAN("delete")
+                  : x->kind == REGION_OP_PART   ? SPAN("update")
+                  : x->kind == REGION_OP_USER   ? SPAN("user")
+                                                : SPAN("role"));
+    json_add_text(w, "key", x->key);
+    json_add_number(w, "version", x->version);
+    json_add_text(w, "author", x->author.len ? x->author : SPAN("anonymous"));
+    json_add_time(w, "time", x->time_ms);
     jsonw_object_end(w);
 }
 
@@ -152,26 +154,26 @@ static void on_exposure_result(void *context, const struct region_exposure *x)
 {
     struct inquiry *q = context;
     struct json_answer a;
-    work_end(q->call, &q->work);
+    work_pop(q->call, &q->work);
     if (x->err != ERR_OK) {
         call_end(q->call, x->err);
         return;
     }
-    struct jsonw *w = answer_begin(q->call, &a);
-    answer_text(w, "region", q->call->rest->regions->name);
-    answer_number(w, "records", (int64_t)x->records);
-    answer_number(w, "age_ms", x->age_ms);
-    answer_bool(w, "complete", x->complete);
+    struct jsonw *w = json_response_begin(q->call, &a);
+    json_add_text(w, "region", q->call->rest->regions->name);
+    json_add_number(w, "records", (int64_t)x->records);
+    json_add_number(w, "age_ms", x->age_ms);
+    json_add_bool(w, "complete", x->complete);
     jsonw_put_array(w, "writes");
     for (size_t i = 0; i < x->n_writes; i++)
         write_exposed(w, &x->writes[i]);
     jsonw_array_end(w);
-    answer_end(q->call, &a);
+    json_response_send(q->call, &a);
 }
 
 static void on_call_gone(struct call *call)
 {
-    region_inquiry_cancel(call->node, ((struct inquiry *)call->work)->running);
+    region_cancel_unreplicated_query(call->node, ((struct inquiry *)call->work)->running);
 }
 
 static const struct work_ops inquiring = { .gone = on_call_gone };
@@ -181,6 +183,7 @@ void regions_respond_what_if_lost(struct call *call)
     const struct region_rest_request *a = call->rest->regions;
     struct inquiry *q = ARENA_NEW(&call->arena, struct inquiry);
     q->call = call;
-    q->running = region_what_if_lost(call->node, a->name, (size_t)a->limit, on_exposure_result, q);
-    work_begin(call, &q->work, &inquiring);
+    q->running = region_find_unreplicated_writes(call->node, a->name, (size_t)a->limit,
+                                                 on_exposure_result, q);
+    work_push(call, &q->work, &inquiring);
 }

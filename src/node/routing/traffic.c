@@ -6,14 +6,14 @@
 
 static enum err may_read(struct call *call, struct span service)
 {
-    struct span key =
-        catalog_key(CATALOG_SERVICES, SPAN(CATALOG_NS), catalog_name_key(service, &call->arena),
-                    SPAN(""), SPAN(""), &call->arena);
+    struct span key = catalog_build_key(CATALOG_SERVICES, SPAN(CATALOG_NS),
+                                        catalog_escape_name(service, &call->arena), SPAN(""),
+                                        SPAN(""), &call->arena);
     key.len--; /* drop the slash that follows the empty agent name */
     return call_authorize(call, call_prefix(CALL_READ, key, &call->arena));
 }
 
-void traffic_explain(struct call *call)
+void traffic_handle_explain(struct call *call)
 {
     static const char *const reasons[] = {
         [CATALOG_FIT] = "serving",
@@ -24,9 +24,10 @@ void traffic_explain(struct call *call)
         [CATALOG_FIT_UNKNOWN] = "there is no region of this name",
     };
     const struct region_rest_request *ask = call->rest->regions;
-    const struct geo *map = discovery_geo(call->node);
+    const struct geo *map = discovery_geo_map(call->node);
     struct catalog_region_query wish = { discovery_catalog(call->node),
-                                         discovery_regions(call->node), ask->service, SPAN_NONE };
+                                         discovery_remote_catalogs(call->node), ask->service,
+                                         SPAN_NONE };
     enum err e = ask->service.len ? may_read(call, ask->service) : ERR_OK;
     uint8_t address[16];
     struct json_answer a;
@@ -39,33 +40,34 @@ void traffic_explain(struct call *call)
         call_end(call, e != ERR_OK ? e : ERR_UNHEALTHY);
         return;
     }
-    struct geo_answer found = geo_find(map, address);
+    struct geo_answer found = geo_find_regions(map, address);
     struct catalog_choice best = catalog_choose_region(&wish, found.regions, found.n);
-    struct jsonw *w = answer_begin(call, &a);
-    answer_text(w, "region", best.fit < CATALOG_FIT_EMPTY ? best.region : SPAN_NONE);
-    answer_number(w, "line", geo_line_of(map, address));
-    answer_number(w, "scope", found.bits - (geo_is_ipv4(address) ? GEO_IPV4_BITS : 0));
+    struct jsonw *w = json_response_begin(call, &a);
+    json_add_text(w, "region", best.fit < CATALOG_FIT_EMPTY ? best.region : SPAN_NONE);
+    json_add_number(w, "line", geo_find_source_line(map, address));
+    json_add_number(w, "scope", found.bits - (geo_is_ipv4(address) ? GEO_IPV4_BITS : 0));
     jsonw_name(w, "candidates");
     jsonw_array(w);
     for (size_t i = 0; i < found.n; i++) {
         jsonw_object(w);
-        answer_text(w, "region", found.regions[i]);
-        answer_text(w, "why",
-                    span_text(reasons[catalog_choose_region(&wish, &found.regions[i], 1).fit]));
+        json_add_text(w, "region", found.regions[i]);
+        json_add_text(w, "why",
+                      span_text(reasons[catalog_choose_region(&wish, &found.regions[i], 1).fit]));
         jsonw_object_end(w);
     }
     jsonw_array_end(w);
-    answer_end(call, &a);
+    json_response_send(call, &a);
 }
 
-void traffic_health(struct call *call)
+void traffic_handle_health_check(struct call *call)
 {
-    const struct catalog_regions *regions = discovery_regions(call->node);
+    const struct catalog_regions *regions = discovery_remote_catalogs(call->node);
     struct json_answer a;
-    if (!regions || regions->avoided || !replica_leader(call->node) || call->node->state.stopping) {
+    if (!regions || regions->avoided || !replica_leader_id(call->node) ||
+        call->node->state.stopping) {
         call_refuse_http(call, ERR_UNHEALTHY, "this member should get no traffic");
         return;
     }
-    answer_text(answer_begin(call, &a), "region", regions->self);
-    answer_end(call, &a);
+    json_add_text(json_response_begin(call, &a), "region", regions->self);
+    json_response_send(call, &a);
 }

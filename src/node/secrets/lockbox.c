@@ -8,14 +8,14 @@ static struct ring mesh_ring(void)
                           .name = SPAN("authority") };
 }
 
-bool lockbox_prepare(struct call *call, enum err *e)
+bool lockbox_ensure_key(struct call *call, enum err *e)
 {
     struct ring ring = mesh_ring();
     if (seal_ensure_root_key(call, e))
         return true;
     if (*e != ERR_OK || secrets_store_get(call->node, ring.at))
         return false;
-    *e = ring_add(call, &ring, true);
+    *e = ring_add_key(call, &ring, true);
     return *e == ERR_OK;
 }
 

@@ -88,13 +88,13 @@ static void begin_pass(struct rewrap_pass *p, struct node *n)
     cipher_wipe(root, sizeof(root));
 }
 
-void rewrap_state(struct node *n, struct secret_answer *out)
+void rewrap_get_progress(struct node *n, struct secret_answer *out)
 {
     struct rewrap_pass p;
     begin_pass(&p, n);
     each_ring(&p, count_ring);
     out->n_waiting = p.waiting;
-    out->working_on = replica_leads_home(n) ? p.first : SPAN_NONE;
+    out->working_on = replica_is_home_region_leader(n) ? p.first : SPAN_NONE;
     out->rewrapped = n->metrics.secrets_rewrapped;
 }
 
@@ -238,7 +238,7 @@ void rewrap_tick(struct node *n)
 {
     struct rewrap_pass p;
     struct secret_keys roots;
-    if (!replica_leads_home(n) || !cluster_has_state(n)) {
+    if (!replica_is_home_region_leader(n) || !cluster_can_serve_reads(n)) {
         n->state.secrets->rewrap.waiting = 0;
         buf_reset(&n->state.secrets->rewrap.name);
         return;

@@ -197,7 +197,7 @@ static enum err rewrap_roots(struct node *n, struct secret_keys *keys, const uin
     return e;
 }
 
-enum err seal_put_roots(struct node *n, struct txn *t, const uint8_t by[CIPHER_KEY])
+enum err seal_put_root_keys(struct node *n, struct txn *t, const uint8_t by[CIPHER_KEY])
 {
     struct secret_keys before, keys;
     uint8_t root[CIPHER_KEY];
@@ -219,9 +219,9 @@ enum err seal_put_roots(struct node *n, struct txn *t, const uint8_t by[CIPHER_K
     return ERR_OK;
 }
 
-void seal_commit(struct call *call, const struct txn *t, bool by_node)
+void seal_commit_txn(struct call *call, const struct txn *t, bool by_node)
 {
-    struct request r = txn_request(t, by_node);
+    struct request r = txn_to_request(t, by_node);
     call_commit((struct call_request *)call->work, &r);
 }
 
@@ -239,19 +239,19 @@ bool seal_ensure_root_key(struct call *call, enum err *e)
     bool missing = *e == ERR_NOT_FOUND;
     if (missing || *e == ERR_OK)
         *e = seal_read_ring(n, roots.at, &keys);
-    if (!missing && !replica_is_home(n))
+    if (!missing && !replica_in_home_region(n))
         return false;
     if (*e != ERR_OK || (!missing && secrets_store_get(n, SPAN(SECRET_SEAL_CONFIG))) ||
         (!missing && memcmp(keys.items[keys.n - 1].by, s->ids[0], CIPHER_ID) == 0))
         return false;
-    *e = seal_put_roots(n, &t, s->keys[0]);
+    *e = seal_put_root_keys(n, &t, s->keys[0]);
     if (*e != ERR_OK)
         return false;
-    seal_commit(call, &t, true);
+    seal_commit_txn(call, &t, true);
     return true;
 }
 
-enum err seal_rotate_root(struct call *call)
+enum err seal_rotate_root_key(struct call *call)
 {
     struct node *n = call->node;
     const struct seal *s = seal_of(n);
@@ -272,7 +272,7 @@ enum err seal_rotate_root(struct call *call)
         keys_add(n, &keys, &roots, root, s->keys[by]);
         txn_if_unchanged(&t, n->machine.kv, roots.at);
         keys_put(n, &t, roots.at, &keys);
-        seal_commit(call, &t, false);
+        seal_commit_txn(call, &t, false);
     }
     cipher_wipe(root, sizeof(root));
     return e;
@@ -303,7 +303,7 @@ enum err ring_rewrap(struct node *n, const struct ring *r, const struct secret_k
     return e;
 }
 
-enum err ring_add(struct call *call, const struct ring *r, bool by_node)
+enum err ring_add_key(struct call *call, const struct ring *r, bool by_node)
 {
     struct node *n = call->node;
     struct secret_keys keys, out;
@@ -323,7 +323,7 @@ enum err ring_add(struct call *call, const struct ring *r, bool by_node)
                          SPAN(SECRET_SEAL)); /* fails if the root keys have changed */
         txn_if_unchanged(&t, n->machine.kv, r->at);
         keys_put(n, &t, r->at, &out);
-        seal_commit(call, &t, by_node);
+        seal_commit_txn(call, &t, by_node);
     }
     cipher_wipe(root, sizeof(root));
     return e;

@@ -25,13 +25,13 @@ static enum err migrate_to_file(struct call *call, const char **detail)
         return ERR_SEAL_KIND;
     }
     *detail = NULL;
-    e = seal_put_roots(n, &t, key);
+    e = seal_put_root_keys(n, &t, key);
     cipher_wipe(key, sizeof(key));
     if (e != ERR_OK)
         return e;
     txn_if_unchanged(&t, n->machine.kv, SPAN(SECRET_SEAL_CONFIG));
     txn_delete(&t, SPAN(SECRET_SEAL_CONFIG), SPAN_NONE);
-    seal_commit(call, &t, false);
+    seal_commit_txn(call, &t, false);
     return ERR_OK;
 }
 
@@ -42,7 +42,7 @@ enum err seal_migrate(struct call *call, const struct secret_ask *a, uint8_t mad
         return migrate_to_file(call, detail);
     enum secret_seal_type type = a->to_kms ? SECRET_SEAL_KMS : SECRET_SEAL_TRANSIT;
     unsigned level = a->to_kms ? MACHINE_LEVEL_KMS : MACHINE_LEVEL_TRANSIT;
-    if (!seal_configured(&call->node->params, type)) {
+    if (!seal_type_is_configured(&call->node->params, type)) {
         *detail = a->to_kms ? "start the members with seal-command or seal-pkcs11-module first"
                             : "start the members with seal-transit-address, seal-transit-key and "
                               "seal-transit-token-file first";
@@ -62,12 +62,12 @@ enum err seal_rewrap(struct call *call, const char **detail)
     struct node *n = call->node;
     const struct seal *s = seal_of(n);
     struct secret_seal config;
-    enum err e = seal_config(n, &config);
+    enum err e = seal_read_config(n, &config);
     if (e == ERR_NOT_FOUND || (e == ERR_OK && config.type == SECRET_SEAL_SHAMIR)) {
         *detail = "the seal is not a transit's: confman seal migrate transit makes it one";
         return ERR_SEAL_KIND;
     }
-    if (e == ERR_OK && !seal_configured(&n->params, config.type)) {
+    if (e == ERR_OK && !seal_type_is_configured(&n->params, config.type)) {
         *detail = config.type == SECRET_SEAL_KMS
                       ? "start this member with seal-command or seal-pkcs11-module"
                       : "start this member with seal-transit-address";
@@ -101,17 +101,17 @@ static enum err put_seal(struct call *call, const struct seal_job *j)
     struct secret_seal config;
     uint8_t id[CIPHER_ID];
     if (call->rest->secret->verb == SECRET_MIGRATE) {
-        enum err e = seal_put_roots(n, &t, j->key);
+        enum err e = seal_put_root_keys(n, &t, j->key);
         if (e != ERR_OK)
             return e;
     } else {
         cipher_id(j->key, id);
-        if (seal_config(n, &config) != ERR_OK || config.type != j->type ||
+        if (seal_read_config(n, &config) != ERR_OK || config.type != j->type ||
             memcmp(config.id, id, CIPHER_ID) != 0)
             return ERR_SEAL_MOVED;
     }
     put_config(n, &t, j);
-    seal_commit(call, &t, false);
+    seal_commit_txn(call, &t, false);
     return ERR_OK;
 }
 
@@ -120,7 +120,7 @@ void seal_on_key_encrypted(struct call *call, struct seal_job *j)
     if (!call)
         return;
     j->call = NULL;
-    work_end(call, &j->work);
+    work_pop(call, &j->work);
     enum err e = j->err == ERR_OK ? put_seal(call, j) : ERR_TRANSIT;
     if (e != ERR_OK)
         secrets_refuse(call, e, e == ERR_TRANSIT ? j->why : NULL);
@@ -140,7 +140,7 @@ void seal_create_first(struct node *n, const struct seal_job *j)
     struct txn t = { .arena = &n->turn };
     if (secrets_store_get(n, SPAN(SECRET_SEAL_CONFIG)) || secrets_store_get(n, SPAN(SECRET_SEAL)))
         return;
-    enum err e = seal_put_roots(n, &t, j->key);
+    enum err e = seal_put_root_keys(n, &t, j->key);
     if (e == ERR_OK) {
         put_config(n, &t, j);
         e = replica_propose_txn(n, &t);

@@ -8,7 +8,7 @@
 
 enum { KMS_TIMEOUT_MS = 30000 };
 
-bool seal_configured(const struct params *p, enum secret_seal_type type)
+bool seal_type_is_configured(const struct params *p, enum secret_seal_type type)
 {
     if (type == SECRET_SEAL_KMS)
         return p->seal_command[0] || p->seal_pkcs11_module[0];
@@ -24,7 +24,7 @@ const char *kms_validate_params(const struct params *p)
     return given % 4 ? "seal-pkcs11-module, -token, -key and -pin-file go together" : NULL;
 }
 
-bool kms_refused_pin(const struct seal_job *j)
+bool kms_pin_was_rejected(const struct seal_job *j)
 {
     return j->type == SECRET_SEAL_KMS && j->node->params.seal_pkcs11_module[0] &&
            strstr(j->why, PKCS11_WRONG_PIN);
@@ -105,7 +105,7 @@ static enum err wrap(struct seal_job *j, struct buf *text, struct buf *scratch)
 }
 
 /* A newly wrapped key is trusted only after it has been unwrapped successfully once. */
-void kms_run(struct job *job)
+void kms_run_seal_job(struct job *job)
 {
     struct seal_job *j = (struct seal_job *)job;
     struct alloc heap;

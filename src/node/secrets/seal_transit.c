@@ -250,10 +250,10 @@ static void on_failure(struct node *n, const struct seal_job *j)
     int64_t half = t->delay_ms / 2;
     t->next_ms =
         loop_now_ms(n->loop) + half + (int64_t)prng_below(&n->state.secrets->prng, (uint64_t)half);
-    t->delay_ms = backoff_after(1, t->delay_ms, SEAL_RETRY_MAX_MS);
+    t->delay_ms = backoff_nth_delay_ms(1, t->delay_ms, SEAL_RETRY_MAX_MS);
     bool same = strcmp(t->why, j->why) == 0;
     memcpy(t->why, j->why, sizeof(t->why));
-    if (kms_refused_pin(j)) /* a few more attempts would lock the PKCS#11 token */
+    if (kms_pin_was_rejected(j)) /* a few more attempts would lock the PKCS#11 token */
         t->next_ms = INT64_MAX;
     slog(same ? SLOG_DEBUG : SLOG_WARN,
          j->type == SECRET_SEAL_KMS ? "the KMS that seals has failed"
@@ -337,8 +337,8 @@ static void start_job(struct node *n, struct seal_job *j, enum seal_task task)
     if (!t->worker)
         t->worker = thread_open(&n->alloc, n->loop, "confman-seal", THREAD_NORMAL);
     t->stamp = cipher_file_stamp(credentials_file(&n->params));
-    j->job =
-        (struct job){ .run = j->type == SECRET_SEAL_KMS ? kms_run : run_job, .done = on_job_done };
+    j->job = (struct job){ .run = j->type == SECRET_SEAL_KMS ? kms_run_seal_job : run_job,
+                           .done = on_job_done };
     j->node = n;
     j->task = task;
     j->busy = true;
@@ -354,19 +354,20 @@ static bool choose_task(struct node *n, enum seal_task *task)
 {
     struct transit *t = seal_of(n)->transit;
     struct secret_seal config;
-    enum err e = seal_config(n, &config);
+    enum err e = seal_read_config(n, &config);
     if (seal_of(n)->by_hand)
         return false;
     *task = SEAL_DECRYPT_KEY;
     t->own.type = config.type;
-    if (e == ERR_OK && seal_configured(&n->params, config.type) && !seal_is_unsealed(n)) {
+    if (e == ERR_OK && seal_type_is_configured(&n->params, config.type) && !seal_is_unsealed(n)) {
         snprintf(t->own.sealed, sizeof(t->own.sealed), "%.*s", SPAN_ARG(config.sealed));
         return true;
     }
     *task = SEAL_ENCRYPT_KEY;
     t->own.type = n->params.seal_transit_address[0] ? SECRET_SEAL_TRANSIT : SECRET_SEAL_KMS;
     if (e == ERR_NOT_FOUND && !secrets_store_get(n, SPAN(SECRET_SEAL)) &&
-        !n->params.seal_key_file[0] && replica_leads_home(n) && cluster_has_state(n) &&
+        !n->params.seal_key_file[0] && replica_is_home_region_leader(n) &&
+        cluster_can_serve_reads(n) &&
         (t->own.type != SECRET_SEAL_KMS || n->machine.level >= MACHINE_LEVEL_KMS)) {
         cipher_random(t->own.key, CIPHER_KEY);
         return true;
@@ -414,7 +415,7 @@ enum err transit_encrypt_seal_key(struct call *call, enum secret_seal_type type,
     memcpy(j->key, key, CIPHER_KEY);
     j->call = call;
     j->type = type;
-    work_begin(call, &j->work, &seal_work);
+    work_push(call, &j->work, &seal_work);
     start_job(n, j, SEAL_ENCRYPT_KEY);
     return ERR_OK;
 }
@@ -493,7 +494,7 @@ bool transit_open(struct node *n)
         slog(SLOG_ERROR, "the KMS that seals", "error=%s", slog_quote(fault));
         return false;
     }
-    if (p->seal_transit_address[0] || seal_configured(p, SECRET_SEAL_KMS)) {
+    if (p->seal_transit_address[0] || seal_type_is_configured(p, SECRET_SEAL_KMS)) {
         t = seal_of(n)->transit = cipher_pages(sizeof(*t));
         t->timer = (struct loop_timer){ .callback = on_timer, .context = n };
         t->delay_ms = SEAL_RETRY_MIN_MS;

@@ -59,7 +59,7 @@ static void respond(struct call *call, struct secret_answer *a)
 static void respond_status(struct call *call)
 {
     struct secret_answer a;
-    seal_state(call->node, &a);
+    seal_get_status(call->node, &a);
     respond(call, &a);
 }
 
@@ -134,7 +134,7 @@ static void get_secret(struct call *call, struct secret_work *w)
     enum err e = w->settings.reason_required && !ask->reason.len ? ERR_REASON_REQUIRED
                  : !is_readable(n, v)                            ? ERR_SECRET_NOT_FOUND
                                       : secrets_decrypt_version(n, ask, v, &a.data);
-    audit_secret(call, ask, v ? v->number : ask->version, e);
+    audit_log_secret_read(call, ask, v ? v->number : ask->version, e);
     if (e == ERR_SECRET_NOT_FOUND && v && call->rest->door == REST_VAULT) {
         respond(call, &a); /* responds with the metadata only */
         return;
@@ -166,7 +166,7 @@ enum err secrets_read_for_reference(struct call *call, const struct secret_ask *
     if (e == ERR_OK)
         e = is_readable(n, newest) ? secrets_decrypt_version(n, ask, newest, data)
                                    : ERR_SECRET_NOT_FOUND;
-    audit_secret(call, ask, newest ? newest->number : 0, e);
+    audit_log_secret_read(call, ask, newest ? newest->number : 0, e);
     n->metrics.secrets_read += e == ERR_OK;
     n->metrics.secrets_refused += e != ERR_OK;
     return e;
@@ -228,7 +228,7 @@ static void write_record(struct call *call, struct secret_work *w)
         txn_if_unchanged(&t, n->machine.kv,
                          secret_seal_key(call->rest->secret->name_space, &n->turn));
     txn_put(&t, call->rest->request.range.key, &b);
-    seal_commit(call, &t, false);
+    seal_commit_txn(call, &t, false);
 }
 
 /* Returns in *data the result of applying the merge patch to the newest version. */
@@ -291,7 +291,7 @@ static void put_secret(struct call *call, struct secret_work *w)
     if (data.data != a->data.data)
         cipher_wipe((void *)(uintptr_t)data.data, data.len);
     if (e == ERR_NOT_FOUND) {
-        e = ring_add(call, &ring, true);
+        e = ring_add_key(call, &ring, true);
         if (e == ERR_OK)
             return;
     }
@@ -352,7 +352,7 @@ static void change_secret(struct call *call, struct secret_work *w)
         w->step = STEP_WRITE;
         txn_if_revision(&t, call->rest->request.range.key, w->mod_revision);
         txn_delete(&t, call->rest->request.range.key, SPAN_NONE);
-        seal_commit(call, &t, false);
+        seal_commit_txn(call, &t, false);
     } else {
         secret_change(&w->secret, a, loop_wall_ms(call->node->loop));
         write_record(call, w);
@@ -388,7 +388,7 @@ static void put_settings(struct call *call, struct secret_work *w)
     secret_settings_write(s, &b);
     txn_if_unchanged(&t, n->machine.kv, at);
     txn_put(&t, at, &b);
-    seal_commit(call, &t, false);
+    seal_commit_txn(call, &t, false);
 }
 
 /* ---- the seal ---- */
@@ -429,7 +429,7 @@ static void change_seal(struct call *call, struct secret_work *w)
     enum err e = a->verb == SECRET_INIT      ? seal_init(call, a, w->made)
                  : a->verb == SECRET_MIGRATE ? seal_migrate(call, a, w->made, &detail)
                  : a->verb == SECRET_REWRAP  ? seal_rewrap(call, &detail)
-                                             : seal_rotate_root(call);
+                                             : seal_rotate_root_key(call);
     if (e != ERR_OK)
         secrets_refuse(call, e, detail);
 }
@@ -443,7 +443,7 @@ static void rotate(struct call *call, struct secret_work *w)
         return;
     w->step = STEP_WRITE;
     if (e == ERR_OK)
-        e = ring_add(call, &ring, false);
+        e = ring_add_key(call, &ring, false);
     if (e != ERR_OK)
         fail_request(call, e);
 }
@@ -522,14 +522,14 @@ static void on_written(struct call *call, struct secret_work *w)
         seal_on_migrated(n, ask, w->made);
     if (ask->verb == SECRET_ROTATE_ROOT || ask->verb == SECRET_MIGRATE ||
         ask->verb == SECRET_REWRAP)
-        seal_state(n, &a);
+        seal_get_status(n, &a);
     bool init = ask->verb == SECRET_INIT;
     respond(call, &a);
     for (size_t i = 0; init && i < a.n_names; i++)
         cipher_wipe((void *)(uintptr_t)a.names[i].data, a.names[i].len);
 }
 
-void secrets_run(struct call *call)
+void secrets_execute_request(struct call *call)
 {
     const struct secret_ask *a = call->rest->secret;
     struct secret_work of_read;
@@ -547,7 +547,7 @@ void secrets_run(struct call *call)
         execute_request(call, a->verb == SECRET_GET ? &of_read : call->secret);
 }
 
-void secrets_committed(struct call_request *request)
+void secrets_on_committed(struct call_request *request)
 {
     struct call *call = request->call;
     conn_mark_sensitive(call->conn);
@@ -561,13 +561,13 @@ void secrets_committed(struct call_request *request)
 
 static void run_write(struct call_request *request)
 {
-    secrets_run(request->call);
+    secrets_execute_request(request->call);
 }
 
 static void committed(struct call_request *request, const struct reply *reply)
 {
     (void)reply;
-    secrets_committed(request);
+    secrets_on_committed(request);
 }
 
 static void refused(struct call_request *request, enum err e)
@@ -604,14 +604,14 @@ static void on_read(struct call *call, const struct reply *reply)
     bool writes = !call->head_only && !span_is(call->http.method, "GET") && verb != SECRET_UNSEAL;
     if (reply->err != ERR_OK)
         call_answer_rest(call, reply);
-    else if (cluster_awaits_state(call->node)) /* A status is read without a state. */
+    else if (cluster_is_catching_up_after_join(call->node)) /* A status is read without a state. */
         call_end(call, ERR_UNHEALTHY);
     else if (verb == SECRET_LIST) /* Names are not sealed. */
         respond_list(call, &reply->range);
     else if (writes)
         submit_write(call);
     else
-        secrets_run(call);
+        secrets_execute_request(call);
 }
 
 const struct work_ops secrets_api_ops = { .read = call_on_read_index, .replied = on_read };

@@ -93,12 +93,12 @@ int64_t seal_revision_of(const struct kv_version *v); /* v's mod_revision; 0 if 
 
 /* Commits a transaction on behalf of the call's current request. With by_node, the caller's
  * permissions are not checked. */
-void seal_commit(struct call *call, const struct txn *t, bool by_node);
+void seal_commit_txn(struct call *call, const struct txn *t, bool by_node);
 /* Adds to t a write of all root keys, encrypted with the seal key `by`. Creates the first root key
  * if there is none. */
-enum err seal_put_roots(struct node *n, struct txn *t, const uint8_t by[CIPHER_KEY]) MUST_CHECK;
+enum err seal_put_root_keys(struct node *n, struct txn *t, const uint8_t by[CIPHER_KEY]) MUST_CHECK;
 /* Adds a root key. The older root keys stay until nothing uses them (node/secrets/rewrap.c). */
-enum err seal_rotate_root(struct call *call) MUST_CHECK;
+enum err seal_rotate_root_key(struct call *call) MUST_CHECK;
 /* Ensures that a root key exists and is encrypted with the current seal key. Returns true if it
  * started a write for that; otherwise *e holds the result. */
 bool seal_ensure_root_key(struct call *call, enum err *e);
@@ -107,17 +107,17 @@ enum err ring_rewrap(struct node *n, const struct ring *r, const struct secret_k
                      struct buf *out) MUST_CHECK;
 /* Starts a write that adds a key to the ring. With by_node, the write does not need the caller's
  * permissions. */
-enum err ring_add(struct call *call, const struct ring *r, bool by_node) MUST_CHECK;
+enum err ring_add_key(struct call *call, const struct ring *r, bool by_node) MUST_CHECK;
 
 /* ---- unseal.c: how this node obtains the seal key ---- */
 
 void seal_wipe_keys(struct node *n);
 /* Reads the seal configuration from the store. Returns ERR_NOT_FOUND for a file seal or no seal. */
-enum err seal_config(struct node *n, struct secret_seal *out) MUST_CHECK;
+enum err seal_read_config(struct node *n, struct secret_seal *out) MUST_CHECK;
 /* Appends a human-readable line on what a sealed node is waiting for. Appends nothing if the node
  * is unsealed. */
-void seal_describe_wait(struct node *n, struct buf *out);
-void seal_state(struct node *n, struct secret_answer *out); /* the response to SECRET_STATUS */
+void seal_describe_why_sealed(struct node *n, struct buf *out);
+void seal_get_status(struct node *n, struct secret_answer *out); /* the response to SECRET_STATUS */
 /* Processes an unseal request. Returns ERR_SHARE if the share is malformed or the shares combine to
  * a wrong key, and ERR_SEAL_NONE if there is no seal yet. */
 enum err seal_unseal(struct node *n, const struct secret_ask *a) MUST_CHECK;
@@ -201,10 +201,10 @@ enum err transit_encrypt_seal_key(struct call *call, enum secret_seal_type type,
                                   const uint8_t key[CIPHER_KEY]) MUST_CHECK;
 
 /* ---- seal_kms.c: KMS jobs, which also use struct transit ---- */
-bool seal_configured(const struct params *p, enum secret_seal_type type);
+bool seal_type_is_configured(const struct params *p, enum secret_seal_type type);
 const char *kms_validate_params(const struct params *p); /* an error message, or NULL if valid */
-void kms_run(struct job *job);
-bool kms_refused_pin(const struct seal_job *j);
+void kms_run_seal_job(struct job *job);
+bool kms_pin_was_rejected(const struct seal_job *j);
 
 /* secrets_decrypt_version decrypts version `v` of the secret named in the request `a`, into the
  * per-iteration arena. secrets_encrypt_version encrypts `data` into `v`. */
@@ -214,10 +214,10 @@ enum err secrets_encrypt_version(struct node *n, const struct secret_ask *a, str
                                  struct secret_version *v) MUST_CHECK;
 /* Executes the secret operation in call->rest->secret: responds from the current state, or commits
  * a write. */
-void secrets_run(struct call *call);
-/* Called when a write by secrets_run has been applied. Responds, or runs the request again if the
+void secrets_execute_request(struct call *call);
+/* Called when a write by secrets_execute_request has been applied. Responds, or runs the request again if the
  * write only created a missing encryption key. */
-void secrets_committed(struct call_request *request);
+void secrets_on_committed(struct call_request *request);
 
 /* ---- seal_change.c: migration between seal types ---- */
 
@@ -237,6 +237,6 @@ void seal_create_first(struct node *n, const struct seal_job *j);
 
 void rewrap_open(struct node *n);
 void rewrap_close(struct node *n);
-void rewrap_state(struct node *n, struct secret_answer *out);
+void rewrap_get_progress(struct node *n, struct secret_answer *out);
 void rewrap_tick(struct node *n);
 size_t rewrap_waiting(const struct node *n); /* namespaces and keys still to be rewrapped */

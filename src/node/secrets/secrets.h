@@ -25,7 +25,7 @@ extern const struct part secrets_part;
 
 /* Returns a value that proves to other regions that this region has the same seal key, without
  * revealing the key. Returns 0 if the node has no seal key. */
-uint64_t secrets_seal_proof(struct node *n, uint64_t federation);
+uint64_t secrets_compute_seal_proof(struct node *n, uint64_t federation);
 
 /* Decrypts the newest version of a secret to resolve a reference in a config. Checks the caller's
  * read permission and writes an audit record. *data is in the per-iteration arena, and the caller
@@ -39,7 +39,7 @@ extern const struct work_ops secrets_api_ops; /* handles calls that have call->r
 /* Creates the key that encrypts the mesh CA's private keys, if it is missing. Returns true if it
  * has started a write for that; the caller must call again once the write is applied. Otherwise
  * sets *e to ERR_OK or ERR_SEALED. */
-bool lockbox_prepare(struct call *call, enum err *e);
+bool lockbox_ensure_key(struct call *call, enum err *e);
 /* Both functions append their result to `out`. `aad` is the associated data, which must be
  * identical for encryption and decryption. They fail with ERR_SEALED or ERR_CORRUPT. */
 enum err lockbox_encrypt(struct node *n, struct span aad, struct span plain,

@@ -15,7 +15,7 @@ void token_counts_close(struct token_counts *c)
     buf_close(&c->next);
 }
 
-void token_counts_forget(struct token_counts *c)
+void token_counts_reset(struct token_counts *c)
 {
     struct alloc *alloc = c->by_owner.alloc;
     token_counts_close(c);
@@ -58,8 +58,8 @@ void token_counts_tick(struct token_counts *c, const struct kv *kv, int64_t capa
     buf_span(&c->next, prefix);
 }
 
-bool token_counts_step(struct token_counts *c, const struct kv *kv, size_t page,
-                       struct arena *scratch)
+bool token_counts_scan_page(struct token_counts *c, const struct kv *kv, size_t page,
+                            struct arena *scratch)
 {
     struct kv_page found;
     if (c->state != TOKEN_COUNTS_PARTIAL ||
@@ -76,7 +76,8 @@ bool token_counts_step(struct token_counts *c, const struct kv *kv, size_t page,
     return !found.over;
 }
 
-void token_counts_changed(struct token_counts *c, const struct kv_change *changes, size_t count)
+void token_counts_apply_changes(struct token_counts *c, const struct kv_change *changes,
+                                size_t count)
 {
     for (size_t i = 0; c->state != TOKEN_COUNTS_IDLE && i < count; i++) {
         struct span key = kv_key(changes[i].now);
@@ -88,7 +89,8 @@ void token_counts_changed(struct token_counts *c, const struct kv_change *change
     }
 }
 
-bool token_counts_allow(const struct token_counts *c, const struct bearer_token *t, int64_t places)
+bool token_counts_owner_has_quota(const struct token_counts *c, const struct bearer_token *t,
+                                  int64_t places)
 {
     return count_of(c, owner_of(c, t)) < places;
 }

@@ -17,17 +17,18 @@ struct token_counts {
 
 void token_counts_open(struct token_counts *c, struct alloc *alloc, uint64_t seed);
 void token_counts_close(struct token_counts *c);
-void token_counts_forget(struct token_counts *c); /* called before the store is replaced */
+void token_counts_reset(struct token_counts *c); /* called before the store is replaced */
 
 /* Begins to count if a quarter of the table's capacity is used. */
 void token_counts_tick(struct token_counts *c, const struct kv *kv, int64_t capacity,
                        struct arena *scratch);
 /* Counts the next page of tokens, if any. Returns whether there are more. */
-bool token_counts_step(struct token_counts *c, const struct kv *kv, size_t page_size,
-                       struct arena *scratch);
-void token_counts_changed(struct token_counts *c, const struct kv_change *changes, size_t count);
+bool token_counts_scan_page(struct token_counts *c, const struct kv *kv, size_t page_size,
+                            struct arena *scratch);
+void token_counts_apply_changes(struct token_counts *c, const struct kv_change *changes,
+                                size_t count);
 
 /* True if the token's owner has fewer tokens than the table has free slots. One owner can thus use
  * at most half of the table, and the next at most half of the rest. */
-bool token_counts_allow(const struct token_counts *c, const struct bearer_token *t,
-                        int64_t free_slots);
+bool token_counts_owner_has_quota(const struct token_counts *c, const struct bearer_token *t,
+                                  int64_t free_slots);

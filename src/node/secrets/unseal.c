@@ -8,7 +8,7 @@ static const char *const type_names[] = {
     [SECRET_SEAL_SHAMIR] = "shamir", [SECRET_SEAL_TRANSIT] = "transit", [SECRET_SEAL_KMS] = "kms"
 };
 
-enum err seal_config(struct node *n, struct secret_seal *out)
+enum err seal_read_config(struct node *n, struct secret_seal *out)
 {
     const struct kv_version *v = secrets_store_get(n, SPAN(SECRET_SEAL_CONFIG));
     *out = (struct secret_seal){ 0 };
@@ -100,7 +100,7 @@ static void on_seal_changed(struct node *n)
     struct seal *s = seal_of(n);
     struct secret_seal config;
     struct buf why;
-    enum err e = seal_config(n, &config);
+    enum err e = seal_read_config(n, &config);
     bool of_file = e == ERR_NOT_FOUND;
     bool of_transit = e == ERR_OK && config.type == SECRET_SEAL_TRANSIT;
     if (!s->by_hand && !seal_is_unsealed(n) && of_file && n->params.seal_key_file[0]) {
@@ -111,7 +111,7 @@ static void on_seal_changed(struct node *n)
         retry_unseal(n);
     if (seal_is_unsealed(n)) {
         const char *type = e == ERR_OK ? type_names[config.type] : "static";
-        if (seal_configured(&n->params, SECRET_SEAL_KMS) && config.type != SECRET_SEAL_KMS)
+        if (seal_type_is_configured(&n->params, SECRET_SEAL_KMS) && config.type != SECRET_SEAL_KMS)
             slog(SLOG_INFO, "a KMS is set, and the seal is another one: confman seal migrate kms",
                  "type=%s", type);
         if (n->params.seal_transit_address[0] && !of_transit)
@@ -122,7 +122,7 @@ static void on_seal_changed(struct node *n)
         return;
     }
     buf_open(&why, &n->alloc);
-    seal_describe_wait(n, &why);
+    seal_describe_why_sealed(n, &why);
     if (why.len)
         slog(SLOG_WARN, "secrets are sealed on this node", "waits_for=%s",
              slog_quote(arena_text(&n->turn, buf_all(&why))));
@@ -134,7 +134,7 @@ static bool on_iteration(struct node *n)
 {
     struct seal *s = seal_of(n);
     int64_t revision = kv_revision(n->machine.kv);
-    if ((revision == s->looked && !s->look) || n->state.stopping || transfer_loading(n))
+    if ((revision == s->looked && !s->look) || n->state.stopping || transfer_is_loading_snapshot(n))
         return false;
     s->looked = revision;
     int64_t seen = seal_revision(n);
@@ -182,11 +182,11 @@ static void describe_file_wait(struct node *n, struct buf *out)
     }
 }
 
-void seal_describe_wait(struct node *n, struct buf *out)
+void seal_describe_why_sealed(struct node *n, struct buf *out)
 {
     const struct seal *s = seal_of(n);
     struct secret_seal config;
-    enum err e = seal_config(n, &config);
+    enum err e = seal_read_config(n, &config);
     if (seal_is_unsealed(n))
         return;
     if (s->by_hand)
@@ -198,7 +198,7 @@ void seal_describe_wait(struct node *n, struct buf *out)
     else if (config.type == SECRET_SEAL_SHAMIR)
         buf_format(out, "%lld of %lld shares: confman seal unseal",
                    (long long)config.threshold - (long long)s->n_shares, (long long)config.shares);
-    else if (config.type == SECRET_SEAL_KMS && !seal_configured(&n->params, config.type))
+    else if (config.type == SECRET_SEAL_KMS && !seal_type_is_configured(&n->params, config.type))
         buf_text(out, "the KMS: start this member with seal-command or seal-pkcs11-module");
     else if (config.type == SECRET_SEAL_KMS)
         buf_format(out, "the KMS: %s", s->transit->why[0] ? s->transit->why : "it is being asked");
@@ -215,7 +215,7 @@ static struct span wait_description(struct node *n)
 {
     struct buf b;
     buf_open(&b, &n->alloc);
-    seal_describe_wait(n, &b);
+    seal_describe_why_sealed(n, &b);
     struct span out = arena_copy(&n->turn, buf_all(&b));
     buf_close(&b);
     return out;
@@ -225,7 +225,7 @@ static struct span wait_description(struct node *n)
 static void health(struct node *n, struct buf *out)
 {
     struct secret_seal config;
-    enum err e = seal_config(n, &config);
+    enum err e = seal_read_config(n, &config);
     if (seal_is_unsealed(n) || (!secrets_store_get(n, SPAN(SECRET_SEAL)) && !seal_of(n)->transit))
         return;
     buf_format(out, "secrets: sealed, by %s\n",
@@ -238,7 +238,7 @@ static void health(struct node *n, struct buf *out)
                    seal_of(n)->transit->status);
 }
 
-void seal_state(struct node *n, struct secret_answer *out)
+void seal_get_status(struct node *n, struct secret_answer *out)
 {
     struct secret_seal config;
     struct secret_keys roots;
@@ -252,7 +252,7 @@ void seal_state(struct node *n, struct secret_answer *out)
             seal_of(n)->n_keys || secrets_store_get(n, SPAN(SECRET_SEAL)) ? "static" : "none",
         .progress = (int64_t)seal_of(n)->n_shares,
     };
-    if (seal_config(n, &config) == ERR_OK) {
+    if (seal_read_config(n, &config) == ERR_OK) {
         out->seal_type = type_names[config.type];
         out->shares = config.shares;
         out->threshold = config.threshold;
@@ -262,7 +262,7 @@ void seal_state(struct node *n, struct secret_answer *out)
     out->waits_for = wait_description(n);
     if (seal_read_ring(n, SPAN(SECRET_SEAL), &roots) == ERR_OK)
         out->root_keys = (int64_t)roots.n;
-    rewrap_state(n, out);
+    rewrap_get_progress(n, out);
 }
 
 /* ---- Shamir shares ---- */
@@ -285,7 +285,7 @@ static bool install_key(struct node *n, const struct secret_seal *config,
 enum err seal_install_key(struct node *n, const uint8_t key[CIPHER_KEY])
 {
     struct secret_seal config;
-    enum err e = seal_config(n, &config);
+    enum err e = seal_read_config(n, &config);
     return e == ERR_OK && !install_key(n, &config, key) ? ERR_SHARE : e;
 }
 
@@ -342,10 +342,10 @@ enum err seal_unseal(struct node *n, const struct secret_ask *a)
 {
     struct secret_seal config;
     struct secret_answer now;
-    enum err e = seal_config(n, &config);
+    enum err e = seal_read_config(n, &config);
     if (a->reset)
         forget_shares(seal_of(n));
-    seal_state(n, &now);
+    seal_get_status(n, &now);
     if (e == ERR_NOT_FOUND && n->params.seal_key_file[0] && now.sealed) {
         seal_wipe_keys(n);
         return read_files(n) && seal_is_unsealed(n) ? ERR_OK : ERR_SEALED;
@@ -394,14 +394,14 @@ enum err seal_init(struct call *call, const struct secret_ask *a, uint8_t made[C
         return ERR_SEAL_THERE;
     cipher_random(made, CIPHER_KEY);
     cipher_id(made, config.id);
-    enum err e = seal_put_roots(n, &t, made);
+    enum err e = seal_put_root_keys(n, &t, made);
     if (e != ERR_OK)
         return e;
     buf_open(&b, &n->alloc);
     secret_seal_write(&config, &b);
     txn_if_unchanged(&t, n->machine.kv, SPAN(SECRET_SEAL_CONFIG));
     txn_put(&t, SPAN(SECRET_SEAL_CONFIG), &b);
-    seal_commit(call, &t, false);
+    seal_commit_txn(call, &t, false);
     return ERR_OK;
 }
 
@@ -413,11 +413,11 @@ void seal_on_initialized(struct node *n, const struct secret_ask *a, uint8_t mad
     struct secret_seal config;
     struct span *texts = ARENA_ARRAY(&n->turn, struct span, SECRET_SHARES_MAX);
     seal_wipe_keys(n);
-    if (seal_config(n, &config) != ERR_OK || !install_key(n, &config, made))
+    if (seal_read_config(n, &config) != ERR_OK || !install_key(n, &config, made))
         slog(SLOG_WARN, "another seal was made at once", "type=shamir");
     make_shares(n, a, made, texts);
     cipher_wipe(made, CIPHER_KEY);
-    seal_state(n, out);
+    seal_get_status(n, out);
     out->names = texts;
     out->n_names = (size_t)a->shares;
 }
@@ -432,7 +432,7 @@ static bool open(struct node *n)
     s->prng.state = loop_random();
     token_counts_open(&s->tokens, &n->alloc, loop_random());
     if (n->params.vault_listen[0] || n->params.seal_transit_address[0] ||
-        seal_configured(&n->params, SECRET_SEAL_KMS))
+        seal_type_is_configured(&n->params, SECRET_SEAL_KMS))
         protect_memory(n);
     return read_files(n) && transit_open(n);
 }
@@ -461,12 +461,12 @@ static void measure(struct node *n, struct gauges *g)
 
 static void count_tokens(struct node *n, const struct machine_done *d)
 {
-    token_counts_changed(&n->state.secrets->tokens, d->own, d->n_own);
+    token_counts_apply_changes(&n->state.secrets->tokens, d->own, d->n_own);
 }
 
 static void dropped(struct node *n)
 {
-    token_counts_forget(&n->state.secrets->tokens);
+    token_counts_reset(&n->state.secrets->tokens);
 }
 
 /* A command that is applied in steps reports its changes when it is complete. */
@@ -474,7 +474,8 @@ static bool step(struct node *n)
 {
     enum { TOKENS_PER_STEP = 1000 };
     return !machine_at_work(&n->machine) &&
-           token_counts_step(&n->state.secrets->tokens, n->machine.kv, TOKENS_PER_STEP, &n->turn);
+           token_counts_scan_page(&n->state.secrets->tokens, n->machine.kv, TOKENS_PER_STEP,
+                                  &n->turn);
 }
 
 const struct part secrets_part = { .name = "secrets",

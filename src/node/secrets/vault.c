@@ -19,7 +19,7 @@ void vault_fail(struct vault_work *w, int status, const char *text)
     w->detail = text;
 }
 
-bool vault_check(struct vault_work *w, enum err e)
+bool vault_check_err(struct vault_work *w, enum err e)
 {
     w->err = w->err == ERR_OK ? e : w->err;
     return e == ERR_OK;
@@ -27,12 +27,12 @@ bool vault_check(struct vault_work *w, enum err e)
 
 bool vault_fail_not_found(struct vault_work *w)
 {
-    return vault_check(w, ERR_SECRET_NOT_FOUND);
+    return vault_check_err(w, ERR_SECRET_NOT_FOUND);
 }
 
-bool vault_require_version(struct vault_work *w)
+bool vault_require_cluster_version(struct vault_work *w)
 {
-    return vault_has_cluster_version(w) || vault_check(w, ERR_LEVEL);
+    return vault_has_cluster_version(w) || vault_check_err(w, ERR_LEVEL);
 }
 
 json_t *vault_autorelease(struct vault_work *w, json_t *value)
@@ -70,7 +70,7 @@ bool vault_ensure_root_key(struct vault_work *w)
 {
     enum err e;
     if (!seal_ensure_root_key(w->call, &e))
-        return vault_check(w, e);
+        return vault_check_err(w, e);
     w->waits = true;
     return vault_write_and_rerun(w, NULL);
 }
@@ -111,7 +111,7 @@ static bool respond_no_route(struct vault_work *w, enum err e)
     if (strcmp(w->request.path, "sys/health") == 0)
         w->detail = "";
     if (e == ERR_METHOD_NOT_ALLOWED && !(kv && lists))
-        return vault_check(w, e);
+        return vault_check_err(w, e);
     if (!kv)
         return VAULT_FAIL(w, 404, VAULT_ONE_ERROR("unsupported path"));
     /* Vault Agent's templates match on the beginning of this warning. */
@@ -179,7 +179,7 @@ static bool dispatch_request(struct vault_work *w)
 static void send_answer(struct vault_work *w)
 {
     if (w->request.wrap_ttl_s && w->answer.status == 200)
-        vault_run_pass(w, vault_wrap_answer);
+        vault_run_handler(w, vault_wrap_response);
     else
         call_answer_http(w->call, &w->answer);
 }
@@ -209,7 +209,7 @@ static void send_error(struct vault_work *w)
 /* The request was authorized by Vault's rules, so the node writes in the caller's name. */
 static void commit(struct vault_work *w, const struct txn *t)
 {
-    struct request r = txn_request(t, true);
+    struct request r = txn_to_request(t, true);
     r.author = SPAN("vault");
     call_commit(&w->pipeline, &r);
 }
@@ -219,7 +219,7 @@ static void write_answer(struct vault_work *w)
     struct prng *prng = &w->node->state.secrets->prng;
     uint64_t id[2] = { prng_next(prng), prng_next(prng) };
     w->out.request_id =
-        w->out.wrap_info ? "" : vault_uuid(w, vault_hex(w, span_of(id, sizeof(id))));
+        w->out.wrap_info ? "" : vault_make_uuid(w, vault_encode_hex(w, span_of(id, sizeof(id))));
     if (!w->out.mount_type)
         w->out.mount_type = w->out.wrap_info ? "" : w->mount.type;
     /* Unauthenticated callers must not be able to make the server store wrapping tokens. */
@@ -228,7 +228,7 @@ static void write_answer(struct vault_work *w)
     vault_answer_write(&w->out, w->arena, &w->answer);
 }
 
-void vault_run_pass(struct vault_work *w, bool (*handler)(struct vault_work *w))
+void vault_run_handler(struct vault_work *w, bool (*handler)(struct vault_work *w))
 {
     struct txn t;
     t.arena = &w->node->turn;
@@ -251,7 +251,7 @@ void vault_run_pass(struct vault_work *w, bool (*handler)(struct vault_work *w))
     if (w->err != ERR_OK)
         send_error(w);
     else if (w->delegated)
-        secrets_run(w->call);
+        secrets_execute_request(w->call);
     else if (t.n_ops)
         commit(w, &t);
     else
@@ -275,7 +275,7 @@ static void committed(struct call_request *request, const struct reply *reply)
     struct vault_work *w = request->context;
     (void)reply;
     if (w->delegated) {
-        secrets_committed(request);
+        secrets_on_committed(request);
     } else if (w->stepped) {
         *w->stepped = true;
         w->begun = w->judged;
@@ -296,11 +296,11 @@ static void run(struct call_request *request)
     struct caller *c = &w->call->caller;
     if (c->lost && !w->judged) {
         w->unproven = ERR_AUTH_TOKEN;
-        principal_drop(c->who);
+        principal_unref(c->who);
         *c = (struct caller){ .ops = c->ops, .confirmed = true };
         call_identify(request);
     }
-    vault_run_pass(w, dispatch_request);
+    vault_run_handler(w, dispatch_request);
 }
 
 static const struct call_ops vault_ops = { .run = run, .committed = committed, .refused = refused };
@@ -320,7 +320,7 @@ static bool is_local(struct vault_work *w)
 static void answer_status(struct vault_work *w)
 {
     w->pipeline.context = w;
-    vault_run_pass(w, dispatch_request);
+    vault_run_handler(w, dispatch_request);
 }
 
 /* Submits the request as exempt from rate limits, because the pipeline cannot tell who holds a
@@ -354,14 +354,14 @@ static void on_authenticated(struct call *call)
      * waits for its read index. */
     if (span_starts(span_text(w->request.path), SPAN(BEARER_MADE))) {
         bool admin = auth_has_role(w->node->machine.auth, principal_name(c->who), AUTH_ROOT);
-        w->origin = credential_of(call, w->caller.text, admin);
+        w->origin = credential_describe_caller(call, w->caller.text, admin);
     }
     c->err = ERR_OK; /* unauthenticated routes ignore a bad token */
     if (!c->who)
         c->said = SPAN_NONE;
     bool local = is_local(w);
     /* A member reports its status before it has applied anything, unless it is joining. */
-    if (local && w->route->op != VAULT_UNSEAL && !cluster_awaits_state(call->node))
+    if (local && w->route->op != VAULT_UNSEAL && !cluster_is_catching_up_after_join(call->node))
         answer_status(w);
     else
         submit(w, local);
@@ -393,8 +393,8 @@ static void begin_request(struct call *call, const struct http_request *r, bool 
     }
     if (!http_header_find(r, "x-vault-token", &w->caller.text) ||
         !span_starts(w->caller.text, SPAN(BEARER_PREFIX)))
-        login_authenticate_head(call, r);
-    if (!login_waits(call))
+        login_authenticate_from_headers(call, r);
+    if (!login_is_pending(call))
         on_authenticated(call);
 }
 

@@ -20,7 +20,7 @@ json_t *vault_policies_of(struct vault_work *w, const struct bearer_token *t)
 {
     struct auth_names roles;
     if (!t->chosen && !auth_enabled(auth_of(w)))
-        return vault_split(w, AUTH_ROOT);
+        return vault_split_commas(w, AUTH_ROOT);
     json_t *names = vault_autorelease(w, json_array());
     if (!t->chosen && auth_user_roles(auth_of(w), t->user, w->arena, &roles) == ERR_OK)
         for (size_t i = 0; i < roles.n; i++)
@@ -43,12 +43,13 @@ const char *vault_client_address(struct vault_work *w)
 }
 
 /* There is no identity store: each alias of an auth method is a separate entity. */
-const char *vault_entity(struct vault_work *w, const struct bearer_token *t)
+const char *vault_entity_id(struct vault_work *w, const struct bearer_token *t)
 {
     if (!t->alias.len)
         return "";
-    return vault_uuid(w, vault_hash(w, VAULT_TEXT(w, "%s/%s", arena_text(w->arena, t->mount),
-                                                  arena_text(w->arena, t->alias))));
+    return vault_make_uuid(
+        w, vault_sha256_hex(w, VAULT_TEXT(w, "%s/%s", arena_text(w->arena, t->mount),
+                                          arena_text(w->arena, t->alias))));
 }
 
 /* ---- authentication ---- */
@@ -60,7 +61,7 @@ static enum err authenticate(struct vault_work *w)
     struct span text = w->caller.text;
     bool enabled = auth_enabled(auth_of(w));
     w->call->caller.granted = false;
-    enum err e = login_set_author(w->call, &r);
+    enum err e = login_set_request_author(w->call, &r);
     if (e != ERR_OK)
         return e;
     if (text.len && vault_token_find(w, text, &w->caller)) {
@@ -114,7 +115,7 @@ static bool deny(struct vault_work *w, enum err e)
     }
     w->node->metrics.vault_denied += e == ERR_PERMISSION_DENIED;
     w->node->metrics.tokens_refused += e == ERR_AUTH_TOKEN;
-    return vault_check(w, e);
+    return vault_check_err(w, e);
 }
 
 bool vault_authenticate(struct vault_work *w)
@@ -130,7 +131,7 @@ bool vault_authenticate(struct vault_work *w)
          * credential's identity. */
         w->call->caller.said = SPAN_NONE;
         return w->call->http.body.len <= LOGIN_UNPROVEN_BYTES_MAX ||
-               vault_check(w, ERR_BODY_TOO_LARGE);
+               vault_check_err(w, ERR_BODY_TOO_LARGE);
     }
     if (w->unproven != ERR_OK)
         return deny(w, w->unproven);
@@ -163,15 +164,15 @@ static const char *template_variable(void *context, struct span name)
     if (!t->alias.len)
         return NULL;
     if (span_is(name, "identity.entity.id"))
-        return vault_entity(w, t);
+        return vault_entity_id(w, t);
     if (span_is(name, "identity.entity.name"))
-        return VAULT_TEXT(w, "entity_%s", vault_entity(w, t));
+        return VAULT_TEXT(w, "entity_%s", vault_entity_id(w, t));
     if (!span_starts(name, own))
         return NULL;
     name = span_from(name, own.len);
     if (span_is(bearer_next(&name, '.'), "name"))
         return arena_text(w->arena, t->alias);
-    return vault_string(vault_parse(w, t->alias_meta), arena_text(w->arena, name));
+    return vault_string(vault_parse_json(w, t->alias_meta), arena_text(w->arena, name));
 }
 
 static struct policy_match match_policies(struct vault_work *w, const struct bearer_token *t,
@@ -193,7 +194,7 @@ static struct policy_match match_folder(struct vault_work *w, const struct beare
 {
     struct policy_match with = match_policies(w, t, VAULT_TEXT(w, "%s/", path)),
                         without = match_policies(w, t, path);
-    return policy_is_exact(&with) || !without.rules ? with : without;
+    return policy_is_exact_match(&with) || !without.rules ? with : without;
 }
 
 /* ---- roles ---- */
@@ -325,7 +326,7 @@ bool vault_authorize(struct vault_work *w, json_t *given)
         call_identify(&w->pipeline); /* A policy may have granted what the user's roles do not. */
     }
     w->resource.key = w->key ? span_text(w->key) : SPAN_NONE;
-    return !is_metered(w->route) || vault_check(w, call_admit(&w->pipeline));
+    return !is_metered(w->route) || vault_check_err(w, call_admit(&w->pipeline));
 }
 
 /* ---- sys/capabilities ---- */
@@ -354,7 +355,7 @@ static json_t *capabilities(struct vault_work *w, const struct bearer_token *t, 
     size_t len = strlen(path);
     bool folder = len && path[len - 1] == '/';
     if (vault_is_root(w, t))
-        return vault_split(w, AUTH_ROOT);
+        return vault_split_commas(w, AUTH_ROOT);
     path = arena_text(w->arena, span_of(path, len - folder));
     unsigned found = (folder ? match_folder : match_policies)(w, t, path).capabilities;
     json_t *names = vault_autorelease(w, json_array());

@@ -19,7 +19,7 @@ struct role {
 static json_t *from_binary(struct vault_work *w, struct span bytes)
 {
     struct bearer_role r;
-    if (!vault_check(w, bearer_role_read(bytes, &r)))
+    if (!vault_check_err(w, bearer_role_read(bytes, &r)))
         return NULL;
     json_t *ids = json_object();
     json_t *out =
@@ -30,7 +30,7 @@ static json_t *from_binary(struct vault_work *w, struct span bytes)
     vault_set_number(out, "secret_id_num_uses", r.secret_id_uses);
     bearer_role_prune(&r, vault_now_ms(w));
     for (const struct bearer_secret_id *id = r.ids; id < r.ids + r.n; id++)
-        json_object_set_new(ids, vault_hex(w, span_of(id->hash, BEARER_HASH)),
+        json_object_set_new(ids, vault_encode_hex(w, span_of(id->hash, BEARER_HASH)),
                             json_pack("{sosIsIsI}", "secret_id_accessor", vault_json(id->accessor),
                                       "created_ms", (json_int_t)id->created_ms, "expires_ms",
                                       (json_int_t)id->expires_ms, "secret_id_num_uses",
@@ -67,18 +67,18 @@ static bool save_binary(struct vault_work *w, const struct role *role)
                   "role_id:a secret_ids:a as_user:a token_ttl:a token_max_ttl:a "
                   "secret_id_ttl:a secret_id_num_uses:a bind_secret_id:s=true "
                   "token_type:s=default|service|default-service"))
-        return vault_require_version(w);
+        return vault_require_cluster_version(w);
     json_object_foreach(ids, hash, id)
     {
         if (r.n == BEARER_SECRET_IDS_MAX ||
             !has_only(w, id, "secret_id_accessor:a created_ms:a expires_ms:a secret_id_num_uses:a"))
-            return vault_require_version(w);
+            return vault_require_cluster_version(w);
         r.ids[r.n] = (struct bearer_secret_id){ { 0 },
                                                 span_text(vault_string(id, "secret_id_accessor")),
                                                 vault_number(id, "created_ms"),
                                                 vault_number(id, "expires_ms"),
                                                 vault_number(id, "secret_id_num_uses") };
-        memcpy(r.ids[r.n++].hash, vault_unhex(w, span_text(hash)).data, BEARER_HASH);
+        memcpy(r.ids[r.n++].hash, vault_decode_hex(w, span_text(hash)).data, BEARER_HASH);
     }
     buf_open(&b, w->arena->alloc);
     bearer_role_write(&r, &b);
@@ -91,7 +91,7 @@ static struct role load_role(struct vault_work *w, const char *name)
     struct role r = { name, VAULT_TEXT(w, "%s%s", vault_mount_prefix(w, &w->mount), name), NULL };
     const struct kv_version *v = vault_store_get(w, r.key);
     if (v)
-        r.record = span_starts(kv_value(v), SPAN("{")) ? vault_record(w, r.key)
+        r.record = span_starts(kv_value(v), SPAN("{")) ? vault_read_record(w, r.key)
                                                        : from_binary(w, kv_value(v));
     return r;
 }
@@ -104,12 +104,13 @@ static bool load_named(struct vault_work *w, struct role *out)
 
 static bool save_role(struct vault_work *w, const struct role *r)
 {
-    return vault_has_cluster_version(w) ? vault_save(w, r->key, r->record) : save_binary(w, r);
+    return vault_has_cluster_version(w) ? vault_save_record(w, r->key, r->record)
+                                        : save_binary(w, r);
 }
 
 static struct role find_by_id(struct vault_work *w, const char *id)
 {
-    const struct kv_version *v = vault_store_get(w, vault_key_of(w, "role-id", id));
+    const struct kv_version *v = vault_store_get(w, vault_record_key(w, "role-id", id));
     const char *dot = strchr(id, '.');
     struct role r = load_role(w, v ? arena_text(w->arena, kv_value(v)) : dot ? dot + 1 : "");
     if (!crypto_equal(span_text(vault_string(r.record, "role_id")), span_text(id)))
@@ -132,7 +133,7 @@ static bool has_expired(json_t *id, int64_t now_ms)
 static json_t *id_get(struct vault_work *w, const struct role *r, const char *hash)
 {
     json_t *id = json_object_get(json_object_get(r->record, "secret_ids"), hash);
-    id = id ? id : vault_record(w, id_key(w, r, hash));
+    id = id ? id : vault_read_record(w, id_key(w, r, hash));
     return has_expired(id, vault_now_ms(w)) ? NULL : id;
 }
 
@@ -144,9 +145,9 @@ static bool id_put(struct vault_work *w, const struct role *r, const char *hash,
         vault_guard_key(w, r->key);
         if (!id)
             vault_remove(w, id_key(w, r, hash));
-        return !id || vault_save(w, id_key(w, r, hash), id);
+        return !id || vault_save_record(w, id_key(w, r, hash), id);
     }
-    struct role changed = { r->name, r->key, vault_copy(w, r->record) };
+    struct role changed = { r->name, r->key, vault_copy_json(w, r->record) };
     json_t *ids = json_object_get(changed.record, "secret_ids");
     json_object_del(ids, hash);
     json_object_set(ids, hash, id);
@@ -156,7 +157,7 @@ static bool id_put(struct vault_work *w, const struct role *r, const char *hash,
 /* Returns an object that maps the accessor of each of the role's secret IDs to its hash. */
 static json_t *id_list(struct vault_work *w, const struct role *r)
 {
-    json_t *hashes = vault_names(w, id_key(w, r, ""), true), *out = vault_copy(w, NULL), *id;
+    json_t *hashes = vault_names(w, id_key(w, r, ""), true), *out = vault_copy_json(w, NULL), *id;
     const char *hash;
     json_object_foreach(json_object_get(r->record, "secret_ids"), hash, id)
     {
@@ -173,7 +174,8 @@ void vault_expire_secret_ids(struct node *n)
     struct span root = SPAN(VAULT_SECRET_IDS), end = kv_prefix_end(root, &n->turn);
     const struct kv *kv = n->machine.kv;
     struct kv_page page;
-    if (!replica_leads_home(n) || !cluster_has_state(n) || !kv_count(kv, root, end))
+    if (!replica_is_home_region_leader(n) || !cluster_can_serve_reads(n) ||
+        !kv_count(kv, root, end))
         return;
     struct buf *at = &vault_state(n)->swept;
     if (kv_page(kv, at->len ? buf_all(at) : root, end, kv_revision(kv), EXPIRY_SCAN_KEYS, &n->turn,
@@ -215,9 +217,9 @@ static bool update_role_id(struct vault_work *w, const struct role *r, const cha
     if (find_by_id(w, id).record)
         return VAULT_BAD(w, "role_id already in use");
     if (before[0])
-        vault_remove(w, vault_key_of(w, "role-id", before));
+        vault_remove(w, vault_record_key(w, "role-id", before));
     if (!id_names_role(id, r->name))
-        vault_put(w, vault_key_of(w, "role-id", id), span_text(r->name));
+        vault_put(w, vault_record_key(w, "role-id", id), span_text(r->name));
     return true;
 }
 
@@ -227,15 +229,15 @@ static bool update_role(struct vault_work *w, struct role r, json_t *fields)
 {
     const char *before = vault_string(r.record, "role_id");
     bool built_in = !w->mount.record || w->request.native;
-    r.record = vault_copy(w, r.record);
+    r.record = vault_copy_json(w, r.record);
     if (!before[0]) {
-        vault_set(
-            r.record, "role_id",
-            w->mount.record
-                ? vault_uuid(w, NULL)
-                : VAULT_TEXT(w, "%s.%s",
-                             vault_base64(w, vault_random(w, BEARER_ROLE_RANDOM / 4 * 3), true),
-                             r.name));
+        vault_set(r.record, "role_id",
+                  w->mount.record
+                      ? vault_make_uuid(w, NULL)
+                      : VAULT_TEXT(w, "%s.%s",
+                                   vault_encode_base64(
+                                       w, vault_random_bytes(w, BEARER_ROLE_RANDOM / 4 * 3), true),
+                                   r.name));
         json_object_set_new(r.record, "as_user",
                             json_boolean(built_in && vault_is_root(w, &w->caller.token)));
     }
@@ -263,8 +265,8 @@ bool vault_on_approle(struct vault_work *w)
         return false;
     if (w->request.method == VAULT_DEL) {
         vault_remove(w, r.key);
-        vault_remove(w, vault_key_of(w, "role-id", vault_string(r.record, "role_id")));
-        vault_remove_all(w, id_key(w, &r, ""));
+        vault_remove(w, vault_record_key(w, "role-id", vault_string(r.record, "role_id")));
+        vault_remove_prefix(w, id_key(w, &r, ""));
         return true;
     }
     if (w->request.method == VAULT_POST)
@@ -314,7 +316,7 @@ static bool narrow_number(struct vault_work *w, json_t *role, const char *own, c
 static bool narrow_networks(struct vault_work *w, json_t *role, const char *own,
                             const char *of_role)
 {
-    struct span limit = vault_join(w, json_object_get(role, of_role));
+    struct span limit = vault_join_commas(w, json_object_get(role, of_role));
     json_t *blocks = json_object_get(w->in, own);
     for (size_t i = 0; limit.len && i < json_array_size(blocks); i++)
         if (!bearer_networks_have(limit, span_text(vault_item(blocks, i))))
@@ -336,8 +338,8 @@ static bool list_accessors(struct vault_work *w, const struct role *r)
 bool vault_on_secret_id_create(struct vault_work *w)
 {
     bool custom = w->route->op == VAULT_APPROLE_CUSTOM_ID;
-    const char *secret = custom ? vault_string(w->in, "secret_id") : vault_uuid(w, NULL);
-    const char *hash = vault_hash(w, secret);
+    const char *secret = custom ? vault_string(w->in, "secret_id") : vault_make_uuid(w, NULL);
+    const char *hash = vault_sha256_hex(w, secret);
     int64_t ttl_s, uses, now_ms = vault_now_ms(w);
     struct role r;
     if (!load_named(w, &r))
@@ -349,7 +351,7 @@ bool vault_on_secret_id_create(struct vault_work *w)
     if (!secret[0] || id_get(w, &r, hash))
         return VAULT_BAD(w, "%s",
                          secret[0] ? "SecretID is already registered" : "missing secret_id");
-    if (vault_count(w, id_key(w, &r, "")) >= VAULT_SECRET_IDS_MAX)
+    if (vault_count_keys(w, id_key(w, &r, "")) >= VAULT_SECRET_IDS_MAX)
         return VAULT_BAD(w, "an AppRole has at most %d secret IDs", VAULT_SECRET_IDS_MAX);
     if (!narrow_number(w, r.record, "ttl", "secret_id_ttl", &ttl_s) ||
         !narrow_number(w, r.record, "num_uses", "secret_id_num_uses", &uses) ||
@@ -358,7 +360,7 @@ bool vault_on_secret_id_create(struct vault_work *w)
         return false;
     json_t *id = vault_autorelease(
         w, vault_fields_show("metadata:m cidr_list:c token_bound_cidrs:c", w->in));
-    w->wrapped_accessor = vault_uuid(w, NULL);
+    w->wrapped_accessor = vault_make_uuid(w, NULL);
     vault_set(id, "secret_id_accessor", w->wrapped_accessor);
     vault_set_number(id, "secret_id_num_uses", uses);
     vault_set_number(id, "created_ms", now_ms);
@@ -376,10 +378,12 @@ static bool respond_secret_id(struct vault_work *w, json_t *id)
         vault_fields_show("metadata:m cidr_list:c token_bound_cidrs:c secret_id_accessor:s "
                           "secret_id_num_uses:i",
                           id);
-    vault_set(out, "creation_time", vault_time(w, created));
-    vault_set(out, "last_updated_time",
-              vault_time(w, vault_has(id, "used_ms") ? vault_number(id, "used_ms") : created));
-    vault_set(out, "expiration_time", expires ? vault_time(w, expires) : "0001-01-01T00:00:00Z");
+    vault_set(out, "creation_time", vault_format_time(w, created));
+    vault_set(
+        out, "last_updated_time",
+        vault_format_time(w, vault_has(id, "used_ms") ? vault_number(id, "used_ms") : created));
+    vault_set(out, "expiration_time",
+              expires ? vault_format_time(w, expires) : "0001-01-01T00:00:00Z");
     vault_set_number(out, "secret_id_ttl", expires ? (expires - created) / 1000 : 0);
     return vault_respond_data(w, out);
 }
@@ -393,7 +397,8 @@ bool vault_on_secret_id(struct vault_work *w)
     struct role r;
     if (!load_named(w, &r) || !given[0])
         return VAULT_BAD(w, "missing %s", field);
-    const char *hash = by_accessor ? vault_string(id_list(w, &r), given) : vault_hash(w, given);
+    const char *hash =
+        by_accessor ? vault_string(id_list(w, &r), given) : vault_sha256_hex(w, given);
     json_t *id = id_get(w, &r, hash);
     if (!id && by_accessor && destroys && w->mount.record)
         return VAULT_FAIL(w, 500, VAULT_ONE_ERROR(NO_ACCESSOR), given);
@@ -413,7 +418,7 @@ static bool refuse_login(struct vault_work *w, const char *why)
 static bool check_source_address(struct vault_work *w, json_t *blocks, const char *whose)
 {
     return !json_array_size(blocks) ||
-           bearer_networks_have(vault_join(w, blocks), span_text(vault_client_address(w))) ||
+           bearer_networks_have(vault_join_commas(w, blocks), span_text(vault_client_address(w))) ||
            refuse_login(w, VAULT_TEXT(w, "source address \"%s\" unauthorized %s",
                                       vault_client_address(w), whose));
 }
@@ -429,8 +434,8 @@ static bool consume_use(struct vault_work *w, const struct role *r, const char *
 {
     struct consumed_use *s = w->state = ARENA_NEW(w->arena, struct consumed_use);
     int64_t left = vault_number(id, "secret_id_num_uses") - 1;
-    s->id = vault_dump(w, id);
-    id = vault_copy(w, id);
+    s->id = vault_encode_json(w, id);
+    id = vault_copy_json(w, id);
     vault_set_number(id, "secret_id_num_uses", left);
     if (vault_has_cluster_version(w))
         vault_set_number(id, "used_ms", vault_now_ms(w));
@@ -441,7 +446,7 @@ static bool log_in(struct vault_work *w, const struct role *r, json_t *id)
 {
     struct vault_login l = { .role = r->record,
                              .role_key = r->key,
-                             .meta = vault_copy(w, json_object_get(id, "metadata")),
+                             .meta = vault_copy_json(w, json_object_get(id, "metadata")),
                              .alias = vault_string(r->record, "role_id"),
                              .user = vault_flag(r->record, "as_user") ? r->name : NULL,
                              .networks = json_object_get(id, "token_bound_cidrs") };
@@ -456,13 +461,13 @@ bool vault_on_approle_login(struct vault_work *w)
     const struct auth *auth = w->node->machine.auth;
     const char *role_id = vault_string(w->in, "role_id"),
                *secret = vault_string(w->in, "secret_id");
-    const char *hash = vault_hash(w, secret);
+    const char *hash = vault_sha256_hex(w, secret);
     const struct consumed_use *spent = w->state;
     struct role r = find_by_id(w, role_id);
     if (!r.record)
         return refuse_login(w, role_id[0] ? "invalid role or secret ID" : "missing role_id");
     if (spent && spent->written)
-        return log_in(w, &r, vault_parse(w, spent->id));
+        return log_in(w, &r, vault_parse_json(w, spent->id));
     json_t *id = needs_secret_id(r.record) ? id_get(w, &r, hash) : NULL;
     if (needs_secret_id(r.record) && !id)
         return refuse_login(w, secret[0] ? "invalid role or secret ID" : "missing secret_id");

@@ -11,7 +11,7 @@ enum { KDF_HKDF = 1, CONVERGENT_VERSION = 3, NS_PER_S = 1000000000 };
 static void audit(struct vault_work *w, const char *request, const struct vault_key *k)
 {
     static const char *const names[] = { "key" };
-    audit_read(w->call, request, names, &k->ring.name, 1, w->err);
+    audit_log_sensitive_read(w->call, request, names, &k->ring.name, 1, w->err);
 }
 
 /* ---- export ---- */
@@ -22,15 +22,15 @@ static const char *export_version(struct vault_work *w, const struct vault_key *
     struct vault_material m;
     struct buf b;
     if (strcmp(w->names.word, "public-key") == 0)
-        return vault_key_public(w, k, v);
-    if (vault_key_material(w, k, v->number, &m))
+        return vault_key_encode_public(w, k, v);
+    if (vault_key_decrypt_material(w, k, v->number, &m))
         return "";
     if (strcmp(w->names.word, "hmac-key") == 0)
-        return vault_base64(w, m.hmac, false);
+        return vault_encode_base64(w, m.hmac, false);
     if (k->type->family < CRYPTO_ECDSA)
-        return vault_base64(w, m.key, false);
+        return vault_encode_base64(w, m.key, false);
     buf_open(&b, w->arena->alloc);
-    vault_check(w, crypto_private_pem(k->type, m.key, &b) ? ERR_OK : ERR_CORRUPT);
+    vault_check_err(w, crypto_export_private_pem(k->type, m.key, &b) ? ERR_OK : ERR_CORRUPT);
     return (const char *)vault_keep(w->arena, &b).data;
 }
 
@@ -55,7 +55,7 @@ bool vault_on_key_export(struct vault_work *w)
         return vault_fail_not_found(w);
     if (!check_exportable(w, &k))
         return false;
-    json_t *keys = vault_copy(w, NULL);
+    json_t *keys = vault_copy_json(w, NULL);
     for (const struct secret_key *v = k.versions.items; v < k.versions.items + k.versions.n; v++) {
         const char *number = VAULT_TEXT(w, "%lld", (long long)v->number);
         if (v->number >= k.oldest && (!which[0] || !strcmp(which, number) ||
@@ -72,7 +72,7 @@ bool vault_on_key_export(struct vault_work *w)
 /* ---- backup ---- */
 
 /* Each # in the template stands for the key's next big integer, which a json_t cannot hold. */
-static void write_numbers(struct vault_work *w, const struct crypto_type *type, struct span key,
+static void write_numbers(struct vault_work *w, const struct crypto_key_type *type, struct span key,
                           struct buf *b)
 {
     const char *form = type->family == CRYPTO_ECDSA
@@ -82,8 +82,8 @@ static void write_numbers(struct vault_work *w, const struct crypto_type *type, 
     for (size_t which = 0; *form; form++)
         if (*form != '#')
             buf_u8(b, (uint8_t)*form);
-        else if (!crypto_key_component(type, key, which++, b))
-            vault_check(w, ERR_CORRUPT);
+        else if (!crypto_get_key_component(type, key, which++, b))
+            vault_check_err(w, ERR_CORRUPT);
 }
 
 static const char *encode_version(struct vault_work *w, const struct vault_key *k,
@@ -92,7 +92,7 @@ static const char *encode_version(struct vault_work *w, const struct vault_key *
     bool numbers = k->type->family >= CRYPTO_ECDSA;
     struct vault_material m;
     struct buf b;
-    if (vault_key_material(w, k, v->number, &m) || m.bound) {
+    if (vault_key_decrypt_material(w, k, v->number, &m) || m.bound) {
         vault_fail(w, 400,
                    "versions made by confman before cluster level 8 have no backup: rotate "
                    "the key, rewrap its ciphertexts and trim it");
@@ -102,10 +102,11 @@ static const char *encode_version(struct vault_work *w, const struct vault_key *
     jsonr_write(
         vault_autorelease(
             w, json_pack(
-                   "{ss?sssssIsssi}", "key", numbers ? NULL : vault_base64(w, m.key, false),
-                   "hmac_key", vault_base64(w, m.hmac, false), "time", vault_time(w, v->created_ms),
-                   "creation_time", (json_int_t)(v->created_ms / 1000), "public_key",
-                   vault_key_public(w, k, v), "convergent_version",
+                   "{ss?sssssIsssi}", "key", numbers ? NULL : vault_encode_base64(w, m.key, false),
+                   "hmac_key", vault_encode_base64(w, m.hmac, false), "time",
+                   vault_format_time(w, v->created_ms), "creation_time",
+                   (json_int_t)(v->created_ms / 1000), "public_key",
+                   vault_key_encode_public(w, k, v), "convergent_version",
                    vault_flag(k->settings, "convergent_encryption") ? CONVERGENT_VERSION : 0)),
         &b);
     b.len--; /* drop the closing brace to append more fields */
@@ -145,7 +146,7 @@ static struct span encode_backup(struct vault_work *w, const struct vault_key *k
             buf_format(&b, "%s\"%lld\":%s", v->number > k->oldest ? "," : "", (long long)v->number,
                        entry);
     }
-    buf_format(&b, "},%s,\"archived_keys\":{\"keys\":[%s]}}", vault_dump(w, policy).data + 1,
+    buf_format(&b, "},%s,\"archived_keys\":{\"keys\":[%s]}}", vault_encode_json(w, policy).data + 1,
                vault_keep(w->arena, &archive).data);
     return vault_keep(w->arena, &b);
 }
@@ -159,17 +160,17 @@ bool vault_on_key_backup(struct vault_work *w)
         return VAULT_FAIL(w, 500, VAULT_ONE_ERROR("%s is disallowed on the policy"),
                           vault_flag(k.settings, "exportable") ? "plaintext backup" : "exporting");
     json_object_set_new(k.settings, "backup_info",
-                        json_pack("{sssI}", "time", vault_time(w, vault_now_ms(w)), "version",
-                                  (json_int_t)k.latest));
-    vault_respond_data(w,
-                       json_pack("{ss}", "backup", vault_base64(w, encode_backup(w, &k), false)));
+                        json_pack("{sssI}", "time", vault_format_time(w, vault_now_ms(w)),
+                                  "version", (json_int_t)k.latest));
+    vault_respond_data(
+        w, json_pack("{ss}", "backup", vault_encode_base64(w, encode_backup(w, &k), false)));
     audit(w, "transit_backup", &k);
     return vault_key_save(w, &k);
 }
 
 /* ---- restore ---- */
 
-static bool read_numbers(struct vault_work *w, const struct crypto_type *type, json_t *entry,
+static bool read_numbers(struct vault_work *w, const struct crypto_key_type *type, json_t *entry,
                          struct span *key)
 {
     json_t *rsa = json_object_get(entry, "rsa_key"), *primes = json_object_get(rsa, "Primes");
@@ -204,13 +205,14 @@ static bool restore_version(struct vault_work *w, struct vault_key *k, int64_t n
     struct buf b;
     if (!json_is_object(json_object_get(entry, "rsa_key")))
         json_object_del(entry, "rsa_key");
-    bool good = family >= CRYPTO_ECDSA ? read_numbers(w, k->type, entry, &m.key)
-                                       : !vault_unbase64(w, vault_string(entry, "key"), &m.key) &&
-                                             (family == CRYPTO_HMAC || m.key.len == k->type->bytes);
+    bool good = family >= CRYPTO_ECDSA
+                    ? read_numbers(w, k->type, entry, &m.key)
+                    : !vault_decode_base64(w, vault_string(entry, "key"), &m.key) &&
+                          (family == CRYPTO_HMAC || m.key.len == k->type->bytes);
     buf_open(&b, w->arena->alloc);
-    good = good && (family < CRYPTO_ED25519 || crypto_public(k->type, m.key, &b)) &&
-           !vault_unbase64(w, vault_string(entry, family == CRYPTO_HMAC ? "key" : "hmac_key"),
-                           &m.hmac);
+    good = good && (family < CRYPTO_ED25519 || crypto_export_public_key(k->type, m.key, &b)) &&
+           !vault_decode_base64(w, vault_string(entry, family == CRYPTO_HMAC ? "key" : "hmac_key"),
+                                &m.hmac);
     m.public_key = vault_keep(w->arena, &b);
     if (!good || m.hmac.len < VAULT_HMAC_KEY || created_s < 0 || created_s > UINT32_MAX)
         return VAULT_BAD(w, "version %lld in the backup is not a key of its type",
@@ -218,12 +220,12 @@ static bool restore_version(struct vault_work *w, struct vault_key *k, int64_t n
     if (vault_flag(k->settings, "convergent_encryption") &&
         vault_number(entry, "convergent_version") != CONVERGENT_VERSION)
         return VAULT_BAD(w, "only version 3 of convergent encryption is offered here");
-    return vault_key_add(w, k, number, created_s * 1000, &m);
+    return vault_key_add_version(w, k, number, created_s * 1000, &m);
 }
 
 static bool restore_settings(struct vault_work *w, struct vault_key *k, json_t *policy)
 {
-    const struct crypto_type *type = crypto_type(NULL, vault_number(policy, "type"));
+    const struct crypto_key_type *type = crypto_key_type(NULL, vault_number(policy, "type"));
     const char *why = "its key type is not offered here";
     json_t *shared = vault_autorelease(w, vault_fields_show(SHARED_SETTINGS, policy));
     json_t *settings = vault_autorelease(w, vault_fields(SHARED_SETTINGS, shared, w->arena, &why));
@@ -235,7 +237,7 @@ static bool restore_settings(struct vault_work *w, struct vault_key *k, json_t *
     vault_set_number(settings, "auto_rotate_period",
                      vault_number(policy, "auto_rotate_period") / NS_PER_S);
     k->versions = (struct secret_keys){ 0 };
-    return vault_key_define(w, k, settings);
+    return vault_key_init_settings(w, k, settings);
 }
 
 bool vault_on_key_restore(struct vault_work *w)
@@ -244,13 +246,14 @@ bool vault_on_key_restore(struct vault_work *w)
     json_t *backup;
     struct span text;
     struct vault_key k;
-    if (vault_unbase64(w, vault_string(w->in, "backup"), &text) ||
+    if (vault_decode_base64(w, vault_string(w->in, "backup"), &text) ||
         jsonr_read_exact(text, &backup, unused) != ERR_OK)
         return VAULT_BAD(w, "'backup' must be what transit/backup returned");
     json_t *policy = json_object_get(vault_autorelease(w, backup), "policy");
     json_t *archive = json_object_get(json_object_get(backup, "archived_keys"), "keys");
     const char *name = w->names.name[0] ? w->names.name : vault_string(policy, "name");
-    if (!vault_require_version(w) || !vault_check_name(w, name) || !vault_ensure_root_key(w) ||
+    if (!vault_require_cluster_version(w) || !vault_check_name(w, name) ||
+        !vault_ensure_root_key(w) ||
         !vault_key_load(w, VAULT_TEXT(w, "%s%s", vault_mount_prefix(w, &w->mount), name), &k))
         return false;
     if (k.latest && !vault_flag(w->in, "force"))

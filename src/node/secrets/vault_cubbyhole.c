@@ -21,12 +21,12 @@ static struct span crypt_entry(struct vault_work *w, const struct vault_token_re
     uint64_t index;
     struct buf b;
     bearer_text(h->text, &secret, &index);
-    crypto_derive(secret, SPAN("cubbyhole"), key, sizeof(key));
+    crypto_derive_key(secret, SPAN("cubbyhole"), key, sizeof(key));
     buf_open(&b, w->arena->alloc);
     if (seals)
         cipher_seal(key, span_text(place), in, &b);
     else if (!cipher_open(key, span_text(place), in, &b))
-        vault_check(w, ERR_CORRUPT);
+        vault_check_err(w, ERR_CORRUPT);
     cipher_wipe(key, sizeof(key));
     return vault_keep(w->arena, &b);
 }
@@ -52,14 +52,15 @@ static bool write_entry(struct vault_work *w, const struct vault_token_ref *h, c
 {
     if (!json_object_size(w->in) || !secret_path_good(span_text(w->names.name)))
         return VAULT_BAD(w, "missing path or data fields");
-    if (!vault_store_get(w, place) && vault_count(w, entry_key(w, h, "")) >= CUBBYHOLE_ENTRIES_MAX)
+    if (!vault_store_get(w, place) &&
+        vault_count_keys(w, entry_key(w, h, "")) >= CUBBYHOLE_ENTRIES_MAX)
         return VAULT_BAD(w, "a cubbyhole has at most %d entries", CUBBYHOLE_ENTRIES_MAX);
     if (!secrets_store_get(w->node,
                            h->key)) /* the token is gone, so the entry would never be removed */
-        return vault_check(w, ERR_AUTH_TOKEN);
+        return vault_check_err(w, ERR_AUTH_TOKEN);
     txn_if_unchanged(w->txn, w->node->machine.kv, h->key);
     vault_put(w, place, crypt_entry(w, h, place, body_of(w), true));
-    return vault_require_version(w);
+    return vault_require_cluster_version(w);
 }
 
 bool vault_on_cubbyhole(struct vault_work *w)
@@ -102,13 +103,13 @@ static bool wrap(struct vault_work *w, struct span response, struct span path, i
     w->out.wrap_info = vault_autorelease(
         w, json_pack("{sososIsssoss*}", "token", vault_json(h.text), "accessor",
                      vault_json(h.token.accessor), "ttl", (json_int_t)(ttl_ms / 1000),
-                     "creation_time", vault_time(w, now_ms), "creation_path", vault_json(path),
-                     "wrapped_accessor", w->wrapped_accessor));
+                     "creation_time", vault_format_time(w, now_ms), "creation_path",
+                     vault_json(path), "wrapped_accessor", w->wrapped_accessor));
     w->node->metrics.vault_wrapped++;
     return true;
 }
 
-bool vault_wrap_answer(struct vault_work *w)
+bool vault_wrap_response(struct vault_work *w)
 {
     int64_t ttl_s = w->request.wrap_ttl_s;
     return wrap(w, w->answer.body, span_text(w->request.path),
@@ -132,7 +133,7 @@ bool vault_on_unwrap(struct vault_work *w)
         return VAULT_BAD(w, "wrapping token is not valid or does not exist");
     if (w->route->op == VAULT_WRAP_LOOKUP)
         return vault_respond_data(w, json_pack("{sosssI}", "creation_path", vault_json(t->path),
-                                               "creation_time", vault_time(w, t->created_ms),
+                                               "creation_time", vault_format_time(w, t->created_ms),
                                                "creation_ttl", (json_int_t)(t->ttl_ms / 1000)));
     struct span response = read_entry(w, &h, entry_key(w, &h, "response"));
     vault_token_remove(w, h.key);

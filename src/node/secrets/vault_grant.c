@@ -19,7 +19,7 @@ static void replace_origin_by_deadline(struct vault_work *w, struct bearer_token
     if (kind != BEARER_ORIGIN_UNKNOWN && kind != BEARER_ORIGIN_NONE &&
         kind != BEARER_ORIGIN_PASSWORD && !vault_is_root(w, &w->caller.token))
         t->max_ms = min_limit(t->max_ms, t->created_ms + UNRECORDED_ORIGIN_TTL_MS);
-    t->max_ms = min_limit(t->max_ms, credential_end_ms(w->node, t));
+    t->max_ms = min_limit(t->max_ms, credential_expiry_ms(w->node, t));
     t->origin = (struct bearer_origin){ .kind = BEARER_ORIGIN_UNKNOWN };
 }
 
@@ -32,9 +32,9 @@ static bool check_batch(struct vault_work *w, const struct bearer_token *t)
 
 static bool check_origin(struct vault_work *w, struct bearer_token *t)
 {
-    int64_t end_ms = credential_end_ms(w->node, t);
+    int64_t end_ms = credential_expiry_ms(w->node, t);
     if (end_ms && end_ms <= t->created_ms)
-        return vault_check(w, ERR_AUTH_TOKEN);
+        return vault_check_err(w, ERR_AUTH_TOKEN);
     if (w->node->machine.level < MACHINE_LEVEL_TOKEN_ORIGIN)
         replace_origin_by_deadline(w, t);
     return true;
@@ -107,14 +107,14 @@ static void assign_policies(struct vault_work *w, const struct vault_login *l,
     if (!vault_flag(l->role, "token_no_default_policy"))
         vault_insert(policies, SPAN("default"));
     t->chosen = true;
-    t->policies = vault_join(w, policies);
+    t->policies = vault_join_commas(w, policies);
     t->display = span_text(l->display ? VAULT_TEXT(w, "%s-%.256s", mount, l->display) : mount);
     t->path = span_text(w->request.path);
     t->role = span_text(l->role_key);
     t->alias = span_text(l->alias);
     t->alias_meta = t->meta;
     if (json_object_update_missing(l->meta, more) == 0)
-        t->alias_meta = vault_dump(w, l->meta);
+        t->alias_meta = vault_encode_json(w, l->meta);
 }
 
 /* Ties a token to its auth method, so that disabling the method revokes it. For a built-in method,
@@ -137,8 +137,8 @@ bool vault_login(struct vault_work *w, const struct vault_login *l)
         .token = { .renewable = true,
                    .batch = is_batch(vault_string(w->mount.record, "token_type"),
                                      vault_string(role, "token_type")),
-                   .networks = vault_join(w, networks),
-                   .meta = vault_dump(w, l->meta),
+                   .networks = vault_join_commas(w, networks),
+                   .meta = vault_encode_json(w, l->meta),
                    .period_ms = vault_number(role, "token_period") * 1000,
                    .explicit_max_ms = vault_number(role, "token_explicit_max_ttl") * 1000,
                    .uses = vault_number(role, "token_num_uses") }
@@ -147,11 +147,11 @@ bool vault_login(struct vault_work *w, const struct vault_login *l)
     /* With AppRole, one application may log in on behalf of another. */
     if (t->networks.len && w->mount.engine != VAULT_ENGINE_APPROLE &&
         !bearer_networks_have(t->networks, span_text(vault_client_address(w))))
-        return vault_check(w, ERR_USER_EMPTY);
+        return vault_check_err(w, ERR_USER_EMPTY);
     if (l->user) {
         t->user = span_text(l->user);
         t->role = l->role ? span_text(l->role_key) : SPAN_NONE;
-        t->origin = l->by_password ? credential_password(w->node, t->user, w->arena)
+        t->origin = l->by_password ? credential_describe_password(w->node, t->user, w->arena)
                                    : (struct bearer_origin){ .kind = BEARER_ORIGIN_NONE };
         t->display = span_text(l->display ? l->display : w->mount.type);
         t->path = span_text(VAULT_TEXT(w, "%s/login", w->mount.path));
@@ -171,7 +171,7 @@ bool vault_login(struct vault_work *w, const struct vault_login *l)
 bool vault_any_glob_matches(json_t *patterns, const char *text)
 {
     for (size_t i = 0; i < json_array_size(patterns); i++)
-        if (policy_glob(vault_item(patterns, i), text))
+        if (policy_glob_matches(vault_item(patterns, i), text))
             return true;
     return false;
 }
@@ -243,7 +243,7 @@ static bool choose_policies(struct vault_work *w, json_t *role, struct bearer_to
     t->chosen = true;
     t->within_user =
         !w->sudo && !role_has_allowlist(role) && (!parent->chosen || parent->within_user);
-    t->policies = vault_join(w, names);
+    t->policies = vault_join_commas(w, names);
     return true;
 }
 
@@ -268,7 +268,7 @@ static bool check_create(struct vault_work *w)
     if (strlen(vault_string(w->in, "display_name")) > BEARER_NAME_MAX ||
         vault_number(w->in, "ttl") > BEARER_TTL_MAX_S)
         return VAULT_BAD(w, "the name or the time to live is too long");
-    return !json_object_size(json_object_get(w->in, "meta")) || vault_require_version(w);
+    return !json_object_size(json_object_get(w->in, "meta")) || vault_require_cluster_version(w);
 }
 
 static bool wants_orphan(struct vault_work *w, json_t *role)
@@ -285,7 +285,7 @@ static void set_origin(struct vault_work *w, json_t *role, struct bearer_token *
     const struct bearer_token *creator = &w->caller.token;
     bool independent = wants_orphan(w, role) && vault_is_root(w, creator) &&
                        (t->chosen || span_equal(t->user, AUTH_ROOT));
-    t->origin = client_token_origin(w->node, creator);
+    t->origin = client_token_get_root_credential(w->node, creator);
     if (independent || !auth_enabled(w->node->machine.auth))
         t->origin = (struct bearer_origin){ .kind = BEARER_ORIGIN_NONE };
 }
@@ -296,7 +296,7 @@ static void inherit(struct vault_work *w, json_t *role, struct bearer_token *t)
 {
     const struct bearer_token *parent = &w->caller.token;
     t->user = parent->user;
-    t->networks = vault_join(w, json_object_get(role, "token_bound_cidrs"));
+    t->networks = vault_join_commas(w, json_object_get(role, "token_bound_cidrs"));
     if (wants_orphan(w, role))
         return;
     t->parent = w->caller.key;
@@ -308,8 +308,8 @@ static void inherit(struct vault_work *w, json_t *role, struct bearer_token *t)
 
 bool vault_on_token_create(struct vault_work *w)
 {
-    const char *role_key = vault_key_of(w, "role", w->names.name);
-    json_t *role = w->names.name[0] ? vault_record(w, role_key) : NULL, *in = w->in;
+    const char *role_key = vault_record_key(w, "role", w->names.name);
+    json_t *role = w->names.name[0] ? vault_read_record(w, role_key) : NULL, *in = w->in;
     const char *name = vault_string(in, "display_name"),
                *suffix = vault_string(role, "path_suffix");
     struct vault_token_ref h = { .text = span_text(vault_string(in, "id")) };
@@ -325,7 +325,7 @@ bool vault_on_token_create(struct vault_work *w)
                      json_object_get(role, "renewable") != json_false(),
         .batch = is_batch(vault_string(role ? role : w->mount.record, "token_type"),
                           vault_string(in, "type")),
-        .meta = vault_dump(w, json_object_get(in, "meta")),
+        .meta = vault_encode_json(w, json_object_get(in, "meta")),
         .period_ms =
             1000 * min_limit(vault_number(in, "period"), vault_number(role, "token_period")),
         .explicit_max_ms = 1000 * min_limit(vault_number(in, "explicit_max_ttl"),
@@ -333,7 +333,7 @@ bool vault_on_token_create(struct vault_work *w)
         .uses = min_limit(vault_number(in, "num_uses"), vault_number(role, "token_num_uses")),
     };
     inherit(w, role, &h.token);
-    if (client_token_generations(w->node, &h.token) > CLIENT_TOKEN_GENERATIONS_MAX)
+    if (client_token_count_ancestors(w->node, &h.token) > CLIENT_TOKEN_GENERATIONS_MAX)
         return VAULT_BAD(w, "too many tokens that made one another");
     if (h.text.len)
         vault_warn(w,
@@ -358,5 +358,5 @@ bool vault_on_token_role(struct vault_work *w)
     const char *suffix = vault_string(role, "path_suffix");
     vault_set(role, "name", w->names.name);
     return (!suffix[0] || vault_check_name(w, suffix)) && vault_check_role(w, role) &&
-           vault_save(w, w->key, role);
+           vault_save_record(w, w->key, role);
 }

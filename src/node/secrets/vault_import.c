@@ -95,9 +95,9 @@ static const char *fingerprint(struct vault_work *w, const struct secret *s, boo
     }
     buf_open(&b, w->arena->alloc);
     secret_write(&copy, &b);
-    login_secret_hash(buf_all(&b), hash);
+    login_hash_secret(buf_all(&b), hash);
     buf_close(&b);
-    return vault_hex(w, span_of(hash, BEARER_HASH / 2));
+    return vault_encode_hex(w, span_of(hash, BEARER_HASH / 2));
 }
 
 static bool is_same(struct vault_work *w, const struct imported_secret *im,
@@ -120,8 +120,8 @@ static void write_secret(struct vault_work *w, struct imported_secret *im, const
     struct buf b;
     for (size_t i = 0; i < im->secret.n; i++)
         if (!im->secret.versions[i].destroyed)
-            vault_check(w, secrets_encrypt_version(w->node, &im->ask, im->data[i],
-                                                   &im->secret.versions[i]));
+            vault_check_err(w, secrets_encrypt_version(w->node, &im->ask, im->data[i],
+                                                       &im->secret.versions[i]));
     buf_open(&b, w->arena->alloc);
     secret_write(&im->secret, &b);
     vault_put(w, key, vault_keep(w->arena, &b));
@@ -165,7 +165,7 @@ static bool ensure_namespace_key(struct vault_work *w, const struct vault_mount 
     txn_if_unchanged(w->txn, w->node->machine.kv, ring.at);
     if (secrets_store_get(w->node, ring.at))
         return true;
-    w->waits = vault_check(w, ring_add(w->call, &ring, true));
+    w->waits = vault_check_err(w, ring_add_key(w->call, &ring, true));
     return vault_write_and_rerun(w, NULL);
 }
 
@@ -187,8 +187,8 @@ bool vault_on_import(struct vault_work *w)
         return VAULT_BAD(w, "an import takes a key-value mount and at most %d secrets",
                          IMPORT_SECRETS_MAX);
     if (!seal_is_unsealed(w->node))
-        return vault_check(w, ERR_SEALED);
-    if (!vault_require_version(w) || (!dry && !ensure_namespace_key(w, &m)))
+        return vault_check_err(w, ERR_SEALED);
+    if (!vault_require_cluster_version(w) || (!dry && !ensure_namespace_key(w, &m)))
         return false;
     vault_respond_data(w, json_object());
     json_object_foreach(secrets, path, given)

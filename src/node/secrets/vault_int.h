@@ -131,10 +131,10 @@ struct vault_work {
 /* Fails the request with this HTTP status and message. Has no effect if the request has already
  * failed or is waiting. */
 void vault_fail(struct vault_work *w, int status, const char *text);
-bool vault_check(struct vault_work *w, enum err e); /* fails the request unless e is ERR_OK */
-bool vault_fail_not_found(struct vault_work *w);    /* fails the request with an empty 404 */
+bool vault_check_err(struct vault_work *w, enum err e); /* fails the request unless e is ERR_OK */
+bool vault_fail_not_found(struct vault_work *w);        /* fails the request with an empty 404 */
 /* Fails the request if the cluster version is below VAULT_LEVEL. */
-bool vault_require_version(struct vault_work *w);
+bool vault_require_cluster_version(struct vault_work *w);
 void vault_warn(struct vault_work *w, const char *text);
 /* Releases `value` when the handler's current run ends. */
 json_t *vault_autorelease(struct vault_work *w, json_t *value);
@@ -146,7 +146,7 @@ bool vault_respond_keys(struct vault_work *w, json_t *names); /* sets the respon
 bool vault_write_and_rerun(struct vault_work *w, bool *done);
 bool vault_ensure_root_key(
     struct vault_work *w); /* creates the root key if needed; fails if sealed */
-void vault_run_pass(struct vault_work *w, bool (*handler)(struct vault_work *w));
+void vault_run_handler(struct vault_work *w, bool (*handler)(struct vault_work *w));
 
 /* ---- vault_job.c ---- */
 
@@ -164,43 +164,45 @@ int64_t vault_now_ms(const struct vault_work *w);
 /* True if the cluster version is at least VAULT_LEVEL. */
 bool vault_has_cluster_version(const struct vault_work *w);
 const struct kv_version *vault_store_get(struct vault_work *w, const char *key);
-int64_t vault_count(struct vault_work *w, const char *prefix);
+int64_t vault_count_keys(struct vault_work *w, const char *prefix);
 /* Returns the JSON record at `key`, or NULL if it is absent or unreadable (which fails the
- * request). The record is shared, so modify only a copy made with vault_copy. */
-json_t *vault_record(struct vault_work *w, const char *key);
-json_t *vault_copy(struct vault_work *w, json_t *record);    /* an empty object if record is NULL */
-json_t *vault_parse(struct vault_work *w, struct span text); /* NULL if text is not JSON */
-json_t *vault_cached(struct vault_work *w, json_t *cache, struct span text,
-                     json_t *(*read)(struct span text, char *why));
-struct span vault_dump(struct vault_work *w, json_t *value);
+ * request). The record is shared, so modify only a copy made with vault_copy_json. */
+json_t *vault_read_record(struct vault_work *w, const char *key);
+json_t *vault_copy_json(struct vault_work *w,
+                        json_t *record); /* an empty object if record is NULL */
+json_t *vault_parse_json(struct vault_work *w, struct span text); /* NULL if text is not JSON */
+json_t *vault_parse_cached(struct vault_work *w, json_t *cache, struct span text,
+                           json_t *(*read)(struct span text, char *why));
+struct span vault_encode_json(struct vault_work *w, json_t *value);
 /* vault_guard_key makes the transaction conditional on the key being unchanged. vault_put,
- * vault_save and vault_remove add that condition too. */
+ * vault_save_record and vault_remove add that condition too. */
 void vault_guard_key(struct vault_work *w, const char *key);
 void vault_put(struct vault_work *w, const char *key, struct span value);
-bool vault_save(struct vault_work *w, const char *key, json_t *record);
+bool vault_save_record(struct vault_work *w, const char *key, json_t *record);
 void vault_remove(struct vault_work *w, const char *key);
-void vault_remove_all(struct vault_work *w, const char *prefix);
+void vault_remove_prefix(struct vault_work *w, const char *prefix);
 /* Lists the direct children of a prefix, with a trailing slash on those that have descendants. If
  * deep is set, lists all keys under the prefix. */
 json_t *vault_names(struct vault_work *w, const char *prefix, bool deep);
 /* Returns the store key of a record that belongs to the request's mount. */
-const char *vault_key_of(struct vault_work *w, const char *kind, const char *name);
+const char *vault_record_key(struct vault_work *w, const char *kind, const char *name);
 /* Serves GET, LIST and DELETE of w->key and returns NULL. For POST, returns the modified record,
  * which the caller validates and saves. */
 json_t *vault_edit_record(struct vault_work *w, const char *shown_fields);
 bool vault_check_name(struct vault_work *w, const char *name);
 
-const char *vault_hex(struct vault_work *w, struct span bytes);
-struct span vault_unhex(struct vault_work *w, struct span hex);
-const char *vault_hash(struct vault_work *w, const char *text); /* SHA-256, in hexadecimal */
-const char *vault_base64(struct vault_work *w, struct span bytes, bool url);
+const char *vault_encode_hex(struct vault_work *w, struct span bytes);
+struct span vault_decode_hex(struct vault_work *w, struct span hex);
+const char *vault_sha256_hex(struct vault_work *w, const char *text); /* SHA-256, in hexadecimal */
+const char *vault_encode_base64(struct vault_work *w, struct span bytes, bool url);
 /* Decodes base64. Returns NULL on success, or an error message. */
-const char *vault_unbase64(struct vault_work *w, const char *text, struct span *out);
-struct span vault_random(struct vault_work *w, size_t bytes);
-const char *vault_uuid(struct vault_work *w, const char *hex); /* a random UUID if hex is NULL */
-const char *vault_time(struct vault_work *w, int64_t ms);
-struct span vault_join(struct vault_work *w, json_t *list); /* comma-separated */
-json_t *vault_split(struct vault_work *w, struct span list);
+const char *vault_decode_base64(struct vault_work *w, const char *text, struct span *out);
+struct span vault_random_bytes(struct vault_work *w, size_t bytes);
+const char *vault_make_uuid(struct vault_work *w,
+                            const char *hex); /* a random UUID if hex is NULL */
+const char *vault_format_time(struct vault_work *w, int64_t ms);
+struct span vault_join_commas(struct vault_work *w, json_t *list); /* comma-separated */
+json_t *vault_split_commas(struct vault_work *w, struct span list);
 
 /* ---- vault_mount.c ---- */
 
@@ -208,7 +210,7 @@ json_t *vault_split(struct vault_work *w, struct span list);
 const char *vault_mount_find(struct vault_work *w, const char *path, struct vault_mount *out);
 bool vault_mount_exists(struct vault_work *w, const struct vault_mount *m);
 /* Makes the transaction conditional on the mount not having been disabled. */
-void vault_mount_guard(struct vault_work *w, const struct vault_mount *m);
+void vault_guard_mount(struct vault_work *w, const struct vault_mount *m);
 int64_t vault_mount_ttl_s(const struct vault_mount *m, bool max);
 const char *vault_mount_accessor(struct vault_work *w, const struct vault_mount *m);
 /* Returns the store prefix of the mount's secrets, transit keys or roles. */
@@ -232,7 +234,7 @@ bool vault_roles_allow(struct vault_work *w, const struct bearer_token *t, const
                        bool writes);
 bool vault_mount_is_visible(struct vault_work *w, const struct vault_mount *m);
 const char *vault_client_address(struct vault_work *w); /* the caller's IP address */
-const char *vault_entity(struct vault_work *w, const struct bearer_token *t);
+const char *vault_entity_id(struct vault_work *w, const struct bearer_token *t);
 
 /* ---- vault_policy.c ---- */
 
@@ -273,13 +275,13 @@ bool vault_check_role(struct vault_work *w, json_t *role); /* validates the VAUL
 
 /* ---- other files ---- */
 
-bool vault_wrap_answer(struct vault_work *w); /* replaces w->answer with a wrapping token */
+bool vault_wrap_response(struct vault_work *w); /* replaces w->answer with a wrapping token */
 void vault_expire_secret_ids(struct node *n);
 /* True if the secret that `a` names was imported from another Vault. */
 bool vault_was_imported(struct node *n, const struct secret_ask *a);
 /* Passes the request to secret.c, which completes it through vault_secret_on_result or
  * vault_secret_on_error. */
-bool vault_delegate(struct vault_work *w, struct secret_ask *ask);
+bool vault_forward_to_secrets(struct vault_work *w, struct secret_ask *ask);
 void vault_secret_on_result(struct call *call, struct secret_answer *a);
 void vault_secret_on_error(struct call *call, enum err e, const char *detail);
 bool vault_write_seal_status(struct vault_work *w, const struct secret_answer *a);

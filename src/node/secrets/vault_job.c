@@ -61,7 +61,7 @@ static void job_done(struct job *job)
     bool stopped = atomic_load(&j->state->stop);
     j->thread->jobs--;
     w->job_result = vault_keep(w->arena, &j->out);
-    if (!call_back(w->call))
+    if (!call_release_hold(w->call))
         return;
     if (stopped)
         call_refuse(&w->pipeline, ERR_STOPPED);
@@ -89,7 +89,7 @@ bool vault_job(struct vault_work *w, enum vault_lane lane,
         t = s->threads[lane][i].jobs < t->jobs ? &s->threads[lane][i] : t;
     if (t->jobs >= VAULT_JOBS_MAX / VAULT_LANE_THREADS) {
         n->metrics.vault_jobs_full++;
-        return vault_check(w, ERR_OVERLOADED);
+        return vault_check_err(w, ERR_OVERLOADED);
     }
     if (!t->worker)
         t->worker = thread_open(&n->alloc, n->loop, "confman-vault", THREAD_NORMAL);

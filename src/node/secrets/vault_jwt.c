@@ -80,8 +80,8 @@ static void run_check(void *arguments, struct buf *out)
     s->checked = true;
 }
 
-bool vault_signature_check(struct vault_work *w, struct vault_signature *s, json_t *pems,
-                           const char *key_set)
+bool vault_verify_signature(struct vault_work *w, struct vault_signature *s, json_t *pems,
+                            const char *key_set)
 {
     if (s->checked)
         return true;
@@ -108,7 +108,7 @@ struct jwt_progress {
 static json_t *issuer_cache(struct vault_work *w, json_t *config)
 {
     json_t *all = vault_state(w->node)->key_sets;
-    const char *name = vault_hash(w, (const char *)vault_dump(w, config).data);
+    const char *name = vault_sha256_hex(w, (const char *)vault_encode_json(w, config).data);
     if (!vault_has(all, name) && json_object_size(all) >= KEY_SETS_MAX)
         json_object_clear(all);
     if (!vault_has(all, name))
@@ -116,7 +116,7 @@ static json_t *issuer_cache(struct vault_work *w, json_t *config)
     return json_object_get(all, name);
 }
 
-struct span vault_url_base(const char *url)
+struct span vault_trim_url_slash(const char *url)
 {
     return span_of(url, strlen(url) - (url[0] && url[strlen(url) - 1] == '/'));
 }
@@ -137,7 +137,7 @@ static const char *cache_key_set(struct vault_work *w, const struct jwt_progress
  * failed. */
 static bool fetch_keys(struct vault_work *w, struct jwt_progress *p, json_t *config)
 {
-    struct span base = vault_url_base(vault_string(config, "oidc_discovery_url"));
+    struct span base = vault_trim_url_slash(vault_string(config, "oidc_discovery_url"));
     const char *ca = vault_string(config, base.len ? "oidc_discovery_ca_pem" : "jwks_ca_pem");
     json_t *known = issuer_cache(w, config);
     struct oidc_discovery d;
@@ -152,11 +152,12 @@ static bool fetch_keys(struct vault_work *w, struct jwt_progress *p, json_t *con
                            ca);
     }
     if (p->fetch.err != ERR_OK || p->fetch.request.status != 200) {
-        p->problem = vault_fetch_error(w, &p->fetch);
+        p->problem = vault_log_fetch_error(w, &p->fetch);
     } else if (p->stage == FETCHING) {
         p->problem = cache_key_set(w, p, known);
     } else if (oidc_discovery_read(w->job_result, w->arena, &d) != ERR_OK ||
-               !span_equal(vault_url_base(p->issuer = arena_text(w->arena, d.issuer)), base)) {
+               !span_equal(vault_trim_url_slash(p->issuer = arena_text(w->arena, d.issuer)),
+                           base)) {
         p->problem = "the discovery document does not name this URL as its issuer";
     } else {
         p->stage = FETCHING;
@@ -167,7 +168,7 @@ static bool fetch_keys(struct vault_work *w, struct jwt_progress *p, json_t *con
     return true;
 }
 
-const char *vault_fetch_error(struct vault_work *w, const struct vault_fetch *f)
+const char *vault_log_fetch_error(struct vault_work *w, const struct vault_fetch *f)
 {
     const char *why = f->err == ERR_OK            ? VAULT_TEXT(w, "status %d", f->request.status)
                       : f->err == ERR_BAD_REQUEST ? "only https, or http to this machine, is asked"
@@ -195,12 +196,12 @@ static bool check_signature(struct vault_work *w, struct jwt_progress *p, json_t
     }
     if (!json_array_size(pems) && !vault_has(known, "keys"))
         return VAULT_FAIL(w, 503, "the issuer's keys cannot be fetched: see the server's log");
-    return vault_signature_check(w, &p->signature, pems, vault_string(known, "keys"));
+    return vault_verify_signature(w, &p->signature, pems, vault_string(known, "keys"));
 }
 
 /* ---- configuration ---- */
 
-bool vault_jwt_check_keys(struct vault_work *w, json_t *pems)
+bool vault_jwt_validate_pem_keys(struct vault_work *w, json_t *pems)
 {
     static const char *const kinds[] = { "RS256", "ES256", "ES384", "ES512", "EdDSA", NULL };
     for (size_t i = 0; i < json_array_size(pems); i++) {
@@ -224,9 +225,10 @@ bool vault_on_jwt_config(struct vault_work *w)
 {
     struct jwt_progress *p = w->state =
         w->state ? w->state : ARENA_NEW(w->arena, struct jwt_progress);
-    const char *key = vault_key_of(w, "config", "");
+    const char *key = vault_record_key(w, "config", "");
     const char *shown = VAULT_TEXT(w, "%s " VAULT_JWT_CONFIG_UNSET, w->route->fields);
-    json_t *pems = json_object_get(w->in, "jwt_validation_pubkeys"), *stored = vault_record(w, key);
+    json_t *pems = json_object_get(w->in, "jwt_validation_pubkeys"),
+           *stored = vault_read_record(w, key);
     json_t *algs = json_object_get(w->in, "jwt_supported_algs");
     int urls = !vault_is(w->in, "jwks_url", "") + !vault_is(w->in, "oidc_discovery_url", "");
     if (w->request.method == VAULT_GET)
@@ -236,12 +238,12 @@ bool vault_on_jwt_config(struct vault_work *w)
         return VAULT_BAD(w, "exactly one of 'jwt_validation_pubkeys', 'jwks_url' or "
                             "'oidc_discovery_url' must be set");
     for (size_t i = 0; i < json_array_size(algs); i++)
-        if (!vault_lists(vault_split(w, SPAN(ALGORITHMS)), vault_item(algs, i)))
+        if (!vault_lists(vault_split_commas(w, SPAN(ALGORITHMS)), vault_item(algs, i)))
             return VAULT_BAD(w, "jwt_supported_algs are some of " ALGORITHMS);
-    if (!vault_jwt_check_keys(w, pems) || (urls && !fetch_keys(w, p, w->in)))
+    if (!vault_jwt_validate_pem_keys(w, pems) || (urls && !fetch_keys(w, p, w->in)))
         return false;
     return p->problem ? VAULT_BAD(w, "error fetching the issuer's keys: %s", p->problem)
-                      : vault_save(w, key, w->in);
+                      : vault_save_record(w, key, w->in);
 }
 
 bool vault_on_jwt_role(struct vault_work *w)
@@ -266,7 +268,7 @@ bool vault_on_jwt_role(struct vault_work *w)
             return VAULT_BAD(
                 w, "metadata key \"role\" is reserved and may not be a mapping destination");
     }
-    return vault_check_role(w, role) && vault_save(w, w->key, role);
+    return vault_check_role(w, role) && vault_save_record(w, w->key, role);
 }
 
 /* ---- claims: each check returns NULL, or the reason to reject the login ---- */
@@ -295,7 +297,7 @@ static const char *claim_text(struct vault_work *w, json_t *value)
 {
     const char *text = json_string_value(value);
     if (json_is_number(value) || json_is_boolean(value))
-        return (const char *)vault_dump(w, value).data;
+        return (const char *)vault_encode_json(w, value).data;
     return text && strlen(text) == json_string_length(value) && strlen(text) <= CLAIM_MAX ? text
                                                                                           : NULL;
 }
@@ -396,12 +398,12 @@ static const char *map_claims(struct vault_work *w, json_t *claims, struct vault
 
 /* ---- login ---- */
 
-bool vault_jwt_role(struct vault_work *w, const char *name, struct vault_login *l)
+bool vault_jwt_find_login_role(struct vault_work *w, const char *name, struct vault_login *l)
 {
     const char *folded = vault_lower(VAULT_TEXT(w, "%.200s", name));
-    *l = (struct vault_login){ .role_key = vault_key_of(w, "role", folded),
-                               .meta = vault_copy(w, NULL) };
-    l->role = vault_record(w, l->role_key);
+    *l = (struct vault_login){ .role_key = vault_record_key(w, "role", folded),
+                               .meta = vault_copy_json(w, NULL) };
+    l->role = vault_read_record(w, l->role_key);
     vault_set(l->meta, "role", folded);
     if (!name[0])
         return VAULT_BAD(w, "missing role");
@@ -409,11 +411,12 @@ bool vault_jwt_role(struct vault_work *w, const char *name, struct vault_login *
 }
 
 /* A token that was read from a file may end with a line break, which is stripped. */
-json_t *vault_jwt_split(struct vault_work *w, struct jwt_parts *out)
+json_t *vault_jwt_parse_unverified(struct vault_work *w, struct jwt_parts *out)
 {
     const char *given = vault_string(w->in, "jwt");
     struct span text = arena_copy(w->arena, span_of(given, strcspn(given, " \r\n")));
-    json_t *claims = jwt_split(text, w->arena, out) == ERR_OK ? vault_parse(w, out->claims) : NULL;
+    json_t *claims =
+        jwt_split(text, w->arena, out) == ERR_OK ? vault_parse_json(w, out->claims) : NULL;
     json_object_set_new(w->in, "jwt", vault_json(text));
     if (!json_is_object(claims))
         vault_fail(w, 400, text.len ? "error validating token: it is not a JWT" : "missing jwt");
@@ -424,15 +427,16 @@ bool vault_on_jwt_login(struct vault_work *w)
 {
     struct jwt_progress *p = w->state =
         w->state ? w->state : ARENA_NEW(w->arena, struct jwt_progress);
-    json_t *config = vault_record(w, vault_key_of(w, "config", "")), *claims;
+    json_t *config = vault_read_record(w, vault_record_key(w, "config", "")), *claims;
     json_t *algs = json_object_get(config, "jwt_supported_algs");
     const char *role = vault_string(w->in, "role"), *why;
     const struct jwt_parts *parts = &p->signature.parts;
     struct vault_login l;
     if (!config)
         return VAULT_BAD(w, "could not load configuration");
-    if (!vault_jwt_role(w, role[0] ? role : vault_string(config, "default_role"), &l) ||
-        !(claims = vault_jwt_split(w, &p->signature.parts)) || !check_signature(w, p, config))
+    if (!vault_jwt_find_login_role(w, role[0] ? role : vault_string(config, "default_role"), &l) ||
+        !(claims = vault_jwt_parse_unverified(w, &p->signature.parts)) ||
+        !check_signature(w, p, config))
         return false;
     if (!p->signature.valid ||
         (json_array_size(algs) && !vault_lists(algs, arena_text(w->arena, parts->alg))))

@@ -24,15 +24,15 @@ bool vault_key_load(struct vault_work *w, const char *at, struct vault_key *k)
                              .ring = { span_text(at), SECRET_OF_TRANSIT,
                                        span_text(at + strlen(SECRET_TRANSIT)) } };
     if (!vault_check_name(w, k->name) ||
-        !vault_check(w, seal_read_ring(w->node, k->ring.at, &k->versions)))
+        !vault_check_err(w, seal_read_ring(w->node, k->ring.at, &k->versions)))
         return false;
     k->settings = k->versions.settings.len
-                      ? vault_parse(w, k->versions.settings)
+                      ? vault_parse_json(w, k->versions.settings)
                       : vault_autorelease(w, json_pack("{sssb}", "type", "aes256-gcm96",
                                                        "deletion_allowed", k->versions.deletable));
-    k->type = crypto_type(vault_string(k->settings, "type"), 0);
+    k->type = crypto_key_type(vault_string(k->settings, "type"), 0);
     update_version_range(k);
-    return k->type || vault_check(w, ERR_FORMAT);
+    return k->type || vault_check_err(w, ERR_FORMAT);
 }
 
 static bool load_existing(struct vault_work *w, struct vault_key *k)
@@ -54,8 +54,8 @@ static struct span key_aad(struct vault_work *w, const struct vault_key *k,
     return seal_build_aad(w->node, purpose, k->ring.name, SPAN_NONE, version);
 }
 
-const char *vault_key_material(struct vault_work *w, const struct vault_key *k, int64_t version,
-                               struct vault_material *out)
+const char *vault_key_decrypt_material(struct vault_work *w, const struct vault_key *k,
+                                       int64_t version, struct vault_material *out)
 {
     const struct secret_key *v = version_of(k, version);
     uint8_t *own = arena_alloc(w->arena, CIPHER_KEY + VAULT_HMAC_KEY), root[CIPHER_KEY];
@@ -71,7 +71,7 @@ const char *vault_key_material(struct vault_work *w, const struct vault_key *k, 
     out->public_key = v->public_key;
     out->bound = !v->material.len;
     if (e == ERR_OK && out->bound) {
-        crypto_derive(out->key, SPAN("hmac"), own + CIPHER_KEY, VAULT_HMAC_KEY);
+        crypto_derive_key(out->key, SPAN("hmac"), own + CIPHER_KEY, VAULT_HMAC_KEY);
     } else if (e == ERR_OK) {
         buf_open(&b, w->arena->alloc);
         bool good = cipher_open(own, key_aad(w, k, SECRET_OF_MATERIAL, version), v->material, &b);
@@ -81,20 +81,20 @@ const char *vault_key_material(struct vault_work *w, const struct vault_key *k, 
     }
     if (e == ERR_OK && k->type->family == CRYPTO_AEAD && out->key.len < k->type->bytes)
         e = ERR_CORRUPT;
-    return vault_check(w, e) ? NULL : err_text(e);
+    return vault_check_err(w, e) ? NULL : err_text(e);
 }
 
-bool vault_key_add(struct vault_work *w, struct vault_key *k, int64_t version, int64_t created_ms,
-                   const struct vault_material *m)
+bool vault_key_add_version(struct vault_work *w, struct vault_key *k, int64_t version,
+                           int64_t created_ms, const struct vault_material *m)
 {
     struct secret_keys *all = &k->versions;
     struct secret_key v = { version, created_ms, .public_key = m->public_key };
-    struct span own = vault_random(w, CIPHER_KEY);
+    struct span own = vault_random_bytes(w, CIPHER_KEY);
     uint8_t root[CIPHER_KEY];
     struct buf b;
     if (all->n == SECRET_KEYS_MAX)
         return VAULT_BAD(w, "a key has at most %d versions: trim the oldest", SECRET_KEYS_MAX);
-    if (!vault_check(w, seal_get_root_key(w->node, NULL, root)))
+    if (!vault_check_err(w, seal_get_root_key(w->node, NULL, root)))
         return false;
     cipher_id(root, v.by);
     v.box = seal_encrypt(w->node, root, key_aad(w, k, SECRET_OF_TRANSIT, version), own);
@@ -120,19 +120,19 @@ bool vault_key_save(struct vault_work *w, struct vault_key *k)
     const char *why;
     struct buf b;
     if (vault_has_cluster_version(w))
-        k->versions.settings = vault_dump(w, k->settings);
+        k->versions.settings = vault_encode_json(w, k->settings);
     else if (!vault_autorelease(w, vault_fields(w->node->machine.level < MACHINE_LEVEL_KEYS
                                                     ? "type:s=aes256-gcm96"
                                                     : "type:s=aes256-gcm96 deletion_allowed:b",
                                                 k->settings, w->arena, &why)))
-        return vault_require_version(w);
+        return vault_require_cluster_version(w);
     k->versions.deletable = vault_flag(k->settings, "deletion_allowed");
     update_version_range(k);
     buf_open(&b, w->arena->alloc);
     secret_keys_write(&k->versions, &b);
     struct span bytes = vault_keep(w->arena, &b);
     vault_guard_key(w, SECRET_SEAL); /* fails if the root keys have changed */
-    vault_mount_guard(w, &w->mount);
+    vault_guard_mount(w, &w->mount);
     vault_put(w, k->at, bytes);
     return bytes.len <= SECRET_RECORD_MAX ||
            VAULT_BAD(w, "the versions of a key take at most 1 MiB: trim the oldest");
@@ -142,39 +142,39 @@ bool vault_key_save(struct vault_work *w, struct vault_key *k)
 
 static void generate_pair(void *arguments, struct buf *out)
 {
-    const struct crypto_type *type = arguments;
+    const struct crypto_key_type *type = arguments;
     struct buf key;
     buf_open(&key, out->alloc);
-    crypto_generate(type, &key);
+    crypto_generate_key_pair(type, &key);
     buf_u8(out, (uint8_t)type->number);
     buf_sized(out, buf_all(&key));
-    CHECK(crypto_public(type, buf_all(&key), out));
+    CHECK(crypto_export_public_key(type, buf_all(&key), out));
     buf_close(&key);
 }
 
 bool vault_key_rotate(struct vault_work *w, struct vault_key *k)
 {
-    struct vault_material m = { .hmac = vault_random(w, VAULT_HMAC_KEY) };
+    struct vault_material m = { .hmac = vault_random_bytes(w, VAULT_HMAC_KEY) };
     int64_t size = vault_number(k->settings, "key_size");
     if (!vault_ensure_root_key(w))
         return false;
     if (k->type->family == CRYPTO_HMAC) {
         m.key = m.hmac =
-            size > 0 && size <= VAULT_HMAC_KEY_MAX ? vault_random(w, (size_t)size) : m.hmac;
+            size > 0 && size <= VAULT_HMAC_KEY_MAX ? vault_random_bytes(w, (size_t)size) : m.hmac;
     } else if (k->type->family == CRYPTO_AEAD) {
-        m.key = vault_random(w, k->type->bytes);
+        m.key = vault_random_bytes(w, k->type->bytes);
     } else if (w->job_result.len && w->job_result.data[0] == k->type->number) {
         m.public_key = span_from(w->job_result, 1);
         CHECK(span_sized(&m.public_key, SIZE_MAX, &m.key));
     } else {
-        struct crypto_type *type = ARENA_NEW(w->arena, struct crypto_type);
+        struct crypto_key_type *type = ARENA_NEW(w->arena, struct crypto_key_type);
         *type = *k->type;
         return vault_job(w, VAULT_LANE_SLOW, generate_pair, type);
     }
-    return vault_key_add(w, k, k->latest + 1, vault_now_ms(w), &m) && vault_key_save(w, k);
+    return vault_key_add_version(w, k, k->latest + 1, vault_now_ms(w), &m) && vault_key_save(w, k);
 }
 
-static bool can_derive(const struct crypto_type *type)
+static bool can_derive(const struct crypto_key_type *type)
 {
     return type->family == CRYPTO_AEAD || type->family == CRYPTO_ED25519;
 }
@@ -186,11 +186,11 @@ static bool check_rotate_period(struct vault_work *w, json_t *settings)
            VAULT_BAD(w, "auto rotate period must be 0 to disable or at least an hour");
 }
 
-bool vault_key_define(struct vault_work *w, struct vault_key *k, json_t *settings)
+bool vault_key_init_settings(struct vault_work *w, struct vault_key *k, json_t *settings)
 {
     const char *type = vault_string(settings, "type");
     int64_t size = vault_number(settings, "key_size");
-    k->type = crypto_type(type[0] ? type : NULL, 0);
+    k->type = crypto_key_type(type[0] ? type : NULL, 0);
     if (!k->type)
         return VAULT_BAD(w, "unknown key type %.100s", type);
     k->settings = vault_autorelease(
@@ -287,8 +287,8 @@ bool vault_on_key_usage(struct vault_work *w)
 
 /* ---- key descriptions ---- */
 
-const char *vault_key_public(struct vault_work *w, const struct vault_key *k,
-                             const struct secret_key *v)
+const char *vault_key_encode_public(struct vault_work *w, const struct vault_key *k,
+                                    const struct secret_key *v)
 {
     struct vault_material m;
     struct span context;
@@ -296,15 +296,15 @@ const char *vault_key_public(struct vault_work *w, const struct vault_key *k,
     if (k->type->family != CRYPTO_ED25519)
         return arena_text(w->arena, v->public_key);
     if (!vault_flag(k->settings, "derived"))
-        return vault_base64(w, v->public_key, false);
-    if (vault_unbase64(w, vault_string(w->in, "context"), &context) || !context.len ||
-        context.len > CRYPTO_CONTEXT_MAX || vault_key_material(w, k, v->number, &m))
+        return vault_encode_base64(w, v->public_key, false);
+    if (vault_decode_base64(w, vault_string(w->in, "context"), &context) || !context.len ||
+        context.len > CRYPTO_CONTEXT_MAX || vault_key_decrypt_material(w, k, v->number, &m))
         return "";
     uint8_t *seed = arena_alloc(w->arena, CRYPTO_SEED);
-    crypto_derive(m.key, context, seed, CRYPTO_SEED);
+    crypto_derive_key(m.key, context, seed, CRYPTO_SEED);
     buf_open(&b, w->arena->alloc);
-    CHECK(crypto_public(k->type, span_of(seed, CRYPTO_SEED), &b));
-    return vault_base64(w, vault_keep(w->arena, &b), false);
+    CHECK(crypto_export_public_key(k->type, span_of(seed, CRYPTO_SEED), &b));
+    return vault_encode_base64(w, vault_keep(w->arena, &b), false);
 }
 
 static json_t *describe_versions(struct vault_work *w, const struct vault_key *k)
@@ -316,8 +316,9 @@ static json_t *describe_versions(struct vault_work *w, const struct vault_key *k
                                 k->type->family == CRYPTO_AEAD
                                     ? json_integer(v->created_ms / 1000)
                                     : json_pack("{ssssssssss}", "name", k->type->algorithm,
-                                                "creation_time", vault_time(w, v->created_ms),
-                                                "public_key", vault_key_public(w, k, v),
+                                                "creation_time",
+                                                vault_format_time(w, v->created_ms), "public_key",
+                                                vault_key_encode_public(w, k, v),
                                                 "certificate_chain", "", "hybrid_public_key", ""));
     return out;
 }
@@ -372,7 +373,7 @@ bool vault_on_key(struct vault_work *w)
         return k.latest ? vault_key_rotate_if_due(w, &k) && describe(w, &k)
                         : vault_fail_not_found(w);
     if (!k.latest)
-        return vault_key_define(w, &k, w->in) && vault_key_rotate(w, &k) && describe(w, &k);
+        return vault_key_init_settings(w, &k, w->in) && vault_key_rotate(w, &k) && describe(w, &k);
     json_object_foreach(w->in, name, value)
     {
         if (!vault_asks_nothing(value) && !json_equal(value, json_object_get(k.settings, name)))

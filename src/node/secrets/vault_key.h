@@ -21,7 +21,7 @@ struct vault_key {
     struct secret_keys versions; /* empty if the key does not exist */
     size_t room;                 /* capacity of versions.items; 0 until a version is added */
     json_t *settings;
-    const struct crypto_type *type;
+    const struct crypto_key_type *type;
     int64_t latest, oldest; /* oldest is the lowest version that may be used */
 };
 
@@ -32,17 +32,17 @@ struct vault_material {
 
 bool vault_key_load(struct vault_work *w, const char *at, struct vault_key *out);
 /* Decrypts the key material of a version. Returns NULL on success, or an error message. */
-const char *vault_key_material(struct vault_work *w, const struct vault_key *k, int64_t version,
-                               struct vault_material *out);
+const char *vault_key_decrypt_material(struct vault_work *w, const struct vault_key *k,
+                                       int64_t version, struct vault_material *out);
 /* Returns the public key in Vault's format. For a derived key, it uses the request's context. */
-const char *vault_key_public(struct vault_work *w, const struct vault_key *k,
-                             const struct secret_key *v);
+const char *vault_key_encode_public(struct vault_work *w, const struct vault_key *k,
+                                    const struct secret_key *v);
 /* Adds a version in memory. Call vault_ensure_root_key first, and vault_key_save afterwards. */
-bool vault_key_add(struct vault_work *w, struct vault_key *k, int64_t version, int64_t created_ms,
-                   const struct vault_material *m);
+bool vault_key_add_version(struct vault_work *w, struct vault_key *k, int64_t version,
+                           int64_t created_ms, const struct vault_material *m);
 bool vault_key_save(struct vault_work *w, struct vault_key *k);
 /* Validates the settings of a new key and assigns them to k. */
-bool vault_key_define(struct vault_work *w, struct vault_key *k, json_t *settings);
+bool vault_key_init_settings(struct vault_work *w, struct vault_key *k, json_t *settings);
 /* Generates the next version and saves the key. */
 bool vault_key_rotate(struct vault_work *w, struct vault_key *k);
 /* Rotates the key if its latest version is too old or has performed too many encryptions. */

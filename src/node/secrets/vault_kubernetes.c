@@ -22,7 +22,7 @@ static bool save_reviewer(struct vault_work *w, struct vault_key *k)
     }
     k->versions = (struct secret_keys){ 0 };
     vault_set(k->settings, "type", "hmac");
-    return vault_ensure_root_key(w) && vault_key_add(w, k, 1, vault_now_ms(w), &m) &&
+    return vault_ensure_root_key(w) && vault_key_add_version(w, k, 1, vault_now_ms(w), &m) &&
            vault_key_save(w, k);
 }
 
@@ -31,13 +31,13 @@ static const char *review_url(struct vault_work *w, json_t *config)
     const char *host = vault_string(config, "kubernetes_host");
     return VAULT_TEXT(w, "%s%s/apis/authentication.k8s.io/v1/tokenreviews",
                       strstr(host, "://") ? "" : "https://",
-                      arena_text(w->arena, vault_url_base(host)));
+                      arena_text(w->arena, vault_trim_url_slash(host)));
 }
 
 bool vault_on_kubernetes_config(struct vault_work *w)
 {
-    const char *key = vault_key_of(w, "config", "");
-    json_t *stored = vault_record(w, key);
+    const char *key = vault_record_key(w, "config", "");
+    json_t *stored = vault_read_record(w, key);
     struct vault_key reviewer;
     if (!load_reviewer(w, &reviewer) || (w->request.method == VAULT_GET && !stored))
         return vault_fail_not_found(w);
@@ -50,11 +50,11 @@ bool vault_on_kubernetes_config(struct vault_work *w)
     }
     if (vault_is(w->in, "kubernetes_host", "") || !fetch_allows(review_url(w, w->in)))
         return VAULT_BAD(w, "kubernetes_host must be the https address of the API server");
-    if (!vault_jwt_check_keys(w, json_object_get(w->in, "pem_keys")) ||
+    if (!vault_jwt_validate_pem_keys(w, json_object_get(w->in, "pem_keys")) ||
         !save_reviewer(w, &reviewer))
         return false;
     json_object_del(w->in, "token_reviewer_jwt");
-    return vault_save(w, key, w->in);
+    return vault_save_record(w, key, w->in);
 }
 
 bool vault_on_kubernetes_role(struct vault_work *w)
@@ -67,7 +67,7 @@ bool vault_on_kubernetes_role(struct vault_work *w)
         !json_array_size(json_object_get(role, "bound_service_account_namespaces")))
         return VAULT_BAD(
             w, "bound_service_account_names and bound_service_account_namespaces can not be empty");
-    return vault_check_role(w, role) && vault_save(w, w->key, role);
+    return vault_check_role(w, role) && vault_save_record(w, w->key, role);
 }
 
 /* ---- login ---- */
@@ -130,11 +130,11 @@ static bool request_review(struct vault_work *w, json_t *config, json_t *role,
     struct vault_material m = { .key = span_text(jwt) };
     struct vault_key reviewer;
     if (!load_reviewer(w, &reviewer) ||
-        (reviewer.latest && vault_key_material(w, &reviewer, reviewer.latest, &m)))
+        (reviewer.latest && vault_key_decrypt_material(w, &reviewer, reviewer.latest, &m)))
         return false;
     if (!vault_is(role, "audience", ""))
         json_object_set_new(spec, "audiences", json_pack("[s]", vault_string(role, "audience")));
-    f->request.json = (const char *)vault_dump(w, body).data;
+    f->request.json = (const char *)vault_encode_json(w, body).data;
     f->request.headers[f->request.n_headers++] =
         VAULT_TEXT(w, "Authorization: Bearer %s", arena_text(w->arena, m.key));
     if (local && !ca[0] && access(OWN_ACCOUNT "ca.crt", R_OK) == 0)
@@ -146,10 +146,10 @@ static bool request_review(struct vault_work *w, json_t *config, json_t *role,
 static bool on_review_result(struct vault_work *w, const struct vault_fetch *f, json_t *claims,
                              struct vault_login *l)
 {
-    json_t *status = json_object_get(vault_parse(w, w->job_result), "status");
+    json_t *status = json_object_get(vault_parse_json(w, w->job_result), "status");
     json_t *user = json_object_get(status, "user");
     if (f->err != ERR_OK || f->request.status / 100 != 2) {
-        vault_fetch_error(w, f);
+        vault_log_fetch_error(w, f);
         return f->err == ERR_OK && f->request.status / 100 == 4
                    ? reject_login(w, "permission denied")
                    : VAULT_FAIL(w, 503,
@@ -167,18 +167,18 @@ static bool on_review_result(struct vault_work *w, const struct vault_fetch *f, 
 bool vault_on_kubernetes_login(struct vault_work *w)
 {
     struct review *r = w->state = w->state ? w->state : ARENA_NEW(w->arena, struct review);
-    json_t *config = vault_record(w, vault_key_of(w, "config", "")), *claims;
+    json_t *config = vault_read_record(w, vault_record_key(w, "config", "")), *claims;
     json_t *pems = json_object_get(config, "pem_keys");
     struct vault_login l;
     if (!config)
         return VAULT_BAD(w, "could not load backend configuration");
-    if (!vault_jwt_role(w, vault_string(w->in, "role"), &l) ||
-        !(claims = vault_jwt_split(w, &r->signature.parts)) ||
+    if (!vault_jwt_find_login_role(w, vault_string(w->in, "role"), &l) ||
+        !(claims = vault_jwt_parse_unverified(w, &r->signature.parts)) ||
         !check_account(w, config, claims, &l))
         return false;
     if (r->fetch.request.url)
         return on_review_result(w, &r->fetch, claims, &l);
-    if (json_array_size(pems) && !vault_signature_check(w, &r->signature, pems, ""))
+    if (json_array_size(pems) && !vault_verify_signature(w, &r->signature, pems, ""))
         return false;
     if (json_array_size(pems) && !r->signature.valid)
         return reject_login(w, "permission denied");

@@ -2,7 +2,7 @@
  * them. */
 #include "node/secrets/vault_int.h"
 
-bool vault_delegate(struct vault_work *w, struct secret_ask *ask)
+bool vault_forward_to_secrets(struct vault_work *w, struct secret_ask *ask)
 {
     w->rest.secret = ask;
     rest_secret_request(ask, w->arena, &w->rest.request);
@@ -14,7 +14,7 @@ bool vault_on_kv(struct vault_work *w)
 {
     if (w->request.method == VAULT_LIST) {
         w->key = VAULT_TEXT(w, "%s%s", w->key, w->names.name[0] ? "/" : "");
-        return seal_is_unsealed(w->node) ? vault_on_list(w) : vault_check(w, ERR_SEALED);
+        return seal_is_unsealed(w->node) ? vault_on_list(w) : vault_check_err(w, ERR_SEALED);
     }
     struct secret_ask *a = ARENA_NEW(w->arena, struct secret_ask);
     const char *why = vault_kv_ask(w->route->op, w->request.method, w->in, w->arena, a);
@@ -27,7 +27,7 @@ bool vault_on_kv(struct vault_work *w)
         return VAULT_FAIL(w, 413, "the data of one version are 65536 bytes at most");
     if (w->route->op != VAULT_CONFIG && !secret_path_good(a->path))
         return VAULT_BAD(w, "a path has 1 to 1024 bytes, no control characters, no empty part");
-    return vault_delegate(w, a);
+    return vault_forward_to_secrets(w, a);
 }
 
 /* KV version 1 tells clients when to read again: after the secret's own "ttl" field, or else the
@@ -35,7 +35,7 @@ bool vault_on_kv(struct vault_work *w)
 static int64_t refresh_after_s(struct vault_work *w, struct span data)
 {
     const char *why;
-    json_t *all = memmem(data.data, data.len, "\"ttl\"", 5) ? vault_parse(w, data) : NULL;
+    json_t *all = memmem(data.data, data.len, "\"ttl\"", 5) ? vault_parse_json(w, data) : NULL;
     json_t *given = vault_autorelease(w, vault_fields_show("ttl:d", all));
     int64_t own =
         vault_number(vault_autorelease(w, vault_fields("ttl:d", given, w->arena, &why)), "ttl");
@@ -66,7 +66,7 @@ static bool respond_result(struct vault_work *w)
 void vault_secret_on_result(struct call *call, struct secret_answer *a)
 {
     call->vault->state = a;
-    vault_run_pass(call->vault, respond_result);
+    vault_run_handler(call->vault, respond_result);
 }
 
 /* Responds for a missing secret. Deleting a missing secret succeeds. */
@@ -86,7 +86,7 @@ void vault_secret_on_error(struct call *call, enum err e, const char *detail)
     if (e == ERR_SECRET_VERSION && !call->rest->secret->has_check)
         detail = "check-and-set parameter required for this call";
     if (e == ERR_SECRET_NOT_FOUND)
-        vault_run_pass(call->vault, respond_missing);
+        vault_run_handler(call->vault, respond_missing);
     else
         call_refuse_http(call, e, detail);
 }

@@ -106,7 +106,7 @@ const char *vault_mount_find(struct vault_work *w, const char *path, struct vaul
     size_t len = 0, end = strncmp(path, "sys/", 4) == 0 ? 0 : strlen(path);
     for (; !record && len <= end && len <= MOUNT_PATH_MAX; len++) {
         to[len] = path[len] ? path[len] : '/';
-        record = to[len] == '/' ? vault_record(w, key) : NULL;
+        record = to[len] == '/' ? vault_read_record(w, key) : NULL;
     }
     if (record)
         from_record(w, arena_text(w->arena, span_of(path, len - 1)), record, out);
@@ -142,7 +142,7 @@ static bool namespace_exists(struct vault_work *w, const char *name)
 static bool has_data(struct vault_work *w, const struct vault_mount *m)
 {
     return m->engine && ((is_kv(m) && namespace_exists(w, m->store)) ||
-                         vault_count(w, vault_mount_prefix(w, m)) > 0);
+                         vault_count_keys(w, vault_mount_prefix(w, m)) > 0);
 }
 
 static const char *description_of(const struct vault_mount *m)
@@ -158,7 +158,7 @@ bool vault_mount_exists(struct vault_work *w, const struct vault_mount *m)
     return m->engine && (m->record || description_of(m)[0] || has_data(w, m));
 }
 
-void vault_mount_guard(struct vault_work *w, const struct vault_mount *m)
+void vault_guard_mount(struct vault_work *w, const struct vault_mount *m)
 {
     vault_guard_key(w, record_key(w, m->path));
 }
@@ -174,13 +174,13 @@ int64_t vault_mount_ttl_s(const struct vault_mount *m, bool max)
 /* Returns a copy of the mount's record, or a synthesized record for a built-in mount. */
 static json_t *record_of(struct vault_work *w, const struct vault_mount *m)
 {
-    json_t *record = vault_copy(w, m->record);
+    json_t *record = vault_copy_json(w, m->record);
     if (m->record)
         return record;
     vault_set(record, "type", m->type);
     vault_set(record, "store", m->store);
     vault_set(record, "description", description_of(m));
-    vault_set(record, "uuid", vault_uuid(w, vault_hash(w, m->path)));
+    vault_set(record, "uuid", vault_make_uuid(w, vault_sha256_hex(w, m->path)));
     if (is_kv(m))
         json_object_set_new(record, "options", json_pack("{ss}", "version", "2"));
     return record;
@@ -189,7 +189,7 @@ static json_t *record_of(struct vault_work *w, const struct vault_mount *m)
 const char *vault_mount_accessor(struct vault_work *w, const struct vault_mount *m)
 {
     return VAULT_TEXT(w, "%s%s_%.8s", is_auth(m->path) ? "auth_" : "", m->type,
-                      m->record ? vault_string(m->record, "uuid") : vault_hash(w, m->path));
+                      m->record ? vault_string(m->record, "uuid") : vault_sha256_hex(w, m->path));
 }
 
 static json_t *config_of(const struct vault_mount *m, bool effective)
@@ -321,8 +321,8 @@ static bool save_mount(struct vault_work *w, const char *path, json_t *record)
     if (is_auth(path))
         vault_put(w, VAULT_TEXT(w, BEARER_MOUNTS "%s", vault_mount_accessor(w, &m)), SPAN_NONE);
     vault_put(w, VAULT_TEXT(w, STORES "%s", m.store), span_text(path));
-    vault_put(w, TABLE_VERSION, span_text(vault_uuid(w, NULL)));
-    return vault_save(w, record_key(w, path), record);
+    vault_put(w, TABLE_VERSION, span_text(vault_make_uuid(w, NULL)));
+    return vault_save_record(w, record_key(w, path), record);
 }
 
 static bool apply_tuning(struct vault_work *w, json_t *record, json_t *tuning)
@@ -359,9 +359,9 @@ static bool path_is_free(struct vault_work *w, const char *path, enum vault_engi
     if (kind_of(m.type)->fixed || span_is(first, "identity") || !strcmp(path, "auth") ||
         (!strcmp(m.path, "auth/userpass") && !same))
         return VAULT_BAD(w, "cannot mount \"%s/\"", path);
-    if (m.record || (!same && has_data(w, &m)) || vault_count(w, record_key(w, path)))
+    if (m.record || (!same && has_data(w, &m)) || vault_count_keys(w, record_key(w, path)))
         return VAULT_BAD(w, "path is already in use at %s/", m.path + (is_auth(path) ? 5 : 0));
-    return vault_count(w, MOUNTS) < SECRET_NAMESPACES_MAX ||
+    return vault_count_keys(w, MOUNTS) < SECRET_NAMESPACES_MAX ||
            VAULT_BAD(w, "there are at most %d mounts", SECRET_NAMESPACES_MAX);
 }
 
@@ -377,11 +377,11 @@ static const char *new_store(struct vault_work *w, const char *path, const char 
 
 static bool enable(struct vault_work *w, const char *path)
 {
-    const char *type = vault_string(w->in, "type"), *uuid = vault_uuid(w, NULL), *why;
+    const char *type = vault_string(w->in, "type"), *uuid = vault_make_uuid(w, NULL), *why;
     bool versioned = !strcmp(type, "kv-v2");
     const struct kind *k =
         kind_of(versioned || !strcmp(type, "kv-v1") || !strcmp(type, "generic") ? "kv" : type);
-    json_t *record = vault_copy(w, NULL);
+    json_t *record = vault_copy_json(w, NULL);
     json_t *tuning = vault_autorelease(
         w, vault_fields(VAULT_TUNE_FIELDS, json_object_get(w->in, "config"), w->arena, &why));
     struct vault_mount m;
@@ -402,7 +402,7 @@ static bool enable(struct vault_work *w, const char *path)
         return false;
     from_record(w, path, record, &m);
     if (!w->by_policy && !is_kv(&m))
-        return vault_check(w, ERR_PERMISSION_DENIED);
+        return vault_check_err(w, ERR_PERMISSION_DENIED);
     return path_is_free(w, path, m.engine) && save_mount(w, path, record);
 }
 
@@ -414,25 +414,25 @@ static bool disable(struct vault_work *w, const struct vault_mount *m)
         return VAULT_BAD(w, "cannot unmount \"%s/\"", m->path);
     if (!w->by_policy && !(is_kv(m) && vault_roles_allow(w, &w->caller.token, prefix, true) &&
                            vault_roles_allow(w, &w->caller.token, ring, true)))
-        return vault_check(w, ERR_PERMISSION_DENIED);
+        return vault_check_err(w, ERR_PERMISSION_DENIED);
     if (!is_auth(m->path) && !seal_is_unsealed(w->node))
-        return vault_check(w, ERR_SEALED);
-    vault_remove_all(w, prefix);
-    vault_remove_all(w, VAULT_TEXT(w, VAULT_RECORDS "data/%s/", m->store));
+        return vault_check_err(w, ERR_SEALED);
+    vault_remove_prefix(w, prefix);
+    vault_remove_prefix(w, VAULT_TEXT(w, VAULT_RECORDS "data/%s/", m->store));
     if (is_kv(m)) {
         vault_remove(w, ring);
         vault_remove(w, VAULT_TEXT(w, SECRET_SETTINGS "%s", m->store));
     }
     if (is_auth(m->path)) {
-        vault_remove_all(w, VAULT_TEXT(w, VAULT_SECRET_IDS "%s/", m->store));
-        vault_remove_all(w, VAULT_TEXT(w, SECRET_TRANSIT "~%s/", m->store));
+        vault_remove_prefix(w, VAULT_TEXT(w, VAULT_SECRET_IDS "%s/", m->store));
+        vault_remove_prefix(w, VAULT_TEXT(w, SECRET_TRANSIT "~%s/", m->store));
         vault_remove(w, VAULT_TEXT(w, BEARER_MOUNTS "%s", vault_mount_accessor(w, m)));
     }
     /* Tokens of a built-in auth method may have no mount accessor, so a marker key is written to
      * revoke them. */
     if (!strcmp(m->store, "auth:approle") || !strcmp(m->store, "auth:userpass"))
         vault_put(w, VAULT_TEXT(w, BEARER_MOUNT_MARKERS "%s", m->store),
-                  span_text(vault_uuid(w, NULL)));
+                  span_text(vault_make_uuid(w, NULL)));
     vault_remove(w, VAULT_TEXT(w, STORES "%s", m->store));
     vault_remove(w, record_key(w, m->path));
     return true;
@@ -489,7 +489,7 @@ static const char *without_slashes(struct vault_work *w, const char *path)
 bool vault_on_remount(struct vault_work *w)
 {
     const char *from = without_slashes(w, vault_string(w->in, "from"));
-    const char *to = without_slashes(w, vault_string(w->in, "to")), *id = vault_uuid(w, NULL);
+    const char *to = without_slashes(w, vault_string(w->in, "to")), *id = vault_make_uuid(w, NULL);
     struct vault_mount m;
     if (!find_exactly(w, from, &m) || !vault_mount_exists(w, &m))
         return VAULT_BAD(w, "no matching mount at \"%.200s/\"", from);
@@ -512,7 +512,7 @@ bool vault_on_remount_status(struct vault_work *w)
 {
     json_t *paths = vault_names(w, MOUNTS, true);
     for (size_t i = 0; i < json_array_size(paths); i++) {
-        json_t *record = vault_record(w, VAULT_TEXT(w, MOUNTS "%s", vault_item(paths, i)));
+        json_t *record = vault_read_record(w, VAULT_TEXT(w, MOUNTS "%s", vault_item(paths, i)));
         if (vault_is(record, "migration_id", w->names.name))
             return vault_respond_data(
                 w, json_pack("{sss{ss+ssss}}", "migration_id", w->names.name, "migration_info",

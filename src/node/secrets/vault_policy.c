@@ -21,7 +21,8 @@ json_t *vault_policy(struct vault_work *w, const char *name)
 {
     struct span text = text_of(w, name);
     json_t *rules =
-        text.data ? vault_cached(w, vault_state(w->node)->policies, text, policy_read) : NULL;
+        text.data ? vault_parse_cached(w, vault_state(w->node)->policies, text, policy_parse_acl)
+                  : NULL;
     if (text.data && !rules) /* written through another API; fail, as it might contain a deny */
         vault_fail(w, 500, VAULT_TEXT(w, "the policy \"%s\" cannot be parsed", name));
     return rules;
@@ -62,14 +63,14 @@ static bool write_policy(struct vault_work *w, const char *key, const char *prob
     if (strlen(name) > BEARER_NAME_MAX || strchr(name, ',') || !secret_path_good(span_text(name)))
         return VAULT_BAD(w,
                          "a policy name has at most 128 bytes, no comma and no control character");
-    if (vault_unbase64(w, given, &text))
+    if (vault_decode_base64(w, given, &text))
         text = span_text(given);
     if (!text.len)
         return VAULT_BAD(w, "'policy' parameter not supplied or empty");
     if (!vault_autorelease(w, read(text, why)))
         return VAULT_BAD(w, "%s: %s", problem, why);
     vault_put(w, key, text);
-    return vault_require_version(w);
+    return vault_require_cluster_version(w);
 }
 
 bool vault_on_policy(struct vault_work *w)
@@ -87,7 +88,7 @@ bool vault_on_policy(struct vault_work *w)
     if (strcmp(name, "root") == 0 || (deletes && strcmp(name, "default") == 0))
         return VAULT_BAD(w, "cannot %s \"%s\" policy", deletes ? "delete" : "update", name);
     if (!deletes)
-        return write_policy(w, key, "failed to parse policy", policy_read);
+        return write_policy(w, key, "failed to parse policy", policy_parse_acl);
     if (text.data)
         vault_put(w, VAULT_TEXT(w, DELETED_POLICIES "%s", name), SPAN_NONE);
     vault_remove(w, key);
@@ -98,7 +99,7 @@ static bool generate_password(struct vault_work *w, struct span text)
 {
     char why[POLICY_WHY_MAX];
     uint64_t random[2 * POLICY_PASSWORD_MAX];
-    json_t *policy = vault_autorelease(w, policy_password_read(text, why));
+    json_t *policy = vault_autorelease(w, policy_parse_password_policy(text, why));
     struct buf b;
     if (!policy)
         return VAULT_FAIL(w, 500, "invalid password policy: %s", why);
@@ -117,7 +118,7 @@ bool vault_on_password_policy(struct vault_work *w)
     if (w->request.method == VAULT_LIST)
         return vault_on_list(w);
     if (w->request.method == VAULT_POST)
-        return write_policy(w, w->key, "invalid password policy", policy_password_read);
+        return write_policy(w, w->key, "invalid password policy", policy_parse_password_policy);
     if (w->request.method == VAULT_DEL) {
         vault_remove(w, w->key);
         return true;

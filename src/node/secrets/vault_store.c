@@ -28,7 +28,7 @@ static struct span end_of(struct vault_work *w, const char *prefix)
                                                : kv_prefix_end(span_text(prefix), w->arena);
 }
 
-int64_t vault_count(struct vault_work *w, const char *prefix)
+int64_t vault_count_keys(struct vault_work *w, const char *prefix)
 {
     return kv_count(w->node->machine.kv, span_text(prefix), end_of(w, prefix));
 }
@@ -39,14 +39,14 @@ static json_t *read_json(struct span text, char *why)
     return text.len && jsonr_read(text, &value, why) == ERR_OK ? value : NULL;
 }
 
-json_t *vault_parse(struct vault_work *w, struct span text)
+json_t *vault_parse_json(struct vault_work *w, struct span text)
 {
     char why[JSONR_WHY_MAX];
     return vault_autorelease(w, read_json(text, why));
 }
 
-json_t *vault_cached(struct vault_work *w, json_t *cache, struct span text,
-                     json_t *(*read)(struct span text, char *why))
+json_t *vault_parse_cached(struct vault_work *w, json_t *cache, struct span text,
+                           json_t *(*read)(struct span text, char *why))
 {
     struct vault_state *s = vault_state(w->node);
     char why[POLICY_WHY_MAX];
@@ -63,19 +63,19 @@ json_t *vault_cached(struct vault_work *w, json_t *cache, struct span text,
     return vault_autorelease(w, value);
 }
 
-json_t *vault_record(struct vault_work *w, const char *key)
+json_t *vault_read_record(struct vault_work *w, const char *key)
 {
     const struct kv_version *v = vault_has_cluster_version(w) ? vault_store_get(w, key) : NULL;
     if (!v)
         return NULL;
-    json_t *record = vault_cached(w, vault_state(w->node)->records, kv_value(v), read_json);
+    json_t *record = vault_parse_cached(w, vault_state(w->node)->records, kv_value(v), read_json);
     if (json_is_object(record))
         return record;
     vault_fail(w, 500, VAULT_TEXT(w, "the key %s does not hold a JSON object", key));
     return NULL;
 }
 
-json_t *vault_copy(struct vault_work *w, json_t *record)
+json_t *vault_copy_json(struct vault_work *w, json_t *record)
 {
     return vault_autorelease(w, record ? json_deep_copy(record) : json_object());
 }
@@ -89,7 +89,7 @@ json_t *vault_names(struct vault_work *w, const char *prefix, bool deep)
     json_t *names = vault_autorelease(w, json_array());
     size_t skip = strlen(prefix);
     while (found.more && json_array_size(names) <= VAULT_LIST_MAX &&
-           vault_check(w, kv_range(w->node->machine.kv, &range, w->arena, &found))) {
+           vault_check_err(w, kv_range(w->node->machine.kv, &range, w->arena, &found))) {
         struct span key = SPAN_NONE;
         const uint8_t *slash = NULL;
         for (size_t i = 0; i < found.n; i++) {
@@ -114,7 +114,7 @@ bool vault_on_list(struct vault_work *w)
 
 /* ---- writing ---- */
 
-struct span vault_dump(struct vault_work *w, json_t *value)
+struct span vault_encode_json(struct vault_work *w, json_t *value)
 {
     struct buf b;
     buf_open(&b, w->arena->alloc);
@@ -137,14 +137,14 @@ void vault_put(struct vault_work *w, const char *key, struct span value)
     txn_put(w->txn, span_text(key), &b);
 }
 
-bool vault_save(struct vault_work *w, const char *key, json_t *record)
+bool vault_save_record(struct vault_work *w, const char *key, json_t *record)
 {
-    struct span text = vault_dump(w, record);
+    struct span text = vault_encode_json(w, record);
     if (text.len > VAULT_RECORD_MAX)
         return VAULT_BAD(w, "these settings take more than %d bytes", VAULT_RECORD_MAX);
-    vault_mount_guard(w, &w->mount);
+    vault_guard_mount(w, &w->mount);
     vault_put(w, key, text);
-    return vault_require_version(w);
+    return vault_require_cluster_version(w);
 }
 
 void vault_remove(struct vault_work *w, const char *key)
@@ -153,12 +153,12 @@ void vault_remove(struct vault_work *w, const char *key)
     txn_delete(w->txn, span_text(key), SPAN_NONE);
 }
 
-void vault_remove_all(struct vault_work *w, const char *prefix)
+void vault_remove_prefix(struct vault_work *w, const char *prefix)
 {
     txn_delete(w->txn, span_text(prefix), end_of(w, prefix));
 }
 
-const char *vault_key_of(struct vault_work *w, const char *kind, const char *name)
+const char *vault_record_key(struct vault_work *w, const char *kind, const char *name)
 {
     return VAULT_TEXT(w, VAULT_RECORDS "data/%s/%s/%s", w->mount.store, kind, name);
 }
@@ -171,7 +171,7 @@ bool vault_check_name(struct vault_work *w, const char *name)
 
 json_t *vault_edit_record(struct vault_work *w, const char *shown_fields)
 {
-    json_t *record = vault_record(w, w->key);
+    json_t *record = vault_read_record(w, w->key);
     if (w->request.method == VAULT_LIST)
         vault_on_list(w);
     else if (!vault_check_name(w, w->names.name))
@@ -184,7 +184,7 @@ json_t *vault_edit_record(struct vault_work *w, const char *shown_fields)
         vault_fail_not_found(w);
     if (w->request.method != VAULT_POST)
         return NULL;
-    record = vault_copy(w, record);
+    record = vault_copy_json(w, record);
     json_object_update(record, w->in);
     vault_note_old_names(w->route->fields, w->given, record);
     return record;
@@ -192,21 +192,21 @@ json_t *vault_edit_record(struct vault_work *w, const char *shown_fields)
 
 /* ---- string helpers ---- */
 
-const char *vault_hex(struct vault_work *w, struct span bytes)
+const char *vault_encode_hex(struct vault_work *w, struct span bytes)
 {
     char *text = arena_zero(w->arena, 2 * bytes.len + 1);
     hex_encode(bytes, text);
     return text;
 }
 
-const char *vault_hash(struct vault_work *w, const char *text)
+const char *vault_sha256_hex(struct vault_work *w, const char *text)
 {
     uint8_t hash[BEARER_HASH];
-    login_secret_hash(span_text(text), hash);
-    return vault_hex(w, span_of(hash, sizeof(hash)));
+    login_hash_secret(span_text(text), hash);
+    return vault_encode_hex(w, span_of(hash, sizeof(hash)));
 }
 
-struct span vault_unhex(struct vault_work *w, struct span hex)
+struct span vault_decode_hex(struct vault_work *w, struct span hex)
 {
     uint8_t *bytes = arena_zero(w->arena, hex.len / 2 + 1);
     for (size_t i = 0; i < hex.len; i++)
@@ -215,7 +215,7 @@ struct span vault_unhex(struct vault_work *w, struct span hex)
     return span_of(bytes, hex.len / 2);
 }
 
-const char *vault_base64(struct vault_work *w, struct span bytes, bool url)
+const char *vault_encode_base64(struct vault_work *w, struct span bytes, bool url)
 {
     struct buf b;
     buf_open(&b, w->arena->alloc);
@@ -224,7 +224,7 @@ const char *vault_base64(struct vault_work *w, struct span bytes, bool url)
 }
 
 /* Line breaks are ignored, because the base64 command wraps its output. */
-const char *vault_unbase64(struct vault_work *w, const char *text, struct span *out)
+const char *vault_decode_base64(struct vault_work *w, const char *text, struct span *out)
 {
     static const char alphabet[] =
         "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/=\r\n";
@@ -241,24 +241,24 @@ const char *vault_unbase64(struct vault_work *w, const char *text, struct span *
                 : VAULT_TEXT(w, "illegal base64 data at input byte %zu", strspn(text, alphabet));
 }
 
-struct span vault_random(struct vault_work *w, size_t bytes)
+struct span vault_random_bytes(struct vault_work *w, size_t bytes)
 {
     uint8_t *random = arena_alloc(w->arena, bytes);
     cipher_random(random, bytes);
     return span_of(random, bytes);
 }
 
-const char *vault_uuid(struct vault_work *w, const char *hex)
+const char *vault_make_uuid(struct vault_work *w, const char *hex)
 {
     char *text = arena_text(w->arena, SPAN("xxxxxxxx-xxxx-xxxx-xxxx-xxxxxxxxxxxx"));
-    hex = hex ? hex : vault_hex(w, vault_random(w, 16));
+    hex = hex ? hex : vault_encode_hex(w, vault_random_bytes(w, 16));
     for (char *c = text; *c; c++)
         if (*c == 'x')
             *c = *hex++;
     return text;
 }
 
-const char *vault_time(struct vault_work *w, int64_t ms)
+const char *vault_format_time(struct vault_work *w, int64_t ms)
 {
     struct buf b;
     struct jsonw quoted;
@@ -269,7 +269,7 @@ const char *vault_time(struct vault_work *w, int64_t ms)
     return (const char *)vault_keep(w->arena, &b).data + 1;
 }
 
-struct span vault_join(struct vault_work *w, json_t *list)
+struct span vault_join_commas(struct vault_work *w, json_t *list)
 {
     struct buf b;
     buf_open(&b, w->arena->alloc);
@@ -280,7 +280,7 @@ struct span vault_join(struct vault_work *w, json_t *list)
     return vault_keep(w->arena, &b);
 }
 
-json_t *vault_split(struct vault_work *w, struct span list)
+json_t *vault_split_commas(struct vault_work *w, struct span list)
 {
     json_t *items = vault_autorelease(w, json_array());
     while (list.len)

@@ -37,7 +37,7 @@ bool vault_on_health(struct vault_work *w)
         if (json_integer_value(code) < 200 || json_integer_value(code) > 599)
             return VAULT_BAD(w, "%s is a status from 200 to 599", name);
     }
-    seal_state(w->node, &s);
+    seal_get_status(w->node, &s);
     json_t *out =
         respond_server_status(w, &s,
                               "standby:b performance_standby:b enterprise:b clock_skew_ms:i "
@@ -55,7 +55,7 @@ bool vault_on_health(struct vault_work *w)
 bool vault_on_seal_status(struct vault_work *w)
 {
     struct secret_answer s;
-    seal_state(w->node, &s);
+    seal_get_status(w->node, &s);
     w->out.bare = true;
     if (w->route->op == VAULT_INIT_STATUS)
         return vault_respond_data(w, json_pack("{sb}", "initialized", s.initialized));
@@ -84,7 +84,7 @@ bool vault_on_seal(struct vault_work *w)
     if (op == VAULT_INIT && (a->shares > SECRET_SHARES_MAX || !secret_shares_good(a)))
         return VAULT_BAD(w, "secret_threshold is from 2 to secret_shares, and those 64 at most; or "
                             "both are 1");
-    return (op != VAULT_ROTATE || vault_ensure_root_key(w)) && vault_delegate(w, a);
+    return (op != VAULT_ROTATE || vault_ensure_root_key(w)) && vault_forward_to_secrets(w, a);
 }
 
 /* Responds to a seal operation. Initialization returns no root token, because root is a user who
@@ -99,8 +99,8 @@ bool vault_write_seal_status(struct vault_work *w, const struct secret_answer *a
     json_t *hex = json_array(), *base64 = json_array();
     for (size_t i = 0; i < a->n_names; i++) {
         json_array_append_new(hex, vault_json(a->names[i]));
-        json_array_append_new(base64,
-                              json_string(vault_base64(w, vault_unhex(w, a->names[i]), false)));
+        json_array_append_new(
+            base64, json_string(vault_encode_base64(w, vault_decode_hex(w, a->names[i]), false)));
     }
     w->out.bare = true;
     return vault_respond_data(
@@ -111,20 +111,21 @@ bool vault_on_key_status(struct vault_work *w)
 {
     struct secret_keys roots;
     if (!vault_ensure_root_key(w) ||
-        !vault_check(w, seal_read_ring(w->node, SPAN(SECRET_SEAL), &roots)))
+        !vault_check_err(w, seal_read_ring(w->node, SPAN(SECRET_SEAL), &roots)))
         return false;
     const struct secret_key *newest = &roots.items[roots.n - 1];
     w->out.repeated = true;
-    return vault_respond_data(w, json_pack("{sIss}", "term", (json_int_t)newest->number,
-                                           "install_time", vault_time(w, newest->created_ms)));
+    return vault_respond_data(w,
+                              json_pack("{sIss}", "term", (json_int_t)newest->number,
+                                        "install_time", vault_format_time(w, newest->created_ms)));
 }
 
 bool vault_on_leader(struct vault_work *w)
 {
-    const struct member *leader = cluster_member(w->node, replica_leader(w->node));
+    const struct member *leader = cluster_find_member(w->node, replica_leader_id(w->node));
     w->out.bare = true;
     return vault_respond_data(w, json_pack("{sbsbsosssb}", "ha_enabled", 1, "is_self",
-                                           replica_leads(w->node), "leader_address",
+                                           replica_is_leader(w->node), "leader_address",
                                            vault_json(leader ? leader->info.client_url : SPAN_NONE),
                                            "leader_cluster_address", "", "performance_standby", 0));
 }
@@ -138,7 +139,7 @@ bool vault_on_ha_status(struct vault_work *w)
         json_array_append_new(
             nodes, json_pack("{sosososbsnss}", "hostname", vault_json(m->name), "api_address",
                              vault_json(m->client_url), "cluster_address", vault_json(m->peer_url),
-                             "active_node", cluster->members[i].id == replica_leader(w->node),
+                             "active_node", cluster->members[i].id == replica_leader_id(w->node),
                              "last_echo", "version",
                              cluster->members[i].id == w->node->header.member_id ? VERSION : ""));
     }
@@ -189,20 +190,20 @@ bool vault_on_random(struct vault_work *w)
     int64_t n = vault_has(w->in, "bytes") ? vault_number(w->in, "bytes") : 32;
     if ((given[0] && !number_read(span_text(given), &n)) || n < 1 || n > RANDOM_BYTES_MAX)
         return VAULT_BAD(w, "\"bytes\" is a number from 1 to %d", RANDOM_BYTES_MAX);
-    struct span bytes = vault_random(w, (size_t)n);
+    struct span bytes = vault_random_bytes(w, (size_t)n);
     return vault_respond_data(w, json_pack("{ss}", "random_bytes",
                                            vault_is(w->in, "format", "hex")
-                                               ? vault_hex(w, bytes)
-                                               : vault_base64(w, bytes, false)));
+                                               ? vault_encode_hex(w, bytes)
+                                               : vault_encode_base64(w, bytes, false)));
 }
 
 bool vault_on_hash(struct vault_work *w)
 {
     const char *name = w->names.name[0] ? w->names.name : vault_string(w->in, "algorithm");
-    const char *digest = crypto_digest_name(name[0] ? name : "sha2-256");
+    const char *digest = crypto_get_openssl_digest_name(name[0] ? name : "sha2-256");
     struct span input;
     struct buf b;
-    const char *why = vault_unbase64(w, vault_string(w->in, "input"), &input);
+    const char *why = vault_decode_base64(w, vault_string(w->in, "input"), &input);
     if (!digest)
         return VAULT_BAD(w, "unsupported algorithm %.100s", name);
     if (why || !vault_has(w->in, "input"))
@@ -212,6 +213,6 @@ bool vault_on_hash(struct vault_work *w)
     struct span sum = vault_keep(w->arena, &b);
     return vault_respond_data(w, json_pack("{ss}", "sum",
                                            vault_is(w->in, "format", "base64")
-                                               ? vault_base64(w, sum, false)
-                                               : vault_hex(w, sum)));
+                                               ? vault_encode_base64(w, sum, false)
+                                               : vault_encode_hex(w, sum)));
 }

@@ -13,7 +13,7 @@ struct span vault_token_key(struct vault_work *w, struct span text)
     uint64_t index;
     if (span_starts(text, SPAN(BEARER_PREFIX)) && !bearer_text(text, &text, &index))
         text = SPAN_NONE;
-    login_secret_hash(text, hash);
+    login_hash_secret(text, hash);
     return bearer_token_key(hash, w->arena);
 }
 
@@ -22,7 +22,7 @@ static bool load_token(struct vault_work *w, struct span key, struct span text,
                        struct vault_token_ref *out)
 {
     struct bearer_token t;
-    if (client_token_read_valid(w->node, key, &t) != ERR_OK)
+    if (client_token_load_if_valid(w->node, key, &t) != ERR_OK)
         return false;
     *out = (struct vault_token_ref){ .key = arena_copy(w->arena, key),
                                      .text = arena_copy(w->arena, text) };
@@ -48,9 +48,9 @@ static struct scan scan_of(struct vault_work *w, const char *hash_prefix)
     const struct kv *kv = w->node->machine.kv;
     struct span prefix = span_text(VAULT_TEXT(w, BEARER_TOKENS "%s", hash_prefix));
     struct scan s = { .at = 0 };
-    if (!vault_check(w, kv_page(kv, w->scan_from.len ? w->scan_from : prefix,
-                                kv_prefix_end(prefix, w->arena), kv_revision(kv), SCAN_PAGE,
-                                &w->node->turn, &s.page)))
+    if (!vault_check_err(w, kv_page(kv, w->scan_from.len ? w->scan_from : prefix,
+                                    kv_prefix_end(prefix, w->arena), kv_revision(kv), SCAN_PAGE,
+                                    &w->node->turn, &s.page)))
         s.page = (struct kv_page){ .over = true };
     return s;
 }
@@ -94,11 +94,11 @@ bool vault_on_accessors(struct vault_work *w)
         struct found *next;
         struct span accessor;
     };
-    if (vault_count(w, BEARER_TOKENS) > VAULT_LIST_MAX)
+    if (vault_count_keys(w, BEARER_TOKENS) > VAULT_LIST_MAX)
         return VAULT_BAD(w, "there are more than %d tokens to list", VAULT_LIST_MAX);
     struct scan s = scan_of(w, "");
     while (scan_next(&s)) {
-        if (!s.token.accessor.len || client_token_read_valid(w->node, s.key, &s.token) != ERR_OK)
+        if (!s.token.accessor.len || client_token_load_if_valid(w->node, s.key, &s.token) != ERR_OK)
             continue;
         struct found *f = ARENA_NEW(w->arena, struct found);
         *f = (struct found){ w->state, arena_copy(w->arena, s.token.accessor) };
@@ -129,16 +129,16 @@ void vault_token_put(struct vault_work *w, struct span key, const struct bearer_
 void vault_token_remove(struct vault_work *w, struct span key)
 {
     vault_remove(w, arena_text(w->arena, key));
-    vault_remove_all(w, arena_text(w->arena, bearer_cubbyhole(key, w->arena)));
+    vault_remove_prefix(w, arena_text(w->arena, bearer_cubbyhole(key, w->arena)));
 }
 
 /* True if there is space for another token. Root is exempt from the per-owner limit, so that it can
  * still work when other owners have reached theirs. */
 static bool has_room_for(struct vault_work *w, const struct bearer_token *t)
 {
-    int64_t places = BEARER_TOKENS_MAX - vault_count(w, BEARER_TOKENS);
+    int64_t places = BEARER_TOKENS_MAX - vault_count_keys(w, BEARER_TOKENS);
     if (places > 0 && (vault_is_root(w, &w->caller.token) ||
-                       token_counts_allow(&w->node->state.secrets->tokens, t, places)))
+                       token_counts_owner_has_quota(&w->node->state.secrets->tokens, t, places)))
         return true;
     w->node->metrics.vault_tokens_full++;
     return VAULT_FAIL(w, 503, "%s: revoke some",
@@ -148,12 +148,12 @@ static bool has_room_for(struct vault_work *w, const struct bearer_token *t)
 bool vault_token_store(struct vault_work *w, struct vault_token_ref *h)
 {
     struct bearer_token *t = &h->token;
-    const char *random = vault_base64(w, vault_random(w, BEARER_RANDOM), true);
+    const char *random = vault_encode_base64(w, vault_random_bytes(w, BEARER_RANDOM), true);
     bool custom = h->text.len > 0;
     if (!has_room_for(w, t))
         return false;
     if ((t->chosen || t->batch || t->networks.len || t->uses || t->period_ms || custom) &&
-        !vault_require_version(w))
+        !vault_require_cluster_version(w))
         return false;
     t->extended = vault_has_cluster_version(w);
     if (!t->extended && t->parent.len)
@@ -179,7 +179,7 @@ void vault_token_extend(struct vault_work *w, struct bearer_token *t, int64_t wa
     t->expires_ms = t->max_ms ? now_ms + wanted_ms : bearer_renewed(t, wanted_ms, now_ms);
     if (t->max_ms && t->expires_ms > t->max_ms)
         t->expires_ms = t->max_ms;
-    int64_t origin_ms = credential_end_ms(w->node, t);
+    int64_t origin_ms = credential_expiry_ms(w->node, t);
     t->expires_ms = bearer_sooner(t->expires_ms, origin_ms);
     int64_t granted_s = (t->expires_ms - now_ms + 999) / 1000;
     if (granted_s < wanted_ms / 1000 && t->expires_ms == origin_ms)
@@ -208,8 +208,8 @@ static void write_common(struct vault_work *w, struct jsonw *j, const struct bea
 {
     struct span meta = t->meta.len ? t->meta : SPAN("null");
     if (!t->extended)
-        meta =
-            vault_dump(w, vault_autorelease(w, json_pack("{so}", "username", vault_json(t->user))));
+        meta = vault_encode_json(
+            w, vault_autorelease(w, json_pack("{so}", "username", vault_json(t->user))));
     jsonw_name(j, "accessor");
     jsonw_text(j, t->accessor);
     jsonw_name(j, "policies");
@@ -223,7 +223,7 @@ static void write_common(struct vault_work *w, struct jsonw *j, const struct bea
     jsonw_name(j, "renewable");
     jsonw_bool(j, t->renewable);
     jsonw_name(j, "entity_id");
-    jsonw_text(j, span_text(vault_entity(w, t)));
+    jsonw_text(j, span_text(vault_entity_id(w, t)));
     jsonw_name(j, "orphan");
     jsonw_bool(j, !bearer_parent(t, w->arena).len);
     jsonw_name(j, "num_uses");
@@ -233,7 +233,7 @@ static void write_common(struct vault_work *w, struct jsonw *j, const struct bea
 
 void vault_respond_auth(struct vault_work *w, const struct vault_token_ref *h)
 {
-    struct span policies = vault_dump(w, vault_policies_of(w, &h->token));
+    struct span policies = vault_encode_json(w, vault_policies_of(w, &h->token));
     struct buf b;
     struct jsonw j;
     buf_open(&b, w->arena->alloc);
@@ -258,8 +258,8 @@ static bool respond_lookup(struct vault_work *w, const struct vault_token_ref *h
     json_t *own = vault_autorelease(
         w, json_pack("{sosososs?ss}", "id", vault_json(h->text), "display_name",
                      vault_json(t->display), "path", vault_json(bearer_path(t)), "expire_time",
-                     t->expires_ms ? vault_time(w, t->expires_ms) : NULL, "issue_time",
-                     t->created_ms ? vault_time(w, t->created_ms) : ""));
+                     t->expires_ms ? vault_format_time(w, t->expires_ms) : NULL, "issue_time",
+                     t->created_ms ? vault_format_time(w, t->created_ms) : ""));
     struct buf b;
     vault_set_number(own, "creation_time", t->created_ms / 1000);
     vault_set_number(own, "creation_ttl", t->ttl_ms / 1000);
@@ -267,13 +267,14 @@ static bool respond_lookup(struct vault_work *w, const struct vault_token_ref *h
     if (t->period_ms)
         vault_set_number(own, "period", t->period_ms / 1000);
     if (t->networks.len)
-        json_object_set(own, "bound_cidrs", vault_split(w, t->networks));
+        json_object_set(own, "bound_cidrs", vault_split_commas(w, t->networks));
     if (t->role.len && span_starts(t->path, SPAN(BEARER_MADE "/")))
         vault_set(own, "role", basename(arena_text(w->arena, t->role)));
     buf_open(&b, w->arena->alloc);
     jsonr_write(own, &b);
     b.len--; /* drop the closing brace to append more fields */
-    write_common(w, &(struct jsonw){ &b, true }, t, vault_dump(w, vault_policies_of(w, t)), true);
+    write_common(w, &(struct jsonw){ &b, true }, t, vault_encode_json(w, vault_policies_of(w, t)),
+                 true);
     w->out.data_text = vault_keep(w->arena, &b);
     return true;
 }
@@ -291,13 +292,13 @@ static bool find_target_token(struct vault_work *w, struct vault_token_ref *h)
         return vault_accessor_find(w, vault_string(w->in, "accessor"), h) ||
                VAULT_BAD(w, VAULT_ONE_ERROR("invalid accessor"));
     if (op == VAULT_TOKEN_RENEW_SELF && h->key.len) /* reload the token, since it is written back */
-        return load_token(w, h->key, h->text, h) || vault_check(w, ERR_AUTH_TOKEN);
+        return load_token(w, h->key, h->text, h) || vault_check_err(w, ERR_AUTH_TOKEN);
     if (!text.len)
         return (op != VAULT_TOKEN_RENEW && op != VAULT_TOKEN_REVOKE && op != VAULT_REVOKE_ORPHAN) ||
                VAULT_BAD(w, "missing token ID");
     return vault_token_find(w, text, h) &&
            (w->by_policy || span_equal(h->token.user, w->caller.token.user) ||
-            vault_check(w, ERR_PERMISSION_DENIED));
+            vault_check_err(w, ERR_PERMISSION_DENIED));
 }
 
 bool vault_on_token_lookup(struct vault_work *w)
@@ -309,7 +310,7 @@ bool vault_on_token_lookup(struct vault_work *w)
         h.token.expires_ms = login_token_expiry_ms(w->node, h.text);
     else if (h.key.len)
         h.token.expires_ms =
-            bearer_sooner(h.token.expires_ms, credential_end_ms(w->node, &h.token));
+            bearer_sooner(h.token.expires_ms, credential_expiry_ms(w->node, &h.token));
     return respond_lookup(w, &h);
 }
 
@@ -319,7 +320,7 @@ static int64_t current_max_ttl_ms(struct vault_work *w, const struct bearer_toke
 {
     const struct kv_version *v = t->role.len ? secrets_store_get(w->node, t->role) : NULL;
     bool json = v && span_starts(kv_value(v), SPAN("{")); /* legacy AppRoles are binary */
-    json_t *role = json ? vault_record(w, arena_text(w->arena, t->role)) : NULL;
+    json_t *role = json ? vault_read_record(w, arena_text(w->arena, t->role)) : NULL;
     int64_t of_role_s = vault_number(role, "token_max_ttl");
     struct vault_mount mount;
     vault_mount_find(w, arena_text(w->arena, t->path), &mount);

@@ -23,7 +23,7 @@ struct item {
 
 struct operation {
     enum vault_op op;
-    const struct crypto_type *type;
+    const struct crypto_key_type *type;
     struct crypto_options options;
     struct item *items;
     size_t n;
@@ -51,9 +51,9 @@ static const char *encrypt_item(const struct operation *b, const struct key_use 
      * data too. */
     if (nonce.len && u->associated.len) {
         crypto_digest("SHA256", u->associated, &nonce);
-        crypto_derive(u->nonce_key, buf_all(&nonce), nonce.data, CRYPTO_NONCE);
+        crypto_derive_key(u->nonce_key, buf_all(&nonce), nonce.data, CRYPTO_NONCE);
     }
-    crypto_seal(b->type, u->key.data, nonce.data, u->associated, plain, out);
+    crypto_aead_encrypt(b->type, u->key.data, nonce.data, u->associated, plain, out);
     buf_close(&nonce);
     return NULL;
 }
@@ -66,9 +66,9 @@ static const char *decrypt_item(const struct operation *b, const struct item *it
                    : "failed to RSA decrypt the ciphertext";
     if (it->proof.len < CRYPTO_NONCE)
         return "invalid ciphertext length";
-    return crypto_open(b->type, it->reads.key.data, it->reads.associated, it->proof, out) ||
-                   (it->reads.unbound.len &&
-                    crypto_open(b->type, it->reads.key.data, it->reads.unbound, it->proof, out))
+    return crypto_aead_decrypt(b->type, it->reads.key.data, it->reads.associated, it->proof, out) ||
+                   (it->reads.unbound.len && crypto_aead_decrypt(b->type, it->reads.key.data,
+                                                                 it->reads.unbound, it->proof, out))
                ? NULL
                : "cipher: message authentication failed";
 }
@@ -134,7 +134,7 @@ static const char *derive(struct vault_work *w, const struct vault_key *k, struc
     if (context.len > CRYPTO_CONTEXT_MAX)
         return "a context has at most 1024 bytes";
     uint8_t *derived = arena_alloc(w->arena, bytes + VAULT_HMAC_KEY);
-    crypto_derive(u->key, context, derived, bytes + VAULT_HMAC_KEY);
+    crypto_derive_key(u->key, context, derived, bytes + VAULT_HMAC_KEY);
     u->key = span_of(derived, bytes);
     if (vault_flag(k->settings, "convergent_encryption"))
         u->nonce_key = span_of(derived + bytes, VAULT_HMAC_KEY);
@@ -160,9 +160,9 @@ static const char *prepare_use(struct vault_work *w, const struct vault_key *k, 
 {
     struct vault_material m;
     struct span context;
-    const char *why = vault_key_material(w, k, u->version, &m);
-    if (why || (why = vault_unbase64(w, vault_string(in, "context"), &context)) ||
-        (why = vault_unbase64(w, vault_string(in, "associated_data"), &u->associated)))
+    const char *why = vault_key_decrypt_material(w, k, u->version, &m);
+    if (why || (why = vault_decode_base64(w, vault_string(in, "context"), &context)) ||
+        (why = vault_decode_base64(w, vault_string(in, "associated_data"), &u->associated)))
         return why;
     if (u->associated.len && k->type->family != CRYPTO_AEAD)
         return "associated_data needs an AES or ChaCha20 key";
@@ -209,12 +209,12 @@ static const char *prepare_input(struct vault_work *w, json_t *in, struct item *
     if (op == VAULT_TRANSIT_DECRYPT || op == VAULT_TRANSIT_REWRAP)
         return NULL;
     if (op != VAULT_TRANSIT_DATAKEY)
-        return vault_has(in, field) ? vault_unbase64(w, vault_string(in, field), &it->input)
+        return vault_has(in, field) ? vault_decode_base64(w, vault_string(in, field), &it->input)
                : is_cipher(op)      ? "missing plaintext to encrypt"
                                     : "missing input";
     if (bits != 128 && bits != 256 && bits != 512)
         return "invalid bit length";
-    it->input = vault_random(w, (size_t)bits / 8);
+    it->input = vault_random_bytes(w, (size_t)bits / 8);
     return NULL;
 }
 
@@ -272,7 +272,7 @@ static bool read_options(struct vault_work *w, struct crypto_options *o)
     if (!bytes && salt[0] && strcmp(salt, "auto") != 0 &&
         (!number_read(span_text(salt), &bytes) || bytes > 512))
         return VAULT_BAD(w, "salt_length is auto, hash or a number of bytes");
-    *o = (struct crypto_options){ crypto_digest_name(hash[0] ? hash : "sha2-256"),
+    *o = (struct crypto_options){ crypto_get_openssl_digest_name(hash[0] ? hash : "sha2-256"),
                                   vault_flag(w->in, "prehashed"),
                                   vault_is(w->in, "signature_algorithm", "pkcs1v15"),
                                   vault_is(w->in, "marshaling_algorithm", "jws"), (int)bytes };
@@ -326,7 +326,7 @@ static bool load_or_create_key(struct vault_work *w, json_t *first, struct vault
         return VAULT_FAIL(w, w->mount.record ? 400 : 404, "%s key not found",
                           is_cipher(op) ? "encryption" : "signing");
     json_object_set_new(w->in, "derived", json_boolean(vault_string(first, "context")[0]));
-    return vault_key_define(w, k, w->in) &&
+    return vault_key_init_settings(w, k, w->in) &&
            (k->type->family == CRYPTO_AEAD ||
             VAULT_BAD(w, "key type %s not supported for this operation", k->type->name)) &&
            vault_key_rotate(w, k) && vault_write_and_rerun(w, NULL);
@@ -375,8 +375,9 @@ static json_t *item_result(struct vault_work *w, const struct operation *b, cons
     if (b->op == VAULT_TRANSIT_VERIFY)
         json_object_set_new(out, "valid", json_boolean(result.len && result.data[0]));
     if (b->op == VAULT_TRANSIT_DECRYPT || strcmp(w->names.word, "plaintext") == 0)
-        vault_set(out, "plaintext",
-                  vault_base64(w, b->op == VAULT_TRANSIT_DECRYPT ? result : it->input, false));
+        vault_set(
+            out, "plaintext",
+            vault_encode_base64(w, b->op == VAULT_TRANSIT_DECRYPT ? result : it->input, false));
     if (it->error || !it->writes.version)
         return out;
     vault_set(out,
@@ -384,7 +385,7 @@ static json_t *item_result(struct vault_work *w, const struct operation *b, cons
               : it->by_hmac    ? "hmac"
                                : "signature",
               VAULT_TEXT(w, "vault:v%lld:%s", (long long)it->writes.version,
-                         vault_base64(w, result, b->options.flat)));
+                         vault_encode_base64(w, result, b->options.flat)));
     if (!it->by_hmac)
         vault_set_number(out, "key_version", it->writes.version);
     return out;
@@ -397,9 +398,11 @@ static void audit(struct vault_work *w, const struct operation *b, size_t failed
                              span_text(VAULT_TEXT(w, "%zu", b->n)) };
     w->node->metrics.vault_transit += b->n - failed;
     if (b->op == VAULT_TRANSIT_DECRYPT)
-        audit_read(w->call, "transit_decrypt", names, values, 2, failed ? ERR_CIPHERTEXT : ERR_OK);
+        audit_log_sensitive_read(w->call, "transit_decrypt", names, values, 2,
+                                 failed ? ERR_CIPHERTEXT : ERR_OK);
     if (b->op == VAULT_TRANSIT_SIGN)
-        audit_read(w->call, "transit_sign", names, values, 2, failed ? ERR_BAD_REQUEST : ERR_OK);
+        audit_log_sensitive_read(w->call, "transit_sign", names, values, 2,
+                                 failed ? ERR_BAD_REQUEST : ERR_OK);
 }
 
 static bool respond_results(struct vault_work *w, const struct operation *b, struct span results)

@@ -57,43 +57,43 @@ bool vault_on_user(struct vault_work *w)
         return VAULT_BAD(w, "confman has a user of this name");
     if (password.len && !w->job_result.data) {
         struct hashing *h = ARENA_NEW(w->arena, struct hashing);
-        *h = (struct hashing){ arena_copy(w->arena, password), vault_random(w, PASSWORD_SALT),
+        *h = (struct hashing){ arena_copy(w->arena, password), vault_random_bytes(w, PASSWORD_SALT),
                                (int)w->node->params.bcrypt_cost };
-        return vault_check(w, password_fits(password)) &&
+        return vault_check_err(w, password_fits(password)) &&
                vault_job(w, VAULT_LANE_SLOW, hash_password, h);
     }
     if (password.len)
         json_object_set_new(user, "hash", vault_json(w->job_result));
     json_object_del(user, "password");
-    return vault_save(w, w->key, user);
+    return vault_save_record(w, w->key, user);
 }
 
 bool vault_on_userpass_login(struct vault_work *w)
 {
     const char *folded = vault_lower(VAULT_TEXT(w, "%s", w->names.name));
-    struct vault_login l = { .role_key = vault_key_of(w, "role", folded), .alias = folded };
+    struct vault_login l = { .role_key = vault_record_key(w, "role", folded), .alias = folded };
     struct span password = span_text(vault_string(w->in, "password"));
-    l.role = vault_record(w, l.role_key);
+    l.role = vault_read_record(w, l.role_key);
     l.user = !l.role && serves_confman_users(w) ? w->names.name : NULL;
     l.display = l.user ? l.user : folded;
     char *hash = VAULT_TEXT(w, "%s", vault_string(l.role, "hash"));
     if (!password.len)
         return VAULT_BAD(w, "invalid credentials");
     if (l.user && !auth_enabled(w->node->machine.auth))
-        return vault_check(w, ERR_AUTH_NOT_ENABLED);
+        return vault_check_err(w, ERR_AUTH_NOT_ENABLED);
     if (!w->state) { /* the check is throttled and logged like any password check */
         const char *name = l.user ? l.user : VAULT_TEXT(w, "%s/%s", w->mount.path, folded);
         w->state = hash;
-        w->waits = vault_check(
-            w, login_basic_with_hash(w->call, span_text(name), password, span_text(hash)));
+        w->waits = vault_check_err(
+            w, login_check_password_hash(w->call, span_text(name), password, span_text(hash)));
         return false;
     }
-    if (!vault_check(w, w->call->caller.err))
+    if (!vault_check_err(w, w->call->caller.err))
         return false;
     if (strcmp(w->state, hash) != 0 || (!l.user && !hash[0]))
-        return vault_check(w, ERR_AUTH_FAILED);
+        return vault_check_err(w, ERR_AUTH_FAILED);
     l.by_password = l.user != NULL;
-    l.meta = vault_copy(w, NULL);
+    l.meta = vault_copy_json(w, NULL);
     vault_set(l.meta, "username", l.display);
     return vault_login(w, &l);
 }

@@ -107,7 +107,7 @@ static void print_man_page(void)
            ".SH PARAMETERS OF THE SERVER\nEach may also stand in the YAML file (\\fBname: "
            "value\\fR) or in the environment (\\fBCONFMAN_NAME\\fR). Flags are stronger than the "
            "environment, that than the file.\n");
-    param_man();
+    param_print_man_options();
     printf(".SH EXIT STATUS\nOf the server: 0 stopped cleanly, 1 it could not start or go on, 2 "
            "wrong parameters. Of the client: 0 done, 1 refused or not found, 2 wrong usage, 3 the "
            "server cannot be reached or did not answer in time.\n");
@@ -118,10 +118,14 @@ int node_docs(const char *what)
     static const struct {
         const char *name;
         void (*print)(void);
-    } pages[] = { { "parameters", param_markdown }, { "metrics", metric_markdown },
-                  { "rest", print_rest },           { "errors", print_errors },
-                  { "peer", print_peer_frames },    { "region", print_region_frames },
-                  { "push", print_push_messages },  { "etcd-flags", etcdflag_markdown },
+    } pages[] = { { "parameters", param_print_markdown },
+                  { "metrics", metric_print_markdown },
+                  { "rest", print_rest },
+                  { "errors", print_errors },
+                  { "peer", print_peer_frames },
+                  { "region", print_region_frames },
+                  { "push", print_push_messages },
+                  { "etcd-flags", etcdflag_print_markdown },
                   { "man", print_man_page } };
     for (size_t i = 0; i < sizeof(pages) / sizeof(pages[0]); i++)
         if (strcmp(pages[i].name, what) == 0) {

@@ -44,7 +44,7 @@ static void on_stop_timeout(void *context)
 static void give_up_without_leader(struct node *n)
 {
     n->state.server->stop_sweeps_alone =
-        replica_leader(n) ? 0 : n->state.server->stop_sweeps_alone + 1;
+        replica_leader_id(n) ? 0 : n->state.server->stop_sweeps_alone + 1;
     if (n->state.server->stop_sweeps_alone != STOP_LEADERLESS_TICKS)
         return;
     slog(SLOG_WARN, "stopping without a leader: writes that wait for one are given up",
@@ -89,7 +89,7 @@ void server_stop(struct node *n)
         loop_timer_set(n->loop, &n->state.server->stop_timer, loop_now_ms(n->loop));
         return;
     }
-    if (!replica_cluster(n)->handing_over && cluster_hand_over(n)) {
+    if (!replica_cluster(n)->handing_over && cluster_resign_leadership(n)) {
         n->state.server->stop_timer.callback = on_hand_over_timeout;
         n->state.server->stop_timer.context = n;
         loop_timer_set(n->loop, &n->state.server->stop_timer,
@@ -135,7 +135,7 @@ static bool on_iteration(void *context)
     n->metrics.turns++;
     bool more = subsystems_end_iteration(n);
     arena_reset(&n->turn);
-    if (replica_cluster(n)->handing_over && !n->state.stopping && !replica_leads(n))
+    if (replica_cluster(n)->handing_over && !n->state.stopping && !replica_is_leader(n))
         begin_stop(n);
     if (n->state.stopping && !replica_has_pending_entries(n) && conn_count(n) == 0)
         loop_stop(n->loop);
@@ -144,11 +144,11 @@ static bool on_iteration(void *context)
 
 static void close_subsystems(struct node *n)
 {
-    subsystems_end(n);
+    subsystems_shut_down(n);
     subsystems_close(n);
     arena_close(&n->turn);
     arena_close(&n->apply);
-    slabs_prefault_stop(&n->state.server->slabs);
+    slabs_stop_prefaulting(&n->state.server->slabs);
     loop_close(n->loop);
     slabs_close(&n->state.server->slabs);
     mem_free(&n->alloc, n->state.server, sizeof(*n->state.server));
@@ -186,9 +186,9 @@ static void on_signal(void *context, int number)
 static bool start_node(struct node *n)
 {
     bool asked = n->state.server->joining;
-    slabs_prefault_start(&n->state.server->slabs,
-                         n->loop); /* prefaults pages until the log is applied */
-    enum replica_start_result begun = replica_begin(n);
+    slabs_start_prefaulting(&n->state.server->slabs,
+                            n->loop); /* prefaults pages until the log is applied */
+    enum replica_start_result begun = replica_load_or_join(n);
     if (begun == REPLICA_REFUSED)
         return false;
     if (!asked)
@@ -248,11 +248,11 @@ void node_close(struct node *n)
 
 static bool open_log(const struct params *p, char *why)
 {
-    int level = slog_level_of(p->log_level);
+    int level = slog_parse_level(p->log_level);
     if (level < 0)
         snprintf(why, PARAM_WHY_MAX, "log-level must be debug, info, warn or error");
     else
-        slog_level_set((enum slog_level)level);
+        slog_set_level((enum slog_level)level);
     return level >= 0 && slog_open(p->log_format, p->log_outputs, why);
 }
 
@@ -267,7 +267,7 @@ static void on_held_signal(void *context, int fd, int events)
         }
         slog_reopen();
         slog(SLOG_INFO, "received SIGHUP, which reopens the log files", "signal=%d", number);
-        audit_reopen(n);
+        audit_reopen_file(n);
     }
 }
 
@@ -292,11 +292,11 @@ int node_run(int argc, char **argv)
     char why[PARAM_WHY_MAX];
     process_hold_signals();
     if (argc > 0 && (strcmp(argv[0], "--help") == 0 || strcmp(argv[0], "-h") == 0)) {
-        param_help();
+        param_print_help();
         return 0;
     }
     bool good = param_read(&params, argc, argv, why) == ERR_OK && open_log(&params, why);
-    if (good && metric_kind_known(params.metrics))
+    if (good && metric_is_valid_detail_level(params.metrics))
         return run(&params);
     if (good)
         snprintf(why, sizeof(why), "metrics must be basic or extensive");
@@ -315,13 +315,13 @@ static enum err read_etcd(struct etcd_given *g, int argc, char **argv, struct pa
             fprintf(stderr, "etcd: %s\n", why);
         return e;
     }
-    e = etcdstart_params(g, p, why);
+    e = etcdstart_convert_to_params(g, p, why);
     *status = 1;
     if (e != ERR_OK || !open_log(p, why)) {
         slog(SLOG_ERROR, "failed to verify flags", "error=%s", slog_quote(why));
         return ERR_BAD_REQUEST;
     }
-    etcdstart_log_ignored(g);
+    etcdstart_log_ignored_options(g);
     return ERR_OK;
 }
 
@@ -344,7 +344,7 @@ int node_run_etcd(int argc, char **argv)
     if (e != ERR_OK)
         return status;
     if (help)
-        etcdflag_help();
+        etcdflag_print_help();
     if (version)
         printf("etcd Version: " ETCD_VERSION "\nconfman Version: " CONFMAN_VERSION "\n");
     return help || version ? 0 : run(&params);

@@ -30,10 +30,10 @@
 /* Requests another iteration if sent output has made space for lagging watchers. */
 static bool server_on_iteration(struct node *n)
 {
-    if (n->machine.applied_index >= replica_ready_index(n))
-        slabs_prefault_stop(&n->state.server->slabs);
+    if (n->machine.applied_index >= replica_last_index_at_startup(n))
+        slabs_stop_prefaulting(&n->state.server->slabs);
     ready_announce_once(n);
-    return conn_any_sent(n) && streams_have_backlog(n);
+    return conn_any_sent(n) && streams_have_lagging_watchers(n);
 }
 
 static void server_measure(struct node *n, struct gauges *g)
@@ -54,7 +54,7 @@ static void release_memory(void *context)
 {
     struct node *n = context;
     struct server *s = n->state.server;
-    if (!slabs_release(&s->slabs, RELEASE_SLABS))
+    if (!slabs_release_free_pages(&s->slabs, RELEASE_SLABS))
         return;
     s->release_timer.callback = release_memory;
     s->release_timer.context = n;
@@ -119,27 +119,27 @@ static const struct doors doors = {
     .secret = &secrets_api_ops,
     .access_handle_public = access_handle_public,
     .vault = vault_handle_native_request,
-    .eureka = eureka_open,
+    .eureka = eureka_handle_request,
     .secret_lend = secrets_read_for_reference,
-    .provides = provider_exists,
-    .provided = provider_resolve,
+    .provides = provider_is_configured,
+    .provided = provider_resolve_reference,
     .watch_open = watch_stream_open,
-    .watch_request = watch_stream_request,
+    .watch_request = watch_stream_handle_request,
     .watch_asked = watch_stream_has_request,
-    .watchers = streams_watchers,
-    .lock = locks_begin,
-    .lock_read = locks_read,
-    .xds = mesh_xds_message,
-    .mesh_login = mesh_login,
-    .certificate_end_ms = listen_certificate_end_ms,
-    .mesh_describe = mesh_describe,
-    .registered = mesh_registered,
-    .stream_admit = subscription_admit,
-    .subscribe = subscription_begin,
-    .subscribe_stands = subscription_shrink_call,
-    .subscribe_message = subscription_message,
+    .watchers = streams_count_key_watchers,
+    .lock = locks_handle_write_request,
+    .lock_read = locks_handle_leader_query,
+    .xds = mesh_handle_xds_request,
+    .mesh_authenticate_certificate = mesh_authenticate_certificate,
+    .certificate_end_ms = listen_certificate_expiry_ms,
+    .mesh_append_service_settings = mesh_append_service_settings,
+    .registered = mesh_is_service_registered,
+    .stream_admit = subscription_check_stream_rate,
+    .subscribe = subscription_start_stream,
+    .subscribe_stands = subscription_free_request_memory,
+    .subscribe_message = subscription_on_websocket_message,
     .subscribe_say = subscription_on_sse_post,
-    .deliveries = deliveries_begin,
+    .deliveries = deliveries_handle_request,
 };
 
 void server_register_subsystems(struct node *n)

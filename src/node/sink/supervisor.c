@@ -42,7 +42,7 @@ static void reap(struct child *c)
     slog(SLOG_WARN, "a sink's process ended and will be restarted", "sink=%s status=%d", c->name,
          status);
     bool ran_long = loop_now_ms(n->loop) - c->started_ms > RESTART_MAX_MS;
-    c->delay_ms = backoff_next(ran_long ? 0 : c->delay_ms, RESTART_MIN_MS, RESTART_MAX_MS);
+    c->delay_ms = backoff_next_delay_ms(ran_long ? 0 : c->delay_ms, RESTART_MIN_MS, RESTART_MAX_MS);
 }
 
 /* Logs one line of the child's output. The CLI prefixes errors with the program name. */
@@ -88,7 +88,7 @@ static void start_child(struct child *c)
         c->delay_ms = RESTART_MAX_MS;
         return;
     }
-    conn_adopt(n, talk);
+    conn_adopt_child_socket(n, talk);
     loop_watch_patient(n->loop, c->output, LOOP_READ, on_output, c);
 }
 
@@ -112,7 +112,7 @@ static void on_file(void *context, const char *file)
     for (size_t i = 0; i < SINKS_MAX; i++)
         if (span_is(name, s->children[i].name) || (!c && !s->children[i].name[0]))
             c = &s->children[i];
-    if (!c || c->listed || !feed_name_good(name)) {
+    if (!c || c->listed || !feed_sink_name_is_valid(name)) {
         s->ignored++;
         return;
     }
@@ -155,7 +155,7 @@ static void reconcile_child(struct child *c)
 static void on_tick(struct node *n)
 {
     struct sinks *s = n->state.sinks;
-    if (!s || n->state.stopping || !cluster_has_state(n) || !read_folder(n))
+    if (!s || n->state.stopping || !cluster_can_serve_reads(n) || !read_folder(n))
         return;
     for (size_t i = 0; i < SINKS_MAX; i++)
         if (s->children[i].name[0])
@@ -189,9 +189,10 @@ static void shut_down(struct node *n)
 static void measure(struct node *n, struct gauges *g)
 {
     struct sink_status all[SINKS_MAX];
-    if (!cluster_has_state(n))
+    if (!cluster_can_serve_reads(n))
         return;
-    for (size_t i = sink_list(n->machine.kv, loop_wall_ms(n->loop), &n->turn, all); i-- > 0;) {
+    for (size_t i = sink_list_statuses(n->machine.kv, loop_wall_ms(n->loop), &n->turn, all);
+         i-- > 0;) {
         double revisions = (double)all[i].lag_revisions, seconds = (double)all[i].lag_ms / 1000;
         g->sinks++;
         g->sinks_down += span_is(all[i].state, "stopped") || span_is(all[i].state, "failing");

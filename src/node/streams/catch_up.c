@@ -67,7 +67,7 @@ static bool read_ranges(struct node *n, struct catch_up *c)
     return true;
 }
 
-bool catch_up_run(struct node *n, struct catch_up *c)
+bool catch_up_lagging_watchers(struct node *n, struct catch_up *c)
 {
     bool more;
     if (watch_is_idle(c->hub))

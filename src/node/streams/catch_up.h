@@ -23,4 +23,4 @@ struct catch_up {
 };
 
 /* Returns true if more work is ready. */
-bool catch_up_run(struct node *n, struct catch_up *c);
+bool catch_up_lagging_watchers(struct node *n, struct catch_up *c);

@@ -68,7 +68,7 @@ static void query_member(struct gathering *g, uint64_t id, struct span name, str
     delivery_query_write(g->call->rest->deliveries, &b);
     f.deliveries.id = g->id;
     f.deliveries.query = buf_all(&b);
-    if (peers_version(n, id) >= peer_since(PEER_DELIVERIES) && peers_send(n, id, &f))
+    if (peers_protocol_version(n, id) >= peer_since(PEER_DELIVERIES) && peers_send(n, id, &f))
         g->waiting++;
     buf_close(&b);
 }
@@ -93,7 +93,7 @@ static void run(struct call_request *request)
     g->timer = (struct loop_timer){ .callback = on_timeout, .context = g };
     VEC_PUSH(&n->state.streams->gatherings, &n->alloc, g);
     buf_open(&own, &n->alloc);
-    delivery_page_write(subscription_table(n), call->rest->deliveries, &own);
+    delivery_page_write(subscription_get_delivery_table(n), call->rest->deliveries, &own);
     for (size_t i = 0; i < replica_cluster(n)->n; i++) {
         const struct member *m = &replica_cluster(n)->members[i];
         query_member(g, m->id, arena_copy(&call->arena, m->info.name), buf_all(&own));
@@ -125,7 +125,7 @@ static void refused(struct call_request *request, enum err e)
     call_end(request->call, e);
 }
 
-void deliveries_begin(struct call *call)
+void deliveries_handle_request(struct call *call)
 {
     static const struct call_ops ops = { .run = run, .refused = refused, .gone = end_gathering };
     const struct kv_range *range = &call->rest->request.range;
@@ -148,7 +148,7 @@ static void on_peer_query(struct node *n, uint64_t from, const struct peer_deliv
     if (delivery_query_read(d->query, &q) != ERR_OK)
         return;
     buf_open(&page, &n->alloc);
-    delivery_page_write(subscription_table(n), &q, &page);
+    delivery_page_write(subscription_get_delivery_table(n), &q, &page);
     f.delivered.id = d->id;
     f.delivered.page = buf_all(&page);
     peers_send(n, from, &f);
@@ -168,12 +168,12 @@ static void answered(struct node *n, uint64_t from, const struct peer_delivered 
             break;
         }
     if (!g)
-        summary_on_peer_reply(n, from, d);
+        delivery_summary_on_peer_reply(n, from, d);
     else if (!g->waiting)
         call_resume(&g->request);
 }
 
-void deliveries_frame(struct node *n, uint64_t from, const struct peer_frame *f)
+void deliveries_on_peer_frame(struct node *n, uint64_t from, const struct peer_frame *f)
 {
     if (f->type == PEER_DELIVERIES)
         on_peer_query(n, from, &f->deliveries);

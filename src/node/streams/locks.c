@@ -12,7 +12,7 @@ struct contender {
     enum request_type type;
     enum step step;
     bool due, made_key, made_lease;
-    struct span user; /* See stream_user. */
+    struct span user; /* See stream_get_user. */
     enum err denied;  /* The caller has lost its credential or its permission. */
     int64_t lease;
     int64_t create_revision; /* create revision of `key` */
@@ -51,13 +51,13 @@ static struct contender *open_contender(struct call *call, const struct request 
     buf_span(&l->name, r->election.name);
     buf_span(&l->key, r->election.key);
     buf_span(&l->value, r->election.value);
-    stream_user(call, &l->user);
+    stream_get_user(call, &l->user);
     l->next = n->state.streams->locks.first;
     if (l->next)
         l->next->prev = l;
     n->state.streams->locks.first = l;
     n->state.streams->locks.n++;
-    work_begin(call, &l->work, &lock_work);
+    work_push(call, &l->work, &lock_work);
     return l;
 }
 
@@ -95,7 +95,7 @@ static void close_contender(struct contender *l)
     if (l->next)
         l->next->prev = l->prev;
     all->n--;
-    work_end(l->call, &l->work);
+    work_pop(l->call, &l->work);
     buf_close(&l->name);
     buf_close(&l->key);
     buf_close(&l->value);
@@ -142,7 +142,7 @@ static enum err authorize_prefix_read(struct call *call, struct span name, struc
 static void propose(struct contender *l, struct request *r, enum step step)
 {
     struct call *call = l->call;
-    enum err e = login_set_author(call, r);
+    enum err e = login_set_request_author(call, r);
     l->step = step;
     if (e == ERR_OK)
         e = request_check(r, &call->node->turn);
@@ -294,13 +294,14 @@ static enum err admit_contender(struct call *call, const struct request *r)
     return looks ? authorize_prefix_read(call, r->election.name, &range) : ERR_OK;
 }
 
-void locks_begin(struct call *call, const struct request *r)
+void locks_handle_write_request(struct call *call, const struct request *r)
 {
     struct request grant = { .type = REQUEST_LEASE_GRANT, .lease = { .ttl_s = LOCKS_TTL_S } };
     enum err e = admit_contender(call, r);
     if (e != ERR_OK) {
         struct span key = r->election.name.len ? r->election.name : r->election.key;
-        audit_refused_write(call, &(struct call_resource){ .verb = CALL_PUT, .key = key }, 1, e);
+        audit_log_rejected_write(call, &(struct call_resource){ .verb = CALL_PUT, .key = key }, 1,
+                                 e);
         call_end(call, e);
         return;
     }
@@ -496,7 +497,7 @@ static void observe(struct contender *l)
         call_end(call, e);
         return;
     }
-    if (call_queued(call) >= admit_stream_queue_limit(n)) {
+    if (call_queued_bytes(call) >= admit_stream_queue_limit(n)) {
         set_due(l);
         return;
     }
@@ -522,7 +523,7 @@ static void read_leader(struct call *call, const struct request *r)
     range.range.target = KV_BY_CREATE;
     range.range.order = KV_ORDER_ASCEND;
     if (e == ERR_OK) {
-        replica_read(n, &range, &n->apply, &reply);
+        replica_read_local(n, &range, &n->apply, &reply);
         e = reply.err != ERR_OK ? reply.err : reply.range.n ? ERR_OK : ERR_ELECTION_NO_LEADER;
     }
     if (e != ERR_OK) {
@@ -534,7 +535,7 @@ static void read_leader(struct call *call, const struct request *r)
     call_answer(call, &own);
 }
 
-void locks_read(struct call *call, const struct request *r)
+void locks_handle_leader_query(struct call *call, const struct request *r)
 {
     if (r->type == REQUEST_LEADER) {
         read_leader(call, r);
@@ -553,7 +554,7 @@ void locks_read(struct call *call, const struct request *r)
 
 /* ---- reacting to changes ---- */
 
-void locks_changed(struct node *n, const struct machine_done *d)
+void locks_on_keys_changed(struct node *n, const struct machine_done *d)
 {
     struct watch_batch *batches;
     size_t n_batches;
@@ -579,7 +580,7 @@ void locks_reauthorize(struct node *n)
             continue;
         prefix_range(buf_all(&l->name), &n->apply, &all);
         l->denied =
-            call_authorize_user(n, stream_user(l->call, &l->user),
+            call_authorize_user(n, stream_get_user(l->call, &l->user),
                                 (struct call_resource){ CALL_READ, all.key, all.range_end });
         if (l->denied != ERR_OK && (l->step == STEP_WAIT || l->step == STEP_OBSERVE)) {
             set_due(l);
@@ -588,14 +589,14 @@ void locks_reauthorize(struct node *n)
     }
 }
 
-void locks_installed(struct node *n)
+void locks_on_state_replaced(struct node *n)
 {
     for (struct contender *l = n->state.streams->locks.first; l; l = l->next)
         if (l->step == STEP_WAIT || l->step == STEP_OBSERVE)
             set_due(l);
 }
 
-void locks_run_due(struct node *n)
+void locks_resume_ready_waiters(struct node *n)
 {
     struct locks *all = &n->state.streams->locks;
     size_t count = 0;

@@ -35,14 +35,14 @@ void locks_close(struct node *n);
 
 /* Handles the Lock and Election requests that write: the types from REQUEST_LOCK to
  * REQUEST_RESIGN. */
-void locks_begin(struct call *call, const struct request *r);
+void locks_handle_write_request(struct call *call, const struct request *r);
 /* Handles REQUEST_LEADER and REQUEST_OBSERVE, once the state is recent enough to read. */
-void locks_read(struct call *call, const struct request *r);
+void locks_handle_leader_query(struct call *call, const struct request *r);
 
-void locks_changed(struct node *n, const struct machine_done *d);
+void locks_on_keys_changed(struct node *n, const struct machine_done *d);
 /* Ends the waits of callers who have lost their credential or their permission. */
 void locks_reauthorize(struct node *n);
 /* Rechecks all waiting calls after a checkpoint has replaced the state. */
-void locks_installed(struct node *n);
+void locks_on_state_replaced(struct node *n);
 /* Resumes the waiting calls that are queued for a recheck. */
-void locks_run_due(struct node *n);
+void locks_resume_ready_waiters(struct node *n);

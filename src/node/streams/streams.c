@@ -5,8 +5,8 @@
 static void on_progress(void *context)
 {
     struct node *n = context;
-    watch_stream_progress(n);
-    subscription_progress(n);
+    watch_stream_notify_progress(n);
+    subscription_notify_progress(n);
     loop_timer_set(n->loop, &n->state.streams->progress,
                    loop_now_ms(n->loop) + n->params.watch_progress_interval_ms);
 }
@@ -44,13 +44,13 @@ static void close(struct node *n)
 static void changed(struct node *n, const struct machine_done *d)
 {
     if (d->n_changes) {
-        locks_changed(n, d);
-        watch_stream_deliver(n, d);
+        locks_on_keys_changed(n, d);
+        watch_stream_deliver_changes(n, d);
     }
     if (d->n_own) {
         watch_stream_on_env_change(n, d->own, d->n_own);
-        watch_stream_on_rollouts(n);
-        subscription_deliver(n, d->own, d->n_own);
+        watch_stream_send_rollout_changes(n);
+        subscription_deliver_changes(n, d->own, d->n_own);
     }
 }
 
@@ -69,14 +69,14 @@ static void stop_all(struct node *n)
 
 static void installed(struct node *n)
 {
-    locks_installed(n);
+    locks_on_state_replaced(n);
     watch_restart(n->state.streams->hub);
-    subscription_installed(n);
+    subscription_on_state_replaced(n);
 }
 
 static bool step(struct node *n)
 {
-    locks_run_due(n);
+    locks_resume_ready_waiters(n);
     bool more = watch_stream_catch_up(n);
     return subscription_catch_up(n) || more;
 }
@@ -85,7 +85,7 @@ static bool on_frame(struct node *n, uint64_t from, const struct peer_frame *f)
 {
     if (f->type != PEER_DELIVERIES && f->type != PEER_DELIVERED)
         return false;
-    deliveries_frame(n, from, f);
+    deliveries_on_peer_frame(n, from, f);
     return true;
 }
 
@@ -99,14 +99,14 @@ static void measure(struct node *n, struct gauges *g)
     g->slow_watcher_total = (double)stats.behind;
     g->watch_stream_total = (double)s->n_watches;
     g->pending_events_total = (double)watch_pending(s->hub, kv_revision(n->machine.kv));
-    subscription_measure(n, g);
+    subscription_collect_gauges(n, g);
 }
 
 static void tick(struct node *n)
 {
-    if (cluster_leaderless(n))
-        watch_stream_end_leaderless(n);
-    watch_stream_check_future(n);
+    if (cluster_is_leaderless(n))
+        watch_stream_end_on_leader_loss(n);
+    watch_stream_end_if_ahead_of_store(n);
     subscription_tick(n);
 }
 
@@ -124,14 +124,14 @@ const struct part streams_part = { .name = "streams",
                                    .stop = stop_all,
                                    .measure = measure };
 
-int64_t streams_watchers(const struct node *n, struct span key)
+int64_t streams_count_key_watchers(const struct node *n, struct span key)
 {
     return watch_count(n->state.streams->hub, key);
 }
 
-bool streams_have_backlog(const struct node *n)
+bool streams_have_lagging_watchers(const struct node *n)
 {
     struct watch_stats stats;
     watch_stats(n->state.streams->hub, &stats);
-    return stats.waiting || subscription_waiting(n);
+    return stats.waiting || subscription_any_awaits_queue_space(n);
 }

@@ -25,40 +25,42 @@ struct watch_stream;
 struct watch_stream *watch_stream_open(struct call *call);
 /* Handles a watch request. auth_result is the result of authenticating the caller. A refused watch
  * gets an error response, and the stream's other watches continue. */
-void watch_stream_request(struct watch_stream *s, const struct request *r, enum err auth_result);
+void watch_stream_handle_request(struct watch_stream *s, const struct request *r,
+                                 enum err auth_result);
 bool watch_stream_has_request(const struct watch_stream *s); /* true once a request has arrived */
 
 /* ---- locks.c: Lock and Election ---- */
 
 /* Handles the Lock and Election requests that write: the types from REQUEST_LOCK to
  * REQUEST_RESIGN. */
-void locks_begin(struct call *call, const struct request *r);
+void locks_handle_write_request(struct call *call, const struct request *r);
 /* Handles REQUEST_LEADER and REQUEST_OBSERVE, once the state is recent enough to read. */
-void locks_read(struct call *call, const struct request *r);
+void locks_handle_leader_query(struct call *call, const struct request *r);
 
 /* ---- subscription.c: /v1/subscribe ---- */
 
 /* Limits new streams of any kind to --subscribe-rate per second. Returns ERR_SUBSCRIBE_RATE with
  * the delay in call->retry_ms; refused clients get staggered delays. */
-enum err subscription_admit(struct call *call) MUST_CHECK;
+enum err subscription_check_stream_rate(struct call *call) MUST_CHECK;
 /* Called after the response headers are sent. Sends the welcome message and starts the subscription
  * that the query string requests. */
-void subscription_begin(struct call *call);
+void subscription_start_stream(struct call *call);
 /* Frees a WebSocket's request memory, keeping little more than the caller's credentials. */
-void subscription_shrink_call(struct call *call);
-void subscription_message(struct call *call, struct span text); /* handles WebSocket input */
+void subscription_free_request_memory(struct call *call);
+void subscription_on_websocket_message(struct call *call,
+                                       struct span text); /* handles WebSocket input */
 /* Handles and answers a client message for an SSE stream, which arrives as a separate request. */
 void subscription_on_sse_post(struct call *call);
 
 /* ---- deliveries.c: /v1/deliveries, which config revision each client has applied ---- */
 
-void deliveries_begin(struct call *call);
+void deliveries_handle_request(struct call *call);
 
 /* ---- queries for other modules ---- */
 
 /* Returns the table of this member's clients and the revisions that they have acknowledged. */
-struct delivery_table *subscription_table(const struct node *n);
+struct delivery_table *subscription_get_delivery_table(const struct node *n);
 /* Returns the number of watch-stream watchers on a key. */
-int64_t streams_watchers(const struct node *n, struct span key);
+int64_t streams_count_key_watchers(const struct node *n, struct span key);
 /* True if some watchers are lagging because their connection's queue is full. */
-bool streams_have_backlog(const struct node *n);
+bool streams_have_lagging_watchers(const struct node *n);

@@ -39,21 +39,21 @@ void watch_stream_init(struct node *n); /* call after the watch hub has been cre
 /* Returns the name of the user who opened a long-lived call; empty if the call is anonymous or its
  * credential was revoked. As in etcd, a token that merely times out does not end the stream.
  * *cached_user keeps the name, in the call's arena. */
-struct span stream_user(struct call *call, struct span *cached_user);
+struct span stream_get_user(struct call *call, struct span *cached_user);
 /* Ends the watches that are no longer permitted after an auth change. */
 void watch_stream_reauthorize(struct node *n);
-void watch_stream_deliver(struct node *n, const struct machine_done *d);
+void watch_stream_deliver_changes(struct node *n, const struct machine_done *d);
 /* Ends the flag streams that inherit from an environment whose parent has changed. */
 void watch_stream_on_env_change(struct node *n, const struct kv_change *changes, size_t count);
-void watch_stream_on_rollouts(struct node *n); /* sends rollout changes to flag streams */
-bool watch_stream_catch_up(struct node *n);    /* returns true if more work is ready */
+void watch_stream_send_rollout_changes(struct node *n); /* sends rollout changes to flag streams */
+bool watch_stream_catch_up(struct node *n);             /* returns true if more work is ready */
 /* Sends the periodic progress notifications to idle watchers. */
-void watch_stream_progress(struct node *n);
-void watch_stream_end_leaderless(struct node *n); /* ends the streams that require a leader */
+void watch_stream_notify_progress(struct node *n);
+void watch_stream_end_on_leader_loss(struct node *n); /* ends the streams that require a leader */
 /* Runs each second. Ends the streams that resume from a revision that the state does not have. */
-void watch_stream_check_future(struct node *n);
+void watch_stream_end_if_ahead_of_store(struct node *n);
 /* True if this member's state was confirmed current at some time after since_ms. */
-bool stream_state_current_since(struct node *n, int64_t since_ms);
+bool stream_member_was_current_after(struct node *n, int64_t since_ms);
 void watch_stream_stop_all(struct node *n); /* ends every stream */
 
 /* ---- subscription.c ---- */
@@ -71,22 +71,23 @@ struct peer_delivered;
 
 void subscription_open(struct node *n);
 void subscription_close(struct node *n); /* all calls must have ended */
-void summary_on_peer_reply(struct node *n, uint64_t from, const struct peer_delivered *d);
-void subscription_deliver(struct node *n, const struct kv_change *changes, size_t count);
+void delivery_summary_on_peer_reply(struct node *n, uint64_t from, const struct peer_delivered *d);
+void subscription_deliver_changes(struct node *n, const struct kv_change *changes, size_t count);
 bool subscription_catch_up(struct node *n); /* returns true if more work is ready */
 /* True if any lagging subscription waits for space in its send queue. */
-bool subscription_waiting(const struct node *n);
-void subscription_installed(struct node *n); /* Called after a checkpoint has replaced the state. */
+bool subscription_any_awaits_queue_space(const struct node *n);
+void subscription_on_state_replaced(
+    struct node *n); /* Called after a checkpoint has replaced the state. */
 /* Ends the subscriptions that are no longer permitted after an auth change. */
 void subscription_reauthorize(struct node *n);
 /* Sends the periodic progress notifications to idle subscriptions. */
-void subscription_progress(struct node *n);
+void subscription_notify_progress(struct node *n);
 void subscription_stop_all(struct node *n); /* redirects all clients to other members */
 void subscription_tick(struct node *n);     /* every second */
-void subscription_measure(const struct node *n, struct gauges *g);
+void subscription_collect_gauges(const struct node *n, struct gauges *g);
 
 /* ---- deliveries.c ---- */
 
 enum { DELIVERIES_WAIT_MS = 1000, DELIVERIES_REQUESTS_MAX = 100 /* concurrent requests */ };
 
-void deliveries_frame(struct node *n, uint64_t from, const struct peer_frame *f);
+void deliveries_on_peer_frame(struct node *n, uint64_t from, const struct peer_frame *f);

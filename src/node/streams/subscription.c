@@ -31,12 +31,12 @@ void subscription_close(struct node *n)
     n->state.streams->subscriptions = NULL;
 }
 
-struct delivery_table *subscription_table(const struct node *n)
+struct delivery_table *subscription_get_delivery_table(const struct node *n)
 {
     return n->state.streams->subscriptions->table;
 }
 
-void subscription_measure(const struct node *n, struct gauges *g)
+void subscription_collect_gauges(const struct node *n, struct gauges *g)
 {
     const struct subscriptions *p = n->state.streams->subscriptions;
     struct delivery_stats delivered;
@@ -55,16 +55,16 @@ void subscription_measure(const struct node *n, struct gauges *g)
 
 void subscription_tick(struct node *n)
 {
-    subscription_check_future(n);
+    subscription_reset_if_ahead_of_store(n);
     delivery_sweep(n->state.streams->subscriptions->table, loop_wall_ms(n->loop));
-    summary_tick(n);
+    push_refresh_delivery_stats(n);
 }
 
 /* ---- pacing ---- */
 
 /* Allows a burst of one second's worth of streams, then a steady rate. Each refused client gets a
  * later retry time, so the clients form a queue without any state here. */
-enum err subscription_admit(struct call *call)
+enum err subscription_check_stream_rate(struct call *call)
 {
     struct node *n = call->node;
     struct subscriptions *p = n->state.streams->subscriptions;
@@ -115,14 +115,14 @@ static struct push_place reconnect_hint(struct node *n, struct arena *arena)
 
 bool push_has_queue_space(const struct push_stream *s)
 {
-    return call_queued(s->call) < admit_stream_queue_limit(s->call->node);
+    return call_queued_bytes(s->call) < admit_stream_queue_limit(s->call->node);
 }
 
-void push_send(struct push_stream *s, enum push_tell what, int64_t moves_on, struct span head,
-               struct span tail)
+void push_send_message(struct push_stream *s, enum push_tell what, int64_t moves_on,
+                       struct span head, struct span tail)
 {
     if (call_is_websocket(s->call)) {
-        call_websocket_text(s->call, head, tail);
+        call_send_websocket_text(s->call, head, tail);
         return;
     }
     struct buf b;
@@ -137,7 +137,7 @@ void push_send(struct push_stream *s, enum push_tell what, int64_t moves_on, str
     buf_close(&b);
 }
 
-struct buf *push_message_buffer(struct push_stream *s)
+struct buf *push_get_message_buffer(struct push_stream *s)
 {
     struct buf *b = &s->call->node->state.streams->subscriptions->text;
     buf_shrink(b, KEEP_BYTES);
@@ -154,23 +154,23 @@ static int64_t resume_revision(const int64_t *id, int64_t revision)
 void push_send_notice(struct push_stream *s, enum push_tell what, const int64_t *id,
                       int64_t revision)
 {
-    struct buf *b = push_message_buffer(s);
+    struct buf *b = push_get_message_buffer(s);
     rest_push_tell(what, id, revision ? &revision : NULL, b);
-    push_send(s, what, resume_revision(id, revision), buf_all(b), SPAN_NONE);
+    push_send_message(s, what, resume_revision(id, revision), buf_all(b), SPAN_NONE);
 }
 
-void push_refuse(struct push_stream *s, enum push_tell what, const int64_t *id, enum err e,
-                 const char *detail)
+void push_send_error(struct push_stream *s, enum push_tell what, const int64_t *id, enum err e,
+                     const char *detail)
 {
     struct said *said = s->call->node->state.streams->subscriptions->said;
-    struct buf *b = push_message_buffer(s);
+    struct buf *b = push_get_message_buffer(s);
     s->call->node->metrics.push_errors++;
     if (said && said->stream == s) {
         *said = (struct said){ s, e, detail };
         return;
     }
     rest_push_refused(what, id, e, detail, b);
-    push_send(s, what, 0, buf_all(b), SPAN_NONE);
+    push_send_message(s, what, 0, buf_all(b), SPAN_NONE);
 }
 
 /* ---- views ---- */
@@ -183,7 +183,7 @@ static void add_view_watcher(struct node *n, struct view *v, struct push_range r
 }
 
 /* Adds the view's watchers consecutively, so that their batches for one revision are adjacent. */
-void subscription_watch(struct node *n, struct view *v)
+void subscription_add_view_watchers(struct node *n, struct view *v)
 {
     struct push_range ranges[PUSH_RANGES_MAX];
     struct arena scratch;
@@ -196,7 +196,7 @@ void subscription_watch(struct node *n, struct view *v)
     arena_close(&scratch);
 }
 
-void subscription_unwatch(struct node *n, struct view *v)
+void subscription_remove_view_watchers(struct node *n, struct view *v)
 {
     while (v->n_watchers)
         watch_remove(n->state.streams->subscriptions->hub, v->watchers[--v->n_watchers]);
@@ -225,14 +225,14 @@ static struct view *view_of(struct node *n, struct delivery_scope *scope)
     v->scope = scope;
     scope->owner = v;
     n->state.streams->subscriptions->n_views++;
-    subscription_watch(n, v);
+    subscription_add_view_watchers(n, v);
     return v;
 }
 
 static void view_close(struct node *n, struct view *v)
 {
     CHECK(!v->first);
-    subscription_unwatch(n, v);
+    subscription_remove_view_watchers(n, v);
     v->scope->owner = NULL;
     delivery_scope_drop(n->state.streams->subscriptions->table, v->scope);
     n->state.streams->subscriptions->n_views--;
@@ -241,7 +241,7 @@ static void view_close(struct node *n, struct view *v)
 
 /* ---- subscriptions ---- */
 
-void subscription_go_live(struct subscription *u)
+void subscription_stop_history_replay(struct subscription *u)
 {
     if (u->behind)
         watch_remove(u->stream->call->node->state.streams->subscriptions->hub, u->behind);
@@ -263,7 +263,7 @@ void subscription_drop(struct subscription *u)
         u->view->first = u->next;
     if (u->next)
         u->next->prev = u->prev;
-    subscription_go_live(u);
+    subscription_stop_history_replay(u);
     if (u->known)
         delivery_unsubscribe(n->state.streams->subscriptions->table, s->client, u->known);
     if (!u->view->first)
@@ -280,9 +280,10 @@ static struct subscription *find(struct push_stream *s, int64_t id)
     return u;
 }
 
-enum err push_permits(struct push_stream *s, const struct push_range *ranges, size_t count)
+enum err push_check_read_permission(struct push_stream *s, const struct push_range *ranges,
+                                    size_t count)
 {
-    struct span user = stream_user(s->call, &s->user);
+    struct span user = stream_get_user(s->call, &s->user);
     enum err e = ERR_OK;
     for (size_t i = 0; i < count && e == ERR_OK; i++)
         e = call_authorize_user(s->call->node, user,
@@ -290,12 +291,12 @@ enum err push_permits(struct push_stream *s, const struct push_range *ranges, si
     return e;
 }
 
-enum err subscription_permitted(struct push_stream *s, const struct delivery_scope *scope)
+enum err subscription_check_permission(struct push_stream *s, const struct delivery_scope *scope)
 {
     struct push_range ranges[PUSH_RANGES_MAX];
     struct arena scratch;
     arena_open(&scratch, &s->call->node->alloc);
-    enum err e = push_permits(s, ranges, rest_push_ranges(scope, &scratch, ranges));
+    enum err e = push_check_read_permission(s, ranges, rest_push_ranges(scope, &scratch, ranges));
     arena_close(&scratch);
     return e;
 }
@@ -305,10 +306,11 @@ static bool admit_subscription(struct push_stream *s, int64_t id)
 {
     bool full = s->n == PUSH_SUBSCRIPTIONS_MAX;
     const struct push_topic_ops *services = s->call->node->state.streams->subscriptions->services;
-    if (!full && !find(s, id) && !summary_find(s, id) && !services->has(s, id))
+    if (!full && !find(s, id) && !push_has_delivery_stats_subscription(s, id) &&
+        !services->has(s, id))
         return true;
-    push_refuse(s, PUSH_ERROR, &id, full ? ERR_OVERLOADED : ERR_CONFLICT,
-                full ? "a connection has at most 256 subscriptions" : "/id: is in use");
+    push_send_error(s, PUSH_ERROR, &id, full ? ERR_OVERLOADED : ERR_CONFLICT,
+                    full ? "a connection has at most 256 subscriptions" : "/id: is in use");
     return false;
 }
 
@@ -317,10 +319,10 @@ static void hello(struct push_stream *s, const struct push_message *m);
 /* A client that sent X-Confman-Client does not need to send a hello message. */
 static void hello_by_labels(struct push_stream *s)
 {
-    struct push_message m = { .client = rollout_label(s->labels, SPAN("client")),
-                              .instance = rollout_label(s->labels, SPAN("instance")) };
+    struct push_message m = { .client = rollout_get_label(s->labels, SPAN("client")),
+                              .instance = rollout_get_label(s->labels, SPAN("instance")) };
     if (!m.instance.len)
-        m.instance = rollout_label(s->labels, SPAN("host"));
+        m.instance = rollout_get_label(s->labels, SPAN("host"));
     if (s->labels.len && !s->named)
         hello(s, &m);
 }
@@ -332,7 +334,7 @@ static void subscribe(struct push_stream *s, const struct push_message *m)
     if (!admit_subscription(s, m->id))
         return;
     if (m->topic == PUSH_OF_DELIVERIES) {
-        summary_subscribe(s, m);
+        push_subscribe_to_delivery_stats(s, m);
         return;
     }
     if (m->topic == PUSH_OF_SERVICES) {
@@ -344,11 +346,11 @@ static void subscribe(struct push_stream *s, const struct push_message *m)
         delivery_scope(p->table, (enum delivery_kind)m->kind, m->own, m->environment, m->text);
     if (!scope->owner)
         resolve_inheritance(n, scope);
-    enum err e = subscription_permitted(s, scope);
+    enum err e = subscription_check_permission(s, scope);
     if (e != ERR_OK) {
         n->metrics.watch_denied++;
         delivery_scope_drop(p->table, scope);
-        push_refuse(s, PUSH_DENIED, &m->id, e, NULL);
+        push_send_error(s, PUSH_DENIED, &m->id, e, NULL);
         return;
     }
     struct subscription *u = mem_zero(&n->alloc, sizeof(*u));
@@ -390,8 +392,9 @@ static void revoke_identity(struct push_stream *s)
     s->client = NULL;
     for (struct subscription *u = s->first; u; u = u->sibling)
         u->known = NULL;
-    push_refuse(s, PUSH_ERROR, NULL, ERR_CONFLICT,
-                "another connection has this client and instance now: its acknowledgements count");
+    push_send_error(
+        s, PUSH_ERROR, NULL, ERR_CONFLICT,
+        "another connection has this client and instance now: its acknowledgements count");
 }
 
 /* True if the client name in this hello is in use by a user whose acknowledgements count for a
@@ -400,12 +403,12 @@ static void revoke_identity(struct push_stream *s)
 static bool name_is_reserved(const struct push_stream *s, const struct push_message *m)
 {
     struct node *n = s->call->node;
-    const struct rollout_set *set = rollout_active_set(config_rollouts(n));
+    const struct rollout_set *set = rollout_active_set(config_get_rollout_index(n));
     const struct push_stream *holder =
-        set->n ? delivery_owner(subscription_table(n), m->client, m->instance) : NULL;
+        set->n ? delivery_owner(subscription_get_delivery_table(n), m->client, m->instance) : NULL;
     for (size_t i = 0; holder && i < set->n; i++)
-        if (rollout_is_reporter(&set->items[i]->plan, holder->user) &&
-            !rollout_is_reporter(&set->items[i]->plan, s->user))
+        if (rollout_accepts_reports_from(&set->items[i]->plan, holder->user) &&
+            !rollout_accepts_reports_from(&set->items[i]->plan, s->user))
             return true;
     return false;
 }
@@ -415,22 +418,22 @@ static void hello(struct push_stream *s, const struct push_message *m)
     struct node *n = s->call->node;
     void *before;
     if (s->client || s->first) {
-        push_refuse(s, PUSH_ERROR, NULL, ERR_CONFLICT,
-                    "hello is said once, before the first subscription");
+        push_send_error(s, PUSH_ERROR, NULL, ERR_CONFLICT,
+                        "hello is said once, before the first subscription");
         return;
     }
     struct delivery_table *table = n->state.streams->subscriptions->table;
     if (m->waves && !s->labels.len)
-        s->labels = arena_copy(&s->call->arena,
-                               rollout_labels_make(m->client, m->instance, m->labels, &n->turn));
+        s->labels = arena_copy(&s->call->arena, rollout_labels_from_hello(m->client, m->instance,
+                                                                          m->labels, &n->turn));
     struct span shown =
-        m->labels.len || !s->labels.len ? m->labels : rollout_labels_json(s->labels, &n->turn);
+        m->labels.len || !s->labels.len ? m->labels : rollout_labels_to_json(s->labels, &n->turn);
     s->named = true;
-    stream_user(s->call, &s->user);
+    stream_get_user(s->call, &s->user);
     if (name_is_reserved(s, m)) {
-        push_refuse(s, PUSH_ERROR, NULL, ERR_CONFLICT,
-                    "a reporter of a rollout is connected as this client and instance: changes "
-                    "are told all the same, acknowledgements do not count");
+        push_send_error(s, PUSH_ERROR, NULL, ERR_CONFLICT,
+                        "a reporter of a rollout is connected as this client and instance: changes "
+                        "are told all the same, acknowledgements do not count");
         return;
     }
     s->client = delivery_hello(table, m->client, m->instance,
@@ -443,9 +446,10 @@ static void hello(struct push_stream *s, const struct push_message *m)
     if (before)
         revoke_identity(before);
     if (!s->client)
-        push_refuse(s, PUSH_ERROR, NULL, ERR_OVERLOADED,
-                    "this node keeps no more clients (deliveries-max): changes are told all the "
-                    "same, acknowledgements do not count");
+        push_send_error(
+            s, PUSH_ERROR, NULL, ERR_OVERLOADED,
+            "this node keeps no more clients (deliveries-max): changes are told all the "
+            "same, acknowledgements do not count");
 }
 
 static void acknowledge(struct push_stream *s, const struct push_message *m)
@@ -453,9 +457,9 @@ static void acknowledge(struct push_stream *s, const struct push_message *m)
     struct node *n = s->call->node;
     struct subscription *u = m->has_id ? find(s, m->id) : s->first;
     if (!s->client || !u || (m->has_id && !u->known)) {
-        push_refuse(s, PUSH_ERROR, m->has_id ? &m->id : NULL, ERR_NOT_FOUND,
-                    s->client ? "there is no such subscription to acknowledge"
-                              : "say who you are before you acknowledge: hello, or client=");
+        push_send_error(s, PUSH_ERROR, m->has_id ? &m->id : NULL, ERR_NOT_FOUND,
+                        s->client ? "there is no such subscription to acknowledge"
+                                  : "say who you are before you acknowledge: hello, or client=");
         return;
     }
     n->metrics.push_acks++;
@@ -468,10 +472,10 @@ static void acknowledge(struct push_stream *s, const struct push_message *m)
 static void unsubscribe(struct push_stream *s, const struct push_message *m)
 {
     struct subscription *u = find(s, m->id);
-    bool ended = summary_unsubscribe(s, m->id) ||
+    bool ended = push_unsubscribe_delivery_stats(s, m->id) ||
                  s->call->node->state.streams->subscriptions->services->unsubscribe(s, m->id);
     if (!u && !ended) {
-        push_refuse(s, PUSH_ERROR, &m->id, ERR_NOT_FOUND, "there is no such subscription");
+        push_send_error(s, PUSH_ERROR, &m->id, ERR_NOT_FOUND, "there is no such subscription");
         return;
     }
     if (u)
@@ -514,7 +518,7 @@ static struct push_stream *stream_of(struct call *call)
     return is ? (struct push_stream *)call->work : NULL;
 }
 
-void subscription_message(struct call *call, struct span text)
+void subscription_on_websocket_message(struct call *call, struct span text)
 {
     struct push_message m;
     const char *detail;
@@ -523,19 +527,19 @@ void subscription_message(struct call *call, struct span text)
     if (!s)
         return; /* the stream has ended */
     arena_open(&scratch, &call->node->mem.pool.alloc);
-    enum err e =
-        cluster_has_state(call->node) ? rest_push_read(text, &scratch, &m, &detail) : ERR_UNHEALTHY;
+    enum err e = cluster_can_serve_reads(call->node) ? rest_push_read(text, &scratch, &m, &detail)
+                                                     : ERR_UNHEALTHY;
     if (e == ERR_OK)
         push_handle_message(s, &m);
     else
-        push_refuse(s, PUSH_ERROR, e == ERR_BAD_REQUEST && m.has_id ? &m.id : NULL, e,
-                    e == ERR_UNHEALTHY ? NULL : detail);
+        push_send_error(s, PUSH_ERROR, e == ERR_BAD_REQUEST && m.has_id ? &m.id : NULL, e,
+                        e == ERR_UNHEALTHY ? NULL : detail);
     arena_close(&scratch);
 }
 
 /* ---- streams ---- */
 
-void subscription_begin(struct call *call)
+void subscription_start_stream(struct call *call)
 {
     struct node *n = call->node;
     struct subscriptions *p = n->state.streams->subscriptions;
@@ -543,27 +547,28 @@ void subscription_begin(struct call *call)
     const struct push_message *asked = call->rest->push;
     s->call = call;
     s->labels = call->rest->labels;
-    work_begin(call, &s->work, &subscription_work);
+    work_push(call, &s->work, &subscription_work);
     s->next = p->streams;
     if (s->next)
         s->next->prev = s;
     p->streams = s;
     p->n_streams++;
     struct push_place place = reconnect_hint(n, &n->turn);
-    struct buf *b = push_message_buffer(s);
+    struct buf *b = push_get_message_buffer(s);
     char name[PUSH_STREAM_NAME];
     if (!call_is_websocket(call)) { /* SSE: also sends EventSource's reconnect delay */
         sse_stream_register(s, name, sizeof(name));
         buf_format(b, "retry: %lld\n", (long long)place.reconnect_ms);
         call_send_text(call, buf_all(b));
-        b = push_message_buffer(s);
+        b = push_get_message_buffer(s);
     }
-    struct span missing = s->labels.len ? rollout_registry_labels(config_rollouts(n), n->machine.kv,
-                                                                  s->labels, &n->turn)
-                                        : SPAN_NONE;
+    struct span missing = s->labels.len
+                              ? rollout_labels_from_registry(config_get_rollout_index(n),
+                                                             n->machine.kv, s->labels, &n->turn)
+                              : SPAN_NONE;
     rest_push_welcome(kv_revision(n->machine.kv), n->header.member_id, s->number ? name : NULL,
                       n->params.websocket_ping_interval_ms, missing, &place, b);
-    push_send(s, PUSH_WELCOME, 0, buf_all(b), SPAN_NONE);
+    push_send_message(s, PUSH_WELCOME, 0, buf_all(b), SPAN_NONE);
     /* In a subscription to the deliveries topic, `client` is a filter and not the caller's name. */
     if (asked->client.len && asked->topic != PUSH_OF_DELIVERIES)
         hello(s, asked);
@@ -571,7 +576,7 @@ void subscription_begin(struct call *call)
         subscribe(s, asked);
 }
 
-void subscription_shrink_call(struct call *call)
+void subscription_free_request_memory(struct call *call)
 {
     struct arena small;
     arena_open_small(&small, call->arena.alloc);
@@ -599,7 +604,7 @@ static void on_call_ended(struct call *call)
         u->known = NULL;
     while (s->first)
         subscription_drop(s->first);
-    summary_drop_all(s);
+    push_unsubscribe_all_delivery_stats(s);
     p->services->drop_all(s);
     sse_stream_unregister(s);
     if (s->prev)
@@ -617,16 +622,16 @@ void subscription_stop_all(struct node *n)
     for (struct push_stream *s = n->state.streams->subscriptions->streams, *next; s; s = next) {
         next = s->next;
         struct push_place place = reconnect_hint(n, &n->turn);
-        struct buf *b = push_message_buffer(s);
+        struct buf *b = push_get_message_buffer(s);
         rest_push_goodbye(&place, b);
-        push_send(s, PUSH_GOODBYE, 0, buf_all(b), SPAN_NONE);
+        push_send_message(s, PUSH_GOODBYE, 0, buf_all(b), SPAN_NONE);
         call_end(s->call, ERR_STOPPED);
     }
 }
 
 /* Sends a progress message to each stream with a subscription that was idle for the last interval.
  * Otherwise the client's resume revision would eventually be compacted. */
-void subscription_progress(struct node *n)
+void subscription_notify_progress(struct node *n)
 {
     struct subscriptions *p = n->state.streams->subscriptions;
     int64_t revision = kv_revision(n->machine.kv);
@@ -643,7 +648,7 @@ void subscription_progress(struct node *n)
     p->progress = revision;
 }
 
-void subscription_installed(struct node *n)
+void subscription_on_state_replaced(struct node *n)
 {
     watch_restart(n->state.streams->subscriptions->hub);
 }
@@ -654,20 +659,20 @@ void subscription_reauthorize(struct node *n)
         return;
     for (struct push_stream *s = n->state.streams->subscriptions->streams, *after; s; s = after) {
         after = s->next;
-        summary_reauthorize(s);
+        push_reauthorize_delivery_stats(s);
         n->state.streams->subscriptions->services->judge(s);
         for (struct subscription *u = s->first, *next; u; u = next) {
             next = u->sibling;
             int64_t id = u->id;
-            enum err e = subscription_permitted(s, u->view->scope);
+            enum err e = subscription_check_permission(s, u->view->scope);
             if (e == ERR_OK)
                 continue;
             n->metrics.watch_denied++;
             subscription_drop(u);
-            push_refuse(s, PUSH_DENIED, &id, e, NULL);
+            push_send_error(s, PUSH_DENIED, &id, e, NULL);
         }
         /* The user's credential was revoked. */
-        if (!stream_user(s->call, &s->user).len && s->user.len)
+        if (!stream_get_user(s->call, &s->user).len && s->user.len)
             call_end(s->call, ERR_AUTH_TOKEN);
     }
 }

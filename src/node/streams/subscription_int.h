@@ -69,27 +69,28 @@ struct said {
 bool push_has_queue_space(const struct push_stream *s);
 /* Sends the concatenation of head and tail as one message. resume_revision is the revision after
  * which a reconnecting client resumes, or 0 if this message does not advance it. */
-void push_send(struct push_stream *s, enum push_tell message_type, int64_t resume_revision,
-               struct span head, struct span tail);
+void push_send_message(struct push_stream *s, enum push_tell message_type, int64_t resume_revision,
+                       struct span head, struct span tail);
 /* Returns the shared message buffer, emptied. It is valid until the next call. */
-struct buf *push_message_buffer(struct push_stream *s);
+struct buf *push_get_message_buffer(struct push_stream *s);
 void push_send_notice(struct push_stream *s, enum push_tell message_type, const int64_t *id,
                       int64_t revision);
-void push_refuse(struct push_stream *s, enum push_tell message_type, const int64_t *id, enum err e,
-                 const char *detail);
+void push_send_error(struct push_stream *s, enum push_tell message_type, const int64_t *id,
+                     enum err e, const char *detail);
 /* Checks that the stream's user may read all the ranges. */
-enum err push_permits(struct push_stream *s, const struct push_range *ranges, size_t count);
+enum err push_check_read_permission(struct push_stream *s, const struct push_range *ranges,
+                                    size_t count);
 void push_handle_message(struct push_stream *s, const struct push_message *m);
 
 /* ---- subscription_summary.c ---- */
 
-void summary_subscribe(struct push_stream *s, const struct push_message *m);
-bool summary_find(const struct push_stream *s, int64_t id);
-bool summary_unsubscribe(struct push_stream *s, int64_t id); /* false if not found */
-void summary_drop_all(struct push_stream *s);
-void summary_reauthorize(
+void push_subscribe_to_delivery_stats(struct push_stream *s, const struct push_message *m);
+bool push_has_delivery_stats_subscription(const struct push_stream *s, int64_t id);
+bool push_unsubscribe_delivery_stats(struct push_stream *s, int64_t id); /* false if not found */
+void push_unsubscribe_all_delivery_stats(struct push_stream *s);
+void push_reauthorize_delivery_stats(
     struct push_stream *s); /* ends subscriptions that are no longer permitted */
-void summary_tick(struct node *n);
+void push_refresh_delivery_stats(struct node *n);
 
 /* ---- subscription_sse.c ---- */
 

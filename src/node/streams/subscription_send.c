@@ -5,9 +5,9 @@
 
 static void send_changes(struct subscription *u, int64_t revision, struct span tail)
 {
-    struct buf *b = push_message_buffer(u->stream);
+    struct buf *b = push_get_message_buffer(u->stream);
     rest_push_head(PUSH_CHANGES, u->id, b);
-    push_send(u->stream, PUSH_CHANGES, u->id ? 0 : revision, buf_all(b), tail);
+    push_send_message(u->stream, PUSH_CHANGES, u->id ? 0 : revision, buf_all(b), tail);
     u->seen = revision;
     u->stream->call->node->metrics.push_changes++;
 }
@@ -28,10 +28,10 @@ static void resend_rollout_values(struct subscription *u)
     struct node *n = u->stream->call->node;
     const struct delivery_scope *s = u->view->scope;
     if (u->relabeled && u->relabeled >= kv_compact_revision(n->machine.kv) &&
-        waves_active_since(n, s, u->relabeled)) {
-        struct waves_step w = waves_between(n, u->relabeled, u->seen, &n->turn);
+        waves_may_affect_scope_since(n, s, u->relabeled)) {
+        struct waves_step w = waves_make_revision_diff(n, u->relabeled, u->seen, &n->turn);
         w.anew = true;
-        struct span text = waves_text(n, &w, s, u->stream->labels, &n->turn);
+        struct span text = waves_encoded_changes(n, &w, s, u->stream->labels, &n->turn);
         if (text.len)
             send_changes(u, u->seen, text);
     }
@@ -44,10 +44,10 @@ static void note_due(struct subscription *u, int64_t runs)
 {
     struct node *n = u->stream->call->node;
     if (!u->known || runs >= u->seen || runs < kv_compact_revision(n->machine.kv) ||
-        !waves_active_since(n, u->view->scope, runs))
+        !waves_may_affect_scope_since(n, u->view->scope, runs))
         return;
-    struct waves_step w = waves_between(n, runs, u->seen, &n->turn);
-    if (waves_text(n, &w, u->view->scope, u->stream->labels, &n->turn).len)
+    struct waves_step w = waves_make_revision_diff(n, runs, u->seen, &n->turn);
+    if (waves_encoded_changes(n, &w, u->view->scope, u->stream->labels, &n->turn).len)
         delivery_due(u->known, runs + 1);
 }
 
@@ -62,9 +62,9 @@ static void fall_behind(struct subscription *u, int64_t revision)
     size_t count = rest_push_ranges(u->view->scope, &scratch, ranges);
     if (count > 1)
         ranges[0] = rest_push_whole(u->view->scope);
-    u->waves = waves_active_since(n, u->view->scope, revision - 1);
+    u->waves = waves_may_affect_scope_since(n, u->view->scope, revision - 1);
     if (u->waves)
-        ranges[0] = (struct push_range){ keys_prefix(KEYS_CONFIG), keys_end(KEYS_ROLLOUT) };
+        ranges[0] = (struct push_range){ keys_prefix(KEYS_CONFIG), keys_prefix_end(KEYS_ROLLOUT) };
     struct watch_spec spec = { .key = ranges[0].key,
                                .range_end = ranges[0].end,
                                .start_revision = revision,
@@ -114,14 +114,15 @@ void subscription_resume(struct subscription *u, const struct push_message *m)
 
 /* If a client has seen a revision that this member lacks although it is up to date, the cluster was
  * restored from a backup. The client is then told to read everything again. */
-void subscription_check_future(struct node *n)
+void subscription_reset_if_ahead_of_store(struct node *n)
 {
     struct subscriptions *p = n->state.streams->subscriptions;
     int64_t revision = kv_revision(n->machine.kv);
     bool some = false;
     for (struct push_stream *s = p->ahead ? p->streams : NULL; s; s = s->next)
         for (struct subscription *u = s->first; u; u = u->sibling) {
-            if (u->ahead_ms && u->seen > revision && stream_state_current_since(n, u->ahead_ms)) {
+            if (u->ahead_ms && u->seen > revision &&
+                stream_member_was_current_after(n, u->ahead_ms)) {
                 n->metrics.push_compacted++;
                 u->seen = revision;
                 u->relabeled = 0;
@@ -161,7 +162,8 @@ static struct view_changes collect_changes(const struct watch_batch *batches, si
                 h.environments = true;
                 continue;
             }
-            for (; at > 0 && kv_sub(h.changes[at - 1]->now) > kv_sub(c->now); at--)
+            for (; at > 0 && kv_sub_revision(h.changes[at - 1]->now) > kv_sub_revision(c->now);
+                 at--)
                 h.changes[at] = h.changes[at - 1];
             h.changes[at] = c;
             h.n++;
@@ -182,13 +184,13 @@ static bool update_inheritance(struct node *n, struct view *v, int64_t revision)
     if (same)
         return false;
     delivery_scope_levels(n->state.streams->subscriptions->table, s, levels, count);
-    subscription_unwatch(n, v);
-    subscription_watch(n, v);
+    subscription_remove_view_watchers(n, v);
+    subscription_add_view_watchers(n, v);
     s->due = revision;
     for (struct subscription *u = v->first, *next; u; u = next) {
         next = u->next;
-        subscription_go_live(u);
-        if (subscription_permitted(u->stream, s) == ERR_OK) {
+        subscription_stop_history_replay(u);
+        if (subscription_check_permission(u->stream, s) == ERR_OK) {
             push_send_notice(u->stream, PUSH_ENVIRONMENT, &u->id, revision);
             continue;
         }
@@ -196,7 +198,7 @@ static bool update_inheritance(struct node *n, struct view *v, int64_t revision)
         struct push_stream *stream = u->stream;
         bool last = !u->next && v->first == u;
         subscription_drop(u);
-        push_refuse(stream, PUSH_DENIED, &id, ERR_PERMISSION_DENIED, NULL);
+        push_send_error(stream, PUSH_DENIED, &id, ERR_PERMISSION_DENIED, NULL);
         if (last)
             break; /* the view was freed with its last subscription */
     }
@@ -206,8 +208,8 @@ static bool update_inheritance(struct node *n, struct view *v, int64_t revision)
 static struct waves_step newest_step(const struct node *n)
 {
     int64_t revision = kv_revision(n->machine.kv);
-    return (struct waves_step){ .before = rollout_previous_set(config_rollouts(n)),
-                                .after = rollout_active_set(config_rollouts(n)),
+    return (struct waves_step){ .before = rollout_previous_set(config_get_rollout_index(n)),
+                                .after = rollout_active_set(config_get_rollout_index(n)),
                                 .from = revision - 1,
                                 .revision = revision };
 }
@@ -217,7 +219,7 @@ static struct waves_step newest_step(const struct node *n)
 static void read_waves_too(struct subscription *u, int64_t revision)
 {
     int64_t next = u->behind->next_revision > u->seen ? u->behind->next_revision : u->seen + 1;
-    subscription_go_live(u);
+    subscription_stop_history_replay(u);
     fall_behind(u, next < revision ? next : revision);
 }
 
@@ -227,7 +229,7 @@ static bool send_per_subscriber(struct node *n, struct view *v, struct view_chan
 {
     struct waves_step w = newest_step(n);
     v->told = w.revision;
-    if (!waves_affect_scope(&w, v->scope))
+    if (!waves_diff_affects_scope(&w, v->scope))
         return false;
     w.changes = h.changes;
     w.n = h.n;
@@ -236,7 +238,7 @@ static bool send_per_subscriber(struct node *n, struct view *v, struct view_chan
             read_waves_too(u, w.revision);
         if (u->behind || u->seen >= w.revision)
             continue;
-        struct span text = waves_text(n, &w, v->scope, u->stream->labels, &n->apply);
+        struct span text = waves_encoded_changes(n, &w, v->scope, u->stream->labels, &n->apply);
         if (text.len && push_has_queue_space(u->stream)) {
             send_own_changes(u, w.revision, text);
         } else if (text.len) {
@@ -272,7 +274,7 @@ static void send_to_view(struct node *n, struct view *v, const struct watch_batc
     }
 }
 
-void subscription_deliver(struct node *n, const struct kv_change *changes, size_t count)
+void subscription_deliver_changes(struct node *n, const struct kv_change *changes, size_t count)
 {
     struct watch_batch *batches;
     size_t total;
@@ -343,11 +345,12 @@ static void send_rollout_history(struct node *n, struct subscription *u,
         i = revision_end(batch, 0);
     }
     arena_open(&scratch, &n->alloc);
-    struct waves_step w = waves_between(n, from, from, &scratch);
+    struct waves_step w = waves_make_revision_diff(n, from, from, &scratch);
     for (size_t end; i < batch->n; i = end) {
         end = revision_end(batch, i);
-        waves_advance(n, &w, batch->changes + i, end - i, &scratch);
-        struct span text = waves_text(n, &w, u->view->scope, u->stream->labels, &scratch);
+        waves_advance_revision_diff(n, &w, batch->changes + i, end - i, &scratch);
+        struct span text =
+            waves_encoded_changes(n, &w, u->view->scope, u->stream->labels, &scratch);
         if (text.len && !push_has_queue_space(u->stream)) {
             watch_fall_behind(n->state.streams->subscriptions->hub, batch->watcher, w.revision);
             break;
@@ -384,7 +387,7 @@ static void send_history(struct node *n, const struct watch_batch *batch)
 
 static void caught_up(struct node *n, struct subscription *u, enum push_tell what)
 {
-    subscription_go_live(u);
+    subscription_stop_history_replay(u);
     push_send_notice(u->stream, what, &u->id, kv_revision(n->machine.kv));
 }
 
@@ -408,10 +411,10 @@ static bool has_drained(const struct watcher *w)
 {
     const struct subscription *u = w->owner;
     const struct call *call = u->stream->call;
-    return call_queued(call) <= admit_stream_queue_limit(call->node) / 2;
+    return call_queued_bytes(call) <= admit_stream_queue_limit(call->node) / 2;
 }
 
-bool subscription_waiting(const struct node *n)
+bool subscription_any_awaits_queue_space(const struct node *n)
 {
     struct watch_stats stats;
     watch_stats(n->state.streams->subscriptions->hub, &stats);
@@ -420,7 +423,7 @@ bool subscription_waiting(const struct node *n)
 
 bool subscription_catch_up(struct node *n)
 {
-    return catch_up_run(n, &n->state.streams->subscriptions->catching);
+    return catch_up_lagging_watchers(n, &n->state.streams->subscriptions->catching);
 }
 
 void subscription_init_catch_up(struct subscriptions *p)

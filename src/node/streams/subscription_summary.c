@@ -40,11 +40,11 @@ enum { SUMMARY_SINCE = 4 }; /* first PEER_VERSION that supports summary queries 
 static void send_summary(struct summary_sub *u)
 {
     struct push_stream *s = u->stream;
-    struct buf *b = push_message_buffer(s);
+    struct buf *b = push_get_message_buffer(s);
     if (!push_has_queue_space(s))
         return; /* a later summary supersedes this one */
     rest_push_head(PUSH_DELIVERIES, u->id, b);
-    push_send(s, PUSH_DELIVERIES, 0, buf_all(b), buf_all(&u->of->tail));
+    push_send_message(s, PUSH_DELIVERIES, 0, buf_all(b), buf_all(&u->of->tail));
     s->spoke = true;
 }
 
@@ -96,7 +96,7 @@ static void poll_member(struct node *n, struct summary *y, const struct member *
         store_page(y, i, own);
         return;
     }
-    unsigned version = peers_version(n, m->id);
+    unsigned version = peers_protocol_version(n, m->id);
     older.summary = false;
     buf_open(&b, &n->alloc);
     delivery_query_write(&older, &b);
@@ -122,7 +122,7 @@ static void poll_all_members(struct node *n, struct summary *y)
         merge_and_send(n, y);
 }
 
-void summary_tick(struct node *n)
+void push_refresh_delivery_stats(struct node *n)
 {
     for (struct summary *y = n->state.streams->subscriptions->summaries; y; y = y->next) {
         if (y->waiting)
@@ -131,7 +131,7 @@ void summary_tick(struct node *n)
     }
 }
 
-void summary_on_peer_reply(struct node *n, uint64_t from, const struct peer_delivered *d)
+void delivery_summary_on_peer_reply(struct node *n, uint64_t from, const struct peer_delivered *d)
 {
     struct summary *y = n->state.streams->subscriptions->summaries;
     while (y && (y->id != d->id || !y->waiting))
@@ -210,12 +210,12 @@ static enum err permitted(struct push_stream *s, const struct delivery_query *q)
     struct arena scratch;
     arena_open(&scratch, &s->call->node->alloc);
     struct push_range range = rest_push_delivered(q, &scratch);
-    enum err e = push_permits(s, &range, 1);
+    enum err e = push_check_read_permission(s, &range, 1);
     arena_close(&scratch);
     return e;
 }
 
-void summary_subscribe(struct push_stream *s, const struct push_message *m)
+void push_subscribe_to_delivery_stats(struct push_stream *s, const struct push_message *m)
 {
     struct node *n = s->call->node;
     struct delivery_query q;
@@ -223,13 +223,13 @@ void summary_subscribe(struct push_stream *s, const struct push_message *m)
     enum err e = permitted(s, &q);
     if (e != ERR_OK) {
         n->metrics.watch_denied++;
-        push_refuse(s, PUSH_DENIED, &m->id, e, NULL);
+        push_send_error(s, PUSH_DENIED, &m->id, e, NULL);
         return;
     }
     struct summary *y = summary_of(n, m);
     if (!y) {
-        push_refuse(s, PUSH_ERROR, &m->id, ERR_OVERLOADED,
-                    "this node watches 64 different deliveries, and takes no more");
+        push_send_error(s, PUSH_ERROR, &m->id, ERR_OVERLOADED,
+                        "this node watches 64 different deliveries, and takes no more");
         return;
     }
     struct summary_sub *u = mem_zero(&n->alloc, sizeof(*u));
@@ -244,7 +244,7 @@ void summary_subscribe(struct push_stream *s, const struct push_message *m)
         poll_all_members(n, y);
 }
 
-bool summary_find(const struct push_stream *s, int64_t id)
+bool push_has_delivery_stats_subscription(const struct push_stream *s, int64_t id)
 {
     const struct summary_sub *u = s->sums;
     while (u && u->id != id)
@@ -252,7 +252,7 @@ bool summary_find(const struct push_stream *s, int64_t id)
     return u != NULL;
 }
 
-bool summary_unsubscribe(struct push_stream *s, int64_t id)
+bool push_unsubscribe_delivery_stats(struct push_stream *s, int64_t id)
 {
     struct summary_sub *u = s->sums;
     while (u && u->id != id)
@@ -262,13 +262,13 @@ bool summary_unsubscribe(struct push_stream *s, int64_t id)
     return u != NULL;
 }
 
-void summary_drop_all(struct push_stream *s)
+void push_unsubscribe_all_delivery_stats(struct push_stream *s)
 {
     while (s->sums)
         drop_subscription(s->sums);
 }
 
-void summary_reauthorize(struct push_stream *s)
+void push_reauthorize_delivery_stats(struct push_stream *s)
 {
     for (struct summary_sub *u = s->sums, *next; u; u = next) {
         int64_t id = u->id;
@@ -278,6 +278,6 @@ void summary_reauthorize(struct push_stream *s)
             continue;
         s->call->node->metrics.watch_denied++;
         drop_subscription(u);
-        push_refuse(s, PUSH_DENIED, &id, e, NULL);
+        push_send_error(s, PUSH_DENIED, &id, e, NULL);
     }
 }

@@ -46,12 +46,12 @@ enum { OF_VIEW, OF_SUBSCRIPTION };
 
 /* ---- subscription.c ---- */
 
-void subscription_watch(struct node *n, struct view *v);
-void subscription_unwatch(struct node *n, struct view *v);
+void subscription_add_view_watchers(struct node *n, struct view *v);
+void subscription_remove_view_watchers(struct node *n, struct view *v);
 /* Removes the history watcher, so that the view serves the subscription live. */
-void subscription_go_live(struct subscription *u);
+void subscription_stop_history_replay(struct subscription *u);
 void subscription_drop(struct subscription *u);
-enum err subscription_permitted(struct push_stream *s, const struct delivery_scope *scope);
+enum err subscription_check_permission(struct push_stream *s, const struct delivery_scope *scope);
 
 /* ---- subscription_send.c ---- */
 
@@ -59,4 +59,4 @@ void subscription_init_catch_up(struct subscriptions *p);
 void subscription_resume(struct subscription *u, const struct push_message *m);
 /* Runs each second. Tells clients whose revision the store lacks, as after a restore, to read
  * everything again. */
-void subscription_check_future(struct node *n);
+void subscription_reset_if_ahead_of_store(struct node *n);

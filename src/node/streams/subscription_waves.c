@@ -5,60 +5,64 @@
 #include "node/streams/subscription_waves.h"
 #include "base/check.h"
 
-struct waves_text {
-    struct waves_text *next;
+struct waves_encoded_changes {
+    struct waves_encoded_changes *next;
     uint64_t before, after;
     struct span text;
 };
 
-bool waves_affect_scope(const struct waves_step *w, const struct delivery_scope *scope)
+bool waves_diff_affects_scope(const struct waves_step *w, const struct delivery_scope *scope)
 {
-    return rest_push_scope_in_rollout(scope, w->after) ||
-           (w->before != w->after && rest_push_scope_in_rollout(scope, w->before));
+    return rest_subscription_in_rollout(scope, w->after) ||
+           (w->before != w->after && rest_subscription_in_rollout(scope, w->before));
 }
 
-struct span waves_text(struct node *n, struct waves_step *w, const struct delivery_scope *scope,
-                       struct span labels, struct arena *arena)
+struct span waves_encoded_changes(struct node *n, struct waves_step *w,
+                                  const struct delivery_scope *scope, struct span labels,
+                                  struct arena *arena)
 {
     const struct kv *kv = n->machine.kv;
     struct buf *tail = &n->state.streams->subscriptions->tail;
     struct push_step step = { rollout_view(w->before, kv, w->from, labels),
                               rollout_view(w->after, kv, w->revision, labels), w->changes, w->n,
                               w->anew };
-    struct waves_text *t = w->texts;
+    struct waves_encoded_changes *t = w->texts;
     while (t && (t->before != step.before.in || t->after != step.after.in))
         t = t->next;
     if (t)
         return t->text;
-    t = ARENA_NEW(arena, struct waves_text);
-    *t = (struct waves_text){ w->texts, step.before.in, step.after.in, SPAN_NONE };
+    t = ARENA_NEW(arena, struct waves_encoded_changes);
+    *t = (struct waves_encoded_changes){ w->texts, step.before.in, step.after.in, SPAN_NONE };
     w->texts = t;
     buf_shrink(tail, KEEP_BYTES);
-    if (rest_push_step(scope, &step, arena, tail))
+    if (rest_encode_rollout_update(scope, &step, arena, tail))
         t->text = arena_copy(arena, buf_all(tail));
     return t->text;
 }
 
-bool waves_active_since(const struct node *n, const struct delivery_scope *scope, int64_t revision)
+bool waves_may_affect_scope_since(const struct node *n, const struct delivery_scope *scope,
+                                  int64_t revision)
 {
-    const struct rollout_index *x = config_rollouts(n);
+    const struct rollout_index *x = config_get_rollout_index(n);
     return scope->kind != DELIVERY_DRAFTS &&
            (rollout_unchanged_since(x) > revision ||
-            rest_push_scope_in_rollout(scope, rollout_active_set(x)));
+            rest_subscription_in_rollout(scope, rollout_active_set(x)));
 }
 
-struct waves_step waves_between(const struct node *n, int64_t from, int64_t revision,
-                                struct arena *arena)
+struct waves_step waves_make_revision_diff(const struct node *n, int64_t from, int64_t revision,
+                                           struct arena *arena)
 {
-    const struct rollout_index *x = config_rollouts(n);
+    const struct rollout_index *x = config_get_rollout_index(n);
     struct waves_step w = { .from = from > 1 ? from : 1, .revision = revision > 1 ? revision : 1 };
-    w.before = rollout_set_at(x, n->machine.kv, w.from, arena);
-    w.after = from == revision ? w.before : rollout_set_at(x, n->machine.kv, w.revision, arena);
+    w.before = rollout_load_set_at_revision(x, n->machine.kv, w.from, arena);
+    w.after = from == revision ? w.before
+                               : rollout_load_set_at_revision(x, n->machine.kv, w.revision, arena);
     return w;
 }
 
-void waves_advance(const struct node *n, struct waves_step *w, const struct kv_change **changes,
-                   size_t count, struct arena *arena)
+void waves_advance_revision_diff(const struct node *n, struct waves_step *w,
+                                 const struct kv_change **changes, size_t count,
+                                 struct arena *arena)
 {
     int64_t revision = changes[0]->now->mod_revision;
     bool touched = false;
@@ -72,5 +76,6 @@ void waves_advance(const struct node *n, struct waves_step *w, const struct kv_c
     for (size_t i = 0; i < count && !touched; i++)
         touched = rollout_set_depends_on(w->before, kv_key(changes[i]->now));
     if (touched)
-        w->after = rollout_set_at(config_rollouts(n), n->machine.kv, revision, arena);
+        w->after = rollout_load_set_at_revision(config_get_rollout_index(n), n->machine.kv,
+                                                revision, arena);
 }

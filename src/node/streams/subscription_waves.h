@@ -9,20 +9,23 @@ struct waves_step {
     int64_t from, revision;
     const struct kv_change **changes; /* the changes made by `revision` */
     size_t n;
-    bool anew;                /* resend the values under rollout even if they did not change */
-    struct waves_text *texts; /* cache of the message bodies encoded so far */
+    bool anew; /* resend the values under rollout even if they did not change */
+    struct waves_encoded_changes *texts; /* cache of the message bodies encoded so far */
 };
 
-struct waves_step waves_between(const struct node *n, int64_t from, int64_t revision,
-                                struct arena *arena);
+struct waves_step waves_make_revision_diff(const struct node *n, int64_t from, int64_t revision,
+                                           struct arena *arena);
 /* Advances to the next revision that changed configs, flags or rollouts. */
-void waves_advance(const struct node *n, struct waves_step *w, const struct kv_change **changes,
-                   size_t count, struct arena *arena);
+void waves_advance_revision_diff(const struct node *n, struct waves_step *w,
+                                 const struct kv_change **changes, size_t count,
+                                 struct arena *arena);
 /* Returns false if no rollout affects the scope, so all its subscribers get the same changes. */
-bool waves_affect_scope(const struct waves_step *w, const struct delivery_scope *scope);
+bool waves_diff_affects_scope(const struct waves_step *w, const struct delivery_scope *scope);
 /* True if rollouts may have affected the scope at any revision after this one. */
-bool waves_active_since(const struct node *n, const struct delivery_scope *scope, int64_t revision);
+bool waves_may_affect_scope_since(const struct node *n, const struct delivery_scope *scope,
+                                  int64_t revision);
 /* Returns the message body that follows rest_push_head for a subscriber with these labels, or an
  * empty span if there is nothing to send. */
-struct span waves_text(struct node *n, struct waves_step *w, const struct delivery_scope *scope,
-                       struct span labels, struct arena *arena);
+struct span waves_encoded_changes(struct node *n, struct waves_step *w,
+                                  const struct delivery_scope *scope, struct span labels,
+                                  struct arena *arena);

@@ -44,7 +44,7 @@ struct watch_stream *watch_stream_open(struct call *call)
         s->next->prev = s;
     n->state.streams->watches = s;
     n->state.streams->n_watches++;
-    work_begin(call, &s->work, &watch_work);
+    work_push(call, &s->work, &watch_work);
     return s;
 }
 
@@ -81,7 +81,7 @@ static void on_call_ended(struct call *call)
 
 static bool has_queue_space(const struct watch_stream *s)
 {
-    return call_queued(s->call) < admit_stream_queue_limit(s->node);
+    return call_queued_bytes(s->call) < admit_stream_queue_limit(s->node);
 }
 
 /* ---- sending ---- */
@@ -138,10 +138,10 @@ static bool send_deferred(struct watch_stream *s, const struct watch_batch *batc
     bytes = 0;
     for (size_t i = 0; i < batch->n; i++) {
         const struct kv_version *both[] = { batch->changes[i]->now, batch->changes[i]->prev };
-        bytes += admit_pairs_size(both, batch->watcher->prev_kv && both[1] ? 2 : 1, false);
+        bytes += admit_estimate_pairs_size(both, batch->watcher->prev_kv && both[1] ? 2 : 1, false);
     }
-    call_message_deferred(s->call,
-                          etcd_defer_events(&s->node->header, revision, batch, bytes, outbound));
+    call_send_deferred(s->call,
+                       etcd_defer_events(&s->node->header, revision, batch, bytes, outbound));
     return true;
 }
 
@@ -153,7 +153,7 @@ static void send_message(struct watch_stream *s, const struct watch_batch *batch
     n->metrics.watch_events += batch->n;
     batch->watcher->spoke = true;
     if (s->call->flagd) {
-        call_flagd_events(s->call, batch);
+        call_flagd_send_changes(s->call, batch);
         if (s->call->flagd->over)
             end_later(s, ERR_ANSWER_TOO_LARGE);
         return;
@@ -231,7 +231,7 @@ static void end_marked_streams(struct node *n)
     }
 }
 
-void watch_stream_deliver(struct node *n, const struct machine_done *d)
+void watch_stream_deliver_changes(struct node *n, const struct machine_done *d)
 {
     struct watch_batch *batches;
     size_t n_batches;
@@ -251,10 +251,11 @@ static bool is_ofrep(const struct watch_stream *s)
 /* Sends flag streams the changes that a rollout causes. These are not in the history, so they are
  * sent even if the queue is full; there is only one per rollout wave. Other watches see only stored
  * values. */
-void watch_stream_on_rollouts(struct node *n)
+void watch_stream_send_rollout_changes(struct node *n)
 {
     struct kv_change *changes;
-    size_t count = rollout_flag_changes(config_rollouts(n), n->machine.kv, &n->apply, &changes);
+    size_t count =
+        rollout_build_flag_events(config_get_rollout_index(n), n->machine.kv, &n->apply, &changes);
     if (!count)
         return;
     struct watch_batch b = { .changes = ARENA_ARRAY(&n->apply, const struct kv_change *, count) };
@@ -303,7 +304,7 @@ static void end_compacted(struct node *n, struct watcher *w)
 static bool has_drained(const struct watcher *w)
 {
     const struct watch_stream *s = w->owner;
-    return call_queued(s->call) <= admit_stream_queue_limit(s->node) / 2;
+    return call_queued_bytes(s->call) <= admit_stream_queue_limit(s->node) / 2;
 }
 
 /* Once the stream's queue is full, pauses all its watchers so that none reads history in vain. */
@@ -342,7 +343,7 @@ void watch_stream_init(struct node *n)
 
 bool watch_stream_catch_up(struct node *n)
 {
-    return catch_up_run(n, &n->state.streams->behind);
+    return catch_up_lagging_watchers(n, &n->state.streams->behind);
 }
 
 /* ---- requests ---- */
@@ -355,7 +356,7 @@ static void send_created(struct watch_stream *s, int64_t id)
         etcd_watch_created(&n->header, revision, id, call_message_begin(s->call));
         call_message_end(s->call);
     } else if (s->call->flagd) {
-        call_flagd_ready(s->call);
+        call_flagd_send_ready(s->call);
     } else if (!s->first) { /* only for the stream's first watcher */
         call_send_text(s->call, rest_watch_ready(revision, form_of(s), &n->turn));
     }
@@ -414,7 +415,7 @@ static void add_watcher(struct watch_stream *s, const struct request *request, e
     /* The client may have missed a rollout wave, which is not in the history, so tell it to fetch
      * again. */
     if (is_ofrep(s) && !s->first && r->start_revision > 0 &&
-        r->start_revision <= rollout_unchanged_since(config_rollouts(n)))
+        r->start_revision <= rollout_unchanged_since(config_get_rollout_index(n)))
         call_send_text(s->call,
                        rest_watch_compacted(kv_revision(n->machine.kv), REST_REFETCH, &n->turn));
     if (!s->etcd && r->start_revision > kv_revision(n->machine.kv) + 1) {
@@ -453,7 +454,7 @@ bool watch_stream_has_request(const struct watch_stream *s)
     return s->asked;
 }
 
-void watch_stream_request(struct watch_stream *s, const struct request *r, enum err e)
+void watch_stream_handle_request(struct watch_stream *s, const struct request *r, enum err e)
 {
     s->asked = true;
     if (r->type == REQUEST_WATCH_ADD) {
@@ -469,12 +470,12 @@ void watch_stream_request(struct watch_stream *s, const struct request *r, enum 
 
 /* ---- revoked permissions ---- */
 
-struct span stream_user(struct call *call, struct span *user)
+struct span stream_get_user(struct call *call, struct span *user)
 {
     struct request r = { .type = REQUEST_WATCH_ADD };
-    if (!user->len && login_set_author(call, &r) == ERR_OK && r.auth_revision)
+    if (!user->len && login_set_request_author(call, &r) == ERR_OK && r.auth_revision)
         *user = arena_copy(&call->arena, r.author); /* the watch started before auth was enabled */
-    return login_is_revoked(call, *user) ? SPAN_NONE : *user;
+    return login_credential_is_revoked(call, *user) ? SPAN_NONE : *user;
 }
 
 static void end_denied(struct watch_stream *s, struct watcher *w, enum err e)
@@ -501,7 +502,7 @@ static void end_denied(struct watch_stream *s, struct watcher *w, enum err e)
 static void reauthorize_stream(struct watch_stream *s)
 {
     struct node *n = s->node;
-    struct span user = stream_user(s->call, &s->user), key, range_end;
+    struct span user = stream_get_user(s->call, &s->user), key, range_end;
     for (struct watcher *w = s->first, *next; w; w = next) {
         next = w->link[1];
         watch_range(w, &key, &range_end);
@@ -550,7 +551,7 @@ static void send_periodic_progress(struct watch_stream *s)
         call_send_text(s->call, rest_watch_progress(revision, form_of(s), &n->apply));
 }
 
-void watch_stream_progress(struct node *n)
+void watch_stream_notify_progress(struct node *n)
 {
     for (struct watch_stream *s = n->state.streams->watches, *next; s; s = next) {
         next = s->next;
@@ -589,21 +590,21 @@ void watch_stream_on_env_change(struct node *n, const struct kv_change *changes,
     }
 }
 
-bool stream_state_current_since(struct node *n, int64_t since_ms)
+bool stream_member_was_current_after(struct node *n, int64_t since_ms)
 {
-    return replica_age_ms(n) < loop_now_ms(n->loop) - since_ms;
+    return replica_staleness_ms(n) < loop_now_ms(n->loop) - since_ms;
 }
 
 /* A client that resumes from a revision that a restored state lacks would get no events until the
  * store reaches it. It is told to read everything again instead. */
-void watch_stream_check_future(struct node *n)
+void watch_stream_end_if_ahead_of_store(struct node *n)
 {
     int64_t revision = kv_revision(n->machine.kv);
     for (struct watch_stream *s = n->state.streams->watches, *next; s; s = next) {
         next = s->next;
         if (s->ahead <= revision || s->call->ended) {
             s->ahead = 0;
-        } else if (stream_state_current_since(n, s->ahead_ms)) {
+        } else if (stream_member_was_current_after(n, s->ahead_ms)) {
             n->metrics.watch_compacted++;
             call_send_text(s->call, rest_watch_compacted(revision, form_of(s), &n->apply));
             call_end(s->call, ERR_OK); /* the client reconnects */
@@ -612,7 +613,7 @@ void watch_stream_check_future(struct node *n)
     arena_reset(&n->apply);
 }
 
-void watch_stream_end_leaderless(struct node *n)
+void watch_stream_end_on_leader_loss(struct node *n)
 {
     for (struct watch_stream *s = n->state.streams->watches, *next; s; s = next) {
         next = s->next;

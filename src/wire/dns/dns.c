@@ -160,7 +160,7 @@ static enum dns_code read_question(struct span message, struct dns_question *out
     return code;
 }
 
-bool dns_read(struct span message, struct dns_question *out)
+bool dns_parse_query(struct span message, struct dns_question *out)
 {
     if (message.len < DNS_HEADER_BYTES || get16(message.data + 2) & QR)
         return false;
@@ -179,7 +179,7 @@ static uint8_t lower(uint8_t c)
 }
 
 /* Length bytes are below 64, so converting the whole name to lower case leaves them unchanged. */
-void dns_split(struct span name, struct dns_name *out)
+void dns_split_name(struct span name, struct dns_name *out)
 {
     CHECK(name.len > 0 && name.len <= DNS_NAME_MAX);
     out->n = 0;
@@ -214,7 +214,7 @@ static size_t opt_record_bytes(const struct dns_question *q)
     return OPT_BYTES + (q->subnet.len ? OPTION_BYTES + q->subnet.len : 0);
 }
 
-bool dns_subnet(const struct dns_question *q, uint8_t address[16], unsigned *front)
+bool dns_get_client_subnet(const struct dns_question *q, uint8_t address[16], unsigned *front)
 {
     if (q->subnet.len <= SUBNET_BYTES)
         return false;
@@ -225,7 +225,8 @@ bool dns_subnet(const struct dns_question *q, uint8_t address[16], unsigned *fro
     return true;
 }
 
-void dns_begin(struct dns_answer *a, const struct dns_question *q, uint8_t *room, size_t most)
+void dns_begin_response(struct dns_answer *a, const struct dns_question *q, uint8_t *room,
+                        size_t most)
 {
     size_t name = q->name.len;
     CHECK(most >= DNS_UDP_BYTES &&
@@ -294,7 +295,8 @@ static size_t offset_of(const struct dns_answer *a, const uint8_t *p)
     return (size_t)(p - a->data);
 }
 
-size_t dns_put(struct dns_answer *a, struct dns_ref owner, enum dns_type type, struct span data)
+size_t dns_put_record(struct dns_answer *a, struct dns_ref owner, enum dns_type type,
+                      struct span data)
 {
     uint8_t *p = put_record(a, owner, type, data.len);
     if (!p)
@@ -304,8 +306,8 @@ size_t dns_put(struct dns_answer *a, struct dns_ref owner, enum dns_type type, s
     return offset_of(a, p);
 }
 
-size_t dns_put_name(struct dns_answer *a, struct dns_ref owner, enum dns_type type,
-                    struct dns_ref name)
+size_t dns_put_name_record(struct dns_answer *a, struct dns_ref owner, enum dns_type type,
+                           struct dns_ref name)
 {
     uint8_t *p = put_record(a, owner, type, ref_bytes(name));
     if (!p)
@@ -341,7 +343,7 @@ size_t dns_put_soa(struct dns_answer *a, struct dns_ref owner, const struct dns_
     return offset_of(a, p);
 }
 
-size_t dns_put_text(struct dns_answer *a, struct dns_ref owner, struct span text)
+size_t dns_put_txt_record(struct dns_answer *a, struct dns_ref owner, struct span text)
 {
     size_t strings = text.len ? (text.len + DNS_TEXT_MAX - 1) / DNS_TEXT_MAX : 1;
     uint8_t *p = put_record(a, owner, DNS_TXT, text.len + strings), *at = p;
@@ -385,7 +387,7 @@ static void put_opt(struct dns_answer *a, enum dns_code code)
     a->counts[DNS_ADDITIONALS]++;
 }
 
-size_t dns_end(struct dns_answer *a, enum dns_code code)
+size_t dns_finish_response(struct dns_answer *a, enum dns_code code)
 {
     const struct dns_question *q = a->question;
     if (q->edns)

@@ -61,11 +61,12 @@ struct dns_question {
 };
 
 /* Parses a query; *out points into the message. Returns false if it must be dropped unanswered. */
-bool dns_read(struct span message, struct dns_question *out);
+bool dns_parse_query(struct span message, struct dns_question *out);
 
 /* Returns the client subnet's address, with IPv4 mapped to ::ffff:a.b.c.d, and the number of prefix
  * bits that this mapping adds. Returns false if the subnet is absent or has length 0. */
-bool dns_subnet(const struct dns_question *q, uint8_t address[16], unsigned *mapped_prefix_bits);
+bool dns_get_client_subnet(const struct dns_question *q, uint8_t address[16],
+                           unsigned *mapped_prefix_bits);
 
 /* A name split into labels and converted to lower case. */
 struct dns_name {
@@ -73,8 +74,8 @@ struct dns_name {
     uint8_t at[DNS_LABELS_MAX]; /* offset of each label, in `bytes` and in the original name */
     uint8_t bytes[DNS_NAME_MAX];
 };
-void dns_split(struct span name, struct dns_name *out);
-static inline struct span dns_label(const struct dns_name *n, size_t i)
+void dns_split_name(struct span name, struct dns_name *out);
+static inline struct span dns_name_label_at(const struct dns_name *n, size_t i)
 {
     const uint8_t *label = n->bytes + n->at[i];
     return span_of(label + 1, label[0]);
@@ -117,15 +118,17 @@ static inline struct dns_ref dns_ref_to_name(size_t at, struct span name)
 }
 
 /* Starts a response in the buffer. `most` is the size limit in bytes, at least DNS_UDP_BYTES. */
-void dns_begin(struct dns_answer *a, const struct dns_question *q, uint8_t *buffer, size_t most);
+void dns_begin_response(struct dns_answer *a, const struct dns_question *q, uint8_t *buffer,
+                        size_t most);
 /* Selects the section that the next records go to. Sections must be written in order. */
 void dns_section(struct dns_answer *a, enum dns_section section);
 
 /* This function and the other record writers each append one record. They return the offset of its
  * data, or 0 if it does not fit and nothing was written. */
-size_t dns_put(struct dns_answer *a, struct dns_ref owner, enum dns_type type, struct span data);
-size_t dns_put_name(struct dns_answer *a, struct dns_ref owner, enum dns_type type,
-                    struct dns_ref name); /* For NS, CNAME and PTR records. */
+size_t dns_put_record(struct dns_answer *a, struct dns_ref owner, enum dns_type type,
+                      struct span data);
+size_t dns_put_name_record(struct dns_answer *a, struct dns_ref owner, enum dns_type type,
+                           struct dns_ref name); /* For NS, CNAME and PTR records. */
 struct dns_srv {
     uint16_t priority, weight, port;
 };
@@ -139,10 +142,10 @@ struct dns_soa {
 };
 size_t dns_put_soa(struct dns_answer *a, struct dns_ref owner, const struct dns_soa *soa);
 /* Writes a TXT record, splitting the text into strings of up to DNS_TEXT_MAX bytes. */
-size_t dns_put_text(struct dns_answer *a, struct dns_ref owner, struct span text);
+size_t dns_put_txt_record(struct dns_answer *a, struct dns_ref owner, struct span text);
 
 /* Removes the last n records of the current section by truncating the message to len bytes. */
 void dns_remove_records(struct dns_answer *a, size_t len, uint16_t n);
 
 /* Writes the header and, for EDNS, the OPT record. Returns the length of the message. */
-size_t dns_end(struct dns_answer *a, enum dns_code code);
+size_t dns_finish_response(struct dns_answer *a, enum dns_code code);

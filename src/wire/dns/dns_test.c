@@ -9,14 +9,14 @@ static const char *parse_outcome(struct span message)
     static uint8_t room[DNS_UDP_BYTES];
     struct dns_question q;
     struct dns_answer a;
-    if (!dns_read(message, &q))
+    if (!dns_parse_query(message, &q))
         return "dropped";
     if (q.code == DNS_OK)
         return "read";
-    dns_begin(&a, &q, room, sizeof(room));
-    size_t len = dns_end(&a, q.code);
+    dns_begin_response(&a, &q, room, sizeof(room));
+    size_t len = dns_finish_response(&a, q.code);
     CHECK(len <= message.len); /* errors must not amplify traffic */
-    return dns_show(&text, span_of(room, len));
+    return dns_format_response(&text, span_of(room, len));
 }
 
 static bool outcome_is(struct span message, const char *want)
@@ -39,17 +39,18 @@ TEST(dns_reads_questions)
     struct dns_question q;
     struct dns_name name;
     struct span m = dns_build_query(room, "Web.Service.consul", DNS_SRV, DNS_EDNS("\x10", "\0"));
-    EXPECT(dns_read(m, &q) && q.code == DNS_OK && q.id == 0x1234 && q.type == DNS_SRV &&
+    EXPECT(dns_parse_query(m, &q) && q.code == DNS_OK && q.id == 0x1234 && q.type == DNS_SRV &&
            q.class == DNS_IN && q.edns && q.offered == 4096);
-    dns_split(q.name, &name);
-    EXPECT(name.n == 3 && span_is(dns_label(&name, 0), "web") &&
-           span_is(dns_label(&name, 1), "service") && span_is(dns_label(&name, 2), "consul"));
+    dns_split_name(q.name, &name);
+    EXPECT(name.n == 3 && span_is(dns_name_label_at(&name, 0), "web") &&
+           span_is(dns_name_label_at(&name, 1), "service") &&
+           span_is(dns_name_label_at(&name, 2), "consul"));
     m = dns_build_query(room, "a", DNS_A,
                         DNS_EDNS("\0", "\x10")); /* RFC 6891 6.2.3: smaller sizes count as 512 */
-    EXPECT(dns_read(m, &q) && q.offered == DNS_UDP_BYTES);
+    EXPECT(dns_parse_query(m, &q) && q.offered == DNS_UDP_BYTES);
     m = dns_build_query(room, "", DNS_NS, SPAN_NONE);
-    EXPECT(dns_read(m, &q) && q.code == DNS_OK && q.name.len == 1 && !q.edns);
-    dns_split(q.name, &name);
+    EXPECT(dns_parse_query(m, &q) && q.code == DNS_OK && q.name.len == 1 && !q.edns);
+    dns_split_name(q.name, &name);
     EXPECT(name.n == 0);
 }
 
@@ -148,24 +149,25 @@ TEST(dns_writes_each_record)
     size_t len = 0;
     struct span target = SPAN("\1t\6consul");
     struct span subnet = SPAN("\0\0\x29\x10\0\0\0\x80\0\0\x0b\0\x08\0\7\0\1\x18\0\x0a\1\2");
-    EXPECT(dns_read(dns_build_query(ask, "wEb.Consul", DNS_ANY, subnet), &q) && q.code == DNS_OK);
+    EXPECT(dns_parse_query(dns_build_query(ask, "wEb.Consul", DNS_ANY, subnet), &q) &&
+           q.code == DNS_OK);
     struct dns_ref zone = { SPAN_NONE, DNS_QUESTION_AT + 4 };
     EXPECT(dns_append_labels(SPAN("ns.dc1"), label, sizeof(label), &len));
     struct dns_ref server = { span_of(label, len), zone.rest };
-    dns_begin(&a, &q, room, sizeof(room));
+    dns_begin_response(&a, &q, room, sizeof(room));
     target.len++; /* include the root */
-    EXPECT(dns_put(&a, DNS_QUESTION_NAME, DNS_A, SPAN("\x0a\1\2\3")));
+    EXPECT(dns_put_record(&a, DNS_QUESTION_NAME, DNS_A, SPAN("\x0a\1\2\3")));
     size_t srv = dns_put_srv(&a, DNS_QUESTION_NAME, (struct dns_srv){ 1, 2, 8080 }, target);
-    EXPECT(dns_put_text(&a, DNS_QUESTION_NAME, SPAN("k=v")) &&
-           dns_put_text(&a, DNS_QUESTION_NAME, SPAN_NONE));
+    EXPECT(dns_put_txt_record(&a, DNS_QUESTION_NAME, SPAN("k=v")) &&
+           dns_put_txt_record(&a, DNS_QUESTION_NAME, SPAN_NONE));
     dns_section(&a, DNS_AUTHORITIES);
-    EXPECT(dns_put_name(&a, zone, DNS_NS, server));
+    EXPECT(dns_put_name_record(&a, zone, DNS_NS, server));
     struct dns_soa soa = { server, { SPAN("\1p"), 0 }, 70000, 3600, 600, 86400, 0 };
     EXPECT(dns_put_soa(&a, zone, &soa));
     dns_section(&a, DNS_ADDITIONALS);
-    EXPECT(dns_put(&a, dns_ref_to_name(srv + DNS_SRV_TARGET, target), DNS_AAAA,
-                   SPAN("\xfd\0\0\0\0\0\0\0\0\0\0\0\0\0\0\1")));
-    EXPECT(strcmp(dns_show(&text, span_of(room, dns_end(&a, DNS_OK))),
+    EXPECT(dns_put_record(&a, dns_ref_to_name(srv + DNS_SRV_TARGET, target), DNS_AAAA,
+                          SPAN("\xfd\0\0\0\0\0\0\0\0\0\0\0\0\0\0\1")));
+    EXPECT(strcmp(dns_format_response(&text, span_of(room, dns_finish_response(&a, DNS_OK))),
                   "0 aa q wEb.Consul ANY; an wEb.Consul A 10.1.2.3; "
                   "an wEb.Consul SRV 1 2 8080 t.consul; an wEb.Consul TXT \"k=v\"; "
                   "an wEb.Consul TXT \"\"; ns Consul NS ns.dc1.Consul; "
@@ -183,26 +185,27 @@ TEST(dns_cuts_answers_at_their_bound)
     struct dns_question q;
     struct dns_answer a;
     int n = 0;
-    EXPECT(dns_read(dns_build_query(ask, "a", DNS_A, DNS_EDNS("\2", "\0")), &q));
-    dns_begin(&a, &q, room, DNS_UDP_BYTES);
-    while (dns_put(&a, DNS_QUESTION_NAME, DNS_A, SPAN("\x0a\1\2\3")))
+    EXPECT(dns_parse_query(dns_build_query(ask, "a", DNS_A, DNS_EDNS("\2", "\0")), &q));
+    dns_begin_response(&a, &q, room, DNS_UDP_BYTES);
+    while (dns_put_record(&a, DNS_QUESTION_NAME, DNS_A, SPAN("\x0a\1\2\3")))
         n++;
     EXPECT(n == (512 - 12 - 7 - 11) / 16 && a.cut);
     size_t len = a.len;
     dns_remove_records(&a, len - 16, 1);
     a.cut = false;
     dns_section(&a, DNS_ADDITIONALS); /* omitting additional records is not truncation */
-    EXPECT(!dns_put_text(&a, DNS_QUESTION_NAME, span_of(large, sizeof(large))) && !a.cut);
-    EXPECT(dns_put(&a, DNS_QUESTION_NAME, DNS_A, SPAN("\x0a\1\2\3")) && a.len == len);
-    EXPECT(dns_end(&a, DNS_OK) <= DNS_UDP_BYTES && room[7] == n - 1 && room[11] == 2);
+    EXPECT(!dns_put_txt_record(&a, DNS_QUESTION_NAME, span_of(large, sizeof(large))) && !a.cut);
+    EXPECT(dns_put_record(&a, DNS_QUESTION_NAME, DNS_A, SPAN("\x0a\1\2\3")) && a.len == len);
+    EXPECT(dns_finish_response(&a, DNS_OK) <= DNS_UDP_BYTES && room[7] == n - 1 && room[11] == 2);
     /* Over TCP, names can be written beyond the reach of compression pointers. */
-    dns_begin(&a, &q, room, sizeof(room));
+    dns_begin_response(&a, &q, room, sizeof(room));
     while (a.len < 0x4000)
-        EXPECT(dns_put_text(&a, DNS_QUESTION_NAME, span_of(large, sizeof(large))));
+        EXPECT(dns_put_txt_record(&a, DNS_QUESTION_NAME, span_of(large, sizeof(large))));
     size_t srv = dns_put_srv(&a, DNS_QUESTION_NAME, (struct dns_srv){ 1, 1, 1 }, span_of("\1t", 3));
-    EXPECT(
-        dns_put(&a, dns_ref_to_name(srv + DNS_SRV_TARGET, span_of("\1t", 3)), DNS_A, SPAN("1234")));
-    EXPECT(strstr(dns_show(&text, span_of(room, dns_end(&a, DNS_OK))), "0 aa q a A; an a TXT"));
+    EXPECT(dns_put_record(&a, dns_ref_to_name(srv + DNS_SRV_TARGET, span_of("\1t", 3)), DNS_A,
+                          SPAN("1234")));
+    EXPECT(strstr(dns_format_response(&text, span_of(room, dns_finish_response(&a, DNS_OK))),
+                  "0 aa q a A; an a TXT"));
 }
 
 /* Writes a TXT record of each length, and then fills the rest of the response exactly. */
@@ -212,21 +215,22 @@ TEST(dns_fills_answers_to_the_last_byte)
     uint8_t ask[DNS_UDP_BYTES];
     struct dns_question q;
     struct dns_answer a;
-    EXPECT(dns_read(dns_build_query(ask, "a", DNS_ANY, SPAN_NONE), &q));
+    EXPECT(dns_parse_query(dns_build_query(ask, "a", DNS_ANY, SPAN_NONE), &q));
     for (size_t len = 1; len <= 480; len++) {
         size_t strings = (len + DNS_TEXT_MAX - 1) / DNS_TEXT_MAX;
-        dns_begin(&a, &q, room, sizeof(room));
+        dns_begin_response(&a, &q, room, sizeof(room));
         /* Name pointer, fixed fields (RFC 1035 3.2.1), data. */
         size_t begin = a.len, need = 2 + 10 + len + strings;
         bool fits = begin + need <= sizeof(room);
-        EXPECT((dns_put_text(&a, DNS_QUESTION_NAME, span_of(large, len)) != 0) == fits &&
+        EXPECT((dns_put_txt_record(&a, DNS_QUESTION_NAME, span_of(large, len)) != 0) == fits &&
                a.cut == !fits);
         EXPECT(a.len == begin + (fits ? need : 0));
         size_t left = sizeof(room) - a.len;
         if (fits && left > 13) { /* fill the remaining space exactly */
-            EXPECT(!dns_put(&a, DNS_QUESTION_NAME, DNS_A, span_of(large, left - 12 + 1)) && a.cut);
-            EXPECT(dns_put(&a, DNS_QUESTION_NAME, DNS_A, span_of(large, left - 12)));
-            EXPECT(dns_end(&a, DNS_OK) == sizeof(room));
+            EXPECT(!dns_put_record(&a, DNS_QUESTION_NAME, DNS_A, span_of(large, left - 12 + 1)) &&
+                   a.cut);
+            EXPECT(dns_put_record(&a, DNS_QUESTION_NAME, DNS_A, span_of(large, left - 12)));
+            EXPECT(dns_finish_response(&a, DNS_OK) == sizeof(room));
         }
     }
 }
@@ -241,9 +245,10 @@ TEST(dns_tells_whether_dnssec_was_wanted)
         uint8_t ask[DNS_UDP_BYTES];
         struct dns_question q;
         struct dns_answer a;
-        EXPECT(dns_read(dns_build_query(ask, "a", DNS_A, opts[wanted]), &q) && q.dnssec == wanted);
-        dns_begin(&a, &q, room, sizeof(room));
-        size_t len = dns_end(&a, DNS_OK);
+        EXPECT(dns_parse_query(dns_build_query(ask, "a", DNS_A, opts[wanted]), &q) &&
+               q.dnssec == wanted);
+        dns_begin_response(&a, &q, room, sizeof(room));
+        size_t len = dns_finish_response(&a, DNS_OK);
         EXPECT(room[len - 10] == 0 && room[len - 9] == 0x29 && room[len - 4] == wanted << 7);
     }
 }

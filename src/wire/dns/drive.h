@@ -23,7 +23,7 @@ __attribute__((format(printf, 2, 3))) static inline void dns_text_append(struct 
         t->len = sizeof(t->text) - 1;
 }
 
-static inline unsigned dns_number(struct span m, size_t at)
+static inline unsigned dns_read_u16_at(struct span m, size_t at)
 {
     CHECK(at + 2 <= m.len);
     return (unsigned)(m.data[at] << 8 | m.data[at + 1]);
@@ -39,7 +39,7 @@ static inline size_t dns_format_name(struct dns_text *t, struct span m, size_t a
         uint8_t label = m.data[at];
         if (label >= 0xc0) {
             end = end ? end : at + 2;
-            at = dns_number(m, at) & 0x3fff;
+            at = dns_read_u16_at(m, at) & 0x3fff;
             CHECK(at < before && at >= DNS_HEADER_BYTES);
             before = at;
             label = m.data[at];
@@ -71,7 +71,8 @@ static inline void dns_format_soa(struct dns_text *t, struct span m, size_t at, 
     at = dns_format_name(t, m, at);
     CHECK(at + 20 == end);
     for (size_t i = 0; i < 20; i += 4)
-        dns_text_append(t, " %u", dns_number(m, at + i) << 16 | dns_number(m, at + i + 2));
+        dns_text_append(t, " %u",
+                        dns_read_u16_at(m, at + i) << 16 | dns_read_u16_at(m, at + i + 2));
 }
 
 static inline void dns_format_rdata(struct dns_text *t, struct span m, unsigned type, size_t at,
@@ -88,8 +89,8 @@ static inline void dns_format_rdata(struct dns_text *t, struct span m, unsigned 
             inet_ntop(type == DNS_A ? AF_INET : AF_INET6, m.data + at, address, sizeof(address)));
         break;
     case DNS_SRV:
-        dns_text_append(t, "%u %u %u ", dns_number(m, at), dns_number(m, at + 2),
-                        dns_number(m, at + 4));
+        dns_text_append(t, "%u %u %u ", dns_read_u16_at(m, at), dns_read_u16_at(m, at + 2),
+                        dns_read_u16_at(m, at + 4));
         for (size_t i = at + 6; m.data[i]; i += 1u + m.data[i])
             CHECK(m.data[i] < 64); /* RFC 2782: not compressed */
         CHECK(dns_format_name(t, m, at + 6) == at + len);
@@ -126,12 +127,12 @@ static inline const char *dns_type_name(unsigned type)
 
 /* Formats a response as "0 aa tc q x.consul A; an x.consul A 10.0.0.1; ad ...": code, flags,
  * question, and records by section. Aborts if the message is malformed. */
-static inline const char *dns_show(struct dns_text *t, struct span m)
+static inline const char *dns_format_response(struct dns_text *t, struct span m)
 {
     static const char *const sections[] = { "an", "ns", "ad" };
     t->len = 0;
     CHECK(m.len >= DNS_HEADER_BYTES);
-    unsigned flags = dns_number(m, 2), questions = dns_number(m, 4);
+    unsigned flags = dns_read_u16_at(m, 2), questions = dns_read_u16_at(m, 4);
     size_t at = DNS_HEADER_BYTES;
     CHECK(flags & 0x8000 && questions <= 1);
     dns_text_append(t, "%u%s%s", flags & 15, flags & 0x400 ? " aa" : "",
@@ -139,15 +140,15 @@ static inline const char *dns_show(struct dns_text *t, struct span m)
     if (questions) {
         dns_text_append(t, " q ");
         at = dns_format_name(t, m, at);
-        dns_text_append(t, " %s", dns_type_name(dns_number(m, at)));
+        dns_text_append(t, " %s", dns_type_name(dns_read_u16_at(m, at)));
         at += 4;
     }
     for (size_t s = 0; s < 3; s++)
-        for (unsigned n = dns_number(m, 6 + 2 * s); n > 0; n--) {
+        for (unsigned n = dns_read_u16_at(m, 6 + 2 * s); n > 0; n--) {
             dns_text_append(t, "; %s ", sections[s]);
             at = dns_format_name(t, m, at);
-            unsigned type = dns_number(m, at);
-            size_t len = dns_number(m, at + 8);
+            unsigned type = dns_read_u16_at(m, at);
+            size_t len = dns_read_u16_at(m, at + 8);
             dns_text_append(t, "%s%s ", type == DNS_OPT ? "" : " ", dns_type_name(type));
             if (type == DNS_OPT)
                 dns_text_append(t, "%u.%u ", m.data[at + 4], m.data[at + 5]);

@@ -8,7 +8,7 @@ enum { END_MORE = 1, END_MOVED = 2, CHANGE_BYTES_MIN = 11 };
 /* Maximum size of an encoded change without its strings: two bytes and nine varints. */
 enum { CHANGE_FRAME_MAX = 2 + 9 * 10 };
 
-bool feed_name_good(struct span name)
+bool feed_sink_name_is_valid(struct span name)
 {
     for (size_t i = 0; i < name.len; i++) {
         int c = name.data[i], lower = c | 0x20;
@@ -72,7 +72,7 @@ void feed_write_change(const struct feed_change *c, struct buf *out)
     out->len = (size_t)(at - out->data);
 }
 
-void feed_write_end(const struct feed_page *p, struct buf *out)
+void feed_write_page_end(const struct feed_page *p, struct buf *out)
 {
     buf_u8(out, TAG_END);
     buf_u8(out, (uint8_t)((p->more ? END_MORE : 0) | (p->moved ? END_MOVED : 0)));
@@ -96,7 +96,7 @@ static bool read_change(struct span *in, uint8_t tag, struct feed_change *c)
            span_whole(in, &c->created_ms);
 }
 
-bool feed_read(struct span in, struct arena *arena, struct feed_page *out)
+bool feed_decode_page(struct span in, struct arena *arena, struct feed_page *out)
 {
     size_t room = in.len / CHANGE_BYTES_MIN + 1;
     uint8_t tag, bits;

@@ -16,7 +16,7 @@ enum {
 #define FEED_RUNNER "/runner"
 #define FEED_STATUS "/status"
 #define FEED_NAME_RULE "a sink's name has 1 to 64 letters, digits, hyphens and underscores"
-bool feed_name_good(struct span name);
+bool feed_sink_name_is_valid(struct span name);
 
 /* A position in the change history. */
 struct feed_cursor {
@@ -48,9 +48,9 @@ struct feed_page {
     bool moved;                /* the cursor advanced past writes other than sink status updates */
 };
 
-/* To write a page, call feed_write_change for each change and then feed_write_end. */
+/* To write a page, call feed_write_change for each change and then feed_write_page_end. */
 void feed_write_change(const struct feed_change *c, struct buf *out);
-void feed_write_end(const struct feed_page *p, struct buf *out);
+void feed_write_page_end(const struct feed_page *p, struct buf *out);
 /* Decodes a page; its spans point into the input. Returns false if it is malformed or
  * incomplete. */
-bool feed_read(struct span in, struct arena *arena, struct feed_page *out);
+bool feed_decode_page(struct span in, struct arena *arena, struct feed_page *out);

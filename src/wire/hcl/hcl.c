@@ -179,7 +179,7 @@ static json_t *read_body(struct reader *r, int depth)
     return r->why ? fail(r, body, NULL) : body;
 }
 
-json_t *hcl_read(struct span text, char *why)
+json_t *hcl_parse_to_json(struct span text, char *why)
 {
     struct reader r = { .text = span_from(text, span_starts(text, SPAN("\xef\xbb\xbf")) ? 3 : 0) };
     json_t *root;

@@ -11,4 +11,4 @@ enum { HCL_DEPTH_MAX = 32, HCL_WHY_MAX = JSONR_WHY_MAX };
 
 /* Returns an object that the caller frees with json_decref. On error, returns NULL and writes the
  * line and reason to why (HCL_WHY_MAX bytes). */
-json_t *hcl_read(struct span text, char *why);
+json_t *hcl_parse_to_json(struct span text, char *why);

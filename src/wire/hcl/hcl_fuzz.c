@@ -10,7 +10,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     char why[HCL_WHY_MAX];
     alloc_heap(&heap);
     jsonr_use(&heap);
-    json_t *root = hcl_read(span_of(data, size), why);
+    json_t *root = hcl_parse_to_json(span_of(data, size), why);
     CHECK(root ? json_is_object(root) : why[0] != 0);
     json_decref(root);
     CHECK(heap.used == 0);

@@ -72,7 +72,7 @@ enum err http_decode(struct span s, bool plus_is_space, struct arena *arena, str
     for (size_t i = 0; i < s.len; i++) {
         uint8_t c = s.data[i];
         if (c == '%') {
-            int byte = percent_byte(span_from(s, i));
+            int byte = percent_decode_escape(span_from(s, i));
             if (byte < 0)
                 return ERR_BAD_REQUEST;
             c = (uint8_t)byte;

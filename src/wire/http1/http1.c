@@ -346,7 +346,7 @@ static enum err read_chunk_size(struct http1 *h)
     struct span line = span_of(h->line.data, h->line.len - 2);
     size_t size = 0, i = 0;
     for (; i < line.len; i++) {
-        int digit = hex_digit(line.data[i]);
+        int digit = hex_digit_value(line.data[i]);
         if (digit < 0)
             break;
         if (i == CHUNK_DIGITS_MAX)

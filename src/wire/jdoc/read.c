@@ -44,7 +44,7 @@ static bool read_hex(struct reading *r, uint32_t *out)
 {
     *out = 0;
     for (int i = 0; i < 4; i++, r->at++) {
-        int digit = hex_digit(peek(r));
+        int digit = hex_digit_value(peek(r));
         if (digit < 0)
             return bad(r, "\\u wants four hexadecimal digits");
         *out = *out * 16 + (uint32_t)digit;

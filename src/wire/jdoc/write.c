@@ -24,7 +24,7 @@ void jdoc_write_text(struct span s, struct buf *out)
     buf_u8(out, '"');
 }
 
-void jdoc_write_lossy(struct span s, struct buf *out)
+void jdoc_write_text_lossy(struct span s, struct buf *out)
 {
     struct buf valid;
     buf_open(&valid, out->alloc);

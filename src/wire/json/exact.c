@@ -104,7 +104,7 @@ static enum err read_marked(struct span text, const struct json_read_limits *roo
     struct buf marked;
     buf_open(&marked, json_allocator());
     mark_numbers(text, &marked);
-    enum err e = json_read_within(buf_all(&marked), room, out, why);
+    enum err e = json_parse_with_limits(buf_all(&marked), room, out, why);
     wipe(&marked);
     return e;
 }
@@ -117,7 +117,8 @@ enum err jsonr_read_exact(struct span text, json_t **out, char *why)
 enum err jsonr_read_file(struct span text, bool exact, json_t **out, char *why)
 {
     const struct json_read_limits room = { JSONR_FILE_BYTES_MAX, JSONR_FILE_VALUES_MAX };
-    return exact ? read_marked(text, &room, out, why) : json_read_within(text, &room, out, why);
+    return exact ? read_marked(text, &room, out, why)
+                 : json_parse_with_limits(text, &room, out, why);
 }
 
 static void unmark(struct span json, struct buf *out)

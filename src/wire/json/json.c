@@ -57,8 +57,8 @@ static void tell(char *why, int line, int column, const char *text)
 
 /* The bounds are kept by looking first: jansson does not survive every refusal of memory. It also
  * overlooks a NUL byte behind a number or a word (2.14), which has no place in JSON anywhere. */
-enum err json_read_within(struct span text, const struct json_read_limits *room, json_t **out,
-                          char *why)
+enum err json_parse_with_limits(struct span text, const struct json_read_limits *room, json_t **out,
+                                char *why)
 {
     json_error_t error;
     CHECK(memory != NULL);
@@ -82,7 +82,7 @@ enum err json_read_within(struct span text, const struct json_read_limits *room,
 
 enum err jsonr_read(struct span text, json_t **out, char *why)
 {
-    return json_read_within(text, &json_read_limits, out, why);
+    return json_parse_with_limits(text, &json_read_limits, out, why);
 }
 
 static bool is_blank(uint8_t c)

@@ -7,5 +7,5 @@ struct json_read_limits {
 };
 extern const struct json_read_limits json_read_limits; /* the limits of jsonr_read */
 struct alloc *json_allocator(void);                    /* Returns the allocator set by jsonr_use. */
-enum err json_read_within(struct span text, const struct json_read_limits *limits, json_t **out,
-                          char *why) MUST_CHECK;
+enum err json_parse_with_limits(struct span text, const struct json_read_limits *limits,
+                                json_t **out, char *why) MUST_CHECK;

@@ -8,7 +8,7 @@ static bool list_contains(struct span list, struct span word)
 {
     while (list.len) {
         struct span one;
-        if (!oidc_cut(&list, ',', false, &one)) {
+        if (!oidc_split_at_byte(&list, ',', false, &one)) {
             one = list;
             list = SPAN_NONE;
         }
@@ -66,7 +66,8 @@ bool oidc_is_proof(struct span type)
 }
 
 /* Runs the checks that are common to all kinds of tokens. */
-static enum oidc_fault check_common(const struct oidc_claims *c, const struct oidc_wanted *w)
+static enum oidc_fault check_common(const struct oidc_claims *c,
+                                    const struct oidc_expected_claims *w)
 {
     if (!is_issuer(c, w->issuer) || (w->signer.len && !is_issuer(c, w->signer)))
         return OIDC_ISSUER;
@@ -81,7 +82,7 @@ static enum oidc_fault check_common(const struct oidc_claims *c, const struct oi
     return OIDC_FINE;
 }
 
-enum oidc_fault oidc_check(const struct oidc_claims *c, const struct oidc_wanted *w)
+enum oidc_fault oidc_check(const struct oidc_claims *c, const struct oidc_expected_claims *w)
 {
     enum oidc_fault f = is_issuer(c, w->issuer) && c->event ? OIDC_KIND : check_common(c, w);
     if (f != OIDC_FINE)
@@ -94,7 +95,7 @@ enum oidc_fault oidc_check(const struct oidc_claims *c, const struct oidc_wanted
     return user_is_valid(c) ? OIDC_FINE : OIDC_USER;
 }
 
-enum oidc_fault oidc_check_logout(const struct oidc_claims *c, const struct oidc_wanted *w)
+enum oidc_fault oidc_check_logout(const struct oidc_claims *c, const struct oidc_expected_claims *w)
 {
     struct oidc_claims ends = *c;
     if (!ends.has_expiry && ends.issued_s) { /* older issuers send only "iat" */
@@ -133,7 +134,7 @@ static void explain_user(struct buf *b, const struct oidc_claims *c)
 }
 
 static void explain_audience(struct buf *b, const struct oidc_claims *c,
-                             const struct oidc_wanted *w)
+                             const struct oidc_expected_claims *w)
 {
     struct span first = c->n_audiences ? c->audiences[0] : SPAN_NONE;
     struct span ours = w->audiences;
@@ -145,8 +146,8 @@ static void explain_audience(struct buf *b, const struct oidc_claims *c,
                (const char *)ours.data);
 }
 
-static void explain_time(struct buf *b, const struct oidc_claims *c, const struct oidc_wanted *w,
-                         bool early)
+static void explain_time(struct buf *b, const struct oidc_claims *c,
+                         const struct oidc_expected_claims *w, bool early)
 {
     int64_t from = c->issued_s > c->not_before_s ? c->issued_s : c->not_before_s;
     if (early)
@@ -162,7 +163,7 @@ static void explain_time(struct buf *b, const struct oidc_claims *c, const struc
 }
 
 static void explain_error(struct buf *b, enum oidc_fault f, const struct oidc_claims *c,
-                          const struct oidc_wanted *w)
+                          const struct oidc_expected_claims *w)
 {
     if (f == OIDC_ISSUER && w->signer.len && is_issuer(c, w->issuer))
         buf_text(b, "its key signs for another tenant");
@@ -186,7 +187,7 @@ static void explain_error(struct buf *b, enum oidc_fault f, const struct oidc_cl
 }
 
 const char *oidc_fault_text(enum oidc_fault f, const struct oidc_claims *c,
-                            const struct oidc_wanted *w, struct arena *arena)
+                            const struct oidc_expected_claims *w, struct arena *arena)
 {
     struct buf b;
     CHECK(f > OIDC_FINE && f <= OIDC_KIND);

@@ -5,7 +5,7 @@ enum { NAME_MAX_BYTES = 128 };
 
 /* ---- rules ---- */
 
-bool oidc_cut(struct span *rest, uint8_t at, bool last, struct span *front)
+bool oidc_split_at_byte(struct span *rest, uint8_t at, bool last, struct span *front)
 {
     const uint8_t *place = rest->len == 0 ? NULL
                            : last         ? memrchr(rest->data, at, rest->len)
@@ -43,7 +43,8 @@ bool oidc_rules_read(struct span text, struct oidc_rule rules[OIDC_RULES_MAX], s
         if (*n == OIDC_RULES_MAX)
             return false;
         struct oidc_rule *r = &rules[(*n)++];
-        if (!oidc_cut(&one, '=', false, &r->claim) || !oidc_cut(&one, ':', true, &r->value))
+        if (!oidc_split_at_byte(&one, '=', false, &r->claim) ||
+            !oidc_split_at_byte(&one, ':', true, &r->value))
             return false;
         r->role = one;
         if (!r->claim.len || r->claim.len >= NAME_MAX_BYTES || !r->value.len || !r->role.len)
@@ -185,17 +186,18 @@ enum err oidc_claims_read(struct span json, struct span info, struct span user_c
                           struct oidc_claims *out)
 {
     *out = (struct oidc_claims){ .issuer = SPAN_NONE };
-    json_t *v = oidc_object(json), *more = info.len ? oidc_object(info) : NULL;
+    json_t *v = oidc_parse_json_object(json),
+           *more = info.len ? oidc_parse_json_object(info) : NULL;
     if (!v) {
         json_decref(more);
         return ERR_BAD_REQUEST;
     }
-    out->issuer = oidc_member(v, "iss", arena);
-    out->tenant = oidc_member(v, "tid", arena);
-    out->nonce = oidc_member(v, "nonce", arena);
-    out->party = oidc_member(v, "azp", arena);
-    out->subject = oidc_member(v, "sub", arena);
-    out->session = oidc_member(v, "sid", arena);
+    out->issuer = oidc_copy_string_field(v, "iss", arena);
+    out->tenant = oidc_copy_string_field(v, "tid", arena);
+    out->nonce = oidc_copy_string_field(v, "nonce", arena);
+    out->party = oidc_copy_string_field(v, "azp", arena);
+    out->subject = oidc_copy_string_field(v, "sub", arena);
+    out->session = oidc_copy_string_field(v, "sid", arena);
     out->has_expiry = json_object_get(v, "exp") != NULL;
     bool same = out->subject.len && span_equal(jsonr_get_text(more, "sub"), out->subject);
     struct sources s = { v, same ? more : NULL };

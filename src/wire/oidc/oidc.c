@@ -2,7 +2,7 @@
 #include "wire/oidc/oidc_int.h"
 #include "base/format.h"
 
-json_t *oidc_object(struct span text)
+json_t *oidc_parse_json_object(struct span text)
 {
     char why[JSONR_WHY_MAX];
     json_t *v = NULL;
@@ -14,7 +14,7 @@ json_t *oidc_object(struct span text)
     return NULL;
 }
 
-struct span oidc_member(const json_t *object, const char *name, struct arena *arena)
+struct span oidc_copy_string_field(const json_t *object, const char *name, struct arena *arena)
 {
     return arena_copy(arena, jsonr_get_text(object, name));
 }
@@ -31,17 +31,17 @@ static bool lists_text(const json_t *list, const char *text)
 
 enum err oidc_discovery_read(struct span text, struct arena *arena, struct oidc_discovery *out)
 {
-    json_t *v = oidc_object(text);
+    json_t *v = oidc_parse_json_object(text);
     *out = (struct oidc_discovery){ .issuer = SPAN_NONE };
     if (!v)
         return ERR_BAD_REQUEST;
-    out->issuer = oidc_member(v, "issuer", arena);
-    out->keys_url = oidc_member(v, "jwks_uri", arena);
-    out->login_url = oidc_member(v, "authorization_endpoint", arena);
-    out->token_url = oidc_member(v, "token_endpoint", arena);
-    out->info_url = oidc_member(v, "userinfo_endpoint", arena);
-    out->logout_url = oidc_member(v, "end_session_endpoint", arena);
-    out->device_url = oidc_member(v, "device_authorization_endpoint", arena);
+    out->issuer = oidc_copy_string_field(v, "issuer", arena);
+    out->keys_url = oidc_copy_string_field(v, "jwks_uri", arena);
+    out->login_url = oidc_copy_string_field(v, "authorization_endpoint", arena);
+    out->token_url = oidc_copy_string_field(v, "token_endpoint", arena);
+    out->info_url = oidc_copy_string_field(v, "userinfo_endpoint", arena);
+    out->logout_url = oidc_copy_string_field(v, "end_session_endpoint", arena);
+    out->device_url = oidc_copy_string_field(v, "device_authorization_endpoint", arena);
     const json_t *ways = json_object_get(v, "token_endpoint_auth_methods_supported");
     out->secret_in_head = ways && !lists_text(ways, "client_secret_post");
     out->tells_of_logouts = jsonr_get_bool(v, "backchannel_logout_supported");
@@ -64,11 +64,11 @@ static bool number(const json_t *object, const char *name, struct arena *arena, 
 static bool read_key(const json_t *v, struct arena *arena, struct oidc_key *out)
 {
     struct span use = jsonr_get_text(v, "use");
-    *out = (struct oidc_key){ .id = oidc_member(v, "kid", arena),
-                              .alg = oidc_member(v, "alg", arena),
-                              .issuer = oidc_member(v, "issuer", arena),
-                              .type = oidc_member(v, "kty", arena),
-                              .curve = oidc_member(v, "crv", arena) };
+    *out = (struct oidc_key){ .id = oidc_copy_string_field(v, "kid", arena),
+                              .alg = oidc_copy_string_field(v, "alg", arena),
+                              .issuer = oidc_copy_string_field(v, "issuer", arena),
+                              .type = oidc_copy_string_field(v, "kty", arena),
+                              .curve = oidc_copy_string_field(v, "crv", arena) };
     if (span_is(out->alg, "Ed25519")) /* RFC 9864 */
         out->alg = SPAN("EdDSA");
     if (use.len && !span_is(use, "sig"))
@@ -82,7 +82,7 @@ static bool read_key(const json_t *v, struct arena *arena, struct oidc_key *out)
 
 enum err oidc_keys_read(struct span text, struct arena *arena, struct oidc_key **out, size_t *n)
 {
-    json_t *v = oidc_object(text);
+    json_t *v = oidc_parse_json_object(text);
     const json_t *list = json_object_get(v, "keys");
     size_t count = json_array_size(list);
     bool ok = json_is_array(list) && count <= OIDC_KEYS_MAX;
@@ -96,22 +96,22 @@ enum err oidc_keys_read(struct span text, struct arena *arena, struct oidc_key *
 
 enum err oidc_answer_read(struct span text, struct arena *arena, struct oidc_answer *out)
 {
-    json_t *v = oidc_object(text);
+    json_t *v = oidc_parse_json_object(text);
     *out = (struct oidc_answer){ .token = SPAN_NONE };
     if (!v)
         return ERR_BAD_REQUEST;
-    out->token = oidc_member(v, "id_token", arena);
-    out->refresh = oidc_member(v, "refresh_token", arena);
-    out->access = oidc_member(v, "access_token", arena);
+    out->token = oidc_copy_string_field(v, "id_token", arena);
+    out->refresh = oidc_copy_string_field(v, "refresh_token", arena);
+    out->access = oidc_copy_string_field(v, "access_token", arena);
     json_decref(v);
     return out->token.len ? ERR_OK : ERR_BAD_REQUEST;
 }
 
 struct span oidc_error_read(struct span text, struct arena *arena, struct span *told)
 {
-    json_t *v = oidc_object(text);
-    struct span code = v ? oidc_member(v, "error", arena) : SPAN_NONE;
-    struct span more = v ? oidc_member(v, "error_description", arena) : SPAN_NONE;
+    json_t *v = oidc_parse_json_object(text);
+    struct span code = v ? oidc_copy_string_field(v, "error", arena) : SPAN_NONE;
+    struct span more = v ? oidc_copy_string_field(v, "error_description", arena) : SPAN_NONE;
     *told = ARENA_JOIN(arena, span_of(code.data, code.len < 100 ? code.len : 100),
                        span_text(more.len ? ": " : ""),
                        span_of(more.data, more.len < 198 ? more.len : 198));
@@ -127,14 +127,14 @@ static int64_t seconds(const json_t *object, const char *name, int64_t otherwise
 
 enum err oidc_device_read(struct span text, struct arena *arena, struct oidc_device *out)
 {
-    json_t *v = oidc_object(text);
+    json_t *v = oidc_parse_json_object(text);
     *out = (struct oidc_device){ .code = SPAN_NONE };
     if (!v)
         return ERR_BAD_REQUEST;
-    out->code = oidc_member(v, "device_code", arena);
-    out->user_code = oidc_member(v, "user_code", arena);
-    out->url = oidc_member(v, "verification_uri", arena);
-    out->whole_url = oidc_member(v, "verification_uri_complete", arena);
+    out->code = oidc_copy_string_field(v, "device_code", arena);
+    out->user_code = oidc_copy_string_field(v, "user_code", arena);
+    out->url = oidc_copy_string_field(v, "verification_uri", arena);
+    out->whole_url = oidc_copy_string_field(v, "verification_uri_complete", arena);
     out->expires_s = seconds(v, "expires_in", 600);
     out->interval_s = seconds(v, "interval", 5); /* RFC 8628 3.2 */
     json_decref(v);

@@ -9,11 +9,11 @@
 #include "base/span.h"
 
 enum {
-    OIDC_KEYS_MAX = 64,     /* of a key set; one with more is refused */
-    OIDC_RULES_MAX = 128,   /* that map claims to roles */
+    OIDC_KEYS_MAX = 64,      /* of a key set; one with more is refused */
+    OIDC_RULES_MAX = 128,    /* that map claims to roles */
     OIDC_AUDIENCES_MAX = 64, /* of one token */
-    OIDC_SKEW_S = 60,       /* by which the issuer's clock may differ from ours */
-    OIDC_USER_MAX = 200,    /* bytes of what tells the user */
+    OIDC_SKEW_S = 60,        /* by which the issuer's clock may differ from ours */
+    OIDC_USER_MAX = 200,     /* bytes of what tells the user */
 };
 
 /* ---- what an issuer tells of itself ---- */
@@ -32,10 +32,10 @@ enum err oidc_discovery_read(struct span text, struct arena *arena,
 
 /* A public key as it came (RFC 7518 6, RFC 8037); its numbers decoded. */
 struct oidc_key {
-    struct span id, alg;    /* or empty */
-    struct span issuer;     /* whose tokens alone it signs (Azure AD), or empty: any */
-    struct span type;       /* "RSA", "EC", "OKP" */
-    struct span curve;      /* EC, OKP: "P-256" */
+    struct span id, alg;       /* or empty */
+    struct span issuer;        /* whose tokens alone it signs (Azure AD), or empty: any */
+    struct span type;          /* "RSA", "EC", "OKP" */
+    struct span curve;         /* EC, OKP: "P-256" */
     struct span first, second; /* RSA: n, e; EC: x, y; OKP: x */
 };
 
@@ -85,7 +85,7 @@ struct oidc_claims {
     bool has_expiry;
     int64_t expires_s, not_before_s, issued_s; /* since 1970 */
     struct span user_claim, user; /* which tells who it is, and what it says; empty: nothing */
-    bool email_unproven;  /* the claim is email, and nothing says that it was verified */
+    bool email_unproven;          /* the claim is email, and nothing says that it was verified */
     bool *matched, *there; /* for each rule: the claim gives the role; the token has the claim */
     bool lacks;            /* one of these claims is not there: userinfo may have it */
     bool event, logout;    /* it tells that something has happened; that somebody logged out */
@@ -98,7 +98,7 @@ enum err oidc_claims_read(struct span json, struct span info, struct span user_c
                           const struct oidc_rule *rules, size_t n_rules, struct arena *arena,
                           struct oidc_claims *out) MUST_CHECK;
 
-struct oidc_wanted {
+struct oidc_expected_claims {
     struct span issuer;    /* may have "{tenantid}" in it, as Azure AD's for many tenants */
     struct span tenants;   /* "a,b": then the token must be of one of them */
     struct span audiences; /* "a,b": one of them must be the token's */
@@ -130,12 +130,13 @@ enum oidc_fault {
  * keys, such as logout tokens, and name these (RFC 8725 3.11, 3.12). */
 bool oidc_is_proof(struct span type);
 
-enum oidc_fault oidc_check(const struct oidc_claims *c, const struct oidc_wanted *w) MUST_CHECK;
+enum oidc_fault oidc_check(const struct oidc_claims *c,
+                           const struct oidc_expected_claims *w) MUST_CHECK;
 /* The same of a token by which the issuer says that somebody has logged out (OpenID Connect
  * Back-Channel Logout 1.0, 2.6). */
 enum oidc_fault oidc_check_logout(const struct oidc_claims *c,
-                                  const struct oidc_wanted *w) MUST_CHECK;
+                                  const struct oidc_expected_claims *w) MUST_CHECK;
 const char *oidc_fault_name(enum oidc_fault f);
 /* For people: what was found and what was wanted, 400 bytes at most. */
 const char *oidc_fault_text(enum oidc_fault f, const struct oidc_claims *c,
-                            const struct oidc_wanted *w, struct arena *arena);
+                            const struct oidc_expected_claims *w, struct arena *arena);

@@ -32,10 +32,10 @@ static void read_all(struct span in, struct arena *arena)
     if (!oidc_rules_read(SPAN("groups=g1:dev,sub=*:all"), rules, &n) ||
         oidc_claims_read(in, in, SPAN("sub"), rules, n, arena, &c) != ERR_OK)
         return;
-    struct oidc_wanted w = { .issuer = SPAN("https://i/{tenantid}/v2"),
-                             .tenants = SPAN("t1,t2"),
-                             .audiences = SPAN("a"),
-                             .now_s = 1000 };
+    struct oidc_expected_claims w = { .issuer = SPAN("https://i/{tenantid}/v2"),
+                                      .tenants = SPAN("t1,t2"),
+                                      .audiences = SPAN("a"),
+                                      .now_s = 1000 };
     enum oidc_fault f = oidc_check(&c, &w);
     if (f != OIDC_FINE)
         CHECK(strlen(oidc_fault_text(f, &c, &w, arena)) <= 400);

@@ -4,13 +4,13 @@
 #include "wire/json/json.h"
 #include "wire/oidc/oidc.h"
 
-json_t *oidc_object(struct span text); /* Parses a JSON object, or returns NULL. */
+json_t *oidc_parse_json_object(struct span text); /* Parses a JSON object, or returns NULL. */
 /* Returns a copy of a string field, or an empty span. */
-struct span oidc_member(const json_t *object, const char *name, struct arena *arena);
+struct span oidc_copy_string_field(const json_t *object, const char *name, struct arena *arena);
 
 /* Splits *rest at the first (or last) occurrence of a byte, and stores the part before it in
  * *front. Returns false if the byte does not occur. */
-bool oidc_cut(struct span *rest, uint8_t separator, bool last, struct span *front);
+bool oidc_split_at_byte(struct span *rest, uint8_t separator, bool last, struct span *front);
 
 static inline int oidc_clamp_length(struct span text, size_t max) /* for printf's %.*s */
 {

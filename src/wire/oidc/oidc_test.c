@@ -27,11 +27,11 @@ static enum oidc_fault check(struct bench *b, const char *claims, const char *is
                              const char *user_claim, const char *nonce)
 {
     struct oidc_claims c;
-    struct oidc_wanted w = { .issuer = span_text(issuer),
-                             .tenants = strstr(issuer, "{") ? SPAN("t1,t2") : SPAN_NONE,
-                             .audiences = SPAN("us,them"),
-                             .nonce = span_text(nonce),
-                             .now_s = 1000 };
+    struct oidc_expected_claims w = { .issuer = span_text(issuer),
+                                      .tenants = strstr(issuer, "{") ? SPAN("t1,t2") : SPAN_NONE,
+                                      .audiences = SPAN("us,them"),
+                                      .nonce = span_text(nonce),
+                                      .now_s = 1000 };
     enum err e = oidc_claims_read(span_text(claims), SPAN_NONE, span_text(user_claim), b->rules,
                                   b->n_rules, &b->arena, &c);
     return e == ERR_OK ? oidc_check(&c, &w) : OIDC_USER;
@@ -219,7 +219,7 @@ TEST(oidc_logout_tokens_and_signers)
 {
     struct bench b;
     struct oidc_claims c;
-    struct oidc_wanted w = { .issuer = SPAN("i"), .audiences = SPAN("us"), .now_s = 1000 };
+    struct oidc_expected_claims w = { .issuer = SPAN("i"), .audiences = SPAN("us"), .now_s = 1000 };
     bench_open(&b);
     static const struct {
         enum oidc_fault fault;
@@ -258,7 +258,9 @@ TEST(oidc_faults_say_what_was_found)
 {
     struct bench b;
     struct oidc_claims c;
-    struct oidc_wanted w = { .issuer = SPAN("i"), .audiences = SPAN(",us"), .now_s = 1000 };
+    struct oidc_expected_claims w = { .issuer = SPAN("i"),
+                                      .audiences = SPAN(",us"),
+                                      .now_s = 1000 };
     bench_open(&b);
     static const struct {
         enum oidc_fault fault;

@@ -28,7 +28,7 @@ static bool parse_hex(struct span *text, uint32_t *out)
 {
     struct span digits;
     uint64_t code = 0;
-    bool good = span_take(text, 4, &digits) && hex_number(digits, &code);
+    bool good = span_take(text, 4, &digits) && hex_parse_u64(digits, &code);
     *out = (uint32_t)code;
     return good;
 }
@@ -67,7 +67,7 @@ static bool parse_until(struct span *text, const char *ends, struct buf *out)
     return true;
 }
 
-enum properties_result properties_next(struct span *text, struct buf *name, struct buf *value)
+enum properties_result properties_parse_next(struct span *text, struct buf *name, struct buf *value)
 {
     for (skip(text, BLANKS "\r\n"); begins_with(*text, "#!"); skip(text, BLANKS "\r\n"))
         while (text->len && !begins_with(*text, "\r\n"))

@@ -12,7 +12,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     alloc_heap(&heap);
     buf_open(&name, &heap);
     buf_open(&value, &heap);
-    for (; properties_next(&text, &name, &value) == PROPERTIES_PAIR; size = text.len)
+    for (; properties_parse_next(&text, &name, &value) == PROPERTIES_PAIR; size = text.len)
         CHECK(text.len < size && name.len + value.len <= size - text.len);
     buf_close(&name);
     buf_close(&value);

@@ -13,7 +13,7 @@ static void write_head(struct buf *out, uint8_t mark, size_t n)
     buf_put(out, text + at, sizeof(text) - at);
 }
 
-void resp_command(struct buf *out, const struct span *words, size_t n)
+void resp_encode_command(struct buf *out, const struct span *words, size_t n)
 {
     write_head(out, '*', n);
     for (size_t i = 0; i < n; i++) {
@@ -42,7 +42,7 @@ static enum resp_result parse_bulk_or_array(uint8_t mark, struct span *rest, str
     return span_is(end, "\r\n") ? RESP_PARSED : RESP_MALFORMED;
 }
 
-enum resp_result resp_next(struct span *in, struct resp_item *out)
+enum resp_result resp_parse_next_item(struct span *in, struct resp_item *out)
 {
     if (!in->len)
         return RESP_INCOMPLETE;

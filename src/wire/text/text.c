@@ -68,8 +68,8 @@ static void convert_newlines(struct span s, struct buf *out)
     }
 }
 
-enum err text_read(struct span in, struct buf *room, struct span *out, const char **why,
-                   size_t *line)
+enum err text_normalize_file(struct span in, struct buf *room, struct span *out, const char **why,
+                             size_t *line)
 {
     bool little = span_starts(in, span_of("\xff\xfe", 2));
     bool big = span_starts(in, span_of("\xfe\xff", 2));

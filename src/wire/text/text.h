@@ -10,5 +10,5 @@
 /* Normalizes the file `in`. *out points into the input or into the scratch buffer. Returns
  * ERR_BODY_NOT_JSON if the encoding is not recognized, for example a Windows code page. *why is
  * then a static message, and *line is the first invalid line, counted from 1. */
-enum err text_read(struct span in, struct buf *scratch, struct span *out, const char **why,
-                   size_t *line) MUST_CHECK;
+enum err text_normalize_file(struct span in, struct buf *scratch, struct span *out,
+                             const char **why, size_t *line) MUST_CHECK;

@@ -82,7 +82,7 @@ static bool write_based(struct reading *r, struct span s)
         return false;
     int64_t base = s.data[1] == 'x' ? 16 : 8;
     for (size_t i = 2; i < s.len; i++) {
-        int64_t digit = hex_digit(s.data[i]);
+        int64_t digit = hex_digit_value(s.data[i]);
         if (digit < 0 || digit >= base || n > (INT64_MAX - digit) / base)
             return false;
         n = n * base + digit;
@@ -96,9 +96,9 @@ static enum err write_plain(struct reading *r, const yaml_event_t *event, struct
     static const char *const nulls[] = { "", "~", "null", "Null", "NULL", NULL };
     static const char *const trues[] = { "true", "True", "TRUE", NULL };
     static const char *const falses[] = { "false", "False", "FALSE", NULL };
-    static const char *const others[] = { ".inf",  ".Inf",  ".INF",  "+.inf", "+.Inf", "+.INF",
-                                          "-.inf", "-.Inf", "-.INF", ".nan",  ".NaN",  ".NAN",
-                                          NULL };
+    static const char *const others[] = { ".inf",  ".Inf",  ".INF",  "+.inf", "+.Inf",
+                                          "+.INF", "-.inf", "-.Inf", "-.INF", ".nan",
+                                          ".NaN",  ".NAN",  NULL };
     if (is_one_of(s, nulls))
         jsonw_raw(&r->w, SPAN("null"));
     else if (is_one_of(s, trues) || is_one_of(s, falses))
@@ -158,8 +158,8 @@ static enum err write_scalar(struct reading *r, const yaml_event_t *event)
 static enum err open_level(struct reading *r, const yaml_event_t *event, bool mapping)
 {
     struct level *l = r->depth ? &r->levels[r->depth - 1] : NULL;
-    const unsigned char *tag = mapping ? event->data.mapping_start.tag
-                                       : event->data.sequence_start.tag;
+    const unsigned char *tag =
+        mapping ? event->data.mapping_start.tag : event->data.sequence_start.tag;
     if (l && l->mapping && l->name)
         return refuse(r, event, "a name in a mapping must be a word");
     if (tag)

@@ -93,7 +93,7 @@ static void until_all(bool (*holds)(struct node *n), const char *what)
 
 static bool is_led(struct node *n)
 {
-    return replica_leader(n) && partition_possible(n) && discovery_catalog(n);
+    return replica_leader_id(n) && partition_allows_provisional(n) && discovery_catalog(n);
 }
 
 static bool is_settled(struct node *n)
@@ -102,7 +102,7 @@ static bool is_settled(struct node *n)
     for (int m = 0; m < MEMBERS; m++)
         level = level && (!member(m)->up ||
                           member(m)->node->machine.applied_index == n->machine.applied_index);
-    return level && is_led(n) && partition_is_empty(n);
+    return level && is_led(n) && partition_has_no_entries(n);
 }
 
 void heal(void)
@@ -213,8 +213,8 @@ int port_at(int m, int instance)
     char id = (char)('0' + instance);
     struct catalog_key_parts at = { SPAN("default"), SPAN("web"), span_text(home->address),
                                     span_of(&id, 1) };
-    const struct catalog_instance *i = catalog_at(discovery_catalog(member(m)->node), &at);
-    return !i || i->hidden ? ABSENT : catalog_status_of(i) > CATALOG_WARNING ? OUT : i->port;
+    const struct catalog_instance *i = catalog_find_by_key(discovery_catalog(member(m)->node), &at);
+    return !i || i->hidden ? ABSENT : catalog_instance_status(i) > CATALOG_WARNING ? OUT : i->port;
 }
 
 size_t pending_at(int m)
@@ -225,8 +225,8 @@ size_t pending_at(int m)
 uint64_t index_at(int m)
 {
     const struct catalog *c = discovery_catalog(member(m)->node);
-    uint64_t own = catalog_provisional_index(c, SPAN("default"), SPAN("web"));
-    return own ? own : (uint64_t)catalog_revision(c, SPAN("default"), SPAN("web")) << 8;
+    uint64_t own = catalog_uncommitted_query_index(c, SPAN("default"), SPAN("web"));
+    return own ? own : (uint64_t)catalog_service_revision(c, SPAN("default"), SPAN("web")) << 8;
 }
 
 /* ---- a run ---- */
@@ -247,7 +247,7 @@ void stage_open(uint64_t seed, bool traces)
         CHECK(host_start(&hosts[m]));
     first = 0;
     settle();
-    while (!replica_leads(member(0)->node))
+    while (!replica_is_leader(member(0)->node))
         first++;
 }
 

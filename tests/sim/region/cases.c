@@ -5,12 +5,12 @@
 
 static uint64_t origin(int i)
 {
-    return regions_origin(site_table(i));
+    return regions_own_origin(site_table(i));
 }
 
 static uint64_t epoch(int i)
 {
-    return regions_table(site_table(i))->epoch;
+    return regions_current_table(site_table(i))->epoch;
 }
 
 static struct kv *store(int i)
@@ -80,7 +80,7 @@ static void repair(void)
     ((struct kv_version *)(uintptr_t)kv_get(store(B), SPAN("r/x"), 0))->value[0] = '?';
     world.links[A][B].slow = true;
     int y = put(A, "r/y");
-    region_sync_repair(world.sites[B].sync, site_name(A));
+    region_sync_schedule_repair(world.sites[B].sync, site_name(A));
     run(2000);
     HOLDS(shown(B, "r/y") < 0);
     settle();
@@ -120,9 +120,9 @@ static void second_source_is_behind(void)
     world.links[A][B].delay_ms = 500;
     UNTIL(region_is_catching_up(site_state(B), 1));
     cut(A, B);
-    uint64_t jumps = region_vector_jumps(site_state(B));
+    uint64_t jumps = region_vector_reset_count(site_state(B));
     mend(B, C);
-    UNTIL(region_vector_jumps(site_state(B)) != jumps);
+    UNTIL(region_vector_reset_count(site_state(B)) != jumps);
     HOLDS(region_is_catching_up(site_state(B), 1) && shown(B, "r/later") < 0);
     settle();
     HOLDS(shown(B, "r/later") == later);
@@ -253,8 +253,8 @@ static void tombstones_full(void)
     run(4000);
     HOLDS(region_tombstones(site_state(A)) == 13);
     UNTIL(!region_tombstones(site_state(A)));
-    HOLDS(regions_table(site_table(A))->n_regions == 2 &&
-          regions_table(site_table(C))->n_regions == 3);
+    HOLDS(regions_current_table(site_table(A))->n_regions == 2 &&
+          regions_current_table(site_table(C))->n_regions == 3);
     settle();
     HOLDS(site_in(C, 1) && shown(C, "r/k") < 0 && has_conflict(C, k, "expelled"));
 }
@@ -299,7 +299,7 @@ static void lost_while_returning(void)
     settle();
     cut_one_way(B, C);
     HOLDS(!change(C, (struct region_change){ .kind = REGION_CHANGE_REJOIN }));
-    UNTIL(regions_proposed(site_table(B)));
+    UNTIL(regions_proposed_table(site_table(B)));
     site_kill(C);
     settle();
     HOLDS(!add_region(A, D));
@@ -377,7 +377,8 @@ static void backup_restored(void)
     lose_ten(2, true);
     HOLDS(try_put(A, "r/new") == ERR_REGION_JOINING);
     settle();
-    HOLDS(shown(A, "r/old9") >= 0 && region_sync_peer(world.sites[B].sync, site_name(A)).lost == 3);
+    HOLDS(shown(A, "r/old9") >= 0 &&
+          region_sync_get_peer_status(world.sites[B].sync, site_name(A)).lost == 3);
 }
 
 /* Why a new origin waits for all: C tells of a fork in one group, and only B has the other's. */
@@ -392,7 +393,7 @@ static void branch_at_absent_region(void)
     site_set_back(A, false);
     int q = put(A, "p/new");
     run(5000);
-    HOLDS(regions_renewing(site_table(A)) == REGION_END_FORKED);
+    HOLDS(regions_renewal_reason(site_table(A)) == REGION_END_FORKED);
     settle();
     HOLDS(shown(A, "p/old") == p && shown(B, "p/new") == q);
 }
@@ -568,7 +569,7 @@ static void repeated_request(void)
     int64_t revision = site_request(A, r).revision;
     site_checkpoint(A);
     HOLDS(site_request(A, r).err == ERR_REGION_REPEATED &&
-          region_request_revision(site_state(A), id) == revision);
+          region_find_request_revision(site_state(A), id) == revision);
     HOLDS(!move_home(A, "h/", B));
     settle();
     HOLDS(site_request(B, r).err == ERR_REGION_REPEATED);

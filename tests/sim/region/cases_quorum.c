@@ -59,7 +59,7 @@ static void quorum_three_outcomes(void)
     struct client *soon = await(begin_write(A, "r/q")), *late = await(begin_write(A, "r/u"));
     HOLDS(soon->outcome == REGION_QUORUM_UNKNOWN && late->outcome == REGION_QUORUM_UNREACHABLE);
     settle();
-    HOLDS(region_request_revision(site_state(B), soon->id) && shown(A, "r/u") < 0);
+    HOLDS(region_find_request_revision(site_state(B), soon->id) && shown(A, "r/u") < 0);
 }
 
 static void quorum_outlives_its_region(void)
@@ -294,10 +294,10 @@ static void quorum_of_another_branch(void)
     put(A, "r/new");
     struct buf heads;
     buf_open(&heads, &world.heap);
-    struct region_poll p = { .epoch = regions_table(site_table(A))->epoch, .group = 1 };
-    HOLDS(region_quorum_vote(world.sites[A].sync, site_name(B), &p, &heads));
+    struct region_poll p = { .epoch = regions_current_table(site_table(A))->epoch, .group = 1 };
+    HOLDS(region_quorum_try_vote(world.sites[A].sync, site_name(B), &p, &heads));
     p.heads = arena_copy(&world.arena, buf_all(&heads));
-    HOLDS(!region_quorum_vote(world.sites[B].sync, site_name(A), &p, &heads));
+    HOLDS(!region_quorum_try_vote(world.sites[B].sync, site_name(A), &p, &heads));
     buf_close(&heads);
 }
 

@@ -18,10 +18,11 @@ struct subscription *hubs_subscription(int i, uint32_t group, uint64_t origin)
 /* offers: by site. */
 static void choose(int i, struct subscription *s, struct region_offer *offers, uint64_t last)
 {
-    const struct region_table *t = regions_table(site_table(i));
+    const struct region_table *t = regions_current_table(site_table(i));
     int writer = region_find_origin(t, s->origin);
     for (int j = 0; j < SITES; j++)
-        offers[j].has = region_vector_at(region_applied_vector(site_state(j), s->group), s->origin);
+        offers[j].has =
+            region_vector_get(region_applied_vector(site_state(j), s->group), s->origin);
     struct region_choice c = { .hubs = world.hubs,
                                .self = site_name(i),
                                .writer = writer < 0 ? SPAN_NONE : t->regions[writer].name,
@@ -30,12 +31,12 @@ static void choose(int i, struct subscription *s, struct region_offer *offers, u
                                .source = s->source,
                                .received = offers[i].has,
                                .last = last };
-    s->source = region_relay_choose(&s->relay, &c, world.now_ms);
+    s->source = region_relay_choose_source(&s->relay, &c, world.now_ms);
 }
 
 static void choose_in(int i, uint32_t group)
 {
-    const struct region_table *t = regions_table(site_table(i));
+    const struct region_table *t = regions_current_table(site_table(i));
     struct region_offer offers[SITES];
     for (int j = 0; j < SITES; j++)
         offers[j] =
@@ -44,7 +45,7 @@ static void choose_in(int i, uint32_t group)
                                                                      site_name(j), group),
                                    .heard = world.now_ms - world.links[j][i].heard_ms <= AWAY_MS };
     for (const struct region_info *r = t->regions; r < t->regions + t->n_regions; r++)
-        if (r->origin != regions_origin(site_table(i)) && region_in_group(t, r->name, group))
+        if (r->origin != regions_own_origin(site_table(i)) && region_in_group(t, r->name, group))
             choose(i, hubs_subscription(i, group, r->origin), offers, UINT64_MAX);
     for (const struct region_ended *e = t->ended; e < t->ended + t->n_ended; e++)
         if (e->group == group)

@@ -51,10 +51,10 @@ int shown(int i, const char *key)
 
 static uint64_t turn_now(int i, const char *key)
 {
-    const struct region_table *t = regions_table(site_table(i));
+    const struct region_table *t = regions_current_table(site_table(i));
     for (size_t j = 0; t && j < t->n_rules; j++)
         if (span_starts(span_text(key), t->rules[j].prefix))
-            return regions_home_of(site_table(i), &t->rules[j]).turn;
+            return regions_get_home(site_table(i), &t->rules[j]).turn;
     return 0;
 }
 
@@ -183,7 +183,8 @@ static void check_values(int i)
     for (uint32_t group = 1; group <= GROUPS; group++)
         settled[group] = site_in(i, group) && !region_is_catching_up(site_state(i), group);
     for (const struct write *w = world.writes; w < world.writes + world.n_writes; w++) {
-        if (w->number > region_vector_at(region_applied_vector(site_state(i), w->group), w->origin))
+        if (w->number >
+            region_vector_get(region_applied_vector(site_state(i), w->group), w->origin))
             continue;
         for (int j = 0; j < w->n; j++)
             if (!best[w->keys[j]] || write_greater(w, best[w->keys[j]]))
@@ -204,7 +205,7 @@ void oracle_step(void)
         if (world.typed)
             types_check(i);
         MUST(!region_counts(site_state(i)).repaired, "a repair found a fault");
-        MUST(!regions_renewing(site_table(i)), "a new origin without a cause");
+        MUST(!regions_renewal_reason(site_table(i)), "a new origin without a cause");
     }
 }
 
@@ -262,10 +263,11 @@ static bool pair_at_rest(int i, int j, uint32_t group)
     struct region_sync_status status = region_sync_status(world.sites[i].sync);
     struct region_move due;
     return !region_is_catching_up(site_state(i), group) && !region_tombstones(site_state(i)) &&
-           !regions_next_due_move(site_table(i), &due) &&
+           !regions_find_due_home_move(site_table(i), &due) &&
            (world.settings.repair_ms || !status.repairing) &&
-           regions_table(site_table(i))->epoch == regions_table(site_table(j))->epoch &&
-           !region_sync_peer(world.sites[i].sync, site_name(j)).forked &&
+           regions_current_table(site_table(i))->epoch ==
+               regions_current_table(site_table(j))->epoch &&
+           !region_sync_get_peer_status(world.sites[i].sync, site_name(j)).forked &&
            region_vector_covers(region_stable_vector(site_state(i), group), applied) &&
            region_vector_covers(applied, region_applied_vector(site_state(j), group));
 }
@@ -283,7 +285,7 @@ static bool all_pairs(bool (*holds)(int i, int j, uint32_t group))
 bool at_rest(void)
 {
     for (int i = 0; i < world.n_sites; i++) {
-        if (world.sites[i].alive && (regions_proposed(site_table(i)) ||
+        if (world.sites[i].alive && (regions_proposed_table(site_table(i)) ||
                                      regions_removal_reason(site_table(i)) == REGION_END_EXPELLED))
             return false;
     }
@@ -331,15 +333,17 @@ static void trace_site(int i)
 {
     const struct regions *t = site_table(i);
     trace("%c: origin %04x, out %d, renewing %d, proposal %d awaits %x, %zu tombstones", 'a' + i,
-          (unsigned)regions_origin(t) & 0xffff, regions_removal_reason(t), regions_renewing(t),
-          regions_proposed(t) != NULL, regions_unconfirmed(t), region_tombstones(site_state(i)));
+          (unsigned)regions_own_origin(t) & 0xffff, regions_removal_reason(t),
+          regions_renewal_reason(t), regions_proposed_table(t) != NULL, regions_unconfirmed_mask(t),
+          region_tombstones(site_state(i)));
     for (uint32_t group = 1; group <= GROUPS; group++) {
         const struct region_vector *v = region_applied_vector(site_state(i), group);
         for (size_t j = 0; j < v->n; j++)
             trace("     %u/%04x:%d chain %04x, comparing %d, joining %d", group,
                   (unsigned)v->items[j].origin & 0xffff, (int)v->items[j].number,
-                  (unsigned)region_last_chain(site_state(i), group, v->items[j].origin) & 0xffff,
-                  region_is_catching_up(site_state(i), group), regions_joining(t, group));
+                  (unsigned)region_last_chain_hash(site_state(i), group, v->items[j].origin) &
+                      0xffff,
+                  region_is_catching_up(site_state(i), group), regions_is_joining(t, group));
     }
 }
 

@@ -31,7 +31,7 @@ static bool vote(int i, int asker, struct message m)
     struct buf heads;
     buf_open(&heads, &world.heap);
     m.poll.heads = m.bytes;
-    bool votes = region_quorum_vote(world.sites[i].sync, site_name(asker), &m.poll, &heads);
+    bool votes = region_quorum_try_vote(world.sites[i].sync, site_name(asker), &m.poll, &heads);
     if (votes)
         send_message(i, asker,
                      (struct message){ .kind = VOTE, .bytes = buf_all(&heads), .poll = m.poll });
@@ -74,7 +74,7 @@ static int deletion_since(int key, int floor)
 
 static void check_majority(int i, int w)
 {
-    const struct region_table *t = regions_table(site_table(i));
+    const struct region_table *t = regions_current_table(site_table(i));
     size_t have = 0;
     for (size_t k = 0; k < t->n_regions; k++)
         have += set_has(&world.sites[site_of(t->regions[k].name)].disk.known, w);
@@ -170,7 +170,7 @@ struct client *quorum_request(int i, const char *text, struct client how)
     struct kv_op op = c->reads         ? (struct kv_op){ .type = KV_OP_RANGE, .range.key = key }
                       : text[0] == '-' ? (struct kv_op){ .type = KV_OP_DELETE, .del.key = key }
                                        : (struct kv_op){ .type = KV_OP_PUT, .put.key = key };
-    struct region_need need = region_quorum_need_for_op(site_state(i), &op);
+    struct region_need need = region_quorum_classify_op(site_state(i), &op);
     c->quorum = region_quorum_open(world.sites[i].sync, &voters, 1,
                                    c->whole ? (struct region_need){ 0 } : need,
                                    c->reads ? NULL : c->id, world.now_ms);

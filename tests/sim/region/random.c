@@ -95,7 +95,7 @@ static void site_fault(int i, int j)
         move_home(i, pick(2) ? "h/" : "confman/", pick(3) ? j : i);
     else if (dice == 10)
         put(i, "l/2");
-    else if (!regions_table(site_table(j)) && !pick(2))
+    else if (!regions_current_table(site_table(j)) && !pick(2))
         add_region(i, j);
 }
 
@@ -125,8 +125,8 @@ static bool names(const struct region_table *t, int i)
 /* What an operator does about it, at region i. */
 static void respond(enum disaster disaster, int victim, int i)
 {
-    const struct region_table *t = regions_table(site_table(i)),
-                              *next = regions_proposed(site_table(i));
+    const struct region_table *t = regions_current_table(site_table(i)),
+                              *next = regions_proposed_table(site_table(i));
     if (!site_in(i, 1) || !names(t, victim) || (next && !names(next, victim)) || t->n_ended)
         return;
     world.branched = world.branched || disaster == EXPEL;
@@ -199,7 +199,7 @@ bool random_run(uint64_t seed)
      * every region with void entries. The next periodic repair mends that. */
     bool repairs = disaster >= SET_BACK && disaster <= KILL && !data_equal();
     for (int i = 0; repairs && i < world.n_sites; i++)
-        region_sync_repair(world.sites[i].sync, SPAN_NONE);
+        region_sync_schedule_repair(world.sites[i].sync, SPAN_NONE);
     if (repairs)
         settle();
     check_end();

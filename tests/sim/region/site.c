@@ -29,7 +29,7 @@ struct regions *site_table(int i)
 
 bool site_in(int i, uint32_t group)
 {
-    const struct region_table *t = regions_table(site_table(i));
+    const struct region_table *t = regions_current_table(site_table(i));
     return world.sites[i].alive && t && region_in_group(t, site_name(i), group);
 }
 
@@ -68,16 +68,16 @@ static void fill_outbox(int i)
 {
     struct site *site = &world.sites[i];
     size_t n;
-    const struct region_written *w = region_last_records(site_state(i), &n);
+    const struct region_written *w = region_get_applied_records(site_state(i), &n);
     for (size_t j = 0;
-         site->jumps != region_vector_jumps(site_state(i)) && j < site->disk.n_streams; j++) {
+         site->jumps != region_vector_reset_count(site_state(i)) && j < site->disk.n_streams; j++) {
         struct stream *s = &site->disk.streams[j];
         uint64_t applied =
-            region_vector_at(region_applied_vector(site_state(i), s->group), s->origin);
+            region_vector_get(region_applied_vector(site_state(i), s->group), s->origin);
         while (s->newest && s->newest->record.number > applied)
             s->newest = s->newest->before;
     }
-    site->jumps = region_vector_jumps(site_state(i));
+    site->jumps = region_vector_reset_count(site_state(i));
     for (; n > 0; n--, w++) {
         struct stream *s = stream_of(i, w->group, w->origin);
         struct stored *r = ARENA_NEW(&world.arena, struct stored);
@@ -98,12 +98,12 @@ static void trace_command(int i, const struct region_command *c, const struct re
         "",        "change",  "word",  "clock",  "record", "move",   "drain",  "restamp", "stable",
         "reissue", "compare", "entry", "joined", "repair", "forked", "origin", "resume",  "purge"
     };
-    const struct region_table *t = regions_table(site_table(i));
+    const struct region_table *t = regions_current_table(site_table(i));
     if (c->kind == REGION_DO_CLOCK || c->kind == REGION_DO_RECORD)
         return;
     trace("%c: %s group %u source %c: %s; epoch %d%s", 'a' + i, kinds[c->kind], c->group,
           'a' + world.sites[i].source, err_code(reply->err), t ? (int)t->epoch : 0,
-          regions_proposed(site_table(i)) ? " and a proposal" : "");
+          regions_proposed_table(site_table(i)) ? " and a proposal" : "");
 }
 
 static struct reply apply(int i, struct span command)
@@ -354,7 +354,7 @@ void site_set_back(int i, bool restored)
     step_down(i);
     load(&s->machine, s->backup);
     s->disk = s->backup_disk;
-    s->jumps = region_vector_jumps(site_state(i));
+    s->jumps = region_vector_reset_count(site_state(i));
     if (restored) {
         s->disk.n_streams = 0;
         s->cluster = prng_next(&world.random);

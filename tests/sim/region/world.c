@@ -130,8 +130,8 @@ void heal(void)
 
 static bool knows(int i, int other)
 {
-    const struct region_table *t = regions_table(site_table(i)),
-                              *next = regions_proposed(site_table(i));
+    const struct region_table *t = regions_current_table(site_table(i)),
+                              *next = regions_proposed_table(site_table(i));
     return (t && region_find(t, site_name(other)) >= 0) ||
            (next && region_find(next, site_name(other)) >= 0);
 }
@@ -142,7 +142,7 @@ static void speak(int from, int to)
     uint64_t version = regions_version(site_table(from));
     bool news = version != l->version || !l->greeted;
     struct buf b;
-    if (!regions_origin(site_table(from)) || !(knows(from, to) || knows(to, from)))
+    if (!regions_own_origin(site_table(from)) || !(knows(from, to) || knows(to, from)))
         return;
     buf_open(&b, &world.heap);
     if (news || world.now_ms % 2000 == 0) {
@@ -189,27 +189,28 @@ static void deliver(int from, int to, struct message m)
 
 static uint64_t last_applied(const void *state, uint32_t group, uint64_t origin)
 {
-    return region_vector_at(region_applied_vector(state, group), origin);
+    return region_vector_get(region_applied_vector(state, group), origin);
 }
 
-/* Asks region_admit as a leader does, both with and without other records in flight. */
+/* Asks region_admit_record as a leader does, both with and without other records in flight. */
 static enum region_admission admit(int to, const struct region_written *w,
                                    const struct region_record *r)
 {
     const struct region_state *s = site_state(to);
     struct region_arrival a = { w->group, w->origin, w->chain, r, site_wall_ms(to), NULL, s };
-    enum region_admission idle = region_admit(s, &a);
+    enum region_admission idle = region_admit_record(s, &a);
     bool due = region_check_record(s, w->group, w->origin, w->chain, r) == REGION_APPLIED &&
-               !region_hold_ms(s, r->hlc, a.wall_ms);
+               !region_skew_wait_ms(s, r->hlc, a.wall_ms);
     a.proposed = last_applied;
-    MUST(due == (idle == REGION_PROPOSE) && (!due || region_admit(s, &a) == REGION_PROPOSE), "P16");
+    MUST(due == (idle == REGION_PROPOSE) && (!due || region_admit_record(s, &a) == REGION_PROPOSE),
+         "P16");
     return idle;
 }
 
 /* Records go into the log whether or not they are due: the state machine must judge. */
 static void stream(int from, int to, uint32_t group, struct region_dot has)
 {
-    uint64_t next = region_vector_at(region_applied_vector(site_state(to), group), has.origin) + 1;
+    uint64_t next = region_vector_get(region_applied_vector(site_state(to), group), has.origin) + 1;
     uint64_t end = next + (world.jitter ? (uint64_t)pick(4) : 1000);
     struct subscription *via = world.hubs ? hubs_subscription(to, group, has.origin) : NULL;
     if (via && via->source != from)
@@ -218,7 +219,7 @@ static void stream(int from, int to, uint32_t group, struct region_dot has)
         const struct stored *s = site_stored(from, group, has.origin, number, true);
         struct region_record r;
         if (number == next &&
-            (!s || s->record.chain != region_last_chain(site_state(to), group, has.origin))) {
+            (!s || s->record.chain != region_last_chain_hash(site_state(to), group, has.origin))) {
             region_sync_on_stream_gone(world.sites[to].sync, site_name(from), group);
             if (via) {
                 region_relay_on_source_gone(&via->relay, world.now_ms);
@@ -231,7 +232,7 @@ static void stream(int from, int to, uint32_t group, struct region_dot has)
         if (via)
             region_relay_on_records(&via->relay);
         if (admit(to, &s->record, &r) != REGION_PROPOSE &&
-            region_hold_ms(site_state(to), r.hlc, site_wall_ms(to)))
+            region_skew_wait_ms(site_state(to), r.hlc, site_wall_ms(to)))
             return;
         world.links[from][to].records++;
         site_queue(to, (struct region_command){ .kind = REGION_DO_RECORD,
@@ -326,7 +327,7 @@ enum err move_home(int at, const char *prefix, int to)
     struct buf b;
     trace("%c: moves %s to %c", 'a' + at, prefix, 'a' + to);
     buf_open(&b, &world.heap);
-    region_move_encode(&m, &b);
+    region_home_move_encode(&m, &b);
     return command_of(at, REGION_DO_MOVE, &b);
 }
 

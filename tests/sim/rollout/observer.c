@@ -54,15 +54,16 @@ static bool is_new(const struct kv_version *v)
 static unsigned who_has(struct node *n, int64_t revision)
 {
     const struct kv *kv = n->machine.kv;
-    const struct rollout_set *set = rollout_set_at(config_rollouts(n), kv, revision, &memory);
+    const struct rollout_set *set =
+        rollout_load_set_at_revision(config_get_rollout_index(n), kv, revision, &memory);
     struct span key = key_of(0), labels;
     unsigned in = 0;
     if (set->n > 1)
         violated("two rollouts change one key");
     for (int i = 0; i < PROGRAMS; i++) {
-        CHECK(!rollout_labels_read(span_text(programs[i].who), &memory, &labels));
+        CHECK(!rollout_parse_labels_header(span_text(programs[i].who), &memory, &labels));
         struct rollout_view view = rollout_view(set, kv, revision, labels);
-        in |= (unsigned)is_new(rollout_serve(&view, key, kv_get(kv, key, revision))) << i;
+        in |= (unsigned)is_new(rollout_select_version(&view, key, kv_get(kv, key, revision))) << i;
     }
     return in;
 }
@@ -92,11 +93,11 @@ static void check_wave_ends(void)
 
 static void take_revision(struct node *n, int64_t revision)
 {
-    struct kv_range_result states = rollout_states(n->machine.kv, revision, &memory);
+    struct kv_range_result states = rollout_list_state_records(n->machine.kv, revision, &memory);
     if (!states.n)
         return;
     const struct rollout *r =
-        rollout_load(n->machine.kv, rollout_id_of(states.items[0]), revision, &memory);
+        rollout_load(n->machine.kv, rollout_id_from_state_key(states.items[0]), revision, &memory);
     const struct rollout_state *s = &r->state;
     unsigned in = truth[revision] = who_has(n, revision);
     bool done = s->phase == ROLLOUT_DONE, ends = s->phase >= ROLLOUT_DONE && !observed.ended_us;
@@ -122,7 +123,7 @@ static void take_revision(struct node *n, int64_t revision)
 void observe(void)
 {
     for (struct host *h = hosts; h < hosts + MEMBERS; h++)
-        while (h->up && !transfer_loading(h->node) &&
+        while (h->up && !transfer_is_loading_snapshot(h->node) &&
                observed.revision < kv_revision(h->node->machine.kv)) {
             CHECK(++observed.revision < REVISIONS_MAX);
             take_revision(h->node, observed.revision);

@@ -35,7 +35,7 @@ static bool over;
 struct host *leader(void)
 {
     for (int i = 0; i < n_nodes; i++)
-        if (hosts[i].up && replica_leads(hosts[i].node) &&
+        if (hosts[i].up && replica_is_leader(hosts[i].node) &&
             replica_is_established_leader(hosts[i].node))
             return &hosts[i];
     return NULL;
@@ -75,14 +75,14 @@ static const struct catalog_instance *look(struct host *h, const struct instance
     struct catalog_key_parts place;
     if (!c || !catalog_key_read(place_of(i, &h->node->turn), CATALOG_SERVICES, &place))
         return NULL;
-    return catalog_at(c, &place);
+    return catalog_find_by_key(c, &place);
 }
 
 static void say(struct host *h, void *context)
 {
     const struct catalog_instance *i = look(h, context);
     if (i)
-        heartbeat_on_client(h->node, i, 0);
+        heartbeat_record_from_client(h->node, i, 0);
 }
 
 /* To a member that takes it; a client tries until one does. */
@@ -93,7 +93,7 @@ static void beat(void *context, uint64_t what)
     CHECK(what == 0);
     if (over || i->silent_us)
         return;
-    bool taken = h->up && replica_leader(h->node) && look(h, i);
+    bool taken = h->up && replica_leader_id(h->node) && look(h, i);
     if (taken) {
         host_inside(h, say, i);
         host_kick(h, world_us);
@@ -108,9 +108,10 @@ static void look_at_all(void)
     for (int k = 0; k < MEMBERS; k++)
         for (int i = 0; i < INSTANCES; i++) {
             const struct catalog_instance *found = look(&hosts[k], &instances[i]);
-            if (found && !instances[i].silent_us && catalog_status_of(found) != CATALOG_PASSING)
+            if (found && !instances[i].silent_us &&
+                catalog_instance_status(found) != CATALOG_PASSING)
                 violated("instance %d lives, and is %s at %s", i,
-                         catalog_status_text(catalog_status_of(found)), hosts[k].name);
+                         catalog_status_text(catalog_instance_status(found)), hosts[k].name);
         }
 }
 
@@ -122,7 +123,7 @@ static void look_at_dead(void)
     for (int i = 0; h && i < INSTANCES; i++) {
         const struct instance *dead = &instances[i];
         const struct catalog_instance *found = look(&hosts[h->number], dead);
-        if (!dead->silent_us || !found || catalog_status_of(found) == CATALOG_CRITICAL)
+        if (!dead->silent_us || !found || catalog_instance_status(found) == CATALOG_CRITICAL)
             continue;
         if (world_us - dead->silent_us > (3 * TTL_S + 15) * SECOND)
             violated("instance %d has been silent for %lld s, and passes", i,

@@ -121,7 +121,7 @@ static void look_at(struct host *h, bool disturbed)
     for (uint32_t k = 0; s && k < s->instances.n; k++) {
         const struct catalog_instance *one = s->instances.items[k];
         int i = one->port - PORT;
-        bool in = catalog_status_of(one) < CATALOG_CRITICAL;
+        bool in = catalog_instance_status(one) < CATALOG_CRITICAL;
         living += !dead_us[i];
         /* One that was cut off three times has to pass for a while. */
         out += !dead_us[i] && !in && (disturbed || one->held != CATALOG_DAMPED);

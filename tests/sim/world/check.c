@@ -90,7 +90,7 @@ void check_started(struct host *h)
 
 void check_turn(struct host *h)
 {
-    if (transfer_loading(h->node)) { /* there is no state to look at */
+    if (transfer_is_loading_snapshot(h->node)) { /* there is no state to look at */
         for (size_t i = 0; i < leases.n; i++)
             leases.items[i].known[h->number] = false;
         return;

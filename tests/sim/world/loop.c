@@ -288,7 +288,7 @@ static struct job *pop(struct job **first, struct job ***end)
     return job;
 }
 
-static void call_back(struct worker *w)
+static void call_release_hold(struct worker *w)
 {
     struct job *job = w->finished;
     w->finished = NULL;
@@ -304,7 +304,7 @@ static void on_wake(void *context)
 {
     struct loop *loop = context;
     for (int i = 0; i < loop->n_workers; i++)
-        call_back(loop->workers[i]);
+        call_release_hold(loop->workers[i]);
 }
 
 static void run_one(struct worker *w)
@@ -386,7 +386,7 @@ static void finish(struct worker *w)
 void thread_drain(struct worker *w)
 {
     finish(w);
-    call_back(w);
+    call_release_hold(w);
 }
 
 void thread_close(struct worker *w)

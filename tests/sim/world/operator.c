@@ -64,7 +64,7 @@ static bool is_known(const struct host *h)
     for (int i = 0; id && i < n_nodes; i++) {
         const struct host *other = &hosts[i];
         const struct member *m = other->up && other->node && !other->node->state.server->joining
-                                     ? cluster_member(other->node, id)
+                                     ? cluster_find_member(other->node, id)
                                      : NULL;
         if (!m || m->info.incarnation != h->node->state.replica->incarnation ||
             other->node->machine.applied_index < other->node->state.replica->ready_index)

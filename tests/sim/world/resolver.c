@@ -23,7 +23,7 @@ static void take(void *context)
     size_t n;
     CHECK(context == &r);
     while ((n = datagram_take(r.fd, message, sizeof(message))) > 0) {
-        const char *shown = dns_show(&text, span_of(message, n));
+        const char *shown = dns_format_response(&text, span_of(message, n));
         const char *soa = strstr(shown, "an consul SOA ns.consul hostmaster.consul ");
         long long serial;
         CHECK(message[1] < n_nodes);

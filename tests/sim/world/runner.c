@@ -27,7 +27,7 @@ void mailbox_post(struct mailbox *m, struct letter *l)
     m->end = &l->next;
 }
 
-struct letter *mailbox_first(struct mailbox *m)
+struct letter *mailbox_peek(struct mailbox *m)
 {
     return m->first;
 }
@@ -38,8 +38,8 @@ void mailbox_pop(struct mailbox *m)
     m->first = m->first->next;
 }
 
-struct runner *runner_open(struct alloc *alloc, struct loop *home, const char *name,
-                           const struct runner_ops *ops, void *context)
+struct runner *runner_start_thread(struct alloc *alloc, struct loop *home, const char *name,
+                                   const struct runner_ops *ops, void *context)
 {
     struct runner *r = mem_alloc(alloc, sizeof(*r));
     CHECK(name && host_here->loop == home);
@@ -61,12 +61,12 @@ struct mailbox *runner_outbox(struct runner *r)
     return &r->outbox;
 }
 
-bool runner_wait(struct runner *r)
+bool runner_wait_for_message(struct runner *r)
 {
     return r->inbox.first != NULL;
 }
 
-void runner_join(struct runner *r)
+void runner_join_thread(struct runner *r)
 {
     CHECK(r->ops->turn(r->context) == RUNNER_END);
 }

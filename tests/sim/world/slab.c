@@ -11,17 +11,17 @@ void slabs_close(struct slabs *s)
     (void)s;
 }
 
-void slabs_prefault_start(struct slabs *s, struct loop *loop)
+void slabs_start_prefaulting(struct slabs *s, struct loop *loop)
 {
     (void)s, (void)loop;
 }
 
-void slabs_prefault_stop(struct slabs *s)
+void slabs_stop_prefaulting(struct slabs *s)
 {
     (void)s;
 }
 
-bool slabs_release(struct slabs *s, size_t most)
+bool slabs_release_free_pages(struct slabs *s, size_t most)
 {
     (void)s, (void)most;
     return false;

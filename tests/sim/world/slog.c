@@ -9,7 +9,7 @@
 
 enum { QUOTES = 4, QUOTE_MAX = 512 };
 
-int slog_level_of(const char *word)
+int slog_parse_level(const char *word)
 {
     static const char *const words[] = { "debug", "info", "warn", "error" };
     for (int i = 0; i < 4; i++)
@@ -29,7 +29,7 @@ void slog_reopen(void)
     UNREACHABLE("simulated nodes do not reopen their logs");
 }
 
-void slog_level_set(enum slog_level least)
+void slog_set_level(enum slog_level least)
 {
     (void)least;
 }
