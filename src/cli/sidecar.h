@@ -59,7 +59,8 @@ struct keeper {
     bool away;     /* no member responded to the last request */
     char why[400]; /* the last error message */
     struct alloc wiping;
-    /* The memory arena holds the current credentials; scratch is reset by each renewer_run_due_work. */
+    /* The memory arena holds the current credentials; scratch is reset by each
+     * renewer_run_due_work. */
     struct arena memory, scratch;
     struct credentials held;
     /* The new private key and its signing request (CSR). They are kept until a certificate arrives,

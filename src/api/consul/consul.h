@@ -1,6 +1,6 @@
 /* consul: translates HashiCorp Consul's HTTP API, without I/O. A request becomes a struct
- * consul_call, and consul_write_read_response writes the response from the state. Errors use Consul's status
- * codes and texts, because clients compare them.
+ * consul_call, and consul_write_read_response writes the response from the state. Errors use
+ * Consul's status codes and texts, because clients compare them.
  *
  * The routes are listed in route.def. JSON field names are accepted in any case and with
  * underscores. Fields unknown to Consul are rejected, as Consul does. Sources: HashiCorp's API

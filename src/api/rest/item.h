@@ -34,8 +34,8 @@ struct config_items {
     struct config_item items[];
 };
 
-/* config_items_alloc allocates a response for n configs, which the caller fills in. config_items_respond
- * encodes them, or defers the encoding to a network thread. */
+/* config_items_alloc allocates a response for n configs, which the caller fills in.
+ * config_items_respond encodes them, or defers the encoding to a network thread. */
 struct config_items *config_items_alloc(const struct rest_call *call, size_t n,
                                         struct arena *arena);
 void config_items_respond(const struct rest_call *call, struct config_items *x, int status,

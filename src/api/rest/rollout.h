@@ -36,9 +36,9 @@ void rest_respond_rollout_clients(const struct rollout_rest_request *request,
 
 /* True if a rollout in the set changes a key within the subscription's scope. */
 bool rest_subscription_in_rollout(const struct delivery_scope *s, const struct rollout_set *set);
-/* Input of rest_encode_rollout_update, which encodes the update for one subscriber: what differs for that
- * subscriber between two revisions, among the given changes and the keys of rollouts. If `anew` is
- * set, the keys of rollouts are sent even if they are unchanged. */
+/* Input of rest_encode_rollout_update, which encodes the update for one subscriber: what differs
+ * for that subscriber between two revisions, among the given changes and the keys of rollouts. If
+ * `anew` is set, the keys of rollouts are sent even if they are unchanged. */
 struct push_step {
     struct rollout_view before, after;
     const struct kv_change *const *changes;

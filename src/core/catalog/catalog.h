@@ -8,8 +8,8 @@
  *
  * The index is updated before any other subsystem learns of a change. It does not copy records but
  * points at the store's newest versions. Frequently used fields (address, port, status, tags) are
- * cached in struct catalog_instance; catalog_read_instance parses the rest on demand. Malformed records are
- * ignored, and hidden instances are left out of service lookups.
+ * cached in struct catalog_instance; catalog_read_instance parses the rest on demand. Malformed
+ * records are ignored, and hidden instances are left out of service lookups.
  *
  * Cluster members appear as agents in the namespace "default", each with an instance of the service
  * "consul", because Consul clients wait for that service. These instances have no keys.
@@ -241,8 +241,8 @@ bool catalog_is_ready(const struct catalog *c);
  * used. */
 void catalog_set_members(struct catalog *c, const struct catalog_member *members, size_t n);
 
-/* Identifies query responses that the last catalog_apply_kv_changes may have changed, so that blocking
- * queries on them can be woken. */
+/* Identifies query responses that the last catalog_apply_kv_changes may have changed, so that
+ * blocking queries on them can be woken. */
 struct catalog_touch {
     struct span ns, service; /* as stored in keys; if service is empty, the flags below apply */
     bool lists;              /* true if the namespace's list of services may have changed */
@@ -250,8 +250,8 @@ struct catalog_touch {
     bool missing;            /* true if responses for services that do not exist may have changed */
 };
 size_t catalog_get_changed_queries(const struct catalog *c, const struct catalog_touch **out);
-/* Clears the list of changed responses that catalog_get_changed_queries returns. Call it before applying
- * provisional (uncommitted) writes. */
+/* Clears the list of changed responses that catalog_get_changed_queries returns. Call it before
+ * applying provisional (uncommitted) writes. */
 void catalog_clear_changed_queries(struct catalog *c);
 
 /* ---- queries; service and namespace names are unescaped and case-insensitive ---- */
@@ -479,15 +479,15 @@ void catalog_heartbeat_write(const struct catalog_instance *i, size_t at, int64_
 bool catalog_heartbeat_read(struct span *in, struct catalog_key_parts *place, size_t *at,
                             int64_t *ms_ago);
 
-/* catalog_visit_instances visits up to budget instances per call, including hidden ones and agents' own
- * records, and returns true while more remain. Start with an empty cursor. Instances that are added
- * or removed between calls may be skipped. */
+/* catalog_visit_instances visits up to budget instances per call, including hidden ones and agents'
+ * own records, and returns true while more remain. Start with an empty cursor. Instances that are
+ * added or removed between calls may be skipped. */
 typedef void catalog_visit(void *context, const struct catalog_instance *i);
 bool catalog_visit_instances(const struct catalog *c, struct buf *cursor, size_t budget,
                              catalog_visit *visit, void *context);
 
-/* catalog_visit_deregistered_since visits the instances deregistered after the revision, oldest first, as
- * long as their tombstones are kept (CATALOG_TOMBSTONE_MS). ns is case-insensitive. */
+/* catalog_visit_deregistered_since visits the instances deregistered after the revision, oldest
+ * first, as long as their tombstones are kept (CATALOG_TOMBSTONE_MS). ns is case-insensitive. */
 typedef void catalog_tombstone_visit(void *context, const struct catalog_key_parts *gone,
                                      const struct kv_version *tombstone);
 void catalog_visit_deregistered_since(const struct catalog *c, struct span ns, int64_t revision,

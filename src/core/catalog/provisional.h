@@ -68,9 +68,9 @@ void provisional_on_probe_result(struct provisional *p, const struct catalog_ins
 
 /* ---- tracking the committed state ---- */
 
-/* Updates the pending writes after a commit; call it after catalog_apply_kv_changes. just_committed is false
- * if the command is being replayed. For committed writes that this member accepted, appends to
- * `ages` how long ago it accepted them, to be sent to the other members. */
+/* Updates the pending writes after a commit; call it after catalog_apply_kv_changes. just_committed
+ * is false if the command is being replayed. For committed writes that this member accepted,
+ * appends to `ages` how long ago it accepted them, to be sent to the other members. */
 void provisional_on_kv_changes(struct provisional *p, const struct kv_change *changes, size_t n,
                                bool just_committed, struct buf *ages);
 void provisional_on_catalog_rebuild(struct provisional *p); /* call after catalog_begin_rebuild */

@@ -235,7 +235,8 @@ bool change_set_exceeds_one_txn(const struct change_set *c)
     return c->n > (c->log.len ? CHANGES_MAX / 2 : CHANGES_MAX) || bytes > CHANGE_BYTES_MAX;
 }
 
-/* A dry run builds the same transaction; config_validate_request then stops it from being written. */
+/* A dry run builds the same transaction; config_validate_request then stops it from being
+ * written. */
 void change_build_txn(struct change_set *c, struct arena *arena, struct outcome *out)
 {
     size_t max = c->log.len ? CHANGES_MAX / 2 : CHANGES_MAX;

@@ -355,8 +355,8 @@ struct change_set {
     int64_t at_ms, version;
     int64_t undoes; /* id of the batch being undone, or 0 */
     int64_t batch;  /* id of the batch that this set was stored as, or 0 */
-    const struct jdoc
-        *list; /* the changes as given in the request, for change_set_plan_from_list and drafts */
+    /* The changes as given in the request, for change_set_plan_from_list and drafts. */
+    const struct jdoc *list;
     const char *list_at;         /* JSON Pointer to `list` */
     struct span environment;     /* default for changes that name no environment */
     struct import *import;       /* NULL unless this is an import */
@@ -425,8 +425,8 @@ struct span change_log_of_version(const struct kv *kv, const struct kv_version *
  * which must start with "confman/". */
 struct kv_op change_log_build_put_op(struct span key, struct span why, struct arena *arena);
 
-/* One of the two key sets that change_scan_two_key_sets compares: the keys under some prefixes at one
- * revision. That function calls its callback for every key in either set, and pairs keys by the
+/* One of the two key sets that change_scan_two_key_sets compares: the keys under some prefixes at
+ * one revision. That function calls its callback for every key in either set, and pairs keys by the
  * part after the prefix. It returns ERR_HISTORY_WIDE beyond CHANGE_KEYS_SCAN_MAX keys, or an error
  * of kv_page. */
 struct change_walk {
@@ -499,8 +499,8 @@ struct batch {
     int64_t undoes;                /* id of the earlier batch that this batch undoes, or 0 */
     const struct kv_version *head; /* the stored head record */
 };
-/* The three kinds of keys of a batch. batch_key_range returns the range of one kind for one batch, or
- * the range of all heads for BATCH_HEAD with id 0. */
+/* The three kinds of keys of a batch. batch_key_range returns the range of one kind for one batch,
+ * or the range of all heads for BATCH_HEAD with id 0. */
 enum batch_place { BATCH_HEAD, BATCH_OPEN, BATCH_DONE_KEYS };
 struct kv_range batch_key_range(enum batch_place place, int64_t id, struct arena *arena);
 bool batch_find(const struct kv *kv, int64_t id, struct arena *arena, struct batch *out);
@@ -563,8 +563,8 @@ enum err config_validate_txn(const struct config_callbacks *world,
                              const struct config_write_options *consent, const struct kv *kv,
                              struct kv_txn *txn, struct arena *arena, struct kv_txn *guards,
                              struct config_faults *faults) MUST_CHECK;
-/* Runs config_validate_txn on a request before it is proposed. set is the request's change set, or NULL.
- * For a dry run it also checks permissions and quotas. */
+/* Runs config_validate_txn on a request before it is proposed. set is the request's change set, or
+ * NULL. For a dry run it also checks permissions and quotas. */
 void config_validate_request(const struct config_callbacks *world,
                              const struct config_write_options *consent,
                              const struct change_set *set, bool dry_run, const struct kv *kv,
@@ -666,9 +666,9 @@ enum err draft_not_found_error(const struct change_set *c, struct arena *arena) 
 enum err draft_authorize_view(const struct change_set *c, const struct draft *d,
                               struct arena *arena) MUST_CHECK;
 /* The number of approvals that guards require for a draft's configs. The two functions below need a
- * change set that holds the draft's changes. draft_collect_approvals stores the valid approvals, one per
- * reviewer who still has the permission, in an array of DRAFT_EVENTS_MAX entries and returns their
- * number. */
+ * change set that holds the draft's changes. draft_collect_approvals stores the valid approvals,
+ * one per reviewer who still has the permission, in an array of DRAFT_EVENTS_MAX entries and
+ * returns their number. */
 struct draft_required_approvals {
     int64_t approvals;
     bool author_too; /* true if the author's own approval counts */
@@ -680,10 +680,10 @@ size_t draft_collect_approvals(const struct change_set *c, const struct kv *kv,
                                const struct draft_event **given);
 
 /* Functions for scheduled drafts, where `due` is the schedule entry, a key under
- * "confman/draft-due/". draft_scheduled_time_ms returns its time. draft_build_publish_due_txn builds the publishing
- * transaction in c->txn, to be submitted as user *author, and returns NULL. If the draft cannot be
- * published it returns the reason, and draft_build_due_failure_txn builds a transaction that records the
- * failure. */
+ * "confman/draft-due/". draft_scheduled_time_ms returns its time. draft_build_publish_due_txn
+ * builds the publishing transaction in c->txn, to be submitted as user *author, and returns NULL.
+ * If the draft cannot be published it returns the reason, and draft_build_due_failure_txn builds a
+ * transaction that records the failure. */
 int64_t draft_scheduled_time_ms(
     const struct kv_version *due); /* Unix time in ms; 0 if the key is malformed */
 const char *draft_build_publish_due_txn(struct change_set *c, const struct kv *kv,

@@ -17,8 +17,8 @@ size_t environment_chain_after(const struct kv *kv, const struct kv_txn *txn, st
 enum { CONFIG_RULE_COMPARES = 2 };
 
 /* Iterates over the rule names that can match a config key: the key itself, then each prefix that
- * ends with a slash, longest first, and finally the empty name. config_rule_walk_next_name returns false at the
- * end. */
+ * ends with a slash, longest first, and finally the empty name. config_rule_walk_next_name returns
+ * false at the end. */
 struct rule_walk {
     struct span key, name; /* name is set by config_rule_walk_next_name */
     bool begun, over;

@@ -1,8 +1,8 @@
 /* References in configs: parsing them, listing those in a value, and detecting cycles.
  *
  * Two concurrent writes can form a cycle that neither forms alone. So each write carries compares
- * on all keys that its check read (read_set_build_compares). The later write then fails and is checked
- * again. */
+ * on all keys that its check read (read_set_build_compares). The later write then fails and is
+ * checked again. */
 #include "base/check.h"
 #include "base/hash.h"
 #include "core/config/config_int.h"

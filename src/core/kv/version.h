@@ -20,8 +20,8 @@ struct kv_version {
     bool based : 1;        /* an offset is stored that turns etcd's version into the REST version */
     bool stamped : 1;      /* a replication timestamp is stored, as the key is shared by regions */
     uint32_t embedded : 5; /* distance back to the key in words; 0 if it has a kv_detail */
-    uint32_t
-        writer : 20; /* the author's id; if embedded, kv_sub_revision is in the low KV_SUB_BITS */
+    /* The author's id; if embedded, kv_sub_revision is in the low KV_SUB_BITS. */
+    uint32_t writer : 20;
     uint8_t value[];
 };
 

@@ -8,7 +8,8 @@
  *   7 ALARMS   as alarm_save; not before format 5                                      the fifth
  *   8 LIMITS   as limit_save; not before format 6                                      the sixth
  *   9 JOURNAL  as journal_save; not before format 10                                   the seventh
- *  10 REGION   as region_state_save; from format 10 on, and only of a region                 the eighth
+ *  10 REGION   as region_state_save; from format 10 on, and only of a region                 the
+ * eighth
  *  11 ENTRIES  as region_save_entries: tombstones, users and roles; behind REGION      any number
  *   3 STORE    as kv_save_step                                                         any number
  *   4 END      u64 pieces before it, u64 bytes in them, u32 CRC-32C over those         the last

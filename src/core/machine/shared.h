@@ -8,7 +8,7 @@ void shared_keys_open_state(struct machine *m); /* creates the replication state
  * the earlier checks. Operations on CRDT keys in the request are replaced by their results. */
 enum err shared_keys_validate_request(struct machine *m, struct request *r, enum err err,
                                       struct arena *arena, uint32_t *group) MUST_CHECK;
-/* Writes the replication records of a successful command, if shared_keys_validate_request returned a replication
- * group for it. */
+/* Writes the replication records of a successful command, if shared_keys_validate_request returned
+ * a replication group for it. */
 void shared_keys_replicate_changes(struct machine *m, const struct command *c,
                                    const struct kv_change *changes, size_t n, struct arena *arena);

@@ -196,8 +196,8 @@ uint64_t region_required_record(const struct region_state *s, uint32_t group,
 uint64_t region_count_lost_records(const struct region_state *s, uint32_t group,
                                    const struct region_vector *v);
 
-/* A record may be timestamped this far in the future. region_skew_wait_ms returns how long a record must
- * wait before it may enter the log, or 0. */
+/* A record may be timestamped this far in the future. region_skew_wait_ms returns how long a record
+ * must wait before it may enter the log, or 0. */
 enum { REGION_AHEAD_MS = 2000 };
 int64_t region_skew_wait_ms(const struct region_state *s, uint64_t hlc, int64_t wall_ms);
 

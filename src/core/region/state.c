@@ -89,8 +89,8 @@ uint32_t state_add_stream(struct region_state *s, uint32_t group, uint64_t origi
     const struct row *row = state_find_stream(s, group, origin);
     if (row)
         return (uint32_t)(row - s->rows.items);
-    /* The rows cannot run out: the region table limits the number of writer ids, and origin_on_fork_detected
-     * limits the forks. */
+    /* The rows cannot run out: the region table limits the number of writer ids, and
+     * origin_on_fork_detected limits the forks. */
     CHECK(s->rows.n < ROWS_MAX);
     VEC_PUSH(&s->groups[group].rows, s->alloc, (uint32_t)s->rows.n);
     VEC_PUSH(&s->rows, s->alloc, ((struct row){ .origin = origin, .group = group }));

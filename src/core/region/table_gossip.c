@@ -401,7 +401,8 @@ static struct region_ended *fill_in_proposal(const struct regions *r, struct are
 }
 
 /* Activates the proposed table once all regions have confirmed it. A proposal for a new writer id
- * is left to table_activate_new_origin, because the leader must first find where the histories diverge. */
+ * is left to table_activate_new_origin, because the leader must first find where the histories
+ * diverge. */
 static void activate_if_confirmed(struct regions *r, struct arena *arena, int64_t now_ms)
 {
     struct region_table t;

@@ -320,8 +320,8 @@ void rollout_index_apply_changes(struct rollout_index *x, const struct kv *kv, s
                                  const struct kv_change *changes, size_t n);
 /* Returns the active rollouts. Valid until the next change. */
 const struct rollout_set *rollout_active_set(const struct rollout_index *x);
-/* Returns the rollouts that were active before the last rollout_index_apply_changes. The pointer equals
- * that of rollout_active_set if they did not change. */
+/* Returns the rollouts that were active before the last rollout_index_apply_changes. The pointer
+ * equals that of rollout_active_set if they did not change. */
 const struct rollout_set *rollout_previous_set(const struct rollout_index *x);
 /* Returns the revision since which the set of active rollouts has not changed. */
 int64_t rollout_unchanged_since(const struct rollout_index *x);
@@ -374,8 +374,8 @@ struct rollout_census {
     size_t n, cap;
     struct span silent; /* name of a member that did not respond; empty if all did */
 };
-/* Decodes clients written by rollout_encode_census_client and adds copies. Returns false on malformed
- * input. */
+/* Decodes clients written by rollout_encode_census_client and adds copies. Returns false on
+ * malformed input. */
 bool rollout_census_add_clients(struct rollout_census *c, struct span bytes, struct arena *arena);
 void rollout_census_sort(struct rollout_census *c, struct arena *arena);
 struct span rollout_zone_label(const struct rollout_plan *p);
@@ -396,8 +396,8 @@ struct rollout_counts {
 struct rollout_counts rollout_count_units(const struct rollout_state *s,
                                           const struct rollout_census *c);
 
-/* Unit counts for a wave or a zone. rollout_count_units_per_wave counts each unit under the first wave that
- * reaches it, or that would reach it if the clients stayed the same. */
+/* Unit counts for a wave or a zone. rollout_count_units_per_wave counts each unit under the first
+ * wave that reaches it, or that would reach it if the clients stayed the same. */
 struct rollout_tally {
     struct span name; /* name of the zone or region */
     int64_t units, in, running, failed;

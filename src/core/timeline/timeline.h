@@ -53,7 +53,8 @@ void timeline_close(struct timeline *t);
 /* Returns true if the caller may see the key. */
 typedef bool timeline_allows(void *context, struct span key);
 
-/* Callbacks for timeline_scan_step: the permission check, and `why`, which finds a change's reason. */
+/* Callbacks for timeline_scan_step: the permission check, and `why`, which finds a change's
+ * reason. */
 struct timeline_callbacks {
     timeline_allows *may;
     void *context;
@@ -64,9 +65,9 @@ bool timeline_scan_step(struct timeline *t, const struct kv *kv,
                         const struct timeline_callbacks *callbacks, struct arena *arena);
 void timeline_add_journal(struct timeline *t, const struct journal *j);
 
-/* Call after the last timeline_scan_step. Returns the changes newest first, valid until the timeline is
- * closed. *truncated is set if older changes were dropped; the oldest revision may then be
- * incomplete. */
+/* Call after the last timeline_scan_step. Returns the changes newest first, valid until the
+ * timeline is closed. *truncated is set if older changes were dropped; the oldest revision may then
+ * be incomplete. */
 const struct timeline_change *timeline_get_sorted_changes(struct timeline *t, size_t *n,
                                                           bool *truncated);
 const char *timeline_kind_name(const struct timeline_change *c); /* for example "config" */

@@ -93,8 +93,8 @@ bool kafka_commit_transaction(struct kafka *k);
 bool kafka_is_reachable(struct kafka *k);
 /* Returns the first and end offsets of the data topic, each summed over its partitions. */
 bool kafka_get_offset_range(struct kafka *k, int64_t *first, int64_t *end);
-/* kafka_read_topic visits committed records in order, up to the end of each partition. It starts `tail`
- * offsets before the end, or at the beginning if tail is 0. */
+/* kafka_read_topic visits committed records in order, up to the end of each partition. It starts
+ * `tail` offsets before the end, or at the beginning if tail is 0. */
 typedef void kafka_visit(void *context, struct span key, struct span value);
 bool kafka_read_topic(struct kafka *k, enum kafka_topic topic, int64_t tail, kafka_visit *visit,
                       void *context);

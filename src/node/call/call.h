@@ -160,9 +160,9 @@ void call_dispatch_rest(struct call *call);
 void call_on_read_index(struct call *call, enum err e);
 void call_answer_rest(struct call *call, const struct reply *reply);
 
-/* flagd streams: call_flagd_send_ready sends the first message, once, and call_flagd_send_changes sends
- * changes. If the flags are too large to send, call->flagd->over is set and the caller must end the
- * call. */
+/* flagd streams: call_flagd_send_ready sends the first message, once, and call_flagd_send_changes
+ * sends changes. If the flags are too large to send, call->flagd->over is set and the caller must
+ * end the call. */
 void call_flagd_send_ready(struct call *call);
 void call_flagd_send_changes(struct call *call, const struct watch_batch *batch);
 

@@ -2,8 +2,8 @@
  *
  * The main thread must not free a version while a network thread may read it. Before a compaction
  * step, and before a checkpoint replaces the state, it therefore waits for the threads to release
- * their versions (net_poll_deferred_encoded). Until that work is done the main thread encodes responses
- * itself, so a compaction waits for at most one exchange with the threads. */
+ * their versions (net_poll_deferred_encoded). Until that work is done the main thread encodes
+ * responses itself, so a compaction waits for at most one exchange with the threads. */
 #include "node/call/call_int.h"
 
 struct arena *call_deferred_arena(struct call *call)

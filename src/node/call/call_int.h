@@ -182,8 +182,8 @@ void call_read_now(struct call *call, const struct request *r, struct span messa
 
 /* ---- admit.c ---- */
 
-/* Checks the rate limits of a user and of the key prefixes. Unlike admit_key_access, it does not check
- * for overload. */
+/* Checks the rate limits of a user and of the key prefixes. Unlike admit_key_access, it does not
+ * check for overload. */
 enum err admit_check_rate_limit(struct call *call, struct span user, const struct span *keys,
                                 size_t n_keys) MUST_CHECK;
 
@@ -242,8 +242,8 @@ enum err call_begin_grpc_method(struct call *call, const struct http_request *he
 /* Handles one request message. `decoded` is the result of etcd_decode, or NULL if the message is
  * not decoded yet. */
 void call_handle_grpc_message(struct call *call, struct span message, struct request *decoded);
-/* call_build_headers writes the response's own headers plus the common ones to `out`, which must hold
- * CALL_HEADERS_MAX entries, and returns their number. */
+/* call_build_headers writes the response's own headers plus the common ones to `out`, which must
+ * hold CALL_HEADERS_MAX entries, and returns their number. */
 enum { CALL_HEADERS_MAX = 24 + REGIONAL_HEADERS_MAX };
 size_t call_build_headers(struct call *call, const struct http_header *own, size_t n,
                           struct http_header *out);

@@ -373,8 +373,8 @@ static void on_reply(struct call *call, const struct reply *reply)
 
 /* ---- audit ---- */
 
-/* Writes that were proposed already have an audit record from audit_begin_write_record, so this adds one only
- * for the others. */
+/* Writes that were proposed already have an audit record from audit_begin_write_record, so this
+ * adds one only for the others. */
 void call_refuse(struct call_request *request, enum err e)
 {
     struct call *call = request->call;

@@ -63,7 +63,7 @@ struct call *relay_create_call(struct node *n, struct relay *r, struct span user
  * is not ERR_OK. */
 void relay_run_call(struct call *call, enum err refusal);
 
-/* For use by the hooks: call_decode_and_dispatch resumes a suspended gRPC message, and call_finish ends a gRPC
- * call. */
+/* For use by the hooks: call_decode_and_dispatch resumes a suspended gRPC message, and call_finish
+ * ends a gRPC call. */
 void call_decode_and_dispatch(struct call *call, struct span message);
 void call_finish(struct call *call, int code, const char *text);

@@ -99,8 +99,8 @@ enum err audit_start_search(struct node *n, const struct audit_ask *query, audit
                             void *context) MUST_CHECK;
 /* Logs a write that was rejected before it was proposed. */
 void audit_log_rejected_request(struct call *call, const struct request *r, enum err e);
-/* audit_log_rejected_write logs a write to these resources that was refused before it was proposed. It
- * does nothing if the call has already been logged (call->audited). */
+/* audit_log_rejected_write logs a write to these resources that was refused before it was proposed.
+ * It does nothing if the call has already been logged (call->audited). */
 struct call_resource;
 void audit_log_rejected_write(struct call *call, const struct call_resource *resources,
                               size_t count, enum err e);

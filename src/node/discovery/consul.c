@@ -318,9 +318,9 @@ static void describe_lookup(struct consul_query *q)
     q->request.unmetered = servers || op == CONSUL_STATUS_LEADER || op == CONSUL_STATUS_PEERS;
 }
 
-/* Sets the rate limiting of a registration. discovery_write_registry authorizes and rate-limits the write to
- * each instance. catalog/register writes the node first, so the service's rate limit is applied
- * here, before any write. */
+/* Sets the rate limiting of a registration. discovery_write_registry authorizes and rate-limits the
+ * write to each instance. catalog/register writes the node first, so the service's rate limit is
+ * applied here, before any write. */
 static void describe_registration(struct consul_query *q)
 {
     bool service = q->call.entry && q->call.entry->has_service;

@@ -16,7 +16,8 @@ enum {
     CONSUL_WAKE_US = 2000, /* time budget per loop iteration for waking queries */
 };
 
-/* Key prefix of user events. Keys continue with NAME/SLOT; consul_encode_event encodes the values. */
+/* Key prefix of user events. Keys continue with NAME/SLOT; consul_encode_event encodes the
+ * values. */
 #define CONSUL_EVENTS "confman/event/"
 
 struct consul_topic;

@@ -32,9 +32,9 @@ void discovery_resend_services(struct node *n, struct span ns, struct span servi
 /* ---- writing ---- */
 
 /* Writes to the service registry. `done` is called once, either immediately or when this member has
- * applied the write, but not if the call has ended by then. It receives an error from catalog_build_write_txn,
- * or the reason why the write or the caller was refused. Whatever `write` points to must live as
- * long as the call. */
+ * applied the write, but not if the call has ended by then. It receives an error from
+ * catalog_build_write_txn, or the reason why the write or the caller was refused. Whatever `write`
+ * points to must live as long as the call. */
 typedef void discovery_done(struct call *call, enum err e);
 void discovery_write_registry(struct call *call, const struct catalog_write *write,
                               discovery_done *done);

@@ -110,7 +110,8 @@ bool probers_run_due_checks(struct node *n);
 bool probers_on_peer_frame(struct node *n, uint64_t from, const struct peer_frame *f);
 void probers_on_result(struct node *n, struct catalog_report *f);
 
-/* ---- housekeeping.c: all but housekeeping_on_catalog_changed need a leader with a ready catalog ---- */
+/* ---- housekeeping.c: all but housekeeping_on_catalog_changed need a leader with a ready catalog
+ * ---- */
 
 void housekeeping_write_list_hashes(struct node *n);
 void housekeeping_on_catalog_changed(struct node *n);

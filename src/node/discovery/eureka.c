@@ -151,8 +151,8 @@ static void run(struct call_request *request)
 }
 
 /* Decodes and submits a Eureka request. A write is authorized before its instance is looked up, so
- * a refusal does not reveal whether the instance exists. discovery_write_registry applies the rate limits
- * and, for a heartbeat, waits for the read index. */
+ * a refusal does not reveal whether the instance exists. discovery_write_registry applies the rate
+ * limits and, for a heartbeat, waits for the read index. */
 static void decode(struct call *call)
 {
     static const struct call_ops ops = { .run = run };

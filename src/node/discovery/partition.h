@@ -84,7 +84,8 @@ struct partition {
 bool partition_allows_provisional(const struct node *n);
 bool partition_is_cut_off(const struct node *n);
 struct provisional *partition_get_entries(struct node *n);
-/* Like partition_get_entries, for operations that change the catalog. partition_publish_changes must follow. */
+/* Like partition_get_entries, for operations that change the catalog. partition_publish_changes
+ * must follow. */
 struct provisional *partition_begin_change(struct node *n);
 void partition_publish_changes(struct node *n);
 bool partition_has_no_entries(const struct node *n);

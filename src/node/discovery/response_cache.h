@@ -23,8 +23,8 @@ struct shares {
     size_t bytes;
 };
 
-/* Returns the cache entry for the key `question`; response_cache_commit must follow. Sets *miss if the
- * entry is new or was built from another state, in which case the caller must fill in its empty
+/* Returns the cache entry for the key `question`; response_cache_commit must follow. Sets *miss if
+ * the entry is new or was built from another state, in which case the caller must fill in its empty
  * body. */
 struct share *response_cache_acquire(struct shares *all, struct alloc *alloc, struct span question,
                                      const uint64_t state[2], bool *miss);

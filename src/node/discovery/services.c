@@ -190,8 +190,8 @@ static const char *complete_registration(struct call *call, struct service_ask *
 }
 
 /* Handles a REST request for services. A write is authorized before its instance is looked up, so a
- * refusal does not reveal whether the instance exists. discovery_write_registry applies the rate limits and,
- * for a heartbeat, waits for the read index. */
+ * refusal does not reveal whether the instance exists. discovery_write_registry applies the rate
+ * limits and, for a heartbeat, waits for the read index. */
 static void handle_request(struct call *call)
 {
     struct service_ask *s = call->rest->service;

@@ -1,8 +1,8 @@
 /* disk: a node's data directory: its identity, the log segments and the checkpoints.
  *
  * Threading: call storage_open and storage_recover before the threads start. Call storage_append
- * and storage_trim_log on the disk thread. Call storage_preallocate_segment and the functions that write,
- * receive or open a checkpoint on the writer thread. The two threads use different files and
+ * and storage_trim_log on the disk thread. Call storage_preallocate_segment and the functions that
+ * write, receive or open a checkpoint on the writer thread. The two threads use different files and
  * different fields. The writer creates a spare segment, and the node passes its number to the disk
  * thread. Installing a checkpoint affects both sides, so it is a sequence of steps, each on the
  * thread that owns what it changes.
@@ -89,17 +89,18 @@ enum err storage_preallocate_segment(struct storage *s, uint64_t number) MUST_CH
 uint64_t storage_leftover_spare_segment(const struct storage *s);
 
 /* To write a checkpoint of the state at index, call storage_checkpoint_begin, then
- * storage_checkpoint_write_piece repeatedly, then storage_checkpoint_commit or storage_checkpoint_cancel.
- * The commit removes old checkpoints and sets *log_from to the first log index that is still
- * needed. */
+ * storage_checkpoint_write_piece repeatedly, then storage_checkpoint_commit or
+ * storage_checkpoint_cancel. The commit removes old checkpoints and sets *log_from to the first log
+ * index that is still needed. */
 enum err storage_checkpoint_begin(struct storage *s, uint64_t index, uint64_t term) MUST_CHECK;
 enum err storage_checkpoint_write_piece(struct storage *s, struct span piece) MUST_CHECK;
 enum err storage_checkpoint_commit(struct storage *s, uint64_t *log_from) MUST_CHECK;
 void storage_checkpoint_cancel(struct storage *s);
 
 /* Begins a checkpoint in memory, for when the state is needed and the disk is full. Continue as
- * after storage_checkpoint_begin. storage_open_outgoing_checkpoint and storage_open_newest_checkpoint use it until it is
- * dropped or a newer checkpoint is committed; files that they have opened stay readable. */
+ * after storage_checkpoint_begin. storage_open_outgoing_checkpoint and
+ * storage_open_newest_checkpoint use it until it is dropped or a newer checkpoint is committed;
+ * files that they have opened stay readable. */
 enum err storage_memory_checkpoint_begin(struct storage *s, uint64_t index,
                                          uint64_t term) MUST_CHECK;
 void storage_memory_checkpoint_drop(struct storage *s);
@@ -157,7 +158,8 @@ void storage_close_outgoing_checkpoint(struct storage_source *source);
 /* Starts receiving a checkpoint into a staging file. *offset is where to resume: bytes received
  * earlier, even by an earlier process, are kept if the offer is the same. A different offer
  * replaces the staged file. Returns ERR_BAD_REQUEST for an impossible offer. After ERR_DISK_FULL or
- * ERR_IO, here or from storage_append_incoming_checkpoint, call storage_drop_incoming_checkpoint. */
+ * ERR_IO, here or from storage_append_incoming_checkpoint, call
+ * storage_drop_incoming_checkpoint. */
 enum err storage_begin_incoming_checkpoint(struct storage *s, const struct storage_offer *o,
                                            uint64_t *offset) MUST_CHECK;
 /* Appends to the staged file. Returns ERR_BAD_REQUEST and changes nothing if no file is being

@@ -103,8 +103,8 @@ struct part {
     void (*request)(struct call *call, const struct http_request *r);
     size_t listens;
     const char *serves;
-    /* Encodes an error for the clients of the subsystem's own listeners. If NULL, http_build_error is
-     * used. */
+    /* Encodes an error for the clients of the subsystem's own listeners. If NULL, http_build_error
+     * is used. */
     void (*problem)(enum err e, const char *detail, struct arena *arena, struct http_answer *out);
     const struct checkpoint_readers *readers; /* set by exactly one subsystem */
 };

@@ -128,8 +128,8 @@ struct caller {
     struct revoke_session_filter *ends; /* sessions that a back-channel logout revokes */
 };
 
-/* Starts authenticating the call from its request headers. If login_is_pending is true afterwards, the
- * call's further input must be buffered until the callback caller_ops.known reports that
+/* Starts authenticating the call from its request headers. If login_is_pending is true afterwards,
+ * the call's further input must be buffered until the callback caller_ops.known reports that
  * authentication has finished. */
 void login_authenticate_from_headers(struct call *call, const struct http_request *head);
 bool login_is_pending(const struct call *call);
@@ -161,7 +161,8 @@ bool login_revoke_callers_token(struct call *call);
 enum err login_set_request_author(struct call *call, struct request *r) MUST_CHECK;
 
 /* True if the request has a password that must be verified or hashed before it is proposed. In that
- * case pass it to login_start_password_request, which later proposes the request or ends the call with an error. */
+ * case pass it to login_start_password_request, which later proposes the request or ends the call
+ * with an error. */
 bool login_request_has_password(const struct request *r);
 void login_start_password_request(struct call *call, const struct request *r);
 void login_on_read_index(struct call *call); /* continues a login when its read index arrives */
@@ -281,8 +282,8 @@ void oidc_handle_login_callback(struct call *call);
 /* POST /v1/login with a code: performs the code exchange for a native application (RFC 8252), which
  * therefore needs neither the client secret nor the issuer's CA certificate. */
 void oidc_handle_code_login(struct call *call);
-/* Handlers of POST /v1/login for the device flow (RFC 8628). oidc_start_device_login responds with the
- * code and URL to show to the user; oidc_poll_device_login asks the issuer whether the user has
+/* Handlers of POST /v1/login for the device flow (RFC 8628). oidc_start_device_login responds with
+ * the code and URL to show to the user; oidc_poll_device_login asks the issuer whether the user has
  * approved. */
 void oidc_start_device_login(struct call *call);
 void oidc_poll_device_login(struct call *call);
@@ -300,7 +301,8 @@ void oidc_redirect_to_logout(struct call *call);
 /* Builds the issuer's logout URL, for clients that cannot use the redirect. *out is empty if the
  * issuer has none. hint is the login's ID token. */
 void oidc_logout_url(struct node *n, struct span hint, struct arena *arena, struct span *out);
-/* oidc_handle_backchannel_logout handles POST /v1/logout/oidc, by which the issuer reports a logout.
- * oidc_continue_backchannel_logout is called after each batch of the user's sessions has been revoked. */
+/* oidc_handle_backchannel_logout handles POST /v1/logout/oidc, by which the issuer reports a
+ * logout. oidc_continue_backchannel_logout is called after each batch of the user's sessions has
+ * been revoked. */
 void oidc_handle_backchannel_logout(struct call *call);
 void oidc_continue_backchannel_logout(struct call *call);

@@ -96,8 +96,9 @@ void login_on_password_checked(struct call *call, struct span user, enum err e);
 void login_cancel_password_check(
     struct login *l); /* Abandons a password check or hash whose call has ended. */
 
-/* login_cache_credential_on_conn caches a valid credential on the call's connection. login_hash_credential computes
- * the salted hash under which the node caches a verified credential. */
+/* login_cache_credential_on_conn caches a valid credential on the call's connection.
+ * login_hash_credential computes the salted hash under which the node caches a verified
+ * credential. */
 void login_cache_credential_on_conn(struct call *call, struct span credential, int64_t until_ms);
 void login_hash_credential(struct node *n, struct span credential, uint8_t out[TOKEN_HASH]);
 

@@ -67,9 +67,9 @@ void token_cache_remove_expired(struct tokens *t, int64_t now_ms);
 
 /* ---- etcd's simple tokens: random letters, a dot and a log index ---- */
 
-/* token_make_random_letters turns TOKEN_RANDOM random bytes into letters. It skips bytes of 208 and above,
- * which would bias the result, so it needs more bytes than letters. It returns false if too many
- * were skipped; retry with new bytes. */
+/* token_make_random_letters turns TOKEN_RANDOM random bytes into letters. It skips bytes of 208 and
+ * above, which would bias the result, so it needs more bytes than letters. It returns false if too
+ * many were skipped; retry with new bytes. */
 enum { TOKEN_RANDOM = 40 };
 bool token_make_random_letters(const uint8_t random[TOKEN_RANDOM], char out[TOKEN_LETTERS + 1]);
 /* Splits a simple token into its letters and log index. Returns false if it is not a simple

@@ -189,8 +189,8 @@ void net_release_conn(struct net_conn *c);
 /* ---- deferred.c: responses that a connection's network thread encodes ----
  *
  * Allocate the struct deferred, and the data that it points to, from net_deferred_arena. It may
- * also point to other memory that the caller leaves unchanged until net_poll_deferred_encoded returns
- * true. */
+ * also point to other memory that the caller leaves unchanged until net_poll_deferred_encoded
+ * returns true. */
 
 /* Returns the arena for deferred responses, which is valid for this loop iteration. The connection
  * must belong to a network thread. */
@@ -215,8 +215,8 @@ void net_stream_reset(struct net_stream *s);
 size_t net_stream_unsent_bytes(const struct net_stream *s);
 
 void net_grpc_send_headers(struct net_stream *s);
-/* To send one gRPC message, write it to the returned buffer and call net_grpc_end_message. Call no other
- * function of this header in between. */
+/* To send one gRPC message, write it to the returned buffer and call net_grpc_end_message. Call no
+ * other function of this header in between. */
 struct buf *net_grpc_begin_message(struct net_stream *s);
 void net_grpc_end_message(struct net_stream *s);
 

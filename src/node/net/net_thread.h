@@ -163,8 +163,8 @@ struct far {
     struct batches batches;
     struct parcels spares;
     struct io_thread_conn *conns; /* connections that are not released yet */
-    size_t
-        unheard; /* size (batch_flow_control_cost) of the events that the core has yet to process */
+    /* Size (batch_flow_control_cost) of the events that the core has yet to process. */
+    size_t unheard;
     size_t all_used; /* the node's total memory use as of the last iteration */
     bool ending;
     _Atomic size_t used;

@@ -18,7 +18,8 @@ struct export;
 
 enum { EXPORT_STEP_BYTES = 256 << 10 }; /* output per step; a large value exceeds it */
 
-/* Starts an export of the newest checkpoint. Returns the errors of storage_open_newest_checkpoint. */
+/* Starts an export of the newest checkpoint. Returns the errors of
+ * storage_open_newest_checkpoint. */
 enum err export_open(struct storage *s, struct export **out) MUST_CHECK;
 void export_close(struct export *x);
 uint64_t export_checkpoint_index(const struct export *x); /* the checkpoint's log index */

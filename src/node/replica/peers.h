@@ -40,7 +40,8 @@ struct peers_events {
      * every refused attempt. */
     void (*lost)(struct node *n, uint64_t id, bool refused);
     /* Reports that the dialed member rejected us; it will be dialed again. reason is an enum
-     * peer_refusal, or a value unknown to this version. id is 0 for the response to peers_request_join. */
+     * peer_refusal, or a value unknown to this version. id is 0 for the response to
+     * peers_request_join. */
     void (*refused)(struct node *n, uint64_t id, unsigned reason, struct span text);
     /* Reports a completed handshake in either direction. */
     void (*hello)(struct node *n, uint64_t id, uint64_t incarnation);

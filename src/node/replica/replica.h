@@ -75,8 +75,8 @@ void forward_get_lease_ttl(struct node *n, struct ticket *t, int64_t lease);
 void leasing_renew_lease(struct node *n, struct ticket *t, int64_t lease);
 
 /* Requests a read barrier and returns its number (`fence`), which the caller polls with
- * read_barrier_has_passed. Many callers share one read index. The barrier has passed once this member has
- * applied everything that was committed before this call. It may never pass. */
+ * read_barrier_has_passed. Many callers share one read index. The barrier has passed once this
+ * member has applied everything that was committed before this call. It may never pass. */
 uint64_t read_barrier_request(struct node *n);
 bool read_barrier_has_passed(const struct node *n, uint64_t fence);
 /* True if this member leads and has applied all that it knows to be committed. A write then needs
@@ -109,8 +109,9 @@ void replica_set_client_url(struct node *n, const char *url); /* up to PEER_URL_
 
 /* ---- startup: the log on disk is applied before any client is served ---- */
 
-/* Call before replica_load_or_join. `segment_bytes` is the size of a log segment. `on_banned` is called
- * each time a peer reports that this member was removed or that its data directory was replaced. */
+/* Call before replica_load_or_join. `segment_bytes` is the size of a log segment. `on_banned` is
+ * called each time a peer reports that this member was removed or that its data directory was
+ * replaced. */
 void replica_configure(struct node *n, uint32_t segment_bytes, void (*on_banned)(struct node *n));
 
 enum replica_start_result {
@@ -119,7 +120,8 @@ enum replica_start_result {
     REPLICA_REFUSED, /* the reason has been logged */
 };
 enum replica_start_result replica_load_or_join(struct node *n) MUST_CHECK;
-/* True once the cluster has sent this joining node its member id; then call replica_load_or_join again. */
+/* True once the cluster has sent this joining node its member id; then call replica_load_or_join
+ * again. */
 bool replica_poll_join(struct node *n);
 bool replica_connect_peers(struct node *n); /* logs the reason and returns false on failure */
 

@@ -215,8 +215,8 @@ enum err secrets_encrypt_version(struct node *n, const struct secret_ask *a, str
 /* Executes the secret operation in call->rest->secret: responds from the current state, or commits
  * a write. */
 void secrets_execute_request(struct call *call);
-/* Called when a write by secrets_execute_request has been applied. Responds, or runs the request again if the
- * write only created a missing encryption key. */
+/* Called when a write by secrets_execute_request has been applied. Responds, or runs the request
+ * again if the write only created a missing encryption key. */
 void secrets_on_committed(struct call_request *request);
 
 /* ---- seal_change.c: migration between seal types ---- */
