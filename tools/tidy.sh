@@ -188,7 +188,8 @@ grep -E '^src/node/.*\.c$' "$work/src" |
     BEGIN {
         while ((getline line < "tools/pipeline_exceptions") > 0)
             if (split(line, w, " ") >= 2 && line !~ /^#/) allowed["src/node/" w[1] " " w[2]] = w[1]
-        steps = "machine_permits|auth_(may|admin|login)|admit_(request|keys|rate)|limit_take"
+        steps = "machine_permits|auth_(may|admin|login)|limit_take"
+        steps = steps "|admit_(request|key_access|check_rate_limit)"
         steps = "(" steps "|call_propose|call_propose_txn)\\("
     }
     { seen[FILENAME] = 1 }
