@@ -172,8 +172,7 @@ TEST(etcd_decode_compares)
                                 .mod_revision = 16,
                                 .value = SPAN("17"),
                                 .lease = 18 };
-        EXPECT(DECODE(&d, PATH_KV "Txn", &r, txn_to_request, .compare = &c, .n_compare = 1) ==
-               ERR_OK);
+        EXPECT(DECODE(&d, PATH_KV "Txn", &r, txn_request, .compare = &c, .n_compare = 1) == ERR_OK);
         const struct kv_compare *got = &r.txn.compares[0];
         EXPECT(r.txn.n_compares == 1 && got->target == table[i].target && got->result == 2);
         EXPECT(span_is(got->key, "k") && span_is(got->range_end, "l"));
@@ -198,7 +197,7 @@ TEST(etcd_decode_ops)
                                     { .which_request = 3, .request_delete_range = &del },
                                     { .which_request = 4, .request_txn = &inner },
                                     { .which_request = 0 } };
-    EXPECT(DECODE(&d, PATH_KV "Txn", &r, txn_to_request, .success = ops, .n_success = 5,
+    EXPECT(DECODE(&d, PATH_KV "Txn", &r, txn_request, .success = ops, .n_success = 5,
                   .failure = ops, .n_failure = 2) == ERR_OK);
     const struct kv_op *got = r.txn.success;
     EXPECT(r.type == REQUEST_TXN && r.txn.n_success == 5 && r.txn.n_failure == 2);
@@ -219,13 +218,13 @@ TEST(etcd_decode_nested_transactions_are_bounded)
     struct pb_txn_request txns[ETCD_TXN_DEPTH_MAX + 1] = { 0 };
     struct pb_request_op ops[ETCD_TXN_DEPTH_MAX + 1];
     for (int depth = 1; depth <= ETCD_TXN_DEPTH_MAX; depth++) {
-        EXPECT(DECODE(&d, PATH_KV "Txn", &r, txn_to_request, .success = txns[depth - 1].success,
+        EXPECT(DECODE(&d, PATH_KV "Txn", &r, txn_request, .success = txns[depth - 1].success,
                       .n_success = txns[depth - 1].n_success) == ERR_OK);
         ops[depth] = (struct pb_request_op){ .which_request = 4, .request_txn = &txns[depth - 1] };
         txns[depth].success = &ops[depth];
         txns[depth].n_success = 1;
     }
-    EXPECT(DECODE(&d, PATH_KV "Txn", &r, txn_to_request, .failure = &ops[ETCD_TXN_DEPTH_MAX],
+    EXPECT(DECODE(&d, PATH_KV "Txn", &r, txn_request, .failure = &ops[ETCD_TXN_DEPTH_MAX],
                   .n_failure = 1) == ERR_TOO_MANY_OPS);
     EXPECT(drive_close(&d));
 }
@@ -242,13 +241,13 @@ TEST(etcd_decode_serializable_transactions)
     struct pb_request_op ops[] = { { .which_request = 1, .request_range = &loose },
                                    { .which_request = 1, .request_range = &strict },
                                    { .which_request = 2, .request_put = &write } };
-    EXPECT(DECODE(&d, PATH_KV "Txn", &r, txn_to_request, .n_success = 0) == ERR_OK);
+    EXPECT(DECODE(&d, PATH_KV "Txn", &r, txn_request, .n_success = 0) == ERR_OK);
     EXPECT(r.serializable);
     for (size_t i = 0; i < 3; i++) {
-        EXPECT(DECODE(&d, PATH_KV "Txn", &r, txn_to_request, .success = &ops[i], .n_success = 1) ==
+        EXPECT(DECODE(&d, PATH_KV "Txn", &r, txn_request, .success = &ops[i], .n_success = 1) ==
                ERR_OK);
         EXPECT(r.serializable == (i == 0));
-        EXPECT(DECODE(&d, PATH_KV "Txn", &r, txn_to_request, .success = ops, .n_success = 1,
+        EXPECT(DECODE(&d, PATH_KV "Txn", &r, txn_request, .success = ops, .n_success = 1,
                       .failure = &ops[i], .n_failure = 1) == ERR_OK);
         EXPECT(r.serializable == (i == 0));
     }
@@ -344,7 +343,7 @@ TEST(etcd_answers_of_transactions)
                                     { .which_request = 1, .request_range = &read },
                                     { .which_request = 4, .request_txn = &inner } };
     EXPECT(put(&d, "gone", "1") == ERR_OK);
-    EXPECT(ASK(&d, PATH_KV "Txn", txn_to_request, .success = ops, .n_success = 3) == ERR_OK);
+    EXPECT(ASK(&d, PATH_KV "Txn", txn_request, .success = ops, .n_success = 3) == ERR_OK);
     EXPECT(ANSWER(&d, txn_response, &t) && t.succeeded && t.n_responses == 3);
     EXPECT(t.header->revision == 3 && t.header->cluster_id == 7);
     const struct pb_put_response *p = t.responses[0].response_put;
@@ -356,7 +355,7 @@ TEST(etcd_answers_of_transactions)
     EXPECT(i->succeeded && i->n_responses == 1 && i->header->revision == 0);
     EXPECT(i->responses[0].response_delete_range->deleted == 1);
     struct pb_compare never = { .key = SPAN("k"), .result = KV_IF_LESS, .target = KV_IF_VERSION };
-    EXPECT(ASK(&d, PATH_KV "Txn", txn_to_request, .compare = &never, .n_compare = 1, .success = ops,
+    EXPECT(ASK(&d, PATH_KV "Txn", txn_request, .compare = &never, .n_compare = 1, .success = ops,
                .n_success = 3) == ERR_OK);
     EXPECT(ANSWER(&d, txn_response, &t) && !t.succeeded && t.n_responses == 0);
     EXPECT(drive_close(&d));
@@ -573,7 +572,7 @@ TEST(etcd_watch_fragments)
                                                .value = span_of(bytes, i == 7 ? 200 : i) };
             ops[i] = (struct pb_request_op){ .which_request = 2, .request_put = &puts[i] };
         }
-        EXPECT(ASK(&d, PATH_KV "Txn", txn_to_request, .success = ops, .n_success = 40) == ERR_OK);
+        EXPECT(ASK(&d, PATH_KV "Txn", txn_request, .success = ops, .n_success = 40) == ERR_OK);
         EXPECT(d.events == 40);
         struct pb_watch_create_request create = { .range_end = SPAN("\0"),
                                                   .start_revision = 1,
@@ -647,7 +646,7 @@ TEST(etcd_random_calls)
             : op.which_request == 2
                 ? ASK(&d, PATH_KV "Put", put_request, .key = op.request_put->key,
                       .value = op.request_put->value, .prev_kv = op.request_put->prev_kv)
-                : ASK(&d, PATH_KV "Txn", txn_to_request, .success = &op, .n_success = 1);
+                : ASK(&d, PATH_KV "Txn", txn_request, .success = &op, .n_success = 1);
         done += e == ERR_OK;
         EXPECT(e == ERR_OK || e == ERR_KEY_EMPTY || e == ERR_KEY_DUPLICATE);
         arena_reset(&d.arena);

@@ -9,7 +9,6 @@
 #include "wire/json/json.h"
 #include "node/identity/revoke.h"
 #include "node/identity/ticket.h"
-#include "node/replica/reconfigure.h"
 #include "wire/jwt/jwt.h"
 #include "wire/oidc/oidc.h"
 

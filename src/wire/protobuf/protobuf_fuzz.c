@@ -28,7 +28,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     arena_open(&arena, &heap);
     buf_open(&one, &heap);
     buf_open(&two, &heap);
-    ROUND(txn_to_request)
+    ROUND(txn_request)
     ROUND(watch_request)
     ROUND(watch_response)
     ROUND(member_list_response)

@@ -21,7 +21,7 @@ struct one {
         pb_##shape##_encode(&m, &o->again);                                                        \
     }
 SETTLE(range_request)
-SETTLE(txn_to_request)
+SETTLE(txn_request)
 SETTLE(txn_response)
 SETTLE(watch_request)
 SETTLE(watch_response)
@@ -34,7 +34,7 @@ static const struct {
     void (*settle)(struct one *o); /* first -> again */
 } shapes[] = {
 #define ROW(shape) { &pb_##shape##_shape, settle_##shape },
-    ROW(range_request) ROW(txn_to_request) ROW(txn_response) ROW(watch_request) ROW(watch_response)
+    ROW(range_request) ROW(txn_request) ROW(txn_response) ROW(watch_request) ROW(watch_response)
         ROW(lease_time_to_live_response) ROW(member_list_response) ROW(status_response)
 };
 

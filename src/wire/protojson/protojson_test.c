@@ -94,7 +94,7 @@ TEST(protojson_oneof_nested_and_packed)
         "\"lease\":\"0\"}],\"success\":[{\"request_put\":{\"key\":\"YQ==\"}},"
         "{\"request_range\":{}},{}]}";
     rig_open(&r);
-    EXPECT(read_text(&r, &pb_txn_request_shape, text) == ERR_OK && BACK(&r, txn_to_request, &m));
+    EXPECT(read_text(&r, &pb_txn_request_shape, text) == ERR_OK && BACK(&r, txn_request, &m));
     EXPECT(m.n_compare == 1 && m.compare[0].which_target_union == 8 && m.n_success == 3);
     EXPECT(m.success[1].which_request == 1 && m.success[2].which_request == 0);
     EXPECT(span_is(write_text(&r, &pb_txn_request_shape), text));
@@ -190,7 +190,7 @@ TEST(protojson_depth_is_bounded)
         EXPECT(e == (levels < PROTOJSON_DEPTH_MAX / 2 ? ERR_OK : ERR_BODY_NOT_JSON));
         struct pb_txn_request m;
         if (e == ERR_OK)
-            EXPECT(BACK(&r, txn_to_request, &m));
+            EXPECT(BACK(&r, txn_request, &m));
         buf_close(&json);
     }
     EXPECT(strcmp(r.why, "TxnRequest: is nested too deep") == 0);
