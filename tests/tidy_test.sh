@@ -54,6 +54,15 @@ broken '#include "core/kv/kv_tree.h"'
 echo 'core/broken: base core/kv' >>"$copy/tools/layers"
 refuses 'a private header' 'broken.c:1: core/kv/kv_tree.h is private to core/kv'
 
+broken 'int broken;'
+mkdir "$copy/src/core/broken/part"
+printf '#include "%s"\n' core/broken/own.h io/loop/loop.h >"$copy/src/core/broken/part/part.c"
+refuses 'a subfolder has the rules of its module' 'part.c:2: core/broken may not include io/loop'
+
+broken '#include "core/kv/tree/tree.h"'
+echo 'core/broken: base core/kv' >>"$copy/tools/layers"
+refuses 'a header in a subfolder' 'broken.c:1: core/kv/tree/tree.h is private to core/kv'
+
 mkdir -p "$copy/src/core/broken" && echo 'int x;' >"$copy/src/core/broken/broken.c"
 refuses 'a folder nobody knows' 'folder core/broken has no line in tools/layers'
 

@@ -29,9 +29,10 @@ find tests tools contrib web .ci -name node_modules -prune -o \
     -print |
     sort >"$work/scripts"
 
-# 1. Includes follow tools/layers, and enter another folder by a public header only.
+# 1. Includes follow tools/layers, and enter another module by a public header only. A module is a
+# folder at most two levels deep; its subfolders belong to it.
 xargs awk '
-    function folder(p) { if (p !~ /\//) return p; sub("/[^/]*$", "", p); return p }
+    function folder(p,  t) { return split(p, t, "/") > 2 ? t[1] "/" t[2] : t[1] }
     function glob(g) { gsub(/\./, "\\.", g); gsub(/\*/, "[^/]*", g); return "^" g "$" }
     function allowed(from, to,  i) {
         for (i = 1; i <= rules; i++) if (who[i] == from && to ~ what[i]) return 1
