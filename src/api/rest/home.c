@@ -1,7 +1,7 @@
 /* Decides which REST requests belong to the home region, and rewrites them for forwarding. */
-#include "api/rest/change.h"
-#include "api/rest/mesh.h"
-#include "api/rest/region.h"
+#include "api/rest/change/change.h"
+#include "api/rest/service/mesh.h"
+#include "api/rest/admin/region.h"
 
 bool rest_needs_home_region(const struct rest_call *c)
 {

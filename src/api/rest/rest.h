@@ -45,10 +45,10 @@ enum rest_kind {
     REST_DELIVERIES, /* the node gathers the answer */
     REST_WATCH,      /* server-sent events, or WebSocket when the request asks to upgrade */
     REST_SERVICES,   /* the registry of services: see struct service_ask */
-    REST_MESH,       /* see api/rest/mesh.h */
+    REST_MESH,       /* see api/rest/service/mesh.h */
     REST_BATCHES,    /* see struct batch_ask */
-    REST_REGIONS,    /* see api/rest/region.h */
-    REST_ROLLOUTS,   /* see api/rest/rollout.h */
+    REST_REGIONS,    /* see api/rest/admin/region.h */
+    REST_ROLLOUTS,   /* see api/rest/change/rollout.h */
     REST_FIGURES,    /* the node keeps them */
     REST_TIMELINE,   /* the node looks through the state: see core/timeline */
 };
@@ -212,7 +212,7 @@ struct rest_call {
     struct region_rest_request *regions; /* of REST_REGIONS. Else NULL */
     struct span token_region;            /* that a watch token names; "": none */
     int64_t confirm_deletions;           /* the caller allows so many deletions of shared keys */
-    uint8_t consistency;                 /* enum consistency (api/rest/region.h) */
+    uint8_t consistency;                 /* enum consistency (api/rest/admin/region.h) */
     bool returns;                        /* a change of many steps is answered when it is stored */
     int64_t now_ms;                      /* filled in by the node: since 1970 */
     struct span ticket;     /* likewise: lets a browser hear of the flags that are answered */
@@ -477,7 +477,7 @@ struct span rest_watch_denied(int64_t revision, enum rest_watch_form form, struc
 enum push_ask {
 #define ASK(NAME, name, members, text) PUSH_##NAME,
 #define TELL(NAME, name, members, text)
-#include "api/rest/push.def"
+#include "api/rest/push/push.def"
 #undef ASK
 #undef TELL
     PUSH_ASKS
@@ -486,7 +486,7 @@ enum push_ask {
 enum push_tell {
 #define ASK(NAME, name, members, text)
 #define TELL(NAME, name, members, text) PUSH_##NAME,
-#include "api/rest/push.def"
+#include "api/rest/push/push.def"
 #undef ASK
 #undef TELL
     PUSH_TELLS

@@ -2,7 +2,7 @@
  *
  * A session token is the base64url encoding of: a version byte, region, revision, group, epoch, the
  * version vector, and a CRC-32C of all of these. The format must never change. */
-#include "api/rest/region.h"
+#include "api/rest/admin/region.h"
 #include "api/rest/rest_int.h"
 #include "base/crc.h"
 #include "base/take.h"

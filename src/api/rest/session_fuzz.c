@@ -1,6 +1,6 @@
 /* Fuzzes session tokens: input is either rejected or survives a round trip. Each input is also
  * tried with a correct checksum appended, which the fuzzer would not find on its own. */
-#include "api/rest/region.h"
+#include "api/rest/admin/region.h"
 #include "base/check.h"
 #include "base/crc.h"
 

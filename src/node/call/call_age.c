@@ -1,7 +1,7 @@
 /* Read consistency of a call: reports the age of this member's state and enforces the caller's
  * staleness limit. */
 #include <stdio.h>
-#include "api/rest/region.h"
+#include "api/rest/admin/region.h"
 #include "node/call/call_int.h"
 
 struct span call_format_state_age(struct node *n)

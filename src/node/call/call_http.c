@@ -2,7 +2,7 @@
  * status pages. */
 #include "api/eureka/eureka.h"
 #include "api/mcp/mcp.h"
-#include "api/rest/region.h"
+#include "api/rest/admin/region.h"
 #include "api/vault/vault.h"
 #include "node/call/call_int.h"
 #include "node/call/page.h"

@@ -1,7 +1,7 @@
 /* The request pipeline; pipeline.h states its rules. advance() lists the steps for a request that a
  * protocol has described. call_dispatch(), at the end, lists them for a plain request to the
  * store. */
-#include "api/rest/region.h"
+#include "api/rest/admin/region.h"
 #include "base/check.h"
 #include "base/hash.h"
 #include "node/call/retry_queue.h"

@@ -1,6 +1,6 @@
 /* mesh_int: internals of the mesh module. */
 #pragma once
-#include "api/rest/mesh.h"
+#include "api/rest/service/mesh.h"
 #include "api/rest/rest.h"
 #include "api/xds/xds.h"
 #include "base/map.h"

@@ -1,4 +1,4 @@
-/* Executes the REST calls for users, roles and logins that api/rest/access.c parses. */
+/* Executes the REST calls for users, roles and logins that api/rest/access/access.c parses. */
 #include "base/check.h"
 #include "base/format.h"
 #include "node/rest/rest_int.h"

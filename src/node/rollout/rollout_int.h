@@ -1,6 +1,6 @@
 /* rollout_int: internals of the rollout module. */
 #pragma once
-#include "api/rest/rollout.h"
+#include "api/rest/change/rollout.h"
 #include "base/check.h"
 #include "core/region/table.h"
 #include "node/config/config.h"

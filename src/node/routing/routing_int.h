@@ -1,6 +1,6 @@
 /* routing_int: internals of the federation module. */
 #pragma once
-#include "api/rest/region.h"
+#include "api/rest/admin/region.h"
 #include "base/check.h"
 #include "node/routing/routing.h"
 #include "node/replication/replication.h"

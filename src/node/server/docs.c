@@ -77,20 +77,21 @@ static void print_region_frames(void)
 
 static void print_push_messages(void)
 {
-    printf("# Messages of /v1/subscribe\n\nMade from `src/api/rest/push.def` by `make docs`; how "
-           "to use them: [push.md](../configs/push.md). Each is one JSON object with a member "
-           "`type` and "
-           "those named here; `?` may be left out.\n");
+    printf(
+        "# Messages of /v1/subscribe\n\nMade from `src/api/rest/push/push.def` by `make docs`; how "
+        "to use them: [push.md](../configs/push.md). Each is one JSON object with a member "
+        "`type` and "
+        "those named here; `?` may be left out.\n");
 #define ASK(NAME, name, members, text) printf("| `%s` | %s | %s |\n", name, members, text);
 #define TELL(NAME, name, members, text)
     printf("\n## A client says\n| type | members | meaning |\n|---|---|---|\n");
-#include "api/rest/push.def"
+#include "api/rest/push/push.def"
 #undef ASK
 #undef TELL
 #define ASK(NAME, name, members, text)
 #define TELL(NAME, name, members, text) printf("| `%s` | %s | %s |\n", name, members, text);
     printf("\n## The server says\n| type | members | meaning |\n|---|---|---|\n");
-#include "api/rest/push.def"
+#include "api/rest/push/push.def"
 #undef ASK
 #undef TELL
 }

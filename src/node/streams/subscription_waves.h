@@ -1,6 +1,6 @@
 /* subscription_waves: computes what a revision changes for each subscriber during rollouts. */
 #pragma once
-#include "api/rest/rollout.h"
+#include "api/rest/change/rollout.h"
 #include "node/streams/subscription_int.h"
 
 /* A transition from one revision to another, for the subscribers of one scope. */

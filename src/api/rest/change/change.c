@@ -1,0 +1,194 @@
+/* Changes of several keys, as answers. */
+#include "api/rest/change/change.h"
+#include "base/check.h"
+
+static const char *word_of(const struct change *x)
+{
+    return x->deletes ? "removed" : x->there ? "changed" : "added";
+}
+
+static void begin_item(struct jsonw *w, const struct change *x)
+{
+    jsonw_object(w);
+    change_name_write(w, x->key);
+    jsonw_put_string(w, "change", word_of(x));
+}
+
+static void sides_write(struct jsonw *w, const struct change *x, size_t *ops_left,
+                        struct arena *arena)
+{
+    struct change_side from = { .there = x->there }, to = { x->value, x->type, !x->deletes };
+    if (x->before) {
+        from.value = kv_value(x->before);
+        from.type = x->before->type;
+        jsonw_put_object(w, "from");
+        config_write_value_and_type(w, from.value, from.type);
+        jsonw_put_number(w, "version", kv_number(x->before));
+        jsonw_put_number(w, "revision", x->before->mod_revision);
+        jsonw_object_end(w);
+    }
+    if (!x->deletes) {
+        jsonw_put_object(w, "to");
+        config_write_value_and_type(w, to.value, to.type);
+        jsonw_object_end(w);
+    }
+    change_diff(w, &from, &to, ops_left, arena);
+}
+
+static void counts_write(struct jsonw *w, const struct change_set *c, int64_t revision)
+{
+    int64_t added = 0, removed = 0;
+    for (size_t i = 0; i < c->n; i++) {
+        removed += c->items[i].deletes;
+        added += !c->items[i].deletes && !c->items[i].there;
+    }
+    jsonw_put_number(w, "revision", revision);
+    jsonw_put_bool(w, "dry_run", c->dry_run);
+    jsonw_put_number(w, "changed", (int64_t)c->n);
+    jsonw_put_number(w, "unchanged", (int64_t)c->unchanged);
+    jsonw_put_number(w, "added", added);
+    jsonw_put_number(w, "removed", removed);
+    if (c->partial)
+        jsonw_put_number(w, "left", 0);
+    jsonw_put_number_if_set(w, "batch", c->batch);
+    jsonw_put_text_if_set(w, "change_log", c->log);
+}
+
+static size_t told(const struct change_set *c)
+{
+    return c->n < CHANGES_TOLD_MAX ? c->n : CHANGES_TOLD_MAX;
+}
+
+void change_write(struct jsonw *w, const struct change_set *c, struct arena *arena)
+{
+    size_t ops_left = CHANGE_OPS_TOLD_MAX, start = w->out->len, n = told(c);
+    bool whole = true;
+    jsonw_put_array(w, "items");
+    for (size_t i = 0; i < n; i++) {
+        begin_item(w, &c->items[i]);
+        whole = whole && w->out->len - start < CHANGE_ANSWER_BYTES_MAX;
+        if (whole)
+            sides_write(w, &c->items[i], &ops_left, arena);
+        jsonw_object_end(w);
+    }
+    jsonw_array_end(w);
+    if (!whole || n < c->n)
+        jsonw_put_bool(w, "truncated", true);
+}
+
+void change_plan_answer(const struct change_set *c, const struct kv *kv, struct arena *arena,
+                        struct http_answer *out)
+{
+    struct buf b;
+    struct jsonw w;
+    buf_open(&b, arena->alloc);
+    jsonw_open(&w, &b);
+    jsonw_object(&w);
+    counts_write(&w, c, kv_revision(kv));
+    int64_t approvals =
+        c->consent && c->consent->as_draft ? draft_required_approvals(c, kv, arena).approvals : 0;
+    jsonw_put_number_if_set(&w, "approvals_needed", approvals);
+    change_write(&w, c, arena);
+    service_changes_write(&w, c, arena);
+    jsonw_object_end(&w);
+    http_answer_set_body(out, 200, "application/json", &b, arena);
+}
+
+void change_answer(const struct rest_call *call, const struct kv *kv, const struct reply *reply,
+                   struct arena *arena, struct http_answer *out)
+{
+    const struct change_set *c = call->change;
+    struct buf b;
+    struct jsonw w;
+    buf_open(&b, arena->alloc);
+    jsonw_open(&w, &b);
+    jsonw_object(&w);
+    counts_write(&w, c, reply->revision);
+    jsonw_put_array(&w, "items");
+    for (size_t i = 0; i < told(c); i++) {
+        const struct kv_version *v = kv_get(kv, c->items[i].key, reply->revision);
+        begin_item(&w, &c->items[i]);
+        if (v)
+            jsonw_put_number(&w, "version", kv_number(v));
+        jsonw_object_end(&w);
+    }
+    jsonw_array_end(&w);
+    if (told(c) < c->n)
+        jsonw_put_bool(&w, "truncated", true);
+    service_changes_write(&w, c, arena);
+    jsonw_object_end(&w);
+    http_answer_set_body(out, 200, "application/json", &b, arena);
+}
+
+void change_problem(const struct change_set *c, struct arena *arena, struct http_answer *out)
+{
+    struct buf b;
+    CHECK(c->n_faults > 0);
+    const struct change_error *first = &c->faults[0];
+    struct jsonw w;
+    buf_open(&b, arena->alloc);
+    buf_span(&b, first->pointer);
+    buf_format(&b, "%s%s", first->pointer.len ? ": " : "", first->detail);
+    const char *detail = arena_take_text(arena, &b);
+    http_build_error_begin(&w, &b, first->err, detail, arena);
+    jsonw_put_array(&w, "errors");
+    for (size_t i = 0; i < c->n_faults; i++) {
+        jsonw_object(&w);
+        jsonw_put_text(&w, "pointer", c->faults[i].pointer);
+        jsonw_put_string(&w, "detail", c->faults[i].detail);
+        if (c->faults[i].version >= 0)
+            jsonw_put_number(&w, "version", c->faults[i].version);
+        jsonw_object_end(&w);
+    }
+    jsonw_array_end(&w);
+    http_build_error_end(&w, &b, first->err, detail, arena, out);
+}
+
+/* ---- for the node ---- */
+
+/* Whether to look at all that a rollback may change would take others' time. */
+static bool wide(const struct change_set *c, const struct kv *kv, struct arena *arena)
+{
+    int64_t keys = 0;
+    for (size_t i = 0; i < c->n_scopes; i++)
+        keys += kv_count(kv, c->scopes[i], kv_prefix_end(c->scopes[i], arena));
+    return keys > BATCH_INLINE_KEYS;
+}
+
+void rest_change(struct rest_call *call, const struct kv *kv, struct arena *arena,
+                 struct http_answer *out, bool *writes)
+{
+    struct change_set *c = call->change;
+    struct outcome o;
+    *writes = false;
+    c->world = call->world;
+    c->consent = &call->consent;
+    c->now_ms = call->now_ms;
+    if (c->draft && (c->draft->verb == DRAFT_LIST || c->draft->verb == DRAFT_GET)) {
+        draft_told(call, kv, arena, out);
+        return;
+    }
+    c->large = c->large || (c->gathers && wide(c, kv, arena));
+    if (c->large)
+        return;
+    change_set_plan_and_build_txn(c, kv, arena, &o);
+    c->large = o.kind == OUTCOME_LARGE;
+    if (c->large)
+        return;
+    *writes = o.kind == OUTCOME_WRITES;
+    if (!*writes) {
+        outcome_answer(&o, kv, arena, out);
+        return;
+    }
+    call->request.type = REQUEST_TXN;
+    call->request.txn = c->txn;
+}
+
+void rest_changed(const struct rest_call *call, const struct kv *kv, const struct reply *reply,
+                  struct arena *arena, struct http_answer *out)
+{
+    if (call->change->draft)
+        draft_changed(call, kv, arena, out);
+    else
+        change_answer(call, kv, reply, arena, out);
+}

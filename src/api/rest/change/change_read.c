@@ -1,0 +1,239 @@
+/* What is asked of the routes that change several keys. */
+#include "api/rest/change/change.h"
+#include "base/check.h"
+#include "base/format.h"
+
+/* ---- bodies ---- */
+
+enum err change_body(struct span body, struct arena *arena, struct jdoc **out, const char **detail)
+{
+    struct jdoc_fault fault;
+    enum err e = jdoc_read(body, arena, out, &fault);
+    *detail = NULL;
+    if (e != ERR_BODY_NOT_JSON)
+        return e;
+    *detail = arena_format(arena, "%s, at byte %zu", fault.why, fault.place);
+    return e;
+}
+
+enum err change_members(const struct jdoc *object, const char *const *names, struct arena *arena,
+                        const char **detail)
+{
+    *detail = "the body must be an object";
+    if (object->type != JDOC_OBJECT)
+        return ERR_BAD_REQUEST;
+    for (uint32_t i = 0; i < object->n; i++) {
+        struct buf b;
+        size_t k = 0;
+        while (names[k] && !span_is(object->items[i].name, names[k]))
+            k++;
+        if (names[k])
+            continue;
+        buf_open(&b, arena->alloc);
+        jdoc_pointer(&object->items[i], &b);
+        buf_text(&b, ": unknown member; known are");
+        for (k = 0; names[k]; k++)
+            buf_format(&b, " %s", names[k]);
+        *detail = arena_take_text(arena, &b);
+        return ERR_BAD_REQUEST;
+    }
+    return ERR_OK;
+}
+
+enum err change_text(const struct jdoc *object, const char *name, size_t max, struct arena *arena,
+                     struct span *out, const char **detail)
+{
+    const struct jdoc *v = jdoc_get(object, name);
+    if (!v)
+        return ERR_OK;
+    *out = v->type == JDOC_STRING ? v->text : SPAN_NONE;
+    *detail = arena_format(arena, "/%s: must be a string, and not too long", name);
+    return v->type == JDOC_STRING && v->text.len <= max ? ERR_OK : ERR_BAD_REQUEST;
+}
+
+enum err change_yes(const struct jdoc *object, const char *name, struct arena *arena, bool *out,
+                    const char **detail)
+{
+    const struct jdoc *v = jdoc_get(object, name);
+    if (!v)
+        return ERR_OK;
+    *out = v->type == JDOC_BOOL && v->truth;
+    *detail = arena_format(arena, "/%s: must be true or false", name);
+    return v->type == JDOC_BOOL ? ERR_OK : ERR_BAD_REQUEST;
+}
+
+enum err change_count(const struct jdoc *object, const char *name, struct arena *arena,
+                      int64_t *out, const char **detail)
+{
+    const struct jdoc *v = jdoc_get(object, name);
+    if (!v)
+        return ERR_OK;
+    *detail = arena_format(arena, "/%s: must be a whole number, 0 or more", name);
+    return jdoc_count(v, out) ? ERR_OK : ERR_BAD_REQUEST;
+}
+
+/* ---- the routes ---- */
+
+struct asking {
+    struct change_set *c;
+    struct rest_call *call;
+    const char **detail;
+};
+
+static enum err read_yes(struct asking *a, struct span value, bool *out)
+{
+    *out = span_is(value, "true");
+    *a->detail = "it must be true or false";
+    return *out || span_is(value, "false") ? ERR_OK : ERR_BAD_REQUEST;
+}
+
+enum err change_dry_run_read(struct rest_call *call, struct span value, const char **detail)
+{
+    call->consent.as_draft = span_is(value, "draft");
+    call->change->dry_run = call->consent.as_draft || span_is(value, "true");
+    *detail = "dry_run must be true or false, or draft";
+    return call->change->dry_run || span_is(value, "false") ? ERR_OK : ERR_BAD_REQUEST;
+}
+
+static enum err take_of_list(struct asking *a, struct span name, struct span value)
+{
+    struct draft_request *d = a->c->draft;
+    *a->detail = "limit must be a number from 1 to 1000";
+    if (span_is(name, "limit"))
+        return number_read(value, &d->limit) && d->limit >= 1 && d->limit <= REST_PAGE_MAX
+                   ? ERR_OK
+                   : ERR_BAD_REQUEST;
+    *a->detail = "before must be the number of a draft";
+    if (span_is(name, "before"))
+        return number_read(value, &d->before) && d->before > 0 ? ERR_OK : ERR_BAD_REQUEST;
+    d->state = value;
+    *a->detail = "unknown query parameter; known are environment, state, limit and before";
+    return span_is(name, "state") ? ERR_OK : ERR_BAD_REQUEST;
+}
+
+static enum err take_pair(void *context, struct span name, struct span value)
+{
+    struct asking *a = context;
+    if (span_is(name, "environment")) {
+        a->c->environment = value;
+        *a->detail = ENVIRONMENT_RULE;
+        return environment_name_is_valid(value) ? ERR_OK : ERR_BAD_REQUEST;
+    }
+    if (span_is(name, "dry_run"))
+        return a->c->draft ? read_yes(a, value, &a->c->dry_run)
+                           : change_dry_run_read(a->call, value, a->detail);
+    if (span_is(name, "confirm"))
+        return read_yes(a, value, &a->call->consent.confirmed);
+    if (span_is(name, "force"))
+        return read_yes(a, value, &a->call->consent.forced);
+    if (a->call->route == ROUTE_ROLLBACK && span_is(name, "wait")) {
+        bool waits = false;
+        enum err e = read_yes(a, value, &waits);
+        a->call->returns = !waits;
+        return e;
+    }
+    if (a->call->route == ROUTE_DRAFTS)
+        return take_of_list(a, name, value);
+    *a->detail = "revision must be that of a draft's text, as its answers tell it";
+    if (a->call->route == ROUTE_DRAFT && span_is(name, "revision"))
+        return number_read(value, &a->c->draft->revision) && a->c->draft->revision > 0
+                   ? ERR_OK
+                   : ERR_BAD_REQUEST;
+    *a->detail = "unknown query parameter; known are environment, dry_run, confirm and force, and "
+                 "of a draft revision";
+    return ERR_BAD_REQUEST;
+}
+
+/* Read before anything is made of the state, so that it is as new as the request; and nobody
+ * learns of a key that he may not read. */
+void change_read_first(struct rest_call *call, struct arena *arena)
+{
+    struct change_set *c = call->change;
+    size_t n = c->n_faults ? 0 : c->n < KV_OPS_MAX ? c->n : KV_OPS_MAX;
+    struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, n + 1);
+    for (size_t i = 0; i < n; i++)
+        ops[i] = (struct kv_op){ .type = KV_OP_RANGE,
+                                 .range = { .key = c->items[i].key, .keys_only = true } };
+    call->request.type = REQUEST_TXN;
+    call->request.serializable = false;
+    call->request.txn = (struct kv_txn){ .success = ops, .n_success = n };
+}
+
+static enum err read_txn(const struct http_request *http, struct arena *arena,
+                         struct rest_call *call, const char **detail)
+{
+    static const char *const members[] = { "changes", "change_log", NULL };
+    struct change_set *c = call->change;
+    struct jdoc *body;
+    enum err e = change_body(arena_copy(arena, http->body), arena, &body, detail);
+    if (e != ERR_OK)
+        return e;
+    c->list = body;
+    c->list_at = "";
+    if (body->type == JDOC_OBJECT) {
+        e = change_members(body, members, arena, detail);
+        if (e == ERR_OK)
+            e = change_text(body, "change_log", CHANGE_LOG_MAX, arena, &c->log, detail);
+        if (e != ERR_OK)
+            return e;
+        c->list = jdoc_member(body, SPAN("changes"));
+        c->list_at = "/changes";
+    }
+    *detail = "the body must be {\"changes\": [...], \"change_log\": \"why\"}, or the array alone";
+    if (!jdoc_is(c->list, JDOC_ARRAY))
+        return ERR_BAD_REQUEST;
+    *detail = "one transaction takes 120 changes, or 60 with a change_log";
+    if (c->list->n > CHANGES_MAX)
+        return ERR_CHANGES;
+    c->plan = change_set_plan_from_list;
+    service_changes_read(c, arena);
+    change_set_parse_items(c, arena);
+    change_read_first(call, arena);
+    return ERR_OK;
+}
+
+struct change_set *change_begin(struct rest_call *call, struct arena *arena)
+{
+    call->change = ARENA_NEW(arena, struct change_set);
+    change_set_init(call->change, arena);
+    return call->change;
+}
+
+/* Begins a change with what its query says. */
+static enum err begin(const struct http_request *http, struct arena *arena, struct rest_call *call,
+                      struct draft_request *draft, const char **detail)
+{
+    struct change_set *c = change_begin(call, arena);
+    struct asking a = { c, call, detail };
+    c->environment = SPAN("default");
+    c->draft = draft;
+    *detail = "a percent escape in the query is not valid";
+    return http_query_each(http->query, arena, take_pair, &a);
+}
+
+enum err rest_read_txn(const struct http_request *http, struct arena *arena, struct rest_call *c,
+                       const char **detail)
+{
+    enum err e = begin(http, arena, c, NULL, detail);
+    return e == ERR_OK ? read_txn(http, arena, c, detail) : e;
+}
+
+enum err rest_read_rollback(const struct http_request *http, struct arena *arena,
+                            struct rest_call *c, const char **detail)
+{
+    enum err e = begin(http, arena, c, NULL, detail);
+    return e == ERR_OK ? rollback_call(http, arena, c, detail) : e;
+}
+
+enum err rest_read_drafts(const struct http_request *http, struct arena *arena, struct rest_call *c,
+                          const char **detail)
+{
+    enum err e = begin(http, arena, c, ARENA_NEW(arena, struct draft_request), detail);
+    return e == ERR_OK ? draft_call(http, arena, c, detail) : e;
+}
+
+enum err rest_read_draft(const struct http_request *http, struct arena *arena, struct rest_call *c,
+                         const char **detail)
+{
+    return rest_read_drafts(http, arena, c, detail);
+}

@@ -1,0 +1,202 @@
+/* Drafts as JSON. */
+#include "api/rest/change/change.h"
+#include "base/check.h"
+
+/* What a list has of it too. */
+static void head_write(struct jsonw *w, const struct kv *kv, const struct draft *d)
+{
+    jsonw_put_number(w, "id", d->id);
+    jsonw_put_text(w, "title", d->title);
+    jsonw_put_text(w, "change_log", d->log);
+    jsonw_put_text(w, "author", draft_author(kv, d->record));
+    jsonw_put_number(w, "edit", kv_version(d->record));
+    jsonw_put_number(w, "revision", d->record->mod_revision);
+    jsonw_put_time(w, "updated_at", kv_updated_ms(d->record));
+    jsonw_put_text(w, "environment", d->environment);
+    jsonw_put_number(w, "change_count", d->changes->n);
+    jsonw_put_text(w, "state", draft_state_name(d->state));
+    if (d->state_key) {
+        jsonw_put_text(w, "state_by", draft_author(kv, d->state_key));
+        jsonw_put_time(w, "state_at", kv_updated_ms(d->state_key));
+    }
+    if (d->state == DRAFT_PUBLISHED)
+        jsonw_put_number(w, "published_revision", d->state_key->mod_revision);
+    if (d->state == DRAFT_SCHEDULED)
+        jsonw_put_time(w, "publish_at", d->at_ms);
+    jsonw_put_text_if_set(w, "why", d->why);
+}
+
+static void events_write(struct jsonw *w, const struct draft *d)
+{
+    jsonw_put_array(w, "reviews");
+    for (size_t i = 0; i < d->n_events; i++) {
+        const struct draft_event *v = &d->events[i];
+        jsonw_object(w);
+        jsonw_put_text(w, "type", v->type);
+        jsonw_put_text(w, "by", v->by);
+        jsonw_put_time(w, "at", v->at_ms);
+        jsonw_put_number(w, "edit", v->edit);
+        jsonw_put_text(w, "text", v->text);
+        jsonw_object_end(w);
+    }
+    jsonw_array_end(w);
+}
+
+static void approvals_write(struct jsonw *w, const struct change_set *c, const struct kv *kv,
+                            const struct draft *d, struct arena *arena)
+{
+    const struct draft_event *given[DRAFT_EVENTS_MAX];
+    struct draft_required_approvals g = draft_required_approvals(c, kv, arena);
+    bool author_too = g.author_too || !g.approvals;
+    size_t n = draft_collect_approvals(c, kv, d, author_too, given);
+    jsonw_put_object(w, "approvals");
+    jsonw_put_number(w, "needed", g.approvals);
+    jsonw_put_bool(w, "author_may_approve", author_too);
+    jsonw_put_array(w, "given");
+    for (size_t i = 0; i < n; i++)
+        jsonw_text(w, given[i]->by);
+    jsonw_array_end(w);
+    jsonw_object_end(w);
+}
+
+static void conflicts_write(struct jsonw *w, const struct change_set *c, const struct kv *kv,
+                            const struct draft *d)
+{
+    jsonw_put_array(w, "conflicts");
+    for (size_t i = 0; i < c->n && i < d->base->n && d->state != DRAFT_PUBLISHED; i++) {
+        if (!draft_base_key_was_modified(d, i, kv, &c->items[i]))
+            continue;
+        jsonw_object(w);
+        change_name_write(w, c->items[i].key);
+        jsonw_put_text(w, "pointer", c->items[i].pointer);
+        jsonw_object_end(w);
+    }
+    jsonw_array_end(w);
+}
+
+static void whole_write(struct jsonw *w, const struct rest_call *call, const struct kv *kv,
+                        struct draft *d, struct arena *arena)
+{
+    struct change_set c = *call->change;
+    c.items = NULL;
+    c.n = c.cap = 0;
+    draft_parse_changes(&c, d, arena);
+    draft_load_events(kv, d, arena);
+    head_write(w, kv, d);
+    approvals_write(w, &c, kv, d, arena);
+    events_write(w, d);
+    jsonw_name(w, "changes");
+    config_write_json(w, d->changes);
+    conflicts_write(w, &c, kv, d);
+    for (size_t i = 0; i < c.n; i++) /* if_version was asked for then, not now */
+        c.items[i].has_version = c.items[i].must_exist = false;
+    change_drop_unchanged(&c, kv, arena);
+    if (!c.n_faults && d->state != DRAFT_PUBLISHED)
+        change_write(w, &c, arena);
+}
+
+static void answer(const struct rest_call *call, const struct kv *kv, int status,
+                   struct arena *arena, struct http_answer *out)
+{
+    struct draft d;
+    struct buf b;
+    struct jsonw w;
+    if (!draft_find(kv, call->change->draft->id, arena, &d)) {
+        http_build_error(draft_not_found_error(call->change, arena), NULL, arena, out);
+        return;
+    }
+    enum err e = draft_authorize_view(call->change, &d, arena);
+    if (e != ERR_OK) { /* what it would write is no more to be seen than what is there */
+        http_build_error(e, NULL, arena, out);
+        return;
+    }
+    buf_open(&b, arena->alloc);
+    jsonw_open(&w, &b);
+    jsonw_object(&w);
+    whole_write(&w, call, kv, &d, arena);
+    jsonw_object_end(&w);
+    http_answer_set_body(out, status, "application/json", &b, arena);
+}
+
+void draft_changed(const struct rest_call *call, const struct kv *kv, struct arena *arena,
+                   struct http_answer *out)
+{
+    enum draft_verb verb = call->change->draft->verb;
+    struct buf b;
+    if (verb != DRAFT_DELETE) {
+        answer(call, kv, verb == DRAFT_PROPOSE ? 201 : 200, arena, out);
+        return;
+    }
+    buf_open(&b, arena->alloc);
+    buf_text(&b, "{\"deleted\":true}");
+    http_answer_set_body(out, 200, "application/json", &b, arena);
+}
+
+/* ---- lists: newest first ---- */
+
+/* The number of a record; 0: the key is something below one. */
+static int64_t id_of(struct span key)
+{
+    struct span s = span_from(key, keys_prefix(KEYS_DRAFT).len);
+    int64_t id = 0;
+    return s.len == 16 && number_read(s, &id) ? id : 0;
+}
+
+static void list(const struct rest_call *call, const struct kv *kv, struct arena *arena,
+                 struct http_answer *out)
+{
+    const struct draft_request *ask = call->change->draft;
+    struct kv_range r = { .key = keys_prefix(KEYS_DRAFT),
+                          .keys_only = true,
+                          .limit = DRAFT_KEYS_MAX };
+    struct kv_range_result found;
+    struct buf b;
+    struct jsonw w;
+    size_t bytes = 0;
+    int64_t told = 0, last = 0;
+    r.range_end = ask->before ? draft_key(arena, ask->before, "") : kv_prefix_end(r.key, arena);
+    enum err e = kv_range(kv, &r, arena, &found);
+    CHECK(e == ERR_OK);
+    buf_open(&b, arena->alloc);
+    jsonw_open(&w, &b);
+    jsonw_object(&w);
+    jsonw_put_array(&w, "items");
+    struct arena scratch;
+    arena_open(&scratch, arena->alloc);
+    size_t i = found.n;
+    for (; i > 0 && told < ask->limit && bytes < DRAFT_PAGE_BYTES; i--) {
+        struct draft d;
+        int64_t id = id_of(kv_key(found.items[i - 1]));
+        arena_reset(&scratch); /* those that are passed over may be many, and large */
+        if (!id || !draft_find(kv, id, &scratch, &d) ||
+            draft_authorize_view(call->change, &d, &scratch) != ERR_OK)
+            continue;
+        bytes += d.record->value_size;
+        last = id;
+        if (ask->state.len && !span_equal(ask->state, draft_state_name(d.state)))
+            continue;
+        jsonw_object(&w);
+        head_write(&w, kv, &d);
+        jsonw_object_end(&w);
+        told++;
+    }
+    arena_close(&scratch);
+    jsonw_array_end(&w);
+    if (i > 0 && last)
+        jsonw_put_number(&w, "next_before", last);
+    jsonw_object_end(&w);
+    http_answer_set_body(out, 200, "application/json", &b, arena);
+}
+
+void draft_told(const struct rest_call *call, const struct kv *kv, struct arena *arena,
+                struct http_answer *out)
+{
+    struct draft d;
+    struct outcome o;
+    if (call->change->draft->verb == DRAFT_LIST)
+        list(call, kv, arena, out);
+    else if (draft_find_requested(call->change, kv, arena, &d, &o))
+        answer(call, kv, 200, arena, out);
+    else
+        outcome_answer(&o, kv, arena, out);
+}

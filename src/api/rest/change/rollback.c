@@ -1,0 +1,162 @@
+/* Rollback: what is asked. */
+#include "api/rest/change/change.h"
+#include "base/format.h"
+
+static struct span scope(struct arena *arena, enum keys_name root, struct span environment,
+                         struct span rest)
+{
+    return ARENA_JOIN(arena, keys_prefix(root), environment, SPAN("/"), rest);
+}
+
+static enum err read_keys(struct change_set *c, const struct jdoc *keys, enum keys_name root,
+                          struct arena *arena, const char **detail)
+{
+    *detail = "/keys: must be an array of at most 120 keys";
+    if (!jdoc_is(keys, JDOC_ARRAY) || !keys->n || keys->n > CHANGES_MAX)
+        return ERR_BAD_REQUEST;
+    c->keys = ARENA_ARRAY(arena, struct span, keys->n);
+    for (uint32_t i = 0; i < keys->n; i++) {
+        const struct jdoc *k = &keys->items[i];
+        *detail = k->type == JDOC_STRING ? config_key_validation_error(k->text)
+                                         : "/keys: must be strings";
+        if (*detail)
+            return ERR_BAD_REQUEST;
+        c->keys[c->n_keys++] = scope(arena, root, c->environment, k->text);
+    }
+    return ERR_OK;
+}
+
+/* A key, keys, all below a prefix (of one environment's configs or flags), or everything. */
+static enum err read_scope(struct change_set *c, const struct jdoc *body, struct arena *arena,
+                           const char **detail)
+{
+    static const enum keys_name roots[] = { KEYS_CONFIG, KEYS_FLAG, KEYS_FLAGSET, KEYS_ENV };
+    const struct jdoc *keys = jdoc_member(body, SPAN("keys"));
+    struct span kind = SPAN("config"), key = SPAN_NONE, prefix = SPAN_NONE;
+    bool everything = false;
+    enum err e = change_text(body, "kind", 10, arena, &kind, detail);
+    if (e == ERR_OK)
+        e = change_text(body, "key", CONFIG_KEY_MAX, arena, &key, detail);
+    if (e == ERR_OK)
+        e = change_text(body, "prefix", CONFIG_KEY_MAX, arena, &prefix, detail);
+    if (e == ERR_OK)
+        e = change_yes(body, "everything", arena, &everything, detail);
+    if (e != ERR_OK)
+        return e;
+    *detail = "/kind: must be config or flag";
+    if (!span_is(kind, "config") && !span_is(kind, "flag"))
+        return ERR_BAD_REQUEST;
+    enum keys_name root = span_is(kind, "flag") ? KEYS_FLAG : KEYS_CONFIG;
+    bool has_prefix = jdoc_member(body, SPAN("prefix")) != NULL;
+    *detail = "give one of key, keys, prefix (an empty one is the whole environment) and "
+              "everything: true";
+    if (everything + has_prefix + (keys != NULL) + (key.len > 0) != 1)
+        return ERR_BAD_REQUEST;
+    *detail = "everything covers all environments and kinds; to narrow it, give an empty prefix";
+    if (everything && (jdoc_member(body, SPAN("environment")) || jdoc_member(body, SPAN("kind")) ||
+                       !span_is(c->environment, "default")))
+        return ERR_BAD_REQUEST;
+    if (keys)
+        return read_keys(c, keys, root, arena, detail);
+    if (everything) {
+        for (size_t i = 0; i < sizeof(roots) / sizeof(roots[0]); i++)
+            c->scopes[c->n_scopes++] = keys_prefix(roots[i]);
+    } else if (has_prefix) {
+        c->scopes[c->n_scopes++] = scope(arena, root, c->environment, prefix);
+    } else {
+        c->keys = ARENA_NEW(arena, struct span);
+        c->keys[c->n_keys++] = scope(arena, root, c->environment, key);
+    }
+    return ERR_OK;
+}
+
+/* The ranges that it looks at must be readable, all of them. */
+static void ask_first(struct rest_call *call, struct arena *arena)
+{
+    const struct change_set *c = call->change;
+    struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, c->n_keys + c->n_scopes);
+    size_t n = 0;
+    for (size_t i = 0; i < c->n_keys; i++)
+        ops[n++] = (struct kv_op){ .type = KV_OP_RANGE,
+                                   .range = { .key = c->keys[i], .keys_only = true } };
+    for (size_t i = 0; i < c->n_scopes; i++) {
+        ops[n].type = KV_OP_RANGE;
+        ops[n].range = (struct kv_range){ .key = c->scopes[i], .limit = 1, .keys_only = true };
+        ops[n++].range.range_end = kv_prefix_end(c->scopes[i], arena);
+    }
+    call->request.type = REQUEST_TXN;
+    call->request.txn = (struct kv_txn){ .success = ops, .n_success = n };
+}
+
+/* Where to: a revision, a time, or a version of one key. */
+static enum err read_target(struct change_set *c, const struct jdoc *body, struct arena *arena,
+                            const char **detail)
+{
+    const struct jdoc *time = jdoc_member(body, SPAN("time"));
+    c->has_version = jdoc_member(body, SPAN("version")) != NULL;
+    c->has_time = time != NULL;
+    enum err e = change_count(body, "revision", arena, &c->revision, detail);
+    if (e == ERR_OK)
+        e = change_count(body, "version", arena, &c->version, detail);
+    if (e != ERR_OK)
+        return e;
+    *detail = "/time: must be a time like 2026-11-21T09:00:00Z, or milliseconds since 1970";
+    if (time && ((!jdoc_is(time, JDOC_STRING) && !jdoc_is(time, JDOC_NUMBER)) ||
+                 !moment_read(time->text, &c->at_ms)))
+        return ERR_BAD_REQUEST;
+    *detail = "/revision: must say which to go back to, 1 or more; or give a time, or a version of "
+              "one key";
+    bool revision = jdoc_member(body, SPAN("revision")) != NULL;
+    if (revision + c->has_time + c->has_version != 1 || (revision && c->revision < 1))
+        return ERR_BAD_REQUEST;
+    *detail = "/version: goes with one key";
+    return c->has_version && !jdoc_member(body, SPAN("key")) ? ERR_BAD_REQUEST : ERR_OK;
+}
+
+/* All that a batch has changed, as it was before: its keys say what is asked. */
+static enum err read_batch(struct rest_call *call, const struct jdoc *body, struct arena *arena,
+                           const char **detail)
+{
+    struct change_set *c = call->change;
+    enum err e = change_count(body, "batch", arena, &c->undoes, detail);
+    if (e != ERR_OK)
+        return e;
+    *detail = "batch: the number of an import or rollback, with change_log and nothing else";
+    if (!c->undoes || body->n > 1 + (jdoc_member(body, SPAN("change_log")) != NULL))
+        return ERR_BAD_REQUEST;
+    c->gathers = c->large = true;
+    ask_first(call, arena);
+    return ERR_OK;
+}
+
+enum err rollback_call(const struct http_request *http, struct arena *arena, struct rest_call *call,
+                       const char **detail)
+{
+    static const char *const members[] = { "revision", "time",        "version",    "kind",
+                                           "key",      "keys",        "prefix",     "everything",
+                                           "batch",    "environment", "change_log", NULL };
+    struct change_set *c = call->change;
+    struct jdoc *body;
+    c->plan = change_set_plan_rollback;
+    enum err e = change_body(arena_copy(arena, http->body), arena, &body, detail);
+    if (e == ERR_OK)
+        e = change_members(body, members, arena, detail);
+    if (e == ERR_OK)
+        e = change_text(body, "change_log", CHANGE_LOG_MAX, arena, &c->log, detail);
+    if (e == ERR_OK)
+        e = change_text(body, "environment", ENVIRONMENT_NAME_MAX, arena, &c->environment, detail);
+    if (e == ERR_OK && jdoc_member(body, SPAN("batch")))
+        return read_batch(call, body, arena, detail);
+    if (e == ERR_OK)
+        e = read_target(c, body, arena, detail);
+    if (e != ERR_OK)
+        return e;
+    *detail = ENVIRONMENT_RULE;
+    if (!environment_name_is_valid(c->environment))
+        return ERR_BAD_REQUEST;
+    e = read_scope(c, body, arena, detail);
+    c->gathers = c->n_scopes > 0;
+    if (e == ERR_OK)
+        ask_first(call, arena);
+    return e;
+}

@@ -1,0 +1,208 @@
+/* /v1/timeline lists what changed around a point in time. An event is either all changes of one
+ * revision, or a single occurrence that is not a change of a key. */
+#include "api/rest/change/change.h"
+#include "base/check.h"
+
+enum {
+    EVENTS_DEFAULT = 50,
+    EVENTS_MAX = 500,
+    CHANGES_LISTED = 20, /* changes listed per event */
+    MINUTE_MS = 60 * 1000,
+    AROUND_MINUTES = 30,
+    AROUND_MINUTES_MAX = 7 * 24 * 60,
+};
+
+/* ---- requests ---- */
+
+struct query_parser {
+    struct timeline_query *ask;
+    const char **detail;
+    int64_t around_ms, minutes;
+    bool around;
+};
+
+static const char time_format_error[] =
+    "since, until and around must be times like 2026-11-21T09:00:00Z, or milliseconds since 1970";
+
+/* Parses a cursor like "1766480000000-120": the time and revision of the previous page's last
+ * event. */
+static enum err parse_before(struct query_parser *a, struct span value)
+{
+    const uint8_t *dash = value.len ? memchr(value.data, '-', value.len) : NULL;
+    struct timeline_position *p = &a->ask->before;
+    *a->detail = "before must be what next_before of another answer says";
+    if (!dash)
+        return ERR_BAD_REQUEST;
+    size_t len = (size_t)(dash - value.data);
+    a->ask->has_before = true;
+    return number_read(span_of(value.data, len), &p->at_ms) &&
+                   number_read(span_from(value, len + 1), &p->revision)
+               ? ERR_OK
+               : ERR_BAD_REQUEST;
+}
+
+static enum err parse_time(struct query_parser *a, struct span value, int64_t *out)
+{
+    *a->detail = time_format_error;
+    return moment_read(value, out) ? ERR_OK : ERR_BAD_REQUEST;
+}
+
+static enum err parse_count(struct query_parser *a, struct span value, int64_t max, int64_t *out,
+                            const char *detail)
+{
+    *a->detail = detail;
+    return number_read(value, out) && *out >= 1 && *out <= max ? ERR_OK : ERR_BAD_REQUEST;
+}
+
+static enum err parse_query_param(void *context, struct span name, struct span value)
+{
+    struct query_parser *a = context;
+    struct timeline_query *q = a->ask;
+    if (span_is(name, "since"))
+        return parse_time(a, value, &q->since_ms);
+    if (span_is(name, "until"))
+        return parse_time(a, value, &q->until_ms);
+    if (span_is(name, "around")) {
+        a->around = true;
+        return parse_time(a, value, &a->around_ms);
+    }
+    if (span_is(name, "minutes"))
+        return parse_count(a, value, AROUND_MINUTES_MAX, &a->minutes,
+                           "minutes, before and after around, must be a number from 1 to 10080");
+    if (span_is(name, "limit"))
+        return parse_count(a, value, EVENTS_MAX, &q->limit, "limit must be a number from 1 to 500");
+    if (span_is(name, "before"))
+        return parse_before(a, value);
+    *a->detail = "unknown query parameter; known are: around minutes since until prefix "
+                 "environment by limit before";
+    if (span_is(name, "prefix")) {
+        q->prefix = value;
+    } else if (span_is(name, "environment")) {
+        q->has_scope = true;
+        q->scope = value;
+    } else if (span_is(name, "by")) {
+        q->has_by = true;
+        q->by = value;
+    } else {
+        return ERR_BAD_REQUEST;
+    }
+    return ERR_OK;
+}
+
+enum err rest_read_timeline(const struct http_request *http, struct arena *arena,
+                            struct rest_call *c, const char **detail)
+{
+    struct timeline_query *q = c->timeline = ARENA_NEW(arena, struct timeline_query);
+    struct query_parser a = { .ask = q, .detail = detail, .minutes = AROUND_MINUTES };
+    c->kind = REST_TIMELINE;
+    q->until_ms = INT64_MAX;
+    q->limit = EVENTS_DEFAULT;
+    *detail = "a percent escape in the query is not valid";
+    enum err e = http_query_each(http->query, arena, parse_query_param, &a);
+    if (e == ERR_OK && a.around) {
+        q->since_ms = a.around_ms - a.minutes * MINUTE_MS;
+        q->until_ms = a.around_ms + a.minutes * MINUTE_MS;
+    }
+    return e;
+}
+
+/* ---- responses ---- */
+
+static const char *scope_name(const struct timeline_change *c)
+{
+    return !c->line && c->row == KEYS_SECRET ? "namespace" : "environment";
+}
+
+static void write_change(struct jsonw *w, const struct timeline_change *c)
+{
+    jsonw_object(w);
+    jsonw_put_text_if_set(w, "kind", span_text(timeline_kind_name(c)));
+    jsonw_put_text_if_set(w, "action", span_text(timeline_action(c)));
+    jsonw_put_text_if_set(w, scope_name(c), c->scope);
+    jsonw_put_text_if_set(w, "name", c->name);
+    jsonw_put_text_if_set(w, "about", c->more);
+    jsonw_put_number_if_set(w, "version", c->version);
+    jsonw_object_end(w);
+}
+
+/* True if the event changed only configs, or only flags, of one environment, and none has changed
+ * since. The response then includes the /v1/rollback body that undoes it. */
+static bool undoable(const struct timeline_change *c, size_t n)
+{
+    bool good = c->place.revision > 1 && n <= CHANGES_LISTED &&
+                (c->row == KEYS_CONFIG || c->row == KEYS_FLAG);
+    for (size_t i = 0; i < n && good; i++)
+        good = !c[i].line && c[i].newest && c[i].row == c->row && span_equal(c[i].scope, c->scope);
+    return good;
+}
+
+static void write_undo(struct jsonw *w, const struct timeline_change *c, size_t n)
+{
+    jsonw_put_object(w, "undo");
+    jsonw_put_text_if_set(w, "kind", span_text(timeline_kind_name(c)));
+    jsonw_put_text_if_set(w, "environment", c->scope);
+    jsonw_put_number(w, "revision", c->place.revision - 1);
+    jsonw_put_array(w, "keys");
+    for (size_t i = 0; i < n; i++)
+        jsonw_text(w, c[i].name);
+    jsonw_array_end(w);
+    jsonw_object_end(w);
+}
+
+static void write_event(struct jsonw *w, const struct timeline_change *c, size_t n)
+{
+    jsonw_object(w);
+    jsonw_put_time(w, "time", c->place.at_ms);
+    jsonw_put_number_if_set(w, "revision", c->place.revision);
+    jsonw_put_text_if_set(w, "by", c->by);
+    jsonw_put_text_if_set(w, "change_log", c->why);
+    jsonw_put_array(w, "changes");
+    for (size_t i = n; i-- > 0 && n - i <= CHANGES_LISTED;) /* lists the changes oldest first */
+        write_change(w, &c[i]);
+    jsonw_array_end(w);
+    if (n > CHANGES_LISTED)
+        jsonw_put_number(w, "more", (int64_t)(n - CHANGES_LISTED));
+    if (undoable(c, n))
+        write_undo(w, c, n);
+    jsonw_object_end(w);
+}
+
+/* Returns how many of the leading changes form one event. */
+static size_t event_size(const struct timeline_change *c, size_t left)
+{
+    size_t n = 1;
+    while (n < left && !c->line && !c[n].line && c->place.revision &&
+           c[n].place.revision == c->place.revision && c[n].place.at_ms == c->place.at_ms)
+        n++;
+    return n;
+}
+
+void rest_timeline(const struct timeline_query *ask, struct timeline *t, struct arena *arena,
+                   struct http_answer *out)
+{
+    struct buf b;
+    struct jsonw w;
+    size_t n, at = 0, told = 0;
+    bool cut;
+    const struct timeline_change *c = timeline_get_sorted_changes(t, &n, &cut);
+    buf_open(&b, arena->alloc);
+    jsonw_open(&w, &b);
+    jsonw_object(&w);
+    jsonw_put_array(&w, "items");
+    for (size_t size; at < n && told < (size_t)ask->limit; at += size, told++) {
+        size = event_size(c + at, n - at);
+        if (cut && told && at + size == n)
+            break; /* this event may be truncated; the next page has all of it */
+        write_event(&w, c + at, size);
+    }
+    jsonw_array_end(&w);
+    if (at < n || cut) {
+        char next[48];
+        CHECK(at > 0);
+        snprintf(next, sizeof(next), "%lld-%lld", (long long)c[at - 1].place.at_ms,
+                 (long long)c[at - 1].place.revision);
+        jsonw_put_text_if_set(&w, "next_before", span_text(next));
+    }
+    jsonw_object_end(&w);
+    http_answer_set_body(out, 200, "application/json", &b, arena);
+}

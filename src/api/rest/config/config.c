@@ -1,0 +1,227 @@
+/* REST API for a single config: parsing the request, finding the config, and writing the
+ * response. */
+#include "api/rest/config/item.h"
+#include "api/rest/change/change.h"
+#include "base/check.h"
+#include "base/hash.h"
+
+/* ---- requests ---- */
+
+static enum err read_put(const struct http_request *http, struct arena *arena, struct rest_call *c,
+                         struct span key, const char **detail)
+{
+    struct kv_op put = { .type = KV_OP_PUT };
+    if (!http_body_is_json(http))
+        return ERR_MEDIA_TYPE;
+    enum err e = conditions_read(http, c, detail);
+    if (e == ERR_OK)
+        e = value_read(http->body, arena, &put.put.value, &put.put.type, &c->why, &c->faults,
+                       detail);
+    if (e != ERR_OK)
+        return e;
+    put.put.key = key;
+    conditions_txn(c, key, put, arena);
+    return ERR_OK;
+}
+
+static enum err read_delete(const struct http_request *http, struct arena *arena,
+                            struct rest_call *c, struct span key, const char **detail)
+{
+    struct kv_op del = { .type = KV_OP_DELETE, .del = { .key = key } };
+    enum err e = conditions_read(http, c, detail);
+    if (e == ERR_OK)
+        conditions_txn(c, key, del, arena);
+    return e;
+}
+
+enum err config_key_read(struct rest_call *c, struct arena *arena, const char **detail)
+{
+    enum err e = part_read(c, arena, &c->key, detail);
+    if (e != ERR_OK)
+        return e;
+    *detail = config_key_validation_error(c->key);
+    return *detail ? ERR_BAD_REQUEST : ERR_OK;
+}
+
+enum err rest_read_config(const struct http_request *http, struct arena *arena, struct rest_call *c,
+                          const char **detail)
+{
+    struct query q;
+    enum err e = query_read(http, arena, c, &q, detail);
+    if (e == ERR_OK)
+        e = config_key_read(c, arena, detail);
+    if (e != ERR_OK)
+        return e;
+    struct span key = config_key(arena, c->environment, c->key);
+    if (c->writes)
+        return read_put(http, arena, c, key, detail);
+    if (c->deletes)
+        return read_delete(http, arena, c, key, detail);
+    c->revision = q.revision;
+    c->has_tag = http_header_find(http, "if-none-match", &c->tag);
+    return labels_read(http, arena, c, detail);
+}
+
+/* ---- lookup with inheritance ---- */
+
+size_t config_levels(struct rest_call *c, const struct kv *kv, struct arena *arena)
+{
+    c->chain[0] = c->environment;
+    return c->own ? 1 : environment_load_chain(kv, c->environment, c->revision, arena, c->chain);
+}
+
+/* Reads from the nearest environment that has the config. If none has it, reads from the requested
+ * environment, so that the result is "not found". If an environment's history at that revision is
+ * compacted, the read fails as compacted. */
+enum err rest_plan_config(struct rest_call *c, const struct kv *kv, struct arena *arena,
+                          const char **detail)
+{
+    (void)detail;
+    if (c->writes || c->deletes)
+        return ERR_OK;
+    struct span own = config_key(arena, c->environment, c->key), key = own;
+    const struct kv_version *v;
+    enum err e = kv_get_kept(kv, own, c->revision, &v);
+    const struct rollout_view *view = view_of_call(c, kv, arena);
+    v = rollout_select_version(view, own, v);
+    size_t levels = e != ERR_OK || v ? 1 : config_levels(c, kv, arena);
+    if (levels > 1 && !environment_chain_is_retained(kv, c->revision, arena, c->chain, levels))
+        return ERR_COMPACTED;
+    for (size_t i = 1; i < levels && e == ERR_OK && !v; i++) {
+        key = config_key(arena, c->chain[i], c->key);
+        e = kv_get_kept(kv, key, c->revision, &v);
+        v = rollout_select_version(view, key, v);
+    }
+    c->request.type = REQUEST_RANGE;
+    c->request.range = (struct kv_range){ .key = e == ERR_OK && !v ? own : key,
+                                          .revision = c->revision,
+                                          .kept = true };
+    return ERR_OK;
+}
+
+/* ---- responses ---- */
+
+static void item_answer(const struct rest_call *call, const struct kv *kv,
+                        const struct rollout_view *view, const struct kv_version *v,
+                        struct span environment, struct span tag, int status, struct arena *arena,
+                        struct http_answer *out)
+{
+    struct config_items *x = config_items_alloc(call, 1, arena);
+    config_item_load(kv, view, v, environment, &x->items[0]);
+    config_items_respond(call, x, status, arena, out);
+    http_answer_add_header(out, "etag", tag);
+}
+
+/* A value with resolved references depends on other configs, so the ETag is a hash of the response
+ * instead of a version. A response that contains a secret has no ETag. */
+static void resolved_answer(const struct rest_call *call, const struct kv *kv,
+                            const struct rollout_view *view, const struct kv_version *v,
+                            struct arena *arena, struct http_answer *out)
+{
+    struct resolving r = { .world = call->world,
+                           .kv = kv,
+                           .arena = arena,
+                           .revision = call->revision,
+                           .view = view,
+                           .secrets = true };
+    struct buf b, tag;
+    struct jsonw w;
+    struct config_item item;
+    config_item_load(kv, view, v, call->environment, &item);
+    enum err e = resolve(&r, item.mark.key, call->environment, kv_value(v), v->type, &item.value);
+    if (e != ERR_OK) {
+        http_build_error(e, r.detail, arena, out);
+        return;
+    }
+    buf_open(&b, arena->alloc);
+    buf_open(&tag, arena->alloc);
+    jsonw_open(&w, &b);
+    config_item_encode(&w, &item);
+    buf_format(&tag, "\"%016llx\"", (unsigned long long)hash_bytes(buf_all(&b), 0));
+    struct span etag = arena_take(arena, &tag);
+    if (call->has_tag && !r.revealed && span_equal(call->tag, etag)) {
+        buf_close(&b);
+        *out = (struct http_answer){ .status = 304 };
+    } else {
+        http_answer_set_body(out, 200, "application/json", &b, arena);
+    }
+    if (r.revealed)
+        http_answer_add_header(out, "cache-control", SPAN("no-store"));
+    else
+        http_answer_add_header(out, "etag", etag);
+}
+
+static void read_answer(const struct rest_call *call, const struct kv *kv,
+                        const struct kv_range_result *r, struct arena *arena,
+                        struct http_answer *out)
+{
+    const struct rollout_view *view = view_of_call(call, kv, arena);
+    const struct kv_version *v =
+        rollout_select_version(view, call->request.range.key, r->n ? r->items[0] : NULL);
+    if (!v) {
+        http_build_error(ERR_CONFIG_NOT_FOUND, NULL, arena, out);
+        return;
+    }
+    struct span from, key;
+    if (call->resolve) {
+        resolved_answer(call, kv, view, v, arena, out);
+        return;
+    }
+    struct rollout_mark mark = rollout_mark(view, v);
+    config_split_key(mark.key, &from, &key);
+    from = span_equal(from, call->environment) ? SPAN_NONE : from;
+    struct span tag = served_tag(mark, from, arena);
+    if (call->has_tag && (span_equal(call->tag, tag) || span_is(call->tag, "*"))) {
+        *out = (struct http_answer){ .status = 304 };
+        http_answer_add_header(out, "etag", tag);
+        return;
+    }
+    item_answer(call, kv, view, v, call->environment, tag, 200, arena, out);
+}
+
+/* Responds to a write whose precondition failed, with the key's current version. */
+static void refused_answer(const struct rest_call *call, const struct kv_range_result *now,
+                           struct arena *arena, struct http_answer *out)
+{
+    int64_t version = now->n ? kv_number(now->items[0]) : 0;
+    bool asked = call->has_version || call->must_exist || call->create_only;
+    if (!asked) { /* an unconditional delete of a missing key */
+        http_build_error(ERR_CONFIG_NOT_FOUND, NULL, arena, out);
+        return;
+    }
+    http_error_with_version(ERR_PRECONDITION, VERSION_NOW, version, arena, out);
+    http_answer_add_header(out, "etag", version_tag(version, SPAN_NONE, arena));
+}
+
+static void written_answer(const struct rest_call *call, const struct kv *kv,
+                           const struct reply *reply, struct arena *arena, struct http_answer *out)
+{
+    const struct kv_txn_result *t = &reply->txn;
+    if (!t->succeeded) {
+        refused_answer(call, &t->ops[0].range, arena, out);
+        return;
+    }
+    if (call->writes) {
+        CHECK(t->n_ops >= 2 && t->ops[1].range.n == 1);
+        const struct kv_version *v = t->ops[1].range.items[0];
+        item_answer(call, kv, NULL, v, SPAN_NONE, version_tag(kv_number(v), SPAN_NONE, arena),
+                    kv_version(v) == 1 ? 201 : 200, arena, out);
+        return;
+    }
+    deletion_answer(call->key, reply->revision, arena, out);
+}
+
+void rest_answer_config(const struct rest_call *call, const struct kv *kv,
+                        const struct reply *reply, struct arena *arena, struct http_answer *out)
+{
+    if (reply->type == REQUEST_TXN)
+        written_answer(call, kv, reply, arena, out);
+    else
+        read_answer(call, kv, &reply->range, arena, out);
+}
+
+enum err rest_author(const struct rest_call *c, struct span author)
+{
+    bool config = c->route == ROUTE_CONFIG && c->writes;
+    return config && author.len > CONFIG_AUTHOR_MAX ? ERR_AUTHOR_LONG : ERR_OK;
+}

@@ -1,0 +1,108 @@
+/* Writes the diff of two values, and the kind and name of a key, as JSON. */
+#include "api/rest/change/change.h"
+#include "base/check.h"
+#include "core/diff/diff.h"
+
+/* Parses the old or new value of a change. Returns NULL if the JSON parser rejects it. */
+static const struct jdoc *tree_of(const struct change_side *s, struct arena *arena)
+{
+    struct jdoc *v;
+    struct jdoc_fault fault;
+    struct buf b;
+    struct jsonw w;
+    buf_open(&b, arena->alloc);
+    jsonw_open(&w, &b);
+    config_write_bare_value(&w, s->value, s->type);
+    struct span text = arena_take(arena, &b);
+    return jdoc_read(text, arena, &v, &fault) == ERR_OK ? v : NULL;
+}
+
+static void op_write(struct jsonw *w, const struct diff_op *o)
+{
+    static const char *const names[] = {
+        [DIFF_ADD] = "add", [DIFF_REMOVE] = "remove", [DIFF_REPLACE] = "replace"
+    };
+    jsonw_object(w);
+    jsonw_put_string(w, "op", names[o->kind]);
+    jsonw_put_text(w, "path", o->path);
+    if (o->from) {
+        jsonw_name(w, "from");
+        config_write_json(w, o->from);
+    }
+    if (o->to) {
+        jsonw_name(w, "to");
+        config_write_json(w, o->to);
+    }
+    jsonw_object_end(w);
+}
+
+static void json_diff(struct jsonw *w, const struct jdoc *from, const struct jdoc *to,
+                      size_t *ops_left, struct arena *arena)
+{
+    struct diff d;
+    diff_json(from, to, *ops_left, arena, &d);
+    *ops_left -= d.n;
+    jsonw_put_array(w, "diff");
+    for (size_t i = 0; i < d.n; i++)
+        op_write(w, &d.ops[i]);
+    jsonw_array_end(w);
+    if (d.more)
+        jsonw_put_bool(w, "truncated", true);
+}
+
+static bool has_lines(struct span s)
+{
+    return s.len && memchr(s.data, '\n', s.len) != NULL;
+}
+
+void change_diff(struct jsonw *w, const struct change_side *from, const struct change_side *to,
+                 size_t *ops_left, struct arena *arena)
+{
+    if (!from->there || !to->there)
+        return; /* a created or deleted value needs no diff */
+    bool lines = config_value_is_text(from->value, from->type) &&
+                 config_value_is_text(to->value, to->type) &&
+                 (has_lines(from->value) || has_lines(to->value));
+    if (lines) {
+        struct buf b;
+        buf_open(&b, w->out->alloc);
+        diff_text(from->value, to->value, arena, &b);
+        jsonw_put_text(w, "text", buf_all(&b));
+        buf_close(&b);
+        return;
+    }
+    const struct jdoc *a = tree_of(from, arena), *b = tree_of(to, arena);
+    if (a && b)
+        json_diff(w, a, b, ops_left, arena);
+}
+
+/* ---- names ---- */
+
+static const struct {
+    enum keys_name keys;
+    const char *kind;
+    bool environment; /* the key starts with an environment name */
+} kinds[] = { { KEYS_CONFIG, "config", true },
+              { KEYS_FLAG, "flag", true },
+              { KEYS_FLAGSET, "flagset", false },
+              { KEYS_ENV, "environment", false } };
+
+void change_name_write(struct jsonw *w, struct span key)
+{
+    const char *kind = "key";
+    struct span rest = key, environment = SPAN_NONE;
+    for (size_t i = 0; i < sizeof(kinds) / sizeof(kinds[0]); i++) {
+        if (!span_starts(key, keys_prefix(kinds[i].keys)))
+            continue;
+        kind = kinds[i].kind;
+        rest = span_from(key, keys_prefix(kinds[i].keys).len);
+        const uint8_t *slash = rest.len ? memchr(rest.data, '/', rest.len) : NULL;
+        if (kinds[i].environment && slash) {
+            environment = span_of(rest.data, (size_t)(slash - rest.data));
+            rest = span_from(rest, environment.len + 1);
+        }
+    }
+    jsonw_put_string(w, "kind", kind);
+    jsonw_put_text_if_set(w, "environment", environment);
+    jsonw_put_text(w, "key", rest);
+}

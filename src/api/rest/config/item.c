@@ -1,0 +1,163 @@
+/* Encodes a config as JSON. Its metadata is collected first, so that a network thread can encode it
+ * without accessing the store's index. */
+#include "api/rest/config/item.h"
+#include "base/check.h"
+
+enum {
+    ITEM_BYTES = 320,  /* maximum size of an encoded item, excluding its strings and value */
+    PAGE_BYTES = 96,   /* maximum size of the JSON fields around a page of items */
+    ESCAPED_BYTES = 6, /* maximum size of one byte after JSON escaping */
+};
+
+void config_item_load(const struct kv *kv, const struct rollout_view *view,
+                      const struct kv_version *v, struct span environment, struct config_item *out)
+{
+    CHECK(v->type < KV_TYPE_COUNT && !v->tombstone);
+    *out = (struct config_item){ .mark = rollout_mark(view, v),
+                                 .environment = environment,
+                                 .value = kv_value(v),
+                                 .type = v->type,
+                                 .revision = v->mod_revision,
+                                 .updated_ms = kv_updated_ms(v),
+                                 .updated_by = kv_author(kv, v) };
+    if (out->mark.staged)
+        return;
+    out->why = change_log_of_version(kv, v);
+    out->has_birth = kv_born(kv, v, &out->created_ms, &out->created_by);
+}
+
+void mark_write(struct jsonw *w, struct rollout_mark mark)
+{
+    jsonw_put_number(w, "version", mark.number);
+    if (mark.id) {
+        jsonw_put_number(w, "rollout", mark.id);
+        jsonw_put_bool(w, "staged", mark.staged);
+    }
+}
+
+void config_item_encode(struct jsonw *w, const struct config_item *i)
+{
+    struct span own, key;
+    config_split_key(i->mark.key, &own, &key);
+    jsonw_object(w);
+    jsonw_put_text(w, "key", key);
+    jsonw_put_text(w, "environment", i->environment.len ? i->environment : own);
+    if (i->environment.len && !span_equal(i->environment, own))
+        jsonw_put_text(w, "from", own);
+    config_write_value_and_type(w, i->value, i->type);
+    jsonw_put_string_if_set(w, "unresolved", i->unresolved);
+    mark_write(w, i->mark);
+    jsonw_put_number(w, "revision", i->revision);
+    jsonw_put_time(w, "updated_at", i->updated_ms);
+    jsonw_put_text(w, "updated_by", i->updated_by.len ? i->updated_by : SPAN("anonymous"));
+    if (i->has_birth) {
+        jsonw_put_time(w, "created_at", i->created_ms);
+        jsonw_put_text(w, "created_by", i->created_by.len ? i->created_by : SPAN("anonymous"));
+    }
+    jsonw_put_text_if_set(w, "change_log", i->why);
+    jsonw_object_end(w);
+}
+
+void config_item_load_and_encode(struct jsonw *w, const struct kv *kv,
+                                 const struct rollout_view *view, const struct kv_version *v,
+                                 struct span environment)
+{
+    struct config_item item;
+    config_item_load(kv, view, v, environment, &item);
+    config_item_encode(w, &item);
+}
+
+/* ---- responses ---- */
+
+static void write_items(const struct deferred *d, struct arena *scratch, struct buf *out)
+{
+    const struct config_items *x = (const struct config_items *)d;
+    struct jsonw w;
+    size_t start = out->len;
+    (void)scratch;
+    jsonw_open(&w, out);
+    if (!x->is_page) {
+        buf_room(out, ITEM_BYTES + x->items[0].value.len);
+        config_item_encode(&w, &x->items[0]);
+        return;
+    }
+    jsonw_object(&w);
+    jsonw_put_array(&w, "items");
+    for (size_t i = 0; i < x->n && out->len - start <= x->bytes_max; i++)
+        config_item_encode(&w, &x->items[i]);
+    jsonw_array_end(&w);
+    jsonw_put_number(&w, "revision", x->revision);
+    jsonw_put_text_if_set(&w, "next_page_token", x->next_page_token);
+    jsonw_object_end(&w);
+}
+
+/* Returns the arena for a deferred response, or NULL. Resolved values are never deferred, because
+ * they do not live in the store and may contain secrets. */
+static struct arena *deferred_arena(const struct rest_call *call)
+{
+    return call->resolve ? NULL : call->outbound;
+}
+
+struct config_items *config_items_alloc(const struct rest_call *call, size_t n, struct arena *arena)
+{
+    struct config_items *x = arena_alloc(deferred_arena(call) ? deferred_arena(call) : arena,
+                                         sizeof(*x) + n * sizeof(x->items[0]));
+    *x = (struct config_items){ .deferred = { .write = write_items },
+                                .bytes_max = SIZE_MAX,
+                                .n = n };
+    return x;
+}
+
+static size_t max_encoded_size(const struct config_item *i)
+{
+    size_t texts = i->mark.key.len + i->updated_by.len + i->created_by.len + i->why.len;
+    bool escaped = i->type == KV_STRING || i->type == KV_BYTES;
+    return ITEM_BYTES + i->environment.len + ESCAPED_BYTES * texts +
+           (escaped ? ESCAPED_BYTES : 1) * i->value.len;
+}
+
+/* Copies the strings of the response that do not live in the store into the arena. All items share
+ * one environment name. */
+static void detach(struct config_items *x, struct arena *arena)
+{
+    struct span environment = x->n ? arena_copy(arena, x->items[0].environment) : SPAN_NONE;
+    if (x->next_page_token.len)
+        x->next_page_token = arena_copy(arena, x->next_page_token);
+    x->deferred.bytes = PAGE_BYTES + x->next_page_token.len;
+    for (struct config_item *i = x->items; i < x->items + x->n; i++) {
+        i->environment = environment;
+        if (i->mark.staged) /* the key points into the rollout's plan */
+            i->mark.key = arena_copy(arena, i->mark.key);
+        x->deferred.bytes += max_encoded_size(i);
+    }
+}
+
+void rest_respond_page_if_fits(const struct rest_call *call, struct buf *body, struct arena *arena,
+                               struct http_answer *out)
+{
+    if (body->len <= call->answer_bytes_max) {
+        http_answer_set_body(out, 200, "application/json", body, arena);
+        return;
+    }
+    buf_close(body);
+    http_build_error(ERR_ANSWER_TOO_LARGE, NULL, arena, out);
+}
+
+void config_items_respond(const struct rest_call *call, struct config_items *x, int status,
+                          struct arena *arena, struct http_answer *out)
+{
+    if (deferred_arena(call))
+        detach(x, deferred_arena(call));
+    if (deferred_arena(call) && x->deferred.bytes <= call->outbound_bytes_max) {
+        http_answer_set_deferred(out, status, "application/json", &x->deferred);
+        return;
+    }
+    struct buf b;
+    buf_open(&b, arena->alloc);
+    x->bytes_max = call->answer_bytes_max;
+    write_items(&x->deferred, arena, &b);
+    if (x->is_page)
+        rest_respond_page_if_fits(call, &b, arena, out);
+    else
+        http_answer_set_body(out, status, "application/json", &b, arena);
+}

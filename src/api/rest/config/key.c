@@ -1,0 +1,242 @@
+/* REST API for plain keys, where the request body is the raw value. Keys under "confman/" are
+ * reserved for the server and have their own routes. */
+#include "api/rest/rest_int.h"
+#include "base/format.h"
+#include "base/text.h"
+#include "api/rest/config/item.h"
+#include "wire/protobuf/protobuf.h"
+
+#define RESERVED "confman/"
+#define RESERVED_END "confman0" /* the first key after the reserved prefix */
+
+/* ---- requests ---- */
+
+static const char *key_error(struct span key)
+{
+    if (!key.len)
+        return "the key is empty";
+    if (span_starts(key, SPAN(RESERVED)))
+        return "keys below confman/ are the server's own: they have routes such as /v1/config";
+    for (size_t i = 0; i < key.len; i++)
+        if (key.data[i] < 0x20 || key.data[i] == 0x7f)
+            return "the key has a control character: /v3/kv takes any bytes";
+    return utf8_valid(key) ? NULL : "the key is not UTF-8: /v3/kv takes any bytes";
+}
+
+/* Parses a lease ID: hexadecimal as the CLI prints it or, beyond 16 digits, decimal as in
+ * /v3/lease. */
+static bool lease_read(struct span s, int64_t *out)
+{
+    uint64_t id;
+    if (s.len > 16)
+        return number_read(s, out) && *out > 0;
+    if (!hex_parse_u64(s, &id))
+        return false;
+    *out = (int64_t)id;
+    return *out > 0;
+}
+
+static enum err read_put_or_delete(const struct http_request *http, const struct query *q,
+                                   struct rest_call *c, struct arena *arena, const char **detail)
+{
+    struct kv_op op = { .type = KV_OP_DELETE, .del = { .key = c->key } };
+    enum err e = conditions_read(http, c, detail);
+    if (e != ERR_OK)
+        return e;
+    if (c->writes)
+        op = (struct kv_op){ .type = KV_OP_PUT,
+                             .put = { .key = c->key, .value = arena_copy(arena, http->body) } };
+    if (q->lease.len && (c->deletes || !lease_read(q->lease, &op.put.lease)))
+        return http_refuse(detail, ERR_BAD_REQUEST,
+                           c->deletes ? "a lease is for puts" : "lease must be the ID of a lease");
+    conditions_txn(c, c->key, op, arena);
+    return ERR_OK;
+}
+
+/* Plain keys have no environment and no references, so those parameters are rejected. */
+static enum err read_query(const struct http_request *http, struct arena *arena,
+                           struct rest_call *c, struct query *q, const char **detail)
+{
+    enum err e = query_read(http, arena, c, q, detail);
+    if (e == ERR_OK && (c->own || c->resolve || !span_is(c->environment, "default")))
+        return http_refuse(detail, ERR_BAD_REQUEST, "plain keys are of no environment");
+    return e;
+}
+
+enum err rest_read_key(const struct http_request *http, struct arena *arena, struct rest_call *c,
+                       const char **detail)
+{
+    struct query q;
+    enum err e = read_query(http, arena, c, &q, detail);
+    if (e == ERR_OK)
+        e = part_read(c, arena, &c->key, detail);
+    if (e == ERR_OK && (*detail = key_error(c->key)) != NULL)
+        e = ERR_BAD_REQUEST;
+    if (e != ERR_OK)
+        return e;
+    if (c->writes || c->deletes)
+        return read_put_or_delete(http, &q, c, arena, detail);
+    c->has_tag = http_header_find(http, "if-none-match", &c->tag);
+    c->request.type = REQUEST_RANGE;
+    c->request.range = (struct kv_range){ .key = c->key, .revision = q.revision };
+    return ERR_OK;
+}
+
+/* ---- lists, which skip the reserved keys ---- */
+
+static struct kv_op range_op(const struct rest_call *c, struct span from, struct span end)
+{
+    struct kv_range r = {
+        .key = from, .range_end = end, .limit = c->limit, .revision = c->revision, .page = true
+    };
+    return (struct kv_op){ .type = KV_OP_RANGE, .range = r };
+}
+
+static struct span next_key(struct span key, struct arena *arena)
+{
+    uint8_t *next = arena_alloc(arena, key.len + 1);
+    memcpy(next, key.data, key.len);
+    next[key.len] = 0;
+    return span_of(next, key.len + 1);
+}
+
+enum err rest_read_keys(const struct http_request *http, struct arena *arena, struct rest_call *c,
+                        const char **detail)
+{
+    struct query q;
+    enum err e = read_query(http, arena, c, &q, detail);
+    struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, 2);
+    size_t n = 0;
+    if (e != ERR_OK)
+        return e;
+    c->limit = q.limit ? q.limit : REST_PAGE_DEFAULT;
+    c->revision = q.revision;
+    if (q.page_token.len && (!page_token_read(q.page_token, arena, &c->revision, &c->after) ||
+                             !span_starts(c->after, q.prefix)))
+        return http_refuse(detail, ERR_BAD_REQUEST,
+                           "page_token is not one that was given out for this list");
+    if (span_starts(q.prefix, SPAN(RESERVED)))
+        return http_refuse(detail, ERR_BAD_REQUEST, key_error(q.prefix));
+    struct span end = q.prefix.len ? kv_prefix_end(q.prefix, arena) : SPAN("\0");
+    struct span from = c->after.len   ? next_key(c->after, arena)
+                       : q.prefix.len ? q.prefix
+                                      : SPAN("\0");
+    bool around = span_starts(SPAN(RESERVED), q.prefix);
+    if (!around || span_compare(from, SPAN(RESERVED)) < 0)
+        ops[n++] = range_op(c, from, around ? SPAN(RESERVED) : end);
+    if (around)
+        ops[n++] = range_op(
+            c, span_compare(from, SPAN(RESERVED_END)) > 0 ? from : SPAN(RESERVED_END), end);
+    c->request.type = REQUEST_TXN;
+    c->request.txn = (struct kv_txn){ .success = ops, .n_success = n };
+    return ERR_OK;
+}
+
+/* ---- responses ---- */
+
+static void write_metadata(struct jsonw *w, const struct kv *kv, const struct kv_version *v)
+{
+    struct span by = kv_author(kv, v);
+    jsonw_put_number(w, "version", kv_version(v));
+    jsonw_put_number(w, "revision", v->mod_revision);
+    if (kv_lease(v))
+        write_id(w, "lease", (uint64_t)kv_lease(v));
+    jsonw_put_time(w, "updated_at", kv_updated_ms(v));
+    jsonw_put_text(w, "updated_by", by.len ? by : SPAN("anonymous"));
+}
+
+static void written_answer(const struct rest_call *call, const struct kv *kv,
+                           const struct reply *reply, struct arena *arena, struct http_answer *out)
+{
+    const struct kv_txn_result *t = &reply->txn;
+    struct buf b;
+    struct jsonw w;
+    if (!t->succeeded) {
+        const struct kv_range_result *now = &t->ops[0].range;
+        int64_t version = now->n ? kv_version(now->items[0]) : 0;
+        if (call->has_version || call->must_exist || call->create_only)
+            http_error_with_version(ERR_PRECONDITION, VERSION_NOW, version, arena, out);
+        else
+            http_build_error(ERR_NOT_FOUND, "there is no such key", arena, out);
+        return;
+    }
+    if (call->deletes) {
+        deletion_answer(call->key, reply->revision, arena, out);
+        return;
+    }
+    const struct kv_version *v = t->ops[1].range.items[0];
+    buf_open(&b, arena->alloc);
+    jsonw_open(&w, &b);
+    jsonw_object(&w);
+    jsonw_put_text(&w, "key", call->key);
+    if (v->type != KV_BYTES) /* the body was an operation on a typed key; return its result */
+        config_write_value_and_type(&w, kv_value(v), v->type);
+    write_metadata(&w, kv, v);
+    jsonw_object_end(&w);
+    http_answer_set_body(out, kv_version(v) == 1 ? 201 : 200, "application/json", &b, arena);
+    http_answer_add_header(out, "etag", version_tag(kv_version(v), SPAN_NONE, arena));
+}
+
+static struct span decimal(int64_t v, struct arena *arena)
+{
+    return arena_format_span(arena, "%lld", (long long)v);
+}
+
+void rest_answer_key(const struct rest_call *call, const struct kv *kv, const struct reply *reply,
+                     struct arena *arena, struct http_answer *out)
+{
+    if (reply->type == REQUEST_TXN) {
+        written_answer(call, kv, reply, arena, out);
+        return;
+    }
+    if (!reply->range.n) {
+        http_build_error(ERR_NOT_FOUND, "there is no such key", arena, out);
+        return;
+    }
+    const struct kv_version *v = reply->range.items[0];
+    struct span tag = version_tag(kv_version(v), SPAN_NONE, arena);
+    bool same = call->has_tag && (span_equal(call->tag, tag) || span_is(call->tag, "*"));
+    *out = (struct http_answer){ .status = same ? 304 : 200 };
+    http_answer_add_header(out, "etag", tag);
+    http_answer_add_header(out, "x-confman-revision", decimal(v->mod_revision, arena));
+    if (same)
+        return;
+    out->body = arena_copy(arena, kv_value(v));
+    http_answer_add_header(out, "content-type",
+                           utf8_valid(out->body) ? SPAN("text/plain; charset=utf-8")
+                                                 : SPAN("application/octet-stream"));
+}
+
+void rest_answer_keys(const struct rest_call *call, const struct kv *kv, const struct reply *reply,
+                      struct arena *arena, struct http_answer *out)
+{
+    const struct kv_txn_result *t = &reply->txn;
+    int64_t revision = call->revision > 0 ? call->revision : reply->revision, told = 0;
+    const struct kv_version *last = NULL;
+    bool more = false;
+    struct buf b;
+    struct jsonw w;
+    buf_open(&b, arena->alloc);
+    jsonw_open(&w, &b);
+    jsonw_object(&w);
+    jsonw_put_array(&w, "items");
+    for (size_t i = 0; i < t->n_ops; i++) {
+        const struct kv_range_result *r = &t->ops[i].range;
+        for (size_t k = 0; k < r->n && told < call->limit && b.len <= call->answer_bytes_max;
+             k++, told++) {
+            last = r->items[k];
+            jsonw_object(&w);
+            jsonw_put_text(&w, "key", kv_key(last));
+            config_write_value_and_type(&w, kv_value(last), last->type);
+            write_metadata(&w, kv, last);
+            jsonw_object_end(&w);
+        }
+        more = more || r->more || (r->n && last != r->items[r->n - 1]);
+    }
+    jsonw_array_end(&w);
+    jsonw_put_number(&w, "revision", revision);
+    if (more && last)
+        jsonw_put_text(&w, "next_page_token", page_token(revision, kv_key(last), arena));
+    jsonw_object_end(&w);
+    rest_respond_page_if_fits(call, &b, arena, out);
+}

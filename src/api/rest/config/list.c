@@ -1,0 +1,205 @@
+/* REST API for listing configs, including inherited ones, by merging a page from each
+ * environment. */
+#include "api/rest/config/item.h"
+#include "api/rest/change/change.h"
+#include "base/check.h"
+
+enum err rest_read_configs(const struct http_request *http, struct arena *arena,
+                           struct rest_call *c, const char **detail)
+{
+    struct query q;
+    enum err e = query_read(http, arena, c, &q, detail);
+    if (e == ERR_OK)
+        e = labels_read(http, arena, c, detail);
+    if (e != ERR_OK)
+        return e;
+    c->prefix = q.prefix;
+    c->limit = q.limit ? q.limit : REST_PAGE_DEFAULT;
+    c->revision = q.revision;
+    *detail = "page_token is not one that was given out for this list";
+    return !q.page_token.len || (page_token_read(q.page_token, arena, &c->revision, &c->after) &&
+                                 span_starts(c->after, q.prefix))
+               ? ERR_OK
+               : ERR_BAD_REQUEST;
+}
+
+static struct kv_range list_of(const struct rest_call *c, struct span environment,
+                               struct arena *arena)
+{
+    struct span prefix = config_key(arena, environment, c->prefix), from = prefix;
+    if (c->after.len) { /* start after the last key of the previous page */
+        struct span after = config_key(arena, environment, c->after);
+        uint8_t *next = arena_alloc(arena, after.len + 1);
+        memcpy(next, after.data, after.len);
+        next[after.len] = 0;
+        from = span_of(next, after.len + 1);
+    }
+    return (struct kv_range){ .key = from,
+                              .range_end = kv_prefix_end(prefix, arena),
+                              .limit = c->limit,
+                              .revision = c->revision,
+                              .page = true,
+                              .kept = true };
+}
+
+/* Plans one range read per environment in the inheritance chain. One page from each environment is
+ * enough to build a complete merged page. */
+enum err rest_plan_configs(struct rest_call *c, const struct kv *kv, struct arena *arena,
+                           const char **detail)
+{
+    (void)detail;
+    c->levels = config_levels(c, kv, arena);
+    if (c->levels > 1 &&
+        !environment_chain_is_retained(kv, c->revision, arena, c->chain, c->levels))
+        return ERR_COMPACTED;
+    const struct rollout_view *view = view_of_call(c, kv, arena);
+    bool merges = c->levels > 1 || view;
+    struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, c->levels);
+    for (size_t i = 0; i < c->levels; i++) {
+        ops[i].type = KV_OP_RANGE;
+        ops[i].range = list_of(c, c->chain[i], arena);
+        ops[i].range.limit += merges; /* one extra item shows whether more follow */
+        ops[i].range.limit += (int64_t)rollout_count_staged_deletes(view);
+    }
+    if (!merges) {
+        c->request.type = REQUEST_RANGE;
+        c->request.range = ops[0].range;
+        return ERR_OK;
+    }
+    c->request.type = REQUEST_TXN;
+    c->request.txn = (struct kv_txn){ .success = ops, .n_success = c->levels };
+    return ERR_OK;
+}
+
+/* ---- responses ---- */
+
+static struct span own_key(const struct kv_version *v)
+{
+    struct span environment, key;
+    rollout_split_key(kv_key(v), &environment, &key);
+    return key;
+}
+
+void configs_merge(const struct kv_txn_result *t, size_t limit, struct arena *arena,
+                   struct kv_range_result *out)
+{
+    size_t at[ENVIRONMENT_LEVELS_MAX] = { 0 };
+    CHECK(t->n_ops <= ENVIRONMENT_LEVELS_MAX);
+    *out =
+        (struct kv_range_result){ .items = ARENA_ARRAY(arena, const struct kv_version *, limit) };
+    for (;;) {
+        const struct kv_version *least = NULL;
+        for (size_t i = 0; i < t->n_ops; i++) {
+            const struct kv_range_result *r = &t->ops[i].range;
+            if (at[i] < r->n &&
+                (!least || span_compare(own_key(r->items[at[i]]), own_key(least)) < 0))
+                least = r->items[at[i]];
+        }
+        out->more = least != NULL;
+        if (!least || out->n == limit)
+            break;
+        out->items[out->n++] = least;
+        for (size_t i = 0; i < t->n_ops; i++) {
+            const struct kv_range_result *r = &t->ops[i].range;
+            at[i] += at[i] < r->n && span_equal(own_key(r->items[at[i]]), own_key(least));
+        }
+    }
+    for (size_t i = 0; i < t->n_ops; i++)
+        out->more = out->more || t->ops[i].range.more;
+}
+
+struct kv_txn_result configs_served(const struct rest_call *call, const struct rollout_view *view,
+                                    const struct kv_txn_result *found, struct arena *arena)
+{
+    struct kv_txn_result out = *found;
+    if (!view)
+        return out;
+    out.ops = ARENA_ARRAY(arena, struct kv_op_result, found->n_ops);
+    for (size_t i = 0; i < found->n_ops; i++) {
+        out.ops[i] = found->ops[i];
+        rollout_apply_view_to_range(view, &call->request.txn.success[i].range, arena,
+                                    &out.ops[i].range);
+    }
+    return out;
+}
+
+/* Returns the configs in the reply to a list request, merged across environments. */
+const struct kv_range_result *configs_found(const struct rest_call *call, const struct reply *reply,
+                                            struct arena *arena)
+{
+    if (reply->type != REQUEST_TXN)
+        return &reply->range;
+    struct kv_range_result *merged = ARENA_NEW(arena, struct kv_range_result);
+    configs_merge(&reply->txn, (size_t)call->limit, arena, merged);
+    return merged;
+}
+
+/* A page of configs with resolved references ends once resolving has processed this many bytes,
+ * even if the page is not full. */
+enum { RESOLVED_PAGE_BYTES = 4 << 20 };
+
+struct list_failure {
+    enum err err;
+    const char *detail;
+};
+
+/* Fills in the items and sets page->n. Returns true if they contain a secret. The whole list fails
+ * if an external Vault fails, so that clients keep their current values. It also fails on any
+ * resolution error if the response format cannot mark a single item. */
+static bool items_gather(const struct rest_call *call, const struct kv *kv,
+                         const struct rollout_view *view, const struct kv_range_result *range,
+                         struct arena *arena, struct config_items *page,
+                         struct list_failure *failure)
+{
+    size_t work = 0;
+    struct resolving r = { .world = call->world,
+                           .kv = kv,
+                           .arena = arena,
+                           .revision = call->revision,
+                           .view = view,
+                           .secrets = true };
+    for (page->n = 0; page->n < range->n && work < RESOLVED_PAGE_BYTES; page->n++) {
+        const struct kv_version *v = range->items[page->n];
+        struct config_item *item = &page->items[page->n];
+        struct span value;
+        config_item_load(kv, view, v, call->environment, item);
+        if (!call->resolve)
+            continue;
+        enum err e = resolve(&r, item->mark.key, call->environment, kv_value(v), v->type, &value);
+        if (e == ERR_OK)
+            item->value = value;
+        else
+            item->unresolved = r.detail;
+        if (e == ERR_PROVIDER)
+            *failure = (struct list_failure){ e, r.detail };
+        else if (e != ERR_OK && call->resolves_all && failure->err == ERR_OK)
+            *failure = (struct list_failure){ err_http(e) == 404 ? ERR_REFERENCE_UNKNOWN : e,
+                                              resolve_error_message(&r, item->mark.key,
+                                                                    call->environment, arena) };
+        work += resolve_reset_limits(&r);
+    }
+    return r.revealed;
+}
+
+void rest_answer_configs(const struct rest_call *call, const struct kv *kv,
+                         const struct reply *reply, struct arena *arena, struct http_answer *out)
+{
+    int64_t revision = call->revision > 0 ? call->revision : reply->revision;
+    const struct rollout_view *view = view_of_call(call, kv, arena);
+    struct reply served = *reply;
+    if (reply->type == REQUEST_TXN)
+        served.txn = configs_served(call, view, &reply->txn, arena);
+    const struct kv_range_result *r = configs_found(call, &served, arena);
+    struct config_items *x = config_items_alloc(call, r->n, arena);
+    struct list_failure failure = { ERR_OK, NULL };
+    bool revealed = items_gather(call, kv, view, r, arena, x, &failure);
+    x->is_page = true;
+    x->revision = revision;
+    if (r->more || x->n < r->n)
+        x->next_page_token = page_token(revision, own_key(r->items[x->n - 1]), arena);
+    config_items_respond(call, x, 200, arena, out);
+    if (failure.err != ERR_OK)
+        http_build_error(failure.err, failure.detail, arena, out);
+    if (revealed)
+        http_answer_add_header(out, "cache-control", SPAN("no-store"));
+}

@@ -1,0 +1,92 @@
+/* Service registry changes in a transaction: the kinds register, deregister and maintenance, with
+ * the same fields as those routes. node/discovery plans them, because it knows the caller's
+ * address. */
+#include "api/rest/change/change.h"
+#include "base/check.h"
+
+static const struct {
+    const char *kind;
+    enum service_verb verb;
+} kinds[] = { { CHANGE_REGISTER, SERVICE_REGISTER },
+              { CHANGE_DEREGISTER, SERVICE_DEREGISTER },
+              { CHANGE_MAINTENANCE, SERVICE_MAINTAIN } };
+
+static enum service_verb verb_of(const struct jdoc *item)
+{
+    const struct jdoc *kind = jdoc_member(item, SPAN("kind"));
+    size_t i = 0;
+    while (!span_is(kind->text, kinds[i].kind))
+        i++;
+    return kinds[i].verb;
+}
+
+/* Saves the validation errors, to be reported together with those of the other changes. */
+static void save_errors(struct change_set *c, size_t at, const struct config_faults *faults,
+                        struct arena *arena)
+{
+    struct service_changes *s = c->services;
+    for (size_t i = 0; i < faults->n && s->n_faults < CHANGE_FAULTS_MAX; i++) {
+        /* Skips the leading slash. */
+        const char *member = arena_text(arena, span_from(faults->items[i].pointer, 1));
+        s->faults[s->n_faults++] =
+            (struct change_error){ ERR_BAD_REQUEST,
+                                   change_format_json_pointer(c, at, member, arena),
+                                   arena_text(arena, faults->items[i].message), -1 };
+    }
+}
+
+static enum err plan(struct change_set *c, const struct kv *kv, struct arena *arena)
+{
+    const struct service_changes *s = c->services;
+    enum err e = change_set_plan_from_list(c, kv, arena);
+    for (size_t i = 0; i < s->n_faults; i++)
+        change_error(c, s->faults[i].err, s->faults[i].pointer, s->faults[i].detail);
+    for (size_t i = 0; i < s->n; i++)
+        if (s->items[i].detail)
+            change_error(c, s->items[i].err, s->items[i].pointer, s->items[i].detail);
+    return e;
+}
+
+void service_changes_read(struct change_set *c, struct arena *arena)
+{
+    size_t n = 0;
+    for (size_t i = 0; i < c->list->n; i++)
+        n += change_is_service(&c->list->items[i]);
+    if (!n)
+        return;
+    struct service_changes *s = ARENA_NEW(arena, struct service_changes);
+    s->items = ARENA_ARRAY(arena, struct service_change, n);
+    c->services = s;
+    c->plan = plan;
+    for (size_t i = 0; i < c->list->n; i++) {
+        const struct jdoc *item = &c->list->items[i];
+        struct config_faults faults = { .n = 0 };
+        if (!change_is_service(item))
+            continue;
+        s->items[s->n++] =
+            (struct service_change){ .ask =
+                                         service_change_read(item, verb_of(item), arena, &faults),
+                                     .pointer = change_format_json_pointer(c, i, NULL, arena) };
+        save_errors(c, i, &faults, arena);
+    }
+}
+
+void service_changes_write(struct jsonw *w, const struct change_set *c, struct arena *arena)
+{
+    const struct service_changes *s = c->services;
+    if (!s)
+        return;
+    jsonw_put_array(w, "services");
+    for (size_t i = 0; i < s->n; i++) {
+        const struct service_ask *a = s->items[i].ask;
+        size_t k = 0;
+        while (kinds[k].verb != a->verb)
+            k++;
+        jsonw_object(w);
+        jsonw_put_string(w, "kind", kinds[k].kind);
+        jsonw_put_text(w, "instance_id", rest_service_id(a, arena));
+        jsonw_put_bool(w, "changed", s->items[i].changes);
+        jsonw_object_end(w);
+    }
+    jsonw_array_end(w);
+}
