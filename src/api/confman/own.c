@@ -312,7 +312,7 @@ static void copy_data(struct jsonw *w, const struct jdoc *data)
 
 static void copy_member(struct jsonw *w, const struct jdoc *object, const struct jdoc *v)
 {
-    const struct jdoc *type = jdoc_member(object, SPAN("type"));
+    const struct jdoc *type = jdoc_get(object, "type");
     bool from = span_is(v->name, "from");
     jsonw_key(w, from ? SPAN("inherited_from") : v->name);
     if (span_is(v->name, "value") && type)
@@ -376,22 +376,17 @@ static int code_of(int status, const struct jdoc *code)
     return status == 404 ? 5 : status < 500 ? 3 : 13;
 }
 
-static bool is_text(const struct jdoc *v)
-{
-    return v && v->type == JDOC_STRING;
-}
-
 int own_error_to_grpc(int status, struct span problem, struct arena *arena, const char **text)
 {
     struct jdoc *doc;
     struct jdoc_fault fault;
     *text = "refused";
-    if (jdoc_read(problem, arena, &doc, &fault) != ERR_OK || doc->type != JDOC_OBJECT)
+    if (jdoc_read(problem, arena, &doc, &fault) != ERR_OK)
         return code_of(status, NULL);
-    const struct jdoc *code = jdoc_member(doc, SPAN("code"));
-    const struct jdoc *detail = jdoc_member(doc, SPAN("detail"));
-    const struct jdoc *title = jdoc_member(doc, SPAN("title"));
-    if (is_text(detail) || is_text(title))
-        *text = arena_text(arena, is_text(detail) ? detail->text : title->text);
-    return code_of(status, is_text(code) ? code : NULL);
+    const struct jdoc *code = jdoc_get_typed(doc, "code", JDOC_STRING);
+    const struct jdoc *detail = jdoc_get_typed(doc, "detail", JDOC_STRING);
+    const struct jdoc *title = jdoc_get_typed(doc, "title", JDOC_STRING);
+    if (detail || title)
+        *text = arena_text(arena, detail ? detail->text : title->text);
+    return code_of(status, code);
 }

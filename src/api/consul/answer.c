@@ -66,13 +66,6 @@ static const struct catalog_instance *find_caller_instance(const struct telling 
     return i && is_visible(t, i) ? i : NULL;
 }
 
-static struct span hex(struct telling *t, uint64_t value)
-{
-    char out[17];
-    snprintf(out, sizeof(out), "%016llx", (unsigned long long)value);
-    return arena_copy(t->arena, span_of(out, 16));
-}
-
 static void answer_agent_service(struct telling *t)
 {
     struct shown s;
@@ -86,8 +79,9 @@ static void answer_agent_service(struct telling *t)
     size_t from = t->w.out->len;
     jsonw_object(&t->w);
     element_write_service_fields(t, &s, true);
-    struct span hash = hex(t, hash_bytes(span_from(buf_all(t->w.out), from), 0));
-    element_write_text(t, "ContentHash", hash);
+    unsigned long long sum = hash_bytes(span_from(buf_all(t->w.out), from), 0);
+    struct span hash = arena_format_span(t->arena, "%016llx", sum);
+    jsonw_put_text(&t->w, "ContentHash", hash);
     jsonw_object_end(&t->w);
     http_answer_add_header(t->out, "x-consul-contenthash", hash);
 }
@@ -97,8 +91,8 @@ static void write_instance_health(struct telling *t, const struct catalog_instan
     struct shown s;
     show(t, i, &s);
     jsonw_object(&t->w);
-    element_write_text(t, "AggregatedStatus",
-                       span_text(catalog_status_text(catalog_instance_status(i))));
+    jsonw_put_text(&t->w, "AggregatedStatus",
+                   span_text(catalog_status_text(catalog_instance_status(i))));
     jsonw_name(&t->w, "Service");
     element_write_service(t, &s, true);
     element_write_all_checks(t, &s, false);
@@ -244,15 +238,15 @@ static void write_catalog_service(struct telling *t, const struct shown *s)
     const struct catalog_record *r = &s->record;
     jsonw_object(&t->w);
     element_write_node_fields(t, s->agent, "NodeMeta");
-    element_write_text(t, "ServiceKind", r->kind);
-    element_write_text(t, "ServiceID", s->id);
-    element_write_text(t, "ServiceName", r->name);
-    element_write_tags(t, "ServiceTags", r);
-    element_write_text(t, "ServiceAddress", r->address.len ? r->address : s->agent->text);
+    jsonw_put_text(&t->w, "ServiceKind", r->kind);
+    jsonw_put_text(&t->w, "ServiceID", s->id);
+    jsonw_put_text(&t->w, "ServiceName", r->name);
+    jsonw_put_texts(&t->w, "ServiceTags", r->tags, r->n_tags);
+    jsonw_put_text(&t->w, "ServiceAddress", r->address.len ? r->address : s->agent->text);
     element_write_tagged_addresses(t, "ServiceTaggedAddresses", r);
     element_write_weights(t, "ServiceWeights", r);
     element_write_meta(t, "ServiceMeta", r);
-    element_write_number(t, "ServicePort", r->port);
+    jsonw_put_number(&t->w, "ServicePort", r->port);
     jsonw_put_bool(&t->w, "ServiceEnableTagOverride", r->tag_override);
     element_write_indexes(t, s->created, s->modified);
     jsonw_object_end(&t->w);
@@ -525,21 +519,21 @@ static void answer_datacenters(struct telling *t)
 static void write_member(struct telling *t, const struct consul_member *m)
 {
     jsonw_object(&t->w);
-    element_write_text(t, "Name", m->place.name);
-    element_write_text(t, "Addr", m->place.address);
-    element_write_number(t, "Port", m->place.port);
+    jsonw_put_text(&t->w, "Name", m->place.name);
+    jsonw_put_text(&t->w, "Addr", m->place.address);
+    jsonw_put_number(&t->w, "Port", m->place.port);
     jsonw_put_object(&t->w, "Tags");
-    element_write_text(t, "role", SPAN("consul"));
-    element_write_text(t, "dc", t->view->datacenter);
-    element_write_text(t, "build", SPAN(CONSUL_VERSION ":"));
+    jsonw_put_text(&t->w, "role", SPAN("consul"));
+    jsonw_put_text(&t->w, "dc", t->view->datacenter);
+    jsonw_put_text(&t->w, "build", SPAN(CONSUL_VERSION ":"));
     element_write_node_id(t, "id", m->place.address);
     jsonw_object_end(&t->w);
-    element_write_number(t, "Status", m->alive ? 1 : 4); /* Serf status: alive or failed */
+    jsonw_put_number(&t->w, "Status", m->alive ? 1 : 4); /* Serf status: alive or failed */
     for (int i = 0; i < 6; i++) {
         static const char *const versions[] = { "ProtocolMin", "ProtocolMax", "ProtocolCur",
                                                 "DelegateMin", "DelegateMax", "DelegateCur" };
         static const int values[] = { 1, 5, 2, 2, 5, 4 };
-        element_write_number(t, versions[i], values[i]);
+        jsonw_put_number(&t->w, versions[i], values[i]);
     }
     jsonw_object_end(&t->w);
 }
@@ -557,17 +551,17 @@ static void answer_self(struct telling *t)
     const struct consul_member *m = &t->view->members[t->view->self];
     jsonw_object(&t->w);
     jsonw_put_object(&t->w, "Config");
-    element_write_text(t, "Datacenter", t->view->datacenter);
-    element_write_text(t, "PrimaryDatacenter", t->view->datacenter);
-    element_write_text(t, "NodeName", m->place.name);
+    jsonw_put_text(&t->w, "Datacenter", t->view->datacenter);
+    jsonw_put_text(&t->w, "PrimaryDatacenter", t->view->datacenter);
+    jsonw_put_text(&t->w, "NodeName", m->place.name);
     element_write_node_id(t, "NodeID", m->place.address);
-    element_write_text(t, "Revision", SPAN("confman"));
+    jsonw_put_text(&t->w, "Revision", SPAN("confman"));
     jsonw_put_bool(&t->w, "Server", true);
-    element_write_text(t, "Version", SPAN(CONSUL_VERSION));
+    jsonw_put_text(&t->w, "Version", SPAN(CONSUL_VERSION));
     jsonw_object_end(&t->w);
     jsonw_put_object(&t->w, "DebugConfig");
-    element_write_text(t, "SessionTTLMin", SPAN("0s"));
-    element_write_text(t, "SerfAdvertiseAddrLAN", member_address(t, m));
+    jsonw_put_text(&t->w, "SessionTTLMin", SPAN("0s"));
+    jsonw_put_text(&t->w, "SerfAdvertiseAddrLAN", member_address(t, m));
     jsonw_object_end(&t->w);
     jsonw_name(&t->w, "Member");
     write_member(t, m);
@@ -579,10 +573,10 @@ static void answer_self(struct telling *t)
 static void answer_version(struct telling *t)
 {
     jsonw_object(&t->w);
-    element_write_text(t, "SHA", SPAN_NONE);
-    element_write_text(t, "BuildDate", SPAN_NONE);
-    element_write_text(t, "HumanVersion", SPAN(CONSUL_VERSION));
-    element_write_text(t, "FIPS", SPAN_NONE);
+    jsonw_put_text(&t->w, "SHA", SPAN_NONE);
+    jsonw_put_text(&t->w, "BuildDate", SPAN_NONE);
+    jsonw_put_text(&t->w, "HumanVersion", SPAN(CONSUL_VERSION));
+    jsonw_put_text(&t->w, "FIPS", SPAN_NONE);
     jsonw_object_end(&t->w);
 }
 
@@ -609,10 +603,13 @@ uint64_t consul_compute_response_index(const struct consul_call *c, const struct
 {
     bool service = c->op == CONSUL_HEALTH_SERVICE || c->op == CONSUL_HEALTH_CHECKS ||
                    c->op == CONSUL_CATALOG_SERVICE;
-    int64_t r = service ? catalog_service_revision(catalog, c->name_space, c->name)
-                : c->op == CONSUL_CATALOG_SERVICES
-                    ? catalog_service_list_revision(catalog, c->name_space)
-                    : catalog_node_list_revision(catalog, c->name_space);
+    int64_t r;
+    if (service)
+        r = catalog_service_revision(catalog, c->name_space, c->name);
+    else if (c->op == CONSUL_CATALOG_SERVICES)
+        r = catalog_service_list_revision(catalog, c->name_space);
+    else
+        r = catalog_node_list_revision(catalog, c->name_space);
     uint64_t own =
         catalog_uncommitted_query_index(catalog, c->name_space, service ? c->name : SPAN_NONE);
     return own ? own : (uint64_t)r << INDEX_SHIFT;

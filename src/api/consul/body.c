@@ -108,7 +108,7 @@ static bool save_checks(struct reading *r, const struct jdoc *v, void *into)
 /* {"SidecarService": {}} requests a sidecar even though it is empty. */
 static bool reject_connect(struct reading *r, const struct jdoc *v, void *into)
 {
-    const struct jdoc *sidecar = jdoc_member(v, SPAN("SidecarService"));
+    const struct jdoc *sidecar = jdoc_get(v, "SidecarService");
     (void)into;
     return (is_empty(v) && (!sidecar || sidecar->type == JDOC_NULL)) ||
            refuse(r, 400, "Invalid Connect: the service mesh is not offered here");

@@ -3,96 +3,32 @@
 #include <stdio.h>
 #include "api/consul/consul_int.h"
 #include "base/check.h"
+#include "base/format.h"
+#include "base/number.h"
+#include "base/time.h"
 
 bool refuse(struct reading *r, int status, const char *format, ...)
 {
-    struct buf b;
     va_list args;
-    buf_open(&b, r->arena->alloc);
     va_start(args, format);
-    buf_vformat(&b, format, args);
+    consul_text_response(status, arena_vformat(r->arena, format, args), r->refusal);
     va_end(args);
-    consul_text_response(status, arena_copy(r->arena, buf_all(&b)), r->refusal);
-    buf_close(&b);
     return false;
 }
 
 /* ---- numbers and durations ---- */
 
-static bool is_digit(struct span s, size_t i)
-{
-    return i < s.len && s.data[i] >= '0' && s.data[i] <= '9';
-}
-
 bool read_whole(struct span s, uint64_t *out)
 {
-    uint64_t n = 0;
-    if (!s.len)
-        return false;
-    for (size_t i = 0; i < s.len; i++) {
-        uint64_t digit = s.data[i] - (uint64_t)'0';
-        if (!is_digit(s, i) || n > (UINT64_MAX - digit) / 10)
-            return false;
-        n = n * 10 + digit;
-    }
-    *out = n;
-    return true;
-}
-
-static bool read_duration_unit(struct span *s, int64_t *ns)
-{
-    static const struct {
-        const char *name;
-        int64_t ns;
-    } units[] = { { "ns", 1 },           { "us", 1000 },        { "\xc2\xb5s", 1000 },
-                  { "\xce\xbcs", 1000 }, { "ms", 1000000 },     { "s", 1000000000 },
-                  { "m", 60000000000 },  { "h", 3600000000000 } };
-    for (size_t i = 0; i < sizeof(units) / sizeof(units[0]); i++)
-        if (span_starts(*s, span_text(units[i].name))) {
-            *ns = units[i].ns;
-            *s = span_from(*s, strlen(units[i].name));
-            return true;
-        }
-    return false;
-}
-
-/* Parses one duration component, such as "1.5h", and adds it to *ns. Fractions of a nanosecond are
- * dropped. */
-static bool read_duration_component(struct span *s, int64_t *ns)
-{
-    int64_t whole = 0, part = 0, scale = 1, unit;
-    size_t i = 0, digits = 0;
-    for (; is_digit(*s, i); i++, digits++) {
-        if (whole > INT64_MAX / 10 - 1)
-            return false;
-        whole = whole * 10 + (s->data[i] - '0');
-    }
-    if (i < s->len && s->data[i] == '.')
-        for (i++; is_digit(*s, i); i++, digits++)
-            if (scale < 1000000000) {
-                part = part * 10 + (s->data[i] - '0');
-                scale *= 10;
-            }
-    *s = span_from(*s, i);
-    if (!digits || !read_duration_unit(s, &unit))
-        return false;
-    __int128 sum = (__int128)whole * unit + (__int128)part * unit / scale + *ns;
-    *ns = (int64_t)sum;
-    return sum <= INT64_MAX;
+    return s.len && number_digits(s, out) == s.len;
 }
 
 bool consul_duration_read(struct span s, int64_t *ns)
 {
     bool minus = s.len && s.data[0] == '-';
-    *ns = 0;
     s = span_from(s, s.len && (minus || s.data[0] == '+'));
-    if (span_is(s, "0"))
-        return true;
-    if (!s.len)
+    if (!duration_read_ns(s, DURATION_GO, ns))
         return false;
-    while (s.len)
-        if (!read_duration_component(&s, ns))
-            return false;
     *ns = minus ? -*ns : *ns;
     return true;
 }
@@ -305,8 +241,7 @@ static bool read_maintenance(struct reading *r)
     if (!r->has_enable || !r->enable.len)
         return refuse(r, 400, "Missing value for enable");
     return read_bool(r->enable, &c->enable) ||
-           refuse(r, 400, "Invalid value for enable: \"%.*s\"", (int)r->enable.len,
-                  (const char *)r->enable.data);
+           refuse(r, 400, "Invalid value for enable: \"%.*s\"", SPAN_ARG(r->enable));
 }
 
 static bool read_heartbeat(struct reading *r)
@@ -401,10 +336,8 @@ static bool refuse_method(struct reading *r, const char *methods)
             buf_u8(&b, ',');
         buf_u8(&b, *c == ' ' ? ',' : (uint8_t)*c);
     }
-    struct span allow = arena_copy(r->arena, buf_all(&b));
-    buf_close(&b);
-    refuse(r, 405, "method %.*s not allowed", (int)r->http->method.len,
-           (const char *)r->http->method.data);
+    struct span allow = arena_take(r->arena, &b);
+    refuse(r, 405, "method %.*s not allowed", SPAN_ARG(r->http->method));
     http_answer_add_header(r->refusal, "allow", allow);
     return false;
 }
@@ -423,8 +356,7 @@ static bool redirect(struct reading *r)
         buf_span(&b, r->http->query);
     }
     consul_text_response(301, SPAN("Moved Permanently"), r->refusal);
-    http_answer_add_header(r->refusal, "location", arena_copy(r->arena, buf_all(&b)));
-    buf_close(&b);
+    http_answer_add_header(r->refusal, "location", arena_take(r->arena, &b));
     return false;
 }
 
@@ -445,31 +377,24 @@ static bool read_path(struct reading *r)
         return refuse(r, 404, "Invalid URL path: not a recognized HTTP API endpoint");
     c->kind = rows[c->op].kind;
     if (c->kind == CONSUL_ABSENT)
-        return refuse(r, 501, "/v1/%.*s is not offered by this server", (int)path.len,
-                      (const char *)path.data);
+        return refuse(r, 501, "/v1/%.*s is not offered by this server", SPAN_ARG(path));
     const char *methods = rows[c->op].methods;
     return http_method_in_list(methods, r->http->method) || refuse_method(r, methods);
-}
-
-static void append_sized(struct buf *out, struct span s)
-{
-    buf_varint(out, s.len);
-    buf_span(out, s);
 }
 
 void consul_append_cache_key(const struct consul_call *c, struct buf *out)
 {
     buf_u8(out, (uint8_t)c->op);
     buf_u8(out, (uint8_t)(c->passing | c->pretty << 1 | c->text << 2));
-    append_sized(out, c->name_space);
-    append_sized(out, c->name);
-    append_sized(out, c->filter_text);
+    buf_sized(out, c->name_space);
+    buf_sized(out, c->name);
+    buf_sized(out, c->filter_text);
     buf_varint(out, c->n_tags);
     for (size_t i = 0; i < c->n_tags; i++)
-        append_sized(out, c->tags[i]);
+        buf_sized(out, c->tags[i]);
     for (size_t i = 0; i < c->n_node_meta; i++) {
-        append_sized(out, c->node_meta[i].name);
-        append_sized(out, c->node_meta[i].value);
+        buf_sized(out, c->node_meta[i].name);
+        buf_sized(out, c->node_meta[i].value);
     }
 }
 
@@ -492,14 +417,10 @@ void consul_text_response(int status, struct span text, struct http_answer *out)
 void consul_format_response(struct arena *arena, int status, struct http_answer *out,
                             const char *format, ...)
 {
-    struct buf b;
     va_list args;
-    buf_open(&b, arena->alloc);
     va_start(args, format);
-    buf_vformat(&b, format, args);
+    consul_text_response(status, arena_vformat(arena, format, args), out);
     va_end(args);
-    consul_text_response(status, arena_copy(arena, buf_all(&b)), out);
-    buf_close(&b);
 }
 
 void consul_empty_response(struct http_answer *out)

@@ -34,16 +34,6 @@ bool element_within_budget(struct telling *t)
     return t->err == ERR_OK && !t->run.exhausted;
 }
 
-void element_write_text(struct telling *t, const char *name, struct span value)
-{
-    jsonw_put_text(&t->w, name, value);
-}
-
-void element_write_number(struct telling *t, const char *name, int64_t value)
-{
-    jsonw_put_number(&t->w, name, value);
-}
-
 bool element_may_read_service(const struct telling *t, struct span service)
 {
     const struct consul_view *v = t->view;
@@ -76,13 +66,13 @@ void element_write_node_id(struct telling *t, const char *name, struct span addr
     CHECK(EVP_Digest(address.data, address.len, hash, NULL, EVP_sha256(), NULL) == 1);
     for (int i = 0; i < 16; i++)
         at += snprintf(at, 4, i == 4 || i == 6 || i == 8 || i == 10 ? "-%02x" : "%02x", hash[i]);
-    element_write_text(t, name, span_of(id, UUID_TEXT));
+    jsonw_put_text(&t->w, name, span_of(id, UUID_TEXT));
 }
 
 static void write_node_name(struct telling *t, const struct catalog_agent *a)
 {
     char name[CATALOG_NODE_NAME];
-    element_write_text(t, "Node", catalog_node_name(a, name));
+    jsonw_put_text(&t->w, "Node", catalog_node_name(a, name));
 }
 
 static bool has_tagged(const struct catalog_record *r, const char *name)
@@ -108,7 +98,7 @@ static void write_node_addresses(struct telling *t, const struct catalog_agent *
     for (int i = 0; !a->named && i < 4; i++) {
         const char *name = names[a->address.host == CATALOG_IPV6][i];
         if (!has_tagged(r, name))
-            element_write_text(t, name, a->text);
+            jsonw_put_text(&t->w, name, a->text);
     }
     jsonw_object_end(&t->w);
 }
@@ -121,8 +111,8 @@ void element_write_empty_object(struct telling *t, const char *name)
 
 void element_write_indexes(struct telling *t, int64_t create, int64_t modify)
 {
-    element_write_number(t, "CreateIndex", create);
-    element_write_number(t, "ModifyIndex", modify);
+    jsonw_put_number(&t->w, "CreateIndex", create);
+    jsonw_put_number(&t->w, "ModifyIndex", modify);
 }
 
 void element_write_node_fields(struct telling *t, const struct catalog_agent *a, const char *meta)
@@ -133,12 +123,12 @@ void element_write_node_fields(struct telling *t, const struct catalog_agent *a,
         if (span_is(r.more[i].name, CONSUL_NODE_ID))
             id = r.more[i].value;
     if (id.len)
-        element_write_text(t, "ID", id);
+        jsonw_put_text(&t->w, "ID", id);
     else
         element_write_node_id(t, "ID", a->text);
     write_node_name(t, a);
-    element_write_text(t, "Address", r.address);
-    element_write_text(t, "Datacenter", t->view->datacenter);
+    jsonw_put_text(&t->w, "Address", r.address);
+    jsonw_put_text(&t->w, "Datacenter", t->view->datacenter);
     write_node_addresses(t, a, &r);
     element_write_meta(t, meta, &r);
 }
@@ -222,14 +212,6 @@ void show(struct telling *t, const struct catalog_instance *i, struct shown *out
     catalog_read_instance(i, &t->record, &out->record);
 }
 
-void element_write_tags(struct telling *t, const char *name, const struct catalog_record *r)
-{
-    jsonw_put_array(&t->w, name);
-    for (size_t i = 0; i < r->n_tags; i++)
-        jsonw_text(&t->w, r->tags[i]);
-    jsonw_array_end(&t->w);
-}
-
 void element_write_meta(struct telling *t, const char *name, const struct catalog_record *r)
 {
     jsonw_put_object(&t->w, name);
@@ -245,8 +227,8 @@ static void write_tagged_address(struct telling *t, struct span name, struct spa
 {
     jsonw_key(&t->w, name);
     jsonw_object(&t->w);
-    element_write_text(t, "Address", address);
-    element_write_number(t, "Port", port);
+    jsonw_put_text(&t->w, "Address", address);
+    jsonw_put_number(&t->w, "Port", port);
     jsonw_object_end(&t->w);
 }
 
@@ -273,8 +255,8 @@ void element_write_tagged_addresses(struct telling *t, const char *name,
 void element_write_weights(struct telling *t, const char *name, const struct catalog_record *r)
 {
     jsonw_put_object(&t->w, name);
-    element_write_number(t, "Passing", r->passing);
-    element_write_number(t, "Warning", r->warning);
+    jsonw_put_number(&t->w, "Passing", r->passing);
+    jsonw_put_number(&t->w, "Warning", r->warning);
     jsonw_object_end(&t->w);
 }
 
@@ -283,18 +265,18 @@ void element_write_service_fields(struct telling *t, const struct shown *s, bool
 {
     const struct catalog_record *r = &s->record;
     if (r->kind.len)
-        element_write_text(t, "Kind", r->kind);
-    element_write_text(t, "ID", s->id);
-    element_write_text(t, "Service", r->name);
-    element_write_tags(t, "Tags", r);
+        jsonw_put_text(&t->w, "Kind", r->kind);
+    jsonw_put_text(&t->w, "ID", s->id);
+    jsonw_put_text(&t->w, "Service", r->name);
+    jsonw_put_texts(&t->w, "Tags", r->tags, r->n_tags);
     element_write_meta(t, "Meta", r);
-    element_write_number(t, "Port", r->port);
-    element_write_text(t, "Address", r->address.len || registered ? r->address : s->agent->text);
+    jsonw_put_number(&t->w, "Port", r->port);
+    jsonw_put_text(&t->w, "Address", r->address.len || registered ? r->address : s->agent->text);
     element_write_tagged_addresses(t, "TaggedAddresses", r);
     element_write_weights(t, "Weights", r);
     jsonw_put_bool(&t->w, "EnableTagOverride", r->tag_override);
     if (registered)
-        element_write_text(t, "Datacenter", t->view->datacenter);
+        jsonw_put_text(&t->w, "Datacenter", t->view->datacenter);
     else
         element_write_indexes(t, s->created, s->modified);
 }
@@ -322,19 +304,18 @@ static struct span status_text(enum catalog_status s)
 static void write_check_object(struct telling *t, const struct shown *s,
                                const struct check_fields *c)
 {
-    static const struct catalog_record none;
     bool own = s->instance && s->instance->service;
     jsonw_object(&t->w);
     write_node_name(t, s->agent);
-    element_write_text(t, "CheckID", c->id);
-    element_write_text(t, "Name", c->name);
-    element_write_text(t, "Status", status_text(c->status));
-    element_write_text(t, "Notes", c->notes);
-    element_write_text(t, "Output", c->output);
-    element_write_text(t, "ServiceID", own ? s->id : SPAN_NONE);
-    element_write_text(t, "ServiceName", own ? s->record.name : SPAN_NONE);
-    element_write_tags(t, "ServiceTags", own ? &s->record : &none);
-    element_write_text(t, "Type", t->untyped ? SPAN_NONE : c->type);
+    jsonw_put_text(&t->w, "CheckID", c->id);
+    jsonw_put_text(&t->w, "Name", c->name);
+    jsonw_put_text(&t->w, "Status", status_text(c->status));
+    jsonw_put_text(&t->w, "Notes", c->notes);
+    jsonw_put_text(&t->w, "Output", c->output);
+    jsonw_put_text(&t->w, "ServiceID", own ? s->id : SPAN_NONE);
+    jsonw_put_text(&t->w, "ServiceName", own ? s->record.name : SPAN_NONE);
+    jsonw_put_texts(&t->w, "ServiceTags", s->record.tags, own ? s->record.n_tags : 0);
+    jsonw_put_text(&t->w, "Type", t->untyped ? SPAN_NONE : c->type);
     element_write_indexes(t, s->created, c->modified);
     jsonw_object_end(&t->w);
 }

@@ -48,8 +48,6 @@ bool element_within_budget(struct telling *t);
 
 /* ---- fields and elements ---- */
 
-void element_write_text(struct telling *t, const char *name, struct span value);
-void element_write_number(struct telling *t, const char *name, int64_t value);
 void element_write_indexes(struct telling *t, int64_t create, int64_t modify);
 /* True if the caller is allowed to read the service. service is in its key form; "" stands for the
  * agents' own checks. */
@@ -68,7 +66,6 @@ struct mark element_begin(const struct telling *t);
 bool element_end(struct telling *t, struct mark mark, bool named);
 /* Parses an instance's record into *out. The record is valid until the next call. */
 void show(struct telling *t, const struct catalog_instance *i, struct shown *out);
-void element_write_tags(struct telling *t, const char *name, const struct catalog_record *r);
 void element_write_meta(struct telling *t, const char *name, const struct catalog_record *r);
 void element_write_tagged_addresses(struct telling *t, const char *name,
                                     const struct catalog_record *r);

@@ -144,28 +144,26 @@ static bool read_checks(struct reading *r, const struct given_entry *g, struct c
 
 /* ---- bodies ---- */
 
-static bool save_value(struct reading *r, const struct jdoc *v, const struct jdoc **out)
-{
-    (void)r;
-    *out = v;
-    return true;
-}
-
 static bool save_service(struct reading *r, const struct jdoc *v, void *into)
 {
-    return save_value(r, v, &((struct given_entry *)into)->service);
+    (void)r;
+    ((struct given_entry *)into)->service = v;
+    return true;
 }
 
 static bool save_check(struct reading *r, const struct jdoc *v, void *into)
 {
-    return save_value(r, v, &((struct given_entry *)into)->check);
+    (void)r;
+    ((struct given_entry *)into)->check = v;
+    return true;
 }
 
 static bool save_checks(struct reading *r, const struct jdoc *v, void *into)
 {
     if (v->type != JDOC_ARRAY)
         return consul_type_error(r, v, "Checks", "array");
-    return save_value(r, v, &((struct given_entry *)into)->checks);
+    ((struct given_entry *)into)->checks = v;
+    return true;
 }
 
 static bool read_datacenter(struct reading *r, const struct jdoc *v, void *into)

@@ -7,6 +7,7 @@
 #include "base/buf.h"
 #include "base/check.h"
 #include "base/format.h"
+#include "base/number.h"
 
 enum kind { NODE_AND, NODE_OR, NODE_NOT, NODE_MATCH };
 
@@ -501,16 +502,9 @@ static bool operator_applies(enum filter_type type, enum match match)
 static bool read_number(struct span s, int64_t *out)
 {
     bool minus = s.len && s.data[0] == '-';
-    int64_t n = 0;
-    s = span_from(s, minus);
-    if (!s.len || s.len > 18)
+    if (!number_read(span_from(s, minus), out))
         return false;
-    for (size_t i = 0; i < s.len; i++) {
-        if (!is_digit(s.data[i]))
-            return false;
-        n = n * 10 + (s.data[i] - '0');
-    }
-    *out = minus ? -n : n;
+    *out = minus ? -*out : *out;
     return true;
 }
 

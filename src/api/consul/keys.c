@@ -176,11 +176,6 @@ void consul_json_response(struct span body, struct http_answer *out)
     out->headers[0].value = SPAN("application/json");
 }
 
-static void finish_json(struct buf *b, struct arena *arena, struct http_answer *out)
-{
-    consul_json_response(arena_take(arena, b), out);
-}
-
 static void write_uint64(struct jsonw *w, const char *name, uint64_t value)
 {
     char text[24];
@@ -246,7 +241,7 @@ void consul_build_kv_response(const struct consul_call *c, const struct coordina
     for (size_t i = 0; !c->keys && i < n; i++)
         write_entry(&w, &entries[i], true, 0);
     jsonw_array_end(&w);
-    finish_json(&b, arena, out);
+    consul_json_response(arena_take(arena, &b), out);
 }
 
 void consul_build_txn_response(const struct coordinate_plan *plan, int64_t revision,
@@ -285,6 +280,6 @@ void consul_build_txn_response(const struct coordinate_plan *plan, int64_t revis
     if (plan->n_faults)
         jsonw_array_end(&w);
     jsonw_object_end(&w);
-    finish_json(&b, arena, out);
+    consul_json_response(arena_take(arena, &b), out);
     out->status = plan->n_faults ? 409 : 200;
 }

@@ -20,7 +20,7 @@ static bool read_lock_delay(struct reading *r, const struct jdoc *v, void *into)
     int64_t ns = 0;
     if (v->type == JDOC_STRING && v->text.len && !consul_duration_read(v->text, &ns))
         return refuse(r, 400, "Request decode failed: time: invalid duration \"%.*s\"",
-                      (int)v->text.len, (const char *)v->text.data);
+                      SPAN_ARG(v->text));
     if (v->type != JDOC_STRING && !take_whole(r, v, "LockDelay", &ns))
         return false;
     ns = ns < 0 ? 0 : ns;
@@ -84,7 +84,7 @@ static bool check_ttl(struct reading *r, struct span ttl)
         return true;
     if (!consul_duration_read(ttl, &ns))
         return refuse(r, 500, "Session TTL '%.*s' invalid: time: invalid duration \"%.*s\"",
-                      (int)ttl.len, (const char *)ttl.data, (int)ttl.len, (const char *)ttl.data);
+                      SPAN_ARG(ttl), SPAN_ARG(ttl));
     if (ns == 0)
         return true;
     return (ns / NS_PER_MS >= CONSUL_TTL_MIN_MS && ns / NS_PER_MS <= CONSUL_TTL_MAX_MS) ||
@@ -101,8 +101,7 @@ bool read_session(struct reading *r)
         return false;
     bool deletes = span_is(g.behavior, "delete");
     if (g.behavior.len && !deletes && !span_is(g.behavior, "release"))
-        return refuse(r, 500, "Invalid Behavior setting '%.*s'", (int)g.behavior.len,
-                      (const char *)g.behavior.data);
+        return refuse(r, 500, "Invalid Behavior setting '%.*s'", SPAN_ARG(g.behavior));
     if (!check_ttl(r, g.ttl))
         return false;
     struct texts checks = g.node_checks.given ? g.node_checks : g.checks;
@@ -138,27 +137,16 @@ bool read_session_node(struct reading *r)
 
 /* ---- responses ---- */
 
-static void write_text(struct jsonw *w, const char *name, struct span value)
-{
-    jsonw_name(w, name);
-    jsonw_text(w, value);
-}
-
 static void write_session(struct jsonw *w, const struct coordinate_session *s, struct span node)
 {
     jsonw_object(w);
-    write_text(w, "ID", s->id);
-    write_text(w, "Name", s->name);
-    write_text(w, "Node", node);
-    jsonw_name(w, "LockDelay");
-    jsonw_number(w, s->lock_delay_ms * NS_PER_MS);
-    write_text(w, "Behavior", s->deletes ? SPAN("delete") : SPAN("release"));
-    write_text(w, "TTL", s->ttl);
-    jsonw_name(w, "NodeChecks");
-    jsonw_array(w);
-    for (size_t i = 0; i < s->n_node_checks; i++)
-        jsonw_text(w, s->node_checks[i]);
-    jsonw_array_end(w);
+    jsonw_put_text(w, "ID", s->id);
+    jsonw_put_text(w, "Name", s->name);
+    jsonw_put_text(w, "Node", node);
+    jsonw_put_number(w, "LockDelay", s->lock_delay_ms * NS_PER_MS);
+    jsonw_put_text(w, "Behavior", s->deletes ? SPAN("delete") : SPAN("release"));
+    jsonw_put_text(w, "TTL", s->ttl);
+    jsonw_put_texts(w, "NodeChecks", s->node_checks, s->n_node_checks);
     jsonw_name(w, "ServiceChecks");
     if (s->n_service_checks)
         jsonw_array(w);
@@ -166,16 +154,14 @@ static void write_session(struct jsonw *w, const struct coordinate_session *s, s
         jsonw_raw(w, SPAN("null")); /* Consul sends null here, and clients compare it. */
     for (size_t i = 0; i < s->n_service_checks; i++) {
         jsonw_object(w);
-        write_text(w, "ID", s->service_checks[i]);
-        write_text(w, "Namespace", SPAN_NONE);
+        jsonw_put_text(w, "ID", s->service_checks[i]);
+        jsonw_put_text(w, "Namespace", SPAN_NONE);
         jsonw_object_end(w);
     }
     if (s->n_service_checks)
         jsonw_array_end(w);
-    jsonw_name(w, "CreateIndex");
-    jsonw_number(w, s->created);
-    jsonw_name(w, "ModifyIndex");
-    jsonw_number(w, s->modified);
+    jsonw_put_number(w, "CreateIndex", s->created);
+    jsonw_put_number(w, "ModifyIndex", s->modified);
     jsonw_object_end(w);
 }
 
@@ -190,6 +176,5 @@ void consul_sessions(const struct coordinate_session *sessions, const struct spa
     for (size_t i = 0; i < n; i++)
         write_session(&w, &sessions[i], nodes[i]);
     jsonw_array_end(&w);
-    consul_json_response(arena_copy(arena, buf_all(&b)), out);
-    buf_close(&b);
+    consul_json_response(arena_take(arena, &b), out);
 }

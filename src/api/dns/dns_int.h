@@ -66,10 +66,6 @@ bool zone_put_address(const struct lookup *l, struct dns_ref owner,
 /* Builds "0a000005.addr.dc1.consul" in wire format. */
 struct span zone_build_address_name(const struct domain *d, const struct catalog_address *a,
                                     uint8_t out[TARGET_BYTES]);
-/* Builds "ip-10-0-0-5.node.dc1.consul". Uses the addr form if the node's name is not a valid
- * label. */
-struct span zone_build_node_name(const struct domain *d, const struct catalog_agent *a,
-                                 uint8_t out[TARGET_BYTES]);
 void zone_put_soa(const struct lookup *l);
 void zone_put_ns_records(const struct lookup *l, enum dns_section section);
 enum dns_code zone_lookup_reverse(struct lookup *l);

@@ -1,6 +1,7 @@
 /* Writes address, SOA, NS and PTR records, and builds the names that they point to. */
 #include "api/dns/dns_int.h"
 #include "base/check.h"
+#include "base/text.h"
 
 enum { REFRESH_S = 3600, RETRY_S = 600, EXPIRE_S = 86400 };
 
@@ -16,13 +17,9 @@ bool zone_put_address(const struct lookup *l, struct dns_ref owner, const struct
 struct span zone_build_address_name(const struct domain *d, const struct catalog_address *a,
                                     uint8_t out[TARGET_BYTES])
 {
-    static const char digits[] = "0123456789abcdef";
-    size_t bytes = a->host == CATALOG_IPV4 ? 4 : 16, len = 1;
+    size_t bytes = a->host == CATALOG_IPV4 ? 4 : 16, len = 1 + 2 * bytes;
     out[0] = (uint8_t)(2 * bytes);
-    for (size_t i = 0; i < bytes; i++) {
-        out[len++] = (uint8_t)digits[a->bytes[i] >> 4];
-        out[len++] = (uint8_t)digits[a->bytes[i] & 15];
-    }
+    hex_encode(span_of(a->bytes, bytes), out + 1);
     memcpy(out + len, "\4addr", 5);
     memcpy(out + len + 5, d->below, d->below_len);
     return span_of(out, len + 5 + d->below_len);
@@ -42,8 +39,10 @@ static struct span build_name(const struct domain *d, struct span name, const ch
     return span_of(out, len + more + d->below_len);
 }
 
-struct span zone_build_node_name(const struct domain *d, const struct catalog_agent *a,
-                                 uint8_t out[TARGET_BYTES])
+/* Builds "ip-10-0-0-5.node.dc1.consul". Uses the addr form if the node's name is not a valid
+ * label. */
+static struct span build_node_name(const struct domain *d, const struct catalog_agent *a,
+                                   uint8_t out[TARGET_BYTES])
 {
     char text[CATALOG_NODE_NAME];
     return build_name(d, catalog_node_name(a, text), "\4node", &a->address, out);
@@ -91,7 +90,7 @@ void zone_put_ns_records(const struct lookup *l, enum dns_section section)
         return;
     dns_section(l->answer, section);
     for (uint32_t i = 0; i < n; i++) {
-        names[i] = zone_build_node_name(l->domain, s->instances.items[i]->agent, bytes[i]);
+        names[i] = build_node_name(l->domain, s->instances.items[i]->agent, bytes[i]);
         places[i] =
             dns_put_name_record(l->answer, domain_of(l), DNS_NS, uncompressed_name(names[i]));
     }
@@ -161,7 +160,7 @@ enum dns_code zone_lookup_reverse(struct lookup *l)
         return DNS_REFUSED;
     if (!agent && (!i || (l->view->may && !l->view->may(l->view->context, i->service))))
         return DNS_REFUSED;
-    struct span name = agent ? zone_build_node_name(d, agent, bytes)
+    struct span name = agent ? build_node_name(d, agent, bytes)
                              : build_name(d, i->service->key, "\7service", &a, bytes);
     dns_put_name_record(l->answer, l->owner, DNS_PTR, uncompressed_name(name));
     return DNS_OK;

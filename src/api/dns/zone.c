@@ -1,13 +1,10 @@
 /* Sets up the served domains and dispatches each query by the labels of its name. */
 #include "api/dns/dns_int.h"
 #include "base/check.h"
+#include "base/text.h"
+#include "wire/http/http.h"
 
 /* ---- domains ---- */
-
-static uint8_t lower(uint8_t c)
-{
-    return c >= 'A' && c <= 'Z' ? (uint8_t)(c | 0x20) : c;
-}
 
 static bool add_domain(struct zone *z, struct span text)
 {
@@ -19,7 +16,7 @@ static bool add_domain(struct zone *z, struct span text)
         return false;
     d->name[len] = 0;
     for (size_t i = 0; i < len; i++)
-        d->name[i] = lower(d->name[i]);
+        d->name[i] = http_lower(d->name[i]);
     d->len = len + 1;
     for (size_t at = 0; d->name[at]; at += 1u + d->name[at])
         d->labels++;
@@ -41,7 +38,7 @@ struct zone *zone_open(struct alloc *alloc, const char *domains, const char *dat
     *why = "the datacenter is no label of a name: at most 63 bytes without a dot";
     if (good) {
         for (size_t i = 0; i < dc.len; i++)
-            z->datacenter_text[i] = (char)lower(dc.data[i]);
+            z->datacenter_text[i] = (char)http_lower(dc.data[i]);
         z->datacenter = span_of(z->datacenter_text, dc.len);
         *why =
             "a domain is a name such as svc or a.example, of at most 119 bytes; at most 16 of them";
@@ -130,23 +127,12 @@ static enum dns_code lookup_node(struct lookup *l, size_t n)
     return DNS_OK;
 }
 
-static int digit(uint8_t c)
-{
-    return c >= '0' && c <= '9' ? c - '0' : c >= 'a' && c <= 'f' ? c - 'a' + 10 : -1;
-}
-
 static enum dns_code lookup_address(struct lookup *l, size_t n)
 {
     struct catalog_address a = { .host = CATALOG_IPV4 };
     struct span label = dns_name_label_at(&l->name, n - 1);
-    if (n != 1 || (label.len != 8 && label.len != 32))
+    if (n != 1 || (label.len != 8 && label.len != 32) || !hex_decode(label, a.bytes))
         return DNS_NXDOMAIN;
-    for (size_t i = 0; i < label.len; i += 2) {
-        int high = digit(label.data[i]), low = digit(label.data[i + 1]);
-        if (high < 0 || low < 0)
-            return DNS_NXDOMAIN;
-        a.bytes[i / 2] = (uint8_t)(high << 4 | low);
-    }
     a.host = label.len == 8 ? CATALOG_IPV4 : CATALOG_IPV6;
     zone_put_address(l, l->owner, &a);
     return DNS_OK;

@@ -28,11 +28,10 @@ static void tag(struct response_writer *t, const char *name, bool end)
 
 static void object(struct response_writer *t, const char *name)
 {
-    if (!t->call->json) {
+    if (t->call->json)
+        jsonw_put_object(&t->w, name);
+    else
         tag(t, name, false);
-        return;
-    }
-    jsonw_put_object(&t->w, name);
 }
 
 /* Starts a list item. In XML a list is just a series of sibling elements. */
@@ -84,11 +83,10 @@ static struct span decimal(struct response_writer *t, int64_t value)
 
 static void number(struct response_writer *t, const char *name, int64_t value)
 {
-    if (!t->call->json) {
+    if (t->call->json)
+        jsonw_put_number(&t->w, name, value);
+    else
         text(t, name, decimal(t, value));
-        return;
-    }
-    jsonw_put_number(&t->w, name, value);
 }
 
 static void port(struct response_writer *t, const char *name, uint16_t value, bool on)
@@ -216,10 +214,10 @@ static void write_fields(struct response_writer *t, const struct eureka_info *in
 
 static void begin_app(struct response_writer *t, struct span name)
 {
-    if (!t->open)
-        text(t, "name", name);
-    if (!t->open)
-        list(t, "instance");
+    if (t->open)
+        return;
+    text(t, "name", name);
+    list(t, "instance");
     t->open = true;
 }
 

@@ -9,7 +9,6 @@ extern const char *const eureka_text_names[EUREKA_TEXTS]; /* such as "instanceId
 /* Parses the body of a registration. */
 enum err eureka_parse_instance_info(const struct http_request *http, struct arena *arena,
                                     struct eureka_info *out, const char **detail) MUST_CHECK;
-struct span eureka_to_upper_case(struct span s, struct arena *arena);
 bool eureka_equal_ignoring_case(struct span a, struct span b);
 /* Fills in an InstanceInfo from a record registered through any API, except for the status and
  * timestamps. The strings point into the record. */

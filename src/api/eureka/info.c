@@ -30,7 +30,7 @@ bool eureka_status_read(struct span text, enum eureka_status *out)
     return false;
 }
 
-struct span eureka_to_upper_case(struct span s, struct arena *arena)
+static struct span to_upper_case(struct span s, struct arena *arena)
 {
     uint8_t *out = arena_alloc(arena, s.len + 1);
     for (size_t i = 0; i < s.len; i++)
@@ -40,12 +40,7 @@ struct span eureka_to_upper_case(struct span s, struct arena *arena)
 
 static struct span joined(struct span a, struct span b, struct arena *arena)
 {
-    uint8_t *out = arena_alloc(arena, a.len + 1 + b.len);
-    memcpy(out, a.data, a.len);
-    out[a.len] = ':';
-    if (b.len)
-        memcpy(out + a.len + 1, b.data, b.len);
-    return span_of(out, a.len + 1 + b.len);
+    return ARENA_JOIN(arena, a, SPAN(":"), b);
 }
 
 /* ---- IDs: unique per agent in the catalog, but only per app in Eureka ---- */
@@ -87,9 +82,8 @@ static void save(struct pair_list *s, const char *name, struct span value)
 
 static void save_number(struct pair_list *s, const char *name, int64_t value, int64_t usual)
 {
-    if (value == usual)
-        return;
-    save(s, name, arena_format_span(s->arena, "%lld", (long long)value));
+    if (value != usual)
+        save(s, name, arena_format_span(s->arena, "%lld", (long long)value));
 }
 
 #define CENTER_META "dataCenter."
@@ -182,9 +176,9 @@ static const char *validate_record(const struct eureka_info *info, const struct 
 struct span eureka_instance_id(const struct eureka_info *info)
 {
     struct span amazon = find_pair(info->center_meta, info->n_center_meta, "instance-id");
-    return info->texts[EUREKA_ID].len ? info->texts[EUREKA_ID]
-           : amazon.len               ? amazon
-                                      : info->texts[EUREKA_HOST];
+    if (info->texts[EUREKA_ID].len)
+        return info->texts[EUREKA_ID];
+    return amazon.len ? amazon : info->texts[EUREKA_HOST];
 }
 
 const char *eureka_info_to_catalog_record(const struct eureka_info *info, struct arena *arena,
@@ -273,7 +267,9 @@ static struct span name_of(const struct catalog_record *r, struct span agent, st
                            struct arena *arena)
 {
     struct span told = find_pair(r->more, r->n_more, eureka_text_names[EUREKA_ID]);
-    return !registered_via_eureka(r) ? joined(agent, id, arena) : told.len ? told : id;
+    if (!registered_via_eureka(r))
+        return joined(agent, id, arena);
+    return told.len ? told : id;
 }
 
 static void load_times(const struct catalog_instance *i, struct eureka_info *out)
@@ -365,7 +361,7 @@ void eureka_info_from_record(const struct catalog_record *r, struct span agent, 
     if (!out->texts[EUREKA_COORDINATES].len)
         out->texts[EUREKA_COORDINATES] = SPAN("false");
     out->texts[EUREKA_ID] = arena_copy(arena, name_of(r, agent, id, arena));
-    out->texts[EUREKA_APP_NAME] = eureka_to_upper_case(r->name, arena);
+    out->texts[EUREKA_APP_NAME] = to_upper_case(r->name, arena);
     for (size_t k = 0; k < r->n_checks; k++)
         if (r->checks[k].ttl_ms)
             out->ttl_s = r->checks[k].ttl_ms / 1000;

@@ -217,7 +217,7 @@ enum err eureka_parse_instance_info(const struct http_request *http, struct aren
     enum err e = read_document(http, arena, &doc, detail);
     if (e != ERR_OK)
         return e;
-    const struct jdoc *v = jdoc_is(doc, JDOC_OBJECT) ? jdoc_get(doc, "instance") : NULL;
+    const struct jdoc *v = jdoc_get(doc, "instance");
     *detail = "the body must be {\"instance\": {...}}";
     if (!jdoc_is(v, JDOC_OBJECT))
         return ERR_BAD_REQUEST;

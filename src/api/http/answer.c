@@ -16,6 +16,22 @@ void http_answer_set_body(struct http_answer *a, int status, const char *type, s
     buf_close(b);
 }
 
+struct jsonw *http_json_begin(struct arena *arena)
+{
+    struct jsonw *w = ARENA_NEW(arena, struct jsonw);
+    struct buf *body = ARENA_NEW(arena, struct buf);
+    buf_open(body, arena->alloc);
+    jsonw_open(w, body);
+    jsonw_object(w);
+    return w;
+}
+
+void http_json_end(struct jsonw *w, int status, struct arena *arena, struct http_answer *out)
+{
+    jsonw_object_end(w);
+    http_answer_set_body(out, status, "application/json", w->out, arena);
+}
+
 void http_answer_set_deferred(struct http_answer *a, int status, const char *type,
                               const struct deferred *body)
 {

@@ -30,6 +30,10 @@ void http_answer_add_header(struct http_answer *a, const char *name, struct span
 /* Builds a response with a copy of b as its body, and closes b. */
 void http_answer_set_body(struct http_answer *a, int status, const char *type, struct buf *b,
                           struct arena *arena);
+/* Starts a body that is one JSON object. The caller writes its fields; http_json_end then closes
+ * the object, builds the response and releases the writer's buffer. */
+struct jsonw *http_json_begin(struct arena *arena);
+void http_json_end(struct jsonw *w, int status, struct arena *arena, struct http_answer *out);
 void http_answer_set_deferred(struct http_answer *a, int status, const char *type,
                               const struct deferred *body);
 

@@ -84,11 +84,11 @@ static void write_instructions(struct buf *b)
 static void initialize(const struct message *m)
 {
     static const char *const known[] = { LEGACY, "2025-06-18", "2025-03-26" };
-    const struct jdoc *wanted = m->params ? jdoc_member(m->params, SPAN("protocolVersion")) : NULL;
+    struct span wanted = jdoc_get_text(m->params, "protocolVersion");
     const char *version = LEGACY;
     struct buf b;
     for (int i = 0; i < 3; i++)
-        if (wanted && wanted->type == JDOC_STRING && span_is(wanted->text, known[i]))
+        if (span_is(wanted, known[i]))
             version = known[i];
     buf_open(&b, m->arena->alloc);
     buf_format(&b, "\"protocolVersion\":\"%s\",\"capabilities\":{\"tools\":{}},\"serverInfo\":%s",
@@ -127,18 +127,6 @@ static void ping(const struct message *m)
 
 /* ---- requests ---- */
 
-static const struct jdoc *member(const struct jdoc *of, const char *name, enum jdoc_type type)
-{
-    const struct jdoc *v = of && of->type == JDOC_OBJECT ? jdoc_member(of, span_text(name)) : NULL;
-    return v && v->type == type ? v : NULL;
-}
-
-static struct span text_of(const struct jdoc *of, const char *name)
-{
-    const struct jdoc *v = member(of, name, JDOC_STRING);
-    return v ? v->text : SPAN_NONE;
-}
-
 /* Decodes a header value of the form "=?base64?...?=" (streamable-http, "Value Encoding"). Other
  * values are returned unchanged. */
 static struct span decode_header(struct span value, struct arena *arena)
@@ -148,7 +136,7 @@ static struct span decode_header(struct span value, struct arena *arena)
     if (!span_starts(value, first) || value.len < first.len + 2)
         return value;
     buf_open(&b, arena->alloc);
-    if (jsonr_base64(span_of(value.data + first.len, value.len - first.len - 2), false, &b))
+    if (base64_decode(span_of(value.data + first.len, value.len - first.len - 2), false, &b))
         out = arena_copy(arena, buf_all(&b));
     buf_close(&b);
     return out;
@@ -165,14 +153,14 @@ static bool header_is(const struct message *m, const char *name, struct span wan
  * headers must match the body. */
 static bool check_modern(const struct message *m, struct span version)
 {
-    if (!member(m->meta, "io.modelcontextprotocol/clientCapabilities", JDOC_OBJECT)) {
+    if (!jdoc_get_typed(m->meta, "io.modelcontextprotocol/clientCapabilities", JDOC_OBJECT)) {
         respond_error(m, 400, INVALID_PARAMS,
                       "params._meta lacks io.modelcontextprotocol/clientCapabilities", NULL);
         return false;
     }
     bool calls = span_is(m->method, "tools/call");
     if (!header_is(m, "mcp-protocol-version", version) || !header_is(m, "mcp-method", m->method) ||
-        (calls && !header_is(m, "mcp-name", text_of(m->params, "name")))) {
+        (calls && !header_is(m, "mcp-name", jdoc_get_text(m->params, "name")))) {
         respond_error(
             m, 400, HEADER_MISMATCH,
             "MCP-Protocol-Version, Mcp-Method and Mcp-Name must say what the message says", NULL);
@@ -189,19 +177,20 @@ static bool check_modern(const struct message *m, struct span version)
 static bool call_tool(struct message *m, struct http_request *ask)
 {
     const char *why;
-    const struct jdoc *arguments = m->params ? jdoc_member(m->params, SPAN("arguments")) : NULL;
+    const struct jdoc *arguments = jdoc_get(m->params, "arguments");
     if (arguments && arguments->type != JDOC_OBJECT) {
         respond_error(m, 200, INVALID_PARAMS, "arguments must be an object", NULL);
         return false;
     }
-    const struct jdoc *dry_run = m->params ? jdoc_member(m->params, SPAN("dry_run")) : NULL;
+    const struct jdoc *dry_run = jdoc_get(m->params, "dry_run");
     if (dry_run || http_wants_dry_run(m->http, m->arena)) {
         respond_error(m, 200, INVALID_PARAMS,
                       "tools have no dry_run; propose_change only makes a draft", NULL);
         return false;
     }
     *ask = *m->http;
-    if (mcp_tool_call_to_rest(text_of(m->params, "name"), arguments, m->arena, m->call, ask, &why))
+    if (mcp_tool_call_to_rest(jdoc_get_text(m->params, "name"), arguments, m->arena, m->call, ask,
+                              &why))
         return true;
     respond_error(m, 200, INVALID_PARAMS, why, NULL);
     return false;
@@ -217,7 +206,7 @@ static bool dispatch_request(struct message *m, struct http_request *ask)
                     { "server/discover", discover, true, false },
                     { "tools/list", list_tools, true, true },
                     { "ping", ping, false, true } };
-    struct span version = text_of(m->meta, "io.modelcontextprotocol/protocolVersion");
+    struct span version = jdoc_get_text(m->meta, "io.modelcontextprotocol/protocolVersion");
     m->call->modern = version.len > 0;
     if (m->call->modern && !check_modern(m, version))
         return false;
@@ -236,17 +225,13 @@ static bool dispatch_request(struct message *m, struct http_request *ask)
 /* Reads the id, which must be a string or a number. A message without an id is a notification. */
 static bool parse_id(const struct message *m, const struct jdoc *root, bool *notifies)
 {
-    const struct jdoc *id = jdoc_member(root, SPAN("id"));
-    struct buf b;
+    const struct jdoc *id = jdoc_get(root, "id");
     *notifies = !id;
     if (!id)
         return true;
     if (id->type != JDOC_STRING && id->type != JDOC_NUMBER)
         return false;
-    buf_open(&b, m->arena->alloc);
-    jdoc_write(id, &b);
-    m->call->id = arena_copy(m->arena, buf_all(&b));
-    buf_close(&b);
+    m->call->id = jdoc_serialize(id, m->arena);
     return true;
 }
 
@@ -267,10 +252,10 @@ bool mcp_parse_message(const struct http_request *http, struct arena *arena, str
                       NULL);
         return false;
     }
-    m.method = text_of(root, "method");
-    m.params = member(root, "params", JDOC_OBJECT);
-    m.meta = member(m.params, "_meta", JDOC_OBJECT);
-    if (!m.method.len || !span_is(text_of(root, "jsonrpc"), "2.0") ||
+    m.method = jdoc_get_text(root, "method");
+    m.params = jdoc_get_typed(root, "params", JDOC_OBJECT);
+    m.meta = jdoc_get_typed(m.params, "_meta", JDOC_OBJECT);
+    if (!m.method.len || !span_is(jdoc_get_text(root, "jsonrpc"), "2.0") ||
         !parse_id(&m, root, &notifies)) {
         respond_error(&m, 400, INVALID_REQUEST, "a message has jsonrpc: \"2.0\", method, and an id",
                       NULL);

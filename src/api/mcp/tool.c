@@ -2,7 +2,8 @@
 #include <string.h>
 #include "api/mcp/mcp_int.h"
 #include "base/check.h"
-#include "base/utf8.h"
+#include "base/format.h"
+#include "base/text.h"
 
 enum place { PATH, QUERY, BODY };
 enum need { NO, YES };
@@ -94,20 +95,6 @@ void mcp_write_tool_list(struct buf *out)
 
 /* ---- requests ---- */
 
-/* Percent-encodes all but the unreserved characters of RFC 3986. Keeps slashes if plain_slash. */
-static void escape(struct span s, bool plain_slash, struct buf *out)
-{
-    for (size_t i = 0; i < s.len; i++) {
-        uint8_t c = s.data[i];
-        bool plain = (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9') ||
-                     (c && strchr("-._~", c)) || (plain_slash && c == '/');
-        if (plain)
-            buf_u8(out, c);
-        else
-            buf_format(out, "%%%02X", c);
-    }
-}
-
 static const struct argument *argument_of(const struct tool *t, struct span name)
 {
     for (int i = 0; i < ARGUMENTS; i++)
@@ -120,13 +107,8 @@ static const struct argument *argument_of(const struct tool *t, struct span name
 static const char *error_message(struct arena *arena, const char *before, struct span name,
                                  const char *behind)
 {
-    struct buf b;
-    buf_open(&b, arena->alloc);
-    buf_format(&b, "%s \"%.*s\"%s", before, (int)utf8_truncate(name, 100).len,
-               (const char *)name.data, behind);
-    const char *text = arena_text(arena, buf_all(&b));
-    buf_close(&b);
-    return text;
+    struct span quoted = utf8_truncate(name, 100);
+    return arena_format(arena, "%s \"%.*s\"%s", before, SPAN_ARG(quoted), behind);
 }
 
 /* Validates the arguments. Returns false and sets *why if they are invalid. */
@@ -163,7 +145,7 @@ static void write_path(const struct tool *t, const struct jdoc *given, struct bu
     }
     struct span name = span_of(open + 1, (size_t)(close - open) - 1);
     buf_put(out, t->path, (size_t)(open - t->path));
-    escape(jdoc_member(given, name)->text, true, out);
+    percent_encode(jdoc_member(given, name)->text, "~/", out);
     buf_text(out, close + 1);
 }
 
@@ -176,7 +158,7 @@ static void write_query(const struct tool *t, const struct jdoc *given, struct b
         buf_text(out, out->len ? "&" : "");
         buf_span(out, v->name);
         buf_text(out, "=");
-        escape(v->text, false, out);
+        percent_encode(v->text, "~", out);
     }
 }
 
@@ -202,9 +184,7 @@ write_to_arena(const struct tool *t, const struct jdoc *given, struct arena *are
     struct buf b;
     buf_open(&b, arena->alloc);
     write(t, given, &b);
-    struct span out = arena_copy(arena, buf_all(&b));
-    buf_close(&b);
-    return out;
+    return arena_take(arena, &b);
 }
 
 bool mcp_tool_call_to_rest(struct span name, const struct jdoc *given, struct arena *arena,

@@ -101,16 +101,12 @@ void dry_answer(const struct rest_call *call, const struct kv *kv, struct arena 
 
 /* The member "values" of the answer to a new schema: how many configs that stand already are not
  * as it asks, and some of them. */
-void schema_report_write(const struct rest_call *call, const struct kv *kv,
-                         struct span text, struct arena *arena, struct jsonw *w);
+void schema_report_write(const struct rest_call *call, const struct kv *kv, struct span text,
+                         struct arena *arena, struct jsonw *w);
 
 /* One of a body's member; the first is also told in *detail. ERR_BAD_REQUEST. */
 enum err member_fault(struct config_faults *faults, const char *member, const char *why,
                       struct arena *arena, const char **detail);
-void faults_write(struct jsonw *w, const struct config_faults *faults); /* member errors */
-/* What became of a write that is not to be written. */
-void outcome_answer(const struct outcome *o, const struct kv *kv, struct arena *arena,
-                    struct http_answer *out);
 /* problem+json that tells all of them. */
 void faults_answer(enum err e, const char *detail, const struct config_faults *faults,
                    struct arena *arena, struct http_answer *out);
@@ -161,8 +157,8 @@ void account_request(const struct access_ask *a, struct arena *arena, struct req
 /* ---- service_answer.c ---- */
 
 /* The members of an instance, as GET /v1/services/NAME has them; the object is the caller's. */
-void service_instance_write(struct jsonw *w, const struct catalog_instance *i,
-                            struct span region, struct arena *arena); /* region "": this one */
+void service_instance_write(struct jsonw *w, const struct catalog_instance *i, struct span region,
+                            struct arena *arena); /* region "": this one */
 /* What the IDs of a region's instances begin with: "eu:", or nothing for this region. */
 const char *service_id_prefix(struct span region, struct arena *arena);
 

@@ -103,7 +103,7 @@ static enum err check_body_dry_run(const struct http_request *http, const struct
         !memmem(http->body.data, http->body.len, name, sizeof(name) - 1) ||
         jdoc_read(http->body, arena, &body, &fault) != ERR_OK || body->type != JDOC_OBJECT)
         return ERR_OK;
-    const struct jdoc *dry_run = jdoc_member(body, SPAN("dry_run"));
+    const struct jdoc *dry_run = jdoc_get(body, "dry_run");
     return !dry_run || (dry_run->type == JDOC_BOOL && !dry_run->truth)
                ? ERR_OK
                : http_refuse(detail, ERR_BAD_REQUEST,

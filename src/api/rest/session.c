@@ -134,8 +134,6 @@ struct span session_encode_tokens(const struct session *s, struct arena *arena)
         buf_text(&text, i ? "," : "");
         base64_encode(buf_all(&bytes), true, &text);
     }
-    struct span out = arena_copy(arena, buf_all(&text));
     buf_close(&bytes);
-    buf_close(&text);
-    return out;
+    return arena_take(arena, &text);
 }

@@ -63,6 +63,14 @@ void jsonw_put_raw(struct jsonw *w, const char *name, struct span json)
     jsonw_raw(w, json);
 }
 
+void jsonw_put_texts(struct jsonw *w, const char *name, const struct span *values, size_t n)
+{
+    jsonw_put_array(w, name);
+    for (size_t i = 0; i < n; i++)
+        jsonw_text(w, values[i]);
+    jsonw_array_end(w);
+}
+
 void jsonw_put_object(struct jsonw *w, const char *name)
 {
     jsonw_name(w, name);

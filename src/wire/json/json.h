@@ -90,6 +90,7 @@ void jsonw_put_number(struct jsonw *w, const char *name, int64_t value);
 void jsonw_put_bool(struct jsonw *w, const char *name, bool value);
 void jsonw_put_time(struct jsonw *w, const char *name, int64_t ms);
 void jsonw_put_raw(struct jsonw *w, const char *name, struct span json);
+void jsonw_put_texts(struct jsonw *w, const char *name, const struct span *values, size_t n);
 void jsonw_put_object(struct jsonw *w, const char *name);
 void jsonw_put_array(struct jsonw *w, const char *name);
 /* These omit the field if the value is empty, NULL or 0, respectively. */

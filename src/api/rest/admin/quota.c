@@ -139,20 +139,15 @@ static void list_write(struct jsonw *w, const struct limit_table *limits)
 void rest_answer_quota(const struct rest_call *call, const struct kv *kv, const struct reply *reply,
                        struct arena *arena, struct http_answer *out)
 {
-    struct buf b;
-    struct jsonw w;
     (void)kv;
-    buf_open(&b, arena->alloc);
-    jsonw_open(&w, &b);
-    jsonw_object(&w);
+    struct jsonw *w = http_json_begin(arena);
     if (reply->type == REQUEST_LIMIT_LIST) {
-        list_write(&w, reply->limits);
+        list_write(w, reply->limits);
     } else if (reply->type == REQUEST_LIMIT_SET) {
-        rule_write(&w, &call->request.limit);
+        rule_write(w, &call->request.limit);
     } else {
         CHECK(reply->type == REQUEST_LIMIT_DELETE);
-        jsonw_put_bool(&w, "deleted", true);
+        jsonw_put_bool(w, "deleted", true);
     }
-    jsonw_object_end(&w);
-    http_answer_set_body(out, 200, "application/json", &b, arena);
+    http_json_end(w, 200, arena, out);
 }

@@ -174,9 +174,9 @@ static enum err read_body_fields(const struct request_parser *r, const struct jd
                      "first-writer, max or min; prefixes that are not shared are local";
     else if (a->webhook.len && a->type != REGION_TYPE_SIBLINGS)
         *r->detail = "/webhook: is only for the policy siblings";
-    else if (!read_list(r, jdoc_member(body, SPAN("peers")), REGION_URLS_MAX, REGION_URL_MAX))
+    else if (!read_list(r, jdoc_get(body, "peers"), REGION_URLS_MAX, REGION_URL_MAX))
         *r->detail = "/peers: must be an array of 1 to 9 peer addresses";
-    else if (!read_list(r, jdoc_member(body, SPAN("regions")), REGIONS_MAX, REGION_NAME_MAX))
+    else if (!read_list(r, jdoc_get(body, "regions"), REGIONS_MAX, REGION_NAME_MAX))
         *r->detail = "/regions: must be an array of 1 to 32 region names";
     else if (!a->prefix.len && (a->verb == REGIONS_SHARE || a->verb == REGIONS_HOME))
         *r->detail = "/prefix: is required and cannot be empty";

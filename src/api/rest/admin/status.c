@@ -44,30 +44,18 @@ enum err rest_read_cluster_change(const struct http_request *http, struct arena 
 void rest_answer_status(const struct rest_call *call, const struct kv *kv,
                         const struct reply *reply, struct arena *arena, struct http_answer *out)
 {
-    const struct {
-        const char *name;
-        int64_t value;
-    } numbers[] = {
-        { "revision", reply->revision },
-        { "term", (int64_t)reply->status.term },
-        { "log_index", (int64_t)reply->status.index },
-        { "applied_index", (int64_t)reply->status.applied_index },
-        { "store_bytes", reply->status.size_bytes },
-        { "live_bytes", reply->status.live_bytes },
-    };
     (void)call, (void)kv;
-    struct buf b;
-    struct jsonw w;
-    buf_open(&b, arena->alloc);
-    jsonw_open(&w, &b);
-    jsonw_object(&w);
-    jsonw_put_string(&w, "etcd_version", reply->status.version);
-    for (size_t i = 0; i < sizeof(numbers) / sizeof(numbers[0]); i++)
-        jsonw_put_number(&w, numbers[i].name, numbers[i].value);
-    jsonw_put_bool(&w, "has_leader", reply->status.leader != 0);
-    jsonw_put_bool(&w, "nospace", reply->status.nospace);
-    jsonw_object_end(&w);
-    http_answer_set_body(out, 200, "application/json", &b, arena);
+    struct jsonw *w = http_json_begin(arena);
+    jsonw_put_string(w, "etcd_version", reply->status.version);
+    jsonw_put_number(w, "revision", reply->revision);
+    jsonw_put_number(w, "term", (int64_t)reply->status.term);
+    jsonw_put_number(w, "log_index", (int64_t)reply->status.index);
+    jsonw_put_number(w, "applied_index", (int64_t)reply->status.applied_index);
+    jsonw_put_number(w, "store_bytes", reply->status.size_bytes);
+    jsonw_put_number(w, "live_bytes", reply->status.live_bytes);
+    jsonw_put_bool(w, "has_leader", reply->status.leader != 0);
+    jsonw_put_bool(w, "nospace", reply->status.nospace);
+    http_json_end(w, 200, arena, out);
 }
 
 void write_id(struct jsonw *w, const char *name, uint64_t id)
@@ -85,19 +73,14 @@ void write_id(struct jsonw *w, const char *name, uint64_t id)
 
 static void member_write(struct jsonw *w, const struct reply *reply, const struct member_info *m)
 {
-    const struct {
-        const char *name;
-        struct span value;
-    } texts[] = { { "name", m->name }, { "peer", m->peer_url }, { "client", m->client_url } };
     bool leads = m->id == reply->members.leader, self = m->id == reply->members.self;
     jsonw_object(w);
     write_id(w, "id", m->id);
-    for (size_t i = 0; i < sizeof(texts) / sizeof(texts[0]); i++)
-        jsonw_put_text(w, texts[i].name, texts[i].value);
-    jsonw_put_text(w, "role",
-                   leads        ? SPAN("leader")
-                   : m->learner ? SPAN("learner")
-                                : SPAN("voter"));
+    jsonw_put_text(w, "name", m->name);
+    jsonw_put_text(w, "peer", m->peer_url);
+    jsonw_put_text(w, "client", m->client_url);
+    const char *role = m->learner ? "learner" : "voter";
+    jsonw_put_string(w, "role", leads ? "leader" : role);
     jsonw_put_bool(w, "self", self);
     jsonw_put_bool(w, "connected", m->connected || self);
     jsonw_put_number_if_set(w, "version", m->version);
@@ -112,28 +95,18 @@ static void member_write(struct jsonw *w, const struct reply *reply, const struc
 void rest_answer_cluster(const struct rest_call *call, const struct kv *kv,
                          const struct reply *reply, struct arena *arena, struct http_answer *out)
 {
-    const struct {
-        const char *name;
-        uint64_t value;
-    } numbers[] = { { "term", reply->members.term },
-                    { "last_index", reply->members.last_index },
-                    { "commit_index", reply->members.commit_index },
-                    { "applied_index", reply->members.applied_index },
-                    { "level", reply->members.level } };
     (void)call, (void)kv;
-    struct buf b;
-    struct jsonw w;
-    buf_open(&b, arena->alloc);
-    jsonw_open(&w, &b);
-    jsonw_object(&w);
-    write_id(&w, "cluster", reply->members.cluster);
-    write_id(&w, "leader", reply->members.leader);
-    for (size_t i = 0; i < sizeof(numbers) / sizeof(numbers[0]); i++)
-        jsonw_put_number(&w, numbers[i].name, (int64_t)numbers[i].value);
-    jsonw_put_array(&w, "members");
+    struct jsonw *w = http_json_begin(arena);
+    write_id(w, "cluster", reply->members.cluster);
+    write_id(w, "leader", reply->members.leader);
+    jsonw_put_number(w, "term", (int64_t)reply->members.term);
+    jsonw_put_number(w, "last_index", (int64_t)reply->members.last_index);
+    jsonw_put_number(w, "commit_index", (int64_t)reply->members.commit_index);
+    jsonw_put_number(w, "applied_index", (int64_t)reply->members.applied_index);
+    jsonw_put_number(w, "level", (int64_t)reply->members.level);
+    jsonw_put_array(w, "members");
     for (size_t i = 0; i < reply->members.n; i++)
-        member_write(&w, reply, &reply->members.items[i]);
-    jsonw_array_end(&w);
-    jsonw_object_end(&w);
-    http_answer_set_body(out, 200, "application/json", &b, arena);
+        member_write(w, reply, &reply->members.items[i]);
+    jsonw_array_end(w);
+    http_json_end(w, 200, arena, out);
 }

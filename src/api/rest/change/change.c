@@ -79,45 +79,35 @@ void change_write(struct jsonw *w, const struct change_set *c, struct arena *are
 void change_plan_answer(const struct change_set *c, const struct kv *kv, struct arena *arena,
                         struct http_answer *out)
 {
-    struct buf b;
-    struct jsonw w;
-    buf_open(&b, arena->alloc);
-    jsonw_open(&w, &b);
-    jsonw_object(&w);
-    counts_write(&w, c, kv_revision(kv));
+    struct jsonw *w = http_json_begin(arena);
+    counts_write(w, c, kv_revision(kv));
     int64_t approvals =
         c->consent && c->consent->as_draft ? draft_required_approvals(c, kv, arena).approvals : 0;
-    jsonw_put_number_if_set(&w, "approvals_needed", approvals);
-    change_write(&w, c, arena);
-    service_changes_write(&w, c, arena);
-    jsonw_object_end(&w);
-    http_answer_set_body(out, 200, "application/json", &b, arena);
+    jsonw_put_number_if_set(w, "approvals_needed", approvals);
+    change_write(w, c, arena);
+    service_changes_write(w, c, arena);
+    http_json_end(w, 200, arena, out);
 }
 
-void change_answer(const struct rest_call *call, const struct kv *kv, const struct reply *reply,
-                   struct arena *arena, struct http_answer *out)
+static void change_answer(const struct rest_call *call, const struct kv *kv,
+                          const struct reply *reply, struct arena *arena, struct http_answer *out)
 {
     const struct change_set *c = call->change;
-    struct buf b;
-    struct jsonw w;
-    buf_open(&b, arena->alloc);
-    jsonw_open(&w, &b);
-    jsonw_object(&w);
-    counts_write(&w, c, reply->revision);
-    jsonw_put_array(&w, "items");
+    struct jsonw *w = http_json_begin(arena);
+    counts_write(w, c, reply->revision);
+    jsonw_put_array(w, "items");
     for (size_t i = 0; i < told(c); i++) {
         const struct kv_version *v = kv_get(kv, c->items[i].key, reply->revision);
-        begin_item(&w, &c->items[i]);
+        begin_item(w, &c->items[i]);
         if (v)
-            jsonw_put_number(&w, "version", kv_number(v));
-        jsonw_object_end(&w);
+            jsonw_put_number(w, "version", kv_number(v));
+        jsonw_object_end(w);
     }
-    jsonw_array_end(&w);
+    jsonw_array_end(w);
     if (told(c) < c->n)
-        jsonw_put_bool(&w, "truncated", true);
-    service_changes_write(&w, c, arena);
-    jsonw_object_end(&w);
-    http_answer_set_body(out, 200, "application/json", &b, arena);
+        jsonw_put_bool(w, "truncated", true);
+    service_changes_write(w, c, arena);
+    http_json_end(w, 200, arena, out);
 }
 
 void change_problem(const struct change_set *c, struct arena *arena, struct http_answer *out)
@@ -177,7 +167,7 @@ void rest_change(struct rest_call *call, const struct kv *kv, struct arena *aren
         return;
     *writes = o.kind == OUTCOME_WRITES;
     if (!*writes) {
-        outcome_answer(&o, kv, arena, out);
+        rest_outcome(&o, kv, arena, out);
         return;
     }
     call->request.type = REQUEST_TXN;

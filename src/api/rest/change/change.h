@@ -28,9 +28,6 @@ void change_plan_answer(const struct change_set *c, const struct kv *kv, struct 
                         struct http_answer *out);
 /* What would be changed, as the members of an object that is open. */
 void change_write(struct jsonw *w, const struct change_set *c, struct arena *arena);
-/* The answer to a transaction that went well. */
-void change_answer(const struct rest_call *call, const struct kv *kv, const struct reply *reply,
-                   struct arena *arena, struct http_answer *out);
 /* problem+json of the first fault, and all of them one by one as "errors". */
 void change_problem(const struct change_set *c, struct arena *arena, struct http_answer *out);
 
@@ -76,8 +73,8 @@ enum err change_count(const struct jdoc *object, const char *name, struct arena 
 /* Asks whether all keys of the items may be read, and waits for the state to be new enough. */
 void change_read_first(struct rest_call *call, struct arena *arena);
 
-enum err rollback_call(const struct http_request *http, struct arena *arena,
-                       struct rest_call *call, const char **detail) MUST_CHECK;
+enum err rollback_call(const struct http_request *http, struct arena *arena, struct rest_call *call,
+                       const char **detail) MUST_CHECK;
 
 /* ---- draft_read.c, draft_write.c ---- */
 
@@ -94,7 +91,7 @@ void draft_changed(const struct rest_call *call, const struct kv *kv, struct are
 
 enum {
     EXPORT_PAGE_KEYS = 200,
-    YAML_BLOCKS_MAX = 32,  /* written line by line; what is nested deeper, as JSON has it */
+    YAML_BLOCKS_MAX = 32,       /* written line by line; what is nested deeper, as JSON has it */
     DRAFT_PAGE_BYTES = 4 << 20, /* of records that one page of a list has looked into */
 };
 bool format_read(struct span name, enum rest_format *out);

@@ -176,7 +176,7 @@ static enum err read_txn(const struct http_request *http, struct arena *arena,
             e = change_text(body, "change_log", CHANGE_LOG_MAX, arena, &c->log, detail);
         if (e != ERR_OK)
             return e;
-        c->list = jdoc_member(body, SPAN("changes"));
+        c->list = jdoc_get(body, "changes");
         c->list_at = "/changes";
     }
     *detail = "the body must be {\"changes\": [...], \"change_log\": \"why\"}, or the array alone";

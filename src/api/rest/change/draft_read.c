@@ -12,7 +12,7 @@ bool moment_read(struct span s, int64_t *ms)
 
 static enum err read_at(const struct jdoc *body, struct draft_request *d, const char **detail)
 {
-    const struct jdoc *at = jdoc_member(body, SPAN("at"));
+    const struct jdoc *at = jdoc_get(body, "at");
     *detail = "/at: must be a time like 2026-11-21T09:00:00Z, or milliseconds since 1970";
     bool good = jdoc_is(at, JDOC_STRING) || jdoc_is(at, JDOC_NUMBER);
     return good && moment_read(at->text, &d->at_ms) ? ERR_OK : ERR_BAD_REQUEST;
@@ -31,7 +31,7 @@ static enum err read_proposal(struct change_set *c, struct jdoc *body, struct ar
         e = change_text(body, "change_log", CHANGE_LOG_MAX, arena, &c->log, detail);
     if (e != ERR_OK)
         return e;
-    c->list = jdoc_member(body, SPAN("changes"));
+    c->list = jdoc_get(body, "changes");
     c->list_at = "/changes";
     *detail = "/changes: must be an array of changes, as of /v1/txn";
     if (!jdoc_is(c->list, JDOC_ARRAY))

@@ -99,8 +99,6 @@ static void answer(const struct rest_call *call, const struct kv *kv, int status
                    struct arena *arena, struct http_answer *out)
 {
     struct draft d;
-    struct buf b;
-    struct jsonw w;
     if (!draft_find(kv, call->change->draft->id, arena, &d)) {
         http_build_error(draft_not_found_error(call->change, arena), NULL, arena, out);
         return;
@@ -110,12 +108,9 @@ static void answer(const struct rest_call *call, const struct kv *kv, int status
         http_build_error(e, NULL, arena, out);
         return;
     }
-    buf_open(&b, arena->alloc);
-    jsonw_open(&w, &b);
-    jsonw_object(&w);
-    whole_write(&w, call, kv, &d, arena);
-    jsonw_object_end(&w);
-    http_answer_set_body(out, status, "application/json", &b, arena);
+    struct jsonw *w = http_json_begin(arena);
+    whole_write(w, call, kv, &d, arena);
+    http_json_end(w, status, arena, out);
 }
 
 void draft_changed(const struct rest_call *call, const struct kv *kv, struct arena *arena,
@@ -150,17 +145,13 @@ static void list(const struct rest_call *call, const struct kv *kv, struct arena
                           .keys_only = true,
                           .limit = DRAFT_KEYS_MAX };
     struct kv_range_result found;
-    struct buf b;
-    struct jsonw w;
     size_t bytes = 0;
     int64_t told = 0, last = 0;
     r.range_end = ask->before ? draft_key(arena, ask->before, "") : kv_prefix_end(r.key, arena);
     enum err e = kv_range(kv, &r, arena, &found);
     CHECK(e == ERR_OK);
-    buf_open(&b, arena->alloc);
-    jsonw_open(&w, &b);
-    jsonw_object(&w);
-    jsonw_put_array(&w, "items");
+    struct jsonw *w = http_json_begin(arena);
+    jsonw_put_array(w, "items");
     struct arena scratch;
     arena_open(&scratch, arena->alloc);
     size_t i = found.n;
@@ -175,17 +166,16 @@ static void list(const struct rest_call *call, const struct kv *kv, struct arena
         last = id;
         if (ask->state.len && !span_equal(ask->state, draft_state_name(d.state)))
             continue;
-        jsonw_object(&w);
-        head_write(&w, kv, &d);
-        jsonw_object_end(&w);
+        jsonw_object(w);
+        head_write(w, kv, &d);
+        jsonw_object_end(w);
         told++;
     }
     arena_close(&scratch);
-    jsonw_array_end(&w);
+    jsonw_array_end(w);
     if (i > 0 && last)
-        jsonw_put_number(&w, "next_before", last);
-    jsonw_object_end(&w);
-    http_answer_set_body(out, 200, "application/json", &b, arena);
+        jsonw_put_number(w, "next_before", last);
+    http_json_end(w, 200, arena, out);
 }
 
 void draft_told(const struct rest_call *call, const struct kv *kv, struct arena *arena,
@@ -198,5 +188,5 @@ void draft_told(const struct rest_call *call, const struct kv *kv, struct arena 
     else if (draft_find_requested(call->change, kv, arena, &d, &o))
         answer(call, kv, 200, arena, out);
     else
-        outcome_answer(&o, kv, arena, out);
+        rest_outcome(&o, kv, arena, out);
 }

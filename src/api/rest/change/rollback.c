@@ -31,7 +31,7 @@ static enum err read_scope(struct change_set *c, const struct jdoc *body, struct
                            const char **detail)
 {
     static const enum keys_name roots[] = { KEYS_CONFIG, KEYS_FLAG, KEYS_FLAGSET, KEYS_ENV };
-    const struct jdoc *keys = jdoc_member(body, SPAN("keys"));
+    const struct jdoc *keys = jdoc_get(body, "keys");
     struct span kind = SPAN("config"), key = SPAN_NONE, prefix = SPAN_NONE;
     bool everything = false;
     enum err e = change_text(body, "kind", 10, arena, &kind, detail);
@@ -47,13 +47,13 @@ static enum err read_scope(struct change_set *c, const struct jdoc *body, struct
     if (!span_is(kind, "config") && !span_is(kind, "flag"))
         return ERR_BAD_REQUEST;
     enum keys_name root = span_is(kind, "flag") ? KEYS_FLAG : KEYS_CONFIG;
-    bool has_prefix = jdoc_member(body, SPAN("prefix")) != NULL;
+    bool has_prefix = jdoc_get(body, "prefix") != NULL;
     *detail = "give one of key, keys, prefix (an empty one is the whole environment) and "
               "everything: true";
     if (everything + has_prefix + (keys != NULL) + (key.len > 0) != 1)
         return ERR_BAD_REQUEST;
     *detail = "everything covers all environments and kinds; to narrow it, give an empty prefix";
-    if (everything && (jdoc_member(body, SPAN("environment")) || jdoc_member(body, SPAN("kind")) ||
+    if (everything && (jdoc_get(body, "environment") || jdoc_get(body, "kind") ||
                        !span_is(c->environment, "default")))
         return ERR_BAD_REQUEST;
     if (keys)
@@ -92,8 +92,8 @@ static void ask_first(struct rest_call *call, struct arena *arena)
 static enum err read_target(struct change_set *c, const struct jdoc *body, struct arena *arena,
                             const char **detail)
 {
-    const struct jdoc *time = jdoc_member(body, SPAN("time"));
-    c->has_version = jdoc_member(body, SPAN("version")) != NULL;
+    const struct jdoc *time = jdoc_get(body, "time");
+    c->has_version = jdoc_get(body, "version") != NULL;
     c->has_time = time != NULL;
     enum err e = change_count(body, "revision", arena, &c->revision, detail);
     if (e == ERR_OK)
@@ -106,11 +106,11 @@ static enum err read_target(struct change_set *c, const struct jdoc *body, struc
         return ERR_BAD_REQUEST;
     *detail = "/revision: must say which to go back to, 1 or more; or give a time, or a version of "
               "one key";
-    bool revision = jdoc_member(body, SPAN("revision")) != NULL;
+    bool revision = jdoc_get(body, "revision") != NULL;
     if (revision + c->has_time + c->has_version != 1 || (revision && c->revision < 1))
         return ERR_BAD_REQUEST;
     *detail = "/version: goes with one key";
-    return c->has_version && !jdoc_member(body, SPAN("key")) ? ERR_BAD_REQUEST : ERR_OK;
+    return c->has_version && !jdoc_get(body, "key") ? ERR_BAD_REQUEST : ERR_OK;
 }
 
 /* All that a batch has changed, as it was before: its keys say what is asked. */
@@ -122,7 +122,7 @@ static enum err read_batch(struct rest_call *call, const struct jdoc *body, stru
     if (e != ERR_OK)
         return e;
     *detail = "batch: the number of an import or rollback, with change_log and nothing else";
-    if (!c->undoes || body->n > 1 + (jdoc_member(body, SPAN("change_log")) != NULL))
+    if (!c->undoes || body->n > 1 + (jdoc_get(body, "change_log") != NULL))
         return ERR_BAD_REQUEST;
     c->gathers = c->large = true;
     ask_first(call, arena);
@@ -145,7 +145,7 @@ enum err rollback_call(const struct http_request *http, struct arena *arena, str
         e = change_text(body, "change_log", CHANGE_LOG_MAX, arena, &c->log, detail);
     if (e == ERR_OK)
         e = change_text(body, "environment", ENVIRONMENT_NAME_MAX, arena, &c->environment, detail);
-    if (e == ERR_OK && jdoc_member(body, SPAN("batch")))
+    if (e == ERR_OK && jdoc_get(body, "batch"))
         return read_batch(call, body, arena, detail);
     if (e == ERR_OK)
         e = read_target(c, body, arena, detail);

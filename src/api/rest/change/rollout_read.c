@@ -74,7 +74,7 @@ static enum err read_start(struct request_parser *a, const struct jdoc *body, st
     s->body = body;
     c->consent = &a->call->consent;
     c->environment = a->call->environment;
-    c->list = jdoc_member(body, SPAN("changes"));
+    c->list = jdoc_get(body, "changes");
     c->list_at = "/changes";
     enum err e = change_count(body, "draft", arena, &s->draft, a->detail);
     if (e == ERR_OK)

@@ -172,7 +172,7 @@ static void gates_write(struct response_writer *x, const struct rollout *r, stru
     const struct jdoc *answers = NULL;
     if (jdoc_read(report, x->arena, &doc, &fault) == ERR_OK && doc->type == JDOC_OBJECT) {
         copy_member(x, doc, "bake_left_ms");
-        answers = jdoc_member(doc, SPAN("gates"));
+        answers = jdoc_get(doc, "gates");
     }
     jsonw_put_array(&x->w, "gates");
     for (size_t i = 0; i < ROLLOUT_BUILTIN_GATES + r->plan.n_gates; i++) {

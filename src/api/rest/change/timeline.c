@@ -180,29 +180,24 @@ static size_t event_size(const struct timeline_change *c, size_t left)
 void rest_timeline(const struct timeline_query *ask, struct timeline *t, struct arena *arena,
                    struct http_answer *out)
 {
-    struct buf b;
-    struct jsonw w;
     size_t n, at = 0, told = 0;
     bool cut;
     const struct timeline_change *c = timeline_get_sorted_changes(t, &n, &cut);
-    buf_open(&b, arena->alloc);
-    jsonw_open(&w, &b);
-    jsonw_object(&w);
-    jsonw_put_array(&w, "items");
+    struct jsonw *w = http_json_begin(arena);
+    jsonw_put_array(w, "items");
     for (size_t size; at < n && told < (size_t)ask->limit; at += size, told++) {
         size = event_size(c + at, n - at);
         if (cut && told && at + size == n)
             break; /* this event may be truncated; the next page has all of it */
-        write_event(&w, c + at, size);
+        write_event(w, c + at, size);
     }
-    jsonw_array_end(&w);
+    jsonw_array_end(w);
     if (at < n || cut) {
         char next[48];
         CHECK(at > 0);
         snprintf(next, sizeof(next), "%lld-%lld", (long long)c[at - 1].place.at_ms,
                  (long long)c[at - 1].place.revision);
-        jsonw_put_text_if_set(&w, "next_before", span_text(next));
+        jsonw_put_text_if_set(w, "next_before", span_text(next));
     }
-    jsonw_object_end(&w);
-    http_answer_set_body(out, 200, "application/json", &b, arena);
+    http_json_end(w, 200, arena, out);
 }

@@ -40,7 +40,7 @@ static void fault_write(struct jsonw *w, const struct config_fault *f)
     jsonw_object_end(w);
 }
 
-void faults_write(struct jsonw *w, const struct config_faults *faults)
+static void faults_write(struct jsonw *w, const struct config_faults *faults)
 {
     jsonw_put_array(w, "errors");
     for (size_t i = 0; i < faults->n; i++)
@@ -69,8 +69,8 @@ void rest_refusal(const struct rest_call *call, enum err e, const char *detail, 
         http_build_error(e, detail, arena, out);
 }
 
-void outcome_answer(const struct outcome *o, const struct kv *kv, struct arena *arena,
-                    struct http_answer *out)
+void rest_outcome(const struct outcome *o, const struct kv *kv, struct arena *arena,
+                  struct http_answer *out)
 {
     CHECK(o->kind != OUTCOME_WRITES);
     if (o->kind == OUTCOME_PLANNED)
@@ -83,12 +83,6 @@ void outcome_answer(const struct outcome *o, const struct kv *kv, struct arena *
         http_error_with_version(o->err, o->detail, o->version, arena, out);
     else
         http_build_error(o->err, o->detail, arena, out);
-}
-
-void rest_outcome(const struct outcome *o, const struct kv *kv, struct arena *arena,
-                  struct http_answer *out)
-{
-    outcome_answer(o, kv, arena, out);
 }
 
 bool rest_check(struct rest_call *call, const struct kv *kv, struct arena *arena,
@@ -110,7 +104,7 @@ bool rest_check(struct rest_call *call, const struct kv *kv, struct arena *arena
     if (o.kind == OUTCOME_PLANNED && !call->change)
         dry_answer(call, kv, arena, refusal);
     else if (o.kind != OUTCOME_WRITES)
-        outcome_answer(&o, kv, arena, refusal);
+        rest_outcome(&o, kv, arena, refusal);
     return o.kind == OUTCOME_WRITES;
 }
 

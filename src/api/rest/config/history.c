@@ -45,26 +45,21 @@ void rest_answer_history(const struct rest_call *call, const struct kv *kv,
     const struct kv_version **items = ARENA_ARRAY(arena, const struct kv_version *, limit + 1);
     size_t n = kv_versions(kv, key, call->revision, items, limit + 1);
     size_t end = 0, bytes = 0;
-    struct buf b;
-    struct jsonw w;
     (void)reply;
     while (end < n && end < limit && bytes < PAGE_BYTES)
         bytes += items[end++]->value_size;
-    buf_open(&b, arena->alloc);
-    jsonw_open(&w, &b);
-    jsonw_object(&w);
-    jsonw_put_array(&w, "items");
+    struct jsonw *w = http_json_begin(arena);
+    jsonw_put_array(w, "items");
     for (size_t i = 0; i < end; i++) {
         if (items[i]->tombstone)
-            deletion_write(&w, kv, items[i]);
+            deletion_write(w, kv, items[i]);
         else
-            config_item_load_and_encode(&w, kv, NULL, items[i], SPAN_NONE);
+            config_item_load_and_encode(w, kv, NULL, items[i], SPAN_NONE);
     }
-    jsonw_array_end(&w);
-    jsonw_put_number(&w, "compact_revision",
+    jsonw_array_end(w);
+    jsonw_put_number(w, "compact_revision",
                      kv_compact_revision(kv) < 0 ? 0 : kv_compact_revision(kv));
     if (end < n)
-        jsonw_put_number(&w, "next_revision", items[end]->mod_revision);
-    jsonw_object_end(&w);
-    http_answer_set_body(out, 200, "application/json", &b, arena);
+        jsonw_put_number(w, "next_revision", items[end]->mod_revision);
+    http_json_end(w, 200, arena, out);
 }

@@ -92,14 +92,6 @@ static struct kv_op range_op(const struct rest_call *c, struct span from, struct
     return (struct kv_op){ .type = KV_OP_RANGE, .range = r };
 }
 
-static struct span next_key(struct span key, struct arena *arena)
-{
-    uint8_t *next = arena_alloc(arena, key.len + 1);
-    memcpy(next, key.data, key.len);
-    next[key.len] = 0;
-    return span_of(next, key.len + 1);
-}
-
 enum err rest_read_keys(const struct http_request *http, struct arena *arena, struct rest_call *c,
                         const char **detail)
 {
@@ -118,7 +110,7 @@ enum err rest_read_keys(const struct http_request *http, struct arena *arena, st
     if (span_starts(q.prefix, SPAN(RESERVED)))
         return http_refuse(detail, ERR_BAD_REQUEST, key_error(q.prefix));
     struct span end = q.prefix.len ? kv_prefix_end(q.prefix, arena) : SPAN("\0");
-    struct span from = c->after.len   ? next_key(c->after, arena)
+    struct span from = c->after.len   ? ARENA_JOIN(arena, c->after, SPAN("\0"))
                        : q.prefix.len ? q.prefix
                                       : SPAN("\0");
     bool around = span_starts(SPAN(RESERVED), q.prefix);
@@ -149,8 +141,6 @@ static void written_answer(const struct rest_call *call, const struct kv *kv,
                            const struct reply *reply, struct arena *arena, struct http_answer *out)
 {
     const struct kv_txn_result *t = &reply->txn;
-    struct buf b;
-    struct jsonw w;
     if (!t->succeeded) {
         const struct kv_range_result *now = &t->ops[0].range;
         int64_t version = now->n ? kv_version(now->items[0]) : 0;
@@ -165,15 +155,12 @@ static void written_answer(const struct rest_call *call, const struct kv *kv,
         return;
     }
     const struct kv_version *v = t->ops[1].range.items[0];
-    buf_open(&b, arena->alloc);
-    jsonw_open(&w, &b);
-    jsonw_object(&w);
-    jsonw_put_text(&w, "key", call->key);
+    struct jsonw *w = http_json_begin(arena);
+    jsonw_put_text(w, "key", call->key);
     if (v->type != KV_BYTES) /* the body was an operation on a typed key; return its result */
-        config_write_value_and_type(&w, kv_value(v), v->type);
-    write_metadata(&w, kv, v);
-    jsonw_object_end(&w);
-    http_answer_set_body(out, kv_version(v) == 1 ? 201 : 200, "application/json", &b, arena);
+        config_write_value_and_type(w, kv_value(v), v->type);
+    write_metadata(w, kv, v);
+    http_json_end(w, kv_version(v) == 1 ? 201 : 200, arena, out);
     http_answer_add_header(out, "etag", version_tag(kv_version(v), SPAN_NONE, arena));
 }
 

@@ -110,20 +110,15 @@ void rest_answer_rules(const struct rest_call *call, const struct kv *kv, const 
                        struct arena *arena, struct http_answer *out)
 {
     const struct rule_kind *kind = kind_of(call);
-    struct buf b;
-    struct jsonw w;
-    buf_open(&b, arena->alloc);
-    jsonw_open(&w, &b);
-    jsonw_object(&w);
-    jsonw_put_array(&w, "items");
+    struct jsonw *w = http_json_begin(arena);
+    jsonw_put_array(w, "items");
     for (size_t i = 0; i < reply->range.n; i++) {
-        item(&w, kind, kv, reply->range.items[i], kind->brief);
-        jsonw_object_end(&w);
+        item(w, kind, kv, reply->range.items[i], kind->brief);
+        jsonw_object_end(w);
     }
-    jsonw_array_end(&w);
-    jsonw_put_number(&w, "revision", reply->revision);
-    jsonw_object_end(&w);
-    http_answer_set_body(out, 200, "application/json", &b, arena);
+    jsonw_array_end(w);
+    jsonw_put_number(w, "revision", reply->revision);
+    http_json_end(w, 200, arena, out);
 }
 
 static void one_answer(const struct rest_call *call, const struct kv *kv,

@@ -14,13 +14,13 @@ static enum err read_members(const struct jdoc *body, struct arena *arena, struc
     struct trial *t = call->trial;
     const char *member, *why;
     bool object = jdoc_is(body, JDOC_OBJECT);
-    const struct jdoc *schema = object ? jdoc_member(body, SPAN("schema")) : NULL;
-    const struct jdoc *value = object ? jdoc_member(body, SPAN("value")) : NULL;
+    const struct jdoc *schema = object ? jdoc_get(body, "schema") : NULL;
+    const struct jdoc *value = object ? jdoc_get(body, "value") : NULL;
     *detail = "the body is {\"schema\": ..., \"value\": ...}, with \"type\" or without";
     if (!schema || !value)
         return ERR_BAD_REQUEST;
     t->schema = jdoc_serialize(schema, arena);
-    const struct jdoc *type = jdoc_member(body, SPAN("type"));
+    const struct jdoc *type = jdoc_get(body, "type");
     if (config_value_from_json(value, type, arena, &t->value, &t->type, &member, &why))
         return ERR_OK;
     return member_fault(&call->faults, member, why, arena, detail);
@@ -78,12 +78,7 @@ void trial_answer(const struct rest_call *call, struct arena *arena, struct http
         tell(e, report, err_text(e), call->key, arena, out);
         return;
     }
-    struct buf b;
-    struct jsonw w;
-    buf_open(&b, arena->alloc);
-    jsonw_open(&w, &b);
-    jsonw_object(&w);
-    jsonw_put_bool(&w, "valid", true);
-    jsonw_object_end(&w);
-    http_answer_set_body(out, 200, "application/json", &b, arena);
+    struct jsonw *w = http_json_begin(arena);
+    jsonw_put_bool(w, "valid", true);
+    http_json_end(w, 200, arena, out);
 }

@@ -13,8 +13,8 @@ static bool known(struct span name)
 static enum err read_members(const struct jdoc *body, struct arena *arena, struct span *value,
                              uint8_t *type, struct config_faults *faults, const char **detail)
 {
-    const struct jdoc *given = jdoc_member(body, SPAN("value"));
-    const struct jdoc *name = jdoc_member(body, SPAN("type"));
+    const struct jdoc *given = jdoc_get(body, "value");
+    const struct jdoc *name = jdoc_get(body, "type");
     const char *member, *why;
     enum err e = ERR_OK;
     for (uint32_t i = 0; i < body->n; i++)
@@ -34,7 +34,7 @@ static enum err read_members(const struct jdoc *body, struct arena *arena, struc
 static enum err read_reason(const struct jdoc *body, struct span *why, struct config_faults *faults,
                             struct arena *arena, const char **detail)
 {
-    const struct jdoc *given = jdoc_member(body, SPAN("change_log"));
+    const struct jdoc *given = jdoc_get(body, "change_log");
     if (!given)
         return ERR_OK;
     if (given->type != JDOC_STRING || given->text.len > CHANGE_LOG_MAX)
@@ -91,16 +91,11 @@ struct span served_tag(struct rollout_mark mark, struct span from, struct arena 
 void deletion_answer(struct span key, int64_t revision, struct arena *arena,
                      struct http_answer *out)
 {
-    struct buf b;
-    struct jsonw w;
-    buf_open(&b, arena->alloc);
-    jsonw_open(&w, &b);
-    jsonw_object(&w);
-    jsonw_put_text(&w, "key", key);
-    jsonw_put_number(&w, "revision", revision);
-    jsonw_put_bool(&w, "deleted", true);
-    jsonw_object_end(&w);
-    http_answer_set_body(out, 200, "application/json", &b, arena);
+    struct jsonw *w = http_json_begin(arena);
+    jsonw_put_text(w, "key", key);
+    jsonw_put_number(w, "revision", revision);
+    jsonw_put_bool(w, "deleted", true);
+    http_json_end(w, 200, arena, out);
 }
 
 enum { PAGE_TOKEN_MAX = 8192 }; /* characters: of keys of any length that people type */
@@ -115,10 +110,8 @@ struct span page_token(int64_t revision, struct span last_key, struct arena *are
     buf_u64(&b, (uint64_t)revision);
     buf_span(&b, last_key);
     base64_encode(buf_all(&b), true, &text);
-    struct span out = arena_copy(arena, buf_all(&text));
     buf_close(&b);
-    buf_close(&text);
-    return out;
+    return arena_take(arena, &text);
 }
 
 bool page_token_read(struct span token, struct arena *arena, int64_t *revision, struct span *last)

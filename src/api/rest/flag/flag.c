@@ -409,41 +409,34 @@ static void open_answering(struct answering *a)
     a->context.now_ms = a->call->now_ms;
 }
 
-static void open_body(struct buf *b, struct jsonw *w, struct arena *arena)
+static struct jsonw *open_body(struct arena *arena)
 {
-    buf_open(b, arena->alloc);
-    buf_room(b, ANSWER_BYTES);
-    jsonw_open(w, b);
-    jsonw_object(w);
+    struct jsonw *w = http_json_begin(arena);
+    buf_room(w->out, ANSWER_BYTES);
+    return w;
 }
 
 static void ofrep_missing(struct answering *a, struct http_answer *out)
 {
-    struct buf b;
-    struct jsonw w;
-    open_body(&b, &w, a->arena);
-    jsonw_put_text(&w, "key", a->flag->name);
-    jsonw_put_text(&w, "errorCode", SPAN("FLAG_NOT_FOUND"));
-    jsonw_put_string(&w, "errorDetails", err_text(ERR_FLAG_NOT_FOUND));
-    jsonw_object_end(&w);
-    http_answer_set_body(out, 404, "application/json", &b, a->arena);
+    struct jsonw *w = open_body(a->arena);
+    jsonw_put_text(w, "key", a->flag->name);
+    jsonw_put_text(w, "errorCode", SPAN("FLAG_NOT_FOUND"));
+    jsonw_put_string(w, "errorDetails", err_text(ERR_FLAG_NOT_FOUND));
+    http_json_end(w, 404, a->arena, out);
 }
 
 /* OFREP's bulkEvaluationFailure and evaluationFailure: providers look at the code. */
 bool flag_refusal(const struct flag_call *f, enum err e, const char *detail, struct arena *arena,
                   struct http_answer *out)
 {
-    struct buf b;
-    struct jsonw w;
     if (f->ask < OFREP_ONE || err_http(e) != 400)
         return false;
-    open_body(&b, &w, arena);
-    jsonw_put_text_if_set(&w, "key", f->name);
-    jsonw_put_text(&w, "errorCode",
+    struct jsonw *w = open_body(arena);
+    jsonw_put_text_if_set(w, "key", f->name);
+    jsonw_put_text(w, "errorCode",
                    e == ERR_BODY_NOT_JSON ? SPAN("PARSE_ERROR") : SPAN("INVALID_CONTEXT"));
-    jsonw_put_string(&w, "errorDetails", detail ? detail : err_text(e));
-    jsonw_object_end(&w);
-    http_answer_set_body(out, 400, "application/json", &b, arena);
+    jsonw_put_string(w, "errorDetails", detail ? detail : err_text(e));
+    http_json_end(w, 400, arena, out);
     return true;
 }
 
@@ -468,19 +461,11 @@ static struct span from_of(const struct answering *a, const struct kv_version *v
     return flag && !span_equal(environment, a->flag->environment) ? environment : SPAN_NONE;
 }
 
-static void from_write(struct jsonw *w, struct span from)
-{
-    if (!from.len)
-        return;
-    jsonw_put_text(w, "from", from);
-}
-
 static void one_answer(struct answering *a, const struct kv_range_result *r,
                        struct http_answer *out)
 {
     struct flag_result result;
-    struct buf b, trace;
-    struct jsonw w;
+    struct buf trace;
     bool ofrep = a->flag->ask == OFREP_ONE;
     buf_open(&trace, a->arena->alloc);
     if (a->flag->ask == FLAG_EXPLAIN)
@@ -496,35 +481,32 @@ static void one_answer(struct answering *a, const struct kv_range_result *r,
     }
     if (ofrep && flag_result_defer(a->call, a->flag->name, &result, out))
         return;
-    open_body(&b, &w, a->arena);
-    flag_result_write(&w, a->flag->name, &result);
+    struct jsonw *w = open_body(a->arena);
+    flag_result_write(w, a->flag->name, &result);
     if (!ofrep) {
-        from_write(&w, from_of(a, r->items[0]));
-        jsonw_put_number(&w, "revision", r->items[0]->mod_revision);
+        jsonw_put_text_if_set(w, "from", from_of(a, r->items[0]));
+        jsonw_put_number(w, "revision", r->items[0]->mod_revision);
     }
     if (a->context.explain)
-        trace_write(&w, buf_all(&trace));
-    jsonw_object_end(&w);
+        trace_write(w, buf_all(&trace));
     buf_close(&trace);
     bool failed = result.reason == FLAG_FAILED && ofrep;
-    http_answer_set_body(out, failed ? 400 : 200, "application/json", &b, a->arena);
+    http_json_end(w, failed ? 400 : 200, a->arena, out);
 }
 
 static void unsaved_answer(struct answering *a, struct http_answer *out)
 {
     struct flag_result result;
-    struct buf b, trace;
-    struct jsonw w;
+    struct buf trace;
     buf_open(&trace, a->arena->alloc);
     a->context.explain = &trace;
     open_answering(a);
     flagset_try(a->set, a->flag->name, a->flag->definition, &a->context, &result);
-    open_body(&b, &w, a->arena);
-    flag_result_write(&w, a->flag->name, &result);
-    trace_write(&w, buf_all(&trace));
-    jsonw_object_end(&w);
+    struct jsonw *w = open_body(a->arena);
+    flag_result_write(w, a->flag->name, &result);
+    trace_write(w, buf_all(&trace));
     buf_close(&trace);
-    http_answer_set_body(out, 200, "application/json", &b, a->arena);
+    http_json_end(w, 200, a->arena, out);
 }
 
 void rest_values_head(struct buf *out)
@@ -645,19 +627,16 @@ static struct span name_of(const struct kv_version *v)
 static void definition_write(const struct answering *a, struct jsonw *w, const struct kv_version *v)
 {
     jsonw_put_text(w, "name", name_of(v));
-    from_write(w, from_of(a, v));
+    jsonw_put_text_if_set(w, "from", from_of(a, v));
     flag_definition_write(w, a->kv, a->view, rollout_select_version(a->view, kv_key(v), v));
 }
 
 static void item(struct answering *a, const struct kv_version *v, int status,
                  struct http_answer *out)
 {
-    struct buf b;
-    struct jsonw w;
-    open_body(&b, &w, a->arena);
-    definition_write(a, &w, v);
-    jsonw_object_end(&w);
-    http_answer_set_body(out, status, "application/json", &b, a->arena);
+    struct jsonw *w = open_body(a->arena);
+    definition_write(a, w, v);
+    http_json_end(w, status, a->arena, out);
     struct rollout_mark mark = rollout_mark(a->view, rollout_select_version(a->view, kv_key(v), v));
     http_answer_add_header(out, "etag", served_tag(mark, from_of(a, v), a->arena));
 }
@@ -668,21 +647,18 @@ static void history_answer(struct answering *a, struct http_answer *out)
     const struct kv_version *items[FLAG_HISTORY_MAX];
     struct span key = flagset_key(a->arena, a->flag->environment, a->flag->name);
     size_t n = kv_versions(a->kv, key, 0, items, FLAG_HISTORY_MAX);
-    struct buf b;
-    struct jsonw w;
-    open_body(&b, &w, a->arena);
-    jsonw_put_array(&w, "items");
-    for (size_t i = 0; i < n && b.len < FLAG_HISTORY_BYTES; i++) {
+    struct jsonw *w = open_body(a->arena);
+    jsonw_put_array(w, "items");
+    for (size_t i = 0; i < n && w->out->len < FLAG_HISTORY_BYTES; i++) {
         struct span why = change_log_of_version(a->kv, items[i]);
-        jsonw_object(&w);
-        flag_definition_write(&w, a->kv, NULL, items[i]);
-        jsonw_put_bool(&w, "deleted", items[i]->tombstone);
-        jsonw_put_text_if_set(&w, "change_log", why);
-        jsonw_object_end(&w);
+        jsonw_object(w);
+        flag_definition_write(w, a->kv, NULL, items[i]);
+        jsonw_put_bool(w, "deleted", items[i]->tombstone);
+        jsonw_put_text_if_set(w, "change_log", why);
+        jsonw_object_end(w);
     }
-    jsonw_array_end(&w);
-    jsonw_object_end(&w);
-    http_answer_set_body(out, 200, "application/json", &b, a->arena);
+    jsonw_array_end(w);
+    http_json_end(w, 200, a->arena, out);
 }
 
 static void usage_write(struct answering *a, struct jsonw *w, struct span name)
@@ -707,8 +683,6 @@ static void usage_write(struct answering *a, struct jsonw *w, struct span name)
 static void written(struct answering *a, const struct kv_txn_result *t, int64_t revision,
                     struct http_answer *out)
 {
-    struct buf b;
-    struct jsonw w;
     if (!t->succeeded) {
         enum err e = a->flag->create_only ? ERR_PRECONDITION : ERR_FLAG_NOT_FOUND;
         int64_t version = t->ops[0].range.n ? kv_number(t->ops[0].range.items[0]) : 0;
@@ -724,12 +698,11 @@ static void written(struct answering *a, const struct kv_txn_result *t, int64_t 
         item(a, v, kv_version(v) == 1 ? 201 : 200, out);
         return;
     }
-    open_body(&b, &w, a->arena);
-    jsonw_put_text(&w, "name", a->flag->name);
-    jsonw_put_number(&w, "revision", revision);
-    jsonw_put_bool(&w, "deleted", true);
-    jsonw_object_end(&w);
-    http_answer_set_body(out, 200, "application/json", &b, a->arena);
+    struct jsonw *w = open_body(a->arena);
+    jsonw_put_text(w, "name", a->flag->name);
+    jsonw_put_number(w, "revision", revision);
+    jsonw_put_bool(w, "deleted", true);
+    http_json_end(w, 200, a->arena, out);
 }
 
 /* The next flag by name, from the nearest environment that has it; NULL: the lists are over. */
@@ -749,35 +722,32 @@ static const struct kv_version *next_flag(const struct kv_range_result **levels,
 
 static void list(struct answering *a, const struct reply *reply, struct http_answer *out)
 {
-    struct buf b;
-    struct jsonw w;
     const struct kv_range_result *levels[ENVIRONMENT_LEVELS_MAX] = { &reply->range };
     size_t at[ENVIRONMENT_LEVELS_MAX] = { 0 }, n = 1, told = 0;
     const struct kv_version *v, *last = NULL;
     if (reply->type == REQUEST_TXN)
         for (n = 0; n < reply->txn.n_ops; n++)
             levels[n] = &reply->txn.ops[n].range;
-    open_body(&b, &w, a->arena);
-    jsonw_put_array(&w, "flags");
+    struct jsonw *w = open_body(a->arena);
+    jsonw_put_array(w, "flags");
     while ((v = next_flag(levels, at, n)) != NULL && told++ < FLAG_LIST_MAX) {
-        jsonw_object(&w);
-        definition_write(a, &w, v);
+        jsonw_object(w);
+        definition_write(a, w, v);
         if (a->flag->usage)
-            usage_write(a, &w, name_of(v));
-        jsonw_object_end(&w);
+            usage_write(a, w, name_of(v));
+        jsonw_object_end(w);
         last = v;
     }
-    jsonw_array_end(&w);
-    jsonw_put_number(&w, "revision", reply->revision);
+    jsonw_array_end(w);
+    jsonw_put_number(w, "revision", reply->revision);
     if (v)
-        jsonw_put_text(&w, "next", name_of(last));
+        jsonw_put_text(w, "next", name_of(last));
     if (!a->flag->own && !a->flag->after.len && !a->flag->prefix.len) {
         open_answering(a);
-        jsonw_name(&w, "$evaluators");
-        fval_write(flagset_shared(a->set), &b);
+        jsonw_name(w, "$evaluators");
+        fval_write(flagset_shared(a->set), w->out);
     }
-    jsonw_object_end(&w);
-    http_answer_set_body(out, 200, "application/json", &b, a->arena);
+    http_json_end(w, 200, a->arena, out);
 }
 
 void rest_answer_flag(const struct rest_call *call, const struct kv *kv, const struct reply *reply,

@@ -166,14 +166,11 @@ static struct span make_token(const struct delivery_entry *last, struct arena *a
     struct buf b, text;
     buf_open(&b, arena->alloc);
     buf_open(&text, arena->alloc);
-    buf_varint(&b, last->client.len);
-    buf_span(&b, last->client);
+    buf_sized(&b, last->client);
     buf_span(&b, last->instance);
     base64_encode(buf_all(&b), true, &text);
-    struct span out = arena_copy(arena, buf_all(&text));
     buf_close(&b);
-    buf_close(&text);
-    return out;
+    return arena_take(arena, &text);
 }
 
 static enum err take_deliveries(void *context, struct span name, struct span value)
@@ -371,20 +368,15 @@ void rest_push_deliveries(const struct delivery_page *page,
 void rest_deliveries(const struct delivery_page *page, const struct rest_delivery_member *members,
                      size_t n, int64_t revision, struct arena *arena, struct http_answer *out)
 {
-    struct buf b;
-    struct jsonw w;
-    buf_open(&b, arena->alloc);
-    jsonw_open(&w, &b);
-    jsonw_object(&w);
-    jsonw_put_array(&w, "clients");
+    struct jsonw *w = http_json_begin(arena);
+    jsonw_put_array(w, "clients");
     for (size_t i = 0; i < page->n; i++)
-        entry_write(&w, &page->entries[i]);
-    jsonw_array_end(&w);
-    counts_write(&w, page);
-    members_write(&w, members, n);
-    jsonw_put_number(&w, "revision", revision);
+        entry_write(w, &page->entries[i]);
+    jsonw_array_end(w);
+    counts_write(w, page);
+    members_write(w, members, n);
+    jsonw_put_number(w, "revision", revision);
     if (page->more && page->n)
-        jsonw_put_text(&w, "next_page_token", make_token(&page->entries[page->n - 1], arena));
-    jsonw_object_end(&w);
-    http_answer_set_body(out, 200, "application/json", &b, arena);
+        jsonw_put_text(w, "next_page_token", make_token(&page->entries[page->n - 1], arena));
+    http_json_end(w, 200, arena, out);
 }

@@ -640,10 +640,7 @@ void rest_push_refused(enum push_tell tell, const int64_t *id, enum err e, const
 static void places_write(struct jsonw *w, const struct push_place *p)
 {
     jsonw_put_number(w, "reconnect_ms", p->reconnect_ms);
-    jsonw_put_array(w, "endpoints");
-    for (size_t i = 0; i < p->n; i++)
-        jsonw_text(w, p->endpoints[i]);
-    jsonw_array_end(w);
+    jsonw_put_texts(w, "endpoints", p->endpoints, p->n);
 }
 
 void rest_push_welcome(int64_t revision, uint64_t member, const char *stream, int64_t ping_ms,

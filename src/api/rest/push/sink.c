@@ -124,18 +124,13 @@ void rest_answer_sinks(const struct rest_call *c, const struct kv *kv, const str
 {
     struct sink_status all[SINKS_MAX];
     size_t n = sink_list_statuses(kv, c->now_ms, arena, all);
-    struct buf b;
-    struct jsonw w;
-    buf_open(&b, arena->alloc);
-    jsonw_open(&w, &b);
-    jsonw_object(&w);
-    jsonw_put_number(&w, "revision", reply->revision);
-    jsonw_put_array(&w, "items");
+    struct jsonw *w = http_json_begin(arena);
+    jsonw_put_number(w, "revision", reply->revision);
+    jsonw_put_array(w, "items");
     for (size_t i = 0; i < n; i++)
-        write_status(&w, &all[i]);
-    jsonw_array_end(&w);
-    jsonw_object_end(&w);
-    http_answer_set_body(out, 200, "application/json", &b, arena);
+        write_status(w, &all[i]);
+    jsonw_array_end(w);
+    http_json_end(w, 200, arena, out);
 }
 
 /* ---- deleting a sink ---- */

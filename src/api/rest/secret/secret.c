@@ -338,10 +338,7 @@ static struct span with_slash(struct span s, struct arena *arena)
 {
     if (!s.len || s.data[s.len - 1] == '/')
         return s;
-    uint8_t *p = arena_alloc(arena, s.len + 1);
-    memcpy(p, s.data, s.len);
-    p[s.len] = '/';
-    return span_of(p, s.len + 1);
+    return ARENA_JOIN(arena, s, SPAN("/"));
 }
 
 /* Reads what all routes of secrets and of the seal take. */
@@ -501,10 +498,7 @@ static void write_settings(struct jsonw *w, const struct secret_answer *a)
 
 static void write_names(struct jsonw *w, const struct secret_answer *a)
 {
-    jsonw_put_array(w, "names");
-    for (size_t i = 0; i < a->n_names; i++)
-        jsonw_text(w, a->names[i]);
-    jsonw_array_end(w);
+    jsonw_put_texts(w, "names", a->names, a->n_names);
     jsonw_put_bool(w, "more", a->more);
 }
 
@@ -524,10 +518,7 @@ static void write_status(struct jsonw *w, const struct secret_answer *a)
     jsonw_put_number(w, "rewrapped", (int64_t)a->rewrapped);
     if (a->ask->verb != SECRET_INIT)
         return;
-    jsonw_put_array(w, "keys");
-    for (size_t i = 0; i < a->n_names; i++)
-        jsonw_text(w, a->names[i]);
-    jsonw_array_end(w);
+    jsonw_put_texts(w, "keys", a->names, a->n_names);
 }
 
 static void write_answer(struct jsonw *w, const struct secret_answer *a)

@@ -2,6 +2,7 @@
  * targets. */
 #include "api/rest/rest_int.h"
 #include "base/check.h"
+#include "base/format.h"
 
 struct response_writer {
     const struct service_ask *ask;
@@ -35,11 +36,7 @@ static bool may_read(const struct response_writer *t, const struct catalog_servi
 
 const char *service_id_prefix(struct span region, struct arena *arena)
 {
-    if (!region.len)
-        return "";
-    char *write_text = memcpy(arena_zero(arena, region.len + 2), region.data, region.len);
-    write_text[region.len] = ':';
-    return write_text;
+    return region.len ? arena_format(arena, "%.*s:", SPAN_ARG(region)) : "";
 }
 
 static struct span id_of(const struct catalog_instance *i, struct span region, struct arena *arena)
@@ -63,14 +60,6 @@ static void write_pairs(struct jsonw *w, const char *name, const struct catalog_
         jsonw_text(w, pairs[i].value);
     }
     jsonw_object_end(w);
-}
-
-static void write_tags(struct jsonw *w, const struct span *tags, size_t n)
-{
-    jsonw_put_array(w, "tags");
-    for (size_t i = 0; i < n; i++)
-        jsonw_text(w, tags[i]);
-    jsonw_array_end(w);
 }
 
 /* Describes checks whose status is about to change, such as "service:web:1: 1 of 3 failed". */
@@ -111,7 +100,7 @@ static void write_instance(struct jsonw *w, const struct catalog_instance *i,
     jsonw_put_number(w, "port", i->port);
     jsonw_put_string(w, "health", catalog_status_text(catalog_instance_status(i)));
     jsonw_put_number(w, "weight", catalog_instance_weight(i));
-    write_tags(w, r->tags, r->n_tags);
+    jsonw_put_texts(w, "tags", r->tags, r->n_tags);
     write_pairs(w, "metadata", r->meta, r->n_meta);
     jsonw_put_text(w, "zone", r->zone);
     if (catalog_is_provisional(i))
@@ -350,17 +339,13 @@ static void write_target(struct response_writer *t, const struct catalog_instanc
 {
     struct jsonw *w = &t->w;
     struct catalog_record r;
-    struct buf b;
     catalog_read_instance(i, t->arena, &r);
     struct span host = host_of(i, &r);
     bool v6 = memchr(host.data, ':', host.len) != NULL;
-    buf_open(&b, t->arena->alloc);
-    buf_format(&b, v6 ? "[%.*s]:%u" : "%.*s:%u", SPAN_ARG(host), i->port);
+    struct span target =
+        arena_format_span(t->arena, v6 ? "[%.*s]:%u" : "%.*s:%u", SPAN_ARG(host), i->port);
     jsonw_object(w);
-    jsonw_put_array(w, "targets");
-    jsonw_text(w, buf_all(&b));
-    jsonw_array_end(w);
-    buf_close(&b);
+    jsonw_put_texts(w, "targets", &target, 1);
     jsonw_put_object(w, "labels");
     jsonw_put_text(w, "__meta_confman_service", r.name);
     jsonw_put_text(w, "__meta_confman_ns", catalog_agent_namespace(i->agent));
@@ -442,14 +427,9 @@ void rest_service_registered(const struct service_ask *ask, struct arena *arena,
                              struct http_answer *out)
 {
     struct span id = rest_service_id(ask, arena);
-    struct jsonw w;
-    struct buf b;
-    buf_open(&b, arena->alloc);
-    jsonw_open(&w, &b);
-    jsonw_object(&w);
-    jsonw_put_text(&w, "instance_id", id);
-    jsonw_put_text(&w, "lease_id", id);
-    jsonw_put_number(&w, "ttl_s", ask->check.ttl_ms / 1000);
-    jsonw_object_end(&w);
-    http_answer_set_body(out, 200, "application/json", &b, arena);
+    struct jsonw *w = http_json_begin(arena);
+    jsonw_put_text(w, "instance_id", id);
+    jsonw_put_text(w, "lease_id", id);
+    jsonw_put_number(w, "ttl_s", ask->check.ttl_ms / 1000);
+    http_json_end(w, 200, arena, out);
 }

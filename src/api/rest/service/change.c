@@ -13,7 +13,7 @@ static const struct {
 
 static enum service_verb verb_of(const struct jdoc *item)
 {
-    const struct jdoc *kind = jdoc_member(item, SPAN("kind"));
+    const struct jdoc *kind = jdoc_get(item, "kind");
     size_t i = 0;
     while (!span_is(kind->text, kinds[i].kind))
         i++;
