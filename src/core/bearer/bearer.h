@@ -4,7 +4,7 @@
  * A token is the key "confman/token/<SHA-256 of it, in hexadecimal>", an AppRole the key
  * "confman/approle/<name>": what is in the store proves nothing to whoever reads it. Whoever may
  * write these keys may be anybody: core/machine lets root alone. From level 8 on, AppRoles are
- * written as JSON (node/secrets/vault_approle.c). Numbers in the formats are varints, and are for
+ * written as JSON (node/vault/approle.c). Numbers in the formats are varints, and are for
  * ever. Pure. */
 #pragma once
 #include <stdbool.h>

@@ -9,7 +9,7 @@
 #include "core/region/table.h"
 #include "io/x509/x509.h"
 #include "node/config/config.h"
-#include "node/discovery/discovery.h"
+#include "node/registry/registry.h"
 #include "node/host/host.h"
 #include "node/mesh/mesh.h"
 #include "node/params/slog.h"

@@ -3,7 +3,7 @@
  * No per-client state is kept. The revision of an acknowledgement or error shows whether it
  * concerns the new values: the rollout's state at that revision says whether the client had
  * them. */
-#include "node/discovery/discovery.h"
+#include "node/registry/registry.h"
 #include "node/rollout/rollout_int.h"
 #include "node/streams/streams.h"
 

@@ -1,7 +1,7 @@
 /* Traffic steering endpoints: explains why GeoDNS sends an address to a region, and reports whether
  * this region should receive traffic. */
 #include "core/geo/geo.h"
-#include "node/discovery/discovery.h"
+#include "node/registry/registry.h"
 #include "node/routing/routing_int.h"
 
 static enum err may_read(struct call *call, struct span service)

@@ -7,7 +7,7 @@
 #include "io/cipher/cipher.h"
 #include "link/transit/transit.h"
 #include "node/secrets/secrets.h"
-#include "node/secrets/token_counts.h"
+#include "node/vault/token_counts.h"
 #include "api/rest/rest.h"
 #include "base/vec.h"
 #include "node/config/config.h"

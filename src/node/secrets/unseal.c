@@ -1,7 +1,7 @@
 /* Unseals and seals this node. The seal key comes from a file, from Shamir shares that operators
  * submit one at a time, or from an external server (seal_transit.c). Each member unseals on its
  * own; members never send the seal key to each other. */
-#include "node/secrets/vault_int.h"
+#include "node/vault/vault_int.h"
 #include "wire/json/json.h"
 
 static const char *const type_names[] = {

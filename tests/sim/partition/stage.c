@@ -4,7 +4,7 @@
 #include "partition.h"
 #include "base/check.h"
 #include "io/tcp/tcp.h"
-#include "node/discovery/partition.h"
+#include "node/registry/partition.h"
 
 enum { PORTS = 16, TEXT_BYTES = 2048 };
 

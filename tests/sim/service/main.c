@@ -12,7 +12,7 @@
 #include "service.h"
 #include "base/check.h"
 #include "core/txn/txn.h"
-#include "node/discovery/discovery_int.h"
+#include "node/registry/registry_int.h"
 #include "node/replica/replica.h"
 
 enum { MEMBERS = 3, LIVING = 12, DYING = 12, INSTANCES = LIVING + DYING, TTL_S = 30, BEAT_S = 10 };

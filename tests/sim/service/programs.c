@@ -7,7 +7,7 @@
 #include "base/check.h"
 #include "core/txn/txn.h"
 #include "io/tcp/tcp.h"
-#include "node/discovery/discovery_int.h"
+#include "node/registry/registry_int.h"
 #include "node/replica/replica.h"
 
 enum { PROGRAMS = 30, PORT = 1000, INTERVAL_S = 5, FAILURES = 2, STEP_MS = 200 };

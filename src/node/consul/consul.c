@@ -1,0 +1,484 @@
+/* Handles requests of the Consul API: authentication, routing, read consistency and catalog
+ * reads. */
+#include "node/consul/consul_int.h"
+#include <stdio.h>
+#include "api/gateway/gateway.h"
+#include "base/check.h"
+#include "core/region/table.h"
+
+void consul_respond(struct call *call, const struct http_answer *a)
+{
+    struct http_answer pretty = *a;
+    struct buf b;
+    call->node->metrics.requests_refused += a->status >= 400;
+    buf_open(&b, &call->node->alloc);
+    if (consul_of(call)->call.pretty && a->body.len &&
+        span_is(a->headers[0].value, "application/json")) {
+        consul_indent_json(a->body, &b);
+        pretty.body = buf_all(&b);
+    }
+    call_answer_http(call, &pretty);
+    buf_close(&b);
+}
+
+void consul_refuse(struct call *call, enum err e)
+{
+    call_refuse(&consul_of(call)->request, e);
+}
+
+/* ---- authorization ---- */
+
+static bool may_read(void *context, struct span ns, struct span service)
+{
+    const struct consul_query *q = context;
+    return discovery_authorize_read(&q->request, catalog_escape_name(ns, &q->owner->node->turn),
+                                    service);
+}
+
+enum err consul_reserve_memory(void *query, size_t bytes)
+{
+    const struct consul_query *q = query;
+    return call_charge(q->owner, q->earlier_bytes + bytes);
+}
+
+/* ---- datacenters: a region's name is its datacenter ---- */
+
+static struct span datacenter_of(const struct consul_query *q)
+{
+    const struct node *n = q->owner->node;
+    struct span self = regions_own_name(n->machine.regions);
+    return q->call.datacenter.len ? q->call.datacenter
+           : self.len             ? self
+                                  : span_text(n->params.datacenter);
+}
+
+static bool is_remote(const struct consul_query *q)
+{
+    const struct regions *r = q->owner->node->machine.regions;
+    return regions_current_table(r) &&
+           region_find(regions_current_table(r), q->call.datacenter) >= 0 &&
+           !span_equal(q->call.datacenter, regions_own_name(r));
+}
+
+/* True if the request's datacenter is reachable. In other regions only the catalog can be read. */
+static bool datacenter_is_reachable(const struct consul_query *q)
+{
+    const struct node *n = q->owner->node;
+    struct span name = datacenter_of(q);
+    if (is_remote(q))
+        return q->call.kind == CONSUL_STATE && !q->call.entry;
+    return span_is(name, n->params.datacenter) ||
+           span_equal(name, regions_own_name(n->machine.regions));
+}
+
+static const struct catalog_region *region_of(const struct consul_query *q)
+{
+    return catalog_find_region(discovery_remote_catalogs(q->owner->node), q->call.datacenter);
+}
+
+const struct catalog *consul_query_catalog(const struct consul_query *q)
+{
+    if (!is_remote(q))
+        return discovery_catalog(q->owner->node);
+    return region_of(q) ? region_of(q)->catalog : NULL;
+}
+
+/* ---- responses ---- */
+
+static size_t members_of(struct node *n, struct consul_member *out, size_t *self)
+{
+    size_t count = 0;
+    for (size_t i = 0; i < replica_cluster(n)->n; i++) {
+        const struct member *m = &replica_cluster(n)->members[i];
+        struct consul_member *to = &out[count];
+        if (!discovery_get_member_node(n, i, &n->turn, &to->place))
+            continue;
+        to->leads = m->id == replica_leader_id(n);
+        to->alive = m->id == n->header.member_id || peers_connected(n, m->id);
+        if (m->id == n->header.member_id)
+            *self = count;
+        count++;
+    }
+    return count;
+}
+
+void consul_encode_catalog(struct consul_query *q, const struct catalog *c, struct buf *body,
+                           struct http_answer *out)
+{
+    struct node *n = q->owner->node;
+    struct consul_member members[RAFT_MEMBERS_MAX];
+    struct consul_view view = { .catalog = c,
+                                .agent = q->agent,
+                                .datacenter = datacenter_of(q),
+                                .regions = discovery_remote_catalogs(n),
+                                .members = members,
+                                .may_read = !q->request.auth_enabled ? NULL : may_read,
+                                .charge = consul_reserve_memory,
+                                .context = q };
+    view.n_members = members_of(n, members, &view.self);
+    consul_write_read_response(&q->call, &view, body, &q->owner->arena, out);
+}
+
+static struct span decimal(struct call *call, uint64_t value)
+{
+    char text[24];
+    int n = snprintf(text, sizeof(text), "%llu", (unsigned long long)value);
+    return arena_copy(&call->arena, span_of(text, (size_t)n));
+}
+
+void consul_add_meta_headers(struct consul_query *q, uint64_t index, struct http_answer *a)
+{
+    static const char *const words[] = { "leader", "stale", "consistent" };
+    struct node *n = q->owner->node;
+    int64_t age_ms = region_of(q) ? region_of(q)->age_ms : replica_staleness_ms(n);
+    http_answer_add_header(a, "x-consul-index", decimal(q->owner, index));
+    http_answer_add_header(a, "x-consul-knownleader",
+                           replica_leader_id(n) ? SPAN("true") : SPAN("false"));
+    http_answer_add_header(a, "x-consul-lastcontact", decimal(q->owner, (uint64_t)age_ms));
+    if (q->call.kind == CONSUL_STATE) /* another region's catalog is a copy */
+        http_answer_add_header(a, "x-consul-effective-consistency",
+                               span_text(words[is_remote(q) ? CONSUL_STALE : q->call.consistency]));
+}
+
+static void respond_from_catalog(struct consul_query *q, const struct catalog *c)
+{
+    struct http_answer a;
+    bool zipped = false;
+    if (q->call.consistency == CONSUL_CONSISTENT && region_of(q) &&
+        region_of(q)->age_ms > CATALOG_AWAY_MS)
+        consul_text_response(
+            500, SPAN("No path to datacenter: remove ?consistent to read its last known catalog"),
+            &a);
+    else
+        consul_get_or_build_response(q, c, &a, &zipped);
+    if (a.status != 200) {
+        consul_respond(q->owner, &a);
+        return;
+    }
+    http_answer_add_header(&a, "vary", SPAN("accept-encoding"));
+    if (zipped)
+        http_answer_add_header(&a, "content-encoding", SPAN("gzip"));
+    consul_add_meta_headers(q, consul_compute_response_index(&q->call, c), &a);
+    consul_respond(q->owner, &a);
+}
+
+/* ---- blocking queries ---- */
+
+bool consul_result_changed(const struct consul_query *q, const struct catalog *c)
+{
+    if (q->call.kind == CONSUL_KEYS)
+        return consul_keys_have_changed(q);
+    return c && (q->call.kind != CONSUL_STATE ||
+                 consul_compute_response_index(&q->call, c) != q->call.index);
+}
+
+static bool names_service(enum consul_op op)
+{
+    return op == CONSUL_HEALTH_SERVICE || op == CONSUL_HEALTH_CHECKS ||
+           op == CONSUL_CATALOG_SERVICE;
+}
+
+static void wait_for_change(struct consul_query *q, int64_t wait_ms)
+{
+    enum consul_op op = q->call.op;
+    bool service = names_service(op);
+    struct arena *turn = &q->owner->node->turn;
+    consul_wait(q,
+                service                         ? CONSUL_OF_SERVICE
+                : op == CONSUL_CATALOG_SERVICES ? CONSUL_OF_LIST
+                                                : CONSUL_OF_NODES,
+                catalog_escape_name(q->call.name_space, turn),
+                service ? catalog_escape_name(q->call.name, turn) : SPAN_NONE, wait_ms);
+}
+
+/* An index above this member's comes from another member or from before a restore. Such a query
+ * waits only briefly, since the client treats a lower index as a change. */
+static void read_catalog(struct consul_query *q, const struct catalog *c)
+{
+    uint64_t index = consul_compute_response_index(&q->call, c);
+    int64_t wait_ms = q->call.wait_ms +
+                      q->call.wait_ms / 16 *
+                          (int64_t)(prng_below(&q->owner->node->state.discovery->prng, 256)) / 256;
+    if (!q->call.blocks || q->request.timed_out || q->call.index < index)
+        respond_from_catalog(q, c);
+    else
+        wait_for_change(q, q->call.index > index ? CONSUL_CATCH_UP_MS : wait_ms);
+}
+
+/* ---- agent endpoints ---- */
+
+static struct span header_of(const struct http_answer *a, const char *name)
+{
+    for (size_t i = 0; i < a->header_count; i++)
+        if (span_is(a->headers[i].name, name))
+            return a->headers[i].value;
+    return SPAN_NONE;
+}
+
+static void read_agent(struct consul_query *q, const struct catalog *c)
+{
+    struct http_answer a;
+    struct buf body;
+    buf_open(&body, &q->owner->node->alloc);
+    consul_encode_catalog(q, c, &body, &a);
+    struct span hash = header_of(&a, "x-consul-contenthash");
+    if (hash.len && span_equal(hash, q->call.hash) && !q->request.timed_out)
+        wait_for_change(q, q->call.wait_ms);
+    /* An unknown instance may just have been registered at another member. */
+    else if (a.status != 404 || call_read_barrier(&q->request, CALL_AVAILABLE))
+        consul_respond(q->owner, &a);
+    buf_close(&body);
+}
+
+/* Waits while a newly started member builds its catalog, because clients back off for longer after
+ * an error. */
+static void wait_for_catalog(struct consul_query *q)
+{
+    if (q->unready_ms >= CONSUL_UNREADY_MS || q->owner->node->state.stopping) {
+        consul_refuse(q->owner, ERR_UNHEALTHY);
+        return;
+    }
+    q->unready_ms += CONSUL_UNREADY_STEP_MS;
+    consul_wait(q, CONSUL_OF_NODES, SPAN_NONE, SPAN_NONE, CONSUL_UNREADY_STEP_MS);
+}
+
+static void look_at_catalog(struct consul_query *q)
+{
+    const struct catalog *c = consul_query_catalog(q);
+    /* Time spent waiting for the catalog to be built does not count as the client's wait time. */
+    if (c && q->unready_ms) {
+        q->unready_ms = 0;
+        q->request.timed_out = false;
+    }
+    if (!c)
+        wait_for_catalog(q);
+    else if (q->call.kind == CONSUL_STATE)
+        read_catalog(q, c);
+    else
+        read_agent(q, c);
+}
+
+/* ---- calls ---- */
+
+static void run(struct call_request *request)
+{
+    struct consul_query *q = request->context;
+    consul_stop_waiting(q);
+    if (q->call.entry)
+        consul_handle_catalog_write(q->owner);
+    else if (q->call.kind == CONSUL_WRITE)
+        consul_write(q->owner);
+    else if (q->call.kind == CONSUL_KEYS)
+        consul_keys_handle_request(q);
+    else
+        look_at_catalog(q);
+}
+
+static void committed(struct call_request *request, const struct reply *reply)
+{
+    struct consul_query *q = request->context;
+    q->step(q, reply);
+}
+
+static void gone(struct call_request *request)
+{
+    consul_stop_waiting(request->context);
+}
+
+static const struct call_ops query_ops = { .run = run, .committed = committed, .gone = gone };
+
+/* Maps Consul's consistency mode to the pipeline's. A blocking catalog query needs no read index,
+ * because it waits for a change anyway. */
+static enum call_consistency consistency_of(const struct consul_call *c)
+{
+    if (c->kind == CONSUL_LOCAL || c->consistency == CONSUL_STALE)
+        return CALL_LOCAL;
+    if (c->consistency == CONSUL_CONSISTENT)
+        return CALL_STRICT;
+    return c->blocks ? CALL_LOCAL : CALL_AVAILABLE;
+}
+
+static struct call_resource service_key(struct consul_query *q, struct span name)
+{
+    struct arena *arena = &q->owner->arena;
+    return discovery_service_resource(CALL_ANYONE, catalog_escape_name(q->call.name_space, arena),
+                                      catalog_escape_name(name, arena), arena);
+}
+
+/* Lookups need no permission, because they are filtered by service. */
+static void describe_lookup(struct consul_query *q)
+{
+    enum consul_op op = q->call.op;
+    bool servers =
+        op == CONSUL_AGENT_SELF || op == CONSUL_AGENT_MEMBERS || op == CONSUL_AGENT_VERSION;
+    if (names_service(op))
+        q->resource = service_key(q, q->call.name);
+    else
+        q->resource = call_key(servers ? CALL_USER : CALL_ANYONE, SPAN(CATALOG_SERVICES));
+    q->request.unmetered = servers || op == CONSUL_STATUS_LEADER || op == CONSUL_STATUS_PEERS;
+}
+
+/* Sets the rate limiting of a registration. discovery_write_registry authorizes and rate-limits the
+ * write to each instance. catalog/register writes the node first, so the service's rate limit is
+ * applied here, before any write. */
+static void describe_registration(struct consul_query *q)
+{
+    bool service = q->call.entry && q->call.entry->has_service;
+    if (service)
+        q->resource = service_key(q, q->call.record.name);
+    q->request.n_resources = service;
+    q->request.writes = true;
+    q->request.unmetered = !service;
+    q->request.consistency = q->call.entry ? CALL_STRICT : CALL_LOCAL;
+}
+
+static void submit(struct consul_query *q)
+{
+    q->request = (struct call_request){ .ops = &query_ops,
+                                        .context = q,
+                                        .resources = &q->resource,
+                                        .n_resources = 1,
+                                        .consistency = consistency_of(&q->call) };
+    if (q->call.kind == CONSUL_KEYS)
+        consul_keys_set_resources(q);
+    else if (q->call.kind == CONSUL_WRITE)
+        describe_registration(q);
+    else
+        describe_lookup(q);
+    call_submit(q->owner, &q->request);
+}
+
+/* A cross-site page can make a browser send a GET, so a GET may write only from the same origin. */
+static bool passes_origin_check(const struct call *call)
+{
+    return consul_of(call)->call.kind != CONSUL_WRITE || !span_is(call->http.method, "GET") ||
+           gateway_same_place(&call->http, call->from->tls);
+}
+
+static void decode(struct call *call)
+{
+    struct consul_query *q = consul_of(call);
+    struct http_answer a;
+    if (!consul_call(&call->http, &call->arena, &q->call, &a)) {
+        consul_respond(call, &a);
+        return;
+    }
+    if (!datacenter_is_reachable(q)) {
+        consul_text_response(500, SPAN("No path to datacenter"), &a);
+        http_answer_add_header(&a, "x-consul-index", SPAN("1"));
+        http_answer_add_header(&a, "x-consul-knownleader", SPAN("false"));
+        http_answer_add_header(&a, "x-consul-lastcontact", SPAN("0"));
+        consul_respond(call, &a);
+        return;
+    }
+    if (q->call.kind != CONSUL_STATE)
+        q->agent = discovery_caller_host(call, &call->http);
+    if (passes_origin_check(call))
+        submit(q);
+    else
+        call_end(call, ERR_ORIGIN);
+}
+
+static const struct work_ops protocol = { .protocol = "consul",
+                                          .decode = decode,
+                                          .problem = consul_error_response };
+
+/* Consul clients send their token in X-Consul-Token or in the query. Rewrites it as "Authorization:
+ * Bearer", which the rest of the server expects. */
+static void adopt_consul_token(struct call *call, struct http_request *r)
+{
+    struct span token;
+    bool found = http_header_find(r, "x-consul-token", &token) && token.len;
+    if (!found && http_query(r->query, "token", &call->arena, &token, &found) != ERR_OK)
+        return;
+    if (!found || !token.len)
+        return;
+    struct http_header *headers =
+        ARENA_ARRAY(&call->arena, struct http_header, r->header_count + 1);
+    struct buf b;
+    buf_open(&b, &call->node->alloc);
+    buf_text(&b, "Bearer ");
+    buf_span(&b, token);
+    headers[0] =
+        (struct http_header){ SPAN("authorization"), arena_copy(&call->arena, buf_all(&b)) };
+    buf_close(&b);
+    if (r->header_count)
+        memcpy(headers + 1, r->headers, r->header_count * sizeof(*headers));
+    r->headers = headers;
+    r->header_count++;
+}
+
+static void consul_open(struct call *call, const struct http_request *r)
+{
+    struct consul_query *q = ARENA_NEW(&call->arena, struct consul_query);
+    struct http_request http = *r;
+    call->protocol = q;
+    q->owner = call;
+    q->zips = http_header_lists(r, "accept-encoding", "gzip");
+    adopt_consul_token(call, &http);
+    call_accept(call, &http, &protocol);
+}
+
+/* ---- lifecycle ---- */
+
+static bool open(struct node *n)
+{
+    struct consul_api *d = mem_zero(&n->alloc, sizeof(*d));
+    consul_waits_open(n, &d->waits);
+    consul_session_checks_open(n, &d->session_checks);
+    n->state.discovery->consul = d;
+    return true;
+}
+
+static void close(struct node *n)
+{
+    struct consul_api *d = n->state.discovery->consul;
+    consul_waits_close(n, &d->waits);
+    consul_sessions_close(n, &d->sessions);
+    consul_session_checks_close(n);
+    consul_cache_clear(n);
+    mem_free(&n->alloc, d, sizeof(*d));
+}
+
+static void changed(struct node *n, const struct machine_done *d)
+{
+    consul_waits_on_applied(n, d);
+    consul_sessions_on_applied(n, d);
+    consul_session_checks_on_applied(n, d);
+}
+
+static bool turn(struct node *n)
+{
+    bool more = consul_sessions_release_locks(n);
+    more = consul_session_checks_evaluate(n) || more;
+    return consul_resume_due_queries(n) || more;
+}
+
+static void installed(struct node *n)
+{
+    consul_session_checks_rebuild(n);
+    consul_wake_all(n);
+}
+
+static void tick(struct node *n)
+{
+    consul_session_checks_tick(n);
+    consul_cache_clear(n);
+}
+
+/* Cached responses are not invalidated by membership changes, so every tick drops them. */
+const struct part consul_part = { .name = "consul",
+                                  .open = open,
+                                  .close = close,
+                                  .changed = changed,
+                                  .ours_alone = true,
+                                  .catalog = consul_on_catalog_changed,
+                                  .dropped = consul_cache_clear,
+                                  .installed = installed,
+                                  .turn = turn,
+                                  .sweep = tick,
+                                  .stop = consul_wake_all,
+                                  .serves = "consul",
+                                  .listens = offsetof(struct params, listen_consul),
+                                  .problem = consul_error_response,
+                                  .request = consul_open };

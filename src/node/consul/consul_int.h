@@ -1,0 +1,188 @@
+/* consul_int: declarations shared by the files of the Consul API. */
+#pragma once
+#include "api/consul/consul.h"
+#include "base/map.h"
+#include "node/registry/access.h"
+#include "node/consul/consul.h"
+#include "node/registry/registry_int.h"
+#include "node/registry/response_cache.h"
+#include "node/call/pipeline.h"
+
+enum {
+    /* How long a blocking query waits if the client's index is ahead of this member's. */
+    CONSUL_CATCH_UP_MS = 250,
+    CONSUL_UNREADY_MS = 7000, /* how long a read waits for the catalog after a start */
+    CONSUL_UNREADY_STEP_MS = 20,
+    CONSUL_WAKE_US = 2000, /* time budget per loop iteration for waking queries */
+};
+
+/* Key prefix of user events. Keys continue with NAME/SLOT; consul_encode_event encodes the
+ * values. */
+#define CONSUL_EVENTS "confman/event/"
+
+struct consul_topic;
+
+/* The state of one Consul call. Allocated in the call's arena. */
+struct consul_query {
+    struct consul_call call;
+    struct call *owner;
+    struct span agent; /* the caller's host */
+    struct call_request request;
+    /* The resource to authorize, for requests that access only one. */
+    struct call_resource resource;
+    struct consul_topic *topic; /* NULL unless the query is blocked on a topic */
+    struct consul_query *next, *prev;
+    int unready_ms; /* time spent waiting for the catalog to be built */
+    bool zips;      /* the client accepts gzip */
+    struct consul_registration *entering;
+    /* Used by key, session and event requests. */
+    /* Bytes of the results of earlier attempts, which the call's arena still holds. */
+    size_t earlier_bytes;
+    void (*step)(struct consul_query *q,
+                 const struct reply *reply); /* Called with the reply to the query's proposal. */
+    struct coordinate_plan plan;
+    struct coordinate_session session;
+    struct span event; /* the event being fired */
+};
+
+static inline struct consul_query *consul_of(const struct call *call)
+{
+    return call->protocol;
+}
+
+/* ---- consul_wait.c ---- */
+
+/* The kind of change that a blocking query waits for. KEY and TREE use a store key or key
+ * prefix. */
+enum consul_topic_kind {
+    CONSUL_OF_SERVICE,
+    CONSUL_OF_LIST,
+    CONSUL_OF_NODES,
+    CONSUL_OF_KEY,
+    CONSUL_OF_TREE,
+};
+enum {
+    CONSUL_TREE_MAX = 1024, /* prefix bytes that distinguish topics */
+    CONSUL_GONE_MAX = 1024, /* number of recent deletions remembered */
+};
+
+/* A recent deletion. The store keeps nothing of it that could be compared with a client's index. */
+struct consul_deletion {
+    int64_t revision;
+    struct span key;
+};
+
+struct consul_waits {
+    struct map topics; /* keyed by the hash of their subject */
+    struct consul_topic *due, **due_end;
+    uint32_t trees[CONSUL_TREE_MAX + 1];          /* number of topics for each prefix length */
+    struct consul_deletion gone[CONSUL_GONE_MAX]; /* ring buffer */
+    size_t gone_at;
+    int64_t gone_since; /* The ring buffer `gone` holds every deletion after this revision. */
+};
+
+/* Suspends a blocking query. It runs again when its result may have changed, or after wait_ms. */
+void consul_wait(struct consul_query *q, enum consul_topic_kind kind, struct span ns,
+                 struct span name, int64_t wait_ms);
+/* True if the key (CONSUL_OF_KEY), or any key with that prefix, was deleted after revision `since`.
+ * Also true if that is no longer known. */
+bool consul_was_deleted(struct node *n, enum consul_topic_kind kind, struct span key,
+                        int64_t since);
+void consul_stop_waiting(struct consul_query *q);
+void consul_waits_open(struct node *n, struct consul_waits *w);
+void consul_waits_close(struct node *n, struct consul_waits *w);
+void consul_waits_on_applied(struct node *n, const struct machine_done *d);
+/* Wakes the queries affected by the last change of `c`, which may be a copy of another region's
+ * catalog. */
+void consul_wake_affected_queries(struct node *n, const struct catalog *c);
+/* Returns the catalog of the query's datacenter, or NULL if it is not ready. */
+const struct catalog *consul_query_catalog(const struct consul_query *q);
+/* Makes all blocked queries respond, a few in each loop iteration. */
+void consul_wake_all(struct node *n);
+void consul_on_catalog_changed(struct node *n);
+bool consul_resume_due_queries(struct node *n);
+
+/* ---- consul_cache.c ---- */
+
+/* Builds the response to a catalog query, or reuses a cached one. Sets *zipped if the body is
+ * gzipped, which happens if the client accepts that and the size makes it worthwhile. */
+void consul_get_or_build_response(struct consul_query *q, const struct catalog *c,
+                                  struct http_answer *out, bool *zipped);
+void consul_cache_clear(struct node *n);
+
+/* ---- consul.c ---- */
+
+struct consul_sessions {
+    VEC(struct span) released; /* keys whose locks were released because a session ended */
+};
+
+/* The index from a health check to the sessions that end when it fails. */
+struct consul_session_checks {
+    struct map checks;    /* struct session_check, by the hash of agent and check ID */
+    VEC(uint64_t) due;    /* Checks to evaluate now. */
+    VEC(uint64_t) failed; /* Checks to evaluate again in a second. */
+    struct buf cursor;    /* The next session to index during a rebuild; empty afterwards. */
+    struct arena scratch;
+};
+
+struct consul_api {
+    struct consul_waits waits;
+    struct shares shares;
+    struct consul_sessions sessions;
+    struct consul_session_checks session_checks;
+};
+
+/* Encodes the part of the catalog that the caller may read. `body` must be open. */
+void consul_encode_catalog(struct consul_query *q, const struct catalog *c, struct buf *body,
+                           struct http_answer *out);
+/* Reserves memory for a response that has grown to `bytes`; see call_charge. */
+enum err consul_reserve_memory(void *query, size_t bytes) MUST_CHECK;
+void consul_respond(struct call *call, const struct http_answer *a);
+/* True if the result differs from what the client already has. */
+bool consul_result_changed(const struct consul_query *q, const struct catalog *c);
+
+void consul_refuse(struct call *call, enum err e);
+/* Adds the X-Consul-Index, X-Consul-KnownLeader and related headers. */
+void consul_add_meta_headers(struct consul_query *q, uint64_t index, struct http_answer *a);
+
+/* ---- consul_write.c, consul_entry.c ---- */
+
+void consul_write(struct call *call);
+void consul_handle_catalog_write(struct call *call); /* handles catalog/register and /deregister */
+
+/* ---- keys and sessions ---- */
+
+/* Sets the resources and consistency in q->request. */
+void consul_keys_set_resources(struct consul_query *q);
+void consul_keys_handle_request(struct consul_query *q);
+bool consul_keys_have_changed(const struct consul_query *q);
+
+/* Keeps the first `limit` keys that the caller may read. */
+void consul_filter_readable(struct consul_query *q, struct kv_range_result *found, size_t limit);
+struct span
+consul_generate_uuid(struct arena *arena); /* returns a random UUID (RFC 9562, version 4) */
+/* Commits r with the server's own permissions, since it also writes internal records. Calls `step`
+ * on success. */
+void consul_propose(struct consul_query *q, struct request *r,
+                    void (*step)(struct consul_query *q, const struct reply *reply));
+
+/* ---- consul_events.c ---- */
+
+void consul_events_set_resources(struct consul_query *q);
+void consul_fire_event(struct consul_query *q);
+void consul_list_events(struct consul_query *q);
+
+/* ---- consul_sessions.c: the leader's cleanup after a session ends ---- */
+
+void consul_sessions_on_applied(struct node *n, const struct machine_done *d);
+bool consul_sessions_release_locks(struct node *n);
+void consul_sessions_close(struct node *n, struct consul_sessions *s);
+
+/* ---- consul_session_checks.c ---- */
+
+void consul_session_checks_open(struct node *n, struct consul_session_checks *x);
+void consul_session_checks_close(struct node *n);
+void consul_session_checks_rebuild(struct node *n);
+void consul_session_checks_on_applied(struct node *n, const struct machine_done *d);
+bool consul_session_checks_evaluate(struct node *n);
+void consul_session_checks_tick(struct node *n);

@@ -1,0 +1,293 @@
+/* Implements catalog/register and catalog/deregister as a sequence of registry writes. */
+#include "base/check.h"
+#include "node/consul/consul_int.h"
+
+/* Marks an instance that has no address of its own (called a "follower" here). It uses its Consul
+ * node's address and is updated when that changes. */
+#define FOLLOWS "node-address"
+
+enum stage { NODE, SERVICE, CHECKS, FOLLOWERS, DONE };
+
+/* Progress of one catalog registration. Allocated in the call's arena. */
+struct consul_registration {
+    enum stage stage;
+    size_t next;       /* index of the next check to write */
+    uint32_t follower; /* Where to resume the search for instances that use their node's address. */
+    struct span agent;
+    struct catalog_record record;
+    struct catalog_check checks[CATALOG_CHECKS_MAX];
+};
+
+static void finish(struct call *call, enum err e)
+{
+    struct http_answer a;
+    consul_json_response(SPAN("true"), &a);
+    if (e == ERR_OK)
+        consul_respond(call, &a);
+    else
+        consul_refuse(call, e);
+}
+
+static const struct catalog_agent *agent_of(struct call *call)
+{
+    struct consul_query *q = consul_of(call);
+    const struct catalog *c = discovery_catalog(call->node);
+    return c ? catalog_agent(c, q->call.name_space, q->entering->agent) : NULL;
+}
+
+static struct catalog_write make_write(struct call *call, enum catalog_op op, struct span id)
+{
+    const struct consul_query *q = consul_of(call);
+    return (struct catalog_write){
+        .op = op, .ns = q->call.name_space, .agent = q->entering->agent, .id = id, .strict = true
+    };
+}
+
+/* ---- registering ---- */
+
+static void next_stage(struct call *call, enum err e);
+
+/* Writes an instance with n checks. A NULL record keeps the stored record. */
+static void put(struct call *call, struct span id, const struct catalog_record *record, size_t n)
+{
+    struct catalog_write ask = make_write(call, CATALOG_PUT, id);
+    ask.record = record;
+    ask.check = consul_of(call)->entering->checks;
+    ask.n_checks = n;
+    discovery_write_registry(call, &ask, next_stage);
+}
+
+/* Reads a copy of the record: a compaction may free the stored one while a write is pending. */
+static void read_copy(struct call *call, const struct catalog_instance *i,
+                      struct catalog_record *out)
+{
+    CHECK(catalog_record_read(arena_copy(&call->arena, kv_value(i->record)), &call->arena, out));
+}
+
+/* A node keeps its ID unless the request gives a new one. */
+static void keep_id(struct call *call, struct catalog_record *r)
+{
+    struct catalog_record old;
+    const struct catalog_agent *a = agent_of(call);
+    if (r->n_more || !a || !a->itself)
+        return;
+    read_copy(call, a->itself, &old);
+    r->more = old.more;
+    r->n_more = old.n_more;
+}
+
+/* Collects the request's checks for one instance, or for the node itself if id is empty. */
+static size_t checks_of(struct consul_query *q, struct span id)
+{
+    size_t n = 0;
+    for (size_t i = 0; i < q->call.entry->n_checks; i++)
+        if (span_equal(q->call.entry->checks[i].service_id, id))
+            q->entering->checks[n++] = q->call.entry->checks[i].check;
+    return n;
+}
+
+static bool put_node(struct call *call)
+{
+    struct consul_query *q = consul_of(call);
+    const struct consul_entry *entry = q->call.entry;
+    struct catalog_address a;
+    size_t n = checks_of(q, SPAN_NONE);
+    q->entering->record = entry->facts;
+    /* If the node is identified by an IP address, its record need not repeat the address. */
+    if (catalog_address_read(q->entering->agent, &a))
+        q->entering->record.address = SPAN_NONE;
+    keep_id(call, &q->entering->record);
+    const struct catalog_record *r = &q->entering->record;
+    bool says = r->address.len || r->n_meta || r->n_tagged || r->n_more;
+    if (!n && (entry->skips_node || !says))
+        return false;
+    put(call, SPAN_NONE, entry->skips_node ? NULL : r, n);
+    return true;
+}
+
+static struct span node_address(struct call *call)
+{
+    struct catalog_record r;
+    const struct catalog_agent *a = agent_of(call);
+    if (!a)
+        return SPAN_NONE;
+    catalog_agent_read(a, &call->node->turn, &r);
+    return arena_copy(&call->arena, r.address);
+}
+
+static bool put_service(struct call *call)
+{
+    static const struct catalog_pair follows = { { (const uint8_t *)FOLLOWS, sizeof(FOLLOWS) - 1 },
+                                                 { (const uint8_t *)"1", 1 } };
+    struct consul_query *q = consul_of(call);
+    struct catalog_record *r = &q->entering->record;
+    struct catalog_address a;
+    if (!q->call.entry->has_service)
+        return false;
+    *r = q->call.record;
+    if (!r->address.len && !catalog_address_read(q->entering->agent, &a)) {
+        struct span now = node_address(call);
+        r->address = now.len ? now : q->call.entry->facts.address;
+        r->more = &follows;
+        r->n_more = 1;
+    }
+    size_t n = checks_of(q, q->call.id);
+    for (size_t i = 0; i < r->n_checks && n < CATALOG_CHECKS_MAX; i++)
+        q->entering->checks[n++] = r->checks[i];
+    put(call, q->call.id, r, n);
+    return true;
+}
+
+/* Writes the next check that belongs to an existing instance. */
+static bool put_check(struct call *call)
+{
+    struct consul_query *q = consul_of(call);
+    while (q->entering->next < q->call.entry->n_checks) {
+        const struct consul_external_check *c = &q->call.entry->checks[q->entering->next++];
+        if (!c->service_id.len ||
+            (q->call.entry->has_service && span_equal(c->service_id, q->call.id)))
+            continue;
+        q->entering->checks[0] = c->check;
+        put(call, c->service_id, NULL, 1);
+        return true;
+    }
+    return false;
+}
+
+static bool has_old_address(struct call *call, const struct catalog_instance *i,
+                            struct span address)
+{
+    struct catalog_record r;
+    catalog_read_instance(i, &call->node->turn, &r);
+    return r.n_more && span_is(r.more[0].name, FOLLOWS) && !span_equal(r.address, address);
+}
+
+/* Updates the next instance that still has its node's old address. The search resumes where it
+ * stopped and wraps around, since the list may change. */
+static bool put_follower(struct call *call)
+{
+    const struct catalog_agent *a = agent_of(call);
+    struct span address = node_address(call);
+    struct consul_registration *x = consul_of(call)->entering;
+    for (uint32_t looked = 0; a && a->named && looked < a->instances.n; looked++) {
+        const struct catalog_instance *i = a->instances.items[x->follower++ % a->instances.n];
+        if (!has_old_address(call, i, address))
+            continue;
+        read_copy(call, i, &x->record);
+        x->record.address = address;
+        put(call, arena_copy(&call->arena, catalog_instance_id(i)), &x->record, 0);
+        return true;
+    }
+    return false;
+}
+
+/* Calls each stage until it has nothing more to write. */
+static void next_stage(struct call *call, enum err e)
+{
+    static bool (*const stages[])(struct call * call) = { put_node, put_service, put_check,
+                                                          put_follower };
+    struct consul_registration *x = consul_of(call)->entering;
+    if (e != ERR_OK) {
+        finish(call, e);
+        return;
+    }
+    while (x->stage < DONE) {
+        enum stage now = x->stage;
+        if (now == NODE || now == SERVICE)
+            x->stage++;
+        if (stages[now](call))
+            return;
+        if (x->stage == now)
+            x->stage++;
+    }
+    finish(call, ERR_OK);
+}
+
+/* ---- deregistering; a missing entry is not an error ---- */
+
+static void on_removed(struct call *call, enum err e)
+{
+    bool none = e == ERR_INSTANCE_NOT_FOUND || e == ERR_CHECK_NOT_FOUND;
+    finish(call, none ? ERR_OK : e);
+}
+
+/* Removes the node's instances one by one, and finally the node itself. */
+static void remove_next(struct call *call, enum err e)
+{
+    const struct catalog_agent *a = agent_of(call);
+    struct span id = SPAN_NONE;
+    bool any = a && a->itself;
+    for (uint32_t i = 0; a && !id.len && i < a->instances.n; i++)
+        if (a->instances.items[i]->record)
+            id = arena_copy(&call->arena, catalog_instance_id(a->instances.items[i]));
+    if (e != ERR_OK || (!id.len && !any)) {
+        on_removed(call, e);
+        return;
+    }
+    struct catalog_write ask = make_write(call, CATALOG_DEREGISTER, id);
+    discovery_write_registry(call, &ask, id.len ? remove_next : on_removed);
+}
+
+static void deregister(struct call *call)
+{
+    const struct consul_entry *entry = consul_of(call)->call.entry;
+    bool check = entry->check_id.len > 0;
+    struct catalog_write ask =
+        make_write(call, check ? CATALOG_CHECK_REMOVE : CATALOG_DEREGISTER, entry->service_id);
+    ask.check_id = entry->check_id;
+    if (check || entry->service_id.len)
+        discovery_write_registry(call, &ask, on_removed);
+    else
+        remove_next(call, ERR_OK);
+}
+
+/* ---- entry point ---- */
+
+/* True if every service check refers to an instance that exists or is being registered. */
+static bool checks_have_instances(struct call *call)
+{
+    const struct consul_query *q = consul_of(call);
+    const struct catalog_agent *a = agent_of(call);
+    for (size_t i = 0; i < q->call.entry->n_checks; i++) {
+        struct span id = q->call.entry->checks[i].service_id;
+        bool own = q->call.entry->has_service && span_equal(id, q->call.id);
+        if (id.len && !own && !(a && catalog_instance(a, id)))
+            return false;
+    }
+    return true;
+}
+
+void consul_handle_catalog_write(struct call *call)
+{
+    struct consul_query *q = consul_of(call);
+    const struct catalog *c = discovery_catalog(call->node);
+    struct http_answer a;
+    struct catalog_address ip, told;
+    if (!c) {
+        consul_refuse(call, ERR_UNHEALTHY);
+        return;
+    }
+    q->entering = ARENA_NEW(&call->arena, struct consul_registration);
+    q->entering->agent =
+        catalog_agent_key_for_node(c, q->call.name_space, q->call.entry->node, &call->arena);
+    if (q->call.op == CONSUL_CATALOG_DEREGISTER) {
+        deregister(call);
+        return;
+    }
+    bool known = catalog_address_read(q->entering->agent, &ip);
+    struct span address = q->call.entry->facts.address;
+    if (!known && call->node->machine.level < MACHINE_LEVEL_CHECKS) {
+        consul_text_response(500, SPAN("a member of the cluster does not know such nodes yet"), &a);
+        consul_respond(call, &a);
+    } else if (known && catalog_address_read(address, &told) &&
+               memcmp(told.bytes, ip.bytes, sizeof(ip.bytes)) != 0) {
+        consul_format_response(&call->arena, 400, &a, "Invalid node address: this node is at %.*s",
+                               (int)q->entering->agent.len, (const char *)q->entering->agent.data);
+        consul_respond(call, &a);
+    } else if (!checks_have_instances(call)) {
+        consul_text_response(500, SPAN("Missing service registration"), &a);
+        consul_respond(call, &a);
+    } else {
+        next_stage(call, ERR_OK);
+    }
+}

@@ -1,0 +1,477 @@
+/* Consul's keys, locks, transactions and sessions (core/coordinate). */
+#include <stdio.h>
+#include "base/check.h"
+#include "node/consul/consul_int.h"
+
+enum {
+    ENTRIES_MAX = 100000, /* maximum entries in one response */
+    RANDOM_BYTES = 16,
+    LEVEL_RECREATES = 10, /* The cluster version from which a transaction may recreate a key. */
+};
+#define FOR_EVER_S INT64_C(3153600000) /* lease of a session without a TTL: 100 years */
+
+void consul_filter_readable(struct consul_query *q, struct kv_range_result *found, size_t limit)
+{
+    size_t kept = 0;
+    for (size_t i = 0; i < found->n && kept < limit; i++)
+        if (call_allows(&q->request, call_key(CALL_READ, kv_key(found->items[i]))))
+            found->items[kept++] = found->items[i];
+    found->n = kept;
+}
+
+/* ---- reading ---- */
+
+static bool is_session_query(const struct consul_query *q)
+{
+    return q->call.op != CONSUL_KV;
+}
+
+static bool is_tree(const struct consul_query *q)
+{
+    const struct consul_call *c = &q->call;
+    return c->recurse || c->keys || c->op == CONSUL_SESSION_LIST || c->op == CONSUL_SESSION_NODE;
+}
+
+/* Returns the store key or key prefix that the query reads. */
+static struct span store_key_of(const struct consul_query *q)
+{
+    struct arena *turn = &q->owner->node->turn;
+    if (!is_session_query(q))
+        return coordinate_build_store_key(q->call.name, turn);
+    return coordinate_session_key(is_tree(q) ? SPAN_NONE : q->call.name, turn);
+}
+
+bool consul_keys_have_changed(const struct consul_query *q)
+{
+    if (q->call.op == CONSUL_EVENT_LIST)
+        return true; /* the event list is simply read again */
+    struct node *n = q->owner->node;
+    struct span place = store_key_of(q);
+    int64_t since = q->call.index < INT64_MAX ? (int64_t)q->call.index : INT64_MAX - 1;
+    if (!is_tree(q)) {
+        const struct kv_version *v = kv_get(n->machine.kv, place, 0);
+        return v ? v->mod_revision != since : consul_was_deleted(n, CONSUL_OF_KEY, place, since);
+    }
+    struct kv_range_result found;
+    struct kv_range r = {
+        .key = place, .range_end = kv_prefix_end(place, &n->turn), .limit = 1, .min_mod = since + 1
+    };
+    return consul_was_deleted(n, CONSUL_OF_TREE, place, since) ||
+           kv_range(n->machine.kv, &r, &n->turn, &found) != ERR_OK || found.n > 0;
+}
+
+/* A single key reports its own revision, which clients compare with the one they know. Everything
+ * else reports the store's revision. */
+static uint64_t index_of(const struct consul_query *q)
+{
+    struct node *n = q->owner->node;
+    const struct kv_version *v = is_tree(q) ? NULL : kv_get(n->machine.kv, store_key_of(q), 0);
+    return (uint64_t)(v ? v->mod_revision : kv_revision(n->machine.kv));
+}
+
+static enum err read_range(const struct consul_query *q, struct kv_range_result *out)
+{
+    struct node *n = q->owner->node;
+    struct span place = store_key_of(q);
+    struct kv_range r = { .key = place, .limit = ENTRIES_MAX };
+    if (is_tree(q))
+        r.range_end = kv_prefix_end(place, &n->turn);
+    enum err e = kv_range(n->machine.kv, &r, &n->turn, out);
+    return e == ERR_OK && out->more ? ERR_ANSWER_TOO_LARGE : e;
+}
+
+/* Reserves memory for the response before it is built. */
+static enum err charge_found(struct consul_query *q, const struct kv_range_result *found)
+{
+    size_t bytes = 0;
+    if (q->call.keys || (q->call.raw && !is_tree(q)))
+        return consul_reserve_memory(
+            q, admit_estimate_pairs_size(found->items, found->n, q->call.keys));
+    for (size_t i = 0; i < found->n; i++)
+        bytes +=
+            coordinate_estimate_entry_bytes(kv_key(found->items[i]), found->items[i]->value_size);
+    return consul_reserve_memory(q, bytes);
+}
+
+static void encode_entries(struct consul_query *q, const struct kv_range_result *found,
+                           struct http_answer *out)
+{
+    struct node *n = q->owner->node;
+    struct coordinate_entry *list = ARENA_ARRAY(&n->turn, struct coordinate_entry, found->n + 1);
+    for (size_t i = 0; i < found->n; i++)
+        coordinate_read_entry(n->machine.kv, found->items[i], &n->turn, &list[i]);
+    consul_build_kv_response(&q->call, list, found->n, &q->owner->arena, out);
+}
+
+static struct span node_of(struct consul_query *q, struct span agent)
+{
+    char name[CATALOG_NODE_NAME];
+    struct node *n = q->owner->node;
+    const struct catalog *c = discovery_catalog(n);
+    const struct catalog_agent *a = c ? catalog_agent(c, SPAN(CATALOG_NS), agent) : NULL;
+    return a ? arena_copy(&n->turn, catalog_node_name(a, name)) : agent;
+}
+
+static void encode_sessions(struct consul_query *q, const struct kv_range_result *found,
+                            struct http_answer *out)
+{
+    struct node *n = q->owner->node;
+    size_t count = 0;
+    struct coordinate_session *list =
+        ARENA_ARRAY(&n->turn, struct coordinate_session, found->n + 1);
+    struct span *nodes = ARENA_ARRAY(&n->turn, struct span, found->n + 1);
+    for (size_t i = 0; i < found->n; i++) {
+        if (!coordinate_session_read(found->items[i], &n->turn, &list[count]))
+            continue;
+        nodes[count] = node_of(q, list[count].agent);
+        count += q->call.op != CONSUL_SESSION_NODE || span_equal(nodes[count], q->call.name);
+    }
+    consul_sessions(list, nodes, count, &q->owner->arena, out);
+}
+
+static void respond_to_read(struct consul_query *q)
+{
+    struct kv_range_result found = { .n = 0 };
+    struct http_answer a;
+    struct call_resource all = q->resource;
+    all.verb = CALL_READ;
+    enum err allowed = call_authorize_item(&q->request, all);
+    /* A list is filtered to the keys that the caller may read. An anonymous caller may read
+     * none. */
+    bool filtered = allowed != ERR_OK;
+    enum err e = allowed == ERR_USER_EMPTY ? ERR_OK : read_range(q, &found);
+    if (e == ERR_OK && filtered)
+        consul_filter_readable(q, &found, ENTRIES_MAX);
+    if (e == ERR_OK)
+        e = charge_found(q, &found);
+    if (e != ERR_OK) {
+        consul_refuse(q->owner, e);
+        return;
+    }
+    bool ahead = q->call.index > (uint64_t)kv_revision(q->owner->node->machine.kv);
+    bool same = q->request.timed_out && q->call.blocks && !ahead && !consul_keys_have_changed(q);
+    (is_session_query(q) ? encode_sessions : encode_entries)(q, &found, &a);
+    consul_add_meta_headers(q, same ? q->call.index : index_of(q), &a);
+    consul_respond(q->owner, &a);
+}
+
+static void read_keys(struct consul_query *q)
+{
+    struct node *n = q->owner->node;
+    bool ahead = q->call.index > (uint64_t)kv_revision(n->machine.kv);
+    if (!q->call.blocks || q->request.timed_out || (!ahead && consul_keys_have_changed(q)))
+        respond_to_read(q);
+    else
+        consul_wait(q, is_tree(q) ? CONSUL_OF_TREE : CONSUL_OF_KEY, SPAN_NONE, store_key_of(q),
+                    ahead ? CONSUL_CATCH_UP_MS : q->call.wait_ms);
+}
+
+/* ---- writing ---- */
+
+void consul_propose(struct consul_query *q, struct request *r,
+                    void (*step)(struct consul_query *q, const struct reply *reply))
+{
+    r->auth_revision = REQUEST_BY_NODE;
+    q->step = step;
+    call_commit(&q->request, r);
+}
+
+static void respond_with_bool(struct consul_query *q, bool truth)
+{
+    struct http_answer a;
+    consul_json_response(truth ? SPAN("true") : SPAN("false"), &a);
+    consul_respond(q->owner, &a);
+}
+
+static void respond_with_outcome(struct consul_query *q, int64_t revision)
+{
+    struct http_answer a;
+    const struct coordinate_plan *p = &q->plan;
+    if (q->call.op == CONSUL_TXN) {
+        consul_build_txn_response(p, revision, &q->owner->arena, &a);
+    } else if (p->n_faults && p->faults[0].unknown_session) {
+        consul_text_response(500, span_text(p->faults[0].what), &a);
+    } else {
+        respond_with_bool(q, !p->n_faults);
+        return;
+    }
+    consul_respond(q->owner, &a);
+}
+
+static void ops_written(struct consul_query *q, const struct reply *reply)
+{
+    struct node *n = q->owner->node;
+    coordinate_drop_deleted_results(&q->plan, n->machine.kv, &reply->txn, &n->turn);
+    respond_with_outcome(q, reply->revision);
+}
+
+/* An older leader refuses a forwarded transaction that deletes and puts one key. The put alone has
+ * the same effect, except that the key keeps its CreateIndex. */
+static void drop_deletes_before_puts(struct coordinate_plan *p)
+{
+    size_t kept = 0;
+    for (size_t i = 0; i < p->n_ops; i++) {
+        const struct kv_op *op = &p->ops[i], *next = i + 1 < p->n_ops ? op + 1 : NULL;
+        bool recreates = next && op->type == KV_OP_DELETE && !op->del.range_end.len &&
+                         next->type == KV_OP_PUT && span_equal(op->del.key, next->put.key);
+        if (!recreates)
+            p->ops[kept++] = *op;
+    }
+    p->n_ops = kept;
+}
+
+static void plan_ops(struct consul_query *q)
+{
+    struct call *call = q->owner;
+    struct node *n = call->node;
+    struct coordinate_plan *p = &q->plan;
+    const struct coordinate_budget budget = { .charge = consul_reserve_memory, .context = q };
+    enum err e = coordinate_plan(n->machine.kv, loop_wall_ms(n->loop), q->call.ops, q->call.n_ops,
+                                 &budget, &call->arena, p);
+    q->earlier_bytes += p->result_bytes;
+    if (n->machine.level < LEVEL_RECREATES)
+        drop_deletes_before_puts(p);
+    if (e != ERR_OK) {
+        consul_refuse(call, e);
+    } else if (p->n_ops) {
+        struct request r = { .type = REQUEST_TXN, .txn = coordinate_plan_to_txn(p, &call->arena) };
+        consul_propose(q, &r, ops_written);
+    } else {
+        respond_with_outcome(q, kv_revision(n->machine.kv));
+    }
+}
+
+/* ---- sessions ---- */
+
+struct span consul_generate_uuid(struct arena *arena)
+{
+    uint64_t words[2] = { loop_random(), loop_random() };
+    uint8_t b[RANDOM_BYTES];
+    char text[COORDINATE_UUID + 1], *at = text;
+    memcpy(b, words, sizeof(b));
+    b[6] = (uint8_t)((b[6] & 15) | 64);
+    b[8] = (uint8_t)((b[8] & 63) | 128);
+    for (int i = 0; i < RANDOM_BYTES; i++)
+        at += snprintf(at, 4, i == 4 || i == 6 || i == 8 || i == 10 ? "-%02x" : "%02x", b[i]);
+    return arena_copy(arena, span_of(text, COORDINATE_UUID));
+}
+
+static void session_written(struct consul_query *q, const struct reply *reply)
+{
+    struct http_answer a;
+    struct buf b;
+    (void)reply;
+    buf_open(&b, &q->owner->node->alloc);
+    buf_text(&b, "{\"ID\":\"");
+    buf_span(&b, q->session.id);
+    buf_text(&b, "\"}");
+    consul_json_response(arena_copy(&q->owner->arena, buf_all(&b)), &a);
+    buf_close(&b);
+    consul_respond(q->owner, &a);
+}
+
+static void lease_granted(struct consul_query *q, const struct reply *reply)
+{
+    struct buf b;
+    struct arena *arena = &q->owner->arena;
+    q->session.lease = reply->lease.id;
+    buf_open(&b, &q->owner->node->alloc);
+    coordinate_session_write(&q->session, &b);
+    struct request r = { .type = REQUEST_PUT,
+                         .put = { .key = coordinate_session_key(q->session.id, arena),
+                                  .value = arena_copy(arena, buf_all(&b)),
+                                  .lease = reply->lease.id } };
+    buf_close(&b);
+    consul_propose(q, &r, session_written);
+}
+
+enum check_state_kind { CHECK_GOOD, CHECK_MISSING, CHECK_CRITICAL };
+
+static enum check_state_kind check_state(struct consul_query *q, struct span id)
+{
+    struct node *n = q->owner->node;
+    size_t at;
+    const struct catalog *c = discovery_catalog(n);
+    const struct catalog_agent *a = c ? catalog_agent(c, SPAN(CATALOG_NS), q->session.agent) : NULL;
+    if (span_is(id, "serfHealth"))
+        return CHECK_GOOD;
+    const struct catalog_instance *i = a ? catalog_find_check(c, a, id, &at, &n->turn) : NULL;
+    return !i                                                    ? CHECK_MISSING
+           : catalog_get_check_status(i, at) == CATALOG_CRITICAL ? CHECK_CRITICAL
+                                                                 : CHECK_GOOD;
+}
+
+/* A session requires all its checks to exist and not be critical. Responds with an error and
+ * returns false otherwise. */
+static bool validate_session_checks(struct consul_query *q)
+{
+    struct http_answer a;
+    const struct coordinate_session *s = &q->session;
+    for (size_t i = 0; i < s->n_node_checks + s->n_service_checks; i++) {
+        struct span id =
+            i < s->n_node_checks ? s->node_checks[i] : s->service_checks[i - s->n_node_checks];
+        enum check_state_kind found = check_state(q, id);
+        if (found == CHECK_GOOD)
+            continue;
+        consul_format_response(&q->owner->arena, 500, &a,
+                               found == CHECK_MISSING ? "Missing check '%.*s' registration"
+                                                      : "Check '%.*s' is in critical state",
+                               (int)id.len, (const char *)id.data);
+        consul_respond(q->owner, &a);
+        return false;
+    }
+    return true;
+}
+
+/* Consul's rule: a session lives up to twice its TTL. */
+static void create_session(struct consul_query *q)
+{
+    struct node *n = q->owner->node;
+    const struct catalog *c = discovery_catalog(n);
+    struct http_answer a;
+    int64_t ns = 0;
+    q->session = q->call.session;
+    q->session.agent = q->agent;
+    if (q->call.node.len) {
+        const struct catalog_agent *agent =
+            c ? catalog_node(c, SPAN(CATALOG_NS), q->call.node) : NULL;
+        if (!agent) {
+            consul_text_response(500, SPAN("Missing node registration"), &a);
+            consul_respond(q->owner, &a);
+            return;
+        }
+        q->session.agent = arena_copy(&q->owner->arena, agent->text);
+    }
+    if (!validate_session_checks(q))
+        return;
+    q->session.id = consul_generate_uuid(&q->owner->arena);
+    if (q->session.ttl.len)
+        CHECK(consul_duration_read(q->session.ttl, &ns));
+    struct request r = { .type = REQUEST_LEASE_GRANT };
+    r.lease.ttl_s = ns > 0 ? (2 * ns + 999999999) / 1000000000 : FOR_EVER_S;
+    consul_propose(q, &r, lease_granted);
+}
+
+static void session_destroyed(struct consul_query *q, const struct reply *reply)
+{
+    (void)reply;
+    respond_with_bool(q, true);
+}
+
+static void respond_with_session(struct consul_query *q)
+{
+    struct http_answer a;
+    struct span node = node_of(q, q->session.agent);
+    consul_sessions(&q->session, &node, 1, &q->owner->arena, &a);
+    consul_respond(q->owner, &a);
+}
+
+static void session_renewed(struct consul_query *q, const struct reply *reply)
+{
+    struct http_answer a;
+    if (!cluster_can_serve_reads(q->owner->node)) {
+        consul_refuse(q->owner, ERR_UNHEALTHY);
+        return;
+    }
+    /* The record is read again, because the store may have freed it during the renewal. */
+    if (reply->lease.ttl_s > 0 && coordinate_session_get(q->owner->node->machine.kv, q->call.name,
+                                                         &q->owner->arena, &q->session)) {
+        respond_with_session(q);
+        return;
+    }
+    consul_format_response(&q->owner->arena, 404, &a, "Session id '%.*s' not found",
+                           (int)q->call.name.len, (const char *)q->call.name.data);
+    consul_respond(q->owner, &a);
+}
+
+static void renew_or_destroy_session(struct consul_query *q)
+{
+    struct call *call = q->owner;
+    bool renews = q->call.op == CONSUL_SESSION_RENEW;
+    bool there =
+        coordinate_session_get(call->node->machine.kv, q->call.name, &call->arena, &q->session);
+    if (!there && renews) {
+        session_renewed(q, &(struct reply){ .type = REQUEST_LEASE_RENEW });
+    } else if (!there) {
+        respond_with_bool(q, true);
+    } else if (!renews) {
+        struct request r = { .type = REQUEST_LEASE_REVOKE, .lease = { .id = q->session.lease } };
+        consul_propose(q, &r, session_destroyed);
+    } else if (!q->session.ttl.len) {
+        respond_with_session(q);
+    } else {
+        struct request r = { .type = REQUEST_LEASE_RENEW, .lease = { .id = q->session.lease } };
+        consul_propose(q, &r, session_renewed);
+    }
+}
+
+/* ---- requests ---- */
+
+static bool is_read(const struct consul_query *q)
+{
+    return span_is(q->owner->http.method, "GET");
+}
+
+static enum call_verb verb_of(enum coordinate_verb verb)
+{
+    if (verb == COORDINATE_SET || verb == COORDINATE_CAS || verb == COORDINATE_LOCK ||
+        verb == COORDINATE_UNLOCK)
+        return CALL_PUT;
+    bool deletes = verb == COORDINATE_DELETE || verb == COORDINATE_DELETE_CAS ||
+                   verb == COORDINATE_DELETE_TREE;
+    return deletes ? CALL_DELETE : CALL_READ;
+}
+
+static void describe_ops(struct consul_query *q)
+{
+    struct arena *arena = &q->owner->arena;
+    struct call_resource *all = ARENA_ARRAY(arena, struct call_resource, q->call.n_ops + 1);
+    for (size_t i = 0; i < q->call.n_ops; i++) {
+        const struct coordinate_op *op = &q->call.ops[i];
+        struct span key = coordinate_build_store_key(op->key, arena);
+        enum call_verb verb = verb_of(op->verb);
+        bool tree = op->verb == COORDINATE_DELETE_TREE || op->verb == COORDINATE_GET_TREE;
+        all[i] = tree ? call_prefix(verb, key, arena) : call_key(verb, key);
+        q->request.writes |= verb != CALL_READ;
+    }
+    q->request.resources = all;
+    q->request.n_resources = q->call.n_ops;
+}
+
+void consul_keys_set_resources(struct consul_query *q)
+{
+    struct arena *arena = &q->owner->arena;
+    enum consul_op op = q->call.op;
+    if (!is_read(q) || (op != CONSUL_EVENT_LIST && q->call.consistency != CONSUL_STALE))
+        q->request.consistency = CALL_STRICT;
+    if (op == CONSUL_EVENT_LIST || op == CONSUL_EVENT_FIRE) {
+        consul_events_set_resources(q);
+    } else if (is_read(q)) {
+        struct span place = arena_copy(arena, store_key_of(q));
+        q->resource =
+            is_tree(q) ? call_prefix(CALL_ANYONE, place, arena) : call_key(CALL_READ, place);
+    } else if (op == CONSUL_KV || op == CONSUL_TXN) {
+        describe_ops(q);
+    } else {
+        q->resource = call_key(CALL_PUT, SPAN(COORDINATE_SESSIONS));
+        q->request.writes = op != CONSUL_SESSION_RENEW;
+        q->request.unmetered = op != CONSUL_SESSION_CREATE;
+    }
+}
+
+void consul_keys_handle_request(struct consul_query *q)
+{
+    enum consul_op op = q->call.op;
+    if (op == CONSUL_EVENT_LIST)
+        consul_list_events(q);
+    else if (op == CONSUL_EVENT_FIRE)
+        consul_fire_event(q);
+    else if (is_read(q))
+        read_keys(q);
+    else if (op == CONSUL_KV || op == CONSUL_TXN)
+        plan_ops(q);
+    else if (op == CONSUL_SESSION_CREATE)
+        create_session(q);
+    else
+        renew_or_destroy_session(q);
+}

@@ -1,0 +1,259 @@
+/* Ends the sessions whose health checks have failed or were deregistered. Every member keeps an
+ * index from each check to its sessions, so a change costs only what it affects. The leader revokes
+ * the sessions' leases. */
+#include "base/check.h"
+#include "base/hash.h"
+#include "node/consul/consul_int.h"
+
+enum {
+    REBUILD_STEP = 500, /* Sessions indexed in one event loop iteration. */
+    CHECKS_STEP = 100,  /* Checks evaluated in one iteration. */
+};
+
+struct session_check {
+    struct span agent, id; /* Both strings are stored right after this struct. */
+    struct map leases;     /* Maps the hash of each session's ID to its lease ID. */
+    /* Whether the check is queued in `due` or `failed`. */
+    enum { CHECK_IDLE, CHECK_DUE, CHECK_FAILED } state;
+};
+
+static struct consul_session_checks *index_of(struct node *n)
+{
+    return &n->state.discovery->consul->session_checks;
+}
+
+static uint64_t key_of(struct span agent, struct span id)
+{
+    return hash_bytes(id, hash_bytes(agent, agent.len));
+}
+
+static void set_due(struct node *n, uint64_t key)
+{
+    struct session_check *c = map_get(&index_of(n)->checks, key);
+    if (!c || c->state == CHECK_DUE)
+        return;
+    c->state = CHECK_DUE;
+    VEC_PUSH(&index_of(n)->due, &n->alloc, key);
+}
+
+/* ---- the index ---- */
+
+static struct session_check *check_new(struct node *n, struct span agent, struct span id)
+{
+    struct session_check *c = mem_zero(&n->alloc, sizeof(*c) + agent.len + id.len);
+    uint8_t *bytes = (uint8_t *)(c + 1);
+    if (agent.len)
+        memcpy(bytes, agent.data, agent.len);
+    if (id.len)
+        memcpy(bytes + agent.len, id.data, id.len);
+    c->agent = span_of(bytes, agent.len);
+    c->id = span_of(bytes + agent.len, id.len);
+    map_open(&c->leases, &n->alloc);
+    return c;
+}
+
+static void check_free(struct node *n, struct session_check *c)
+{
+    map_close(&c->leases);
+    mem_free(&n->alloc, c, sizeof(*c) + c->agent.len + c->id.len);
+}
+
+static void link_session(struct node *n, const struct coordinate_session *s, struct span id)
+{
+    struct map *checks = &index_of(n)->checks;
+    uint64_t key = key_of(s->agent, id);
+    struct session_check *c = map_get(checks, key);
+    if (!c) {
+        c = check_new(n, s->agent, id);
+        map_set(checks, key, c);
+    }
+    map_set(&c->leases, hash_bytes(s->id, 0), (void *)(uintptr_t)s->lease);
+    set_due(n, key); /* The check may have failed while the session was being created. */
+}
+
+static void unlink_session(struct node *n, const struct coordinate_session *s, struct span id)
+{
+    struct map *checks = &index_of(n)->checks;
+    uint64_t key = key_of(s->agent, id);
+    struct session_check *c = map_get(checks, key);
+    if (!c)
+        return;
+    map_remove(&c->leases, hash_bytes(s->id, 0));
+    if (!c->leases.n)
+        check_free(n, map_remove(checks, key));
+}
+
+/* Visits the checks of a session record, except for "serfHealth", which cannot fail. */
+static void each_check(struct node *n, const struct kv_version *v,
+                       void (*visit)(struct node *n, const struct coordinate_session *s,
+                                     struct span id))
+{
+    struct coordinate_session s;
+    arena_reset(&index_of(n)->scratch);
+    if (!v || v->tombstone || !coordinate_session_read(v, &index_of(n)->scratch, &s) || !s.lease)
+        return;
+    for (size_t i = 0; i < s.n_node_checks + s.n_service_checks; i++) {
+        struct span id =
+            i < s.n_node_checks ? s.node_checks[i] : s.service_checks[i - s.n_node_checks];
+        if (!span_is(id, "serfHealth"))
+            visit(n, &s, id);
+    }
+}
+
+static void clear(struct node *n)
+{
+    struct consul_session_checks *x = index_of(n);
+    for (size_t i = 0; i < x->checks.cap; i++)
+        if (x->checks.slots[i].value)
+            check_free(n, x->checks.slots[i].value);
+    map_close(&x->checks);
+    x->due.n = x->failed.n = 0;
+}
+
+void consul_session_checks_rebuild(struct node *n)
+{
+    struct consul_session_checks *x = index_of(n);
+    clear(n);
+    map_open(&x->checks, &n->alloc);
+    buf_reset(&x->cursor);
+    buf_text(&x->cursor, COORDINATE_SESSIONS);
+}
+
+static void rebuild_step(struct node *n)
+{
+    struct consul_session_checks *x = index_of(n);
+    const struct kv *kv = n->machine.kv;
+    struct kv_page page;
+    struct span end = kv_prefix_end(SPAN(COORDINATE_SESSIONS), &n->turn);
+    enum err e =
+        kv_page(kv, buf_all(&x->cursor), end, kv_revision(kv), REBUILD_STEP, &n->turn, &page);
+    CHECK(e == ERR_OK);
+    for (size_t i = 0; i < page.n; i++)
+        each_check(n, page.items[i], link_session);
+    buf_reset(&x->cursor);
+    if (!page.over)
+        buf_span(&x->cursor, page.next);
+}
+
+/* ---- changes ---- */
+
+static void set_checks_due(struct node *n, struct span agent, const struct kv_version *record)
+{
+    struct catalog_record r;
+    if (!record || !catalog_record_read(kv_value(record), &index_of(n)->scratch, &r))
+        return;
+    for (size_t i = 0; i < r.n_checks; i++)
+        set_due(n, key_of(agent, r.checks[i].id));
+}
+
+/* When an instance's registration or health changes, schedules its current and previous checks for
+ * evaluation. */
+static void instance_changed(struct node *n, const struct kv_change *change)
+{
+    struct arena *scratch = &index_of(n)->scratch;
+    struct catalog_key_parts p;
+    struct span key = kv_key(change->now);
+    bool record = catalog_key_read(key, CATALOG_SERVICES, &p);
+    if ((!record && !catalog_key_read(key, CATALOG_HEALTH, &p)) || !span_is(p.ns, CATALOG_NS))
+        return;
+    arena_reset(scratch);
+    key = catalog_build_key(CATALOG_SERVICES, p.ns, p.service, p.agent, p.id, scratch);
+    set_checks_due(n, p.agent, kv_get(n->machine.kv, key, 0));
+    if (record)
+        set_checks_due(n, p.agent, change->replaced);
+}
+
+void consul_session_checks_on_applied(struct node *n, const struct machine_done *d)
+{
+    for (size_t i = 0; i < d->n_own; i++) {
+        const struct kv_change *change = &d->own[i];
+        if (span_starts(kv_key(change->now), SPAN(COORDINATE_SESSIONS))) {
+            each_check(n, change->replaced, unlink_session);
+            each_check(n, change->now, link_session);
+        } else if (index_of(n)->checks.n) {
+            instance_changed(n, change);
+        }
+    }
+}
+
+/* ---- ending sessions ---- */
+
+static bool has_failed(struct node *n, const struct session_check *c)
+{
+    size_t at;
+    const struct catalog *catalog = discovery_catalog(n);
+    const struct catalog_agent *a = catalog_agent(catalog, SPAN(CATALOG_NS), c->agent);
+    arena_reset(&index_of(n)->scratch);
+    const struct catalog_instance *i =
+        a ? catalog_find_check(catalog, a, c->id, &at, &index_of(n)->scratch) : NULL;
+    return !i || catalog_get_check_status(i, at) == CATALOG_CRITICAL;
+}
+
+static void revoke_leases(struct node *n, const struct session_check *c)
+{
+    for (size_t i = 0; i < c->leases.cap; i++) {
+        struct request r = { .type = REQUEST_LEASE_REVOKE,
+                             .author = SPAN("session"),
+                             .auth_revision = REQUEST_BY_NODE,
+                             .lease = { .id = (int64_t)(uintptr_t)c->leases.slots[i].value } };
+        if (r.lease.id && replica_propose(n, &r, NULL, 0) != ERR_OK)
+            return;
+    }
+}
+
+/* A failed check is evaluated each second until its sessions are gone. That covers proposals that
+ * were refused or lost, and a change of leader. */
+static void evaluate(struct node *n, uint64_t key)
+{
+    struct session_check *c = map_get(&index_of(n)->checks, key);
+    if (!c || c->state != CHECK_DUE)
+        return;
+    c->state = has_failed(n, c) ? CHECK_FAILED : CHECK_IDLE;
+    if (c->state == CHECK_IDLE)
+        return;
+    VEC_PUSH(&index_of(n)->failed, &n->alloc, key);
+    if (replica_is_leader(n))
+        revoke_leases(n, c);
+}
+
+bool consul_session_checks_evaluate(struct node *n)
+{
+    struct consul_session_checks *x = index_of(n);
+    if (!discovery_catalog(n))
+        return false;
+    if (x->cursor.len) {
+        rebuild_step(n);
+        return true;
+    }
+    bool any = x->due.n > 0;
+    for (int i = 0; i < CHECKS_STEP && x->due.n; i++)
+        evaluate(n, x->due.items[--x->due.n]);
+    return any;
+}
+
+void consul_session_checks_tick(struct node *n)
+{
+    struct consul_session_checks *x = index_of(n);
+    while (x->failed.n)
+        set_due(n, x->failed.items[--x->failed.n]);
+}
+
+/* ---- life cycle ---- */
+
+void consul_session_checks_open(struct node *n, struct consul_session_checks *x)
+{
+    map_open(&x->checks, &n->alloc);
+    arena_open(&x->scratch, &n->alloc);
+    buf_open(&x->cursor, &n->alloc);
+    buf_text(&x->cursor, COORDINATE_SESSIONS);
+}
+
+void consul_session_checks_close(struct node *n)
+{
+    struct consul_session_checks *x = index_of(n);
+    clear(n);
+    VEC_CLOSE(&x->due, &n->alloc);
+    VEC_CLOSE(&x->failed, &n->alloc);
+    buf_close(&x->cursor);
+    arena_close(&x->scratch);
+}

@@ -1,0 +1,76 @@
+/* When a Consul session ends, the leader rewrites the keys that the session had locked, which wakes
+ * the blocking queries on those keys. */
+#include "base/check.h"
+#include "node/consul/consul_int.h"
+
+enum { RELEASES_PER_ITERATION = 100 };
+
+static struct consul_sessions *sessions_of(struct node *n)
+{
+    return &n->state.discovery->consul->sessions;
+}
+
+static void free_key(struct node *n, struct span key)
+{
+    mem_free(&n->alloc, (void *)(uintptr_t)key.data, key.len);
+}
+
+void consul_sessions_on_applied(struct node *n, const struct machine_done *d)
+{
+    struct consul_sessions *s = sessions_of(n);
+    struct span session, key;
+    for (size_t i = 0; i < d->n_own; i++) {
+        const struct kv_version *now = d->own[i].now;
+        struct span place = kv_key(now);
+        if (!now->tombstone || !replica_is_leader(n) ||
+            !coordinate_parse_lock_key(place, &session, &key))
+            continue;
+        uint8_t *copy = mem_alloc(&n->alloc, key.len);
+        memcpy(copy, key.data, key.len);
+        VEC_PUSH(&s->released, &n->alloc, span_of(copy, key.len));
+    }
+}
+
+/* Does not wait for the outcome. If another writer was faster, the key has changed anyway, and the
+ * next client to lock it does the remaining cleanup. */
+static void release(struct node *n, struct span key)
+{
+    struct coordinate_plan p;
+    struct request r = { .type = REQUEST_TXN,
+                         .author = SPAN("session"),
+                         .auth_revision = REQUEST_BY_NODE };
+    int64_t now_ms = loop_wall_ms(n->loop), free_ms;
+    struct request grant = { .type = REQUEST_LEASE_GRANT,
+                             .author = SPAN("session"),
+                             .auth_revision = REQUEST_BY_NODE,
+                             .lease = { .id = (int64_t)(loop_random() >> 1 | 1) } };
+    enum err e = coordinate_plan_lock_release(n->machine.kv, now_ms, key, grant.lease.id, &n->turn,
+                                              &p, &free_ms);
+    if (e != ERR_OK || !p.n_ops)
+        return;
+    grant.lease.ttl_s = (free_ms - now_ms) / 1000 + 2;
+    if (free_ms > now_ms && replica_propose(n, &grant, NULL, 0) != ERR_OK)
+        return;
+    r.txn = (struct kv_txn){
+        .compares = p.compares, .n_compares = p.n_compares, .success = p.ops, .n_success = p.n_ops
+    };
+    (void)!replica_propose(n, &r, NULL, 0);
+}
+
+bool consul_sessions_release_locks(struct node *n)
+{
+    struct consul_sessions *s = sessions_of(n);
+    for (int i = 0; i < RELEASES_PER_ITERATION && s->released.n; i++) {
+        struct span key = s->released.items[--s->released.n];
+        release(n, key);
+        free_key(n, key);
+    }
+    return s->released.n > 0;
+}
+
+void consul_sessions_close(struct node *n, struct consul_sessions *s)
+{
+    while (s->released.n)
+        free_key(n, s->released.items[--s->released.n]);
+    VEC_CLOSE(&s->released, &n->alloc);
+}

@@ -1,0 +1,255 @@
+/* Consul's blocking queries: groups waiting queries by topic and wakes them when their topic
+ * changes. */
+#include "base/check.h"
+#include "base/hash.h"
+#include "node/consul/consul_int.h"
+
+struct consul_topic {
+    uint64_t key;
+    size_t tree; /* length of the watched prefix plus 1; 0 if it is not a prefix */
+    struct consul_query *first, *last;
+    struct consul_query *at; /* the next query to check while waking this topic */
+    struct consul_topic *next_due;
+    bool due;
+};
+
+static struct consul_waits *waits_of(struct node *n)
+{
+    return &n->state.discovery->consul->waits;
+}
+
+/* A hash collision only causes spurious wakeups. */
+static uint64_t key_of(enum consul_topic_kind about, struct span ns, struct span service)
+{
+    return hash_bytes(service, hash_bytes(ns, (uint64_t)about + 1));
+}
+
+/* ---- waiting queries ---- */
+
+static void drop_empty(struct node *n, struct consul_topic *t)
+{
+    if (t->first || t->due)
+        return;
+    map_remove(&waits_of(n)->topics, t->key);
+    waits_of(n)->trees[t->tree ? t->tree - 1 : 0] -= t->tree > 0;
+    mem_free(&n->alloc, t, sizeof(*t));
+}
+
+void consul_stop_waiting(struct consul_query *q)
+{
+    struct node *n = q->owner->node;
+    struct consul_topic *t = q->topic;
+    if (!t)
+        return;
+    if (t->at == q)
+        t->at = q->next;
+    *(q->prev ? &q->prev->next : &t->first) = q->next;
+    *(q->next ? &q->next->prev : &t->last) = q->prev;
+    q->topic = NULL;
+    drop_empty(n, t);
+}
+
+static struct consul_topic *topic_of(struct node *n, uint64_t key, size_t tree)
+{
+    struct consul_waits *w = waits_of(n);
+    struct consul_topic *t = map_get(&w->topics, key);
+    if (t)
+        return t;
+    t = mem_zero(&n->alloc, sizeof(*t));
+    t->key = key;
+    t->tree = tree;
+    w->trees[tree ? tree - 1 : 0] += tree > 0;
+    map_set(&w->topics, key, t);
+    return t;
+}
+
+/* Longer prefixes are truncated and share a topic, which only causes spurious wakeups. */
+static struct span truncate_prefix(struct span key)
+{
+    return span_of(key.data, key.len < CONSUL_TREE_MAX ? key.len : CONSUL_TREE_MAX);
+}
+
+void consul_wait(struct consul_query *q, enum consul_topic_kind about, struct span ns,
+                 struct span name, int64_t wait_ms)
+{
+    struct call *call = q->owner;
+    struct node *n = call->node;
+    bool tree = about == CONSUL_OF_TREE;
+    name = tree ? truncate_prefix(name) : name;
+    struct consul_topic *t = topic_of(n, key_of(about, ns, name), tree ? name.len + 1 : 0);
+    q->topic = t;
+    q->next = NULL;
+    q->prev = t->last;
+    *(t->last ? &t->last->next : &t->first) = q;
+    t->last = q;
+    call_wait(&q->request, wait_ms > 0 ? wait_ms : 1);
+}
+
+/* ---- deletions ---- */
+
+static void record_deletion(struct node *n, const struct kv_version *gone)
+{
+    struct consul_waits *w = waits_of(n);
+    struct consul_deletion *g = &w->gone[w->gone_at];
+    struct span key = kv_key(gone);
+    if (g->revision)
+        w->gone_since = g->revision;
+    mem_free(&n->alloc, (void *)(uintptr_t)g->key.data, g->key.len);
+    uint8_t *copy = mem_alloc(&n->alloc, key.len);
+    memcpy(copy, key.data, key.len);
+    *g = (struct consul_deletion){ gone->mod_revision, span_of(copy, key.len) };
+    w->gone_at = (w->gone_at + 1) % CONSUL_GONE_MAX;
+}
+
+static void clear_deletions(struct node *n)
+{
+    struct consul_waits *w = waits_of(n);
+    for (size_t i = 0; i < CONSUL_GONE_MAX; i++) {
+        mem_free(&n->alloc, (void *)(uintptr_t)w->gone[i].key.data, w->gone[i].key.len);
+        w->gone[i] = (struct consul_deletion){ .revision = 0 };
+    }
+}
+
+bool consul_was_deleted(struct node *n, enum consul_topic_kind about, struct span key,
+                        int64_t since)
+{
+    const struct consul_waits *w = waits_of(n);
+    for (size_t i = 0; i < CONSUL_GONE_MAX; i++)
+        if (w->gone[i].revision > since &&
+            (about == CONSUL_OF_KEY ? span_equal(w->gone[i].key, key)
+                                    : span_starts(w->gone[i].key, key)))
+            return true;
+    return since < w->gone_since;
+}
+
+/* ---- waking queries ---- */
+
+static void set_due(struct consul_waits *w, struct consul_topic *t)
+{
+    t->at = t->first;
+    if (t->due)
+        return;
+    t->due = true;
+    t->next_due = NULL;
+    *w->due_end = t;
+    w->due_end = &t->next_due;
+}
+
+static void wake_topic(struct node *n, enum consul_topic_kind about, struct span ns,
+                       struct span service)
+{
+    struct consul_topic *t = map_get(&waits_of(n)->topics, key_of(about, ns, service));
+    if (t)
+        set_due(waits_of(n), t);
+}
+
+static void wake_key_topics(struct node *n, const struct kv_version *now)
+{
+    const struct consul_waits *w = waits_of(n);
+    struct span key = kv_key(now);
+    wake_topic(n, CONSUL_OF_KEY, SPAN_NONE, key);
+    for (size_t len = 0; len <= key.len && len <= CONSUL_TREE_MAX; len++)
+        if (w->trees[len])
+            wake_topic(n, CONSUL_OF_TREE, SPAN_NONE, span_of(key.data, len));
+}
+
+static bool is_coordinate(struct span key)
+{
+    return span_starts(key, SPAN(COORDINATE_KEYS)) || span_starts(key, SPAN(COORDINATE_SESSIONS)) ||
+           span_starts(key, SPAN(CONSUL_EVENTS));
+}
+
+void consul_on_catalog_changed(struct node *n)
+{
+    consul_wake_affected_queries(n, n->state.discovery->catalog);
+}
+
+void consul_wake_affected_queries(struct node *n, const struct catalog *c)
+{
+    const struct catalog_touch *list; /* discovery_part has already seen this change */
+    size_t count = catalog_get_changed_queries(c, &list);
+    for (size_t i = 0; i < count; i++) {
+        if (list[i].service.len)
+            wake_topic(n, CONSUL_OF_SERVICE, list[i].ns, list[i].service);
+        if (list[i].lists)
+            wake_topic(n, CONSUL_OF_LIST, list[i].ns, SPAN_NONE);
+        if (list[i].nodes)
+            wake_topic(n, CONSUL_OF_NODES, list[i].ns, SPAN_NONE);
+    }
+}
+
+void consul_waits_on_applied(struct node *n, const struct machine_done *d)
+{
+    for (size_t i = 0; i < d->n_own; i++) {
+        const struct kv_version *now = d->own[i].now;
+        if (!is_coordinate(kv_key(now)))
+            continue;
+        if (now->tombstone)
+            record_deletion(n, now);
+        if (waits_of(n)->topics.n)
+            wake_key_topics(n, now);
+    }
+    if (waits_of(n)->topics.n)
+        consul_on_catalog_changed(n);
+}
+
+void consul_wake_all(struct node *n)
+{
+    struct consul_waits *w = waits_of(n);
+    clear_deletions(n);
+    w->gone_since = kv_revision(n->machine.kv);
+    for (size_t i = 0; i < w->topics.cap; i++) {
+        struct consul_topic *t = w->topics.slots[i].value;
+        for (struct consul_query *q = t ? t->first : NULL; q; q = q->next)
+            q->request.timed_out = true;
+        if (t)
+            set_due(w, t);
+    }
+}
+
+/* Checks the topic's next query and resumes it if needed. Returns false if none is left. */
+static bool wake_one(struct consul_topic *t)
+{
+    struct consul_query *q = t->at;
+    if (!q)
+        return false;
+    t->at = q->next;
+    if (q->request.timed_out || consul_result_changed(q, consul_query_catalog(q)))
+        call_resume(&q->request);
+    return true;
+}
+
+bool consul_resume_due_queries(struct node *n)
+{
+    struct consul_waits *w = waits_of(n);
+    if (!w->due || !discovery_catalog(n))
+        return false;
+    loop_spend(n->loop, CONSUL_WAKE_US);
+    while (w->due) {
+        struct consul_topic *t = w->due;
+        if (wake_one(t)) {
+            if (!loop_left(n->loop))
+                return true;
+            continue;
+        }
+        w->due = t->next_due;
+        if (!w->due)
+            w->due_end = &w->due;
+        t->due = false;
+        drop_empty(n, t);
+    }
+    return false;
+}
+
+void consul_waits_open(struct node *n, struct consul_waits *w)
+{
+    map_open(&w->topics, &n->alloc);
+    w->due_end = &w->due;
+}
+
+void consul_waits_close(struct node *n, struct consul_waits *w)
+{
+    CHECK(!w->topics.n); /* all calls have ended */
+    clear_deletions(n);
+    map_close(&w->topics);
+}

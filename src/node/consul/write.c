@@ -1,0 +1,96 @@
+/* Writes through Consul's agent endpoints: registrations, heartbeats and maintenance mode. */
+#include "base/check.h"
+#include "node/consul/consul_int.h"
+
+static const struct {
+    enum consul_op op;
+    enum catalog_op ask;
+    int unknown;                 /* HTTP status if the instance or check does not exist */
+    const char *before, *behind; /* error text before and after the ID */
+} rows[] = {
+#define UNKNOWN_SERVICE                                                                            \
+    404, "Unknown service ID \"", "\". Ensure that the service ID is passed, not the service name."
+#define UNKNOWN_CHECK                                                                              \
+    404, "Unknown check ID \"", "\". Ensure that the check ID is passed, not the check name."
+/* Older Spring clients register again only on this status, and other clients match this text. */
+#define UNKNOWN_TTL 500, "CheckID \"", "\" does not have associated TTL"
+    { CONSUL_SERVICE_REGISTER, CATALOG_REGISTER, UNKNOWN_SERVICE },
+    { CONSUL_SERVICE_DEREGISTER, CATALOG_DEREGISTER, UNKNOWN_SERVICE },
+    { CONSUL_SERVICE_MAINTENANCE, CATALOG_MAINTAIN, UNKNOWN_SERVICE },
+    { CONSUL_AGENT_MAINTENANCE, CATALOG_MAINTAIN, UNKNOWN_SERVICE },
+    { CONSUL_CHECK_REGISTER, CATALOG_CHECK_ADD, 404, "ServiceID \"", "\" does not exist" },
+    { CONSUL_CHECK_DEREGISTER, CATALOG_CHECK_REMOVE, UNKNOWN_CHECK },
+    { CONSUL_CHECK_PASS, CATALOG_CHECK_UPDATE, UNKNOWN_TTL },
+    { CONSUL_CHECK_WARN, CATALOG_CHECK_UPDATE, UNKNOWN_TTL },
+    { CONSUL_CHECK_FAIL, CATALOG_CHECK_UPDATE, UNKNOWN_TTL },
+    { CONSUL_CHECK_UPDATE, CATALOG_CHECK_UPDATE, UNKNOWN_TTL },
+};
+
+static size_t row_of(enum consul_op op)
+{
+    size_t i = 0;
+    while (rows[i].op != op) {
+        i++;
+        CHECK(i < sizeof(rows) / sizeof(rows[0]));
+    }
+    return i;
+}
+
+static void on_written(struct call *call, enum err e)
+{
+    const struct consul_call *c = &consul_of(call)->call;
+    size_t row = row_of(c->op);
+    struct span id = c->op == CONSUL_CHECK_REGISTER ? c->service_id : c->name;
+    struct http_answer a;
+    if (e == ERR_OK) {
+        consul_empty_response(&a);
+    } else if (e == ERR_INSTANCE_NOT_FOUND || e == ERR_CHECK_NOT_FOUND ||
+               (e == ERR_PERMISSION_DENIED && id.len && c->op != CONSUL_SERVICE_REGISTER)) {
+        /* A caller without write permission must not learn whether the instance exists. */
+        consul_format_response(&call->arena, rows[row].unknown, &a, "%s%.*s%s", rows[row].before,
+                               (int)id.len, (const char *)id.data, rows[row].behind);
+    } else {
+        consul_refuse(call, e);
+        return;
+    }
+    consul_respond(call, &a);
+}
+
+void consul_write(struct call *call)
+{
+    const struct consul_query *q = consul_of(call);
+    const struct consul_call *c = &q->call;
+    struct catalog_write ask = { .op = rows[row_of(c->op)].ask,
+                                 .ns = c->name_space,
+                                 .agent = q->agent,
+                                 .id = c->name,
+                                 .check_id = c->name,
+                                 .record = &c->record,
+                                 .check = &c->check,
+                                 .replace = c->replaces_checks,
+                                 .on = c->enable,
+                                 .text = c->op == CONSUL_AGENT_MAINTENANCE ||
+                                                 c->op == CONSUL_SERVICE_MAINTENANCE
+                                             ? c->reason
+                                             : c->output };
+    const char *fault = NULL, *check = NULL;
+    struct http_answer a;
+    if (c->op == CONSUL_SERVICE_REGISTER) {
+        ask.id = c->id;
+        fault = catalog_validate_record(&c->record, c->id);
+        check = check_validate_all(call->node, &c->record);
+    }
+    if (c->op == CONSUL_CHECK_REGISTER) {
+        ask.id = c->service_id;
+        check = check_validate(call->node, &c->check);
+    }
+    if (fault || check) {
+        consul_format_response(&call->arena, 400, &a, "Invalid %s: %s", fault ? "service" : "check",
+                               fault ? fault : check);
+        consul_respond(call, &a);
+        return;
+    }
+    if (c->status.len)
+        CHECK(catalog_status_read(c->status, &ask.status));
+    discovery_write_registry(call, &ask, on_written);
+}

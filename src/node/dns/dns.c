@@ -1,0 +1,181 @@
+/* The DNS server: its listeners, the networks that may query it, and the services that it
+ * reveals. */
+#include "node/dns/dns_int.h"
+#include <arpa/inet.h>
+#include <stdio.h>
+#include "base/check.h"
+#include "node/registry/access.h"
+
+static bool log_failure(const char *parameter, const char *why)
+{
+    slog(SLOG_ERROR, parameter, "error=%s", slog_quote(why));
+    return false;
+}
+
+/* ---- answering a query ---- */
+
+/* True if --dns-user has read permission on the keys of all instances of the service. */
+static bool may_show(void *context, const struct catalog_service *s)
+{
+    struct node *n = context;
+    struct call_resource service =
+        discovery_service_resource(CALL_READ, SPAN(CATALOG_NS), s ? s->key : SPAN_NONE, &n->turn);
+    return call_authorize_user(n, span_text(n->params.dns_user), service) == ERR_OK;
+}
+
+static bool has_user(const struct node *n)
+{
+    return n->params.dns_user[0] && auth_who(n->machine.auth, span_text(n->params.dns_user));
+}
+
+size_t dns_server_answer(struct dns_server *d, const uint8_t from[16], struct span message,
+                         bool udp, uint8_t *room, size_t most)
+{
+    struct node *n = d->node;
+    struct metrics *m = &n->metrics;
+    struct zone_outcome asked;
+    /* Without state the answer is SERVFAIL: a resolver would take NXDOMAIN as final. */
+    bool has_state = cluster_can_serve_reads(n);
+    bool asks = has_state && auth_enabled(n->machine.auth);
+    struct zone_view view = { .catalog = has_state ? discovery_catalog(n) : NULL,
+                              .regions = discovery_remote_catalogs(n),
+                              .geo = discovery_geo_map(n),
+                              .from = from,
+                              .revision = has_state ? kv_revision(n->machine.kv) : 0,
+                              .arena = &d->arena,
+                              .may = asks ? may_show : NULL,
+                              .context = n,
+                              .closed = asks && !has_user(n) };
+    size_t len = zone_answer_query(d->zone, &view, message, udp, room, most, &asked);
+    if (!len)
+        return 0;
+    m->dns_questions++;
+    m->dns_cut += asked.cut;
+    m->dns_missing += asked.code == DNS_NXDOMAIN;
+    m->dns_errors += asked.code != DNS_OK && asked.code != DNS_NXDOMAIN;
+    return len;
+}
+
+bool dns_server_allows(struct dns_server *d, const uint8_t address[16])
+{
+    if (networks_contain(&d->allowed, address))
+        return true;
+    inet_ntop(AF_INET6, address, d->dropped_from, sizeof(d->dropped_from));
+    d->dropped++;
+    d->node->metrics.dns_dropped++;
+    return false;
+}
+
+/* Handles one batch per loop iteration, so that peers, the disk and other clients are not
+ * starved. */
+static void on_datagrams(void *context, int fd, int events)
+{
+    struct dns_server *d = context;
+    struct udp_datagram *items;
+    size_t i = 0;
+    CHECK(events != 0);
+    while (udp_fd(d->udp[i]) != fd)
+        i++;
+    size_t n = udp_receive(d->udp[i], &items);
+    for (size_t k = 0; k < n; k++)
+        if (dns_server_allows(d, items[k].from))
+            items[k].out_len =
+                dns_server_answer(d, items[k].from, items[k].in, true, items[k].out, UDP_OUT_BYTES);
+    d->node->metrics.dns_unsent += udp_send_responses(d->udp[i]);
+}
+
+/* ---- lifecycle ---- */
+
+static bool open(struct node *n)
+{
+    const struct params *p = &n->params;
+    char why[NETWORKS_WHY_MAX];
+    const char *reason;
+    if (!p->listen_dns[0])
+        return true;
+    struct dns_server *d = mem_alloc(&n->alloc, sizeof(*d));
+    memset(d, 0, offsetof(struct dns_server, room));
+    n->state.discovery->dns = d;
+    d->node = n;
+    arena_open(&d->arena, &n->alloc);
+    if (!networks_parse_list(p->dns_allow, &d->allowed, why))
+        return log_failure("dns-allow", why);
+    d->zone = zone_open(&n->alloc, p->dns_domains, p->datacenter, loop_random(), &reason);
+    return d->zone ? true : log_failure("dns-domains", reason);
+}
+
+static bool listen_at(struct dns_server *d, const char *text)
+{
+    struct tcp_address a;
+    char why[TCP_WHY_MAX];
+    size_t i = d->n;
+    if (i == DNS_SOCKETS_MAX || tcp_parse(text, &a, NULL) != ERR_OK || !a.port[0])
+        return log_failure("listen-dns: not host:port, or more than 16", text);
+    if (udp_open(&d->node->alloc, &a, &d->udp[i], why) != ERR_OK)
+        return log_failure("cannot listen", why);
+    snprintf(a.port, sizeof(a.port), "%u", udp_port(d->udp[i])); /* port 0 let the system choose */
+    if (tcp_listen(&a, &d->tcp[i], why) != ERR_OK) {
+        udp_close(d->udp[i]);
+        return log_failure("cannot listen", why);
+    }
+    d->n++;
+    loop_watch_patient(d->node->loop, udp_fd(d->udp[i]), LOOP_READ, on_datagrams, d);
+    loop_watch_patient(d->node->loop, d->tcp[i], LOOP_READ, dns_stream_accept, d);
+    slog(SLOG_INFO, "listening", "host=%s port=%s tls=false serves=dns", slog_quote(a.host),
+         a.port);
+    return true;
+}
+
+static bool begin(struct node *n)
+{
+    char list[PARAM_TEXT_MAX], *rest = list;
+    snprintf(list, sizeof(list), "%s", n->params.listen_dns);
+    for (char *one; n->state.discovery->dns && (one = strsep(&rest, ",")) != NULL;)
+        if (!listen_at(n->state.discovery->dns, one))
+            return false;
+    return true;
+}
+
+static void end(struct node *n)
+{
+    struct dns_server *d = n->state.discovery->dns;
+    if (!d)
+        return;
+    dns_stream_close_all(d);
+    for (size_t i = 0; i < d->n; i++) {
+        loop_unwatch(n->loop, udp_fd(d->udp[i]));
+        loop_unwatch(n->loop, d->tcp[i]);
+        udp_close(d->udp[i]);
+        tcp_unlisten(d->tcp[i]);
+    }
+    d->n = 0;
+}
+
+static void close(struct node *n)
+{
+    struct dns_server *d = n->state.discovery->dns;
+    if (!d)
+        return;
+    zone_close(d->zone);
+    arena_close(&d->arena);
+    mem_free(&n->alloc, d, sizeof(*d));
+}
+
+static void tick(struct node *n)
+{
+    struct dns_server *d = n->state.discovery->dns;
+    int64_t now_ms = loop_now_ms(n->loop);
+    if (!d)
+        return;
+    dns_stream_tick(d);
+    if (!d->dropped || (d->told_ms && now_ms - d->told_ms < DNS_LOG_INTERVAL_MS))
+        return;
+    slog(SLOG_WARN, "dropped questions of DNS from outside of the networks in dns-allow",
+         "count=%lld last_from=%s", (long long)d->dropped, slog_quote(d->dropped_from));
+    d->dropped = 0;
+    d->told_ms = now_ms;
+}
+
+const struct part dns_part = {
+    .name = "dns", .open = open, .begin = begin, .end = end, .close = close, .sweep = tick
+};

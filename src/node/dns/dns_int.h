@@ -1,0 +1,55 @@
+/* dns_int: declarations shared by the files of the DNS server. */
+#pragma once
+#include "api/dns/dns.h"
+#include "io/udp/udp.h"
+#include "node/registry/registry_int.h"
+
+enum {
+    DNS_SOCKETS_MAX = 16,   /* maximum addresses in --listen-dns */
+    DNS_STREAMS_MAX = 1000, /* TCP connections; one more evicts the longest idle */
+    DNS_STREAM_IDLE_MS = 10000,
+    DNS_STREAM_BYTES = 4096,     /* maximum size of a query over TCP */
+    DNS_LOG_INTERVAL_MS = 60000, /* minimum time between log lines about refused clients */
+};
+
+/* One TCP client (RFC 7766). Queries have a length prefix and are answered in order. */
+struct dns_stream {
+    struct dns_server *door;
+    struct dns_stream *next, **place;
+    int fd;
+    uint8_t from[16];
+    int64_t since_ms; /* time of the last successful read or write */
+    bool over;        /* close once all output is sent */
+    size_t came;
+    uint8_t in[2 + DNS_STREAM_BYTES];
+    struct buf out; /* output that the socket has not accepted yet */
+    size_t sent;
+};
+
+struct dns_server {
+    struct node *node;
+    struct zone *zone;
+    struct networks allowed;
+    struct arena arena; /* scratch memory for one response */
+    struct udp *udp[DNS_SOCKETS_MAX];
+    int tcp[DNS_SOCKETS_MAX];
+    size_t n;
+    struct dns_stream *streams;
+    size_t n_streams;
+    bool full;                /* out of descriptors; accepting resumes at the next tick */
+    int64_t dropped, told_ms; /* queries dropped since the last log line, and its time */
+    char dropped_from[TCP_ADDRESS_MAX];
+    uint8_t room[2 + DNS_TCP_BYTES]; /* a TCP response with its length prefix */
+};
+
+/* Writes the response to `room` and returns its length, or 0 if there is none to send. */
+size_t dns_server_answer(struct dns_server *d, const uint8_t from[16], struct span message,
+                         bool udp, uint8_t *room, size_t most);
+/* True if the address may send queries. Counts the query as dropped otherwise. */
+bool dns_server_allows(struct dns_server *d, const uint8_t address[16]);
+
+/* dns_stream.c */
+/* Accepts TCP connections on a listening socket. `context` is the struct dns_server. */
+void dns_stream_accept(void *context, int listener, int events);
+void dns_stream_tick(struct dns_server *d);
+void dns_stream_close_all(struct dns_server *d);

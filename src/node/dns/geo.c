@@ -1,0 +1,198 @@
+/* Loads --geo-map and --geo-database, and reloads them on a thread when either changes. An invalid
+ * map leaves the previous one in effect. */
+#include "core/geo/geo.h"
+#include <stdio.h>
+#include "io/file/file.h"
+#include "io/geoip/geoip.h"
+#include "node/dns/geo_learn.h"
+#include "wire/text/text.h"
+
+enum {
+    GEO_FILE_BYTES_MAX = 512 << 20,
+    /* Limits recompiling the map for new measurements to 1/50 of the elapsed time. */
+    RELEARN_PAUSE_FACTOR = 50,
+};
+
+struct loaded {
+    struct alloc heap;
+    struct geo *map;
+};
+
+struct geo_files {
+    struct job job;
+    struct node *node;
+    struct worker *worker;
+    /* The loader thread owns `next` while a load is running. */
+    struct loaded slots[2], *now, *next;
+    uint64_t seen, tried; /* file versions last seen and last loaded */
+    bool busy, learned;   /* learned: new measurements since the last compile */
+    int64_t began_ms, relearn_ms;
+    struct geo_learner learner;
+    const char *file; /* the file that the last error message refers to */
+    char why[GEO_WHY_MAX];
+};
+
+const struct geo *discovery_geo_map(const struct node *n)
+{
+    const struct geo_files *g = n->state.discovery->geo;
+    return g ? g->now->map : NULL;
+}
+
+static bool fail(struct geo_files *g, const char *why)
+{
+    snprintf(g->why, sizeof(g->why), "%s", why);
+    return false;
+}
+
+static bool read_file(struct geo_files *g, const char *path, struct buf *out)
+{
+    struct file *f;
+    uint64_t size = 0;
+    g->file = path;
+    buf_reset(out);
+    if (file_open(path, FILE_READ, &f) != ERR_OK)
+        return fail(g, file_why());
+    bool good = file_size(f, &size) == ERR_OK && size <= GEO_FILE_BYTES_MAX &&
+                file_read(f, 0, buf_room(out, size), size) == ERR_OK;
+    file_close(f);
+    out->len = good ? size : 0;
+    return good || fail(g, size > GEO_FILE_BYTES_MAX ? "it is larger than 512 MiB" : file_why());
+}
+
+static bool add_network(void *map, const uint8_t address[16], unsigned bits, const char *country,
+                        const char *continent)
+{
+    struct geo_network n = { .bits = (uint8_t)bits };
+    memcpy(n.bytes, address, sizeof(n.bytes));
+    return geo_add_database_network(map, &n, country, continent);
+}
+
+static bool compile(struct geo_files *g, struct buf *bytes, struct buf *room)
+{
+    const struct params *p = &g->node->params;
+    struct span text;
+    const char *why;
+    size_t line;
+    if (!read_file(g, p->geo_map, bytes))
+        return false;
+    if (text_normalize_file(buf_all(bytes), room, &text, &why, &line) != ERR_OK) {
+        snprintf(g->why, sizeof(g->why), "line %zu: %s", line, why);
+        return false;
+    }
+    struct geo *map = g->next->map = geo_open(&g->next->heap, text, g->why);
+    if (!map || (p->geo_database[0] && !read_file(g, p->geo_database, bytes)))
+        return false;
+    if (!geo_learner_fill_map(&g->learner, map, &g->next->heap))
+        return fail(g, "there are too many measured networks");
+    if (!p->geo_database[0] && geo_needs_database(map))
+        return fail(g, "countries and continents need geo-database");
+    if (p->geo_database[0] &&
+        (why = geoip_visit_networks(buf_all(bytes), add_network, map)) != NULL)
+        return fail(g, why);
+    return geo_compile_map(map) || fail(g, "there are too many networks");
+}
+
+static void unload(struct loaded *l)
+{
+    if (l->map)
+        geo_close(l->map);
+    l->map = NULL;
+}
+
+static void load(struct job *job)
+{
+    struct geo_files *g = (struct geo_files *)job;
+    struct buf bytes, room;
+    buf_open(&bytes, &g->next->heap);
+    buf_open(&room, &g->next->heap);
+    if (!compile(g, &bytes, &room))
+        unload(g->next);
+    buf_close(&bytes);
+    buf_close(&room);
+}
+
+static void on_loaded(struct job *job)
+{
+    struct geo_files *g = (struct geo_files *)job;
+    struct loaded *old = g->now;
+    int64_t now = loop_now_ms(g->node->loop);
+    g->relearn_ms = g->busy ? now + (now - g->began_ms) * RELEARN_PAUSE_FACTOR : 0;
+    g->busy = false;
+    if (!g->next->map) {
+        g->node->metrics.geo_refused++;
+        slog(SLOG_ERROR, "the map for GeoDNS is refused", "file=%s error=%s", slog_quote(g->file),
+             slog_quote(g->why));
+        return;
+    }
+    g->now = g->next;
+    g->next = old;
+    unload(old);
+    slog(SLOG_INFO, "the map for GeoDNS is loaded", "bytes=%zu", g->now->heap.used);
+}
+
+static uint64_t version_of(const struct params *p)
+{
+    return geoip_file_version(p->geo_map) ^ geoip_file_version(p->geo_database);
+}
+
+/* A file is read only after it has been unchanged for a second, to avoid reading it in the middle
+ * of a copy. */
+static void tick(struct node *n)
+{
+    struct geo_files *g = n->state.discovery->geo;
+    if (!g || g->busy)
+        return;
+    uint64_t before = g->seen;
+    g->seen = version_of(&n->params);
+    if (geo_learning_enabled(g->now->map) && geo_learner_tick(&g->learner))
+        g->learned = true;
+    bool due = g->seen != g->tried || (g->learned && loop_now_ms(n->loop) >= g->relearn_ms);
+    if (g->seen != before || !due)
+        return;
+    g->learned = false;
+    g->began_ms = loop_now_ms(n->loop);
+    g->tried = g->seen;
+    g->busy = true;
+    if (!g->worker)
+        g->worker = thread_open(&n->alloc, n->loop, "geo", THREAD_BACKGROUND);
+    thread_submit(g->worker, &g->job);
+}
+
+static bool open(struct node *n)
+{
+    if (!n->params.geo_map[0] && n->params.geo_database[0])
+        slog(SLOG_ERROR, "geo-database needs geo-map", "file=%s",
+             slog_quote(n->params.geo_database));
+    if (!n->params.geo_map[0])
+        return !n->params.geo_database[0];
+    struct geo_files *g = n->state.discovery->geo = mem_zero(&n->alloc, sizeof(*g));
+    *g = (struct geo_files){ .job = { .run = load, .done = on_loaded },
+                             .node = n,
+                             .now = &g->slots[0],
+                             .next = &g->slots[1],
+                             .tried = version_of(&n->params) };
+    alloc_heap(&g->now->heap);
+    alloc_heap(&g->next->heap);
+    geo_learner_open(&g->learner, n);
+    load(&g->job);
+    on_loaded(&g->job);
+    return g->now->map != NULL;
+}
+
+static void end(struct node *n)
+{
+    struct geo_files *g = n->state.discovery->geo;
+    if (!g)
+        return;
+    if (g->worker)
+        thread_close(g->worker);
+    geo_learner_close(&g->learner);
+    unload(g->now);
+    unload(g->next);
+    mem_free(&n->alloc, g, sizeof(*g));
+    n->state.discovery->geo = NULL;
+}
+
+const struct part geo_part = {
+    .name = "geo", .open = open, .end = end, .close = end, .sweep = tick
+};

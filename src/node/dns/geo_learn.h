@@ -1,0 +1,17 @@
+/* geo_learn: round trips to clients, measured here and in the other regions, for GeoDNS. */
+#pragma once
+#include "node/registry/registry_int.h"
+
+struct geo_learner {
+    struct node *node;
+    VEC(struct measured) measured; /* sorted by network */
+    int64_t publish_ms;
+    struct buf published; /* the measurements of all regions */
+};
+
+void geo_learner_open(struct geo_learner *l, struct node *n);
+void geo_learner_close(struct geo_learner *l);
+bool geo_learner_tick(struct geo_learner *l); /* true if there are new measurements */
+/* Adds the measurements to the map. May run on any thread, but not concurrently with
+ * geo_learner_tick. Returns false if the map is full. */
+bool geo_learner_fill_map(const struct geo_learner *l, struct geo *map, struct alloc *alloc);

@@ -1,0 +1,165 @@
+/* DNS over TCP (RFC 7766), which clients use to repeat a query whose UDP response was truncated. */
+#include "node/dns/dns_int.h"
+#include "base/check.h"
+
+enum { ACCEPT_AT_ONCE = 16 };
+
+static void close_stream(struct dns_stream *s)
+{
+    struct dns_server *d = s->door;
+    loop_unwatch(d->node->loop, s->fd);
+    tcp_close(s->fd);
+    buf_close(&s->out);
+    *s->place = s->next;
+    if (s->next)
+        s->next->place = s->place;
+    d->n_streams--;
+    mem_free(&d->node->alloc, s, sizeof(*s));
+}
+
+/* Returns false if the connection is broken. */
+static bool flush(struct dns_stream *s)
+{
+    while (s->sent < s->out.len) {
+        long n = tcp_write(s->fd, span_from(buf_all(&s->out), s->sent));
+        if (n == TCP_AGAIN)
+            return true;
+        if (n < 0)
+            return false;
+        s->sent += (size_t)n;
+        s->since_ms = loop_now_ms(s->door->node->loop);
+    }
+    buf_shrink(&s->out, 0);
+    s->sent = 0;
+    return true;
+}
+
+/* Answers buffered queries for as long as the client keeps reading. Returns false on invalid input
+ * or a broken connection. */
+static bool answer_queries(struct dns_stream *s)
+{
+    size_t at = 0;
+    uint8_t *room = s->door->room;
+    while (!s->out.len && s->came - at >= 2) {
+        size_t len = (size_t)(s->in[at] << 8 | s->in[at + 1]);
+        if (len > DNS_STREAM_BYTES)
+            return false;
+        if (s->came - at - 2 < len)
+            break;
+        size_t n = dns_server_answer(s->door, s->from, span_of(s->in + at + 2, len), false,
+                                     room + 2, DNS_TCP_BYTES);
+        if (!n)
+            return false;
+        room[0] = (uint8_t)(n >> 8);
+        room[1] = (uint8_t)n;
+        buf_put(&s->out, room, n + 2);
+        if (!flush(s))
+            return false;
+        at += 2 + len;
+    }
+    s->came -= at;
+    memmove(s->in, s->in + at, s->came);
+    return true;
+}
+
+static bool receive(struct dns_stream *s)
+{
+    long n = tcp_read(s->fd, s->in + s->came, sizeof(s->in) - s->came);
+    if (n == TCP_AGAIN)
+        return true;
+    if (n < 0)
+        return false;
+    s->over = n == 0;
+    s->came += (size_t)n;
+    s->since_ms = loop_now_ms(s->door->node->loop);
+    return true;
+}
+
+static void on_stream(void *context, int fd, int events)
+{
+    struct dns_stream *s = context;
+    CHECK(fd == s->fd);
+    bool good = flush(s);
+    if (good && !s->out.len && !s->over && events & LOOP_READ)
+        good = receive(s);
+    good = good && answer_queries(s);
+    if (!good || events & LOOP_BROKEN || (s->over && !s->out.len))
+        close_stream(s);
+    else
+        loop_change(s->door->node->loop, fd, s->out.len ? LOOP_WRITE : LOOP_READ);
+}
+
+static void drop_idlest(struct dns_server *d)
+{
+    struct dns_stream *idlest = d->streams;
+    /* On a tie, the oldest connection is last in the list. */
+    for (struct dns_stream *s = d->streams; s; s = s->next)
+        if (s->since_ms <= idlest->since_ms)
+            idlest = s;
+    CHECK(idlest != NULL);
+    close_stream(idlest);
+}
+
+static bool allowed(struct dns_server *d, int fd, uint8_t address[16])
+{
+    char from[TCP_ADDRESS_MAX];
+    struct tcp_address a;
+    tcp_peer(fd, from);
+    if (tcp_parse(from, &a, NULL) != ERR_OK || !networks_parse_address(a.host, address))
+        return false;
+    return dns_server_allows(d, address);
+}
+
+void dns_stream_accept(void *context, int listener, int events)
+{
+    struct dns_server *d = context;
+    struct node *n = d->node;
+    int fd = -1;
+    CHECK(events != 0);
+    for (int i = 0; i < ACCEPT_AT_ONCE && (fd = tcp_accept(listener)) >= 0; i++) {
+        uint8_t from[16] = { 0 };
+        if (!allowed(d, fd, from)) {
+            tcp_close(fd);
+            continue;
+        }
+        if (d->n_streams == DNS_STREAMS_MAX)
+            drop_idlest(d);
+        struct dns_stream *s = mem_zero(&n->alloc, sizeof(*s));
+        *s = (struct dns_stream){ .door = d,
+                                  .next = d->streams,
+                                  .place = &d->streams,
+                                  .fd = fd,
+                                  .since_ms = loop_now_ms(n->loop) };
+        if (s->next)
+            s->next->place = &s->next;
+        memcpy(s->from, from, sizeof(from));
+        d->streams = s;
+        d->n_streams++;
+        buf_open(&s->out, &n->alloc);
+        loop_watch_patient(n->loop, fd, LOOP_READ, on_stream, s);
+    }
+    if (fd != -2)
+        return;
+    d->full = true;
+    for (size_t i = 0; i < d->n; i++)
+        loop_change(n->loop, d->tcp[i], 0);
+}
+
+void dns_stream_tick(struct dns_server *d)
+{
+    int64_t before_ms = loop_now_ms(d->node->loop) - DNS_STREAM_IDLE_MS;
+    for (struct dns_stream *s = d->streams, *next; s; s = next) {
+        next = s->next;
+        if (s->since_ms < before_ms)
+            close_stream(s);
+    }
+    for (size_t i = 0; d->full && i < d->n; i++)
+        loop_change(d->node->loop, d->tcp[i], LOOP_READ);
+    d->full = false;
+}
+
+void dns_stream_close_all(struct dns_server *d)
+{
+    while (d->streams)
+        close_stream(d->streams);
+}

@@ -1,0 +1,240 @@
+/* Handles requests of the Eureka API: authentication, routing, and lookups with a response
+ * cache. */
+#include "node/eureka/eureka.h"
+#include "base/check.h"
+#include "core/auth/auth.h"
+#include "node/registry/access.h"
+#include "node/eureka/eureka_int.h"
+
+void eureka_refuse(struct eureka_query *q, enum err e, const char *detail)
+{
+    call_refuse_http(q->owner, e, detail);
+}
+
+void eureka_respond_not_found(struct eureka_query *q)
+{
+    if (call_read_barrier(&q->request, CALL_AVAILABLE))
+        eureka_refuse(q, ERR_INSTANCE_NOT_FOUND, NULL);
+}
+
+/* ---- lookups ---- */
+
+static void respond(struct eureka_query *q, struct span body, bool zipped)
+{
+    struct http_answer a = { .status = 200, .body = body };
+    http_answer_add_header(&a, "content-type",
+                           q->call.json ? SPAN("application/json") : SPAN("application/xml"));
+    http_answer_add_header(&a, "vary", SPAN("accept, accept-encoding, x-eureka-accept"));
+    if (zipped)
+        http_answer_add_header(&a, "content-encoding", SPAN("gzip"));
+    call_answer_http(q->owner, &a);
+}
+
+static bool may_read(void *context, struct span ns, struct span service)
+{
+    const struct eureka_query *q = context;
+    return discovery_authorize_read(&q->request, ns, service);
+}
+
+static bool charge(void *context, size_t bytes)
+{
+    struct eureka_query *q = context;
+    if (q->refused == ERR_OK)
+        q->refused = call_charge(q->owner, bytes);
+    return q->refused == ERR_OK;
+}
+
+static struct eureka_view view_of(struct eureka_query *q, const struct catalog *c)
+{
+    const struct eureka_api *d = q->owner->node->state.discovery->eureka;
+    return (struct eureka_view){ .catalog = c,
+                                 .kv = q->owner->node->machine.kv,
+                                 .agent = q->agent,
+                                 .since = d->n_marks == EUREKA_MARKS
+                                              ? d->marks[EUREKA_MARKS - 1].revision
+                                              : 0,
+                                 .may_read = q->request.auth_enabled ? may_read : NULL,
+                                 .charge = charge,
+                                 .context = q };
+}
+
+static void read_instance(struct eureka_query *q, const struct catalog *c)
+{
+    struct eureka_view view = view_of(q, c);
+    struct buf body;
+    buf_open(&body, &q->owner->node->alloc);
+    if (eureka_write_read_response(&q->call, &view, &q->owner->arena, &body))
+        respond(q, buf_all(&body), false);
+    else
+        eureka_respond_not_found(q);
+    buf_close(&body);
+}
+
+/* With auth enabled, the cache key includes the user and the auth revision. */
+static void write_cache_key(const struct eureka_query *q, struct buf *out)
+{
+    eureka_append_cache_key(&q->call, out);
+    if (!q->request.auth_enabled)
+        return;
+    buf_u64(out, auth_revision(q->owner->node->machine.auth));
+    buf_span(out, q->request.user);
+}
+
+/* Returns the revision that identifies the cached list of all services. It does not advance before
+ * until_ms, so a large list is not re-encoded too often. */
+static uint64_t list_revision(struct node *n, const struct catalog *c)
+{
+    struct eureka_api *d = n->state.discovery->eureka;
+    if (loop_now_ms(n->loop) >= d->until_ms)
+        d->revision = catalog_node_list_revision(c, SPAN(CATALOG_NS));
+    return (uint64_t)d->revision;
+}
+
+static bool write_list(struct eureka_query *q, const struct eureka_view *view, struct buf *body)
+{
+    struct node *n = q->owner->node;
+    int64_t began_us = loop_clock_us();
+    bool found = eureka_write_read_response(&q->call, view, &q->owner->arena, body);
+    int64_t took_ms = (loop_clock_us() - began_us) / 1000;
+    if (body->len > EUREKA_LONG_BYTES && q->call.op != EUREKA_APP)
+        n->state.discovery->eureka->until_ms =
+            loop_now_ms(n->loop) + took_ms * EUREKA_FREEZE_FACTOR;
+    return found;
+}
+
+static void read_list(struct eureka_query *q, const struct catalog *c)
+{
+    struct node *n = q->owner->node;
+    struct shares *all = &n->state.discovery->eureka->shares;
+    struct eureka_view view = view_of(q, c);
+    bool app = q->call.op == EUREKA_APP, delta = q->call.op == EUREKA_DELTA, old, found = true;
+    uint64_t state[2] = { (uint64_t)(app ? catalog_service_revision(c, SPAN(CATALOG_NS),
+                                                                    q->call.app)
+                                         : (int64_t)list_revision(n, c)),
+                          delta ? (uint64_t)view.since : 0 };
+    struct buf question;
+    state[1] ^= catalog_uncommitted_query_index(c, SPAN(CATALOG_NS), SPAN_NONE) << 16;
+    buf_open(&question, &n->alloc);
+    write_cache_key(q, &question);
+    struct share *s = response_cache_acquire(all, &n->alloc, buf_all(&question), state, &old);
+    buf_close(&question);
+    if (old)
+        found = write_list(q, &view, &s->body);
+    if (q->refused != ERR_OK) {
+        response_cache_abandon(all, s);
+        eureka_refuse(q, q->refused, NULL);
+        return;
+    }
+    if (!found)
+        buf_reset(&s->body); /* an empty cached body means "not found" */
+    bool zipped = response_cache_commit(all, s, q->zips);
+    if (s->body.len)
+        respond(q, buf_all(zipped ? &s->zipped : &s->body), zipped);
+    else
+        eureka_refuse(q, ERR_NOT_FOUND, "no instance of this app is registered");
+}
+
+/* ---- calls ---- */
+
+static void run(struct call_request *request)
+{
+    struct eureka_query *q = request->context;
+    const struct catalog *c = discovery_catalog(q->owner->node);
+    if (!c)
+        eureka_refuse(q, ERR_UNHEALTHY, "the list of services is being read");
+    else if (q->call.op >= EUREKA_REGISTER)
+        eureka_write(q);
+    else if (q->call.op == EUREKA_INSTANCE || q->call.op == EUREKA_ANY_APP)
+        read_instance(q, c);
+    else
+        read_list(q, c);
+}
+
+/* Decodes and submits a Eureka request. A write is authorized before its instance is looked up, so
+ * a refusal does not reveal whether the instance exists. discovery_write_registry applies the rate
+ * limits and, for a heartbeat, waits for the read index. */
+static void decode(struct call *call)
+{
+    static const struct call_ops ops = { .run = run };
+    struct eureka_query *q = eureka_of(call);
+    const struct eureka_call *c = &q->call;
+    const char *detail = NULL;
+    enum err e = eureka_call(&call->http, &call->arena, &q->call, &detail);
+    if (e != ERR_OK) {
+        eureka_refuse(q, e, detail);
+        return;
+    }
+    bool writes = c->op >= EUREKA_REGISTER;
+    q->agent = discovery_caller_host(call, &call->http);
+    if (writes)
+        q->resource =
+            discovery_instance_resource(SPAN(CATALOG_NS), c->app, q->agent, c->id, &call->arena);
+    else
+        q->resource = discovery_lookup_resource(SPAN(CATALOG_NS), c->app, &call->arena);
+    q->request = (struct call_request){
+        .ops = &ops,
+        .context = q,
+        .resources = &q->resource,
+        .n_resources = 1,
+        .consistency =
+            writes && c->op != EUREKA_RENEW ? discovery_write_consistency(call->node) : CALL_LOCAL,
+        .writes = writes,
+        .unmetered = writes,
+    };
+    call_submit(call, &q->request);
+}
+
+void eureka_handle_request(struct call *call, const struct http_request *r)
+{
+    static const struct work_ops protocol = { .protocol = "eureka", .decode = decode };
+    struct eureka_query *q = ARENA_NEW(&call->arena, struct eureka_query);
+    call->protocol = q;
+    q->owner = call;
+    q->zips = http_header_lists(r, "accept-encoding", "gzip");
+    call_accept(call, r, &protocol);
+}
+
+/* ---- lifecycle ---- */
+
+static bool open(struct node *n)
+{
+    n->state.discovery->eureka = mem_zero(&n->alloc, sizeof(struct eureka_api));
+    return true;
+}
+
+static void close(struct node *n)
+{
+    struct eureka_api *d = n->state.discovery->eureka;
+    response_cache_clear(&d->shares);
+    mem_free(&n->alloc, d, sizeof(*d));
+}
+
+/* Clears the response cache and the revision samples when a checkpoint replaces the state, since
+ * the age of its changes is unknown. */
+static void reset_cache(struct node *n)
+{
+    struct eureka_api *d = n->state.discovery->eureka;
+    response_cache_clear(&d->shares);
+    d->n_marks = 0;
+    d->until_ms = 0;
+}
+
+static void tick(struct node *n)
+{
+    struct eureka_api *d = n->state.discovery->eureka;
+    int64_t now = loop_now_ms(n->loop);
+    if (!discovery_catalog(n) || (d->n_marks && now - d->marks[0].at_ms < EUREKA_MARK_MS))
+        return;
+    if (d->n_marks < EUREKA_MARKS)
+        d->n_marks++;
+    memmove(d->marks + 1, d->marks, (EUREKA_MARKS - 1) * sizeof(d->marks[0]));
+    d->marks[0].at_ms = now;
+    d->marks[0].revision = kv_revision(n->machine.kv);
+}
+
+const struct part eureka_part = { .name = "eureka",
+                                  .open = open,
+                                  .close = close,
+                                  .dropped = reset_cache,
+                                  .installed = reset_cache,
+                                  .sweep = tick };

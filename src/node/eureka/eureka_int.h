@@ -1,0 +1,60 @@
+/* eureka_int: declarations shared by the files of the Eureka API. */
+#pragma once
+#include "api/eureka/eureka.h"
+#include "node/registry/registry_int.h"
+#include "node/registry/response_cache.h"
+#include "node/call/pipeline.h"
+
+enum {
+    /* Interval between samples of the store's revision, which tell how old a change is. */
+    EUREKA_MARK_MS = 10 * 1000,
+    /* A list of all services above this size is served from the cache for a while, even if it is
+     * stale. */
+    EUREKA_LONG_BYTES = 4 << 20,
+    /* A large list is served from the cache for this multiple of the time that it took to
+     * encode. */
+    EUREKA_FREEZE_FACTOR = 20,
+    EUREKA_MARKS = EUREKA_DELTA_MS / EUREKA_MARK_MS + 1,
+};
+
+struct eureka_api {
+    struct shares shares;
+    /* Encoding thousands of instances is slow and delays Raft, so a large list stays frozen at
+     * `revision` until until_ms. */
+    int64_t revision, until_ms;
+    /* Samples of the store's revision, newest first. Eureka's delta response omits the changes
+     * before the oldest sample. */
+    struct {
+        int64_t at_ms, revision;
+    } marks[EUREKA_MARKS];
+    size_t n_marks;
+};
+
+/* The state of one Eureka call. Allocated in the call's arena. */
+struct eureka_query {
+    struct eureka_call call;
+    struct call *owner;
+    struct call_request request;
+    struct call_resource resource;
+    struct span agent; /* the caller's host */
+    bool zips;         /* the client accepts gzip */
+    enum err refused;  /* set if the response exceeded the memory budget */
+    /* Used by writes. */
+    struct catalog_record record;
+    struct span id;    /* the instance's ID in the catalog */
+    struct span moved; /* the host of its previous registration; empty if none */
+};
+
+static inline struct eureka_query *eureka_of(const struct call *call)
+{
+    return call->protocol;
+}
+
+void eureka_refuse(struct eureka_query *q, enum err e, const char *detail);
+/* Responds with "not found", but only after a read index, because the instance may just have been
+ * registered through another member. */
+void eureka_respond_not_found(struct eureka_query *q);
+
+/* ---- eureka_write.c ---- */
+
+void eureka_write(struct eureka_query *q);

@@ -1,0 +1,173 @@
+/* Eureka registrations, heartbeats and status overrides. Each is one or two registry writes. */
+#include "base/check.h"
+#include "node/eureka/eureka_int.h"
+
+/* Finds the request's instance and reads its record into q->record, which is valid until the next
+ * write. */
+static const struct catalog_instance *find_instance(struct eureka_query *q)
+{
+    return eureka_find_instance(discovery_catalog(q->owner->node), q->call.app, q->call.id,
+                                q->agent, &q->owner->arena, &q->record);
+}
+
+static struct catalog_write make_write(struct eureka_query *q, const struct catalog_instance *i)
+{
+    struct arena *arena = &q->owner->arena;
+    return (struct catalog_write){ .ns = SPAN(CATALOG_NS),
+                                   .agent = arena_copy(arena, i->agent->text),
+                                   .id = arena_copy(arena, catalog_instance_id(i)) };
+}
+
+static void finish(struct call *call, enum err e)
+{
+    struct http_answer a = { .status = eureka_of(call)->call.op == EUREKA_REGISTER ? 204 : 200 };
+    if (e == ERR_OK)
+        call_answer_http(call, &a);
+    else
+        eureka_refuse(eureka_of(call), e == ERR_CHECK_NOT_FOUND ? ERR_INSTANCE_NOT_FOUND : e, NULL);
+}
+
+/* ---- registering ---- */
+
+/* The old registration existed when it was looked up, so "not found" means that it is already
+ * gone. */
+static void on_old_removed(struct call *call, enum err e)
+{
+    finish(call, e == ERR_INSTANCE_NOT_FOUND ? ERR_OK : e);
+}
+
+/* If the same instance was registered from another host, as when a container restarts with a new
+ * address, removes the old registration. Two instances with one ID would confuse clients. */
+static void on_registered(struct call *call, enum err e)
+{
+    struct eureka_query *q = eureka_of(call);
+    struct catalog_write ask = {
+        .op = CATALOG_DEREGISTER, .ns = SPAN(CATALOG_NS), .agent = q->moved, .id = q->id
+    };
+    if (e == ERR_OK && q->moved.len)
+        discovery_write_registry(call, &ask, on_old_removed);
+    else
+        finish(call, e);
+}
+
+/* Registers q->record. With `anew`, it replaces the old record entirely
+ * (catalog_register_overwrite). */
+static void rewrite(struct eureka_query *q, struct span agent, bool anew)
+{
+    struct catalog_write ask = { .op = CATALOG_REGISTER,
+                                 .ns = SPAN(CATALOG_NS),
+                                 .agent = agent,
+                                 .id = q->id,
+                                 .record = &q->record,
+                                 .anew = anew };
+    discovery_write_registry(q->owner, &ask, on_registered);
+}
+
+static void write_info(struct eureka_query *q, const struct eureka_info *info, struct span agent)
+{
+    const char *why = eureka_info_to_catalog_record(info, &q->owner->arena, &q->record, &q->id);
+    if (why)
+        eureka_refuse(q, ERR_BAD_REQUEST, why);
+    else
+        rewrite(q, agent, true);
+}
+
+/* An operator's override of the client's status survives a new registration. */
+static void begin_register(struct eureka_query *q)
+{
+    struct eureka_info *info = &q->call.info, before;
+    struct arena *arena = &q->owner->arena;
+    q->call.id = eureka_instance_id(info);
+    const struct catalog_instance *i = find_instance(q);
+    if (i) {
+        eureka_info(i, arena, &before);
+        if (before.overridden == EUREKA_UP)
+            info->overridden = EUREKA_UP;
+        if (!span_equal(i->agent->text, q->agent))
+            q->moved = arena_copy(arena, i->agent->text);
+    }
+    write_info(q, info, q->agent);
+}
+
+/* ---- changing an existing instance ---- */
+
+static void renew(struct eureka_query *q, const struct catalog_instance *i)
+{
+    struct catalog_write ask = make_write(q, i);
+    ask.op = CATALOG_CHECK_UPDATE;
+    ask.status = CATALOG_PASSING;
+    if (!eureka_record_is_current(&q->record, q->call.dirty_ms, &q->owner->arena, &ask.check_id))
+        eureka_refuse(q, ERR_INSTANCE_NOT_FOUND, "the client has changed it: register it again");
+    else if (ask.check_id.len)
+        discovery_write_registry(q->owner, &ask, finish);
+    else
+        finish(q->owner, ERR_OK); /* the instance has no TTL check */
+}
+
+/* Sets or removes an operator's UP override on an instance whose client reports OUT_OF_SERVICE. */
+static void override_up(struct call *call, enum err e)
+{
+    struct eureka_query *q = eureka_of(call);
+    if (e == ERR_OK && !discovery_catalog(call->node))
+        e = ERR_UNHEALTHY;
+    const struct catalog_instance *i = e == ERR_OK ? find_instance(q) : NULL;
+    enum eureka_status want = q->call.op == EUREKA_OVERRIDE ? EUREKA_UP : EUREKA_UNKNOWN;
+    struct eureka_info info;
+    if (!i) {
+        finish(call, e);
+        return;
+    }
+    eureka_info(i, &call->arena, &info);
+    bool out = eureka_reported_status(i, &call->arena) == EUREKA_OUT_OF_SERVICE;
+    if (!out || info.overridden == want) {
+        finish(call, ERR_OK);
+        return;
+    }
+    info.status = EUREKA_OUT_OF_SERVICE;
+    info.overridden = want;
+    write_info(q, &info, arena_copy(&call->arena, i->agent->text));
+}
+
+static void override(struct eureka_query *q, const struct catalog_instance *i)
+{
+    struct catalog_write ask = make_write(q, i);
+    ask.op = CATALOG_MAINTAIN;
+    ask.on = q->call.op == EUREKA_OVERRIDE && q->call.status != EUREKA_UP;
+    if (ask.on)
+        ask.text = span_text(eureka_status_text(q->call.status));
+    discovery_write_registry(q->owner, &ask, ask.on ? finish : override_up);
+}
+
+static void change_metadata(struct eureka_query *q, const struct catalog_instance *i)
+{
+    struct arena *arena = &q->owner->arena;
+    struct catalog_write about = make_write(q, i);
+    q->id = about.id;
+    const char *why = eureka_merge_metadata(i, &q->call, arena, &q->record);
+    if (why)
+        eureka_refuse(q, ERR_BAD_REQUEST, why);
+    else
+        rewrite(q, about.agent, false);
+}
+
+void eureka_write(struct eureka_query *q)
+{
+    if (q->call.op == EUREKA_REGISTER) {
+        begin_register(q);
+        return;
+    }
+    const struct catalog_instance *i = find_instance(q);
+    if (!i) {
+        eureka_respond_not_found(q);
+    } else if (q->call.op == EUREKA_RENEW) {
+        renew(q, i);
+    } else if (q->call.op == EUREKA_CANCEL) {
+        struct catalog_write ask = make_write(q, i);
+        ask.op = CATALOG_DEREGISTER;
+        discovery_write_registry(q->owner, &ask, finish);
+    } else if (q->call.op == EUREKA_METADATA) {
+        change_metadata(q, i);
+    } else {
+        override(q, i);
+    }
+}

@@ -1,0 +1,271 @@
+/* Runs one active health check: connects to an instance or runs a script, and reports the result.
+ * probers.c decides which member runs which check, and records the results. */
+#include "node/health/probe_int.h"
+#include <stdio.h>
+#include "base/check.h"
+
+enum {
+    PROBE_TIMEOUT_MS = 10000,
+    PROBE_TIMEOUT_MS_MIN = 100,
+    PROBE_PORT_TIMEOUT_MS = 1000, /* timeout of a port probe */
+    PROBE_REDIRECTS_MAX = 5,
+};
+
+static void disconnect(struct probe *p)
+{
+    if (p->talk)
+        probe_exchange_close(p->talk);
+    if (p->dial)
+        dial_close(p->dial);
+    p->talk = NULL;
+    p->dial = NULL;
+}
+
+static void close_probe(struct probe *p)
+{
+    struct node *n = p->node;
+    struct discovery *d = n->state.discovery;
+    disconnect(p);
+    if (p->script)
+        probe_kill_script(p);
+    loop_timer_clear(n->loop, &p->timer);
+    if (p->prev)
+        p->prev->next = p->next;
+    else
+        d->probes = p->next;
+    if (p->next)
+        p->next->prev = p->prev;
+    d->n_probes--;
+    arena_close(&p->arena);
+    mem_free(&n->alloc, p, sizeof(*p));
+}
+
+void probe_end_all(struct node *n)
+{
+    while (n->state.discovery->probes)
+        close_probe(n->state.discovery->probes);
+}
+
+/* ---- certificates ---- */
+
+static struct tls_context *tls_of(struct probe *p)
+{
+    struct node *n = p->node;
+    bool any = p->target.kind == PROBE_HTTP || p->target.kind == PROBE_TCP;
+    struct tls_context **c = &n->state.discovery->probe_tls[any][p->check->skip_verify];
+    struct tls_options o = { .client = true,
+                             .ca_file = n->params.probe_ca_file,
+                             .any_protocol = any,
+                             .skip_verify = p->check->skip_verify };
+    char why[TLS_WHY_MAX];
+    bool again;
+    if (*c && tls_context_refresh(*c, &again, why) == ERR_OK)
+        return *c;
+    if (!*c && tls_context_open(&o, c, why) != ERR_OK) {
+        slog(SLOG_WARN, "checks of services over TLS cannot be made", "error=%s", slog_quote(why));
+        *c = NULL;
+    }
+    return *c;
+}
+
+void probe_close_tls(struct node *n)
+{
+    for (int i = 0; i < 4; i++)
+        if (n->state.discovery->probe_tls[i / 2][i % 2])
+            tls_context_close(n->state.discovery->probe_tls[i / 2][i % 2]);
+}
+
+/* ---- results ---- */
+
+static void write_output_prefix(const struct probe *p, struct buf *out)
+{
+    static const char *const fronts[PROBE_KINDS] = { "HTTP ", "TCP connect ", "UDP ",
+                                                     "gRPC ", "HTTP/2 ping ", "script ",
+                                                     "alias " };
+    buf_text(out, fronts[p->target.kind]);
+    if (p->target.kind == PROBE_HTTP) {
+        buf_span(out, p->words.method.len ? p->words.method : SPAN("GET"));
+        buf_text(out, " ");
+    }
+    buf_span(out, p->found.look ? span_text(p->address.host) : p->check->target);
+    buf_text(out, ": ");
+}
+
+void probe_finish(struct probe *p, enum catalog_status status, bool silent, struct span says)
+{
+    struct node *n = p->node;
+    struct buf b;
+    buf_open(&b, &n->alloc);
+    write_output_prefix(p, &b);
+    buf_span(&b, says);
+    n->metrics.probes_failed += status == CATALOG_CRITICAL;
+    p->found.status = status;
+    p->found.silent = silent && status == CATALOG_CRITICAL;
+    p->found.output = buf_all(&b);
+    probers_on_result(n, &p->found);
+    buf_close(&b);
+    close_probe(p);
+}
+
+static void fail(struct probe *p, bool silent, const char *why)
+{
+    probe_finish(p, CATALOG_CRITICAL, silent, span_text(why));
+}
+
+static void on_timeout(void *context)
+{
+    struct probe *p = context;
+    fail(p, !p->script, p->script ? "it ran for too long" : "no answer in time");
+}
+
+/* ---- the network exchange ---- */
+
+static void on_dial_event(void *context, const struct dial_event *news);
+
+static void dial(struct probe *p)
+{
+    static char why[TCP_WHY_MAX], name[TLS_NAME_MAX];
+    struct span host = p->check->server_name.len ? p->check->server_name : p->target.host;
+    struct dial_options o = { .address = &p->address, .datagram = p->target.kind == PROBE_UDP };
+    bool refused = false;
+    if (p->target.tls) {
+        o.tls = tls_of(p);
+        snprintf(name, sizeof(name), "%.*s", (int)host.len, (const char *)host.data);
+        o.name = name;
+        if (!o.tls) {
+            fail(p, false, "this member cannot speak TLS: see its log");
+            return;
+        }
+    }
+    p->dial = dial_open(&p->node->alloc, p->node->loop, &o, on_dial_event, p, &refused, why);
+    if (!p->dial)
+        fail(p, !refused, why);
+}
+
+static void evaluate_response(struct probe *p)
+{
+    static const enum catalog_status statuses[] = { CATALOG_PASSING, CATALOG_WARNING,
+                                                    CATALOG_CRITICAL };
+    struct span moved;
+    struct buf says;
+    buf_open(&says, &p->node->alloc);
+    enum probe_verdict v = probe_exchange_get_result(p->talk, &says, &moved);
+    if (moved.len && p->moves++ < PROBE_REDIRECTS_MAX) {
+        p->target.path = arena_copy(&p->arena, moved);
+        buf_close(&says);
+        disconnect(p);
+        dial(p);
+        return;
+    }
+    struct span text = arena_copy(&p->arena, buf_all(&says));
+    buf_close(&says);
+    probe_finish(p, statuses[v], false, text);
+}
+
+static void on_dial_event(void *context, const struct dial_event *news)
+{
+    struct probe *p = context;
+    struct buf out;
+    if (news->state == DIAL_REFUSED || news->state == DIAL_FAILED) {
+        fail(p, news->state == DIAL_FAILED && !news->reached, news->why);
+        return;
+    }
+    buf_open(&out, &p->node->alloc);
+    if (news->state == DIAL_OPEN) {
+        p->talk = probe_exchange_open(&p->node->alloc, &p->target, &p->words, &out);
+        dial_send(p->dial, buf_all(&out));
+        buf_reset(&out);
+    }
+    bool said = news->in.len || news->state != DIAL_OPEN || p->target.kind == PROBE_TCP;
+    bool judged = said && p->talk &&
+                  probe_exchange_receive(p->talk, news->in, news->state == DIAL_ENDED, &out);
+    if (out.len && news->state != DIAL_ENDED)
+        dial_send(p->dial, buf_all(&out));
+    buf_close(&out);
+    if (judged)
+        evaluate_response(p);
+}
+
+/* ---- starting a probe ---- */
+
+/* An alias check mirrors the status of another instance on the same host. */
+static void evaluate_alias(struct probe *p, const struct catalog_instance *i)
+{
+    const struct catalog_instance *other = catalog_instance(i->agent, p->target.path);
+    if (!other)
+        fail(p, false, "this host has registered no instance with this ID");
+    else
+        probe_finish(p, other->own < CATALOG_CRITICAL ? other->own : CATALOG_CRITICAL, false,
+                     span_text(catalog_status_text(other->own)));
+}
+
+/* Parses the target from a copy of the record, because the stored one may be freed during the
+ * probe. */
+static bool read_target(struct probe *p, const struct catalog_instance *i)
+{
+    enum probe_kind kind = PROBE_TCP;
+    CHECK(catalog_record_read(arena_copy(&p->arena, kv_value(i->record)), &p->arena, &p->record));
+    p->check = &p->record.checks[p->found.at];
+    p->words = (struct probe_options){ .method = p->check->method,
+                                       .body = p->check->body,
+                                       .headers = p->check->headers,
+                                       .n_headers = p->check->n_headers };
+    if (p->found.look) {
+        p->target = (struct probe_target){ .kind = PROBE_TCP, .port = i->port };
+        p->target.host = SPAN("localhost");
+        return true;
+    }
+    return probe_kind_read(p->check->type, &kind) &&
+           probe_target_read(kind, p->check->target, p->check->tls, &p->target);
+}
+
+static bool start(struct probe *p, const struct catalog_instance *i)
+{
+    const char *why = NULL;
+    if (!read_target(p, i))
+        why = "this is no target that can be asked";
+    else if (p->target.kind == PROBE_SCRIPT)
+        why = probe_start_script(p, i);
+    else if (p->target.kind != PROBE_ALIAS)
+        why = probe_resolve_target(p, i);
+    if (p->resolving) {
+        close_probe(p);
+        return false;
+    }
+    p->node->metrics.probes++;
+    if (why)
+        fail(p, false, why);
+    else if (p->target.kind == PROBE_ALIAS)
+        evaluate_alias(p, i);
+    else if (p->target.kind != PROBE_SCRIPT)
+        dial(p);
+    return true;
+}
+
+bool probe_begin(struct node *n, const struct catalog_instance *i, size_t at, bool look)
+{
+    struct discovery *d = n->state.discovery;
+    CHECK(d->n_probes < PROBES_MAX);
+    struct probe *p = mem_zero(&n->alloc, sizeof(*p));
+    arena_open_small(&p->arena, &n->alloc);
+    p->node = n;
+    p->found = (struct catalog_report){ .key = arena_copy(&p->arena, kv_key(i->record)),
+                                        .at = at,
+                                        .look = look,
+                                        .revision = catalog_mod_revision(i) };
+    p->next = d->probes;
+    if (p->next)
+        p->next->prev = p;
+    d->probes = p;
+    d->n_probes++;
+    struct catalog_record r;
+    catalog_read_instance(i, &n->turn, &r);
+    int64_t timeout = look                      ? PROBE_PORT_TIMEOUT_MS
+                      : r.checks[at].timeout_ms ? r.checks[at].timeout_ms
+                                                : PROBE_TIMEOUT_MS;
+    p->timer = (struct loop_timer){ .callback = on_timeout, .context = p };
+    loop_timer_set(n->loop, &p->timer,
+                   loop_now_ms(n->loop) +
+                       (timeout < PROBE_TIMEOUT_MS_MIN ? PROBE_TIMEOUT_MS_MIN : timeout));
+    return start(p, i);
+}

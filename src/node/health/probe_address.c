@@ -1,0 +1,104 @@
+/* Restricts probe targets to the instance's own address, under whatever name the check uses, and to
+ * the networks in --probe-allow. This keeps clients from making a member connect to other hosts
+ * (SSRF). */
+#include <stdio.h>
+#include "io/tcp/tcp.h"
+#include "node/health/probe_int.h"
+
+/* True if the target is a cluster member's own port, which must not be probed. */
+static bool is_member_port(struct node *n, const struct catalog_address *a, uint16_t port)
+{
+    char text[CATALOG_ADDRESS_TEXT];
+    const struct catalog_agent *agent = catalog_agent(n->state.discovery->catalog, SPAN(CATALOG_NS),
+                                                      span_of(text, catalog_address_text(a, text)));
+    if (!agent || !agent->member)
+        return false;
+    return listen_has_port(n, port) || agent->member->port == port;
+}
+
+bool probe_is_special_address(const struct catalog_address *a)
+{
+    const uint8_t *b = a->bytes;
+    if (a->host == CATALOG_IPV4)
+        return b[0] == 0 || b[0] == 127 || b[0] >= 224 || (b[0] == 169 && b[1] == 254);
+    bool low = true;
+    for (int i = 0; i < 12; i++)
+        low = low && !b[i];
+    static const uint8_t nat64[4] = { 0x00, 0x64, 0xff, 0x9b };
+    return low || b[0] == 0xff || (b[0] == 0xfe && (b[1] & 0xc0) == 0x80) ||
+           memcmp(b, nat64, sizeof(nat64)) == 0;
+}
+
+static bool same(const struct catalog_address *a, const struct catalog_address *b)
+{
+    return a->host == b->host && memcmp(a->bytes, b->bytes, sizeof(a->bytes)) == 0;
+}
+
+bool probe_match_instance_address(const struct catalog_address *home,
+                                  const struct catalog_address *told, struct span told_text,
+                                  struct span host, struct catalog_address *out)
+{
+    struct catalog_address a;
+    bool local = span_is(host, "localhost");
+    if (local || span_equal(host, told_text)) {
+        *out = local || told->host == CATALOG_HOST_NAME || probe_is_special_address(told) ? *home
+                                                                                          : *told;
+        return true;
+    }
+    if (!catalog_address_read(host, &a))
+        return false;
+    *out = same(&a, home) || (a.host == CATALOG_IPV4 && a.bytes[0] == 127) ? *home : a;
+    return same(out, home) || (same(&a, told) && !probe_is_special_address(&a));
+}
+
+/* Resolves a host and checks it against --probe-allow. Returns NULL, or the reason why it is not
+ * allowed. */
+static const char *check_probe_allow(struct probe *p, struct catalog_address *out)
+{
+    const struct networks *networks = &p->node->state.discovery->probed;
+    uint8_t bytes[16];
+    if (!networks->n)
+        return "members ask nobody but the instance itself (see probe-allow)";
+    enum resolver_status status =
+        resolver_find_address(discovery_resolver(p->node), RESOLVER_CHECKS, p->target.host, out);
+    p->resolving = status == RESOLVER_PENDING || status == RESOLVER_SLOW;
+    if (status == RESOLVER_FULL)
+        return "the checks of this member use too many host names; use an IP address";
+    if (status != RESOLVER_FOUND)
+        return "cannot look up the host name";
+    networks_encode_address(out, bytes);
+    return networks_contain(networks, bytes) ? NULL : "probe-allow does not name this address";
+}
+
+/* A node that a client registered by name has an untrusted address, which must not be loopback,
+ * link-local or otherwise special. */
+static bool is_safe_address(const struct catalog_instance *i, const struct catalog_address *a)
+{
+    return a->host != CATALOG_HOST_NAME && !(i->agent->named && probe_is_special_address(a));
+}
+
+const char *probe_resolve_target(struct probe *p, const struct catalog_instance *i)
+{
+    struct catalog_address a;
+    char text[CATALOG_ADDRESS_TEXT];
+    const struct catalog_address *home = &i->agent->address;
+    const char *why = NULL;
+    if (p->found.look)
+        a = i->address.host == CATALOG_HOST_NAME || probe_is_special_address(&i->address)
+                ? *home
+                : i->address;
+    else if (!probe_match_instance_address(home, &i->address, p->record.address, p->target.host,
+                                           &a) ||
+             !is_safe_address(i, &a))
+        why = check_probe_allow(p, &a);
+    if (!why && p->found.look && !is_safe_address(i, &a))
+        why = "members do not look at such an address";
+    if (!why && is_member_port(p->node, &a, p->target.port))
+        why = "this is a port of a member, and none of an instance";
+    if (why)
+        return why;
+    size_t len = catalog_address_text(&a, text);
+    snprintf(p->address.host, sizeof(p->address.host), "%.*s", (int)len, text);
+    snprintf(p->address.port, sizeof(p->address.port), "%u", p->target.port);
+    return NULL;
+}

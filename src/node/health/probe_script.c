@@ -1,0 +1,108 @@
+/* Script checks, which run a file that the operator has put in the member's --check-scripts folder.
+ * As with Nagios plugins, exit status 0 is passing, 1 is a warning, and anything else is
+ * critical. */
+#include <stdio.h>
+#include <sys/stat.h>
+#include "io/process/process.h"
+#include "io/tcp/tcp.h"
+#include "node/health/probe_int.h"
+
+enum { SCRIPT_ENV_VARS = 6, SCRIPT_ENV_BYTES = 1200 };
+
+struct script {
+    int id, output, ended;
+    struct buf says;
+};
+
+/* probe_target_read has ensured that the name cannot escape the operator's folder. */
+static const char *path_of(const struct probe *p, char *out, size_t size)
+{
+    const char *folder = p->node->params.check_scripts;
+    struct stat s;
+    if (!folder[0])
+        return "this member runs no scripts (see check-scripts)";
+    int len = snprintf(out, size, "%s/%.*s", folder, SPAN_ARG(p->target.path));
+    if (len < 0 || (size_t)len >= size || stat(out, &s) != 0 || !S_ISREG(s.st_mode))
+        return "this member has no such script";
+    return NULL;
+}
+
+static void read_output(struct probe *p)
+{
+    uint8_t bytes[4096];
+    long got;
+    struct script *s = p->script;
+    while ((got = process_ask_read(s->output, bytes, sizeof(bytes))) > 0) {
+        size_t room = PROBE_ANSWER_MAX - s->says.len;
+        buf_put(&s->says, bytes, (size_t)got < room ? (size_t)got : room);
+    }
+    if (got == 0)
+        loop_change(p->node->loop, s->output, 0);
+}
+
+static void on_output(void *context, int fd, int events)
+{
+    (void)fd, (void)events;
+    read_output(context);
+}
+
+void probe_kill_script(struct probe *p)
+{
+    struct script *s = p->script;
+    loop_unwatch(p->node->loop, s->output);
+    loop_unwatch(p->node->loop, s->ended);
+    tcp_close(s->output);
+    tcp_close(s->ended);
+    if (s->id)
+        (void)process_ask_over(s->id);
+    buf_close(&s->says);
+    mem_free(&p->node->alloc, s, sizeof(*s));
+    p->script = NULL;
+}
+
+static void on_ended(void *context, int fd, int events)
+{
+    struct probe *p = context;
+    struct script *s = p->script;
+    (void)fd, (void)events;
+    read_output(p);
+    int status = process_ask_over(s->id);
+    s->id = 0;
+    while (s->says.len && s->says.data[s->says.len - 1] == '\n')
+        s->says.len--;
+    struct span says = arena_copy(&p->arena, buf_all(&s->says));
+    probe_finish(p,
+                 status == 0   ? CATALOG_PASSING
+                 : status == 1 ? CATALOG_WARNING
+                               : CATALOG_CRITICAL,
+                 false, says);
+}
+
+const char *probe_start_script(struct probe *p, const struct catalog_instance *i)
+{
+    static char path[4096], why[PROCESS_WHY_MAX], words[SCRIPT_ENV_VARS][SCRIPT_ENV_BYTES];
+    char *environment[SCRIPT_ENV_VARS + 1] = { NULL };
+    const char *wrong = path_of(p, path, sizeof(path));
+    struct node *n = p->node;
+    struct span host = p->record.address.len ? p->record.address : i->agent->text;
+    struct span id = catalog_instance_id(i);
+    if (wrong)
+        return wrong;
+    snprintf(words[0], SCRIPT_ENV_BYTES, "PATH=/usr/local/bin:/usr/bin:/bin");
+    snprintf(words[1], SCRIPT_ENV_BYTES, "CONFMAN_SERVICE=%.*s", SPAN_ARG(p->record.name));
+    snprintf(words[2], SCRIPT_ENV_BYTES, "CONFMAN_ID=%.*s", SPAN_ARG(id));
+    snprintf(words[3], SCRIPT_ENV_BYTES, "CONFMAN_HOST=%.*s", SPAN_ARG(host));
+    snprintf(words[4], SCRIPT_ENV_BYTES, "CONFMAN_PORT=%u", i->port);
+    for (int k = 0; k < 5; k++)
+        environment[k] = words[k];
+    struct script *s = mem_zero(&n->alloc, sizeof(*s));
+    if (process_ask(path, environment, &s->id, &s->output, &s->ended, why) != ERR_OK) {
+        mem_free(&n->alloc, s, sizeof(*s));
+        return why;
+    }
+    buf_open(&s->says, &n->alloc);
+    p->script = s;
+    loop_watch_patient(n->loop, s->output, LOOP_READ, on_output, p);
+    loop_watch_patient(n->loop, s->ended, LOOP_READ, on_ended, p);
+    return NULL;
+}

@@ -1,0 +1,426 @@
+/* Assigns active health checks to members and records their results.
+ *
+ * The leader writes the list of probing members to the key CATALOG_PROBERS. Each member probes its
+ * share of the instances and sends relevant results to the leader, which writes them. A lost result
+ * is soon produced again and counts only once, because the leader compares the assignment, the
+ * registration and the check's state with those at the time of the probe. */
+#include "base/check.h"
+#include "node/registry/partition.h"
+
+enum {
+    PROBERS_US = 2000,         /* time budget per loop iteration */
+    PROBERS_LIVENESS_MS = 250, /* interval between checks of which members are alive */
+    /* A member silent for this long loses its checks; with the polling interval, that takes at most
+     * 2 s. */
+    PROBERS_SILENT_MS = 1750,
+    PROBERS_STEADY_MS = 10000, /* unbroken contact needed before a member probes again */
+    PROBERS_BYTES = 1 << 20,   /* frame size at which results are flushed early */
+    PROBERS_ADOPT_STEP = 2000, /* instances scanned per step when checks are reassigned */
+    /* Probe interval of an instance that is hidden because it has been critical for too long. */
+    PROBERS_HIDDEN_MS = 60000,
+    /* Retry delay when too many probes are running or a DNS lookup is pending. */
+    PROBERS_RETRY_MS = 1000,
+    PROBERS_MOVES_MAX = 100, /* instances moved at once when a host's address changes */
+};
+
+/* Until all members support sharing the checks, the leader runs all of them. */
+static bool is_shared(const struct node *n)
+{
+    return catalog_probers(n->state.discovery->catalog)->revision > 0;
+}
+
+static bool is_ready_leader(const struct node *n)
+{
+    return replica_is_leader(n) && replica_is_established_leader(n) && discovery_catalog(n);
+}
+
+/* ---- running probes ---- */
+
+/* True if the check is assigned to this member, or this member has to confirm another member's
+ * timeout. */
+static bool is_assigned_here(struct node *n, const struct catalog_ttl *t)
+{
+    const struct catalog *c = n->state.discovery->catalog;
+    if (partition_is_cut_off(n) || kv_is_detached(t->instance->record))
+        return true;
+    if (!is_shared(n))
+        return is_ready_leader(n);
+    if (catalog_get_probing_member(c, t->instance) == n->header.member_id)
+        return true;
+    if (t->instance->held != CATALOG_UNCONFIRMED)
+        return false;
+    struct catalog_record r;
+    catalog_read_instance(t->instance, &n->turn, &r);
+    return r.checks[t->at].second == n->header.member_id;
+}
+
+static void run_check(struct node *n, struct catalog_ttl *t)
+{
+    struct catalog *c = n->state.discovery->catalog;
+    int64_t now = n->state.discovery->heartbeats.clock_ms;
+    bool ours =
+        !t->busy && is_assigned_here(n, t); /* a slow check is never run twice concurrently */
+    if (ours && n->state.discovery->n_probes >= PROBES_MAX)
+        catalog_timer_postpone(c, t, now + PROBERS_RETRY_MS);
+    else if (t->instance->hidden && t->ttl_ms < PROBERS_HIDDEN_MS)
+        catalog_timer_postpone(c, t, now + PROBERS_HIDDEN_MS);
+    else
+        catalog_schedule_probe(c, t);
+    if (ours && n->state.discovery->n_probes < PROBES_MAX) {
+        t->busy = true;
+        if (!probe_begin(n, t->instance, t->at, false)) {
+            t->busy = false;
+            catalog_timer_postpone(c, t, now + PROBERS_RETRY_MS);
+        }
+    }
+}
+
+static bool run_due_checks(struct node *n)
+{
+    struct discovery *d = n->state.discovery;
+    struct catalog_ttl *t;
+    loop_spend(n->loop, PROBERS_US);
+    while ((t = catalog_next_due_probe(d->catalog)) != NULL) {
+        run_check(n, t);
+        if (!loop_left(n->loop))
+            return true;
+    }
+    int64_t due = catalog_next_probe_ms(d->catalog);
+    if (due != INT64_MAX)
+        loop_timer_set(n->loop, &d->probers.timer,
+                       loop_now_ms(n->loop) + due - d->heartbeats.clock_ms);
+    return false;
+}
+
+/* ---- reassigned checks ---- */
+
+static void adopt_instance(void *context, const struct catalog_instance *i)
+{
+    struct catalog *c = context;
+    if (i->ttl && catalog_is_newly_assigned(c, i))
+        catalog_schedule_takeover_probes(c, i);
+}
+
+static bool adopt_assignment(struct node *n)
+{
+    struct discovery *d = n->state.discovery;
+    if (d->probers.taken == catalog_probers(d->catalog)->revision)
+        return false;
+    if (catalog_visit_instances(d->catalog, &d->probers.taken_to, PROBERS_ADOPT_STEP,
+                                adopt_instance, d->catalog))
+        return true;
+    d->probers.taken = catalog_probers(d->catalog)->revision;
+    buf_reset(&d->probers.taken_to);
+    return false;
+}
+
+/* ---- the leader: recording results ---- */
+
+/* Returns the member that has to confirm a failure, or 0 if the reporter's result suffices. */
+static uint64_t second_opinion(struct node *n, uint64_t from, const struct catalog_instance *i,
+                               const struct catalog_check *c, const struct catalog_report *f)
+{
+    struct discovery *d = n->state.discovery;
+    bool falls = f->status == CATALOG_CRITICAL && c->status < CATALOG_CRITICAL &&
+                 c->failed + 1 >= c->failures;
+    if (!f->silent || !falls || (c->held == CATALOG_UNCONFIRMED && c->second == from))
+        return 0;
+    if (c->held == CATALOG_UNCONFIRMED && catalog_is_prober(d->catalog, c->second))
+        return c->second;
+    if (catalog_may_mark_critical(d->guard, i, d->heartbeats.clock_ms, loop_wall_ms(n->loop)))
+        return 0;
+    n->metrics.probes_unconfirmed++;
+    return catalog_pick_confirming_member(d->catalog, i, from);
+}
+
+static void record_result(struct node *n, uint64_t from, const struct catalog_report *f)
+{
+    const struct catalog *c = n->state.discovery->catalog;
+    const struct catalog_probers *p = catalog_probers(c);
+    struct catalog_record r;
+    struct catalog_key_parts place;
+    struct txn t;
+    if (!catalog_key_read(f->key, CATALOG_SERVICES, &place))
+        return;
+    const struct catalog_instance *i = catalog_find_by_key(c, &place);
+    if (!i || !i->record || catalog_mod_revision(i) != f->revision || f->at >= i->n_checks)
+        return;
+    catalog_read_instance(i, &n->turn, &r);
+    const struct catalog_check *check = &r.checks[f->at];
+    if (catalog_pack_check_state(check) != f->seen)
+        return;
+    struct catalog_scope x = { .catalog = c,
+                               .kv = n->machine.kv,
+                               .ns = place.ns,
+                               .agent = place.agent,
+                               .now_ms = loop_wall_ms(n->loop),
+                               .arena = &n->turn };
+    struct catalog_result found = { .check = check->id,
+                                    .status = f->status,
+                                    .output = f->output,
+                                    .second = second_opinion(n, from, i, check, f),
+                                    .damps = catalog_can_delay_recovery(i),
+                                    .assignment = SPAN(CATALOG_PROBERS),
+                                    .assigned = p->revision };
+    enum err e = catalog_store_probe_result(&x, &found, &t);
+    if (e == ERR_OK && t.n_ops)
+        e = replica_propose_txn(n, &t);
+    if (e != ERR_OK)
+        slog(SLOG_DEBUG, "what a check has found is not written; it is made again soon", "error=%s",
+             slog_quote(err_text(e)));
+}
+
+/* ---- members: reporting results ---- */
+
+static void flush_results(struct node *n)
+{
+    struct discovery *d = n->state.discovery;
+    struct peer_frame f = { .type = PEER_PROBED };
+    uint64_t leader = replica_leader_id(n);
+    f.probed.assignment = (uint64_t)catalog_probers(d->catalog)->revision;
+    f.probed.found = buf_all(&d->probers.found);
+    if (leader && leader != n->header.member_id &&
+        peers_protocol_version(n, leader) >= peer_since(f.type))
+        peers_send(n, leader, &f);
+    buf_shrink(&d->probers.found, PROBERS_BYTES);
+}
+
+void probers_on_result(struct node *n, struct catalog_report *f)
+{
+    struct discovery *d = n->state.discovery;
+    struct catalog_key_parts place;
+    struct catalog_record r;
+    if (f->look && !partition_is_cut_off(n)) {
+        heartbeat_on_port_probe(n, f);
+        return;
+    }
+    CHECK(catalog_key_read(f->key, CATALOG_SERVICES, &place));
+    const struct catalog_instance *i =
+        discovery_catalog(n) ? catalog_find_by_key(d->catalog, &place) : NULL;
+    struct catalog_ttl *t = i ? i->ttl : NULL;
+    while (t && t->at != f->at)
+        t = t->next;
+    if (t)
+        t->busy = false;
+    if (!i || catalog_mod_revision(i) != f->revision || f->at >= i->n_checks ||
+        partition_on_probe_result(n, i, f) || !catalog_must_store_probe_result(i, f->at, f->status))
+        return;
+    if (t && t->active && !i->hidden)
+        catalog_retry_probe(d->catalog,
+                            t); /* repeats the probe unless the result is written first */
+    catalog_read_instance(i, &n->turn, &r);
+    f->seen = catalog_pack_check_state(&r.checks[f->at]);
+    if (is_ready_leader(n)) {
+        record_result(n, n->header.member_id, f);
+        return;
+    }
+    catalog_encode_probe_report(f, &d->probers.found);
+    if (d->probers.found.len >= PROBERS_BYTES)
+        flush_results(n);
+}
+
+bool probers_on_peer_frame(struct node *n, uint64_t from, const struct peer_frame *frame)
+{
+    struct catalog_report f;
+    struct span in = frame->probed.found;
+    if (frame->type != PEER_PROBED)
+        return false;
+    bool judges =
+        is_ready_leader(n) && frame->probed.assignment ==
+                                  (uint64_t)catalog_probers(n->state.discovery->catalog)->revision;
+    while (judges && catalog_decode_probe_report(&in, &f))
+        record_result(n, from, &f);
+    return true;
+}
+
+/* ---- the leader: choosing the probing members ---- */
+
+static struct contact *contact_of(struct probers *p, uint64_t id)
+{
+    struct contact *spare = NULL;
+    for (size_t i = 0; i < RAFT_MEMBERS_MAX; i++) {
+        if (p->contacts[i].id == id)
+            return &p->contacts[i];
+        if (!spare && !p->contacts[i].id)
+            spare = &p->contacts[i];
+    }
+    if (!spare)
+        spare = &p->contacts[0];
+    *spare = (struct contact){ .id = id };
+    return spare;
+}
+
+/* True if the member should run probes. A member that already does continues until it goes
+ * silent. */
+static bool should_probe(struct node *n, uint64_t id)
+{
+    struct discovery *d = n->state.discovery;
+    struct contact *c = contact_of(&d->probers, id);
+    struct raft_progress progress;
+    int64_t now = loop_now_ms(n->loop);
+    if (id == n->header.member_id)
+        return true;
+    bool knows = peers_protocol_version(n, id) >= peer_since(PEER_PROBED);
+    if (!replica_get_follower_progress(n, id, &progress) ||
+        loop_lasting_ms() - progress.heard_ms > PROBERS_SILENT_MS) {
+        c->since_ms = 0;
+        return false;
+    }
+    c->since_ms = c->since_ms ? c->since_ms : now;
+    return catalog_is_prober(d->catalog, id) ||
+           (knows && (!is_shared(n) || now - c->since_ms >= PROBERS_STEADY_MS));
+}
+
+/* ---- the leader: members whose address has changed ----
+ *
+ * Instances registered from a member's own host are stored under that member's address. After a
+ * change they are moved a few at a time, and CATALOG_PROBERS gets the new address once nothing is
+ * left at the old one. */
+
+static bool has_records(const struct catalog_agent *a)
+{
+    for (uint32_t i = 0; a && i < a->instances.n; i++)
+        if (a->instances.items[i]->record)
+            return true;
+    return a && a->itself;
+}
+
+static void move_from(struct node *n, const struct catalog_agent *a, struct span to)
+{
+    struct catalog_scope x = { .catalog = n->state.discovery->catalog,
+                               .kv = n->machine.kv,
+                               .ns = catalog_agent_namespace(a),
+                               .agent = a->text,
+                               .now_ms = loop_wall_ms(n->loop),
+                               .arena = &n->turn };
+    struct txn t;
+    enum err e = a->itself ? catalog_move_instance(&x, a->itself, to, &t) : ERR_OK;
+    if (a->itself && e == ERR_OK)
+        e = replica_propose_txn(n, &t);
+    for (uint32_t i = 0; i < a->instances.n && i < PROBERS_MOVES_MAX && e == ERR_OK; i++) {
+        if (!a->instances.items[i]->record)
+            continue;
+        e = catalog_move_instance(&x, a->instances.items[i], to, &t);
+        if (e == ERR_OK)
+            e = replica_propose_txn(n, &t);
+    }
+    slog(SLOG_INFO, "a member has another address: services of its host move there",
+         "from=%.*s to=%.*s", (int)a->text.len, (const char *)a->text.data, (int)to.len,
+         (const char *)to.data);
+}
+
+/* True if no member has this address any more. Otherwise the registrations may belong to that
+ * member. */
+static bool is_vacated(struct node *n, const struct catalog_address *a)
+{
+    struct catalog_member m;
+    struct catalog_address other;
+    for (size_t i = 0; i < replica_cluster(n)->n; i++)
+        if (discovery_get_member_node(n, i, &n->turn, &m) &&
+            catalog_address_read(m.address, &other) && other.host == a->host &&
+            memcmp(other.bytes, a->bytes, sizeof(a->bytes)) == 0)
+            return false;
+    return true;
+}
+
+/* Returns the address to record for member i. The old one stays while the member's name cannot be
+ * resolved or records remain to be moved. */
+static struct catalog_address address_of(struct node *n, size_t i)
+{
+    const struct catalog *c = n->state.discovery->catalog;
+    const struct catalog_probers *p = catalog_probers(c);
+    struct catalog_address was = { .host = CATALOG_HOST_NAME }, now = was;
+    struct catalog_member m;
+    char text[CATALOG_ADDRESS_TEXT];
+    for (size_t k = 0; k < p->n; k++)
+        if (p->items[k].id == replica_cluster(n)->members[i].id)
+            was = p->items[k].address;
+    if (!discovery_get_member_node(n, i, &n->turn, &m) || !catalog_address_read(m.address, &now))
+        return was;
+    if (was.host == CATALOG_HOST_NAME || !is_vacated(n, &was))
+        return now;
+    const struct catalog_agent *a =
+        catalog_agent(c, SPAN(CATALOG_NS), span_of(text, catalog_address_text(&was, text)));
+    if (!has_records(a))
+        return now;
+    move_from(n, a, m.address);
+    return was;
+}
+
+static void update_assignment(struct node *n)
+{
+    struct discovery *d = n->state.discovery;
+    struct catalog_probers now = { .n = 0 };
+    struct buf value, is;
+    struct txn t = { .arena = &n->turn };
+    for (size_t i = 0; i < replica_cluster(n)->n; i++) {
+        uint64_t id = replica_cluster(n)->members[i].id;
+        now.items[now.n++] = (struct catalog_prober){ .id = id,
+                                                      .asks = should_probe(n, id),
+                                                      .address = address_of(n, i) };
+    }
+    buf_open(&value, &n->alloc);
+    buf_open(&is, &n->alloc);
+    catalog_encode_prober_list(&now, &value);
+    catalog_encode_prober_list(catalog_probers(d->catalog), &is);
+    bool same = is_shared(n) && span_equal(buf_all(&value), buf_all(&is));
+    buf_close(&is);
+    if (same) {
+        buf_close(&value);
+        return;
+    }
+    txn_if_revision(&t, SPAN(CATALOG_PROBERS), catalog_probers(d->catalog)->revision);
+    txn_put(&t, SPAN(CATALOG_PROBERS), &value);
+    if (replica_propose_txn(n, &t) != ERR_OK)
+        slog(SLOG_DEBUG, "who makes the checks of services is not written; it is tried again",
+             "members=%zu", now.n);
+}
+
+/* ---- each loop iteration ---- */
+
+bool probers_run_due_checks(struct node *n)
+{
+    struct discovery *d = n->state.discovery;
+    int64_t now = loop_now_ms(n->loop);
+    if (!discovery_catalog(n))
+        return false;
+    catalog_set_member_id(d->catalog, n->header.member_id);
+    catalog_set_wall_clock(d->catalog, loop_wall_ms(n->loop));
+    if (is_ready_leader(n) && now - d->probers.looked_ms >= PROBERS_LIVENESS_MS) {
+        d->probers.looked_ms = now;
+        catalog_failure_guard_tick(d->guard, d->heartbeats.clock_ms);
+        if (n->machine.level >= MACHINE_LEVEL_CHECKS && catalog_has_records(d->catalog))
+            update_assignment(n);
+    }
+    bool more = adopt_assignment(n);
+    more = run_due_checks(n) || more;
+    if (d->probers.found.len) {
+        flush_results(n);
+        more = true; /* queued frames are flushed in the next iteration */
+    }
+    return more;
+}
+
+static void wake(void *context)
+{
+    (void)context; /* waking the loop is enough; probers_run_due_checks does the work */
+}
+
+void probers_open(struct node *n)
+{
+    struct discovery *d = n->state.discovery;
+    d->probers.timer = (struct loop_timer){ .callback = wake };
+    d->guard = catalog_failure_guard_open(&n->alloc);
+    buf_open(&d->probers.found, &n->alloc);
+    buf_open(&d->probers.taken_to, &n->alloc);
+}
+
+void probers_close(struct node *n)
+{
+    struct discovery *d = n->state.discovery;
+    loop_timer_clear(n->loop, &d->probers.timer);
+    probe_close_tls(n);
+    catalog_failure_guard_close(d->guard);
+    buf_close(&d->probers.found);
+    buf_close(&d->probers.taken_to);
+}

@@ -1,0 +1,42 @@
+/* Validates the health checks of a registration: members must be able to run them. */
+#include "link/probe/probe.h"
+#include "node/registry/registry_int.h"
+
+/* True unless the check is a plain HTTP GET or TCP check. A leader of an older release supports
+ * only those two and would report any other as failing. */
+static bool needs_newer_cluster(const struct catalog_check *c, enum probe_kind kind,
+                                const struct probe_target *t)
+{
+    return (kind != PROBE_HTTP && kind != PROBE_TCP) || t->tls || c->n_headers || c->body.len ||
+           (c->method.len && !span_is(c->method, "GET"));
+}
+
+const char *check_validate(struct node *n, const struct catalog_check *c)
+{
+    struct probe_options words = {
+        .method = c->method, .body = c->body, .headers = c->headers, .n_headers = c->n_headers
+    };
+    struct probe_target t;
+    enum probe_kind kind;
+    if (!c->target.len)
+        return NULL;
+    if (!probe_kind_read(c->type, &kind))
+        return "no such kind of check is known";
+    if (!probe_target_read(kind, c->target, c->tls, &t))
+        return kind == PROBE_HTTP     ? "http must be a URL such as http://10.0.0.5:8080/health"
+               : kind == PROBE_SCRIPT ? "script must be the name of a file in the members' folder"
+                                      : "the target of a check must be HOST:PORT";
+    if (t.tls && kind == PROBE_UDP)
+        return "there is no TLS over UDP";
+    if (needs_newer_cluster(c, kind, &t) && n->machine.level < MACHINE_LEVEL_CHECKS)
+        return "a member of the cluster does not know this kind of check yet";
+    return probe_options_error(&words);
+}
+
+const char *check_validate_all(struct node *n, const struct catalog_record *r)
+{
+    const char *why = NULL;
+    for (size_t i = 0; i < r->n_checks && !why; i++)
+        why = check_validate(n, &r->checks[i]);
+    return why;
+}

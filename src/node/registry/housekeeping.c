@@ -1,0 +1,69 @@
+/* The leader's registry maintenance, run each second: hides and then removes instances that have
+ * been critical for too long, deletes old tombstones, and writes the hashes of service lists. */
+#include "node/registry/registry_int.h"
+
+enum {
+    HOUSEKEEPING_SCANS = 5000, /* instances scanned per tick */
+    HOUSEKEEPING_WRITES = 100, /* maximum writes per tick */
+};
+
+struct round {
+    struct node *node;
+    struct catalog_scope scope;
+    int writes;
+};
+
+static void retire(void *context, const struct catalog_instance *i)
+{
+    struct round *r = context;
+    struct txn t;
+    if (r->writes == HOUSEKEEPING_WRITES)
+        return; /* the next pass handles this instance */
+    r->scope.ns = catalog_agent_namespace(i->agent);
+    r->scope.agent = i->agent->text;
+    if (catalog_expire_instance(&r->scope, i, &t) == ERR_OK && t.n_ops)
+        r->writes += replica_propose_txn(r->node, &t) == ERR_OK;
+}
+
+/* Keeps one write in flight: the next follows when it is applied, or after a second. */
+void housekeeping_write_list_hashes(struct node *n)
+{
+    struct discovery *d = n->state.discovery;
+    if (!d->lists_due || loop_now_ms(n->loop) < d->lists_again_ms)
+        return;
+    struct txn t = { .arena = &n->turn };
+    d->lists_due = false;
+    catalog_put_service_list_hashes(d->catalog, &t);
+    if (!t.n_ops)
+        return;
+    d->lists_again_ms = loop_now_ms(n->loop) + NODE_TICK_MS;
+    d->lists_due = replica_propose_txn(n, &t) != ERR_OK;
+}
+
+void housekeeping_on_catalog_changed(struct node *n)
+{
+    struct discovery *d = n->state.discovery;
+    const struct catalog_touch *touched;
+    size_t count = catalog_get_changed_queries(d->catalog, &touched);
+    for (size_t i = 0; i < count; i++) {
+        d->lists_due = d->lists_due || touched[i].service.len;
+        if (touched[i].lists)
+            d->lists_again_ms = 0;
+    }
+}
+
+void housekeeping_tick(struct node *n)
+{
+    struct discovery *d = n->state.discovery;
+    struct round r = { .node = n,
+                       .scope = { .catalog = d->catalog,
+                                  .kv = n->machine.kv,
+                                  .now_ms = loop_wall_ms(n->loop),
+                                  .arena = &n->turn } };
+    struct txn t;
+    d->lists_due = true;
+    catalog_visit_instances(d->catalog, &d->retired, HOUSEKEEPING_SCANS, retire, &r);
+    catalog_purge_tombstones(&r.scope, &t);
+    if (t.n_ops && replica_propose_txn(n, &t) != ERR_OK)
+        slog(SLOG_DEBUG, "old tombstones of services stay for now", "count=%zu", t.n_ops);
+}

@@ -1,0 +1,150 @@
+/* Commits the registry writes that this member accepted without a quorum, once it has a leader
+ * again. Each round obtains a read index, asks the members how old the competing versions are, and
+ * proposes one transaction for each instance. Writes that fail are retried in the next round. */
+#include "node/registry/partition.h"
+
+enum { MERGE_WAIT_MS = 3000 }; /* the longest wait for a member to reply or reconnect */
+
+struct merge_proposal {
+    struct ticket ticket;
+    struct node *node;
+    uint64_t newest;
+    size_t losers, size;
+    uint8_t group[];
+};
+
+static struct merging *merging_of(struct node *n)
+{
+    return &n->state.discovery->partition->merging;
+}
+
+static void end_group(struct node *n, struct span group, uint64_t newest, size_t losers)
+{
+    n->metrics.provisional_dropped += losers;
+    provisional_remove_merged(partition_begin_change(n), group, newest);
+    partition_publish_changes(n);
+}
+
+static void on_replied(struct ticket *t, const struct reply *reply)
+{
+    struct merge_proposal *p = (struct merge_proposal *)t;
+    struct node *n = p->node;
+    if (reply->err == ERR_OK && reply->txn.succeeded)
+        end_group(n, span_of(p->group, p->size), p->newest, p->losers);
+    mem_free(&n->alloc, p, sizeof(*p) + p->size);
+    merging_of(n)->proposals--;
+}
+
+static void propose(struct node *n, const struct provisional_merge *m)
+{
+    static const struct ticket_ops ops = { .replied = on_replied };
+    struct merge_proposal *p = mem_alloc(&n->alloc, sizeof(*p) + m->group.len);
+    /* Permissions were checked when the write was accepted. */
+    struct request r = txn_to_request(&m->txn, true);
+    *p = (struct merge_proposal){ { .ops = &ops }, n, m->newest, m->losers, m->group.len };
+    memcpy(p->group, m->group.data, m->group.len);
+    r.author = m->author.len ? m->author : r.author;
+    if (request_check(&r, &n->turn) == ERR_OK && replica_propose(n, &r, &p->ticket, 0) == ERR_OK)
+        merging_of(n)->proposals++;
+    else
+        mem_free(&n->alloc, p, sizeof(*p) + p->size);
+}
+
+static void propose_all(struct node *n)
+{
+    struct provisional_merge m;
+    merging_of(n)->phase = MERGE_IDLE;
+    for (bool more = true; more;) {
+        more = provisional_build_next_merge(partition_begin_change(n), &n->turn, &m);
+        partition_publish_changes(n);
+        if (more && m.txn.n_ops)
+            propose(n, &m);
+        else if (more)
+            end_group(n, m.group, m.newest, m.losers);
+    }
+    node_request_iteration(n);
+}
+
+static bool has_all_ages(struct node *n)
+{
+    int64_t now = loop_lasting_ms(), since = merging_of(n)->since_ms;
+    bool healing = now - n->state.discovery->partition->no_leader_ms < MERGE_WAIT_MS;
+    for (size_t i = 0; i < replica_cluster(n)->n && now - since < MERGE_WAIT_MS; i++) {
+        const struct partition_peer *p = partition_peer(n, replica_cluster(n)->members[i].id);
+        if (p && p->answered_ms < since && (healing || peers_connected(n, p->id)))
+            return false;
+    }
+    return true;
+}
+
+static void request_ages(struct node *n)
+{
+    struct peer_frame f = { .type = PEER_ARRIVALS_ASK };
+    f.arrivals_ask.asked_ms = (uint64_t)loop_lasting_ms();
+    f.arrivals_ask.applied = merging_of(n)->applied;
+    f.arrivals_ask.versions = buf_all(&merging_of(n)->question);
+    partition_broadcast(n, &f);
+}
+
+static void on_read_index(struct ticket *t, enum err e)
+{
+    struct merging *m = (struct merging *)t;
+    m->phase = MERGE_IDLE;
+    if (e != ERR_OK || !discovery_catalog(m->node))
+        return;
+    buf_reset(&m->question);
+    provisional_request_write_ages(partition_get_entries(m->node), &m->question);
+    m->since_ms = loop_lasting_ms();
+    m->applied = m->node->machine.applied_index;
+    if (!m->question.len)
+        return;
+    m->phase = MERGE_AWAITS_AGES;
+    request_ages(m->node);
+}
+
+void merge_tick(struct node *n)
+{
+    static const struct ticket_ops ops = { .read = on_read_index };
+    struct merging *m = merging_of(n);
+    if (m->phase == MERGE_AWAITS_AGES && m->since_ms <= n->state.discovery->partition->no_leader_ms)
+        m->phase = MERGE_IDLE; /* the leader was lost, so the state may be stale */
+    if (m->phase == MERGE_AWAITS_AGES && has_all_ages(n)) {
+        propose_all(n);
+    } else if (m->phase == MERGE_AWAITS_AGES) {
+        request_ages(n);
+    } else if (m->phase == MERGE_IDLE && !m->proposals && !partition_has_no_entries(n)) {
+        m->phase = MERGE_AWAITS_INDEX;
+        m->ticket.ops = &ops;
+        forward_await_read_index(n, &m->ticket, 0);
+    }
+}
+
+static void send_ages(struct node *n, uint64_t to, const struct peer_arrivals_ask *a)
+{
+    struct peer_frame f = { .type = PEER_ARRIVALS };
+    struct buf ages;
+    /* If this member has applied less than the requester, the requester asks again. */
+    f.arrivals.behind = n->machine.applied_index < a->applied;
+    buf_open(&ages, &n->alloc);
+    provisional_report_write_ages(partition_get_entries(n), a->versions, &ages);
+    f.arrivals.asked_ms = a->asked_ms;
+    f.arrivals.ages = buf_all(&ages);
+    partition_send(n, to, &f);
+    buf_close(&ages);
+}
+
+bool merge_on_peer_frame(struct node *n, uint64_t from, const struct peer_frame *f)
+{
+    if (f->type == PEER_ARRIVALS_ASK)
+        send_ages(n, from, &f->arrivals_ask);
+    if (f->type != PEER_ARRIVALS)
+        return f->type == PEER_ARRIVALS_ASK;
+    struct partition_peer *p = partition_peer(n, from);
+    uint64_t asked_ms = f->arrivals.asked_ms;
+    if (!p || (asked_ms && (uint64_t)loop_lasting_ms() - asked_ms > PARTITION_REPLY_MS))
+        return true;
+    provisional_receive_write_ages(partition_get_entries(n), f->arrivals.ages);
+    if (asked_ms && !f->arrivals.behind)
+        p->answered_ms = (int64_t)asked_ms;
+    return true;
+}

@@ -1,0 +1,340 @@
+/* Keeps the registry available without a quorum: exchanges provisional writes with reachable
+ * members and tracks health by this member's own probes. */
+#include "node/registry/partition.h"
+
+enum {
+    COPY_BYTES = 128 << 10, /* entry bytes in one frame */
+    QUEUE_BYTES = 1 << 20,  /* nothing more is sent to a member with this backlog */
+    /* Half-life, in seconds, of the counts of healthy and unhealthy signals from instances. */
+    HALF_LIFE_S = 10,
+    PORT_PROBES_MAX = 200, /* port probes started per tick */
+};
+
+static struct partition *state(const struct node *n)
+{
+    return n->state.discovery->partition;
+}
+
+bool partition_allows_provisional(const struct node *n)
+{
+    return !replica_cluster(n)->alone && n->machine.level >= MACHINE_LEVEL_PROVISIONAL;
+}
+
+bool partition_is_cut_off(const struct node *n)
+{
+    int64_t since = replica_cluster(n)->leaderless_ms;
+    return since && loop_now_ms(n->loop) - since >= PARTITION_WAIT_MS &&
+           partition_allows_provisional(n);
+}
+
+bool partition_has_no_entries(const struct node *n)
+{
+    return provisional_stats(state(n)->entries)->groups == 0;
+}
+
+struct provisional *partition_get_entries(struct node *n)
+{
+    struct provisional_now now = { discovery_catalog(n) ? n->machine.kv : NULL, loop_lasting_ms(),
+                                   loop_wall_ms(n->loop) };
+    provisional_set_now(state(n)->entries, now);
+    return state(n)->entries;
+}
+
+static void arm_timer(struct node *n)
+{
+    if (!state(n)->timer.place)
+        loop_timer_set(n->loop, &state(n)->timer, loop_now_ms(n->loop) + PARTITION_TICK_MS);
+}
+
+struct provisional *partition_begin_change(struct node *n)
+{
+    const struct member *self = cluster_find_member(n, n->header.member_id);
+    if (self)
+        provisional_set_member_number(state(n)->entries,
+                                      (uint8_t)(self - replica_cluster(n)->members + 1));
+    heartbeat_update_clock(n);
+    catalog_set_replaying(n->state.discovery->catalog, false);
+    catalog_clear_changed_queries(n->state.discovery->catalog);
+    return partition_get_entries(n);
+}
+
+void partition_publish_changes(struct node *n)
+{
+    const struct catalog_touch *touched;
+    if (catalog_get_changed_queries(n->state.discovery->catalog, &touched))
+        subsystems_on_catalog_changed(n);
+    if (!partition_has_no_entries(n))
+        arm_timer(n);
+}
+
+/* ---- other members ---- */
+
+struct partition_peer *partition_peer(struct node *n, uint64_t id)
+{
+    const struct member *m = cluster_find_member(n, id);
+    if (!m || id == n->header.member_id)
+        return NULL;
+    struct partition_peer *p = &state(n)->peers[m - replica_cluster(n)->members];
+    if (p->id != id)
+        *p = (struct partition_peer){ .id = id };
+    return p;
+}
+
+void partition_send(struct node *n, uint64_t id, const struct peer_frame *f)
+{
+    if (peers_protocol_version(n, id) >= peer_since(f->type) &&
+        peers_queued_bytes(n, id) < QUEUE_BYTES)
+        peers_send(n, id, f);
+    node_request_iteration(n);
+}
+
+void partition_broadcast(struct node *n, const struct peer_frame *f)
+{
+    for (size_t i = 0; i < replica_cluster(n)->n; i++)
+        if (replica_cluster(n)->members[i].id != n->header.member_id)
+            partition_send(n, replica_cluster(n)->members[i].id, f);
+}
+
+static void request_entries(struct node *n, const struct partition_peer *p)
+{
+    struct peer_frame f = { .type = PEER_JOURNAL_ASK };
+    if (!p)
+        return;
+    f.journal_ask.asked_ms = (uint64_t)loop_lasting_ms();
+    f.journal_ask.process = p->process;
+    f.journal_ask.after = p->copied;
+    partition_send(n, p->id, &f);
+}
+
+static void send_entries(struct node *n, uint64_t to, const struct peer_journal_ask *a)
+{
+    struct peer_frame f = { .type = PEER_JOURNAL };
+    struct buf entries;
+    buf_open(&entries, &n->alloc);
+    f.journal.asked_ms = a->asked_ms;
+    f.journal.process = state(n)->process;
+    f.journal.last = provisional_encode_entries(partition_get_entries(n),
+                                                a->process == state(n)->process ? a->after : 0,
+                                                COPY_BYTES, &entries);
+    f.journal.entries = buf_all(&entries);
+    if (entries.len && entries.len <= PEER_ANSWER_MAX)
+        partition_send(n, to, &f);
+    buf_close(&entries);
+}
+
+static void receive_entries(struct node *n, struct partition_peer *p, const struct peer_journal *j)
+{
+    uint64_t took_ms = (uint64_t)loop_lasting_ms() - j->asked_ms;
+    if (!p || took_ms > PARTITION_REPLY_MS)
+        return;
+    enum err e = provisional_load_entries(partition_begin_change(n), j->entries,
+                                          (int64_t)took_ms / 2, false);
+    partition_publish_changes(n);
+    if (e != ERR_OK) /* the member that accepted the writes still has them */
+        slog(SLOG_WARN, "some provisional writes of another member are not shown here",
+             "member=%llx error=%s", (unsigned long long)p->id, slog_quote(err_text(e)));
+    p->process = j->process;
+    p->copied = j->last;
+}
+
+static bool on_frame(struct node *n, uint64_t from, const struct peer_frame *f)
+{
+    if (f->type == PEER_JOURNAL_ASK)
+        send_entries(n, from, &f->journal_ask);
+    else if (f->type == PEER_JOURNAL)
+        receive_entries(n, partition_peer(n, from), &f->journal);
+    else
+        return merge_on_peer_frame(n, from, f);
+    return true;
+}
+
+static void send_ages(struct node *n)
+{
+    struct peer_frame f = { .type = PEER_ARRIVALS };
+    struct buf *ages = &state(n)->ages;
+    f.arrivals.ages = buf_all(ages);
+    if (ages->len)
+        partition_broadcast(n, &f);
+    buf_reset(ages);
+}
+
+void partition_record_quorum_write(struct node *n, enum catalog_op op,
+                                   const struct catalog_key_parts *at, int64_t accepted_ms,
+                                   bool repeat)
+{
+    provisional_record_accept_time(partition_get_entries(n), op, at, accepted_ms,
+                                   repeat ? &state(n)->ages : NULL);
+    send_ages(n);
+}
+
+/* ---- health by this member's own probes ---- */
+
+void partition_on_heartbeat(struct node *n, const struct catalog_instance *i)
+{
+    state(n)->good += !replica_leader_id(n);
+    if (!partition_has_no_entries(n))
+        provisional_on_heartbeat(partition_get_entries(n), i);
+}
+
+bool partition_on_probe_result(struct node *n, const struct catalog_instance *i,
+                               const struct catalog_report *f)
+{
+    struct partition *p = state(n);
+    bool good = f->status != CATALOG_CRITICAL, uncommitted = kv_is_detached(i->record);
+    if (good && !f->look && uncommitted)
+        provisional_on_heartbeat(partition_get_entries(n), i);
+    if (!partition_is_cut_off(n))
+        return uncommitted;
+    *(good ? &p->good : &p->bad) += 1;
+    /* When most probes fail, this member's own network is the more likely cause. */
+    provisional_on_probe_result(partition_begin_change(n), i, f, p->bad <= p->good);
+    partition_publish_changes(n);
+    return true;
+}
+
+/* Probes the ports of instances whose heartbeat is overdue. Without a quorum, a missed heartbeat
+ * proves nothing, since the client may be using another member; a closed port does prove a
+ * failure. */
+static void probe_overdue(struct node *n)
+{
+    struct discovery *d = n->state.discovery;
+    struct catalog_ttl *t;
+    for (int k = 0; k < PORT_PROBES_MAX && d->n_probes < PROBES_MAX; k++) {
+        if (!(t = catalog_next_expired_ttl(d->catalog)))
+            return;
+        catalog_timer_postpone(d->catalog, t, d->heartbeats.clock_ms + t->ttl_ms / 2 + 1);
+        if (t->instance->port && !t->instance->hidden)
+            probe_begin(n, t->instance, t->at, true);
+    }
+}
+
+/* ---- time ---- */
+
+/* Runs only while there are provisional entries, there is no leader, or the registry has just
+ * changed. */
+static void tick(void *context)
+{
+    struct node *n = context;
+    struct partition *p = state(n);
+    if (!discovery_catalog(n) || n->state.stopping)
+        return;
+    if (p->commit_due)
+        replica_persist_commit_index(n);
+    p->commit_due = false;
+    provisional_update_catalog(partition_begin_change(n), replica_leader_id(n) != 0);
+    partition_publish_changes(n);
+    p->journal.failed = false;
+    registry_journal_write(n);
+    if (replica_leader_id(n)) {
+        p->good = p->bad = 0;
+        merge_tick(n);
+        return;
+    }
+    p->no_leader_ms = loop_lasting_ms();
+    for (size_t i = 0; i < replica_cluster(n)->n; i++)
+        request_entries(n, partition_peer(n, replica_cluster(n)->members[i].id));
+    if (partition_is_cut_off(n))
+        probe_overdue(n);
+    arm_timer(n);
+}
+
+static void each_second(struct node *n)
+{
+    struct partition *p = state(n);
+    if (++p->sweeps % HALF_LIFE_S == 0) {
+        p->good = (p->good + 1) / 2;
+        p->bad /= 2;
+    }
+    if (!replica_leader_id(n) || !partition_has_no_entries(n) || p->journal.failed || p->commit_due)
+        arm_timer(n);
+}
+
+/* ---- state changes ---- */
+
+static void note_commit(struct node *n)
+{
+    if (!partition_allows_provisional(n) || !catalog_has_records(n->state.discovery->catalog))
+        return;
+    state(n)->commit_due = true;
+    arm_timer(n);
+}
+
+static void changed(struct node *n, const struct machine_done *d)
+{
+    const struct catalog_touch *touched;
+    if (!partition_allows_provisional(n) && partition_has_no_entries(n))
+        return;
+    bool fresh = replica_is_caught_up(n);
+    provisional_on_kv_changes(partition_get_entries(n), d->own, d->n_own, fresh, &state(n)->ages);
+    send_ages(n);
+    if (catalog_get_changed_queries(n->state.discovery->catalog, &touched))
+        note_commit(n);
+}
+
+/* A restarted member serves no client until it has applied the last permission change in its
+ * log. */
+static void authorized(struct node *n, const struct reply *reply)
+{
+    (void)reply;
+    note_commit(n);
+}
+
+static void rebuild(struct node *n)
+{
+    provisional_on_catalog_rebuild(state(n)->entries);
+}
+
+static void measure(struct node *n, struct gauges *g)
+{
+    g->provisional_entries = (double)provisional_stats(state(n)->entries)->entries;
+}
+
+static void health(struct node *n, struct buf *out)
+{
+    size_t entries = provisional_stats(state(n)->entries)->entries;
+    if (entries)
+        buf_format(out, "services: %zu provisional writes wait to be merged\n", entries);
+}
+
+/* ---- lifecycle ---- */
+
+static bool open(struct node *n)
+{
+    struct discovery *d = n->state.discovery;
+    struct partition *p = d->partition = mem_zero(&n->alloc, sizeof(*p));
+    p->entries = provisional_open(d->catalog, prng_next(&d->prng));
+    p->process = prng_next(&d->prng) | 1;
+    p->timer = (struct loop_timer){ .callback = tick, .context = n };
+    p->journal.node = p->merging.node = n;
+    p->no_leader_ms = loop_lasting_ms();
+    buf_open(&p->journal.batch, &n->alloc);
+    buf_open(&p->merging.question, &n->alloc);
+    buf_open(&p->ages, &n->alloc);
+    return true;
+}
+
+static void close(struct node *n)
+{
+    struct partition *p = state(n);
+    loop_timer_clear(n->loop, &p->timer);
+    provisional_close(p->entries);
+    buf_close(&p->journal.batch);
+    buf_close(&p->merging.question);
+    buf_close(&p->ages);
+    mem_free(&n->alloc, p, sizeof(*p));
+}
+
+const struct part partition_part = { .name = "partition",
+                                     .open = open,
+                                     .begin = registry_journal_read,
+                                     .end = registry_journal_stop,
+                                     .close = close,
+                                     .changed = changed,
+                                     .ours_alone = true,
+                                     .authorized = authorized,
+                                     .dropped = rebuild,
+                                     .installed = rebuild,
+                                     .sweep = each_second,
+                                     .frame = on_frame,
+                                     .measure = measure,
+                                     .health = health };

@@ -1,0 +1,106 @@
+/* partition: keeps the service registry writable while this member has no quorum, by accepting
+ * provisional writes. core/catalog/provisional.h has the logic; partition.c runs the timers and
+ * replicates entries, journal.c stores them, and merge.c commits them. */
+#pragma once
+#include "core/catalog/provisional.h"
+#include "node/registry/registry_int.h"
+
+enum {
+    PARTITION_WAIT_MS = 1000, /* wait for a quorum before a write becomes provisional */
+    PARTITION_TICK_MS = 200,
+    /* A peer's reply that takes longer than this is ignored and requested again. */
+    PARTITION_REPLY_MS = 1000,
+};
+
+/* ---- journal.c ---- */
+
+struct journal_wait {
+    struct journal_wait *next, **back;
+    uint64_t number;
+    void (*stored)(struct journal_wait *w, enum err e);
+};
+
+struct registry_journal {
+    struct job job;
+    struct node *node;
+    struct worker *worker; /* NULL until something is written */
+    struct journal_wait *waits;
+    /* The provisional_stats counters that the file reflects once the running job has finished. */
+    uint64_t newest, merges;
+    uint64_t size; /* file size; 0 makes the next job replace the file */
+    struct buf batch;
+    bool busy, failed, ended;
+    enum err err;
+    char why[256];
+};
+
+bool registry_journal_read(struct node *n); /* logs the reason and returns false on failure */
+void registry_journal_write(struct node *n);
+/* Calls w->stored once all entries so far are on disk. */
+void registry_journal_wait(struct node *n, struct journal_wait *w);
+void registry_journal_cancel_wait(struct journal_wait *w);
+void registry_journal_stop(struct node *n);
+
+/* ---- merge.c ---- */
+
+struct merging {
+    struct ticket ticket;
+    struct node *node;
+    enum { MERGE_IDLE, MERGE_AWAITS_INDEX, MERGE_AWAITS_AGES } phase;
+    struct buf question;
+    int64_t since_ms; /* when this member asked its peers how old the competing writes are */
+    uint64_t applied; /* this member's applied index when it asked its peers */
+    size_t proposals; /* proposals in flight */
+};
+
+void merge_tick(struct node *n);
+bool merge_on_peer_frame(struct node *n, uint64_t from, const struct peer_frame *f);
+
+/* ---- partition.c ---- */
+
+struct partition_peer {
+    uint64_t id;
+    uint64_t process, copied; /* the peer's process ID, and the last entry copied from it */
+    /* When this member sent the last request for the ages of writes that the peer has answered. */
+    int64_t answered_ms;
+};
+
+struct partition {
+    struct provisional *entries;
+    struct registry_journal journal;
+    struct merging merging;
+    struct partition_peer peers[RAFT_MEMBERS_MAX]; /* in the order of the cluster's members */
+    struct loop_timer timer;
+    /* Ages of registry writes that only this member knows, to send to the other members. */
+    struct buf ages;
+    uint64_t process;     /* random ID; entry numbers are valid within one process */
+    int64_t no_leader_ms; /* when this member last had no leader */
+    uint64_t good, bad;   /* recent healthy and unhealthy signals from instances */
+    unsigned sweeps;
+    bool commit_due;
+};
+
+/* True if the cluster has other members and its version supports provisional writes. */
+bool partition_allows_provisional(const struct node *n);
+bool partition_is_cut_off(const struct node *n);
+struct provisional *partition_get_entries(struct node *n);
+/* Like partition_get_entries, for operations that change the catalog. partition_publish_changes
+ * must follow. */
+struct provisional *partition_begin_change(struct node *n);
+void partition_publish_changes(struct node *n);
+bool partition_has_no_entries(const struct node *n);
+/* Returns NULL if id is this member or not a member. */
+struct partition_peer *partition_peer(struct node *n, uint64_t id);
+void partition_send(struct node *n, uint64_t id, const struct peer_frame *f);
+void partition_broadcast(struct node *n, const struct peer_frame *f);
+/* Records when a registry write that succeeded with a quorum was accepted, so that a merge can
+ * order it against provisional writes. `unchanged` is true if the write changed nothing; its age is
+ * then sent to the other members. */
+void partition_record_quorum_write(struct node *n, enum catalog_op op,
+                                   const struct catalog_key_parts *at, int64_t accepted_ms,
+                                   bool unchanged);
+void partition_on_heartbeat(struct node *n, const struct catalog_instance *i);
+/* Handles a probe's result. Returns true if it must not be sent to the leader; `i` may then be
+ * invalid. */
+bool partition_on_probe_result(struct node *n, const struct catalog_instance *i,
+                               const struct catalog_report *f);

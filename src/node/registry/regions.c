@@ -1,0 +1,336 @@
+/* Discovery across regions: the leader publishes this region's catalog once a second, and every
+ * member mirrors the catalogs of the others (core/catalog/regions.h). */
+#include "core/catalog/regions.h"
+#include "base/check.h"
+#include "core/region/table.h"
+#include "node/consul/consul_int.h"
+#include "node/replication/replication.h"
+
+enum {
+    STEP_US = 2000, /* time budget per step of loading or publishing */
+    UNSETTLED_MS = 120000,
+    WRITES_MAX = 1000, /* maximum catalog records published per second */
+    /* Round trips are rounded to this, so jitter rarely reorders regions. */
+    DISTANCE_STEP_US = 10000,
+};
+
+struct standing {
+    bool was_up, avoided;
+};
+
+struct mirror {
+    struct standing standing;
+    char name[REGION_NAME_MAX + 1];
+    struct catalog_mirror of;
+};
+
+/* A service whose records published for other regions may be out of date. */
+struct stale {
+    struct tree_node node;
+    struct span ns, service;
+    uint8_t names[];
+};
+
+struct remote {
+    struct node *node;
+    struct mirror mirrors[REGIONS_MAX];
+    struct catalog_region items[REGIONS_MAX];
+    struct catalog_regions view; /* view.n is also the number of mirrors */
+    char self[REGION_NAME_MAX + 1];
+    struct buf loading;  /* Key of the next published catalog record to load; empty when done. */
+    struct buf scanning; /* next key for a new leader to scan; empty when done */
+    struct tree stale;   /* services to publish in the next second */
+    struct tree due;     /* services to publish in this second */
+    size_t writes;       /* catalog records published in this second */
+    bool leads;
+    struct standing standing;
+    int64_t settled_ms;
+    struct arena scratch;
+    struct loop_timer timer;
+};
+
+const struct catalog_regions *discovery_remote_catalogs(const struct node *n)
+{
+    const struct remote *r = n->state.discovery->remote;
+    return r && !r->loading.len ? &r->view : NULL;
+}
+
+/* ---- publishing ---- */
+
+static int compare_stale(const void *key, const struct tree_node *node)
+{
+    const struct stale *a = key, *b = (const struct stale *)node;
+    int order = span_compare(a->ns, b->ns);
+    return order ? order : span_compare(a->service, b->service);
+}
+
+static const struct tree_type stale_type = { .compare = compare_stale };
+
+static void mark_stale(struct remote *r, struct span ns, struct span service)
+{
+    struct stale key = { .ns = ns, .service = service };
+    if (!r->leads || !ns.len || !service.len || tree_find(&r->stale, &key))
+        return;
+    struct stale *s = mem_zero(&r->node->alloc, sizeof(*s) + ns.len + service.len);
+    s->ns = span_of(memcpy(s->names, ns.data, ns.len), ns.len);
+    s->service = span_of(memcpy(s->names + ns.len, service.data, service.len), service.len);
+    tree_insert(&r->stale, s, &s->node);
+}
+
+static void free_stale(struct tree_node *node, void *alloc)
+{
+    struct stale *s = (struct stale *)node;
+    mem_free(alloc, s, sizeof(*s) + s->ns.len + s->service.len);
+}
+
+/* Publishes one service to the other regions. The service stays marked as stale until a later pass
+ * finds nothing to write, so lost writes are repeated. */
+static void publish_one(struct remote *r)
+{
+    struct node *n = r->node;
+    struct stale *s = (struct stale *)tree_remove(&r->due, tree_first(&r->due));
+    struct catalog_piece of = { r->view.self, s->ns, s->service, 0 };
+    struct kv_op *ops;
+    size_t count =
+        catalog_build_publish_ops(discovery_catalog(n), n->machine.kv, &of, &r->scratch, &ops);
+    for (size_t i = 0; i < count; i++, r->writes++) {
+        struct txn t = { .arena = &r->scratch, .ops = { ops[i] }, .n_ops = 1 };
+        if (replica_propose_txn(n, &t) != ERR_OK)
+            break;
+    }
+    if (count)
+        mark_stale(r, s->ns, s->service);
+    free_stale(&s->node, &n->alloc);
+}
+
+/* Reads the next page of keys under a prefix. The cursor is empty after the last page. */
+static struct kv_page next_page(struct remote *r, struct buf *cursor, struct span prefix,
+                                size_t limit)
+{
+    const struct kv *kv = r->node->machine.kv;
+    struct span end = kv_prefix_end(prefix, &r->scratch);
+    struct kv_page page;
+    CHECK(kv_page(kv, buf_all(cursor), end, kv_revision(kv), limit, &r->scratch, &page) == ERR_OK);
+    buf_reset(cursor);
+    buf_span(cursor, page.over ? SPAN_NONE : page.next);
+    return page;
+}
+
+/* A new leader checks every published service, and then every registered one. */
+static void scan_some(struct remote *r)
+{
+    bool pieces = span_starts(buf_all(&r->scanning), SPAN(CATALOG_PIECES));
+    struct span prefix = pieces ? SPAN(CATALOG_PIECES) : SPAN(CATALOG_SERVICES);
+    struct kv_page page = next_page(r, &r->scanning, prefix, DISCOVERY_STEP);
+    for (size_t i = 0; i < page.n; i++) {
+        struct span key = kv_key(page.items[i]);
+        struct catalog_piece piece;
+        struct catalog_key_parts place;
+        if (catalog_piece_key_read(key, &piece) && span_equal(piece.region, r->view.self))
+            mark_stale(r, piece.ns, piece.service);
+        else if (catalog_key_read(key, CATALOG_SERVICES, &place))
+            mark_stale(r, place.ns, place.service);
+    }
+    if (pieces && page.over)
+        buf_text(&r->scanning, CATALOG_SERVICES);
+}
+
+/* ---- mirroring ---- */
+
+static void apply_piece(struct remote *r, const struct kv_version *before,
+                        const struct kv_version *now)
+{
+    struct catalog_piece p;
+    if (!catalog_piece_key_read(kv_key(now), &p))
+        return;
+    if (span_equal(p.region, r->view.self))
+        mark_stale(r, p.ns, p.service);
+    for (size_t i = 0; i < r->view.n; i++) {
+        struct catalog_mirror *m = &r->mirrors[i].of;
+        if (!span_is(p.region, r->mirrors[i].name))
+            continue;
+        catalog_mirror_apply_change(m, &p, before ? kv_value(before) : SPAN_NONE, kv_value(now),
+                                    now->mod_revision, &r->scratch);
+        service_feeds_mark_changed(r->node, m->catalog);
+        consul_wake_affected_queries(r->node, m->catalog);
+    }
+}
+
+static void load_some(struct remote *r)
+{
+    struct kv_page page = next_page(r, &r->loading, SPAN(CATALOG_PIECES), 1);
+    if (page.n)
+        apply_piece(r, NULL, page.items[0]);
+    if (page.over)
+        service_feeds_mark_all_changed(r->node);
+}
+
+static void run_step(void *context)
+{
+    struct remote *r = context;
+    struct node *n = r->node;
+    loop_spend(n->loop, STEP_US);
+    do {
+        if (r->loading.len)
+            load_some(r);
+        else if (r->scanning.len)
+            scan_some(r);
+        else if (r->due.root && r->writes < WRITES_MAX && replica_is_established_leader(n) &&
+                 discovery_catalog(n))
+            publish_one(r);
+        else
+            return;
+        arena_reset(&r->scratch);
+    } while (loop_left(n->loop));
+    loop_timer_set(n->loop, &r->timer, loop_now_ms(n->loop) + 1);
+}
+
+/* True if, in this member's view, a region should get no traffic. */
+static bool update_avoided(struct remote *r, enum region_health health, struct standing *s)
+{
+    int64_t now = loop_now_ms(r->node->loop);
+    bool up = health <= REGION_IS_DEGRADED, before = s->avoided;
+    s->avoided = !up;
+    if (s->was_up && s->avoided != before)
+        r->settled_ms = now + UNSETTLED_MS;
+    s->was_up = s->was_up || up;
+    r->view.unsettled = now < r->settled_ms;
+    return s->avoided;
+}
+
+/* Sorts the view: reachable regions first, and among them the nearest first. */
+static void rank(struct remote *r)
+{
+    struct catalog_region items[REGIONS_MAX];
+    int64_t distances[REGIONS_MAX];
+    bool moved = false;
+    enum region_health own = region_health_status(r->node, r->view.self).health;
+    r->view.avoided = update_avoided(r, own, &r->standing);
+    r->view.degraded = own == REGION_IS_DEGRADED;
+    for (size_t i = 0; i < r->view.n; i++) {
+        struct span name = span_text(r->mirrors[i].name);
+        enum region_health health = region_health_status(r->node, name).health;
+        int64_t age = region_silent_ms(r->node, name);
+        int64_t distance =
+            age > CATALOG_AWAY_MS ? age : region_round_trip_us(r->node, name) / DISTANCE_STEP_US;
+        size_t at = i;
+        for (; at > 0 && distances[at - 1] > distance; at--) {
+            items[at] = items[at - 1];
+            distances[at] = distances[at - 1];
+        }
+        items[at] = (struct catalog_region){ name, r->mirrors[i].of.catalog, age,
+                                             update_avoided(r, health, &r->mirrors[i].standing),
+                                             health == REGION_IS_DEGRADED };
+        distances[at] = distance;
+    }
+    for (size_t i = 0; i < r->view.n; i++) {
+        moved = moved || r->items[i].catalog != items[i].catalog;
+        r->items[i] = items[i];
+    }
+    if (moved)
+        service_feeds_mark_all_changed(r->node);
+}
+
+/* ---- lifecycle ---- */
+
+static void close_mirrors(struct node *n)
+{
+    struct remote *r = n->state.discovery->remote;
+    if (!r)
+        return;
+    loop_timer_clear(n->loop, &r->timer);
+    for (size_t i = 0; i < r->view.n; i++)
+        catalog_mirror_close(&r->mirrors[i].of);
+    tree_walk(&r->stale, free_stale, &n->alloc);
+    tree_walk(&r->due, free_stale, &n->alloc);
+    buf_close(&r->loading);
+    buf_close(&r->scanning);
+    arena_close(&r->scratch);
+    mem_free(&n->alloc, r, sizeof(*r));
+    n->state.discovery->remote = NULL;
+}
+
+static void open_mirrors(struct node *n, const struct region_table *t, struct span self)
+{
+    struct remote *r = n->state.discovery->remote = mem_zero(&n->alloc, sizeof(*r));
+    r->node = n;
+    r->view.self = span_of(memcpy(r->self, self.data, self.len), self.len);
+    r->view.items = r->items;
+    r->stale.type = r->due.type = &stale_type;
+    r->timer = (struct loop_timer){ .callback = run_step, .context = r };
+    arena_open(&r->scratch, &n->alloc);
+    buf_open(&r->scanning, &n->alloc);
+    buf_open(&r->loading, &n->alloc);
+    buf_text(&r->loading, CATALOG_PIECES);
+    for (size_t i = 0; i < t->n_regions; i++) {
+        if (span_equal(t->regions[i].name, self))
+            continue;
+        struct mirror *m = &r->mirrors[r->view.n++];
+        memcpy(m->name, t->regions[i].name.data, t->regions[i].name.len);
+        catalog_mirror_open(&m->of, &n->state.discovery->alloc);
+    }
+}
+
+static bool has_regions_of(const struct remote *r, const struct region_table *t)
+{
+    bool same = t->n_regions == r->view.n + 1;
+    for (size_t i = 0; same && i < r->view.n; i++)
+        same = region_find(t, span_text(r->mirrors[i].name)) >= 0;
+    return same;
+}
+
+static void tick(struct node *n)
+{
+    struct discovery *d = n->state.discovery;
+    const struct region_table *t = d->state ? regions_current_table(n->machine.regions) : NULL;
+    if (!t || region_find(t, regions_own_name(n->machine.regions)) < 0) {
+        close_mirrors(n);
+        return;
+    }
+    if (d->remote && !has_regions_of(d->remote, t))
+        close_mirrors(n);
+    if (!d->remote)
+        open_mirrors(n, t, regions_own_name(n->machine.regions));
+    struct remote *r = d->remote;
+    rank(r);
+    if (r->leads != replica_is_established_leader(n)) {
+        r->leads = !r->leads;
+        buf_reset(&r->scanning);
+        buf_text(&r->scanning, r->leads ? CATALOG_PIECES : "");
+    }
+    if (!r->due.root) {
+        r->due = r->stale;
+        r->stale.root = NULL;
+    }
+    r->writes = 0;
+    loop_timer_set(n->loop, &r->timer, loop_now_ms(n->loop));
+}
+
+static void mark_touched(struct node *n)
+{
+    struct remote *r = n->state.discovery->remote;
+    const struct catalog_touch *touched;
+    if (!r)
+        return;
+    size_t count = catalog_get_changed_queries(n->state.discovery->catalog, &touched);
+    for (size_t i = 0; i < count; i++)
+        mark_stale(r, touched[i].ns, touched[i].service);
+}
+
+static void changed(struct node *n, const struct machine_done *d)
+{
+    struct remote *r = n->state.discovery->remote;
+    mark_touched(n);
+    for (size_t i = 0; r && i < d->n_own; i++) {
+        apply_piece(r, d->own[i].replaced, d->own[i].now);
+        arena_reset(&r->scratch);
+    }
+}
+
+const struct part remote_catalogs_part = { .name = "remote catalogs",
+                                           .end = close_mirrors,
+                                           .dropped = close_mirrors,
+                                           .changed = changed,
+                                           .catalog = mark_touched,
+                                           .ours_alone = true,
+                                           .sweep = tick };

@@ -1,0 +1,106 @@
+/* A small LRU cache of encoded and compressed discovery responses. */
+#include "node/registry/response_cache.h"
+#include <zlib.h>
+#include "base/check.h"
+
+static size_t size_of(const struct share *s)
+{
+    return s->question.cap + s->body.cap + s->zipped.cap;
+}
+
+static void clear_entry(struct shares *all, struct share *s)
+{
+    all->bytes -= size_of(s);
+    if (s->question.alloc) {
+        buf_close(&s->question);
+        buf_close(&s->body);
+        buf_close(&s->zipped);
+    }
+    *s = (struct share){ .used = 0 };
+}
+
+void response_cache_clear(struct shares *all)
+{
+    for (size_t i = 0; i < CACHED_RESPONSES_MAX; i++)
+        clear_entry(all, &all->items[i]);
+    CHECK(all->bytes == 0);
+}
+
+/* Returns the entry for a key, evicting the least recently used entry if the key is not cached. */
+static struct share *find_or_evict(struct shares *all, struct alloc *alloc, struct span question)
+{
+    struct share *oldest = &all->items[0];
+    for (size_t i = 0; i < CACHED_RESPONSES_MAX; i++) {
+        struct share *s = &all->items[i];
+        if (s->used && span_equal(buf_all(&s->question), question))
+            return s;
+        if (s->used < oldest->used)
+            oldest = s;
+    }
+    clear_entry(all, oldest);
+    buf_open(&oldest->question, alloc);
+    buf_open(&oldest->body, alloc);
+    buf_open(&oldest->zipped, alloc);
+    buf_span(&oldest->question, question);
+    all->bytes += size_of(oldest);
+    return oldest;
+}
+
+struct share *response_cache_acquire(struct shares *all, struct alloc *alloc, struct span question,
+                                     const uint64_t state[2], bool *old)
+{
+    if (all->bytes > RESPONSE_CACHE_BYTES)
+        response_cache_clear(all);
+    struct share *s = find_or_evict(all, alloc, question);
+    all->bytes -= size_of(s);
+    *old = !s->used || s->state[0] != state[0] || s->state[1] != state[1];
+    if (*old) {
+        buf_reset(&s->body);
+        buf_reset(&s->zipped);
+    }
+    s->state[0] = state[0];
+    s->state[1] = state[1];
+    s->used = ++all->used;
+    return s;
+}
+
+void response_cache_abandon(struct shares *all, struct share *s)
+{
+    all->bytes += size_of(s);
+    clear_entry(all, s);
+}
+
+static voidpf zlib_alloc(voidpf context, uInt items, uInt size)
+{
+    return mem_sized_alloc(context, (size_t)items * size);
+}
+
+static void zlib_free(voidpf context, voidpf address)
+{
+    mem_sized_free(context, address);
+}
+
+/* Compresses to gzip format. The fastest level is a tenth larger than the best, and ten times as
+ * fast. */
+static void zip(struct alloc *alloc, struct span in, struct buf *out)
+{
+    z_stream z = { .zalloc = zlib_alloc, .zfree = zlib_free, .opaque = alloc };
+    CHECK(deflateInit2(&z, Z_BEST_SPEED, Z_DEFLATED, 15 + 16, 8, Z_DEFAULT_STRATEGY) == Z_OK);
+    size_t room = deflateBound(&z, in.len);
+    z.next_in = (Bytef *)(uintptr_t)in.data;
+    z.avail_in = (uInt)in.len;
+    z.next_out = buf_room(out, room);
+    z.avail_out = (uInt)room;
+    CHECK(deflate(&z, Z_FINISH) == Z_STREAM_END);
+    out->len += room - z.avail_out;
+    deflateEnd(&z);
+}
+
+bool response_cache_commit(struct shares *all, struct share *s, bool zips)
+{
+    bool zipped = zips && s->body.len >= GZIP_BYTES_MIN && s->body.len <= GZIP_BYTES_MAX;
+    if (zipped && !s->zipped.len)
+        zip(s->body.alloc, buf_all(&s->body), &s->zipped);
+    all->bytes += size_of(s);
+    return zipped;
+}

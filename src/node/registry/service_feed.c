@@ -1,0 +1,363 @@
+/* Subscriptions to services (/v1/subscribe, topic services).
+ *
+ * All subscribers of a service share a feed, which remembers what was last sent. A catalog change
+ * marks the affected feeds as due. At the end of the loop iteration each due feed is compared with
+ * the catalog, and the difference is encoded once for all subscribers. A subscriber whose queue is
+ * full gets the whole service again once it has drained. */
+#include "base/check.h"
+#include "base/hash.h"
+#include "core/mesh/mesh.h"
+#include "node/registry/registry_int.h"
+#include "node/streams/subscription_int.h"
+
+enum { FEED_BUDGET_US = 4000 };
+
+struct push_feed {
+    struct feed *of;
+    struct push_stream *stream;
+    /* next and prev link the subscribers of one service; sibling links the subscriptions of one
+     * client stream. */
+    struct push_feed *next, *prev, *sibling;
+    int64_t id;
+    bool behind;
+};
+
+struct feed {
+    struct feed *alike, *next_due; /* alike: next feed with the same hash */
+    uint64_t hash;
+    struct span ns, service; /* escaped as in keys */
+    struct service_topic topic;
+    /* `memory` holds the copy of the service that was last sent to subscribers. */
+    struct arena names, memory;
+    struct service_told told;
+    struct push_feed *first;
+    size_t n;
+    bool due, retell;
+};
+
+static struct service_feeds *feeds_of(struct node *n)
+{
+    return &n->state.discovery->feeds;
+}
+
+static const struct service_topic *topic_of(struct node *n, struct feed *f)
+{
+    f->topic.regions = discovery_remote_catalogs(n);
+    return &f->topic;
+}
+
+/* ---- sending ---- */
+
+static void send_update(struct push_feed *u, struct span tail)
+{
+    struct push_stream *s = u->stream;
+    struct buf *b = push_get_message_buffer(s);
+    u->behind = !push_has_queue_space(s);
+    if (u->behind)
+        return;
+    rest_push_head(PUSH_SERVICES, u->id, b);
+    push_send_message(s, PUSH_SERVICES, 0, buf_all(b), tail);
+}
+
+static void encode_mesh_settings(struct node *n, struct push_feed *u, struct buf *out)
+{
+    struct mesh_name name = { u->of->ns, u->of->service };
+    if (!mesh_is_valid_name(name.ns) || !mesh_is_valid_name(name.service))
+        return;
+    struct push_range rules = { .key =
+                                    mesh_format_name(MESH_CONFIGS MESH_CALLERS, name, &n->turn) };
+    n->parts.doors->mesh_append_service_settings(
+        n, &name, push_check_read_permission(u->stream, &rules, 1) == ERR_OK, out);
+}
+
+/* Sends the whole service to one subscriber. The feed's last-sent state stays unchanged for the
+ * others. */
+static void send_full_state(struct node *n, struct push_feed *u)
+{
+    struct service_told now;
+    struct buf b;
+    buf_open(&b, &n->alloc);
+    encode_mesh_settings(n, u, &b);
+    rest_push_service(discovery_catalog(n), topic_of(n, u->of), kv_revision(n->machine.kv), NULL,
+                      &n->turn, &n->turn, &now, &b);
+    send_update(u, buf_all(&b));
+    buf_close(&b);
+}
+
+static void refresh_feed(struct node *n, struct feed *f)
+{
+    struct service_told now;
+    struct arena memory;
+    struct buf b;
+    buf_open(&b, &n->alloc);
+    arena_open_small(&memory, &n->alloc);
+    if (rest_push_service(discovery_catalog(n), topic_of(n, f), kv_revision(n->machine.kv),
+                          &f->told, &n->turn, &memory, &now, &b))
+        for (struct push_feed *u = f->first; u; u = u->next)
+            if (!u->behind)
+                send_update(u, buf_all(&b));
+    for (struct push_feed *u = f->retell ? f->first : NULL; u; u = u->next)
+        send_full_state(n, u);
+    f->retell = false;
+    arena_close(&f->memory);
+    f->memory = memory;
+    f->told = now;
+    buf_close(&b);
+}
+
+bool service_feeds_send_updates(struct node *n)
+{
+    struct service_feeds *all = feeds_of(n);
+    int64_t began_us = loop_clock_us();
+    if (!discovery_catalog(n))
+        return false;
+    while (all->due && loop_clock_us() - began_us < FEED_BUDGET_US) {
+        struct feed *f = all->due;
+        all->due = f->next_due;
+        f->due = false;
+        refresh_feed(n, f);
+    }
+    return all->due != NULL;
+}
+
+/* ---- changes ---- */
+
+static void set_due(struct service_feeds *all, struct feed *f)
+{
+    if (f->due)
+        return;
+    f->due = true;
+    f->next_due = all->due;
+    all->due = f;
+}
+
+static uint64_t hash_of(struct span ns, struct span service)
+{
+    return hash_bytes(service, hash_bytes(ns, 1));
+}
+
+static struct feed *find_feed(struct node *n, struct span ns, struct span service)
+{
+    struct feed *f = map_get(&feeds_of(n)->by_name, hash_of(ns, service));
+    while (f && (!span_equal(f->ns, ns) || !span_equal(f->service, service)))
+        f = f->alike;
+    return f;
+}
+
+void service_feeds_on_catalog_changed(struct node *n)
+{
+    service_feeds_mark_changed(n, discovery_catalog(n));
+}
+
+void service_feeds_mark_changed(struct node *n, const struct catalog *c)
+{
+    const struct catalog_touch *touched;
+    if (!feeds_of(n)->by_name.n || !c)
+        return;
+    size_t count = catalog_get_changed_queries(c, &touched);
+    for (size_t i = 0; i < count; i++) {
+        struct feed *f =
+            touched[i].service.len ? find_feed(n, touched[i].ns, touched[i].service) : NULL;
+        struct feed *all = find_feed(n, touched[i].ns, SPAN_NONE);
+        if (f)
+            set_due(feeds_of(n), f);
+        if (all)
+            set_due(feeds_of(n), all);
+    }
+}
+
+void service_feeds_mark_all_changed(struct node *n)
+{
+    const struct map *m = &feeds_of(n)->by_name;
+    for (size_t i = 0; i < m->cap; i++)
+        for (struct feed *f = m->slots[i].value; f; f = f->alike)
+            set_due(feeds_of(n), f);
+}
+
+void discovery_resend_services(struct node *n, struct span ns, struct span service)
+{
+    const struct map *m = &feeds_of(n)->by_name;
+    for (size_t i = 0; i < m->cap; i++)
+        for (struct feed *f = m->slots[i].value; f; f = f->alike) {
+            if (!f->service.len || !mesh_pattern_matches(ns, f->ns) ||
+                !mesh_pattern_matches(service, f->service))
+                continue;
+            f->retell = true;
+            set_due(feeds_of(n), f);
+        }
+}
+
+/* Resends the whole service to subscribers that fell behind and have drained their queue. */
+void service_feeds_tick(struct node *n)
+{
+    const struct map *m = &feeds_of(n)->by_name;
+    for (size_t i = 0; i < m->cap && discovery_catalog(n); i++)
+        for (struct feed *f = m->slots[i].value; f; f = f->alike)
+            for (struct push_feed *u = f->first; u; u = u->next)
+                if (u->behind && push_has_queue_space(u->stream))
+                    send_full_state(n, u);
+}
+
+/* ---- subscriptions ---- */
+
+static struct feed *feed_of(struct node *n, const struct push_message *m)
+{
+    struct span ns = catalog_escape_name(m->ns, &n->turn);
+    struct span service = catalog_escape_name(m->service, &n->turn);
+    struct feed *f = find_feed(n, ns, service);
+    struct map *all = &feeds_of(n)->by_name;
+    struct buf b;
+    if (f)
+        return f;
+    f = mem_zero(&n->alloc, sizeof(*f));
+    arena_open_small(&f->names, &n->alloc);
+    arena_open_small(&f->memory, &n->alloc);
+    f->hash = hash_of(ns, service);
+    f->ns = arena_copy(&f->names, ns);
+    f->service = arena_copy(&f->names, service);
+    f->topic = (struct service_topic){ arena_copy(&f->names, m->ns),
+                                       arena_copy(&f->names, m->service), NULL };
+    f->alike = map_get(all, f->hash);
+    map_set(all, f->hash, f);
+    buf_open(&b, &n->alloc); /* the current state is the baseline for later differences */
+    rest_push_service(discovery_catalog(n), topic_of(n, f), 0, NULL, &n->turn, &f->memory, &f->told,
+                      &b);
+    buf_close(&b);
+    return f;
+}
+
+static void feed_close(struct node *n, struct feed *f)
+{
+    struct service_feeds *all = feeds_of(n);
+    struct feed *first = map_get(&all->by_name, f->hash), **at = &first;
+    while (*at != f)
+        at = &(*at)->alike;
+    *at = f->alike;
+    if (first)
+        map_set(&all->by_name, f->hash, first);
+    else
+        map_remove(&all->by_name, f->hash);
+    for (at = &all->due; f->due && *at != f;)
+        at = &(*at)->next_due;
+    if (f->due)
+        *at = f->next_due;
+    arena_close(&f->names);
+    arena_close(&f->memory);
+    mem_free(&n->alloc, f, sizeof(*f));
+}
+
+static enum err permitted(struct push_stream *s, struct span ns, struct span service)
+{
+    struct arena *turn = &s->call->node->turn;
+    struct push_range r;
+    r.key = catalog_build_key(CATALOG_SERVICES, ns, service, SPAN_NONE, SPAN_NONE, turn);
+    r.key.len -= service.len ? 1 : 2; /* drops the slashes after the empty components */
+    r.end = kv_prefix_end(r.key, turn);
+    return push_check_read_permission(s, &r, 1);
+}
+
+static void subscribe(struct push_stream *s, const struct push_message *m)
+{
+    struct node *n = s->call->node;
+    enum err e = permitted(s, catalog_escape_name(m->ns, &n->turn),
+                           catalog_escape_name(m->service, &n->turn));
+    if (e != ERR_OK) {
+        n->metrics.watch_denied++;
+        push_send_error(s, PUSH_DENIED, &m->id, e, NULL);
+        return;
+    }
+    if (!discovery_catalog(n)) {
+        push_send_error(s, PUSH_ERROR, &m->id, ERR_UNHEALTHY, NULL);
+        return;
+    }
+    struct push_feed *u = mem_zero(&n->alloc, sizeof(*u));
+    struct feed *f = feed_of(n, m);
+    *u = (struct push_feed){
+        .of = f, .stream = s, .next = f->first, .sibling = s->feeds, .id = m->id
+    };
+    if (f->first)
+        f->first->prev = u;
+    f->first = u;
+    s->feeds = u;
+    s->n++;
+    push_send_notice(s, PUSH_SUBSCRIBED, &u->id, kv_revision(n->machine.kv));
+    if (f->due)
+        refresh_feed(n, f); /* otherwise the pending change would be sent twice */
+    send_full_state(n, u);
+}
+
+static void drop_subscription(struct push_feed *u)
+{
+    struct push_stream *s = u->stream;
+    struct node *n = s->call->node;
+    struct push_feed **at = &s->feeds;
+    while (*at != u)
+        at = &(*at)->sibling;
+    *at = u->sibling;
+    *(u->prev ? &u->prev->next : &u->of->first) = u->next;
+    if (u->next)
+        u->next->prev = u->prev;
+    if (!u->of->first)
+        feed_close(n, u->of);
+    s->n--;
+    mem_free(&n->alloc, u, sizeof(*u));
+}
+
+static struct push_feed *find(const struct push_stream *s, int64_t id)
+{
+    struct push_feed *u = s->feeds;
+    while (u && u->id != id)
+        u = u->sibling;
+    return u;
+}
+
+static bool has(const struct push_stream *s, int64_t id)
+{
+    return find(s, id) != NULL;
+}
+
+static bool unsubscribe(struct push_stream *s, int64_t id)
+{
+    struct push_feed *u = find(s, id);
+    if (u)
+        drop_subscription(u);
+    return u != NULL;
+}
+
+static void drop_all(struct push_stream *s)
+{
+    while (s->feeds)
+        drop_subscription(s->feeds);
+}
+
+static void reauthorize(struct push_stream *s)
+{
+    for (struct push_feed *u = s->feeds, *next; u; u = next) {
+        int64_t id = u->id;
+        next = u->sibling;
+        enum err e = permitted(s, u->of->ns, u->of->service);
+        if (e == ERR_OK)
+            continue;
+        s->call->node->metrics.watch_denied++;
+        drop_subscription(u);
+        push_send_error(s, PUSH_DENIED, &id, e, NULL);
+    }
+}
+
+static const struct push_topic_ops topic = { .subscribe = subscribe,
+                                             .has = has,
+                                             .unsubscribe = unsubscribe,
+                                             .drop_all = drop_all,
+                                             .judge = reauthorize };
+
+void service_feeds_open(struct node *n)
+{
+    map_open(&feeds_of(n)->by_name, &n->alloc);
+    n->state.streams->subscriptions->services = &topic;
+}
+
+void service_feeds_close(struct node *n)
+{
+    CHECK(!feeds_of(n)->by_name.n);
+    map_close(&feeds_of(n)->by_name);
+}

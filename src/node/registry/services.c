@@ -1,0 +1,298 @@
+/* The REST API of the service registry: performs the lookups and writes that api/rest parses and
+ * encodes. */
+#include "api/rest/rest.h"
+#include "base/check.h"
+#include "node/registry/access.h"
+#include "node/registry/partition.h"
+
+/* The state of one REST request for services. Allocated in the call's arena. */
+struct services_request {
+    struct call_request request;
+    struct call_resource resource;
+};
+
+/* ---- reading ---- */
+
+static bool may_read(void *request, struct span ns, struct span service)
+{
+    return discovery_authorize_read(request, ns, service);
+}
+
+static size_t host_bytes(const struct catalog_list *list)
+{
+    size_t bytes = 0;
+    for (uint32_t i = 0; i < list->n; i++) {
+        const struct catalog_instance *host = list->items[i]->agent->itself;
+        if (!host)
+            continue;
+        bytes += host->record->value_size;
+        bytes += host->health ? host->health->value_size : 0;
+        bytes += host->maintenance ? host->maintenance->value_size : 0;
+    }
+    return bytes;
+}
+
+/* Reserves memory for an "explain" response before it is built. That response repeats a host's
+ * checks for each of its instances, so it can be far larger than the stored data. */
+static enum err charge_explanation(struct call *call, const struct catalog *c)
+{
+    const struct service_ask *a = call->rest->service;
+    const struct catalog_service *s =
+        a->verb == SERVICE_EXPLAIN ? catalog_service(c, a->ns, a->name) : NULL;
+    return s ? call_charge(call, host_bytes(&s->instances) + host_bytes(&s->hidden)) : ERR_OK;
+}
+
+static void respond_from_catalog(struct call_request *request)
+{
+    struct call *call = request->call;
+    struct service_view view = { .catalog = discovery_catalog(call->node),
+                                 .may_read = may_read,
+                                 .regions = discovery_remote_catalogs(call->node),
+                                 .context = request };
+    struct http_answer a;
+    if (!view.catalog) {
+        call_refuse_http(call, ERR_UNHEALTHY, "the list of services is being read");
+        return;
+    }
+    enum err e = charge_explanation(call, view.catalog);
+    if (e != ERR_OK) {
+        call_refuse_http(call, e, NULL);
+        return;
+    }
+    rest_services(call->rest->service, &view, &call->arena, &a);
+    call->tells_age = request->consistency != CALL_STRICT;
+    call_answer_http(call, &a);
+}
+
+/* ---- writing ---- */
+
+static void refuse_write(struct call *call, enum err e)
+{
+    const char *detail = NULL;
+    if (e == ERR_INSTANCE_NOT_FOUND || e == ERR_CHECK_NOT_FOUND)
+        detail = call->rest->service->verb == SERVICE_HEARTBEAT
+                     ? "no instance with this ID waits for a heartbeat: register it again"
+                     : "no instance is registered with this ID";
+    call_refuse_http(call, e, detail);
+}
+
+static void on_written(struct call *call, enum err e)
+{
+    struct http_answer a = { .status = 204 };
+    if (e != ERR_OK)
+        refuse_write(call, e);
+    else
+        call_answer_http(call, &a);
+}
+
+static void on_registered(struct call *call, enum err e)
+{
+    const struct service_ask *s = call->rest->service;
+    struct http_answer a;
+    if (e != ERR_OK && (e != ERR_CHECK_NOT_FOUND || s->check.ttl_ms)) {
+        refuse_write(call, e);
+        return;
+    }
+    rest_service_registered(s, &call->arena, &a);
+    call_answer_http(call, &a);
+}
+
+/* A registration keeps earlier check results and any checks that it omits. This second write
+ * therefore sets the TTL check to passing, or removes it if the new registration has no TTL. */
+static void reset_ttl_check(struct call *call, enum err e)
+{
+    const struct service_ask *s = call->rest->service;
+    struct catalog_write ask = { .op =
+                                     s->check.ttl_ms ? CATALOG_CHECK_UPDATE : CATALOG_CHECK_REMOVE,
+                                 .ns = s->ns,
+                                 .agent = s->agent,
+                                 .check_id = s->check.id,
+                                 .status = CATALOG_PASSING };
+    if (e != ERR_OK)
+        refuse_write(call, e);
+    else
+        discovery_write_registry(call, &ask, on_registered);
+}
+
+/* Returns the ID of the instance's TTL check. Consul clients choose their own check IDs. */
+static struct span heartbeat_of(struct call *call)
+{
+    const struct service_ask *s = call->rest->service;
+    const struct catalog *c = discovery_catalog(call->node);
+    const struct catalog_agent *agent = c ? catalog_agent(c, s->ns, s->agent) : NULL;
+    const struct catalog_instance *i = agent ? catalog_instance(agent, s->id) : NULL;
+    struct catalog_record r;
+    struct buf b;
+    if (i && i->ttls && !i->plain) {
+        catalog_read_instance(i, &call->arena, &r);
+        return arena_copy(&call->arena, r.checks[__builtin_ctz(i->ttls)].id);
+    }
+    buf_open(&b, &call->node->alloc);
+    buf_text(&b, "service:");
+    buf_span(&b, s->id);
+    struct span id = arena_copy(&call->arena, buf_all(&b));
+    buf_close(&b);
+    return id;
+}
+
+/* True if a registration may drop the checks that it does not name. That is not allowed in
+ * maintenance mode, because it would end the maintenance. */
+static bool may_replace_checks(struct call *call)
+{
+    const struct service_ask *s = call->rest->service;
+    const struct catalog *c = discovery_catalog(call->node);
+    const struct catalog_agent *agent = c ? catalog_agent(c, s->ns, s->agent) : NULL;
+    const struct catalog_instance *i = agent ? catalog_instance(agent, s->id) : NULL;
+    struct span reason;
+    return i && !catalog_in_maintenance(i, &call->arena, &reason);
+}
+
+static void write_begin(struct call_request *request)
+{
+    struct call *call = request->call;
+    static const enum catalog_op ops[] = { [SERVICE_REGISTER] = CATALOG_REGISTER,
+                                           [SERVICE_HEARTBEAT] = CATALOG_CHECK_UPDATE,
+                                           [SERVICE_DEREGISTER] = CATALOG_DEREGISTER,
+                                           [SERVICE_MAINTAIN] = CATALOG_MAINTAIN };
+    const struct service_ask *s = call->rest->service;
+    struct catalog_write ask = { .op = ops[s->verb],
+                                 .ns = s->ns,
+                                 .agent = s->agent,
+                                 .id = s->id,
+                                 .service = s->name,
+                                 .record = &s->record,
+                                 .on = s->on,
+                                 .status = s->status,
+                                 .text = s->text };
+    if (s->verb == SERVICE_REGISTER)
+        ask.replace = may_replace_checks(call);
+    if (s->verb == SERVICE_HEARTBEAT)
+        ask.check_id = heartbeat_of(call);
+    discovery_write_registry(call, &ask,
+                             s->verb == SERVICE_REGISTER ? reset_ttl_check : on_written);
+}
+
+/* ---- calls ---- */
+
+static void refused(struct call_request *request, enum err e)
+{
+    call_refuse_http(request->call, e, NULL);
+}
+
+static const struct call_ops read_ops = { .run = respond_from_catalog, .refused = refused };
+static const struct call_ops write_ops = { .run = write_begin, .refused = refused };
+
+/* Completes a registration with the caller's address. Returns why it is invalid, or NULL. */
+static const char *complete_registration(struct call *call, struct service_ask *s)
+{
+    const char *why = rest_service_from(s, discovery_caller_host(call, &call->http), &call->arena);
+    return why ? why : check_validate_all(call->node, &s->record);
+}
+
+/* Handles a REST request for services. A write is authorized before its instance is looked up, so a
+ * refusal does not reveal whether the instance exists. discovery_write_registry applies the rate
+ * limits and, for a heartbeat, waits for the read index. */
+static void handle_request(struct call *call)
+{
+    struct service_ask *s = call->rest->service;
+    struct services_request *x = ARENA_NEW(&call->arena, struct services_request);
+    const char *why = s->verb == SERVICE_REGISTER ? complete_registration(call, s) : NULL;
+    if (why) {
+        call_refuse_http(call, ERR_BAD_REQUEST, why);
+        return;
+    }
+    x->request = (struct call_request){ .resources = &x->resource, .n_resources = 1 };
+    if (s->verb < SERVICE_NAMES) {
+        x->resource = discovery_instance_resource(s->ns, s->name, s->agent, s->id, &call->arena);
+        x->request.ops = &write_ops;
+        x->request.writes = x->request.unmetered = true;
+        x->request.consistency =
+            s->verb == SERVICE_HEARTBEAT ? CALL_LOCAL : discovery_write_consistency(call->node);
+    } else {
+        x->resource = discovery_lookup_resource(s->ns, s->name, &call->arena);
+        x->request.ops = &read_ops;
+        x->request.consistency = s->linearizable ? CALL_STRICT : CALL_AVAILABLE;
+    }
+    call_submit(call, &x->request);
+}
+
+/* ---- instance counts, gathered in steps and therefore slightly stale ---- */
+
+enum { SERVICES_COUNT_STEP = 50000 }; /* instances per second, which takes about 2 ms */
+
+static void count_one(void *context, const struct catalog_instance *i)
+{
+    struct service_counts *c = context;
+    /* Skips entries that describe a cluster member or a host rather than a service instance. */
+    if (!i->record || !i->service)
+        return;
+    if (i->hidden)
+        c->hidden++;
+    else
+        c->by_status[catalog_instance_status(i)]++;
+    c->held[i->held]++;
+}
+
+static void count(struct node *n)
+{
+    struct discovery *d = n->state.discovery;
+    const struct catalog *c = discovery_catalog(n);
+    if (!c ||
+        catalog_visit_instances(c, &d->counted_to, SERVICES_COUNT_STEP, count_one, &d->counting))
+        return;
+    d->counted = d->counting;
+    d->counting = (struct service_counts){ .hidden = 0 };
+    buf_reset(&d->counted_to);
+}
+
+static void measure(struct node *n, struct gauges *g)
+{
+    const struct service_counts *c = &n->state.discovery->counted;
+    for (int i = 0; i < CATALOG_STATUSES; i++)
+        g->instances += c->by_status[i];
+    g->instances_warning = c->by_status[CATALOG_WARNING];
+    g->instances_critical = c->by_status[CATALOG_CRITICAL];
+    g->instances_maintenance = c->by_status[CATALOG_MAINTENANCE];
+    g->instances_hidden = c->hidden;
+    g->instances_unconfirmed = c->held[CATALOG_UNCONFIRMED];
+    g->instances_damped = c->held[CATALOG_DAMPED];
+}
+
+static void tick(struct node *n)
+{
+    service_feeds_tick(n);
+    count(n);
+}
+
+static void close(struct node *n)
+{
+    service_feeds_close(n);
+    buf_close(&n->state.discovery->counted_to);
+}
+
+static bool open(struct node *n)
+{
+    buf_open(&n->state.discovery->counted_to, &n->alloc);
+    service_feeds_open(n);
+    return true;
+}
+
+static void changed(struct node *n, const struct machine_done *d)
+{
+    (void)d;
+    service_feeds_on_catalog_changed(n);
+}
+
+const struct part services_part = { .name = "services",
+                                    .open = open,
+                                    .close = close,
+                                    .changed = changed,
+                                    .ours_alone = true,
+                                    .catalog = service_feeds_on_catalog_changed,
+                                    .installed = service_feeds_mark_all_changed,
+                                    .turn = service_feeds_send_updates,
+                                    .sweep = tick,
+                                    .measure = measure,
+                                    .rest_kind = REST_SERVICES,
+                                    .rest = handle_request,
+                                    .plans = services_plan_txn_changes };

@@ -1,0 +1,142 @@
+/* Plans the service changes of a /v1/txn transaction against the current state. If that state
+ * changes first, the transaction fails and is planned again. */
+#include "api/rest/rest.h"
+#include "base/check.h"
+#include "node/registry/access.h"
+#include "node/registry/registry_int.h"
+
+static void set_error(struct service_change *x, enum err e, const char *detail)
+{
+    x->err = e;
+    x->detail = detail ? detail : err_text(e);
+}
+
+/* Completes a registration with the caller's host and validates it. Returns the error text, or
+ * NULL. */
+static const char *complete_registration(struct call *call, struct service_ask *s)
+{
+    const char *why = NULL;
+    if (s->verb == SERVICE_REGISTER && !s->agent.len) {
+        why = rest_service_from(s, discovery_caller_host(call, &call->http), &call->arena);
+        why = why ? why : check_validate_all(call->node, &s->record);
+    }
+    return why;
+}
+
+/* Checked even when there is nothing to write, so that a caller without permission cannot learn
+ * whether the instance exists. */
+static enum err permitted(struct call *call, const struct service_ask *s)
+{
+    struct arena *turn = &call->node->turn;
+    return call_authorize(call, discovery_instance_resource(s->ns, s->name, s->agent, s->id, turn));
+}
+
+static const struct catalog_instance *find(const struct catalog_scope *x, struct span id)
+{
+    const struct catalog_agent *a = catalog_agent(x->catalog, x->ns, x->agent);
+    return a ? catalog_instance(a, id) : NULL;
+}
+
+/* Registering counts as a heartbeat. The results of active checks are kept. */
+static enum err plan_register(struct node *n, const struct catalog_scope *x,
+                              const struct service_ask *s, bool dry_run, struct txn *out)
+{
+    const struct catalog_instance *before = find(x, s->id);
+    struct catalog_record r = s->record, was = { .n_checks = 0 };
+    r.checks = ARENA_ARRAY(x->arena, struct catalog_check, r.n_checks + 1);
+    if (before && before->record)
+        catalog_read_instance(before, x->arena, &was);
+    for (size_t i = 0; i < r.n_checks; i++) {
+        struct catalog_check *c = &r.checks[i];
+        *c = s->record.checks[i];
+        c->status = c->ttl_ms ? CATALOG_PASSING : c->initial;
+        for (size_t k = 0; k < was.n_checks && !c->ttl_ms; k++)
+            if (span_equal(was.checks[k].id, c->id)) {
+                c->status = was.checks[k].status;
+                c->output = was.checks[k].output;
+                c->since_ms = was.checks[k].since_ms;
+            }
+    }
+    for (const struct catalog_ttl *t = before && !dry_run ? before->ttl : NULL; t; t = t->next)
+        heartbeat_record_from_client(n, before, t->at);
+    return catalog_register_overwrite(x, s->id, &r, out);
+}
+
+static enum err plan_one(struct call *call, const struct service_ask *s, struct txn *out)
+{
+    struct node *n = call->node;
+    struct catalog_scope x = { .catalog = discovery_catalog(n),
+                               .kv = n->machine.kv,
+                               .ns = catalog_escape_name(s->ns, &call->arena),
+                               .agent = s->agent,
+                               .now_ms = loop_wall_ms(n->loop),
+                               .arena = &call->arena };
+    if (!x.catalog)
+        return ERR_UNHEALTHY;
+    if (s->verb == SERVICE_REGISTER)
+        return plan_register(n, &x, s, call->rest->change->dry_run, out);
+    return s->verb == SERVICE_MAINTAIN ? catalog_set_maintenance(&x, s->id, s->on, s->text, out)
+                                       : catalog_deregister(&x, s->id, out);
+}
+
+static bool is_duplicate(const struct service_changes *c, size_t at)
+{
+    const struct service_ask *s = c->items[at].ask;
+    for (size_t i = 0; i < at; i++) {
+        const struct service_ask *o = c->items[i].ask;
+        if (span_equal(o->id, s->id) && span_equal(o->agent, s->agent) && span_equal(o->ns, s->ns))
+            return true;
+    }
+    return false;
+}
+
+/* Collection stops once the transaction limit is exceeded; change_build_txn then refuses the
+ * transaction. */
+struct plan {
+    struct kv_compare *compares;
+    struct kv_op *ops;
+    size_t n_compares, n_ops;
+};
+
+static void add(struct plan *p, const struct txn *t)
+{
+    if (p->n_ops > KV_OPS_MAX || p->n_compares > KV_OPS_MAX)
+        return;
+    memcpy(p->compares + p->n_compares, t->compares, t->n_compares * sizeof(*t->compares));
+    memcpy(p->ops + p->n_ops, t->ops, t->n_ops * sizeof(*t->ops));
+    p->n_compares += t->n_compares;
+    p->n_ops += t->n_ops;
+}
+
+void services_plan_txn_changes(struct call *call)
+{
+    struct change_set *set = call->rest->change;
+    struct service_changes *c = set->services;
+    struct plan p = { .n_ops = 0 };
+    struct txn t;
+    p.compares = ARENA_ARRAY(&call->arena, struct kv_compare, KV_OPS_MAX + TXN_MAX);
+    p.ops = ARENA_ARRAY(&call->arena, struct kv_op, KV_OPS_MAX + TXN_MAX);
+    for (size_t i = 0; i < c->n && !c->n_faults; i++) {
+        struct service_change *x = &c->items[i];
+        const char *why = complete_registration(call, x->ask);
+        enum err e = why ? ERR_BAD_REQUEST : permitted(call, x->ask);
+        if (e == ERR_OK && is_duplicate(c, i)) {
+            why = "this instance is changed twice";
+            e = ERR_KEY_DUPLICATE;
+        }
+        if (e == ERR_OK)
+            e = plan_one(call, x->ask, &t);
+        if (e == ERR_INSTANCE_NOT_FOUND)
+            why = "no instance is registered with this ID";
+        x->detail = NULL;
+        if (e != ERR_OK) {
+            set_error(x, e, why);
+            continue;
+        }
+        x->changes = t.n_ops > 0;
+        add(&p, &t);
+    }
+    set->more = (struct kv_txn){
+        .compares = p.compares, .success = p.ops, .n_compares = p.n_compares, .n_success = p.n_ops
+    };
+}

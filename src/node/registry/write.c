@@ -1,0 +1,309 @@
+/* Writes to the service registry. A transaction is built from this member's state, with compares
+ * that fail if that state was stale. A write that finds no quorum in time is accepted provisionally
+ * (partition.h). */
+#include "node/registry/access.h"
+#include "node/registry/partition.h"
+
+/* The state of one registry write. Allocated in the call's arena. */
+struct registry_work {
+    struct call *call;
+    /* The `provisional` request replaces `commit` if no quorum is found. */
+    struct call_request commit, provisional;
+    /* Points to whichever of `commit` and `provisional` is running. */
+    struct call_request *request;
+    struct call_resource instance;
+    struct catalog_write ask;
+    struct catalog_key_parts place; /* the instance's key, as of the last attempt */
+    discovery_done *done;
+    struct loop_timer timer;
+    struct journal_wait stored;
+    int64_t began_ms, accepted_ms, stamp;
+};
+
+/* Sets the request's resource. Its key only selects the rate limits, because an unknown instance
+ * has no service to check permissions on. A write is authorized on the keys that it changes, or by
+ * authorize_instance if it changes nothing. */
+static enum err describe(struct call_request *request)
+{
+    struct registry_work *w = request->context;
+    const struct catalog *c = discovery_catalog(w->call->node);
+    struct arena *arena = &w->call->arena;
+    if (!c)
+        return ERR_UNHEALTHY;
+    const struct catalog_key_parts *p = &w->place;
+    w->place = catalog_key_parts_for_write(c, &w->ask, arena);
+    w->instance = call_key(CALL_ANYONE, catalog_build_key(CATALOG_SERVICES, p->ns, p->service,
+                                                          p->agent, p->id, arena));
+    return ERR_OK;
+}
+
+static enum err authorize_instance(const struct registry_work *w)
+{
+    return call_authorize_item(w->request, call_key(CALL_PUT, w->instance.key));
+}
+
+static enum err plan(struct registry_work *w, struct txn *out)
+{
+    struct node *n = w->call->node;
+    struct catalog_scope x = { .catalog = discovery_catalog(n),
+                               .kv = n->machine.kv,
+                               .ns = catalog_escape_name(w->ask.ns, &w->call->arena),
+                               .agent = w->ask.agent,
+                               .now_ms = loop_wall_ms(n->loop),
+                               .arena = &w->call->arena };
+    return catalog_build_write_txn(&x, &w->ask, out);
+}
+
+/* Records a heartbeat, since a write or an unchanged status report shows that the instance is
+ * alive. */
+static void record_heartbeat(struct node *n, const struct catalog_write *a)
+{
+    size_t at = 0;
+    const struct catalog *c = discovery_catalog(n);
+    const struct catalog_instance *i = c ? catalog_find_write_target(c, a, &at, &n->turn) : NULL;
+    if (!i || a->op == CATALOG_DEREGISTER || a->op == CATALOG_MAINTAIN)
+        return;
+    for (const struct catalog_ttl *t = i->ttl; t; t = t->next)
+        if (a->op != CATALOG_CHECK_UPDATE || t->at == at)
+            heartbeat_record_from_client(n, i, t->at);
+}
+
+static void cancel_waits(struct call_request *request)
+{
+    struct registry_work *w = request->context;
+    loop_timer_clear(w->call->node->loop, &w->timer);
+    registry_journal_cancel_wait(&w->stored);
+}
+
+static void finish(struct registry_work *w, enum err e)
+{
+    call_leave(w->request);
+    if (e == ERR_OK)
+        record_heartbeat(w->call->node, &w->ask);
+    w->done(w->call, e);
+}
+
+/* ---- without a quorum ---- */
+
+static void stored(struct journal_wait *wait, enum err e)
+{
+    struct registry_work *w =
+        (struct registry_work *)((char *)wait - offsetof(struct registry_work, stored));
+    struct metrics *m = &w->call->node->metrics;
+    m->provisional_writes += e == ERR_OK;
+    m->provisional_refused += e != ERR_OK;
+    finish(w, e);
+}
+
+static void add_to_journal(struct registry_work *w)
+{
+    static const char *const names[] = { "key" };
+    struct node *n = w->call->node;
+    struct provisional_origin origin = { w->request->user, w->accepted_ms, w->stamp };
+    enum err e = provisional_add_write(partition_begin_change(n), &w->ask, &origin);
+    partition_publish_changes(n);
+    audit_log_sensitive_read(w->call, "provisional", names, &w->instance.key, 1, e);
+    w->stored.stored = stored;
+    if (e == ERR_OK)
+        registry_journal_wait(n, &w->stored);
+    else
+        stored(&w->stored, e);
+}
+
+/* Applies to a provisional write the checks that it would undergo if it were committed through
+ * Raft. */
+static enum err check_provisional(struct registry_work *w, const struct txn *t)
+{
+    struct node *n = w->call->node;
+    struct request r = txn_to_request(t, false);
+    enum err e = request_check(&r, &n->turn);
+    if (e == ERR_OK)
+        e = call_authorize_store(w->call, &r);
+    if (e == ERR_OK)
+        e = call_admit(w->request);
+    return e == ERR_OK ? machine_would(&n->machine, &r, &n->turn) : e;
+}
+
+/* Even a write that changes nothing here is journaled, since the other side of the partition may
+ * have changed the instance. */
+static void run_provisional(struct call_request *request)
+{
+    struct registry_work *w = request->context;
+    struct txn t;
+    enum err e = plan(w, &t);
+    if (e == ERR_INSTANCE_NOT_FOUND && w->ask.op == CATALOG_DEREGISTER && w->ask.service.len)
+        e = ERR_OK;
+    if (e != ERR_OK) {
+        finish(w, e);
+        return;
+    }
+    e = t.n_ops ? check_provisional(w, &t) : ERR_OK;
+    if (e == ERR_OK)
+        e = authorize_instance(w);
+    if (e != ERR_OK)
+        call_refuse(request, e);
+    else if (t.n_ops || w->ask.op != CATALOG_CHECK_UPDATE)
+        add_to_journal(w);
+    else
+        finish(w, ERR_OK);
+}
+
+static void provisional_refused(struct call_request *request, enum err e)
+{
+    finish(request->context, e);
+}
+
+static void submit(struct registry_work *w, struct call_request *request,
+                   const struct call_ops *ops, enum call_consistency consistency)
+{
+    *request = (struct call_request){ .ops = ops,
+                                      .context = w,
+                                      .resources = &w->instance,
+                                      .n_resources = 1,
+                                      .consistency = consistency,
+                                      .writes = true,
+                                      .unmetered = w->ask.op == CATALOG_CHECK_UPDATE };
+    w->request = request;
+    call_submit(w->call, request);
+}
+
+/* Falls back to a provisional write. The original proposal may still be committed; merging the
+ * provisional write then changes nothing. */
+static void accept_provisionally(void *context)
+{
+    static const struct call_ops ops = { .describe = describe,
+                                         .run = run_provisional,
+                                         .refused = provisional_refused,
+                                         .gone = cancel_waits };
+    struct registry_work *w = context;
+    call_leave(&w->commit);
+    w->call->provisional = true;
+    submit(w, &w->provisional, &ops, CALL_LOCAL);
+}
+
+static bool may_be_provisional(const struct registry_work *w)
+{
+    return !w->ask.strict && partition_allows_provisional(w->call->node);
+}
+
+/* True if the write must be provisional: there is no quorum, or its instance has earlier
+ * provisional writes, which it must not overtake. */
+static bool must_be_provisional(const struct registry_work *w)
+{
+    struct node *n = w->call->node;
+    return may_be_provisional(w) &&
+           (w->call->provisional || w->commit.barrier_skipped || partition_is_cut_off(n) ||
+            (!partition_has_no_entries(n) &&
+             provisional_has_entries(partition_get_entries(n), &w->ask)));
+}
+
+static void refused(struct call_request *request, enum err e)
+{
+    struct registry_work *w = request->context;
+    if (may_be_provisional(w) && (e == ERR_NO_LEADER || e == ERR_TIMEOUT ||
+                                  e == ERR_LEADER_FAILED || e == ERR_LEADER_CHANGED))
+        accept_provisionally(w);
+    else
+        finish(w, e);
+}
+
+/* ---- with a quorum ---- */
+
+static void succeed(struct registry_work *w, bool repeat)
+{
+    struct node *n = w->call->node;
+    if (w->ask.op != CATALOG_CHECK_UPDATE && partition_allows_provisional(n) &&
+        discovery_catalog(n))
+        partition_record_quorum_write(n, w->ask.op, &w->place, w->accepted_ms, repeat);
+    finish(w, ERR_OK);
+}
+
+static void committed(struct call_request *request, const struct reply *reply)
+{
+    (void)reply;
+    succeed(request->context, false);
+}
+
+static void commit(struct registry_work *w, const struct txn *t)
+{
+    struct node *n = w->call->node;
+    struct request r = txn_to_request(t, false);
+    enum err e = call_admit(&w->commit);
+    if (e != ERR_OK) {
+        call_refuse(&w->commit, e);
+        return;
+    }
+    if (may_be_provisional(w))
+        loop_timer_set(n->loop, &w->timer, w->began_ms + PARTITION_WAIT_MS);
+    w->stamp = loop_wall_ms(n->loop);
+    call_commit(&w->commit, &r);
+}
+
+/* True if a heartbeat can be handled on the current state. Otherwise records it at once and waits
+ * for a read index, because another member may have changed the check's status. Most heartbeats
+ * repeat "passing", and an up-to-date leader handles those without a read index. */
+static bool heartbeat_is_current(struct registry_work *w)
+{
+    struct node *n = w->call->node;
+    if (w->call->current || (w->ask.status == CATALOG_PASSING && read_barrier_is_unnecessary(n)))
+        return true;
+    if (authorize_instance(w) == ERR_OK)
+        record_heartbeat(n, &w->ask);
+    return call_read_barrier(&w->commit, CALL_AVAILABLE);
+}
+
+static void run(struct call_request *request)
+{
+    struct registry_work *w = request->context;
+    bool heartbeat = w->ask.op == CATALOG_CHECK_UPDATE;
+    struct txn t;
+    if (heartbeat && !heartbeat_is_current(w))
+        return;
+    enum err e = plan(w, &t);
+    bool repeats_status = heartbeat && e == ERR_OK && !t.n_ops;
+    if (!repeats_status && must_be_provisional(w)) {
+        accept_provisionally(w);
+        return;
+    }
+    if (e == ERR_OK && t.n_ops) {
+        commit(w, &t);
+        return;
+    }
+    /* Without a transaction, no compare detects a stale state, so the response needs a read
+     * index. */
+    if (!heartbeat &&
+        !call_read_barrier(request, may_be_provisional(w) ? CALL_AVAILABLE : CALL_STRICT))
+        return;
+    if (e != ERR_OK)
+        finish(w, e);
+    else if ((e = authorize_instance(w)) != ERR_OK)
+        call_refuse(request, e);
+    else
+        succeed(w, true);
+}
+
+static enum call_consistency consistency_of(const struct registry_work *w)
+{
+    if (w->ask.op == CATALOG_CHECK_UPDATE ||
+        (discovery_catalog(w->call->node) && must_be_provisional(w)))
+        return CALL_LOCAL;
+    return may_be_provisional(w) ? discovery_write_consistency(w->call->node) : CALL_STRICT;
+}
+
+void discovery_write_registry(struct call *call, const struct catalog_write *ask,
+                              discovery_done *done)
+{
+    static const struct call_ops ops = { .describe = describe,
+                                         .run = run,
+                                         .committed = committed,
+                                         .refused = refused,
+                                         .gone = cancel_waits };
+    struct registry_work *w = ARENA_NEW(&call->arena, struct registry_work);
+    w->call = call;
+    w->ask = *ask;
+    w->done = done;
+    w->timer = (struct loop_timer){ .callback = accept_provisionally, .context = w };
+    w->began_ms = loop_now_ms(call->node->loop);
+    w->accepted_ms = loop_lasting_ms();
+    submit(w, &w->commit, &ops, consistency_of(w));
+}

@@ -1,0 +1,409 @@
+/* Authentication and authorization of all Vault API requests.
+ *
+ * A token carries a list of names: the policies it was given, or the roles of its user. Each name
+ * grants the ACL policy of that name and the key permissions of the role of that name. A "deny" in
+ * the deciding rule rejects the request; otherwise either a policy or a role can allow it. */
+#include "node/vault/vault_int.h"
+
+static const struct auth *auth_of(const struct vault_work *w)
+{
+    return w->node->machine.auth;
+}
+
+bool vault_is_root(struct vault_work *w, const struct bearer_token *t)
+{
+    return !t->chosen &&
+           (!auth_enabled(auth_of(w)) || auth_has_role(auth_of(w), t->user, AUTH_ROOT));
+}
+
+json_t *vault_policies_of(struct vault_work *w, const struct bearer_token *t)
+{
+    struct auth_names roles;
+    if (!t->chosen && !auth_enabled(auth_of(w)))
+        return vault_split_commas(w, AUTH_ROOT);
+    json_t *names = vault_autorelease(w, json_array());
+    if (!t->chosen && auth_user_roles(auth_of(w), t->user, w->arena, &roles) == ERR_OK)
+        for (size_t i = 0; i < roles.n; i++)
+            vault_insert(names, roles.items[i]);
+    for (struct span rest = t->policies; rest.len;) {
+        struct span name = bearer_next(&rest, ',');
+        if (!t->within_user || span_is(name, "default") || auth_has_role(auth_of(w), t->user, name))
+            vault_insert(names, name);
+    }
+    return names;
+}
+
+const char *vault_client_address(struct vault_work *w)
+{
+    struct origin *from = w->call->from;
+    if (!from->peer[0])
+        tcp_peer(from->fd, from->peer);
+    const char *host = from->peer + (from->peer[0] == '[');
+    return arena_text(w->arena, span_of(host, strcspn(host, host == from->peer ? ":" : "%]")));
+}
+
+/* There is no identity store: each alias of an auth method is a separate entity. */
+const char *vault_entity_id(struct vault_work *w, const struct bearer_token *t)
+{
+    if (!t->alias.len)
+        return "";
+    return vault_make_uuid(
+        w, vault_sha256_hex(w, VAULT_TEXT(w, "%s/%s", arena_text(w->arena, t->mount),
+                                          arena_text(w->arena, t->alias))));
+}
+
+/* ---- authentication ---- */
+
+static enum err authenticate(struct vault_work *w)
+{
+    struct request r = { .type = REQUEST_STATUS };
+    struct bearer_token *t = &w->caller.token;
+    struct span text = w->caller.text;
+    bool enabled = auth_enabled(auth_of(w));
+    w->call->caller.granted = false;
+    enum err e = login_set_request_author(w->call, &r);
+    if (e != ERR_OK)
+        return e;
+    if (text.len && vault_token_find(w, text, &w->caller)) {
+        if (t->networks.len &&
+            !bearer_networks_have(t->networks, span_text(vault_client_address(w))))
+            return ERR_USER_EMPTY;
+        return enabled && !t->chosen && !t->user.len ? ERR_AUTH_TOKEN : ERR_OK;
+    }
+    /* While auth is disabled any token is accepted, except by the token endpoints, which operate on
+     * the token itself. */
+    if (span_starts(text, SPAN(BEARER_PREFIX)) &&
+        (enabled || w->mount.engine == VAULT_ENGINE_TOKEN))
+        return ERR_AUTH_TOKEN;
+    if (w->caller.key.len) /* another request consumed the token's last use */
+        return ERR_AUTH_TOKEN;
+    if (enabled && w->unproven != ERR_OK)
+        return w->unproven;
+    if (w->pipeline.credential_error != ERR_OK)
+        return w->pipeline.credential_error;
+    *t = (struct bearer_token){ .user = arena_copy(w->arena, r.author),
+                                .path = SPAN("auth/confman"),
+                                .origin = w->origin };
+    t->display = t->user.len ? t->user : SPAN("anonymous");
+    return enabled ? auth_login(auth_of(w), r.author, r.auth_revision) : ERR_OK;
+}
+
+void vault_set_caller(struct vault_work *w, const struct bearer_token *t)
+{
+    struct span name = t->user;
+    if (!auth_enabled(auth_of(w)))
+        return;
+    if (t->chosen)
+        name =
+            span_text(VAULT_TEXT(w, "vault:%s:%s", arena_text(w->arena, t->display),
+                                 basename(arena_text(w->arena, t->role.len ? t->role : t->user))));
+    w->call->caller.said = SPAN_NONE;
+    login_set_identity(w->call, name, false);
+    call_identify(&w->pipeline);
+}
+
+/* Rejects the request. A denied read of a secret is recorded in the audit log. */
+static bool deny(struct vault_work *w, enum err e)
+{
+    if (w->route && w->request.method == VAULT_GET &&
+        (w->route->op == VAULT_DATA || w->route->op == VAULT_KV1)) {
+        struct secret_ask *a = w->rest.secret = ARENA_NEW(w->arena, struct secret_ask);
+        a->verb = SECRET_GET;
+        a->name_space = span_text(w->mount.store);
+        a->path = span_text(w->names.name);
+        a->reason = w->request.reason;
+    }
+    w->node->metrics.vault_denied += e == ERR_PERMISSION_DENIED;
+    w->node->metrics.tokens_refused += e == ERR_AUTH_TOKEN;
+    return vault_check_err(w, e);
+}
+
+bool vault_authenticate(struct vault_work *w)
+{
+    unsigned access = w->route && !w->request.native ? w->route->access : 0;
+    struct bearer_token *t = &w->caller.token;
+    if (w->used)
+        return true;
+    if (!(access & VAULT_LOCAL))
+        w->unproven = authenticate(w);
+    if (access & VAULT_OPEN) {
+        /* Forgets the request's credential. Otherwise a password login would be cached as that
+         * credential's identity. */
+        w->call->caller.said = SPAN_NONE;
+        return w->call->http.body.len <= LOGIN_UNPROVEN_BYTES_MAX ||
+               vault_check_err(w, ERR_BODY_TOO_LARGE);
+    }
+    if (w->unproven != ERR_OK)
+        return deny(w, w->unproven);
+    if (w->caller.key.len)
+        vault_set_caller(w, t);
+    if (!t->uses)
+        return true;
+    /* The decremented use count is written first, so that two requests cannot share the last
+     * use. */
+    struct bearer_token left = *t;
+    left.expires_ms = --left.uses ? left.expires_ms : 1;
+    t->uses = left.uses ? left.uses : -1;
+    vault_token_put(w, w->caller.key, &left);
+    return vault_write_and_rerun(w, &w->used);
+}
+
+/* ---- policies ---- */
+
+struct templating {
+    struct vault_work *w;
+    const struct bearer_token *token;
+};
+
+static const char *template_variable(void *context, struct span name)
+{
+    struct vault_work *w = ((struct templating *)context)->w;
+    const struct bearer_token *t = ((struct templating *)context)->token;
+    struct span own =
+        span_text(VAULT_TEXT(w, "identity.entity.aliases.%s.", arena_text(w->arena, t->mount)));
+    if (!t->alias.len)
+        return NULL;
+    if (span_is(name, "identity.entity.id"))
+        return vault_entity_id(w, t);
+    if (span_is(name, "identity.entity.name"))
+        return VAULT_TEXT(w, "entity_%s", vault_entity_id(w, t));
+    if (!span_starts(name, own))
+        return NULL;
+    name = span_from(name, own.len);
+    if (span_is(bearer_next(&name, '.'), "name"))
+        return arena_text(w->arena, t->alias);
+    return vault_string(vault_parse_json(w, t->alias_meta), arena_text(w->arena, name));
+}
+
+static struct policy_match match_policies(struct vault_work *w, const struct bearer_token *t,
+                                          const char *path)
+{
+    struct templating context = { w, t };
+    struct policy_match m = { w->arena, span_text(path), template_variable, .context = &context };
+    json_t *names = vault_policies_of(w, t);
+    for (size_t i = 0; i < json_array_size(names); i++)
+        policy_match(&m, vault_policy(w, vault_item(names, i)));
+    m.context = NULL;
+    return m;
+}
+
+/* As in Vault, a rule for exactly "a/" takes precedence, then a rule that matches "a", then a rule
+ * that matches "a/". */
+static struct policy_match match_folder(struct vault_work *w, const struct bearer_token *t,
+                                        const char *path)
+{
+    struct policy_match with = match_policies(w, t, VAULT_TEXT(w, "%s/", path)),
+                        without = match_policies(w, t, path);
+    return policy_is_exact_match(&with) || !without.rules ? with : without;
+}
+
+/* ---- roles ---- */
+
+const char *vault_permission_key(struct vault_work *w, const struct vault_mount *m,
+                                 const struct vault_route *r, const char *name)
+{
+    if (r->access & (VAULT_SECRET | VAULT_KEY | VAULT_KEY_USE | VAULT_ROLE))
+        return VAULT_TEXT(w, "%s%s", vault_mount_prefix(w, m), name);
+    if (r->access & VAULT_NAMESPACE)
+        return VAULT_TEXT(w, SECRET_SETTINGS "%s", r->op == VAULT_CONFIG ? m->store : name);
+    return r->access & VAULT_SEAL_KEY ? SECRET_SEAL : NULL;
+}
+
+/* True if the permission covers all of [key, end) or, if partly is set, any of that range. */
+static bool covers(const struct auth_permission *p, struct span key, struct span end, bool partly)
+{
+    bool endless = span_equal(p->range_end, SPAN("\0"));
+    if (!p->range_end.len)
+        return partly ? span_starts(p->key, key) : !end.len && span_equal(p->key, key);
+    if (!endless && span_compare(p->range_end, key) <= 0)
+        return false;
+    return partly ? span_compare(p->key, end) < 0
+                  : span_compare(p->key, key) <= 0 &&
+                        (endless || span_compare(p->range_end, end) >= 0);
+}
+
+static bool some_role_covers(struct vault_work *w, const struct bearer_token *t, struct span key,
+                             struct span end, enum auth_right right, bool partly)
+{
+    json_t *names = vault_policies_of(w, t);
+    for (size_t i = 0; i < json_array_size(names); i++) {
+        struct auth_permissions held;
+        const char *name = vault_item(names, i);
+        if ((t->chosen && !vault_name_means_role(w, name)) ||
+            auth_role_permissions(auth_of(w), span_text(name), w->arena, &held) != ERR_OK)
+            continue;
+        for (const struct auth_permission *p = held.items; held.n--; p++)
+            if ((partly || p->right == AUTH_READ_WRITE || p->right == (int32_t)right) &&
+                covers(p, key, end, partly))
+                return true;
+    }
+    return false;
+}
+
+bool vault_roles_allow(struct vault_work *w, const struct bearer_token *t, const char *key,
+                       bool writes)
+{
+    const struct auth *auth = auth_of(w);
+    struct span from = span_text(key);
+    struct span end = key[from.len - 1] == '/' ? kv_prefix_end(from, w->arena) : SPAN_NONE;
+    for (enum auth_right right = AUTH_READ; right <= (writes ? AUTH_WRITE : AUTH_READ); right++)
+        if (t->chosen ? !some_role_covers(w, t, from, end, right, false)
+                      : auth_enabled(auth) && auth_may(auth, t->user, auth_revision(auth), right,
+                                                       from, end) != ERR_OK)
+            return false;
+    return true;
+}
+
+static bool roles_allow_route(struct vault_work *w, const struct bearer_token *t, unsigned access,
+                              const char *key, enum vault_method method)
+{
+    if (access & VAULT_USER)
+        return !t->chosen;
+    if (!key)
+        return false;
+    bool writes = access & VAULT_KEY_USE ? access & VAULT_CREATES && !vault_store_get(w, key)
+                                         : method >= VAULT_POST || access & VAULT_WRITES;
+    if (method == VAULT_LIST && access & VAULT_SECRET && key[strlen(key) - 1] != '/')
+        key = VAULT_TEXT(w, "%s/", key);
+    return !(writes && access & VAULT_ROLE) && vault_roles_allow(w, t, key, writes);
+}
+
+bool vault_mount_is_visible(struct vault_work *w, const struct vault_mount *m)
+{
+    const struct bearer_token *t = &w->caller.token;
+    struct span prefix = span_text(vault_mount_prefix(w, m));
+    if (w->unproven != ERR_OK)
+        return false;
+    return vault_is_root(w, t) || match_policies(w, t, VAULT_TEXT(w, "%s/", m->path)).below ||
+           (m->engine == VAULT_ENGINE_CUBBYHOLE && !t->chosen) ||
+           some_role_covers(w, t, prefix, kv_prefix_end(prefix, w->arena), AUTH_READ, true);
+}
+
+/* ---- authorization ---- */
+
+static const unsigned capability_of[VAULT_OTHER] = {
+    [VAULT_GET] = POLICY_READ,    [VAULT_LIST] = POLICY_LIST,   [VAULT_HEAD] = POLICY_READ,
+    [VAULT_POST] = POLICY_UPDATE, [VAULT_PATCH] = POLICY_PATCH, [VAULT_DEL] = POLICY_DELETE,
+};
+
+static bool is_allowed(struct vault_work *w, json_t *given)
+{
+    const struct bearer_token *t = &w->caller.token;
+    enum vault_method method = w->request.method;
+    unsigned access = w->route->access, needed = capability_of[method];
+    struct policy_match m =
+        (method == VAULT_LIST ? match_folder : match_policies)(w, t, w->request.path);
+    if (method == VAULT_POST && access & VAULT_CREATES && !vault_store_get(w, w->key))
+        needed = POLICY_CREATE;
+    needed |= access & VAULT_SUDO ? POLICY_SUDO : 0;
+    /* Denied parameter values are also checked in canonical form, so that another spelling cannot
+     * bypass the rule. */
+    w->by_policy = (m.capabilities & needed) == needed &&
+                   policy_allows_wrapping(&m, w->request.wrap_ttl_s) &&
+                   (method == VAULT_LIST || method == VAULT_DEL ||
+                    (policy_allows_parameters(&m, given) && !policy_denies_parameters(&m, w->in)));
+    w->sudo = m.capabilities & POLICY_SUDO;
+    if (w->by_policy || t->chosen)
+        w->call->caller.granted = true;
+    return w->by_policy ||
+           (m.capabilities != POLICY_DENY && roles_allow_route(w, t, access, w->key, method));
+}
+
+/* As with leases, a client can always keep its token alive or give it up. */
+static bool is_metered(const struct vault_route *route)
+{
+    return !(route->access & VAULT_LOCAL) && route->op != VAULT_TOKEN_RENEW_SELF &&
+           route->op != VAULT_TOKEN_REVOKE_SELF;
+}
+
+bool vault_authorize(struct vault_work *w, json_t *given)
+{
+    if (!(w->route->access & (VAULT_OPEN | VAULT_TOKEN))) {
+        if (vault_is_root(w, &w->caller.token))
+            w->by_policy = w->sudo = true;
+        else if (!is_allowed(w, given))
+            return deny(w, ERR_PERMISSION_DENIED);
+        call_identify(&w->pipeline); /* A policy may have granted what the user's roles do not. */
+    }
+    w->resource.key = w->key ? span_text(w->key) : SPAN_NONE;
+    return !is_metered(w->route) || vault_check_err(w, call_admit(&w->pipeline));
+}
+
+/* ---- sys/capabilities ---- */
+
+static unsigned capabilities_of_roles(struct vault_work *w, const struct bearer_token *t,
+                                      const char *path)
+{
+    struct vault_mount mount;
+    const char *below = vault_mount_find(w, path, &mount);
+    unsigned found = 0;
+    for (enum vault_method method = VAULT_GET; method < VAULT_OTHER; method++) {
+        const struct vault_route *r;
+        struct vault_names names;
+        if (vault_route_find(mount.engine, method, below, w->arena, &r, &names) == ERR_OK &&
+            roles_allow_route(w, t, r->access, vault_permission_key(w, &mount, r, names.name),
+                              method))
+            found |= capability_of[method] |
+                     (method == VAULT_POST && r->access & VAULT_CREATES ? POLICY_CREATE : 0);
+    }
+    return found;
+}
+
+static json_t *capabilities(struct vault_work *w, const struct bearer_token *t, const char *path)
+{
+    path += path[0] == '/';
+    size_t len = strlen(path);
+    bool folder = len && path[len - 1] == '/';
+    if (vault_is_root(w, t))
+        return vault_split_commas(w, AUTH_ROOT);
+    path = arena_text(w->arena, span_of(path, len - folder));
+    unsigned found = (folder ? match_folder : match_policies)(w, t, path).capabilities;
+    json_t *names = vault_autorelease(w, json_array());
+    if (found != POLICY_DENY)
+        found |= capabilities_of_roles(w, t, path);
+    for (unsigned bit = 0; policy_capabilities[bit]; bit++)
+        if ((found ? found : POLICY_DENY) >> bit & 1)
+            vault_insert(names, span_text(policy_capabilities[bit]));
+    return names;
+}
+
+/* Each path is matched against every policy of the token, so this limits the number of paths times
+ * the size of the policies. */
+static bool capabilities_fit(struct vault_work *w, const struct bearer_token *t, size_t paths)
+{
+    enum { POLICY_COST_BYTES = 4096, CAPABILITIES_BYTES_MAX = 32 << 20 };
+    json_t *names = vault_policies_of(w, t);
+    size_t bytes = 1;
+    for (size_t i = 0; i < json_array_size(names); i++)
+        bytes += POLICY_COST_BYTES + vault_policy_size(w, vault_item(names, i));
+    size_t paths_max = 1 + CAPABILITIES_BYTES_MAX / bytes;
+    return paths <= paths_max ||
+           VAULT_BAD(w, "too many paths for the policies of this token: send at most %zu at a time",
+                     paths_max);
+}
+
+bool vault_on_capabilities(struct vault_work *w)
+{
+    struct vault_token_ref h = w->caller;
+    json_t *paths = json_object_get(w->in, "paths");
+    if (strcmp(w->names.word, "capabilities-accessor") == 0 &&
+        !vault_accessor_find(w, vault_string(w->in, "accessor"), &h))
+        return VAULT_BAD(w, VAULT_ONE_ERROR("invalid accessor"));
+    if (strcmp(w->names.word, "capabilities") == 0 &&
+        !vault_token_find(w, span_text(vault_string(w->in, "token")), &h))
+        return VAULT_BAD(w, VAULT_ONE_ERROR("invalid token"));
+    if (!json_array_size(paths))
+        return VAULT_BAD(w, "paths must be supplied");
+    if (!capabilities_fit(w, &h.token, json_array_size(paths)))
+        return false;
+    w->out.repeated = vault_respond_data(w, json_object());
+    for (size_t i = 0; i < json_array_size(paths); i++) {
+        if (strlen(vault_item(paths, i)) > VAULT_PATH_MAX)
+            return VAULT_BAD(w, "a path has at most %d bytes", VAULT_PATH_MAX);
+        json_t *found = capabilities(w, &h.token, vault_item(paths, i));
+        json_object_set(w->out.data, vault_item(paths, i), found);
+        if (json_array_size(paths) == 1)
+            json_object_set(w->out.data, "capabilities", found);
+    }
+    return true;
+}

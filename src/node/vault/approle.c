@@ -1,0 +1,483 @@
+/* The AppRole auth method: roles, their secret IDs, and login.
+ *
+ * A role is a JSON record, and each secret ID is a separate key named by its hash. Below cluster
+ * version 8, a role is stored as a struct bearer_role that embeds its secret IDs. When such a role
+ * is converted to JSON, they stay in its "secret_ids" field. */
+#include "node/vault/vault_int.h"
+
+#define NO_ACCESSOR "failed to find accessor entry for secret_id_accessor: \"%.100s\""
+
+enum { ROLE_ID_MAX = 1024, EXPIRY_SCAN_KEYS = 200 };
+
+struct role {
+    const char *name, *key;
+    json_t *record; /* NULL if the role does not exist */
+};
+
+/* ---- roles in the store ---- */
+
+static json_t *from_binary(struct vault_work *w, struct span bytes)
+{
+    struct bearer_role r;
+    if (!vault_check_err(w, bearer_role_read(bytes, &r)))
+        return NULL;
+    json_t *ids = json_object();
+    json_t *out =
+        json_pack("{sososb}", "role_id", vault_json(r.role_id), "secret_ids", ids, "as_user", 1);
+    vault_set_number(out, "token_ttl", (r.token_ttl_ms + 999) / 1000);
+    vault_set_number(out, "token_max_ttl", (r.token_max_ttl_ms + 999) / 1000);
+    vault_set_number(out, "secret_id_ttl", (r.secret_id_ttl_ms + 999) / 1000);
+    vault_set_number(out, "secret_id_num_uses", r.secret_id_uses);
+    bearer_role_prune(&r, vault_now_ms(w));
+    for (const struct bearer_secret_id *id = r.ids; id < r.ids + r.n; id++)
+        json_object_set_new(ids, vault_encode_hex(w, span_of(id->hash, BEARER_HASH)),
+                            json_pack("{sosIsIsI}", "secret_id_accessor", vault_json(id->accessor),
+                                      "created_ms", (json_int_t)id->created_ms, "expires_ms",
+                                      (json_int_t)id->expires_ms, "secret_id_num_uses",
+                                      (json_int_t)id->uses));
+    return vault_autorelease(w, out);
+}
+
+/* True if the role ID embeds the role's name, in which case a login needs no index entry. */
+static bool id_names_role(const char *id, const char *name)
+{
+    return strcspn(id, ".") == BEARER_ROLE_RANDOM && id[BEARER_ROLE_RANDOM] &&
+           strcmp(id + BEARER_ROLE_RANDOM + 1, name) == 0;
+}
+
+static bool has_only(struct vault_work *w, json_t *record, const char *fields)
+{
+    const char *why;
+    return vault_autorelease(w, vault_fields(fields, record, w->arena, &why)) != NULL;
+}
+
+static bool save_binary(struct vault_work *w, const struct role *role)
+{
+    json_t *from = role->record, *ids = json_object_get(from, "secret_ids"), *id;
+    struct bearer_role r = { span_text(vault_string(from, "role_id")),
+                             vault_now_ms(w),
+                             vault_number(from, "token_ttl") * 1000,
+                             vault_number(from, "token_max_ttl") * 1000,
+                             vault_number(from, "secret_id_ttl") * 1000,
+                             .secret_id_uses = vault_number(from, "secret_id_num_uses") };
+    const char *hash;
+    struct buf b;
+    if (!id_names_role(vault_string(from, "role_id"), role->name) ||
+        !has_only(w, from,
+                  "role_id:a secret_ids:a as_user:a token_ttl:a token_max_ttl:a "
+                  "secret_id_ttl:a secret_id_num_uses:a bind_secret_id:s=true "
+                  "token_type:s=default|service|default-service"))
+        return vault_require_cluster_version(w);
+    json_object_foreach(ids, hash, id)
+    {
+        if (r.n == BEARER_SECRET_IDS_MAX ||
+            !has_only(w, id, "secret_id_accessor:a created_ms:a expires_ms:a secret_id_num_uses:a"))
+            return vault_require_cluster_version(w);
+        r.ids[r.n] = (struct bearer_secret_id){ { 0 },
+                                                span_text(vault_string(id, "secret_id_accessor")),
+                                                vault_number(id, "created_ms"),
+                                                vault_number(id, "expires_ms"),
+                                                vault_number(id, "secret_id_num_uses") };
+        memcpy(r.ids[r.n++].hash, vault_decode_hex(w, span_text(hash)).data, BEARER_HASH);
+    }
+    buf_open(&b, w->arena->alloc);
+    bearer_role_write(&r, &b);
+    vault_put(w, role->key, vault_keep(w->arena, &b));
+    return true;
+}
+
+static struct role load_role(struct vault_work *w, const char *name)
+{
+    struct role r = { name, VAULT_TEXT(w, "%s%s", vault_mount_prefix(w, &w->mount), name), NULL };
+    const struct kv_version *v = vault_store_get(w, r.key);
+    if (v)
+        r.record = span_starts(kv_value(v), SPAN("{")) ? vault_read_record(w, r.key)
+                                                       : from_binary(w, kv_value(v));
+    return r;
+}
+
+static bool load_named(struct vault_work *w, struct role *out)
+{
+    *out = load_role(w, w->names.name);
+    return out->record || VAULT_FAIL(w, 404, "role \"%s\" does not exist", w->names.name);
+}
+
+static bool save_role(struct vault_work *w, const struct role *r)
+{
+    return vault_has_cluster_version(w) ? vault_save_record(w, r->key, r->record)
+                                        : save_binary(w, r);
+}
+
+static struct role find_by_id(struct vault_work *w, const char *id)
+{
+    const struct kv_version *v = vault_store_get(w, vault_record_key(w, "role-id", id));
+    const char *dot = strchr(id, '.');
+    struct role r = load_role(w, v ? arena_text(w->arena, kv_value(v)) : dot ? dot + 1 : "");
+    if (!crypto_equal(span_text(vault_string(r.record, "role_id")), span_text(id)))
+        r.record = NULL;
+    return r;
+}
+
+/* ---- secret IDs in the store ---- */
+
+static const char *id_key(struct vault_work *w, const struct role *r, const char *hash)
+{
+    return VAULT_TEXT(w, VAULT_SECRET_IDS "%s/%s/%s", w->mount.store, r->name, hash);
+}
+
+static bool has_expired(json_t *id, int64_t now_ms)
+{
+    return vault_number(id, "expires_ms") && vault_number(id, "expires_ms") <= now_ms;
+}
+
+static json_t *id_get(struct vault_work *w, const struct role *r, const char *hash)
+{
+    json_t *id = json_object_get(json_object_get(r->record, "secret_ids"), hash);
+    id = id ? id : vault_read_record(w, id_key(w, r, hash));
+    return has_expired(id, vault_now_ms(w)) ? NULL : id;
+}
+
+/* Stores a secret ID, or removes it if id is NULL. */
+static bool id_put(struct vault_work *w, const struct role *r, const char *hash, json_t *id)
+{
+    if (vault_has_cluster_version(w) &&
+        !vault_has(json_object_get(r->record, "secret_ids"), hash)) {
+        vault_guard_key(w, r->key);
+        if (!id)
+            vault_remove(w, id_key(w, r, hash));
+        return !id || vault_save_record(w, id_key(w, r, hash), id);
+    }
+    struct role changed = { r->name, r->key, vault_copy_json(w, r->record) };
+    json_t *ids = json_object_get(changed.record, "secret_ids");
+    json_object_del(ids, hash);
+    json_object_set(ids, hash, id);
+    return save_role(w, &changed);
+}
+
+/* Returns an object that maps the accessor of each of the role's secret IDs to its hash. */
+static json_t *id_list(struct vault_work *w, const struct role *r)
+{
+    json_t *hashes = vault_names(w, id_key(w, r, ""), true), *out = vault_copy_json(w, NULL), *id;
+    const char *hash;
+    json_object_foreach(json_object_get(r->record, "secret_ids"), hash, id)
+    {
+        json_array_append_new(hashes, json_string(hash));
+    }
+    for (size_t i = 0; i < json_array_size(hashes); i++)
+        if ((id = id_get(w, r, vault_item(hashes, i))))
+            vault_set(out, vault_string(id, "secret_id_accessor"), vault_item(hashes, i));
+    return out;
+}
+
+void vault_expire_secret_ids(struct node *n)
+{
+    struct span root = SPAN(VAULT_SECRET_IDS), end = kv_prefix_end(root, &n->turn);
+    const struct kv *kv = n->machine.kv;
+    struct kv_page page;
+    if (!replica_is_home_region_leader(n) || !cluster_can_serve_reads(n) ||
+        !kv_count(kv, root, end))
+        return;
+    struct buf *at = &vault_state(n)->swept;
+    if (kv_page(kv, at->len ? buf_all(at) : root, end, kv_revision(kv), EXPIRY_SCAN_KEYS, &n->turn,
+                &page) != ERR_OK)
+        return;
+    for (size_t i = 0; i < page.n; i++) {
+        char why[JSONR_WHY_MAX];
+        json_t *id = NULL;
+        bool expired = jsonr_read(kv_value(page.items[i]), &id, why) == ERR_OK &&
+                       has_expired(id, loop_wall_ms(n->loop));
+        json_decref(id);
+        if (!expired)
+            continue;
+        struct txn t = { .arena = &n->turn };
+        txn_if_revision(&t, kv_key(page.items[i]), page.items[i]->mod_revision);
+        txn_delete(&t, kv_key(page.items[i]), SPAN_NONE);
+        if (replica_propose_txn(n, &t) != ERR_OK)
+            return;
+    }
+    buf_reset(at);
+    if (!page.over)
+        buf_span(at, page.next);
+}
+
+/* ---- roles ---- */
+
+static bool needs_secret_id(json_t *role)
+{
+    return json_object_get(role, "bind_secret_id") != json_false();
+}
+
+static bool update_role_id(struct vault_work *w, const struct role *r, const char *before)
+{
+    const char *id = vault_string(r->record, "role_id");
+    if (!id[0] || strlen(id) > ROLE_ID_MAX)
+        return VAULT_BAD(w, "a role_id has 1 to %d bytes", ROLE_ID_MAX);
+    if (strcmp(id, before) == 0)
+        return true;
+    if (find_by_id(w, id).record)
+        return VAULT_BAD(w, "role_id already in use");
+    if (before[0])
+        vault_remove(w, vault_record_key(w, "role-id", before));
+    if (!id_names_role(id, r->name))
+        vault_put(w, vault_record_key(w, "role-id", id), span_text(r->name));
+    return true;
+}
+
+/* Creates or updates a role. On the built-in mount, a role that root creates without policies logs
+ * in as the user of the same name. */
+static bool update_role(struct vault_work *w, struct role r, json_t *fields)
+{
+    const char *before = vault_string(r.record, "role_id");
+    bool built_in = !w->mount.record || w->request.native;
+    r.record = vault_copy_json(w, r.record);
+    if (!before[0]) {
+        vault_set(r.record, "role_id",
+                  w->mount.record
+                      ? vault_make_uuid(w, NULL)
+                      : VAULT_TEXT(w, "%s.%s",
+                                   vault_encode_base64(
+                                       w, vault_random_bytes(w, BEARER_ROLE_RANDOM / 4 * 3), true),
+                                   r.name));
+        json_object_set_new(r.record, "as_user",
+                            json_boolean(built_in && vault_is_root(w, &w->caller.token)));
+    }
+    json_object_update(r.record, fields);
+    if (vault_has_cluster_version(w))
+        vault_note_old_names(w->route->fields, w->given, r.record);
+    /* An imported role brings its own role ID, and its name does not refer to a local user. */
+    if (json_array_size(json_object_get(r.record, "token_policies")) ||
+        (w->request.native && vault_has(fields, "role_id")))
+        json_object_del(r.record, "as_user");
+    if (!needs_secret_id(r.record) &&
+        !json_array_size(json_object_get(r.record, "token_bound_cidrs")) &&
+        !json_array_size(json_object_get(r.record, "secret_id_bound_cidrs")))
+        return VAULT_BAD(w, "at least one constraint should be enabled on the role");
+    if (vault_flag(fields, "local_secret_ids"))
+        return VAULT_BAD(w, "local_secret_ids is not offered here: secret IDs go to all regions");
+    return vault_check_role(w, r.record) && update_role_id(w, &r, before) && save_role(w, &r);
+}
+
+bool vault_on_approle(struct vault_work *w)
+{
+    struct role r = load_role(w, w->names.name);
+    bool whole = w->route->op == VAULT_APPROLE;
+    if (!vault_check_name(w, r.name))
+        return false;
+    if (w->request.method == VAULT_DEL) {
+        vault_remove(w, r.key);
+        vault_remove(w, vault_record_key(w, "role-id", vault_string(r.record, "role_id")));
+        vault_remove_prefix(w, id_key(w, &r, ""));
+        return true;
+    }
+    if (w->request.method == VAULT_POST)
+        return (whole || load_named(w, &r)) && update_role(w, r, w->in);
+    if (!r.record)
+        return w->request.native ? VAULT_FAIL(w, 404, "there is no AppRole of this name")
+                                 : vault_fail_not_found(w);
+    return vault_respond_data(
+        w, vault_fields_show(whole ? VAULT_APPROLE_FIELDS : "role_id:s", r.record));
+}
+
+/* Handles role/NAME/token-ttl and similar paths, which address a single field. DELETE resets the
+ * field to its default. */
+bool vault_on_approle_field(struct vault_work *w)
+{
+    char *field = VAULT_TEXT(w, "%s%s", strchr(w->names.word, '-') ? "" : "token_", w->names.word);
+    struct role r;
+    for (char *dash = field; (dash = strchr(dash, '-'));)
+        *dash = '_';
+    if (!load_named(w, &r))
+        return false;
+    if (w->request.method == VAULT_POST)
+        return json_object_size(w->in) == 1 && vault_has(w->in, field)
+                   ? update_role(w, r, w->in)
+                   : VAULT_BAD(w, "this path takes %s and nothing else", field);
+    bool reads = w->request.method == VAULT_GET;
+    json_t *all =
+        vault_autorelease(w, vault_fields_show(VAULT_APPROLE_FIELDS, reads ? r.record : NULL));
+    json_t *one = json_pack("{sO}", field, json_object_get(all, field));
+    if (reads && !strchr(w->names.word, '-')) /* "policies" and "period" are legacy names */
+        json_object_set(one, w->names.word, json_object_get(all, w->names.word));
+    return reads ? vault_respond_data(w, one) : update_role(w, r, vault_autorelease(w, one));
+}
+
+/* ---- secret IDs ---- */
+
+/* A secret ID may be more restricted than its role, but not less. */
+static bool narrow_number(struct vault_work *w, json_t *role, const char *own, const char *of_role,
+                          int64_t *out)
+{
+    int64_t limit = vault_number(role, of_role);
+    *out = vault_number(w->in, own) ? vault_number(w->in, own) : limit;
+    return !limit || *out <= limit ||
+           VAULT_BAD(w, "%s cannot be higher than the role's %s", own, of_role);
+}
+
+static bool narrow_networks(struct vault_work *w, json_t *role, const char *own,
+                            const char *of_role)
+{
+    struct span limit = vault_join_commas(w, json_object_get(role, of_role));
+    json_t *blocks = json_object_get(w->in, own);
+    for (size_t i = 0; limit.len && i < json_array_size(blocks); i++)
+        if (!bearer_networks_have(limit, span_text(vault_item(blocks, i))))
+            return VAULT_BAD(w, "%s must be a subset of the role's %s", own, of_role);
+    return true;
+}
+
+static bool list_accessors(struct vault_work *w, const struct role *r)
+{
+    json_t *all = id_list(w, r), *names = vault_autorelease(w, json_array()), *hash;
+    const char *accessor;
+    json_object_foreach(all, accessor, hash)
+    {
+        json_array_append_new(names, json_string(accessor));
+    }
+    return vault_respond_keys(w, names);
+}
+
+bool vault_on_secret_id_create(struct vault_work *w)
+{
+    bool custom = w->route->op == VAULT_APPROLE_CUSTOM_ID;
+    const char *secret = custom ? vault_string(w->in, "secret_id") : vault_make_uuid(w, NULL);
+    const char *hash = vault_sha256_hex(w, secret);
+    int64_t ttl_s, uses, now_ms = vault_now_ms(w);
+    struct role r;
+    if (!load_named(w, &r))
+        return false;
+    if (w->request.method == VAULT_LIST)
+        return list_accessors(w, &r);
+    if (!needs_secret_id(r.record))
+        return VAULT_BAD(w, "bind_secret_id is not set on the role");
+    if (!secret[0] || id_get(w, &r, hash))
+        return VAULT_BAD(w, "%s",
+                         secret[0] ? "SecretID is already registered" : "missing secret_id");
+    if (vault_count_keys(w, id_key(w, &r, "")) >= VAULT_SECRET_IDS_MAX)
+        return VAULT_BAD(w, "an AppRole has at most %d secret IDs", VAULT_SECRET_IDS_MAX);
+    if (!narrow_number(w, r.record, "ttl", "secret_id_ttl", &ttl_s) ||
+        !narrow_number(w, r.record, "num_uses", "secret_id_num_uses", &uses) ||
+        !narrow_networks(w, r.record, "cidr_list", "secret_id_bound_cidrs") ||
+        !narrow_networks(w, r.record, "token_bound_cidrs", "token_bound_cidrs"))
+        return false;
+    json_t *id = vault_autorelease(
+        w, vault_fields_show("metadata:m cidr_list:c token_bound_cidrs:c", w->in));
+    w->wrapped_accessor = vault_make_uuid(w, NULL);
+    vault_set(id, "secret_id_accessor", w->wrapped_accessor);
+    vault_set_number(id, "secret_id_num_uses", uses);
+    vault_set_number(id, "created_ms", now_ms);
+    vault_set_number(id, "expires_ms", ttl_s ? now_ms + ttl_s * 1000 : 0);
+    vault_respond_data(w, vault_fields_show("secret_id_accessor:s secret_id_num_uses:i", id));
+    vault_set(w->out.data, "secret_id", secret);
+    vault_set_number(w->out.data, "secret_id_ttl", ttl_s);
+    return id_put(w, &r, hash, id);
+}
+
+static bool respond_secret_id(struct vault_work *w, json_t *id)
+{
+    int64_t created = vault_number(id, "created_ms"), expires = vault_number(id, "expires_ms");
+    json_t *out =
+        vault_fields_show("metadata:m cidr_list:c token_bound_cidrs:c secret_id_accessor:s "
+                          "secret_id_num_uses:i",
+                          id);
+    vault_set(out, "creation_time", vault_format_time(w, created));
+    vault_set(
+        out, "last_updated_time",
+        vault_format_time(w, vault_has(id, "used_ms") ? vault_number(id, "used_ms") : created));
+    vault_set(out, "expiration_time",
+              expires ? vault_format_time(w, expires) : "0001-01-01T00:00:00Z");
+    vault_set_number(out, "secret_id_ttl", expires ? (expires - created) / 1000 : 0);
+    return vault_respond_data(w, out);
+}
+
+bool vault_on_secret_id(struct vault_work *w)
+{
+    bool by_accessor = w->route->op == VAULT_APPROLE_BY_ACCESSOR;
+    bool destroys = strcmp(w->names.word, "destroy") == 0;
+    const char *field = by_accessor ? "secret_id_accessor" : "secret_id";
+    const char *given = vault_string(w->in, field);
+    struct role r;
+    if (!load_named(w, &r) || !given[0])
+        return VAULT_BAD(w, "missing %s", field);
+    const char *hash =
+        by_accessor ? vault_string(id_list(w, &r), given) : vault_sha256_hex(w, given);
+    json_t *id = id_get(w, &r, hash);
+    if (!id && by_accessor && destroys && w->mount.record)
+        return VAULT_FAIL(w, 500, VAULT_ONE_ERROR(NO_ACCESSOR), given);
+    if (!id)
+        return !by_accessor || destroys || VAULT_FAIL(w, 404, NO_ACCESSOR, given);
+    return destroys ? id_put(w, &r, hash, NULL) : respond_secret_id(w, id);
+}
+
+/* ---- login ---- */
+
+static bool refuse_login(struct vault_work *w, const char *why)
+{
+    w->node->metrics.logins_failed++;
+    return VAULT_BAD(w, "%s", why);
+}
+
+static bool check_source_address(struct vault_work *w, json_t *blocks, const char *whose)
+{
+    return !json_array_size(blocks) ||
+           bearer_networks_have(vault_join_commas(w, blocks), span_text(vault_client_address(w))) ||
+           refuse_login(w, VAULT_TEXT(w, "source address \"%s\" unauthorized %s",
+                                      vault_client_address(w), whose));
+}
+
+struct consumed_use {
+    struct span id; /* the secret ID's record before this use */
+    bool written;
+};
+
+/* Consumes one use of a secret ID. This is a separate write, because secret IDs are replicated
+ * between regions and tokens are not. */
+static bool consume_use(struct vault_work *w, const struct role *r, const char *hash, json_t *id)
+{
+    struct consumed_use *s = w->state = ARENA_NEW(w->arena, struct consumed_use);
+    int64_t left = vault_number(id, "secret_id_num_uses") - 1;
+    s->id = vault_encode_json(w, id);
+    id = vault_copy_json(w, id);
+    vault_set_number(id, "secret_id_num_uses", left);
+    if (vault_has_cluster_version(w))
+        vault_set_number(id, "used_ms", vault_now_ms(w));
+    return id_put(w, r, hash, left ? id : NULL) && vault_write_and_rerun(w, &s->written);
+}
+
+static bool log_in(struct vault_work *w, const struct role *r, json_t *id)
+{
+    struct vault_login l = { .role = r->record,
+                             .role_key = r->key,
+                             .meta = vault_copy_json(w, json_object_get(id, "metadata")),
+                             .alias = vault_string(r->record, "role_id"),
+                             .user = vault_flag(r->record, "as_user") ? r->name : NULL,
+                             .networks = json_object_get(id, "token_bound_cidrs") };
+    vault_set(l.meta, "role_name", r->name);
+    if (l.user)
+        vault_set(l.meta, "username", l.user);
+    return vault_login(w, &l);
+}
+
+bool vault_on_approle_login(struct vault_work *w)
+{
+    const struct auth *auth = w->node->machine.auth;
+    const char *role_id = vault_string(w->in, "role_id"),
+               *secret = vault_string(w->in, "secret_id");
+    const char *hash = vault_sha256_hex(w, secret);
+    const struct consumed_use *spent = w->state;
+    struct role r = find_by_id(w, role_id);
+    if (!r.record)
+        return refuse_login(w, role_id[0] ? "invalid role or secret ID" : "missing role_id");
+    if (spent && spent->written)
+        return log_in(w, &r, vault_parse_json(w, spent->id));
+    json_t *id = needs_secret_id(r.record) ? id_get(w, &r, hash) : NULL;
+    if (needs_secret_id(r.record) && !id)
+        return refuse_login(w, secret[0] ? "invalid role or secret ID" : "missing secret_id");
+    if (!check_source_address(w, json_object_get(id, "cidr_list"),
+                              "through CIDR restrictions on the secret ID") ||
+        !check_source_address(w, json_object_get(r.record, "secret_id_bound_cidrs"),
+                              "by CIDR restrictions on the role"))
+        return false;
+    if (vault_flag(r.record, "as_user") && auth_enabled(auth) && !auth_who(auth, span_text(r.name)))
+        return refuse_login(w, "there is no user of the role's name");
+    return vault_number(id, "secret_id_num_uses") ? consume_use(w, &r, hash, id)
+                                                  : log_in(w, &r, id);
+}

@@ -1,0 +1,274 @@
+/* Plaintext access to transit keys: export, and backup and restore in Vault's format. */
+#include "base/number.h"
+#include "node/vault/key.h"
+
+#define SHARED_SETTINGS                                                                            \
+    "derived:b convergent_encryption:b exportable:b allow_plaintext_backup:b deletion_allowed:b "  \
+    "min_decryption_version:i min_encryption_version:i min_available_version:i key_size:i"
+
+enum { KDF_HKDF = 1, CONVERGENT_VERSION = 3, NS_PER_S = 1000000000 };
+
+static void audit(struct vault_work *w, const char *request, const struct vault_key *k)
+{
+    static const char *const names[] = { "key" };
+    audit_log_sensitive_read(w->call, request, names, &k->ring.name, 1, w->err);
+}
+
+/* ---- export ---- */
+
+static const char *export_version(struct vault_work *w, const struct vault_key *k,
+                                  const struct secret_key *v)
+{
+    struct vault_material m;
+    struct buf b;
+    if (strcmp(w->names.word, "public-key") == 0)
+        return vault_key_encode_public(w, k, v);
+    if (vault_key_decrypt_material(w, k, v->number, &m))
+        return "";
+    if (strcmp(w->names.word, "hmac-key") == 0)
+        return vault_encode_base64(w, m.hmac, false);
+    if (k->type->family < CRYPTO_ECDSA)
+        return vault_encode_base64(w, m.key, false);
+    buf_open(&b, w->arena->alloc);
+    vault_check_err(w, crypto_export_private_pem(k->type, m.key, &b) ? ERR_OK : ERR_CORRUPT);
+    return (const char *)vault_keep(w->arena, &b).data;
+}
+
+static bool check_exportable(struct vault_work *w, const struct vault_key *k)
+{
+    const char *what = w->names.word;
+    enum crypto_family family = k->type->family;
+    if (strcmp(what, "public-key") != 0 && !vault_flag(k->settings, "exportable"))
+        return VAULT_BAD(w, "private key material is not exportable");
+    if (strcmp(what, "encryption-key") == 0)
+        return family == CRYPTO_AEAD || family == CRYPTO_RSA ||
+               VAULT_BAD(w, "encryption not supported for the key");
+    return !strcmp(what, "hmac-key") || family >= CRYPTO_ED25519 ||
+           VAULT_BAD(w, "signing not supported for the key");
+}
+
+bool vault_on_key_export(struct vault_work *w)
+{
+    const char *which = w->names.more + (w->names.more[0] == 'v');
+    struct vault_key k;
+    if (!vault_key_load(w, w->key, &k) || !k.latest)
+        return vault_fail_not_found(w);
+    if (!check_exportable(w, &k))
+        return false;
+    json_t *keys = vault_copy_json(w, NULL);
+    for (const struct secret_key *v = k.versions.items; v < k.versions.items + k.versions.n; v++) {
+        const char *number = VAULT_TEXT(w, "%lld", (long long)v->number);
+        if (v->number >= k.oldest && (!which[0] || !strcmp(which, number) ||
+                                      (!strcmp(which, "latest") && v->number == k.latest)))
+            vault_set(keys, number, export_version(w, &k, v));
+    }
+    if (!json_object_size(keys))
+        return VAULT_BAD(w, "version does not exist or is below the minimum decryption version");
+    audit(w, "transit_export", &k);
+    return vault_respond_data(
+        w, json_pack("{sssssO}", "name", k.name, "type", k.type->name, "keys", keys));
+}
+
+/* ---- backup ---- */
+
+/* Each # in the template stands for the key's next big integer, which a json_t cannot hold. */
+static void write_numbers(struct vault_work *w, const struct crypto_key_type *type, struct span key,
+                          struct buf *b)
+{
+    const char *form = type->family == CRYPTO_ECDSA
+                           ? ",\"ec_x\":#,\"ec_y\":#,\"ec_d\":#"
+                           : ",\"rsa_key\":{\"N\":#,\"E\":#,\"D\":#,\"Primes\":[#,#],"
+                             "\"Precomputed\":{\"Dp\":#,\"Dq\":#,\"Qinv\":#}}";
+    for (size_t which = 0; *form; form++)
+        if (*form != '#')
+            buf_u8(b, (uint8_t)*form);
+        else if (!crypto_get_key_component(type, key, which++, b))
+            vault_check_err(w, ERR_CORRUPT);
+}
+
+static const char *encode_version(struct vault_work *w, const struct vault_key *k,
+                                  const struct secret_key *v)
+{
+    bool numbers = k->type->family >= CRYPTO_ECDSA;
+    struct vault_material m;
+    struct buf b;
+    if (vault_key_decrypt_material(w, k, v->number, &m) || m.bound) {
+        vault_fail(w, 400,
+                   "versions made by confman before cluster level 8 have no backup: rotate "
+                   "the key, rewrap its ciphertexts and trim it");
+        return "";
+    }
+    buf_open(&b, w->arena->alloc);
+    jsonr_write(
+        vault_autorelease(
+            w, json_pack(
+                   "{ss?sssssIsssi}", "key", numbers ? NULL : vault_encode_base64(w, m.key, false),
+                   "hmac_key", vault_encode_base64(w, m.hmac, false), "time",
+                   vault_format_time(w, v->created_ms), "creation_time",
+                   (json_int_t)(v->created_ms / 1000), "public_key",
+                   vault_key_encode_public(w, k, v), "convergent_version",
+                   vault_flag(k->settings, "convergent_encryption") ? CONVERGENT_VERSION : 0)),
+        &b);
+    b.len--; /* drop the closing brace to append more fields */
+    if (numbers)
+        write_numbers(w, k->type, m.key, &b);
+    buf_u8(&b, '}');
+    return (const char *)vault_keep(w->arena, &b).data;
+}
+
+static struct span encode_backup(struct vault_work *w, const struct vault_key *k)
+{
+    json_t *policy =
+        vault_autorelease(w, vault_fields_show(SHARED_SETTINGS " backup_info:o", k->settings));
+    int64_t first = vault_number(k->settings, "min_available_version");
+    struct buf b, archive;
+    vault_set(policy, "name", k->name);
+    vault_set_number(policy, "type", k->type->number);
+    vault_set_number(policy, "kdf", vault_flag(policy, "derived") ? KDF_HKDF : 0);
+    vault_set_number(policy, "convergent_version",
+                     vault_flag(policy, "convergent_encryption") ? -1 : 0);
+    vault_set_number(policy, "min_decryption_version", k->oldest);
+    vault_set_number(policy, "latest_version", k->latest);
+    vault_set_number(policy, "archive_version", k->latest);
+    vault_set_number(policy, "archive_min_version", first);
+    vault_set_number(policy, "auto_rotate_period",
+                     vault_number(k->settings, "auto_rotate_period") * NS_PER_S);
+    buf_open(&b, w->arena->alloc);
+    buf_open(&archive, w->arena->alloc);
+    buf_text(&b, "{\"policy\":{\"keys\":{");
+    /* The archive starts at version 0 until the key is trimmed. */
+    buf_text(&archive, first ? "" : "{}");
+    for (const struct secret_key *v = k->versions.items; v < k->versions.items + k->versions.n;
+         v++) {
+        const char *entry = encode_version(w, k, v);
+        buf_format(&archive, "%s%s", archive.len ? "," : "", entry);
+        if (v->number >= k->oldest)
+            buf_format(&b, "%s\"%lld\":%s", v->number > k->oldest ? "," : "", (long long)v->number,
+                       entry);
+    }
+    buf_format(&b, "},%s,\"archived_keys\":{\"keys\":[%s]}}", vault_encode_json(w, policy).data + 1,
+               vault_keep(w->arena, &archive).data);
+    return vault_keep(w->arena, &b);
+}
+
+bool vault_on_key_backup(struct vault_work *w)
+{
+    struct vault_key k;
+    if (!vault_key_load(w, w->key, &k) || !k.latest)
+        return VAULT_BAD(w, "key not found");
+    if (!vault_flag(k.settings, "exportable") || !vault_flag(k.settings, "allow_plaintext_backup"))
+        return VAULT_FAIL(w, 500, VAULT_ONE_ERROR("%s is disallowed on the policy"),
+                          vault_flag(k.settings, "exportable") ? "plaintext backup" : "exporting");
+    json_object_set_new(k.settings, "backup_info",
+                        json_pack("{sssI}", "time", vault_format_time(w, vault_now_ms(w)),
+                                  "version", (json_int_t)k.latest));
+    vault_respond_data(
+        w, json_pack("{ss}", "backup", vault_encode_base64(w, encode_backup(w, &k), false)));
+    audit(w, "transit_backup", &k);
+    return vault_key_save(w, &k);
+}
+
+/* ---- restore ---- */
+
+static bool read_numbers(struct vault_work *w, const struct crypto_key_type *type, json_t *entry,
+                         struct span *key)
+{
+    json_t *rsa = json_object_get(entry, "rsa_key"), *primes = json_object_get(rsa, "Primes");
+    json_t *more = json_object_get(rsa, "Precomputed");
+    json_t *values[CRYPTO_NUMBERS_MAX] = { json_object_get(rsa ? rsa : entry, rsa ? "N" : "ec_x"),
+                                           json_object_get(rsa ? rsa : entry, rsa ? "E" : "ec_y"),
+                                           json_object_get(rsa ? rsa : entry, rsa ? "D" : "ec_d"),
+                                           json_array_get(primes, 0),
+                                           json_array_get(primes, 1),
+                                           json_object_get(more, "Dp"),
+                                           json_object_get(more, "Dq"),
+                                           json_object_get(more, "Qinv") };
+    const char *numbers[CRYPTO_NUMBERS_MAX];
+    struct buf b;
+    for (size_t i = 0; i < CRYPTO_NUMBERS_MAX; i++) {
+        buf_open(&b, w->arena->alloc);
+        jsonr_plain(values[i] ? values[i] : json_null(), &b);
+        numbers[i] = (const char *)vault_keep(w->arena, &b).data;
+    }
+    buf_open(&b, w->arena->alloc);
+    bool good = crypto_key_from_components(type, numbers, &b);
+    *key = vault_keep(w->arena, &b);
+    return good;
+}
+
+static bool restore_version(struct vault_work *w, struct vault_key *k, int64_t number,
+                            json_t *entry)
+{
+    enum crypto_family family = k->type->family;
+    int64_t created_s = vault_number(entry, "creation_time");
+    struct vault_material m = { 0 };
+    struct buf b;
+    if (!json_is_object(json_object_get(entry, "rsa_key")))
+        json_object_del(entry, "rsa_key");
+    bool good = family >= CRYPTO_ECDSA
+                    ? read_numbers(w, k->type, entry, &m.key)
+                    : !vault_decode_base64(w, vault_string(entry, "key"), &m.key) &&
+                          (family == CRYPTO_HMAC || m.key.len == k->type->bytes);
+    buf_open(&b, w->arena->alloc);
+    good = good && (family < CRYPTO_ED25519 || crypto_export_public_key(k->type, m.key, &b)) &&
+           !vault_decode_base64(w, vault_string(entry, family == CRYPTO_HMAC ? "key" : "hmac_key"),
+                                &m.hmac);
+    m.public_key = vault_keep(w->arena, &b);
+    if (!good || m.hmac.len < VAULT_HMAC_KEY || created_s < 0 || created_s > UINT32_MAX)
+        return VAULT_BAD(w, "version %lld in the backup is not a key of its type",
+                         (long long)number);
+    if (vault_flag(k->settings, "convergent_encryption") &&
+        vault_number(entry, "convergent_version") != CONVERGENT_VERSION)
+        return VAULT_BAD(w, "only version 3 of convergent encryption is offered here");
+    return vault_key_add_version(w, k, number, created_s * 1000, &m);
+}
+
+static bool restore_settings(struct vault_work *w, struct vault_key *k, json_t *policy)
+{
+    const struct crypto_key_type *type = crypto_key_type(NULL, vault_number(policy, "type"));
+    const char *why = "its key type is not offered here";
+    json_t *shared = vault_autorelease(w, vault_fields_show(SHARED_SETTINGS, policy));
+    json_t *settings = vault_autorelease(w, vault_fields(SHARED_SETTINGS, shared, w->arena, &why));
+    if (!type || !settings)
+        return VAULT_BAD(w, "cannot restore the backup: %s", why);
+    if (vault_flag(settings, "derived") && vault_number(policy, "kdf") != KDF_HKDF)
+        return VAULT_BAD(w, "cannot restore the backup: only HKDF derives keys here");
+    vault_set(settings, "type", type->name);
+    vault_set_number(settings, "auto_rotate_period",
+                     vault_number(policy, "auto_rotate_period") / NS_PER_S);
+    k->versions = (struct secret_keys){ 0 };
+    return vault_key_init_settings(w, k, settings);
+}
+
+bool vault_on_key_restore(struct vault_work *w)
+{
+    char unused[JSONR_WHY_MAX];
+    json_t *backup;
+    struct span text;
+    struct vault_key k;
+    if (vault_decode_base64(w, vault_string(w->in, "backup"), &text) ||
+        jsonr_read_exact(text, &backup, unused) != ERR_OK)
+        return VAULT_BAD(w, "'backup' must be what transit/backup returned");
+    json_t *policy = json_object_get(vault_autorelease(w, backup), "policy");
+    json_t *archive = json_object_get(json_object_get(backup, "archived_keys"), "keys");
+    const char *name = w->names.name[0] ? w->names.name : vault_string(policy, "name");
+    if (!vault_require_cluster_version(w) || !vault_check_name(w, name) ||
+        !vault_ensure_root_key(w) ||
+        !vault_key_load(w, VAULT_TEXT(w, "%s%s", vault_mount_prefix(w, &w->mount), name), &k))
+        return false;
+    if (k.latest && !vault_flag(w->in, "force"))
+        return VAULT_FAIL(w, 500, VAULT_ONE_ERROR("key \"%s\" already exists"), name);
+    if (!restore_settings(w, &k, policy))
+        return false;
+    int64_t first = vault_number(k.settings, "min_available_version");
+    for (int64_t v = first + !first; v <= vault_number(policy, "latest_version"); v++) {
+        json_t *entry =
+            json_object_get(json_object_get(policy, "keys"), VAULT_TEXT(w, "%lld", (long long)v));
+        if (!restore_version(w, &k, v,
+                             entry ? entry : json_array_get(archive, (size_t)(v - first))))
+            return false;
+    }
+    if (!k.versions.n || k.oldest > k.latest || k.oldest < first)
+        return VAULT_BAD(w, "the backup has no usable version");
+    return vault_key_save(w, &k);
+}

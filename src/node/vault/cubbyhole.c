@@ -1,0 +1,145 @@
+/* The cubbyhole engine (private storage per token) and response wrapping, which uses the same
+ * storage.
+ *
+ * Entries are encrypted with a key derived from the token. The store holds only a hash of the
+ * token, so even root cannot read them without it. */
+#include "node/vault/vault_int.h"
+
+enum { CUBBYHOLE_ENTRIES_MAX = 100 };
+
+static const char *entry_key(struct vault_work *w, const struct vault_token_ref *h,
+                             const char *path)
+{
+    return VAULT_TEXT(w, "%s%s", arena_text(w->arena, bearer_cubbyhole(h->key, w->arena)), path);
+}
+
+static struct span crypt_entry(struct vault_work *w, const struct vault_token_ref *h,
+                               const char *place, struct span in, bool seals)
+{
+    uint8_t key[CIPHER_KEY];
+    struct span secret = h->text;
+    uint64_t index;
+    struct buf b;
+    bearer_text(h->text, &secret, &index);
+    crypto_derive_key(secret, SPAN("cubbyhole"), key, sizeof(key));
+    buf_open(&b, w->arena->alloc);
+    if (seals)
+        cipher_seal(key, span_text(place), in, &b);
+    else if (!cipher_open(key, span_text(place), in, &b))
+        vault_check_err(w, ERR_CORRUPT);
+    cipher_wipe(key, sizeof(key));
+    return vault_keep(w->arena, &b);
+}
+
+static struct span read_entry(struct vault_work *w, const struct vault_token_ref *h,
+                              const char *place)
+{
+    const struct kv_version *v = vault_store_get(w, place);
+    return v || vault_fail_not_found(w) ? crypt_entry(w, h, place, kv_value(v), false) : SPAN_NONE;
+}
+
+static struct span body_of(struct vault_work *w)
+{
+    struct buf b;
+    buf_open(&b, w->arena->alloc);
+    jsonr_write_exact(w->in, &b);
+    if (b.len > SECRET_DATA_MAX)
+        vault_fail(w, 413, "the data are 65536 bytes at most");
+    return vault_keep(w->arena, &b);
+}
+
+static bool write_entry(struct vault_work *w, const struct vault_token_ref *h, const char *place)
+{
+    if (!json_object_size(w->in) || !secret_path_good(span_text(w->names.name)))
+        return VAULT_BAD(w, "missing path or data fields");
+    if (!vault_store_get(w, place) &&
+        vault_count_keys(w, entry_key(w, h, "")) >= CUBBYHOLE_ENTRIES_MAX)
+        return VAULT_BAD(w, "a cubbyhole has at most %d entries", CUBBYHOLE_ENTRIES_MAX);
+    if (!secrets_store_get(w->node,
+                           h->key)) /* the token is gone, so the entry would never be removed */
+        return vault_check_err(w, ERR_AUTH_TOKEN);
+    txn_if_unchanged(w->txn, w->node->machine.kv, h->key);
+    vault_put(w, place, crypt_entry(w, h, place, body_of(w), true));
+    return vault_require_cluster_version(w);
+}
+
+bool vault_on_cubbyhole(struct vault_work *w)
+{
+    const struct vault_token_ref *h = &w->caller;
+    if (!h->key.len || h->token.batch)
+        return VAULT_BAD(w, "cubbyhole operations are only supported by \"service\" type tokens");
+    const char *place = entry_key(w, h, w->names.name);
+    if (w->request.method == VAULT_LIST)
+        return vault_respond_keys(
+            w, vault_names(w, w->names.name[0] ? VAULT_TEXT(w, "%s/", place) : place, false));
+    if (w->request.method == VAULT_POST)
+        return write_entry(w, h, place);
+    if (w->request.method == VAULT_DEL)
+        vault_remove(w, place);
+    else
+        w->out.data_text = read_entry(w, h, place);
+    return true;
+}
+
+/* ---- response wrapping ---- */
+
+static bool wrap(struct vault_work *w, struct span response, struct span path, int64_t ttl_ms)
+{
+    int64_t now_ms = vault_now_ms(w);
+    struct vault_token_ref h = { .token = { .display = SPAN("wrapping"),
+                                            .path = path,
+                                            .created_ms = now_ms,
+                                            .expires_ms = now_ms + ttl_ms,
+                                            .ttl_ms = ttl_ms,
+                                            .chosen = true,
+                                            .wrapping = true } };
+    w->request.wrap_ttl_s = 0;
+    if (response.len > SECRET_RECORD_MAX)
+        return VAULT_FAIL(w, 413, "a response of more than 1 MiB cannot be wrapped");
+    if (!vault_token_store(w, &h))
+        return false;
+    const char *place = entry_key(w, &h, "response");
+    vault_put(w, place, crypt_entry(w, &h, place, response, true));
+    w->out.wrap_info = vault_autorelease(
+        w, json_pack("{sososIsssoss*}", "token", vault_json(h.text), "accessor",
+                     vault_json(h.token.accessor), "ttl", (json_int_t)(ttl_ms / 1000),
+                     "creation_time", vault_format_time(w, now_ms), "creation_path",
+                     vault_json(path), "wrapped_accessor", w->wrapped_accessor));
+    w->node->metrics.vault_wrapped++;
+    return true;
+}
+
+bool vault_wrap_response(struct vault_work *w)
+{
+    int64_t ttl_s = w->request.wrap_ttl_s;
+    return wrap(w, w->answer.body, span_text(w->request.path),
+                (ttl_s < BEARER_TTL_DEFAULT_S ? ttl_s : BEARER_TTL_DEFAULT_S) * 1000);
+}
+
+bool vault_on_wrap(struct vault_work *w)
+{
+    w->out.data_text = body_of(w);
+    return w->request.wrap_ttl_s || VAULT_BAD(w, "endpoint requires response wrapping to be used");
+}
+
+/* The response is returned only after the token's removal is applied, so it can be unwrapped only
+ * once. */
+bool vault_on_unwrap(struct vault_work *w)
+{
+    struct span text = span_text(vault_string(w->in, "token"));
+    struct vault_token_ref h;
+    const struct bearer_token *t = &h.token;
+    if (!vault_token_find(w, text.len ? text : w->caller.text, &h) || !t->wrapping)
+        return VAULT_BAD(w, "wrapping token is not valid or does not exist");
+    if (w->route->op == VAULT_WRAP_LOOKUP)
+        return vault_respond_data(w, json_pack("{sosssI}", "creation_path", vault_json(t->path),
+                                               "creation_time", vault_format_time(w, t->created_ms),
+                                               "creation_ttl", (json_int_t)(t->ttl_ms / 1000)));
+    struct span response = read_entry(w, &h, entry_key(w, &h, "response"));
+    vault_token_remove(w, h.key);
+    if (w->route->op == VAULT_REWRAP)
+        return wrap(w, response, t->path, t->ttl_ms);
+    w->out.data_text = response;
+    w->out.bare = true;
+    return true;
+}

@@ -1,0 +1,362 @@
+/* Issues tokens for logins and for auth/token/create, and manages token roles. */
+#include "node/vault/vault_int.h"
+
+/* Maximum lifetime of a token that depends on a credential that older members cannot check. */
+enum { UNRECORDED_ORIGIN_TTL_MS = 3600 * 1000 };
+
+/* Returns the lower of two limits, where 0 means unlimited. */
+static int64_t min_limit(int64_t a, int64_t b)
+{
+    return a && (!b || a < b) ? a : b;
+}
+
+/* Gives the token a fixed expiry while some members cannot yet read its origin (the credential that
+ * it was created with). Tokens that depend only on a password or on a parent token get their origin
+ * from the periodic scan after the upgrade. */
+static void replace_origin_by_deadline(struct vault_work *w, struct bearer_token *t)
+{
+    enum bearer_origin_kind kind = t->origin.kind;
+    if (kind != BEARER_ORIGIN_UNKNOWN && kind != BEARER_ORIGIN_NONE &&
+        kind != BEARER_ORIGIN_PASSWORD && !vault_is_root(w, &w->caller.token))
+        t->max_ms = min_limit(t->max_ms, t->created_ms + UNRECORDED_ORIGIN_TTL_MS);
+    t->max_ms = min_limit(t->max_ms, credential_expiry_ms(w->node, t));
+    t->origin = (struct bearer_origin){ .kind = BEARER_ORIGIN_UNKNOWN };
+}
+
+static bool check_batch(struct vault_work *w, const struct bearer_token *t)
+{
+    if (t->uses || t->period_ms)
+        return VAULT_BAD(w, "batch tokens cannot have a period or a limited number of uses");
+    return !vault_is_root(w, t) || VAULT_BAD(w, "batch tokens cannot be root tokens");
+}
+
+static bool check_origin(struct vault_work *w, struct bearer_token *t)
+{
+    int64_t end_ms = credential_expiry_ms(w->node, t);
+    if (end_ms && end_ms <= t->created_ms)
+        return vault_check_err(w, ERR_AUTH_TOKEN);
+    if (w->node->machine.level < MACHINE_LEVEL_TOKEN_ORIGIN)
+        replace_origin_by_deadline(w, t);
+    return true;
+}
+
+/* Computes the token's lifetime, stores the token and adds it to the response. A token that carries
+ * a user's roles is limited only by the credential that created it and by the mount's
+ * max_lease_ttl, if set. */
+static bool issue_token(struct vault_work *w, struct vault_token_ref *h, int64_t ttl_s,
+                        int64_t max_s)
+{
+    struct bearer_token *t = &h->token;
+    int64_t max_ms =
+        1000 * min_limit(max_s, t->chosen ? vault_mount_ttl_s(&w->mount, true)
+                                          : vault_number(w->mount.record, "max_lease_ttl"));
+    if (t->batch && !check_batch(w, t))
+        return false;
+    t->created_ms = vault_now_ms(w);
+    t->period_ms = t->period_ms ? min_limit(t->period_ms, max_ms) : 0;
+    max_ms = min_limit(t->period_ms ? 0 : max_ms, t->explicit_max_ms);
+    t->max_ms = max_ms ? t->created_ms + max_ms : 0;
+    t->ttl_ms = t->period_ms ? t->period_ms : ttl_s * 1000;
+    if (!check_origin(w, t))
+        return false;
+    /* A child of a root token that requests no TTL lasts as long as its parent. */
+    if (t->ttl_ms || max_ms || !t->parent.len || !vault_is_root(w, t) ||
+        !vault_has_cluster_version(w)) {
+        t->ttl_ms =
+            t->ttl_ms ? t->ttl_ms : min_limit(vault_mount_ttl_s(&w->mount, false) * 1000, max_ms);
+        vault_token_extend(w, t, 0);
+        t->ttl_ms = t->expires_ms - t->created_ms;
+    }
+    t->renewable = t->renewable && t->expires_ms && !t->batch;
+    if (!vault_token_store(w, h))
+        return false;
+    vault_respond_auth(w, h);
+    return true;
+}
+
+/* True if the token type is "batch". The mount's or role's setting (`outer`) wins if it is
+ * "service" or "batch"; with "default-...", the more specific setting (`inner`) wins. */
+static bool is_batch(const char *outer, const char *inner)
+{
+    bool fixed = !strcmp(outer, "service") || !strcmp(outer, "batch");
+    return strstr(fixed || !inner[0] || !strcmp(inner, "default") ? outer : inner, "batch");
+}
+
+/* ---- logins ---- */
+
+bool vault_check_role(struct vault_work *w, json_t *role)
+{
+    int64_t max = vault_number(role, "token_max_ttl");
+    if (max && vault_number(role, "token_ttl") > max && !vault_flag(role, "as_user"))
+        return VAULT_BAD(w, "'token_ttl' cannot be greater than 'token_max_ttl'");
+    if (vault_is(role, "token_type", "batch") &&
+        (vault_number(role, "token_period") || vault_number(role, "token_num_uses")))
+        return VAULT_BAD(w, "'token_type' cannot be 'batch' for tokens with a period or a limited "
+                            "number of uses");
+    return !vault_lists(json_object_get(role, "token_policies"), "root") ||
+           VAULT_BAD(w, "auth methods cannot create root tokens");
+}
+
+static void assign_policies(struct vault_work *w, const struct vault_login *l,
+                            struct bearer_token *t)
+{
+    json_t *policies = vault_autorelease(w, json_array()),
+           *more = json_object_get(l->role, "alias_metadata");
+    const char *mount = w->mount.path + strlen("auth/");
+    json_array_extend(policies, json_object_get(l->role, "token_policies"));
+    if (!vault_flag(l->role, "token_no_default_policy"))
+        vault_insert(policies, SPAN("default"));
+    t->chosen = true;
+    t->policies = vault_join_commas(w, policies);
+    t->display = span_text(l->display ? VAULT_TEXT(w, "%s-%.256s", mount, l->display) : mount);
+    t->path = span_text(w->request.path);
+    t->role = span_text(l->role_key);
+    t->alias = span_text(l->alias);
+    t->alias_meta = t->meta;
+    if (json_object_update_missing(l->meta, more) == 0)
+        t->alias_meta = vault_encode_json(w, l->meta);
+}
+
+/* Ties a token to its auth method, so that disabling the method revokes it. For a built-in method,
+ * a compare makes the login retry if the method is disabled concurrently. That compare is skipped
+ * with regions, because a transaction on region-local keys cannot compare a replicated key. */
+static void bind_to_mount(struct vault_work *w, struct bearer_token *t)
+{
+    if (w->mount.record)
+        t->mount = span_text(vault_mount_accessor(w, &w->mount));
+    else if (!w->node->machine.regions)
+        vault_guard_key(w, VAULT_TEXT(w, BEARER_MOUNT_MARKERS "%s", w->mount.store));
+}
+
+bool vault_login(struct vault_work *w, const struct vault_login *l)
+{
+    json_t *role = l->role;
+    json_t *networks =
+        json_array_size(l->networks) ? l->networks : json_object_get(role, "token_bound_cidrs");
+    struct vault_token_ref h = {
+        .token = { .renewable = true,
+                   .batch = is_batch(vault_string(w->mount.record, "token_type"),
+                                     vault_string(role, "token_type")),
+                   .networks = vault_join_commas(w, networks),
+                   .meta = vault_encode_json(w, l->meta),
+                   .period_ms = vault_number(role, "token_period") * 1000,
+                   .explicit_max_ms = vault_number(role, "token_explicit_max_ttl") * 1000,
+                   .uses = vault_number(role, "token_num_uses") }
+    };
+    struct bearer_token *t = &h.token;
+    /* With AppRole, one application may log in on behalf of another. */
+    if (t->networks.len && w->mount.engine != VAULT_ENGINE_APPROLE &&
+        !bearer_networks_have(t->networks, span_text(vault_client_address(w))))
+        return vault_check_err(w, ERR_USER_EMPTY);
+    if (l->user) {
+        t->user = span_text(l->user);
+        t->role = l->role ? span_text(l->role_key) : SPAN_NONE;
+        t->origin = l->by_password ? credential_describe_password(w->node, t->user, w->arena)
+                                   : (struct bearer_origin){ .kind = BEARER_ORIGIN_NONE };
+        t->display = span_text(l->display ? l->display : w->mount.type);
+        t->path = span_text(VAULT_TEXT(w, "%s/login", w->mount.path));
+    } else {
+        assign_policies(w, l, t);
+    }
+    if (!l->by_password)
+        bind_to_mount(w, t);
+    vault_set_caller(w, t);
+    /* The identity module counts userpass logins. */
+    w->node->metrics.logins += w->mount.engine != VAULT_ENGINE_USERPASS;
+    return issue_token(w, &h, vault_number(role, "token_ttl"), vault_number(role, "token_max_ttl"));
+}
+
+/* ---- auth/token/create ---- */
+
+bool vault_any_glob_matches(json_t *patterns, const char *text)
+{
+    for (size_t i = 0; i < json_array_size(patterns); i++)
+        if (policy_glob_matches(vault_item(patterns, i), text))
+            return true;
+    return false;
+}
+
+static bool role_lists_policy(json_t *role, bool allowed, const char *policy)
+{
+    return vault_lists(json_object_get(role, allowed ? "allowed_policies" : "disallowed_policies"),
+                       policy) ||
+           vault_any_glob_matches(json_object_get(role, allowed ? "allowed_policies_glob"
+                                                                : "disallowed_policies_glob"),
+                                  policy);
+}
+
+static bool role_has_allowlist(json_t *role)
+{
+    return json_array_size(json_object_get(role, "allowed_policies")) ||
+           json_array_size(json_object_get(role, "allowed_policies_glob"));
+}
+
+/* Returns NULL if the caller may grant the policy, or else the reason. held lists the caller's own
+ * policies. */
+static const char *check_grantable(struct vault_work *w, json_t *role, json_t *held,
+                                   const char *name)
+{
+    bool is_default = strcmp(name, "default") == 0;
+    if (role_lists_policy(role, false, name))
+        return VAULT_TEXT(w, "token policy \"%s\" is disallowed by this role", name);
+    if (strcmp(name, "root") == 0 && !vault_is_root(w, &w->caller.token))
+        return "root tokens may not be created without parent token being root";
+    if (role_has_allowlist(role))
+        return is_default || role_lists_policy(role, true, name)
+                   ? NULL
+                   : "token policies must be subset of the role's allowed policies";
+    return w->sudo || vault_lists(held, name) || (is_default && !w->caller.token.chosen)
+               ? NULL
+               : "child policies must be subset of parent";
+}
+
+static void warn_if_unknown(struct vault_work *w, const char *name)
+{
+    struct auth_permissions unused;
+    if (!vault_policy(w, name) && (!vault_name_means_role(w, name) ||
+                                   auth_role_permissions(w->node->machine.auth, span_text(name),
+                                                         w->arena, &unused) != ERR_OK))
+        vault_warn(w, VAULT_TEXT(w, "Policy \"%s\" does not exist", name));
+}
+
+static bool choose_policies(struct vault_work *w, json_t *role, struct bearer_token *t)
+{
+    const struct bearer_token *parent = &w->caller.token;
+    json_t *held = vault_policies_of(w, parent), *wanted = json_object_get(w->in, "policies");
+    json_t *names = vault_autorelease(w, json_array());
+    bool no_default =
+        vault_flag(w->in, "no_default_policy") || vault_flag(role, "token_no_default_policy");
+    if (!json_array_size(wanted))
+        wanted = role_has_allowlist(role) ? json_object_get(role, "allowed_policies") : held;
+    for (size_t i = 0; i < json_array_size(wanted); i++) {
+        const char *name = vault_item(wanted, i), *why = check_grantable(w, role, held, name);
+        if (why)
+            return VAULT_BAD(w, "%s", why);
+        warn_if_unknown(w, name);
+        if (!no_default || strcmp(name, "default") != 0)
+            vault_insert(names, span_text(name));
+    }
+    if (!parent->chosen && (wanted == held || vault_lists(names, "root")))
+        return true; /* the token follows its user's roles, even when they change */
+    if (!no_default && !check_grantable(w, role, held, "default"))
+        vault_insert(names, SPAN("default"));
+    t->chosen = true;
+    t->within_user =
+        !w->sudo && !role_has_allowlist(role) && (!parent->chosen || parent->within_user);
+    t->policies = vault_join_commas(w, names);
+    return true;
+}
+
+static bool check_create(struct vault_work *w)
+{
+    const struct bearer_token *parent = &w->caller.token;
+    const char *id = vault_string(w->in, "id"), *role = vault_string(w->in, "role_name");
+    if (parent->batch)
+        return VAULT_BAD(w, "batch tokens cannot create more tokens");
+    if (parent->uses)
+        return VAULT_BAD(w, "restricted use token cannot generate child tokens");
+    if (!w->sudo && w->route->op == VAULT_TOKEN_CREATE && vault_flag(w->in, "no_parent"))
+        return VAULT_FAIL(w, parent->chosen ? 400 : 403,
+                          "root or sudo privileges required to create orphan token");
+    if (!w->sudo && (id[0] || vault_number(w->in, "period")))
+        return VAULT_BAD(w, "root or sudo privileges required to %s",
+                         id[0] ? "specify token id" : "create periodic token");
+    if (strchr(id, '.') || strlen(id) > BEARER_TEXT_MAX)
+        return VAULT_BAD(w, "a custom token ID has at most %d bytes and no '.'", BEARER_TEXT_MAX);
+    if (role[0] && strcmp(role, w->names.name) != 0)
+        return VAULT_BAD(w, "a token role is named in the path: auth/token/create/ROLE");
+    if (strlen(vault_string(w->in, "display_name")) > BEARER_NAME_MAX ||
+        vault_number(w->in, "ttl") > BEARER_TTL_MAX_S)
+        return VAULT_BAD(w, "the name or the time to live is too long");
+    return !json_object_size(json_object_get(w->in, "meta")) || vault_require_cluster_version(w);
+}
+
+static bool wants_orphan(struct vault_work *w, json_t *role)
+{
+    return w->route->op == VAULT_CREATE_ORPHAN ||
+           (role ? vault_flag(role, "orphan") : vault_flag(w->in, "no_parent"));
+}
+
+/* A token is revoked together with its creator's credential. Only an administrator can create an
+ * independent token: an orphan with its own policies, or an orphan that stands in for Vault's root
+ * token. */
+static void set_origin(struct vault_work *w, json_t *role, struct bearer_token *t)
+{
+    const struct bearer_token *creator = &w->caller.token;
+    bool independent = wants_orphan(w, role) && vault_is_root(w, creator) &&
+                       (t->chosen || span_equal(t->user, AUTH_ROOT));
+    t->origin = client_token_get_root_credential(w->node, creator);
+    if (independent || !auth_enabled(w->node->machine.auth))
+        t->origin = (struct bearer_origin){ .kind = BEARER_ORIGIN_NONE };
+}
+
+/* A child token inherits its parent's user, networks and alias; an orphan inherits only the
+ * user. */
+static void inherit(struct vault_work *w, json_t *role, struct bearer_token *t)
+{
+    const struct bearer_token *parent = &w->caller.token;
+    t->user = parent->user;
+    t->networks = vault_join_commas(w, json_object_get(role, "token_bound_cidrs"));
+    if (wants_orphan(w, role))
+        return;
+    t->parent = w->caller.key;
+    t->networks = role ? t->networks : parent->networks;
+    t->mount = parent->mount;
+    t->alias = parent->alias;
+    t->alias_meta = parent->alias_meta;
+}
+
+bool vault_on_token_create(struct vault_work *w)
+{
+    const char *role_key = vault_record_key(w, "role", w->names.name);
+    json_t *role = w->names.name[0] ? vault_read_record(w, role_key) : NULL, *in = w->in;
+    const char *name = vault_string(in, "display_name"),
+               *suffix = vault_string(role, "path_suffix");
+    struct vault_token_ref h = { .text = span_text(vault_string(in, "id")) };
+    if (w->names.name[0] && !role)
+        return VAULT_BAD(w, "unknown role %s", w->names.name);
+    h.token = (struct bearer_token){
+        .display = name[0] && strcmp(name, "token") != 0
+                       ? span_text(VAULT_TEXT(w, "token-%s", name))
+                       : SPAN("token"),
+        .path = span_text(VAULT_TEXT(w, "%s%s%s", w->request.path, suffix[0] ? "/" : "", suffix)),
+        .role = role ? span_text(role_key) : SPAN_NONE,
+        .renewable = json_object_get(in, "renewable") != json_false() &&
+                     json_object_get(role, "renewable") != json_false(),
+        .batch = is_batch(vault_string(role ? role : w->mount.record, "token_type"),
+                          vault_string(in, "type")),
+        .meta = vault_encode_json(w, json_object_get(in, "meta")),
+        .period_ms =
+            1000 * min_limit(vault_number(in, "period"), vault_number(role, "token_period")),
+        .explicit_max_ms = 1000 * min_limit(vault_number(in, "explicit_max_ttl"),
+                                            vault_number(role, "token_explicit_max_ttl")),
+        .uses = min_limit(vault_number(in, "num_uses"), vault_number(role, "token_num_uses")),
+    };
+    inherit(w, role, &h.token);
+    if (client_token_count_ancestors(w->node, &h.token) > CLIENT_TOKEN_GENERATIONS_MAX)
+        return VAULT_BAD(w, "too many tokens that made one another");
+    if (h.text.len)
+        vault_warn(w,
+                   "A token with a custom ID is only as strong as that ID, and works at the Vault "
+                   "API alone.");
+    if (!check_create(w) || !choose_policies(w, role, &h.token))
+        return false;
+    set_origin(w, role, &h.token);
+    return issue_token(w, &h, vault_number(in, "ttl"), 0);
+}
+
+bool vault_on_token_role(struct vault_work *w)
+{
+    static const char *const only_if_set[] = { "token_bound_cidrs", "token_num_uses" };
+    json_t *role =
+        vault_edit_record(w, VAULT_TEXT(w, VAULT_TOKEN_ROLE_UNSET " name:s %s", w->route->fields));
+    for (size_t i = 0; i < 2; i++)
+        if (vault_asks_nothing(json_object_get(w->out.data, only_if_set[i])))
+            json_object_del(w->out.data, only_if_set[i]);
+    if (!role)
+        return false;
+    const char *suffix = vault_string(role, "path_suffix");
+    vault_set(role, "name", w->names.name);
+    return (!suffix[0] || vault_check_name(w, suffix)) && vault_check_role(w, role) &&
+           vault_save_record(w, w->key, role);
+}

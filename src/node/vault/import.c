@@ -1,0 +1,199 @@
+/* sys/import/MOUNT: imports secrets from another Vault, keeping their version numbers and
+ * timestamps.
+ *
+ * The body is {"secrets": {PATH: metadata as Vault returns it, with "data" in each version}}. Each
+ * secret is written atomically. An existing secret is replaced only if it was imported and has not
+ * been changed here since, or if "overwrite" is set. */
+#include "base/number.h"
+#include "node/vault/vault_int.h"
+
+/* Key that holds the fingerprint of an imported secret. */
+#define IMPORTED VAULT_RECORDS "data/%s/imported/%s"
+
+enum { IMPORT_SECRETS_MAX = (TXN_MAX - 2) / 2 };
+
+struct imported_secret {
+    struct secret_ask ask;
+    struct secret secret;
+    struct span data[SECRET_VERSIONS_MAX]; /* plaintext of each version */
+};
+
+bool vault_was_imported(struct node *n, const struct secret_ask *a)
+{
+    const char *mark = vault_format(&n->turn, IMPORTED, arena_text(&n->turn, a->name_space),
+                                    arena_text(&n->turn, a->path));
+    return secrets_store_get(n, span_text(mark)) != NULL;
+}
+
+static bool read_time(json_t *object, const char *name, int64_t *ms)
+{
+    *ms = 0;
+    return vault_is(object, name, "") ||
+           (moment_read(span_text(vault_string(object, name)), ms) && *ms >= 0);
+}
+
+/* Vault does not return the data of a deleted version, so such a version is imported as
+ * destroyed. */
+static const char *read_version(struct vault_work *w, json_t *given, int64_t number,
+                                struct imported_secret *im)
+{
+    struct secret_version *v = &im->secret.versions[im->secret.n];
+    json_t *data = json_object_get(given, "data");
+    struct buf b;
+    *v = (struct secret_version){ .number = number, .destroyed = !json_is_object(data) };
+    buf_open(&b, w->arena->alloc);
+    if (!v->destroyed)
+        jsonr_write_exact(data, &b);
+    im->data[im->secret.n] = vault_keep(w->arena, &b);
+    if (im->data[im->secret.n++].len > SECRET_DATA_MAX)
+        return "a version has more than 65536 bytes";
+    return read_time(given, "created_time", &v->created_ms) &&
+                   read_time(given, "deletion_time", &v->deleted_ms)
+               ? NULL
+               : "a time is not in the form of RFC 3339";
+}
+
+static const char *read_secret(struct vault_work *w, json_t *given, struct imported_secret *im)
+{
+    static const char fields[] =
+        "max_versions:i cas_required:b delete_version_after:d custom_metadata:o current_version:i";
+    const char *why = NULL;
+    json_t *in = vault_autorelease(
+        w, vault_fields(fields, vault_autorelease(w, vault_fields_show(fields, given)), w->arena,
+                        &why));
+    json_t *versions = json_object_get(given, "versions");
+    struct secret *s = &im->secret;
+    if (!in || (why = vault_kv_ask(VAULT_METADATA, VAULT_POST, in, w->arena, &im->ask)))
+        return why;
+    if (!secret_path_good(im->ask.path))
+        return "its path is too long, or has an empty part or a control character";
+    secret_change(s, &im->ask, 0);
+    s->current = vault_number(in, "current_version");
+    if (!read_time(given, "created_time", &s->created_ms) ||
+        !read_time(given, "updated_time", &s->updated_ms))
+        return "a time is not in the form of RFC 3339";
+    int64_t first = s->current > SECRET_VERSIONS_MAX ? s->current - SECRET_VERSIONS_MAX + 1 : 1;
+    for (int64_t number = first; number <= s->current && !why; number++) {
+        json_t *version = json_object_get(versions, VAULT_TEXT(w, "%lld", (long long)number));
+        why = version ? read_version(w, version, number, im) : NULL;
+    }
+    return why || s->n == json_object_size(versions) ? why
+                                                     : "only the last 100 versions can be kept";
+}
+
+/* Hashes a secret's record, leaving out the fields that a key rotation changes. The ciphertexts are
+ * included if boxes is set. */
+static const char *fingerprint(struct vault_work *w, const struct secret *s, bool boxes)
+{
+    struct secret copy = *s;
+    uint8_t hash[BEARER_HASH];
+    struct buf b;
+    for (size_t i = 0; i < copy.n; i++) {
+        copy.versions[i].key = 0;
+        copy.versions[i].wrapped = SPAN_NONE;
+        copy.versions[i].sealed.len *= boxes;
+    }
+    buf_open(&b, w->arena->alloc);
+    secret_write(&copy, &b);
+    login_hash_secret(buf_all(&b), hash);
+    buf_close(&b);
+    return vault_encode_hex(w, span_of(hash, BEARER_HASH / 2));
+}
+
+static bool is_same(struct vault_work *w, const struct imported_secret *im,
+                    const struct secret *here)
+{
+    bool same = strcmp(fingerprint(w, here, false), fingerprint(w, &im->secret, false)) == 0;
+    for (size_t i = 0; same && i < here->n; i++) {
+        struct span data = SPAN_NONE;
+        same = here->versions[i].destroyed ||
+               (secrets_decrypt_version(w->node, &im->ask, &here->versions[i], &data) == ERR_OK &&
+                span_equal(data, im->data[i]));
+        cipher_wipe((void *)(uintptr_t)data.data, data.len);
+    }
+    return same;
+}
+
+static void write_secret(struct vault_work *w, struct imported_secret *im, const char *key,
+                         const char *mark)
+{
+    struct buf b;
+    for (size_t i = 0; i < im->secret.n; i++)
+        if (!im->secret.versions[i].destroyed)
+            vault_check_err(w, secrets_encrypt_version(w->node, &im->ask, im->data[i],
+                                                       &im->secret.versions[i]));
+    buf_open(&b, w->arena->alloc);
+    secret_write(&im->secret, &b);
+    vault_put(w, key, vault_keep(w->arena, &b));
+    vault_put(w, mark, span_text(fingerprint(w, &im->secret, true)));
+}
+
+/* Returns "created", "updated", "unchanged", or the reason why the secret cannot be imported. */
+static const char *import_one(struct vault_work *w, const struct vault_mount *m, const char *path,
+                              json_t *given)
+{
+    struct imported_secret im = { .ask = { .name_space = span_text(m->store),
+                                           .path = span_text(path) } };
+    const char *key = VAULT_TEXT(w, SECRET_ROOT "%s/%s", m->store, path);
+    const char *mark = VAULT_TEXT(w, IMPORTED, m->store, path), *why = read_secret(w, given, &im);
+    const struct kv_version *stored = vault_store_get(w, key), *marked = vault_store_get(w, mark);
+    struct secret here;
+    size_t bytes = 0;
+    for (size_t i = 0; i < im.secret.n; i++)
+        bytes += im.data[i].len + SECRET_BOX_MORE;
+    if (why || bytes > SECRET_RECORD_MAX)
+        return why ? why : "its versions have more than 1 MiB together";
+    bool readable = stored && secret_read(kv_value(stored), &here) == ERR_OK;
+    if (!im.secret.created_ms && im.secret.n == 1) /* KV version 1 has no timestamps */
+        im.secret.created_ms = im.secret.updated_ms = im.secret.versions[0].created_ms =
+            readable ? here.created_ms : vault_now_ms(w);
+    if (readable && is_same(w, &im, &here))
+        return "unchanged";
+    bool untouched = readable && marked && span_is(kv_value(marked), fingerprint(w, &here, true));
+    if ((stored || marked) && !untouched && !vault_flag(w->in, "overwrite"))
+        return "it was written or removed in confman; --overwrite replaces it";
+    if (!vault_flag(w->in, "dry_run"))
+        write_secret(w, &im, key, mark);
+    return stored ? "updated" : "created";
+}
+
+static bool ensure_namespace_key(struct vault_work *w, const struct vault_mount *m)
+{
+    struct ring ring = ring_of_namespace(w->node, span_text(m->store));
+    if (!vault_ensure_root_key(w))
+        return false;
+    txn_if_unchanged(w->txn, w->node->machine.kv, ring.at);
+    if (secrets_store_get(w->node, ring.at))
+        return true;
+    w->waits = vault_check_err(w, ring_add_key(w->call, &ring, true));
+    return vault_write_and_rerun(w, NULL);
+}
+
+bool vault_on_import(struct vault_work *w)
+{
+    json_t *secrets = json_object_get(w->in, "secrets"), *given;
+    bool dry = vault_flag(w->in, "dry_run");
+    struct vault_mount m;
+    const char *path, *why;
+    if (!vault_autorelease(w,
+                           vault_fields("secrets:o dry_run:a overwrite:a", w->in, w->arena, &why)))
+        return VAULT_BAD(w, "%s", why);
+    if (!dry && !vault_asks_nothing(json_object_get(w->in, "dry_run")))
+        return VAULT_BAD(w, "dry_run is true or false");
+    if (vault_mount_find(w, w->names.name, &m)[0] ||
+        (m.engine != VAULT_ENGINE_KV1 && m.engine != VAULT_ENGINE_KV2))
+        m.store = ""; /* a dry run has not created the mount */
+    if ((!m.store[0] && !dry) || json_object_size(secrets) > IMPORT_SECRETS_MAX)
+        return VAULT_BAD(w, "an import takes a key-value mount and at most %d secrets",
+                         IMPORT_SECRETS_MAX);
+    if (!seal_is_unsealed(w->node))
+        return vault_check_err(w, ERR_SEALED);
+    if (!vault_require_cluster_version(w) || (!dry && !ensure_namespace_key(w, &m)))
+        return false;
+    vault_respond_data(w, json_object());
+    json_object_foreach(secrets, path, given)
+    {
+        vault_set(w->out.data, path, import_one(w, &m, path, given));
+    }
+    return true;
+}

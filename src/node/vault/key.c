@@ -1,0 +1,434 @@
+/* Transit keys: creation, description, configuration, rotation and usage counting. */
+#include "base/number.h"
+#include "node/vault/key.h"
+
+/* NIST SP 800-38D 8.3 allows 2^32 encryptions with random nonces under one key. Regions count
+ * separately, so keys are rotated well before that limit. */
+#define ENCRYPTIONS_MAX (1LL << 32)
+#define ENCRYPTIONS_ROTATE (1LL << 29)
+
+enum { RESERVE_MIN = 4096, RESERVE_MAX = 1 << 20, ALLOWANCES_MAX = 65536, ROTATE_MIN_S = 3600 };
+
+/* ---- storage ---- */
+
+static void update_version_range(struct vault_key *k)
+{
+    k->latest = k->versions.n ? k->versions.items[k->versions.n - 1].number : 0;
+    k->oldest = vault_number(k->settings, "min_decryption_version");
+    k->oldest += !k->oldest;
+}
+
+bool vault_key_load(struct vault_work *w, const char *at, struct vault_key *k)
+{
+    *k = (struct vault_key){ basename(at), at,
+                             .ring = { span_text(at), SECRET_OF_TRANSIT,
+                                       span_text(at + strlen(SECRET_TRANSIT)) } };
+    if (!vault_check_name(w, k->name) ||
+        !vault_check_err(w, seal_read_ring(w->node, k->ring.at, &k->versions)))
+        return false;
+    k->settings = k->versions.settings.len
+                      ? vault_parse_json(w, k->versions.settings)
+                      : vault_autorelease(w, json_pack("{sssb}", "type", "aes256-gcm96",
+                                                       "deletion_allowed", k->versions.deletable));
+    k->type = crypto_key_type(vault_string(k->settings, "type"), 0);
+    update_version_range(k);
+    return k->type || vault_check_err(w, ERR_FORMAT);
+}
+
+static bool load_existing(struct vault_work *w, struct vault_key *k)
+{
+    return vault_key_load(w, w->key, k) && (k->latest || VAULT_BAD(w, "key not found"));
+}
+
+static const struct secret_key *version_of(const struct vault_key *k, int64_t number)
+{
+    for (size_t i = k->versions.n; i-- > 0;)
+        if (k->versions.items[i].number == number)
+            return &k->versions.items[i];
+    return NULL;
+}
+
+static struct span key_aad(struct vault_work *w, const struct vault_key *k,
+                           enum secret_purpose purpose, int64_t version)
+{
+    return seal_build_aad(w->node, purpose, k->ring.name, SPAN_NONE, version);
+}
+
+const char *vault_key_decrypt_material(struct vault_work *w, const struct vault_key *k,
+                                       int64_t version, struct vault_material *out)
+{
+    const struct secret_key *v = version_of(k, version);
+    uint8_t *own = arena_alloc(w->arena, CIPHER_KEY + VAULT_HMAC_KEY), root[CIPHER_KEY];
+    struct buf b;
+    *out = (struct vault_material){ span_of(own, CIPHER_KEY),
+                                    .hmac = span_of(own + CIPHER_KEY, VAULT_HMAC_KEY) };
+    if (!v)
+        return "version does not exist or cannot be found";
+    enum err e = seal_get_root_key(w->node, v->by, root);
+    if (e == ERR_OK)
+        e = seal_unwrap_key(w->node, root, key_aad(w, k, SECRET_OF_TRANSIT, version), v->box, own);
+    cipher_wipe(root, sizeof(root));
+    out->public_key = v->public_key;
+    out->bound = !v->material.len;
+    if (e == ERR_OK && out->bound) {
+        crypto_derive_key(out->key, SPAN("hmac"), own + CIPHER_KEY, VAULT_HMAC_KEY);
+    } else if (e == ERR_OK) {
+        buf_open(&b, w->arena->alloc);
+        bool good = cipher_open(own, key_aad(w, k, SECRET_OF_MATERIAL, version), v->material, &b);
+        out->hmac = vault_keep(w->arena, &b);
+        good = good && span_sized(&out->hmac, SIZE_MAX, &out->key);
+        e = good ? ERR_OK : ERR_CORRUPT;
+    }
+    if (e == ERR_OK && k->type->family == CRYPTO_AEAD && out->key.len < k->type->bytes)
+        e = ERR_CORRUPT;
+    return vault_check_err(w, e) ? NULL : err_text(e);
+}
+
+bool vault_key_add_version(struct vault_work *w, struct vault_key *k, int64_t version,
+                           int64_t created_ms, const struct vault_material *m)
+{
+    struct secret_keys *all = &k->versions;
+    struct secret_key v = { version, created_ms, .public_key = m->public_key };
+    struct span own = vault_random_bytes(w, CIPHER_KEY);
+    uint8_t root[CIPHER_KEY];
+    struct buf b;
+    if (all->n == SECRET_KEYS_MAX)
+        return VAULT_BAD(w, "a key has at most %d versions: trim the oldest", SECRET_KEYS_MAX);
+    if (!vault_check_err(w, seal_get_root_key(w->node, NULL, root)))
+        return false;
+    cipher_id(root, v.by);
+    v.box = seal_encrypt(w->node, root, key_aad(w, k, SECRET_OF_TRANSIT, version), own);
+    cipher_wipe(root, sizeof(root));
+    buf_open(&b, w->arena->alloc);
+    buf_sized(&b, m->key);
+    buf_span(&b, m->hmac);
+    v.material = seal_encrypt(w->node, own.data, key_aad(w, k, SECRET_OF_MATERIAL, version),
+                              vault_keep(w->arena, &b));
+    if (all->n >= k->room) {
+        struct secret_key *items =
+            ARENA_ARRAY(&w->node->turn, struct secret_key, k->room = 2 * all->n + 1);
+        all->items = all->n ? memcpy(items, all->items, all->n * sizeof(*items)) : items;
+    }
+    all->items[all->n++] = v;
+    update_version_range(k);
+    return true;
+}
+
+/* Below cluster version 8, only a plain AES key can be saved, without settings or material. */
+bool vault_key_save(struct vault_work *w, struct vault_key *k)
+{
+    const char *why;
+    struct buf b;
+    if (vault_has_cluster_version(w))
+        k->versions.settings = vault_encode_json(w, k->settings);
+    else if (!vault_autorelease(w, vault_fields(w->node->machine.level < MACHINE_LEVEL_KEYS
+                                                    ? "type:s=aes256-gcm96"
+                                                    : "type:s=aes256-gcm96 deletion_allowed:b",
+                                                k->settings, w->arena, &why)))
+        return vault_require_cluster_version(w);
+    k->versions.deletable = vault_flag(k->settings, "deletion_allowed");
+    update_version_range(k);
+    buf_open(&b, w->arena->alloc);
+    secret_keys_write(&k->versions, &b);
+    struct span bytes = vault_keep(w->arena, &b);
+    vault_guard_key(w, SECRET_SEAL); /* fails if the root keys have changed */
+    vault_guard_mount(w, &w->mount);
+    vault_put(w, k->at, bytes);
+    return bytes.len <= SECRET_RECORD_MAX ||
+           VAULT_BAD(w, "the versions of a key take at most 1 MiB: trim the oldest");
+}
+
+/* ---- new versions ---- */
+
+static void generate_pair(void *arguments, struct buf *out)
+{
+    const struct crypto_key_type *type = arguments;
+    struct buf key;
+    buf_open(&key, out->alloc);
+    crypto_generate_key_pair(type, &key);
+    buf_u8(out, (uint8_t)type->number);
+    buf_sized(out, buf_all(&key));
+    CHECK(crypto_export_public_key(type, buf_all(&key), out));
+    buf_close(&key);
+}
+
+bool vault_key_rotate(struct vault_work *w, struct vault_key *k)
+{
+    struct vault_material m = { .hmac = vault_random_bytes(w, VAULT_HMAC_KEY) };
+    int64_t size = vault_number(k->settings, "key_size");
+    if (!vault_ensure_root_key(w))
+        return false;
+    if (k->type->family == CRYPTO_HMAC) {
+        m.key = m.hmac =
+            size > 0 && size <= VAULT_HMAC_KEY_MAX ? vault_random_bytes(w, (size_t)size) : m.hmac;
+    } else if (k->type->family == CRYPTO_AEAD) {
+        m.key = vault_random_bytes(w, k->type->bytes);
+    } else if (w->job_result.len && w->job_result.data[0] == k->type->number) {
+        m.public_key = span_from(w->job_result, 1);
+        CHECK(span_sized(&m.public_key, SIZE_MAX, &m.key));
+    } else {
+        struct crypto_key_type *type = ARENA_NEW(w->arena, struct crypto_key_type);
+        *type = *k->type;
+        return vault_job(w, VAULT_LANE_SLOW, generate_pair, type);
+    }
+    return vault_key_add_version(w, k, k->latest + 1, vault_now_ms(w), &m) && vault_key_save(w, k);
+}
+
+static bool can_derive(const struct crypto_key_type *type)
+{
+    return type->family == CRYPTO_AEAD || type->family == CRYPTO_ED25519;
+}
+
+static bool check_rotate_period(struct vault_work *w, json_t *settings)
+{
+    int64_t period = vault_number(settings, "auto_rotate_period");
+    return !period || period >= ROTATE_MIN_S ||
+           VAULT_BAD(w, "auto rotate period must be 0 to disable or at least an hour");
+}
+
+bool vault_key_init_settings(struct vault_work *w, struct vault_key *k, json_t *settings)
+{
+    const char *type = vault_string(settings, "type");
+    int64_t size = vault_number(settings, "key_size");
+    k->type = crypto_key_type(type[0] ? type : NULL, 0);
+    if (!k->type)
+        return VAULT_BAD(w, "unknown key type %.100s", type);
+    k->settings = vault_autorelease(
+        w, vault_fields_show(VAULT_KEY_SETTINGS " convergent_encryption:b key_size:i", settings));
+    vault_set(k->settings, "type", k->type->name);
+    if (vault_flag(settings, "derived") && !can_derive(k->type))
+        return VAULT_BAD(w, "key derivation is not supported for keys of type %s", type);
+    if (vault_flag(settings, "convergent_encryption") &&
+        (!vault_flag(settings, "derived") || k->type->family != CRYPTO_AEAD))
+        return VAULT_BAD(
+            w,
+            "convergent encryption requires derivation to be enabled, on an AES or ChaCha20 key");
+    if (k->type->family == CRYPTO_HMAC ? size < VAULT_HMAC_KEY || size > VAULT_HMAC_KEY_MAX
+                                       : size != 0)
+        return VAULT_BAD(w, "key_size is for keys of type hmac, which need one from 32 to 512");
+    return check_rotate_period(w, settings);
+}
+
+/* ---- usage counting ----
+ *
+ * A member reserves a block of encryptions in the store before it performs them, so the stored
+ * count is never too low, even after a crash. */
+
+static const char *count_key(struct vault_work *w, const struct vault_key *k, int64_t version)
+{
+    return VAULT_TEXT(w, "confman/transit-count/%s/%lld-%lld", k->at + strlen(SECRET_TRANSIT),
+                      (long long)version, (long long)(version_of(k, version)->created_ms / 1000));
+}
+
+static int64_t reserved_count(struct vault_work *w, const char *key)
+{
+    const struct kv_version *v = vault_store_get(w, key);
+    int64_t count;
+    return v && number_read(kv_value(v), &count) ? count : 0;
+}
+
+bool vault_key_reserve_uses(struct vault_work *w, const struct vault_key *k, int64_t version,
+                            int64_t count, bool takes)
+{
+    json_t *allowances = vault_state(w->node)->allowances;
+    struct vault_reservation *r = &w->reservation;
+    if (k->type->family != CRYPTO_AEAD || !vault_has_cluster_version(w))
+        return true;
+    if (r->written && json_object_size(allowances) >= ALLOWANCES_MAX)
+        json_object_clear(allowances);
+    if (r->written)
+        vault_set_number(allowances, r->key, vault_number(allowances, r->key) + r->count);
+    *r = (struct vault_reservation){ .key = count_key(w, k, version) };
+    int64_t left = vault_number(allowances, r->key);
+    if (left >= count && takes)
+        vault_set_number(allowances, r->key, left - count);
+    if (left >= count)
+        return true;
+    int64_t before = reserved_count(w, r->key);
+    r->count = before / 8 < RESERVE_MIN   ? RESERVE_MIN
+               : before / 8 > RESERVE_MAX ? RESERVE_MAX
+                                          : before / 8;
+    if (before + r->count > ENCRYPTIONS_MAX)
+        return VAULT_BAD(w, "version %lld of this key has made 2^32 encryptions: use a newer one",
+                         (long long)version);
+    vault_put(w, r->key, span_text(VAULT_TEXT(w, "%lld", (long long)(before + r->count))));
+    return vault_write_and_rerun(w, &r->written);
+}
+
+bool vault_key_rotate_if_due(struct vault_work *w, struct vault_key *k)
+{
+    int64_t period_s = vault_number(k->settings, "auto_rotate_period");
+    int64_t age_s = (vault_now_ms(w) - version_of(k, k->latest)->created_ms) / 1000;
+    if ((period_s < ROTATE_MIN_S || age_s < period_s) &&
+        reserved_count(w, count_key(w, k, k->latest)) < ENCRYPTIONS_ROTATE)
+        return true;
+    if (k->versions.n < SECRET_KEYS_MAX &&
+        vault_store_get(w, k->at)->value_size < SECRET_RECORD_MAX - 8192)
+        return vault_key_rotate(w, k) && vault_write_and_rerun(w, NULL);
+    vault_warn(w, "This key is due for rotation but has no room for another version: trim it.");
+    return true;
+}
+
+bool vault_on_key_usage(struct vault_work *w)
+{
+    struct vault_key k;
+    if (!load_existing(w, &k))
+        return false;
+    json_t *counts = json_object();
+    for (size_t i = 0; i < k.versions.n; i++) {
+        const char *key = count_key(w, &k, k.versions.items[i].number);
+        vault_set_number(counts, VAULT_TEXT(w, "%lld", (long long)k.versions.items[i].number),
+                         reserved_count(w, key) -
+                             vault_number(vault_state(w->node)->allowances, key));
+    }
+    return vault_respond_data(
+        w, json_pack("{sosI}", "encryptions", counts, "rotates_at", ENCRYPTIONS_ROTATE));
+}
+
+/* ---- key descriptions ---- */
+
+const char *vault_key_encode_public(struct vault_work *w, const struct vault_key *k,
+                                    const struct secret_key *v)
+{
+    struct vault_material m;
+    struct span context;
+    struct buf b;
+    if (k->type->family != CRYPTO_ED25519)
+        return arena_text(w->arena, v->public_key);
+    if (!vault_flag(k->settings, "derived"))
+        return vault_encode_base64(w, v->public_key, false);
+    if (vault_decode_base64(w, vault_string(w->in, "context"), &context) || !context.len ||
+        context.len > CRYPTO_CONTEXT_MAX || vault_key_decrypt_material(w, k, v->number, &m))
+        return "";
+    uint8_t *seed = arena_alloc(w->arena, CRYPTO_SEED);
+    crypto_derive_key(m.key, context, seed, CRYPTO_SEED);
+    buf_open(&b, w->arena->alloc);
+    CHECK(crypto_export_public_key(k->type, span_of(seed, CRYPTO_SEED), &b));
+    return vault_encode_base64(w, vault_keep(w->arena, &b), false);
+}
+
+static json_t *describe_versions(struct vault_work *w, const struct vault_key *k)
+{
+    json_t *out = json_object();
+    for (const struct secret_key *v = k->versions.items; v < k->versions.items + k->versions.n; v++)
+        if (v->number >= k->oldest)
+            json_object_set_new(out, VAULT_TEXT(w, "%lld", (long long)v->number),
+                                k->type->family == CRYPTO_AEAD
+                                    ? json_integer(v->created_ms / 1000)
+                                    : json_pack("{ssssssssss}", "name", k->type->algorithm,
+                                                "creation_time",
+                                                vault_format_time(w, v->created_ms), "public_key",
+                                                vault_key_encode_public(w, k, v),
+                                                "certificate_chain", "", "hybrid_public_key", ""));
+    return out;
+}
+
+static bool describe(struct vault_work *w, const struct vault_key *k)
+{
+    enum crypto_family family = k->type->family;
+    bool encrypts = family == CRYPTO_AEAD || family == CRYPTO_RSA;
+    json_t *out = vault_fields_show(VAULT_TEXT(w, VAULT_KEY_SETTINGS " imported_key:b%s%s",
+                                               vault_flag(k->settings, "derived")
+                                                   ? " kdf:s=hkdf_sha256 convergent_encryption:b"
+                                                   : "",
+                                               family == CRYPTO_HMAC ? " key_size:i" : ""),
+                                    k->settings);
+    json_object_update_new(out, json_pack("{sbsbsbsbsO*}", "supports_encryption", encrypts,
+                                          "supports_decryption", encrypts, "supports_derivation",
+                                          can_derive(k->type), "supports_signing",
+                                          family >= CRYPTO_ED25519, "backup_info",
+                                          json_object_get(k->settings, "backup_info")));
+    vault_set(out, "name", k->name);
+    vault_set_number(out, "latest_version", k->latest);
+    vault_set_number(out, "min_decryption_version", k->oldest);
+    if (vault_flag(k->settings, "convergent_encryption"))
+        vault_set_number(out, "convergent_encryption_version", -1); /* Vault's "set per version" */
+    if (family != CRYPTO_HMAC)
+        json_object_set_new(out, "keys", describe_versions(w, k));
+    return vault_respond_data(w, out);
+}
+
+/* ---- requests ---- */
+
+static bool delete_key(struct vault_work *w, const struct vault_key *k)
+{
+    bool allowed =
+        vault_flag(k->settings, "deletion_allowed") || w->node->machine.level < MACHINE_LEVEL_KEYS;
+    vault_remove(w, k->at);
+    return (k->latest && allowed) || VAULT_BAD(w, "error deleting policy %s: %s", k->name,
+                                               k->latest ? "deletion is not allowed for this key"
+                                                         : "could not delete key; not found");
+}
+
+bool vault_on_key(struct vault_work *w)
+{
+    struct vault_key k;
+    const char *name;
+    json_t *value;
+    if (!vault_key_load(w, w->key, &k))
+        return false;
+    if (w->request.method == VAULT_DEL)
+        return delete_key(w, &k);
+    if (w->request.method == VAULT_GET)
+        return k.latest ? vault_key_rotate_if_due(w, &k) && describe(w, &k)
+                        : vault_fail_not_found(w);
+    if (!k.latest)
+        return vault_key_init_settings(w, &k, w->in) && vault_key_rotate(w, &k) && describe(w, &k);
+    json_object_foreach(w->in, name, value)
+    {
+        if (!vault_asks_nothing(value) && !json_equal(value, json_object_get(k.settings, name)))
+            vault_warn(w,
+                       VAULT_TEXT(w, "key %s already existed: %s was not changed", k.name, name));
+    }
+    return describe(w, &k);
+}
+
+/* The built-in mount responds with 204, as Vault did before 1.14. */
+bool vault_on_key_rotate(struct vault_work *w)
+{
+    struct vault_key k;
+    return load_existing(w, &k) && vault_key_rotate(w, &k) && (!w->mount.record || describe(w, &k));
+}
+
+bool vault_on_key_config(struct vault_work *w)
+{
+    static const char *const for_good[] = { "exportable", "allow_plaintext_backup" };
+    struct vault_key k;
+    if (!load_existing(w, &k))
+        return false;
+    for (size_t i = 0; i < 2; i++)
+        if (vault_flag(k.settings, for_good[i]) &&
+            json_object_get(w->in, for_good[i]) == json_false()) {
+            vault_warn(w, VAULT_TEXT(w, "%s cannot be turned off again", for_good[i]));
+            json_object_del(w->in, for_good[i]);
+        }
+    json_object_update(k.settings, w->in);
+    update_version_range(&k);
+    long long encrypts = vault_number(k.settings, "min_encryption_version"), decrypts = k.oldest;
+    if (decrypts > k.latest || encrypts > k.latest)
+        return VAULT_BAD(w, "cannot set min %s version of %lld, latest key version is %lld",
+                         decrypts > k.latest ? "decryption" : "encryption",
+                         decrypts > k.latest ? decrypts : encrypts, (long long)k.latest);
+    if (encrypts && encrypts < decrypts)
+        return VAULT_BAD(w,
+                         "min encryption version should not be less than min decryption version");
+    if (decrypts < k.versions.items[0].number)
+        return VAULT_BAD(w, "min decryption version should not be less than min available version");
+    return check_rotate_period(w, k.settings) && vault_key_save(w, &k) && describe(w, &k);
+}
+
+bool vault_on_key_trim(struct vault_work *w)
+{
+    int64_t from = vault_number(w->in, "min_available_version");
+    struct vault_key k;
+    if (!load_existing(w, &k))
+        return false;
+    if (!version_of(&k, from) || from > k.oldest ||
+        from > vault_number(k.settings, "min_encryption_version"))
+        return VAULT_BAD(w, "min_available_version must be a version that exists, and at most "
+                            "min_decryption_version and min_encryption_version");
+    while (k.versions.items[0].number < from)
+        k.versions.items++, k.versions.n--;
+    vault_set_number(k.settings, "min_available_version", from);
+    return vault_key_save(w, &k) && describe(w, &k);
+}

@@ -1,0 +1,53 @@
+/* vault_key: the keys of the transit engine.
+ *
+ * A transit key is a key ring (seal.c) with settings. Each version's ring key encrypts that
+ * version's key material. Versions created before cluster version 8 have no material: their ring
+ * key encrypts data directly and binds the ciphertexts to the key's name. All other versions use
+ * Vault's formats, so keys and ciphertexts can move between Vault and confman. */
+#pragma once
+#include "node/vault/vault_int.h"
+
+#define VAULT_KEY_SETTINGS                                                                         \
+    "type:s=aes256-gcm96 derived:b exportable:b allow_plaintext_backup:b deletion_allowed:b "      \
+    "auto_rotate_period:d min_decryption_version:i min_encryption_version:i "                      \
+    "min_available_version:i"
+
+enum { VAULT_HMAC_KEY = 32, VAULT_HMAC_KEY_MAX = 512 };
+
+/* A loaded transit key. It is valid only during the current run of the request's handler. */
+struct vault_key {
+    const char *name, *at;
+    struct ring ring;
+    struct secret_keys versions; /* empty if the key does not exist */
+    size_t room;                 /* capacity of versions.items; 0 until a version is added */
+    json_t *settings;
+    const struct crypto_key_type *type;
+    int64_t latest, oldest; /* oldest is the lowest version that may be used */
+};
+
+struct vault_material {
+    struct span key, hmac, public_key;
+    bool bound; /* legacy version from before cluster version 8 */
+};
+
+bool vault_key_load(struct vault_work *w, const char *at, struct vault_key *out);
+/* Decrypts the key material of a version. Returns NULL on success, or an error message. */
+const char *vault_key_decrypt_material(struct vault_work *w, const struct vault_key *k,
+                                       int64_t version, struct vault_material *out);
+/* Returns the public key in Vault's format. For a derived key, it uses the request's context. */
+const char *vault_key_encode_public(struct vault_work *w, const struct vault_key *k,
+                                    const struct secret_key *v);
+/* Adds a version in memory. Call vault_ensure_root_key first, and vault_key_save afterwards. */
+bool vault_key_add_version(struct vault_work *w, struct vault_key *k, int64_t version,
+                           int64_t created_ms, const struct vault_material *m);
+bool vault_key_save(struct vault_work *w, struct vault_key *k);
+/* Validates the settings of a new key and assigns them to k. */
+bool vault_key_init_settings(struct vault_work *w, struct vault_key *k, json_t *settings);
+/* Generates the next version and saves the key. */
+bool vault_key_rotate(struct vault_work *w, struct vault_key *k);
+/* Rotates the key if its latest version is too old or has performed too many encryptions. */
+bool vault_key_rotate_if_due(struct vault_work *w, struct vault_key *k);
+/* Ensures that this member has reserved `count` encryptions of the key's usage limit. If `consume`
+ * is set, also uses them up. */
+bool vault_key_reserve_uses(struct vault_work *w, const struct vault_key *k, int64_t version,
+                            int64_t count, bool consume);

@@ -1,0 +1,92 @@
+/* The KV secrets engine, versions 1 and 2. It translates requests for secret.c, which executes
+ * them. */
+#include "node/vault/vault_int.h"
+
+bool vault_forward_to_secrets(struct vault_work *w, struct secret_ask *ask)
+{
+    w->rest.secret = ask;
+    rest_secret_request(ask, w->arena, &w->rest.request);
+    w->delegated = true;
+    return false;
+}
+
+bool vault_on_kv(struct vault_work *w)
+{
+    if (w->request.method == VAULT_LIST) {
+        w->key = VAULT_TEXT(w, "%s%s", w->key, w->names.name[0] ? "/" : "");
+        return seal_is_unsealed(w->node) ? vault_on_list(w) : vault_check_err(w, ERR_SEALED);
+    }
+    struct secret_ask *a = ARENA_NEW(w->arena, struct secret_ask);
+    const char *why = vault_kv_ask(w->route->op, w->request.method, w->in, w->arena, a);
+    a->name_space = span_text(w->mount.store);
+    a->path = span_text(w->names.name);
+    a->reason = w->request.reason;
+    if (why)
+        return VAULT_BAD(w, "%s", why);
+    if (a->data.len > SECRET_DATA_MAX)
+        return VAULT_FAIL(w, 413, "the data of one version are 65536 bytes at most");
+    if (w->route->op != VAULT_CONFIG && !secret_path_good(a->path))
+        return VAULT_BAD(w, "a path has 1 to 1024 bytes, no control characters, no empty part");
+    return vault_forward_to_secrets(w, a);
+}
+
+/* KV version 1 tells clients when to read again: after the secret's own "ttl" field, or else the
+ * mount's TTL. */
+static int64_t refresh_after_s(struct vault_work *w, struct span data)
+{
+    const char *why;
+    json_t *all = memmem(data.data, data.len, "\"ttl\"", 5) ? vault_parse_json(w, data) : NULL;
+    json_t *given = vault_autorelease(w, vault_fields_show("ttl:d", all));
+    int64_t own =
+        vault_number(vault_autorelease(w, vault_fields("ttl:d", given, w->arena, &why)), "ttl");
+    vault_mount_find(w, w->request.path, &w->mount);
+    return own ? own : vault_mount_ttl_s(&w->mount, false);
+}
+
+static bool respond_result(struct vault_work *w)
+{
+    const struct secret_answer *a = w->state;
+    bool reads = a->ask->verb == SECRET_GET || a->ask->verb == SECRET_SUBKEYS;
+    struct buf b;
+    if (w->mount.engine == VAULT_ENGINE_SYS)
+        return vault_write_seal_status(w, a);
+    buf_open(&b, w->arena->alloc);
+    buf_grow(&b, a->data.len + 200);
+    vault_kv_data(a, w->arena, &b);
+    w->out.data_text = vault_keep(w->arena, &b);
+    /* A deleted version yields a 404 with its metadata. For PATCH, a->settings is set only if the
+     * write happened. */
+    if (reads ? !a->data.len : a->ask->verb == SECRET_PATCH && !a->settings)
+        w->out.status = 404;
+    else if (reads && a->ask->unversioned)
+        w->out.lease_s = refresh_after_s(w, a->data);
+    return true;
+}
+
+void vault_secret_on_result(struct call *call, struct secret_answer *a)
+{
+    call->vault->state = a;
+    vault_run_handler(call->vault, respond_result);
+}
+
+/* Responds for a missing secret. Deleting a missing secret succeeds. */
+static bool respond_missing(struct vault_work *w)
+{
+    vault_mount_find(w, w->request.path, &w->mount);
+    if (!vault_mount_exists(w, &w->mount))
+        return VAULT_FAIL(w, 404, "no handler for route \"%s\". route entry not found.",
+                          w->request.path);
+    if (w->request.method == VAULT_PATCH)
+        w->out.status = 404;
+    return w->request.method != VAULT_GET || vault_fail_not_found(w);
+}
+
+void vault_secret_on_error(struct call *call, enum err e, const char *detail)
+{
+    if (e == ERR_SECRET_VERSION && !call->rest->secret->has_check)
+        detail = "check-and-set parameter required for this call";
+    if (e == ERR_SECRET_NOT_FOUND)
+        vault_run_handler(call->vault, respond_missing);
+    else
+        call_refuse_http(call, e, detail);
+}

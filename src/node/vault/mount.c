@@ -1,0 +1,523 @@
+/* The mount table of secrets engines and auth methods: path lookup, sys/mounts and sys/auth.
+ *
+ * A mount is the record "confman/mount/PATH/". Without a record, transit/, auth/approle/ and
+ * auth/userpass/ are built in, and any other first path segment is a KV version 2 mount of the
+ * namespace with that name. A mount's data is kept under its storage name ("store"), so a remount
+ * rewrites only one record. A key under STORES marks a storage name as in use, which hides the
+ * built-in mount of that name. */
+#include "base/version.h"
+#include "node/vault/vault_int.h"
+
+#define MOUNTS "confman/mount/"
+#define STORES VAULT_RECORDS "store/"
+#define TABLE_VERSION VAULT_RECORDS "mounts" /* written by every change, to serialize changes */
+
+enum { MOUNT_PATH_MAX = 128, STORE_STEM_MAX = SECRET_NAMESPACE_MAX - 9 };
+
+static const struct kind {
+    const char *type;
+    enum vault_engine engine;
+    /* Path and description of the built-in mount. A mount with a description is always listed. */
+    const char *path, *description;
+    bool fixed; /* cannot be enabled, moved or disabled */
+} kinds[] = {
+    { "kv", VAULT_ENGINE_KV2, SECRET_NAMESPACE, "key/value secret storage", false },
+    { "system", VAULT_ENGINE_SYS, "sys", "control, policies and status", true },
+    { "cubbyhole", VAULT_ENGINE_CUBBYHOLE, "cubbyhole", "per-token private secret storage", true },
+    { "transit", VAULT_ENGINE_TRANSIT, "transit", "", false },
+    { "token", VAULT_ENGINE_TOKEN, "auth/token", "token based credentials", true },
+    { "approle", VAULT_ENGINE_APPROLE, "auth/approle", "", false },
+    { "userpass", VAULT_ENGINE_USERPASS, "auth/userpass", "", false },
+    { "jwt", VAULT_ENGINE_JWT, "", "", false },
+    { "oidc", VAULT_ENGINE_JWT, "", "", false },
+    { "kubernetes", VAULT_ENGINE_KUBERNETES, "", "", false },
+    { "", VAULT_ENGINE_NONE, "", "", false },
+};
+
+static const struct kind *kind_of(const char *type)
+{
+    const struct kind *k = kinds;
+    while (k->engine && strcmp(k->type, type) != 0)
+        k++;
+    return k;
+}
+
+static bool is_auth(const char *path)
+{
+    return strncmp(path, "auth/", 5) == 0;
+}
+
+static bool is_kv(const struct vault_mount *m)
+{
+    return m->engine == VAULT_ENGINE_KV1 || m->engine == VAULT_ENGINE_KV2;
+}
+
+static const char *record_key(struct vault_work *w, const char *path)
+{
+    return VAULT_TEXT(w, MOUNTS "%s/", path);
+}
+
+static const char *store_of(struct vault_work *w, const char *path)
+{
+    char *store = arena_text(w->arena, span_text(path));
+    for (char *slash = store; (slash = strchr(slash, '/'));)
+        *slash = ':';
+    return store;
+}
+
+static bool store_is_taken(struct vault_work *w, const char *store)
+{
+    return vault_has_cluster_version(w) && vault_store_get(w, VAULT_TEXT(w, STORES "%s", store));
+}
+
+/* ---- lookup ---- */
+
+static void from_record(struct vault_work *w, const char *path, json_t *record,
+                        struct vault_mount *m)
+{
+    const struct kind *k = kind_of(vault_string(record, "type"));
+    *m = (struct vault_mount){ k->engine, path,
+                               arena_text(w->arena, span_text(vault_string(record, "store"))),
+                               k->type, record };
+    if (is_kv(m) && !vault_is(json_object_get(record, "options"), "version", "2"))
+        m->engine = VAULT_ENGINE_KV1;
+}
+
+static void find_built_in(struct vault_work *w, const char *path, struct vault_mount *m)
+{
+    size_t skip = is_auth(path) ? 5 : 0;
+    struct span first = span_of(path, skip + strcspn(path + skip, "/"));
+    const struct kind *k = kinds;
+    while (k->engine && !(first.len && span_is(first, k->path)))
+        k++;
+    if (!k->engine && secret_namespace_good(first) && !span_is(first, "auth") &&
+        !span_is(first, "identity") && !span_starts(first, SPAN("auth:")))
+        k = kind_of("kv");
+    *m = (struct vault_mount){ k->engine, arena_text(w->arena, first), .type = k->type };
+    m->store = store_of(w, m->path);
+    if (!k->fixed && store_is_taken(w, m->store))
+        m->engine = VAULT_ENGINE_NONE;
+}
+
+const char *vault_mount_find(struct vault_work *w, const char *path, struct vault_mount *out)
+{
+    char key[sizeof(MOUNTS) + MOUNT_PATH_MAX + 2] = MOUNTS, *to = key + strlen(MOUNTS);
+    json_t *record = NULL;
+    size_t len = 0, end = strncmp(path, "sys/", 4) == 0 ? 0 : strlen(path);
+    for (; !record && len <= end && len <= MOUNT_PATH_MAX; len++) {
+        to[len] = path[len] ? path[len] : '/';
+        record = to[len] == '/' ? vault_read_record(w, key) : NULL;
+    }
+    if (record)
+        from_record(w, arena_text(w->arena, span_of(path, len - 1)), record, out);
+    else
+        find_built_in(w, path, out);
+    path += strlen(out->path);
+    return path + (path[0] == '/');
+}
+
+static bool find_exactly(struct vault_work *w, const char *path, struct vault_mount *out)
+{
+    return !vault_mount_find(w, path, out)[0] && out->engine;
+}
+
+const char *vault_mount_prefix(struct vault_work *w, const struct vault_mount *m)
+{
+    if (is_kv(m))
+        return VAULT_TEXT(w, SECRET_ROOT "%s/", m->store);
+    if (m->engine == VAULT_ENGINE_TRANSIT)
+        return strcmp(m->store, "transit") ? VAULT_TEXT(w, SECRET_TRANSIT "~%s/", m->store)
+                                           : SECRET_TRANSIT;
+    if (m->engine == VAULT_ENGINE_APPROLE && strcmp(m->store, "auth:approle") == 0)
+        return BEARER_ROLES;
+    return VAULT_TEXT(w, VAULT_RECORDS "data/%s/role/", m->store);
+}
+
+static bool namespace_exists(struct vault_work *w, const char *name)
+{
+    return secrets_store_get(w->node, secret_seal_key(span_text(name), w->arena)) ||
+           secrets_store_get(w->node, secret_settings_key(span_text(name), w->arena));
+}
+
+static bool has_data(struct vault_work *w, const struct vault_mount *m)
+{
+    return m->engine && ((is_kv(m) && namespace_exists(w, m->store)) ||
+                         vault_count_keys(w, vault_mount_prefix(w, m)) > 0);
+}
+
+static const char *description_of(const struct vault_mount *m)
+{
+    const struct kind *k = kind_of(m->type);
+    return m->record                       ? vault_string(m->record, "description")
+           : strcmp(k->path, m->path) == 0 ? k->description
+                                           : "";
+}
+
+bool vault_mount_exists(struct vault_work *w, const struct vault_mount *m)
+{
+    return m->engine && (m->record || description_of(m)[0] || has_data(w, m));
+}
+
+void vault_guard_mount(struct vault_work *w, const struct vault_mount *m)
+{
+    vault_guard_key(w, record_key(w, m->path));
+}
+
+int64_t vault_mount_ttl_s(const struct vault_mount *m, bool max)
+{
+    int64_t own = vault_number(m->record, max ? "max_lease_ttl" : "default_lease_ttl");
+    return own ? own : BEARER_TTL_DEFAULT_S;
+}
+
+/* ---- descriptions ---- */
+
+/* Returns a copy of the mount's record, or a synthesized record for a built-in mount. */
+static json_t *record_of(struct vault_work *w, const struct vault_mount *m)
+{
+    json_t *record = vault_copy_json(w, m->record);
+    if (m->record)
+        return record;
+    vault_set(record, "type", m->type);
+    vault_set(record, "store", m->store);
+    vault_set(record, "description", description_of(m));
+    vault_set(record, "uuid", vault_make_uuid(w, vault_sha256_hex(w, m->path)));
+    if (is_kv(m))
+        json_object_set_new(record, "options", json_pack("{ss}", "version", "2"));
+    return record;
+}
+
+const char *vault_mount_accessor(struct vault_work *w, const struct vault_mount *m)
+{
+    return VAULT_TEXT(w, "%s%s_%.8s", is_auth(m->path) ? "auth_" : "", m->type,
+                      m->record ? vault_string(m->record, "uuid") : vault_sha256_hex(w, m->path));
+}
+
+static json_t *config_of(const struct vault_mount *m, bool effective)
+{
+    json_t *config = vault_fields_show("default_lease_ttl:d max_lease_ttl:d force_no_cache:b "
+                                       "token_type:s=default-service",
+                                       m->record);
+    if (effective) {
+        vault_set_number(config, "default_lease_ttl", vault_mount_ttl_s(m, false));
+        vault_set_number(config, "max_lease_ttl", vault_mount_ttl_s(m, true));
+    }
+    if (!is_auth(m->path))
+        json_object_del(config, "token_type");
+    json_object_set(config, "listing_visibility", json_object_get(m->record, "listing_visibility"));
+    return config;
+}
+
+static json_t *describe(struct vault_work *w, const struct vault_mount *m, bool effective)
+{
+    json_t *out = vault_fields_show("type:s description:s uuid:s options:o seal_wrap:b "
+                                    "external_entropy_access:b plugin_version:s running_sha256:s",
+                                    record_of(w, m));
+    vault_set(out, "accessor", vault_mount_accessor(w, m));
+    vault_set(out, "running_plugin_version", "v" CONFMAN_VERSION "+builtin");
+    json_object_set_new(out, "local", json_boolean(m->engine == VAULT_ENGINE_CUBBYHOLE));
+    json_object_set_new(out, "config", config_of(m, effective));
+    if (!kind_of(m->type)->fixed)
+        vault_set(out, "deprecation_status", "supported");
+    if (is_kv(m) && strcmp(m->store, m->path) != 0)
+        vault_set(out, "confman_namespace", m->store);
+    return out;
+}
+
+/* Describes all auth methods or all secrets engines. If visible is set, includes only the mounts
+ * that the caller has some permission on. */
+static json_t *describe_all(struct vault_work *w, bool auth, bool visible)
+{
+    json_t *paths = vault_names(w, MOUNTS, true), *out = json_object();
+    if (!auth && w->unproven == ERR_OK) {
+        json_array_extend(paths, vault_names(w, SECRET_SETTINGS, true));
+        json_array_extend(paths, vault_names(w, SECRET_SEAL "/", true));
+    }
+    for (const struct kind *k = kinds; k->path[0]; k++)
+        json_array_append_new(paths, json_string(k->path));
+    for (size_t i = 0; i < json_array_size(paths); i++) {
+        struct vault_mount m;
+        if (is_auth(vault_item(paths, i)) != auth || !find_exactly(w, vault_item(paths, i), &m) ||
+            !vault_mount_exists(w, &m))
+            continue;
+        const char *name = VAULT_TEXT(w, "%s/", m.path + (auth ? 5 : 0));
+        if (!visible || vault_mount_is_visible(w, &m))
+            json_object_set_new_nocheck(out, name, describe(w, &m, visible));
+        else if (vault_is(m.record, "listing_visibility", "unauth"))
+            json_object_set_new(out, name,
+                                vault_fields_show("type:s description:s options:o", m.record));
+    }
+    return out;
+}
+
+bool vault_on_mounts(struct vault_work *w)
+{
+    w->out.repeated = true;
+    return vault_respond_data(w, describe_all(w, w->route->op == VAULT_AUTHS, false));
+}
+
+bool vault_on_ui_mounts(struct vault_work *w)
+{
+    return vault_respond_data(w, json_pack("{soso}", "auth", describe_all(w, true, true), "secret",
+                                           describe_all(w, false, true)));
+}
+
+/* `vault kv` sends this preflight request before each command. A caller without permissions cannot
+ * tell whether the mount exists. */
+bool vault_on_ui_mount(struct vault_work *w)
+{
+    struct vault_mount m;
+    vault_mount_find(w, w->names.name, &m);
+    if (!m.engine || !vault_mount_is_visible(w, &m))
+        return VAULT_FAIL(w, 403,
+                          "preflight capability check returned 403, please ensure client's "
+                          "policies grant access to path \"%s/\"",
+                          w->names.name);
+    vault_respond_data(w, describe(w, &m, true));
+    vault_set(w->out.data, "path", VAULT_TEXT(w, "%s/", m.path + (is_auth(m.path) ? 5 : 0)));
+    return true;
+}
+
+bool vault_on_plugins(struct vault_work *w)
+{
+    vault_respond_data(w, json_pack("{s[]s[]s[]s[]}", "auth", "secret", "database", "detailed"));
+    for (const struct kind *k = kinds; k->engine; k++) {
+        const char *sort = k->engine >= VAULT_ENGINE_TOKEN ? "auth" : "secret";
+        if (k->fixed)
+            continue;
+        vault_insert(json_object_get(w->out.data, sort), span_text(k->type));
+        json_array_append_new(json_object_get(w->out.data, "detailed"),
+                              json_pack("{sssssssbss}", "name", k->type, "type", sort, "version",
+                                        "v" CONFMAN_VERSION "+builtin", "builtin", 1,
+                                        "deprecation_status", "supported"));
+    }
+    return true;
+}
+
+/* ---- modification ---- */
+
+static void ensure_namespace(struct vault_work *w, const char *name)
+{
+    const char *key = VAULT_TEXT(w, SECRET_SETTINGS "%s", name);
+    struct buf b;
+    if (vault_store_get(w, key))
+        return;
+    buf_open(&b, w->arena->alloc);
+    secret_settings_write(&(struct secret_settings){ 0 }, &b);
+    vault_put(w, key, vault_keep(w->arena, &b));
+}
+
+static bool save_mount(struct vault_work *w, const char *path, json_t *record)
+{
+    struct vault_mount m;
+    from_record(w, path, record, &m);
+    if (is_kv(&m))
+        ensure_namespace(w, m.store);
+    /* Members of an older release see a plain KV mount as just a namespace, so it needs no
+     * record. */
+    if (!vault_has_cluster_version(w) && w->route->op == VAULT_MOUNT &&
+        m.engine == VAULT_ENGINE_KV2 && !strcmp(m.store, path) && !description_of(&m)[0] &&
+        vault_asks_nothing(json_object_get(w->in, "config")))
+        return true;
+    if (is_auth(path))
+        vault_put(w, VAULT_TEXT(w, BEARER_MOUNTS "%s", vault_mount_accessor(w, &m)), SPAN_NONE);
+    vault_put(w, VAULT_TEXT(w, STORES "%s", m.store), span_text(path));
+    vault_put(w, TABLE_VERSION, span_text(vault_make_uuid(w, NULL)));
+    return vault_save_record(w, record_key(w, path), record);
+}
+
+static bool apply_tuning(struct vault_work *w, json_t *record, json_t *tuning)
+{
+    const char *why;
+    json_t *before = json_object_get(record, "options");
+    json_t *options =
+        vault_autorelease(w, vault_fields(vault_is(record, "type", "kv") ? "version:s=1|2" : "",
+                                          json_object_get(tuning, "options"), w->arena, &why));
+    if (!options)
+        return VAULT_BAD(w, "options: %s", why);
+    if (vault_is(before, "version", "2") && vault_is(options, "version", "1"))
+        return VAULT_BAD(w, "cannot downgrade mount from version 2");
+    json_object_update_missing(options, before);
+    json_object_update(record, tuning);
+    json_object_set(record, "options", options);
+    if (vault_is(record, "listing_visibility", ""))
+        json_object_del(record, "listing_visibility");
+    int64_t max = vault_number(record, "max_lease_ttl");
+    return !max || vault_number(record, "default_lease_ttl") <= max ||
+           VAULT_BAD(w, "the default lease TTL is greater than the max lease TTL");
+}
+
+/* Checks that a mount can be created at path. A built-in mount of the same engine at that path is
+ * adopted with its data. */
+static bool path_is_free(struct vault_work *w, const char *path, enum vault_engine engine)
+{
+    struct vault_mount m;
+    struct span rest = span_text(path), first = bearer_next(&rest, '/');
+    bool same = find_exactly(w, path, &m) && m.engine == engine;
+    if (!secret_path_good(span_text(path)) || strlen(path) > MOUNT_PATH_MAX ||
+        !vault_autorelease(w, json_string(path)))
+        return VAULT_BAD(w, "the path of a mount is a text of 1 to %d bytes", MOUNT_PATH_MAX);
+    if (kind_of(m.type)->fixed || span_is(first, "identity") || !strcmp(path, "auth") ||
+        (!strcmp(m.path, "auth/userpass") && !same))
+        return VAULT_BAD(w, "cannot mount \"%s/\"", path);
+    if (m.record || (!same && has_data(w, &m)) || vault_count_keys(w, record_key(w, path)))
+        return VAULT_BAD(w, "path is already in use at %s/", m.path + (is_auth(path) ? 5 : 0));
+    return vault_count_keys(w, MOUNTS) < SECRET_NAMESPACES_MAX ||
+           VAULT_BAD(w, "there are at most %d mounts", SECRET_NAMESPACES_MAX);
+}
+
+static const char *new_store(struct vault_work *w, const char *path, const char *uuid)
+{
+    const char *store = store_of(w, path);
+    bool nested = strchr(path, '/');
+    if (strlen(store) <= SECRET_NAMESPACE_MAX && !store_is_taken(w, store) &&
+        !(nested && namespace_exists(w, store)) && is_auth(path) == !strncmp(store, "auth:", 5))
+        return store;
+    return VAULT_TEXT(w, "%s-%.8s", strlen(store) <= STORE_STEM_MAX ? store : "mount", uuid);
+}
+
+static bool enable(struct vault_work *w, const char *path)
+{
+    const char *type = vault_string(w->in, "type"), *uuid = vault_make_uuid(w, NULL), *why;
+    bool versioned = !strcmp(type, "kv-v2");
+    const struct kind *k =
+        kind_of(versioned || !strcmp(type, "kv-v1") || !strcmp(type, "generic") ? "kv" : type);
+    json_t *record = vault_copy_json(w, NULL);
+    json_t *tuning = vault_autorelease(
+        w, vault_fields(VAULT_TUNE_FIELDS, json_object_get(w->in, "config"), w->arena, &why));
+    struct vault_mount m;
+    if (!type[0])
+        return VAULT_BAD(w, "backend type must be specified as a string");
+    if (!k->engine || k->fixed || (k->engine >= VAULT_ENGINE_TOKEN) != is_auth(path))
+        return VAULT_BAD(w, "plugin not found in the catalog: %.100s", type);
+    if (!tuning)
+        return VAULT_BAD(w, "config: %s", why);
+    vault_set(record, "type", k->type);
+    vault_set(record, "uuid", uuid);
+    vault_set(record, "store", new_store(w, path, uuid));
+    vault_set(record, "description", vault_string(w->in, "description"));
+    json_object_set(tuning, "options", json_object_get(w->in, "options"));
+    if (versioned)
+        json_object_set_new(tuning, "options", json_pack("{ss}", "version", "2"));
+    if (!apply_tuning(w, record, tuning))
+        return false;
+    from_record(w, path, record, &m);
+    if (!w->by_policy && !is_kv(&m))
+        return vault_check_err(w, ERR_PERMISSION_DENIED);
+    return path_is_free(w, path, m.engine) && save_mount(w, path, record);
+}
+
+static bool disable(struct vault_work *w, const struct vault_mount *m)
+{
+    const char *prefix = vault_mount_prefix(w, m),
+               *ring = VAULT_TEXT(w, SECRET_SEAL "/%s", m->store);
+    if (kind_of(m->type)->fixed)
+        return VAULT_BAD(w, "cannot unmount \"%s/\"", m->path);
+    if (!w->by_policy && !(is_kv(m) && vault_roles_allow(w, &w->caller.token, prefix, true) &&
+                           vault_roles_allow(w, &w->caller.token, ring, true)))
+        return vault_check_err(w, ERR_PERMISSION_DENIED);
+    if (!is_auth(m->path) && !seal_is_unsealed(w->node))
+        return vault_check_err(w, ERR_SEALED);
+    vault_remove_prefix(w, prefix);
+    vault_remove_prefix(w, VAULT_TEXT(w, VAULT_RECORDS "data/%s/", m->store));
+    if (is_kv(m)) {
+        vault_remove(w, ring);
+        vault_remove(w, VAULT_TEXT(w, SECRET_SETTINGS "%s", m->store));
+    }
+    if (is_auth(m->path)) {
+        vault_remove_prefix(w, VAULT_TEXT(w, VAULT_SECRET_IDS "%s/", m->store));
+        vault_remove_prefix(w, VAULT_TEXT(w, SECRET_TRANSIT "~%s/", m->store));
+        vault_remove(w, VAULT_TEXT(w, BEARER_MOUNTS "%s", vault_mount_accessor(w, m)));
+    }
+    /* Tokens of a built-in auth method may have no mount accessor, so a marker key is written to
+     * revoke them. */
+    if (!strcmp(m->store, "auth:approle") || !strcmp(m->store, "auth:userpass"))
+        vault_put(w, VAULT_TEXT(w, BEARER_MOUNT_MARKERS "%s", m->store),
+                  span_text(vault_make_uuid(w, NULL)));
+    vault_remove(w, VAULT_TEXT(w, STORES "%s", m->store));
+    vault_remove(w, record_key(w, m->path));
+    return true;
+}
+
+bool vault_on_mount(struct vault_work *w)
+{
+    bool auth = w->route->op == VAULT_AUTH;
+    const char *path = VAULT_TEXT(w, "%s%s", auth ? "auth/" : "", w->names.name);
+    struct vault_mount m;
+    bool found = find_exactly(w, path, &m), there = found && vault_mount_exists(w, &m);
+    if (w->request.method != VAULT_GET && auth != is_auth(path))
+        return VAULT_BAD(w, "auth methods are enabled and disabled at sys/auth");
+    if (w->request.method == VAULT_POST)
+        return enable(w, path);
+    /* An auth method is disabled even if it has no roles left, because its tokens may still
+     * exist. */
+    if (w->request.method == VAULT_DEL)
+        return !(auth ? found : there) || disable(w, &m);
+    w->out.repeated = true;
+    return there ? vault_respond_data(w, describe(w, &m, false))
+                 : VAULT_BAD(w, "No %s at %s/", auth ? "auth engine" : "secret engine mount",
+                             w->names.name);
+}
+
+bool vault_on_tune(struct vault_work *w)
+{
+    const char *path =
+        VAULT_TEXT(w, "%s%s", w->route->op == VAULT_AUTH_TUNE ? "auth/" : "", w->names.name);
+    struct vault_mount m;
+    if (!find_exactly(w, path, &m) || (is_kv(&m) && !vault_mount_exists(w, &m)))
+        return VAULT_BAD(w, "cannot fetch sysview for path \"%s/\"", path);
+    json_t *record = record_of(w, &m);
+    if (w->request.method == VAULT_POST && m.engine <= VAULT_ENGINE_CUBBYHOLE)
+        return VAULT_BAD(w, "cannot tune \"%s/\"", path);
+    if (w->request.method == VAULT_POST)
+        return apply_tuning(w, record, w->in) && save_mount(w, path, record);
+    w->out.repeated = vault_respond_data(w, config_of(&m, true));
+    vault_set(w->out.data, "description", description_of(&m));
+    if (json_object_size(json_object_get(record, "options")))
+        json_object_set(w->out.data, "options", json_object_get(record, "options"));
+    return true;
+}
+
+static const char *without_slashes(struct vault_work *w, const char *path)
+{
+    struct span s = span_text(path + (path[0] == '/'));
+    s.len -= s.len && s.data[s.len - 1] == '/';
+    return arena_text(w->arena, s);
+}
+
+/* A remount is complete by the time of the response. The mount's record keeps the migration ID for
+ * the status endpoint. */
+bool vault_on_remount(struct vault_work *w)
+{
+    const char *from = without_slashes(w, vault_string(w->in, "from"));
+    const char *to = without_slashes(w, vault_string(w->in, "to")), *id = vault_make_uuid(w, NULL);
+    struct vault_mount m;
+    if (!find_exactly(w, from, &m) || !vault_mount_exists(w, &m))
+        return VAULT_BAD(w, "no matching mount at \"%.200s/\"", from);
+    if (kind_of(m.type)->fixed || is_auth(from) != is_auth(to) || !strcmp(from, to))
+        return VAULT_BAD(w, "cannot remount \"%s/\" to \"%.200s/\"", from, to);
+    json_t *record = record_of(w, &m);
+    vault_set(record, "migration_id", id);
+    vault_set(record, "moved_from", from);
+    vault_remove(w, record_key(w, from));
+    w->out.repeated = vault_respond_data(w, json_pack("{ss}", "migration_id", id));
+    if (is_kv(&m))
+        vault_warn(w, VAULT_TEXT(w,
+                                 "Roles, references and confman's own API still know these "
+                                 "secrets as the namespace \"%s\".",
+                                 m.store));
+    return path_is_free(w, to, VAULT_ENGINE_NONE) && save_mount(w, to, record);
+}
+
+bool vault_on_remount_status(struct vault_work *w)
+{
+    json_t *paths = vault_names(w, MOUNTS, true);
+    for (size_t i = 0; i < json_array_size(paths); i++) {
+        json_t *record = vault_read_record(w, VAULT_TEXT(w, MOUNTS "%s", vault_item(paths, i)));
+        if (vault_is(record, "migration_id", w->names.name))
+            return vault_respond_data(
+                w, json_pack("{sss{ss+ssss}}", "migration_id", w->names.name, "migration_info",
+                             "source_mount", vault_string(record, "moved_from"), "/",
+                             "target_mount", vault_item(paths, i), "status", "success"));
+    }
+    return vault_fail_not_found(w);
+}

@@ -1,0 +1,131 @@
+/* sys/policies: ACL policies and password policies, stored as their source text. */
+#include "node/vault/vault_int.h"
+
+#define POLICIES "confman/policy/"
+#define DELETED_POLICIES VAULT_RECORDS "deleted-policy/"
+#define PASSWORD_POLICIES VAULT_RECORDS "password-policy/"
+
+/* Returns the policy's text; data is NULL if the policy does not exist. "root" has no rules,
+ * because only a user with the root role is root. */
+static struct span text_of(struct vault_work *w, const char *name)
+{
+    const struct kv_version *v = vault_store_get(w, VAULT_TEXT(w, POLICIES "%s", name));
+    if (strcmp(name, "root") == 0)
+        return SPAN("");
+    if (v && vault_has_cluster_version(w))
+        return kv_value(v);
+    return strcmp(name, "default") == 0 ? span_text(policy_default) : SPAN_NONE;
+}
+
+json_t *vault_policy(struct vault_work *w, const char *name)
+{
+    struct span text = text_of(w, name);
+    json_t *rules =
+        text.data ? vault_parse_cached(w, vault_state(w->node)->policies, text, policy_parse_acl)
+                  : NULL;
+    if (text.data && !rules) /* written through another API; fail, as it might contain a deny */
+        vault_fail(w, 500, VAULT_TEXT(w, "the policy \"%s\" cannot be parsed", name));
+    return rules;
+}
+
+size_t vault_policy_size(struct vault_work *w, const char *name)
+{
+    return text_of(w, name).len;
+}
+
+/* Deleting a policy must never add permissions, so its name stays reserved. Tokens and auth methods
+ * that still list the name do not fall back to a role of the same name. */
+bool vault_name_means_role(struct vault_work *w, const char *name)
+{
+    return !text_of(w, name).data &&
+           !vault_store_get(w, VAULT_TEXT(w, DELETED_POLICIES "%s", name));
+}
+
+bool vault_on_policies(struct vault_work *w)
+{
+    json_t *names = vault_names(w, POLICIES, true);
+    vault_insert(names, SPAN("default"));
+    json_array_append_new(names, json_string("root"));
+    vault_respond_keys(w, names);
+    w->out.repeated = w->route->op == VAULT_OLD_POLICIES;
+    if (w->out.repeated)
+        json_object_set(w->out.data, "policies", names);
+    return true;
+}
+
+/* Validates and stores a policy. The text may be base64-encoded. */
+static bool write_policy(struct vault_work *w, const char *key, const char *problem,
+                         json_t *(*read)(struct span text, char *why))
+{
+    const char *given = vault_string(w->in, "policy"), *name = w->names.name;
+    char why[POLICY_WHY_MAX];
+    struct span text;
+    if (strlen(name) > BEARER_NAME_MAX || strchr(name, ',') || !secret_path_good(span_text(name)))
+        return VAULT_BAD(w,
+                         "a policy name has at most 128 bytes, no comma and no control character");
+    if (vault_decode_base64(w, given, &text))
+        text = span_text(given);
+    if (!text.len)
+        return VAULT_BAD(w, "'policy' parameter not supplied or empty");
+    if (!vault_autorelease(w, read(text, why)))
+        return VAULT_BAD(w, "%s: %s", problem, why);
+    vault_put(w, key, text);
+    return vault_require_cluster_version(w);
+}
+
+bool vault_on_policy(struct vault_work *w)
+{
+    const char *name = w->names.name, *key = VAULT_TEXT(w, POLICIES "%s", name);
+    bool old = w->route->op == VAULT_OLD_POLICY, deletes = w->request.method == VAULT_DEL;
+    struct span text = text_of(w, name);
+    if (w->request.method == VAULT_GET) {
+        w->out.repeated = old;
+        return text.data
+                   ? vault_respond_data(w, json_pack("{ssso}", "name", name,
+                                                     old ? "rules" : "policy", vault_json(text)))
+                   : vault_fail_not_found(w);
+    }
+    if (strcmp(name, "root") == 0 || (deletes && strcmp(name, "default") == 0))
+        return VAULT_BAD(w, "cannot %s \"%s\" policy", deletes ? "delete" : "update", name);
+    if (!deletes)
+        return write_policy(w, key, "failed to parse policy", policy_parse_acl);
+    if (text.data)
+        vault_put(w, VAULT_TEXT(w, DELETED_POLICIES "%s", name), SPAN_NONE);
+    vault_remove(w, key);
+    return true;
+}
+
+static bool generate_password(struct vault_work *w, struct span text)
+{
+    char why[POLICY_WHY_MAX];
+    uint64_t random[2 * POLICY_PASSWORD_MAX];
+    json_t *policy = vault_autorelease(w, policy_parse_password_policy(text, why));
+    struct buf b;
+    if (!policy)
+        return VAULT_FAIL(w, 500, "invalid password policy: %s", why);
+    buf_open(&b, w->arena->alloc);
+    cipher_random(random, sizeof(random));
+    policy_generate_password(policy, random, &b);
+    cipher_wipe(random, sizeof(random));
+    return vault_respond_data(w,
+                              json_pack("{so}", "password", vault_json(vault_keep(w->arena, &b))));
+}
+
+bool vault_on_password_policy(struct vault_work *w)
+{
+    w->key = VAULT_TEXT(w, PASSWORD_POLICIES "%s", w->names.name);
+    const struct kv_version *v = vault_store_get(w, w->key);
+    if (w->request.method == VAULT_LIST)
+        return vault_on_list(w);
+    if (w->request.method == VAULT_POST)
+        return write_policy(w, w->key, "invalid password policy", policy_parse_password_policy);
+    if (w->request.method == VAULT_DEL) {
+        vault_remove(w, w->key);
+        return true;
+    }
+    if (!v)
+        return VAULT_FAIL(w, 404, "policy does not exist");
+    return w->route->op == VAULT_PASSWORD
+               ? generate_password(w, kv_value(v))
+               : vault_respond_data(w, json_pack("{so}", "policy", vault_json(kv_value(v))));
+}

@@ -1,0 +1,218 @@
+/* Handlers for sys/: the seal, cluster status and tools. */
+#include "base/number.h"
+#include "base/version.h"
+#include "node/vault/vault_int.h"
+
+/* Some clients choose what to send based on the server version. */
+#define VERSION "1.13.0+confman." CONFMAN_VERSION
+
+enum { RANDOM_BYTES_MAX = 128 << 10 };
+
+/* Starts a status response. constants lists, in the format of vault_fields_show, the fields that
+ * always have their default value. */
+static json_t *respond_server_status(struct vault_work *w, const struct secret_answer *s,
+                                     const char *constants)
+{
+    json_t *out = vault_fields_show(constants, NULL);
+    json_object_set_new(out, "initialized", json_boolean(s->initialized));
+    json_object_set_new(out, "sealed", json_boolean(s->sealed));
+    vault_set(out, "version", VERSION);
+    if (!s->sealed) {
+        vault_set(out, "cluster_name", "confman");
+        vault_set(out, "cluster_id",
+                  VAULT_TEXT(w, "%llx", (unsigned long long)w->node->header.cluster_id));
+    }
+    w->out.bare = vault_respond_data(w, out);
+    return out;
+}
+
+/* Every member serves all requests, so no member reports itself as a standby. */
+bool vault_on_health(struct vault_work *w)
+{
+    struct secret_answer s;
+    const char *name;
+    json_t *code;
+    json_object_foreach(w->in, name, code)
+    {
+        if (json_integer_value(code) < 200 || json_integer_value(code) > 599)
+            return VAULT_BAD(w, "%s is a status from 200 to 599", name);
+    }
+    seal_get_status(w->node, &s);
+    json_t *out =
+        respond_server_status(w, &s,
+                              "standby:b performance_standby:b enterprise:b clock_skew_ms:i "
+                              "replication_performance_mode:s=disabled echo_duration_ms:i "
+                              "replication_dr_mode:s=disabled replication_primary_canary_age_ms:i");
+    vault_set_number(out, "server_time_utc", vault_now_ms(w) / 1000);
+    w->out.status = (int)vault_number(w->in, !s.initialized ? "uninitcode"
+                                             : s.sealed     ? "sealedcode"
+                                                            : "activecode");
+    if (!w->out.status)
+        w->out.status = !s.initialized ? 501 : s.sealed ? 503 : 200;
+    return true;
+}
+
+bool vault_on_seal_status(struct vault_work *w)
+{
+    struct secret_answer s;
+    seal_get_status(w->node, &s);
+    w->out.bare = true;
+    if (w->route->op == VAULT_INIT_STATUS)
+        return vault_respond_data(w, json_pack("{sb}", "initialized", s.initialized));
+    json_t *out = respond_server_status(
+        w, &s, "nonce:s build_date:s migration:b recovery_seal:b storage_type:s=confman");
+    vault_set(out, "type", s.seal_type);
+    vault_set_number(out, "t", s.threshold);
+    vault_set_number(out, "n", s.shares);
+    vault_set_number(out, "progress", s.progress);
+    return true;
+}
+
+bool vault_on_seal(struct vault_work *w)
+{
+    struct secret_ask *a = ARENA_NEW(w->arena, struct secret_ask);
+    enum vault_op op = w->route->op;
+    a->verb = op == VAULT_INIT     ? SECRET_INIT
+              : op == VAULT_UNSEAL ? SECRET_UNSEAL
+              : op == VAULT_SEAL   ? SECRET_SEAL_UP
+                                   : SECRET_ROTATE_ROOT;
+    a->name_space = SPAN(SECRET_NAMESPACE);
+    a->shares = vault_number(w->in, "secret_shares");
+    a->threshold = vault_number(w->in, "secret_threshold");
+    a->data = arena_copy(w->arena, span_text(vault_string(w->in, "key")));
+    a->reset = vault_flag(w->in, "reset");
+    if (op == VAULT_INIT && (a->shares > SECRET_SHARES_MAX || !secret_shares_good(a)))
+        return VAULT_BAD(w, "secret_threshold is from 2 to secret_shares, and those 64 at most; or "
+                            "both are 1");
+    return (op != VAULT_ROTATE || vault_ensure_root_key(w)) && vault_forward_to_secrets(w, a);
+}
+
+/* Responds to a seal operation. Initialization returns no root token, because root is a user who
+ * logs in. */
+bool vault_write_seal_status(struct vault_work *w, const struct secret_answer *a)
+{
+    w->request.wrap_ttl_s = 0;
+    if (a->ask->verb == SECRET_UNSEAL)
+        return vault_on_seal_status(w);
+    if (a->ask->verb != SECRET_INIT)
+        return true;
+    json_t *hex = json_array(), *base64 = json_array();
+    for (size_t i = 0; i < a->n_names; i++) {
+        json_array_append_new(hex, vault_json(a->names[i]));
+        json_array_append_new(
+            base64, json_string(vault_encode_base64(w, vault_decode_hex(w, a->names[i]), false)));
+    }
+    w->out.bare = true;
+    return vault_respond_data(
+        w, json_pack("{sososs}", "keys", hex, "keys_base64", base64, "root_token", ""));
+}
+
+bool vault_on_key_status(struct vault_work *w)
+{
+    struct secret_keys roots;
+    if (!vault_ensure_root_key(w) ||
+        !vault_check_err(w, seal_read_ring(w->node, SPAN(SECRET_SEAL), &roots)))
+        return false;
+    const struct secret_key *newest = &roots.items[roots.n - 1];
+    w->out.repeated = true;
+    return vault_respond_data(w,
+                              json_pack("{sIss}", "term", (json_int_t)newest->number,
+                                        "install_time", vault_format_time(w, newest->created_ms)));
+}
+
+bool vault_on_leader(struct vault_work *w)
+{
+    const struct member *leader = cluster_find_member(w->node, replica_leader_id(w->node));
+    w->out.bare = true;
+    return vault_respond_data(w, json_pack("{sbsbsosssb}", "ha_enabled", 1, "is_self",
+                                           replica_is_leader(w->node), "leader_address",
+                                           vault_json(leader ? leader->info.client_url : SPAN_NONE),
+                                           "leader_cluster_address", "", "performance_standby", 0));
+}
+
+bool vault_on_ha_status(struct vault_work *w)
+{
+    const struct cluster *cluster = replica_cluster(w->node);
+    json_t *nodes = json_array();
+    for (size_t i = 0; i < cluster->n; i++) {
+        const struct peer_info *m = &cluster->members[i].info;
+        json_array_append_new(
+            nodes, json_pack("{sosososbsnss}", "hostname", vault_json(m->name), "api_address",
+                             vault_json(m->client_url), "cluster_address", vault_json(m->peer_url),
+                             "active_node", cluster->members[i].id == replica_leader_id(w->node),
+                             "last_echo", "version",
+                             cluster->members[i].id == w->node->header.member_id ? VERSION : ""));
+    }
+    w->out.repeated = true;
+    return vault_respond_data(w, json_pack("{so}", "nodes", nodes));
+}
+
+/* Handles Vault features that confman does not have. Lists are empty, and a write returns an error
+ * that names the alternative. */
+bool vault_on_absent(struct vault_work *w)
+{
+    enum vault_op op = w->route->op;
+    if (op == VAULT_REPLICATION) {
+        w->out.mount_type = "";
+        return vault_respond_data(w, json_pack("{ss}", "mode", "disabled"));
+    }
+    if (op == VAULT_TRANSIT_CACHE)
+        return vault_respond_data(w, json_pack("{si}", "size", 0));
+    if (op == VAULT_LEASE)
+        return !strcmp(w->names.word, "revoke") || VAULT_BAD(w, "lease not found");
+    if (op == VAULT_AUDIT_HASH)
+        return VAULT_BAD(w, "unknown audit backend \"%s/\"", w->names.name);
+    if (op == VAULT_REKEY)
+        return VAULT_BAD(w,
+                         "%s is not offered here: `confman seal` makes new shares, and the user "
+                         "root logs in at auth/userpass",
+                         w->names.word);
+    if (w->request.method == VAULT_POST)
+        return VAULT_BAD(w,
+                         "audit devices are not offered here: start the server with --audit-log");
+    return w->request.method == VAULT_DEL || vault_respond_data(w, json_object());
+}
+
+bool vault_on_tidy(struct vault_work *w)
+{
+    w->out.status = 202;
+    vault_warn(
+        w, "There is nothing to start: expired tokens and secret IDs are removed all the time.");
+    return true;
+}
+
+/* ---- tools ---- */
+
+bool vault_on_random(struct vault_work *w)
+{
+    bool source = !strcmp(w->names.name, "platform") || !strcmp(w->names.name, "all");
+    const char *given = source ? w->names.more : w->names.name;
+    int64_t n = vault_has(w->in, "bytes") ? vault_number(w->in, "bytes") : 32;
+    if ((given[0] && !number_read(span_text(given), &n)) || n < 1 || n > RANDOM_BYTES_MAX)
+        return VAULT_BAD(w, "\"bytes\" is a number from 1 to %d", RANDOM_BYTES_MAX);
+    struct span bytes = vault_random_bytes(w, (size_t)n);
+    return vault_respond_data(w, json_pack("{ss}", "random_bytes",
+                                           vault_is(w->in, "format", "hex")
+                                               ? vault_encode_hex(w, bytes)
+                                               : vault_encode_base64(w, bytes, false)));
+}
+
+bool vault_on_hash(struct vault_work *w)
+{
+    const char *name = w->names.name[0] ? w->names.name : vault_string(w->in, "algorithm");
+    const char *digest = crypto_get_openssl_digest_name(name[0] ? name : "sha2-256");
+    struct span input;
+    struct buf b;
+    const char *why = vault_decode_base64(w, vault_string(w->in, "input"), &input);
+    if (!digest)
+        return VAULT_BAD(w, "unsupported algorithm %.100s", name);
+    if (why || !vault_has(w->in, "input"))
+        return VAULT_BAD(w, "unable to decode input as base64: %s", why ? why : "input missing");
+    buf_open(&b, w->arena->alloc);
+    crypto_digest(digest, input, &b);
+    struct span sum = vault_keep(w->arena, &b);
+    return vault_respond_data(w, json_pack("{ss}", "sum",
+                                           vault_is(w->in, "format", "base64")
+                                               ? vault_encode_base64(w, sum, false)
+                                               : vault_encode_hex(w, sum)));
+}

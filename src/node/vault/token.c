@@ -1,0 +1,413 @@
+/* Looks up, describes, renews and revokes existing tokens.
+ *
+ * An accessor is the first half of the hash in the token's key, so it needs no index. Tokens from
+ * before cluster version 8 and tokens with a custom ID have a random accessor, which takes a scan
+ * to find. */
+#include "node/vault/vault_int.h"
+
+enum { ACCESSOR_DIGITS = BEARER_HASH, OLD_ACCESSOR_BYTES = BEARER_RANDOM / 3 * 4, SCAN_PAGE = 500 };
+
+struct span vault_token_key(struct vault_work *w, struct span text)
+{
+    uint8_t hash[BEARER_HASH];
+    uint64_t index;
+    if (span_starts(text, SPAN(BEARER_PREFIX)) && !bearer_text(text, &text, &index))
+        text = SPAN_NONE;
+    login_hash_secret(text, hash);
+    return bearer_token_key(hash, w->arena);
+}
+
+/* Loads a copy of the token, because a write may free the store's bytes. */
+static bool load_token(struct vault_work *w, struct span key, struct span text,
+                       struct vault_token_ref *out)
+{
+    struct bearer_token t;
+    if (client_token_load_if_valid(w->node, key, &t) != ERR_OK)
+        return false;
+    *out = (struct vault_token_ref){ .key = arena_copy(w->arena, key),
+                                     .text = arena_copy(w->arena, text) };
+    return bearer_token_read(arena_copy(w->arena, kv_value(secrets_store_get(w->node, key))),
+                             &out->token) == ERR_OK;
+}
+
+bool vault_token_find(struct vault_work *w, struct span text, struct vault_token_ref *out)
+{
+    return load_token(w, vault_token_key(w, text), text, out);
+}
+
+/* One page of a scan over the stored tokens, starting at the key w->scan_from. */
+struct scan {
+    struct kv_page page;
+    struct span key;
+    size_t at;
+    struct bearer_token token;
+};
+
+static struct scan scan_of(struct vault_work *w, const char *hash_prefix)
+{
+    const struct kv *kv = w->node->machine.kv;
+    struct span prefix = span_text(VAULT_TEXT(w, BEARER_TOKENS "%s", hash_prefix));
+    struct scan s = { .at = 0 };
+    if (!vault_check_err(w, kv_page(kv, w->scan_from.len ? w->scan_from : prefix,
+                                    kv_prefix_end(prefix, w->arena), kv_revision(kv), SCAN_PAGE,
+                                    &w->node->turn, &s.page)))
+        s.page = (struct kv_page){ .over = true };
+    return s;
+}
+
+static bool scan_next(struct scan *s)
+{
+    while (s->at < s->page.n) {
+        const struct kv_version *v = s->page.items[s->at++];
+        s->key = kv_key(v);
+        if (bearer_token_read(kv_value(v), &s->token) == ERR_OK)
+            return true;
+    }
+    return false;
+}
+
+/* Returns true at the end of the scan. Otherwise schedules another pass for the next page. */
+static bool scan_is_complete(struct vault_work *w, const struct scan *s)
+{
+    if (s->page.over)
+        return true;
+    w->scan_from = arena_copy(w->arena, s->page.next);
+    return vault_yield(w);
+}
+
+bool vault_accessor_find(struct vault_work *w, const char *accessor, struct vault_token_ref *out)
+{
+    size_t len = strlen(accessor);
+    if (len != ACCESSOR_DIGITS && len != OLD_ACCESSOR_BYTES)
+        return false;
+    struct scan s = scan_of(w, len == ACCESSOR_DIGITS ? accessor : "");
+    while (scan_next(&s))
+        if (span_is(s.token.accessor, accessor))
+            return load_token(w, s.key, SPAN_NONE, out);
+    scan_is_complete(w, &s);
+    return false;
+}
+
+bool vault_on_accessors(struct vault_work *w)
+{
+    struct found {
+        struct found *next;
+        struct span accessor;
+    };
+    if (vault_count_keys(w, BEARER_TOKENS) > VAULT_LIST_MAX)
+        return VAULT_BAD(w, "there are more than %d tokens to list", VAULT_LIST_MAX);
+    struct scan s = scan_of(w, "");
+    while (scan_next(&s)) {
+        if (!s.token.accessor.len || client_token_load_if_valid(w->node, s.key, &s.token) != ERR_OK)
+            continue;
+        struct found *f = ARENA_NEW(w->arena, struct found);
+        *f = (struct found){ w->state, arena_copy(w->arena, s.token.accessor) };
+        w->state = f;
+    }
+    if (!scan_is_complete(w, &s))
+        return false;
+    json_t *names = vault_autorelease(w, json_array());
+    size_t n = 0;
+    for (const struct found *f = w->state; f; f = f->next, n++)
+        json_array_append_new(names, json_null());
+    for (const struct found *f = w->state; f; f = f->next) /* the list is in reverse order */
+        json_array_set_new(names, --n, vault_json(f->accessor));
+    return vault_respond_keys(w, names);
+}
+
+/* ---- writing ---- */
+
+void vault_token_put(struct vault_work *w, struct span key, const struct bearer_token *t)
+{
+    struct buf b;
+    buf_open(&b, w->arena->alloc);
+    bearer_token_write(t, &b);
+    txn_if_unchanged(w->txn, w->node->machine.kv, key);
+    txn_put(w->txn, key, &b);
+}
+
+void vault_token_remove(struct vault_work *w, struct span key)
+{
+    vault_remove(w, arena_text(w->arena, key));
+    vault_remove_prefix(w, arena_text(w->arena, bearer_cubbyhole(key, w->arena)));
+}
+
+/* True if there is space for another token. Root is exempt from the per-owner limit, so that it can
+ * still work when other owners have reached theirs. */
+static bool has_room_for(struct vault_work *w, const struct bearer_token *t)
+{
+    int64_t places = BEARER_TOKENS_MAX - vault_count_keys(w, BEARER_TOKENS);
+    if (places > 0 && (vault_is_root(w, &w->caller.token) ||
+                       token_counts_owner_has_quota(&w->node->state.secrets->tokens, t, places)))
+        return true;
+    w->node->metrics.vault_tokens_full++;
+    return VAULT_FAIL(w, 503, "%s: revoke some",
+                      places > 0 ? "this login has too many tokens" : "there are too many tokens");
+}
+
+bool vault_token_store(struct vault_work *w, struct vault_token_ref *h)
+{
+    struct bearer_token *t = &h->token;
+    const char *random = vault_encode_base64(w, vault_random_bytes(w, BEARER_RANDOM), true);
+    bool custom = h->text.len > 0;
+    if (!has_room_for(w, t))
+        return false;
+    if ((t->chosen || t->batch || t->networks.len || t->uses || t->period_ms || custom) &&
+        !vault_require_cluster_version(w))
+        return false;
+    t->extended = vault_has_cluster_version(w);
+    if (!t->extended && t->parent.len)
+        t->path = bearer_path_below(t->parent, w->arena);
+    if (!custom) {
+        w->new_token = VAULT_TEXT(w, BEARER_PREFIX "%s.0", random);
+        h->text = span_text(w->new_token);
+    }
+    h->key = vault_token_key(w, h->text);
+    if (custom && secrets_store_get(w->node, h->key))
+        return VAULT_BAD(w, "cannot create a token with a duplicate ID");
+    if (!t->batch)
+        t->accessor = custom ? span_text(random)
+                             : span_of(h->key.data + strlen(BEARER_TOKENS), ACCESSOR_DIGITS);
+    vault_token_put(w, h->key, t);
+    return true;
+}
+
+void vault_token_extend(struct vault_work *w, struct bearer_token *t, int64_t wanted_ms)
+{
+    int64_t now_ms = vault_now_ms(w);
+    wanted_ms = t->period_ms ? t->period_ms : wanted_ms ? wanted_ms : t->ttl_ms;
+    t->expires_ms = t->max_ms ? now_ms + wanted_ms : bearer_renewed(t, wanted_ms, now_ms);
+    if (t->max_ms && t->expires_ms > t->max_ms)
+        t->expires_ms = t->max_ms;
+    int64_t origin_ms = credential_expiry_ms(w->node, t);
+    t->expires_ms = bearer_sooner(t->expires_ms, origin_ms);
+    int64_t granted_s = (t->expires_ms - now_ms + 999) / 1000;
+    if (granted_s < wanted_ms / 1000 && t->expires_ms == origin_ms)
+        vault_warn(w, VAULT_TEXT(w,
+                                 "TTL is capped at \"%s\", when the credential that created this "
+                                 "token expires",
+                                 vault_duration_text(granted_s, true, w->arena)));
+    else if (granted_s < wanted_ms / 1000)
+        vault_warn(w, VAULT_TEXT(w,
+                                 "TTL of \"%s\" exceeded the effective max_ttl of \"%s\"; TTL "
+                                 "value is capped accordingly",
+                                 vault_duration_text(wanted_ms / 1000, true, w->arena),
+                                 vault_duration_text(granted_s, true, w->arena)));
+}
+
+/* ---- responses ---- */
+
+static int64_t left_s(struct vault_work *w, const struct bearer_token *t)
+{
+    return t->expires_ms ? (t->expires_ms - vault_now_ms(w) + 500) / 1000 : 0;
+}
+
+/* Writes the JSON fields that login and lookup responses have in common, and closes the object. */
+static void write_common(struct vault_work *w, struct jsonw *j, const struct bearer_token *t,
+                         struct span policies, bool lookup)
+{
+    struct span meta = t->meta.len ? t->meta : SPAN("null");
+    if (!t->extended)
+        meta = vault_encode_json(
+            w, vault_autorelease(w, json_pack("{so}", "username", vault_json(t->user))));
+    jsonw_name(j, "accessor");
+    jsonw_text(j, t->accessor);
+    jsonw_name(j, "policies");
+    jsonw_raw(j, policies);
+    jsonw_name(j, lookup ? "meta" : "metadata");
+    jsonw_raw(j, meta);
+    jsonw_name(j, lookup ? "ttl" : "lease_duration");
+    jsonw_number(j, left_s(w, t));
+    jsonw_name(j, lookup ? "type" : "token_type");
+    jsonw_text(j, t->batch ? SPAN("batch") : SPAN("service"));
+    jsonw_name(j, "renewable");
+    jsonw_bool(j, t->renewable);
+    jsonw_name(j, "entity_id");
+    jsonw_text(j, span_text(vault_entity_id(w, t)));
+    jsonw_name(j, "orphan");
+    jsonw_bool(j, !bearer_parent(t, w->arena).len);
+    jsonw_name(j, "num_uses");
+    jsonw_number(j, t->uses);
+    jsonw_object_end(j);
+}
+
+void vault_respond_auth(struct vault_work *w, const struct vault_token_ref *h)
+{
+    struct span policies = vault_encode_json(w, vault_policies_of(w, &h->token));
+    struct buf b;
+    struct jsonw j;
+    buf_open(&b, w->arena->alloc);
+    buf_grow(&b, 500);
+    jsonw_open(&j, &b);
+    jsonw_object(&j);
+    jsonw_name(&j, "client_token");
+    jsonw_text(&j, h->text);
+    jsonw_name(&j, "token_policies");
+    jsonw_raw(&j, policies);
+    buf_text(&b, ",\"mfa_requirement\":null");
+    write_common(w, &j, &h->token, policies, false);
+    w->out.auth = vault_keep(w->arena, &b);
+    w->wrapped_accessor = arena_text(w->arena, h->token.accessor);
+}
+
+static bool respond_lookup(struct vault_work *w, const struct vault_token_ref *h)
+{
+    const struct bearer_token *t = &h->token;
+    int64_t explicit_ms =
+        t->extended || !t->max_ms ? t->explicit_max_ms : t->max_ms - t->created_ms;
+    json_t *own = vault_autorelease(
+        w, json_pack("{sosososs?ss}", "id", vault_json(h->text), "display_name",
+                     vault_json(t->display), "path", vault_json(bearer_path(t)), "expire_time",
+                     t->expires_ms ? vault_format_time(w, t->expires_ms) : NULL, "issue_time",
+                     t->created_ms ? vault_format_time(w, t->created_ms) : ""));
+    struct buf b;
+    vault_set_number(own, "creation_time", t->created_ms / 1000);
+    vault_set_number(own, "creation_ttl", t->ttl_ms / 1000);
+    vault_set_number(own, "explicit_max_ttl", explicit_ms / 1000);
+    if (t->period_ms)
+        vault_set_number(own, "period", t->period_ms / 1000);
+    if (t->networks.len)
+        json_object_set(own, "bound_cidrs", vault_split_commas(w, t->networks));
+    if (t->role.len && span_starts(t->path, SPAN(BEARER_MADE "/")))
+        vault_set(own, "role", basename(arena_text(w->arena, t->role)));
+    buf_open(&b, w->arena->alloc);
+    jsonr_write(own, &b);
+    b.len--; /* drop the closing brace to append more fields */
+    write_common(w, &(struct jsonw){ &b, true }, t, vault_encode_json(w, vault_policies_of(w, t)),
+                 true);
+    w->out.data_text = vault_keep(w->arena, &b);
+    return true;
+}
+
+/* ---- requests ---- */
+
+/* Finds the token that the request operates on. Unless a policy allows the request, users can
+ * access only their own tokens. */
+static bool find_target_token(struct vault_work *w, struct vault_token_ref *h)
+{
+    enum vault_op op = w->route->op;
+    struct span text = span_text(vault_string(w->in, "token"));
+    *h = w->caller;
+    if (op == VAULT_ACCESSOR_LOOKUP || op == VAULT_ACCESSOR_RENEW || op == VAULT_ACCESSOR_REVOKE)
+        return vault_accessor_find(w, vault_string(w->in, "accessor"), h) ||
+               VAULT_BAD(w, VAULT_ONE_ERROR("invalid accessor"));
+    if (op == VAULT_TOKEN_RENEW_SELF && h->key.len) /* reload the token, since it is written back */
+        return load_token(w, h->key, h->text, h) || vault_check_err(w, ERR_AUTH_TOKEN);
+    if (!text.len)
+        return (op != VAULT_TOKEN_RENEW && op != VAULT_TOKEN_REVOKE && op != VAULT_REVOKE_ORPHAN) ||
+               VAULT_BAD(w, "missing token ID");
+    return vault_token_find(w, text, h) &&
+           (w->by_policy || span_equal(h->token.user, w->caller.token.user) ||
+            vault_check_err(w, ERR_PERMISSION_DENIED));
+}
+
+bool vault_on_token_lookup(struct vault_work *w)
+{
+    struct vault_token_ref h;
+    if (!find_target_token(w, &h))
+        return VAULT_FAIL(w, 403, "bad token");
+    if (!h.key.len && login_is_oidc_token(w->node, h.text))
+        h.token.expires_ms = login_token_expiry_ms(w->node, h.text);
+    else if (h.key.len)
+        h.token.expires_ms =
+            bearer_sooner(h.token.expires_ms, credential_expiry_ms(w->node, &h.token));
+    return respond_lookup(w, &h);
+}
+
+/* Returns the current maximum TTL from the token's role and auth method, or 0 if neither sets
+ * one. */
+static int64_t current_max_ttl_ms(struct vault_work *w, const struct bearer_token *t)
+{
+    const struct kv_version *v = t->role.len ? secrets_store_get(w->node, t->role) : NULL;
+    bool json = v && span_starts(kv_value(v), SPAN("{")); /* legacy AppRoles are binary */
+    json_t *role = json ? vault_read_record(w, arena_text(w->arena, t->role)) : NULL;
+    int64_t of_role_s = vault_number(role, "token_max_ttl");
+    struct vault_mount mount;
+    vault_mount_find(w, arena_text(w->arena, t->path), &mount);
+    return 1000 * bearer_sooner(of_role_s, vault_number(mount.record, "max_lease_ttl"));
+}
+
+/* As in Vault, a maximum that was lowered after the token was issued caps its renewals. */
+static bool renew(struct vault_work *w, struct vault_token_ref *h)
+{
+    struct bearer_token capped = h->token;
+    int64_t max_ms = current_max_ttl_ms(w, &capped);
+    if (capped.period_ms)
+        capped.period_ms = bearer_sooner(capped.period_ms, max_ms);
+    else if (max_ms)
+        capped.max_ms = bearer_sooner(capped.max_ms, capped.created_ms + max_ms);
+    if (capped.max_ms && capped.max_ms <= vault_now_ms(w))
+        return VAULT_BAD(w, "past the max TTL, cannot renew");
+    vault_token_extend(w, &capped, vault_number(w->in, "increment") * 1000);
+    h->token.expires_ms = capped.expires_ms;
+    vault_token_put(w, h->key, &h->token);
+    return true;
+}
+
+bool vault_on_token_renew(struct vault_work *w)
+{
+    struct vault_token_ref h;
+    struct bearer_token *t = &h.token;
+    if (!find_target_token(w, &h))
+        return VAULT_BAD(w, "token not found");
+    if (t->batch)
+        return VAULT_BAD(w, "batch tokens cannot be renewed");
+    if (!h.key.len || (!t->renewable && t->expires_ms))
+        return VAULT_BAD(w, "lease is not renewable");
+    if (t->role.len && !secrets_store_get(w->node, t->role))
+        return VAULT_BAD(w, "the role or user that this token was issued for no longer exists");
+    if (t->expires_ms && !renew(w, &h))
+        return false;
+    vault_respond_auth(w, &h);
+    return true;
+}
+
+/* Turns the token's children into orphans, in as many transactions as needed. */
+static bool orphan_children(struct vault_work *w, const struct vault_token_ref *h)
+{
+    struct scan s = scan_of(w, "");
+    while (w->txn->n_ops < TXN_MAX && scan_next(&s)) {
+        if (!span_equal(bearer_parent(&s.token, &w->node->turn), h->key))
+            continue;
+        s.token.path = bearer_path(&s.token);
+        s.token.parent = SPAN_NONE;
+        if (!s.token.expires_ms) /* the child relied on its parent's expiry */
+            s.token.expires_ms = vault_now_ms(w) + BEARER_TTL_DEFAULT_S * 1000LL;
+        if (!w->txn->n_ops) /* the next pass resumes here, in case this write fails */
+            w->scan_from = arena_copy(w->arena, s.key);
+        vault_token_put(w, arena_copy(w->arena, s.key), &s.token);
+    }
+    return w->txn->n_ops ? vault_write_and_rerun(w, NULL) : scan_is_complete(w, &s);
+}
+
+/* Revoking an unknown token succeeds, so the other credentials that this API accepts are told
+ * apart by their form. Returns NULL, or how to revoke this one. */
+static const char *other_credential(struct span text)
+{
+    const uint8_t *dot = text.len ? memchr(text.data, '.', text.len) : NULL;
+    if (span_starts(text, SPAN(ACCOUNT_TOKEN_PREFIX)))
+        return "this is the key of a service account, not a Vault token: revoke it with "
+               "`confman service-account key revoke`";
+    if (dot &&
+        (size_t)(dot - text.data) >= strlen(BEARER_PREFIX)) /* Vault's prefixes are shorter */
+        return "this is not a Vault token: end a session with `confman logout` or "
+               "POST /v1/logout, or change the user's password";
+    return NULL;
+}
+
+bool vault_on_token_revoke(struct vault_work *w)
+{
+    struct vault_token_ref h;
+    struct span text = span_text(vault_string(w->in, "token"));
+    const char *how = other_credential(text);
+    if (how && !vault_store_get(w, arena_text(w->arena, vault_token_key(w, text))))
+        return VAULT_BAD(w, "%s", how);
+    if (!find_target_token(w, &h))
+        return w->route->op != VAULT_REVOKE_ORPHAN || VAULT_BAD(w, "token to revoke not found");
+    if (!h.key.len)
+        return VAULT_BAD(w, "only tokens that begin with hvs. can be revoked");
+    if (w->route->op == VAULT_REVOKE_ORPHAN && !orphan_children(w, &h))
+        return false;
+    vault_token_remove(w, h.key);
+    return true;
+}

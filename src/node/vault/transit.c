@@ -1,0 +1,459 @@
+/* The operations of the transit engine: encrypt, decrypt, rewrap, sign, verify and HMAC.
+ *
+ * Each item of a request is first prepared with the key material that it needs. The computation
+ * uses no other state, so for asymmetric keys it runs on a worker thread. */
+#include "base/number.h"
+#include "node/vault/key.h"
+
+/* One version of the key, prepared for one item. */
+struct key_use {
+    int64_t version;
+    struct span key, associated;
+    struct span unbound;   /* associated data as used by members before cluster version 8 */
+    struct span nonce_key; /* set for convergent encryption */
+};
+
+struct item {
+    const char *error, *reference;
+    struct key_use reads, writes; /* keys for the caller's input and for the output */
+    struct span input;            /* the plaintext or message */
+    struct span proof;            /* the ciphertext, signature or HMAC that the caller supplied */
+    bool by_hmac;
+};
+
+struct operation {
+    enum vault_op op;
+    const struct crypto_key_type *type;
+    struct crypto_options options;
+    struct item *items;
+    size_t n;
+};
+
+static bool is_cipher(enum vault_op op)
+{
+    return op <= VAULT_TRANSIT_DATAKEY;
+}
+
+/* ---- computation ---- */
+
+static const char *encrypt_item(const struct operation *b, const struct key_use *u,
+                                struct span plain, struct buf *out)
+{
+    struct buf nonce;
+    if (b->type->family == CRYPTO_RSA)
+        return crypto_rsa_oaep(b->type, u->key, true, plain, out)
+                   ? NULL
+                   : "message too long for RSA key size";
+    buf_open(&nonce, out->alloc);
+    if (u->nonce_key.len)
+        crypto_hmac("SHA256", u->nonce_key, plain, &nonce);
+    /* GCM must never use one nonce with different associated data, so the nonce depends on that
+     * data too. */
+    if (nonce.len && u->associated.len) {
+        crypto_digest("SHA256", u->associated, &nonce);
+        crypto_derive_key(u->nonce_key, buf_all(&nonce), nonce.data, CRYPTO_NONCE);
+    }
+    crypto_aead_encrypt(b->type, u->key.data, nonce.data, u->associated, plain, out);
+    buf_close(&nonce);
+    return NULL;
+}
+
+static const char *decrypt_item(const struct operation *b, const struct item *it, struct buf *out)
+{
+    if (b->type->family == CRYPTO_RSA)
+        return crypto_rsa_oaep(b->type, it->reads.key, false, it->proof, out)
+                   ? NULL
+                   : "failed to RSA decrypt the ciphertext";
+    if (it->proof.len < CRYPTO_NONCE)
+        return "invalid ciphertext length";
+    return crypto_aead_decrypt(b->type, it->reads.key.data, it->reads.associated, it->proof, out) ||
+                   (it->reads.unbound.len && crypto_aead_decrypt(b->type, it->reads.key.data,
+                                                                 it->reads.unbound, it->proof, out))
+               ? NULL
+               : "cipher: message authentication failed";
+}
+
+static const char *compute_item(const struct operation *b, const struct item *it,
+                                struct buf *scratch, struct buf *out)
+{
+    const char *error = NULL;
+    if (b->op == VAULT_TRANSIT_DECRYPT)
+        return decrypt_item(b, it, out);
+    if (b->op == VAULT_TRANSIT_REWRAP && (error = decrypt_item(b, it, scratch)))
+        return error;
+    if (is_cipher(b->op))
+        return encrypt_item(b, &it->writes, it->reads.version ? buf_all(scratch) : it->input, out);
+    if (b->op == VAULT_TRANSIT_SIGN)
+        return crypto_sign(b->type, it->writes.key, &b->options, it->input, out)
+                   ? NULL
+                   : "the input or the salt length does not fit the hash algorithm and the key";
+    if (b->op == VAULT_TRANSIT_HMAC) {
+        crypto_hmac(b->options.digest, it->writes.key, it->input, out);
+    } else if (it->by_hmac) {
+        crypto_hmac(b->options.digest, it->reads.key, it->input, scratch);
+        buf_u8(out, crypto_equal(buf_all(scratch), it->proof));
+    } else {
+        buf_u8(out, crypto_verify(b->type, it->reads.key, &b->options, it->input, it->proof));
+    }
+    return NULL;
+}
+
+/* Computes all items and appends each result to out with a length prefix. */
+static void compute(void *arguments, struct buf *out)
+{
+    struct operation *b = arguments;
+    struct buf one, scratch;
+    buf_open(&one, out->alloc);
+    buf_open(&scratch, out->alloc);
+    for (struct item *it = b->items; it < b->items + b->n; it++) {
+        buf_reset(&one);
+        buf_reset(&scratch);
+        it->error = it->error ? it->error : compute_item(b, it, &scratch, &one);
+        buf_sized(out, buf_all(&one));
+    }
+    buf_close(&one);
+    buf_close(&scratch);
+}
+
+/* ---- preparation: each function returns NULL, or the item's error ---- */
+
+static const char *derive(struct vault_work *w, const struct vault_key *k, struct span context,
+                          struct key_use *u)
+{
+    size_t bytes = k->type->family == CRYPTO_AEAD ? k->type->bytes : CRYPTO_SEED;
+    if (!vault_flag(k->settings, "derived")) {
+        if (context.len && !w->out.warnings)
+            vault_warn(w, "The context has no effect, because this key is not a derived one.");
+        return NULL;
+    }
+    if (!context.len)
+        return "missing 'context' for key derivation; the key was created using a derived key, "
+               "which "
+               "means additional, per-request information must be included in order to perform "
+               "operations with the key";
+    if (context.len > CRYPTO_CONTEXT_MAX)
+        return "a context has at most 1024 bytes";
+    uint8_t *derived = arena_alloc(w->arena, bytes + VAULT_HMAC_KEY);
+    crypto_derive_key(u->key, context, derived, bytes + VAULT_HMAC_KEY);
+    u->key = span_of(derived, bytes);
+    if (vault_flag(k->settings, "convergent_encryption"))
+        u->nonce_key = span_of(derived + bytes, VAULT_HMAC_KEY);
+    return NULL;
+}
+
+/* Releases before cluster version 8 ignore associated data. Their ciphertexts must still decrypt,
+ * and as long as a member runs such a release, it must be able to decrypt ours. */
+static void bind_old_version(struct vault_work *w, const struct vault_key *k, struct key_use *u)
+{
+    if (u->associated.len && !w->out.warnings)
+        vault_warn(w, "Ciphertexts from before cluster level 8 are not bound to associated_data. "
+                      "Rotate this key after the upgrade.");
+    u->unbound = seal_build_aad(w->node, SECRET_OF_CIPHERTEXT, k->ring.name, SPAN_NONE, u->version);
+    u->associated =
+        vault_has_cluster_version(w)
+            ? seal_build_aad(w->node, SECRET_OF_CIPHERTEXT, k->ring.name, u->associated, u->version)
+            : u->unbound;
+}
+
+static const char *prepare_use(struct vault_work *w, const struct vault_key *k, json_t *in,
+                               bool by_hmac, struct key_use *u)
+{
+    struct vault_material m;
+    struct span context;
+    const char *why = vault_key_decrypt_material(w, k, u->version, &m);
+    if (why || (why = vault_decode_base64(w, vault_string(in, "context"), &context)) ||
+        (why = vault_decode_base64(w, vault_string(in, "associated_data"), &u->associated)))
+        return why;
+    if (u->associated.len && k->type->family != CRYPTO_AEAD)
+        return "associated_data needs an AES or ChaCha20 key";
+    u->key = by_hmac ? m.hmac : m.key;
+    if (m.bound && k->type->family == CRYPTO_AEAD)
+        bind_old_version(w, k, u);
+    return by_hmac ? NULL : derive(w, k, context, u);
+}
+
+/* Parses a ciphertext, signature or HMAC of the form "vault:v3:base64". */
+static const char *prepare_proof(struct vault_work *w, const struct vault_key *k, json_t *in,
+                                 struct item *it)
+{
+    const char *field = is_cipher(w->route->op) ? "ciphertext" : it->by_hmac ? "hmac" : "signature";
+    struct span text = span_text(vault_string(in, field));
+    struct buf b;
+    if (!text.len)
+        return is_cipher(w->route->op) ? "missing ciphertext to decrypt"
+                                       : "missing 'signature' or 'hmac' to verify";
+    if (!span_starts(text, SPAN("vault:v")))
+        return VAULT_TEXT(w, "invalid %s: no prefix", field);
+    text = span_from(text, strlen("vault:v"));
+    if (!number_read(bearer_next(&text, ':'), &it->reads.version))
+        return VAULT_TEXT(w, "invalid %s: version number could not be decoded", field);
+    if (it->reads.version > k->latest)
+        return VAULT_TEXT(w, "invalid %s: version is too new", field);
+    if (it->reads.version < k->oldest)
+        return "ciphertext or signature version is disallowed by policy (too old)";
+    /* Strip a file's trailing newline. */
+    while (text.len && memchr("\r\n", text.data[text.len - 1], 2))
+        text.len--;
+    buf_open(&b, w->arena->alloc);
+    bool good = base64_decode_any(text, &b);
+    it->proof = vault_keep(w->arena, &b);
+    return good ? prepare_use(w, k, in, it->by_hmac, &it->reads)
+                : VAULT_TEXT(w, "invalid %s: could not decode base64", field);
+}
+
+static const char *prepare_input(struct vault_work *w, json_t *in, struct item *it)
+{
+    enum vault_op op = w->route->op;
+    const char *field = is_cipher(op) ? "plaintext" : "input";
+    int64_t bits = vault_has(in, "bits") ? vault_number(in, "bits") : 256;
+    if (op == VAULT_TRANSIT_DECRYPT || op == VAULT_TRANSIT_REWRAP)
+        return NULL;
+    if (op != VAULT_TRANSIT_DATAKEY)
+        return vault_has(in, field) ? vault_decode_base64(w, vault_string(in, field), &it->input)
+               : is_cipher(op)      ? "missing plaintext to encrypt"
+                                    : "missing input";
+    if (bits != 128 && bits != 256 && bits != 512)
+        return "invalid bit length";
+    it->input = vault_random_bytes(w, (size_t)bits / 8);
+    return NULL;
+}
+
+static const char *check_supported(struct vault_work *w, const struct operation *b, json_t *in,
+                                   bool by_hmac)
+{
+    enum crypto_family family = b->type->family;
+    if (is_cipher(b->op))
+        return family == CRYPTO_AEAD || family == CRYPTO_RSA
+                   ? NULL
+                   : VAULT_TEXT(w, "message encryption not supported for key type %s",
+                                b->type->name);
+    if (by_hmac && vault_string(in, "signature")[0])
+        return "provide one of 'signature' or 'hmac'";
+    if (!b->options.digest && (by_hmac || !b->options.prehashed || !b->options.pkcs1))
+        return "hash_algorithm=none requires both prehashed=true and signature_algorithm=pkcs1v15";
+    if (!by_hmac && family == CRYPTO_ED25519 && b->options.prehashed)
+        return "prehashed is not offered here for ed25519";
+    return by_hmac || family >= CRYPTO_ED25519
+               ? NULL
+               : VAULT_TEXT(w, "key type %s does not support signing", b->type->name);
+}
+
+static const char *prepare(struct vault_work *w, const struct vault_key *k,
+                           const struct operation *b, json_t *in, struct item *it)
+{
+    bool only_reads = b->op == VAULT_TRANSIT_DECRYPT || b->op == VAULT_TRANSIT_VERIFY;
+    int64_t version = vault_number(in, "key_version");
+    it->reference = VAULT_TEXT(w, "%s", vault_string(in, "reference"));
+    it->by_hmac = b->op == VAULT_TRANSIT_HMAC ||
+                  (b->op == VAULT_TRANSIT_VERIFY && vault_string(in, "hmac")[0]);
+    const char *why = check_supported(w, b, in, it->by_hmac);
+    why = why ? why : prepare_input(w, in, it);
+    if (!why && (only_reads || b->op == VAULT_TRANSIT_REWRAP))
+        why = prepare_proof(w, k, in, it);
+    if (why || only_reads)
+        return why;
+    if (version > k->latest)
+        return "requested version for encryption is higher than the latest key version";
+    if (version &&
+        (version < k->oldest || version < vault_number(k->settings, "min_encryption_version")))
+        return "requested version for encryption is less than the minimum encryption key version";
+    it->writes.version = version ? version : k->latest;
+    return prepare_use(w, k, in, it->by_hmac, &it->writes);
+}
+
+/* ---- requests ---- */
+
+static bool read_options(struct vault_work *w, struct crypto_options *o)
+{
+    const char *hash = w->names.more[0] ? w->names.more : vault_string(w->in, "hash_algorithm");
+    const char *salt = vault_lower(VAULT_TEXT(w, "%s", vault_string(w->in, "salt_length")));
+    int64_t bytes =
+        !strcmp(salt, "hash") || !strcmp(salt, "-1") ? CRYPTO_SALT_HASH : CRYPTO_SALT_AUTO;
+    if (!bytes && salt[0] && strcmp(salt, "auto") != 0 &&
+        (!number_read(span_text(salt), &bytes) || bytes > 512))
+        return VAULT_BAD(w, "salt_length is auto, hash or a number of bytes");
+    *o = (struct crypto_options){ crypto_get_openssl_digest_name(hash[0] ? hash : "sha2-256"),
+                                  vault_flag(w->in, "prehashed"),
+                                  vault_is(w->in, "signature_algorithm", "pkcs1v15"),
+                                  vault_is(w->in, "marshaling_algorithm", "jws"), (int)bytes };
+    return o->digest || !strcmp(hash, "none") || VAULT_BAD(w, "unsupported algorithm %.100s", hash);
+}
+
+static const char *item_fields(enum vault_op op)
+{
+    if (is_cipher(op))
+        return "plaintext:s ciphertext:s context:s associated_data:s key_version:i reference:s";
+    if (op == VAULT_TRANSIT_VERIFY)
+        return "input:s context:s signature:s hmac:s key_version:i reference:s";
+    return "input:s context:s key_version:i reference:s";
+}
+
+/* Returns the items of batch_input, or the request itself as the only item. */
+static json_t *read_items(struct vault_work *w)
+{
+    json_t *given = json_object_get(w->in, "batch_input"),
+           *items = vault_autorelease(w, json_array());
+    const char *why = NULL, *fields = item_fields(w->route->op);
+    if (!given)
+        json_array_append(items, w->in);
+    else if (!json_array_size(given) || json_array_size(given) > VAULT_BATCH_MAX)
+        vault_fail(w, 400,
+                   json_array_size(given) ? "batch_input has at most 1000 items"
+                                          : "missing batch input to process");
+    else if (vault_string(w->in, "associated_data")[0])
+        vault_fail(w, 400, "with batch_input, associated_data belongs into each item");
+    for (size_t i = 0; w->err == ERR_OK && i < json_array_size(given); i++) {
+        json_t *item = vault_fields(fields, json_array_get(given, i), w->arena, &why);
+        if (!vault_has(item, "key_version"))
+            json_object_set(item, "key_version", json_object_get(w->in, "key_version"));
+        if (json_array_append_new(items, item) != 0)
+            vault_fail(w, 400, VAULT_TEXT(w, "batch_input.%s", why));
+    }
+    return w->err == ERR_OK ? items : NULL;
+}
+
+/* Loads the key. Encrypting with a missing key creates the key, as a derived key if the request has
+ * a context. */
+static bool load_or_create_key(struct vault_work *w, json_t *first, struct vault_key *k)
+{
+    enum vault_op op = w->route->op;
+    if (!vault_key_load(w, w->key, k))
+        return false;
+    if (k->latest)
+        return op == VAULT_TRANSIT_DECRYPT || op == VAULT_TRANSIT_VERIFY ||
+               vault_key_rotate_if_due(w, k);
+    if (op != VAULT_TRANSIT_ENCRYPT)
+        return VAULT_FAIL(w, w->mount.record ? 400 : 404, "%s key not found",
+                          is_cipher(op) ? "encryption" : "signing");
+    json_object_set_new(w->in, "derived", json_boolean(vault_string(first, "context")[0]));
+    return vault_key_init_settings(w, k, w->in) &&
+           (k->type->family == CRYPTO_AEAD ||
+            VAULT_BAD(w, "key type %s not supported for this operation", k->type->name)) &&
+           vault_key_rotate(w, k) && vault_write_and_rerun(w, NULL);
+}
+
+/* Limits the key versions per batch, because each version may cost a write and another pass over
+ * the batch. */
+static bool versions_fit(struct vault_work *w, const struct operation *b)
+{
+    enum { BATCH_VERSIONS_MAX = 16 };
+    int64_t seen[BATCH_VERSIONS_MAX];
+    size_t n = 0;
+    for (const struct item *it = b->items; it < b->items + b->n && is_cipher(b->op); it++) {
+        size_t at = 0;
+        while (at < n && seen[at] != it->writes.version)
+            at++;
+        if (at < n || !it->writes.version)
+            continue;
+        if (n == BATCH_VERSIONS_MAX)
+            return VAULT_BAD(w, "batch_input encrypts with more than %d key versions: split it",
+                             BATCH_VERSIONS_MAX);
+        seen[n++] = it->writes.version;
+    }
+    return true;
+}
+
+/* Counts the batch's encryptions against the key's usage limit. Reserves them for all items first,
+ * which may need writes and reruns of the handler, and only then consumes them. */
+static bool count_encryptions(struct vault_work *w, const struct vault_key *k,
+                              const struct operation *b)
+{
+    for (int takes = 0; takes < 2 && is_cipher(b->op); takes++)
+        for (const struct item *it = b->items; it < b->items + b->n; it++)
+            if (!it->error && it->writes.version &&
+                !vault_key_reserve_uses(w, k, it->writes.version, takes ? 1 : (int64_t)b->n, takes))
+                return false;
+    return true;
+}
+
+static json_t *item_result(struct vault_work *w, const struct operation *b, const struct item *it,
+                           struct span result)
+{
+    json_t *out = json_object();
+    if (it->error)
+        vault_set(out, "error", it->error);
+    if (b->op == VAULT_TRANSIT_VERIFY)
+        json_object_set_new(out, "valid", json_boolean(result.len && result.data[0]));
+    if (b->op == VAULT_TRANSIT_DECRYPT || strcmp(w->names.word, "plaintext") == 0)
+        vault_set(
+            out, "plaintext",
+            vault_encode_base64(w, b->op == VAULT_TRANSIT_DECRYPT ? result : it->input, false));
+    if (it->error || !it->writes.version)
+        return out;
+    vault_set(out,
+              is_cipher(b->op) ? "ciphertext"
+              : it->by_hmac    ? "hmac"
+                               : "signature",
+              VAULT_TEXT(w, "vault:v%lld:%s", (long long)it->writes.version,
+                         vault_encode_base64(w, result, b->options.flat)));
+    if (!it->by_hmac)
+        vault_set_number(out, "key_version", it->writes.version);
+    return out;
+}
+
+static void audit(struct vault_work *w, const struct operation *b, size_t failed)
+{
+    static const char *const names[] = { "key", "texts" };
+    struct span values[] = { span_text(w->key + strlen(SECRET_TRANSIT)),
+                             span_text(VAULT_TEXT(w, "%zu", b->n)) };
+    w->node->metrics.vault_transit += b->n - failed;
+    if (b->op == VAULT_TRANSIT_DECRYPT)
+        audit_log_sensitive_read(w->call, "transit_decrypt", names, values, 2,
+                                 failed ? ERR_CIPHERTEXT : ERR_OK);
+    if (b->op == VAULT_TRANSIT_SIGN)
+        audit_log_sensitive_read(w->call, "transit_sign", names, values, 2,
+                                 failed ? ERR_BAD_REQUEST : ERR_OK);
+}
+
+static bool respond_results(struct vault_work *w, const struct operation *b, struct span results)
+{
+    int64_t partial = vault_number(w->in, "partial_failure_response_code");
+    bool batched = vault_has(w->in, "batch_input");
+    json_t *all = vault_autorelease(w, json_array());
+    size_t failed = 0;
+    for (const struct item *it = b->items; it < b->items + b->n; it++) {
+        struct span result;
+        CHECK(span_sized(&results, SIZE_MAX, &result));
+        json_t *one = item_result(w, b, it, result);
+        if (batched)
+            vault_set(one, "reference", it->reference);
+        json_array_append_new(all, one);
+        failed += it->error != NULL;
+    }
+    audit(w, b, failed);
+    if (!batched)
+        return failed ? VAULT_BAD(w, "%s", b->items->error)
+                      : vault_respond_data(w, json_incref(json_array_get(all, 0)));
+    if (partial && (partial < 200 || partial > 599 || partial == 204 || partial == 304))
+        return VAULT_BAD(
+            w, "partial_failure_response_code is a status from 200 to 599 that has a body");
+    if (failed && is_cipher(b->op))
+        w->out.status = partial && failed < b->n ? (int)partial : 400;
+    return vault_respond_data(w, json_pack("{sO}", "batch_results", all));
+}
+
+bool vault_on_transit(struct vault_work *w)
+{
+    struct vault_key k;
+    struct buf results;
+    if (w->state)
+        return respond_results(w, w->state, w->job_result);
+    struct operation *b = ARENA_NEW(w->arena, struct operation);
+    json_t *items = read_items(w);
+    if (!items || !read_options(w, &b->options) ||
+        !load_or_create_key(w, json_array_get(items, 0), &k))
+        return false;
+    b->op = w->route->op;
+    b->type = k.type;
+    b->n = json_array_size(items);
+    b->items = ARENA_ARRAY(w->arena, struct item, b->n);
+    for (size_t i = 0; i < b->n; i++)
+        b->items[i].error = prepare(w, &k, b, json_array_get(items, i), &b->items[i]);
+    if (w->err != ERR_OK || !versions_fit(w, b) || !count_encryptions(w, &k, b))
+        return false;
+    if (k.type->family >= CRYPTO_ED25519)
+        return vault_job(w, VAULT_LANE_CRYPTO, compute, w->state = b);
+    buf_open(&results, w->arena->alloc);
+    compute(b, &results);
+    return respond_results(w, b, vault_keep(w->arena, &results));
+}

@@ -1,0 +1,409 @@
+/* Routes a Vault API request and runs its handler, again after each wait or conflict. vault_int.h
+ * describes these repeated runs ("passes"). */
+#include "node/vault/vault_int.h"
+
+static bool (*const handlers[VAULT_OPS])(struct vault_work *w) = {
+#define VAULT(NAME, methods, engine, path, access, handler, fields) vault_on_##handler,
+#include "api/vault/path.def"
+#undef VAULT
+};
+
+/* ---- helpers for handlers ---- */
+
+void vault_fail(struct vault_work *w, int status, const char *text)
+{
+    if (w->err != ERR_OK || w->waits)
+        return;
+    w->err = ERR_BAD_REQUEST;
+    w->err_status = status;
+    w->detail = text;
+}
+
+bool vault_check_err(struct vault_work *w, enum err e)
+{
+    w->err = w->err == ERR_OK ? e : w->err;
+    return e == ERR_OK;
+}
+
+bool vault_fail_not_found(struct vault_work *w)
+{
+    return vault_check_err(w, ERR_SECRET_NOT_FOUND);
+}
+
+bool vault_require_cluster_version(struct vault_work *w)
+{
+    return vault_has_cluster_version(w) || vault_check_err(w, ERR_LEVEL);
+}
+
+json_t *vault_autorelease(struct vault_work *w, json_t *value)
+{
+    json_array_append_new(w->pool, value);
+    return value;
+}
+
+void vault_warn(struct vault_work *w, const char *text)
+{
+    if (!w->out.warnings)
+        w->out.warnings = vault_autorelease(w, json_array());
+    json_array_append_new(w->out.warnings, json_string_nocheck(text));
+}
+
+bool vault_respond_data(struct vault_work *w, json_t *data)
+{
+    w->out.data = vault_autorelease(w, data);
+    return data || VAULT_BAD(w, "a name in the request is not UTF-8");
+}
+
+bool vault_respond_keys(struct vault_work *w, json_t *names)
+{
+    return json_array_size(names) ? vault_respond_data(w, json_pack("{sO}", "keys", names))
+                                  : vault_fail_not_found(w);
+}
+
+bool vault_write_and_rerun(struct vault_work *w, bool *done)
+{
+    w->stepped = done ? done : &w->step_done;
+    return false;
+}
+
+bool vault_ensure_root_key(struct vault_work *w)
+{
+    enum err e;
+    if (!seal_ensure_root_key(w->call, &e))
+        return vault_check_err(w, e);
+    w->waits = true;
+    return vault_write_and_rerun(w, NULL);
+}
+
+/* ---- routing ---- */
+
+static bool respond_help(struct vault_work *w)
+{
+    struct buf b;
+    buf_open(&b, w->arena->alloc);
+    buf_format(&b, "## DESCRIPTION\n\n%s/ is a mount of type %s.\n\n## PATHS\n", w->mount.path,
+               w->mount.type);
+    for (const struct vault_route *r = vault_routes; r < vault_routes + VAULT_OPS; r++) {
+        json_t *fields = vault_autorelease(w, vault_fields_show(r->fields, NULL)), *value;
+        const char *name;
+        if (r->engine != w->mount.engine)
+            continue;
+        buf_format(&b, "\n    %s/%s (%s)\n", w->mount.path, r->path, r->methods);
+        json_object_foreach(fields, name, value)
+        {
+            buf_format(&b, "        %s\n", name);
+        }
+    }
+    w->out.bare = true;
+    return vault_respond_data(
+        w, json_pack("{sosn}", "help", vault_json(vault_keep(w->arena, &b)), "see_also"));
+}
+
+static bool respond_no_route(struct vault_work *w, enum err e)
+{
+    enum vault_method method = w->request.method;
+    bool lists = method == VAULT_LIST, kv = w->mount.engine == VAULT_ENGINE_KV2;
+    if (!w->mount.engine || (kv && !vault_mount_exists(w, &w->mount)))
+        return VAULT_FAIL(w, 404, "no handler for route \"%s%s\". route entry not found.",
+                          w->request.path, lists ? "/" : "");
+    if (w->request.help)
+        return respond_help(w);
+    if (strcmp(w->request.path, "sys/health") == 0)
+        w->detail = "";
+    if (e == ERR_METHOD_NOT_ALLOWED && !(kv && lists))
+        return vault_check_err(w, e);
+    if (!kv)
+        return VAULT_FAIL(w, 404, VAULT_ONE_ERROR("unsupported path"));
+    /* Vault Agent's templates match on the beginning of this warning. */
+    w->out.status = 404;
+    vault_warn(
+        w,
+        VAULT_TEXT(
+            w,
+            "Invalid path for a versioned K/V secrets engine. See the API docs "
+            "for the appropriate API endpoints to use. If using the Vault CLI, use 'vault kv %s' "
+            "for this operation.",
+            lists                 ? "list"
+            : method == VAULT_GET ? "get"
+            : method == VAULT_DEL ? "delete"
+                                  : "put"));
+    return true;
+}
+
+static enum err find_route(struct vault_work *w)
+{
+    const char *below = vault_mount_find(w, w->request.path, &w->mount);
+    enum err e =
+        vault_route_find(w->mount.engine, w->request.method, below, w->arena, &w->route, &w->names);
+    if (e != ERR_OK)
+        return e;
+    if (w->route->access & VAULT_FOLDS)
+        vault_lower(w->request.path + (below - w->request.path));
+    w->key = vault_permission_key(w, &w->mount, w->route, w->names.name);
+    return ERR_OK;
+}
+
+static bool dispatch_request(struct vault_work *w)
+{
+    const struct vault_route *judged = w->route;
+    const char *store = w->mount.store, *why = NULL;
+    enum err e = find_route(w);
+    if (w->judged && (w->route != judged || strcmp(store, w->mount.store) != 0))
+        return VAULT_FAIL(w, 503, "the mount was changed during the request");
+    /* A route without authentication is authorized only once: the result cannot change, and a login
+     * may have replaced the caller's identity. */
+    bool authorizes = !w->judged || !(w->begun || w->route->access & VAULT_OPEN);
+    if (authorizes && !vault_authenticate(w))
+        return false;
+    /* Login and token creation are refused on the native listener. Otherwise a short-lived session
+     * could obtain a long-lived token, even on a server without --vault-listen. */
+    if (e == ERR_OK && w->request.native && w->route->access & (VAULT_OPEN | VAULT_USER))
+        return VAULT_FAIL(w, 404, "this route is served at the address of --vault-listen only");
+    if (e != ERR_OK || w->request.help)
+        return respond_no_route(w, e);
+    json_t *given = w->given = vault_autorelease(
+        w, vault_parameters(&w->call->http, w->request.method, w->route, w->arena, &why));
+    vault_drop_path_names(given, w->route, w->mount.path, w->names.name);
+    w->in =
+        given ? vault_autorelease(w, vault_fields(w->route->fields, given, w->arena, &why)) : NULL;
+    if (authorizes && !vault_authorize(w, given))
+        return false;
+    if (!w->in)
+        return VAULT_BAD(w, "%s", why);
+    w->judged = true;
+    return w->err == ERR_OK && handlers[w->route->op](w);
+}
+
+/* ---- passes ---- */
+
+static void send_answer(struct vault_work *w)
+{
+    if (w->request.wrap_ttl_s && w->answer.status == 200)
+        vault_run_handler(w, vault_wrap_response);
+    else
+        call_answer_http(w->call, &w->answer);
+}
+
+static void refused(struct call_request *request, enum err e)
+{
+    struct vault_work *w = request->context;
+    if (!w->err_status) {
+        call_refuse_http(w->call, e, w->detail);
+        return;
+    }
+    w->node->metrics.requests_refused++;
+    vault_error(w->err_status, w->detail, w->arena, &w->answer);
+    call_answer_http(w->call, &w->answer);
+}
+
+/* The audit log names the key, or else the path. An unknown path might contain a token. */
+static void send_error(struct vault_work *w)
+{
+    w->resource.key = span_text(w->key ? w->key : w->route ? w->request.path : "");
+    if (w->pipeline.call)
+        call_refuse(&w->pipeline, w->err_status == 403 ? ERR_PERMISSION_DENIED : w->err);
+    else
+        refused(&w->pipeline, w->err);
+}
+
+/* The request was authorized by Vault's rules, so the node writes in the caller's name. */
+static void commit(struct vault_work *w, const struct txn *t)
+{
+    struct request r = txn_to_request(t, true);
+    r.author = SPAN("vault");
+    call_commit(&w->pipeline, &r);
+}
+
+static void write_answer(struct vault_work *w)
+{
+    struct prng *prng = &w->node->state.secrets->prng;
+    uint64_t id[2] = { prng_next(prng), prng_next(prng) };
+    w->out.request_id =
+        w->out.wrap_info ? "" : vault_make_uuid(w, vault_encode_hex(w, span_of(id, sizeof(id))));
+    if (!w->out.mount_type)
+        w->out.mount_type = w->out.wrap_info ? "" : w->mount.type;
+    /* Unauthenticated callers must not be able to make the server store wrapping tokens. */
+    if (!w->out.auth.len && (!w->route || w->route->access & VAULT_OPEN))
+        w->request.wrap_ttl_s = 0;
+    vault_answer_write(&w->out, w->arena, &w->answer);
+}
+
+void vault_run_handler(struct vault_work *w, bool (*handler)(struct vault_work *w))
+{
+    struct txn t;
+    t.arena = &w->node->turn;
+    t.n_compares = t.n_ops = 0;
+    w->txn = &t;
+    w->pool = json_array();
+    w->out = (struct vault_answer){ 0 };
+    w->waits = w->delegated = false;
+    w->stepped = NULL;
+    w->new_token = NULL;
+    conn_mark_sensitive(w->call->conn);
+    handler(w);
+    if (w->err == ERR_OK && !w->waits && !w->stepped && !w->delegated)
+        write_answer(w);
+    json_decref(w->pool);
+    w->pool = w->given = w->in = w->mount.record = NULL;
+    w->txn = NULL;
+    if (w->waits)
+        return;
+    if (w->err != ERR_OK)
+        send_error(w);
+    else if (w->delegated)
+        secrets_execute_request(w->call);
+    else if (t.n_ops)
+        commit(w, &t);
+    else
+        send_answer(w);
+}
+
+/* Replaces the placeholder at the end of a new token with the log index of its write, so that other
+ * members know which index to wait for. */
+static void complete_token(struct vault_work *w)
+{
+    const char *body = (const char *)w->answer.body.data, *at = strstr(body, w->new_token);
+    CHECK(at != NULL);
+    at += strlen(w->new_token);
+    w->answer.body = span_text(VAULT_TEXT(w, "%.*s%llu%s", (int)(at - 1 - body), body,
+                                          (unsigned long long)w->node->machine.applied_index, at));
+    w->node->metrics.vault_tokens_given++;
+}
+
+static void committed(struct call_request *request, const struct reply *reply)
+{
+    struct vault_work *w = request->context;
+    (void)reply;
+    if (w->delegated) {
+        secrets_on_committed(request);
+    } else if (w->stepped) {
+        *w->stepped = true;
+        w->begun = w->judged;
+        call_resume(request);
+    } else {
+        if (w->new_token)
+            complete_token(w);
+        conn_mark_sensitive(w->call->conn);
+        send_answer(w);
+    }
+}
+
+/* Runs the request's handler. A credential found to be revoked after the read index is treated as
+ * if it had been invalid from the start. */
+static void run(struct call_request *request)
+{
+    struct vault_work *w = request->context;
+    struct caller *c = &w->call->caller;
+    if (c->lost && !w->judged) {
+        w->unproven = ERR_AUTH_TOKEN;
+        principal_unref(c->who);
+        *c = (struct caller){ .ops = c->ops, .confirmed = true };
+        call_identify(request);
+    }
+    vault_run_handler(w, dispatch_request);
+}
+
+static const struct call_ops vault_ops = { .run = run, .committed = committed, .refused = refused };
+
+/* ---- calls ---- */
+
+static bool is_local(struct vault_work *w)
+{
+    return !w->request.native && strncmp(w->request.path, "sys/", 4) == 0 &&
+           vault_route_find(VAULT_ENGINE_SYS, w->request.method, w->request.path + 4, w->arena,
+                            &w->route, &w->names) == ERR_OK &&
+           w->route->access & VAULT_LOCAL;
+}
+
+/* Answers a status request directly, bypassing the request pipeline. The handler must therefore
+ * neither write nor wait. */
+static void answer_status(struct vault_work *w)
+{
+    w->pipeline.context = w;
+    vault_run_handler(w, dispatch_request);
+}
+
+/* Submits the request as exempt from rate limits, because the pipeline cannot tell who holds a
+ * Vault token. vault_authorize applies the limits later. */
+static void submit(struct vault_work *w, bool local)
+{
+    w->resource.verb = CALL_ANYONE;
+    w->pipeline = (struct call_request){ .ops = &vault_ops,
+                                         .context = w,
+                                         .resources = &w->resource,
+                                         .n_resources = 1,
+                                         .consistency = local ? CALL_LOCAL : CALL_STRICT,
+                                         .writes = w->request.method >= VAULT_POST,
+                                         .unmetered = true,
+                                         .credential_optional = true };
+    call_submit(w->call, &w->pipeline);
+}
+
+static void on_authenticated(struct call *call)
+{
+    struct vault_work *w = call->vault;
+    struct caller *c = &call->caller;
+    if (w->pipeline.call) { /* resumed after a password check */
+        call_resume(&w->pipeline);
+        return;
+    }
+    w->unproven = c->err;
+    if (c->said.len && !c->basic)
+        w->caller.text = c->said;
+    /* The caller's credential is recorded now, because the password may change while the request
+     * waits for its read index. */
+    if (span_starts(span_text(w->request.path), SPAN(BEARER_MADE))) {
+        bool admin = auth_has_role(w->node->machine.auth, principal_name(c->who), AUTH_ROOT);
+        w->origin = credential_describe_caller(call, w->caller.text, admin);
+    }
+    c->err = ERR_OK; /* unauthenticated routes ignore a bad token */
+    if (!c->who)
+        c->said = SPAN_NONE;
+    bool local = is_local(w);
+    /* A member reports its status before it has applied anything, unless it is joining. */
+    if (local && w->route->op != VAULT_UNSEAL && !cluster_is_catching_up_after_join(call->node))
+        answer_status(w);
+    else
+        submit(w, local);
+}
+
+static const struct work_ops vault_api_ops = { .protocol = "vault",
+                                               .known = on_authenticated,
+                                               .problem = vault_problem };
+
+static void begin_request(struct call *call, const struct http_request *r, bool native)
+{
+    struct vault_work *w = call->vault = ARENA_NEW(&call->arena, struct vault_work);
+    const char *detail = NULL;
+    w->call = call;
+    w->node = call->node;
+    w->arena = &call->arena;
+    w->rest.door = REST_VAULT;
+    w->rest.route = -1;
+    call->rest = &w->rest;
+    call->door.ops = &vault_api_ops;
+    call->http = *r; /* the spans in r live as long as the call */
+    conn_mark_sensitive(call->conn);
+    enum err e = r->body.len > (size_t)call->node->params.request_bytes_max + SLACK_BYTES
+                     ? ERR_BODY_TOO_LARGE
+                     : vault_request_read(r, native, w->arena, &w->request, &detail);
+    if (e != ERR_OK) {
+        call_refuse_http(call, e, detail);
+        return;
+    }
+    if (!http_header_find(r, "x-vault-token", &w->caller.text) ||
+        !span_starts(w->caller.text, SPAN(BEARER_PREFIX)))
+        login_authenticate_from_headers(call, r);
+    if (!login_is_pending(call))
+        on_authenticated(call);
+}
+
+void vault_handle_request(struct call *call, const struct http_request *r)
+{
+    begin_request(call, r, false);
+}
+
+void vault_handle_native_request(struct call *call, const struct http_request *r)
+{
+    begin_request(call, r, true);
+}
