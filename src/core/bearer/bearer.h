@@ -16,9 +16,9 @@
 
 #define BEARER_TOKENS "confman/token/"
 #define BEARER_ROLES "confman/approle/"
-#define BEARER_CUBBYHOLES "confman/cubbyhole/" /* then a token's hash, a slash and a path */
+#define BEARER_CUBBYHOLES "confman/cubbyhole/"  /* then a token's hash, a slash and a path */
 #define BEARER_MOUNTS "confman/vault/accessor/" /* one key for each enabled auth method */
-#define BEARER_REVOKED "confman/revoked/" /* of tokens that were ended before their time */
+#define BEARER_REVOKED "confman/revoked/"       /* of tokens that were ended before their time */
 #define BEARER_REVOKED_END "confman/revoked0"
 /* Revocation markers. A token is revoked if it was stored before the last write of a marker that
  * applies to it. Both revisions are those of one region, so no clock is involved. */
@@ -28,12 +28,12 @@
 #define BEARER_PREFIX "hvs." /* of a token's text: the letters, a dot, and its place in the log */
 
 enum {
-    BEARER_HASH = 32,            /* SHA-256 */
-    BEARER_RANDOM = 18,          /* bytes that are drawn for a token or secret id: 144 bits */
-    BEARER_TEXT_MAX = 100,       /* of a token */
-    BEARER_ID_MAX = 64,          /* of accessors */
-    BEARER_NAME_MAX = 128,       /* of an AppRole, a display name */
-    BEARER_ROLE_RANDOM = 16,     /* letters of a role id before the dot and the AppRole's name */
+    BEARER_HASH = 32,        /* SHA-256 */
+    BEARER_RANDOM = 18,      /* bytes that are drawn for a token or secret id: 144 bits */
+    BEARER_TEXT_MAX = 100,   /* of a token */
+    BEARER_ID_MAX = 64,      /* of accessors */
+    BEARER_NAME_MAX = 128,   /* of an AppRole, a display name */
+    BEARER_ROLE_RANDOM = 16, /* letters of a role id before the dot and the AppRole's name */
     BEARER_ROLE_ID_MAX = BEARER_ROLE_RANDOM + 1 + BEARER_NAME_MAX,
     BEARER_TOKENS_MAX = 1 << 20, /* that are kept; more are refused */
     BEARER_REVOKED_MAX = 65536,  /* tokens that were ended early and might still count otherwise */
@@ -78,7 +78,7 @@ struct bearer_token {
     bool chosen;      /* its rights are its policies, not the roles of its user */
     bool within_user; /* and those count only while its user has roles of their names */
     bool batch;
-    bool wrapping; /* good for unwrapping one response, and nothing else */
+    bool wrapping;                  /* good for unwrapping one response, and nothing else */
     struct span policies, networks; /* separated by commas; no networks: from anywhere */
     struct span meta;               /* a JSON object, or empty */
     struct span parent;             /* the key of the token that it ends with, or empty */

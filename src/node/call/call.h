@@ -58,6 +58,7 @@ struct call {
     void *protocol;
     struct vault_work *vault;   /* in the arena; NULL unless this is a Vault API call */
     struct secret_work *secret; /* in the arena; NULL until a secret operation begins */
+    const struct secrets_responder *secret_responder; /* NULL for REST */
     /* State of a multi-step update of a user or role, in the call's arena; NULL if none is
      * running. */
     struct reach *reach;

@@ -4,7 +4,7 @@
 
 void consul_cache_clear(struct node *n)
 {
-    response_cache_clear(&n->state.discovery->consul->shares);
+    response_cache_clear(&n->state.consul->shares);
 }
 
 /* With auth enabled, the cache key includes the user and the auth revision. */
@@ -22,7 +22,7 @@ void consul_get_or_build_response(struct consul_query *q, const struct catalog *
                                   struct http_answer *out, bool *zipped)
 {
     struct node *n = q->owner->node;
-    struct shares *all = &n->state.discovery->consul->shares;
+    struct shares *all = &n->state.consul->shares;
     /* The index of the service list lags slightly behind the list itself. */
     bool list = q->call.op == CONSUL_CATALOG_SERVICES;
     uint64_t state[2] = { consul_compute_response_index(&q->call, c),

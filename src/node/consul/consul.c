@@ -31,8 +31,8 @@ void consul_refuse(struct call *call, enum err e)
 static bool may_read(void *context, struct span ns, struct span service)
 {
     const struct consul_query *q = context;
-    return discovery_authorize_read(&q->request, catalog_escape_name(ns, &q->owner->node->turn),
-                                    service);
+    return registry_authorize_read(&q->request, catalog_escape_name(ns, &q->owner->node->turn),
+                                   service);
 }
 
 enum err consul_reserve_memory(void *query, size_t bytes)
@@ -73,13 +73,13 @@ static bool datacenter_is_reachable(const struct consul_query *q)
 
 static const struct catalog_region *region_of(const struct consul_query *q)
 {
-    return catalog_find_region(discovery_remote_catalogs(q->owner->node), q->call.datacenter);
+    return catalog_find_region(registry_remote_catalogs(q->owner->node), q->call.datacenter);
 }
 
 const struct catalog *consul_query_catalog(const struct consul_query *q)
 {
     if (!is_remote(q))
-        return discovery_catalog(q->owner->node);
+        return registry_catalog(q->owner->node);
     return region_of(q) ? region_of(q)->catalog : NULL;
 }
 
@@ -91,7 +91,7 @@ static size_t members_of(struct node *n, struct consul_member *out, size_t *self
     for (size_t i = 0; i < replica_cluster(n)->n; i++) {
         const struct member *m = &replica_cluster(n)->members[i];
         struct consul_member *to = &out[count];
-        if (!discovery_get_member_node(n, i, &n->turn, &to->place))
+        if (!registry_get_member_node(n, i, &n->turn, &to->place))
             continue;
         to->leads = m->id == replica_leader_id(n);
         to->alive = m->id == n->header.member_id || peers_connected(n, m->id);
@@ -110,7 +110,7 @@ void consul_encode_catalog(struct consul_query *q, const struct catalog *c, stru
     struct consul_view view = { .catalog = c,
                                 .agent = q->agent,
                                 .datacenter = datacenter_of(q),
-                                .regions = discovery_remote_catalogs(n),
+                                .regions = registry_remote_catalogs(n),
                                 .members = members,
                                 .may_read = !q->request.auth_enabled ? NULL : may_read,
                                 .charge = consul_reserve_memory,
@@ -196,9 +196,9 @@ static void wait_for_change(struct consul_query *q, int64_t wait_ms)
 static void read_catalog(struct consul_query *q, const struct catalog *c)
 {
     uint64_t index = consul_compute_response_index(&q->call, c);
-    int64_t wait_ms = q->call.wait_ms +
-                      q->call.wait_ms / 16 *
-                          (int64_t)(prng_below(&q->owner->node->state.discovery->prng, 256)) / 256;
+    int64_t wait_ms =
+        q->call.wait_ms + q->call.wait_ms / 16 *
+                              (int64_t)(prng_below(&q->owner->node->state.consul->prng, 256)) / 256;
     if (!q->call.blocks || q->request.timed_out || q->call.index < index)
         respond_from_catalog(q, c);
     else
@@ -301,8 +301,8 @@ static enum call_consistency consistency_of(const struct consul_call *c)
 static struct call_resource service_key(struct consul_query *q, struct span name)
 {
     struct arena *arena = &q->owner->arena;
-    return discovery_service_resource(CALL_ANYONE, catalog_escape_name(q->call.name_space, arena),
-                                      catalog_escape_name(name, arena), arena);
+    return registry_service_resource(CALL_ANYONE, catalog_escape_name(q->call.name_space, arena),
+                                     catalog_escape_name(name, arena), arena);
 }
 
 /* Lookups need no permission, because they are filtered by service. */
@@ -318,7 +318,7 @@ static void describe_lookup(struct consul_query *q)
     q->request.unmetered = servers || op == CONSUL_STATUS_LEADER || op == CONSUL_STATUS_PEERS;
 }
 
-/* Sets the rate limiting of a registration. discovery_write_registry authorizes and rate-limits the
+/* Sets the rate limiting of a registration. registry_write authorizes and rate-limits the
  * write to each instance. catalog/register writes the node first, so the service's rate limit is
  * applied here, before any write. */
 static void describe_registration(struct consul_query *q)
@@ -372,7 +372,7 @@ static void decode(struct call *call)
         return;
     }
     if (q->call.kind != CONSUL_STATE)
-        q->agent = discovery_caller_host(call, &call->http);
+        q->agent = registry_caller_host(call, &call->http);
     if (passes_origin_check(call))
         submit(q);
     else
@@ -424,15 +424,16 @@ static void consul_open(struct call *call, const struct http_request *r)
 static bool open(struct node *n)
 {
     struct consul_api *d = mem_zero(&n->alloc, sizeof(*d));
+    d->prng.state = loop_random();
     consul_waits_open(n, &d->waits);
     consul_session_checks_open(n, &d->session_checks);
-    n->state.discovery->consul = d;
+    n->state.consul = d;
     return true;
 }
 
 static void close(struct node *n)
 {
-    struct consul_api *d = n->state.discovery->consul;
+    struct consul_api *d = n->state.consul;
     consul_waits_close(n, &d->waits);
     consul_sessions_close(n, &d->sessions);
     consul_session_checks_close(n);
@@ -472,7 +473,7 @@ const struct part consul_part = { .name = "consul",
                                   .close = close,
                                   .changed = changed,
                                   .ours_alone = true,
-                                  .catalog = consul_on_catalog_changed,
+                                  .catalog = consul_wake_affected_queries,
                                   .dropped = consul_cache_clear,
                                   .installed = installed,
                                   .turn = turn,

@@ -6,4 +6,6 @@
  * nothing. A response is encoded once for all identical queries. */
 #pragma once
 
+struct part;
+
 extern const struct part consul_part;

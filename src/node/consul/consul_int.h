@@ -2,10 +2,14 @@
 #pragma once
 #include "api/consul/consul.h"
 #include "base/map.h"
-#include "node/registry/access.h"
+#include "base/vec.h"
+#include "core/coordinate/coordinate.h"
 #include "node/consul/consul.h"
-#include "node/registry/registry_int.h"
-#include "node/registry/response_cache.h"
+#include "node/call/call.h"
+#include "node/host/host.h"
+#include "node/params/slog.h"
+#include "node/registry/registry.h"
+#include "node/replica/replica.h"
 #include "node/call/pipeline.h"
 
 enum {
@@ -50,7 +54,7 @@ static inline struct consul_query *consul_of(const struct call *call)
     return call->protocol;
 }
 
-/* ---- consul_wait.c ---- */
+/* ---- wait.c ---- */
 
 /* The kind of change that a blocking query waits for. KEY and TREE use a store key or key
  * prefix. */
@@ -99,10 +103,9 @@ void consul_wake_affected_queries(struct node *n, const struct catalog *c);
 const struct catalog *consul_query_catalog(const struct consul_query *q);
 /* Makes all blocked queries respond, a few in each loop iteration. */
 void consul_wake_all(struct node *n);
-void consul_on_catalog_changed(struct node *n);
 bool consul_resume_due_queries(struct node *n);
 
-/* ---- consul_cache.c ---- */
+/* ---- cache.c ---- */
 
 /* Builds the response to a catalog query, or reuses a cached one. Sets *zipped if the body is
  * gzipped, which happens if the client accepts that and the size makes it worthwhile. */
@@ -126,6 +129,7 @@ struct consul_session_checks {
 };
 
 struct consul_api {
+    struct prng prng; /* jitter for wait times, and the choice of event slots */
     struct consul_waits waits;
     struct shares shares;
     struct consul_sessions sessions;
@@ -145,7 +149,7 @@ void consul_refuse(struct call *call, enum err e);
 /* Adds the X-Consul-Index, X-Consul-KnownLeader and related headers. */
 void consul_add_meta_headers(struct consul_query *q, uint64_t index, struct http_answer *a);
 
-/* ---- consul_write.c, consul_entry.c ---- */
+/* ---- write.c, entry.c ---- */
 
 void consul_write(struct call *call);
 void consul_handle_catalog_write(struct call *call); /* handles catalog/register and /deregister */
@@ -166,19 +170,19 @@ consul_generate_uuid(struct arena *arena); /* returns a random UUID (RFC 9562, v
 void consul_propose(struct consul_query *q, struct request *r,
                     void (*step)(struct consul_query *q, const struct reply *reply));
 
-/* ---- consul_events.c ---- */
+/* ---- events.c ---- */
 
 void consul_events_set_resources(struct consul_query *q);
 void consul_fire_event(struct consul_query *q);
 void consul_list_events(struct consul_query *q);
 
-/* ---- consul_sessions.c: the leader's cleanup after a session ends ---- */
+/* ---- sessions.c: the leader's cleanup after a session ends ---- */
 
 void consul_sessions_on_applied(struct node *n, const struct machine_done *d);
 bool consul_sessions_release_locks(struct node *n);
 void consul_sessions_close(struct node *n, struct consul_sessions *s);
 
-/* ---- consul_session_checks.c ---- */
+/* ---- session_checks.c ---- */
 
 void consul_session_checks_open(struct node *n, struct consul_session_checks *x);
 void consul_session_checks_close(struct node *n);

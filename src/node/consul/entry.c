@@ -31,7 +31,7 @@ static void finish(struct call *call, enum err e)
 static const struct catalog_agent *agent_of(struct call *call)
 {
     struct consul_query *q = consul_of(call);
-    const struct catalog *c = discovery_catalog(call->node);
+    const struct catalog *c = registry_catalog(call->node);
     return c ? catalog_agent(c, q->call.name_space, q->entering->agent) : NULL;
 }
 
@@ -54,7 +54,7 @@ static void put(struct call *call, struct span id, const struct catalog_record *
     ask.record = record;
     ask.check = consul_of(call)->entering->checks;
     ask.n_checks = n;
-    discovery_write_registry(call, &ask, next_stage);
+    registry_write(call, &ask, next_stage);
 }
 
 /* Reads a copy of the record: a compaction may free the stored one while a write is pending. */
@@ -225,7 +225,7 @@ static void remove_next(struct call *call, enum err e)
         return;
     }
     struct catalog_write ask = make_write(call, CATALOG_DEREGISTER, id);
-    discovery_write_registry(call, &ask, id.len ? remove_next : on_removed);
+    registry_write(call, &ask, id.len ? remove_next : on_removed);
 }
 
 static void deregister(struct call *call)
@@ -236,7 +236,7 @@ static void deregister(struct call *call)
         make_write(call, check ? CATALOG_CHECK_REMOVE : CATALOG_DEREGISTER, entry->service_id);
     ask.check_id = entry->check_id;
     if (check || entry->service_id.len)
-        discovery_write_registry(call, &ask, on_removed);
+        registry_write(call, &ask, on_removed);
     else
         remove_next(call, ERR_OK);
 }
@@ -260,7 +260,7 @@ static bool checks_have_instances(struct call *call)
 void consul_handle_catalog_write(struct call *call)
 {
     struct consul_query *q = consul_of(call);
-    const struct catalog *c = discovery_catalog(call->node);
+    const struct catalog *c = registry_catalog(call->node);
     struct http_answer a;
     struct catalog_address ip, told;
     if (!c) {

@@ -72,7 +72,7 @@ static struct span free_slot(struct consul_query *q, struct span root,
             spare[n_spare++] = slot;
     CHECK(n_spare > 0);
     char text[8];
-    unsigned slot = spare[prng_below(&q->owner->node->state.discovery->prng, n_spare)];
+    unsigned slot = spare[prng_below(&q->owner->node->state.consul->prng, n_spare)];
     int len = snprintf(text, sizeof(text), "%03u", slot % SLOTS);
     uint8_t *out = arena_alloc(&q->owner->arena, root.len + (size_t)len);
     memcpy(out, root.data, root.len);

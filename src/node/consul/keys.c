@@ -107,7 +107,7 @@ static struct span node_of(struct consul_query *q, struct span agent)
 {
     char name[CATALOG_NODE_NAME];
     struct node *n = q->owner->node;
-    const struct catalog *c = discovery_catalog(n);
+    const struct catalog *c = registry_catalog(n);
     const struct catalog_agent *a = c ? catalog_agent(c, SPAN(CATALOG_NS), agent) : NULL;
     return a ? arena_copy(&n->turn, catalog_node_name(a, name)) : agent;
 }
@@ -291,7 +291,7 @@ static enum check_state_kind check_state(struct consul_query *q, struct span id)
 {
     struct node *n = q->owner->node;
     size_t at;
-    const struct catalog *c = discovery_catalog(n);
+    const struct catalog *c = registry_catalog(n);
     const struct catalog_agent *a = c ? catalog_agent(c, SPAN(CATALOG_NS), q->session.agent) : NULL;
     if (span_is(id, "serfHealth"))
         return CHECK_GOOD;
@@ -327,7 +327,7 @@ static bool validate_session_checks(struct consul_query *q)
 static void create_session(struct consul_query *q)
 {
     struct node *n = q->owner->node;
-    const struct catalog *c = discovery_catalog(n);
+    const struct catalog *c = registry_catalog(n);
     struct http_answer a;
     int64_t ns = 0;
     q->session = q->call.session;

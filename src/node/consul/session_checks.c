@@ -19,7 +19,7 @@ struct session_check {
 
 static struct consul_session_checks *index_of(struct node *n)
 {
-    return &n->state.discovery->consul->session_checks;
+    return &n->state.consul->session_checks;
 }
 
 static uint64_t key_of(struct span agent, struct span id)
@@ -181,7 +181,7 @@ void consul_session_checks_on_applied(struct node *n, const struct machine_done 
 static bool has_failed(struct node *n, const struct session_check *c)
 {
     size_t at;
-    const struct catalog *catalog = discovery_catalog(n);
+    const struct catalog *catalog = registry_catalog(n);
     const struct catalog_agent *a = catalog_agent(catalog, SPAN(CATALOG_NS), c->agent);
     arena_reset(&index_of(n)->scratch);
     const struct catalog_instance *i =
@@ -219,7 +219,7 @@ static void evaluate(struct node *n, uint64_t key)
 bool consul_session_checks_evaluate(struct node *n)
 {
     struct consul_session_checks *x = index_of(n);
-    if (!discovery_catalog(n))
+    if (!registry_catalog(n))
         return false;
     if (x->cursor.len) {
         rebuild_step(n);

@@ -7,7 +7,7 @@ enum { RELEASES_PER_ITERATION = 100 };
 
 static struct consul_sessions *sessions_of(struct node *n)
 {
-    return &n->state.discovery->consul->sessions;
+    return &n->state.consul->sessions;
 }
 
 static void free_key(struct node *n, struct span key)

@@ -15,7 +15,7 @@ struct consul_topic {
 
 static struct consul_waits *waits_of(struct node *n)
 {
-    return &n->state.discovery->consul->waits;
+    return &n->state.consul->waits;
 }
 
 /* A hash collision only causes spurious wakeups. */
@@ -159,14 +159,9 @@ static bool is_coordinate(struct span key)
            span_starts(key, SPAN(CONSUL_EVENTS));
 }
 
-void consul_on_catalog_changed(struct node *n)
-{
-    consul_wake_affected_queries(n, n->state.discovery->catalog);
-}
-
 void consul_wake_affected_queries(struct node *n, const struct catalog *c)
 {
-    const struct catalog_touch *list; /* discovery_part has already seen this change */
+    const struct catalog_touch *list; /* registry_part has already seen this change */
     size_t count = catalog_get_changed_queries(c, &list);
     for (size_t i = 0; i < count; i++) {
         if (list[i].service.len)
@@ -190,7 +185,7 @@ void consul_waits_on_applied(struct node *n, const struct machine_done *d)
             wake_key_topics(n, now);
     }
     if (waits_of(n)->topics.n)
-        consul_on_catalog_changed(n);
+        consul_wake_affected_queries(n, registry_mutable_catalog(n));
 }
 
 void consul_wake_all(struct node *n)
@@ -222,7 +217,7 @@ static bool wake_one(struct consul_topic *t)
 bool consul_resume_due_queries(struct node *n)
 {
     struct consul_waits *w = waits_of(n);
-    if (!w->due || !discovery_catalog(n))
+    if (!w->due || !registry_catalog(n))
         return false;
     loop_spend(n->loop, CONSUL_WAKE_US);
     while (w->due) {

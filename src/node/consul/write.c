@@ -78,11 +78,11 @@ void consul_write(struct call *call)
     if (c->op == CONSUL_SERVICE_REGISTER) {
         ask.id = c->id;
         fault = catalog_validate_record(&c->record, c->id);
-        check = check_validate_all(call->node, &c->record);
+        check = registry_validate_checks(call->node, &c->record);
     }
     if (c->op == CONSUL_CHECK_REGISTER) {
         ask.id = c->service_id;
-        check = check_validate(call->node, &c->check);
+        check = registry_validate_check(call->node, &c->check);
     }
     if (fault || check) {
         consul_format_response(&call->arena, 400, &a, "Invalid %s: %s", fault ? "service" : "check",
@@ -92,5 +92,5 @@ void consul_write(struct call *call)
     }
     if (c->status.len)
         CHECK(catalog_status_read(c->status, &ask.status));
-    discovery_write_registry(call, &ask, on_written);
+    registry_write(call, &ask, on_written);
 }

@@ -4,7 +4,6 @@
 #include <arpa/inet.h>
 #include <stdio.h>
 #include "base/check.h"
-#include "node/registry/access.h"
 
 static bool log_failure(const char *parameter, const char *why)
 {
@@ -19,7 +18,7 @@ static bool may_show(void *context, const struct catalog_service *s)
 {
     struct node *n = context;
     struct call_resource service =
-        discovery_service_resource(CALL_READ, SPAN(CATALOG_NS), s ? s->key : SPAN_NONE, &n->turn);
+        registry_service_resource(CALL_READ, SPAN(CATALOG_NS), s ? s->key : SPAN_NONE, &n->turn);
     return call_authorize_user(n, span_text(n->params.dns_user), service) == ERR_OK;
 }
 
@@ -37,9 +36,9 @@ size_t dns_server_answer(struct dns_server *d, const uint8_t from[16], struct sp
     /* Without state the answer is SERVFAIL: a resolver would take NXDOMAIN as final. */
     bool has_state = cluster_can_serve_reads(n);
     bool asks = has_state && auth_enabled(n->machine.auth);
-    struct zone_view view = { .catalog = has_state ? discovery_catalog(n) : NULL,
-                              .regions = discovery_remote_catalogs(n),
-                              .geo = discovery_geo_map(n),
+    struct zone_view view = { .catalog = has_state ? registry_catalog(n) : NULL,
+                              .regions = registry_remote_catalogs(n),
+                              .geo = dns_geo_map(n),
                               .from = from,
                               .revision = has_state ? kv_revision(n->machine.kv) : 0,
                               .arena = &d->arena,
@@ -95,7 +94,7 @@ static bool open(struct node *n)
         return true;
     struct dns_server *d = mem_alloc(&n->alloc, sizeof(*d));
     memset(d, 0, offsetof(struct dns_server, room));
-    n->state.discovery->dns = d;
+    n->state.dns = d;
     d->node = n;
     arena_open(&d->arena, &n->alloc);
     if (!networks_parse_list(p->dns_allow, &d->allowed, why))
@@ -130,15 +129,15 @@ static bool begin(struct node *n)
 {
     char list[PARAM_TEXT_MAX], *rest = list;
     snprintf(list, sizeof(list), "%s", n->params.listen_dns);
-    for (char *one; n->state.discovery->dns && (one = strsep(&rest, ",")) != NULL;)
-        if (!listen_at(n->state.discovery->dns, one))
+    for (char *one; n->state.dns && (one = strsep(&rest, ",")) != NULL;)
+        if (!listen_at(n->state.dns, one))
             return false;
     return true;
 }
 
 static void end(struct node *n)
 {
-    struct dns_server *d = n->state.discovery->dns;
+    struct dns_server *d = n->state.dns;
     if (!d)
         return;
     dns_stream_close_all(d);
@@ -153,7 +152,7 @@ static void end(struct node *n)
 
 static void close(struct node *n)
 {
-    struct dns_server *d = n->state.discovery->dns;
+    struct dns_server *d = n->state.dns;
     if (!d)
         return;
     zone_close(d->zone);
@@ -163,7 +162,7 @@ static void close(struct node *n)
 
 static void tick(struct node *n)
 {
-    struct dns_server *d = n->state.discovery->dns;
+    struct dns_server *d = n->state.dns;
     int64_t now_ms = loop_now_ms(n->loop);
     if (!d)
         return;

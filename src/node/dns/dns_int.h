@@ -2,7 +2,12 @@
 #pragma once
 #include "api/dns/dns.h"
 #include "io/udp/udp.h"
-#include "node/registry/registry_int.h"
+#include "node/call/call.h"
+#include "node/host/host.h"
+#include "node/params/slog.h"
+#include "node/registry/registry.h"
+#include "node/replica/replica.h"
+#include "node/dns/dns.h"
 
 enum {
     DNS_SOCKETS_MAX = 16,   /* maximum addresses in --listen-dns */
@@ -48,7 +53,7 @@ size_t dns_server_answer(struct dns_server *d, const uint8_t from[16], struct sp
 /* True if the address may send queries. Counts the query as dropped otherwise. */
 bool dns_server_allows(struct dns_server *d, const uint8_t address[16]);
 
-/* dns_stream.c */
+/* stream.c */
 /* Accepts TCP connections on a listening socket. `context` is the struct dns_server. */
 void dns_stream_accept(void *context, int listener, int events);
 void dns_stream_tick(struct dns_server *d);

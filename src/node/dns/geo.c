@@ -32,9 +32,9 @@ struct geo_files {
     char why[GEO_WHY_MAX];
 };
 
-const struct geo *discovery_geo_map(const struct node *n)
+const struct geo *dns_geo_map(const struct node *n)
 {
-    const struct geo_files *g = n->state.discovery->geo;
+    const struct geo_files *g = n->state.geo;
     return g ? g->now->map : NULL;
 }
 
@@ -139,7 +139,7 @@ static uint64_t version_of(const struct params *p)
  * of a copy. */
 static void tick(struct node *n)
 {
-    struct geo_files *g = n->state.discovery->geo;
+    struct geo_files *g = n->state.geo;
     if (!g || g->busy)
         return;
     uint64_t before = g->seen;
@@ -165,7 +165,7 @@ static bool open(struct node *n)
              slog_quote(n->params.geo_database));
     if (!n->params.geo_map[0])
         return !n->params.geo_database[0];
-    struct geo_files *g = n->state.discovery->geo = mem_zero(&n->alloc, sizeof(*g));
+    struct geo_files *g = n->state.geo = mem_zero(&n->alloc, sizeof(*g));
     *g = (struct geo_files){ .job = { .run = load, .done = on_loaded },
                              .node = n,
                              .now = &g->slots[0],
@@ -181,7 +181,7 @@ static bool open(struct node *n)
 
 static void end(struct node *n)
 {
-    struct geo_files *g = n->state.discovery->geo;
+    struct geo_files *g = n->state.geo;
     if (!g)
         return;
     if (g->worker)
@@ -190,7 +190,7 @@ static void end(struct node *n)
     unload(g->now);
     unload(g->next);
     mem_free(&n->alloc, g, sizeof(*g));
-    n->state.discovery->geo = NULL;
+    n->state.geo = NULL;
 }
 
 const struct part geo_part = {

@@ -179,7 +179,7 @@ bool geo_learner_tick(struct geo_learner *l)
 {
     struct node *n = l->node;
     conn_each_socket(n, SAMPLES_PER_SECOND, sample, l);
-    if (!discovery_remote_catalogs(n) || loop_now_ms(n->loop) < l->publish_ms)
+    if (!registry_remote_catalogs(n) || loop_now_ms(n->loop) < l->publish_ms)
         return false;
     uint64_t before = hash_bytes(buf_all(&l->published), 1);
     l->publish_ms = loop_now_ms(n->loop) + PUBLISH_MS;

@@ -1,6 +1,12 @@
 /* geo_learn: round trips to clients, measured here and in the other regions, for GeoDNS. */
 #pragma once
-#include "node/registry/registry_int.h"
+#include "base/vec.h"
+#include "node/call/call.h"
+#include "node/host/host.h"
+#include "node/params/slog.h"
+#include "node/registry/registry.h"
+#include "node/replica/replica.h"
+#include "node/dns/dns.h"
 
 struct geo_learner {
     struct node *node;

@@ -3,7 +3,6 @@
 #include "node/eureka/eureka.h"
 #include "base/check.h"
 #include "core/auth/auth.h"
-#include "node/registry/access.h"
 #include "node/eureka/eureka_int.h"
 
 void eureka_refuse(struct eureka_query *q, enum err e, const char *detail)
@@ -33,7 +32,7 @@ static void respond(struct eureka_query *q, struct span body, bool zipped)
 static bool may_read(void *context, struct span ns, struct span service)
 {
     const struct eureka_query *q = context;
-    return discovery_authorize_read(&q->request, ns, service);
+    return registry_authorize_read(&q->request, ns, service);
 }
 
 static bool charge(void *context, size_t bytes)
@@ -46,7 +45,7 @@ static bool charge(void *context, size_t bytes)
 
 static struct eureka_view view_of(struct eureka_query *q, const struct catalog *c)
 {
-    const struct eureka_api *d = q->owner->node->state.discovery->eureka;
+    const struct eureka_api *d = q->owner->node->state.eureka;
     return (struct eureka_view){ .catalog = c,
                                  .kv = q->owner->node->machine.kv,
                                  .agent = q->agent,
@@ -84,7 +83,7 @@ static void write_cache_key(const struct eureka_query *q, struct buf *out)
  * until_ms, so a large list is not re-encoded too often. */
 static uint64_t list_revision(struct node *n, const struct catalog *c)
 {
-    struct eureka_api *d = n->state.discovery->eureka;
+    struct eureka_api *d = n->state.eureka;
     if (loop_now_ms(n->loop) >= d->until_ms)
         d->revision = catalog_node_list_revision(c, SPAN(CATALOG_NS));
     return (uint64_t)d->revision;
@@ -97,15 +96,14 @@ static bool write_list(struct eureka_query *q, const struct eureka_view *view, s
     bool found = eureka_write_read_response(&q->call, view, &q->owner->arena, body);
     int64_t took_ms = (loop_clock_us() - began_us) / 1000;
     if (body->len > EUREKA_LONG_BYTES && q->call.op != EUREKA_APP)
-        n->state.discovery->eureka->until_ms =
-            loop_now_ms(n->loop) + took_ms * EUREKA_FREEZE_FACTOR;
+        n->state.eureka->until_ms = loop_now_ms(n->loop) + took_ms * EUREKA_FREEZE_FACTOR;
     return found;
 }
 
 static void read_list(struct eureka_query *q, const struct catalog *c)
 {
     struct node *n = q->owner->node;
-    struct shares *all = &n->state.discovery->eureka->shares;
+    struct shares *all = &n->state.eureka->shares;
     struct eureka_view view = view_of(q, c);
     bool app = q->call.op == EUREKA_APP, delta = q->call.op == EUREKA_DELTA, old, found = true;
     uint64_t state[2] = { (uint64_t)(app ? catalog_service_revision(c, SPAN(CATALOG_NS),
@@ -139,7 +137,7 @@ static void read_list(struct eureka_query *q, const struct catalog *c)
 static void run(struct call_request *request)
 {
     struct eureka_query *q = request->context;
-    const struct catalog *c = discovery_catalog(q->owner->node);
+    const struct catalog *c = registry_catalog(q->owner->node);
     if (!c)
         eureka_refuse(q, ERR_UNHEALTHY, "the list of services is being read");
     else if (q->call.op >= EUREKA_REGISTER)
@@ -151,7 +149,7 @@ static void run(struct call_request *request)
 }
 
 /* Decodes and submits a Eureka request. A write is authorized before its instance is looked up, so
- * a refusal does not reveal whether the instance exists. discovery_write_registry applies the rate
+ * a refusal does not reveal whether the instance exists. registry_write applies the rate
  * limits and, for a heartbeat, waits for the read index. */
 static void decode(struct call *call)
 {
@@ -165,19 +163,19 @@ static void decode(struct call *call)
         return;
     }
     bool writes = c->op >= EUREKA_REGISTER;
-    q->agent = discovery_caller_host(call, &call->http);
+    q->agent = registry_caller_host(call, &call->http);
     if (writes)
         q->resource =
-            discovery_instance_resource(SPAN(CATALOG_NS), c->app, q->agent, c->id, &call->arena);
+            registry_instance_resource(SPAN(CATALOG_NS), c->app, q->agent, c->id, &call->arena);
     else
-        q->resource = discovery_lookup_resource(SPAN(CATALOG_NS), c->app, &call->arena);
+        q->resource = registry_lookup_resource(SPAN(CATALOG_NS), c->app, &call->arena);
     q->request = (struct call_request){
         .ops = &ops,
         .context = q,
         .resources = &q->resource,
         .n_resources = 1,
         .consistency =
-            writes && c->op != EUREKA_RENEW ? discovery_write_consistency(call->node) : CALL_LOCAL,
+            writes && c->op != EUREKA_RENEW ? registry_write_consistency(call->node) : CALL_LOCAL,
         .writes = writes,
         .unmetered = writes,
     };
@@ -198,13 +196,13 @@ void eureka_handle_request(struct call *call, const struct http_request *r)
 
 static bool open(struct node *n)
 {
-    n->state.discovery->eureka = mem_zero(&n->alloc, sizeof(struct eureka_api));
+    n->state.eureka = mem_zero(&n->alloc, sizeof(struct eureka_api));
     return true;
 }
 
 static void close(struct node *n)
 {
-    struct eureka_api *d = n->state.discovery->eureka;
+    struct eureka_api *d = n->state.eureka;
     response_cache_clear(&d->shares);
     mem_free(&n->alloc, d, sizeof(*d));
 }
@@ -213,7 +211,7 @@ static void close(struct node *n)
  * the age of its changes is unknown. */
 static void reset_cache(struct node *n)
 {
-    struct eureka_api *d = n->state.discovery->eureka;
+    struct eureka_api *d = n->state.eureka;
     response_cache_clear(&d->shares);
     d->n_marks = 0;
     d->until_ms = 0;
@@ -221,9 +219,9 @@ static void reset_cache(struct node *n)
 
 static void tick(struct node *n)
 {
-    struct eureka_api *d = n->state.discovery->eureka;
+    struct eureka_api *d = n->state.eureka;
     int64_t now = loop_now_ms(n->loop);
-    if (!discovery_catalog(n) || (d->n_marks && now - d->marks[0].at_ms < EUREKA_MARK_MS))
+    if (!registry_catalog(n) || (d->n_marks && now - d->marks[0].at_ms < EUREKA_MARK_MS))
         return;
     if (d->n_marks < EUREKA_MARKS)
         d->n_marks++;

@@ -1,8 +1,11 @@
 /* eureka_int: declarations shared by the files of the Eureka API. */
 #pragma once
 #include "api/eureka/eureka.h"
-#include "node/registry/registry_int.h"
-#include "node/registry/response_cache.h"
+#include "node/call/call.h"
+#include "node/host/host.h"
+#include "node/params/slog.h"
+#include "node/registry/registry.h"
+#include "node/replica/replica.h"
 #include "node/call/pipeline.h"
 
 enum {
@@ -55,6 +58,6 @@ void eureka_refuse(struct eureka_query *q, enum err e, const char *detail);
  * registered through another member. */
 void eureka_respond_not_found(struct eureka_query *q);
 
-/* ---- eureka_write.c ---- */
+/* ---- write.c ---- */
 
 void eureka_write(struct eureka_query *q);

@@ -6,8 +6,8 @@
  * write. */
 static const struct catalog_instance *find_instance(struct eureka_query *q)
 {
-    return eureka_find_instance(discovery_catalog(q->owner->node), q->call.app, q->call.id,
-                                q->agent, &q->owner->arena, &q->record);
+    return eureka_find_instance(registry_catalog(q->owner->node), q->call.app, q->call.id, q->agent,
+                                &q->owner->arena, &q->record);
 }
 
 static struct catalog_write make_write(struct eureka_query *q, const struct catalog_instance *i)
@@ -45,7 +45,7 @@ static void on_registered(struct call *call, enum err e)
         .op = CATALOG_DEREGISTER, .ns = SPAN(CATALOG_NS), .agent = q->moved, .id = q->id
     };
     if (e == ERR_OK && q->moved.len)
-        discovery_write_registry(call, &ask, on_old_removed);
+        registry_write(call, &ask, on_old_removed);
     else
         finish(call, e);
 }
@@ -60,7 +60,7 @@ static void rewrite(struct eureka_query *q, struct span agent, bool anew)
                                  .id = q->id,
                                  .record = &q->record,
                                  .anew = anew };
-    discovery_write_registry(q->owner, &ask, on_registered);
+    registry_write(q->owner, &ask, on_registered);
 }
 
 static void write_info(struct eureka_query *q, const struct eureka_info *info, struct span agent)
@@ -99,7 +99,7 @@ static void renew(struct eureka_query *q, const struct catalog_instance *i)
     if (!eureka_record_is_current(&q->record, q->call.dirty_ms, &q->owner->arena, &ask.check_id))
         eureka_refuse(q, ERR_INSTANCE_NOT_FOUND, "the client has changed it: register it again");
     else if (ask.check_id.len)
-        discovery_write_registry(q->owner, &ask, finish);
+        registry_write(q->owner, &ask, finish);
     else
         finish(q->owner, ERR_OK); /* the instance has no TTL check */
 }
@@ -108,7 +108,7 @@ static void renew(struct eureka_query *q, const struct catalog_instance *i)
 static void override_up(struct call *call, enum err e)
 {
     struct eureka_query *q = eureka_of(call);
-    if (e == ERR_OK && !discovery_catalog(call->node))
+    if (e == ERR_OK && !registry_catalog(call->node))
         e = ERR_UNHEALTHY;
     const struct catalog_instance *i = e == ERR_OK ? find_instance(q) : NULL;
     enum eureka_status want = q->call.op == EUREKA_OVERRIDE ? EUREKA_UP : EUREKA_UNKNOWN;
@@ -135,7 +135,7 @@ static void override(struct eureka_query *q, const struct catalog_instance *i)
     ask.on = q->call.op == EUREKA_OVERRIDE && q->call.status != EUREKA_UP;
     if (ask.on)
         ask.text = span_text(eureka_status_text(q->call.status));
-    discovery_write_registry(q->owner, &ask, ask.on ? finish : override_up);
+    registry_write(q->owner, &ask, ask.on ? finish : override_up);
 }
 
 static void change_metadata(struct eureka_query *q, const struct catalog_instance *i)
@@ -164,7 +164,7 @@ void eureka_write(struct eureka_query *q)
     } else if (q->call.op == EUREKA_CANCEL) {
         struct catalog_write ask = make_write(q, i);
         ask.op = CATALOG_DEREGISTER;
-        discovery_write_registry(q->owner, &ask, finish);
+        registry_write(q->owner, &ask, finish);
     } else if (q->call.op == EUREKA_METADATA) {
         change_metadata(q, i);
     } else {

@@ -24,7 +24,7 @@ static void disconnect(struct probe *p)
 static void close_probe(struct probe *p)
 {
     struct node *n = p->node;
-    struct discovery *d = n->state.discovery;
+    struct health_checks *d = n->state.health;
     disconnect(p);
     if (p->script)
         probe_kill_script(p);
@@ -42,8 +42,8 @@ static void close_probe(struct probe *p)
 
 void probe_end_all(struct node *n)
 {
-    while (n->state.discovery->probes)
-        close_probe(n->state.discovery->probes);
+    while (n->state.health->probes)
+        close_probe(n->state.health->probes);
 }
 
 /* ---- certificates ---- */
@@ -52,7 +52,7 @@ static struct tls_context *tls_of(struct probe *p)
 {
     struct node *n = p->node;
     bool any = p->target.kind == PROBE_HTTP || p->target.kind == PROBE_TCP;
-    struct tls_context **c = &n->state.discovery->probe_tls[any][p->check->skip_verify];
+    struct tls_context **c = &n->state.health->probe_tls[any][p->check->skip_verify];
     struct tls_options o = { .client = true,
                              .ca_file = n->params.probe_ca_file,
                              .any_protocol = any,
@@ -71,8 +71,8 @@ static struct tls_context *tls_of(struct probe *p)
 void probe_close_tls(struct node *n)
 {
     for (int i = 0; i < 4; i++)
-        if (n->state.discovery->probe_tls[i / 2][i % 2])
-            tls_context_close(n->state.discovery->probe_tls[i / 2][i % 2]);
+        if (n->state.health->probe_tls[i / 2][i % 2])
+            tls_context_close(n->state.health->probe_tls[i / 2][i % 2]);
 }
 
 /* ---- results ---- */
@@ -244,7 +244,7 @@ static bool start(struct probe *p, const struct catalog_instance *i)
 
 bool probe_begin(struct node *n, const struct catalog_instance *i, size_t at, bool look)
 {
-    struct discovery *d = n->state.discovery;
+    struct health_checks *d = n->state.health;
     CHECK(d->n_probes < PROBES_MAX);
     struct probe *p = mem_zero(&n->alloc, sizeof(*p));
     arena_open_small(&p->arena, &n->alloc);

@@ -9,7 +9,7 @@
 static bool is_member_port(struct node *n, const struct catalog_address *a, uint16_t port)
 {
     char text[CATALOG_ADDRESS_TEXT];
-    const struct catalog_agent *agent = catalog_agent(n->state.discovery->catalog, SPAN(CATALOG_NS),
+    const struct catalog_agent *agent = catalog_agent(n->state.health->catalog, SPAN(CATALOG_NS),
                                                       span_of(text, catalog_address_text(a, text)));
     if (!agent || !agent->member)
         return false;
@@ -55,12 +55,12 @@ bool probe_match_instance_address(const struct catalog_address *home,
  * allowed. */
 static const char *check_probe_allow(struct probe *p, struct catalog_address *out)
 {
-    const struct networks *networks = &p->node->state.discovery->probed;
+    const struct networks *networks = &p->node->state.health->probed;
     uint8_t bytes[16];
     if (!networks->n)
         return "members ask nobody but the instance itself (see probe-allow)";
     enum resolver_status status =
-        resolver_find_address(discovery_resolver(p->node), RESOLVER_CHECKS, p->target.host, out);
+        resolver_find_address(resolver_of(p->node), RESOLVER_CHECKS, p->target.host, out);
     p->resolving = status == RESOLVER_PENDING || status == RESOLVER_SLOW;
     if (status == RESOLVER_FULL)
         return "the checks of this member use too many host names; use an IP address";

@@ -2,7 +2,8 @@
 #pragma once
 #include "io/dial/dial.h"
 #include "link/probe/probe.h"
-#include "node/registry/registry_int.h"
+#include "node/health/health_int.h"
+#include "node/resolver/resolver.h"
 
 struct script;
 

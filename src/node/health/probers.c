@@ -5,7 +5,7 @@
  * is soon produced again and counts only once, because the leader compares the assignment, the
  * registration and the check's state with those at the time of the probe. */
 #include "base/check.h"
-#include "node/registry/partition.h"
+#include "node/health/health_int.h"
 
 enum {
     PROBERS_US = 2000,         /* time budget per loop iteration */
@@ -26,12 +26,12 @@ enum {
 /* Until all members support sharing the checks, the leader runs all of them. */
 static bool is_shared(const struct node *n)
 {
-    return catalog_probers(n->state.discovery->catalog)->revision > 0;
+    return catalog_probers(n->state.health->catalog)->revision > 0;
 }
 
 static bool is_ready_leader(const struct node *n)
 {
-    return replica_is_leader(n) && replica_is_established_leader(n) && discovery_catalog(n);
+    return replica_is_leader(n) && replica_is_established_leader(n) && registry_catalog(n);
 }
 
 /* ---- running probes ---- */
@@ -40,8 +40,8 @@ static bool is_ready_leader(const struct node *n)
  * timeout. */
 static bool is_assigned_here(struct node *n, const struct catalog_ttl *t)
 {
-    const struct catalog *c = n->state.discovery->catalog;
-    if (partition_is_cut_off(n) || kv_is_detached(t->instance->record))
+    const struct catalog *c = n->state.health->catalog;
+    if (registry_is_cut_off(n) || kv_is_detached(t->instance->record))
         return true;
     if (!is_shared(n))
         return is_ready_leader(n);
@@ -56,17 +56,17 @@ static bool is_assigned_here(struct node *n, const struct catalog_ttl *t)
 
 static void run_check(struct node *n, struct catalog_ttl *t)
 {
-    struct catalog *c = n->state.discovery->catalog;
-    int64_t now = n->state.discovery->heartbeats.clock_ms;
+    struct catalog *c = n->state.health->catalog;
+    int64_t now = registry_clock_ms(n);
     bool ours =
         !t->busy && is_assigned_here(n, t); /* a slow check is never run twice concurrently */
-    if (ours && n->state.discovery->n_probes >= PROBES_MAX)
+    if (ours && n->state.health->n_probes >= PROBES_MAX)
         catalog_timer_postpone(c, t, now + PROBERS_RETRY_MS);
     else if (t->instance->hidden && t->ttl_ms < PROBERS_HIDDEN_MS)
         catalog_timer_postpone(c, t, now + PROBERS_HIDDEN_MS);
     else
         catalog_schedule_probe(c, t);
-    if (ours && n->state.discovery->n_probes < PROBES_MAX) {
+    if (ours && n->state.health->n_probes < PROBES_MAX) {
         t->busy = true;
         if (!probe_begin(n, t->instance, t->at, false)) {
             t->busy = false;
@@ -77,7 +77,7 @@ static void run_check(struct node *n, struct catalog_ttl *t)
 
 static bool run_due_checks(struct node *n)
 {
-    struct discovery *d = n->state.discovery;
+    struct health_checks *d = n->state.health;
     struct catalog_ttl *t;
     loop_spend(n->loop, PROBERS_US);
     while ((t = catalog_next_due_probe(d->catalog)) != NULL) {
@@ -88,7 +88,7 @@ static bool run_due_checks(struct node *n)
     int64_t due = catalog_next_probe_ms(d->catalog);
     if (due != INT64_MAX)
         loop_timer_set(n->loop, &d->probers.timer,
-                       loop_now_ms(n->loop) + due - d->heartbeats.clock_ms);
+                       loop_now_ms(n->loop) + due - registry_clock_ms(n));
     return false;
 }
 
@@ -103,7 +103,7 @@ static void adopt_instance(void *context, const struct catalog_instance *i)
 
 static bool adopt_assignment(struct node *n)
 {
-    struct discovery *d = n->state.discovery;
+    struct health_checks *d = n->state.health;
     if (d->probers.taken == catalog_probers(d->catalog)->revision)
         return false;
     if (catalog_visit_instances(d->catalog, &d->probers.taken_to, PROBERS_ADOPT_STEP,
@@ -120,14 +120,14 @@ static bool adopt_assignment(struct node *n)
 static uint64_t second_opinion(struct node *n, uint64_t from, const struct catalog_instance *i,
                                const struct catalog_check *c, const struct catalog_report *f)
 {
-    struct discovery *d = n->state.discovery;
+    struct health_checks *d = n->state.health;
     bool falls = f->status == CATALOG_CRITICAL && c->status < CATALOG_CRITICAL &&
                  c->failed + 1 >= c->failures;
     if (!f->silent || !falls || (c->held == CATALOG_UNCONFIRMED && c->second == from))
         return 0;
     if (c->held == CATALOG_UNCONFIRMED && catalog_is_prober(d->catalog, c->second))
         return c->second;
-    if (catalog_may_mark_critical(d->guard, i, d->heartbeats.clock_ms, loop_wall_ms(n->loop)))
+    if (catalog_may_mark_critical(d->guard, i, registry_clock_ms(n), loop_wall_ms(n->loop)))
         return 0;
     n->metrics.probes_unconfirmed++;
     return catalog_pick_confirming_member(d->catalog, i, from);
@@ -135,7 +135,7 @@ static uint64_t second_opinion(struct node *n, uint64_t from, const struct catal
 
 static void record_result(struct node *n, uint64_t from, const struct catalog_report *f)
 {
-    const struct catalog *c = n->state.discovery->catalog;
+    const struct catalog *c = n->state.health->catalog;
     const struct catalog_probers *p = catalog_probers(c);
     struct catalog_record r;
     struct catalog_key_parts place;
@@ -149,12 +149,7 @@ static void record_result(struct node *n, uint64_t from, const struct catalog_re
     const struct catalog_check *check = &r.checks[f->at];
     if (catalog_pack_check_state(check) != f->seen)
         return;
-    struct catalog_scope x = { .catalog = c,
-                               .kv = n->machine.kv,
-                               .ns = place.ns,
-                               .agent = place.agent,
-                               .now_ms = loop_wall_ms(n->loop),
-                               .arena = &n->turn };
+    struct catalog_scope x = health_scope_of(n, i->agent);
     struct catalog_result found = { .check = check->id,
                                     .status = f->status,
                                     .output = f->output,
@@ -174,7 +169,7 @@ static void record_result(struct node *n, uint64_t from, const struct catalog_re
 
 static void flush_results(struct node *n)
 {
-    struct discovery *d = n->state.discovery;
+    struct health_checks *d = n->state.health;
     struct peer_frame f = { .type = PEER_PROBED };
     uint64_t leader = replica_leader_id(n);
     f.probed.assignment = (uint64_t)catalog_probers(d->catalog)->revision;
@@ -187,23 +182,23 @@ static void flush_results(struct node *n)
 
 void probers_on_result(struct node *n, struct catalog_report *f)
 {
-    struct discovery *d = n->state.discovery;
+    struct health_checks *d = n->state.health;
     struct catalog_key_parts place;
     struct catalog_record r;
-    if (f->look && !partition_is_cut_off(n)) {
+    if (f->look && !registry_is_cut_off(n)) {
         heartbeat_on_port_probe(n, f);
         return;
     }
     CHECK(catalog_key_read(f->key, CATALOG_SERVICES, &place));
     const struct catalog_instance *i =
-        discovery_catalog(n) ? catalog_find_by_key(d->catalog, &place) : NULL;
+        registry_catalog(n) ? catalog_find_by_key(d->catalog, &place) : NULL;
     struct catalog_ttl *t = i ? i->ttl : NULL;
     while (t && t->at != f->at)
         t = t->next;
     if (t)
         t->busy = false;
     if (!i || catalog_mod_revision(i) != f->revision || f->at >= i->n_checks ||
-        partition_on_probe_result(n, i, f) || !catalog_must_store_probe_result(i, f->at, f->status))
+        registry_on_probe_result(n, i, f) || !catalog_must_store_probe_result(i, f->at, f->status))
         return;
     if (t && t->active && !i->hidden)
         catalog_retry_probe(d->catalog,
@@ -226,8 +221,8 @@ bool probers_on_peer_frame(struct node *n, uint64_t from, const struct peer_fram
     if (frame->type != PEER_PROBED)
         return false;
     bool judges =
-        is_ready_leader(n) && frame->probed.assignment ==
-                                  (uint64_t)catalog_probers(n->state.discovery->catalog)->revision;
+        is_ready_leader(n) &&
+        frame->probed.assignment == (uint64_t)catalog_probers(n->state.health->catalog)->revision;
     while (judges && catalog_decode_probe_report(&in, &f))
         record_result(n, from, &f);
     return true;
@@ -254,7 +249,7 @@ static struct contact *contact_of(struct probers *p, uint64_t id)
  * silent. */
 static bool should_probe(struct node *n, uint64_t id)
 {
-    struct discovery *d = n->state.discovery;
+    struct health_checks *d = n->state.health;
     struct contact *c = contact_of(&d->probers, id);
     struct raft_progress progress;
     int64_t now = loop_now_ms(n->loop);
@@ -287,12 +282,7 @@ static bool has_records(const struct catalog_agent *a)
 
 static void move_from(struct node *n, const struct catalog_agent *a, struct span to)
 {
-    struct catalog_scope x = { .catalog = n->state.discovery->catalog,
-                               .kv = n->machine.kv,
-                               .ns = catalog_agent_namespace(a),
-                               .agent = a->text,
-                               .now_ms = loop_wall_ms(n->loop),
-                               .arena = &n->turn };
+    struct catalog_scope x = health_scope_of(n, a);
     struct txn t;
     enum err e = a->itself ? catalog_move_instance(&x, a->itself, to, &t) : ERR_OK;
     if (a->itself && e == ERR_OK)
@@ -316,7 +306,7 @@ static bool is_vacated(struct node *n, const struct catalog_address *a)
     struct catalog_member m;
     struct catalog_address other;
     for (size_t i = 0; i < replica_cluster(n)->n; i++)
-        if (discovery_get_member_node(n, i, &n->turn, &m) &&
+        if (registry_get_member_node(n, i, &n->turn, &m) &&
             catalog_address_read(m.address, &other) && other.host == a->host &&
             memcmp(other.bytes, a->bytes, sizeof(a->bytes)) == 0)
             return false;
@@ -327,7 +317,7 @@ static bool is_vacated(struct node *n, const struct catalog_address *a)
  * resolved or records remain to be moved. */
 static struct catalog_address address_of(struct node *n, size_t i)
 {
-    const struct catalog *c = n->state.discovery->catalog;
+    const struct catalog *c = n->state.health->catalog;
     const struct catalog_probers *p = catalog_probers(c);
     struct catalog_address was = { .host = CATALOG_HOST_NAME }, now = was;
     struct catalog_member m;
@@ -335,7 +325,7 @@ static struct catalog_address address_of(struct node *n, size_t i)
     for (size_t k = 0; k < p->n; k++)
         if (p->items[k].id == replica_cluster(n)->members[i].id)
             was = p->items[k].address;
-    if (!discovery_get_member_node(n, i, &n->turn, &m) || !catalog_address_read(m.address, &now))
+    if (!registry_get_member_node(n, i, &n->turn, &m) || !catalog_address_read(m.address, &now))
         return was;
     if (was.host == CATALOG_HOST_NAME || !is_vacated(n, &was))
         return now;
@@ -349,7 +339,7 @@ static struct catalog_address address_of(struct node *n, size_t i)
 
 static void update_assignment(struct node *n)
 {
-    struct discovery *d = n->state.discovery;
+    struct health_checks *d = n->state.health;
     struct catalog_probers now = { .n = 0 };
     struct buf value, is;
     struct txn t = { .arena = &n->turn };
@@ -380,15 +370,14 @@ static void update_assignment(struct node *n)
 
 bool probers_run_due_checks(struct node *n)
 {
-    struct discovery *d = n->state.discovery;
+    struct health_checks *d = n->state.health;
     int64_t now = loop_now_ms(n->loop);
-    if (!discovery_catalog(n))
-        return false;
+    CHECK(registry_catalog(n));
     catalog_set_member_id(d->catalog, n->header.member_id);
     catalog_set_wall_clock(d->catalog, loop_wall_ms(n->loop));
     if (is_ready_leader(n) && now - d->probers.looked_ms >= PROBERS_LIVENESS_MS) {
         d->probers.looked_ms = now;
-        catalog_failure_guard_tick(d->guard, d->heartbeats.clock_ms);
+        catalog_failure_guard_tick(d->guard, registry_clock_ms(n));
         if (n->machine.level >= MACHINE_LEVEL_CHECKS && catalog_has_records(d->catalog))
             update_assignment(n);
     }
@@ -401,15 +390,10 @@ bool probers_run_due_checks(struct node *n)
     return more;
 }
 
-static void wake(void *context)
-{
-    (void)context; /* waking the loop is enough; probers_run_due_checks does the work */
-}
-
 void probers_open(struct node *n)
 {
-    struct discovery *d = n->state.discovery;
-    d->probers.timer = (struct loop_timer){ .callback = wake };
+    struct health_checks *d = n->state.health;
+    d->probers.timer = (struct loop_timer){ .callback = health_wake_loop };
     d->guard = catalog_failure_guard_open(&n->alloc);
     buf_open(&d->probers.found, &n->alloc);
     buf_open(&d->probers.taken_to, &n->alloc);
@@ -417,7 +401,7 @@ void probers_open(struct node *n)
 
 void probers_close(struct node *n)
 {
-    struct discovery *d = n->state.discovery;
+    struct health_checks *d = n->state.health;
     loop_timer_clear(n->loop, &d->probers.timer);
     probe_close_tls(n);
     catalog_failure_guard_close(d->guard);

@@ -1,5 +1,4 @@
-/* Heartbeats of TTL checks. Members forward the heartbeats that they receive, and the leader marks
- * a check critical when its TTL expires.
+/* Expiry of TTL checks: the leader marks a check critical when its heartbeats stop.
  *
  * Heartbeats are not in the log, so each member sends them to all others. If only the leader knew
  * them, its successor could not tell live instances from dead ones. A new leader also collects the
@@ -7,44 +6,26 @@
  * until all reachable members have replied. A check that no member remembers counts as silent since
  * the start of the longest-running member. */
 #include "base/check.h"
-#include "node/registry/partition.h"
+#include "node/health/health_int.h"
 
 enum {
     /* How long a new leader waits for the members to report their heartbeat ages. */
     HEARTBEAT_COLLECT_MS = 3000,
-    HEARTBEAT_STALL_MS = 1000,          /* a longer gap between iterations means a process stall */
     HEARTBEAT_RETRY_MS = 1000,          /* delay before retrying an expiry that was not written */
     HEARTBEAT_PROBE_MS = 2000,          /* time allowed for a TCP probe of an instance's port */
     HEARTBEAT_HELD_MS = 10 * 60 * 1000, /* how long an open port can postpone expiry */
     HEARTBEAT_EXPIRE_US = 2000,         /* time budget per loop iteration for expiry */
     HEARTBEAT_PAGE = 2000,              /* instances scanned per message of heartbeat ages */
     HEARTBEAT_QUEUE = 4 << 20,          /* maximum bytes queued for the requesting leader */
-    HEARTBEAT_BYTES = 1 << 20,          /* frame size at which heartbeats are flushed early */
-    VIA_RECORD = 0, /* The instance was last known to be alive when its record was written. */
-    VIA_SELF = 1,
-    /* VIA_OTHERS + i: the heartbeat came through the member at index i of heartbeats.members. */
-    VIA_OTHERS = 2,
+    PORT_PROBES_MAX = 200,              /* port probes started at once without a quorum */
+    PORT_PROBES_MS = 200,               /* and the interval between such rounds */
 };
-
-/* ---- time ---- */
-
-/* Time during which this process was stalled does not count, because it could not receive
- * heartbeats. */
-void heartbeat_update_clock(struct node *n)
-{
-    struct heartbeats *h = &n->state.discovery->heartbeats;
-    int64_t now = loop_now_ms(n->loop), step = now - h->looked_ms;
-    h->looked_ms = now;
-    if (step > 0 && step <= HEARTBEAT_STALL_MS)
-        h->clock_ms += step;
-    catalog_set_clock(n->state.discovery->catalog, h->clock_ms);
-}
 
 void heartbeat_reset_history(struct node *n)
 {
-    struct heartbeats *h = &n->state.discovery->heartbeats;
-    heartbeat_update_clock(n);
-    h->began_ms = h->clock_ms;
+    struct heartbeats *h = &n->state.health->heartbeats;
+    registry_advance_clock(n);
+    h->began_ms = registry_clock_ms(n);
     h->phase = HEARTBEAT_IDLE;
 }
 
@@ -70,41 +51,12 @@ static bool supports_heartbeats(const struct node *n, uint64_t id)
 
 static void note_connected_members(struct node *n)
 {
-    struct heartbeats *h = &n->state.discovery->heartbeats;
+    struct heartbeats *h = &n->state.health->heartbeats;
     for (size_t i = 0; i < replica_cluster(n)->n; i++) {
         uint64_t id = replica_cluster(n)->members[i].id;
         if (id != n->header.member_id && peers_connected(n, id))
-            member_of(h, id)->seen_ms = h->clock_ms;
+            member_of(h, id)->seen_ms = registry_clock_ms(n);
     }
-}
-
-/* ---- members: forwarding heartbeats ---- */
-
-static void flush_heartbeats(struct node *n)
-{
-    struct heartbeats *h = &n->state.discovery->heartbeats;
-    struct peer_frame f = { .type = PEER_HEARTBEATS };
-    f.heartbeats.heartbeats = buf_all(&h->heard);
-    for (size_t i = 0; i < replica_cluster(n)->n; i++) {
-        uint64_t id = replica_cluster(n)->members[i].id;
-        if (id != n->header.member_id && supports_heartbeats(n, id))
-            peers_send(n, id, &f);
-    }
-    buf_shrink(&h->heard, HEARTBEAT_BYTES);
-}
-
-void heartbeat_record_from_client(struct node *n, const struct catalog_instance *i, size_t at)
-{
-    struct discovery *d = n->state.discovery;
-    struct heartbeats *h = &d->heartbeats;
-    n->metrics.heartbeats++;
-    catalog_on_heartbeat(d->catalog, i, at, 0, VIA_SELF);
-    partition_on_heartbeat(n, i);
-    if (replica_cluster(n)->alone)
-        return;
-    catalog_heartbeat_write(i, at, 0, &h->heard);
-    if (h->heard.len >= HEARTBEAT_BYTES)
-        flush_heartbeats(n);
 }
 
 /* ---- members: sending ages to a new leader ---- */
@@ -117,7 +69,7 @@ struct page {
 static void encode_ages(void *context, const struct catalog_instance *i)
 {
     struct page *p = context;
-    int64_t now = p->node->state.discovery->heartbeats.clock_ms;
+    int64_t now = registry_clock_ms(p->node);
     for (const struct catalog_ttl *t = i->ttl; t; t = t->next)
         if (t->heard_ms && !t->active)
             catalog_heartbeat_write(i, t->at, now - t->heard_ms, p->out);
@@ -125,7 +77,7 @@ static void encode_ages(void *context, const struct catalog_instance *i)
 
 static bool send_ages_page(struct node *n)
 {
-    struct discovery *d = n->state.discovery;
+    struct health_checks *d = n->state.health;
     struct heartbeats *h = &d->heartbeats;
     struct peer_frame f = { .type = PEER_AGED };
     struct buf out;
@@ -133,10 +85,10 @@ static bool send_ages_page(struct node *n)
     if (!h->asker || peers_queued_bytes(n, h->asker) > HEARTBEAT_QUEUE)
         return false;
     buf_open(&out, &n->alloc);
-    bool more = discovery_catalog(n) &&
+    bool more = registry_catalog(n) &&
                 catalog_visit_instances(d->catalog, &h->told, HEARTBEAT_PAGE, encode_ages, &page);
     f.aged.id = h->question;
-    f.aged.running_ms = discovery_catalog(n) ? (uint64_t)(h->clock_ms - h->began_ms) : 0;
+    f.aged.running_ms = registry_catalog(n) ? (uint64_t)(registry_clock_ms(n) - h->began_ms) : 0;
     f.aged.last = !more;
     f.aged.heartbeats = buf_all(&out);
     if ((more && !out.len) || peers_send(n, h->asker, &f))
@@ -151,7 +103,7 @@ static bool send_ages_page(struct node *n)
 
 static void request_ages(struct node *n, uint64_t id)
 {
-    struct heartbeats *h = &n->state.discovery->heartbeats;
+    struct heartbeats *h = &n->state.health->heartbeats;
     struct heartbeat_member *m = member_of(h, id);
     struct peer_frame f = { .type = PEER_AGES };
     f.ages.id = h->term;
@@ -162,7 +114,7 @@ static void request_ages(struct node *n, uint64_t id)
 /* Also queries members that connect later, since they may have received heartbeats meanwhile. */
 static void request_all_ages(struct node *n)
 {
-    struct heartbeats *h = &n->state.discovery->heartbeats;
+    struct heartbeats *h = &n->state.health->heartbeats;
     for (size_t i = 0; i < replica_cluster(n)->n; i++) {
         uint64_t id = replica_cluster(n)->members[i].id;
         if (id != n->header.member_id && supports_heartbeats(n, id) &&
@@ -173,7 +125,7 @@ static void request_all_ages(struct node *n)
 
 static bool all_answered(struct node *n)
 {
-    struct heartbeats *h = &n->state.discovery->heartbeats;
+    struct heartbeats *h = &n->state.health->heartbeats;
     bool all = true;
     for (size_t i = 0; i < replica_cluster(n)->n; i++) {
         uint64_t id = replica_cluster(n)->members[i].id;
@@ -185,8 +137,9 @@ static bool all_answered(struct node *n)
 
 static void receive_heartbeats(struct node *n, uint64_t from, struct span heartbeats)
 {
-    struct discovery *d = n->state.discovery;
-    uint8_t via = (uint8_t)(VIA_OTHERS + (member_of(&d->heartbeats, from) - d->heartbeats.members));
+    struct health_checks *d = n->state.health;
+    uint8_t via =
+        (uint8_t)(REGISTRY_VIA_OTHERS + (member_of(&d->heartbeats, from) - d->heartbeats.members));
     struct catalog_key_parts place;
     int64_t ms_ago;
     size_t at;
@@ -195,38 +148,39 @@ static void receive_heartbeats(struct node *n, uint64_t from, struct span heartb
         if (i)
             catalog_on_heartbeat(d->catalog, i, at, ms_ago, via);
         if (i && !ms_ago)
-            partition_on_heartbeat(n, i);
+            registry_on_heartbeat(n, i);
     }
 }
 
 static void receive_ages(struct node *n, uint64_t from, const struct peer_aged *a)
 {
-    struct discovery *d = n->state.discovery;
+    struct health_checks *d = n->state.health;
     struct heartbeats *h = &d->heartbeats;
     if (a->id != h->term || h->phase == HEARTBEAT_IDLE)
         return;
     receive_heartbeats(n, from, a->heartbeats);
     if (!a->last)
         return;
-    int64_t running = a->running_ms < (uint64_t)h->clock_ms ? (int64_t)a->running_ms : h->clock_ms;
-    if (h->clock_ms - running < h->known_ms)
-        h->known_ms = h->clock_ms - running;
+    int64_t running = a->running_ms < (uint64_t)registry_clock_ms(n) ? (int64_t)a->running_ms
+                                                                     : registry_clock_ms(n);
+    if (registry_clock_ms(n) - running < h->known_ms)
+        h->known_ms = registry_clock_ms(n) - running;
     member_of(h, from)->answered = true;
 }
 
 bool heartbeat_on_peer_frame(struct node *n, uint64_t from, const struct peer_frame *f)
 {
-    struct heartbeats *h = &n->state.discovery->heartbeats;
+    struct heartbeats *h = &n->state.health->heartbeats;
     if (f->type == PEER_AGES) {
         h->asker = from;
         h->question = f->ages.id;
         buf_reset(&h->told);
         node_request_iteration(n);
     } else if (f->type == PEER_AGED) {
-        if (discovery_catalog(n))
+        if (registry_catalog(n))
             receive_ages(n, from, &f->aged);
     } else if (f->type == PEER_HEARTBEATS) {
-        if (discovery_catalog(n))
+        if (registry_catalog(n))
             receive_heartbeats(n, from, f->heartbeats.heartbeats);
     }
     return f->type >= PEER_HEARTBEATS && f->type <= PEER_AGED;
@@ -238,24 +192,15 @@ bool heartbeat_on_peer_frame(struct node *n, uint64_t from, const struct peer_fr
  * client may be healthy and merely unable to reach that member. */
 static bool receiver_is_reachable(struct node *n, const struct catalog_ttl *t)
 {
-    const struct heartbeats *h = &n->state.discovery->heartbeats;
-    return t->via < VIA_OTHERS || peers_connected(n, h->members[t->via - VIA_OTHERS].id);
-}
-
-static struct catalog_scope scope_of(struct node *n, const struct catalog_instance *i)
-{
-    return (struct catalog_scope){ .catalog = n->state.discovery->catalog,
-                                   .kv = n->machine.kv,
-                                   .ns = catalog_agent_namespace(i->agent),
-                                   .agent = i->agent->text,
-                                   .now_ms = loop_wall_ms(n->loop),
-                                   .arena = &n->turn };
+    const struct heartbeats *h = &n->state.health->heartbeats;
+    return t->via < REGISTRY_VIA_OTHERS ||
+           peers_connected(n, h->members[t->via - REGISTRY_VIA_OTHERS].id);
 }
 
 static enum err propose_expiry(struct node *n, const struct catalog_ttl *t)
 {
     const struct catalog_instance *i = t->instance;
-    struct catalog_scope x = scope_of(n, i);
+    struct catalog_scope x = health_scope_of(n, i->agent);
     struct catalog_record r;
     struct buf output;
     struct txn txn;
@@ -277,12 +222,12 @@ static enum err propose_expiry(struct node *n, const struct catalog_ttl *t)
  * only instance never counts as a mass failure. */
 static bool may_expire_now(struct node *n, const struct catalog_ttl *t)
 {
-    struct discovery *d = n->state.discovery;
+    struct health_checks *d = n->state.health;
     const struct catalog_instance *i = t->instance;
     bool alone = i->service && i->service->instances.n == 1;
     return receiver_is_reachable(n, t) &&
            (alone ||
-            catalog_may_mark_critical(d->guard, i, d->heartbeats.clock_ms, loop_wall_ms(n->loop)));
+            catalog_may_mark_critical(d->guard, i, registry_clock_ms(n), loop_wall_ms(n->loop)));
 }
 
 /* Returns how long expiry of the check has been postponed. The start is in the record, so it
@@ -305,7 +250,7 @@ static enum err postpone_expiry(struct node *n, const struct catalog_instance *i
 {
     struct catalog_record r;
     struct txn txn;
-    struct catalog_scope x = scope_of(n, i);
+    struct catalog_scope x = health_scope_of(n, i->agent);
     catalog_read_instance(i, &n->turn, &r);
     struct catalog_result found = { .check = r.checks[t->at].id,
                                     .status = CATALOG_CRITICAL,
@@ -316,9 +261,9 @@ static enum err postpone_expiry(struct node *n, const struct catalog_instance *i
 
 static void handle_overdue(struct node *n, struct catalog_ttl *t)
 {
-    struct discovery *d = n->state.discovery;
+    struct health_checks *d = n->state.health;
     const struct catalog_instance *i = t->instance;
-    int64_t now = d->heartbeats.clock_ms, held = held_ms(n, t);
+    int64_t now = registry_clock_ms(n), held = held_ms(n, t);
     int64_t most = i->port ? HEARTBEAT_HELD_MS : t->ttl_ms;
     if (catalog_get_check_status(i, t->at) == CATALOG_CRITICAL) {
         catalog_timer_cancel(d->catalog, t);
@@ -339,20 +284,20 @@ static void handle_overdue(struct node *n, struct catalog_ttl *t)
 
 void heartbeat_on_port_probe(struct node *n, const struct catalog_report *f)
 {
-    struct discovery *d = n->state.discovery;
+    struct health_checks *d = n->state.health;
     struct catalog_key_parts place;
     CHECK(catalog_key_read(f->key, CATALOG_SERVICES, &place));
     const struct catalog_instance *i =
-        discovery_catalog(n) ? catalog_find_by_key(d->catalog, &place) : NULL;
+        registry_catalog(n) ? catalog_find_by_key(d->catalog, &place) : NULL;
     struct catalog_ttl *t = i ? i->ttl : NULL;
     while (t && t->at != f->at)
         t = t->next;
     if (d->heartbeats.phase != HEARTBEAT_EXPIRING || !t || t->active ||
-        t->heard_ms + t->ttl_ms > d->heartbeats.clock_ms ||
+        t->heard_ms + t->ttl_ms > registry_clock_ms(n) ||
         catalog_get_check_status(i, t->at) == CATALOG_CRITICAL)
         return;
     if (f->status == CATALOG_PASSING)
-        catalog_timer_postpone(d->catalog, t, d->heartbeats.clock_ms + t->ttl_ms);
+        catalog_timer_postpone(d->catalog, t, registry_clock_ms(n) + t->ttl_ms);
     enum err e = f->status == CATALOG_PASSING ? postpone_expiry(n, i, t) : propose_expiry(n, t);
     n->metrics.heartbeats_missed += e == ERR_OK && f->status != CATALOG_PASSING;
     if (e != ERR_OK)
@@ -362,7 +307,7 @@ void heartbeat_on_port_probe(struct node *n, const struct catalog_report *f)
 
 static bool handle_all_overdue(struct node *n)
 {
-    struct discovery *d = n->state.discovery;
+    struct health_checks *d = n->state.health;
     struct heartbeats *h = &d->heartbeats;
     struct catalog_ttl *t;
     loop_spend(n->loop, HEARTBEAT_EXPIRE_US);
@@ -372,34 +317,57 @@ static bool handle_all_overdue(struct node *n)
             return true;
     }
     int64_t due = catalog_next_ttl_expiry(d->catalog);
-    if (due != INT64_MAX && due > h->clock_ms)
-        loop_timer_set(n->loop, &h->timer, loop_now_ms(n->loop) + due - h->clock_ms);
-    return due <= h->clock_ms;
+    if (due != INT64_MAX && due > registry_clock_ms(n))
+        loop_timer_set(n->loop, &h->timer, loop_now_ms(n->loop) + due - registry_clock_ms(n));
+    return due <= registry_clock_ms(n);
 }
 
 static void begin_term(struct node *n)
 {
-    struct heartbeats *h = &n->state.discovery->heartbeats;
+    struct heartbeats *h = &n->state.health->heartbeats;
     h->phase = HEARTBEAT_COLLECTING;
     h->term = n->header.term;
-    h->since_ms = h->clock_ms;
+    h->since_ms = registry_clock_ms(n);
     h->known_ms = h->began_ms;
     for (size_t i = 0; i < RAFT_MEMBERS_MAX; i++)
         h->members[i].answered = false;
     request_all_ages(n);
 }
 
+/* ---- without a quorum ---- */
+
+/* Probes the ports of instances whose heartbeat is overdue. Without a quorum, a missed heartbeat
+ * proves nothing, since the client may be using another member; a closed port does prove a
+ * failure. */
+static void probe_overdue_ports(struct node *n)
+{
+    struct health_checks *d = n->state.health;
+    struct heartbeats *h = &d->heartbeats;
+    struct catalog_ttl *t;
+    if (loop_now_ms(n->loop) < h->ports_due_ms || n->state.stopping)
+        return;
+    h->ports_due_ms = loop_now_ms(n->loop) + PORT_PROBES_MS;
+    loop_timer_set(n->loop, &h->timer, h->ports_due_ms);
+    for (int k = 0; k < PORT_PROBES_MAX && d->n_probes < PROBES_MAX; k++) {
+        if (!(t = catalog_next_expired_ttl(d->catalog)))
+            return;
+        catalog_timer_postpone(d->catalog, t, registry_clock_ms(n) + t->ttl_ms / 2 + 1);
+        if (t->instance->port && !t->instance->hidden)
+            probe_begin(n, t->instance, t->at, true);
+    }
+}
+
 /* ---- each loop iteration ---- */
 
 static bool run_as_leader(struct node *n)
 {
-    struct heartbeats *h = &n->state.discovery->heartbeats;
+    struct heartbeats *h = &n->state.health->heartbeats;
     if (h->phase == HEARTBEAT_IDLE || h->term != n->header.term)
         begin_term(n);
     if (h->phase == HEARTBEAT_COLLECTING) {
-        if (!all_answered(n) && h->clock_ms - h->since_ms < HEARTBEAT_COLLECT_MS)
+        if (!all_answered(n) && registry_clock_ms(n) - h->since_ms < HEARTBEAT_COLLECT_MS)
             return false; /* a reply or the next tick wakes the loop */
-        catalog_set_default_heartbeat_time(n->state.discovery->catalog, h->known_ms);
+        catalog_set_default_heartbeat_time(n->state.health->catalog, h->known_ms);
         h->phase = HEARTBEAT_EXPIRING;
     }
     return handle_all_overdue(n);
@@ -407,14 +375,12 @@ static bool run_as_leader(struct node *n)
 
 bool heartbeat_expire_overdue(struct node *n)
 {
-    struct heartbeats *h = &n->state.discovery->heartbeats;
-    heartbeat_update_clock(n);
+    struct heartbeats *h = &n->state.health->heartbeats;
+    registry_advance_clock(n);
     bool more = send_ages_page(n);
-    if (h->heard.len) {
-        flush_heartbeats(n);
-        more = true; /* queued frames are flushed in the next iteration */
-    }
-    if (!replica_is_leader(n) || !replica_is_established_leader(n) || !discovery_catalog(n)) {
+    if (registry_is_cut_off(n))
+        probe_overdue_ports(n);
+    if (!replica_is_leader(n) || !replica_is_established_leader(n) || !registry_catalog(n)) {
         h->phase = HEARTBEAT_IDLE;
         return more;
     }
@@ -423,31 +389,22 @@ bool heartbeat_expire_overdue(struct node *n)
 
 void heartbeat_poll_members(struct node *n)
 {
-    heartbeat_update_clock(n);
+    registry_advance_clock(n);
     note_connected_members(n);
-    if (n->state.discovery->heartbeats.phase != HEARTBEAT_IDLE)
+    if (n->state.health->heartbeats.phase != HEARTBEAT_IDLE)
         request_all_ages(n);
-}
-
-static void wake(void *context)
-{
-    (void)context; /* waking the loop is enough; heartbeat_expire_overdue does the work */
 }
 
 void heartbeat_open(struct node *n)
 {
-    struct heartbeats *h = &n->state.discovery->heartbeats;
-    h->looked_ms = loop_now_ms(n->loop);
-    h->clock_ms = 1; /* 0 means that no heartbeat was ever received */
-    h->timer = (struct loop_timer){ .callback = wake };
-    buf_open(&h->heard, &n->alloc);
+    struct heartbeats *h = &n->state.health->heartbeats;
+    h->timer = (struct loop_timer){ .callback = health_wake_loop };
     buf_open(&h->told, &n->alloc);
 }
 
 void heartbeat_close(struct node *n)
 {
-    struct heartbeats *h = &n->state.discovery->heartbeats;
+    struct heartbeats *h = &n->state.health->heartbeats;
     loop_timer_clear(n->loop, &h->timer);
-    buf_close(&h->heard);
     buf_close(&h->told);
 }

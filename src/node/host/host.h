@@ -20,6 +20,7 @@
 #include "node/params/param.h"
 
 struct call;
+struct catalog;
 struct doors;
 struct http_answer;
 struct node;
@@ -59,9 +60,9 @@ struct part {
     /* If true, the `changed` callback runs only when one of confman's own reserved keys has
      * changed. */
     bool ours_alone;
-    /* Called when the service catalog has changed outside the Raft log, through a registration that
-     * was accepted without a quorum. */
-    void (*catalog)(struct node *n);
+    /* Called when c has changed: either this region's service catalog, by a registration that was
+     * accepted without a quorum, or the copy of another region's. */
+    void (*catalog)(struct node *n, const struct catalog *c);
     /* Handles the requests to confman's own REST API whose kind equals the rest_kind field. */
     void (*rest)(struct call *call);
     int rest_kind;
@@ -137,7 +138,7 @@ const struct part *subsystems_find_rest_handler(const struct node *n,
                                                 int kind); /* NULL if none handles it */
 void subsystems_on_keys_changed(struct node *n, const struct machine_done *d);
 void subsystems_on_auth_command(struct node *n, const struct reply *reply);
-void subsystems_on_catalog_changed(struct node *n);
+void subsystems_on_catalog_changed(struct node *n, const struct catalog *c);
 void subsystems_recheck_permissions(struct node *n);
 bool subsystems_release_key_versions(
     struct node *n); /* true if no subsystem pins a version any more */
@@ -179,7 +180,14 @@ struct states {
     struct secrets *secrets;
     struct providers *providers;
     struct sinks *sinks;
-    struct discovery *discovery;
+    struct vault_state *vault;
+    struct resolver *resolver;
+    struct registry *registry;
+    struct health_checks *health;
+    struct consul_api *consul;
+    struct eureka_api *eureka;
+    struct dns_server *dns; /* NULL if DNS is not enabled */
+    struct geo_files *geo;  /* NULL without --geo-map */
     struct mesh *mesh;
     bool stopping;
     bool again; /* the next loop iteration must run without waiting */

@@ -190,11 +190,11 @@ void subsystems_write_metric_series(struct node *n, struct buf *out)
             n->parts.table[i]->series(n, out);
 }
 
-void subsystems_on_catalog_changed(struct node *n)
+void subsystems_on_catalog_changed(struct node *n, const struct catalog *c)
 {
     for (size_t i = 0; i < n->parts.n; i++)
         if (n->parts.table[i]->catalog)
-            n->parts.table[i]->catalog(n);
+            n->parts.table[i]->catalog(n, c);
 }
 
 void subsystems_write_health(struct node *n, struct buf *out)

@@ -10,7 +10,7 @@ void mesh_load_ca(struct node *n)
     struct mesh *m = n->state.mesh;
     const struct kv_version *v = kv_get(n->machine.kv, keys_prefix(KEYS_MESH_ROOT), 0);
     if (v && !m->has_authority)
-        discovery_resend_services(n, SPAN("*"), SPAN("*"));
+        registry_resend_services(n, SPAN("*"), SPAN("*"));
     arena_reset(&m->memory);
     m->level = n->machine.level;
     m->has_authority =
@@ -264,7 +264,7 @@ static bool may_wait(const struct node *n)
 
 static size_t find_laggards(struct node *n, struct laggards *l)
 {
-    const struct catalog *catalog = discovery_catalog(n);
+    const struct catalog *catalog = registry_catalog(n);
     struct buf cursor;
     *l = (struct laggards){ .node = n };
     if (!catalog || !may_wait(n))

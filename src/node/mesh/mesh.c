@@ -34,11 +34,11 @@ bool mesh_may_write_key(const struct call_request *request, struct span key)
 
 bool mesh_are_catalogs_loaded(const struct node *n)
 {
-    if (!discovery_catalog(n))
+    if (!registry_catalog(n))
         return false;
     const struct region_table *t = regions_current_table(n->machine.regions);
     return !t || region_find(t, regions_own_name(n->machine.regions)) < 0 ||
-           discovery_remote_catalogs(n);
+           registry_remote_catalogs(n);
 }
 
 static size_t count_in(const struct catalog *catalog, struct mesh_name name, struct span tag,
@@ -56,22 +56,22 @@ static size_t count_in(const struct catalog *catalog, struct mesh_name name, str
 
 size_t mesh_count_healthy_instances(struct node *n, struct mesh_name name, struct span tag)
 {
-    const struct catalog *here = discovery_catalog(n);
+    const struct catalog *here = registry_catalog(n);
     if (!here)
         return 0;
     const struct catalog_region *other = catalog_find_failover_region(
-        here, discovery_remote_catalogs(n), name.ns, name.service, NULL, 0);
+        here, registry_remote_catalogs(n), name.ns, name.service, NULL, 0);
     return count_in(other ? other->catalog : here, name, tag, true);
 }
 
 /* Configs apply to all regions, so an instance in any region counts. */
 bool mesh_is_service_registered(struct node *n, const struct mesh_name *name, struct span tag)
 {
-    const struct catalog_regions *others = discovery_remote_catalogs(n);
+    const struct catalog_regions *others = registry_remote_catalogs(n);
     for (size_t i = 0; others && i < others->n; i++)
         if (count_in(others->items[i].catalog, *name, tag, false))
             return true;
-    return !mesh_are_catalogs_loaded(n) || count_in(discovery_catalog(n), *name, tag, false);
+    return !mesh_are_catalogs_loaded(n) || count_in(registry_catalog(n), *name, tag, false);
 }
 
 /* ---- changes ---- */
@@ -102,7 +102,7 @@ static void config_changed(struct node *n, const struct kv_version *v)
     }
     if (kind != MESH_IS_TRAFFIC && kind != MESH_IS_CALLERS)
         return;
-    discovery_resend_services(n, name.ns, name.service);
+    registry_resend_services(n, name.ns, name.service);
     if (span_is(name.service, "*"))
         xds_invalidate_all(m->xds);
     else
@@ -110,11 +110,12 @@ static void config_changed(struct node *n, const struct kv_version *v)
     mesh_schedule_xds_push(n);
 }
 
-static void instances_changed(struct node *n)
+static void instances_changed(struct node *n, const struct catalog *catalog)
 {
-    const struct catalog *catalog = discovery_catalog(n);
     const struct catalog_touch *t;
-    size_t count = catalog && n->state.mesh->streams ? catalog_get_changed_queries(catalog, &t) : 0;
+    if (!catalog || catalog != registry_catalog(n) || !n->state.mesh->streams)
+        return; /* on_keys_changed handles the catalogs of other regions */
+    size_t count = catalog_get_changed_queries(catalog, &t);
     for (size_t i = 0; i < count; i++)
         if (xds_invalidate_service(n->state.mesh->xds, (struct mesh_name){ t[i].ns, t[i].service },
                                    false))
@@ -132,7 +133,7 @@ static void hosts_changed(void *context)
 static void follow_regions(struct node *n)
 {
     struct mesh *m = n->state.mesh;
-    const struct catalog_regions *others = discovery_remote_catalogs(n);
+    const struct catalog_regions *others = registry_remote_catalogs(n);
     uint64_t ranking = 0;
     for (size_t i = 0; others && i < others->n; i++)
         ranking = hash_bytes(others->items[i].name, ranking);
@@ -144,7 +145,7 @@ static void follow_regions(struct node *n)
 static void on_keys_changed(struct node *n, const struct machine_done *d)
 {
     struct catalog_piece piece;
-    instances_changed(n);
+    instances_changed(n, registry_catalog(n));
     for (size_t i = 0; i < d->n_own; i++) {
         struct span key = kv_key(d->own[i].now);
         if (span_starts(key, SPAN(MESH_CONFIGS)))
@@ -169,7 +170,7 @@ static void on_state_installed(struct node *n)
     for (size_t i = 0; i < found.n; i++)
         config_changed(n, found.items[i]);
     mesh_load_ca(n);
-    discovery_resend_services(n, SPAN("*"), SPAN("*")); /* configs may have been removed */
+    registry_resend_services(n, SPAN("*"), SPAN("*")); /* configs may have been removed */
     m->seen_version = UINT64_MAX;
 }
 
@@ -198,7 +199,7 @@ static void on_tick(struct node *n)
     follow_regions(n);
     /* Sends any change of the regions' order, and retries streams whose clients were too slow. */
     mesh_schedule_xds_push(n);
-    if (!cluster_can_serve_reads(n) || !discovery_catalog(n) || n->machine.level < MESH_LEVEL)
+    if (!cluster_can_serve_reads(n) || !registry_catalog(n) || n->machine.level < MESH_LEVEL)
         return;
     mesh_store_xds_client_summary(n);
     mesh_tick_regional_issuer(n);
@@ -212,7 +213,7 @@ static void measure(struct node *n, struct gauges *g)
 {
     const struct mesh *m = n->state.mesh;
     g->xds_streams = (double)m->n_streams;
-    g->xds_hosts_unknown = (double)resolver_count_unresolved(discovery_resolver(n), RESOLVER_XDS);
+    g->xds_hosts_unknown = (double)resolver_count_unresolved(resolver_of(n), RESOLVER_XDS);
     g->mesh_invalid = (double)m->invalid.n;
     g->mesh_issuer_end =
         m->has_authority ? (double)authority_active_signer(&m->authority)->issuer_until_s : 0;
@@ -222,7 +223,7 @@ static bool open(struct node *n)
 {
     struct mesh *m = n->state.mesh = mem_zero(&n->alloc, sizeof(*m));
     m->xds = xds_open(&n->alloc);
-    resolver_set_change_callback(discovery_resolver(n), RESOLVER_XDS, hosts_changed, n);
+    resolver_set_change_callback(resolver_of(n), RESOLVER_XDS, hosts_changed, n);
     arena_open_small(&m->memory, &n->alloc);
     map_open(&m->invalid, &n->alloc);
     return true;
@@ -232,7 +233,7 @@ static void end(struct node *n)
 {
     if (!n->state.mesh)
         return;
-    resolver_set_change_callback(discovery_resolver(n), RESOLVER_XDS, NULL, NULL);
+    resolver_set_change_callback(resolver_of(n), RESOLVER_XDS, NULL, NULL);
     if (n->state.mesh->push.place)
         loop_timer_clear(n->loop, &n->state.mesh->push);
 }

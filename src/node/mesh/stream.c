@@ -52,8 +52,7 @@ static const struct xds_session_ops session_ops = { .send = send, .may = is_allo
  * one that has taken longer than RESOLVER_PENDING_MS. */
 static enum xds_host find_host(void *node, struct span name, struct catalog_address *out)
 {
-    enum resolver_status status =
-        resolver_find_address(discovery_resolver(node), RESOLVER_XDS, name, out);
+    enum resolver_status status = resolver_find_address(resolver_of(node), RESOLVER_XDS, name, out);
     if (status == RESOLVER_FOUND)
         return XDS_HOST_FOUND;
     return status == RESOLVER_PENDING ? XDS_HOST_PENDING : XDS_HOST_UNKNOWN;
@@ -64,9 +63,9 @@ static void push(void *context)
     struct node *n = context;
     struct mesh *m = n->state.mesh;
     struct xds_view world = { .kv = n->machine.kv,
-                              .catalog = discovery_catalog(n),
+                              .catalog = registry_catalog(n),
                               .domain = m->authority.domain,
-                              .regions = discovery_remote_catalogs(n),
+                              .regions = registry_remote_catalogs(n),
                               .resolve = find_host,
                               .context = n };
     int64_t began_us = loop_clock_us();

@@ -29,7 +29,7 @@ static bool is_proxy(const struct node *n, const struct catalog_address *a)
 {
     uint8_t bytes[16];
     networks_encode_address(a, bytes);
-    return networks_contain(&n->state.discovery->proxies, bytes);
+    return networks_contain(&n->state.registry->proxies, bytes);
 }
 
 /* Finds the last X-Forwarded-For entry that is not a trusted proxy. Earlier entries come from the
@@ -59,12 +59,12 @@ static struct span own_address(struct node *n)
     struct catalog_member m;
     for (size_t i = 0; i < replica_cluster(n)->n; i++)
         if (replica_cluster(n)->members[i].id == n->header.member_id &&
-            discovery_get_member_node(n, i, &n->turn, &m))
+            registry_get_member_node(n, i, &n->turn, &m))
             return m.address;
     return SPAN("127.0.0.1");
 }
 
-struct span discovery_caller_host(struct call *call, const struct http_request *r)
+struct span registry_caller_host(struct call *call, const struct http_request *r)
 {
     struct node *n = call->node;
     char text[CATALOG_ADDRESS_TEXT];

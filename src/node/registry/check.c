@@ -11,7 +11,7 @@ static bool needs_newer_cluster(const struct catalog_check *c, enum probe_kind k
            (c->method.len && !span_is(c->method, "GET"));
 }
 
-const char *check_validate(struct node *n, const struct catalog_check *c)
+const char *registry_validate_check(struct node *n, const struct catalog_check *c)
 {
     struct probe_options words = {
         .method = c->method, .body = c->body, .headers = c->headers, .n_headers = c->n_headers
@@ -33,10 +33,10 @@ const char *check_validate(struct node *n, const struct catalog_check *c)
     return probe_options_error(&words);
 }
 
-const char *check_validate_all(struct node *n, const struct catalog_record *r)
+const char *registry_validate_checks(struct node *n, const struct catalog_record *r)
 {
     const char *why = NULL;
     for (size_t i = 0; i < r->n_checks && !why; i++)
-        why = check_validate(n, &r->checks[i]);
+        why = registry_validate_check(n, &r->checks[i]);
     return why;
 }

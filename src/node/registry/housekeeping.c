@@ -26,9 +26,9 @@ static void retire(void *context, const struct catalog_instance *i)
 }
 
 /* Keeps one write in flight: the next follows when it is applied, or after a second. */
-void housekeeping_write_list_hashes(struct node *n)
+void registry_write_list_hashes(struct node *n)
 {
-    struct discovery *d = n->state.discovery;
+    struct registry *d = n->state.registry;
     if (!d->lists_due || loop_now_ms(n->loop) < d->lists_again_ms)
         return;
     struct txn t = { .arena = &n->turn };
@@ -42,7 +42,7 @@ void housekeeping_write_list_hashes(struct node *n)
 
 void housekeeping_on_catalog_changed(struct node *n)
 {
-    struct discovery *d = n->state.discovery;
+    struct registry *d = n->state.registry;
     const struct catalog_touch *touched;
     size_t count = catalog_get_changed_queries(d->catalog, &touched);
     for (size_t i = 0; i < count; i++) {
@@ -52,9 +52,9 @@ void housekeeping_on_catalog_changed(struct node *n)
     }
 }
 
-void housekeeping_tick(struct node *n)
+void registry_run_housekeeping(struct node *n)
 {
-    struct discovery *d = n->state.discovery;
+    struct registry *d = n->state.registry;
     struct round r = { .node = n,
                        .scope = { .catalog = d->catalog,
                                   .kv = n->machine.kv,

@@ -11,7 +11,7 @@ enum { BLOCK = 4096, HEAD = 16, SLACK = 4 << 20, PATH_BYTES = PARAM_TEXT_MAX + 3
 
 static struct registry_journal *journal_of(struct node *n)
 {
-    return &n->state.discovery->partition->journal;
+    return &n->state.registry->partition->journal;
 }
 
 static void path_of(const struct node *n, const char *suffix, char out[PATH_BYTES])

@@ -15,7 +15,7 @@ struct merge_proposal {
 
 static struct merging *merging_of(struct node *n)
 {
-    return &n->state.discovery->partition->merging;
+    return &n->state.registry->partition->merging;
 }
 
 static void end_group(struct node *n, struct span group, uint64_t newest, size_t losers)
@@ -68,7 +68,7 @@ static void propose_all(struct node *n)
 static bool has_all_ages(struct node *n)
 {
     int64_t now = loop_lasting_ms(), since = merging_of(n)->since_ms;
-    bool healing = now - n->state.discovery->partition->no_leader_ms < MERGE_WAIT_MS;
+    bool healing = now - n->state.registry->partition->no_leader_ms < MERGE_WAIT_MS;
     for (size_t i = 0; i < replica_cluster(n)->n && now - since < MERGE_WAIT_MS; i++) {
         const struct partition_peer *p = partition_peer(n, replica_cluster(n)->members[i].id);
         if (p && p->answered_ms < since && (healing || peers_connected(n, p->id)))
@@ -90,7 +90,7 @@ static void on_read_index(struct ticket *t, enum err e)
 {
     struct merging *m = (struct merging *)t;
     m->phase = MERGE_IDLE;
-    if (e != ERR_OK || !discovery_catalog(m->node))
+    if (e != ERR_OK || !registry_catalog(m->node))
         return;
     buf_reset(&m->question);
     provisional_request_write_ages(partition_get_entries(m->node), &m->question);
@@ -106,7 +106,7 @@ void merge_tick(struct node *n)
 {
     static const struct ticket_ops ops = { .read = on_read_index };
     struct merging *m = merging_of(n);
-    if (m->phase == MERGE_AWAITS_AGES && m->since_ms <= n->state.discovery->partition->no_leader_ms)
+    if (m->phase == MERGE_AWAITS_AGES && m->since_ms <= n->state.registry->partition->no_leader_ms)
         m->phase = MERGE_IDLE; /* the leader was lost, so the state may be stale */
     if (m->phase == MERGE_AWAITS_AGES && has_all_ages(n)) {
         propose_all(n);

@@ -7,12 +7,11 @@ enum {
     QUEUE_BYTES = 1 << 20,  /* nothing more is sent to a member with this backlog */
     /* Half-life, in seconds, of the counts of healthy and unhealthy signals from instances. */
     HALF_LIFE_S = 10,
-    PORT_PROBES_MAX = 200, /* port probes started per tick */
 };
 
 static struct partition *state(const struct node *n)
 {
-    return n->state.discovery->partition;
+    return n->state.registry->partition;
 }
 
 bool partition_allows_provisional(const struct node *n)
@@ -20,7 +19,7 @@ bool partition_allows_provisional(const struct node *n)
     return !replica_cluster(n)->alone && n->machine.level >= MACHINE_LEVEL_PROVISIONAL;
 }
 
-bool partition_is_cut_off(const struct node *n)
+bool registry_is_cut_off(const struct node *n)
 {
     int64_t since = replica_cluster(n)->leaderless_ms;
     return since && loop_now_ms(n->loop) - since >= PARTITION_WAIT_MS &&
@@ -34,7 +33,7 @@ bool partition_has_no_entries(const struct node *n)
 
 struct provisional *partition_get_entries(struct node *n)
 {
-    struct provisional_now now = { discovery_catalog(n) ? n->machine.kv : NULL, loop_lasting_ms(),
+    struct provisional_now now = { registry_catalog(n) ? n->machine.kv : NULL, loop_lasting_ms(),
                                    loop_wall_ms(n->loop) };
     provisional_set_now(state(n)->entries, now);
     return state(n)->entries;
@@ -52,17 +51,17 @@ struct provisional *partition_begin_change(struct node *n)
     if (self)
         provisional_set_member_number(state(n)->entries,
                                       (uint8_t)(self - replica_cluster(n)->members + 1));
-    heartbeat_update_clock(n);
-    catalog_set_replaying(n->state.discovery->catalog, false);
-    catalog_clear_changed_queries(n->state.discovery->catalog);
+    registry_advance_clock(n);
+    catalog_set_replaying(n->state.registry->catalog, false);
+    catalog_clear_changed_queries(n->state.registry->catalog);
     return partition_get_entries(n);
 }
 
 void partition_publish_changes(struct node *n)
 {
     const struct catalog_touch *touched;
-    if (catalog_get_changed_queries(n->state.discovery->catalog, &touched))
-        subsystems_on_catalog_changed(n);
+    if (catalog_get_changed_queries(n->state.registry->catalog, &touched))
+        subsystems_on_catalog_changed(n, n->state.registry->catalog);
     if (!partition_has_no_entries(n))
         arm_timer(n);
 }
@@ -169,43 +168,27 @@ void partition_record_quorum_write(struct node *n, enum catalog_op op,
 
 /* ---- health by this member's own probes ---- */
 
-void partition_on_heartbeat(struct node *n, const struct catalog_instance *i)
+void registry_on_heartbeat(struct node *n, const struct catalog_instance *i)
 {
     state(n)->good += !replica_leader_id(n);
     if (!partition_has_no_entries(n))
         provisional_on_heartbeat(partition_get_entries(n), i);
 }
 
-bool partition_on_probe_result(struct node *n, const struct catalog_instance *i,
-                               const struct catalog_report *f)
+bool registry_on_probe_result(struct node *n, const struct catalog_instance *i,
+                              const struct catalog_report *f)
 {
     struct partition *p = state(n);
     bool good = f->status != CATALOG_CRITICAL, uncommitted = kv_is_detached(i->record);
     if (good && !f->look && uncommitted)
         provisional_on_heartbeat(partition_get_entries(n), i);
-    if (!partition_is_cut_off(n))
+    if (!registry_is_cut_off(n))
         return uncommitted;
     *(good ? &p->good : &p->bad) += 1;
     /* When most probes fail, this member's own network is the more likely cause. */
     provisional_on_probe_result(partition_begin_change(n), i, f, p->bad <= p->good);
     partition_publish_changes(n);
     return true;
-}
-
-/* Probes the ports of instances whose heartbeat is overdue. Without a quorum, a missed heartbeat
- * proves nothing, since the client may be using another member; a closed port does prove a
- * failure. */
-static void probe_overdue(struct node *n)
-{
-    struct discovery *d = n->state.discovery;
-    struct catalog_ttl *t;
-    for (int k = 0; k < PORT_PROBES_MAX && d->n_probes < PROBES_MAX; k++) {
-        if (!(t = catalog_next_expired_ttl(d->catalog)))
-            return;
-        catalog_timer_postpone(d->catalog, t, d->heartbeats.clock_ms + t->ttl_ms / 2 + 1);
-        if (t->instance->port && !t->instance->hidden)
-            probe_begin(n, t->instance, t->at, true);
-    }
 }
 
 /* ---- time ---- */
@@ -216,7 +199,7 @@ static void tick(void *context)
 {
     struct node *n = context;
     struct partition *p = state(n);
-    if (!discovery_catalog(n) || n->state.stopping)
+    if (!registry_catalog(n) || n->state.stopping)
         return;
     if (p->commit_due)
         replica_persist_commit_index(n);
@@ -233,8 +216,6 @@ static void tick(void *context)
     p->no_leader_ms = loop_lasting_ms();
     for (size_t i = 0; i < replica_cluster(n)->n; i++)
         request_entries(n, partition_peer(n, replica_cluster(n)->members[i].id));
-    if (partition_is_cut_off(n))
-        probe_overdue(n);
     arm_timer(n);
 }
 
@@ -253,7 +234,7 @@ static void each_second(struct node *n)
 
 static void note_commit(struct node *n)
 {
-    if (!partition_allows_provisional(n) || !catalog_has_records(n->state.discovery->catalog))
+    if (!partition_allows_provisional(n) || !catalog_has_records(n->state.registry->catalog))
         return;
     state(n)->commit_due = true;
     arm_timer(n);
@@ -267,7 +248,7 @@ static void changed(struct node *n, const struct machine_done *d)
     bool fresh = replica_is_caught_up(n);
     provisional_on_kv_changes(partition_get_entries(n), d->own, d->n_own, fresh, &state(n)->ages);
     send_ages(n);
-    if (catalog_get_changed_queries(n->state.discovery->catalog, &touched))
+    if (catalog_get_changed_queries(n->state.registry->catalog, &touched))
         note_commit(n);
 }
 
@@ -300,10 +281,10 @@ static void health(struct node *n, struct buf *out)
 
 static bool open(struct node *n)
 {
-    struct discovery *d = n->state.discovery;
+    struct registry *d = n->state.registry;
     struct partition *p = d->partition = mem_zero(&n->alloc, sizeof(*p));
-    p->entries = provisional_open(d->catalog, prng_next(&d->prng));
-    p->process = prng_next(&d->prng) | 1;
+    p->entries = provisional_open(d->catalog, loop_random());
+    p->process = loop_random() | 1;
     p->timer = (struct loop_timer){ .callback = tick, .context = n };
     p->journal.node = p->merging.node = n;
     p->no_leader_ms = loop_lasting_ms();

@@ -82,7 +82,6 @@ struct partition {
 
 /* True if the cluster has other members and its version supports provisional writes. */
 bool partition_allows_provisional(const struct node *n);
-bool partition_is_cut_off(const struct node *n);
 struct provisional *partition_get_entries(struct node *n);
 /* Like partition_get_entries, for operations that change the catalog. partition_publish_changes
  * must follow. */
@@ -99,8 +98,3 @@ void partition_broadcast(struct node *n, const struct peer_frame *f);
 void partition_record_quorum_write(struct node *n, enum catalog_op op,
                                    const struct catalog_key_parts *at, int64_t accepted_ms,
                                    bool unchanged);
-void partition_on_heartbeat(struct node *n, const struct catalog_instance *i);
-/* Handles a probe's result. Returns true if it must not be sent to the leader; `i` may then be
- * invalid. */
-bool partition_on_probe_result(struct node *n, const struct catalog_instance *i,
-                               const struct catalog_report *f);

@@ -3,7 +3,7 @@
 #include "core/catalog/regions.h"
 #include "base/check.h"
 #include "core/region/table.h"
-#include "node/consul/consul_int.h"
+#include "node/registry/registry_int.h"
 #include "node/replication/replication.h"
 
 enum {
@@ -49,9 +49,9 @@ struct remote {
     struct loop_timer timer;
 };
 
-const struct catalog_regions *discovery_remote_catalogs(const struct node *n)
+const struct catalog_regions *registry_remote_catalogs(const struct node *n)
 {
-    const struct remote *r = n->state.discovery->remote;
+    const struct remote *r = n->state.registry->remote;
     return r && !r->loading.len ? &r->view : NULL;
 }
 
@@ -92,7 +92,7 @@ static void publish_one(struct remote *r)
     struct catalog_piece of = { r->view.self, s->ns, s->service, 0 };
     struct kv_op *ops;
     size_t count =
-        catalog_build_publish_ops(discovery_catalog(n), n->machine.kv, &of, &r->scratch, &ops);
+        catalog_build_publish_ops(registry_catalog(n), n->machine.kv, &of, &r->scratch, &ops);
     for (size_t i = 0; i < count; i++, r->writes++) {
         struct txn t = { .arena = &r->scratch, .ops = { ops[i] }, .n_ops = 1 };
         if (replica_propose_txn(n, &t) != ERR_OK)
@@ -121,7 +121,7 @@ static void scan_some(struct remote *r)
 {
     bool pieces = span_starts(buf_all(&r->scanning), SPAN(CATALOG_PIECES));
     struct span prefix = pieces ? SPAN(CATALOG_PIECES) : SPAN(CATALOG_SERVICES);
-    struct kv_page page = next_page(r, &r->scanning, prefix, DISCOVERY_STEP);
+    struct kv_page page = next_page(r, &r->scanning, prefix, REGISTRY_STEP);
     for (size_t i = 0; i < page.n; i++) {
         struct span key = kv_key(page.items[i]);
         struct catalog_piece piece;
@@ -151,8 +151,7 @@ static void apply_piece(struct remote *r, const struct kv_version *before,
             continue;
         catalog_mirror_apply_change(m, &p, before ? kv_value(before) : SPAN_NONE, kv_value(now),
                                     now->mod_revision, &r->scratch);
-        service_feeds_mark_changed(r->node, m->catalog);
-        consul_wake_affected_queries(r->node, m->catalog);
+        subsystems_on_catalog_changed(r->node, m->catalog);
     }
 }
 
@@ -176,7 +175,7 @@ static void run_step(void *context)
         else if (r->scanning.len)
             scan_some(r);
         else if (r->due.root && r->writes < WRITES_MAX && replica_is_established_leader(n) &&
-                 discovery_catalog(n))
+                 registry_catalog(n))
             publish_one(r);
         else
             return;
@@ -235,7 +234,7 @@ static void rank(struct remote *r)
 
 static void close_mirrors(struct node *n)
 {
-    struct remote *r = n->state.discovery->remote;
+    struct remote *r = n->state.registry->remote;
     if (!r)
         return;
     loop_timer_clear(n->loop, &r->timer);
@@ -247,12 +246,12 @@ static void close_mirrors(struct node *n)
     buf_close(&r->scanning);
     arena_close(&r->scratch);
     mem_free(&n->alloc, r, sizeof(*r));
-    n->state.discovery->remote = NULL;
+    n->state.registry->remote = NULL;
 }
 
 static void open_mirrors(struct node *n, const struct region_table *t, struct span self)
 {
-    struct remote *r = n->state.discovery->remote = mem_zero(&n->alloc, sizeof(*r));
+    struct remote *r = n->state.registry->remote = mem_zero(&n->alloc, sizeof(*r));
     r->node = n;
     r->view.self = span_of(memcpy(r->self, self.data, self.len), self.len);
     r->view.items = r->items;
@@ -267,7 +266,7 @@ static void open_mirrors(struct node *n, const struct region_table *t, struct sp
             continue;
         struct mirror *m = &r->mirrors[r->view.n++];
         memcpy(m->name, t->regions[i].name.data, t->regions[i].name.len);
-        catalog_mirror_open(&m->of, &n->state.discovery->alloc);
+        catalog_mirror_open(&m->of, &n->state.registry->alloc);
     }
 }
 
@@ -281,7 +280,7 @@ static bool has_regions_of(const struct remote *r, const struct region_table *t)
 
 static void tick(struct node *n)
 {
-    struct discovery *d = n->state.discovery;
+    struct registry *d = n->state.registry;
     const struct region_table *t = d->state ? regions_current_table(n->machine.regions) : NULL;
     if (!t || region_find(t, regions_own_name(n->machine.regions)) < 0) {
         close_mirrors(n);
@@ -306,21 +305,21 @@ static void tick(struct node *n)
     loop_timer_set(n->loop, &r->timer, loop_now_ms(n->loop));
 }
 
-static void mark_touched(struct node *n)
+static void mark_touched(struct node *n, const struct catalog *c)
 {
-    struct remote *r = n->state.discovery->remote;
+    struct remote *r = n->state.registry->remote;
     const struct catalog_touch *touched;
-    if (!r)
+    if (!r || c != n->state.registry->catalog)
         return;
-    size_t count = catalog_get_changed_queries(n->state.discovery->catalog, &touched);
+    size_t count = catalog_get_changed_queries(c, &touched);
     for (size_t i = 0; i < count; i++)
         mark_stale(r, touched[i].ns, touched[i].service);
 }
 
 static void changed(struct node *n, const struct machine_done *d)
 {
-    struct remote *r = n->state.discovery->remote;
-    mark_touched(n);
+    struct remote *r = n->state.registry->remote;
+    mark_touched(n, n->state.registry->catalog);
     for (size_t i = 0; r && i < d->n_own; i++) {
         apply_piece(r, d->own[i].replaced, d->own[i].now);
         arena_reset(&r->scratch);

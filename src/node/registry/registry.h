@@ -1,51 +1,100 @@
-/* discovery: the node's service registry: the catalog of applied registrations, and the writes to
+/* registry: the node's service registry: the catalog of applied registrations, and the writes to
  * it.
  *
  * The APIs read the catalog. It is notified of each change before any other subsystem, so a
  * response is never older than the state. */
 #pragma once
-#include <stdbool.h>
-#include <stddef.h>
 #include "core/catalog/regions.h"
+#include "node/call/pipeline.h"
+#include "node/registry/networks.h"
+#include "node/registry/response_cache.h"
 
-struct call;
-struct http_request;
-struct node;
-struct call;
-struct http_request;
 struct part;
-struct resolver;
 
 /* Returns NULL if there is no state or the catalog is being built. Callers respond with 503 or
  * SERVFAIL. */
-const struct catalog *discovery_catalog(const struct node *n);
+const struct catalog *registry_catalog(const struct node *n);
 /* Returns the catalogs of the other regions, or NULL if this is not a region or they are still
  * loading. */
-const struct catalog_regions *discovery_remote_catalogs(const struct node *n);
-const struct geo *discovery_geo_map(const struct node *n); /* NULL without --geo-map */
-struct resolver *discovery_resolver(const struct node *n);
+const struct catalog_regions *registry_remote_catalogs(const struct node *n);
+/* Fills in the catalog node of member i of replica_cluster(n). Returns false if its address is
+ * unknown. */
+bool registry_get_member_node(struct node *n, size_t i, struct arena *arena,
+                              struct catalog_member *out);
 
 /* Sends the matching services to their subscribers again in full, including mesh settings. "*"
  * matches any name. */
-void discovery_resend_services(struct node *n, struct span ns, struct span service);
+void registry_resend_services(struct node *n, struct span ns, struct span service);
+
+/* ---- permissions ---- */
+
+/* Returns the key range of all instances of a service. ns and service must be escaped as in
+ * keys. */
+struct call_resource registry_service_resource(enum call_verb verb, struct span ns,
+                                               struct span service, struct arena *arena);
+/* Returns the resource that a caller must be allowed to write in order to change one instance. ns
+ * and service are passed unescaped. */
+struct call_resource registry_instance_resource(struct span ns, struct span service,
+                                                struct span agent, struct span id,
+                                                struct arena *arena);
+/* Returns the resource that a lookup needs: read access to the service if one is named, and
+ * otherwise just an authenticated user. Lists are filtered with registry_authorize_read. ns and
+ * service are passed unescaped. */
+struct call_resource registry_lookup_resource(struct span ns, struct span service,
+                                              struct arena *arena);
+bool registry_authorize_read(const struct call_request *request, struct span ns,
+                             struct span service);
+/* Returns the consistency level for a registry write. Normally the write is proposed without a read
+ * index, so that it commits even if this member can send but not receive. With authentication
+ * enabled it waits for a read index first, since its proposal needs one anyway. */
+enum call_consistency registry_write_consistency(const struct node *n);
 
 /* ---- writing ---- */
+
+/* These return why members cannot run a check, or NULL if they can. */
+const char *registry_validate_check(struct node *n, const struct catalog_check *c);
+const char *registry_validate_checks(struct node *n, const struct catalog_record *r);
 
 /* Writes to the service registry. `done` is called once, either immediately or when this member has
  * applied the write, but not if the call has ended by then. It receives an error from
  * catalog_build_write_txn, or the reason why the write or the caller was refused. Whatever `write`
  * points to must live as long as the call. */
-typedef void discovery_done(struct call *call, enum err e);
-void discovery_write_registry(struct call *call, const struct catalog_write *write,
-                              discovery_done *done);
+typedef void registry_done(struct call *call, enum err e);
+void registry_write(struct call *call, const struct catalog_write *write, registry_done *done);
 
 /* Returns the IP address of the host that a caller acts for: the caller's own, this member's for a
  * local caller, or the one that a trusted proxy reports (--trusted-proxies). Allocated in the
  * call's arena. */
-struct span discovery_caller_host(struct call *call, const struct http_request *r);
+struct span registry_caller_host(struct call *call, const struct http_request *r);
 
-/* dns_part must be listed after discovery_part. */
-extern const struct part discovery_part, dns_part;
-extern const struct part remote_catalogs_part, geo_part;
+/* ---- for node/health ---- */
+
+/* How the last heartbeat of a check arrived (catalog_ttl.via). */
+enum {
+    REGISTRY_VIA_RECORD, /* none did: the instance was alive when its record was written */
+    REGISTRY_VIA_SELF,
+    REGISTRY_VIA_OTHERS, /* and above: through another member */
+};
+
+/* Returns the catalog even while it is being built. The pointer never changes. */
+struct catalog *registry_mutable_catalog(struct node *n);
+/* The clock of health checks. Time during which this process was stalled does not count, because
+ * it could not receive heartbeats. */
+int64_t registry_clock_ms(const struct node *n);
+void registry_advance_clock(struct node *n);
+/* True if this member has been without a leader for so long that its writes are provisional. */
+bool registry_is_cut_off(const struct node *n);
+void registry_on_heartbeat(struct node *n, const struct catalog_instance *i);
+/* Handles a probe's result. Returns true if it must not be sent to the leader; `i` may then be
+ * invalid. */
+bool registry_on_probe_result(struct node *n, const struct catalog_instance *i,
+                              const struct catalog_report *f);
+/* These two need a leader with a ready catalog. */
+void registry_write_list_hashes(struct node *n);
+void registry_run_housekeeping(struct node *n);
+
+/* ---- subsystems ---- */
+
+extern const struct part registry_part, remote_catalogs_part;
 extern const struct part services_part;  /* the REST API for services */
-extern const struct part partition_part; /* must directly follow discovery_part */
+extern const struct part partition_part; /* must directly follow registry_part */

@@ -37,12 +37,12 @@ struct feed {
 
 static struct service_feeds *feeds_of(struct node *n)
 {
-    return &n->state.discovery->feeds;
+    return &n->state.registry->feeds;
 }
 
 static const struct service_topic *topic_of(struct node *n, struct feed *f)
 {
-    f->topic.regions = discovery_remote_catalogs(n);
+    f->topic.regions = registry_remote_catalogs(n);
     return &f->topic;
 }
 
@@ -78,7 +78,7 @@ static void send_full_state(struct node *n, struct push_feed *u)
     struct buf b;
     buf_open(&b, &n->alloc);
     encode_mesh_settings(n, u, &b);
-    rest_push_service(discovery_catalog(n), topic_of(n, u->of), kv_revision(n->machine.kv), NULL,
+    rest_push_service(registry_catalog(n), topic_of(n, u->of), kv_revision(n->machine.kv), NULL,
                       &n->turn, &n->turn, &now, &b);
     send_update(u, buf_all(&b));
     buf_close(&b);
@@ -91,8 +91,8 @@ static void refresh_feed(struct node *n, struct feed *f)
     struct buf b;
     buf_open(&b, &n->alloc);
     arena_open_small(&memory, &n->alloc);
-    if (rest_push_service(discovery_catalog(n), topic_of(n, f), kv_revision(n->machine.kv),
-                          &f->told, &n->turn, &memory, &now, &b))
+    if (rest_push_service(registry_catalog(n), topic_of(n, f), kv_revision(n->machine.kv), &f->told,
+                          &n->turn, &memory, &now, &b))
         for (struct push_feed *u = f->first; u; u = u->next)
             if (!u->behind)
                 send_update(u, buf_all(&b));
@@ -109,7 +109,7 @@ bool service_feeds_send_updates(struct node *n)
 {
     struct service_feeds *all = feeds_of(n);
     int64_t began_us = loop_clock_us();
-    if (!discovery_catalog(n))
+    if (!registry_catalog(n))
         return false;
     while (all->due && loop_clock_us() - began_us < FEED_BUDGET_US) {
         struct feed *f = all->due;
@@ -144,11 +144,6 @@ static struct feed *find_feed(struct node *n, struct span ns, struct span servic
     return f;
 }
 
-void service_feeds_on_catalog_changed(struct node *n)
-{
-    service_feeds_mark_changed(n, discovery_catalog(n));
-}
-
 void service_feeds_mark_changed(struct node *n, const struct catalog *c)
 {
     const struct catalog_touch *touched;
@@ -174,7 +169,7 @@ void service_feeds_mark_all_changed(struct node *n)
             set_due(feeds_of(n), f);
 }
 
-void discovery_resend_services(struct node *n, struct span ns, struct span service)
+void registry_resend_services(struct node *n, struct span ns, struct span service)
 {
     const struct map *m = &feeds_of(n)->by_name;
     for (size_t i = 0; i < m->cap; i++)
@@ -191,7 +186,7 @@ void discovery_resend_services(struct node *n, struct span ns, struct span servi
 void service_feeds_tick(struct node *n)
 {
     const struct map *m = &feeds_of(n)->by_name;
-    for (size_t i = 0; i < m->cap && discovery_catalog(n); i++)
+    for (size_t i = 0; i < m->cap && registry_catalog(n); i++)
         for (struct feed *f = m->slots[i].value; f; f = f->alike)
             for (struct push_feed *u = f->first; u; u = u->next)
                 if (u->behind && push_has_queue_space(u->stream))
@@ -220,7 +215,7 @@ static struct feed *feed_of(struct node *n, const struct push_message *m)
     f->alike = map_get(all, f->hash);
     map_set(all, f->hash, f);
     buf_open(&b, &n->alloc); /* the current state is the baseline for later differences */
-    rest_push_service(discovery_catalog(n), topic_of(n, f), 0, NULL, &n->turn, &f->memory, &f->told,
+    rest_push_service(registry_catalog(n), topic_of(n, f), 0, NULL, &n->turn, &f->memory, &f->told,
                       &b);
     buf_close(&b);
     return f;
@@ -266,7 +261,7 @@ static void subscribe(struct push_stream *s, const struct push_message *m)
         push_send_error(s, PUSH_DENIED, &m->id, e, NULL);
         return;
     }
-    if (!discovery_catalog(n)) {
+    if (!registry_catalog(n)) {
         push_send_error(s, PUSH_ERROR, &m->id, ERR_UNHEALTHY, NULL);
         return;
     }

@@ -2,7 +2,6 @@
  * encodes. */
 #include "api/rest/rest.h"
 #include "base/check.h"
-#include "node/registry/access.h"
 #include "node/registry/partition.h"
 
 /* The state of one REST request for services. Allocated in the call's arena. */
@@ -15,7 +14,7 @@ struct services_request {
 
 static bool may_read(void *request, struct span ns, struct span service)
 {
-    return discovery_authorize_read(request, ns, service);
+    return registry_authorize_read(request, ns, service);
 }
 
 static size_t host_bytes(const struct catalog_list *list)
@@ -45,9 +44,9 @@ static enum err charge_explanation(struct call *call, const struct catalog *c)
 static void respond_from_catalog(struct call_request *request)
 {
     struct call *call = request->call;
-    struct service_view view = { .catalog = discovery_catalog(call->node),
+    struct service_view view = { .catalog = registry_catalog(call->node),
                                  .may_read = may_read,
-                                 .regions = discovery_remote_catalogs(call->node),
+                                 .regions = registry_remote_catalogs(call->node),
                                  .context = request };
     struct http_answer a;
     if (!view.catalog) {
@@ -111,14 +110,14 @@ static void reset_ttl_check(struct call *call, enum err e)
     if (e != ERR_OK)
         refuse_write(call, e);
     else
-        discovery_write_registry(call, &ask, on_registered);
+        registry_write(call, &ask, on_registered);
 }
 
 /* Returns the ID of the instance's TTL check. Consul clients choose their own check IDs. */
 static struct span heartbeat_of(struct call *call)
 {
     const struct service_ask *s = call->rest->service;
-    const struct catalog *c = discovery_catalog(call->node);
+    const struct catalog *c = registry_catalog(call->node);
     const struct catalog_agent *agent = c ? catalog_agent(c, s->ns, s->agent) : NULL;
     const struct catalog_instance *i = agent ? catalog_instance(agent, s->id) : NULL;
     struct catalog_record r;
@@ -140,7 +139,7 @@ static struct span heartbeat_of(struct call *call)
 static bool may_replace_checks(struct call *call)
 {
     const struct service_ask *s = call->rest->service;
-    const struct catalog *c = discovery_catalog(call->node);
+    const struct catalog *c = registry_catalog(call->node);
     const struct catalog_agent *agent = c ? catalog_agent(c, s->ns, s->agent) : NULL;
     const struct catalog_instance *i = agent ? catalog_instance(agent, s->id) : NULL;
     struct span reason;
@@ -168,8 +167,7 @@ static void write_begin(struct call_request *request)
         ask.replace = may_replace_checks(call);
     if (s->verb == SERVICE_HEARTBEAT)
         ask.check_id = heartbeat_of(call);
-    discovery_write_registry(call, &ask,
-                             s->verb == SERVICE_REGISTER ? reset_ttl_check : on_written);
+    registry_write(call, &ask, s->verb == SERVICE_REGISTER ? reset_ttl_check : on_written);
 }
 
 /* ---- calls ---- */
@@ -185,12 +183,12 @@ static const struct call_ops write_ops = { .run = write_begin, .refused = refuse
 /* Completes a registration with the caller's address. Returns why it is invalid, or NULL. */
 static const char *complete_registration(struct call *call, struct service_ask *s)
 {
-    const char *why = rest_service_from(s, discovery_caller_host(call, &call->http), &call->arena);
-    return why ? why : check_validate_all(call->node, &s->record);
+    const char *why = rest_service_from(s, registry_caller_host(call, &call->http), &call->arena);
+    return why ? why : registry_validate_checks(call->node, &s->record);
 }
 
 /* Handles a REST request for services. A write is authorized before its instance is looked up, so a
- * refusal does not reveal whether the instance exists. discovery_write_registry applies the rate
+ * refusal does not reveal whether the instance exists. registry_write applies the rate
  * limits and, for a heartbeat, waits for the read index. */
 static void handle_request(struct call *call)
 {
@@ -203,13 +201,13 @@ static void handle_request(struct call *call)
     }
     x->request = (struct call_request){ .resources = &x->resource, .n_resources = 1 };
     if (s->verb < SERVICE_NAMES) {
-        x->resource = discovery_instance_resource(s->ns, s->name, s->agent, s->id, &call->arena);
+        x->resource = registry_instance_resource(s->ns, s->name, s->agent, s->id, &call->arena);
         x->request.ops = &write_ops;
         x->request.writes = x->request.unmetered = true;
         x->request.consistency =
-            s->verb == SERVICE_HEARTBEAT ? CALL_LOCAL : discovery_write_consistency(call->node);
+            s->verb == SERVICE_HEARTBEAT ? CALL_LOCAL : registry_write_consistency(call->node);
     } else {
-        x->resource = discovery_lookup_resource(s->ns, s->name, &call->arena);
+        x->resource = registry_lookup_resource(s->ns, s->name, &call->arena);
         x->request.ops = &read_ops;
         x->request.consistency = s->linearizable ? CALL_STRICT : CALL_AVAILABLE;
     }
@@ -235,8 +233,8 @@ static void count_one(void *context, const struct catalog_instance *i)
 
 static void count(struct node *n)
 {
-    struct discovery *d = n->state.discovery;
-    const struct catalog *c = discovery_catalog(n);
+    struct registry *d = n->state.registry;
+    const struct catalog *c = registry_catalog(n);
     if (!c ||
         catalog_visit_instances(c, &d->counted_to, SERVICES_COUNT_STEP, count_one, &d->counting))
         return;
@@ -247,7 +245,7 @@ static void count(struct node *n)
 
 static void measure(struct node *n, struct gauges *g)
 {
-    const struct service_counts *c = &n->state.discovery->counted;
+    const struct service_counts *c = &n->state.registry->counted;
     for (int i = 0; i < CATALOG_STATUSES; i++)
         g->instances += c->by_status[i];
     g->instances_warning = c->by_status[CATALOG_WARNING];
@@ -267,12 +265,12 @@ static void tick(struct node *n)
 static void close(struct node *n)
 {
     service_feeds_close(n);
-    buf_close(&n->state.discovery->counted_to);
+    buf_close(&n->state.registry->counted_to);
 }
 
 static bool open(struct node *n)
 {
-    buf_open(&n->state.discovery->counted_to, &n->alloc);
+    buf_open(&n->state.registry->counted_to, &n->alloc);
     service_feeds_open(n);
     return true;
 }
@@ -280,7 +278,7 @@ static bool open(struct node *n)
 static void changed(struct node *n, const struct machine_done *d)
 {
     (void)d;
-    service_feeds_on_catalog_changed(n);
+    service_feeds_mark_changed(n, registry_catalog(n));
 }
 
 const struct part services_part = { .name = "services",
@@ -288,7 +286,7 @@ const struct part services_part = { .name = "services",
                                     .close = close,
                                     .changed = changed,
                                     .ours_alone = true,
-                                    .catalog = service_feeds_on_catalog_changed,
+                                    .catalog = service_feeds_mark_changed,
                                     .installed = service_feeds_mark_all_changed,
                                     .turn = service_feeds_send_updates,
                                     .sweep = tick,

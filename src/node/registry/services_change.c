@@ -2,7 +2,6 @@
  * changes first, the transaction fails and is planned again. */
 #include "api/rest/rest.h"
 #include "base/check.h"
-#include "node/registry/access.h"
 #include "node/registry/registry_int.h"
 
 static void set_error(struct service_change *x, enum err e, const char *detail)
@@ -17,8 +16,8 @@ static const char *complete_registration(struct call *call, struct service_ask *
 {
     const char *why = NULL;
     if (s->verb == SERVICE_REGISTER && !s->agent.len) {
-        why = rest_service_from(s, discovery_caller_host(call, &call->http), &call->arena);
-        why = why ? why : check_validate_all(call->node, &s->record);
+        why = rest_service_from(s, registry_caller_host(call, &call->http), &call->arena);
+        why = why ? why : registry_validate_checks(call->node, &s->record);
     }
     return why;
 }
@@ -28,7 +27,7 @@ static const char *complete_registration(struct call *call, struct service_ask *
 static enum err permitted(struct call *call, const struct service_ask *s)
 {
     struct arena *turn = &call->node->turn;
-    return call_authorize(call, discovery_instance_resource(s->ns, s->name, s->agent, s->id, turn));
+    return call_authorize(call, registry_instance_resource(s->ns, s->name, s->agent, s->id, turn));
 }
 
 static const struct catalog_instance *find(const struct catalog_scope *x, struct span id)
@@ -65,7 +64,7 @@ static enum err plan_register(struct node *n, const struct catalog_scope *x,
 static enum err plan_one(struct call *call, const struct service_ask *s, struct txn *out)
 {
     struct node *n = call->node;
-    struct catalog_scope x = { .catalog = discovery_catalog(n),
+    struct catalog_scope x = { .catalog = registry_catalog(n),
                                .kv = n->machine.kv,
                                .ns = catalog_escape_name(s->ns, &call->arena),
                                .agent = s->agent,

@@ -1,7 +1,6 @@
 /* Writes to the service registry. A transaction is built from this member's state, with compares
  * that fail if that state was stale. A write that finds no quorum in time is accepted provisionally
  * (partition.h). */
-#include "node/registry/access.h"
 #include "node/registry/partition.h"
 
 /* The state of one registry write. Allocated in the call's arena. */
@@ -14,7 +13,7 @@ struct registry_work {
     struct call_resource instance;
     struct catalog_write ask;
     struct catalog_key_parts place; /* the instance's key, as of the last attempt */
-    discovery_done *done;
+    registry_done *done;
     struct loop_timer timer;
     struct journal_wait stored;
     int64_t began_ms, accepted_ms, stamp;
@@ -26,7 +25,7 @@ struct registry_work {
 static enum err describe(struct call_request *request)
 {
     struct registry_work *w = request->context;
-    const struct catalog *c = discovery_catalog(w->call->node);
+    const struct catalog *c = registry_catalog(w->call->node);
     struct arena *arena = &w->call->arena;
     if (!c)
         return ERR_UNHEALTHY;
@@ -45,7 +44,7 @@ static enum err authorize_instance(const struct registry_work *w)
 static enum err plan(struct registry_work *w, struct txn *out)
 {
     struct node *n = w->call->node;
-    struct catalog_scope x = { .catalog = discovery_catalog(n),
+    struct catalog_scope x = { .catalog = registry_catalog(n),
                                .kv = n->machine.kv,
                                .ns = catalog_escape_name(w->ask.ns, &w->call->arena),
                                .agent = w->ask.agent,
@@ -59,7 +58,7 @@ static enum err plan(struct registry_work *w, struct txn *out)
 static void record_heartbeat(struct node *n, const struct catalog_write *a)
 {
     size_t at = 0;
-    const struct catalog *c = discovery_catalog(n);
+    const struct catalog *c = registry_catalog(n);
     const struct catalog_instance *i = c ? catalog_find_write_target(c, a, &at, &n->turn) : NULL;
     if (!i || a->op == CATALOG_DEREGISTER || a->op == CATALOG_MAINTAIN)
         return;
@@ -192,7 +191,7 @@ static bool must_be_provisional(const struct registry_work *w)
 {
     struct node *n = w->call->node;
     return may_be_provisional(w) &&
-           (w->call->provisional || w->commit.barrier_skipped || partition_is_cut_off(n) ||
+           (w->call->provisional || w->commit.barrier_skipped || registry_is_cut_off(n) ||
             (!partition_has_no_entries(n) &&
              provisional_has_entries(partition_get_entries(n), &w->ask)));
 }
@@ -212,8 +211,7 @@ static void refused(struct call_request *request, enum err e)
 static void succeed(struct registry_work *w, bool repeat)
 {
     struct node *n = w->call->node;
-    if (w->ask.op != CATALOG_CHECK_UPDATE && partition_allows_provisional(n) &&
-        discovery_catalog(n))
+    if (w->ask.op != CATALOG_CHECK_UPDATE && partition_allows_provisional(n) && registry_catalog(n))
         partition_record_quorum_write(n, w->ask.op, &w->place, w->accepted_ms, repeat);
     finish(w, ERR_OK);
 }
@@ -285,13 +283,12 @@ static void run(struct call_request *request)
 static enum call_consistency consistency_of(const struct registry_work *w)
 {
     if (w->ask.op == CATALOG_CHECK_UPDATE ||
-        (discovery_catalog(w->call->node) && must_be_provisional(w)))
+        (registry_catalog(w->call->node) && must_be_provisional(w)))
         return CALL_LOCAL;
-    return may_be_provisional(w) ? discovery_write_consistency(w->call->node) : CALL_STRICT;
+    return may_be_provisional(w) ? registry_write_consistency(w->call->node) : CALL_STRICT;
 }
 
-void discovery_write_registry(struct call *call, const struct catalog_write *ask,
-                              discovery_done *done)
+void registry_write(struct call *call, const struct catalog_write *ask, registry_done *done)
 {
     static const struct call_ops ops = { .describe = describe,
                                          .run = run,

@@ -27,7 +27,12 @@ enum resolver_status {
     RESOLVER_FULL,    /* the calling subsystem already has RESOLVER_NAMES_MAX other names */
 };
 
+struct node;
+struct part;
 struct resolver;
+
+extern const struct part resolver_part; /* must be listed before its users */
+struct resolver *resolver_of(const struct node *n);
 
 /* A blocking name lookup, normally tcp_resolve. It runs on the resolver's thread. */
 typedef size_t resolver_lookup(const struct tcp_address *name, struct tcp_address *out, size_t max,

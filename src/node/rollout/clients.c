@@ -89,7 +89,7 @@ static void evaluate_health(struct client_scan *x)
 {
     struct node *n = x->node;
     struct rollout_client *c = &x->client;
-    const struct catalog *catalog = discovery_catalog(n);
+    const struct catalog *catalog = registry_catalog(n);
     const struct kv_version *v =
         rollout_find_registration(config_get_rollout_index(n), x->kv, c->client, c->instance);
     struct catalog_key_parts place;

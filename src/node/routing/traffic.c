@@ -1,6 +1,7 @@
 /* Traffic steering endpoints: explains why GeoDNS sends an address to a region, and reports whether
  * this region should receive traffic. */
 #include "core/geo/geo.h"
+#include "node/dns/dns.h"
 #include "node/registry/registry.h"
 #include "node/routing/routing_int.h"
 
@@ -24,9 +25,9 @@ void traffic_handle_explain(struct call *call)
         [CATALOG_FIT_UNKNOWN] = "there is no region of this name",
     };
     const struct region_rest_request *ask = call->rest->regions;
-    const struct geo *map = discovery_geo_map(call->node);
-    struct catalog_region_query wish = { discovery_catalog(call->node),
-                                         discovery_remote_catalogs(call->node), ask->service,
+    const struct geo *map = dns_geo_map(call->node);
+    struct catalog_region_query wish = { registry_catalog(call->node),
+                                         registry_remote_catalogs(call->node), ask->service,
                                          SPAN_NONE };
     enum err e = ask->service.len ? may_read(call, ask->service) : ERR_OK;
     uint8_t address[16];
@@ -61,7 +62,7 @@ void traffic_handle_explain(struct call *call)
 
 void traffic_handle_health_check(struct call *call)
 {
-    const struct catalog_regions *regions = discovery_remote_catalogs(call->node);
+    const struct catalog_regions *regions = registry_remote_catalogs(call->node);
     struct json_answer a;
     if (!regions || regions->avoided || !replica_leader_id(call->node) ||
         call->node->state.stopping) {

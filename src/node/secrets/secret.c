@@ -1,6 +1,6 @@
 /* Executes requests on secrets, namespace settings and the seal, for both the REST API and the
  * Vault API. */
-#include "node/vault/vault_int.h"
+#include "node/secrets/secret_int.h"
 #include "wire/json/json.h"
 
 /* What the write under way stores: a missing key, or the change that was requested. */
@@ -26,8 +26,8 @@ void secrets_refuse(struct call *call, enum err e, const char *detail)
     cipher_wipe((void *)(uintptr_t)a->data.data, a->data.len);
     if (e == ERR_CORRUPT || e == ERR_FORMAT)
         slog(SLOG_ERROR, "a secret cannot be opened", "error=%s", slog_quote(err_text(e)));
-    if (call->vault)
-        vault_secret_on_error(call, e, detail);
+    if (call->secret_responder)
+        call->secret_responder->error(call, e, detail);
     else if (detail)
         call_refuse_http(call, e, detail);
     else
@@ -44,12 +44,12 @@ static void respond(struct call *call, struct secret_answer *a)
     struct http_answer out = { 0 };
     a->ask = call->rest->secret;
     a->now_ms = loop_wall_ms(call->node->loop);
-    if (call->vault)
-        vault_secret_on_result(call, a);
+    if (call->secret_responder)
+        call->secret_responder->result(call, a);
     else
         rest_secret(a, &call->node->turn, &out);
     cipher_wipe((void *)(uintptr_t)a->data.data, a->data.len);
-    if (call->vault)
+    if (call->secret_responder)
         return;
     call_answer_http(call, &out);
     /* The body is in the per-iteration arena, not in the call's arena. */
@@ -222,7 +222,8 @@ static void write_record(struct call *call, struct secret_work *w)
     buf_open(&b, n->turn.alloc);
     secret_write(&w->secret, &b);
     /* Copy the metadata for the response; the store may have freed its bytes by then. */
-    w->secret.custom = call->vault ? arena_copy(&call->arena, w->secret.custom) : SPAN_NONE;
+    w->secret.custom =
+        call->secret_responder ? arena_copy(&call->arena, w->secret.custom) : SPAN_NONE;
     txn_if_revision(&t, call->rest->request.range.key, w->mod_revision);
     if (w->added.number)
         txn_if_unchanged(&t, n->machine.kv,
@@ -448,19 +449,31 @@ static void rotate(struct call *call, struct secret_work *w)
         fail_request(call, e);
 }
 
+static bool was_imported(struct node *n, const struct secret_ask *a)
+{
+    struct buf mark;
+    buf_open(&mark, &n->alloc);
+    buf_format(&mark, SECRETS_IMPORT_MARK, arena_text(&n->turn, a->name_space),
+               arena_text(&n->turn, a->path));
+    bool found = secrets_store_get(n, buf_all(&mark)) != NULL;
+    buf_close(&mark);
+    return found;
+}
+
 /* Executes a request on a single secret, whose record has been read into w. */
 static void execute_on_secret(struct call *call, struct secret_work *w)
 {
     const struct secret_ask *a = call->rest->secret;
     bool gets = a->verb == SECRET_GET || a->verb == SECRET_SUBKEYS;
-    w->secret.vault_retention = !gets && (call->vault || vault_was_imported(call->node, a));
+    w->secret.vault_retention = !gets && (call->secret_responder || was_imported(call->node, a));
     struct secret_answer known = { .secret = &w->secret, .version = secret_find(&w->secret, 0) };
     bool deleted = known.version && !is_readable(call->node, known.version);
     if (!w->mod_revision && (gets || a->verb == SECRET_VERSIONS || a->verb == SECRET_PATCH))
         fail_request(call, ERR_SECRET_NOT_FOUND);
     else if (gets)
         get_secret(call, w);
-    else if (a->verb == SECRET_VERSIONS || (a->verb == SECRET_PATCH && call->vault && deleted))
+    else if (a->verb == SECRET_VERSIONS ||
+             (a->verb == SECRET_PATCH && call->secret_responder && deleted))
         respond(call, &known);
     else if (a->verb == SECRET_PUT || a->verb == SECRET_PATCH)
         put_secret(call, w);

@@ -7,7 +7,6 @@
 #include "io/cipher/cipher.h"
 #include "link/transit/transit.h"
 #include "node/secrets/secrets.h"
-#include "node/vault/token_counts.h"
 #include "api/rest/rest.h"
 #include "base/vec.h"
 #include "node/config/config.h"
@@ -43,8 +42,6 @@ struct rewrap {
 struct secrets {
     struct seal *seal;
     struct rewrap rewrap;
-    struct vault_state *vault; /* NULL until the first request of a Vault client */
-    struct token_counts tokens;
     struct prng prng; /* jitter for retries */
 };
 
@@ -55,40 +52,11 @@ static inline struct seal *seal_of(const struct node *n)
 
 /* ---- seal.c: encryption and the key hierarchy ---- */
 
-/* A key ring: the versions of one key, stored under the store key `at`, each encrypted with a root
- * key. */
-struct ring {
-    struct span at;
-    enum secret_purpose purpose;
-    struct span name;
-};
-struct ring ring_of_namespace(struct node *n, struct span name);
-
-/* Returns the associated data (AAD) that binds a ciphertext to its purpose and location, in the
- * per-iteration arena. */
-struct span seal_build_aad(struct node *n, enum secret_purpose purpose, struct span name_space,
-                           struct span path, int64_t number);
-/* Encrypts `plain`, with `aad` as associated data. The result is in the per-iteration arena. */
-struct span seal_encrypt(struct node *n, const uint8_t *key, struct span aad, struct span plain);
-/* Decrypts a wrapped key, given as `ciphertext`, with the key `by`. Returns ERR_CORRUPT on
- * failure. */
-enum err seal_unwrap_key(struct node *n, const uint8_t *by, struct span aad, struct span ciphertext,
-                         uint8_t key[CIPHER_KEY]) MUST_CHECK;
-/* Reads the key ring stored under `at`; out->n is 0 if there is none yet. Fails with ERR_CORRUPT or
- * ERR_FORMAT. */
-enum err seal_read_ring(struct node *n, struct span at, struct secret_keys *out) MUST_CHECK;
-/* True if this node has the seal key that decrypts the root keys. Before root keys exist, any seal
- * key counts. */
-bool seal_is_unsealed(struct node *n);
-/* Decrypts the root key whose id is `by`, or the newest if `by` is NULL. Returns ERR_SEALED,
- * ERR_NOT_FOUND if no root key exists yet, or ERR_CORRUPT if none has that id. */
-enum err seal_get_root_key(struct node *n, const uint8_t *by, uint8_t root[CIPHER_KEY]) MUST_CHECK;
 /* Decrypts version *number of a ring's key. If *number is 0, uses the newest version and sets
  * *number. Fails with ERR_NOT_FOUND or an error of seal_get_root_key. */
 enum err ring_get_key(struct node *n, const struct ring *r, int64_t *number,
                       uint8_t key[CIPHER_KEY]) MUST_CHECK;
 
-const struct kv_version *secrets_store_get(struct node *n, struct span key);
 int64_t seal_revision_of(const struct kv_version *v); /* v's mod_revision; 0 if v is NULL */
 
 /* Commits a transaction on behalf of the call's current request. With by_node, the caller's
@@ -99,15 +67,9 @@ void seal_commit_txn(struct call *call, const struct txn *t, bool by_node);
 enum err seal_put_root_keys(struct node *n, struct txn *t, const uint8_t by[CIPHER_KEY]) MUST_CHECK;
 /* Adds a root key. The older root keys stay until nothing uses them (node/secrets/rewrap.c). */
 enum err seal_rotate_root_key(struct call *call) MUST_CHECK;
-/* Ensures that a root key exists and is encrypted with the current seal key. Returns true if it
- * started a write for that; otherwise *e holds the result. */
-bool seal_ensure_root_key(struct call *call, enum err *e);
 /* Appends the encoded ring to out, with all its keys re-encrypted with the newest root key. */
 enum err ring_rewrap(struct node *n, const struct ring *r, const struct secret_keys *before,
                      struct buf *out) MUST_CHECK;
-/* Starts a write that adds a key to the ring. With by_node, the write does not need the caller's
- * permissions. */
-enum err ring_add_key(struct call *call, const struct ring *r, bool by_node) MUST_CHECK;
 
 /* ---- unseal.c: how this node obtains the seal key ---- */
 
@@ -117,7 +79,6 @@ enum err seal_read_config(struct node *n, struct secret_seal *out) MUST_CHECK;
 /* Appends a human-readable line on what a sealed node is waiting for. Appends nothing if the node
  * is unsealed. */
 void seal_describe_why_sealed(struct node *n, struct buf *out);
-void seal_get_status(struct node *n, struct secret_answer *out); /* the response to SECRET_STATUS */
 /* Processes an unseal request. Returns ERR_SHARE if the share is malformed or the shares combine to
  * a wrong key, and ERR_SEAL_NONE if there is no seal yet. */
 enum err seal_unseal(struct node *n, const struct secret_ask *a) MUST_CHECK;
@@ -205,19 +166,6 @@ bool seal_type_is_configured(const struct params *p, enum secret_seal_type type)
 const char *kms_validate_params(const struct params *p); /* an error message, or NULL if valid */
 void kms_run_seal_job(struct job *job);
 bool kms_pin_was_rejected(const struct seal_job *j);
-
-/* secrets_decrypt_version decrypts version `v` of the secret named in the request `a`, into the
- * per-iteration arena. secrets_encrypt_version encrypts `data` into `v`. */
-enum err secrets_decrypt_version(struct node *n, const struct secret_ask *a,
-                                 const struct secret_version *v, struct span *data) MUST_CHECK;
-enum err secrets_encrypt_version(struct node *n, const struct secret_ask *a, struct span data,
-                                 struct secret_version *v) MUST_CHECK;
-/* Executes the secret operation in call->rest->secret: responds from the current state, or commits
- * a write. */
-void secrets_execute_request(struct call *call);
-/* Called when a write by secrets_execute_request has been applied. Responds, or runs the request
- * again if the write only created a missing encryption key. */
-void secrets_on_committed(struct call_request *request);
 
 /* ---- seal_change.c: migration between seal types ---- */
 

@@ -1,23 +1,24 @@
-/* secrets: this node's seal, the REST API for secrets, and the Vault API (api/vault).
+/* secrets: this node's seal, the storage of secrets, and their REST API.
  *
  * The seal keys are read from files at startup and stay in dedicated memory pages. Every other key
  * is decrypted from the store for each request (about a microsecond each), held on the stack and
  * then wiped. A rotation therefore takes effect at once, and no cached key can leak. A request that
  * modifies a secret writes it on the condition that the record it read is unchanged, and retries
- * after a conflict.
- *
- * Vault clients read and write the same secrets. Their tokens and AppRoles are keys in the store
- * (core/bearer). The transit engine uses keys that are encrypted with a root key. */
+ * after a conflict. */
 #pragma once
 #include <stdbool.h>
 #include "base/buf.h"
 #include "base/err.h"
 #include "base/span.h"
+#include "core/secret/secret.h"
+#include "io/cipher/cipher.h"
 
 struct call;
-struct http_request;
+struct call_request;
+struct kv_version;
 struct node;
 struct part;
+struct secret_answer;
 struct secret_ask;
 struct work_ops;
 
@@ -47,9 +48,65 @@ enum err lockbox_encrypt(struct node *n, struct span aad, struct span plain,
 enum err lockbox_decrypt(struct node *n, struct span aad, struct span ciphertext,
                          struct buf *out) MUST_CHECK;
 
-/* ---- the Vault API ---- */
+/* ---- keys and encryption, also for the engines of node/vault ---- */
 
-/* Handles a complete request that arrived on a Vault listener. */
-void vault_handle_request(struct call *call, const struct http_request *r);
-/* Handles a Vault request on the native listener, where every route requires authentication. */
-void vault_handle_native_request(struct call *call, const struct http_request *r);
+/* A key ring: the versions of one key, stored under the store key `at`, each encrypted with a root
+ * key. */
+struct ring {
+    struct span at;
+    enum secret_purpose purpose;
+    struct span name;
+};
+struct ring ring_of_namespace(struct node *n, struct span name);
+/* Starts a write that adds a key to the ring. With by_node, the write does not need the caller's
+ * permissions. */
+enum err ring_add_key(struct call *call, const struct ring *r, bool by_node) MUST_CHECK;
+/* Reads the key ring stored under `at`; out->n is 0 if there is none yet. Fails with ERR_CORRUPT or
+ * ERR_FORMAT. */
+enum err seal_read_ring(struct node *n, struct span at, struct secret_keys *out) MUST_CHECK;
+/* Returns the associated data (AAD) that binds a ciphertext to its purpose and location, in the
+ * per-iteration arena. */
+struct span seal_build_aad(struct node *n, enum secret_purpose purpose, struct span name_space,
+                           struct span path, int64_t number);
+/* Encrypts `plain`, with `aad` as associated data. The result is in the per-iteration arena. */
+struct span seal_encrypt(struct node *n, const uint8_t *key, struct span aad, struct span plain);
+/* Decrypts a wrapped key, given as `ciphertext`, with the key `by`. Returns ERR_CORRUPT on
+ * failure. */
+enum err seal_unwrap_key(struct node *n, const uint8_t *by, struct span aad, struct span ciphertext,
+                         uint8_t key[CIPHER_KEY]) MUST_CHECK;
+/* True if this node has the seal key that decrypts the root keys. Before root keys exist, any seal
+ * key counts. */
+bool seal_is_unsealed(struct node *n);
+/* Decrypts the root key whose id is `by`, or the newest if `by` is NULL. Returns ERR_SEALED,
+ * ERR_NOT_FOUND if no root key exists yet, or ERR_CORRUPT if none has that id. */
+enum err seal_get_root_key(struct node *n, const uint8_t *by, uint8_t root[CIPHER_KEY]) MUST_CHECK;
+/* Ensures that a root key exists and is encrypted with the current seal key. Returns true if it
+ * started a write for that; otherwise *e holds the result. */
+bool seal_ensure_root_key(struct call *call, enum err *e);
+void seal_get_status(struct node *n, struct secret_answer *out); /* the response to SECRET_STATUS */
+const struct kv_version *secrets_store_get(struct node *n, struct span key);
+/* secrets_decrypt_version decrypts version `v` of the secret named in the request `a`, into the
+ * per-iteration arena. secrets_encrypt_version encrypts `data` into `v`. */
+enum err secrets_decrypt_version(struct node *n, const struct secret_ask *a,
+                                 const struct secret_version *v, struct span *data) MUST_CHECK;
+enum err secrets_encrypt_version(struct node *n, const struct secret_ask *a, struct span data,
+                                 struct secret_version *v) MUST_CHECK;
+
+/* ---- requests of another protocol than REST ---- */
+
+/* The key that marks a secret as imported from a Vault server, by namespace and path. Such a secret
+ * keeps Vault's retention rules. */
+#define SECRETS_IMPORT_MARK "confman/vault/data/%s/imported/%s"
+
+/* Encodes the outcome of a request, if call->secret_responder points to it. */
+struct secrets_responder {
+    void (*result)(struct call *call, struct secret_answer *a);
+    void (*error)(struct call *call, enum err e, const char *detail);
+};
+
+/* Executes the secret operation in call->rest->secret: responds from the current state, or commits
+ * a write. */
+void secrets_execute_request(struct call *call);
+/* Called when a write by secrets_execute_request has been applied. Responds, or runs the request
+ * again if the write only created a missing encryption key. */
+void secrets_on_committed(struct call_request *request);

@@ -1,7 +1,7 @@
 /* Unseals and seals this node. The seal key comes from a file, from Shamir shares that operators
  * submit one at a time, or from an external server (seal_transit.c). Each member unseals on its
  * own; members never send the seal key to each other. */
-#include "node/vault/vault_int.h"
+#include "node/secrets/secret_int.h"
 #include "wire/json/json.h"
 
 static const char *const type_names[] = {
@@ -153,11 +153,9 @@ static bool on_iteration(struct node *n)
 
 static void on_tick(struct node *n)
 {
-    token_counts_tick(&n->state.secrets->tokens, n->machine.kv, BEARER_TOKENS_MAX, &n->turn);
     if (seal_of(n)->transit && !n->state.stopping)
         transit_tick(n);
     rewrap_tick(n);
-    vault_expire_secret_ids(n);
 }
 
 /* ---- status ---- */
@@ -430,7 +428,6 @@ static bool open(struct node *n)
     s->seal = cipher_pages(sizeof(*s->seal));
     rewrap_open(n);
     s->prng.state = loop_random();
-    token_counts_open(&s->tokens, &n->alloc, loop_random());
     if (n->params.vault_listen[0] || n->params.seal_transit_address[0] ||
         seal_type_is_configured(&n->params, SECRET_SEAL_KMS))
         protect_memory(n);
@@ -443,9 +440,7 @@ static void end(struct node *n)
     if (!s)
         return;
     transit_close(n);
-    vault_close(n);
     rewrap_close(n);
-    token_counts_close(&s->tokens);
     cipher_pages_close(s->seal, sizeof(*s->seal));
     mem_free(&n->alloc, s, sizeof(*s));
     n->state.secrets = NULL;
@@ -459,36 +454,10 @@ static void measure(struct node *n, struct gauges *g)
     g->seal_transit_token_seconds = (double)seal_token_ttl_s(n);
 }
 
-static void count_tokens(struct node *n, const struct machine_done *d)
-{
-    token_counts_apply_changes(&n->state.secrets->tokens, d->own, d->n_own);
-}
-
-static void dropped(struct node *n)
-{
-    token_counts_reset(&n->state.secrets->tokens);
-}
-
-/* A command that is applied in steps reports its changes when it is complete. */
-static bool step(struct node *n)
-{
-    enum { TOKENS_PER_STEP = 1000 };
-    return !machine_at_work(&n->machine) &&
-           token_counts_scan_page(&n->state.secrets->tokens, n->machine.kv, TOKENS_PER_STEP,
-                                  &n->turn);
-}
-
 const struct part secrets_part = { .name = "secrets",
                                    .open = open,
                                    .end = end,
-                                   .changed = count_tokens,
-                                   .dropped = dropped,
-                                   .step = step,
                                    .turn = on_iteration,
                                    .sweep = on_tick,
                                    .measure = measure,
-                                   .health = health,
-                                   .serves = "vault",
-                                   .listens = offsetof(struct params, vault_listen),
-                                   .problem = vault_problem,
-                                   .request = vault_handle_request };
+                                   .health = health };

@@ -11,7 +11,11 @@
 #include "io/process/process.h"
 #include "node/consul/consul.h"
 #include "node/registry/registry.h"
+#include "node/dns/dns.h"
 #include "node/eureka/eureka.h"
+#include "node/health/health.h"
+#include "node/resolver/resolver.h"
+#include "node/vault/vault.h"
 #include "node/config/config.h"
 #include "node/routing/routing.h"
 #include "node/host/host.h"
@@ -84,10 +88,13 @@ static const struct part *const parts[] = {
     &large_part,
     &timeline_part,
     &figures_part,
-    &discovery_part,
+    &resolver_part,
+    &registry_part,
     &partition_part,
+    &health_part,
     &identity_part,
     &secrets_part,
+    &vault_part,
     &region_part,
     &providers_part,
     &sinks_part,

@@ -7,9 +7,6 @@
 #include "base/number.h"
 #include "node/vault/vault_int.h"
 
-/* Key that holds the fingerprint of an imported secret. */
-#define IMPORTED VAULT_RECORDS "data/%s/imported/%s"
-
 enum { IMPORT_SECRETS_MAX = (TXN_MAX - 2) / 2 };
 
 struct imported_secret {
@@ -17,13 +14,6 @@ struct imported_secret {
     struct secret secret;
     struct span data[SECRET_VERSIONS_MAX]; /* plaintext of each version */
 };
-
-bool vault_was_imported(struct node *n, const struct secret_ask *a)
-{
-    const char *mark = vault_format(&n->turn, IMPORTED, arena_text(&n->turn, a->name_space),
-                                    arena_text(&n->turn, a->path));
-    return secrets_store_get(n, span_text(mark)) != NULL;
-}
 
 static bool read_time(json_t *object, const char *name, int64_t *ms)
 {
@@ -135,7 +125,8 @@ static const char *import_one(struct vault_work *w, const struct vault_mount *m,
     struct imported_secret im = { .ask = { .name_space = span_text(m->store),
                                            .path = span_text(path) } };
     const char *key = VAULT_TEXT(w, SECRET_ROOT "%s/%s", m->store, path);
-    const char *mark = VAULT_TEXT(w, IMPORTED, m->store, path), *why = read_secret(w, given, &im);
+    const char *mark = VAULT_TEXT(w, SECRETS_IMPORT_MARK, m->store, path),
+               *why = read_secret(w, given, &im);
     const struct kv_version *stored = vault_store_get(w, key), *marked = vault_store_get(w, mark);
     struct secret here;
     size_t bytes = 0;

@@ -1,5 +1,4 @@
-/* The Vault API's per-node state and its worker threads. */
-#include "io/fetch/fetch.h"
+/* The worker threads of the Vault API. */
 #include "node/vault/vault_int.h"
 
 struct vault_job {
@@ -13,38 +12,14 @@ struct vault_job {
     struct buf out;
 };
 
-struct vault_state *vault_state(struct node *n)
+void vault_stop_jobs(struct vault_state *s)
 {
-    struct vault_state *s = n->state.secrets->vault;
-    if (s)
-        return s;
-    s = n->state.secrets->vault = mem_zero(&n->alloc, sizeof(*s));
-    s->records = json_object();
-    s->policies = json_object();
-    s->allowances = json_object();
-    s->key_sets = json_object();
-    fetch_prepare(); /* does nothing if another subsystem has already called it */
-    buf_open(&s->swept, &n->alloc);
-    return s;
-}
-
-void vault_close(struct node *n)
-{
-    struct vault_state *s = n->state.secrets->vault;
-    if (!s)
-        return;
     atomic_store(&s->stop, true);
     for (size_t lane = 0; lane < VAULT_LANES; lane++)
         for (size_t i = 0; i < VAULT_LANE_THREADS && s->threads[lane][i].worker; i++) {
             thread_drain(s->threads[lane][i].worker);
             thread_close(s->threads[lane][i].worker);
         }
-    json_decref(s->records);
-    json_decref(s->policies);
-    json_decref(s->allowances);
-    json_decref(s->key_sets);
-    buf_close(&s->swept);
-    mem_free(&n->alloc, s, sizeof(*s));
 }
 
 static void run_job(struct job *job)

@@ -1,4 +1,4 @@
-/* vault_jwt: code shared by the JWT and Kubernetes auth methods. */
+/* jwt: code shared by the JWT and Kubernetes auth methods. */
 #pragma once
 #include "io/fetch/fetch.h"
 #include "node/vault/vault_int.h"

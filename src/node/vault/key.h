@@ -1,4 +1,4 @@
-/* vault_key: the keys of the transit engine.
+/* key: the keys of the transit engine.
  *
  * A transit key is a key ring (seal.c) with settings. Each version's ring key encrypts that
  * version's key material. Versions created before cluster version 8 have no material: their ring

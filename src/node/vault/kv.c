@@ -1,14 +1,6 @@
-/* The KV secrets engine, versions 1 and 2. It translates requests for secret.c, which executes
- * them. */
+/* The KV secrets engine, versions 1 and 2. It translates requests for node/secrets, which
+ * executes them. */
 #include "node/vault/vault_int.h"
-
-bool vault_forward_to_secrets(struct vault_work *w, struct secret_ask *ask)
-{
-    w->rest.secret = ask;
-    rest_secret_request(ask, w->arena, &w->rest.request);
-    w->delegated = true;
-    return false;
-}
 
 bool vault_on_kv(struct vault_work *w)
 {
@@ -63,7 +55,7 @@ static bool respond_result(struct vault_work *w)
     return true;
 }
 
-void vault_secret_on_result(struct call *call, struct secret_answer *a)
+static void on_result(struct call *call, struct secret_answer *a)
 {
     call->vault->state = a;
     vault_run_handler(call->vault, respond_result);
@@ -81,7 +73,7 @@ static bool respond_missing(struct vault_work *w)
     return w->request.method != VAULT_GET || vault_fail_not_found(w);
 }
 
-void vault_secret_on_error(struct call *call, enum err e, const char *detail)
+static void on_error(struct call *call, enum err e, const char *detail)
 {
     if (e == ERR_SECRET_VERSION && !call->rest->secret->has_check)
         detail = "check-and-set parameter required for this call";
@@ -89,4 +81,14 @@ void vault_secret_on_error(struct call *call, enum err e, const char *detail)
         vault_run_handler(call->vault, respond_missing);
     else
         call_refuse_http(call, e, detail);
+}
+
+bool vault_forward_to_secrets(struct vault_work *w, struct secret_ask *ask)
+{
+    static const struct secrets_responder responder = { on_result, on_error };
+    w->call->secret_responder = &responder;
+    w->rest.secret = ask;
+    rest_secret_request(ask, w->arena, &w->rest.request);
+    w->delegated = true;
+    return false;
 }

@@ -138,7 +138,7 @@ static bool has_room_for(struct vault_work *w, const struct bearer_token *t)
 {
     int64_t places = BEARER_TOKENS_MAX - vault_count_keys(w, BEARER_TOKENS);
     if (places > 0 && (vault_is_root(w, &w->caller.token) ||
-                       token_counts_owner_has_quota(&w->node->state.secrets->tokens, t, places)))
+                       token_counts_owner_has_quota(&w->node->state.vault->tokens, t, places)))
         return true;
     w->node->metrics.vault_tokens_full++;
     return VAULT_FAIL(w, 503, "%s: revoke some",

@@ -216,7 +216,7 @@ static void commit(struct vault_work *w, const struct txn *t)
 
 static void write_answer(struct vault_work *w)
 {
-    struct prng *prng = &w->node->state.secrets->prng;
+    struct prng *prng = &w->node->state.vault->prng;
     uint64_t id[2] = { prng_next(prng), prng_next(prng) };
     w->out.request_id =
         w->out.wrap_info ? "" : vault_make_uuid(w, vault_encode_hex(w, span_of(id, sizeof(id))));

@@ -12,7 +12,18 @@
 #include "api/vault/vault.h"
 #include "core/policy/policy.h"
 #include "io/crypto/crypto.h"
-#include "node/secrets/secret_int.h"
+#include <stdatomic.h>
+#include "api/rest/rest.h"
+#include "base/check.h"
+#include "core/txn/txn.h"
+#include "node/call/pipeline.h"
+#include "node/config/config.h"
+#include "node/host/host.h"
+#include "node/params/slog.h"
+#include "node/replica/replica.h"
+#include "node/secrets/secrets.h"
+#include "node/vault/token_counts.h"
+#include "node/vault/vault.h"
 
 enum {
     /* Cluster version that enables mounts, policies and the extended formats of tokens, roles and
@@ -35,6 +46,9 @@ enum vault_lane { VAULT_LANE_CRYPTO, VAULT_LANE_SLOW, VAULT_LANE_NETWORK, VAULT_
 enum { VAULT_LANE_THREADS = 4 };
 
 struct vault_state {
+    struct token_counts tokens;
+    struct prng prng; /* jitter for retries */
+    /* The remaining fields are set up by the first call of vault_state. */
     json_t *records, *policies; /* parse caches, keyed by source text */
     size_t cached_bytes;
     json_t *allowances; /* encryptions that this member has reserved, per transit key */
@@ -128,6 +142,8 @@ struct vault_work {
 
 /* ---- vault.c: passes ---- */
 
+/* Handles a complete request that arrived on a Vault listener. */
+void vault_handle_request(struct call *call, const struct http_request *r);
 /* Fails the request with this HTTP status and message. Has no effect if the request has already
  * failed or is waiting. */
 void vault_fail(struct vault_work *w, int status, const char *text);
@@ -148,17 +164,20 @@ bool vault_ensure_root_key(
     struct vault_work *w); /* creates the root key if needed; fails if sealed */
 void vault_run_handler(struct vault_work *w, bool (*handler)(struct vault_work *w));
 
-/* ---- vault_job.c ---- */
+/* ---- job.c ---- */
 
 /* Calls `run` on a worker thread; `arguments` must live in the call's arena. The request's handler
  * then runs again, with the job's output in w->job_result. */
 bool vault_job(struct vault_work *w, enum vault_lane lane,
                void (*run)(void *arguments, struct buf *out), void *arguments);
-bool vault_yield(struct vault_work *w); /* lets other requests run, then reruns the handler */
-struct vault_state *vault_state(struct node *n);
-void vault_close(struct node *n);
+bool vault_yield(struct vault_work *w);      /* lets other requests run, then reruns the handler */
+void vault_stop_jobs(struct vault_state *s); /* waits for the running jobs */
 
-/* ---- vault_store.c: stored records and string helpers ---- */
+/* ---- subsystem.c ---- */
+
+struct vault_state *vault_state(struct node *n);
+
+/* ---- store.c: stored records and string helpers ---- */
 
 int64_t vault_now_ms(const struct vault_work *w);
 /* True if the cluster version is at least VAULT_LEVEL. */
@@ -204,7 +223,7 @@ const char *vault_format_time(struct vault_work *w, int64_t ms);
 struct span vault_join_commas(struct vault_work *w, json_t *list); /* comma-separated */
 json_t *vault_split_commas(struct vault_work *w, struct span list);
 
-/* ---- vault_mount.c ---- */
+/* ---- mount.c ---- */
 
 /* Finds the mount that contains path and returns the rest of the path. */
 const char *vault_mount_find(struct vault_work *w, const char *path, struct vault_mount *out);
@@ -216,7 +235,7 @@ const char *vault_mount_accessor(struct vault_work *w, const struct vault_mount 
 /* Returns the store prefix of the mount's secrets, transit keys or roles. */
 const char *vault_mount_prefix(struct vault_work *w, const struct vault_mount *m);
 
-/* ---- vault_access.c: authentication, and authorization by policies and roles ---- */
+/* ---- access.c: authentication, and authorization by policies and roles ---- */
 
 bool vault_authenticate(struct vault_work *w); /* authenticates the caller; counts one token use */
 bool vault_authorize(struct vault_work *w, json_t *given);
@@ -236,14 +255,14 @@ bool vault_mount_is_visible(struct vault_work *w, const struct vault_mount *m);
 const char *vault_client_address(struct vault_work *w); /* the caller's IP address */
 const char *vault_entity_id(struct vault_work *w, const struct bearer_token *t);
 
-/* ---- vault_policy.c ---- */
+/* ---- policy.c ---- */
 
 json_t *vault_policy(struct vault_work *w, const char *name);     /* the rules; NULL if not found */
 size_t vault_policy_size(struct vault_work *w, const char *name); /* bytes of policy text */
 /* True if this name, in a token's list of policies, refers to the role of the same name. */
 bool vault_name_means_role(struct vault_work *w, const char *name);
 
-/* ---- vault_token.c, vault_grant.c ---- */
+/* ---- token.c, grant.c ---- */
 
 /* Returns false, without failing the request, if the token does not exist or has expired. */
 bool vault_token_find(struct vault_work *w, struct span text, struct vault_token_ref *out);
@@ -277,11 +296,6 @@ bool vault_check_role(struct vault_work *w, json_t *role); /* validates the VAUL
 
 bool vault_wrap_response(struct vault_work *w); /* replaces w->answer with a wrapping token */
 void vault_expire_secret_ids(struct node *n);
-/* True if the secret that `a` names was imported from another Vault. */
-bool vault_was_imported(struct node *n, const struct secret_ask *a);
-/* Passes the request to secret.c, which completes it through vault_secret_on_result or
- * vault_secret_on_error. */
+/* Passes the request to node/secrets, which executes it. */
 bool vault_forward_to_secrets(struct vault_work *w, struct secret_ask *ask);
-void vault_secret_on_result(struct call *call, struct secret_answer *a);
-void vault_secret_on_error(struct call *call, enum err e, const char *detail);
 bool vault_write_seal_status(struct vault_work *w, const struct secret_answer *a);

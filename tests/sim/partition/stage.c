@@ -93,7 +93,7 @@ static void until_all(bool (*holds)(struct node *n), const char *what)
 
 static bool is_led(struct node *n)
 {
-    return replica_leader_id(n) && partition_allows_provisional(n) && discovery_catalog(n);
+    return replica_leader_id(n) && partition_allows_provisional(n) && registry_catalog(n);
 }
 
 static bool is_settled(struct node *n)
@@ -213,18 +213,18 @@ int port_at(int m, int instance)
     char id = (char)('0' + instance);
     struct catalog_key_parts at = { SPAN("default"), SPAN("web"), span_text(home->address),
                                     span_of(&id, 1) };
-    const struct catalog_instance *i = catalog_find_by_key(discovery_catalog(member(m)->node), &at);
+    const struct catalog_instance *i = catalog_find_by_key(registry_catalog(member(m)->node), &at);
     return !i || i->hidden ? ABSENT : catalog_instance_status(i) > CATALOG_WARNING ? OUT : i->port;
 }
 
 size_t pending_at(int m)
 {
-    return provisional_stats(member(m)->node->state.discovery->partition->entries)->entries;
+    return provisional_stats(member(m)->node->state.registry->partition->entries)->entries;
 }
 
 uint64_t index_at(int m)
 {
-    const struct catalog *c = discovery_catalog(member(m)->node);
+    const struct catalog *c = registry_catalog(member(m)->node);
     uint64_t own = catalog_uncommitted_query_index(c, SPAN("default"), SPAN("web"));
     return own ? own : (uint64_t)catalog_service_revision(c, SPAN("default"), SPAN("web")) << 8;
 }

@@ -1,0 +1,85 @@
+/* The health subsystem: drives TTL expiry, active checks and the registry's housekeeping. */
+#include "node/health/health_int.h"
+#include "base/check.h"
+
+struct catalog_scope health_scope_of(struct node *n, const struct catalog_agent *a)
+{
+    return (struct catalog_scope){ .catalog = n->state.health->catalog,
+                                   .kv = n->machine.kv,
+                                   .ns = catalog_agent_namespace(a),
+                                   .agent = a->text,
+                                   .now_ms = loop_wall_ms(n->loop),
+                                   .arena = &n->turn };
+}
+
+void health_wake_loop(void *context)
+{
+    (void)context;
+}
+
+/* Housekeeping removes critical instances, so it waits until the leader knows all heartbeats. */
+static bool may_keep_house(const struct node *n)
+{
+    return n->state.health->heartbeats.phase == HEARTBEAT_EXPIRING;
+}
+
+static void tick(struct node *n)
+{
+    heartbeat_poll_members(n);
+    if (may_keep_house(n))
+        registry_run_housekeeping(n);
+}
+
+static bool turn(struct node *n)
+{
+    if (!registry_catalog(n))
+        return false;
+    bool more = heartbeat_expire_overdue(n);
+    more = probers_run_due_checks(n) || more;
+    if (may_keep_house(n))
+        registry_write_list_hashes(n);
+    return more;
+}
+
+static bool on_frame(struct node *n, uint64_t from, const struct peer_frame *f)
+{
+    return heartbeat_on_peer_frame(n, from, f) || probers_on_peer_frame(n, from, f);
+}
+
+static bool open(struct node *n)
+{
+    struct health_checks *d = n->state.health = mem_zero(&n->alloc, sizeof(*d));
+    char why[NETWORKS_WHY_MAX];
+    d->catalog = registry_mutable_catalog(n);
+    heartbeat_open(n);
+    probers_open(n);
+    if (networks_parse_list(n->params.probe_allow, &d->probed, why))
+        return true;
+    slog(SLOG_ERROR, "probe-allow", "error=%s", slog_quote(why));
+    return false;
+}
+
+static bool begin(struct node *n)
+{
+    heartbeat_reset_history(n);
+    return true;
+}
+
+static void close(struct node *n)
+{
+    struct health_checks *d = n->state.health;
+    CHECK(!d->probes && !d->n_probes);
+    heartbeat_close(n);
+    probers_close(n);
+    mem_free(&n->alloc, d, sizeof(*d));
+}
+
+const struct part health_part = { .name = "health",
+                                  .open = open,
+                                  .begin = begin,
+                                  .end = probe_end_all,
+                                  .close = close,
+                                  .installed = heartbeat_reset_history,
+                                  .turn = turn,
+                                  .sweep = tick,
+                                  .frame = on_frame };

@@ -1,0 +1,102 @@
+/* health_int: declarations shared by the files of node/health. */
+#pragma once
+#include "node/call/call.h"
+#include "node/health/health.h"
+#include "node/host/host.h"
+#include "node/params/slog.h"
+#include "node/registry/registry.h"
+#include "node/replica/replica.h"
+
+/* ---- ttl.c ---- */
+
+struct heartbeat_member {
+    uint64_t id;
+    int64_t seen_ms; /* when the member was last seen connected */
+    /* Raft term in which the leader last asked this member for its heartbeat ages. */
+    uint64_t asked;
+    bool answered;
+};
+
+enum heartbeat_phase { HEARTBEAT_IDLE, HEARTBEAT_COLLECTING, HEARTBEAT_EXPIRING };
+
+struct heartbeats {
+    int64_t began_ms; /* no heartbeat from before this time is remembered */
+    struct heartbeat_member members[RAFT_MEMBERS_MAX];
+    /* A new leader's pending request for the time since each heartbeat that this member has
+     * received. */
+    uint64_t asker, question; /* the leader's ID (0 if none asked), and the request ID */
+    /* Catalog cursor: the heartbeat ages of the instances before it have been sent. */
+    struct buf told;
+    /* State while this member leads. */
+    enum heartbeat_phase phase;
+    uint64_t term;
+    int64_t since_ms;     /* when the leader began to collect heartbeat ages */
+    int64_t known_ms;     /* some member remembers every heartbeat since this time */
+    int64_t ports_due_ms; /* without a quorum: when overdue instances are next probed */
+    struct loop_timer timer;
+};
+
+void heartbeat_open(struct node *n);
+void heartbeat_close(struct node *n);
+void heartbeat_reset_history(struct node *n); /* called when the catalog is rebuilt */
+bool heartbeat_expire_overdue(struct node *n);
+void heartbeat_poll_members(struct node *n);
+bool heartbeat_on_peer_frame(struct node *n, uint64_t from, const struct peer_frame *f);
+/* Handles the result of probing the port of an instance whose TTL has expired. */
+void heartbeat_on_port_probe(struct node *n, const struct catalog_report *f);
+
+/* ---- probe.c: running one health check on this member ---- */
+
+enum { PROBES_MAX = 1000 }; /* concurrent probes */
+
+struct probe;
+struct tls_context;
+/* Starts the check at index `at` of an instance. With port_only, only tests whether the instance's
+ * port accepts connections. probers_on_result receives the outcome, possibly before this returns.
+ * Must not be called while PROBES_MAX probes are running. Returns false, with no outcome, while the
+ * first DNS lookup of the target's host name is running; port_only needs no lookup. */
+bool probe_begin(struct node *n, const struct catalog_instance *i, size_t at, bool port_only);
+void probe_end_all(struct node *n);
+void probe_close_tls(struct node *n);
+
+/* ---- probers.c: assigning checks to members, and recording the results ---- */
+
+struct contact { /* the leader's view of another member */
+    uint64_t id;
+    int64_t since_ms; /* start of unbroken contact; 0 if the member is silent */
+};
+
+struct probers {
+    struct loop_timer timer;
+    struct buf found; /* results of this iteration, to send to the leader */
+    /* Revision of the last assignment of checks to members that this member has fully processed. */
+    int64_t taken;
+    struct buf taken_to; /* Catalog cursor for processing a new assignment of checks to members. */
+    int64_t looked_ms;   /* when the leader last checked which members are alive */
+    struct contact contacts[RAFT_MEMBERS_MAX];
+};
+
+void probers_open(struct node *n);
+void probers_close(struct node *n);
+bool probers_run_due_checks(struct node *n);
+bool probers_on_peer_frame(struct node *n, uint64_t from, const struct peer_frame *f);
+void probers_on_result(struct node *n, struct catalog_report *f);
+
+/* ---- the subsystem's state ---- */
+
+struct health_checks {
+    struct catalog *catalog; /* the registry's; it holds the timers of all checks */
+    struct heartbeats heartbeats;
+    struct probers probers;
+    struct probe *probes; /* list of running probes */
+    size_t n_probes;
+    struct catalog_guard *guard;
+    /* Indexed by [any_protocol][skip_verify]; each is NULL until first needed. */
+    struct tls_context *probe_tls[2][2];
+    struct networks probed; /* networks that health checks may contact (--probe-allow) */
+};
+
+/* Returns the scope for a write to the instance's record, valid for this loop iteration. */
+struct catalog_scope health_scope_of(struct node *n, const struct catalog_agent *a);
+/* A timer callback that does nothing, for work that runs at the end of each loop iteration. */
+void health_wake_loop(void *context);

@@ -1,0 +1,52 @@
+/* The clock of TTL checks, and the heartbeats that this member receives from clients. Heartbeats
+ * are not in the log, so each member forwards them to all others; node/health expires checks. */
+#include "node/registry/registry_int.h"
+
+enum {
+    STALL_MS = 1000,           /* a longer gap between iterations means a process stall */
+    HEARTBEAT_BYTES = 1 << 20, /* frame size at which heartbeats are flushed early */
+};
+
+int64_t registry_clock_ms(const struct node *n)
+{
+    return n->state.registry->clock_ms;
+}
+
+void registry_advance_clock(struct node *n)
+{
+    struct registry *d = n->state.registry;
+    int64_t now = loop_now_ms(n->loop), step = now - d->clock_read_ms;
+    d->clock_read_ms = now;
+    if (step > 0 && step <= STALL_MS)
+        d->clock_ms += step;
+    catalog_set_clock(d->catalog, d->clock_ms);
+}
+
+bool heartbeat_flush(struct node *n)
+{
+    struct buf *pending = &n->state.registry->heartbeats;
+    if (!pending->len)
+        return false;
+    struct peer_frame f = { .type = PEER_HEARTBEATS };
+    f.heartbeats.heartbeats = buf_all(pending);
+    for (size_t i = 0; i < replica_cluster(n)->n; i++) {
+        uint64_t id = replica_cluster(n)->members[i].id;
+        if (id != n->header.member_id && peers_protocol_version(n, id) >= peer_since(f.type))
+            peers_send(n, id, &f);
+    }
+    buf_shrink(pending, HEARTBEAT_BYTES);
+    return true;
+}
+
+void heartbeat_record_from_client(struct node *n, const struct catalog_instance *i, size_t at)
+{
+    struct registry *d = n->state.registry;
+    n->metrics.heartbeats++;
+    catalog_on_heartbeat(d->catalog, i, at, 0, REGISTRY_VIA_SELF);
+    registry_on_heartbeat(n, i);
+    if (replica_cluster(n)->alone)
+        return;
+    catalog_heartbeat_write(i, at, 0, &d->heartbeats);
+    if (d->heartbeats.len >= HEARTBEAT_BYTES)
+        heartbeat_flush(n);
+}

@@ -1,0 +1,28 @@
+/* The subsystem that owns the node's resolver. */
+#include "node/host/host.h"
+#include "node/resolver/resolver.h"
+
+struct resolver *resolver_of(const struct node *n)
+{
+    return n->state.resolver;
+}
+
+static bool open(struct node *n)
+{
+    n->state.resolver = resolver_open(&n->alloc, n->loop, tcp_resolve);
+    return true;
+}
+
+static void close(struct node *n)
+{
+    resolver_close(n->state.resolver);
+}
+
+static void tick(struct node *n)
+{
+    resolver_tick(n->state.resolver, loop_now_ms(n->loop));
+}
+
+const struct part resolver_part = {
+    .name = "resolver", .open = open, .close = close, .sweep = tick
+};

@@ -1,0 +1,80 @@
+/* The Vault subsystem: its state, the token counts and periodic cleanup. */
+#include <stddef.h>
+#include "io/fetch/fetch.h"
+#include "node/vault/vault_int.h"
+
+enum { TOKENS_PER_STEP = 1000 };
+
+struct vault_state *vault_state(struct node *n)
+{
+    struct vault_state *s = n->state.vault;
+    if (s->records)
+        return s;
+    s->records = json_object();
+    s->policies = json_object();
+    s->allowances = json_object();
+    s->key_sets = json_object();
+    fetch_prepare(); /* does nothing if another subsystem has already called it */
+    return s;
+}
+
+static bool open(struct node *n)
+{
+    struct vault_state *s = n->state.vault = mem_zero(&n->alloc, sizeof(*s));
+    s->prng.state = loop_random();
+    token_counts_open(&s->tokens, &n->alloc, loop_random());
+    buf_open(&s->swept, &n->alloc);
+    return true;
+}
+
+static void end(struct node *n)
+{
+    struct vault_state *s = n->state.vault;
+    if (!s)
+        return;
+    vault_stop_jobs(s);
+    json_decref(s->records);
+    json_decref(s->policies);
+    json_decref(s->allowances);
+    json_decref(s->key_sets);
+    buf_close(&s->swept);
+    token_counts_close(&s->tokens);
+    mem_free(&n->alloc, s, sizeof(*s));
+    n->state.vault = NULL;
+}
+
+static void changed(struct node *n, const struct machine_done *d)
+{
+    token_counts_apply_changes(&n->state.vault->tokens, d->own, d->n_own);
+}
+
+static void dropped(struct node *n)
+{
+    token_counts_reset(&n->state.vault->tokens);
+}
+
+/* A command that is applied in steps reports its changes when it is complete. */
+static bool step(struct node *n)
+{
+    return !machine_at_work(&n->machine) &&
+           token_counts_scan_page(&n->state.vault->tokens, n->machine.kv, TOKENS_PER_STEP,
+                                  &n->turn);
+}
+
+static void tick(struct node *n)
+{
+    token_counts_tick(&n->state.vault->tokens, n->machine.kv, BEARER_TOKENS_MAX, &n->turn);
+    vault_expire_secret_ids(n);
+}
+
+const struct part vault_part = { .name = "vault",
+                                 .open = open,
+                                 .end = end,
+                                 .changed = changed,
+                                 .dropped = dropped,
+                                 .step = step,
+                                 .sweep = tick,
+                                 .serves = "vault",
+                                 .listens = offsetof(struct params, vault_listen),
+                                 .problem = vault_problem,
+                                 .request = vault_handle_request };
