@@ -27,19 +27,7 @@ struct given_service {
 static bool read_meta(struct reading *r, const struct jdoc *v, void *into)
 {
     struct given_service *s = into;
-    struct catalog_pair *pairs = NULL;
-    if (v->type != JDOC_OBJECT)
-        return consul_type_error(r, v, "Meta", "map[string]string");
-    if (v->n)
-        pairs = ARENA_ARRAY(r->arena, struct catalog_pair, v->n);
-    for (uint32_t i = 0; i < v->n; i++) {
-        if (v->items[i].type != JDOC_STRING)
-            return consul_type_error(r, &v->items[i], "Meta", "string");
-        pairs[i] = (struct catalog_pair){ v->items[i].name, v->items[i].text };
-    }
-    s->meta = pairs;
-    s->n_meta = v->n;
-    return true;
+    return consul_decode_pairs(r, v, "Meta", &s->meta, &s->n_meta);
 }
 
 static bool check_port(struct reading *r, int64_t port)
@@ -95,14 +83,6 @@ static bool save_check(struct reading *r, const struct jdoc *v, void *into)
     return true;
 }
 
-static bool save_checks(struct reading *r, const struct jdoc *v, void *into)
-{
-    if (v->type != JDOC_ARRAY)
-        return consul_type_error(r, v, "Checks", "array");
-    ((struct given_service *)into)->checks = v;
-    return true;
-}
-
 #define SERVICE_AT(field) offsetof(struct given_service, field)
 
 /* {"SidecarService": {}} requests a sidecar even though it is empty. */
@@ -134,7 +114,7 @@ static const struct member service_members[] = {
     { "EnableTagOverride", SHAPE_BOOLEAN, SERVICE_AT(tag_override), NULL },
     { "Kind", SHAPE_TEXT, SERVICE_AT(kind), NULL },
     { "Check", SHAPE_CUSTOM, 0, save_check },
-    { "Checks", SHAPE_CUSTOM, 0, save_checks },
+    { "Checks", SHAPE_ARRAY, SERVICE_AT(checks), NULL },
     { "Token", SHAPE_IGNORED, 0, NULL },
     { "Connect", SHAPE_CUSTOM, 0, reject_connect },
     { "Proxy", SHAPE_EMPTY, 0, NULL },
@@ -188,12 +168,12 @@ static bool check_meta(struct reading *r, const struct given_service *s)
 
 static bool check_weights(struct reading *r, const struct given_service *s)
 {
-    const char *why = s->passing < 1   ? "Passing must be greater than 0"
-                      : s->warning < 0 ? "Warning must be greater or equal than 0"
-                      : s->passing > 65535 || s->warning > 65535
-                          ? "DNS Weight must be between 0 and 65535"
-                          : NULL;
-    return !why || refuse(r, 400, "Invalid Weights: %s", why);
+    if (s->passing < 1)
+        return refuse(r, 400, "Invalid Weights: Passing must be greater than 0");
+    if (s->warning < 0)
+        return refuse(r, 400, "Invalid Weights: Warning must be greater or equal than 0");
+    return (s->passing <= 65535 && s->warning <= 65535) ||
+           refuse(r, 400, "Invalid Weights: DNS Weight must be between 0 and 65535");
 }
 
 /* True for each spelling of the wildcard address. */

@@ -33,8 +33,7 @@ bool consul_duration_read(struct span s, int64_t *ns)
     return true;
 }
 
-/* Accepts the same spellings as Go's strconv.ParseBool. */
-static bool read_bool(struct span s, bool *out)
+bool consul_parse_bool(struct span s, bool *out)
 {
     *out = span_is(s, "1") || span_is(s, "t") || span_is(s, "T") || span_is(s, "true") ||
            span_is(s, "True") || span_is(s, "TRUE");
@@ -214,7 +213,7 @@ static bool read_query(struct reading *r)
     if (!r->has_passing)
         return true;
     c->passing = true;
-    return !r->passing.len || read_bool(r->passing, &c->passing) ||
+    return !r->passing.len || consul_parse_bool(r->passing, &c->passing) ||
            refuse(r, 400, "Invalid value for ?passing");
 }
 
@@ -240,7 +239,7 @@ static bool read_maintenance(struct reading *r)
         return refuse(r, 400, "Missing service ID");
     if (!r->has_enable || !r->enable.len)
         return refuse(r, 400, "Missing value for enable");
-    return read_bool(r->enable, &c->enable) ||
+    return consul_parse_bool(r->enable, &c->enable) ||
            refuse(r, 400, "Invalid value for enable: \"%.*s\"", SPAN_ARG(r->enable));
 }
 

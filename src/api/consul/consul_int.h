@@ -26,6 +26,8 @@ struct reading {
 
 __attribute__((format(printf, 3, 4))) bool refuse(struct reading *r, int status, const char *format,
                                                   ...);
+/* Accepts the same spellings as Go's strconv.ParseBool. */
+bool consul_parse_bool(struct span s, bool *out) MUST_CHECK;
 /* Parses an unsigned decimal integer. */
 bool read_whole(struct span s, uint64_t *out) MUST_CHECK;
 

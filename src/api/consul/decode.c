@@ -62,6 +62,22 @@ static bool read_texts(struct reading *r, const struct jdoc *v, const char *name
     return true;
 }
 
+bool consul_decode_pairs(struct reading *r, const struct jdoc *v, const char *name,
+                         const struct catalog_pair **out, size_t *n)
+{
+    if (v->type != JDOC_OBJECT)
+        return consul_type_error(r, v, name, "map[string]string");
+    struct catalog_pair *pairs = ARENA_ARRAY(r->arena, struct catalog_pair, v->n + 1);
+    for (uint32_t i = 0; i < v->n; i++) {
+        if (v->items[i].type != JDOC_STRING)
+            return consul_type_error(r, &v->items[i], name, "string");
+        pairs[i] = (struct catalog_pair){ v->items[i].name, v->items[i].text };
+    }
+    *out = pairs;
+    *n = v->n;
+    return true;
+}
+
 bool is_empty(const struct jdoc *v)
 {
     if (v->type == JDOC_BOOL)
@@ -98,6 +114,15 @@ static bool read_field(struct reading *r, const struct member *m, const struct j
         return read_texts(r, v, m->name, at);
     case SHAPE_DURATION:
         return read_duration(r, v, m->name, at);
+    case SHAPE_UINT64:
+        return (v->type == JDOC_NUMBER && read_whole(v->text, at)) ||
+               consul_type_error(r, v, m->name, "uint64");
+    case SHAPE_ARRAY:
+    case SHAPE_JSON:
+        if (m->shape == SHAPE_ARRAY && v->type != JDOC_ARRAY)
+            return consul_type_error(r, v, m->name, "array");
+        *(const struct jdoc **)at = v;
+        return true;
     case SHAPE_TARGET:
         if (!is_empty(v))
             *(const char **)at = m->name;

@@ -17,6 +17,9 @@ enum shape {
     SHAPE_BOOLEAN,
     SHAPE_TEXTS,
     SHAPE_DURATION, /* stored as milliseconds */
+    SHAPE_UINT64,
+    SHAPE_JSON,  /* any value, stored as a pointer into the document */
+    SHAPE_ARRAY, /* an array, stored in the same way */
     /* A kind of check that is not supported; if the field is set, its name is stored for the error
      * message. */
     SHAPE_TARGET,
@@ -38,6 +41,9 @@ bool consul_decode_object(struct reading *r, const struct jdoc *v, const char *n
                           const struct member *members, void *into) MUST_CHECK;
 /* Reads a signed integer. */
 bool take_whole(struct reading *r, const struct jdoc *v, const char *name, int64_t *out) MUST_CHECK;
+/* Reads an object whose values are strings. */
+bool consul_decode_pairs(struct reading *r, const struct jdoc *v, const char *name,
+                         const struct catalog_pair **out, size_t *n) MUST_CHECK;
 bool consul_type_error(struct reading *r, const struct jdoc *v, const char *name, const char *type);
 /* True for null, false, 0, "" and "default", and for arrays and objects that hold only such
  * values. */

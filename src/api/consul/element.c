@@ -264,8 +264,7 @@ void element_write_weights(struct telling *t, const char *name, const struct cat
 void element_write_service_fields(struct telling *t, const struct shown *s, bool registered)
 {
     const struct catalog_record *r = &s->record;
-    if (r->kind.len)
-        jsonw_put_text(&t->w, "Kind", r->kind);
+    jsonw_put_text_if_set(&t->w, "Kind", r->kind);
     jsonw_put_text(&t->w, "ID", s->id);
     jsonw_put_text(&t->w, "Service", r->name);
     jsonw_put_texts(&t->w, "Tags", r->tags, r->n_tags);

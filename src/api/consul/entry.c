@@ -21,33 +21,17 @@ struct external_check {
 
 /* ---- the node ---- */
 
-static bool read_pairs(struct reading *r, const struct jdoc *v, const char *name,
-                       const struct catalog_pair **out, size_t *n)
-{
-    if (v->type != JDOC_OBJECT)
-        return consul_type_error(r, v, name, "map[string]string");
-    struct catalog_pair *pairs = ARENA_ARRAY(r->arena, struct catalog_pair, v->n + 1);
-    for (uint32_t i = 0; i < v->n; i++) {
-        if (v->items[i].type != JDOC_STRING)
-            return consul_type_error(r, &v->items[i], name, "string");
-        pairs[i] = (struct catalog_pair){ v->items[i].name, v->items[i].text };
-    }
-    *out = pairs;
-    *n = v->n;
-    return true;
-}
-
 static bool read_node_meta(struct reading *r, const struct jdoc *v, void *into)
 {
     struct catalog_record *facts = &((struct given_entry *)into)->facts;
-    return read_pairs(r, v, "NodeMeta", &facts->meta, &facts->n_meta);
+    return consul_decode_pairs(r, v, "NodeMeta", &facts->meta, &facts->n_meta);
 }
 
 static bool read_tagged_addresses(struct reading *r, const struct jdoc *v, void *into)
 {
     struct catalog_record *facts = &((struct given_entry *)into)->facts;
     const struct catalog_pair *pairs;
-    if (!read_pairs(r, v, "TaggedAddresses", &pairs, &facts->n_tagged))
+    if (!consul_decode_pairs(r, v, "TaggedAddresses", &pairs, &facts->n_tagged))
         return false;
     struct catalog_tagged *tagged =
         ARENA_ARRAY(r->arena, struct catalog_tagged, facts->n_tagged + 1);
@@ -59,18 +43,7 @@ static bool read_tagged_addresses(struct reading *r, const struct jdoc *v, void 
 
 /* ---- checks ---- */
 
-static bool save_definition(struct reading *r, const struct jdoc *v, void *into)
-{
-    (void)r;
-    ((struct external_check *)into)->definition = v;
-    return true;
-}
-
 #define CHECK_AT(field) offsetof(struct external_check, field)
-#define IGNORED(name)                                                                              \
-    {                                                                                              \
-        name, SHAPE_IGNORED, 0, NULL                                                               \
-    }
 
 static const struct member check_members[] = {
     { "CheckID", SHAPE_TEXT, CHECK_AT(is.id), NULL },
@@ -79,19 +52,19 @@ static const struct member check_members[] = {
     { "Notes", SHAPE_TEXT, CHECK_AT(is.notes), NULL },
     { "Output", SHAPE_TEXT, CHECK_AT(output), NULL },
     { "ServiceID", SHAPE_TEXT, CHECK_AT(is.service_id), NULL },
-    { "Definition", SHAPE_CUSTOM, 0, save_definition },
+    { "Definition", SHAPE_JSON, CHECK_AT(definition), NULL },
     { "Namespace", SHAPE_EMPTY, 0, NULL },
     { "Partition", SHAPE_EMPTY, 0, NULL },
     { "PeerName", SHAPE_EMPTY, 0, NULL },
-    IGNORED("Node"),
-    IGNORED("ServiceName"),
-    IGNORED("ServiceTags"),
-    IGNORED("Type"),
-    IGNORED("Interval"),
-    IGNORED("Timeout"),
-    IGNORED("ExposedPort"),
-    IGNORED("CreateIndex"),
-    IGNORED("ModifyIndex"),
+    { "Node", SHAPE_IGNORED, 0, NULL },
+    { "ServiceName", SHAPE_IGNORED, 0, NULL },
+    { "ServiceTags", SHAPE_IGNORED, 0, NULL },
+    { "Type", SHAPE_IGNORED, 0, NULL },
+    { "Interval", SHAPE_IGNORED, 0, NULL },
+    { "Timeout", SHAPE_IGNORED, 0, NULL },
+    { "ExposedPort", SHAPE_IGNORED, 0, NULL },
+    { "CreateIndex", SHAPE_IGNORED, 0, NULL },
+    { "ModifyIndex", SHAPE_IGNORED, 0, NULL },
     { NULL, SHAPE_EMPTY, 0, NULL },
 };
 
@@ -144,28 +117,6 @@ static bool read_checks(struct reading *r, const struct given_entry *g, struct c
 
 /* ---- bodies ---- */
 
-static bool save_service(struct reading *r, const struct jdoc *v, void *into)
-{
-    (void)r;
-    ((struct given_entry *)into)->service = v;
-    return true;
-}
-
-static bool save_check(struct reading *r, const struct jdoc *v, void *into)
-{
-    (void)r;
-    ((struct given_entry *)into)->check = v;
-    return true;
-}
-
-static bool save_checks(struct reading *r, const struct jdoc *v, void *into)
-{
-    if (v->type != JDOC_ARRAY)
-        return consul_type_error(r, v, "Checks", "array");
-    ((struct given_entry *)into)->checks = v;
-    return true;
-}
-
 static bool read_datacenter(struct reading *r, const struct jdoc *v, void *into)
 {
     (void)into;
@@ -186,9 +137,9 @@ static const struct member entry_members[] = {
     { "Datacenter", SHAPE_CUSTOM, 0, read_datacenter },
     { "TaggedAddresses", SHAPE_CUSTOM, 0, read_tagged_addresses },
     { "NodeMeta", SHAPE_CUSTOM, 0, read_node_meta },
-    { "Service", SHAPE_CUSTOM, 0, save_service },
-    { "Check", SHAPE_CUSTOM, 0, save_check },
-    { "Checks", SHAPE_CUSTOM, 0, save_checks },
+    { "Service", SHAPE_JSON, ENTRY_AT(service), NULL },
+    { "Check", SHAPE_JSON, ENTRY_AT(check), NULL },
+    { "Checks", SHAPE_ARRAY, ENTRY_AT(checks), NULL },
     { "SkipNodeUpdate", SHAPE_BOOLEAN, ENTRY_AT(skips_node), NULL },
     { "ServiceID", SHAPE_TEXT, ENTRY_AT(service_id), NULL }, /* for deregister */
     { "CheckID", SHAPE_TEXT, ENTRY_AT(check_id), NULL },     /* for deregister */

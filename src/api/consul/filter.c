@@ -4,6 +4,7 @@
 #include "api/consul/filter.h"
 #include <pcre2.h>
 #include <stdio.h>
+#include "api/consul/consul_int.h"
 #include "base/buf.h"
 #include "base/check.h"
 #include "base/format.h"
@@ -28,7 +29,8 @@ struct filter {
      * there is no such list. */
     size_t through_list;
     struct span value;
-    int64_t number; /* the parsed value for a NUMBER or BOOL field */
+    int64_t number; /* the parsed value for a NUMBER field */
+    bool truth;     /* the parsed value for a BOOL field */
     const pcre2_code *pattern;
     size_t item_steps; /* budget steps charged for trying one item of the regular expression */
     /* How many bytes one item of the regular expression may compare before it fails. */
@@ -508,19 +510,6 @@ static bool read_number(struct span s, int64_t *out)
     return true;
 }
 
-/* Accepts the same spellings as Go's strconv.ParseBool. */
-static bool read_bool(struct span s, int64_t *out)
-{
-    static const char *const words[] = { "0", "f", "F", "false", "False", "FALSE",
-                                         "1", "t", "T", "true",  "True",  "TRUE" };
-    for (size_t i = 0; i < 12; i++)
-        if (span_is(s, words[i])) {
-            *out = i >= 6;
-            return true;
-        }
-    return false;
-}
-
 /* Estimates the cost of trying one item of a regular expression. Backtracking copies a frame for
  * each item. PCRE2 does not report how far a failing item read, but only a counted repetition or a
  * back reference can read far. */
@@ -586,7 +575,7 @@ static bool check_match(struct type_checker *m, struct filter *f)
                                          "Failed to coerce value \"%.*s\" for selector \"%.*s\": "
                                          "strconv.ParseInt: parsing \"%.*s\": invalid syntax",
                                          SPAN_ARG(f->value), SPAN_ARG(path), SPAN_ARG(f->value)));
-    if (type == FILTER_BOOL && !read_bool(f->value, &f->number))
+    if (type == FILTER_BOOL && !consul_parse_bool(f->value, &f->truth))
         return set_error(m, arena_format(m->arena,
                                          "Failed to coerce value \"%.*s\" for selector \"%.*s\": "
                                          "strconv.ParseBool: parsing \"%.*s\": invalid syntax",
@@ -786,7 +775,7 @@ static bool equals(const struct filter *f, const struct jdoc *v)
     if (v->type == JDOC_NUMBER)
         return read_number(v->text, &n) && n == f->number;
     if (v->type == JDOC_BOOL)
-        return v->truth == (f->number != 0);
+        return v->truth == f->truth;
     return v->type == JDOC_STRING && span_equal(v->text, f->value);
 }
 

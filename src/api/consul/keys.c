@@ -74,29 +74,12 @@ struct given_op {
     const struct jdoc *kv;
 };
 
-/* Reads an unsigned 64-bit integer. */
-static bool read_uint64(struct reading *r, const struct jdoc *v, const char *name, uint64_t *out)
-{
-    return (v->type == JDOC_NUMBER && read_whole(v->text, out)) ||
-           consul_type_error(r, v, name, "uint64");
-}
-
-static bool read_flags(struct reading *r, const struct jdoc *v, void *into)
-{
-    return read_uint64(r, v, "Flags", &((struct given_op *)into)->flags);
-}
-
-static bool read_index_field(struct reading *r, const struct jdoc *v, void *into)
-{
-    return read_uint64(r, v, "Index", &((struct given_op *)into)->index);
-}
-
 static const struct member kv_members[] = {
     { "Verb", SHAPE_TEXT, offsetof(struct given_op, verb), NULL },
     { "Key", SHAPE_TEXT, offsetof(struct given_op, key), NULL },
     { "Value", SHAPE_TEXT, offsetof(struct given_op, value), NULL },
-    { "Flags", SHAPE_CUSTOM, 0, read_flags },
-    { "Index", SHAPE_CUSTOM, 0, read_index_field },
+    { "Flags", SHAPE_UINT64, offsetof(struct given_op, flags), NULL },
+    { "Index", SHAPE_UINT64, offsetof(struct given_op, index), NULL },
     { "Session", SHAPE_TEXT, offsetof(struct given_op, session), NULL },
     { "Namespace", SHAPE_EMPTY, 0, NULL },
     { "Partition", SHAPE_EMPTY, 0, NULL },
@@ -244,42 +227,41 @@ void consul_build_kv_response(const struct consul_call *c, const struct coordina
     consul_json_response(arena_take(arena, &b), out);
 }
 
+static void write_results(struct jsonw *w, const struct coordinate_plan *plan, int64_t revision)
+{
+    jsonw_put_array(w, "Results");
+    for (size_t i = 0; i < plan->n_told; i++) {
+        jsonw_object(w);
+        jsonw_name(w, "KV");
+        write_entry(w, &plan->told[i].entry, plan->told[i].with_value,
+                    plan->told[i].absent ? 0 : revision);
+        jsonw_object_end(w);
+    }
+    jsonw_array_end(w);
+}
+
+static void write_errors(struct jsonw *w, const struct coordinate_plan *plan)
+{
+    jsonw_put_array(w, "Errors");
+    for (size_t i = 0; i < plan->n_faults; i++) {
+        jsonw_object(w);
+        jsonw_put_number(w, "OpIndex", (int64_t)plan->faults[i].op);
+        jsonw_put_string(w, "What", plan->faults[i].what);
+        jsonw_object_end(w);
+    }
+    jsonw_array_end(w);
+}
+
 void consul_build_txn_response(const struct coordinate_plan *plan, int64_t revision,
                                struct arena *arena, struct http_answer *out)
 {
-    struct buf b;
-    struct jsonw w;
-    buf_open(&b, arena->alloc);
-    jsonw_open(&w, &b);
-    jsonw_object(&w);
-    jsonw_name(&w, "Results");
-    if (plan->n_faults)
-        jsonw_raw(&w, SPAN("null"));
-    else
-        jsonw_array(&w);
-    for (size_t i = 0; !plan->n_faults && i < plan->n_told; i++) {
-        jsonw_object(&w);
-        jsonw_name(&w, "KV");
-        write_entry(&w, &plan->told[i].entry, plan->told[i].with_value,
-                    plan->told[i].absent ? 0 : revision);
-        jsonw_object_end(&w);
+    struct jsonw *w = http_json_begin(arena);
+    if (plan->n_faults) {
+        jsonw_put_raw(w, "Results", SPAN("null"));
+        write_errors(w, plan);
+    } else {
+        write_results(w, plan, revision);
+        jsonw_put_raw(w, "Errors", SPAN("null"));
     }
-    if (!plan->n_faults)
-        jsonw_array_end(&w);
-    jsonw_name(&w, "Errors");
-    if (!plan->n_faults)
-        jsonw_raw(&w, SPAN("null"));
-    else
-        jsonw_array(&w);
-    for (size_t i = 0; i < plan->n_faults; i++) {
-        jsonw_object(&w);
-        jsonw_put_number(&w, "OpIndex", (int64_t)plan->faults[i].op);
-        jsonw_put_string(&w, "What", plan->faults[i].what);
-        jsonw_object_end(&w);
-    }
-    if (plan->n_faults)
-        jsonw_array_end(&w);
-    jsonw_object_end(&w);
-    consul_json_response(arena_take(arena, &b), out);
-    out->status = plan->n_faults ? 409 : 200;
+    http_json_end(w, plan->n_faults ? 409 : 200, arena, out);
 }

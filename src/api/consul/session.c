@@ -30,14 +30,6 @@ static bool read_lock_delay(struct reading *r, const struct jdoc *v, void *into)
     return true;
 }
 
-static bool save_service_checks(struct reading *r, const struct jdoc *v, void *into)
-{
-    if (v->type != JDOC_ARRAY)
-        return consul_type_error(r, v, "ServiceChecks", "array");
-    ((struct given_session *)into)->service_checks = v;
-    return true;
-}
-
 static const struct member session_members[] = {
     { "Name", SHAPE_TEXT, offsetof(struct given_session, name), NULL },
     { "Node", SHAPE_TEXT, offsetof(struct given_session, node), NULL },
@@ -46,7 +38,7 @@ static const struct member session_members[] = {
     { "LockDelay", SHAPE_CUSTOM, 0, read_lock_delay },
     { "Checks", SHAPE_TEXTS, offsetof(struct given_session, checks), NULL },
     { "NodeChecks", SHAPE_TEXTS, offsetof(struct given_session, node_checks), NULL },
-    { "ServiceChecks", SHAPE_CUSTOM, 0, save_service_checks },
+    { "ServiceChecks", SHAPE_ARRAY, offsetof(struct given_session, service_checks), NULL },
     { "ID", SHAPE_IGNORED, 0, NULL },
     { "Namespace", SHAPE_EMPTY, 0, NULL },
     { "Partition", SHAPE_EMPTY, 0, NULL },
@@ -123,11 +115,10 @@ bool read_session(struct reading *r)
 
 bool read_session_id(struct reading *r)
 {
+    if (!r->call->name.len)
+        return refuse(r, 400, "Missing session");
     return coordinate_is_uuid(r->call->name) ||
-           refuse(r, r->call->name.len ? 500 : 400,
-                  r->call->name.len ? "failed session lookup: index error: UUID must be 36 "
-                                      "characters"
-                                    : "Missing session");
+           refuse(r, 500, "failed session lookup: index error: UUID must be 36 characters");
 }
 
 bool read_session_node(struct reading *r)

@@ -6,22 +6,12 @@ static struct pb_response_header header_of(const struct etcd_header *h, int64_t 
     return (struct pb_response_header){ h->cluster_id, h->member_id, revision, h->term };
 }
 
-static void pair_of(const struct kv_version *v, bool keys_only, struct pb_key_value *out)
-{
-    *out = (struct pb_key_value){ .key = kv_key(v),
-                                  .create_revision = kv_create_revision(v),
-                                  .mod_revision = v->mod_revision,
-                                  .version = kv_version(v),
-                                  .value = keys_only ? SPAN_NONE : kv_value(v),
-                                  .lease = kv_lease(v) };
-}
-
 static struct pb_key_value *pairs_of(const struct kv_version *const *items, size_t n,
                                      bool keys_only, struct arena *arena)
 {
     struct pb_key_value *out = ARENA_ARRAY(arena, struct pb_key_value, n + 1);
     for (size_t i = 0; i < n; i++)
-        pair_of(items[i], keys_only, &out[i]);
+        out[i] = etcd_pair_of(items[i], keys_only);
     return out;
 }
 
@@ -436,13 +426,20 @@ void etcd_encode(const struct grpc_method *method, const struct etcd_header *hea
 {
     static void (*const encoders[REQUEST_TYPE_COUNT])(
         struct pb_response_header *, const struct reply *, struct arena *, struct buf *) = {
-        [REQUEST_RANGE] = encode_range,         [REQUEST_PUT] = encode_put,
-        [REQUEST_DELETE] = encode_delete,       [REQUEST_TXN] = encode_txn,
-        [REQUEST_COMPACT] = encode_header,      [REQUEST_LEASE_GRANT] = encode_grant,
-        [REQUEST_LEASE_REVOKE] = encode_header, [REQUEST_LEASE_RENEW] = encode_keep_alive,
-        [REQUEST_LEASE_LOOK] = encode_look,     [REQUEST_LEASE_LIST] = encode_list,
-        [REQUEST_MEMBERS] = encode_members,     [REQUEST_STATUS] = encode_status,
-        [REQUEST_HASH] = encode_hash,           [REQUEST_HEALTH] = encode_health,
+        [REQUEST_RANGE] = encode_range,
+        [REQUEST_PUT] = encode_put,
+        [REQUEST_DELETE] = encode_delete,
+        [REQUEST_TXN] = encode_txn,
+        [REQUEST_COMPACT] = encode_header,
+        [REQUEST_LEASE_GRANT] = encode_grant,
+        [REQUEST_LEASE_REVOKE] = encode_header,
+        [REQUEST_LEASE_RENEW] = encode_keep_alive,
+        [REQUEST_LEASE_LOOK] = encode_look,
+        [REQUEST_LEASE_LIST] = encode_list,
+        [REQUEST_MEMBERS] = encode_members,
+        [REQUEST_STATUS] = encode_status,
+        [REQUEST_HASH] = encode_hash,
+        [REQUEST_HEALTH] = encode_health,
         [REQUEST_MEMBER_ADD] = encode_member_add,
         [REQUEST_MEMBER_REMOVE] = encode_members,
         [REQUEST_MEMBER_UPDATE] = encode_members,

@@ -8,21 +8,11 @@ enum {
     TAG_RESPONSES = 3 << 3 | PB_BYTES
 };
 
-static struct pb_key_value pair_of(const struct kv_version *v, bool keys_only)
-{
-    return (struct pb_key_value){ .key = kv_key(v),
-                                  .create_revision = kv_create_revision(v),
-                                  .mod_revision = v->mod_revision,
-                                  .version = kv_version(v),
-                                  .value = keys_only ? SPAN_NONE : kv_value(v),
-                                  .lease = kv_lease(v) };
-}
-
 size_t etcd_pairs_size(const struct kv_version *const *items, size_t n, bool keys_only)
 {
     size_t size = 0;
     for (size_t i = 0; i < n; i++) {
-        struct pb_key_value m = pair_of(items[i], keys_only);
+        struct pb_key_value m = etcd_pair_of(items[i], keys_only);
         size += pb_bytes_size(TAG_KVS, pb_key_value_size(&m));
     }
     return size;
@@ -31,7 +21,7 @@ size_t etcd_pairs_size(const struct kv_version *const *items, size_t n, bool key
 void etcd_pairs(const struct kv_version *const *items, size_t n, bool keys_only, struct buf *out)
 {
     for (size_t i = 0; i < n; i++) {
-        struct pb_key_value m = pair_of(items[i], keys_only);
+        struct pb_key_value m = etcd_pair_of(items[i], keys_only);
         size_t size = pb_key_value_size(&m), all = pb_bytes_size(TAG_KVS, size);
         uint8_t *p = pb_put_varint(buf_room(out, all), TAG_KVS);
         p = pb_key_value_put(pb_put_varint(p, size), &m);

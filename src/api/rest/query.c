@@ -18,6 +18,17 @@ static const char *const known_params[] = { "prefix",      "key",        "enviro
                                             "force",       "change_log", "lease",       "stable",
                                             "now" };
 
+enum err query_number(struct span value, int64_t low, int64_t high, int64_t *out)
+{
+    return number_read(value, out) && *out >= low && *out <= high ? ERR_OK : ERR_BAD_REQUEST;
+}
+
+enum err query_bool(struct span value, bool *out)
+{
+    *out = span_is(value, "true");
+    return *out || span_is(value, "false") ? ERR_OK : ERR_BAD_REQUEST;
+}
+
 /* Returns the field for a boolean parameter, or NULL if the name is not one. */
 static bool *bool_param(struct rest_call *c, struct span name)
 {
@@ -37,8 +48,7 @@ static enum err refuse_unknown(struct query_parser *r)
     buf_text(&b, "unknown query parameter; known are:");
     for (size_t i = 0; i < sizeof(known_params) / sizeof(known_params[0]); i++)
         buf_format(&b, " %s", known_params[i]);
-    const char *detail = arena_take_text(r->arena, &b);
-    return http_refuse(r->detail, ERR_BAD_REQUEST, detail);
+    return http_refuse(r->detail, ERR_BAD_REQUEST, arena_take_text(r->arena, &b));
 }
 
 static enum err parse_number(struct query_parser *r, struct span value, int64_t low, int64_t high,
@@ -85,11 +95,10 @@ static enum err parse_query_param(void *context, struct span name, struct span v
         r->consistency = value;
     } else if (span_is(name, "change_log")) {
         r->call->why = value;
-        return value.len > CHANGE_LOG_MAX
-                   ? http_refuse(r->detail, ERR_BAD_REQUEST, "change_log has at most 1000 bytes")
-               : r->call->route != ROUTE_CONFIG || (!r->call->writes && !r->call->deletes)
-                   ? http_refuse(r->detail, ERR_BAD_REQUEST, "change_log is for writes of a config")
-                   : ERR_OK;
+        if (value.len > CHANGE_LOG_MAX)
+            return http_refuse(r->detail, ERR_BAD_REQUEST, "change_log has at most 1000 bytes");
+        if (r->call->route != ROUTE_CONFIG || (!r->call->writes && !r->call->deletes))
+            return http_refuse(r->detail, ERR_BAD_REQUEST, "change_log is for writes of a config");
     } else if (span_is(name, "lease") && r->call->route == ROUTE_KEY) {
         q->lease = value;
     } else if (span_is(name, "page_token")) {

@@ -39,6 +39,10 @@ enum err query_read(const struct http_request *http, struct arena *arena, struct
 /* The same of a route whose bodies are JSON: also ERR_MEDIA_TYPE. */
 enum err json_query_read(const struct http_request *http, struct arena *arena,
                          struct rest_call *call, struct query *out, const char **detail) MUST_CHECK;
+/* Parse a parameter's value: a number from low to high, or "true" or "false". Both return
+ * ERR_BAD_REQUEST for anything else, and leave the error message to the caller. */
+enum err query_number(struct span value, int64_t low, int64_t high, int64_t *out) MUST_CHECK;
+enum err query_bool(struct span value, bool *out) MUST_CHECK;
 /* Reads "REVISION" or "REGION:REVISION". */
 bool watch_token_read(struct span text, struct span *region, int64_t *revision);
 /* The variable part of the path, decoded. ERR_BAD_REQUEST. */

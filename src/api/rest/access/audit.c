@@ -1,6 +1,7 @@
 /* The audit log of the node that is asked, searched: what to look for, and the answer. */
 #include "api/rest/change/change.h"
 #include "base/check.h"
+#include "base/time.h"
 
 struct asking {
     struct audit_ask *ask;
@@ -11,18 +12,14 @@ struct asking {
 /* As the log has its times: then earlier ones compare less. */
 static enum err take_time(struct asking *a, struct span value, struct span *out)
 {
-    struct buf b;
-    struct jsonw w;
+    char text[RFC3339_BYTES];
     int64_t ms;
     *a->detail = "since and until must be times like 2026-11-21T09:00:00Z, or milliseconds since "
                  "1970";
     if (!moment_read(value, &ms))
         return ERR_BAD_REQUEST;
-    buf_open(&b, a->arena->alloc);
-    jsonw_open(&w, &b);
-    jsonw_time(&w, ms);
-    *out = arena_copy(a->arena, span_of(b.data + 1, b.len - 2)); /* without quotes */
-    buf_close(&b);
+    rfc3339_write(ms, text);
+    *out = arena_copy(a->arena, span_of(text, sizeof(text)));
     return ERR_OK;
 }
 
@@ -37,9 +34,7 @@ static enum err take_pair(void *context, struct span name, struct span value)
         return take_time(a, value, &q->until);
     if (span_is(name, "limit")) {
         *a->detail = "limit must be a number from 1 to 1000";
-        return number_read(value, &q->limit) && q->limit >= 1 && q->limit <= REST_PAGE_MAX
-                   ? ERR_OK
-                   : ERR_BAD_REQUEST;
+        return query_number(value, 1, REST_PAGE_MAX, &q->limit);
     }
     if (span_is(name, "format")) {
         q->as_lines = span_is(value, "lines");

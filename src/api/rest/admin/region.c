@@ -77,7 +77,7 @@ static enum err parse_number(const struct request_parser *r, struct span value, 
                              int64_t *out, const char *rule)
 {
     *r->detail = rule;
-    return number_read(value, out) && *out >= 1 && *out <= max ? ERR_OK : ERR_BAD_REQUEST;
+    return query_number(value, 1, max, out);
 }
 
 static enum err parse_conflicts_param(const struct request_parser *r, struct span name,
@@ -121,8 +121,7 @@ static enum err parse_query_param(void *context, struct span name, struct span v
     if (!span_is(name, "force") || !forces)
         return http_refuse(r->detail, ERR_BAD_REQUEST, "this action does not take that parameter");
     *r->detail = "force must be true or false";
-    a->force = span_is(value, "true");
-    return a->force || span_is(value, "false") ? ERR_OK : ERR_BAD_REQUEST;
+    return query_bool(value, &a->force);
 }
 
 /* ---- the body ---- */

@@ -6,12 +6,9 @@ static enum err parse_query_param(void *context, struct span name, struct span v
 {
     struct batch_ask *a = context;
     if (span_is(name, "limit"))
-        return number_read(value, &a->limit) && a->limit >= 1 && a->limit <= BATCHES_KEPT
-                   ? ERR_OK
-                   : ERR_BAD_REQUEST;
-    return span_is(name, "before") && number_read(value, &a->before) && a->before > 0
-               ? ERR_OK
-               : ERR_BAD_REQUEST;
+        return query_number(value, 1, BATCHES_KEPT, &a->limit);
+    return span_is(name, "before") ? query_number(value, 1, INT64_MAX, &a->before)
+                                   : ERR_BAD_REQUEST;
 }
 
 enum err rest_read_batches(const struct http_request *http, struct arena *arena,

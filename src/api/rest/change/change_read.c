@@ -82,9 +82,8 @@ struct asking {
 
 static enum err read_yes(struct asking *a, struct span value, bool *out)
 {
-    *out = span_is(value, "true");
     *a->detail = "it must be true or false";
-    return *out || span_is(value, "false") ? ERR_OK : ERR_BAD_REQUEST;
+    return query_bool(value, out);
 }
 
 enum err change_dry_run_read(struct rest_call *call, struct span value, const char **detail)
@@ -100,12 +99,10 @@ static enum err take_of_list(struct asking *a, struct span name, struct span val
     struct draft_request *d = a->c->draft;
     *a->detail = "limit must be a number from 1 to 1000";
     if (span_is(name, "limit"))
-        return number_read(value, &d->limit) && d->limit >= 1 && d->limit <= REST_PAGE_MAX
-                   ? ERR_OK
-                   : ERR_BAD_REQUEST;
+        return query_number(value, 1, REST_PAGE_MAX, &d->limit);
     *a->detail = "before must be the number of a draft";
     if (span_is(name, "before"))
-        return number_read(value, &d->before) && d->before > 0 ? ERR_OK : ERR_BAD_REQUEST;
+        return query_number(value, 1, INT64_MAX, &d->before);
     d->state = value;
     *a->detail = "unknown query parameter; known are environment, state, limit and before";
     return span_is(name, "state") ? ERR_OK : ERR_BAD_REQUEST;
@@ -136,9 +133,7 @@ static enum err take_pair(void *context, struct span name, struct span value)
         return take_of_list(a, name, value);
     *a->detail = "revision must be that of a draft's text, as its answers tell it";
     if (a->call->route == ROUTE_DRAFT && span_is(name, "revision"))
-        return number_read(value, &a->c->draft->revision) && a->c->draft->revision > 0
-                   ? ERR_OK
-                   : ERR_BAD_REQUEST;
+        return query_number(value, 1, INT64_MAX, &a->c->draft->revision);
     *a->detail = "unknown query parameter; known are environment, dry_run, confirm and force, and "
                  "of a draft revision";
     return ERR_BAD_REQUEST;

@@ -44,9 +44,8 @@ static enum err take_yes(struct asking *a, struct span name, struct span value)
     for (size_t i = 0; i < sizeof(all) / sizeof(all[0]); i++) {
         if (!span_is(name, all[i].name))
             continue;
-        *all[i].out = span_is(value, "true");
         *a->detail = "partial, nested, replace, confirm and force must be true or false";
-        return *all[i].out || span_is(value, "false") ? ERR_OK : ERR_BAD_REQUEST;
+        return query_bool(value, all[i].out);
     }
     *a->detail = "unknown query parameter; known are: format environment prefix change_log dry_run "
                  "partial nested replace confirm force wait";

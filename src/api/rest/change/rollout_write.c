@@ -4,206 +4,181 @@
 
 enum { ZONES_LISTED_MAX = 64 };
 
-struct response_writer {
-    struct buf b;
-    struct jsonw w;
-    struct arena *arena;
-};
-
-static void response_open(struct response_writer *x, struct arena *arena)
-{
-    x->arena = arena;
-    buf_open(&x->b, arena->alloc);
-    jsonw_open(&x->w, &x->b);
-    jsonw_object(&x->w);
-}
-
-static void response_close(struct response_writer *x, int status, struct http_answer *out)
-{
-    jsonw_object_end(&x->w);
-    http_answer_set_body(out, status, "application/json", &x->b, x->arena);
-}
-
-static struct jsonw *field(struct response_writer *x, const char *name)
-{
-    jsonw_name(&x->w, name);
-    return &x->w;
-}
-
 /* ---- one rollout ---- */
 
-static void head_write(struct response_writer *x, const struct rollout *r, int64_t now_ms)
+static void head_write(struct jsonw *w, const struct rollout *r, int64_t now_ms)
 {
     const struct rollout_state *s = &r->state;
-    jsonw_put_number(&x->w, "id", r->id);
-    jsonw_put_text_if_set(&x->w, "state", span_text(rollout_phase_name(s->phase)));
-    jsonw_put_text_if_set(&x->w, "why", s->why);
-    jsonw_put_text_if_set(&x->w, "gate", s->gate);
-    jsonw_put_time(&x->w, "since", s->since_ms);
+    jsonw_put_number(w, "id", r->id);
+    jsonw_put_text_if_set(w, "state", span_text(rollout_phase_name(s->phase)));
+    jsonw_put_text_if_set(w, "why", s->why);
+    jsonw_put_text_if_set(w, "gate", s->gate);
+    jsonw_put_time(w, "since", s->since_ms);
     if (rollout_stalled_ms(s, now_ms) >= ROLLOUT_OVERDUE_MS)
-        jsonw_put_bool(&x->w, "overdue", true);
+        jsonw_put_bool(w, "overdue", true);
     if (r->stopped)
-        jsonw_put_bool(&x->w, "stopped_here", true);
-    jsonw_put_number(&x->w, "wave", (int64_t)s->n_waves);
-    jsonw_put_number(&x->w, "wave_count", (int64_t)r->plan.n_waves);
-    jsonw_put_time(&x->w, "started_at", r->started_ms);
-    jsonw_put_text_if_set(&x->w, "started_by", r->author.len ? r->author : SPAN("anonymous"));
-    rollout_settings_write(&x->w, &r->plan);
+        jsonw_put_bool(w, "stopped_here", true);
+    jsonw_put_number(w, "wave", (int64_t)s->n_waves);
+    jsonw_put_number(w, "wave_count", (int64_t)r->plan.n_waves);
+    jsonw_put_time(w, "started_at", r->started_ms);
+    jsonw_put_text_if_set(w, "started_by", r->author.len ? r->author : SPAN("anonymous"));
+    rollout_settings_write(w, &r->plan);
 }
 
-static void value_write(struct response_writer *x, const char *name, struct span value,
-                        uint8_t type)
+static void value_write(struct jsonw *w, const char *name, struct span value, uint8_t type)
 {
-    if (x->b.len + value.len <= CHANGE_ANSWER_BYTES_MAX)
-        config_write_bare_value(field(x, name), value, type);
+    if (w->out->len + value.len <= CHANGE_ANSWER_BYTES_MAX) {
+        jsonw_name(w, name);
+        config_write_bare_value(w, value, type);
+    }
 }
 
 /* Writes the old and new values; the old one only while the key's history has it. For a dry run,
  * `unstored` holds the new value. */
-static void values_write(struct response_writer *x, const struct rollout *r,
-                         const struct rollout_change *c, const struct change *unstored,
-                         const struct kv *kv)
+static void values_write(struct jsonw *w, const struct rollout *r, const struct rollout_change *c,
+                         const struct change *unstored, const struct kv *kv)
 {
     struct keys_buffer room;
     const struct kv_version *v = NULL;
     int64_t revision = c->version ? kv_revision_of(kv, c->key, c->version) : 0;
     if (revision && kv_versions(kv, c->key, revision, &v, 1) && rollout_value_checksum(v) == c->crc)
-        value_write(x, "from", kv_value(v), v->type);
+        value_write(w, "from", kv_value(v), v->type);
     v = kv_get(kv, rollout_staged_key(r->id, false, c->key, &room), 0);
     if (unstored && !c->deletes)
-        value_write(x, "to", unstored->value, unstored->type);
+        value_write(w, "to", unstored->value, unstored->type);
     else if (v && !unstored)
-        value_write(x, "to", kv_value(v), v->type);
+        value_write(w, "to", kv_value(v), v->type);
 }
 
 /* If kv is NULL, the values are omitted. */
-static void changes_write(struct response_writer *x, const struct rollout *r,
-                          const struct change *unstored, const struct kv *kv)
+static void changes_write(struct jsonw *w, const struct rollout *r, const struct change *unstored,
+                          const struct kv *kv)
 {
-    jsonw_put_array(&x->w, "changes");
+    jsonw_put_array(w, "changes");
     for (size_t i = 0; i < r->plan.n_changes; i++) {
         const struct rollout_change *c = &r->plan.changes[i];
-        jsonw_object(&x->w);
-        change_name_write(&x->w, c->key);
-        jsonw_put_text_if_set(&x->w, "op", c->deletes ? SPAN("delete") : SPAN("set"));
-        jsonw_put_number(&x->w, "version", c->version);
+        jsonw_object(w);
+        change_name_write(w, c->key);
+        jsonw_put_text_if_set(w, "op", c->deletes ? SPAN("delete") : SPAN("set"));
+        jsonw_put_number(w, "version", c->version);
         if (kv)
-            values_write(x, r, c, unstored ? &unstored[i] : NULL, kv);
-        jsonw_object_end(&x->w);
+            values_write(w, r, c, unstored ? &unstored[i] : NULL, kv);
+        jsonw_object_end(w);
     }
-    jsonw_array_end(&x->w);
+    jsonw_array_end(w);
 }
 
-static void tally_write(struct response_writer *x, const struct rollout_tally *t)
+static void tally_write(struct jsonw *w, const struct rollout_tally *t)
 {
-    jsonw_put_number(&x->w, "units", t->units);
-    jsonw_put_number(&x->w, "in", t->in);
-    jsonw_put_number(&x->w, "running", t->running);
-    jsonw_put_number(&x->w, "failed", t->failed);
+    jsonw_put_number(w, "units", t->units);
+    jsonw_put_number(w, "in", t->in);
+    jsonw_put_number(w, "running", t->running);
+    jsonw_put_number(w, "failed", t->failed);
 }
 
-static void waves_write(struct response_writer *x, const struct rollout *r,
-                        const struct rollout_census *c)
+static void waves_write(struct jsonw *w, const struct rollout *r, const struct rollout_census *c,
+                        struct arena *arena)
 {
     struct rollout_tally tallies[ROLLOUT_ALL_WAVES_MAX];
     if (c)
         rollout_count_units_per_wave(&r->plan, &r->state, c, tallies);
-    jsonw_put_array(&x->w, "waves");
+    jsonw_put_array(w, "waves");
     for (size_t i = 0; i < r->plan.n_waves; i++) {
-        jsonw_object(&x->w);
-        jsonw_put_text_if_set(&x->w, "name",
-                              span_text(rollout_wave_name(&r->plan.waves[i], x->arena)));
-        rollout_wave_write(&x->w, &r->plan.waves[i]);
+        jsonw_object(w);
+        jsonw_put_text_if_set(w, "name", span_text(rollout_wave_name(&r->plan.waves[i], arena)));
+        rollout_wave_write(w, &r->plan.waves[i]);
         if (c && !r->plan.waves[i].flags)
-            tally_write(x, &tallies[i]);
-        jsonw_object_end(&x->w);
+            tally_write(w, &tallies[i]);
+        jsonw_object_end(w);
     }
-    jsonw_array_end(&x->w);
+    jsonw_array_end(w);
 }
 
-static void clients_write(struct response_writer *x, const struct rollout *r,
-                          const struct rollout_census *c)
+static void clients_write(struct jsonw *w, const struct rollout *r, const struct rollout_census *c)
 {
     struct rollout_counts k = rollout_count_units(&r->state, c);
     struct rollout_tally zones[ZONES_LISTED_MAX];
     size_t n = rollout_count_units_per_zone(&r->state, c, zones, ZONES_LISTED_MAX);
-    jsonw_put_object(&x->w, "clients");
-    tally_write(x, &(struct rollout_tally){ SPAN_NONE, k.units, k.in, k.running, k.failed });
-    jsonw_put_number(&x->w, "silent", k.silent);
-    jsonw_put_number(&x->w, "away", k.away);
-    jsonw_put_number(&x->w, "others", k.unnamed);
-    jsonw_put_text_if_set(&x->w, "silent_member", c->silent);
-    jsonw_object_end(&x->w);
-    jsonw_put_array(&x->w, "zones");
+    jsonw_put_object(w, "clients");
+    tally_write(w, &(struct rollout_tally){ SPAN_NONE, k.units, k.in, k.running, k.failed });
+    jsonw_put_number(w, "silent", k.silent);
+    jsonw_put_number(w, "away", k.away);
+    jsonw_put_number(w, "others", k.unnamed);
+    jsonw_put_text_if_set(w, "silent_member", c->silent);
+    jsonw_object_end(w);
+    jsonw_put_array(w, "zones");
     for (size_t i = 0; i < n && n <= ZONES_LISTED_MAX; i++) {
-        jsonw_object(&x->w);
-        jsonw_put_text_if_set(&x->w, "name", zones[i].name);
-        tally_write(x, &zones[i]);
-        jsonw_object_end(&x->w);
+        jsonw_object(w);
+        jsonw_put_text_if_set(w, "name", zones[i].name);
+        tally_write(w, &zones[i]);
+        jsonw_object_end(w);
     }
-    jsonw_array_end(&x->w);
+    jsonw_array_end(w);
 }
 
-static void regions_write(struct response_writer *x, const struct rollout_live_status *told)
+static void regions_write(struct jsonw *w, const struct rollout_live_status *told)
 {
-    jsonw_put_array(&x->w, "regions");
+    jsonw_put_array(w, "regions");
     for (size_t i = 0; i < told->n_regions; i++) {
         if (!told->regions[i].revision)
             continue;
-        jsonw_object(&x->w);
-        jsonw_put_text_if_set(&x->w, "name", told->regions[i].tally.name);
-        tally_write(x, &told->regions[i].tally);
-        jsonw_object_end(&x->w);
+        jsonw_object(w);
+        jsonw_put_text_if_set(w, "name", told->regions[i].tally.name);
+        tally_write(w, &told->regions[i].tally);
+        jsonw_object_end(w);
     }
-    jsonw_array_end(&x->w);
+    jsonw_array_end(w);
 }
 
-static void copy_member(struct response_writer *x, const struct jdoc *o, const char *name)
+static void copy_member(struct jsonw *w, const struct jdoc *o, const char *name)
 {
     const struct jdoc *v = jdoc_get(o, name);
-    if (v)
-        config_write_json(field(x, name), v);
+    if (v) {
+        jsonw_name(w, name);
+        config_write_json(w, v);
+    }
 }
 
-static void gates_write(struct response_writer *x, const struct rollout *r, struct span report)
+static void gates_write(struct jsonw *w, const struct rollout *r, struct span report,
+                        struct arena *arena)
 {
     struct jdoc *doc;
     struct jdoc_fault fault;
     const struct jdoc *answers = NULL;
-    if (jdoc_read(report, x->arena, &doc, &fault) == ERR_OK && doc->type == JDOC_OBJECT) {
-        copy_member(x, doc, "bake_left_ms");
+    if (jdoc_read(report, arena, &doc, &fault) == ERR_OK && doc->type == JDOC_OBJECT) {
+        copy_member(w, doc, "bake_left_ms");
         answers = jdoc_get(doc, "gates");
     }
-    jsonw_put_array(&x->w, "gates");
+    jsonw_put_array(w, "gates");
     for (size_t i = 0; i < ROLLOUT_BUILTIN_GATES + r->plan.n_gates; i++) {
         struct rollout_gate g = { .kind = (enum rollout_gate_kind)i };
         if (i >= ROLLOUT_BUILTIN_GATES)
             g = r->plan.gates[i - ROLLOUT_BUILTIN_GATES];
-        jsonw_object(&x->w);
-        jsonw_put_text_if_set(&x->w, "gate", span_text(rollout_gate_name(g.kind)));
-        rollout_gate_write(&x->w, &g);
+        jsonw_object(w);
+        jsonw_put_text_if_set(w, "gate", span_text(rollout_gate_name(g.kind)));
+        rollout_gate_write(w, &g);
         if (jdoc_is(answers, JDOC_ARRAY) && i < answers->n) {
-            copy_member(x, &answers->items[i], "verdict");
-            copy_member(x, &answers->items[i], "why");
+            copy_member(w, &answers->items[i], "verdict");
+            copy_member(w, &answers->items[i], "why");
         }
-        jsonw_object_end(&x->w);
+        jsonw_object_end(w);
     }
-    jsonw_array_end(&x->w);
+    jsonw_array_end(w);
 }
 
-static void log_write(struct response_writer *x, const struct rollout_state *s)
+static void log_write(struct jsonw *w, const struct rollout_state *s)
 {
-    jsonw_put_array(&x->w, "log");
+    jsonw_put_array(w, "log");
     for (const struct rollout_event *e = s->log; e < s->log + s->n_log; e++) {
-        jsonw_object(&x->w);
-        jsonw_put_time(&x->w, "time", e->at_ms);
-        jsonw_put_number(&x->w, "wave", e->wave);
-        jsonw_put_text_if_set(&x->w, "what", e->what);
-        jsonw_put_text_if_set(&x->w, "by", e->by);
-        jsonw_put_text_if_set(&x->w, "why", e->why);
-        jsonw_object_end(&x->w);
+        jsonw_object(w);
+        jsonw_put_time(w, "time", e->at_ms);
+        jsonw_put_number(w, "wave", e->wave);
+        jsonw_put_text_if_set(w, "what", e->what);
+        jsonw_put_text_if_set(w, "by", e->by);
+        jsonw_put_text_if_set(w, "why", e->why);
+        jsonw_object_end(w);
     }
-    jsonw_array_end(&x->w);
+    jsonw_array_end(w);
 }
 
 /* A caller who can stop a rollout but cannot read all its keys gets only its id and state. */
@@ -211,26 +186,25 @@ void rest_respond_rollout(const struct rest_call *call, const struct rollout *r,
                           const struct rollout_live_status *told, const struct kv *kv,
                           struct arena *arena, struct http_answer *out)
 {
-    struct response_writer x;
-    response_open(&x, arena);
+    struct jsonw *w = http_json_begin(arena);
     if (rollout_authorize_view(r, call->world, arena) != ERR_OK) {
-        jsonw_put_number(&x.w, "id", r->id);
-        jsonw_put_text_if_set(&x.w, "state", span_text(rollout_phase_name(r->state.phase)));
-        response_close(&x, told->status, out);
+        jsonw_put_number(w, "id", r->id);
+        jsonw_put_text_if_set(w, "state", span_text(rollout_phase_name(r->state.phase)));
+        http_json_end(w, told->status, arena, out);
         return;
     }
-    head_write(&x, r, call->now_ms);
+    head_write(w, r, call->now_ms);
     if (call->dry_run)
-        jsonw_put_bool(&x.w, "dry_run", true);
-    changes_write(&x, r, call->dry_run ? call->rollout->start.set->items : NULL, kv);
-    waves_write(&x, r, told->census);
+        jsonw_put_bool(w, "dry_run", true);
+    changes_write(w, r, call->dry_run ? call->rollout->start.set->items : NULL, kv);
+    waves_write(w, r, told->census, arena);
     if (told->census)
-        clients_write(&x, r, told->census);
+        clients_write(w, r, told->census);
     if (told->n_regions)
-        regions_write(&x, told);
-    gates_write(&x, r, told->report);
-    log_write(&x, &r->state);
-    response_close(&x, told->status, out);
+        regions_write(w, told);
+    gates_write(w, r, told->report, arena);
+    log_write(w, &r->state);
+    http_json_end(w, told->status, arena, out);
 }
 
 /* ---- lists ---- */
@@ -241,12 +215,11 @@ void rest_respond_rollout_list(const struct rest_call *call, const struct kv *kv
     const struct rollout_rest_request *ask = call->rollout;
     struct kv_range_result all = rollout_list_state_records(kv, 0, arena);
     struct arena scratch;
-    struct response_writer x;
     int64_t told = 0, id = 0;
     size_t bytes = 0;
-    response_open(&x, arena);
+    struct jsonw *w = http_json_begin(arena);
     arena_open(&scratch, arena->alloc);
-    jsonw_put_array(&x.w, "items");
+    jsonw_put_array(w, "items");
     while (all.n && told < ask->limit && bytes < DRAFT_PAGE_BYTES) {
         const struct kv_version *state = all.items[--all.n];
         id = rollout_id_from_state_key(state);
@@ -259,56 +232,56 @@ void rest_respond_rollout_list(const struct rest_call *call, const struct kv *kv
         if (!r || !(ask->phases >> r->state.phase & 1) ||
             rollout_authorize_view(r, call->world, &scratch) != ERR_OK)
             continue;
-        jsonw_object(&x.w);
-        head_write(&x, r, call->now_ms);
-        changes_write(&x, r, NULL, NULL);
-        jsonw_object_end(&x.w);
+        jsonw_object(w);
+        head_write(w, r, call->now_ms);
+        changes_write(w, r, NULL, NULL);
+        jsonw_object_end(w);
         told++;
     }
-    jsonw_array_end(&x.w);
+    jsonw_array_end(w);
     if (all.n)
-        jsonw_put_number(&x.w, "next_before", id);
+        jsonw_put_number(w, "next_before", id);
     arena_close(&scratch);
-    response_close(&x, 200, out);
+    http_json_end(w, 200, arena, out);
 }
 
 static const char *client_state(uint32_t flags)
 {
-    return flags & ROLLOUT_FAILED         ? "failed"
-           : flags & ROLLOUT_CRITICAL     ? "critical"
-           : !(flags & ROLLOUT_DELIVERED) ? "waiting"
-           : flags & ROLLOUT_IS_SILENT    ? "silent"
-           : flags & ROLLOUT_ACKED        ? "running"
-                                          : "behind";
+    if (flags & ROLLOUT_FAILED)
+        return "failed";
+    if (flags & ROLLOUT_CRITICAL)
+        return "critical";
+    if (!(flags & ROLLOUT_DELIVERED))
+        return "waiting";
+    if (flags & ROLLOUT_IS_SILENT)
+        return "silent";
+    return flags & ROLLOUT_ACKED ? "running" : "behind";
 }
 
 void rest_respond_rollout_clients(const struct rollout_rest_request *ask, const struct rollout *r,
                                   const struct rollout_census *census, struct arena *arena,
                                   struct http_answer *out)
 {
-    struct response_writer x;
-    response_open(&x, arena);
-    jsonw_put_array(&x.w, "items");
+    struct jsonw *w = http_json_begin(arena);
+    jsonw_put_array(w, "items");
     for (int64_t i = ask->offset; i < (int64_t)census->n && i < ask->offset + ask->limit; i++) {
         const struct rollout_client *c = &census->clients[i];
         size_t wave = rollout_first_wave_reaching(&r->state, c->place);
-        jsonw_object(&x.w);
-        jsonw_put_text_if_set(&x.w, "client", c->client);
-        jsonw_put_text_if_set(&x.w, "instance", c->instance);
-        jsonw_put_text_if_set(&x.w, "host", c->host);
-        jsonw_put_text_if_set(&x.w, "zone", c->zone);
-        jsonw_put_text_if_set(&x.w, "has",
-                              c->flags & ROLLOUT_DELIVERED ? SPAN("new") : SPAN("old"));
-        jsonw_put_text_if_set(&x.w, "state", span_text(client_state(c->flags)));
-        jsonw_put_text_if_set(&x.w, "error", c->error);
-        jsonw_put_text_if_set(&x.w, "reporter", c->user);
-        if (wave)
-            jsonw_put_number(&x.w, "wave", (int64_t)wave);
-        jsonw_put_bool(&x.w, "connected", !(c->flags & ROLLOUT_IS_GONE));
-        jsonw_object_end(&x.w);
+        jsonw_object(w);
+        jsonw_put_text_if_set(w, "client", c->client);
+        jsonw_put_text_if_set(w, "instance", c->instance);
+        jsonw_put_text_if_set(w, "host", c->host);
+        jsonw_put_text_if_set(w, "zone", c->zone);
+        jsonw_put_string(w, "has", c->flags & ROLLOUT_DELIVERED ? "new" : "old");
+        jsonw_put_string(w, "state", client_state(c->flags));
+        jsonw_put_text_if_set(w, "error", c->error);
+        jsonw_put_text_if_set(w, "reporter", c->user);
+        jsonw_put_number_if_set(w, "wave", (int64_t)wave);
+        jsonw_put_bool(w, "connected", !(c->flags & ROLLOUT_IS_GONE));
+        jsonw_object_end(w);
     }
-    jsonw_array_end(&x.w);
-    jsonw_put_number(&x.w, "total", (int64_t)census->n);
-    jsonw_put_text_if_set(&x.w, "silent_member", census->silent);
-    response_close(&x, 200, out);
+    jsonw_array_end(w);
+    jsonw_put_number(w, "total", (int64_t)census->n);
+    jsonw_put_text_if_set(w, "silent_member", census->silent);
+    http_json_end(w, 200, arena, out);
 }

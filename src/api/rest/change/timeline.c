@@ -51,7 +51,7 @@ static enum err parse_count(struct query_parser *a, struct span value, int64_t m
                             const char *detail)
 {
     *a->detail = detail;
-    return number_read(value, out) && *out >= 1 && *out <= max ? ERR_OK : ERR_BAD_REQUEST;
+    return query_number(value, 1, max, out);
 }
 
 static enum err parse_query_param(void *context, struct span name, struct span value)

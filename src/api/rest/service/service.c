@@ -371,8 +371,7 @@ static enum err parse_query_param(void *context, struct span name, struct span v
         return a->any ? ERR_OK : ERR_BAD_REQUEST;
     } else if (span_is(name, "counts") && a->verb == SERVICE_NAMES) {
         *r->detail = "counts must be true or false";
-        a->counts = span_is(value, "true");
-        return a->counts || span_is(value, "false") ? ERR_OK : ERR_BAD_REQUEST;
+        return query_bool(value, &a->counts);
     } else if (span_is(name, "service") && a->verb == SERVICE_TARGETS) {
         a->name = value;
     } else if (span_is(name, "consistency")) {
