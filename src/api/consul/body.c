@@ -1,6 +1,6 @@
 /* Parses the JSON bodies that register services and checks, and that update a check. */
 #include "api/consul/check.h"
-#include "base/check.h"
+#include "base/format.h"
 
 /* Fields as parsed, before the numbers are range-checked. */
 
@@ -94,12 +94,6 @@ static bool reject_connect(struct reading *r, const struct jdoc *v, void *into)
            refuse(r, 400, "Invalid Connect: the service mesh is not offered here");
 }
 
-/* A field that appears only in responses. It is ignored, because clients send it back. */
-#define IGNORED(name)                                                                              \
-    {                                                                                              \
-        name, SHAPE_IGNORED, 0, NULL                                                               \
-    }
-
 static const struct member service_members[] = {
     { "Name", SHAPE_TEXT, SERVICE_AT(name), NULL },
     /* "Service" is the name of this field in responses and in the catalog API. */
@@ -124,10 +118,11 @@ static const struct member service_members[] = {
     { "SocketPath", SHAPE_EMPTY, 0, NULL },
     { "Ports", SHAPE_EMPTY, 0, NULL },
     { "PeerName", SHAPE_EMPTY, 0, NULL },
-    IGNORED("Datacenter"),
-    IGNORED("ContentHash"),
-    IGNORED("CreateIndex"),
-    IGNORED("ModifyIndex"),
+    /* These appear only in responses. They are ignored, because clients send them back. */
+    { "Datacenter", SHAPE_IGNORED, 0, NULL },
+    { "ContentHash", SHAPE_IGNORED, 0, NULL },
+    { "CreateIndex", SHAPE_IGNORED, 0, NULL },
+    { "ModifyIndex", SHAPE_IGNORED, 0, NULL },
     { NULL, SHAPE_EMPTY, 0, NULL },
 };
 
@@ -141,6 +136,19 @@ static bool is_valid_meta_key(struct span key)
     return true;
 }
 
+static const char *meta_error(struct span key, struct span value)
+{
+    if (!key.len)
+        return "Key cannot be blank";
+    if (!is_valid_meta_key(key))
+        return "Key contains invalid characters";
+    if (key.len > CATALOG_META_NAME_MAX)
+        return "Key is too long (limit: 128 characters)";
+    if (span_starts(key, SPAN("consul-")))
+        return "Key prefix 'consul-' is reserved for internal use";
+    return value.len > CATALOG_META_VALUE_MAX ? "Value is too long (limit: 512 characters)" : NULL;
+}
+
 static bool check_meta(struct reading *r, const struct given_service *s)
 {
     if (s->n_meta > CATALOG_META_MAX)
@@ -150,14 +158,7 @@ static bool check_meta(struct reading *r, const struct given_service *s)
                       CATALOG_META_MAX);
     for (size_t i = 0; i < s->n_meta; i++) {
         struct span key = s->meta[i].name, value = s->meta[i].value;
-        const char *why =
-            !key.len                          ? "Key cannot be blank"
-            : !is_valid_meta_key(key)         ? "Key contains invalid characters"
-            : key.len > CATALOG_META_NAME_MAX ? "Key is too long (limit: 128 characters)"
-            : span_starts(key, SPAN("consul-"))
-                ? "Key prefix 'consul-' is reserved for internal use"
-            : value.len > CATALOG_META_VALUE_MAX ? "Value is too long (limit: 512 characters)"
-                                                 : NULL;
+        const char *why = meta_error(key, value);
         if (why)
             return refuse(r, 400,
                           "Invalid Service Meta: Couldn't load metadata pair ('%.*s', '%.*s'): %s",
@@ -180,21 +181,6 @@ static bool check_weights(struct reading *r, const struct given_service *s)
 static bool is_wildcard_address(struct span address)
 {
     return span_is(address, "0.0.0.0") || span_is(address, "::") || span_is(address, "[::]");
-}
-
-/* Builds Consul's default ID or name for a check by concatenating `front`, `service`, `back` and,
- * unless it is 0, the number n. */
-static struct span default_name(struct reading *r, const char *front, struct span service,
-                                const char *back, size_t n)
-{
-    struct buf b;
-    buf_open(&b, r->arena->alloc);
-    buf_text(&b, front);
-    buf_span(&b, service);
-    buf_text(&b, back);
-    if (n)
-        buf_format(&b, "%zu", n);
-    return arena_take(r->arena, &b);
 }
 
 static bool read_checks(struct reading *r, const struct given_service *s, size_t n,
@@ -230,9 +216,10 @@ static void name_checks(struct reading *r, const struct given_service *s,
         struct catalog_check *c = &record->checks[i];
         *c = check_taken(&list[i]);
         if (!c->id.len)
-            c->id = default_name(r, "service:", s->id, n > 1 ? ":" : "", n > 1 ? i + 1 : 0);
+            c->id = ARENA_JOIN(r->arena, SPAN("service:"), s->id,
+                               n > 1 ? arena_format_span(r->arena, ":%zu", i + 1) : SPAN_NONE);
         if (!c->name.len)
-            c->name = default_name(r, "Service '", s->name, "' check", 0);
+            c->name = ARENA_JOIN(r->arena, SPAN("Service '"), s->name, SPAN("' check"));
     }
 }
 

@@ -7,18 +7,6 @@
 enum { ALIAS_INTERVAL_MS = 1000 };
 
 #define AT(field) offsetof(struct parsed_check, field)
-#define TEXT(name, field)                                                                          \
-    {                                                                                              \
-        name, SHAPE_TEXT, AT(field), NULL                                                          \
-    }
-#define UNSUPPORTED(name)                                                                          \
-    {                                                                                              \
-        name, SHAPE_TARGET, AT(foreign), NULL                                                      \
-    }
-#define IGNORED(name)                                                                              \
-    {                                                                                              \
-        name, SHAPE_IGNORED, 0, NULL                                                               \
-    }
 
 /* Converts {"Name": ["value", ...]} to lines of the form "Name: value". */
 static bool read_headers(struct reading *r, const struct jdoc *v, void *into)
@@ -52,46 +40,46 @@ static bool read_h2ping_tls(struct reading *r, const struct jdoc *v, void *into)
 }
 
 static const struct member members[] = {
-    TEXT("CheckID", id),
-    TEXT("ID", id),
-    TEXT("Name", name),
-    TEXT("Notes", notes),
-    TEXT("Status", status),
-    TEXT("ServiceID", service_id),
+    { "CheckID", SHAPE_TEXT, AT(id), NULL },
+    { "ID", SHAPE_TEXT, AT(id), NULL },
+    { "Name", SHAPE_TEXT, AT(name), NULL },
+    { "Notes", SHAPE_TEXT, AT(notes), NULL },
+    { "Status", SHAPE_TEXT, AT(status), NULL },
+    { "ServiceID", SHAPE_TEXT, AT(service_id), NULL },
     { "TTL", SHAPE_DURATION, AT(ttl_ms), NULL },
     { "Interval", SHAPE_DURATION, AT(interval_ms), NULL },
     { "Timeout", SHAPE_DURATION, AT(timeout_ms), NULL },
     { "DeregisterCriticalServiceAfter", SHAPE_DURATION, AT(hide_after_ms), NULL },
-    TEXT("HTTP", http),
-    TEXT("TCP", tcp),
-    TEXT("UDP", udp),
-    TEXT("GRPC", grpc),
-    TEXT("H2PING", h2ping),
-    TEXT("Script", script),
+    { "HTTP", SHAPE_TEXT, AT(http), NULL },
+    { "TCP", SHAPE_TEXT, AT(tcp), NULL },
+    { "UDP", SHAPE_TEXT, AT(udp), NULL },
+    { "GRPC", SHAPE_TEXT, AT(grpc), NULL },
+    { "H2PING", SHAPE_TEXT, AT(h2ping), NULL },
+    { "Script", SHAPE_TEXT, AT(script), NULL },
     { "Args", SHAPE_TEXTS, AT(args), NULL },
     { "ScriptArgs", SHAPE_TEXTS, AT(args), NULL },
-    TEXT("AliasService", alias),
-    TEXT("AliasNode", alias_node),
-    UNSUPPORTED("DockerContainerID"),
-    UNSUPPORTED("OSService"),
-    TEXT("Method", method),
-    TEXT("Body", body),
+    { "AliasService", SHAPE_TEXT, AT(alias), NULL },
+    { "AliasNode", SHAPE_TEXT, AT(alias_node), NULL },
+    { "DockerContainerID", SHAPE_TARGET, AT(foreign), NULL },
+    { "OSService", SHAPE_TARGET, AT(foreign), NULL },
+    { "Method", SHAPE_TEXT, AT(method), NULL },
+    { "Body", SHAPE_TEXT, AT(body), NULL },
     { "Header", SHAPE_CUSTOM, 0, read_headers },
     { "GRPCUseTLS", SHAPE_BOOLEAN, AT(grpc_tls), NULL },
     { "TCPUseTLS", SHAPE_BOOLEAN, AT(tcp_tls), NULL },
     { "H2PingUseTLS", SHAPE_CUSTOM, 0, read_h2ping_tls },
-    TEXT("TLSServerName", server_name),
+    { "TLSServerName", SHAPE_TEXT, AT(server_name), NULL },
     { "TLSSkipVerify", SHAPE_BOOLEAN, AT(skip_verify), NULL },
     { "SuccessBeforePassing", SHAPE_INTEGER, AT(successes), NULL },
     { "FailuresBeforeWarning", SHAPE_INTEGER, AT(warnings), NULL },
     { "FailuresBeforeCritical", SHAPE_INTEGER, AT(failures), NULL },
     /* Accepted but ignored. */
-    IGNORED("DisableRedirects"),
-    IGNORED("Shell"),
-    IGNORED("OutputMaxSize"),
-    IGNORED("ProxyHTTP"),
-    IGNORED("ProxyGRPC"),
-    IGNORED("Token"),
+    { "DisableRedirects", SHAPE_IGNORED, 0, NULL },
+    { "Shell", SHAPE_IGNORED, 0, NULL },
+    { "OutputMaxSize", SHAPE_IGNORED, 0, NULL },
+    { "ProxyHTTP", SHAPE_IGNORED, 0, NULL },
+    { "ProxyGRPC", SHAPE_IGNORED, 0, NULL },
+    { "Token", SHAPE_IGNORED, 0, NULL },
     { "Namespace", SHAPE_EMPTY, 0, NULL },
     { "Partition", SHAPE_EMPTY, 0, NULL },
     { NULL, SHAPE_EMPTY, 0, NULL },

@@ -227,6 +227,7 @@ static const struct {
     { SERVICE, "{\"Name\":\"x\",\"Address\":\"::\"}", 400, "Invalid service address" },
     { SERVICE, "{\"Name\":\"x\",\"Port\":70000}", 400, "Invalid service port" },
     { SERVICE, "{\"Name\":\"x\",\"Connect\":{\"SidecarService\":{}}}", 400, "Invalid Connect" },
+    { SERVICE, "{\"Name\":\"x\",\"Connect\":true}", 400, "Invalid Connect" },
     { SERVICE, "{\"Name\":\"x\",\"Weights\":{\"Passing\":0,\"Warning\":1}}", 400,
       "Invalid Weights: Passing must be greater than 0" },
     { SERVICE, "{\"Name\":\"x\",\"Weights\":{\"Passing\":65536}}", 400,

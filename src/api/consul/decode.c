@@ -1,6 +1,5 @@
 /* Decodes the fields of JSON objects, driven by tables. */
 #include "api/consul/decode.h"
-#include "base/check.h"
 
 enum { NS_PER_MS = 1000000 };
 

@@ -5,7 +5,6 @@
 #include "api/consul/element.h"
 #include "base/check.h"
 #include "base/format.h"
-#include "base/hash.h"
 
 enum { UUID_TEXT = 36 };
 

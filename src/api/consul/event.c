@@ -1,7 +1,5 @@
 /* Consul's user events: a name and a payload, stored for clients that list them. */
-#include <stdio.h>
 #include "api/consul/decode.h"
-#include "base/check.h"
 #include "wire/json/json.h"
 
 enum { UUID_DIGITS = 32 };

@@ -3,7 +3,6 @@
 #define PCRE2_CODE_UNIT_WIDTH 8
 #include "api/consul/filter.h"
 #include <pcre2.h>
-#include <stdio.h>
 #include "api/consul/consul_int.h"
 #include "base/buf.h"
 #include "base/check.h"

@@ -1,7 +1,6 @@
 /* Parses the requests and writes the responses of Consul's kv and txn endpoints. */
 #include <stdio.h>
 #include "api/consul/decode.h"
-#include "base/check.h"
 #include "wire/json/json.h"
 
 /* ---- requests for one key ---- */

@@ -1,7 +1,5 @@
 /* Parses the requests and writes the responses of Consul's session endpoints. */
-#include <stdio.h>
 #include "api/consul/decode.h"
-#include "base/check.h"
 #include "wire/json/json.h"
 
 enum { NS_PER_MS = 1000000, SMALL_DELAY = 1000 };

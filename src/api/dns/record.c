@@ -1,6 +1,5 @@
 /* Writes address, SOA, NS and PTR records, and builds the names that they point to. */
 #include "api/dns/dns_int.h"
-#include "base/check.h"
 #include "base/text.h"
 
 enum { REFRESH_S = 3600, RETRY_S = 600, EXPIRE_S = 86400 };

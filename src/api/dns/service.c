@@ -1,6 +1,6 @@
 /* Writes the records for a service name: its passing and warning instances, in random order. */
 #include "api/dns/dns_int.h"
-#include "base/check.h"
+#include "base/format.h"
 #include "base/hash.h"
 
 enum { ADDRESS_RECORD = 12 }; /* size of an additional record without its address */
@@ -203,17 +203,13 @@ static void put_txt_records(struct lookup *l, struct walk *w)
         struct catalog_record r;
         catalog_read_instance(i, arena, &r);
         for (size_t k = 0; k < r.n_meta && n < sizeof(told) / sizeof(told[0]); k++) {
-            size_t len = r.meta[k].name.len + 1 + r.meta[k].value.len, same = 0;
-            char *text = arena_alloc(arena, len);
-            memcpy(text, r.meta[k].name.data, r.meta[k].name.len);
-            text[r.meta[k].name.len] = '=';
-            if (r.meta[k].value.len)
-                memcpy(text + r.meta[k].name.len + 1, r.meta[k].value.data, r.meta[k].value.len);
-            while (same < n && !span_equal(told[same], span_of(text, len)))
+            struct span text = ARENA_JOIN(arena, r.meta[k].name, SPAN("="), r.meta[k].value);
+            size_t same = 0;
+            while (same < n && !span_equal(told[same], text))
                 same++;
             if (same < n)
                 continue;
-            told[n++] = span_of(text, len);
+            told[n++] = text;
             dns_put_txt_record(l->answer, l->owner, told[same]);
         }
     }

@@ -1,6 +1,5 @@
 /* Sets up the served domains and dispatches each query by the labels of its name. */
 #include "api/dns/dns_int.h"
-#include "base/check.h"
 #include "base/text.h"
 #include "wire/http/http.h"
 

@@ -1,6 +1,5 @@
 /* Writes Eureka's responses: applications and instances, in JSON or XML, full or as a delta. */
 #include "api/eureka/eureka_int.h"
-#include "base/check.h"
 #include "wire/json/json.h"
 #include "wire/xml/xml.h"
 

@@ -1,6 +1,5 @@
 /* Parses the InstanceInfo of a registration, in JSON or XML. */
 #include "api/eureka/eureka_int.h"
-#include "base/check.h"
 #include "base/format.h"
 #include "wire/jdoc/jdoc.h"
 #include "wire/xml/xml.h"

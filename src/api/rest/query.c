@@ -1,6 +1,5 @@
 /* Parses the query parameters and preconditions that most REST routes share. */
 #include "api/rest/rest_int.h"
-#include "base/check.h"
 
 struct query_parser {
     struct arena *arena;

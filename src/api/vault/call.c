@@ -127,7 +127,7 @@ static enum err read_headers(const struct http_request *http, struct arena *aren
     if (out->reason.len > SECRET_REASON_MAX)
         out->reason.len = SECRET_REASON_MAX;
     if (!policy_duration_read(ttl, &out->wrap_ttl_s)) {
-        *detail = vault_format(arena,
+        *detail = arena_format(arena,
                                "error parsing X-Vault-Wrap-TTL header: time: invalid "
                                "duration \"%.100s\"",
                                arena_text(arena, ttl));
@@ -143,7 +143,7 @@ static enum err read_headers(const struct http_request *http, struct arena *aren
                            "namespace into the path of the mount, such as team-a/secret");
     if (out->method != VAULT_PATCH || span_starts(type, SPAN("application/merge-patch+json")))
         return ERR_OK;
-    *detail = vault_format(arena,
+    *detail = arena_format(arena,
                            "PATCH requires Content-Type of application/merge-patch+json, "
                            "provided %.100s",
                            arena_text(arena, type));

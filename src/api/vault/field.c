@@ -93,10 +93,10 @@ static json_t *read_duration(struct field_parser *r, const char *text, bool may_
     bool negative = text[0] == '-';
     int64_t s = 0;
     if (strcmp(text, "system") != 0 && !policy_duration_read(span_text(text + negative), &s))
-        return fail(r, NULL, vault_format(r->arena, "time: invalid duration \"%.100s\"", text));
+        return fail(r, NULL, arena_format(r->arena, "time: invalid duration \"%.100s\"", text));
     if (negative && !may_be_negative)
         return fail(r, NULL,
-                    vault_format(r->arena, "cannot provide negative value '-%lld'", (long long)s));
+                    arena_format(r->arena, "cannot provide negative value '-%lld'", (long long)s));
     return json_integer(negative ? -1 : s);
 }
 
@@ -121,7 +121,7 @@ static json_t *read_scalar(struct field_parser *r, const struct field *f, const 
         if (span_equal(bearer_next(&choices, '|'), s))
             return vault_json(s);
     return fail(r, NULL,
-                vault_format(r->arena, "offered here only as %s",
+                arena_format(r->arena, "offered here only as %s",
                              arena_text(r->arena, span_from(f->values, f->values.data[0] == '|'))));
 }
 
@@ -221,11 +221,11 @@ json_t *vault_fields(const char *fields, json_t *parameters, struct arena *arena
             continue;
         json_t *value = known ? read_value(&r, &f, given) : NULL;
         if (!value) {
-            *why = known ? vault_format(arena, "error converting input for field \"%s\": %s", name,
+            *why = known ? arena_format(arena, "error converting input for field \"%s\": %s", name,
                                         r.why)
                    : strlen(name) > NAME_QUOTED_MAX
                        ? "the body has a member that is not offered here"
-                       : vault_format(arena, "%s is not offered here", name);
+                       : arena_format(arena, "%s is not offered here", name);
             return fail(&r, out, NULL);
         }
         /* If both the old and the new name of a field are given, an empty or zero value is
@@ -331,7 +331,7 @@ json_t *vault_parameters(const struct http_request *http, enum vault_method meth
 
 static bool repeats(const struct vault_route *route, json_t *given, const char *part)
 {
-    struct span value = span_of(json_string_value(given), json_string_length(given));
+    struct span value = jsonr_span(given);
     if (value.len && value.data[value.len - 1] == '/')
         value.len--;
     return value.len &&

@@ -22,9 +22,9 @@ static const char *parse_options(json_t *given, struct arena *arena, struct secr
 {
     const char *why = NULL;
     json_t *options = vault_fields("cas:s", given, arena, &why);
-    const char *cas = vault_string(options, "cas");
+    const char *cas = jsonr_get_string(options, "cas");
     if (!options)
-        return vault_format(arena, "options.%s", why);
+        return arena_format(arena, "options.%s", why);
     a->has_check = vault_has(options, "cas");
     if (a->has_check && !number_read(span_text(cas + (cas[0] == '-')), &a->check))
         why = "error parsing check-and-set parameter";
@@ -70,11 +70,11 @@ static const char *parse_settings(json_t *in, struct arena *arena, struct secret
 {
     json_t *custom = json_object_get(in, "custom_metadata");
     if (vault_has(in, "max_versions"))
-        a->versions_max = vault_number(in, "max_versions");
+        a->versions_max = jsonr_get_integer(in, "max_versions");
     if (vault_has(in, "delete_version_after"))
-        a->delete_after_ms = vault_number(in, "delete_version_after") * 1000;
+        a->delete_after_ms = jsonr_get_integer(in, "delete_version_after") * 1000;
     if (vault_has(in, "cas_required"))
-        a->check_required = vault_flag(in, "cas_required");
+        a->check_required = jsonr_get_bool(in, "cas_required");
     if (a->versions_max > SECRET_VERSIONS_MAX)
         return "max_versions is at most 100 here";
     return custom ? parse_custom_metadata(custom, arena, a) : NULL;
@@ -105,8 +105,8 @@ const char *vault_kv_ask(enum vault_op op, enum vault_method method, json_t *in,
     a->versions_max = a->delete_after_ms = a->check_required = a->reason_required = -1;
     a->must_exist = a->custom_merges = method == VAULT_PATCH;
     a->unversioned = op == VAULT_KV1;
-    a->version = vault_number(in, "version");
-    a->depth = vault_number(in, "depth");
+    a->version = jsonr_get_integer(in, "version");
+    a->depth = jsonr_get_integer(in, "depth");
     if (method != VAULT_POST && method != VAULT_PATCH)
         return NULL;
     if (op == VAULT_KV1)
@@ -171,7 +171,7 @@ static void write_versions(struct jsonw *w, const struct secret *s, struct arena
     write_optional_time(w, "updated_time", s->updated_ms);
     jsonw_put_object(w, "versions");
     for (size_t i = 0; i < s->n; i++) {
-        jsonw_put_object(w, vault_format(arena, "%lld", (long long)s->versions[i].number));
+        jsonw_put_object(w, arena_format(arena, "%lld", (long long)s->versions[i].number));
         write_version(w, &s->versions[i]);
         jsonw_object_end(w);
     }

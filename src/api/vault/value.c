@@ -1,26 +1,10 @@
 /* JSON and string helpers for the Vault API. */
 #include "api/vault/vault.h"
 
-const char *vault_string(json_t *object, const char *name)
-{
-    const char *text = json_string_value(json_object_get(object, name));
-    return text ? text : "";
-}
-
 const char *vault_item(json_t *list, size_t i)
 {
     const char *text = json_string_value(json_array_get(list, i));
     return text ? text : "";
-}
-
-int64_t vault_number(json_t *object, const char *name)
-{
-    return jsonr_get_integer(object, name);
-}
-
-bool vault_flag(json_t *object, const char *name)
-{
-    return json_object_get(object, name) == json_true();
 }
 
 bool vault_has(json_t *object, const char *name)
@@ -30,7 +14,7 @@ bool vault_has(json_t *object, const char *name)
 
 bool vault_is(json_t *object, const char *name, const char *text)
 {
-    return strcmp(vault_string(object, name), text) == 0;
+    return strcmp(jsonr_get_string(object, name), text) == 0;
 }
 
 json_t *vault_json(struct span text)
@@ -82,32 +66,14 @@ struct span vault_keep(struct arena *arena, struct buf *b)
     return out;
 }
 
-char *vault_format(struct arena *arena, const char *format, ...)
-{
-    char room[256];
-    va_list args;
-    va_start(args, format);
-    size_t len = (size_t)vsnprintf(room, sizeof(room), format, args);
-    va_end(args);
-    char *text = arena_alloc(arena, len + 1);
-    va_start(args, format);
-    if (len < sizeof(room))
-        memcpy(text, room, len + 1);
-    else
-        vsnprintf(text, len + 1, format, args);
-    va_end(args);
-    mem_wipe(room, sizeof(room));
-    return text;
-}
-
 const char *vault_duration_text(int64_t seconds, bool brief, struct arena *arena)
 {
     long long h = seconds / 3600, m = seconds / 60 % 60, s = seconds % 60;
     if (brief && !s && h)
-        return m ? vault_format(arena, "%lldh%lldm", h, m) : vault_format(arena, "%lldh", h);
+        return m ? arena_format(arena, "%lldh%lldm", h, m) : arena_format(arena, "%lldh", h);
     if (brief && !s)
-        return vault_format(arena, "%lldm", m);
-    return h   ? vault_format(arena, "%lldh%lldm%llds", h, m, s)
-           : m ? vault_format(arena, "%lldm%llds", m, s)
-               : vault_format(arena, "%llds", s);
+        return arena_format(arena, "%lldm", m);
+    return h   ? arena_format(arena, "%lldh%lldm%llds", h, m, s)
+           : m ? arena_format(arena, "%lldm%llds", m, s)
+               : arena_format(arena, "%llds", s);
 }

@@ -5,6 +5,7 @@
  * clients match on are those of Vault 2.0.1. What is not offered is refused, never ignored. */
 #pragma once
 #include "api/http/http.h"
+#include "base/format.h"
 #include "core/secret/secret.h"
 
 enum vault_engine {
@@ -143,9 +144,6 @@ json_t *vault_fields_show(const char *fields, json_t *record);
 void vault_note_old_names(const char *fields, json_t *parameters, json_t *record);
 bool vault_asks_nothing(json_t *value); /* null, false, 0, "", [], [""], {} */
 
-const char *vault_string(json_t *object, const char *name); /* "": absent */
-int64_t vault_number(json_t *object, const char *name);
-bool vault_flag(json_t *object, const char *name);
 bool vault_has(json_t *object, const char *name);
 bool vault_is(json_t *object, const char *name, const char *text);
 const char *vault_item(json_t *list, size_t i); /* "": no string */
@@ -155,8 +153,6 @@ void vault_set_number(json_t *object, const char *name, int64_t number);
 bool vault_lists(json_t *list, const char *text);
 void vault_insert(json_t *list, struct span text); /* keeps a list sorted and without repeats */
 char *vault_lower(char *text);                     /* in place */
-__attribute__((format(printf, 2, 3))) char *vault_format(struct arena *arena, const char *format,
-                                                         ...);
 /* A copy of the bytes with a NUL behind them; wipes and closes b. */
 struct span vault_keep(struct arena *arena, struct buf *b);
 /* "1h0m0s"; brief: "1h". */

@@ -172,7 +172,7 @@ static const char *template_variable(void *context, struct span name)
     name = span_from(name, own.len);
     if (span_is(bearer_next(&name, '.'), "name"))
         return arena_text(w->arena, t->alias);
-    return vault_string(vault_parse_json(w, t->alias_meta), arena_text(w->arena, name));
+    return jsonr_get_string(vault_parse_json(w, t->alias_meta), arena_text(w->arena, name));
 }
 
 static struct policy_match match_policies(struct vault_work *w, const struct bearer_token *t,
@@ -387,10 +387,10 @@ bool vault_on_capabilities(struct vault_work *w)
     struct vault_token_ref h = w->caller;
     json_t *paths = json_object_get(w->in, "paths");
     if (strcmp(w->names.word, "capabilities-accessor") == 0 &&
-        !vault_accessor_find(w, vault_string(w->in, "accessor"), &h))
+        !vault_accessor_find(w, jsonr_get_string(w->in, "accessor"), &h))
         return VAULT_BAD(w, VAULT_ONE_ERROR("invalid accessor"));
     if (strcmp(w->names.word, "capabilities") == 0 &&
-        !vault_token_find(w, span_text(vault_string(w->in, "token")), &h))
+        !vault_token_find(w, span_text(jsonr_get_string(w->in, "token")), &h))
         return VAULT_BAD(w, VAULT_ONE_ERROR("invalid token"));
     if (!json_array_size(paths))
         return VAULT_BAD(w, "paths must be supplied");

@@ -54,15 +54,15 @@ static bool has_only(struct vault_work *w, json_t *record, const char *fields)
 static bool save_binary(struct vault_work *w, const struct role *role)
 {
     json_t *from = role->record, *ids = json_object_get(from, "secret_ids"), *id;
-    struct bearer_role r = { span_text(vault_string(from, "role_id")),
+    struct bearer_role r = { span_text(jsonr_get_string(from, "role_id")),
                              vault_now_ms(w),
-                             vault_number(from, "token_ttl") * 1000,
-                             vault_number(from, "token_max_ttl") * 1000,
-                             vault_number(from, "secret_id_ttl") * 1000,
-                             .secret_id_uses = vault_number(from, "secret_id_num_uses") };
+                             jsonr_get_integer(from, "token_ttl") * 1000,
+                             jsonr_get_integer(from, "token_max_ttl") * 1000,
+                             jsonr_get_integer(from, "secret_id_ttl") * 1000,
+                             .secret_id_uses = jsonr_get_integer(from, "secret_id_num_uses") };
     const char *hash;
     struct buf b;
-    if (!id_names_role(vault_string(from, "role_id"), role->name) ||
+    if (!id_names_role(jsonr_get_string(from, "role_id"), role->name) ||
         !has_only(w, from,
                   "role_id:a secret_ids:a as_user:a token_ttl:a token_max_ttl:a "
                   "secret_id_ttl:a secret_id_num_uses:a bind_secret_id:s=true "
@@ -73,11 +73,12 @@ static bool save_binary(struct vault_work *w, const struct role *role)
         if (r.n == BEARER_SECRET_IDS_MAX ||
             !has_only(w, id, "secret_id_accessor:a created_ms:a expires_ms:a secret_id_num_uses:a"))
             return vault_require_cluster_version(w);
-        r.ids[r.n] = (struct bearer_secret_id){ { 0 },
-                                                span_text(vault_string(id, "secret_id_accessor")),
-                                                vault_number(id, "created_ms"),
-                                                vault_number(id, "expires_ms"),
-                                                vault_number(id, "secret_id_num_uses") };
+        r.ids[r.n] =
+            (struct bearer_secret_id){ { 0 },
+                                       span_text(jsonr_get_string(id, "secret_id_accessor")),
+                                       jsonr_get_integer(id, "created_ms"),
+                                       jsonr_get_integer(id, "expires_ms"),
+                                       jsonr_get_integer(id, "secret_id_num_uses") };
         memcpy(r.ids[r.n++].hash, vault_decode_hex(w, span_text(hash)).data, BEARER_HASH);
     }
     buf_open(&b, w->arena->alloc);
@@ -113,7 +114,7 @@ static struct role find_by_id(struct vault_work *w, const char *id)
     const struct kv_version *v = vault_store_get(w, vault_record_key(w, "role-id", id));
     const char *dot = strchr(id, '.');
     struct role r = load_role(w, v ? arena_text(w->arena, kv_value(v)) : dot ? dot + 1 : "");
-    if (!crypto_equal(span_text(vault_string(r.record, "role_id")), span_text(id)))
+    if (!crypto_equal(span_text(jsonr_get_string(r.record, "role_id")), span_text(id)))
         r.record = NULL;
     return r;
 }
@@ -127,7 +128,7 @@ static const char *id_key(struct vault_work *w, const struct role *r, const char
 
 static bool has_expired(json_t *id, int64_t now_ms)
 {
-    return vault_number(id, "expires_ms") && vault_number(id, "expires_ms") <= now_ms;
+    return jsonr_get_integer(id, "expires_ms") && jsonr_get_integer(id, "expires_ms") <= now_ms;
 }
 
 static json_t *id_get(struct vault_work *w, const struct role *r, const char *hash)
@@ -165,7 +166,7 @@ static json_t *id_list(struct vault_work *w, const struct role *r)
     }
     for (size_t i = 0; i < json_array_size(hashes); i++)
         if ((id = id_get(w, r, vault_item(hashes, i))))
-            vault_set(out, vault_string(id, "secret_id_accessor"), vault_item(hashes, i));
+            vault_set(out, jsonr_get_string(id, "secret_id_accessor"), vault_item(hashes, i));
     return out;
 }
 
@@ -209,7 +210,7 @@ static bool needs_secret_id(json_t *role)
 
 static bool update_role_id(struct vault_work *w, const struct role *r, const char *before)
 {
-    const char *id = vault_string(r->record, "role_id");
+    const char *id = jsonr_get_string(r->record, "role_id");
     if (!id[0] || strlen(id) > ROLE_ID_MAX)
         return VAULT_BAD(w, "a role_id has 1 to %d bytes", ROLE_ID_MAX);
     if (strcmp(id, before) == 0)
@@ -227,7 +228,7 @@ static bool update_role_id(struct vault_work *w, const struct role *r, const cha
  * in as the user of the same name. */
 static bool update_role(struct vault_work *w, struct role r, json_t *fields)
 {
-    const char *before = vault_string(r.record, "role_id");
+    const char *before = jsonr_get_string(r.record, "role_id");
     bool built_in = !w->mount.record || w->request.native;
     r.record = vault_copy_json(w, r.record);
     if (!before[0]) {
@@ -252,7 +253,7 @@ static bool update_role(struct vault_work *w, struct role r, json_t *fields)
         !json_array_size(json_object_get(r.record, "token_bound_cidrs")) &&
         !json_array_size(json_object_get(r.record, "secret_id_bound_cidrs")))
         return VAULT_BAD(w, "at least one constraint should be enabled on the role");
-    if (vault_flag(fields, "local_secret_ids"))
+    if (jsonr_get_bool(fields, "local_secret_ids"))
         return VAULT_BAD(w, "local_secret_ids is not offered here: secret IDs go to all regions");
     return vault_check_role(w, r.record) && update_role_id(w, &r, before) && save_role(w, &r);
 }
@@ -265,7 +266,7 @@ bool vault_on_approle(struct vault_work *w)
         return false;
     if (w->request.method == VAULT_DEL) {
         vault_remove(w, r.key);
-        vault_remove(w, vault_record_key(w, "role-id", vault_string(r.record, "role_id")));
+        vault_remove(w, vault_record_key(w, "role-id", jsonr_get_string(r.record, "role_id")));
         vault_remove_prefix(w, id_key(w, &r, ""));
         return true;
     }
@@ -307,8 +308,8 @@ bool vault_on_approle_field(struct vault_work *w)
 static bool narrow_number(struct vault_work *w, json_t *role, const char *own, const char *of_role,
                           int64_t *out)
 {
-    int64_t limit = vault_number(role, of_role);
-    *out = vault_number(w->in, own) ? vault_number(w->in, own) : limit;
+    int64_t limit = jsonr_get_integer(role, of_role);
+    *out = jsonr_get_integer(w->in, own) ? jsonr_get_integer(w->in, own) : limit;
     return !limit || *out <= limit ||
            VAULT_BAD(w, "%s cannot be higher than the role's %s", own, of_role);
 }
@@ -338,7 +339,7 @@ static bool list_accessors(struct vault_work *w, const struct role *r)
 bool vault_on_secret_id_create(struct vault_work *w)
 {
     bool custom = w->route->op == VAULT_APPROLE_CUSTOM_ID;
-    const char *secret = custom ? vault_string(w->in, "secret_id") : vault_make_uuid(w, NULL);
+    const char *secret = custom ? jsonr_get_string(w->in, "secret_id") : vault_make_uuid(w, NULL);
     const char *hash = vault_sha256_hex(w, secret);
     int64_t ttl_s, uses, now_ms = vault_now_ms(w);
     struct role r;
@@ -373,15 +374,16 @@ bool vault_on_secret_id_create(struct vault_work *w)
 
 static bool respond_secret_id(struct vault_work *w, json_t *id)
 {
-    int64_t created = vault_number(id, "created_ms"), expires = vault_number(id, "expires_ms");
+    int64_t created = jsonr_get_integer(id, "created_ms"),
+            expires = jsonr_get_integer(id, "expires_ms");
     json_t *out =
         vault_fields_show("metadata:m cidr_list:c token_bound_cidrs:c secret_id_accessor:s "
                           "secret_id_num_uses:i",
                           id);
     vault_set(out, "creation_time", vault_format_time(w, created));
-    vault_set(
-        out, "last_updated_time",
-        vault_format_time(w, vault_has(id, "used_ms") ? vault_number(id, "used_ms") : created));
+    vault_set(out, "last_updated_time",
+              vault_format_time(w, vault_has(id, "used_ms") ? jsonr_get_integer(id, "used_ms")
+                                                            : created));
     vault_set(out, "expiration_time",
               expires ? vault_format_time(w, expires) : "0001-01-01T00:00:00Z");
     vault_set_number(out, "secret_id_ttl", expires ? (expires - created) / 1000 : 0);
@@ -393,12 +395,12 @@ bool vault_on_secret_id(struct vault_work *w)
     bool by_accessor = w->route->op == VAULT_APPROLE_BY_ACCESSOR;
     bool destroys = strcmp(w->names.word, "destroy") == 0;
     const char *field = by_accessor ? "secret_id_accessor" : "secret_id";
-    const char *given = vault_string(w->in, field);
+    const char *given = jsonr_get_string(w->in, field);
     struct role r;
     if (!load_named(w, &r) || !given[0])
         return VAULT_BAD(w, "missing %s", field);
     const char *hash =
-        by_accessor ? vault_string(id_list(w, &r), given) : vault_sha256_hex(w, given);
+        by_accessor ? jsonr_get_string(id_list(w, &r), given) : vault_sha256_hex(w, given);
     json_t *id = id_get(w, &r, hash);
     if (!id && by_accessor && destroys && w->mount.record)
         return VAULT_FAIL(w, 500, VAULT_ONE_ERROR(NO_ACCESSOR), given);
@@ -433,7 +435,7 @@ struct consumed_use {
 static bool consume_use(struct vault_work *w, const struct role *r, const char *hash, json_t *id)
 {
     struct consumed_use *s = w->state = ARENA_NEW(w->arena, struct consumed_use);
-    int64_t left = vault_number(id, "secret_id_num_uses") - 1;
+    int64_t left = jsonr_get_integer(id, "secret_id_num_uses") - 1;
     s->id = vault_encode_json(w, id);
     id = vault_copy_json(w, id);
     vault_set_number(id, "secret_id_num_uses", left);
@@ -447,8 +449,8 @@ static bool log_in(struct vault_work *w, const struct role *r, json_t *id)
     struct vault_login l = { .role = r->record,
                              .role_key = r->key,
                              .meta = vault_copy_json(w, json_object_get(id, "metadata")),
-                             .alias = vault_string(r->record, "role_id"),
-                             .user = vault_flag(r->record, "as_user") ? r->name : NULL,
+                             .alias = jsonr_get_string(r->record, "role_id"),
+                             .user = jsonr_get_bool(r->record, "as_user") ? r->name : NULL,
                              .networks = json_object_get(id, "token_bound_cidrs") };
     vault_set(l.meta, "role_name", r->name);
     if (l.user)
@@ -459,8 +461,8 @@ static bool log_in(struct vault_work *w, const struct role *r, json_t *id)
 bool vault_on_approle_login(struct vault_work *w)
 {
     const struct auth *auth = w->node->machine.auth;
-    const char *role_id = vault_string(w->in, "role_id"),
-               *secret = vault_string(w->in, "secret_id");
+    const char *role_id = jsonr_get_string(w->in, "role_id"),
+               *secret = jsonr_get_string(w->in, "secret_id");
     const char *hash = vault_sha256_hex(w, secret);
     const struct consumed_use *spent = w->state;
     struct role r = find_by_id(w, role_id);
@@ -476,8 +478,9 @@ bool vault_on_approle_login(struct vault_work *w)
         !check_source_address(w, json_object_get(r.record, "secret_id_bound_cidrs"),
                               "by CIDR restrictions on the role"))
         return false;
-    if (vault_flag(r.record, "as_user") && auth_enabled(auth) && !auth_who(auth, span_text(r.name)))
+    if (jsonr_get_bool(r.record, "as_user") && auth_enabled(auth) &&
+        !auth_who(auth, span_text(r.name)))
         return refuse_login(w, "there is no user of the role's name");
-    return vault_number(id, "secret_id_num_uses") ? consume_use(w, &r, hash, id)
-                                                  : log_in(w, &r, id);
+    return jsonr_get_integer(id, "secret_id_num_uses") ? consume_use(w, &r, hash, id)
+                                                       : log_in(w, &r, id);
 }

@@ -38,7 +38,7 @@ static bool check_exportable(struct vault_work *w, const struct vault_key *k)
 {
     const char *what = w->names.word;
     enum crypto_family family = k->type->family;
-    if (strcmp(what, "public-key") != 0 && !vault_flag(k->settings, "exportable"))
+    if (strcmp(what, "public-key") != 0 && !jsonr_get_bool(k->settings, "exportable"))
         return VAULT_BAD(w, "private key material is not exportable");
     if (strcmp(what, "encryption-key") == 0)
         return family == CRYPTO_AEAD || family == CRYPTO_RSA ||
@@ -107,7 +107,7 @@ static const char *encode_version(struct vault_work *w, const struct vault_key *
                    vault_format_time(w, v->created_ms), "creation_time",
                    (json_int_t)(v->created_ms / 1000), "public_key",
                    vault_key_encode_public(w, k, v), "convergent_version",
-                   vault_flag(k->settings, "convergent_encryption") ? CONVERGENT_VERSION : 0)),
+                   jsonr_get_bool(k->settings, "convergent_encryption") ? CONVERGENT_VERSION : 0)),
         &b);
     b.len--; /* drop the closing brace to append more fields */
     if (numbers)
@@ -120,19 +120,19 @@ static struct span encode_backup(struct vault_work *w, const struct vault_key *k
 {
     json_t *policy =
         vault_autorelease(w, vault_fields_show(SHARED_SETTINGS " backup_info:o", k->settings));
-    int64_t first = vault_number(k->settings, "min_available_version");
+    int64_t first = jsonr_get_integer(k->settings, "min_available_version");
     struct buf b, archive;
     vault_set(policy, "name", k->name);
     vault_set_number(policy, "type", k->type->number);
-    vault_set_number(policy, "kdf", vault_flag(policy, "derived") ? KDF_HKDF : 0);
+    vault_set_number(policy, "kdf", jsonr_get_bool(policy, "derived") ? KDF_HKDF : 0);
     vault_set_number(policy, "convergent_version",
-                     vault_flag(policy, "convergent_encryption") ? -1 : 0);
+                     jsonr_get_bool(policy, "convergent_encryption") ? -1 : 0);
     vault_set_number(policy, "min_decryption_version", k->oldest);
     vault_set_number(policy, "latest_version", k->latest);
     vault_set_number(policy, "archive_version", k->latest);
     vault_set_number(policy, "archive_min_version", first);
     vault_set_number(policy, "auto_rotate_period",
-                     vault_number(k->settings, "auto_rotate_period") * NS_PER_S);
+                     jsonr_get_integer(k->settings, "auto_rotate_period") * NS_PER_S);
     buf_open(&b, w->arena->alloc);
     buf_open(&archive, w->arena->alloc);
     buf_text(&b, "{\"policy\":{\"keys\":{");
@@ -156,9 +156,11 @@ bool vault_on_key_backup(struct vault_work *w)
     struct vault_key k;
     if (!vault_key_load(w, w->key, &k) || !k.latest)
         return VAULT_BAD(w, "key not found");
-    if (!vault_flag(k.settings, "exportable") || !vault_flag(k.settings, "allow_plaintext_backup"))
+    if (!jsonr_get_bool(k.settings, "exportable") ||
+        !jsonr_get_bool(k.settings, "allow_plaintext_backup"))
         return VAULT_FAIL(w, 500, VAULT_ONE_ERROR("%s is disallowed on the policy"),
-                          vault_flag(k.settings, "exportable") ? "plaintext backup" : "exporting");
+                          jsonr_get_bool(k.settings, "exportable") ? "plaintext backup"
+                                                                   : "exporting");
     json_object_set_new(k.settings, "backup_info",
                         json_pack("{sssI}", "time", vault_format_time(w, vault_now_ms(w)),
                                   "version", (json_int_t)k.latest));
@@ -200,42 +202,42 @@ static bool restore_version(struct vault_work *w, struct vault_key *k, int64_t n
                             json_t *entry)
 {
     enum crypto_family family = k->type->family;
-    int64_t created_s = vault_number(entry, "creation_time");
+    int64_t created_s = jsonr_get_integer(entry, "creation_time");
     struct vault_material m = { 0 };
     struct buf b;
     if (!json_is_object(json_object_get(entry, "rsa_key")))
         json_object_del(entry, "rsa_key");
     bool good = family >= CRYPTO_ECDSA
                     ? read_numbers(w, k->type, entry, &m.key)
-                    : !vault_decode_base64(w, vault_string(entry, "key"), &m.key) &&
+                    : !vault_decode_base64(w, jsonr_get_string(entry, "key"), &m.key) &&
                           (family == CRYPTO_HMAC || m.key.len == k->type->bytes);
     buf_open(&b, w->arena->alloc);
     good = good && (family < CRYPTO_ED25519 || crypto_export_public_key(k->type, m.key, &b)) &&
-           !vault_decode_base64(w, vault_string(entry, family == CRYPTO_HMAC ? "key" : "hmac_key"),
-                                &m.hmac);
+           !vault_decode_base64(
+               w, jsonr_get_string(entry, family == CRYPTO_HMAC ? "key" : "hmac_key"), &m.hmac);
     m.public_key = vault_keep(w->arena, &b);
     if (!good || m.hmac.len < VAULT_HMAC_KEY || created_s < 0 || created_s > UINT32_MAX)
         return VAULT_BAD(w, "version %lld in the backup is not a key of its type",
                          (long long)number);
-    if (vault_flag(k->settings, "convergent_encryption") &&
-        vault_number(entry, "convergent_version") != CONVERGENT_VERSION)
+    if (jsonr_get_bool(k->settings, "convergent_encryption") &&
+        jsonr_get_integer(entry, "convergent_version") != CONVERGENT_VERSION)
         return VAULT_BAD(w, "only version 3 of convergent encryption is offered here");
     return vault_key_add_version(w, k, number, created_s * 1000, &m);
 }
 
 static bool restore_settings(struct vault_work *w, struct vault_key *k, json_t *policy)
 {
-    const struct crypto_key_type *type = crypto_key_type(NULL, vault_number(policy, "type"));
+    const struct crypto_key_type *type = crypto_key_type(NULL, jsonr_get_integer(policy, "type"));
     const char *why = "its key type is not offered here";
     json_t *shared = vault_autorelease(w, vault_fields_show(SHARED_SETTINGS, policy));
     json_t *settings = vault_autorelease(w, vault_fields(SHARED_SETTINGS, shared, w->arena, &why));
     if (!type || !settings)
         return VAULT_BAD(w, "cannot restore the backup: %s", why);
-    if (vault_flag(settings, "derived") && vault_number(policy, "kdf") != KDF_HKDF)
+    if (jsonr_get_bool(settings, "derived") && jsonr_get_integer(policy, "kdf") != KDF_HKDF)
         return VAULT_BAD(w, "cannot restore the backup: only HKDF derives keys here");
     vault_set(settings, "type", type->name);
     vault_set_number(settings, "auto_rotate_period",
-                     vault_number(policy, "auto_rotate_period") / NS_PER_S);
+                     jsonr_get_integer(policy, "auto_rotate_period") / NS_PER_S);
     k->versions = (struct secret_keys){ 0 };
     return vault_key_init_settings(w, k, settings);
 }
@@ -246,22 +248,22 @@ bool vault_on_key_restore(struct vault_work *w)
     json_t *backup;
     struct span text;
     struct vault_key k;
-    if (vault_decode_base64(w, vault_string(w->in, "backup"), &text) ||
+    if (vault_decode_base64(w, jsonr_get_string(w->in, "backup"), &text) ||
         jsonr_read_exact(text, &backup, unused) != ERR_OK)
         return VAULT_BAD(w, "'backup' must be what transit/backup returned");
     json_t *policy = json_object_get(vault_autorelease(w, backup), "policy");
     json_t *archive = json_object_get(json_object_get(backup, "archived_keys"), "keys");
-    const char *name = w->names.name[0] ? w->names.name : vault_string(policy, "name");
+    const char *name = w->names.name[0] ? w->names.name : jsonr_get_string(policy, "name");
     if (!vault_require_cluster_version(w) || !vault_check_name(w, name) ||
         !vault_ensure_root_key(w) ||
         !vault_key_load(w, VAULT_TEXT(w, "%s%s", vault_mount_prefix(w, &w->mount), name), &k))
         return false;
-    if (k.latest && !vault_flag(w->in, "force"))
+    if (k.latest && !jsonr_get_bool(w->in, "force"))
         return VAULT_FAIL(w, 500, VAULT_ONE_ERROR("key \"%s\" already exists"), name);
     if (!restore_settings(w, &k, policy))
         return false;
-    int64_t first = vault_number(k.settings, "min_available_version");
-    for (int64_t v = first + !first; v <= vault_number(policy, "latest_version"); v++) {
+    int64_t first = jsonr_get_integer(k.settings, "min_available_version");
+    for (int64_t v = first + !first; v <= jsonr_get_integer(policy, "latest_version"); v++) {
         json_t *entry =
             json_object_get(json_object_get(policy, "keys"), VAULT_TEXT(w, "%lld", (long long)v));
         if (!restore_version(w, &k, v,

@@ -126,7 +126,7 @@ bool vault_on_wrap(struct vault_work *w)
  * once. */
 bool vault_on_unwrap(struct vault_work *w)
 {
-    struct span text = span_text(vault_string(w->in, "token"));
+    struct span text = span_text(jsonr_get_string(w->in, "token"));
     struct vault_token_ref h;
     const struct bearer_token *t = &h.token;
     if (!vault_token_find(w, text.len ? text : w->caller.text, &h) || !t->wrapping)

@@ -49,7 +49,7 @@ static bool issue_token(struct vault_work *w, struct vault_token_ref *h, int64_t
     struct bearer_token *t = &h->token;
     int64_t max_ms =
         1000 * min_limit(max_s, t->chosen ? vault_mount_ttl_s(&w->mount, true)
-                                          : vault_number(w->mount.record, "max_lease_ttl"));
+                                          : jsonr_get_integer(w->mount.record, "max_lease_ttl"));
     if (t->batch && !check_batch(w, t))
         return false;
     t->created_ms = vault_now_ms(w);
@@ -86,11 +86,11 @@ static bool is_batch(const char *outer, const char *inner)
 
 bool vault_check_role(struct vault_work *w, json_t *role)
 {
-    int64_t max = vault_number(role, "token_max_ttl");
-    if (max && vault_number(role, "token_ttl") > max && !vault_flag(role, "as_user"))
+    int64_t max = jsonr_get_integer(role, "token_max_ttl");
+    if (max && jsonr_get_integer(role, "token_ttl") > max && !jsonr_get_bool(role, "as_user"))
         return VAULT_BAD(w, "'token_ttl' cannot be greater than 'token_max_ttl'");
     if (vault_is(role, "token_type", "batch") &&
-        (vault_number(role, "token_period") || vault_number(role, "token_num_uses")))
+        (jsonr_get_integer(role, "token_period") || jsonr_get_integer(role, "token_num_uses")))
         return VAULT_BAD(w, "'token_type' cannot be 'batch' for tokens with a period or a limited "
                             "number of uses");
     return !vault_lists(json_object_get(role, "token_policies"), "root") ||
@@ -104,7 +104,7 @@ static void assign_policies(struct vault_work *w, const struct vault_login *l,
            *more = json_object_get(l->role, "alias_metadata");
     const char *mount = w->mount.path + strlen("auth/");
     json_array_extend(policies, json_object_get(l->role, "token_policies"));
-    if (!vault_flag(l->role, "token_no_default_policy"))
+    if (!jsonr_get_bool(l->role, "token_no_default_policy"))
         vault_insert(policies, SPAN("default"));
     t->chosen = true;
     t->policies = vault_join_commas(w, policies);
@@ -135,13 +135,13 @@ bool vault_login(struct vault_work *w, const struct vault_login *l)
         json_array_size(l->networks) ? l->networks : json_object_get(role, "token_bound_cidrs");
     struct vault_token_ref h = {
         .token = { .renewable = true,
-                   .batch = is_batch(vault_string(w->mount.record, "token_type"),
-                                     vault_string(role, "token_type")),
+                   .batch = is_batch(jsonr_get_string(w->mount.record, "token_type"),
+                                     jsonr_get_string(role, "token_type")),
                    .networks = vault_join_commas(w, networks),
                    .meta = vault_encode_json(w, l->meta),
-                   .period_ms = vault_number(role, "token_period") * 1000,
-                   .explicit_max_ms = vault_number(role, "token_explicit_max_ttl") * 1000,
-                   .uses = vault_number(role, "token_num_uses") }
+                   .period_ms = jsonr_get_integer(role, "token_period") * 1000,
+                   .explicit_max_ms = jsonr_get_integer(role, "token_explicit_max_ttl") * 1000,
+                   .uses = jsonr_get_integer(role, "token_num_uses") }
     };
     struct bearer_token *t = &h.token;
     /* With AppRole, one application may log in on behalf of another. */
@@ -163,7 +163,8 @@ bool vault_login(struct vault_work *w, const struct vault_login *l)
     vault_set_caller(w, t);
     /* The identity module counts userpass logins. */
     w->node->metrics.logins += w->mount.engine != VAULT_ENGINE_USERPASS;
-    return issue_token(w, &h, vault_number(role, "token_ttl"), vault_number(role, "token_max_ttl"));
+    return issue_token(w, &h, jsonr_get_integer(role, "token_ttl"),
+                       jsonr_get_integer(role, "token_max_ttl"));
 }
 
 /* ---- auth/token/create ---- */
@@ -224,8 +225,8 @@ static bool choose_policies(struct vault_work *w, json_t *role, struct bearer_to
     const struct bearer_token *parent = &w->caller.token;
     json_t *held = vault_policies_of(w, parent), *wanted = json_object_get(w->in, "policies");
     json_t *names = vault_autorelease(w, json_array());
-    bool no_default =
-        vault_flag(w->in, "no_default_policy") || vault_flag(role, "token_no_default_policy");
+    bool no_default = jsonr_get_bool(w->in, "no_default_policy") ||
+                      jsonr_get_bool(role, "token_no_default_policy");
     if (!json_array_size(wanted))
         wanted = role_has_allowlist(role) ? json_object_get(role, "allowed_policies") : held;
     for (size_t i = 0; i < json_array_size(wanted); i++) {
@@ -250,23 +251,23 @@ static bool choose_policies(struct vault_work *w, json_t *role, struct bearer_to
 static bool check_create(struct vault_work *w)
 {
     const struct bearer_token *parent = &w->caller.token;
-    const char *id = vault_string(w->in, "id"), *role = vault_string(w->in, "role_name");
+    const char *id = jsonr_get_string(w->in, "id"), *role = jsonr_get_string(w->in, "role_name");
     if (parent->batch)
         return VAULT_BAD(w, "batch tokens cannot create more tokens");
     if (parent->uses)
         return VAULT_BAD(w, "restricted use token cannot generate child tokens");
-    if (!w->sudo && w->route->op == VAULT_TOKEN_CREATE && vault_flag(w->in, "no_parent"))
+    if (!w->sudo && w->route->op == VAULT_TOKEN_CREATE && jsonr_get_bool(w->in, "no_parent"))
         return VAULT_FAIL(w, parent->chosen ? 400 : 403,
                           "root or sudo privileges required to create orphan token");
-    if (!w->sudo && (id[0] || vault_number(w->in, "period")))
+    if (!w->sudo && (id[0] || jsonr_get_integer(w->in, "period")))
         return VAULT_BAD(w, "root or sudo privileges required to %s",
                          id[0] ? "specify token id" : "create periodic token");
     if (strchr(id, '.') || strlen(id) > BEARER_TEXT_MAX)
         return VAULT_BAD(w, "a custom token ID has at most %d bytes and no '.'", BEARER_TEXT_MAX);
     if (role[0] && strcmp(role, w->names.name) != 0)
         return VAULT_BAD(w, "a token role is named in the path: auth/token/create/ROLE");
-    if (strlen(vault_string(w->in, "display_name")) > BEARER_NAME_MAX ||
-        vault_number(w->in, "ttl") > BEARER_TTL_MAX_S)
+    if (strlen(jsonr_get_string(w->in, "display_name")) > BEARER_NAME_MAX ||
+        jsonr_get_integer(w->in, "ttl") > BEARER_TTL_MAX_S)
         return VAULT_BAD(w, "the name or the time to live is too long");
     return !json_object_size(json_object_get(w->in, "meta")) || vault_require_cluster_version(w);
 }
@@ -274,7 +275,7 @@ static bool check_create(struct vault_work *w)
 static bool wants_orphan(struct vault_work *w, json_t *role)
 {
     return w->route->op == VAULT_CREATE_ORPHAN ||
-           (role ? vault_flag(role, "orphan") : vault_flag(w->in, "no_parent"));
+           (role ? jsonr_get_bool(role, "orphan") : jsonr_get_bool(w->in, "no_parent"));
 }
 
 /* A token is revoked together with its creator's credential. Only an administrator can create an
@@ -310,9 +311,9 @@ bool vault_on_token_create(struct vault_work *w)
 {
     const char *role_key = vault_record_key(w, "role", w->names.name);
     json_t *role = w->names.name[0] ? vault_read_record(w, role_key) : NULL, *in = w->in;
-    const char *name = vault_string(in, "display_name"),
-               *suffix = vault_string(role, "path_suffix");
-    struct vault_token_ref h = { .text = span_text(vault_string(in, "id")) };
+    const char *name = jsonr_get_string(in, "display_name"),
+               *suffix = jsonr_get_string(role, "path_suffix");
+    struct vault_token_ref h = { .text = span_text(jsonr_get_string(in, "id")) };
     if (w->names.name[0] && !role)
         return VAULT_BAD(w, "unknown role %s", w->names.name);
     h.token = (struct bearer_token){
@@ -323,14 +324,15 @@ bool vault_on_token_create(struct vault_work *w)
         .role = role ? span_text(role_key) : SPAN_NONE,
         .renewable = json_object_get(in, "renewable") != json_false() &&
                      json_object_get(role, "renewable") != json_false(),
-        .batch = is_batch(vault_string(role ? role : w->mount.record, "token_type"),
-                          vault_string(in, "type")),
+        .batch = is_batch(jsonr_get_string(role ? role : w->mount.record, "token_type"),
+                          jsonr_get_string(in, "type")),
         .meta = vault_encode_json(w, json_object_get(in, "meta")),
-        .period_ms =
-            1000 * min_limit(vault_number(in, "period"), vault_number(role, "token_period")),
-        .explicit_max_ms = 1000 * min_limit(vault_number(in, "explicit_max_ttl"),
-                                            vault_number(role, "token_explicit_max_ttl")),
-        .uses = min_limit(vault_number(in, "num_uses"), vault_number(role, "token_num_uses")),
+        .period_ms = 1000 * min_limit(jsonr_get_integer(in, "period"),
+                                      jsonr_get_integer(role, "token_period")),
+        .explicit_max_ms = 1000 * min_limit(jsonr_get_integer(in, "explicit_max_ttl"),
+                                            jsonr_get_integer(role, "token_explicit_max_ttl")),
+        .uses =
+            min_limit(jsonr_get_integer(in, "num_uses"), jsonr_get_integer(role, "token_num_uses")),
     };
     inherit(w, role, &h.token);
     if (client_token_count_ancestors(w->node, &h.token) > CLIENT_TOKEN_GENERATIONS_MAX)
@@ -342,7 +344,7 @@ bool vault_on_token_create(struct vault_work *w)
     if (!check_create(w) || !choose_policies(w, role, &h.token))
         return false;
     set_origin(w, role, &h.token);
-    return issue_token(w, &h, vault_number(in, "ttl"), 0);
+    return issue_token(w, &h, jsonr_get_integer(in, "ttl"), 0);
 }
 
 bool vault_on_token_role(struct vault_work *w)
@@ -355,7 +357,7 @@ bool vault_on_token_role(struct vault_work *w)
             json_object_del(w->out.data, only_if_set[i]);
     if (!role)
         return false;
-    const char *suffix = vault_string(role, "path_suffix");
+    const char *suffix = jsonr_get_string(role, "path_suffix");
     vault_set(role, "name", w->names.name);
     return (!suffix[0] || vault_check_name(w, suffix)) && vault_check_role(w, role) &&
            vault_save_record(w, w->key, role);

@@ -19,7 +19,7 @@ static bool read_time(json_t *object, const char *name, int64_t *ms)
 {
     *ms = 0;
     return vault_is(object, name, "") ||
-           (moment_read(span_text(vault_string(object, name)), ms) && *ms >= 0);
+           (moment_read(span_text(jsonr_get_string(object, name)), ms) && *ms >= 0);
 }
 
 /* Vault does not return the data of a deleted version, so such a version is imported as
@@ -58,7 +58,7 @@ static const char *read_secret(struct vault_work *w, json_t *given, struct impor
     if (!secret_path_good(im->ask.path))
         return "its path is too long, or has an empty part or a control character";
     secret_change(s, &im->ask, 0);
-    s->current = vault_number(in, "current_version");
+    s->current = jsonr_get_integer(in, "current_version");
     if (!read_time(given, "created_time", &s->created_ms) ||
         !read_time(given, "updated_time", &s->updated_ms))
         return "a time is not in the form of RFC 3339";
@@ -141,9 +141,9 @@ static const char *import_one(struct vault_work *w, const struct vault_mount *m,
     if (readable && is_same(w, &im, &here))
         return "unchanged";
     bool untouched = readable && marked && span_is(kv_value(marked), fingerprint(w, &here, true));
-    if ((stored || marked) && !untouched && !vault_flag(w->in, "overwrite"))
+    if ((stored || marked) && !untouched && !jsonr_get_bool(w->in, "overwrite"))
         return "it was written or removed in confman; --overwrite replaces it";
-    if (!vault_flag(w->in, "dry_run"))
+    if (!jsonr_get_bool(w->in, "dry_run"))
         write_secret(w, &im, key, mark);
     return stored ? "updated" : "created";
 }
@@ -163,7 +163,7 @@ static bool ensure_namespace_key(struct vault_work *w, const struct vault_mount 
 bool vault_on_import(struct vault_work *w)
 {
     json_t *secrets = json_object_get(w->in, "secrets"), *given;
-    bool dry = vault_flag(w->in, "dry_run");
+    bool dry = jsonr_get_bool(w->in, "dry_run");
     struct vault_mount m;
     const char *path, *why;
     if (!vault_autorelease(w,

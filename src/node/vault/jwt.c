@@ -137,8 +137,8 @@ static const char *cache_key_set(struct vault_work *w, const struct jwt_progress
  * failed. */
 static bool fetch_keys(struct vault_work *w, struct jwt_progress *p, json_t *config)
 {
-    struct span base = vault_trim_url_slash(vault_string(config, "oidc_discovery_url"));
-    const char *ca = vault_string(config, base.len ? "oidc_discovery_ca_pem" : "jwks_ca_pem");
+    struct span base = vault_trim_url_slash(jsonr_get_string(config, "oidc_discovery_url"));
+    const char *ca = jsonr_get_string(config, base.len ? "oidc_discovery_ca_pem" : "jwks_ca_pem");
     json_t *known = issuer_cache(w, config);
     struct oidc_discovery d;
     if (p->stage == FETCHED)
@@ -148,7 +148,7 @@ static bool fetch_keys(struct vault_work *w, struct jwt_progress *p, json_t *con
         return vault_fetch(w, &p->fetch,
                            base.len ? VAULT_TEXT(w, "%s/.well-known/openid-configuration",
                                                  arena_text(w->arena, base))
-                                    : vault_string(config, "jwks_url"),
+                                    : jsonr_get_string(config, "jwks_url"),
                            ca);
     }
     if (p->fetch.err != ERR_OK || p->fetch.request.status != 200) {
@@ -185,10 +185,11 @@ static bool check_signature(struct vault_work *w, struct jwt_progress *p, json_t
            *known = issuer_cache(w, config);
     int64_t now_ms = loop_now_ms(w->node->loop);
     bool wanted = !vault_has(known, "keys") ||
-                  now_ms - vault_number(known, "fetched_ms") > KEY_SET_MS ||
+                  now_ms - jsonr_get_integer(known, "fetched_ms") > KEY_SET_MS ||
                   (p->signature.checked && !p->signature.valid);
-    bool may = !json_array_size(pems) && (!vault_has(known, "tried_ms") ||
-                                          now_ms - vault_number(known, "tried_ms") >= REFETCH_MS);
+    bool may =
+        !json_array_size(pems) && (!vault_has(known, "tried_ms") ||
+                                   now_ms - jsonr_get_integer(known, "tried_ms") >= REFETCH_MS);
     if (p->stage == IDLE ? wanted && may : p->stage != FETCHED) {
         p->signature.checked = p->signature.valid = false;
         if (!fetch_keys(w, p, config))
@@ -196,7 +197,7 @@ static bool check_signature(struct vault_work *w, struct jwt_progress *p, json_t
     }
     if (!json_array_size(pems) && !vault_has(known, "keys"))
         return VAULT_FAIL(w, 503, "the issuer's keys cannot be fetched: see the server's log");
-    return vault_verify_signature(w, &p->signature, pems, vault_string(known, "keys"));
+    return vault_verify_signature(w, &p->signature, pems, jsonr_get_string(known, "keys"));
 }
 
 /* ---- configuration ---- */
@@ -325,7 +326,7 @@ bool vault_claim_matches(struct vault_work *w, json_t *wanted, json_t *claim, bo
 
 static double leeway(json_t *role, const char *name, double usual)
 {
-    int64_t set = vault_number(role, name);
+    int64_t set = jsonr_get_integer(role, name);
     return set < 0 ? 0 : set ? (double)set : usual;
 }
 
@@ -378,9 +379,9 @@ static const char *check_bound_claims(struct vault_work *w, json_t *config, json
 
 static const char *map_claims(struct vault_work *w, json_t *claims, struct vault_login *l)
 {
-    const char *claim = vault_string(l->role, "user_claim");
+    const char *claim = jsonr_get_string(l->role, "user_claim");
     json_t *target;
-    l->alias = l->display = claim_text(w, vault_flag(l->role, "user_claim_json_pointer")
+    l->alias = l->display = claim_text(w, jsonr_get_bool(l->role, "user_claim_json_pointer")
                                               ? claim_of(w, claims, claim)
                                               : json_object_get(claims, claim));
     if (!l->alias || !l->alias[0])
@@ -413,7 +414,7 @@ bool vault_jwt_find_login_role(struct vault_work *w, const char *name, struct va
 /* A token that was read from a file may end with a line break, which is stripped. */
 json_t *vault_jwt_parse_unverified(struct vault_work *w, struct jwt_parts *out)
 {
-    const char *given = vault_string(w->in, "jwt");
+    const char *given = jsonr_get_string(w->in, "jwt");
     struct span text = arena_copy(w->arena, span_of(given, strcspn(given, " \r\n")));
     json_t *claims =
         jwt_split(text, w->arena, out) == ERR_OK ? vault_parse_json(w, out->claims) : NULL;
@@ -429,12 +430,13 @@ bool vault_on_jwt_login(struct vault_work *w)
         w->state ? w->state : ARENA_NEW(w->arena, struct jwt_progress);
     json_t *config = vault_read_record(w, vault_record_key(w, "config", "")), *claims;
     json_t *algs = json_object_get(config, "jwt_supported_algs");
-    const char *role = vault_string(w->in, "role"), *why;
+    const char *role = jsonr_get_string(w->in, "role"), *why;
     const struct jwt_parts *parts = &p->signature.parts;
     struct vault_login l;
     if (!config)
         return VAULT_BAD(w, "could not load configuration");
-    if (!vault_jwt_find_login_role(w, role[0] ? role : vault_string(config, "default_role"), &l) ||
+    if (!vault_jwt_find_login_role(w, role[0] ? role : jsonr_get_string(config, "default_role"),
+                                   &l) ||
         !(claims = vault_jwt_parse_unverified(w, &p->signature.parts)) ||
         !check_signature(w, p, config))
         return false;

@@ -14,7 +14,7 @@ enum { RESERVE_MIN = 4096, RESERVE_MAX = 1 << 20, ALLOWANCES_MAX = 65536, ROTATE
 static void update_version_range(struct vault_key *k)
 {
     k->latest = k->versions.n ? k->versions.items[k->versions.n - 1].number : 0;
-    k->oldest = vault_number(k->settings, "min_decryption_version");
+    k->oldest = jsonr_get_integer(k->settings, "min_decryption_version");
     k->oldest += !k->oldest;
 }
 
@@ -30,7 +30,7 @@ bool vault_key_load(struct vault_work *w, const char *at, struct vault_key *k)
                       ? vault_parse_json(w, k->versions.settings)
                       : vault_autorelease(w, json_pack("{sssb}", "type", "aes256-gcm96",
                                                        "deletion_allowed", k->versions.deletable));
-    k->type = crypto_key_type(vault_string(k->settings, "type"), 0);
+    k->type = crypto_key_type(jsonr_get_string(k->settings, "type"), 0);
     update_version_range(k);
     return k->type || vault_check_err(w, ERR_FORMAT);
 }
@@ -126,7 +126,7 @@ bool vault_key_save(struct vault_work *w, struct vault_key *k)
                                                     : "type:s=aes256-gcm96 deletion_allowed:b",
                                                 k->settings, w->arena, &why)))
         return vault_require_cluster_version(w);
-    k->versions.deletable = vault_flag(k->settings, "deletion_allowed");
+    k->versions.deletable = jsonr_get_bool(k->settings, "deletion_allowed");
     update_version_range(k);
     buf_open(&b, w->arena->alloc);
     secret_keys_write(&k->versions, &b);
@@ -155,7 +155,7 @@ static void generate_pair(void *arguments, struct buf *out)
 bool vault_key_rotate(struct vault_work *w, struct vault_key *k)
 {
     struct vault_material m = { .hmac = vault_random_bytes(w, VAULT_HMAC_KEY) };
-    int64_t size = vault_number(k->settings, "key_size");
+    int64_t size = jsonr_get_integer(k->settings, "key_size");
     if (!vault_ensure_root_key(w))
         return false;
     if (k->type->family == CRYPTO_HMAC) {
@@ -181,25 +181,25 @@ static bool can_derive(const struct crypto_key_type *type)
 
 static bool check_rotate_period(struct vault_work *w, json_t *settings)
 {
-    int64_t period = vault_number(settings, "auto_rotate_period");
+    int64_t period = jsonr_get_integer(settings, "auto_rotate_period");
     return !period || period >= ROTATE_MIN_S ||
            VAULT_BAD(w, "auto rotate period must be 0 to disable or at least an hour");
 }
 
 bool vault_key_init_settings(struct vault_work *w, struct vault_key *k, json_t *settings)
 {
-    const char *type = vault_string(settings, "type");
-    int64_t size = vault_number(settings, "key_size");
+    const char *type = jsonr_get_string(settings, "type");
+    int64_t size = jsonr_get_integer(settings, "key_size");
     k->type = crypto_key_type(type[0] ? type : NULL, 0);
     if (!k->type)
         return VAULT_BAD(w, "unknown key type %.100s", type);
     k->settings = vault_autorelease(
         w, vault_fields_show(VAULT_KEY_SETTINGS " convergent_encryption:b key_size:i", settings));
     vault_set(k->settings, "type", k->type->name);
-    if (vault_flag(settings, "derived") && !can_derive(k->type))
+    if (jsonr_get_bool(settings, "derived") && !can_derive(k->type))
         return VAULT_BAD(w, "key derivation is not supported for keys of type %s", type);
-    if (vault_flag(settings, "convergent_encryption") &&
-        (!vault_flag(settings, "derived") || k->type->family != CRYPTO_AEAD))
+    if (jsonr_get_bool(settings, "convergent_encryption") &&
+        (!jsonr_get_bool(settings, "derived") || k->type->family != CRYPTO_AEAD))
         return VAULT_BAD(
             w,
             "convergent encryption requires derivation to be enabled, on an AES or ChaCha20 key");
@@ -237,9 +237,9 @@ bool vault_key_reserve_uses(struct vault_work *w, const struct vault_key *k, int
     if (r->written && json_object_size(allowances) >= ALLOWANCES_MAX)
         json_object_clear(allowances);
     if (r->written)
-        vault_set_number(allowances, r->key, vault_number(allowances, r->key) + r->count);
+        vault_set_number(allowances, r->key, jsonr_get_integer(allowances, r->key) + r->count);
     *r = (struct vault_reservation){ .key = count_key(w, k, version) };
-    int64_t left = vault_number(allowances, r->key);
+    int64_t left = jsonr_get_integer(allowances, r->key);
     if (left >= count && takes)
         vault_set_number(allowances, r->key, left - count);
     if (left >= count)
@@ -257,7 +257,7 @@ bool vault_key_reserve_uses(struct vault_work *w, const struct vault_key *k, int
 
 bool vault_key_rotate_if_due(struct vault_work *w, struct vault_key *k)
 {
-    int64_t period_s = vault_number(k->settings, "auto_rotate_period");
+    int64_t period_s = jsonr_get_integer(k->settings, "auto_rotate_period");
     int64_t age_s = (vault_now_ms(w) - version_of(k, k->latest)->created_ms) / 1000;
     if ((period_s < ROTATE_MIN_S || age_s < period_s) &&
         reserved_count(w, count_key(w, k, k->latest)) < ENCRYPTIONS_ROTATE)
@@ -279,7 +279,7 @@ bool vault_on_key_usage(struct vault_work *w)
         const char *key = count_key(w, &k, k.versions.items[i].number);
         vault_set_number(counts, VAULT_TEXT(w, "%lld", (long long)k.versions.items[i].number),
                          reserved_count(w, key) -
-                             vault_number(vault_state(w->node)->allowances, key));
+                             jsonr_get_integer(vault_state(w->node)->allowances, key));
     }
     return vault_respond_data(
         w, json_pack("{sosI}", "encryptions", counts, "rotates_at", ENCRYPTIONS_ROTATE));
@@ -295,9 +295,9 @@ const char *vault_key_encode_public(struct vault_work *w, const struct vault_key
     struct buf b;
     if (k->type->family != CRYPTO_ED25519)
         return arena_text(w->arena, v->public_key);
-    if (!vault_flag(k->settings, "derived"))
+    if (!jsonr_get_bool(k->settings, "derived"))
         return vault_encode_base64(w, v->public_key, false);
-    if (vault_decode_base64(w, vault_string(w->in, "context"), &context) || !context.len ||
+    if (vault_decode_base64(w, jsonr_get_string(w->in, "context"), &context) || !context.len ||
         context.len > CRYPTO_CONTEXT_MAX || vault_key_decrypt_material(w, k, v->number, &m))
         return "";
     uint8_t *seed = arena_alloc(w->arena, CRYPTO_SEED);
@@ -328,7 +328,7 @@ static bool describe(struct vault_work *w, const struct vault_key *k)
     enum crypto_family family = k->type->family;
     bool encrypts = family == CRYPTO_AEAD || family == CRYPTO_RSA;
     json_t *out = vault_fields_show(VAULT_TEXT(w, VAULT_KEY_SETTINGS " imported_key:b%s%s",
-                                               vault_flag(k->settings, "derived")
+                                               jsonr_get_bool(k->settings, "derived")
                                                    ? " kdf:s=hkdf_sha256 convergent_encryption:b"
                                                    : "",
                                                family == CRYPTO_HMAC ? " key_size:i" : ""),
@@ -341,7 +341,7 @@ static bool describe(struct vault_work *w, const struct vault_key *k)
     vault_set(out, "name", k->name);
     vault_set_number(out, "latest_version", k->latest);
     vault_set_number(out, "min_decryption_version", k->oldest);
-    if (vault_flag(k->settings, "convergent_encryption"))
+    if (jsonr_get_bool(k->settings, "convergent_encryption"))
         vault_set_number(out, "convergent_encryption_version", -1); /* Vault's "set per version" */
     if (family != CRYPTO_HMAC)
         json_object_set_new(out, "keys", describe_versions(w, k));
@@ -352,8 +352,8 @@ static bool describe(struct vault_work *w, const struct vault_key *k)
 
 static bool delete_key(struct vault_work *w, const struct vault_key *k)
 {
-    bool allowed =
-        vault_flag(k->settings, "deletion_allowed") || w->node->machine.level < MACHINE_LEVEL_KEYS;
+    bool allowed = jsonr_get_bool(k->settings, "deletion_allowed") ||
+                   w->node->machine.level < MACHINE_LEVEL_KEYS;
     vault_remove(w, k->at);
     return (k->latest && allowed) || VAULT_BAD(w, "error deleting policy %s: %s", k->name,
                                                k->latest ? "deletion is not allowed for this key"
@@ -397,14 +397,15 @@ bool vault_on_key_config(struct vault_work *w)
     if (!load_existing(w, &k))
         return false;
     for (size_t i = 0; i < 2; i++)
-        if (vault_flag(k.settings, for_good[i]) &&
+        if (jsonr_get_bool(k.settings, for_good[i]) &&
             json_object_get(w->in, for_good[i]) == json_false()) {
             vault_warn(w, VAULT_TEXT(w, "%s cannot be turned off again", for_good[i]));
             json_object_del(w->in, for_good[i]);
         }
     json_object_update(k.settings, w->in);
     update_version_range(&k);
-    long long encrypts = vault_number(k.settings, "min_encryption_version"), decrypts = k.oldest;
+    long long encrypts = jsonr_get_integer(k.settings, "min_encryption_version"),
+              decrypts = k.oldest;
     if (decrypts > k.latest || encrypts > k.latest)
         return VAULT_BAD(w, "cannot set min %s version of %lld, latest key version is %lld",
                          decrypts > k.latest ? "decryption" : "encryption",
@@ -419,12 +420,12 @@ bool vault_on_key_config(struct vault_work *w)
 
 bool vault_on_key_trim(struct vault_work *w)
 {
-    int64_t from = vault_number(w->in, "min_available_version");
+    int64_t from = jsonr_get_integer(w->in, "min_available_version");
     struct vault_key k;
     if (!load_existing(w, &k))
         return false;
     if (!version_of(&k, from) || from > k.oldest ||
-        from > vault_number(k.settings, "min_encryption_version"))
+        from > jsonr_get_integer(k.settings, "min_encryption_version"))
         return VAULT_BAD(w, "min_available_version must be a version that exists, and at most "
                             "min_decryption_version and min_encryption_version");
     while (k.versions.items[0].number < from)

@@ -14,7 +14,7 @@ static bool load_reviewer(struct vault_work *w, struct vault_key *k)
 
 static bool save_reviewer(struct vault_work *w, struct vault_key *k)
 {
-    const char *token = vault_string(w->in, "token_reviewer_jwt");
+    const char *token = jsonr_get_string(w->in, "token_reviewer_jwt");
     struct vault_material m = { .key = span_of(token, strcspn(token, " \r\n")) };
     if (!m.key.len) {
         vault_remove(w, k->at);
@@ -28,7 +28,7 @@ static bool save_reviewer(struct vault_work *w, struct vault_key *k)
 
 static const char *review_url(struct vault_work *w, json_t *config)
 {
-    const char *host = vault_string(config, "kubernetes_host");
+    const char *host = jsonr_get_string(config, "kubernetes_host");
     return VAULT_TEXT(w, "%s%s/apis/authentication.k8s.io/v1/tokenreviews",
                       strstr(host, "://") ? "" : "https://",
                       arena_text(w->arena, vault_trim_url_slash(host)));
@@ -88,8 +88,8 @@ static bool reject_login(struct vault_work *w, const char *why)
 static bool check_account(struct vault_work *w, json_t *config, json_t *claims,
                           struct vault_login *l)
 {
-    struct span rest = span_text(vault_string(claims, "sub"));
-    const char *issuer = vault_string(config, "issuer");
+    struct span rest = span_text(jsonr_get_string(claims, "sub"));
+    const char *issuer = jsonr_get_string(config, "issuer");
     if (!span_starts(rest, SPAN(ACCOUNT_PREFIX)) || rest.len > 400)
         return reject_login(w, "the token is not that of a service account");
     rest = span_from(rest, strlen(ACCOUNT_PREFIX));
@@ -110,7 +110,7 @@ static bool check_account(struct vault_work *w, json_t *config, json_t *claims,
     vault_set(l->meta, "service_account_name", name);
     vault_set(l->meta, "service_account_namespace", space);
     vault_set(l->meta, "service_account_secret_name",
-              vault_string(claims, "kubernetes.io/serviceaccount/secret.name"));
+              jsonr_get_string(claims, "kubernetes.io/serviceaccount/secret.name"));
     l->display = VAULT_TEXT(w, "%s-%s", space, name);
     l->alias = VAULT_TEXT(w, "%s/%s", space, name);
     return true;
@@ -121,19 +121,21 @@ static bool check_account(struct vault_work *w, json_t *config, json_t *claims,
 static bool request_review(struct vault_work *w, json_t *config, json_t *role,
                            struct vault_fetch *f)
 {
-    const char *jwt = vault_string(w->in, "jwt"), *ca = vault_string(config, "kubernetes_ca_cert");
+    const char *jwt = jsonr_get_string(w->in, "jwt"),
+               *ca = jsonr_get_string(config, "kubernetes_ca_cert");
     json_t *spec = json_pack("{ss}", "token", jwt);
     json_t *body =
         vault_autorelease(w, json_pack("{ssssso}", "apiVersion", "authentication.k8s.io/v1", "kind",
                                        "TokenReview", "spec", spec));
-    bool local = !vault_flag(config, "disable_local_ca_jwt");
+    bool local = !jsonr_get_bool(config, "disable_local_ca_jwt");
     struct vault_material m = { .key = span_text(jwt) };
     struct vault_key reviewer;
     if (!load_reviewer(w, &reviewer) ||
         (reviewer.latest && vault_key_decrypt_material(w, &reviewer, reviewer.latest, &m)))
         return false;
     if (!vault_is(role, "audience", ""))
-        json_object_set_new(spec, "audiences", json_pack("[s]", vault_string(role, "audience")));
+        json_object_set_new(spec, "audiences",
+                            json_pack("[s]", jsonr_get_string(role, "audience")));
     f->request.json = (const char *)vault_encode_json(w, body).data;
     f->request.headers[f->request.n_headers++] =
         VAULT_TEXT(w, "Authorization: Bearer %s", arena_text(w->arena, m.key));
@@ -155,12 +157,12 @@ static bool on_review_result(struct vault_work *w, const struct vault_fetch *f, 
                    : VAULT_FAIL(w, 503,
                                 "the Kubernetes API server does not answer: see the server's log");
     }
-    if (!vault_flag(status, "authenticated") ||
-        !vault_is(user, "username", vault_string(claims, "sub")))
+    if (!jsonr_get_bool(status, "authenticated") ||
+        !vault_is(user, "username", jsonr_get_string(claims, "sub")))
         return reject_login(w, "permission denied");
-    vault_set(l->meta, "service_account_uid", vault_string(user, "uid"));
+    vault_set(l->meta, "service_account_uid", jsonr_get_string(user, "uid"));
     if (!vault_is(l->role, "alias_name_source", "serviceaccount_name"))
-        l->alias = vault_string(user, "uid");
+        l->alias = jsonr_get_string(user, "uid");
     return vault_login(w, l);
 }
 
@@ -172,7 +174,7 @@ bool vault_on_kubernetes_login(struct vault_work *w)
     struct vault_login l;
     if (!config)
         return VAULT_BAD(w, "could not load backend configuration");
-    if (!vault_jwt_find_login_role(w, vault_string(w->in, "role"), &l) ||
+    if (!vault_jwt_find_login_role(w, jsonr_get_string(w->in, "role"), &l) ||
         !(claims = vault_jwt_parse_unverified(w, &r->signature.parts)) ||
         !check_account(w, config, claims, &l))
         return false;

@@ -75,9 +75,9 @@ static bool store_is_taken(struct vault_work *w, const char *store)
 static void from_record(struct vault_work *w, const char *path, json_t *record,
                         struct vault_mount *m)
 {
-    const struct kind *k = kind_of(vault_string(record, "type"));
+    const struct kind *k = kind_of(jsonr_get_string(record, "type"));
     *m = (struct vault_mount){ k->engine, path,
-                               arena_text(w->arena, span_text(vault_string(record, "store"))),
+                               arena_text(w->arena, span_text(jsonr_get_string(record, "store"))),
                                k->type, record };
     if (is_kv(m) && !vault_is(json_object_get(record, "options"), "version", "2"))
         m->engine = VAULT_ENGINE_KV1;
@@ -148,7 +148,7 @@ static bool has_data(struct vault_work *w, const struct vault_mount *m)
 static const char *description_of(const struct vault_mount *m)
 {
     const struct kind *k = kind_of(m->type);
-    return m->record                       ? vault_string(m->record, "description")
+    return m->record                       ? jsonr_get_string(m->record, "description")
            : strcmp(k->path, m->path) == 0 ? k->description
                                            : "";
 }
@@ -165,7 +165,7 @@ void vault_guard_mount(struct vault_work *w, const struct vault_mount *m)
 
 int64_t vault_mount_ttl_s(const struct vault_mount *m, bool max)
 {
-    int64_t own = vault_number(m->record, max ? "max_lease_ttl" : "default_lease_ttl");
+    int64_t own = jsonr_get_integer(m->record, max ? "max_lease_ttl" : "default_lease_ttl");
     return own ? own : BEARER_TTL_DEFAULT_S;
 }
 
@@ -189,7 +189,8 @@ static json_t *record_of(struct vault_work *w, const struct vault_mount *m)
 const char *vault_mount_accessor(struct vault_work *w, const struct vault_mount *m)
 {
     return VAULT_TEXT(w, "%s%s_%.8s", is_auth(m->path) ? "auth_" : "", m->type,
-                      m->record ? vault_string(m->record, "uuid") : vault_sha256_hex(w, m->path));
+                      m->record ? jsonr_get_string(m->record, "uuid")
+                                : vault_sha256_hex(w, m->path));
 }
 
 static json_t *config_of(const struct vault_mount *m, bool effective)
@@ -341,8 +342,8 @@ static bool apply_tuning(struct vault_work *w, json_t *record, json_t *tuning)
     json_object_set(record, "options", options);
     if (vault_is(record, "listing_visibility", ""))
         json_object_del(record, "listing_visibility");
-    int64_t max = vault_number(record, "max_lease_ttl");
-    return !max || vault_number(record, "default_lease_ttl") <= max ||
+    int64_t max = jsonr_get_integer(record, "max_lease_ttl");
+    return !max || jsonr_get_integer(record, "default_lease_ttl") <= max ||
            VAULT_BAD(w, "the default lease TTL is greater than the max lease TTL");
 }
 
@@ -377,7 +378,7 @@ static const char *new_store(struct vault_work *w, const char *path, const char 
 
 static bool enable(struct vault_work *w, const char *path)
 {
-    const char *type = vault_string(w->in, "type"), *uuid = vault_make_uuid(w, NULL), *why;
+    const char *type = jsonr_get_string(w->in, "type"), *uuid = vault_make_uuid(w, NULL), *why;
     bool versioned = !strcmp(type, "kv-v2");
     const struct kind *k =
         kind_of(versioned || !strcmp(type, "kv-v1") || !strcmp(type, "generic") ? "kv" : type);
@@ -394,7 +395,7 @@ static bool enable(struct vault_work *w, const char *path)
     vault_set(record, "type", k->type);
     vault_set(record, "uuid", uuid);
     vault_set(record, "store", new_store(w, path, uuid));
-    vault_set(record, "description", vault_string(w->in, "description"));
+    vault_set(record, "description", jsonr_get_string(w->in, "description"));
     json_object_set(tuning, "options", json_object_get(w->in, "options"));
     if (versioned)
         json_object_set_new(tuning, "options", json_pack("{ss}", "version", "2"));
@@ -488,8 +489,9 @@ static const char *without_slashes(struct vault_work *w, const char *path)
  * the status endpoint. */
 bool vault_on_remount(struct vault_work *w)
 {
-    const char *from = without_slashes(w, vault_string(w->in, "from"));
-    const char *to = without_slashes(w, vault_string(w->in, "to")), *id = vault_make_uuid(w, NULL);
+    const char *from = without_slashes(w, jsonr_get_string(w->in, "from"));
+    const char *to = without_slashes(w, jsonr_get_string(w->in, "to")),
+               *id = vault_make_uuid(w, NULL);
     struct vault_mount m;
     if (!find_exactly(w, from, &m) || !vault_mount_exists(w, &m))
         return VAULT_BAD(w, "no matching mount at \"%.200s/\"", from);
@@ -516,7 +518,7 @@ bool vault_on_remount_status(struct vault_work *w)
         if (vault_is(record, "migration_id", w->names.name))
             return vault_respond_data(
                 w, json_pack("{sss{ss+ssss}}", "migration_id", w->names.name, "migration_info",
-                             "source_mount", vault_string(record, "moved_from"), "/",
+                             "source_mount", jsonr_get_string(record, "moved_from"), "/",
                              "target_mount", vault_item(paths, i), "status", "success"));
     }
     return vault_fail_not_found(w);

@@ -57,7 +57,7 @@ bool vault_on_policies(struct vault_work *w)
 static bool write_policy(struct vault_work *w, const char *key, const char *problem,
                          json_t *(*read)(struct span text, char *why))
 {
-    const char *given = vault_string(w->in, "policy"), *name = w->names.name;
+    const char *given = jsonr_get_string(w->in, "policy"), *name = w->names.name;
     char why[POLICY_WHY_MAX];
     struct span text;
     if (strlen(name) > BEARER_NAME_MAX || strchr(name, ',') || !secret_path_good(span_text(name)))

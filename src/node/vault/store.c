@@ -2,6 +2,7 @@
  * them. */
 #include "node/vault/vault_int.h"
 #include "base/text.h"
+#include "base/time.h"
 
 int64_t vault_now_ms(const struct vault_work *w)
 {
@@ -260,13 +261,9 @@ const char *vault_make_uuid(struct vault_work *w, const char *hex)
 
 const char *vault_format_time(struct vault_work *w, int64_t ms)
 {
-    struct buf b;
-    struct jsonw quoted;
-    buf_open(&b, w->arena->alloc);
-    jsonw_open(&quoted, &b);
-    jsonw_time(&quoted, ms);
-    b.len--;
-    return (const char *)vault_keep(w->arena, &b).data + 1;
+    char text[RFC3339_BYTES];
+    rfc3339_write(ms, text);
+    return arena_text(w->arena, span_of(text, sizeof(text)));
 }
 
 struct span vault_join_commas(struct vault_work *w, json_t *list)

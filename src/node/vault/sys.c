@@ -44,9 +44,9 @@ bool vault_on_health(struct vault_work *w)
                               "replication_performance_mode:s=disabled echo_duration_ms:i "
                               "replication_dr_mode:s=disabled replication_primary_canary_age_ms:i");
     vault_set_number(out, "server_time_utc", vault_now_ms(w) / 1000);
-    w->out.status = (int)vault_number(w->in, !s.initialized ? "uninitcode"
-                                             : s.sealed     ? "sealedcode"
-                                                            : "activecode");
+    w->out.status = (int)jsonr_get_integer(w->in, !s.initialized ? "uninitcode"
+                                                  : s.sealed     ? "sealedcode"
+                                                                 : "activecode");
     if (!w->out.status)
         w->out.status = !s.initialized ? 501 : s.sealed ? 503 : 200;
     return true;
@@ -77,10 +77,10 @@ bool vault_on_seal(struct vault_work *w)
               : op == VAULT_SEAL   ? SECRET_SEAL_UP
                                    : SECRET_ROTATE_ROOT;
     a->name_space = SPAN(SECRET_NAMESPACE);
-    a->shares = vault_number(w->in, "secret_shares");
-    a->threshold = vault_number(w->in, "secret_threshold");
-    a->data = arena_copy(w->arena, span_text(vault_string(w->in, "key")));
-    a->reset = vault_flag(w->in, "reset");
+    a->shares = jsonr_get_integer(w->in, "secret_shares");
+    a->threshold = jsonr_get_integer(w->in, "secret_threshold");
+    a->data = arena_copy(w->arena, span_text(jsonr_get_string(w->in, "key")));
+    a->reset = jsonr_get_bool(w->in, "reset");
     if (op == VAULT_INIT && (a->shares > SECRET_SHARES_MAX || !secret_shares_good(a)))
         return VAULT_BAD(w, "secret_threshold is from 2 to secret_shares, and those 64 at most; or "
                             "both are 1");
@@ -187,7 +187,7 @@ bool vault_on_random(struct vault_work *w)
 {
     bool source = !strcmp(w->names.name, "platform") || !strcmp(w->names.name, "all");
     const char *given = source ? w->names.more : w->names.name;
-    int64_t n = vault_has(w->in, "bytes") ? vault_number(w->in, "bytes") : 32;
+    int64_t n = vault_has(w->in, "bytes") ? jsonr_get_integer(w->in, "bytes") : 32;
     if ((given[0] && !number_read(span_text(given), &n)) || n < 1 || n > RANDOM_BYTES_MAX)
         return VAULT_BAD(w, "\"bytes\" is a number from 1 to %d", RANDOM_BYTES_MAX);
     struct span bytes = vault_random_bytes(w, (size_t)n);
@@ -199,11 +199,11 @@ bool vault_on_random(struct vault_work *w)
 
 bool vault_on_hash(struct vault_work *w)
 {
-    const char *name = w->names.name[0] ? w->names.name : vault_string(w->in, "algorithm");
+    const char *name = w->names.name[0] ? w->names.name : jsonr_get_string(w->in, "algorithm");
     const char *digest = crypto_get_openssl_digest_name(name[0] ? name : "sha2-256");
     struct span input;
     struct buf b;
-    const char *why = vault_decode_base64(w, vault_string(w->in, "input"), &input);
+    const char *why = vault_decode_base64(w, jsonr_get_string(w->in, "input"), &input);
     if (!digest)
         return VAULT_BAD(w, "unsupported algorithm %.100s", name);
     if (why || !vault_has(w->in, "input"))

@@ -7,7 +7,7 @@
 
 enum { ACCESSOR_DIGITS = BEARER_HASH, OLD_ACCESSOR_BYTES = BEARER_RANDOM / 3 * 4, SCAN_PAGE = 500 };
 
-struct span vault_token_key(struct vault_work *w, struct span text)
+static struct span token_key(struct vault_work *w, struct span text)
 {
     uint8_t hash[BEARER_HASH];
     uint64_t index;
@@ -32,7 +32,7 @@ static bool load_token(struct vault_work *w, struct span key, struct span text,
 
 bool vault_token_find(struct vault_work *w, struct span text, struct vault_token_ref *out)
 {
-    return load_token(w, vault_token_key(w, text), text, out);
+    return load_token(w, token_key(w, text), text, out);
 }
 
 /* One page of a scan over the stored tokens, starting at the key w->scan_from. */
@@ -162,7 +162,7 @@ bool vault_token_store(struct vault_work *w, struct vault_token_ref *h)
         w->new_token = VAULT_TEXT(w, BEARER_PREFIX "%s.0", random);
         h->text = span_text(w->new_token);
     }
-    h->key = vault_token_key(w, h->text);
+    h->key = token_key(w, h->text);
     if (custom && secrets_store_get(w->node, h->key))
         return VAULT_BAD(w, "cannot create a token with a duplicate ID");
     if (!t->batch)
@@ -210,24 +210,15 @@ static void write_common(struct vault_work *w, struct jsonw *j, const struct bea
     if (!t->extended)
         meta = vault_encode_json(
             w, vault_autorelease(w, json_pack("{so}", "username", vault_json(t->user))));
-    jsonw_name(j, "accessor");
-    jsonw_text(j, t->accessor);
-    jsonw_name(j, "policies");
-    jsonw_raw(j, policies);
-    jsonw_name(j, lookup ? "meta" : "metadata");
-    jsonw_raw(j, meta);
-    jsonw_name(j, lookup ? "ttl" : "lease_duration");
-    jsonw_number(j, left_s(w, t));
-    jsonw_name(j, lookup ? "type" : "token_type");
-    jsonw_text(j, t->batch ? SPAN("batch") : SPAN("service"));
-    jsonw_name(j, "renewable");
-    jsonw_bool(j, t->renewable);
-    jsonw_name(j, "entity_id");
-    jsonw_text(j, span_text(vault_entity_id(w, t)));
-    jsonw_name(j, "orphan");
-    jsonw_bool(j, !bearer_parent(t, w->arena).len);
-    jsonw_name(j, "num_uses");
-    jsonw_number(j, t->uses);
+    jsonw_put_text(j, "accessor", t->accessor);
+    jsonw_put_raw(j, "policies", policies);
+    jsonw_put_raw(j, lookup ? "meta" : "metadata", meta);
+    jsonw_put_number(j, lookup ? "ttl" : "lease_duration", left_s(w, t));
+    jsonw_put_text(j, lookup ? "type" : "token_type", t->batch ? SPAN("batch") : SPAN("service"));
+    jsonw_put_bool(j, "renewable", t->renewable);
+    jsonw_put_text(j, "entity_id", span_text(vault_entity_id(w, t)));
+    jsonw_put_bool(j, "orphan", !bearer_parent(t, w->arena).len);
+    jsonw_put_number(j, "num_uses", t->uses);
     jsonw_object_end(j);
 }
 
@@ -240,10 +231,8 @@ void vault_respond_auth(struct vault_work *w, const struct vault_token_ref *h)
     buf_grow(&b, 500);
     jsonw_open(&j, &b);
     jsonw_object(&j);
-    jsonw_name(&j, "client_token");
-    jsonw_text(&j, h->text);
-    jsonw_name(&j, "token_policies");
-    jsonw_raw(&j, policies);
+    jsonw_put_text(&j, "client_token", h->text);
+    jsonw_put_raw(&j, "token_policies", policies);
     buf_text(&b, ",\"mfa_requirement\":null");
     write_common(w, &j, &h->token, policies, false);
     w->out.auth = vault_keep(w->arena, &b);
@@ -286,10 +275,10 @@ static bool respond_lookup(struct vault_work *w, const struct vault_token_ref *h
 static bool find_target_token(struct vault_work *w, struct vault_token_ref *h)
 {
     enum vault_op op = w->route->op;
-    struct span text = span_text(vault_string(w->in, "token"));
+    struct span text = span_text(jsonr_get_string(w->in, "token"));
     *h = w->caller;
     if (op == VAULT_ACCESSOR_LOOKUP || op == VAULT_ACCESSOR_RENEW || op == VAULT_ACCESSOR_REVOKE)
-        return vault_accessor_find(w, vault_string(w->in, "accessor"), h) ||
+        return vault_accessor_find(w, jsonr_get_string(w->in, "accessor"), h) ||
                VAULT_BAD(w, VAULT_ONE_ERROR("invalid accessor"));
     if (op == VAULT_TOKEN_RENEW_SELF && h->key.len) /* reload the token, since it is written back */
         return load_token(w, h->key, h->text, h) || vault_check_err(w, ERR_AUTH_TOKEN);
@@ -321,10 +310,10 @@ static int64_t current_max_ttl_ms(struct vault_work *w, const struct bearer_toke
     const struct kv_version *v = t->role.len ? secrets_store_get(w->node, t->role) : NULL;
     bool json = v && span_starts(kv_value(v), SPAN("{")); /* legacy AppRoles are binary */
     json_t *role = json ? vault_read_record(w, arena_text(w->arena, t->role)) : NULL;
-    int64_t of_role_s = vault_number(role, "token_max_ttl");
+    int64_t of_role_s = jsonr_get_integer(role, "token_max_ttl");
     struct vault_mount mount;
     vault_mount_find(w, arena_text(w->arena, t->path), &mount);
-    return 1000 * bearer_sooner(of_role_s, vault_number(mount.record, "max_lease_ttl"));
+    return 1000 * bearer_sooner(of_role_s, jsonr_get_integer(mount.record, "max_lease_ttl"));
 }
 
 /* As in Vault, a maximum that was lowered after the token was issued caps its renewals. */
@@ -338,7 +327,7 @@ static bool renew(struct vault_work *w, struct vault_token_ref *h)
         capped.max_ms = bearer_sooner(capped.max_ms, capped.created_ms + max_ms);
     if (capped.max_ms && capped.max_ms <= vault_now_ms(w))
         return VAULT_BAD(w, "past the max TTL, cannot renew");
-    vault_token_extend(w, &capped, vault_number(w->in, "increment") * 1000);
+    vault_token_extend(w, &capped, jsonr_get_integer(w->in, "increment") * 1000);
     h->token.expires_ms = capped.expires_ms;
     vault_token_put(w, h->key, &h->token);
     return true;
@@ -398,9 +387,9 @@ static const char *other_credential(struct span text)
 bool vault_on_token_revoke(struct vault_work *w)
 {
     struct vault_token_ref h;
-    struct span text = span_text(vault_string(w->in, "token"));
+    struct span text = span_text(jsonr_get_string(w->in, "token"));
     const char *how = other_credential(text);
-    if (how && !vault_store_get(w, arena_text(w->arena, vault_token_key(w, text))))
+    if (how && !vault_store_get(w, arena_text(w->arena, token_key(w, text))))
         return VAULT_BAD(w, "%s", how);
     if (!find_target_token(w, &h))
         return w->route->op != VAULT_REVOKE_ORPHAN || VAULT_BAD(w, "token to revoke not found");

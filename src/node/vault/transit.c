@@ -121,7 +121,7 @@ static const char *derive(struct vault_work *w, const struct vault_key *k, struc
                           struct key_use *u)
 {
     size_t bytes = k->type->family == CRYPTO_AEAD ? k->type->bytes : CRYPTO_SEED;
-    if (!vault_flag(k->settings, "derived")) {
+    if (!jsonr_get_bool(k->settings, "derived")) {
         if (context.len && !w->out.warnings)
             vault_warn(w, "The context has no effect, because this key is not a derived one.");
         return NULL;
@@ -136,7 +136,7 @@ static const char *derive(struct vault_work *w, const struct vault_key *k, struc
     uint8_t *derived = arena_alloc(w->arena, bytes + VAULT_HMAC_KEY);
     crypto_derive_key(u->key, context, derived, bytes + VAULT_HMAC_KEY);
     u->key = span_of(derived, bytes);
-    if (vault_flag(k->settings, "convergent_encryption"))
+    if (jsonr_get_bool(k->settings, "convergent_encryption"))
         u->nonce_key = span_of(derived + bytes, VAULT_HMAC_KEY);
     return NULL;
 }
@@ -161,8 +161,8 @@ static const char *prepare_use(struct vault_work *w, const struct vault_key *k, 
     struct vault_material m;
     struct span context;
     const char *why = vault_key_decrypt_material(w, k, u->version, &m);
-    if (why || (why = vault_decode_base64(w, vault_string(in, "context"), &context)) ||
-        (why = vault_decode_base64(w, vault_string(in, "associated_data"), &u->associated)))
+    if (why || (why = vault_decode_base64(w, jsonr_get_string(in, "context"), &context)) ||
+        (why = vault_decode_base64(w, jsonr_get_string(in, "associated_data"), &u->associated)))
         return why;
     if (u->associated.len && k->type->family != CRYPTO_AEAD)
         return "associated_data needs an AES or ChaCha20 key";
@@ -177,7 +177,7 @@ static const char *prepare_proof(struct vault_work *w, const struct vault_key *k
                                  struct item *it)
 {
     const char *field = is_cipher(w->route->op) ? "ciphertext" : it->by_hmac ? "hmac" : "signature";
-    struct span text = span_text(vault_string(in, field));
+    struct span text = span_text(jsonr_get_string(in, field));
     struct buf b;
     if (!text.len)
         return is_cipher(w->route->op) ? "missing ciphertext to decrypt"
@@ -205,13 +205,14 @@ static const char *prepare_input(struct vault_work *w, json_t *in, struct item *
 {
     enum vault_op op = w->route->op;
     const char *field = is_cipher(op) ? "plaintext" : "input";
-    int64_t bits = vault_has(in, "bits") ? vault_number(in, "bits") : 256;
+    int64_t bits = vault_has(in, "bits") ? jsonr_get_integer(in, "bits") : 256;
     if (op == VAULT_TRANSIT_DECRYPT || op == VAULT_TRANSIT_REWRAP)
         return NULL;
     if (op != VAULT_TRANSIT_DATAKEY)
-        return vault_has(in, field) ? vault_decode_base64(w, vault_string(in, field), &it->input)
-               : is_cipher(op)      ? "missing plaintext to encrypt"
-                                    : "missing input";
+        return vault_has(in, field)
+                   ? vault_decode_base64(w, jsonr_get_string(in, field), &it->input)
+               : is_cipher(op) ? "missing plaintext to encrypt"
+                               : "missing input";
     if (bits != 128 && bits != 256 && bits != 512)
         return "invalid bit length";
     it->input = vault_random_bytes(w, (size_t)bits / 8);
@@ -227,7 +228,7 @@ static const char *check_supported(struct vault_work *w, const struct operation 
                    ? NULL
                    : VAULT_TEXT(w, "message encryption not supported for key type %s",
                                 b->type->name);
-    if (by_hmac && vault_string(in, "signature")[0])
+    if (by_hmac && jsonr_get_string(in, "signature")[0])
         return "provide one of 'signature' or 'hmac'";
     if (!b->options.digest && (by_hmac || !b->options.prehashed || !b->options.pkcs1))
         return "hash_algorithm=none requires both prehashed=true and signature_algorithm=pkcs1v15";
@@ -242,10 +243,10 @@ static const char *prepare(struct vault_work *w, const struct vault_key *k,
                            const struct operation *b, json_t *in, struct item *it)
 {
     bool only_reads = b->op == VAULT_TRANSIT_DECRYPT || b->op == VAULT_TRANSIT_VERIFY;
-    int64_t version = vault_number(in, "key_version");
-    it->reference = VAULT_TEXT(w, "%s", vault_string(in, "reference"));
+    int64_t version = jsonr_get_integer(in, "key_version");
+    it->reference = VAULT_TEXT(w, "%s", jsonr_get_string(in, "reference"));
     it->by_hmac = b->op == VAULT_TRANSIT_HMAC ||
-                  (b->op == VAULT_TRANSIT_VERIFY && vault_string(in, "hmac")[0]);
+                  (b->op == VAULT_TRANSIT_VERIFY && jsonr_get_string(in, "hmac")[0]);
     const char *why = check_supported(w, b, in, it->by_hmac);
     why = why ? why : prepare_input(w, in, it);
     if (!why && (only_reads || b->op == VAULT_TRANSIT_REWRAP))
@@ -255,7 +256,7 @@ static const char *prepare(struct vault_work *w, const struct vault_key *k,
     if (version > k->latest)
         return "requested version for encryption is higher than the latest key version";
     if (version &&
-        (version < k->oldest || version < vault_number(k->settings, "min_encryption_version")))
+        (version < k->oldest || version < jsonr_get_integer(k->settings, "min_encryption_version")))
         return "requested version for encryption is less than the minimum encryption key version";
     it->writes.version = version ? version : k->latest;
     return prepare_use(w, k, in, it->by_hmac, &it->writes);
@@ -265,15 +266,15 @@ static const char *prepare(struct vault_work *w, const struct vault_key *k,
 
 static bool read_options(struct vault_work *w, struct crypto_options *o)
 {
-    const char *hash = w->names.more[0] ? w->names.more : vault_string(w->in, "hash_algorithm");
-    const char *salt = vault_lower(VAULT_TEXT(w, "%s", vault_string(w->in, "salt_length")));
+    const char *hash = w->names.more[0] ? w->names.more : jsonr_get_string(w->in, "hash_algorithm");
+    const char *salt = vault_lower(VAULT_TEXT(w, "%s", jsonr_get_string(w->in, "salt_length")));
     int64_t bytes =
         !strcmp(salt, "hash") || !strcmp(salt, "-1") ? CRYPTO_SALT_HASH : CRYPTO_SALT_AUTO;
     if (!bytes && salt[0] && strcmp(salt, "auto") != 0 &&
         (!number_read(span_text(salt), &bytes) || bytes > 512))
         return VAULT_BAD(w, "salt_length is auto, hash or a number of bytes");
     *o = (struct crypto_options){ crypto_get_openssl_digest_name(hash[0] ? hash : "sha2-256"),
-                                  vault_flag(w->in, "prehashed"),
+                                  jsonr_get_bool(w->in, "prehashed"),
                                   vault_is(w->in, "signature_algorithm", "pkcs1v15"),
                                   vault_is(w->in, "marshaling_algorithm", "jws"), (int)bytes };
     return o->digest || !strcmp(hash, "none") || VAULT_BAD(w, "unsupported algorithm %.100s", hash);
@@ -300,7 +301,7 @@ static json_t *read_items(struct vault_work *w)
         vault_fail(w, 400,
                    json_array_size(given) ? "batch_input has at most 1000 items"
                                           : "missing batch input to process");
-    else if (vault_string(w->in, "associated_data")[0])
+    else if (jsonr_get_string(w->in, "associated_data")[0])
         vault_fail(w, 400, "with batch_input, associated_data belongs into each item");
     for (size_t i = 0; w->err == ERR_OK && i < json_array_size(given); i++) {
         json_t *item = vault_fields(fields, json_array_get(given, i), w->arena, &why);
@@ -325,7 +326,7 @@ static bool load_or_create_key(struct vault_work *w, json_t *first, struct vault
     if (op != VAULT_TRANSIT_ENCRYPT)
         return VAULT_FAIL(w, w->mount.record ? 400 : 404, "%s key not found",
                           is_cipher(op) ? "encryption" : "signing");
-    json_object_set_new(w->in, "derived", json_boolean(vault_string(first, "context")[0]));
+    json_object_set_new(w->in, "derived", json_boolean(jsonr_get_string(first, "context")[0]));
     return vault_key_init_settings(w, k, w->in) &&
            (k->type->family == CRYPTO_AEAD ||
             VAULT_BAD(w, "key type %s not supported for this operation", k->type->name)) &&
@@ -407,7 +408,7 @@ static void audit(struct vault_work *w, const struct operation *b, size_t failed
 
 static bool respond_results(struct vault_work *w, const struct operation *b, struct span results)
 {
-    int64_t partial = vault_number(w->in, "partial_failure_response_code");
+    int64_t partial = jsonr_get_integer(w->in, "partial_failure_response_code");
     bool batched = vault_has(w->in, "batch_input");
     json_t *all = vault_autorelease(w, json_array());
     size_t failed = 0;

@@ -42,7 +42,7 @@ bool vault_on_user(struct vault_work *w)
         return VAULT_BAD(w, "this is a confman user, not a user of this auth method: delete it "
                             "with `confman user delete`");
     json_t *user = vault_edit_record(w, VAULT_TOKEN_FIELDS);
-    struct span password = span_text(vault_string(w->in, "password"));
+    struct span password = span_text(jsonr_get_string(w->in, "password"));
     bool is_new = !vault_has(user, "hash");
     if (!user || !vault_check_role(w, user))
         return false;
@@ -72,11 +72,11 @@ bool vault_on_userpass_login(struct vault_work *w)
 {
     const char *folded = vault_lower(VAULT_TEXT(w, "%s", w->names.name));
     struct vault_login l = { .role_key = vault_record_key(w, "role", folded), .alias = folded };
-    struct span password = span_text(vault_string(w->in, "password"));
+    struct span password = span_text(jsonr_get_string(w->in, "password"));
     l.role = vault_read_record(w, l.role_key);
     l.user = !l.role && serves_confman_users(w) ? w->names.name : NULL;
     l.display = l.user ? l.user : folded;
-    char *hash = VAULT_TEXT(w, "%s", vault_string(l.role, "hash"));
+    char *hash = VAULT_TEXT(w, "%s", jsonr_get_string(l.role, "hash"));
     if (!password.len)
         return VAULT_BAD(w, "invalid credentials");
     if (l.user && !auth_enabled(w->node->machine.auth))

@@ -136,7 +136,7 @@ struct vault_work {
 #include "api/vault/path.def"
 #undef VAULT
 
-#define VAULT_TEXT(w, ...) vault_format((w)->arena, __VA_ARGS__)
+#define VAULT_TEXT(w, ...) arena_format((w)->arena, __VA_ARGS__)
 #define VAULT_FAIL(w, status, ...) (vault_fail(w, status, VAULT_TEXT(w, __VA_ARGS__)), false)
 #define VAULT_BAD(w, ...) VAULT_FAIL(w, 400, __VA_ARGS__)
 
@@ -267,7 +267,6 @@ bool vault_name_means_role(struct vault_work *w, const char *name);
 /* Returns false, without failing the request, if the token does not exist or has expired. */
 bool vault_token_find(struct vault_work *w, struct span text, struct vault_token_ref *out);
 bool vault_accessor_find(struct vault_work *w, const char *accessor, struct vault_token_ref *out);
-struct span vault_token_key(struct vault_work *w, struct span text);
 void vault_token_put(struct vault_work *w, struct span key, const struct bearer_token *t);
 void vault_token_remove(struct vault_work *w, struct span key);
 /* Sets the token's expiry, and adds a warning if that is sooner than requested. */

@@ -2,7 +2,6 @@
  * the one key space: a config's key stands there behind REST_ROOT. */
 #include "api/rest/rest_int.h"
 #include "base/check.h"
-#include "wire/protobuf/protobuf.h"
 
 static const struct {
     const char *name;

@@ -1,6 +1,5 @@
 /* What is asked of the routes that change several keys. */
 #include "api/rest/change/change.h"
-#include "base/check.h"
 #include "base/format.h"
 
 /* ---- bodies ---- */

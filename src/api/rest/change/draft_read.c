@@ -1,6 +1,5 @@
 /* What is asked of drafts. */
 #include "api/rest/change/change.h"
-#include "base/check.h"
 #include "base/time.h"
 
 /* ---- times: RFC 3339, as jsonw_time has them, or milliseconds since 1970 ---- */

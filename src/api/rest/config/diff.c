@@ -1,7 +1,6 @@
 /* Comparing: a config, or all below a prefix, between two revisions or two environments. What an
  * environment inherits counts only with own=false. */
 #include "api/rest/change/change.h"
-#include "base/check.h"
 
 enum { DIFF_ITEMS_MAX = 1000 };
 

@@ -1,6 +1,5 @@
 /* Writes the diff of two values, and the kind and name of a key, as JSON. */
 #include "api/rest/change/change.h"
-#include "base/check.h"
 #include "core/diff/diff.h"
 
 /* Parses the old or new value of a change. Returns NULL if the JSON parser rejects it. */

@@ -1,7 +1,6 @@
 /* History: the versions of one config that the store still has, newest first. */
 #include "api/rest/config/item.h"
 #include "api/rest/change/change.h"
-#include "base/check.h"
 
 enum { PAGE_BYTES = 4 << 20 }; /* of values: a page ends behind the one that reaches it */
 

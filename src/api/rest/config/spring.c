@@ -6,10 +6,8 @@
  * segment of a key, and "application" applies to all applications. The key shop/db/url is the
  * property db.url. JSON values are flattened into properties, as Spring's server does with YAML. */
 #include "api/rest/rest_int.h"
-#include "base/check.h"
 #include "base/format.h"
 #include "wire/jdoc/jdoc.h"
-#include "wire/protobuf/protobuf.h"
 
 enum {
     NAMES_MAX = 4,    /* maximum applications, and separately profiles, per request */

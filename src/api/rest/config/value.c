@@ -1,9 +1,7 @@
 /* Values: JSON outside, bytes and a type inside; tags and page tokens. */
 #include "api/rest/change/change.h"
 #include "api/rest/rest_int.h"
-#include "base/check.h"
 #include "base/format.h"
-#include "wire/protobuf/protobuf.h"
 
 static bool known(struct span name)
 {
