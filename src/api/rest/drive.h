@@ -184,6 +184,17 @@ static inline void drive_change(struct drive *d)
     rest_changed(c, d->m.kv, &reply, &d->arena, &d->answer);
 }
 
+/* True if the handler of the parsed request's route is in the list. */
+static inline bool drive_has_handler(const struct drive *d, const char *list)
+{
+    static const char *const handlers[] = {
+#define ROUTE(NAME, methods, path, options, handler, ...) #handler,
+#include "api/rest/route.def"
+#undef ROUTE
+    };
+    return strstr(list, handlers[d->call.route]) != NULL;
+}
+
 /* One request, taken as the node does. The status of the answer; 0: a watch was opened. */
 static inline int drive_request(struct drive *d, const struct http_request *http)
 {
@@ -197,12 +208,11 @@ static inline int drive_request(struct drive *d, const struct http_request *http
     d->call.world = &d->world;
     if (e == ERR_OK)
         e = rest_plan(&d->call, d->m.kv, &d->arena, &detail);
-    bool stream = d->call.kind != REST_UNARY && d->call.kind != REST_WATCH;
-    if (e == ERR_OK && (stream || d->call.access || d->call.audit))
+    if (e == ERR_OK && !drive_has_handler(d, "store, transaction, watch, secrets"))
         return 0; /* the node answers */
     if (e == ERR_OK)
         e = request_check(r, &d->arena);
-    if (e == ERR_OK && d->call.kind == REST_WATCH) {
+    if (e == ERR_OK && drive_has_handler(d, "watch")) {
         drive_watch(d);
         return 0;
     }

@@ -37,20 +37,11 @@ enum {
     REST_KEY_TTL_MAX_S = 10 * 366 * 24 * 3600, /* of a service account's key, if it ends at all */
 };
 
-enum rest_kind {
-    REST_UNARY,      /* one answer */
-    REST_SNAPSHOT,   /* a file, as it comes; the node does it all */
-    REST_PUSH,       /* WebSocket, or one subscription as server-sent events */
-    REST_SAY,        /* what such a stream's client says, by itself */
-    REST_DELIVERIES, /* the node gathers the answer */
-    REST_WATCH,      /* server-sent events, or WebSocket when the request asks to upgrade */
-    REST_SERVICES,   /* the registry of services: see struct service_ask */
-    REST_MESH,       /* see api/rest/service/mesh.h */
-    REST_BATCHES,    /* see struct batch_ask */
-    REST_REGIONS,    /* see api/rest/admin/region.h */
-    REST_ROLLOUTS,   /* see api/rest/change/rollout.h */
-    REST_FIGURES,    /* the node keeps them */
-    REST_TIMELINE,   /* the node looks through the state: see core/timeline */
+enum rest_route {
+#define ROUTE(NAME, ...) ROUTE_##NAME,
+#include "api/rest/route.def"
+#undef ROUTE
+    REST_ROUTES
 };
 
 /* Of users, roles, logins. */
@@ -103,11 +94,6 @@ struct access_ask {
 
 /* The cookie that a login of the page is kept in. */
 #define REST_SESSION_COOKIE "confman_session"
-
-enum rest_door {
-    REST_NATIVE,
-    REST_VAULT, /* api/vault made it, and says the answer */
-};
 
 /* What is looked for in the audit log. */
 struct audit_ask {
@@ -228,11 +214,9 @@ struct rest_call {
     struct request asked;        /* rest_check: request, before it was guarded */
     struct kv_txn guards;        /* the compares that were added */
     unsigned tries;
-    int format; /* enum rest_format of an export */
-    int form;   /* enum rest_watch_form of server-sent events */
-    enum rest_kind kind;
-    enum rest_door door;
-    int route;                 /* row of route.def; -1: of another door */
+    int format;                /* enum rest_format of an export */
+    int form;                  /* enum rest_watch_form of server-sent events */
+    int route;                 /* row of route.def; -1 for Vault's API */
     struct request request;    /* for the core; for REST_WATCH of type REQUEST_WATCH_ADD */
     struct access_ask *access; /* of users, roles, logins; else NULL */
     struct request *also;      /* of REST_WATCH: n_also more, those that are permitted */
@@ -282,6 +266,9 @@ enum err rest_call(const struct http_request *http, struct arena *arena, struct 
 /* Whether rest_call may read this request on any thread, and whether that pays: the routes that
  * programs ask at high rates. */
 bool rest_is_frequent(struct span path);
+
+/* True if the response is a stream of events. `call` may be NULL. */
+bool rest_streams_events(const struct rest_call *call);
 
 /* What depends on the state: from which environment a config is read, what else must hold. To be
  * asked before the core is, and once more if the call had to wait for a read index: the request is

@@ -7,14 +7,8 @@
 #include "core/schema/schema.h"
 #include "wire/json/json.h"
 
-enum rest_route {
-#define ROUTE(NAME, methods, path, if_match, read, plan, answer, text) ROUTE_##NAME,
-#include "api/rest/route.def"
-#undef ROUTE
-};
-
 /* The functions that the rows name. Errors of reading: as rest_call, of planning: as rest_plan. */
-#define ROUTE(NAME, methods, path, if_match, read, plan, answer, text)                             \
+#define ROUTE(NAME, methods, path, options, handler, read, plan, answer, text)                     \
     enum err rest_read_##read(const struct http_request *http, struct arena *arena,                \
                               struct rest_call *call, const char **detail) MUST_CHECK;             \
     enum err rest_plan_##plan(struct rest_call *call, const struct kv *kv, struct arena *arena,    \

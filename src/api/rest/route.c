@@ -4,11 +4,11 @@
 #include "base/check.h"
 #include "wire/jdoc/jdoc.h"
 
-enum { NO, YES }; /* used in route.def */
+enum { IF_MATCH = 1, STALE = 2, HOT = 4, EVENTS = 8 }; /* the options in route.def */
 
 static const struct route {
     const char *methods, *path;
-    bool if_match;
+    unsigned options;
     enum err (*read)(const struct http_request *http, struct arena *arena, struct rest_call *call,
                      const char **detail);
     enum err (*plan)(struct rest_call *call, const struct kv *kv, struct arena *arena,
@@ -16,21 +16,20 @@ static const struct route {
     void (*answer)(const struct rest_call *call, const struct kv *kv, const struct reply *reply,
                    struct arena *arena, struct http_answer *out);
 } routes[] = {
-#define ROUTE(NAME, methods, path, if_match, read, plan, answer, text)                             \
-    { methods, path, if_match, rest_read_##read, rest_plan_##plan, rest_answer_##answer },
+#define ROUTE(NAME, methods, path, options, handler, read, plan, answer, text)                     \
+    { methods, path, options, rest_read_##read, rest_plan_##plan, rest_answer_##answer },
 #include "api/rest/route.def"
 #undef ROUTE
 };
-enum { ROUTES = sizeof(routes) / sizeof(routes[0]) };
 
 /* Offset of the first byte after "/v1/". Comparing it rules out most routes quickly. */
 enum { DISPATCH_OFFSET = 4 };
-static struct http_path_pattern forms[ROUTES];
+static struct http_path_pattern forms[REST_ROUTES];
 
 /* Runs once before main. The table is read-only afterwards. */
 __attribute__((constructor)) static void init_forms(void)
 {
-    for (size_t i = 0; i < ROUTES; i++) {
+    for (size_t i = 0; i < REST_ROUTES; i++) {
         forms[i] = http_path_pattern_parse(routes[i].path);
         CHECK(forms[i].before.len > DISPATCH_OFFSET);
     }
@@ -47,7 +46,7 @@ bool rest_takes(struct span path)
 static int route_of(struct span path, struct span *part)
 {
     int found = -1;
-    for (int i = 0; i < (int)ROUTES && path.len > DISPATCH_OFFSET; i++) {
+    for (int i = 0; i < REST_ROUTES && path.len > DISPATCH_OFFSET; i++) {
         struct span rest;
         if (forms[i].before.data[DISPATCH_OFFSET] != path.data[DISPATCH_OFFSET])
             continue;
@@ -60,20 +59,16 @@ static int route_of(struct span path, struct span *part)
     return found;
 }
 
-/* True for the frequently used routes, which network threads parse. Their parsers must therefore
- * not use jansson (wire/json) or handle secrets. */
 bool rest_is_frequent(struct span path)
 {
-    static const bool frequent[ROUTES] = {
-        [ROUTE_CONFIG] = true,        [ROUTE_CONFIG_LIST] = true, [ROUTE_KEY] = true,
-        [ROUTE_KEYS] = true,          [ROUTE_FLAG] = true,        [ROUTE_FLAGS] = true,
-        [ROUTE_FLAG_EVALUATE] = true, [ROUTE_OFREP_ONE] = true,   [ROUTE_OFREP_ALL] = true,
-        [ROUTE_REGISTER] = true,      [ROUTE_HEARTBEAT] = true,   [ROUTE_DEREGISTER] = true,
-        [ROUTE_SERVICE] = true,       [ROUTE_SERVICES] = true,
-    };
     struct span part;
     int route = route_of(path, &part);
-    return route >= 0 && frequent[route];
+    return route >= 0 && routes[route].options & HOT;
+}
+
+bool rest_streams_events(const struct rest_call *call)
+{
+    return call && call->route >= 0 && routes[call->route].options & EVENTS;
 }
 
 /* A route that does not support preconditions rejects them, because ignoring one could overwrite
@@ -175,10 +170,9 @@ static void apply_consistency(struct rest_call *c)
 /* A staleness bound applies only to reads of local state. Reads that use a read index are fresh. */
 static enum err check_staleness(struct rest_call *c, bool reads, const char **detail)
 {
-    bool one = c->kind == REST_UNARY || c->kind == REST_SERVICES;
-    if (!reads || !one)
+    if (!reads || !(routes[c->route].options & STALE))
         return http_refuse(detail, ERR_BAD_REQUEST, "max_staleness_ms is for reads");
-    c->bounded = (c->request.serializable || c->kind == REST_SERVICES);
+    c->bounded = c->request.serializable || c->service;
     return ERR_OK;
 }
 
@@ -200,7 +194,7 @@ enum err rest_call(const struct http_request *http, struct arena *arena, struct 
     out->writes = span_is(http->method, "PUT");
     out->deletes = span_is(http->method, "DELETE");
     bool reads = out->head || span_is(http->method, "GET");
-    enum err e = reads || r->if_match ? ERR_OK : reject_preconditions(http, detail);
+    enum err e = reads || r->options & IF_MATCH ? ERR_OK : reject_preconditions(http, detail);
     if (e == ERR_OK && !reads)
         e = check_body_dry_run(http, out, arena, detail);
     if (e != ERR_OK)
@@ -260,9 +254,9 @@ enum err rest_plan_nothing(struct rest_call *c, const struct kv *kv, struct aren
     return ERR_OK;
 }
 
-void rest_answer_elsewhere(const struct rest_call *call, const struct kv *kv,
-                           const struct reply *reply, struct arena *arena, struct http_answer *out)
+void rest_answer_nothing(const struct rest_call *call, const struct kv *kv,
+                         const struct reply *reply, struct arena *arena, struct http_answer *out)
 {
     (void)call, (void)kv, (void)reply, (void)arena, (void)out;
-    UNREACHABLE("the node answers: rest_change, rest_secret, rest_access; or it is a stream");
+    UNREACHABLE("the route's handler encodes the response itself");
 }

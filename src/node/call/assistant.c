@@ -3,18 +3,18 @@
 #include "api/mcp/mcp.h"
 #include "node/call/call_int.h"
 
-bool assistant_unwrap_request(struct call *call, const struct http_request *r,
-                              struct http_request *ask)
+void call_accept_mcp(struct call *call, const struct http_request *r)
 {
+    struct http_request rest;
     struct mcp_call *c = ARENA_NEW(&call->arena, struct mcp_call);
     struct http_answer a;
     call->node->metrics.assistant_calls++;
-    if (mcp_parse_message(r, &call->arena, c, ask, &a)) {
+    if (mcp_parse_message(r, &call->arena, c, &rest, &a)) {
         call->mcp = c;
-        return true;
+        call_accept_rest(call, &rest);
+    } else {
+        call_answer_http(call, &a);
     }
-    call_answer_http(call, &a);
-    return false;
 }
 
 static enum err status_to_err(int status)

@@ -381,8 +381,7 @@ void call_end(struct call *call, enum err e)
         if (e != ERR_OK)
             call_audit_refusal(call, e);
         call_finish(call, code, e == ERR_OK ? "" : text);
-    } else if (call->rest && call->begun &&
-               (call->rest->kind == REST_WATCH || call->rest->kind == REST_PUSH)) {
+    } else if (call->begun && rest_streams_events(call->rest)) {
         call_end_text_stream(call);
     } else {
         call_refuse_http(call, e, NULL);
@@ -516,7 +515,7 @@ void call_read_now(struct call *call, const struct request *r, struct span messa
         return;
     }
     if (r->type == REQUEST_LEADER || r->type == REQUEST_OBSERVE) {
-        n->parts.doors->lock_read(call, r);
+        n->parts.hooks->lock_read(call, r);
         arena_reset(&n->apply);
         return;
     }
@@ -572,7 +571,7 @@ static void on_replied(struct ticket *t, const struct reply *reply)
     call->current |= reply->err == ERR_OK;
     if (call->reach)
         auth_reconcile_on_reply(call, reply);
-    else if (reply->err && call->node->parts.doors->regions->moved(call, reply->err))
+    else if (reply->err && call->node->parts.hooks->regions->moved(call, reply->err))
         return;
     else if (login_on_proposal_reply(call, reply, &filled))
         deliver_reply(call, &filled);
@@ -688,7 +687,7 @@ static void dispatch_decoded(struct call *call, struct request *r, struct span m
     if (message.len > (size_t)n->params.request_bytes_max && r->type != REQUEST_NONE &&
         request_writes(r))
         call_end(call, ERR_REQUEST_TOO_LARGE);
-    else if (!n->parts.doors->regions->message(call, r, message))
+    else if (!n->parts.hooks->regions->message(call, r, message))
         call_dispatch(call, r, message);
 }
 
@@ -699,7 +698,7 @@ void call_handle_grpc_message(struct call *call, struct span message, struct req
     bool one = kind != GRPC_WATCH && kind != GRPC_KEEP_ALIVE && kind != GRPC_REFLECTION;
     n->metrics.methods[call->method->number].received++;
     if (kind == GRPC_DISCOVERY) {
-        n->parts.doors->xds(call, message);
+        n->parts.hooks->xds(call, message);
         return;
     }
     if (one && call->asked) {
@@ -773,6 +772,6 @@ enum err call_begin_grpc_method(struct call *call, const struct http_request *he
     if (call->method->kind == GRPC_KEEP_ALIVE || call->method->kind == GRPC_HEALTH_WATCH)
         call_mark_long_lived(call);
     if (call->method->kind == GRPC_WATCH)
-        call->watch = n->parts.doors->watch_open(call);
+        call->watch = n->parts.hooks->watch_open(call);
     return ERR_OK;
 }

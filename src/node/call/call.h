@@ -1,7 +1,7 @@
 /* call: client connections and calls. A call is one request and its response, or a stream of both.
  *
  * A call is handled by a stack of work items (work.h): the handler of its protocol, plus any that
- * higher modules add (doors.h). They respond through the functions here. This module manages the
+ * higher modules add (hooks.h). They respond through the functions here. This module manages the
  * connection, encodes responses and decides when a call ends. */
 #pragma once
 #include "base/arena.h"
@@ -11,7 +11,7 @@
 #include "node/net/net.h"
 #include "node/replica/replica.h"
 #include "node/call/admit.h"
-#include "node/call/doors.h"
+#include "node/call/hooks.h"
 #include "node/call/regional.h"
 #include "node/call/work.h"
 #include "wire/grpc/grpc.h"
@@ -156,10 +156,24 @@ size_t call_queued_bytes(const struct call *call); /* bytes queued but not yet s
  * from now on the connection's own buffers are wiped when freed. */
 void conn_mark_sensitive(struct conn *c);
 
-/* The REST API's work operations, exported for HTTP handlers in other modules. */
+/* ---- the REST API; node/server/routes.c lists its handlers ---- */
+
+/* Authenticates a REST request, and then calls call_dispatch_rest. */
+void call_accept_rest(struct call *call, const struct http_request *r);
+/* Translates an MCP tool call into a REST request, and accepts that. */
+void call_accept_mcp(struct call *call, const struct http_request *r);
+/* Parses call->http into call->rest, and starts the route's handler. */
 void call_dispatch_rest(struct call *call);
-void call_on_read_index(struct call *call, enum err e);
+void call_send_rest_to_store(struct call *call); /* dispatches call->rest->request */
 void call_answer_rest(struct call *call, const struct reply *reply);
+/* Authorizes call->rest->request for a handler that does not send it to the store, or that sends
+ * the response headers first. Returns false if the call has been refused. */
+bool call_authorize_rest(struct call *call);
+/* Starts a response of events: a gRPC stream, a WebSocket or server-sent events. on_text receives
+ * WebSocket messages and may be NULL. Returns false if the call has been refused. */
+bool call_begin_events(struct call *call, void (*on_text)(struct call *call, struct span text));
+void call_free_upgrade_request(struct call *call); /* frees call->http of an open WebSocket */
+void snapshot_handle_rest(struct call *call);
 
 /* flagd streams: call_flagd_send_ready sends the first message, once, and call_flagd_send_changes
  * sends changes. If the flags are too large to send, call->flagd->over is set and the caller must

@@ -18,7 +18,7 @@ struct span call_format_state_age(struct node *n)
 size_t call_build_state_headers(struct call *call, struct http_header *out)
 {
     if (call->regional)
-        return call->node->parts.doors->regions->headers(call, out);
+        return call->node->parts.hooks->regions->headers(call, out);
     if (call->tells_age)
         *out = (struct http_header){ SPAN("x-confman-age-ms"), call_format_state_age(call->node) };
     return call->tells_age;
@@ -30,7 +30,7 @@ enum err call_parse_consistency(struct call *call, const struct http_request *he
     enum err e = http_header_find(head, "consistency", &word)
                      ? consistency_parse_level(word, call->bounded, &call->consistency)
                      : ERR_OK;
-    return e == ERR_OK ? call->node->parts.doors->regions->head(call, head) : e;
+    return e == ERR_OK ? call->node->parts.hooks->regions->head(call, head) : e;
 }
 
 bool call_is_other_region(const struct call *call, struct span region)
@@ -41,9 +41,8 @@ bool call_is_other_region(const struct call *call, struct span region)
 struct span call_send_event_prefix(struct call *call, struct span event)
 {
     struct span id = SPAN("id: "), self = regions_own_name(call->node->machine.regions);
-    bool events = call->rest && (call->rest->kind == REST_WATCH || call->rest->kind == REST_PUSH);
     char head[sizeof("id: :") + REGION_NAME_MAX];
-    if (!events || !self.len || !span_starts(event, id))
+    if (!rest_streams_events(call->rest) || !self.len || !span_starts(event, id))
         return event;
     snprintf(head, sizeof(head), "id: %.*s:", (int)self.len, (const char *)self.data);
     call_write_text(call, span_text(head));

@@ -23,12 +23,12 @@ static void open_stream(struct call *call)
         call_end(call, e);
         return;
     }
-    const struct doors *doors = call->node->parts.doors;
-    call->watch = doors->watch_open(call);
-    doors->watch_request(call->watch, &f->request, ERR_OK);
+    const struct hooks *hooks = call->node->parts.hooks;
+    call->watch = hooks->watch_open(call);
+    hooks->watch_request(call->watch, &f->request, ERR_OK);
     for (size_t i = 0; i < f->n_also; i++)
         if (call_authorize_store(call, &f->also[i]) == ERR_OK)
-            doors->watch_request(call->watch, &f->also[i], ERR_OK);
+            hooks->watch_request(call->watch, &f->also[i], ERR_OK);
 }
 
 void call_flagd_on_request(struct call *call, struct span message)

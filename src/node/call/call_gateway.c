@@ -168,7 +168,7 @@ static void on_body_done(struct call *call)
 {
     if (call->method->kind == GRPC_KEEP_ALIVE)
         call_end(call, ERR_OK);
-    else if (call->watch && !call->node->parts.doors->watch_asked(call->watch))
+    else if (call->watch && !call->node->parts.hooks->watch_asked(call->watch))
         call_finish(call, 3, "no create_request in the body: nothing is watched");
 }
 

@@ -1,9 +1,6 @@
 /* Routes HTTP calls other than gRPC: origin and host checks, the REST API and its streams, and the
  * status pages. */
-#include "api/eureka/eureka.h"
-#include "api/mcp/mcp.h"
 #include "api/rest/admin/region.h"
-#include "api/vault/vault.h"
 #include "node/call/call_int.h"
 #include "node/call/page.h"
 #include "base/check.h"
@@ -75,9 +72,9 @@ void call_begin_text_stream(struct call *call, const struct http_header *own, si
     call->begun = true;
 }
 
-static bool begin_watch(struct call *call, const struct http_request *r)
+bool call_begin_events(struct call *call, void (*on_text)(struct call *call, struct span text))
 {
-    bool push = call->rest->kind == REST_PUSH;
+    const struct http_request *r = &call->http;
     if (call_is_native_grpc(call)) {
         call->rest->form = REST_WEBSOCKET; /* each event is one JSON object */
         net_grpc_send_headers(call->stream);
@@ -85,14 +82,7 @@ static bool begin_watch(struct call *call, const struct http_request *r)
         return true;
     }
     if (ws_wanted(r))
-        return call_begin_websocket(call, r, &call->node->state.serve->ws_limits, NULL,
-                                    push ? call->node->parts.doors->subscribe_message : NULL);
-    if (push && call->rest->push->ask != PUSH_SUBSCRIBE && !call->rest->push->client.len &&
-        !call->rest->labels.len) {
-        call_refuse_http(call, ERR_BAD_REQUEST,
-                         "give key, prefix, flags or topic, or client, or come as a WebSocket");
-        return false;
-    }
+        return call_begin_websocket(call, r, &call->node->state.serve->ws_limits, NULL, on_text);
     if (!call_can_stream(call)) {
         call_refuse_http10_stream(call);
         return false;
@@ -107,9 +97,11 @@ static const struct http_header file_headers[] = {
     { { (const uint8_t *)"cache-control", 13 }, { (const uint8_t *)"no-store", 8 } },
 };
 
-static void begin_download(struct call *call)
+void snapshot_handle_rest(struct call *call)
 {
     struct node *n = call->node;
+    if (!call_authorize_rest(call))
+        return;
     if (!call_can_stream(call)) {
         call_refuse_http10_stream(call);
         return;
@@ -147,18 +139,6 @@ static bool check_http_access(struct call *call, const struct http_request *r)
     return false;
 }
 
-/* Authorizes a stream before its response headers are sent, after which it could not be refused. */
-static enum err authorize_stream(struct call *call)
-{
-    struct node *n = call->node;
-    struct request *r = &call->rest->request;
-    if (call->rest->kind == REST_UNARY)
-        return ERR_OK; /* call_dispatch authorizes unary calls */
-    enum err e = cluster_can_serve_reads(n) ? call_authorize_store(call, r) : ERR_UNHEALTHY;
-    bool stands = call->rest->kind == REST_WATCH || call->rest->kind == REST_PUSH;
-    return e == ERR_OK && stands ? n->parts.doors->stream_admit(call) : e;
-}
-
 void call_reject_oversized(struct call *call)
 {
     if (call->method)
@@ -192,24 +172,17 @@ static void open_api(struct call *call, const struct http_request *r)
         call_reject_oversized(call);
         return;
     }
-    if (vault_takes(r->path)) { /* mounts, policies and AppRoles are also managed here */
-        n->parts.doors->vault(call, r);
-        return;
-    }
-    if (eureka_handles_path(r->path)) {
-        n->parts.doors->eureka(call, r);
-        return;
-    }
-    struct http_request asked;
-    if (mcp_handles_path(r->path)) {
-        if (!assistant_unwrap_request(call, r, &asked))
-            return;
-        r = &asked;
-    }
-    if (!rest_takes(r->path)) {
+    const struct http_api *api = n->parts.hooks->apis;
+    while (api->has_path && !api->has_path(r->path))
+        api++;
+    if (api->has_path)
+        api->request(call, r);
+    else
         call_refuse_http(call, ERR_NOT_FOUND, "no door answers on this path");
-        return;
-    }
+}
+
+void call_accept_rest(struct call *call, const struct http_request *r)
+{
     call->http = *r; /* the request's spans live as long as the call */
     login_authenticate_from_headers(call, r);
     if (!login_is_pending(call))
@@ -244,38 +217,6 @@ void call_route_http_request(struct call *call, const struct http_request *r)
         open_api(call, r);
 }
 
-static void open_watch(struct call *call)
-{
-    struct node *n = call->node;
-    /* The resume token is from another region, so the client has to read the full state again. */
-    if (call_is_other_region(call, call->rest->token_region)) {
-        enum rest_watch_form form =
-            call_is_websocket(call) ? REST_WEBSOCKET : (enum rest_watch_form)call->rest->form;
-        call_send_text(call, rest_watch_compacted(kv_revision(n->machine.kv), form, &n->turn));
-        call_end(call, ERR_OK);
-        return;
-    }
-    call->watch = n->parts.doors->watch_open(call);
-    call_dispatch(call, &call->rest->request, SPAN_NONE);
-    for (size_t i = 0; i < call->rest->n_also; i++) {
-        struct request *r = &call->rest->also[i];
-        if (call_authorize_store(call, r) == ERR_OK)
-            call_dispatch(call, r, SPAN_NONE);
-    }
-}
-
-/* Starts a subscription. Subscriptions are mostly idle, so the request's memory is released. */
-static void begin_push(struct call *call)
-{
-    struct conn *c = call->conn;
-    call->node->parts.doors->subscribe(call);
-    if (!c->net.websocket)
-        return;
-    net_free_upgrade_request(&c->net);
-    call->http = (struct http_request){ .body = SPAN_NONE };
-    call->node->parts.doors->subscribe_stands(call);
-}
-
 static void refuse_rest(struct call *call, enum err e, const char *detail)
 {
     struct http_answer a;
@@ -289,6 +230,36 @@ static void refuse_rest(struct call *call, enum err e, const char *detail)
 }
 
 /* ---- the REST API ---- */
+
+static const struct rest_handler *handler_of(const struct call *call)
+{
+    CHECK(call->rest->route >= 0);
+    return call->node->parts.hooks->rest[call->rest->route];
+}
+
+bool call_authorize_rest(struct call *call)
+{
+    struct node *n = call->node;
+    struct request *r = &call->rest->request;
+    enum err e = cluster_can_serve_reads(n) ? call_authorize_store(call, r) : ERR_UNHEALTHY;
+    if (e == ERR_OK && rest_streams_events(call->rest))
+        e = n->parts.hooks->stream_admit(call);
+    if (e != ERR_OK)
+        refuse_rest(call, e, NULL);
+    return e == ERR_OK;
+}
+
+void call_send_rest_to_store(struct call *call)
+{
+    call_dispatch(call, &call->rest->request, SPAN_NONE);
+}
+
+void call_free_upgrade_request(struct call *call)
+{
+    CHECK(call_is_websocket(call));
+    net_free_upgrade_request(&call->conn->net);
+    call->http = (struct http_request){ .body = SPAN_NONE };
+}
 
 static void read_again(struct call *call)
 {
@@ -327,19 +298,15 @@ void call_answer_rest(struct call *call, const struct reply *reply)
     call_answer_http(call, &a);
 }
 
+static void on_reply(struct call *call, const struct reply *reply)
+{
+    const struct rest_handler *handler = handler_of(call);
+    (handler->replied ? handler->replied : call_answer_rest)(call, reply);
+}
+
 const struct work_ops call_http_ops = { .known = call_dispatch_rest,
                                         .read = call_on_read_index,
-                                        .replied = call_answer_rest };
-
-/* Returns the handler for a REST request; other modules handle some kinds of requests. */
-static const struct work_ops *handler_of(const struct doors *doors, const struct rest_call *r)
-{
-    return r->secret   ? doors->secret
-           : r->audit  ? doors->audit
-           : r->change ? doors->transaction
-           : r->access ? doors->access
-                       : &call_http_ops;
-}
+                                        .replied = on_reply };
 
 static enum err parse_rest(struct call *call, const char **detail)
 {
@@ -358,7 +325,6 @@ void call_dispatch_rest(struct call *call)
 {
     const struct http_request *r = &call->http;
     const char *detail = NULL;
-    const struct doors *doors = call->node->parts.doors;
     enum err e = login_check_body_size(call, r->body.len);
     if (e != ERR_OK) {
         call_refuse_http(call, e, NULL);
@@ -367,7 +333,7 @@ void call_dispatch_rest(struct call *call)
     e = parse_rest(call, &detail);
     call->bounded = call->rest->bounded;
     call->staleness_ms = call->rest->staleness_ms;
-    call->door.ops = handler_of(doors, call->rest);
+    call->door.ops = &call_http_ops;
     if (call->rest->secret)
         conn_mark_sensitive(call->conn);
     call->rest->flags = config_get_flag_cache(call->node);
@@ -378,40 +344,18 @@ void call_dispatch_rest(struct call *call)
     call_prepare_rest(call);
     if (e != ERR_OK)
         refuse_rest(call, e, detail);
-    else if (!doors->regions->rest(call, rest_parsed))
+    else if (!call->node->parts.hooks->regions->rest(call, rest_parsed))
         rest_parsed(call);
 }
 
 static void plan_rest(struct call *call)
 {
-    const struct http_request *r = &call->http;
-    const struct doors *doors = call->node->parts.doors;
-    const struct part *own = subsystems_find_rest_handler(call->node, (int)call->rest->kind);
     const char *detail;
     enum err e = rest_plan(call->rest, call->node->machine.kv, &call->arena, &detail);
-    if (e == ERR_OK && !own)
-        e = authorize_stream(call);
-    if (e != ERR_OK) {
+    if (e == ERR_OK)
+        handler_of(call)->start(call);
+    else
         refuse_rest(call, e, detail);
-    } else if (own) {
-        own->rest(call);
-    } else if (call->rest->access && call->rest->request.type == REQUEST_NONE) {
-        doors->access_handle_public(call);
-    } else if (call->rest->kind == REST_WATCH) {
-        if (begin_watch(call, r))
-            open_watch(call);
-    } else if (call->rest->kind == REST_PUSH) {
-        if (begin_watch(call, r))
-            begin_push(call);
-    } else if (call->rest->kind == REST_SAY) {
-        doors->subscribe_say(call);
-    } else if (call->rest->kind == REST_DELIVERIES) {
-        doors->deliveries(call);
-    } else if (call->rest->kind == REST_SNAPSHOT) {
-        begin_download(call);
-    } else {
-        call_dispatch(call, &call->rest->request, SPAN_NONE);
-    }
 }
 
 /* True if a write must wait for a read index before it is validated. Schemas, guards and references
@@ -422,10 +366,10 @@ static bool validates_on_old_state(const struct call *call)
 {
     const struct rest_call *rest = call->rest;
     const struct node *n = call->node;
-    return !replica_cluster(n)->alone && !call->current && call->door.ops == &call_http_ops &&
-           rest->kind == REST_UNARY && !read_barrier_is_unnecessary(n) &&
-           cluster_can_serve_reads(n) && rest_request_modifies_state(rest, &call->http) &&
-           !rest_accesses_plain_keys(rest) && rest->request.type != REQUEST_MEMBER_CANCEL;
+    return !replica_cluster(n)->alone && !call->current && handler_of(call)->catches_up &&
+           !read_barrier_is_unnecessary(n) && cluster_can_serve_reads(n) &&
+           rest_request_modifies_state(rest, &call->http) && !rest_accesses_plain_keys(rest) &&
+           rest->request.type != REQUEST_MEMBER_CANCEL;
 }
 
 static void plan_rest_caught_up(struct call *call)

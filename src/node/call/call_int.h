@@ -224,6 +224,7 @@ void call_send_grpc_reply(struct call *call, const struct reply *reply);
 /* Sends the reply as a deferred message. Returns false if the caller has to encode it instead. */
 bool call_try_deferred_reply(struct call *call, const struct reply *reply);
 
+void call_on_read_index(struct call *call, enum err e);
 /* Rebuilds the request of a call that has waited, using the current state and the caller's current
  * identity. */
 enum err call_reload_request(struct call *call, struct request *r) MUST_CHECK;
@@ -332,10 +333,6 @@ void call_change_members(struct call *call, const struct request *r);
 
 /* ---- assistant.c: the MCP endpoint ---- */
 
-/* Translates an MCP tool call into the REST request *ask. Returns false if the message has already
- * been answered. */
-bool assistant_unwrap_request(struct call *call, const struct http_request *r,
-                              struct http_request *ask);
 /* Wraps a REST response as the tool's result, allocated in the call's arena. */
 const struct http_answer *assistant_wrap_response(struct call *call,
                                                   const struct http_answer *rest_response);

@@ -48,8 +48,7 @@ static bool may_have_written(const struct call *call)
  * point, because their clients reconnect. */
 static bool is_sending_body(const struct call *call)
 {
-    bool events = call->rest && (call->rest->kind == REST_WATCH || call->rest->kind == REST_PUSH);
-    return call->begun && !call->method && !events;
+    return call->begun && !call->method && !rest_streams_events(call->rest);
 }
 
 /* Calls are freed only at the end of an iteration, so ending one does not reorder the list. */

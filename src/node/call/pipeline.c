@@ -272,7 +272,7 @@ static enum err propose(struct call *call, const struct request *r)
     if (n->machine.regions) {
         shared = *r;
         r = &shared;
-        if (n->parts.doors->regions->propose(call, &shared))
+        if (n->parts.hooks->regions->propose(call, &shared))
             return ERR_OK;
     }
     if (refuse_over_quota(call, r))
@@ -395,7 +395,7 @@ static bool is_rest_write(const struct call *call)
 {
     const struct rest_call *rest = call->rest;
     return rest && rest->route >= 0 && rest_request_modifies_state(rest, &call->http) &&
-           !rest->dry_run && rest->kind != REST_SAY && !span_is(call->http.path, "/v1/login");
+           !rest->dry_run && !rest->push && !span_is(call->http.path, "/v1/login");
 }
 
 void call_audit_refusal(struct call *call, enum err e)
@@ -715,7 +715,7 @@ void call_dispatch(struct call *call, struct request *r, struct span message)
     e = login_set_request_author(call, r);
     r->plain = !call->rest;
     if (is_watch(r)) {
-        n->parts.doors->watch_request(call->watch, r, e);
+        n->parts.hooks->watch_request(call->watch, r, e);
         return;
     }
     if (e == ERR_OK)
@@ -732,7 +732,7 @@ void call_dispatch(struct call *call, struct request *r, struct span message)
     } else if (login_request_has_password(r)) {
         login_start_password_request(call, r);
     } else if (is_lock(r)) {
-        n->parts.doors->lock(call, r);
+        n->parts.hooks->lock(call, r);
     } else if (request_writes(r)) {
         if (call_validate_write(call))
             call_propose(call, r);

@@ -21,7 +21,7 @@
 
 struct call;
 struct catalog;
-struct doors;
+struct hooks;
 struct http_answer;
 struct node;
 struct peer_frame;
@@ -63,13 +63,6 @@ struct part {
     /* Called when c has changed: either this region's service catalog, by a registration that was
      * accepted without a quorum, or the copy of another region's. */
     void (*catalog)(struct node *n, const struct catalog *c);
-    /* Handles the requests to confman's own REST API whose kind equals the rest_kind field. */
-    void (*rest)(struct call *call);
-    int rest_kind;
-    /* Adds the service registry changes of a transaction to the call's change set, before each
-     * attempt to write it. Only the subsystem whose rest_kind is REST_SERVICES has this
-     * callback. */
-    void (*plans)(struct call *call);
     /* Called after a command on users, roles or logins was applied, and before the `changed`
      * callback. */
     void (*authorized)(struct node *n, const struct reply *reply);
@@ -114,7 +107,7 @@ struct parts {
     const struct part *const *table;
     size_t n;
     const struct checkpoint_readers *readers;
-    const struct doors *doors; /* entry points of the APIs (node/call/doors.h) */
+    const struct hooks *hooks; /* see node/call/hooks.h */
     /* NULL-terminated lists of the frequent callbacks, so that subsystems without them cost nothing
      * per iteration or command. The list `foreign` holds the `changed` callbacks that also want
      * changes to keys that are not reserved. */
@@ -122,20 +115,17 @@ struct parts {
     void (*foreign[PARTS_MAX + 1])(struct node *n, const struct machine_done *d);
     bool (*step[PARTS_MAX + 1])(struct node *n);
     bool (*turn[PARTS_MAX + 1])(struct node *n);
-    uint64_t rest_kinds; /* bit set of the rest_kind values that have a handler */
-    bool loading;        /* a received checkpoint is being loaded, and the state is empty */
+    bool loading; /* a received checkpoint is being loaded, and the state is empty */
     struct gauges before_load;
 };
 
-/* Registers the table of subsystems and the APIs' entry points. Both must outlive the node. */
+/* Registers the table of subsystems and the hooks. Both must outlive the node. */
 void subsystems_register(struct node *n, const struct part *const *table, size_t count,
-                         const struct doors *doors);
+                         const struct hooks *hooks);
 bool subsystems_open(struct node *n);
 bool subsystems_start(struct node *n);
 void subsystems_shut_down(struct node *n);
 void subsystems_close(struct node *n);
-const struct part *subsystems_find_rest_handler(const struct node *n,
-                                                int kind); /* NULL if none handles it */
 void subsystems_on_keys_changed(struct node *n, const struct machine_done *d);
 void subsystems_on_auth_command(struct node *n, const struct reply *reply);
 void subsystems_on_catalog_changed(struct node *n, const struct catalog *c);

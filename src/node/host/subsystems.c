@@ -8,12 +8,12 @@ static bool may_run(const struct node *n, const struct part *part)
 }
 
 void subsystems_register(struct node *n, const struct part *const *table, size_t count,
-                         const struct doors *doors)
+                         const struct hooks *hooks)
 {
     struct parts *p = &n->parts;
     size_t changed = 0, foreign = 0, steps = 0, turns = 0;
     CHECK(count <= PARTS_MAX);
-    *p = (struct parts){ .table = table, .n = count, .doors = doors };
+    *p = (struct parts){ .table = table, .n = count, .hooks = hooks };
     for (size_t i = 0; i < count; i++) {
         if (table[i]->changed)
             p->changed[changed++] = table[i]->changed;
@@ -23,9 +23,6 @@ void subsystems_register(struct node *n, const struct part *const *table, size_t
             p->step[steps++] = table[i]->step;
         if (table[i]->turn)
             p->turn[turns++] = table[i]->turn;
-        CHECK(table[i]->rest_kind < 64);
-        if (table[i]->rest)
-            p->rest_kinds |= (uint64_t)1 << table[i]->rest_kind;
         if (table[i]->readers)
             p->readers = table[i]->readers;
     }
@@ -60,16 +57,6 @@ void subsystems_close(struct node *n)
     for (size_t i = n->parts.n; i-- > 0;)
         if (n->parts.table[i]->close)
             n->parts.table[i]->close(n);
-}
-
-const struct part *subsystems_find_rest_handler(const struct node *n, int kind)
-{
-    if (!(n->parts.rest_kinds >> kind & 1))
-        return NULL;
-    for (size_t i = 0; i < n->parts.n; i++)
-        if (n->parts.table[i]->rest && n->parts.table[i]->rest_kind == kind)
-            return n->parts.table[i];
-    return NULL;
 }
 
 void subsystems_on_keys_changed(struct node *n, const struct machine_done *d)

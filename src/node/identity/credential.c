@@ -52,10 +52,10 @@ static struct bearer_origin session_origin(struct call *call, struct span token,
 
 static int64_t certificate_end_ms(struct node *n, const struct bearer_origin *o)
 {
-    const struct doors *doors = n->parts.doors;
+    const struct hooks *hooks = n->parts.hooks;
     int64_t end_ms = o->kind == BEARER_ORIGIN_MESH
-                         ? doors->mesh_authenticate_certificate(n, o->id, NULL)
-                         : doors->certificate_end_ms(n, o->id);
+                         ? hooks->mesh_authenticate_certificate(n, o->id, NULL)
+                         : hooks->certificate_end_ms(n, o->id);
     return end_ms > 0 ? end_ms : BEARER_ENDED;
 }
 

@@ -424,7 +424,7 @@ static enum err authenticate(struct call *call, struct span said, bool may_wait)
 static bool mesh_cert_is_valid(struct call *call)
 {
     struct origin *from = call->from;
-    if (from->mesh_changed && call->node->parts.doors->mesh_authenticate_certificate(
+    if (from->mesh_changed && call->node->parts.hooks->mesh_authenticate_certificate(
                                   call->node, buf_all(&from->certificate), NULL) > 0)
         from->mesh_changed = false;
     return !from->mesh_changed;
@@ -533,7 +533,7 @@ static bool user_is_unchanged(const struct call *call)
 static bool is_distrusted(const struct node *n, const struct request *r)
 {
     return r->author.len && r->type != REQUEST_AUTHENTICATE && r->type != REQUEST_HEALTH &&
-           n->parts.doors->regions->distrusts(n) &&
+           n->parts.hooks->regions->distrusts(n) &&
            auth_admin(n->machine.auth, r->author, auth_revision(n->machine.auth)) != ERR_OK;
 }
 

@@ -261,6 +261,4 @@ const struct part mesh_part = { .name = "mesh",
                                 .judge = mesh_streams_reauthorize,
                                 .turn = on_iteration,
                                 .sweep = on_tick,
-                                .measure = measure,
-                                .rest = mesh_handle_rest_request,
-                                .rest_kind = REST_MESH };
+                                .measure = measure };

@@ -11,6 +11,7 @@ struct node;
 struct part;
 
 extern const struct part mesh_part;
+void mesh_handle_rest(struct call *call); /* /v1/mesh */
 
 void mesh_handle_xds_request(struct call *call, struct span message);
 /* Validates a mesh certificate (PEM) as a credential. Returns its expiry in Unix milliseconds, or 0

@@ -106,7 +106,6 @@ struct mesh_call {
     struct span serial; /* serial number of the issued certificate */
 };
 
-void mesh_handle_rest_request(struct call *call);
 void mesh_resume_request(struct call *call, enum err e);
 void mesh_commit_and_respond(struct mesh_call *c, const struct txn *t);
 void mesh_write_json_text(struct jsonw *w, const char *name, struct span text);

@@ -120,7 +120,7 @@ static const struct call_ops ops = {
 /* Fetching the root certificates needs no login, nor does requesting a certificate, which is
  * authorized by a token or the old certificate. Sidecars need both requests to stay in the mesh, so
  * neither is rate limited, and a renewal needs no quorum. */
-void mesh_handle_rest_request(struct call *call)
+void mesh_handle_rest(struct call *call)
 {
     struct mesh_call *c = ARENA_NEW(&call->arena, struct mesh_call);
     const struct mesh_rest_request *ask = call->rest->mesh;

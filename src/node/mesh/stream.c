@@ -119,7 +119,7 @@ static void open_session(struct call_request *request)
     struct mesh_stream *s = request->context;
     struct call *call = s->call;
     struct mesh *m = call->node->state.mesh;
-    enum err e = call->node->parts.doors->stream_admit(call);
+    enum err e = call->node->parts.hooks->stream_admit(call);
     if (e != ERR_OK) {
         call_refuse(request, e);
         return;

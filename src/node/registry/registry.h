@@ -98,3 +98,7 @@ void registry_run_housekeeping(struct node *n);
 extern const struct part registry_part, remote_catalogs_part;
 extern const struct part services_part;  /* the REST API for services */
 extern const struct part partition_part; /* must directly follow registry_part */
+
+void services_handle_rest(struct call *call); /* registrations and lookups over REST */
+/* Adds the registry changes of a transaction to call->rest->change, before each write attempt. */
+void services_plan_txn_changes(struct call *call);

@@ -15,10 +15,6 @@ enum {
     REGISTRY_REBUILD_US = 4000, /* time budget per loop iteration for a catalog rebuild */
 };
 
-/* ---- services_change.c: the `plans` callback of services_part ---- */
-
-void services_plan_txn_changes(struct call *call);
-
 /* ---- heartbeat.c ---- */
 
 /* Records a client's heartbeat for the check at index `at`. */

@@ -66,7 +66,7 @@ static void encode_mesh_settings(struct node *n, struct push_feed *u, struct buf
         return;
     struct push_range rules = { .key =
                                     mesh_format_name(MESH_CONFIGS MESH_CALLERS, name, &n->turn) };
-    n->parts.doors->mesh_append_service_settings(
+    n->parts.hooks->mesh_append_service_settings(
         n, &name, push_check_read_permission(u->stream, &rules, 1) == ERR_OK, out);
 }
 

@@ -190,7 +190,7 @@ static const char *complete_registration(struct call *call, struct service_ask *
 /* Handles a REST request for services. A write is authorized before its instance is looked up, so a
  * refusal does not reveal whether the instance exists. registry_write applies the rate
  * limits and, for a heartbeat, waits for the read index. */
-static void handle_request(struct call *call)
+void services_handle_rest(struct call *call)
 {
     struct service_ask *s = call->rest->service;
     struct services_request *x = ARENA_NEW(&call->arena, struct services_request);
@@ -290,7 +290,4 @@ const struct part services_part = { .name = "services",
                                     .installed = service_feeds_mark_all_changed,
                                     .turn = service_feeds_send_updates,
                                     .sweep = tick,
-                                    .measure = measure,
-                                    .rest_kind = REST_SERVICES,
-                                    .rest = handle_request,
-                                    .plans = services_plan_txn_changes };
+                                    .measure = measure };

@@ -48,7 +48,7 @@ static void log_out(struct call *call)
         respond(call, &f);
 }
 
-void access_handle_public(struct call *call)
+static void handle_public(struct call *call)
 {
     static void (*const ways[])(struct call *) = {
         [ACCESS_LOGOUT] = log_out,
@@ -198,7 +198,7 @@ static bool changes_user_or_role(enum access_verb verb)
     return verb == ACCESS_USER_SET || verb >= ACCESS_ROLE_SET;
 }
 
-static void on_replied(struct call *call, const struct reply *reply)
+void access_on_rest_reply(struct call *call, const struct reply *reply)
 {
     const struct access_ask *a = call->rest->access;
     struct access_facts f = { .token = SPAN_NONE };
@@ -246,8 +246,11 @@ static void on_replied(struct call *call, const struct reply *reply)
     respond(call, &f);
 }
 
-const struct work_ops access_handler = {
-    .known = call_dispatch_rest, /* runs again after an OIDC code has been exchanged */
-    .read = call_on_read_index,
-    .replied = on_replied,
-};
+/* A request that needs no authorization has no request to the store. */
+void access_handle_rest(struct call *call)
+{
+    if (call->rest->request.type == REQUEST_NONE)
+        handle_public(call);
+    else
+        call_send_rest_to_store(call);
+}

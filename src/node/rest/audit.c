@@ -16,7 +16,7 @@ static void on_search_done(void *context, const struct audit_found *f)
     call_answer_http(call, &a);
 }
 
-static void on_replied(struct call *call, const struct reply *reply)
+void audit_on_rest_reply(struct call *call, const struct reply *reply)
 {
     if (reply->err != ERR_OK) {
         call_answer_rest(call, reply);
@@ -28,5 +28,3 @@ static void on_replied(struct call *call, const struct reply *reply)
     else
         call_end(call, e);
 }
-
-const struct work_ops audit_handler = { .read = call_on_read_index, .replied = on_replied };

@@ -93,7 +93,7 @@ static void handle_request(struct call_request *request)
     call_answer_http(call, &a);
 }
 
-static void submit(struct call *call)
+void figures_handle_rest(struct call *call)
 {
     static const struct call_ops ops = { .run = handle_request };
     static const struct call_resource any_user = { .verb = CALL_USER };
@@ -115,9 +115,4 @@ static void close(struct node *n)
     mem_free(&n->alloc, n->state.figures, sizeof(*n->state.figures));
 }
 
-const struct part figures_part = { .name = "figures",
-                                   .open = open,
-                                   .close = close,
-                                   .sweep = tick,
-                                   .rest = submit,
-                                   .rest_kind = REST_FIGURES };
+const struct part figures_part = { .name = "figures", .open = open, .close = close, .sweep = tick };

@@ -232,7 +232,7 @@ static bool deletes_too_much(struct large *x)
     /* The work item is popped first, because a refusal would otherwise free it at a time that
      * depends on the protocol. */
     work_pop(x->call, &x->work);
-    bool refused = x->node->parts.doors->regions->deletes(x->call, count);
+    bool refused = x->node->parts.hooks->regions->deletes(x->call, count);
     if (refused)
         close_large(x);
     else
@@ -595,7 +595,7 @@ static void run_batches(struct call_request *request)
     }
 }
 
-static void handle_batches_request(struct call *call)
+void batches_handle_rest(struct call *call)
 {
     static const struct call_ops ops = { .run = run_batches };
     static const struct call_resource any_user = { .verb = CALL_USER };
@@ -616,6 +616,4 @@ const struct part large_part = { .name = "large",
                                  .stop = stop,
                                  .close = close,
                                  .changed = changed,
-                                 .step = step,
-                                 .rest = handle_batches_request,
-                                 .rest_kind = REST_BATCHES };
+                                 .step = step };

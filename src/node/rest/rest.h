@@ -5,21 +5,24 @@
 
 struct call;
 struct part;
-struct work_ops;
+struct reply;
 
-extern const struct work_ops access_handler; /* handles REST calls for users, roles and logins */
-/* Handles an access call that needs no authorization, that is, one whose request is
- * REQUEST_NONE. */
-void access_handle_public(struct call *call);
+/* Users, roles, service accounts and logins. */
+void access_handle_rest(struct call *call);
+void access_on_rest_reply(struct call *call, const struct reply *reply);
 
-/* Handles calls with call->rest->change. It reads the state, builds a transaction from it, and
- * commits it if nothing has changed meanwhile. Otherwise it retries a limited number of times. */
-extern const struct work_ops transaction_handler;
+/* Builds a transaction from call->rest->change and the state, and commits it if nothing has changed
+ * meanwhile. Otherwise it retries a limited number of times. */
+void transaction_on_rest_reply(struct call *call, const struct reply *reply);
 
-/* Handles changes that need more than one transaction, and /v1/batches. */
-extern const struct part large_part;
+extern const struct part large_part; /* changes that need more than one transaction */
+void batches_handle_rest(struct call *call);
 
-extern const struct part figures_part;  /* serves the web UI's time series at /v1/figures */
-extern const struct part timeline_part; /* serves the history of changes at /v1/timeline */
+extern const struct part figures_part; /* the web UI's time series */
+void figures_handle_rest(struct call *call);
 
-extern const struct work_ops audit_handler; /* handles searches of the audit log */
+extern const struct part timeline_part; /* the history of changes */
+void timeline_handle_rest(struct call *call);
+
+/* Searches the audit log, once the caller is authorized. */
+void audit_on_rest_reply(struct call *call, const struct reply *reply);

@@ -70,7 +70,7 @@ static void refused(struct call_request *request, enum err e)
     call_end(request->call, e);
 }
 
-static void handle_request(struct call *call)
+void timeline_handle_rest(struct call *call)
 {
     static const struct call_ops ops = { .run = run, .refused = refused, .gone = on_call_ended };
     static const struct call_resource any_user = { .verb = CALL_USER };
@@ -116,9 +116,6 @@ static void close(struct node *n)
     mem_free(&n->alloc, all, sizeof(*all));
 }
 
-const struct part timeline_part = { .name = "timeline",
-                                    .open = open,
-                                    .close = close,
-                                    .step = step,
-                                    .rest = handle_request,
-                                    .rest_kind = REST_TIMELINE };
+const struct part timeline_part = {
+    .name = "timeline", .open = open, .close = close, .step = step
+};

@@ -31,7 +31,7 @@ static void plan(struct call_request *request)
     bool writes;
     n->metrics.changes_repeated += request->conflicts > 0;
     if (rest->change->services)
-        subsystems_find_rest_handler(n, REST_SERVICES)->plans(call);
+        n->parts.hooks->plan_service_changes(call);
     rest_change(rest, n->machine.kv, &call->arena, &a, &writes);
     if (rest->change->large) {
         large_change_begin(call);
@@ -77,7 +77,7 @@ static bool names_keys(const struct request *read)
 
 /* Called with the result of the initial read, which has already obtained a read index and passed
  * authorization and rate limiting. */
-static void on_read(struct call *call, const struct reply *reply)
+void transaction_on_rest_reply(struct call *call, const struct reply *reply)
 {
     static const struct call_ops ops = { .run = plan, .committed = committed };
     CHECK(call->rest->change);
@@ -92,5 +92,3 @@ static void on_read(struct call *call, const struct reply *reply)
     };
     call_submit(call, &t->request);
 }
-
-const struct work_ops transaction_handler = { .read = call_on_read_index, .replied = on_read };

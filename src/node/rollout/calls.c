@@ -314,7 +314,7 @@ static bool needs_leader(struct node *n, const struct rollout_rest_request *ask)
 }
 
 /* Permissions on the keys of a rollout are checked when it has been loaded or planned. */
-void rollout_handle_rest_call(struct call *call)
+void rollout_handle_rest(struct call *call)
 {
     static const struct call_resource any_user = { .verb = CALL_USER };
     struct node *n = call->node;

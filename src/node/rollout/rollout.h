@@ -6,6 +6,8 @@
  * step is therefore atomic, and a deposed leader cannot make one. */
 #pragma once
 
+struct call;
 struct part;
 
 extern const struct part rollouts_part;
+void rollout_handle_rest(struct call *call); /* /v1/rollouts */

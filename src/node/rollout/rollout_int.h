@@ -95,5 +95,3 @@ void rollout_write_region_report(struct node *n, const struct rollout *r,
 void rollout_remove_old_reports(struct node *n);
 
 /* ---- calls.c ---- */
-
-void rollout_handle_rest_call(struct call *call);

@@ -76,6 +76,4 @@ const struct part rollouts_part = { .name = "rollouts",
                                     .dropped = rollout_drivers_close,
                                     .sweep = on_tick,
                                     .frame = census_on_peer_frame,
-                                    .measure = measure,
-                                    .rest = rollout_handle_rest_call,
-                                    .rest_kind = REST_ROLLOUTS };
+                                    .measure = measure };

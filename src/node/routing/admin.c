@@ -192,7 +192,7 @@ static void run(struct call_request *request)
 /* Handles the routes below /v1/regions and /v1/conflicts. Operators need them most when a region is
  * in trouble, so they need no quorum, and only the conflict and explain routes count against rate
  * limits. Restoring a conflict counts as the write that it makes. */
-void regions_admin_handle(struct call *call)
+void regions_handle_rest(struct call *call)
 {
     static const struct call_ops ops = { .run = run };
     static const struct call_resource user = { .verb = CALL_USER }, admin = { .verb = CALL_ADMIN };

@@ -140,6 +140,4 @@ const struct part federation_part = { .name = "federation",
                                       .end = forward_abort_all_incoming,
                                       .close = close,
                                       .dropped = read_barrier_on_state_dropped,
-                                      .sweep = read_barrier_update_caught_up,
-                                      .rest = regions_admin_handle,
-                                      .rest_kind = REST_REGIONS };
+                                      .sweep = read_barrier_update_caught_up };

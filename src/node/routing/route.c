@@ -214,7 +214,7 @@ static bool route_rest(struct call *call, void (*go_on)(struct call *call))
     if (!call->node->machine.regions)
         return false;
     struct regional *x = routing_get_call_state(call);
-    bool streams = c->kind == REST_WATCH || c->kind == REST_PUSH || c->kind == REST_SNAPSHOT;
+    bool streams = rest_streams_events(c) || c->route == ROUTE_SNAPSHOT;
     if (streams && (wants_home(call) || call->from->relayed)) {
         call_refuse_http(call, ERR_BAD_REQUEST, "streams are not forwarded");
         return true;

@@ -6,6 +6,7 @@
 #include "node/call/call.h"
 
 extern const struct part federation_part;
+void regions_handle_rest(struct call *call); /* /v1/regions and /v1/conflicts */
 extern const struct regional_hooks federation_hooks;
 /* The subsystem that sends concurrent values to merge webhooks. */
 extern const struct part merging_part;

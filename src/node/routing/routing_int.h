@@ -157,7 +157,6 @@ void deletion_guard_close(struct node *n);
 
 /* ---- admin.c, status.c, traffic.c, conflicts.c: REST handlers ---- */
 
-void regions_admin_handle(struct call *call);
 void regions_respond_status(struct call *call);
 void regions_respond_what_if_lost(struct call *call);
 void traffic_handle_explain(struct call *call);

@@ -135,7 +135,7 @@ static void get_secret(struct call *call, struct secret_work *w)
                  : !is_readable(n, v)                            ? ERR_SECRET_NOT_FOUND
                                       : secrets_decrypt_version(n, ask, v, &a.data);
     audit_log_secret_read(call, ask, v ? v->number : ask->version, e);
-    if (e == ERR_SECRET_NOT_FOUND && v && call->rest->door == REST_VAULT) {
+    if (e == ERR_SECRET_NOT_FOUND && v && call->vault) {
         respond(call, &a); /* responds with the metadata only */
         return;
     }
@@ -611,7 +611,7 @@ static void submit_write(struct call *call)
 }
 
 /* The read of the secret's key has passed the read barrier, and was authorized and admitted. */
-static void on_read(struct call *call, const struct reply *reply)
+void secrets_on_rest_reply(struct call *call, const struct reply *reply)
 {
     enum secret_verb verb = call->rest->secret->verb;
     bool writes = !call->head_only && !span_is(call->http.method, "GET") && verb != SECRET_UNSEAL;
@@ -626,5 +626,3 @@ static void on_read(struct call *call, const struct reply *reply)
     else
         secrets_execute_request(call);
 }
-
-const struct work_ops secrets_api_ops = { .read = call_on_read_index, .replied = on_read };

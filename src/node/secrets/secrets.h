@@ -18,9 +18,9 @@ struct call_request;
 struct kv_version;
 struct node;
 struct part;
+struct reply;
 struct secret_answer;
 struct secret_ask;
-struct work_ops;
 
 extern const struct part secrets_part;
 
@@ -33,7 +33,8 @@ uint64_t secrets_compute_seal_proof(struct node *n, uint64_t federation);
  * must wipe it. Fails with ERR_SECRET_NOT_FOUND, ERR_SEALED or an authorization error. */
 enum err secrets_read_for_reference(struct call *call, const struct secret_ask *ask,
                                     struct span *data) MUST_CHECK;
-extern const struct work_ops secrets_api_ops; /* handles calls that have call->rest->secret set */
+/* Executes a request of /v1/secrets or /v1/seal, once the read of its key is authorized. */
+void secrets_on_rest_reply(struct call *call, const struct reply *reply);
 
 /* ---- lockbox.c: encrypts the private keys of the mesh CA ---- */
 

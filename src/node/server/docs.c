@@ -12,7 +12,7 @@ static void print_rest(void)
 {
     printf("# REST\n\nMade from `src/api/rest/route.def` by `make docs`; how to use it: "
            "[the guide](../start/guide.md).\n\n| methods | path | what |\n|---|---|---|\n");
-#define ROUTE(NAME, methods, path, if_match, read, plan, answer, text)                             \
+#define ROUTE(NAME, methods, path, options, handler, read, plan, answer, text)                     \
     printf("| %s | `%s` | %s |\n", methods, path, text);
 #include "api/rest/route.def"
 #undef ROUTE

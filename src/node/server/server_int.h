@@ -2,6 +2,7 @@
 #pragma once
 #include "io/loop/loop.h"
 #include "io/slab/slab.h"
+#include "node/call/call.h"
 #include "node/server/server.h"
 
 enum {
@@ -20,6 +21,10 @@ struct server {
     bool joining;          /* waiting for a member id; only the join request is running */
     bool failed;           /* the node is stopping because of an error */
 };
+
+/* The tables in routes.c. */
+extern const struct rest_handler *const server_rest_handlers[];
+extern const struct http_api server_http_apis[];
 
 void server_register_subsystems(struct node *n);
 void server_shutdown_tick(struct node *n); /* called every second during shutdown */

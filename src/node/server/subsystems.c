@@ -118,15 +118,10 @@ static const struct part *const parts[] = {
 
 /* ---- hooks through which node/call calls the modules above it ---- */
 
-static const struct doors doors = {
+static const struct hooks hooks = {
     .regions = &federation_hooks,
-    .access = &access_handler,
-    .transaction = &transaction_handler,
-    .audit = &audit_handler,
-    .secret = &secrets_api_ops,
-    .access_handle_public = access_handle_public,
-    .vault = vault_handle_native_request,
-    .eureka = eureka_handle_request,
+    .rest = server_rest_handlers,
+    .apis = server_http_apis,
     .secret_lend = secrets_read_for_reference,
     .provides = provider_is_configured,
     .provided = provider_resolve_reference,
@@ -141,15 +136,11 @@ static const struct doors doors = {
     .certificate_end_ms = listen_certificate_expiry_ms,
     .mesh_append_service_settings = mesh_append_service_settings,
     .registered = mesh_is_service_registered,
+    .plan_service_changes = services_plan_txn_changes,
     .stream_admit = subscription_check_stream_rate,
-    .subscribe = subscription_start_stream,
-    .subscribe_stands = subscription_free_request_memory,
-    .subscribe_message = subscription_on_websocket_message,
-    .subscribe_say = subscription_on_sse_post,
-    .deliveries = deliveries_handle_request,
 };
 
 void server_register_subsystems(struct node *n)
 {
-    subsystems_register(n, parts, sizeof(parts) / sizeof(*parts), &doors);
+    subsystems_register(n, parts, sizeof(parts) / sizeof(*parts), &hooks);
 }

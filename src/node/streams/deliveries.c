@@ -125,9 +125,11 @@ static void refused(struct call_request *request, enum err e)
     call_end(request->call, e);
 }
 
-void deliveries_handle_request(struct call *call)
+void deliveries_handle_rest(struct call *call)
 {
     static const struct call_ops ops = { .run = run, .refused = refused, .gone = end_gathering };
+    if (!call_authorize_rest(call))
+        return;
     const struct kv_range *range = &call->rest->request.range;
     struct gathering *g = ARENA_NEW(&call->arena, struct gathering);
     g->call = call;

@@ -28,6 +28,7 @@ struct watch_stream *watch_stream_open(struct call *call);
 void watch_stream_handle_request(struct watch_stream *s, const struct request *r,
                                  enum err auth_result);
 bool watch_stream_has_request(const struct watch_stream *s); /* true once a request has arrived */
+void watch_handle_rest(struct call *call); /* opens /v1/watch or OFREP's event stream */
 
 /* ---- locks.c: Lock and Election ---- */
 
@@ -42,19 +43,13 @@ void locks_handle_leader_query(struct call *call, const struct request *r);
 /* Limits new streams of any kind to --subscribe-rate per second. Returns ERR_SUBSCRIBE_RATE with
  * the delay in call->retry_ms; refused clients get staggered delays. */
 enum err subscription_check_stream_rate(struct call *call) MUST_CHECK;
-/* Called after the response headers are sent. Sends the welcome message and starts the subscription
- * that the query string requests. */
-void subscription_start_stream(struct call *call);
-/* Frees a WebSocket's request memory, keeping little more than the caller's credentials. */
-void subscription_free_request_memory(struct call *call);
-void subscription_on_websocket_message(struct call *call,
-                                       struct span text); /* handles WebSocket input */
+void subscription_handle_rest(struct call *call); /* opens a stream of subscriptions */
 /* Handles and answers a client message for an SSE stream, which arrives as a separate request. */
-void subscription_on_sse_post(struct call *call);
+void subscription_handle_sse_post(struct call *call);
 
 /* ---- deliveries.c: /v1/deliveries, which config revision each client has applied ---- */
 
-void deliveries_handle_request(struct call *call);
+void deliveries_handle_rest(struct call *call);
 
 /* ---- queries for other modules ---- */
 

@@ -3,6 +3,7 @@
 #include "base/check.h"
 #include "node/call/call.h"
 #include "node/streams/subscription_view.h"
+#include "wire/websocket/websocket.h"
 
 void subscription_open(struct node *n)
 {
@@ -12,7 +13,7 @@ void subscription_open(struct node *n)
     subscription_init_catch_up(p);
     p->table =
         delivery_open(&n->alloc, (size_t)n->params.deliveries_max, n->params.deliveries_keep_ms);
-    p->rest.kind = REST_PUSH;
+    p->rest.route = ROUTE_SUBSCRIBE;
     map_open(&p->by_number, &n->alloc);
     buf_open(&p->text, &n->alloc);
     buf_open(&p->tail, &n->alloc);
@@ -518,7 +519,7 @@ static struct push_stream *stream_of(struct call *call)
     return is ? (struct push_stream *)call->work : NULL;
 }
 
-void subscription_on_websocket_message(struct call *call, struct span text)
+static void on_websocket_message(struct call *call, struct span text)
 {
     struct push_message m;
     const char *detail;
@@ -539,7 +540,8 @@ void subscription_on_websocket_message(struct call *call, struct span text)
 
 /* ---- streams ---- */
 
-void subscription_start_stream(struct call *call)
+/* Sends the welcome message, and starts the subscription that the query string requests. */
+static void start_stream(struct call *call)
 {
     struct node *n = call->node;
     struct subscriptions *p = n->state.streams->subscriptions;
@@ -576,9 +578,11 @@ void subscription_start_stream(struct call *call)
         subscribe(s, asked);
 }
 
-void subscription_free_request_memory(struct call *call)
+/* Subscriptions are mostly idle, so a WebSocket keeps little more than the caller's credentials. */
+static void free_request_memory(struct call *call)
 {
     struct arena small;
+    call_free_upgrade_request(call);
     arena_open_small(&small, call->arena.alloc);
     if (call->caller.said.len)
         call->caller.said = arena_copy(&small, call->caller.said);
@@ -591,6 +595,22 @@ void subscription_free_request_memory(struct call *call)
     call->arena = small;
     call->n_cors = 0; /* the response headers are already sent */
     call->rest = &call->node->state.streams->subscriptions->rest;
+}
+
+void subscription_handle_rest(struct call *call)
+{
+    const struct rest_call *rest = call->rest;
+    if (!call_authorize_rest(call))
+        return;
+    bool empty = rest->push->ask != PUSH_SUBSCRIBE && !rest->push->client.len && !rest->labels.len;
+    if (empty && !call->method && !ws_wanted(&call->http)) {
+        call_refuse_http(call, ERR_BAD_REQUEST,
+                         "give key, prefix, flags or topic, or client, or come as a WebSocket");
+    } else if (call_begin_events(call, on_websocket_message)) {
+        start_stream(call);
+        if (call_is_websocket(call))
+            free_request_memory(call);
+    }
 }
 
 static void on_call_ended(struct call *call)

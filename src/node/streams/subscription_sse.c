@@ -75,12 +75,14 @@ static enum err find_stream(struct call *call, struct push_stream **out, const c
     return span_equal(owner, call->rest->request.author) ? ERR_OK : ERR_PERMISSION_DENIED;
 }
 
-void subscription_on_sse_post(struct call *call)
+void subscription_handle_sse_post(struct call *call)
 {
     struct node *n = call->node;
     struct push_stream *s = NULL;
     struct http_answer done = { .status = 204 };
     struct said said = { .err = ERR_OK };
+    if (!call_authorize_rest(call))
+        return;
     said.err = find_stream(call, &s, &said.detail);
     if (said.err == ERR_OK) {
         said.stream = s;

@@ -629,3 +629,25 @@ void watch_stream_stop_all(struct node *n)
         call_end(s->call, ERR_STOPPED);
     }
 }
+
+void watch_handle_rest(struct call *call)
+{
+    struct node *n = call->node;
+    if (!call_authorize_rest(call) || !call_begin_events(call, NULL))
+        return;
+    /* The resume token is from another region, so the client has to read the full state again. */
+    if (call_is_other_region(call, call->rest->token_region)) {
+        enum rest_watch_form form =
+            call_is_websocket(call) ? REST_WEBSOCKET : (enum rest_watch_form)call->rest->form;
+        call_send_text(call, rest_watch_compacted(kv_revision(n->machine.kv), form, &n->turn));
+        call_end(call, ERR_OK);
+        return;
+    }
+    call->watch = watch_stream_open(call);
+    call_send_rest_to_store(call);
+    for (size_t i = 0; i < call->rest->n_also; i++) {
+        struct request *r = &call->rest->also[i];
+        if (call_authorize_store(call, r) == ERR_OK)
+            call_dispatch(call, r, SPAN_NONE);
+    }
+}

@@ -378,7 +378,6 @@ static void begin_request(struct call *call, const struct http_request *r, bool 
     w->call = call;
     w->node = call->node;
     w->arena = &call->arena;
-    w->rest.door = REST_VAULT;
     w->rest.route = -1;
     call->rest = &w->rest;
     call->door.ops = &vault_api_ops;

@@ -12,8 +12,7 @@ struct rest_figures {
 enum err rest_read_figures(const struct http_request *http, struct arena *arena,
                            struct rest_call *c, const char **detail)
 {
-    (void)arena;
-    c->kind = REST_FIGURES;
+    (void)arena, (void)c;
     *detail = "this route has no parameters";
     return http->query.len ? ERR_BAD_REQUEST : ERR_OK;
 }

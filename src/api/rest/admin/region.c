@@ -190,7 +190,6 @@ enum err rest_read_regions(const struct http_request *http, struct arena *arena,
     struct region_rest_request *a = c->regions = ARENA_NEW(arena, struct region_rest_request);
     struct request_parser r = { a, arena, detail };
     struct jdoc *body;
-    c->kind = REST_REGIONS;
     enum err e = part_read(c, arena, &a->name, detail);
     if (e != ERR_OK)
         return e;

@@ -15,7 +15,6 @@ enum err rest_read_snapshot(const struct http_request *http, struct arena *arena
 {
     struct query q;
     enum err e = query_read(http, arena, c, &q, detail);
-    c->kind = REST_SNAPSHOT;
     c->request.type = REQUEST_SNAPSHOT;
     return e;
 }

@@ -15,7 +15,6 @@ enum err rest_read_batches(const struct http_request *http, struct arena *arena,
                            struct rest_call *c, const char **detail)
 {
     struct batch_ask *a = c->batch = ARENA_NEW(arena, struct batch_ask);
-    c->kind = REST_BATCHES;
     a->limit = BATCHES_KEPT;
     *detail = "known are limit, from 1 to 100, and before, the number of a batch";
     return http_query_each(http->query, arena, parse_query_param, a);
@@ -28,7 +27,6 @@ enum err rest_read_batch(const struct http_request *http, struct arena *arena, s
     const struct span resume = SPAN(":resume");
     bool posts = span_is(http->method, "POST");
     struct span id;
-    c->kind = REST_BATCHES;
     a->verb = posts ? BATCHES_RESUME : BATCHES_GET;
     enum err e = part_read(c, arena, &id, detail);
     if (e != ERR_OK)

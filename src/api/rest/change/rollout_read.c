@@ -125,7 +125,6 @@ static struct request_parser parser_open(struct rest_call *c, struct arena *aren
                                          const char **detail)
 {
     struct rollout_rest_request *k = c->rollout = ARENA_NEW(arena, struct rollout_rest_request);
-    c->kind = REST_ROLLOUTS;
     c->environment = SPAN("default");
     k->limit = REST_PAGE_DEFAULT;
     k->before = INT64_MAX;

@@ -94,7 +94,6 @@ enum err rest_read_timeline(const struct http_request *http, struct arena *arena
 {
     struct timeline_query *q = c->timeline = ARENA_NEW(arena, struct timeline_query);
     struct query_parser a = { .ask = q, .detail = detail, .minutes = AROUND_MINUTES };
-    c->kind = REST_TIMELINE;
     q->until_ms = INT64_MAX;
     q->limit = EVENTS_DEFAULT;
     *detail = "a percent escape in the query is not valid";

@@ -198,7 +198,6 @@ static enum err events(struct asking *a)
     if (http_header_find(a->http, "last-event-id", &seen) &&
         !watch_token_read(seen, &a->call->token_region, &revision))
         return http_refuse(a->detail, ERR_BAD_REQUEST, "last-event-id must be a revision");
-    a->call->kind = REST_WATCH;
     a->call->form = REST_REFETCH;
     a->call->request.type = REQUEST_WATCH_ADD;
     *w = (struct watch_request){ .progress = true, .start_revision = revision + 1 };

@@ -100,7 +100,6 @@ static enum err take_subscribe(void *context, struct span name, struct span valu
 static enum err subscribe_call(struct asking *a)
 {
     struct span seen;
-    a->call->kind = REST_PUSH;
     a->call->form = REST_SSE;
     a->call->push = a->push;
     a->call->request.type = REQUEST_STATUS; /* what is subscribed to is asked for each */
@@ -127,7 +126,6 @@ static enum err subscribe_call(struct asking *a)
 static enum err say_call(struct asking *a)
 {
     struct rest_call *c = a->call;
-    c->kind = REST_SAY;
     c->push = a->push;
     c->request.type = REQUEST_STATUS; /* whose stream it is the node knows */
     c->key = c->part;
@@ -212,7 +210,6 @@ static enum err deliveries_call(struct asking *a)
     struct delivery_query *q = a->query;
     struct kv_range *range = &a->call->request.range;
     q->limit = REST_PAGE_DEFAULT;
-    a->call->kind = REST_DELIVERIES;
     a->call->deliveries = q;
     a->call->request.type = REQUEST_RANGE;
     enum err e = take_query(a, take_deliveries);

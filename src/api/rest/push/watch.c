@@ -12,7 +12,6 @@ enum err rest_read_watch(const struct http_request *http, struct arena *arena, s
     enum err e = query_read(http, arena, c, &q, detail);
     if (e != ERR_OK)
         return e;
-    c->kind = REST_WATCH;
     c->request.type = REQUEST_WATCH_ADD;
     *detail = "give either key or prefix (an empty prefix is everything)";
     if (q.has_key == q.has_prefix)

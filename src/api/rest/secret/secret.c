@@ -437,7 +437,7 @@ bool rest_secret_free(const struct rest_call *call, struct arena *arena, struct 
 {
     const struct secret_ask *a = call->secret;
     struct config_faults faults;
-    if (call->consent.forced || call->door != REST_NATIVE)
+    if (call->consent.forced || call->route < 0)
         return true;
     links_find_secret_referrers(call->world, a->name_space, a->path, arena, &faults);
     if (faults.n)

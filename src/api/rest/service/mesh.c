@@ -224,7 +224,6 @@ enum err rest_read_mesh(const struct http_request *http, struct arena *arena, st
                         const char **detail)
 {
     struct request_parser r = { ARENA_NEW(arena, struct mesh_rest_request), arena, detail };
-    c->kind = REST_MESH;
     c->mesh = r.ask;
     r.ask->verb = (enum mesh_verb)(c->route - ROUTE_MESH);
     enum err e = r.ask->verb < MESH_CERTIFICATE

@@ -21,7 +21,6 @@ static struct service_ask *new_request(struct request_parser *r, enum service_ve
     *a = (struct service_ask){ .verb = verb, .ns = SPAN(CATALOG_NS), .on = true };
     a->record = (struct catalog_record){ .passing = 1, .warning = 1 };
     a->check = (struct catalog_check){ .type = SPAN("ttl"), .ttl_ms = SERVICE_TTL_S * 1000 };
-    r->call->kind = REST_SERVICES;
     r->call->service = a;
     r->ask = a;
     return a;

@@ -1,7 +1,7 @@
-/* doors: callbacks through which node/call passes requests to the API handlers in higher modules.
+/* hooks: the functions of higher modules that node/call and other low modules call.
  *
- * subsystems.c fills in the only such table, n->parts.doors, so node/call does not depend on those
- * modules. Their own headers describe each function (node/rest, node/secrets, node/streams). */
+ * node/server fills in the only such table, n->parts.hooks, so that no module depends on a higher
+ * one. The header of the module that implements a function describes it. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>
@@ -13,20 +13,33 @@ struct call;
 struct http_request;
 struct mesh_name;
 struct node;
+struct reply;
 struct request;
 struct secret_ask;
 struct watch_stream;
-struct work_ops;
 
-struct doors {
+/* Executes the requests of some REST routes (api/rest/route.def). */
+struct rest_handler {
+    /* Called once call->rest is parsed and planned, in the region that runs the request. */
+    void (*start)(struct call *call);
+    /* Receives the store's replies. If NULL, call_answer_rest passes them to the route's
+     * rest_answer_x. */
+    void (*replied)(struct call *call, const struct reply *reply);
+    /* If true, a member that may lag waits for a read index before it plans a write. */
+    bool catches_up;
+};
+
+/* An HTTP API that shares the client listeners with the REST API. */
+struct http_api {
+    bool (*has_path)(struct span path);
+    void (*request)(struct call *call, const struct http_request *r);
+};
+
+struct hooks {
+    const struct rest_handler *const *rest; /* indexed by enum rest_route */
+    const struct http_api *apis;            /* tried in order; ends with an empty entry */
     const struct regional_hooks *regions;
-    /* Handlers of REST requests, chosen by the field of struct rest_call that is set: access,
-     * change, audit or secret. */
-    const struct work_ops *access, *transaction, *audit, *secret;
-    void (*access_handle_public)(
-        struct call *call); /* access requests that need no authentication */
-    void (*vault)(struct call *call, const struct http_request *r);
-    void (*eureka)(struct call *call, const struct http_request *r);
+
     enum err (*secret_lend)(struct call *call, const struct secret_ask *ask, struct span *data);
     bool (*provides)(const struct node *n, struct span name);
     enum err (*provided)(struct call *call, struct span name, struct span path, struct span *data,
@@ -49,11 +62,7 @@ struct doors {
     void (*mesh_append_service_settings)(struct node *n, const struct mesh_name *of, bool rules,
                                          struct buf *out);
     bool (*registered)(struct node *n, const struct mesh_name *name, struct span tag);
+    void (*plan_service_changes)(struct call *call);
 
     enum err (*stream_admit)(struct call *call);
-    void (*subscribe)(struct call *call);
-    void (*subscribe_stands)(struct call *call);
-    void (*subscribe_message)(struct call *call, struct span text);
-    void (*subscribe_say)(struct call *call);
-    void (*deliveries)(struct call *call);
 };

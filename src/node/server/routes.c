@@ -1,0 +1,52 @@
+/* The functions that handle each HTTP request on the client listeners. */
+#include "node/server/server_int.h"
+#include "api/eureka/eureka.h"
+#include "api/mcp/mcp.h"
+#include "api/rest/rest.h"
+#include "api/vault/vault.h"
+#include "node/eureka/eureka.h"
+#include "node/mesh/mesh.h"
+#include "node/registry/registry.h"
+#include "node/rest/rest.h"
+#include "node/rollout/rollout.h"
+#include "node/routing/routing.h"
+#include "node/secrets/secrets.h"
+#include "node/streams/streams.h"
+#include "node/vault/vault.h"
+
+const struct http_api server_http_apis[] = {
+    { vault_takes, vault_handle_native_request }, /* mounts, policies and AppRoles */
+    { eureka_handles_path, eureka_handle_request },
+    { mcp_handles_path, call_accept_mcp },
+    { rest_takes, call_accept_rest },
+    { NULL, NULL },
+};
+
+/* The handlers that the rows of api/rest/route.def name. call_send_rest_to_store executes the
+ * request that rest_read_x built, which also authorizes the caller. */
+/* clang-format off */
+static const struct rest_handler
+    on_store       = { .start = call_send_rest_to_store, .catches_up = true },
+    on_transaction = { .start = call_send_rest_to_store, .replied = transaction_on_rest_reply },
+    on_secrets     = { .start = call_send_rest_to_store, .replied = secrets_on_rest_reply },
+    on_audit       = { .start = call_send_rest_to_store, .replied = audit_on_rest_reply },
+    on_access      = { .start = access_handle_rest, .replied = access_on_rest_reply },
+    on_batches     = { .start = batches_handle_rest },
+    on_figures     = { .start = figures_handle_rest },
+    on_timeline    = { .start = timeline_handle_rest },
+    on_rollouts    = { .start = rollout_handle_rest },
+    on_regions     = { .start = regions_handle_rest },
+    on_services    = { .start = services_handle_rest },
+    on_mesh        = { .start = mesh_handle_rest },
+    on_snapshot    = { .start = snapshot_handle_rest },
+    on_watch       = { .start = watch_handle_rest },
+    on_subscribe   = { .start = subscription_handle_rest },
+    on_say         = { .start = subscription_handle_sse_post },
+    on_deliveries  = { .start = deliveries_handle_rest };
+/* clang-format on */
+
+const struct rest_handler *const server_rest_handlers[REST_ROUTES] = {
+#define ROUTE(NAME, methods, path, options, handler, ...) &on_##handler,
+#include "api/rest/route.def"
+#undef ROUTE
+};
