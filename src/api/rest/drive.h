@@ -2,6 +2,8 @@
  * Whatever was asked, the answer is well formed: a known status, headers that a head may have, JSON
  * where it says so, events that a reader of streams can cut. */
 #pragma once
+#include "api/rest/push/watch.h"
+#include "api/rest/change/transaction.h"
 #include "api/rest/rest_int.h"
 #include "base/check.h"
 #include "wire/protobuf/protobuf.h"

@@ -1,5 +1,7 @@
 /* rest_int: what the files of api/rest share. */
 #pragma once
+#include "api/rest/push/push.h"
+#include "api/rest/access/access.h"
 #include "api/rest/rest.h"
 #include "base/number.h"
 #include "core/catalog/regions.h"

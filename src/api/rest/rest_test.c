@@ -1,4 +1,5 @@
 #include "api/rest/drive.h"
+#include "api/rest/push/watch.h"
 #include <stdio.h>
 #include "base/test.h"
 

@@ -1,5 +1,6 @@
 /* Routing of the native REST API: finds a request's row in route.def and calls its handlers. */
 #include "api/rest/rest_int.h"
+#include "api/rest/service/service.h"
 #include "api/rest/admin/region.h"
 #include "base/check.h"
 #include "wire/jdoc/jdoc.h"

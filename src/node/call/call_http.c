@@ -1,6 +1,8 @@
 /* Routes HTTP calls other than gRPC: origin and host checks, the REST API and its streams, and the
  * status pages. */
 #include "api/rest/admin/region.h"
+#include "api/rest/push/watch.h"
+#include "api/rest/flag/values.h"
 #include "node/call/call_int.h"
 #include "node/call/page.h"
 #include "base/check.h"

@@ -1,5 +1,6 @@
 /* Streams a large REST export page by page, as fast as the client reads. */
 #include "node/call/export_stream.h"
+#include "api/rest/config/export.h"
 #include "base/check.h"
 #include "node/call/call_int.h"
 

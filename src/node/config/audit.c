@@ -1,6 +1,7 @@
 /* The audit log: formats one JSON line per audited request, and writes and rotates the file on a
  * worker thread. */
 #include "node/config/config_int.h"
+#include "api/rest/config/export.h"
 #include <stdio.h>
 #include <time.h>
 #include "base/check.h"

@@ -2,6 +2,7 @@
  * that writes the log, so all lines from before the request are in the file by then. */
 #include <stdio.h>
 #include "base/check.h"
+#include "api/rest/access/audit.h"
 #include "io/file/file.h"
 #include "node/config/config_int.h"
 #include "wire/jdoc/jdoc.h"

@@ -1,5 +1,6 @@
 /* Authenticates callers by the API keys of service accounts (core/account). */
 #include "node/identity/account.h"
+#include "core/account/account.h"
 #include <stdio.h>
 #include "base/check.h"
 #include "io/cipher/cipher.h"

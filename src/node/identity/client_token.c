@@ -1,5 +1,6 @@
 /* Validates Vault tokens (core/bearer) and deletes the expired ones. */
 #include "core/txn/txn.h"
+#include "core/account/account.h"
 #include "io/cipher/cipher.h"
 #include "node/identity/deleted_users.h"
 #include "node/identity/login_int.h"

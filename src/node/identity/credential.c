@@ -2,6 +2,7 @@
  * tokens and signed event stream URLs carry such a record, so that they cannot outlive the
  * credential that they were obtained with. */
 #include "node/identity/login_int.h"
+#include "core/account/account.h"
 #include "wire/oidc/oidc.h"
 
 /* Returns a hash of the user's stored password hash, or an empty span if there is none. It changes

@@ -1,6 +1,7 @@
 /* Authenticates requests from their headers, caches the results, and rechecks open streams when
  * credentials change. */
 #include "node/identity/login_int.h"
+#include "api/rest/access/access.h"
 #include <openssl/evp.h>
 #include <stdio.h>
 #include "base/check.h"

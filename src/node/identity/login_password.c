@@ -1,5 +1,6 @@
 /* Verifies and hashes passwords on worker threads, and issues the resulting tokens. */
 #include "node/identity/login_int.h"
+#include "api/rest/access/access.h"
 #include <stdio.h>
 #include <unistd.h>
 #include "base/check.h"

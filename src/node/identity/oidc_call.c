@@ -1,6 +1,7 @@
 /* Calls that wait for a request to the issuer: to exchange an authorization code or device code for
  * tokens, or to fetch claims that a bearer token lacks. */
 #include "base/check.h"
+#include "api/rest/access/access.h"
 #include "node/identity/oidc_int.h"
 #include "wire/json/json.h"
 

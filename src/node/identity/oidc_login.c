@@ -4,6 +4,7 @@
  * can log in at once. */
 #include <openssl/evp.h>
 #include "base/check.h"
+#include "api/rest/access/access.h"
 #include "base/format.h"
 #include "io/cipher/cipher.h"
 #include "node/identity/oidc_int.h"

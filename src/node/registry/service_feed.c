@@ -5,6 +5,8 @@
  * the catalog, and the difference is encoded once for all subscribers. A subscriber whose queue is
  * full gets the whole service again once it has drained. */
 #include "base/check.h"
+#include "api/rest/push/push.h"
+#include "api/rest/service/service.h"
 #include "base/hash.h"
 #include "core/mesh/mesh.h"
 #include "node/registry/registry_int.h"

@@ -1,6 +1,7 @@
 /* The REST API of the service registry: performs the lookups and writes that api/rest parses and
  * encodes. */
 #include "api/rest/rest.h"
+#include "api/rest/service/service.h"
 #include "base/check.h"
 #include "node/registry/partition.h"
 

@@ -1,6 +1,7 @@
 /* Plans the service changes of a /v1/txn transaction against the current state. If that state
  * changes first, the transaction fails and is planned again. */
 #include "api/rest/rest.h"
+#include "api/rest/service/service.h"
 #include "base/check.h"
 #include "node/registry/registry_int.h"
 

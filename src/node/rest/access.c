@@ -1,5 +1,6 @@
 /* Executes the REST calls for users, roles and logins that api/rest/access/access.c parses. */
 #include "base/check.h"
+#include "api/rest/access/access.h"
 #include "base/format.h"
 #include "node/rest/rest_int.h"
 #include "wire/oidc/oidc.h"

@@ -1,6 +1,7 @@
 /* REST calls that create and change service accounts (core/account). */
 #include <stdio.h>
 #include "base/check.h"
+#include "api/rest/access/access.h"
 #include "base/format.h"
 #include "core/account/account.h"
 #include "io/cipher/cipher.h"

@@ -1,6 +1,7 @@
 /* Searches the audit log for /v1/audit. */
 #include <stdio.h>
 #include "node/config/config.h"
+#include "api/rest/access/audit.h"
 #include "node/rest/rest_int.h"
 
 static void on_search_done(void *context, const struct audit_found *f)

@@ -2,6 +2,7 @@
  * so the web UI can show history as soon as it is opened. */
 #include <math.h>
 #include "base/check.h"
+#include "api/rest/admin/figures.h"
 #include "node/rest/rest_int.h"
 
 enum { STEP_MS = 20000, SAMPLES_KEPT = 180 };

@@ -7,6 +7,7 @@
 #include <stddef.h>
 #include <stdio.h>
 #include "base/check.h"
+#include "api/rest/change/transaction.h"
 #include "node/rest/rest_int.h"
 
 enum {

@@ -1,6 +1,7 @@
 /* GET /v1/timeline: scans the store in steps, sharing a small time budget among all requests. */
 #include <stddef.h>
 #include "base/check.h"
+#include "api/rest/change/timeline.h"
 #include "node/rest/rest_int.h"
 
 enum {

@@ -1,5 +1,6 @@
 /* Atomic changes of several keys: /v1/txn, rollback, import and drafts. */
 #include "base/check.h"
+#include "api/rest/change/transaction.h"
 #include "node/rest/rest_int.h"
 
 struct transaction {

@@ -4,6 +4,7 @@
  * fix the waves; count the clients again, per wave; test the gates; validate once more, and
  * write. */
 #include "node/rollout/rollout_int.h"
+#include "api/rest/change/transaction.h"
 #include "node/call/pipeline.h"
 
 struct request_state {

@@ -4,6 +4,7 @@
  * concerns the new values: the rollout's state at that revision says whether the client had
  * them. */
 #include "node/registry/registry.h"
+#include "core/delivery/delivery.h"
 #include "node/rollout/rollout_int.h"
 #include "node/streams/streams.h"
 

@@ -2,6 +2,7 @@
  * that replaces both the seal configuration and the root keys it protects, so the two always match,
  * even after a crash. */
 #include "node/secrets/secret_int.h"
+#include "api/rest/secret/secret.h"
 
 /* Checks permissions early, before the external server is contacted. The transaction is authorized
  * again when it is applied. */

@@ -1,6 +1,7 @@
 /* Executes requests on secrets, namespace settings and the seal, for both the REST API and the
  * Vault API. */
 #include "node/secrets/secret_int.h"
+#include "api/rest/secret/secret.h"
 #include "wire/json/json.h"
 
 /* What the write under way stores: a missing key, or the change that was requested. */

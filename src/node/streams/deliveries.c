@@ -1,6 +1,7 @@
 /* Implements /v1/deliveries: asks every member which config revisions its clients have applied, and
  * merges the members' result pages. */
 #include "base/check.h"
+#include "api/rest/push/push.h"
 #include "node/streams/streams_int.h"
 
 _Static_assert((int)DELIVERY_QUERY_BYTES == (int)PEER_QUERY_MAX, "a query fits");

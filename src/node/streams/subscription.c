@@ -1,6 +1,7 @@
 /* The streams of /v1/subscribe and their subscriptions: their lifecycle and the messages that
  * clients send. */
 #include "base/check.h"
+#include "api/rest/push/push.h"
 #include "node/call/call.h"
 #include "node/streams/subscription_view.h"
 #include "wire/websocket/websocket.h"

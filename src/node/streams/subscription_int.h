@@ -1,5 +1,6 @@
 /* subscription_int: declarations shared by the subscription files. */
 #pragma once
+#include "api/rest/push/push.h"
 #include "base/map.h"
 #include "node/streams/streams_int.h"
 

@@ -1,5 +1,6 @@
 /* Sends changes to subscriptions: live as they are applied, and from history to those that lag. */
 #include "base/check.h"
+#include "api/rest/push/push.h"
 #include "node/streams/subscription_view.h"
 #include "node/streams/subscription_waves.h"
 

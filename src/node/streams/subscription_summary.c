@@ -6,6 +6,7 @@
  * second are merged; a member that does not reply is listed as such. Observers therefore add no
  * delivery state, and nothing runs without them. */
 #include "base/check.h"
+#include "api/rest/push/push.h"
 #include "base/hash.h"
 #include "node/streams/subscription_int.h"
 

@@ -1,5 +1,6 @@
 /* subscription_view: subscriptions to configs, flags and drafts, and the views that they share. */
 #pragma once
+#include "api/rest/push/push.h"
 #include "core/rollout/rollout.h"
 #include "node/streams/subscription_int.h"
 

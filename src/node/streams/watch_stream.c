@@ -4,6 +4,8 @@
  * live delivery skips them, and they are served from history (catch_up.h) once the client has read
  * more. A slow watcher therefore costs only its own queue. */
 #include "node/streams/streams_int.h"
+#include "api/rest/push/push.h"
+#include "api/rest/push/watch.h"
 #include "base/check.h"
 #include "base/map.h"
 #include "core/rollout/rollout.h"

@@ -4,6 +4,7 @@
  * before cluster version 8 and tokens with a custom ID have a random accessor, which takes a scan
  * to find. */
 #include "node/vault/vault_int.h"
+#include "core/account/account.h"
 
 enum { ACCESSOR_DIGITS = BEARER_HASH, OLD_ACCESSOR_BYTES = BEARER_RANDOM / 3 * 4, SCAN_PAGE = 500 };
 

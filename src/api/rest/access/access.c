@@ -1,6 +1,7 @@
 /* Users, roles, logins and who asks, over REST: what is asked, and the answers. The node does what
  * lies between: it has the passwords, and takes the steps to what users and roles shall be. */
 #include "api/rest/rest_int.h"
+#include "api/rest/access/access.h"
 #include "base/check.h"
 #include "wire/protobuf/protobuf.h"
 

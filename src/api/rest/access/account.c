@@ -1,6 +1,7 @@
 /* Service accounts over REST: what a body says, and what is told of them: never what their secrets
  * are remembered by. */
 #include "api/rest/rest_int.h"
+#include "api/rest/access/access.h"
 #include "base/check.h"
 
 static bool seconds(const json_t *body, const char *name, int64_t *out)

@@ -1,5 +1,6 @@
 /* The audit log of the node that is asked, searched: what to look for, and the answer. */
 #include "api/rest/change/change.h"
+#include "api/rest/access/audit.h"
 #include "base/check.h"
 #include "base/time.h"
 

@@ -1,6 +1,7 @@
 /* Rights as people say them, roles x environments x prefixes x verbs, as ranges of keys. What a
  * verb stands for is a table; a permission that came by another way is shown as it is. */
 #include "api/rest/rest_int.h"
+#include "api/rest/access/access.h"
 #include "base/check.h"
 #include "core/keys/keys.h"
 

@@ -2,6 +2,7 @@
 #include <math.h>
 #include <stdio.h>
 #include "api/rest/rest_int.h"
+#include "api/rest/admin/figures.h"
 
 struct rest_figures {
     struct buf out;

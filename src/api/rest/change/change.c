@@ -1,5 +1,6 @@
 /* Changes of several keys, as answers. */
 #include "api/rest/change/change.h"
+#include "api/rest/change/transaction.h"
 #include "base/check.h"
 
 static const char *word_of(const struct change *x)

@@ -4,6 +4,7 @@
  * asks may read them; then rest_change makes of that state either an answer or a transaction
  * (core/config). When that finds another version it is made anew (node/rest/transaction.c). */
 #pragma once
+#include "api/rest/service/service.h"
 #include "api/rest/rest_int.h"
 
 enum {

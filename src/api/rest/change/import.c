@@ -1,5 +1,6 @@
 /* Import: what is asked, and the file. Whatever the format, it is a tree of JSON first. */
 #include "api/rest/change/change.h"
+#include "api/rest/change/transaction.h"
 #include "base/check.h"
 #include "wire/dotenv/dotenv.h"
 #include "wire/text/text.h"

@@ -1,6 +1,7 @@
 /* /v1/timeline lists what changed around a point in time. An event is either all changes of one
  * revision, or a single occurrence that is not a change of a key. */
 #include "api/rest/change/change.h"
+#include "api/rest/change/timeline.h"
 #include "base/check.h"
 
 enum {

@@ -1,5 +1,6 @@
 /* What is wrong with a write, as an answer; and judging it before it is proposed. */
 #include "api/rest/change/change.h"
+#include "api/rest/change/transaction.h"
 #include "base/check.h"
 
 enum err member_fault(struct config_faults *faults, const char *member, const char *why,

@@ -2,6 +2,7 @@
  * lines, page by page: what does not fit the first one is sent as it is made
  * (node/call/export_stream.c). */
 #include "api/rest/change/change.h"
+#include "api/rest/config/export.h"
 #include "api/rest/rest_int.h"
 #include "base/check.h"
 #include "base/format.h"

@@ -1,5 +1,7 @@
 /* Flags: definitions as keys, evaluation, and OFREP (OpenFeature's remote evaluation, 0.3). */
 #include "api/rest/rest_int.h"
+#include "api/rest/push/watch.h"
+#include "api/rest/flag/values.h"
 #include "base/check.h"
 #include "base/format.h"
 #include "base/hash.h"

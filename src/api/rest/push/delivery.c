@@ -1,5 +1,7 @@
 /* /v1/subscribe by its query (server-sent events), and /v1/deliveries: who runs what. */
 #include "api/rest/rest_int.h"
+#include "api/rest/push/push.h"
+#include "api/rest/push/watch.h"
 #include "base/check.h"
 
 struct asking {

@@ -1,6 +1,7 @@
 /* /v1/subscribe: what is asked on a connection of subscriptions, and told there, as JSON.
  * push.def has all messages. */
 #include "api/rest/config/item.h"
+#include "api/rest/push/push.h"
 #include "api/rest/change/change.h"
 #include "api/rest/change/rollout.h"
 #include "base/check.h"

@@ -1,5 +1,6 @@
 /* Any text that a subscriber sends: refused with a reason, or read as what push.def allows. */
 #include "api/rest/rest.h"
+#include "api/rest/push/push.h"
 #include "base/check.h"
 #include "wire/json/json.h"
 

@@ -1,5 +1,6 @@
 /* REST watches: parses the request and encodes events for SSE and WebSocket. */
 #include "api/rest/config/item.h"
+#include "api/rest/push/watch.h"
 #include "api/rest/rest_int.h"
 #include "base/check.h"
 

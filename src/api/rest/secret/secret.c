@@ -1,5 +1,6 @@
 /* Secrets over REST: what is asked, and the answers. The node does the rest: it has the keys. */
 #include "api/rest/rest_int.h"
+#include "api/rest/secret/secret.h"
 #include "base/check.h"
 #include "base/format.h"
 

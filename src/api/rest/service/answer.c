@@ -1,6 +1,7 @@
 /* Encodes REST responses about services: names, instances, health explanations and Prometheus
  * targets. */
 #include "api/rest/rest_int.h"
+#include "api/rest/service/service.h"
 #include "base/check.h"
 #include "base/format.h"
 

@@ -2,6 +2,7 @@
  * the same fields as those routes. node/discovery plans them, because it knows the caller's
  * address. */
 #include "api/rest/change/change.h"
+#include "api/rest/service/service.h"
 #include "base/check.h"
 
 static const struct {

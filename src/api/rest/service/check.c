@@ -1,6 +1,7 @@
 /* Parses the health checks of a service registration, which cluster members run against the
  * instance. */
 #include "api/rest/rest_int.h"
+#include "api/rest/service/service.h"
 #include "base/format.h"
 #include "api/rest/service/check.h"
 

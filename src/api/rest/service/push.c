@@ -1,6 +1,7 @@
 /* Encodes the messages of a service subscription: first all healthy instances, then those that are
  * added, removed or changed. */
 #include "api/rest/rest_int.h"
+#include "api/rest/service/service.h"
 #include "base/check.h"
 #include "base/hash.h"
 

@@ -1,6 +1,7 @@
 /* Parses REST requests to the service registry into a struct service_ask, which the node
  * executes. */
 #include "api/rest/change/change.h"
+#include "api/rest/service/service.h"
 #include "api/rest/service/check.h"
 #include <stdio.h>
 #include "base/check.h"

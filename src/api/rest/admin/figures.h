@@ -1,0 +1,10 @@
+/* figures: the web UI's time series. */
+#pragma once
+#include "api/rest/rest.h"
+
+/* The answer to /v1/figures, series by series; NAN: nothing is known. */
+struct rest_figures;
+struct rest_figures *rest_figures_begin(uint64_t member, int64_t step_ms, int64_t until_ms,
+                                        struct arena *arena);
+void rest_figures_add(struct rest_figures *f, const char *name, const double *values, size_t n);
+void rest_figures_end(struct rest_figures *f, struct http_answer *out);
