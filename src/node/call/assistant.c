@@ -10,7 +10,8 @@ void call_accept_mcp(struct call *call, const struct http_request *r)
     struct http_answer a;
     call->node->metrics.assistant_calls++;
     if (mcp_parse_message(r, &call->arena, c, &rest, &a)) {
-        call->mcp = c;
+        call->protocol = c;
+        call->api = CALL_API_MCP;
         call_accept_rest(call, &rest);
     } else {
         call_answer_http(call, &a);
@@ -25,10 +26,10 @@ static enum err status_to_err(int status)
 const struct http_answer *assistant_wrap_response(struct call *call, const struct http_answer *said)
 {
     static const char *const names[] = { "tool" };
-    struct span tool = span_text(call->mcp->tool);
+    struct span tool = span_text(call_mcp(call)->tool);
     struct http_answer *out = ARENA_NEW(&call->arena, struct http_answer);
     audit_log_sensitive_read(call, "tool", names, &tool, 1, status_to_err(said->status));
-    mcp_encode_tool_result(call->mcp, said, &call->arena, out);
-    call->mcp = NULL;
+    mcp_encode_tool_result(call_mcp(call), said, &call->arena, out);
+    call->api = CALL_API_OTHER;
     return out;
 }

@@ -41,7 +41,7 @@ static void call_free(struct call *call)
 {
     struct node *n = call->node;
     CHECK(call->work == &call->door && call->ticket.waiting == 0 && !call->conn);
-    if (call->gate)
+    if (call_gateway(call))
         call_gateway_free(call);
     if (call->parcel)
         net_preparsed_release(call->parcel);
@@ -125,7 +125,7 @@ size_t call_queued_bytes(const struct call *call)
 struct buf *call_message_begin(struct call *call)
 {
     CHECK(call->method && !call->ended);
-    if (call->gate)
+    if (call_gateway(call))
         return call_gateway_message_begin(call);
     if (!call->stream)
         return &call->conn->relayed;
@@ -138,7 +138,7 @@ struct buf *call_message_begin(struct call *call)
 void call_message_end(struct call *call)
 {
     call->node->metrics.methods[call->method->number].sent++;
-    if (call->gate)
+    if (call_gateway(call))
         call_gateway_message_end(call);
     else if (call->stream)
         net_grpc_end_message(call->stream);
@@ -154,7 +154,7 @@ void call_finish(struct call *call, int code, const char *text)
         call_abort_response(call);
         return;
     }
-    if (call->gate) {
+    if (call_gateway(call)) {
         call_gateway_finish(call, code, text);
         return;
     }
@@ -245,7 +245,7 @@ static const struct http_answer *reserve_or_refuse(struct call *call, const stru
                                                    struct http_answer *refusal)
 {
     size_t bytes = a->deferred ? a->deferred->bytes : a->body.len;
-    if (call->gate || bytes <= call->answer_bytes + ANSWER_SMALL_BYTES)
+    if (call_gateway(call) || bytes <= call->answer_bytes + ANSWER_SMALL_BYTES)
         return NULL;
     enum err e = admit_reserve_memory(call, bytes - call->answer_bytes);
     if (e == ERR_OK)
@@ -271,7 +271,7 @@ void call_answer_http(struct call *call, const struct http_answer *a)
         admit_count_refusal(call);
     if (a->status >= 400)
         call_audit_refusal(call, error_of(a));
-    if (call->mcp)
+    if (call_mcp(call))
         a = assistant_wrap_response(call, a);
     a = reserve_or_refuse(call, a, &refusal) ? &refusal : a;
     if (call_is_native_grpc(call)) {
@@ -397,7 +397,7 @@ void call_send_grpc_reply(struct call *call, const struct reply *reply)
         call_end(call, reply->err);
         return;
     }
-    if (call->flagd) {
+    if (call_flagd(call)) {
         call_flagd_respond(call);
         return;
     }
@@ -611,7 +611,7 @@ static void on_lease_renewed(struct ticket *t, int64_t lease, enum err e, int64_
     call_answer(call, &reply);
     if (call->ended)
         return;
-    if (call->gate)
+    if (call_gateway(call))
         call_gateway_resume(call);
     else if (call->input_over && !t->waiting)
         call_end(call, ERR_OK);
@@ -710,7 +710,7 @@ void call_handle_grpc_message(struct call *call, struct span message, struct req
         reflect(call, message);
         return;
     }
-    if (call->flagd) {
+    if (call_flagd(call)) {
         call_flagd_on_request(call, message);
         return;
     }
@@ -753,8 +753,9 @@ enum err call_begin_grpc_method(struct call *call, const struct http_request *he
     if (e == ERR_OK)
         e = call_parse_consistency(call, head);
     if (call->method->door == GRPC_FLAGD) {
-        call->flagd = ARENA_NEW(&call->arena, struct flagd_call);
-        flagd_head(head, &call->arena, call->flagd);
+        call->protocol = ARENA_NEW(&call->arena, struct flagd_call);
+        call->api = CALL_API_FLAGD;
+        flagd_head(head, &call->arena, call_flagd(call));
     }
     if (call->method->door == GRPC_CONFMAN)
         call_native_on_head(call, head);

@@ -27,6 +27,7 @@ struct part;
 struct reach;
 struct rest_call;
 struct txn;
+struct vault_work;
 struct watch_batch;
 
 extern const struct part connections_part, calls_part;
@@ -35,6 +36,9 @@ extern const struct part backups_part; /* must be listed after connections_part 
 enum {
     SLACK_BYTES = 512 << 10, /* as in etcd, a gRPC message may exceed the request limit by this */
 };
+
+/* The protocols whose state is used outside their own module. */
+enum call_api { CALL_API_OTHER, CALL_API_FLAGD, CALL_API_GATEWAY, CALL_API_MCP, CALL_API_VAULT };
 
 struct call {
     struct node *node;
@@ -45,18 +49,14 @@ struct call {
     struct origin *from;              /* the peer of conn; NULL if conn is NULL */
     struct net_stream *stream;        /* points to own_stream; NULL over HTTP/1.1 */
     const struct grpc_method *method; /* NULL for REST and the status pages */
-    struct flagd_call *flagd;         /* NULL unless the method belongs to flagd */
-    struct gate *gate;                /* JSON gateway state; NULL for other protocols */
     struct net_stream own_stream;
     struct arena arena; /* holds a REST request and its response */
     struct rest_call *rest;
     /* The request as parsed by a network thread, which owns the memory of `http` and `rest`; NULL
      * if the main thread parsed it. */
     struct net_preparsed *parcel;
-    struct mcp_call *mcp; /* in the arena; NULL unless this is an MCP tool call */
-    /* Per-call state of the protocol handler (such as Consul or Eureka), in the call's arena. */
-    void *protocol;
-    struct vault_work *vault;   /* in the arena; NULL unless this is a Vault API call */
+    void *protocol;    /* the protocol's own state, in the call's arena; may be NULL */
+    enum call_api api; /* the type of `protocol` */
     struct secret_work *secret; /* in the arena; NULL until a secret operation begins */
     const struct secrets_responder *secret_responder; /* NULL for REST */
     /* State of a multi-step update of a user or role, in the call's arena; NULL if none is
@@ -101,6 +101,27 @@ struct call {
     int64_t looked_ms; /* remaining lease TTL from the leader; -1 if not found */
     struct caller caller;
 };
+
+/* Each of these returns the protocol's state, or NULL if the call belongs to another protocol. */
+static inline struct flagd_call *call_flagd(const struct call *call)
+{
+    return call->api == CALL_API_FLAGD ? call->protocol : NULL;
+}
+
+static inline struct gate *call_gateway(const struct call *call)
+{
+    return call->api == CALL_API_GATEWAY ? call->protocol : NULL;
+}
+
+static inline struct mcp_call *call_mcp(const struct call *call)
+{
+    return call->api == CALL_API_MCP ? call->protocol : NULL;
+}
+
+static inline struct vault_work *call_vault(const struct call *call)
+{
+    return call->api == CALL_API_VAULT ? call->protocol : NULL;
+}
 
 /* ---- requests ---- */
 
@@ -176,7 +197,7 @@ void call_free_upgrade_request(struct call *call); /* frees call->http of an ope
 void snapshot_handle_rest(struct call *call);
 
 /* flagd streams: call_flagd_send_ready sends the first message, once, and call_flagd_send_changes
- * sends changes. If the flags are too large to send, call->flagd->over is set and the caller must
+ * sends changes. If the flags are too large to send, call_flagd(call)->over is set and the caller must
  * end the call. */
 void call_flagd_send_ready(struct call *call);
 void call_flagd_send_changes(struct call *call, const struct watch_batch *batch);

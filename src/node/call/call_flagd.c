@@ -6,13 +6,13 @@
 static struct flagset *flagset_of_call(struct call *call)
 {
     struct node *n = call->node;
-    return flagsets_get(config_get_flag_cache(n), n->machine.kv, call->flagd->environment);
+    return flagsets_get(config_get_flag_cache(n), n->machine.kv, call_flagd(call)->environment);
 }
 
 /* Runs every check that could refuse the call before the stream starts. */
 static void open_stream(struct call *call)
 {
-    struct flagd_call *f = call->flagd;
+    struct flagd_call *f = call_flagd(call);
     struct span document;
     enum err e = cluster_can_serve_reads(call->node) ? call_authorize_store(call, &f->request)
                                                      : ERR_UNHEALTHY;
@@ -33,7 +33,7 @@ static void open_stream(struct call *call)
 
 void call_flagd_on_request(struct call *call, struct span message)
 {
-    struct flagd_call *f = call->flagd;
+    struct flagd_call *f = call_flagd(call);
     enum err e = flagd_decode(call->method, message, &call->arena, f);
     if (e == ERR_OK && cluster_can_serve_reads(call->node))
         flagd_look(f, flagset_of_call(call), &call->arena);
@@ -53,7 +53,7 @@ void call_flagd_respond(struct call *call)
     if (evaluation_try_begin_bulk(call))
         return;
     buf_open(&out, &n->mem.pool.alloc);
-    int code = flagd_answer(call->flagd, flagset_of_call(call), loop_wall_ms(n->loop), &call->arena,
+    int code = flagd_answer(call_flagd(call), flagset_of_call(call), loop_wall_ms(n->loop), &call->arena,
                             &out, &text);
     if (code == 0) {
         buf_span(call_message_begin(call), buf_all(&out));
@@ -68,7 +68,7 @@ void call_flagd_respond(struct call *call)
 /* Sends the full flag document, unless it was already sent for this revision. */
 static void send_document(struct call *call)
 {
-    struct flagd_call *f = call->flagd;
+    struct flagd_call *f = call_flagd(call);
     struct span document;
     int64_t revision = kv_revision(call->node->machine.kv);
     if (f->over || f->told == revision)
@@ -83,7 +83,7 @@ static void send_document(struct call *call)
 
 void call_flagd_send_ready(struct call *call)
 {
-    struct flagd_call *f = call->flagd;
+    struct flagd_call *f = call_flagd(call);
     if (f->ready)
         return;
     f->ready = true;
@@ -99,7 +99,7 @@ void call_flagd_send_ready(struct call *call)
 
 void call_flagd_send_changes(struct call *call, const struct watch_batch *batch)
 {
-    if (call->flagd->ask == FLAGD_SYNC) {
+    if (call_flagd(call)->ask == FLAGD_SYNC) {
         send_document(call);
         return;
     }

@@ -36,8 +36,8 @@ static void json_answer(struct http_answer *out, int status, struct span body)
 
 struct buf *call_gateway_message_begin(struct call *call)
 {
-    buf_reset(&call->gate->message);
-    return &call->gate->message;
+    buf_reset(&call_gateway(call)->message);
+    return &call_gateway(call)->message;
 }
 
 static void send_line(struct call *call)
@@ -46,7 +46,7 @@ static void send_line(struct call *call)
         { { (const uint8_t *)"content-type", 12 }, { (const uint8_t *)"application/json", 16 } },
         { { (const uint8_t *)"cache-control", 13 }, { (const uint8_t *)"no-store", 8 } },
     };
-    struct gate *g = call->gate;
+    struct gate *g = call_gateway(call);
     if (!call->begun)
         call_begin_text_stream(call, headers, 2);
     call_send_text(call, buf_all(&g->text));
@@ -56,7 +56,7 @@ static void send_line(struct call *call)
 
 void call_gateway_message_end(struct call *call)
 {
-    struct gate *g = call->gate;
+    struct gate *g = call_gateway(call);
     gateway_write(call->method, buf_all(&g->message), &g->text);
     if (!call_is_websocket(call) && gateway_streams(call->method))
         buf_u8(&g->text, '\n');
@@ -67,7 +67,7 @@ void call_gateway_message_end(struct call *call)
 /* Streams the piece if the protocol allows it, and otherwise buffers it until the end. */
 void call_gateway_send_piece(struct call *call, enum gateway_part part)
 {
-    struct gate *g = call->gate;
+    struct gate *g = call_gateway(call);
     bool streams = !call_is_websocket(call) && call_can_stream(call);
     gateway_write_part(call->method, buf_all(&g->message), part, &g->text);
     buf_shrink(&g->message, KEEP_BYTES);
@@ -77,7 +77,7 @@ void call_gateway_send_piece(struct call *call, enum gateway_part part)
 
 void call_gateway_finish(struct call *call, int code, const char *text)
 {
-    struct gate *g = call->gate;
+    struct gate *g = call_gateway(call);
     bool stream = gateway_streams(call->method);
     if (call->begun) {
         if (code) {
@@ -106,8 +106,8 @@ void call_gateway_finish(struct call *call, int code, const char *text)
 
 void call_gateway_free(struct call *call)
 {
-    buf_close(&call->gate->message);
-    buf_close(&call->gate->text);
+    buf_close(&call_gateway(call)->message);
+    buf_close(&call_gateway(call)->text);
 }
 
 /* ---- requests ---- */
@@ -148,7 +148,7 @@ static void dispatch_json(struct call *call, struct span json)
 
 static void dispatch_next(struct call *call)
 {
-    struct gate *g = call->gate;
+    struct gate *g = call_gateway(call);
     struct span json = jsonr_first(&g->rest);
     bool one = !gateway_listens(call->method);
     if (one)
@@ -174,7 +174,7 @@ static void on_body_done(struct call *call)
 
 void call_gateway_resume(struct call *call)
 {
-    struct gate *g = call->gate;
+    struct gate *g = call_gateway(call);
     if (g->feeding || call_is_websocket(call) || login_is_pending(call))
         return;
     g->feeding = true;
@@ -212,7 +212,7 @@ const struct work_ops call_gateway_ops = { .known = on_authenticated,
 
 static void on_websocket_message(struct call *call, struct span text)
 {
-    if (call->ended || (!gateway_listens(call->method) && call->gate->messages++))
+    if (call->ended || (!gateway_listens(call->method) && call_gateway(call)->messages++))
         return;
     if (!login_is_pending(call)) {
         dispatch_json(call, text);
@@ -241,9 +241,10 @@ void call_start_json_gateway(struct call *call, const struct http_request *r)
                                            "Bearer", on_websocket_message))
         return;
     call->door.ops = &call_gateway_ops;
-    call->gate = ARENA_NEW(&call->arena, struct gate);
-    buf_open(&call->gate->message, &call->node->alloc);
-    buf_open(&call->gate->text, &call->node->alloc);
+    call->protocol = ARENA_NEW(&call->arena, struct gate);
+    call->api = CALL_API_GATEWAY;
+    buf_open(&call_gateway(call)->message, &call->node->alloc);
+    buf_open(&call_gateway(call)->text, &call->node->alloc);
     call->method = method;
     if (!buffers_response(call) && !websocket && !call_can_stream(call)) {
         call_refuse_http10_stream(call);
@@ -255,6 +256,6 @@ void call_start_json_gateway(struct call *call, const struct http_request *r)
         call_end(call, e);
         return;
     }
-    call->gate->rest = websocket ? SPAN_NONE : r->body;
+    call_gateway(call)->rest = websocket ? SPAN_NONE : r->body;
     call_gateway_resume(call);
 }

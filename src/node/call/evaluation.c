@@ -31,11 +31,11 @@ struct evaluation {
 static bool is_bulk_request(const struct call *call, struct span *environment,
                             const struct fval **context)
 {
-    if (!call->flagd)
+    if (!call_flagd(call))
         return call->rest && rest_values_asked(call->rest, environment, context);
-    *environment = call->flagd->environment;
-    *context = &call->flagd->context;
-    return call->flagd->ask == FLAGD_ALL;
+    *environment = call_flagd(call)->environment;
+    *context = &call_flagd(call)->context;
+    return call_flagd(call)->ask == FLAGD_ALL;
 }
 
 static struct flagset *flagset_of_environment(struct node *n, struct span environment)
@@ -129,11 +129,11 @@ bool evaluation_try_begin_bulk(struct call *call)
     buf_open(&text, &n->alloc);
     fval_write(context, &text);
     for (size_t i = 0; i < n->state.serve->evaluations.n && !e; i++)
-        if (can_share(n->state.serve->evaluations.items[i], call->flagd, environment,
+        if (can_share(n->state.serve->evaluations.items[i], call_flagd(call), environment,
                       buf_all(&text), generation))
             e = n->state.serve->evaluations.items[i];
     if (!e)
-        e = create_evaluation(n, call->flagd, environment, buf_all(&text));
+        e = create_evaluation(n, call_flagd(call), environment, buf_all(&text));
     buf_close(&text);
     if (!e)
         return false;

@@ -84,7 +84,7 @@ bool long_range_is_large(const struct call *call, const struct request *r)
     const struct kv *kv = n->machine.kv;
     size_t count, keys = 0;
     bool succeeded;
-    if (!call->method || call->flagd || call->conn->relay || call->method->kind != GRPC_UNARY)
+    if (!call->method || call_flagd(call) || call->conn->relay || call->method->kind != GRPC_UNARY)
         return false;
     if (r->type == REQUEST_RANGE)
         return r->range.range_end.len && is_large(n, kv_range_cost(kv, &r->range));
@@ -100,7 +100,7 @@ bool long_range_is_large(const struct call *call, const struct request *r)
 
 bool long_range_is_large_reply(const struct call *call, const struct reply *reply)
 {
-    return call->method && !call->flagd && !call->rest && !call->conn->relay &&
+    return call->method && !call_flagd(call) && !call->rest && !call->conn->relay &&
            reply->err == ERR_OK && reply->type == REQUEST_RANGE && reply->range.n > 1 &&
            admit_estimate_reply_size(reply) > READING_BYTES;
 }
@@ -237,7 +237,7 @@ static void begin_message(struct long_range *x)
     }
     x->told = true;
     n->metrics.methods[call->method->number].sent++;
-    if (!call->gate) {
+    if (!call_gateway(call)) {
         if (!call->begun)
             net_grpc_send_headers(call->stream);
         call->begun = true;
@@ -250,7 +250,7 @@ static void begin_message(struct long_range *x)
 static void put(struct long_range *x, enum gateway_part part, struct span bytes)
 {
     struct call *call = x->call;
-    if (call->gate) {
+    if (call_gateway(call)) {
         buf_span(call_gateway_message_begin(call), bytes);
         call_gateway_send_piece(call, part);
     } else {
@@ -328,7 +328,7 @@ static void found(struct long_range *x)
     size_t size = size_of(x);
     x->found = true;
     x->at = 0;
-    if (size <= READING_BYTES || (x->txn && call->gate)) {
+    if (size <= READING_BYTES || (x->txn && call_gateway(call))) {
         answer_whole(x);
         return;
     }

@@ -140,12 +140,12 @@ static struct audit_note *note_begin(struct call *call, const struct request *r)
     else if (call->conn && call->node->state.config->audit)
         tcp_peer(call->from->fd, from);
     const char *door = call->door.ops->protocol     ? call->door.ops->protocol
-                       : call->mcp                  ? "mcp"
-                       : call->gate                 ? "gateway"
-                       : call->flagd                ? "flagd"
+                       : call_mcp(call)                  ? "mcp"
+                       : call_gateway(call)                 ? "gateway"
+                       : call_flagd(call)                ? "flagd"
                        : call->rest && call->method ? "grpc"
                        : call->method               ? "etcd"
-                       : call->vault                ? "vault"
+                       : call_vault(call)                ? "vault"
                                                     : "rest";
     /* A write that the node makes on a user's behalf, such as revoking a token, is attributed to
      * that user. */
@@ -426,7 +426,7 @@ void audit_log_rejected_write(struct call *call, const struct call_resource *res
     struct jsonw w = { &note->text, true };
     call->audited = true;
     write_text(&w, "request", "write");
-    if (call->http.path.len && !call->vault) { /* Some of Vault's paths end with a token. */
+    if (call->http.path.len && !call_vault(call)) { /* Some of Vault's paths end with a token. */
         write_named(&w, "method", call->http.method);
         write_named(&w, "path", call->http.path);
     }

@@ -349,11 +349,11 @@ static bool find_credential(const struct call *call, const struct http_request *
     *basic = false;
     if (call->method && http_header_find(head, "token", said))
         return true;
-    if (call->vault && http_header_find(head, "x-vault-token", said))
+    if (call_vault(call) && http_header_find(head, "x-vault-token", said))
         return true;
     if (!http_header_find(head, "authorization", said))
         return find_cookie(call, head, said);
-    *basic = (!call->method || call->gate) && cut_scheme(said, "basic");
+    *basic = (!call->method || call_gateway(call)) && cut_scheme(said, "basic");
     if (!*basic)
         cut_scheme(said, "bearer");
     return true;
@@ -460,7 +460,7 @@ void login_authenticate_from_headers(struct call *call, const struct http_reques
     bool unary = call->method && grpc_method_is_unary(call->method);
     bool look = !enabled && !replica_cluster(n)->alone && !n->state.identity->logins.key;
     c->certificate =
-        !call->gate; /* as in etcd, certificates do not count through the JSON gateway */
+        !call_gateway(call); /* as in etcd, certificates do not count through the JSON gateway */
     if (!enabled && unary && !look)
         return;
     if (!find_credential(call, head, &said, &c->basic)) {

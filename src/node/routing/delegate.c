@@ -102,7 +102,7 @@ static void on_home_response(struct regional *x)
 bool delegate_write_to_home(struct call *call, const struct request *r)
 {
     struct region_place place = region_place(call->node->machine.regions, HOME_KEY);
-    bool splits = r->type == REQUEST_TXN && call->vault &&
+    bool splits = r->type == REQUEST_TXN && call_vault(call) &&
                   (!call->rest->secret || rest_needs_home_region(call->rest));
     bool makes_user = changes_auth(r) && r->auth_revision == REQUEST_BY_NODE;
     if (place.may != REGION_ELSEWHERE || !(splits || makes_user) || call->from->relayed)

@@ -333,7 +333,7 @@ static bool on_home_moved(struct call *call, enum err e)
         return false;
     struct regional *x = routing_get_call_state(call);
     /* An outdated region table made the key look local. */
-    if (call->rest && !call->vault && !x->go_on) {
+    if (call->rest && !call_vault(call) && !x->go_on) {
         classify_rest(x);
         assign_request_id(x, &call->http);
     }
@@ -360,7 +360,7 @@ static bool on_propose(struct call *call, struct request *r)
     if (e == ERR_OK && !v.group)
         return false;
     struct regional *x = routing_get_call_state(call);
-    if (call->vault) /* Vault clients can confirm deletions only with a header */
+    if (call_vault(call)) /* Vault clients can confirm deletions only with a header */
         on_head(call, &call->http);
     session_track_key(x, request_of_auth(r->type) ? HOME_KEY : v.key, SPAN_NONE);
     if ((e != ERR_OK || v.deletions) && call_reauthorize_store(call, r) != ERR_OK)

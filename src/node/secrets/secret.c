@@ -136,7 +136,7 @@ static void get_secret(struct call *call, struct secret_work *w)
                  : !is_readable(n, v)                            ? ERR_SECRET_NOT_FOUND
                                       : secrets_decrypt_version(n, ask, v, &a.data);
     audit_log_secret_read(call, ask, v ? v->number : ask->version, e);
-    if (e == ERR_SECRET_NOT_FOUND && v && call->vault) {
+    if (e == ERR_SECRET_NOT_FOUND && v && call_vault(call)) {
         respond(call, &a); /* responds with the metadata only */
         return;
     }

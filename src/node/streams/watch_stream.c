@@ -154,9 +154,9 @@ static void send_message(struct watch_stream *s, const struct watch_batch *batch
     int64_t revision = kv_revision(n->machine.kv);
     n->metrics.watch_events += batch->n;
     batch->watcher->spoke = true;
-    if (s->call->flagd) {
+    if (call_flagd(s->call)) {
         call_flagd_send_changes(s->call, batch);
-        if (s->call->flagd->over)
+        if (call_flagd(s->call)->over)
             end_later(s, ERR_ANSWER_TOO_LARGE);
         return;
     }
@@ -247,7 +247,7 @@ void watch_stream_deliver_changes(struct node *n, const struct machine_done *d)
 
 static bool is_ofrep(const struct watch_stream *s)
 {
-    return !s->etcd && !s->call->flagd && form_of(s) == REST_REFETCH;
+    return !s->etcd && !call_flagd(s->call) && form_of(s) == REST_REFETCH;
 }
 
 /* Sends flag streams the changes that a rollout causes. These are not in the history, so they are
@@ -262,7 +262,7 @@ void watch_stream_send_rollout_changes(struct node *n)
         return;
     struct watch_batch b = { .changes = ARENA_ARRAY(&n->apply, const struct kv_change *, count) };
     for (struct watch_stream *s = n->state.streams->watches; s; s = s->next) {
-        b.watcher = s->call->flagd || is_ofrep(s) ? s->first : NULL;
+        b.watcher = call_flagd(s->call) || is_ofrep(s) ? s->first : NULL;
         for (; b.watcher && !s->ends; b.watcher = b.watcher->link[1]) {
             struct span prefix, end;
             watch_range(b.watcher, &prefix, &end);
@@ -295,10 +295,10 @@ static void end_compacted(struct node *n, struct watcher *w)
         return;
     }
     remove_watcher(s, w);
-    if (!s->ends && !s->call->flagd)
+    if (!s->ends && !call_flagd(s->call))
         call_send_text(s->call, rest_watch_compacted(compacted, form_of(s), &n->apply));
     if (!s->ends)
-        end_later(s, s->call->flagd ? ERR_COMPACTED : ERR_OK); /* the client reconnects */
+        end_later(s, call_flagd(s->call) ? ERR_COMPACTED : ERR_OK); /* the client reconnects */
 }
 
 /* Waits until the queue is half empty, so that watchers do not pause and resume for every
@@ -357,7 +357,7 @@ static void send_created(struct watch_stream *s, int64_t id)
     if (s->etcd) {
         etcd_watch_created(&n->header, revision, id, call_message_begin(s->call));
         call_message_end(s->call);
-    } else if (s->call->flagd) {
+    } else if (call_flagd(s->call)) {
         call_flagd_send_ready(s->call);
     } else if (!s->first) { /* only for the stream's first watcher */
         call_send_text(s->call, rest_watch_ready(revision, form_of(s), &n->turn));
@@ -486,7 +486,7 @@ static void end_denied(struct watch_stream *s, struct watcher *w, enum err e)
     int64_t id = w->id;
     n->metrics.watch_denied++;
     remove_watcher(s, w);
-    if (s->call->flagd) {
+    if (call_flagd(s->call)) {
         call_end(s->call, e);
         return;
     }
@@ -549,7 +549,7 @@ static void send_periodic_progress(struct watch_stream *s)
         w->spoke = false;
     }
     answer_progress(s);
-    if (!s->etcd && !s->call->flagd && !spoke && room && all_caught_up(s))
+    if (!s->etcd && !call_flagd(s->call) && !spoke && room && all_caught_up(s))
         call_send_text(s->call, rest_watch_progress(revision, form_of(s), &n->apply));
 }
 
@@ -567,7 +567,7 @@ void watch_stream_notify_progress(struct node *n)
 /* True if this is a flag stream whose inheritance chain includes the environment. */
 static bool inherits_from(const struct watch_stream *s, struct span environment)
 {
-    const struct flagd_call *f = s->call->flagd;
+    const struct flagd_call *f = call_flagd(s->call);
     const struct rest_call *rest = s->call->rest;
     const struct span *levels = f ? f->levels : rest && rest->flag ? rest->chain : NULL;
     size_t n = f ? f->n_levels : rest ? rest->levels : 0;

@@ -57,8 +57,8 @@ static bool respond_result(struct vault_work *w)
 
 static void on_result(struct call *call, struct secret_answer *a)
 {
-    call->vault->state = a;
-    vault_run_handler(call->vault, respond_result);
+    call_vault(call)->state = a;
+    vault_run_handler(call_vault(call), respond_result);
 }
 
 /* Responds for a missing secret. Deleting a missing secret succeeds. */
@@ -78,7 +78,7 @@ static void on_error(struct call *call, enum err e, const char *detail)
     if (e == ERR_SECRET_VERSION && !call->rest->secret->has_check)
         detail = "check-and-set parameter required for this call";
     if (e == ERR_SECRET_NOT_FOUND)
-        vault_run_handler(call->vault, respond_missing);
+        vault_run_handler(call_vault(call), respond_missing);
     else
         call_refuse_http(call, e, detail);
 }

@@ -341,7 +341,7 @@ static void submit(struct vault_work *w, bool local)
 
 static void on_authenticated(struct call *call)
 {
-    struct vault_work *w = call->vault;
+    struct vault_work *w = call_vault(call);
     struct caller *c = &call->caller;
     if (w->pipeline.call) { /* resumed after a password check */
         call_resume(&w->pipeline);
@@ -373,7 +373,8 @@ static const struct work_ops vault_api_ops = { .protocol = "vault",
 
 static void begin_request(struct call *call, const struct http_request *r, bool native)
 {
-    struct vault_work *w = call->vault = ARENA_NEW(&call->arena, struct vault_work);
+    struct vault_work *w = call->protocol = ARENA_NEW(&call->arena, struct vault_work);
+    call->api = CALL_API_VAULT;
     const char *detail = NULL;
     w->call = call;
     w->node = call->node;
