@@ -60,14 +60,14 @@ struct rest_call {
         struct timeline_query *timeline;
     };
 
-    struct span labels;              /* of X-Confman-Client (core/rollout); empty: there is none */
-    struct span token_region;            /* that a watch token names; "": none */
-    int64_t confirm_deletions;           /* the caller allows so many deletions of shared keys */
-    uint8_t consistency;                 /* enum consistency (api/rest/admin/region.h) */
-    bool returns;                        /* a change of many steps is answered when it is stored */
-    int64_t now_ms;                      /* filled in by the node: since 1970 */
-    struct span ticket;     /* likewise: lets a browser hear of the flags that are answered */
-    struct flagsets *flags; /* likewise */
+    struct span labels;        /* of X-Confman-Client (core/rollout); empty: there is none */
+    struct span token_region;  /* that a watch token names; "": none */
+    int64_t confirm_deletions; /* the caller allows so many deletions of shared keys */
+    uint8_t consistency;       /* enum consistency (api/rest/admin/region.h) */
+    bool returns;              /* a change of many steps is answered when it is stored */
+    int64_t now_ms;            /* filled in by the node: since 1970 */
+    struct span ticket;        /* likewise: lets a browser hear of the flags that are answered */
+    struct flagsets *flags;    /* likewise */
     const struct config_callbacks *world; /* so is this */
     /* So are these, for rest_answer: it may defer a body up to that size, in that arena. */
     struct arena *outbound;
@@ -79,15 +79,15 @@ struct rest_call {
     struct request asked;        /* rest_check: request, before it was guarded */
     struct kv_txn guards;        /* the compares that were added */
     unsigned tries;
-    int format;                /* enum rest_format of an export */
-    int form;                  /* enum rest_watch_form of server-sent events */
-    int route;                 /* row of route.def; -1 for Vault's API */
-    struct request request;    /* for the core; for a watch, of type REQUEST_WATCH_ADD */
-    struct request *also;      /* of a watch: n_also more, those that are permitted */
+    int format;             /* enum rest_format of an export */
+    int form;               /* enum rest_watch_form of server-sent events */
+    int route;              /* row of route.def; -1 for Vault's API */
+    struct request request; /* for the core; for a watch, of type REQUEST_WATCH_ADD */
+    struct request *also;   /* of a watch: n_also more, those that are permitted */
     size_t n_also;
-    struct span part;          /* the variable part of the path, still percent-encoded */
-    struct span key;           /* the config's own key, decoded */
-    struct span prefix;        /* of a list or watch */
+    struct span part;   /* the variable part of the path, still percent-encoded */
+    struct span key;    /* the config's own key, decoded */
+    struct span prefix; /* of a list or watch */
     struct span environment;
     struct span chain[ENVIRONMENT_LEVELS_MAX]; /* of a list: what is looked through */
     size_t levels;

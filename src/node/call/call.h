@@ -55,8 +55,8 @@ struct call {
     /* The request as parsed by a network thread, which owns the memory of `http` and `rest`; NULL
      * if the main thread parsed it. */
     struct net_preparsed *parcel;
-    void *protocol;    /* the protocol's own state, in the call's arena; may be NULL */
-    enum call_api api; /* the type of `protocol` */
+    void *protocol;             /* the protocol's own state, in the call's arena; may be NULL */
+    enum call_api api;          /* the type of `protocol` */
     struct secret_work *secret; /* in the arena; NULL until a secret operation begins */
     const struct secrets_responder *secret_responder; /* NULL for REST */
     /* State of a multi-step update of a user or role, in the call's arena; NULL if none is
@@ -197,7 +197,7 @@ void call_free_upgrade_request(struct call *call); /* frees call->http of an ope
 void snapshot_handle_rest(struct call *call);
 
 /* flagd streams: call_flagd_send_ready sends the first message, once, and call_flagd_send_changes
- * sends changes. If the flags are too large to send, call_flagd(call)->over is set and the caller must
+ * sends changes. If the flags are too large to send, flagd_call.over is set and the caller must
  * end the call. */
 void call_flagd_send_ready(struct call *call);
 void call_flagd_send_changes(struct call *call, const struct watch_batch *batch);

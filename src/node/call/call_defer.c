@@ -9,8 +9,8 @@
 struct arena *call_deferred_arena(struct call *call)
 {
     struct node *n = call->node;
-    if (!call->conn->net.thread || call_gateway(call) || call_mcp(call) || call_is_native_grpc(call) ||
-        upkeep_will_free_versions(n))
+    if (!call->conn->net.thread || call_gateway(call) || call_mcp(call) ||
+        call_is_native_grpc(call) || upkeep_will_free_versions(n))
         return NULL;
     return net_deferred_arena(&call->conn->net);
 }

@@ -53,8 +53,8 @@ void call_flagd_respond(struct call *call)
     if (evaluation_try_begin_bulk(call))
         return;
     buf_open(&out, &n->mem.pool.alloc);
-    int code = flagd_answer(call_flagd(call), flagset_of_call(call), loop_wall_ms(n->loop), &call->arena,
-                            &out, &text);
+    int code = flagd_answer(call_flagd(call), flagset_of_call(call), loop_wall_ms(n->loop),
+                            &call->arena, &out, &text);
     if (code == 0) {
         buf_span(call_message_begin(call), buf_all(&out));
         call_message_end(call);

@@ -140,12 +140,12 @@ static struct audit_note *note_begin(struct call *call, const struct request *r)
     else if (call->conn && call->node->state.config->audit)
         tcp_peer(call->from->fd, from);
     const char *door = call->door.ops->protocol     ? call->door.ops->protocol
-                       : call_mcp(call)                  ? "mcp"
-                       : call_gateway(call)                 ? "gateway"
-                       : call_flagd(call)                ? "flagd"
+                       : call_mcp(call)             ? "mcp"
+                       : call_gateway(call)         ? "gateway"
+                       : call_flagd(call)           ? "flagd"
                        : call->rest && call->method ? "grpc"
                        : call->method               ? "etcd"
-                       : call_vault(call)                ? "vault"
+                       : call_vault(call)           ? "vault"
                                                     : "rest";
     /* A write that the node makes on a user's behalf, such as revoking a token, is attributed to
      * that user. */

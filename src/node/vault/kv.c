@@ -1,6 +1,7 @@
 /* The KV secrets engine, versions 1 and 2. It translates requests for node/secrets, which
  * executes them. */
 #include "node/vault/vault_int.h"
+#include "api/rest/secret/secret.h"
 
 bool vault_on_kv(struct vault_work *w)
 {

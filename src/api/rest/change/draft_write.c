@@ -1,5 +1,6 @@
 /* Drafts as JSON. */
 #include "api/rest/change/change.h"
+#include "api/rest/change/transaction.h"
 #include "base/check.h"
 
 /* What a list has of it too. */

@@ -1,6 +1,7 @@
 /* rollout: the routes of /v1/rollouts, and the effect of rollouts on subscriptions. */
 #pragma once
 #include "api/rest/rest.h"
+#include "core/delivery/delivery.h"
 #include "core/config/rollout.h"
 
 struct rollout_rest_request {
