@@ -13,14 +13,19 @@ enum { BACKGROUND_NICE = 10 };
 struct worker {
     struct alloc *alloc;
     struct loop *loop;
-    pthread_t thread;
-    pthread_mutex_t lock;
-    pthread_cond_t changed;
+    const char *name;
+    enum thread_kind kind;
+    struct worker *next; /* workers that have threads share their loop's wake-up */
+    size_t n_jobs, n_threads, threads_max;
+
+    pthread_mutex_t lock; /* guards the fields from here to `closing` */
+    pthread_cond_t has_work, idle;
     struct job *waiting, **waiting_end;   /* to run */
     struct job *finished, **finished_end; /* to be called back */
-    enum thread_kind kind;
-    bool running, closing;
-    struct worker *next; /* they share their loop's wake-up */
+    size_t n_unfinished;                  /* waiting or running */
+    bool closing;
+
+    pthread_t threads[];
 };
 
 static _Thread_local struct worker *workers; /* of this thread's loops */
@@ -62,23 +67,22 @@ static void *work(void *context)
         if (!job && w->closing)
             break;
         if (!job) {
-            pthread_cond_wait(&w->changed, &w->lock);
+            pthread_cond_wait(&w->has_work, &w->lock);
             continue;
         }
-        w->running = true;
         pthread_mutex_unlock(&w->lock);
         job->run(job);
         pthread_mutex_lock(&w->lock);
-        w->running = false;
         push(&w->finished_end, job);
-        pthread_cond_broadcast(&w->changed);
+        if (--w->n_unfinished == 0)
+            pthread_cond_signal(&w->idle);
         loop_wake(w->loop);
     }
     pthread_mutex_unlock(&w->lock);
     return NULL;
 }
 
-static void call_release_hold(struct worker *w)
+static void call_back_finished(struct worker *w)
 {
     pthread_mutex_lock(&w->lock);
     struct job *job = w->finished;
@@ -87,6 +91,8 @@ static void call_release_hold(struct worker *w)
     pthread_mutex_unlock(&w->lock);
     while (job) {
         struct job *next = job->next;
+        CHECK(w->n_jobs > 0);
+        w->n_jobs--;
         job->done(job);
         job = next;
     }
@@ -97,7 +103,7 @@ static void on_wake(void *context)
     struct loop *loop = context;
     for (struct worker *w = workers; w; w = w->next)
         if (w->loop == loop)
-            call_release_hold(w);
+            call_back_finished(w);
 }
 
 void thread_start(pthread_t *out, const char *name, void *(*run)(void *), void *context)
@@ -110,55 +116,87 @@ void thread_start(pthread_t *out, const char *name, void *(*run)(void *), void *
     pthread_setname_np(*out, name);
 }
 
-struct worker *thread_open(struct alloc *alloc, struct loop *loop, const char *name,
-                           enum thread_kind kind)
+static void add_thread(struct worker *w)
 {
-    struct worker *w = mem_zero(alloc, sizeof(*w));
+    CHECK(w->n_threads < w->threads_max);
+    if (!w->n_threads) {
+        w->next = workers;
+        workers = w;
+        loop_on_wake(w->loop, on_wake, w->loop);
+    }
+    thread_start(&w->threads[w->n_threads++], w->name, work, w);
+}
+
+struct worker *thread_pool_open(struct alloc *alloc, struct loop *loop, const char *name,
+                                enum thread_kind kind, size_t threads_max)
+{
+    CHECK(loop && threads_max > 0);
+    struct worker *w = mem_zero(alloc, sizeof(*w) + threads_max * sizeof(pthread_t));
     w->alloc = alloc;
     w->loop = loop;
+    w->name = name;
     w->kind = kind;
+    w->threads_max = threads_max;
     w->waiting_end = &w->waiting;
     w->finished_end = &w->finished;
     pthread_mutex_init(&w->lock, NULL);
-    pthread_cond_init(&w->changed, NULL);
-    w->next = workers;
-    workers = w;
-    loop_on_wake(loop, on_wake, loop);
-    thread_start(&w->thread, name, work, w);
+    pthread_cond_init(&w->has_work, NULL);
+    pthread_cond_init(&w->idle, NULL);
+    return w;
+}
+
+struct worker *thread_open(struct alloc *alloc, struct loop *loop, const char *name,
+                           enum thread_kind kind)
+{
+    struct worker *w = thread_pool_open(alloc, loop, name, kind, 1);
+    add_thread(w);
     return w;
 }
 
 void thread_submit(struct worker *w, struct job *job)
 {
     CHECK(job->run && job->done);
+    w->n_jobs++;
     pthread_mutex_lock(&w->lock);
     CHECK(!w->closing);
     push(&w->waiting_end, job);
-    pthread_cond_signal(&w->changed);
+    bool all_busy = ++w->n_unfinished > w->n_threads;
+    pthread_cond_signal(&w->has_work);
     pthread_mutex_unlock(&w->lock);
+    if (all_busy && w->n_threads < w->threads_max)
+        add_thread(w);
+}
+
+size_t thread_count_jobs(const struct worker *w)
+{
+    return w->n_jobs;
 }
 
 void thread_drain(struct worker *w)
 {
     pthread_mutex_lock(&w->lock);
-    while (w->waiting || w->running)
-        pthread_cond_wait(&w->changed, &w->lock);
+    while (w->n_unfinished)
+        pthread_cond_wait(&w->idle, &w->lock);
     pthread_mutex_unlock(&w->lock);
-    call_release_hold(w);
+    call_back_finished(w);
 }
 
 void thread_close(struct worker *w)
 {
     pthread_mutex_lock(&w->lock);
     w->closing = true;
-    pthread_cond_broadcast(&w->changed);
+    pthread_cond_broadcast(&w->has_work);
     pthread_mutex_unlock(&w->lock);
-    CHECK(pthread_join(w->thread, NULL) == 0);
-    struct worker **link = &workers;
-    while (*link != w)
-        link = &(*link)->next;
-    *link = w->next;
-    pthread_cond_destroy(&w->changed);
+    for (size_t i = 0; i < w->n_threads; i++)
+        CHECK(pthread_join(w->threads[i], NULL) == 0);
+    if (w->n_threads) {
+        struct worker **link = &workers;
+        while (*link != w)
+            link = &(*link)->next;
+        *link = w->next;
+    }
+    pthread_cond_destroy(&w->has_work);
+    pthread_cond_destroy(&w->idle);
     pthread_mutex_destroy(&w->lock);
-    mem_free(w->alloc, w, sizeof(*w));
+    mem_free(w->alloc, w, sizeof(*w) + w->threads_max * sizeof(pthread_t));
 }

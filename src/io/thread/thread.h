@@ -1,12 +1,15 @@
-/* thread: a worker thread that runs jobs one after another; what is done comes back on the loop. */
+/* thread: runs jobs on worker threads, and calls them back on the event loop.
+ *
+ * A worker is a queue of jobs with its own threads. Workers share nothing, so work that may block,
+ * such as a request to another server, gets a worker of its own and delays no other work. All
+ * functions must be called on the thread of the worker's event loop. */
 #pragma once
 #include <stddef.h>
 #include "io/loop/loop.h"
 
 struct worker;
 
-/* run is called on the worker's thread, then done on the loop's. The owner keeps the job until
- * done. */
+/* run is called on a worker thread, then done on the loop's. The owner keeps the job until done. */
 struct job {
     void (*run)(struct job *job);
     void (*done)(struct job *job);
@@ -16,10 +19,18 @@ struct job {
 /* THREAD_BACKGROUND: processor and disk go first to the others, here and in other processes; as far
  * as the system lets us say so (nice, and an I/O priority that mq-deadline and bfq look at). */
 enum thread_kind { THREAD_NORMAL, THREAD_BACKGROUND };
+
+/* Opens a worker with one thread, which starts at once and runs the jobs in order. */
 struct worker *thread_open(struct alloc *alloc, struct loop *loop, const char *name,
                            enum thread_kind kind);
+/* Opens a worker that has no thread yet, and starts one whenever a job finds all of them busy. Jobs
+ * start in order, but finish in order only if threads_max is 1. name must outlive the worker. */
+struct worker *thread_pool_open(struct alloc *alloc, struct loop *loop, const char *name,
+                                enum thread_kind kind, size_t threads_max);
 void thread_submit(struct worker *w, struct job *job);
-/* Runs what was submitted, then ends the thread. Jobs that are done are not called back any
+/* Counts the jobs that were submitted and whose done callback has not begun. */
+size_t thread_count_jobs(const struct worker *w);
+/* Runs what was submitted, then ends the threads. Jobs that are done are not called back any
  * more. */
 void thread_close(struct worker *w);
 /* Waits until the worker has nothing left to run and calls back what is done. */

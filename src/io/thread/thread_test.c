@@ -1,4 +1,6 @@
 #include "io/thread/thread.h"
+#include <semaphore.h>
+#include <stdatomic.h>
 #include "base/test.h"
 
 enum { JOBS = 100 };
@@ -92,4 +94,126 @@ TEST(thread_two_workers_of_one_loop)
     thread_close(second);
     thread_close(worker);
     loop_close(loop);
+}
+
+/* ---- pools ---- */
+
+enum { POOL_THREADS = 3 };
+
+static sem_t entered, may_leave;
+static atomic_int threads_seen;
+
+static void note_thread(struct job *job)
+{
+    static _Thread_local bool seen;
+    threads_seen += !seen;
+    seen = true;
+    ((struct count *)job)->runs++;
+}
+
+static void block(struct job *job)
+{
+    note_thread(job);
+    sem_post(&entered);
+    sem_wait(&may_leave);
+}
+
+static void count_done(struct job *job)
+{
+    (void)job;
+    done++;
+}
+
+static void open_pool(void)
+{
+    alloc_heap(&heap);
+    loop = loop_open(&heap);
+    worker = thread_pool_open(&heap, loop, "pool", THREAD_NORMAL, POOL_THREADS);
+    sem_init(&entered, 0, 0);
+    sem_init(&may_leave, 0, 0);
+    threads_seen = done = 0;
+}
+
+static void close_pool(void)
+{
+    thread_close(worker);
+    loop_close(loop);
+    sem_destroy(&entered);
+    sem_destroy(&may_leave);
+}
+
+static void submit(struct worker *w, int i, void (*run)(struct job *job))
+{
+    jobs[i] = (struct count){ .job = { .run = run, .done = count_done } };
+    thread_submit(w, &jobs[i].job);
+}
+
+TEST(thread_pool_closes_without_ever_starting_a_thread)
+{
+    open_pool();
+    thread_drain(worker);
+    EXPECT(thread_count_jobs(worker) == 0);
+    close_pool();
+    EXPECT(heap.used == 0);
+}
+
+TEST(thread_pool_reuses_an_idle_thread)
+{
+    open_pool();
+    for (int i = 0; i < JOBS; i++) {
+        submit(worker, i, note_thread);
+        thread_drain(worker);
+    }
+    EXPECT(threads_seen == 1 && done == JOBS);
+    close_pool();
+}
+
+TEST(thread_pool_grows_to_its_limit_and_delays_no_other_pool)
+{
+    open_pool();
+    for (int i = 1; i < JOBS; i++)
+        submit(worker, i, block);
+    for (int i = 0; i < POOL_THREADS; i++)
+        sem_wait(&entered);
+    struct worker *other = thread_pool_open(&heap, loop, "other", THREAD_NORMAL, 1);
+    submit(other, 0, note_thread);
+    thread_drain(other);
+    thread_close(other);
+    EXPECT(done == 1 && thread_count_jobs(worker) == JOBS - 1);
+    for (int i = 1; i < JOBS; i++)
+        sem_post(&may_leave);
+    thread_drain(worker);
+    EXPECT(done == JOBS && threads_seen == POOL_THREADS + 1 && thread_count_jobs(worker) == 0);
+    close_pool();
+}
+
+static bool until_only_one_is_left(void *context)
+{
+    (void)context;
+    if (thread_count_jobs(worker) == 1)
+        loop_stop(loop);
+    return false;
+}
+
+TEST(thread_pool_runs_jobs_past_a_blocked_one)
+{
+    open_pool();
+    submit(worker, 0, block);
+    for (int i = 1; i < JOBS; i++)
+        submit(worker, i, note_thread);
+    loop_run(loop, until_only_one_is_left, NULL, 0);
+    EXPECT(done == JOBS - 1);
+    sem_post(&may_leave);
+    close_pool();
+}
+
+TEST(thread_pool_close_runs_the_remaining_jobs_without_calling_back)
+{
+    open_pool();
+    for (int i = 0; i < JOBS; i++)
+        submit(worker, i, note_thread);
+    close_pool();
+    for (int i = 0; i < JOBS; i++)
+        EXPECT(jobs[i].runs == 1);
+    EXPECT(done == 0 && heap.used == 0);
 }

@@ -153,8 +153,6 @@ static void tick(struct node *n)
     g->began_ms = loop_now_ms(n->loop);
     g->tried = g->seen;
     g->busy = true;
-    if (!g->worker)
-        g->worker = thread_open(&n->alloc, n->loop, "geo", THREAD_BACKGROUND);
     thread_submit(g->worker, &g->job);
 }
 
@@ -171,6 +169,7 @@ static bool open(struct node *n)
                              .now = &g->slots[0],
                              .next = &g->slots[1],
                              .tried = version_of(&n->params) };
+    g->worker = thread_pool_open(&n->alloc, n->loop, "geo", THREAD_BACKGROUND, 1);
     alloc_heap(&g->now->heap);
     alloc_heap(&g->next->heap);
     geo_learner_open(&g->learner, n);
@@ -184,8 +183,7 @@ static void end(struct node *n)
     struct geo_files *g = n->state.geo;
     if (!g)
         return;
-    if (g->worker)
-        thread_close(g->worker);
+    thread_close(g->worker);
     geo_learner_close(&g->learner);
     unload(g->now);
     unload(g->next);

@@ -104,7 +104,7 @@ bool login_open(struct node *n, char *why)
     token_cache_open(&l->certificates, &n->alloc, TOKENS_MAX);
     password_revisions_open(&l->ages, &n->alloc);
     l->ttl_ms = n->params.auth_token_ttl_s * 1000;
-    l->last = &l->first;
+    login_open_workers(n);
     for (size_t i = 0; i < sizeof(l->salt); i += sizeof(uint64_t)) {
         uint64_t random = loop_random();
         memcpy(l->salt + i, &random, sizeof(random));

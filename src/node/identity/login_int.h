@@ -43,8 +43,8 @@ struct logins {
     struct span changed;
     VEC(struct call *) waiting;
     struct login *first, **last; /* queue of password checks and hashes */
-    struct login_thread *threads;
-    size_t n_threads, queued;
+    struct worker *workers;
+    size_t threads_max, queued;
 };
 
 struct identity {
@@ -64,7 +64,8 @@ struct identity {
 /* Initializes authentication from the server's parameters. On failure, returns false and writes the
  * reason to why (KEY_WHY_MAX bytes). */
 bool login_open(struct node *n, char *why);
-void login_close(struct node *n); /* call after all calls have ended */
+void login_open_workers(struct node *n); /* called by login_open */
+void login_close(struct node *n);        /* call after all calls have ended */
 /* If the changes may have revoked account keys or tokens, ends the streams that depend on them.
  * This happens at once, or on a later tick if there are too many streams to check that often. */
 void login_on_keys_changed(struct node *n, const struct kv_change *changes, size_t count);

@@ -16,11 +16,10 @@ struct login {
     struct job job; /* must be first, because struct job is cast to this struct */
     struct login *next;
     struct node *node;
-    struct call *call;           /* NULL if the call has ended */
-    struct login_thread *thread; /* the thread that is running this login, or NULL */
+    struct call *call; /* NULL if the call has ended */
     enum login_kind kind;
     enum request_type type; /* LOGIN_HASH: the request to propose */
-    bool queued;
+    bool queued, running;
     unsigned tries;
     uint8_t password[PASSWORD_BYTES_MAX];
     size_t password_len;
@@ -44,11 +43,6 @@ struct login {
     enum err err;
 };
 
-struct login_thread {
-    struct worker *worker;
-    struct login *at_work;
-};
-
 static struct span user_of(const struct login *l)
 {
     return span_of(l->user, l->user_len);
@@ -68,21 +62,19 @@ static size_t threads_wanted(const struct node *n)
     return want < 1 ? 1 : (size_t)want;
 }
 
-static void threads_start(struct node *n)
+void login_open_workers(struct node *n)
 {
     struct logins *l = &n->state.identity->logins;
-    if (l->threads)
-        return;
-    l->n_threads = threads_wanted(n);
-    l->threads = mem_zero(&n->alloc, l->n_threads * sizeof(*l->threads));
-    for (size_t i = 0; i < l->n_threads; i++)
-        l->threads[i].worker = thread_open(&n->alloc, n->loop, "confman-login", THREAD_NORMAL);
+    l->last = &l->first;
+    l->threads_max = threads_wanted(n);
+    l->workers =
+        thread_pool_open(&n->alloc, n->loop, "confman-login", THREAD_NORMAL, l->threads_max);
 }
 
 static void login_free(struct login *l)
 {
     struct alloc *alloc = &l->node->alloc;
-    CHECK(!l->queued && !l->thread && !l->call);
+    CHECK(!l->queued && !l->running && !l->call);
     if (l->token.data)
         password_wipe(l->token.data, l->token.cap);
     buf_close(&l->token);
@@ -96,7 +88,7 @@ static void detach_login(struct login *l)
     if (l->call)
         l->call->caller.login = NULL;
     l->call = NULL;
-    if (!l->queued && !l->thread)
+    if (!l->queued && !l->running)
         login_free(l);
 }
 
@@ -121,11 +113,8 @@ void login_close(struct node *n)
 {
     struct logins *l = &n->state.identity->logins;
     CHECK(!l->first && l->waiting.n == 0);
-    for (size_t i = 0; i < l->n_threads; i++) {
-        thread_drain(l->threads[i].worker);
-        thread_close(l->threads[i].worker);
-    }
-    mem_free(&n->alloc, l->threads, l->n_threads * sizeof(*l->threads));
+    thread_drain(l->workers);
+    thread_close(l->workers);
     VEC_CLOSE(&l->waiting, &n->alloc);
     token_cache_close(&l->simple);
     token_cache_close(&l->seen);
@@ -205,11 +194,11 @@ static void look_up_hash(struct login *l)
     l->hash[hash.len] = 0;
 }
 
-static void start_job(struct login *l, struct login_thread *t)
+static void start_job(struct login *l)
 {
     struct node *n = l->node;
-    t->at_work = l;
-    l->thread = t;
+    CHECK(l->call && !l->queued && !l->running);
+    l->running = true;
     l->cost = (int)n->params.bcrypt_cost;
     l->wall_ms = loop_wall_ms(n->loop);
     l->key = l->kind == LOGIN_AUTHENTICATE || l->kind == LOGIN_PROVEN
@@ -223,29 +212,29 @@ static void start_job(struct login *l, struct login_thread *t)
     else
         look_up_hash(l);
     l->job = (struct job){ .run = run_job, .done = on_job_done };
-    thread_submit(t->worker, &l->job);
+    thread_submit(n->state.identity->logins.workers, &l->job);
 }
 
+/* Logins wait here and not in the pool, so that they can be canceled, and so that each reads the
+ * password hash just before it runs. */
 static void dispatch_queued(struct node *n)
 {
     struct logins *all = &n->state.identity->logins;
-    for (size_t i = 0; i < all->n_threads && all->first; i++) {
+    while (all->first && thread_count_jobs(all->workers) < all->threads_max) {
         struct login *l = all->first;
-        if (all->threads[i].at_work)
-            continue;
         all->first = l->next;
         if (!all->first)
             all->last = &all->first;
         l->queued = false;
         all->queued--;
-        start_job(l, &all->threads[i]);
+        start_job(l);
     }
 }
 
 static void enqueue(struct login *l)
 {
     struct logins *all = &l->node->state.identity->logins;
-    threads_start(l->node);
+    CHECK(!l->queued && !l->running);
     l->next = NULL;
     *all->last = l;
     all->last = &l->next;
@@ -453,8 +442,7 @@ static void on_job_done(struct job *job)
 {
     struct login *l = (struct login *)job;
     struct node *n = l->node;
-    l->thread->at_work = NULL;
-    l->thread = NULL;
+    l->running = false;
     if (!l->call)
         login_free(l);
     else if (l->kind == LOGIN_HASH)

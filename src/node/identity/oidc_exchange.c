@@ -50,10 +50,7 @@ static void submit(struct oidc_exchange *x, struct span url, void (*done)(struct
     if (j->head.len > 1)
         j->fetch.headers[j->fetch.n_headers++] = (const char *)j->head.data;
     j->job = (struct job){ .run = oidc_run_http_request, .done = done };
-    struct worker **w = &o->threads[o->next_thread++ % OIDC_CODE_THREADS];
-    if (!*w)
-        *w = thread_open(&n->alloc, n->loop, "confman-oidc", THREAD_NORMAL);
-    thread_submit(*w, &j->job);
+    thread_submit(o->token_workers, &j->job);
 }
 
 /* Writes an HTTP Basic header. The client ID and secret are URL-encoded first. */

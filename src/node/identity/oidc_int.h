@@ -45,7 +45,7 @@ struct oidc {
     bool ending;       /* shutting down; no new requests start */
 
     enum oidc_stage stage;
-    struct worker *worker; /* fetches discovery and keys; NULL until first use */
+    struct worker *key_worker; /* fetches the discovery document and the keys */
     struct oidc_job job;
     struct arena found, ids; /* memory for the discovery document, and for key IDs */
     /* The issuer's discovery document; its `issuer` field is empty until it has been fetched. */
@@ -66,9 +66,8 @@ struct oidc {
     char why[400];    /* why the last fetch failed */
 
     VEC(struct oidc_session *) sessions; /* sessions being renewed (oidc_renew.c) */
-    /* Worker threads that send the token and userinfo requests. */
-    struct worker *threads[OIDC_CODE_THREADS];
-    size_t n_codes, next_thread;
+    struct worker *token_workers;        /* send the token and userinfo requests */
+    size_t n_codes;
 };
 
 /* ---- oidc_issuers.c ---- */

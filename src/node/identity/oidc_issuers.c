@@ -54,6 +54,9 @@ static const char *add_issuer(struct node *n, size_t place, struct oidc_settings
     o->node = n;
     o->is = is;
     fetch_prepare();
+    o->key_worker = thread_pool_open(&n->alloc, n->loop, "confman-oidc", THREAD_NORMAL, 1);
+    o->token_workers =
+        thread_pool_open(&n->alloc, n->loop, "confman-oidc", THREAD_NORMAL, OIDC_CODE_THREADS);
     buf_open(&o->secret, &n->alloc);
     arena_open(&o->found, &n->alloc);
     arena_open(&o->ids, &n->alloc);
@@ -141,12 +144,9 @@ static void close_issuer(struct node *n, struct oidc *o)
 {
     CHECK(o->waiting == 0);
     o->ending = true;
-    if (o->worker)
-        thread_close(o->worker);
-    for (size_t i = 0; i < OIDC_CODE_THREADS && o->threads[i]; i++) {
-        thread_drain(o->threads[i]);
-        thread_close(o->threads[i]);
-    }
+    thread_close(o->key_worker);
+    thread_drain(o->token_workers);
+    thread_close(o->token_workers);
     oidc_free_sessions(o);
     oidc_free_http_request(&o->job);
     oidc_discard_keys(o);

@@ -150,9 +150,6 @@ static void on_fetched(struct job *job)
 
 static void start_fetch(struct oidc *o, enum oidc_stage stage, struct span url, const char *more)
 {
-    struct node *n = o->node;
-    if (!o->worker)
-        o->worker = thread_open(&n->alloc, n->loop, "confman-oidc", THREAD_NORMAL);
     o->stage = stage;
     buf_reset(&o->job.url);
     buf_span(&o->job.url, url);
@@ -162,7 +159,7 @@ static void start_fetch(struct oidc *o, enum oidc_stage stage, struct span url, 
     buf_u8(&o->job.url, 0);
     o->job.fetch.url = (const char *)o->job.url.data;
     o->job.job = (struct job){ .run = oidc_run_http_request, .done = on_fetched };
-    thread_submit(o->worker, &o->job.job);
+    thread_submit(o->key_worker, &o->job.job);
 }
 
 void oidc_refresh_keys(struct oidc *o)

@@ -1,5 +1,6 @@
 /* Runs TLS handshakes on dedicated threads. One costs about a millisecond, so thousands of clients
  * that reconnect at once would otherwise stall the event loop. */
+#include "base/check.h"
 #include "node/net/net_int.h"
 
 struct handshake {
@@ -37,17 +38,17 @@ static void handshake_done(struct job *job)
     mem_free(h->alloc, h, sizeof(*h));
 }
 
-static void open_threads(struct net_loop *l)
+void handshake_open_threads(struct net_loop *l)
 {
-    do
-        l->handshakers[l->n_handshakers++] =
-            thread_open(l->alloc, l->loop, "confman-tls", THREAD_NORMAL);
-    while (l->n_handshakers < l->handshakers_wanted && l->n_handshakers < HANDSHAKE_THREADS_MAX);
+    int wanted = l->handshakers_wanted < 1 ? 1 : l->handshakers_wanted;
+    size_t threads = wanted < HANDSHAKE_THREADS_MAX ? (size_t)wanted : HANDSHAKE_THREADS_MAX;
+    l->handshakers = thread_pool_open(l->alloc, l->loop, "confman-tls", THREAD_NORMAL, threads);
 }
 
 void handshake_submit_input(struct transport *t, struct span in)
 {
     struct net_loop *l = t->on;
+    CHECK(!t->handshake); /* two threads must not work on one TLS session */
     struct handshake *h = t->handshake = mem_zero(l->alloc, sizeof(*h));
     h->job = (struct job){ .run = handshake_run, .done = handshake_done };
     h->alloc = l->alloc;
@@ -59,9 +60,7 @@ void handshake_submit_input(struct transport *t, struct span in)
     buf_open(&h->clear, &h->heap);
     buf_open(&h->wire, &h->heap);
     buf_span(&h->in, in);
-    if (!l->n_handshakers)
-        open_threads(l);
-    thread_submit(l->handshakers[t->fd % l->n_handshakers], &h->job);
+    thread_submit(l->handshakers, &h->job);
 }
 
 void handshake_abandon(struct transport *t)
@@ -71,8 +70,6 @@ void handshake_abandon(struct transport *t)
 
 void handshake_stop_threads(struct net_loop *l)
 {
-    while (l->n_handshakers) {
-        thread_drain(l->handshakers[--l->n_handshakers]);
-        thread_close(l->handshakers[l->n_handshakers]);
-    }
+    thread_drain(l->handshakers);
+    thread_close(l->handshakers);
 }

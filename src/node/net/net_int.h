@@ -44,8 +44,8 @@ struct net_loop {
     struct http1_limits http1;
     struct http1_large large;
     struct lingering *lingering;
-    struct worker *handshakers[HANDSHAKE_THREADS_MAX];
-    int n_handshakers, handshakers_wanted;
+    struct worker *handshakers;
+    int handshakers_wanted;
     _Atomic uint64_t counters[NET_COUNTERS];
 };
 
@@ -154,6 +154,7 @@ void transports_check_timeouts(struct net_loop *l);
  * transport_on_handshake_step. */
 void handshake_submit_input(struct transport *t, struct span in);
 void handshake_abandon(struct transport *t); /* the TLS state is freed when the job returns */
+void handshake_open_threads(struct net_loop *l);
 void handshake_stop_threads(struct net_loop *l);
 
 /* ---- linger.c ---- */

@@ -350,6 +350,7 @@ void transports_open(struct net_loop *l, const size_t *used)
     l->large.used = used;
     l->http1 = l->options->http1;
     l->http1.large = &l->large;
+    handshake_open_threads(l);
 }
 
 static struct transport *next_dirty(struct net_loop *l)

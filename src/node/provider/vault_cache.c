@@ -213,8 +213,6 @@ static struct vault_request *submit(struct providers *p, struct span path, struc
                                     void (*done)(struct job *), void *owner)
 {
     struct vault_request *r = vault_request_open(p->node, path, body);
-    if (!p->worker)
-        p->worker = thread_open(&p->node->alloc, p->node->loop, "confman-vault", THREAD_NORMAL);
     r->job.done = done;
     r->owner = owner;
     r->stop = &p->stop;
@@ -308,6 +306,7 @@ struct providers *vault_cache_open(struct node *n)
 {
     struct providers *p = mem_zero(&n->alloc, sizeof(*p));
     p->node = n;
+    p->worker = thread_pool_open(&n->alloc, n->loop, "confman-vault", THREAD_NORMAL, 1);
     return p;
 }
 
@@ -315,8 +314,7 @@ void vault_cache_close(struct providers *p)
 {
     struct alloc *alloc = &p->node->alloc;
     atomic_store(&p->stop, true);
-    if (p->worker)
-        thread_close(p->worker);
+    thread_close(p->worker);
     for (size_t i = 0; i < p->entries.n; i++)
         close_entry(p->entries.items[i]);
     vault_request_close(p->node, p->token_request);

@@ -195,8 +195,6 @@ void registry_journal_write(struct node *n)
         make_batch(n, j->size ? j->newest : 0, &j->batch);
     j->newest = s->newest;
     j->merges = s->merges;
-    if (!j->worker)
-        j->worker = thread_open(&n->alloc, n->loop, "confman-journal", THREAD_NORMAL);
     j->busy = true;
     j->job = (struct job){ .run = run, .done = done };
     thread_submit(j->worker, &j->job);
@@ -212,8 +210,7 @@ void registry_journal_wait(struct node *n, struct journal_wait *w)
 void registry_journal_stop(struct node *n)
 {
     struct registry_journal *j = journal_of(n);
-    if (j->worker)
-        thread_close(j->worker);
+    thread_close(j->worker);
     j->worker = NULL;
     j->ended = true;
 }

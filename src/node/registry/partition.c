@@ -288,6 +288,7 @@ static bool open(struct node *n)
     p->timer = (struct loop_timer){ .callback = tick, .context = n };
     p->journal.node = p->merging.node = n;
     p->no_leader_ms = loop_lasting_ms();
+    p->journal.worker = thread_pool_open(&n->alloc, n->loop, "confman-journal", THREAD_NORMAL, 1);
     buf_open(&p->journal.batch, &n->alloc);
     buf_open(&p->merging.question, &n->alloc);
     buf_open(&p->ages, &n->alloc);

@@ -23,7 +23,7 @@ struct journal_wait {
 struct registry_journal {
     struct job job;
     struct node *node;
-    struct worker *worker; /* NULL until something is written */
+    struct worker *worker; /* NULL after shutdown */
     struct journal_wait *waits;
     /* The provisional_stats counters that the file reflects once the running job has finished. */
     uint64_t newest, merges;

@@ -219,6 +219,7 @@ enum err peers_open(struct node *n, const struct peers_options *o, char *why)
     snprintf(p->peer_url, sizeof(p->peer_url), "%s", o->peer_url);
     p->timer.callback = tick;
     p->timer.context = p;
+    p->names = thread_pool_open(&n->alloc, n->loop, "confman-names", THREAD_NORMAL, 1);
     arena_open(&p->arena, &n->alloc);
     buf_open(&p->clear, &n->alloc);
     n->state.replica->peers = p;
@@ -239,10 +240,8 @@ void peers_close(struct node *n)
         peer_out_free(p->outs.items[i]);
     for (size_t i = 0; i < p->ins.n; i++)
         peer_in_free(p->ins.items[i]);
-    if (p->names) {
-        thread_drain(p->names); /* completes the pending lookups */
-        thread_close(p->names);
-    }
+    thread_drain(p->names); /* completes the pending lookups */
+    thread_close(p->names);
     for (size_t i = 0; i < p->n_doors; i++) {
         loop_unwatch(n->loop, p->doors[i].fd);
         tcp_unlisten(p->doors[i].fd);

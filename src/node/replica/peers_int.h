@@ -96,7 +96,7 @@ struct peers {
         bool paused;             /* out of file descriptors; resumes at the next peers_tick */
     } doors[PEER_LISTENERS_MAX]; /* the peer listeners */
     size_t n_doors;
-    struct worker *names; /* DNS lookup thread; NULL until it is needed */
+    struct worker *names; /* looks up host names */
     VEC(struct peer_out *) outs;
     VEC(struct peer_in *) ins;
     uint64_t removed[REMOVED_MAX];

@@ -318,8 +318,6 @@ static void lookup_done(struct job *job)
 static void start_lookup(struct peer_out *o)
 {
     struct peers *p = o->p;
-    if (!p->names)
-        p->names = thread_open(&p->n->alloc, p->n->loop, "confman-names", THREAD_NORMAL);
     struct naming *w = mem_zero(&p->n->alloc, sizeof(*w));
     w->job = (struct job){ .run = lookup_run, .done = lookup_done };
     w->p = p;

@@ -1,6 +1,7 @@
 /* Caches the addresses of host names, and looks them up one at a time on a background thread. */
 #include "node/resolver/resolver.h"
 #include <stdio.h>
+#include "base/check.h"
 #include "base/hash.h"
 #include "base/map.h"
 #include "base/vec.h"
@@ -31,7 +32,7 @@ struct resolver {
 
     struct alloc *alloc;
     struct loop *loop;
-    struct worker *worker; /* NULL until the first lookup */
+    struct worker *worker;
     struct entry *running; /* the name being looked up; NULL if the thread is idle */
     struct map by_name;
     VEC(struct entry *) all; /* all cached names, oldest first */
@@ -64,8 +65,6 @@ static void start_next(struct resolver *r)
             r->running = r->all.items[r->next_old];
     if (!r->running)
         return;
-    if (!r->worker)
-        r->worker = thread_open(r->alloc, r->loop, "confman-names", THREAD_NORMAL);
     snprintf(r->question.host, sizeof(r->question.host), "%s", r->running->name);
     thread_submit(r->worker, &r->job);
 }
@@ -91,6 +90,7 @@ static void done(struct job *job)
 {
     struct resolver *r = (struct resolver *)job;
     struct entry *e = r->running;
+    CHECK(e && r->n_found <= FOUND_MAX);
     struct catalog_address best = lowest_found(r);
     bool found = best.host != CATALOG_HOST_NAME;
     if (e->status == RESOLVER_PENDING || (found && memcmp(&best, &e->address, sizeof(best)) != 0))
@@ -217,14 +217,14 @@ struct resolver *resolver_open(struct alloc *alloc, struct loop *loop, resolver_
                             .alloc = alloc,
                             .loop = loop,
                             .period_end_ms = loop_now_ms(loop) + RESOLVER_PERIOD_MS };
+    r->worker = thread_pool_open(alloc, loop, "confman-names", THREAD_NORMAL, 1);
     map_open(&r->by_name, alloc);
     return r;
 }
 
 void resolver_close(struct resolver *r)
 {
-    if (r->worker)
-        thread_close(r->worker);
+    thread_close(r->worker);
     for (size_t i = 0; i < r->all.n; i++)
         drop(r, r->all.items[i]);
     VEC_CLOSE(&r->all, r->alloc);

@@ -46,7 +46,7 @@ struct large {
 
 struct larges {
     VEC(struct large *) items;
-    struct worker *worker; /* NULL until the first job */
+    struct worker *worker;
     size_t turn;
     bool changed; /* a batch may have finished */
     struct loop_timer rest;
@@ -115,13 +115,11 @@ static void arrange_run(struct job *job)
 
 static void submit(struct large *x, void (*run)(struct job *job), void (*done)(struct job *job))
 {
-    struct larges *all = x->node->state.larges;
-    if (!all->worker)
-        all->worker = thread_open(&x->node->alloc, x->node->loop, "import", THREAD_BACKGROUND);
+    CHECK(!x->busy);
     x->busy = true;
     x->job = (struct job){ .run = run, .done = done };
     call_hold(x->call);
-    thread_submit(all->worker, &x->job);
+    thread_submit(x->node->state.larges->worker, &x->job);
 }
 
 /* Called when a job finishes. Returns false, and frees x, if the call has ended meanwhile. */
@@ -446,7 +444,8 @@ void large_change_begin(struct call *call)
 
 static bool open(struct node *n)
 {
-    n->state.larges = mem_zero(&n->alloc, sizeof(struct larges));
+    struct larges *all = n->state.larges = mem_zero(&n->alloc, sizeof(*all));
+    all->worker = thread_pool_open(&n->alloc, n->loop, "import", THREAD_BACKGROUND, 1);
     return true;
 }
 
@@ -465,17 +464,14 @@ static void end(struct node *n)
 {
     struct larges *all = n->state.larges;
     loop_timer_clear(n->loop, &all->rest);
-    if (!all->worker)
-        return;
     thread_drain(all->worker);
-    thread_close(all->worker);
-    all->worker = NULL;
 }
 
 static void close(struct node *n)
 {
     struct larges *all = n->state.larges;
     CHECK(!all->items.n);
+    thread_close(all->worker);
     VEC_CLOSE(&all->items, &n->alloc);
     mem_free(&n->alloc, all, sizeof(*all));
 }

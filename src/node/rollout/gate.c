@@ -8,16 +8,10 @@
 #include "io/fetch/fetch.h"
 #include "node/rollout/rollout_int.h"
 
-struct gate_pool {
-    struct worker *workers[GATE_WORKERS]; /* each worker thread starts on first use */
-    size_t jobs[GATE_WORKERS];
-};
-
 struct gate_job {
     struct job job;
     struct node *node;
     struct rollout_gate_query *ask; /* NULL if the query was canceled */
-    size_t worker;
     atomic_bool stop;
     /* The worker thread owns these fields while the job runs. */
     struct alloc alloc;
@@ -103,28 +97,12 @@ static void job_free(struct gate_job *j)
 static void on_job_done(struct job *job)
 {
     struct gate_job *j = (struct gate_job *)job;
-    j->node->state.rollouts->pool->jobs[j->worker]--;
     if (j->ask) {
         j->node->metrics.rollout_gates_unanswered += !j->answer.understood;
         j->ask->job = NULL;
         j->ask->heard(j->ask, j->answer);
     }
     job_free(j);
-}
-
-static void submit(struct node *n, struct gate_job *j)
-{
-    struct rollouts *all = n->state.rollouts;
-    if (!all->pool)
-        all->pool = mem_zero(&n->alloc, sizeof(*all->pool));
-    struct gate_pool *p = all->pool;
-    for (size_t i = 1; i < GATE_WORKERS; i++)
-        j->worker = p->jobs[i] < p->jobs[j->worker] ? i : j->worker;
-    if (!p->workers[j->worker])
-        p->workers[j->worker] = thread_open(&n->alloc, n->loop, "gate", THREAD_NORMAL);
-    p->jobs[j->worker]++;
-    n->metrics.rollout_gates_asked++;
-    thread_submit(p->workers[j->worker], &j->job);
 }
 
 /* Builds the Prometheus request. Returns false if $in or $out expands to no hosts. */
@@ -194,7 +172,8 @@ struct rollout_gate_result rollout_gate_query(struct node *n, struct rollout_gat
     }
     a->job = j;
     j->ask = a;
-    submit(n, j);
+    n->metrics.rollout_gates_asked++;
+    thread_submit(n->state.rollouts->gate_workers, &j->job);
     return (struct rollout_gate_result){ .verdict = ROLLOUT_PENDING };
 }
 
@@ -205,17 +184,4 @@ void rollout_gate_cancel_query(struct rollout_gate_query *a)
         atomic_store(&a->job->stop, true);
     }
     a->job = NULL;
-}
-
-void gate_pool_close(struct node *n)
-{
-    struct gate_pool *p = n->state.rollouts->pool;
-    if (!p)
-        return;
-    for (size_t i = 0; i < GATE_WORKERS && p->workers[i]; i++) {
-        thread_drain(p->workers[i]);
-        thread_close(p->workers[i]);
-    }
-    mem_free(&n->alloc, p, sizeof(*p));
-    n->state.rollouts->pool = NULL;
 }

@@ -23,7 +23,7 @@ struct rollouts {
     struct census *censuses;
     uint64_t census_id;
     struct driver *drivers;
-    struct gate_pool *pool; /* NULL until the first gate query */
+    struct worker *gate_workers;
     size_t calls;
     bool ended;
 };
@@ -65,7 +65,6 @@ struct rollout_gate_result rollout_gate_query(struct node *n, struct rollout_gat
                                               const struct rollout *r, size_t gate,
                                               const struct rollout_census *clients, bool trial);
 void rollout_gate_cancel_query(struct rollout_gate_query *a);
-void gate_pool_close(struct node *n);
 
 /* ---- driver.c ---- */
 

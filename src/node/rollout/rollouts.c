@@ -4,6 +4,8 @@
 static bool open(struct node *n)
 {
     n->state.rollouts = mem_zero(&n->alloc, sizeof(*n->state.rollouts));
+    n->state.rollouts->gate_workers =
+        thread_pool_open(&n->alloc, n->loop, "gate", THREAD_NORMAL, GATE_WORKERS);
     return true;
 }
 
@@ -11,12 +13,13 @@ static void end(struct node *n)
 {
     n->state.rollouts->ended = true;
     rollout_drivers_close(n);
-    gate_pool_close(n);
+    thread_drain(n->state.rollouts->gate_workers);
 }
 
 static void close(struct node *n)
 {
     CHECK(!n->state.rollouts->censuses && !n->state.rollouts->calls);
+    thread_close(n->state.rollouts->gate_workers);
     mem_free(&n->alloc, n->state.rollouts, sizeof(*n->state.rollouts));
 }
 

@@ -334,8 +334,6 @@ static void start_job(struct node *n, struct seal_job *j, enum seal_task task)
 {
     struct transit *t = seal_of(n)->transit;
     CHECK(!j->busy);
-    if (!t->worker)
-        t->worker = thread_open(&n->alloc, n->loop, "confman-seal", THREAD_NORMAL);
     t->stamp = cipher_file_stamp(credentials_file(&n->params));
     j->job = (struct job){ .run = j->type == SECRET_SEAL_KMS ? kms_run_seal_job : run_job,
                            .done = on_job_done };
@@ -497,6 +495,7 @@ bool transit_open(struct node *n)
     if (p->seal_transit_address[0] || seal_type_is_configured(p, SECRET_SEAL_KMS)) {
         t = seal_of(n)->transit = cipher_pages(sizeof(*t));
         t->timer = (struct loop_timer){ .callback = on_timer, .context = n };
+        t->worker = thread_pool_open(&n->alloc, n->loop, "confman-seal", THREAD_NORMAL, 1);
         t->delay_ms = SEAL_RETRY_MIN_MS;
         t->token_ms = renews_token(p) ? 0 : INT64_MAX;
     }
@@ -521,8 +520,7 @@ void transit_close(struct node *n)
     if (!t)
         return;
     atomic_store(&t->stop, true);
-    if (t->worker)
-        thread_close(t->worker);
+    thread_close(t->worker);
     loop_timer_clear(n->loop, &t->timer);
     cipher_pages_close(t, sizeof(*t));
     seal_of(n)->transit = NULL;

@@ -135,7 +135,7 @@ struct seal_job {
 
 /* Auto-unseal state. Like struct seal, it lives in dedicated memory pages. */
 struct transit {
-    struct worker *worker; /* NULL until the first job */
+    struct worker *worker;
     atomic_bool stop;
     char token[TRANSIT_TOKEN_MAX + 1]; /* from the environment; empty if a file is used */
     struct seal_job own, asked;        /* the background job, and the job for a client request */

@@ -53,10 +53,7 @@ struct vault_state {
     size_t cached_bytes;
     json_t *allowances; /* encryptions that this member has reserved, per transit key */
     json_t *key_sets;   /* cached key sets of JWT issuers, per mount configuration */
-    struct vault_thread {
-        struct worker *worker;
-        size_t jobs;
-    } threads[VAULT_LANES][VAULT_LANE_THREADS];
+    struct worker *lanes[VAULT_LANES];
     atomic_bool stop;
     struct buf swept; /* key at which the scan for expired secret IDs resumes */
 };

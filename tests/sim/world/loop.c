@@ -10,9 +10,12 @@
 enum { WORKERS_MAX = 12, READY_MAX = 256, LATE_PERCENT = 20, WORKING_LATE_PERCENT = 70 };
 
 struct worker {
+    struct alloc *alloc;
     struct loop *loop;
     struct job *waiting, **waiting_end;
     struct job *finished, **finished_end;
+    size_t n_jobs;
+    bool started; /* it is in the loop's list of workers */
     bool running; /* the first that waits is under way */
 };
 
@@ -288,13 +291,14 @@ static struct job *pop(struct job **first, struct job ***end)
     return job;
 }
 
-static void call_release_hold(struct worker *w)
+static void call_back_finished(struct worker *w)
 {
     struct job *job = w->finished;
     w->finished = NULL;
     w->finished_end = &w->finished;
     while (job) {
         struct job *next = job->next;
+        w->n_jobs--;
         job->done(job);
         job = next;
     }
@@ -304,7 +308,7 @@ static void on_wake(void *context)
 {
     struct loop *loop = context;
     for (int i = 0; i < loop->n_workers; i++)
-        call_release_hold(loop->workers[i]);
+        call_back_finished(loop->workers[i]);
 }
 
 static void run_one(struct worker *w)
@@ -355,25 +359,48 @@ static void begin_one(struct worker *w)
     world_call(world_us + took_us, job_over, h, h->generation * WORKERS_MAX + (uint64_t)place);
 }
 
-struct worker *thread_open(struct alloc *alloc, struct loop *loop, const char *name,
-                           enum thread_kind kind)
+static void start_worker(struct worker *w)
+{
+    CHECK(w->loop->n_workers < WORKERS_MAX);
+    w->started = true;
+    w->loop->workers[w->loop->n_workers++] = w;
+    loop_on_wake(w->loop, on_wake, w->loop);
+}
+
+/* A simulated pool runs one job at a time, which is one of the orders that a real pool allows. */
+struct worker *thread_pool_open(struct alloc *alloc, struct loop *loop, const char *name,
+                                enum thread_kind kind, size_t threads_max)
 {
     struct worker *w = mem_zero(alloc, sizeof(*w));
-    CHECK(name && (kind == THREAD_NORMAL || kind == THREAD_BACKGROUND) &&
-          loop->n_workers < WORKERS_MAX && loop->alloc == alloc);
+    CHECK(name && (kind == THREAD_NORMAL || kind == THREAD_BACKGROUND) && threads_max > 0 && alloc);
+    w->alloc = alloc;
     w->loop = loop;
     w->waiting_end = &w->waiting;
     w->finished_end = &w->finished;
-    loop->workers[loop->n_workers++] = w;
-    loop_on_wake(loop, on_wake, loop);
+    return w;
+}
+
+struct worker *thread_open(struct alloc *alloc, struct loop *loop, const char *name,
+                           enum thread_kind kind)
+{
+    struct worker *w = thread_pool_open(alloc, loop, name, kind, 1);
+    start_worker(w);
     return w;
 }
 
 void thread_submit(struct worker *w, struct job *job)
 {
     CHECK(job->run && job->done);
+    if (!w->started)
+        start_worker(w);
+    w->n_jobs++;
     push(&w->waiting_end, job);
     begin_one(w);
+}
+
+size_t thread_count_jobs(const struct worker *w)
+{
+    return w->n_jobs;
 }
 
 static void finish(struct worker *w)
@@ -386,20 +413,19 @@ static void finish(struct worker *w)
 void thread_drain(struct worker *w)
 {
     finish(w);
-    call_release_hold(w);
+    call_back_finished(w);
 }
 
 void thread_close(struct worker *w)
 {
     struct loop *loop = w->loop;
-    int place = 0;
+    int kept = 0;
     finish(w);
-    while (loop->workers[place] != w)
-        place++;
-    loop->n_workers--;
-    for (int i = place; i < loop->n_workers; i++)
-        loop->workers[i] = loop->workers[i + 1];
-    mem_free(loop->alloc, w, sizeof(*w));
+    for (int i = 0; i < loop->n_workers; i++)
+        if (loop->workers[i] != w)
+            loop->workers[kept++] = loop->workers[i];
+    loop->n_workers = kept;
+    mem_free(w->alloc, w, sizeof(*w));
 }
 
 /* The process ends now: a job that is under way has come to some call of the disk. */
