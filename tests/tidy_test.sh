@@ -68,7 +68,7 @@ refuses 'a folder nobody knows' 'folder core/broken has no line in tools/layers'
 
 protocol=$copy/src/node/server/notes.c
 printf '    %s\n' 'machine_permits(m, r);' 'admit_request(call, r);' \
-    'replica_propose(n, r, &call->ticket, 0);' >"$protocol"
+    'replica_propose(n, r, &call->waiter, 0);' >"$protocol"
 refuses 'a permission check of its own' 'notes.c:1: machine_permits bypasses the request pipeline'
 refuses 'a rate limit of its own' 'notes.c:2: admit_request bypasses'
 refuses 'a proposal of its own' 'notes.c:3: replica_propose bypasses'

@@ -9,9 +9,9 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 static const struct grpc_method *method_of(unsigned n)
 {
     int first = 0, count = 0;
-    while (grpc_method_by_index(first)->door != GRPC_CONFMAN)
+    while (grpc_method_by_index(first)->api != GRPC_CONFMAN)
         first++;
-    while (grpc_method_by_index(first + count)->door == GRPC_CONFMAN)
+    while (grpc_method_by_index(first + count)->api == GRPC_CONFMAN)
         count++;
     return grpc_method_by_index(first + (int)n % count);
 }

@@ -13,7 +13,7 @@ static bool next(struct span *s, const struct grpc_method **method, struct span 
         !span_take(s, (size_t)low | (size_t)high << 8, message))
         return false;
     *method = grpc_method_by_index(number % grpc_method_count());
-    if ((*method)->door != GRPC_ETCD)
+    if ((*method)->api != GRPC_ETCD)
         *method = grpc_method_by_index(0); /* theirs are another target's */
     return true;
 }

@@ -39,14 +39,18 @@ TEST(etcd_methods)
         EXPECT(m->number == i && grpc_method_find(span_text(m->path)) == m);
         EXPECT(span_starts(span_from(span_text(m->path), 1), span_text(m->service)));
         EXPECT((etcd_type(m) == REQUEST_NONE) ==
-               (m->kind == GRPC_REFLECTION || m->door != GRPC_ETCD));
+               (m->kind == GRPC_REFLECTION || m->api != GRPC_ETCD));
     }
     EXPECT(drive_method(PATH_WATCH)->kind == GRPC_WATCH);
     EXPECT(drive_method(PATH_LEASE "LeaseKeepAlive")->kind == GRPC_KEEP_ALIVE);
     EXPECT(drive_method(PATH_HEALTH "Watch")->kind == GRPC_HEALTH_WATCH);
     EXPECT(drive_method(PATH_HEALTH "Check")->kind == GRPC_UNARY);
-    static const char *const unknown[] = { "", "/", "/etcdserverpb.KV", "/etcdserverpb.KV/",
-                                           "/etcdserverpb.KV/range", "/etcdserverpb.KV/Range2",
+    static const char *const unknown[] = { "",
+                                           "/",
+                                           "/etcdserverpb.KV",
+                                           "/etcdserverpb.KV/",
+                                           "/etcdserverpb.KV/range",
+                                           "/etcdserverpb.KV/Range2",
                                            "etcdserverpb.KV/Range" };
     for (size_t i = 0; i < sizeof(unknown) / sizeof(unknown[0]); i++)
         EXPECT(!grpc_method_find(span_text(unknown[i])));
@@ -128,8 +132,8 @@ TEST(etcd_decode_put_and_delete)
                   .range_end = SPAN("\0"), .prev_kv = true) == ERR_OK);
     EXPECT(r.type == REQUEST_DELETE && span_is(r.del.key, "k") && r.del.prev_kv);
     EXPECT(span_equal(r.del.range_end, SPAN("\0")));
-    EXPECT(DECODE(&d, PATH_KV "Compact", &r, compaction_request, .revision = 9,
-                  .physical = true) == ERR_OK);
+    EXPECT(DECODE(&d, PATH_KV "Compact", &r, compaction_request, .revision = 9, .physical = true) ==
+           ERR_OK);
     EXPECT(r.type == REQUEST_COMPACT && r.compact.revision == 9 && r.compact.physical);
     EXPECT(drive_close(&d));
 }
@@ -143,11 +147,16 @@ TEST(etcd_decode_compares)
         int64_t number;
         bool value;
     } table[] = {
-        { KV_IF_VERSION, 4, 14, false }, { KV_IF_CREATE, 5, 15, false },
-        { KV_IF_MOD, 6, 16, false },     { KV_IF_VALUE, 7, 0, true },
-        { KV_IF_LEASE, 8, 18, false },   { KV_IF_VERSION, 5, 0, false },
-        { KV_IF_VALUE, 4, 0, false },    { KV_IF_LEASE, 0, 0, false },
-        { 5, 8, 0, false },              { -1, 4, 0, false },
+        { KV_IF_VERSION, 4, 14, false },
+        { KV_IF_CREATE, 5, 15, false },
+        { KV_IF_MOD, 6, 16, false },
+        { KV_IF_VALUE, 7, 0, true },
+        { KV_IF_LEASE, 8, 18, false },
+        { KV_IF_VERSION, 5, 0, false },
+        { KV_IF_VALUE, 4, 0, false },
+        { KV_IF_LEASE, 0, 0, false },
+        { 5, 8, 0, false },
+        { -1, 4, 0, false },
     };
     struct drive d;
     struct request r;
@@ -163,8 +172,7 @@ TEST(etcd_decode_compares)
                                 .mod_revision = 16,
                                 .value = SPAN("17"),
                                 .lease = 18 };
-        EXPECT(DECODE(&d, PATH_KV "Txn", &r, txn_request, .compare = &c, .n_compare = 1) ==
-               ERR_OK);
+        EXPECT(DECODE(&d, PATH_KV "Txn", &r, txn_request, .compare = &c, .n_compare = 1) == ERR_OK);
         const struct kv_compare *got = &r.txn.compares[0];
         EXPECT(r.txn.n_compares == 1 && got->target == table[i].target && got->result == 2);
         EXPECT(span_is(got->key, "k") && span_is(got->range_end, "l"));
@@ -383,8 +391,7 @@ TEST(etcd_answers_of_leases)
     EXPECT(ASK(&d, PATH_LEASE "LeaseKeepAlive", lease_keep_alive_request, .id = 9) == ERR_OK);
     EXPECT(ANSWER(&d, lease_keep_alive_response, &alive) && alive.id == 9 && alive.ttl == 0);
     EXPECT(ASK(&d, PATH_LEASE "LeaseRevoke", lease_revoke_request, .id = 5) == ERR_OK);
-    EXPECT(ASK(&d, PATH_LEASE "LeaseRevoke", lease_revoke_request, .id = 5) ==
-           ERR_LEASE_NOT_FOUND);
+    EXPECT(ASK(&d, PATH_LEASE "LeaseRevoke", lease_revoke_request, .id = 5) == ERR_LEASE_NOT_FOUND);
     EXPECT(drive_close(&d));
 }
 
@@ -632,16 +639,14 @@ TEST(etcd_random_calls)
     }
     for (int i = 0; i < 3000; i++) {
         struct pb_request_op op = random_op(&p, &d.arena, 0);
-        enum err e = op.which_request == 1   ? ASK(&d, PATH_KV "Range", range_request,
-                                                   .key = op.request_range->key,
-                                                   .range_end = op.request_range->range_end,
-                                                   .limit = op.request_range->limit)
-                     : op.which_request == 2 ? ASK(&d, PATH_KV "Put", put_request,
-                                                   .key = op.request_put->key,
-                                                   .value = op.request_put->value,
-                                                   .prev_kv = op.request_put->prev_kv)
-                                             : ASK(&d, PATH_KV "Txn", txn_request, .success = &op,
-                                                   .n_success = 1);
+        enum err e =
+            op.which_request == 1
+                ? ASK(&d, PATH_KV "Range", range_request, .key = op.request_range->key,
+                      .range_end = op.request_range->range_end, .limit = op.request_range->limit)
+            : op.which_request == 2
+                ? ASK(&d, PATH_KV "Put", put_request, .key = op.request_put->key,
+                      .value = op.request_put->value, .prev_kv = op.request_put->prev_kv)
+                : ASK(&d, PATH_KV "Txn", txn_request, .success = &op, .n_success = 1);
         done += e == ERR_OK;
         EXPECT(e == ERR_OK || e == ERR_KEY_EMPTY || e == ERR_KEY_DUPLICATE);
         arena_reset(&d.arena);

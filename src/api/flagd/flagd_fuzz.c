@@ -47,7 +47,7 @@ static void open_all(struct bench *t)
 static const struct grpc_method *method_of(unsigned n)
 {
     int first = 0;
-    while (grpc_method_by_index(first)->door != GRPC_FLAGD)
+    while (grpc_method_by_index(first)->api != GRPC_FLAGD)
         first++;
     return grpc_method_by_index(first + (int)n % (grpc_method_count() - first));
 }

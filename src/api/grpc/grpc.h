@@ -28,7 +28,7 @@ struct grpc_method {
     const char *path;    /* such as "/etcdserverpb.KV/Range" */
     const char *service; /* such as "etcdserverpb.KV"; used in metrics */
     const char *name;    /* such as "Range" */
-    enum grpc_api door;
+    enum grpc_api api;
     enum grpc_kind kind;
     int number; /* index from 0 to grpc_method_count() - 1, for arrays of counters */
 };

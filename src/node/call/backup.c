@@ -164,10 +164,10 @@ static void close_backups(struct node *n)
         mem_free(&n->alloc, n->state.serve->backups, sizeof(struct backups));
 }
 
-const struct part backups_part = { .name = "backups",
-                                   .begin = start_backups,
-                                   .end = end_backups,
-                                   .close = close_backups,
-                                   .sweep = backups_tick,
-                                   .measure = measure,
-                                   .health = health };
+const struct subsystem backups_subsystem = { .name = "backups",
+                                             .begin = start_backups,
+                                             .end = end_backups,
+                                             .close = close_backups,
+                                             .tick = backups_tick,
+                                             .measure = measure,
+                                             .health = health };

@@ -8,7 +8,7 @@
 #include <stdio.h>
 #include "base/check.h"
 
-static const struct ticket_ops ticket_ops;
+static const struct waiter_ops waiter_ops;
 
 static const struct caller_ops caller_ops = { .known = call_on_authenticated,
                                               .answer = call_answer,
@@ -26,9 +26,9 @@ struct call *call_new(struct conn *c)
     call->conn = c;
     call->from = &c->from;
     call->caller.ops = &caller_ops;
-    call->ticket.ops = &ticket_ops;
-    call->door.ops = &call_http_ops;
-    call->work = &call->door;
+    call->waiter.ops = &waiter_ops;
+    call->handler.ops = &call_http_ops;
+    call->work = &call->handler;
     arena_open(&call->arena, &n->mem.pool.alloc);
     buf_open(&call->body, &n->mem.pool.alloc);
     call->place = (uint32_t)n->state.serve->calls.n;
@@ -40,11 +40,11 @@ struct call *call_new(struct conn *c)
 static void call_free(struct call *call)
 {
     struct node *n = call->node;
-    CHECK(call->work == &call->door && call->ticket.waiting == 0 && !call->conn);
+    CHECK(call->work == &call->handler && call->waiter.waiting == 0 && !call->conn);
     if (call_gateway(call))
         call_gateway_free(call);
-    if (call->parcel)
-        net_preparsed_release(call->parcel);
+    if (call->preparsed)
+        net_preparsed_release(call->preparsed);
     arena_close(&call->arena);
     buf_close(&call->body);
     struct call *last = n->state.serve->calls.items[--n->state.serve->calls.n];
@@ -110,7 +110,7 @@ void call_on_disconnect(struct call *call)
     call->conn = NULL;
     call->from = NULL;
     call->stream = NULL;
-    if (call->ticket.waiting == 0)
+    if (call->waiter.waiting == 0)
         free_later(call);
 }
 
@@ -235,8 +235,9 @@ size_t call_build_headers(struct call *call, const struct http_header *own, size
 static void encode_problem(struct call *call, enum err e, const char *detail,
                            struct http_answer *out)
 {
-    const struct work_ops *door = call->door.ops;
-    (door && door->problem ? door->problem : http_build_error)(e, detail, &call->node->turn, out);
+    const struct work_ops *handler = call->handler.ops;
+    (handler && handler->problem ? handler->problem : http_build_error)(e, detail,
+                                                                        &call->node->turn, out);
 }
 
 /* Reserves memory if encoding made the response larger than the reply that was charged. Returns
@@ -413,14 +414,14 @@ void call_answer(struct call *call, const struct reply *reply)
 {
     enum err e = admit_response(call, reply);
     if (e == ERR_OK)
-        call->door.ops->replied(call, reply);
+        call->handler.ops->replied(call, reply);
     else
         call_end(call, e);
 }
 
 static void deliver_reply(struct call *call, const struct reply *reply)
 {
-    if (call->work == &call->door)
+    if (call->work == &call->handler)
         call_answer(call, reply);
     else
         call->work->ops->replied(call, reply);
@@ -429,20 +430,20 @@ static void deliver_reply(struct call *call, const struct reply *reply)
 /* True if the call can still receive a result. Frees it if disconnected with nothing pending. */
 static bool is_still_open(struct call *call)
 {
-    if (!call->conn && call->ticket.waiting == 0)
+    if (!call->conn && call->waiter.waiting == 0)
         free_later(call);
     return call->conn && !call->ended;
 }
 
 void call_hold(struct call *call)
 {
-    call->ticket.waiting++;
+    call->waiter.waiting++;
 }
 
 bool call_release_hold(struct call *call)
 {
-    CHECK(call->ticket.waiting > 0);
-    call->ticket.waiting--;
+    CHECK(call->waiter.waiting > 0);
+    call->waiter.waiting--;
     return is_still_open(call);
 }
 
@@ -503,7 +504,7 @@ void call_finish_compactions(struct node *n)
 
 bool call_lacks_leader(const struct call *call)
 {
-    return waiter_lacks_required_leader(call->node, &call->ticket);
+    return waiter_lacks_required_leader(call->node, &call->waiter);
 }
 
 void call_read_now(struct call *call, const struct request *r, struct span message)
@@ -515,7 +516,7 @@ void call_read_now(struct call *call, const struct request *r, struct span messa
         return;
     }
     if (r->type == REQUEST_LEADER || r->type == REQUEST_OBSERVE) {
-        n->parts.hooks->lock_read(call, r);
+        n->subsystems.hooks->lock_read(call, r);
         arena_reset(&n->apply);
         return;
     }
@@ -551,12 +552,12 @@ void call_read_now(struct call *call, const struct request *r, struct span messa
 
 /* ---- callbacks from the replica ---- */
 
-static struct call *call_of(struct ticket *t)
+static struct call *call_of(struct waiter *t)
 {
-    return (struct call *)((char *)t - offsetof(struct call, ticket));
+    return (struct call *)((char *)t - offsetof(struct call, waiter));
 }
 
-static void on_replied(struct ticket *t, const struct reply *reply)
+static void on_replied(struct waiter *t, const struct reply *reply)
 {
     struct call *call = call_of(t);
     struct reply filled;
@@ -571,13 +572,13 @@ static void on_replied(struct ticket *t, const struct reply *reply)
     call->current |= reply->err == ERR_OK;
     if (call->reach)
         auth_reconcile_on_reply(call, reply);
-    else if (reply->err && call->node->parts.hooks->regions->moved(call, reply->err))
+    else if (reply->err && call->node->subsystems.hooks->regions->moved(call, reply->err))
         return;
     else if (login_on_proposal_reply(call, reply, &filled))
         deliver_reply(call, &filled);
 }
 
-static void on_read_index(struct ticket *t, enum err e)
+static void on_read_index(struct waiter *t, enum err e)
 {
     struct call *call = call_of(t);
     if (!is_still_open(call))
@@ -595,7 +596,7 @@ static void on_read_index(struct ticket *t, enum err e)
         call->work->ops->read(call, refusal);
 }
 
-static void on_lease_renewed(struct ticket *t, int64_t lease, enum err e, int64_t ttl_s)
+static void on_lease_renewed(struct waiter *t, int64_t lease, enum err e, int64_t ttl_s)
 {
     struct call *call = call_of(t);
     struct reply reply = { .type = REQUEST_LEASE_RENEW,
@@ -617,7 +618,7 @@ static void on_lease_renewed(struct ticket *t, int64_t lease, enum err e, int64_
         call_end(call, ERR_OK);
 }
 
-static void on_lease_ttl(struct ticket *t, enum err e, int64_t ttl_ms)
+static void on_lease_ttl(struct waiter *t, enum err e, int64_t ttl_ms)
 {
     struct call *call = call_of(t);
     struct request r;
@@ -635,25 +636,25 @@ static void on_lease_ttl(struct ticket *t, enum err e, int64_t ttl_ms)
         call_fail(call, e);
 }
 
-static struct note *note(struct ticket *t, const struct request *r)
+static struct note *note(struct waiter *t, const struct request *r)
 {
     call_of(t)->proposed = true;
     return audit_begin_write_record(call_of(t), r);
 }
 
-static bool unconfirmed(struct ticket *t)
+static bool unconfirmed(struct waiter *t)
 {
     return login_needs_credential_recheck(call_of(t));
 }
 
 /* A call that has ended has no credential left to check, so its write is dropped. */
-static enum err confirm(struct ticket *t)
+static enum err confirm(struct waiter *t)
 {
     struct call *call = call_of(t);
     return call->conn && !call->ended ? login_recheck_credential(call) : ERR_DEADLINE;
 }
 
-static const struct ticket_ops ticket_ops = { .replied = on_replied,
+static const struct waiter_ops waiter_ops = { .replied = on_replied,
                                               .read = on_read_index,
                                               .renewed = on_lease_renewed,
                                               .looked = on_lease_ttl,
@@ -687,7 +688,7 @@ static void dispatch_decoded(struct call *call, struct request *r, struct span m
     if (message.len > (size_t)n->params.request_bytes_max && r->type != REQUEST_NONE &&
         request_writes(r))
         call_end(call, ERR_REQUEST_TOO_LARGE);
-    else if (!n->parts.hooks->regions->message(call, r, message))
+    else if (!n->subsystems.hooks->regions->message(call, r, message))
         call_dispatch(call, r, message);
 }
 
@@ -698,7 +699,7 @@ void call_handle_grpc_message(struct call *call, struct span message, struct req
     bool one = kind != GRPC_WATCH && kind != GRPC_KEEP_ALIVE && kind != GRPC_REFLECTION;
     n->metrics.methods[call->method->number].received++;
     if (kind == GRPC_DISCOVERY) {
-        n->parts.hooks->xds(call, message);
+        n->subsystems.hooks->xds(call, message);
         return;
     }
     if (one && call->asked) {
@@ -747,17 +748,17 @@ enum err call_begin_grpc_method(struct call *call, const struct http_request *he
     enum err e = grpc_head(head, &g);
     call_record_start_metrics(call, head);
     login_authenticate_from_headers(call, head);
-    call->ticket.needs_leader = e == ERR_OK && g.has_leader;
+    call->waiter.needs_leader = e == ERR_OK && g.has_leader;
     call->bounded = e == ERR_OK && g.bounded;
     call->staleness_ms = g.staleness_ms;
     if (e == ERR_OK)
         e = call_parse_consistency(call, head);
-    if (call->method->door == GRPC_FLAGD) {
+    if (call->method->api == GRPC_FLAGD) {
         call->protocol = ARENA_NEW(&call->arena, struct flagd_call);
         call->api = CALL_API_FLAGD;
         flagd_head(head, &call->arena, call_flagd(call));
     }
-    if (call->method->door == GRPC_CONFMAN)
+    if (call->method->api == GRPC_CONFMAN)
         call_native_on_head(call, head);
     if (call_lacks_leader(call))
         e = ERR_NO_LEADER;
@@ -773,6 +774,6 @@ enum err call_begin_grpc_method(struct call *call, const struct http_request *he
     if (call->method->kind == GRPC_KEEP_ALIVE || call->method->kind == GRPC_HEALTH_WATCH)
         call_mark_long_lived(call);
     if (call->method->kind == GRPC_WATCH)
-        call->watch = n->parts.hooks->watch_open(call);
+        call->watch = n->subsystems.hooks->watch_open(call);
     return ERR_OK;
 }

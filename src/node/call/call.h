@@ -23,15 +23,15 @@ struct gate;
 struct http_answer;
 struct mcp_call;
 struct node;
-struct part;
+struct subsystem;
 struct reach;
 struct rest_call;
 struct txn;
 struct vault_work;
 struct watch_batch;
 
-extern const struct part connections_part, calls_part;
-extern const struct part backups_part; /* must be listed after connections_part */
+extern const struct subsystem connections_subsystem, calls_subsystem;
+extern const struct subsystem backups_subsystem; /* must be listed after connections_subsystem */
 
 enum {
     SLACK_BYTES = 512 << 10, /* as in etcd, a gRPC message may exceed the request limit by this */
@@ -42,8 +42,8 @@ enum call_api { CALL_API_OTHER, CALL_API_FLAGD, CALL_API_GATEWAY, CALL_API_MCP, 
 
 struct call {
     struct node *node;
-    struct work door, *work; /* bottom (protocol handler) and top of the work stack */
-    struct ticket ticket;
+    struct work handler, *work; /* bottom (protocol handler) and top of the work stack */
+    struct waiter waiter;
     struct call *next_free;           /* links the calls to free after this loop iteration */
     struct conn *conn;                /* NULL after a disconnect; a proposal may be pending */
     struct origin *from;              /* the peer of conn; NULL if conn is NULL */
@@ -54,7 +54,7 @@ struct call {
     struct rest_call *rest;
     /* The request as parsed by a network thread, which owns the memory of `http` and `rest`; NULL
      * if the main thread parsed it. */
-    struct net_preparsed *parcel;
+    struct net_preparsed *preparsed;
     void *protocol;             /* the protocol's own state, in the call's arena; may be NULL */
     enum call_api api;          /* the type of `protocol` */
     struct secret_work *secret; /* in the arena; NULL until a secret operation begins */

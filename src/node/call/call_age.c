@@ -18,7 +18,7 @@ struct span call_format_state_age(struct node *n)
 size_t call_build_state_headers(struct call *call, struct http_header *out)
 {
     if (call->regional)
-        return call->node->parts.hooks->regions->headers(call, out);
+        return call->node->subsystems.hooks->regions->headers(call, out);
     if (call->tells_age)
         *out = (struct http_header){ SPAN("x-confman-age-ms"), call_format_state_age(call->node) };
     return call->tells_age;
@@ -30,7 +30,7 @@ enum err call_parse_consistency(struct call *call, const struct http_request *he
     enum err e = http_header_find(head, "consistency", &word)
                      ? consistency_parse_level(word, call->bounded, &call->consistency)
                      : ERR_OK;
-    return e == ERR_OK ? call->node->parts.hooks->regions->head(call, head) : e;
+    return e == ERR_OK ? call->node->subsystems.hooks->regions->head(call, head) : e;
 }
 
 bool call_is_other_region(const struct call *call, struct span region)
@@ -62,7 +62,7 @@ enum err call_apply_consistency(struct call *call, struct request *r)
         r->serializable = call->consistency == CONSISTENCY_SERIALIZABLE;
     if (call->bounded && reads) {
         r->serializable = call_state_is_fresh(call);
-        call->ticket.needs_leader = true;
+        call->waiter.needs_leader = true;
     }
     call->tells_age = reads && (r->serializable || call->bounded);
     return call->bounded && reads && !r->serializable && !replica_leader_id(call->node)

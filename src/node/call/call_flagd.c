@@ -23,7 +23,7 @@ static void open_stream(struct call *call)
         call_end(call, e);
         return;
     }
-    const struct hooks *hooks = call->node->parts.hooks;
+    const struct hooks *hooks = call->node->subsystems.hooks;
     call->watch = hooks->watch_open(call);
     hooks->watch_request(call->watch, &f->request, ERR_OK);
     for (size_t i = 0; i < f->n_also; i++)

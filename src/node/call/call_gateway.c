@@ -168,7 +168,7 @@ static void on_body_done(struct call *call)
 {
     if (call->method->kind == GRPC_KEEP_ALIVE)
         call_end(call, ERR_OK);
-    else if (call->watch && !call->node->parts.hooks->watch_asked(call->watch))
+    else if (call->watch && !call->node->subsystems.hooks->watch_asked(call->watch))
         call_finish(call, 3, "no create_request in the body: nothing is watched");
 }
 
@@ -179,13 +179,13 @@ void call_gateway_resume(struct call *call)
         return;
     g->feeding = true;
     do {
-        if (!call->ended && !call->ticket.waiting)
+        if (!call->ended && !call->waiter.waiting)
             dispatch_next(call);
-    } while (!call->ended && !call->ticket.waiting && g->rest.len);
+    } while (!call->ended && !call->waiter.waiting && g->rest.len);
     g->feeding = false;
     if (g->due)
         call_answer_http(call, &g->answer);
-    else if (!call->ended && !g->rest.len && !call->ticket.waiting)
+    else if (!call->ended && !g->rest.len && !call->waiter.waiting)
         on_body_done(call);
 }
 
@@ -240,7 +240,7 @@ void call_start_json_gateway(struct call *call, const struct http_request *r)
     if (websocket && !call_begin_websocket(call, r, &call->node->state.serve->gate_ws_limits,
                                            "Bearer", on_websocket_message))
         return;
-    call->door.ops = &call_gateway_ops;
+    call->handler.ops = &call_gateway_ops;
     call->protocol = ARENA_NEW(&call->arena, struct gate);
     call->api = CALL_API_GATEWAY;
     buf_open(&call_gateway(call)->message, &call->node->alloc);

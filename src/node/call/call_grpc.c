@@ -67,7 +67,7 @@ void call_on_h2_stream_error(struct net_stream *s, enum err e)
 static void end_of_messages(struct call *call)
 {
     if (call->method->kind == GRPC_KEEP_ALIVE) {
-        if (!call->ticket.waiting)
+        if (!call->waiter.waiting)
             call_end(call, ERR_OK); /* As in etcd, watches continue after the client half-closes. */
     } else if (call->method->kind == GRPC_REFLECTION || call->method->kind == GRPC_DISCOVERY) {
         call_end(call, ERR_OK);
@@ -123,7 +123,7 @@ static void open_grpc(struct call *call, const struct http_request *head,
                       const struct grpc_method *method)
 {
     bool served = call->conn->serves & SERVES_GRPC;
-    call->door.ops = &call_grpc_ops;
+    call->handler.ops = &call_grpc_ops;
     call->method = served ? method : NULL;
     if (!call->method) {
         char text[256];
@@ -145,12 +145,12 @@ static void open_grpc(struct call *call, const struct http_request *head,
     }
 }
 
-void call_on_preparsed_request(struct net_stream *s, struct net_preparsed *parcel)
+void call_on_preparsed_request(struct net_stream *s, struct net_preparsed *preparsed)
 {
     struct call *call = call_of(s);
-    call->parcel = parcel;
+    call->preparsed = preparsed;
     call->input_over = true;
-    call->http = parcel->http;
+    call->http = preparsed->http;
     call_route_http_request(call, &call->http);
 }
 

@@ -174,7 +174,7 @@ static void open_api(struct call *call, const struct http_request *r)
         call_reject_oversized(call);
         return;
     }
-    const struct http_api *api = n->parts.hooks->apis;
+    const struct http_api *api = n->subsystems.hooks->apis;
     while (api->has_path && !api->has_path(r->path))
         api++;
     if (api->has_path)
@@ -194,7 +194,7 @@ void call_accept_rest(struct call *call, const struct http_request *r)
 void call_route_http_request(struct call *call, const struct http_request *r)
 {
     unsigned serves = call->conn->serves;
-    const struct part *own = call->conn->own;
+    const struct subsystem *own = call->conn->own;
     call->head_only = span_is(r->method, "HEAD");
     if (!http_is_host(r->authority) && !call->from->local) {
         call_refuse_http(call, ERR_BAD_REQUEST, "the authority is no host");
@@ -236,7 +236,7 @@ static void refuse_rest(struct call *call, enum err e, const char *detail)
 static const struct rest_handler *handler_of(const struct call *call)
 {
     CHECK(call->rest->route >= 0);
-    return call->node->parts.hooks->rest[call->rest->route];
+    return call->node->subsystems.hooks->rest[call->rest->route];
 }
 
 bool call_authorize_rest(struct call *call)
@@ -245,7 +245,7 @@ bool call_authorize_rest(struct call *call)
     struct request *r = &call->rest->request;
     enum err e = cluster_can_serve_reads(n) ? call_authorize_store(call, r) : ERR_UNHEALTHY;
     if (e == ERR_OK && rest_streams_events(call->rest))
-        e = n->parts.hooks->stream_admit(call);
+        e = n->subsystems.hooks->stream_admit(call);
     if (e != ERR_OK)
         refuse_rest(call, e, NULL);
     return e == ERR_OK;
@@ -312,10 +312,10 @@ const struct work_ops call_http_ops = { .known = call_dispatch_rest,
 
 static enum err parse_rest(struct call *call, const char **detail)
 {
-    if (call->parcel && !call->rest) {
-        call->rest = call->parcel->rest;
-        *detail = call->parcel->detail;
-        return call->parcel->err;
+    if (call->preparsed && !call->rest) {
+        call->rest = call->preparsed->rest;
+        *detail = call->preparsed->detail;
+        return call->preparsed->err;
     }
     call->rest = arena_alloc(&call->arena, sizeof(*call->rest));
     return rest_call(&call->http, &call->arena, call->rest, detail);
@@ -335,7 +335,7 @@ void call_dispatch_rest(struct call *call)
     e = parse_rest(call, &detail);
     call->bounded = call->rest->bounded;
     call->staleness_ms = call->rest->staleness_ms;
-    call->door.ops = &call_http_ops;
+    call->handler.ops = &call_http_ops;
     if (call->rest->secret)
         conn_mark_sensitive(call->conn);
     call->rest->flags = config_get_flag_cache(call->node);
@@ -346,7 +346,7 @@ void call_dispatch_rest(struct call *call)
     call_prepare_rest(call);
     if (e != ERR_OK)
         refuse_rest(call, e, detail);
-    else if (!call->node->parts.hooks->regions->rest(call, rest_parsed))
+    else if (!call->node->subsystems.hooks->regions->rest(call, rest_parsed))
         rest_parsed(call);
 }
 

@@ -98,7 +98,7 @@ struct listener {
      * authentication is enabled. */
     bool asks;
     unsigned serves;
-    const struct part *own; /* the subsystem that owns this listener, or NULL */
+    const struct subsystem *own; /* the subsystem that owns this listener, or NULL */
 };
 
 /* This function and listen_open log the reason and return false on failure. */
@@ -115,9 +115,9 @@ struct conn {
     struct node *node;
     struct conn *next, *prev;
     struct origin from;
-    unsigned serves;        /* SERVES_ bits of the listener */
-    const struct part *own; /* the subsystem that owns the listener, or NULL */
-    int64_t mesh_until_ms;  /* Unix time at which the mesh certificate is verified again */
+    unsigned serves;             /* SERVES_ bits of the listener */
+    const struct subsystem *own; /* the subsystem that owns the listener, or NULL */
+    int64_t mesh_until_ms;       /* Unix time at which the mesh certificate is verified again */
     /* NULL unless the call was forwarded by another region, in which case there is no socket. */
     struct relay *relay;
     struct buf relayed; /* the response message of a relayed gRPC call */

@@ -11,7 +11,7 @@ bool call_needs_state(const struct grpc_method *method)
 bool call_refuse_if_loading(struct call *call, const struct http_request *r)
 {
     struct node *n = call->node;
-    const struct part *own = call->conn->own;
+    const struct subsystem *own = call->conn->own;
     struct http_answer a;
     if (!transfer_is_loading_snapshot(n))
         return false;

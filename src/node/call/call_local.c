@@ -69,7 +69,7 @@ void call_notify_health_watchers(struct node *n)
 void call_end_leaderless(struct node *n)
 {
     for (size_t i = n->state.serve->standing.n; i > 0; i--)
-        if (n->state.serve->standing.items[i - 1]->ticket.needs_leader)
+        if (n->state.serve->standing.items[i - 1]->waiter.needs_leader)
             call_end(n->state.serve->standing.items[i - 1], ERR_NO_LEADER);
 }
 

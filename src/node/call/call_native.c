@@ -39,7 +39,7 @@ void call_native_on_message(struct call *call, struct span message)
 
 bool call_is_native_grpc(const struct call *call)
 {
-    return call->method && call->method->door == GRPC_CONFMAN;
+    return call->method && call->method->api == GRPC_CONFMAN;
 }
 
 /* Uses the per-iteration arena, because the call's arena would keep growing during a long watch. */

@@ -45,13 +45,13 @@ static enum err read_secret(void *context, struct span name_space, struct span p
                               .reason = SPAN("a reference in a config") };
     if (withholds_secret(call))
         return ERR_NO_LEADER;
-    return call->node->parts.hooks->secret_lend(call, &ask, data);
+    return call->node->subsystems.hooks->secret_lend(call, &ask, data);
 }
 
 static bool has_provider(void *context, struct span name)
 {
     const struct call *call = context;
-    return call->node->parts.hooks->provides(call->node, name);
+    return call->node->subsystems.hooks->provides(call->node, name);
 }
 
 static enum err read_from_provider(void *context, struct span name, struct span path,
@@ -62,19 +62,19 @@ static enum err read_from_provider(void *context, struct span name, struct span 
         *why = "needs a read index";
         return ERR_NO_LEADER;
     }
-    return call->node->parts.hooks->provided(call, name, path, data, why);
+    return call->node->subsystems.hooks->provided(call, name, path, data, why);
 }
 
 static int64_t count_watchers(void *context, struct span key)
 {
     const struct call *call = context;
-    return call->node->parts.hooks->watchers(call->node, key);
+    return call->node->subsystems.hooks->watchers(call->node, key);
 }
 
 static bool is_registered(void *context, const struct mesh_name *name, struct span tag)
 {
     const struct call *call = context;
-    return call->node->parts.hooks->registered(call->node, name, tag);
+    return call->node->subsystems.hooks->registered(call->node, name, tag);
 }
 
 void call_prepare_rest(struct call *call)

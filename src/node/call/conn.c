@@ -122,11 +122,11 @@ static void on_secured(struct net_conn *net, bool mesh, struct span peer)
 }
 
 static void on_request(struct net_conn *net, const struct http_request *r,
-                       struct net_preparsed *parcel)
+                       struct net_preparsed *preparsed)
 {
     struct conn *c = conn_of(net);
     c->call = call_new(c);
-    c->call->parcel = parcel;
+    c->call->preparsed = preparsed;
     call_route_http_request(c->call, r);
 }
 

@@ -22,7 +22,7 @@ void listen_set_mesh_ca_roots(struct node *n, struct span roots)
 static bool verify_mesh_certificate(struct conn *c)
 {
     buf_reset(&c->from.author);
-    c->mesh_until_ms = c->node->parts.hooks->mesh_authenticate_certificate(
+    c->mesh_until_ms = c->node->subsystems.hooks->mesh_authenticate_certificate(
         c->node, buf_all(&c->from.certificate), &c->from.author);
     return c->mesh_until_ms > 0;
 }

@@ -276,7 +276,7 @@ static size_t count(const struct node *n)
     return n->state.serve->downloads.n;
 }
 
-const struct checkpoint_readers downloads = { .turn = advance_downloads,
+const struct checkpoint_readers downloads = { .iteration = advance_downloads,
                                               .want = wants_checkpoint,
                                               .made = checkpoint_made,
                                               .busy = busy,

@@ -25,4 +25,4 @@ struct storage_source;
 typedef void download_source_callback(struct node *n, struct storage_source *source);
 void download_open_checkpoint(struct node *n, download_source_callback *on_opened);
 void download_close(struct node *n);
-extern const struct checkpoint_readers downloads; /* registered by calls_part */
+extern const struct checkpoint_readers downloads; /* registered by calls_subsystem */

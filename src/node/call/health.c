@@ -192,7 +192,7 @@ bool health_page_respond(struct call *call, const struct http_request *r)
     else if (reads && !replica_leader_id(n))
         read(call, ERR_NO_LEADER);
     else if (reads && !replica_can_skip_read_index(n))
-        forward_await_read_index(n, &call->ticket, 0);
+        forward_await_read_index(n, &call->waiter, 0);
     else
         read(call, ERR_OK);
     return true;

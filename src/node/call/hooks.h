@@ -1,7 +1,7 @@
 /* hooks: the functions of higher modules that node/call and other low modules call.
  *
- * node/server fills in the only such table, n->parts.hooks, so that no module depends on a higher
- * one. The header of the module that implements a function describes it. */
+ * node/server fills in the only such table, n->subsystems.hooks, so that no module depends on a
+ * higher one. The header of the module that implements a function describes it. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>

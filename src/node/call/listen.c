@@ -169,7 +169,8 @@ static const char *name_of(const struct listener *l)
                                                         : "grpc+http";
 }
 
-static bool open_listener(struct node *n, const char *text, unsigned serves, const struct part *own)
+static bool open_listener(struct node *n, const char *text, unsigned serves,
+                          const struct subsystem *own)
 {
     struct listener l = { .node = n,
                           .tls = certificate_url_uses_tls(text, n->state.serve->tls != NULL),
@@ -199,7 +200,7 @@ static bool open_listener(struct node *n, const char *text, unsigned serves, con
 }
 
 static bool open_list(struct node *n, const char *addresses, unsigned serves,
-                      const struct part *own)
+                      const struct subsystem *own)
 {
     char list[PARAM_TEXT_MAX], *rest = list;
     snprintf(list, sizeof(list), "%s", addresses);
@@ -220,8 +221,8 @@ bool listen_open(struct node *n)
         !open_list(n, p->listen_http, SERVES_HTTP | SERVES_STATUS, NULL) ||
         !open_list(n, p->listen_metrics, SERVES_STATUS, NULL))
         return false;
-    for (size_t i = 0; i < n->parts.n; i++) {
-        const struct part *own = n->parts.table[i];
+    for (size_t i = 0; i < n->subsystems.n; i++) {
+        const struct subsystem *own = n->subsystems.table[i];
         if (own->request && !open_list(n, (const char *)p + own->listens, 0, own))
             return false;
     }

@@ -138,7 +138,7 @@ static bool pass_barrier(struct call_request *request, enum call_consistency con
     request->barrier = consistency;
     if (consistency == CALL_AVAILABLE)
         set_timer(request, patience_ms);
-    forward_await_read_index(n, &call->ticket, 0);
+    forward_await_read_index(n, &call->waiter, 0);
     return false;
 }
 
@@ -256,7 +256,7 @@ static bool refuse_over_quota(struct call *call, const struct request *r)
                              .alarm = { .which = which } };
     n->metrics.quota_refused++;
     if (!alarm_is(&n->machine.alarms, which) &&
-        replica_propose(n, &raise, &call->ticket, 0) == ERR_OK)
+        replica_propose(n, &raise, &call->waiter, 0) == ERR_OK)
         work_push(call, ARENA_NEW(&call->arena, struct work), &raising);
     else
         call_end(call, ERR_NOSPACE);
@@ -272,14 +272,14 @@ static enum err propose(struct call *call, const struct request *r)
     if (n->machine.regions) {
         shared = *r;
         r = &shared;
-        if (n->parts.hooks->regions->propose(call, &shared))
+        if (n->subsystems.hooks->regions->propose(call, &shared))
             return ERR_OK;
     }
     if (refuse_over_quota(call, r))
         return ERR_OK;
     if (r->type == REQUEST_COMPACT && r->compact.physical)
         call_await_physical_compaction(call);
-    return call_lacks_leader(call) ? ERR_NO_LEADER : replica_propose(n, r, &call->ticket, 0);
+    return call_lacks_leader(call) ? ERR_NO_LEADER : replica_propose(n, r, &call->waiter, 0);
 }
 
 void call_propose(struct call *call, const struct request *r)
@@ -293,11 +293,11 @@ static void renew(struct call *call, int64_t lease)
 {
     struct node *n = call->node;
     if (replica_cluster(n)->alone && replica_is_established_leader(n))
-        leasing_renew_lease(n, &call->ticket, lease);
+        leasing_renew_lease(n, &call->waiter, lease);
     else if (call_lacks_leader(call))
         call_end(call, ERR_NO_LEADER);
     else
-        forward_await_read_index(n, &call->ticket, lease);
+        forward_await_read_index(n, &call->waiter, lease);
 }
 
 static enum err check_write(struct node *n, const struct request *r)
@@ -491,7 +491,7 @@ static const struct work_ops waiting_ops = { .replied = on_reply,
 void call_accept(struct call *call, const struct http_request *http,
                  const struct work_ops *protocol)
 {
-    call->door.ops = protocol;
+    call->handler.ops = protocol;
     if (http->body.len > (size_t)call->node->params.request_bytes_max + SLACK_BYTES) {
         call_reject_oversized(call);
         return;
@@ -504,7 +504,7 @@ void call_accept(struct call *call, const struct http_request *http,
 
 void call_on_authenticated(struct call *call)
 {
-    const struct work_ops *protocol = call->door.ops;
+    const struct work_ops *protocol = call->handler.ops;
     if (!protocol->decode) {
         protocol->known(call);
         return;
@@ -635,7 +635,7 @@ static void store_barrier(struct call *call, struct span message)
         buf_reset(&call->body);
         buf_span(&call->body, message);
     }
-    forward_await_read_index(call->node, &call->ticket, 0);
+    forward_await_read_index(call->node, &call->waiter, 0);
 }
 
 static void store_read(struct call *call, const struct request *r, struct span message)
@@ -695,7 +695,7 @@ void call_on_read_index(struct call *call, enum err e)
     else if (r.type != REQUEST_LEASE_LOOK || replica_is_leader(n))
         call_read_now(call, &r, buf_all(&call->body));
     else if (forward_can_reach_leader(n))
-        forward_get_lease_ttl(n, &call->ticket, r.lease.id);
+        forward_get_lease_ttl(n, &call->waiter, r.lease.id);
     else
         call_fail(call, ERR_NO_LEADER);
 }
@@ -715,7 +715,7 @@ void call_dispatch(struct call *call, struct request *r, struct span message)
     e = login_set_request_author(call, r);
     r->plain = !call->rest;
     if (is_watch(r)) {
-        n->parts.hooks->watch_request(call->watch, r, e);
+        n->subsystems.hooks->watch_request(call->watch, r, e);
         return;
     }
     if (e == ERR_OK)
@@ -732,7 +732,7 @@ void call_dispatch(struct call *call, struct request *r, struct span message)
     } else if (login_request_has_password(r)) {
         login_start_password_request(call, r);
     } else if (is_lock(r)) {
-        n->parts.hooks->lock(call, r);
+        n->subsystems.hooks->lock(call, r);
     } else if (request_writes(r)) {
         if (call_validate_write(call))
             call_propose(call, r);

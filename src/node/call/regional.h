@@ -31,7 +31,7 @@ struct regional_hooks {
     /* Called when applying a write failed, possibly because its home region changed. */
     bool (*moved)(struct call *call, enum err e);
     /* Forwards a write made during a login to the home region. The reply arrives later through
-     * call->ticket. */
+     * call->waiter. */
     bool (*delegate)(struct call *call, const struct request *r);
     /* Called before a batch that deletes `count` configs or flags. */
     bool (*deletes)(struct call *call, size_t count);

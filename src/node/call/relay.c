@@ -23,7 +23,7 @@ static void run_method(struct call *call)
         return;
     }
     call->method = m;
-    call->door.ops = &call_grpc_ops;
+    call->handler.ops = &call_grpc_ops;
     call->http.method = SPAN("POST");
     enum err e = call_begin_grpc_method(call, &call->http);
     if (e == ERR_OK)

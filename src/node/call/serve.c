@@ -63,16 +63,16 @@ static void calls_measure(struct node *n, struct gauges *g)
     g->answer_bytes_max = (double)n->state.serve->answer_bytes_max;
 }
 
-const struct part calls_part = { .name = "calls",
-                                 .dropped = calls_dropped,
-                                 .runs_while_loading = true,
-                                 .judge = call_reauthorize_waiting,
-                                 .step = calls_step,
-                                 .turn = calls_run,
-                                 .sweep = calls_tick,
-                                 .stop = call_stop_all,
-                                 .measure = calls_measure,
-                                 .readers = &downloads };
+const struct subsystem calls_subsystem = { .name = "calls",
+                                           .dropped = calls_dropped,
+                                           .runs_while_loading = true,
+                                           .reauthorize = call_reauthorize_waiting,
+                                           .step = calls_step,
+                                           .iteration = calls_run,
+                                           .tick = calls_tick,
+                                           .stop = call_stop_all,
+                                           .measure = calls_measure,
+                                           .readers = &downloads };
 
 static int64_t response_memory_limit(const struct params *p)
 {
@@ -196,14 +196,14 @@ static void connections_measure(struct node *n, struct gauges *g)
     g->pool_kept_bytes = (double)n->mem.pool.kept_bytes;
 }
 
-const struct part connections_part = { .name = "connections",
-                                       .open = connections_open,
-                                       .begin = listen_open,
-                                       .end = connections_end,
-                                       .close = connections_close,
-                                       .runs_while_loading = true,
-                                       .turn = connections_run,
-                                       .recall = connections_recall,
-                                       .sweep = connections_tick,
-                                       .stop = conn_stop_all,
-                                       .measure = connections_measure };
+const struct subsystem connections_subsystem = { .name = "connections",
+                                                 .open = connections_open,
+                                                 .begin = listen_open,
+                                                 .end = connections_end,
+                                                 .close = connections_close,
+                                                 .runs_while_loading = true,
+                                                 .iteration = connections_run,
+                                                 .recall = connections_recall,
+                                                 .tick = connections_tick,
+                                                 .stop = conn_stop_all,
+                                                 .measure = connections_measure };

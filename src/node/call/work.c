@@ -13,7 +13,7 @@ void work_pop(struct call *call, struct work *w)
 {
     struct work **at = &call->work;
     while (*at != w) {
-        CHECK(*at != &call->door);
+        CHECK(*at != &call->handler);
         at = &(*at)->below;
     }
     *at = w->below;
@@ -21,10 +21,10 @@ void work_pop(struct call *call, struct work *w)
 
 void work_pop_all(struct call *call)
 {
-    while (call->work != &call->door) {
+    while (call->work != &call->handler) {
         const struct work_ops *ops = call->work->ops;
         struct work *below = call->work->below;
-        if (ops->late && call->ticket.waiting)
+        if (ops->late && call->waiter.waiting)
             return; /* the work stays to receive the pending reply */
         if (ops->gone)
             ops->gone(call);
@@ -34,7 +34,7 @@ void work_pop_all(struct call *call)
 
 bool work_runs_until_disconnect(const struct call *call)
 {
-    for (const struct work *w = call->work; w != &call->door; w = w->below)
+    for (const struct work *w = call->work; w != &call->handler; w = w->below)
         if (w->ops->endless)
             return true;
     return false;

@@ -113,7 +113,7 @@ static void write_subject(struct jsonw *w, const struct request *r)
     }
 }
 
-static struct audit_note *note_open(struct node *n, const char *door, const char *from,
+static struct audit_note *note_open(struct node *n, const char *protocol, const char *from,
                                     struct span user)
 {
     struct jsonw w;
@@ -124,7 +124,7 @@ static struct audit_note *note_open(struct node *n, const char *door, const char
     buf_open(&note->text, &n->alloc);
     buf_open(&note->asked, &n->alloc);
     jsonw_open(&w, &note->text);
-    write_text(&w, "door", door);
+    write_text(&w, "door", protocol);
     write_text(&w, "from", from);
     jsonw_name(&w, "user");
     jsonw_text(&w, user);
@@ -139,34 +139,34 @@ static struct audit_note *note_begin(struct call *call, const struct request *r)
         memcpy(from, call->from->peer, sizeof(call->from->peer));
     else if (call->conn && call->node->state.config->audit)
         tcp_peer(call->from->fd, from);
-    const char *door = call->door.ops->protocol     ? call->door.ops->protocol
-                       : call_mcp(call)             ? "mcp"
-                       : call_gateway(call)         ? "gateway"
-                       : call_flagd(call)           ? "flagd"
-                       : call->rest && call->method ? "grpc"
-                       : call->method               ? "etcd"
-                       : call_vault(call)           ? "vault"
-                                                    : "rest";
+    const char *protocol = call->handler.ops->protocol  ? call->handler.ops->protocol
+                           : call_mcp(call)             ? "mcp"
+                           : call_gateway(call)         ? "gateway"
+                           : call_flagd(call)           ? "flagd"
+                           : call->rest && call->method ? "grpc"
+                           : call->method               ? "etcd"
+                           : call_vault(call)           ? "vault"
+                                                        : "rest";
     /* A write that the node makes on a user's behalf, such as revoking a token, is attributed to
      * that user. */
     bool for_him = r->auth_revision == REQUEST_BY_NODE && call->caller.who;
-    return note_open(call->node, door, from,
+    return note_open(call->node, protocol, from,
                      for_him ? principal_name(call->caller.who) : r->author);
 }
 
 static void on_outcome(struct node *n, struct note *note, enum err e, const struct reply *reply,
                        const struct machine_done *done);
 
-void audit_log_internal_write(struct node *n, const struct request *r, const char *door)
+void audit_log_internal_write(struct node *n, const struct request *r, const char *protocol)
 {
-    audit_log_internal_write_with_fields(n, r, door, NULL, NULL, 0);
+    audit_log_internal_write_with_fields(n, r, protocol, NULL, NULL, 0);
 }
 
-void audit_log_internal_write_with_fields(struct node *n, const struct request *r, const char *door,
-                                          const char *const *names, const struct span *values,
-                                          size_t count)
+void audit_log_internal_write_with_fields(struct node *n, const struct request *r,
+                                          const char *protocol, const char *const *names,
+                                          const struct span *values, size_t count)
 {
-    struct audit_note *note = note_open(n, door, "", r->author);
+    struct audit_note *note = note_open(n, protocol, "", r->author);
     if (!note)
         return;
     struct jsonw w = { &note->text, true };

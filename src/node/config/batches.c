@@ -22,7 +22,7 @@ enum {
 };
 
 struct flight {
-    struct ticket ticket;
+    struct waiter waiter;
     struct node *node;
     int64_t id; /* batch ID; 0 if this slot is free */
 };
@@ -169,9 +169,9 @@ static void stop_batch(struct node *n, int64_t id, const char *why)
         put_state(n, &b, BATCH_STOPPED, why);
 }
 
-static void on_step_reply(struct ticket *t, const struct reply *reply)
+static void on_step_reply(struct waiter *t, const struct reply *reply)
 {
-    struct flight *f = (struct flight *)((char *)t - offsetof(struct flight, ticket));
+    struct flight *f = (struct flight *)((char *)t - offsetof(struct flight, waiter));
     struct node *n = f->node;
     struct batches *b = n->state.config->batches;
     struct running *r = running_of(b, f->id);
@@ -188,7 +188,7 @@ static void on_step_reply(struct ticket *t, const struct reply *reply)
     node_request_iteration(n);
 }
 
-static const struct ticket_ops flight_ops = { .replied = on_step_reply };
+static const struct waiter_ops flight_ops = { .replied = on_step_reply };
 
 /* Proposes the batch's next step. Returns false if the batch can make no progress now. */
 static bool propose_step(struct node *n, struct running *r, struct flight *f)
@@ -216,7 +216,7 @@ static bool propose_step(struct node *n, struct running *r, struct flight *f)
             put_state(n, &b, BATCH_STOPPED, why);
         return false;
     }
-    if (replica_propose(n, &request, &f->ticket, 0) != ERR_OK) {
+    if (replica_propose(n, &request, &f->waiter, 0) != ERR_OK) {
         n->state.config->batches->again_ms = loop_now_ms(n->loop) + RETRY_MS;
         return false;
     }
@@ -235,7 +235,7 @@ static bool open(struct node *n)
 {
     struct batches *b = n->state.config->batches = mem_zero(&n->alloc, sizeof(*b));
     for (int i = 0; i < IN_FLIGHT_MAX; i++)
-        b->flights[i] = (struct flight){ .ticket = { .ops = &flight_ops }, .node = n };
+        b->flights[i] = (struct flight){ .waiter = { .ops = &flight_ops }, .node = n };
     return true;
 }
 
@@ -276,7 +276,7 @@ static bool step(struct node *n)
         refresh_running(n, b);
     for (int i = 0; i < IN_FLIGHT_MAX && b->running.n && !b->rest.place; i++) {
         struct flight *f = &b->flights[i];
-        if (f->id || f->ticket.waiting)
+        if (f->id || f->waiter.waiting)
             continue;
         any = propose_step(n, &b->running.items[b->turn++ % b->running.n], f) || any;
         break; /* one step per loop iteration, since a step is expensive */
@@ -313,11 +313,11 @@ static void on_tick(struct node *n)
     }
 }
 
-const struct part batches_part = { .name = "batches",
-                                   .open = open,
-                                   .end = end,
-                                   .close = close,
-                                   .changed = on_keys_changed,
-                                   .installed = on_state_installed,
-                                   .step = step,
-                                   .sweep = on_tick };
+const struct subsystem batches_subsystem = { .name = "batches",
+                                             .open = open,
+                                             .end = end,
+                                             .close = close,
+                                             .changed = on_keys_changed,
+                                             .installed = on_state_installed,
+                                             .step = step,
+                                             .tick = on_tick };

@@ -97,19 +97,19 @@ static void measure(struct node *n, struct gauges *g)
     g->references = (double)links_count(c->links);
 }
 
-const struct part config_part = { .name = "config",
-                                  .open = open,
-                                  .begin = begin,
-                                  .close = close,
-                                  .changed = on_keys_changed,
-                                  .ours_alone = true,
-                                  .dropped = on_state_dropped,
-                                  .installed = on_state_installed,
-                                  /* The audit log must be written while loading too. */
-                                  .runs_while_loading = true,
-                                  .turn = on_iteration,
-                                  .sweep = on_tick,
-                                  .measure = measure };
+const struct subsystem config_subsystem = { .name = "config",
+                                            .open = open,
+                                            .begin = begin,
+                                            .close = close,
+                                            .changed = on_keys_changed,
+                                            .ours_alone = true,
+                                            .dropped = on_state_dropped,
+                                            .installed = on_state_installed,
+                                            /* The audit log must be written while loading too. */
+                                            .runs_while_loading = true,
+                                            .iteration = on_iteration,
+                                            .tick = on_tick,
+                                            .measure = measure };
 
 struct flagsets *config_get_flag_cache(const struct node *n)
 {

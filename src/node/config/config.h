@@ -14,9 +14,9 @@ struct call;
 struct loop_timer;
 struct node;
 struct note;
-struct part;
+struct subsystem;
 
-extern const struct part config_part, batches_part;
+extern const struct subsystem config_subsystem, batches_subsystem;
 
 struct flagsets *config_get_flag_cache(const struct node *n);
 struct rollout_index *config_get_rollout_index(const struct node *n);

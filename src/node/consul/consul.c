@@ -468,18 +468,18 @@ static void tick(struct node *n)
 }
 
 /* Cached responses are not invalidated by membership changes, so every tick drops them. */
-const struct part consul_part = { .name = "consul",
-                                  .open = open,
-                                  .close = close,
-                                  .changed = changed,
-                                  .ours_alone = true,
-                                  .catalog = consul_wake_affected_queries,
-                                  .dropped = consul_cache_clear,
-                                  .installed = installed,
-                                  .turn = turn,
-                                  .sweep = tick,
-                                  .stop = consul_wake_all,
-                                  .serves = "consul",
-                                  .listens = offsetof(struct params, listen_consul),
-                                  .problem = consul_error_response,
-                                  .request = consul_open };
+const struct subsystem consul_subsystem = { .name = "consul",
+                                            .open = open,
+                                            .close = close,
+                                            .changed = changed,
+                                            .ours_alone = true,
+                                            .catalog = consul_wake_affected_queries,
+                                            .dropped = consul_cache_clear,
+                                            .installed = installed,
+                                            .iteration = turn,
+                                            .tick = tick,
+                                            .stop = consul_wake_all,
+                                            .serves = "consul",
+                                            .listens = offsetof(struct params, listen_consul),
+                                            .problem = consul_error_response,
+                                            .request = consul_open };

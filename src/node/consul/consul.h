@@ -6,6 +6,6 @@
  * nothing. A response is encoded once for all identical queries. */
 #pragma once
 
-struct part;
+struct subsystem;
 
-extern const struct part consul_part;
+extern const struct subsystem consul_subsystem;

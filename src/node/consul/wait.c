@@ -161,7 +161,7 @@ static bool is_coordinate(struct span key)
 
 void consul_wake_affected_queries(struct node *n, const struct catalog *c)
 {
-    const struct catalog_touch *list; /* registry_part has already seen this change */
+    const struct catalog_touch *list; /* registry_subsystem has already seen this change */
     size_t count = catalog_get_changed_queries(c, &list);
     for (size_t i = 0; i < count; i++) {
         if (list[i].service.len)

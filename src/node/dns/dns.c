@@ -175,6 +175,6 @@ static void tick(struct node *n)
     d->told_ms = now_ms;
 }
 
-const struct part dns_part = {
-    .name = "dns", .open = open, .begin = begin, .end = end, .close = close, .sweep = tick
+const struct subsystem dns_subsystem = {
+    .name = "dns", .open = open, .begin = begin, .end = end, .close = close, .tick = tick
 };

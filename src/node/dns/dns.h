@@ -3,8 +3,9 @@
 
 struct geo;
 struct node;
-struct part;
+struct subsystem;
 
-extern const struct part dns_part, geo_part; /* must be listed after registry_part */
+extern const struct subsystem dns_subsystem,
+    geo_subsystem; /* must be listed after registry_subsystem */
 
 const struct geo *dns_geo_map(const struct node *n); /* NULL without --geo-map */

@@ -19,7 +19,7 @@ enum {
 
 /* One TCP client (RFC 7766). Queries have a length prefix and are answered in order. */
 struct dns_stream {
-    struct dns_server *door;
+    struct dns_server *server;
     struct dns_stream *next, **place;
     int fd;
     uint8_t from[16];

@@ -191,6 +191,6 @@ static void end(struct node *n)
     n->state.geo = NULL;
 }
 
-const struct part geo_part = {
-    .name = "geo", .open = open, .end = end, .close = end, .sweep = tick
+const struct subsystem geo_subsystem = {
+    .name = "geo", .open = open, .end = end, .close = end, .tick = tick
 };

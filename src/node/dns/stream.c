@@ -6,7 +6,7 @@ enum { ACCEPT_AT_ONCE = 16 };
 
 static void close_stream(struct dns_stream *s)
 {
-    struct dns_server *d = s->door;
+    struct dns_server *d = s->server;
     loop_unwatch(d->node->loop, s->fd);
     tcp_close(s->fd);
     buf_close(&s->out);
@@ -27,7 +27,7 @@ static bool flush(struct dns_stream *s)
         if (n < 0)
             return false;
         s->sent += (size_t)n;
-        s->since_ms = loop_now_ms(s->door->node->loop);
+        s->since_ms = loop_now_ms(s->server->node->loop);
     }
     buf_shrink(&s->out, 0);
     s->sent = 0;
@@ -39,14 +39,14 @@ static bool flush(struct dns_stream *s)
 static bool answer_queries(struct dns_stream *s)
 {
     size_t at = 0;
-    uint8_t *room = s->door->room;
+    uint8_t *room = s->server->room;
     while (!s->out.len && s->came - at >= 2) {
         size_t len = (size_t)(s->in[at] << 8 | s->in[at + 1]);
         if (len > DNS_STREAM_BYTES)
             return false;
         if (s->came - at - 2 < len)
             break;
-        size_t n = dns_server_answer(s->door, s->from, span_of(s->in + at + 2, len), false,
+        size_t n = dns_server_answer(s->server, s->from, span_of(s->in + at + 2, len), false,
                                      room + 2, DNS_TCP_BYTES);
         if (!n)
             return false;
@@ -71,7 +71,7 @@ static bool receive(struct dns_stream *s)
         return false;
     s->over = n == 0;
     s->came += (size_t)n;
-    s->since_ms = loop_now_ms(s->door->node->loop);
+    s->since_ms = loop_now_ms(s->server->node->loop);
     return true;
 }
 
@@ -86,7 +86,7 @@ static void on_stream(void *context, int fd, int events)
     if (!good || events & LOOP_BROKEN || (s->over && !s->out.len))
         close_stream(s);
     else
-        loop_change(s->door->node->loop, fd, s->out.len ? LOOP_WRITE : LOOP_READ);
+        loop_change(s->server->node->loop, fd, s->out.len ? LOOP_WRITE : LOOP_READ);
 }
 
 static void drop_idlest(struct dns_server *d)
@@ -125,7 +125,7 @@ void dns_stream_accept(void *context, int listener, int events)
         if (d->n_streams == DNS_STREAMS_MAX)
             drop_idlest(d);
         struct dns_stream *s = mem_zero(&n->alloc, sizeof(*s));
-        *s = (struct dns_stream){ .door = d,
+        *s = (struct dns_stream){ .server = d,
                                   .next = d->streams,
                                   .place = &d->streams,
                                   .fd = fd,

@@ -230,9 +230,9 @@ static void tick(struct node *n)
     d->marks[0].revision = kv_revision(n->machine.kv);
 }
 
-const struct part eureka_part = { .name = "eureka",
-                                  .open = open,
-                                  .close = close,
-                                  .dropped = reset_cache,
-                                  .installed = reset_cache,
-                                  .sweep = tick };
+const struct subsystem eureka_subsystem = { .name = "eureka",
+                                            .open = open,
+                                            .close = close,
+                                            .dropped = reset_cache,
+                                            .installed = reset_cache,
+                                            .tick = tick };

@@ -6,7 +6,7 @@
 
 struct call;
 struct http_request;
-struct part;
+struct subsystem;
 
-extern const struct part eureka_part;
+extern const struct subsystem eureka_subsystem;
 void eureka_handle_request(struct call *call, const struct http_request *r);

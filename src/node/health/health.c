@@ -74,12 +74,12 @@ static void close(struct node *n)
     mem_free(&n->alloc, d, sizeof(*d));
 }
 
-const struct part health_part = { .name = "health",
-                                  .open = open,
-                                  .begin = begin,
-                                  .end = probe_end_all,
-                                  .close = close,
-                                  .installed = heartbeat_reset_history,
-                                  .turn = turn,
-                                  .sweep = tick,
-                                  .frame = on_frame };
+const struct subsystem health_subsystem = { .name = "health",
+                                            .open = open,
+                                            .begin = begin,
+                                            .end = probe_end_all,
+                                            .close = close,
+                                            .installed = heartbeat_reset_history,
+                                            .iteration = turn,
+                                            .tick = tick,
+                                            .frame = on_frame };

@@ -2,6 +2,6 @@
  * (ttl.c), and runs active checks (probers.c, probe.c). Results are written to the registry. */
 #pragma once
 
-struct part;
+struct subsystem;
 
-extern const struct part health_part; /* must be listed after partition_part */
+extern const struct subsystem health_subsystem; /* must be listed after partition_subsystem */

@@ -1,7 +1,7 @@
 /* host: struct node, which all modules of a node share, and the dispatch of events to its
  * subsystems.
  *
- * A subsystem (struct part) is opened, run and closed with the node, and is notified of applied
+ * A subsystem is opened, run and closed with the node, and is notified of applied
  * commands. A table (server/subsystems.c) lists them in call order, so the caller of
  * subsystems_on_keys_changed and similar functions need not know the receivers. A module's state is
  * private: struct states holds a pointer to a struct that only the module's own files define. */
@@ -28,12 +28,12 @@ struct peer_frame;
 
 /* ---- subsystems ---- */
 
-enum { PARTS_MAX = 48 };
+enum { SUBSYSTEMS_MAX = 48 };
 
 /* Callbacks of the subsystem that sends checkpoints to clients. The replica creates and owns the
  * files. */
 struct checkpoint_readers {
-    void (*turn)(struct node *n);       /* called each iteration, before a checkpoint may begin */
+    void (*iteration)(struct node *n);  /* called each iteration, before a checkpoint may begin */
     bool (*want)(const struct node *n); /* true if a newer checkpoint is needed */
     /* Called when a checkpoint at this index was written, or has failed. */
     void (*made)(struct node *n, uint64_t index, bool ok);
@@ -44,7 +44,7 @@ struct checkpoint_readers {
 
 /* The callbacks of a subsystem; any may be NULL. server/subsystems.c lists the subsystems in call
  * order. The `end` and `close` callbacks run in reverse order. */
-struct part {
+struct subsystem {
     const char *name;
     /* Allocates memory, before the state is loaded. Logs the reason and returns false on
      * failure. */
@@ -66,7 +66,7 @@ struct part {
     /* Called after a command on users, roles or logins was applied, and before the `changed`
      * callback. */
     void (*authorized)(struct node *n, const struct reply *reply);
-    void (*judge)(struct node *n); /* Called when users, roles or permissions have changed. */
+    void (*reauthorize)(struct node *n); /* Called when users, roles or permissions have changed. */
     /* Called before old key versions are freed. Returns false if another thread may still read
      * some; that thread wakes the loop later, and the call is repeated. */
     bool (*recall)(struct node *n);
@@ -74,16 +74,16 @@ struct part {
      * more. */
     void (*dropped)(struct node *n);
     void (*installed)(struct node *n); /* called when a received checkpoint has been loaded */
-    /* While a received checkpoint is being loaded, the node's state machine is empty. The `turn`,
-     * `sweep`, `measure`, `series` and `health` callbacks then run only for subsystems that set
-     * this flag. */
+    /* While a received checkpoint is being loaded, the node's state machine is empty. The
+     * `iteration`, `tick`, `measure`, `series` and `health` callbacks then run only for subsystems
+     * that set this flag. */
     bool runs_while_loading;
     /* Does a limited step of long work on the state, once per loop iteration but not while the
      * state is being replaced. Returns true if more work is ready. */
     bool (*step)(struct node *n);
     /* Called at the end of each loop iteration. Returns true if more work is ready. */
-    bool (*turn)(struct node *n);
-    void (*sweep)(struct node *n); /* the periodic tick, every second */
+    bool (*iteration)(struct node *n);
+    void (*tick)(struct node *n); /* called every second */
     /* Offers a peer frame that the replica does not handle. Returns true if this subsystem consumed
      * it. */
     bool (*frame)(struct node *n, uint64_t from, const struct peer_frame *f);
@@ -103,24 +103,24 @@ struct part {
     const struct checkpoint_readers *readers; /* set by exactly one subsystem */
 };
 
-struct parts {
-    const struct part *const *table;
+struct subsystems {
+    const struct subsystem *const *table;
     size_t n;
     const struct checkpoint_readers *readers;
     const struct hooks *hooks; /* see node/call/hooks.h */
     /* NULL-terminated lists of the frequent callbacks, so that subsystems without them cost nothing
      * per iteration or command. The list `foreign` holds the `changed` callbacks that also want
      * changes to keys that are not reserved. */
-    void (*changed[PARTS_MAX + 1])(struct node *n, const struct machine_done *d);
-    void (*foreign[PARTS_MAX + 1])(struct node *n, const struct machine_done *d);
-    bool (*step[PARTS_MAX + 1])(struct node *n);
-    bool (*turn[PARTS_MAX + 1])(struct node *n);
+    void (*changed[SUBSYSTEMS_MAX + 1])(struct node *n, const struct machine_done *d);
+    void (*foreign[SUBSYSTEMS_MAX + 1])(struct node *n, const struct machine_done *d);
+    bool (*step[SUBSYSTEMS_MAX + 1])(struct node *n);
+    bool (*iteration[SUBSYSTEMS_MAX + 1])(struct node *n);
     bool loading; /* a received checkpoint is being loaded, and the state is empty */
     struct gauges before_load;
 };
 
 /* Registers the table of subsystems and the hooks. Both must outlive the node. */
-void subsystems_register(struct node *n, const struct part *const *table, size_t count,
+void subsystems_register(struct node *n, const struct subsystem *const *table, size_t count,
                          const struct hooks *hooks);
 bool subsystems_open(struct node *n);
 bool subsystems_start(struct node *n);
@@ -204,6 +204,6 @@ struct node {
     struct loop *loop;
     struct machine machine;
     struct etcd_header header; /* cluster id, member id and term */
-    struct parts parts;
+    struct subsystems subsystems;
     struct states state;
 };

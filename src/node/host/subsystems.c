@@ -2,18 +2,18 @@
 #include "node/host/host.h"
 #include "base/check.h"
 
-static bool may_run(const struct node *n, const struct part *part)
+static bool may_run(const struct node *n, const struct subsystem *subsystem)
 {
-    return !n->parts.loading || part->runs_while_loading;
+    return !n->subsystems.loading || subsystem->runs_while_loading;
 }
 
-void subsystems_register(struct node *n, const struct part *const *table, size_t count,
+void subsystems_register(struct node *n, const struct subsystem *const *table, size_t count,
                          const struct hooks *hooks)
 {
-    struct parts *p = &n->parts;
-    size_t changed = 0, foreign = 0, steps = 0, turns = 0;
-    CHECK(count <= PARTS_MAX);
-    *p = (struct parts){ .table = table, .n = count, .hooks = hooks };
+    struct subsystems *p = &n->subsystems;
+    size_t changed = 0, foreign = 0, steps = 0, iterations = 0;
+    CHECK(count <= SUBSYSTEMS_MAX);
+    *p = (struct subsystems){ .table = table, .n = count, .hooks = hooks };
     for (size_t i = 0; i < count; i++) {
         if (table[i]->changed)
             p->changed[changed++] = table[i]->changed;
@@ -21,8 +21,8 @@ void subsystems_register(struct node *n, const struct part *const *table, size_t
             p->foreign[foreign++] = table[i]->changed;
         if (table[i]->step)
             p->step[steps++] = table[i]->step;
-        if (table[i]->turn)
-            p->turn[turns++] = table[i]->turn;
+        if (table[i]->iteration)
+            p->iteration[iterations++] = table[i]->iteration;
         if (table[i]->readers)
             p->readers = table[i]->readers;
     }
@@ -31,91 +31,91 @@ void subsystems_register(struct node *n, const struct part *const *table, size_t
 
 bool subsystems_open(struct node *n)
 {
-    for (size_t i = 0; i < n->parts.n; i++)
-        if (n->parts.table[i]->open && !n->parts.table[i]->open(n))
+    for (size_t i = 0; i < n->subsystems.n; i++)
+        if (n->subsystems.table[i]->open && !n->subsystems.table[i]->open(n))
             return false;
     return true;
 }
 
 bool subsystems_start(struct node *n)
 {
-    for (size_t i = 0; i < n->parts.n; i++)
-        if (n->parts.table[i]->begin && !n->parts.table[i]->begin(n))
+    for (size_t i = 0; i < n->subsystems.n; i++)
+        if (n->subsystems.table[i]->begin && !n->subsystems.table[i]->begin(n))
             return false;
     return true;
 }
 
 void subsystems_shut_down(struct node *n)
 {
-    for (size_t i = n->parts.n; i-- > 0;)
-        if (n->parts.table[i]->end)
-            n->parts.table[i]->end(n);
+    for (size_t i = n->subsystems.n; i-- > 0;)
+        if (n->subsystems.table[i]->end)
+            n->subsystems.table[i]->end(n);
 }
 
 void subsystems_close(struct node *n)
 {
-    for (size_t i = n->parts.n; i-- > 0;)
-        if (n->parts.table[i]->close)
-            n->parts.table[i]->close(n);
+    for (size_t i = n->subsystems.n; i-- > 0;)
+        if (n->subsystems.table[i]->close)
+            n->subsystems.table[i]->close(n);
 }
 
 void subsystems_on_keys_changed(struct node *n, const struct machine_done *d)
 {
     void (*const *hear)(struct node *, const struct machine_done *) =
-        d->n_own ? n->parts.changed : n->parts.foreign;
+        d->n_own ? n->subsystems.changed : n->subsystems.foreign;
     for (; *hear; hear++)
         (*hear)(n, d);
 }
 
 void subsystems_on_auth_command(struct node *n, const struct reply *reply)
 {
-    for (size_t i = 0; i < n->parts.n; i++)
-        if (n->parts.table[i]->authorized)
-            n->parts.table[i]->authorized(n, reply);
+    for (size_t i = 0; i < n->subsystems.n; i++)
+        if (n->subsystems.table[i]->authorized)
+            n->subsystems.table[i]->authorized(n, reply);
 }
 
 void subsystems_recheck_permissions(struct node *n)
 {
-    for (size_t i = 0; i < n->parts.n; i++)
-        if (n->parts.table[i]->judge)
-            n->parts.table[i]->judge(n);
+    for (size_t i = 0; i < n->subsystems.n; i++)
+        if (n->subsystems.table[i]->reauthorize)
+            n->subsystems.table[i]->reauthorize(n);
 }
 
 bool subsystems_release_key_versions(struct node *n)
 {
     bool all = true;
-    for (size_t i = 0; i < n->parts.n; i++)
-        if (n->parts.table[i]->recall)
-            all = n->parts.table[i]->recall(n) && all;
+    for (size_t i = 0; i < n->subsystems.n; i++)
+        if (n->subsystems.table[i]->recall)
+            all = n->subsystems.table[i]->recall(n) && all;
     return all;
 }
 
 void subsystems_save_gauges(struct node *n)
 {
-    n->parts.before_load = (struct gauges){ 0 };
-    subsystems_collect_gauges(n, &n->parts.before_load);
+    n->subsystems.before_load = (struct gauges){ 0 };
+    subsystems_collect_gauges(n, &n->subsystems.before_load);
 }
 
 void subsystems_on_state_dropped(struct node *n)
 {
-    n->parts.loading = true;
-    for (size_t i = 0; i < n->parts.n; i++)
-        if (n->parts.table[i]->dropped)
-            n->parts.table[i]->dropped(n);
+    n->subsystems.loading = true;
+    for (size_t i = 0; i < n->subsystems.n; i++)
+        if (n->subsystems.table[i]->dropped)
+            n->subsystems.table[i]->dropped(n);
 }
 
 void subsystems_on_state_installed(struct node *n)
 {
-    n->parts.loading = false;
-    for (size_t i = 0; i < n->parts.n; i++)
-        if (n->parts.table[i]->installed)
-            n->parts.table[i]->installed(n);
+    n->subsystems.loading = false;
+    for (size_t i = 0; i < n->subsystems.n; i++)
+        if (n->subsystems.table[i]->installed)
+            n->subsystems.table[i]->installed(n);
 }
 
 bool subsystems_run_background_step(struct node *n)
 {
     bool more = false;
-    for (bool (*const *step)(struct node *) = n->parts.step; *step; step++)
+    for (bool (*const *step)(struct node *) = n->subsystems.step; *step; step++)
         more = (*step)(n) || more;
     return more;
 }
@@ -123,72 +123,72 @@ bool subsystems_run_background_step(struct node *n)
 static bool iterate_while_loading(struct node *n)
 {
     bool more = false;
-    for (size_t i = 0; i < n->parts.n; i++)
-        if (n->parts.table[i]->turn && may_run(n, n->parts.table[i]))
-            more = n->parts.table[i]->turn(n) || more;
+    for (size_t i = 0; i < n->subsystems.n; i++)
+        if (n->subsystems.table[i]->iteration && may_run(n, n->subsystems.table[i]))
+            more = n->subsystems.table[i]->iteration(n) || more;
     return more;
 }
 
 bool subsystems_end_iteration(struct node *n)
 {
     bool more = false;
-    if (n->parts.loading)
+    if (n->subsystems.loading)
         return iterate_while_loading(n);
-    for (bool (*const *turn)(struct node *) = n->parts.turn; *turn; turn++)
-        more = (*turn)(n) || more;
+    for (bool (*const *iteration)(struct node *) = n->subsystems.iteration; *iteration; iteration++)
+        more = (*iteration)(n) || more;
     return more;
 }
 
 void subsystems_tick(struct node *n)
 {
-    for (size_t i = 0; i < n->parts.n; i++)
-        if (n->parts.table[i]->sweep && may_run(n, n->parts.table[i]))
-            n->parts.table[i]->sweep(n);
+    for (size_t i = 0; i < n->subsystems.n; i++)
+        if (n->subsystems.table[i]->tick && may_run(n, n->subsystems.table[i]))
+            n->subsystems.table[i]->tick(n);
 }
 
 void subsystems_on_stopping(struct node *n)
 {
-    for (size_t i = 0; i < n->parts.n; i++)
-        if (n->parts.table[i]->stop)
-            n->parts.table[i]->stop(n);
+    for (size_t i = 0; i < n->subsystems.n; i++)
+        if (n->subsystems.table[i]->stop)
+            n->subsystems.table[i]->stop(n);
 }
 
 bool subsystems_on_peer_frame(struct node *n, uint64_t from, const struct peer_frame *f)
 {
-    for (size_t i = 0; i < n->parts.n; i++)
-        if (n->parts.table[i]->frame && n->parts.table[i]->frame(n, from, f))
+    for (size_t i = 0; i < n->subsystems.n; i++)
+        if (n->subsystems.table[i]->frame && n->subsystems.table[i]->frame(n, from, f))
             return true;
     return false;
 }
 
 void subsystems_collect_gauges(struct node *n, struct gauges *g)
 {
-    if (n->parts.loading)
-        *g = n->parts.before_load;
-    for (size_t i = 0; i < n->parts.n; i++)
-        if (n->parts.table[i]->measure && may_run(n, n->parts.table[i]))
-            n->parts.table[i]->measure(n, g);
+    if (n->subsystems.loading)
+        *g = n->subsystems.before_load;
+    for (size_t i = 0; i < n->subsystems.n; i++)
+        if (n->subsystems.table[i]->measure && may_run(n, n->subsystems.table[i]))
+            n->subsystems.table[i]->measure(n, g);
 }
 
 void subsystems_write_metric_series(struct node *n, struct buf *out)
 {
-    for (size_t i = 0; i < n->parts.n; i++)
-        if (n->parts.table[i]->series && may_run(n, n->parts.table[i]))
-            n->parts.table[i]->series(n, out);
+    for (size_t i = 0; i < n->subsystems.n; i++)
+        if (n->subsystems.table[i]->series && may_run(n, n->subsystems.table[i]))
+            n->subsystems.table[i]->series(n, out);
 }
 
 void subsystems_on_catalog_changed(struct node *n, const struct catalog *c)
 {
-    for (size_t i = 0; i < n->parts.n; i++)
-        if (n->parts.table[i]->catalog)
-            n->parts.table[i]->catalog(n, c);
+    for (size_t i = 0; i < n->subsystems.n; i++)
+        if (n->subsystems.table[i]->catalog)
+            n->subsystems.table[i]->catalog(n, c);
 }
 
 void subsystems_write_health(struct node *n, struct buf *out)
 {
-    for (size_t i = 0; i < n->parts.n; i++)
-        if (n->parts.table[i]->health && may_run(n, n->parts.table[i]))
-            n->parts.table[i]->health(n, out);
+    for (size_t i = 0; i < n->subsystems.n; i++)
+        if (n->subsystems.table[i]->health && may_run(n, n->subsystems.table[i]))
+            n->subsystems.table[i]->health(n, out);
 }
 
 void node_request_iteration(struct node *n)

@@ -53,7 +53,7 @@ static struct bearer_origin session_origin(struct call *call, struct span token,
 
 static int64_t certificate_end_ms(struct node *n, const struct bearer_origin *o)
 {
-    const struct hooks *hooks = n->parts.hooks;
+    const struct hooks *hooks = n->subsystems.hooks;
     int64_t end_ms = o->kind == BEARER_ORIGIN_MESH
                          ? hooks->mesh_authenticate_certificate(n, o->id, NULL)
                          : hooks->certificate_end_ms(n, o->id);

@@ -74,18 +74,18 @@ static void measure(struct node *n, struct gauges *g)
     g->tokens_dropped = (double)simple->dropped;
 }
 
-const struct part identity_part = { .name = "identity",
-                                    .open = open,
-                                    .begin = begin,
-                                    .end = end,
-                                    .close = close,
-                                    .authorized = authorized,
-                                    .changed = on_keys_changed,
-                                    .ours_alone = true,
-                                    .installed = installed,
-                                    .turn = login_resume_waiting_calls,
-                                    .sweep = on_tick,
-                                    .measure = measure };
+const struct subsystem identity_subsystem = { .name = "identity",
+                                              .open = open,
+                                              .begin = begin,
+                                              .end = end,
+                                              .close = close,
+                                              .authorized = authorized,
+                                              .changed = on_keys_changed,
+                                              .ours_alone = true,
+                                              .installed = installed,
+                                              .iteration = login_resume_waiting_calls,
+                                              .tick = on_tick,
+                                              .measure = measure };
 
 int64_t login_token_ttl_ms(const struct node *n)
 {

@@ -22,11 +22,11 @@ struct login; /* a password check or hash in progress */
 struct oidc_code;
 struct oidc_proof;
 struct revoke_session_filter;
-struct part;
+struct subsystem;
 struct principal; /* a reference-counted user name */
 struct work_ops;
 
-extern const struct part identity_part;
+extern const struct subsystem identity_subsystem;
 
 struct span principal_name(const struct principal *p); /* returns an empty span if p is NULL */
 void principal_unref(struct principal *p);             /* releases one reference; p may be NULL */

@@ -425,7 +425,7 @@ static enum err authenticate(struct call *call, struct span said, bool may_wait)
 static bool mesh_cert_is_valid(struct call *call)
 {
     struct origin *from = call->from;
-    if (from->mesh_changed && call->node->parts.hooks->mesh_authenticate_certificate(
+    if (from->mesh_changed && call->node->subsystems.hooks->mesh_authenticate_certificate(
                                   call->node, buf_all(&from->certificate), NULL) > 0)
         from->mesh_changed = false;
     return !from->mesh_changed;
@@ -534,7 +534,7 @@ static bool user_is_unchanged(const struct call *call)
 static bool is_distrusted(const struct node *n, const struct request *r)
 {
     return r->author.len && r->type != REQUEST_AUTHENTICATE && r->type != REQUEST_HEALTH &&
-           n->parts.hooks->regions->distrusts(n) &&
+           n->subsystems.hooks->regions->distrusts(n) &&
            auth_admin(n->machine.auth, r->author, auth_revision(n->machine.auth)) != ERR_OK;
 }
 
@@ -545,7 +545,7 @@ static bool is_distrusted(const struct node *n, const struct request *r)
  * revision, which login_check_forwarded_author needs. */
 static uint64_t revision_for(const struct call *call)
 {
-    bool etcd = call->method && call->method->door == GRPC_ETCD;
+    bool etcd = call->method && call->method->api == GRPC_ETCD;
     return auth_revision(call->node->machine.auth) | (etcd ? 0 : NEVER_OUT_OF_DATE);
 }
 

@@ -506,7 +506,7 @@ void login_start_password_request(struct call *call, const struct request *r)
     if (hashes)
         enqueue(l);
     else if (!replica_can_skip_read_index(n))
-        forward_await_read_index(n, &call->ticket, 0);
+        forward_await_read_index(n, &call->waiter, 0);
     else if ((e = authenticate(l)) != ERR_OK)
         call->caller.ops->end(call, e);
 }

@@ -249,16 +249,16 @@ static void close(struct node *n)
     mem_free(&n->alloc, m, sizeof(*m));
 }
 
-const struct part mesh_part = { .name = "mesh",
-                                .open = open,
-                                .begin = begin,
-                                .end = end,
-                                .close = close,
-                                .changed = on_keys_changed,
-                                .catalog = instances_changed,
-                                .ours_alone = true,
-                                .installed = on_state_installed,
-                                .judge = mesh_streams_reauthorize,
-                                .turn = on_iteration,
-                                .sweep = on_tick,
-                                .measure = measure };
+const struct subsystem mesh_subsystem = { .name = "mesh",
+                                          .open = open,
+                                          .begin = begin,
+                                          .end = end,
+                                          .close = close,
+                                          .changed = on_keys_changed,
+                                          .catalog = instances_changed,
+                                          .ours_alone = true,
+                                          .installed = on_state_installed,
+                                          .reauthorize = mesh_streams_reauthorize,
+                                          .iteration = on_iteration,
+                                          .tick = on_tick,
+                                          .measure = measure };

@@ -8,9 +8,9 @@
 struct call;
 struct mesh_name;
 struct node;
-struct part;
+struct subsystem;
 
-extern const struct part mesh_part;
+extern const struct subsystem mesh_subsystem;
 void mesh_handle_rest(struct call *call); /* /v1/mesh */
 
 void mesh_handle_xds_request(struct call *call, struct span message);

@@ -119,7 +119,7 @@ static void open_session(struct call_request *request)
     struct mesh_stream *s = request->context;
     struct call *call = s->call;
     struct mesh *m = call->node->state.mesh;
-    enum err e = call->node->parts.hooks->stream_admit(call);
+    enum err e = call->node->subsystems.hooks->stream_admit(call);
     if (e != ERR_OK) {
         call_refuse(request, e);
         return;
@@ -165,7 +165,7 @@ void mesh_handle_xds_request(struct call *call, struct span message)
 {
     struct node *n = call->node;
     enum xds_type rejected;
-    if (call->work == &call->door)
+    if (call->work == &call->handler)
         submit(call);
     if (call->ended)
         return;

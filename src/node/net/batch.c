@@ -31,7 +31,7 @@ void batch_post(struct batches *b, struct mailbox *to)
 
 static void batch_free(struct batch *b)
 {
-    preparsed_list_free(&b->parcels);
+    preparsed_list_free(&b->preparsed);
     arena_close(&b->arena);
     buf_close(&b->bytes);
     VEC_CLOSE(&b->records, &b->heap);
@@ -46,7 +46,7 @@ void batch_recycle(struct batches *b, struct batch *spent)
         batch_free(spent);
         return;
     }
-    preparsed_list_free(&spent->parcels);
+    preparsed_list_free(&spent->preparsed);
     if (spent->heap.wipes)
         mem_wipe(spent->bytes.data, spent->bytes.len);
     buf_shrink(&spent->bytes, KEEP_BYTES);

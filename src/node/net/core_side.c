@@ -9,13 +9,13 @@ enum { RECORDS_PER_TIME_CHECK = 32 }; /* events between checks of the time budge
 
 static struct net_preparsed *pop_preparsed(struct net_thread *t, struct batch *b)
 {
-    struct net_preparsed *p = preparsed_list_pop(&b->parcels);
+    struct net_preparsed *p = preparsed_list_pop(&b->preparsed);
     CHECK(p);
     if (p->next)
         preparsed_prefetch(p->next);
     p->thread = t;
-    t->net->parcel_bytes += p->counted;
-    t->net->parcels++;
+    t->net->preparsed_bytes += p->counted;
+    t->net->preparsed_count++;
     return p;
 }
 
@@ -24,7 +24,7 @@ static struct net_preparsed *pop_preparsed(struct net_thread *t, struct batch *b
 void net_preparsed_release(struct net_preparsed *p)
 {
     struct net *net = p->thread->net;
-    net->parcel_bytes -= p->counted;
+    net->preparsed_bytes -= p->counted;
     p->heap.wipes = p->heap.wipes || net->options.alloc->wipes;
     if (net->ended)
         preparsed_free(p);
@@ -53,15 +53,16 @@ void net_thread_finish_stream(struct net_stream *s)
     s->finished_place = t->finished.n;
 }
 
-static void open_stream(struct net_thread *t, const struct record *r, struct net_preparsed *parcel)
+static void open_stream(struct net_thread *t, const struct record *r,
+                        struct net_preparsed *preparsed)
 {
     const struct net_events *events = t->net->options.events;
     struct net_stream *s = events->stream(r->conn);
     s->conn = r->conn;
     s->id = r->stream;
     map_set(&r->conn->streams, s->id, s);
-    if (parcel)
-        events->whole(s, parcel);
+    if (preparsed)
+        events->whole(s, preparsed);
     else
         events->head(s, r->head);
 }
@@ -159,11 +160,11 @@ static void dispatch_event(struct net_thread *t, struct batch *b, const struct r
 {
     const struct net_events *events = t->net->options.events;
     struct net_conn *c = r->conn;
-    struct net_preparsed *parcel = r->has_parcel ? pop_preparsed(t, b) : NULL;
+    struct net_preparsed *preparsed = r->has_preparsed ? pop_preparsed(t, b) : NULL;
     if (c)
         c->far = r->far;
-    if (parcel && c->dropped)
-        net_preparsed_release(parcel);
+    if (preparsed && c->dropped)
+        net_preparsed_release(preparsed);
     switch ((enum event_kind)r->kind) {
     case EVENT_RECALLED:
         t->recalls--;
@@ -178,7 +179,7 @@ static void dispatch_event(struct net_thread *t, struct batch *b, const struct r
         c->keep_alive = r->flag;
         c->can_stream = r->second_flag;
         if (!c->dropped)
-            events->request(c, r->request, parcel);
+            events->request(c, r->request, preparsed);
         return;
     case EVENT_INPUT_OVER:
         events->input_over(c);
@@ -195,7 +196,7 @@ static void dispatch_event(struct net_thread *t, struct batch *b, const struct r
         return;
     case EVENT_HEAD:
         if (!c->dropped)
-            open_stream(t, r, parcel);
+            open_stream(t, r, preparsed);
         return;
     case EVENT_DATA:
     case EVENT_MESSAGE:
@@ -233,9 +234,9 @@ static void on_mail(void *context)
 static void post_commands(struct net_thread *t)
 {
     batch_get_or_create(&t->batches)->credit = t->credit;
-    t->batches.open->parcels = t->spent;
+    t->batches.open->preparsed = t->spent;
     t->credit = 0;
-    t->spent = (struct parcels){ 0 };
+    t->spent = (struct preparsed_list){ 0 };
     atomic_fetch_add(&t->far->unobeyed, batch_bytes(t->batches.open));
     batch_post(&t->batches, runner_inbox(t->runner));
 }

@@ -179,7 +179,7 @@ static void run_commands(struct far *f)
         f->heap.wipes = f->pool.alloc.wipes = b->heap.wipes;
         for (size_t i = 0; i < b->records.n && !f->ending; i++)
             run_command(f, b, &b->records.items[i]);
-        preparsed_list_recycle(&f->spares, &b->parcels);
+        preparsed_list_recycle(&f->spares, &b->preparsed);
         CHECK(f->unheard >= b->credit);
         f->unheard -= b->credit;
         /* Publish the memory use before subtracting the batch, so that the core thread's total

@@ -12,13 +12,13 @@ static struct batch *batch_of(struct net_conn *local)
 static bool add_preparsed(struct net_conn *local, const struct http_request *r, bool copy)
 {
     struct batch *b = batch_of(local);
-    struct parcels *spares = &((struct io_thread_conn *)local)->far->spares;
+    struct preparsed_list *spares = &((struct io_thread_conn *)local)->far->spares;
     struct net_preparsed *p =
         b->copied < NET_BACKLOG_BYTES_MAX ? preparse_request(spares, r, copy, b->heap.wipes) : NULL;
     if (!p)
         return false;
     b->copied += p->counted;
-    preparsed_list_push(&b->parcels, p);
+    preparsed_list_push(&b->preparsed, p);
     return true;
 }
 
@@ -61,7 +61,7 @@ static void on_request(struct net_conn *c, const struct http_request *request,
     struct http_request *copy = arena_alloc(&batch_of(c)->arena, sizeof(*copy));
     *copy = *request;
     r->request = copy;
-    r->has_parcel = add_preparsed(c, request, false);
+    r->has_preparsed = add_preparsed(c, request, false);
     r->flag = c->keep_alive;
     r->second_flag = c->can_stream;
 }
@@ -113,7 +113,7 @@ static void on_message(struct net_stream *s, struct span message, struct request
     struct record *r = add_stream_event(s, EVENT_MESSAGE);
     r->data = batch_copy_span(b, message);
     r->flag = s->reader.gzip;
-    if (r->flag || method->door != GRPC_ETCD || method->kind == GRPC_REFLECTION)
+    if (r->flag || method->api != GRPC_ETCD || method->kind == GRPC_REFLECTION)
         return;
     size_t before = b->heap.used;
     decoded = arena_alloc(&b->arena, sizeof(*decoded));
@@ -149,7 +149,7 @@ static bool merge_into_preparsed(struct net_stream *s)
     whole.body = body;
     if (!add_preparsed(s->conn, &whole, true))
         return false;
-    r->has_parcel = true;
+    r->has_preparsed = true;
     b->records.n = n;
     return true;
 }

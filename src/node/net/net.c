@@ -39,7 +39,7 @@ struct net *net_open(const struct net_options *o)
 
 void net_close(struct net *net)
 {
-    CHECK(net->ended && net->parcel_bytes == 0);
+    CHECK(net->ended && net->preparsed_bytes == 0);
     for (int i = 0; i < net->n_threads; i++)
         net_thread_free(&net->threads[i]);
     mem_free(net->options.alloc, net->threads, (size_t)net->n_threads * sizeof(*net->threads));
@@ -136,7 +136,7 @@ int64_t net_socket_count(const struct net *net)
 
 size_t net_memory_used_bytes(const struct net *net)
 {
-    size_t all = net->options.alloc->used + net->threads_used + net->parcel_bytes;
+    size_t all = net->options.alloc->used + net->threads_used + net->preparsed_bytes;
     for (int i = 0; i < net->n_threads; i++)
         all += batch_bytes(net->threads[i].batches.open);
     return all;
@@ -148,7 +148,7 @@ void net_collect_metrics(const struct net *net, struct metrics *m, struct gauges
     m->sent_bytes = sum(net, NET_SENT_BYTES);
     m->protocol_errors = sum(net, NET_PROTOCOL_ERRORS);
     m->connections_timed_out = sum(net, NET_TIMED_OUT);
-    m->network_rest_requests = net->parcels;
+    m->network_rest_requests = net->preparsed_count;
     m->network_encoded = net->deferreds;
     m->network_pauses = 0;
     for (int i = 0; i < net->n_threads; i++)

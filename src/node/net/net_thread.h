@@ -30,7 +30,7 @@ enum event_kind {
     EVENT_INPUT_OVER,
     EVENT_TEXT,
     EVENT_GONE,
-    EVENT_HEAD, /* if has_parcel is set, carries a complete pre-parsed request */
+    EVENT_HEAD, /* if has_preparsed is set, carries a complete pre-parsed request */
     EVENT_DATA,
     EVENT_MESSAGE,
     EVENT_BROKEN,
@@ -74,7 +74,7 @@ enum order_kind {
 struct record {
     uint8_t kind;
     bool flag, second_flag;
-    bool has_parcel; /* owns the batch's next pre-parsed request */
+    bool has_preparsed; /* owns the batch's next pre-parsed request */
     uint32_t stream;
     struct io_thread_conn *far;
     union {
@@ -109,7 +109,7 @@ struct batch {
     const struct net_head *head; /* the last request head copied; reused if the next one is equal */
     /* Pre-parsed requests: new ones travel to the core thread, and used ones back to the network
      * thread. */
-    struct parcels parcels;
+    struct preparsed_list preparsed;
     struct batch *next_spare;
 };
 
@@ -161,7 +161,7 @@ struct far {
     struct pool pool;
     struct arena scratch; /* for encoding one deferred response */
     struct batches batches;
-    struct parcels spares;
+    struct preparsed_list spares;
     struct io_thread_conn *conns; /* connections that are not released yet */
     /* Size (batch_flow_control_cost) of the events that the core has yet to process. */
     size_t unheard;
@@ -183,9 +183,9 @@ struct net_thread {
     /* Deferred responses were queued since the network thread was last asked to acknowledge them
      * (ORDER_RECALL). */
     bool lent;
-    int recalls;          /* unacknowledged ORDER_RECALL commands */
-    size_t credit;        /* flow-control credit not yet sent to the network thread */
-    struct parcels spent; /* used requests not yet returned to the thread */
+    int recalls;                 /* unacknowledged ORDER_RECALL commands */
+    size_t credit;               /* flow-control credit not yet sent to the network thread */
+    struct preparsed_list spent; /* used requests not yet returned to the thread */
     /* Streams to close at the end of this loop iteration; an entry is NULL if its stream is closed
      * already. */
     VEC(struct net_stream *) finished;
@@ -201,8 +201,8 @@ struct net {
      * `room` had at the last net_flush. */
     bool room, sent;
     bool ended;
-    size_t threads_used, parcel_bytes;
-    uint64_t parcels, deferreds;
+    size_t threads_used, preparsed_bytes;
+    uint64_t preparsed_count, deferreds;
     _Atomic size_t all_used;
 };
 

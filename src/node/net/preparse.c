@@ -10,18 +10,18 @@ enum {
 };
 
 struct preparsed_block {
-    struct net_preparsed parcel; /* must be first, so that a cast recovers this struct */
+    struct net_preparsed preparsed; /* must be first, so that a cast recovers this struct */
     struct rest_call rest;
 };
 
-void preparsed_list_push(struct parcels *list, struct net_preparsed *p)
+void preparsed_list_push(struct preparsed_list *list, struct net_preparsed *p)
 {
     p->next = NULL;
     *(list->n++ ? &list->last->next : &list->first) = p;
     list->last = p;
 }
 
-struct net_preparsed *preparsed_list_pop(struct parcels *list)
+struct net_preparsed *preparsed_list_pop(struct preparsed_list *list)
 {
     struct net_preparsed *p = list->first;
     if (p) {
@@ -38,7 +38,7 @@ void preparsed_free(struct net_preparsed *p)
     mem_free(&heap, p, sizeof(struct preparsed_block));
 }
 
-void preparsed_list_free(struct parcels *list)
+void preparsed_list_free(struct preparsed_list *list)
 {
     while (list->n)
         preparsed_free(preparsed_list_pop(list));
@@ -49,14 +49,14 @@ static struct net_preparsed *preparsed_new(void)
     struct alloc heap;
     alloc_heap(&heap);
     struct preparsed_block *w = mem_alloc(&heap, sizeof(*w));
-    struct net_preparsed *p = &w->parcel;
+    struct net_preparsed *p = &w->preparsed;
     p->rest = &w->rest;
     p->heap = heap;
     arena_open_sized(&p->arena, &p->heap, FIRST_BYTES);
     return p;
 }
 
-struct net_preparsed *preparse_request(struct parcels *spares, const struct http_request *r,
+struct net_preparsed *preparse_request(struct preparsed_list *spares, const struct http_request *r,
                                        bool copy, bool wipes)
 {
     if (r->body.len > PREPARSE_BODY_MAX || !rest_is_frequent(r->path))
@@ -70,7 +70,7 @@ struct net_preparsed *preparse_request(struct parcels *spares, const struct http
     return p;
 }
 
-void preparsed_list_recycle(struct parcels *spares, struct parcels *spent)
+void preparsed_list_recycle(struct preparsed_list *spares, struct preparsed_list *spent)
 {
     for (struct net_preparsed *p; (p = preparsed_list_pop(spent)) != NULL;) {
         arena_reset(&p->arena);

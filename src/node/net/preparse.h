@@ -6,20 +6,22 @@
 /* The core parses larger requests itself, after it has authenticated the caller. */
 enum { PREPARSE_BODY_MAX = 4 << 10 };
 
-struct parcels {
+struct preparsed_list {
     struct net_preparsed *first, *last;
     size_t n;
 };
 
-void preparsed_list_push(struct parcels *list, struct net_preparsed *p);
-struct net_preparsed *preparsed_list_pop(struct parcels *list); /* NULL if the list is empty */
-void preparsed_list_free(struct parcels *list);
-void preparsed_list_recycle(struct parcels *free_list, struct parcels *finished);
+void preparsed_list_push(struct preparsed_list *list, struct net_preparsed *p);
+struct net_preparsed *
+preparsed_list_pop(struct preparsed_list *list); /* NULL if the list is empty */
+void preparsed_list_free(struct preparsed_list *list);
+void preparsed_list_recycle(struct preparsed_list *free_list, struct preparsed_list *finished);
 
 /* Parses a REST request on a network thread. Returns NULL if the core thread must parse it. If
  * copy_request is false, the spans in r must outlive the result. */
-struct net_preparsed *preparse_request(struct parcels *free_list, const struct http_request *r,
-                                       bool copy_request, bool wipe_on_free);
+struct net_preparsed *preparse_request(struct preparsed_list *free_list,
+                                       const struct http_request *r, bool copy_request,
+                                       bool wipe_on_free);
 /* Loads the request into this CPU's cache; another CPU wrote it. */
 void preparsed_prefetch(const struct net_preparsed *p);
 void preparsed_free(struct net_preparsed *p);

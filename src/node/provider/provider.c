@@ -127,8 +127,8 @@ static void measure(struct node *n, struct gauges *g)
         g->reference_vault_cached = (double)vault_cache_count(n->state.providers);
 }
 
-const struct part providers_part = { .name = "providers",
-                                     .open = open_subsystem,
-                                     .end = shut_down,
-                                     .sweep = on_tick,
-                                     .measure = measure };
+const struct subsystem providers_subsystem = { .name = "providers",
+                                               .open = open_subsystem,
+                                               .end = shut_down,
+                                               .tick = on_tick,
+                                               .measure = measure };

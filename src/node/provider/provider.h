@@ -4,7 +4,7 @@
 #pragma once
 #include "node/host/host.h"
 
-extern const struct part providers_part;
+extern const struct subsystem providers_subsystem;
 
 bool provider_is_configured(const struct node *n, struct span name);
 /* Resolves a reference. *data is JSON in the loop iteration's arena. On failure, *why continues a

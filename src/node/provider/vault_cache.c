@@ -28,7 +28,7 @@ struct entry {
     struct vault_request *request; /* the request in flight, or NULL */
 };
 
-struct waiter {
+struct cache_waiter {
     struct work work;
     struct call *call;
     const struct entry *entry; /* NULL once the wait is over */
@@ -40,23 +40,23 @@ struct providers {
     struct worker *worker;
     atomic_bool stop;
     VEC(struct entry *) entries; /* sorted by path */
-    VEC(struct waiter *) waiters;
+    VEC(struct cache_waiter *) waiters;
     struct vault_request *token_request;
     int64_t token_ms, token_stamp; /* next token renewal; change stamp of the token file */
 };
 
 /* ---- waiting calls ---- */
 
-static void remove_waiter(struct providers *p, struct waiter *w)
+static void remove_waiter(struct providers *p, struct cache_waiter *w)
 {
-    struct waiter *last = p->waiters.items[--p->waiters.n];
+    struct cache_waiter *last = p->waiters.items[--p->waiters.n];
     p->waiters.items[w->place] = last;
     last->place = w->place;
 }
 
 static void on_call_gone(struct call *call)
 {
-    remove_waiter(call->node->state.providers, (struct waiter *)call->work);
+    remove_waiter(call->node->state.providers, (struct cache_waiter *)call->work);
 }
 
 static const struct work_ops waiting = { .gone = on_call_gone };
@@ -74,12 +74,12 @@ static bool wait_for(struct providers *p, struct call *call, const struct entry 
     if (call->work->ops != &waiting) {
         if (is_late(call) || p->waiters.n == PROVIDER_WAITING_MAX)
             return false;
-        struct waiter *w = ARENA_NEW(&call->arena, struct waiter);
-        *w = (struct waiter){ .call = call, .place = p->waiters.n };
+        struct cache_waiter *w = ARENA_NEW(&call->arena, struct cache_waiter);
+        *w = (struct cache_waiter){ .call = call, .place = p->waiters.n };
         VEC_PUSH(&p->waiters, &p->node->alloc, w);
         work_push(call, &w->work, &waiting);
     }
-    ((struct waiter *)call->work)->entry = e;
+    ((struct cache_waiter *)call->work)->entry = e;
     return true;
 }
 
@@ -93,7 +93,7 @@ static void resume_waiters(struct providers *p, const struct entry *e)
     for (size_t i = p->waiters.n; i-- > 0;) {
         if (i >= p->waiters.n || p->waiters.items[i]->entry)
             continue;
-        struct waiter *w = p->waiters.items[i];
+        struct cache_waiter *w = p->waiters.items[i];
         remove_waiter(p, w);
         work_pop(w->call, &w->work);
         if (!w->call->ended)

@@ -6,7 +6,7 @@
 enum { MERGE_WAIT_MS = 3000 }; /* the longest wait for a member to reply or reconnect */
 
 struct merge_proposal {
-    struct ticket ticket;
+    struct waiter waiter;
     struct node *node;
     uint64_t newest;
     size_t losers, size;
@@ -25,7 +25,7 @@ static void end_group(struct node *n, struct span group, uint64_t newest, size_t
     partition_publish_changes(n);
 }
 
-static void on_replied(struct ticket *t, const struct reply *reply)
+static void on_replied(struct waiter *t, const struct reply *reply)
 {
     struct merge_proposal *p = (struct merge_proposal *)t;
     struct node *n = p->node;
@@ -37,14 +37,14 @@ static void on_replied(struct ticket *t, const struct reply *reply)
 
 static void propose(struct node *n, const struct provisional_merge *m)
 {
-    static const struct ticket_ops ops = { .replied = on_replied };
+    static const struct waiter_ops ops = { .replied = on_replied };
     struct merge_proposal *p = mem_alloc(&n->alloc, sizeof(*p) + m->group.len);
     /* Permissions were checked when the write was accepted. */
     struct request r = txn_to_request(&m->txn, true);
     *p = (struct merge_proposal){ { .ops = &ops }, n, m->newest, m->losers, m->group.len };
     memcpy(p->group, m->group.data, m->group.len);
     r.author = m->author.len ? m->author : r.author;
-    if (request_check(&r, &n->turn) == ERR_OK && replica_propose(n, &r, &p->ticket, 0) == ERR_OK)
+    if (request_check(&r, &n->turn) == ERR_OK && replica_propose(n, &r, &p->waiter, 0) == ERR_OK)
         merging_of(n)->proposals++;
     else
         mem_free(&n->alloc, p, sizeof(*p) + p->size);
@@ -86,7 +86,7 @@ static void request_ages(struct node *n)
     partition_broadcast(n, &f);
 }
 
-static void on_read_index(struct ticket *t, enum err e)
+static void on_read_index(struct waiter *t, enum err e)
 {
     struct merging *m = (struct merging *)t;
     m->phase = MERGE_IDLE;
@@ -104,7 +104,7 @@ static void on_read_index(struct ticket *t, enum err e)
 
 void merge_tick(struct node *n)
 {
-    static const struct ticket_ops ops = { .read = on_read_index };
+    static const struct waiter_ops ops = { .read = on_read_index };
     struct merging *m = merging_of(n);
     if (m->phase == MERGE_AWAITS_AGES && m->since_ms <= n->state.registry->partition->no_leader_ms)
         m->phase = MERGE_IDLE; /* the leader was lost, so the state may be stale */
@@ -114,8 +114,8 @@ void merge_tick(struct node *n)
         request_ages(n);
     } else if (m->phase == MERGE_IDLE && !m->proposals && !partition_has_no_entries(n)) {
         m->phase = MERGE_AWAITS_INDEX;
-        m->ticket.ops = &ops;
-        forward_await_read_index(n, &m->ticket, 0);
+        m->waiter.ops = &ops;
+        forward_await_read_index(n, &m->waiter, 0);
     }
 }
 

@@ -306,17 +306,17 @@ static void close(struct node *n)
     mem_free(&n->alloc, p, sizeof(*p));
 }
 
-const struct part partition_part = { .name = "partition",
-                                     .open = open,
-                                     .begin = registry_journal_read,
-                                     .end = registry_journal_stop,
-                                     .close = close,
-                                     .changed = changed,
-                                     .ours_alone = true,
-                                     .authorized = authorized,
-                                     .dropped = rebuild,
-                                     .installed = rebuild,
-                                     .sweep = each_second,
-                                     .frame = on_frame,
-                                     .measure = measure,
-                                     .health = health };
+const struct subsystem partition_subsystem = { .name = "partition",
+                                               .open = open,
+                                               .begin = registry_journal_read,
+                                               .end = registry_journal_stop,
+                                               .close = close,
+                                               .changed = changed,
+                                               .ours_alone = true,
+                                               .authorized = authorized,
+                                               .dropped = rebuild,
+                                               .installed = rebuild,
+                                               .tick = each_second,
+                                               .frame = on_frame,
+                                               .measure = measure,
+                                               .health = health };

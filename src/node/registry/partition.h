@@ -44,7 +44,7 @@ void registry_journal_stop(struct node *n);
 /* ---- merge.c ---- */
 
 struct merging {
-    struct ticket ticket;
+    struct waiter waiter;
     struct node *node;
     enum { MERGE_IDLE, MERGE_AWAITS_INDEX, MERGE_AWAITS_AGES } phase;
     struct buf question;

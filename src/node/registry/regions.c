@@ -326,10 +326,10 @@ static void changed(struct node *n, const struct machine_done *d)
     }
 }
 
-const struct part remote_catalogs_part = { .name = "remote catalogs",
-                                           .end = close_mirrors,
-                                           .dropped = close_mirrors,
-                                           .changed = changed,
-                                           .catalog = mark_touched,
-                                           .ours_alone = true,
-                                           .sweep = tick };
+const struct subsystem remote_catalogs_subsystem = { .name = "remote catalogs",
+                                                     .end = close_mirrors,
+                                                     .dropped = close_mirrors,
+                                                     .changed = changed,
+                                                     .catalog = mark_touched,
+                                                     .ours_alone = true,
+                                                     .tick = tick };

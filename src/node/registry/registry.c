@@ -143,14 +143,14 @@ static void close(struct node *n)
     mem_free(&n->alloc, d, sizeof(*d));
 }
 
-const struct part registry_part = { .name = "registry",
-                                    .open = open,
-                                    .begin = begin,
+const struct subsystem registry_subsystem = { .name = "registry",
+                                              .open = open,
+                                              .begin = begin,
 
-                                    .close = close,
-                                    .changed = changed,
-                                    .ours_alone = true,
-                                    .dropped = dropped,
-                                    .installed = installed,
-                                    .turn = turn,
-                                    .sweep = tick };
+                                              .close = close,
+                                              .changed = changed,
+                                              .ours_alone = true,
+                                              .dropped = dropped,
+                                              .installed = installed,
+                                              .iteration = turn,
+                                              .tick = tick };

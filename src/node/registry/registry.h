@@ -9,7 +9,7 @@
 #include "node/registry/networks.h"
 #include "node/registry/response_cache.h"
 
-struct part;
+struct subsystem;
 
 /* Returns NULL if there is no state or the catalog is being built. Callers respond with 503 or
  * SERVFAIL. */
@@ -95,9 +95,9 @@ void registry_run_housekeeping(struct node *n);
 
 /* ---- subsystems ---- */
 
-extern const struct part registry_part, remote_catalogs_part;
-extern const struct part services_part;  /* the REST API for services */
-extern const struct part partition_part; /* must directly follow registry_part */
+extern const struct subsystem registry_subsystem, remote_catalogs_subsystem;
+extern const struct subsystem services_subsystem;  /* the REST API for services */
+extern const struct subsystem partition_subsystem; /* must directly follow registry_subsystem */
 
 void services_handle_rest(struct call *call); /* registrations and lookups over REST */
 /* Adds the registry changes of a transaction to call->rest->change, before each write attempt. */

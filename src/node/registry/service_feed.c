@@ -68,7 +68,7 @@ static void encode_mesh_settings(struct node *n, struct push_feed *u, struct buf
         return;
     struct push_range rules = { .key =
                                     mesh_format_name(MESH_CONFIGS MESH_CALLERS, name, &n->turn) };
-    n->parts.hooks->mesh_append_service_settings(
+    n->subsystems.hooks->mesh_append_service_settings(
         n, &name, push_check_read_permission(u->stream, &rules, 1) == ERR_OK, out);
 }
 
@@ -345,7 +345,7 @@ static const struct push_topic_ops topic = { .subscribe = subscribe,
                                              .has = has,
                                              .unsubscribe = unsubscribe,
                                              .drop_all = drop_all,
-                                             .judge = reauthorize };
+                                             .reauthorize = reauthorize };
 
 void service_feeds_open(struct node *n)
 {

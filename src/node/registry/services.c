@@ -282,13 +282,13 @@ static void changed(struct node *n, const struct machine_done *d)
     service_feeds_mark_changed(n, registry_catalog(n));
 }
 
-const struct part services_part = { .name = "services",
-                                    .open = open,
-                                    .close = close,
-                                    .changed = changed,
-                                    .ours_alone = true,
-                                    .catalog = service_feeds_mark_changed,
-                                    .installed = service_feeds_mark_all_changed,
-                                    .turn = service_feeds_send_updates,
-                                    .sweep = tick,
-                                    .measure = measure };
+const struct subsystem services_subsystem = { .name = "services",
+                                              .open = open,
+                                              .close = close,
+                                              .changed = changed,
+                                              .ours_alone = true,
+                                              .catalog = service_feeds_mark_changed,
+                                              .installed = service_feeds_mark_all_changed,
+                                              .iteration = service_feeds_send_updates,
+                                              .tick = tick,
+                                              .measure = measure };

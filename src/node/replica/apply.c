@@ -73,8 +73,8 @@ static void publish_applied(struct node *n, const struct proposal *p, const stru
         leasing_arm_timer(n);
     if (is_revoke(reply->type) || reply->type == REQUEST_LEASE_NOTE)
         n->state.replica->renewals_due = true;
-    if (p->ticket)
-        waiter_deliver_reply(p->ticket, reply);
+    if (p->waiter)
+        waiter_deliver_reply(p->waiter, reply);
     arena_reset(&n->apply);
 }
 
@@ -112,15 +112,15 @@ static void apply_members(struct node *n, const struct raft_entry *e, struct pro
 {
     machine_members(&n->machine, e->index, e->term, e->data);
     cluster_on_members_applied(n);
-    if (p.ticket)
-        waiter_deliver_reply(p.ticket, &(struct reply){ .type = REQUEST_MEMBERS });
+    if (p.waiter)
+        waiter_deliver_reply(p.waiter, &(struct reply){ .type = REQUEST_MEMBERS });
 }
 
 /* Removes and returns the proposal that waits for this log index. A proposal with the same index
  * but another term is certainly lost, because only its leader ever had the entry. */
 static struct proposal pop_awaited(struct node *n, uint64_t index, uint64_t term)
 {
-    struct proposal found = { .ticket = NULL };
+    struct proposal found = { .waiter = NULL };
     struct awaited *first;
     while ((first = proposal_queue_peek(&n->state.replica->awaited)) != NULL &&
            first->index <= index) {
@@ -166,7 +166,7 @@ static bool step_long_entry(struct node *n)
     n->state.replica->long_done = machine_long_step(&n->machine, n->state.replica->long_step);
     if (n->state.replica->long_done) {
         struct proposal p = n->state.replica->long_proposal;
-        n->state.replica->long_proposal = (struct proposal){ .ticket = NULL };
+        n->state.replica->long_proposal = (struct proposal){ .waiter = NULL };
         publish_applied(n, &p, n->state.replica->long_done);
         entry_applied(n);
     }
@@ -192,16 +192,16 @@ void apply_abort_large_delete(struct node *n, enum err e)
     struct proposal p = n->state.replica->long_proposal;
     if (machine_at_work(&n->machine) && !n->state.replica->long_done)
         proposal_report_failure(n, &p, e);
-    n->state.replica->long_proposal = (struct proposal){ .ticket = NULL };
+    n->state.replica->long_proposal = (struct proposal){ .waiter = NULL };
     n->state.replica->long_done = NULL;
 }
 
 void apply_expire_large_delete_waiter(struct node *n, int64_t before_ms)
 {
-    struct ticket *t = n->state.replica->long_proposal.ticket;
+    struct waiter *t = n->state.replica->long_proposal.waiter;
     if (!t || n->state.replica->long_proposal.since_ms >= before_ms)
         return;
-    n->state.replica->long_proposal.ticket = NULL;
+    n->state.replica->long_proposal.waiter = NULL;
     waiter_deliver_error(n, t, ERR_TIMEOUT);
 }
 

@@ -231,7 +231,7 @@ void cluster_propose_member_details(struct node *n)
     enum err e = ERR_OK;
     if (news)
         e = cluster_propose_members(n, raft_members_digest(n->state.replica->raft), w.members, w.n,
-                                    (struct proposal){ .ticket = NULL });
+                                    (struct proposal){ .waiter = NULL });
     /* The proposal fails until the leader has begun its term; it is retried in a later loop
      * iteration. */
     c->news = e != ERR_OK;

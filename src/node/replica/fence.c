@@ -3,7 +3,7 @@
  * Barriers are numbered, and one read index request is in flight at a time. */
 #include "node/replica/replica_int.h"
 
-static void on_read_index(struct ticket *t, enum err e)
+static void on_read_index(struct waiter *t, enum err e)
 {
     struct fences *f = (struct fences *)t;
     if (e == ERR_OK)
@@ -33,12 +33,12 @@ bool read_barrier_is_unnecessary(const struct node *n)
 
 void read_barrier_send_read_index(struct node *n)
 {
-    static const struct ticket_ops ops = { .read = on_read_index };
+    static const struct waiter_ops ops = { .read = on_read_index };
     struct fences *f = &n->state.replica->fences;
-    if (f->wanted <= f->passed || f->ticket.waiting)
+    if (f->wanted <= f->passed || f->waiter.waiting)
         return;
-    f->ticket.ops = &ops;
+    f->waiter.ops = &ops;
     f->node = n;
     f->asked++;
-    forward_await_read_index(n, &f->ticket, 0);
+    forward_await_read_index(n, &f->waiter, 0);
 }

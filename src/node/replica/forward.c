@@ -123,16 +123,16 @@ void forward_membership_change(struct node *n, uint64_t base, struct span member
     peers_send(n, n->state.replica->update.leader, &f);
 }
 
-void forward_await_read_index(struct node *n, struct ticket *t, int64_t lease)
+void forward_await_read_index(struct node *n, struct waiter *t, int64_t lease)
 {
-    struct reader r = { .ticket = t, .lease = lease, .since_ms = loop_now_ms(n->loop) };
+    struct reader r = { .waiter = t, .lease = lease, .since_ms = loop_now_ms(n->loop) };
     t->waiting++;
     VEC_PUSH(&n->state.replica->forward.gathered, &n->alloc, r);
 }
 
-void forward_get_lease_ttl(struct node *n, struct ticket *t, int64_t lease)
+void forward_get_lease_ttl(struct node *n, struct waiter *t, int64_t lease)
 {
-    struct ask a = { .type = PEER_LOOK, .proposal = { .ticket = t }, .lease = lease };
+    struct ask a = { .type = PEER_LOOK, .proposal = { .waiter = t }, .lease = lease };
     struct peer_frame f = { .type = PEER_LOOK };
     t->waiting++;
     f.look.id = add_request(n, a);
@@ -145,12 +145,12 @@ void forward_get_lease_ttl(struct node *n, struct ticket *t, int64_t lease)
 static void refuse_reader(struct node *n, const struct reader *r, enum err e)
 {
     struct peer_frame f = { .type = r->lease ? PEER_RENEWED : PEER_READ_INDEX };
-    if (r->ticket) {
+    if (r->waiter) {
         n->metrics.reads_failed += !r->lease;
         if (r->lease)
-            waiter_deliver_lease_renewal(r->ticket, r->lease, e, 0);
+            waiter_deliver_lease_renewal(r->waiter, r->lease, e, 0);
         else
-            waiter_deliver_read_index(r->ticket, e);
+            waiter_deliver_read_index(r->waiter, e);
         return;
     }
     if (r->lease) {
@@ -178,9 +178,9 @@ static void serve_batch(struct node *n, struct read_batch b)
         const struct reader *r = &b.readers.items[i];
         n->metrics.slow_reads += !r->lease && now - r->since_ms > SLOW_READ_MS;
         if (r->lease)
-            leasing_process_renewal(n, (struct renewal){ r->ticket, r->peer, r->id, r->lease });
-        else if (r->ticket)
-            waiter_deliver_read_index(r->ticket, ERR_OK);
+            leasing_process_renewal(n, (struct renewal){ r->waiter, r->peer, r->id, r->lease });
+        else if (r->waiter)
+            waiter_deliver_read_index(r->waiter, ERR_OK);
     }
     VEC_CLOSE(&b.readers, &n->alloc);
 }
@@ -219,7 +219,7 @@ static void set_batch_index(struct node *n, struct read_batch *b, uint64_t index
     b->known = true;
     b->index = index;
     for (size_t i = 0; i < b->readers.n; i++)
-        if (!b->readers.items[i].ticket && !b->readers.items[i].lease)
+        if (!b->readers.items[i].waiter && !b->readers.items[i].lease)
             send_read_index(n, &b->readers.items[i], index);
 }
 
@@ -261,7 +261,7 @@ static void request_local_read_index(struct node *n)
 
 static void forward_renewal(struct node *n, const struct reader *r)
 {
-    struct ask a = { .type = PEER_RENEW, .proposal = { .ticket = r->ticket }, .lease = r->lease };
+    struct ask a = { .type = PEER_RENEW, .proposal = { .waiter = r->waiter }, .lease = r->lease };
     struct peer_frame f = { .type = PEER_RENEW };
     f.renew.id = add_request(n, a);
     f.renew.lease = r->lease;
@@ -274,7 +274,7 @@ static void forward_queued_reads(struct node *n)
     struct read_batch b = { .here = false };
     for (size_t i = 0; i < f->gathered.n; i++) {
         struct reader *r = &f->gathered.items[i];
-        if (!r->ticket)
+        if (!r->waiter)
             refuse_reader(n, r, ERR_NO_LEADER); /* the peer mistook us for the leader */
         else if (r->lease)
             forward_renewal(n, r);
@@ -359,14 +359,14 @@ static void on_renewed(struct node *n, uint64_t from, const struct peer_renewed 
 {
     struct ask a;
     if (complete_request(n, m->id, from, PEER_RENEW, &a))
-        waiter_deliver_lease_renewal(a.proposal.ticket, a.lease, m->err, m->ttl_s);
+        waiter_deliver_lease_renewal(a.proposal.waiter, a.lease, m->err, m->ttl_s);
 }
 
 static void on_lease_ttl_response(struct node *n, uint64_t from, const struct peer_looked *m)
 {
     struct ask a;
     if (complete_request(n, m->id, from, PEER_LOOK, &a))
-        waiter_deliver_lease_ttl(a.proposal.ticket, m->err, m->ttl_ms);
+        waiter_deliver_lease_ttl(a.proposal.waiter, m->err, m->ttl_ms);
 }
 
 /* ---- requests from followers ---- */
@@ -460,9 +460,9 @@ static void fail_request(struct node *n, struct ask a, enum err e)
     if (a.type == PEER_FORWARD || a.type == PEER_CHANGE)
         proposal_report_failure(n, &a.proposal, e);
     else if (a.type == PEER_RENEW)
-        waiter_deliver_lease_renewal(a.proposal.ticket, a.lease, ERR_NO_LEADER, 0);
+        waiter_deliver_lease_renewal(a.proposal.waiter, a.lease, ERR_NO_LEADER, 0);
     else if (a.type == PEER_LOOK)
-        waiter_deliver_lease_ttl(a.proposal.ticket, ERR_NO_LEADER, 0);
+        waiter_deliver_lease_ttl(a.proposal.waiter, ERR_NO_LEADER, 0);
 }
 
 static void requeue_lost_batch(struct node *n, uint64_t id)
@@ -514,7 +514,7 @@ void forward_expire_requests(struct node *n)
     size_t kept = 0, count = f->gathered.n;
     for (size_t i = 0; i < count; i++) {
         struct reader r = f->gathered.items[i];
-        if (r.since_ms >= before && !waiter_lacks_required_leader(n, r.ticket))
+        if (r.since_ms >= before && !waiter_lacks_required_leader(n, r.waiter))
             f->gathered.items[kept++] = r;
         else
             refuse_reader(n, &r, n->state.replica->update.leader ? ERR_TIMEOUT : ERR_NO_LEADER);

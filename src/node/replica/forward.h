@@ -16,7 +16,7 @@
 #include "base/vec.h"
 #include "core/raft/raft.h"
 #include "link/peer/peer.h"
-#include "node/replica/ticket.h"
+#include "node/replica/waiter.h"
 
 struct node;
 struct disk_job;
@@ -28,7 +28,7 @@ enum {
 
 /* A proposed command and the parties that wait for its outcome. */
 struct proposal {
-    struct ticket *ticket; /* the waiter; NULL if there is none, or it timed out */
+    struct waiter *waiter; /* NULL if there is none, or it timed out */
     bool own; /* only the leader may propose it; dropped when this node loses leadership */
     /* If the command expires a lease or clears its TTL checkpoint: the lease's id, so that a
      * failure can be retried. Otherwise 0. */
@@ -72,7 +72,7 @@ struct ask {
 
 /* A read or lease renewal that waits for a read index. */
 struct reader {
-    struct ticket *ticket; /* the local waiter; NULL if a peer sent the request */
+    struct waiter *waiter; /* the local waiter; NULL if a peer sent the request */
     uint64_t peer, id;     /* the requesting member and its request id */
     int64_t lease;         /* lease to renew; 0 for a read */
     int64_t since_ms;

@@ -136,16 +136,16 @@ void leasing_process_renewal(struct node *n, struct renewal r)
     f.renewed.id = r.id;
     if (!try_renew(n, r, &f.renewed.err, &f.renewed.ttl_s))
         return;
-    if (r.ticket)
-        waiter_deliver_lease_renewal(r.ticket, r.lease, f.renewed.err, f.renewed.ttl_s);
+    if (r.waiter)
+        waiter_deliver_lease_renewal(r.waiter, r.lease, f.renewed.err, f.renewed.ttl_s);
     else
         peers_send(n, r.peer, &f);
 }
 
-void leasing_renew_lease(struct node *n, struct ticket *t, int64_t lease)
+void leasing_renew_lease(struct node *n, struct waiter *t, int64_t lease)
 {
     t->waiting++;
-    leasing_process_renewal(n, (struct renewal){ .ticket = t, .lease = lease });
+    leasing_process_renewal(n, (struct renewal){ .waiter = t, .lease = lease });
 }
 
 void leasing_retry_renewals(struct node *n)
@@ -165,7 +165,7 @@ void leasing_fail_renewals(struct node *n)
 {
     while (n->state.replica->renewals.n) {
         struct renewal r = n->state.replica->renewals.items[--n->state.replica->renewals.n];
-        if (r.ticket)
-            waiter_deliver_lease_renewal(r.ticket, r.lease, ERR_STOPPED, 0);
+        if (r.waiter)
+            waiter_deliver_lease_renewal(r.waiter, r.lease, ERR_STOPPED, 0);
     }
 }

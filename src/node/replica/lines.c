@@ -10,7 +10,7 @@ void region_conn_set_callbacks(struct node *n, const struct lines_events *events
 
 bool region_conn_has_listener(const struct node *n)
 {
-    return n->state.replica->peers && n->state.replica->peers->n_doors;
+    return n->state.replica->peers && n->state.replica->peers->n_listeners;
 }
 
 /* ---- outgoing connections ---- */

@@ -154,8 +154,8 @@ void peers_tick(struct node *n)
         return;
     certificate_reload_if_changed(n, n->state.replica->peers->server_tls, "members");
     certificate_reload_if_changed(n, n->state.replica->peers->client_tls, "members");
-    for (size_t i = 0; i < n->state.replica->peers->n_doors; i++) {
-        struct peer_listener *d = &n->state.replica->peers->doors[i];
+    for (size_t i = 0; i < n->state.replica->peers->n_listeners; i++) {
+        struct peer_listener *d = &n->state.replica->peers->listeners[i];
         if (d->paused)
             loop_change(n->loop, d->fd, LOOP_READ);
         d->paused = false;
@@ -167,11 +167,11 @@ static enum err open_listener(struct peers *p, const char *text, char *why)
     const struct params *a = &p->n->params;
     struct tcp_address at;
     char tcp_why[TCP_WHY_MAX];
-    struct peer_listener *d = &p->doors[p->n_doors];
+    struct peer_listener *d = &p->listeners[p->n_listeners];
     *d = (struct peer_listener){ .p = p,
                                  .tls = certificate_url_uses_tls(text, p->server_tls != NULL) };
     bool asks = d->tls && (a->peer_trusted_ca_file[0] || a->peer_client_cert_auth);
-    if (p->n_doors == PEER_LISTENERS_MAX - 1)
+    if (p->n_listeners == PEER_LISTENERS_MAX - 1)
         return config_error(why, "listen-peers: too many addresses", text);
     if (tcp_parse(text, &at, NULL) != ERR_OK)
         return config_error(why, "listen-peers: not host:port", text);
@@ -187,7 +187,7 @@ static enum err open_listener(struct peers *p, const char *text, char *why)
             text);
     if (tcp_listen(&at, &d->fd, tcp_why) != ERR_OK)
         return config_error(why, "cannot listen for members", tcp_why);
-    p->n_doors++;
+    p->n_listeners++;
     loop_watch(p->n->loop, d->fd, LOOP_READ, peer_in_accept, d);
     slog(SLOG_INFO, "listening for members", "host=%s port=%u tls=%s", slog_quote(at.host),
          tcp_port(d->fd), d->tls ? "true" : "false");
@@ -242,9 +242,9 @@ void peers_close(struct node *n)
         peer_in_free(p->ins.items[i]);
     thread_drain(p->names); /* completes the pending lookups */
     thread_close(p->names);
-    for (size_t i = 0; i < p->n_doors; i++) {
-        loop_unwatch(n->loop, p->doors[i].fd);
-        tcp_unlisten(p->doors[i].fd);
+    for (size_t i = 0; i < p->n_listeners; i++) {
+        loop_unwatch(n->loop, p->listeners[i].fd);
+        tcp_unlisten(p->listeners[i].fd);
     }
     loop_timer_clear(n->loop, &p->timer);
     if (p->server_tls)
@@ -424,7 +424,7 @@ size_t peers_connected_count(const struct node *n)
 
 uint16_t peers_listen_port(const struct node *n)
 {
-    return n->state.replica->peers && n->state.replica->peers->n_doors
-               ? tcp_port(n->state.replica->peers->doors[0].fd)
+    return n->state.replica->peers && n->state.replica->peers->n_listeners
+               ? tcp_port(n->state.replica->peers->listeners[0].fd)
                : 0;
 }

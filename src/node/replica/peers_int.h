@@ -93,9 +93,9 @@ struct peers {
         struct peers *p;
         int fd;
         bool tls;
-        bool paused;             /* out of file descriptors; resumes at the next peers_tick */
-    } doors[PEER_LISTENERS_MAX]; /* the peer listeners */
-    size_t n_doors;
+        bool paused;                 /* out of file descriptors; resumes at the next peers_tick */
+    } listeners[PEER_LISTENERS_MAX]; /* the peer listeners */
+    size_t n_listeners;
     struct worker *names; /* looks up host names */
     VEC(struct peer_out *) outs;
     VEC(struct peer_in *) ins;

@@ -107,13 +107,13 @@ static void try_confirm(struct node *n, struct proposal *p)
         p->confirmed_term = n->state.replica->update.term;
     else
         return;
-    p->refused = p->ticket->ops->confirm(p->ticket);
+    p->refused = p->waiter->ops->confirm(p->waiter);
 }
 
-enum err replica_propose(struct node *n, const struct request *r, struct ticket *t, int64_t lease)
+enum err replica_propose(struct node *n, const struct request *r, struct waiter *t, int64_t lease)
 {
     struct proposal p = {
-        .ticket = t, .own = is_leader_only(r), .lease = lease, .since_ms = loop_now_ms(n->loop)
+        .waiter = t, .own = is_leader_only(r), .lease = lease, .since_ms = loop_now_ms(n->loop)
     };
     if (t && t->ops->unconfirmed && t->ops->unconfirmed(t))
         p.fence = FENCE_DUE;
@@ -229,8 +229,8 @@ void proposal_report_failure(struct node *n, const struct proposal *p, enum err 
     }
     if (p->peer)
         forward_send_proposal_result(n, p, e, 0, 0);
-    if (p->ticket)
-        waiter_deliver_error(n, p->ticket, e);
+    if (p->waiter)
+        waiter_deliver_error(n, p->waiter, e);
 }
 
 /* ---- Raft and disk ---- */
@@ -428,7 +428,7 @@ static void forward_to_leader(struct node *n, size_t count)
             continue;
         }
         forward_command_to_leader(n, command_at(n, i), p);
-        n->state.replica->submitted.items[i].ticket = NULL;
+        n->state.replica->submitted.items[i].waiter = NULL;
         /* The forwarded copy now owns the waiter and the observer. */
         n->state.replica->submitted.items[i].note = NULL;
     }
@@ -461,7 +461,7 @@ static void fail_invalidated(struct node *n)
         struct proposal p = n->state.replica->submitted.items[i];
         size_t end = n->state.replica->command_ends.items[i];
         if (p.refused ||
-            (!replica_is_leader(n) && (p.own || waiter_lacks_required_leader(n, p.ticket)))) {
+            (!replica_is_leader(n) && (p.own || waiter_lacks_required_leader(n, p.waiter)))) {
             voids[n_void++] = p;
         } else {
             memmove(n->state.replica->commands.data + bytes,
@@ -512,7 +512,7 @@ static void request_fences(struct node *n)
             continue;
         if (p->fence == FENCE_DUE)
             p->fence = read_barrier_request(n);
-        else if (!r->fences.ticket.waiting)
+        else if (!r->fences.waiter.waiting)
             read_barrier_request(n);
     }
     read_barrier_send_read_index(n);
@@ -614,10 +614,10 @@ void proposer_expire_requests(struct node *n)
     int64_t before = loop_now_ms(n->loop) - REQUEST_TIMEOUT_MS;
     for (size_t i = q->head; i < q->items.n; i++) {
         struct proposal *p = &q->items.items[i].proposal;
-        struct ticket *t = p->ticket;
+        struct waiter *t = p->waiter;
         if (!t || p->since_ms >= before)
             continue;
-        p->ticket = NULL;
+        p->waiter = NULL;
         waiter_deliver_error(n, t, ERR_TIMEOUT);
     }
     apply_expire_large_delete_waiter(n, before);

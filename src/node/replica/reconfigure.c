@@ -15,7 +15,7 @@ enum {
 };
 
 struct reconfigure {
-    struct ticket ticket; /* must be first, so that a cast recovers this struct */
+    struct waiter waiter; /* must be first, so that a cast recovers this struct */
     struct node *node;
     reconfigure_done *done; /* NULL if the caller has cancelled */
     void *context;
@@ -203,7 +203,7 @@ static const char *explain_unhealthy(const struct node *n, struct arena *arena)
 
 static enum err send_change(struct node *n, struct reconfigure *x, struct wanted *w)
 {
-    struct proposal p = { .ticket = &x->ticket, .since_ms = loop_now_ms(n->loop) };
+    struct proposal p = { .waiter = &x->waiter, .since_ms = loop_now_ms(n->loop) };
     uint64_t base = raft_members_digest(n->state.replica->raft);
     enum err e = ERR_OK;
     membership_builder_finish(w);
@@ -222,7 +222,7 @@ static enum err send_change(struct node *n, struct reconfigure *x, struct wanted
         forward_membership_change(n, base, buf_all(&b), p);
         buf_close(&b);
     }
-    x->ticket.waiting += e == ERR_OK;
+    x->waiter.waiting += e == ERR_OK;
     return e;
 }
 
@@ -242,8 +242,8 @@ static enum err cancel_change(struct node *n, struct reconfigure *x)
         return ERR_CHANGE_NONE;
     enum err e = cluster_propose_members(
         n, raft_members_digest(n->state.replica->raft), before, count,
-        (struct proposal){ .ticket = &x->ticket, .since_ms = loop_now_ms(n->loop) });
-    x->ticket.waiting += e == ERR_OK;
+        (struct proposal){ .waiter = &x->waiter, .since_ms = loop_now_ms(n->loop) });
+    x->waiter.waiting += e == ERR_OK;
     return e;
 }
 
@@ -319,23 +319,23 @@ static void on_result(struct reconfigure *x, enum err e)
     node_request_iteration(x->node);
 }
 
-static void on_reply(struct ticket *t, const struct reply *reply)
+static void on_reply(struct waiter *t, const struct reply *reply)
 {
     on_result((struct reconfigure *)t, reply->err);
 }
 
-static void on_read_index(struct ticket *t, enum err e)
+static void on_read_index(struct waiter *t, enum err e)
 {
     on_result((struct reconfigure *)t, e);
 }
 
-static const struct ticket_ops ticket_ops = { .replied = on_reply, .read = on_read_index };
+static const struct waiter_ops waiter_ops = { .replied = on_reply, .read = on_read_index };
 
 struct reconfigure *reconfigure_begin(struct node *n, const struct request *r,
                                       reconfigure_done *done, void *context)
 {
     struct reconfigure *x = mem_zero(&n->alloc, sizeof(*x));
-    *x = (struct reconfigure){ .ticket = { .ops = &ticket_ops },
+    *x = (struct reconfigure){ .waiter = { .ops = &waiter_ops },
                                .node = n,
                                .done = done,
                                .context = context,
@@ -373,7 +373,7 @@ static bool depends_on_membership(enum err e)
 static void free_request(struct reconfigure *x)
 {
     struct node *n = x->node;
-    CHECK(x->ticket.waiting == 0);
+    CHECK(x->waiter.waiting == 0);
     arena_close(&x->arena);
     mem_free(&n->alloc, x, sizeof(*x));
 }
@@ -401,7 +401,7 @@ static void attempt(struct node *n, struct reconfigure *x)
         x->at_ms = loop_now_ms(n->loop);
     } else if (depends_on_membership(e) && !x->looked && !replica_can_skip_read_index(n)) {
         x->step = STEP_READ_INDEX;
-        forward_await_read_index(n, &x->ticket, 0);
+        forward_await_read_index(n, &x->waiter, 0);
     } else {
         record_result(n, x, succeeded_earlier(x, e) ? ERR_OK : e);
     }
@@ -450,7 +450,7 @@ void reconfigure_advance_requests(struct node *n)
     size_t kept = 0;
     for (size_t i = 0; i < n->state.replica->reconfigures.n; i++) {
         struct reconfigure *x = n->state.replica->reconfigures.items[i];
-        if (x->done ? advance_request(n, x) : x->ticket.waiting == 0)
+        if (x->done ? advance_request(n, x) : x->waiter.waiting == 0)
             finish_request(x);
         else
             n->state.replica->reconfigures.items[kept++] = x;

@@ -175,7 +175,7 @@ static void shut_down(struct node *n)
 {
     peers_close(n);
     thread_drain(n->state.replica->disk);
-    while (transfer_has_pending_jobs(n) || n->parts.readers->busy(n)) {
+    while (transfer_has_pending_jobs(n) || n->subsystems.readers->busy(n)) {
         thread_drain(n->state.replica->writer);
         thread_drain(n->state.replica->disk);
     }
@@ -266,7 +266,7 @@ static void measure(struct node *n, struct gauges *g)
     measure_cluster(n, g);
     g->nospace = n->state.replica->nospace;
     g->disk_free_bytes = (double)storage_available_disk_bytes(n->state.replica->storage);
-    if (n->parts.loading)
+    if (n->subsystems.loading)
         return;
     measure_store(n, g);
     g->raft_applied_index = (double)m->applied_index;
@@ -279,11 +279,11 @@ static void measure(struct node *n, struct gauges *g)
     g->level = m->level;
 }
 
-const struct part replica_part = { .name = "replica",
-                                   .open = open_subsystem,
-                                   .end = shut_down,
-                                   .close = close_subsystem,
-                                   .runs_while_loading = true,
-                                   .turn = on_iteration,
-                                   .sweep = upkeep_tick,
-                                   .measure = measure };
+const struct subsystem replica_subsystem = { .name = "replica",
+                                             .open = open_subsystem,
+                                             .end = shut_down,
+                                             .close = close_subsystem,
+                                             .runs_while_loading = true,
+                                             .iteration = on_iteration,
+                                             .tick = upkeep_tick,
+                                             .measure = measure };

@@ -9,17 +9,17 @@
 #include "node/replica/lines.h"
 #include "node/replica/peers.h"
 #include "node/replica/reconfigure.h"
-#include "node/replica/ticket.h"
+#include "node/replica/waiter.h"
 
 struct arena;
 struct node;
 struct note;
-struct part;
+struct subsystem;
 struct reply;
 struct request;
 struct txn;
 
-extern const struct part replica_part;
+extern const struct subsystem replica_subsystem;
 
 /* ---- writing and reading ---- */
 
@@ -31,7 +31,7 @@ enum {
  * later. `lease` is the id of the lease that the leader expires or whose TTL checkpoint it clears,
  * else 0. After an error (ERR_STOPPED, ERR_NOSPACE, ERR_TOO_MANY_REQUESTS, ...) nothing was
  * proposed. */
-enum err replica_propose(struct node *n, const struct request *r, struct ticket *t,
+enum err replica_propose(struct node *n, const struct request *r, struct waiter *t,
                          int64_t lease) MUST_CHECK;
 /* Proposes a transaction as the node itself, without a waiter. Returns the errors of
  * replica_propose. */
@@ -67,12 +67,12 @@ void replica_persist_commit_index(struct node *n);
 bool forward_can_reach_leader(const struct node *n);
 /* Requests a read index, and calls the waiter's `read` callback once that index is applied. If
  * `lease` is not 0, renews that lease instead and calls the `renewed` callback. */
-void forward_await_read_index(struct node *n, struct ticket *t, int64_t lease);
+void forward_await_read_index(struct node *n, struct waiter *t, int64_t lease);
 /* Asks the leader for the remaining TTL of a lease, and passes it to the waiter's `looked`
  * callback. */
-void forward_get_lease_ttl(struct node *n, struct ticket *t, int64_t lease);
+void forward_get_lease_ttl(struct node *n, struct waiter *t, int64_t lease);
 /* Renews a lease on the leader. The waiter's `renewed` callback may be called at once or later. */
-void leasing_renew_lease(struct node *n, struct ticket *t, int64_t lease);
+void leasing_renew_lease(struct node *n, struct waiter *t, int64_t lease);
 
 /* Requests a read barrier and returns its number (`fence`), which the caller polls with
  * read_barrier_has_passed. Many callers share one read index. The barrier has passed once this

@@ -34,7 +34,7 @@ bool replica_is_overloaded(struct node *n, bool urgent);
 /* A lease renewal from a local waiter or from another member. It is queued while the lease is being
  * revoked or its TTL checkpoint is being cleared. */
 struct renewal {
-    struct ticket *ticket;
+    struct waiter *waiter;
     uint64_t peer, id;
     int64_t lease;
 };
@@ -71,7 +71,7 @@ struct age {
 };
 
 struct fences {
-    struct ticket ticket; /* must be first, so that a cast recovers this struct */
+    struct waiter waiter; /* must be first, so that a cast recovers this struct */
     struct node *node;
     uint64_t wanted, asked, passed;
 };

@@ -111,7 +111,7 @@ static void trim(struct node *n, uint64_t from)
 
 static bool checkpoint_requested(const struct node *n)
 {
-    return transfer_wants_checkpoint(n) || n->parts.readers->want(n);
+    return transfer_wants_checkpoint(n) || n->subsystems.readers->want(n);
 }
 
 /* True if a checkpoint that failed on a full disk can be written to memory instead. A backup or a
@@ -147,7 +147,7 @@ static void on_checkpoint_failed(struct node *n)
     u->save = NULL;
     u->retry_ms = loop_now_ms(n->loop) + CHECKPOINT_RETRY_MS;
     transfer_on_checkpoint_written(n, false);
-    n->parts.readers->made(n, 0, false);
+    n->subsystems.readers->made(n, 0, false);
 }
 
 static void checkpoint_written(struct node *n)
@@ -162,7 +162,7 @@ static void checkpoint_written(struct node *n)
     u->save = NULL;
     trim(n, u->job.log_from);
     transfer_on_checkpoint_written(n, true);
-    n->parts.readers->made(n, u->job.index, true);
+    n->subsystems.readers->made(n, u->job.index, true);
 }
 
 /* Encodes the next piece from the store on this thread, and submits it to the writer thread. */
@@ -264,7 +264,7 @@ static void start_next_job(struct node *n)
         submit_job(n, MAKE_SPARE);
     } else if (checkpoint_due(n)) {
         begin_checkpoint(n, false);
-    } else if (u->aside_kept && !n->parts.readers->count(n)) {
+    } else if (u->aside_kept && !n->subsystems.readers->count(n)) {
         /* Transfers that still send the in-memory checkpoint have their own file descriptors. */
         submit_job(n, DROP_IN_MEMORY);
     }
@@ -309,7 +309,7 @@ bool upkeep_step(struct node *n)
     bool more = n->state.again;
     n->state.again = false;
     transfer_advance_snapshots(n);
-    n->parts.readers->turn(n);
+    n->subsystems.readers->iteration(n);
     if (transfer_is_loading_snapshot(n)) {
         n->state.replica->recalling = false;
         return false;

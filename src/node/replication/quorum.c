@@ -98,7 +98,7 @@ static void step_request(struct region *r, struct region_rounds *q)
 
 /* ---- answering polls ---- */
 
-static void on_read_index(struct ticket *t, enum err e)
+static void on_read_index(struct waiter *t, enum err e)
 {
     struct poll *p = (struct poll *)t;
     if (e != ERR_OK)
@@ -110,7 +110,7 @@ static void on_read_index(struct ticket *t, enum err e)
  * region, so it first needs a read index. */
 void quorum_on_poll(struct region *r, const struct channel *c, const struct feed_poll *f)
 {
-    static const struct ticket_ops ops = { .read = on_read_index };
+    static const struct waiter_ops ops = { .read = on_read_index };
     if (r->polls.n >= POLLS_MAX || f->group > REGION_GROUPS_MAX)
         return;
     struct poll *p = mem_alloc(&r->n->alloc, sizeof(*p));
@@ -124,7 +124,7 @@ void quorum_on_poll(struct region *r, const struct channel *c, const struct feed
     buf_span(&p->heads, f->heads);
     VEC_PUSH(&r->polls, &r->n->alloc, p);
     if (!f->heads.len && !replica_can_skip_read_index(r->n))
-        forward_await_read_index(r->n, &p->reader.ticket, 0);
+        forward_await_read_index(r->n, &p->reader.waiter, 0);
 }
 
 static bool try_finish_poll(struct region *r, const struct poll *p)
@@ -163,7 +163,7 @@ static void quorum_free(struct region *r, size_t at)
 void quorum_requests_advance(struct region *r)
 {
     for (size_t i = r->polls.n; i-- > 0;)
-        if (!r->polls.items[i]->reader.ticket.waiting && try_finish_poll(r, r->polls.items[i]))
+        if (!r->polls.items[i]->reader.waiter.waiting && try_finish_poll(r, r->polls.items[i]))
             poll_free(r, i);
     for (size_t i = r->quorums.n; i-- > 0;) {
         struct region_rounds *q = r->quorums.items[i];

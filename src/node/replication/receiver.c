@@ -157,7 +157,7 @@ void receivers_tick(struct region *r)
     struct intakes *all = &r->intakes;
     if (!r->term || !region_active_table(r))
         return;
-    if (all->stale && !all->proposer.ticket.waiting && region_now_ms(r) >= all->not_before_ms)
+    if (all->stale && !all->proposer.waiter.waiting && region_now_ms(r) >= all->not_before_ms)
         restart_streams(r, region_active_table(r));
     for (size_t i = 0; !all->stale && i < all->all.n; i++)
         choose_source(r, all->all.items[i]);
@@ -223,7 +223,7 @@ static void schedule_restart(struct region *r)
     r->intakes.not_before_ms = region_now_ms(r) + TICK_MS;
 }
 
-static void on_record_applied(struct ticket *t, const struct reply *reply)
+static void on_record_applied(struct waiter *t, const struct reply *reply)
 {
     struct region *r = ((struct proposer *)t)->room;
     /* Subtract the mean size of the in-flight records, which is accurate enough. */
@@ -235,7 +235,7 @@ static void on_record_applied(struct ticket *t, const struct reply *reply)
 
 void receivers_open(struct region *r)
 {
-    static const struct ticket_ops ops = { .replied = on_record_applied };
+    static const struct waiter_ops ops = { .replied = on_record_applied };
     r->intakes.proposer = (struct proposer){ { .ops = &ops }, r };
 }
 
@@ -261,7 +261,7 @@ static bool may_propose(struct region *r, struct stream_receiver *in, uint64_t c
         .chain = chain,
         .record = rec,
         .wall_ms = loop_wall_ms(r->n->loop),
-        .proposed = r->intakes.proposer.ticket.waiting ? last_logged : NULL,
+        .proposed = r->intakes.proposer.waiter.waiting ? last_logged : NULL,
         .context = r,
     };
     switch (region_admit_record(r->n->machine.region, &a)) {
@@ -304,7 +304,7 @@ static bool propose_next(struct region *r, struct stream_receiver *in)
         return pause_for(in, TROUBLE_DAMAGED, 0);
     }
     if (!may_propose(r, in, c.chain, &rec) ||
-        region_propose_command(r, &c, &r->intakes.proposer.ticket) != ERR_OK)
+        region_propose_command(r, &c, &r->intakes.proposer.waiter) != ERR_OK)
         return false;
     int64_t delay_ms = loop_wall_ms(r->n->loop) - region_hlc_ms(rec.hlc);
     histogram_add(&r->n->metrics.region_delay_seconds, delay_ms > 0 ? delay_ms * 1000 : 0);
@@ -316,7 +316,7 @@ static bool propose_next(struct region *r, struct stream_receiver *in)
 
 static bool log_has_room(const struct region *r)
 {
-    unsigned logged = r->intakes.proposer.ticket.waiting;
+    unsigned logged = r->intakes.proposer.waiter.waiting;
     return !r->intakes.stale && logged < LOGGED_MAX && logged <= r->n->params.pending_max / 4 &&
            r->intakes.logged_bytes < LOGGED_BYTES_MAX;
 }

@@ -22,13 +22,13 @@ uint64_t region_federation_id(const struct region *r)
     return t ? t->federation : 0;
 }
 
-enum err region_propose_command(struct region *r, const struct region_command *c, struct ticket *t)
+enum err region_propose_command(struct region *r, const struct region_command *c, struct waiter *t)
 {
     return replica_propose(r->n, &(struct request){ .type = REQUEST_REGION, .region = *c }, t, 0);
 }
 
 enum err region_propose_with_cluster_id(struct region *r, struct region_command c,
-                                        uint64_t federation, struct ticket *t)
+                                        uint64_t federation, struct waiter *t)
 {
     c.cluster = r->n->header.cluster_id;
     c.proof = secrets_compute_seal_proof(r->n, federation);
@@ -42,7 +42,7 @@ void region_set_hooks(struct node *n, const struct region_hooks *hooks)
 
 /* ---- callbacks for core/region/sync.h ---- */
 
-static void sync_replied(struct ticket *t, const struct reply *reply)
+static void sync_replied(struct waiter *t, const struct reply *reply)
 {
     struct region *r = ((struct proposer *)t)->room;
     if (!r->term)
@@ -55,7 +55,7 @@ static void sync_replied(struct ticket *t, const struct reply *reply)
 static void sync_propose(void *context, const struct region_command *c)
 {
     struct region *r = context;
-    r->sync_refused += region_propose_command(r, c, &r->sync_proposer.ticket) != ERR_OK;
+    r->sync_refused += region_propose_command(r, c, &r->sync_proposer.waiter) != ERR_OK;
 }
 
 static void sync_send_request(void *context, struct span region, struct span question)
@@ -121,7 +121,7 @@ static void follow_leadership(struct region *r)
     bool leads = replica_is_established_leader(n) && !n->state.stopping && region_federation_id(r);
     if (!leads || r->term != n->header.term)
         step_down(r);
-    if (!leads || r->term || r->sync_proposer.ticket.waiting)
+    if (!leads || r->term || r->sync_proposer.waiter.waiting)
         return;
     struct region_command clock = { .kind = REGION_DO_CLOCK };
     if (region_propose_with_cluster_id(r, clock, region_federation_id(r), NULL) != ERR_OK)
@@ -306,7 +306,7 @@ static void on_outbox_failed(void *context, const char *why)
 
 static bool open_subsystem(struct node *n)
 {
-    static const struct ticket_ops ops = { .replied = sync_replied };
+    static const struct waiter_ops ops = { .replied = sync_replied };
     struct region *r = n->state.region = mem_zero(&n->alloc, sizeof(*r));
     r->n = n;
     r->state = FEED_JOINING;
@@ -400,12 +400,12 @@ static void close_subsystem(struct node *n)
     n->state.region = NULL;
 }
 
-const struct part region_part = { .name = "region",
-                                  .open = open_subsystem,
-                                  .begin = begin,
-                                  .end = end,
-                                  .close = close_subsystem,
-                                  .dropped = dropped,
-                                  .installed = installed,
-                                  .measure = region_update_gauges,
-                                  .series = region_write_peer_metrics };
+const struct subsystem region_subsystem = { .name = "region",
+                                            .open = open_subsystem,
+                                            .begin = begin,
+                                            .end = end,
+                                            .close = close_subsystem,
+                                            .dropped = dropped,
+                                            .installed = installed,
+                                            .measure = region_update_gauges,
+                                            .series = region_write_peer_metrics };

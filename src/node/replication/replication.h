@@ -16,9 +16,9 @@
 #include "link/region/region.h"
 
 struct node;
-struct part;
+struct subsystem;
 
-extern const struct part region_part;
+extern const struct subsystem region_subsystem;
 
 /* ---- the other regions, as any member sees them ---- */
 

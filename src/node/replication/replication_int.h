@@ -104,7 +104,7 @@ struct remote {
 
 /* Tracks the commands that one component has proposed until they are applied. */
 struct proposer {
-    struct ticket ticket;
+    struct waiter waiter;
     struct region *room;
 };
 
@@ -194,10 +194,10 @@ static inline uint64_t region_last_applied(const struct region *r, uint32_t grou
 /* Schedules this module's work to run in at most in_ms. */
 void region_schedule_work(struct region *r, int64_t in_ms);
 uint64_t region_federation_id(const struct region *r); /* the federation id, or 0 */
-enum err region_propose_command(struct region *r, const struct region_command *c, struct ticket *t);
+enum err region_propose_command(struct region *r, const struct region_command *c, struct waiter *t);
 /* Proposes a region command with this cluster's id and a fingerprint of its seal key added. */
 enum err region_propose_with_cluster_id(struct region *r, struct region_command c,
-                                        uint64_t federation, struct ticket *t);
+                                        uint64_t federation, struct waiter *t);
 
 /* ---- channel.c: the handshake and frame dispatch ---- */
 
@@ -286,7 +286,7 @@ void region_run_maintenance(struct region *r);
 int64_t region_conflict_count(const struct region *r);
 /* Returns the rule's home region, or the new home during a handover. */
 struct span region_rule_home(const struct region *r, const struct region_rule *rule);
-enum err region_propose_home_move(struct region *r, const struct region_move *m, struct ticket *t);
+enum err region_propose_home_move(struct region *r, const struct region_move *m, struct waiter *t);
 
 /* ---- alarm.c, status.c ---- */
 

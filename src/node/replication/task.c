@@ -47,9 +47,9 @@ static uint64_t epoch_of(const struct region *r)
     return region_active_table(r) ? region_active_table(r)->epoch : 0;
 }
 
-static void replied(struct ticket *ticket, const struct reply *reply)
+static void replied(struct waiter *waiter, const struct reply *reply)
 {
-    struct region_task_run *t = (struct region_task_run *)ticket;
+    struct region_task_run *t = (struct region_task_run *)waiter;
     t->proposed = reply->err;
     region_schedule_work(t->proposer.room, 0);
 }
@@ -58,7 +58,7 @@ static void propose(struct region *r, struct region_task_run *t, enum region_com
                     bool flag, task_step *next)
 {
     struct region_command c = { .kind = (uint8_t)kind, .flag = flag };
-    t->proposed = region_propose_command(r, &c, &t->proposer.ticket);
+    t->proposed = region_propose_command(r, &c, &t->proposer.waiter);
     set_step(r, t, next);
 }
 
@@ -82,7 +82,7 @@ static void await_adoption(struct region *r, struct region_task_run *t)
 
 static task_step change_begin;
 
-static enum err propose_change(struct region *r, const struct region_change *c, struct ticket *t)
+static enum err propose_change(struct region *r, const struct region_change *c, struct waiter *t)
 {
     buf_reset(&r->scratch);
     region_change_encode(c, &r->scratch);
@@ -150,7 +150,7 @@ static void explain_awaited_region(struct region *r, struct region_task_run *t)
         if (span_equal(x->name, t->task.change.name) && !x->listed_ms &&
             (x->refusal == FEED_REFUSED_FEDERATION || x->refusal == FEED_REFUSED_REGION)) {
             struct region_change withdraw = { .kind = REGION_CHANGE_WITHDRAW };
-            t->proposed = propose_change(r, &withdraw, &t->proposer.ticket);
+            t->proposed = propose_change(r, &withdraw, &t->proposer.waiter);
             set_step(r, t, change_withdrawn);
         }
     }
@@ -237,7 +237,7 @@ static void change_logged(struct region *r, struct region_task_run *t)
 static void change_begin(struct region *r, struct region_task_run *t)
 {
     t->epoch = epoch_of(r);
-    t->proposed = propose_change(r, &t->task.change, &t->proposer.ticket);
+    t->proposed = propose_change(r, &t->task.change, &t->proposer.waiter);
     set_step(r, t, change_logged);
 }
 
@@ -334,7 +334,7 @@ static void rejoin_begin(struct region *r, struct region_task_run *t)
         struct region_command word = { .kind = REGION_DO_GOSSIP,
                                        .flag = true,
                                        .bytes = buf_all(&c->word) };
-        t->proposed = region_propose_with_cluster_id(r, word, c->federation, &t->proposer.ticket);
+        t->proposed = region_propose_with_cluster_id(r, word, c->federation, &t->proposer.waiter);
     }
     set_step(r, t, rejoin_propose);
 }
@@ -407,7 +407,7 @@ static void home_begin(struct region *r, struct region_task_run *t)
     }
     if (here && t->task.force)
         m = (struct region_move){ .kind = REGION_MOVE_FORCE, .prefix = t->task.prefix };
-    t->proposed = region_propose_home_move(r, &m, &t->proposer.ticket);
+    t->proposed = region_propose_home_move(r, &m, &t->proposer.waiter);
     set_step(r, t, home_wait);
 }
 
@@ -555,7 +555,7 @@ static void begin_task(struct region *r, struct region_task_run *t)
 struct region_task_run *region_task_start(struct node *n, const struct region_task *task,
                                           region_task_callback *done, void *context)
 {
-    static const struct ticket_ops ops = { .replied = replied };
+    static const struct waiter_ops ops = { .replied = replied };
     struct region *r = n->state.region;
     struct region_task_run *t = mem_alloc(&n->alloc, sizeof(*t));
     *t = (struct region_task_run){ .proposer = { { .ops = &ops }, r },
@@ -609,11 +609,11 @@ void operator_tasks_advance(struct region *r)
 {
     for (size_t i = r->tasks.n; i-- > 0;) {
         struct region_task_run *t = r->tasks.items[i];
-        if (t->step && !t->proposer.ticket.waiting)
+        if (t->step && !t->proposer.waiter.waiting)
             advance(r, t);
         if (t->step)
             continue;
-        CHECK(!t->proposer.ticket.waiting);
+        CHECK(!t->proposer.waiter.waiting);
         r->tasks.items[i] = r->tasks.items[--r->tasks.n];
         t->result.detail = t->detail;
         t->result.epoch = epoch_of(r);

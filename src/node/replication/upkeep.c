@@ -15,7 +15,7 @@ struct span region_rule_home(const struct region *r, const struct region_rule *r
     return home.handed.len ? home.handed : home.region;
 }
 
-enum err region_propose_home_move(struct region *r, const struct region_move *m, struct ticket *t)
+enum err region_propose_home_move(struct region *r, const struct region_move *m, struct waiter *t)
 {
     if (clock_skew_blocks_writes(r))
         return ERR_REGION_CLOCK_SKEW;

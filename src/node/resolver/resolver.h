@@ -28,10 +28,10 @@ enum resolver_status {
 };
 
 struct node;
-struct part;
+struct subsystem;
 struct resolver;
 
-extern const struct part resolver_part; /* must be listed before its users */
+extern const struct subsystem resolver_subsystem; /* must be listed before its users */
 struct resolver *resolver_of(const struct node *n);
 
 /* A blocking name lookup, normally tcp_resolve. It runs on the resolver's thread. */

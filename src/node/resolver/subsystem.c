@@ -23,6 +23,6 @@ static void tick(struct node *n)
     resolver_tick(n->state.resolver, loop_now_ms(n->loop));
 }
 
-const struct part resolver_part = {
-    .name = "resolver", .open = open, .close = close, .sweep = tick
+const struct subsystem resolver_subsystem = {
+    .name = "resolver", .open = open, .close = close, .tick = tick
 };

@@ -116,4 +116,6 @@ static void close(struct node *n)
     mem_free(&n->alloc, n->state.figures, sizeof(*n->state.figures));
 }
 
-const struct part figures_part = { .name = "figures", .open = open, .close = close, .sweep = tick };
+const struct subsystem figures_subsystem = {
+    .name = "figures", .open = open, .close = close, .tick = tick
+};

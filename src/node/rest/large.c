@@ -231,7 +231,7 @@ static bool deletes_too_much(struct large *x)
     /* The work item is popped first, because a refusal would otherwise free it at a time that
      * depends on the protocol. */
     work_pop(x->call, &x->work);
-    bool refused = x->node->parts.hooks->regions->deletes(x->call, count);
+    bool refused = x->node->subsystems.hooks->regions->deletes(x->call, count);
     if (refused)
         close_large(x);
     else
@@ -271,7 +271,7 @@ static bool propose(struct large *x, struct kv_txn *txn)
     if (e == ERR_OK)
         e = replica_dry_run(n, &r);
     if (e == ERR_OK)
-        e = replica_propose(n, &r, &x->call->ticket, 0);
+        e = replica_propose(n, &r, &x->call->waiter, 0);
     if (e != ERR_OK) {
         refuse(x, e, NULL);
         return false;
@@ -607,10 +607,10 @@ void batches_handle_rest(struct call *call)
     call_submit(call, request);
 }
 
-const struct part large_part = { .name = "large",
-                                 .open = open,
-                                 .end = end,
-                                 .stop = stop,
-                                 .close = close,
-                                 .changed = changed,
-                                 .step = step };
+const struct subsystem large_subsystem = { .name = "large",
+                                           .open = open,
+                                           .end = end,
+                                           .stop = stop,
+                                           .close = close,
+                                           .changed = changed,
+                                           .step = step };

@@ -4,7 +4,7 @@
 #pragma once
 
 struct call;
-struct part;
+struct subsystem;
 struct reply;
 
 /* Users, roles, service accounts and logins. */
@@ -15,13 +15,13 @@ void access_on_rest_reply(struct call *call, const struct reply *reply);
  * meanwhile. Otherwise it retries a limited number of times. */
 void transaction_on_rest_reply(struct call *call, const struct reply *reply);
 
-extern const struct part large_part; /* changes that need more than one transaction */
+extern const struct subsystem large_subsystem; /* changes that need more than one transaction */
 void batches_handle_rest(struct call *call);
 
-extern const struct part figures_part; /* the web UI's time series */
+extern const struct subsystem figures_subsystem; /* the web UI's time series */
 void figures_handle_rest(struct call *call);
 
-extern const struct part timeline_part; /* the history of changes */
+extern const struct subsystem timeline_subsystem; /* the history of changes */
 void timeline_handle_rest(struct call *call);
 
 /* Searches the audit log, once the caller is authorized. */

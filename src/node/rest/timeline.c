@@ -117,6 +117,6 @@ static void close(struct node *n)
     mem_free(&n->alloc, all, sizeof(*all));
 }
 
-const struct part timeline_part = {
+const struct subsystem timeline_subsystem = {
     .name = "timeline", .open = open, .close = close, .step = step
 };

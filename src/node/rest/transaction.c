@@ -32,7 +32,7 @@ static void plan(struct call_request *request)
     bool writes;
     n->metrics.changes_repeated += request->conflicts > 0;
     if (rest->change->services)
-        n->parts.hooks->plan_service_changes(call);
+        n->subsystems.hooks->plan_service_changes(call);
     rest_change(rest, n->machine.kv, &call->arena, &a, &writes);
     if (rest->change->large) {
         large_change_begin(call);

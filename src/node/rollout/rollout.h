@@ -7,7 +7,7 @@
 #pragma once
 
 struct call;
-struct part;
+struct subsystem;
 
-extern const struct part rollouts_part;
+extern const struct subsystem rollouts_subsystem;
 void rollout_handle_rest(struct call *call); /* /v1/rollouts */

@@ -69,14 +69,14 @@ static void measure(struct node *n, struct gauges *g)
     }
 }
 
-const struct part rollouts_part = { .name = "rollouts",
-                                    .open = open,
-                                    .begin = gate_validate_configured_urls,
-                                    .end = end,
-                                    .close = close,
-                                    .changed = on_keys_changed,
-                                    .ours_alone = true,
-                                    .dropped = rollout_drivers_close,
-                                    .sweep = on_tick,
-                                    .frame = census_on_peer_frame,
-                                    .measure = measure };
+const struct subsystem rollouts_subsystem = { .name = "rollouts",
+                                              .open = open,
+                                              .begin = gate_validate_configured_urls,
+                                              .end = end,
+                                              .close = close,
+                                              .changed = on_keys_changed,
+                                              .ours_alone = true,
+                                              .dropped = rollout_drivers_close,
+                                              .tick = on_tick,
+                                              .frame = census_on_peer_frame,
+                                              .measure = measure };

@@ -115,8 +115,8 @@ bool read_barrier_wait_if_needed(const struct regional *probe, void (*resume)(st
     if (login_set_request_author(call, &(struct request){ .type = REQUEST_TXN }) != ERR_OK ||
         replica_can_skip_read_index(n))
         return false;
-    call->ticket.needs_leader |= call->bounded;
-    if (waiter_lacks_required_leader(n, &call->ticket)) {
+    call->waiter.needs_leader |= call->bounded;
+    if (waiter_lacks_required_leader(n, &call->waiter)) {
         call_end(call, ERR_NO_LEADER);
     } else if (f->n_at_barrier >= (size_t)n->params.pending_max) {
         call_end(call, ERR_TOO_MANY_REQUESTS);
@@ -126,7 +126,7 @@ bool read_barrier_wait_if_needed(const struct regional *probe, void (*resume)(st
         routing_get_call_state(call)->past_barrier = true;
         f->n_at_barrier++;
         work_push(call, &b->work, &ops);
-        forward_await_read_index(n, &call->ticket, 0);
+        forward_await_read_index(n, &call->waiter, 0);
     }
     return true;
 }

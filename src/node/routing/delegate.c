@@ -91,7 +91,7 @@ static void on_replicated(struct regional *x)
     reply.err = reply.err == ERR_PRECONDITION ? ERR_OK : reply.err;
     reply.revision = kv_revision(call->node->machine.kv);
     call_hold(call);
-    waiter_deliver_reply(&call->ticket, &reply);
+    waiter_deliver_reply(&call->waiter, &reply);
 }
 
 static void on_home_response(struct regional *x)
@@ -165,7 +165,7 @@ void delegate_run_received_write(struct call *call, enum err refusal)
 {
     struct request r;
     enum err e = refusal ? refusal : machine_command_read(call->http.body, &call->arena, &r);
-    call->door.ops = &command_ops;
+    call->handler.ops = &command_ops;
     if (e == ERR_OK)
         e = federation_hooks.head(call, &call->http);
     if (e == ERR_OK && r.type != REQUEST_TXN && !changes_auth(&r))

@@ -135,9 +135,9 @@ static void close(struct node *n)
     mem_free(&n->alloc, f, sizeof(*f));
 }
 
-const struct part federation_part = { .name = "federation",
-                                      .open = open,
-                                      .end = forward_abort_all_incoming,
-                                      .close = close,
-                                      .dropped = read_barrier_on_state_dropped,
-                                      .sweep = read_barrier_update_caught_up };
+const struct subsystem federation_subsystem = { .name = "federation",
+                                                .open = open,
+                                                .end = forward_abort_all_incoming,
+                                                .close = close,
+                                                .dropped = read_barrier_on_state_dropped,
+                                                .tick = read_barrier_update_caught_up };

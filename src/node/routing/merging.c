@@ -197,4 +197,4 @@ static void end(struct node *n)
     n->state.federation->merging = NULL;
 }
 
-const struct part merging_part = { .name = "merging", .sweep = on_tick, .end = end };
+const struct subsystem merging_subsystem = { .name = "merging", .tick = on_tick, .end = end };

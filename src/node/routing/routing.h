@@ -5,8 +5,8 @@
 #include "node/host/host.h"
 #include "node/call/call.h"
 
-extern const struct part federation_part;
+extern const struct subsystem federation_subsystem;
 void regions_handle_rest(struct call *call); /* /v1/regions and /v1/conflicts */
 extern const struct regional_hooks federation_hooks;
 /* The subsystem that sends concurrent values to merge webhooks. */
-extern const struct part merging_part;
+extern const struct subsystem merging_subsystem;

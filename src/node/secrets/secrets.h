@@ -17,12 +17,12 @@ struct call;
 struct call_request;
 struct kv_version;
 struct node;
-struct part;
+struct subsystem;
 struct reply;
 struct secret_answer;
 struct secret_ask;
 
-extern const struct part secrets_part;
+extern const struct subsystem secrets_subsystem;
 
 /* Returns a value that proves to other regions that this region has the same seal key, without
  * revealing the key. Returns 0 if the node has no seal key. */

@@ -454,10 +454,10 @@ static void measure(struct node *n, struct gauges *g)
     g->seal_transit_token_seconds = (double)seal_token_ttl_s(n);
 }
 
-const struct part secrets_part = { .name = "secrets",
-                                   .open = open,
-                                   .end = end,
-                                   .turn = on_iteration,
-                                   .sweep = on_tick,
-                                   .measure = measure,
-                                   .health = health };
+const struct subsystem secrets_subsystem = { .name = "secrets",
+                                             .open = open,
+                                             .end = end,
+                                             .iteration = on_iteration,
+                                             .tick = on_tick,
+                                             .measure = measure,
+                                             .health = health };

@@ -43,9 +43,9 @@ static void on_stop_timeout(void *context)
  * complete. */
 static void give_up_without_leader(struct node *n)
 {
-    n->state.server->stop_sweeps_alone =
-        replica_leader_id(n) ? 0 : n->state.server->stop_sweeps_alone + 1;
-    if (n->state.server->stop_sweeps_alone != STOP_LEADERLESS_TICKS)
+    n->state.server->stop_ticks_alone =
+        replica_leader_id(n) ? 0 : n->state.server->stop_ticks_alone + 1;
+    if (n->state.server->stop_ticks_alone != STOP_LEADERLESS_TICKS)
         return;
     slog(SLOG_WARN, "stopping without a leader: writes that wait for one are given up",
          "connections=%lld", (long long)conn_count(n));
@@ -101,7 +101,7 @@ void server_stop(struct node *n)
 
 static void schedule_tick(struct node *n)
 {
-    loop_timer_set(n->loop, &n->state.server->sweep_timer, loop_now_ms(n->loop) + NODE_TICK_MS);
+    loop_timer_set(n->loop, &n->state.server->tick_timer, loop_now_ms(n->loop) + NODE_TICK_MS);
 }
 
 static void on_tick(void *context)
@@ -199,7 +199,7 @@ static bool start_node(struct node *n)
     }
     if (!subsystems_start(n) || !replica_connect_peers(n))
         return false;
-    n->state.server->sweep_timer = (struct loop_timer){ .callback = on_tick, .context = n };
+    n->state.server->tick_timer = (struct loop_timer){ .callback = on_tick, .context = n };
     schedule_tick(n);
     n->state.server->started_wall_ms = loop_wall_ms(n->loop);
     slog(SLOG_INFO, "confman " CONFMAN_VERSION, "member=%llx cluster=%llx data_dir=%s url=%s",

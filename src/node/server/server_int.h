@@ -14,12 +14,12 @@ enum {
 
 struct server {
     int64_t started_wall_ms;
-    struct loop_timer sweep_timer, stop_timer;
+    struct loop_timer tick_timer, stop_timer;
     struct slabs slabs; /* the store's memory */
     struct loop_timer release_timer;
-    int stop_sweeps_alone; /* shutdown ticks without a leader */
-    bool joining;          /* waiting for a member id; only the join request is running */
-    bool failed;           /* the node is stopping because of an error */
+    int stop_ticks_alone; /* shutdown ticks without a leader */
+    bool joining;         /* waiting for a member id; only the join request is running */
+    bool failed;          /* the node is stopping because of an error */
 };
 
 /* The tables in routes.c. */

@@ -72,47 +72,47 @@ static void server_tick(struct node *n)
     server_shutdown_tick(n);
 }
 
-static const struct part server_part = { .name = "server",
-                                         .runs_while_loading = true,
-                                         .turn = server_on_iteration,
-                                         .sweep = server_tick,
-                                         .measure = server_measure };
+static const struct subsystem server_subsystem = { .name = "server",
+                                                   .runs_while_loading = true,
+                                                   .iteration = server_on_iteration,
+                                                   .tick = server_tick,
+                                                   .measure = server_measure };
 
 /* ---- the table ---- */
 
 /* clang-format off */
-static const struct part *const parts[] = {
-    &replica_part,
-    &config_part,
-    &batches_part,
-    &large_part,
-    &timeline_part,
-    &figures_part,
-    &resolver_part,
-    &registry_part,
-    &partition_part,
-    &health_part,
-    &identity_part,
-    &secrets_part,
-    &vault_part,
-    &region_part,
-    &providers_part,
-    &sinks_part,
-    &streams_part,
-    &rollouts_part,
-    &services_part,
-    &mesh_part,
-    &consul_part,
-    &remote_catalogs_part,
-    &eureka_part,
-    &calls_part,
-    &connections_part,
-    &backups_part,
-    &federation_part,
-    &merging_part,
-    &geo_part,
-    &dns_part,
-    &server_part,
+static const struct subsystem *const subsystems[] = {
+    &replica_subsystem,
+    &config_subsystem,
+    &batches_subsystem,
+    &large_subsystem,
+    &timeline_subsystem,
+    &figures_subsystem,
+    &resolver_subsystem,
+    &registry_subsystem,
+    &partition_subsystem,
+    &health_subsystem,
+    &identity_subsystem,
+    &secrets_subsystem,
+    &vault_subsystem,
+    &region_subsystem,
+    &providers_subsystem,
+    &sinks_subsystem,
+    &streams_subsystem,
+    &rollouts_subsystem,
+    &services_subsystem,
+    &mesh_subsystem,
+    &consul_subsystem,
+    &remote_catalogs_subsystem,
+    &eureka_subsystem,
+    &calls_subsystem,
+    &connections_subsystem,
+    &backups_subsystem,
+    &federation_subsystem,
+    &merging_subsystem,
+    &geo_subsystem,
+    &dns_subsystem,
+    &server_subsystem,
 };
 /* clang-format on */
 
@@ -142,5 +142,5 @@ static const struct hooks hooks = {
 
 void server_register_subsystems(struct node *n)
 {
-    subsystems_register(n, parts, sizeof(parts) / sizeof(*parts), &hooks);
+    subsystems_register(n, subsystems, sizeof(subsystems) / sizeof(*subsystems), &hooks);
 }

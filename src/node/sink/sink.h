@@ -7,4 +7,4 @@
 #pragma once
 #include "node/host/host.h"
 
-extern const struct part sinks_part;
+extern const struct subsystem sinks_subsystem;

@@ -203,6 +203,6 @@ static void measure(struct node *n, struct gauges *g)
     }
 }
 
-const struct part sinks_part = {
-    .name = "sinks", .open = open_subsystem, .end = shut_down, .sweep = on_tick, .measure = measure
+const struct subsystem sinks_subsystem = {
+    .name = "sinks", .open = open_subsystem, .end = shut_down, .tick = on_tick, .measure = measure
 };

@@ -110,19 +110,19 @@ static void tick(struct node *n)
     subscription_tick(n);
 }
 
-const struct part streams_part = { .name = "streams",
-                                   .open = open,
-                                   .begin = begin,
-                                   .close = close,
-                                   .changed = changed,
-                                   .judge = reauthorize,
-                                   .dropped = stop_all,
-                                   .installed = installed,
-                                   .step = step,
-                                   .sweep = tick,
-                                   .frame = on_frame,
-                                   .stop = stop_all,
-                                   .measure = measure };
+const struct subsystem streams_subsystem = { .name = "streams",
+                                             .open = open,
+                                             .begin = begin,
+                                             .close = close,
+                                             .changed = changed,
+                                             .reauthorize = reauthorize,
+                                             .dropped = stop_all,
+                                             .installed = installed,
+                                             .step = step,
+                                             .tick = tick,
+                                             .frame = on_frame,
+                                             .stop = stop_all,
+                                             .measure = measure };
 
 int64_t streams_count_key_watchers(const struct node *n, struct span key)
 {

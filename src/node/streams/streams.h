@@ -14,10 +14,10 @@
 
 struct call;
 struct node;
-struct part;
+struct subsystem;
 struct request;
 
-extern const struct part streams_part;
+extern const struct subsystem streams_subsystem;
 
 /* ---- watch_stream.c: the watchers of one call, in any API ---- */
 

@@ -681,7 +681,7 @@ void subscription_reauthorize(struct node *n)
     for (struct push_stream *s = n->state.streams->subscriptions->streams, *after; s; s = after) {
         after = s->next;
         push_reauthorize_delivery_stats(s);
-        n->state.streams->subscriptions->services->judge(s);
+        n->state.streams->subscriptions->services->reauthorize(s);
         for (struct subscription *u = s->first, *next; u; u = next) {
             next = u->sibling;
             int64_t id = u->id;

@@ -34,7 +34,8 @@ struct push_topic_ops {
     bool (*has)(const struct push_stream *s, int64_t id);
     bool (*unsubscribe)(struct push_stream *s, int64_t id); /* false if not found */
     void (*drop_all)(struct push_stream *s);
-    void (*judge)(struct push_stream *s); /* ends subscriptions that are no longer permitted */
+    void (*reauthorize)(
+        struct push_stream *s); /* ends subscriptions that are no longer permitted */
 };
 
 struct subscriptions {

@@ -39,7 +39,7 @@ struct watch_stream *watch_stream_open(struct call *call)
     struct watch_stream *s = mem_zero(&n->alloc, sizeof(*s));
     s->node = n;
     s->call = call;
-    s->etcd = call->method && call->method->door == GRPC_ETCD;
+    s->etcd = call->method && call->method->api == GRPC_ETCD;
     map_open(&s->watchers, &n->alloc);
     s->next = n->state.streams->watches;
     if (s->next)
@@ -619,7 +619,7 @@ void watch_stream_end_on_leader_loss(struct node *n)
 {
     for (struct watch_stream *s = n->state.streams->watches, *next; s; s = next) {
         next = s->next;
-        if (s->call->ticket.needs_leader)
+        if (s->call->waiter.needs_leader)
             call_end(s->call, ERR_NO_LEADER);
     }
 }

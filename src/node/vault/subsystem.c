@@ -70,14 +70,14 @@ static void tick(struct node *n)
     vault_expire_secret_ids(n);
 }
 
-const struct part vault_part = { .name = "vault",
-                                 .open = open,
-                                 .end = end,
-                                 .changed = changed,
-                                 .dropped = dropped,
-                                 .step = step,
-                                 .sweep = tick,
-                                 .serves = "vault",
-                                 .listens = offsetof(struct params, vault_listen),
-                                 .problem = vault_problem,
-                                 .request = vault_handle_request };
+const struct subsystem vault_subsystem = { .name = "vault",
+                                           .open = open,
+                                           .end = end,
+                                           .changed = changed,
+                                           .dropped = dropped,
+                                           .step = step,
+                                           .tick = tick,
+                                           .serves = "vault",
+                                           .listens = offsetof(struct params, vault_listen),
+                                           .problem = vault_problem,
+                                           .request = vault_handle_request };

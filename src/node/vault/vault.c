@@ -381,7 +381,7 @@ static void begin_request(struct call *call, const struct http_request *r, bool 
     w->arena = &call->arena;
     w->rest.route = -1;
     call->rest = &w->rest;
-    call->door.ops = &vault_api_ops;
+    call->handler.ops = &vault_api_ops;
     call->http = *r; /* the spans in r live as long as the call */
     conn_mark_sensitive(call->conn);
     enum err e = r->body.len > (size_t)call->node->params.request_bytes_max + SLACK_BYTES

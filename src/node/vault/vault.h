@@ -6,9 +6,9 @@
 
 struct call;
 struct http_request;
-struct part;
+struct subsystem;
 
-extern const struct part vault_part; /* must be listed after secrets_part */
+extern const struct subsystem vault_subsystem; /* must be listed after secrets_subsystem */
 
 /* Handles a Vault request on the native listener, where every route requires authentication. */
 void vault_handle_native_request(struct call *call, const struct http_request *r);

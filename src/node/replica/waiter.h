@@ -1,8 +1,8 @@
-/* ticket: a waiter for a proposal's outcome, a read index, or the leader's response about a lease.
+/* waiter: waits for a proposal's outcome, a read index, or the leader's response about a lease.
  *
- * The caller embeds a ticket in its own state and passes it with each request (replica_propose,
+ * The caller embeds a waiter in its own state and passes it with each request (replica_propose,
  * forward_await_read_index, leasing_renew_lease, forward_get_lease_ttl). Every request is answered
- * exactly once. The ticket must stay allocated until all are answered, even if the results are no
+ * exactly once. The waiter must stay allocated until all are answered, even if the results are no
  * longer needed. */
 #pragma once
 #include <stdbool.h>
@@ -14,29 +14,29 @@ struct node;
 struct note;
 struct reply;
 struct request;
-struct ticket;
+struct waiter;
 
-struct ticket_ops {
+struct waiter_ops {
     /* Called when the proposal is applied locally or has failed (reply->err). With ERR_TIMEOUT and
      * ERR_LEADER_FAILED the outcome is unknown. */
-    void (*replied)(struct ticket *t, const struct reply *reply);
+    void (*replied)(struct waiter *t, const struct reply *reply);
     /* Called when the state is recent enough for a linearizable read, or with an error. */
-    void (*read)(struct ticket *t, enum err e);
-    void (*renewed)(struct ticket *t, int64_t lease, enum err e, int64_t ttl_s);
-    void (*looked)(struct ticket *t, enum err e, int64_t ttl_ms);
+    void (*read)(struct waiter *t, enum err e);
+    void (*renewed)(struct waiter *t, int64_t lease, enum err e, int64_t ttl_s);
+    void (*looked)(struct waiter *t, enum err e, int64_t ttl_ms);
     /* Optional. Returns an observer that gets the proposal's outcome even if the waiter times
      * out. */
-    struct note *(*note)(struct ticket *t, const struct request *r);
+    struct note *(*note)(struct waiter *t, const struct request *r);
     /* Optional. `unconfirmed` returns true if the client's credential may have been revoked without
      * this member knowing. The proposal then waits until the state is up to date, and `confirm`
      * checks the credential again; an error rejects the proposal. `confirm` must not propose
      * anything. */
-    bool (*unconfirmed)(struct ticket *t);
-    enum err (*confirm)(struct ticket *t);
+    bool (*unconfirmed)(struct waiter *t);
+    enum err (*confirm)(struct waiter *t);
 };
 
-struct ticket {
-    const struct ticket_ops *ops;
+struct waiter {
+    const struct waiter_ops *ops;
     unsigned waiting;  /* number of outstanding requests */
     bool needs_leader; /* fail if there has been no leader for a while (etcd's "hasleader") */
 };
@@ -49,9 +49,9 @@ struct note {
 };
 
 /* True if the waiter requires a leader and the cluster has had none for a while. t may be NULL. */
-bool waiter_lacks_required_leader(const struct node *n, const struct ticket *t);
-void waiter_deliver_reply(struct ticket *t, const struct reply *reply);
-void waiter_deliver_error(struct node *n, struct ticket *t, enum err e);
-void waiter_deliver_read_index(struct ticket *t, enum err e);
-void waiter_deliver_lease_renewal(struct ticket *t, int64_t lease, enum err e, int64_t ttl_s);
-void waiter_deliver_lease_ttl(struct ticket *t, enum err e, int64_t ttl_ms);
+bool waiter_lacks_required_leader(const struct node *n, const struct waiter *t);
+void waiter_deliver_reply(struct waiter *t, const struct reply *reply);
+void waiter_deliver_error(struct node *n, struct waiter *t, enum err e);
+void waiter_deliver_read_index(struct waiter *t, enum err e);
+void waiter_deliver_lease_renewal(struct waiter *t, int64_t lease, enum err e, int64_t ttl_s);
+void waiter_deliver_lease_ttl(struct waiter *t, enum err e, int64_t ttl_ms);
