@@ -343,6 +343,7 @@ struct catalog_ttl {
     uint32_t ttl_ms;
     uint32_t place; /* 1-based position in the timer heap; 0 if not scheduled */
     uint32_t hash;  /* hash of the check's ID */
+    uint32_t state; /* digest of the check's stored result */
     uint8_t at;     /* index of the check in its instance */
     uint8_t via;
     bool active; /* true if members probe the check, false if the check waits for heartbeats */
@@ -419,9 +420,11 @@ int64_t catalog_next_probe_ms(const struct catalog *c);
 /* Returns a check that is due for a probe, or NULL. The caller must reschedule the check with
  * catalog_schedule_probe or catalog_retry_probe. */
 struct catalog_ttl *catalog_next_due_probe(struct catalog *c);
+/* Returns the timer of the check at index `at`, or NULL if it has none or i is NULL. */
+struct catalog_ttl *catalog_find_timer(const struct catalog_instance *i, size_t at);
 /* Schedules the check's next regular probe. */
 void catalog_schedule_probe(struct catalog *c, struct catalog_ttl *t);
-/* Schedules a probe within 2 seconds. */
+/* Schedules a probe within 2 seconds, unless the check's stored result changes first. */
 void catalog_retry_probe(struct catalog *c, struct catalog_ttl *t);
 /* True if a probe result must be stored, because it changes the check's status or counters. */
 bool catalog_must_store_probe_result(const struct catalog_instance *i, size_t at,

@@ -76,12 +76,17 @@ void catalog_timer_postpone(struct catalog *c, struct catalog_ttl *t, int64_t un
 
 /* ---- probes: each check is probed at a fixed offset within its interval ---- */
 
+/* Returns a delay below limit_ms that differs from check to check. */
+static int64_t jitter_ms(const struct catalog_ttl *t, uint32_t limit_ms)
+{
+    return (int64_t)((catalog_hash(kv_key(t->instance->record), t->hash) >> 16) % limit_ms);
+}
+
 /* Returns the time since the check's last scheduled probe. The schedule is based on the wall clock,
  * so it stays the same when another member takes over the check. */
 static int64_t phase_ago(const struct catalog *c, const struct catalog_ttl *t)
 {
-    uint64_t phase = (catalog_hash(kv_key(t->instance->record), t->hash) >> 16) % t->ttl_ms;
-    int64_t ago = (c->now_ms + c->wall_ms - (int64_t)phase) % t->ttl_ms;
+    int64_t ago = (c->now_ms + c->wall_ms - jitter_ms(t, t->ttl_ms)) % t->ttl_ms;
     return ago < 0 ? ago + t->ttl_ms : ago;
 }
 
@@ -91,27 +96,36 @@ void catalog_schedule_probe(struct catalog *c, struct catalog_ttl *t)
     schedule(c, t, c->now_ms + t->ttl_ms - phase_ago(c, t));
 }
 
+/* The results of one instance share a key, so only one of several simultaneous writes succeeds. The
+ * jitter keeps the others from conflicting again. */
 void catalog_retry_probe(struct catalog *c, struct catalog_ttl *t)
 {
+    CHECK(t->active);
     t->soon = true;
-    schedule(c, t, c->now_ms + (t->ttl_ms < SPREAD_MS ? t->ttl_ms : SPREAD_MS));
+    schedule(c, t,
+             c->now_ms +
+                 (t->ttl_ms <= SPREAD_MS ? t->ttl_ms : SPREAD_MS - jitter_ms(t, SPREAD_MS / 2)));
 }
 
 /* Schedules an early probe, with jitter so that checks that start together do not run at once. */
 static void probe_soon(struct catalog *c, struct catalog_ttl *t)
 {
-    uint64_t hash = catalog_hash(kv_key(t->instance->record), t->hash) >> 16;
-    schedule(c, t, c->now_ms + (int64_t)(hash % (t->ttl_ms < SPREAD_MS ? t->ttl_ms : SPREAD_MS)));
+    schedule(c, t, c->now_ms + jitter_ms(t, t->ttl_ms < SPREAD_MS ? t->ttl_ms : SPREAD_MS));
 }
 
+/* Runs for all checks of an instance whenever one of them is written. A pending retry is therefore
+ * canceled only if this check's own result has changed. */
 static void set_probe_timer(struct catalog *c, struct catalog_ttl *t,
                             const struct catalog_check *check)
 {
+    uint32_t state = catalog_pack_check_state(check) ^ (uint32_t)check->since_ms;
+    bool stored = state != t->state;
+    t->state = state;
     if (check->second && check->second == c->self)
         schedule(c, t, c->now_ms); /* This member must confirm another member's timeout. */
     else if (!t->place && (check->status != CATALOG_PASSING || check->failed))
         probe_soon(c, t);
-    else if (!t->place || t->soon)
+    else if (!t->place || (t->soon && stored))
         catalog_schedule_probe(c, t);
 }
 
@@ -135,6 +149,14 @@ struct catalog_ttl *catalog_next_due_probe(struct catalog *c)
 }
 
 /* ---- creating and freeing an instance's timers ---- */
+
+struct catalog_ttl *catalog_find_timer(const struct catalog_instance *i, size_t at)
+{
+    struct catalog_ttl *t = i ? i->ttl : NULL;
+    while (t && t->at != at)
+        t = t->next;
+    return t;
+}
 
 static struct catalog_ttl *unlink_timer(struct catalog_instance *i, uint32_t hash)
 {
@@ -218,10 +240,8 @@ void catalog_set_replaying(struct catalog *c, bool replays)
 void catalog_on_heartbeat(struct catalog *c, const struct catalog_instance *i, size_t at,
                           int64_t ms_ago, uint8_t via)
 {
-    struct catalog_ttl *t = i->ttl;
+    struct catalog_ttl *t = catalog_find_timer(i, at);
     int64_t at_ms = ms_ago < c->now_ms ? c->now_ms - ms_ago : 0;
-    while (t && t->at != at)
-        t = t->next;
     if (!t || t->active || at_ms < t->heard_ms)
         return;
     t->heard_ms = at_ms;

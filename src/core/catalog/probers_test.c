@@ -140,6 +140,34 @@ TEST(catalog_asks_at_fixed_times)
     EXPECT(teardown(&w));
 }
 
+TEST(catalog_retry_survives_the_result_of_another_check)
+{
+    static const char record[] =
+        "{\"name\":\"web\",\"checks\":["
+        "{\"id\":\"a\",\"type\":\"tcp\",\"target\":\"a:1\",\"interval_ms\":3600000},"
+        "{\"id\":\"b\",\"type\":\"tcp\",\"target\":\"a:2\",\"interval_ms\":3600000}]}";
+    struct fixture w;
+    struct txn txn;
+    setup(&w, 0, "critical");
+    put(&w, CATALOG_SERVICES "default/web/10.0.0.1/web", record);
+    const struct catalog_instance *i =
+        catalog_service(w.c, SPAN("default"), SPAN("web"))->instances.items[0];
+    struct catalog_ttl *a = catalog_find_timer(i, 0), *b = catalog_find_timer(i, 1);
+    catalog_retry_probe(w.c, a);
+    catalog_retry_probe(w.c, b);
+    int64_t retry_ms = b->due_ms;
+    EXPECT(retry_ms <= 102000 && a->due_ms != retry_ms);
+
+    struct catalog_scope x = { .catalog = w.c, .kv = w.kv, .ns = SPAN("default"),
+                               .agent = SPAN("10.0.0.1"), .now_ms = 5000000, .arena = &w.arena };
+    struct catalog_result passing = { .check = SPAN("a"), .status = CATALOG_PASSING };
+    EXPECT(catalog_store_probe_result(&x, &passing, &txn) == ERR_OK && txn.n_ops == 1);
+    put(&w, arena_text(&w.arena, txn.ops[0].put.key), arena_text(&w.arena, txn.ops[0].put.value));
+    EXPECT(catalog_get_check_status(i, 0) == CATALOG_PASSING && !a->soon);
+    EXPECT(b->soon && b->due_ms == retry_ms);
+    EXPECT(teardown(&w));
+}
+
 TEST(catalog_guard_lets_a_fifth_go)
 {
     struct fixture w;

@@ -36,6 +36,7 @@ struct consul_query {
     struct call_resource resource;
     struct consul_topic *topic; /* NULL unless the query is blocked on a topic */
     struct consul_query *next, *prev;
+    int64_t prefix_revision; /* a change below the prefix that the query waited on; 0 if none */
     int unready_ms; /* time spent waiting for the catalog to be built */
     bool zips;      /* the client accepts gzip */
     struct consul_registration *entering;

@@ -52,6 +52,8 @@ bool consul_keys_have_changed(const struct consul_query *q)
         const struct kv_version *v = kv_get(n->machine.kv, place, 0);
         return v ? v->mod_revision != since : consul_was_deleted(n, CONSUL_OF_KEY, place, since);
     }
+    if (q->prefix_revision > since)
+        return true; /* spares each woken query a search of the prefix */
     struct kv_range_result found;
     struct kv_range r = {
         .key = place, .range_end = kv_prefix_end(place, &n->turn), .limit = 1, .min_mod = since + 1

@@ -7,6 +7,7 @@
 struct consul_topic {
     uint64_t key;
     size_t tree; /* length of the watched prefix plus 1; 0 if it is not a prefix */
+    int64_t revision; /* of the last change below the prefix; 0 if unknown */
     struct consul_query *first, *last;
     struct consul_query *at; /* the next query to check while waking this topic */
     struct consul_topic *next_due;
@@ -77,6 +78,7 @@ void consul_wait(struct consul_query *q, enum consul_topic_kind about, struct sp
     bool tree = about == CONSUL_OF_TREE;
     name = tree ? truncate_prefix(name) : name;
     struct consul_topic *t = topic_of(n, key_of(about, ns, name), tree ? name.len + 1 : 0);
+    CHECK(!q->topic);
     q->topic = t;
     q->next = NULL;
     q->prev = t->last;
@@ -135,12 +137,13 @@ static void set_due(struct consul_waits *w, struct consul_topic *t)
     w->due_end = &t->next_due;
 }
 
-static void wake_topic(struct node *n, enum consul_topic_kind about, struct span ns,
+static struct consul_topic *wake_topic(struct node *n, enum consul_topic_kind about, struct span ns,
                        struct span service)
 {
     struct consul_topic *t = map_get(&waits_of(n)->topics, key_of(about, ns, service));
     if (t)
         set_due(waits_of(n), t);
+    return t;
 }
 
 static void wake_key_topics(struct node *n, const struct kv_version *now)
@@ -148,9 +151,13 @@ static void wake_key_topics(struct node *n, const struct kv_version *now)
     const struct consul_waits *w = waits_of(n);
     struct span key = kv_key(now);
     wake_topic(n, CONSUL_OF_KEY, SPAN_NONE, key);
-    for (size_t len = 0; len <= key.len && len <= CONSUL_TREE_MAX; len++)
-        if (w->trees[len])
-            wake_topic(n, CONSUL_OF_TREE, SPAN_NONE, span_of(key.data, len));
+    for (size_t len = 0; len <= key.len && len <= CONSUL_TREE_MAX; len++) {
+        if (!w->trees[len])
+            continue;
+        struct consul_topic *t = wake_topic(n, CONSUL_OF_TREE, SPAN_NONE, span_of(key.data, len));
+        if (t && len < CONSUL_TREE_MAX) /* a truncated prefix may not contain the key */
+            t->revision = now->mod_revision;
+    }
 }
 
 static bool is_coordinate(struct span key)
@@ -208,7 +215,9 @@ static bool wake_one(struct consul_topic *t)
     struct consul_query *q = t->at;
     if (!q)
         return false;
+    CHECK(q->topic == t);
     t->at = q->next;
+    q->prefix_revision = t->revision;
     if (q->request.timed_out || consul_result_changed(q, consul_query_catalog(q)))
         call_resume(&q->request);
     return true;

@@ -42,8 +42,9 @@ void heartbeat_reset_history(struct node *n); /* called when the catalog is rebu
 bool heartbeat_expire_overdue(struct node *n);
 void heartbeat_poll_members(struct node *n);
 bool heartbeat_on_peer_frame(struct node *n, uint64_t from, const struct peer_frame *f);
-/* Handles the result of probing the port of an instance whose TTL has expired. */
-void heartbeat_on_port_probe(struct node *n, const struct catalog_report *f);
+/* Handles the result of probing the port of an instance whose TTL has expired. t is NULL if
+ * the check no longer exists. */
+void heartbeat_on_port_probe(struct node *n, struct catalog_ttl *t, enum catalog_status status);
 
 /* ---- probe.c: running one health check on this member ---- */
 

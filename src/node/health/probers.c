@@ -185,24 +185,27 @@ void probers_on_result(struct node *n, struct catalog_report *f)
     struct health_checks *d = n->state.health;
     struct catalog_key_parts place;
     struct catalog_record r;
-    if (f->look && !registry_is_cut_off(n)) {
-        heartbeat_on_port_probe(n, f);
-        return;
-    }
     CHECK(catalog_key_read(f->key, CATALOG_SERVICES, &place));
     const struct catalog_instance *i =
         registry_catalog(n) ? catalog_find_by_key(d->catalog, &place) : NULL;
-    struct catalog_ttl *t = i ? i->ttl : NULL;
-    while (t && t->at != f->at)
-        t = t->next;
+    struct catalog_ttl *t = catalog_find_timer(i, f->at);
+    if (f->look && !registry_is_cut_off(n)) {
+        heartbeat_on_port_probe(n, t, f->status);
+        return;
+    }
     if (t)
         t->busy = false;
-    if (!i || catalog_mod_revision(i) != f->revision || f->at >= i->n_checks ||
-        registry_on_probe_result(n, i, f) || !catalog_must_store_probe_result(i, f->at, f->status))
+    if (!i || f->at >= i->n_checks)
+        return;
+    /* The registration has changed during the probe, for example by one more check. */
+    bool outdated = catalog_mod_revision(i) != f->revision;
+    if (!outdated && (registry_on_probe_result(n, i, f) ||
+                      !catalog_must_store_probe_result(i, f->at, f->status)))
         return;
     if (t && t->active && !i->hidden)
-        catalog_retry_probe(d->catalog,
-                            t); /* repeats the probe unless the result is written first */
+        catalog_retry_probe(d->catalog, t);
+    if (outdated)
+        return;
     catalog_read_instance(i, &n->turn, &r);
     f->seen = catalog_pack_check_state(&r.checks[f->at]);
     if (is_ready_leader(n)) {

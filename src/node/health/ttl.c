@@ -282,24 +282,18 @@ static void handle_overdue(struct node *n, struct catalog_ttl *t)
     }
 }
 
-void heartbeat_on_port_probe(struct node *n, const struct catalog_report *f)
+void heartbeat_on_port_probe(struct node *n, struct catalog_ttl *t, enum catalog_status status)
 {
     struct health_checks *d = n->state.health;
-    struct catalog_key_parts place;
-    CHECK(catalog_key_read(f->key, CATALOG_SERVICES, &place));
-    const struct catalog_instance *i =
-        registry_catalog(n) ? catalog_find_by_key(d->catalog, &place) : NULL;
-    struct catalog_ttl *t = i ? i->ttl : NULL;
-    while (t && t->at != f->at)
-        t = t->next;
+    const struct catalog_instance *i = t ? t->instance : NULL;
     if (d->heartbeats.phase != HEARTBEAT_EXPIRING || !t || t->active ||
         t->heard_ms + t->ttl_ms > registry_clock_ms(n) ||
         catalog_get_check_status(i, t->at) == CATALOG_CRITICAL)
         return;
-    if (f->status == CATALOG_PASSING)
+    if (status == CATALOG_PASSING)
         catalog_timer_postpone(d->catalog, t, registry_clock_ms(n) + t->ttl_ms);
-    enum err e = f->status == CATALOG_PASSING ? postpone_expiry(n, i, t) : propose_expiry(n, t);
-    n->metrics.heartbeats_missed += e == ERR_OK && f->status != CATALOG_PASSING;
+    enum err e = status == CATALOG_PASSING ? postpone_expiry(n, i, t) : propose_expiry(n, t);
+    n->metrics.heartbeats_missed += e == ERR_OK && status != CATALOG_PASSING;
     if (e != ERR_OK)
         slog(SLOG_DEBUG, "that an instance is silent is not written; it is tried again", "error=%s",
              slog_quote(err_text(e)));
