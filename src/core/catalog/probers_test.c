@@ -158,8 +158,12 @@ TEST(catalog_retry_survives_the_result_of_another_check)
     int64_t retry_ms = b->due_ms;
     EXPECT(retry_ms <= 102000 && a->due_ms != retry_ms);
 
-    struct catalog_scope x = { .catalog = w.c, .kv = w.kv, .ns = SPAN("default"),
-                               .agent = SPAN("10.0.0.1"), .now_ms = 5000000, .arena = &w.arena };
+    struct catalog_scope x = { .catalog = w.c,
+                               .kv = w.kv,
+                               .ns = SPAN("default"),
+                               .agent = SPAN("10.0.0.1"),
+                               .now_ms = 5000000,
+                               .arena = &w.arena };
     struct catalog_result passing = { .check = SPAN("a"), .status = CATALOG_PASSING };
     EXPECT(catalog_store_probe_result(&x, &passing, &txn) == ERR_OK && txn.n_ops == 1);
     put(&w, arena_text(&w.arena, txn.ops[0].put.key), arena_text(&w.arena, txn.ops[0].put.value));

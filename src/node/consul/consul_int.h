@@ -37,8 +37,8 @@ struct consul_query {
     struct consul_topic *topic; /* NULL unless the query is blocked on a topic */
     struct consul_query *next, *prev;
     int64_t prefix_revision; /* a change below the prefix that the query waited on; 0 if none */
-    int unready_ms; /* time spent waiting for the catalog to be built */
-    bool zips;      /* the client accepts gzip */
+    int unready_ms;          /* time spent waiting for the catalog to be built */
+    bool zips;               /* the client accepts gzip */
     struct consul_registration *entering;
     /* Used by key, session and event requests. */
     /* Bytes of the results of earlier attempts, which the call's arena still holds. */

@@ -6,7 +6,7 @@
 
 struct consul_topic {
     uint64_t key;
-    size_t tree; /* length of the watched prefix plus 1; 0 if it is not a prefix */
+    size_t tree;      /* length of the watched prefix plus 1; 0 if it is not a prefix */
     int64_t revision; /* of the last change below the prefix; 0 if unknown */
     struct consul_query *first, *last;
     struct consul_query *at; /* the next query to check while waking this topic */
@@ -31,6 +31,7 @@ static void drop_empty(struct node *n, struct consul_topic *t)
 {
     if (t->first || t->due)
         return;
+    CHECK(!t->last && (!t->tree || waits_of(n)->trees[t->tree - 1] > 0));
     map_remove(&waits_of(n)->topics, t->key);
     waits_of(n)->trees[t->tree ? t->tree - 1 : 0] -= t->tree > 0;
     mem_free(&n->alloc, t, sizeof(*t));
@@ -138,7 +139,7 @@ static void set_due(struct consul_waits *w, struct consul_topic *t)
 }
 
 static struct consul_topic *wake_topic(struct node *n, enum consul_topic_kind about, struct span ns,
-                       struct span service)
+                                       struct span service)
 {
     struct consul_topic *t = map_get(&waits_of(n)->topics, key_of(about, ns, service));
     if (t)

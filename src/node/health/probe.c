@@ -25,6 +25,7 @@ static void close_probe(struct probe *p)
 {
     struct node *n = p->node;
     struct health_checks *d = n->state.health;
+    CHECK(d->n_probes > 0 && (p->prev || d->probes == p));
     disconnect(p);
     if (p->script)
         probe_kill_script(p);

@@ -16,7 +16,9 @@ static bool is_member_port(struct node *n, const struct catalog_address *a, uint
     return listen_has_port(n, port) || agent->member->port == port;
 }
 
-bool probe_is_special_address(const struct catalog_address *a)
+/* True for loopback, link-local, multicast and unspecified addresses, and for IPv6 addresses that
+ * embed an IPv4 address. */
+static bool probe_is_special_address(const struct catalog_address *a)
 {
     const uint8_t *b = a->bytes;
     if (a->host == CATALOG_IPV4)

@@ -33,9 +33,6 @@ void probe_finish(struct probe *p, enum catalog_status status, bool no_response,
 /* Sets p->address to the address to probe. Returns NULL, or the reason why the target is not
  * allowed. */
 const char *probe_resolve_target(struct probe *p, const struct catalog_instance *i);
-/* True for loopback, link-local, multicast and unspecified addresses, and for IPv6 addresses that
- * embed an IPv4 address. */
-bool probe_is_special_address(const struct catalog_address *a);
 /* Resolves a check's host to one of the instance's own addresses. `agent` is the address of the
  * host that registered the instance, and `registered` is the address given in the registration.
  * Returns false if `host` is neither. */

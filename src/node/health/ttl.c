@@ -263,6 +263,7 @@ static void handle_overdue(struct node *n, struct catalog_ttl *t)
 {
     struct health_checks *d = n->state.health;
     const struct catalog_instance *i = t->instance;
+    CHECK(d->heartbeats.phase == HEARTBEAT_EXPIRING && !t->active);
     int64_t now = registry_clock_ms(n), held = held_ms(n, t);
     int64_t most = i->port ? HEARTBEAT_HELD_MS : t->ttl_ms;
     if (catalog_get_check_status(i, t->at) == CATALOG_CRITICAL) {

@@ -251,6 +251,7 @@ static void close_mirrors(struct node *n)
 
 static void open_mirrors(struct node *n, const struct region_table *t, struct span self)
 {
+    CHECK(!n->state.registry->remote && self.len <= REGION_NAME_MAX);
     struct remote *r = n->state.registry->remote = mem_zero(&n->alloc, sizeof(*r));
     r->node = n;
     r->view.self = span_of(memcpy(r->self, self.data, self.len), self.len);
