@@ -23,8 +23,9 @@ int health_check_parse_option(struct look *l, const char *text, int64_t port)
     } else if (text && strncmp(text, "http://", 7) == 0) {
         size_t n = strcspn(text + 7, "/");
         path = text[7 + n] ? text + 7 + n : "/";
-        snprintf(place, sizeof(place), "%.*s%s", (int)n, text + 7,
-                 memchr(text + 7, ':', n) ? "" : ":80");
+        /* The colons of an IPv6 address, as in "[::1]", do not start a port. */
+        bool has_port = memchr(text + 7, ':', n) && text[7 + n - 1] != ']';
+        snprintf(place, sizeof(place), "%.*s%s", (int)n, text + 7, has_port ? "" : ":80");
     } else if (text && text[0] != '/') {
         return cli_complain(EXIT_USAGE,
                             "run: --check wants a path as /health, a URL as "
@@ -34,7 +35,8 @@ int health_check_parse_option(struct look *l, const char *text, int64_t port)
     if (tcp_parse(place, &l->place, &tls) != ERR_OK || !l->place.host[0] ||
         strpbrk(path ? path : "", " \r\n"))
         return cli_complain(EXIT_USAGE, "run: --check: this is no URL: %s", text);
-    snprintf(host, sizeof(host), "%.200s:%s", l->place.host, l->place.port);
+    snprintf(host, sizeof(host), strchr(l->place.host, ':') ? "[%.200s]:%s" : "%.200s:%s",
+             l->place.host, l->place.port);
     if (path)
         snprintf(l->request, sizeof(l->request),
                  "GET %s HTTP/1.1\r\nHost: %s\r\nUser-Agent: confman\r\nConnection: close\r\n\r\n",

@@ -10,7 +10,7 @@ enum {
     METRIC_BUCKETS = 20, /* maximum per histogram */
     METRIC_METHODS = 80,
     METRIC_CODES = 17,
-    METRIC_PEERS = 16,   /* members tracked separately; more share the last slot */
+    METRIC_PEERS = 64,   /* members with their own series; more than can be connected at once */
     METRIC_VERSIONS = 8, /* client API versions tracked; more count as "other" */
     METRIC_VERSION_MAX = 16,
     METRIC_HANDLING = 11,
@@ -36,6 +36,7 @@ struct metric_method {
 
 struct metric_peer {
     uint64_t id;
+    uint64_t last_use; /* the value of peer_uses when this entry was last looked up */
     uint64_t sent_bytes, received_bytes, sent_failures;
     struct histogram round_trip;
 };
@@ -58,6 +59,7 @@ struct metrics {
     uint64_t oidc_faults[OIDC_FAULTS];
     struct metric_method methods[METRIC_METHODS];
     struct metric_peer peers[METRIC_PEERS];
+    uint64_t peer_uses;
     /* Slot 0 is for clients that send no version. */
     struct metric_client clients[METRIC_VERSIONS + 1];
 };
@@ -92,6 +94,8 @@ void metric_print_grpc_markdown(void);
 
 /* ---- metric_peer.c: other members ---- */
 
+/* If the table is full, a new member replaces the least recently used one, so do not keep the
+ * result. */
 struct metric_peer *metric_find_or_add_peer(struct metrics *m, uint64_t id);
 void metric_write_peer_series(const struct metrics *m, struct buf *out);
 void metric_print_peer_markdown(void);

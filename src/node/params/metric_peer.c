@@ -7,16 +7,16 @@ enum { ROUND_TRIP_FIRST_US = 100, ROUND_TRIP_BUCKETS = 16 }; /* etcd's rafthttp/
 
 struct metric_peer *metric_find_or_add_peer(struct metrics *m, uint64_t id)
 {
-    int i = 0;
-    while (i < METRIC_PEERS - 1 && m->peers[i].id && m->peers[i].id != id)
-        i++;
-    struct metric_peer *p = &m->peers[i];
+    struct metric_peer *p = m->peers;
     CHECK(id != 0);
-    if (!p->id) {
-        p->id = id;
-        p->round_trip.first_us = ROUND_TRIP_FIRST_US;
-        p->round_trip.n = ROUND_TRIP_BUCKETS;
-    }
+    for (size_t i = 0; i < METRIC_PEERS && p->id != id; i++)
+        if (m->peers[i].id == id || m->peers[i].last_use < p->last_use)
+            p = &m->peers[i];
+    if (p->id != id)
+        *p = (struct metric_peer){
+            .id = id, .round_trip = { .first_us = ROUND_TRIP_FIRST_US, .n = ROUND_TRIP_BUCKETS }
+        };
+    p->last_use = ++m->peer_uses;
     return p;
 }
 

@@ -104,7 +104,7 @@ static void on_hello(struct peer_in *i, const struct peer_hello *h)
             link_mark_broken(&p->ins.items[k]->link, "it has called again");
     i->id = h->from;
     i->at_ms = INT64_MAX;
-    i->link.metrics = metric_find_or_add_peer(&p->n->metrics, h->from);
+    i->link.member = h->from;
     f.welcome.version = negotiate_version(p, h->version_min, h->version_max);
     link_set_version(&i->link, f.welcome.version);
     i->link.frame_max = PEER_FRAME_MAX;

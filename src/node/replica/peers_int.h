@@ -35,7 +35,7 @@ struct link {
     const char *why;      /* the reason, if broken */
     struct tls *tls;      /* NULL without TLS */
     struct peer_reader reader;
-    struct metric_peer *metrics; /* metrics of the remote member; NULL until it is identified */
+    uint64_t member; /* the remote member, for its metrics; 0 until it is identified */
     size_t frame_max;
     int64_t read_ms; /* when bytes last arrived */
     /* Send queues: `plain` holds bytes that TLS has yet to encrypt, `wire` those ready for the

@@ -133,8 +133,8 @@ void link_flush(struct link *l)
             link_mark_broken(l, "it broke");
         } else {
             l->n->metrics.peer_sent_bytes += (uint64_t)sent;
-            if (l->metrics)
-                l->metrics->sent_bytes += (uint64_t)sent;
+            if (l->member)
+                metric_find_or_add_peer(&l->n->metrics, l->member)->sent_bytes += (uint64_t)sent;
             queue_drop(&l->wire, (size_t)sent);
         }
     }
@@ -197,8 +197,8 @@ static void on_ready(void *context, int fd, int events)
     }
     l->read_ms = loop_now_ms(l->n->loop);
     l->n->metrics.peer_received_bytes += (uint64_t)got;
-    if (l->metrics)
-        l->metrics->received_bytes += (uint64_t)got;
+    if (l->member)
+        metric_find_or_add_peer(&l->n->metrics, l->member)->received_bytes += (uint64_t)got;
     struct span in = span_of(l->n->state.replica->peers->read_buffer, (size_t)got);
     if (l->tls)
         receive_encrypted(l, in);

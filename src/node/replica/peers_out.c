@@ -265,8 +265,7 @@ static void start_handshake(struct peer_out *o)
     o->at_ms = loop_now_ms(p->n->loop) + p->o.greeting_ms;
     peers_schedule_tick(p, o->at_ms);
     link_open(&o->link, p->n, o->fd, tls, o, on_frame);
-    if (o->id)
-        o->link.metrics = metric_find_or_add_peer(&p->n->metrics, o->id);
+    o->link.member = o->id;
     if (o->line)
         region_conn_on_connected(o);
     else

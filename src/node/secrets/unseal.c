@@ -322,12 +322,13 @@ static enum err add_share(struct node *n, const struct secret_seal *config, stru
     uint8_t share[SECRET_SHARE_BYTES], key[CIPHER_KEY];
     if (!read_share(n, text, share))
         return ERR_SHARE;
+    bool duplicate = false;
     for (size_t i = 0; i < s->n_shares; i++)
-        if (s->shares[i][SECRET_KEY_BYTES] == share[SECRET_KEY_BYTES])
-            return ERR_OK; /* duplicate share */
-    memcpy(s->shares[s->n_shares++], share, sizeof(share));
+        duplicate |= s->shares[i][SECRET_KEY_BYTES] == share[SECRET_KEY_BYTES];
+    if (!duplicate)
+        memcpy(s->shares[s->n_shares++], share, sizeof(share));
     cipher_wipe(share, sizeof(share));
-    if (s->n_shares < (size_t)config->threshold)
+    if (duplicate || s->n_shares < (size_t)config->threshold)
         return ERR_OK;
     secret_join((const uint8_t(*)[SECRET_SHARE_BYTES])s->shares, s->n_shares, key);
     bool good = install_key(n, config, key);

@@ -15,6 +15,7 @@ struct summary_sub {
     struct summary *of;
     struct summary_sub *next, *sibling; /* next: within the summary; sibling: within the stream */
     int64_t id;
+    bool outdated; /* the latest summary has not been sent to this subscriber */
 };
 
 struct summary {
@@ -42,8 +43,9 @@ static void send_summary(struct summary_sub *u)
 {
     struct push_stream *s = u->stream;
     struct buf *b = push_get_message_buffer(s);
-    if (!push_has_queue_space(s))
-        return; /* a later summary supersedes this one */
+    u->outdated = !push_has_queue_space(s);
+    if (u->outdated)
+        return; /* the next polling round tries again */
     rest_push_head(PUSH_DELIVERIES, u->id, b);
     push_send_message(s, PUSH_DELIVERIES, 0, buf_all(b), buf_all(&u->of->tail));
     s->spoke = true;
@@ -59,7 +61,7 @@ static void store_page(struct summary *y, size_t i, struct span bytes)
     y->members[i].answered = true;
 }
 
-/* Merges the replies so far and sends the summary if it has changed. */
+/* Merges the replies so far, and sends the summary to the subscribers that do not have it. */
 static void merge_and_send(struct node *n, struct summary *y)
 {
     struct delivery_page page, answered[RAFT_MEMBERS_MAX];
@@ -72,15 +74,17 @@ static void merge_and_send(struct node *n, struct summary *y)
         if (y->members[i].answered)
             answered[count++] = y->pages[i];
     }
-    if (y->known && mark == y->mark)
-        return;
-    delivery_merge(answered, count, 1, &y->arena, &page);
-    buf_reset(&y->tail);
-    rest_push_deliveries(&page, y->members, y->n, kv_revision(n->machine.kv), &y->tail);
-    y->known = true;
-    y->mark = mark;
+    bool changed = !y->known || mark != y->mark;
+    if (changed) {
+        delivery_merge(answered, count, 1, &y->arena, &page);
+        buf_reset(&y->tail);
+        rest_push_deliveries(&page, y->members, y->n, kv_revision(n->machine.kv), &y->tail);
+        y->known = true;
+        y->mark = mark;
+    }
     for (struct summary_sub *u = y->first; u; u = u->next)
-        send_summary(u);
+        if (changed || u->outdated)
+            send_summary(u);
 }
 
 /* ---- polling the members ---- */
@@ -234,7 +238,9 @@ void push_subscribe_to_delivery_stats(struct push_stream *s, const struct push_m
         return;
     }
     struct summary_sub *u = mem_zero(&n->alloc, sizeof(*u));
-    *u = (struct summary_sub){ s, y, y->first, s->sums, m->id };
+    *u = (struct summary_sub){
+        .stream = s, .of = y, .next = y->first, .sibling = s->sums, .id = m->id
+    };
     y->first = u;
     s->sums = u;
     s->n++;
