@@ -16,6 +16,12 @@ void buf_close(struct buf *b)
     b->len = b->cap = 0;
 }
 
+void buf_close_wiped(struct buf *b)
+{
+    mem_wipe(b->data, b->cap);
+    buf_close(b);
+}
+
 void buf_reset(struct buf *b)
 {
     b->len = 0;

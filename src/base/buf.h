@@ -14,6 +14,7 @@ struct buf {
 
 void buf_open(struct buf *b, struct alloc *alloc);
 void buf_close(struct buf *b);
+void buf_close_wiped(struct buf *b);         /* zeroes the memory first, for secrets */
 void buf_reset(struct buf *b);               /* keeps the memory */
 void buf_shrink(struct buf *b, size_t keep); /* resets, and gives memory beyond keep back */
 void buf_grow(struct buf *b, size_t more);   /* room for at least more bytes at data + len */

@@ -1,11 +1,7 @@
 /* Authenticates callers by the API keys of service accounts (core/account). */
 #include "node/identity/account.h"
 #include "core/account/account.h"
-#include <stdio.h>
-#include "base/check.h"
-#include "io/cipher/cipher.h"
 #include "node/identity/login_int.h"
-#include "wire/json/json.h"
 
 enum err account_load(struct node *n, struct span name, struct account *out, int64_t *revision)
 {

@@ -1,4 +1,5 @@
 /* Validates Vault tokens (core/bearer) and deletes the expired ones. */
+#include "base/format.h"
 #include "core/txn/txn.h"
 #include "core/account/account.h"
 #include "io/cipher/cipher.h"
@@ -14,10 +15,7 @@ void login_hash_secret(struct span text, uint8_t hash[BEARER_HASH])
 
 static const struct kv_version *stored(struct node *n, struct span root, struct span name)
 {
-    uint8_t *key = arena_alloc(&n->turn, root.len + name.len);
-    memcpy(key, root.data, root.len);
-    memcpy(key + root.len, name.data, name.len);
-    return kv_get(n->machine.kv, span_of(key, root.len + name.len), 0);
+    return kv_get(n->machine.kv, ARENA_JOIN(&n->turn, root, name), 0);
 }
 
 static bool is_marked_since(struct node *n, struct span root, struct span name, int64_t revision)

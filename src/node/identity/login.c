@@ -5,14 +5,15 @@
 #include <openssl/evp.h>
 #include <stdio.h>
 #include "base/check.h"
+#include "base/text.h"
+#include "base/time.h"
 #include "core/bearer/bearer.h"
-#include "io/password/password.h"
-#include "wire/json/json.h"
 #include "node/identity/revoke.h"
 #include "node/identity/ticket.h"
 #include "wire/jwt/jwt.h"
 #include "wire/oidc/oidc.h"
 
+#define JWT_TTL_MAX_MS (366LL * 24 * 3600 * 1000)
 #define REVOKED_LAST_MS (366LL * 24 * 3600 * 1000)
 /* Set in a request's auth revision so that later changes to users or roles do not make the request
  * stale; see revision_for. */
@@ -29,32 +30,6 @@ enum {
 
 /* ---- parameters ---- */
 
-/* Parses a Go duration such as "5m", "1h30m" or "90s". Returns false if it is invalid or longer
- * than a year. */
-static bool read_duration(const char *text, int64_t *ms)
-{
-    static const struct {
-        const char *unit;
-        int64_t ms;
-    } units[] = { { "ms", 1 }, { "s", 1000 }, { "m", 60000 }, { "h", 3600000 } };
-    *ms = 0;
-    do {
-        int64_t v = 0;
-        size_t u = 0, digits = strspn(text, "0123456789");
-        for (size_t i = 0; i < digits && digits <= 9; i++)
-            v = v * 10 + (text[i] - '0');
-        text += digits;
-        size_t len = strcspn(text, "0123456789");
-        while (u < 4 && (strlen(units[u].unit) != len || strncmp(text, units[u].unit, len) != 0))
-            u++;
-        if (digits == 0 || digits > 9 || u == 4)
-            return false;
-        *ms += v * units[u].ms;
-        text += len;
-    } while (*text);
-    return *ms > 0 && *ms <= 366LL * 24 * 3600 * 1000;
-}
-
 struct jwt_options {
     const char *public_file, *private_file, *method;
     int64_t ttl_ms;
@@ -69,7 +44,8 @@ static bool read_option(struct jwt_options *o, const char *name, const char *val
     else if (strcmp(name, "sign-method") == 0)
         o->method = value;
     else
-        return strcmp(name, "ttl") == 0 && read_duration(value, &o->ttl_ms);
+        return strcmp(name, "ttl") == 0 && duration_read_ms(span_text(value), 0, &o->ttl_ms) &&
+               o->ttl_ms > 0 && o->ttl_ms <= JWT_TTL_MAX_MS;
     return true;
 }
 
@@ -105,10 +81,7 @@ bool login_open(struct node *n, char *why)
     password_revisions_open(&l->ages, &n->alloc);
     l->ttl_ms = n->params.auth_token_ttl_s * 1000;
     login_open_workers(n);
-    for (size_t i = 0; i < sizeof(l->salt); i += sizeof(uint64_t)) {
-        uint64_t random = loop_random();
-        memcpy(l->salt + i, &random, sizeof(random));
-    }
+    login_fill_random(l->salt, sizeof(l->salt));
     snprintf(text, sizeof(text), "%s", n->params.auth_token);
     const char *kind = strsep(&rest, ",");
     if (strcmp(kind, "jwt") == 0)
@@ -179,6 +152,24 @@ void login_hash_credential(struct node *n, struct span said, uint8_t out[TOKEN_H
 
 /* ---- tokens ---- */
 
+/* Another member may have issued the token at a log index that this member has not applied yet, so
+ * the call waits for that index, as in etcd. */
+static enum err reject_unknown_token(struct call *call, uint64_t index)
+{
+    const struct node *n = call->node;
+    call->caller.index = index > n->machine.applied_index && !replica_cluster(n)->alone ? index : 0;
+    return ERR_AUTH_TOKEN;
+}
+
+static enum err accept_cached(struct call *call, struct span said, const struct proof *p,
+                              uint64_t revision)
+{
+    call->caller.who = principal_ref(p->who);
+    call->caller.revision = revision;
+    login_cache_credential_on_conn(call, said, p->until_ms);
+    return ERR_OK;
+}
+
 static enum err authenticate_simple(struct call *call, struct span said)
 {
     struct node *n = call->node;
@@ -192,15 +183,9 @@ static enum err authenticate_simple(struct call *call, struct span said)
     struct proof *p = token_cache_find(&n->state.identity->logins.simple, hash, now);
     if (p && p->number == index) {
         p->until_ms = now + n->state.identity->logins.ttl_ms;
-        call->caller.who = principal_ref(p->who);
-        call->caller.revision = auth_revision(n->machine.auth);
-        login_cache_credential_on_conn(call, said, p->until_ms);
-        return ERR_OK;
+        return accept_cached(call, said, p, auth_revision(n->machine.auth));
     }
-    /* Another member may have issued the token at a log index that this member has not applied yet,
-     * so the call waits for that index, as in etcd. */
-    call->caller.index = index > n->machine.applied_index && !replica_cluster(n)->alone ? index : 0;
-    return ERR_AUTH_TOKEN;
+    return reject_unknown_token(call, index);
 }
 
 static enum err read_jwt(struct node *n, struct span said, struct jwt_claims *claims)
@@ -236,12 +221,7 @@ static enum err authenticate_jwt(struct call *call, struct span said)
                         now + (left < LOGIN_SEEN_MS ? left : LOGIN_SEEN_MS));
         p = token_cache_find(&n->state.identity->logins.seen, hash, now - 1);
     }
-    if (!p)
-        return ERR_AUTH_TOKEN;
-    call->caller.who = principal_ref(p->who);
-    call->caller.revision = p->number;
-    login_cache_credential_on_conn(call, said, p->until_ms);
-    return ERR_OK;
+    return p ? accept_cached(call, said, p, p->number) : ERR_AUTH_TOKEN;
 }
 
 /* ---- HTTP Basic authentication (RFC 7617) ---- */
@@ -253,14 +233,10 @@ static enum err authenticate_basic(struct call *call, struct span said)
     uint8_t hash[TOKEN_HASH];
     login_hash_credential(n, said, hash);
     struct proof *p = token_cache_find(&n->state.identity->logins.seen, hash, loop_now_ms(n->loop));
-    if (p && p->number == auth_revision(n->machine.auth)) {
-        call->caller.who = principal_ref(p->who);
-        call->caller.revision = p->number;
-        login_cache_credential_on_conn(call, said, p->until_ms);
-        return ERR_OK;
-    }
+    if (p && p->number == auth_revision(n->machine.auth))
+        return accept_cached(call, said, p, p->number);
     buf_open(&plain, &n->alloc);
-    bool ok = jsonr_base64(said, false, &plain);
+    bool ok = base64_decode(said, false, &plain);
     const uint8_t *colon = ok && plain.len ? memchr(plain.data, ':', plain.len) : NULL;
     enum err e = ERR_AUTH_FAILED;
     if (colon) {
@@ -268,9 +244,7 @@ static enum err authenticate_basic(struct call *call, struct span said)
         e = login_check_password(call, span_of(plain.data, len),
                                  span_of(colon + 1, plain.len - len - 1));
     }
-    if (plain.data)
-        password_wipe(plain.data, plain.cap);
-    buf_close(&plain);
+    buf_close_wiped(&plain);
     return e;
 }
 
@@ -311,10 +285,7 @@ static bool cut_scheme(struct span *value, const char *scheme)
 static bool cookie_in(struct span list, struct span name, struct span *said)
 {
     while (list.len) {
-        const uint8_t *end = memchr(list.data, ';', list.len);
-        struct span one = span_of(list.data, end ? (size_t)(end - list.data) : list.len);
-        list = span_from(list, one.len + (end != NULL));
-        one = http_trim(one);
+        struct span one = http_trim(bearer_next(&list, ';'));
         if (!span_starts(one, name))
             continue;
         *said = span_from(one, name.len);
@@ -369,8 +340,7 @@ static enum err authenticate_vault_token(struct call *call, struct span said)
         call->caller.who = principal_new(&n->alloc, user);
         return ERR_OK;
     }
-    call->caller.index = index > n->machine.applied_index && !replica_cluster(n)->alone ? index : 0;
-    return ERR_AUTH_TOKEN;
+    return reject_unknown_token(call, index);
 }
 
 static void wait_at_most(struct call *call, int64_t wait_ms)
@@ -829,15 +799,16 @@ void login_on_keys_changed(struct node *n, const struct kv_change *changes, size
 
 void login_tick(struct node *n)
 {
+    struct logins *l = &n->state.identity->logins;
+    int64_t now_ms = loop_now_ms(n->loop);
     /* Service account keys expire without any write, so streams are also rechecked periodically. */
-    if (n->state.identity->logins.look ||
-        loop_now_ms(n->loop) - n->state.identity->logins.looked_ms >= RECHECK_MS) {
+    if (l->look || now_ms - l->looked_ms >= RECHECK_MS) {
         recheck_streams(n);
         arena_reset(&n->apply);
     }
-    token_cache_remove_expired(&n->state.identity->logins.simple, loop_now_ms(n->loop));
-    token_cache_remove_expired(&n->state.identity->logins.seen, loop_now_ms(n->loop));
-    token_cache_remove_expired(&n->state.identity->logins.certificates, loop_now_ms(n->loop));
+    token_cache_remove_expired(&l->simple, now_ms);
+    token_cache_remove_expired(&l->seen, now_ms);
+    token_cache_remove_expired(&l->certificates, now_ms);
     oidc_tick(n);
 }
 

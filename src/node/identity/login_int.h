@@ -93,6 +93,7 @@ struct span credential_get_account_key_id(struct node *n, const struct bearer_to
 /* False if the recorded credential is a client certificate that this member no longer accepts. */
 bool credential_is_trusted(struct node *n, const struct bearer_origin *o);
 
+void login_fill_random(uint8_t *out, size_t len); /* len must be a multiple of 8 */
 void login_on_password_checked(struct call *call, struct span user, enum err e);
 void login_cancel_password_check(
     struct login *l); /* Abandons a password check or hash whose call has ended. */

@@ -75,10 +75,8 @@ static void login_free(struct login *l)
 {
     struct alloc *alloc = &l->node->alloc;
     CHECK(!l->queued && !l->running && !l->call);
-    if (l->token.data)
-        password_wipe(l->token.data, l->token.cap);
-    buf_close(&l->token);
-    password_wipe(l, sizeof(*l));
+    buf_close_wiped(&l->token);
+    mem_wipe(l, sizeof(*l));
     mem_free(alloc, l, sizeof(*l));
 }
 
@@ -122,7 +120,7 @@ void login_close(struct node *n)
     password_revisions_close(&l->ages);
     if (l->key)
         key_close(l->key);
-    password_wipe(l->salt, sizeof(l->salt));
+    mem_wipe(l->salt, sizeof(l->salt));
 }
 
 /* ---- on a worker thread ---- */
@@ -168,8 +166,9 @@ static void set_dummy_hash(struct login *l)
     l->nobody = true;
 }
 
-static void random_bytes(uint8_t *out, size_t len)
+void login_fill_random(uint8_t *out, size_t len)
 {
+    CHECK(len % sizeof(uint64_t) == 0);
     for (size_t i = 0; i < len; i += sizeof(uint64_t)) {
         uint64_t word = loop_random();
         memcpy(out + i, &word, sizeof(word));
@@ -208,7 +207,7 @@ static void start_job(struct login *l)
     l->err = ERR_OK;
     buf_reset(&l->token);
     if (l->kind == LOGIN_HASH)
-        random_bytes(l->salt, sizeof(l->salt));
+        login_fill_random(l->salt, sizeof(l->salt));
     else
         look_up_hash(l);
     l->job = (struct job){ .run = run_job, .done = on_job_done };
@@ -270,19 +269,20 @@ static uint64_t login_throttle_key(struct call *call, struct span user)
 static enum err check_throttle(struct call *call, struct login *l)
 {
     struct node *n = call->node;
+    struct login_throttle *tries = &n->state.identity->logins.tries;
     uint32_t max = (uint32_t)n->params.login_failures_max;
     int64_t now = loop_now_ms(n->loop);
     if (!max)
         return ERR_OK;
     l->who = login_throttle_key(call, user_of(l));
     l->where = login_throttle_key(call, SPAN_NONE);
-    int64_t wait = login_throttle_wait_ms(&n->state.identity->logins.tries, l->who, max, now);
+    int64_t wait = login_throttle_wait_ms(tries, l->who, max, now);
     /* Failures of other users at the address do not lock out a user who has logged in from there
      * before. */
-    int64_t of_all = login_throttle_has_succeeded(&n->state.identity->logins.tries, l->who, now)
-                         ? 0
-                         : login_throttle_wait_ms(&n->state.identity->logins.tries, l->where,
-                                                  max * THROTTLE_ADDRESS_FACTOR, now);
+    int64_t of_all =
+        login_throttle_has_succeeded(tries, l->who, now)
+            ? 0
+            : login_throttle_wait_ms(tries, l->where, max * THROTTLE_ADDRESS_FACTOR, now);
     call->retry_ms = wait > of_all ? wait : of_all;
     n->metrics.logins_limited += call->retry_ms > 0;
     return call->retry_ms ? ERR_LOGIN_TRIES : ERR_OK;
@@ -290,14 +290,14 @@ static enum err check_throttle(struct call *call, struct login *l)
 
 static void record_attempt(struct login *l, enum err e)
 {
-    struct node *n = l->node;
+    struct login_throttle *tries = &l->node->state.identity->logins.tries;
+    int64_t now = loop_now_ms(l->node->loop);
     if (e == ERR_OK && l->who)
-        login_throttle_record_success(&n->state.identity->logins.tries, l->who,
-                                      loop_now_ms(n->loop));
+        login_throttle_record_success(tries, l->who, now);
     if (e != ERR_AUTH_FAILED || !l->who)
         return;
-    login_throttle_record_failure(&n->state.identity->logins.tries, l->who, loop_now_ms(n->loop));
-    login_throttle_record_failure(&n->state.identity->logins.tries, l->where, loop_now_ms(n->loop));
+    login_throttle_record_failure(tries, l->who, now);
+    login_throttle_record_failure(tries, l->where, now);
 }
 
 /* Returns NULL if the queue is full. */
@@ -353,9 +353,9 @@ static void propose_token(struct login *l)
     uint8_t hash[TOKEN_HASH], random[TOKEN_RANDOM];
     struct request r = { .type = REQUEST_AUTHENTICATE };
     do {
-        random_bytes(random, sizeof(random));
+        login_fill_random(random, sizeof(random));
     } while (!token_make_random_letters(random, l->letters));
-    password_wipe(random, sizeof(random));
+    mem_wipe(random, sizeof(random));
     token_hash(span_of(l->letters, TOKEN_LETTERS), hash);
     r.auth.user = user_of(l);
     r.auth.token_hash = span_of(hash, sizeof(hash));
@@ -426,7 +426,7 @@ static void on_password_checked(struct login *l)
     n->metrics.logins += e == ERR_OK;
     n->metrics.logins_failed += e == ERR_AUTH_FAILED;
     if (e == ERR_AUTH_FAILED)
-        l->call->caller.ops->failed(l->call, span_of(l->user, l->user_len), e);
+        l->call->caller.ops->failed(l->call, user_of(l), e);
     record_attempt(l, e);
     if (l->kind == LOGIN_BASIC)
         finish_basic(l, e);
@@ -472,17 +472,22 @@ static enum err validate_request(const struct request *r)
     return password_fits(r->auth.password);
 }
 
+static enum err check_can_issue_tokens(const struct node *n)
+{
+    const struct key *key = n->state.identity->logins.key;
+    if (!auth_enabled(n->machine.auth))
+        return ERR_AUTH_NOT_ENABLED;
+    return key && !key_can_sign(key) ? ERR_AUTH_VERIFY_ONLY : ERR_OK;
+}
+
 /* Runs at the read index, as in etcd, so that the password is checked against the cluster's latest
  * state. */
 static enum err authenticate(struct login *l)
 {
-    const struct node *n = l->node;
-    if (!auth_enabled(n->machine.auth))
-        return ERR_AUTH_NOT_ENABLED;
-    if (n->state.identity->logins.key && !key_can_sign(n->state.identity->logins.key))
-        return ERR_AUTH_VERIFY_ONLY;
-    enqueue(l);
-    return ERR_OK;
+    enum err e = check_can_issue_tokens(l->node);
+    if (e == ERR_OK)
+        enqueue(l);
+    return e;
 }
 
 void login_start_password_request(struct call *call, const struct request *r)
@@ -522,11 +527,9 @@ void login_on_read_index(struct call *call)
 /* No password is checked; the worker thread has work only if a token must be signed. */
 enum err login_issue_session_token(struct call *call, struct span user)
 {
-    struct node *n = call->node;
-    if (!auth_enabled(n->machine.auth))
-        return ERR_AUTH_NOT_ENABLED;
-    if (n->state.identity->logins.key && !key_can_sign(n->state.identity->logins.key))
-        return ERR_AUTH_VERIFY_ONLY;
+    enum err e = check_can_issue_tokens(call->node);
+    if (e != ERR_OK)
+        return e;
     struct login *l = login_new(call, LOGIN_PROVEN, user, SPAN_NONE);
     if (!l)
         return ERR_LOGINS_FULL;

@@ -42,8 +42,10 @@ struct oidc_expected_claims oidc_expected_claims(const struct oidc *o, bool of_l
     };
 }
 
-struct span oidc_build_user_name(const struct oidc *o, const struct oidc_claims *c,
-                                 struct arena *arena)
+/* Returns the user name "oidc:NAME". With several tenants it is "oidc:NAME@TENANT", because names
+ * are unique only within a tenant. */
+static struct span build_user_name(const struct oidc *o, const struct oidc_claims *c,
+                                   struct arena *arena)
 {
     bool many = strchr(o->is.tenants, ',') != NULL;
     struct buf b;
@@ -80,7 +82,7 @@ static void make_goal(struct call *call, const struct oidc_claims *c, struct aut
     struct span *roles = ARENA_ARRAY(arena, struct span, o->n_rules + 1);
     struct span *taken = ARENA_ARRAY(arena, struct span, o->n_rules + 1);
     struct auth_permissions unused;
-    *out = (struct auth_goal){ .user = oidc_build_user_name(o, c, arena),
+    *out = (struct auth_goal){ .user = build_user_name(o, c, arena),
                                .roles = roles,
                                .roles_taken = taken };
     int64_t now = loop_wall_ms(n->loop), until = oidc_get_roles_expiry_ms(n, out->user);
@@ -187,8 +189,7 @@ bool oidc_verify_refreshed_token(struct node *n, struct span token, struct span 
         !oidc_is_proof(parts.type) ||
         oidc_claims_read(parts.claims, info, span_text(o->is.user_claim), o->rules, o->n_rules,
                          &n->turn, &c) != ERR_OK ||
-        oidc_check(&c, &wanted) != OIDC_FINE ||
-        !span_equal(oidc_build_user_name(o, &c, &n->turn), user))
+        oidc_check(&c, &wanted) != OIDC_FINE || !span_equal(build_user_name(o, &c, &n->turn), user))
         return false;
     for (size_t i = 0; i < o->n_rules; i++) {
         bool given = false;

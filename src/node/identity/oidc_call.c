@@ -2,6 +2,7 @@
  * tokens, or to fetch claims that a bearer token lacks. */
 #include "base/check.h"
 #include "api/rest/access/access.h"
+#include "base/format.h"
 #include "node/identity/oidc_int.h"
 #include "wire/json/json.h"
 
@@ -52,6 +53,7 @@ static struct call *detach_call(struct oidc_code *c)
 static void code_free(struct oidc_code *c)
 {
     struct node *n = c->x.node;
+    CHECK(n->state.identity->oidc->n_codes > 0);
     n->state.identity->oidc->n_codes--;
     oidc_free_token_exchange(&c->x);
     mem_free(&n->alloc, c, sizeof(*c));
@@ -60,8 +62,9 @@ static void code_free(struct oidc_code *c)
 /* ---- logins ---- */
 
 /* Authenticates the call with the token from the exchange, or fails the login if there is none. */
-static void log_in(struct oidc_code *c)
+static void log_in(struct oidc_exchange *x)
 {
+    struct oidc_code *c = (struct oidc_code *)x;
     struct call *call = detach_call(c);
     struct span token = SPAN_NONE;
     if (call && c->x.fault != OIDC_FINE)
@@ -76,11 +79,6 @@ static void log_in(struct oidc_code *c)
         login_on_code_exchanged(call, token);
 }
 
-static void on_code_exchanged(struct oidc_exchange *x)
-{
-    log_in((struct oidc_code *)x);
-}
-
 /* Marks the call as an OIDC login, and discards any identity that it had before. */
 static void begin_login(struct call *call)
 {
@@ -93,7 +91,7 @@ static void begin_login(struct call *call)
 
 enum err oidc_start_code_exchange(struct call *call, const struct oidc_authorization *back)
 {
-    struct oidc_code *c = begin_exchange(call, on_code_exchanged);
+    struct oidc_code *c = begin_exchange(call, log_in);
     if (!c)
         return ERR_LOGINS_FULL;
     begin_login(call);
@@ -110,12 +108,13 @@ enum err oidc_start_code_exchange(struct call *call, const struct oidc_authoriza
  * suspends the call until discovery finishes, or rejects it, and returns true. */
 static bool wait_for_discovery(struct call *call, bool known)
 {
-    struct node *n = call->node;
+    const struct oidc *o = call->node->state.identity->oidc;
     if (known)
         return false;
-    if (!n->state.identity->oidc || !oidc_wait_for_issuer(call))
-        oidc_send_login_error(call, n->state.identity->oidc ? ERR_OIDC_AWAY : ERR_NOT_FOUND,
-                              n->state.identity->oidc ? n->state.identity->oidc->why : NULL);
+    if (!o)
+        oidc_send_login_error(call, ERR_NOT_FOUND, NULL);
+    else if (!oidc_wait_for_issuer(call))
+        oidc_send_login_error(call, ERR_OIDC_AWAY, o->why);
     return true;
 }
 
@@ -201,7 +200,7 @@ static void on_poll_result(struct oidc_exchange *x)
     bool slower = span_is(x->code, "slow_down");
     struct buf b;
     if (x->fault != OIDC_CODE || (!slower && !span_is(x->code, "authorization_pending"))) {
-        log_in(c);
+        log_in(x);
         return;
     }
     struct call *call = detach_call(c);
@@ -235,12 +234,7 @@ void oidc_poll_device_login(struct call *call)
  * repeated. */
 static void no_userinfo_key(struct call *call, struct span token, uint8_t hash[TOKEN_HASH])
 {
-    struct buf b;
-    buf_open(&b, call->arena.alloc);
-    buf_text(&b, "userinfo ");
-    buf_span(&b, token);
-    login_hash_credential(call->node, buf_all(&b), hash);
-    buf_close(&b);
+    login_hash_credential(call->node, ARENA_JOIN(&call->arena, SPAN("userinfo "), token), hash);
 }
 
 static void on_userinfo(struct oidc_exchange *x)

@@ -5,13 +5,14 @@
 static void append_escaped(struct buf *out, const char *text)
 {
     for (; *text; text++) {
-        const char *as = *text == '<'   ? "&lt;"
-                         : *text == '>' ? "&gt;"
-                         : *text == '&' ? "&amp;"
-                         : *text == '"' ? "&quot;"
-                                        : NULL;
-        if (as)
-            buf_text(out, as);
+        if (*text == '<')
+            buf_text(out, "&lt;");
+        else if (*text == '>')
+            buf_text(out, "&gt;");
+        else if (*text == '&')
+            buf_text(out, "&amp;");
+        else if (*text == '"')
+            buf_text(out, "&quot;");
         else
             buf_u8(out, (uint8_t)*text);
     }

@@ -1,10 +1,9 @@
 /* The requests to the issuer for one login: the token endpoint, with the client secret where the
  * issuer expects it (RFC 6749 2.3.1), and userinfo if the token lacks claims (OpenID Connect Core
  * 5.3, 5.4). */
-#include <stdio.h>
-#include "base/check.h"
+#include "base/format.h"
+#include "base/text.h"
 #include "node/identity/oidc_int.h"
-#include "wire/json/json.h"
 
 void oidc_append_param(struct buf *out, const char *name, struct span value)
 {
@@ -22,17 +21,10 @@ void oidc_init_token_exchange(struct oidc_exchange *x, struct node *n,
     oidc_init_http_request(&x->job, n->params.oidc_ca_file);
 }
 
-static void wipe(struct buf *b)
-{
-    if (b->data)
-        mem_wipe(b->data, b->cap);
-    buf_close(b);
-}
-
 void oidc_free_token_exchange(struct oidc_exchange *x)
 {
     oidc_free_http_request(&x->job);
-    wipe(&x->wanted);
+    buf_close_wiped(&x->wanted);
     arena_close(&x->arena);
 }
 
@@ -40,8 +32,7 @@ void oidc_free_token_exchange(struct oidc_exchange *x)
 
 static void submit(struct oidc_exchange *x, struct span url, void (*done)(struct job *job))
 {
-    struct node *n = x->node;
-    struct oidc *o = n->state.identity->oidc;
+    struct oidc *o = x->node->state.identity->oidc;
     struct oidc_job *j = &x->job;
     buf_span(&j->url, url);
     buf_u8(&j->url, 0);
@@ -63,7 +54,7 @@ static void write_basic_header(const struct oidc *o, struct span client, struct 
     percent_encode(buf_all(&o->secret), "~", &plain);
     buf_text(out, "Authorization: Basic ");
     base64_encode(buf_all(&plain), false, out);
-    wipe(&plain);
+    buf_close_wiped(&plain);
 }
 
 static void post_as_client(struct oidc_exchange *x, struct span url, void (*done)(struct job *job))
@@ -93,21 +84,15 @@ static void fail(struct oidc_exchange *x, const char *what)
 {
     const struct oidc_job *j = &x->job;
     struct span told = SPAN_NONE;
-    struct buf b;
-    buf_open(&b, &x->node->alloc);
     bool answered = j->fetch.status >= 300;
     x->code = answered ? oidc_error_read(buf_all(&j->body), &x->arena, &told) : SPAN_NONE;
     bool client = span_is(x->code, "invalid_client") || span_is(x->code, "unauthorized_client");
     x->fault = client ? OIDC_CLIENT : OIDC_CODE;
     if (client)
-        buf_text(&b, "the issuer does not take oidc-client-id or its secret");
-    else
-        buf_text(&b, what);
-    if (told.len)
-        buf_format(&b, ": %.*s", SPAN_ARG(told));
-    else
-        buf_format(&b, ": %s", j->fetch.why);
-    x->why = arena_take_text(&x->arena, &b);
+        what = "the issuer does not take oidc-client-id or its secret";
+    if (!told.len)
+        told = span_text(j->fetch.why);
+    x->why = arena_format(&x->arena, "%s: %.*s", what, SPAN_ARG(told));
 }
 
 /* The client's authentication method (header or form) is registered at the issuer and may differ

@@ -79,8 +79,6 @@ void oidc_select_issuer(struct call *call, struct span token);
 
 /* ---- oidc_keys.c: the issuer's discovery document and keys ---- */
 
-/* Starts fetching the discovery document and keys, if the rate limit allows. */
-void oidc_refresh_keys(struct oidc *o);
 /* Suspends the call, at most once, until the issuer's discovery document and keys have been
  * fetched; it resumes through the callback caller_ops.known. Returns false if the call was not
  * suspended. */
@@ -107,10 +105,6 @@ void oidc_refused(struct node *n, struct call *call, enum oidc_fault f, const ch
 /* Returns the issuer, audiences and time that a token's claims are checked against. A token from a
  * login flow must name the client ID as its audience. */
 struct oidc_expected_claims oidc_expected_claims(const struct oidc *o, bool from_login_flow);
-/* Returns the user name "oidc:NAME". With several tenants it is "oidc:NAME@TENANT", because names
- * are unique only within a tenant. */
-struct span oidc_build_user_name(const struct oidc *o, const struct oidc_claims *c,
-                                 struct arena *arena);
 /* True if a refreshed token is valid for the user and would revoke none of the user's roles.
  * *ends_ms is then the new expiry of the session. */
 bool oidc_verify_refreshed_token(struct node *n, struct span token, struct span info,

@@ -3,7 +3,6 @@
 #include <stdio.h>
 #include <unistd.h>
 #include "base/check.h"
-#include "io/password/password.h"
 #include "node/identity/oidc_int.h"
 #include "wire/json/json.h"
 #include "wire/text/text.h"
@@ -154,9 +153,7 @@ static void close_issuer(struct node *n, struct oidc *o)
     arena_close(&o->found);
     arena_close(&o->ids);
     arena_close(&o->texts);
-    if (o->secret.data)
-        password_wipe(o->secret.data, o->secret.cap);
-    buf_close(&o->secret);
+    buf_close_wiped(&o->secret);
     mem_free(&n->alloc, o, sizeof(*o));
 }
 

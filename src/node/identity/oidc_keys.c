@@ -1,7 +1,6 @@
 /* Fetches an issuer's discovery document and keys, and verifies token signatures with them. */
 #include <stdio.h>
 #include "base/check.h"
-#include "io/password/password.h"
 #include "node/identity/oidc_int.h"
 
 enum { ERROR_LOG_INTERVAL_MS = 60000 };
@@ -20,19 +19,12 @@ void oidc_init_http_request(struct oidc_job *j, const char *ca_file)
                                .body = &j->body };
 }
 
-static void wipe(struct buf *b)
-{
-    if (b->data)
-        password_wipe(b->data, b->cap);
-    buf_close(b);
-}
-
 void oidc_free_http_request(struct oidc_job *j)
 {
-    wipe(&j->body);
-    wipe(&j->url);
-    wipe(&j->form); /* contains the client secret */
-    wipe(&j->head);
+    buf_close_wiped(&j->body);
+    buf_close_wiped(&j->url);
+    buf_close_wiped(&j->form); /* contains the client secret */
+    buf_close_wiped(&j->head);
 }
 
 void oidc_run_http_request(struct job *job)
@@ -150,6 +142,7 @@ static void on_fetched(struct job *job)
 
 static void start_fetch(struct oidc *o, enum oidc_stage stage, struct span url, const char *more)
 {
+    CHECK(thread_count_jobs(o->key_worker) == 0); /* all fetches share one job */
     o->stage = stage;
     buf_reset(&o->job.url);
     buf_span(&o->job.url, url);
@@ -162,7 +155,8 @@ static void start_fetch(struct oidc *o, enum oidc_stage stage, struct span url, 
     thread_submit(o->key_worker, &o->job.job);
 }
 
-void oidc_refresh_keys(struct oidc *o)
+/* Starts fetching the discovery document and keys, if the rate limit allows. */
+static void refresh_keys(struct oidc *o)
 {
     struct node *n = o->node;
     int64_t now = loop_now_ms(n->loop);
@@ -181,7 +175,7 @@ void oidc_refresh_keys_if_due(struct oidc *o)
     if (age > OIDC_KEYS_LAST_MS)
         oidc_discard_keys(o);
     if (age > OIDC_KEYS_AGE_MS || o->due)
-        oidc_refresh_keys(o);
+        refresh_keys(o);
 }
 
 bool oidc_is_fetching_keys(const struct call *call)
@@ -219,7 +213,7 @@ bool oidc_wait_for_issuer(struct call *call)
     struct node *n = call->node;
     if (call->caller.has_waited)
         return false;
-    oidc_refresh_keys(oidc_get_caller_issuer(call));
+    refresh_keys(oidc_get_caller_issuer(call));
     /* If the rate limit prevents fetching the keys now, a login schedules the fetch and waits for
      * it instead of failing. */
     if (!oidc_is_fetching_keys(call) && call->caller.by_login && !n->state.stopping)

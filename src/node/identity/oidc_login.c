@@ -2,13 +2,11 @@
  * OpenID Connect Core 3.1). The state, nonce and verifier are kept in a browser cookie, one per
  * login. The server therefore stores nothing, any member can handle the callback, and several tabs
  * can log in at once. */
-#include <openssl/evp.h>
-#include "base/check.h"
 #include "api/rest/access/access.h"
 #include "base/format.h"
+#include "base/text.h"
 #include "io/cipher/cipher.h"
 #include "node/identity/oidc_int.h"
-#include "wire/json/json.h"
 
 #define LOGIN_COOKIE "confman_login"
 #define CALLBACK_PATH "/v1/login/callback"
@@ -35,11 +33,19 @@ void oidc_login_settings(const struct node *n, struct oidc_login_settings *out)
 
 /* ---- redirect to the issuer ---- */
 
-static void random_text(struct buf *out)
+static struct span encode(struct span bytes, struct arena *arena)
+{
+    struct buf b;
+    buf_open(&b, arena->alloc);
+    base64_encode(bytes, true, &b);
+    return arena_take(arena, &b);
+}
+
+static struct span random_text(struct arena *arena)
 {
     uint8_t bytes[RANDOM_BYTES];
     cipher_random(bytes, sizeof(bytes));
-    base64_encode(span_of(bytes, sizeof(bytes)), true, out);
+    return encode(span_of(bytes, sizeof(bytes)), arena);
 }
 
 /* Returns the redirect URI. The code exchange must send exactly the same string. */
@@ -65,16 +71,11 @@ static void redirect(struct call *call, struct span to, struct http_answer *a)
     call->caller.ops->answer_http(call, a);
 }
 
-static void append_challenge(struct buf *out, struct span verifier)
+static struct span code_challenge(struct span verifier, struct arena *arena)
 {
-    uint8_t hash[32];
-    struct buf text;
-    CHECK(EVP_Digest(verifier.data, verifier.len, hash, NULL, EVP_sha256(), NULL) == 1);
-    buf_open(&text, out->alloc);
-    base64_encode(span_of(hash, sizeof(hash)), true, &text);
-    oidc_append_param(out, "code_challenge", buf_all(&text));
-    oidc_append_param(out, "code_challenge_method", SPAN("S256"));
-    buf_close(&text);
+    uint8_t hash[TOKEN_HASH];
+    token_hash(verifier, hash);
+    return encode(span_of(hash, sizeof(hash)), arena);
 }
 
 static void cookie_header(struct call *call, struct span name, struct span value,
@@ -93,11 +94,8 @@ static void cookie_header(struct call *call, struct span name, struct span value
 
 static struct span cookie_name(struct call *call, struct span state)
 {
-    struct buf b;
-    buf_open(&b, call->arena.alloc);
-    buf_text(&b, LOGIN_COOKIE "_");
-    buf_put(&b, state.data, state.len < COOKIE_LETTERS ? state.len : COOKIE_LETTERS);
-    return arena_take(&call->arena, &b);
+    state.len = state.len < COOKIE_LETTERS ? state.len : COOKIE_LETTERS;
+    return ARENA_JOIN(&call->arena, SPAN(LOGIN_COOKIE "_"), state);
 }
 
 /* Deletes the oldest cookies of abandoned logins. Browsers send the oldest cookies first (RFC 6265
@@ -132,47 +130,39 @@ static bool redirect_to_callback_host(struct call *call)
         host ? memmem(there.data, there.len, CALLBACK_PATH, sizeof(CALLBACK_PATH) - 1) : NULL;
     struct http_answer a = { .status = 302 };
     bool moved = false;
-    struct buf b;
     if (!path || http_query(call->http.query, "moved", &call->arena, &value, &moved) != ERR_OK ||
         moved || span_equal(span_of(host + 3, (size_t)(path - host) - 3), call->http.authority))
         return false;
-    buf_open(&b, call->arena.alloc);
-    buf_put(&b, there.data, (size_t)(path - there.data));
-    buf_text(&b, "/v1/login/oidc?moved=1");
-    redirect(call, arena_take(&call->arena, &b), &a);
+    struct span base = span_of(there.data, (size_t)(path - there.data));
+    redirect(call, ARENA_JOIN(&call->arena, base, SPAN("/v1/login/oidc?moved=1")), &a);
     return true;
 }
 
 static void redirect_to_issuer(struct call *call)
 {
     struct oidc_login_settings f;
-    struct buf to, cookie, words[3]; /* state, nonce, verifier */
+    struct arena *arena = &call->arena;
+    struct span state = random_text(arena);
+    struct span nonce = random_text(arena);
+    struct span verifier = random_text(arena);
     struct http_answer a = { .status = 302 };
+    struct buf to;
     oidc_login_settings(call->node, &f);
-    buf_open(&to, call->arena.alloc);
-    buf_open(&cookie, call->arena.alloc);
-    for (int i = 0; i < 3; i++) {
-        buf_open(&words[i], call->arena.alloc);
-        random_text(&words[i]);
-        buf_span(&cookie, buf_all(&words[i]));
-        buf_text(&cookie, i < 2 ? "." : "");
-    }
+    buf_open(&to, arena->alloc);
     buf_span(&to, f.login_url);
     buf_text(&to, memchr(f.login_url.data, '?', f.login_url.len) ? "&response_type=code"
                                                                  : "?response_type=code");
     oidc_append_param(&to, "client_id", f.client);
     oidc_append_param(&to, "redirect_uri", redirect_uri(call));
     oidc_append_param(&to, "scope", f.scopes);
-    oidc_append_param(&to, "state", buf_all(&words[0]));
-    oidc_append_param(&to, "nonce", buf_all(&words[1]));
-    append_challenge(&to, buf_all(&words[2]));
-    cookie_header(call, cookie_name(call, buf_all(&words[0])), buf_all(&cookie), &a);
+    oidc_append_param(&to, "state", state);
+    oidc_append_param(&to, "nonce", nonce);
+    oidc_append_param(&to, "code_challenge", code_challenge(verifier, arena));
+    oidc_append_param(&to, "code_challenge_method", SPAN("S256"));
+    struct span cookie = ARENA_JOIN(arena, state, SPAN("."), nonce, SPAN("."), verifier);
+    cookie_header(call, cookie_name(call, state), cookie, &a);
     delete_oldest_cookies(call, &a);
-    redirect(call, arena_copy(&call->arena, buf_all(&to)), &a);
-    for (int i = 0; i < 3; i++)
-        buf_close(&words[i]);
-    buf_close(&to);
-    buf_close(&cookie);
+    redirect(call, arena_take(arena, &to), &a);
 }
 
 void oidc_start_browser_login(struct call *call)
@@ -215,13 +205,9 @@ static bool find_login(struct call *call, struct span words[3])
     if (http_query(call->http.query, "state", &call->arena, &state, &has_state) != ERR_OK ||
         !has_state || !state.len)
         return false;
-    struct buf b;
-    buf_open(&b, call->arena.alloc);
-    buf_span(&b, cookie_name(call, state));
-    buf_u8(&b, '=');
-    bool found = login_find_cookie(&call->http, arena_text(&call->arena, buf_all(&b)), &cookie) ||
+    struct span name = ARENA_JOIN(&call->arena, cookie_name(call, state), SPAN("="));
+    bool found = login_find_cookie(&call->http, (const char *)name.data, &cookie) ||
                  login_find_cookie(&call->http, LOGIN_COOKIE "=", &cookie);
-    buf_close(&b);
     return found && split_cookie(cookie, words) && span_equal(state, words[0]);
 }
 

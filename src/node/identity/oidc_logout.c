@@ -16,33 +16,25 @@ enum {
 
 /* ---- session names, derived from the issuer's identifiers ---- */
 
-static void add_name(struct buf *out, struct span issuer, struct span part)
+static struct span hash_name(struct arena *arena, struct span issuer, struct span part)
 {
     uint8_t hash[TOKEN_HASH] = { 0 };
-    struct buf b;
-    buf_open(&b, out->alloc);
-    buf_span(&b, issuer);
-    buf_u8(&b, ' ');
-    buf_span(&b, part);
+    char hex[2 * NAME_BYTES];
     if (part.len)
-        token_hash(buf_all(&b), hash);
-    for (size_t i = 0; i < NAME_BYTES; i++)
-        buf_format(out, "%02x", hash[i]);
-    buf_u8(out, ':');
-    buf_close(&b);
+        token_hash(ARENA_JOIN(arena, issuer, SPAN(" "), part), hash);
+    hex_encode(span_of(hash, NAME_BYTES), hex);
+    return ARENA_JOIN(arena, span_of(hex, sizeof(hex)), SPAN(":"));
 }
 
 void oidc_set_session_name(struct call *call, const struct oidc_claims *c)
 {
-    struct buf b;
+    struct arena *arena = &call->arena;
     call->caller.session = SPAN_NONE;
     if (call->caller.issuer || !oidc_get_caller_issuer(call)->discovery.tells_of_logouts ||
         !c->subject.len)
         return;
-    buf_open(&b, call->arena.alloc);
-    add_name(&b, c->issuer, c->subject);
-    add_name(&b, c->issuer, c->session);
-    call->caller.session = arena_take(&call->arena, &b);
+    call->caller.session = ARENA_JOIN(arena, hash_name(arena, c->issuer, c->subject),
+                                      hash_name(arena, c->issuer, c->session));
 }
 
 /* ---- back-channel logout ---- */
@@ -73,17 +65,13 @@ static enum oidc_fault read_logout(struct call *call, struct span token, struct 
 static void find_sessions(struct call *call, const struct oidc_claims *c,
                           struct revoke_session_filter *out)
 {
-    struct buf b;
-    buf_open(&b, call->arena.alloc);
+    struct arena *arena = &call->arena;
+    struct span session = c->session.len ? hash_name(arena, c->issuer, c->session) : SPAN_NONE;
+    *out = (struct revoke_session_filter){ 0 };
     if (c->subject.len)
-        add_name(&b, c->issuer, c->subject);
-    size_t subject = b.len;
-    if (c->session.len)
-        add_name(&b, c->issuer, c->session);
-    struct span all = arena_take(&call->arena, &b);
-    *out = (struct revoke_session_filter){ .prefix = c->subject.len ? all : SPAN_NONE,
-                                           .part = c->subject.len ? SPAN_NONE
-                                                                  : span_from(all, subject) };
+        out->prefix = ARENA_JOIN(arena, hash_name(arena, c->issuer, c->subject), session);
+    else
+        out->part = session;
 }
 
 static void respond_ok(struct call *call)

@@ -5,7 +5,6 @@
  * Refresh tokens exist only in the memory of the member where the user logged in. If that member
  * restarts, the session expires at its current deadline and the user logs in again. */
 #include "base/check.h"
-#include "io/password/password.h"
 #include "node/identity/oidc_int.h"
 #include "node/identity/revoke.h"
 
@@ -22,19 +21,12 @@ struct oidc_session {
     bool busy;
 };
 
-static void wipe(struct buf *b)
-{
-    if (b->data)
-        password_wipe(b->data, b->cap);
-    buf_close(b);
-}
-
 static void session_free(struct oidc_session *s)
 {
     struct node *n = s->node;
     CHECK(!s->busy);
-    wipe(&s->token);
-    wipe(&s->refresh);
+    buf_close_wiped(&s->token);
+    buf_close_wiped(&s->refresh);
     buf_close(&s->user);
     mem_free(&n->alloc, s, sizeof(*s));
 }
@@ -91,7 +83,7 @@ static bool apply_refresh(struct oidc_session *s)
         ends_ms < s->ends_ms)
         return false;
     if (refresh.len) { /* the previous refresh token may now be invalid */
-        wipe(&s->refresh);
+        buf_close_wiped(&s->refresh);
         buf_open(&s->refresh, &n->alloc);
         buf_span(&s->refresh, refresh);
     }
@@ -106,6 +98,7 @@ static void on_refreshed(struct oidc_exchange *x)
 {
     struct oidc_session *s = (struct oidc_session *)x;
     bool refused = x->fault != OIDC_FINE && x->job.fetch.status >= 400 && x->job.fetch.status < 500;
+    CHECK(s->busy);
     s->busy = false;
     if (x->fault != OIDC_FINE)
         s->due_ms = loop_wall_ms(s->node->loop) + RETRY_MS;
@@ -119,6 +112,7 @@ static void on_refreshed(struct oidc_exchange *x)
 
 static void renew(struct oidc_session *s)
 {
+    CHECK(!s->busy);
     oidc_init_token_exchange(&s->x, s->node, on_refreshed);
     buf_text(&s->x.wanted, "grant_type=refresh_token");
     oidc_append_param(&s->x.wanted, "refresh_token", buf_all(&s->refresh));

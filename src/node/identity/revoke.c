@@ -36,13 +36,9 @@ static struct span key_of(struct node *n, struct span token)
  * time is absent. */
 static int64_t time_of(const struct kv_version *v, bool from)
 {
-    struct span s = kv_value(v), first = s;
-    const uint8_t *blank = s.len ? memchr(s.data, ' ', s.len) : NULL;
-    int64_t ms = 0;
-    if (blank)
-        first.len = (size_t)(blank - s.data);
-    bool good = number_read(from ? span_from(s, first.len + (blank != NULL)) : first, &ms);
-    return good ? ms : 0;
+    struct span rest = kv_value(v), first = bearer_next(&rest, ' ');
+    int64_t ms;
+    return number_read(from ? rest : first, &ms) ? ms : 0;
 }
 
 bool token_is_revoked(struct node *n, struct span token)
@@ -79,6 +75,14 @@ void token_postpone_revocation(struct node *n, struct span token, int64_t from_m
              slog_quote(err_text(e)));
 }
 
+static void put_expiry(struct txn *t, struct span key, int64_t expires_ms)
+{
+    struct buf b;
+    buf_open(&b, t->arena->alloc);
+    buf_format(&b, "%lld", (long long)expires_ms);
+    txn_put(t, key, &b);
+}
+
 static struct span vouch_key(struct node *n, struct span user)
 {
     return ARENA_JOIN(&n->turn, root, user);
@@ -94,10 +98,7 @@ int64_t oidc_get_roles_expiry_ms(struct node *n, struct span user)
 void oidc_set_roles_expiry_ms(struct node *n, struct span user, int64_t until_ms)
 {
     struct txn t = { .arena = &n->turn };
-    struct buf b;
-    buf_open(&b, n->turn.alloc);
-    buf_format(&b, "%lld", (long long)until_ms);
-    txn_put(&t, vouch_key(n, user), &b);
+    put_expiry(&t, vouch_key(n, user), until_ms);
     enum err e = replica_propose_txn(n, &t);
     /* Without the record, another token of the user may revoke the roles that this token
      * granted. */
@@ -110,30 +111,18 @@ void oidc_set_roles_expiry_ms(struct node *n, struct span user, int64_t until_ms
 
 #define SESSIONS BEARER_REVOKED "session:"
 
-static struct span join(struct span a, struct span b, struct arena *arena)
-{
-    return ARENA_JOIN(arena, a, b);
-}
-
 /* Adds the session's record to t. Its key is the session name followed by the token's hash. */
 static void note_session(struct call *call, struct txn *t, struct span token_key,
                          int64_t expires_ms)
 {
-    struct arena *arena = &call->node->turn;
-    struct buf b;
-    struct span name = join(SPAN(SESSIONS), call->caller.session, arena);
-    buf_open(&b, arena->alloc);
-    buf_format(&b, "%lld", (long long)expires_ms);
-    txn_put(t, join(name, span_from(token_key, root.len), arena), &b);
+    struct span hash = span_from(token_key, root.len);
+    put_expiry(t, ARENA_JOIN(t->arena, SPAN(SESSIONS), call->caller.session, hash), expires_ms);
 }
 
 static void end_session(struct node *n, struct txn *t, const struct kv_version *v)
 {
     struct span key = kv_key(v), hash = span_from(key, key.len - 2 * TOKEN_HASH);
-    struct buf b;
-    buf_open(&b, n->turn.alloc);
-    buf_format(&b, "%lld", (long long)time_of(v, false));
-    txn_put(t, join(root, hash, &n->turn), &b);
+    put_expiry(t, ARENA_JOIN(&n->turn, root, hash), time_of(v, false));
     txn_delete(t, key, SPAN_NONE);
 }
 
@@ -148,7 +137,8 @@ bool revoke_matching_sessions(struct call *call, const struct revoke_session_fil
     struct node *n = call->node;
     struct txn t = { .arena = &n->turn };
     struct kv_page page = { .over = false };
-    struct span at = join(SPAN(SESSIONS), f->prefix, &n->turn), end = kv_prefix_end(at, &n->turn);
+    struct span at = ARENA_JOIN(&n->turn, SPAN(SESSIONS), f->prefix);
+    struct span end = kv_prefix_end(at, &n->turn);
     *e = ERR_OK;
     while (!page.over && t.n_ops < 2 * max) {
         *e =

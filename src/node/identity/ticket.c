@@ -4,9 +4,10 @@
 #include <openssl/evp.h>
 #include <openssl/hmac.h>
 #include "base/check.h"
+#include "base/format.h"
 #include "base/number.h"
+#include "base/text.h"
 #include "node/identity/login_int.h"
-#include "wire/json/json.h"
 
 #define EVENTS_PATH "/ofrep/v1/events"
 enum { DAY_S = 24 * 3600, MAC = 32 };
@@ -16,19 +17,13 @@ enum { DAY_S = 24 * 3600, MAC = 32 };
 static bool sign(struct node *n, struct span environment, struct span text, uint8_t mac[MAC])
 {
     struct span hash;
-    struct buf b;
     bool no_password;
     unsigned len = MAC;
     if (!auth_user_secret(n->machine.auth, AUTH_ROOT, &hash, &no_password) || no_password ||
         hash.len < 60 || hash.data[0] != '$') /* must be a bcrypt hash */
         return false;
-    buf_open(&b, &n->alloc);
-    buf_text(&b, EVENTS_PATH " ");
-    buf_span(&b, environment);
-    buf_u8(&b, ' ');
-    buf_span(&b, text);
-    CHECK(HMAC(EVP_sha256(), hash.data, (int)hash.len, b.data, b.len, mac, &len) && len == MAC);
-    buf_close(&b);
+    struct span s = ARENA_JOIN(&n->turn, SPAN(EVENTS_PATH " "), environment, SPAN(" "), text);
+    CHECK(HMAC(EVP_sha256(), hash.data, (int)hash.len, s.data, s.len, mac, &len) && len == MAC);
     return true;
 }
 

@@ -1,5 +1,6 @@
 /* Admits services to the mesh: creates their user and role, manages join tokens, and verifies
  * Kubernetes pod tokens. */
+#include "base/format.h"
 #include "io/cipher/cipher.h"
 #include "io/key/key.h"
 #include "node/mesh/mesh_int.h"
@@ -13,10 +14,8 @@ static struct span encoded(struct span prefix, struct span bytes, struct arena *
     struct buf b;
     buf_open(&b, arena->alloc);
     buf_span(&b, prefix);
-    jsonw_base64(bytes, true, &b);
-    struct span out = arena_copy(arena, buf_all(&b));
-    buf_close(&b);
-    return out;
+    base64_encode(bytes, true, &b);
+    return arena_take(arena, &b);
 }
 
 static struct span hashed(struct span prefix, struct span text, struct arena *arena)
@@ -76,10 +75,10 @@ enum err mesh_admit_service(struct mesh_call *c)
                                    .until_s =
                                        mesh_now_s(n) + (a->ttl_s ? a->ttl_s : AUTHORITY_JOIN_S) };
     put_token(n, &t, hashed(keys_prefix(KEYS_MESH_JOIN), token, &n->turn), &join);
-    mesh_write_json_text(&c->w, "token", token);
-    mesh_write_json_text(&c->w, "user", a->role.role);
-    mesh_write_json_number(&c->w, "uses", join.uses);
-    mesh_write_json_time(&c->w, "expires_at", join.until_s);
+    jsonw_put_text(&c->w, "token", token);
+    jsonw_put_text(&c->w, "user", a->role.role);
+    jsonw_put_number(&c->w, "uses", join.uses);
+    jsonw_put_time(&c->w, "expires_at", join.until_s * 1000);
     mesh_commit_and_respond(c, &t);
     return ERR_OK;
 }
@@ -172,7 +171,7 @@ static bool signed_by_kubernetes(struct mesh_call *c, const struct jwt_parts *pa
 
 static bool is_text(const struct jdoc *v, struct span text)
 {
-    return v && v->type == JDOC_STRING && span_equal(v->text, text);
+    return jdoc_is(v, JDOC_STRING) && span_equal(v->text, text);
 }
 
 const char *mesh_check_pod_token(struct mesh_call *c)
@@ -190,15 +189,15 @@ const char *mesh_check_pod_token(struct mesh_call *c)
         return "no key of the server's mesh-kubernetes-keys has signed the token";
     if (jwt_expires_s(parts.claims) <= mesh_now_s(c->node))
         return "the token has expired, or has no expiry";
-    const struct jdoc *audience = jdoc_member(claims, SPAN("aud"));
+    const struct jdoc *audience = jdoc_get(claims, "aud");
     bool ours = is_text(audience, domain);
-    for (uint32_t i = 0; audience && audience->type == JDOC_ARRAY && i < audience->n; i++)
+    for (uint32_t i = 0; jdoc_is(audience, JDOC_ARRAY) && i < audience->n; i++)
         ours |= is_text(&audience->items[i], domain);
     if (!ours)
         return "the token's audience must be the mesh's domain";
-    struct span subject = mesh_format(&c->arena, "system:serviceaccount:%.*s:%.*s",
-                                      MESH_ARG(name.ns), MESH_ARG(name.service));
-    return is_text(jdoc_member(claims, SPAN("sub")), subject)
+    struct span subject = arena_format_span(&c->arena, "system:serviceaccount:%.*s:%.*s",
+                                            SPAN_ARG(name.ns), SPAN_ARG(name.service));
+    return is_text(jdoc_get(claims, "sub"), subject)
                ? NULL
                : "the token is for another namespace or service account";
 }

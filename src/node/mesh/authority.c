@@ -1,5 +1,6 @@
 /* Creates the certificate authority, replaces its root and issuer, and revokes certificates. */
 #include "base/check.h"
+#include "base/format.h"
 #include "base/number.h"
 #include "node/mesh/mesh_int.h"
 
@@ -60,8 +61,7 @@ static enum err crypt_key(struct node *n, bool seals, struct span certificate, s
     struct buf b;
     buf_open(&b, arena->alloc);
     enum err e = (seals ? lockbox_encrypt : lockbox_decrypt)(n, certificate, in, &b);
-    *out = arena_copy(arena, buf_all(&b));
-    buf_close(&b);
+    *out = arena_take(arena, &b);
     return e;
 }
 
@@ -130,7 +130,7 @@ static enum err new_root(struct ca_change *x, struct authority_signer *s, struct
     s->root = x509_issue_cert(&order, x->arena);
     enum err e = s->root.len ? new_issuer(x, s, key) : ERR_INTERNAL;
     if (export)
-        mesh_write_json_text(export, "root_key", key);
+        jsonw_put_text(export, "root_key", key);
     return e != ERR_OK || export ? e
                                  : crypt_key(x->node, true, s->root, key, x->arena, &s->root_key);
 }
@@ -141,8 +141,8 @@ static enum err commit(struct mesh_call *c, struct ca_change *x, enum err e)
 {
     if (e != ERR_OK)
         return e;
-    mesh_write_json_text(&c->w, "domain", x->authority.domain);
-    mesh_write_json_text(&c->w, "step", span_text(steps[x->authority.step]));
+    jsonw_put_text(&c->w, "domain", x->authority.domain);
+    jsonw_put_string(&c->w, "step", steps[x->authority.step]);
     mesh_commit_and_respond(c, change_end(x));
     return ERR_OK;
 }
@@ -164,8 +164,8 @@ enum err mesh_create_ca(struct mesh_call *c)
     change_begin(&x, n, &c->arena);
     x.authority.domain = c->ask->domain.len
                              ? c->ask->domain
-                             : mesh_format(&c->arena, "%012llx.confman",
-                                           (unsigned long long)n->header.cluster_id >> 16);
+                             : arena_format_span(&c->arena, "%012llx.confman",
+                                                 (unsigned long long)n->header.cluster_id >> 16);
     x.authority.ttl_s = c->ask->ttl_s ? c->ask->ttl_s : AUTHORITY_DAY_S;
     return commit(c, &x, new_root(&x, x.authority.signers, c->ask->export_root ? &c->w : NULL));
 }
@@ -299,19 +299,17 @@ void mesh_write_ca_status(struct mesh_call *c)
     const struct authority_signer *s = authority_active_signer(a);
     struct jsonw *w = &c->w;
     struct laggards l;
-    jsonw_name(w, "authority");
-    jsonw_object(w);
-    mesh_write_json_text(w, "domain", a->domain);
-    mesh_write_json_number(w, "ttl_s", a->ttl_s);
-    mesh_write_json_time(w, "root_expires_at", s->root_until_s);
-    mesh_write_json_time(w, "issuer_expires_at", s->issuer_until_s);
-    mesh_write_json_text(w, "root_key", span_text(s->root_key.len ? "sealed" : "outside"));
-    mesh_write_json_number(w, "revoked", (int64_t)a->n_revoked);
-    mesh_write_json_text(w, "step", span_text(steps[a->step]));
+    jsonw_put_object(w, "authority");
+    jsonw_put_text(w, "domain", a->domain);
+    jsonw_put_number(w, "ttl_s", a->ttl_s);
+    jsonw_put_time(w, "root_expires_at", s->root_until_s * 1000);
+    jsonw_put_time(w, "issuer_expires_at", s->issuer_until_s * 1000);
+    jsonw_put_string(w, "root_key", s->root_key.len ? "sealed" : "outside");
+    jsonw_put_number(w, "revoked", (int64_t)a->n_revoked);
+    jsonw_put_string(w, "step", steps[a->step]);
     if (a->step != AUTHORITY_STEADY)
-        mesh_write_json_time(w, "next_step_at", a->step_until_s);
-    jsonw_name(w, "waiting_for");
-    jsonw_array(w);
+        jsonw_put_time(w, "next_step_at", a->step_until_s * 1000);
+    jsonw_put_array(w, "waiting_for");
     find_laggards(c->node, &l);
     for (size_t k = 0; k < l.n; k++) {
         const struct catalog_instance *i = l.items[k];

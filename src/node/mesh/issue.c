@@ -1,5 +1,6 @@
 /* Issues certificates to services and validates them as credentials. Issuing writes to the log only
  * when it consumes a join token. */
+#include "base/format.h"
 #include "node/mesh/mesh_int.h"
 
 /* Returns NULL if the certificate is valid, or else the reason. */
@@ -50,10 +51,9 @@ static const char *check_permission(struct mesh_call *c)
                                        c->ask->name, &c->arena);
     if (mesh_may_write_key(&c->request, key))
         return NULL;
-    return (const char *)mesh_format(
-               &c->arena, "this certificate needs a join token, or the right to write the key %s",
-               key.data)
-        .data;
+    return arena_format(&c->arena,
+                        "this certificate needs a join token, or the right to write the key %s",
+                        key.data);
 }
 
 static enum err authorize_issue(struct mesh_call *c, struct txn *t)
@@ -82,13 +82,13 @@ static enum err authorize_issue(struct mesh_call *c, struct txn *t)
 enum err mesh_trust(struct mesh_call *c)
 {
     const struct mesh *m = c->node->state.mesh;
-    mesh_write_json_text(&c->w, "domain", m->authority.domain);
-    mesh_write_json_number(&c->w, "version", m->trust.version);
-    mesh_write_json_number(&c->w, "epoch", m->authority.epoch);
-    mesh_write_json_number(&c->w, "now_s", mesh_now_s(c->node));
+    jsonw_put_text(&c->w, "domain", m->authority.domain);
+    jsonw_put_number(&c->w, "version", m->trust.version);
+    jsonw_put_number(&c->w, "epoch", m->authority.epoch);
+    jsonw_put_number(&c->w, "now_s", mesh_now_s(c->node));
     if (m->trust.version > c->ask->version) {
-        mesh_write_json_text(&c->w, "roots", m->trust.roots);
-        mesh_write_json_text(&c->w, "crl", m->trust.revocations);
+        jsonw_put_text(&c->w, "roots", m->trust.roots);
+        jsonw_put_text(&c->w, "crl", m->trust.revocations);
     }
     return ERR_OK;
 }
@@ -126,7 +126,7 @@ static enum err issue(struct mesh_call *c)
         return http_refuse(&c->detail, ERR_MESH_STATE,
                            "the issuing certificate has expired: run `confman mesh renew`");
     if (span_is(name.ns, "default") && mesh_is_host_name(name.service))
-        order.dns = (const char *)mesh_format(&c->arena, "%.*s.svc", MESH_ARG(name.service)).data;
+        order.dns = arena_format(&c->arena, "%.*s.svc", SPAN_ARG(name.service));
     enum err e = mesh_decrypt_key(c->node, s.issuer, s.issuer_key, &c->arena, &order.signer_key);
     if (e != ERR_OK)
         return e;
@@ -135,14 +135,12 @@ static enum err issue(struct mesh_call *c)
         return http_refuse(&c->detail, ERR_BAD_REQUEST,
                            "csr must be a signed certificate request in PEM, for a P-256 key");
     c->serial = facts.serial;
-    mesh_write_json_text(&c->w, "chain",
-                         mesh_format(&c->arena, "%.*s%.*s", MESH_ARG(leaf), MESH_ARG(s.issuer)));
-    mesh_write_json_text(&c->w, "serial", facts.serial);
-    mesh_write_json_number(&c->w, "ttl_s", ttl_s);
+    jsonw_put_text(&c->w, "chain", ARENA_JOIN(&c->arena, leaf, s.issuer));
+    jsonw_put_text(&c->w, "serial", facts.serial);
+    jsonw_put_number(&c->w, "ttl_s", ttl_s);
     /* Renew at about half the lifetime, with jitter so that instances that started together drift
      * apart. */
-    mesh_write_json_number(&c->w, "renew_after_s",
-                           ttl_s * (450 + (int64_t)(loop_random() % 100)) / 1000);
+    jsonw_put_number(&c->w, "renew_after_s", ttl_s * (450 + (int64_t)(loop_random() % 100)) / 1000);
     return mesh_trust(c);
 }
 

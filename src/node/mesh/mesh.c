@@ -1,5 +1,6 @@
 /* The mesh subsystem: passes changes to instances, configs and the CA on to xDS. */
 #include "base/check.h"
+#include "base/format.h"
 #include "base/hash.h"
 #include "node/mesh/mesh_int.h"
 #include "node/resolver/resolver.h"
@@ -13,16 +14,15 @@ void mesh_list(struct node *n, struct span prefix, struct kv_range_result *out)
 
 bool mesh_may_read_service(const struct call_request *request, struct mesh_name name)
 {
-    struct arena *on_iteration = &request->call->node->turn;
-    struct span key = mesh_format(on_iteration, CATALOG_SERVICES "%.*s/%.*s/", MESH_ARG(name.ns),
-                                  MESH_ARG(name.service));
-    return call_allows(request, call_prefix(CALL_READ, key, on_iteration));
+    struct arena *arena = &request->call->node->turn;
+    struct span key = arena_format_span(arena, CATALOG_SERVICES "%.*s/%.*s/", SPAN_ARG(name.ns),
+                                        SPAN_ARG(name.service));
+    return call_allows(request, call_prefix(CALL_READ, key, arena));
 }
 
 bool mesh_may_read_config(const struct call_request *request, struct span config)
 {
-    struct span key =
-        mesh_format(&request->call->node->turn, MESH_CONFIGS "%.*s", MESH_ARG(config));
+    struct span key = ARENA_JOIN(&request->call->node->turn, SPAN(MESH_CONFIGS), config);
     return call_allows(request, call_key(CALL_READ, key));
 }
 

@@ -108,9 +108,6 @@ struct mesh_call {
 
 void mesh_resume_request(struct call *call, enum err e);
 void mesh_commit_and_respond(struct mesh_call *c, const struct txn *t);
-void mesh_write_json_text(struct jsonw *w, const char *name, struct span text);
-void mesh_write_json_number(struct jsonw *w, const char *name, int64_t number);
-void mesh_write_json_time(struct jsonw *w, const char *name, int64_t at_s);
 
 /* ---- overview.c ---- */
 

@@ -7,24 +7,21 @@ static void write_route(struct mesh_call *c, const struct mesh_traffic *t,
 {
     struct jsonw *w = &c->w;
     jsonw_object(w);
-    mesh_write_json_text(w, "path", route->path);
-    jsonw_name(w, "headers");
-    jsonw_object(w);
+    jsonw_put_text(w, "path", route->path);
+    jsonw_put_object(w, "headers");
     for (size_t i = 0; i < route->n_headers; i++)
-        mesh_write_json_text(w, arena_text(&c->arena, route->headers[i].name),
-                             route->headers[i].value);
+        jsonw_put_text(w, arena_text(&c->arena, route->headers[i].name), route->headers[i].value);
     jsonw_object_end(w);
-    jsonw_name(w, "to");
-    jsonw_array(w);
+    jsonw_put_array(w, "to");
     for (const struct mesh_share *s = route->shares; s < route->shares + route->n_shares; s++) {
         struct mesh_pair subset = s->subset < 0 ? (struct mesh_pair){ 0 } : t->subsets[s->subset];
         jsonw_object(w);
-        mesh_write_json_text(w, "service", mesh_format_name("", s->to, &c->arena));
-        mesh_write_json_text(w, "subset", subset.name);
-        mesh_write_json_number(w, "percent", s->percent);
+        jsonw_put_text(w, "service", mesh_format_name("", s->to, &c->arena));
+        jsonw_put_text(w, "subset", subset.name);
+        jsonw_put_number(w, "percent", s->percent);
         if (mesh_may_read_service(&c->request, s->to))
-            mesh_write_json_number(
-                w, "healthy", (int64_t)mesh_count_healthy_instances(c->node, s->to, subset.value));
+            jsonw_put_number(w, "healthy",
+                             (int64_t)mesh_count_healthy_instances(c->node, s->to, subset.value));
         jsonw_object_end(w);
     }
     jsonw_array_end(w);
@@ -42,16 +39,14 @@ static void write_config(struct mesh_call *c, const struct kv_version *v)
         return;
     struct span fault = mesh_validate_stored_config(v, &c->arena);
     jsonw_object(&c->w);
-    mesh_write_json_text(&c->w, "config", key);
-    mesh_write_json_text(&c->w, "service", mesh_format_name("", name, &c->arena));
-    mesh_write_json_number(&c->w, "version", kv_number(v));
-    if (fault.len)
-        mesh_write_json_text(&c->w, "invalid", fault);
+    jsonw_put_text(&c->w, "config", key);
+    jsonw_put_text(&c->w, "service", mesh_format_name("", name, &c->arena));
+    jsonw_put_number(&c->w, "version", kv_number(v));
+    jsonw_put_text_if_set(&c->w, "invalid", fault);
     if (kind == MESH_IS_TRAFFIC) {
         xds_load_traffic_config(c->node->machine.kv, name, &c->arena, &t, &source);
-        mesh_write_json_number(&c->w, "version_in_force", source.version);
-        jsonw_name(&c->w, "routes");
-        jsonw_array(&c->w);
+        jsonw_put_number(&c->w, "version_in_force", source.version);
+        jsonw_put_array(&c->w, "routes");
         for (size_t i = 0; i < t.n_routes; i++)
             write_route(c, &t, &t.routes[i]);
         jsonw_array_end(&c->w);
@@ -66,8 +61,7 @@ enum err mesh_handle_overview(struct mesh_call *c)
     if (c->node->state.mesh->has_authority)
         mesh_write_ca_status(c);
     mesh_list(c->node, SPAN(MESH_CONFIGS), &found);
-    jsonw_name(&c->w, "configs");
-    jsonw_array(&c->w);
+    jsonw_put_array(&c->w, "configs");
     for (size_t i = 0; i < found.n; i++)
         write_config(c, found.items[i]);
     jsonw_array_end(&c->w);
@@ -92,16 +86,15 @@ enum err mesh_explain_caller_access(struct mesh_call *c)
     xds_load_caller_rules(kv, a->name, &c->arena, &callers, sources);
     for (int k = 0; k < MESH_LISTS; k++) {
         int rule;
-        jsonw_name(&c->w, k == MESH_ALLOW ? "allow" : "try");
-        jsonw_object(&c->w);
-        jsonw_name(&c->w, "allowed");
-        jsonw_bool(&c->w, mesh_allows_call(&callers.lists[k], a->caller, method, path, &rule));
+        jsonw_put_object(&c->w, k == MESH_ALLOW ? "allow" : "try");
+        jsonw_put_bool(&c->w, "allowed",
+                       mesh_allows_call(&callers.lists[k], a->caller, method, path, &rule));
         if (sources[k].key.len) {
-            mesh_write_json_text(&c->w, "config", sources[k].key);
-            mesh_write_json_number(&c->w, "version", sources[k].version);
+            jsonw_put_text(&c->w, "config", sources[k].key);
+            jsonw_put_number(&c->w, "version", sources[k].version);
         }
         if (rule >= 0)
-            mesh_write_json_number(&c->w, "rule", rule);
+            jsonw_put_number(&c->w, "rule", rule);
         jsonw_object_end(&c->w);
     }
     return ERR_OK;
@@ -123,14 +116,14 @@ void mesh_append_service_settings(struct node *n, const struct mesh_name *of, bo
     buf_text(out, "\"mesh\":");
     jsonw_open(&w, out);
     jsonw_object(&w);
-    mesh_write_json_text(&w, "domain", m->authority.domain);
-    mesh_write_json_text(&w, "traffic", source.text);
+    jsonw_put_text(&w, "domain", m->authority.domain);
+    jsonw_put_text(&w, "traffic", source.text);
     if (rules) {
         xds_load_caller_rules(n->machine.kv, *of, &n->turn, &callers, sources);
         source = sources[MESH_ALLOW];
-        mesh_write_json_text(&w, "callers",
-                             source.text.len ? source.text
-                                             : span_text(source.key.len ? "{\"allow\":[]}" : "{}"));
+        jsonw_put_text(&w, "callers",
+                       source.text.len ? source.text
+                                       : span_text(source.key.len ? "{\"allow\":[]}" : "{}"));
     }
     jsonw_object_end(&w);
     buf_text(out, ",");

@@ -221,7 +221,7 @@ enum err mesh_revoke_or_renew_in_region(struct mesh_call *c)
             "100 revocations wait for the home region already: bring it back, or move the home");
     if (e == ERR_OK)
         e = update_end(&u);
-    mesh_write_json_text(&c->w, "region", own->name);
+    jsonw_put_text(&c->w, "region", own->name);
     if (e == ERR_OK && u.txn.n_ops)
         mesh_commit_and_respond(c, &u.txn);
     return e;
@@ -251,10 +251,10 @@ void mesh_write_regional_ca_status(struct mesh_call *c)
     for (const struct authority_region *r = m->regions.items; r < m->regions.items + m->regions.n;
          r++) {
         jsonw_object(&c->w);
-        mesh_write_json_text(&c->w, "region", r->name);
-        mesh_write_json_text(&c->w, "issuer",
-                             span_text(issuer_state(&m->authority, r, mesh_now_s(c->node))));
-        mesh_write_json_number(&c->w, "revoked_locally", (int64_t)r->n_revoked);
+        jsonw_put_text(&c->w, "region", r->name);
+        jsonw_put_text(&c->w, "issuer",
+                       span_text(issuer_state(&m->authority, r, mesh_now_s(c->node))));
+        jsonw_put_number(&c->w, "revoked_locally", (int64_t)r->n_revoked);
         jsonw_put_bool(&c->w, "behind", authority_rotation_awaits_region(&m->authority, r));
         jsonw_object_end(&c->w);
     }

@@ -1,24 +1,7 @@
 /* Submits the requests below /v1/mesh for authorization, dispatches them to their handlers, and
  * encodes the responses. */
+#include "base/check.h"
 #include "node/mesh/mesh_int.h"
-
-void mesh_write_json_text(struct jsonw *w, const char *name, struct span text)
-{
-    jsonw_name(w, name);
-    jsonw_text(w, text);
-}
-
-void mesh_write_json_number(struct jsonw *w, const char *name, int64_t number)
-{
-    jsonw_name(w, name);
-    jsonw_number(w, number);
-}
-
-void mesh_write_json_time(struct jsonw *w, const char *name, int64_t at_s)
-{
-    jsonw_name(w, name);
-    jsonw_time(w, at_s * 1000);
-}
 
 static void finish(struct mesh_call *c, enum err e)
 {
@@ -87,6 +70,7 @@ void mesh_resume_request(struct call *call, enum err e)
 void mesh_commit_and_respond(struct mesh_call *c, const struct txn *t)
 {
     struct request r = txn_to_request(t, true);
+    CHECK(!c->committing);
     c->waits = c->committing = true;
     call_commit(&c->request, &r);
 }

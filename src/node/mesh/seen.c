@@ -1,6 +1,7 @@
 /* The cluster-wide view of dependencies, rejected configs and callers. Each member summarizes what
  * its own xDS clients report in one key, as lines of JSON, and writes the key only when the summary
  * changes. */
+#include "base/format.h"
 #include "base/hash.h"
 #include "base/number.h"
 #include "node/mesh/mesh_int.h"
@@ -75,25 +76,25 @@ static void add_fact(void *context, const struct xds_client *client, const struc
     if (f->kind != XDS_CALLED && is_known(s, client, f))
         return;
     buf_reset(&s->text);
-    buf_format(&s->text, "%.*s/%.*s ", MESH_ARG(f->service.ns), MESH_ARG(f->service.service));
+    buf_format(&s->text, "%.*s/%.*s ", SPAN_ARG(f->service.ns), SPAN_ARG(f->service.service));
     jsonw_open(&w, &s->text);
     jsonw_object(&w);
     if (f->kind == XDS_CALLED) {
-        mesh_write_json_text(&w, "result", mesh_split_off_token(&rest, ' '));
+        jsonw_put_text(&w, "result", mesh_split_off_token(&rest, ' '));
         if (!number_read(mesh_split_off_token(&rest, ' '), &line.count))
             return;
-        mesh_write_json_text(&w, "from", mesh_split_off_token(&rest, ' '));
-        mesh_write_json_text(&w, "method", mesh_split_off_token(&rest, ' '));
-        mesh_write_json_text(&w, "path", rest);
+        jsonw_put_text(&w, "from", mesh_split_off_token(&rest, ' '));
+        jsonw_put_text(&w, "method", mesh_split_off_token(&rest, ' '));
+        jsonw_put_text(&w, "path", rest);
     } else {
-        mesh_write_json_text(&w, "from", mesh_format_name("", client->name, s->arena));
+        jsonw_put_text(&w, "from", mesh_format_name("", client->name, s->arena));
     }
     if (f->kind == XDS_REJECTED) {
-        mesh_write_json_text(&w, "client", client->id);
-        mesh_write_json_text(&w, "agent", client->agent);
-        mesh_write_json_text(&w, "config", f->source.key);
-        mesh_write_json_number(&w, "version", f->source.version);
-        mesh_write_json_text(&w, "reason", f->text);
+        jsonw_put_text(&w, "client", client->id);
+        jsonw_put_text(&w, "agent", client->agent);
+        jsonw_put_text(&w, "config", f->source.key);
+        jsonw_put_number(&w, "version", f->source.version);
+        jsonw_put_text(&w, "reason", f->text);
     }
     jsonw_object_end(&w);
     line.text = buf_all(&s->text);
@@ -113,7 +114,7 @@ static void summarize_own(struct node *n, struct summary *s)
 static struct span key_of(struct node *n, uint64_t member)
 {
     struct span prefix = keys_prefix(KEYS_MESH_SEEN);
-    return mesh_format(&n->turn, "%.*s%016llx", MESH_ARG(prefix), (unsigned long long)member);
+    return arena_format_span(&n->turn, "%.*s%016llx", SPAN_ARG(prefix), (unsigned long long)member);
 }
 
 /* Stores the summary of this member's xDS clients. The write is repeated until the stored key
@@ -137,7 +138,7 @@ void mesh_store_xds_client_summary(struct node *n)
     for (struct seen_line *l;
          b.len < SEEN_BYTES_MAX && (l = (void *)tree_path_next(&path)) != NULL;)
         buf_format(&b, "%lld %lld %.*s\n", (long long)l->kind, (long long)l->count,
-                   MESH_ARG(l->text));
+                   SPAN_ARG(l->text));
     bool same = span_equal(buf_all(&b), v ? kv_value(v) : SPAN_NONE);
     int64_t pause_ms = (int64_t)b.len / SEEN_BYTES_PER_MS;
     txn_put(&t, key, &b);
@@ -175,13 +176,13 @@ static void write_line(const struct call_request *request, const struct seen_lin
         !mesh_may_read_config(request, mesh_build_caller_rules_key(name, 0, &n->turn)))
         return;
     jsonw_object(w);
-    mesh_write_json_text(w, "service", service);
+    jsonw_put_text(w, "service", service);
     for (uint32_t i = 0; i < object->n; i++) {
         jsonw_key(w, object->items[i].name);
         config_write_json(w, &object->items[i]);
     }
     if (l->count)
-        mesh_write_json_number(w, "count", l->count);
+        jsonw_put_number(w, "count", l->count);
     jsonw_object_end(w);
 }
 
@@ -198,8 +199,7 @@ void mesh_write_xds_client_summary(const struct call_request *request, struct js
             add_stored(&s, kv_value(v));
     }
     for (size_t kind = 0; kind < sizeof(lists) / sizeof(*lists); kind++) {
-        jsonw_name(w, lists[kind]);
-        jsonw_array(w);
+        jsonw_put_array(w, lists[kind]);
         tree_path_open(&s.lines, &path);
         for (struct seen_line *l; (l = (void *)tree_path_next(&path)) != NULL;)
             if (l->kind == (int64_t)kind)

@@ -2,6 +2,7 @@
  * push) over all streams, spending a few milliseconds per event loop iteration. Changes that arrive
  * faster than these passes are sent together. */
 #include "node/mesh/mesh_int.h"
+#include "base/check.h"
 #include "node/resolver/resolver.h"
 
 enum {
@@ -103,9 +104,13 @@ static void on_call_gone(struct call_request *request)
     struct mesh *m = request->call->node->state.mesh;
     if (!s->session)
         return;
+    CHECK(m->n_streams > 0);
     if (m->cursor == s)
         m->cursor = s->next;
-    *(s->prev ? &s->prev->next : &m->streams) = s->next;
+    if (s->prev)
+        s->prev->next = s->next;
+    else
+        m->streams = s->next;
     if (s->next)
         s->next->prev = s->prev;
     m->n_streams--;

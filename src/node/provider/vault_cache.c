@@ -6,6 +6,7 @@
  * suspend. */
 #include <stdio.h>
 #include "api/rest/rest.h"
+#include "base/check.h"
 #include "base/format.h"
 #include "io/cipher/cipher.h"
 #include "node/params/slog.h"
@@ -49,6 +50,7 @@ struct providers {
 
 static void remove_waiter(struct providers *p, struct cache_waiter *w)
 {
+    CHECK(w->place < p->waiters.n && p->waiters.items[w->place] == w);
     struct cache_waiter *last = p->waiters.items[--p->waiters.n];
     p->waiters.items[w->place] = last;
     last->place = w->place;
@@ -133,8 +135,10 @@ static struct entry *entry_of(struct providers *p, struct span path)
         int order = span_compare(buf_all(&p->entries.items[mid]->path), path);
         if (order == 0)
             return p->entries.items[mid];
-        low = order < 0 ? mid + 1 : low;
-        high = order < 0 ? high : mid;
+        if (order < 0)
+            low = mid + 1;
+        else
+            high = mid;
     }
     if (p->entries.n == PROVIDER_PATHS_MAX)
         return NULL;
@@ -191,6 +195,7 @@ static void on_response(struct job *job)
     struct vault_request *r = (struct vault_request *)job;
     struct entry *e = r->owner;
     struct node *n = e->cache->node;
+    CHECK(e->request == r);
     n->metrics.reference_vault_failures += r->why != NULL;
     if (!r->body) {
         store_response(e, r);

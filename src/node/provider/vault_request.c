@@ -72,15 +72,9 @@ struct vault_request *vault_request_open(struct node *n, struct span path, struc
     buf_open(&url, &r->heap);
     buf_text(&url, n->params.reference_vault_address);
     buf_text(&url, url.data[url.len - 1] == '/' ? "v1/" : "/v1/");
-    for (size_t i = 0; i < path.len; i++) {
-        if (path.data[i] == '/')
-            buf_u8(&url, '/');
-        else
-            percent_encode(span_of(path.data + i, 1), "~", &url);
-    }
-    r->url = arena_text(&r->arena, buf_all(&url));
+    percent_encode(path, "~/", &url);
+    r->url = arena_take_text(&r->arena, &url);
     r->body = body.len ? arena_text(&r->arena, body) : NULL;
-    buf_close(&url);
     return r;
 }
 

@@ -1,6 +1,7 @@
 /* Keeps one child process running for each sink file, and logs the children's output. */
 #include <stdio.h>
 #include "base/backoff.h"
+#include "base/check.h"
 #include "core/sink/sink.h"
 #include "io/cipher/cipher.h"
 #include "io/file/file.h"
@@ -32,6 +33,7 @@ struct sinks {
 static void reap(struct child *c)
 {
     struct node *n = c->node;
+    CHECK(c->id > 0);
     int status = process_ask_over(c->id);
     loop_unwatch(n->loop, c->output);
     tcp_close(c->output);
@@ -80,6 +82,7 @@ static void start_child(struct child *c)
                                  "--runner", n->params.name, NULL };
     char why[PROCESS_WHY_MAX];
     int talk;
+    CHECK(!c->id && c->listed);
     c->started_ms = loop_now_ms(n->loop);
     c->ending = 0;
     if (process_child(argv, &c->id, &talk, &c->output, why) != ERR_OK) {
@@ -94,6 +97,7 @@ static void start_child(struct child *c)
 
 static void stop_child(struct child *c)
 {
+    CHECK(c->id > 0); /* a signal to process 0 would reach the server's whole process group */
     if (c->ending++ < KILL_AFTER_TICKS)
         process_end(c->id);
     else
