@@ -261,6 +261,7 @@ class FlagImportTest(ServerTest):
         got = bring({"flags": many}, status=400)
         self.assertEqual(got["errors"][0]["pointer"], "/flags/f0009")
         bring({"flags": []}, status=400)
+        bring([1], status=400)
         bring({"flags": {}, "metadata": {"a": 1}}, status=400)
         bring({"flags": {}}, "&prefix=a/", status=400)
 

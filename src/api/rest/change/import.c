@@ -231,11 +231,13 @@ enum err rest_read_import(const struct http_request *http, struct arena *arena, 
     if (!x->large) {
         struct jdoc *document;
         e = read_document(a.format, http->body, arena, &document, detail);
+        if (e != ERR_OK)
+            return e;
         m->document = document;
     }
     x->plan = change_set_plan_import;
     read_first(c, arena);
-    return e;
+    return ERR_OK;
 }
 
 enum err rest_import_read(const struct rest_call *call, struct span file, struct arena *arena,
