@@ -69,6 +69,42 @@ static void print_item(const json_t *item)
     }
 }
 
+static void print_reached_guard(FILE *to, const json_t *guard)
+{
+    const char *name = json_string_value(json_object_get(guard, "name"));
+    if (name)
+        fprintf(to, "  guard \"%s\"", terminal_escape(name));
+    else
+        fputs("  a guard of keys that you cannot read", to);
+    if (jsonr_get_integer(guard, "approvals"))
+        fprintf(to, ", approvals: %lld", jsonr_get_integer(guard, "approvals"));
+    fputs(jsonr_get_bool(guard, "rollout") ? ", requires a rollout\n" : "\n", to);
+}
+
+void print_reach(FILE *to, const json_t *answer)
+{
+    const json_t *all = json_object_get(answer, "reaches"), *one, *x;
+    size_t i, k;
+    json_array_foreach(all, i, one)
+    {
+        const json_t *guards = json_object_get(one, "guards");
+        const json_t *dependents = json_object_get(one, "dependents");
+        if (json_array_size(all) == 1 && !json_array_size(guards) && !json_array_size(dependents))
+            return; /* the list of changes says it all */
+        fprintf(to, "reaches environment %s\n",
+                terminal_escape(jsonr_get_string(one, "environment")));
+        json_array_foreach(guards, k, x)
+        {
+            print_reached_guard(to, x);
+        }
+        json_array_foreach(dependents, k, x)
+        {
+            fprintf(to, "  dependent %s %s\n", jsonr_get_string(x, "kind"),
+                    terminal_escape(jsonr_get_string(x, "key")));
+        }
+    }
+}
+
 void print_changes(const json_t *answer)
 {
     size_t i, n = json_array_size(json_object_get(answer, "items"));
@@ -82,6 +118,7 @@ void print_changes(const json_t *answer)
         printf("(and %lld more)\n", all - (long long)n);
     else if (jsonr_get_bool(answer, "truncated"))
         puts("(there is more than is told)");
+    print_reach(stdout, answer);
 }
 
 /* ---- diff ---- */

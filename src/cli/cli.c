@@ -75,7 +75,7 @@ static const struct command commands[] = {
       "still keeps, newest first",
       "confman config set app/timeout 30 --environment prod --change-log 'the gateway is slow'", 1,
       3, run_config },
-    { "environment", "list|get NAME|set NAME|delete NAME", "parent " COMMON,
+    { "environment", "list|get NAME|set NAME|delete NAME", "parent dry-run confirm now " COMMON,
       "environments, and which one each inherits from: a config that one does not have is its "
       "parent's; set without --parent: from none; delete forgets the parent, and no config",
       "confman environment set prod --parent base", 1, 2, run_environment },
@@ -135,7 +135,7 @@ static const struct command commands[] = {
       "confman schema set app/ app.schema.json", 1, 3, run_schema },
     { "guard", "get NAME|set NAME [FILE|-]|list|delete NAME", COMMON,
       "how configs may be changed: an object of max_value_bytes, max_deleted_percent, approvals, "
-      "author_may_approve, environments; NAME as for schema",
+      "author_may_approve, rollout, environments, flags, refuse_raw; NAME as for schema",
       "echo '{\"max_deleted_percent\": 20}' | confman guard set app/ -", 1, 3, run_guard },
     { "flag",
       "list|get NAME|set NAME [DEFINITION|-]|delete NAME|eval NAME [MEMBER=VALUE...]|"

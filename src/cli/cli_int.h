@@ -358,6 +358,8 @@ int run_secret(const struct options *o, struct arena *arena);
 int secret_import(const struct options *o, struct arena *arena);
 int run_seal(const struct options *o, struct arena *arena);
 int run_schema(const struct options *o, struct arena *arena);
+/* Prints the environments and guards that a dry run or a refused change reaches. */
+void print_reach(FILE *to, const json_t *answer);
 int run_guard(const struct options *o, struct arena *arena);
 int run_flag(const struct options *o, struct arena *arena);
 /* Of another system's export: flags by name, in our form, into flags, and what they share into

@@ -23,14 +23,14 @@ struct client {
     struct buf in, wire, plain, text, given;
     const struct options *options;
     struct buf token;
-    bool proven;      /* who we are, as far as the options say */
-    struct span rest; /* of in, not yet cut into messages */
-    int code;         /* grpc-status; -1: none yet */
-    bool over;        /* the call has ended */
-    bool whole;       /* and the server said so */
+    bool proven;       /* who we are, as far as the options say */
+    struct span rest;  /* of in, not yet cut into messages */
+    int code;          /* grpc-status; -1: none yet */
+    bool over;         /* the call has ended */
+    bool whole;        /* and the server said so */
     enum err expected; /* see client_expect */
     bool came;
-    int http;         /* status; 0: none yet */
+    int http; /* status; 0: none yet */
 };
 
 /* ---- events ---- */
@@ -565,6 +565,7 @@ static int complain_of_problem(int http, struct span *answer)
                               SPAN_ARG(*answer));
     if (detail) {
         complain_of_errors(errors, detail);
+        print_reach(stderr, json);
         cli_hint(detail);
     }
     json_decref(json);
@@ -591,8 +592,8 @@ int client_http(struct client *c, const char *method, const char *path, struct s
     return c->http < 300 ? EXIT_DONE : complain_of_problem(c->http, answer);
 }
 
-static int get(struct client *c, const char *path, time_t quiet_s,
-               int (*take)(void *, struct span), void *context)
+static int get(struct client *c, const char *path, time_t quiet_s, int (*take)(void *, struct span),
+               void *context)
 {
     int status = begin_http(c, "GET", path, true);
     if (status == EXIT_DONE)

@@ -39,10 +39,9 @@ int run_environment(const struct options *o, struct arena *arena)
     static const struct {
         const char *name, *method;
         int words; /* this one too */
-    } verbs[] = { { "list", "GET", 1 },
-                  { "get", "GET", 2 },
-                  { "set", "PUT", 2 },
-                  { "delete", "DELETE", 2 } };
+    } verbs[] = {
+        { "list", "GET", 1 }, { "get", "GET", 2 }, { "set", "PUT", 2 }, { "delete", "DELETE", 2 }
+    };
     struct buf path, body;
     json_t *answer = NULL;
     size_t v = 0, n = sizeof(verbs) / sizeof(verbs[0]);
@@ -57,13 +56,17 @@ int run_environment(const struct options *o, struct arena *arena)
         buf_text(&path, "/");
         path_add(&path, o->args[1], "");
     }
+    bool writes = strcmp(verbs[v].method, "GET") != 0;
+    path_query(&path, "dry_run", writes && o->dry_run ? "true" : NULL);
+    path_query(&path, "confirm", writes && o->confirm ? "true" : NULL);
     if (strcmp(verbs[v].method, "PUT") == 0)
         set_body(o, &body);
     int status = door_ask(o, verbs[v].method, &path, buf_all(&body), &answer);
     if (answer && strcmp(verbs[v].method, "GET") == 0)
         print(answer);
     else if (status == EXIT_DONE && !o->json)
-        puts("OK");
+        puts(o->dry_run ? "would be changed" : "OK");
+    print_reach(stdout, answer);
     json_decref(answer);
     buf_close(&path);
     buf_close(&body);

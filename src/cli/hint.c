@@ -35,6 +35,7 @@ static const struct {
     { ERR_GUARD_APPROVALS, NULL, "`confman draft propose FILE`" },
     { ERR_OK, "confirm_deletions=", "add --confirm-deletions with that number if it is meant" },
     { ERR_ROLLOUT_UNDER_WAY, NULL, "--now writes it for everybody, and ends the rollout" },
+    { ERR_GUARD_RAW, NULL, "`confman config set` and `confman flag set` apply the guard" },
     { ERR_GUARD_DELETES, NULL, "add --confirm if it is meant" },
     { ERR_CORRUPT_CLUSTER, NULL, "`confman alarm list` names the member to replace" },
 };

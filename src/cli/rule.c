@@ -30,12 +30,25 @@ static int ask(const struct options *o, const char *method, const struct rule_ki
     return status;
 }
 
+/* Points out what a guard leaves open, on standard error so that the output stays JSON. */
+static void note_gaps(const json_t *answer)
+{
+    const json_t *guard = json_object_get(answer, "guard");
+    if (guard && !jsonr_get_bool(guard, "refuse_raw"))
+        fputs("note: raw writes through etcd's API pass this guard; \"refuse_raw\": true refuses "
+              "them\n",
+              stderr);
+    if (guard && !jsonr_get_bool(guard, "flags"))
+        fputs("note: this guard does not cover flags; \"flags\": true includes them\n", stderr);
+}
+
 static int get(const struct options *o, const struct rule_kind *kind)
 {
     json_t *answer;
     int status = ask(o, "GET", kind, o->args[1], SPAN_NONE, false, &answer);
     if (answer) {
         door_print(json_object_get(answer, kind->member), true);
+        note_gaps(answer);
     }
     json_decref(answer);
     return status;
@@ -105,6 +118,7 @@ static int set(const struct options *o, const struct rule_kind *kind)
     if (answer) {
         const json_t *values = json_object_get(answer, "values");
         puts("OK");
+        note_gaps(answer);
         if (values)
             print_values(values);
     }

@@ -24,6 +24,8 @@ DRY_RUNS = {
     "rollout start": ("rollout", "start", "f", FLAG % "on", "--flag"),
 }
 TESTED_ELSEWHERE = {
+    "environment set": "guard_reach_test.py",
+    "environment delete": "guard_reach_test.py",
     "batch undo": "batch_test.py",
     "secret import": "vault_access_test.py",
     **{"import " + kind: "sources_test.py"

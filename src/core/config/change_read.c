@@ -1,5 +1,6 @@
 /* Parses the list of changes in a transaction request or a draft. */
 #include "base/check.h"
+#include "base/format.h"
 #include "core/config/config_int.h"
 #include "core/flag/flag.h"
 #include "core/secret/secret.h"
@@ -88,6 +89,21 @@ static void read_flagset(struct change_parser *r)
         add_field_error(r, "value", detail);
 }
 
+/* An environment's record, which names its parent. */
+static void read_environment(struct change_parser *r)
+{
+    const struct jdoc *value = jdoc_get(r->item, "value");
+    const struct jdoc *parent =
+        jdoc_is(value, JDOC_OBJECT) ? jdoc_member(value, SPAN("parent")) : NULL;
+    bool named = jdoc_is(parent, JDOC_STRING) && environment_name_is_valid(parent->text);
+    if (!jdoc_is(value, JDOC_OBJECT) || value->n != (parent != NULL) ||
+        (parent && !named && parent->type != JDOC_NULL))
+        add_field_error(r, "value", "must be {\"parent\": \"name of an environment\"}, or {}");
+    r->x->value = named ? ARENA_JOIN(r->arena, SPAN("{\"parent\":\""), parent->text, SPAN("\"}"))
+                        : SPAN("{}");
+    r->x->type = KV_JSON;
+}
+
 /* A config whose value is a reference to a field of a secret. */
 static void read_reference(struct change_parser *r)
 {
@@ -148,6 +164,7 @@ static const struct kind {
     { "config", read_config, false, false, { "value", "type" } },
     { "flag", read_flag, true, false, { "value" } },
     { "flagset", read_flagset, false, true, { "value" } },
+    { "environment", read_environment, false, false, { "value" } },
     { "secret_reference", read_reference, false, false, { "namespace", "path", "field" } }
 };
 
@@ -171,12 +188,32 @@ static void read_version(struct change_parser *r)
         add_field_error(r, "if_version", "must be a whole number; 0: there must be none");
 }
 
+static void read_key(struct change_parser *r, const struct kind *k)
+{
+    const char *detail = NULL;
+    if (k->read == read_environment) {
+        detail = environment_name_is_valid(r->name) ? NULL : ENVIRONMENT_RULE;
+        r->x->key = environment_key(r->arena, r->name);
+        if (r->c->world && !r->c->world->guards_11)
+            change_error(r->c, ERR_LEVEL, r->x->pointer, err_text(ERR_LEVEL));
+    } else if (k->flagset) {
+        r->x->key = flag_key(KEYS_FLAGSET, r->environment, SPAN_NONE, r->arena);
+    } else if (k->flag) {
+        detail = flag_name_validation_error(r->name);
+        r->x->key = flag_key(KEYS_FLAG, r->environment, r->name, r->arena);
+    } else {
+        detail = config_key_validation_error(r->name);
+        r->x->key = config_key(r->arena, r->environment, r->name);
+    }
+    if (detail)
+        add_field_error(r, "key", detail);
+}
+
 static void read_item(struct change_parser *r)
 {
     struct span op = string_field(r, "op", SPAN("set")),
                 kind = string_field(r, "kind", SPAN("config"));
     const struct kind *k = NULL;
-    const char *detail;
     r->x->pointer = change_format_json_pointer(r->c, r->at, NULL, r->arena);
     r->x->deletes = span_is(op, "delete");
     r->x->must_exist = r->x->deletes;
@@ -186,9 +223,10 @@ static void read_item(struct change_parser *r)
     if (!r->x->deletes && !span_is(op, "set"))
         add_field_error(r, "op", "must be set or delete");
     if (!k) {
-        add_field_error(r, "kind",
-                        "must be config, flag, flagset or secret_reference; in a transaction also "
-                        "register, deregister or maintenance");
+        add_field_error(
+            r, "kind",
+            "must be config, flag, flagset, environment or secret_reference; in a transaction also "
+            "register, deregister or maintenance");
         return;
     }
     for (uint32_t i = 0; i < r->item->n; i++)
@@ -198,14 +236,7 @@ static void read_item(struct change_parser *r)
     r->name = string_field(r, "key", SPAN_NONE);
     if (!environment_name_is_valid(r->environment))
         add_field_error(r, "environment", ENVIRONMENT_RULE);
-    detail = k->flagset ? NULL
-             : k->flag  ? flag_name_validation_error(r->name)
-                        : config_key_validation_error(r->name);
-    if (detail)
-        add_field_error(r, "key", detail);
-    r->x->key = k->flagset ? flag_key(KEYS_FLAGSET, r->environment, SPAN_NONE, r->arena)
-                : k->flag  ? flag_key(KEYS_FLAG, r->environment, r->name, r->arena)
-                           : config_key(r->arena, r->environment, r->name);
+    read_key(r, k);
     read_version(r);
     if (!r->x->deletes)
         k->read(r);

@@ -3,7 +3,7 @@
  * route that produced them. */
 #include "base/check.h"
 #include "base/format.h"
-#include "core/config/config_int.h"
+#include "core/config/impact.h"
 #include "core/flagset/flagset.h"
 #include "core/rollout/rollout.h"
 #include "wire/protobuf/protobuf.h"
@@ -24,6 +24,7 @@ struct validator {
     struct arena kept;    /* memory for the cycle finder, which is created on first use */
     struct cycles *cycles;
     struct dangling dangling;
+    struct impact impact; /* computed only if schemas or guards exist; allocated in `kept` */
 };
 
 /* ---- validation errors ---- */
@@ -233,77 +234,201 @@ static void check_guard(struct validator *c, const struct kv_put *put)
     if (!guard_read(put->value, c->arena, &any, on_guard_error, c))
         CHECK(c->err != ERR_OK);
     else if ((!c->world->rollouts && any.names_rollout) ||
-             (!c->world->reporters && any.names_reporters))
+             (!c->world->reporters && any.names_reporters) ||
+             (!c->world->guards_11 && any.needs_version_11))
         add_error(c, ERR_LEVEL,
                   &(struct config_fault){ .message = span_text(err_text(ERR_LEVEL)) });
 }
 
-/* ---- enforcing guards on configs ---- */
+/* ---- enforcing guards and schemas on the values that a write reaches ---- */
 
-static void ignore_guard_error(void *context, struct span pointer, const char *why)
+/* Starts an error about a value. It names the written key in place of a value that the caller
+ * cannot read. */
+static struct config_fault fault_about(struct validator *c, const struct impact_value *v)
 {
-    (void)context, (void)pointer, (void)why;
+    struct config_fault f = { .environment = v->environment->name, .key = v->name };
+    enum link_kind kind;
+    struct span environment;
+    if (!v->direct && !impact_is_readable(&c->impact, v, c->scratch) &&
+        !link_parse_store_key(v->cause, &kind, &environment, &f.key))
+        f.key = SPAN_NONE;
+    f.environment = arena_copy(c->arena, f.environment);
+    f.key = arena_copy(c->arena, f.key);
+    return f;
 }
 
-static void require_rollout(struct validator *c, struct span key, struct config_fault f)
+static void add_guard_error(struct validator *c, const struct guard_walk *w, enum err e,
+                            const char *why)
 {
+    const struct impact_value *v = w->value;
+    if (c->faults->more && c->err != ERR_OK)
+        return;
+    struct config_fault f = fault_about(c, v);
+    f.by = guard_name_is_visible(&c->impact, w) ? "guard" : NULL;
+    f.name = arena_copy(c->arena, w->name);
+    f.message =
+        v->direct ? span_text(why)
+                  : arena_format_span(c->arena, "it changes what environment %.*s reads, where %s",
+                                      SPAN_ARG(f.environment), why);
+    add_error(c, e, &f);
+}
+
+/* Rollouts change configs and existing flags only. */
+static bool can_roll_out(const struct validator *c, const struct impact_value *v)
+{
+    struct found any;
+    bool written;
+    if (span_starts(v->cause, keys_prefix(KEYS_FLAG)))
+        return kv_get(c->kv, v->cause, 0) &&
+               config_lookup_after_txn(c->kv, c->impact.txn, NULL, v->cause, 0, &written, &any);
+    return span_starts(v->cause, keys_prefix(KEYS_CONFIG));
+}
+
+static void require_rollout(struct validator *c, const struct guard_walk *w)
+{
+    const struct impact_value *v = w->value;
+    const char *why = err_text(ERR_GUARD_ROLLOUT);
     if (c->consent->rollout || c->consent->as_draft || c->consent->judged ||
-        (c->consent->now && draft_may_approve_key(c->world, key)))
+        (c->consent->now && draft_may_approve_key(c->world, impact_value_key(v, c->scratch))))
         return;
-    f.message = c->consent->now
-                    ? SPAN("a guard requires a rollout; now=true needs the verb approve")
-                    : span_text(err_text(ERR_GUARD_ROLLOUT));
-    add_error(c, ERR_GUARD_ROLLOUT, &f);
+    /* A new flag is created switched off, and then rolled out. So is the own copy of an inherited
+     * flag, which is created unchanged. */
+    if (v->kind == LINK_FLAG &&
+        (!v->change || (!v->source[IMPACT_BEFORE].len &&
+                        flagset_kills(v->stored[IMPACT_AFTER].value, c->scratch))))
+        return;
+    if (c->consent->now)
+        why = "a guard requires a rollout; now=true needs the verb approve";
+    else if (!can_roll_out(c, v))
+        why = "a guard requires a rollout, and this kind of change cannot be rolled out: "
+              "use now=true, which needs the verb approve";
+    add_guard_error(c, w, ERR_GUARD_ROLLOUT, why);
 }
 
-static void enforce_guard(struct validator *c, const struct config *config, bool deletes,
-                          struct span name, const struct kv_version *v)
+static void enforce_guard(struct validator *c, const struct guard_walk *w)
 {
-    struct guard g;
-    struct config_fault f = { .environment = config->environment,
-                              .key = config->key,
-                              .by = "guard",
-                              .name = arena_copy(c->arena, name) };
-    if (!guard_read(kv_value(v), c->scratch, &g, ignore_guard_error, NULL)) {
-        f.message = SPAN("what stands under this name is not a guard");
-        add_error(c, ERR_GUARD_INVALID, &f);
-        return;
-    }
-    if (!guard_applies_to(&g, config->environment))
-        return;
-    f.message = span_text(err_text(ERR_GUARD_SIZE));
-    if (!deletes && g.value_bytes_max >= 0 && (int64_t)config->value.len > g.value_bytes_max)
-        add_error(c, ERR_GUARD_SIZE, &f);
-    f.message = span_text(err_text(ERR_GUARD_APPROVALS));
-    if (g.approvals > c->consent->approvals && !c->consent->as_draft)
-        add_error(c, ERR_GUARD_APPROVALS, &f);
-    if (g.rollout)
-        require_rollout(c, config->full, f);
-    if (deletes && g.deleted_percent_max >= 0 && !c->consent->confirmed)
-        guard_count_deletion(&c->deleted, &g, config->environment, f.name, c->arena);
+    const struct impact_value *v = w->value;
+    const struct guard *g = &w->guard;
+    struct span stored = v->stored[IMPACT_AFTER].value;
+    bool is_new = v->direct ? span_equal(v->source[IMPACT_AFTER], v->cause)
+                            : !span_equal(stored, v->stored[IMPACT_BEFORE].value);
+    if (w->invalid)
+        add_guard_error(c, w, ERR_GUARD_INVALID, "what stands under this name is not a guard");
+    if (is_new && g->value_bytes_max >= 0 && (int64_t)stored.len > g->value_bytes_max)
+        add_guard_error(c, w, ERR_GUARD_SIZE, err_text(ERR_GUARD_SIZE));
+    if (g->approvals > c->consent->approvals && !c->consent->as_draft)
+        add_guard_error(c, w, ERR_GUARD_APPROVALS,
+                        span_starts(v->cause, keys_prefix(KEYS_ENV))
+                            ? "a guard asks for approvals: propose it as a draft, with a change of "
+                              "the kind \"environment\""
+                            : err_text(ERR_GUARD_APPROVALS));
+    if (g->rollout)
+        require_rollout(c, w);
+    if (v->lost && g->deleted_percent_max >= 0 && !c->consent->confirmed)
+        guard_count_deletion(&c->deleted, w, !guard_name_is_visible(&c->impact, w), c->arena);
 }
 
-static void enforce_guards(struct validator *c, const struct config *config, bool deletes)
+/* True if a stored config, resolved in the environment, violates the schema. */
+static bool violates(struct validator *c, const struct schema *schema, enum impact_side side,
+                     struct span source, struct span environment, struct found value)
 {
-    struct rule_walk walk = { .key = config->key };
+    struct schema_report *report = ARENA_NEW(c->scratch, struct schema_report);
+    struct jdoc *tree;
+    struct jdoc_fault fault;
+    if (!impact_resolve(&c->impact, side, source, environment, &value, c->scratch))
+        return false;
+    if (config_value_parse(value.value, value.type, c->scratch, &tree, &fault) != ERR_OK)
+        return true;
+    report->arena = c->scratch;
+    report->steps = c->steps;
+    enum err e = schema_validate(schema, tree, report);
+    c->steps = report->steps;
+    c->impact.over = c->impact.over || e == ERR_SCHEMA_STEPS;
+    return e != ERR_OK;
+}
+
+/* True if the value was invalid before the write: in its environment or, if that had no value, in
+ * the environment from which it is now inherited. */
+static bool was_invalid(struct validator *c, const struct impact_value *v,
+                        const struct schema *schema)
+{
+    struct span source = v->source[IMPACT_BEFORE], environment, name;
+    if (source.len)
+        return violates(c, schema, IMPACT_BEFORE, source, v->environment->name,
+                        v->stored[IMPACT_BEFORE]);
+    source = v->source[IMPACT_AFTER];
+    const struct kv_version *old = kv_get(c->kv, source, 0);
+    config_split_key(source, &environment, &name);
+    return old && violates(c, schema, IMPACT_BEFORE, source, environment,
+                           (struct found){ kv_value(old), old->type });
+}
+
+/* The schema's own messages can quote the value, which may contain configs that the caller cannot
+ * read. So the error names only the place. */
+static void enforce_schemas(struct validator *c, const struct impact_value *v)
+{
+    struct span source = v->source[IMPACT_AFTER];
+    struct rule_walk walk = { .key = v->name };
+    if (v->kind != LINK_CONFIG || !v->change || !source.len || c->faults->more)
+        return;
+    if (span_equal(source, v->cause) &&
+        (v->direct || !resolve_has_references(v->stored[IMPACT_AFTER].value)))
+        return; /* check_config has validated this very value */
     while (config_rule_walk_next_name(&walk)) {
-        const struct kv_version *v = config_rule_find(c->kv, KEYS_GUARD, walk.name, c->scratch);
-        if (v)
-            enforce_guard(c, config, deletes, walk.name, v);
+        const struct kv_version *rule = config_rule_find(c->kv, KEYS_SCHEMA, walk.name, c->scratch);
+        const struct schema *schema = rule ? schema_cache_get(c->world->schemas, rule) : NULL;
+        if (!schema ||
+            !violates(c, schema, IMPACT_AFTER, source, v->environment->name,
+                      v->stored[IMPACT_AFTER]) ||
+            was_invalid(c, v, schema))
+            continue;
+        struct config_fault f = fault_about(c, v);
+        f.by = span_equal(f.key, v->name) ? "schema" : NULL;
+        f.name = arena_copy(c->arena, walk.name);
+        f.message =
+            arena_format_span(c->arena, "%s in environment %.*s would violate its schema",
+                              f.by ? "the resolved value" : "a config that depends on this change",
+                              SPAN_ARG(f.environment));
+        add_error(c, ERR_SCHEMA_VIOLATED, &f);
     }
+}
+
+/* Checks what the operations from..to-1 reach. */
+static void check_impact(struct validator *c, size_t from, size_t to)
+{
+    struct impact *m = &c->impact;
+    if (!c->guards && !c->schemas)
+        return;
+    m->seen = c->world->guards_11 ? c->resolving.seen : NULL;
+    impact_compute(m, from, to);
+    for (const struct impact_value *v = m->values; v && !m->over; v = v->next) {
+        struct guard_walk w = { .kv = c->kv, .value = v, .arena = c->scratch };
+        while (c->guards && guard_walk_next(&w))
+            enforce_guard(c, &w);
+        if (c->schemas && !c->consent->judged)
+            enforce_schemas(c, v);
+        arena_reset(c->scratch);
+    }
+    struct config_fault f = { .message = SPAN("it reaches too many values to check their guards "
+                                              "and schemas: change fewer keys at once") };
+    if (m->over)
+        add_error(c, ERR_REFERENCE_LIMIT, &f);
 }
 
 static void check_deleted(struct validator *c)
 {
-    for (size_t i = 0; i < c->deleted.n; i++) {
-        struct config_fault f = { .by = "guard" };
-        const char *why;
-        if (!guard_deletion_limit_exceeded(&c->deleted, i, c->kv, c->arena, &f.environment, &f.name,
-                                           &why))
-            continue;
-        f.message = span_text(why);
-        add_error(c, ERR_GUARD_DELETES, &f);
-    }
+    struct config_fault f;
+    for (size_t i = 0; i < c->deleted.n; i++)
+        if (guard_deletion_limit_exceeded(&c->deleted, i, c->kv, c->arena, &f))
+            add_error(c, ERR_GUARD_DELETES, &f);
+}
+
+static void report_reach(struct validator *c)
+{
+    if (c->impact.values && !c->faults->reaches.len &&
+        (c->err == ERR_GUARD_APPROVALS || c->err == ERR_GUARD_ROLLOUT ||
+         c->err == ERR_GUARD_DELETES || c->err == ERR_GUARD_SIZE))
+        c->faults->reaches = impact_to_json(&c->impact, c->arena);
 }
 
 /* ---- transactions ---- */
@@ -325,18 +450,22 @@ static struct kv_compare rules_unchanged_compare(const struct kv *kv, enum keys_
 static enum err add_compares(struct validator *c, struct kv_txn *txn, struct kv_txn *guards)
 {
     size_t n = txn->n_compares, more = 0;
-    if (n + CONFIG_RULE_COMPARES > KV_OPS_MAX)
+    bool fenced = c->world->guards_11 && (c->guards || c->schemas);
+    if (n + CONFIG_RULE_COMPARES + (fenced ? 2 : 0) > KV_OPS_MAX)
         return ERR_TOO_MANY_OPS;
     size_t room = KV_OPS_MAX - n - CONFIG_RULE_COMPARES;
-    room = c->seen.n < room ? c->seen.n : room;
+    size_t wanted = c->seen.n + (fenced ? 2 : 0);
+    room = wanted < room && !c->impact.scanned ? wanted : room;
     struct kv_compare *all =
         ARENA_ARRAY(c->arena, struct kv_compare, n + CONFIG_RULE_COMPARES + room);
     if (n)
         memcpy(all, txn->compares, n * sizeof(*all));
     all[n] = rules_unchanged_compare(c->kv, KEYS_SCHEMA, c->arena);
     all[n + 1] = rules_unchanged_compare(c->kv, KEYS_GUARD, c->arena);
-    if (!read_set_build_compares(&c->seen, c->world, c->kv, all + n + CONFIG_RULE_COMPARES, room,
-                                 &more)) {
+    if (fenced) {
+        more = fence_protect(&c->impact, txn, all + n + CONFIG_RULE_COMPARES, room, c->arena);
+    } else if (!read_set_build_compares(&c->seen, c->world, c->kv, all + n + CONFIG_RULE_COMPARES,
+                                        room, &more)) {
         struct config_fault f = { .message =
                                       SPAN("what it refers to is too much to be watched while "
                                            "it is written: write fewer configs at once") };
@@ -356,8 +485,6 @@ static bool check_change(struct validator *c, struct span key, struct span value
 {
     struct config config = { .full = key, .value = value, .type = type };
     config_split_key(key, &config.environment, &config.key);
-    if (c->guards)
-        enforce_guards(c, &config, deletes);
     if (deletes && !c->consent->forced)
         (void)check_cycles(c, &config); /* deleting exposes the parent environment's config */
     return deletes || check_config(c, &config);
@@ -381,7 +508,15 @@ static void check_active_rollout(struct validator *c, const struct kv_op *op, st
     add_error(c, ERR_ROLLOUT_UNDER_WAY, &f);
 }
 
-/* Sets *configs if the operation changes a config. Returns false to stop checking. */
+static void check_environment(struct validator *c, struct span key)
+{
+    const char *why;
+    enum err e = environment_check_record(c->kv, c->resolving.txn, key, c->scratch, &why);
+    if (e != ERR_OK && !c->consent->judged)
+        add_error(c, e, &(struct config_fault){ .message = span_text(why) });
+}
+
+/* Sets *configs if guards can apply to the operation. Returns false to stop checking. */
 static bool check_op(struct validator *c, const struct kv_op *op, bool *configs)
 {
     bool deletes = op->type == KV_OP_DELETE;
@@ -395,9 +530,11 @@ static bool check_op(struct validator *c, const struct kv_op *op, bool *configs)
         check_schema(c, &op->put);
     if (span_starts(key, keys_prefix(KEYS_GUARD)) && !deletes)
         check_guard(c, &op->put);
+    if (span_starts(key, keys_prefix(KEYS_ENV)) && !deletes)
+        check_environment(c, key);
+    *configs = *configs || impact_applies_to(key);
     if (!span_starts(key, keys_prefix(KEYS_CONFIG)))
         return true;
-    *configs = true;
     return check_change(c, key, deletes ? SPAN_NONE : op->put.value, deletes ? 0 : op->put.type,
                         deletes);
 }
@@ -412,6 +549,7 @@ static void validator_open(struct validator *c, const struct kv *kv, const struc
         .world = c->world, .kv = kv, .txn = txn, .tell = on_dangling_reference, .context = c
     };
     c->resolving = (struct resolving){ .world = c->world, .kv = kv, .txn = txn, .seen = &c->seen };
+    c->impact = (struct impact){ .world = c->world, .kv = kv, .txn = txn, .arena = &c->kept };
     c->cycles = NULL;
     c->steps = 0;
     arena_open(scratch, c->arena->alloc);
@@ -439,9 +577,13 @@ enum err config_validate_txn(const struct config_callbacks *world,
         go_on = check_op(&c, &txn->success[i], &configs);
         arena_reset(&scratch);
     }
+    if (configs && go_on)
+        check_impact(&c, 0, txn->n_success);
     check_deleted(&c);
+    report_reach(&c);
+    enum err e = c.err == ERR_OK && configs && guards ? add_compares(&c, txn, guards) : c.err;
     validator_close(&c);
-    return c.err == ERR_OK && configs && guards ? add_compares(&c, txn, guards) : c.err;
+    return e;
 }
 
 /* ---- incremental checks ---- */
@@ -469,16 +611,20 @@ enum err config_validator_check_next(struct review *r, const struct kv *kv, size
 {
     struct validator *c = &r->checking;
     struct arena scratch;
-    bool configs, go_on = true;
+    bool configs = false, go_on = true;
+    size_t from = r->at;
     validator_open(c, kv, r->all, &scratch);
     c->resolving.seen = NULL; /* no compares are built from the keys read */
     for (; budget && r->at < r->all->n_success && go_on; budget--, r->at++) {
         go_on = check_op(c, &r->all->success[r->at], &configs);
         arena_reset(&scratch);
     }
+    if (configs && go_on)
+        check_impact(c, from, r->at);
     *more = go_on && r->at < r->all->n_success;
     if (!*more)
         check_deleted(c);
+    report_reach(c);
     validator_close(c);
     return c->err == ERR_OK || *more ? ERR_OK : c->err;
 }

@@ -114,6 +114,9 @@ struct config_callbacks {
     /* NULL if the cluster version does not support rollouts yet. */
     const struct rollout_index *rollouts;
     bool reporters; /* true if the cluster version allows "reporters" in a rollout plan */
+    /* True from cluster version 11 on: guards can have "flags" and "refuse_raw", a change can be of
+     * the kind "environment", and writes use the fence key (fence.c). */
+    bool guards_11;
     /* True if the cluster version is below 9; passed on to the parser of mesh configs. */
     bool mesh_before_9;
     /* Authorizes a request for the caller. If NULL, everything is allowed. */
@@ -175,6 +178,7 @@ struct config_faults {
     struct config_fault *items; /* CONFIG_FAULTS_MAX entries, allocated with the first error */
     size_t n;
     bool more;
+    struct span reaches; /* if a guard refuses the write, the JSON of what it reaches */
 };
 void config_error_add(struct config_faults *faults, const struct config_fault *fault,
                       struct arena *arena);
@@ -554,11 +558,13 @@ void batch_planner_close(struct gather *g);
 
 /* Validates the top-level operations of the success branch against the current state. Adds
  * compares, up to KV_OPS_MAX in total, that fail if the state it read has changed. *guards is set
- * to the added compares, which live in the arena; if guards is NULL, none are added.
+ * to the added compares, which live in the arena; if guards is NULL, none are added. It may also
+ * append a put of the fence key. Guards and schemas apply to every value that the write reaches.
  *
  * Errors: ERR_SCHEMA_VIOLATED, ERR_SCHEMA_STEPS, ERR_SCHEMA_INVALID, ERR_GUARD_INVALID,
  * ERR_RULES_TOO_MANY, ERR_BODY_NOT_JSON, ERR_BODY_TOO_LARGE, ERR_GUARD_SIZE, ERR_GUARD_DELETES,
- * ERR_GUARD_APPROVALS, ERR_REFERRED, and reference errors. The details are in faults. */
+ * ERR_GUARD_APPROVALS, ERR_GUARD_ROLLOUT, ERR_REFERRED, and reference errors. The details are in
+ * faults. */
 enum err config_validate_txn(const struct config_callbacks *world,
                              const struct config_write_options *consent, const struct kv *kv,
                              struct kv_txn *txn, struct arena *arena, struct kv_txn *guards,
@@ -570,6 +576,21 @@ void config_validate_request(const struct config_callbacks *world,
                              const struct change_set *set, bool dry_run, const struct kv *kv,
                              struct request *r, struct arena *arena, struct kv_txn *guards,
                              struct outcome *out);
+
+/* Both write the field "reaches": the environments and guards that a write reaches. */
+void config_write_txn_reach(struct jsonw *w, const struct config_callbacks *world,
+                            const struct kv *kv, const struct kv_txn *txn, struct arena *arena);
+void change_set_write_reach(struct jsonw *w, const struct change_set *c, const struct kv *kv,
+                            struct arena *arena);
+
+/* True if a raw write touches a config, flag or environment while a guard has "refuse_raw". For
+ * other keys it costs one comparison. */
+bool guard_raw_write_needs_check(const struct kv *kv, const struct request *r, struct arena *arena);
+enum guard_raw_verdict { GUARD_RAW_ALLOWED, GUARD_RAW_OVERRIDDEN, GUARD_RAW_REFUSED };
+/* Without the `permits` callback, nobody has the permission to override a guard. */
+enum guard_raw_verdict guard_check_raw_write(const struct config_callbacks *world,
+                                             const struct kv *kv, const struct request *r,
+                                             struct arena *arena);
 
 /* ---- drafts ----
  *
@@ -667,8 +688,8 @@ enum err draft_authorize_view(const struct change_set *c, const struct draft *d,
                               struct arena *arena) MUST_CHECK;
 /* The number of approvals that guards require for a draft's configs. The two functions below need a
  * change set that holds the draft's changes. draft_collect_approvals stores the valid approvals,
- * one per reviewer who still has the permission, in an array of DRAFT_EVENTS_MAX entries and
- * returns their number. */
+ * one per reviewer who has the permission for the guarded environments, in an array of
+ * DRAFT_EVENTS_MAX entries and returns their number. */
 struct draft_required_approvals {
     int64_t approvals;
     bool author_too; /* true if the author's own approval counts */
@@ -677,7 +698,7 @@ struct draft_required_approvals draft_required_approvals(const struct change_set
                                                          const struct kv *kv, struct arena *arena);
 size_t draft_collect_approvals(const struct change_set *c, const struct kv *kv,
                                const struct draft *d, bool author_too,
-                               const struct draft_event **given);
+                               const struct draft_event **given, struct arena *arena);
 
 /* Functions for scheduled drafts, where `due` is the schedule entry, a key under
  * "confman/draft-due/". draft_scheduled_time_ms returns its time. draft_build_publish_due_txn

@@ -11,6 +11,11 @@
 size_t environment_chain_after(const struct kv *kv, const struct kv_txn *txn, struct span name,
                                int64_t revision, struct arena *arena, struct span *out);
 
+/* Checks the record that the transaction puts under this key against the limits on inheritance and
+ * on the number of environments. Errors: ERR_ENVIRONMENTS, ERR_CYCLE. */
+enum err environment_check_record(const struct kv *kv, const struct kv_txn *txn, struct span key,
+                                  struct arena *arena, const char **detail) MUST_CHECK;
+
 /* ---- rule.c ---- */
 
 /* Compares added to a write to detect changed schemas and guards; references add more. */
@@ -45,6 +50,9 @@ struct guard {
     /* True if the guard's JSON contains "rollout" or "reporters", which older releases do not
      * know. */
     bool names_rollout, names_reporters;
+    bool flags;                      /* the guard also covers flags */
+    bool refuse_raw;                 /* raw writes need the permission "override" */
+    bool needs_version_11;           /* the JSON contains one of these two fields */
     const struct jdoc *environments; /* array of environment names; NULL for all */
 };
 extern const struct guard guard_none;
@@ -54,28 +62,17 @@ extern const struct guard guard_none;
 bool guard_read(struct span text, struct arena *arena, struct guard *out,
                 void (*tell)(void *context, struct span pointer, const char *why), void *context);
 bool guard_applies_to(const struct guard *g, struct span environment);
-/* Combines the approval requirements of all guards that apply to a config. The other fields of out
- * are set to "no restriction". */
-void guard_find_approval_rules(const struct kv *kv, struct span environment, struct span key,
-                               struct arena *arena, struct guard *out);
-
-/* Returns the rollout plan of the most specific guard of this store key that has one. Otherwise
- * returns JSON true if a guard requires a rollout, or else NULL. The result is in the arena. */
-const struct jdoc *guard_find_rollout_plan(const struct kv *kv, struct span store_key,
-                                           struct arena *arena);
+bool guard_any_refuses_raw(const struct kv *kv, struct arena *arena);
 
 /* Counts the configs that a transaction deletes, per guard and environment. */
 struct guard_counts {
     struct guard_count *items; /* allocated in the arena */
     size_t n, cap;
 };
-void guard_count_deletion(struct guard_counts *all, const struct guard *g, struct span environment,
-                          struct span name, struct arena *arena);
 /* True if entry i of the deletion counts exceeds the percentage that its guard allows. Deleting a
  * single config is always allowed. */
 bool guard_deletion_limit_exceeded(const struct guard_counts *all, size_t i, const struct kv *kv,
-                                   struct arena *arena, struct span *environment, struct span *name,
-                                   const char **why);
+                                   struct arena *arena, struct config_fault *out);
 
 /* ---- reference.c ---- */
 
@@ -159,6 +156,8 @@ enum link_kind {
  * flagset (LINK_RULE). */
 bool link_parse_store_key(struct span key, enum link_kind *kind, struct span *environment,
                           struct span *name);
+/* False if the definition of a flag certainly has no prerequisites and uses no shared rules. */
+bool link_flag_may_refer(struct span value);
 /* Calls the callback for each key that refers to the target, until it returns false. place is the
  * referrers' own environment or, if `exactly` is set, the environment named in their reference. For
  * a secret, place is the namespace. */
@@ -241,6 +240,10 @@ enum err draft_authorize_propose(const struct change_set *c, struct span as_user
 /* Checks that, for every key, as_user (empty for the caller) can both put and delete it or has the
  * "approve" permission. */
 enum err draft_authorize_review(const struct change_set *c, struct span as_user) MUST_CHECK;
+/* Checks that the caller can review the changes, or can read them and review the guarded values
+ * that they reach. */
+enum err draft_authorize_reviewer(const struct change_set *c, const struct kv *kv,
+                                  struct arena *arena) MUST_CHECK;
 /* Checks that the caller can edit, delete or unschedule the draft: its author and reviewers can. */
 enum err draft_authorize_edit(const struct change_set *c, const struct kv *kv,
                               const struct draft *d, struct arena *arena) MUST_CHECK;

@@ -2,7 +2,7 @@
 #include "base/check.h"
 #include "base/format.h"
 #include "base/number.h"
-#include "core/config/config_int.h"
+#include "core/config/impact.h"
 #include "core/rollout/rollout.h"
 
 /* ---- keys ---- */
@@ -112,24 +112,12 @@ void draft_load_events(const struct kv *kv, struct draft *d, struct arena *arena
     }
 }
 
-/* Returns the strictest approval requirement among the guards of all the draft's configs. */
+/* Returns the strictest approval requirement among the guards that the draft reaches. */
 struct draft_required_approvals draft_required_approvals(const struct change_set *c,
                                                          const struct kv *kv, struct arena *arena)
 {
-    struct draft_required_approvals all = { 0 };
-    for (size_t i = 0; i < c->n; i++) {
-        struct span environment, key;
-        struct guard g;
-        if (!span_starts(c->items[i].key, keys_prefix(KEYS_CONFIG)))
-            continue;
-        config_split_key(c->items[i].key, &environment, &key);
-        guard_find_approval_rules(kv, environment, key, arena, &g);
-        if (!g.approvals)
-            continue;
-        all.author_too = (!all.approvals || all.author_too) && g.author_may_approve;
-        all.approvals = g.approvals > all.approvals ? g.approvals : all.approvals;
-    }
-    return all;
+    struct guard_demands all = guard_find_demands(c, kv, GUARD_APPROVALS, arena);
+    return (struct draft_required_approvals){ all.approvals, all.author_too };
 }
 
 void draft_parse_changes(struct change_set *c, const struct draft *d, struct arena *arena)
@@ -404,7 +392,7 @@ static void check_approvals(struct change_set *c, struct draft *d, const struct 
     const struct draft_event *approvals[DRAFT_EVENTS_MAX];
     struct draft_required_approvals g = draft_required_approvals(c, kv, arena);
     struct span author = draft_author(kv, d->record);
-    size_t given = draft_collect_approvals(c, kv, d, g.author_too, approvals);
+    size_t given = draft_collect_approvals(c, kv, d, g.author_too, approvals, arena);
     c->consent->approvals = (int64_t)given;
     if ((int64_t)given < g.approvals)
         add_approvals_error(c, given, &g, arena);
@@ -486,7 +474,7 @@ static void review(struct change_set *c, struct draft *d, const struct kv *kv, b
     draft_parse_changes(c, d, arena);
     if (d->state != DRAFT_OPEN && d->state != DRAFT_FAILED && d->state != DRAFT_SCHEDULED)
         add_error(c, ERR_DRAFT_STATE, "it is published or rejected already");
-    add_error_if_failed(c, draft_authorize_review(c, SPAN_NONE));
+    add_error_if_failed(c, draft_authorize_reviewer(c, kv, arena));
     c->n = 0;
     require_draft_unchanged(c, d, arena);
     put_event(c, d, kv, good ? "approve" : "reject", c->draft->text, arena);

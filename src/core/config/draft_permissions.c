@@ -1,7 +1,7 @@
 /* Permissions on drafts derive from permissions on the keys that a draft would change. Clients can
  * write draft keys through any API, so the contents of those keys never grant a permission. */
 #include "base/check.h"
-#include "core/config/config_int.h"
+#include "core/config/impact.h"
 
 /* Authorizes r for user `as`, or for the caller if `as` is empty. */
 static enum err permits(const struct config_callbacks *w, struct span as, struct request *r)
@@ -58,6 +58,16 @@ static enum err authorize_all_keys(const struct change_set *c, struct span as, e
 enum err draft_authorize_review(const struct change_set *c, struct span as)
 {
     return authorize_all_keys(c, as, KEYS_APPROVE);
+}
+
+enum err draft_authorize_reviewer(const struct change_set *c, const struct kv *kv,
+                                  struct arena *arena)
+{
+    if (draft_authorize_review(c, SPAN_NONE) == ERR_OK)
+        return ERR_OK;
+    struct guard_demands demands = guard_find_demands(c, kv, GUARD_APPROVALS, arena);
+    enum err e = draft_authorize_review(&demands.keys, SPAN_NONE);
+    return e == ERR_OK ? draft_authorize_read(c, SPAN_NONE, arena) : e;
 }
 
 enum err draft_authorize_publish(const struct change_set *c)
@@ -127,8 +137,9 @@ static bool is_for_current_edit(const struct draft_event *v, const struct draft 
 
 size_t draft_collect_approvals(const struct change_set *c, const struct kv *kv,
                                const struct draft *d, bool author_too,
-                               const struct draft_event **given)
+                               const struct draft_event **given, struct arena *arena)
 {
+    struct guard_demands demands = guard_find_demands(c, kv, GUARD_APPROVALS, arena);
     size_t n = 0;
     struct span author = draft_author(kv, d->record);
     for (size_t i = 0; i < d->n_events; i++) {
@@ -137,7 +148,7 @@ size_t draft_collect_approvals(const struct change_set *c, const struct kv *kv,
                       (author_too || !span_equal(v->by, author));
         for (size_t k = 0; k < n && counts; k++)
             counts = !span_equal(given[k]->by, v->by);
-        if (counts && draft_authorize_review(c, v->by) == ERR_OK)
+        if (counts && draft_authorize_review(&demands.keys, v->by) == ERR_OK)
             given[n++] = v;
     }
     return n;

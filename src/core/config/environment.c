@@ -236,6 +236,36 @@ enum err environment_build_put_txn(const struct kv *kv, struct span name, struct
     return ERR_OK;
 }
 
+enum err environment_check_record(const struct kv *kv, const struct kv_txn *txn, struct span key,
+                                  struct arena *arena, const char **detail)
+{
+    struct kv_range all = environment_records_range(arena);
+    struct kv_range_result r;
+    enum err e = kv_range(kv, &all, arena, &r);
+    CHECK(e == ERR_OK);
+    int64_t count = r.count;
+    for (size_t i = 0; i < txn->n_success && txn->n_success <= KV_OPS_MAX; i++) {
+        const struct kv_op *op = &txn->success[i];
+        count += op->type == KV_OP_PUT && span_starts(op->put.key, all.key) &&
+                 !kv_get(kv, op->put.key, 0);
+    }
+    *detail = "there would be more than 200 environments";
+    if (count > ENVIRONMENTS_MAX && !kv_get(kv, key, 0))
+        return ERR_ENVIRONMENTS;
+    *detail = "an environment would be its own parent, or have more than 7 above it";
+    for (size_t i = 0; i <= r.n; i++) {
+        struct span at = span_from(i < r.n ? kv_key(r.items[i]) : key, all.key.len);
+        bool concerned = false;
+        for (size_t n = 0; at.len && n < ENVIRONMENT_LEVELS_MAX; n++) {
+            concerned = concerned || span_equal(at, span_from(key, all.key.len));
+            at = parent_after(kv, txn, at, 0, arena);
+        }
+        if (at.len && concerned)
+            return ERR_CYCLE;
+    }
+    return ERR_OK;
+}
+
 /* Returns an error message that lists the environment's children, or NULL if it has none. */
 static const char *children_message(struct span name, const struct kv_range_result *r,
                                     struct arena *arena)

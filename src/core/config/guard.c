@@ -1,7 +1,9 @@
 /* Guards: rules that limit the size of a value and the share of configs that one transaction can
  * delete, and that require approvals or a rollout for a change. */
 #include "base/check.h"
-#include "core/config/config_int.h"
+#include "base/format.h"
+#include "core/config/impact.h"
+#include "core/flagset/flagset.h"
 #include "core/rollout/rollout.h"
 
 struct guard_parser {
@@ -44,12 +46,29 @@ static void parse_approvals(struct guard_parser *r, const struct jdoc *v, struct
     parse_number(r, v, GUARD_APPROVALS_MAX, &out->approvals, "must be a number from 0 to 10");
 }
 
+static bool parse_bool(struct guard_parser *r, const struct jdoc *v)
+{
+    if (v->type != JDOC_BOOL)
+        report_error(r, v, "must be true or false");
+    return v->truth;
+}
+
 static void parse_author_may_approve(struct guard_parser *r, const struct jdoc *v,
                                      struct guard *out)
 {
-    out->author_may_approve = v->truth;
-    if (v->type != JDOC_BOOL)
-        report_error(r, v, "must be true or false");
+    out->author_may_approve = parse_bool(r, v);
+}
+
+static void parse_flags(struct guard_parser *r, const struct jdoc *v, struct guard *out)
+{
+    out->flags = parse_bool(r, v);
+    out->needs_version_11 = true;
+}
+
+static void parse_refuse_raw(struct guard_parser *r, const struct jdoc *v, struct guard *out)
+{
+    out->refuse_raw = parse_bool(r, v);
+    out->needs_version_11 = true;
 }
 
 static void parse_environments(struct guard_parser *r, const struct jdoc *v, struct guard *out)
@@ -83,11 +102,14 @@ static void parse_rollout(struct guard_parser *r, const struct jdoc *v, struct g
 static const struct {
     const char *name;
     void (*parse)(struct guard_parser *r, const struct jdoc *v, struct guard *out);
-} members[] = {
-    { "max_value_bytes", parse_max_bytes }, { "max_deleted_percent", parse_max_percent },
-    { "approvals", parse_approvals },       { "author_may_approve", parse_author_may_approve },
-    { "rollout", parse_rollout },           { "environments", parse_environments }
-};
+} members[] = { { "max_value_bytes", parse_max_bytes },
+                { "max_deleted_percent", parse_max_percent },
+                { "approvals", parse_approvals },
+                { "author_may_approve", parse_author_may_approve },
+                { "rollout", parse_rollout },
+                { "environments", parse_environments },
+                { "flags", parse_flags },
+                { "refuse_raw", parse_refuse_raw } };
 
 static void parse_field(struct guard_parser *r, const struct jdoc *v, struct guard *out)
 {
@@ -98,7 +120,7 @@ static void parse_field(struct guard_parser *r, const struct jdoc *v, struct gua
         }
     report_error(r, v,
                  "is not known; known are max_value_bytes, max_deleted_percent, approvals, "
-                 "author_may_approve, rollout and environments");
+                 "author_may_approve, rollout, environments, flags and refuse_raw");
 }
 
 bool guard_read(struct span text, struct arena *arena, struct guard *out,
@@ -137,38 +159,105 @@ static void ignore_error(void *context, struct span pointer, const char *why)
     (void)context, (void)pointer, (void)why;
 }
 
-void guard_find_approval_rules(const struct kv *kv, struct span environment, struct span key,
-                               struct arena *arena, struct guard *out)
+/* A flag's name has no slash, so the guards of a flag are those named by any prefix of its name. */
+static bool next_name(struct guard_walk *w)
 {
-    struct rule_walk walk = { .key = key };
-    *out = guard_none;
-    while (config_rule_walk_next_name(&walk)) {
-        struct guard g;
-        const struct kv_version *v = config_rule_find(kv, KEYS_GUARD, walk.name, arena);
-        if (!v || !guard_read(kv_value(v), arena, &g, ignore_error, NULL) ||
-            !guard_applies_to(&g, environment) || !g.approvals)
-            continue;
-        out->author_may_approve =
-            out->approvals ? out->author_may_approve && g.author_may_approve : g.author_may_approve;
-        out->approvals = g.approvals > out->approvals ? g.approvals : out->approvals;
+    struct span name = w->value->name;
+    if (w->value->kind == LINK_FLAG) {
+        if (w->step > name.len)
+            return false;
+        w->name = span_of(name.data, name.len - w->step++);
+        return true;
     }
+    w->rules.key = name;
+    bool more = config_rule_walk_next_name(&w->rules);
+    w->name = w->rules.name;
+    return more;
 }
 
-const struct jdoc *guard_find_rollout_plan(const struct kv *kv, struct span full,
-                                           struct arena *arena)
+bool guard_walk_next(struct guard_walk *w)
 {
-    const struct jdoc *found = NULL;
-    struct rule_walk walk = { .begun = false };
-    struct span environment;
-    config_split_key(full, &environment, &walk.key);
-    while (!jdoc_is(found, JDOC_OBJECT) && config_rule_walk_next_name(&walk)) {
-        struct guard g;
-        const struct kv_version *v = config_rule_find(kv, KEYS_GUARD, walk.name, arena);
-        if (v && guard_read(arena_copy(arena, kv_value(v)), arena, &g, ignore_error, NULL) &&
-            guard_applies_to(&g, environment) && g.rollout)
-            found = g.rollout;
+    const struct impact_value *v = w->value;
+    if (v->kind == LINK_RULE || v->change == IMPACT_KILL || (!v->change && !v->direct))
+        return false;
+    while (next_name(w)) {
+        const struct kv_version *stored = config_rule_find(w->kv, KEYS_GUARD, w->name, w->arena);
+        if (!stored)
+            continue;
+        w->invalid = !guard_read(arena_copy(w->arena, kv_value(stored)), w->arena, &w->guard,
+                                 ignore_error, NULL);
+        if (w->invalid)
+            w->guard = guard_none;
+        if (guard_applies_to(&w->guard, v->environment->name) &&
+            (v->kind == LINK_CONFIG || w->guard.flags))
+            return true;
     }
-    return found;
+    return false;
+}
+
+bool guard_any_refuses_raw(const struct kv *kv, struct arena *arena)
+{
+    struct kv_range all = { .key = keys_prefix(KEYS_GUARD),
+                            .range_end = keys_prefix_end(KEYS_GUARD) };
+    struct kv_range_result found;
+    enum err e = kv_range(kv, &all, arena, &found);
+    CHECK(e == ERR_OK);
+    for (size_t i = 0; i < found.n; i++) {
+        struct span text = kv_value(found.items[i]);
+        struct guard g;
+        if (text.len &&
+            (memmem(text.data, text.len, "refuse_raw", 10) || memchr(text.data, '\\', text.len)) &&
+            guard_read(text, arena, &g, ignore_error, NULL) && g.refuse_raw)
+            return true;
+    }
+    return false;
+}
+
+/* ---- approvals ---- */
+
+/* Adds the demands of one value's guards. Returns true if there are any. */
+static bool add_demands(struct guard_demands *all, struct guard_walk *w, enum guard_demand demand)
+{
+    bool any = false;
+    while (guard_walk_next(w)) {
+        const struct guard *g = &w->guard;
+        any = any || (demand == GUARD_ROLLOUT ? g->rollout != NULL : g->approvals > 0);
+        if (!g->approvals)
+            continue;
+        all->author_too = (!all->approvals || all->author_too) && g->author_may_approve;
+        all->approvals = g->approvals > all->approvals ? g->approvals : all->approvals;
+    }
+    return any;
+}
+
+struct guard_demands guard_find_demands(const struct change_set *c, const struct kv *kv,
+                                        enum guard_demand demand, struct arena *arena)
+{
+    struct guard_demands all = { .keys = { .world = c->world } };
+    struct arena kept, scratch;
+    bool *replaced = ARENA_ARRAY(arena, bool, c->n + 1);
+    arena_open(&kept, arena->alloc);
+    arena_open(&scratch, arena->alloc);
+    const struct impact_value *v =
+        config_rule_count(kv, KEYS_GUARD, &kept) ? impact_of_changes(c, kv, &kept)->values : NULL;
+    for (; v; v = v->next) {
+        struct guard_walk w = { .kv = kv, .value = v, .arena = &scratch };
+        if (add_demands(&all, &w, demand)) {
+            all.guarded = true;
+            all.indirect = all.indirect || !v->direct;
+            *change_set_add_item(&all.keys, arena) =
+                (struct change){ .key = impact_value_key(v, arena) };
+            for (size_t i = 0; i < c->n && c->n <= CHANGES_MAX; i++)
+                replaced[i] = replaced[i] || span_equal(c->items[i].key, v->cause);
+        }
+        arena_reset(&scratch);
+    }
+    for (size_t i = 0; i < c->n; i++)
+        if (!replaced[i])
+            *change_set_add_item(&all.keys, arena) = (struct change){ .key = c->items[i].key };
+    arena_close(&scratch);
+    arena_close(&kept);
+    return all;
 }
 
 /* ---- deletion limits ---- */
@@ -176,13 +265,16 @@ const struct jdoc *guard_find_rollout_plan(const struct kv *kv, struct span full
 struct guard_count {
     struct span environment, name;
     int64_t percent_max, deleted;
+    bool flags;     /* flags and configs are counted separately */
+    bool inherited; /* some of the lost values were inherited */
+    bool hide_name;
 };
 
 static struct guard_count *count_of(struct guard_counts *all, struct span environment,
-                                    struct span name, struct arena *arena)
+                                    struct span name, bool flags, struct arena *arena)
 {
     for (size_t i = 0; i < all->n; i++)
-        if (span_equal(all->items[i].name, name) &&
+        if (all->items[i].flags == flags && span_equal(all->items[i].name, name) &&
             span_equal(all->items[i].environment, environment))
             return &all->items[i];
     if (all->n == all->cap) {
@@ -193,40 +285,83 @@ static struct guard_count *count_of(struct guard_counts *all, struct span enviro
         all->items = items;
         all->cap = cap;
     }
-    all->items[all->n] = (struct guard_count){ .environment = environment, .name = name };
+    all->items[all->n] = (struct guard_count){ .environment = arena_copy(arena, environment),
+                                               .name = arena_copy(arena, name),
+                                               .flags = flags,
+                                               .hide_name = true };
     return &all->items[all->n++];
 }
 
-void guard_count_deletion(struct guard_counts *all, const struct guard *g, struct span environment,
-                          struct span name, struct arena *arena)
+void guard_count_deletion(struct guard_counts *all, const struct guard_walk *w, bool hide_name,
+                          struct arena *arena)
 {
-    struct guard_count *c = count_of(all, environment, name, arena);
-    c->percent_max = g->deleted_percent_max;
+    const struct impact_value *v = w->value;
+    struct guard_count *c =
+        count_of(all, v->environment->name, w->name, v->kind == LINK_FLAG, arena);
+    c->percent_max = w->guard.deleted_percent_max;
+    c->inherited = c->inherited || !v->direct;
+    c->hide_name = c->hide_name && hide_name;
     c->deleted++;
 }
 
+static struct span key_in(const struct guard_count *c, struct span environment, struct span name,
+                          struct arena *arena)
+{
+    return c->flags ? flagset_key(arena, environment, name) : config_key(arena, environment, name);
+}
+
+/* Counts the environment's own values under the guard, and the inherited ones if it loses any. */
+static int64_t count_values(const struct guard_count *c, const struct kv *kv, struct arena *arena)
+{
+    struct span chain[ENVIRONMENT_LEVELS_MAX];
+    size_t levels = environment_load_chain(kv, c->environment, 0, arena, chain);
+    int64_t total = 0;
+    for (size_t i = 0; i < (c->inherited ? levels : 1); i++) {
+        struct span prefix = key_in(c, chain[i], c->name, arena);
+        total += kv_count(kv, prefix, kv_prefix_end(prefix, arena));
+        /* Subtracts each key of a nearer level once if this level has it too. */
+        for (size_t near = 0; near < i; near++) {
+            struct kv_range r = { .key = key_in(c, chain[near], c->name, arena),
+                                  .keys_only = true };
+            struct kv_range_result found;
+            r.range_end = kv_prefix_end(r.key, arena);
+            enum err e = kv_range(kv, &r, arena, &found);
+            CHECK(e == ERR_OK);
+            for (size_t k = 0; k < found.n; k++) {
+                struct span name = span_from(kv_key(found.items[k]), r.key.len - c->name.len);
+                size_t next = near + 1;
+                while (next <= i && !kv_get(kv, key_in(c, chain[next], name, arena), 0))
+                    next++;
+                total -= next == i;
+            }
+        }
+    }
+    return total;
+}
+
 bool guard_deletion_limit_exceeded(const struct guard_counts *all, size_t i, const struct kv *kv,
-                                   struct arena *arena, struct span *environment, struct span *name,
-                                   const char **why)
+                                   struct arena *arena, struct config_fault *out)
 {
     const struct guard_count *c = &all->items[i];
-    struct kv_range range = { .key = config_key(arena, c->environment, c->name),
-                              .count_only = true };
-    struct kv_range_result r;
-    struct buf b;
-    range.range_end = kv_prefix_end(range.key, arena);
-    enum err e = kv_range(kv, &range, arena, &r);
-    CHECK(e == ERR_OK);
-    if (c->deleted < 2 || c->deleted * 100 <= c->percent_max * r.count)
+    struct arena scratch;
+    if (c->deleted < 2)
         return false;
-    buf_open(&b, arena->alloc);
-    buf_format(&b,
-               "%lld of %lld configs would be deleted, and the guard allows %lld%%: "
-               "confirm=true if it is meant",
-               (long long)c->deleted, (long long)r.count, (long long)c->percent_max);
-    *why = arena_text(arena, buf_all(&b));
-    *environment = c->environment;
-    *name = c->name;
-    buf_close(&b);
+    arena_open(&scratch, arena->alloc);
+    int64_t total = count_values(c, kv, &scratch);
+    arena_close(&scratch);
+    if (c->deleted * 100 <= c->percent_max * total)
+        return false;
+    *out = (struct config_fault){
+        .environment = c->environment,
+        .by = c->hide_name ? NULL : "guard",
+        .name = c->name,
+        .message = arena_format_span(
+            arena,
+            "%lld of %lld %s would be deleted%s%.*s, and the guard allows %lld%%: "
+            "confirm=true if it is meant",
+            (long long)c->deleted, (long long)total, c->flags ? "flags" : "configs",
+            c->inherited ? " in environment " : "", c->inherited ? (int)c->environment.len : 0,
+            (const char *)c->environment.data, (long long)c->percent_max)
+    };
     return true;
 }

@@ -1,7 +1,7 @@
 /* Tests the parsing of guards and how several guards of one config combine. */
 #include "base/check.h"
 #include "base/test.h"
-#include "core/config/config_int.h"
+#include "core/config/impact.h"
 
 static void put(struct kv *kv, struct arena *arena, const char *name, const char *value)
 {
@@ -15,28 +15,35 @@ static void put(struct kv *kv, struct arena *arena, const char *name, const char
     kv_end(kv, &changes, &n);
 }
 
+static struct guard_demands demands(const struct kv *kv, struct arena *arena)
+{
+    struct change x = { .key = config_key(arena, SPAN("e"), SPAN("a/b")), .value = SPAN("1") };
+    return guard_find_demands(&(struct change_set){ .items = &x, .n = 1 }, kv, GUARD_APPROVALS,
+                              arena);
+}
+
 /* Guards combine: the highest approval count wins, and the author counts only if all guards allow
  * it. */
 TEST(guard_strictest_of_all_holds)
 {
     struct alloc heap;
     struct arena arena;
-    struct guard g;
+    struct guard_demands g;
     alloc_heap(&heap);
     arena_open(&arena, &heap);
     struct kv *kv = kv_open(&heap);
     put(kv, &arena, "a/", "{\"approvals\":1,\"author_may_approve\":true}");
-    guard_find_approval_rules(kv, SPAN("e"), SPAN("a/b"), &arena, &g);
-    EXPECT(g.approvals == 1 && g.author_may_approve);
+    g = demands(kv, &arena);
+    EXPECT(g.approvals == 1 && g.author_too);
     put(kv, &arena, "a/b", "{\"approvals\":2}");
-    guard_find_approval_rules(kv, SPAN("e"), SPAN("a/b"), &arena, &g);
-    EXPECT(g.approvals == 2 && !g.author_may_approve);
+    g = demands(kv, &arena);
+    EXPECT(g.approvals == 2 && !g.author_too);
     put(kv, &arena, "a/b", "{\"approvals\":2,\"author_may_approve\":true}");
     put(kv, &arena, "a/", "{\"approvals\":1}");
-    guard_find_approval_rules(kv, SPAN("e"), SPAN("a/b"), &arena, &g);
-    EXPECT(g.approvals == 2 && !g.author_may_approve);
+    g = demands(kv, &arena);
+    EXPECT(g.approvals == 2 && !g.author_too);
     put(kv, &arena, "a/b", "{\"approvals\":9,\"environments\":[\"prod\"]}");
-    guard_find_approval_rules(kv, SPAN("e"), SPAN("a/b"), &arena, &g);
+    g = demands(kv, &arena);
     EXPECT(g.approvals == 1);
     kv_close(kv);
     arena_close(&arena);

@@ -202,12 +202,19 @@ static bool contains(struct span value, const char *text)
     return value.len && memmem(value.data, value.len, text, strlen(text)) != NULL;
 }
 
+/* A field name can also be spelled with escapes. */
+bool link_flag_may_refer(struct span value)
+{
+    return contains(value, "ref\"") || contains(value, "prerequisites\"") ||
+           contains(value, "\\u00");
+}
+
 /* Indexes the references of a flag or of a set of shared rules. */
 static void index_flag(const struct link_scan *g, struct span value)
 {
     struct fval all;
     char why[FLAG_WHY_MAX];
-    if (!contains(value, "ref\"") && !contains(value, "prerequisites\""))
+    if (!link_flag_may_refer(value))
         return;
     if (fval_read(value, &g->l->arena, &all, why) != ERR_OK || all.type != FVAL_OBJECT)
         return;

@@ -2,7 +2,7 @@
 #include "core/config/rollout.h"
 #include "base/check.h"
 #include "base/format.h"
-#include "core/config/config_int.h"
+#include "core/config/impact.h"
 
 _Static_assert((int)ROLLOUT_CHANGES_MAX == (int)CHANGES_MAX, "a rollout ends as one transaction");
 enum { PRUNE_MAX = 32, REFERRERS_SCAN_MAX = 10000 };
@@ -81,16 +81,37 @@ static enum err authorize_stop(const struct change_set *all, bool draft, struct 
     return ERR_PERMISSION_DENIED;
 }
 
-enum err rollout_authorize_command(const struct rollout *r, enum rollout_verb verb,
-                                   const struct config_callbacks *world, struct arena *arena)
+/* Adds the staged values to the result of items_of. Returns false if one is missing. */
+static bool load_values(const struct rollout *r, struct change_set *c, const struct kv *kv,
+                        struct arena *arena)
 {
-    const struct change_set *c = items_of(r, world, arena);
+    for (struct change *x = c->items; x < c->items + c->n; x++) {
+        const struct kv_version *v = kv_get(kv, staged_key(r->id, false, x->key, arena), 0);
+        if (!v && !x->deletes)
+            return false;
+        x->value = v ? kv_value(v) : SPAN_NONE;
+        x->type = v ? v->type : 0;
+    }
+    return true;
+}
+
+enum err rollout_authorize_command(const struct rollout *r, enum rollout_verb verb,
+                                   const struct config_callbacks *world, const struct kv *kv,
+                                   struct arena *arena)
+{
+    struct change_set *c = items_of(r, world, arena);
+    struct guard_demands demands = { .keys = *c };
+    if (load_values(r, c, kv, arena))
+        demands = guard_find_demands(c, kv, GUARD_ROLLOUT, arena);
     if (verb == ROLLOUT_PAUSE || verb == ROLLOUT_ABORT)
-        return authorize_stop(c, r->plan.draft > 0, arena);
+        return authorize_stop(c, r->plan.draft > 0, arena) == ERR_OK
+                   ? ERR_OK
+                   : authorize_stop(&demands.keys, false, arena);
     if (verb == ROLLOUT_APPROVE)
-        return draft_authorize_review(c, SPAN_NONE);
-    for (size_t i = 0; verb == ROLLOUT_NEXT && r->plan.guarded && i < c->n; i++)
-        if (!draft_may_approve_key(world, c->items[i].key))
+        return draft_authorize_review(&demands.keys, SPAN_NONE);
+    bool guarded = r->plan.guarded || demands.indirect;
+    for (size_t i = 0; verb == ROLLOUT_NEXT && guarded && i < demands.keys.n; i++)
+        if (!draft_may_approve_key(world, demands.keys.items[i].key))
             return ERR_PERMISSION_DENIED;
     return authorize_write(c, r->plan.draft > 0, arena);
 }
@@ -142,7 +163,10 @@ static bool plan_changes(struct rollout_start *s, struct arena *arena, struct ou
             rollout_find_by_changed_key(rollout_active_set(c->world->rollouts), x->key);
         bool flag = span_starts(x->key, keys_prefix(KEYS_FLAG));
         if (!flag && !span_starts(x->key, keys_prefix(KEYS_CONFIG)))
-            return refuse(out, ERR_ROLLOUT_INVALID, "rules that flags share cannot be rolled out");
+            return refuse(out, ERR_ROLLOUT_INVALID,
+                          span_starts(x->key, keys_prefix(KEYS_ENV))
+                              ? "an environment's parent cannot be rolled out"
+                              : "rules that flags share cannot be rolled out");
         if (flag && (x->deletes || !x->before))
             return refuse(out, ERR_ROLLOUT_INVALID,
                           key_error_message(
@@ -169,35 +193,14 @@ static bool plan_changes(struct rollout_start *s, struct arena *arena, struct ou
     return true;
 }
 
-/* Sets *out to the rollout plan that guards prescribe for the changed keys, or NULL. Returns false
- * if the guards prescribe different plans. */
-static bool guards_plan(struct rollout_plan *p, const struct kv *kv, struct arena *arena,
-                        const struct jdoc **out)
-{
-    *out = NULL;
-    for (size_t i = 0; i < p->n_changes && !p->changes[i].flag; i++) {
-        const struct jdoc *plan = guard_find_rollout_plan(kv, p->changes[i].key, arena);
-        uint64_t steps = 0;
-        p->guarded = p->guarded || plan;
-        if (!jdoc_is(plan, JDOC_OBJECT))
-            continue;
-        if (*out && jdoc_compare(*out, plan, &steps, UINT64_MAX) != 0)
-            return false;
-        *out = plan;
-    }
-    return true;
-}
-
 static bool plan_settings(struct rollout_start *s, const struct kv *kv, struct arena *arena,
                           struct outcome *out)
 {
     struct rollout_plan *p = &s->rollout.plan;
-    const struct jdoc *fixed;
-    const char *why = NULL;
-    if (!guards_plan(p, kv, arena, &fixed))
-        return refuse(out, ERR_GUARD_ROLLOUT, "the guards of these keys set different plans");
-    for (uint32_t i = 0; fixed && i < fixed->n && !why; i++)
-        why = rollout_plan_parse_field(p, &fixed->items[i], arena);
+    bool fixed;
+    const char *why = guard_merge_plans(impact_of_changes(s->set, kv, arena), p, &fixed, arena);
+    if (why)
+        return refuse(out, ERR_GUARD_ROLLOUT, why);
     for (uint32_t i = 0; i < s->body->n && !why; i++) {
         struct span name = s->body->items[i].name;
         if (span_is(name, "changes") || span_is(name, "change_log") || span_is(name, "draft") ||
@@ -306,12 +309,6 @@ static const char *build_final_txn(const struct rollout *r, struct change_set *c
     struct outcome out;
     struct kv_txn guards;
     c->log = r->plan.change_log;
-    for (struct change *x = c->items; x < c->items + c->n; x++)
-        if (!x->deletes) {
-            const struct kv_version *v = staged_value(r, x->key, kv, arena);
-            x->value = kv_value(v);
-            x->type = v->type;
-        }
     change_drop_unchanged(c, kv, arena);
     change_build_txn(c, arena, &out);
     if (out.kind != OUTCOME_WRITES)
@@ -322,6 +319,42 @@ static const char *build_final_txn(const struct rollout *r, struct change_set *c
         return e == ERR_OK ? NULL : err_text(e);
     return arena_format(arena, "%.*s cannot be written: %.*s", SPAN_ARG(out.faults.items->key),
                         SPAN_ARG(out.faults.items->message));
+}
+
+static bool has_gate(const struct rollout_plan *p, const struct rollout_gate *g)
+{
+    for (const struct rollout_gate *own = p->gates; own < p->gates + p->n_gates; own++)
+        if (own->kind == g->kind && own->persons >= g->persons && span_equal(own->text, g->text) &&
+            span_equal(own->min, g->min) && span_equal(own->max, g->max))
+            return true;
+    return false;
+}
+
+/* A new reference or parent can bring a running rollout under guards that it did not reach at its
+ * start. Returns an error message if it does not satisfy them, or NULL. */
+static const char *check_reached_guards(const struct rollout *r, const struct change_set *c,
+                                        const struct kv *kv, struct arena *arena)
+{
+    const struct draft_event *given[DRAFT_EVENTS_MAX];
+    struct guard_demands demands = guard_find_demands(c, kv, GUARD_APPROVALS, arena);
+    struct draft d;
+    if (demands.indirect) {
+        bool found = r->plan.draft && draft_find(kv, r->plan.draft, arena, &d);
+        if (found)
+            draft_load_events(kv, &d, arena);
+        if (!found || (int64_t)draft_collect_approvals(c, kv, &d, demands.author_too, given,
+                                                       arena) < demands.approvals)
+            return "it now reaches a guard whose approvals it lacks: abort it, and propose a draft";
+    }
+    if (!guard_find_demands(c, kv, GUARD_ROLLOUT, arena).indirect)
+        return NULL;
+    struct rollout_plan *wanted = ARENA_NEW(arena, struct rollout_plan);
+    bool fixed;
+    const char *why = guard_merge_plans(impact_of_changes(c, kv, arena), wanted, &fixed, arena);
+    for (size_t i = 0; i < wanted->n_gates && !why; i++)
+        if (!has_gate(&r->plan, &wanted->gates[i]))
+            why = "it now reaches a guard whose gates it lacks: abort it, and start it again";
+    return why;
 }
 
 static const char *add_mixes(const struct rollout *r, const struct rollout_state *next,
@@ -353,6 +386,13 @@ const char *rollout_build_step_txn(const struct rollout *r, const struct rollout
         done || opens || memcmp(next->bounds, r->state.bounds, sizeof(next->bounds)) != 0;
     if (forward && authorize_write(c, r->plan.draft > 0, arena) != ERR_OK)
         return "the user who started it may no longer write its keys";
+    if (forward) {
+        bool staged = load_values(r, c, kv, arena);
+        CHECK(staged); /* a rollout that lacks a new value is void and never gets here */
+        const char *why = check_reached_guards(r, c, kv, arena);
+        if (why)
+            return why;
+    }
     c->ops[c->n_ops++] = state_op(r->id, next, arena);
     c->guards[c->n_guards++] = (struct kv_compare){ .key = c->ops[0].put.key,
                                                     .target = KV_IF_MOD,

@@ -44,7 +44,7 @@ bool rollout_build_prune_txn(const struct kv *kv, size_t keep, struct arena *are
 enum err rollout_authorize_view(const struct rollout *r, const struct config_callbacks *callbacks,
                                 struct arena *arena) MUST_CHECK;
 enum err rollout_authorize_command(const struct rollout *r, enum rollout_verb verb,
-                                   const struct config_callbacks *callbacks,
+                                   const struct config_callbacks *callbacks, const struct kv *kv,
                                    struct arena *arena) MUST_CHECK;
 
 /* Describes what a client reads: a key or a prefix, in a chain of environments, nearest first. */

@@ -16,10 +16,10 @@
 #include "base/span.h"
 
 enum {
-    FLAG_BYTES_MAX = 256 << 10, /* of one definition, and of one context */
-    FLAG_VALUES_MAX = 1 << 16,  /* JSON values in either */
-    FLAG_DEPTH_MAX = 64,        /* of JSON, and of operations inside one another */
-    FLAG_STEPS_MAX = 100000,    /* of one rule */
+    FLAG_BYTES_MAX = 256 << 10,   /* of one definition, and of one context */
+    FLAG_VALUES_MAX = 1 << 16,    /* JSON values in either */
+    FLAG_DEPTH_MAX = 64,          /* of JSON, and of operations inside one another */
+    FLAG_STEPS_MAX = 100000,      /* of one rule */
     FLAG_ALL_STEPS_MAX = 1000000, /* of all rules of one answer: some 20 ms */
     FLAG_SCRATCH_BYTES = 64 << 10,
     FLAG_CHAIN_MAX = 8, /* prerequisites of prerequisites */
@@ -53,7 +53,7 @@ struct fval_member {
 enum err fval_read(struct span text, struct arena *arena, struct fval *out, char *why) MUST_CHECK;
 void fval_write(const struct fval *v, struct buf *out);
 const struct fval *fval_find(const struct fval *object, struct span name); /* NULL: none */
-bool fval_same(const struct fval *a, const struct fval *b);                /* deep; for tests */
+bool fval_same(const struct fval *a, const struct fval *b);                /* deep */
 
 static inline struct span fval_span(const struct fval *v)
 {
@@ -129,7 +129,7 @@ struct flag_context {
     void *user;
     void *scratch;       /* FLAG_SCRATCH_BYTES */
     struct buf *explain; /* not NULL: lines of what was decided and why */
-    int64_t *steps; /* left to all that share it, FLAG_ALL_STEPS_MAX at first; may be NULL */
+    int64_t *steps;      /* left to all that share it, FLAG_ALL_STEPS_MAX at first; may be NULL */
 };
 
 struct flag_result {
@@ -137,7 +137,7 @@ struct flag_result {
     enum flag_error error;
     const char *detail; /* of an error */
     struct span variant;
-    struct span value; /* JSON text; .len 0: the caller's own default holds */
+    struct span value;    /* JSON text; .len 0: the caller's own default holds */
     struct span metadata; /* JSON object; may be empty */
 };
 void flag_evaluate(const struct flag *flag, const struct flag_context *context,

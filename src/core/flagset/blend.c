@@ -32,6 +32,31 @@ bool flagset_kills(struct span definition, struct arena *arena)
            (flagset_is_killed(&def) || is_disabled(&def));
 }
 
+/* True if the field is one of those that switch a flag off, and does so. */
+static bool switches_off(const struct fval_member *m)
+{
+    struct fval alone = { .type = FVAL_OBJECT, .n = 1, .members = m };
+    return flagset_is_killed(&alone) || is_disabled(&alone);
+}
+
+bool flagset_only_kills(struct span before, struct span after, struct arena *arena)
+{
+    struct fval old, new;
+    char why[FLAG_WHY_MAX];
+    if (!flagset_kills(after, arena) || fval_read(after, arena, &new, why) != ERR_OK ||
+        fval_read(before, arena, &old, why) != ERR_OK || old.type != FVAL_OBJECT)
+        return false;
+    for (uint32_t i = 0; i < old.n; i++)
+        if (!fval_find(&new, old.members[i].name))
+            return false;
+    for (uint32_t i = 0; i < new.n; i++) {
+        const struct fval *was = fval_find(&old, new.members[i].name);
+        if (!switches_off(&new.members[i]) && !(was && fval_same(was, &new.members[i].value)))
+            return false;
+    }
+    return true;
+}
+
 static bool read_side(struct span text, struct arena *arena, struct side *s)
 {
     const struct flag *flag;

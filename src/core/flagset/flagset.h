@@ -33,7 +33,7 @@ enum {
     FLAGSETS_MAX = 256,        /* environments kept at a time */
     FLAGSET_FLAGS_MAX = 10000, /* of one environment: those behind them are compiled anew for each
                                 * question, and all of them at once are not told */
-    FLAGSET_LEVELS_MAX = 8, /* environments that a set looks through */
+    FLAGSET_LEVELS_MAX = 8,    /* environments that a set looks through */
     FLAGSET_DOCUMENT_MAX = 4 << 20, /* bytes; gRPC's clients take no longer message by default */
 };
 
@@ -113,8 +113,7 @@ enum flagset_hash { FLAGSET_FLAGD2, FLAGSET_FLAGD3, FLAGSET_HASHES };
  * for which that is not possible (prerequisites, splits by another hash) is left out, so
  * that clients fall back to their own default and not to a wrong value. Made once for each change;
  * valid as long as the set. ERR_ANSWER_TOO_LARGE: more flags, or more bytes, than are told. */
-enum err flagset_document(struct flagset *s, enum flagset_hash hash,
-                          struct span *out) MUST_CHECK;
+enum err flagset_document(struct flagset *s, enum flagset_hash hash, struct span *out) MUST_CHECK;
 
 /* Appends one definition that evaluates as `after` where the rule `condition` holds, and as
  * `before` elsewhere. NULL, or why there is no such definition. */
@@ -122,6 +121,8 @@ const char *flagset_blend(struct span before, struct span after, struct span con
                           struct arena *arena, struct buf *out);
 /* Whether the definition switches its flag off for everybody. */
 bool flagset_kills(struct span definition, struct arena *arena);
+/* True if `after` switches the flag off and differs from `before` in nothing else. */
+bool flagset_only_kills(struct span before, struct span after, struct arena *arena);
 
 /* Where the key of a flag has its environment and name; false: it is none of a flag, or the name is
  * not UTF-8 (such flags are passed over). */

@@ -55,6 +55,7 @@ enum {
     MACHINE_LEVEL_BATCHES = 7,     /* a leader goes on with changes of any size (core/config) */
     MACHINE_LEVEL_DIGITS = 8,      /* numbers in secrets may have more digits than 64 bits hold */
 
+    MACHINE_LEVEL_GUARDS = 11,       /* guards for flags and raw writes; the fence key */
     MACHINE_LEVEL_RECORD_BYTES = 10, /* a write whose region record is too large is refused */
     MACHINE_LEVEL_TOKEN_ORIGIN = 10, /* a Vault token records the credential that created it */
 };
@@ -286,6 +287,8 @@ enum err machine_region_verdict(const struct machine *m, const struct request *r
  * state. Only the door knows that it writes what the draft says, so what the verb publish lends is
  * refused where a client wrote the transaction itself (plain). */
 bool machine_publishes(const struct request *r);
+/* True if the last operation of the transaction puts the fence key (core/config/fence.c). */
+bool machine_puts_fence(const struct request *r);
 /* Whether more is permitted of it when a door made it than when a client wrote it (plain). The log
  * does not tell the two apart, so a client's is judged before it goes there. */
 bool machine_trusts_door(const struct request *r);

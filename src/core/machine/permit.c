@@ -56,9 +56,34 @@ static bool asks_of_seal(const struct kv_txn *t)
     return asks;
 }
 
+/* The fence key (core/config/fence.c) is always empty, so any user can put it and compare its
+ * revision. */
+static bool is_fence_put(const struct kv_put *p)
+{
+    return span_equal(p->key, keys_prefix(KEYS_FENCE)) && !p->value.len && !p->lease && !p->prev_kv;
+}
+
+bool machine_puts_fence(const struct request *r)
+{
+    const struct kv_op *last =
+        r->type == REQUEST_TXN && r->txn.n_success ? &r->txn.success[r->txn.n_success - 1] : NULL;
+    return last && last->type == KV_OP_PUT && is_fence_put(&last->put);
+}
+
+/* The server makes a write conditional on configs and flags that its author may not be allowed to
+ * read. A client's own transaction cannot do that. */
+static bool is_fence_compare(const struct request *r, const struct kv_compare *c)
+{
+    if (!c->range_end.len && span_equal(c->key, keys_prefix(KEYS_FENCE)))
+        return true;
+    return !r->plain && machine_puts_fence(r) &&
+           keys_has_access_rule(c->key, KEYS_WHO_VERBS, UINT32_MAX);
+}
+
 bool machine_trusts_door(const struct request *r)
 {
-    return machine_publishes(r) || (r->type == REQUEST_TXN && asks_of_seal(&r->txn));
+    return machine_puts_fence(r) || machine_publishes(r) ||
+           (r->type == REQUEST_TXN && asks_of_seal(&r->txn));
 }
 
 static enum err may_key(const struct machine *m, const struct request *r, enum verb verb,
@@ -185,6 +210,8 @@ static bool is_reserved(const struct machine *m, struct span key, struct span ra
 static enum err permit_put_op(const struct machine *m, const struct request *r,
                               const struct kv_put *p)
 {
+    if (m->level >= MACHINE_LEVEL_GUARDS && is_fence_put(p))
+        return login(m, r);
     enum err e =
         is_reserved(m, p->key, SPAN_NONE) ? admin(m, r) : may(m, r, VERB_PUT, p->key, SPAN_NONE);
     if (e == ERR_OK && p->lease) /* it will be deleted with the lease */
@@ -241,6 +268,8 @@ static bool open_to_all(const struct machine *m, const struct request *r,
 {
     if (c->target != KV_IF_MOD)
         return false;
+    if (m->level >= MACHINE_LEVEL_GUARDS && is_fence_compare(r, c))
+        return true;
     if (!c->range_end.len && of_seal(c))
         return !r->plain;
     int name = keys_has_access_rule(c->key, KEYS_WHO_RULES, m->level)

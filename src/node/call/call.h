@@ -76,8 +76,9 @@ struct call {
     bool provisional; /* the call's registry write is not committed yet */
     bool proposed;    /* a write was submitted and may still be committed */
     bool writes;      /* True if the request is a write, so its refusal goes to the audit log. */
-    bool audited;     /* True once the outcome of the current attempt is in the audit log. */
-    bool admitted;    /* True once the call has been counted against the rate limits. */
+    bool overrides_guard; /* The raw write passes a guard by the permission "override". */
+    bool audited;         /* True once the outcome of the current attempt is in the audit log. */
+    bool admitted;        /* True once the call has been counted against the rate limits. */
     /* True if this member has applied every write that was committed before the call arrived. */
     bool current;
     /* Number of outstanding read index requests whose replies the call will ignore. */
@@ -138,6 +139,8 @@ void call_prepare_rest(struct call *call);
 /* Validates a REST write and may rewrite its request. Returns false if the call has been answered
  * instead (a refusal or a dry run). */
 bool call_validate_write(struct call *call);
+/* Returns ERR_GUARD_RAW, after logging it, if a guard refuses this raw write. */
+enum err call_check_raw_write(struct call *call, const struct request *r) MUST_CHECK;
 /* Marks a call that may stay open indefinitely, so that it is ended when the node stops. */
 void call_mark_long_lived(struct call *call);
 /* call_hold keeps the call allocated during an asynchronous operation. call_release_hold drops that

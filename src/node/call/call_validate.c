@@ -111,6 +111,31 @@ bool call_validate_write(struct call *call)
     return false;
 }
 
+enum err call_check_raw_write(struct call *call, const struct request *r)
+{
+    struct node *n = call->node;
+    struct arena scratch;
+    if (!guard_raw_write_needs_check(n->machine.kv, r, &n->turn))
+        return ERR_OK;
+    struct config_callbacks world = { .permits = auth_enabled(n->machine.auth) ? permits : NULL,
+                                      .provides = has_provider,
+                                      .context = call };
+    config_fill_callbacks(n, &world);
+    arena_open(&scratch, &n->alloc);
+    enum guard_raw_verdict verdict = guard_check_raw_write(&world, n->machine.kv, r, &scratch);
+    arena_close(&scratch);
+    call->overrides_guard = verdict == GUARD_RAW_OVERRIDDEN;
+    n->metrics.guard_raw_overridden += call->overrides_guard;
+    if (verdict != GUARD_RAW_REFUSED)
+        return ERR_OK;
+    /* A caller who cannot write the key anyway learns nothing about guards. */
+    enum err e = call_reauthorize_store(call, r);
+    n->metrics.guard_raw_refused += e == ERR_OK;
+    e = e == ERR_OK ? ERR_GUARD_RAW : e;
+    audit_log_rejected_request(call, r, e);
+    return e;
+}
+
 bool call_retry_if_stale(struct call *call, const struct reply *reply)
 {
     struct node *n = call->node;

@@ -269,6 +269,9 @@ static enum err propose(struct call *call, const struct request *r)
 {
     struct node *n = call->node;
     struct request shared;
+    enum err refusal = r->plain ? call_check_raw_write(call, r) : ERR_OK;
+    if (refusal != ERR_OK)
+        return refusal;
     if (n->machine.regions) {
         shared = *r;
         r = &shared;

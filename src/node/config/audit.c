@@ -396,6 +396,8 @@ struct note *audit_begin_write_record(struct call *call, const struct request *r
         return NULL;
     if (call->rest && call->rest->consent.now)
         buf_text(&note->text, ",\"now\":true");
+    if (call->overrides_guard)
+        buf_text(&note->text, ",\"override\":true");
     note->note.end = on_outcome;
     return &note->note;
 }

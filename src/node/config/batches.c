@@ -28,6 +28,7 @@ struct flight {
 };
 
 struct running {
+    bool fenced; /* the last step puts the fence key, so the next one must wait for it */
     int64_t id;
     struct buf from; /* The key at which the search for the batch's next stored step continues. */
     int flying;
@@ -108,6 +109,7 @@ static const char *make_step(struct node *n, const struct batch *b, const struct
     struct asker asker = { n, kv_author(n->machine.kv, b->head) };
     struct config_callbacks world = { .schemas = n->state.config->schemas,
                                       .links = n->state.config->links,
+                                      .guards_11 = n->machine.level >= MACHINE_LEVEL_GUARDS,
                                       .permits = authorize_as_author,
                                       .permits_user = authorize_as_user,
                                       .context = &asker };
@@ -117,7 +119,7 @@ static const char *make_step(struct node *n, const struct batch *b, const struct
     *r = (struct request){ .type = REQUEST_TXN };
     if (!batch_build_apply_step_txn(b, next, n->machine.kv, &n->turn, &r->txn))
         return "what is stored of it is damaged";
-    size_t all = r->txn.n_success;
+    const struct kv_op *bookkeeping = r->txn.success + r->txn.n_success - 2;
     r->txn.n_success -= 2;
     enum err e = authorize_as_author(&asker, r);
     if (e != ERR_OK)
@@ -126,7 +128,14 @@ static const char *make_step(struct node *n, const struct batch *b, const struct
                             &out);
     if (out.kind != OUTCOME_WRITES)
         return rejection_text(n, &out);
-    r->txn.n_success = all;
+    struct kv_op *ops = ARENA_ARRAY(&n->turn, struct kv_op, r->txn.n_success + 2);
+    size_t changes = r->txn.n_success - machine_puts_fence(r); /* the fence stays last */
+    memcpy(ops, r->txn.success, changes * sizeof(*ops));
+    memcpy(ops + changes, bookkeeping, 2 * sizeof(*ops));
+    memcpy(ops + changes + 2, r->txn.success + changes,
+           (r->txn.n_success - changes) * sizeof(*ops));
+    r->txn.success = ops;
+    r->txn.n_success += 2;
     r->author = asker.author;
     r->auth_revision = REQUEST_BY_NODE;
     e = request_check(r, &n->turn);
@@ -196,8 +205,8 @@ static bool propose_step(struct node *n, struct running *r, struct flight *f)
     const struct kv_version *next;
     struct batch b;
     struct request request;
-    if (loop_now_ms(n->loop) < r->again_ms || !batch_find(n->machine.kv, r->id, &n->turn, &b) ||
-        b.state != BATCH_RUNNING)
+    if ((r->fenced && r->flying) || loop_now_ms(n->loop) < r->again_ms ||
+        !batch_find(n->machine.kv, r->id, &n->turn, &b) || b.state != BATCH_RUNNING)
         return false;
     if (!batch_steps(n->machine.kv, r->id, buf_all(&r->from), 1, &n->turn, &next)) {
         if (r->flying)
@@ -223,6 +232,7 @@ static bool propose_step(struct node *n, struct running *r, struct flight *f)
     audit_log_internal_write(n, &request, "batch");
     f->id = r->id;
     r->flying++;
+    r->fenced = machine_puts_fence(&request);
     buf_reset(&r->from);
     buf_span(&r->from, kv_key(next));
     buf_u8(&r->from, 0);

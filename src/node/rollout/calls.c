@@ -241,7 +241,8 @@ static void run_command(struct request_state *a)
     struct request request;
     if (!r)
         return;
-    enum err e = rollout_authorize_command(r, ask->verb, call->rest->world, &call->arena);
+    enum err e = rollout_authorize_command(r, ask->verb, call->rest->world, call->node->machine.kv,
+                                           &call->arena);
     const char *why = e == ERR_OK ? rollout_apply_command(r, ask->verb, event, &next) : NULL;
     if (e == ERR_OK && !why && ask->wave >= 0 && ask->wave != (int64_t)r->state.n_waves)
         why = rollout_format(&call->arena, "it is in wave %zu now", r->state.n_waves);

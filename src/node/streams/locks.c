@@ -144,6 +144,7 @@ static void propose(struct contender *l, struct request *r, enum step step)
     struct call *call = l->call;
     enum err e = login_set_request_author(call, r);
     l->step = step;
+    r->plain = true; /* the client chose the key, so guards treat this as a raw write */
     if (e == ERR_OK)
         e = request_check(r, &call->node->turn);
     if (e == ERR_OK)

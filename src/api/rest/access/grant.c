@@ -15,6 +15,7 @@ enum verb_bit {
     VERB_DELETE = 64,
     VERB_PUBLISH = 128,
     VERB_PROPOSE = 256,
+    VERB_OVERRIDE = 512,
 };
 #define VERBS_ALONE (VERB_PUT | VERB_DELETE | VERB_PUBLISH) /* rights of their own: core/keys */
 #define VERBS_DRAFT (VERB_APPROVE | VERB_PUBLISH | VERB_PROPOSE)
@@ -37,6 +38,7 @@ static const struct {
     { "delete", VERB_DELETE, CONFIGS },
     { "publish", VERB_PUBLISH, CONFIGS },
     { "propose", VERB_PROPOSE, CONFIGS },
+    { "override", VERB_OVERRIDE, CONFIGS },
 };
 enum { WORDS = sizeof(words) / sizeof(words[0]) };
 
@@ -57,6 +59,7 @@ static const struct place {
     { KEYS_PUBLISH, GRANT_CONFIGS, true, true, false, 0, VERB_PUBLISH },
     { KEYS_PROPOSE, GRANT_CONFIGS, true, true, false, 0, VERB_PROPOSE },
     { KEYS_APPROVE, GRANT_CONFIGS, true, true, false, 0, VERB_APPROVE },
+    { KEYS_OVERRIDE, GRANT_CONFIGS, true, true, false, 0, VERB_OVERRIDE },
     { KEYS_SCHEMA, GRANT_CONFIGS, false, true, false, 0, VERB_ADMIN },
     { KEYS_FLAGSET, GRANT_CONFIGS, true, false, false, VERBS_LOOK | VERB_WRITE, VERB_ADMIN },
     { KEYS_ENV, GRANT_CONFIGS, true, false, false, 0, VERB_ADMIN },
@@ -83,9 +86,10 @@ const char *grant_verb(struct grant *g, const char *word)
         return g->of == GRANT_SECRETS    ? "of a namespace the verbs are reveal, write, admin"
                : g->of == GRANT_SERVICES ? "of services the verbs are read and write"
                                          : "of an environment the verbs are read, propose, "
-                                           "approve, put, delete, publish, write, admin";
+                                           "approve, put, delete, publish, write, admin, override";
     }
-    return "a verb is one of read, propose, approve, put, delete, publish, write, admin; of "
+    return "a verb is one of read, propose, approve, put, delete, publish, write, admin, override; "
+           "of "
            "secrets reveal, write, admin; of services read, write";
 }
 
@@ -155,6 +159,7 @@ static const struct {
 } shown[] = {
     { KEYS_CONFIG, "environment", "[\"read\"]", "[\"read\",\"write\"]" },
     { KEYS_APPROVE, "environment", NULL, "[\"approve\"]" },
+    { KEYS_OVERRIDE, "environment", NULL, "[\"override\"]" },
     { KEYS_PUT, "environment", NULL, "[\"put\"]" },
     { KEYS_DELETE, "environment", NULL, "[\"delete\"]" },
     { KEYS_PUBLISH, "environment", NULL, "[\"publish\"]" },

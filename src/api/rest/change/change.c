@@ -85,6 +85,8 @@ void change_plan_answer(const struct change_set *c, const struct kv *kv, struct 
     int64_t approvals =
         c->consent && c->consent->as_draft ? draft_required_approvals(c, kv, arena).approvals : 0;
     jsonw_put_number_if_set(w, "approvals_needed", approvals);
+    if (c->dry_run)
+        change_set_write_reach(w, c, kv, arena);
     change_write(w, c, arena);
     service_changes_write(w, c, arena);
     http_json_end(w, 200, arena, out);

@@ -49,7 +49,7 @@ static void approvals_write(struct jsonw *w, const struct change_set *c, const s
     const struct draft_event *given[DRAFT_EVENTS_MAX];
     struct draft_required_approvals g = draft_required_approvals(c, kv, arena);
     bool author_too = g.author_too || !g.approvals;
-    size_t n = draft_collect_approvals(c, kv, d, author_too, given);
+    size_t n = draft_collect_approvals(c, kv, d, author_too, given, arena);
     jsonw_put_object(w, "approvals");
     jsonw_put_number(w, "needed", g.approvals);
     jsonw_put_bool(w, "author_may_approve", author_too);
@@ -92,8 +92,10 @@ static void whole_write(struct jsonw *w, const struct rest_call *call, const str
     for (size_t i = 0; i < c.n; i++) /* if_version was asked for then, not now */
         c.items[i].has_version = c.items[i].must_exist = false;
     change_drop_unchanged(&c, kv, arena);
-    if (!c.n_faults && d->state != DRAFT_PUBLISHED)
+    if (!c.n_faults && d->state != DRAFT_PUBLISHED) {
+        change_set_write_reach(w, &c, kv, arena);
         change_write(w, &c, arena);
+    }
 }
 
 static void answer(const struct rest_call *call, const struct kv *kv, int status,

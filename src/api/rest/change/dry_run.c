@@ -90,6 +90,8 @@ void dry_answer(const struct rest_call *call, const struct kv *kv, struct arena 
     sides_write(&w, op, now, arena);
     if (call->route == ROUTE_CONFIG)
         write_config(&w, call, kv, key, arena);
+    if (call->route == ROUTE_CONFIG || call->route == ROUTE_ENVIRONMENT)
+        config_write_txn_reach(&w, call->world, kv, &call->request.txn, arena);
     if (call->route == ROUTE_SCHEMA && puts)
         schema_report_write(call, kv, op->put.value, arena, &w);
     jsonw_object_end(&w);

@@ -194,8 +194,10 @@ void rest_respond_rollout(const struct rest_call *call, const struct rollout *r,
         return;
     }
     head_write(w, r, call->now_ms);
-    if (call->dry_run)
+    if (call->dry_run) {
         jsonw_put_bool(w, "dry_run", true);
+        change_set_write_reach(w, call->rollout->start.set, kv, arena);
+    }
     changes_write(w, r, call->dry_run ? call->rollout->start.set->items : NULL, kv);
     waves_write(w, r, told->census, arena);
     if (told->census)

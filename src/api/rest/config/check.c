@@ -49,6 +49,8 @@ static void faults_write(struct jsonw *w, const struct config_faults *faults)
     jsonw_array_end(w);
     if (faults->more)
         jsonw_put_bool(w, "more", true);
+    if (faults->reaches.len)
+        jsonw_put_raw(w, "reaches", faults->reaches);
 }
 
 void faults_answer(enum err e, const char *detail, const struct config_faults *faults,

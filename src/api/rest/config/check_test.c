@@ -79,7 +79,7 @@ TEST(check_tells_all_that_is_wrong_with_several_values)
     EXPECT(put(&d, "/v1/guards/", "{\"approvals\":2}") == 201);
     EXPECT(check(&d, values, 1, &none, &faults) == ERR_GUARD_APPROVALS && faults.n == 1);
     EXPECT(check(&d, values, 1, &approved, &faults) == ERR_OK);
-    struct change change = { .key = SPAN(REST_ROOT "s/a") };
+    struct change change = { .key = SPAN(REST_ROOT "s/a"), .value = SPAN("1") };
     struct change_set one = { .items = &change, .n = 1 };
     struct draft_required_approvals need = draft_required_approvals(&one, d.m.kv, &d.arena);
     EXPECT(need.approvals == 2 && !need.author_too);
@@ -146,5 +146,30 @@ TEST(check_takes_no_more_rules_than_it_may)
     EXPECT(put(&d, "/v1/guards/k7", "{}") == 200);
     EXPECT(put(&d, "/v1/guards/k7", "{\"max_value_bytes\":-1,\"approvals\":11,\"x\":1}") == 422);
     EXPECT(memmem(d.answer.body.data, d.answer.body.len, "/approvals", 10) != NULL);
+    EXPECT(drive_close(&d));
+}
+
+/* A write that reached no guard must not be applied after a guarded config refers to it. */
+TEST(check_detects_a_concurrent_reference)
+{
+    static const struct config_write_options none;
+    struct drive d;
+    struct arena arena;
+    struct kv_txn guards;
+    struct config_faults faults = { 0 };
+    struct kv_op op = { .type = KV_OP_PUT,
+                        .put = { .key = SPAN(REST_ROOT "n"), .value = SPAN("2") } };
+    struct kv_txn txn = { .success = &op, .n_success = 1 };
+    drive_open(&d);
+    arena_open(&arena, &d.heap);
+    d.world.guards_11 = true;
+    EXPECT(put(&d, "/v1/guards/p/", "{\"max_value_bytes\":100}") == 201);
+    EXPECT(put(&d, "/v1/config/n", "{\"value\":1}") == 201);
+    EXPECT(config_validate_txn(&d.world, &none, d.m.kv, &txn, &arena, &guards, &faults) == ERR_OK);
+    EXPECT(put(&d, "/v1/config/p/plain", "{\"value\":1}") == 201);
+    EXPECT(kv_compares_hold(d.m.kv, &txn));
+    EXPECT(put(&d, "/v1/config/p/ref", "{\"value\":\"${n}\"}") == 201);
+    EXPECT(!kv_compares_hold(d.m.kv, &txn));
+    arena_close(&arena);
     EXPECT(drive_close(&d));
 }

@@ -1,0 +1,65 @@
+/* Keeps a write from being applied after what it reaches has changed.
+ *
+ * No compare on existing keys can detect a new reference. So a structural transaction (see struct
+ * impact) puts the key "confman/fence", and every validated transaction requires that key to be
+ * unchanged. A structural transaction also compares the keys that it read, which detects ordinary
+ * writes. Ordinary writes never conflict with each other. */
+#include "base/check.h"
+#include "core/config/impact.h"
+#include "core/flagset/flagset.h"
+
+static struct kv_compare key_unchanged(struct span key, int64_t mod_revision)
+{
+    return (struct kv_compare){
+        .key = key, .target = KV_IF_MOD, .result = KV_IF_EQUAL, .number = mod_revision
+    };
+}
+
+/* A range compare does not detect deletions, but those that matter put the fence key. */
+static struct kv_compare range_unchanged(const struct kv *kv, struct span key, struct span end)
+{
+    return (struct kv_compare){ .key = key,
+                                .range_end = end,
+                                .target = KV_IF_MOD,
+                                .result = KV_IF_LESS,
+                                .number = kv_revision(kv) + 1 };
+}
+
+/* Compares as narrowly as the room allows: single keys, whole environments, or everything. */
+static size_t compare_reads(const struct impact *m, struct kv_compare *out, size_t room,
+                            struct arena *arena)
+{
+    const struct read_set *seen = m->seen;
+    size_t n = 0, needed = 0;
+    for (const struct impact_environment *e = m->environments; e && m->scanned; e = e->next)
+        needed += e->read ? 2 : 0;
+    if (seen->over || needed + seen->n > room) {
+        *out = range_unchanged(m->kv, keys_prefix(KEYS_CONFIG), keys_prefix_end(KEYS_FLAG));
+        return 1;
+    }
+    for (const struct impact_environment *e = m->environments; e && m->scanned; e = e->next) {
+        struct span prefixes[] = { config_key(arena, e->name, SPAN_NONE),
+                                   flagset_key(arena, e->name, SPAN_NONE) };
+        for (size_t i = 0; i < 2 && e->read; i++)
+            out[n++] = range_unchanged(m->kv, prefixes[i], kv_prefix_end(prefixes[i], arena));
+    }
+    for (size_t i = 0; i < seen->n; i++)
+        out[n++] = key_unchanged(seen->items[i].key, seen->items[i].mod_revision);
+    return n;
+}
+
+size_t fence_protect(const struct impact *m, struct kv_txn *txn, struct kv_compare *out,
+                     size_t room, struct arena *arena)
+{
+    struct span key = keys_prefix(KEYS_FENCE);
+    const struct kv_version *fence = kv_get(m->kv, key, 0);
+    CHECK(room >= 2 && m->seen);
+    out[0] = key_unchanged(key, fence ? fence->mod_revision : 0);
+    if (!m->structural)
+        return 1;
+    struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, txn->n_success + 1);
+    memcpy(ops, txn->success, txn->n_success * sizeof(*ops));
+    ops[txn->n_success++] = (struct kv_op){ .type = KV_OP_PUT, .put = { .key = key } };
+    txn->success = ops;
+    return 1 + compare_reads(m, out + 1, room - 1, arena);
+}

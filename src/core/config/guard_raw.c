@@ -1,0 +1,165 @@
+/* Checks raw writes (etcd's API) against the guards that have "refuse_raw". The puts and deletes of
+ * all branches count, whatever their values, because the branch is chosen only when the write is
+ * applied. */
+#include "base/check.h"
+#include "core/config/impact.h"
+
+enum { RAW_KEYS_MAX = 10000 /* configs, flags and environment records followed per raw write */ };
+
+static const enum keys_name guarded_prefixes[] = { KEYS_CONFIG, KEYS_ENV, KEYS_FLAG, KEYS_FLAGSET };
+enum { GUARDED_PREFIXES = sizeof(guarded_prefixes) / sizeof(guarded_prefixes[0]) };
+
+struct raw_write {
+    const struct kv *kv;
+    struct arena *arena; /* NULL to find out only whether a guarded prefix is touched */
+    struct change_set *changes;
+    bool touches, over;
+};
+
+static void add_change(struct raw_write *w, struct change x)
+{
+    w->touches = true;
+    if (!w->arena)
+        return;
+    w->over = w->over || w->changes->n == RAW_KEYS_MAX;
+    if (!w->over)
+        *change_set_add_item(w->changes, w->arena) = x;
+}
+
+static void add_put(struct raw_write *w, const struct kv_put *p)
+{
+    if (!keys_is_reserved(p->key) || !impact_applies_to(p->key))
+        return;
+    if (p->lease) /* the key will be deleted with the lease */
+        add_change(w, (struct change){ .key = p->key, .deletes = true });
+    const struct kv_version *now = p->ignore_value ? kv_get(w->kv, p->key, 0) : NULL;
+    add_change(w, (struct change){ .key = p->key, .value = now ? kv_value(now) : p->value });
+}
+
+static void add_range(struct raw_write *w, const struct kv_delete *d, enum keys_name prefix)
+{
+    bool unbounded = d->range_end.len == 1 && !d->range_end.data[0];
+    struct kv_range r = { .key = keys_prefix(prefix),
+                          .range_end = keys_prefix_end(prefix),
+                          .limit = RAW_KEYS_MAX + 1,
+                          .keys_only = true };
+    struct kv_range_result found;
+    if (span_compare(d->key, r.key) > 0)
+        r.key = d->key;
+    if (!unbounded && span_compare(d->range_end, r.range_end) < 0)
+        r.range_end = d->range_end;
+    if (span_compare(r.key, r.range_end) >= 0)
+        return;
+    w->touches = true;
+    if (!w->arena || w->over)
+        return;
+    enum err e = kv_range(w->kv, &r, w->arena, &found);
+    CHECK(e == ERR_OK);
+    for (size_t i = 0; i < found.n; i++)
+        add_change(w, (struct change){ .key = kv_key(found.items[i]), .deletes = true });
+}
+
+static void add_delete(struct raw_write *w, const struct kv_delete *d)
+{
+    if (!d->range_end.len && keys_is_reserved(d->key) && impact_applies_to(d->key))
+        add_change(w, (struct change){ .key = d->key, .deletes = true });
+    for (size_t i = 0; d->range_end.len && i < GUARDED_PREFIXES; i++)
+        add_range(w, d, guarded_prefixes[i]);
+}
+
+static void add_txn(struct raw_write *w, const struct kv_txn *t)
+{
+    for (size_t i = 0; i < t->n_success + t->n_failure; i++) {
+        const struct kv_op *op = i < t->n_success ? &t->success[i] : &t->failure[i - t->n_success];
+        if (op->type == KV_OP_PUT)
+            add_put(w, &op->put);
+        else if (op->type == KV_OP_DELETE)
+            add_delete(w, &op->del);
+        else if (op->type == KV_OP_TXN)
+            add_txn(w, op->txn);
+    }
+}
+
+static void add_request(struct raw_write *w, const struct request *r)
+{
+    if (r->type == REQUEST_PUT)
+        add_put(w, &r->put);
+    else if (r->type == REQUEST_DELETE)
+        add_delete(w, &r->del);
+    else if (r->type == REQUEST_TXN)
+        add_txn(w, &r->txn);
+}
+
+bool guard_raw_write_needs_check(const struct kv *kv, const struct request *r, struct arena *arena)
+{
+    struct raw_write w = { .kv = kv };
+    add_request(&w, r);
+    return w.touches && guard_any_refuses_raw(kv, arena);
+}
+
+/* Builds one sorted transaction from all branches. Two versions of an environment's record or of
+ * its shared rules cannot be followed together, which counts as exceeding the limit. */
+static struct kv_txn flatten(struct raw_write *w)
+{
+    const struct change_set *c = w->changes;
+    struct kv_op *ops = ARENA_ARRAY(w->arena, struct kv_op, c->n + 1);
+    size_t n = 0;
+    change_set_sort_by_key(w->changes, w->arena);
+    for (size_t i = 0; i < c->n; i++) {
+        struct span key = c->items[i].key;
+        if (!i || !span_equal(key, c->items[i - 1].key))
+            n += change_append_kv_ops(c, &c->items[i], w->arena, &ops[n]);
+        else if (span_starts(key, keys_prefix(KEYS_ENV)) ||
+                 span_starts(key, keys_prefix(KEYS_FLAGSET)))
+            w->over = true;
+        else if (!c->items[i].deletes) /* a put counts even if the key does not exist yet */
+            (void)change_append_kv_ops(c, &c->items[i], w->arena, &ops[n - 1]);
+    }
+    return (struct kv_txn){ .success = ops, .n_success = n };
+}
+
+static bool may_override(const struct config_callbacks *world, struct span key, struct span end)
+{
+    struct request r = { .type = REQUEST_DELETE, .del = { .key = key, .range_end = end } };
+    return world->permits && world->permits(world->context, &r) == ERR_OK;
+}
+
+static enum guard_raw_verdict check_value(const struct impact *m, const struct impact_value *v)
+{
+    struct guard_walk w = { .kv = m->kv, .value = v, .arena = m->arena };
+    struct keys_buffer from, to;
+    while (guard_walk_next(&w)) {
+        if (!w.guard.refuse_raw)
+            continue;
+        bool may = keys_get_permission_range(KEYS_OVERRIDE, impact_value_key(v, m->arena),
+                                             SPAN_NONE, UINT32_MAX, &from, &to) &&
+                   may_override(m->world, from.key, SPAN_NONE);
+        return may ? GUARD_RAW_OVERRIDDEN : GUARD_RAW_REFUSED;
+    }
+    return GUARD_RAW_ALLOWED;
+}
+
+enum guard_raw_verdict guard_check_raw_write(const struct config_callbacks *world,
+                                             const struct kv *kv, const struct request *r,
+                                             struct arena *arena)
+{
+    struct raw_write w = { .kv = kv, .arena = arena };
+    enum guard_raw_verdict verdict = GUARD_RAW_ALLOWED;
+    w.changes = ARENA_NEW(arena, struct change_set);
+    add_request(&w, r);
+    struct kv_txn txn = flatten(&w);
+    struct impact m = {
+        .world = world, .kv = kv, .txn = &txn, .arena = arena, .ignore_values = true
+    };
+    if (!w.over)
+        impact_compute(&m, 0, txn.n_success);
+    if (w.over || m.over)
+        return may_override(world, keys_prefix(KEYS_OVERRIDE), keys_prefix_end(KEYS_OVERRIDE))
+                   ? GUARD_RAW_OVERRIDDEN
+                   : GUARD_RAW_REFUSED;
+    for (const struct impact_value *v = m.values; v && verdict != GUARD_RAW_REFUSED; v = v->next) {
+        enum guard_raw_verdict one = check_value(&m, v);
+        verdict = one > verdict ? one : verdict;
+    }
+    return verdict;
+}

@@ -1,0 +1,158 @@
+/* Reports the environments and guards that a change reaches, for dry runs and refusals. Names of
+ * configs and flags appear only if the caller can read them. */
+#include "base/check.h"
+#include "core/config/impact.h"
+
+enum { DEPENDENTS_LISTED_MAX = 100 /* per environment */ };
+
+struct reached_guard {
+    struct span name;
+    struct guard guard;
+    bool visible;
+    struct reached_guard *next;
+};
+
+struct reached_environment {
+    bool reached, visible;
+    struct reached_guard *guards;
+    const struct impact_value *dependents[DEPENDENTS_LISTED_MAX];
+    size_t n_dependents;
+    bool more_dependents;
+};
+
+bool guard_name_is_visible(const struct impact *m, const struct guard_walk *w)
+{
+    enum link_kind kind;
+    struct span environment, written = SPAN_NONE;
+    (void)link_parse_store_key(w->value->cause, &kind, &environment, &written);
+    return span_starts(written, w->name) || impact_is_readable(m, w->value, w->arena);
+}
+
+static void add_guard(struct reached_environment *e, const struct guard_walk *w, bool visible,
+                      struct arena *arena)
+{
+    struct reached_guard **at = &e->guards;
+    while (*at && !span_equal((*at)->name, w->name))
+        at = &(*at)->next;
+    if (!*at) {
+        *at = ARENA_NEW(arena, struct reached_guard);
+        /* Of the guard's pointers, only whether `rollout` is set is used later. */
+        **at = (struct reached_guard){ .name = arena_copy(arena, w->name), .guard = w->guard };
+    }
+    (*at)->visible = (*at)->visible || visible;
+}
+
+static void add_value(const struct impact *m, struct reached_environment *e,
+                      const struct impact_value *v, struct arena *arena, struct arena *scratch)
+{
+    struct guard_walk w = { .kv = m->kv, .value = v, .arena = scratch };
+    bool readable = impact_is_readable(m, v, scratch);
+    e->reached = true;
+    e->visible = e->visible || readable || v->direct;
+    while (guard_walk_next(&w))
+        add_guard(e, &w, guard_name_is_visible(m, &w), arena);
+    if (!v->dependent || !readable)
+        return;
+    if (e->n_dependents < DEPENDENTS_LISTED_MAX)
+        e->dependents[e->n_dependents++] = v;
+    else
+        e->more_dependents = true;
+}
+
+static void write_guard(struct jsonw *w, const struct reached_guard *g)
+{
+    jsonw_object(w);
+    if (g->visible)
+        jsonw_put_text(w, "name", g->name);
+    jsonw_put_number(w, "approvals", g->guard.approvals);
+    jsonw_put_bool(w, "rollout", g->guard.rollout != NULL);
+    jsonw_object_end(w);
+}
+
+static void write_environment(struct jsonw *w, struct span name,
+                              const struct reached_environment *e)
+{
+    jsonw_object(w);
+    jsonw_put_text(w, "environment", name);
+    jsonw_put_array(w, "guards");
+    for (const struct reached_guard *g = e->guards; g; g = g->next)
+        write_guard(w, g);
+    jsonw_array_end(w);
+    jsonw_put_array(w, "dependents");
+    for (size_t i = 0; i < e->n_dependents; i++) {
+        jsonw_object(w);
+        jsonw_put_string(w, "kind", e->dependents[i]->kind == LINK_FLAG ? "flag" : "config");
+        jsonw_put_text(w, "key", e->dependents[i]->name);
+        jsonw_object_end(w);
+    }
+    jsonw_array_end(w);
+    if (e->more_dependents)
+        jsonw_put_bool(w, "more_dependents", true);
+    jsonw_object_end(w);
+}
+
+static bool may_list(const struct impact *m, struct span environment, struct arena *arena)
+{
+    struct request r = { .type = REQUEST_RANGE };
+    r.range.key = environment_key(arena, environment);
+    return !m->world->permits || m->world->permits(m->world->context, &r) == ERR_OK;
+}
+
+struct span impact_to_json(const struct impact *m, struct arena *arena)
+{
+    struct arena kept, scratch;
+    struct map reached;
+    struct buf b;
+    struct jsonw w;
+    arena_open(&kept, arena->alloc);
+    arena_open(&scratch, arena->alloc);
+    map_open(&reached, arena->alloc);
+    for (const struct impact_environment *e = m->environments; e; e = e->next)
+        map_set(&reached, (uintptr_t)e, ARENA_NEW(&kept, struct reached_environment));
+    for (const struct impact_value *v = m->values; v; v = v->next) {
+        if (v->kind != LINK_RULE && (v->change || v->direct))
+            add_value(m, map_get(&reached, (uintptr_t)v->environment), v, &kept, &scratch);
+        arena_reset(&scratch);
+    }
+    buf_open(&b, arena->alloc);
+    jsonw_open(&w, &b);
+    jsonw_array(&w);
+    for (const struct impact_environment *e = m->environments; e; e = e->next) {
+        const struct reached_environment *r = map_get(&reached, (uintptr_t)e);
+        if (r->reached && (r->guards || r->visible || may_list(m, e->name, &scratch)))
+            write_environment(&w, e->name, r);
+    }
+    jsonw_array_end(&w);
+    map_close(&reached);
+    arena_close(&scratch);
+    arena_close(&kept);
+    return arena_take(arena, &b);
+}
+
+static void write_reach(struct jsonw *w, const struct impact *m)
+{
+    jsonw_put_raw(w, "reaches", impact_to_json(m, m->arena));
+    if (m->over)
+        jsonw_put_bool(w, "reaches_truncated", true);
+}
+
+void config_write_txn_reach(struct jsonw *w, const struct config_callbacks *world,
+                            const struct kv *kv, const struct kv_txn *txn, struct arena *arena)
+{
+    struct impact m = { .world = world, .kv = kv, .txn = txn, .arena = arena };
+    impact_compute(&m, 0, txn->n_success);
+    write_reach(w, &m);
+}
+
+void change_set_write_reach(struct jsonw *w, const struct change_set *c, const struct kv *kv,
+                            struct arena *arena)
+{
+    struct arena scratch;
+    if (c->n > BATCH_INLINE_KEYS) { /* following a large batch in one step would stall the server */
+        jsonw_put_bool(w, "reaches_truncated", true);
+        return;
+    }
+    arena_open(&scratch, arena->alloc);
+    write_reach(w, impact_of_changes(c, kv, &scratch));
+    arena_close(&scratch);
+}

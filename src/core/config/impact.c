@@ -1,0 +1,490 @@
+/* Computes the values that a transaction changes. It starts from the written keys in every
+ * environment that inherits them, and follows each changed value to its dependents. */
+#include "core/config/impact.h"
+#include "base/check.h"
+#include "base/format.h"
+#include "base/hash.h"
+#include "core/flagset/flagset.h"
+
+static const struct kv_txn *txn_of(const struct impact *m, enum impact_side side)
+{
+    return side == IMPACT_AFTER ? m->txn : NULL;
+}
+
+static void charge(struct impact *m, size_t bytes)
+{
+    m->work += bytes;
+    m->over = m->over || m->work > IMPACT_WORK_MAX;
+}
+
+static struct span store_key(enum link_kind kind, struct span environment, struct span name,
+                             struct arena *arena)
+{
+    if (kind == LINK_RULE)
+        return flagset_shared_key(arena, environment);
+    return kind == LINK_FLAG ? flagset_key(arena, environment, name)
+                             : config_key(arena, environment, name);
+}
+
+/* ---- environments ---- */
+
+static struct impact_environment *environment_of(struct impact *m, struct span name)
+{
+    uint64_t hash = hash_bytes(name, 0);
+    struct impact_environment *e;
+    while ((e = map_get(&m->environments_by_name, hash)) != NULL && !span_equal(e->name, name))
+        hash++;
+    if (e)
+        return e;
+    e = ARENA_NEW(m->arena, struct impact_environment);
+    *e = (struct impact_environment){ .name = arena_copy(m->arena, name), .next = m->environments };
+    m->environments = e;
+    map_set(&m->environments_by_name, hash, e);
+    struct span key = environment_key(m->arena, name);
+    for (int side = IMPACT_BEFORE; side <= IMPACT_AFTER; side++) {
+        struct found record;
+        bool written;
+        bool there =
+            config_lookup_after_txn(m->kv, txn_of(m, side), NULL, key, 0, &written, &record);
+        if (side == IMPACT_AFTER && !written)
+            e->parent[side] = e->parent[IMPACT_BEFORE];
+        else if (there)
+            e->parent[side] = environment_parse_parent(record.value, m->arena);
+    }
+    return e;
+}
+
+static bool has_level(const struct impact_environment *e, enum impact_side side,
+                      const struct impact_environment *level)
+{
+    for (size_t i = 0; i < e->levels[side]; i++)
+        if (e->chain[side][i] == level)
+            return true;
+    return false;
+}
+
+/* Must build the same chains as environment_chain_after. */
+static struct impact_environment *with_chains(struct impact *m, struct impact_environment *e)
+{
+    for (int side = IMPACT_BEFORE; side <= IMPACT_AFTER && !e->levels[IMPACT_AFTER]; side++) {
+        struct impact_environment *at = e;
+        while (at && e->levels[side] < ENVIRONMENT_LEVELS_MAX && !has_level(e, side, at)) {
+            e->chain[side][e->levels[side]++] = at;
+            at = at->parent[side].len ? environment_of(m, at->parent[side]) : NULL;
+        }
+    }
+    return e;
+}
+
+static void load_environments(struct impact *m)
+{
+    struct kv_range all = environment_records_range(&m->scratch);
+    struct kv_range_result found;
+    all.limit = IMPACT_ENVIRONMENTS_MAX;
+    enum err e = kv_range(m->kv, &all, &m->scratch, &found);
+    CHECK(e == ERR_OK);
+    m->over = found.more;
+    m->has_records = found.n > 0;
+    for (size_t i = 0; i < found.n; i++)
+        environment_of(m, span_from(kv_key(found.items[i]), all.key.len));
+}
+
+static bool inherits(struct impact *m, struct impact_environment *e,
+                     const struct impact_environment *from)
+{
+    with_chains(m, e);
+    return has_level(e, IMPACT_BEFORE, from) || has_level(e, IMPACT_AFTER, from);
+}
+
+/* Returns the "$evaluators" that the environment itself defines, or NULL. */
+static const struct fval *rules_of(struct impact *m, struct impact_environment *e,
+                                   enum impact_side side)
+{
+    struct found text;
+    bool written;
+    char why[FLAG_WHY_MAX];
+    if (e->rules[side])
+        return e->rule_values[side];
+    struct fval *all = ARENA_NEW(m->arena, struct fval);
+    const struct fval *rules = NULL;
+    if (config_lookup_after_txn(m->kv, txn_of(m, side), NULL, flagset_shared_key(m->arena, e->name),
+                                0, &written, &text) &&
+        fval_read(text.value, m->arena, all, why) == ERR_OK)
+        rules = fval_find(all, SPAN("$evaluators"));
+    e->rule_values[side] = rules && rules->type == FVAL_OBJECT ? rules : NULL;
+    e->rules[side] = shared_rules_open(e->rule_values[side], m->arena);
+    return e->rule_values[side];
+}
+
+/* ---- one value ---- */
+
+static bool find_in_level(struct impact *m, const struct impact_value *v, enum impact_side side,
+                          struct impact_environment *level, struct span key, struct found *out)
+{
+    bool written;
+    level->read = true;
+    if (v->kind != LINK_RULE)
+        return config_lookup_after_txn(m->kv, txn_of(m, side), m->seen, key, 0, &written, out);
+    const struct fval *rules = rules_of(m, level, side);
+    int64_t at = rules ? shared_rules_find(level->rules[side], v->name) : -1;
+    if (at >= 0)
+        *out = (struct found){ rules->members[at].raw, KV_JSON };
+    return at >= 0;
+}
+
+static void look_up(struct impact *m, struct impact_value *v, enum impact_side side)
+{
+    for (size_t i = 0; i < v->environment->levels[side] && !v->source[side].len; i++) {
+        struct impact_environment *level = v->environment->chain[side][i];
+        struct span key = store_key(v->kind, level->name, v->name, &m->scratch);
+        if (find_in_level(m, v, side, level, key, &v->stored[side]))
+            v->source[side] = arena_copy(m->arena, key);
+    }
+}
+
+bool impact_resolve(struct impact *m, enum impact_side side, struct span source,
+                    struct span environment, struct found *value, struct arena *arena)
+{
+    struct config_callbacks anybody = { .provides = m->world->provides,
+                                        .context = m->world->context };
+    struct resolving r = {
+        .world = &anybody, .kv = m->kv, .arena = arena, .txn = txn_of(m, side), .seen = m->seen
+    };
+    enum err e = resolve(&r, source, environment, value->value, value->type, &value->value);
+    charge(m, resolve_reset_limits(&r));
+    return e == ERR_OK;
+}
+
+static bool is_same(struct found a, struct found b)
+{
+    return a.type == b.type && span_equal(a.value, b.value);
+}
+
+static bool config_differs(struct impact *m, struct impact_value *v)
+{
+    struct found read[2] = { v->stored[IMPACT_BEFORE], v->stored[IMPACT_AFTER] };
+    bool edited = !is_same(read[IMPACT_BEFORE], read[IMPACT_AFTER]);
+    for (int side = IMPACT_BEFORE; side <= IMPACT_AFTER; side++)
+        if (!impact_resolve(m, side, v->source[side], v->environment->name, &read[side],
+                            &m->scratch))
+            v->unresolved = true;
+    /* An unresolved reference to a secret looks like its escaped form, but reads differently. */
+    if (v->unresolved || (edited && resolve_has_references(read[IMPACT_AFTER].value)))
+        return edited;
+    return !is_same(read[IMPACT_BEFORE], read[IMPACT_AFTER]);
+}
+
+static enum impact_change compare_sides(struct impact *m, struct impact_value *v)
+{
+    struct found before = v->stored[IMPACT_BEFORE], after = v->stored[IMPACT_AFTER];
+    if (!v->source[IMPACT_BEFORE].len || !v->source[IMPACT_AFTER].len)
+        return v->source[IMPACT_BEFORE].len || v->source[IMPACT_AFTER].len ? IMPACT_CHANGED
+                                                                           : IMPACT_NONE;
+    if (m->ignore_values && v->kind != LINK_RULE)
+        return span_equal(v->source[IMPACT_BEFORE], v->source[IMPACT_AFTER]) ? IMPACT_NONE
+                                                                             : IMPACT_CHANGED;
+    if (v->kind == LINK_CONFIG)
+        return config_differs(m, v) ? IMPACT_CHANGED : IMPACT_NONE;
+    if (span_equal(before.value, after.value))
+        return IMPACT_NONE;
+    charge(m, before.value.len + after.value.len);
+    return v->kind == LINK_FLAG && flagset_only_kills(before.value, after.value, &m->scratch)
+               ? IMPACT_KILL
+               : IMPACT_CHANGED;
+}
+
+static void raise_change(struct impact *m, struct impact_value *v, enum impact_change change,
+                         struct span cause)
+{
+    if (change <= v->change)
+        return;
+    v->change = change;
+    v->cause = v->direct ? v->cause : cause;
+    if (v->queued)
+        return;
+    v->queued = true;
+    v->next_queued = m->queue;
+    m->queue = v;
+}
+
+/* Returns the value, which is compared on its first visit, or NULL beyond the limits. */
+static struct impact_value *visit(struct impact *m, enum link_kind kind,
+                                  struct impact_environment *e, struct span name, struct span cause)
+{
+    uint64_t hash = hash_bytes(name, hash_bytes(e->name, kind));
+    struct impact_value *first = map_get(&m->by_name, hash), *v = first;
+    while (v && (v->kind != kind || v->environment != e || !span_equal(v->name, name)))
+        v = v->same_hash;
+    charge(m, name.len + 1);
+    m->over = m->over || (!v && m->n == IMPACT_VALUES_MAX);
+    if (v || m->over)
+        return m->over ? NULL : v;
+    v = ARENA_NEW(m->arena, struct impact_value);
+    *v = (struct impact_value){ .kind = kind,
+                                .environment = with_chains(m, e),
+                                .name = arena_copy(m->arena, name),
+                                .cause = cause,
+                                .same_hash = first };
+    map_set(&m->by_name, hash, v);
+    *(m->last ? &m->last->next : &m->values) = v;
+    m->last = v;
+    m->n++;
+    look_up(m, v, IMPACT_BEFORE);
+    look_up(m, v, IMPACT_AFTER);
+    raise_change(m, v, compare_sides(m, v), cause);
+    arena_reset(&m->scratch);
+    return v;
+}
+
+static bool comes_from(const struct impact_value *v, struct span key)
+{
+    return span_equal(v->source[IMPACT_BEFORE], key) || span_equal(v->source[IMPACT_AFTER], key);
+}
+
+/* ---- dependents ---- */
+
+struct follower {
+    struct impact *m;
+    const struct impact_value *target;
+    bool exactly; /* the referrers name the target's environment */
+};
+
+static void visit_dependent(const struct follower *f, enum link_kind kind,
+                            struct impact_environment *e, struct span name, struct span key)
+{
+    struct impact_value *v = visit(f->m, kind, e, name, f->target->cause);
+    f->m->structural = true;
+    if (!v || v == f->target || !comes_from(v, key))
+        return;
+    v->dependent = true;
+    /* A config that resolves has been compared by its resolved value. */
+    if (kind != LINK_CONFIG || v->unresolved || f->m->ignore_values)
+        raise_change(f->m, v, f->target->change, f->target->cause);
+}
+
+static bool uses_rule(const struct fval *v, struct span name)
+{
+    for (uint32_t i = 0; v->type == FVAL_LIST && i < v->n; i++)
+        if (uses_rule(&v->items[i], name))
+            return true;
+    for (uint32_t i = 0; v->type == FVAL_OBJECT && i < v->n; i++) {
+        const struct fval_member *x = &v->members[i];
+        if ((span_is(x->name, "$ref") && span_equal(fval_span(&x->value), name)) ||
+            uses_rule(&x->value, name))
+            return true;
+    }
+    return false;
+}
+
+static bool on_referrer(void *context, struct span key)
+{
+    const struct follower *f = context;
+    struct impact *m = f->m;
+    enum link_kind kind;
+    struct span environment, name;
+    CHECK(link_parse_store_key(key, &kind, &environment, &name));
+    struct impact_environment *owner = environment_of(m, environment);
+    if (kind == LINK_RULE) {
+        const struct fval *rules = rules_of(m, owner, IMPACT_BEFORE);
+        for (uint32_t i = 0; rules && i < rules->n; i++) {
+            charge(m, rules->members[i].raw.len);
+            if (uses_rule(&rules->members[i].value, f->target->name))
+                visit_dependent(f, kind, f->target->environment, rules->members[i].name, key);
+        }
+    } else if (!f->exactly) {
+        visit_dependent(f, kind, f->target->environment, name, key);
+    } else {
+        for (struct impact_environment *e = m->environments; e; e = e->next)
+            if (inherits(m, e, owner))
+                visit_dependent(f, kind, e, name, key);
+    }
+    return !m->over;
+}
+
+/* The index has the references before the transaction. A value with new references is written, or
+ * newly inherited, and so has been visited already. */
+static void follow(struct impact *m, const struct impact_value *v)
+{
+    const struct links *links = m->world->links;
+    const struct impact_environment *e = v->environment;
+    struct follower f = { m, v, false };
+    if (!links || !links_count(links))
+        return;
+    for (size_t i = 0; i < e->levels[IMPACT_BEFORE]; i++)
+        links_for_each_referrer(links, v->kind, false, e->chain[IMPACT_BEFORE][i]->name, v->name,
+                                &m->scratch, on_referrer, &f);
+    f.exactly = true;
+    if (v->kind == LINK_CONFIG)
+        links_for_each_referrer(links, v->kind, true, e->name, v->name, &m->scratch, on_referrer,
+                                &f);
+    arena_reset(&m->scratch);
+}
+
+/* ---- the written keys ---- */
+
+static void visit_rules(struct impact *m, struct impact_environment *e,
+                        struct impact_environment *level, struct span cause)
+{
+    for (int side = IMPACT_BEFORE; side <= IMPACT_AFTER; side++) {
+        const struct fval *rules = rules_of(m, level, side);
+        for (uint32_t i = 0; rules && i < rules->n; i++) {
+            struct impact_value *v = visit(m, LINK_RULE, e, rules->members[i].name, cause);
+            if (v && m->ignore_values && comes_from(v, cause))
+                raise_change(m, v, IMPACT_CHANGED, cause);
+        }
+    }
+}
+
+static void visit_level(struct impact *m, enum link_kind kind, struct impact_environment *e,
+                        struct impact_environment *level, struct span cause)
+{
+    struct kv_range all = { .key = store_key(kind, level->name, SPAN_NONE, m->arena),
+                            .limit = IMPACT_VALUES_MAX,
+                            .keys_only = true };
+    struct kv_range_result found;
+    all.range_end = kv_prefix_end(all.key, m->arena);
+    enum err err = kv_range(m->kv, &all, m->arena, &found);
+    CHECK(err == ERR_OK);
+    level->read = true;
+    m->over = m->over || found.more;
+    for (size_t i = 0; i < found.n && !m->over; i++) {
+        struct impact_value *v =
+            visit(m, kind, e, span_from(kv_key(found.items[i]), all.key.len), cause);
+        if (v)
+            v->lost = v->lost || (v->source[IMPACT_BEFORE].len && !v->source[IMPACT_AFTER].len);
+    }
+}
+
+/* Visits everything in the ancestors that an environment gains or loses. */
+static void visit_new_chain(struct impact *m, struct impact_environment *e, struct span cause)
+{
+    size_t same = 0;
+    while (same < e->levels[IMPACT_BEFORE] && same < e->levels[IMPACT_AFTER] &&
+           e->chain[IMPACT_BEFORE][same] == e->chain[IMPACT_AFTER][same])
+        same++;
+    for (int side = IMPACT_BEFORE; side <= IMPACT_AFTER; side++)
+        for (size_t i = same; i < e->levels[side] && !m->over; i++) {
+            m->scanned = true;
+            visit_level(m, LINK_CONFIG, e, e->chain[side][i], cause);
+            visit_level(m, LINK_FLAG, e, e->chain[side][i], cause);
+            visit_rules(m, e, e->chain[side][i], cause);
+        }
+}
+
+static void visit_written(struct impact *m, struct impact_value *v, struct span key, bool deletes,
+                          bool direct)
+{
+    if (direct) {
+        v->direct = true;
+        v->cause = key;
+    }
+    if (deletes && span_equal(v->source[IMPACT_BEFORE], key))
+        v->lost = v->lost || direct || !v->source[IMPACT_AFTER].len;
+    if (!comes_from(v, key))
+        return;
+    if (m->ignore_values)
+        raise_change(m, v, IMPACT_CHANGED, key);
+    /* A guard is waived only because of the value that is stored now. */
+    if (v->change == IMPACT_KILL || (!v->change && (!direct || v->kind == LINK_FLAG)))
+        m->structural = true;
+}
+
+static bool has_links(enum link_kind kind, struct span value)
+{
+    return kind == LINK_CONFIG ? resolve_has_references(value) : link_flag_may_refer(value);
+}
+
+static void visit_op(struct impact *m, const struct kv_op *op, struct span key)
+{
+    bool deletes = op->type == KV_OP_DELETE;
+    enum link_kind kind = LINK_CONFIG;
+    struct span environment, name = SPAN_NONE;
+    bool record = !link_parse_store_key(key, &kind, &environment, &name);
+    struct impact_environment *owner =
+        environment_of(m, record ? span_from(key, keys_prefix(KEYS_ENV).len) : environment);
+    if (record || kind == LINK_RULE || (deletes ? m->has_records : has_links(kind, op->put.value)))
+        m->structural = true;
+    for (struct impact_environment *e = m->environments; e && !m->over; e = e->next) {
+        if (!inherits(m, e, owner))
+            continue;
+        if (record) {
+            visit_new_chain(m, e, key);
+        } else if (kind == LINK_RULE) {
+            visit_rules(m, e, owner, key);
+        } else {
+            struct impact_value *v = visit(m, kind, e, name, key);
+            if (v)
+                visit_written(m, v, key, deletes, e == owner);
+        }
+    }
+}
+
+bool impact_applies_to(struct span key)
+{
+    return span_starts(key, keys_prefix(KEYS_CONFIG)) || span_starts(key, keys_prefix(KEYS_FLAG)) ||
+           span_starts(key, keys_prefix(KEYS_FLAGSET)) || span_starts(key, keys_prefix(KEYS_ENV));
+}
+
+static struct span written_key(const struct kv_op *op)
+{
+    if (op->type == KV_OP_PUT)
+        return op->put.key;
+    return op->type == KV_OP_DELETE ? op->del.key : SPAN_NONE;
+}
+
+void impact_compute(struct impact *m, size_t from, size_t to)
+{
+    CHECK(!m->values && to <= m->txn->n_success);
+    map_open(&m->by_name, m->arena->alloc);
+    map_open(&m->environments_by_name, m->arena->alloc);
+    arena_open(&m->scratch, m->arena->alloc);
+    load_environments(m);
+    for (size_t i = from; i < to; i++) { /* the transaction can create environments */
+        struct span key = written_key(&m->txn->success[i]), records = keys_prefix(KEYS_ENV);
+        if (span_starts(key, records))
+            environment_of(m, span_from(key, records.len));
+    }
+    for (size_t i = from; i < to && !m->over; i++) {
+        struct span key = written_key(&m->txn->success[i]);
+        if (impact_applies_to(key))
+            visit_op(m, &m->txn->success[i], key);
+    }
+    while (m->queue && !m->over) {
+        struct impact_value *v = m->queue;
+        m->queue = v->next_queued;
+        v->queued = false;
+        follow(m, v);
+    }
+    arena_close(&m->scratch);
+    map_close(&m->by_name);
+    map_close(&m->environments_by_name);
+}
+
+struct impact *impact_of_changes(const struct change_set *c, const struct kv *kv,
+                                 struct arena *arena)
+{
+    static const struct config_callbacks anybody;
+    static const struct change_set without_log;
+    struct impact *m = ARENA_NEW(arena, struct impact);
+    struct kv_txn *txn = ARENA_NEW(arena, struct kv_txn);
+    struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, c->n + 1);
+    for (size_t i = 0; i < c->n; i++)
+        txn->n_success += change_append_kv_ops(&without_log, &c->items[i], arena, &ops[i]);
+    txn->success = ops;
+    *m = (struct impact){
+        .world = c->world ? c->world : &anybody, .kv = kv, .txn = txn, .arena = arena
+    };
+    impact_compute(m, 0, txn->n_success);
+    return m;
+}
+
+struct span impact_value_key(const struct impact_value *v, struct arena *arena)
+{
+    return store_key(v->kind, v->environment->name, v->name, arena);
+}
+
+bool impact_is_readable(const struct impact *m, const struct impact_value *v, struct arena *arena)
+{
+    struct request r = { .type = REQUEST_RANGE, .range = { .key = impact_value_key(v, arena) } };
+    return !m->world->permits || m->world->permits(m->world->context, &r) == ERR_OK;
+}

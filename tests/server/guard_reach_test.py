@@ -1,0 +1,183 @@
+"""Guards and schemas apply to what an environment reads, whichever key is written."""
+import base64
+import json
+import unittest
+
+from lib.command import CommandTest
+from lib.web import curl
+
+FLAG = {"state": "ENABLED", "variants": {"on": True, "off": False}, "defaultVariant": "on"}
+
+
+def raw(key, **more):
+    return dict(more, key=base64.b64encode(key.encode()).decode())
+
+
+class ReachTest(CommandTest):
+    token = None
+
+    def setUp(self):
+        super().setUp()
+        self.expect(200, "PUT", "/v1/environments/prod", {"parent": "default"})
+
+    def expect(self, status, method, path, body=None):
+        login = ("-H", "Authorization: Bearer " + self.token) if self.token else ()
+        answer = curl(self.node.url + path, "-X", method, "-H", "Content-Type: application/json",
+                      *login, body=None if body is None else json.dumps(body).encode())
+        self.assertIn(answer.status, (200, 201) if status == 200 else (status,), answer)
+        return answer.json
+
+    def put(self, status, key, value, environment="default"):
+        return self.expect(status, "PUT", f"/v1/config/{key}?environment={environment}",
+                           {"value": value})
+
+    def guard(self, name, **fields):
+        self.expect(200, "PUT", "/v1/guards/" + name, dict(fields, environments=["prod"]))
+
+    def test_inheritance_references_and_parents(self):
+        for key in ("pay/a", "pay/own", "n", "masked"):
+            self.put(200, key, 1)
+        self.put(200, "pay/own", 5, "prod")
+        self.put(200, "masked", 5, "prod")
+        self.put(200, "far", 1, "other")
+        self.put(200, "middle", "${other:far}")
+        self.put(200, "pay/url", "${n}/${middle}/${masked}")
+        self.guard("pay/", approvals=1, author_may_approve=True)
+        self.put(409, "pay/a", 2)
+        self.put(200, "pay/a", 1)
+        self.put(200, "pay/own", 2)
+        self.put(200, "masked", 2)
+        self.put(409, "far", 2, "other")
+        self.assertIn({"environment": "prod", "dependents": [{"kind": "config", "key": "pay/url"}],
+                       "guards": [{"name": "pay/", "approvals": 1, "rollout": False}]},
+                      self.put(409, "n", 2)["reaches"])
+        self.assertIn('guard "pay/"', self.attempt("environment", "set", "prod", status=1).stderr)
+        self.expect(200, "PUT", "/v1/environments/base", {"parent": "default"})
+        before = self.state()
+        self.cli("environment", "set", "prod", "--parent", "base", "--dry-run")
+        self.cli("environment", "delete", "base", "--dry-run")
+        self.assertEqual(self.state(), before)
+        self.cli("environment", "set", "prod", "--parent", "base")
+        self.expect(409, "DELETE", "/v1/environments/base?force=true")
+        change = {"kind": "environment", "key": "prod", "value": {"parent": "prod"}}
+        self.expect(409, "POST", "/v1/drafts", {"changes": [change]})
+        draft = self.expect(200, "POST", "/v1/drafts", {"changes": [dict(change, value={})]})
+        self.expect(409, "POST", f"/v1/drafts/{draft['id']}:publish", {})
+        self.expect(200, "POST", f"/v1/drafts/{draft['id']}:approve", {})
+        self.expect(200, "POST", f"/v1/drafts/{draft['id']}:publish", {})
+        self.expect(404, "GET", "/v1/config/pay/a?environment=prod")
+
+    def test_schemas_hold_for_resolved_values(self):
+        self.put(200, "n", "ok")
+        self.put(200, "m", "too long")
+        self.put(200, "app/good", "${n}")
+        self.put(200, "app/bad", "${m}")
+        self.expect(200, "PUT", "/v1/schemas/app/", {"maxLength": 3})
+        self.put(422, "n", "too long")
+        self.put(422, "n", "too long", "prod")
+        self.put(200, "m", "still too long")
+        self.expect(200, "PUT", "/v1/environments/dev", {"parent": "default"})
+        self.put(200, "m", "ok")
+
+    def test_flags(self):
+        self.expect(200, "PUT", "/v1/flags/base", FLAG)
+        self.expect(200, "PUT", "/v1/flags/pay-new",
+                    dict(FLAG, prerequisites=[{"flag": "base", "variant": "on"}]))
+        self.guard("", approvals=1)
+        self.expect(200, "PUT", "/v1/flags/pay-old", FLAG)
+        self.guard("pay-", approvals=1, flags=True)
+        self.expect(409, "DELETE", "/v1/flags/pay-old")
+        refusal = self.expect(409, "PUT", "/v1/flags/base", dict(FLAG, defaultVariant="off"))
+        self.assertIn({"kind": "flag", "key": "pay-new"}, refusal["reaches"][0]["dependents"])
+        self.expect(409, "PUT", "/v1/flags/base",
+                    dict(FLAG, state="DISABLED", defaultVariant="off"))
+        self.cli("flag", "disable", "base")
+        self.cli("flag", "disable", "pay-old", "--environment", "prod")
+        self.expect(409, "PUT", "/v1/flags/base", FLAG)
+
+    def test_shared_rules(self):
+        def share(status, answer, unused):
+            rules = {"inner": {"==": [1, answer]}, "outer": {"!": {"$ref": "inner"}},
+                     "unused": {"==": [1, unused]}}
+            self.expect(status, "POST", "/v1/txn",
+                        {"changes": [{"kind": "flagset", "value": {"$evaluators": rules}}]})
+        share(200, 1, 1)
+        self.expect(200, "PUT", "/v1/flags/f",
+                    dict(FLAG, targeting={"if": [{"$ref": "outer"}, "on", "off"]}))
+        self.guard("", approvals=1, flags=True)
+        share(200, 1, 2)
+        share(409, 2, 2)
+
+    def test_rollouts_get_the_gates_of_all_reached_guards(self):
+        self.expect(200, "PUT", "/v1/flags/db-pay", FLAG)
+        self.guard("db-", flags=True,
+                   rollout={"waves": [{}], "bake_s": 7, "gates": [{"person": 2}]})
+        self.guard("db-pay", flags=True, rollout={"waves": [{}], "bake_s": 0})
+        off = dict(FLAG, defaultVariant="off")
+        self.expect(409, "PUT", "/v1/flags/db-pay", off)
+        plan = self.expect(200, "POST", "/v1/rollouts?dry_run=true",
+                           {"changes": [{"kind": "flag", "key": "db-pay", "value": off}]})
+        self.assertEqual((plan["bake_s"], plan["guarded"]), (7, True))
+        self.assertIn('"person"', json.dumps(plan["gates"]))
+        self.assertIn("now=true", str(self.expect(409, "PUT", "/v1/environments/prod", {})))
+        self.cli("environment", "set", "prod", "--now")
+
+    def test_batches_count_what_the_environment_loses(self):
+        path = "/v1/import?format=json&prefix=db/&replace=true"
+        self.guard("db/", max_deleted_percent=20)
+        self.expect(200, "POST", path, {f"k{i}": i for i in range(300)})
+        self.put(200, "db/k0", 1, "prod")
+        self.assertIn("299 of 300", str(self.expect(409, "POST", path, {})))
+        self.expect(200, "POST", path + "&confirm=true", {})
+        self.expect(404, "GET", "/v1/config/db/k299?environment=prod")
+
+    def test_raw_writes(self):
+        self.put(200, "n", 1)
+        self.put(200, "pay/a", "${n}")
+        self.guard("pay/", approvals=1)
+        self.assertIn("refuse_raw", self.attempt("guard", "get", "pay/", status=0).stderr)
+        put = raw("confman/config/default/n", value="Mg==")
+        self.expect(200, "POST", "/v3/kv/put", put)
+        self.guard("pay/", refuse_raw=True)
+        before = self.state()
+        for path, body in (("put", put), ("deleterange", raw("confman/env/prod")),
+                           ("deleterange", raw("confman/c", range_end="AA==")),
+                           ("txn", {"failure": [{"request_txn": {"success": [
+                               {"request_put": put}]}}]})):
+            self.assertIn("a guard refuses", str(self.http("POST", "/v3/kv/" + path, body).json))
+        self.assertEqual(self.state(), before)
+        self.expect(200, "POST", "/v3/kv/put", raw("confman/config/default/x", value="Mg=="))
+
+    def test_permissions_are_those_of_the_guarded_environment(self):
+        self.put(200, "n", 1)
+        self.put(200, "hidden/a", "${n}", "prod")
+        self.guard("hidden/", approvals=1, refuse_raw=True)
+        grants = {"ann": {"default": ["write"]}, "bob": {"default": ["write"]},
+                  "eve": {"default": ["write"], "prod": ["override"]},
+                  "pat": {"default": ["read"], "prod": ["approve"]}}
+        for name, places in grants.items():
+            self.expect(200, "PUT", "/v1/roles/" + name, {"grants": [
+                {"environment": e, "prefix": "", "verbs": v} for e, v in places.items()]})
+        for name in ("root", *grants):
+            self.expect(200, "PUT", "/v1/users/" + name, {"roles": [name]})
+            self.expect(200, "POST", f"/v1/users/{name}?action=password", {"password": "pw" * 6})
+        self.expect(200, "POST", "/v3/auth/enable", {})
+        tokens = {name: self.expect(200, "POST", "/v3/auth/authenticate",
+                                    {"name": name, "password": "pw" * 6})["token"]
+                  for name in grants}
+        self.token = tokens["ann"]
+        self.assertNotIn("hidden", json.dumps(self.put(409, "n", 2)))
+        draft = self.expect(200, "POST", "/v1/drafts", {"changes": [{"key": "n", "value": 2}]})
+        for reviewer, status in (("bob", 409), ("pat", 200)):
+            self.token = tokens[reviewer]
+            self.expect(200, "POST", f"/v1/drafts/{draft['id']}:approve", {})
+            self.token = tokens["ann"]
+            self.expect(status, "POST", f"/v1/drafts/{draft['id']}:publish", {})
+        put = raw("confman/config/default/n", value="Mw==")
+        self.expect(400, "POST", "/v3/kv/put", put)
+        self.token = tokens["eve"]
+        self.expect(200, "POST", "/v3/kv/put", put)
+
+
+if __name__ == "__main__":
+    unittest.main()
