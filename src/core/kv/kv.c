@@ -69,6 +69,11 @@ struct span kv_author(const struct kv *kv, const struct kv_version *v)
     return kv_authors_name(&kv->authors, version_author(v));
 }
 
+size_t kv_used_bytes(const struct kv *kv)
+{
+    return kv->alloc->used;
+}
+
 void kv_stats(const struct kv *kv, struct kv_stats *out)
 {
     bool paused = kv->open && !kv->writing;
@@ -76,7 +81,7 @@ void kv_stats(const struct kv *kv, struct kv_stats *out)
     *out = (struct kv_stats){
         .keys = (int64_t)kv_keys_live(&kv->keys),
         .versions = (int64_t)(paused ? kv->before.n_versions : kv->n_versions),
-        .used_bytes = kv->alloc->used,
+        .used_bytes = kv_used_bytes(kv),
         .live_bytes = paused ? kv->before.live_bytes : kv->live_bytes,
         .pending = (int64_t)(passed - kv->looked) + kv->keeping.walking,
         .pinned = kv->pins > 0,

@@ -82,6 +82,8 @@ struct kv_stats {
     bool pinned;       /* by a save or a hashing: compaction waits */
 };
 void kv_stats(const struct kv *kv, struct kv_stats *out);
+/* Returns used_bytes alone, without the search of the history that kv_stats makes. */
+size_t kv_used_bytes(const struct kv *kv);
 
 /* ---- reading ---- */
 

@@ -63,8 +63,6 @@ enum { TXN_VISITS_MAX = 1000000 };
 
 struct visits {
     const struct kv *kv;
-    /* Estimated number of old versions that each range at a past revision also has to scan. */
-    size_t deleted;
     size_t ranges, compared, read;
 };
 
@@ -77,7 +75,12 @@ static size_t visits_of(struct visits *v, struct kv_range r)
     if (old && !r.page) /* an unpaged range has to count all its keys */
         r = (struct kv_range){ .key = r.key, .range_end = r.range_end };
     r.revision = 0;
-    return kv_range_cost(v->kv, &r) + (old ? v->deleted : 0);
+    if (!old)
+        return kv_range_cost(v->kv, &r);
+    /* A range at a past revision also scans old versions, whose number is estimated. */
+    struct kv_stats stats;
+    kv_stats(v->kv, &stats);
+    return kv_range_cost(v->kv, &r) + (size_t)(stats.versions - stats.keys) / KV_OPS_MAX;
 }
 
 static void count_visits(struct visits *v, const struct kv_txn *t)
@@ -99,11 +102,12 @@ static bool visits_too_many(const struct call *call, const struct request *r)
 {
     struct kv_stats stats;
     struct visits v = { .kv = call->node->machine.kv };
-    kv_stats(v.kv, &stats);
-    v.deleted = (size_t)(stats.versions - stats.keys) / KV_OPS_MAX;
     count_visits(&v, &r->txn);
+    if (v.ranges <= 2)
+        return false;
+    kv_stats(v.kv, &stats);
     size_t max = TXN_VISITS_MAX + 2 * (size_t)stats.versions;
-    if (v.ranges <= 2 || v.compared + v.read <= max)
+    if (v.compared + v.read <= max)
         return false;
     /* Large read-only transactions are allowed, because long_range.c runs them in steps. */
     return v.compared > max || !long_range_is_large(call, r);

@@ -242,12 +242,8 @@ static bool refuse_over_quota(struct call *call, const struct request *r)
 {
     static const struct work_ops raising = { .replied = on_alarm_raised };
     struct node *n = call->node;
-    struct kv_stats stats;
     int64_t cost = request_cost(r), quota = n->params.quota_backend_bytes;
-    if (!quota || !cost)
-        return false;
-    kv_stats(n->machine.kv, &stats);
-    if ((int64_t)stats.used_bytes + cost < quota)
+    if (!quota || !cost || (int64_t)kv_used_bytes(n->machine.kv) + cost < quota)
         return false;
     struct alarm which = { n->header.member_id, ALARM_NOSPACE };
     struct request raise = { .type = REQUEST_ALARM,

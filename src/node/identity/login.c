@@ -442,6 +442,9 @@ void login_authenticate_from_headers(struct call *call, const struct http_reques
         wait_at_most(call, REQUEST_TIMEOUT_MS);
         return;
     }
+    /* Most unary gRPC calls allocate nothing else, and a block is wiped whole when it is freed. */
+    if (unary && !call->arena.block)
+        arena_open_sized(&call->arena, call->arena.alloc, said.len + 1);
     if (enabled || !unary || c->basic)
         c->said = arena_copy(&call->arena, said);
     if (!enabled)
