@@ -103,13 +103,6 @@ struct entry entry_find(const struct region_state *s, uint8_t space, struct span
     return x ? entry_from_extra(s, x) : (struct entry){ .key = key, .space = space };
 }
 
-struct region_entry region_entry_from_version(const struct region_state *s,
-                                              const struct kv_version *v)
-{
-    struct entry e = s && v ? entry_from_version(s, v) : (struct entry){ 0 };
-    return (struct region_entry){ e.hlc, e.origin, e.number, false, v };
-}
-
 struct region_entry region_entry(const struct region_state *s, struct span key)
 {
     struct entry e = s ? entry_find(s, REGION_KEY, key) : (struct entry){ 0 };

@@ -235,8 +235,6 @@ struct region_entry {
     const struct kv_version *version; /* NULL for a tombstone or no entry */
 };
 struct region_entry region_entry(const struct region_state *s, struct span key);
-struct region_entry region_entry_from_version(const struct region_state *s,
-                                              const struct kv_version *v);
 
 /* The namespace of an entry's name. Stored: append, never renumber. */
 enum region_space { REGION_KEY, REGION_USER, REGION_ROLE, REGION_PART, REGION_SPACES };

@@ -319,18 +319,6 @@ struct pattern *pattern_compile(struct span pattern, pcre2_general_context *cont
     return compiled ? pattern_new(compiled, pattern, arena) : NULL;
 }
 
-bool schema_pattern_check(struct span pattern, struct alloc *alloc, const char **why)
-{
-    struct arena arena;
-    bool too_large;
-    arena_open(&arena, alloc);
-    const size_t used = 0;
-    struct pattern_memory m = { &arena, &used, SCHEMA_MEMORY_MAX };
-    bool ok = pattern_compile(pattern, pattern_context(&m), &arena, alloc, why, &too_large) != NULL;
-    arena_close(&arena);
-    return ok;
-}
-
 struct match_work {
     const struct pattern *pattern;
     size_t position;

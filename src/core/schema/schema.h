@@ -39,7 +39,7 @@ struct schema_report {
     struct arena *arena; /* the caller's: where the texts live */
     struct schema_error items[SCHEMA_ERRORS_MAX];
     size_t n;
-    bool more; /* there were others */
+    bool more;      /* there were others */
     uint64_t steps; /* taken so far: all that is asked with one report has one budget */
 };
 
@@ -69,6 +69,3 @@ size_t schema_bytes(const struct schema *s); /* of memory */
  * memory that it takes. */
 enum err schema_validate(const struct schema *s, const struct jdoc *value,
                          struct schema_report *report) MUST_CHECK;
-
-/* Whether the pattern (ECMA-262, with the flag u) can be compiled: why (a constant) else. */
-bool schema_pattern_check(struct span pattern, struct alloc *alloc, const char **why);

@@ -29,7 +29,6 @@ enum probe_kind {
     PROBE_ALIAS,
     PROBE_KINDS
 };
-const char *probe_kind_text(enum probe_kind k); /* for example "http" */
 bool probe_kind_read(struct span text, enum probe_kind *out);
 
 enum probe_verdict { PROBE_PASSES, PROBE_WARNS, PROBE_FAILS };

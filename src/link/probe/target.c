@@ -5,12 +5,6 @@
 static const char *const kinds[PROBE_KINDS] = { "http",   "tcp",    "udp",  "grpc",
                                                 "h2ping", "script", "alias" };
 
-const char *probe_kind_text(enum probe_kind k)
-{
-    CHECK(k < PROBE_KINDS);
-    return kinds[k];
-}
-
 bool probe_kind_read(struct span text, enum probe_kind *out)
 {
     for (int k = 0; k < PROBE_KINDS; k++)

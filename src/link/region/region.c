@@ -51,21 +51,14 @@
 /* ---- frames ---- */
 
 static const struct codec {
-    const char *name;
     void (*encode)(struct buf *out, const struct feed_frame *f);
     void (*decode)(struct take *r, struct feed_frame *f);
 } codecs[FEED_TYPES] = {
-#define FRAME(number, NAME, name, text, fields) [number] = { #NAME, encode_##name, decode_##name },
+#define FRAME(number, NAME, name, text, fields) [number] = { encode_##name, decode_##name },
 #include "link/region/region.def"
 #undef FRAME
 #undef REFUSAL
 };
-
-const char *feed_type_name(enum feed_type type)
-{
-    CHECK(type > 0 && type < FEED_TYPES);
-    return codecs[type].name;
-}
 
 void feed_encode(const struct feed_frame *f, struct buf *out)
 {
@@ -85,20 +78,6 @@ enum err feed_decode(struct span bytes, struct feed_frame *out)
     out->type = (enum feed_type)type;
     codecs[type].decode(&r, out);
     return take_is_complete(&r) ? ERR_OK : ERR_CORRUPT;
-}
-
-/* ---- headers ---- */
-
-void feed_header_write(struct span name, struct span value, struct buf *headers)
-{
-    buf_sized(headers, name);
-    buf_sized(headers, value);
-}
-
-bool feed_header_read(struct span *headers, struct span *name, struct span *value)
-{
-    return headers->len && span_sized(headers, FEED_PATH_MAX, name) &&
-           span_sized(headers, FEED_PATH_MAX, value);
 }
 
 /* ---- refusals ---- */

@@ -96,14 +96,9 @@ void feed_encode(const struct feed_frame *f, struct buf *out);
  * ERR_CORRUPT for any other input that feed_encode would not produce. */
 enum err feed_decode(struct span bytes, struct feed_frame *out) MUST_CHECK;
 
-const char *feed_type_name(enum feed_type type);
 const char *feed_refusal_text(unsigned reason); /* also accepts unknown reasons */
 
 /* ---- HTTP headers within REQUEST and ANSWER frames ---- */
-
-void feed_header_write(struct span name, struct span value, struct buf *headers);
-/* Consumes the next header. Returns false at the end, or if the rest is corrupt. */
-bool feed_header_read(struct span *headers, struct span *name, struct span *value);
 
 /* ---- the records of a BATCH ---- */
 

@@ -57,7 +57,7 @@ static void write_bytes(struct jsonw *w, struct span s)
     }
     struct buf b;
     buf_open(&b, w->out->alloc);
-    jsonw_base64(s, false, &b);
+    base64_encode(s, false, &b);
     jsonw_object(w);
     jsonw_name(w, "base64");
     jsonw_text(w, buf_all(&b));

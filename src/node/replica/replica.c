@@ -70,11 +70,6 @@ uint64_t replica_last_index_at_startup(const struct node *n)
     return n->state.replica->ready_index;
 }
 
-uint64_t replica_startup_auth_index(const struct node *n)
-{
-    return n->state.replica->auth_index;
-}
-
 bool replica_auth_enabled_on_disk(const struct node *n)
 {
     return n->state.replica->auth_asked;

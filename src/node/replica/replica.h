@@ -130,9 +130,6 @@ uint64_t replica_last_index_at_startup(const struct node *n); /* last index of t
 /* True once this member has stopped waiting for the cluster version to rise after startup. It stays
  * true from then on. */
 bool replica_cluster_version_is_settled(const struct node *n);
-/* Returns the index of the last auth change in the log at startup. Until it is applied, revoked
- * permissions would be valid again. */
-uint64_t replica_startup_auth_index(const struct node *n);
 /* True if the checkpoint and log that were read at startup leave authentication enabled. */
 bool replica_auth_enabled_on_disk(const struct node *n);
 

@@ -80,7 +80,7 @@ static enum err add_key(struct node *n, struct access_ask *ask, struct account *
     for (size_t i = 0; i < ACCOUNT_ID; i++)
         k->id[i] = (uint8_t) "0123456789abcdef"[id[i / 2] >> (i % 2 ? 0 : 4) & 15];
     buf_open(&b, n->turn.alloc);
-    jsonw_base64(span_of(secret, sizeof(secret)), true, &b);
+    base64_encode(span_of(secret, sizeof(secret)), true, &b);
     CHECK(b.len == ACCOUNT_SECRET);
     login_hash_secret(buf_all(&b), k->hash);
     snprintf(ask->key, sizeof(ask->key), ACCOUNT_TOKEN_PREFIX "%.*s_%.8s_%.*s", (int)ask->name.len,

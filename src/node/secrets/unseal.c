@@ -305,7 +305,7 @@ static bool read_share(struct node *n, struct span text, uint8_t out[SECRET_SHAR
             else
                 buf_u8(&b, (uint8_t)(digit << 4));
         }
-    } else if (!jsonr_base64_any(text, &b)) {
+    } else if (!base64_decode_any(text, &b)) {
         buf_reset(&b);
     }
     bool good = b.len == SECRET_SHARE_BYTES && b.data[SECRET_KEY_BYTES] != 0;

@@ -97,8 +97,3 @@ void jsonw_put_array(struct jsonw *w, const char *name);
 void jsonw_put_text_if_set(struct jsonw *w, const char *name, struct span value);
 void jsonw_put_string_if_set(struct jsonw *w, const char *name, const char *value);
 void jsonw_put_number_if_set(struct jsonw *w, const char *name, int64_t value);
-
-/* Former names of the functions in base/text.h. */
-#define jsonw_base64 base64_encode
-#define jsonr_base64 base64_decode
-#define jsonr_base64_any base64_decode_any
