@@ -25,8 +25,11 @@ const segmentChange = async (environment, rules) => {
 };
 
 /** @type {(environment: string) => Promise<Record<string, any>>} */
-const segmentsOf = async (environment) =>
-  (await get(`/v1/flags?${queryOf({ environment })}`)).$evaluators;
+const segmentsOf = async (environment) => {
+  const { $evaluators } = await get(`/v1/flags?${queryOf({ environment })}`);
+  if (!$evaluators) throw new Error(`You may not read the segments of ${environment}.`);
+  return $evaluators;
+};
 /** @type {(rule: any) => string[]} */
 const namedBy = (rule) =>
   !rule || typeof rule !== "object"

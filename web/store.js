@@ -93,7 +93,7 @@ export class Store {
       if (!this.view.closed) this.changed(this.touched.splice(0));
     }, 50);
   }
-  async read(source, prefix, items) {
+  async read(source, items) {
     const { kind } = this,
       environment = source.name;
     let next = "",
@@ -101,28 +101,33 @@ export class Store {
     do {
       const page = await get(
         kind === "flag"
-          ? `/v1/flags?${queryOf({ environment, own: true, stable: true, prefix, after: next })}`
+          ? `/v1/flags?${queryOf({ environment, own: true, stable: true, after: next })}`
           : `/v1/config?stable=true&` +
-              `${queryOf({ environment, own: true, prefix, limit: PAGE, page_token: next })}`,
+              `${queryOf({ environment, own: true, limit: PAGE, page_token: next })}`,
       );
       for (const x of page.items || page.flags)
         items.set(x.key ?? x.name, normalized(kind, x, environment));
       revision ??= page.revision;
+      if (page.filtered) source.prefixes = grantedPrefixes(environment);
       next = page.next_page_token || page.next || "";
     } while (next && items.size < this.limit && !this.view.closed);
     source.more ||= Boolean(next);
     if (this.view.closed || this.sources.get(environment) !== source) return;
-    source.ends.push(
-      subscribe(
-        { [kind === "flag" ? "flags" : "prefix"]: prefix, environment, own: true },
-        revision,
-        {
-          changes: (all) => all.forEach((x) => this.apply(items, normalized(kind, x, environment))),
-          again: () => this.load(environment),
-          state: (s) => this.connection(source, s === "live"),
-        },
-      ),
-    );
+    // A subscription needs permission on its whole prefix.
+    if (source.prefixes?.length === 0) this.connection(source, false);
+    for (const prefix of source.prefixes || [""])
+      source.ends.push(
+        subscribe(
+          { [kind === "flag" ? "flags" : "prefix"]: prefix, environment, own: true },
+          revision,
+          {
+            changes: (all) =>
+              all.forEach((x) => this.apply(items, normalized(kind, x, environment))),
+            again: () => this.load(environment),
+            state: (s) => this.connection(source, s === "live"),
+          },
+        ),
+      );
   }
   // Without a WebSocket, as behind some proxies, the environment is read again and again.
   connection(source, live) {
@@ -147,11 +152,7 @@ export class Store {
     before?.ends.forEach((end) => end());
     this.sources.set(name, source);
     try {
-      await this.read(source, "", items).catch(async (e) => {
-        source.prefixes = grantedPrefixes(name);
-        if (e.status !== 403 || !source.prefixes.length) throw e;
-        for (const prefix of source.prefixes) await this.read(source, prefix, items);
-      });
+      await this.read(source, items);
     } catch (e) {
       if (quietly) return this.connection(source, false); // the old rows stay
       source.error = e;

@@ -199,6 +199,8 @@ int door_ask(const struct options *o, const char *method, struct buf *path, stru
  * JSON. */
 int door_read(const struct options *o, const char *method, struct buf *path, struct span body,
               json_t **out);
+/* Says on stderr, once, that the server has filtered a list by permissions. */
+void note_filtered_list(void);
 void path_number(struct buf *b, const char *name, int64_t value); /* 0: nothing */
 /* To stdout; lines: for people, each member on a line of its own. */
 void door_print(const json_t *value, bool lines);

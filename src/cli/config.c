@@ -106,7 +106,7 @@ static int get(const struct options *o, struct arena *arena)
     return one(o, "GET", SPAN_NONE, arena);
 }
 
-static int delete(const struct options *o, struct arena *arena)
+static int delete (const struct options *o, struct arena *arena)
 {
     return one(o, "DELETE", SPAN_NONE, arena);
 }
@@ -253,10 +253,13 @@ static int pages(const struct options *o, struct arena *arena)
         if (o->json && first)
             fputs("{\"items\":[", stdout);
         put_items(o, jdoc_member(answer, SPAN("items")), first);
+        if (jdoc_get(answer, "filtered"))
+            note_filtered_list();
         struct span next = text_of(answer, "next_page_token"),
                     older = text_of(answer, "next_revision");
-        again = next.len || (older.len && options_number(arena_text(&of_page, older),
-                                                         &page.revision) && page.revision);
+        again =
+            next.len || (older.len && options_number(arena_text(&of_page, older), &page.revision) &&
+                         page.revision);
         buf_reset(&token);
         if (next.len) {
             buf_span(&token, next);

@@ -64,10 +64,21 @@ static int read_answer(const struct options *o, const char *method, struct buf *
     return status;
 }
 
+void note_filtered_list(void)
+{
+    static bool noted; /* Every page of a list has the mark. */
+    if (!noted)
+        cli_complain(EXIT_DONE, "this list has only the items that you are permitted to read");
+    noted = true;
+}
+
 int door_ask(const struct options *o, const char *method, struct buf *path, struct span body,
              json_t **out)
 {
-    return read_answer(o, method, path, body, o->json, out);
+    int status = read_answer(o, method, path, body, o->json, out);
+    if (jsonr_get_bool(*out, "filtered"))
+        note_filtered_list();
+    return status;
 }
 
 int door_read(const struct options *o, const char *method, struct buf *path, struct span body,

@@ -116,6 +116,7 @@ int environment_check(const struct options *o)
     cli_hush(true); /* whoever may write need not be allowed to look */
     bool told = door_read(&quiet, "GET", &path, SPAN_NONE, &list) == EXIT_DONE;
     cli_hush(false);
+    told = told && !jsonr_get_bool(list, "filtered"); /* The environment may be a hidden one. */
     const char *near = told ? meant(list, o->environment) : NULL;
     if (near && isatty(STDIN_FILENO) && isatty(STDERR_FILENO))
         status = confirmed(o->environment, near) ? EXIT_DONE : EXIT_USAGE;

@@ -105,7 +105,7 @@ bool decode_page(struct span body, struct arena *arena, struct page *out)
     if (!read_tree(body, arena, &v) || !count_of(v, "revision", &out->revision))
         return false;
     const struct jdoc *items = jdoc_member(v, SPAN("items"));
-    if (!jdoc_is(items, JDOC_ARRAY))
+    if (!jdoc_is(items, JDOC_ARRAY) || jdoc_get(v, "filtered")) /* Never load a partial list. */
         return false;
     struct item *list = ARENA_ARRAY(arena, struct item, items->n + 1);
     for (uint32_t i = 0; i < items->n; i++)
@@ -126,7 +126,7 @@ bool decode_flags(struct span body, struct arena *arena, struct flag_page *out)
         return false;
     const struct jdoc *flags = jdoc_member(v, SPAN("flags"));
     const struct jdoc *shared = jdoc_member(v, SPAN("$evaluators"));
-    if (!jdoc_is(flags, JDOC_ARRAY))
+    if (!jdoc_is(flags, JDOC_ARRAY) || jdoc_get(v, "filtered"))
         return false;
     struct known *list = ARENA_ARRAY(arena, struct known, flags->n + 1);
     for (uint32_t i = 0; i < flags->n; i++) {

@@ -36,10 +36,7 @@ LEADER_KEYS = re.compile(r"confman/(services/|probes|mesh/)|.*\.\d+/[0-9a-f]+$")
 DNS_OWN, DNS_FOREIGN = dict(t="app-dns", a=7), dict(t="hid-dns", a=8)
 
 # Rows that are known to fail, by test. A row that passes fails the test until it is removed here.
-KNOWN_GAPS = {
-    # A restore is counted when it writes, so one of a conflict that does not exist is not.
-    "rate limit": Selection(rest="CONFLICT:POST"),
-}
+KNOWN_GAPS = {}
 
 
 def key_range(prefix):

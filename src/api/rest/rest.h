@@ -35,6 +35,12 @@ enum rest_route {
     REST_ROUTES
 };
 
+/* The caller whose permissions a list was filtered by. */
+struct rest_filter {
+    const struct auth *auth;
+    struct span user;
+};
+
 /* One call: what was asked, and what rest_reply needs to know to answer. Lives in the call's
  * arena. */
 struct rest_call {
@@ -60,14 +66,16 @@ struct rest_call {
         struct timeline_query *timeline;
     };
 
-    struct span labels;        /* of X-Confman-Client (core/rollout); empty: there is none */
-    struct span token_region;  /* that a watch token names; "": none */
-    int64_t confirm_deletions; /* the caller allows so many deletions of shared keys */
-    uint8_t consistency;       /* enum consistency (api/rest/admin/region.h) */
-    bool returns;              /* a change of many steps is answered when it is stored */
-    int64_t now_ms;            /* filled in by the node: since 1970 */
-    struct span ticket;        /* likewise: lets a browser hear of the flags that are answered */
-    struct flagsets *flags;    /* likewise */
+    bool filterable; /* A list that is filtered, not refused, if only a part is readable. */
+    const struct rest_filter *filter; /* Set by the node if it has filtered the list, else NULL. */
+    struct span labels;               /* of X-Confman-Client (core/rollout); empty: there is none */
+    struct span token_region;         /* that a watch token names; "": none */
+    int64_t confirm_deletions;        /* the caller allows so many deletions of shared keys */
+    uint8_t consistency;              /* enum consistency (api/rest/admin/region.h) */
+    bool returns;                     /* a change of many steps is answered when it is stored */
+    int64_t now_ms;                   /* filled in by the node: since 1970 */
+    struct span ticket;     /* likewise: lets a browser hear of the flags that are answered */
+    struct flagsets *flags; /* likewise */
     const struct config_callbacks *world; /* so is this */
     /* So are these, for rest_answer: it may defer a body up to that size, in that arena. */
     struct arena *outbound;

@@ -51,6 +51,22 @@ enum err conditions_read(const struct http_request *http, struct rest_call *call
 void conditions_txn(struct rest_call *call, struct span key, struct kv_op write,
                     struct arena *arena);
 
+/* ---- filter.c: lists of which the caller may read only a part ---- */
+
+/* True if the request has an X-Confman-Client header, as every request of every release of the
+ * client library has. Such a caller loads its configuration from the lists of configs and flags,
+ * and relies on a refusal if it may not read all of it. */
+bool filter_is_application(const struct http_request *http);
+/* True if the list is not filtered, or if the caller may read this store key. */
+bool filter_allows_key(const struct rest_call *call, struct span key);
+/* The same for the config or flag (`kind`) that a name stands for in the environments of
+ * call->chain. An inherited value is not listed if an unreadable one overrides it. */
+bool filter_allows_name(const struct rest_call *call, const struct kv *kv,
+                        const struct rollout_view *view, enum keys_name kind, struct span name,
+                        struct alloc *alloc);
+/* Writes "filtered": true if the list is filtered. */
+void filter_write_mark(struct jsonw *w, const struct rest_call *call);
+
 /* ---- rollout_read.c ---- */
 
 /* X-Confman-Client, into call->labels. ERR_BAD_REQUEST. */

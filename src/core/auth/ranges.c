@@ -1,5 +1,6 @@
 /* What a user may do: the permissions of all its roles as disjoint ranges. */
 #include "base/check.h"
+#include "base/format.h"
 #include "core/auth/auth_int.h"
 
 static struct range range_of(struct span key, struct span range_end)
@@ -135,8 +136,9 @@ void auth_ranges_close(const struct auth *a, struct user *u)
 
 /* ---- asking ---- */
 
-bool auth_ranges_allow(const struct auth *a, struct user *u, enum auth_right right, struct span key,
-                       struct span range_end)
+/* Brings the user's ranges up to date, and returns how many begin at or before the key. */
+static size_t count_up_to(const struct auth *a, struct user *u, enum auth_right right,
+                          struct span key)
 {
     CHECK(right == AUTH_READ || right == AUTH_WRITE);
     if (u->ranges_revision != a->revision)
@@ -152,9 +154,40 @@ bool auth_ranges_allow(const struct auth *a, struct user *u, enum auth_right rig
         else
             high = middle;
     }
-    if (low == 0)
+    return low;
+}
+
+bool auth_ranges_allow(const struct auth *a, struct user *u, enum auth_right right, struct span key,
+                       struct span range_end)
+{
+    size_t n = count_up_to(a, u, right, key);
+    if (n == 0)
         return false;
     struct range asked = range_of(key, range_end);
-    const struct range *found = &list[low - 1];
+    const struct range *found = &u->may[right].list.items[n - 1];
     return !beyond(key, found) && compare_ends(&asked, found) <= 0;
+}
+
+bool auth_first_readable(const struct auth *a, struct span user, struct span key,
+                         struct span range_end, struct arena *arena, struct auth_permission *out)
+{
+    struct user *u = auth_find_user(a, user);
+    struct range asked = range_of(key, range_end);
+    CHECK(a->enabled && range_end.len);
+    if (!u)
+        return false;
+    size_t i = count_up_to(a, u, AUTH_READ, key);
+    const struct ranges *readable = &u->may[AUTH_READ];
+    if (i > 0 && !beyond(key, &readable->list.items[i - 1]))
+        i--;
+    if (i == readable->list.n)
+        return false;
+    const struct range *found = &readable->list.items[i];
+    *out = (struct auth_permission){ AUTH_READ, key, range_end };
+    if (span_compare(found->begin, key) > 0)
+        out->key = found->begin;
+    if (compare_ends(found, &asked) < 0)
+        out->range_end =
+            found->kind == END_BEHIND ? ARENA_JOIN(arena, found->end, SPAN("\0")) : found->end;
+    return !beyond(out->key, &asked);
 }

@@ -331,12 +331,11 @@ static int64_t look(struct limit_table *t, struct entry *e, int64_t now_ms)
     return wait_of(e, now_ms);
 }
 
-int64_t limit_take(struct limit_table *t, struct span user, const struct span *keys, size_t n,
-                   int64_t now_ms)
+/* Skips the entries that have the current stamp. */
+static int64_t take(struct limit_table *t, struct entry *who, const struct span *keys, size_t n,
+                    int64_t now_ms)
 {
     int64_t wait = 0;
-    struct entry *who = find(&t->of[LIMIT_USER], user);
-    t->stamp++;
     t->looked.n = 0;
     if (who)
         wait = look(t, who, now_ms);
@@ -348,6 +347,23 @@ int64_t limit_take(struct limit_table *t, struct span user, const struct span *k
     for (size_t i = 0; !wait && i < t->looked.n; i++)
         t->looked.items[i]->tokens -= TOKEN;
     return wait;
+}
+
+int64_t limit_take(struct limit_table *t, struct span user, const struct span *keys, size_t n,
+                   int64_t now_ms)
+{
+    t->stamp++;
+    return take(t, find(&t->of[LIMIT_USER], user), keys, n, now_ms);
+}
+
+int64_t limit_take_more(struct limit_table *t, const struct span *counted, size_t n_counted,
+                        const struct span *keys, size_t n, int64_t now_ms)
+{
+    t->stamp++;
+    for (size_t i = 0; i < n_counted; i++)
+        for (struct entry *e = longest(t, counted[i]); e; e = e->parent)
+            e->stamp = t->stamp;
+    return take(t, NULL, keys, n, now_ms);
 }
 
 /* ---- checkpoint: varint count; then each: kind, name, keys, bytes, rate, burst ---- */

@@ -90,6 +90,10 @@ void limit_change_held(struct limit_table *t);
  * monotonic. */
 int64_t limit_take(struct limit_table *t, struct span user, const struct span *keys, size_t n,
                    int64_t now_ms);
+/* The same for further keys of a request that limit_take has already counted with the keys in
+ * `counted`. Applies only the prefix limits that those did not touch. */
+int64_t limit_take_more(struct limit_table *t, const struct span *counted, size_t n_counted,
+                        const struct span *keys, size_t n, int64_t now_ms);
 
 /* ---- checkpoint: rules alone; counts are taken anew from what is loaded ---- */
 

@@ -110,7 +110,7 @@ struct secret_key {
 struct secret_keys {
     struct secret_key *items; /* in the arena */
     size_t n;
-    bool deletable; /* all together: of transit (MACHINE_LEVEL_KEYS) */
+    bool deletable;       /* all together: of transit (MACHINE_LEVEL_KEYS) */
     struct span settings; /* of a transit key, as JSON (from level 8); "": the defaults */
 };
 void secret_keys_write(const struct secret_keys *k, struct buf *out);
@@ -144,10 +144,10 @@ enum secret_purpose {
     SECRET_OF_DATA_KEY,
     SECRET_OF_NAMESPACE,
     SECRET_OF_ROOT,
-    SECRET_OF_TRANSIT,    /* a key of a ring by that name */
-    SECRET_OF_CIPHERTEXT, /* what such a key sealed for others */
+    SECRET_OF_TRANSIT,       /* a key of a ring by that name */
+    SECRET_OF_CIPHERTEXT,    /* what such a key sealed for others */
     SECRET_OF_MATERIAL = 16, /* the material of one version of a transit key */
-    SECRET_OF_MESH = 40,  /* the key that seals the mesh's private keys, and what it sealed */
+    SECRET_OF_MESH = 40,     /* the key that seals the mesh's private keys, and what it sealed */
 };
 void secret_bind(enum secret_purpose purpose, struct span name_space, struct span path,
                  int64_t number, struct buf *out);
@@ -169,7 +169,7 @@ enum secret_verb {
     SECRET_PATCH,   /* PUT of what a merge patch (RFC 7396) makes of the newest version */
     SECRET_SUBKEYS, /* GET, but the values stay here */
     SECRET_SETTINGS_GET,
-    SECRET_SETTINGS_PUT,     /* makes the namespace known, too */
+    SECRET_SETTINGS_PUT, /* makes the namespace known, too */
     /* of the seal */
     SECRET_INIT,    /* a seal's key in shares; renew: in place of the one of now */
     SECRET_UNSEAL,  /* with a share, or as at the start */
@@ -185,7 +185,7 @@ struct secret_ask {
     int64_t version;              /* GET: 0 is the newest */
     bool has_check;
     bool unversioned; /* PUT: earlier versions are dropped, as in Vault's KV version 1 */
-    int64_t check; /* PUT: the newest version must be this; 0: there is none */
+    int64_t check;    /* PUT: the newest version must be this; 0: there is none */
     int64_t numbers[SECRET_VERSIONS_MAX]; /* DELETE (none: the newest), UNDELETE, DESTROY */
     size_t n_numbers;
     struct span data;   /* PUT: the JSON object, clear; PATCH: the patch */
@@ -214,13 +214,14 @@ struct secret_answer {
     const struct span *names; /* LIST: those with more below them end with "/" */
     size_t n_names;
     bool more;                /* LIST: there are more than SECRET_LIST_MAX keys */
+    bool filtered;            /* LIST: the caller may read only a part of the prefix */
     int64_t key;              /* ROTATE: number of the new one */
     bool sealed, initialized; /* of STATUS, UNSEAL, SEAL_UP; INIT: names are the shares */
     const char *seal_type;
     int64_t shares, threshold, progress; /* progress: shares that have come */
     int64_t root_keys;                   /* that are kept; the last one seals */
-    int64_t transit_key;   /* the version of its key that seals; 0: it is no transit's seal */
-    struct span waits_for; /* "": it is not sealed */
+    int64_t transit_key;    /* the version of its key that seals; 0: it is no transit's seal */
+    struct span waits_for;  /* "": it is not sealed */
     size_t n_waiting;       /* namespaces and keys of transit that a rotation has yet to finish */
     struct span working_on; /* one of them, on the leader */
     uint64_t rewrapped;     /* by this node since its start */

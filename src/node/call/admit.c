@@ -113,15 +113,21 @@ static bool visits_too_many(const struct call *call, const struct request *r)
     return v.compared > max || !long_range_is_large(call, r);
 }
 
+static enum err refuse_if_waiting(struct call *call, int64_t wait_ms)
+{
+    call->retry_ms = wait_ms;
+    call->node->metrics.requests_limited += wait_ms > 0;
+    return wait_ms ? ERR_RATE_LIMITED : ERR_OK;
+}
+
 enum err admit_check_rate_limit(struct call *call, struct span user, const struct span *keys,
                                 size_t n_keys)
 {
     struct node *n = call->node;
     if (!limit_rates(n->machine.limit))
         return ERR_OK;
-    call->retry_ms = limit_take(n->machine.limit, user, keys, n_keys, loop_now_ms(n->loop));
-    n->metrics.requests_limited += call->retry_ms > 0;
-    return call->retry_ms ? ERR_RATE_LIMITED : ERR_OK;
+    return refuse_if_waiting(
+        call, limit_take(n->machine.limit, user, keys, n_keys, loop_now_ms(n->loop)));
 }
 
 enum err admit_key_access(struct call *call, struct span user, const struct span *keys,
@@ -142,6 +148,17 @@ enum err admit_request(struct call *call, const struct request *r)
         return ERR_TOO_MANY_OPS;
     size_t n_keys = limit_rates(call->node->machine.limit) ? keys_of(r, keys) : 0;
     return admit_key_access(call, r->author, keys, n_keys);
+}
+
+enum err admit_more_keys(struct call *call, const struct request *counted, const struct request *r)
+{
+    struct node *n = call->node;
+    struct span before[2 * KV_OPS_MAX], keys[2 * KV_OPS_MAX];
+    if (!limit_rates(n->machine.limit))
+        return ERR_OK;
+    size_t n_before = counted ? keys_of(counted, before) : 0, n_keys = keys_of(r, keys);
+    return refuse_if_waiting(call, limit_take_more(n->machine.limit, before, n_before, keys, n_keys,
+                                                   loop_now_ms(n->loop)));
 }
 
 /* ---- response memory ---- */

@@ -537,6 +537,7 @@ void call_read_now(struct call *call, const struct request *r, struct span messa
         return;
     }
     replica_read_local(n, r, &n->apply, &reply);
+    call_filter_denied_list(call, r, &n->apply, &reply);
     if (long_range_is_large_reply(call, &reply)) {
         long_range_begin(call, message);
         arena_reset(&n->apply);

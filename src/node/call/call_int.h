@@ -186,6 +186,17 @@ void call_read_now(struct call *call, const struct request *r, struct span messa
  * check for overload. */
 enum err admit_check_rate_limit(struct call *call, struct span user, const struct span *keys,
                                 size_t n_keys) MUST_CHECK;
+/* For a call that is already admitted: applies the prefix limits of r, except those that `counted`
+ * (which may be NULL) has touched. */
+enum err admit_more_keys(struct call *call, const struct request *counted,
+                         const struct request *r) MUST_CHECK;
+
+/* ---- filtered_list.c ---- */
+
+/* If the reply denies a REST list that can be filtered, and the caller may read a part of it,
+ * replaces the reply with that part and sets call->rest->filter. */
+void call_filter_denied_list(struct call *call, const struct request *r, struct arena *arena,
+                             struct reply *reply);
 
 /* ---- pipeline.c ---- */
 

@@ -170,14 +170,10 @@ enum err call_admit(struct call_request *request)
     return e;
 }
 
-enum err call_admit_write(struct call_request *request, const struct request *r)
+enum err call_admit_write(struct call_request *request, const struct request *counted,
+                          const struct request *r)
 {
-    /* A name too long for any user, so only prefix limits apply. The user's own rate limit was
-     * charged when the call was admitted. */
-    static const uint8_t no_user[LIMIT_NAME_MAX + 1];
-    struct request write = *r;
-    write.author = span_of(no_user, sizeof(no_user));
-    return request->conflicts ? ERR_OK : admit_request(request->call, &write);
+    return request->conflicts ? ERR_OK : admit_more_keys(request->call, counted, r);
 }
 
 /* Overload is not checked, since forwarding must work while this region has no leader. */
@@ -720,7 +716,7 @@ void call_dispatch(struct call *call, struct request *r, struct span message)
     if (e == ERR_OK)
         e = store_authorize(call, r);
     if (e == ERR_OK)
-        e = admit_request(call, r);
+        e = call->admitted ? admit_more_keys(call, NULL, r) : admit_request(call, r);
     if (e != ERR_OK) {
         audit_log_rejected_request(call, r, e);
         call_end(call, e);

@@ -161,8 +161,7 @@ void call_commit(struct call_request *request, const struct request *r);
 /* Waits for a read index in a request that started without one, for example before it reports that
  * something does not exist. Returns true if the state is recent enough to continue. On false the
  * caller must return; the request is run again or refused. */
-bool call_read_barrier(struct call_request *request,
-                       enum call_consistency consistency) MUST_CHECK;
+bool call_read_barrier(struct call_request *request, enum call_consistency consistency) MUST_CHECK;
 
 /* Parks a blocking query or a stream until call_resume, or for timeout_ms unless that is 0. It is
  * refused as soon as its credential or a permission for its resources is gone. After a timeout a
@@ -177,8 +176,10 @@ void call_resume(struct call_request *request);
  * change something. Fails with ERR_RATE_LIMITED or ERR_TOO_MANY_REQUESTS. */
 enum err call_admit(struct call_request *request) MUST_CHECK;
 /* Applies the per-prefix rate limits, once, to a write whose keys were not known when the call was
- * admitted. Fails with ERR_RATE_LIMITED or ERR_TOO_MANY_REQUESTS. */
-enum err call_admit_write(struct call_request *request, const struct request *r) MUST_CHECK;
+ * admitted. `counted` is the request that it was admitted with, whose limits are not applied again,
+ * or NULL. Fails with ERR_RATE_LIMITED. */
+enum err call_admit_write(struct call_request *request, const struct request *counted,
+                          const struct request *r) MUST_CHECK;
 /* Makes the request adopt the identity that login_set_identity has set. Used by protocols that
  * check their own credentials and therefore set credential_optional. */
 void call_identify(struct call_request *request);

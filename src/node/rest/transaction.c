@@ -5,9 +5,7 @@
 
 struct transaction {
     struct call_request request;
-    /* True if the request lists its keys, so the initial read has already applied their rate
-     * limits. */
-    bool keys_counted;
+    struct request read; /* The initial read, whose rate limits have been applied. */
 };
 
 static enum err authorize_write(struct call_request *request, struct request *r)
@@ -20,7 +18,7 @@ static enum err authorize_write(struct call_request *request, struct request *r)
         e = request_check(r, &call->node->turn);
     if (e == ERR_OK)
         e = call_authorize_store(call, r);
-    return e == ERR_OK && !t->keys_counted ? call_admit_write(request, r) : e;
+    return e == ERR_OK ? call_admit_write(request, &t->read, r) : e;
 }
 
 static void plan(struct call_request *request)
@@ -67,15 +65,6 @@ static void committed(struct call_request *request, const struct reply *reply)
     call_answer_http(call, &a);
 }
 
-static bool names_keys(const struct request *read)
-{
-    size_t count = read->type == REQUEST_TXN ? read->txn.n_success : 0;
-    for (size_t i = 0; i < count; i++)
-        if (read->txn.success[i].range.range_end.len)
-            return false;
-    return count > 0;
-}
-
 /* Called with the result of the initial read, which has already obtained a read index and passed
  * authorization and rate limiting. */
 void transaction_on_rest_reply(struct call *call, const struct reply *reply)
@@ -87,7 +76,7 @@ void transaction_on_rest_reply(struct call *call, const struct reply *reply)
         return;
     }
     struct transaction *t = ARENA_NEW(&call->arena, struct transaction);
-    t->keys_counted = names_keys(&call->rest->request);
+    t->read = call->rest->request;
     t->request = (struct call_request){
         .ops = &ops, .context = t, .consistency = CALL_LOCAL, .unmetered = true
     };

@@ -139,7 +139,7 @@ static void write_start(struct request_state *a)
         rollout_build_start_txn(&a->ask->start, n->machine.kv, &call->arena, &request.txn);
     enum err e = why ? ERR_ROLLOUT_INVALID : request_check(&request, &n->turn);
     if (e == ERR_OK)
-        e = call_admit_write(&a->request, &request);
+        e = call_admit_write(&a->request, NULL, &request);
     request.auth_revision = REQUEST_BY_NODE;
     a->ask->id = r->id;
     if (e != ERR_OK)

@@ -191,7 +191,7 @@ static void run(struct call_request *request)
 
 /* Handles the routes below /v1/regions and /v1/conflicts. Operators need them most when a region is
  * in trouble, so they need no quorum, and only the conflict and explain routes count against rate
- * limits. Restoring a conflict counts as the write that it makes. */
+ * limits. */
 void regions_handle_rest(struct call *call)
 {
     static const struct call_ops ops = { .run = run };
@@ -206,7 +206,7 @@ void regions_handle_rest(struct call *call)
     request->resources = verb >= REGIONS_WHAT_IF_LOST ? &admin : &user;
     request->n_resources = 1;
     request->consistency = CALL_LOCAL;
-    request->unmetered = verb != REGIONS_CONFLICTS && verb != REGIONS_CONFLICT &&
-                         verb != REGIONS_DISCARD && verb != REGIONS_EXPLAIN;
+    request->unmetered =
+        (verb < REGIONS_CONFLICTS || verb > REGIONS_DISCARD) && verb != REGIONS_EXPLAIN;
     call_submit(call, request);
 }

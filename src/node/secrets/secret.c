@@ -69,7 +69,7 @@ static void respond_status(struct call *call)
 static void respond_list(struct call *call, const struct kv_range_result *range)
 {
     struct node *n = call->node;
-    struct secret_answer a = { .more = range->more };
+    struct secret_answer a = { .more = range->more, .filtered = call->rest->filter != NULL };
     struct span *names = ARENA_ARRAY(&n->turn, struct span, range->n + 1);
     size_t skip = call->rest->request.range.key.len;
     for (size_t i = 0; i < range->n; i++) {

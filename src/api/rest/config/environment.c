@@ -35,6 +35,7 @@ enum err rest_read_environments(const struct http_request *http, struct arena *a
                                 struct rest_call *c, const char **detail)
 {
     struct query q;
+    c->filterable = true;
     return json_query_read(http, arena, c, &q, detail);
 }
 
@@ -99,13 +100,15 @@ static void record_write(struct jsonw *w, const struct kv_version *v, struct are
 enum { LOOKED_AT_MAX = 5000 };
 
 /* Environments that have configs and no record. False: there are more than are looked at. */
-static bool others_write(struct jsonw *w, const struct kv *kv, struct arena *arena)
+static bool others_write(struct jsonw *w, const struct rest_call *call, const struct kv *kv,
+                         struct arena *arena)
 {
     struct span name, from = SPAN_NONE;
     for (int i = 0; environment_iterate_names(kv, &from, arena, &name); i++) {
         if (i == LOOKED_AT_MAX)
             return false;
-        if (!environment_name_is_valid(name) || kv_get(kv, environment_key(arena, name), 0))
+        struct span key = environment_key(arena, name);
+        if (!environment_name_is_valid(name) || kv_get(kv, key, 0) || !filter_allows_key(call, key))
             continue;
         jsonw_object(w);
         jsonw_put_text(w, "name", name);
@@ -121,17 +124,17 @@ void rest_answer_environments(const struct rest_call *call, const struct kv *kv,
 {
     struct buf b;
     struct jsonw w;
-    (void)call;
     buf_open(&b, arena->alloc);
     jsonw_open(&w, &b);
     jsonw_object(&w);
     jsonw_put_array(&w, "items");
     for (size_t i = 0; i < reply->range.n; i++)
         record_write(&w, reply->range.items[i], arena);
-    bool all = others_write(&w, kv, arena);
+    bool all = others_write(&w, call, kv, arena);
     jsonw_array_end(&w);
     if (!all)
         jsonw_put_bool(&w, "more", true);
+    filter_write_mark(&w, call);
     jsonw_object_end(&w);
     http_answer_set_body(out, 200, "application/json", &b, arena);
 }

@@ -88,6 +88,8 @@ static void write_items(const struct deferred *d, struct arena *scratch, struct 
     jsonw_array_end(&w);
     jsonw_put_number(&w, "revision", x->revision);
     jsonw_put_text_if_set(&w, "next_page_token", x->next_page_token);
+    if (x->filtered)
+        jsonw_put_bool(&w, "filtered", true);
     jsonw_object_end(&w);
 }
 

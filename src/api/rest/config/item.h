@@ -26,7 +26,7 @@ void config_item_load_and_encode(struct jsonw *w, const struct kv *kv,
 /* The body of a response: one config, or a page of a list. */
 struct config_items {
     struct deferred deferred;
-    bool is_page;
+    bool is_page, filtered;
     int64_t revision;
     struct span next_page_token;
     size_t bytes_max; /* encoding stops beyond this size, and the request then fails */

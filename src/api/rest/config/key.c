@@ -119,6 +119,7 @@ enum err rest_read_keys(const struct http_request *http, struct arena *arena, st
     if (around)
         ops[n++] = range_op(
             c, span_compare(from, SPAN(RESERVED_END)) > 0 ? from : SPAN(RESERVED_END), end);
+    c->filterable = true;
     c->request.type = REQUEST_TXN;
     c->request.txn = (struct kv_txn){ .success = ops, .n_success = n };
     return ERR_OK;
@@ -224,6 +225,7 @@ void rest_answer_keys(const struct rest_call *call, const struct kv *kv, const s
     jsonw_put_number(&w, "revision", revision);
     if (more && last)
         jsonw_put_text(&w, "next_page_token", page_token(revision, kv_key(last), arena));
+    filter_write_mark(&w, call);
     jsonw_object_end(&w);
     rest_respond_page_if_fits(call, &b, arena, out);
 }

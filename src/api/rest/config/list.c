@@ -13,6 +13,9 @@ enum err rest_read_configs(const struct http_request *http, struct arena *arena,
         e = labels_read(http, arena, c, detail);
     if (e != ERR_OK)
         return e;
+    /* Resolved lists are how applications load their configuration, so they must be complete. */
+    if (c->route == ROUTE_CONFIG_LIST && !c->resolve)
+        c->filterable = !filter_is_application(http);
     c->prefix = q.prefix;
     c->limit = q.limit ? q.limit : REST_PAGE_DEFAULT;
     c->revision = q.revision;
@@ -108,6 +111,17 @@ void configs_merge(const struct kv_txn_result *t, size_t limit, struct arena *ar
         out->more = out->more || t->ops[i].range.more;
 }
 
+/* Removes the configs that a rollout creates and the caller may not read. */
+static void drop_unreadable(const struct rest_call *call, const struct rollout_view *view,
+                            struct kv_range_result *r)
+{
+    size_t n = 0;
+    for (size_t i = 0; i < r->n; i++)
+        if (filter_allows_key(call, rollout_mark(view, r->items[i]).key))
+            r->items[n++] = r->items[i];
+    r->n = n;
+}
+
 struct kv_txn_result configs_served(const struct rest_call *call, const struct rollout_view *view,
                                     const struct kv_txn_result *found, struct arena *arena)
 {
@@ -119,6 +133,8 @@ struct kv_txn_result configs_served(const struct rest_call *call, const struct r
         out.ops[i] = found->ops[i];
         rollout_apply_view_to_range(view, &call->request.txn.success[i].range, arena,
                                     &out.ops[i].range);
+        if (call->filter)
+            drop_unreadable(call, view, &out.ops[i].range);
     }
     return out;
 }
@@ -181,6 +197,21 @@ static bool items_gather(const struct rest_call *call, const struct kv *kv,
     return r.revealed;
 }
 
+/* Removes inherited configs that are overridden by ones that the caller may not read. */
+static void drop_overridden(const struct rest_call *call, const struct kv *kv,
+                            const struct rollout_view *view, struct alloc *alloc,
+                            struct config_items *page)
+{
+    size_t n = 0;
+    for (size_t i = 0; i < page->n; i++) {
+        struct span environment, name;
+        config_split_key(page->items[i].mark.key, &environment, &name);
+        if (filter_allows_name(call, kv, view, KEYS_CONFIG, name, alloc))
+            page->items[n++] = page->items[i];
+    }
+    page->n = n;
+}
+
 void rest_answer_configs(const struct rest_call *call, const struct kv *kv,
                          const struct reply *reply, struct arena *arena, struct http_answer *out)
 {
@@ -197,6 +228,9 @@ void rest_answer_configs(const struct rest_call *call, const struct kv *kv,
     x->revision = revision;
     if (r->more || x->n < r->n)
         x->next_page_token = page_token(revision, own_key(r->items[x->n - 1]), arena);
+    x->filtered = call->filter != NULL;
+    if (x->filtered)
+        drop_overridden(call, kv, view, arena->alloc, x);
     config_items_respond(call, x, 200, arena, out);
     if (failure.err != ERR_OK)
         http_build_error(failure.err, failure.detail, arena, out);

@@ -53,6 +53,7 @@ enum err rest_read_rules(const struct http_request *http, struct arena *arena, s
     const struct rule_kind *kind = kind_of(c);
     struct query q;
     enum err e = json_query_read(http, arena, c, &q, detail);
+    c->filterable = true;
     c->request.type = REQUEST_RANGE;
     c->request.range = (struct kv_range){ .key = keys_prefix(kind->keys),
                                           .limit = RULES_MAX,
@@ -118,6 +119,7 @@ void rest_answer_rules(const struct rest_call *call, const struct kv *kv, const 
     }
     jsonw_array_end(w);
     jsonw_put_number(w, "revision", reply->revision);
+    filter_write_mark(w, call);
     http_json_end(w, 200, arena, out);
 }
 

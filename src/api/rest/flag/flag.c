@@ -295,8 +295,6 @@ static void plan_events(struct rest_call *c, struct arena *arena)
         c->also[c->n_also].watch.key = flagset_shared_key(arena, f->levels[i]);
         c->also[c->n_also++].watch.range_end = SPAN_NONE;
     }
-    memcpy(c->chain, f->levels, f->n_levels * sizeof(*c->chain));
-    c->levels = f->n_levels;
 }
 
 enum err rest_plan_flag(struct rest_call *c, const struct kv *kv, struct arena *arena,
@@ -309,6 +307,8 @@ enum err rest_plan_flag(struct rest_call *c, const struct kv *kv, struct arena *
     f->levels[0] = f->environment;
     f->n_levels =
         f->own || f->history ? 1 : environment_load_chain(kv, f->environment, 0, arena, f->levels);
+    memcpy(c->chain, f->levels, f->n_levels * sizeof(*c->chain));
+    c->levels = f->n_levels;
     c->n_also = 0;
     /* A definition can name any flag as a prerequisite, so trying one takes the right to all. */
     if (f->ask == FLAG_LIST || f->ask == OFREP_ALL || f->definition.len)
@@ -357,6 +357,7 @@ enum err rest_read_flag(const struct http_request *http, struct arena *arena, st
 enum err rest_read_flags(const struct http_request *http, struct arena *arena, struct rest_call *c,
                          const char **detail)
 {
+    c->filterable = !filter_is_application(http);
     return read_ask(http, arena, c, FLAG_LIST, detail);
 }
 
@@ -381,6 +382,7 @@ enum err rest_read_ofrep_one(const struct http_request *http, struct arena *aren
 enum err rest_read_ofrep_all(const struct http_request *http, struct arena *arena,
                              struct rest_call *c, const char **detail)
 {
+    c->filterable = true;
     return read_ask(http, arena, c, OFREP_ALL, detail);
 }
 
@@ -518,7 +520,7 @@ void rest_values_head(struct buf *out)
 void rest_value(struct flagset *set, size_t i, struct flag_context *context, struct buf *out)
 {
     struct flag_result result;
-    struct jsonw w = { out, i > 0 };
+    struct jsonw w = { out, out->data[out->len - 1] != '[' };
     flagset_evaluate(set, i, context, &result);
     jsonw_object(&w);
     flag_result_write(&w, flagset_name(set, i), &result);
@@ -541,7 +543,7 @@ void rest_values_tail(struct span environment, struct buf *out)
 bool rest_values_asked(const struct rest_call *call, struct span *environment,
                        const struct fval **context)
 {
-    if (!call->flag || call->flag->ask != OFREP_ALL)
+    if (!call->flag || call->flag->ask != OFREP_ALL || call->filter)
         return false;
     *environment = call->flag->environment;
     *context = &call->flag->context;
@@ -570,7 +572,7 @@ void rest_values_answer(const struct rest_call *call, struct span body, struct a
         arena_format_span(arena, "\"%016llx\"", (unsigned long long)hash_bytes(body, seed));
     *out = (struct http_answer){ .status = 304 };
     if (!span_equal(etag, call->flag->tag)) {
-        if (call->ticket.len)
+        if (call->ticket.len && !call->filter)
             body = with_ticket(body, call->ticket, arena);
         *out = (struct http_answer){ .status = 200, .body = body };
         http_answer_add_header(out, "content-type", SPAN("application/json"));
@@ -578,6 +580,12 @@ void rest_values_answer(const struct rest_call *call, struct span body, struct a
     http_answer_add_header(out, "etag", etag);
 }
 
+static bool is_listed(const struct answering *a, struct span name)
+{
+    return filter_allows_name(a->call, a->kv, NULL, KEYS_FLAG, name, a->arena->alloc);
+}
+
+/* A filtered response names no event stream, which needs permission on all flags. */
 static void all_answer(struct answering *a, struct http_answer *out)
 {
     struct buf b;
@@ -588,8 +596,12 @@ static void all_answer(struct answering *a, struct http_answer *out)
     rest_values_head(&b);
     size_t count = flagset_over(a->set) ? 0 : flagset_count(a->set);
     for (size_t i = 0; i < count && b.len <= REST_VALUES_MAX; i++)
-        rest_value(a->set, i, &a->context, &b);
-    rest_values_tail(a->flag->environment, &b);
+        if (is_listed(a, flagset_name(a->set, i)))
+            rest_value(a->set, i, &a->context, &b);
+    if (a->call->filter)
+        buf_text(&b, "],\"metadata\":{\"filtered\":true}}");
+    else
+        rest_values_tail(a->flag->environment, &b);
     bool over = flagset_over(a->set) || b.len > REST_VALUES_MAX;
     rest_values_answer(a->call, over ? SPAN_NONE : arena_copy(a->arena, buf_all(&b)), a->arena,
                        out);
@@ -721,6 +733,16 @@ static const struct kv_version *next_flag(const struct kv_range_result **levels,
     return out;
 }
 
+static bool may_read_shared_rules(const struct answering *a)
+{
+    for (size_t i = 0; a->call->filter && i < a->flag->n_levels; i++) {
+        struct span key = flagset_shared_key(a->arena, a->flag->levels[i]);
+        if (kv_get(a->kv, key, 0) && !filter_allows_key(a->call, key))
+            return false;
+    }
+    return true;
+}
+
 static void list(struct answering *a, const struct reply *reply, struct http_answer *out)
 {
     const struct kv_range_result *levels[ENVIRONMENT_LEVELS_MAX] = { &reply->range };
@@ -732,18 +754,21 @@ static void list(struct answering *a, const struct reply *reply, struct http_ans
     struct jsonw *w = open_body(a->arena);
     jsonw_put_array(w, "flags");
     while ((v = next_flag(levels, at, n)) != NULL && told++ < FLAG_LIST_MAX) {
+        last = v;
+        if (!is_listed(a, name_of(v)))
+            continue;
         jsonw_object(w);
         definition_write(a, w, v);
         if (a->flag->usage)
             usage_write(a, w, name_of(v));
         jsonw_object_end(w);
-        last = v;
     }
     jsonw_array_end(w);
     jsonw_put_number(w, "revision", reply->revision);
     if (v)
         jsonw_put_text(w, "next", name_of(last));
-    if (!a->flag->own && !a->flag->after.len && !a->flag->prefix.len) {
+    filter_write_mark(w, a->call);
+    if (!a->flag->own && !a->flag->after.len && !a->flag->prefix.len && may_read_shared_rules(a)) {
         open_answering(a);
         jsonw_name(w, "$evaluators");
         fval_write(flagset_shared(a->set), w->out);

@@ -391,8 +391,10 @@ static enum err read_secret(struct reading *r, bool of_one)
                         "a namespace has 1 to 64 bytes, no slash, no control characters");
     if (e != ERR_OK)
         return e;
-    if (a->verb == SECRET_LIST)
+    if (a->verb == SECRET_LIST) {
         a->path = with_slash(arena_copy(r->arena, a->path), r->arena);
+        r->call->filterable = true;
+    }
     keep(r);
     return ERR_OK;
 }
@@ -501,6 +503,8 @@ static void write_names(struct jsonw *w, const struct secret_answer *a)
 {
     jsonw_put_texts(w, "names", a->names, a->n_names);
     jsonw_put_bool(w, "more", a->more);
+    if (a->filtered)
+        jsonw_put_bool(w, "filtered", true);
 }
 
 static void write_status(struct jsonw *w, const struct secret_answer *a)

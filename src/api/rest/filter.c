@@ -1,0 +1,47 @@
+/* Decides which items a filtered list shows. The node has already limited the list's reads to the
+ * readable keys; these functions cover what a response adds from elsewhere in the state. */
+#include "api/rest/rest_int.h"
+
+bool filter_is_application(const struct http_request *http)
+{
+    struct span labels;
+    return http_header_find(http, ROLLOUT_HEADER, &labels);
+}
+
+bool filter_allows_key(const struct rest_call *call, struct span key)
+{
+    const struct rest_filter *f = call->filter;
+    return !f ||
+           auth_may(f->auth, f->user, auth_revision(f->auth), AUTH_READ, key, SPAN_NONE) == ERR_OK;
+}
+
+bool filter_allows_name(const struct rest_call *call, const struct kv *kv,
+                        const struct rollout_view *view, enum keys_name kind, struct span name,
+                        struct alloc *alloc)
+{
+    bool exists = false, allowed = false;
+    struct buf key;
+    if (!call->filter)
+        return true;
+    buf_open(&key, alloc);
+    for (size_t i = 0; i < call->levels && !exists; i++) {
+        const struct kv_version *v;
+        buf_reset(&key);
+        buf_span(&key, keys_prefix(kind));
+        buf_span(&key, call->chain[i]);
+        buf_u8(&key, '/');
+        buf_span(&key, name);
+        exists = kv_get_kept(kv, buf_all(&key), call->revision, &v) != ERR_OK ||
+                 rollout_select_version(view, buf_all(&key), v);
+        if (exists || i == 0) /* A flag that only a rollout provides belongs to the first. */
+            allowed = filter_allows_key(call, buf_all(&key));
+    }
+    buf_close(&key);
+    return allowed;
+}
+
+void filter_write_mark(struct jsonw *w, const struct rest_call *call)
+{
+    if (call->filter)
+        jsonw_put_bool(w, "filtered", true);
+}

@@ -1,0 +1,182 @@
+"""Lists for a caller that may read only a part of them, and rate limits of multi-key changes."""
+import json
+import os
+import subprocess
+import tempfile
+import unittest
+
+import grpc
+
+from lib.node import Node, confman_bin, confman_only
+from lib.protocols import Exchange, b64
+from lib.seal import make_key
+
+FLAG = dict(state="ENABLED", variants=dict(on=True, off=False), defaultVariant="on")
+NAMES = ["a-hidden", "cart.1", "cart.2", "m-hidden", "shop.1", "shop.2", "z-hidden"]
+VISIBLE = [name for name in NAMES if "hidden" not in name]
+
+
+@confman_only
+class FilteredLists(unittest.TestCase):
+    @classmethod
+    def ask(cls, user, method, path, body=None, client=None):
+        headers = {"X-Confman-Client": client} if client else {}
+        if user in cls.keys:
+            headers["Authorization"] = "Bearer " + cls.keys[user]
+        return Exchange(cls.node.port, method, path, body, headers, 60).read()
+
+    @classmethod
+    def root(cls, *request):
+        answer = cls.ask("root", *request)
+        assert answer.status < 300, (request, answer.body)
+        return answer.json
+
+    @classmethod
+    def setUpClass(cls):
+        folder = cls.enterClassContext(tempfile.TemporaryDirectory())
+        cls.node = cls.enterClassContext(
+            Node(args=["--seal-key-file", make_key(folder), "--bcrypt-cost", "4"]))
+        cls.keys, keys = {}, {}
+        for name, parent in dict(prod=None, child="prod").items():
+            cls.root("PUT", "/v1/environments/" + name, dict(parent=parent))
+        for name in NAMES:
+            cls.root("PUT", "/v1/config/%s?environment=prod" % name, dict(value=name))
+            cls.root("PUT", "/v1/flags/%s?environment=prod" % name, FLAG)
+            cls.root("PUT", "/v1/secrets/%s/s?namespace=team" % name, dict(data=dict(a="b")))
+            cls.root("PUT", "/v1/keys/" + name, b"v")
+            cls.root("PUT", "/v1/schemas/" + name, {})
+        cls.root("PUT", "/v1/config/cart.2?environment=child", dict(value="hidden"))
+        cls.root("PUT", "/v1/flags/cart.2?environment=child", FLAG)
+        cls.root("PUT", "/v1/roles/part", dict(grants=[
+            grant for prefix in ("cart.", "shop.") for grant in (
+                dict(environment="prod", prefix=prefix, verbs=["write"]),
+                dict(namespace="team", prefix=prefix, verbs=["reveal"]))]))
+        cls.root("PUT", "/v1/roles/single", {})
+        for key in (*VISIBLE, "confman/env/prod", "confman/schema/shop.1"):
+            cls.root("POST", "/v3/auth/role/grant", dict(name="single", perm=dict(key=b64(key))))
+        cls.root("PUT", "/v1/users/root", dict(roles=["root"]))
+        for name in ("root", "part", "single"):
+            cls.root("PUT", "/v1/service-accounts/" + name, dict(roles=[name]))
+            keys[name] = cls.root("POST", "/v1/service-accounts/%s?action=key" % name, {})["key"]
+        cls.root("POST", "/v3/auth/enable", {})
+        cls.keys = keys
+
+    def filtered(self, user, path, method="GET", body=None):
+        answer = self.ask(user, method, path, body)
+        self.assertEqual(answer.status, 200, answer.body)
+        self.assertNotIn(b"hidden", answer.body)
+        self.assertIs(answer.json.get("metadata", answer.json).get("filtered"), True)
+        return answer.json
+
+    def pages(self, user, path):
+        pages, token = [], ""
+        while token is not None:
+            page = self.filtered(user, path + "&page_token=" + token)
+            pages.append([item["key"] for item in page["items"]])
+            token = page.get("next_page_token")
+        return pages
+
+    def test_pages_are_full_and_end_with_the_last_readable_item(self):
+        for user, path in (("part", "/v1/config?environment=prod&"), ("single", "/v1/keys?")):
+            for limit in range(1, 6):
+                self.assertEqual(self.pages(user, path + "limit=%d" % limit),
+                                 [VISIBLE[i:i + limit] for i in range(0, len(VISIBLE), limit)])
+
+    def test_other_lists(self):
+        flags = self.filtered("part", "/v1/flags?environment=prod")["flags"]
+        self.assertEqual([flag["name"] for flag in flags], VISIBLE)
+        bulk = self.filtered("part", "/ofrep/v1/evaluate/flags?environment=prod", "POST", {})
+        self.assertEqual([flag["key"] for flag in bulk["flags"]], VISIBLE)
+        self.assertEqual(self.filtered("part", "/v1/secrets?namespace=team")["names"],
+                         [name + "/" for name in VISIBLE])
+        for path, field, name in (("environments", "name", "prod"), ("schemas", "key", "shop.1")):
+            items = self.filtered("single", "/v1/" + path)["items"]
+            self.assertEqual([item[field] for item in items], [name])
+
+    def command(self, *words):
+        return subprocess.run([confman_bin(), words[0], "--endpoint", self.node.endpoint,
+                               *words[1:]], env=dict(os.environ, CONFMAN_TOKEN=self.keys["part"]),
+                              capture_output=True, text=True, timeout=60)
+
+    def test_list_commands_print_the_items_and_a_note(self):
+        for words in (("config", "list", "--environment", "prod"),
+                      ("flag", "list", "--environment", "prod"),
+                      ("secret", "list", "--namespace", "team")):
+            done = self.command(*words)
+            self.assertEqual(done.returncode, 0, done.stderr)
+            self.assertEqual([name for name in NAMES if name in done.stdout], VISIBLE)
+            self.assertEqual(done.stderr.count("permitted to read"), 1)
+
+    def test_commands_that_need_the_whole_list_are_refused(self):
+        for words in (("run", "--environment", "prod", "--", "echo", "started"),
+                      ("export", "--environment", "prod"),
+                      ("diff", "--prefix", "--environment=prod", "--to-environment=child")):
+            done = self.command(*words)
+            self.assertNotEqual(done.returncode, 0, words)
+            self.assertEqual(done.stdout, "")
+            self.assertIn("permission denied", done.stderr)
+
+    def test_grpc(self):
+        token = ("token", self.keys["part"])
+        prod, filtered = b"\x12\x04prod", b"\x20\x01"     # fields 2 and 4, encoded
+        with grpc.insecure_channel(self.node.endpoint) as channel:
+            call = channel.unary_unary("/confman.v1.Configs/List")
+            page = call(prod, metadata=[token], timeout=60)
+            self.assertEqual([name for name in NAMES if name.encode() in page], VISIBLE)
+            self.assertTrue(page.endswith(filtered), page)
+            with self.assertRaises(grpc.RpcError) as refused:
+                call(prod, metadata=[token, ("x-confman-client", "billing")], timeout=60)
+            self.assertEqual(refused.exception.code(), grpc.StatusCode.PERMISSION_DENIED)
+
+    def test_mcp(self):
+        answer = self.ask("part", "POST", "/mcp", dict(
+            jsonrpc="2.0", id=1, method="tools/call",
+            params=dict(name="find_configs", arguments=dict(environment="prod"))))
+        page = json.loads(answer.json["result"]["content"][0]["text"])
+        self.assertEqual([item["key"] for item in page["items"]], VISIBLE)
+
+    def test_a_value_with_an_unreadable_override_is_left_out(self):
+        inherited = ["cart.1", "shop.1", "shop.2"]
+        self.assertEqual(sum(self.pages("part", "/v1/config?environment=child&limit=1"), []),
+                         inherited)
+        flags = self.filtered("part", "/v1/flags?environment=child")["flags"]
+        self.assertEqual([flag["name"] for flag in flags], inherited)
+        bulk = self.filtered("part", "/ofrep/v1/evaluate/flags?environment=child", "POST", {})
+        self.assertEqual([flag["key"] for flag in bulk["flags"]], inherited)
+
+    def test_complete_lists_are_not_marked(self):
+        page = self.ask("part", "GET", "/v1/config?environment=prod&prefix=shop.").json
+        self.assertEqual((len(page["items"]), page.get("filtered")), (2, None))
+
+    def test_nothing_readable_is_refused(self):
+        for path in ("config?environment=prod&prefix=m", "config?environment=other", "keys",
+                     "flags?environment=prod&prefix=z", "secrets?namespace=other", "guards"):
+            self.assertEqual(self.ask("part", "GET", "/v1/" + path).status, 403, path)
+
+    def test_loading_and_changing_need_the_whole_prefix(self):
+        for request in (
+                ("GET", "/v1/config?environment=prod&resolve=true"),
+                ("GET", "/v1/config?environment=prod&limit=1000&prefix=", None, "billing"),
+                ("GET", "/v1/flags?environment=prod", None, "billing"),
+                ("GET", "/v1/export?environment=prod&format=json"),
+                ("GET", "/v1/diff?environment=prod&prefix=&from=2"),
+                ("GET", "/spring/shop./prod"),
+                ("POST", "/v1/flags/shop.1:explain?environment=prod", dict(definition=FLAG)),
+                ("POST", "/v1/import?environment=prod&format=json", {"shop.1": 1}),
+                ("POST", "/v1/rollback", dict(environment="prod", prefix="", revision=2))):
+            self.assertEqual(self.ask("part", *request).status, 403, request)
+
+    def test_an_import_or_rollback_takes_one_request_of_a_prefix_rate(self):
+        def imported(prefix):
+            return "POST", "/v1/import?format=json&environment=rates&prefix=" + prefix, dict(a=1)
+
+        def limit(prefix):
+            self.root("PUT", "/v1/quotas/prefix/confman/config/rates/" + prefix,
+                      dict(rate=1, burst=1))
+
+        limit("i.")
+        self.assertEqual(self.root(*imported("i."))["changed"], 1)
+        revision = self.root(*imported("r."))["revision"] - 1
+        limit("r.")
+        self.assertEqual(self.root("POST", "/v1/rollback", dict(
+            environment="rates", prefix="r.", revision=revision))["changed"], 1)
