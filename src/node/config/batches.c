@@ -101,8 +101,8 @@ static const char *rejection_text(struct node *n, const struct outcome *out)
 }
 
 /* Builds and validates the transaction for the batch's next step, in r. Returns NULL on success, or
- * the reason for rejecting it. The last two operations, which update the batch's own bookkeeping
- * keys, are exempt from the author's permission check. */
+ * the reason for rejecting it. The compare and the last two operations concern the batch's own
+ * bookkeeping keys, so they are exempt from the author's permission check. */
 static const char *make_step(struct node *n, const struct batch *b, const struct kv_version *next,
                              struct request *r)
 {
@@ -121,7 +121,9 @@ static const char *make_step(struct node *n, const struct batch *b, const struct
         return "what is stored of it is damaged";
     const struct kv_op *bookkeeping = r->txn.success + r->txn.n_success - 2;
     r->txn.n_success -= 2;
-    enum err e = authorize_as_author(&asker, r);
+    struct request unconditional = *r;
+    unconditional.txn.n_compares = 0;
+    enum err e = authorize_as_author(&asker, &unconditional);
     if (e != ERR_OK)
         return err_text(e);
     config_validate_request(&world, &consent, NULL, false, n->machine.kv, r, &n->turn, &guards,
