@@ -116,6 +116,8 @@ int run_auth(const struct options *o, struct arena *arena)
     static const struct verb verbs[] = { { "enable", 1, auth_enable },
                                          { "disable", 1, auth_disable },
                                          { "status", 1, auth_status } };
+    if (strcmp(o->args[0], "can-i") == 0)
+        return cli_can_i(o);
     return RUN_VERB(o, arena, verbs);
 }
 

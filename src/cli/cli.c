@@ -215,9 +215,10 @@ static const struct command commands[] = {
       "--initial-cluster, --initial-cluster-token. For a cluster take a snapshot once, and import "
       "it once for each member",
       "confman import app.yaml --below app/ --environment prod --dry-run", 1, 2, run_import },
-    { "auth", "enable|disable|status", COMMON,
+    { "auth", "enable|disable|status|can-i USER VERB RESOURCE",
+      "auth-kind auth-json environment namespace auth-services " COMMON,
       "whether requests are asked who makes them; enable wants a user root that has the role root",
-      "confman auth enable", 1, 1, run_auth },
+      "confman auth can-i ann put app/limit --environment prod", 1, 4, run_auth },
     { "user",
       "add NAME|delete NAME|get NAME|list|passwd NAME|grant-role NAME ROLE|revoke-role NAME ROLE",
       "no-password new-password-file " COMMON,

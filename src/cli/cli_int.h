@@ -68,7 +68,7 @@ struct options {
     const char *args[34];
     int n_args;
     bool stream, own;
-    const char *environment, *parent, *type, *verbs, *roles;
+    const char *environment, *parent, *type, *verbs, *roles, *kind;
     int64_t key_ttl, grace;
     bool disabled, device;
     const char *client, *state;
@@ -384,6 +384,7 @@ int run_role(const struct options *o, struct arena *arena);
 int run_account(const struct options *o, struct arena *arena);
 void cli_words(struct jsonw *w, const char *list); /* "a,b" as a list of texts */
 int cli_grant(const struct options *o);            /* `role grant` and `role revoke` */
+int cli_can_i(const struct options *o);
 int run_login(const struct options *o, struct arena *arena);
 /* method: as GET /v1/login tells of the issuer. *token is in the arena. */
 int login_by_issuer(const struct options *o, const json_t *method, struct arena *arena,

@@ -44,7 +44,7 @@ static const struct {
     { "logout", "end the session" },
     { "whoami", "show who you are, and your roles" },
     { "passwd", "change your password" },
-    { "auth", "turn authentication on or off" },
+    { "auth", "turn authentication on or off, and explain permissions" },
     { "user", "manage users" },
     { "role", "manage roles, and what they permit" },
     { "service-account", "manage keys for programs" },

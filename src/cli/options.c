@@ -114,6 +114,11 @@ static const struct option {
               "admit: the secrets that it may read (secret/SERVICE/)"),
     OPTION("services", services, TEXT, "NAME",
            "grant, revoke: of the services of this namespace, such as default"),
+    OPTION_OF("auth-kind", "kind", kind, TEXT, "config|flag|secret|service|consul|key|vault",
+              "can-i: what RESOURCE is (config; secret with --namespace, service with --services)"),
+    OPTION_OF("auth-json", "json", json, FLAG, "", "the same as --output json"),
+    OPTION_OF("auth-services", "services", services, TEXT, "NAME",
+              "can-i: the namespace of the service, such as default"),
     OPTION("from-key", from_key, FLAG, "", "KEY and all keys behind it"),
     OPTION("range-end", range_end, TEXT, "KEY", "all keys from KEY to before this one"),
     OPTION("limit", limit, NUMBER, "N", "at most this many"),
@@ -409,8 +414,9 @@ static int check(const struct command *c, struct options *out)
     if (out->n_args < c->args_min)
         return cli_complain(EXIT_USAGE, "%s: wants %s; see confman %s --help", c->name,
                             c->arguments, c->name);
-    out->json = strcmp(out->output, "json") == 0;
-    if (!out->json && strcmp(out->output, "table") != 0)
+    bool json = strcmp(out->output, "json") == 0;
+    out->json = out->json || json;
+    if (!json && strcmp(out->output, "table") != 0)
         return cli_complain(EXIT_USAGE, "--output must be table or json, not \"%s\"", out->output);
     if (out->prefix + out->from_key + (out->range_end != NULL) > 1)
         return cli_complain(EXIT_USAGE, "--prefix, --from-key and --range-end exclude each other");

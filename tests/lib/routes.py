@@ -186,6 +186,7 @@ REST = [
     *of_rest("SECRET", "POST", "/v1/secrets/{t}?namespace=team&action=patch",
              dict(data=dict(b="{n}")), WRITE, SECRET),
     *of_rest("SECRET", "DELETE", "/v1/secrets/{t}?namespace=team", None, WRITE, SECRET),
+    *of_rest("CAN_I", "GET HEAD", "/v1/can-i?verb=read&resource={t}", None, KNOWN),
     *of_rest("ME", "GET HEAD", "/v1/me", None, KNOWN),
     *of_rest("LOGIN", "GET HEAD", "/v1/login", None, ANY),
     *of_rest("LOGIN", "POST", "/v1/login", dict(user="person", password="pw"), ANY),
@@ -722,7 +723,7 @@ STATELESS = Selection(health=".*", etcd="/maintenance/status", rest="STATUS")
 # everything but secrets, users and Consul's keys, which are served from the member's own state.
 WITHOUT_QUORUM = Selection(
     rest="REGISTER HEARTBEAT DEREGISTER MAINTENANCE SD_PROMETHEUS SAY OFREP_.* FLAG_.* LOGOUT.* "
-         "MESH_CERTIFICATE SCHEMA:POST (?!SECRET|USER|ROLE|ACCOUNT|SINK).*:GET "
+         "MESH_CERTIFICATE SCHEMA:POST (?!CAN_I|SECRET|USER|ROLE|ACCOUNT|SINK).*:GET "
          "REGION.* CONFLICT",   # refused at once, since the cluster is not a region
     etcd="/watch /maintenance/(status|snapshot|defragment|hash|hashkv|downgrade) "
          "/cluster/member/list",

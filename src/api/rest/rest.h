@@ -58,6 +58,7 @@ struct rest_call {
     union {
         struct audit_ask *audit;
         struct batch_ask *batch;
+        struct can_i_query *can_i;
         struct delivery_query *deliveries;
         struct diff_call *diff;
         struct region_rest_request *regions;

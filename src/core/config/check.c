@@ -586,6 +586,25 @@ enum err config_validate_txn(const struct config_callbacks *world,
     return e;
 }
 
+enum err config_check_guards(const struct config_callbacks *world,
+                             const struct config_write_options *consent, const struct kv *kv,
+                             struct kv_op op, struct arena *arena, struct config_faults *faults)
+{
+    struct arena scratch;
+    struct kv_txn txn = { .success = &op, .n_success = 1 };
+    struct validator c = { .world = world, .consent = consent, .arena = arena, .faults = faults };
+    bool puts = op.type == KV_OP_PUT;
+    CHECK(puts || op.type == KV_OP_DELETE);
+    if (puts)
+        op.put.value = SPAN_NONE;
+    validator_open(&c, kv, &txn, &scratch);
+    c.schemas = false;
+    c.impact.ignore_values = puts;
+    check_impact(&c, 0, 1);
+    validator_close(&c);
+    return c.err;
+}
+
 /* ---- incremental checks ---- */
 
 struct review {

@@ -577,6 +577,16 @@ void config_validate_request(const struct config_callbacks *world,
                              struct request *r, struct arena *arena, struct kv_txn *guards,
                              struct outcome *out);
 
+/* Applies only the guards of config_validate_txn to one put or delete. A put counts as a change to
+ * an unknown value. The first of the faults belongs to the returned error. */
+enum err config_check_guards(const struct config_callbacks *world,
+                             const struct config_write_options *consent, const struct kv *kv,
+                             struct kv_op op, struct arena *arena,
+                             struct config_faults *faults) MUST_CHECK;
+/* Finds a guard with "refuse_raw" that a write of the key reaches, and that the caller can see. */
+bool guard_find_refusing_raw(const struct config_callbacks *world, const struct kv *kv,
+                             struct span key, struct arena *arena, struct span *name);
+
 /* Both write the field "reaches": the environments and guards that a write reaches. */
 void config_write_txn_reach(struct jsonw *w, const struct config_callbacks *world,
                             const struct kv *kv, const struct kv_txn *txn, struct arena *arena);
@@ -686,6 +696,9 @@ enum err draft_not_found_error(const struct change_set *c, struct arena *arena) 
  * machine_permits. */
 enum err draft_authorize_view(const struct change_set *c, const struct draft *d,
                               struct arena *arena) MUST_CHECK;
+/* Checks that the caller can propose, approve or publish a draft that changes only this key. */
+enum err draft_authorize_key(const struct config_callbacks *world, const struct kv *kv,
+                             enum draft_verb verb, struct span key, struct arena *arena) MUST_CHECK;
 /* The number of approvals that guards require for a draft's configs. The two functions below need a
  * change set that holds the draft's changes. draft_collect_approvals stores the valid approvals,
  * one per reviewer who has the permission for the guarded environments, in an array of

@@ -69,11 +69,21 @@ enum err call_authorize(struct call *call, struct call_resource resource)
     return cluster_can_serve_reads(call->node) ? call_authorize_store(call, &r) : ERR_UNHEALTHY;
 }
 
-enum err call_authorize_store_user(const struct node *n, struct span user, struct request *r)
+struct request call_resource_to_request(struct call_resource resource)
+{
+    return equivalent(resource);
+}
+
+enum err call_authorize_store_on(const struct machine *m, struct span user, struct request *r)
 {
     r->author = user;
-    r->auth_revision = auth_revision(n->machine.auth);
-    return machine_permits(&n->machine, r);
+    r->auth_revision = auth_revision(m->auth);
+    return machine_permits(m, r);
+}
+
+enum err call_authorize_store_user(const struct node *n, struct span user, struct request *r)
+{
+    return call_authorize_store_on(&n->machine, user, r);
 }
 
 enum err call_authorize_user(const struct node *n, struct span user, struct call_resource resource)

@@ -211,3 +211,8 @@ enum err call_authorize_user(const struct node *n, struct span user,
                              struct call_resource resource) MUST_CHECK;
 enum err call_authorize_store_user(const struct node *n, struct span user,
                                    struct request *r) MUST_CHECK;
+/* Like call_authorize_store_user, but against the users and roles of any state machine. */
+enum err call_authorize_store_on(const struct machine *m, struct span user,
+                                 struct request *r) MUST_CHECK;
+/* Returns a request to the store that needs exactly the permission that the resource names. */
+struct request call_resource_to_request(struct call_resource resource);

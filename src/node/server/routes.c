@@ -5,6 +5,7 @@
 #include "api/rest/rest.h"
 #include "api/vault/vault.h"
 #include "node/eureka/eureka.h"
+#include "node/explain/explain.h"
 #include "node/mesh/mesh.h"
 #include "node/registry/registry.h"
 #include "node/rest/rest.h"
@@ -33,6 +34,7 @@ static const struct rest_handler
     on_access      = { .start = access_handle_rest, .replied = access_on_rest_reply },
     on_batches     = { .start = batches_handle_rest },
     on_figures     = { .start = figures_handle_rest },
+    on_explain     = { .start = explain_handle_rest },
     on_timeline    = { .start = timeline_handle_rest },
     on_rollouts    = { .start = rollout_handle_rest },
     on_regions     = { .start = regions_handle_rest },

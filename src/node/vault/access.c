@@ -329,6 +329,17 @@ bool vault_authorize(struct vault_work *w, json_t *given)
     return !is_metered(w->route) || vault_check_err(w, call_admit(&w->pipeline));
 }
 
+bool vault_is_allowed(struct vault_work *w, json_t *given)
+{
+    return is_allowed(w, given);
+}
+
+struct policy_match vault_match_request(struct vault_work *w)
+{
+    return (w->request.method == VAULT_LIST ? match_folder : match_policies)(w, &w->caller.token,
+                                                                             w->request.path);
+}
+
 /* ---- sys/capabilities ---- */
 
 static unsigned capabilities_of_roles(struct vault_work *w, const struct bearer_token *t,

@@ -444,7 +444,7 @@ static bool consume_use(struct vault_work *w, const struct role *r, const char *
     return id_put(w, r, hash, left ? id : NULL) && vault_write_and_rerun(w, &s->written);
 }
 
-static bool log_in(struct vault_work *w, const struct role *r, json_t *id)
+static struct vault_login describe_login(struct vault_work *w, const struct role *r, json_t *id)
 {
     struct vault_login l = { .role = r->record,
                              .role_key = r->key,
@@ -455,7 +455,23 @@ static bool log_in(struct vault_work *w, const struct role *r, json_t *id)
     vault_set(l.meta, "role_name", r->name);
     if (l.user)
         vault_set(l.meta, "username", l.user);
+    return l;
+}
+
+static bool log_in(struct vault_work *w, const struct role *r, json_t *id)
+{
+    struct vault_login l = describe_login(w, r, id);
     return vault_login(w, &l);
+}
+
+bool vault_approle_preview(struct vault_work *w, const char *name, struct bearer_token *t)
+{
+    struct role r = load_role(w, name);
+    if (!r.record)
+        return false;
+    struct vault_login l = describe_login(w, &r, NULL);
+    vault_login_preview(w, &l, t);
+    return true;
 }
 
 bool vault_on_approle_login(struct vault_work *w)

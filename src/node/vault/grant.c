@@ -128,6 +128,16 @@ static void bind_to_mount(struct vault_work *w, struct bearer_token *t)
         vault_guard_key(w, VAULT_TEXT(w, BEARER_MOUNT_MARKERS "%s", w->mount.store));
 }
 
+void vault_login_preview(struct vault_work *w, const struct vault_login *l, struct bearer_token *t)
+{
+    if (l->user)
+        t->user = span_text(l->user);
+    else
+        assign_policies(w, l, t);
+    if (w->mount.record)
+        t->mount = span_text(vault_mount_accessor(w, &w->mount));
+}
+
 bool vault_login(struct vault_work *w, const struct vault_login *l)
 {
     json_t *role = l->role;

@@ -6,7 +6,7 @@
 #include "node/vault/vault_int.h"
 #include "core/account/account.h"
 
-enum { ACCESSOR_DIGITS = BEARER_HASH, OLD_ACCESSOR_BYTES = BEARER_RANDOM / 3 * 4, SCAN_PAGE = 500 };
+enum { OLD_ACCESSOR_BYTES = BEARER_RANDOM / 3 * 4, SCAN_PAGE = 500 };
 
 static struct span token_key(struct vault_work *w, struct span text)
 {

@@ -130,7 +130,7 @@ static bool respond_no_route(struct vault_work *w, enum err e)
     return true;
 }
 
-static enum err find_route(struct vault_work *w)
+enum err vault_find_route(struct vault_work *w)
 {
     const char *below = vault_mount_find(w, w->request.path, &w->mount);
     enum err e =
@@ -147,7 +147,7 @@ static bool dispatch_request(struct vault_work *w)
 {
     const struct vault_route *judged = w->route;
     const char *store = w->mount.store, *why = NULL;
-    enum err e = find_route(w);
+    enum err e = vault_find_route(w);
     if (w->judged && (w->route != judged || strcmp(store, w->mount.store) != 0))
         return VAULT_FAIL(w, 503, "the mount was changed during the request");
     /* A route without authentication is authorized only once: the result cannot change, and a login

@@ -3,12 +3,25 @@
  * Vault clients read and write the secrets of node/secrets. Their tokens and AppRoles are keys in
  * the store (core/bearer). The transit engine uses keys that are encrypted with a root key. */
 #pragma once
+#include <stdbool.h>
+#include "base/arena.h"
+#include "base/err.h"
 
 struct call;
+struct can_i_query;
+struct can_i_result;
 struct http_request;
+struct node;
 struct subsystem;
 
 extern const struct subsystem vault_subsystem; /* must be listed after secrets_subsystem */
 
 /* Handles a Vault request on the native listener, where every route requires authentication. */
 void vault_handle_native_request(struct call *call, const struct http_request *r);
+
+/* Answers a question about a Vault path. Unless is_user is set, the query's user must be
+ * "accessor:ID", "approle:NAME" or "policy:NAME,...". Sets *detail for every error other than
+ * ERR_USER_NOT_FOUND. */
+enum err vault_explain(struct node *n, const struct can_i_query *q, bool is_user,
+                       struct arena *arena, struct can_i_result *out,
+                       const char **detail) MUST_CHECK;

@@ -36,6 +36,8 @@ enum {
     VAULT_CACHE_BYTES_MAX = 4 << 20, /* source bytes of the cached parsed records */
 };
 
+enum { ACCESSOR_DIGITS = BEARER_HASH };
+
 #define VAULT_RECORDS "confman/vault/"
 #define VAULT_SECRET_IDS VAULT_RECORDS "secret-id/"
 
@@ -159,6 +161,8 @@ bool vault_respond_keys(struct vault_work *w, json_t *names); /* sets the respon
 bool vault_write_and_rerun(struct vault_work *w, bool *done);
 bool vault_ensure_root_key(
     struct vault_work *w); /* creates the root key if needed; fails if sealed */
+/* Sets the mount, route, names and key from the request's method and path. */
+enum err vault_find_route(struct vault_work *w) MUST_CHECK;
 void vault_run_handler(struct vault_work *w, bool (*handler)(struct vault_work *w));
 
 /* ---- job.c ---- */
@@ -236,6 +240,9 @@ const char *vault_mount_prefix(struct vault_work *w, const struct vault_mount *m
 
 bool vault_authenticate(struct vault_work *w); /* authenticates the caller; counts one token use */
 bool vault_authorize(struct vault_work *w, json_t *given);
+/* True if the policies or roles of the caller's token allow the request. Does not fail it. */
+bool vault_is_allowed(struct vault_work *w, json_t *given);
+struct policy_match vault_match_request(struct vault_work *w); /* the rule that decides it */
 /* Returns the store key that permissions for this route are checked against, or NULL if there is
  * none. */
 const char *vault_permission_key(struct vault_work *w, const struct vault_mount *m,
@@ -285,6 +292,10 @@ struct vault_login {
     bool by_password;    /* the token is revoked when the user's password changes */
 };
 bool vault_login(struct vault_work *w, const struct vault_login *l);
+/* These two fill in the identity and policies of the token that a login would get. The second
+ * returns false if the AppRole does not exist in w->mount. */
+void vault_login_preview(struct vault_work *w, const struct vault_login *l, struct bearer_token *t);
+bool vault_approle_preview(struct vault_work *w, const char *name, struct bearer_token *t);
 bool vault_any_glob_matches(json_t *patterns, const char *text); /* true if any pattern matches */
 bool vault_check_role(struct vault_work *w, json_t *role); /* validates the VAULT_TOKEN_FIELDS */
 

@@ -1,0 +1,45 @@
+/* `confman auth can-i`. */
+#include "cli/cli_int.h"
+
+static void print_field(const json_t *answer, const char *before, const char *name)
+{
+    if (!jsonr_get_text(answer, name).len)
+        return;
+    fputs(before, stdout);
+    print_name(jsonr_get_text(answer, name));
+}
+
+/* Exit status 1 means "no", so a question that the server refuses ends with EXIT_USAGE. */
+int cli_can_i(const struct options *o)
+{
+    struct buf path;
+    json_t *answer = NULL;
+    if (o->n_args != 4)
+        return cli_usage(o);
+    buf_open(&path, &cli_heap);
+    buf_text(&path, "/v1/can-i");
+    path_query(&path, "user", o->args[1]);
+    path_query(&path, "verb", o->args[2]);
+    path_query(&path, "resource", o->args[3]);
+    path_query(&path, "kind", o->kind);
+    path_query(&path, "environment", o->environment);
+    path_query(&path, "namespace", o->name_space);
+    path_query(&path, "services", o->services);
+    int status = door_read(o, "GET", &path, SPAN_NONE, &answer);
+    buf_close(&path);
+    if (status == EXIT_DONE && !json_is_boolean(json_object_get(answer, "allowed")))
+        status = cli_complain(EXIT_UNREACHABLE, "auth can-i: the server's response is not valid");
+    if (status != EXIT_DONE) {
+        json_decref(answer);
+        return status == EXIT_REFUSED ? EXIT_USAGE : status;
+    }
+    bool allowed = jsonr_get_bool(answer, "allowed");
+    if (o->json) {
+        door_print(answer, false);
+    } else {
+        print_field(answer, allowed ? "yes: " : "no: ", "reason");
+        print_field(answer, "to proceed: ", "remedy");
+    }
+    json_decref(answer);
+    return allowed ? EXIT_DONE : EXIT_REFUSED;
+}

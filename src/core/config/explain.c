@@ -1,0 +1,39 @@
+/* Applies the checks of drafts and guards to a change whose value is not known, to explain
+ * permissions. */
+#include "base/check.h"
+#include "core/config/impact.h"
+
+enum err draft_authorize_key(const struct config_callbacks *world, const struct kv *kv,
+                             enum draft_verb verb, struct span key, struct arena *arena)
+{
+    struct change_set c = { .world = world };
+    *change_set_add_item(&c, arena) = (struct change){ .key = key };
+    enum err e = draft_authorize_read(&c, SPAN_NONE, arena);
+    if (e != ERR_OK)
+        return e;
+    if (verb == DRAFT_APPROVE)
+        return draft_authorize_reviewer(&c, kv, arena);
+    CHECK(verb == DRAFT_PROPOSE || verb == DRAFT_PUBLISH);
+    return verb == DRAFT_PROPOSE ? draft_authorize_propose(&c, SPAN_NONE)
+                                 : draft_authorize_publish(&c);
+}
+
+bool guard_find_refusing_raw(const struct config_callbacks *world, const struct kv *kv,
+                             struct span key, struct arena *arena, struct span *name)
+{
+    struct kv_op put = { .type = KV_OP_PUT, .put = { .key = key } };
+    struct kv_txn txn = { .success = &put, .n_success = 1 };
+    struct impact m = {
+        .world = world, .kv = kv, .txn = &txn, .arena = arena, .ignore_values = true
+    };
+    impact_compute(&m, 0, 1);
+    for (const struct impact_value *v = m.values; v; v = v->next) {
+        struct guard_walk w = { .kv = kv, .value = v, .arena = arena };
+        while (guard_walk_next(&w))
+            if (w.guard.refuse_raw && guard_name_is_visible(&m, &w)) {
+                *name = w.name;
+                return true;
+            }
+    }
+    return false;
+}

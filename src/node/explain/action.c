@@ -1,0 +1,149 @@
+/* Translates a verb on a resource into the requests that have to be authorized. */
+#include "api/rest/secret/secret.h"
+#include "core/coordinate/coordinate.h"
+#include "node/config/config.h"
+#include "node/explain/explain_int.h"
+#include "node/registry/registry.h"
+
+static struct request *add_request(struct explanation *x, struct request r)
+{
+    CHECK(x->action.n_requests < EXPLAIN_REQUESTS_MAX);
+    x->action.requests[x->action.n_requests] = r;
+    return &x->action.requests[x->action.n_requests++];
+}
+
+static struct request *add_resource(struct explanation *x, struct call_resource resource)
+{
+    return add_request(x, call_resource_to_request(resource));
+}
+
+static void add_update(struct explanation *x, struct span key)
+{
+    add_resource(x, call_key(CALL_READ, key));
+    add_resource(x, call_key(CALL_PUT, key));
+}
+
+/* "write" stands for both put and delete. */
+static bool includes(const struct explanation *x, const char *verb)
+{
+    return span_is(x->query->verb, verb) ||
+           (span_is(x->query->verb, "write") && strcmp(verb, "read") != 0);
+}
+
+static enum err plan_rest(struct explanation *x, const char *verb, struct request *out,
+                          const char **detail)
+{
+    struct rest_call *c = ARENA_NEW(x->arena, struct rest_call);
+    enum err e = can_i_parse_request(x->query, verb, x->arena, c, detail);
+    c->world = x->caller;
+    c->flags = config_get_flag_cache(x->node);
+    if (e == ERR_OK)
+        e = rest_plan(c, x->node->machine.kv, x->arena, detail);
+    *out = c->request;
+    return e;
+}
+
+static enum err add_rest(struct explanation *x, const char *verb, const char **detail)
+{
+    return plan_rest(x, verb, add_request(x, (struct request){ 0 }), detail);
+}
+
+/* An inherited value is read in the environment that defines it. */
+static void add_read(struct explanation *x, struct request read)
+{
+    struct span name;
+    CHECK(read.type == REQUEST_RANGE);
+    if (x->query->kind == CAN_I_CONFIG)
+        config_split_key(read.range.key, &x->action.scope, &name);
+    else if (!flagset_key_split(read.range.key, &x->action.scope, &name))
+        x->action.scope = x->query->scope;
+    add_request(x, read);
+}
+
+static void add_override(struct explanation *x)
+{
+    struct keys_buffer from, to;
+    bool found =
+        keys_get_permission_range(KEYS_OVERRIDE, x->action.key, SPAN_NONE, UINT32_MAX, &from, &to);
+    CHECK(found);
+    add_resource(x, call_key(CALL_DELETE, arena_copy(x->arena, from.key)));
+    add_resource(x, call_key(CALL_PUT, x->action.key))->plain = true;
+}
+
+static enum err build_config(struct explanation *x, const char **detail)
+{
+    const struct can_i_query *q = x->query;
+    struct explain_action *a = &x->action;
+    struct request read;
+    if (span_is(q->verb, "admin") && q->kind == CAN_I_CONFIG)
+        return add_rest(x, "admin", detail);
+    enum err e = plan_rest(x, "read", &read, detail); /* also validates the names */
+    if (e != ERR_OK)
+        return e;
+    a->key = (q->kind == CAN_I_FLAG ? flagset_key : config_key)(x->arena, q->scope, q->resource);
+    a->draft = span_is(q->verb, "propose")   ? DRAFT_PROPOSE
+               : span_is(q->verb, "approve") ? DRAFT_APPROVE
+                                             : DRAFT_PUBLISH;
+    a->on_draft = a->draft != DRAFT_PUBLISH || span_is(q->verb, "publish");
+    if (a->on_draft) /* the draft's own record is written in the user's name too */
+        add_update(x, draft_key(x->arena, 1, ""));
+    if (span_is(q->verb, "admin"))
+        add_update(x, ARENA_JOIN(x->arena, keys_prefix(KEYS_FLAGSET), q->scope));
+    if (includes(x, "read"))
+        add_read(x, read);
+    if (span_is(q->verb, "override"))
+        add_override(x);
+    if (includes(x, "put"))
+        e = add_rest(x, "put", detail);
+    return e == ERR_OK && includes(x, "delete") ? add_rest(x, "delete", detail) : e;
+}
+
+static void build_secret(struct explanation *x)
+{
+    const struct can_i_query *q = x->query;
+    struct secret_ask ask = { .verb = span_is(q->verb, "admin") ? SECRET_ROTATE : SECRET_GET,
+                              .name_space = q->scope,
+                              .path = q->resource };
+    struct request *read = add_request(x, (struct request){ 0 });
+    rest_secret_request(&ask, x->arena, read);
+    if (!span_is(q->verb, "reveal"))
+        add_resource(x, call_key(CALL_PUT, read->range.key));
+}
+
+/* The placeholder host and ID stand for any instance of the service. */
+static void build_service(struct explanation *x)
+{
+    const struct can_i_query *q = x->query;
+    add_resource(
+        x, includes(x, "read")
+               ? registry_lookup_resource(q->scope, q->resource, x->arena)
+               : registry_instance_resource(q->scope, q->resource, SPAN("-"), SPAN("-"), x->arena));
+}
+
+static void build_key(struct explanation *x, struct span key, bool raw)
+{
+    if (includes(x, "read"))
+        add_resource(x, call_key(CALL_READ, key))->plain = raw;
+    if (includes(x, "put"))
+        add_resource(x, call_key(CALL_PUT, key))->plain = raw;
+    if (includes(x, "delete"))
+        add_resource(x, call_key(CALL_DELETE, key))->plain = raw;
+}
+
+enum err explain_build_action(struct explanation *x, const char **detail)
+{
+    const struct can_i_query *q = x->query;
+    CHECK(q->kind != CAN_I_VAULT);
+    x->action.scope = q->scope;
+    if (q->kind == CAN_I_CONFIG || q->kind == CAN_I_FLAG)
+        return build_config(x, detail);
+    if (q->kind == CAN_I_SECRET)
+        build_secret(x);
+    else if (q->kind == CAN_I_SERVICE)
+        build_service(x);
+    else if (q->kind == CAN_I_CONSUL)
+        build_key(x, coordinate_build_store_key(q->resource, x->arena), false);
+    else
+        build_key(x, q->resource, true);
+    return ERR_OK;
+}

@@ -1,0 +1,102 @@
+/* Handles GET /v1/can-i. */
+#include "node/explain/explain.h"
+#include "core/account/account.h"
+#include "node/explain/explain_int.h"
+#include "node/vault/vault.h"
+
+static bool is_disabled_account(const struct explanation *x, struct span *name)
+{
+    struct span user = x->query->user, prefix = SPAN(ACCOUNT_USER_PREFIX);
+    struct account account;
+    if (!span_starts(user, prefix))
+        return false;
+    *name = span_from(user, prefix.len);
+    const struct kv_version *v = kv_get(x->node->machine.kv, account_place(*name, x->arena), 0);
+    return v && account_read(kv_value(v), x->arena, &account) == ERR_OK && account.disabled;
+}
+
+static void explain_account(struct explanation *x)
+{
+    struct span *name = ARENA_NEW(x->arena, struct span);
+    if (!auth_enabled(x->node->machine.auth) || !is_disabled_account(x, name))
+        return;
+    x->result = (struct can_i_result){
+        .decided_by = "account",
+        .names = name,
+        .n_names = 1,
+        .reason = "the service account is disabled",
+        .remedy =
+            arena_format(x->arena, "as root: confman service-account set %.*s --disabled=false",
+                         SPAN_ARG(*name)),
+    };
+}
+
+static enum err explain(struct explanation *x, const char **detail)
+{
+    const struct can_i_query *q = x->query;
+    const struct auth *auth = x->node->machine.auth;
+    bool known = auth_who(auth, q->user) || (!q->user.len && !auth_enabled(auth));
+    *detail = arena_format(x->arena,
+                           "user \"%.*s\" does not exist: see confman user list; a service "
+                           "account is service:NAME",
+                           SPAN_ARG(q->user));
+    if (q->kind == CAN_I_VAULT)
+        return vault_explain(x->node, q, known, x->arena, &x->result, detail);
+    if (!known)
+        return ERR_USER_NOT_FOUND;
+    enum err e = explain_build_action(x, detail);
+    if (e != ERR_OK)
+        return e;
+    if (auth_enabled(auth))
+        explain_roles(x);
+    else if (span_is(q->verb, "override"))
+        x->result = (struct can_i_result){
+            .decided_by = "authentication",
+            .reason = "nobody can override a guard while authentication is disabled",
+            .remedy = "change the guard, or run confman auth enable"
+        };
+    else
+        x->result = (struct can_i_result){ .allowed = true,
+                                           .decided_by = "authentication",
+                                           .reason = "authentication is disabled" };
+    if (x->result.allowed)
+        explain_guards(x);
+    return ERR_OK;
+}
+
+static void run(struct call_request *request)
+{
+    struct call *call = request->call;
+    struct can_i_query q = *call->rest->can_i;
+    const char *detail = "only the role root can ask about another user";
+    struct http_answer answer;
+    call_prepare_rest(call); /* the cluster version may have risen during the read barrier */
+    struct explanation x = {
+        .node = call->node, .arena = &call->arena, .query = &q, .caller = call->rest->world
+    };
+    if (!q.user.len)
+        q.user = request->user;
+    enum err e = span_equal(q.user, request->user)
+                     ? ERR_OK
+                     : call_authorize_item(request, call_key(CALL_ADMIN, SPAN_NONE));
+    if (e == ERR_OK)
+        e = explain(&x, &detail);
+    if (e != ERR_OK) {
+        call_refuse_http(call, e, detail);
+        return;
+    }
+    explain_account(&x);
+    can_i_encode(&q, &x.result, x.arena, &answer);
+    call_answer_http(call, &answer);
+}
+
+void explain_handle_rest(struct call *call)
+{
+    static const struct call_ops ops = { .run = run };
+    static const struct call_resource any_user = { .verb = CALL_USER };
+    struct call_request *request = ARENA_NEW(&call->arena, struct call_request);
+    *request = (struct call_request){
+        .ops = &ops, .resources = &any_user, .n_resources = 1, .consistency = CALL_STRICT
+    };
+    call_submit(call, request);
+}

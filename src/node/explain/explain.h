@@ -1,0 +1,8 @@
+/* explain: tells whether a user is allowed to do something, and which role, policy or guard
+ * decides. It has no rules of its own: it builds the request that the user would send, and passes
+ * it to the functions that authorize real requests. */
+#pragma once
+
+struct call;
+
+void explain_handle_rest(struct call *call); /* GET /v1/can-i */

@@ -1,0 +1,35 @@
+/* explain_int: declarations shared by the files of node/explain. */
+#pragma once
+#include "api/rest/access/can_i.h"
+#include "base/check.h"
+#include "base/format.h"
+#include "node/call/pipeline.h"
+#include "node/host/host.h"
+
+enum { EXPLAIN_REQUESTS_MAX = 2 };
+
+/* What a user must be allowed to do for a verb on a resource. */
+struct explain_action {
+    struct request requests[EXPLAIN_REQUESTS_MAX];
+    size_t n_requests;
+    struct span key;       /* the store key of a config or flag */
+    bool on_draft;         /* the verb acts on a draft that changes `key` */
+    enum draft_verb draft; /* valid if on_draft is set */
+    struct span scope;     /* where a grant is needed; for an inherited value, its environment */
+};
+
+struct explanation {
+    struct node *node;
+    struct arena *arena;
+    const struct can_i_query *query;
+    const struct config_callbacks *caller; /* the permissions of the user who asks */
+    struct explain_action action;
+    struct can_i_result result;
+};
+
+/* action.c: fills in x->action. Fails with the error of the real request if a name is invalid. */
+enum err explain_build_action(struct explanation *x, const char **detail) MUST_CHECK;
+/* roles.c: sets x->result from the user's roles. Authentication must be enabled. */
+void explain_roles(struct explanation *x);
+/* guards.c: changes an allowed result if a guard refuses the action, or is overridden. */
+void explain_guards(struct explanation *x);

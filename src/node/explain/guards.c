@@ -1,0 +1,89 @@
+/* Applies the guards to an action that the user's roles allow. */
+#include "node/config/config.h"
+#include "node/explain/explain_int.h"
+
+static const char *remedy_for(enum err e)
+{
+    if (e == ERR_GUARD_APPROVALS)
+        return "propose the change as a draft, and have it approved: see confman help draft";
+    if (e == ERR_GUARD_ROLLOUT)
+        return "roll the change out (see confman help rollout), or have a user with the verb "
+               "approve make it with --now";
+    if (e == ERR_GUARD_RAW)
+        return "use confman config or confman flag instead of a raw write; in an emergency, root "
+               "can grant the verb override";
+    return "ask root to check the guards: confman guard list";
+}
+
+/* `name` is NULL if the caller is not allowed to see the guard's name. */
+static void refuse(struct explanation *x, enum err e, const struct span *name, const char *why)
+{
+    struct can_i_result *r = &x->result;
+    struct span *names = ARENA_NEW(x->arena, struct span);
+    *names = name ? arena_copy(x->arena, *name) : SPAN_NONE;
+    *r = (struct can_i_result){
+        .decided_by = "guard",
+        .names = names,
+        .n_names = name != NULL,
+        .reason = arena_format(x->arena, "%s, but %s%s refuses it: %s", r->reason,
+                               name ? "guard " : "a guard",
+                               can_i_quote_names(names, name != NULL, x->arena), why),
+        .remedy = remedy_for(e),
+    };
+}
+
+static void check_raw(struct explanation *x, const struct request *r, struct arena *scratch)
+{
+    const struct kv *kv = x->node->machine.kv;
+    struct span name;
+    if (!guard_raw_write_needs_check(kv, r, scratch))
+        return;
+    struct config_callbacks user = *config_make_user_callbacks(x->node, x->query->user, scratch);
+    if (!auth_enabled(x->node->machine.auth))
+        user.permits = NULL; /* nobody can override a guard */
+    if (guard_check_raw_write(&user, kv, r, scratch) != GUARD_RAW_REFUSED)
+        return;
+    bool named = guard_find_refusing_raw(x->caller, kv, x->query->resource, scratch, &name);
+    refuse(x, ERR_GUARD_RAW, named ? &name : NULL, "it has refuse_raw");
+}
+
+static void check_change(struct explanation *x, struct kv_op op, int64_t approvals)
+{
+    struct config_write_options options = { .approvals = approvals };
+    struct config_faults faults = { 0 };
+    enum err e =
+        config_check_guards(x->caller, &options, x->node->machine.kv, op, x->arena, &faults);
+    if (e == ERR_OK)
+        return;
+    const struct config_fault *f = &faults.items[0];
+    const char *why = arena_text(x->arena, f->message);
+    if (e == ERR_GUARD_APPROVALS || e == ERR_GUARD_ROLLOUT)
+        why = arena_format(x->arena, "changes to what environment %.*s reads need %s",
+                           SPAN_ARG(f->environment),
+                           e == ERR_GUARD_ROLLOUT ? "a rollout" : "approvals");
+    refuse(x, e, f->by ? &f->name : NULL, why);
+}
+
+void explain_guards(struct explanation *x)
+{
+    const struct explain_action *a = &x->action;
+    struct arena scratch;
+    if (a->on_draft && a->draft == DRAFT_PUBLISH) {
+        check_change(x, (struct kv_op){ .type = KV_OP_PUT, .put = { .key = a->key } },
+                     GUARD_APPROVALS_MAX);
+        if (x->result.allowed)
+            x->result.reason = arena_format(
+                x->arena, "%s, for a draft that has all required approvals", x->result.reason);
+    }
+    arena_open(&scratch, x->arena->alloc);
+    for (size_t i = 0; i < a->n_requests && x->result.allowed; i++) {
+        const struct request *r = &a->requests[i];
+        if (x->query->kind == CAN_I_KEY)
+            check_raw(x, r, &scratch);
+        else if (r->type == REQUEST_TXN && r->txn.n_success)
+            check_change(x, r->txn.success[0], 0);
+        else if (r->type == REQUEST_PUT && span_is(x->query->verb, "admin"))
+            check_change(x, (struct kv_op){ .type = KV_OP_PUT, .put = r->put }, 0);
+    }
+    arena_close(&scratch);
+}

@@ -1,0 +1,121 @@
+/* Authorizes an action for a user, and finds the roles that allow it. */
+#include "node/explain/explain_int.h"
+
+struct subject {
+    const struct machine *machine;
+    struct span user;
+};
+
+static enum err permits(void *context, struct request *r)
+{
+    const struct subject *s = context;
+    return call_authorize_store_on(s->machine, s->user, r);
+}
+
+static bool is_allowed(const struct explanation *x, const struct machine *m)
+{
+    const struct explain_action *a = &x->action;
+    struct subject subject = { m, x->query->user };
+    struct config_callbacks world = *x->caller;
+    struct arena scratch;
+    CHECK(a->n_requests > 0);
+    for (size_t i = 0; i < a->n_requests; i++) {
+        struct request r = a->requests[i];
+        if (permits(&subject, &r) != ERR_OK)
+            return false;
+    }
+    if (!a->on_draft)
+        return true;
+    world = (struct config_callbacks){
+        .links = world.links, .guards_11 = world.guards_11, .permits = permits, .context = &subject
+    };
+    arena_open(&scratch, x->arena->alloc);
+    enum err e = draft_authorize_key(&world, m->kv, a->draft, a->key, &scratch);
+    arena_close(&scratch);
+    return e == ERR_OK;
+}
+
+/* Authorizes the action against a temporary user table in which the user has only this role. */
+static bool role_suffices(const struct explanation *x, struct span role)
+{
+    struct machine alone = x->node->machine;
+    struct span user = x->query->user;
+    struct buf saved;
+    buf_open(&saved, x->arena->alloc);
+    auth_role_export(alone.auth, role, &saved);
+    struct auth *auth = alone.auth = auth_open(x->arena->alloc);
+    bool suffices = auth_role_import(auth, role, buf_all(&saved)) &&
+                    auth_user_add(auth, AUTH_ROOT, SPAN_NONE, true) == ERR_OK &&
+                    auth_user_grant(auth, AUTH_ROOT, AUTH_ROOT) == ERR_OK &&
+                    auth_user_add(auth, user, SPAN_NONE, true) == ERR_OK &&
+                    auth_user_grant(auth, user, role) == ERR_OK && auth_enable(auth) == ERR_OK &&
+                    is_allowed(x, &alone);
+    auth_close(auth);
+    buf_close(&saved);
+    return suffices;
+}
+
+static const char *grant_command(const struct explanation *x)
+{
+    const struct can_i_query *q = x->query;
+    const char *right = span_is(q->verb, "read") ? "read" : "readwrite";
+    if (q->kind == CAN_I_CONSUL || q->kind == CAN_I_KEY)
+        return arena_format(x->arena, "grant-permission ROLE %s %s%.*s", right,
+                            q->kind == CAN_I_KEY ? "" : arena_text(x->arena, keys_prefix(KEYS_KV)),
+                            SPAN_ARG(q->resource));
+    return arena_format(x->arena, "grant ROLE %.*s --%s %.*s --verbs %.*s%s", SPAN_ARG(q->resource),
+                        q->kind == CAN_I_SECRET    ? "namespace"
+                        : q->kind == CAN_I_SERVICE ? "services"
+                                                   : "environment",
+                        SPAN_ARG(x->action.scope), SPAN_ARG(q->verb),
+                        span_is(q->verb, "override") ? ",put" : "");
+}
+
+static void explain_denial(struct explanation *x, const struct auth_names *roles)
+{
+    const struct can_i_query *q = x->query;
+    struct can_i_result *r = &x->result;
+    r->decided_by = "default";
+    r->reason = roles->n ? arena_format(x->arena, "none of the user's roles (%s) allows it",
+                                        can_i_quote_names(roles->items, roles->n, x->arena))
+                         : "the user has no role";
+    if (!span_equal(x->action.scope, q->scope))
+        r->reason = arena_format(x->arena, "the value is inherited from environment %.*s, and %s",
+                                 SPAN_ARG(x->action.scope), r->reason);
+    if (q->kind == CAN_I_KEY && keys_is_reserved(q->resource))
+        r->remedy = "keys under confman/ belong to the server: use the command for this kind of "
+                    "resource, or ask root";
+    else
+        r->remedy = arena_format(x->arena, "as root, for a role of the user: confman role %s",
+                                 grant_command(x));
+}
+
+void explain_roles(struct explanation *x)
+{
+    const struct auth *auth = x->node->machine.auth;
+    struct can_i_result *r = &x->result;
+    struct auth_names roles;
+    enum err e = auth_user_roles(auth, x->query->user, x->arena, &roles);
+    CHECK(e == ERR_OK && auth_enabled(auth));
+    r->allowed = is_allowed(x, &x->node->machine);
+    if (!r->allowed) {
+        explain_denial(x, &roles);
+        return;
+    }
+    bool root = auth_has_role(auth, x->query->user, AUTH_ROOT);
+    struct span *names = ARENA_ARRAY(x->arena, struct span, roles.n + 1);
+    size_t n = 0;
+    for (size_t i = 0; i < roles.n; i++)
+        if (root ? span_equal(roles.items[i], AUTH_ROOT) : role_suffices(x, roles.items[i]))
+            names[n++] = roles.items[i];
+    r->decided_by = roles.n ? "role" : "default";
+    r->names = n ? names : roles.items;
+    r->n_names = n ? n : roles.n;
+    const char *list = can_i_quote_names(r->names, r->n_names, x->arena);
+    if (!roles.n)
+        r->reason = "every user is allowed to do this";
+    else if (n == 1)
+        r->reason = arena_format(x->arena, "role %s allows it", list);
+    else
+        r->reason = arena_format(x->arena, "roles %s %s allow it", list, n ? "each" : "together");
+}

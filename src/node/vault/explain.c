@@ -1,0 +1,162 @@
+/* Tells whether a user, a token, an AppRole or a set of policies is allowed to request a path of
+ * the Vault API, and which policy or role decides. */
+#include "api/rest/access/can_i.h"
+#include "node/vault/vault_int.h"
+
+static bool take_prefix(struct span *text, const char *prefix)
+{
+    if (!span_starts(*text, span_text(prefix)))
+        return false;
+    *text = span_from(*text, strlen(prefix));
+    return true;
+}
+
+static bool token_of_policies(struct vault_work *w, struct span list)
+{
+    w->caller.token = (struct bearer_token){ .chosen = true, .policies = list };
+    do {
+        struct auth_permissions unused;
+        const char *name = arena_text(w->arena, bearer_next(&list, ','));
+        if (!vault_policy(w, name) && auth_role_permissions(w->node->machine.auth, span_text(name),
+                                                            w->arena, &unused) != ERR_OK)
+            return VAULT_FAIL(w, 404, "policy \"%s\" does not exist", name);
+    } while (list.len);
+    return true;
+}
+
+/* `name` is NAME, or MOUNT/NAME for a mount other than "approle". */
+static bool token_of_approle(struct vault_work *w, const char *name)
+{
+    const char *slash = strrchr(name, '/');
+    w->request.path = slash ? VAULT_TEXT(w, "auth/%.*s/login", (int)(slash - name), name)
+                            : VAULT_TEXT(w, "auth/approle/login");
+    vault_mount_find(w, w->request.path, &w->mount);
+    return (w->mount.engine == VAULT_ENGINE_APPROLE &&
+            vault_approle_preview(w, slash ? slash + 1 : name, &w->caller.token)) ||
+           VAULT_FAIL(w, 404, "AppRole \"%s\" does not exist", name);
+}
+
+/* Sets the token that the subject would send. A user's name takes precedence over the prefixes. */
+static bool find_subject(struct vault_work *w, struct span name, bool is_user)
+{
+    if (is_user) {
+        w->caller.token.user = name;
+        return true;
+    }
+    if (take_prefix(&name, "policy:"))
+        return token_of_policies(w, name);
+    if (take_prefix(&name, "approle:"))
+        return token_of_approle(w, arena_text(w->arena, name));
+    if (!take_prefix(&name, "accessor:"))
+        return vault_check_err(w, ERR_USER_NOT_FOUND);
+    if (name.len != ACCESSOR_DIGITS) /* the older form needs a scan of all tokens */
+        return VAULT_BAD(w,
+                         "an accessor must have %d characters; for an older token, ask about "
+                         "its user",
+                         ACCESSOR_DIGITS);
+    return vault_accessor_find(w, arena_text(w->arena, name), &w->caller) ||
+           VAULT_FAIL(w, 404, "no valid token has this accessor");
+}
+
+static bool find_route(struct vault_work *w, const struct can_i_query *q)
+{
+    static const char *const verbs[VAULT_OTHER] = {
+        [VAULT_GET] = "read",   [VAULT_LIST] = "list",   [VAULT_HEAD] = "read",
+        [VAULT_POST] = "write", [VAULT_PATCH] = "patch", [VAULT_DEL] = "delete"
+    };
+    struct span path = span_from(q->resource, q->resource.data[0] == '/');
+    path.len -= path.len && path.data[path.len - 1] == '/';
+    w->request = (struct vault_request){ .path = arena_text(w->arena, path) };
+    while (w->request.method < VAULT_OTHER && !span_is(q->verb, verbs[w->request.method]))
+        w->request.method++;
+    CHECK(w->request.method < VAULT_OTHER);
+    return (!strstr(w->request.path, "//") && vault_find_route(w) == ERR_OK) ||
+           VAULT_BAD(w,
+                     "the Vault API cannot %.*s the path \"%s\": give the whole path after "
+                     "/v1/, such as secret/data/app",
+                     SPAN_ARG(q->verb), w->request.path);
+}
+
+/* Names the policies that have the deciding rule or, without `rule`, the roles that allow the
+ * request by themselves. */
+static const char *find_names(struct vault_work *w, const struct policy_match *rule,
+                              struct can_i_result *out)
+{
+    struct bearer_token token = w->caller.token;
+    json_t *all = vault_policies_of(w, &token);
+    struct span *names = ARENA_ARRAY(w->arena, struct span, json_array_size(all) + 1);
+    for (size_t i = 0; i < json_array_size(all); i++) {
+        struct span name = arena_copy(w->arena, span_text(vault_item(all, i)));
+        w->caller.token.chosen = true;
+        w->caller.token.policies = name;
+        struct policy_match m = vault_match_request(w);
+        bool denies = m.capabilities == POLICY_DENY;
+        if (rule ? m.rules && span_equal(m.pattern, rule->pattern) &&
+                       denies == (rule->capabilities == POLICY_DENY)
+                 : vault_is_allowed(w, w->in) && !w->by_policy)
+            names[out->n_names++] = name;
+    }
+    w->caller.token = token;
+    out->names = names;
+    return can_i_quote_names(names, out->n_names, w->arena);
+}
+
+static void explain_rules(struct vault_work *w, struct can_i_result *out)
+{
+    struct policy_match m = vault_match_request(w);
+    bool denied = m.capabilities == POLICY_DENY;
+    out->allowed = vault_is_allowed(w, w->in);
+    if (out->allowed && !w->by_policy) {
+        const char *roles = find_names(w, NULL, out);
+        out->decided_by = out->n_names ? "role" : "default";
+        out->reason = out->n_names ? VAULT_TEXT(w, "role %s allows it", roles)
+                                   : "the user's own permissions allow it";
+    } else if (m.rules) {
+        out->decided_by = "policy";
+        out->reason = VAULT_TEXT(w, "the rule for \"%.*s\" in policy %s %s it", SPAN_ARG(m.pattern),
+                                 find_names(w, &m, out),
+                                 out->allowed ? "allows"
+                                 : denied     ? "denies"
+                                              : "is the most specific, and does not allow");
+    } else {
+        out->decided_by = "default";
+        out->reason = "no policy has a rule for this path, and no role allows it";
+    }
+    if (!out->allowed)
+        out->remedy = denied ? "as root, remove the deny, or add a more specific rule for the path"
+                             : "as root, add the capability for this path to one of the policies";
+}
+
+static void decide(struct vault_work *w, struct can_i_result *out)
+{
+    static const struct span root = { .data = (const uint8_t *)"root", .len = 4 };
+    *out = (struct can_i_result){ .allowed = true, .decided_by = "default" };
+    if (w->route->access & (VAULT_OPEN | VAULT_TOKEN)) {
+        out->reason = "this path needs no permission";
+    } else if (!vault_is_root(w, &w->caller.token)) {
+        explain_rules(w, out);
+    } else if (!auth_enabled(w->node->machine.auth)) {
+        out->decided_by = "authentication";
+        out->reason = "authentication is disabled";
+    } else {
+        *out = (struct can_i_result){ true, "role", &root, 1, .reason = "role \"root\" allows it" };
+    }
+}
+
+enum err vault_explain(struct node *n, const struct can_i_query *q, bool is_user,
+                       struct arena *arena, struct can_i_result *out, const char **detail)
+{
+    /* Authorization marks the call that it allows, so it gets one that is never answered. */
+    struct vault_work *w = ARENA_NEW(arena, struct vault_work);
+    w->call = ARENA_NEW(arena, struct call);
+    w->node = w->call->node = n;
+    w->arena = arena;
+    w->pool = json_array();
+    w->in = vault_autorelease(w, json_object());
+    if (find_subject(w, q->user, is_user) && find_route(w, q))
+        decide(w, out);
+    json_decref(w->pool);
+    if (w->err != ERR_USER_NOT_FOUND)
+        *detail = w->detail;
+    return w->err_status == 404 ? ERR_NOT_FOUND : w->err;
+}
