@@ -20,7 +20,7 @@ import {
 } from "./parts.js";
 import { mayAll } from "./rights.js";
 
-const VERB_ROOTS = "propose|approve|put|delete|publish";
+const VERB_ROOTS = "propose|approve|put|delete|publish|override";
 const SERVICE_ROOTS = "service|health|maintenance";
 // Permissions on these keys are shown as the grants that they make up.
 const OURS = new RegExp(

@@ -142,13 +142,18 @@ export class Comparison {
         .join(", ");
     const cutOff = named((x) => x.more),
       failed = named((x) => x.error && x.error.status !== 403),
-      denied = named((x) => x.error && x.error.status === 403);
+      denied = named((x) => x.error && x.error.status === 403),
+      filtered = named((x) => x.prefixes && !x.error);
     const load = (/** @type {string} */ text) =>
       button(text, () => this.store.loadAll(), { class: "small" });
     update(
       this.notice,
       this.store.polling &&
-        hint("Live updates are interrupted. The list is read again every few seconds."),
+        hint(
+          // Permissions on single keys allow no subscription.
+          !named((x) => x.prefixes?.length === 0 && !x.error) && "Live updates are interrupted. ",
+          "The list is read again every few seconds.",
+        ),
       cutOff
         ? banner(
             "warn",
@@ -157,6 +162,7 @@ export class Comparison {
           )
         : null,
       failed ? banner("bad", `${failed} could not be read.`, load("Try again")) : null,
+      filtered ? hint(`This list is partial: you may read only a part of ${filtered}.`) : null,
       denied
         ? hint(`You cannot read ${denied}. What is set there or inherited from there is not shown.`)
         : null,

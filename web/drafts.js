@@ -23,8 +23,16 @@ import {
   select,
   update,
 } from "./parts.js";
-import { consentFor, plannedChange, withFaults } from "./publish.js";
-import { can } from "./rights.js";
+import {
+  canRollOut,
+  consentFor,
+  plannedChange,
+  reasonsOf,
+  withFaults,
+  writtenBy,
+} from "./publish.js";
+import { demanding, reachVerdicts } from "./reach.js";
+import { can, canConfigs, canFlags } from "./rights.js";
 import { startRollout } from "./rollout_start.js";
 import { keepUnsaved, unsaved } from "./unsaved.js";
 
@@ -66,6 +74,7 @@ export async function openDrafts(kind) {
   changesSeen = new Map(all.map((d, i) => [d.revision, changes[i]]));
   all.forEach((d, i) => {
     for (const x of changes[i] || []) {
+      if (x.kind === "environment") continue;
       const id = `${x.environment || d.environment}/${x.key}`;
       if ((x.kind === "flag") === (kind === "flag")) found.set(id, [...(found.get(id) || []), d]);
     }
@@ -89,10 +98,10 @@ function discounted(d, r) {
   if (d.approvals.given.includes(r.by)) return "";
   return r.by === d.author
     ? "authors cannot approve their own draft"
-    : `${r.by} can no longer approve this`;
+    : `${r.by} may not approve everything that it changes`;
 }
 
-function standing(d, renew) {
+function standing(d, renew, mustRoll) {
   const { needed, given } = d.approvals,
     missing = needed - given.length;
   if (d.state === "rolling")
@@ -121,11 +130,12 @@ function standing(d, renew) {
     );
   if (d.state === "scheduled")
     return banner("hold", `It will be published at ${clock(d.publish_at)}.`);
+  const next = mustRoll ? "rolled out" : "published";
   return banner(
     "good",
     given.length
-      ? `Approved by ${given.join(", ")}. It can be published.`
-      : "It needs no approval and can be published.",
+      ? `Approved by ${given.join(", ")}. It can be ${next}.`
+      : `It needs no approval and can be ${next}.`,
   );
 }
 
@@ -133,6 +143,7 @@ function standing(d, renew) {
 async function publishedItems(d) {
   const items = await Promise.all(
     d.changes.map(async ({ kind = "config", key, environment = d.environment }) => {
+      if (kind === "environment") return null;
       const page = await versions(kind, key, environment, d.published_revision, 2).catch(
         () => null,
       );
@@ -149,9 +160,12 @@ const stateChip = ({ state, approvals: a }) =>
   state === "open" && a?.given.length >= Math.max(1, a?.needed)
     ? chip("approved", "good")
     : chip(state, TONES[state]);
+const nameOf = (d, x) =>
+  x.kind === "environment"
+    ? `the parent of ${x.key}`
+    : `${x.key ?? "segments"} in ${x.environment || d.environment}`;
 const changesOf = (d) =>
-  d.changes?.map((x) => `${x.key ?? "segments"} in ${x.environment || d.environment}`).join(", ") ??
-  plural(d.change_count, "change");
+  d.changes?.map((x) => nameOf(d, x)).join(", ") ?? plural(d.change_count, "change");
 
 function drawDraft(view, d, changed) {
   const id = ["comment", String(d.id)],
@@ -187,7 +201,7 @@ function drawDraft(view, d, changed) {
       consentFor(e)
         ? dialog({
             title: "Publish anyway?",
-            body: h("p", {}, e.message),
+            body: h("p", {}, e.code === "guard_rollout" ? reasonsOf(e) : e.message),
             action: "Publish",
             danger: true,
             submit: () => post("publish", {}, { [consentFor(e)]: true }).catch(withFaults),
@@ -232,23 +246,30 @@ function drawDraft(view, d, changed) {
   const live = ["open", "failed", "scheduled"].includes(d.state),
     owns = me === d.author || able("approve");
   const ready = given.length >= needed && !d.conflicts?.length;
+  // The right to approve in the guarded environments is enough, wherever the draft writes.
+  const guarded = demanding(d, "approvals");
+  const reviews =
+    able("approve") ||
+    (guarded.length > 0 &&
+      guarded.every((x) => canConfigs("approve", x) || canFlags("approve", x)));
+  const rolls = canRollOut(d.items || []),
+    mustRoll = rolls && demanding(d, "rollout").length > 0;
+  const reach = reachVerdicts(d, writtenBy(d.items || []));
   const approves =
-    live && able("approve") && !given.includes(me) && (me !== d.author || author_may_approve);
+    live && reviews && !given.includes(me) && (me !== d.author || author_may_approve);
   view.drawer({
     title: d.title || `Draft ${d.id}`,
     close,
     summary: [`Draft ${d.id} by ${d.author}, `, since(d.updated_at)],
     body: [
-      standing(d, owns && action("Propose again", renew, "is proposed again", "small")),
+      standing(d, owns && action("Propose again", renew, "is proposed again", "small"), mustRoll),
       d.change_log && d.change_log !== d.title ? h("p", {}, `“${d.change_log}”`) : null,
       d.items?.length
         ? d.items.map(plannedChange)
         : d.changes.map((x) =>
-            group(
-              `${x.key} in ${x.environment || d.environment}`,
-              h("pre", {}, JSON.stringify(x.value, null, 2) ?? x.op ?? x.path),
-            ),
+            group(nameOf(d, x), h("pre", {}, JSON.stringify(x.value, null, 2) ?? x.op ?? x.path)),
           ),
+      reach.length > 0 && h("ul", { class: "verdicts" }, reach),
       d.reviews.length > 0 &&
         h(
           "ul",
@@ -277,20 +298,22 @@ function drawDraft(view, d, changed) {
     ],
     footer: [
       owns && action("Delete…", remove, "is deleted", "quiet"),
-      live && able("approve") && action("Reject", () => say("reject"), "is rejected"),
+      live && reviews && action("Reject", () => say("reject"), "is rejected"),
       approves && action("Approve", () => say("approve"), "has your approval", !ready && "primary"),
       live &&
         able("publish") &&
         (d.state === "scheduled"
           ? action("Cancel schedule", () => post("cancel"), "is no longer scheduled")
           : ready && [
-              action("Schedule…", schedule, "is scheduled"),
-              action(
-                "Roll out…",
-                () => startRollout({ draft: d.id, draft_edit: d.edit }),
-                "is being rolled out",
-              ),
-              action("Publish", publish, "is published", "primary"),
+              !mustRoll && action("Schedule…", schedule, "is scheduled"),
+              rolls &&
+                action(
+                  "Roll out…",
+                  () => startRollout({ draft: d.id, draft_edit: d.edit }),
+                  "is being rolled out",
+                  mustRoll && "primary",
+                ),
+              !mustRoll && action("Publish", publish, "is published", "primary"),
             ]),
     ],
   });

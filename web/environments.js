@@ -1,7 +1,8 @@
 // Environments: which there are, which are shown, and what each inherits from.
-import { h, complain, dialog, field, menu, note, plural } from "./dom.js";
-import { call, get, peek, who } from "./http.js";
+import { h, complain, dialog, field, menu, note, orStay, plural } from "./dom.js";
+import { call, get, peek, queryOf, who } from "./http.js";
 import { checkbox, input, phone, redraw, rowButton, segments, select, table } from "./parts.js";
+import { review } from "./publish.js";
 import { mayBelow } from "./rights.js";
 import { chainOf, normalized, urlOf } from "./store.js";
 
@@ -134,9 +135,25 @@ export async function reachedBy(kind, key, environment) {
 export const manageEntry = () =>
   mayBelow("write", "confman/env/") && ["Manage environments…", () => manage().catch(complain)];
 
+const pathOf = (name) => `/v1/environments/${encodeURIComponent(name)}`;
+const recordOf = (parent) => (parent ? { parent } : {});
+
+// Reviews a new record of the environment, or its removal if there is none.
+const reviewRecord = ({ name, parent }, record, words) =>
+  review({
+    ...words,
+    items: [
+      {
+        kind: "environment",
+        key: name,
+        from: { value: recordOf(parent) },
+        to: record && { value: record },
+      },
+    ],
+    write: (query) => call(record ? "PUT" : "DELETE", `${pathOf(name)}?${queryOf(query)}`, record),
+  });
+
 async function manage() {
-  const path = (name) => `/v1/environments/${encodeURIComponent(name)}`;
-  const save = (name, parent) => call("PUT", path(name), parent ? { parent } : {});
   let all = await environments(),
     changed = false;
   const parents = (but) => [["", "Nothing"], ...all.map((x) => x.name).filter((x) => x !== but)];
@@ -144,9 +161,9 @@ async function manage() {
     name = input("", { autofocus: true }),
     nameField = field("New environment", name),
     parent = select("", parents(), DEFAULT);
-  async function confirm(title, text, action, submit) {
-    changed =
-      (await dialog({ title, body: h("p", {}, text), action, submit, danger: true })) || changed;
+  async function change(environment, record, words) {
+    const done = await reviewRecord(environment, record, words);
+    changed ||= Boolean(done);
     all = await environments();
     draw();
   }
@@ -159,23 +176,16 @@ async function manage() {
         all.map((x) => [
           x.name,
           select(`Parent of ${x.name}`, parents(x.name), x.parent || "", (to) =>
-            confirm(
-              `Let ${x.name} inherit from ${to || "nothing"}?`,
-              "Its clients get the values that result at once.",
-              "Change",
-              () => save(x.name, to),
-            ),
+            change(x, recordOf(to), {
+              verb: "Change",
+              what: `the parent of ${x.name}`,
+              said: `${x.name} inherits from ${to || "nothing"}.`,
+            }),
           ),
           x.revision &&
             rowButton(
               "Remove…",
-              () =>
-                confirm(
-                  `Remove ${x.name}?`,
-                  "It stops inheriting. Its own configs and flags stay until you delete them.",
-                  "Remove",
-                  () => call("DELETE", path(x.name)),
-                ),
+              () => change(x, undefined, { verb: "Remove", said: `${x.name} is removed.` }),
               `Remove ${x.name}`,
             ),
         ]),
@@ -198,8 +208,15 @@ async function manage() {
     async submit() {
       if (!name.value) nameField.refuse("An environment needs a name.");
       if (all.some((x) => x.name === name.value)) nameField.refuse(`${name.value} exists already.`);
-      await save(name.value, parent.value).catch((e) => nameField.refuse(e.message));
-      note(`${name.value} is added.`);
+      const record = recordOf(parent.value),
+        said = `${name.value} is added.`;
+      await call("PUT", pathOf(name.value), record).then(
+        () => note(said),
+        (e) =>
+          e.body?.reaches
+            ? orStay(reviewRecord({ name: name.value }, record, { verb: "Add", said }))
+            : nameField.refuse(e.message),
+      );
     },
   });
   if (added || changed) dispatchEvent(new Event("viewstale"));

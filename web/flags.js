@@ -20,7 +20,7 @@ import { manageSegments } from "./flag_segments.js";
 import { find, peek, queryOf } from "./http.js";
 import { marked } from "./list.js";
 import { addButton, chip, cut, empty, head, hint, input, meter, select, toggle } from "./parts.js";
-import { publishNow } from "./publish.js";
+import { publishNow, publishOrReview } from "./publish.js";
 import { canFlag, canFlags } from "./rights.js";
 import { rollback } from "./rollback.js";
 import { urlOf } from "./store.js";
@@ -36,10 +36,21 @@ const KINDS = {
   JSON: { b: {}, a: {} },
 };
 
-export function switchFlag(store, name, environment) {
-  const value = switched(store.at(name, environment).value);
-  const said = `${name} is ${isOn(value) ? "on" : "off"} in ${environment}.`;
-  return publishNow([store.item(name, environment, { type: "json", value })], said).catch(complain);
+const switching = new Set(); // so that a double click does not open two reviews
+
+export async function switchFlag(store, name, environment) {
+  const what = `${name} in ${environment}`;
+  if (switching.has(what)) return;
+  const value = switched(store.at(name, environment).value),
+    state = isOn(value) ? "on" : "off";
+  switching.add(what);
+  await publishOrReview(store.item(name, environment, { type: "json", value }), {
+    verb: `Switch ${state}`,
+    what,
+    said: `${name} is ${state} in ${environment}.`,
+  })
+    .finally(() => switching.delete(what))
+    .catch(complain);
 }
 
 async function create(store, names) {

@@ -22,6 +22,7 @@ const VERBS = {
     ["put", "Read and set, but not delete"],
     ["delete", "Read and delete"],
     ["admin", "Manage schemas, segments and the parent"],
+    ["override", "Override guards that refuse raw writes"],
   ],
   namespace: [
     ["reveal", "Read"],

@@ -2,12 +2,24 @@
 // Edits, deletions, copies, imports and rollbacks all pass through it.
 import { kindsOf, whole } from "./batch.js";
 import { clientsOf } from "./deliveries.js";
-import { reachedBy } from "./environments.js";
 import { valueDiff } from "./diff.js";
-import { h, clock, count, dialog, field, note, plural, refill, sentence } from "./dom.js";
+import {
+  h,
+  button,
+  clock,
+  complain,
+  count,
+  dialog,
+  field,
+  note,
+  plural,
+  refill,
+  sentence,
+} from "./dom.js";
 import { recheck } from "./health.js";
 import { call, find, queryOf } from "./http.js";
 import { checkbox, hint, input, select, verdict } from "./parts.js";
+import { affectsOthers, demanding, reachSentences, reachVerdicts } from "./reach.js";
 import { can } from "./rights.js";
 import { urlOf } from "./store.js";
 
@@ -17,8 +29,8 @@ const SHOWN_MAX = 200;
 /**
  * One change, in the form of a dry run's items.
  * @typedef {object} Item
- * @property {string} kind config, flag or flagset
- * @property {string} environment
+ * @property {string} kind config, flag, flagset or environment
+ * @property {string} [environment] none for the kind environment, whose key is its name
  * @property {string} [key]
  * @property {any} [from] the environment's own {value, type, version}
  * @property {any} [to] {value, type}; none deletes it
@@ -35,9 +47,17 @@ const changeOf = ({ kind, environment, key, from, to }) => ({
   kind,
   environment,
   key: kind === "flagset" ? undefined : key,
-  if_version: from?.version ?? 0,
+  if_version: kind === "environment" ? undefined : (from?.version ?? 0),
   ...(to ? { value: to.value, type: kind === "config" ? to.type : undefined } : { op: "delete" }),
 });
+/** The environments that the items write to. */
+export const writtenBy = (items) => items.map((x) => x.environment ?? x.key);
+/** A rollout can change configs, and flags that the environment has set itself. */
+export const canRollOut = (items) =>
+  items.every(
+    (x) =>
+      x.kind === "config" || (x.kind === "flag" && ((x.from && x.to) || x.change === "changed")),
+  );
 const transact = (items, query, reason) =>
   call("POST", `/v1/txn?${queryOf(query)}`, {
     changes: items.map(changeOf),
@@ -65,7 +85,8 @@ export function placedFaults(e) {
   });
 }
 export const faultsOf = (e) => placedFaults(e).map((x) => x.text);
-export const withFaults = (e) => Promise.reject(Object.assign(e, { faults: faultsOf(e) }));
+export const withFaults = (e) =>
+  Promise.reject(Object.assign(e, { faults: [...faultsOf(e), ...reachSentences(e.body)] }));
 
 /**
  * What the server objects to in a value that is being typed.
@@ -77,8 +98,20 @@ export const objections = (item) =>
     (e) => ([400, 413, 422].includes(e.status) ? placedFaults(e) : []),
   );
 
+function plannedParent(name, from, to) {
+  const [before, after] = [from, to].map((x) => x?.value?.parent || "nothing");
+  return h(
+    "p",
+    { class: "change" },
+    h("b", {}, name),
+    ` will inherit from ${after}${before === after ? "" : ` instead of ${before}`}.`,
+    !to && " It is removed, but its own configs and flags stay until you delete them.",
+  );
+}
+
 /** @param {Item} item */
 export function plannedChange({ kind, key, environment, from, to, inherited }) {
+  if (kind === "environment") return plannedParent(key, from, to);
   const parent = inherited && (inherited.from || inherited.environment);
   const what = !to
     ? parent
@@ -105,22 +138,17 @@ export function plannedChange({ kind, key, environment, from, to, inherited }) {
   );
 }
 
-// Who gets the changes: subscribed clients, and environments that inherit them.
+// The subscribed clients that get the changes.
 async function audience(items) {
-  const heirs = new Set(),
-    clients = new Set();
+  const clients = new Set();
   let known = false,
     complete = true;
   await Promise.all(
     items
-      .filter((x) => x.kind !== "flagset")
+      .filter((x) => x.kind === "config" || x.kind === "flag")
       .map(async ({ kind, key, environment }) => {
         const about = { [kind === "flag" ? "flags" : "key"]: key, environment };
-        const [page, reached] = await Promise.all([
-          clientsOf(about),
-          reachedBy(kind, key, environment),
-        ]);
-        reached.slice(1).forEach((x) => heirs.add(x));
+        const page = await clientsOf(about);
         for (const c of page?.clients || [])
           if (c.connected) clients.add(`${c.client}\n${c.instance}`);
         known ||= Boolean(page);
@@ -129,8 +157,6 @@ async function audience(items) {
   );
   const n = clients.size;
   return [
-    heirs.size > 0 &&
-      verdict("warn", `It also applies to ${[...heirs].join(", ")} by inheritance.`),
     known &&
       verdict(
         n ? "good" : "idle",
@@ -140,19 +166,10 @@ async function audience(items) {
   ];
 }
 
-// Only the refusal of somebody who may write names the guard.
-function approvalsNeeded(n, refusal) {
-  const fault = refusal.code === "guard_approvals" && refusal.body.errors?.[0];
-  const where = fault
-    ? `: changes of ${fault.guard || "configs"} in ${fault.environment} are guarded`
-    : "";
-  return `It needs ${n ? plural(n, "approval") : "approval"}${where}.`;
-}
-
 // Replaces what each item was based on by what is there now, and says who changed it.
 async function rebase(items) {
   let said = "Somebody changed this meanwhile.";
-  for (const item of items.filter((x) => x.kind !== "flagset")) {
+  for (const item of items.filter((x) => x.kind === "config" || x.kind === "flag")) {
     const now = await find(
       urlOf(item.kind, item.key, item.environment, { own: true, stable: true }),
     );
@@ -179,7 +196,7 @@ const reversed = (items, done) =>
     return { ...item, from: item.to && { ...item.to, version: x.version }, to: item.from };
   });
 const undoing = (items, done) =>
-  done.changed
+  done.changed && items.every((x) => x.kind !== "environment")
     ? ["Undo", () => publishNow(reversed(items, done), "The change is undone.", false)]
     : undefined;
 
@@ -198,9 +215,47 @@ export async function publishNow(items, said, undoable = true) {
   }
 }
 
+/**
+ * Publishes one item at once if it affects nothing else. Otherwise the review opens.
+ * @param {Item} item
+ * @param {{said: string, verb: string, what: string}} words as for the review
+ */
+export async function publishOrReview(item, words) {
+  const plan = await transact([item], { dry_run: "true" }).catch((e) =>
+    e.status ? null : Promise.reject(e),
+  );
+  return plan && !affectsOthers(plan, item.environment)
+    ? publishNow([item], words.said)
+    : review({ items: [item], ...words });
+}
+
+// By error code: the query parameter that gets past the refusal, and the label of its checkbox.
+const WAIVERS = {
+  guard_deletes: ["confirm", "Delete it anyway"],
+  referred: ["force", "Delete it anyway"],
+  rollout_under_way: ["now", "End that rollout, and publish this to everybody"],
+  guard_rollout: ["now", "Publish it without a rollout"],
+};
 /** The query parameter that would get past a refusal, if there is one. */
-export const consentFor = (e) =>
-  ({ guard_deletes: "confirm", referred: "force", rollout_under_way: "now" })[e.code];
+export const consentFor = (e) => WAIVERS[e.code]?.[0];
+
+// A rollout needs a flag to start from. Guards allow an unchanged copy, or one that is off.
+const lacksBase = (x) => x.kind === "flag" && x.to && !x.from;
+async function createBase(item) {
+  const value = item.inherited?.value ?? { ...item.to.value, state: "DISABLED" };
+  const done = await transact([{ ...item, to: { value } }], {});
+  item.from = { type: "json", value, version: done.items[0].version };
+}
+
+/** The reasons of a refusal, as sentences. */
+export function reasonsOf(e) {
+  if (e.code === "guard_rollout")
+    return [
+      "A guard requires a rollout, but this change cannot be rolled out as it is. " +
+        "Publishing it without one needs the right to approve in the guarded environment.",
+    ];
+  return faultsOf(e).length ? faultsOf(e) : [e.message];
+}
 
 /**
  * Resolves with the server's answer, {draft: id}, or undefined if it was cancelled.
@@ -214,6 +269,8 @@ export const consentFor = (e) =>
  * @param {any} [of.plan] the dry run that the items come from
  * @param {(query: object, reason?: string) => Promise<any>} [of.bulk] sends a plan that does not
  *   fit one transaction
+ * @param {(query: object, reason?: string) => Promise<any>} [of.write] publishes the items, in
+ *   place of a transaction
  */
 export function review({
   items,
@@ -224,11 +281,14 @@ export function review({
   reason: suggested,
   plan,
   bulk,
+  write = (query, reason) => transact(items, query, reason),
 }) {
   const total = plan?.changed ?? items.length;
   const large =
-    total > DRAFT_MAX || plan?.truncated || items.some((x) => !/^(config|flag)/.test(x.kind));
-  const send = large ? bulk : (query, reason) => transact(items, query, reason);
+    total > DRAFT_MAX ||
+    plan?.truncated ||
+    (bulk && items.some((x) => !/^(config|flag)/.test(x.kind)));
+  const send = large ? bulk : write;
   const subject = what || (total === 1 ? items[0].key : plural(total, "change"));
   const changes = h("div", { class: "stack" }),
     verdicts = h(
@@ -239,7 +299,10 @@ export function review({
   const why = input(suggested, {
     autofocus: true,
     maxlength: 200,
-    placeholder: "Optional; kept in the history",
+    placeholder:
+      items[0]?.kind === "environment"
+        ? "Optional; kept only in a draft"
+        : "Optional; kept in the history",
   });
   const at = input("", { type: "datetime-local" }),
     atField = field("Time", at, "In this browser's time zone");
@@ -254,19 +317,22 @@ export function review({
   );
   const how = select("", [["", "All at once"], ...WAYS.map((x) => x.label)], "", () => label());
   const whenField = field("When", when),
-    options = h("div", { class: "fields" }, whenField, WAYS.length > 0 && field("How", how));
+    howField = field("How", how),
+    options = h("div", { class: "fields" }, whenField, howField);
   const consent = {},
-    reach = large ? [] : audience(items);
-  const tone = verb === "Publish" || verb === "Import" ? "primary" : "danger";
+    clients = large ? [] : audience(items);
+  const tone = ["Publish", "Import", "Add", "Switch on"].includes(verb) ? "primary" : "danger";
   let go,
     second,
     direct = true,
     approvals,
+    reach,
     judging;
 
   function label() {
     options.hidden = second.hidden = !direct || Boolean(large);
-    whenField.hidden = Boolean(how.value);
+    howField.hidden = !canRollOut(items);
+    whenField.hidden = Boolean(how.value || consent.now);
     atField.hidden = options.hidden || whenField.hidden || !when.value;
     go.textContent = !direct ? "Propose" : atField.hidden ? verb : "Schedule";
     const proposal = verb === "Publish" ? "Propose" : `Propose to ${verb.toLowerCase()}`,
@@ -280,10 +346,25 @@ export function review({
       items.slice(0, SHOWN_MAX).map(plannedChange),
       total > SHOWN_MAX && hint(`and ${count(total - SHOWN_MAX)} more`),
     );
+  // A draft is always a transaction, however the items would be published directly.
+  const dryRun = (dry_run) =>
+    dry_run === "draft" && !large
+      ? transact(items, { ...consent, dry_run })
+      : send({ ...consent, dry_run });
   const refusal = (dry_run) =>
-    send({ ...consent, dry_run }).then(
-      (answer) => ((approvals = answer.approvals_needed), null),
-      (e) => e,
+    dryRun(dry_run).then(
+      (answer) => ((approvals = answer.approvals_needed), (reach = answer), null),
+      (e) => ((approvals = 0), (reach = e.body), e),
+    );
+  const baseOffer = (item) =>
+    h(
+      "li",
+      {},
+      button(
+        `${item.inherited ? "Copy it unchanged" : "Create it switched off"}, then roll out`,
+        () => createBase(item).then(() => (draw(), (judging = judge())), complain),
+        { class: "small" },
+      ),
     );
   async function judge() {
     const lines = [];
@@ -293,12 +374,14 @@ export function review({
       draw();
       e = await refusal("true");
     }
-    if (e?.code === "guard_rollout" && !large) {
+    // A refusal has one code, so a second guard may still require approvals.
+    const unapproved = e?.code === "guard_rollout" && demanding(reach, "approvals").length > 0;
+    if (e?.code === "guard_rollout" && !unapproved && !large && canRollOut(items)) {
       lines.push(verdict("warn", "A guard requires that this goes out in waves."));
       Object.assign(how, { value: "In waves", disabled: true });
       e = await refusal("draft");
     }
-    direct = e?.status !== 403 && e?.code !== "guard_approvals";
+    direct = e?.status !== 403 && e?.code !== "guard_approvals" && !unapproved;
     if (!direct) {
       const proposes = items.every((x) => can("propose", x));
       const denied = e.status === 403;
@@ -306,38 +389,38 @@ export function review({
         lines.push(
           verdict(
             "warn",
-            `You can read ${items[0].environment} but not change it.`,
+            `You can read ${writtenBy(items)[0]} but not change it.`,
             proposes && " Propose it for approval instead.",
           ),
         );
-      const first = e;
       e = large
         ? new Error(`A draft holds up to ${DRAFT_MAX} configs or flags. Choose a narrower prefix.`)
         : await refusal("draft");
-      if (approvals || !denied) lines.push(verdict("warn", approvalsNeeded(approvals, first)));
+      if (approvals || !denied)
+        lines.push(
+          verdict("warn", `It needs ${approvals ? plural(approvals, "approval") : "approval"}.`),
+        );
     }
-    const faults = e && (faultsOf(e).length ? faultsOf(e) : [e.message]),
-      waiver = e && consentFor(e);
+    if (consent.now && direct && !e) lines.push(verdict("warn", "Everybody gets it at once."));
+    const [waiver, offer] = WAIVERS[e?.code] || [];
     refill(
       verdicts,
-      e ? faults.map((x) => verdict("bad", x)) : verdict("good", "It passes all checks."),
+      e ? reasonsOf(e).map((x) => verdict("bad", x)) : verdict("good", "It passes all checks."),
+      reachVerdicts(reach, writtenBy(items)),
       lines,
+      e?.code === "guard_rollout" && total === 1 && items.filter(lacksBase).map(baseOffer),
       waiver &&
+        !consent[waiver] &&
         h(
           "li",
           {},
-          checkbox(
-            waiver === "now"
-              ? "End that rollout, and publish this to everybody"
-              : "Delete it anyway",
-            false,
-            () => ((consent[waiver] = true), (judging = judge())),
-          ),
+          checkbox(offer, false, () => ((consent[waiver] = true), (judging = judge()))),
         ),
     );
-    go.disabled = second.disabled = e ? e.status < 500 || !direct : false;
+    go.disabled = e ? e.status < 500 || !direct : false;
+    second.disabled = go.disabled && e.code !== "guard_rollout";
     label();
-    Promise.resolve(reach).then((more) => verdicts.append(...more.filter(Boolean)));
+    Promise.resolve(clients).then((more) => verdicts.append(...more.filter(Boolean)));
   }
   async function refused(e) {
     if (e.status !== 412) return withFaults(e);
@@ -376,10 +459,10 @@ export function review({
       return WAYS.find((x) => x.label === how.value)
         .submit(items.map(changeOf), reason)
         .catch(refused);
-    if (when.value)
+    if (!atField.hidden)
       return time > Date.now() ? propose(time) : atField.refuse("Choose a time in the future.");
     const answer = await send({ ...consent, wait: large ? "false" : "" }, reason).catch(refused);
-    const done = await whole(answer, (text) => refill(verdicts, verdict("idle", text)));
+    const done = await whole(answer ?? {}, (text) => refill(verdicts, verdict("idle", text)));
     const version = total === 1 && done.items?.[0]?.version;
     note(
       said ||

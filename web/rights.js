@@ -58,14 +58,17 @@ export const secretKey = (namespace, path) => `confman/secret/${namespace}/${pat
 export const can = (verb, { kind, environment, key }) =>
   kind === "flagset"
     ? may("write", `confman/flagset/${environment}`)
-    : (kind === "flag" ? canFlag : canConfig)(verb, environment, key);
+    : kind === "environment"
+      ? may("write", `confman/env/${key}`)
+      : (kind === "flag" ? canFlag : canConfig)(verb, environment, key);
 
-/** The prefixes that this user's grants cover in an environment. */
+/** The prefixes that this user's grants allow to read in an environment. */
 export const grantedPrefixes = (environment) => [
   ...new Set(
     who()
       .roles.flatMap((r) => r.grants)
       .filter((g) => g.environment === environment)
+      .filter((g) => may("read", `${CONFIGS}${environment}/${g.prefix}`))
       .map((g) => g.prefix),
   ),
 ];

@@ -2,6 +2,7 @@
 import { h, debounced, dialog, field, note, plural, refill, sentence } from "./dom.js";
 import { call } from "./http.js";
 import { checkbox, hint, input, select, verdict } from "./parts.js";
+import { reachVerdicts } from "./reach.js";
 
 /** @type {import("./parts.js").Choice[]} */
 const BAKES = [
@@ -34,6 +35,7 @@ const preview = (r) => [
     verdict("idle", w.name, " ", w.units > 0 && hint(`adds ${plural(w.units, "unit")}`)),
   ),
   h("li", {}, hint(`Each wave is watched for ${duration(r.bake_s)}.`)),
+  reachVerdicts(r),
 ];
 
 /** @param {number} s */
@@ -68,7 +70,8 @@ export function startRollout(what) {
     try {
       shown = preview(await call("POST", "/v1/rollouts?dry_run=true", plan()));
     } catch (e) {
-      shown = verdict("bad", sentence(/** @type {Error} */ (e).message));
+      const { message, body } = /** @type {any} */ (e);
+      shown = [verdict("bad", sentence(message)), reachVerdicts(body)];
     }
     if (mine === asked) refill(reach, shown);
   }

@@ -63,6 +63,8 @@ const summary = ({ guard: g }) =>
     : [
         g.approvals && plural(g.approvals, "approval"),
         g.rollout && "only in waves",
+        g.flags && "also flags",
+        g.refuse_raw && "no raw writes",
         g.max_value_bytes !== undefined && `up to ${count(g.max_value_bytes)} bytes`,
         g.max_deleted_percent !== undefined && `up to ${g.max_deleted_percent}% deleted at once`,
         `in ${g.environments?.join(", ") || "all environments"}`,
@@ -140,8 +142,9 @@ function schemaForm(text, key, edited) {
   return { ...editor, check, node: [editor.node, report, trial(key, editor)] };
 }
 
-function guardForm(text, names, edited) {
+function guardForm(text, stored, names, edited) {
   const guard = parse(text),
+    plan = guard.rollout || stored?.rollout || true, // the form cannot edit a plan, but keeps it
     set = (name, value) => ((guard[name] = value), edited());
   const fields = LIMITS.map(([name, label, help]) =>
     field(
@@ -172,9 +175,23 @@ function guardForm(text, names, edited) {
         set("author_may_approve", on || undefined),
       ),
       checkbox("Changes must be rolled out in waves", Boolean(guard.rollout), (on) =>
-        set("rollout", on || undefined),
+        set("rollout", on ? plan : undefined),
       ),
       fields.slice(1),
+      checkbox("Also guard flags whose names start with this name", guard.flags, (on) =>
+        set("flags", on || undefined),
+      ),
+      h(
+        "div",
+        { class: "group" },
+        checkbox("Refuse raw writes", guard.refuse_raw, (on) => set("refuse_raw", on || undefined)),
+        h(
+          "p",
+          { class: "hint" },
+          "Without this, raw writes through etcd's API pass the guard. " +
+            "With it, they need the right to override.",
+        ),
+      ),
       h(
         "fieldset",
         {},
@@ -203,7 +220,7 @@ function drawRule(view, kind, rule, names, changed) {
   const form =
     kind === "schema"
       ? schemaForm(kept.text, key, writes ? edited : null)
-      : guardForm(kept.text, names, writes ? edited : null);
+      : guardForm(kept.text, rule?.guard, names, writes ? edited : null);
   const discard = () => (keepUnsaved(id, null), changed());
   const go = button("Review", save, { class: "primary", disabled: rule && !unsaved(id) }),
     discarder = button("Discard", discard, { class: "quiet", hidden: !unsaved(id) });

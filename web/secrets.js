@@ -304,7 +304,8 @@ async function pathsBelow(namespace, prefix) {
   let paths = [],
     folders = [prefix],
     left = FOLDERS_MAX,
-    partial = false;
+    partial = false,
+    filtered = false;
   while (folders.length && folders.length <= left) {
     left -= folders.length;
     const pages = await Promise.all(
@@ -312,10 +313,11 @@ async function pathsBelow(namespace, prefix) {
     );
     const found = pages.flatMap((page, i) => page.names.map((name) => folders[i] + name));
     partial ||= pages.some((page) => page.more);
+    filtered ||= pages.some((page) => page.filtered);
     paths = paths.concat(found.filter((x) => !x.endsWith("/")));
     folders = found.filter((x) => x.endsWith("/"));
   }
-  return { paths: paths.concat(folders).sort(), partial: partial || folders.length > 0 };
+  return { paths: paths.concat(folders).sort(), partial: partial || folders.length > 0, filtered };
 }
 
 /** @param {import("./view.js").View} view */
@@ -323,12 +325,12 @@ export function secrets(view) {
   const granted = who()
     .roles.flatMap((r) => r.grants)
     .find((g) => g.namespace);
-  if (granted && !view.get("namespace"))
-    view.set({ namespace: granted.namespace, prefix: granted.prefix.replace(/[^/]*$/, "") });
+  if (granted && !view.get("namespace")) view.set({ namespace: granted.namespace });
   const namespace = () => view.get("namespace") || "secret",
     find = () => view.get("find").trim().toLowerCase();
   const seal = sealBanner(read),
     summary = h("span"),
+    notice = h("p", { class: "hint", hidden: true }),
     maker = addButton("New secret", create);
   const space = input("", {
     size: 12,
@@ -363,6 +365,7 @@ export function secrets(view) {
     ),
     seal,
     bar(search(view, "Search paths"), h("label", { class: "with end" }, hint("Namespace"), space)),
+    notice,
     list.node,
   );
 
@@ -387,6 +390,8 @@ export function secrets(view) {
   function draw() {
     if (!found) return;
     const prefix = view.get("prefix");
+    notice.hidden = !found.filtered;
+    notice.textContent = `This list is partial: you may read only a part of ${namespace()}.`;
     update(
       summary,
       found.partial ? "Not all are listed" : plural(found.paths.length, "secret"),
@@ -422,6 +427,7 @@ export function secrets(view) {
       draw();
     } catch (e) {
       found = null;
+      notice.hidden = true;
       list.show([], () =>
         failure(e, `the secrets below ${namespace()}/${view.get("prefix")}`, read),
       );

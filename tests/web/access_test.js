@@ -1,7 +1,7 @@
 // The audit log, signing in, users and roles.
 const assert = require("node:assert");
 const fs = require("node:fs");
-const { accessible, close, open, put, row } = require("./browser.js");
+const { accessible, close, open, openShop, put, row } = require("./browser.js");
 
 module.exports = {
   async audit_is_searched_and_kept() {
@@ -35,6 +35,46 @@ module.exports = {
     await page.waitForURL(/\/realm\/logout\?/); // the issuer ends its own session, too
     page.wrong = page.wrong.filter((m) => !/^asked /.test(m));
     await close(page);
+  },
+
+  async views_list_the_part_that_a_user_may_read() {
+    const root = await openShop("root", "#/quotas");
+    const write = async (method, path, body) => {
+      const url = `${process.env.PAGE_SHOP}/v1/${path}`;
+      const answer = await root.evaluate(
+        async ([to, options]) => (await fetch(to, options)).status,
+        [
+          url,
+          { method, body: JSON.stringify(body), headers: { "content-type": "application/json" } },
+        ],
+      );
+      assert.ok(answer < 300, `${path}: ${answer}`);
+    };
+    await write("PUT", "roles/part", {
+      grants: [
+        { environment: "default", prefix: "shop/", verbs: ["read"] },
+        { environment: "default", prefix: "shop-", verbs: ["read"] },
+        { namespace: "secret", prefix: "db/", verbs: ["reveal"] },
+      ],
+    });
+    await write("PUT", "users/part", { roles: ["part"] });
+    await write("POST", "users/part?action=password", { password: "demo" });
+    const page = await openShop("part", "#/secrets");
+    await row(page, "db/main").waitFor();
+    await page.see("This list is partial");
+    assert.strictEqual(await row(page, "mail/smtp").count(), 0);
+    for (const [view, name, path, body] of [
+      ["configs", "shop/live", "config", { value: 1 }],
+      ["flags", "shop-live", "flags", { enabled: true }],
+    ]) {
+      await page.visit(`#/${view}`);
+      await page.see("you may read only a part of default");
+      await write("PUT", `${path}/${name}`, body);
+      await row(page, name).waitFor();
+      assert.strictEqual(await page.getByText("Live updates are interrupted").count(), 0);
+    }
+    await close(page);
+    await close(root);
   },
 
   async users_roles_and_an_ended_session() {

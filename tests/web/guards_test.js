@@ -1,0 +1,136 @@
+// Changes that reach other environments, dependents and guards.
+const assert = require("node:assert");
+const { api, close, inspect, open, put, send } = require("./browser.js");
+
+const ON = { state: "ENABLED", variants: { on: true, off: false }, defaultVariant: "on" };
+const flagIn = async (name, environment) =>
+  (await api("GET", `flags/${name}?environment=${environment}`)).definition;
+
+// Creates the environments NAME and NAME-prod, which inherits from it. Returns a function that
+// puts a guard on NAME-prod.
+async function pair(name) {
+  await api("PUT", `environments/${name}`, {});
+  await api("PUT", `environments/${name}-prod`, { parent: name });
+  return (key, fields) =>
+    api("PUT", `guards/${key}`, { ...fields, environments: [`${name}-prod`] });
+}
+// Later tests count on the environments that the grid shows.
+async function remove(name, guard) {
+  await api("DELETE", `guards/${guard}`);
+  for (const x of [`${name}-prod`, name]) {
+    await api("POST", `import?format=json&replace=true&environment=${x}`, {});
+    for (const flag of (await api("GET", `flags?own=true&environment=${x}`)).flags)
+      await api("DELETE", `flags/${flag.name}?environment=${x}`);
+    await api("DELETE", `environments/${x}`);
+  }
+}
+
+module.exports = {
+  async guards_and_a_switch_that_affects_others() {
+    const guard = await pair("sw");
+    await api("PUT", "flags/sw-base?environment=sw", ON);
+    await api("PUT", "flags/sw-a?environment=sw", {
+      ...ON,
+      prerequisites: [{ flag: "sw-base", variant: "on" }],
+    });
+    await guard("sw-", { flags: true, approvals: 1, author_may_approve: true, rollout: true });
+    const page = await open("#/flags?show=sw/sw-prod");
+    await page.hit("sw-base in sw", "switch");
+    await page.see("It also applies to sw-prod.");
+    await page.see("it also changes flag sw-a.");
+    assert.deepStrictEqual(await flagIn("sw-base", "sw"), ON);
+    await inspect(page, "review-switch");
+    await page.confirm("Switch off");
+    await page.see("sw-base is off in sw.");
+    assert.strictEqual((await flagIn("sw-base", "sw-prod")).state, "DISABLED");
+
+    await page.hit("sw-a in sw-prod", "switch"); // nothing depends on this one
+    await page.see("sw-a is off in sw-prod.");
+
+    await page.getByRole("switch", { name: "sw-base in sw-prod", checked: false }).waitFor();
+    await page.hit("sw-base in sw", "switch");
+    await page.see("In sw-prod, the guard “sw-” requires 1 approval and a rollout.");
+    await page.confirm("Propose");
+    await page.hit("Open");
+    await page.see("the guard “sw-” requires");
+    await page.hit("Approve");
+    await page.locator("button.primary", { hasText: "Roll out…" }).waitFor();
+    assert.strictEqual(await page.getByRole("button", { name: "Publish", exact: true }).count(), 0);
+    await inspect(page, "draft-reach");
+    await page.hit("Delete…");
+    await page.hit("Delete");
+    await page.see("is deleted");
+    await close(page);
+    await remove("sw", "sw-");
+  },
+
+  async guards_and_a_rollout_of_an_inherited_flag() {
+    const guard = await pair("ro"),
+      off = { ...ON, state: "DISABLED" };
+    await api("PUT", "flags/ro-a?environment=ro", off);
+    await guard("ro-", { flags: true, rollout: true });
+    const page = await open("#/flags?show=ro/ro-prod");
+    await page.hit("ro-a in ro-prod", "switch");
+    await page.see("cannot be rolled out as it is");
+    await inspect(page, "review-rollout");
+    await page.hit("Copy it unchanged, then roll out");
+    await page.confirm("Switch on");
+    await page.see("Each wave is watched");
+    assert.deepStrictEqual(await flagIn("ro-a", "ro-prod"), off);
+    await close(page);
+    await remove("ro", "ro-");
+  },
+
+  async guards_and_a_change_of_parent() {
+    const guard = await pair("pa");
+    await put("pa/limit", 1, "number", "pa");
+    await guard("pa/", { approvals: 1, author_may_approve: true, rollout: true });
+    const page = await open("#/flags");
+    await page.menu("More", "Manage environments…");
+    await page.choose("Parent of pa-prod", "Nothing");
+    await page.see("In pa-prod, the guard “pa/” requires 1 approval");
+    await inspect(page, "review-parent");
+    await page.confirm("Propose");
+    await page.see(/Draft \d+ is proposed/);
+    await page.hit("Close");
+    await page.hit("Open");
+    await page.see("will inherit from nothing instead of pa.");
+    await page.hit("Approve");
+    await page.hit("Publish");
+    await page.see("Publish anyway?");
+    await page.hit("Publish");
+    await page.see("Published by");
+    assert.strictEqual((await send("GET", "config/pa/limit?environment=pa-prod")).status, 404);
+
+    await guard("pa/", { rollout: true });
+    await page.visit("#/flags");
+    await page.menu("More", "Manage environments…");
+    await page.choose("Parent of pa-prod", "pa");
+    await page.hit("Publish it without a rollout", "checkbox");
+    await page.confirm("Change");
+    await page.see("pa-prod inherits from pa.");
+    assert.strictEqual((await api("GET", "config/pa/limit?environment=pa-prod")).value, 1);
+    await close(page);
+    await remove("pa", "pa/");
+  },
+
+  async guards_keep_their_fields_in_the_editor() {
+    const before = { rollout: { waves: [{}], bake_s: 7 }, flags: true };
+    await api("PUT", "guards/kept/", before);
+    const page = await open("#/rules?kind=guard&key=kept/");
+    await page.see("raw writes through etcd's API pass the guard");
+    await page.hit("Changes must be rolled out in waves", "checkbox");
+    await page.hit("Changes must be rolled out in waves", "checkbox");
+    await page.hit("Refuse raw writes", "checkbox");
+    await inspect(page, "guard-editor");
+    await page.hit("Review");
+    await page.hit("Save");
+    await page.see("is saved.");
+    assert.deepStrictEqual((await api("GET", "guards/kept/")).guard, {
+      ...before,
+      refuse_raw: true,
+    });
+    await api("DELETE", "guards/kept/");
+    await close(page);
+  },
+};

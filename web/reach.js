@@ -1,0 +1,71 @@
+// Describes the environments, guards and dependents that a change reaches. The server lists them in
+// dry runs, drafts and refusals.
+import { plural } from "./dom.js";
+import { verdict } from "./parts.js";
+
+/**
+ * @typedef {{name?: string, approvals: number, rollout: boolean}} Guard
+ * @typedef {object} Reached
+ * @property {string} environment
+ * @property {Guard[]} guards a guard has no name if the user may not read what it covers
+ * @property {{kind: string, key: string}[]} dependents
+ * @property {boolean} [more_dependents]
+ * @typedef {{reaches?: Reached[], reaches_truncated?: boolean}} Reach
+ */
+
+/** @param {Guard} guard */
+function describeGuard({ name, approvals, rollout }) {
+  const subject =
+    name === undefined ? "a guard" : name ? `the guard “${name}”` : "the guard of all keys";
+  const demands = [approvals && plural(approvals, "approval"), rollout && "a rollout"];
+  return demands.some(Boolean)
+    ? `${subject} requires ${demands.filter(Boolean).join(" and ")}`
+    : `${subject} applies`;
+}
+
+/** @param {Reached} reached */
+const describeDependents = ({ dependents, more_dependents }) =>
+  `it also changes ${dependents.map((x) => `${x.kind} ${x.key}`).join(", ")}` +
+  (more_dependents ? ", and more" : "");
+
+/**
+ * Returns one sentence for each guard and each set of dependents, with its environments.
+ * @param {Reach | null | undefined} reach
+ * @param {string[]} [written] the environments that the change itself names
+ * @returns {string[]}
+ */
+export function reachSentences(reach, written = []) {
+  const all = [...(reach?.reaches || [])];
+  all.sort((a, b) => a.environment.localeCompare(b.environment));
+  const others = all.map((x) => x.environment).filter((x) => !written.includes(x));
+  /** @type {Map<string, Set<string>>} */
+  const places = new Map();
+  for (const x of all) {
+    const texts = x.guards.map(describeGuard);
+    if (x.dependents.length) texts.push(describeDependents(x));
+    for (const text of texts) places.set(text, (places.get(text) || new Set()).add(x.environment));
+  }
+  return [
+    others.length ? `It ${written.length ? "also " : ""}applies to ${others.join(", ")}.` : "",
+    ...[...places].map(([text, names]) => `In ${[...names].join(", ")}, ${text}.`),
+    reach?.reaches_truncated ? "The change is too large to list everything that it affects." : "",
+  ].filter(Boolean);
+}
+
+/**
+ * The same, as items for a list with the class "verdicts".
+ * @type {(reach: Reach | null | undefined, written?: string[]) => HTMLElement[]}
+ */
+export const reachVerdicts = (reach, written) =>
+  reachSentences(reach, written).map((text) => verdict("warn", text));
+
+/** @type {(reach: Reach, environment: string) => boolean} */
+export const affectsOthers = ({ reaches = [], reaches_truncated = false }, environment) =>
+  reaches_truncated || reaches.some((x) => x.environment !== environment || x.dependents.length);
+
+/**
+ * The environments in which a reached guard makes this demand.
+ * @type {(reach: Reach, demand: "approvals" | "rollout") => string[]}
+ */
+export const demanding = ({ reaches = [] }, demand) =>
+  reaches.filter((x) => x.guards.some((g) => g[demand])).map((x) => x.environment);
