@@ -421,6 +421,14 @@ static bool token_is_ahead(struct call *call, struct span said)
     return true;
 }
 
+static void save_credential(struct call *call, struct span credential, bool unary)
+{
+    /* Most unary gRPC calls allocate nothing else, and a block is wiped whole when it is freed. */
+    if (unary && !call->arena.block)
+        arena_open_sized(&call->arena, call->arena.alloc, credential.len + 1);
+    call->caller.said = arena_copy(&call->arena, credential);
+}
+
 void login_authenticate_from_headers(struct call *call, const struct http_request *head)
 {
     struct caller *c = &call->caller;
@@ -442,11 +450,8 @@ void login_authenticate_from_headers(struct call *call, const struct http_reques
         wait_at_most(call, REQUEST_TIMEOUT_MS);
         return;
     }
-    /* Most unary gRPC calls allocate nothing else, and a block is wiped whole when it is freed. */
-    if (unary && !call->arena.block)
-        arena_open_sized(&call->arena, call->arena.alloc, said.len + 1);
     if (enabled || !unary || c->basic)
-        c->said = arena_copy(&call->arena, said);
+        save_credential(call, said, unary);
     if (!enabled)
         return;
     c->err = authenticate(call, said, true);
