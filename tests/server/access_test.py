@@ -427,7 +427,8 @@ class AccessTest(unittest.TestCase):
             {"key": "v/guarded", "environment": "test", "value": 1}]}, 201, user="boss")
         path, key = "drafts/%s" % draft["id"], "confman/draft/%016d" % draft["id"]
         self.assertEqual(self.txn("sly", (key + "/%016d" % 99999999,
-                                          '{"type": "approve", "edit": 1, "text": ""}')), "done")
+                                          '{"type": "approve", "edit": 1, "text": ""}')),
+                         "etcdserver: permission denied")
         self.assertEqual(self.ask("GET", path, user="boss")["approvals"]["given"], [])
         self.ask("POST", path + ":publish", {}, 409, user="boss")
         self.ask("POST", path + ":approve", {}, user="peer")

@@ -159,9 +159,9 @@ void consul_json_response(struct span body,
                           struct http_answer *out); /* a 200 response with a JSON body */
 /* Encodes a user event. The same JSON is stored and returned to clients. */
 void consul_encode_event(struct span id, struct span name, struct span payload, struct buf *out);
-/* True if a stored value is a well-formed user event. It may not be if it was written through
- * another API than event/fire. */
-bool consul_event_is_valid(struct span event, struct alloc *alloc);
+/* True if a stored value is a well-formed user event with this name. It may not be if it was
+ * written through another API than event/fire. */
+bool consul_event_is_valid(struct span event, struct span name, struct alloc *alloc);
 /* Returns the X-Consul-Index of an event list whose newest event is the given event. */
 uint64_t consul_event_list_index(struct span event);
 

@@ -1,5 +1,6 @@
 /* Consul's user events: a name and a payload, stored for clients that list them. */
 #include "api/consul/decode.h"
+#include "base/text.h"
 #include "wire/json/json.h"
 
 enum { UUID_DIGITS = 32 };
@@ -34,7 +35,7 @@ void consul_encode_event(struct span id, struct span name, struct span payload, 
     jsonw_object_end(&w);
 }
 
-bool consul_event_is_valid(struct span event, struct alloc *alloc)
+bool consul_event_is_valid(struct span event, struct span name, struct alloc *alloc)
 {
     struct arena arena;
     struct jdoc *doc;
@@ -43,6 +44,10 @@ bool consul_event_is_valid(struct span event, struct alloc *alloc)
     bool valid = jdoc_read(event, &arena, &doc, &fault) == ERR_OK && doc->type == JDOC_OBJECT;
     for (uint32_t i = 0; valid && i < doc->n; i++)
         valid = doc->items[i].type != JDOC_ARRAY && doc->items[i].type != JDOC_OBJECT;
+    const struct jdoc *stated = valid ? jdoc_get(doc, "Name") : NULL;
+    /* A name that is not UTF-8 was altered when the event was encoded. */
+    valid = stated && stated->type == JDOC_STRING &&
+            (span_equal(stated->text, name) || !utf8_valid(name));
     arena_close(&arena);
     return valid;
 }

@@ -508,6 +508,20 @@ enum err auth_admin(const struct auth *a, struct span user, uint64_t revision)
     return is_root(u) ? ERR_OK : ERR_PERMISSION_DENIED;
 }
 
+bool auth_may_write_below(const struct auth *a, struct span user, struct span prefix)
+{
+    const struct user *u = auth_find_user(a, user);
+    for (size_t i = 0; u && i < u->roles.n; i++) {
+        const struct role *role = auth_find_role(a, u->roles.items[i]);
+        for (size_t k = 0; role && k < role->permissions.n; k++) {
+            const struct auth_permission *p = &role->permissions.items[k];
+            if (p->right != AUTH_READ && span_starts(p->key, prefix))
+                return true;
+        }
+    }
+    return false;
+}
+
 enum err auth_login(const struct auth *a, struct span user, uint64_t revision)
 {
     CHECK(a->enabled);

@@ -125,6 +125,8 @@ bool auth_first_readable(const struct auth *a, struct span user, struct span key
 /* Whether user, proven at any revision, has the role root. ERR_USER_EMPTY, ERR_USER_NOT_FOUND,
  * ERR_PERMISSION_DENIED. */
 enum err auth_admin(const struct auth *a, struct span user, uint64_t revision) MUST_CHECK;
+/* True if one of the user's roles has a write permission that starts below the prefix. */
+bool auth_may_write_below(const struct auth *a, struct span user, struct span prefix);
 /* Whether user, proven at any revision, is one. ERR_USER_EMPTY, ERR_PERMISSION_DENIED. */
 enum err auth_login(const struct auth *a, struct span user, uint64_t revision) MUST_CHECK;
 

@@ -363,6 +363,14 @@ static const struct kv_version *read_version(struct catalog *c, const struct kv 
     return c->overlay.shadows.root ? catalog_get_through_overlay(c, kv, key) : v;
 }
 
+/* Permissions apply to the key, so a record that names another service is invalid. */
+static bool name_matches_key(struct catalog *c, const struct catalog_record *r,
+                             const struct catalog_key_parts *p)
+{
+    return !r->name.len || !p->service.len ||
+           span_equal(catalog_escape_name(r->name, &c->spare), p->service);
+}
+
 /* Re-indexes one instance. revision is the revision of a change that the store's current versions
  * do not reveal, such as a deletion. */
 static void refresh(struct catalog *c, const struct kv *kv, const struct catalog_key_parts *p,
@@ -378,7 +386,8 @@ static void refresh(struct catalog *c, const struct kv *kv, const struct catalog
     struct catalog_instance *i = a ? find_instance(a, p->service, p->id) : NULL;
     if (i && i->record == l.record && i->health == l.health && i->maintenance == l.maintenance)
         return;
-    if (l.record && catalog_record_read(kv_value(l.record), &c->spare, &r)) {
+    if (l.record && catalog_record_read(kv_value(l.record), &c->spare, &r) &&
+        name_matches_key(c, &r, p)) {
         set_instance(c, p, &l, &r);
     } else if (i && i->record) {
         /* An agent that is not a cluster member may be freed with its last instance. */

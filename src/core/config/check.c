@@ -516,6 +516,19 @@ static void check_environment(struct validator *c, struct span key)
         add_error(c, e, &(struct config_fault){ .message = span_text(why) });
 }
 
+static void check_prerequisites(struct validator *c, const struct kv_put *put)
+{
+    struct config_fault f = { .pointer = SPAN("/prerequisites") };
+    enum link_kind kind;
+    struct span name;
+    if (c->consent->judged || !prerequisites_find_denied(c->world, c->kv, put, c->scratch, &name))
+        return;
+    CHECK(link_parse_store_key(put->key, &kind, &f.environment, &f.key));
+    f.message = arena_format_span(
+        c->arena, "the prerequisite %.*s needs permission to read that flag", SPAN_ARG(name));
+    add_error(c, ERR_PERMISSION_DENIED, &f);
+}
+
 /* Sets *configs if guards can apply to the operation. Returns false to stop checking. */
 static bool check_op(struct validator *c, const struct kv_op *op, bool *configs)
 {
@@ -524,6 +537,8 @@ static bool check_op(struct validator *c, const struct kv_op *op, bool *configs)
     if (op->type != KV_OP_PUT && !deletes)
         return true;
     check_active_rollout(c, op, key);
+    if (!deletes)
+        check_prerequisites(c, &op->put);
     if (deletes || span_starts(key, keys_prefix(KEYS_FLAGSET)))
         check_still_referenced(c, key, deletes ? SPAN_NONE : op->put.value);
     if (span_starts(key, keys_prefix(KEYS_SCHEMA)) && !deletes)

@@ -602,6 +602,11 @@ enum guard_raw_verdict guard_check_raw_write(const struct config_callbacks *worl
                                              const struct kv *kv, const struct request *r,
                                              struct arena *arena);
 
+/* Returns ERR_PERMISSION_DENIED if a raw write adds a prerequisite that the caller cannot read to a
+ * flag. */
+enum err prerequisites_authorize_raw(const struct config_callbacks *world, const struct kv *kv,
+                                     const struct request *r, struct alloc *alloc) MUST_CHECK;
+
 /* ---- drafts ----
  *
  * A draft is a set of changes that is proposed, discussed, approved and then published as one

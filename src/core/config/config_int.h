@@ -165,6 +165,13 @@ size_t links_for_each_referrer(const struct links *l, enum link_kind kind, bool 
                                struct span place, struct span name, struct arena *arena,
                                bool (*tell)(void *context, struct span key), void *context);
 
+/* ---- prerequisites.c ---- */
+
+/* True if the put writes a flag and adds a prerequisite that the caller cannot read. *denied is
+ * then the name of that prerequisite. */
+bool prerequisites_find_denied(const struct config_callbacks *world, const struct kv *kv,
+                               const struct kv_put *put, struct arena *arena, struct span *denied);
+
 /* ---- referrers.c ---- */
 
 /* State of the search for references that a transaction would leave dangling. */

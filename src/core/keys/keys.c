@@ -3,12 +3,13 @@
 #include "base/check.h"
 
 const struct keys_row keys_rows[KEYS_COUNT] = {
-#define KEYS(NAME, prefix, history, who, region, since, text)                                      \
+#define KEYS(NAME, prefix, history, who, raw, region, since, text)                                 \
     { { (const uint8_t *)(prefix), sizeof(prefix) - 1 },                                           \
       history,                                                                                     \
       KEYS_WHO_##who,                                                                              \
       since,                                                                                       \
-      KEYS_REGION_##region },
+      KEYS_REGION_##region,                                                                        \
+      KEYS_RAW_##raw },
 #include "core/keys/keys.def"
 #undef KEYS
 };
@@ -56,6 +57,26 @@ bool keys_has_access_rule(struct span key, enum keys_who who, unsigned level)
 {
     const struct keys_row *row = row_of(key);
     return row && row->who == who && level >= row->since;
+}
+
+enum keys_raw keys_raw_protection(struct span key, struct span end)
+{
+    int own = keys_find_reserved_prefix(key);
+    if (!end.len)
+        return own < 0 ? KEYS_RAW_OPEN : (enum keys_raw)keys_rows[own].raw;
+    if (end.len == 1 && !end.data[0])
+        end = KEYS_RESERVED_END;
+    if (span_compare(key, KEYS_RESERVED_END) >= 0 || span_compare(end, KEYS_RESERVED) <= 0)
+        return KEYS_RAW_OPEN;
+    /* If the range stays in the key's own row, a shorter prefix that contains it does not apply. */
+    bool inside = own >= 0 && span_compare(end, keys_prefix_end((enum keys_name)own)) <= 0;
+    uint8_t strictest = KEYS_RAW_OPEN;
+    for (int i = inside ? own : 0; i < KEYS_COUNT && span_compare(keys_rows[i].prefix, end) < 0;
+         i++)
+        if (keys_rows[i].raw > strictest &&
+            span_compare(key, keys_prefix_end((enum keys_name)i)) < 0)
+            strictest = keys_rows[i].raw;
+    return (enum keys_raw)strictest;
 }
 
 /* ---- keys whose permissions derive from other keys ---- */

@@ -8,7 +8,7 @@
 #include "base/span.h"
 
 enum keys_name {
-#define KEYS(NAME, prefix, history, who, region, since, text) KEYS_##NAME,
+#define KEYS(NAME, prefix, history, who, raw, region, since, text) KEYS_##NAME,
 #include "core/keys/keys.def"
 #undef KEYS
     KEYS_COUNT
@@ -25,6 +25,9 @@ enum keys_who {
     KEYS_WHO_SEAL,
 };
 
+/* In the order of increasing protection. */
+enum keys_raw { KEYS_RAW_OPEN, KEYS_RAW_READ, KEYS_RAW_HIDDEN };
+
 enum keys_region {
     KEYS_REGION_HOME,
     KEYS_REGION_LOCAL,
@@ -39,6 +42,7 @@ struct keys_row {
      * applies. */
     uint8_t who, since;
     uint8_t region; /* enum keys_region */
+    uint8_t raw;    /* enum keys_raw */
 };
 extern const struct keys_row keys_rows[KEYS_COUNT];
 
@@ -47,10 +51,13 @@ static inline struct span keys_prefix(enum keys_name name)
     return keys_rows[name].prefix;
 }
 
+#define KEYS_RESERVED SPAN("confman/")
+#define KEYS_RESERVED_END SPAN("confman0")
+
 /* True if the key is reserved. This is the fast path, as nearly all keys belong to applications. */
 static inline bool keys_is_reserved(struct span key)
 {
-    return span_starts(key, SPAN("confman/"));
+    return span_starts(key, KEYS_RESERVED);
 }
 
 /* Returns the first key after all keys with the prefix. */
@@ -60,6 +67,10 @@ struct span keys_prefix_end(enum keys_name name);
 int keys_find_reserved_prefix(struct span key);
 /* True if the access rule `who` applies to the key at the given cluster version. */
 bool keys_has_access_rule(struct span key, enum keys_who who, unsigned cluster_version);
+
+/* Returns the strictest protection of any key in [key, end), whether it exists or not. As in etcd's
+ * API, an empty `end` means `key` alone, and "\0" means all keys from `key` on. */
+enum keys_raw keys_raw_protection(struct span key, struct span end);
 
 /* ---- keys whose permissions derive from other keys ---- */
 

@@ -23,6 +23,18 @@ TEST(keys_ranges_that_keep_their_history)
     EXPECT(!keys_range_keeps_history(SPAN("confman/secret/"), SPAN("confman/secret0")));
 }
 
+TEST(keys_raw_protection_of_ranges)
+{
+    EXPECT(keys_raw_protection(SPAN("a"), SPAN("confman/")) == KEYS_RAW_OPEN);
+    EXPECT(keys_raw_protection(SPAN("confman0"), SPAN("\0")) == KEYS_RAW_OPEN);
+    EXPECT(keys_raw_protection(SPAN_NONE, SPAN("\0")) == KEYS_RAW_HIDDEN);
+    EXPECT(keys_raw_protection(SPAN("confman/flag"), SPAN("confman/flah")) == KEYS_RAW_OPEN);
+    EXPECT(keys_raw_protection(SPAN("confman/flag/"), SPAN("confman/h")) == KEYS_RAW_READ);
+    EXPECT(keys_raw_protection(SPAN("confman/config/"), SPAN("confman/d")) == KEYS_RAW_HIDDEN);
+    EXPECT(keys_raw_protection(SPAN("confman/seal-config"), SPAN("confman/seal0")) ==
+           KEYS_RAW_HIDDEN);
+}
+
 /* The table must be sorted, or the scan would miss a prefix. */
 TEST(keys_walk_with_history)
 {

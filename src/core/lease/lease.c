@@ -1,6 +1,7 @@
 #include "core/lease/lease.h"
 #include "base/check.h"
 #include "base/tree.h"
+#include "core/keys/keys.h"
 
 struct lease_key {
     struct tree_node node; /* first, so that it converts by a cast; so does by_id below */
@@ -12,6 +13,7 @@ struct lease {
     struct tree_node by_id, by_deadline, by_look;
     struct tree keys;
     size_t n_keys;
+    size_t n_protected; /* keys that are not KEYS_RAW_OPEN */
     int64_t id, ttl_s, deadline_ms;
     int64_t noted_ms; /* replicated; 0: no note */
     uint64_t granted; /* index of the entry; replicated */
@@ -20,7 +22,7 @@ struct lease {
     bool noting;      /* a note was proposed and is not seen applied: it may yet be */
     const void *who;  /* lease_clear */
     uint64_t who_revision;
-    bool clearing;    /* a note of 0 is on its way, behind all others */
+    bool clearing; /* a note of 0 is on its way, behind all others */
 };
 
 struct lease_table {
@@ -346,6 +348,7 @@ void lease_attach(struct lease_table *t, int64_t id, struct span key)
         memcpy(k->data, key.data, key.len);
     tree_insert(&l->keys, &key, &k->node);
     l->n_keys++;
+    l->n_protected += keys_raw_protection(key, SPAN_NONE) != KEYS_RAW_OPEN;
     l->who = NULL;
 }
 
@@ -357,7 +360,14 @@ void lease_detach(struct lease_table *t, int64_t id, struct span key)
         return;
     CHECK(l->n_keys > 0);
     l->n_keys--;
+    l->n_protected -= keys_raw_protection(key, SPAN_NONE) != KEYS_RAW_OPEN;
     free_key(n, t->alloc);
+}
+
+bool lease_has_protected_keys(const struct lease_table *t, int64_t id)
+{
+    const struct lease *l = find(t, id);
+    return l && l->n_protected > 0;
 }
 
 struct restart {

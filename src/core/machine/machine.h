@@ -56,6 +56,7 @@ enum {
     MACHINE_LEVEL_DIGITS = 8,      /* numbers in secrets may have more digits than 64 bits hold */
 
     MACHINE_LEVEL_GUARDS = 11,       /* guards for flags and raw writes; the fence key */
+    MACHINE_LEVEL_PUT_PROPOSES = 11, /* the verbs put and delete allow writing drafts */
     MACHINE_LEVEL_RECORD_BYTES = 10, /* a write whose region record is too large is refused */
     MACHINE_LEVEL_TOKEN_ORIGIN = 10, /* a Vault token records the credential that created it */
 };
@@ -273,6 +274,9 @@ enum err request_check(const struct request *r, struct arena *arena) MUST_CHECK;
  * ERR_PERMISSION_DENIED, ERR_AUTH_OLD_REVISION, ERR_USER_NOT_FOUND. */
 struct machine;
 enum err machine_permits(const struct machine *m, const struct request *r) MUST_CHECK;
+/* The part of machine_permits that applies only to raw (`plain`) requests: access to the server's
+ * own records. machine_apply cannot check it, so call it before proposing a raw write. */
+enum err machine_permits_raw(const struct machine *m, const struct request *r) MUST_CHECK;
 /* Whether the quotas leave room for a transaction as the state is now: ERR_QUOTA_EXCEEDED. */
 enum err machine_would(const struct machine *m, const struct request *r,
                        struct arena *arena) MUST_CHECK;

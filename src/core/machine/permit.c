@@ -86,11 +86,29 @@ bool machine_trusts_door(const struct request *r)
            (r->type == REQUEST_TXN && asks_of_seal(&r->txn));
 }
 
+/* The verbs put and delete include propose, but their grants hold no permission on the keys of
+ * drafts. The draft API decides which drafts the user can see and change. */
+static bool may_use_drafts(const struct machine *m, const struct request *r, struct span key,
+                           struct span range_end)
+{
+    int row = keys_find_reserved_prefix(key);
+    if (r->plain || m->level < MACHINE_LEVEL_PUT_PROPOSES ||
+        (row != KEYS_DRAFT && row != KEYS_DRAFT_DUE))
+        return false;
+    if (range_end.len && !span_starts(range_end, keys_rows[row].prefix) &&
+        !span_equal(range_end, keys_prefix_end((enum keys_name)row)))
+        return false;
+    return auth_may_write_below(m->auth, r->author, keys_prefix(KEYS_PUT)) ||
+           auth_may_write_below(m->auth, r->author, keys_prefix(KEYS_DELETE));
+}
+
 static enum err may_key(const struct machine *m, const struct request *r, enum verb verb,
                         struct span key, struct span range_end)
 {
     enum auth_right right = verb == VERB_READ ? AUTH_READ : AUTH_WRITE;
     enum err e = auth_may(m->auth, r->author, r->auth_revision, right, key, range_end);
+    if (e == ERR_PERMISSION_DENIED && may_use_drafts(m, r, key, range_end))
+        return ERR_OK;
     if (e != ERR_PERMISSION_DENIED || verb == VERB_READ)
         return e;
     if (lent(m, r, verb == VERB_PUT ? KEYS_PUT : KEYS_DELETE, key, range_end))
@@ -378,5 +396,6 @@ enum err machine_permits(const struct machine *m, const struct request *r)
     CHECK(r->type > REQUEST_NONE && r->type < REQUEST_TYPE_COUNT);
     if (!auth_enabled(m->auth) || r->auth_revision == REQUEST_BY_NODE)
         return ERR_OK;
-    return rules[r->type] ? rules[r->type](m, r) : admin(m, r);
+    enum err e = rules[r->type] ? rules[r->type](m, r) : admin(m, r);
+    return e == ERR_OK && r->plain ? machine_permits_raw(m, r) : e;
 }

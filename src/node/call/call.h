@@ -139,7 +139,8 @@ void call_prepare_rest(struct call *call);
 /* Validates a REST write and may rewrite its request. Returns false if the call has been answered
  * instead (a refusal or a dry run). */
 bool call_validate_write(struct call *call);
-/* Returns ERR_GUARD_RAW, after logging it, if a guard refuses this raw write. */
+/* Checks what the state machine cannot check of a raw write: access to the server's own records,
+ * prerequisites of flags, and guards (ERR_GUARD_RAW). A refusal is written to the audit log. */
 enum err call_check_raw_write(struct call *call, const struct request *r) MUST_CHECK;
 /* Marks a call that may stay open indefinitely, so that it is ended when the node stops. */
 void call_mark_long_lived(struct call *call);

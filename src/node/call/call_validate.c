@@ -111,7 +111,7 @@ bool call_validate_write(struct call *call)
     return false;
 }
 
-enum err call_check_raw_write(struct call *call, const struct request *r)
+static enum err check_raw_guards(struct call *call, const struct request *r)
 {
     struct node *n = call->node;
     struct arena scratch;
@@ -131,8 +131,26 @@ enum err call_check_raw_write(struct call *call, const struct request *r)
     /* A caller who cannot write the key anyway learns nothing about guards. */
     enum err e = call_reauthorize_store(call, r);
     n->metrics.guard_raw_refused += e == ERR_OK;
-    e = e == ERR_OK ? ERR_GUARD_RAW : e;
-    audit_log_rejected_request(call, r, e);
+    return e == ERR_OK ? ERR_GUARD_RAW : e;
+}
+
+static enum err authorize_raw_write(struct call *call, const struct request *r)
+{
+    struct node *n = call->node;
+    if (!auth_enabled(n->machine.auth))
+        return ERR_OK;
+    struct config_callbacks world = { .permits = permits, .context = call };
+    enum err e = machine_permits_raw(&n->machine, r);
+    return e == ERR_OK ? prerequisites_authorize_raw(&world, n->machine.kv, r, &n->alloc) : e;
+}
+
+enum err call_check_raw_write(struct call *call, const struct request *r)
+{
+    enum err e = authorize_raw_write(call, r);
+    if (e == ERR_OK)
+        e = check_raw_guards(call, r);
+    if (e != ERR_OK)
+        audit_log_rejected_request(call, r, e);
     return e;
 }
 

@@ -668,6 +668,7 @@ enum err call_reload_request(struct call *call, struct request *r)
     } else {
         enum err e = etcd_decode(call->method, buf_all(&call->body), &n->turn, r);
         CHECK(e == ERR_OK); /* The same message was decoded successfully before. */
+        r->plain = true;
     }
     return login_set_request_author(call, r);
 }
@@ -695,6 +696,12 @@ void call_on_read_index(struct call *call, enum err e)
         call_fail(call, ERR_NO_LEADER);
 }
 
+/* True if the client chose the keys and leases of the request itself. */
+static bool is_raw(const struct call *call)
+{
+    return !call->rest || rest_accesses_plain_keys(call->rest);
+}
+
 void call_dispatch(struct call *call, struct request *r, struct span message)
 {
     struct node *n = call->node;
@@ -708,7 +715,7 @@ void call_dispatch(struct call *call, struct request *r, struct span message)
         return;
     }
     e = login_set_request_author(call, r);
-    r->plain = !call->rest;
+    r->plain = is_raw(call);
     if (is_watch(r)) {
         n->subsystems.hooks->watch_request(call->watch, r, e);
         return;

@@ -110,6 +110,13 @@ void consul_fire_event(struct consul_query *q)
 
 /* ---- listing ---- */
 
+static struct span name_in_key(struct span key)
+{
+    struct span rest = span_from(key, sizeof(CONSUL_EVENTS) - 1);
+    const uint8_t *slash = memchr(rest.data, '/', rest.len);
+    return span_of(rest.data, slash ? (size_t)(slash - rest.data) : rest.len);
+}
+
 /* Responds with the events oldest first, as Consul does. */
 static void respond_with_events(struct consul_query *q, const struct kv_range_result *found,
                                 uint64_t index)
@@ -124,7 +131,8 @@ static void respond_with_events(struct consul_query *q, const struct kv_range_re
     buf_open(&b, &q->owner->node->alloc);
     buf_u8(&b, '[');
     for (size_t i = found->n; i-- > 0;) {
-        if (!consul_event_is_valid(kv_value(found->items[i]), b.alloc))
+        if (!consul_event_is_valid(kv_value(found->items[i]), name_in_key(kv_key(found->items[i])),
+                                   b.alloc))
             continue;
         buf_text(&b, b.len > 1 ? "," : "");
         buf_span(&b, kv_value(found->items[i]));

@@ -216,7 +216,7 @@ static bool read_target(struct probe *p, const struct catalog_instance *i)
         p->target.host = SPAN("localhost");
         return true;
     }
-    return probe_kind_read(p->check->type, &kind) &&
+    return !probe_options_error(&p->words) && probe_kind_read(p->check->type, &kind) &&
            probe_target_read(kind, p->check->target, p->check->tls, &p->target);
 }
 

@@ -133,7 +133,7 @@ static void prefix_range(struct span name, struct arena *arena, struct kv_range 
 static enum err authorize_prefix_read(struct call *call, struct span name, struct request *range)
 {
     struct node *n = call->node;
-    *range = (struct request){ .type = REQUEST_RANGE };
+    *range = (struct request){ .type = REQUEST_RANGE, .plain = true };
     prefix_range(name, &n->turn, &range->range);
     enum err e = call_authorize_store(call, range);
     return e == ERR_OK ? request_barred(&n->machine.alarms, range) : e;
@@ -576,13 +576,11 @@ void locks_reauthorize(struct node *n)
     if (!auth_enabled(n->machine.auth))
         return;
     for (struct contender *l = n->state.streams->locks.first; l; l = l->next) {
-        struct kv_range all;
+        struct request all = { .type = REQUEST_RANGE, .plain = true };
         if (l->step == STEP_LAST || !l->call->conn || l->call->ended || l->denied != ERR_OK)
             continue;
-        prefix_range(buf_all(&l->name), &n->apply, &all);
-        l->denied =
-            call_authorize_user(n, stream_get_user(l->call, &l->user),
-                                (struct call_resource){ CALL_READ, all.key, all.range_end });
+        prefix_range(buf_all(&l->name), &n->apply, &all.range);
+        l->denied = call_authorize_store_user(n, stream_get_user(l->call, &l->user), &all);
         if (l->denied != ERR_OK && (l->step == STEP_WAIT || l->step == STEP_OBSERVE)) {
             set_due(l);
             node_request_iteration(n);

@@ -373,10 +373,13 @@ static void send_refusal(struct watch_stream *s, const char *why)
     call_message_end(s->call);
 }
 
-/* An empty key stands for the smallest one, as in watch_add. */
-static struct call_resource watched(struct span key, struct span range_end)
+static enum err authorize_watch(const struct watch_stream *s, struct span user, struct span key,
+                                struct span range_end)
 {
-    return (struct call_resource){ CALL_READ, key.len ? key : SPAN("\0"), range_end };
+    struct request r = { .type = REQUEST_WATCH_ADD,
+                         .plain = s->etcd,
+                         .watch = { .key = key, .range_end = range_end } };
+    return call_authorize_store_user(s->node, user, &r);
 }
 
 /* Returns the reason to refuse a watch, or NULL. Like etcd, checks for a negative start revision
@@ -386,8 +389,8 @@ static const char *refusal_reason(struct watch_stream *s, const struct request *
     const struct watch_request *r = &request->watch;
     bool taken = r->id != 0 && map_get(&s->watchers, (uint64_t)r->id);
     if (e == ERR_OK)
-        e = call_authorize_user(s->node, request->auth_revision ? request->author : SPAN_NONE,
-                                watched(r->key, r->range_end));
+        e = authorize_watch(s, request->auth_revision ? request->author : SPAN_NONE, r->key,
+                            r->range_end);
     if (e == ERR_OK || r->start_revision < 0)
         return etcd_watch_refusal(r, taken);
     s->node->metrics.watch_denied++;
@@ -503,12 +506,11 @@ static void end_denied(struct watch_stream *s, struct watcher *w, enum err e)
 
 static void reauthorize_stream(struct watch_stream *s)
 {
-    struct node *n = s->node;
     struct span user = stream_get_user(s->call, &s->user), key, range_end;
     for (struct watcher *w = s->first, *next; w; w = next) {
         next = w->link[1];
         watch_range(w, &key, &range_end);
-        enum err e = call_authorize_user(n, user, watched(key, range_end));
+        enum err e = authorize_watch(s, user, key, range_end);
         if (e == ERR_OK)
             continue;
         bool last = !s->etcd; /* a denial ends a non-etcd stream */

@@ -1,0 +1,84 @@
+/* Protects the server's own records from raw requests (etcd's API). A narrow role, such as one that
+ * registers a service, is stored as permissions on those records. It may use them only through the
+ * API that validates its writes and filters its reads. The column "raw" of keys.def says which keys
+ * are protected; raw access to them needs a permission on all of "confman/".
+ *
+ * The log does not record which writes were raw, so they are checked before they are proposed. */
+#include "core/keys/keys.h"
+#include "core/machine/machine.h"
+
+/* The permissions on all of "confman/" that a request needs. */
+struct needs {
+    bool read, write;
+};
+
+static void add_read(struct needs *needs, struct span key, struct span range_end)
+{
+    needs->read |= keys_raw_protection(key, range_end) == KEYS_RAW_HIDDEN;
+}
+
+static void add_write(struct needs *needs, struct span key, struct span range_end, bool prev_kv)
+{
+    enum keys_raw protection = keys_raw_protection(key, range_end);
+    needs->write |= protection != KEYS_RAW_OPEN;
+    needs->read |= prev_kv && protection == KEYS_RAW_HIDDEN;
+}
+
+static void add_put(struct needs *needs, const struct machine *m, const struct kv_put *p)
+{
+    add_write(needs, p->key, SPAN_NONE, p->prev_kv);
+    needs->write |= p->lease && lease_has_protected_keys(m->lease, p->lease);
+}
+
+/* Both branches count. The depth is limited when the request is decoded. */
+static void add_txn(struct needs *needs, const struct machine *m, const struct kv_txn *t)
+{
+    for (size_t i = 0; i < t->n_compares; i++)
+        add_read(needs, t->compares[i].key, t->compares[i].range_end);
+    for (size_t i = 0; i < t->n_success + t->n_failure; i++) {
+        const struct kv_op *op = i < t->n_success ? &t->success[i] : &t->failure[i - t->n_success];
+        if (op->type == KV_OP_RANGE)
+            add_read(needs, op->range.key, op->range.range_end);
+        else if (op->type == KV_OP_PUT)
+            add_put(needs, m, &op->put);
+        else if (op->type == KV_OP_DELETE)
+            add_write(needs, op->del.key, op->del.range_end, op->del.prev_kv);
+        else if (op->type == KV_OP_TXN)
+            add_txn(needs, m, op->txn);
+    }
+}
+
+static struct needs needs_of(const struct machine *m, const struct request *r)
+{
+    struct needs needs = { false, false };
+    if (r->type == REQUEST_RANGE)
+        add_read(&needs, r->range.key, r->range.range_end);
+    else if (r->type == REQUEST_PUT)
+        add_put(&needs, m, &r->put);
+    else if (r->type == REQUEST_TXN)
+        add_txn(&needs, m, &r->txn);
+    else if (r->type == REQUEST_DELETE)
+        add_write(&needs, r->del.key, r->del.range_end, r->del.prev_kv);
+    else if (r->type == REQUEST_WATCH_ADD)
+        add_read(&needs, r->watch.key, r->watch.range_end);
+    else if (r->type == REQUEST_LEASE_REVOKE || r->type == REQUEST_LEASE_RENEW)
+        needs.write = lease_has_protected_keys(m->lease, r->lease.id);
+    else if (r->type == REQUEST_LEASE_LOOK)
+        needs.read = r->lease.keys && lease_has_protected_keys(m->lease, r->lease.id);
+    return needs;
+}
+
+static enum err covers_reserved(const struct machine *m, const struct request *r,
+                                enum auth_right right)
+{
+    return auth_may(m->auth, r->author, r->auth_revision, right, KEYS_RESERVED, KEYS_RESERVED_END);
+}
+
+enum err machine_permits_raw(const struct machine *m, const struct request *r)
+{
+    if (!auth_enabled(m->auth) || r->auth_revision == REQUEST_BY_NODE)
+        return ERR_OK;
+    struct needs needs = needs_of(m, r);
+    enum err e = needs.write ? covers_reserved(m, r, AUTH_WRITE) : ERR_OK;
+    return e == ERR_OK && needs.read ? covers_reserved(m, r, AUTH_READ) : e;
+}
