@@ -1,5 +1,6 @@
 // Users, roles, and what each may do.
 import { accountsCard, roleChooser } from "./accounts.js";
+import { canICard } from "./can_i.js";
 import { h, button, complain, dialog, field, note } from "./dom.js";
 import { createUser, giveAccess, passwordInput, rolePath, userPath } from "./grant.js";
 import { call, get, disableAuthentication, enableAuthentication, who } from "./http.js";
@@ -60,7 +61,10 @@ export function access(view) {
     read()
       .then(() => giveAccess(users, roles, role))
       .then(read, complain);
-  view.root.append(head("Users and roles", "", mayAll() && addButton("Give access", give)), body);
+  view.root.append(
+    head("Users and roles", "", mayAll() && addButton("Give access", give)),
+    h("div", { class: "stack" }, body, canICard()),
+  );
   const ask = async (options, said) => (await dialog(options)) && (note(said()), read());
   const remove = (what, text, path) =>
     !(who().authentication && /^(user|role) root$/.test(what)) &&

@@ -22,6 +22,7 @@ const tests = {
   ...require("./views_test.js"),
   ...require("./jobs_test.js"),
   ...require("./many_test.js"),
+  ...require("./can_i_test.js"),
   ...require("./access_test.js"),
 };
 
