@@ -19,10 +19,11 @@ import dns.rcode
 import grpc
 import pytest
 
-from lib import dns_client
+from lib import dns_client, routes
 from lib.cluster import Cluster
 from lib.etcd_api import pb
 from lib.node import confman_bin, confman_only, free_port, wait_until
+from lib.route_client import substitute
 from lib.users import Users, proof
 
 SECONDS = 120
@@ -32,23 +33,24 @@ KEYS = "etcd_debugging_mvcc_keys_total"
 CONSUL_UNAVAILABLE = 500
 LOCK = base64.b64encode(b"lock").decode()
 
-# Method, path and body of a request to each API on the main address.
-REQUESTS = [
-    ("GET", "/v1/config/a?consistency=serializable", ""),
-    ("PUT", "/v1/config/b", '{"value": 1}'),
-    ("GET", "/v1/status", ""),
-    ("GET", "/v1/cluster", ""),
-    ("GET", "/v1/seal", ""),
-    ("GET", "/v1/services", ""),
-    ("GET", "/v1/snapshot", ""),
-    ("GET", "/v1/sys/mounts", ""),
-    ("GET", "/spring/app/default", ""),
-    ("GET", "/eureka/apps", ""),
-    ("POST", "/ofrep/v1/evaluate/flags", '{"context": {}}'),
-    ("POST", "/mcp", '{"jsonrpc": "2.0", "id": 1, "method": "tools/list"}'),
-    ("POST", "/v3/kv/range", '{"key": "YQ==", "serializable": true}'),
-    ("POST", "/v3/maintenance/status", "{}"),
-]
+# The values of the placeholders in lib/routes.py. Nothing that they name has to exist.
+WORDS = dict(t="app.k", p="app.", n=1, r=2, id=1, k=LOCK, lock=LOCK, held=LOCK, lease=1, token="t",
+             leader=dict(name=LOCK, key=LOCK, rev=1, lease=1))
+
+
+def requests_of(*protocols):
+    """Method, path and body of every route of these protocols."""
+    return sorted({(one.method, substitute(one.path, WORDS),
+                    "" if one.body is None else json.dumps(substitute(one.body, WORDS)))
+                   for one in routes.ROWS if one.protocol in protocols})
+
+
+# gRPC and Vault are missing, because their requests cannot be pipelined behind a waiting one.
+REQUESTS = [("GET", "/v1/config/a?consistency=serializable", ""),
+            ("POST", "/v3/kv/range", '{"key": "YQ==", "serializable": true}'),
+            ("POST", "/mcp", '{"jsonrpc": "2.0", "id": 1, "method": "tools/list"}'),
+            ("GET", "/v1/sys/mounts", ""), *requests_of("rest", "gateway", "eureka", "mcp")]
+CONSUL_REQUESTS = [("GET", "/v1/catalog/services?stale", ""), *requests_of("consul")]
 
 
 def fetch(url, method="GET", body=None, token=None):
@@ -112,6 +114,8 @@ class Pipeline:
 @confman_only
 @pytest.mark.check
 class Loading(unittest.TestCase):
+    maxDiff = None
+
     def setUp(self):
         cluster = Cluster(3, args=KEEP_LITTLE + ("--network-threads", "0"))
         for m in cluster.members.values():
@@ -182,9 +186,10 @@ class Loading(unittest.TestCase):
         consul = self.connect(member.consul)
         consul.send("GET", "/v1/health/service/web?stale")
         index = consul.head()[1]["x-consul-index"]
-        consul = self.connect(member.consul)
-        consul.send("GET", "/v1/health/service/web?stale&wait=10m&index=" + index)
-        consul.send("GET", "/v1/catalog/services?stale")
+        consul = {request: self.connect(member.consul) for request in CONSUL_REQUESTS}
+        for request, connection in consul.items():
+            connection.send("GET", "/v1/health/service/web?stale&wait=10m&index=" + index)
+            connection.send(*request)
         keep_alive = self.keep_alive()
         wait_until(lambda: self.contenders() == 1 + len(refused) + len(pages), SECONDS,
                    "all connections wait for the lock")
@@ -201,10 +206,11 @@ class Loading(unittest.TestCase):
 
         for connection in (*refused.values(), *pages.values()):
             self.assertEqual(connection.answer()[0], 503)
-        self.assertEqual({request: c.answer()[0] for request, c in refused.items()},
-                         dict.fromkeys(REQUESTS, 503))
-        self.assertEqual([consul.answer(), consul.answer()],
-                         [(CONSUL_UNAVAILABLE, "No cluster leader")] * 2)
+        for connection in consul.values():
+            self.assertEqual(connection.answer(), (CONSUL_UNAVAILABLE, "No cluster leader"))
+        for connections, wanted in ((refused, 503), (consul, CONSUL_UNAVAILABLE)):
+            statuses = {request: c.head()[0] for request, c in connections.items()}
+            self.assertEqual([item for item in statuses.items() if item[1] != wanted], [])
         with self.assertRaises(grpc.RpcError) as ended:
             next(keep_alive)
         self.assertEqual(ended.exception.code(), grpc.StatusCode.UNAVAILABLE)

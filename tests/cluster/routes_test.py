@@ -1,7 +1,7 @@
 """Tries every route of every protocol under the conditions that the request pipeline handles.
 
 The requests and what is expected of each are in lib/routes.py. They go to a follower of one
-cluster. checkpoint_load_test.py covers the short time in which a member loads a checkpoint.
+cluster. checkpoint_load_test.py sends them while a member loads a checkpoint.
 """
 import base64
 import collections
