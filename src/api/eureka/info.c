@@ -1,5 +1,6 @@
 /* Converts between Eureka's InstanceInfo and a catalog record. */
 #include "api/eureka/eureka_int.h"
+#include "base/hash.h"
 #include "base/check.h"
 #include "base/format.h"
 
@@ -476,4 +477,69 @@ const struct catalog_instance *eureka_find_instance(const struct catalog *c, str
         return NULL;
     i = find_in_list(&s->instances, id, arena, record);
     return i ? i : find_in_list(&s->hidden, id, arena, record);
+}
+
+struct indexed_id {
+    struct span id;
+    const struct catalog_instance *instance;
+    const struct catalog_list *list;
+    struct indexed_id *next;
+};
+
+static struct indexed_id *find_id(const struct eureka_id_index *index,
+                                  const struct catalog_service *s, struct span id)
+{
+    struct indexed_id *e = map_get(&index->ids, hash_bytes(id, (uintptr_t)s));
+    while (e && (e->instance->service != s || !span_equal(e->id, id)))
+        e = e->next;
+    return e;
+}
+
+/* An ID keeps its newest instance in the first list that has one. */
+static void index_list(struct eureka_id_index *index, const struct catalog_service *s,
+                       const struct catalog_list *l)
+{
+    struct arena scratch;
+    struct catalog_record r;
+    arena_open(&scratch, index->arena->alloc);
+    for (uint32_t k = 0; k < l->n; k++) {
+        const struct catalog_instance *i = l->items[k];
+        if (!i->record)
+            continue;
+        arena_reset(&scratch);
+        catalog_read_instance(i, &scratch, &r);
+        struct span id = name_of(&r, i->agent->text, catalog_instance_id(i), &scratch);
+        if (!may_have_name(i, id))
+            continue;
+        struct indexed_id *e = find_id(index, s, id);
+        if (!e) {
+            uint64_t hash = hash_bytes(id, (uintptr_t)s);
+            e = ARENA_NEW(index->arena, struct indexed_id);
+            *e = (struct indexed_id){ arena_copy(index->arena, id), i, l,
+                                      map_get(&index->ids, hash) };
+            map_set(&index->ids, hash, e);
+        } else if (e->list == l && catalog_mod_revision(e->instance) <= catalog_mod_revision(i)) {
+            e->instance = i;
+        }
+    }
+    arena_close(&scratch);
+}
+
+const struct catalog_instance *eureka_find_indexed(struct eureka_id_index *index,
+                                                   const struct catalog *c, struct span app,
+                                                   struct span id, struct arena *scratch)
+{
+    struct catalog_record r;
+    if (index->scans++ < EUREKA_SCANS_MAX)
+        return eureka_find_instance(c, app, id, SPAN_NONE, scratch, &r);
+    const struct catalog_service *s = catalog_service(c, SPAN(CATALOG_NS), app);
+    if (!s)
+        return NULL;
+    if (!map_get(&index->services, (uintptr_t)s)) {
+        map_set(&index->services, (uintptr_t)s, index);
+        index_list(index, s, &s->instances);
+        index_list(index, s, &s->hidden);
+    }
+    const struct indexed_id *e = find_id(index, s, id);
+    return e ? e->instance : NULL;
 }

@@ -4,6 +4,8 @@
 #include "base/prng.h"
 #include "base/test.h"
 
+#define BUDGET(ops) (&(struct diff_budget){ ops, DIFF_RESPONSE_STEPS_MAX })
+
 static struct alloc heap;
 static struct arena arena;
 static struct diff found;
@@ -30,7 +32,7 @@ static struct jdoc *doc(struct span text)
 
 static void diff(const char *a, const char *b)
 {
-    diff_json(doc(span_text(a)), doc(span_text(b)), 100, &arena, &found);
+    diff_json(doc(span_text(a)), doc(span_text(b)), BUDGET(100), &arena, &found);
 }
 
 static bool op_is(size_t i, enum diff_kind kind, const char *path)
@@ -69,9 +71,9 @@ TEST(diff_of_json_is_bounded)
     }
     buf_u8(&a, ']');
     buf_u8(&b, ']');
-    diff_json(doc(buf_all(&a)), doc(buf_all(&b)), 101, &arena, &found);
+    diff_json(doc(buf_all(&a)), doc(buf_all(&b)), BUDGET(101), &arena, &found);
     EXPECT(found.n == 101 && !found.more);
-    diff_json(doc(buf_all(&a)), doc(buf_all(&b)), 100, &arena, &found);
+    diff_json(doc(buf_all(&a)), doc(buf_all(&b)), BUDGET(100), &arena, &found);
     EXPECT(found.n == 100 && found.more);
     /* Deeper arrays are looked at again at each level: at some depth that is too much. */
     buf_reset(&a);
@@ -87,7 +89,7 @@ TEST(diff_of_json_is_bounded)
         buf_text(&a, "]");
         buf_text(&b, "]");
     }
-    diff_json(doc(buf_all(&a)), doc(buf_all(&b)), 100, &arena, &found);
+    diff_json(doc(buf_all(&a)), doc(buf_all(&b)), BUDGET(100), &arena, &found);
     EXPECT(found.n == 1 && found.ops[0].kind == DIFF_REPLACE && found.ops[0].path.len < 500 * 2);
     buf_close(&a);
     buf_close(&b);
@@ -98,7 +100,7 @@ static bool lines_are(const char *a, const char *b, const char *expected)
 {
     struct buf out;
     buf_open(&out, &heap);
-    diff_text(span_text(a), span_text(b), &arena, &out);
+    diff_text(span_text(a), span_text(b), BUDGET(0), &arena, &out);
     bool ok = span_is(buf_all(&out), expected);
     buf_close(&out);
     return ok;
@@ -120,7 +122,7 @@ static size_t groups_with(int n)
     }
     buf_text(&a, "x\n");
     buf_text(&b, "y\n");
-    diff_text(buf_all(&a), buf_all(&b), &arena, &out);
+    diff_text(buf_all(&a), buf_all(&b), BUDGET(0), &arena, &out);
     for (size_t i = 0; i + 3 < out.len; i++)
         groups += memcmp(out.data + i, "@@ -", 4) == 0;
     buf_close(&a);
@@ -145,8 +147,8 @@ TEST(diff_of_text_is_unified)
     EXPECT(lines_are("", "a\n", "@@ -0,0 +1,1 @@\n+a\n"));
     EXPECT(lines_are("a\n", "", "@@ -1,1 +0,0 @@\n-a\n"));
     EXPECT(lines_are("a\nb\nc\n", "a\nx\nc\n", "@@ -1,3 +1,3 @@\n a\n-b\n+x\n c\n"));
-    EXPECT(lines_are("a\nb", "a\nb\n",
-                     "@@ -1,2 +1,2 @@\n a\n-b\n\\ No newline at end of file\n+b\n"));
+    EXPECT(
+        lines_are("a\nb", "a\nb\n", "@@ -1,2 +1,2 @@\n a\n-b\n\\ No newline at end of file\n+b\n"));
     EXPECT(lines_are("1\n2\n3\n4\n5\n6\n7\n8\n9\n", "0\n1\n2\n3\n4\n5\n6\n7\n8\n",
                      "@@ -1,3 +1,4 @@\n+0\n 1\n 2\n 3\n@@ -6,4 +7,3 @@\n 6\n 7\n 8\n-9\n"));
     EXPECT(all_back());
@@ -205,7 +207,7 @@ TEST(diff_of_text_can_be_done)
         draw_lines(&p, &b, 1 + (unsigned)i % 9);
         buf_reset(&groups);
         buf_reset(&back);
-        diff_text(buf_all(&a), buf_all(&b), &arena, &groups);
+        diff_text(buf_all(&a), buf_all(&b), BUDGET(0), &arena, &groups);
         patch(buf_all(&a), buf_all(&groups), &back);
         ok = span_equal(buf_all(&back), buf_all(&b)) &&
              (groups.len == 0) == span_equal(buf_all(&a), buf_all(&b));
@@ -220,11 +222,34 @@ TEST(diff_of_text_can_be_done)
         buf_format(&b, "%d\n", i % 2 ? -i : i);
     }
     buf_reset(&groups);
-    diff_text(buf_all(&a), buf_all(&b), &arena, &groups);
+    diff_text(buf_all(&a), buf_all(&b), BUDGET(0), &arena, &groups);
     EXPECT(span_starts(buf_all(&groups), SPAN("@@ -1,400 +1,400 @@\n 0\n-1\n-2\n")));
     buf_close(&a);
     buf_close(&b);
     buf_close(&groups);
     buf_close(&back);
+    EXPECT(all_back());
+}
+
+TEST(diff_is_coarse_once_the_budget_of_a_response_is_used_up)
+{
+    struct diff_budget budget = { .ops = 100, .steps = 1000 };
+    struct buf out;
+    int fine = 0;
+    open_arena();
+    buf_open(&out, &heap);
+    for (int i = 0; i < 1000; i++) {
+        buf_reset(&out);
+        diff_text(SPAN("a\nb\nc\n"), SPAN("x\nb\ny\n"), &budget, &arena, &out);
+        fine += span_is(buf_all(&out), "@@ -1,3 +1,3 @@\n-a\n+x\n b\n-c\n+y\n");
+    }
+    EXPECT(fine > 10 && fine < 200 && budget.steps == 0);
+    EXPECT(span_is(buf_all(&out), "@@ -1,3 +1,3 @@\n-a\n-b\n-c\n+x\n+b\n+y\n"));
+    diff_json(doc(SPAN("[1,2]")), doc(SPAN("[1,3]")), &budget, &arena, &found);
+    EXPECT(found.n == 1 && !found.ops[0].path.len && budget.ops == 99);
+    budget.steps = 1000;
+    diff_json(doc(SPAN("[1,2]")), doc(SPAN("[1,3]")), &budget, &arena, &found);
+    EXPECT(found.n == 1 && span_is(found.ops[0].path, "/1") && budget.steps < 1000);
+    buf_close(&out);
     EXPECT(all_back());
 }

@@ -10,7 +10,7 @@ struct work {
     size_t limit, cap, paths_bytes;
     struct arena *arena;
     struct buf path;
-    uint64_t steps;
+    uint64_t steps, steps_max;
 };
 
 static void tell(struct work *w, enum diff_kind kind, const struct jdoc *from,
@@ -36,7 +36,7 @@ static void tell(struct work *w, enum diff_kind kind, const struct jdoc *from,
 
 static bool same(struct work *w, const struct jdoc *a, const struct jdoc *b)
 {
-    return jdoc_compare(a, b, &w->steps, DIFF_STEPS_MAX) == 0 && w->steps <= DIFF_STEPS_MAX;
+    return jdoc_compare(a, b, &w->steps, w->steps_max) == 0 && w->steps <= w->steps_max;
 }
 
 static void compare(struct work *w, const struct jdoc *a, const struct jdoc *b);
@@ -97,7 +97,7 @@ static void compare(struct work *w, const struct jdoc *a, const struct jdoc *b)
 {
     bool nested = a->type == b->type && (a->type == JDOC_OBJECT || a->type == JDOC_ARRAY);
     w->steps++;
-    if (nested && w->steps <= DIFF_STEPS_MAX) {
+    if (nested && w->steps <= w->steps_max) {
         if (a->type == JDOC_OBJECT)
             compare_objects(w, a, b);
         else
@@ -107,13 +107,16 @@ static void compare(struct work *w, const struct jdoc *a, const struct jdoc *b)
     }
 }
 
-void diff_json(const struct jdoc *from, const struct jdoc *to, size_t limit, struct arena *arena,
-               struct diff *out)
+void diff_json(const struct jdoc *from, const struct jdoc *to, struct diff_budget *budget,
+               struct arena *arena, struct diff *out)
 {
-    struct work w = { .out = out, .limit = limit, .arena = arena };
+    struct work w = { .out = out, .limit = budget->ops, .arena = arena };
+    w.steps_max = budget->steps < DIFF_STEPS_MAX ? budget->steps : DIFF_STEPS_MAX;
     CHECK(from && to);
     *out = (struct diff){ .n = 0 };
     buf_open(&w.path, arena->alloc);
     compare(&w, from, to);
     buf_close(&w.path);
+    budget->ops -= out->n;
+    budget->steps -= w.steps < w.steps_max ? w.steps : w.steps_max;
 }

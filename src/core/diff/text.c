@@ -49,6 +49,13 @@ static bool equal(const struct line *a, const struct line *b)
     return a->hash == b->hash && span_equal(a->text, b->text);
 }
 
+/* Returns false if the budget is used up. */
+static bool spend(struct diff_budget *budget, uint64_t steps)
+{
+    budget->steps -= steps < budget->steps ? steps : budget->steps;
+    return budget->steps > 0;
+}
+
 static void add(struct script *s, enum mark mark, size_t from, size_t to)
 {
     s->items[s->n++] = (struct step){ (uint8_t)mark, from, to };
@@ -99,9 +106,9 @@ static void walk_back(struct script *s, const int32_t *const *reached, int edits
 }
 
 /* Rounds of one more edit each: how far along every diagonal that gets. Both texts stand behind
- * skip lines that are equal. False: more than DIFF_EDITS_MAX edits. */
+ * skip lines that are equal. False: more than DIFF_EDITS_MAX edits, or no steps are left. */
 static bool shortest(struct script *s, struct lines a, struct lines b, size_t skip,
-                     struct arena *arena)
+                     struct diff_budget *budget, struct arena *arena)
 {
     const int32_t *reached[DIFF_EDITS_MAX + 1];
     int n = (int)a.n, m = (int)b.n;
@@ -116,8 +123,11 @@ static bool shortest(struct script *s, struct lines a, struct lines b, size_t sk
             int x = 0;
             if (d && !reach(reached[d - 1] + d, d, k, n, m, &x, &down))
                 continue;
-            while (x < n && x - k < m && equal(&a.items[x], &b.items[x - k]))
-                x++;
+            uint64_t steps = 1;
+            for (; x < n && x - k < m && equal(&a.items[x], &b.items[x - k]); x++)
+                steps += 1 + a.items[x].text.len / 64;
+            if (!spend(budget, steps))
+                return false;
             now[k + d + 1] = x;
             if (x == n && x - k == m) {
                 walk_back(s, reached, d, a.n, b.n, skip);
@@ -128,7 +138,8 @@ static bool shortest(struct script *s, struct lines a, struct lines b, size_t sk
     return false;
 }
 
-static struct script compare(struct lines a, struct lines b, struct arena *arena)
+static struct script compare(struct lines a, struct lines b, struct diff_budget *budget,
+                             struct arena *arena)
 {
     struct script s = { .items = ARENA_ARRAY(arena, struct step, 2 * (a.n + b.n) + 2) };
     size_t head = 0, tail = 0, least = a.n < b.n ? a.n : b.n;
@@ -140,7 +151,7 @@ static struct script compare(struct lines a, struct lines b, struct arena *arena
     struct lines y = { b.items + head, b.n - head - tail };
     for (size_t i = 0; i < head; i++)
         add(&s, KEPT, i, i);
-    if (x.n + y.n > DIFF_LINES_MAX || !shortest(&s, x, y, head, arena))
+    if (x.n + y.n > DIFF_LINES_MAX || !shortest(&s, x, y, head, budget, arena))
         replace_all(&s, x, y, head);
     for (size_t i = 0; i < tail; i++)
         add(&s, KEPT, head + x.n + i, head + y.n + i);
@@ -174,10 +185,11 @@ static void write_group(const struct step *steps, size_t n, struct lines a, stru
     }
 }
 
-void diff_text(struct span from, struct span to, struct arena *arena, struct buf *out)
+void diff_text(struct span from, struct span to, struct diff_budget *budget, struct arena *arena,
+               struct buf *out)
 {
     struct lines a = cut(from, arena), b = cut(to, arena);
-    struct script s = compare(a, b, arena);
+    struct script s = compare(a, b, budget, arena);
     for (size_t i = 0; i < s.n;) {
         if (s.items[i].mark == KEPT) {
             i++;

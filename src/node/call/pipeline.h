@@ -27,7 +27,10 @@
  *   a reason to run again. A precondition of the client is checked by run, which reports the
  *   failure itself. The pipeline never reports a conflict.
  * - A list omits the items for which call_allows is false. An error is never an empty list.
- * - A large answer is charged with call_charge while it is built. */
+ * - A large answer is charged with call_charge while it is built.
+ * - Work that can exceed the size of its input (schemas, rules, filters, diffs) counts its steps in
+ *   one budget for the whole run, never in one for each item. docs/reference/limits.md lists the
+ *   budgets. */
 #pragma once
 #include "node/call/call.h"
 

@@ -15,7 +15,7 @@ static void begin_item(struct jsonw *w, const struct change *x)
     jsonw_put_string(w, "change", word_of(x));
 }
 
-static void sides_write(struct jsonw *w, const struct change *x, size_t *ops_left,
+static void sides_write(struct jsonw *w, const struct change *x, struct diff_budget *budget,
                         struct arena *arena)
 {
     struct change_side from = { .there = x->there }, to = { x->value, x->type, !x->deletes };
@@ -33,7 +33,7 @@ static void sides_write(struct jsonw *w, const struct change *x, size_t *ops_lef
         config_write_value_and_type(w, to.value, to.type);
         jsonw_object_end(w);
     }
-    change_diff(w, &from, &to, ops_left, arena);
+    change_diff(w, &from, &to, budget, arena);
 }
 
 static void counts_write(struct jsonw *w, const struct change_set *c, int64_t revision)
@@ -62,14 +62,15 @@ static size_t told(const struct change_set *c)
 
 void change_write(struct jsonw *w, const struct change_set *c, struct arena *arena)
 {
-    size_t ops_left = CHANGE_OPS_TOLD_MAX, start = w->out->len, n = told(c);
+    struct diff_budget budget = { CHANGE_OPS_TOLD_MAX, DIFF_RESPONSE_STEPS_MAX };
+    size_t start = w->out->len, n = told(c);
     bool whole = true;
     jsonw_put_array(w, "items");
     for (size_t i = 0; i < n; i++) {
         begin_item(w, &c->items[i]);
         whole = whole && w->out->len - start < CHANGE_ANSWER_BYTES_MAX;
         if (whole)
-            sides_write(w, &c->items[i], &ops_left, arena);
+            sides_write(w, &c->items[i], &budget, arena);
         jsonw_object_end(w);
     }
     jsonw_array_end(w);

@@ -6,6 +6,7 @@
 #pragma once
 #include "api/rest/service/service.h"
 #include "api/rest/rest_int.h"
+#include "core/diff/diff.h"
 
 enum {
     CHANGES_TOLD_MAX = 1000,           /* of one answer */
@@ -45,14 +46,14 @@ struct service_ask *service_change_read(const struct jdoc *item, enum service_ve
 /* ---- difference.c ---- */
 
 /* "diff": [...], "text": "...", "truncated": true, of an object that is open; either value may be
- * missing (NULL). Takes from *ops_left what it told. */
+ * missing (NULL). Charges the budget. */
 struct change_side {
     struct span value;
     uint8_t type;
     bool there;
 };
 void change_diff(struct jsonw *w, const struct change_side *from, const struct change_side *to,
-                 size_t *ops_left, struct arena *arena);
+                 struct diff_budget *budget, struct arena *arena);
 /* What a key is: "kind", "environment", "key". */
 void change_name_write(struct jsonw *w, struct span key);
 

@@ -19,7 +19,7 @@ static void sides_write(struct jsonw *w, const struct kv_op *op, const struct kv
                         struct arena *arena)
 {
     struct change_side from = { .there = now != NULL }, to = { .there = op->type == KV_OP_PUT };
-    size_t ops = DRY_OPS_MAX;
+    struct diff_budget budget = { DRY_OPS_MAX, DIFF_RESPONSE_STEPS_MAX };
     if (now) {
         from = (struct change_side){ kv_value(now), now->type, true };
         jsonw_put_object(w, "from");
@@ -33,7 +33,7 @@ static void sides_write(struct jsonw *w, const struct kv_op *op, const struct kv
         config_write_value_and_type(w, to.value, to.type);
         jsonw_object_end(w);
     }
-    change_diff(w, &from, &to, &ops, arena);
+    change_diff(w, &from, &to, &budget, arena);
 }
 
 static void heirs_write(struct jsonw *w, const struct rest_call *call, const struct kv *kv,

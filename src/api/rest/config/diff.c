@@ -143,7 +143,8 @@ struct writing {
     const struct kv *kv;
     struct arena *arena;
     struct jsonw w;
-    size_t items, ops_left, start;
+    struct diff_budget budget;
+    size_t items, start;
     bool truncated;
 };
 
@@ -189,7 +190,7 @@ static void item(void *context, struct span rest, const struct kv_version *from,
         version_write(g, "from", from);
     if (to)
         version_write(g, "to", to);
-    change_diff(w, &a, &b, &g->ops_left, g->arena);
+    change_diff(w, &a, &b, &g->budget, g->arena);
     jsonw_object_end(w);
 }
 
@@ -231,7 +232,9 @@ void rest_answer_diff(const struct rest_call *call, const struct kv *kv, const s
     const struct diff_call *d = call->diff;
     struct buf b;
     (void)reply;
-    struct writing g = { .d = d, .kv = kv, .arena = arena, .ops_left = CHANGE_OPS_TOLD_MAX };
+    struct writing g = {
+        .d = d, .kv = kv, .arena = arena, .budget = { CHANGE_OPS_TOLD_MAX, DIFF_RESPONSE_STEPS_MAX }
+    };
     buf_open(&b, arena->alloc);
     jsonw_open(&g.w, &b);
     jsonw_object(&g.w);

@@ -36,11 +36,10 @@ static void op_write(struct jsonw *w, const struct diff_op *o)
 }
 
 static void json_diff(struct jsonw *w, const struct jdoc *from, const struct jdoc *to,
-                      size_t *ops_left, struct arena *arena)
+                      struct diff_budget *budget, struct arena *arena)
 {
     struct diff d;
-    diff_json(from, to, *ops_left, arena, &d);
-    *ops_left -= d.n;
+    diff_json(from, to, budget, arena, &d);
     jsonw_put_array(w, "diff");
     for (size_t i = 0; i < d.n; i++)
         op_write(w, &d.ops[i]);
@@ -55,7 +54,7 @@ static bool has_lines(struct span s)
 }
 
 void change_diff(struct jsonw *w, const struct change_side *from, const struct change_side *to,
-                 size_t *ops_left, struct arena *arena)
+                 struct diff_budget *budget, struct arena *arena)
 {
     if (!from->there || !to->there)
         return; /* a created or deleted value needs no diff */
@@ -65,14 +64,14 @@ void change_diff(struct jsonw *w, const struct change_side *from, const struct c
     if (lines) {
         struct buf b;
         buf_open(&b, w->out->alloc);
-        diff_text(from->value, to->value, arena, &b);
+        diff_text(from->value, to->value, budget, arena, &b);
         jsonw_put_text(w, "text", buf_all(&b));
         buf_close(&b);
         return;
     }
     const struct jdoc *a = tree_of(from, arena), *b = tree_of(to, arena);
     if (a && b)
-        json_diff(w, a, b, ops_left, arena);
+        json_diff(w, a, b, budget, arena);
 }
 
 /* ---- names ---- */
