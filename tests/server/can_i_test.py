@@ -262,6 +262,14 @@ class CanI(unittest.TestCase):
         answer = json.loads(self.command("root put review --environment prod --json", 1))
         self.assertEqual((answer["decided_by"], answer["names"]), ("guard", ["review"]))
 
+    def test_a_no_does_not_reveal_that_a_key_exists(self):
+        self.store("config", "default", "there")
+        there, absent = (self.command(f"u-none read {name} --environment prod", 1, "u-none")
+                         for name in ("there", "absent"))
+        self.assertEqual(there, absent.replace("absent", "there"))
+        self.assertIn("inherited from environment default",
+                      self.command("u-read read there --environment prod", 1, "u-read"))
+
     def test_bad_questions_are_errors(self):
         for words, reason in (("nobody read a", "does not exist"), ("root fly a", "verb must be"),
                               ("root reveal a", "verb must be"),

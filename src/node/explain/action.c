@@ -48,16 +48,20 @@ static enum err add_rest(struct explanation *x, const char *verb, const char **d
     return plan_rest(x, verb, add_request(x, (struct request){ 0 }), detail);
 }
 
-/* An inherited value is read in the environment that defines it. */
+/* An inherited value is read in the environment that defines it. Naming that environment reveals
+ * that the key exists, so it is named only to a caller who can read the key in the queried one. */
 static void add_read(struct explanation *x, struct request read)
 {
+    struct request own = call_resource_to_request(call_key(CALL_READ, x->action.key));
     struct span name;
     CHECK(read.type == REQUEST_RANGE);
+    add_request(x, read);
+    if (x->caller->permits(x->caller->context, &own) != ERR_OK)
+        return;
     if (x->query->kind == CAN_I_CONFIG)
         config_split_key(read.range.key, &x->action.scope, &name);
     else if (!flagset_key_split(read.range.key, &x->action.scope, &name))
         x->action.scope = x->query->scope;
-    add_request(x, read);
 }
 
 static void add_override(struct explanation *x)
