@@ -221,29 +221,46 @@ static void begin_app(struct response_writer *t, struct span name)
     t->open = true;
 }
 
-/* An instance's VIP addresses are one comma-separated string. */
-static bool has_vip(const struct eureka_call *c, const struct eureka_info *info)
+/* Removes the VIP addresses that name a service which the instance may not join. It may have taken
+ * such a name before the service existed. Java clients resolve VIP addresses themselves from the
+ * list of all applications, so every list is filtered. */
+static struct span without_foreign_vips(struct response_writer *t, const struct catalog_instance *i,
+                                        struct span list)
 {
-    struct span all = info->texts[c->op == EUREKA_VIP ? EUREKA_VIP_NAME : EUREKA_SVIP_NAME];
-    for (size_t from = 0, i = 0; i <= all.len; i++) {
-        if (i < all.len && all.data[i] != ',')
+    const struct eureka_view *view = t->view;
+    bool removed = false;
+    struct buf kept;
+    if (!view->may_join)
+        return list;
+    buf_open(&kept, t->scratch.alloc);
+    for (struct span rest = list, vip; eureka_next_vip(&rest, &vip);) {
+        const struct catalog_service *s = catalog_service(view->catalog, SPAN(CATALOG_NS), vip);
+        if (s && s != i->service && s->instances.n && !view->may_join(view->context, i, s)) {
+            removed = true;
             continue;
-        if (span_equal(http_trim(span_of(all.data + from, i - from)), c->id))
-            return true;
-        from = i + 1;
+        }
+        buf_text(&kept, kept.len ? "," : "");
+        buf_span(&kept, vip);
     }
-    return false;
+    if (removed)
+        list = arena_copy(&t->scratch, buf_all(&kept));
+    buf_close(&kept);
+    return list;
 }
 
-/* A cheap test on the raw record, so that most records without the VIP address need not be
- * parsed. */
-static bool may_have_vip(const struct eureka_call *c, const struct catalog_instance *i)
+/* Reads an instance's info. Returns false if it lacks the VIP address that the request asks for. */
+static bool read_info(struct response_writer *t, const struct catalog_instance *i,
+                      struct eureka_info *out)
 {
-    struct span record = kv_value(i->record);
-    for (size_t k = 0; k < c->id.len; k++)
-        if (c->id.data[k] <= ' ' || c->id.data[k] >= 0x7f || strchr("\\\"/<>&", c->id.data[k]))
-            return true; /* JSON may escape this character */
-    return !c->id.len || memmem(record.data, record.len, c->id.data, c->id.len) != NULL;
+    const struct eureka_call *c = t->call;
+    bool by_vip = c->op == EUREKA_VIP || c->op == EUREKA_SVIP;
+    struct span *plain = &out->texts[EUREKA_VIP_NAME], *secure = &out->texts[EUREKA_SVIP_NAME];
+    if (by_vip && !eureka_may_have_vip(i, c->id))
+        return false;
+    eureka_info(i, &t->scratch, out);
+    *plain = without_foreign_vips(t, i, *plain);
+    *secure = without_foreign_vips(t, i, *secure);
+    return !by_vip || eureka_lists_vip(c->op == EUREKA_VIP ? *plain : *secure, c->id);
 }
 
 static int64_t last_revision(const struct catalog_instance *i)
@@ -272,7 +289,6 @@ static bool within_budget(const struct response_writer *t)
 static void write_instance(struct response_writer *t, const struct catalog_instance *i,
                            bool deleted)
 {
-    bool vips = t->call->op == EUREKA_VIP || t->call->op == EUREKA_SVIP;
     struct eureka_info info;
     enum eureka_status status;
     if (!within_budget(t))
@@ -283,10 +299,7 @@ static void write_instance(struct response_writer *t, const struct catalog_insta
     if (delta && there && !deleted)
         t->counts[status]++;
     if (!i->record || there == deleted || (delta && last_revision(i) <= t->view->since) ||
-        (vips && !may_have_vip(t->call, i)))
-        return;
-    eureka_info(i, &t->scratch, &info);
-    if (vips && !has_vip(t->call, &info))
+        !read_info(t, i, &info))
         return;
     if (!delta)
         t->counts[status]++;

@@ -23,6 +23,7 @@ enum {
     EUREKA_TTL_S = 90,   /* default lease duration */
     EUREKA_TTL_MAX_S = 86400,
     EUREKA_META_MAX = 256,        /* metadata pairs; only the record's size limits their bytes */
+    EUREKA_VIPS_MAX = 32,         /* addresses in one list whose ownership is checked */
     EUREKA_DELTA_MS = 180 * 1000, /* a response to /apps/delta covers the changes of this period */
 };
 
@@ -139,11 +140,23 @@ struct eureka_view {
     /* True if the caller is allowed to read the service, given in its key form. If NULL, everything
      * is allowed. */
     bool (*may_read)(void *context, struct span ns, struct span service);
+    /* True if the instance may be listed under the name of another service. If NULL, all may. */
+    bool (*may_join)(void *context, const struct catalog_instance *i,
+                     const struct catalog_service *s);
     /* Called with the size of the response as it grows. Returning false leaves the response
      * incomplete. May be NULL. */
     bool (*charge)(void *context, size_t bytes);
     void *context;
 };
+
+/* Takes the next address from a comma-separated list of VIP addresses. */
+bool eureka_next_vip(struct span *list, struct span *vip);
+bool eureka_lists_vip(struct span list, struct span vip);
+/* A cheap test on the raw record, so that most records without the VIP address need not be
+ * parsed. */
+bool eureka_may_have_vip(const struct catalog_instance *i, struct span vip);
+/* True if an instance of the service has this VIP address, plain or secure. */
+bool eureka_service_has_vip(const struct catalog_service *s, struct span vip, struct alloc *alloc);
 
 /* Writes the response to a read. Returns false if the requested application or instance does not
  * exist. */

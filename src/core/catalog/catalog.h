@@ -522,6 +522,9 @@ bool catalog_key_read(struct span key, const char *prefix, struct catalog_key_pa
 bool catalog_address_read(struct span text, struct catalog_address *out);
 enum { CATALOG_ADDRESS_TEXT = 40 };
 size_t catalog_address_text(const struct catalog_address *a, char out[CATALOG_ADDRESS_TEXT]);
+/* True for loopback, link-local, multicast and unspecified addresses, and for IPv6 addresses that
+ * embed an IPv4 address. */
+bool catalog_address_is_special(const struct catalog_address *a);
 
 /* ---- records ---- */
 

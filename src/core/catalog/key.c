@@ -111,6 +111,19 @@ size_t catalog_address_text(const struct catalog_address *a, char out[CATALOG_AD
     return (size_t)n;
 }
 
+bool catalog_address_is_special(const struct catalog_address *a)
+{
+    const uint8_t *b = a->bytes;
+    if (a->host == CATALOG_IPV4)
+        return b[0] == 0 || b[0] == 127 || b[0] >= 224 || (b[0] == 169 && b[1] == 254);
+    bool low = true;
+    for (int i = 0; i < 12; i++)
+        low = low && !b[i];
+    static const uint8_t nat64[4] = { 0x00, 0x64, 0xff, 0x9b };
+    return low || b[0] == 0xff || (b[0] == 0xfe && (b[1] & 0xc0) == 0x80) ||
+           memcmp(b, nat64, sizeof(nat64)) == 0;
+}
+
 const char *const catalog_prefixes[CATALOG_KEY_KINDS] = { CATALOG_SERVICES, CATALOG_HEALTH,
                                                           CATALOG_MAINTENANCES };
 

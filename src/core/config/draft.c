@@ -3,6 +3,7 @@
 #include "base/format.h"
 #include "base/number.h"
 #include "core/config/impact.h"
+#include "core/config/share.h"
 #include "core/rollout/rollout.h"
 
 /* ---- keys ---- */
@@ -338,6 +339,15 @@ static bool validate_proposal(const struct change_set *c, const struct kv *kv, s
     return out->kind == OUTCOME_WRITES;
 }
 
+static void check_share(struct change_set *c, const struct kv *kv, struct arena *arena)
+{
+    if (!c->n_faults &&
+        share_of_keys_is_used_up(c->world, kv, keys_prefix(KEYS_DRAFT), DRAFT_KEYS_MAX, arena))
+        add_error(c, ERR_DRAFTS,
+                  "the remaining room for drafts and comments is kept for other users: delete some "
+                  "of your drafts");
+}
+
 static void propose(struct change_set *c, const struct draft *old, const struct kv *kv,
                     struct arena *arena, struct outcome *out)
 {
@@ -353,6 +363,8 @@ static void propose(struct change_set *c, const struct draft *old, const struct 
     CHECK(e == ERR_OK);
     if (!old && r.count >= DRAFT_KEYS_MAX)
         add_error(c, ERR_DRAFTS, err_text(ERR_DRAFTS));
+    if (!old)
+        check_share(c, kv, arena);
     if (old)
         add_error_if_failed(c, draft_authorize_edit(c, kv, old, arena));
     if (old && old->state == DRAFT_PUBLISHED)
@@ -518,6 +530,11 @@ static void change_draft(struct change_set *c, struct draft *d, const struct kv 
     switch (c->draft->verb) {
     case DRAFT_COMMENT:
         comment(c, d, arena);
+        check_share(c, kv, arena);
+        if (!c->n_faults && share_of_keys_is_used_up(c->world, kv, draft_key(arena, d->id, "/"),
+                                                     DRAFT_EVENTS_MAX, arena))
+            add_error(c, ERR_DRAFT_STATE,
+                      "its remaining comments and reviews are kept for other users");
         draft_load_events(kv, d, arena);
         events = d->n_events;
         require_draft_unchanged(c, d, arena);

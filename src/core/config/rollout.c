@@ -3,6 +3,7 @@
 #include "base/check.h"
 #include "base/format.h"
 #include "core/config/impact.h"
+#include "core/config/share.h"
 
 _Static_assert((int)ROLLOUT_CHANGES_MAX == (int)CHANGES_MAX, "a rollout ends as one transaction");
 enum { PRUNE_MAX = 32, REFERRERS_SCAN_MAX = 10000 };
@@ -201,6 +202,7 @@ static bool plan_settings(struct rollout_start *s, const struct kv *kv, struct a
     const char *why = guard_merge_plans(impact_of_changes(s->set, kv, arena), p, &fixed, arena);
     if (why)
         return refuse(out, ERR_GUARD_ROLLOUT, why);
+    s->n_guard_gates = p->n_gates;
     for (uint32_t i = 0; i < s->body->n && !why; i++) {
         struct span name = s->body->items[i].name;
         if (span_is(name, "changes") || span_is(name, "change_log") || span_is(name, "draft") ||
@@ -214,6 +216,21 @@ static bool plan_settings(struct rollout_start *s, const struct kv *kv, struct a
     if (!why && p->reporters && !s->set->world->reporters)
         return refuse(out, ERR_LEVEL, NULL);
     return !why || refuse(out, ERR_BAD_REQUEST, why);
+}
+
+static void check_free_slot(const struct config_callbacks *world, struct outcome *out)
+{
+    const struct rollout_set *active = rollout_active_set(world->rollouts);
+    struct span user = share_limited_user(world);
+    size_t own = 0;
+    for (size_t i = 0; i < active->n && user.len; i++)
+        own += span_equal(active->items[i]->author, user);
+    if (active->n == ROLLOUTS_MAX)
+        outcome_refuse(out, ERR_ROLLOUTS, NULL);
+    else if (share_is_used_up(own, active->n, ROLLOUTS_MAX))
+        outcome_refuse(
+            out, ERR_ROLLOUTS,
+            "the remaining slots are kept for other users: finish or abort one of your rollouts");
 }
 
 void rollout_validate_start_request(struct rollout_start *s, const struct kv *kv,
@@ -232,8 +249,8 @@ void rollout_validate_start_request(struct rollout_start *s, const struct kv *kv
     out->err = config_validate_txn(c->world, c->consent, kv, &c->txn, arena, &guards, &out->faults);
     if (out->err != ERR_OK)
         out->kind = OUTCOME_RULE_VIOLATED;
-    else if (rollout_active_set(c->world->rollouts)->n == ROLLOUTS_MAX)
-        outcome_refuse(out, ERR_ROLLOUTS, NULL);
+    else
+        check_free_slot(c->world, out);
 }
 
 /* Checks that each flag's old and new definitions can be merged into one. It tries the second to

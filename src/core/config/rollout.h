@@ -14,6 +14,7 @@ struct rollout_start {
     int64_t draft;           /* id of the draft to roll out, or 0 */
     int64_t draft_edit;      /* required edit number of the draft; 0 for any */
     struct rollout rollout;  /* output: the rollout to be started */
+    size_t n_guard_gates;    /* output: this many of its gates, the first ones, come from guards */
 };
 
 /* Validates the changes as if they were written now, and builds the plan with the waves as

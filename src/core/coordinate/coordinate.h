@@ -35,6 +35,7 @@ enum {
 
 struct coordinate_session {
     struct span id, name, agent; /* agent is the host that the session belongs to */
+    struct span owner; /* the user who created it; empty if any user of sessions may end it */
     bool deletes; /* true if locked keys are deleted, rather than released, when the session ends */
     int64_t lock_delay_ms;
     struct span ttl; /* in the client's spelling, such as "10s"; empty if the session has no TTL */

@@ -103,6 +103,7 @@ bool coordinate_session_read(const struct kv_version *v, struct arena *arena,
         .id = span_from(kv_key(v), sizeof(COORDINATE_SESSIONS) - 1),
         .name = jdoc_get_text(doc, "name"),
         .agent = jdoc_get_text(doc, "agent"),
+        .owner = jdoc_get_text(doc, "owner"),
         .deletes = span_is(jdoc_get_text(doc, "behavior"), "delete"),
         .lock_delay_ms = time_of(doc, "lock_delay_ms"),
         .ttl = jdoc_get_text(doc, "ttl"),
@@ -196,6 +197,10 @@ void coordinate_session_write(const struct coordinate_session *s, struct buf *ou
     jdoc_write_text(s->name, out);
     buf_text(out, ",\"agent\":");
     jdoc_write_text(s->agent, out);
+    if (s->owner.len) {
+        buf_text(out, ",\"owner\":");
+        jdoc_write_text(s->owner, out);
+    }
     buf_text(out, ",\"ttl\":");
     jdoc_write_text(s->ttl, out);
     buf_format(out, ",\"behavior\":\"%s\",\"lock_delay_ms\":%lld,\"lease\":%lld",

@@ -1,5 +1,6 @@
 #include "core/delivery/delivery.h"
 #include "base/check.h"
+#include "base/crc.h"
 #include "base/hash.h"
 #include "base/map.h"
 #include "base/tree.h"
@@ -30,6 +31,19 @@ static void forget(struct alloc *alloc, struct delivery_memory *m)
 
 /* ---- the table ---- */
 
+uint64_t delivery_user_rank(struct span user)
+{
+    return user.len ? (uint64_t)crc32c(0, user.data, user.len) + 1 : 0;
+}
+
+int delivery_compare_users(struct span a, struct span b)
+{
+    uint64_t x = delivery_user_rank(a), y = delivery_user_rank(b);
+    if (x == y)
+        return span_compare(a, b);
+    return x < y ? -1 : 1;
+}
+
 static int compare_names(const void *key, const struct tree_node *node)
 {
     const struct delivery_client *a = key, *b = (const void *)node;
@@ -37,7 +51,14 @@ static int compare_names(const void *key, const struct tree_node *node)
     return c ? c : span_compare(a->instance, b->instance);
 }
 
-static const struct tree_type by_name = { .compare = compare_names };
+static int compare_clients(const void *key, const struct tree_node *node)
+{
+    const struct delivery_client *a = key, *b = (const void *)node;
+    int c = compare_names(key, node);
+    return c ? c : delivery_compare_users(a->user, b->user);
+}
+
+static const struct tree_type by_name = { .compare = compare_clients };
 
 struct delivery_table *delivery_open(struct alloc *alloc, size_t clients_max, int64_t keep_ms)
 {
@@ -161,7 +182,6 @@ static void drop_sub(struct delivery_table *t, struct delivery_sub *sub)
 static void drop_subs(struct delivery_table *t, struct delivery_client *c)
 {
     forget(t->alloc, &c->waves);
-    forget(t->alloc, &c->user);
     while (c->subs) {
         struct delivery_sub *sub = c->subs;
         c->subs = sub->next;
@@ -191,8 +211,8 @@ static void drop_client(struct delivery_table *t, struct delivery_client *c)
     mem_free(t->alloc, c, sizeof(*c));
 }
 
-static struct delivery_client *make_client(struct delivery_table *t, struct span client,
-                                           struct span instance)
+static struct delivery_client *make_client(struct delivery_table *t,
+                                           const struct delivery_client *key)
 {
     if (t->n_clients >= t->clients_max && t->gone_first)
         drop_client(t, t->gone_first);
@@ -201,10 +221,11 @@ static struct delivery_client *make_client(struct delivery_table *t, struct span
         return NULL;
     }
     struct delivery_client *c = mem_zero(t->alloc, sizeof(*c));
-    c->memory = get(t->alloc, client.len + instance.len);
+    c->memory = get(t->alloc, key->client.len + key->instance.len + key->user.len);
     uint8_t *at = c->memory.data;
-    c->client = keep(&at, client);
-    c->instance = keep(&at, instance);
+    c->client = keep(&at, key->client);
+    c->instance = keep(&at, key->instance);
+    c->user = keep(&at, key->user);
     tree_insert(&t->clients, c, &c->node);
     t->n_clients++;
     return c;
@@ -213,24 +234,26 @@ static struct delivery_client *make_client(struct delivery_table *t, struct span
 /* In the place of its names, with the labels behind them. */
 static void name(struct delivery_table *t, struct delivery_client *c, struct span labels)
 {
-    struct delivery_memory memory = get(t->alloc, c->client.len + c->instance.len + labels.len);
+    struct delivery_memory memory =
+        get(t->alloc, c->client.len + c->instance.len + c->user.len + labels.len);
     uint8_t *at = memory.data;
     c->client = keep(&at, c->client);
     c->instance = keep(&at, c->instance);
+    c->user = keep(&at, c->user);
     c->labels = keep(&at, labels);
     forget(t->alloc, &c->memory);
     c->memory = memory;
 }
 
 struct delivery_client *delivery_hello(struct delivery_table *t, struct span client,
-                                       struct span instance, struct span labels, void *owner,
-                                       int64_t now_ms, void **before)
+                                       struct span instance, struct span user, struct span labels,
+                                       void *owner, int64_t now_ms, void **before)
 {
-    struct delivery_client key = { .client = client, .instance = instance };
-    CHECK(owner && client.len <= DELIVERY_NAME_MAX && instance.len <= DELIVERY_NAME_MAX &&
-          labels.len <= DELIVERY_LABELS_MAX);
+    struct delivery_client key = { .client = client, .instance = instance, .user = user };
+    CHECK(owner && user.len <= DELIVERY_USER_MAX && client.len <= DELIVERY_NAME_MAX &&
+          instance.len <= DELIVERY_NAME_MAX && labels.len <= DELIVERY_LABELS_MAX);
     struct tree_node *node = tree_find(&t->clients, &key);
-    struct delivery_client *c = node ? client_of(node) : make_client(t, client, instance);
+    struct delivery_client *c = node ? client_of(node) : make_client(t, &key);
     *before = NULL;
     if (!c)
         return NULL;
@@ -320,20 +343,6 @@ void delivery_waves(struct delivery_table *t, struct delivery_client *c, struct 
     memcpy(c->waves.data, labels.data, labels.len);
 }
 
-void delivery_user(struct delivery_table *t, struct delivery_client *c, struct span user)
-{
-    CHECK(!c->user.size && user.len);
-    c->user = get(t->alloc, user.len);
-    memcpy(c->user.data, user.data, user.len);
-}
-
-void *delivery_owner(const struct delivery_table *t, struct span client, struct span instance)
-{
-    struct delivery_client key = { .client = client, .instance = instance };
-    struct tree_node *node = tree_find(&t->clients, &key);
-    return node ? client_of(node)->owner : NULL;
-}
-
 void delivery_reads(struct delivery_table *t, struct delivery_sub *sub, struct span prefix)
 {
     CHECK(!sub->reads);
@@ -357,13 +366,14 @@ bool delivery_rows(const struct delivery_table *t, struct delivery_cursor *curso
             path.node[path.n++] = node;
         node = node->child[!behind];
     }
-    for (; max && path.n; max--) {
-        const struct delivery_client *c = client_of(tree_path_next(&path));
+    const struct delivery_client *c = &after;
+    for (size_t n = 0; path.n && (n < max || !compare_names(c, path.node[path.n - 1])); n++) {
+        c = client_of(tree_path_next(&path));
         *cursor = (struct delivery_cursor){ c->client, c->instance };
         for (const struct delivery_sub *s = c->subs; s; s = s->next)
             visit(context, &(struct delivery_row){ .client = c->client,
                                                    .instance = c->instance,
-                                                   .user = span_of(c->user.data, c->user.size),
+                                                   .user = c->user,
                                                    .waves = span_of(c->waves.data, c->waves.size),
                                                    .error = span_of(s->memory.data, s->memory.size),
                                                    .first = s == c->subs,

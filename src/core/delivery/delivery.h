@@ -1,15 +1,15 @@
 /* delivery: which client runs which revision of what it subscribes to, as one node knows it.
  *
  * A scope is what is subscribed to (an exact key, a prefix or flags of an environment, with the
- * environments that one inherits from); all who want the same share one. A client, named by itself,
- * has subscriptions to scopes, and acknowledges revisions of them. Its entry outlives its
+ * environments that one inherits from); all who want the same share one. A client is identified by
+ * the names that it chooses and by its authenticated user. It has subscriptions to scopes, and acknowledges revisions of them. Its entry outlives its
  * connection, for a bounded time and number.
  *
  * A page of the table is bytes, since it travels between members: each node makes its own, whoever
  * was asked puts them together (delivery_merge). Nothing here is replicated or kept on disk: a
  * client tells it again when it comes back.
  *
- * Invariants: clients stand in order of name and instance; those that are gone also in order of
+ * Invariants: clients stand in order of name, instance and user; those that are gone also in order of
  * when they went; a scope lives as long as somebody holds it.
  *
  * Pure: time comes in as an argument, in milliseconds since 1970. */
@@ -24,6 +24,7 @@
 
 enum {
     DELIVERY_NAME_MAX = 128,       /* bytes: a client's name, an instance's */
+    DELIVERY_USER_MAX = 1024,      /* bytes of a user's name */
     DELIVERY_LABELS_MAX = 1024,    /* its labels, as JSON */
     DELIVERY_ERROR_MAX = 512,      /* what it says it could not do; longer is cut */
     DELIVERY_LEVELS_MAX = 8,       /* environments of a scope */
@@ -97,11 +98,11 @@ void delivery_scope_levels(struct delivery_table *t, struct delivery_scope *s,
 void delivery_scope_drop(struct delivery_table *t, struct delivery_scope *s);
 
 /* A client names itself: its entry, as of now without subscriptions. *before: the owner that a
- * connected client of that name had, which counts no more; else NULL. NULL: the table is full of
+ * connected client of that name and user had, which counts no more; else NULL. NULL: the table is full of
  * connected clients. owner is not NULL. */
 struct delivery_client *delivery_hello(struct delivery_table *t, struct span client,
-                                       struct span instance, struct span labels, void *owner,
-                                       int64_t now_ms, void **before);
+                                       struct span instance, struct span user, struct span labels,
+                                       void *owner, int64_t now_ms, void **before);
 /* Its connection has ended: the entry stays for a while, and c and its subs are not to be used. */
 void delivery_gone(struct delivery_table *t, struct delivery_client *c, int64_t now_ms);
 void delivery_sweep(struct delivery_table *t, int64_t now_ms); /* forgets who is gone too long */
@@ -119,10 +120,6 @@ void delivery_acknowledge(struct delivery_table *t, struct delivery_sub *sub, in
 
 /* The labels by which the client takes part in waves (core/rollout). They are copied. */
 void delivery_waves(struct delivery_table *t, struct delivery_client *c, struct span labels);
-/* The user that it is proven to be; it is copied. */
-void delivery_user(struct delivery_table *t, struct delivery_client *c, struct span user);
-/* The owner of the connected client of that name; NULL: there is none. */
-void *delivery_owner(const struct delivery_table *t, struct span client, struct span instance);
 /* The program uses only the keys below this prefix, and what they refer to. */
 void delivery_reads(struct delivery_table *t, struct delivery_sub *sub, struct span prefix);
 /* This revision changed the values of one subscription, maybe not those of its whole scope. */
@@ -139,7 +136,8 @@ struct delivery_cursor {
     struct span client, instance; /* the last one visited; empty: none yet */
 };
 /* Visits the subscriptions of up to max clients behind the cursor and moves it; its spans are then
- * the table's. True: there are more clients. */
+ * the table's. Clients that differ only in their user are visited together, even beyond max.
+ * True: there are more clients. */
 bool delivery_rows(const struct delivery_table *t, struct delivery_cursor *cursor, size_t max,
                    void (*visit)(void *context, const struct delivery_row *row), void *context);
 
@@ -147,13 +145,16 @@ bool delivery_rows(const struct delivery_table *t, struct delivery_cursor *curso
 
 struct delivery_query {
     bool has_environment, has_text, has_client, has_state, has_after;
-    bool summary; /* no clients: counts and mark alone */
+    bool summary;            /* no clients: counts and mark alone */
     uint8_t kind;            /* enum delivery_kind, with has_text */
     uint8_t state;           /* enum delivery_state */
     struct span environment; /* who reads it: also by inheritance */
     struct span text;        /* who would hear of that key, or of anything below that prefix */
     struct span client, after_client, after_instance;
-    uint32_t limit; /* clients: 1 to DELIVERY_PAGE_MAX */
+    /* True if the page includes users. Members below cluster version 11 reject such a query. */
+    bool with_users;
+    uint64_t after_user; /* with_users: delivery_user_rank of the previous page's last client */
+    uint32_t limit;      /* clients: 1 to DELIVERY_PAGE_MAX */
 };
 
 struct delivery_item { /* one subscription */
@@ -165,7 +166,7 @@ struct delivery_item { /* one subscription */
 };
 
 struct delivery_entry { /* one client */
-    struct span client, instance, labels;
+    struct span client, instance, user, labels;
     bool connected;
     int64_t since_ms; /* of the connection, or of its end */
     struct delivery_item *items;
@@ -183,6 +184,9 @@ struct delivery_page {
     uint64_t mark;
 };
 
+/* Orders the clients that differ only in their user. It is 0 for an anonymous client. */
+uint64_t delivery_user_rank(struct span user);
+
 void delivery_query_write(const struct delivery_query *q, struct buf *out);
 /* ERR_CORRUPT. Spans point into the bytes; so below. */
 enum err delivery_query_read(struct span bytes, struct delivery_query *out) MUST_CHECK;
@@ -193,7 +197,7 @@ void delivery_page_write(const struct delivery_table *t, const struct delivery_q
 enum err delivery_page_read(struct span bytes, struct arena *arena,
                             struct delivery_page *out) MUST_CHECK;
 
-/* One page of n, in order of client and instance. Who is in several (it has moved) is taken where
+/* One page of n, in order of client, instance and user. Who is in several (it has moved) is taken where
  * it is connected, or was last. */
 void delivery_merge(const struct delivery_page *pages, size_t n, size_t limit, struct arena *arena,
                     struct delivery_page *out);

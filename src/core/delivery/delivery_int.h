@@ -16,8 +16,8 @@ struct delivery_sub {
 
 struct delivery_client {
     struct tree_node node; /* first */
-    struct span client, instance, labels;
-    struct delivery_memory memory, waves, user;
+    struct span client, instance, user, labels;
+    struct delivery_memory memory, waves;
     void *owner; /* NULL: gone */
     int64_t since_ms;
     struct delivery_sub *subs;
@@ -33,6 +33,8 @@ struct delivery_table {
     struct delivery_client *gone_first, **gone_last;
     struct map scopes; /* by hash, those of one hash in a chain */
 };
+
+int delivery_compare_users(struct span a, struct span b);
 
 static inline struct delivery_client *client_of(struct tree_node *node)
 {

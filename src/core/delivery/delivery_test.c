@@ -34,8 +34,8 @@ static struct one come(struct drive *d, const char *client, const char *instance
 {
     struct one o;
     void *before;
-    o.client = delivery_hello(d->t, span_text(client), span_text(instance), SPAN("{}"), d, now_ms,
-                              &before);
+    o.client = delivery_hello(d->t, span_text(client), span_text(instance), SPAN_NONE, SPAN("{}"),
+                              d, now_ms, &before);
     o.scope = delivery_scope(d->t, DELIVERY_PREFIX, false, SPAN("prod"), span_text(prefix));
     if (!o.scope->n_levels) {
         const struct span levels[] = { SPAN("prod"), SPAN("base") };
@@ -173,7 +173,8 @@ TEST(delivery_a_name_is_taken_over)
     int other;
     drive_open(&d, 2, 100);
     struct one a = come(&d, "a", "", "x", 1);
-    EXPECT(delivery_hello(d.t, SPAN("a"), SPAN(""), SPAN(""), &other, 2, &before) == a.client);
+    EXPECT(delivery_hello(d.t, SPAN("a"), SPAN(""), SPAN_NONE, SPAN(""), &other, 2, &before) ==
+           a.client);
     EXPECT(before == &d && ask(&d, (struct delivery_query){ 0 }) == 0); /* it subscribes anew */
     go(&d, &a, 3);
     EXPECT(drive_close(&d));

@@ -4,7 +4,7 @@
 #include "core/delivery/delivery_int.h"
 
 /* The bytes of both kinds begin with it; another build may have another. */
-enum { QUERY_FORMAT = 1, PAGE_FORMAT = 2 };
+enum { QUERY_FORMAT = 1, PAGE_FORMAT = 2, PAGE_FORMAT_USERS = 3 };
 
 enum query_flag {
     HAS_ENVIRONMENT = 1,
@@ -13,7 +13,8 @@ enum query_flag {
     HAS_STATE = 8,
     HAS_AFTER = 16,
     IS_SUMMARY = 32,
-    QUERY_FLAGS = 63
+    WITH_USERS = 64,
+    QUERY_FLAGS = 127
 };
 
 struct reader {
@@ -44,7 +45,8 @@ void delivery_query_write(const struct delivery_query *q, struct buf *out)
 {
     int flags = (q->has_environment ? HAS_ENVIRONMENT : 0) | (q->has_text ? HAS_TEXT : 0) |
                 (q->has_client ? HAS_CLIENT : 0) | (q->has_state ? HAS_STATE : 0) |
-                (q->has_after ? HAS_AFTER : 0) | (q->summary ? IS_SUMMARY : 0);
+                (q->has_after ? HAS_AFTER : 0) | (q->summary ? IS_SUMMARY : 0) |
+                (q->with_users ? WITH_USERS : 0);
     buf_u8(out, QUERY_FORMAT);
     buf_u8(out, (uint8_t)flags);
     buf_u8(out, q->kind);
@@ -55,6 +57,8 @@ void delivery_query_write(const struct delivery_query *q, struct buf *out)
     buf_sized(out, q->client);
     buf_sized(out, q->after_client);
     buf_sized(out, q->after_instance);
+    if (q->with_users)
+        buf_varint(out, q->after_user);
 }
 
 enum err delivery_query_read(struct span bytes, struct delivery_query *out)
@@ -66,6 +70,7 @@ enum err delivery_query_read(struct span bytes, struct delivery_query *out)
                                     .has_client = flags & HAS_CLIENT,
                                     .has_state = flags & HAS_STATE,
                                     .has_after = flags & HAS_AFTER,
+                                    .with_users = flags & WITH_USERS,
                                     .summary = flags & IS_SUMMARY };
     out->kind = (uint8_t)take_number(&r, DELIVERY_KINDS - 1);
     out->state = (uint8_t)take_number(&r, DELIVERY_STATES - 1);
@@ -75,6 +80,8 @@ enum err delivery_query_read(struct span bytes, struct delivery_query *out)
     out->client = take_text(&r, DELIVERY_NAME_MAX);
     out->after_client = take_text(&r, DELIVERY_NAME_MAX);
     out->after_instance = take_text(&r, DELIVERY_NAME_MAX);
+    if (out->with_users)
+        out->after_user = take_number(&r, UINT64_MAX);
     return r.bad || r.rest.len || format != QUERY_FORMAT || !out->limit ? ERR_CORRUPT : ERR_OK;
 }
 
@@ -158,6 +165,8 @@ static void write_entry(const struct delivery_client *c, const struct delivery_q
     size_t n = 0;
     buf_sized(out, c->client);
     buf_sized(out, c->instance);
+    if (q->with_users)
+        buf_sized(out, c->user);
     buf_sized(out, c->labels);
     buf_u8(out, c->owner != NULL);
     buf_varint(out, (uint64_t)c->since_ms);
@@ -197,7 +206,11 @@ static bool passed(const struct delivery_client *c, const struct delivery_query 
 {
     int by_name = span_compare(c->client, q->after_client);
     int by_instance = span_compare(c->instance, q->after_instance);
-    return q->has_after && (by_name < 0 || (by_name == 0 && by_instance <= 0));
+    if (!q->has_after)
+        return false;
+    if (by_name || by_instance)
+        return (by_name ? by_name : by_instance) < 0;
+    return !q->with_users || delivery_user_rank(c->user) <= q->after_user;
 }
 
 static void visit(struct tree_node *node, void *context)
@@ -228,7 +241,7 @@ void delivery_page_write(const struct delivery_table *t, const struct delivery_q
 {
     struct walk w = { .q = q, .out = out, .start = out->len };
     CHECK(q->limit > 0 && q->limit <= DELIVERY_PAGE_MAX);
-    buf_u8(out, PAGE_FORMAT);
+    buf_u8(out, q->with_users ? PAGE_FORMAT_USERS : PAGE_FORMAT);
     tree_walk(&t->clients, visit, &w);
     buf_u8(out, 0);
     buf_u8(out, w.more);
@@ -254,11 +267,14 @@ static void read_item(struct reader *r, struct delivery_item *i)
     i->error = take_text(r, DELIVERY_ERROR_MAX);
 }
 
-static void read_entry(struct reader *r, struct arena *arena, struct delivery_entry *e)
+static void read_entry(struct reader *r, bool with_user, struct arena *arena,
+                       struct delivery_entry *e)
 {
     enum { ITEM_MIN = 10 };
     *e = (struct delivery_entry){ .client = take_text(r, DELIVERY_NAME_MAX) };
     e->instance = take_text(r, DELIVERY_NAME_MAX);
+    if (with_user)
+        e->user = take_text(r, DELIVERY_USER_MAX);
     e->labels = take_text(r, DELIVERY_LABELS_MAX);
     e->connected = take_number(r, 1);
     e->since_ms = (int64_t)take_number(r, INT64_MAX);
@@ -273,13 +289,13 @@ enum err delivery_page_read(struct span bytes, struct arena *arena, struct deliv
     struct reader r = { bytes, false };
     uint64_t format = take_number(&r, 127);
     *out = (struct delivery_page){ .n = 0 };
-    if (r.bad || format != PAGE_FORMAT)
+    if (r.bad || (format != PAGE_FORMAT && format != PAGE_FORMAT_USERS))
         return ERR_CORRUPT;
     out->entries = ARENA_ARRAY(arena, struct delivery_entry, DELIVERY_PAGE_MAX);
     while (!r.bad && take_number(&r, 1)) {
         if (out->n == DELIVERY_PAGE_MAX)
             return ERR_CORRUPT;
-        read_entry(&r, arena, &out->entries[out->n++]);
+        read_entry(&r, format == PAGE_FORMAT_USERS, arena, &out->entries[out->n++]);
     }
     out->more = take_number(&r, 1);
     for (int i = 0; i < DELIVERY_STATES; i++)
@@ -296,7 +312,9 @@ enum err delivery_page_read(struct span bytes, struct arena *arena, struct deliv
 static int order(const struct delivery_entry *a, const struct delivery_entry *b)
 {
     int c = span_compare(a->client, b->client);
-    return c ? c : span_compare(a->instance, b->instance);
+    if (!c)
+        c = span_compare(a->instance, b->instance);
+    return c ? c : delivery_compare_users(a->user, b->user);
 }
 
 static bool better(const struct delivery_entry *a, const struct delivery_entry *b)

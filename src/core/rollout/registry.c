@@ -7,8 +7,58 @@ static uint64_t hash_of(struct span client, struct span instance)
     return hash_bytes(instance, hash_bytes(client, 0));
 }
 
+struct registration {
+    struct registration *next;
+    const struct kv_version *record; /* the current version in the store */
+};
+
+void rollout_registry_clear(struct rollout_registry *g)
+{
+    struct alloc *alloc = g->records.alloc;
+    for (size_t i = 0; i < g->records.cap; i++)
+        for (struct registration *r = g->records.slots[i].value, *next; r; r = next) {
+            next = r->next;
+            mem_free(alloc, r, sizeof(*r));
+        }
+    map_close(&g->records);
+    map_open(&g->records, alloc);
+    g->built = false;
+}
+
+/* A record replaces only one that the same user wrote. */
+static void add(struct rollout_registry *g, const struct kv *kv, uint64_t hash,
+                const struct kv_version *v)
+{
+    struct registration *first = map_get(&g->records, hash), *r = first;
+    while (r && !span_equal(kv_author(kv, r->record), kv_author(kv, v)))
+        r = r->next;
+    if (!r) {
+        r = mem_alloc(g->records.alloc, sizeof(*r));
+        r->next = first;
+        map_set(&g->records, hash, r);
+    }
+    r->record = v;
+}
+
+static void drop(struct rollout_registry *g, uint64_t hash, const struct kv_version *v)
+{
+    struct registration *first = map_get(&g->records, hash), **at = &first;
+    while (*at && (*at)->record != v)
+        at = &(*at)->next;
+    struct registration *r = *at;
+    if (!r)
+        return;
+    *at = r->next;
+    mem_free(g->records.alloc, r, sizeof(*r));
+    if (first)
+        map_set(&g->records, hash, first);
+    else
+        map_remove(&g->records, hash);
+}
+
 /* Adds or removes a record in the index. Most records name no client and are skipped unparsed. */
-static void index_record(struct rollout_registry *g, const struct kv_version *v, bool there)
+static void index_record(struct rollout_registry *g, const struct kv *kv,
+                         const struct kv_version *v, bool there)
 {
     struct span mark = SPAN("\"client\"");
     struct arena scratch;
@@ -18,20 +68,21 @@ static void index_record(struct rollout_registry *g, const struct kv_version *v,
     const struct jdoc *o = rollout_parse_object(kv_value(v), &scratch);
     uint64_t hash = hash_of(jdoc_get_text(o, "client"), jdoc_get_text(o, "instance"));
     if (there)
-        map_set(&g->records, hash, (void *)(uintptr_t)v);
-    else if (map_get(&g->records, hash) == v)
-        map_remove(&g->records, hash);
+        add(g, kv, hash, v);
+    else
+        drop(g, hash, v);
     arena_close(&scratch);
 }
 
-void rollout_registry_apply_change(struct rollout_registry *g, const struct kv_change *c)
+void rollout_registry_apply_change(struct rollout_registry *g, const struct kv *kv,
+                                   const struct kv_change *c)
 {
     if (!span_starts(kv_key(c->now), keys_prefix(KEYS_SERVICE)))
         return;
     if (c->replaced)
-        index_record(g, c->replaced, false);
+        index_record(g, kv, c->replaced, false);
     if (!c->now->tombstone)
-        index_record(g, c->now, true);
+        index_record(g, kv, c->now, true);
 }
 
 static void build_index(struct rollout_registry *g, const struct kv *kv)
@@ -44,25 +95,37 @@ static void build_index(struct rollout_registry *g, const struct kv *kv)
     g->built = kv_range(kv, &all, &scratch, &found) == ERR_OK;
     CHECK(g->built);
     for (size_t i = 0; i < found.n; i++)
-        index_record(g, found.items[i], true);
+        index_record(g, kv, found.items[i], true);
     arena_close(&scratch);
 }
 
 const struct kv_version *rollout_find_registration(struct rollout_index *x, const struct kv *kv,
-                                                   struct span client, struct span instance)
+                                                   struct span client, struct span instance,
+                                                   const struct rollout_registrants *trusted)
 {
     struct rollout_registry *g = rollout_index_get_registry(x);
     if (!g->built)
         build_index(g, kv);
-    return map_get(&g->records, hash_of(client, instance));
+    const struct registration *r = map_get(&g->records, hash_of(client, instance));
+    const struct kv_version *other = NULL;
+    for (; r; r = r->next) {
+        struct span author = kv_author(kv, r->record);
+        if (span_equal(author, trusted->own))
+            return r->record;
+        if (!other && (!author.len || trusted->accepts(trusted->context, author)))
+            other = r->record;
+    }
+    return other;
 }
 
 struct span rollout_labels_from_registry(struct rollout_index *x, const struct kv *kv,
-                                         struct span labels, struct arena *arena)
+                                         struct span labels,
+                                         const struct rollout_registrants *trusted,
+                                         struct arena *arena)
 {
     const struct kv_version *v =
         rollout_find_registration(x, kv, rollout_get_label(labels, SPAN("client")),
-                                  rollout_get_label(labels, SPAN("instance")));
+                                  rollout_get_label(labels, SPAN("instance")), trusted);
     const struct jdoc *record = v ? rollout_parse_object(kv_value(v), arena) : NULL;
     if (!record)
         return SPAN_NONE;

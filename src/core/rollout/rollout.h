@@ -334,13 +334,23 @@ const struct rollout_set *rollout_load_set_at_revision(const struct rollout_inde
  * switched by the last change. */
 size_t rollout_build_flag_events(const struct rollout_index *x, const struct kv *kv,
                                  struct arena *arena, struct kv_change **out);
-/* Returns the service registry record that names this client and instance, or NULL. */
+/* The users whose service registrations can belong to a client. */
+struct rollout_registrants {
+    struct span own; /* the client's user, whose registration is preferred */
+    bool (*accepts)(void *context, struct span other_user);
+    void *context;
+};
+/* Returns the service registry record that names this client and instance, or NULL. It was written
+ * by one of the trusted users, or while authentication was off. */
 const struct kv_version *rollout_find_registration(struct rollout_index *x, const struct kv *kv,
-                                                   struct span client, struct span instance);
+                                                   struct span client, struct span instance,
+                                                   const struct rollout_registrants *trusted);
 /* Returns, in header syntax, the zone and metadata of the client's registry record that are not
  * among its labels. */
 struct span rollout_labels_from_registry(struct rollout_index *x, const struct kv *kv,
-                                         struct span labels, struct arena *arena);
+                                         struct span labels,
+                                         const struct rollout_registrants *trusted,
+                                         struct arena *arena);
 
 /* ---- the census: the clients that a rollout affects ---- */
 

@@ -84,8 +84,11 @@ struct rollout_gate_result rollout_evaluate_regions(const struct rollout *r,
 /* ---- registry.c: service records indexed by client and instance ---- */
 
 struct rollout_registry {
-    struct map records; /* values are the current versions in the store */
+    struct map records; /* by hash of client and instance: a list with one record per user */
     bool built;         /* the index is built on first use */
 };
-void rollout_registry_apply_change(struct rollout_registry *g, const struct kv_change *c);
+/* Frees the index. It is built again on its next use. */
+void rollout_registry_clear(struct rollout_registry *g);
+void rollout_registry_apply_change(struct rollout_registry *g, const struct kv *kv,
+                                   const struct kv_change *c);
 struct rollout_registry *rollout_index_get_registry(struct rollout_index *x);

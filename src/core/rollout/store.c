@@ -205,6 +205,7 @@ void rollout_index_close(struct rollout_index *x)
 {
     arena_close(&x->arenas[0]);
     arena_close(&x->arenas[1]);
+    rollout_registry_clear(&x->registry);
     map_close(&x->registry.records);
     mem_free(x->alloc, x, sizeof(*x));
 }
@@ -224,9 +225,7 @@ void rollout_index_reset(struct rollout_index *x, const struct kv *kv, struct sp
     reload(x, kv, region);
     x->before = x->now;
     x->since = !kv ? 0 : x->now->n ? kv_revision(kv) : last_end(kv, &x->arenas[x->current_arena]);
-    map_close(&x->registry.records);
-    map_open(&x->registry.records, x->alloc);
-    x->registry.built = false;
+    rollout_registry_clear(&x->registry);
 }
 
 void rollout_index_apply_changes(struct rollout_index *x, const struct kv *kv, struct span region,
@@ -237,7 +236,7 @@ void rollout_index_apply_changes(struct rollout_index *x, const struct kv *kv, s
     for (size_t i = 0; i < n; i++) {
         touched = touched || rollout_set_depends_on(x->now, kv_key(changes[i].now));
         if (x->registry.built)
-            rollout_registry_apply_change(&x->registry, &changes[i]);
+            rollout_registry_apply_change(&x->registry, kv, &changes[i]);
     }
     if (touched) {
         reload(x, kv, region);

@@ -43,6 +43,28 @@ static struct catalog_write make_write(struct call *call, enum catalog_op op, st
     };
 }
 
+/* True if the caller may write every instance on the node. */
+static bool may_write_instances(struct call *call)
+{
+    const struct catalog_agent *a = agent_of(call);
+    for (uint32_t i = 0; a && i < a->instances.n; i++) {
+        const struct kv_version *record = a->instances.items[i]->record;
+        if (record && !call_allows(&consul_of(call)->request, call_key(CALL_PUT, kv_key(record))))
+            return false;
+    }
+    return true;
+}
+
+/* True if the caller may remove the node with everything on it. This is checked in advance, so that
+ * a refused request removes nothing. */
+static bool may_remove_node(struct call *call)
+{
+    const struct catalog_agent *a = agent_of(call);
+    const struct kv_version *own = a && a->itself ? a->itself->record : NULL;
+    return (!own || call_allows(&consul_of(call)->request, call_key(CALL_PUT, kv_key(own)))) &&
+           may_write_instances(call);
+}
+
 /* ---- registering ---- */
 
 static void next_stage(struct call *call, enum err e);
@@ -237,8 +259,10 @@ static void deregister(struct call *call)
     ask.check_id = entry->check_id;
     if (check || entry->service_id.len)
         registry_write(call, &ask, on_removed);
-    else
+    else if (may_remove_node(call))
         remove_next(call, ERR_OK);
+    else
+        call_refuse(&consul_of(call)->request, ERR_PERMISSION_DENIED);
 }
 
 /* ---- entry point ---- */
@@ -255,6 +279,32 @@ static bool checks_have_instances(struct call *call)
             return false;
     }
     return true;
+}
+
+/* Members trust the address of a node that is identified by one, because it normally is the source
+ * address of a registration. So a caller cannot introduce a loopback, link-local or other special
+ * address in this way, nor add active checks to a member's node at such an address. */
+static bool claims_special_address(struct call *call, const struct catalog_address *ip)
+{
+    const struct consul_query *q = consul_of(call);
+    if (!catalog_address_is_special(ip) || span_equal(q->entering->agent, q->agent))
+        return false;
+    const struct catalog_agent *a =
+        catalog_agent(registry_catalog(call->node), SPAN(CATALOG_NS), q->entering->agent);
+    bool probed = q->call.record.n_checks > 0;
+    for (size_t i = 0; i < q->call.entry->n_checks; i++)
+        probed = probed || q->call.entry->checks[i].check.target.len;
+    return probed || !a || !a->member;
+}
+
+/* The instances on a node, and their checks, follow its address. */
+static bool moves_foreign_instances(struct call *call)
+{
+    const struct consul_entry *entry = consul_of(call)->call.entry;
+    const struct catalog_agent *a = agent_of(call);
+    struct span now = node_address(call);
+    return a && a->named && now.len && !entry->skips_node &&
+           !span_equal(now, entry->facts.address) && !may_write_instances(call);
 }
 
 void consul_handle_catalog_write(struct call *call)
@@ -284,6 +334,15 @@ void consul_handle_catalog_write(struct call *call)
         consul_format_response(&call->arena, 400, &a, "Invalid node address: this node is at %.*s",
                                (int)q->entering->agent.len, (const char *)q->entering->agent.data);
         consul_respond(call, &a);
+    } else if (known && claims_special_address(call, &ip)) {
+        consul_text_response(
+            400,
+            SPAN("Invalid node name: it stands for a loopback, link-local or multicast address "
+                 "that is not the caller's; choose another name"),
+            &a);
+        consul_respond(call, &a);
+    } else if (moves_foreign_instances(call)) {
+        call_refuse(&q->request, ERR_PERMISSION_DENIED);
     } else if (!checks_have_instances(call)) {
         consul_text_response(500, SPAN("Missing service registration"), &a);
         consul_respond(call, &a);

@@ -334,6 +334,8 @@ static void create_session(struct consul_query *q)
     int64_t ns = 0;
     q->session = q->call.session;
     q->session.agent = q->agent;
+    if (n->machine.level >= MACHINE_LEVEL_OWNERS)
+        q->session.owner = arena_copy(&q->owner->arena, q->request.user);
     if (q->call.node.len) {
         const struct catalog_agent *agent =
             c ? catalog_node(c, SPAN(CATALOG_NS), q->call.node) : NULL;
@@ -386,6 +388,14 @@ static void session_renewed(struct consul_query *q, const struct reply *reply)
     consul_respond(q->owner, &a);
 }
 
+/* Every user of sessions may write all of confman/session/, so that permission cannot be the one
+ * that overrides ownership. */
+static bool may_control_session(const struct consul_query *q)
+{
+    return !q->session.owner.len || span_equal(q->session.owner, q->request.user) ||
+           call_allows(&q->request, call_prefix(CALL_DELETE, SPAN("confman/"), &q->owner->arena));
+}
+
 static void renew_or_destroy_session(struct consul_query *q)
 {
     struct call *call = q->owner;
@@ -396,6 +406,8 @@ static void renew_or_destroy_session(struct consul_query *q)
         session_renewed(q, &(struct reply){ .type = REQUEST_LEASE_RENEW });
     } else if (!there) {
         respond_with_bool(q, true);
+    } else if (!may_control_session(q)) {
+        call_refuse(&q->request, ERR_PERMISSION_DENIED);
     } else if (!renews) {
         struct request r = { .type = REQUEST_LEASE_REVOKE, .lease = { .id = q->session.lease } };
         consul_propose(q, &r, session_destroyed);

@@ -35,6 +35,17 @@ static bool may_read(void *context, struct span ns, struct span service)
     return registry_authorize_read(&q->request, ns, service);
 }
 
+/* The user who registered the instance must be allowed to register the service s. */
+static bool may_join(void *context, const struct catalog_instance *i,
+                     const struct catalog_service *s)
+{
+    struct node *n = ((struct eureka_query *)context)->owner->node;
+    struct span author = kv_author(n->machine.kv, i->record);
+    struct span key = catalog_build_key(CATALOG_SERVICES, SPAN(CATALOG_NS), s->key, i->agent->text,
+                                        catalog_instance_id(i), &n->turn);
+    return !author.len || call_authorize_user(n, author, call_key(CALL_PUT, key)) == ERR_OK;
+}
+
 static bool charge(void *context, size_t bytes)
 {
     struct eureka_query *q = context;
@@ -53,6 +64,7 @@ static struct eureka_view view_of(struct eureka_query *q, const struct catalog *
                                               ? d->marks[EUREKA_MARKS - 1].revision
                                               : 0,
                                  .may_read = q->request.auth_enabled ? may_read : NULL,
+                                 .may_join = q->request.auth_enabled ? may_join : NULL,
                                  .charge = charge,
                                  .context = q };
 }

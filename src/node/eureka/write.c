@@ -72,12 +72,62 @@ static void write_info(struct eureka_query *q, const struct eureka_info *info, s
         rewrite(q, agent, true);
 }
 
+static bool may_register(struct eureka_query *q, struct span escaped_service)
+{
+    struct span key = catalog_build_key(CATALOG_SERVICES, SPAN(CATALOG_NS), escaped_service,
+                                        q->agent, q->call.id, &q->owner->node->turn);
+    return call_allows(&q->request, call_key(CALL_PUT, key));
+}
+
+/* True if the VIP address is the name or a VIP address of a service that the caller may not
+ * register. An application keeps the addresses that it already has, unless they name a service. */
+static bool is_foreign_vip(struct eureka_query *q, struct span vip)
+{
+    struct node *n = q->owner->node;
+    const struct catalog *c = registry_catalog(n);
+    if (!vip.len || may_register(q, catalog_escape_name(vip, &n->turn)))
+        return false;
+    const struct catalog_service *s = catalog_service(c, SPAN(CATALOG_NS), vip);
+    if (s && s->instances.n)
+        return true;
+    s = catalog_service(c, SPAN(CATALOG_NS), q->call.app);
+    if (s && eureka_service_has_vip(s, vip, &n->alloc))
+        return false;
+    struct catalog_walk walk;
+    catalog_iterate_services(c, SPAN(CATALOG_NS), &walk);
+    while ((s = catalog_next_service(&walk)) != NULL)
+        if (eureka_service_has_vip(s, vip, &n->alloc) && !may_register(q, s->key))
+            return true;
+    return false;
+}
+
+/* Returns false after responding with an error. */
+static bool authorize_vips(struct eureka_query *q, struct span list)
+{
+    size_t count = 0;
+    for (struct span vip; q->request.auth_enabled && eureka_next_vip(&list, &vip);) {
+        if (++count > EUREKA_VIPS_MAX) {
+            eureka_refuse(q, ERR_BAD_REQUEST,
+                          "vipAddress and secureVipAddress list at most 32 addresses each");
+            return false;
+        }
+        if (is_foreign_vip(q, vip)) {
+            call_refuse(&q->request, ERR_PERMISSION_DENIED);
+            return false;
+        }
+    }
+    return true;
+}
+
 /* An operator's override of the client's status survives a new registration. */
 static void begin_register(struct eureka_query *q)
 {
     struct eureka_info *info = &q->call.info, before;
     struct arena *arena = &q->owner->arena;
     q->call.id = eureka_instance_id(info);
+    if (!authorize_vips(q, info->texts[EUREKA_VIP_NAME]) ||
+        !authorize_vips(q, info->texts[EUREKA_SVIP_NAME]))
+        return;
     const struct catalog_instance *i = find_instance(q);
     if (i) {
         eureka_info(i, arena, &before);

@@ -16,21 +16,6 @@ static bool is_member_port(struct node *n, const struct catalog_address *a, uint
     return listen_has_port(n, port) || agent->member->port == port;
 }
 
-/* True for loopback, link-local, multicast and unspecified addresses, and for IPv6 addresses that
- * embed an IPv4 address. */
-static bool probe_is_special_address(const struct catalog_address *a)
-{
-    const uint8_t *b = a->bytes;
-    if (a->host == CATALOG_IPV4)
-        return b[0] == 0 || b[0] == 127 || b[0] >= 224 || (b[0] == 169 && b[1] == 254);
-    bool low = true;
-    for (int i = 0; i < 12; i++)
-        low = low && !b[i];
-    static const uint8_t nat64[4] = { 0x00, 0x64, 0xff, 0x9b };
-    return low || b[0] == 0xff || (b[0] == 0xfe && (b[1] & 0xc0) == 0x80) ||
-           memcmp(b, nat64, sizeof(nat64)) == 0;
-}
-
 static bool same(const struct catalog_address *a, const struct catalog_address *b)
 {
     return a->host == b->host && memcmp(a->bytes, b->bytes, sizeof(a->bytes)) == 0;
@@ -43,14 +28,14 @@ bool probe_match_instance_address(const struct catalog_address *home,
     struct catalog_address a;
     bool local = span_is(host, "localhost");
     if (local || span_equal(host, told_text)) {
-        *out = local || told->host == CATALOG_HOST_NAME || probe_is_special_address(told) ? *home
-                                                                                          : *told;
+        *out = local || told->host == CATALOG_HOST_NAME || catalog_address_is_special(told) ? *home
+                                                                                            : *told;
         return true;
     }
     if (!catalog_address_read(host, &a))
         return false;
     *out = same(&a, home) || (a.host == CATALOG_IPV4 && a.bytes[0] == 127) ? *home : a;
-    return same(out, home) || (same(&a, told) && !probe_is_special_address(&a));
+    return same(out, home) || (same(&a, told) && !catalog_address_is_special(&a));
 }
 
 /* Resolves a host and checks it against --probe-allow. Returns NULL, or the reason why it is not
@@ -76,7 +61,7 @@ static const char *check_probe_allow(struct probe *p, struct catalog_address *ou
  * link-local or otherwise special. */
 static bool is_safe_address(const struct catalog_instance *i, const struct catalog_address *a)
 {
-    return a->host != CATALOG_HOST_NAME && !(i->agent->named && probe_is_special_address(a));
+    return a->host != CATALOG_HOST_NAME && !(i->agent->named && catalog_address_is_special(a));
 }
 
 const char *probe_resolve_target(struct probe *p, const struct catalog_instance *i)
@@ -86,7 +71,7 @@ const char *probe_resolve_target(struct probe *p, const struct catalog_instance 
     const struct catalog_address *home = &i->agent->address;
     const char *why = NULL;
     if (p->found.look)
-        a = i->address.host == CATALOG_HOST_NAME || probe_is_special_address(&i->address)
+        a = i->address.host == CATALOG_HOST_NAME || catalog_address_is_special(&i->address)
                 ? *home
                 : i->address;
     else if (!probe_match_instance_address(home, &i->address, p->record.address, p->target.host,

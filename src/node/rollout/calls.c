@@ -94,6 +94,40 @@ static void respond_rollout(struct request_state *a, const struct rollout *r, in
 
 /* ---- starting a rollout ---- */
 
+/* Returns the key whose readers may use a query or hook gate with the server's credentials. */
+static struct span gate_permission_key(const struct rollout_gate *g, struct arena *arena)
+{
+    struct span root = keys_prefix(KEYS_OUTSIDE);
+    return g->kind == ROLLOUT_QUERY ? ARENA_JOIN(arena, root, SPAN("gate/query"))
+                                    : ARENA_JOIN(arena, root, SPAN("gate/hook/"), g->text);
+}
+
+static bool may_use_gate(const struct request_state *a, const struct rollout_gate *g)
+{
+    return g->kind == ROLLOUT_PERSON ||
+           call_allows(&a->request, call_key(CALL_READ, gate_permission_key(g, &a->call->arena)));
+}
+
+/* Checks the gates that the caller adds to those of guards. Returns false after responding with an
+ * error. */
+static bool authorize_gates(struct request_state *a)
+{
+    const struct rollout_start *s = &a->ask->start;
+    struct arena *arena = &a->call->arena;
+    for (size_t i = s->n_guard_gates; i < s->rollout.plan.n_gates; i++) {
+        const struct rollout_gate *g = &s->rollout.plan.gates[i];
+        if (may_use_gate(a, g))
+            continue;
+        struct span key = gate_permission_key(g, arena);
+        return reject(
+            a, ERR_PERMISSION_DENIED,
+            rollout_format(arena,
+                           "a %s gate needs permission to read %.*s, unless a guard's plan sets it",
+                           rollout_gate_name(g->kind), ROLLOUT_TEXT(key)));
+    }
+    return true;
+}
+
 /* Validates the start request. Returns false after responding with an error. */
 static bool validate_start(struct request_state *a)
 {
@@ -108,6 +142,8 @@ static bool validate_start(struct request_state *a)
         respond(a, &out);
         return false;
     }
+    if (!authorize_gates(a))
+        return false;
     if (s->rollout.plan.reporters && !a->request.user.len)
         return reject(a, ERR_ROLLOUT_INVALID, "reporters are users, and authentication is off");
     struct span text = rollout_plan_encode(&s->rollout.plan, &call->arena);
@@ -164,6 +200,10 @@ static void on_gate_trial(struct rollout_gate_query *g, struct rollout_gate_resu
     struct request_state *a = g->context;
     const struct rollout_gate *gate = &a->settled.gates[g - a->gates];
     bool lenient = gate->kind == ROLLOUT_HOOK || rollout_query_uses_host_vars(gate->text);
+    if (said.understood && said.verdict == ROLLOUT_BREAKS && !may_use_gate(a, gate))
+        said = (struct rollout_gate_result){ .verdict = ROLLOUT_BREAKS,
+                                             .understood = true,
+                                             .why = "a sample is out of bounds" };
     if (!said.understood || (!lenient && said.verdict != ROLLOUT_GOOD))
         reject(a, ERR_ROLLOUT_GATE,
                rollout_format(&a->call->arena, "%s %.*s: %s", rollout_gate_name(gate->kind),

@@ -4,6 +4,7 @@
  * concerns the new values: the rollout's state at that revision says whether the client had
  * them. */
 #include "node/registry/registry.h"
+#include "base/hash.h"
 #include "core/delivery/delivery.h"
 #include "node/rollout/rollout_int.h"
 #include "node/streams/streams.h"
@@ -15,7 +16,7 @@ struct client_scan {
     struct rollout_plan plan;
     const struct rollout *rollout; /* NULL if this member has not seen the rollout start */
     struct span state_key, region;
-    /* caches: rollout states by revision, and affected subscriptions by scope. */
+    /* caches: rollout states by revision, and affected subscriptions by scope and user. */
     struct map states, scopes;
     struct buf *out;
     /* State of the client whose subscriptions are being visited. */
@@ -50,11 +51,39 @@ static bool had_new_values(struct client_scan *x, bool flags, int64_t revision)
                        : rollout_first_wave_reaching(s, x->client.place) > 0);
 }
 
+static bool may_read(const struct client_scan *x, struct span user, struct span key)
+{
+    return call_authorize_user(x->node, user, call_key(CALL_READ, key)) == ERR_OK;
+}
+
+/* Returns the plan with only the changes that the row's user may read, in their own environment or
+ * in the subscribed one. A subscription can claim to use any keys, and can refer to any. */
+static const struct rollout_plan *readable_plan(struct client_scan *x,
+                                                const struct delivery_row *row, struct arena *arena)
+{
+    if (!auth_enabled(x->node->machine.auth))
+        return &x->plan;
+    struct rollout_plan *p = ARENA_NEW(arena, struct rollout_plan);
+    *p = x->plan;
+    p->changes = ARENA_ARRAY(arena, struct rollout_change, p->n_changes + 1);
+    p->n_changes = 0;
+    for (size_t i = 0; i < x->plan.n_changes; i++) {
+        const struct rollout_change *c = &x->plan.changes[i];
+        struct span environment, name;
+        rollout_split_key(c->key, &environment, &name);
+        struct span inherited = ARENA_JOIN(arena, keys_prefix(c->flag ? KEYS_FLAG : KEYS_CONFIG),
+                                           row->scope->environment, SPAN("/"), name);
+        if (may_read(x, row->user, c->key) || may_read(x, row->user, inherited))
+            p->changes[p->n_changes++] = *c;
+    }
+    return p;
+}
+
 static bool is_affected(struct client_scan *x, const struct delivery_row *row)
 {
     static bool answers[] = { false, true };
     const struct delivery_scope *s = row->reads ? row->reads : row->scope;
-    uint64_t key = (uintptr_t)s + (row->reads != NULL);
+    uint64_t key = hash_bytes(row->user, (uintptr_t)s + (row->reads != NULL));
     bool *known = map_get(&x->scopes, key);
     if (!known) {
         struct rollout_reader reader = { .levels = row->scope->levels,
@@ -63,10 +92,30 @@ static bool is_affected(struct client_scan *x, const struct delivery_row *row)
                                          .exact = s->kind == DELIVERY_KEY,
                                          .flags = s->kind == DELIVERY_FLAGS,
                                          .resolves = row->reads != NULL };
-        known = &answers[rollout_affects_reader(&x->plan, &reader, x->kv, &x->arena)];
+        struct arena scratch;
+        arena_open(&scratch, &x->node->alloc);
+        const struct rollout_plan *p = readable_plan(x, row, &scratch);
+        known = &answers[p->n_changes && rollout_affects_reader(p, &reader, x->kv, &scratch)];
+        arena_close(&scratch);
         map_set(&x->scopes, key, known);
     }
     return *known;
+}
+
+/* True if a service that this user registered counts for another user's client. The user must be
+ * named as a reporter or, if the plan names none, be able to report on one of its keys anyway. */
+static bool may_report_health(void *context, struct span user)
+{
+    const struct client_scan *x = context;
+    struct call_resource admin = { .verb = CALL_ADMIN };
+    if (call_authorize_user(x->node, user, admin) == ERR_OK)
+        return true;
+    if (x->plan.reporters)
+        return rollout_accepts_reports_from(&x->plan, user);
+    for (size_t i = 0; i < x->plan.n_changes; i++)
+        if (may_read(x, user, x->plan.changes[i].key))
+            return true;
+    return false;
 }
 
 /* Returns the wall clock time since which the instance has been critical. */
@@ -91,8 +140,9 @@ static void evaluate_health(struct client_scan *x)
     struct node *n = x->node;
     struct rollout_client *c = &x->client;
     const struct catalog *catalog = registry_catalog(n);
-    const struct kv_version *v =
-        rollout_find_registration(config_get_rollout_index(n), x->kv, c->client, c->instance);
+    struct rollout_registrants trusted = { c->user, may_report_health, x };
+    const struct kv_version *v = rollout_find_registration(config_get_rollout_index(n), x->kv,
+                                                           c->client, c->instance, &trusted);
     struct catalog_key_parts place;
     if (!v || !catalog_key_read(kv_key(v), CATALOG_SERVICES, &place))
         return;

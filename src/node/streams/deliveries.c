@@ -6,6 +6,7 @@
 
 _Static_assert((int)DELIVERY_QUERY_BYTES == (int)PEER_QUERY_MAX, "a query fits");
 _Static_assert((int)DELIVERY_PAGE_BYTES * 2 <= (int)PEER_ANSWER_MAX, "a page fits");
+_Static_assert((int)AUTH_NAME_MAX <= (int)DELIVERY_USER_MAX, "a user's name fits");
 _Static_assert((int)RAFT_MEMBERS_MAX <= (int)DELIVERY_PAGES_MAX, "a page of each member");
 
 /* The state of one request. Allocated in the call's arena. */
@@ -93,6 +94,7 @@ static void run(struct call_request *request)
     g->id = ++n->state.streams->gathering_id;
     g->timer = (struct loop_timer){ .callback = on_timeout, .context = g };
     VEC_PUSH(&n->state.streams->gatherings, &n->alloc, g);
+    call->rest->deliveries->with_users = n->machine.level >= MACHINE_LEVEL_OWNERS;
     buf_open(&own, &n->alloc);
     delivery_page_write(subscription_get_delivery_table(n), call->rest->deliveries, &own);
     for (size_t i = 0; i < replica_cluster(n)->n; i++) {

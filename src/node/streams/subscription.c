@@ -388,7 +388,7 @@ static void subscribe(struct push_stream *s, const struct push_message *m)
 
 /* ---- client messages ---- */
 
-/* Another connection has claimed this client's identity, and the newer connection wins. */
+/* Another connection of the same user has claimed this client's identity, and the newer connection wins. */
 static void revoke_identity(struct push_stream *s)
 {
     s->client = NULL;
@@ -397,22 +397,6 @@ static void revoke_identity(struct push_stream *s)
     push_send_error(
         s, PUSH_ERROR, NULL, ERR_CONFLICT,
         "another connection has this client and instance now: its acknowledgements count");
-}
-
-/* True if the client name in this hello is in use by a user whose acknowledgements count for a
- * rollout (a "reporter"), and the caller is not such a user. Without this check, any user could
- * make a canary look disconnected or erase its error. */
-static bool name_is_reserved(const struct push_stream *s, const struct push_message *m)
-{
-    struct node *n = s->call->node;
-    const struct rollout_set *set = rollout_active_set(config_get_rollout_index(n));
-    const struct push_stream *holder =
-        set->n ? delivery_owner(subscription_get_delivery_table(n), m->client, m->instance) : NULL;
-    for (size_t i = 0; holder && i < set->n; i++)
-        if (rollout_accepts_reports_from(&set->items[i]->plan, holder->user) &&
-            !rollout_accepts_reports_from(&set->items[i]->plan, s->user))
-            return true;
-    return false;
 }
 
 static void hello(struct push_stream *s, const struct push_message *m)
@@ -432,19 +416,11 @@ static void hello(struct push_stream *s, const struct push_message *m)
         m->labels.len || !s->labels.len ? m->labels : rollout_labels_to_json(s->labels, &n->turn);
     s->named = true;
     stream_get_user(s->call, &s->user);
-    if (name_is_reserved(s, m)) {
-        push_send_error(s, PUSH_ERROR, NULL, ERR_CONFLICT,
-                        "a reporter of a rollout is connected as this client and instance: changes "
-                        "are told all the same, acknowledgements do not count");
-        return;
-    }
-    s->client = delivery_hello(table, m->client, m->instance,
+    s->client = delivery_hello(table, m->client, m->instance, s->user,
                                shown.len <= DELIVERY_LABELS_MAX ? shown : SPAN_NONE, s,
                                loop_wall_ms(n->loop), &before);
     if (s->client && s->labels.len)
         delivery_waves(table, s->client, s->labels);
-    if (s->client && s->user.len)
-        delivery_user(table, s->client, s->user);
     if (before)
         revoke_identity(before);
     if (!s->client)
@@ -541,6 +517,23 @@ static void on_websocket_message(struct call *call, struct span text)
 
 /* ---- streams ---- */
 
+static bool is_administrator(void *context, struct span user)
+{
+    return call_authorize_user(context, user, (struct call_resource){ .verb = CALL_ADMIN }) ==
+           ERR_OK;
+}
+
+/* Returns the labels that the client's registration offers. Labels decide on its wave, so only its
+ * own user or an administrator can supply them. */
+static struct span labels_from_registry(struct push_stream *s)
+{
+    struct node *n = s->call->node;
+    struct rollout_registrants trusted = { stream_get_user(s->call, &s->user), is_administrator,
+                                           n };
+    return rollout_labels_from_registry(config_get_rollout_index(n), n->machine.kv, s->labels,
+                                        &trusted, &n->turn);
+}
+
 /* Sends the welcome message, and starts the subscription that the query string requests. */
 static void start_stream(struct call *call)
 {
@@ -565,10 +558,7 @@ static void start_stream(struct call *call)
         call_send_text(call, buf_all(b));
         b = push_get_message_buffer(s);
     }
-    struct span missing = s->labels.len
-                              ? rollout_labels_from_registry(config_get_rollout_index(n),
-                                                             n->machine.kv, s->labels, &n->turn)
-                              : SPAN_NONE;
+    struct span missing = s->labels.len ? labels_from_registry(s) : SPAN_NONE;
     rest_push_welcome(kv_revision(n->machine.kv), n->header.member_id, s->number ? name : NULL,
                       n->params.websocket_ping_interval_ms, missing, &place, b);
     push_send_message(s, PUSH_WELCOME, 0, buf_all(b), SPAN_NONE);

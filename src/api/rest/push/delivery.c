@@ -140,7 +140,10 @@ static enum err say_call(struct asking *a)
 
 /* ---- /v1/deliveries ---- */
 
-/* Where the page before ended: a client and its instance. */
+/* A page token names the last client of a page and its instance. If the client has a user, this
+ * mark and the user's rank come first. The mark is not a valid length of a name. */
+enum { TOKEN_HAS_USER = DELIVERY_NAME_MAX + 1 };
+
 static bool read_token(struct asking *a, struct span token)
 {
     struct buf b;
@@ -149,7 +152,10 @@ static bool read_token(struct asking *a, struct span token)
     buf_open(&b, a->arena->alloc);
     bool ok = token.len < 1000 && base64_decode(token, true, &b);
     struct span s = buf_all(&b);
-    ok = ok && span_varint(&s, &n) && n <= DELIVERY_NAME_MAX && span_take(&s, (size_t)n, &client) &&
+    ok = ok && span_varint(&s, &n);
+    if (ok && n == TOKEN_HAS_USER)
+        ok = span_varint(&s, &a->query->after_user) && span_varint(&s, &n);
+    ok = ok && n <= DELIVERY_NAME_MAX && span_take(&s, (size_t)n, &client) &&
          s.len <= DELIVERY_NAME_MAX;
     if (ok) {
         instance = s;
@@ -166,6 +172,10 @@ static struct span make_token(const struct delivery_entry *last, struct arena *a
     struct buf b, text;
     buf_open(&b, arena->alloc);
     buf_open(&text, arena->alloc);
+    if (last->user.len) {
+        buf_varint(&b, TOKEN_HAS_USER);
+        buf_varint(&b, delivery_user_rank(last->user));
+    }
     buf_sized(&b, last->client);
     buf_span(&b, last->instance);
     base64_encode(buf_all(&b), true, &text);
@@ -316,6 +326,7 @@ static void entry_write(struct jsonw *w, const struct delivery_entry *e)
     jsonw_object(w);
     jsonw_put_text(w, "client", e->client);
     jsonw_put_text(w, "instance", e->instance);
+    jsonw_put_text_if_set(w, "user", e->user);
     if (e->labels.len)
         jsonw_put_raw(w, "labels", e->labels);
     write_id(w, "member", e->member);

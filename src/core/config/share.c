@@ -1,0 +1,36 @@
+/* Keeps one user from using up a limit that all users share. A user may take one more unit only
+ * while more units are free than that user holds, so one user gets at most half of the limit, a
+ * second half of the rest, and so on. */
+#include "core/config/share.h"
+#include "base/check.h"
+
+struct span share_limited_user(const struct config_callbacks *world)
+{
+    struct request admin = { .type = REQUEST_COMPACT }, who = { .type = REQUEST_TXN };
+    if (!world->permits || world->permits(world->context, &admin) == ERR_OK)
+        return SPAN_NONE;
+    return world->permits(world->context, &who) == ERR_OK ? who.author : SPAN_NONE;
+}
+
+bool share_is_used_up(size_t own, size_t total, size_t limit)
+{
+    return own + total >= limit;
+}
+
+bool share_of_keys_is_used_up(const struct config_callbacks *world, const struct kv *kv,
+                              struct span prefix, size_t limit, struct arena *arena)
+{
+    struct span user = share_limited_user(world);
+    struct kv_range all = { .key = prefix,
+                            .range_end = kv_prefix_end(prefix, arena),
+                            .limit = (int64_t)limit };
+    struct kv_range_result found;
+    size_t own = 0;
+    if (!user.len)
+        return false;
+    enum err e = kv_range(kv, &all, arena, &found);
+    CHECK(e == ERR_OK);
+    for (size_t i = 0; i < found.n; i++)
+        own += span_equal(kv_author(kv, found.items[i]), user);
+    return share_is_used_up(own, found.n, limit);
+}

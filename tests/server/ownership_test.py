@@ -1,0 +1,283 @@
+"""Names, sessions and shared limits belong to users: one user cannot take what is another's."""
+import http.client
+import json
+import unittest
+
+import pytest
+
+from lib.cluster import Cluster
+from lib.consul import consul_node
+from lib.discovery import Request
+from lib.fleet import QUICK, SECONDS, Gates, Program, ask, vector
+from lib.node import confman_only, wait_until
+
+FAST_LOGIN = ("--bcrypt-cost", "4")
+
+
+def configs(environment, *verbs, prefix=""):
+    return dict(environment=environment, prefix=prefix, verbs=verbs)
+
+
+def services(name):
+    return dict(services="default", prefix=name + "/", verbs=["read", "write"])
+
+
+@confman_only
+class Base(unittest.TestCase):
+    """The tests of a class share a server with authentication, and each has its own environment."""
+
+    @classmethod
+    def setUpClass(cls):
+        cls.gates = Gates()
+        cls.node = consul_node(args=[*QUICK, *FAST_LOGIN, "--rollout-metrics", cls.gates.url,
+                                     "--rollout-hooks", "a={0}/a,b={0}/b".format(cls.gates.url)])
+        cls.addClassCleanup(cls.node.close)
+        cls.node.start()
+        cls.enable_auth(cls.node.endpoint)
+
+    @classmethod
+    def enable_auth(cls, endpoint):
+        cls.endpoint = endpoint
+        for path, body in (("user/add", dict(name="root", password="pw")),
+                           ("role/add", dict(name="root")),
+                           ("user/grant", dict(user="root", role="root")), ("enable", {})):
+            assert ask(endpoint, "POST", "/v3/auth/" + path, body)[0] == 200
+
+    def setUp(self):
+        self.env = self._testMethodName[5:40]
+
+    def call(self, user, method, path, body=None, status=None, **more):
+        path = path.replace("$E", "environment=" + self.env)
+        got, answer, _ = ask(self.endpoint, method, path, body, user=user, **more)
+        self.assertIn(got, [status] if status else [200, 201, 204], answer)
+        return answer
+
+    def user(self, name, *grants, **keys):
+        """keys: the prefixes of the store for the rights "read" and "readwrite"."""
+        self.call("root", "PUT", "/v1/roles/" + name, dict(grants=grants, permissions=[
+            dict(right=right, prefix=p) for right, prefixes in keys.items() for p in prefixes]))
+        self.call("root", "PUT", "/v1/users/" + name, dict(roles=[name]))
+        self.call("root", "POST", "/v1/users/%s?action=password" % name, dict(password="pw"))
+
+    def program(self, user, who, endpoint=None):
+        one = Program([endpoint or self.endpoint], self.env, who, user=user)
+        self.addCleanup(one.close)
+        return one
+
+    def start(self, user="root", key="k", query="", status=None, **plan):
+        plan = dict(changes=[dict(key=key, value="new")], **plan)
+        answer = self.call(user, "POST", "/v1/rollouts?$E" + query, plan, status)
+        if not query and not status:
+            self.addCleanup(ask, self.endpoint, "POST", "/v1/rollouts/%d:abort" % answer["id"], {},
+                            user="root")
+        return answer
+
+    def until(self, rollout, condition):
+        def look():
+            now = self.call("root", "GET", "/v1/rollouts/%d" % rollout["id"])
+            return condition(now) and now
+        return wait_until(look, SECONDS, "the rollout's status")
+
+    def check_same_names(self, endpoints):
+        """Connects three users under one client name, each to its endpoint."""
+        self.call("root", "PUT", "/v1/config/k?$E", dict(value="old"))
+        users = ["ann", "bob", "eve"]
+        for user in users:
+            self.user(user, configs(self.env, "read"))
+        for user, endpoint in zip(users, endpoints):
+            self.program(user, "shop; instance=1", endpoint)
+        seen, token = [], ""
+        for _ in users:
+            page = self.call("root", "GET", "/v1/deliveries?$E&key=k&limit=1" + token)
+            seen += [(c["user"], c["connected"]) for c in page["clients"]]
+            token = "&page_token=" + page.get("next_page_token", "")
+        self.assertEqual(sorted(seen), [(user, True) for user in users])
+        self.assertNotIn("next_page_token", page)
+        self.start(waves=[{}], bake_s=600, reporters=["ann"])
+        (rollout,) = self.call("root", "GET", "/v1/rollouts?state=active")["items"]
+        self.until(rollout, lambda r: r["clients"]["running"] == 1)
+
+
+class ClientsTest(Base):
+    def test_users_with_the_same_client_name(self):
+        self.check_same_names([self.endpoint] * 3)
+
+    def test_whose_registration_counts(self):
+        self.call("root", "PUT", "/v1/config/k?$E", dict(value="old"))
+        self.user("app", configs(self.env, "read"), services("app"))
+        self.user("other", services("other"))
+        who = "app; instance=1"
+
+        def register(user):
+            body = dict(service=user, port=1, ttl_s=600, zone=user)
+            return self.call(user, "POST", "/v1/register", body, who=who)["instance_id"]
+
+        def health(**plan):
+            rollout = self.start(waves=[{}], bake_s=600, **plan)
+            now = self.until(rollout, lambda r: "bake_left_ms" in r)
+            self.call("root", "POST", "/v1/rollouts/%d:abort" % rollout["id"], {})
+            return now["gates"][1]["why"]
+
+        register("other")
+        first = self.program("app", who)
+        self.assertNotIn("other", json.dumps(first.welcome))
+        self.assertIn("no client with the new values is registered", health())
+        self.assertIn("none of 1 instances", health(reporters=["app", "other"]))
+
+        own = register("app")
+        self.call("other", "POST", "/v1/register", dict(service="other", port=2), who=who)
+        rollout = self.start(waves=[{}], bake_s=600, unhealthy_s=1)
+        self.until(rollout, lambda r: "bake_left_ms" in r)
+        self.call("app", "POST", "/v1/heartbeat", dict(instance_id=own, status="critical"))
+        ended = self.until(rollout, lambda r: r["state"] == "undone")
+        self.assertIn("turned critical", ended["why"])
+
+    def test_a_reference_to_an_unreadable_key(self):
+        self.call("root", "PUT", "/v1/config/k?$E", dict(value="old"))
+        self.call("root", "PUT", "/v1/config/own/a?$E", dict(value="${k}"))
+        for user, prefix, status in ("narrow", "own/", 422), ("wide", "", 200):
+            self.user(user, configs(self.env, "read", prefix=prefix))
+            self.subscribe(user, dict(environment=self.env, prefix="own/", reads="own/"))
+            self.start(waves=[{}], query="&dry_run=true", status=status)
+
+    def subscribe(self, user, message):
+        token = self.call(None, "POST", "/v1/login", dict(user=user, password="pw"))["token"]
+        link = http.client.HTTPConnection(self.endpoint, timeout=SECONDS)
+        self.addCleanup(link.close)
+        link.request("GET", "/v1/subscribe", headers={
+            "authorization": "Bearer " + token, "x-confman-client": user + "; instance=1"})
+        stream = link.getresponse()
+        self.addCleanup(stream.close)
+        messages = (json.loads(line[6:]) for line in stream if line.startswith(b"data: "))
+        self.call(user, "POST", "/v1/subscribe/" + next(messages)["stream"],
+                  dict(type="subscribe", id=1, **message))
+        self.assertEqual(next(messages)["type"], "subscribed")
+
+
+@pytest.mark.check
+class ClusterTest(Base):
+    @classmethod
+    def setUpClass(cls):
+        cls.cluster = Cluster(3, args=[*QUICK, *FAST_LOGIN])
+        cls.addClassCleanup(cls.cluster.close)
+        cls.cluster.start()
+        cls.enable_auth(cls.cluster.members[1].endpoint)
+
+    def test_users_with_the_same_client_name(self):
+        self.check_same_names([m.endpoint for m in self.cluster.members.values()])
+
+
+class SharesTest(Base):
+    def test_rollout_slots(self):
+        self.program("root", "shop; instance=1")
+        for user, share in ("ann", 25), ("bob", 13):
+            self.user(user, configs(self.env, "write"))
+            for i in range(share):
+                self.start(user, "%s/%d" % (user, i), gates=[dict(person=1)])
+            self.assertIn("other users", self.start(user, status=429)["detail"])
+        self.start()
+
+    def test_comments_leave_room_for_reviews(self):
+        self.user("ann", configs(self.env, "write"))
+        self.user("bob", configs(self.env, "approve"))
+        draft = self.call("ann", "POST", "/v1/drafts?$E", dict(changes=[dict(key="k", value=1)]))
+        path = "/v1/drafts/%d" % draft["id"]
+        for _ in range(100):
+            self.call("ann", "POST", path + ":comment", dict(text="more"))
+        self.call("ann", "POST", path + ":comment", dict(text="more"), 409)
+        self.call("bob", "POST", path + ":approve", {})
+
+    def test_gates_need_a_permission_or_a_guard(self):
+        asked = []
+        self.gates.query = lambda text: asked.append(text) or vector(424242)
+        self.gates.hook = lambda body: asked.append("hook") or (200, dict(go=True))
+        self.program("root", "shop; instance=1")
+        self.user("dev", configs(self.env, "write"), read=["confman/outside/gate/hook/a"])
+        self.user("ops", configs(self.env, "write"), read=["confman/outside/gate/"])
+        query, dry = dict(query="revenue", max=0), "&dry_run=true"
+        for gate in query, dict(hook="b"):
+            for how in dry, "":
+                refusal = self.start("dev", query=how, status=403, gates=[gate])
+                self.assertIn("confman/outside/gate/", refusal["detail"])
+        self.assertEqual(asked, [])
+        self.start("dev", query=dry, gates=[dict(hook="a")])
+        self.assertIn("424242", self.start("ops", query=dry, status=422, gates=[query])["detail"])
+
+        self.call("root", "PUT", "/v1/guards/low/", dict(rollout=dict(gates=[query])))
+        self.assertNotIn("424242", self.start("dev", "low/k", dry, 422)["detail"])
+        self.call("root", "PUT", "/v1/guards/ok/", dict(rollout=dict(gates=[
+            dict(query="revenue", min=1), dict(hook="b")])))
+        self.start("dev", "ok/k", status=403, gates=[query])
+        self.start("dev", "ok/k")
+
+
+class DiscoveryTest(Base):
+    def consul(self, user, path, body=None, status=200, method="PUT"):
+        token = self.call(None, "POST", "/v1/login", dict(user=user, password="pw"))["token"]
+        got, answer = Request(self.node.consul_port, method, "/v1/" + path, body, token).result()
+        self.assertEqual(got, status, answer)
+        return answer
+
+    def test_sessions(self):
+        for user in "ann", "eve":
+            self.user(user, readwrite=["confman/session/", "confman/kv/%s/" % user])
+        self.user("operator", readwrite=["confman/"])
+        for destroyer in "ann", "operator", "root":
+            session = self.consul("ann", "session/create", dict(TTL="1h"))["ID"]
+            self.consul("eve", "session/destroy/" + session, status=403)
+            self.consul("eve", "session/renew/" + session, status=403)
+            self.consul("eve", "kv/eve/%s?acquire=%s" % (destroyer, session), b"1")
+            self.consul("ann", "session/renew/" + session)
+            self.consul(destroyer, "session/destroy/" + session)
+            self.consul("ann", "session/renew/" + session, status=404)
+
+    def test_a_session_without_an_owner(self):
+        self.user("eve", readwrite=["confman/session/"])
+        self.call("root", "POST", "/v3/auth/disable", {})
+        session = Request(self.node.consul_port, "PUT", "/v1/session/create").result()[1]["ID"]
+        self.call(None, "POST", "/v3/auth/enable", {})
+        self.consul("eve", "session/renew/" + session)
+        self.consul("eve", "session/destroy/" + session)
+        self.consul("eve", "session/renew/" + session, status=404)
+
+    def test_a_node_name_that_is_an_address(self):
+        self.user("web", services("web"))
+        for node, status in ("127.0.0.7", 400), ("ip-127-0-0-7", 400), ("127.0.0.1", 200):
+            self.consul("web", "catalog/register", dict(
+                Node=node, Address=node.replace("ip-", "").replace("-", "."), SkipNodeUpdate=True,
+                Service=dict(Service="web", Port=1)), status)
+
+    def test_a_node_with_services_of_others(self):
+        self.user("db", services("db"), readwrite=["confman/service/default//"])
+        node = dict(Node="shared", Address="127.0.0.8")
+        self.consul("root", "catalog/register", dict(node, Service=dict(Service="ledger")))
+        self.consul("db", "catalog/register", dict(node, Service=dict(Service="db")))
+        before = self.consul("root", "catalog/node/shared", method="GET")
+        self.consul("db", "catalog/register", dict(node, Address="127.0.0.9"), 403)
+        self.consul("db", "catalog/deregister", dict(Node="shared"), 403)
+        self.assertEqual(self.consul("root", "catalog/node/shared", method="GET"), before)
+        self.consul("db", "catalog/deregister", dict(Node="shared", ServiceID="db"))
+
+    def test_vip_addresses(self):
+        def register(app, status=204, **vips):
+            self.call(app, "POST", "/eureka/apps/" + app, dict(instance=dict(
+                instanceId=app, hostName="h", app=app, ipAddr="127.0.0.1", status="UP",
+                dataCenterInfo=dict(name="MyOwn"), **vips)), status)
+
+        def listed(path):
+            apps = self.call("root", "GET", "/eureka/" + path, accept="application/json")
+            return {i["instanceId"]: i.get("vipAddress")
+                    for app in apps["applications"]["application"] for i in app["instance"]}
+
+        for app in "shop", "pay":
+            self.user(app, services(app))
+        register("shop", vipAddress="shop.internal,pay")
+        self.assertEqual(list(listed("vips/pay")), ["shop"])
+        register("pay", vipAddress="pay,pay.internal")
+        self.assertEqual(list(listed("vips/pay")), ["pay"])
+        self.assertEqual(listed("apps")["shop"], "shop.internal")
+        for vips in (dict(vipAddress="PAY"), dict(vipAddress="shop, pay.internal"),
+                     dict(secureVipAddress="pay")):
+            register("shop", 403, **vips)
+        register("shop", 400, vipAddress=",".join(map(str, range(33))))
+        register("shop", vipAddress="shop.internal", secureVipAddress="shop")
