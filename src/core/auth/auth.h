@@ -118,8 +118,8 @@ bool auth_user_secret(const struct auth *a, struct span user, struct span *hash,
  * WRITE. */
 enum err auth_may(const struct auth *a, struct span user, uint64_t revision, enum auth_right right,
                   struct span key, struct span range_end) MUST_CHECK;
-/* Finds the first part of a range that the permissions of the user's roles allow it to read. Returns
- * false if there is none. The role root is not considered. */
+/* Finds the first part of a range that the permissions of the user's roles allow it to read.
+ * Returns false if there is none. The role root is not considered. */
 bool auth_first_readable(const struct auth *a, struct span user, struct span key,
                          struct span range_end, struct arena *arena, struct auth_permission *out);
 /* Whether user, proven at any revision, has the role root. ERR_USER_EMPTY, ERR_USER_NOT_FOUND,
