@@ -7,7 +7,7 @@ import pytest
 
 from lib.cluster import Cluster
 from lib.consul import consul_node
-from lib.discovery import Request
+from lib.discovery import Request, b64
 from lib.fleet import QUICK, SECONDS, Gates, Program, ask, vector
 from lib.node import confman_only, wait_until
 
@@ -230,6 +230,16 @@ class DiscoveryTest(Base):
             self.consul("ann", "session/renew/" + session)
             self.consul(destroyer, "session/destroy/" + session)
             self.consul("ann", "session/renew/" + session, status=404)
+
+    def test_the_lease_of_a_session(self):
+        for user in "ann", "eve":
+            self.user(user, readwrite=["confman/session/"])
+        session = self.consul("ann", "session/create", dict(TTL="1h"))["ID"]
+        key = dict(key=b64("confman/session/" + session))
+        lease = self.call("root", "POST", "/v3/kv/range", key)["kvs"][0]["lease"]
+        self.call("eve", "POST", "/v3/lease/revoke", dict(ID=lease), 403)
+        self.call("eve", "POST", "/v3/kv/deleterange", key, 403)
+        self.consul("ann", "session/renew/" + session)
 
     def test_a_session_without_an_owner(self):
         self.user("eve", readwrite=["confman/session/"])

@@ -2,15 +2,15 @@
  *
  * A scope is what is subscribed to (an exact key, a prefix or flags of an environment, with the
  * environments that one inherits from); all who want the same share one. A client is identified by
- * the names that it chooses and by its authenticated user. It has subscriptions to scopes, and acknowledges revisions of them. Its entry outlives its
- * connection, for a bounded time and number.
+ * the names that it chooses and by its authenticated user. It has subscriptions to scopes, and
+ * acknowledges revisions of them. Its entry outlives its connection, for a bounded time and number.
  *
  * A page of the table is bytes, since it travels between members: each node makes its own, whoever
  * was asked puts them together (delivery_merge). Nothing here is replicated or kept on disk: a
  * client tells it again when it comes back.
  *
- * Invariants: clients stand in order of name, instance and user; those that are gone also in order of
- * when they went; a scope lives as long as somebody holds it.
+ * Invariants: clients stand in order of name, instance and user; those that are gone also in order
+ * of when they went; a scope lives as long as somebody holds it.
  *
  * Pure: time comes in as an argument, in milliseconds since 1970. */
 #pragma once
@@ -98,8 +98,8 @@ void delivery_scope_levels(struct delivery_table *t, struct delivery_scope *s,
 void delivery_scope_drop(struct delivery_table *t, struct delivery_scope *s);
 
 /* A client names itself: its entry, as of now without subscriptions. *before: the owner that a
- * connected client of that name and user had, which counts no more; else NULL. NULL: the table is full of
- * connected clients. owner is not NULL. */
+ * connected client of that name and user had, which counts no more; else NULL. NULL: the table is
+ * full of connected clients. owner is not NULL. */
 struct delivery_client *delivery_hello(struct delivery_table *t, struct span client,
                                        struct span instance, struct span user, struct span labels,
                                        void *owner, int64_t now_ms, void **before);
@@ -197,8 +197,8 @@ void delivery_page_write(const struct delivery_table *t, const struct delivery_q
 enum err delivery_page_read(struct span bytes, struct arena *arena,
                             struct delivery_page *out) MUST_CHECK;
 
-/* One page of n, in order of client, instance and user. Who is in several (it has moved) is taken where
- * it is connected, or was last. */
+/* One page of n, in order of client, instance and user. Who is in several (it has moved) is taken
+ * where it is connected, or was last. */
 void delivery_merge(const struct delivery_page *pages, size_t n, size_t limit, struct arena *arena,
                     struct delivery_page *out);
 

@@ -388,7 +388,8 @@ static void subscribe(struct push_stream *s, const struct push_message *m)
 
 /* ---- client messages ---- */
 
-/* Another connection of the same user has claimed this client's identity, and the newer connection wins. */
+/* Another connection of the same user has claimed this client's identity, and the newer connection
+ * wins. */
 static void revoke_identity(struct push_stream *s)
 {
     s->client = NULL;
