@@ -74,6 +74,8 @@ static bool read_head(const struct kv_version *v, struct arena *arena, struct ba
                            .unchanged = jdoc_get_count(head, "unchanged", 0),
                            .undoes = jdoc_get_count(head, "undoes", 0),
                            .head = v };
+    const struct jdoc *now = jdoc_get(head, "now");
+    out->without_now = jdoc_is(now, JDOC_BOOL) && !now->truth;
     for (enum batch_state s = BATCH_STORING; s < BATCH_STATES; s++)
         if (span_equal(jdoc_get_text(head, "state"), batch_state_name(s)))
             out->state = s;
@@ -128,6 +130,8 @@ static struct span head_text(const struct batch *b, struct arena *arena)
     jsonw_put_number(&w, "changes", b->changes);
     jsonw_put_number(&w, "unchanged", b->unchanged);
     jsonw_put_number_if_set(&w, "undoes", b->undoes);
+    if (b->without_now)
+        jsonw_put_bool(&w, "now", false);
     jsonw_object_end(&w);
     return arena_take(arena, &text);
 }

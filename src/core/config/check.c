@@ -179,6 +179,24 @@ static void check_still_referenced(struct validator *c, struct span key, struct 
         add_error(c, ERR_REFERENCE_LIMIT, &f);
 }
 
+static void add_limit_error(struct validator *c)
+{
+    add_error(c, ERR_REFERENCE_LIMIT,
+              &(struct config_fault){ .message = SPAN(IMPACT_OVER_MESSAGE) });
+}
+
+/* Compiling counts as work, because a request can use more schemas than the cache holds. */
+static const struct schema *get_schema(struct validator *c, const struct kv_version *stored)
+{
+    struct schemas_stats before, after;
+    schemas_stats(c->world->schemas, &before);
+    const struct schema *schema = schema_cache_get(c->world->schemas, stored);
+    schemas_stats(c->world->schemas, &after);
+    if (after.compiled != before.compiled)
+        impact_charge(&c->impact, IMPACT_COMPILE_COST * kv_value(stored).len);
+    return schema;
+}
+
 static bool check_config(struct validator *c, struct config *config)
 {
     struct rule_walk walk = { .key = config->key };
@@ -191,8 +209,12 @@ static bool check_config(struct validator *c, struct config *config)
         return true; /* continue, to report errors in other configs */
     while (c->schemas && config_rule_walk_next_name(&walk)) {
         const struct kv_version *v = config_rule_find(c->kv, KEYS_SCHEMA, walk.name, c->scratch);
-        if (v && !check_schema_match(c, config, walk.name, schema_cache_get(c->world->schemas, v)))
+        if (v && !check_schema_match(c, config, walk.name, get_schema(c, v)))
             return false;
+        if (c->impact.over) {
+            add_limit_error(c);
+            return false;
+        }
     }
     return true;
 }
@@ -227,6 +249,24 @@ static void on_guard_error(void *context, struct span pointer, const char *why)
     add_error(context, ERR_GUARD_INVALID, &f);
 }
 
+static void check_leases(struct validator *c, const struct guard *g, struct span guard_key)
+{
+    struct span name = span_from(guard_key, keys_prefix(KEYS_GUARD).len);
+    struct span key = guard_find_leased_key(c->world, c->kv, g, name, c->scratch);
+    struct request read = { .type = REQUEST_RANGE, .range = { .key = key } };
+    if (!key.len)
+        return;
+    if (c->world->permits && c->world->permits(c->world->context, &read) != ERR_OK)
+        key = SPAN("a key");
+    struct config_fault f = { .pointer = SPAN("/refuse_raw"),
+                              .message = arena_format_span(
+                                  c->arena,
+                                  "%.*s has a lease, whose end would change a guarded value: "
+                                  "write it without a lease first",
+                                  SPAN_ARG(key)) };
+    add_error(c, ERR_GUARD_INVALID, &f);
+}
+
 static void check_guard(struct validator *c, const struct kv_put *put)
 {
     struct guard any;
@@ -238,6 +278,8 @@ static void check_guard(struct validator *c, const struct kv_put *put)
              (!c->world->guards_11 && any.needs_version_11))
         add_error(c, ERR_LEVEL,
                   &(struct config_fault){ .message = span_text(err_text(ERR_LEVEL)) });
+    else if (any.refuse_raw)
+        check_leases(c, &any, put->key);
 }
 
 /* ---- enforcing guards and schemas on the values that a write reaches ---- */
@@ -288,7 +330,7 @@ static void require_rollout(struct validator *c, const struct guard_walk *w)
 {
     const struct impact_value *v = w->value;
     const char *why = err_text(ERR_GUARD_ROLLOUT);
-    if (c->consent->rollout || c->consent->as_draft || c->consent->judged ||
+    if (c->consent->rollout || c->consent->as_draft ||
         (c->consent->now && draft_may_approve_key(c->world, impact_value_key(v, c->scratch))))
         return;
     /* A new flag is created switched off, and then rolled out. So is the own copy of an inherited
@@ -324,6 +366,10 @@ static void enforce_guard(struct validator *c, const struct guard_walk *w)
                             : err_text(ERR_GUARD_APPROVALS));
     if (g->rollout)
         require_rollout(c, w);
+    if (g->refuse_raw && v->change && impact_find_leased_key(&c->impact, v, c->scratch).len)
+        add_guard_error(c, w, ERR_GUARD_RAW,
+                        "a guard refuses raw writes, and the value would depend on a key that has "
+                        "a lease: write that key without a lease first");
     if (v->lost && g->deleted_percent_max >= 0 && !c->consent->confirmed)
         guard_count_deletion(&c->deleted, w, !guard_name_is_visible(&c->impact, w), c->arena);
 }
@@ -337,6 +383,7 @@ static bool violates(struct validator *c, const struct schema *schema, enum impa
     struct jdoc_fault fault;
     if (!impact_resolve(&c->impact, side, source, environment, &value, c->scratch))
         return false;
+    impact_charge(&c->impact, sizeof(*report) + 8 * value.value.len);
     if (config_value_parse(value.value, value.type, c->scratch, &tree, &fault) != ERR_OK)
         return true;
     report->arena = c->scratch;
@@ -363,6 +410,18 @@ static bool was_invalid(struct validator *c, const struct impact_value *v,
                            (struct found){ kv_value(old), old->type });
 }
 
+/* A batch was validated as a whole, and a value can be invalid between two of its steps. So a step
+ * checks only a schema that is newer than the batch, or a config that another user wrote since. */
+static bool batch_has_checked(const struct validator *c, const struct kv_version *schema,
+                              struct span source)
+{
+    const struct kv_version *config = c->consent->judged ? kv_get(c->kv, source, 0) : NULL;
+    int64_t since = c->consent->judged_revision;
+    return c->consent->judged && schema->mod_revision <= since &&
+           (!config || config->mod_revision <= since ||
+            span_equal(kv_author(c->kv, config), c->consent->judged_author));
+}
+
 /* The schema's own messages can quote the value, which may contain configs that the caller cannot
  * read. So the error names only the place. */
 static void enforce_schemas(struct validator *c, const struct impact_value *v)
@@ -371,12 +430,15 @@ static void enforce_schemas(struct validator *c, const struct impact_value *v)
     struct rule_walk walk = { .key = v->name };
     if (v->kind != LINK_CONFIG || !v->change || !source.len || c->faults->more)
         return;
-    if (span_equal(source, v->cause) &&
-        (v->direct || !resolve_has_references(v->stored[IMPACT_AFTER].value)))
+    if (span_equal(source, v->cause) && ((v->direct && !c->consent->judged) ||
+                                         !resolve_has_references(v->stored[IMPACT_AFTER].value)))
         return; /* check_config has validated this very value */
-    while (config_rule_walk_next_name(&walk)) {
+    while (!c->impact.over && config_rule_walk_next_name(&walk)) {
         const struct kv_version *rule = config_rule_find(c->kv, KEYS_SCHEMA, walk.name, c->scratch);
-        const struct schema *schema = rule ? schema_cache_get(c->world->schemas, rule) : NULL;
+        impact_charge(&c->impact, IMPACT_LOOKUP_COST);
+        if (rule && batch_has_checked(c, rule, source))
+            continue;
+        const struct schema *schema = rule ? get_schema(c, rule) : NULL;
         if (!schema ||
             !violates(c, schema, IMPACT_AFTER, source, v->environment->name,
                       v->stored[IMPACT_AFTER]) ||
@@ -402,25 +464,25 @@ static void check_impact(struct validator *c, size_t from, size_t to)
     m->seen = c->world->guards_11 ? c->resolving.seen : NULL;
     impact_compute(m, from, to);
     for (const struct impact_value *v = m->values; v && !m->over; v = v->next) {
-        struct guard_walk w = { .kv = c->kv, .value = v, .arena = c->scratch };
+        struct guard_walk w = { .impact = m, .value = v, .arena = c->scratch };
         while (c->guards && guard_walk_next(&w))
             enforce_guard(c, &w);
-        if (c->schemas && !c->consent->judged)
+        if (c->schemas)
             enforce_schemas(c, v);
         arena_reset(c->scratch);
     }
-    struct config_fault f = { .message = SPAN("it reaches too many values to check their guards "
-                                              "and schemas: change fewer keys at once") };
     if (m->over)
-        add_error(c, ERR_REFERENCE_LIMIT, &f);
+        add_limit_error(c);
 }
 
 static void check_deleted(struct validator *c)
 {
     struct config_fault f;
-    for (size_t i = 0; i < c->deleted.n; i++)
-        if (guard_deletion_limit_exceeded(&c->deleted, i, c->kv, c->arena, &f))
+    for (size_t i = 0; i < c->deleted.n && !c->impact.over; i++)
+        if (guard_deletion_limit_exceeded(&c->deleted, i, &c->impact, c->arena, &f))
             add_error(c, ERR_GUARD_DELETES, &f);
+        else if (c->impact.over)
+            add_limit_error(c);
 }
 
 static void report_reach(struct validator *c)
@@ -451,10 +513,11 @@ static enum err add_compares(struct validator *c, struct kv_txn *txn, struct kv_
 {
     size_t n = txn->n_compares, more = 0;
     bool fenced = c->world->guards_11 && (c->guards || c->schemas);
-    if (n + CONFIG_RULE_COMPARES + (fenced ? 2 : 0) > KV_OPS_MAX)
+    if (n + CONFIG_RULE_COMPARES + (fenced ? FENCE_COMPARES_MIN : 0) > KV_OPS_MAX ||
+        (fenced && c->impact.structural && txn->n_success >= KV_OPS_MAX))
         return ERR_TOO_MANY_OPS;
     size_t room = KV_OPS_MAX - n - CONFIG_RULE_COMPARES;
-    size_t wanted = c->seen.n + (fenced ? 2 : 0);
+    size_t wanted = c->seen.n + (fenced ? FENCE_COMPARES_MIN : 0);
     room = wanted < room && !c->impact.scanned ? wanted : room;
     struct kv_compare *all =
         ARENA_ARRAY(c->arena, struct kv_compare, n + CONFIG_RULE_COMPARES + room);
@@ -655,7 +718,7 @@ enum err config_validator_check_next(struct review *r, const struct kv *kv, size
     }
     if (configs && go_on)
         check_impact(c, from, r->at);
-    *more = go_on && r->at < r->all->n_success;
+    *more = go_on && !c->impact.over && r->at < r->all->n_success;
     if (!*more)
         check_deleted(c);
     report_reach(c);

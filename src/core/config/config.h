@@ -149,6 +149,8 @@ struct config_write_options {
     /* True if the write is one step of a batch that was validated in advance, so its references may
      * point to configs that later steps will write. */
     bool judged;
+    int64_t judged_revision; /* the revision at which that batch was stored */
+    struct span judged_author;
     bool confirmed; /* the caller confirmed a mass deletion */
     bool forced;    /* the caller allows deleting keys that are still referenced */
     bool as_draft;  /* checking a draft: needs no approvals, and only the permission to propose */
@@ -501,6 +503,7 @@ struct batch {
     struct span why; /* the reason, if the batch is stopped */
     int64_t changes, unchanged;
     int64_t undoes;                /* id of the earlier batch that this batch undoes, or 0 */
+    bool without_now;              /* requested without now=true; unknown before version 11 */
     const struct kv_version *head; /* the stored head record */
 };
 /* The three kinds of keys of a batch. batch_key_range returns the range of one kind for one batch,
@@ -593,8 +596,9 @@ void config_write_txn_reach(struct jsonw *w, const struct config_callbacks *worl
 void change_set_write_reach(struct jsonw *w, const struct change_set *c, const struct kv *kv,
                             struct arena *arena);
 
-/* True if a raw write touches a config, flag or environment while a guard has "refuse_raw". For
- * other keys it costs one comparison. */
+/* True if a raw write touches a config, flag or environment. Other keys cost one comparison. */
+bool guard_raw_write_is_guardable(const struct kv *kv, const struct request *r);
+/* True if it does so while a guard has "refuse_raw". */
 bool guard_raw_write_needs_check(const struct kv *kv, const struct request *r, struct arena *arena);
 enum guard_raw_verdict { GUARD_RAW_ALLOWED, GUARD_RAW_OVERRIDDEN, GUARD_RAW_REFUSED };
 /* Without the `permits` callback, nobody has the permission to override a guard. */
@@ -711,6 +715,7 @@ enum err draft_authorize_key(const struct config_callbacks *world, const struct 
 struct draft_required_approvals {
     int64_t approvals;
     bool author_too; /* true if the author's own approval counts */
+    bool over;       /* the draft reaches too many values to find all of their guards */
 };
 struct draft_required_approvals draft_required_approvals(const struct change_set *c,
                                                          const struct kv *kv, struct arena *arena);

@@ -69,10 +69,6 @@ struct guard_counts {
     struct guard_count *items; /* allocated in the arena */
     size_t n, cap;
 };
-/* True if entry i of the deletion counts exceeds the percentage that its guard allows. Deleting a
- * single config is always allowed. */
-bool guard_deletion_limit_exceeded(const struct guard_counts *all, size_t i, const struct kv *kv,
-                                   struct arena *arena, struct config_fault *out);
 
 /* ---- reference.c ---- */
 

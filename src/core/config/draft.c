@@ -118,7 +118,7 @@ struct draft_required_approvals draft_required_approvals(const struct change_set
                                                          const struct kv *kv, struct arena *arena)
 {
     struct guard_demands all = guard_find_demands(c, kv, GUARD_APPROVALS, arena);
-    return (struct draft_required_approvals){ all.approvals, all.author_too };
+    return (struct draft_required_approvals){ all.approvals, all.author_too, all.over };
 }
 
 void draft_parse_changes(struct change_set *c, const struct draft *d, struct arena *arena)
@@ -395,6 +395,25 @@ static void add_approvals_error(struct change_set *c, size_t given,
                            g->author_too ? "" : "; its author's own does not count"));
 }
 
+/* If a large draft leaves no room for one compare per approval, one range covers all events. */
+static void require_approvals_unchanged(struct change_set *c, const struct draft *d,
+                                        const struct kv *kv, const struct draft_event **approvals,
+                                        size_t n, struct arena *arena)
+{
+    size_t others = c->n + 2 /* the record and state */ + CONFIG_RULE_COMPARES + FENCE_COMPARES_MIN;
+    if (others + n <= KV_OPS_MAX) {
+        for (size_t i = 0; i < n; i++)
+            add_compare(c, arena_copy(arena, kv_key(approvals[i]->stands)), approvals[i]->stands);
+        return;
+    }
+    CHECK(c->n_guards < CHANGE_GUARDS_MAX);
+    c->guards[c->n_guards++] = (struct kv_compare){ .key = draft_key(arena, d->id, "/0"),
+                                                    .range_end = draft_key(arena, d->id, "/:"),
+                                                    .target = KV_IF_MOD,
+                                                    .result = KV_IF_LESS,
+                                                    .number = kv_revision(kv) + 1 };
+}
+
 /* Checks the approvals, and adds compares so that they still exist when the transaction is applied.
  * The draft's author must have permission to propose it. Otherwise a reviewer could have an
  * unprivileged user submit the reviewer's own change, and then approve it. */
@@ -406,15 +425,17 @@ static void check_approvals(struct change_set *c, struct draft *d, const struct 
     struct span author = draft_author(kv, d->record);
     size_t given = draft_collect_approvals(c, kv, d, g.author_too, approvals, arena);
     c->consent->approvals = (int64_t)given;
-    if ((int64_t)given < g.approvals)
+    if (g.over)
+        add_error(c, ERR_REFERENCE_LIMIT, IMPACT_OVER_MESSAGE);
+    else if ((int64_t)given < g.approvals)
         add_approvals_error(c, given, &g, arena);
     else if (g.approvals && !g.author_too &&
              (draft_authorize_read(c, author, arena) != ERR_OK ||
               draft_authorize_propose(c, author) != ERR_OK))
         add_error(c, ERR_DRAFT_STATE,
                   "who wrote it may not propose it (any more): propose it anew");
-    for (int64_t i = 0; i < g.approvals && i < (int64_t)given; i++)
-        add_compare(c, arena_copy(arena, kv_key(approvals[i]->stands)), approvals[i]->stands);
+    require_approvals_unchanged(c, d, kv, approvals,
+                                given < (size_t)g.approvals ? given : (size_t)g.approvals, arena);
 }
 
 /* Parses the items, and records an error for everything that prevents publishing the draft. */

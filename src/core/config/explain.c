@@ -28,7 +28,7 @@ bool guard_find_refusing_raw(const struct config_callbacks *world, const struct 
     };
     impact_compute(&m, 0, 1);
     for (const struct impact_value *v = m.values; v; v = v->next) {
-        struct guard_walk w = { .kv = kv, .value = v, .arena = arena };
+        struct guard_walk w = { .impact = &m, .value = v, .arena = arena };
         while (guard_walk_next(&w))
             if (w.guard.refuse_raw && guard_name_is_visible(&m, &w)) {
                 *name = w.name;

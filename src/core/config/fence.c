@@ -25,7 +25,19 @@ static struct kv_compare range_unchanged(const struct kv *kv, struct span key, s
                                 .number = kv_revision(kv) + 1 };
 }
 
-/* Compares as narrowly as the room allows: single keys, whole environments, or everything. */
+/* Covers the keys from the first to the last that was read. */
+static struct kv_compare span_of_reads_unchanged(const struct impact *m, struct arena *arena)
+{
+    struct span first = m->seen->items[0].key, last = first;
+    for (const struct read_key *k = m->seen->items; k < m->seen->items + m->seen->n; k++) {
+        first = span_compare(k->key, first) < 0 ? k->key : first;
+        last = span_compare(k->key, last) > 0 ? k->key : last;
+    }
+    return range_unchanged(m->kv, first, ARENA_JOIN(arena, last, SPAN("\0")));
+}
+
+/* Compares as narrowly as the room allows: single keys, whole environments, one range, or
+ * everything. */
 static size_t compare_reads(const struct impact *m, struct kv_compare *out, size_t room,
                             struct arena *arena)
 {
@@ -34,7 +46,9 @@ static size_t compare_reads(const struct impact *m, struct kv_compare *out, size
     for (const struct impact_environment *e = m->environments; e && m->scanned; e = e->next)
         needed += e->read ? 2 : 0;
     if (seen->over || needed + seen->n > room) {
-        *out = range_unchanged(m->kv, keys_prefix(KEYS_CONFIG), keys_prefix_end(KEYS_FLAG));
+        *out = seen->over || m->scanned
+                   ? range_unchanged(m->kv, keys_prefix(KEYS_CONFIG), keys_prefix_end(KEYS_FLAG))
+                   : span_of_reads_unchanged(m, arena);
         return 1;
     }
     for (const struct impact_environment *e = m->environments; e && m->scanned; e = e->next) {
@@ -53,7 +67,7 @@ size_t fence_protect(const struct impact *m, struct kv_txn *txn, struct kv_compa
 {
     struct span key = keys_prefix(KEYS_FENCE);
     const struct kv_version *fence = kv_get(m->kv, key, 0);
-    CHECK(room >= 2 && m->seen);
+    CHECK(room >= FENCE_COMPARES_MIN && m->seen);
     out[0] = key_unchanged(key, fence ? fence->mod_revision : 0);
     if (!m->structural)
         return 1;

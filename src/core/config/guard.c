@@ -2,6 +2,7 @@
  * delete, and that require approvals or a rollout for a change. */
 #include "base/check.h"
 #include "base/format.h"
+#include "base/hash.h"
 #include "core/config/impact.h"
 #include "core/flagset/flagset.h"
 #include "core/rollout/rollout.h"
@@ -159,38 +160,102 @@ static void ignore_error(void *context, struct span pointer, const char *why)
     (void)context, (void)pointer, (void)why;
 }
 
-/* A flag's name has no slash, so the guards of a flag are those named by any prefix of its name. */
-static bool next_name(struct guard_walk *w)
+enum { CACHE_BUCKETS = 64, PARSE_COST = 64 /* per byte */, MATCH_COST = 8 /* per environment */ };
+
+struct parsed_guard {
+    const struct kv_version *stored;
+    struct span name;
+    struct guard guard;
+    bool invalid, yielded;
+    struct parsed_guard *same_bucket;
+    struct parsed_guard *outer; /* the next guard in the cache's `innermost` list */
+};
+
+/* Each guard is parsed once per impact. Values that differ only in their environment usually follow
+ * each other, so the guards of the last name are kept too. */
+struct guard_cache {
+    struct parsed_guard *buckets[CACHE_BUCKETS];
+    const struct impact_value *last;
+    struct parsed_guard *innermost;
+};
+
+static struct parsed_guard *find_parsed(struct impact *m, struct span name, struct arena *scratch)
 {
-    struct span name = w->value->name;
-    if (w->value->kind == LINK_FLAG) {
-        if (w->step > name.len)
-            return false;
-        w->name = span_of(name.data, name.len - w->step++);
-        return true;
+    const struct kv_version *stored = config_rule_find(m->kv, KEYS_GUARD, name, scratch);
+    impact_charge(m, IMPACT_LOOKUP_COST);
+    if (!stored)
+        return NULL;
+    struct parsed_guard **bucket = &m->guard_cache->buckets[hash_bytes(name, 0) % CACHE_BUCKETS];
+    for (struct parsed_guard *p = *bucket; p; p = p->same_bucket)
+        if (p->stored == stored)
+            return p;
+    struct parsed_guard *p = ARENA_NEW(m->arena, struct parsed_guard);
+    struct span text = kv_value(stored);
+    *p = (struct parsed_guard){ .stored = stored, .name = name, .same_bucket = *bucket };
+    p->invalid = text.len > GUARD_BYTES_MAX ||
+                 !guard_read(arena_copy(m->arena, text), m->arena, &p->guard, ignore_error, NULL);
+    if (p->invalid)
+        p->guard = guard_none;
+    impact_charge(m, PARSE_COST * (text.len < GUARD_BYTES_MAX ? text.len : GUARD_BYTES_MAX));
+    return *bucket = p;
+}
+
+/* A flag's name has no slash, so the guards of a flag are those named by any prefix of its name. */
+static bool prefix_can_name_guard(const struct impact_value *v, size_t length)
+{
+    return v->kind == LINK_FLAG || !length || length == v->name.len ||
+           v->name.data[length - 1] == '/';
+}
+
+/* Returns the list of guards whose names match the value's name. */
+static struct parsed_guard *guards_of(struct impact *m, const struct impact_value *v,
+                                      struct arena *scratch)
+{
+    if (!m->guard_cache)
+        m->guard_cache = ARENA_NEW(m->arena, struct guard_cache);
+    struct guard_cache *cache = m->guard_cache;
+    if (cache->last && cache->last->kind == v->kind && span_equal(cache->last->name, v->name))
+        return cache->innermost;
+    cache->last = v;
+    cache->innermost = NULL;
+    for (size_t length = 0; length <= v->name.len && !m->over; length++) {
+        struct parsed_guard *p = prefix_can_name_guard(v, length)
+                                     ? find_parsed(m, span_of(v->name.data, length), scratch)
+                                     : NULL;
+        if (p) {
+            p->outer = cache->innermost;
+            cache->innermost = p;
+        }
     }
-    w->rules.key = name;
-    bool more = config_rule_walk_next_name(&w->rules);
-    w->name = w->rules.name;
-    return more;
+    return cache->innermost;
+}
+
+bool guard_covers(const struct guard *g, struct span name, const struct impact_value *v)
+{
+    return (v->kind == LINK_CONFIG || (v->kind == LINK_FLAG && g->flags)) &&
+           span_starts(v->name, name) && prefix_can_name_guard(v, name.len) &&
+           guard_applies_to(g, v->environment->name);
 }
 
 bool guard_walk_next(struct guard_walk *w)
 {
+    struct impact *m = w->impact;
     const struct impact_value *v = w->value;
     if (v->kind == LINK_RULE || v->change == IMPACT_KILL || (!v->change && !v->direct))
         return false;
-    while (next_name(w)) {
-        const struct kv_version *stored = config_rule_find(w->kv, KEYS_GUARD, w->name, w->arena);
-        if (!stored)
+    struct parsed_guard *p = w->at ? w->at->outer : guards_of(m, v, w->arena);
+    for (; p && !m->over; p = p->outer) {
+        const struct jdoc *environments = p->guard.environments;
+        impact_charge(m, IMPACT_LOOKUP_COST + (environments ? MATCH_COST * environments->n : 0));
+        if (!guard_covers(&p->guard, p->name, v))
             continue;
-        w->invalid = !guard_read(arena_copy(w->arena, kv_value(stored)), w->arena, &w->guard,
-                                 ignore_error, NULL);
-        if (w->invalid)
-            w->guard = guard_none;
-        if (guard_applies_to(&w->guard, v->environment->name) &&
-            (v->kind == LINK_CONFIG || w->guard.flags))
-            return true;
+        w->at = p;
+        w->name = p->name;
+        w->guard = p->guard;
+        w->invalid = p->invalid;
+        w->repeated = p->yielded;
+        p->yielded = true;
+        return true;
     }
     return false;
 }
@@ -238,10 +303,10 @@ struct guard_demands guard_find_demands(const struct change_set *c, const struct
     bool *replaced = ARENA_ARRAY(arena, bool, c->n + 1);
     arena_open(&kept, arena->alloc);
     arena_open(&scratch, arena->alloc);
-    const struct impact_value *v =
-        config_rule_count(kv, KEYS_GUARD, &kept) ? impact_of_changes(c, kv, &kept)->values : NULL;
-    for (; v; v = v->next) {
-        struct guard_walk w = { .kv = kv, .value = v, .arena = &scratch };
+    struct impact *m =
+        config_rule_count(kv, KEYS_GUARD, &kept) ? impact_of_changes(c, kv, &kept) : NULL;
+    for (const struct impact_value *v = m ? m->values : NULL; v && !m->over; v = v->next) {
+        struct guard_walk w = { .impact = m, .value = v, .arena = &scratch };
         if (add_demands(&all, &w, demand)) {
             all.guarded = true;
             all.indirect = all.indirect || !v->direct;
@@ -252,6 +317,7 @@ struct guard_demands guard_find_demands(const struct change_set *c, const struct
         }
         arena_reset(&scratch);
     }
+    all.over = m && m->over;
     for (size_t i = 0; i < c->n; i++)
         if (!replaced[i])
             *change_set_add_item(&all.keys, arena) = (struct change){ .key = c->items[i].key };
@@ -298,6 +364,7 @@ void guard_count_deletion(struct guard_counts *all, const struct guard_walk *w, 
     const struct impact_value *v = w->value;
     struct guard_count *c =
         count_of(all, v->environment->name, w->name, v->kind == LINK_FLAG, arena);
+    impact_charge(w->impact, MATCH_COST * (size_t)(c - all->items));
     c->percent_max = w->guard.deleted_percent_max;
     c->inherited = c->inherited || !v->direct;
     c->hide_name = c->hide_name && hide_name;
@@ -311,8 +378,9 @@ static struct span key_in(const struct guard_count *c, struct span environment, 
 }
 
 /* Counts the environment's own values under the guard, and the inherited ones if it loses any. */
-static int64_t count_values(const struct guard_count *c, const struct kv *kv, struct arena *arena)
+static int64_t count_values(const struct guard_count *c, struct impact *m, struct arena *arena)
 {
+    const struct kv *kv = m->kv;
     struct span chain[ENVIRONMENT_LEVELS_MAX];
     size_t levels = environment_load_chain(kv, c->environment, 0, arena, chain);
     int64_t total = 0;
@@ -320,14 +388,15 @@ static int64_t count_values(const struct guard_count *c, const struct kv *kv, st
         struct span prefix = key_in(c, chain[i], c->name, arena);
         total += kv_count(kv, prefix, kv_prefix_end(prefix, arena));
         /* Subtracts each key of a nearer level once if this level has it too. */
-        for (size_t near = 0; near < i; near++) {
+        for (size_t near = 0; near < i && !m->over; near++) {
             struct kv_range r = { .key = key_in(c, chain[near], c->name, arena),
                                   .keys_only = true };
             struct kv_range_result found;
             r.range_end = kv_prefix_end(r.key, arena);
             enum err e = kv_range(kv, &r, arena, &found);
             CHECK(e == ERR_OK);
-            for (size_t k = 0; k < found.n; k++) {
+            impact_charge(m, (found.n + 1) * (i - near) * IMPACT_LOOKUP_COST);
+            for (size_t k = 0; k < found.n && !m->over; k++) {
                 struct span name = span_from(kv_key(found.items[k]), r.key.len - c->name.len);
                 size_t next = near + 1;
                 while (next <= i && !kv_get(kv, key_in(c, chain[next], name, arena), 0))
@@ -339,7 +408,7 @@ static int64_t count_values(const struct guard_count *c, const struct kv *kv, st
     return total;
 }
 
-bool guard_deletion_limit_exceeded(const struct guard_counts *all, size_t i, const struct kv *kv,
+bool guard_deletion_limit_exceeded(const struct guard_counts *all, size_t i, struct impact *m,
                                    struct arena *arena, struct config_fault *out)
 {
     const struct guard_count *c = &all->items[i];
@@ -347,9 +416,9 @@ bool guard_deletion_limit_exceeded(const struct guard_counts *all, size_t i, con
     if (c->deleted < 2)
         return false;
     arena_open(&scratch, arena->alloc);
-    int64_t total = count_values(c, kv, &scratch);
+    int64_t total = count_values(c, m, &scratch);
     arena_close(&scratch);
-    if (c->deleted * 100 <= c->percent_max * total)
+    if (m->over || c->deleted * 100 <= c->percent_max * total)
         return false;
     *out = (struct config_fault){
         .environment = c->environment,

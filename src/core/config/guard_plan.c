@@ -75,28 +75,31 @@ static const struct jdoc *merge_value(struct merged_plan *all, struct guard_walk
         if (!jdoc_is(w->guard.rollout, JDOC_OBJECT))
             continue;
         innermost = innermost ? innermost : w->guard.rollout;
-        merge_plan(all, w->guard.rollout, w->name.len);
+        if (!w->repeated)
+            merge_plan(all, w->guard.rollout, w->name.len);
     }
     return innermost;
 }
 
-const char *guard_merge_plans(const struct impact *m, struct rollout_plan *plan, bool *fixed,
+const char *guard_merge_plans(struct impact *m, struct rollout_plan *plan, bool *fixed,
                               struct arena *arena)
 {
     struct merged_plan *all = ARENA_NEW(arena, struct merged_plan);
     const struct jdoc *written = NULL;
     const char *why = NULL;
     *fixed = false;
-    for (const struct impact_value *v = m->values; v; v = v->next) {
-        struct guard_walk w = { .kv = m->kv, .value = v, .arena = arena };
+    for (const struct impact_value *v = m->values; v && !m->over; v = v->next) {
+        struct guard_walk w = { .impact = m, .value = v, .arena = arena };
         const struct jdoc *own = merge_value(all, &w, &plan->guarded);
         *fixed = *fixed || own;
         if (!own || !v->direct)
             continue;
-        if (written && !is_equal(written, own))
+        if (written && written != own && !is_equal(written, own))
             return "the guards of these keys set different plans";
         written = own;
     }
+    if (m->over)
+        return IMPACT_OVER_MESSAGE;
     if (all->gates.n > ROLLOUT_GATES_MAX)
         return "the guards that this change reaches have more than 8 different gates together";
     if (all->gates.n)

@@ -13,7 +13,9 @@ struct raw_write {
     const struct kv *kv;
     struct arena *arena; /* NULL to find out only whether a guarded prefix is touched */
     struct change_set *changes;
+    struct span scanned; /* the prefix that is being searched for leases */
     bool touches, over;
+    bool branches; /* some of the operations can run without the others */
 };
 
 static void add_change(struct raw_write *w, struct change x)
@@ -71,6 +73,7 @@ static void add_txn(struct raw_write *w, const struct kv_txn *t)
 {
     for (size_t i = 0; i < t->n_success + t->n_failure; i++) {
         const struct kv_op *op = i < t->n_success ? &t->success[i] : &t->failure[i - t->n_success];
+        w->branches |= op->type == KV_OP_TXN || (op->type != KV_OP_RANGE && i >= t->n_success);
         if (op->type == KV_OP_PUT)
             add_put(w, &op->put);
         else if (op->type == KV_OP_DELETE)
@@ -90,15 +93,21 @@ static void add_request(struct raw_write *w, const struct request *r)
         add_txn(w, &r->txn);
 }
 
-bool guard_raw_write_needs_check(const struct kv *kv, const struct request *r, struct arena *arena)
+bool guard_raw_write_is_guardable(const struct kv *kv, const struct request *r)
 {
     struct raw_write w = { .kv = kv };
     add_request(&w, r);
-    return w.touches && guard_any_refuses_raw(kv, arena);
+    return w.touches;
+}
+
+bool guard_raw_write_needs_check(const struct kv *kv, const struct request *r, struct arena *arena)
+{
+    return guard_raw_write_is_guardable(kv, r) && guard_any_refuses_raw(kv, arena);
 }
 
 /* Builds one sorted transaction from all branches. Two versions of an environment's record or of
- * its shared rules cannot be followed together, which counts as exceeding the limit. */
+ * its shared rules cannot be followed together, which counts as exceeding the limit. So does a
+ * change of parent beside writes in other branches, which could hide its effect. */
 static struct kv_txn flatten(struct raw_write *w)
 {
     const struct change_set *c = w->changes;
@@ -107,6 +116,7 @@ static struct kv_txn flatten(struct raw_write *w)
     change_set_sort_by_key(w->changes, w->arena);
     for (size_t i = 0; i < c->n; i++) {
         struct span key = c->items[i].key;
+        w->over |= w->branches && c->n > 1 && span_starts(key, keys_prefix(KEYS_ENV));
         if (!i || !span_equal(key, c->items[i - 1].key))
             n += change_append_kv_ops(c, &c->items[i], w->arena, &ops[n]);
         else if (span_starts(key, keys_prefix(KEYS_ENV)) ||
@@ -124,9 +134,9 @@ static bool may_override(const struct config_callbacks *world, struct span key, 
     return world->permits && world->permits(world->context, &r) == ERR_OK;
 }
 
-static enum guard_raw_verdict check_value(const struct impact *m, const struct impact_value *v)
+static enum guard_raw_verdict check_value(struct impact *m, const struct impact_value *v)
 {
-    struct guard_walk w = { .kv = m->kv, .value = v, .arena = m->arena };
+    struct guard_walk w = { .impact = m, .value = v, .arena = m->arena };
     struct keys_buffer from, to;
     while (guard_walk_next(&w)) {
         if (!w.guard.refuse_raw)
@@ -153,13 +163,70 @@ enum guard_raw_verdict guard_check_raw_write(const struct config_callbacks *worl
     };
     if (!w.over)
         impact_compute(&m, 0, txn.n_success);
+    for (const struct impact_value *v = m.values; v && !m.over && verdict != GUARD_RAW_REFUSED;
+         v = v->next) {
+        enum guard_raw_verdict one = check_value(&m, v);
+        verdict = one > verdict ? one : verdict;
+    }
     if (w.over || m.over)
         return may_override(world, keys_prefix(KEYS_OVERRIDE), keys_prefix_end(KEYS_OVERRIDE))
                    ? GUARD_RAW_OVERRIDDEN
                    : GUARD_RAW_REFUSED;
-    for (const struct impact_value *v = m.values; v && verdict != GUARD_RAW_REFUSED; v = v->next) {
-        enum guard_raw_verdict one = check_value(&m, v);
-        verdict = one > verdict ? one : verdict;
-    }
     return verdict;
+}
+
+/* ---- leases ---- */
+
+static bool add_if_leased(void *context, struct span key, const struct kv_version *v)
+{
+    struct raw_write *w = context;
+    if (!span_starts(key, w->scanned))
+        return false;
+    if (kv_lease(v))
+        add_change(w, (struct change){ .key = kv_key(v), .deletes = true });
+    return !w->over;
+}
+
+struct span guard_find_leased_key(const struct config_callbacks *world, const struct kv *kv,
+                                  const struct guard *g, struct span name, struct arena *arena)
+{
+    struct raw_write w = { .kv = kv, .arena = arena };
+    w.changes = ARENA_NEW(arena, struct change_set);
+    for (size_t i = 0; i < GUARDED_PREFIXES; i++) {
+        w.scanned = keys_prefix(guarded_prefixes[i]);
+        kv_scan(kv, w.scanned, 0, add_if_leased, &w);
+    }
+    if (!w.changes->n)
+        return SPAN_NONE;
+    struct kv_txn txn = flatten(&w);
+    struct impact m = {
+        .world = world, .kv = kv, .txn = &txn, .arena = arena, .ignore_values = true
+    };
+    impact_compute(&m, 0, txn.n_success);
+    for (const struct impact_value *v = m.values; v; v = v->next)
+        if (v->change && guard_covers(g, name, v))
+            return v->cause;
+    return w.over || m.over ? w.changes->items[0].key : SPAN_NONE;
+}
+
+struct span impact_find_leased_key(struct impact *m, const struct impact_value *v,
+                                   struct arena *arena)
+{
+    struct read_set sources = { .arena = arena }, *seen = m->seen;
+    struct span source = v->source[IMPACT_AFTER];
+    struct found value;
+    bool written;
+    if (!source.len ||
+        !config_lookup_after_txn(m->kv, m->txn, &sources, source, 0, &written, &value))
+        return SPAN_NONE;
+    m->seen = &sources;
+    if (v->kind == LINK_CONFIG)
+        (void)impact_resolve(m, IMPACT_AFTER, source, v->environment->name, &value, arena);
+    m->seen = seen;
+    for (size_t i = 0; i < sources.n; i++) {
+        const struct kv_version *stored = kv_get(m->kv, sources.items[i].key, 0);
+        if (stored && kv_lease(stored))
+            return sources.items[i].key;
+    }
+    return SPAN_NONE;
 }

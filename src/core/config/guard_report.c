@@ -32,20 +32,21 @@ static void add_guard(struct reached_environment *e, const struct guard_walk *w,
                       struct arena *arena)
 {
     struct reached_guard **at = &e->guards;
-    while (*at && !span_equal((*at)->name, w->name))
+    while (*at && !span_equal((*at)->name, w->name)) {
+        impact_charge(w->impact, 8);
         at = &(*at)->next;
+    }
     if (!*at) {
         *at = ARENA_NEW(arena, struct reached_guard);
-        /* Of the guard's pointers, only whether `rollout` is set is used later. */
-        **at = (struct reached_guard){ .name = arena_copy(arena, w->name), .guard = w->guard };
+        **at = (struct reached_guard){ .name = w->name, .guard = w->guard };
     }
     (*at)->visible = (*at)->visible || visible;
 }
 
-static void add_value(const struct impact *m, struct reached_environment *e,
-                      const struct impact_value *v, struct arena *arena, struct arena *scratch)
+static void add_value(struct impact *m, struct reached_environment *e, const struct impact_value *v,
+                      struct arena *arena, struct arena *scratch)
 {
-    struct guard_walk w = { .kv = m->kv, .value = v, .arena = scratch };
+    struct guard_walk w = { .impact = m, .value = v, .arena = scratch };
     bool readable = impact_is_readable(m, v, scratch);
     e->reached = true;
     e->visible = e->visible || readable || v->direct;
@@ -98,7 +99,7 @@ static bool may_list(const struct impact *m, struct span environment, struct are
     return !m->world->permits || m->world->permits(m->world->context, &r) == ERR_OK;
 }
 
-struct span impact_to_json(const struct impact *m, struct arena *arena)
+struct span impact_to_json(struct impact *m, struct arena *arena)
 {
     struct arena kept, scratch;
     struct map reached;
@@ -129,7 +130,7 @@ struct span impact_to_json(const struct impact *m, struct arena *arena)
     return arena_take(arena, &b);
 }
 
-static void write_reach(struct jsonw *w, const struct impact *m)
+static void write_reach(struct jsonw *w, struct impact *m)
 {
     jsonw_put_raw(w, "reaches", impact_to_json(m, m->arena));
     if (m->over)

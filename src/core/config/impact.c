@@ -11,9 +11,9 @@ static const struct kv_txn *txn_of(const struct impact *m, enum impact_side side
     return side == IMPACT_AFTER ? m->txn : NULL;
 }
 
-static void charge(struct impact *m, size_t bytes)
+void impact_charge(struct impact *m, size_t work)
 {
-    m->work += bytes;
+    m->work += work;
     m->over = m->over || m->work > IMPACT_WORK_MAX;
 }
 
@@ -83,7 +83,7 @@ static void load_environments(struct impact *m)
     all.limit = IMPACT_ENVIRONMENTS_MAX;
     enum err e = kv_range(m->kv, &all, &m->scratch, &found);
     CHECK(e == ERR_OK);
-    m->over = found.more;
+    m->over = m->over || found.more;
     m->has_records = found.n > 0;
     for (size_t i = 0; i < found.n; i++)
         environment_of(m, span_from(kv_key(found.items[i]), all.key.len));
@@ -93,6 +93,7 @@ static bool inherits(struct impact *m, struct impact_environment *e,
                      const struct impact_environment *from)
 {
     with_chains(m, e);
+    impact_charge(m, e->levels[IMPACT_BEFORE] + e->levels[IMPACT_AFTER]);
     return has_level(e, IMPACT_BEFORE, from) || has_level(e, IMPACT_AFTER, from);
 }
 
@@ -123,6 +124,7 @@ static bool find_in_level(struct impact *m, const struct impact_value *v, enum i
 {
     bool written;
     level->read = true;
+    impact_charge(m, IMPACT_LOOKUP_COST);
     if (v->kind != LINK_RULE)
         return config_lookup_after_txn(m->kv, txn_of(m, side), m->seen, key, 0, &written, out);
     const struct fval *rules = rules_of(m, level, side);
@@ -151,7 +153,7 @@ bool impact_resolve(struct impact *m, enum impact_side side, struct span source,
         .world = &anybody, .kv = m->kv, .arena = arena, .txn = txn_of(m, side), .seen = m->seen
     };
     enum err e = resolve(&r, source, environment, value->value, value->type, &value->value);
-    charge(m, resolve_reset_limits(&r));
+    impact_charge(m, resolve_reset_limits(&r));
     return e == ERR_OK;
 }
 
@@ -163,6 +165,7 @@ static bool is_same(struct found a, struct found b)
 static bool config_differs(struct impact *m, struct impact_value *v)
 {
     struct found read[2] = { v->stored[IMPACT_BEFORE], v->stored[IMPACT_AFTER] };
+    impact_charge(m, (read[IMPACT_BEFORE].value.len + read[IMPACT_AFTER].value.len) / 16);
     bool edited = !is_same(read[IMPACT_BEFORE], read[IMPACT_AFTER]);
     for (int side = IMPACT_BEFORE; side <= IMPACT_AFTER; side++)
         if (!impact_resolve(m, side, v->source[side], v->environment->name, &read[side],
@@ -187,7 +190,7 @@ static enum impact_change compare_sides(struct impact *m, struct impact_value *v
         return config_differs(m, v) ? IMPACT_CHANGED : IMPACT_NONE;
     if (span_equal(before.value, after.value))
         return IMPACT_NONE;
-    charge(m, before.value.len + after.value.len);
+    impact_charge(m, before.value.len + after.value.len);
     return v->kind == LINK_FLAG && flagset_only_kills(before.value, after.value, &m->scratch)
                ? IMPACT_KILL
                : IMPACT_CHANGED;
@@ -215,7 +218,7 @@ static struct impact_value *visit(struct impact *m, enum link_kind kind,
     struct impact_value *first = map_get(&m->by_name, hash), *v = first;
     while (v && (v->kind != kind || v->environment != e || !span_equal(v->name, name)))
         v = v->same_hash;
-    charge(m, name.len + 1);
+    impact_charge(m, name.len + IMPACT_LOOKUP_COST);
     m->over = m->over || (!v && m->n == IMPACT_VALUES_MAX);
     if (v || m->over)
         return m->over ? NULL : v;
@@ -287,7 +290,7 @@ static bool on_referrer(void *context, struct span key)
     if (kind == LINK_RULE) {
         const struct fval *rules = rules_of(m, owner, IMPACT_BEFORE);
         for (uint32_t i = 0; rules && i < rules->n; i++) {
-            charge(m, rules->members[i].raw.len);
+            impact_charge(m, rules->members[i].raw.len);
             if (uses_rule(&rules->members[i].value, f->target->name))
                 visit_dependent(f, kind, f->target->environment, rules->members[i].name, key);
         }

@@ -11,7 +11,9 @@
 
 enum {
     IMPACT_VALUES_MAX = 500000,  /* values examined per transaction, or per step of a batch */
-    IMPACT_WORK_MAX = 512 << 20, /* bytes of work to resolve references and parse flags */
+    IMPACT_WORK_MAX = 512 << 20, /* all work, counted in bytes of references resolved */
+    IMPACT_LOOKUP_COST = 256,    /* the work of looking up one key */
+    IMPACT_COMPILE_COST = 32,    /* the work of compiling one byte of a schema */
     IMPACT_ENVIRONMENTS_MAX = 5 * ENVIRONMENTS_MAX, /* raw writes can exceed ENVIRONMENTS_MAX */
 };
 
@@ -73,6 +75,7 @@ struct impact {
     struct impact_value *last, *queue;
     struct map by_name, environments_by_name;
     struct arena scratch;
+    struct guard_cache *guard_cache; /* created by the first guard_walk */
     size_t n, work;
     bool has_records;
 };
@@ -82,6 +85,10 @@ bool impact_applies_to(struct span key);
 /* Follows the operations from..to-1 of m->txn, and compares the current state with the state after
  * the whole transaction. The caller sets the fields above the results and zeroes the rest. */
 void impact_compute(struct impact *m, size_t from, size_t to);
+/* Counts work against IMPACT_WORK_MAX, and sets m->over beyond it. */
+void impact_charge(struct impact *m, size_t work);
+#define IMPACT_OVER_MESSAGE                                                                        \
+    "it reaches too many values to check their guards and schemas: change fewer keys at once"
 /* Computes the impact of a change set's items. */
 struct impact *impact_of_changes(const struct change_set *c, const struct kv *kv,
                                  struct arena *arena);
@@ -96,23 +103,28 @@ bool impact_is_readable(const struct impact *m, const struct impact_value *v, st
 /* ---- guard.c ---- */
 
 /* Iterates over the guards that cover a value, innermost first. Initialize the first three fields.
- * Yields nothing for a value that the transaction neither writes nor changes. */
+ * Yields nothing for a value that the transaction neither writes nor changes. The walk ends early
+ * if it exceeds the limit on work, so the caller must check impact->over afterwards. Only one walk
+ * of an impact can be in progress. */
 struct guard_walk {
-    const struct kv *kv;
+    struct impact *impact;
     const struct impact_value *value;
     struct arena *arena;
-    struct rule_walk rules;
-    size_t step;
+    const struct parsed_guard *at;
     struct span name;
-    struct guard guard;
-    bool invalid; /* the stored text is not a guard */
+    struct guard guard; /* its pointers are into the impact's arena */
+    bool repeated;      /* an earlier walk of this impact has yielded the guard */
+    bool invalid;       /* the stored text is not a guard */
 };
 bool guard_walk_next(struct guard_walk *w);
+/* True if a guard with this name covers the value. */
+bool guard_covers(const struct guard *g, struct span name, const struct impact_value *v);
 
 enum guard_demand { GUARD_APPROVALS, GUARD_ROLLOUT };
 struct guard_demands {
     int64_t approvals;
     bool author_too;
+    bool over;     /* a limit was exceeded, so there may be more demands */
     bool guarded;  /* some guard makes the demand */
     bool indirect; /* it does so for a value that is not written directly */
     /* The keys on which an approver needs permission: the guarded values, in the environments that
@@ -125,11 +137,26 @@ struct guard_demands guard_find_demands(const struct change_set *c, const struct
 void guard_count_deletion(struct guard_counts *all, const struct guard_walk *w, bool hide_name,
                           struct arena *arena);
 
+/* True if entry i of the deletion counts exceeds the percentage that its guard allows. Deleting a
+ * single config is always allowed. The caller must check m->over afterwards. */
+bool guard_deletion_limit_exceeded(const struct guard_counts *all, size_t i, struct impact *m,
+                                   struct arena *arena, struct config_fault *out);
+
+/* ---- guard_raw.c ---- */
+
+/* A key is deleted when its lease ends, which no guard can refuse. So a guard with "refuse_raw"
+ * must not come to cover a value that depends on such a key. Both return that key, or an empty
+ * span: the first for a new guard, and the second for a changed value. */
+struct span guard_find_leased_key(const struct config_callbacks *world, const struct kv *kv,
+                                  const struct guard *g, struct span name, struct arena *arena);
+struct span impact_find_leased_key(struct impact *m, const struct impact_value *v,
+                                   struct arena *arena);
+
 /* ---- guard_plan.c ---- */
 
 /* Sets the plan that the guards of all reached values prescribe together, and *fixed if there is
  * one. Returns an error message, or NULL. */
-const char *guard_merge_plans(const struct impact *m, struct rollout_plan *plan, bool *fixed,
+const char *guard_merge_plans(struct impact *m, struct rollout_plan *plan, bool *fixed,
                               struct arena *arena);
 
 /* ---- guard_report.c ---- */
@@ -137,11 +164,14 @@ const char *guard_merge_plans(const struct impact *m, struct rollout_plan *plan,
 /* True if the name of the walk's current guard can be shown to the caller. */
 bool guard_name_is_visible(const struct impact *m, const struct guard_walk *w);
 /* Returns the JSON array of the environments and guards that the transaction reaches. */
-struct span impact_to_json(const struct impact *m, struct arena *arena);
+struct span impact_to_json(struct impact *m, struct arena *arena);
 
 /* ---- fence.c ---- */
 
+enum { FENCE_COMPARES_MIN = 2 };
+
 /* Appends up to `room` compares that fail if the impact becomes outdated, and returns their number.
- * `room` is at least 2. Adds the put of the fence key to a structural transaction. */
+ * `room` is at least FENCE_COMPARES_MIN. Adds the put of the fence key to a structural
+ * transaction. */
 size_t fence_protect(const struct impact *m, struct kv_txn *txn, struct kv_compare *out,
                      size_t room, struct arena *arena);

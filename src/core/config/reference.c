@@ -99,11 +99,13 @@ void config_for_each_reference(struct span value, uint8_t type, struct arena *ar
 
 void read_set_add(struct read_set *s, struct span key, int64_t mod_revision)
 {
+    if (s->over)
+        return;
     uint64_t hash = hash_bytes(key, 0);
     for (size_t i = 0; i < s->n; i++)
         if (s->items[i].hash == hash && span_equal(s->items[i].key, key))
             return;
-    s->over = s->over || s->n == SEEN_MAX;
+    s->over = s->n == SEEN_MAX;
     if (s->n == SEEN_MAX)
         return;
     /* The array is full at each power of two; most writes read only a key or two. */

@@ -108,6 +108,8 @@ enum err rollout_authorize_command(const struct rollout *r, enum rollout_verb ve
         return authorize_stop(c, r->plan.draft > 0, arena) == ERR_OK
                    ? ERR_OK
                    : authorize_stop(&demands.keys, false, arena);
+    if (demands.over && (verb == ROLLOUT_APPROVE || verb == ROLLOUT_NEXT))
+        return ERR_REFERENCE_LIMIT;
     if (verb == ROLLOUT_APPROVE)
         return draft_authorize_review(&demands.keys, SPAN_NONE);
     bool guarded = r->plan.guarded || demands.indirect;
@@ -355,6 +357,8 @@ static const char *check_reached_guards(const struct rollout *r, const struct ch
     const struct draft_event *given[DRAFT_EVENTS_MAX];
     struct guard_demands demands = guard_find_demands(c, kv, GUARD_APPROVALS, arena);
     struct draft d;
+    if (demands.over)
+        return IMPACT_OVER_MESSAGE;
     if (demands.indirect) {
         bool found = r->plan.draft && draft_find(kv, r->plan.draft, arena, &d);
         if (found)
@@ -371,6 +375,9 @@ static const char *check_reached_guards(const struct rollout *r, const struct ch
     for (size_t i = 0; i < wanted->n_gates && !why; i++)
         if (!has_gate(&r->plan, &wanted->gates[i]))
             why = "it now reaches a guard whose gates it lacks: abort it, and start it again";
+    if (!why && (r->plan.n_waves < wanted->n_waves || r->plan.bake_s < wanted->bake_s))
+        why = "it now reaches a guard that requires more waves or a longer bake time: abort it, "
+              "and start it again";
     return why;
 }
 

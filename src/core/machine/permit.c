@@ -56,8 +56,8 @@ static bool asks_of_seal(const struct kv_txn *t)
     return asks;
 }
 
-/* The fence key (core/config/fence.c) is always empty, so any user can put it and compare its
- * revision. */
+/* The fence key (core/config/fence.c) is always empty, so any user can compare its revision,
+ * and the server can put it for any user. */
 static bool is_fence_put(const struct kv_put *p)
 {
     return span_equal(p->key, keys_prefix(KEYS_FENCE)) && !p->value.len && !p->lease && !p->prev_kv;
@@ -228,7 +228,7 @@ static bool is_reserved(const struct machine *m, struct span key, struct span ra
 static enum err permit_put_op(const struct machine *m, const struct request *r,
                               const struct kv_put *p)
 {
-    if (m->level >= MACHINE_LEVEL_GUARDS && is_fence_put(p))
+    if (m->level >= MACHINE_LEVEL_GUARDS && is_fence_put(p) && !r->plain && machine_puts_fence(r))
         return login(m, r);
     enum err e =
         is_reserved(m, p->key, SPAN_NONE) ? admin(m, r) : may(m, r, VERB_PUT, p->key, SPAN_NONE);

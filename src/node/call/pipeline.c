@@ -643,6 +643,18 @@ static void store_read(struct call *call, const struct request *r, struct span m
         store_barrier(call, message);
 }
 
+/* This member checks a raw write against the guards, so it must first have applied every guard and
+ * reference that was committed before the write arrived. */
+static void store_write(struct call *call, const struct request *r, struct span message)
+{
+    struct node *n = call->node;
+    if (r->plain && n->machine.level >= MACHINE_LEVEL_GUARDS &&
+        guard_raw_write_is_guardable(n->machine.kv, r) && !replica_can_skip_read_index(n))
+        store_barrier(call, message);
+    else if (call_validate_write(call))
+        call_propose(call, r);
+}
+
 /* Membership changes bypass the credential check of ordinary proposals, so the credential is
  * confirmed with a read index first. */
 static void change_members(struct call *call, const struct request *r, struct span message)
@@ -688,6 +700,8 @@ void call_on_read_index(struct call *call, enum err e)
         call_fail(call, e);
     else if (changes_members(&r))
         change_members(call, &r, SPAN_NONE);
+    else if (request_writes(&r))
+        call_propose(call, &r);
     else if (r.type != REQUEST_LEASE_LOOK || replica_is_leader(n))
         call_read_now(call, &r, buf_all(&call->body));
     else if (forward_can_reach_leader(n))
@@ -736,8 +750,7 @@ void call_dispatch(struct call *call, struct request *r, struct span message)
     } else if (is_lock(r)) {
         n->subsystems.hooks->lock(call, r);
     } else if (request_writes(r)) {
-        if (call_validate_write(call))
-            call_propose(call, r);
+        store_write(call, r, message);
     } else if (reads_state(r) || (r->type == REQUEST_MEMBERS && !r->serializable)) {
         store_read(call, r, message);
     } else if (r->type == REQUEST_HEALTH) {

@@ -254,7 +254,11 @@ static void write_changes(struct jsonw *w, const struct machine_done *d)
     size_t puts = 0;
     for (size_t i = 0; i < d->n_puts; i++)
         puts += !d->puts[i].now->tombstone;
-    write_keys(w, "put", d->puts, puts, false);
+    /* The fence key, which the server appends to a user's write, is not one of its changes. */
+    const struct kv_version *last = d->n_puts ? d->puts[d->n_puts - 1].now : NULL;
+    bool fence = d->n_changes > 1 && last && !last->tombstone &&
+                 span_equal(kv_key(last), keys_prefix(KEYS_FENCE));
+    write_keys(w, "put", d->puts, puts - fence, false);
     write_keys(w, "deleted", d->changes, d->n_changes - puts, true);
 }
 

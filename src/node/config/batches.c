@@ -113,7 +113,12 @@ static const char *make_step(struct node *n, const struct batch *b, const struct
                                       .permits = authorize_as_author,
                                       .permits_user = authorize_as_user,
                                       .context = &asker };
-    struct config_write_options consent = { .judged = true, .confirmed = true, .forced = true };
+    struct config_write_options consent = { .judged = true,
+                                            .judged_revision = kv_create_revision(b->head),
+                                            .judged_author = asker.author,
+                                            .confirmed = true,
+                                            .forced = true,
+                                            .now = !b->without_now };
     struct kv_txn guards;
     struct outcome out;
     *r = (struct request){ .type = REQUEST_TXN };

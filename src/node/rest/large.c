@@ -296,6 +296,7 @@ static void begin_store(struct large *x)
                                .changes = (int64_t)c->n,
                                .unchanged = (int64_t)c->unchanged,
                                .undoes = c->undoes };
+    x->batch.without_now = n->machine.level >= MACHINE_LEVEL_GUARDS && !c->consent->now;
     x->phase = STORING;
     x->revision = 0;
     batch_build_put_head_txn(&x->batch, &n->turn, &txn);

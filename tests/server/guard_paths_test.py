@@ -1,0 +1,289 @@
+"""Inherited guards hold on the less common paths of a write, and the work to check them is
+bounded."""
+import base64
+import json
+import os
+import time
+import unittest
+
+import grpc
+import pytest
+
+from lib.cluster import Cluster
+from lib.fleet import QUICK, SECONDS, Program, ask
+from lib.node import Node, confman_only, wait_until
+from lib.regions import Federation
+
+
+def b64(text):
+    return base64.b64encode(text.encode()).decode()
+
+
+def raw_put(key, value, **more):
+    return dict(more, key=b64("confman/" + key), value=b64(value))
+
+
+@confman_only
+class Base(unittest.TestCase):
+    user = None
+
+    @classmethod
+    def setUpClass(cls):
+        cls.node = Node(args=[*QUICK, "--bcrypt-cost", "4"])
+        cls.node.args += ["--audit-log", os.path.join(cls.node.folder, "audit")]
+        cls.node.start()
+        cls.addClassCleanup(cls.node.close)
+
+    def setUp(self):
+        self.p = self._testMethodName[5:30] + "/"
+        self.call("PUT", "/v1/environments/prod", {"parent": "default"})
+
+    def call(self, method, path, body=None, code=None, user=None):
+        status, answer, _ = ask(self.node.endpoint, method, path, body, user=user or self.user)
+        self.assertEqual(answer["code"] if status >= 400 else None, code, answer)
+        return answer
+
+    def put(self, key, value, environment="default", code=None):
+        return self.call("PUT", f"/v1/config/{self.p}{key}?environment={environment}",
+                         {"value": value}, code)
+
+    def value(self, key):
+        return self.call("GET", f"/v1/config/{self.p}{key}?environment=prod&resolve=true")["value"]
+
+    def guard(self, name="", code=None, **fields):
+        return self.call("PUT", "/v1/guards/" + self.p + name, dict(fields, environments=["prod"]),
+                         code)
+
+    def put_raw(self, pairs):
+        puts = [{"request_put": raw_put(*pair)} for pair in pairs]
+        for i in range(0, len(puts), 100):
+            self.call("POST", "/v3/kv/txn", {"success": puts[i:i + 100]})
+
+    def until(self, path, condition):
+        return wait_until(lambda: (lambda r: condition(r) and r)(self.call("GET", path)), SECONDS,
+                          path)
+
+
+class PathsTest(Base):
+    @pytest.mark.check
+    def test_a_scheduled_draft_meets_a_newer_guard(self):
+        self.put("a", 1)
+        draft = self.call("POST", "/v1/drafts", {"changes": [{"key": self.p + "a", "value": 2}]})
+        path = "/v1/drafts/%d" % draft["id"]
+        self.call("POST", path + ":schedule", {"at": int(time.time() + 3600) * 1000})
+        self.guard(approvals=1)
+        # Moves the time into the past, which the API refuses.
+        state = raw_put("draft/%016d/state" % draft["id"], '{"state":"scheduled","at_ms":1}')
+        self.call("POST", "/v3/kv/put", state)
+        self.put_raw([("draft-due/%016d/%016d" % (1, draft["id"]), "{}")])
+        self.assertIn("0 of 1 approvals", str(self.until(path, lambda d: d["state"] == "failed")))
+        self.assertEqual(self.value("a"), 1)
+
+    def test_mcp_and_grpc(self):
+        self.put("a", 1)
+        self.guard(approvals=1)
+        arguments = {"title": "t", "changes": [{"key": self.p + "a", "value": 2}]}
+        draft = self.call("POST", "/mcp", {
+            "jsonrpc": "2.0", "id": 1, "method": "tools/call",
+            "params": {"name": "propose_change", "arguments": arguments}})
+        path = "/v1/drafts/%d" % draft["result"]["structuredContent"]["id"]
+        self.assertEqual(self.call("GET", path)["approvals"]["needed"], 1)
+        self.call("POST", path + ":publish", {}, "draft_state")
+        key = (self.p + "a").encode()
+        with grpc.insecure_channel(self.node.endpoint) as channel:
+            delete = channel.unary_unary("/confman.v1.Configs/Delete")
+            with self.assertRaises(grpc.RpcError) as refusal:
+                delete(bytes([10, len(key)]) + key, timeout=SECONDS)
+        self.assertIn("approvals", refusal.exception.details())
+        self.assertEqual(self.value("a"), 1)
+
+    @pytest.mark.check
+    def test_a_running_rollout_meets_a_new_guard(self):
+        client = Program([self.node.endpoint], "default", "app; instance=i1")
+        self.addCleanup(client.close)
+        for name, fields, why in (("a", {"approvals": 1}, "approvals"),
+                                  ("g", {"rollout": {"gates": [{"person": 2}]}}, "gates"),
+                                  ("b", {"rollout": {"bake_s": 600}}, "bake time")):
+            self.put(name, 1)
+            wait_until(lambda name=name: self.p + name in client.values, SECONDS, "the client")
+            path = "/v1/rollouts/%d" % self.call("POST", "/v1/rollouts", {
+                "changes": [{"key": self.p + name, "value": 2}], "waves": [{}], "bake_s": 0,
+                "gates": [{"person": 1}]})["id"]
+            self.until(path, lambda r: r["state"] == "held")
+            self.guard(name, **fields)
+            self.call("POST", path + ":approve", {})
+            self.until(path, lambda r, why=why: why in r.get("why", ""))
+            self.assertEqual(self.value(name), 1)
+            self.call("POST", path + ":abort", {})
+
+    def test_guarded_values_do_not_depend_on_leases(self):
+        lease = self.call("POST", "/v3/lease/grant", {"TTL": 3600})["ID"]
+        self.call("POST", "/v3/kv/put", raw_put(f"config/default/{self.p}n", "1", lease=lease))
+        self.put("g/a", "${%sn}" % self.p)
+        refusal = self.guard("g/", "guard_invalid", refuse_raw=True)
+        self.assertIn(self.p + "n has a lease", str(refusal))
+        self.put("g/a", "plain")
+        self.guard("g/", refuse_raw=True)
+        self.put("g/a", "${%sn}" % self.p, code="guard_raw")
+        self.put("n", "2")
+        self.put("g/a", "${%sn}" % self.p)
+        self.call("POST", "/v3/lease/revoke", {"ID": lease})
+        self.assertEqual(self.value("g/a"), "2")
+
+    def test_one_branch_of_a_raw_transaction_cannot_hide_another(self):
+        self.call("PUT", "/v1/environments/base", {"parent": "default"})
+        self.put("a", 1)
+        self.put("a", 2, "base")
+        self.guard(refuse_raw=True)
+        self.call("POST", "/v3/kv/txn", {
+            "success": [{"request_put": raw_put("env/prod", '{"parent":"base"}')}],
+            "failure": [{"request_delete_range": {"key": b64(f"confman/config/base/{self.p}a")}}]},
+            code=9)
+        self.assertEqual(self.value("a"), 1)
+
+    def test_a_write_that_changes_nothing_takes_no_revision(self):
+        self.guard(max_value_bytes=100)
+        revision = self.call("POST", "/v3/kv/range", {"key": "AA=="})["header"]["revision"]
+        self.call("DELETE", f"/v1/config/{self.p}none", code="config_not_found")
+        self.assertEqual(self.call("POST", "/v3/kv/range", {"key": "AA=="})["header"]["revision"],
+                         revision)
+
+    def test_the_fence_key_is_not_shown_as_a_change(self):
+        self.guard(max_value_bytes=100)
+        self.put("n", 1)
+        self.put("a", "${%sn}" % self.p)
+        self.assertIn("kvs", self.call("POST", "/v3/kv/range", {"key": b64("confman/fence")}))
+        for path in ("/v1/keys", "/v1/config", "/v1/export?format=json", "/v1/timeline",
+                     "/v1/audit"):
+            self.assertNotIn("confman/fence", json.dumps(self.call("GET", path)), path)
+
+    def run_batch(self, query, meanwhile):
+        """Gives a finished import one more step, which changes z after `meanwhile` has run."""
+        self.put("z", "ok")
+        self.put("user", "${%sz}" % self.p, "prod")
+        self.call("POST", f"/v1/import?format=json&prefix={self.p}{query}",
+                  {"k%d" % i: 1 for i in range(130)})
+        number = self.call("GET", "/v1/batches")["items"][0]["id"]
+        path, head = "/v1/batches/%d" % number, "batch/head/%010d" % number
+        meanwhile()
+        key = f"confman/config/default/{self.p}z"
+        [stored] = self.call("POST", "/v3/kv/range", {"key": b64("confman/" + head)})["kvs"]
+        running = dict(json.loads(base64.b64decode(stored["value"])), state="running")
+        self.put_raw([("batch/open/%010d/000099" % number, f"\1\1\0{len(key):c}{key}\10too long"),
+                      (head, json.dumps(running))])
+        return self.until(path, lambda b: b["state"] != "running")
+
+    def test_batch_meets_a_new_rollout_guard(self):
+        batch = self.run_batch("", lambda: self.guard("z", rollout=True))
+        self.assertIn("rollout", batch["why"])
+        self.assertEqual(self.value("z"), "ok")
+
+    def test_batch_with_now_passes_a_rollout_guard(self):
+        batch = self.run_batch("&now=true", lambda: self.guard("z", rollout=True))
+        self.assertEqual(batch["state"], "done")
+
+    def test_batch_meets_a_schema_of_a_dependent(self):
+        batch = self.run_batch(
+            "", lambda: self.call("PUT", f"/v1/schemas/{self.p}user", {"maxLength": 3}))
+        self.assertIn("schema", batch["why"])
+        self.assertEqual(self.value("user"), "ok")
+
+
+@pytest.mark.check
+class LimitsTest(Base):
+    def test_work_is_bounded(self):
+        self.put_raw([("env/e%d" % i, '{"parent":"default"}') for i in range(190)])
+        guard = json.dumps({"environments": ["e"] * 1000}, separators=(",", ":"))
+        self.put_raw([("guard/" + "g/" * i, guard) for i in range(1, 121)])
+        changes = [{"key": "g/" * 120 + str(i), "value": 1} for i in range(100)]
+        for path in ("/v1/txn", "/v1/drafts", "/v1/rollouts"):
+            status, answer, _ = ask(self.node.endpoint, "POST", path, {"changes": changes})
+            self.assertGreaterEqual(status, 400)
+            self.assertIn("change fewer keys at once", str(answer))
+        self.call("POST", "/v1/txn", {"changes": changes[:1]})
+
+
+@pytest.mark.check
+class UsersTest(Base):
+    @classmethod
+    def setUpClass(cls):
+        super().setUpClass()
+        steps = [("PUT", "/v1/roles/" + name, {"grants": [
+            {"environment": e, "prefix": "", "verbs": verbs} for e in ("default", "prod")]})
+            for name, verbs in (("writer", ["write"]), ("rescuer", ["write", "override"]))]
+        users = dict({"u%d" % i: "writer" for i in range(10)}, root="root", eve="rescuer")
+        steps.append(("POST", "/v3/auth/role/add", {"name": "root"}))
+        for name, role in users.items():
+            steps += [("POST", "/v3/auth/user/add", {"name": name, "password": "pw"}),
+                      ("POST", "/v3/auth/user/grant", {"user": name, "role": role})]
+        for step in steps + [("POST", "/v3/auth/enable", {})]:
+            ask(cls.node.endpoint, *step)
+        cls.user = "root"
+
+    def raw_as(self, user, put):
+        token = ask(self.node.endpoint, "POST", "/v3/auth/authenticate",
+                    {"name": user, "password": "pw"})[1]["token"]
+        return ask(self.node.endpoint, "POST", "/v3/kv/put", put, authorization=token)[0]
+
+    def test_the_largest_draft_with_the_most_approvals(self):
+        self.guard(approvals=10)
+        changes = [{"key": self.p + str(i), "value": i} for i in range(120)]
+        path = "/v1/drafts/%d" % self.call("POST", "/v1/drafts", {"changes": changes})["id"]
+        for i in range(10):
+            self.call("POST", path + ":publish", {}, "draft_state")
+            self.call("POST", path + ":approve", {}, user="u%d" % i)
+        self.call("POST", path + ":publish", {}, user="u0")
+        self.assertEqual(self.value("119"), 119)
+
+    def test_an_override_is_audited(self):
+        self.guard(refuse_raw=True)
+        put = raw_put(f"config/default/{self.p}a", "1")
+        self.assertEqual([self.raw_as(user, put) for user in ("u0", "eve")], [400, 200])
+
+        def overrides():
+            with open(os.path.join(self.node.folder, "audit"), encoding="utf-8") as log:
+                return [line for line in log if '"override":true' in line]
+        [record] = wait_until(overrides, SECONDS, "the audit record")
+        self.assertIn('"eve"', record)
+
+    def test_users_cannot_put_the_fence_key(self):
+        self.assertEqual(self.raw_as("u0", raw_put("fence", "")), 403)
+
+
+@confman_only
+@pytest.mark.check
+class ClusterTest(unittest.TestCase):
+    def test_a_lagging_follower_refuses_a_raw_write(self):
+        with Cluster(3, proxied=True) as cluster:
+            leader, follower = cluster.leader(), cluster.followers()[0]
+            cluster.proxy.tell("delay", leader.number, follower.number, 300)
+            self.assertEqual(ask(leader.endpoint, "PUT", "/v1/guards/a", {"refuse_raw": True})[0],
+                             201)
+            put = raw_put("config/default/a", "1")
+            self.assertIn("a guard refuses",
+                          str(ask(follower.endpoint, "POST", "/v3/kv/put", put)[1]))
+            put = raw_put("config/default/b", "1")
+            self.assertEqual(ask(follower.endpoint, "POST", "/v3/kv/put", put)[0], 200)
+
+    def test_forwarded_writes_and_restored_conflicts(self):
+        with Federation(eu=1, us=1) as regions:
+            eu, us = regions.join()
+            eu.do("PUT", "environments/prod", {"parent": "default"})
+            regions.settle()
+            with regions.without(eu):
+                us.cli("region", "home", "confman/", "us", "--force")
+                us.do("PUT", "config/k", {"value": "reviewed"})
+                eu.do("PUT", "config/k", {"value": "late"})
+            us.do("PUT", "guards/k", {"approvals": 1, "refuse_raw": True, "environments": ["prod"]})
+            self.assertEqual(eu.ask("PUT", "config/k", {"value": 1}).json["code"],
+                             "guard_approvals")
+            eu.do("PUT", "config/other", {"value": "${k}"})
+            answer = ask(eu.door.endpoint, "POST", "/v3/kv/put", raw_put("config/default/k", "1"))
+            self.assertGreaterEqual(answer[0], 400)
+            [conflict] = eu.get("conflicts")["items"]
+            self.assertIn("guard", eu.cli("region", "restore", conflict["id"], status=1))
+            self.assertEqual(us.get("config/k?environment=prod")["value"], "reviewed")
+
+
+if __name__ == "__main__":
+    unittest.main()
