@@ -7,6 +7,7 @@ enum {
     TOKEN_FORMAT = 1,
     TOKEN_EXTENDED = 2,
     TOKEN_WITH_ORIGIN = 3,
+    TOKEN_WITH_BOUNDS = 4,
     ROLE_FORMAT = 1,
     RENEWABLE = 1
 };
@@ -78,8 +79,11 @@ void bearer_token_write(const struct bearer_token *t, struct buf *out)
 {
     bool has_origin = t->origin.kind != BEARER_ORIGIN_UNKNOWN;
     uint8_t format = t->extended ? TOKEN_EXTENDED : TOKEN_FORMAT;
-    CHECK(t->extended || !has_origin);
-    buf_u8(out, has_origin ? TOKEN_WITH_ORIGIN : format);
+    bool has_bounds = t->unknown_names.len || t->creators.len;
+    CHECK(t->extended || !(has_origin || has_bounds));
+    if (has_origin)
+        format = TOKEN_WITH_ORIGIN;
+    buf_u8(out, has_bounds ? TOKEN_WITH_BOUNDS : format);
     buf_u8(out, t->renewable ? RENEWABLE : 0);
     buf_sized(out, t->user);
     buf_sized(out, t->accessor);
@@ -91,8 +95,20 @@ void bearer_token_write(const struct bearer_token *t, struct buf *out)
     buf_whole(out, t->max_ms);
     if (t->extended)
         write_extension(t, out);
+    if (has_bounds) {
+        buf_sized(out, t->unknown_names);
+        buf_sized(out, t->creators);
+    }
     if (has_origin)
         bearer_origin_write(&t->origin, out);
+}
+
+/* In this format, the origin is optional. */
+static bool read_bounds(struct span *in, struct bearer_token *t)
+{
+    return span_sized(in, SIZE_MAX, &t->unknown_names) && span_sized(in, SIZE_MAX, &t->creators) &&
+           (t->unknown_names.len || t->creators.len) &&
+           (!in->len || bearer_origin_read(in, &t->origin));
 }
 
 enum err bearer_token_read(struct span in, struct bearer_token *out)
@@ -100,7 +116,7 @@ enum err bearer_token_read(struct span in, struct bearer_token *out)
     uint8_t flags;
     uint8_t format = in.len ? in.data[0] : 0;
     *out = (struct bearer_token){ .extended = format >= TOKEN_EXTENDED };
-    enum err e = take_format(&in, TOKEN_WITH_ORIGIN);
+    enum err e = take_format(&in, TOKEN_WITH_BOUNDS);
     if (e != ERR_OK)
         return e;
     bool good = span_u8(&in, &flags) && flags <= RENEWABLE && span_sized(&in, 1024, &out->user) &&
@@ -109,6 +125,7 @@ enum err bearer_token_read(struct span in, struct bearer_token *out)
                 span_whole(&in, &out->created_ms) && span_whole(&in, &out->expires_ms) &&
                 span_whole(&in, &out->ttl_ms) && span_whole(&in, &out->max_ms) &&
                 (!out->extended || read_extension(&in, out)) &&
+                (format != TOKEN_WITH_BOUNDS || read_bounds(&in, out)) &&
                 (format != TOKEN_WITH_ORIGIN || bearer_origin_read(&in, &out->origin)) && !in.len;
     out->renewable = good && flags & RENEWABLE;
     return good ? ERR_OK : ERR_CORRUPT;

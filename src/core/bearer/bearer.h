@@ -89,6 +89,10 @@ struct bearer_token {
     int64_t uses; /* left; 0: any number */
 
     struct bearer_origin origin; /* if known, it needs extended and cluster version 10 */
+
+    /* If not empty, these need extended and cluster version 11. */
+    struct span unknown_names; /* its policies that must never refer to a role; comma-separated */
+    struct span creators;      /* of an orphan: encoded tokens, each preceded by its size */
 };
 /* A token that ends with the one that made it has that one's hash, in hexadecimal, in its path:
  * BEARER_MADE, a slash, the hash. Its parent's key; SPAN_NONE: it has none. */

@@ -21,6 +21,25 @@ TEST(bearer_token_keeps_its_origin)
     buf_close(&b);
 }
 
+TEST(bearer_token_keeps_its_bounds)
+{
+    struct bearer_token t = { .extended = true, .unknown_names = SPAN("a"), .creators = SPAN("b") };
+    struct bearer_token again;
+    struct alloc heap;
+    struct buf b;
+    alloc_heap(&heap);
+    buf_open(&b, &heap);
+    for (int with_origin = 0; with_origin < 2; with_origin++) {
+        t.origin.kind = with_origin ? BEARER_ORIGIN_KEY : BEARER_ORIGIN_UNKNOWN;
+        buf_reset(&b);
+        bearer_token_write(&t, &b);
+        EXPECT(bearer_token_read(buf_all(&b), &again) == ERR_OK);
+        EXPECT(span_is(again.unknown_names, "a") && span_is(again.creators, "b"));
+        EXPECT(again.origin.kind == t.origin.kind);
+    }
+    buf_close(&b);
+}
+
 TEST(bearer_token_round)
 {
     struct bearer_token t = { .user = SPAN("ann"),
@@ -42,7 +61,7 @@ TEST(bearer_token_round)
     EXPECT(span_is(again.user, "ann") && again.expires_ms == 110 && again.max_ms == 150);
     for (size_t i = 0; i < b.len; i++)
         EXPECT(bearer_token_read(span_of(b.data, i), &again) == ERR_CORRUPT);
-    b.data[0] = 4;
+    b.data[0] = 5;
     EXPECT(bearer_token_read(buf_all(&b), &again) == ERR_FORMAT);
     EXPECT(bearer_renewed(&t, 0, 20) == 120 && bearer_renewed(&t, 30, 20) == 50);
     EXPECT(bearer_renewed(&t, 500, 20) == 150 && bearer_renewed(&t, 0, 20) == 120);

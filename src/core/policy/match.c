@@ -83,9 +83,9 @@ static int compare(struct span a, struct span b)
 
 /* Substitutes the {{name}} variables in a pattern. A wildcard or a slash in a value would extend
  * the rule to other paths, so a rule that grants access is then skipped. A deny rule still
- * applies. */
+ * applies. Sets *has_wildcard if a value contains one. */
 static bool expand_template(const struct policy_match *m, const char *text, bool denies,
-                            struct span *out)
+                            struct span *out, bool *has_wildcard)
 {
     struct buf b;
     bool good = true;
@@ -94,6 +94,7 @@ static bool expand_template(const struct policy_match *m, const char *text, bool
         const char *name = open + strspn(open, "{ ");
         const char *value = m->variable(m->context, span_of(name, strcspn(name, " }")));
         good = value && value[0] && (denies || !strpbrk(value, "*+/"));
+        *has_wildcard |= good && strpbrk(value, "*+");
         buf_put(&b, text, (size_t)(open - text));
         buf_text(&b, good ? value : "");
     }
@@ -110,13 +111,17 @@ void policy_match(struct policy_match *m, json_t *policy)
         text += text[0] == '/';
         struct span pattern = span_text(text);
         unsigned capabilities = (unsigned)json_integer_value(json_array_get(rule, 2));
-        if (strstr(text, "{{") && !expand_template(m, text, capabilities & POLICY_DENY, &pattern))
+        bool has_wildcard = false;
+        if (strstr(text, "{{") &&
+            !expand_template(m, text, capabilities & POLICY_DENY, &pattern, &has_wildcard))
             continue;
         enum path_match how = match_path(pattern, m->path);
         if (how == MATCH_NONE)
             continue;
         m->below = m->below || (capabilities && !(capabilities & POLICY_DENY));
         int order = how == MATCH_BELOW ? -1 : m->rules ? compare(pattern, m->pattern) : 1;
+        /* A wildcard in a value lowers the rank of its deny rule, which must not lose by that. */
+        m->denied |= has_wildcard && how == MATCH_FULL;
         if (order < 0)
             continue;
         struct policy_rule *found = ARENA_NEW(m->arena, struct policy_rule);
@@ -126,6 +131,16 @@ void policy_match(struct policy_match *m, json_t *policy)
         m->pattern = pattern;
         m->rules = found;
     }
+    if (m->denied)
+        m->capabilities = POLICY_DENY;
+}
+
+bool policy_has_deny(json_t *policy)
+{
+    for (size_t i = 0; i < json_array_size(policy); i++)
+        if (json_integer_value(json_array_get(json_array_get(policy, i), 2)) & POLICY_DENY)
+            return true;
+    return false;
 }
 
 bool policy_is_exact_match(const struct policy_match *m)

@@ -43,9 +43,11 @@ struct policy_match {
     struct span pattern; /* the most specific matching pattern so far */
     unsigned capabilities;
     struct policy_rule *rules; /* all rules with that pattern; NULL if none matches */
-    bool below; /* true if some rule grants access to a path that starts with the requested path */
+    bool below;  /* true if some rule grants access to a path that starts with the requested path */
+    bool denied; /* a deny rule applies whatever its rank */
 };
 void policy_match(struct policy_match *m, json_t *policy);
+bool policy_has_deny(json_t *policy); /* policy may be NULL */
 /* True if the most specific matching pattern, which decides access, has no wildcard. */
 bool policy_is_exact_match(const struct policy_match *m);
 /* True if the matched rules allow a request with these parameters. */

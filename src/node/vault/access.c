@@ -2,7 +2,8 @@
  *
  * A token carries a list of names: the policies it was given, or the roles of its user. Each name
  * grants the ACL policy of that name and the key permissions of the role of that name. A "deny" in
- * the deciding rule rejects the request; otherwise either a policy or a role can allow it. */
+ * the deciding rule rejects the request; otherwise either a policy or a role can allow it. A "deny"
+ * that binds one of the token's creators binds the token too (creators.c). */
 #include "node/vault/vault_int.h"
 
 static const struct auth *auth_of(const struct vault_work *w)
@@ -197,6 +198,19 @@ static struct policy_match match_folder(struct vault_work *w, const struct beare
     return policy_is_exact_match(&with) || !without.rules ? with : without;
 }
 
+/* Matches the token's policies. The result is a "deny" if it is one for any of its creators. */
+static struct policy_match match_with_creators(struct vault_work *w, const struct bearer_token *t,
+                                               const struct vault_creator *creators,
+                                               const char *path, bool folder)
+{
+    struct policy_match m = (folder ? match_folder : match_policies)(w, t, path);
+    for (const struct vault_creator *c = creators; c; c = c->next)
+        if ((folder ? match_folder : match_policies)(w, &c->token, path).capabilities ==
+            POLICY_DENY)
+            m.capabilities = POLICY_DENY;
+    return m;
+}
+
 /* ---- roles ---- */
 
 const char *vault_permission_key(struct vault_work *w, const struct vault_mount *m,
@@ -229,7 +243,7 @@ static bool some_role_covers(struct vault_work *w, const struct bearer_token *t,
     for (size_t i = 0; i < json_array_size(names); i++) {
         struct auth_permissions held;
         const char *name = vault_item(names, i);
-        if ((t->chosen && !vault_name_means_role(w, name)) ||
+        if ((t->chosen && !vault_name_means_role(w, t, name)) ||
             auth_role_permissions(auth_of(w), span_text(name), w->arena, &held) != ERR_OK)
             continue;
         for (const struct auth_permission *p = held.items; held.n--; p++)
@@ -292,7 +306,7 @@ static bool is_allowed(struct vault_work *w, json_t *given)
     enum vault_method method = w->request.method;
     unsigned access = w->route->access, needed = capability_of[method];
     struct policy_match m =
-        (method == VAULT_LIST ? match_folder : match_policies)(w, t, w->request.path);
+        match_with_creators(w, t, vault_creators_of(w, t), w->request.path, method == VAULT_LIST);
     if (method == VAULT_POST && access & VAULT_CREATES && !vault_store_get(w, w->key))
         needed = POLICY_CREATE;
     needed |= access & VAULT_SUDO ? POLICY_SUDO : 0;
@@ -360,7 +374,8 @@ static unsigned capabilities_of_roles(struct vault_work *w, const struct bearer_
     return found;
 }
 
-static json_t *capabilities(struct vault_work *w, const struct bearer_token *t, const char *path)
+static json_t *capabilities(struct vault_work *w, const struct bearer_token *t,
+                            const struct vault_creator *creators, const char *path)
 {
     path += path[0] == '/';
     size_t len = strlen(path);
@@ -368,7 +383,7 @@ static json_t *capabilities(struct vault_work *w, const struct bearer_token *t, 
     if (vault_is_root(w, t))
         return vault_split_commas(w, AUTH_ROOT);
     path = arena_text(w->arena, span_of(path, len - folder));
-    unsigned found = (folder ? match_folder : match_policies)(w, t, path).capabilities;
+    unsigned found = match_with_creators(w, t, creators, path, folder).capabilities;
     json_t *names = vault_autorelease(w, json_array());
     if (found != POLICY_DENY)
         found |= capabilities_of_roles(w, t, path);
@@ -378,15 +393,25 @@ static json_t *capabilities(struct vault_work *w, const struct bearer_token *t, 
     return names;
 }
 
-/* Each path is matched against every policy of the token, so this limits the number of paths times
- * the size of the policies. */
-static bool capabilities_fit(struct vault_work *w, const struct bearer_token *t, size_t paths)
+static size_t match_cost_bytes(struct vault_work *w, const struct bearer_token *t)
 {
-    enum { POLICY_COST_BYTES = 4096, CAPABILITIES_BYTES_MAX = 32 << 20 };
+    enum { POLICY_COST_BYTES = 4096 };
     json_t *names = vault_policies_of(w, t);
     size_t bytes = 1;
     for (size_t i = 0; i < json_array_size(names); i++)
         bytes += POLICY_COST_BYTES + vault_policy_size(w, vault_item(names, i));
+    return bytes;
+}
+
+/* Each path is matched against every policy of the token and of its creators, so this limits the
+ * number of paths times the size of the policies. */
+static bool capabilities_fit(struct vault_work *w, const struct bearer_token *t,
+                             const struct vault_creator *creators, size_t paths)
+{
+    enum { CAPABILITIES_BYTES_MAX = 32 << 20 };
+    size_t bytes = match_cost_bytes(w, t);
+    for (const struct vault_creator *c = creators; c; c = c->next)
+        bytes += match_cost_bytes(w, &c->token);
     size_t paths_max = 1 + CAPABILITIES_BYTES_MAX / bytes;
     return paths <= paths_max ||
            VAULT_BAD(w, "too many paths for the policies of this token: send at most %zu at a time",
@@ -405,13 +430,14 @@ bool vault_on_capabilities(struct vault_work *w)
         return VAULT_BAD(w, VAULT_ONE_ERROR("invalid token"));
     if (!json_array_size(paths))
         return VAULT_BAD(w, "paths must be supplied");
-    if (!capabilities_fit(w, &h.token, json_array_size(paths)))
+    const struct vault_creator *creators = vault_creators_of(w, &h.token);
+    if (!capabilities_fit(w, &h.token, creators, json_array_size(paths)))
         return false;
     w->out.repeated = vault_respond_data(w, json_object());
     for (size_t i = 0; i < json_array_size(paths); i++) {
         if (strlen(vault_item(paths, i)) > VAULT_PATH_MAX)
             return VAULT_BAD(w, "a path has at most %d bytes", VAULT_PATH_MAX);
-        json_t *found = capabilities(w, &h.token, vault_item(paths, i));
+        json_t *found = capabilities(w, &h.token, creators, vault_item(paths, i));
         json_object_set(w->out.data, vault_item(paths, i), found);
         if (json_array_size(paths) == 1)
             json_object_set(w->out.data, "capabilities", found);

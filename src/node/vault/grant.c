@@ -40,6 +40,24 @@ static bool check_origin(struct vault_work *w, struct bearer_token *t)
     return true;
 }
 
+/* Records the names that are neither a policy nor a role now, so that a role that is created later
+ * grants the token nothing. `inherited` has those of the token's creator. */
+static void record_unknown_names(struct vault_work *w, struct bearer_token *t,
+                                 struct span inherited)
+{
+    if (w->node->machine.level < MACHINE_LEVEL_TOKEN_BOUNDS)
+        return;
+    json_t *unknown = vault_autorelease(w, json_array()),
+           *of_creator = vault_split_commas(w, inherited);
+    for (struct span rest = t->policies; rest.len;) {
+        const char *name = arena_text(w->arena, bearer_next(&rest, ','));
+        if (vault_lists(of_creator, name) ||
+            (!vault_policy_size(w, name) && !vault_role_exists(w, name)))
+            vault_insert(unknown, span_text(name));
+    }
+    t->unknown_names = vault_join_commas(w, unknown);
+}
+
 /* Computes the token's lifetime, stores the token and adds it to the response. A token that carries
  * a user's roles is limited only by the credential that created it and by the mount's
  * max_lease_ttl, if set. */
@@ -108,6 +126,7 @@ static void assign_policies(struct vault_work *w, const struct vault_login *l,
         vault_insert(policies, SPAN("default"));
     t->chosen = true;
     t->policies = vault_join_commas(w, policies);
+    record_unknown_names(w, t, SPAN_NONE);
     t->display = span_text(l->display ? VAULT_TEXT(w, "%s-%.256s", mount, l->display) : mount);
     t->path = span_text(w->request.path);
     t->role = span_text(l->role_key);
@@ -223,10 +242,8 @@ static const char *check_grantable(struct vault_work *w, json_t *role, json_t *h
 
 static void warn_if_unknown(struct vault_work *w, const char *name)
 {
-    struct auth_permissions unused;
-    if (!vault_policy(w, name) && (!vault_name_means_role(w, name) ||
-                                   auth_role_permissions(w->node->machine.auth, span_text(name),
-                                                         w->arena, &unused) != ERR_OK))
+    if (!vault_policy(w, name) &&
+        (!vault_name_means_role(w, &w->caller.token, name) || !vault_role_exists(w, name)))
         vault_warn(w, VAULT_TEXT(w, "Policy \"%s\" does not exist", name));
 }
 
@@ -255,6 +272,7 @@ static bool choose_policies(struct vault_work *w, json_t *role, struct bearer_to
     t->within_user =
         !w->sudo && !role_has_allowlist(role) && (!parent->chosen || parent->within_user);
     t->policies = vault_join_commas(w, names);
+    record_unknown_names(w, t, parent->unknown_names);
     return true;
 }
 
@@ -353,6 +371,11 @@ bool vault_on_token_create(struct vault_work *w)
                    "API alone.");
     if (!check_create(w) || !choose_policies(w, role, &h.token))
         return false;
+    if (wants_orphan(w, role)) {
+        h.token.parent = w->caller.key;
+        if (!vault_make_orphan(w, &h.token))
+            return false;
+    }
     set_origin(w, role, &h.token);
     return issue_token(w, &h, jsonr_get_integer(in, "ttl"), 0);
 }

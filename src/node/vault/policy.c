@@ -34,11 +34,38 @@ size_t vault_policy_size(struct vault_work *w, const char *name)
 }
 
 /* Deleting a policy must never add permissions, so its name stays reserved. Tokens and auth methods
- * that still list the name do not fall back to a role of the same name. */
-bool vault_name_means_role(struct vault_work *w, const char *name)
+ * that still list the name do not fall back to a role of the same name. Nor does a role that
+ * is created after a token add to that token's permissions. */
+bool vault_name_means_role(struct vault_work *w, const struct bearer_token *t, const char *name)
 {
+    for (struct span rest = t->unknown_names; rest.len;)
+        if (span_is(bearer_next(&rest, ','), name))
+            return false;
     return !text_of(w, name).data &&
            !vault_store_get(w, VAULT_TEXT(w, DELETED_POLICIES "%s", name));
+}
+
+bool vault_role_exists(struct vault_work *w, const char *name)
+{
+    struct auth_permissions unused;
+    return auth_role_permissions(w->node->machine.auth, span_text(name), w->arena, &unused) ==
+           ERR_OK;
+}
+
+/* Confman users are bound by the policies that are named after their roles, and only in this API. */
+static void warn_if_deny_cannot_bind(struct vault_work *w, const char *name, json_t *rules)
+{
+    if (!policy_has_deny(rules))
+        return;
+    if (strcmp(name, "default") == 0)
+        vault_warn(w, "A \"deny\" in the policy \"default\" does not bind confman users. To keep a "
+                      "secret from them, remove it from the grants of their roles.");
+    else if (vault_role_exists(w, name))
+        vault_warn(w, VAULT_TEXT(w,
+                                 "A \"deny\" applies to Vault's API only. Users with the role "
+                                 "\"%s\" keep what their roles grant in confman's other APIs: "
+                                 "remove the secret from those grants.",
+                                 name));
 }
 
 bool vault_on_policies(struct vault_work *w)
@@ -67,8 +94,11 @@ static bool write_policy(struct vault_work *w, const char *key, const char *prob
         text = span_text(given);
     if (!text.len)
         return VAULT_BAD(w, "'policy' parameter not supplied or empty");
-    if (!vault_autorelease(w, read(text, why)))
+    json_t *parsed = vault_autorelease(w, read(text, why));
+    if (!parsed)
         return VAULT_BAD(w, "%s: %s", problem, why);
+    if (read == policy_parse_acl)
+        warn_if_deny_cannot_bind(w, name, parsed);
     vault_put(w, key, text);
     return vault_require_cluster_version(w);
 }

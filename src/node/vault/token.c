@@ -359,8 +359,9 @@ static bool orphan_children(struct vault_work *w, const struct vault_token_ref *
     while (w->txn->n_ops < TXN_MAX && scan_next(&s)) {
         if (!span_equal(bearer_parent(&s.token, &w->node->turn), h->key))
             continue;
+        if (!vault_make_orphan(w, &s.token))
+            return false;
         s.token.path = bearer_path(&s.token);
-        s.token.parent = SPAN_NONE;
         if (!s.token.expires_ms) /* the child relied on its parent's expiry */
             s.token.expires_ms = vault_now_ms(w) + BEARER_TTL_DEFAULT_S * 1000LL;
         if (!w->txn->n_ops) /* the next pass resumes here, in case this write fails */

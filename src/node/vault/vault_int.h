@@ -33,6 +33,7 @@ enum {
     VAULT_RECORD_MAX = 256 << 10,    /* bytes of a role, a mount or a config */
     VAULT_JOBS_MAX = 1000,           /* maximum jobs queued for one thread pool */
     VAULT_SECRET_IDS_MAX = 10000,    /* maximum secret IDs per AppRole */
+    VAULT_CREATORS_MAX = 16,         /* creators that one orphan token records */
     VAULT_CACHE_BYTES_MAX = 4 << 20, /* source bytes of the cached parsed records */
 };
 
@@ -259,12 +260,24 @@ bool vault_mount_is_visible(struct vault_work *w, const struct vault_mount *m);
 const char *vault_client_address(struct vault_work *w); /* the caller's IP address */
 const char *vault_entity_id(struct vault_work *w, const struct bearer_token *t);
 
+/* ---- creators.c ---- */
+
+struct vault_creator {
+    struct bearer_token token;
+    struct vault_creator *next;
+};
+/* Lists the creators whose "deny" rules also bind t. The list is valid during this pass. */
+const struct vault_creator *vault_creators_of(struct vault_work *w, const struct bearer_token *t);
+/* Detaches t from its parent. The "deny" rules of its creators keep binding it. */
+bool vault_make_orphan(struct vault_work *w, struct bearer_token *t);
+
 /* ---- policy.c ---- */
 
 json_t *vault_policy(struct vault_work *w, const char *name);     /* the rules; NULL if not found */
 size_t vault_policy_size(struct vault_work *w, const char *name); /* bytes of policy text */
-/* True if this name, in a token's list of policies, refers to the role of the same name. */
-bool vault_name_means_role(struct vault_work *w, const char *name);
+/* True if this name, among the token's policies, refers to the role of the same name. */
+bool vault_name_means_role(struct vault_work *w, const struct bearer_token *t, const char *name);
+bool vault_role_exists(struct vault_work *w, const char *name);
 
 /* ---- token.c, grant.c ---- */
 

@@ -1,0 +1,115 @@
+/* Finds the tokens and the user that a token descends from. A token is denied whatever one of these
+ * creators is denied, so that dropping a policy from a new token never lifts a "deny".
+ *
+ * Parents and users are looked up on each request. An orphan has no parent, so it stores the names
+ * and aliases of its creators. */
+#include "node/vault/vault_int.h"
+
+/* Returns the fields of a token that decide which policy rules apply to it. */
+static struct bearer_token policy_identity(const struct bearer_token *t)
+{
+    return (struct bearer_token){ .extended = true,
+                                  .user = t->user,
+                                  .chosen = t->chosen,
+                                  .within_user = t->within_user,
+                                  .policies = t->policies,
+                                  .mount = t->alias.len ? t->mount : SPAN_NONE,
+                                  .alias = t->alias,
+                                  .alias_meta = t->alias_meta };
+}
+
+static bool is_same_identity(const struct bearer_token *a, const struct bearer_token *b)
+{
+    return a->chosen == b->chosen && a->within_user == b->within_user &&
+           span_equal(a->policies, b->policies) && span_equal(a->alias, b->alias) &&
+           span_equal(a->alias_meta, b->alias_meta);
+}
+
+/* Adds a creator to the list of t, unless it cannot deny more than t or the others do. */
+static void add_creator(struct vault_work *w, const struct bearer_token *t,
+                        const struct bearer_token *creator, struct vault_creator **list)
+{
+    if (is_same_identity(t, creator) || vault_is_root(w, creator))
+        return;
+    for (const struct vault_creator *c = *list; c; c = c->next)
+        if (is_same_identity(&c->token, creator))
+            return;
+    struct vault_creator *added = ARENA_NEW(w->arena, struct vault_creator);
+    *added = (struct vault_creator){ policy_identity(creator), *list };
+    *list = added;
+}
+
+static void add_stored_creators(struct vault_work *w, const struct bearer_token *t,
+                                struct span stored, struct vault_creator **list)
+{
+    struct bearer_token creator;
+    struct span bytes;
+    while (stored.len) {
+        if (!span_sized(&stored, SIZE_MAX, &bytes) ||
+            bearer_token_read(bytes, &creator) != ERR_OK) {
+            vault_check_err(w, ERR_CORRUPT);
+            return;
+        }
+        add_creator(w, t, &creator, list);
+    }
+}
+
+const struct vault_creator *vault_creators_of(struct vault_work *w, const struct bearer_token *t)
+{
+    struct vault_creator *list = NULL;
+    struct bearer_token above = *t;
+    if (!t->chosen) /* it has all roles of its user, as its creators do */
+        return NULL;
+    if (t->user.len)
+        add_creator(w, t, &(struct bearer_token){ .user = t->user }, &list);
+    for (int i = 0; i <= CLIENT_TOKEN_GENERATIONS_MAX; i++) {
+        add_stored_creators(w, t, above.creators, &list);
+        struct span parent = bearer_parent(&above, w->arena);
+        const struct kv_version *v = parent.len ? secrets_store_get(w->node, parent) : NULL;
+        if (!v || bearer_token_read(kv_value(v), &above) != ERR_OK)
+            break;
+        add_creator(w, t, &above, &list);
+    }
+    return list;
+}
+
+static bool has_deny_rule(struct vault_work *w, const struct bearer_token *t)
+{
+    json_t *names = vault_policies_of(w, t);
+    for (size_t i = 0; i < json_array_size(names); i++)
+        if (policy_has_deny(vault_policy(w, vault_item(names, i))))
+            return true;
+    return false;
+}
+
+bool vault_make_orphan(struct vault_work *w, struct bearer_token *t)
+{
+    bool can_store = w->node->machine.level >= MACHINE_LEVEL_TOKEN_BOUNDS;
+    size_t count = 0;
+    struct buf all, one;
+    const struct vault_creator *creators = vault_creators_of(w, t);
+    for (const struct vault_creator *c = creators; c; c = c->next) {
+        if (c->token.chosen && !can_store && has_deny_rule(w, &c->token))
+            return VAULT_FAIL(w, 503,
+                              "an orphan of a token with a \"deny\" needs cluster version 11: "
+                              "finish the upgrade first");
+        if (c->token.chosen && ++count > VAULT_CREATORS_MAX)
+            return VAULT_BAD(w,
+                             "an orphan can descend from at most %d tokens with different "
+                             "policies: create it with an earlier token",
+                             VAULT_CREATORS_MAX);
+    }
+    buf_open(&all, w->arena->alloc);
+    buf_open(&one, w->arena->alloc);
+    for (const struct vault_creator *c = creators; c && can_store; c = c->next) {
+        if (!c->token.chosen) /* the orphan keeps its user */
+            continue;
+        buf_reset(&one);
+        bearer_token_write(&c->token, &one);
+        buf_sized(&all, buf_all(&one));
+    }
+    buf_close(&one);
+    t->creators = arena_take(w->arena, &all);
+    t->parent = SPAN_NONE;
+    return true;
+}

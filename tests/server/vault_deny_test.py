@@ -1,0 +1,118 @@
+"""A new token, a new role or a deleted policy never lifts a limit of a Vault token."""
+import json
+import unittest
+
+from lib.node import confman_only
+from lib.vault_servers import Client, Confman
+
+OPEN, HIDDEN = "secret/data/app/open", "secret/data/app/hidden"
+
+
+def rule(path, *capabilities):
+    return 'path "%s" { capabilities = %s }\n' % (path, json.dumps(capabilities))
+
+
+@confman_only
+class DenyTest(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        cls.root = root = Confman()
+        cls.addClassCleanup(root.close)
+        cls.nobody = Client(root.port)
+        for path in (OPEN, HIDDEN):
+            root.write(path, data=dict(k="v"))
+        root.write("sys/policy/app", policy=rule("secret/data/app/*", "read") +
+                   rule("auth/token/create*", "update") +
+                   rule("sys/capabilities-self", "update"))
+        root.write("sys/policy/hide", policy=rule(HIDDEN, "deny"))
+        root.write("auth/token/roles/child", allowed_policies="app")
+        root.write("auth/token/roles/orphan", allowed_policies="app", orphan=True)
+
+    def role(self, name):
+        self.root.native("PUT", "roles/" + name,
+                         grants=[dict(namespace="secret", prefix="app/", verbs=["reveal"])])
+
+    def assert_bound(self, client):
+        self.assertEqual((client.status(OPEN), client.status(HIDDEN)), (200, 403))
+        self.assertEqual(client.write("sys/capabilities-self", paths=[HIDDEN])[HIDDEN], ["deny"])
+
+    def assert_descendants_bound(self, parent):
+        self.assert_bound(parent)
+        for way in ("create", "create-orphan", "create/child", "create/orphan"):
+            with self.subTest(way):
+                child = parent.login("token/" + way, policies=["app"], no_default_policy=True)
+                self.assert_bound(child)
+                self.assert_bound(child.login("token/create"))
+                self.assert_bound(child.login("token/create-orphan"))
+
+    def test_descendants_of_a_token(self):
+        self.assert_descendants_bound(self.root.login("token/create", policies=["app", "hide"]))
+        self.assertEqual(self.root.login("token/create", policies=["app"]).status(HIDDEN), 200)
+
+    def test_descendants_of_a_user(self):
+        for name in ("app", "hide"):
+            self.root.native("PUT", "roles/" + name, grants=[])
+        self.root.native("PUT", "users/ann", roles=["app", "hide"])
+        self.root.native("POST", "users/ann?action=password", password="pw")
+        self.assert_descendants_bound(self.nobody.login("userpass/login/ann", password="pw"))
+
+    def test_a_templated_deny_binds_orphans(self):
+        self.root.write("sys/auth/people", type="userpass")
+        accessor = self.root.read("sys/auth")["people/"]["accessor"]
+        self.root.write("sys/policy/own", policy=rule(
+            "secret/data/app/{{identity.entity.aliases.%s.name}}" % accessor, "deny"))
+        self.root.write("auth/people/users/hidden", password="pw", token_policies="app,own")
+        self.assert_descendants_bound(self.nobody.login("people/login/hidden", password="pw"))
+
+    def test_a_wildcard_in_a_value_does_not_outrank_its_deny(self):
+        self.root.write("sys/auth/apps", type="approle")
+        accessor = self.root.read("sys/auth")["apps/"]["accessor"]
+        self.root.write("sys/policy/team", policy=rule("secret/data/+/x/y", "read") + rule(
+            "secret/data/{{identity.entity.aliases.%s.metadata.team}}/*" % accessor, "deny"))
+        login = self.root.approle("team", "apps", token_policies="team")
+        for team in ("a", "+"):
+            login["secret_id"] = self.root.write("auth/apps/role/team/secret-id",
+                                                 metadata=json.dumps(dict(team=team)))["secret_id"]
+            client = self.nobody.login("apps/login", **login)
+            self.assertEqual(client.status("secret/data/%s/x/y" % team), 403)
+
+    def test_revoking_only_the_parent_keeps_its_deny(self):
+        parent = self.root.login("token/create", policies=["app", "hide"])
+        child = parent.login("token/create", policies=["app"])
+        self.root.write("auth/token/revoke-orphan", token=parent.token)
+        self.assert_bound(child)
+
+    def test_a_chain_of_orphans_is_limited(self):
+        names = ["p%d" % i for i in range(17)]
+        client = self.root.login("token/create", policies=["app"] + names)
+        while len(names) > 1:
+            names.pop()
+            client = client.login("token/create-orphan", policies=["app"] + names)
+        status, answer = client.ask("PUT", "auth/token/create-orphan", dict(policies=["app"]))
+        self.assertEqual(status, 400)
+        self.assertIn("at most 16 tokens", answer["errors"][0])
+
+    def test_a_later_role_grants_nothing(self):
+        self.root.write("sys/policy/maker", policy=rule("auth/token/create", "update"))
+        early = self.root.login("token/create", policies=["later", "maker"])
+        login = self.nobody.login("approle/login", **self.root.approle("a", token_policies="later"))
+        self.role("later")
+        tokens = (early, early.login("token/create"), login)
+        self.assertEqual([t.status(OPEN) for t in tokens], [403] * 3)
+        self.assertEqual(self.root.login("token/create", policies=["later"]).status(OPEN), 200)
+        self.root.write("sys/policy/later", policy=rule(OPEN, "read"))
+        self.assertEqual([t.status(OPEN) for t in tokens], [200] * 3)
+
+    def test_a_deleted_policy_does_not_become_a_role(self):
+        self.role("ops")
+        self.root.write("sys/policy/ops", policy=rule(OPEN, "read"))
+        client = self.root.login("token/create", policies=["ops"])
+        self.root.must("DELETE", "sys/policy/ops")
+        self.assertEqual((client.status(OPEN), client.status(HIDDEN)), (403, 403))
+
+    def test_a_deny_that_cannot_bind_gets_a_warning(self):
+        self.role("staff")
+        body = dict(policy=rule(HIDDEN, "deny"))
+        self.assertIn("Vault's API only",
+                      self.root.ask("PUT", "sys/policy/staff", body)[1]["warnings"][0])
+        self.assertEqual(self.root.ask("PUT", "sys/policy/no-role", body), (204, {}))
