@@ -3,8 +3,10 @@
 #include <stdlib.h>
 #include <string.h>
 #include "base/nearest.h"
+#include "base/redact.h"
 #include "base/version.h"
 #include "cli/cli_int.h"
+#include "base/check.h"
 
 struct alloc cli_heap;
 
@@ -310,13 +312,17 @@ void cli_about(const char *what)
 int cli_complain(int status, const char *format, ...)
 {
     va_list args;
+    char *message, *line;
     if (hushed)
         return status;
     va_start(args, format);
-    fprintf(stderr, "confman: %s%s", subject ? subject : "", subject ? ": " : "");
-    vfprintf(stderr, format, args);
-    fputc('\n', stderr);
+    CHECK(vasprintf(&message, format, args) >= 0);
     va_end(args);
+    CHECK(asprintf(&line, "%s%s%s", subject ? subject : "", subject ? ": " : "", message) >= 0);
+    redact_urls(line);
+    fprintf(stderr, "confman: %s\n", line);
+    free(message);
+    free(line);
     return status;
 }
 

@@ -179,6 +179,18 @@ static bool shake_hands(struct client *c, char *why)
     return ok;
 }
 
+/* True if an endpoint in the list has an "@", other than in the path of a Unix socket. */
+static bool has_user_information(const char *list)
+{
+    for (size_t len; *list; list += len + (list[len] != 0)) {
+        len = strcspn(list, ",;");
+        if (strncmp(list, "unix:", 5) != 0 && strncmp(list, "unixs:", 6) != 0 &&
+            memchr(list, '@', len))
+            return true;
+    }
+    return false;
+}
+
 static bool open_one(struct client *c, const struct options *o, const char *endpoint, char *why)
 {
     struct tcp_address a;
@@ -236,6 +248,12 @@ struct client *client_open(const struct options *o)
     c->options = o;
     grpc_reader_open(&c->reader, &cli_heap);
     snprintf(list, sizeof(list), "%s", o->endpoint);
+    if (has_user_information(list)) {
+        cli_complain(EXIT_USAGE, "an endpoint must not contain a user or a password: use --user "
+                                 "or `confman login`");
+        why[0] = 0;
+        rest = NULL;
+    }
     for (char *one; !connected && (one = strsep(&rest, ",;")) != NULL;) {
         connected = open_one(c, o, one, why);
         if (!connected)

@@ -677,6 +677,7 @@ enum {
     /* Default time for which an instance may be critical before it is hidden from lookups. */
     CATALOG_HIDE_MS = 24 * 3600 * 1000,
     CATALOG_HIDE_MS_MIN = 60 * 1000,
+    CATALOG_PROBE_INTERVAL_MS_MIN = 100, /* a check with a shorter interval is probed at this one */
 };
 /* Time after which a hidden instance is deregistered. */
 #define CATALOG_FORGET_MS (INT64_C(7) * 24 * 3600 * 1000)

@@ -181,6 +181,8 @@ void catalog_set_check_timers(struct catalog *c, struct catalog_instance *i,
         int64_t every = active ? check->interval_ms : check->ttl_ms;
         if (every <= 0)
             continue;
+        if (active && every < CATALOG_PROBE_INTERVAL_MS_MIN)
+            every = CATALOG_PROBE_INTERVAL_MS_MIN;
         uint32_t hash = (uint32_t)hash_bytes(check->id, 0);
         struct catalog_ttl *t = unlink_timer(i, hash);
         if (!t) {

@@ -140,6 +140,19 @@ TEST(catalog_asks_at_fixed_times)
     EXPECT(teardown(&w));
 }
 
+TEST(catalog_probes_no_faster_than_the_minimum_interval)
+{
+    struct fixture w;
+    setup(&w, 0, "critical");
+    put(&w, CATALOG_SERVICES "default/web/10.0.0.1/web",
+        "{\"name\":\"web\",\"checks\":["
+        "{\"id\":\"a\",\"type\":\"tcp\",\"target\":\"a:1\",\"interval_ms\":1}]}");
+    const struct catalog_instance *i =
+        catalog_service(w.c, SPAN("default"), SPAN("web"))->instances.items[0];
+    EXPECT(catalog_find_timer(i, 0)->ttl_ms == CATALOG_PROBE_INTERVAL_MS_MIN);
+    EXPECT(teardown(&w));
+}
+
 TEST(catalog_retry_survives_the_result_of_another_check)
 {
     static const char record[] =

@@ -5,6 +5,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include "base/check.h"
+#include "base/redact.h"
 #include "base/text.h"
 #include "base/version.h"
 
@@ -85,8 +86,8 @@ static int goes_on(void *context, curl_off_t a, curl_off_t b, curl_off_t d, curl
 /* The list is to be given back. */
 static struct curl_slist *set_headers(CURL *c, const struct fetch *f)
 {
-    struct curl_slist *list = f->json ? curl_slist_append(NULL, "Content-Type: application/json")
-                                      : NULL;
+    struct curl_slist *list =
+        f->json ? curl_slist_append(NULL, "Content-Type: application/json") : NULL;
     for (size_t i = 0; i < f->n_headers; i++)
         list = curl_slist_append(list, f->headers[i]);
     curl_easy_setopt(c, CURLOPT_HTTPHEADER, list);
@@ -139,6 +140,7 @@ enum err fetch_do(struct fetch *f)
     buf_reset(f->body);
     if (!fetch_allows(f->url) && !(f->plain_anywhere && strncmp(f->url, "http://", 7) == 0)) {
         snprintf(f->why, FETCH_WHY_MAX, "%.200s: only https: is asked", f->url);
+        redact_urls(f->why);
         return ERR_BAD_REQUEST;
     }
     CURL *c = f->connection = f->connection ? f->connection : curl_easy_init();
@@ -162,6 +164,7 @@ enum err fetch_do(struct fetch *f)
     if (e == CURLE_ABORTED_BY_CALLBACK)
         return ERR_STOPPED;
     snprintf(f->why, FETCH_WHY_MAX, "%.250s", error[0] ? error : curl_easy_strerror(e));
+    redact_urls(f->why);
     return ERR_IO;
 }
 

@@ -1,6 +1,7 @@
 /* Records why a sink connection failed, as a single line of text. */
 #include <stdio.h>
 #include "io/sink/sink.h"
+#include "base/redact.h"
 
 bool sink_set_error(struct sink_fault *f, bool refused, const char *format, ...)
 {
@@ -10,6 +11,7 @@ bool sink_set_error(struct sink_fault *f, bool refused, const char *format, ...)
     va_start(args, format);
     vsnprintf(text, sizeof(text), format, args);
     va_end(args);
+    redact_urls(text);
     for (const char *at = text; *at; at++) {
         if ((unsigned char)*at > ' ')
             f->why[n++] = *at;

@@ -3,6 +3,7 @@
 #include "node/health/probe_int.h"
 #include <stdio.h>
 #include "base/check.h"
+#include "base/redact.h"
 
 enum {
     PROBE_TIMEOUT_MS = 10000,
@@ -78,7 +79,7 @@ void probe_close_tls(struct node *n)
 
 /* ---- results ---- */
 
-static void write_output_prefix(const struct probe *p, struct buf *out)
+static void write_output_prefix(struct probe *p, struct buf *out)
 {
     static const char *const fronts[PROBE_KINDS] = { "HTTP ", "TCP connect ", "UDP ",
                                                      "gRPC ", "HTTP/2 ping ", "script ",
@@ -88,7 +89,8 @@ static void write_output_prefix(const struct probe *p, struct buf *out)
         buf_span(out, p->words.method.len ? p->words.method : SPAN("GET"));
         buf_text(out, " ");
     }
-    buf_span(out, p->found.look ? span_text(p->address.host) : p->check->target);
+    buf_text(out, p->found.look ? p->address.host
+                                : redact_url_if_sensitive(p->check->target, &p->arena));
     buf_text(out, ": ");
 }
 

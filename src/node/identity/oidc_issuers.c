@@ -27,6 +27,10 @@ static const char *validate_settings(struct oidc *o)
     const struct params *p = &o->node->params;
     if (!fetch_allows(o->is.issuer))
         return "oidc-issuer must be an https: address";
+    /* The issuer's URL is shown to everyone who may log in. */
+    const char *host = strstr(o->is.issuer, "//");
+    if (host && host[2 + strcspn(host + 2, "/@")] == '@')
+        return "oidc-issuer must not contain a user or a password";
     if (!o->is.audience[0] && !o->is.client_id[0])
         return "oidc-issuer wants oidc-client-id, oidc-audience or both: who tokens are for";
     if (!o->is.user_claim[0] || strlen(o->is.user_claim) > 100)

@@ -9,6 +9,7 @@
 #include <time.h>
 #include <unistd.h>
 #include "base/check.h"
+#include "base/redact.h"
 #include "base/text.h"
 #include "base/time.h"
 
@@ -236,6 +237,7 @@ void slog(enum slog_level level, const char *message, const char *format, ...)
     va_start(args, format);
     CHECK(vsnprintf(fields, sizeof(fields), format, args) >= 0); /* truncates long fields */
     va_end(args);
+    redact_urls(fields);
     /* Replaces control characters, so that the line is safe on a terminal. */
     for (char *c = fields; *c; c++) {
         bool c1 = (uint8_t)c[0] == 0xc2 && (uint8_t)c[1] >= 0x80 && (uint8_t)c[1] < 0xa0;

@@ -3,6 +3,7 @@
 #include "io/tcp/tcp.h"
 #include "node/config/config.h"
 #include "node/routing/routing_int.h"
+#include "base/redact.h"
 
 enum {
     FORWARD_TIMEOUT_MS = 2000
@@ -20,9 +21,10 @@ static void audit(struct call *call, enum err e)
 {
     const struct region_rest_request *a = call->rest->regions;
     const struct http_request *r = &call->http;
+    struct span body = span_text(redact_urls_copy(r->body, &call->arena));
     const char *const names[] = { "method", "path", "query", a->webhook.len ? "prefix" : "body" };
     const struct span values[] = { r->method, r->path, r->query,
-                                   a->webhook.len ? a->prefix : r->body };
+                                   a->webhook.len ? a->prefix : body };
     audit_log_sensitive_read(call, "region", names, values, sizeof(names) / sizeof(*names), e);
 }
 

@@ -5,6 +5,7 @@
 #include <stdlib.h>
 #include <unistd.h>
 #include "base/check.h"
+#include "base/redact.h"
 #include "base/version.h"
 #include "io/file/file.h"
 #include "io/process/process.h"
@@ -300,6 +301,7 @@ int node_run(int argc, char **argv)
         return run(&params);
     if (good)
         snprintf(why, sizeof(why), "metrics must be basic or extensive");
+    redact_urls(why);
     fprintf(stderr, "confman server: %s\n", why);
     return 2;
 }
@@ -311,8 +313,10 @@ static enum err read_etcd(struct etcd_given *g, int argc, char **argv, struct pa
     enum err e = etcdflag_read(g, argc, argv, why);
     *status = 2;
     if (e != ERR_OK || g->help || g->version) {
-        if (e != ERR_OK)
+        if (e != ERR_OK) {
+            redact_urls(why);
             fprintf(stderr, "etcd: %s\n", why);
+        }
         return e;
     }
     e = etcdstart_convert_to_params(g, p, why);

@@ -1,6 +1,7 @@
 /* Routes a Vault API request and runs its handler, again after each wait or conflict. vault_int.h
  * describes these repeated runs ("passes"). */
 #include "node/vault/vault_int.h"
+#include "base/redact.h"
 
 static bool (*const handlers[VAULT_OPS])(struct vault_work *w) = {
 #define VAULT(NAME, methods, engine, path, access, handler, fields) vault_on_##handler,
@@ -16,7 +17,7 @@ void vault_fail(struct vault_work *w, int status, const char *text)
         return;
     w->err = ERR_BAD_REQUEST;
     w->err_status = status;
-    w->detail = text;
+    w->detail = text ? redact_urls_copy(span_text(text), w->arena) : NULL;
 }
 
 bool vault_check_err(struct vault_work *w, enum err e)

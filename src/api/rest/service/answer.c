@@ -4,6 +4,7 @@
 #include "api/rest/service/service.h"
 #include "base/check.h"
 #include "base/format.h"
+#include "base/redact.h"
 
 struct response_writer {
     const struct service_ask *ask;
@@ -121,7 +122,8 @@ void service_instance_write(struct jsonw *w, const struct catalog_instance *i, s
 
 /* ---- explaining health ---- */
 
-static void write_check(struct jsonw *w, const struct catalog_check *c, bool of_host)
+static void write_check(struct jsonw *w, const struct catalog_check *c, bool of_host,
+                        struct arena *arena)
 {
     jsonw_object(w);
     jsonw_put_text(w, "id", c->id);
@@ -134,7 +136,7 @@ static void write_check(struct jsonw *w, const struct catalog_check *c, bool of_
     if (c->ttl_ms)
         jsonw_put_number(w, "ttl_s", c->ttl_ms / 1000);
     if (c->target.len) {
-        jsonw_put_text(w, "target", c->target);
+        jsonw_put_string(w, "target", redact_url_if_sensitive(c->target, arena));
         jsonw_put_number(w, "interval_s", c->interval_ms / 1000);
         jsonw_put_number(w, "failed", c->failed);
         jsonw_put_number(w, "failures", c->failures ? c->failures : 1);
@@ -222,9 +224,9 @@ static void explain(struct response_writer *t, const struct catalog_instance *i)
     jsonw_put_number(w, "registered_revision", catalog_mod_revision(i));
     jsonw_put_array(w, "checks");
     for (size_t k = 0; k < r.n_checks; k++)
-        write_check(w, &r.checks[k], false);
+        write_check(w, &r.checks[k], false, t->arena);
     for (size_t k = 0; k < host.n_checks; k++)
-        write_check(w, &host.checks[k], true);
+        write_check(w, &host.checks[k], true, t->arena);
     jsonw_array_end(w);
     write_changes(t, i);
     jsonw_object_end(w);

@@ -6,6 +6,7 @@
 #include <stdio.h>
 #include "base/check.h"
 #include "base/format.h"
+#include "base/redact.h"
 
 struct request_parser {
     struct arena *arena;
@@ -464,7 +465,7 @@ static void name_checks(struct service_ask *a, struct arena *arena)
     for (size_t i = 0; i < n; i++) {
         snprintf(behind, sizeof(behind), ":%zu", i + 1);
         a->checks[i].id = concat(arena, "service:", a->id, behind);
-        a->checks[i].name = a->checks[i].target;
+        a->checks[i].name = span_text(redact_url_if_sensitive(a->checks[i].target, arena));
     }
     if (a->check.ttl_ms)
         a->checks[n++] = a->check;

@@ -1,0 +1,117 @@
+/* Removes credentials from the URLs in a text; see redact.h. URLs that no parser would accept are
+ * redacted too, because error messages quote those. */
+#include "base/redact.h"
+#include <string.h>
+#include <strings.h>
+
+/* More bytes than this after a host's colon are not a port, but a password that was cut off. */
+enum { PORT_TEXT_MAX = 16 };
+
+/* Returns the length of the "://" at the start of text, or 0. JSON may escape the slashes. */
+static size_t separator_len(const char *text)
+{
+    if (strncmp(text, "://", 3) == 0)
+        return 3;
+    return strncmp(text, ":\\/\\/", 5) == 0 ? 5 : 0;
+}
+
+/* True if text starts with "scheme://" or "name=scheme://". */
+static bool starts_list_item(const char *text)
+{
+    size_t len = strcspn(text, ":/?@&,; \t\r\n\"");
+    return len && separator_len(text + len);
+}
+
+/* Returns the length of the URL that continues at text, without the punctuation that follows it. */
+static size_t url_len(const char *text)
+{
+    size_t len = 0;
+    while ((unsigned char)text[len] > ' ' && text[len] != '"' &&
+           !(strchr(",;", text[len]) && starts_list_item(text + len + 1)))
+        len += text[len] == '\\' && text[len + 1] ? 2 : 1;
+    while (len && strchr(":,;)'`", text[len - 1]))
+        len--;
+    return len;
+}
+
+/* Returns the index of the first of these characters, or len. */
+static size_t find_any(const char *text, size_t len, const char *characters)
+{
+    size_t i = 0;
+    while (i < len && !strchr(characters, text[i]))
+        i++;
+    return i;
+}
+
+/* Writes the redacted form of url, which starts after its "://", to out, which may overlap it from
+ * below. Returns the number of bytes written, at most len. */
+static size_t redact_one(const char *url, size_t len, bool http, char *out)
+{
+    size_t authority = find_any(url, len, "/?#"), query = find_any(url, len, "?");
+    size_t colon = find_any(url, authority, ":"), from = 0, n = 0;
+    bool has_colon = colon < authority && url[0] != '[';
+    /* A password may contain an unescaped "/", "?" or "#". */
+    const char *at = len ? memrchr(url, '@', has_colon ? len : authority) : NULL;
+    bool cut_off = !at && has_colon && find_any(url, authority, ",") - colon > PORT_TEXT_MAX;
+    if (cut_off || (at && at > url + query)) { /* there is no telling where the host is */
+        out[0] = '*';
+        return 1;
+    }
+    if (at && at > url && (http || has_colon)) {
+        from = (size_t)(at - url);
+        out[n++] = '*';
+    }
+    bool has_query = query + 1 < len;
+    size_t kept = (has_query ? query + 1 : len) - from;
+    memmove(out + n, url + from, kept);
+    n += kept;
+    if (has_query)
+        out[n++] = '*';
+    return n;
+}
+
+static bool ends_with_http(const char *start, const char *end)
+{
+    end -= end > start && (end[-1] == 's' || end[-1] == 'S');
+    return end - start >= 4 && strncasecmp(end - 4, "http", 4) == 0;
+}
+
+void redact_urls(char *text)
+{
+    char *out = text;
+    for (const char *in = text; *in;) {
+        size_t separator = separator_len(in);
+        if (!separator) {
+            *out++ = *in++;
+            continue;
+        }
+        bool http = ends_with_http(text, out);
+        size_t len = url_len(in + separator);
+        memmove(out, in, separator);
+        out += separator;
+        out += redact_one(in + separator, len, http, out);
+        in += separator + len;
+    }
+    *out = 0;
+}
+
+const char *redact_urls_copy(struct span text, struct arena *arena)
+{
+    char *copy = arena_text(arena, text);
+    redact_urls(copy);
+    return copy;
+}
+
+const char *redact_url_if_sensitive(struct span url, struct arena *arena)
+{
+    static const char *const words[] = { "auth", "code",   "cred", "jwt", "key",  "pass",
+                                         "pw",   "secret", "sess", "sig", "token" };
+    char *copy = arena_text(arena, url);
+    const char *query = strchr(copy, '?');
+    bool sensitive = strchr(copy, '@') != NULL;
+    for (size_t i = 0; query && i < sizeof(words) / sizeof(*words); i++)
+        sensitive = sensitive || strcasestr(query, words[i]);
+    if (sensitive)
+        redact_urls(copy);
+    return copy;
+}

@@ -1,0 +1,14 @@
+/* redact: removes credentials from the URLs in a text, before the text is logged or shown. */
+#pragma once
+#include "base/arena.h"
+#include "base/span.h"
+
+/* Replaces the user information and the query of each URL with an asterisk. A user without a
+ * password is kept, except in HTTP URLs, where it may be a token. A URL ends at white space or a
+ * double quote. The text never grows. */
+void redact_urls(char *text);
+/* The same, on a copy. */
+const char *redact_urls_copy(struct span text, struct arena *arena);
+/* Returns a copy of the URL, redacted only if it has an "@" or a word such as "token" or "key" in
+ * its query. For health checks, whose queries usually say what is checked. */
+const char *redact_url_if_sensitive(struct span url, struct arena *arena);
