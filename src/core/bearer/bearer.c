@@ -103,9 +103,11 @@ void bearer_token_write(const struct bearer_token *t, struct buf *out)
         bearer_origin_write(&t->origin, out);
 }
 
-/* In this format, the origin is optional. */
-static bool read_bounds(struct span *in, struct bearer_token *t)
+/* Reads what follows the extension. After the bounds, the origin is optional. */
+static bool read_tail(struct span *in, uint8_t format, struct bearer_token *t)
 {
+    if (format != TOKEN_WITH_BOUNDS)
+        return format != TOKEN_WITH_ORIGIN || bearer_origin_read(in, &t->origin);
     return span_sized(in, SIZE_MAX, &t->unknown_names) && span_sized(in, SIZE_MAX, &t->creators) &&
            (t->unknown_names.len || t->creators.len) &&
            (!in->len || bearer_origin_read(in, &t->origin));
@@ -125,8 +127,7 @@ enum err bearer_token_read(struct span in, struct bearer_token *out)
                 span_whole(&in, &out->created_ms) && span_whole(&in, &out->expires_ms) &&
                 span_whole(&in, &out->ttl_ms) && span_whole(&in, &out->max_ms) &&
                 (!out->extended || read_extension(&in, out)) &&
-                (format != TOKEN_WITH_BOUNDS || read_bounds(&in, out)) &&
-                (format != TOKEN_WITH_ORIGIN || bearer_origin_read(&in, &out->origin)) && !in.len;
+                read_tail(&in, format, out) && !in.len;
     out->renewable = good && flags & RENEWABLE;
     return good ? ERR_OK : ERR_CORRUPT;
 }

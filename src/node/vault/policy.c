@@ -52,7 +52,7 @@ bool vault_role_exists(struct vault_work *w, const char *name)
            ERR_OK;
 }
 
-/* Confman users are bound by the policies that are named after their roles, and only in this API. */
+/* Confman users are bound by the policies named after their roles, and only in this API. */
 static void warn_if_deny_cannot_bind(struct vault_work *w, const char *name, json_t *rules)
 {
     if (!policy_has_deny(rules))
