@@ -1,4 +1,6 @@
 """The items of a request share one budget, so its work is not the product of their limits."""
+import json
+
 import pytest
 
 from lib.eureka import info
@@ -22,6 +24,16 @@ class RequestBudget(ServerTest):
     def put_raw(self, pairs):
         for key, value in pairs:
             self.must("POST", "/v3/kv/put", dict(key=b64(key), value=b64(value)))
+
+    def test_compiling_more_schemas_than_the_cache_holds_is_refused(self):
+        schema = b64(json.dumps(dict(allOf=[dict(pattern="(?:abcdefgh){2000}")] * 16)))
+        self.must("POST", "/v3/kv/txn", dict(success=[
+            dict(request_put=dict(key=b64("confman/schema/s/" + "s/" * i), value=schema))
+            for i in range(70)]))
+        changes = [dict(key="s/" * 100 + str(i), value=True) for i in range(10)]
+        self.must("POST", "/v1/txn?dry_run=true", dict(changes=changes[:1]))
+        refused = self.ask("POST", "/v1/txn?dry_run=true", dict(changes=changes))
+        self.assertIn(b"change fewer keys at once", refused.body)
 
     def test_diffs_become_coarse(self):
         for environment, period in (("one", 97), ("two", 101)):

@@ -192,8 +192,11 @@ static const struct schema *get_schema(struct validator *c, const struct kv_vers
     schemas_stats(c->world->schemas, &before);
     const struct schema *schema = schema_cache_get(c->world->schemas, stored);
     schemas_stats(c->world->schemas, &after);
+    /* Patterns and references to a meta-schema make a short text expensive. */
+    size_t by_text = IMPACT_COMPILE_COST * kv_value(stored).len;
+    size_t by_memory = schema ? 4 * schema_bytes(schema) : SCHEMA_MEMORY_MAX;
     if (after.compiled != before.compiled)
-        impact_charge(&c->impact, IMPACT_COMPILE_COST * kv_value(stored).len);
+        impact_charge(&c->impact, by_text > by_memory ? by_text : by_memory);
     return schema;
 }
 
