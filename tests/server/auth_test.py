@@ -358,8 +358,9 @@ class Rest(ServerTest):
                      "/v1/watch?key=mine/a"):
             self.assertEqual(self.ask("GET", path)[0], 401)
             self.assertEqual(self.ask("GET", path, "wrong")[0], 403)
-        for path in ("/v1/config", "/v1/watch?prefix="):
-            self.assertEqual(self.ask("GET", path, "right")[0], 403)
+        self.assertEqual(self.ask("GET", "/v1/watch?prefix=", "right")[0], 403)
+        status, answer = self.ask("GET", "/v1/config", "right")
+        self.assertEqual((status, json.loads(answer)["filtered"]), (200, True))
         status, answer = self.ask("GET", "/v1/config/mine/a", "right")
         self.assertEqual((status, json.loads(answer)["updated_by"]), (200, "right"))
         self.assertEqual(self.ask("DELETE", "/v1/config/mine/a")[0], 401)
