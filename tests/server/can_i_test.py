@@ -246,6 +246,19 @@ class CanI(unittest.TestCase):
             answer = self.ask(user, "read", "secret/data/db/a", kind="vault")
             self.assertEqual((answer["decided_by"], answer["names"]), decider)
 
+    def test_a_deny_of_the_creator_is_named(self):
+        create, port = ("POST", "/v1/auth/token/create"), self.node.vault_port
+        self.must("POST", "/v1/sys/policies/acl/creates",
+                  dict(policy='path "auth/token/create" { capabilities = ["update"] }'), port)
+        parent = self.must(*create, dict(policies=["creates", "wide", "closed"]), port)["auth"]
+        self.tokens["parent"] = parent["client_token"]
+        child = self.send("parent", *create, dict(policies=["wide"]), port)[1]["auth"]
+        self.tokens["child"] = child["client_token"]
+        self.assertFalse(self.succeeds("child", "GET", "/v1/secret/data/db/a", None, port))
+        answer = self.ask("accessor:" + child["accessor"], "read", "secret/data/db/a", kind="vault")
+        self.assertEqual((answer["allowed"], answer["names"]), (False, ["closed"]))
+        self.assertIn("creator", answer["reason"])
+
     def command(self, words, status, user="root"):
         done = run(self.node.endpoint, self.node.folder, "auth", "can-i", *words.split(),
                    "--token", self.tokens[user])

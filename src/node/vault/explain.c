@@ -101,11 +101,28 @@ static const char *find_names(struct vault_work *w, const struct policy_match *r
     return can_i_quote_names(names, out->n_names, w->arena);
 }
 
+/* If a creator of the token is denied the request, makes it the subject and sets its rule. */
+static bool find_denied_creator(struct vault_work *w, struct policy_match *rule)
+{
+    struct bearer_token token = w->caller.token;
+    for (const struct vault_creator *c = vault_creators_of(w, &token); c; c = c->next) {
+        w->caller.token = c->token;
+        struct policy_match m = vault_match_request(w);
+        if (m.capabilities == POLICY_DENY) {
+            *rule = m;
+            return true;
+        }
+    }
+    w->caller.token = token;
+    return false;
+}
+
 static void explain_rules(struct vault_work *w, struct can_i_result *out)
 {
     struct policy_match m = vault_match_request(w);
-    bool denied = m.capabilities == POLICY_DENY;
     out->allowed = vault_is_allowed(w, w->in);
+    bool inherited = !out->allowed && m.capabilities != POLICY_DENY && find_denied_creator(w, &m);
+    bool denied = m.capabilities == POLICY_DENY;
     if (out->allowed && !w->by_policy) {
         const char *roles = find_names(w, NULL, out);
         out->decided_by = out->n_names ? "role" : "default";
@@ -122,6 +139,8 @@ static void explain_rules(struct vault_work *w, struct can_i_result *out)
         out->decided_by = "default";
         out->reason = "no policy has a rule for this path, and no role allows it";
     }
+    if (inherited)
+        out->reason = VAULT_TEXT(w, "%s, which binds a creator of the token", out->reason);
     if (!out->allowed)
         out->remedy = denied ? "as root, remove the deny, or add a more specific rule for the path"
                              : "as root, add the capability for this path to one of the policies";

@@ -243,7 +243,7 @@ bool vault_authenticate(struct vault_work *w); /* authenticates the caller; coun
 bool vault_authorize(struct vault_work *w, json_t *given);
 /* True if the policies or roles of the caller's token allow the request. Does not fail it. */
 bool vault_is_allowed(struct vault_work *w, json_t *given);
-struct policy_match vault_match_request(struct vault_work *w); /* the rule that decides it */
+struct policy_match vault_match_request(struct vault_work *w); /* against the token's policies */
 /* Returns the store key that permissions for this route are checked against, or NULL if there is
  * none. */
 const char *vault_permission_key(struct vault_work *w, const struct vault_mount *m,
