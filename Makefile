@@ -253,8 +253,9 @@ soak: all
 	@CONFMAN_SOAK_SECONDS=$(or $(SECONDS),600) tests/py -m pytest -q -m soak
 	@s=$$(date +%s); SEQUENCE_SEEDS=$${SEQUENCE_SEEDS:-$$s-$$((s + 9))} \
 		SEQUENCE_STEPS=$${SEQUENCE_STEPS:-5000} MIXED_ROUNDS=$${MIXED_ROUNDS:-20} \
+		GUARD_SEEDS=$${GUARD_SEEDS:-$$s-$$((s + 19))} GUARD_STEPS=$${GUARD_STEPS:-2000} \
 		tests/sanitized.sh asan tests/py -m pytest -q --timeout 3600 \
-		tests/server/sequence_test.py tests/cluster/mixed_test.py
+		tests/server/sequence_test.py tests/server/guard_property_test.py tests/cluster/mixed_test.py
 	@tests/sanitized.sh asan tests/py tests/cluster/chaos.py --seconds $(or $(SECONDS),600)
 	@tests/sink/peers.sh && tests/py tests/sink/chaos.py
 	+@$(MAKE) --no-print-directory fuzz SECONDS=60
