@@ -461,8 +461,10 @@ class Steps:
         if status["state"] in ("done", "undone"):
             return True
         self.world.log[-1] = f"root: completes or aborts {path}\n      -> {status}"
-        given = [entry["what"] for entry in status["log"]].count("approved")
-        stuck = any(gate.get("person", 0) > given for gate in status["gates"])
+        given = sum((entry["what"], entry["wave"]) == ("approved", status["wave"])
+                    for entry in status["log"])
+        stuck = status["wave"] < status["wave_count"] and any(
+            gate.get("person", 0) > given for gate in status["gates"])
         stuck |= status["state"] == "held" and status.get("gate") not in ("person", "clients")
         self.world.send(self.root, "POST", path + (":abort" if stuck else ":next"), {})
         return False
@@ -583,6 +585,13 @@ class Steps:
         self.http(intent, "PUT", "/v1/session/destroy/" + session, api="consul")
         if "confman/session/" + session not in self.world.state.values:
             self.sessions.remove((owner, session))
+            wait_until(lambda: self.released(intent, session), 20, "the locks are released")
+
+    def released(self, intent, session):
+        """The server releases the locks of a session after it has destroyed the session."""
+        self.world.check_writes(intent)
+        return not any(session in text
+                       for text in self.world.state.below("confman/kv-about/").values())
 
     # Reads
 
