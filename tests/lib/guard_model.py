@@ -59,16 +59,20 @@ class User:
             return bool(verbs) if verb == "read" else "write" in verbs
         if item.kind in ("env", "flagset"):
             verbs = {v for scope, _, v in self.grants if scope == item.scope}
-            if verb == "approve":   # Change.check_approvals checks the values that it reaches.
-                return "admin" in verbs or any(self.verbs(scope, prefix) & INCLUDED_IN[verb]
-                                               for scope, prefix, _ in self.grants
-                                               if scope in ENVIRONMENTS)
             return bool(verbs) if verb == "read" else "admin" in verbs
         return item.kind == "schema" and any("admin" in self.verbs(e, item.name)
                                              for e in ENVIRONMENTS)
 
     def may_all(self, verb, items):
         return all(self.may(verb, item) for item in items)
+
+    def may_review(self, items):
+        """An approver of the guarded values that a change reaches can review it too. Change.check
+        decides whether the approval counts."""
+        approves = any(self.verbs(scope, prefix) & INCLUDED_IN["approve"]
+                       for scope, prefix, _ in self.grants if scope in ENVIRONMENTS)
+        visible = self.may_all("read", [item for item in items if item.kind != "env"])
+        return self.may_all("approve", items) or (approves and visible)
 
 
 @dataclasses.dataclass

@@ -376,7 +376,8 @@ class Steps:
     def review(self, draft, action):
         verb = "read" if action == "comment" else "approve"
         user = self.user(verb, draft.items)
-        intent = self.on_draft(user, draft, user.may_all(verb, draft.items))
+        intent = self.on_draft(user, draft,
+                               user.may_all(verb, draft.items) or user.may_review(draft.items))
         if self.http(intent, "POST", f"/v1/drafts/{draft.id}:{action}", dict(text="seen")).ok:
             draft.rejected |= action == "reject"
             if action == "approve":
@@ -416,7 +417,7 @@ class Steps:
             return self.review(draft, action)
         user = self.pick((draft.author, self.user()))
         intent = self.on_draft(user, draft,
-                               user is draft.author or user.may_all("approve", draft.items))
+                               user is draft.author or user.may_review(draft.items))
         if action == "delete":
             if self.http(intent, "DELETE", f"/v1/drafts/{draft.id}").ok:
                 self.drafts.remove(draft)
@@ -448,7 +449,7 @@ class Steps:
         for _ in range(self.pick((0, 1, 3, 4, 5))):
             user = self.user("approve", items)
             if self.http(Intent(user), "POST", path + ":approve", {}).ok:
-                assert user.may_all("approve", items), f"{user} has approved a wave"
+                assert user.may_review(items), f"{user} has approved a wave"
                 approvers.add(user)
         start.wave_approvers = approvers - {start.user}
         self.world.log.append(f"root: completes or aborts {path}")
