@@ -438,8 +438,9 @@ class Steps:
             if not answer.ok and "plan" in answer.text:
                 answer = self.http(intent, "POST", "/v1/rollouts", body)
             if answer.ok:
+                self.world.rollout_records = tuple(key + "/state" for key in intent.records)
                 self.steer(intent, items, f"/v1/rollouts/{answer.json['id']}")
-            self.world.rolling_out = False
+            self.world.rolling_out, self.world.rollout_records = False, ()
 
     def steer(self, start, items, path):
         """Lets other requests and approvals happen, then completes or aborts the rollout."""

@@ -51,6 +51,7 @@ class World:
         self.log = collections.deque(maxlen=12)
         self.state, self.revision = model.State({}, {}), 0
         self.operation, self.rolling_out = "setup", False
+        self.rollout_records = ()   # what the server writes when the active rollout ends
 
     def close(self):
         self.channel.close()
@@ -115,7 +116,8 @@ class World:
     def changed_keys(self, before):
         after = self.state
         keys = {key for key, _ in before.revisions.items() ^ after.revisions.items()}
-        return sorted(key for key in keys if not key.startswith(BACKGROUND) or
+        background = BACKGROUND + self.rollout_records
+        return sorted(key for key in keys if not key.startswith(background) or
                       FORGED in after.values.get(key, "") or
                       (key not in after.values and key.startswith("confman/rollout-state/")))
 
