@@ -67,10 +67,6 @@ enum {
 #define ROLLOUT_BOUND_ALL (INT64_C(1) << 32)
 #define ROLLOUT_HEADER "x-confman-client"
 
-/* Old names of arena_format and SPAN_ARG, kept as aliases. */
-#define rollout_format arena_format
-#define ROLLOUT_TEXT SPAN_ARG
-
 /* ---- labels: names and values that describe a client, packed into one span ---- */
 
 /* Parses a header like "billing; instance=pod-7; zone=a; restarts". Returns an error message or

@@ -121,9 +121,9 @@ static bool authorize_gates(struct request_state *a)
         struct span key = gate_permission_key(g, arena);
         return reject(
             a, ERR_PERMISSION_DENIED,
-            rollout_format(arena,
-                           "a %s gate needs permission to read %.*s, unless a guard's plan sets it",
-                           rollout_gate_name(g->kind), ROLLOUT_TEXT(key)));
+            arena_format(arena,
+                         "a %s gate needs permission to read %.*s, unless a guard's plan sets it",
+                         rollout_gate_name(g->kind), SPAN_ARG(key)));
     }
     return true;
 }
@@ -206,8 +206,8 @@ static void on_gate_trial(struct rollout_gate_query *g, struct rollout_gate_resu
                                              .why = "a sample is out of bounds" };
     if (!said.understood || (!lenient && said.verdict != ROLLOUT_GOOD))
         reject(a, ERR_ROLLOUT_GATE,
-               rollout_format(&a->call->arena, "%s %.*s: %s", rollout_gate_name(gate->kind),
-                              ROLLOUT_TEXT(gate->text), said.why));
+               arena_format(&a->call->arena, "%s %.*s: %s", rollout_gate_name(gate->kind),
+                            SPAN_ARG(gate->text), said.why));
     else if (--a->gates_left == 0)
         pass_gates(a);
 }
@@ -285,7 +285,7 @@ static void run_command(struct request_state *a)
                                            &call->arena);
     const char *why = e == ERR_OK ? rollout_apply_command(r, ask->verb, event, &next) : NULL;
     if (e == ERR_OK && !why && ask->wave >= 0 && ask->wave != (int64_t)r->state.n_waves)
-        why = rollout_format(&call->arena, "it is in wave %zu now", r->state.n_waves);
+        why = arena_format(&call->arena, "it is in wave %zu now", r->state.n_waves);
     if (ask->verb == ROLLOUT_APPROVE || ask->verb == ROLLOUT_NEXT)
         ask->wave = (int64_t)r->state.n_waves;
     if (e == ERR_OK && !why)
