@@ -46,8 +46,9 @@ static const struct catalog_record *node_record(struct telling *t, const struct 
     if (t->node == a)
         return &t->node_record;
     size_t stored = a->itself ? stored_bytes(a->itself) : 0;
-    /* /v1/catalog/services reads a node again for each service, so these reads must not increase
-     * the filter's budget. */
+    /* Reading a node normally adds to the ?filter= evaluation budget in proportion to the node's
+     * stored size. /v1/catalog/services reads the same node once per service, so there the size is
+     * left out, or the repeated reads would inflate the budget. */
     bool repeats = t->call->op == CONSUL_CATALOG_SERVICES;
     grant_steps(t, repeats ? 0 : stored);
     (void)filter_charge_budget(&t->run, stored);

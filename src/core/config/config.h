@@ -113,9 +113,12 @@ struct config_callbacks {
     const struct links *links; /* index of references; NULL is treated as empty */
     /* NULL if the cluster version does not support rollouts yet. */
     const struct rollout_index *rollouts;
-    bool reporters; /* true if the cluster version allows "reporters" in a rollout plan */
-    /* True from cluster version 11 on: guards can have "flags" and "refuse_raw", a change can be of
-     * the kind "environment", and writes use the fence key (fence.c). */
+    bool reporters; /* true if the cluster version allows the field "reporters" in a rollout plan */
+    /*
+     * True from cluster version 11 on. Guards can then have the fields "flags" and "refuse_raw", a
+     * change can be of the kind "environment", and writes detect concurrent changes of dependencies
+     * through the fence key (fence.c).
+     */
     bool guards_11;
     /* True if the cluster version is below 9; passed on to the parser of mesh configs. */
     bool mesh_before_9;
@@ -180,7 +183,8 @@ struct config_faults {
     struct config_fault *items; /* CONFIG_FAULTS_MAX entries, allocated with the first error */
     size_t n;
     bool more;
-    struct span reaches; /* if a guard refuses the write, the JSON of what it reaches */
+    /* if a guard refuses the write: the affected environments and guards, as JSON */
+    struct span reaches;
 };
 void config_error_add(struct config_faults *faults, const struct config_fault *fault,
                       struct arena *arena);
@@ -303,8 +307,8 @@ struct change {
     struct span value;
     uint8_t type; /* enum kv_type */
     bool deletes;
-    /* Preconditions from the request; has_version means if_version was given. */
-    bool must_exist, has_version;
+    bool must_exist;  /* precondition: the key must exist */
+    bool has_version; /* precondition: the key must be at `version` (the request's if_version) */
     int64_t version;
     bool there; /* true if the key existed before the write */
     bool same;  /* true if the key already has this value */
@@ -337,8 +341,10 @@ struct change_set {
     size_t so_before;
     struct span log; /* change log; empty if none was given */
     bool dry_run;
-    /* The request allows partial success. Changes are atomic, so the response always lists no
-     * unapplied changes. */
+    /*
+     * True if the request allows partial success. Changes are atomic anyway, so the response's list
+     * of unapplied changes is always empty.
+     */
     bool partial;
     /* True if changes that exceed one transaction may be split into several (a batch). */
     bool gathers;
@@ -355,12 +361,12 @@ struct change_set {
     struct span *keys;
     size_t n_keys;
     int64_t revision; /* target revision of a rollback */
-    /* True if the rollback's target is given as a time (at_ms) or as a key version. */
-    bool has_time, has_version;
-    /* The rollback's target: a Unix time, or a version of the single key being rolled back. */
-    int64_t at_ms, version;
-    int64_t undoes; /* id of the batch being undone, or 0 */
-    int64_t batch;  /* id of the batch that this set was stored as, or 0 */
+    bool has_time;    /* true if the rollback's target is given as a time (at_ms) */
+    bool has_version; /* true if the rollback's target is given as a version of one key */
+    int64_t at_ms;    /* the rollback's target as Unix time */
+    int64_t version;  /* the rollback's target as a version of the single key being rolled back */
+    int64_t undoes;   /* id of the batch being undone, or 0 */
+    int64_t batch;    /* id of the batch that this set was stored as, or 0 */
     /* The changes as given in the request, for change_set_plan_from_list and drafts. */
     const struct jdoc *list;
     const char *list_at;         /* JSON Pointer to `list` */
@@ -502,8 +508,12 @@ struct batch {
     struct span environment, prefix, log;
     struct span why; /* the reason, if the batch is stopped */
     int64_t changes, unchanged;
-    int64_t undoes;                /* id of the earlier batch that this batch undoes, or 0 */
-    bool without_now;              /* requested without now=true; unknown before version 11 */
+    int64_t undoes; /* id of the earlier batch that this batch undoes, or 0 */
+    /*
+     * true if the request did not set now=true to bypass rollouts; unknown before cluster version
+     * 11
+     */
+    bool without_now;
     const struct kv_version *head; /* the stored head record */
 };
 /* The three kinds of keys of a batch. batch_key_range returns the range of one kind for one batch,
@@ -580,34 +590,52 @@ void config_validate_request(const struct config_callbacks *world,
                              struct request *r, struct arena *arena, struct kv_txn *guards,
                              struct outcome *out);
 
-/* Applies only the guards of config_validate_txn to one put or delete. A put counts as a change to
- * an unknown value. The first of the faults belongs to the returned error. */
+/*
+ * Checks one put or delete against guards only, skipping the other checks of config_validate_txn. A
+ * put counts as a change to an unknown value. The first entry of `faults` describes the returned
+ * error.
+ */
 enum err config_check_guards(const struct config_callbacks *world,
                              const struct config_write_options *consent, const struct kv *kv,
                              struct kv_op op, struct arena *arena,
                              struct config_faults *faults) MUST_CHECK;
-/* Finds a guard with "refuse_raw" that a write of the key reaches, and that the caller can see. */
+/*
+ * Finds a guard that forbids raw (key-value API) writes of the key, directly or through a value
+ * that depends on it. Only guards that the caller can see are considered.
+ */
 bool guard_find_refusing_raw(const struct config_callbacks *world, const struct kv *kv,
                              struct span key, struct arena *arena, struct span *name);
 
-/* Both write the field "reaches": the environments and guards that a write reaches. */
+/* Writes the JSON field "reaches": the environments and guards that the transaction affects. */
 void config_write_txn_reach(struct jsonw *w, const struct config_callbacks *world,
                             const struct kv *kv, const struct kv_txn *txn, struct arena *arena);
+/* Writes the JSON field "reaches": the environments and guards that the change set affects. */
 void change_set_write_reach(struct jsonw *w, const struct change_set *c, const struct kv *kv,
                             struct arena *arena);
 
-/* True if a raw write touches a config, flag or environment. Other keys cost one comparison. */
+/*
+ * True if a raw (key-value API) write touches a config, flag or environment. For other keys, this
+ * check costs one comparison.
+ */
 bool guard_raw_write_is_guardable(const struct kv *kv, const struct request *r);
-/* True if it does so while a guard has "refuse_raw". */
+/*
+ * True if a raw (key-value API) write touches a config, flag or environment, and some guard has
+ * "refuse_raw" set.
+ */
 bool guard_raw_write_needs_check(const struct kv *kv, const struct request *r, struct arena *arena);
 enum guard_raw_verdict { GUARD_RAW_ALLOWED, GUARD_RAW_OVERRIDDEN, GUARD_RAW_REFUSED };
-/* Without the `permits` callback, nobody has the permission to override a guard. */
+/*
+ * Checks a raw (key-value API) write against the guards that have "refuse_raw" set. If the
+ * `permits` callback is NULL, no caller is allowed to override a guard.
+ */
 enum guard_raw_verdict guard_check_raw_write(const struct config_callbacks *world,
                                              const struct kv *kv, const struct request *r,
                                              struct arena *arena);
 
-/* Returns ERR_PERMISSION_DENIED if a raw write adds a prerequisite that the caller cannot read to a
- * flag. */
+/*
+ * Returns ERR_PERMISSION_DENIED if a raw (key-value API) write gives a flag a prerequisite flag
+ * that the caller is not allowed to read.
+ */
 enum err prerequisites_authorize_raw(const struct config_callbacks *world, const struct kv *kv,
                                      const struct request *r, struct alloc *alloc) MUST_CHECK;
 
@@ -659,7 +687,8 @@ struct draft_request {
     struct span title, text;
     struct span state; /* state filter for listing; empty for all */
     int64_t before, limit;
-    int64_t edit, revision; /* preconditions on the draft's edit number and revision; 0 for none */
+    int64_t edit;     /* precondition on the draft's edit number; 0 for none */
+    int64_t revision; /* precondition on the draft's revision; 0 for none */
 };
 
 struct draft_event {
@@ -670,7 +699,8 @@ struct draft_event {
 
 struct draft {
     int64_t id;
-    const struct kv_version *record, *state_key; /* state_key is NULL while the draft is open */
+    const struct kv_version *record;    /* the key that holds the draft's changes */
+    const struct kv_version *state_key; /* the draft's "/state" key; NULL while the draft is open */
     struct span title, log, environment, why;
     /* For each change, the "<version>@<time>" that its key had when the draft was proposed. Used
      * instead of revisions for keys replicated between regions. May be NULL. */
@@ -708,31 +738,37 @@ enum err draft_authorize_view(const struct change_set *c, const struct draft *d,
 /* Checks that the caller can propose, approve or publish a draft that changes only this key. */
 enum err draft_authorize_key(const struct config_callbacks *world, const struct kv *kv,
                              enum draft_verb verb, struct span key, struct arena *arena) MUST_CHECK;
-/* The number of approvals that guards require for a draft's configs. The two functions below need a
- * change set that holds the draft's changes. draft_collect_approvals stores the valid approvals,
- * one per reviewer who has the permission for the guarded environments, in an array of
- * DRAFT_EVENTS_MAX entries and returns their number. */
+/* The number of approvals that guards require for a draft's configs. */
 struct draft_required_approvals {
     int64_t approvals;
     bool author_too; /* true if the author's own approval counts */
-    bool over;       /* the draft reaches too many values to find all of their guards */
+    bool over;       /* true if the draft affects too many values to find all of their guards */
 };
+/* Returns the approvals that a draft needs. `c` must hold the draft's changes. */
 struct draft_required_approvals draft_required_approvals(const struct change_set *c,
                                                          const struct kv *kv, struct arena *arena);
+/*
+ * Stores the draft's valid approvals in `given`, which must hold DRAFT_EVENTS_MAX entries, and
+ * returns their number. Each reviewer counts once, and needs the permission for the guarded
+ * environments. `c` must hold the draft's changes.
+ */
 size_t draft_collect_approvals(const struct change_set *c, const struct kv *kv,
                                const struct draft *d, bool author_too,
                                const struct draft_event **given, struct arena *arena);
 
-/* Functions for scheduled drafts, where `due` is the schedule entry, a key under
- * "confman/draft-due/". draft_scheduled_time_ms returns its time. draft_build_publish_due_txn
- * builds the publishing transaction in c->txn, to be submitted as user *author, and returns NULL.
- * If the draft cannot be published it returns the reason, and draft_build_due_failure_txn builds a
- * transaction that records the failure. */
-int64_t draft_scheduled_time_ms(
-    const struct kv_version *due); /* Unix time in ms; 0 if the key is malformed */
+/*
+ * Returns the publication time of a scheduled draft as Unix time in ms, or 0 if the key is
+ * malformed. `due` is the draft's schedule entry, a key under "confman/draft-due/".
+ */
+int64_t draft_scheduled_time_ms(const struct kv_version *due);
+/*
+ * Builds in c->txn the transaction that publishes a scheduled draft, to be submitted as the user
+ * *author. Returns NULL on success, or the reason why the draft cannot be published.
+ */
 const char *draft_build_publish_due_txn(struct change_set *c, const struct kv *kv,
                                         const struct kv_version *due, struct arena *arena,
                                         struct span *author);
+/* Builds the transaction that records why a scheduled draft could not be published. */
 void draft_build_due_failure_txn(struct change_set *c, const struct kv *kv,
                                  const struct kv_version *due, const char *why,
                                  struct arena *arena);

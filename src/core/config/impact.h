@@ -1,32 +1,45 @@
-/* impact: which values that environments read a transaction changes.
+/* impact: computes which values a transaction changes, as each environment reads them.
  *
- * A write reaches further than its key: environments inherit it, configs refer to it, and flags
- * depend on prerequisites and shared rules. Guards and schemas apply to everything it reaches.
- * Dependents come from the index of references, so the cost depends on what is reached and not on
- * the size of the store. Only a change of parent scans the environments concerned. */
+ * A write affects ("reaches") more than its key: environments inherit it, configs refer to it, and
+ * flags depend on prerequisites and shared rules. Guards and schemas apply to every affected value.
+ * Dependents come from the index of references, so the cost depends on the number of affected
+ * values and not on the size of the store. Only a change of an environment's parent scans the
+ * environments concerned.
+ */
 #pragma once
 #include "base/map.h"
 #include "core/config/config_int.h"
 #include "core/rollout/rollout.h"
 
 enum {
-    IMPACT_VALUES_MAX = 500000,  /* values examined per transaction, or per step of a batch */
-    IMPACT_WORK_MAX = 512 << 20, /* all work, counted in bytes of references resolved */
-    IMPACT_LOOKUP_COST = 256,    /* the work of looking up one key */
-    IMPACT_COMPILE_COST = 32,    /* the work of compiling one byte of a schema */
-    IMPACT_ENVIRONMENTS_MAX = 5 * ENVIRONMENTS_MAX, /* raw writes can exceed ENVIRONMENTS_MAX */
+    /* limit on values examined per transaction, or per step of a batch */
+    IMPACT_VALUES_MAX = 500000,
+    /* work budget per analysis; resolving one byte of references costs 1 */
+    IMPACT_WORK_MAX = 512 << 20,
+    IMPACT_LOOKUP_COST = 256, /* cost of looking up one key, charged to the work budget */
+    /* cost of compiling one byte of a schema, charged to the work budget */
+    IMPACT_COMPILE_COST = 32,
+    /*
+     * limit on environments examined; above ENVIRONMENTS_MAX, which writes through the key-value
+     * API can exceed
+     */
+    IMPACT_ENVIRONMENTS_MAX = 5 * ENVIRONMENTS_MAX,
 };
 
 enum impact_side { IMPACT_BEFORE, IMPACT_AFTER };
 enum impact_change {
     IMPACT_NONE,
-    IMPACT_KILL, /* a flag, or a prerequisite of it, is switched off and nothing else changes */
+    IMPACT_KILL, /* the only change is that a flag, or one of its prerequisites, is switched off */
     IMPACT_CHANGED,
 };
 
 struct impact_environment {
     struct span name;
-    struct span parent[2]; /* these three are indexed by enum impact_side */
+    /*
+     * The environment's parent before and after the transaction. All two-element arrays in this
+     * struct are indexed by enum impact_side.
+     */
+    struct span parent[2];
     struct impact_environment *chain[2][ENVIRONMENT_LEVELS_MAX];
     size_t levels[2];
     bool read; /* a config or flag was looked up in this environment */
@@ -40,16 +53,20 @@ struct impact_value {
     enum link_kind kind;
     struct impact_environment *environment;
     struct span name;
-    /* Indexed by enum impact_side: the store key that provides the value (empty if there is none),
-     * and the value with its references unresolved. */
+    /*
+     * The store key that provides the value before and after the transaction (enum impact_side);
+     * empty if there is none.
+     */
     struct span source[2];
+    /* The value before and after the transaction, with its references unresolved. */
     struct found stored[2];
-    struct span cause; /* a written key that leads to this value */
+    struct span cause; /* a key written by the transaction that affects this value */
     enum impact_change change;
-    bool direct;     /* the transaction writes this key in this environment */
-    bool dependent;  /* reached through a reference, a prerequisite or a shared rule */
-    bool lost;       /* counts as a deletion */
-    bool unresolved; /* its references cannot be resolved, before or after */
+    bool direct;    /* the transaction writes this key in this environment */
+    bool dependent; /* affected through a reference, a prerequisite or a shared rule */
+    bool lost;      /* true if the change counts as a deletion of this value */
+    /* true if the value's references cannot be resolved before or after the write */
+    bool unresolved;
     bool queued;
     struct impact_value *next, *next_queued, *same_hash;
 };
@@ -60,16 +77,21 @@ struct impact {
     const struct kv_txn *txn;
     struct arena *arena;   /* holds the results */
     struct read_set *seen; /* receives the keys that were read; may be NULL */
-    /* Counts every write as a change, whatever its value. For raw transactions, of which it is not
-     * known which branch will run. */
+    /*
+     * True to count every write as a change, whatever its value. Used for raw key-value
+     * transactions, where it is not known which branch will run.
+     */
     bool ignore_values;
 
-    /* Results. The values include some that turned out to be unchanged. */
+    /* The results start here. `values` lists every value examined, including unchanged ones. */
     struct impact_value *values;
     struct impact_environment *environments;
     bool over;    /* a limit was exceeded, so the results are incomplete */
     bool scanned; /* the result depends on which keys exist in the environments that were read */
-    /* The transaction changes what other writes reach, or its result depends on stored values. */
+    /*
+     * True if the transaction changes which values other writes affect, or if its own impact
+     * depends on stored values.
+     */
     bool structural;
 
     struct impact_value *last, *queue;
@@ -82,10 +104,13 @@ struct impact {
 
 /* True if the key is a config, a flag, an environment's shared rules or an environment record. */
 bool impact_applies_to(struct span key);
-/* Follows the operations from..to-1 of m->txn, and compares the current state with the state after
- * the whole transaction. The caller sets the fields above the results and zeroes the rest. */
+/*
+ * Finds the values affected by the operations from..to-1 of m->txn, by comparing the current state
+ * with the state after the whole transaction. The caller sets the fields of m that precede the
+ * results, and zeroes the rest.
+ */
 void impact_compute(struct impact *m, size_t from, size_t to);
-/* Counts work against IMPACT_WORK_MAX, and sets m->over beyond it. */
+/* Adds to the work done, and sets m->over if the total exceeds IMPACT_WORK_MAX. */
 void impact_charge(struct impact *m, size_t work);
 #define IMPACT_OVER_MESSAGE                                                                        \
     "it reaches too many values to check their guards and schemas: change fewer keys at once"
@@ -112,9 +137,10 @@ struct guard_walk {
     struct arena *arena;
     const struct parsed_guard *at;
     struct span name;
-    struct guard guard; /* its pointers are into the impact's arena */
-    bool repeated;      /* an earlier walk of this impact has yielded the guard */
-    bool invalid;       /* the stored text is not a guard */
+    struct guard guard; /* the current guard; its pointers point into the impact's arena */
+    /* true if an earlier iteration over this impact has already returned the guard */
+    bool repeated;
+    bool invalid; /* true if the stored guard cannot be parsed */
 };
 bool guard_walk_next(struct guard_walk *w);
 /* True if a guard with this name covers the value. */
@@ -124,16 +150,18 @@ enum guard_demand { GUARD_APPROVALS, GUARD_ROLLOUT };
 struct guard_demands {
     int64_t approvals;
     bool author_too;
-    bool over;     /* a limit was exceeded, so there may be more demands */
-    bool guarded;  /* some guard makes the demand */
-    bool indirect; /* it does so for a value that is not written directly */
-    /* The keys on which an approver needs permission: the guarded values, in the environments that
-     * read them, and the written keys that lead to none of them. */
+    bool over;     /* a limit was exceeded, so some guards' requirements may be missing */
+    bool guarded;  /* true if some guard requires the approvals or rollout in question */
+    bool indirect; /* true if a guard requires them for a value that is only indirectly affected */
+    /*
+     * The keys on which an approver needs permission: each guarded value, in the environment that
+     * reads it, and each written key that affects no guarded value.
+     */
     struct change_set keys;
 };
 struct guard_demands guard_find_demands(const struct change_set *c, const struct kv *kv,
                                         enum guard_demand demand, struct arena *arena);
-/* Counts a value that its environment loses against the walk's current guard. */
+/* Counts one deleted value towards the deletion limit of the iterator's current guard. */
 void guard_count_deletion(struct guard_counts *all, const struct guard_walk *w, bool hide_name,
                           struct arena *arena);
 
@@ -144,34 +172,41 @@ bool guard_deletion_limit_exceeded(const struct guard_counts *all, size_t i, str
 
 /* ---- guard_raw.c ---- */
 
-/* A key is deleted when its lease ends, which no guard can refuse. So a guard with "refuse_raw"
- * must not come to cover a value that depends on such a key. Both return that key, or an empty
- * span: the first for a new guard, and the second for a changed value. */
+/*
+ * Returns a leased key on which a value covered by the new guard depends, or an empty span. A key
+ * is deleted when its lease expires, which no guard can prevent. So a guard with "refuse_raw" must
+ * never cover a value that depends on a leased key.
+ */
 struct span guard_find_leased_key(const struct config_callbacks *world, const struct kv *kv,
                                   const struct guard *g, struct span name, struct arena *arena);
+/* Returns a leased key on which the changed value depends, or an empty span. */
 struct span impact_find_leased_key(struct impact *m, const struct impact_value *v,
                                    struct arena *arena);
 
 /* ---- guard_plan.c ---- */
 
-/* Sets the plan that the guards of all reached values prescribe together, and *fixed if there is
- * one. Returns an error message, or NULL. */
+/*
+ * Merges the rollout plans that the guards of all affected values prescribe into *plan, and sets
+ * *fixed if any guard prescribes one. Returns an error message, or NULL.
+ */
 const char *guard_merge_plans(struct impact *m, struct rollout_plan *plan, bool *fixed,
                               struct arena *arena);
 
 /* ---- guard_report.c ---- */
 
-/* True if the name of the walk's current guard can be shown to the caller. */
+/* True if the caller is allowed to see the name of the iterator's current guard. */
 bool guard_name_is_visible(const struct impact *m, const struct guard_walk *w);
-/* Returns the JSON array of the environments and guards that the transaction reaches. */
+/* Returns the JSON array of the environments and guards that the transaction affects. */
 struct span impact_to_json(struct impact *m, struct arena *arena);
 
 /* ---- fence.c ---- */
 
 enum { FENCE_COMPARES_MIN = 2 };
 
-/* Appends up to `room` compares that fail if the impact becomes outdated, and returns their number.
- * `room` is at least FENCE_COMPARES_MIN. Adds the put of the fence key to a structural
- * transaction. */
+/*
+ * Appends up to `room` compares that fail if a concurrent write invalidates the computed impact,
+ * and returns their number. `room` is at least FENCE_COMPARES_MIN. If m->structural is set, also
+ * adds a put of the fence key to the transaction.
+ */
 size_t fence_protect(const struct impact *m, struct kv_txn *txn, struct kv_compare *out,
                      size_t room, struct arena *arena);

@@ -2,7 +2,10 @@
 #pragma once
 #include "core/region/region.h"
 
-/* Read a varint or a length-prefixed string, and accept only the shortest encoding. Equal records
- * must have equal bytes to get equal chain hashes. */
+/*
+ * Reads a varint, and accepts only its shortest encoding. Regions compare records by hash, so equal
+ * records must have equal bytes.
+ */
 bool region_read_varint(struct span *in, uint64_t *out);
+/* Reads a length-prefixed string, and accepts only the shortest encoding of the length. */
 bool region_read_sized(struct span *in, struct span *out);

@@ -16,8 +16,10 @@ enum region_command_kind {
      * sender's table after a split brain. */
     REGION_DO_GOSSIP,
     REGION_DO_CLOCK, /* Sets the clock for write stamps to the leader's time in the command. */
-    /* Applies another region's replication record. group, origin: its stream; chain: the stream's
-     * hash before the record; bytes: the record. */
+    /*
+     * Applies a replication record from another region. group: the replication group; origin: the
+     * writer's id; chain: the cumulative hash of the writer's earlier records; bytes: the record.
+     */
     REGION_DO_RECORD,
     REGION_DO_MOVE,  /* Moves a prefix's home region. bytes: from region_home_move_encode. */
     REGION_DO_DRAIN, /* flag: true to refuse writes to shared keys, false to accept them again */
@@ -29,8 +31,10 @@ enum region_command_kind {
     REGION_DO_STABLE,
     /* Rewrites a key in a new record. number: enum region_space; bytes: the key. */
     REGION_DO_REISSUE,
-    /* Begins an anti-entropy comparison of `group`. chain: the comparison's id, or 0 to abort it;
-     * bytes: the source region's stream positions. */
+    /*
+     * Begins an anti-entropy comparison of `group`. chain: the comparison's id, or 0 to abort it;
+     * bytes: the last record that the source region has of each writer.
+     */
     REGION_DO_COMPARE,
     /* Merges an entry of `group` received by anti-entropy. chain: the comparison's id; bytes: the
      * entry. */
@@ -41,11 +45,15 @@ enum region_command_kind {
     /* Repairs a damaged entry of `group`. number: the region table's epoch; bytes: the correct
      * entry. */
     REGION_DO_REPAIR,
-    /* Reports that a peer has a different history of the stream (`group`, `origin`). number: the
-     * peer's last record; flag: the peer's chain hash differs. */
+    /*
+     * Reports that a peer region has different records from the writer `origin` in `group`. number:
+     * the peer's last record; flag: the peer's cumulative hash of those records differs.
+     */
     REGION_DO_FORKED,
-    /* Switches this region to a new origin (writer id). number: regions_version; bytes: the last
-     * records of the old origin. */
+    /*
+     * Switches this region to a new writer id. number: regions_version; bytes: the last records
+     * written under the old id.
+     */
     REGION_DO_ORIGIN,
     /* Resumes writes after the switch to a new writer id, which is in `origin`. */
     REGION_DO_RESUME,

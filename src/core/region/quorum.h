@@ -31,9 +31,11 @@ struct region_need {
 };
 struct region_need region_quorum_classify_op(const struct region_state *s, const struct kv_op *op);
 
-/* A poll requests a vote as soon as the receiver has applied the given stream positions (heads).
- * With empty heads, the receiver votes once it has applied everything that its region has
- * committed. */
+/*
+ * A request that another region vote once it has applied the record positions in `heads`. If
+ * `heads` is empty, the receiver votes once it has applied everything that its region has
+ * committed.
+ */
 struct region_poll {
     uint64_t id, epoch;
     uint32_t group;
@@ -80,7 +82,9 @@ bool region_quorum_skipped_catch_up(const struct region_quorum *q);
 void region_quorum_on_vote(struct region_quorum *q, struct span from, uint64_t id,
                            struct span heads);
 
-/* Returns true if another region's quorum poll can be answered now, and then appends this region's
- * stream positions to `out`. */
+/*
+ * Returns true if another region's quorum poll can be answered now, and then appends this region's
+ * replication positions to `out`.
+ */
 bool region_quorum_try_vote(const struct region_sync *y, struct span to,
                             const struct region_poll *p, struct buf *out);

@@ -1,11 +1,16 @@
 /* region: the data that regions exchange, and the rules by which each region applies it.
  *
- * A region is a cluster with its own log. Its writes to the keys of a group become a stream of
- * records, numbered without gaps under the region's origin (its writer id). Every other region
- * applies each record exactly once, in order, and after everything that the writer had seen. Equal
- * version vectors imply equal data.
+ * A region is a cluster with its own log. The headers of this folder use these terms:
+ * - group: a set of regions that replicate the same key prefixes.
+ * - record: one transaction, in the form that is sent to other regions.
+ * - origin: the writer id under which a region numbers its records, without gaps.
+ * - stream: the records of one origin in one group.
+ * - chain hash: the cumulative hash of a stream up to some record.
  *
- * The encodings are permanent: see docs/internals/formats/region.md. Pure and deterministic. */
+ * Every other region applies each record exactly once, in order, and after everything that the
+ * writer had seen. Equal version vectors imply equal data. The encodings are permanent: see
+ * docs/internals/formats/region.md. Pure and deterministic.
+ */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>
@@ -17,29 +22,36 @@
 
 /* ---- record ids and version vectors ---- */
 
-/* Identifies a record by its origin and its sequence number in that stream, starting at 1. */
+/*
+ * Identifies a replication record by its writer's id (origin) and sequence number, starting at 1.
+ */
 struct region_dot {
     uint64_t origin, number;
 };
 
-/* A version vector: the last record number of each origin, sorted by origin, without zeros. */
+/* A version vector: the last record number of each writer, sorted by writer id, without zeros. */
 struct region_vector {
     struct region_dot *items;
-    size_t n, cap; /* cap is 0 if the items belong to an arena */
+    size_t n;
+    size_t cap; /* 0 if the items belong to an arena */
 };
 
-enum { REGION_VECTOR_MAX = 4096 }; /* origins per vector */
+enum { REGION_VECTOR_MAX = 4096 }; /* maximum number of writers in a version vector */
 
 uint64_t region_vector_get(const struct region_vector *v, uint64_t origin); /* 0 if absent */
-/* Sets the origin's record number in the vector; 0 removes the origin. The vector must have been
- * zeroed or built by this function. */
+/*
+ * Sets a writer's record number in the version vector; 0 removes the writer. The vector must have
+ * been zeroed or built by this function.
+ */
 void region_vector_set(struct region_vector *v, struct alloc *alloc, uint64_t origin,
                        uint64_t number);
 void region_vector_close(struct region_vector *v, struct alloc *alloc);
-/* True if a is at least b for every origin. */
+/* True if version vector a is at least b for every writer. */
 bool region_vector_covers(const struct region_vector *a, const struct region_vector *b);
-/* The encoding is a count, then each origin and number. Decoding rejects unsorted origins and
- * zeros. */
+/*
+ * Encodes a version vector as a count, then each writer id and record number. Decoding rejects
+ * unsorted ids and zeros.
+ */
 void region_vector_encode(const struct region_vector *v, struct buf *out);
 bool region_vector_decode(struct span *in, struct arena *arena, struct region_vector *out);
 
@@ -93,8 +105,9 @@ struct region_op {
     union {
         struct {
             struct span key;
-            uint8_t type;            /* enum kv_type */
-            int64_t number, version; /* version in REST (kv_number), and in etcd */
+            uint8_t type;    /* enum kv_type */
+            int64_t number;  /* the key's version in the REST API (kv_number) */
+            int64_t version; /* the key's version in the etcd API */
             struct span value;
         } put; /* for REGION_OP_PUT; REGION_OP_DELETE uses only the key */
         struct {
@@ -102,8 +115,10 @@ struct region_op {
             struct span all; /* as exported by core/auth; empty if deleted */
         } auth;              /* for REGION_OP_USER, REGION_OP_ROLE and REGION_OP_PART */
         struct {
-            struct span region;          /* the writer's region name */
-            uint64_t old, common, chain; /* chain: the old stream's hash after record `common` */
+            struct span region; /* the writer's region name */
+            uint64_t old;       /* the region's previous writer id */
+            uint64_t common;    /* the last record of the previous id that all regions agree on */
+            uint64_t chain;     /* cumulative hash of the previous id's records up to `common` */
             const struct region_held *homes;
             size_t n_homes;
         } origin;         /* for REGION_OP_ORIGIN */
@@ -136,8 +151,10 @@ void region_record_encode(const struct region_record *r, struct buf *out);
 enum err region_record_decode(struct span bytes, struct arena *arena,
                               struct region_record *out) MUST_CHECK;
 
-/* Extends a stream's chain hash by one encoded record. Equal chain hashes imply equal streams. The
- * hash before the first record is 0. */
+/*
+ * Extends the cumulative hash of a writer's records by one encoded record. Equal hashes imply equal
+ * histories. The hash before the first record is 0.
+ */
 uint64_t region_chain_extend(uint64_t before, struct span record);
 
 /* ---- the replication state of a state machine ---- */
@@ -146,15 +163,17 @@ struct kv_version;
 struct regions; /* see table.h */
 struct region_state;
 
-/* Returns the last applied record of each origin in the group, including this region's own. The
- * vector is empty if the group is unknown or s is NULL (the machine has no region table). */
+/*
+ * Returns the last applied record of each writer in the replication group, including this region.
+ * The vector is empty if the group is unknown or s is NULL (the machine has no region table).
+ */
 const struct region_vector *region_applied_vector(const struct region_state *s, uint32_t group);
 /* Returns the version vector of the records that every region of the group has. Tombstones from
  * those records can be dropped. */
 const struct region_vector *region_stable_vector(const struct region_state *s, uint32_t group);
-/* Returns the chain hash of the origin's last applied record, or 0 if none is applied. */
+/* Returns the cumulative hash of the writer's applied records, or 0 if none is applied. */
 uint64_t region_last_chain_hash(const struct region_state *s, uint32_t group, uint64_t origin);
-/* Returns what the origin had seen of other origins when it wrote its last applied record. */
+/* Returns the version vector that the writer `origin` had when it wrote its last applied record. */
 const struct region_vector *region_vector_seen_by(const struct region_state *s, uint32_t group,
                                                   uint64_t origin);
 uint64_t region_last_hlc(const struct region_state *s);
@@ -163,7 +182,9 @@ size_t region_tombstones(const struct region_state *s); /* number kept in memory
 /* A record that the last command applied, whether written in this region or another. */
 struct region_written {
     uint32_t group;
-    uint64_t origin, number, chain; /* chain: the hash before this record */
+    uint64_t origin; /* the writer's id */
+    uint64_t number; /* the record's sequence number */
+    uint64_t chain;  /* cumulative hash of the writer's earlier records */
     struct span bytes;
 };
 /* Returns the last command's records in order. They are valid until the next command. */
@@ -176,8 +197,8 @@ enum region_outcome {
     REGION_GAP,   /* the previous record is missing */
     REGION_DEPS,  /* a record that the writer had seen is missing */
     REGION_EPOCH, /* the writer had a newer region table */
-    REGION_KIND,  /* the record has an op from a newer release; the stream stops */
-    REGION_CHAIN, /* the record's chain hash does not match the applied stream */
+    REGION_KIND,  /* the record has an op from a newer release, so replication stops here */
+    REGION_CHAIN, /* the hash of the writer's earlier records differs from the local hash */
     REGION_ENDED, /* the writer id is retired, or its region is not in the group */
     REGION_OWN,   /* this region lacks its own record: its disk was rolled back */
     REGION_BUSY,  /* this region is running anti-entropy or switching its writer id */
@@ -227,10 +248,14 @@ int64_t region_find_request_revision(const struct region_state *s, const uint8_t
 
 /* ---- entries ---- */
 
-/* The replication metadata of a key's current value or tombstone. Competing writes are ordered by
- * home generation, then timestamp (hlc), origin and record number. */
+/*
+ * The replication metadata of a key's current value or tombstone. Competing writes are ordered by
+ * how often the home region had moved, then by timestamp (hlc), writer id and record number.
+ */
 struct region_entry {
-    uint64_t hlc, origin, number; /* number is 0 if the key has no entry */
+    uint64_t hlc;    /* the write's hybrid logical clock timestamp */
+    uint64_t origin; /* the writer's id */
+    uint64_t number; /* the record's sequence number; 0 if the key has no replicated value */
     bool tombstone;
     const struct kv_version *version; /* NULL for a tombstone or no entry */
 };
@@ -245,7 +270,9 @@ size_t region_count_crdt_parts(const struct region_state *s, struct span key);
 /* ---- conflicts: local keys below confman/conflict/, oldest first ---- */
 
 struct region_writer {
-    uint64_t hlc, origin, number; /* all 0 for the winning side if the key has no entry */
+    uint64_t hlc;    /* hybrid logical clock timestamp; 0 for the winner if the key has no entry */
+    uint64_t origin; /* the writer's id; 0 for the winner if the key has no entry */
+    uint64_t number; /* the record's sequence number; 0 for the winner if the key has no entry */
     int64_t time_ms;
     struct span region, author;
     bool deleted; /* the write was a deletion */
@@ -273,11 +300,13 @@ struct region_verdict {
      * forwarded. Other errors: ERR_REGION_MIXED, _MOVING, _ABSENT, _JOINING, _DRAINED, _LEASE,
      * _MANY, _RECORD_SIZE. */
     enum err err;
-    uint32_t group;                    /* the group written to; 0 if all keys are local */
-    struct span key, home;             /* the first shared key; home is empty if it is replicated */
-    struct span other_key, other_home; /* ERR_REGION_MIXED: a key incompatible with `key` */
-    size_t deletions;                  /* upper bound on deleted shared keys */
-    size_t ops;   /* upper bound on the record's ops, excluding puts to CRDT keys */
-    size_t bytes; /* upper bound on the encoded size of those ops */
-    bool typed;   /* true if the request writes a CRDT key */
+    uint32_t group;         /* the group written to; 0 if all keys are local */
+    struct span key;        /* the request's first key that is shared between regions */
+    struct span home;       /* the home region of `key`; empty if every region can write the key */
+    struct span other_key;  /* for ERR_REGION_MIXED: a key that cannot be written with `key` */
+    struct span other_home; /* the home region of `other_key` */
+    size_t deletions;       /* upper bound on deleted shared keys */
+    size_t ops;             /* upper bound on the record's ops, excluding puts to CRDT keys */
+    size_t bytes;           /* upper bound on the encoded size of those ops */
+    bool typed;             /* true if the request writes a CRDT key */
 };

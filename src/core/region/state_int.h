@@ -42,15 +42,20 @@ struct row {
     uint8_t fate;
 };
 
-/* A replicated item that is not in the key-value store: a tombstone, a user, a role, or a part of a
- * CRDT value (typed.h). */
+/*
+ * A replicated item that is kept outside the key-value store: a tombstone, a user, a role, or a
+ * part of a CRDT value (typed.h).
+ */
 struct extra {
     struct tree_node node;
     struct extra *prev, *next; /* the group's list, oldest first */
     struct kv_stamp stamp;
-    uint64_t since, until; /* region_state.tick when added and removed; until is 0 while live */
+    uint64_t since; /* the value of region_state.tick when the item was added */
+    uint64_t until; /* the value of region_state.tick when the item was removed; 0 while live */
     int64_t time_ms;
-    uint32_t key_len, author_len, value_len; /* value_len is 0 for a tombstone */
+    uint32_t key_len;
+    uint32_t author_len;
+    uint32_t value_len; /* 0 for a tombstone */
     uint8_t space, list;
     uint8_t bytes[];
 };
@@ -112,9 +117,9 @@ struct region_state {
 
 /* ---- state.c ---- */
 
-/* Returns the current state of the origin's stream in the group, or NULL. */
+/* Returns the replication state of the writer `origin` in the group, or NULL. */
 struct row *state_find_stream(const struct region_state *s, uint32_t group, uint64_t origin);
-/* Returns the index of the stream's row, adding the row if needed. */
+/* Returns the index of the writer's replication state in s->rows, adding a row if needed. */
 uint32_t state_add_stream(struct region_state *s, uint32_t group, uint64_t origin);
 /* True if this region is a member of the replication group. */
 bool state_in_group(const struct region_state *s, uint32_t group);
@@ -156,7 +161,8 @@ struct entry {
     int64_t time_ms;
     struct span author;
     uint8_t type;
-    int64_t count, version; /* count: the version in the REST API; version: etcd's version */
+    int64_t count;   /* the key's version in the REST API */
+    int64_t version; /* the key's version in the etcd API */
     struct span value;
 };
 
@@ -179,6 +185,7 @@ static inline bool entry_is_valid(const struct entry *e)
 void entry_encode(const struct entry *e, struct buf *out);
 void region_entry_read(struct take *in, struct entry *out);
 struct entry entry_from_version(const struct region_state *s, const struct kv_version *v);
+/* Converts a stored tombstone, user, role or CRDT part to an entry. */
 struct entry entry_from_extra(const struct region_state *s, const struct extra *x);
 struct entry entry_find(const struct region_state *s, uint8_t space, struct span key);
 /* Returns the id of the entry's replication group, or 0 if its key is local to this region. */
@@ -189,15 +196,17 @@ struct kv_stamp entry_make_stamp(struct region_state *s, uint32_t group, const s
 /* Stores e as its key's entry. THERE_NOTHING removes the existing entry. */
 void entry_store(struct region_state *s, uint32_t group, const struct entry *e);
 
-/* ---- extra.c ---- */
+/* ---- extra.c: replicated items outside the key-value store ---- */
 
 void extras_open(struct region_state *s);
 void extras_close(struct region_state *s);
 struct extra *extra_find(const struct region_state *s, uint8_t space, struct span key);
 void extra_add(struct region_state *s, uint32_t group, const struct entry *e,
                struct kv_stamp stamp);
-/* Replaces the stored entry x with e in place, which saves the three tree searches of extra_add.
- * Returns false if x cannot be reused. */
+/*
+ * Overwrites the stored tombstone, user, role or CRDT part x with e in place, which saves the three
+ * tree searches of extra_add. Returns false if x cannot be reused.
+ */
 bool extra_update(struct region_state *s, struct extra *x, const struct entry *e,
                   struct kv_stamp stamp);
 void extra_remove(struct region_state *s, struct extra *x); /* x may be NULL */
@@ -249,8 +258,10 @@ uint64_t write_next_timestamp(const struct region_state *s);
 struct region_mark write_record(struct region_state *s, uint32_t group, uint64_t hlc,
                                 const struct region_op *ops, size_t n,
                                 const struct region_write_info *info);
-/* Advances the origin's version vector entry and chain hash past a record, whether this region or
- * another wrote it. */
+/*
+ * Updates the writer's version vector entry and cumulative hash for an applied record, whether this
+ * region or another wrote it.
+ */
 void write_advance_stream(struct region_state *s, uint32_t group, uint64_t origin,
                           const struct region_record *r, struct span bytes);
 /* Replicates a key, user or role in a new record, if it was written before its prefix was shared or
@@ -271,7 +282,7 @@ struct head {
     struct tail applied, ahead;
     struct region_vector seen;
 };
-/* A region's positions in all streams of a group. */
+/* A region's replication position for every writer in a group. */
 struct heads {
     uint64_t epoch, last_hlc;
     struct head *items;

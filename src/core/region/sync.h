@@ -21,8 +21,10 @@ struct region_io {
     /* Sends a request to the connected member of the region, which passes it to
      * region_source_on_request. */
     void (*ask)(void *context, struct span region, struct span request);
-    /* Looks up a stream's cumulative hash after a record in the on-disk replication log (outbox).
-     * Returns false if it is not stored. */
+    /*
+     * Looks up the cumulative hash of a writer's records up to `number` in the on-disk replication
+     * log (outbox). Returns false if it is not stored.
+     */
     bool (*chain)(void *context, uint32_t group, uint64_t origin, uint64_t number, uint64_t *out);
 };
 
@@ -71,13 +73,16 @@ void region_sync_set_rtt(struct region_sync *y, struct span region, int64_t rtt_
 /* Call when the connection that carries our requests to the region has closed. */
 void region_sync_on_disconnect(struct region_sync *y, struct span region);
 
-/* ---- streams ---- */
+/* ---- sending and receiving replication records ---- */
 
-/* True if the group's records may now be sent to the region, or accepted from it, respectively. */
+/* True if the group's replication records may be sent to the region now. */
 bool region_sync_may_send(const struct region_sync *y, struct span region, uint32_t group);
+/* True if the group's replication records may be accepted from the region now. */
 bool region_sync_may_receive(const struct region_sync *y, struct span region, uint32_t group);
-/* Call when the region cannot continue a stream: the records are gone, or the chain hash
- * differs. */
+/*
+ * Call when the region cannot send the next records, because it no longer has them or its history
+ * differs from ours.
+ */
 void region_sync_on_stream_gone(struct region_sync *y, struct span region, uint32_t group);
 
 /* ---- operator requests ---- */
@@ -98,11 +103,12 @@ struct region_sync_status {
 struct region_sync_status region_sync_status(const struct region_sync *y);
 
 struct region_peer_status {
-    bool forked;        /* the peer's history diverged: equal record numbers, other contents */
-    bool clock_ahead;   /* anti-entropy waits until our clock reaches the peer's timestamps */
-    bool auth, drained; /* the peer has authentication enabled; the peer refuses writes */
-    bool other_seal;    /* the peer has a different seal key */
-    uint64_t lost;      /* records that the peer wrote and that no remaining region received */
+    bool forked;      /* the peer's history diverged: equal record numbers, other contents */
+    bool clock_ahead; /* anti-entropy waits until our clock reaches the peer's timestamps */
+    bool auth;        /* true if the peer region has authentication enabled */
+    bool drained;     /* true if the peer region refuses writes */
+    bool other_seal;  /* the peer has a different seal key */
+    uint64_t lost;    /* records that the peer wrote and that no remaining region received */
 };
 struct region_peer_status region_sync_get_peer_status(const struct region_sync *y,
                                                       struct span region);

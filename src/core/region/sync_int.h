@@ -38,11 +38,14 @@ enum message_kind {
 struct peer_group {
     bool told, source, comparing;
     struct heads heads;
-    bool forked;       /* the peer's history of some stream differs from ours */
-    bool forked_own;   /* the peer's history of this region's own stream differs from ours */
-    bool gone, repair; /* gone: a comparison is needed; repair: a repair is scheduled */
-    /* Stream positions that the peer reported. They count for tombstone removal once this region
-     * has applied those records too. */
+    bool forked;     /* the peer's history of some writer's records differs from ours */
+    bool forked_own; /* the peer's history of this region's own records differs from ours */
+    bool gone;       /* the peer cannot send the next records, so anti-entropy must catch up */
+    bool repair;     /* an anti-entropy repair against the peer is scheduled */
+    /*
+     * Replication positions that the peer reported. They count for tombstone removal once this
+     * region has applied those records too.
+     */
     struct buf waiting;
     struct region_vector counted;
     uint64_t counted_epoch;
@@ -68,14 +71,17 @@ struct exchange {
     struct peer *peer;
     uint64_t id, serial;
     bool waits;
-    uint8_t asked, answered; /* message kinds; answered is 0 if there is no reply yet */
+    uint8_t asked;    /* enum message_kind of the request */
+    uint8_t answered; /* enum message_kind of the reply; 0 if there is no reply yet */
     int64_t asked_ms;
     struct buf question, answer;
     struct take in; /* the unread rest of the reply */
 };
 
-/* A binary search for the last record that two diverged histories of this region's stream have in
- * common. */
+/*
+ * A binary search for the last record that two diverged histories of this region's writes have in
+ * common.
+ */
 struct bisection {
     uint64_t version; /* table version when the search began; 0 if none is running */
     uint32_t group;
@@ -132,15 +138,19 @@ bool sync_peer_is_current(const struct region_sync *y, const struct peer *p, uin
 /* True if the peer can vote, and everything that it had at since_ms is applied here. */
 bool sync_caught_up_with_peer(const struct region_sync *y, const struct peer *p, uint32_t group,
                               int64_t since_ms);
-/* Looks up the chain hash after a record. Returns false if it is unknown. */
+/* Looks up the cumulative hash of a writer's records up to `number`. Returns false if unknown. */
 bool sync_lookup_chain(const struct region_sync *y, uint32_t group, uint64_t origin,
                        uint64_t number, uint64_t *out);
-/* True if the local chain hash at tail.number differs from tail.chain; false if either is
- * unknown. */
+/*
+ * True if the local cumulative hash of the writer's records up to tail.number differs from
+ * tail.chain. False if either hash is unknown.
+ */
 bool sync_chain_differs(const struct region_sync *y, uint32_t group, uint64_t origin,
                         struct tail tail);
-/* Returns the origin (writer id) of a stream whose hash in `h` differs from ours, or 0. This
- * region's own stream is preferred. */
+/*
+ * Returns the id of a writer whose history in `h` has a different hash from ours, or 0. This
+ * region's own id is preferred.
+ */
 uint64_t sync_find_fork(const struct region_sync *y, uint32_t group, const struct heads *h);
 /* True if this region can serve the group to a region that is catching up. */
 bool sync_can_serve_catch_up(const struct region_state *s, uint32_t group);

@@ -103,12 +103,14 @@ struct region_ended {
     uint64_t origin;
     uint32_t group;
     uint64_t last;    /* number of the final record; later records are never accepted */
-    uint64_t chain;   /* chain hash after the final record */
-    struct span name; /* name of the origin's region */
+    uint64_t chain;   /* cumulative hash of the writer's records up to the final one */
+    struct span name; /* name of the region that used this writer id */
     uint8_t why;      /* enum region_end */
-    uint64_t epoch;   /* the version of the region table that retired the origin */
-    /* The regions in `rewinds` discarded their records after record number `common`. `rewinds` is a
-     * bit mask of indexes into the table that retired the origin. */
+    uint64_t epoch;   /* the version of the region table that retired the writer id */
+    /*
+     * The regions that discarded this writer's records after record number `common`, as a bit mask
+     * of indexes into the table that retired the writer id.
+     */
     uint32_t rewinds;
     uint64_t common, common_chain;
 };
@@ -117,7 +119,8 @@ struct region_ended {
 #define REGION_LAST_OPEN UINT64_MAX
 
 struct region_table {
-    uint64_t federation, epoch; /* epoch is 0 if there is no table */
+    uint64_t federation; /* the federation's id */
+    uint64_t epoch;      /* the table's version; 0 if there is no table */
     const struct region_info *regions;
     const struct region_group *groups; /* sorted by id */
     const struct region_rule *rules;   /* sorted by prefix */
@@ -132,7 +135,7 @@ void region_table_encode(const struct region_table *t, struct buf *out);
 enum err region_table_decode(struct span bytes, struct arena *arena,
                              struct region_table *out) MUST_CHECK;
 int region_find(const struct region_table *t, struct span name); /* index, or -1 */
-/* Returns the index of the region that currently has the origin, or -1. */
+/* Returns the index of the region whose current writer id is `origin`, or -1. */
 int region_find_origin(const struct region_table *t, uint64_t origin);
 /* Returns the group with this id, or NULL. */
 const struct region_group *region_group_find(const struct region_table *t, uint32_t id);
@@ -141,7 +144,7 @@ bool region_in_group(const struct region_table *t, struct span name, uint32_t gr
  * any group. */
 const struct region_ended *region_find_retired_origin(const struct region_table *t, uint32_t group,
                                                       uint64_t origin);
-/* Returns the name of the region that has or had the origin. */
+/* Returns the name of the region that has or had the writer id `origin`. */
 struct span region_origin_name(const struct region_table *t, uint64_t origin);
 bool region_name_is_valid(struct span name);
 
@@ -169,12 +172,16 @@ bool regions_is_drained(const struct regions *r);
 /* Returns the regions that have not confirmed this region's proposed table, as a bit mask of
  * indexes into that table. */
 uint32_t regions_unconfirmed_mask(const struct regions *r);
-/* Lists the origins that must have a tombstone before it can be dropped: the group's regions in the
- * current and the proposed table. Writes at most 2 * REGIONS_MAX origins to out. A region that has
- * not reported its origin yet is listed as 0, and has no records. */
+/*
+ * Lists the writer ids of the regions that must have a tombstone before it can be dropped: the
+ * group's regions in the current and the proposed table. Writes at most 2 * REGIONS_MAX ids to out.
+ * A region that has not reported its id yet is listed as 0, and has no records.
+ */
 size_t regions_list_tombstone_recipients(const struct regions *r, uint32_t group, uint64_t *out);
-/* True if the record may be accepted. False for a record after the final record of a retired origin
- * (writer id), and while this region has confirmed a proposal to retire the origin. */
+/*
+ * True if the record may be accepted. False for a record after the final record of a retired writer
+ * id, and while this region has confirmed a proposal to retire that id.
+ */
 bool regions_accepts_record(const struct regions *r, uint32_t group, uint64_t origin,
                             uint64_t number);
 
@@ -225,7 +232,8 @@ enum region_move_kind {
 };
 struct region_move {
     uint8_t kind;
-    struct span prefix, to; /* to: the target region of REGION_MOVE_HAND */
+    struct span prefix; /* the key prefix whose home region moves */
+    struct span to;     /* the target region of REGION_MOVE_HAND */
 };
 /* Validates a move of a home region, and appends the body of the operation that this region must
  * write: REGION_OP_HOME if *home is set, else REGION_OP_HAND. Errors: ERR_REGION_RULE if no rule
@@ -263,10 +271,10 @@ struct regions_context {
     void *context;
     /* Returns true if keys exist below a prefix that is about to be shared between regions. */
     bool (*has_keys)(void *context, struct span prefix);
-    /* Returns the number of the origin's last record that is applied here. */
+    /* Returns the number of the writer's last record that is applied here. */
     uint64_t (*last)(void *context, uint32_t group, uint64_t origin);
     uint64_t cluster_id; /* from the command; becomes the writer id of a region that has none */
-    /* Returns the stream's chain hash after the origin's last record that is applied here. */
+    /* Returns the cumulative hash of the writer's records that are applied here. */
     uint64_t (*chain)(void *context, uint32_t group, uint64_t origin);
     int64_t now_ms; /* the command's time */
     bool yields;    /* after a split brain, the operator chose the other side's table */

@@ -46,7 +46,7 @@ struct turn {
     uint64_t turn, origin, number;
 };
 
-/* A position in a stream: a record number and the chain hash after that record. */
+/* A position in a writer's history: a record number and the cumulative hash up to that record. */
 struct tail {
     uint64_t number, chain;
 };
@@ -58,8 +58,9 @@ struct report {
     struct tail tail;
 };
 
-/* Where the stream of this region's retired writer id ends in one group: see struct
- * region_ended. */
+/*
+ * Where the records of this region's retired writer id end in one group: see struct region_ended.
+ */
 struct ending {
     struct tail last, common;
     uint32_t rewinds;
@@ -73,19 +74,21 @@ struct regions {
     struct table_copy former; /* once removed: the last table that included this region */
     uint8_t renewing;         /* enum region_end: why this region needs a new writer id, or 0 */
     bool reissuing;           /* the new writer id is in use; discarded entries are being resent */
-    bool drained, auth;       /* auth: authentication was enabled at the last table command */
+    bool drained;             /* true if an operator has stopped this region's writes */
+    bool auth;                /* true if authentication was enabled at the last table command */
     uint64_t proof;           /* fingerprint of the seal key */
 
-    /* Identify the proposed table `next`: the proposer's writer id, the proposal's serial number,
-     * and the version of the gossip message that carried it. */
-    uint64_t proposer, serial, seen;
+    uint64_t proposer;  /* writer id of the region that proposed the table `next` */
+    uint64_t serial;    /* serial number of the proposal `next` */
+    uint64_t seen;      /* version of the gossip message that carried the proposal `next` */
     uint32_t confirmed; /* for our own proposal: mask of the regions in `next` that confirmed */
     uint64_t origins[REGIONS_MAX]; /* the writer ids that the confirming regions reported */
     VEC(struct report) reports;
-    /* The highest stream position reported for each retired writer id in the proposed table. */
+    /* The highest record position reported for each retired writer id in the proposed table. */
     VEC(struct tail) lasts;
 
-    uint64_t refused, refused_serial; /* another region's proposal that this region refused */
+    uint64_t refused;        /* writer id of the region whose proposal this region refused */
+    uint64_t refused_serial; /* serial number of the refused proposal */
     enum err refused_why;
     struct region_name refused_as; /* the name that the refused proposal gave this region */
     struct region_name refuser;    /* the region that refused our last proposal */

@@ -1,8 +1,9 @@
 /* typed: values that merge (CRDTs): counters, sets, siblings, first writer, maximum and minimum.
  *
- * Such a value consists of parts. A part is an ordinary entry that one origin writes, so streams,
- * comparisons and new origins need no special cases for CRDTs. The key itself is a local view that
- * each region recomputes whenever one of its parts changes. */
+ * Such a value consists of parts. A part is an ordinary entry that has a single writer, so
+ * replication, anti-entropy and changes of writer id need no special cases for CRDTs. The key
+ * itself is a local view that each region recomputes whenever one of its parts changes.
+ */
 #pragma once
 #include "core/region/state_int.h"
 
@@ -24,19 +25,24 @@ enum typed_tag {
     TAG_VALUE = 'v', /* a value that no later write has replaced */
 };
 
-/* One part of a CRDT. The entry's name holds the key, tag, text, id and origin; its value holds the
- * rest. */
+/*
+ * One part of a CRDT value. The entry's name holds the key, tag, text, id and writer id; the
+ * entry's value holds the rest.
+ */
 struct typed_part {
     uint8_t tag;
     struct span text;
-    uint64_t id, origin; /* id: the write's timestamp, for parts that are written only once */
+    uint64_t id;     /* the write's timestamp, for parts that are written only once */
+    uint64_t origin; /* the writer's id */
     uint64_t serial;
     int64_t amount;
     struct span region, value;
     struct extra *stored; /* NULL if the part is new */
-    bool gone, changed;   /* set if the current command deletes or modifies the part */
+    bool gone;            /* true if the current command deletes the part */
+    bool changed;         /* true if the current command modifies the part */
 };
 
+/* A CRDT key with the parts from which its value is merged. */
 struct typed {
     struct span key;
     uint8_t type; /* enum region_type */
@@ -69,8 +75,11 @@ struct span typed_format_sibling_id(const struct typed *t, const struct typed_pa
 /* Merges the parts of a CRDT key, and stores the resulting value and type in `out`. Returns false
  * if the key does not exist. */
 bool typed_compute_merged_value(struct region_state *s, const struct typed *t, struct kv_put *out);
-/* Call before storing a part of the CRDT key `next`, or with an empty span at the end of a command.
- * Recomputes the merged value of the previous key, unless that key is `next`. */
+/*
+ * Defers recomputing a CRDT key's value until all its changed parts are stored. Call before storing
+ * a part of the key `next`, or with an empty span at the end of a command. If the previous call
+ * named a different key, that key's merged value is now written to the store.
+ */
 void typed_flush_merged_value(struct region_state *s, struct span next);
 /* Converts a losing part into the client write that would repeat it, for the conflict list. Returns
  * false if there is nothing to keep. */

@@ -1,16 +1,20 @@
-/* outbox: the applied records, local and relayed, that other regions may still need, and the chain
- * hashes of a longer history. Each stream has a pair of spools. */
+/* outbox: the on-disk log of applied replication records that other regions may still need.
+ *
+ * It holds both local and relayed records. Each stream (the records of one writer in one
+ * replication group) has two spools: one for the records, and one for their cumulative hashes,
+ * which are kept longer.
+ */
 #pragma once
 #include "core/region/region.h"
 #include "node/replication/spool.h"
 
-enum { OUTBOX_CHAINS_LONGER = 10 }; /* chain hashes are kept this many times longer than records */
+enum { OUTBOX_CHAINS_LONGER = 10 }; /* hashes are kept this many times longer than their records */
 
 struct outbox_stream {
     uint32_t group;
     uint64_t origin;
     struct spool *records;
-    struct spool *chains; /* entry n is the chain hash before record n */
+    struct spool *chains; /* entry n is the cumulative hash of the records before record n */
 };
 
 struct outbox {
@@ -18,8 +22,10 @@ struct outbox {
     VEC(struct outbox_stream) streams;
 };
 
-/* Recovers the files in the directory. A stream that ends before the state's applied vector may be
- * from a different history, and is dropped. */
+/*
+ * Recovers the files in the directory. If a writer's stored records end before its last applied
+ * record, they may be from a different history, and are dropped.
+ */
 void outbox_recover(struct outbox *o, const struct region_state *state);
 void outbox_close(struct outbox *o); /* syncs, and waits for the worker */
 
@@ -29,7 +35,8 @@ void outbox_rewind(struct outbox *o, const struct region_state *state);
 void outbox_sync(struct outbox *o);
 
 struct outbox_limits {
-    int64_t now_ms, keep_ms; /* wall clock */
+    int64_t now_ms;  /* the current wall-clock time */
+    int64_t keep_ms; /* how long records are retained */
     uint64_t group_bytes;
 };
 /* Drops the records that all regions have, and the oldest records that exceed the limits. */
@@ -39,8 +46,10 @@ void outbox_trim(struct outbox *o, const struct region_state *state,
 /* Reads consecutive records starting at `from`, in the encoding of a BATCH frame. */
 enum spool_read outbox_read_records(struct outbox *o, uint32_t group, struct region_dot from,
                                     struct span *records, size_t *count);
-/* Gets the chain hash after a record, reading the disk synchronously if needed. Returns false if
- * the hash is no longer stored. */
+/*
+ * Gets the cumulative hash of a writer's records up to `at`, reading the disk synchronously if
+ * needed. Returns false if the hash is no longer stored.
+ */
 bool outbox_get_chain_hash(struct outbox *o, const struct region_state *state, uint32_t group,
                            struct region_dot at, uint64_t *chain);
 /* Returns the number of the first stored record after `after`, or 0. */

@@ -129,7 +129,8 @@ struct region_result {
     enum err err;
     const char *detail; /* a sentence for the operator, or "" */
     uint64_t epoch;
-    uint64_t compared, mended; /* for a repair: comparisons run, and entries that differed */
+    uint64_t compared; /* for a repair: number of anti-entropy comparisons run */
+    uint64_t mended;   /* for a repair: number of entries that differed */
 };
 typedef void region_task_callback(void *context, const struct region_result *result);
 struct region_task_run;
@@ -140,7 +141,7 @@ struct region_task_run *region_task_start(struct node *n, const struct region_ta
                                           region_task_callback *done, void *context);
 void region_task_cancel(struct node *n, struct region_task_run *r); /* done is not called */
 
-/* ---- status: available on any member, but only the leader knows why a stream is paused ---- */
+/* ---- status: available on any member, but only the leader knows why replication is paused ---- */
 
 struct region_alarm {
     const char *kind;   /* a name from alarm.def */

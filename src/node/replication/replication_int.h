@@ -13,7 +13,7 @@
 enum {
     TICK_MS = 100,
     HEARTBEAT_MS = 500,
-    BATCH_MS = 10, /* interval between batches of a stream, unless BATCH_RECORDS are waiting */
+    BATCH_MS = 10, /* interval between batches of records, unless BATCH_RECORDS are waiting */
     BATCH_RECORDS = 100,
     DETAIL_BYTES = 800,
 };
@@ -26,7 +26,7 @@ enum alarm_kind {
     TROUBLES
 };
 
-/* A stream that another region's leader has subscribed to on this member. */
+/* A subscription by another region's leader to one writer's records, served by this member. */
 struct stream_sender {
     uint64_t id, origin, sent;
     uint32_t group;
@@ -42,18 +42,19 @@ struct channel {
     uint64_t member; /* the peer's member id if it is in this cluster, else 0 */
     char name[REGION_NAME_MAX + 1];
     bool up;
-    /* From the peer's last heartbeat. `current` is true if the peer's state was fresh and its
-     * writer id was not retired. */
+    /*
+     * True if, at its last heartbeat, the peer's state was fresh and its writer id was not retired.
+     */
     bool current;
     bool drills;
     uint64_t refused;
     uint8_t fault; /* enum feed_fault */
     uint64_t origin, sent_ms;
     int64_t heard_ms, fresh_ms;
-    int64_t delay_ms; /* upper bound on the heartbeat's transit time */
-    /* The peer's wall clock minus our monotonic clock, and when that was measured. */
-    int64_t clock_base_ms, clock_ms;
-    struct buf word; /* the last gossip message with the peer's region table */
+    int64_t delay_ms;      /* upper bound on the heartbeat's transit time */
+    int64_t clock_base_ms; /* the peer's wall clock minus our monotonic clock */
+    int64_t clock_ms;      /* when clock_base_ms was measured */
+    struct buf word;       /* the last gossip message with the peer's region table */
     enum err word_err;
     bool word_due;      /* the received gossip message has not been evaluated yet */
     uint64_t word_sent; /* regions_version + 1 when we last sent our gossip */
@@ -112,14 +113,15 @@ struct intakes {
     struct proposer proposer;
     VEC(struct stream_receiver *) all;
     size_t logged_bytes; /* proposed, and not yet applied */
-    size_t first;        /* the stream that proposes first, in round robin */
-    bool stale; /* restart all streams from the applied vectors once nothing is in flight */
+    size_t first;        /* index in `all` of the receiver that proposes first, in round robin */
+    bool stale; /* resubscribe from the last applied records once no proposal is in flight */
     int64_t not_before_ms;
 };
 
 struct fence {
-    bool known;              /* enough peer clocks are known to form a majority against ours */
-    int64_t low_ms, high_ms; /* allowed range of our wall clock minus our monotonic clock */
+    bool known;      /* enough peer clocks are known to form a majority against ours */
+    int64_t low_ms;  /* lowest allowed value of our wall clock minus our monotonic clock */
+    int64_t high_ms; /* highest allowed value of our wall clock minus our monotonic clock */
     int64_t handed_ms;
 };
 
@@ -154,10 +156,12 @@ struct region {
     uint64_t overloads;
     int64_t overloaded_until_ms;
     int64_t drill_until_ms;
-    uint64_t refused, refused_by_followers; /* requests that failed to reach another region */
-    bool local_requests; /* forwarded requests are waiting to run on this member */
+    uint64_t refused;              /* this member's requests that failed to reach another region */
+    uint64_t refused_by_followers; /* the followers' requests that failed to reach another region */
+    bool local_requests;           /* forwarded requests are waiting to run on this member */
     struct loop_timer timer;
-    int64_t tick_ms, heartbeat_ms, second_ms, vectors_ms; /* when each is due */
+    /* The times at which the periodic tasks are next due. */
+    int64_t tick_ms, heartbeat_ms, second_ms, vectors_ms;
     uint64_t last_id;
     uint64_t term; /* the term in which this member leads, or 0 */
     uint64_t proof;

@@ -41,7 +41,8 @@ struct regional {
     struct work work; /* active while the call waits or is forwarded */
     struct call *call;
     struct session session;
-    uint32_t groups; /* bitmask of the groups it touches, by index in the region table */
+    /* the replication groups that the call accesses, as a bit mask of table indexes */
+    uint32_t groups;
     struct span key; /* a shared key of the request; empty if it has none */
     bool arriving;   /* touches a prefix that another region is about to share */
     bool reads;
@@ -67,8 +68,9 @@ struct regional {
     /* Used while the call is forwarded. */
     struct region_forwarding *forwarding;
     void (*answered)(struct regional *x);
-    struct span target, answerer; /* the destination region, and the region that responded */
-    enum err err;                 /* the error, if there is no response */
+    struct span target;   /* the region to which the call is forwarded */
+    struct span answerer; /* the region that responded */
+    enum err err;         /* the error, if there is no response */
     struct http_answer *answer;
     struct span rest_of_command; /* the local writes of a transaction split between regions */
 };
@@ -103,6 +105,7 @@ bool read_barrier_may_be_needed(
  * current region table (key, reads, forwardable). Returns true if the call has ended, or if
  * `resume` will route it again once this member has applied the read index. */
 bool read_barrier_wait_if_needed(const struct regional *routing, void (*resume)(struct call *call));
+/* Sets federation.caught_up once this member has caught up with its leader after loading state. */
 void read_barrier_update_caught_up(struct node *n);
 void read_barrier_on_state_dropped(struct node *n);
 

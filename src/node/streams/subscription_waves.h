@@ -13,15 +13,22 @@ struct waves_step {
     struct waves_encoded_changes *texts; /* cache of the message bodies encoded so far */
 };
 
+/* Returns the transition between two revisions, with the rollouts that were active at each. */
 struct waves_step waves_make_revision_diff(const struct node *n, int64_t from, int64_t revision,
                                            struct arena *arena);
-/* Advances to the next revision that changed configs, flags or rollouts. */
+/*
+ * Moves the transition on to the revision of `changes`, which is the next revision that changed
+ * configs, flags or rollouts.
+ */
 void waves_advance_revision_diff(const struct node *n, struct waves_step *w,
                                  const struct kv_change **changes, size_t count,
                                  struct arena *arena);
-/* Returns false if no rollout affects the scope, so all its subscribers get the same changes. */
+/*
+ * True if a rollout affects the subscription's keys during this transition. Otherwise all
+ * subscribers of those keys get the same changes.
+ */
 bool waves_diff_affects_scope(const struct waves_step *w, const struct delivery_scope *scope);
-/* True if rollouts may have affected the scope at any revision after this one. */
+/* True if rollouts may have affected the subscription's keys at any time after `revision`. */
 bool waves_may_affect_scope_since(const struct node *n, const struct delivery_scope *scope,
                                   int64_t revision);
 /* Returns the message body that follows rest_push_head for a subscriber with these labels, or an

@@ -4,82 +4,95 @@
 #include "core/account/account.h"
 
 enum {
-    REST_USER_ROLES_MAX = 64,                  /* that one PUT of a user names */
-    REST_GRANTS_MAX = 256,                     /* ranges of keys that one PUT of a role comes to */
-    REST_ACCOUNTS_MAX = 1000,                  /* service accounts that a list tells of */
-    REST_KEY_TTL_MAX_S = 10 * 366 * 24 * 3600, /* of a service account's key, if it ends at all */
+    REST_USER_ROLES_MAX = 64, /* maximum number of roles in one PUT of a user */
+    REST_GRANTS_MAX = 256,    /* maximum number of key ranges that one PUT of a role expands to */
+    REST_ACCOUNTS_MAX = 1000, /* maximum number of service accounts in a list response */
+    /* longest TTL of a service account's API key, if the key expires at all */
+    REST_KEY_TTL_MAX_S = 10 * 366 * 24 * 3600,
 };
 
-/* Of users, roles, logins. */
+/* The REST operations on logins, users, service accounts and roles. */
 enum access_verb {
     ACCESS_ME,
-    ACCESS_LOGINS, /* how one may log in */
+    ACCESS_LOGINS, /* lists the available login methods */
     ACCESS_LOGIN,
     ACCESS_LOGOUT,
-    ACCESS_OIDC_START, /* a browser is sent to the issuer of logins, and comes back from it */
-    ACCESS_OIDC_BACK,
-    ACCESS_OIDC_CODE,   /* a program has come back, and brings the code */
-    ACCESS_OIDC_DEVICE, /* one without a browser wants to log in, */
-    ACCESS_OIDC_POLL,   /* and asks whether it may now */
-    ACCESS_OIDC_OUT,    /* a browser signs out at the issuer, */
-    ACCESS_OIDC_ENDS,   /* and the issuer tells that somebody has */
+    ACCESS_OIDC_START,  /* redirects a browser to the OpenID Connect (OIDC) provider */
+    ACCESS_OIDC_BACK,   /* handles the provider's redirect back to this server */
+    ACCESS_OIDC_CODE,   /* exchanges a client's authorization code for a login token */
+    ACCESS_OIDC_DEVICE, /* starts the device flow, for a client without a browser */
+    ACCESS_OIDC_POLL,   /* polls whether the user has approved the device flow login */
+    ACCESS_OIDC_OUT,    /* logs a browser out at the OIDC provider */
+    ACCESS_OIDC_ENDS,   /* back-channel logout: the OIDC provider reports that a user logged out */
     ACCESS_USERS,
     ACCESS_USER,
     ACCESS_USER_SET,
     ACCESS_USER_PASSWORD,
-    ACCESS_USER_OWN, /* the same, by who has the password of before */
+    ACCESS_USER_OWN, /* changes a password, authorized by the user's current password */
     ACCESS_DELETE,
     ACCESS_ACCOUNTS,
     ACCESS_ACCOUNT,
     ACCESS_ACCOUNT_SET,
-    ACCESS_ACCOUNT_KEY,  /* a new one */
-    ACCESS_ACCOUNT_DROP, /* of a key */
+    ACCESS_ACCOUNT_KEY,  /* creates an API key for a service account */
+    ACCESS_ACCOUNT_DROP, /* revokes an API key of a service account */
     ACCESS_ACCOUNT_DELETE,
     ACCESS_ROLES,
     ACCESS_ROLE,
-    ACCESS_ROLE_SET, /* it and what follows change a role */
+    ACCESS_ROLE_SET, /* this verb and the following ones change a role */
     ACCESS_ROLE_GRANT,
     ACCESS_ROLE_REVOKE,
 };
 
+/* A parsed request about logins, users, service accounts or roles. */
 struct access_ask {
     enum access_verb verb;
     struct span name, password;
-    struct span old;                         /* OWN: the password of before */
-    struct span code, verifier, back, nonce; /* OIDC_CODE: what the program began with */
-    bool cookie;                             /* LOGIN: the token comes as a cookie alone */
-    struct auth_goal goal;                   /* the verbs that SET, GRANT, REVOKE: what shall be */
-    /* of service accounts */
-    bool disabled, rotates; /* rotates: the other keys end after grace_s */
-    int64_t ttl_s, grace_s; /* ttl 0: the key does not end */
+    struct span old;      /* the user's current password, for ACCESS_USER_OWN */
+    struct span code;     /* OAuth authorization code, for ACCESS_OIDC_CODE */
+    struct span verifier; /* PKCE code verifier, for ACCESS_OIDC_CODE */
+    struct span back;     /* the redirect URI of an OIDC login, or the provider's logout URL */
+    struct span nonce;    /* the nonce with which the client began the OIDC login */
+    bool cookie;          /* for ACCESS_LOGIN: return the token only in a cookie, not in the body */
+    struct auth_goal goal; /* the desired state of the user or role, for a set, grant or revoke */
+    /* The following fields are for service accounts. */
+    bool disabled;   /* true to disable the service account */
+    bool rotates;    /* true if the account's other API keys expire after grace_s */
+    int64_t ttl_s;   /* lifetime of the new API key; 0 if it never expires */
+    int64_t grace_s; /* how long the old API keys stay valid after a rotation */
     struct span key_id;
-    unsigned tries;                  /* the node's */
-    char key[ACCOUNT_TOKEN_MAX + 1]; /* that the node made: told once */
-    struct span token;               /* likewise, of a login by an issuer */
+    unsigned tries; /* number of attempts so far, counted by the node */
+    /* the API key that the node generated; it is returned only once */
+    char key[ACCOUNT_TOKEN_MAX + 1];
+    struct span token; /* the login token that the node generated for an OIDC login */
 };
 
-/* The cookie that a login of the page is kept in. */
+/* The cookie that holds the web UI's login token. */
 #define REST_SESSION_COOKIE "confman_session"
 
-/* What the node knows for an answer about users, roles and logins. */
+/* The server state needed to respond to a request about users, roles or logins. */
 struct access_facts {
     const struct auth *auth;
-    struct span author;                 /* who asks; "" nobody is proven */
-    struct span token;                  /* of a login */
-    int64_t ttl_ms;                     /* of a token */
-    bool secure;                        /* the connection is TLS */
-    struct span issuer, client, scopes; /* of logins by OpenID Connect; issuer empty: none */
-    struct span login_url;              /* where they begin; empty: not known yet */
-    struct span logout_url;             /* LOGOUT: where the issuer signs out; empty: nowhere */
-    bool device;                        /* programs without a browser may log in, too */
+    struct span author; /* the caller's user name; empty if the caller is not authenticated */
+    struct span token;  /* the token issued by a successful login */
+    int64_t ttl_ms;     /* lifetime of the login token */
+    bool secure;        /* true if the connection uses TLS */
+    struct span issuer; /* URL of the OpenID Connect (OIDC) provider; empty if none is configured */
+    struct span client; /* this server's OIDC client id */
+    struct span scopes; /* the OIDC scopes to request */
+    struct span login_url;  /* the provider's authorization endpoint; empty if not known yet */
+    struct span logout_url; /* the OIDC provider's logout URL, for ACCESS_LOGOUT; may be empty */
+    bool device;            /* true if clients without a browser can log in with the device flow */
 };
 
-/* Adds the headers that keep a session with the browser; an empty token ends it. */
+/*
+ * Adds the Set-Cookie headers that store a login token in the browser. An empty token deletes the
+ * cookies.
+ */
 void rest_cookies(struct span token, bool secure, struct arena *arena, struct http_answer *out);
 
-/* The answer to one of call->access that went well. */
+/* Builds the response to a successful request about logins, users or roles (call->access). */
 void rest_access(const struct rest_call *call, const struct access_facts *f, struct arena *arena,
                  struct http_answer *out);
-/* The same for a list of service accounts, or one. */
+/* Builds the response to a GET of one service account or of the list of service accounts. */
 void rest_accounts(const struct rest_call *call, const struct kv_range_result *found,
                    const struct auth *auth, struct arena *arena, struct http_answer *out);

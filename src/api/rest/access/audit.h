@@ -2,15 +2,20 @@
 #pragma once
 #include "api/rest/rest.h"
 
-/* What is looked for in the audit log. */
+/* The filters of an audit log search. */
 struct audit_ask {
-    struct span prefix, user; /* of a key that was written; who asked for it, if has_user */
-    struct span since, until; /* as the log has its times; "": from ever, till now */
+    struct span prefix; /* matches entries that wrote a key with this prefix */
+    struct span user;   /* matches entries of this user, if has_user is set */
+    struct span since;  /* start of the time range, in the log's time format; empty for no limit */
+    struct span until;  /* end of the time range, in the log's time format; empty for now */
     int64_t limit;
     bool has_user, as_lines;
 };
 
-/* Lines of the audit log, newest first, each with its newline; more: than are told, and last is the
- * time of the last one. */
+/*
+ * Responds with audit log entries. `lines` holds them newest first, each ending in a newline. If
+ * `more` is set, older matches exist, and `last` (the time of the last line) is returned as the
+ * cursor for the next page.
+ */
 void rest_audit(const struct audit_ask *ask, struct span lines, bool more, struct span last,
                 struct span member, struct arena *arena, struct http_answer *out);

@@ -2,7 +2,10 @@
 #pragma once
 #include "api/rest/rest.h"
 
-/* The answer to /v1/figures, series by series; NAN: nothing is known. */
+/*
+ * Builds the response of /v1/figures one time series at a time. A value of NAN marks a missing
+ * sample.
+ */
 struct rest_figures;
 struct rest_figures *rest_figures_begin(uint64_t member, int64_t step_ms, int64_t until_ms,
                                         struct arena *arena);

@@ -3,6 +3,6 @@
 #include "api/rest/rest.h"
 #include "core/timeline/timeline.h"
 
-/* What was found for /v1/timeline, once all was looked at. */
+/* Responds to /v1/timeline with one page of events. Call after the history scan has finished. */
 void rest_timeline(const struct timeline_query *ask, struct timeline *t, struct arena *arena,
                    struct http_answer *out);

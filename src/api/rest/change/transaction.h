@@ -2,18 +2,24 @@
 #pragma once
 #include "api/rest/rest.h"
 
-/* Of a call that has `change`, when what its request read is there (the state is new enough, and
- * who asks may read it), and once more each time its transaction found another state: either
- * *writes, and call->request is what to write now, or *out is the answer; or neither:
- * change->large, and it takes steps (node/rest/large.c). */
+/*
+ * Plans the multi-key change in call->change. Call once the request's initial read has finished,
+ * which ensures that the state is recent enough and that the caller is allowed to read the keys.
+ * Call again whenever the transaction's compares fail. There are three outcomes:
+ * - *writes is true: call->request is the transaction to propose.
+ * - change->large is set: the change must run in steps (node/rest/large.c).
+ * - Otherwise *out is the response.
+ */
 void rest_change(struct rest_call *call, const struct kv *kv, struct arena *arena,
                  struct http_answer *out, bool *writes);
-/* Of an import that is large: the file, as items of the change, in the arena; looks at no state,
- * and takes long: for another thread. ERR_BODY_NOT_JSON, ERR_BODY_TOO_LARGE, ERR_BAD_REQUEST; what
- * is wrong with names and values are faults of the change. */
+/*
+ * Parses a large import file into the items of call->change, allocated in the arena. This is slow
+ * but reads no state, so it runs on another thread. Errors: ERR_BODY_NOT_JSON, ERR_BODY_TOO_LARGE,
+ * ERR_BAD_REQUEST. Invalid names and values are recorded as validation errors in the change set.
+ */
 enum err rest_import_read(const struct rest_call *call, struct span file, struct arena *arena,
                           const char **detail) MUST_CHECK;
-/* What became of a change that is not to be written (core/config), or would be. */
+/* Responds to a change that writes nothing: a dry run, a no-op, or a rejected change. */
 void rest_outcome(const struct outcome *o, const struct kv *kv, struct arena *arena,
                   struct http_answer *out);
 
@@ -21,10 +27,10 @@ struct batch_ask {
     enum { BATCHES_LIST, BATCHES_GET, BATCHES_RESUME } verb;
     int64_t id, before, limit;
 };
-/* One, or a list of them. */
+/* Responds with a list of batches, or with a single batch if `list` is false. */
 void rest_batches(const struct batch *items, size_t n, bool list, const struct kv *kv,
                   struct arena *arena, struct http_answer *out);
 
-/* The answer to it when it was written. */
+/* Responds to a multi-key change or a draft operation after its transaction was applied. */
 void rest_changed(const struct rest_call *call, const struct kv *kv, const struct reply *reply,
                   struct arena *arena, struct http_answer *out);

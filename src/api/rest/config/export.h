@@ -3,17 +3,25 @@
 #include "api/rest/rest.h"
 
 struct rest_export;
-/* Whether that is the reply to one, and there is more. */
+/* True if the call is an export that is too large for one page, so it must be streamed. */
 bool rest_export_long(const struct rest_call *call, const struct reply *reply, struct arena *arena);
-struct span rest_export_type(const struct rest_call *call); /* of its content */
-/* As of the revision, unless the call asks for another. In the arena; changes the call. */
+/* Returns the Content-Type of the export's file format. */
+struct span rest_export_type(const struct rest_call *call);
+/*
+ * Starts a streamed export of the configs at `revision`, unless the call names its own revision.
+ * The export is allocated in the arena, and updates the call's revision and page cursor.
+ */
 struct rest_export *rest_export_open(struct rest_call *call, int64_t revision, struct arena *arena);
 void rest_export_close(struct rest_export *x);
-/* Appends a page to out; *over: that was the last. What cannot be written is told before anything
- * is: ERR_CONFLICT. Also ERR_COMPACTED. */
+/*
+ * Appends the next page of the export to `out`, and sets *over after the last page. Configs that
+ * the file format cannot represent cause ERR_CONFLICT before any output is written. May also return
+ * ERR_COMPACTED.
+ */
 enum err rest_export_step(struct rest_export *x, const struct kv *kv, struct arena *arena,
                           struct buf *out, bool *over) MUST_CHECK;
-const char *rest_export_detail(const struct rest_export *x); /* of an error; or NULL */
+/* Returns the message for the export's last error, or NULL. */
+const char *rest_export_detail(const struct rest_export *x);
 
-/* Whether what is read leaves as a file of many configs: of which environment and prefix. */
+/* True if the call exports configs as a file. Sets the exported environment and key prefix. */
 bool rest_exports(const struct rest_call *call, struct span *environment, struct span *prefix);

@@ -3,6 +3,7 @@
 #include "api/rest/rest.h"
 #include "core/delivery/delivery.h"
 
+/* The types of message that a client sends. */
 enum push_ask {
 #define ASK(NAME, name, members, text) PUSH_##NAME,
 #define TELL(NAME, name, members, text)
@@ -12,6 +13,7 @@ enum push_ask {
     PUSH_ASKS
 };
 
+/* The types of message that the server sends. */
 enum push_tell {
 #define ASK(NAME, name, members, text)
 #define TELL(NAME, name, members, text) PUSH_##NAME,
@@ -23,83 +25,111 @@ enum push_tell {
 
 enum push_topic { PUSH_OF_CONFIGS, PUSH_OF_DRAFTS, PUSH_OF_DELIVERIES, PUSH_OF_SERVICES };
 
+/* A parsed client message. push.def describes the fields of each message type. */
 struct push_message {
     enum push_ask ask;
     bool has_id, has_revision, has_runs, own;
     uint8_t topic; /* enum push_topic */
     uint8_t kind;  /* enum delivery_kind */
-    bool has_text; /* of PUSH_OF_DELIVERIES: kind and text were given, else it is of all */
+    bool has_text; /* for PUSH_OF_DELIVERIES: true if filtered by `kind` and `text` */
     int64_t id, revision, runs;
-    struct span environment, text;        /* of SUBSCRIBE */
-    struct span client, instance, labels; /* of HELLO; labels: JSON */
-    bool waves, fresh, has_reads;         /* of HELLO; of SUBSCRIBE: see push.def */
+    struct span environment; /* the environment that a subscribe message names */
+    struct span text;        /* the config key, key prefix or flag prefix to subscribe to */
+    struct span client;      /* the application's name, from the hello message */
+    struct span instance;    /* identifies one process of the application, from the hello message */
+    struct span labels;      /* the client's labels as a JSON object, from the hello message */
+    bool waves;              /* true if the client takes part in the waves of rollouts */
+    bool fresh;              /* true if the client read `revision` with this connection's labels */
+    bool has_reads;          /* true if the subscribe message has the field "reads" */
     struct span reads;
-    struct span error;       /* of ACK */
-    struct span region;      /* that revision belongs to; "": not said */
-    struct span service, ns; /* of PUSH_OF_SERVICES */
+    struct span error;   /* in an ack message: why the client could not apply the revision */
+    struct span region;  /* the region that issued `revision`; empty if not given */
+    struct span service; /* the service to watch, for PUSH_OF_SERVICES; empty for all */
+    struct span ns;      /* the namespace of the watched service */
 };
 
-/* One text of a client. ERR_BODY_NOT_JSON, ERR_BODY_TOO_LARGE, ERR_BAD_REQUEST; *detail (may be
- * NULL) says what and where. Spans stand in the arena. */
+/*
+ * Parses one JSON message from a subscriber. The spans are allocated in the arena. Errors:
+ * ERR_BODY_NOT_JSON, ERR_BODY_TOO_LARGE, ERR_BAD_REQUEST; *detail then describes the error, or is
+ * NULL.
+ */
 enum err rest_push_read(struct span text, struct arena *arena, struct push_message *out,
                         const char **detail) MUST_CHECK;
 
 struct push_range {
-    struct span key, end; /* as in struct watch_spec */
+    struct span key; /* the first key of the range */
+    /* the exclusive end of the range, or empty for one key; see struct watch_spec */
+    struct span end;
 };
 enum { PUSH_RANGES_MAX = 2 * DELIVERY_LEVELS_MAX + 1 };
 
-/* The environments that a scope looks through as of a revision (0: now), own one first, into
- * DELIVERY_LEVELS_MAX places; how many. */
+/*
+ * Fills `out` with the subscription's environment and those it inherits from, nearest first, as of
+ * a revision (0 for the current one). `out` must hold DELIVERY_LEVELS_MAX entries. Returns their
+ * number.
+ */
 size_t rest_push_levels(const struct kv *kv, const struct delivery_scope *s, int64_t revision,
                         struct arena *arena, struct span *out);
-/* The ranges of its levels, into PUSH_RANGES_MAX places; how many. */
+/*
+ * Fills `out` with the key ranges that the subscription watches in all its environments. `out` must
+ * hold PUSH_RANGES_MAX entries. Returns their number.
+ */
 size_t rest_push_ranges(const struct delivery_scope *s, struct arena *arena,
                         struct push_range *out);
-/* One that has all of these, and more. */
+/* Returns a single key range that contains all of the subscription's ranges, and other keys too. */
 struct push_range rest_push_whole(const struct delivery_scope *s);
-/* Where it stands what environments inherit. */
+/* Returns the key range of the environment records, which name each environment's parent. */
 struct push_range rest_push_environments(void);
 bool rest_push_of_environments(struct span key);
 
-/* Appends what some changes, all of one revision, mean for a scope; false: nothing. What stands
- * before it is the subscriber's own: rest_push_head. */
+/*
+ * Appends the body of a "changes" message for the changes of one revision. Returns false if none of
+ * them affects the subscription. Each subscriber prepends its own rest_push_head.
+ */
 bool rest_push_changes(const struct kv *kv, const struct delivery_scope *s,
                        const struct kv_change *const *changes, size_t n, struct arena *arena,
                        struct buf *out);
+/* Appends the start of a message: the opening brace, the type and the subscription's id. */
 void rest_push_head(enum push_tell tell, int64_t id, struct buf *out);
 
-/* Where to go on, and when. */
+/* Reconnection advice for a client: how long to wait, and which other members to try. */
 struct push_place {
     int64_t reconnect_ms;
     const struct span *endpoints;
     size_t n;
 };
-const char *rest_push_name(enum push_tell tell); /* "changes" */
-/* Those that have at most an id and a revision; NULL: without. So below. */
+/* Returns the name of a message type on the wire, such as "changes". */
+const char *rest_push_name(enum push_tell tell);
+/*
+ * Appends a message that has only a type, an id and a revision. A NULL id or revision is omitted.
+ */
 void rest_push_tell(enum push_tell tell, const int64_t *id, const int64_t *revision,
                     struct buf *out);
-/* ERROR, DENIED. */
+/* Appends an "error" or "denied" message. A NULL id is omitted. */
 void rest_push_refused(enum push_tell tell, const int64_t *id, enum err e, const char *detail,
                        struct buf *out);
-/* stream: of server-sent events; NULL of a WebSocket. labels: that the registry adds. */
+/*
+ * Appends the "welcome" message. `stream` identifies a server-sent event stream, and is NULL for a
+ * WebSocket. `labels` are the client labels that the service registry adds.
+ */
 void rest_push_welcome(int64_t revision, uint64_t member, const char *stream, int64_t ping_ms,
                        struct span labels, const struct push_place *p, struct buf *out);
 void rest_push_goodbye(const struct push_place *p, struct buf *out);
 
-/* The answer of /v1/deliveries, from what members said; those that did not are named. */
+/* A cluster member that was queried for /v1/deliveries, and whether it responded. */
 struct rest_delivery_member {
     uint64_t id;
     struct span name;
     bool answered;
 };
+/* Responds to /v1/deliveries, which lists the revision that each client runs. */
 void rest_deliveries(const struct delivery_page *page, const struct rest_delivery_member *members,
                      size_t n, int64_t revision, struct arena *arena, struct http_answer *out);
-/* What DELIVERIES tells behind rest_push_head. */
+/* Appends the body of a "deliveries" message, which follows rest_push_head. */
 void rest_push_deliveries(const struct delivery_page *page,
                           const struct rest_delivery_member *members, size_t n, int64_t revision,
                           struct buf *out);
-/* The range that who asks of deliveries must be allowed to read. */
+/* Returns the key range on which the caller of a deliveries query needs read permission. */
 struct push_range rest_push_delivered(const struct delivery_query *q, struct arena *arena);
-/* The query of a subscription to them. */
+/* Builds the deliveries query for a subscription to the topic "deliveries". */
 void rest_push_query(const struct push_message *m, struct delivery_query *out);

@@ -3,22 +3,28 @@
 #include "api/rest/rest.h"
 #include "core/watch/watch.h"
 
-/* ?revision=N: the client has seen N, so events begin behind it; Last-Event-ID likewise and
- * stronger. */
-/* REST_REFETCH: OFREP's, which say only that something changed. */
+/*
+ * A watch with ?revision=N starts with the first event after revision N. The Last-Event-ID header
+ * has the same meaning, and takes precedence.
+ */
+/*
+ * The encoding of watch events. REST_REFETCH is OFREP's format, which reports only that something
+ * changed.
+ */
 enum rest_watch_form { REST_SSE, REST_WEBSOCKET, REST_REFETCH };
 
-/* Calls emit once for each event's text (an SSE block, or one WebSocket message). */
+/* Encodes a batch of watch events, and calls `emit` with each SSE block or WebSocket message. */
 void rest_watch_events(const struct kv *kv, const struct watch_batch *batch,
                        enum rest_watch_form form, struct arena *arena,
                        void (*emit)(void *context, struct span text), void *context);
 
-/* The first thing on a stream: from which revision on it tells. */
+/* Returns the "ready" event, which opens a stream and reports the revision that it starts from. */
 struct span rest_watch_ready(int64_t revision, enum rest_watch_form form, struct arena *arena);
 
-/* progress: nothing new up to revision; compacted: what was asked for is gone, the stream ends. */
+/* Returns the "progress" event, which reports that there are no more changes up to `revision`. */
 struct span rest_watch_progress(int64_t revision, enum rest_watch_form form, struct arena *arena);
+/* Returns the "compacted" event, which ends a stream whose requested revision was compacted. */
 struct span rest_watch_compacted(int64_t compact_revision, enum rest_watch_form form,
                                  struct arena *arena);
-/* denied: who watches may not read it any more; the stream ends. */
+/* Returns the "denied" event, which ends a stream whose caller has lost read permission. */
 struct span rest_watch_denied(int64_t revision, enum rest_watch_form form, struct arena *arena);

@@ -3,12 +3,20 @@
 #include "api/rest/rest.h"
 #include "core/secret/secret.h"
 
-/* What the core is asked for a secret_ask: whether it may be, and for what it rests on. */
+/*
+ * Builds the initial store request for a secret operation. That request checks the caller's
+ * permission and reads the keys that the operation depends on.
+ */
 void rest_secret_request(const struct secret_ask *a, struct arena *arena, struct request *out);
 
-/* Whether the newest version of the secret that is asked for may go; false: others refer to it, and
- * they are the answer. */
+/*
+ * True if the latest version of the requested secret can be deleted. If configs still refer to the
+ * secret, returns false and sets *out to an error response that lists them.
+ */
 bool rest_secret_free(const struct rest_call *call, struct arena *arena, struct http_answer *out);
 
-/* The answer to one of secrets that went well. What it wrote the data to is wiped, but the body. */
+/*
+ * Builds the response to a successful secret operation. The temporary buffer is wiped, but the
+ * response body may still hold plaintext.
+ */
 void rest_secret(const struct secret_answer *a, struct arena *arena, struct http_answer *out);

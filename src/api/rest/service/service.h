@@ -8,94 +8,118 @@ enum service_verb {
     SERVICE_HEARTBEAT,
     SERVICE_DEREGISTER,
     SERVICE_MAINTAIN,
-    SERVICE_NAMES, /* the verbs from here on read */
+    SERVICE_NAMES, /* this verb and the following ones only read */
     SERVICE_INSTANCES,
-    SERVICE_EXPLAIN, /* one service: why its instances are in or out */
-    SERVICE_TARGETS, /* for Prometheus */
+    SERVICE_EXPLAIN, /* explains why each instance of a service does or does not get traffic */
+    SERVICE_TARGETS, /* lists scrape targets for Prometheus service discovery */
 };
 enum {
     SERVICE_TTL_S = 30,
     SERVICE_TTL_MAX_S = 86400,
-    SERVICE_HOST_MAX = 253,  /* bytes */
-    SERVICE_TAGS_MAX = 16,   /* that a query names */
-    SERVICE_INTERVAL_S = 10, /* of checks that members make */
+    SERVICE_HOST_MAX = 253,  /* maximum length of a host name in bytes */
+    SERVICE_TAGS_MAX = 16,   /* maximum number of tags in a query */
+    SERVICE_INTERVAL_S = 10, /* default interval of the health checks that cluster members run */
     SERVICE_TIMEOUT_S = 3,
 };
 
+/* A parsed request to the service registry. */
 struct service_ask {
     enum service_verb verb;
-    struct span ns, name; /* as clients write them; name empty: all services */
-    /* Of one instance: */
-    struct span agent, id;        /* REGISTER: empty: the caller's; made of the others */
-    struct catalog_record record; /* REGISTER */
-    struct catalog_check check;   /* its heartbeat; ttl_ms 0: it has none */
-    struct catalog_check *checks; /* that members make; with room for the heartbeat */
+    struct span ns;   /* the namespace, unescaped */
+    struct span name; /* the service name, unescaped; empty for all services */
+    /* The following fields describe one service instance. */
+    /* the host that owns the instance; when registering, empty means the caller's address */
+    struct span agent;
+    /* the instance id; when registering, an empty id is derived from the other fields */
+    struct span id;
+    struct catalog_record record; /* the instance to register, for SERVICE_REGISTER */
+    /* the instance's TTL (heartbeat) check; ttl_ms is 0 if it has none */
+    struct catalog_check check;
+    /* health checks that cluster members run; the array has a spare slot for the TTL check */
+    struct catalog_check *checks;
     size_t n_checks;
     bool has_ttl;
-    enum catalog_status status; /* HEARTBEAT */
-    struct span text;           /* HEARTBEAT: the output; MAINTAIN: the reason */
-    bool on;                    /* MAINTAIN */
-    /* Of what is looked for: */
-    struct span region; /* "": this one, or the nearest where some pass; "*": all */
-    bool any, counts;   /* whatever its health; NAMES: with counts */
-    bool linearizable;  /* not without the leader's word */
+    enum catalog_status status; /* the health that the instance reports, for SERVICE_HEARTBEAT */
+    struct span text;           /* the check output of a heartbeat, or the reason for maintenance */
+    bool on; /* for SERVICE_MAINTAIN: true to enable maintenance mode, false to disable it */
+    /* The following fields are the options of a query. */
+    /*
+     * The region to query, or "*" for all. If empty, the query uses this region, or fails over to
+     * the nearest region that has healthy instances.
+     */
+    struct span region;
+    bool any;          /* true to include unhealthy instances */
+    bool counts;       /* for SERVICE_NAMES: true to include instance counts */
+    bool linearizable; /* true if the query must wait for a read index from the leader */
     struct span tags[SERVICE_TAGS_MAX];
     size_t n_tags;
 };
 
-/* Changes of services in a transaction with configs and flags. */
+/* A service registry change that is part of a transaction with configs and flags. */
 struct service_change {
     struct service_ask *ask;
-    struct span pointer; /* to it in the request */
-    /* Of the node: */
-    bool changes;       /* else all is so already */
-    enum err err;       /* with detail: why it cannot be done */
-    const char *detail; /* NULL: it can */
+    struct span pointer; /* JSON Pointer to this change in the request body */
+    /* The node fills in the following fields when it plans the transaction. */
+    bool changes;       /* false if the registry is already in the requested state */
+    enum err err;       /* why the change cannot be applied; valid only if `detail` is set */
+    const char *detail; /* error message, or NULL if the change can be applied */
 };
 struct service_changes {
     struct service_change *items;
     size_t n;
-    struct change_error faults[CHANGE_FAULTS_MAX]; /* of what was read */
+    struct change_error faults[CHANGE_FAULTS_MAX]; /* validation errors found while parsing */
     size_t n_faults;
 };
 
 struct catalog_regions;
-/* What may be told. Names are as in keys; may_read NULL: all. */
+/*
+ * The catalog as one caller is allowed to see it. `may_read` receives names escaped as in store
+ * keys; if it is NULL, all services are visible.
+ */
 struct service_view {
     const struct catalog *catalog;
     bool (*may_read)(void *context, struct span ns, struct span service);
     void *context;
-    const struct catalog_regions *regions; /* NULL: there are no others */
+    /* the catalogs of other regions, or NULL if there are none */
+    const struct catalog_regions *regions;
 };
 
-/* A registration is whole when it is known which host it comes from. What is wrong with it, or
- * NULL. */
+/*
+ * Completes a registration with the host that it came from (`agent`) and with defaults, then
+ * validates it. Returns an error message, or NULL.
+ */
 const char *rest_service_from(struct service_ask *ask, struct span agent, struct arena *arena);
-/* "NS/SERVICE/AGENT/ID": the instance's ID in this door. */
+/* Returns the instance's id in the REST API: "NS/SERVICE/AGENT/ID". */
 struct span rest_service_id(const struct service_ask *ask, struct arena *arena);
-/* The answer to what was registered, and to what looks into the catalog. */
+/* Responds to a successful registration of a service instance. */
 void rest_service_registered(const struct service_ask *ask, struct arena *arena,
                              struct http_answer *out);
+/* Responds to a read-only query of the service catalog. */
 void rest_services(const struct service_ask *ask, const struct service_view *view,
                    struct arena *arena, struct http_answer *out);
 
-/* What was told of a service last: the node keeps it for the next time. */
+/* An instance as it was last sent to a subscriber. The hash of its JSON detects changes. */
 struct service_line {
     struct span agent, id;
     uint64_t hash;
 };
+/* The state of a service that was last sent to a subscriber, kept to compute the next update. */
 struct service_told {
     struct service_line *items;
     size_t n;
-    uint64_t region; /* a hash of the name of the region whose instances they are */
-    uint64_t out;    /* a hash of how many cannot be called, by zone */
+    uint64_t region; /* hash of the failover region's name; 0 if the instances are local */
+    uint64_t out;    /* hash of the number of unhealthy instances in each zone */
 };
 struct service_topic {
-    struct span ns, service;               /* as clients write them */
-    const struct catalog_regions *regions; /* to fail over to; may be NULL */
+    struct span ns;                        /* the namespace, unescaped */
+    struct span service;                   /* the service name, unescaped; empty for all services */
+    const struct catalog_regions *regions; /* other regions to fail over to; may be NULL */
 };
-/* Appends what has changed since `before` (NULL: all there is), behind rest_push_head; *now, in
- * arena, is for the next time. False: nothing. */
+/*
+ * Appends the body of a "services" message, which follows rest_push_head. It lists the instances
+ * that changed since `before`, or all healthy instances if `before` is NULL. *now is allocated in
+ * `arena`; pass it as `before` next time. Returns false if there is nothing to send.
+ */
 bool rest_push_service(const struct catalog *c, const struct service_topic *t, int64_t revision,
                        const struct service_told *before, struct arena *scratch,
                        struct arena *arena, struct service_told *now, struct buf *out);
