@@ -5,6 +5,7 @@
  * write. */
 #include "node/rollout/rollout_int.h"
 #include "api/rest/change/transaction.h"
+#include "core/config/share.h"
 #include "node/call/pipeline.h"
 
 struct request_state {
@@ -12,8 +13,7 @@ struct request_state {
     struct call *call;
     struct rollout_rest_request *ask;
     struct census *census;
-    /* True if ROLLOUT_CALLS_MAX calls were already running when this call arrived. */
-    bool over_limit;
+    bool admitted; /* it is in rollouts.calls */
     /* The remaining fields are used only to start a rollout. */
     struct span asked;           /* the encoded plan with its waves as requested */
     struct rollout_plan settled; /* the plan with its waves expanded for the connected clients */
@@ -25,7 +25,10 @@ struct request_state {
 static void on_call_gone(struct call_request *request)
 {
     struct request_state *a = request->context;
-    a->call->node->state.rollouts->calls--;
+    struct rollouts *s = a->call->node->state.rollouts;
+    for (size_t i = 0; i < s->n_calls; i++)
+        if (s->calls[i] == request)
+            s->calls[i] = s->calls[--s->n_calls];
     census_close(&a->census);
     for (size_t i = 0; i < ROLLOUT_GATES_MAX; i++)
         rollout_gate_cancel_query(&a->gates[i]);
@@ -322,12 +325,30 @@ static void committed(struct call_request *request, const struct reply *reply)
         respond_rollout(a, r, a->ask->what == ROLLOUTS_START ? 201 : 200);
 }
 
+/* Returns false if the member's limit on calls, or the user's share of it, is used up. Commands are
+ * always admitted, so that a rollout can be stopped. */
+static bool admit(struct request_state *a)
+{
+    struct rollouts *s = a->call->node->state.rollouts;
+    if (a->admitted || a->ask->what == ROLLOUTS_COMMAND)
+        return true;
+    struct span user = share_limited_user(a->call->rest->world);
+    size_t own = 0;
+    for (size_t i = 0; i < s->n_calls && user.len; i++)
+        own += span_equal(s->calls[i]->user, user);
+    if (share_is_used_up(own, s->n_calls, ROLLOUT_CALLS_MAX))
+        return false;
+    s->calls[s->n_calls++] = &a->request;
+    a->admitted = true;
+    return true;
+}
+
 static void run(struct call_request *request)
 {
     struct request_state *a = request->context;
     struct call *call = a->call;
     struct http_answer out;
-    if (a->over_limit) {
+    if (!admit(a)) {
         reject(a, ERR_OVERLOADED, NULL);
     } else if (a->gates_passed) {
         write_start(a);
@@ -364,8 +385,6 @@ void rollout_handle_rest(struct call *call)
     struct request_state *a = ARENA_NEW(&call->arena, struct request_state);
     a->call = call;
     a->ask = ask;
-    a->over_limit = ask->what != ROLLOUTS_COMMAND && n->state.rollouts->calls >= ROLLOUT_CALLS_MAX;
-    n->state.rollouts->calls++;
     a->request =
         (struct call_request){ .ops = &ops,
                                .context = a,

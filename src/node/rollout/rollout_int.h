@@ -24,7 +24,8 @@ struct rollouts {
     uint64_t census_id;
     struct driver *drivers;
     struct worker *gate_workers;
-    size_t calls;
+    const struct call_request *calls[ROLLOUT_CALLS_MAX]; /* those in progress, except commands */
+    size_t n_calls;
     bool ended;
 };
 

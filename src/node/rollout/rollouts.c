@@ -18,7 +18,7 @@ static void end(struct node *n)
 
 static void close(struct node *n)
 {
-    CHECK(!n->state.rollouts->censuses && !n->state.rollouts->calls);
+    CHECK(!n->state.rollouts->censuses && !n->state.rollouts->n_calls);
     thread_close(n->state.rollouts->gate_workers);
     mem_free(&n->alloc, n->state.rollouts, sizeof(*n->state.rollouts));
 }
