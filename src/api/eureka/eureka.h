@@ -155,7 +155,7 @@ bool eureka_lists_vip(struct span list, struct span vip);
 /* A cheap test on the raw record, so that most records without the VIP address need not be
  * parsed. */
 bool eureka_may_have_vip(const struct catalog_instance *i, struct span vip);
-/* True if an instance of the service has this VIP address, plain or secure. */
+/* True if an instance of the service has this VIP address, plain or secure, in any case. */
 bool eureka_service_has_vip(const struct catalog_service *s, struct span vip, struct alloc *alloc);
 
 /* Writes the response to a read. Returns false if the requested application or instance does not

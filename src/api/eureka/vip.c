@@ -20,28 +20,51 @@ bool eureka_lists_vip(struct span list, struct span vip)
     return false;
 }
 
+static bool json_may_escape(struct span vip)
+{
+    for (size_t k = 0; k < vip.len; k++)
+        if (vip.data[k] <= ' ' || vip.data[k] >= 0x7f || strchr("\\\"/<>&", vip.data[k]))
+            return true;
+    return false;
+}
+
 bool eureka_may_have_vip(const struct catalog_instance *i, struct span vip)
 {
     struct span record = kv_value(i->record);
-    for (size_t k = 0; k < vip.len; k++)
-        if (vip.data[k] <= ' ' || vip.data[k] >= 0x7f || strchr("\\\"/<>&", vip.data[k]))
-            return true; /* JSON may escape this character */
-    return !vip.len || memmem(record.data, record.len, vip.data, vip.len) != NULL;
+    return !vip.len || json_may_escape(vip) ||
+           memmem(record.data, record.len, vip.data, vip.len) != NULL;
+}
+
+/* ---- ownership, which ignores case as the lookups of Java clients do ---- */
+
+static struct span lower_case(struct span text, struct arena *arena)
+{
+    uint8_t *out = arena_alloc(arena, text.len + 1);
+    for (size_t k = 0; k < text.len; k++)
+        out[k] = text.data[k] >= 'A' && text.data[k] <= 'Z' ? text.data[k] | 0x20 : text.data[k];
+    return span_of(out, text.len);
+}
+
+static bool instance_has_vip(const struct catalog_instance *i, struct span vip, struct arena *arena)
+{
+    struct eureka_info info;
+    struct span record = lower_case(kv_value(i->record), arena);
+    vip = lower_case(vip, arena);
+    if (!json_may_escape(vip) && !memmem(record.data, record.len, vip.data, vip.len))
+        return false;
+    eureka_info(i, arena, &info);
+    return eureka_lists_vip(lower_case(info.texts[EUREKA_VIP_NAME], arena), vip) ||
+           eureka_lists_vip(lower_case(info.texts[EUREKA_SVIP_NAME], arena), vip);
 }
 
 bool eureka_service_has_vip(const struct catalog_service *s, struct span vip, struct alloc *alloc)
 {
-    struct eureka_info info;
     struct arena scratch;
     bool has = false;
     arena_open(&scratch, alloc);
     for (uint32_t k = 0; k < s->instances.n && !has; k++) {
         const struct catalog_instance *i = s->instances.items[k];
-        if (!i->record || !eureka_may_have_vip(i, vip))
-            continue;
-        eureka_info(i, &scratch, &info);
-        has = eureka_lists_vip(info.texts[EUREKA_VIP_NAME], vip) ||
-              eureka_lists_vip(info.texts[EUREKA_SVIP_NAME], vip);
+        has = i->record && vip.len <= kv_value(i->record).len && instance_has_vip(i, vip, &scratch);
         arena_reset(&scratch);
     }
     arena_close(&scratch);
