@@ -1,6 +1,9 @@
 """Names, sessions and shared limits belong to users: one user cannot take what is another's."""
 import http.client
 import json
+import select
+import socket
+import threading
 import unittest
 
 import pytest
@@ -211,6 +214,30 @@ class SharesTest(Base):
         self.start("dev", "ok/k")
 
 
+class CallsTest(Base):
+    def test_concurrent_calls(self):
+        release = threading.Event()
+        self.addCleanup(release.set)
+        self.gates.hook = lambda body: release.wait() and (200, dict(go=True))
+        self.program("root", "shop; instance=1")
+        self.user("ann", configs(self.env, "write"), read=["confman/outside/gate/"])
+        self.user("bob", configs(self.env, "read"))
+        token = self.call(None, "POST", "/v1/login", dict(user="ann", password="pw"))["token"]
+        plan = json.dumps(dict(changes=[dict(key="k", value=1)], gates=[dict(hook="a")]))
+        links = {}
+        for _ in range(90):
+            link = http.client.HTTPConnection(self.endpoint, timeout=SECONDS)
+            self.addCleanup(link.close)
+            link.request("POST", "/v1/rollouts?dry_run=true&environment=" + self.env, plan,
+                         {"authorization": "Bearer " + token, "content-type": "application/json"})
+            links[link.sock] = link
+        while True:
+            ready = select.select(list(links), [], [], SECONDS)[0]
+            if b"overloaded" in links.pop(ready[0]).getresponse().read():
+                break
+        self.call("bob", "GET", "/v1/rollouts")
+
+
 class DiscoveryTest(Base):
     def consul(self, user, path, body=None, status=200, method="PUT"):
         token = self.call(None, "POST", "/v1/login", dict(user=user, password="pw"))["token"]
@@ -257,6 +284,19 @@ class DiscoveryTest(Base):
                 Node=node, Address=node.replace("ip-", "").replace("-", "."), SkipNodeUpdate=True,
                 Service=dict(Service="web", Port=1)), status)
 
+    def test_a_stored_node_at_a_special_address(self):
+        listener = socket.create_server(("127.0.0.1", 0))
+        self.addCleanup(listener.close)
+        check = dict(id="c", type="tcp", target="localhost:%d" % listener.getsockname()[1],
+                     interval_ms=100)
+        self.call("root", "POST", "/v3/kv/put", dict(
+            key=b64("confman/service/default/stored/0.0.0.0/stored"),
+            value=b64(json.dumps(dict(name="stored", checks=[check])))))
+        output = wait_until(
+            lambda: self.consul("root", "health/checks/stored", method="GET")[0]["Output"],
+            SECONDS, "the check's result")
+        self.assertIn("probe-allow", output)
+
     def test_a_node_with_services_of_others(self):
         self.user("db", services("db"), readwrite=["confman/service/default//"])
         node = dict(Node="shared", Address="127.0.0.8")
@@ -287,7 +327,7 @@ class DiscoveryTest(Base):
         self.assertEqual(list(listed("vips/pay")), ["pay"])
         self.assertEqual(listed("apps")["shop"], "shop.internal")
         for vips in (dict(vipAddress="PAY"), dict(vipAddress="shop, pay.internal"),
-                     dict(secureVipAddress="pay")):
+                     dict(vipAddress="Pay.Internal"), dict(secureVipAddress="pay")):
             register("shop", 403, **vips)
         register("shop", 400, vipAddress=",".join(map(str, range(33))))
         register("shop", vipAddress="shop.internal", secureVipAddress="shop")

@@ -57,11 +57,21 @@ static const char *check_probe_allow(struct probe *p, struct catalog_address *ou
     return networks_contain(networks, bytes) ? NULL : "probe-allow does not name this address";
 }
 
+static bool is_loopback(const struct catalog_address *a)
+{
+    static const uint8_t ipv6[16] = { [15] = 1 };
+    return a->host == CATALOG_IPV4 ? a->bytes[0] == 127 : memcmp(a->bytes, ipv6, sizeof(ipv6)) == 0;
+}
+
 /* A node that a client registered by name has an untrusted address, which must not be loopback,
- * link-local or otherwise special. */
+ * link-local or otherwise special. Earlier releases stored a node whose name spells an address like
+ * the source of a registration, so only loopback and the addresses of members are trusted there. */
 static bool is_safe_address(const struct catalog_instance *i, const struct catalog_address *a)
 {
-    return a->host != CATALOG_HOST_NAME && !(i->agent->named && catalog_address_is_special(a));
+    if (a->host == CATALOG_HOST_NAME)
+        return false;
+    return !catalog_address_is_special(a) ||
+           (!i->agent->named && (i->agent->member || is_loopback(a)));
 }
 
 const char *probe_resolve_target(struct probe *p, const struct catalog_instance *i)
