@@ -14,6 +14,8 @@ from lib.fleet import QUICK, SECONDS, Program, ask
 from lib.node import Node, confman_only, wait_until
 from lib.regions import Federation
 
+FLAG = {"state": "ENABLED", "variants": {"on": True, "off": False}, "defaultVariant": "on"}
+
 
 def b64(text):
     return base64.b64encode(text.encode()).decode()
@@ -130,6 +132,54 @@ class PathsTest(Base):
         self.call("POST", "/v3/lease/revoke", {"ID": lease})
         self.assertEqual(self.value("g/a"), "2")
 
+    def test_an_equal_value_does_not_hide_a_lease(self):
+        lease = self.call("POST", "/v3/lease/grant", {"TTL": 3600})["ID"]
+        self.call("POST", "/v3/kv/put", raw_put(f"config/default/{self.p}n", "1", lease=lease))
+        self.put("far", "1")
+        self.put("near", "${%sfar}" % self.p)
+        self.put("g/a", "${%snear}" % self.p)
+        self.guard("g/", refuse_raw=True)
+        self.put("far", "${%sn}" % self.p, code="guard_raw")
+        self.call("POST", "/v3/lease/revoke", {"ID": lease})
+
+    def test_guarded_flags_do_not_depend_on_leases(self):
+        def put(name, needs=None, code=None):
+            more = {"prerequisites": [{"flag": needs, "variant": "on"}]} if needs else {}
+            self.call("PUT", "/v1/flags/" + name, dict(FLAG, **more), code)
+        lease = self.call("POST", "/v3/lease/grant", {"TTL": 3600})["ID"]
+        self.call("POST", "/v3/kv/put", raw_put("flag/default/temp", json.dumps(FLAG), lease=lease))
+        put("middle", "temp")
+        self.call("PUT", "/v1/guards/pay",
+                  {"flags": True, "refuse_raw": True, "environments": ["prod"]})
+        put("pay", "temp", "guard_raw")
+        put("pay", "middle", "guard_raw")
+        put("middle")
+        put("pay", "middle")
+        put("middle", "temp", "guard_raw")
+
+    def test_an_inner_plan_cannot_loosen_the_outer(self):
+        def plan(outer, inner):
+            for name, fields in (("wave-", outer), ("wave-a", inner)):
+                self.call("PUT", "/v1/guards/" + name,
+                          {"flags": True, "rollout": fields, "environments": ["default"]})
+            answer = self.call("POST", "/v1/rollouts?dry_run=true", {"changes": [
+                {"kind": "flag", "key": "wave-a", "value": dict(FLAG, defaultVariant="off")}]})
+            return dict(answer, waves=[w.get("percent") for w in answer["waves"]])
+
+        def waves(*percents):
+            return {"waves": [{"percent": p} for p in percents]}
+        self.call("PUT", "/v1/flags/wave-a", FLAG)
+        loose = {"bake_s": 0, "errors_max": 9, "restarts_percent": 100, "unhealthy_s": 99,
+                 "away_s": 99, "beside": True, "by": ["region"], "reporters": ["x"], "waves": [{}]}
+        default, merged = plan({}, {}), plan({}, loose)
+        for field in loose:
+            self.assertEqual(merged.get(field), default.get(field), field)
+        self.assertEqual(plan({}, {"bake_s": 301})["bake_s"], 301)
+        self.assertEqual(plan({"bake_s": 1}, {})["bake_s"], 1)
+        self.assertEqual(plan(waves(20), waves(98, 99))["waves"], [20, None])
+        self.assertEqual(plan(waves(20), waves(5, 30))["waves"], [5, 30, None])
+        self.assertEqual(plan(waves(20), {})["waves"], [20, None])
+
     def test_one_branch_of_a_raw_transaction_cannot_hide_another(self):
         self.call("PUT", "/v1/environments/base", {"parent": "default"})
         self.put("a", 1)
@@ -145,6 +195,8 @@ class PathsTest(Base):
         self.guard(max_value_bytes=100)
         revision = self.call("POST", "/v3/kv/range", {"key": "AA=="})["header"]["revision"]
         self.call("DELETE", f"/v1/config/{self.p}none", code="config_not_found")
+        for path in ("/v1/environments/none", "/v1/flags/none"):
+            self.assertEqual(ask(self.node.endpoint, "DELETE", path)[0], 404)
         self.assertEqual(self.call("POST", "/v3/kv/range", {"key": "AA=="})["header"]["revision"],
                          revision)
 
@@ -245,6 +297,16 @@ class UsersTest(Base):
                 return [line for line in log if '"override":true' in line]
         [record] = wait_until(overrides, SECONDS, "the audit record")
         self.assertIn('"eve"', record)
+
+    def test_a_deletion_limit_reveals_no_hidden_count(self):
+        self.call("PUT", "/v1/environments/hidden", {"parent": "default"})
+        for key, environment in (("a", "default"), ("b", "default"), ("c", "hidden")):
+            self.put(key, 1, environment)
+        self.call("PUT", "/v1/guards/" + self.p,
+                  {"max_deleted_percent": 10, "environments": ["hidden"]})
+        body = {"changes": [{"key": self.p + key, "op": "delete"} for key in "ab"]}
+        self.assertIn("2 of 3", str(self.call("POST", "/v1/txn", body, "guard_deletes")))
+        self.assertNotIn("2 of 3", str(self.call("POST", "/v1/txn", body, "guard_deletes", "u0")))
 
     def test_users_cannot_put_the_fence_key(self):
         self.assertEqual(self.raw_as("u0", raw_put("fence", "")), 403)

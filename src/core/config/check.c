@@ -369,10 +369,6 @@ static void enforce_guard(struct validator *c, const struct guard_walk *w)
                             : err_text(ERR_GUARD_APPROVALS));
     if (g->rollout)
         require_rollout(c, w);
-    if (g->refuse_raw && v->change && impact_find_leased_key(&c->impact, v, c->scratch).len)
-        add_guard_error(c, w, ERR_GUARD_RAW,
-                        "a guard refuses raw writes, and the value would depend on a key that has "
-                        "a lease: write that key without a lease first");
     if (v->lost && g->deleted_percent_max >= 0 && !c->consent->confirmed)
         guard_count_deletion(&c->deleted, w, !guard_name_is_visible(&c->impact, w), c->arena);
 }
@@ -458,6 +454,28 @@ static void enforce_schemas(struct validator *c, const struct impact_value *v)
     }
 }
 
+static void check_new_leases(struct validator *c, size_t from, size_t to)
+{
+    struct impact all = { .world = c->world,
+                          .kv = c->kv,
+                          .txn = c->impact.txn,
+                          .arena = &c->kept,
+                          .ignore_values = true };
+    impact_compute(&all, from, to);
+    for (const struct impact_value *v = all.values; v && !all.over; v = v->next) {
+        struct guard_walk w = { .impact = &all, .value = v, .arena = c->scratch };
+        bool refuses = false;
+        while (!refuses && guard_walk_next(&w))
+            refuses = w.guard.refuse_raw;
+        if (refuses && impact_adds_lease(&all, v, c->scratch))
+            add_guard_error(c, &w, ERR_GUARD_RAW,
+                            "a guard refuses raw writes, and the value would depend on a key that "
+                            "has a lease: write that key without a lease first");
+        arena_reset(c->scratch);
+    }
+    c->impact.over = all.over;
+}
+
 /* Checks what the operations from..to-1 reach. */
 static void check_impact(struct validator *c, size_t from, size_t to)
 {
@@ -474,6 +492,8 @@ static void check_impact(struct validator *c, size_t from, size_t to)
             enforce_schemas(c, v);
         arena_reset(c->scratch);
     }
+    if (c->guards && !m->over && guard_any_refuses_raw(c->kv, c->scratch))
+        check_new_leases(c, from, to);
     if (m->over)
         add_limit_error(c);
 }

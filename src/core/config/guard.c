@@ -408,6 +408,18 @@ static int64_t count_values(const struct guard_count *c, struct impact *m, struc
     return total;
 }
 
+/* The counts of an inheriting environment are shown only to a caller who can list its values. */
+static const char *format_share(const struct guard_count *c, int64_t total, const struct impact *m,
+                                struct arena *arena)
+{
+    struct request r = { .type = REQUEST_RANGE };
+    r.range.key = key_in(c, c->environment, c->name, arena);
+    r.range.range_end = kv_prefix_end(r.range.key, arena);
+    if (c->inherited && m->world->permits && m->world->permits(m->world->context, &r) != ERR_OK)
+        return "too many";
+    return arena_format(arena, "%lld of %lld", (long long)c->deleted, (long long)total);
+}
+
 bool guard_deletion_limit_exceeded(const struct guard_counts *all, size_t i, struct impact *m,
                                    struct arena *arena, struct config_fault *out)
 {
@@ -420,17 +432,17 @@ bool guard_deletion_limit_exceeded(const struct guard_counts *all, size_t i, str
     arena_close(&scratch);
     if (m->over || c->deleted * 100 <= c->percent_max * total)
         return false;
-    *out = (struct config_fault){
-        .environment = c->environment,
-        .by = c->hide_name ? NULL : "guard",
-        .name = c->name,
-        .message = arena_format_span(
-            arena,
-            "%lld of %lld %s would be deleted%s%.*s, and the guard allows %lld%%: "
-            "confirm=true if it is meant",
-            (long long)c->deleted, (long long)total, c->flags ? "flags" : "configs",
-            c->inherited ? " in environment " : "", c->inherited ? (int)c->environment.len : 0,
-            (const char *)c->environment.data, (long long)c->percent_max)
-    };
+    *out =
+        (struct config_fault){ .environment = c->environment,
+                               .by = c->hide_name ? NULL : "guard",
+                               .name = c->name,
+                               .message = arena_format_span(
+                                   arena,
+                                   "%s %s would be deleted%s%.*s, and the guard allows %lld%%: "
+                                   "confirm=true if it is meant",
+                                   format_share(c, total, m, arena), c->flags ? "flags" : "configs",
+                                   c->inherited ? " in environment " : "",
+                                   c->inherited ? (int)c->environment.len : 0,
+                                   (const char *)c->environment.data, (long long)c->percent_max) };
     return true;
 }

@@ -403,6 +403,8 @@ static void visit_op(struct impact *m, const struct kv_op *op, struct span key)
     enum link_kind kind = LINK_CONFIG;
     struct span environment, name = SPAN_NONE;
     bool record = !link_parse_store_key(key, &kind, &environment, &name);
+    if (record && deletes && !kv_get(m->kv, key, 0))
+        return; /* a concurrent creation of the record puts the fence key */
     struct impact_environment *owner =
         environment_of(m, record ? span_from(key, keys_prefix(KEYS_ENV).len) : environment);
     if (record || kind == LINK_RULE || (deletes ? m->has_records : has_links(kind, op->put.value)))

@@ -179,9 +179,9 @@ bool guard_deletion_limit_exceeded(const struct guard_counts *all, size_t i, str
  */
 struct span guard_find_leased_key(const struct config_callbacks *world, const struct kv *kv,
                                   const struct guard *g, struct span name, struct arena *arena);
-/* Returns a leased key on which the changed value depends, or an empty span. */
-struct span impact_find_leased_key(struct impact *m, const struct impact_value *v,
-                                   struct arena *arena);
+/* True if the transaction makes the value depend on a key with a lease. The impact must have
+ * ignore_values, because a value can gain such a dependency and stay the same. */
+bool impact_adds_lease(struct impact *m, const struct impact_value *v, struct arena *arena);
 
 /* ---- guard_plan.c ---- */
 

@@ -27,8 +27,7 @@ static bool find_readable(const struct lookup *l, struct span name, const struct
     return true;
 }
 
-/* Returns the list of prerequisites, which is empty if the definition is invalid. */
-static struct fval prerequisites_of(struct span definition, struct arena *arena)
+struct fval prerequisites_of(struct span definition, struct arena *arena)
 {
     struct fval all;
     char why[FLAG_WHY_MAX];
