@@ -209,6 +209,9 @@ int run_logout(const struct options *o, struct arena *arena)
     if (there)
         fprintf(stderr, "The issuer still knows you. To sign out there, too, open\n%s\n",
                 terminal_escape(there));
+    const char *detail = json_string_value(json_object_get(answer, "detail"));
+    if (detail && json_is_false(json_object_get(answer, "logged_out")))
+        status = cli_complain(EXIT_REFUSED, "%s", terminal_escape(detail));
     json_decref(answer);
     int kept = keep_session(o, SPAN_NONE); /* also when the server is away */
     return status == EXIT_DONE ? kept : status;

@@ -1,7 +1,9 @@
 """A revocation that was answered with success holds at once and for good."""
+import subprocess
+import tempfile
 import unittest
 
-from lib.node import confman_only
+from lib.node import confman_bin, confman_only
 from lib.vault_servers import Client, Confman
 
 SELF = "auth/token/lookup-self"
@@ -90,6 +92,21 @@ class RevocationTest(unittest.TestCase):
             self.assert_status(200, key)
         self.root.native("DELETE", "service-accounts/ci")
         self.assert_status(200, self.key("ci").login("token/create"))
+
+    def test_a_logout_says_what_it_does_not_revoke(self):
+        key = self.key("leaver")
+        for client, advice in (key, "key revoke"), (key.login("token/create"), "token revoke"):
+            status, answer = Client(self.root.node.port).ask(
+                "POST", "logout", {}, {"Authorization": "Bearer " + client.token})
+            self.assertEqual((status, answer["logged_out"]), (200, False))
+            self.assertIn(advice, answer["detail"])
+            self.assert_status(200, client)
+            with tempfile.TemporaryDirectory() as home:
+                done = subprocess.run(
+                    [confman_bin(), "logout", "--endpoint", self.root.node.endpoint],
+                    env=dict(HOME=home, CONFMAN_TOKEN=client.token), capture_output=True, text=True)
+            self.assertEqual(done.returncode, 1, done.stderr)
+            self.assertIn(advice, done.stderr)
 
     def test_other_credentials_are_refused(self):
         self.add_user("eve", "pw")

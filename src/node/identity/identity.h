@@ -155,6 +155,8 @@ void login_on_mesh_ca_changed(struct node *n); /* clears the cache of verified c
 /* Revokes the token that the call presented. The call gets its reply once the revocation is
  * applied. Returns false if the call has no valid token or the token needs no revocation. */
 bool login_revoke_callers_token(struct call *call);
+/* Returns NULL, or how to revoke the call's credential if a logout cannot. */
+const char *login_why_logout_keeps_credential(struct call *call);
 
 /* Sets r's author and auth revision from the caller's current identity; the author is empty for an
  * anonymous caller. Returns ERR_AUTH_TOKEN or ERR_AUTH_FAILED if the credential is invalid. */

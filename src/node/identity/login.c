@@ -610,6 +610,20 @@ static bool may_be_valid_elsewhere(struct node *n, struct span token)
            token_parse_simple(token, &letters, &index) && !token_is_revoked(n, token);
 }
 
+const char *login_why_logout_keeps_credential(struct call *call)
+{
+    struct span said;
+    bool basic;
+    if (!find_credential(call, &call->http, &said, &basic) || basic)
+        return NULL;
+    if (account_token_has_key_prefix(said))
+        return "a logout does not revoke the key of a service account: use "
+               "`confman service-account key revoke`";
+    if (span_starts(said, SPAN(BEARER_PREFIX)))
+        return "a logout does not revoke a Vault token: use `vault token revoke`";
+    return NULL;
+}
+
 bool login_revoke_callers_token(struct call *call)
 {
     struct node *n = call->node;

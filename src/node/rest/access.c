@@ -45,6 +45,7 @@ static void log_out(struct call *call)
     if (his)
         oidc_logout_url(call->node, SPAN_NONE, &call->arena, &a->back);
     f.logout_url = a->back;
+    f.not_revoked = login_why_logout_keeps_credential(call);
     if (!login_revoke_callers_token(call))
         respond(call, &f);
 }

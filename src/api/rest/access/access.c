@@ -602,7 +602,9 @@ static void done_write(struct jsonw *w, const char *what)
 static void logout_write(struct jsonw *w, const struct access_facts *f)
 {
     jsonw_object(w);
-    jsonw_put_bool(w, "logged_out", true);
+    jsonw_put_bool(w, "logged_out", !f->not_revoked);
+    if (f->not_revoked)
+        jsonw_put_string(w, "detail", f->not_revoked);
     jsonw_put_text_if_set(w, "issuer_logout_url", f->logout_url);
     jsonw_object_end(w);
 }

@@ -79,9 +79,10 @@ struct access_facts {
     struct span issuer; /* URL of the OpenID Connect (OIDC) provider; empty if none is configured */
     struct span client; /* this server's OIDC client id */
     struct span scopes; /* the OIDC scopes to request */
-    struct span login_url;  /* the provider's authorization endpoint; empty if not known yet */
-    struct span logout_url; /* the OIDC provider's logout URL, for ACCESS_LOGOUT; may be empty */
-    bool device;            /* true if clients without a browser can log in with the device flow */
+    struct span login_url;   /* the provider's authorization endpoint; empty if not known yet */
+    struct span logout_url;  /* the OIDC provider's logout URL, for ACCESS_LOGOUT; may be empty */
+    const char *not_revoked; /* why a logout leaves the credential valid, or NULL */
+    bool device;             /* true if clients without a browser can log in with the device flow */
 };
 
 /*
