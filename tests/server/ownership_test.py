@@ -1,4 +1,5 @@
 """Names, sessions and shared limits belong to users: one user cannot take what is another's."""
+import base64
 import http.client
 import json
 import select
@@ -168,6 +169,21 @@ class ClusterTest(Base):
 
     def test_users_with_the_same_client_name(self):
         self.check_same_names([m.endpoint for m in self.cluster.members.values()])
+
+    def test_checks_of_members_ports(self):
+        ports = [m.port for m in self.cluster.members.values()]
+        checks = [dict(id=str(p), type="tcp", target="localhost:%d" % p, interval_ms=100)
+                  for p in ports]
+        self.call("root", "POST", "/v3/kv/put", dict(
+            key=b64("confman/service/default/web/127.0.0.1/web"),
+            value=b64(json.dumps(dict(name="web", checks=checks)))))
+
+        def refused():
+            found = self.call("root", "POST", "/v3/kv/range",
+                              dict(key=b64("confman/health/default/web/127.0.0.1/web")))
+            return any(base64.b64decode(kv["value"]).count(b"port of a member") >= len(ports)
+                       for kv in found.get("kvs", []))
+        wait_until(refused, SECONDS, "the refusal of every check")
 
 
 class SharesTest(Base):

@@ -2,23 +2,46 @@
  * the networks in --probe-allow. This keeps clients from making a member connect to other hosts
  * (SSRF). */
 #include <stdio.h>
+#include <stdlib.h>
 #include "io/tcp/tcp.h"
 #include "node/health/probe_int.h"
 
-/* True if the target is a cluster member's own port, which must not be probed. */
+static bool same(const struct catalog_address *a, const struct catalog_address *b)
+{
+    return a->host == b->host && memcmp(a->bytes, b->bytes, sizeof(a->bytes)) == 0;
+}
+
+/* True if one of the comma-separated URLs has this address and port. */
+static bool lists_endpoint(struct node *n, struct span urls, const struct catalog_address *a,
+                           uint16_t port)
+{
+    char *rest = arena_text(&n->turn, urls);
+    for (const char *url; (url = strsep(&rest, ",")) != NULL;) {
+        struct tcp_address parsed;
+        struct catalog_address ip;
+        if (tcp_parse(url, &parsed, NULL) == ERR_OK && atoi(parsed.port) == port &&
+            catalog_address_read(span_text(parsed.host), &ip) && same(&ip, a))
+            return true;
+    }
+    return false;
+}
+
+/* True if the target is a cluster member's own port, which must not be probed. Of other members,
+ * only the advertised ports are known, so this member's ports are assumed to be theirs too. */
 static bool is_member_port(struct node *n, const struct catalog_address *a, uint16_t port)
 {
     char text[CATALOG_ADDRESS_TEXT];
     const struct catalog_agent *agent = catalog_agent(n->state.health->catalog, SPAN(CATALOG_NS),
                                                       span_of(text, catalog_address_text(a, text)));
-    if (!agent || !agent->member)
-        return false;
-    return listen_has_port(n, port) || agent->member->port == port;
-}
-
-static bool same(const struct catalog_address *a, const struct catalog_address *b)
-{
-    return a->host == b->host && memcmp(a->bytes, b->bytes, sizeof(a->bytes)) == 0;
+    if (agent && agent->member && (listen_has_port(n, port) || agent->member->port == port))
+        return true;
+    for (size_t i = 0; i < replica_cluster(n)->n; i++) {
+        const struct peer_info *info = &replica_cluster(n)->members[i].info;
+        if (lists_endpoint(n, info->peer_url, a, port) ||
+            lists_endpoint(n, info->client_url, a, port))
+            return true;
+    }
+    return false;
 }
 
 bool probe_match_instance_address(const struct catalog_address *home,
