@@ -95,7 +95,7 @@ static void import_object(struct importer *i, const struct jdoc *object)
 {
     size_t at = i->name.len;
     for (uint32_t k = 0; k < object->n && i->c->n_faults < CHANGE_FAULTS_MAX; k++) {
-        const struct jdoc *v = &object->items[object->sorted[k]];
+        const struct jdoc *v = jdoc_sorted_member(object, k);
         buf_span(&i->name, v->name);
         if (i->m->nested && v->type == JDOC_OBJECT && v->n && !bytes_in(v)) {
             buf_u8(&i->name, '/');

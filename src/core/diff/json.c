@@ -46,8 +46,8 @@ static void compare_objects(struct work *w, const struct jdoc *a, const struct j
 {
     size_t at = w->path.len;
     for (uint32_t i = 0, k = 0; (i < a->n || k < b->n) && !w->out->more;) {
-        const struct jdoc *x = i < a->n ? &a->items[a->sorted[i]] : NULL;
-        const struct jdoc *y = k < b->n ? &b->items[b->sorted[k]] : NULL;
+        const struct jdoc *x = i < a->n ? jdoc_sorted_member(a, i) : NULL;
+        const struct jdoc *y = k < b->n ? jdoc_sorted_member(b, k) : NULL;
         int c = !x ? 1 : !y ? -1 : span_compare(x->name, y->name);
         jdoc_pointer_token(c > 0 ? y->name : x->name, &w->path);
         if (c < 0)

@@ -3,7 +3,7 @@
 
 const struct jdoc *jdoc_get(const struct jdoc *object, const char *name)
 {
-    return jdoc_is(object, JDOC_OBJECT) ? jdoc_member(object, span_text(name)) : NULL;
+    return jdoc_member(object, span_text(name));
 }
 
 const struct jdoc *jdoc_get_typed(const struct jdoc *object, const char *name, enum jdoc_type type)

@@ -8,13 +8,19 @@ bool jdoc_is(const struct jdoc *v, enum jdoc_type type)
     return v && v->type == type;
 }
 
+struct jdoc *jdoc_sorted_member(const struct jdoc *object, size_t k)
+{
+    CHECK(object->type == JDOC_OBJECT && k < object->n);
+    const uint32_t *index = (const uint32_t *)(object->items + object->n);
+    return &object->items[index[k]];
+}
+
 static struct jdoc *find_member(const struct jdoc *object, struct span name)
 {
-    size_t low = 0, high = object->n;
-    CHECK(object->type == JDOC_OBJECT);
+    size_t low = 0, high = jdoc_is(object, JDOC_OBJECT) ? object->n : 0;
     while (low < high) {
         size_t mid = low + (high - low) / 2;
-        struct jdoc *item = &object->items[object->sorted[mid]];
+        struct jdoc *item = jdoc_sorted_member(object, mid);
         int c = span_compare(item->name, name);
         if (c == 0)
             return item;
@@ -62,8 +68,8 @@ int jdoc_compare(const struct jdoc *a, const struct jdoc *b, uint64_t *steps, ui
     bool object = a->type == JDOC_OBJECT;
     int c = 0;
     for (uint32_t i = 0; i < a->n && c == 0; i++) {
-        const struct jdoc *x = &a->items[object ? a->sorted[i] : i];
-        const struct jdoc *y = &b->items[object ? b->sorted[i] : i];
+        const struct jdoc *x = object ? jdoc_sorted_member(a, i) : &a->items[i];
+        const struct jdoc *y = object ? jdoc_sorted_member(b, i) : &b->items[i];
         *steps += x->name.len / 1024;
         c = object ? span_compare(x->name, y->name) : 0;
         if (c == 0)

@@ -34,8 +34,8 @@ struct jdoc {
     union {
         struct span text; /* STRING: decoded; NUMBER: as it was written */
         struct {
-            struct jdoc *items;     /* as they stood */
-            const uint32_t *sorted; /* OBJECT: places of items in order of their names */
+            struct jdoc *items; /* as they stood; an object's name index follows the last one */
+            size_t zero;        /* overlays text.len, so an array or object has an empty text */
         };
     };
 };
@@ -54,7 +54,10 @@ enum err jdoc_read(struct span text, struct arena *arena, struct jdoc **out,
 enum err jdoc_read_large(struct span text, struct arena *arena, struct jdoc **out,
                          struct jdoc_fault *fault) MUST_CHECK;
 
-const struct jdoc *jdoc_member(const struct jdoc *object, struct span name); /* or NULL */
+/* Returns NULL if the member is missing, or if `object` is NULL or not an object. */
+const struct jdoc *jdoc_member(const struct jdoc *object, struct span name);
+/* Returns an object's k-th member in the order of names. k must be less than object->n. */
+struct jdoc *jdoc_sorted_member(const struct jdoc *object, size_t k);
 bool jdoc_is(const struct jdoc *v, enum jdoc_type type);
 
 /* Getters. The object may be NULL or not an object. A field that is missing or has another type

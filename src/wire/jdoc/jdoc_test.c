@@ -33,6 +33,33 @@ TEST(jdoc_reads_values)
     EXPECT(heap.used == 0);
 }
 
+TEST(jdoc_values_of_the_wrong_type_read_as_absent)
+{
+    open_arena();
+    const struct jdoc *all = doc("[null, true, 7, \"a\", [], [\"a\"], {}, {\"b\": 1, \"c\": 2}]");
+    EXPECT(!jdoc_member(NULL, SPAN("a")));
+    for (const struct jdoc *v = all->items; v < all->items + all->n; v++) {
+        EXPECT(!jdoc_member(v, SPAN("a")) && !jdoc_member(v, SPAN("")));
+        EXPECT((v->text.len > 0) == (v->type == JDOC_NUMBER || v->type == JDOC_STRING));
+        EXPECT(v->n == 0 || v->type == JDOC_ARRAY || v->type == JDOC_OBJECT);
+    }
+    arena_close(&arena);
+}
+
+TEST(jdoc_lists_members_in_the_order_of_their_names)
+{
+    static const char *const texts[] = { "{\"a\":0,\"b\":0}", "{\"b\":0,\"a\":0}",
+                                         "{\"c\":0,\"a\":0,\"b\":0}",
+                                         "{\"e\":0,\"c\":0,\"a\":0,\"d\":0,\"b\":0}" };
+    open_arena();
+    for (size_t i = 0; i < sizeof(texts) / sizeof(*texts); i++) {
+        const struct jdoc *v = doc(texts[i]);
+        for (size_t k = 0; k < v->n; k++)
+            EXPECT(jdoc_sorted_member(v, k)->name.data[0] == 'a' + k);
+    }
+    arena_close(&arena);
+}
+
 TEST(jdoc_refuses)
 {
     static const char *const texts[] = {

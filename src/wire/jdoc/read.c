@@ -179,14 +179,13 @@ static bool read_number(struct reading *r, struct jdoc *out)
 static bool sort_names(struct reading *r, struct jdoc *object)
 {
     size_t n = object->n;
-    uint32_t *from = ARENA_ARRAY(r->arena, uint32_t, n), *to = NULL;
+    uint32_t *index = (uint32_t *)(object->items + n), *from = index, *to = NULL;
     const struct jdoc *items = object->items;
     bool sorted = true;
     for (size_t i = 0; i < n; i++) {
         from[i] = (uint32_t)i;
         sorted = sorted && (i == 0 || span_compare(items[i - 1].name, items[i].name) < 0);
     }
-    object->sorted = from;
     if (sorted)
         return true;
     to = ARENA_ARRAY(r->arena, uint32_t, n);
@@ -205,7 +204,8 @@ static bool sort_names(struct reading *r, struct jdoc *object)
         from = to;
         to = other;
     }
-    object->sorted = from;
+    if (from != index)
+        memcpy(index, from, n * sizeof(*index));
     for (size_t i = 1; i < n; i++)
         if (span_equal(items[from[i - 1]].name, items[from[i]].name)) {
             r->fault->name = items[from[i]].name;
@@ -225,7 +225,9 @@ static bool close_container(struct reading *r, size_t base, struct jdoc *out)
 {
     size_t n = r->open.n - base;
     out->n = (uint32_t)n;
-    out->items = ARENA_ARRAY(r->arena, struct jdoc, n);
+    size_t index_bytes = out->type == JDOC_OBJECT ? n * sizeof(uint32_t) : 0;
+    out->items = arena_alloc(r->arena, n * sizeof(struct jdoc) + index_bytes);
+    out->zero = 0;
     if (n)
         memcpy(out->items, r->open.items + base, n * sizeof(struct jdoc));
     r->open.n = base;
