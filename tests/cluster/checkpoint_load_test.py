@@ -113,6 +113,22 @@ class Pipeline:
 
 @confman_only
 @pytest.mark.check
+class Stopping(unittest.TestCase):
+    def test_a_member_stops_cleanly_during_the_load(self):
+        cluster = self.enterContext(Cluster(3, args=KEEP_LITTLE))
+        member = cluster.followers()[0]
+        outrun(member, cluster.leader())
+        member.resume()
+        wait_until(lambda: 'message="loading a checkpoint' in member.log(), SECONDS,
+                   "the member loads a checkpoint")
+        self.assertEqual(member.stop(), 0, member.log_tail())
+        self.assertIn('message="installed a checkpoint"', member.log())
+        member.start().wait_ready()
+        cluster.settle()
+
+
+@confman_only
+@pytest.mark.check
 class Loading(unittest.TestCase):
     maxDiff = None
 

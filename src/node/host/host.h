@@ -116,6 +116,7 @@ struct subsystems {
     bool (*step[SUBSYSTEMS_MAX + 1])(struct node *n);
     bool (*iteration[SUBSYSTEMS_MAX + 1])(struct node *n);
     bool loading; /* a received checkpoint is being loaded, and the state is empty */
+    bool ended;   /* the `end` callbacks have begun to run */
     struct gauges before_load;
 };
 

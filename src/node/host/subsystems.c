@@ -47,6 +47,7 @@ bool subsystems_start(struct node *n)
 
 void subsystems_shut_down(struct node *n)
 {
+    n->subsystems.ended = true;
     for (size_t i = n->subsystems.n; i-- > 0;)
         if (n->subsystems.table[i]->end)
             n->subsystems.table[i]->end(n);
@@ -98,6 +99,7 @@ void subsystems_save_gauges(struct node *n)
 
 void subsystems_on_state_dropped(struct node *n)
 {
+    CHECK(!n->subsystems.ended);
     n->subsystems.loading = true;
     for (size_t i = 0; i < n->subsystems.n; i++)
         if (n->subsystems.table[i]->dropped)
@@ -106,6 +108,7 @@ void subsystems_on_state_dropped(struct node *n)
 
 void subsystems_on_state_installed(struct node *n)
 {
+    CHECK(!n->subsystems.ended);
     n->subsystems.loading = false;
     for (size_t i = 0; i < n->subsystems.n; i++)
         if (n->subsystems.table[i]->installed)

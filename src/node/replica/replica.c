@@ -166,6 +166,14 @@ static bool on_iteration(struct node *n)
     return more;
 }
 
+void replica_finish_install(struct node *n)
+{
+    while (transfer_has_received_checkpoint(n)) {
+        thread_drain(n->state.replica->writer);
+        thread_drain(n->state.replica->disk);
+    }
+}
+
 static void shut_down(struct node *n)
 {
     peers_close(n);

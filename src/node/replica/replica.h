@@ -162,6 +162,9 @@ const char *replica_peer_url(const struct node *n); /* the address that other me
 bool replica_is_out_of_space(const struct node *n);
 int64_t replica_store_bytes_max(const struct node *n);
 bool replica_has_pending_entries(const struct node *n); /* true if a proposal waits to be applied */
+/* Blocks until a received checkpoint that is being verified or loaded has replaced the state. Call
+ * this before the subsystems end, because they are notified of the replacement. */
+void replica_finish_install(struct node *n);
 /* True if a proposal has waited longer than pending-wait-ms. */
 bool replica_is_backlogged(struct node *n);
 

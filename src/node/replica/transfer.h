@@ -24,6 +24,8 @@ void transfer_close(struct node *n);
 void transfer_advance_snapshots(struct node *n);
 void transfer_tick(struct node *n);
 bool transfer_has_pending_jobs(const struct node *n); /* true while thread jobs are pending */
+/* True from the verification of a received checkpoint until it has replaced the state. */
+bool transfer_has_received_checkpoint(const struct node *n);
 
 /* ---- sending ---- */
 void transfer_start_sending_snapshot(struct node *n,

@@ -9,6 +9,12 @@ bool transfer_is_installing_snapshot(const struct node *n)
            n->state.replica->transfer->receiving.phase >= RECEIVE_DRAINING;
 }
 
+bool transfer_has_received_checkpoint(const struct node *n)
+{
+    return n->state.replica->transfer &&
+           n->state.replica->transfer->receiving.phase >= RECEIVE_CHECKING;
+}
+
 bool transfer_is_loading_snapshot(const struct node *n)
 {
     return n->state.replica->transfer &&

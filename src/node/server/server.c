@@ -145,6 +145,7 @@ static bool on_iteration(void *context)
 
 static void close_subsystems(struct node *n)
 {
+    replica_finish_install(n);
     subsystems_shut_down(n);
     subsystems_close(n);
     arena_close(&n->turn);
