@@ -36,6 +36,10 @@ static void print_draft(const json_t *d)
         printf("%s %s %s (edit %lld): %s\n", text_in(r, "at"), text_in(r, "by"), text_in(r, "type"),
                jsonr_get_integer(r, "edit"), text_in(r, "text"));
     }
+    if (json_array_size(reviews) && json_array_size(json_object_get(approvals, "given")) <
+                                        (size_t)jsonr_get_integer(approvals, "needed"))
+        puts("an approval counts only from a user who may approve in every guarded environment "
+             "that the draft reaches");
     json_array_foreach(conflicts, i, r)
     {
         printf("conflict: %s/%s was changed since\n", text_in(r, "environment"), text_in(r, "key"));
@@ -104,7 +108,7 @@ static int run_verb(const struct options *o, const struct verb *v, struct buf *p
         buf_format(path, "/%lld%s", (long long)id, v->action);
     if (strcmp(v->name, "list") == 0)
         path_query(path, "state", o->state);
-    if (strcmp(v->name, "publish") == 0)
+    if (strcmp(v->name, "publish") == 0 || (v->word && !v->word[0]))
         path_query(path, "confirm", o->confirm ? "true" : NULL);
     path_query(path, "force", o->force ? "true" : NULL);
     if (v->of_one)

@@ -157,6 +157,32 @@ class PathsTest(Base):
         put("pay", "middle")
         put("middle", "temp", "guard_raw")
 
+    def test_a_new_flag_must_serve_nothing(self):
+        self.call("PUT", "/v1/guards/new-",
+                  {"flags": True, "rollout": True, "environments": ["default"]})
+        for flag in (dict(FLAG, kill=True), {"enabled": False, "defaultVariant": "on"},
+                     {"enabled": False, "variants": {"off": True}}):
+            self.call("PUT", "/v1/flags/new-a", flag, "guard_rollout")
+        for i, flag in enumerate((dict(FLAG, state="DISABLED"), {"enabled": False},
+                                  dict(FLAG, kill=True, defaultVariant="off"))):
+            self.call("PUT", "/v1/flags/new-%d" % i, flag)
+
+    def test_a_kill_switch_cannot_switch_a_guarded_flag_on(self):
+        def put(name, code=None, needs=None, **fields):
+            more = {"prerequisites": [dict(zip(("flag", "variant"), needs))]} if needs else {}
+            self.call("PUT", "/v1/flags/" + name, {"enabled": True, **more, **fields}, code)
+        for name in ("legacy", "root", "basis"):
+            put(name)
+        put("stem", needs=("root", "on"))
+        for i, needs in enumerate((("legacy", "off"), ("stem", "off"), ("basis", "on"))):
+            put("leaf-%d" % i, needs=needs)
+        self.call("PUT", "/v1/guards/leaf-",
+                  {"flags": True, "approvals": 1, "environments": ["prod"]})
+        put("legacy", "guard_approvals", enabled=False)
+        put("root", "guard_approvals", enabled=False)
+        put("legacy", state="DISABLED")
+        put("basis", enabled=False)
+
     def test_an_inner_plan_cannot_loosen_the_outer(self):
         def plan(outer, inner):
             for name, fields in (("wave-", outer), ("wave-a", inner)):
@@ -307,6 +333,15 @@ class UsersTest(Base):
         body = {"changes": [{"key": self.p + key, "op": "delete"} for key in "ab"]}
         self.assertIn("2 of 3", str(self.call("POST", "/v1/txn", body, "guard_deletes")))
         self.assertNotIn("2 of 3", str(self.call("POST", "/v1/txn", body, "guard_deletes", "u0")))
+
+    def test_can_i_knows_whether_an_approval_counts(self):
+        self.call("PUT", "/v1/environments/far", {"parent": "default"})
+        path = f"/v1/can-i?user=u0&verb=approve&resource={self.p}a"
+        self.guard(approvals=1)
+        self.assertTrue(self.call("GET", path)["allowed"])
+        self.call("PUT", "/v1/guards/" + self.p, {"approvals": 1, "environments": ["far"]})
+        answer = self.call("GET", path)
+        self.assertEqual((answer["allowed"], answer["decided_by"]), (False, "guard"))
 
     def test_users_cannot_put_the_fence_key(self):
         self.assertEqual(self.raw_as("u0", raw_put("fence", "")), 403)

@@ -1,6 +1,7 @@
 """Guards and schemas apply to what an environment reads, whichever key is written."""
 import base64
 import json
+import tempfile
 import unittest
 
 from lib.command import CommandTest
@@ -130,6 +131,19 @@ class ReachTest(CommandTest):
         self.assertIn("299 of 300", str(self.expect(409, "POST", path, {})))
         self.expect(200, "POST", path + "&confirm=true", {})
         self.expect(404, "GET", "/v1/config/db/k299?environment=prod")
+
+    def test_a_draft_can_confirm_deletions(self):
+        for key in "ab":
+            self.put(200, "db/" + key, 1)
+        self.guard("db/", approvals=1, max_deleted_percent=30)
+        changes = [{"op": "delete", "key": "db/" + key} for key in "ab"]
+        with tempfile.NamedTemporaryFile("w") as draft:
+            json.dump({"changes": changes}, draft)
+            draft.flush()
+            refusal = self.attempt("draft", "propose", draft.name, status=1)
+            self.assertIn("--confirm", refusal.stderr)
+            self.cli("draft", "propose", draft.name, "--confirm")
+        self.assertEqual(len(self.expect(200, "GET", "/v1/drafts")["items"]), 1)
 
     def test_raw_writes(self):
         self.put(200, "n", 1)

@@ -340,7 +340,7 @@ static void require_rollout(struct validator *c, const struct guard_walk *w)
      * flag, which is created unchanged. */
     if (v->kind == LINK_FLAG &&
         (!v->change || (!v->source[IMPACT_BEFORE].len &&
-                        flagset_kills(v->stored[IMPACT_AFTER].value, c->scratch))))
+                        flagset_is_inert(v->stored[IMPACT_AFTER].value, c->scratch))))
         return;
     if (c->consent->now)
         why = "a guard requires a rollout; now=true needs the verb approve";

@@ -738,6 +738,9 @@ enum err draft_authorize_view(const struct change_set *c, const struct draft *d,
 /* Checks that the caller can propose, approve or publish a draft that changes only this key. */
 enum err draft_authorize_key(const struct config_callbacks *world, const struct kv *kv,
                              enum draft_verb verb, struct span key, struct arena *arena) MUST_CHECK;
+/* True if the caller's approval would count for a draft that changes only this key. */
+bool draft_approval_counts(const struct config_callbacks *world, const struct kv *kv,
+                           struct span key, struct arena *arena);
 /* The number of approvals that guards require for a draft's configs. */
 struct draft_required_approvals {
     int64_t approvals;

@@ -18,6 +18,15 @@ enum err draft_authorize_key(const struct config_callbacks *world, const struct 
                                  : draft_authorize_publish(&c);
 }
 
+bool draft_approval_counts(const struct config_callbacks *world, const struct kv *kv,
+                           struct span key, struct arena *arena)
+{
+    struct change_set c = { .world = world };
+    *change_set_add_item(&c, arena) = (struct change){ .key = key };
+    struct guard_demands demands = guard_find_demands(&c, kv, GUARD_APPROVALS, arena);
+    return !demands.over && draft_authorize_review(&demands.keys, SPAN_NONE) == ERR_OK;
+}
+
 bool guard_find_refusing_raw(const struct config_callbacks *world, const struct kv *kv,
                              struct span key, struct arena *arena, struct span *name)
 {

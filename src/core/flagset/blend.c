@@ -57,6 +57,47 @@ bool flagset_only_kills(struct span before, struct span after, struct arena *are
     return true;
 }
 
+/* The shorthands have the default variant "off" unless the definition names another. */
+static struct span default_variant(const struct fval *def)
+{
+    const struct fval *name = fval_find(def, SPAN("defaultVariant"));
+    return name ? fval_span(name) : SPAN("off");
+}
+
+bool flagset_is_inert(struct span definition, struct arena *arena)
+{
+    struct fval def;
+    char why[FLAG_WHY_MAX];
+    if (fval_read(definition, arena, &def, why) != ERR_OK || def.type != FVAL_OBJECT)
+        return false;
+    const struct fval *variants = fval_find(&def, SPAN("variants"));
+    const struct fval *value = fval_find(variants, default_variant(&def));
+    bool serves = value ? value->type != FVAL_FALSE : span_is(default_variant(&def), "on");
+    return is_disabled(&def) || (flagset_is_killed(&def) && !serves);
+}
+
+bool flagset_needs_fallback(struct span definition, struct span name, struct span prerequisite,
+                            struct arena *arena)
+{
+    struct fval def, other;
+    char why[FLAG_WHY_MAX];
+    if (flagset_kills(definition, arena) || fval_read(definition, arena, &def, why) != ERR_OK ||
+        fval_read(prerequisite, arena, &other, why) != ERR_OK)
+        return false;
+    const struct fval *list = fval_find(&def, SPAN("prerequisites"));
+    for (uint32_t i = 0; list && list->type == FVAL_LIST && i < list->n; i++) {
+        const struct fval *flag = fval_find(&list->items[i], SPAN("flag"));
+        const struct fval *variant = fval_find(&list->items[i], SPAN("variant"));
+        if (!flag || !variant || !span_equal(fval_span(flag), name))
+            continue;
+        /* The empty name matches a flag that serves no variant. */
+        if (!fval_span(variant).len ||
+            (!is_disabled(&other) && span_equal(fval_span(variant), default_variant(&other))))
+            return true;
+    }
+    return false;
+}
+
 static bool read_side(struct span text, struct arena *arena, struct side *s)
 {
     const struct flag *flag;

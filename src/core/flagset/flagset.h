@@ -123,6 +123,12 @@ const char *flagset_blend(struct span before, struct span after, struct span con
 bool flagset_kills(struct span definition, struct arena *arena);
 /* True if `after` switches the flag off and differs from `before` in nothing else. */
 bool flagset_only_kills(struct span before, struct span after, struct arena *arena);
+/* True if the flag is switched off, and then serves false or no value at all. */
+bool flagset_is_inert(struct span definition, struct arena *arena);
+/* True if the flag requires the variant that its prerequisite `name`, which has the definition
+ * `prerequisite`, serves when switched off. Switching that one off can then switch this one on. */
+bool flagset_needs_fallback(struct span definition, struct span name, struct span prerequisite,
+                            struct arena *arena);
 
 /* Where the key of a flag has its environment and name; false: it is none of a flag, or the name is
  * not UTF-8 (such flags are passed over). */

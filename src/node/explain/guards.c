@@ -64,6 +64,20 @@ static void check_change(struct explanation *x, struct kv_op op, int64_t approva
     refuse(x, e, f->by ? &f->name : NULL, why);
 }
 
+static void check_approval(struct explanation *x)
+{
+    if (!auth_enabled(x->node->machine.auth))
+        return;
+    struct config_callbacks user = *config_make_user_callbacks(x->node, x->query->user, x->arena);
+    if (draft_approval_counts(&user, x->node->machine.kv, x->action.key, x->arena))
+        return;
+    refuse(x, ERR_GUARD_APPROVALS, NULL,
+           "the change reaches guarded values that the user may not approve, so the approval "
+           "would not count");
+    x->result.remedy = "as root, grant approve in the guarded environments; a dry run of the "
+                       "change lists them";
+}
+
 void explain_guards(struct explanation *x)
 {
     const struct explain_action *a = &x->action;
@@ -75,6 +89,8 @@ void explain_guards(struct explanation *x)
             x->result.reason = arena_format(
                 x->arena, "%s, for a draft that has all required approvals", x->result.reason);
     }
+    if (a->on_draft && a->draft == DRAFT_APPROVE)
+        check_approval(x);
     arena_open(&scratch, x->arena->alloc);
     for (size_t i = 0; i < a->n_requests && x->result.allowed; i++) {
         const struct request *r = &a->requests[i];
