@@ -118,6 +118,19 @@ class PathsTest(Base):
             self.assertEqual(self.value(name), 1)
             self.call("POST", path + ":abort", {})
 
+    def test_a_new_guard_holds_the_next_wave(self):
+        self.call("PUT", "/v1/flags/late", FLAG)
+        path = "/v1/rollouts/%d" % self.call("POST", "/v1/rollouts", {
+            "changes": [{"kind": "flag", "key": "late", "value": dict(FLAG, defaultVariant="off")}],
+            "waves": [{"percent": 1}], "bake_s": 0, "gates": [{"person": 1}]})["id"]
+        wave = self.until(path, lambda r: r["state"] == "held")["wave"]
+        self.call("PUT", "/v1/guards/late",
+                  {"flags": True, "approvals": 1, "environments": ["default"]})
+        self.call("POST", path + ":approve", {})
+        held = self.until(path, lambda r: "approvals it lacks" in r.get("why", ""))
+        self.assertEqual(held["wave"], wave)
+        self.call("POST", path + ":abort", {})
+
     def test_guarded_values_do_not_depend_on_leases(self):
         lease = self.call("POST", "/v3/lease/grant", {"TTL": 3600})["ID"]
         self.call("POST", "/v3/kv/put", raw_put(f"config/default/{self.p}n", "1", lease=lease))

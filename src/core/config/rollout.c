@@ -359,7 +359,7 @@ static const char *check_reached_guards(const struct rollout *r, const struct ch
     struct draft d;
     if (demands.over)
         return IMPACT_OVER_MESSAGE;
-    if (demands.indirect) {
+    if (demands.indirect || demands.approvals > r->plan.approvals) {
         bool found = r->plan.draft && draft_find(kv, r->plan.draft, arena, &d);
         if (found)
             draft_load_events(kv, &d, arena);
